@@ -93,6 +93,7 @@ func (n *Node) tickPeers() {
 		n.cluster.plane.Tick(n.now.Mono)
 		n.drainPeers()
 		n.askFormed()
+		n.keepJournal()
 	}
 	n.updateQuorum()
 }

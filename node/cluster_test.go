@@ -15,11 +15,12 @@ import (
 
 // trio is three nodes on simulated disks and a simulated network.
 type trio struct {
-	t     *testing.T
-	net   *simnet.World
-	now   clock.Reading
-	nodes [3]member
-	lives byte
+	t      *testing.T
+	net    *simnet.World
+	now    clock.Reading
+	nodes  [3]member
+	lives  byte
+	change func(*Config)
 }
 
 type member struct {
@@ -32,8 +33,10 @@ type member struct {
 	exit string
 }
 
-func newTrio(t *testing.T) *trio {
-	c := &trio{t: t, net: simnet.New(simnet.Options{Seed: 1}), now: clock.Reading{Mono: 1, Wall: 1_700_000_000_000}}
+func newTrio(t *testing.T) *trio { return newTrioWith(t, func(*Config) {}) }
+
+func newTrioWith(t *testing.T, change func(*Config)) *trio {
+	c := &trio{t: t, change: change, net: simnet.New(simnet.Options{Seed: 1}), now: clock.Reading{Mono: 1, Wall: 1_700_000_000_000}}
 	for i := range c.nodes {
 		c.nodes[i].disk = simdisk.New(simdisk.Options{Seed: uint64(i)})
 		c.nodes[i].host = c.net.Host(fmt.Sprint("node", i+1))
@@ -55,6 +58,7 @@ func (c *trio) start(i int) {
 	if _, err := m.host.Listen(fmt.Sprintf("node%d:7189", i+1), net.PlanePeer); err != nil {
 		c.t.Fatal(err)
 	}
+	c.change(&config)
 	var err error
 	if m.node, err = New(config); err != nil {
 		c.t.Fatal(err)

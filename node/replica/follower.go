@@ -33,7 +33,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	if r.leader != m.From {
 		r.leader, r.target = m.From, m.Last.Number
 	}
-	r.heard = now
+	r.heard, r.everywhere = now, m.Everywhere
 	r.awaitLeader(now)
 	if m.Learner && !r.learner {
 		r.config.Coverage.Reach("replica.made_learner")

@@ -41,6 +41,7 @@ type peer struct {
 	behind   bool // the journal no longer has what it needs
 	flushed  op.Number
 	applied  Position
+	has      op.Number // applied, or Everywhere of the leader before
 	inFlight []sent
 	bytes    int           // in flight
 	sentAt   clock.Instant // of the last Append
@@ -56,7 +57,7 @@ func (r *Replica) lead(now clock.Instant) {
 	for i := range r.peers {
 		p := &r.peers[i]
 		p.known, p.learner, p.lied, p.behind, p.flushed, p.heard = false, false, false, false, 0, now
-		p.inFlight, p.bytes = p.inFlight[:0], 0
+		p.inFlight, p.bytes, p.has = p.inFlight[:0], 0, r.everywhere
 		p.sentAt = now.Add(-r.config.Lease)
 	}
 	r.collect(&r.config.EpochStart)
@@ -190,7 +191,7 @@ func (r *Replica) sendEntries(now clock.Instant, to int, last Position, entries 
 }
 
 func (r *Replica) sendAppend(now clock.Instant, to int, m Message) {
-	m.Commit.Number = r.commit
+	m.Commit.Number, m.Everywhere = r.commit, r.everywhere
 	m.Learner = r.peers[to].lied
 	r.peers[to].sentAt = now
 	r.send(to, m)
@@ -260,6 +261,7 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) error {
 	}
 	p := &r.peers[m.From]
 	p.learner, p.applied = m.Learner, m.Commit
+	r.noteApplied(p, m.Commit.Number)
 	if m.Learner {
 		p.lied, p.flushed = false, 0
 	}

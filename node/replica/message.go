@@ -66,6 +66,8 @@ type Message struct {
 	Prev Position
 	// Append: what is committed. Appended: what the sender has applied.
 	Commit Position
+	// Append: what both followers have applied, as far as the leader knows.
+	Everywhere op.Number
 
 	// Append: encoded entries, header and body, one after the other, cut
 	// anywhere. Received: in one piece. They are borrowed until the turn ends.
@@ -84,7 +86,8 @@ type Message struct {
 //	    36    4 zero
 //	    40   24 Prev
 //	    64   24 Commit
-const HeaderSize = 88
+//	    88    8 Everywhere
+const HeaderSize = 96
 
 const (
 	flagYes     = 1
@@ -111,6 +114,7 @@ func (m *Message) Put(b []byte) {
 	be.PutUint32(b[32:], uint32(m.LastEpoch))
 	m.Prev.put(b[40:])
 	m.Commit.put(b[64:])
+	be.PutUint64(b[88:], uint64(m.Everywhere))
 }
 
 func (p *Position) put(b []byte) {
@@ -136,7 +140,7 @@ func (m *Message) Decode(b []byte, from, to int) error {
 		Kind: Kind(b[0]), From: from, To: to, Epoch: op.Epoch(be.Uint32(b[4:])),
 		Yes: b[1]&flagYes != 0, Learner: b[1]&flagLearner != 0,
 		Last: readPosition(b[8:]), LastEpoch: op.Epoch(be.Uint32(b[32:])),
-		Prev: readPosition(b[40:]), Commit: readPosition(b[64:]),
+		Prev: readPosition(b[40:]), Commit: readPosition(b[64:]), Everywhere: op.Number(be.Uint64(b[88:])),
 		Entries: m.Entries[:0],
 	}
 	if m.Epoch > op.EpochMax || m.LastEpoch > op.EpochMax {

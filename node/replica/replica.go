@@ -96,6 +96,7 @@ type Replica struct {
 	submitted     op.Number
 	flushed       op.Number
 	commit        op.Number
+	everywhere    op.Number // see KeepFrom
 	applied       Position
 	appliedHeader op.Header
 	lent          bool // the caller works on the entry applied
