@@ -18,7 +18,7 @@ type broker struct{ n *Node }
 // alone is decided here and never in Apply (architecture.md, "One idea").
 func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	n := b.n
-	if !n.replica.Serving() {
+	if !n.replica.Serving() || n.cluster.handover.active {
 		return wire.CodeMetadataReadOnly
 	}
 	if code := n.cluster.quorum.refusing; code != wire.CodeOK {
@@ -61,7 +61,7 @@ func (n *Node) checkDamage(o *op.Op) wire.Code {
 
 // Refusing returns why changes are refused at the moment, or CodeOK.
 func (b broker) Refusing() wire.Code {
-	if !b.n.replica.Serving() {
+	if !b.n.replica.Serving() || b.n.cluster.handover.active {
 		return wire.CodeMetadataReadOnly
 	}
 	return b.n.cluster.quorum.refusing

@@ -75,7 +75,7 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 		return false
 	}
 	if c.code == wire.CodeMetadataReadOnly && c.message == "" {
-		c.message = n.sessions.ReadOnlyText()
+		c.code, c.message = source{n}.NotServing()
 	}
 	a.Refuse(c.code, c.message)
 	a.Sequences, a.Purged = c.sequences, c.purged

@@ -42,6 +42,8 @@ type cluster struct {
 	leader      uint16 // as the sessions know it
 	leaderEpoch op.Epoch
 	quorum      quorum
+	handover    handover
+	watches     [replica.NodesMax]peerWatch
 }
 
 func newCluster(c *Config) cluster {
@@ -94,6 +96,8 @@ func (n *Node) tickPeers() {
 		n.drainPeers()
 		n.askFormed()
 		n.keepJournal()
+		n.advanceHandover()
+		n.watchLag()
 	}
 	n.updateQuorum()
 }
@@ -145,6 +149,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	}
 	if err == nil && n.phase >= phaseFollowing {
 		err = n.replica.Receive(n.now.Mono, &c.in)
+		n.watchMessage(&c.in)
 		n.followRole()
 		n.applyCommitted()
 	}
@@ -251,7 +256,7 @@ func (n *Node) peersDeadline() clock.Instant {
 	if n.cluster.plane == nil {
 		return clock.Never
 	}
-	at := n.cluster.plane.NextDeadline()
+	at := min(n.cluster.plane.NextDeadline(), n.cluster.handover.deadline(n.now.Mono))
 	if f := &n.cluster.forming; f.active {
 		at = min(at, f.askAt)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -31,6 +32,8 @@ type member struct {
 	in   []Input
 	logs []string
 	exit string
+
+	answers []inspect.Answer
 }
 
 func newTrio(t *testing.T) *trio { return newTrioWith(t, func(*Config) {}) }
@@ -125,6 +128,11 @@ func (c *trio) step() {
 		m.in, m.next = nil, out.Deadline
 		for _, l := range out.Logs {
 			m.logs = append(m.logs, l.Text)
+		}
+		m.answers = append(m.answers, out.Answers...)
+		if out.Exit != nil && !out.Exit.Failed {
+			c.kill(i)
+			continue
 		}
 		if out.Exit != nil {
 			c.t.Fatalf("node %d ended: %s", i+1, out.Exit.Reason)

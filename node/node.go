@@ -334,26 +334,6 @@ func (n *Node) endTurn() {
 	n.out = nil
 }
 
-// beginStop begins the drain.
-func (n *Node) beginStop() {
-	if n.stopping {
-		return
-	}
-	n.stopping = true
-	n.drainUntil = n.now.Mono.Add(n.config.DrainMax)
-	n.config.Coverage.Reach("node.drain")
-	n.logf(LevelInfo, "stopping: draining connections")
-	n.sessions.Stop(n.now)
-}
-
-// drained reports whether the drain has nothing left to wait for.
-func (n *Node) drained() bool {
-	if n.phase != phaseServing {
-		return true
-	}
-	return n.sessions.Drained() && n.replica.Pending() == 0 && n.applying.left == 0
-}
-
 // exit ends the node. After a failure it drops the effects of the turn: they
 // may acknowledge what is not durable.
 func (n *Node) exit(failed bool, reason string) {

@@ -23,6 +23,8 @@ type waitingQuery struct {
 	inspect.Query
 	wait   inspect.Wait
 	change *change // nil for a question, and for a change that was not begun
+
+	handingOver bool // QueryTransfer has begun a handover
 }
 
 // addQuery queues a query. It is answered in this turn if that is possible.
@@ -79,11 +81,14 @@ func (n *Node) answerQueries() {
 
 // answer answers q into a. It returns false when q has to wait.
 func (n *Node) answer(q *waitingQuery, a *inspect.Answer) bool {
+	if q.Kind == inspect.QueryTransfer {
+		return n.answerTransfer(q, a)
+	}
 	if !q.Kind.IsChange() {
 		return n.inspector.Answer(&q.Query, &q.wait, a)
 	}
 	if q.change == nil && n.phase != phaseServing {
-		a.Refuse(wire.CodeMetadataReadOnly, n.sessions.ReadOnlyText())
+		a.Refuse(source{n}.NotServing())
 		return true
 	}
 	return n.executeChange(q, a)

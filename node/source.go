@@ -53,6 +53,9 @@ func (s source) Broker() inspect.BrokerInfo {
 	if info.Serving {
 		info.LeaderID, info.Quorum = info.NodeID, inspect.QuorumHealthy
 	}
+	if n.cluster.plane != nil {
+		n.describeCluster(&info)
+	}
 	return info
 }
 
@@ -72,7 +75,7 @@ func (s source) Measure(out *inspect.Stats) {
 		WindowBytes:    n.view.WindowBytes(),
 		WaitingQueries: len(n.queries.waiting),
 	}
-	if n.phase == phaseServing {
+	if n.Ready() {
 		out.Journal.FlushedOp, out.Journal.Full = uint64(n.store.Flushed()), n.store.JournalFull()
 	}
 	if m.checkpoint > 0 {

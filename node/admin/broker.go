@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"time"
@@ -19,11 +20,14 @@ type Broker struct {
 	LastOp      Uint64 `json:"last_op"`
 	FreeBytes   int64  `json:"free_bytes"`
 	LowSpace    bool   `json:"low_space"`
-	// Level is healthy, low_space, damaged, disk_full, recovering or stopping.
-	// Reason explains it.
+	// Level is healthy, low_space, damaged, disk_full, recovering or stopping,
+	// and in a cluster also soft, learner or read_only. Reason explains it.
 	Level   string   `json:"level"`
 	Reason  string   `json:"reason,omitempty"`
 	Damaged []Damage `json:"damaged,omitempty"`
+	// A single node has neither of these.
+	Role  string `json:"role,omitempty"`
+	Peers []Peer `json:"peers,omitempty"`
 }
 
 func brokerBody(b *inspect.BrokerInfo) Broker {
@@ -32,18 +36,28 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 		Serving: b.Serving && !b.Stopping, LeaderEpoch: b.LeaderEpoch, LastOp: Uint64(b.LastOp), FreeBytes: b.FreeBytes, LowSpace: b.LowSpace,
 	}
 	body.Damaged = damageBodies(b.Damaged)
+	if len(b.Peers) > 0 { // a follower serves clients by naming the leader
+		body.Role, body.Peers = b.Role.String(), peerBodies(b.Peers)
+		body.Serving = b.Role >= inspect.RoleFollower && b.Quorum != inspect.QuorumReadOnly && !b.Stopping
+	}
 	switch {
 	case b.Stopping:
 		body.Level, body.Reason = "stopping", "stopping"
-	case !b.Serving:
-		body.Level, body.Reason = "recovering", "recovering"
+	case !b.Serving && b.Role == inspect.RoleUnknown:
+		body.Level, body.Reason = "recovering", cmp.Or(b.Degraded, "recovering")
 	case b.JournalStall:
 		body.Level, body.Reason = "disk_full", inspect.TextJournalStalled
 		body.Serving = false
+	case len(b.Peers) > 0 && b.Quorum == inspect.QuorumReadOnly:
+		body.Level, body.Reason = "read_only", b.Degraded
+	case b.Role == inspect.RoleLearner:
+		body.Level, body.Reason = "learner", b.Degraded
 	case len(b.Damaged) > 0:
 		body.Level, body.Reason = levelDamaged, damagedReason(b.Damaged)
 	case b.LowSpace:
 		body.Level, body.Reason = "low_space", "the free space is used up to the reserve: publishes are refused until space is freed"
+	case b.Quorum == inspect.QuorumSoft:
+		body.Level, body.Reason = "soft", b.Degraded
 	default:
 		body.Level = "healthy"
 	}

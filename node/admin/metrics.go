@@ -117,6 +117,7 @@ func (c scrape) Collect(ch chan<- prometheus.Metric) {
 	e := emitter(ch)
 	c.node(e)
 	c.journal(e)
+	c.cluster(e)
 	for _, t := range limitTopicSeries(c.s.Topics) {
 		topicMetrics(e, &t)
 	}
@@ -131,12 +132,12 @@ func (e emitter) put(f family, v float64, labels ...string) {
 	e <- prometheus.MustNewConstMetric(f.desc, f.kind, v, labels...)
 }
 
-func (e emitter) flag(f family, on bool) {
+func (e emitter) flag(f family, on bool, labels ...string) {
 	v := 0.0
 	if on {
 		v = 1
 	}
-	e.put(f, v)
+	e.put(f, v, labels...)
 }
 
 // histogram emits h with its bounds divided by unit.

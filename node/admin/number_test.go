@@ -12,7 +12,7 @@ import (
 // amounts are the 64-bit fields that are counts, sizes and times, and so JSON
 // numbers.
 var amounts = []string{
-	"uptime_s", "free_bytes", "offset", "produced", "bytes", "plain", "depth", "purged", "redriven", "skipped", "start", "lag",
+	"uptime_s", "free_bytes", "offset", "produced", "bytes", "plain", "depth", "purged", "redriven", "skipped", "start", "lag", "lost_syncs",
 	"in_flight", "dead", "delivered", "dropped", "dlq", "quarantined", "retries", "oldest_unsettled_ms", "oldest_delivery_ms", "refused", "sent",
 	"leases_expired", "members_silenced", "unreadable", "e2e_latency_p50_ms", "e2e_latency_p90_ms", "e2e_latency_p99_ms",
 	"checkpoint_age_ms", "producer_window_bytes", "groups_bytes", "rejected", "last_heard_ms", "lease_ends_ms", "credit_bytes", "window_bytes",

@@ -65,6 +65,7 @@ func (h *handler) routes() []route {
 		{"GET /stats", "?topic=T, ?group=G or ?section=broker|connections|delivery|journal|rejected: counters", h.stats},
 		{"GET /v1/broker", "the broker's state", h.broker},
 		{"GET /v1/leader", "the leader", h.leader},
+		{"POST /v1/leader/transfer", "?to=NODE: hand the lead over to a follower", h.requireToken(h.leaderTransfer)},
 		{"GET /v1/topics", "all topics", h.topics},
 		{"GET /v1/topics/{name...}", "one topic", h.topic},
 		{"GET /v1/tail", "?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group", h.tail},

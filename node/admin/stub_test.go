@@ -53,6 +53,7 @@ func get(t *testing.T, server *httptest.Server, host, path string) (int, string)
 // what stops everything.
 func TestHealthLevels(t *testing.T) {
 	hit := []inspect.DamageInfo{{Topic: "orders", Partition: 3, DiagnosticID: "x-1", Path: "topics/1/3/1.mqs", Offset: 64, Sequence: 7, What: "bad"}}
+	three := make([]inspect.PeerInfo, 3)
 	for _, c := range []struct {
 		info           inspect.BrokerInfo
 		level          string
@@ -64,6 +65,12 @@ func TestHealthLevels(t *testing.T) {
 		{inspect.BrokerInfo{Serving: true, Damaged: hit, JournalStall: true}, "disk_full", 503, 503},
 		{inspect.BrokerInfo{}, "recovering", 503, 503},
 		{inspect.BrokerInfo{Serving: true, Stopping: true}, "stopping", 503, 503},
+		{inspect.BrokerInfo{Peers: three, Quorum: inspect.QuorumReadOnly}, "recovering", 503, 503},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower}, "healthy", 200, 200},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLearner, Quorum: inspect.QuorumSoft}, "learner", 503, 503},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLeader, Serving: true, Quorum: inspect.QuorumSoft}, "soft", 200, 200},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLeader, Serving: true, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},
 	} {
 		server := httptest.NewServer(Handler(stub{inspect.Answer{Broker: c.info}}, Options{}))
 		healthy, text := get(t, server, "", "/healthz")

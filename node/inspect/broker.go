@@ -20,6 +20,12 @@ type BrokerInfo struct {
 	JournalStall bool
 	// Damaged are the damaged partitions, by topic and number.
 	Damaged []DamageInfo
+
+	// Only in a cluster of three: this node's role, all three nodes, and why
+	// Quorum is not healthy.
+	Role     Role
+	Peers    []PeerInfo
+	Degraded string
 }
 
 // QuorumState is which changes the node can take.

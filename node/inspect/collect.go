@@ -120,7 +120,7 @@ func (i *Inspector) findStatsFilter(q *Query, a *Answer) (statsFilter, bool) {
 		return statsFilter{}, true
 	}
 	if !i.source.Serving() {
-		a.Refuse(wire.CodeMetadataReadOnly, i.sessions.ReadOnlyText())
+		a.Refuse(i.source.NotServing())
 		return statsFilter{}, false
 	}
 	if q.Group != "" {

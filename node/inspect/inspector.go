@@ -20,6 +20,9 @@ type Source interface {
 	// Serving reports whether the node leads. Before that its replicated state
 	// is incomplete, and only QueryBroker and QueryStats are answered.
 	Serving() bool
+	// NotServing returns the refusal of the other queries. A follower's names
+	// the leader.
+	NotServing() (wire.Code, string)
 	// JournalStalled reports whether the journal waits for space or a file
 	// descriptor.
 	JournalStalled() bool
@@ -49,7 +52,6 @@ type Sessions interface {
 	Explain(op.GroupID, op.PartitionID) session.Explain
 	HeldBack(op.GroupID, op.PartitionID, op.Sequence, uint64) bool
 	Lease(op.GroupID, op.PartitionID, op.Sequence) (sent, ends clock.Duration, ok bool)
-	ReadOnlyText() string
 }
 
 // Inspector answers the queries to one node.
@@ -123,7 +125,7 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 	default:
 	}
 	if !i.source.Serving() {
-		a.Refuse(wire.CodeMetadataReadOnly, i.sessions.ReadOnlyText())
+		a.Refuse(i.source.NotServing())
 		return true
 	}
 	switch q.Kind {

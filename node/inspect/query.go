@@ -8,7 +8,7 @@ type QueryKind uint8
 // The kinds of query (operations.md, "Admin port"). Each comment names the
 // fields of Query that the kind uses and, behind the arrow, those of Answer
 // that it sets. The kinds from QueryGroupReset on are changes: package node
-// puts ops into the log for them and answers when these are applied.
+// executes them and answers when they are done.
 const (
 	QueryInvalid     QueryKind = iota
 	QueryTopics                // -> Topics: all topics
@@ -24,10 +24,11 @@ const (
 	QueryGroupDelete           // Group
 	QueryRedrive               // Topic, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 	QueryPurge                 // Topic -> Purged
+	QueryTransfer              // Node or 0 -> Broker: after the handover
 )
 
 // IsChange reports whether package node executes queries of the kind.
-func (k QueryKind) IsChange() bool { return k >= QueryGroupReset && k <= QueryPurge }
+func (k QueryKind) IsChange() bool { return k >= QueryGroupReset && k <= QueryTransfer }
 
 // Query is one question, or one change that an operator asks for.
 type Query struct {
@@ -37,6 +38,7 @@ type Query struct {
 	Topic     string
 	Group     string
 	Partition uint16
+	Node      uint16
 	// From is, per partition, the sequence to read from. A partition that is
 	// missing, or 0, starts Back records before its end (QueryTail) or with the
 	// first dead letter that was not purged.

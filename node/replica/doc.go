@@ -67,6 +67,7 @@
 //	election.go  promises, votes, timers
 //	leader.go    the followers' progress, and commit
 //	follower.go  what the leader sends
+//	progress.go  how far the nodes are, for operators and a handover
 //	message.go   what replicas say to each other
 //
 // The checkpoint that a follower needs when the leader's journal no longer has

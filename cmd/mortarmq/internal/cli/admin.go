@@ -54,7 +54,20 @@ func (c *call) change(ctx context.Context, method, path string, query url.Values
 // request sends a request and repeats it while the broker is starting. A broker
 // that refuses for that reason has changed nothing.
 func (c *call) request(ctx context.Context, method, path string, query url.Values, body any) error {
-	return retryWhileStarting(ctx, func() error { return c.requestOnce(ctx, method, path, query, body) })
+	addrs, err := splitAddrs("--admin", c.admin)
+	if err != nil {
+		return err
+	}
+	return retryWhileStarting(ctx, func() error {
+		if len(addrs) == 1 {
+			return c.requestOnce(ctx, addrs[0], method, path, query, body)
+		}
+		again, err := c.requestLeader(ctx, addrs, method, path, query, body)
+		if again {
+			return electionError{err}
+		}
+		return err
+	})
 }
 
 // retryWhileStarting calls f again while it fails because the broker is
@@ -90,11 +103,8 @@ func (e refusal) Is(target error) bool {
 // requestOnce sends one request and decodes the answer into body. Its errors
 // distinguish a refusal of the broker, wrong usage, and a server that is no
 // broker.
-func (c *call) requestOnce(ctx context.Context, method, path string, query url.Values, body any) error {
-	if err := checkAddr("--admin", c.admin); err != nil {
-		return err
-	}
-	address := "http://" + c.admin + path
+func (c *call) requestOnce(ctx context.Context, addr, method, path string, query url.Values, body any) error {
+	address := "http://" + addr + path
 	if len(query) > 0 {
 		address += "?" + query.Encode()
 	}
@@ -118,25 +128,25 @@ func (c *call) requestOnce(ctx context.Context, method, path string, query url.V
 			err = ue.Err
 		}
 		if strings.Contains(err.Error(), "malformed HTTP") {
-			return noBrokerError{fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?); use --admin to set another address", c.admin)}
+			return noBrokerError{fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?); use --admin to set another address", addr)}
 		}
-		return noBrokerError{fmt.Errorf("no broker answers on the admin port %s: %w: is mortarmqd running? Use --admin to set another address", c.admin, err)}
+		return noBrokerError{fmt.Errorf("no broker answers on the admin port %s: %w: is mortarmqd running? Use --admin to set another address", addr, err)}
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
 	if err != nil {
-		return noBrokerError{fmt.Errorf("the connection to the admin port %s was lost: %w", c.admin, err)}
+		return noBrokerError{fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err)}
 	}
 	if resp.StatusCode == http.StatusOK {
 		if err := json.Unmarshal(data, body); err != nil {
-			return noBrokerError{fmt.Errorf("the server at %s is not a broker's admin port, or its version differs from this program's (%w); use --admin to set another address", c.admin, err)}
+			return noBrokerError{fmt.Errorf("the server at %s is not a broker's admin port, or its version differs from this program's (%w); use --admin to set another address", addr, err)}
 		}
 		return nil
 	}
 	var e admin.Error
 	switch {
 	case json.Unmarshal(data, &e) != nil || e.Name == "":
-		return noBrokerError{fmt.Errorf("the server at %s is not a broker's admin port (%s); use --admin to set another address", c.admin, resp.Status)}
+		return noBrokerError{fmt.Errorf("the server at %s is not a broker's admin port (%s); use --admin to set another address", addr, resp.Status)}
 	case resp.StatusCode == http.StatusUnauthorized && token == "":
 		return errNoToken
 	case resp.StatusCode == http.StatusBadRequest:

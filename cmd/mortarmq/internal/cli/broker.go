@@ -14,6 +14,9 @@ func brokerStatus(ctx context.Context, c *call) error {
 	}
 	t := c.table()
 	t.row(b.NodeID, b.UptimeS, b.Connections, b.Version)
+	if *c.values.(*bool) {
+		t = c.peerTable(b.Peers)
+	}
 	if err := t.print(); err != nil {
 		return err
 	}

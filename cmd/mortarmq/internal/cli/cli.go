@@ -52,6 +52,8 @@ type call struct {
 	tokenFile string
 	json      bool
 	values    any // the values of the command's own flags
+
+	leaderAdmin string // the leader's among several admin addresses, once it is found
 }
 
 // Run runs the command and returns its exit code. Any error after an interrupt,

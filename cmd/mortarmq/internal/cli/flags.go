@@ -22,7 +22,7 @@ func (c *call) commonFlags(f *pflag.FlagSet) {
 		return cmp.Or(now, fallback)
 	}
 	f.StringVar(&c.addrs, "addr", value(c.addrs, "MORTARMQ_ADDR", "127.0.0.1:7188"), "client address of the broker; separate several addresses with commas")
-	f.StringVar(&c.admin, "admin", value(c.admin, "MORTARMQ_ADMIN", "127.0.0.1:7190"), "admin address of the broker")
+	f.StringVar(&c.admin, "admin", value(c.admin, "MORTARMQ_ADMIN", "127.0.0.1:7190"), "admin address of the broker; of several, separated by commas, the leader's is used")
 	f.StringVar(&c.tokenFile, "token-file", value(c.tokenFile, "MORTARMQ_TOKEN_FILE", ""), "file that holds the client token")
 	f.BoolVar(&c.json, "json", c.json, "print JSON")
 }
@@ -44,19 +44,22 @@ func (c *call) token(ctx context.Context) (string, error) {
 }
 
 // addrList returns the addresses of --addr.
-func (c *call) addrList() ([]string, error) {
+func (c *call) addrList() ([]string, error) { return splitAddrs("--addr", c.addrs) }
+
+// splitAddrs returns the addresses in the value of a flag.
+func splitAddrs(flag, value string) ([]string, error) {
 	var list []string
-	for _, a := range strings.Split(c.addrs, ",") {
+	for _, a := range strings.Split(value, ",") {
 		if a = strings.TrimSpace(a); a == "" {
 			continue
 		}
-		if err := checkAddr("--addr", a); err != nil {
+		if err := checkAddr(flag, a); err != nil {
 			return nil, err
 		}
 		list = append(list, a)
 	}
 	if len(list) == 0 {
-		return nil, usagef("--addr is empty")
+		return nil, usagef("%s is empty", flag)
 	}
 	return list, nil
 }

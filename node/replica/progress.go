@@ -1,0 +1,36 @@
+package replica
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Progress is how far a node is. A node knows its own, and a leader that of
+// its followers too.
+type Progress struct {
+	Flushed op.Number // the last entry that it is known to have synced
+	Learner bool
+	Lied    bool // it came back with less than Flushed
+}
+
+// Progress returns how far the node at a place is.
+func (r *Replica) Progress(place int) Progress {
+	if place == r.config.Self {
+		return Progress{Flushed: r.flushed, Learner: r.learner}
+	}
+	p := &r.peers[place]
+	return Progress{Flushed: max(p.flushed, p.applied.Number), Learner: p.learner, Lied: p.lied}
+}
+
+// Lease returns how long a leader counts as alive after it was heard.
+func (r *Replica) Lease() clock.Duration { return r.config.Lease }
+
+// TransferTo is Transfer to the follower at a place.
+func (r *Replica) TransferTo(place int) bool {
+	p := &r.peers[place]
+	if !r.Leads() || len(r.queue) > 0 || !p.connected || p.learner || p.lied || p.flushed < r.last.Number {
+		return false
+	}
+	r.send(place, Message{Kind: KindCampaign})
+	return true
+}
