@@ -114,7 +114,9 @@ func (r *Replica) leaderDeadline() clock.Instant {
 	if r.config.Nodes == 1 {
 		return clock.Never
 	}
-	at := r.fedAt.Add(r.config.Lease)
+	// On a fixed grid, or each turn would put the look off.
+	lease := clock.Instant(r.config.Lease)
+	at := (r.fedAt/lease + 1) * lease
 	for i := range r.config.Nodes {
 		if p := &r.peers[i]; i != r.config.Self && p.connected && !r.silent(r.fedAt, p) {
 			at = min(at, p.sentAt.Add(r.config.Lease/6))
