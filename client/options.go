@@ -17,8 +17,10 @@ const DefaultAddr = "127.0.0.1:7188"
 // Options configure a Client. The zero value works: a zero field stands for its
 // default.
 type Options struct {
-	// Addrs are the client addresses of the brokers as HOST:PORT. One is
-	// enough. Others are tried when it is down. Default DefaultAddr.
+	// Addrs are the client addresses of the brokers as HOST:PORT. Name all
+	// three of a cluster: one is enough to find the leader, but only while that
+	// node runs. When an answer is a second overdue, the others are asked
+	// whether there is a new leader. Default DefaultAddr.
 	Addrs []string
 	// Token authenticates the client. It has at most 65 535 bytes. Default
 	// empty, for a broker without tokens.
@@ -91,7 +93,7 @@ func (o Options) withDefaults() Options {
 func (o Options) core() core.Options {
 	o = o.withDefaults()
 	return core.Options{
-		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed,
+		Addrs: o.Addrs, Token: []byte(o.Token), Seed: o.Seed, LookoutAfter: clock.Second,
 		ConnectTimeout: clock.Duration(o.ConnectTimeout), ResponseTimeout: clock.Duration(o.ResponseTimeout),
 		Keepalive: clock.Duration(o.Keepalive), BackoffBase: clock.Duration(o.BackoffBase),
 		BackoffMax: clock.Duration(o.BackoffMax), MaxInFlight: o.MaxInFlight,

@@ -128,6 +128,7 @@ func (c *Core) onErr(m *wire.Err) error {
 	default:
 		c.subscriber.onErr(&r, err, info)
 	}
+	c.lookout.onRefusal(m.Code)
 	if info.Retry == wire.RetryLeader {
 		c.conn.seekLeader(m)
 	}

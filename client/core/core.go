@@ -13,6 +13,7 @@ import (
 type Core struct {
 	env
 	conn       connection // to the node that leads
+	lookout    lookout    // asks other nodes who leads
 	directory  directory  // topic names and ids
 	publisher  publisher  // producers and their messages
 	subscriber subscriber // consumers and their deliveries
@@ -28,6 +29,7 @@ func New(opt Options) *Core {
 	}
 	c := &Core{env: env{options: opt.withDefaults(), rng: rng(opt.Seed)}}
 	c.conn = connection{env: &c.env, core: c, nextID: c.options.FirstConn}
+	c.lookout = lookout{env: &c.env, conn: &c.conn}
 	c.directory = directory{env: &c.env, conn: &c.conn, publisher: &c.publisher, subscriber: &c.subscriber}
 	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
@@ -50,6 +52,7 @@ func (c *Core) Turn(now clock.Instant, in []Input, out *Effects) {
 	}
 	if !c.closed {
 		c.conn.timers()
+		c.lookout.timers()
 		c.publisher.timers()
 		c.subscriber.timers()
 	}
@@ -67,6 +70,7 @@ func (c *Core) execute(in *Input) {
 	switch in.Kind {
 	case InputNet:
 		c.conn.onNet(&in.Net)
+		c.lookout.onNet(&in.Net)
 	case InputDeclare, InputDelete:
 		c.directory.declare(in)
 	case InputCancelDeclare:
@@ -129,7 +133,7 @@ func (c *Core) deadline() clock.Instant {
 	if c.closed {
 		return clock.Never
 	}
-	d := min(c.conn.deadline(), c.publisher.deadline())
+	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline())
 	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
 	}
@@ -156,6 +160,7 @@ func (c *Core) fail(err Err) {
 
 // endAll reports an outcome for everything that is not finished.
 func (c *Core) endAll(err Err) {
+	c.lookout.end()
 	c.directory.end(err)
 	c.publisher.end(err)
 	c.subscriber.end(err)

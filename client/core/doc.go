@@ -13,6 +13,7 @@
 // each turn.
 //
 //	connection         the connection to the node that leads: dialing, writing, matching answers
+//	lookout            asks other nodes who leads while that one is silent
 //	directory          topic names and their ids; DECLARE requests
 //	publisher          producers
 //	producerPartition  the queue of a producer for one partition: sequences, repeats

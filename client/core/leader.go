@@ -50,6 +50,11 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker does not know who leads"})
 		return false
 	}
+	if res.HasInfo && cn.core.directory.identity.deposed(cn.now, res) {
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker leads an epoch that has ended"})
+		return false
+	}
 	cn.phase, cn.redirects = phaseOpen, 0
 	return true
 }

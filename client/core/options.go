@@ -31,6 +31,9 @@ type Options struct {
 	// s. If the oldest unanswered request is a PUB, it gets 1 s more for each
 	// 64 KiB, up to 45 s in all.
 	ResponseTimeout clock.Duration
+	// LookoutAfter is how long an answer may be overdue before the other Addrs
+	// are asked who leads, on a second connection. Default 0: never.
+	LookoutAfter clock.Duration
 	// Keepalive is how long nothing is sent before a PING is. It must be below
 	// 45 s, after which the broker closes the connection. Default 30 s.
 	Keepalive clock.Duration
@@ -82,7 +85,7 @@ func (o *Options) Validate() error {
 		return errors.New("the option MaxInFlight must be from 1 to 960")
 	case o.MaxInFlightBytes < 0 || o.MaxInFlightBytes > wire.MaxUnansweredBytes:
 		return errors.New("the option MaxInFlightBytes must be from 1 to 32 MiB")
-	case o.ConnectTimeout < 0 || o.ResponseTimeout < 0 || o.Keepalive < 0 || o.BackoffBase < 0 || o.BackoffMax < 0:
+	case o.ConnectTimeout < 0 || o.ResponseTimeout < 0 || o.LookoutAfter < 0 || o.Keepalive < 0 || o.BackoffBase < 0 || o.BackoffMax < 0:
 		return errors.New("a duration is negative")
 	case o.Keepalive >= clock.Duration(wire.KeepaliveTimeoutMillis)*clock.Millisecond:
 		return errors.New("the option Keepalive must be below the 45 s after which the broker closes")

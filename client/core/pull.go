@@ -136,7 +136,7 @@ func (pl *puller) send() {
 	sub.conn.buf = m.Append(sub.conn.buf)
 	pl.inFlight++
 	pl.requested += int64(m.MaxMsgs)
-	s.request(request{op: wire.OpPull, count: m.MaxMsgs})
+	s.request(request{op: wire.OpPull, count: m.MaxMsgs, waitMillis: m.WaitMs})
 }
 
 // takeAnswered takes a PULL out of flight. It returns how many messages have

@@ -22,6 +22,7 @@ type request struct {
 	epochs     uint64 // consumer.epochsSeen when it was sent
 	leave      bool   // HEARTBEAT: it leaves the group
 	count      uint16 // PULL: how many messages it may bring; CREDIT: how many it returns
+	waitMillis uint16 // PULL: how long it may wait
 	bytes      uint32 // CREDIT: how many it returns; PUB: the length of its frame
 	limitBytes int64  // CREDIT SET: the new limit; 0 for an ADD
 }

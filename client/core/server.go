@@ -39,6 +39,26 @@ type brokerIdentity struct {
 	cluster [16]byte
 	epoch   uint64 // the highest leader_epoch of the cluster
 	changes uint32 // counts how often all ids have become void
+
+	leader     uint16        // of epoch
+	doubtUntil clock.Instant // see deposed; 0: no lower epoch was seen since
+}
+
+// deposedMax is longer than a node leads without a majority.
+const deposedMax = 20 * clock.Second
+
+// deposed reports whether a node that says it leads was replaced and does not
+// know it yet: another node has led a later epoch. If no better one is found
+// for deposedMax, the cluster was restored from a backup.
+func (b *brokerIdentity) deposed(now clock.Instant, res *wire.ConnectResult) bool {
+	if b.known && b.cluster == res.Info.ClusterID && res.Hint.LeaderEpoch < b.epoch && res.Hint.NodeID != b.leader {
+		setDefault(&b.doubtUntil, now.Add(deposedMax))
+		if now < b.doubtUntil {
+			return true
+		}
+	}
+	b.leader, b.doubtUntil = res.Hint.NodeID, 0
+	return false
 }
 
 // update records the identity of the broker on a new connection. It reports

@@ -1,0 +1,83 @@
+package core
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// newClusterWorld returns a world with a producer at node 1 of three.
+func newClusterWorld(t *testing.T) *world {
+	w := newWorld(t, Options{Addrs: []string{"a:1", "b:1", "c:1"}, LookoutAfter: clock.Second})
+	w.nodes["a:1"], w.nodes["b:1"], w.nodes["c:1"] = 1, 2, 3
+	w.broker.LeaderAddr = "a:1"
+	w.producer(1, "orders", nil)
+	return w
+}
+
+func (w *world) runFor(d clock.Duration) {
+	end := w.now.Add(d)
+	w.until("the end", func() bool { return w.now >= end })
+}
+
+// Goal: a client stays with a leader that is silent, or has no majority, until
+// another node names a new one. Then it moves at once.
+func TestLookout(t *testing.T) {
+	for _, silent := range []bool{true, false} {
+		w := newClusterWorld(t)
+		first := w.current()
+		first.dead = silent
+		w.broker.Refuse = func(op wire.Op) (wire.Code, string) {
+			if op == wire.OpPub && w.core.conn.addr == "a:1" {
+				return wire.CodeInSyncReplicasNotEnough, ""
+			}
+			return wire.CodeOK, ""
+		}
+		w.publish(1, 1, 0, "", "a")
+		w.runFor(10 * clock.Second)
+		if n := w.core.lookout.asked; w.sawEvent(EventDisconnected) || n < 10 || n > 21 {
+			t.Fatalf("silent %v: %d questions, events %v", silent, n, w.events)
+		}
+		first.dead = true
+		w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Epoch = 3, "c:1", 2
+		begin := w.now
+		w.until("the new leader", func() bool { return w.core.conn.addr == "c:1" })
+		if took, o := w.now.Sub(begin), w.outcome(1); o.Err.Failed() || took > clock.Second {
+			t.Errorf("silent %v: %+v after %v", silent, o, took)
+		}
+		w.checkViolations()
+	}
+}
+
+// Goal: a PULL that waits is no silence.
+func TestLookoutIdle(t *testing.T) {
+	w := newClusterWorld(t)
+	w.turn(Input{Kind: InputConsumer, Handle: 2, Topic: "orders", Group: "g"})
+	w.runFor(60 * clock.Second)
+	if n := w.core.lookout.asked; n != 0 || w.broker.Requests[wire.OpPull] == 0 {
+		t.Errorf("%d questions", n)
+	}
+}
+
+// Goal: a leader that does not know yet that it was replaced is not taken for a
+// restored backup. If the epoch stays lower, the cluster was restored.
+func TestDeposedLeader(t *testing.T) {
+	w := newClusterWorld(t)
+	lead := func(id uint16, addr string, epoch uint64, span clock.Duration, voided uint32) {
+		t.Helper()
+		w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Epoch = id, addr, epoch
+		if l := w.current(); l != nil {
+			w.cut(l, 0)
+		}
+		w.runFor(span * clock.Second)
+		if n := w.core.directory.identity.changes; n != voided {
+			t.Fatalf("epoch %d: the ids became void %d times", epoch, n)
+		}
+	}
+	for range 2 {
+		lead(2, "b:1", 2, 10, 0)
+		lead(1, "a:1", 1, 15, 0)
+	}
+	lead(1, "a:1", 1, 15, 1)
+}
