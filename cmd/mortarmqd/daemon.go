@@ -90,7 +90,11 @@ func (m Main) serve(c *config.Config) error {
 	}()
 	a := admin.Serve(port, c.ListenAdmin, d, admin.Options{TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections})
 	defer a.Close()
-	log.Info("listening", "client", d.ClientAddr(), "admin", a.Addr(), "data_dir", c.DataDir)
+	where := []any{"client", d.ClientAddr(), "admin", a.Addr(), "data_dir", c.DataDir}
+	if c.ListenPeer != "" {
+		where = append(where, "peer", d.PeerAddr())
+	}
+	log.Info("listening", where...)
 	if m.Ready != nil {
 		m.Ready(d.ClientAddr(), a.Addr())
 	}

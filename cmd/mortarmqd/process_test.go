@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -61,7 +62,27 @@ type process struct {
 	client   string
 	admin    string
 	startLog string // what it logged before it listened
+	peer     string
+	laterLog lockedText
 	ended    chan error
+}
+
+// lockedText is a text that is read while it is written.
+type lockedText struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *lockedText) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+func (l *lockedText) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
 // start runs a broker and waits until its ports are open.
@@ -92,15 +113,15 @@ func startAs(t *testing.T, cmd *exec.Cmd) *process {
 		if err != nil {
 			t.Fatalf("the broker ended before it listened: %q %v", line, p.cmd.Wait())
 		}
-		var l struct{ Msg, Client, Admin string }
+		var l struct{ Msg, Client, Admin, Peer string }
 		if json.Unmarshal([]byte(line), &l) == nil && l.Msg == "listening" {
-			p.client, p.admin = l.Client, l.Admin
+			p.client, p.admin, p.peer = l.Client, l.Admin, l.Peer
 			break
 		}
 		p.startLog += line
 	}
 	go func() {
-		io.Copy(io.Discard, lines)
+		io.Copy(&p.laterLog, lines)
 		p.ended <- p.cmd.Wait()
 	}()
 	return p

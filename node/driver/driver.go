@@ -115,6 +115,9 @@ func Open(o Options) (*Driver, error) {
 // ClientAddr returns the address that clients connect to.
 func (d *Driver) ClientAddr() string { return d.listener.Addr() }
 
+// PeerAddr returns the address that the other nodes of a cluster connect to.
+func (d *Driver) PeerAddr() string { return d.peers.Addr() }
+
 // Stop asks the node to drain and exit. A second call ends Run at once.
 func (d *Driver) Stop() {
 	d.stop.Add(1)
