@@ -5,7 +5,7 @@
 #   cluster.sh stop [N]    stops it in order: a leader hands over first
 #   cluster.sh kill [N]    ends it as a crash does
 #   cluster.sh pause N     stops its process without a word; resume N continues it
-#   cluster.sh status      asks each node
+#   cluster.sh status      shows each node as the leader sees it
 #   cluster.sh clean       removes all data
 #
 # MORTARMQD and MORTARMQ are the programs, `mortarmqd` and `mortarmq` by
@@ -39,13 +39,13 @@ stop) for n in "$@"; do stop "$n"; done ;;
 kill) for n in "$@"; do signal KILL "$n"; done ;;
 pause) signal STOP "$1" ;;
 resume) signal CONT "$1" ;;
-status) for n in "$@"; do "${MORTARMQ:-mortarmq}" --admin "127.0.0.1:719$n" broker status || true; done ;;
+status) "${MORTARMQ:-mortarmq}" --admin 127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193 broker status --peers ;;
 clean)
   for n in 1 2 3; do signal KILL "$n"; done
   rm -rf node1 node2 node3 node?.log node?.pid secret
   ;;
 *)
-  sed -n '2,14s/^# \{0,1\}//p' "$0"
+  sed -n '2,14s/^# \{0,1\}//p' "$here/cluster.sh"
   exit 2
   ;;
 esac

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +112,11 @@ func bench(ctx context.Context, c *call) error {
 			if err != nil {
 				return err
 			}
-			rate, err := c.benchLoad(ctx, o, l, &all[i])
+			var rate float64
+			err = c.atLeader(ctx, func() (err error) {
+				rate, err = c.benchLoad(ctx, o, l, &all[i])
+				return err
+			})
 			if err != nil {
 				return err
 			}
@@ -177,10 +182,6 @@ func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publis
 	if err != nil {
 		return 0, err
 	}
-	addrs, err := c.addrList()
-	if err != nil {
-		return 0, err
-	}
 	conns := make([]*benchConn, l.connections)
 	defer func() {
 		for _, bc := range conns {
@@ -190,7 +191,7 @@ func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publis
 		}
 	}()
 	for i := range conns {
-		if conns[i], err = dialBench(ctx, addrs[0], token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
+		if conns[i], err = dialBench(ctx, c.benchAddr, token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
 			return 0, err
 		}
 	}
@@ -203,14 +204,14 @@ func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publis
 		wg.Go(func() { errs[i] = bc.run(warm, end) })
 	}
 	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return 0, err
+	}
 	if f.latency == nil {
 		f.latency = hdrhistogram.New(1, 60_000_000, 3)
 	}
 	total := 0
-	for i, bc := range conns {
-		if errs[i] != nil {
-			return 0, errs[i]
-		}
+	for _, bc := range conns {
 		total += bc.done
 		f.sent += bc.producerSeq
 		f.latency.Merge(bc.latency)

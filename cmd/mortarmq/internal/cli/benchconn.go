@@ -145,7 +145,7 @@ func okResult(f wire.Frame, op wire.Op) ([]byte, error) {
 		if err := e.Decode(f.Payload); err != nil {
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s: %s", e.Code, e.Message)
+		return nil, codeError{e.Code, string(e.Message)}
 	}
 	var ok wire.OK
 	if f.Op != wire.OpOK {

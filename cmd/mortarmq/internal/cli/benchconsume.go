@@ -46,7 +46,10 @@ func benchConsume(ctx context.Context, c *call, o *benchOptions, cl *client.Clie
 		for i := range all {
 			f := &all[i]
 			fmt.Fprintf(c.Stderr, "run %d of %d: %s\n", run+1, o.runs, plural(f.members, "member"))
-			if err := c.consumeOnce(ctx, o, f, cl, fmt.Sprintf("%s-consume-%d-%d-%d", o.topic, time.Now().UnixNano(), f.members, run)); err != nil {
+			err := c.atLeader(ctx, func() error {
+				return c.consumeOnce(ctx, o, f, cl, fmt.Sprintf("%s-consume-%d-%d-%d", o.topic, time.Now().UnixNano(), f.members, run))
+			})
+			if err != nil {
 				return err
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,7 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
 		switch {
 		case ctx.Err() != nil: // the command is about to end and has printed its last message
+		case err != nil && !connected.Load() && strings.Contains(err.Error(), "the leader is at "): // a follower
 		case err != nil && lost.Swap(true):
 		case err != nil && connected.Load():
 			fmt.Fprintf(c.Stderr, "mortarmq: connection to %s lost (%s), trying again\n", addr, errorText(err))

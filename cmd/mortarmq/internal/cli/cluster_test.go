@@ -1,0 +1,92 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"context"
+	"log/slog"
+	stdnet "net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/node/driver"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// startCluster starts three nodes in this process, and returns them and a
+// broker that has the addresses of all. A node dials only higher ids, so the
+// last one starts first. The client addresses in peers lead nowhere: clients
+// find the leader by trying.
+func startCluster(t *testing.T) (all *broker, nodes [3]*broker) {
+	const nowhere = "127.0.0.1:1"
+	peers := []node.Peer{{ID: 1, Addr: nowhere, ClientAddr: nowhere}, {ID: 2, Addr: nowhere, ClientAddr: nowhere}, {ID: 3, Addr: nowhere, ClientAddr: nowhere}}
+	all = &broker{t: t, env: map[string]string{}}
+	for i := 2; i >= 0; i-- {
+		id := peers[i].ID
+		d, err := driver.Open(driver.Options{
+			DataDir: t.TempDir(), ListenClient: "127.0.0.1:0", ListenPeer: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
+			Node: node.Config{
+				Peers: append([]node.Peer(nil), peers...), Secret: []byte("secret"), Random: [32]byte{byte(id)}, Session: session.Config{NodeID: id},
+				Store: store.Options{NodeID: id, JournalFileBytes: 4 << 20, ReservePercent: -1, ReserveBytes: -1},
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		peers[i].Addr = d.PeerAddr()
+		port, err := stdnet.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := admin.Serve(port, "127.0.0.1:0", d, admin.Options{})
+		ended := make(chan error, 1)
+		go func() { ended <- d.Run(context.Background()) }()
+		nodes[i] = &broker{t: t, env: map[string]string{"MORTARMQ_ADMIN": a.Addr()}, stop: sync.OnceFunc(func() {
+			d.Stop()
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+			a.Close()
+			d.Close()
+		})}
+		t.Cleanup(nodes[i].stop)
+		all.env["MORTARMQ_ADDR"] += d.ClientAddr() + ","
+		all.env["MORTARMQ_ADMIN"] += a.Addr() + ","
+	}
+	return all, nodes
+}
+
+// Goal: commands that know all three nodes find the leader, also when the first
+// of their addresses is a follower's or is dead. A follower names the leader.
+func TestClusterCommands(t *testing.T) {
+	all, nodes := startCluster(t)
+	// A command is repeated, because a busy machine may cause an election.
+	expect := func(b *broker, line, want string, wantCode int) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			out, code := b.run(line)
+			if code == wantCode && strings.Contains(out, want) {
+				return
+			}
+			if time.Now().After(end) {
+				t.Fatalf("%s: exit %d: %s", line, code, out)
+			}
+		}
+	}
+	expect(all, "leader get", "healthy", exitOK)
+	expect(all, "topics create orders", "\t1\n", exitOK)
+	expect(all, "leader transfer --to x", "id of a node", exitUsage)
+	expect(all, "leader transfer --to 1", "1\t", exitOK)
+	expect(nodes[2], "dlq purge orders", "STALE_LEADER_EPOCH: this node does not lead: ask the admin port of node", exitRefused)
+	expect(all, "dlq purge orders", "0", exitOK)
+	expect(all, "leader transfer --to 3", "3\t", exitOK)
+	nodes[2].stop()
+	expect(all, "topics list", "orders", exitOK)
+	expect(all, "broker status --peers", "3\tunknown\tfalse\t", exitOK)
+	expect(all, "bench --loads 1x1 --runs 1 --seconds 0.05", "1\t1\t", exitOK)
+}
