@@ -22,7 +22,7 @@ const PieceMax = format.BlockBytesMax
 // applied that the last one does not have, however much is flushed.
 func (s *Store) CheckpointDue(applied op.Number) bool {
 	k := &s.checkpointer
-	if s.state != stateRunning || k.stage != checkpointIdle || applied <= s.superblock.durable.CheckpointOp {
+	if s.state != stateRunning || k.stage != checkpointIdle || applied <= s.superblock.durable.CheckpointOp || s.segments.AwaitsDrop() {
 		return false
 	}
 	due := min(s.options.CheckpointBytes, s.freeSpace.journalCap()/4)

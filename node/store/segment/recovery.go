@@ -57,6 +57,9 @@ func (s *Set) Recover(positions []Position) {
 		p.last, p.written = pos.Last, pos.Last
 		if pos.Gone() {
 			p.addUnreadable(1, pos.Last)
+			if n := len(s.gone); n == 0 || s.gone[n-1] != pos.Topic {
+				s.gone = append(s.gone, pos.Topic)
+			}
 			continue
 		}
 		p.base, p.offset, p.createdTo, p.dirCreated, p.parent.hasFiles = pos.Base, pos.Offset, pos.Base, true, true
@@ -163,6 +166,9 @@ func (r *recovery) canWait() bool {
 
 // recovering reports whether EventRecovered is still to come.
 func (s *Set) recovering() bool { return s.recovery != nil && !s.recovery.recovered }
+
+// Checked reports whether recovery has nothing left to cut or remove.
+func (s *Set) Checked() bool { return s.recovery == nil }
 
 // checkFirst has p checked now, if that was not begun. w waits for it.
 func (s *Set) checkFirst(p *partition, w worker) {

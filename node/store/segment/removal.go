@@ -72,6 +72,15 @@ func (s *Set) workerLeft(p *partition) {
 	}
 }
 
+// AwaitsDrop reports whether a topic is not dropped yet whose records were gone
+// in the checkpoint. No checkpoint could say where its partitions end.
+func (s *Set) AwaitsDrop() bool {
+	for len(s.gone) > 0 && s.topics[s.gone[0]] == nil {
+		s.gone = s.gone[1:]
+	}
+	return len(s.gone) > 0
+}
+
 // Dropped returns how many topics were dropped and wait for Unlink.
 func (s *Set) Dropped() int { return s.removals.topics.len() }
 

@@ -58,7 +58,8 @@ type Set struct {
 	reads      readQueue
 	rebuilds   []*rebuild
 
-	recovery *recovery // nil when there is none in progress
+	recovery *recovery    // nil when there is none in progress
+	gone     []op.TopicID // see AwaitsDrop
 	removals removals
 	shared   sharedSegments
 	scrub    scrubber
