@@ -26,7 +26,7 @@ sim: ## 100 seeds of the simulator
 	go run ./cmd/sim --seeds 1..100
 
 planted: ## each planted bug once
-	go test -tags faults ./sim ./node/replica -run Planted -short
+	go test -tags faults ./sim ./node ./node/replica -run Planted -short
 
 scenarios: ## the regressions
 	go test ./scenarios

@@ -28,8 +28,7 @@ type room struct {
 	may  []string // packages, or prefixes that end in "/..."; subpackages of the room are always allowed
 }
 
-// rooms lists the rooms. A package belongs to the room with the longest
-// matching path.
+// A package belongs to the room with the longest matching path.
 var rooms = []room{
 	{path: "wire", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},
@@ -54,6 +53,7 @@ var rooms = []room{
 	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
 	{path: "node/session", det: true, may: []string{"node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault"}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net"}},
+	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/inspect", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
 	{path: "node/config", may: []string{"wire", "node/...", "github.com/spf13/pflag"}},

@@ -2,10 +2,12 @@ package node
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/peer"
@@ -60,6 +62,15 @@ func newCluster(c *Config) cluster {
 	return cl
 }
 
+func (n *Node) newReplica() *replica.Replica {
+	c := &n.config
+	return replica.New(replica.Config{
+		Self: max(0, n.cluster.place(c.Store.NodeID)), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
+		Patience:   patienceStep * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
+		EpochStart: op.Op{Kind: op.KindEpochStart, Settings: c.Settings}, Coverage: c.Coverage,
+	}, journal{n})
+}
+
 // checkPeers names what is wrong with the table of peers.
 func (c *Config) checkPeers() error {
 	if len(c.Peers) == 0 {
@@ -95,9 +106,9 @@ func (n *Node) tickPeers() {
 		n.cluster.plane.Tick(n.now.Mono)
 		n.drainPeers()
 		n.askFormed()
-		n.keepJournal()
 		n.advanceHandover()
 		n.watchLag()
+		n.catchUp.tick()
 	}
 	n.updateQuorum()
 }
@@ -132,6 +143,7 @@ func (n *Node) drainPeers() {
 }
 
 func (n *Node) onPeer(place int, ev *peer.Event) {
+	n.catchUp.fetcher.OnPeer(place, ev.Kind == peer.EventUp)
 	if n.cluster.forming.active {
 		n.formWith(place, ev.Kind == peer.EventUp, ev.Cluster)
 	}
@@ -152,6 +164,12 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		n.watchMessage(&c.in)
 		n.followRole()
 		n.applyCommitted()
+		if err == nil && n.replica.Behind(&c.in) {
+			n.catchUp.fetch(place)
+		}
+	}
+	if catchup.IsMessage(data) { // and so none of a replica
+		err = n.catchUp.receive(place, data)
 	}
 	switch {
 	case err == nil:

@@ -1,9 +1,7 @@
 package node
 
 import (
-	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
@@ -109,6 +107,7 @@ type Node struct {
 	out *Effects
 
 	cluster cluster
+	catchUp *catchUp // nil: a single node
 	refs    refQueue
 	epoch   op.Epoch // in which this node serves and refs were proposed, or 0
 
@@ -185,11 +184,7 @@ func New(c Config) (*Node, error) {
 	n.view, n.work = n.machine.View(), n.machine.Work()
 	n.work.Max = c.TurnEntries
 	n.cluster = newCluster(&n.config)
-	n.replica = replica.New(replica.Config{
-		Self: max(0, n.cluster.place(c.Store.NodeID)), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
-		Patience:   patienceStep * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
-		EpochStart: op.Op{Kind: op.KindEpochStart, Settings: c.Settings}, Coverage: c.Coverage,
-	}, journal{n})
+	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	return n, nil
@@ -213,7 +208,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.phase == phaseNew {
 		n.phase = phaseRecovering
 		n.startedAt = now
-		n.store.Start(now.Mono)
+		n.startStore()
 	}
 	if n.store.NextDeadline() <= now.Mono {
 		n.store.Tick(now.Mono)
@@ -244,7 +239,9 @@ func (n *Node) onInput(in *Input) {
 		n.sessions.OnEvent(n.now, &in.Net)
 	case InputDisk:
 		n.work.Step(work.Inputs, stepDisk)
-		n.store.Complete(n.now.Mono, &in.Disk)
+		if n.catchUp == nil || !n.catchUp.complete(&in.Disk) {
+			n.store.Complete(n.now.Mono, &in.Disk)
+		}
 		n.drainStore()
 	case InputQuery:
 		n.addQuery(in.Query)
@@ -326,6 +323,7 @@ func (n *Node) endTurn() {
 		out.Deadline = min(out.Deadline, n.drainUntil)
 	}
 	if n.cluster.plane != nil {
+		n.catchUp.endTurn(out)
 		out.Net = n.cluster.plane.EndTurn(n.now.Mono, out.Net)
 	}
 	if fault.On("effects_next_turn") {

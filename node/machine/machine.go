@@ -40,6 +40,14 @@ type Machine struct {
 // New returns the state before the first op.
 func New() *Machine {
 	m := &Machine{}
+	m.Reset()
+	return m
+}
+
+// Reset returns to the state before the first op. Views and the meter stay
+// valid.
+func (m *Machine) Reset() {
+	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*redrivenRanges)
 	m.groups.byID = make([]*group, 1)
@@ -47,7 +55,6 @@ func New() *Machine {
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.settings = withDefaults(op.Settings{})
-	return m
 }
 
 // Work returns the meter of the node's turns.

@@ -17,3 +17,30 @@ func (r *Replica) noteApplied(p *peer, n op.Number) {
 	}
 	r.everywhere = n
 }
+
+// Behind reports whether m, which Receive has taken, says that the leader's
+// journal no longer has the next entry of this log. Then this node needs a
+// checkpoint.
+func (r *Replica) Behind(m *Message) bool {
+	return m.Kind == KindAppend && m.Yes && m.From == r.leader && m.Epoch == r.promised &&
+		(m.Commit.Hash == r.last.Hash || m.Commit.Hash == r.applied.Hash)
+}
+
+// Covers takes an entry that was committed in the promised epoch or before. It
+// reports whether this log has it. Then the log is committed up to there, and
+// must not be replaced: a leader may count on the entries after it. If not, no
+// entry of this log above p can ever be committed.
+func (r *Replica) Covers(p Position) bool {
+	if p.Number <= r.commit || r.Leads() {
+		return true
+	}
+	if p.Number > r.last.Number || r.hashAt(p.Number) != p.Hash {
+		return false
+	}
+	r.matched, r.told = max(r.matched, p.Number), max(r.told, p.Number)
+	r.commit = max(r.commit, min(r.told, r.flushed))
+	return true
+}
+
+// VoteSaved reports whether the disk has this node's promise and learner state.
+func (r *Replica) VoteSaved() bool { return r.saved() }

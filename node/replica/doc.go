@@ -68,8 +68,9 @@
 //	leader.go    the followers' progress, and commit
 //	follower.go  what the leader sends
 //	progress.go  how far the nodes are, for operators and a handover
+//	behind.go    followers that lag by more than memory holds
 //	message.go   what replicas say to each other
 //
 // The checkpoint that a follower needs when the leader's journal no longer has
-// what it lacks is not sent from here: see Status.
+// what it lacks is not sent from here: see Behind.
 package replica

@@ -49,7 +49,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		return err
 	}
 	if !r.cutting && (gap || r.flushed == r.last.Number) || len(m.Entries) == 0 {
-		r.answer(gap) // otherwise the flush does
+		r.answer(gap || m.Yes) // otherwise the flush does
 	}
 	return nil
 }

@@ -148,6 +148,9 @@ func (r *Replica) feed(now clock.Instant) {
 			} else if p.joined || fault.On("replica_heartbeat_vouches") {
 				m.Prev = p.next
 			}
+			if p.known && p.behind {
+				m.Yes, m.Commit.Hash = true, p.next.Hash
+			}
 			r.sendAppend(now, i, m)
 		}
 	}

@@ -51,7 +51,8 @@ type Message struct {
 	Epoch op.Epoch
 
 	// Yes: PreVoted and Voted grant. Appended: the entries did not continue the
-	// sender's log, or it asks for entries anew.
+	// sender's log, or it asks for entries anew. Append: the journal no longer
+	// has the entry after the one whose hash is in Commit.
 	Yes bool
 	// Learner says that the sender's votes and flushes do not count.
 	Learner bool

@@ -23,6 +23,10 @@ type cleaner struct {
 	retiring    bool      // the journal retires files
 	retireAgain bool      // when that is done
 	unlinking   bool      // the segments of dropped topics are being removed
+
+	pins      []*Pin
+	postponed []string // files that only pins keep
+	unpinned  bool     // a pin has ended: there may be more to remove
 }
 
 // checkpointBegun records that the new checkpoint does not name the topics that
@@ -31,9 +35,7 @@ func (c *cleaner) checkpointBegun() { c.dropped = c.store.segments.Dropped() }
 
 func (c *cleaner) start() {
 	s, sb := c.store, &c.store.superblock.durable
-	remove := func(path string) {
-		c.requests.Submit(&s.queue, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path})
-	}
+	remove := c.remove
 	if c.lastCheckpoint > 0 {
 		heldOp := s.checkpointer.heldOp
 		if c.lastCheckpoint != heldOp {
@@ -49,10 +51,26 @@ func (c *cleaner) start() {
 	s.metadataLog.forget(sb.SnapshotRecords, remove)
 	s.snapshotter.forget(snapshotRef{sb.SnapshotRecords, sb.SnapshotEpoch}, remove)
 	c.requests.Submit(&s.queue, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: format.MetadataDir})
+	c.removeRest()
+}
+
+// remove removes a file, at once or when no pin keeps it.
+func (c *cleaner) remove(path string) {
+	if c.isPinned(path) {
+		c.postponed = append(c.postponed, path)
+		return
+	}
+	c.requests.Submit(&c.store.queue, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path})
+}
+
+// removeRest removes journal files and dropped topics.
+func (c *cleaner) removeRest() {
+	s := c.store
 	c.retireJournal()
-	if c.dropped > 0 {
+	if c.dropped > 0 && !c.segmentsPinned() {
 		c.unlinking = true
 		s.segments.Unlink(c.dropped)
+		c.dropped = 0
 	}
 	s.handleJournalEvents()
 	s.handleSegmentEvents()
@@ -77,6 +95,9 @@ func (c *cleaner) retireJournal() {
 	first := s.superblock.durable.JournalFirst
 	if c.keepFrom > 0 && !s.freeSpace.tight() {
 		first = min(first, max(s.journal.FileOf(c.keepFrom), s.journal.FirstWithin(first, s.freeSpace.journalCap())))
+	}
+	for _, p := range c.pins {
+		first = min(first, s.journal.FileOf(p.JournalFrom))
 	}
 	s.journal.Retire(first)
 }

@@ -17,6 +17,7 @@
 //	Truncate        cuts the journal's end off, durably
 //	ReadJournal     reads entries back
 //	KeepJournalFrom keeps entries for that, over checkpoints
+//	Pin             keeps a checkpoint while another node copies it
 //	BeginCheckpoint, CheckpointPiece, FinishCheckpoint
 //	                write the state as of one applied op; EventCheckpointDone
 //	                comes when both slots of the superblock name it, durably

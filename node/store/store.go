@@ -143,6 +143,7 @@ func (s *Store) Complete(now clock.Instant, c *disk.Completion) {
 		s.completeOwn(c)
 	}
 	if s.state == stateRunning {
+		s.cleaner.updatePins()
 		s.freeSpace.update()
 	}
 }

@@ -17,7 +17,7 @@ const (
 )
 
 const (
-	superblockPath = "superblock.mmsb"
+	superblockPath = format.SuperblockName
 	superblockTemp = "superblock.mmsb.tmp"
 )
 

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	superblockPath = "superblock.mmsb"
-	journalDir     = "journal"
+	superblockPath = format.SuperblockName
+	journalDir     = format.JournalDir
 )
 
 // checkSuperblock reads both slots. It reports whether one of them is whole.

@@ -43,6 +43,7 @@ func Verify(fs FS, o Options) *Report {
 		o.JournalFileBytes = format.JournalFileBytes
 	}
 	v := &verifier{fs: fs, options: o}
+	v.checkIncoming()
 	if v.checkSuperblock() {
 		v.checkJournal()
 		v.checkMetadata()

@@ -1,0 +1,38 @@
+// Package catchup copies a checkpoint, with all files that it names, from one
+// node to another whose next entry no journal has any more (cluster.md,
+// "Catch-up"). The messages are in peers.md, "Catch-up".
+//
+// # The life of a copy
+//
+//  1. A [Fetcher] asks another node. Its [Source] pins the durable checkpoint,
+//     and offers the superblock that names it.
+//  2. The Fetcher reads file after file into the directory incoming. Each file
+//     tells which ones come next, so nothing is listed. A segment that this
+//     node has whole is not fetched: an empty file stands for it. Meanwhile the
+//     node votes with the log that it has.
+//  3. When all is synced the node decides. If it takes the copy it abandons its
+//     store, and a [Switch] writes a superblock into incoming. From then on the
+//     copy counts.
+//  4. The Switch moves the files to their places, and the node recovers from
+//     them. Every start of a node of a cluster begins with this step, or with
+//     the removal of a copy that does not count.
+//
+// # Invariants
+//
+//  1. Before the copy counts, nothing outside of incoming is changed.
+//  2. Every byte of a copy that counts was checked against the checksums of its
+//     format, and synced under a synced name. That includes the segments that
+//     were not fetched. So a copy never spreads damage.
+//  3. Step 4 may be interrupted anywhere, and leads to the same end.
+//  4. The new superblock has this node's promise and learner state.
+//  5. At most window chunks are asked for and not written. A Fetcher also holds
+//     one record or block, one index, and a position for each partition.
+//  6. A pin ends when its follower stands still for stillMax.
+//  7. A failed sync ends the node.
+//
+// # What it does not do
+//
+// It does not decide whether a copy is needed, or may replace the log:
+// node/replica does. It does not fetch parts of a segment, does not compress,
+// and does not continue a copy after one of the two processes has ended.
+package catchup

@@ -1,0 +1,210 @@
+package catchup
+
+import (
+	"cmp"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// The pause after an attempt that failed doubles, between these two.
+const (
+	pauseMin = 250 * clock.Millisecond
+	pauseMax = 4 * clock.Second
+)
+
+// Follower is the node for which a Fetcher works.
+type Follower interface {
+	// Objection returns why the node cannot take a checkpoint, or "".
+	Objection(offer *format.Superblock) string
+	// GaveUp says why an attempt has ended.
+	GaveUp(from int, why string)
+}
+
+type fetchStage uint8
+
+const (
+	fetchIdle     fetchStage = iota
+	fetchRemoving            // what an attempt has left
+	fetchAsking
+	fetchCopying
+	fetchReady
+)
+
+// Fetcher makes a copy of another node's checkpoint. files.go has the order of
+// the files, stream.go gets one of them, and own.go keeps one that is here.
+type Fetcher struct {
+	*worker
+	follower Follower
+	chunk    int64 // bytes
+
+	stage    fetchStage
+	from     int
+	attempt  uint64
+	failures int // since the last copy
+	nextAt   clock.Instant
+
+	// Of the attempt:
+	begunAt, sentAt clock.Instant
+	giveUpAt        clock.Instant // unless something moves
+	awayAt          clock.Instant // likewise, unless the link is back
+	offer           format.Superblock
+	positions       positions
+	own             []disk.DirEntry // this node's files of the present partition
+	scan            scan
+	stream          stream
+	fetched, kept   int64 // bytes
+}
+
+// NewFetcher returns a Fetcher that is idle. seed is fresh for each process.
+// chunkBytes is how much it reads at once; 0 stands for the most.
+func (e *Env) NewFetcher(follower Follower, seed uint64, chunkBytes int) *Fetcher {
+	f := &Fetcher{follower: follower, attempt: seed, chunk: int64(min(cmp.Or(chunkBytes, chunkBytesMax), chunkBytesMax))}
+	f.worker = e.newWorker(disk.LaneBackground, f.diskFailed)
+	return f
+}
+
+// Active reports whether an attempt is under way.
+func (f *Fetcher) Active() bool { return f.stage >= fetchAsking }
+
+// Bytes returns how much of the last attempt came from the other node, and how
+// much this one had.
+func (f *Fetcher) Bytes() (fetched, kept int64) { return f.fetched, f.kept }
+
+// Begin begins an attempt, unless one is under way or has just failed. It asks
+// the first of sources, and after each failure the next one.
+func (f *Fetcher) Begin(sources []int) (from int, begun bool) {
+	now := f.Host.Now()
+	if f.stage != fetchIdle || now < f.nextAt {
+		return 0, false
+	}
+	f.attempt++
+	f.stage, f.from, f.fetched, f.kept = fetchAsking, sources[f.failures%len(sources)], 0, 0
+	f.begunAt, f.giveUpAt, f.awayAt = now, now.Add(stillMax), clock.Never
+	f.tell(Message{kind: kindAsk})
+	return f.from, true
+}
+
+func (f *Fetcher) tell(m Message) {
+	m.attempt, f.sentAt = f.attempt, f.Host.Now()
+	f.send(f.from, m)
+}
+
+// moved records progress, and sees that the source knows of it.
+func (f *Fetcher) moved() {
+	now := f.Host.Now()
+	if f.giveUpAt = now.Add(stillMax); now.Sub(f.sentAt) >= stillMax/6 {
+		f.tell(Message{kind: kindBusy})
+	}
+}
+
+// Receive takes a message of a Source.
+func (f *Fetcher) Receive(from int, m *Message) error {
+	switch {
+	case !f.Active() || f.stage == fetchReady || from != f.from || m.attempt != f.attempt:
+	case m.kind == kindRefuse:
+		f.GiveUp("that node says " + strconv.Quote(string(m.data)))
+	case m.kind == kindData:
+		return f.onData(m)
+	case f.stage != fetchAsking || m.file.kind != fileMetadata:
+		return ErrMessage
+	default:
+		f.onOffer(m)
+	}
+	return nil
+}
+
+func (f *Fetcher) onOffer(m *Message) {
+	var err error
+	f.offer, err = format.DecodeSuperblock(m.data, 0)
+	if err := fitting(err, m.file.first <= f.offer.SnapshotRecords); err != nil {
+		f.GiveUp("the offer: " + err.Error())
+	} else if why := f.follower.Objection(&f.offer); why != "" {
+		f.GiveUp(why)
+	} else {
+		f.stage = fetchCopying
+		f.copyAll(m.file)
+	}
+}
+
+// OnPeer is called when a node is connected, or no longer. What was on the way
+// is asked for again.
+func (f *Fetcher) OnPeer(place int, up bool) {
+	switch {
+	case !f.Active() || place != f.from:
+	case f.stage == fetchAsking:
+		f.GiveUp("the link broke")
+	case !up:
+		f.awayAt = f.Host.Now().Add(awayMax)
+	default:
+		f.Coverage.Reach("catchup.resumed")
+		f.awayAt = clock.Never
+		f.askAnew()
+	}
+}
+
+// Tick is called in each turn.
+func (f *Fetcher) Tick() {
+	if f.Host.Now() >= f.Deadline() {
+		f.GiveUp("the copy stood still")
+	}
+}
+
+// Deadline returns when Tick gives up, or Never.
+func (f *Fetcher) Deadline() clock.Instant {
+	if !f.Active() {
+		return clock.Never
+	}
+	return min(f.giveUpAt, f.awayAt)
+}
+
+func (f *Fetcher) diskFailed(err disk.Errno) {
+	switch {
+	case f.stage == fetchRemoving:
+		f.Host.Fail(f.path, err)
+	case f.stream.local:
+		f.download()
+	case f.last.Kind == disk.KindList: // of this node's own partition
+		f.then()
+	default:
+		f.GiveUp(f.path + ": " + err.String())
+	}
+}
+
+// GiveUp ends the attempt, and removes its files.
+func (f *Fetcher) GiveUp(why string) {
+	f.Coverage.Reach("catchup.gave_up")
+	now := f.Host.Now()
+	f.nextAt = now.Add(min(pauseMin<<min(f.failures, 8), pauseMax))
+	if f.last.Err == disk.ErrNoSpace {
+		// The next attempt may be in vain, too: the source gets a rest.
+		f.Coverage.Reach("catchup.disk_full")
+		f.nextAt = f.nextAt.Add(now.Sub(f.begunAt))
+	}
+	f.failures++
+	f.end(kindCancel, fetchRemoving)
+	f.do(func() { f.removeIncoming(func() { f.stage = fetchIdle }) }, closeFile())
+	f.follower.GaveUp(f.from, why)
+}
+
+func (f *Fetcher) end(k kind, next fetchStage) {
+	f.tell(Message{kind: k})
+	f.stage, f.positions, f.own, f.scan, f.stream = next, positions{}, nil, scan{}, stream{}
+}
+
+// Ready reports whether the copy is whole and synced.
+func (f *Fetcher) Ready() bool { return f.stage == fetchReady }
+
+// Finish ends an attempt that is Ready. It returns the source's superblock for
+// Switch.Commit, or nil if the node objects by now.
+func (f *Fetcher) Finish() *format.Superblock {
+	if why := f.follower.Objection(&f.offer); why != "" {
+		f.GiveUp(why)
+		return nil
+	}
+	f.failures = 0
+	f.end(kindDone, fetchIdle)
+	return &f.offer
+}

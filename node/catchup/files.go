@@ -1,0 +1,79 @@
+package catchup
+
+import (
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// dirs are the directories of a copy, in the order in which a switch moves
+// them. So a data directory that had an entry never looks empty.
+var dirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.TopicsDir, format.JournalDir}
+
+// copyAll copies the offered checkpoint. metadata is the first file of its
+// metadata log.
+func (f *Fetcher) copyAll(metadata file) {
+	f.positions = positions{at: map[file]int{}}
+	files := []file{{kind: fileLog}, {kind: fileCursor}}
+	if f.offer.SnapshotRecords > 0 {
+		files = append(files, file{kind: fileSnapshot})
+	}
+	if f.offer.MetadataRecords > f.offer.SnapshotRecords {
+		files = append(files, metadata)
+	}
+	var steps []disk.Request
+	for _, dir := range dirs {
+		steps = append(steps, mkdir(format.Incoming(dir)))
+	}
+	f.do(func() { f.copyFiles(files) }, steps...)
+}
+
+// copyFiles copies what is no segment.
+func (f *Fetcher) copyFiles(files []file) {
+	if len(files) == 0 {
+		f.copyPartitions()
+		return
+	}
+	f.scan = scan{file: files[0]}
+	f.fetch(func() {
+		if files[0].first = f.scan.next; f.scan.last {
+			files = files[1:]
+		}
+		f.copyFiles(files)
+	})
+}
+
+// copyPartitions copies the partitions that are left.
+func (f *Fetcher) copyPartitions() {
+	if len(f.positions.list) == 0 {
+		f.stage = fetchReady
+		return
+	}
+	end := f.positions.list[0]
+	f.positions.list = f.positions.list[1:]
+	if end.Gone() {
+		f.do(f.copyPartitions, closeFile()) // in another turn
+		return
+	}
+	dir := format.PartitionDir(end.Topic, end.Partition)
+	f.do(func() {
+		f.own = f.last.Entries
+		f.copySegments(end, 1)
+	}, mkdir(format.Incoming(dir)), list(dir))
+}
+
+// copySegments copies the segments of a partition from the sequence first on,
+// and makes their indexes.
+func (f *Fetcher) copySegments(end format.Position, first uint64) {
+	segment := file{fileSegment, end.Topic, end.Partition, first}
+	f.scan = scan{file: segment, sb: &f.offer, end: end, rest: f.scan.rest[:0]}
+	then := func() {
+		steps := []disk.Request{create(segment.segmentPath(format.IndexSuffix)), write(0, f.scan.index), syncFile(), closeFile()}
+		if !f.scan.last {
+			f.do(func() { f.copySegments(end, f.scan.next) }, steps...)
+			return
+		}
+		dir := format.Incoming(format.PartitionDir(end.Topic, end.Partition))
+		f.do(f.copyPartitions, append(steps, syncDir(dir), syncDir(disk.Parent(dir)))...)
+	}
+	f.fetch(then)
+}

@@ -1,0 +1,115 @@
+package catchup
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// kind is the kind of a Message. Those of node/replica are lower.
+type kind uint8
+
+const (
+	kindAsk    kind = 128 + iota // for a checkpoint
+	kindRead                     // size bytes of file from offset on
+	kindBusy                     // the Fetcher goes on with files of its own
+	kindDone                     // it has all files, and will need the journal
+	kindCancel                   // it needs nothing any more
+	kindOffer                    // data is a superblock; file is the first of the metadata log
+	kindData                     // data is from offset on; size is that of the file
+	kindRefuse                   // there is no pin; data says why
+)
+
+// Bounds of what is on the way.
+const (
+	chunkBytesMax = 256 << 10
+	window        = 4 // chunks
+	reasonMax     = 256
+)
+
+type fileKind uint8
+
+const (
+	fileLog fileKind = iota
+	fileCursor
+	fileSnapshot
+	fileMetadata
+	fileSegment
+)
+
+// file names a file of a checkpoint. A peer cannot name any other.
+type file struct {
+	kind      fileKind
+	topic     op.TopicID
+	partition op.PartitionID
+	first     uint64 // record of the metadata log, or sequence of the segment
+}
+
+func (f file) path(sb *format.Superblock) string {
+	switch f.kind {
+	case fileLog:
+		return format.LogCheckpointName(sb.CheckpointOp)
+	case fileCursor:
+		return format.CursorCheckpointName(sb.CheckpointOp)
+	case fileSnapshot:
+		return format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch)
+	case fileMetadata:
+		return format.MetadataName(f.first)
+	default:
+		return f.segmentPath(format.SegmentSuffix)
+	}
+}
+
+func (f file) segmentPath(suffix string) string {
+	return format.PartitionDir(f.topic, f.partition) + "/" + format.SegmentName(op.Sequence(f.first), suffix)
+}
+
+// Message is what a Fetcher and a Source say to each other.
+type Message struct {
+	kind         kind
+	file         file
+	attempt      uint64 // names the pin
+	stream       uint64 // names a run of reads; a new one ends the one before
+	offset, size int64
+	data         []byte
+}
+
+const headerSize = 48
+
+// ErrMessage is the error for a message that breaks the protocol.
+var ErrMessage = errors.New("catchup: malformed message")
+
+// IsMessage reports whether b, from another node, is for this package.
+func IsMessage(b []byte) bool { return len(b) > 0 && kind(b[0]) >= kindAsk }
+
+// ForSource reports whether a Fetcher sent m.
+func (m *Message) ForSource() bool { return m.kind < kindOffer }
+
+func (m *Message) header() []byte {
+	be := binary.BigEndian
+	b := append(make([]byte, 0, headerSize), byte(m.kind), byte(m.file.kind), 0, 0)
+	b = be.AppendUint16(be.AppendUint16(b, uint16(m.file.topic)), uint16(m.file.partition))
+	for _, n := range [...]uint64{m.file.first, m.attempt, m.stream, uint64(m.offset), uint64(m.size)} {
+		b = be.AppendUint64(b, n)
+	}
+	return b
+}
+
+// Decode reads a message. It borrows b.
+func Decode(b []byte) (Message, error) {
+	be := binary.BigEndian
+	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRefuse || fileKind(b[1]) > fileSegment || b[2]|b[3] != 0 {
+		return Message{}, ErrMessage
+	}
+	m := Message{
+		kind: kind(b[0]), file: file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:])},
+		attempt: be.Uint64(b[16:]), stream: be.Uint64(b[24:]), offset: int64(be.Uint64(b[32:])), size: int64(be.Uint64(b[40:])), data: b[headerSize:],
+	}
+	if m.offset < 0 || m.size < 0 || len(m.data) > chunkBytesMax || m.kind == kindRefuse && len(m.data) > reasonMax ||
+		m.ForSource() && (len(m.data) > 0 || m.size > chunkBytesMax) {
+		return Message{}, ErrMessage
+	}
+	return m, nil
+}

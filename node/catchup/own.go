@@ -1,0 +1,71 @@
+package catchup
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// A segment holds only committed records, and topic ids are not given again. So
+// this node's segment is the source's if it has the same name and size, is
+// whole, and ends with the same record.
+
+// ownSize returns the size of this node's segment that begins with a sequence,
+// 0 if there is none.
+func (f *Fetcher) ownSize(first uint64) int64 {
+	name := format.SegmentName(op.Sequence(first), format.SegmentSuffix)
+	if i, ok := slices.BinarySearchFunc(f.own, name, func(e disk.DirEntry, name string) int { return strings.Compare(e.Name, name) }); ok {
+		return f.own[i].Size
+	}
+	return 0
+}
+
+// mayHave reports whether this node may have the present file. Each node has
+// shared segments of its own.
+func (f *Fetcher) mayHave() bool {
+	s := &f.scan
+	if s.file.kind != fileSegment || s.file.topic == format.SharedTopic {
+		return false
+	}
+	size := f.ownSize(s.file.first)
+	return size > 0 && (!s.isActive() || size == s.end.Offset)
+}
+
+// checkOwn checks this node's segment from an offset on. If it is whole, the
+// source is asked for the header of its last record.
+func (f *Fetcher) checkOwn(at int64, buf []byte) {
+	f.do(func() {
+		f.moved()
+		s := &f.scan
+		done, err := s.feed(buf[:f.last.N], f.ownSize(s.file.first))
+		// The store still runs. It appends to a segment until it has begun the
+		// next one, and recovery cuts only the last one back.
+		fixed := s.last && s.version == format.Newest || !s.last && f.ownSize(s.next) > 0
+		switch {
+		case err != nil, done && !fixed:
+			f.download()
+		case !done:
+			f.checkOwn(at+f.last.N, buf)
+		default:
+			f.stream.waiting = true
+			f.askAnew()
+		}
+	}, read(at, buf))
+}
+
+// compareOwn takes the source's answer. If it has the same segment, an empty
+// file stands for it in the copy.
+func (f *Fetcher) compareOwn(m *Message) {
+	s := &f.scan
+	if !bytes.Equal(m.data, s.lastRecord[:]) || !s.last && m.size != s.offset {
+		f.download()
+		return
+	}
+	f.Coverage.Reach("catchup.segment_kept")
+	f.kept, f.stream.local, f.stream.waiting = f.kept+s.offset, false, false
+	f.do(f.stream.then, syncFile(), closeFile(), create(s.file.path(s.sb)), closeFile())
+}

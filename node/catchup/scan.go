@@ -1,0 +1,200 @@
+package catchup
+
+import (
+	"errors"
+	"hash/crc32"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+var (
+	errMisfit = errors.New("it does not fit the checkpoint")
+	errShort  = errors.New("it ends early")
+	errKind   = errors.New("it names damaged partitions, or has format version 1")
+)
+
+// positions are where the segments of a checkpoint end.
+type positions struct {
+	list []format.Position
+	at   map[file]int // in list, by topic and partition
+}
+
+func (p *positions) add(pos format.Position) {
+	key := file{topic: pos.Topic, partition: pos.Partition}
+	i, known := p.at[key]
+	switch {
+	case known && pos.Gone():
+		p.list[i] = pos
+	case !known && pos.Last > 0:
+		p.at[key], p.list = len(p.list), append(p.list, pos)
+	}
+}
+
+// scan checks a file as its bytes come (invariant 2). A file is a header and
+// units: blocks, or records.
+type scan struct {
+	file      file
+	sb        *format.Superblock
+	positions *positions      // gets those of the log's checkpoint
+	end       format.Position // of the partition of a segment
+
+	offset int64  // of the next unit
+	rest   []byte // the beginning of it
+	next   uint64 // its number
+	last   bool   // the checkpoint needs nothing after offset, nor a further file
+
+	sum      uint32 // the seed of blocks, or the checksum of a snapshot so far
+	snapshot format.SnapshotHeader
+	version  uint8  // of a segment
+	index    []byte // its index file
+	indexed  uint32
+
+	lastRecord   [format.RecordHeaderSize]byte // its header
+	lastRecordAt int64
+}
+
+// isActive reports whether the file is the last segment of its partition.
+func (s *scan) isActive() bool {
+	return s.file.kind == fileSegment && s.file.first == uint64(s.end.Base)
+}
+
+// feed takes the next bytes of a file of size bytes. It reports whether the
+// file is done: then it ends at offset.
+func (s *scan) feed(b []byte, size int64) (done bool, err error) {
+	if len(b) == 0 {
+		return false, errShort
+	}
+	s.rest = append(s.rest, b...)
+	for b = s.rest; !s.last; {
+		n, err := s.unitSize(b)
+		if err != nil {
+			return false, err
+		}
+		if n > len(b) {
+			break
+		}
+		if err := s.unit(b[:n]); err != nil {
+			return false, err
+		}
+		s.offset, b = s.offset+int64(n), b[n:]
+	}
+	if len(b) < len(s.rest) {
+		s.rest = append(s.rest[:0], b...)
+	}
+	if s.last || s.offset+int64(len(b)) < size {
+		return s.last, nil
+	}
+	if len(b) > 0 || s.file.kind < fileMetadata || s.next == s.file.first || s.file.kind == fileSegment && s.next > uint64(s.end.Base) {
+		return false, errShort
+	}
+	return true, nil // the next file goes on
+}
+
+// unitSize returns how many bytes the unit at the front of b has at least.
+func (s *scan) unitSize(b []byte) (int, error) {
+	switch k := s.file.kind; {
+	case s.offset == 0 && k <= fileCursor:
+		return format.CheckpointHeaderSize, nil
+	case s.offset == 0 && k == fileSegment:
+		return format.SegmentHeaderSize, nil
+	case s.offset == 0:
+		return format.MetadataHeaderSize, nil
+	case k == fileSnapshot:
+		return max(1, len(b)), nil
+	case len(b) < 4:
+		return 4, nil
+	case k == fileSegment:
+		return format.RecordSize(b)
+	case k == fileMetadata:
+		return format.MetadataRecordSize(b)
+	}
+	return format.BlockSize(b)
+}
+
+// fitting returns the error of a decoder, or errMisfit.
+func fitting(err error, fits bool) error {
+	if err == nil && !fits {
+		return errMisfit
+	}
+	return err
+}
+
+func (s *scan) unit(b []byte) error {
+	if s.offset == 0 {
+		s.next = s.file.first
+		return s.header(b)
+	}
+	number := s.next
+	s.next++
+	switch s.file.kind {
+	case fileSnapshot:
+		s.sum = crc32.Update(s.sum, op.Castagnoli, b)
+		s.last = uint64(s.offset)+uint64(len(b))-format.MetadataHeaderSize >= s.snapshot.Length
+		return fitting(nil, !s.last || s.sum == s.snapshot.CRC)
+	case fileMetadata:
+		r, _, err := format.DecodeMetadataRecord(b)
+		s.last = s.next >= s.sb.MetadataRecords
+		return fitting(err, r.Offset == number)
+	case fileSegment:
+		return s.record(b, op.Sequence(number))
+	default:
+		return s.block(b, uint32(number))
+	}
+}
+
+func (s *scan) header(b []byte) error {
+	sb, f := s.sb, s.file
+	switch f.kind {
+	case fileSnapshot:
+		h, err := format.DecodeSnapshotHeader(b)
+		s.snapshot = h
+		return fitting(err, h.ClusterID == sb.ClusterID && h.Offset == sb.SnapshotRecords && h.Epoch == sb.SnapshotEpoch)
+	case fileMetadata:
+		h, err := format.DecodeMetadataHeader(b)
+		return fitting(err, h.ClusterID == sb.ClusterID && h.Offset == f.first)
+	case fileSegment:
+		h, err := format.DecodeSegmentHeader(b)
+		s.version, s.index = h.FormatVersion, make([]byte, format.SegmentHeaderSize)
+		h.PutIndex(s.index)
+		return fitting(err, h.ClusterID == sb.ClusterID && h.Topic == f.topic && h.Partition == f.partition && uint64(h.Base) == f.first)
+	default:
+		h, err := format.DecodeCheckpointHeader(b, [...]string{fileLog: format.LogCheckpointMagic, fileCursor: format.CursorCheckpointMagic}[f.kind])
+		s.sum = h.Seed()
+		return fitting(err, h.ClusterID == sb.ClusterID && h.Number == sb.CheckpointOp && h.Epoch == sb.CheckpointEpoch && h.Hash == sb.CheckpointHash)
+	}
+}
+
+func (s *scan) record(b []byte, sequence op.Sequence) error {
+	r, _, err := format.DecodeRecord(b)
+	if at := uint32(s.offset); format.IndexDue(s.indexed, at) {
+		e := format.IndexEntry{Sequence: sequence, Timestamp: r.Timestamp, Offset: at, Length: uint32(len(b))}
+		s.index, s.indexed = e.Append(s.index), at
+	}
+	copy(s.lastRecord[:], b)
+	s.last, s.lastRecordAt = sequence == s.end.Last, s.offset
+	atEnd := s.isActive() && s.offset+int64(len(b)) == s.end.Offset
+	return fitting(err, r.Sequence == sequence && s.last == atEnd)
+}
+
+func (s *scan) block(b []byte, number uint32) error {
+	k, _, err := format.DecodeBlock(b, s.sum)
+	if err := fitting(err, k.Number == number); err != nil {
+		return err
+	}
+	if s.last = k.Kind == format.BlockEnd; s.last || k.Kind == format.BlockPiece {
+		return nil
+	}
+	if k.Kind != format.BlockTails || s.file.kind != fileLog {
+		return errKind
+	}
+	for b = k.Payload; len(b) > 0; {
+		t, n, err := format.DecodeTail(b)
+		if err != nil {
+			return err
+		}
+		s.positions.add(t.Position)
+		b = b[n:]
+	}
+	return nil
+}

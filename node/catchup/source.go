@@ -1,0 +1,158 @@
+package catchup
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// Source gives this node's checkpoint to one other node. When that one has all
+// files, the Source keeps the journal for it as long as it catches up.
+type Source struct {
+	*worker
+	to      int
+	pin     *store.Pin // nil: nothing is kept
+	done    bool       // only the journal is
+	attempt uint64
+	movedAt clock.Instant
+
+	reads []Message // that wait, of one stream
+	file  file      // that is open, if size is not 0
+	size  int64
+	buf   []byte
+}
+
+// NewSource returns the source for the node at a place.
+func (e *Env) NewSource(to int) *Source {
+	s := &Source{to: to}
+	s.worker = e.newWorker(disk.LaneRead, func(err disk.Errno) { s.End("cannot read " + s.path + ": " + err.String()) })
+	return s
+}
+
+// Receive takes a message of the Fetcher. from is nil if this node has nothing
+// to offer.
+func (s *Source) Receive(m *Message, from *store.Store) error {
+	if m.kind == kindAsk {
+		s.offer(m.attempt, from)
+		return nil
+	}
+	if s.pin == nil || s.done || m.attempt != s.attempt {
+		s.refuse(m.attempt, "it no longer keeps the checkpoint")
+		return nil
+	}
+	s.movedAt = s.Host.Now()
+	switch m.kind {
+	case kindRead:
+		if len(s.reads) > 0 && s.reads[0].stream != m.stream {
+			s.reads = nil
+		}
+		if len(s.reads) == window {
+			return ErrMessage
+		}
+		s.reads = append(s.reads, *m)
+		s.readNext()
+	case kindDone:
+		s.done = true
+		s.pin.ReleaseFiles()
+		s.stopReading()
+	case kindCancel:
+		s.release()
+	default:
+	}
+	return nil
+}
+
+func (s *Source) offer(attempt uint64, from *store.Store) {
+	if s.release(); from != nil {
+		s.pin = from.Pin()
+	}
+	if s.pin == nil {
+		s.refuse(attempt, "it is starting, is damaged, or has no checkpoint")
+		return
+	}
+	s.attempt, s.done, s.movedAt = attempt, false, s.Host.Now()
+	slot := make([]byte, format.SuperblockSlotSize)
+	s.pin.Superblock.Put(slot, 0)
+	s.send(s.to, Message{kind: kindOffer, attempt: attempt, file: file{kind: fileMetadata, first: s.pin.MetadataFirst}, data: slot})
+}
+
+func (s *Source) refuse(attempt uint64, why string) {
+	s.send(s.to, Message{kind: kindRefuse, attempt: attempt, data: []byte(why[:min(len(why), reasonMax)])})
+}
+
+func (s *Source) readNext() {
+	if s.busy() || len(s.reads) == 0 {
+		return
+	}
+	m := s.reads[0]
+	s.reads = s.reads[1:]
+	if s.size > 0 && s.file == m.file {
+		s.answer(m)
+		return
+	}
+	s.do(func() {
+		s.file, s.size = m.file, s.last.N
+		s.answer(m)
+	}, closeFile(), open(m.file.path(&s.pin.Superblock), disk.FlagReadOnly))
+}
+
+// answer answers a read of the file that is open.
+func (s *Source) answer(m Message) {
+	s.buf = slices.Grow(s.buf[:0], int(m.size))[:m.size]
+	s.do(func() {
+		m.kind, m.size, m.data = kindData, s.size, s.buf[:s.last.N]
+		s.send(s.to, m)
+		s.readNext()
+	}, read(min(m.offset, s.size), s.buf))
+}
+
+func (s *Source) stopReading() {
+	s.reads, s.size, s.buf = nil, 0, nil
+	s.do(s.readNext, closeFile())
+}
+
+func (s *Source) release() {
+	if s.pin != nil {
+		s.pin.Release()
+		s.pin = nil
+		s.stopReading()
+	}
+}
+
+// End gives up what is kept, and tells the other node why.
+func (s *Source) End(why string) {
+	if s.pin != nil {
+		s.refuse(s.attempt, why)
+		s.release()
+	}
+}
+
+// Tick is called in each turn. needed is the lowest entry that a follower
+// lacks, and checkpoint the op of this node's.
+func (s *Source) Tick(needed, checkpoint op.Number) {
+	switch {
+	case s.pin == nil:
+	case s.pin.Lost():
+		s.Coverage.Reach("catchup.pin_lost_to_full_disk")
+		s.End("its disk is full")
+	case s.done && needed > checkpoint:
+		s.release()
+	case s.done && needed > s.pin.JournalFrom:
+		s.pin.JournalFrom, s.movedAt = needed, s.Host.Now()
+	case s.Host.Now() >= s.Deadline():
+		s.Coverage.Reach("catchup.pin_expired")
+		s.End("the copy stood still")
+	}
+}
+
+// Deadline returns when Tick ends a pin, or Never if there is none.
+func (s *Source) Deadline() clock.Instant {
+	if s.pin == nil {
+		return clock.Never
+	}
+	return s.movedAt.Add(stillMax)
+}

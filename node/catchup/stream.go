@@ -1,0 +1,121 @@
+package catchup
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/fault"
+)
+
+// syncBytes is how much of a file is written between two syncs. A long sync
+// would hold up those of the journal.
+const syncBytes = 8 << 20
+
+// stream is the file that a Fetcher gets at present.
+type stream struct {
+	id      uint64
+	then    func()
+	waiting bool // for the source
+	local   bool // this node's own file is tried (own.go)
+
+	size                     int64 // -1 until the source has said it
+	asked, received, written int64
+	chunks                   [][]byte // received and not written
+	spare                    [][]byte
+}
+
+// fetch gets the file of f.scan into the copy, and calls then.
+func (f *Fetcher) fetch(then func()) {
+	s := &f.stream
+	*s = stream{id: s.id, spare: s.spare, then: then, size: -1, local: f.mayHave()}
+	if s.local {
+		f.do(func() { f.checkOwn(0, make([]byte, min(f.chunk, f.last.N))) }, open(f.scan.file.path(&f.offer), 0))
+		return
+	}
+	f.download()
+}
+
+// download gets the file from the source.
+func (f *Fetcher) download() {
+	f.scan = scan{file: f.scan.file, sb: &f.offer, positions: &f.positions, end: f.scan.end, rest: f.scan.rest[:0]}
+	f.stream.waiting, f.stream.local = true, false
+	f.askAnew()
+	f.do(f.writeNext, closeFile(), create(f.scan.file.path(&f.offer)))
+}
+
+// askAnew asks for what has not come. Earlier reads no longer count.
+func (f *Fetcher) askAnew() {
+	s := &f.stream
+	s.id, s.asked = s.id+1, s.received
+	if s.local && s.waiting {
+		f.tell(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: f.scan.lastRecordAt, size: int64(len(f.scan.lastRecord))})
+		return
+	}
+	f.ask()
+}
+
+// ask asks for as much as may be on the way (invariant 5).
+func (f *Fetcher) ask() {
+	s := &f.stream
+	for ; s.waiting && s.asked < max(s.size, 1) && s.asked < s.written+window*f.chunk; s.asked += f.chunk {
+		f.tell(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: s.asked, size: f.chunk})
+	}
+}
+
+func (f *Fetcher) onData(m *Message) error {
+	s := &f.stream
+	if !s.waiting || m.stream != s.id {
+		return nil
+	}
+	if f.moved(); s.local {
+		f.compareOwn(m)
+		return nil
+	}
+	if m.offset != s.received || m.offset >= s.asked || int64(len(m.data)) > f.chunk {
+		return ErrMessage
+	}
+	if s.size = m.size; f.scan.isActive() {
+		s.size = f.scan.end.Offset // the source has gone on
+	}
+	var chunk []byte
+	if n := len(s.spare) - 1; n >= 0 {
+		chunk, s.spare = s.spare[n][:0], s.spare[:n]
+	}
+	s.chunks, s.received = append(s.chunks, append(chunk, m.data...)), s.received+f.chunk
+	f.writeNext()
+	return nil
+}
+
+// writeNext checks and writes the next chunk.
+func (f *Fetcher) writeNext() {
+	s := &f.stream
+	if f.ask(); f.busy() || len(s.chunks) == 0 {
+		return
+	}
+	chunk := s.chunks[0]
+	s.chunks = s.chunks[1:]
+	done, err := f.scan.feed(chunk, s.size)
+	if err == nil && !done && int64(len(chunk)) < f.chunk {
+		err = errShort
+	}
+	if err != nil {
+		f.Coverage.Reach("catchup.source_damaged")
+		f.GiveUp(fmt.Sprintf("its file %s at offset %d: %v", f.scan.file.path(&f.offer), f.scan.offset, err))
+		return
+	}
+	if done {
+		s.waiting, chunk = false, chunk[:f.scan.offset-s.written]
+	}
+	steps, end := []disk.Request{write(s.written, chunk)}, s.written+int64(len(chunk))
+	if (done || end/syncBytes > s.written/syncBytes) && !fault.On("catchup_copy_not_synced") {
+		steps = append(steps, syncFile())
+	}
+	then := f.writeNext
+	if done {
+		steps, then = append(steps, closeFile()), s.then
+	}
+	f.do(func() {
+		s.written, s.spare, f.fetched = end, append(s.spare, chunk), f.fetched+int64(len(chunk))
+		then()
+	}, steps...)
+}

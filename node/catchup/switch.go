@@ -1,0 +1,107 @@
+package catchup
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// Switch puts a copy in the place of this node's files. No store runs
+// meanwhile.
+type Switch struct {
+	*worker
+	done func()
+}
+
+// NewSwitch returns a Switch that calls done whenever a store may start.
+func (e *Env) NewSwitch(done func()) *Switch {
+	s := &Switch{done: done}
+	s.worker = e.newWorker(disk.LaneBackground, func(err disk.Errno) {
+		if s.patient || err != disk.ErrNoSpace {
+			s.Host.Fail(s.path, err)
+			return
+		}
+		s.do(s.Start, closeFile()) // the copy does not count
+	})
+	return s
+}
+
+// Commit makes a whole copy count, and goes on with Start. offer is the
+// source's superblock, and own this node's.
+func (s *Switch) Commit(offer, own *format.Superblock) {
+	sb := *offer
+	sb.FormatVersion, sb.NodeID, sb.Revision, sb.Promised = own.FormatVersion, own.NodeID, own.Revision+1, own.Promised
+	if !fault.On("catchup_learner_forgotten") {
+		sb.Learner = own.Learner
+	}
+	// Recovery fills the empty file, as if its preparation was interrupted.
+	sb.JournalFirst, sb.JournalCurrent = max(own.JournalFirst, own.JournalCurrent)+1, 0
+	slots := make([]byte, format.SuperblockSize)
+	sb.Put(slots, 0)
+	sb.Put(slots[format.SuperblockSlotSize:], 1)
+	const temp = format.SuperblockName + ".tmp"
+	steps := []disk.Request{create(format.JournalName(sb.JournalFirst)), syncFile(), closeFile(), create(temp), write(0, slots), syncFile(), closeFile()}
+	for _, dir := range dirs {
+		steps = append(steps, syncDir(format.Incoming(dir)))
+	}
+	s.patient = false
+	s.do(s.Start, append(steps, syncDir(format.IncomingDir), syncDir(""), rename(format.Incoming(temp), format.Incoming(format.SuperblockName)))...)
+}
+
+// Start finishes a switch, or removes a copy that does not count. It first
+// syncs the names that it has found: the last process may not have.
+func (s *Switch) Start() {
+	s.patient = true
+	s.do(func() {
+		left := s.last.Entries
+		switch {
+		case s.last.Err == disk.ErrNotExist:
+			s.done()
+		case has(left, format.SuperblockName):
+			// Without a superblock nothing starts on a mix of both states.
+			s.do(func() { s.moveKept(left) }, syncDir(format.IncomingDir), remove(format.SuperblockName), syncDir(""))
+		default:
+			s.Coverage.Reach("catchup.leftover_removed")
+			s.do(s.cleanUp, syncDir(""), syncDir(format.IncomingDir))
+		}
+	}, list(format.IncomingDir))
+}
+
+func has(entries []disk.DirEntry, name string) bool {
+	return slices.ContainsFunc(entries, func(e disk.DirEntry) bool { return e.Name == name })
+}
+
+// moveKept moves this node's segments over the empty files that stand for them.
+func (s *Switch) moveKept(left []disk.DirEntry) {
+	s.walk(format.Incoming(format.TopicsDir), func(dir string, files []disk.DirEntry) (steps []disk.Request) {
+		own := strings.TrimPrefix(dir, format.Incoming(""))
+		for _, e := range files {
+			if e.Size == 0 {
+				steps = append(steps, rename(own+"/"+e.Name, dir+"/"+e.Name))
+			}
+		}
+		return append(steps, syncDir(dir), syncDir(own))
+	}, func() { s.moveDirs(left) })
+}
+
+// moveDirs moves what is left of the copy to its place, the superblock last.
+func (s *Switch) moveDirs(left []disk.DirEntry) {
+	var steps []disk.Request
+	move := func(from, to string) {
+		steps = append(steps, rename(from, to), syncDir(disk.Parent(to)), syncDir(disk.Parent(from)))
+	}
+	for _, dir := range dirs {
+		if has(left, dir) {
+			move(dir, format.Incoming("old-"+dir))
+			move(format.Incoming(dir), dir)
+		}
+	}
+	move(format.Incoming(format.SuperblockName), format.SuperblockName)
+	s.Coverage.Reach("catchup.switched")
+	s.do(s.cleanUp, steps...)
+}
+
+func (s *Switch) cleanUp() { s.removeIncoming(s.done) }

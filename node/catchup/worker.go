@@ -1,0 +1,149 @@
+package catchup
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/store/inflight"
+)
+
+// worker executes disk requests one after the other, with one handle. A request
+// is submitted only when those before it have succeeded.
+type worker struct {
+	*Env
+	slot    uint32
+	lane    disk.Lane
+	failed  func(err disk.Errno) // is called in place of then
+	patient bool                 // a full disk is waited for
+
+	steps     []disk.Request
+	then      func()
+	inFlight  bool
+	dropped   bool // nobody waits for the request in flight
+	notBefore clock.Instant
+
+	path string          // that a request named last
+	last disk.Completion // of the last request
+}
+
+func (e *Env) newWorker(lane disk.Lane, failed func(disk.Errno)) *worker {
+	w := &worker{Env: e, slot: uint32(len(e.workers)), lane: lane, failed: failed}
+	e.workers = append(e.workers, w)
+	return w
+}
+
+// do executes at least one step, and calls then. It replaces what the worker
+// was doing.
+func (w *worker) do(then func(), steps ...disk.Request) {
+	w.steps, w.then, w.dropped, w.notBefore = steps, then, w.inFlight, w.Host.Now()
+}
+
+func (w *worker) busy() bool { return len(w.steps) > 0 }
+
+func (w *worker) take(out []disk.Request) []disk.Request {
+	if w.inFlight || !w.busy() || w.Host.Now() < w.notBefore {
+		return out
+	}
+	r := w.steps[0]
+	r.Lane, r.Tag, r.Handle = w.lane, disk.Tag{Owner: Owner, Slot: w.slot}, disk.Handle(Owner<<24|w.slot)
+	if w.inFlight = true; r.Path != "" {
+		w.path = r.Path
+	}
+	return append(out, r)
+}
+
+func (w *worker) complete(c *disk.Completion) {
+	w.inFlight, w.last = false, *c
+	switch {
+	case !succeeded(c) && inflight.IsFailedSync(c.Kind, c.Err):
+		w.steps = nil
+		w.Host.Fail(w.path, c.Err)
+	case w.dropped:
+		w.dropped = false
+	case succeeded(c):
+		if w.steps = w.steps[1:]; !w.busy() {
+			w.steps = nil
+			w.then()
+		}
+	case c.Err == disk.ErrTooManyFiles, c.Err == disk.ErrNoSpace && w.patient:
+		w.notBefore = w.Host.Now().Add(retryEvery)
+		w.Host.Stalled(w.path, c.Err)
+	default:
+		w.steps = nil
+		w.failed(c.Err)
+	}
+}
+
+// succeeded reports whether a request has done its work, or found none to do.
+func succeeded(c *disk.Completion) bool {
+	switch c.Kind {
+	case disk.KindClose:
+		return true
+	case disk.KindList, disk.KindSyncDir: // of what is no directory
+		return c.Err == disk.OK || c.Err == disk.ErrNotExist || c.Err == disk.ErrInvalid
+	case disk.KindRemove, disk.KindRename:
+		return c.Err == disk.OK || c.Err == disk.ErrNotExist
+	default:
+		return c.Err == disk.OK
+	}
+}
+
+// walk executes the steps that visit returns for each directory under dir, and
+// last those for dir itself. visit gets what is no directory.
+func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) []disk.Request, then func()) {
+	w.do(func() {
+		rest := w.last.Entries
+		var files []disk.DirEntry
+		var next func()
+		next = func() {
+			for len(rest) > 0 {
+				e := rest[0]
+				if rest = rest[1:]; e.Dir {
+					w.walk(dir+"/"+e.Name, visit, next)
+					return
+				}
+				files = append(files, e)
+			}
+			w.do(then, visit(dir, files)...)
+		}
+		next()
+	}, list(dir))
+}
+
+// removeIncoming removes a copy that does not count, or what a switch has left.
+func (w *worker) removeIncoming(then func()) {
+	w.walk(format.IncomingDir, func(dir string, files []disk.DirEntry) (steps []disk.Request) {
+		for _, e := range files {
+			steps = append(steps, remove(dir+"/"+e.Name))
+		}
+		return append(steps, remove(dir))
+	}, func() { w.do(then, syncDir("")) })
+}
+
+func list(dir string) disk.Request    { return disk.Request{Kind: disk.KindList, Path: dir} }
+func mkdir(dir string) disk.Request   { return disk.Request{Kind: disk.KindMkdir, Path: dir} }
+func syncDir(dir string) disk.Request { return disk.Request{Kind: disk.KindSyncDir, Path: dir} }
+func remove(path string) disk.Request { return disk.Request{Kind: disk.KindRemove, Path: path} }
+func syncFile() disk.Request          { return disk.Request{Kind: disk.KindSync} }
+func closeFile() disk.Request         { return disk.Request{Kind: disk.KindClose} }
+
+func rename(from, to string) disk.Request {
+	return disk.Request{Kind: disk.KindRename, Path: from, Path2: to}
+}
+
+func open(path string, flags uint8) disk.Request {
+	return disk.Request{Kind: disk.KindOpen, Flags: flags, Path: path}
+}
+
+// create creates the file of the copy that will be at path.
+func create(path string) disk.Request {
+	return open(format.Incoming(path), disk.FlagCreate|disk.FlagExclusive)
+}
+
+func read(at int64, b []byte) disk.Request {
+	return disk.Request{Kind: disk.KindRead, Offset: at, Buf: b}
+}
+
+func write(at int64, b []byte) disk.Request {
+	return disk.Request{Kind: disk.KindWrite, Offset: at, Buf: b}
+}

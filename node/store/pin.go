@@ -1,0 +1,88 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Pin keeps a checkpoint, all files that it names and the journal after it,
+// while another node copies them. It is lost when the disk has little space and
+// a later checkpoint would free some.
+type Pin struct {
+	// Superblock names the checkpoint.
+	Superblock format.Superblock
+	// MetadataFirst names the first file of the metadata log that it needs.
+	MetadataFirst uint64
+	// JournalFrom is the first entry that is kept. The holder may raise it.
+	JournalFrom op.Number
+
+	cleaner *cleaner
+	paths   []string // of the files that are no segments; nil after ReleaseFiles
+}
+
+// Superblock returns the durable superblock. ok is false unless the store runs,
+// and has cut all segments back to its checkpoint.
+func (s *Store) Superblock() (sb format.Superblock, ok bool) {
+	return s.superblock.durable, s.state == stateRunning && s.segments.Checked()
+}
+
+// Pin pins the durable checkpoint. It returns nil if there is none.
+func (s *Store) Pin() *Pin {
+	sb := s.superblock.durable
+	if s.state != stateRunning || sb.CheckpointOp == 0 {
+		return nil
+	}
+	p := &Pin{Superblock: sb, JournalFrom: sb.CheckpointOp + 1, cleaner: &s.cleaner, paths: []string{
+		format.LogCheckpointName(sb.CheckpointOp), format.CursorCheckpointName(sb.CheckpointOp), format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch),
+	}}
+	for _, first := range s.metadataLog.files {
+		if first <= sb.SnapshotRecords {
+			p.MetadataFirst = first
+		}
+		p.paths = append(p.paths, format.MetadataName(first))
+	}
+	s.cleaner.pins = append(s.cleaner.pins, p)
+	return p
+}
+
+// Lost reports whether the pin keeps nothing any more.
+func (p *Pin) Lost() bool { return !slices.Contains(p.cleaner.pins, p) }
+
+// ReleaseFiles gives up all but the journal.
+func (p *Pin) ReleaseFiles() { p.paths, p.cleaner.unpinned = nil, true }
+
+// Release gives up everything.
+func (p *Pin) Release() {
+	p.ReleaseFiles()
+	p.cleaner.pins = slices.DeleteFunc(p.cleaner.pins, func(other *Pin) bool { return other == p })
+}
+
+func (c *cleaner) isPinned(path string) bool {
+	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return slices.Contains(p.paths, path) })
+}
+
+func (c *cleaner) segmentsPinned() bool {
+	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return p.paths != nil })
+}
+
+// updatePins ends the pins that a full disk cannot afford, and removes what was
+// kept for those that have ended.
+func (c *cleaner) updatePins() {
+	s := c.store
+	for i := len(c.pins) - 1; i >= 0; i-- {
+		if p := c.pins[i]; p.Superblock.CheckpointOp < s.CheckpointOp() && s.freeSpace.tight() {
+			p.Release()
+		}
+	}
+	if !c.unpinned || s.Checkpointing() {
+		return
+	}
+	postponed := c.postponed
+	c.unpinned, c.postponed, s.checkpointer.stage = false, nil, checkpointCleanUp
+	for _, path := range postponed {
+		c.remove(path)
+	}
+	c.removeRest()
+}
