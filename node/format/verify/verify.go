@@ -21,6 +21,8 @@ type verifier struct {
 	fs      FS
 	options Options
 	report  Report
+	// counted are the files in the report's sums. Some are opened twice.
+	counted map[string]bool
 	// super is the superblock, nil if no slot is whole.
 	super *format.Superblock
 	// clusterID is the superblock's, or that of the first file with one. That
@@ -128,8 +130,14 @@ func (v *verifier) open(path string) *input {
 		v.addDamage(path, 0, 0, "cannot be opened: "+err.Error())
 		return nil
 	}
-	v.report.Files++
-	v.report.Bytes += f.Size()
+	if v.counted == nil {
+		v.counted = map[string]bool{}
+	}
+	if !v.counted[path] {
+		v.counted[path] = true
+		v.report.Files++
+		v.report.Bytes += f.Size()
+	}
 	return &input{f: f}
 }
 

@@ -20,7 +20,7 @@ func TestWhole(t *testing.T) {
 	if len(r.Findings) > 0 {
 		t.Fatalf("%v", r.Findings)
 	}
-	if r.Records != 300 || r.Entries != 5 || r.Files < 12 || r.Bytes < 300*900 {
+	if r.Records != 300 || r.Entries != 5 || r.Files < 12 || r.Files > int64(len(files)) || r.Bytes < 300*900 {
 		t.Errorf("%+v", r)
 	}
 	if len(r.Versions) != 8 || r.FormatVersion != format.Newest || slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Version != format.Newest }) {
