@@ -11,9 +11,13 @@ import (
 // partition of a group, as of the last QueryStats. The message may have to be
 // read from disk first. If the floor moves on meanwhile, the message remembered
 // is older than the oldest one.
+//
+// A walk over all groups puts what is still needed into known. At its end known
+// becomes before, so partitions that are gone or settled drop out. Of walks
+// that overlap, only the first to end does that.
 type ages struct {
-	known map[groupPartition]oldestMessage
-	reads int // that the current query has begun
+	known, before map[ageKey]oldestMessage
+	walks         uint64 // that have replaced before
 }
 
 const (
@@ -24,9 +28,14 @@ const (
 	agesPause = 20 * clock.Millisecond
 )
 
-type groupPartition struct {
+// ageKey names a partition of a group. Groups that have not moved from where
+// they began share a key, with topic and start in place of the group. So ages
+// take memory where something happened, as cursors do.
+type ageKey struct {
+	start     int64
+	topic     op.TopicID
 	group     op.GroupID
-	partition op.PartitionID
+	partition uint32 // leaves no padding, which is slow to hash
 }
 
 type oldestMessage struct {
@@ -34,16 +43,26 @@ type oldestMessage struct {
 	timestamp uint64
 }
 
+func keyOf(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) ageKey {
+	if int64(c.Floor) == c.Start {
+		return ageKey{start: c.Start, topic: g.Topic, partition: uint32(p)}
+	}
+	return ageKey{topic: g.Topic, group: g.ID, partition: uint32(p)}
+}
+
+func (a *ages) find(key ageKey) (m oldestMessage, ok bool) {
+	if m, ok = a.known[key]; !ok {
+		m, ok = a.before[key]
+	}
+	return m, ok
+}
+
 // updateAges brings the ages of the groups asked for up to date, as far as this
 // turn may. It returns true at the end. Then w.ages says whether no age is
 // missing whose message is being read.
 func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 	if w.after == 0 {
-		w.known, w.ages = i.ages.known, true
-		i.ages.reads = 0
-		if w.known == nil || f == (statsFilter{}) { // partitions that are gone or settled drop out
-			i.ages.known = make(map[groupPartition]oldestMessage, len(w.known))
-		}
+		w.ages, w.reads, w.walks = true, 0, i.ages.walks
 	}
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
 		if i.goOn(w, a) {
@@ -55,26 +74,30 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 		}
 		i.view.Work().Visit(int(g.Partitions))
 		for p := range g.Partitions {
-			w.ages = i.updateAge(g, op.PartitionID(p), w.known) && w.ages
+			w.ages = i.updateAge(&g, op.PartitionID(p), w) && w.ages
 		}
 	}
-	w.known = nil
+	if f == (statsFilter{}) && w.walks == i.ages.walks {
+		i.ages = ages{known: map[ageKey]oldestMessage{}, before: i.ages.known, walks: w.walks + 1}
+	}
 	return true
 }
 
-// updateAge brings one age up to date, where before has those known so far. It
-// returns false when there is none yet because the message is being read.
-func (i *Inspector) updateAge(g machine.GroupView, p op.PartitionID, before map[groupPartition]oldestMessage) bool {
+// updateAge brings one age up to date. It returns false when there is none yet
+// because the message is being read.
+func (i *Inspector) updateAge(g *machine.GroupView, p op.PartitionID, w *Wait) bool {
 	c, _ := i.view.Cursor(g.ID, p)
 	if c.Unsettled == 0 {
 		return true
 	}
-	key, seq := groupPartition{g.ID, p}, c.Floor+1
-	known, ok := before[key]
-	if ok {
-		i.ages.known[key] = known
+	key, seq := keyOf(g, p, &c), c.Floor+1
+	known, ok := i.ages.known[key]
+	if !ok {
+		if known, ok = i.ages.before[key]; ok {
+			i.ages.known[key] = known
+		}
 	}
-	if ok && known.seq == seq || i.ages.reads >= ageReadsMax {
+	if ok && known.seq == seq || w.reads >= ageReadsMax {
 		return true
 	}
 	rec, found := i.source.Record(g.Topic, p, seq)
@@ -82,18 +105,19 @@ func (i *Inspector) updateAge(g machine.GroupView, p op.PartitionID, before map[
 	case session.LookupHit:
 		i.ages.known[key] = oldestMessage{seq, rec.Timestamp}
 	case session.LookupPending:
-		i.ages.reads++
+		w.reads++
 		return ok
 	default: // it cannot be read: the answer has no age for it
 		delete(i.ages.known, key)
+		delete(i.ages.before, key)
 	}
 	return true
 }
 
 // oldestAge returns how old the oldest unsettled message of a partition is, in
 // ms, if that is known.
-func (i *Inspector) oldestAge(g op.GroupID, p op.PartitionID) (ageMillis uint64, known bool) {
-	m, ok := i.ages.known[groupPartition{g, p}]
+func (i *Inspector) oldestAge(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) (ageMillis uint64, known bool) {
+	m, ok := i.ages.find(keyOf(g, p, c))
 	if now := uint64(i.source.Now().Wall); ok && now > m.timestamp {
 		return now - m.timestamp, true
 	}

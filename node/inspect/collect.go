@@ -208,7 +208,7 @@ func (i *Inspector) collectGroups(f statsFilter, w *Wait, a *Answer) bool {
 			c, _ := i.view.Cursor(g.ID, op.PartitionID(p))
 			t.floors[p] = min(t.floors[p], uint64(c.Floor))
 			if f.hasGroup(g) {
-				i.addPartition(&gs, g.ID, op.PartitionID(p), &c)
+				i.addPartition(&gs, &g, op.PartitionID(p), &c)
 			}
 		}
 		if f.hasGroup(g) {
@@ -219,7 +219,7 @@ func (i *Inspector) collectGroups(f statsFilter, w *Wait, a *Answer) bool {
 }
 
 // addPartition adds the numbers of one partition to those of its group.
-func (i *Inspector) addPartition(gs *GroupStats, g op.GroupID, p op.PartitionID, c *machine.CursorView) {
+func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.PartitionID, c *machine.CursorView) {
 	gs.Start += c.Start
 	gs.Lag += c.Unsettled
 	if gs.Lags != nil {
@@ -231,13 +231,13 @@ func (i *Inspector) addPartition(gs *GroupStats, g op.GroupID, p op.PartitionID,
 	gs.DLQ += c.DLQ
 	gs.Quarantined += c.Quarantined
 	gs.Retries += c.Retries
-	x := i.sessions.Explain(g, p)
+	x := i.sessions.Explain(g.ID, p)
 	gs.InFlight += uint64(x.Out)
 	gs.OldestDelivery = max(gs.OldestDelivery, x.OldestDelivery)
 	if c.Unsettled == 0 {
 		return
 	}
-	if age, ok := i.oldestAge(g, p); ok {
+	if age, ok := i.oldestAge(g, p, c); ok {
 		gs.OldestMillis, gs.HasOldest = max(gs.OldestMillis, age), true
 	}
 }

@@ -64,7 +64,7 @@ type Inspector struct {
 
 // New returns an Inspector that reads from view, sessions and source.
 func New(view machine.View, sessions Sessions, source Source) *Inspector {
-	return &Inspector{view: view, sessions: sessions, source: source}
+	return &Inspector{view: view, sessions: sessions, source: source, ages: ages{known: map[ageKey]oldestMessage{}}}
 }
 
 // readWait is how long a query waits for reads before it answers with what it
@@ -87,9 +87,10 @@ type Wait struct {
 	part  *Answer // what is built, nil at the beginning
 	after uint16  // the topic or group that was looked at last
 	stage statsStage
-	whole bool                             // it goes on in this turn, whatever that takes
-	ages  bool                             // updateAges has found all ages
-	known map[groupPartition]oldestMessage // by the walk before
+	whole bool   // it goes on in this turn, whatever that takes
+	ages  bool   // updateAges has found all ages
+	reads int    // that updateAges has begun
+	walks uint64 // of ages, when updateAges began
 }
 
 // begin returns a as the turn before left it.
