@@ -148,6 +148,7 @@ func (n *Node) beginChange(q *waitingQuery, c *change) {
 
 // purge marks every dead letter that a twin has now as purged.
 func (n *Node) purge(c *change, t machine.TopicView) {
+	n.work.Visit(int(t.Partitions))
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := n.view.LastSeq(t.ID, part)

@@ -223,8 +223,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.sessions.NextDeadline() <= now.Mono {
 		n.sessions.Tick(now)
 	}
-	n.work.Step(work.Queries, stepQuery)
-	n.answerQueries()
+	n.answerQueries(len(in) > 0)
 	n.endTurn()
 }
 
@@ -236,6 +235,7 @@ func (n *Node) onInput(in *Input) {
 			n.drainPeers()
 			return
 		}
+		n.queries.busyUntil = n.now.Mono.Add(busyFor)
 		n.sessions.OnEvent(n.now, &in.Net)
 	case InputDisk:
 		n.work.Step(work.Inputs, stepDisk)

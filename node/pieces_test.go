@@ -22,6 +22,7 @@ func TestAnswersInPieces(t *testing.T) {
 			c.consume(1)
 		}
 	}
+	h.now.Mono = h.now.Mono.Add(busyFor) // time stands still below: no rest would end
 	for _, q := range []inspect.Query{
 		{Kind: inspect.QueryTopics}, {Kind: inspect.QueryGroups}, {Kind: inspect.QueryGroups, Topic: "t7"},
 		{Kind: inspect.QueryExplain, Topic: "t7"}, {Kind: inspect.QueryStats}, {Kind: inspect.QueryStats, Topic: "t7"},

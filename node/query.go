@@ -5,26 +5,44 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // queriesMax bounds the queries that wait for an answer. One more is refused.
 const queriesMax = 256
 
-// queries are those not answered yet, in the order of their arrival.
+// After a turn in which queries have used up their budget, they rest if clients
+// are busy. Otherwise each turn of a publish would have a piece of a scrape.
+const (
+	restPerEntry = clock.Microsecond / 2 // several times what a visit takes
+	busyFor      = clock.Millisecond     // after an event of a connection
+	hurryAfter   = 2 * clock.Second      // no rest then: the admin port waits 5 s
+)
+
+// queries are those not answered yet.
 type queries struct {
-	waiting    []waitingQuery
-	lastChange uint64 // id of the change that was begun last
+	waiting    []waitingQuery // those that were put off come first
+	others     []waitingQuery // memory for answerQueries
+	lastChange uint64         // id of the change that was begun last
+	busyUntil  clock.Instant
+	restUntil  clock.Instant
 }
 
-// waitingQuery is a query without an answer. It is looked at in every turn, and
-// there is a turn at wait.Next at the latest.
+// waitingQuery is a query without an answer. It is looked at in every turn that
+// has the budget, and there is a turn at wait.Next at the latest.
 type waitingQuery struct {
 	inspect.Query
 	wait   inspect.Wait
 	change *change // nil for a question, and for a change that was not begun
+	putOff bool    // it may be able to go on, and was not looked at
 
 	handingOver bool // QueryTransfer has begun a handover
+}
+
+// isFree reports whether a look at the query takes no work.
+func (q *waitingQuery) isFree() bool {
+	return q.Kind == inspect.QueryBroker || q.Kind == inspect.QueryTransfer || q.change != nil && q.change.ended
 }
 
 // addQuery queues a query. It is answered in this turn if that is possible.
@@ -62,21 +80,51 @@ func (q *queries) deadline() clock.Instant {
 	return d
 }
 
-// answerQueries answers the queries that can be answered in this turn.
-func (n *Node) answerQueries() {
-	kept := n.queries.waiting[:0]
-	for i := range n.queries.waiting {
-		q := &n.queries.waiting[i]
-		q.wait.Next = clock.Never
-		a := inspect.Answer{ID: q.ID}
-		if !n.answer(q, &a) {
-			kept = append(kept, *q)
+// answerQueries answers the queries that can be answered in this turn. Those
+// that it has no budget for come first in the next one. A question that waits
+// for a read asks for that turn only after an input, or else such questions
+// would keep each other awake.
+func (n *Node) answerQueries(inputs bool) {
+	qs, now := &n.queries, n.now.Mono
+	if len(qs.waiting) == 0 {
+		return
+	}
+	first, others, before := qs.waiting[:0], qs.others[:0], n.work.Turn().Entries
+	for i := range qs.waiting {
+		q := &qs.waiting[i]
+		if !q.isFree() && (now < qs.restUntil || n.work.Full(work.Queries)) {
+			if q.putOff = q.putOff || inputs || q.change != nil || q.wait.Next <= now; q.putOff {
+				q.wait.Next = max(now, qs.restUntil)
+				first = append(first, *q)
+			} else {
+				others = append(others, *q)
+			}
 			continue
 		}
-		n.out.Answers = append(n.out.Answers, a)
+		n.work.Step(work.Queries, stepQuery)
+		q.wait.Next, q.putOff = clock.Never, false
+		if a := (inspect.Answer{ID: q.ID}); n.answer(q, &a) {
+			n.out.Answers = append(n.out.Answers, a)
+		} else {
+			others = append(others, *q)
+		}
 	}
-	clear(n.queries.waiting[len(kept):])
-	n.queries.waiting = kept
+	clear(qs.waiting[len(first):])
+	qs.waiting, qs.others = append(first, others...), others
+	clear(others)
+	if n.work.Full(work.Queries) && now < qs.busyUntil && !qs.hurry(now) {
+		qs.restUntil = now.Add(restPerEntry * clock.Duration(n.work.Turn().Entries-before))
+	}
+}
+
+// hurry reports whether a query has waited for too long to rest.
+func (q *queries) hurry(now clock.Instant) bool {
+	for i := range q.waiting {
+		if now.Sub(q.waiting[i].wait.Since) >= hurryAfter {
+			return true
+		}
+	}
+	return false
 }
 
 // answer answers q into a. It returns false when q has to wait.

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -15,9 +16,6 @@ const (
 	// redriveBytesMax ends a QueryRedrive: nothing more is proposed once its
 	// ops have that many bytes of keys and values.
 	redriveBytesMax = 8 << 20
-	// redriveVisitedMax bounds the dead letters that a redrive looks at in one
-	// turn.
-	redriveVisitedMax = 1 << 16
 )
 
 // redrive is the progress of a QueryRedrive through the dead letters of a twin.
@@ -54,7 +52,7 @@ func (n *Node) beginRedrive(q *waitingQuery, c *change, t machine.TopicView) {
 }
 
 // continueRedrive continues until the limit is reached, every partition is
-// done, or a record has to be read first.
+// done, a record has to be read first, or the turn has done enough.
 func (n *Node) continueRedrive(q *waitingQuery, c *change) {
 	r := &c.redrive
 	t, ok := n.view.Topic(r.twin)
@@ -62,20 +60,20 @@ func (n *Node) continueRedrive(q *waitingQuery, c *change) {
 		c.end(wire.CodeUnknownTopic, "the topic was deleted")
 		return
 	}
-	visited := 0
 	for p := range r.next {
 		for ; r.next[p] <= r.until[p]; r.next[p]++ {
 			if r.left == 0 || r.bytes >= redriveBytesMax {
 				c.ended = true
 				return
 			}
-			if visited++; visited > redriveVisitedMax {
+			if n.work.Full(work.Queries) {
 				q.wait.Next = n.now.Mono // continue in the next turn
 				return
 			}
 			if !n.redriveOne(q, c, t, uint16(p), op.Sequence(r.next[p])) {
 				return
 			}
+			n.work.Visit(1)
 		}
 	}
 	c.ended = true
@@ -117,6 +115,7 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 	}
 	switch code := n.propose(c, &o); code {
 	case wire.CodeOK:
+		n.work.Copy(len(rec.Key) + len(rec.Value))
 		r.left--
 		r.bytes += len(rec.Key) + len(rec.Value)
 		return true

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -32,13 +33,17 @@ func (n *Node) beginReset(q *waitingQuery, c *change, g machine.GroupView) {
 	}
 }
 
-// continueSearches continues the searches as far as records are in memory.
-// It returns true when all of them are done.
+// continueSearches continues the searches as far as records are in memory and
+// the turn may. It returns true when all of them are done.
 func (n *Node) continueSearches(q *waitingQuery, c *change, g machine.GroupView) bool {
 	done := true
 	for p := range c.searches {
 		s := &c.searches[p]
 		for s.low < s.high {
+			if n.work.Full(work.Queries) {
+				q.wait.Next = n.now.Mono
+				return false
+			}
 			middle := s.low + (s.high-s.low)/2
 			rec, found := n.record(g.Topic, op.PartitionID(p), middle)
 			if found == session.LookupPending {
@@ -49,6 +54,7 @@ func (n *Node) continueSearches(q *waitingQuery, c *change, g machine.GroupView)
 				c.end(wire.CodeInternal, n.unreadable(g.Topic, op.PartitionID(p), middle)+"; reset to a sequence instead")
 				return false
 			}
+			n.work.Visit(1)
 			if rec.Timestamp < q.Reset.Value {
 				s.low = middle + 1
 			} else {
@@ -71,6 +77,7 @@ func (n *Node) continueReset(q *waitingQuery, c *change) {
 	if q.Reset.To == inspect.ResetToTime && !n.continueSearches(q, c, g) {
 		return // the end of a read is a turn
 	}
+	n.work.Visit(int(g.Partitions))
 	o := op.Op{Kind: op.KindGroupReset, Group: c.group}
 	for p := range g.Partitions {
 		o.Partition = op.PartitionID(p)

@@ -67,6 +67,13 @@ type scene struct {
 	partitions int // of the topic
 }
 
+func newScene(t testing.TB) *scene {
+	c := &scene{stage: newStage(t)}
+	c.producer = c.connect()
+	c.beside = c.producer.declare("beside", 1)
+	return c
+}
+
 // measure runs an act while the producer publishes one message in each turn,
 // and for a while after it.
 func (c *scene) measure(a act) *turnLog {
@@ -94,11 +101,9 @@ func (c *scene) measure(a act) *turnLog {
 // Goal: no turn is long, whatever the state is. It prints the turns of each
 // kind of input in milliseconds, and the counted work of a turn.
 func BenchmarkTurns(b *testing.B) {
-	for _, p := range plays() {
+	for _, p := range append(plays(), operatorPlays()...) {
 		b.Run(p.name, func(b *testing.B) {
-			c := &scene{stage: newStage(b)}
-			c.producer = c.connect()
-			c.beside = c.producer.declare("beside", 1)
+			c := newScene(b)
 			p.build(c)
 			b.ResetTimer()
 			fmt.Printf("\n%-22s %9s %9s %9s %8s %9s %9s   %s\n", p.name, "p50 ms", "p99.9", "longest", "turns", "entries", "bytes", "longest step")
@@ -157,6 +162,7 @@ func plays() []play {
 		}},
 		{"4000 groups", (*scene).manyGroups, []act{
 			scrape,
+			{"scrape again", scrape.run},
 			{"groups list", query(inspect.Query{Kind: inspect.QueryGroups})},
 			{"explain", query(inspect.Query{Kind: inspect.QueryExplain, Topic: "t"})},
 			{"topic deleted", (*scene).deleteTopic},

@@ -3,6 +3,7 @@ package inspect
 import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -15,7 +16,7 @@ const (
 	recordsMax = 1000
 	// pageBytesMax ends an answer: it gets no further record once it takes that
 	// much.
-	pageBytesMax = 4 << 20
+	pageBytesMax = work.BytesMax / 2
 )
 
 // Sizes of an answer's parts without their strings, in bytes, rounded up.

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -67,7 +68,7 @@ func TwinOf(view machine.View, name string) (machine.TopicView, bool) {
 
 // deadLettersVisitedMax bounds the dead letters that one answer looks at, also
 // those in states that the query did not ask for.
-const deadLettersVisitedMax = 1 << 16
+const deadLettersVisitedMax = work.EntriesMax / 2
 
 // answerDeadLetters reads the dead letters of all partitions of a twin that are
 // in the states asked for. It waits for reads as answerTail does, and like it

@@ -1,0 +1,92 @@
+//go:build linux
+
+package node
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: what operators ask for keeps the bound of a turn, however much there is
+// to walk over and however many ask at once. So it takes several turns.
+func TestQueriesKeepTheBound(t *testing.T) {
+	turnsMin := map[string]int{"redrive finds none": 14_000 / work.EntriesMax, "reset to a time": 4}
+	for _, p := range []play{
+		{"dead letters", func(c *scene) { c.bury(14_000) }, deadLetterActs()},
+		{"wide topic", func(c *scene) { c.leftGroup(256, 64) }, wideTopicActs()},
+	} {
+		c := newScene(t)
+		p.build(c)
+		for _, a := range p.acts {
+			turns, most := 0, 0
+			for done := a.run(c); !done() && turns < 1_000_000; turns++ {
+				c.turn()
+				most = max(most, c.node.Work().Turn().Entries)
+			}
+			if most > work.EntriesMax || turns <= turnsMin[a.name] || turns == 1_000_000 {
+				t.Errorf("%s: %d turns, with up to %d entries", a.name, turns, most)
+			}
+		}
+	}
+}
+
+// idleGroups makes 100 groups that have taken nothing of 256 partitions.
+func idleGroups(t *testing.T) *scene {
+	c := newScene(t)
+	c.leftGroup(256, 1)
+	for i := range 99 {
+		c.a.join(c.topic, fmt.Sprint("group", i))
+		c.a.leave()
+	}
+	return c
+}
+
+// Goal: a scrape takes no memory for each partition of groups that are idle,
+// and scrapes that overlap know the ages of all groups.
+func TestScrapesOfIdleGroups(t *testing.T) {
+	c := idleGroups(t)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for turn := 0; c.answers < 3; turn++ {
+		if turn == 0 || turn == 50 || turn == 250 {
+			c.ask(inspect.Query{Kind: inspect.QueryStats})
+		}
+		c.turn()
+		for _, a := range c.out.Answers {
+			if slices.ContainsFunc(a.Stats.Groups, func(g inspect.GroupStats) bool { return !g.HasOldest }) {
+				t.Errorf("scrape %d lacks the age of a group", a.ID)
+			}
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; n > 3*100*256*16 {
+		t.Errorf("the scrapes allocate %d bytes", n)
+	}
+}
+
+// Goal: a long answer leaves most turns to clients that are busy, and holds up
+// no short one.
+func TestLongAnswerGivesWay(t *testing.T) {
+	c := idleGroups(t)
+	c.ask(inspect.Query{Kind: inspect.QueryStats})
+	c.ask(inspect.Query{Kind: inspect.QueryTopics})
+	turns, full := 0, 0
+	for ; c.answers < 2; turns++ {
+		c.producer.send((&wire.Pub{TopicID: c.beside}).Append(nil))
+		if c.turn(); c.node.Work().Full(work.Queries) {
+			full++
+		}
+		if full > 10 && c.answers == 0 {
+			t.Fatal("the list of topics waits for the scrape")
+		}
+	}
+	if full > turns/5 {
+		t.Errorf("the scrape works in %d of %d turns", full, turns)
+	}
+}
