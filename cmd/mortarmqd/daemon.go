@@ -72,6 +72,9 @@ func (m Main) serve(c *config.Config) error {
 		return err
 	}
 	files.warnIfShort(log, c)
+	if c.Shrink {
+		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; never start those with their data again")
+	}
 	// The ports come first: a start that fails because of a port leaves no
 	// directory.
 	port, err := admin.Bind(c.ListenAdmin)

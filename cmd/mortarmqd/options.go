@@ -35,6 +35,19 @@ func pollMaxWait(millis int64) clock.Duration {
 	return clock.Duration(millis) * clock.Millisecond
 }
 
+// membership returns the kind of data directory that the node takes.
+func membership(c *config.Config) store.Membership {
+	switch {
+	case c.Grow:
+		return store.MembershipGrow
+	case c.Shrink:
+		return store.MembershipShrink
+	case len(c.Peers) > 0:
+		return store.MembershipCluster
+	}
+	return store.MembershipSingle
+}
+
 func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
 	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, Log: log, AcceptedMax: d.accepted()}
@@ -62,6 +75,7 @@ func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Op
 		},
 		Store: store.Options{
 			NodeID:                  c.NodeID,
+			Membership:              membership(c),
 			SegmentMaxBytes:         c.SegmentMaxBytes,
 			SegmentHandlesMax:       d.segments,
 			MetadataSnapshotRecords: c.MetadataSnapshotRecords,

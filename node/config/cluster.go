@@ -30,6 +30,12 @@ func (c *Config) resolveCluster() error {
 	if err := unmarshalStrict(c.values["leader_priority"].text, &c.LeaderPriority); err != nil {
 		return fmt.Errorf("leader_priority: %w: it is a list of node ids", err)
 	}
+	switch {
+	case c.Grow && len(c.Peers) == 0:
+		return errors.New("--grow-to-cluster is for a node of a cluster: set peers")
+	case c.Shrink && len(c.Peers) > 0:
+		return errors.New("--shrink-and-accept-data-loss makes a single node: remove peers")
+	}
 	path := c.values["cluster_secret_file"].text
 	if len(c.Peers) == 0 {
 		if len(c.LeaderPriority) > 0 {

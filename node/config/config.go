@@ -44,6 +44,9 @@ type Config struct {
 	LogLevel                string
 	LogFormat               string
 
+	// Grow is set by --grow-to-cluster, Shrink by
+	// --shrink-and-accept-data-loss.
+	Grow, Shrink bool
 	// CheckOnly is set by --check-config.
 	CheckOnly bool
 	// VersionOnly is set by --version. Then nothing else is set or checked.
@@ -73,6 +76,8 @@ func Load(args []string, usage io.Writer) (*Config, error) {
 	flags.SortFlags = false
 	file := flags.String("config", "", "JSON file with these settings, named with underscores; flags override it")
 	check := flags.Bool("check-config", false, "check the configuration, print every setting with its source, and exit")
+	grow := flags.Bool("grow-to-cluster", false, "take a copy of a single node's data directory as this node's; all three nodes need the same copy")
+	shrink := flags.Bool("shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the other two have is lost")
 	version := flags.Bool("version", false, "print the version and exit")
 	texts := map[string]*string{}
 	for _, k := range keys {
@@ -105,7 +110,7 @@ func Load(args []string, usage io.Writer) (*Config, error) {
 			c.values[k.name] = value{text: *texts[k.name], source: "flag"}
 		}
 	}
-	c.CheckOnly = *check
+	c.CheckOnly, c.Grow, c.Shrink = *check, *grow, *shrink
 	return c, c.resolve()
 }
 

@@ -21,7 +21,8 @@ import (
 //	    16   16 cluster id
 //	    32    4 promised leader epoch
 //	    36    1 1 for a learner
-//	    37   27 zeros
+//	    37    1 1 for one of three nodes
+//	    38   26 zeros
 //	    64    8 checkpoint: op, 0 for none
 //	    72    4 checkpoint: leader epoch of its entry
 //	    76    4 epoch in the metadata snapshot's name
@@ -47,6 +48,8 @@ type Superblock struct {
 	Promised op.Epoch // the node takes part in no lower epoch
 	// Learner says that the node's votes and flushes do not count.
 	Learner bool
+	// Clustered says that the node is one of three.
+	Clustered bool
 
 	// installed has the bytes 36 to 63 of a slot of version 1. An older binary
 	// reads them until the slot is of a newer version.
@@ -94,8 +97,13 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 	be.PutUint32(b[32:], uint32(s.Promised))
 	if b[4] == VersionFirst {
 		copy(b[installedAt:], s.installed[:])
-	} else if s.Learner {
-		b[installedAt] = 1
+	} else {
+		if s.Learner {
+			b[installedAt] = 1
+		}
+		if s.Clustered {
+			b[installedAt+1] = 1
+		}
 	}
 	be.PutUint64(b[64:], uint64(s.CheckpointOp))
 	be.PutUint32(b[72:], uint32(s.CheckpointEpoch))
@@ -125,7 +133,7 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	s.Promised = op.Epoch(be.Uint32(b[32:]))
 	if s.FormatVersion == VersionFirst {
 		copy(s.installed[:], b[installedAt:])
-	} else if s.Learner = b[installedAt] == 1; b[installedAt] > 1 || !isZero(b[installedAt+1:installedEnd]) {
+	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[installedAt+2:installedEnd]) {
 		return s, ErrSuperblock
 	}
 	s.CheckpointOp = op.Number(be.Uint64(b[64:]))

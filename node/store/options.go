@@ -14,6 +14,8 @@ import (
 type Options struct {
 	// NodeID is this node's number. A directory of another node is refused.
 	NodeID uint16
+	// Membership is the kind of directory that is taken. Default: any.
+	Membership Membership
 	// ClusterID, if it is not zero, is the only cluster whose files are
 	// accepted.
 	ClusterID [16]byte

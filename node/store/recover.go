@@ -90,7 +90,10 @@ func (r *recoverer) chooseSlot(b []byte) {
 	case !valid[chosen]:
 		s.reportDamage(Event{Path: superblockPath, What: "both slots are damaged", Fatal: true})
 		return
-	case sb.NodeID != s.options.NodeID:
+	case s.options.otherMembership(&sb) != "":
+		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
+		return
+	case s.options.converted(sb).NodeID != s.options.NodeID:
 		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
 		return
 	case s.options.ClusterID != [16]byte{} && sb.ClusterID != s.options.ClusterID:
@@ -106,7 +109,7 @@ func (r *recoverer) chooseSlot(b []byte) {
 	if fault.On("other_slot_first") {
 		s.superblock.firstSlot = uint8(1 - chosen)
 	}
-	s.identity = Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID}
+	s.identity = Identity{ClusterID: sb.ClusterID, NodeID: s.options.NodeID}
 	s.newSegments()
 	s.cleaner.lastCheckpoint, s.cleaner.lastHeld = sb.CheckpointOp, sb.CheckpointOp
 	r.checkJournal()

@@ -105,6 +105,9 @@ func (d *dumper) superblock() {
 		}
 		d.line("%d: superblock format_version=%d slot=%d revision=%d node=%d cluster=%x", at, s.FormatVersion, slot, s.Revision, s.NodeID, s.ClusterID)
 		d.line("  promised=%d learner=%t", s.Promised, s.Learner)
+		if s.Clustered {
+			d.line("  one of three nodes")
+		}
 		d.line("  checkpoint_op=%d checkpoint_epoch=%d checkpoint_hash=%x checkpoint_log_time=%d", s.CheckpointOp, s.CheckpointEpoch, s.CheckpointHash, s.CheckpointTime)
 		d.line("  metadata_records=%d snapshot_records=%d snapshot_epoch=%d", s.MetadataRecords, s.SnapshotRecords, s.SnapshotEpoch)
 		d.line("  journal_first=%d journal_current=%d", s.JournalFirst, s.JournalCurrent)

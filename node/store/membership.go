@@ -1,0 +1,45 @@
+package store
+
+import "github.com/mortarmq/mortarmq/node/format"
+
+// Membership is whether a node runs alone or as one of three (cluster.md, "From
+// one node to three"). The superblock says which it was. A directory of the
+// other kind is refused: one of three that ran alone would commit alone.
+type Membership uint8
+
+// The kinds of membership.
+const (
+	MembershipUnchecked Membership = iota // any directory is taken as it is
+	MembershipSingle
+	MembershipCluster
+	// MembershipShrink is MembershipSingle, and converts the directory that
+	// this node had in a cluster.
+	MembershipShrink
+	// MembershipGrow is MembershipCluster, and converts the directory of a
+	// single node, whatever its id was.
+	MembershipGrow
+)
+
+func (m Membership) clustered() bool { return m == MembershipCluster || m == MembershipGrow }
+
+// converted returns sb as recovery leaves it.
+func (o *Options) converted(sb format.Superblock) format.Superblock {
+	switch {
+	case o.Membership == MembershipGrow && !sb.Clustered:
+		sb.Clustered, sb.NodeID = true, o.NodeID
+	case o.Membership == MembershipShrink && sb.Clustered:
+		sb.Clustered, sb.Learner = false, false
+	}
+	return sb
+}
+
+// otherMembership returns why a directory is of the wrong kind, or "".
+func (o *Options) otherMembership(sb *format.Superblock) string {
+	switch {
+	case o.Membership == MembershipSingle && sb.Clustered:
+		return "these files belong to a cluster of three, but peers is empty: set peers; if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/cluster/README.md"
+	case o.Membership == MembershipCluster && !sb.Clustered:
+		return "these files belong to a single node, but peers is set: see --grow-to-cluster in docs/cluster/README.md"
+	}
+	return ""
+}
