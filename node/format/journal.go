@@ -22,7 +22,7 @@ const JournalBlock = 4096
 const JournalFileBytes = 64 << 20
 
 // EntryBytesMax bounds an entry's body: the largest frame and 64 KiB
-// (cluster.md, "APPEND").
+// (cluster.md, "Append").
 const EntryBytesMax = 16<<20 + 64<<10
 
 // Magic numbers of a journal file and of each write in it.
