@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"reflect"
 	"slices"
 	"sync"
 	"syscall"
@@ -42,6 +43,7 @@ var clusterFaults = []struct {
 	{"SIGTERM follower", func(c *trio, _, f, _ int) { c.end(syscall.SIGTERM, f) }},
 	{"SIGSTOP follower", func(c *trio, _, f, _ int) { c.signal(f, syscall.SIGSTOP) }},
 	{"cut one link", func(c *trio, l, f, _ int) { c.cut(l, f) }},
+	{"wipe leader", func(c *trio, l, _, _ int) { c.wipe(l) }},
 	{"SIGKILL followers", func(c *trio, _, f, g int) { c.end(syscall.SIGKILL, f, g); time.Sleep(2 * time.Second); c.start(f) }},
 }
 
@@ -248,19 +250,22 @@ func (l *load) readLogs(node int) (logs []checker.Log) {
 	return logs
 }
 
-// judge checks the history against the logs of each node.
+// judge checks the history against the logs, which each node must have.
 func (l *load) judge() {
 	for _, name := range loadGroups {
 		l.Counters = append(l.Counters, l.drain(name)...)
 	}
 	l.Drained = true
-	for node := range l.c.nodes {
-		l.Logs = l.readLogs(node)
-		l.Lock()
-		if v := checker.Check(&l.History, checker.Options{}); len(v.Findings)+len(v.Inconclusive) > 0 {
-			l.c.t.Errorf("with the logs of node %d: %+v", node+1, v)
+	l.Logs = l.readLogs(0)
+	for _, node := range []int{1, 2} {
+		if !reflect.DeepEqual(l.readLogs(node), l.Logs) {
+			l.c.t.Errorf("nodes 1 and %d have different logs", node+1)
 		}
-		l.c.t.Logf("node %d: checked %d publishes, %d deliveries, %d settles", node+1, len(l.Publishes), len(l.Deliveries), len(l.Settles))
-		l.Unlock()
 	}
+	l.Lock()
+	defer l.Unlock()
+	if v := checker.Check(&l.History, checker.Options{}); len(v.Findings)+len(v.Inconclusive) > 0 {
+		l.c.t.Errorf("%+v", v)
+	}
+	l.c.t.Logf("checked %d publishes, %d deliveries, %d settles", len(l.Publishes), len(l.Deliveries), len(l.Settles))
 }

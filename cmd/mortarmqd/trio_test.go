@@ -107,6 +107,14 @@ func (c *trio) end(s syscall.Signal, nodes ...int) {
 	}
 }
 
+// wipe kills a node and removes its data.
+func (c *trio) wipe(i int) {
+	c.end(syscall.SIGKILL, i)
+	if err := os.RemoveAll(c.dataDir(i)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // cut cuts the links of a node to others. Clients still reach it.
 func (c *trio) cut(i int, others ...int) {
 	for _, k := range others {
