@@ -105,7 +105,8 @@ type Delivery struct {
 
 // Settled is what became of a settlement. The broker answered it with Code
 // (CodeOK, or a refusal that is not repeated). Or Lost is set, and nothing is
-// known: its membership or ownership ended before the answer.
+// known: its membership or ownership ended before the answer, or the refusal
+// followed an attempt with an unknown outcome.
 type Settled struct {
 	Consumer       Handle
 	Partition      uint16

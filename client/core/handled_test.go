@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: handled messages are remembered for ten minutes, and at most handledMax
@@ -40,5 +41,27 @@ func TestHandledMessageAddedAgain(t *testing.T) {
 	h.add(clock.Instant(1).Add(handledFor), handledMessage{group: "g", seq: 8}) // the first addition's time is up
 	if !h.has(later.Add(handledFor-1), m) {
 		t.Error("it is forgotten with its first addition")
+	}
+}
+
+// Goal: an ACK whose outcome is unknown is not reported as refused when its
+// repeat is: the first one may have settled the message.
+func TestRefusalAfterUnknownOutcome(t *testing.T) {
+	w := newWorld(t, Options{})
+	a := newApplication(w, 1)
+	w.feed("orders", 0, 1)
+	a.consume(1, ConsumerOptions{NoRenew: true})
+	w.until("delivery", func() bool { return len(a.unsettled) == 1 })
+	codes := []wire.Code{wire.CodeQuorumLost, wire.CodeStaleOwner}
+	w.broker.Refuse = func(op wire.Op) (code wire.Code, _ string) {
+		if op == wire.OpAck && len(codes) > 0 {
+			code, codes = codes[0], codes[1:]
+		}
+		return code, ""
+	}
+	a.settle(0, SettleAck, 0)
+	w.until("an outcome", func() bool { return len(w.settled) > 0 })
+	if s := w.settled[0]; !s.Lost || s.Code != wire.CodeStaleOwner {
+		t.Fatalf("%+v", s)
 	}
 }

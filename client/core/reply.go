@@ -37,6 +37,7 @@ type reply struct {
 	result wire.ControlResult
 
 	failures int
+	unknown  bool // an earlier attempt may have taken effect
 }
 
 // isOwned reports whether the ownership that the reply belongs to still exists.
@@ -175,11 +176,12 @@ func (q *replyQueue) refused(i int32, err Err, info wire.CodeInfo) {
 	}
 	if repeat && q.consumer.hasMembership(r.generation) && r.isOwned() && r.kind != replyProgress {
 		r.failures++
+		r.unknown = r.unknown || info.Outcome == wire.OutcomeUnknown
 		q.delayed = append(q.delayed, delayedReply{index: i, due: q.consumer.now.Add(q.consumer.backoff(r.failures))})
 		return
 	}
 	last, current := q.take(i)
-	q.report(&last, err.Code, false)
+	q.report(&last, err.Code, last.unknown)
 	if !current {
 		return
 	}

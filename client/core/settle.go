@@ -142,8 +142,8 @@ func (s *consumer) progress(in *Input) {
 }
 
 // report adds the outcome of a settlement to the effects, and records whether
-// the broker knows that the message was handled. lost says that there will be
-// no answer.
+// the broker knows that the message was handled. lost says that the outcome
+// is not known.
 func (q *replyQueue) report(r *reply, code wire.Code, lost bool) {
 	if r.kind != replySettle {
 		return
