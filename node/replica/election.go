@@ -19,6 +19,9 @@ func (r *Replica) saved() bool {
 	return r.durable == r.promised && (r.learnerSaved == r.learner || fault.On("replica_learner_unsaved"))
 }
 
+// Votes reports whether this node is no learner, on its disk too.
+func (r *Replica) Votes() bool { return !r.learner && !r.learnerSaved }
+
 // OnVoteDurable is called when what SetVote was given is on the disk.
 func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bool) {
 	if r.role == roleHalted {
@@ -72,12 +75,53 @@ func (r *Replica) NextDeadline() clock.Instant {
 // cut off uses up no epoch, and one that lags deposes nobody.
 func (r *Replica) ask(now clock.Instant) {
 	r.role, r.leader, r.votes = roleAsking, nobody, 1<<r.config.Self
+	r.doubt.raised, r.doubt.notAhead = r.restarted, r.votes
 	r.electionAt = now.Add(r.delay(r.config.Lease/12, r.config.Lease/4))
 	if r.hasMajority() {
 		r.campaign(now)
 		return
 	}
 	r.sendAll(Message{Kind: KindPreVote})
+}
+
+// doubt is why a node does not campaign yet, though a majority would vote for
+// it. One of that majority has restarted, and its disk may have lost committed
+// entries without a trace. Then only the third node has them. So the node waits
+// up to a lease for an answer which says that the third log is not ahead. If it
+// is ahead, the third node wins meanwhile.
+type doubt struct {
+	raised   bool
+	notAhead int           // bit set of places
+	until    clock.Instant // 0: the wait has not begun
+}
+
+// onPreVoted takes an answer to ask.
+func (r *Replica) onPreVoted(now clock.Instant, m *Message) {
+	if r.role != roleAsking {
+		return
+	}
+	d := &r.doubt
+	if m.Yes && !m.Learner {
+		r.votes |= 1 << m.From
+		d.raised = d.raised || m.Restarted
+	}
+	if m.Learner || m.Last == r.last || !r.notBehind(m) {
+		d.notAhead |= 1 << m.From
+	}
+	if !r.hasMajority() {
+		return
+	}
+	if d.raised && d.notAhead != 1<<r.config.Nodes-1 && !fault.On("restarted_majority_elects") {
+		if d.until == 0 || now.Sub(d.until) > 2*r.config.Lease { // or it was of an earlier majority
+			d.until = now.Add(r.config.Lease)
+		}
+		if now < d.until {
+			r.electionAt = min(r.electionAt, d.until)
+			return
+		}
+		r.config.Coverage.Reach("replica.third_not_heard")
+	}
+	r.campaign(now)
 }
 
 func (r *Replica) sendAll(m Message) {
@@ -164,11 +208,7 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 		alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
 		r.send(m.From, Message{Kind: KindPreVoted, Yes: !r.learner && !m.Learner && r.notBehind(m) && !alive})
 	case KindPreVoted:
-		if r.role == roleAsking && m.Yes && !m.Learner {
-			if r.votes |= 1 << m.From; r.hasMajority() {
-				r.campaign(now)
-			}
-		}
+		r.onPreVoted(now, m)
 	case KindVote:
 		return r.onVote(now, m)
 	case KindVoted:

@@ -31,7 +31,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		r.promise(m.Epoch)
 	}
 	if r.leader != m.From {
-		r.leader, r.target = m.From, m.Last.Number
+		r.leader, r.target, r.doubt = m.From, m.Last.Number, doubt{}
 	}
 	r.heard, r.everywhere = now, m.Everywhere
 	r.awaitLeader(now)
@@ -48,6 +48,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	if err != nil {
 		return err
 	}
+	r.restarted = r.restarted && r.matched < r.target
 	if !r.cutting && (gap || r.flushed == r.last.Number) || len(m.Entries) == 0 {
 		r.answer(gap || m.Yes) // otherwise the flush does
 	}

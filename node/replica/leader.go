@@ -50,7 +50,7 @@ type peer struct {
 // lead begins to lead the promised epoch.
 func (r *Replica) lead(now clock.Instant) {
 	r.config.Coverage.Reach("replica.epoch_started")
-	r.role, r.leader = roleStarting, r.config.Self
+	r.role, r.leader, r.restarted, r.doubt = roleStarting, r.config.Self, false, doubt{}
 	r.logBase, r.logFrom = r.lastHeader.LogTime, now
 	r.epochStart = r.last.Number + 1
 	r.dropQueue()

@@ -56,6 +56,9 @@ type Message struct {
 	Yes bool
 	// Learner says that the sender's votes and flushes do not count.
 	Learner bool
+	// Restarted says that the sender has not caught up with a leader since its
+	// process began: its disk may have lost the end of its log.
+	Restarted bool
 
 	// Last is the sender's last entry, and LastEpoch its epoch. An Append has
 	// the leader's last sealed entry.
@@ -79,7 +82,7 @@ type Message struct {
 //
 //	offset size field
 //	     0    1 kind
-//	     1    1 flags: bit 0 Yes, bit 1 Learner
+//	     1    1 flags: bit 0 Yes, bit 1 Learner, bit 2 Restarted
 //	     2    2 zero
 //	     4    4 Epoch
 //	     8   24 Last: number, hash
@@ -91,8 +94,9 @@ type Message struct {
 const HeaderSize = 96
 
 const (
-	flagYes     = 1
-	flagLearner = 2
+	flagYes       = 1
+	flagLearner   = 2
+	flagRestarted = 4
 )
 
 // ErrMessage is the error for bytes that are no message.
@@ -109,6 +113,9 @@ func (m *Message) Put(b []byte) {
 	}
 	if m.Learner {
 		b[1] |= flagLearner
+	}
+	if m.Restarted {
+		b[1] |= flagRestarted
 	}
 	be.PutUint32(b[4:], uint32(m.Epoch))
 	m.Last.put(b[8:])
@@ -133,13 +140,13 @@ func readPosition(b []byte) (p Position) {
 // borrow b.
 func (m *Message) Decode(b []byte, from, to int) error {
 	be := binary.BigEndian
-	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner ||
+	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner|flagRestarted ||
 		be.Uint16(b[2:]) != 0 || be.Uint32(b[36:]) != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
 		return ErrMessage
 	}
 	*m = Message{
 		Kind: Kind(b[0]), From: from, To: to, Epoch: op.Epoch(be.Uint32(b[4:])),
-		Yes: b[1]&flagYes != 0, Learner: b[1]&flagLearner != 0,
+		Yes: b[1]&flagYes != 0, Learner: b[1]&flagLearner != 0, Restarted: b[1]&flagRestarted != 0,
 		Last: readPosition(b[8:]), LastEpoch: op.Epoch(be.Uint32(b[32:])),
 		Prev: readPosition(b[40:]), Commit: readPosition(b[64:]), Everywhere: op.Number(be.Uint64(b[88:])),
 		Entries: m.Entries[:0],

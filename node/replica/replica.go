@@ -84,8 +84,10 @@ type Replica struct {
 	seen         op.Epoch // the highest epoch that another node named
 	learner      bool
 	learnerSaved bool // what the disk says of it
-	votes        int  // bit set of places
-	leader       int  // of the promised epoch, or nobody
+	restarted    bool // see Message.Restarted
+	doubt        doubt
+	votes        int // bit set of places
+	leader       int // of the promised epoch, or nobody
 	heard        clock.Instant
 	electionAt   clock.Instant
 
@@ -162,7 +164,7 @@ func (r *Replica) Start(now clock.Instant, promised op.Epoch, learner bool) {
 		panic("replica: started twice")
 	}
 	r.role = roleFollower
-	r.promised, r.learner = promised, learner
+	r.promised, r.learner, r.restarted = promised, learner, r.config.Nodes > 1 && promised > 0
 	r.durable, r.learnerSaved = promised, learner
 	if fault.On("replica_learner_forgotten") {
 		r.learner, r.learnerSaved = false, false
@@ -365,7 +367,7 @@ func (r *Replica) send(to int, m Message) {
 		return
 	}
 	m.From, m.To, m.Epoch, m.Learner = r.config.Self, to, r.promised, m.Learner || r.learner
-	m.Last, m.LastEpoch = r.last, r.lastHeader.Epoch
+	m.Last, m.LastEpoch, m.Restarted = r.last, r.lastHeader.Epoch, r.restarted
 	r.out = append(r.out, m)
 }
 
