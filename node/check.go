@@ -31,3 +31,17 @@ func (n *Node) Check() error {
 	}
 	return nil
 }
+
+// AppliedHash returns the hash of the last entry that was applied whole, for
+// checkers.
+func (n *Node) AppliedHash() op.Hash { return n.appliedHash }
+
+// Epoch returns the epoch in which the node serves, or 0, for checkers.
+func (n *Node) Epoch() op.Epoch { return n.epoch }
+
+// Pending returns how many ops the node has proposed and not applied, for
+// checkers.
+func (n *Node) Pending() int { return n.refs.n }
+
+// Votes reports whether the node has recovered and is no learner, for checkers.
+func (n *Node) Votes() bool { return n.Ready() && n.replica.Votes() }

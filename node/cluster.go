@@ -49,11 +49,10 @@ type cluster struct {
 }
 
 func newCluster(c *Config) cluster {
-	cl := cluster{peers: slices.Clone(c.Peers), leader: wire.NoLeader}
+	cl := cluster{peers: c.sortedPeers(), leader: wire.NoLeader}
 	if len(c.Peers) == 0 {
 		return cl
 	}
-	slices.SortFunc(cl.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 	config := peer.Config{Self: c.Store.NodeID, Secret: c.Secret, Random: c.Random, Version: messagesVersion}
 	for _, p := range cl.peers {
 		config.Peers = append(config.Peers, peer.Peer{ID: p.ID, Addr: p.Addr})
@@ -69,6 +68,11 @@ func (n *Node) newReplica() *replica.Replica {
 		Patience:   patienceStep * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
 		EpochStart: op.Op{Kind: op.KindEpochStart, Settings: c.Settings}, Coverage: c.Coverage,
 	}, journal{n})
+}
+
+// sortedPeers returns the peers by id.
+func (c *Config) sortedPeers() []Peer {
+	return slices.SortedFunc(slices.Values(c.Peers), func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // checkPeers names what is wrong with the table of peers.
@@ -98,7 +102,10 @@ func (c *Config) checkPeers() error {
 
 // tickPeers does what is due between the nodes.
 func (n *Node) tickPeers() {
-	if n.phase >= phaseFollowing && n.phase != phaseEnded && n.replica.NextDeadline() <= n.now.Mono {
+	if n.phase == phaseEnded {
+		return
+	}
+	if n.phase >= phaseFollowing && n.replica.NextDeadline() <= n.now.Mono {
 		n.replica.Tick(n.now.Mono)
 		n.followRole()
 	}

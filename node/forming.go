@@ -97,7 +97,7 @@ func (n *Node) form() {
 		}
 	}
 	if f.cluster == [16]byte{} {
-		f.cluster = n.newClusterID()
+		f.cluster = n.config.ClusterID()
 	}
 	f.active = false
 	if learner {
@@ -109,11 +109,14 @@ func (n *Node) form() {
 	n.store.Bootstrap(store.Identity{ClusterID: f.cluster, NodeID: n.config.Store.NodeID}, learner)
 }
 
-// newClusterID derives the id of a new cluster, the same on every node.
-func (n *Node) newClusterID() (id [16]byte) {
-	mac := hmac.New(sha256.New, n.config.Secret)
+// ClusterID returns the id that a new cluster gets, the same on every node.
+func (c *Config) ClusterID() (id [16]byte) {
+	if len(c.Peers) == 0 {
+		return c.NewClusterID
+	}
+	mac := hmac.New(sha256.New, c.Secret)
 	mac.Write([]byte("cluster"))
-	for _, p := range n.cluster.peers {
+	for _, p := range c.sortedPeers() {
 		mac.Write(binary.BigEndian.AppendUint16(nil, p.ID))
 	}
 	copy(id[:], mac.Sum(nil))

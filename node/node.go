@@ -213,7 +213,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.store.NextDeadline() <= now.Mono {
 		n.store.Tick(now.Mono)
 	}
-	for i := range in {
+	for i := 0; i < len(in) && n.phase != phaseEnded; i++ {
 		n.onInput(&in[i])
 	}
 	n.drainStore()

@@ -46,7 +46,7 @@ func (n *Node) updateQuorum() {
 	case n.now.Mono.Sub(q.movedAt) >= stuckAfter, q.refusing == wire.CodeReadOnlyDegraded && n.replica.Commit() < n.replica.Last():
 		code = wire.CodeReadOnlyDegraded
 	}
-	if code == q.refusing {
+	if code == q.refusing || n.applying.left > 0 { // the next turn follows at once
 		return
 	}
 	before := q.refusing
@@ -64,7 +64,6 @@ func (n *Node) updateQuorum() {
 // forgetPending answers what waits for a commit with QUORUM_LOST. The ops stay
 // in the log, and their results are nobody's.
 func (n *Node) forgetPending() {
-	n.finishEntry()
 	pending := n.refs.n
 	h := op.Header{Epoch: n.epoch, LogTime: n.replica.LogTime(n.now.Mono)}
 	n.replica.EachPending(n.epoch, &n.op, func(bool) {

@@ -20,6 +20,9 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 	case store.EventTruncated:
 		n.replica.OnTruncated()
 	case store.EventJournalRead:
+		if ev.Err == disk.ErrIO && n.waits.files.due(n.now.Mono) {
+			n.logf(LevelWarn, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
+		}
 		n.replica.OnJournalRead(n.now.Mono, ev.Number, ev.Data, ev.Err == disk.OK)
 	case store.EventReadReady:
 		n.sessions.OnRecords(n.now, ev.Topic, ev.Partition)
