@@ -41,12 +41,13 @@ func replay(bug, name string) int {
 	return int(sim.Verdict(p, r))
 }
 
-// Goal: each scenario about groups breaks when the broker has the bug that the
+// Goal: each of these scenarios breaks when the broker has the bug that the
 // scenario is about.
 func TestScenariosSee(t *testing.T) {
 	for _, c := range []struct{ scenario, bug string }{
 		{"ack_above_and_late", "ack_floor_off_by_one"},
 		{"all_members_die_and_rejoin", "vanished_member_kept"},
+		{"cluster_lying_leader_and_laggard", "restarted_majority_elects"},
 		{"consumer_stopped_past_its_lease", "reused_delivery_id"},
 		{"dead_letter_consumer_fails", "dead_letter_forgotten"},
 		{"delayed_for_hours", "nack_delay_ignored"},

@@ -36,7 +36,7 @@ func (q *adminQueries) begin(e *plan.Event) {
 }
 
 func (q *adminQueries) ask(r *prng.Rand) {
-	n := q.w.node
+	n := q.w.leader
 	if q.w.stopped || n.stopping || !n.serving() || !q.w.ready {
 		return
 	}

@@ -105,7 +105,7 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: d.OwnershipEpoch, Call: checker.Time(c.w.now)})
 	s.unanswered = append(s.unanswered, unansweredSettle{i, d.DeliveryID})
 	if kind == checker.Retry || kind == checker.Release {
-		c.w.node.leases.onGivenBack(d.DeliveryID, 0)
+		c.w.leases.onGivenBack(d.DeliveryID, 0)
 	}
 	c.queueInput(core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle})
 }

@@ -45,7 +45,7 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 		case wire.OpAck:
 			var m wire.Ack
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
-				c.w.node.leases.onWorking(m.DeliveryID)
+				c.w.leases.onWorking(m.DeliveryID)
 			}
 		case wire.OpSub:
 			var m wire.Sub

@@ -25,11 +25,11 @@ func groupName(topic, group int64) string { return fmt.Sprintf("g%d-%d", group, 
 // they are now.
 func (w *world) expectCounters(e *plan.Event) {
 	name := groupOf(e)
-	if !w.node.serving() {
+	if !w.leader.serving() {
 		w.fail(PropertyExpectation, "the counters of group %s cannot be read: the node does not serve", name)
 		return
 	}
-	v := w.node.process.Machine().View()
+	v := w.leader.process.Machine().View()
 	g, exists := v.GroupByName([]byte(name))
 	if exists == e.On("absent") {
 		w.fail(PropertyExpectation, "the group %s exists: %v", name, exists)

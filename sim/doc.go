@@ -21,6 +21,9 @@
 // due (world.go). Timers fire, the network and the disk move, the node gets a
 // turn (simnode.go), and so does every client that wants one.
 //
+// A plan has one node or three (cluster.go). The nodes of a cluster are checked
+// against each other (replicawatch.go).
+//
 // Outside the node there are actors (actor.go):
 //
 //   - coreClient is a producer or consumer that uses the client library.

@@ -23,12 +23,17 @@ import (
 // cannot notice in two cases, in which losses are excused: after a power loss
 // while a lying disk held acknowledged bytes back, and where damage hits what
 // looks like the unsynced end of the journal.
+//
+// A cluster must survive these faults on one node, the victim. When the victim
+// names damage, it gets an empty disk, as an operator would give it one. A loss
+// is excused only if another node was in trouble at the same time.
 type faultModel struct {
 	w *world
 
 	// What has happened.
 	requestFailed bool       // a write or sync within the model
 	beyond        *plan.Kind // the first fault beyond the model, nil without one
+	victim        *simNode   // of a cluster: the only node whose disk may lose data
 	places        int        // that faults beyond the model have spoiled
 	syncLied      bool       // a sync reported success and did nothing
 	lieExposed    bool       // the power went after that
@@ -58,7 +63,7 @@ func (m *faultModel) onBeyond(e *plan.Event, places int) {
 }
 
 // onPowerLoss counts a power loss, which takes away what a lying sync promised.
-func (m *faultModel) onPowerLoss() { m.lieExposed = m.lieExposed || m.syncLied }
+func (m *faultModel) onPowerLoss() { m.lieExposed = m.lieExposed || m.syncLied && !m.w.clustered() }
 
 // beyondName returns the name of the first fault beyond the model, "" without
 // one.
@@ -72,6 +77,14 @@ func (m *faultModel) beyondName() string {
 // diskUntrue reports whether the disk may have told the node something else
 // than what it did.
 func (m *faultModel) diskUntrue() bool { return m.syncLied || m.fileGone }
+
+// spoiled reports whether a fault beyond the model has hit the node's disk.
+func (m *faultModel) spoiled(n *simNode) bool {
+	return m.beyond != nil && (m.victim == nil || m.victim == n)
+}
+
+// liesTo is diskUntrue for one node.
+func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
 // excusesLoss reports whether acknowledged data may be missing.
 func (m *faultModel) excusesLoss() bool { return m.lieExposed || m.lossExcused }
@@ -89,28 +102,33 @@ func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
 }
 
 // onLog checks that the node names damage only where a fault did some.
-func (m *faultModel) onLog(r *node.LogRecord) {
+func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	if !r.Damage {
 		return
 	}
 	m.damageNamed = true
-	if m.beyond == nil {
+	if !m.spoiled(n) {
 		m.w.fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
+	} else if m.w.clustered() {
+		n.wipeSoon()
 	}
 }
 
 // allowsExit judges a node that ended over a failure. It reports false when the
 // run is over: the exit was wrong, or the node will not start again.
-func (m *faultModel) allowsExit(e *node.Exit) bool {
+func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
-	case !m.excusesExit(e):
+	case !m.excusesExit(n, e):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space
-	case m.requestFailed && m.w.node.failures < 20 && e.Err == disk.ErrIO:
+	case m.w.clustered() && m.spoiled(n):
+		n.wipeSoon()
+		return true
+	case m.requestFailed && n.failures < 20 && e.Err == disk.ErrIO:
 		m.w.coverage.Reach("sim.exit_after_io_fault")
 		return true
-	case m.beyond == nil: // it fails for ever
-	case m.damageNamed || m.w.node.failures > 2 || !m.w.node.served:
+	case !m.spoiled(n): // it fails for ever
+	case m.damageNamed || n.failures > 2 || !n.served:
 		// The node refuses, as it must. One that ended over a failed request
 		// may start again, but one that refuses at its start will always do so.
 		m.refused = e.Reason
@@ -127,16 +145,16 @@ func (m *faultModel) allowsExit(e *node.Exit) bool {
 // excusesExit reports whether a fault that has happened can cause an exit. A
 // full disk and missing file descriptors must not end the node. But it refuses
 // an empty directory on a full disk.
-func (m *faultModel) excusesExit(e *node.Exit) bool {
+func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:
-		return m.diskFilled && m.w.node.disk.Size("superblock.mmsb") < 0
+		return m.diskFilled && n.disk.Size("superblock.mmsb") < 0
 	case e.Damage:
-		return m.beyond != nil
+		return m.spoiled(n)
 	case e.Err == disk.ErrIO:
-		return m.requestFailed || m.beyond != nil
+		return m.requestFailed || m.spoiled(n)
 	case e.Err == disk.ErrNotExist:
-		return m.fileGone
+		return m.fileGone && m.spoiled(n)
 	default:
 		return false
 	}

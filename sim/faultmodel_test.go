@@ -35,7 +35,7 @@ func TestExitExcused(t *testing.T) {
 			want[exit] = true
 		}
 		for name, exit := range exits {
-			if got := c.model.excusesExit(&exit); got != want[name] {
+			if got := c.model.excusesExit(nil, &exit); got != want[name] {
 				t.Errorf("after %s: an exit over %s is excused: %v", c.name, name, got)
 			}
 		}

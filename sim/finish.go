@@ -27,15 +27,17 @@ func (w *world) finish() {
 		return
 	}
 	w.runUntil(w.now.Add(restTime), func() bool { return false })
-	if !w.drain() || !w.disconnectAll() || !w.stopNode() {
+	if !w.drain() || !w.disconnectAll() || !w.replicas.converge() || !w.stopNodes() {
 		return
 	}
-	w.verifyOffline()
+	for _, n := range w.nodes {
+		n.verifyOffline()
+	}
 	if w.stopped || !w.readLogs() {
 		return
 	}
 	w.completeHistory()
-	w.node.leases.check(&w.rec.h)
+	w.leases.check(&w.rec.h)
 	v := checker.Check(&w.rec.h, checker.Options{})
 	w.judge.inconclusive = v.Inconclusive
 	if w.model.beyond != nil {
@@ -54,7 +56,7 @@ func (w *world) drain() bool {
 	reason := ""
 	started, checkAt := w.now, w.now
 	ok := w.runUntil(started.Add(w.plan.Span("drain_max")), func() bool {
-		if w.model.damageNamed && w.now > started.Add(damagedMax) {
+		if w.model.damageNamed && !w.clustered() && w.now > started.Add(damagedMax) {
 			w.failStuck(reason)
 			return false
 		}
@@ -77,7 +79,7 @@ func (w *world) failStuck(reason string) {
 	switch {
 	case w.model.lossExcused: // clients wait for messages that are lost
 		w.stopped = true
-	case w.model.beyond != nil && w.model.damageNamed:
+	case w.model.beyond != nil && w.model.damageNamed && !w.clustered():
 		w.model.refused = "a partition is damaged and was refused: " + reason
 		w.stopped = true
 	default:
@@ -87,8 +89,8 @@ func (w *world) failStuck(reason string) {
 
 // unfinished describes what the run still waits for, "" for nothing.
 func (w *world) unfinished() string {
-	if !w.node.serving() {
-		return "the node does not serve: " + w.node.lastDown
+	if !w.leader.serving() {
+		return "the node does not serve: " + w.leader.lastDown
 	}
 	for _, list := range [2][]actor{w.clients, w.others} {
 		for _, a := range list {
@@ -101,7 +103,7 @@ func (w *world) unfinished() string {
 		return s
 	}
 	hanging := w.hangingGroups()
-	v := w.node.process.Machine().View()
+	v := w.leader.process.Machine().View()
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
 		for p := range g.Partitions {
 			if p == 0 && slices.Contains(hanging, g.Name) {
@@ -124,19 +126,33 @@ func (w *world) disconnectAll() bool {
 		}
 	}
 	ok := w.runUntil(w.now.Add(closeMax), func() bool {
-		return w.node.serving() && w.node.process.Sessions().Stats().Connections == 0
+		return w.leader.serving() && w.connections() == 0
 	})
 	if !ok && !w.stopped {
-		w.fail(PropertyLeak, "%d connections are left after every client has gone", w.node.process.Sessions().Stats().Connections)
+		w.fail(PropertyLeak, "%d connections are left after every client has gone", w.connections())
 	}
 	return ok
 }
 
-// stopNode asks the node to stop and waits until it has.
-func (w *world) stopNode() bool {
-	w.node.stopping = true
-	w.node.stop(0)
-	ok := w.runUntil(w.now.Add(stopMax), func() bool { return w.node.process == nil })
+// connections returns how many clients the nodes have.
+func (w *world) connections() (count int) {
+	for _, n := range w.nodes {
+		if n.process != nil {
+			count += int(n.process.Sessions().Stats().Connections)
+		}
+	}
+	return count
+}
+
+// stopNodes asks the nodes to stop and waits until they have.
+func (w *world) stopNodes() bool {
+	for _, n := range w.nodes {
+		n.stopping = true
+		n.stop(0)
+	}
+	ok := w.runUntil(w.now.Add(stopMax), func() bool {
+		return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.process != nil })
+	})
 	if !ok && !w.stopped {
 		w.fail(PropertyLiveness, "the node was asked to stop and did not")
 	}

@@ -76,7 +76,7 @@ func (h *hostile) turn() {
 	case h.phase == hostileIdle:
 		h.phase = hostileDialing
 		h.nextAt = clock.Never
-		h.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: 1, Addr: nodeAddr}})
+		h.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: 1, Addr: h.w.drawAddr(h.rand)}})
 	case len(h.rest) > 0:
 		h.send(h.rest[:1])
 		h.rest = h.rest[1:]

@@ -13,31 +13,37 @@ type injector func(w *world, e *plan.Event)
 // injectors has one injector for each kind of event in package plan, by its
 // name.
 var injectors = map[string]injector{
-	"kill":       (*world).injectCrash,
-	"power_loss": (*world).injectCrash,
-	"stop":       (*world).injectStop,
-	"pause":      (*world).injectPause,
+	"kill":       onNodes((*simNode).injectCrash),
+	"power_loss": onNodes((*simNode).injectCrash),
+	"stop":       onNodes((*simNode).injectStop),
+	"pause":      onNodes((*simNode).injectPause),
 
-	"disk_slow":        (*world).injectDiskSlow,
-	"disk_stall":       (*world).injectDiskStall,
-	"sync_fail":        (*world).injectSyncFail,
-	"write_fail":       (*world).injectWriteFail,
-	"disk_full":        (*world).injectDiskFull,
-	"descriptor_limit": (*world).injectDescriptorLimit,
-	"sync_lie":         (*world).injectSyncLie,
-	"bit_rot":          (*world).injectBitRot,
-	"lose_file":        (*world).injectLoseFile,
-	"misdirect_write":  (*world).injectMisdirectWrite,
-	"read_fail":        (*world).injectReadFail,
+	"disk_slow":        onNodes((*simNode).injectDiskSlow),
+	"disk_stall":       onNodes((*simNode).injectDiskStall),
+	"sync_fail":        onNodes((*simNode).injectSyncFail),
+	"write_fail":       onNodes((*simNode).injectWriteFail),
+	"disk_full":        onNodes((*simNode).injectDiskFull),
+	"descriptor_limit": onNodes((*simNode).injectDescriptorLimit),
+	"sync_lie":         onNodes((*simNode).injectSyncLie),
+	"bit_rot":          onNodes((*simNode).injectBitRot),
+	"lose_file":        onNodes((*simNode).injectLoseFile),
+	"misdirect_write":  onNodes((*simNode).injectMisdirectWrite),
+	"read_fail":        onNodes((*simNode).injectReadFail),
 
-	"wall_step":  (*world).injectWallStep,
-	"clock_rate": (*world).injectClockRate,
+	"wall_step":  onNodes((*simNode).injectWallStep),
+	"clock_rate": onNodes((*simNode).injectClockRate),
 
 	"cut":       onClient((*world).injectCut),
-	"cut_all":   (*world).injectCutAll,
+	"cut_all":   onNodes((*simNode).injectCutAll),
 	"half_open": onClient((*world).injectHalfOpen),
 	"partition": onClient((*world).injectPartition),
 	"slow_link": onClient((*world).injectSlowLink),
+
+	"split":       onNodes((*simNode).injectSplit),
+	"slow_peers":  onNodes((*simNode).injectSlowPeers),
+	"silent_node": onNodes((*simNode).injectSilentNode),
+	"handover":    onNodes((*simNode).injectHandover),
+	"wipe":        onNodes((*simNode).injectWipe),
 
 	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
 	"client_leave": onClient(func(_ *world, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
@@ -132,12 +138,10 @@ func (w *world) startClient(e *plan.Event, start func(w *world, id int, e *plan.
 	}
 }
 
-func (w *world) injectWallStep(e *plan.Event) { w.node.clock.StepWall(e.Span("by").Millis()) }
+func (n *simNode) injectWallStep(e *plan.Event) { n.clock.StepWall(e.Span("by").Millis()) }
 
-func (w *world) injectClockRate(e *plan.Event) {
-	n := w.node
-	n.clock.Advance(w.now)
-	n.clock.SetRate(e.Int("rate"))
+func (n *simNode) injectClockRate(e *plan.Event) {
+	n.setClockRate(e.Int("rate"))
 	if n.process != nil {
 		n.deadline = n.clock.WorldAt(n.out.Deadline)
 	}
@@ -145,7 +149,7 @@ func (w *world) injectClockRate(e *plan.Event) {
 
 func (w *world) injectCut(a actor, _ *plan.Event) { resetConns(a.host()) }
 
-func (w *world) injectCutAll(*plan.Event) { resetConns(w.node.net) }
+func (n *simNode) injectCutAll(*plan.Event) { resetConns(n.net) }
 
 func resetConns(h *simnet.Host) {
 	for _, id := range h.Conns() {
@@ -153,38 +157,56 @@ func resetConns(h *simnet.Host) {
 	}
 }
 
-func (w *world) injectHalfOpen(a actor, _ *plan.Event) {
-	for _, id := range a.host().Conns() {
-		a.host().Silence(id)
+func (w *world) injectHalfOpen(a actor, _ *plan.Event) { silenceConns(a.host()) }
+
+func silenceConns(h *simnet.Host) {
+	for _, id := range h.Conns() {
+		h.Silence(id)
 	}
 }
 
 func (w *world) injectPartition(a actor, e *plan.Event) {
-	name, dir := a.host().Name(), e.Word("dir")
+	for _, n := range w.nodes {
+		n.cutFrom(a.host(), e)
+	}
+}
+
+// cutFrom lets no packet pass between the node and a host, as the event says.
+func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
+	w, dir := n.w, e.Word("dir")
 	each := func(do func(from, to string)) {
 		if dir != "from_node" {
-			do(name, nodeName)
+			do(h.Name(), n.net.Name())
 		}
 		if dir != "to_node" {
-			do(nodeName, name)
+			do(n.net.Name(), h.Name())
 		}
 	}
 	each(w.net.Cut)
 	w.after(e.Span("for"), func() { each(w.net.Heal) })
 }
 
-func (w *world) injectSlowLink(a actor, e *plan.Event) {
-	h, delay := a.host(), e.Span("delay")
+func (w *world) injectSlowLink(a actor, e *plan.Event) { w.slowLink(a.host(), e) }
+
+// slowLink makes the links between a host and the nodes slow, as the event
+// says.
+func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
+	delay := e.Span("delay")
 	l := simnet.Link{DelayMin: delay / 2, DelayMax: delay * 2, BytesPerSecond: 1 << 20}
-	w.net.SetLink(h.Name(), nodeName, l)
-	w.net.SetLink(nodeName, h.Name(), l)
+	for _, n := range w.nodes {
+		w.net.SetLink(h.Name(), n.net.Name(), l)
+		w.net.SetLink(n.net.Name(), h.Name(), l)
+	}
 	w.after(e.Span("for"), func() { w.resetLink(h) })
 }
 
-// resetLink gives a client's link to the node its usual delay again.
+// resetLink gives the links between a host and the nodes their usual delay
+// again.
 func (w *world) resetLink(h *simnet.Host) {
-	if h != nil {
-		w.net.ResetLink(h.Name(), nodeName)
-		w.net.ResetLink(nodeName, h.Name())
+	for _, n := range w.nodes {
+		if h != nil && h != n.net {
+			w.net.ResetLink(h.Name(), n.net.Name())
+			w.net.ResetLink(n.net.Name(), h.Name())
+		}
 	}
 }

@@ -15,85 +15,85 @@ var areaPrefixes = map[string]string{
 
 func areaPrefix(e *plan.Event) string { return areaPrefixes[e.Word("area")] }
 
-func (w *world) injectDiskSlow(e *plan.Event) {
-	d := w.node.disk
+func (n *simNode) injectDiskSlow(e *plan.Event) {
+	d := n.disk
 	d.SetSlow(e.Int("latency"))
-	w.after(e.Span("for"), func() { d.SetSlow(w.plan.Knob("disk_latency")) })
+	n.w.after(e.Span("for"), func() { d.SetSlow(n.w.plan.Knob("disk_latency")) })
 }
 
-func (w *world) injectDiskStall(e *plan.Event) {
-	w.node.disk.StallUntil(disk.Lane(e.Int("lane")), w.now.Add(e.Span("for")))
+func (n *simNode) injectDiskStall(e *plan.Event) {
+	n.disk.StallUntil(disk.Lane(e.Int("lane")), n.w.now.Add(e.Span("for")))
 }
 
-func (w *world) injectSyncFail(e *plan.Event) {
-	w.model.onFailedRequest()
-	w.node.disk.FailNextSync(areaPrefix(e))
-	w.node.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
+func (n *simNode) injectSyncFail(e *plan.Event) {
+	n.w.model.onFailedRequest()
+	n.disk.FailNextSync(areaPrefix(e))
+	n.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
 }
 
-func (w *world) injectWriteFail(e *plan.Event) {
-	w.model.onFailedRequest()
-	w.node.disk.FailNextWrite(areaPrefix(e))
-	w.node.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
+func (n *simNode) injectWriteFail(e *plan.Event) {
+	n.w.model.onFailedRequest()
+	n.disk.FailNextWrite(areaPrefix(e))
+	n.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
 }
 
-func (w *world) injectDiskFull(e *plan.Event) {
-	w.fillDisk(e.Int("free"), e.Span("for"))
+func (n *simNode) injectDiskFull(e *plan.Event) {
+	n.fillDisk(e.Int("free"), e.Span("for"))
 }
 
-func (w *world) injectDescriptorLimit(e *plan.Event) {
-	d := w.node.disk
+func (n *simNode) injectDescriptorLimit(e *plan.Event) {
+	d := n.disk
 	d.SetDescriptors(max(1, d.OpenFiles()+int(e.Int("free"))))
-	w.after(e.Span("for"), func() { d.SetDescriptors(0) })
+	n.w.after(e.Span("for"), func() { d.SetDescriptors(0) })
 }
 
-func (w *world) injectSyncLie(e *plan.Event) {
-	w.model.onBeyond(e, 0)
-	w.node.disk.LieSyncs(int(e.Int("n")))
+func (n *simNode) injectSyncLie(e *plan.Event) {
+	n.w.model.onBeyond(e, 0)
+	n.disk.LieSyncs(int(e.Int("n")))
 }
 
 // damagedFile draws the file that a fault beyond the fault model hits, which
 // spoils so many places. It reports false when there is no file.
-func (w *world) damagedFile(e *plan.Event, r *prng.Rand, places int) (path string, size int64, ok bool) {
-	paths := w.node.files(areaPrefix(e))
+func (n *simNode) damagedFile(e *plan.Event, r *prng.Rand, places int) (path string, size int64, ok bool) {
+	paths := n.files(areaPrefix(e))
 	if len(paths) == 0 {
 		return "", 0, false
 	}
-	w.node.journal.recordDurable()
-	w.model.onBeyond(e, places)
+	n.journal.recordDurable()
+	n.w.model.onBeyond(e, places)
 	path = paths[r.Intn(len(paths))]
-	size = w.node.disk.Size(path)
-	w.trace("%s of %s (%d bytes)", e.Kind.Name, path, size)
+	size = n.disk.Size(path)
+	n.w.trace("%s of %s (%d bytes)", e.Kind.Name, path, size)
 	return path, size, true
 }
 
-func (w *world) injectLoseFile(e *plan.Event) {
-	if path, _, ok := w.damagedFile(e, prng.New(e.Seed), 1); ok {
-		w.node.disk.Lose(path)
+func (n *simNode) injectLoseFile(e *plan.Event) {
+	if path, _, ok := n.damagedFile(e, prng.New(e.Seed), 1); ok {
+		n.disk.Lose(path)
 	}
 }
 
-func (w *world) injectMisdirectWrite(e *plan.Event) {
+func (n *simNode) injectMisdirectWrite(e *plan.Event) {
 	r := prng.New(e.Seed)
-	if path, size, ok := w.damagedFile(e, r, 2); ok {
-		w.node.disk.MisdirectNextWrite(areaPrefix(e), path, r.Range(0, max(0, size-1)))
+	if path, size, ok := n.damagedFile(e, r, 2); ok {
+		n.disk.MisdirectNextWrite(areaPrefix(e), path, r.Range(0, max(0, size-1)))
 	}
 }
 
-func (w *world) injectReadFail(e *plan.Event) {
+func (n *simNode) injectReadFail(e *plan.Event) {
 	r := prng.New(e.Seed)
-	if path, size, ok := w.damagedFile(e, r, 1); ok {
-		w.node.disk.FailReads(path, r.Range(0, max(0, size-1)), r.Range(1, 8192))
+	if path, size, ok := n.damagedFile(e, r, 1); ok {
+		n.disk.FailReads(path, r.Range(0, max(0, size-1)), r.Range(1, 8192))
 	}
 }
 
-func (w *world) injectBitRot(e *plan.Event) {
+func (n *simNode) injectBitRot(e *plan.Event) {
 	r := prng.New(e.Seed)
-	if _, _, ok := w.damagedFile(e, r, int(e.Int("n"))); !ok {
+	if _, _, ok := n.damagedFile(e, r, int(e.Int("n"))); !ok {
 		return
 	}
-	d, recent := w.node.disk, w.node.journal.claims
-	paths := w.node.files(areaPrefix(e))
+	d, recent := n.disk, n.journal.claims
+	paths := n.files(areaPrefix(e))
 	for range e.Int("n") {
 		path := paths[r.Intn(len(paths))]
 		size, from := d.Size(path), int64(0)

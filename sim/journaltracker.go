@@ -2,6 +2,7 @@ package sim
 
 import (
 	"hash/crc32"
+	"math"
 	"slices"
 	"strings"
 
@@ -25,6 +26,8 @@ type journalTracker struct {
 	claims []durableClaim
 	// durable has every message that was seen to be durable.
 	durable map[messageKey]bool
+	// entries has every entry that was seen to be durable, in a cluster.
+	entries map[op.Hash]bool
 	op      op.Op
 	buf     []byte // reused
 }
@@ -48,6 +51,7 @@ type journalWrite struct {
 	writtenBytes
 	last     op.Number
 	messages []messageKey
+	entries  []op.Hash // in a cluster
 }
 
 // durableClaim is one write, and the op up to which it says that the journal is
@@ -67,7 +71,7 @@ type messageKey struct {
 // reset begins with another incarnation.
 func (t *journalTracker) reset() {
 	if t.durable == nil {
-		t.durable = map[messageKey]bool{}
+		t.durable, t.entries = map[messageKey]bool{}, map[op.Hash]bool{}
 	}
 	t.files, t.writes, t.claims = t.files[:0], nil, nil
 }
@@ -90,6 +94,18 @@ func (t *journalTracker) addDurable(w *journalWrite) {
 	for _, m := range w.messages {
 		t.durable[m] = true
 	}
+	for _, h := range w.entries {
+		t.entries[h] = true
+	}
+}
+
+// collect records and forgets the writes that are durable by now. A node of a
+// cluster may replace their files before it applies them.
+func (t *journalTracker) collect() {
+	if t.node.w.model.liesTo(t.node) {
+		t.writes = nil
+	}
+	t.firstNotDurable(math.MaxUint64)
 }
 
 // observe reads the requests that the node submits to the disk.
@@ -131,7 +147,7 @@ func (t *journalTracker) readWrites(path string, r *disk.Request) {
 	if !ok {
 		return
 	}
-	seed := format.JournalSeed(t.node.w.clusterID(), file)
+	seed := format.JournalSeed(t.node.w.clusterID, file)
 	buf := r.Buf
 	for len(buf) >= op.WritePrefix {
 		w, err := format.DecodeJournalWrite(buf, seed)
@@ -165,6 +181,9 @@ func (t *journalTracker) readEntries(jw *journalWrite, b []byte, seed uint32) {
 			return
 		}
 		e := op.Entry{Header: h, Raw: b[op.FramePrefix:format.FrameOverhead], Body: b[format.FrameOverhead:size]}
+		if w := t.node.w; w.clustered() {
+			jw.entries = append(jw.entries, w.replicas.onWritten(&e))
+		}
 		_ = e.Each(&t.op, func(int) error {
 			if o := &t.op; o.Kind == op.KindPublish {
 				jw.messages = append(jw.messages, messageKey{o.Topic, o.Partition, identity(o.Key, o.Value)})

@@ -41,8 +41,7 @@ func (j *judge) fail(property, what string) {
 
 // checkDurable runs before the effects of a turn are carried out. They may
 // acknowledge any op that was applied, so all of those must be durable.
-func (j *judge) checkDurable() {
-	n := j.w.node
+func (j *judge) checkDurable(n *simNode) {
 	if !n.serving() {
 		return
 	}
@@ -52,7 +51,7 @@ func (j *judge) checkDurable() {
 	}
 	n.applied = applied
 	j.checks++
-	if w := n.journal.firstNotDurable(applied); w != nil && !j.w.model.diskUntrue() {
+	if w := n.journal.firstNotDurable(applied); w != nil && !j.w.model.liesTo(n) {
 		j.fail(PropertyDurable, fmt.Sprintf("op %d was applied and answered; a power loss now may take the write of ops up to %d: %s offset %d, %d bytes",
 			applied, w.last, w.path, w.offset, w.bytes))
 	}
@@ -61,13 +60,13 @@ func (j *judge) checkDurable() {
 // checkAcknowledged runs when a client learns that its message is safe.
 func (j *judge) checkAcknowledged(m messageKey) {
 	j.checks++
-	if !j.w.node.journal.isDurable(m) && !j.w.model.diskUntrue() {
-		j.fail(PropertyDurable, fmt.Sprintf("a client was told that message %x is in topic %d partition %d; no durable journal write holds it", m.identity, m.topic, m.partition))
+	if !j.w.onMajority(func(t *journalTracker) bool { return t.isDurable(m) }) {
+		j.fail(PropertyDurable, fmt.Sprintf("a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes", m.identity, m.topic, m.partition))
 	}
 }
 
-// afterTurn runs after every turn of the node.
-func (j *judge) afterTurn() {
+// afterTurn runs after every turn of a node.
+func (j *judge) afterTurn(n *simNode) {
 	w := j.w
 	if w.now == j.turnAt {
 		if j.turnsAtOnce++; j.turnsAtOnce > turnsAtOnceMax {
@@ -76,41 +75,41 @@ func (j *judge) afterTurn() {
 	} else {
 		j.turnAt, j.turnsAtOnce = w.now, 0
 	}
-	if w.node.died.known {
-		j.compareRecovered()
+	if n.died.known {
+		j.compareRecovered(n)
 	}
-	if err := w.node.process.Work().Check(); err != nil && w.node.serving() && !w.node.stopping {
+	if err := n.process.Work().Check(); err != nil && n.serving() && !n.stopping {
 		j.fail(PropertyWork, err.Error())
 		return
 	}
-	if w.now >= j.boundsAt && w.node.serving() {
+	if w.now >= j.boundsAt && n.serving() {
 		j.boundsAt = w.now.Add(boundsEvery)
-		if err := w.node.process.Sessions().Bounds(); err != nil {
+		if err := n.process.Sessions().Bounds(); err != nil {
 			j.fail(PropertyMemory, err.Error())
 			return
 		}
 	}
-	if w.now >= j.sampleAt && w.node.serving() {
+	if w.now >= j.sampleAt && n == w.leader && n.serving() {
 		j.sampleAt = w.now.Add(sampleEvery)
 		j.sample()
-		j.w.node.late.sample()
+		n.late.sample()
 	}
 }
 
 // sample checks the invariants of the node's machine, and adds its counters to
 // the history.
 func (j *judge) sample() {
-	m := j.w.node.process.Machine()
+	m := j.w.leader.process.Machine()
 	if err := m.Check(); err != nil {
 		j.fail(PropertyInvariant, err.Error())
 		return
 	}
-	if err := j.w.node.process.Check(); err != nil && j.w.model.beyond == nil {
+	if err := j.w.leader.process.Check(); err != nil && j.w.model.beyond == nil {
 		j.fail(PropertyInvariant, err.Error())
 		return
 	}
 	v := m.View()
-	j.w.node.leases.checkRevokes(v)
+	j.w.leases.checkRevokes(v)
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
 		if !j.w.admin.isPlanned(g.Topic) {
 			continue
@@ -136,11 +135,11 @@ func (j *judge) sample() {
 }
 
 // beforeCrash keeps the state that the next serving incarnation must come back
-// to. An incarnation that never served leaves the one that is kept.
-func (j *judge) beforeCrash() {
-	n := j.w.node
+// to. An incarnation that never served leaves the one that is kept. In a
+// cluster replicaWatch compares states.
+func (j *judge) beforeCrash(n *simNode) {
 	n.journal.recordDurable()
-	if n.process == nil || !n.served {
+	if n.process == nil || !n.served || j.w.clustered() {
 		return
 	}
 	j.sample()
@@ -155,8 +154,7 @@ func (j *judge) beforeCrash() {
 // compareRecovered compares the state of a restarted node with the one that
 // died. The journal may hold more: ops that were synced and not applied yet.
 // The states are comparable only when it does not.
-func (j *judge) compareRecovered() {
-	n := j.w.node
+func (j *judge) compareRecovered(n *simNode) {
 	applied, _, _ := n.process.Machine().View().Applied()
 	d := &n.died
 	switch {

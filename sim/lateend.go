@@ -52,7 +52,7 @@ func (l *lateWatch) addRevoke(p *latePartition) {
 
 // checkEndings looks for leases, revokes and members that should have ended.
 func (l *lateWatch) checkEndings() {
-	v := l.w.node.process.Machine().View()
+	v := l.node.process.Machine().View()
 	for len(l.leases) > 0 && l.isOver(l.leases[0].at, &l.leases[0].turn) {
 		e := l.leases[0]
 		l.leases = l.leases[1:]

@@ -105,7 +105,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 // firstDelivery returns a partition of which the member can be sent a message
 // that was never delivered, or nil.
 func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
-	v := l.w.node.process.Machine().View()
+	v := l.node.process.Machine().View()
 	for i := range s.owned {
 		p := &s.owned[i]
 		c, ok := v.Cursor(p.group, p.partition)

@@ -28,7 +28,7 @@ func (l *lateWatch) beginStop() {
 	if l.stop.begun || !l.served {
 		return
 	}
-	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.node.uptime()}
+	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.uptime()}
 	for _, c := range l.conns {
 		c.ignored = c.ignored || c.paused
 		for i := range c.requests {
@@ -64,7 +64,7 @@ func (l *lateWatch) endStopTurn() {
 		return
 	}
 	l.stop.taken = true
-	v := l.w.node.process.Machine().View()
+	v := l.node.process.Machine().View()
 	for _, c := range l.conns {
 		for _, s := range c.subs {
 			for i := range s.owned {
@@ -87,12 +87,12 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 // checkCharges runs when the next incarnation serves. A stop charges nobody:
 // only a NACK, or the end of a lease, can have charged what was out.
 func (l *lateWatch) checkCharges() {
-	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.node.leases
+	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
 	if l.w.model.excusesLoss() || l.w.model.diskUntrue() {
 		return
 	}
-	v := l.w.node.process.Machine().View()
+	v := l.node.process.Machine().View()
 	for _, o := range out {
 		_, givenBack := leases.givenBack[uint64(o.delivery)]
 		sent, ok := leases.sent[uint64(o.delivery)]

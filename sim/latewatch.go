@@ -23,8 +23,12 @@ import (
 //
 // Limits of time run on the patient clock. It stands still while the node does
 // not serve, stops, or gets no processor time.
+//
+// It watches a single node only: in a cluster the disk does not tell when an op
+// is applied.
 type lateWatch struct {
 	w       *world
+	node    *simNode
 	conns   []*lateConn // in the order in which they were opened
 	applied appliedTurns
 
@@ -58,7 +62,7 @@ const longAgo = -clock.Instant(clock.Hour)
 
 // reset begins with another incarnation.
 func (l *lateWatch) reset() {
-	*l = lateWatch{w: l.w, renewed: map[uint64]clock.Instant{}, readAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{w: l.w, node: l.node, renewed: map[uint64]clock.Instant{}, readAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -67,6 +71,9 @@ func (l *lateWatch) fail(format string, args ...any) {
 
 // beginTurn reads what a turn is given.
 func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
+	if l.w.clustered() {
+		return
+	}
 	gap := now.Mono.Sub(l.mono)
 	switch {
 	case l.turn == 0 || l.paused:
@@ -80,7 +87,7 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 	}
 	l.turn++
 	l.mono, l.paused = now.Mono, false
-	if l.w.node.disk.Free() < enoughSpace {
+	if l.node.disk.Free() < enoughSpace {
 		l.scarceAt = l.mono
 	}
 	for i := range in {
@@ -111,7 +118,10 @@ const enoughSpace = 32 << 20
 
 // endTurn runs when the effects of a turn are carried out.
 func (l *lateWatch) endTurn() {
-	n := l.w.node
+	n := l.node
+	if l.w.clustered() {
+		return
+	}
 	l.idle = n.disk.Idle() && len(n.completions) == 0
 	l.served, l.unfinished = n.serving(), n.out.Deadline <= l.mono
 	l.applied.endTurn(l.turn, l.idle && !l.lacksResources())
@@ -136,7 +146,7 @@ func (l *lateWatch) endTurn() {
 
 // sample makes the checks that are too slow for every turn.
 func (l *lateWatch) sample() {
-	v := l.w.node.process.Machine().View()
+	v := l.node.process.Machine().View()
 	l.checkRetries(v)
 	l.checkHeld(v)
 }
@@ -197,7 +207,7 @@ func (a *appliedTurns) endTurn(turn int, idle bool) {
 
 // beginEffects runs before the requests of a turn are observed.
 func (l *lateWatch) beginEffects() {
-	number := l.w.node.process.Applied()
+	number := l.node.process.Applied()
 	if number != l.applied.number {
 		l.appliedAt = l.mono
 	}

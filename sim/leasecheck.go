@@ -66,11 +66,11 @@ type groupMessage struct {
 // backoffState says when a message may be delivered again after a client gave
 // it back.
 type backoffState struct {
-	due         clock.Instant
-	wait        clock.Duration
-	delivery    uint64 // that was given back last, 0 without one
-	retries     int
-	incarnation int
+	due      clock.Instant
+	wait     clock.Duration
+	delivery uint64 // that was given back last, 0 without one
+	retries  int
+	term     int
 }
 
 // checkBackoffs goes through deliveries and successful retries and releases in
@@ -122,7 +122,7 @@ func (l *leaseWatch) addSettle(b *backoffState, s *checker.Settle) {
 			wait = l.backoff(b.retries)
 		}
 	}
-	b.due, b.wait, b.delivery, b.incarnation = g.uptime.Add(wait-rounding), wait, s.DeliveryID, g.incarnation
+	b.due, b.wait, b.delivery, b.term = g.uptime.Add(wait-rounding), wait, s.DeliveryID, g.term
 }
 
 // checkBackoff checks that a delivery was not sent too early.
@@ -136,7 +136,7 @@ func (l *leaseWatch) checkBackoff(b *backoffState, d *checker.Delivery) {
 	case sent.uptime < b.due:
 		l.fail(PropertyBackoff, clock.Instant(d.At), "group %s, %v: delivery %x of sequence %d was given back for %d ms at least and went out again %d ms too early, as %x",
 			d.Group, d.Partition, b.delivery, d.Sequence, b.wait.Millis(), b.due.Sub(sent.uptime).Millis(), d.DeliveryID)
-	case b.incarnation < sent.incarnation && b.wait > 0:
+	case b.term < sent.term && b.wait > 0:
 		l.w.coverage.Reach("sim.backoff_over_restart")
 	}
 }

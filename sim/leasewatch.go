@@ -11,12 +11,11 @@ import (
 // delay with which a client gave the message back. In the end check compares
 // them.
 //
-// Its instants are of the node's uptime (simNode.uptime). Log time, on which
+// Its instants are of the nodes' uptime (world.uptime). Log time, on which
 // the broker's due times are based, runs with it and stands still while the
 // node is down.
 type leaseWatch struct {
-	w     *world
-	conns map[net.ConnID]*wire.FrameReader
+	w *world
 
 	last  map[ownedMessage]uint64 // the delivery that was sent last to the message's owner
 	pairs []deliveryPair
@@ -35,14 +34,15 @@ type ownedMessage struct {
 	topic, partition uint16
 	ownership        uint64
 	sequence         uint64
+	term             int
 	conn             net.ConnID
 	subscription     uint16
 }
 
-// sending says when a delivery was sent, and by which incarnation.
+// sending says when a delivery was sent, and in which term.
 type sending struct {
-	uptime      clock.Instant
-	incarnation int
+	uptime clock.Instant
+	term   int
 }
 
 // deliveryPair is a delivery, and the next one of the same message to the same
@@ -53,39 +53,32 @@ type deliveryPair struct {
 	at            clock.Instant // of the world
 }
 
-// giveBack says when a client gave a delivery back, to which incarnation, and
+// giveBack says when a client gave a delivery back, in which term, and
 // with which delay.
 type giveBack struct {
-	uptime      clock.Instant
-	incarnation int
-	delay       clock.Duration
+	uptime clock.Instant
+	term   int
+	delay  clock.Duration
 }
 
 // rounding is the most that a span can lose because log time counts it in
 // milliseconds.
 const rounding = 2 * clock.Millisecond
 
-// reset begins with another incarnation.
-func (l *leaseWatch) reset() {
-	l.revokes = nil
-	l.conns, l.last = map[net.ConnID]*wire.FrameReader{}, map[ownedMessage]uint64{}
-	if l.sent == nil {
-		l.sent, l.givenBack, l.renewed = map[uint64]sending{}, map[uint64]giveBack{}, map[uint64]clock.Instant{}
-		l.working = map[uint64]bool{}
+func newLeaseWatch(w *world) leaseWatch {
+	return leaseWatch{
+		w: w, last: map[ownedMessage]uint64{}, sent: map[uint64]sending{},
+		givenBack: map[uint64]giveBack{}, renewed: map[uint64]clock.Instant{}, working: map[uint64]bool{},
 	}
 }
 
 // observeSent reads what a turn of the node sends.
-func (l *leaseWatch) observeSent(reqs []net.Request) {
+func (l *leaseWatch) observeSent(n *simNode, reqs []net.Request) {
 	for i := range reqs {
 		r := &reqs[i]
-		if r.Kind != net.RequestSend {
+		reader := n.clients[r.Conn]
+		if r.Kind != net.RequestSend || reader == nil {
 			continue
-		}
-		reader := l.conns[r.Conn]
-		if reader == nil {
-			reader = &wire.FrameReader{}
-			l.conns[r.Conn] = reader
 		}
 		reader.Feed(r.Data)
 		for {
@@ -97,26 +90,26 @@ func (l *leaseWatch) observeSent(reqs []net.Request) {
 			if !ok {
 				break
 			}
-			l.w.node.late.onSent(r.Conn, f)
+			n.late.onSent(r.Conn, f)
 			switch f.Op {
 			case wire.OpMsg:
-				l.observeMsg(r.Conn, f.Payload)
+				l.observeMsg(n, r.Conn, f.Payload)
 			case wire.OpNotice:
-				l.observeNotice(f.Payload)
+				l.observeNotice(n, f.Payload)
 			default:
 			}
 		}
 	}
 }
 
-func (l *leaseWatch) observeMsg(conn net.ConnID, payload []byte) {
+func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 	var m wire.Msg
 	if err := m.Decode(payload); err != nil {
 		l.w.fail(PropertyProtocol, "the node sends a MSG that does not decode: %v", err)
 		return
 	}
-	l.sent[m.DeliveryID] = sending{l.w.node.uptime(), l.w.node.incarnation}
-	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, conn, m.SubscriptionID}
+	l.sent[m.DeliveryID] = sending{l.w.uptime(), n.term}
+	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}
 	if before, ok := l.last[k]; ok {
 		l.pairs = append(l.pairs, deliveryPair{before, m.DeliveryID, m.Sequence, l.w.now})
 	}
@@ -126,7 +119,7 @@ func (l *leaseWatch) observeMsg(conn net.ConnID, payload []byte) {
 // onGivenBack runs when a client gives a delivery back, to have the message
 // again.
 func (l *leaseWatch) onGivenBack(delivery uint64, delay clock.Duration) {
-	l.givenBack[delivery] = giveBack{l.w.node.uptime(), l.w.node.incarnation, delay}
+	l.givenBack[delivery] = giveBack{l.w.uptime(), l.w.leader.term, delay}
 }
 
 // onRenewed runs when a PROGRESS was answered with OK. The lease runs from when

@@ -10,7 +10,7 @@ import (
 // Many runs the random plans of the seeds from first to last, several at a
 // time. It calls done for each result, one at a time and in no particular
 // order, and stops early when done returns false.
-func Many(first, last uint64, workers int, o Options, done func(*plan.Plan, *Result) bool) {
+func Many(draw func(seed uint64) *plan.Plan, first, last uint64, workers int, o Options, done func(*plan.Plan, *Result) bool) {
 	var next atomic.Uint64
 	next.Store(first)
 	var stop atomic.Bool
@@ -23,7 +23,7 @@ func Many(first, last uint64, workers int, o Options, done func(*plan.Plan, *Res
 				if seed > last || seed < first {
 					return
 				}
-				p := plan.Draw(seed)
+				p := draw(seed)
 				r := Run(p, o)
 				mu.Lock()
 				if !stop.Load() && !done(p, r) {

@@ -11,12 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
-// What clients know of the node.
-const (
-	nodeName = "node" // of its computer in the simulated network
-	nodeAddr = "node:7000"
-	token    = "let me in"
-)
+const token = "let me in"
 
 var tokenDigest = sha256.Sum256([]byte(token))
 
@@ -29,31 +24,30 @@ func (w *world) clientToken() []byte {
 	return []byte(token)
 }
 
-// clusterID returns the id that the node gives its cluster.
-func (w *world) clusterID() (id [16]byte) {
-	prng.New(w.plan.Seed).Fill(id[:])
-	return id
-}
+// addr is where clients reach the node.
+func (n *simNode) addr() string { return n.net.Name() + ":7000" }
+
+// peerAddr is where the other nodes reach the node.
+func (n *simNode) peerAddr() string { return n.net.Name() + ":7001" }
 
 // drainMax is how long a stop may take to answer what the node has accepted.
 const drainMax = 2 * clock.Second
 
 // config returns the node's configuration as the plan's knobs have it.
-func (w *world) config() node.Config {
-	p := w.plan
+func (n *simNode) config() node.Config {
+	w, p := n.w, n.w.plan
 	c := node.Config{
-		Version:      "sim",
-		DrainMax:     drainMax,
-		Coverage:     w.coverage,
-		TurnEntries:  int(p.Knob("turn_entries")),
-		NewClusterID: w.clusterID(),
+		Version:     "sim",
+		DrainMax:    drainMax,
+		Coverage:    w.coverage,
+		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{
 			DeliveryMaxAttempts: uint16(p.Knob("attempts")),
 			RetryBackoffBaseMs:  uint32(p.Span("backoff").Millis()),
 			RetryBackoffMaxMs:   uint32(p.Span("backoff_max").Millis()),
 		},
 		Session: session.Config{
-			NodeID: 1, AdvertisedAddr: nodeAddr,
+			NodeID: n.id, AdvertisedAddr: n.addr(),
 			PublishRateLimit: int(p.Knob("rate_limit")),
 			StrangerBytes:    int(p.Knob("stranger_bytes")),
 			GroupsMaxBytes:   uint64(p.Knob("groups_bytes")),
@@ -61,7 +55,7 @@ func (w *world) config() node.Config {
 			PollMaxWait:      pollMaxWait(p.Span("poll_wait_max")),
 		},
 		Store: store.Options{
-			NodeID:                  1,
+			NodeID:                  n.id,
 			JournalFileBytes:        p.Knob("journal_file_bytes"),
 			JournalCapBytes:         max(p.Knob("journal_cap_bytes"), 2*p.Knob("journal_file_bytes")),
 			CheckpointBytes:         p.Knob("checkpoint_bytes"),
@@ -78,6 +72,15 @@ func (w *world) config() node.Config {
 	}
 	if w.plan.Knob("authenticate") != 0 {
 		c.Session.TokenDigests = [][32]byte{tokenDigest}
+	}
+	prng.New(p.Seed).Fill(c.NewClusterID[:])
+	if w.clustered() {
+		c.Secret = c.NewClusterID[:]
+		n.rand.Fill(c.Random[:])
+		for _, o := range w.nodes {
+			c.Peers = append(c.Peers, node.Peer{ID: o.id, Addr: o.peerAddr(), ClientAddr: o.addr()})
+			c.LeaderPriority = append(c.LeaderPriority, o.id)
+		}
 	}
 	return c
 }

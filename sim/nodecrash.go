@@ -75,8 +75,7 @@ type stateAtCrash struct {
 	recovered op.Number // the least that later incarnations recovered, until one serves
 }
 
-func (w *world) injectCrash(e *plan.Event) {
-	n := w.node
+func (n *simNode) injectCrash(e *plan.Event) {
 	if n.process == nil {
 		return
 	}
@@ -96,16 +95,16 @@ func (w *world) injectCrash(e *plan.Event) {
 	n.crash(c)
 }
 
-func (w *world) injectStop(e *plan.Event) {
-	if w.node.process != nil {
-		w.node.stop(e.Span("down"))
+func (n *simNode) injectStop(e *plan.Event) {
+	if n.process != nil {
+		n.stop(e.Span("down"))
 	}
 }
 
-func (w *world) injectPause(e *plan.Event) {
-	if w.node.process != nil {
-		w.node.pausedUntil = w.now.Add(e.Span("for"))
-		w.node.late.paused = true
+func (n *simNode) injectPause(e *plan.Event) {
+	if n.process != nil {
+		n.pausedUntil = n.w.now.Add(e.Span("for"))
+		n.late.paused = true
 	}
 }
 
@@ -138,7 +137,7 @@ func (n *simNode) crash(c crash) {
 		return
 	}
 	n.w.record("crash "+c.why, uint64(c.kind))
-	n.w.judge.beforeCrash()
+	n.w.judge.beforeCrash(n)
 	n.endIncarnation(c)
 }
 
@@ -147,6 +146,8 @@ func (n *simNode) endIncarnation(c crash) {
 	n.uptimeBefore = n.uptime()
 	n.process, n.crashes.midTurn = nil, nil
 	n.lastDown = c.why
+	n.trouble(c.down)
+	n.w.trace("%s is down: %s", n.net.Name(), c.why)
 	if c.kind == simdisk.PowerLoss && c.inWrite {
 		n.disk.LosePowerInWrite()
 	} else {
@@ -164,7 +165,7 @@ func (n *simNode) endIncarnation(c crash) {
 	}
 	n.restarting = true
 	n.w.after(c.down, func() {
-		if n.process == nil && !n.w.stopped {
+		if n.process == nil && !n.stopping && !n.w.stopped {
 			n.start()
 		}
 	})
@@ -177,14 +178,14 @@ func (n *simNode) onExit(e *node.Exit) {
 		failed = 1
 	}
 	n.w.record("exit "+e.Reason, failed)
-	n.w.judge.beforeCrash()
+	n.w.judge.beforeCrash(n)
 	if !e.Failed {
 		n.late.checkExit()
 		n.endIncarnation(crash{kind: simdisk.Kill, down: n.crashes.last.down, why: "stop"})
 		return
 	}
 	n.failures++
-	if !n.w.model.allowsExit(e) {
+	if !n.w.model.allowsExit(n, e) {
 		return
 	}
 	if t := n.crashes.afterFailure; t != nil {
@@ -202,8 +203,7 @@ func (n *simNode) clearFaults() {
 	n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))
 	n.crashes = crashPlan{last: n.crashes.last}
 	n.pausedUntil = 0
-	n.clock.Advance(n.w.now)
-	n.clock.SetRate(simclock.RateNormal)
+	n.setClockRate(simclock.RateNormal)
 	if n.process == nil && !n.restarting {
 		n.start()
 	}

@@ -11,14 +11,20 @@ import (
 
 // verifyOffline verifies the files of the stopped node, as `mortarmq verify`
 // does.
-func (w *world) verifyOffline() {
-	report := verify.Verify(offlineFS{w.node.disk}, verify.Options{JournalFileBytes: w.plan.Knob("journal_file_bytes")})
+func (n *simNode) verifyOffline() {
+	w := n.w
+	report := verify.Verify(offlineFS{n.disk}, verify.Options{JournalFileBytes: w.plan.Knob("journal_file_bytes")})
 	for i := range report.Findings {
 		f := &report.Findings[i]
-		if f.Level == verify.Damage && w.model.beyond == nil {
-			w.fail(PropertyOffline, "the stopped node's directory does not verify: %s", f.String())
-			return
+		switch {
+		case f.Level != verify.Damage:
+			continue
+		case !w.model.spoiled(n):
+			w.fail(PropertyOffline, "the directory of the stopped %s does not verify: %s", n.net.Name(), f.String())
+		case w.clustered():
+			n.wipe(0)
 		}
+		return
 	}
 }
 

@@ -33,9 +33,10 @@ type job struct {
 	rand  *prng.Rand
 	ended bool
 
-	query       uint64 // id of the query that has no answer yet, 0 without one
-	incarnation int    // of the node that was asked
-	asked       checker.Time
+	query   uint64 // id of the query that has no answer yet, 0 without one
+	term    int    // of the node that was asked
+	unknown bool   // the answer does not say whether the change is made
+	asked   checker.Time
 
 	redrive redriveState
 	change  groupChange
@@ -89,18 +90,18 @@ func (o *operator) askLater(j *job) {
 
 // ask puts the job's next query to the node, once the node serves.
 func (o *operator) ask(j *job) {
-	n := o.w.node
+	n := o.w.leader
 	switch {
 	case o.w.stopped || n.stopping || j.ended:
 		return
-	case j.query != 0 && j.incarnation == n.incarnation && n.process != nil:
+	case j.query != 0 && j.term == n.term && n.process != nil && !(j.unknown && n.process.Pending() == 0):
 		o.askLater(j) // its answer is on the way
 		return
 	case !n.serving() || !o.w.ready:
 		o.askLater(j)
 		return
 	case j.query != 0:
-		j.query = 0
+		j.query, j.unknown = 0, false
 		o.onUnanswered(j)
 	}
 	if j.changesGroup() && (o.w.now > j.change.giveUpAt || o.w.quiesced) {
@@ -110,7 +111,7 @@ func (o *operator) ask(j *job) {
 	j.asked = checker.Time(o.w.now)
 	q := o.nextQuery(j)
 	o.w.record("operator "+j.kind, uint64(j.redrive.index))
-	j.query, j.incarnation = n.query(q), n.incarnation
+	j.query, j.term = n.query(q), n.term
 	o.askLater(j) // the node may die before it answers
 }
 
@@ -146,7 +147,7 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 func (o *operator) resetTo(j *job) inspect.ResetTo {
 	r := inspect.ResetTo{To: inspect.ResetKind(j.event.Int("to")), Value: uint64(j.event.Int("value"))}
 	if r.To == inspect.ResetToTime {
-		r.Value = uint64(o.w.node.clock.Read().Wall) - r.Value
+		r.Value = uint64(o.w.leader.clock.Read().Wall) - r.Value
 		j.change.since = r.Value
 	}
 	return r
@@ -163,7 +164,7 @@ func (o *operator) twinID(j *job) uint16 { return o.w.admin.topicIDs[j.event.Int
 func (o *operator) prepareBreaks(j *job) {
 	c := &j.change
 	c.breaks, c.groupID = nil, 0
-	v := o.w.node.process.Machine().View()
+	v := o.w.leader.process.Machine().View()
 	g, ok := v.GroupByName([]byte(groupOf(j.event)))
 	if !ok {
 		return
@@ -188,7 +189,7 @@ func (o *operator) onUnanswered(j *job) {
 	case "redrive":
 		j.redrive = redriveState{index: j.redrive.index}
 	case "delete_group":
-		g, ok := o.w.node.process.Machine().View().GroupByName([]byte(groupOf(j.event)))
+		g, ok := o.w.leader.process.Machine().View().GroupByName([]byte(groupOf(j.event)))
 		if !ok || g.ID != j.change.groupID {
 			o.recordBreaks(j, nil)
 		}
@@ -214,8 +215,10 @@ func (o *operator) recordBreaks(j *job, next []uint64) {
 func (o *operator) takeAnswer(a *inspect.Answer) bool {
 	for _, j := range o.jobs {
 		if j.query != 0 && j.query == a.ID {
-			j.query = 0
-			o.onAnswer(j, a)
+			if j.unknown = a.Code == wire.CodeQuorumLost; !j.unknown {
+				j.query = 0
+				o.onAnswer(j, a)
+			}
 			return true
 		}
 	}

@@ -18,7 +18,12 @@ type Bug struct {
 }
 
 // Planted returns the planted bugs.
-func Planted() []Bug { return bugs }
+func Planted() []Bug { return slices.Concat(bugs, clusterBugs) }
+
+// NeedsCluster reports whether only three nodes can show the bug.
+func (b Bug) NeedsCluster() bool {
+	return slices.ContainsFunc(clusterBugs, func(c Bug) bool { return c.Name == b.Name })
+}
 
 var bugs = []Bug{
 	// The journal and recovery.
@@ -102,10 +107,14 @@ var bugs = []Bug{
 	{"epochs_restart_with_group", checker.PropertyOwnership, []string{checker.PropertyCountersFall}, "a group that is made again has the ownership epochs of the one before"},
 }
 
+var clusterBugs = []Bug{
+	{"restarted_majority_elects", PropertyAgreement, nil, "two nodes that have restarted elect without waiting for the third"},
+}
+
 // Plant switches a planted bug on for the rest of the process. It first proves
 // that planting works at all.
 func Plant(name string) error {
-	if !slices.ContainsFunc(bugs, func(b Bug) bool { return b.Name == name }) {
+	if !slices.ContainsFunc(Planted(), func(b Bug) bool { return b.Name == name }) {
 		return fmt.Errorf("there is no planted bug %q: see --list-planted", name)
 	}
 	if !fault.Enabled {

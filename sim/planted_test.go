@@ -42,8 +42,12 @@ func search(name string) int {
 	if err != nil {
 		return 2
 	}
+	draw := plan.Draw
+	if (sim.Bug{Name: name}).NeedsCluster() {
+		draw = plan.DrawCluster
+	}
 	for n := range uint64(caughtWithin) {
-		if r := sim.Run(plan.Draw(start+n), sim.Options{}); r.Status == sim.Broke {
+		if r := sim.Run(draw(start+n), sim.Options{}); r.Status == sim.Broke {
 			fmt.Printf("%d %s\n", n+1, catcher(name, r))
 			return 0
 		}
@@ -73,6 +77,7 @@ func catcher(name string, r *sim.Result) string {
 // scenario that shows it.
 var byScenario = map[string]string{
 	"lowest_suspected":          "oldest_delivery_charged",
+	"restarted_majority_elects": "cluster_lying_leader_and_laggard",
 	"credit_not_shared":         "handler_never_ends",
 	"journal_files_not_counted": "publishes_fill_the_disk",
 }

@@ -20,6 +20,10 @@ const (
 	PropertyStop         = "stop"         // a stop left something unanswered, or charged a delivery
 	PropertyLeak         = "leak"         // connections are left after their clients have gone
 
+	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
+	PropertyOneLeader = "one-leader" // an epoch was served twice
+	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
+
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
 	PropertyCredit        = "credit"         // a client was sent more than its credit
 	PropertyLease         = "lease"          // a message was delivered again before its lease was over

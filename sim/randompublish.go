@@ -24,10 +24,10 @@ type partitionProducer struct {
 
 // partitionSent is a message that was published once at least.
 type partitionSent struct {
-	key, value  []byte
-	payload     uint64
-	ok          bool // it is known to be in the log
-	incarnation int  // of the node, when it was first published
+	key, value []byte
+	payload    uint64
+	ok         bool // it is known to be in the log
+	term       int  // of the node, when it was first published
 }
 
 // firstUnknown is the lowest sequence that is not known to be in the log.
@@ -68,7 +68,7 @@ func (m *randomRole) publishNext(r *rawClient, rand *prng.Rand) {
 		if rand.Bool(500) {
 			s.key = fmt.Appendf(nil, "r%d", rand.Intn(20))
 		}
-		s.payload, s.incarnation = identity(s.key, s.value), r.w.node.incarnation
+		s.payload, s.term = identity(s.key, s.value), r.w.leader.term
 		p.sent = append(p.sent, s)
 	}
 	m.publishSequence(r, i, p.next)
@@ -123,7 +123,7 @@ func (m *randomRole) onPublished(r *rawClient, q *rawRequest, result []byte, cod
 		h.Outcome, h.Return = checker.OK, checker.Time(r.w.now)
 		h.Sequence, h.Commit, h.Deduplicated = res.Sequence, res.CommitSeq, res.ResultFlags&wire.ResultDeduplicated != 0
 		if sent != nil {
-			if h.Deduplicated && !sent.ok && sent.incarnation < r.w.node.incarnation {
+			if h.Deduplicated && !sent.ok && sent.term < r.w.leader.term {
 				r.w.coverage.Reach("sim.dedup_over_restart")
 			}
 			sent.ok = true

@@ -79,6 +79,8 @@ func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 	r.role.onAnswer(r, &q, result, code)
 	if code == wire.CodeUnknownMember && q.wantCode != code && q.alsoCode != code && q.index < 0 && q.step == nil {
 		r.abort() // it joins again with another connection
+	} else if info, _ := code.Info(); info.Retry == wire.RetryLeader && r.w.clustered() {
+		r.abort() // it tries another node
 	}
 }
 
@@ -157,7 +159,7 @@ func (r *rawClient) onErr(q *rawRequest, code wire.Code) {
 // onSettled adds the answer to an ACK or NACK to the history.
 func (r *rawClient) onSettled(q *rawRequest, code wire.Code) {
 	if q.renews != 0 && code == wire.CodeOK {
-		r.w.node.leases.onRenewed(q.renews, q.askedAt)
+		r.w.leases.onRenewed(q.renews, q.askedAt)
 	}
 	if q.index < 0 {
 		return

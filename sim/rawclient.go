@@ -171,7 +171,7 @@ func (r *rawClient) dial() {
 	}
 	r.dials++
 	r.conn, r.phase, r.progressAt = net.ConnID(r.life<<32|r.dials), rawDialing, r.w.now
-	r.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: r.conn, Addr: nodeAddr}})
+	r.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: r.conn, Addr: r.w.drawAddr(r.rand)}})
 }
 
 func (r *rawClient) abort() {

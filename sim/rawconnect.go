@@ -50,7 +50,7 @@ func (r *rawClient) decodeErr(m *wire.Err, payload []byte) error {
 }
 
 // checkConnectResult compares CONNECT's OK with the plan. The cluster id must
-// stay the same, and the leader epoch must not fall.
+// stay the same, and the leader epoch of a single node must not fall.
 func (r *rawClient) checkConnectResult(result []byte) error {
 	var res wire.ConnectResult
 	if err := res.Decode(result, r.flags); err != nil {
@@ -64,11 +64,11 @@ func (r *rawClient) checkConnectResult(result []byte) error {
 		return nil
 	}
 	p, i, h := r.w.plan, &res.Info, &res.Hint
-	if i.ClusterID != r.w.clusterID() || int64(i.DeliveryLeaseMillis) != p.Span("lease").Millis() || int64(i.PollMaxWaitMillis) != p.Span("poll_wait_max").Millis() ||
+	if i.ClusterID != r.w.clusterID || int64(i.DeliveryLeaseMillis) != p.Span("lease").Millis() || int64(i.PollMaxWaitMillis) != p.Span("poll_wait_max").Millis() ||
 		i.DeliveryMaxAttempts != uint16(p.Knob("attempts")) || i.CreditCount != wire.DefaultCreditCount || i.CreditBytes != wire.DefaultCreditBytes || string(i.Version) != "sim" {
 		return fmt.Errorf("the plan has another broker than %+v", *i)
 	}
-	if h.LeaderEpoch < r.epoch && !r.w.model.excusesLoss() && !r.w.model.diskUntrue() {
+	if h.LeaderEpoch < r.epoch && !r.w.clustered() && !r.w.model.excusesLoss() && !r.w.model.diskUntrue() {
 		return fmt.Errorf("the leader epoch fell from %d to %d", r.epoch, h.LeaderEpoch)
 	}
 	r.epoch = h.LeaderEpoch

@@ -86,7 +86,7 @@ func (r *rawClient) settle(d *rawDelivery, kind checker.SettleKind, epoch uint64
 		return
 	}
 	if kind != checker.Reject {
-		r.w.node.leases.onGivenBack(d.DeliveryID, delay)
+		r.w.leases.onGivenBack(d.DeliveryID, delay)
 	}
 	m := wire.Nack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch, Reason: nackReasons[kind]}
 	if delay > 0 {
@@ -104,7 +104,7 @@ func (r *rawClient) sendProgress(d *rawDelivery, q rawRequest) {
 
 // sendWorking says that the client works on a delivery, and renews its lease.
 func (r *rawClient) sendWorking(d *rawDelivery, q rawRequest) {
-	r.w.node.leases.onWorking(d.DeliveryID)
+	r.w.leases.onWorking(d.DeliveryID)
 	r.sendRenewal(d, wire.FlagAckProgress|wire.FlagAckWorking, q)
 }
 
@@ -112,7 +112,7 @@ func (r *rawClient) sendRenewal(d *rawDelivery, flags uint16, q rawRequest) {
 	m := wire.Ack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID,
 		OwnershipEpoch: d.OwnershipEpoch, Flags: flags}
 	r.sendBuf = m.Append(r.sendBuf)
-	q.op, q.index, q.renews, q.askedAt = wire.OpAck, -1, d.DeliveryID, r.w.node.uptime()
+	q.op, q.index, q.renews, q.askedAt = wire.OpAck, -1, d.DeliveryID, r.w.uptime()
 	r.expectAnswer(q)
 }
 
@@ -179,7 +179,7 @@ func (r *rawClient) onMsg(m *wire.Msg) {
 		r.w.coverage.Reach("sim.redelivered")
 	}
 	if r.marksWork() {
-		r.w.node.leases.onDeliveredToMarking(m.DeliveryID)
+		r.w.leases.onDeliveredToMarking(m.DeliveryID)
 	}
 	payload := identity(m.Key, m.Value)
 	r.w.rec.addDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.w.now)

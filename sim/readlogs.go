@@ -10,12 +10,17 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// readLogs starts the node once more and reads every log through its admin
-// side.
+// readLogs starts the nodes once more and reads every log through the leader's
+// admin side.
 func (w *world) readLogs() bool {
-	w.node.stopping = false
-	w.node.start()
-	if !w.runUntil(w.now.Add(readMax), w.node.serving) {
+	for _, n := range w.nodes {
+		n.stopping = false
+		n.start()
+	}
+	if !w.replicas.converge() {
+		return false
+	}
+	if !w.runUntil(w.now.Add(readMax), w.leader.serving) {
 		if !w.stopped {
 			w.failStuck("the node does not serve after it was stopped and started")
 		}
@@ -34,7 +39,7 @@ func (w *world) readLogs() bool {
 // letters.
 func (w *world) readTopic(name string, id uint16, partitions int, twin bool) bool {
 	first := len(w.rec.h.Logs)
-	v := w.node.process.Machine().View()
+	v := w.leader.process.Machine().View()
 	from := make([]uint64, partitions)
 	left := uint64(0)
 	for p := range uint16(partitions) {
@@ -44,7 +49,7 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 	}
 	for left > 0 {
 		done, code := false, wire.CodeOK
-		w.node.onAnswer = func(a *inspect.Answer) {
+		w.leader.onAnswer = func(a *inspect.Answer) {
 			done = true
 			if code = a.Code; code != wire.CodeOK {
 				return
@@ -55,7 +60,7 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 			left -= min(left, uint64(len(a.Records)))
 			copy(from, a.Next)
 		}
-		w.node.query(inspect.Query{Kind: inspect.QueryTail, Topic: name, From: from, Max: 1000})
+		w.leader.query(inspect.Query{Kind: inspect.QueryTail, Topic: name, From: from, Max: 1000})
 		switch ok := w.runUntil(w.now.Add(readMax), func() bool { return done }); {
 		case w.stopped:
 			return false

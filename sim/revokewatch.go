@@ -27,17 +27,17 @@ type chargedDelivery struct {
 	charges  uint16
 }
 
-func (l *leaseWatch) observeNotice(payload []byte) {
+func (l *leaseWatch) observeNotice(n *simNode, payload []byte) {
 	var m wire.Notice
 	if err := m.Decode(payload); err != nil {
 		l.w.fail(PropertyProtocol, "the node sends a NOTICE that does not decode: %v", err)
 		return
 	}
-	if m.Kind != wire.NoticeRevoke {
+	if m.Kind != wire.NoticeRevoke || n != l.w.leader {
 		return
 	}
 	r := openRevoke{group: op.GroupID(m.GroupID), partition: op.PartitionID(m.Partition), epoch: op.OwnershipEpoch(m.OwnershipEpoch)}
-	v := l.w.node.process.Machine().View()
+	v := l.w.leader.process.Machine().View()
 	for d, ok := v.NextDelivery(r.group, r.partition, 0); ok; d, ok = v.NextDelivery(r.group, r.partition, d.Sequence) {
 		if d.State == machine.DeliveryOut && d.Ownership == r.epoch && l.leased(uint64(d.Delivery)) {
 			r.deliveries = append(r.deliveries, chargedDelivery{d.Sequence, d.Delivery, d.Charges})
@@ -49,7 +49,7 @@ func (l *leaseWatch) observeNotice(payload []byte) {
 // leased reports whether a delivery is certain to be under its lease now.
 func (l *leaseWatch) leased(delivery uint64) bool {
 	s, ok := l.sent[delivery]
-	return ok && s.incarnation == l.w.node.incarnation && l.w.node.uptime().Sub(s.uptime) < l.w.plan.Span("lease")-rounding
+	return ok && s.term == l.w.leader.term && l.w.uptime().Sub(s.uptime) < l.w.plan.Span("lease")-rounding
 }
 
 // checkRevokes looks for deliveries that were charged while their partition is

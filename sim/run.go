@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"errors"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -50,7 +52,7 @@ type Result struct {
 
 // Run runs a plan. The result follows from the plan alone.
 func Run(p *plan.Plan, o Options) *Result {
-	if err := checkInjectors(plan.Kinds(), injectors); err != nil {
+	if err := errors.Join(checkInjectors(plan.Kinds(), injectors), p.CheckNodes()); err != nil {
 		return &Result{Status: BadPlan, Property: PropertyPlan, What: err.Error()}
 	}
 	w := newWorld(p, o)
@@ -65,8 +67,11 @@ func (w *world) result() *Result {
 	r := &Result{
 		All: w.judge.findings, Refused: w.model.refused, Beyond: w.model.beyondName(),
 		Events: w.hash.effects, Operations: w.rec.operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
-		Restarts: w.node.incarnation - 1, Checks: w.judge.checks,
+		Checks:  w.judge.checks,
 		Virtual: clock.Duration(w.now), Hash: [2]uint64{w.hash.a, w.hash.b}, Hashes: w.hash.each, Reached: map[string]uint64{},
+	}
+	for _, n := range w.nodes {
+		r.Restarts += n.incarnation - 1
 	}
 	w.coverage.AddTo(r.Reached)
 	for _, state := range w.plan.Reach {

@@ -36,7 +36,7 @@ func TestInjectors(t *testing.T) {
 		t.Error(err)
 	}
 	kinds := []*plan.Kind{{Name: "kill"}, {Name: "stop"}}
-	inject := (*world).injectCrash
+	inject := onNodes((*simNode).injectCrash)
 	for _, c := range []struct {
 		injectors map[string]injector
 		want      string
@@ -97,8 +97,8 @@ at 100ms publish client=0 n=100 size=100 gap=1ms seed=2
 at 2s kill down=10ms seed=3
 `
 	r := runWith(t, text, 1500*clock.Millisecond, func(w *world) {
-		c := w.node.journal.claims[len(w.node.journal.claims)/2]
-		w.node.disk.Rot(c.path, c.offset+c.bytes/2, []byte{4})
+		c := w.leader.journal.claims[len(w.leader.journal.claims)/2]
+		w.leader.disk.Rot(c.path, c.offset+c.bytes/2, []byte{4})
 	})
 	if r.Status != Broke || r.Property != PropertyAvailability {
 		t.Fatalf("%v %s %s", r.Status, r.Property, r.What)
@@ -115,7 +115,7 @@ topic t 1
 at 0 producer id=0 topic=0 seed=1
 at 100ms publish client=0 n=200 size=100 gap=5ms seed=2
 `
-	r := runWith(t, text, 500*clock.Millisecond, func(w *world) { w.node.disk.LieSyncs(-1) })
+	r := runWith(t, text, 500*clock.Millisecond, func(w *world) { w.leader.disk.LieSyncs(-1) })
 	if r.Status != Broke || r.Property != PropertyDurable {
 		t.Fatalf("%v %s %s", r.Status, r.Property, r.What)
 	}

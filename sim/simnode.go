@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // simNode is the machine that the broker runs on, and drives it as package
@@ -23,17 +24,19 @@ import (
 // the network outlive them.
 type simNode struct {
 	w       *world
+	id      uint16 // from 1
 	rand    *prng.Rand
 	disk    *simdisk.Disk
 	clock   *simclock.Clock
 	net     *simnet.Host
 	process *node.Node // nil while it is down
 	journal journalTracker
-	leases  leaseWatch
+	clients map[net.ConnID]*wire.FrameReader // read what the node sends to each
 	late    lateWatch
 
 	// The incarnation.
 	incarnation  int
+	term         int           // tells times of service apart: the incarnation, in a cluster the epoch
 	served       bool          // it has served clients
 	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
 	applied      op.Number     // the last op that was checked to be durable
@@ -45,15 +48,16 @@ type simNode struct {
 	deadline    clock.Instant // what the node asked for, in world time
 	turnAt      clock.Instant // the next turn for inputs, Never while there are none
 	pausedUntil clock.Instant
-	completions []disk.Completion // not given to the node yet
-	queries     []node.Input      // the same
-	lastQuery   uint64
+	completions []disk.Completion     // not given to the node yet
+	queries     []node.Input          // the same
 	onAnswer    func(*inspect.Answer) // receives answers that nothing else waits for
 
 	// Its end.
-	crashes  crashPlan
-	failures int // exits by failure since the node last served
-	died     stateAtCrash
+	crashes       crashPlan
+	failures      int // exits by failure since the node last served
+	died          stateAtCrash
+	troubledUntil clock.Instant // the end of the last fault that hit it
+	splitUntil    clock.Instant // the end of the last split with it on the other side
 
 	// Memory that turns reuse.
 	inputs []node.Input
@@ -61,27 +65,33 @@ type simNode struct {
 	out    node.Effects
 }
 
-func newSimNode(w *world) *simNode {
-	n := &simNode{w: w, rand: w.rand.Fork("host"), deadline: clock.Never, turnAt: clock.Never}
-	n.disk = simdisk.New(simdisk.Options{Seed: w.rand.SubSeed("disk"), FreshRoot: true, Capacity: w.diskBytes(), Observe: w.onDiskEffect})
-	n.disk.SetSlow(w.plan.Knob("disk_latency"))
+// newSimNode returns a machine that has not started. suffix tells it apart from
+// the others of a cluster.
+func newSimNode(w *world, id uint16, suffix string) *simNode {
+	n := &simNode{w: w, id: id, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
+	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
-	n.journal.node, n.leases.w, n.late.w = n, w, w
-	n.net = w.net.Host(nodeName)
-	n.start()
+	n.journal.node, n.late.node, n.late.w = n, n, w
+	n.net = w.net.Host("node" + suffix)
 	return n
 }
 
-func (w *world) onDiskEffect(e simdisk.Effect) {
-	w.record("disk "+e.What, sum([]byte(e.Path)), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
-	if w.node != nil && w.node.process != nil {
-		w.node.crashes.observe(&e)
+// newDisk gives the machine an empty disk.
+func (n *simNode) newDisk(seed uint64) {
+	n.disk = simdisk.New(simdisk.Options{Seed: seed, FreshRoot: true, Capacity: n.w.diskBytes(), Observe: n.onDiskEffect})
+	n.disk.SetSlow(n.w.plan.Knob("disk_latency"))
+}
+
+func (n *simNode) onDiskEffect(e simdisk.Effect) {
+	n.w.record("disk "+e.What, sum([]byte(e.Path)), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
+	if n.process != nil {
+		n.crashes.observe(&e)
 	}
 }
 
 // start begins an incarnation.
 func (n *simNode) start() {
-	process, err := node.New(n.w.config())
+	process, err := node.New(n.config())
 	if err != nil {
 		n.w.fail(PropertyPlan, "the plan's knobs make no node: %v", err)
 		return
@@ -92,18 +102,35 @@ func (n *simNode) start() {
 	n.clock.Restart()
 	n.applied, n.served = 0, false
 	n.journal.reset()
-	n.leases.reset()
+	n.clients = map[net.ConnID]*wire.FrameReader{}
 	n.late.reset()
 	n.disk.Restart()
 	n.net.Restart()
-	if _, err := n.net.Listen(nodeAddr, net.PlaneClient); err != nil {
-		panic(err)
+	n.listen(n.addr(), net.PlaneClient)
+	if n.w.clustered() {
+		n.listen(n.peerAddr(), net.PlanePeer)
+	} else {
+		n.beginTerm(n.incarnation)
 	}
 	n.w.record("node start", uint64(n.incarnation))
 	n.deadline = n.w.now
 	if n.crashes.inRecovery > 0 {
 		n.crashInRecovery()
 	}
+}
+
+func (n *simNode) listen(addr string, plane net.Plane) {
+	if _, err := n.net.Listen(addr, plane); err != nil {
+		panic(err)
+	}
+}
+
+// beginTerm begins a time of service.
+func (n *simNode) beginTerm(term int) {
+	if term >= n.w.leader.term {
+		n.w.leader, n.w.leases.revokes = n, nil
+	}
+	n.term = term
 }
 
 // due is the instant at which the disk or the node has something to do.
@@ -161,8 +188,8 @@ func (n *simNode) turn() {
 	n.deadline = n.clock.WorldAt(n.out.Deadline)
 	n.recordEffects()
 	for i := range n.out.Logs {
-		n.w.trace("node: %s", n.out.Logs[i].Text)
-		n.w.model.onLog(&n.out.Logs[i])
+		n.w.trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
+		n.w.model.onLog(n, &n.out.Logs[i])
 	}
 	if n.crashes.midTurn != nil && (len(n.out.Net)+len(n.out.Disk) > 0) {
 		n.crashInTurn(*n.crashes.midTurn)
@@ -178,7 +205,7 @@ func (n *simNode) turn() {
 	}
 	n.served = n.served || n.serving()
 	n.late.endTurn()
-	n.w.judge.afterTurn()
+	n.w.judge.afterTurn(n)
 }
 
 // gatherInputs collects what has happened for the next turn. Some turns get
@@ -187,13 +214,18 @@ func (n *simNode) turn() {
 func (n *simNode) gatherInputs() {
 	n.turnAt = clock.Never
 	n.completions = n.disk.Poll(n.completions)
-	n.w.model.checkSpace(n.completions)
+	n.w.model.checkSpace(n)
 	netBytes, completions := 1<<20, len(n.completions)
 	if n.rand.Bool(int(n.w.plan.Knob("partial_turns"))) {
 		netBytes = 1 + n.rand.Intn(2000)
 		completions = n.rand.Intn(len(n.completions) + 1)
 	}
 	n.events = n.net.Poll(n.events[:0], netBytes)
+	for i := range n.events {
+		if e := &n.events[i]; e.Kind == net.EventOpened && e.Plane == net.PlaneClient {
+			n.clients[e.Conn] = &wire.FrameReader{}
+		}
+	}
 	n.inputs = append(n.inputs[:0], n.queries...)
 	n.queries = n.queries[:0]
 	i, j := 0, 0
@@ -218,8 +250,11 @@ func (n *simNode) gatherInputs() {
 func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	n.late.beginEffects()
 	n.journal.observe(disks)
-	n.w.judge.checkDurable()
-	n.leases.observeSent(reqs)
+	if n.w.clustered() {
+		n.w.replicas.check(n)
+	}
+	n.w.judge.checkDurable(n)
+	n.w.leases.observeSent(n, reqs)
 	n.late.observeRequests(reqs, disks)
 	n.net.Submit(reqs)
 	n.disk.Submit(disks)
@@ -265,8 +300,8 @@ func (w *world) guard(name string, f func()) (ok bool) {
 // query asks the node's admin side something, and returns the id that the
 // answer will have.
 func (n *simNode) query(q inspect.Query) uint64 {
-	n.lastQuery++
-	q.ID = n.lastQuery
+	n.w.lastQuery++
+	q.ID = n.w.lastQuery
 	n.queries = append(n.queries, node.Input{Kind: node.InputQuery, Query: q})
 	return q.ID
 }

@@ -16,8 +16,8 @@ func (w *world) diskBytes() int64 {
 
 // fillDisk is another program that takes all the space of the node's disk but
 // free bytes, and gives it back after span.
-func (w *world) fillDisk(free int64, span clock.Duration) {
-	d := w.node.disk
+func (n *simNode) fillDisk(free int64, span clock.Duration) {
+	w, d := n.w, n.disk
 	w.model.diskFilled = true
 	d.SetCapacity(d.Used() + free)
 	w.after(span, func() {
@@ -29,13 +29,13 @@ func (w *world) fillDisk(free int64, span clock.Duration) {
 
 // checkSpace checks that the node does not fill the disk by itself: it refuses
 // publishes while there is room for everything else.
-func (m *faultModel) checkSpace(completions []disk.Completion) {
+func (m *faultModel) checkSpace(n *simNode) {
 	if m.diskFilled {
 		return
 	}
-	for i := range completions {
-		if c := &completions[i]; c.Err == disk.ErrNoSpace {
-			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, m.w.node.disk.Used())
+	for i := range n.completions {
+		if c := &n.completions[i]; c.Err == disk.ErrNoSpace {
+			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 			return
 		}
 	}

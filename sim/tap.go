@@ -66,7 +66,7 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 		return
 	}
 	if t.credit.marksWork {
-		c.w.node.leases.onDeliveredToMarking(m.DeliveryID)
+		c.w.leases.onDeliveredToMarking(m.DeliveryID)
 	}
 	if m.Attempt > 1 {
 		c.w.coverage.Reach("sim.redelivered")

@@ -86,7 +86,7 @@ func (d *topicDiscarder) publish() {
 func (d *topicDiscarder) onPublished() {
 	span := d.event.Span("for")
 	if free := d.event.Int("free"); free >= 0 && !d.w.quiesced {
-		d.w.fillDisk(free, 2*span)
+		d.w.leader.fillDisk(free, 2*span)
 	}
 	d.w.after(span, func() {
 		if d.w.stopped || d.ended {

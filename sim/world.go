@@ -21,7 +21,7 @@ type Options struct {
 	Panics bool
 }
 
-// world is one run: the node, its clients, the network between them, and
+// world is one run: the nodes, their clients, the network between them, and
 // virtual time.
 type world struct {
 	plan     *plan.Plan
@@ -34,9 +34,15 @@ type world struct {
 	judge    judge
 	coverage *fault.Coverage
 	model    faultModel
+	leases   leaseWatch
+	replicas replicaWatch
+	fastest  fastestClock
 
 	net          *simnet.World
-	node         *simNode
+	nodes        []*simNode // one or three
+	leader       *simNode   // the one that has served the highest epoch, or the first
+	clusterID    [16]byte
+	lastQuery    uint64
 	clients      []actor // by the ids that the plan gives them
 	others       []actor // the admin client, and those that the plan does not number
 	admin        *admin
@@ -60,7 +66,8 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
 	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.onNetEffect,
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
-	w.node = newSimNode(w)
+	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
+	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)
 	for i := range p.Events {
@@ -107,7 +114,10 @@ func (w *world) onNetEffect(e simnet.Effect) {
 
 // nextDue is the next instant at which anything is due.
 func (w *world) nextDue() clock.Instant {
-	at := min(w.timers.due(), w.net.NextDeadline(), w.node.due())
+	at := min(w.timers.due(), w.net.NextDeadline())
+	for _, n := range w.nodes {
+		at = min(at, n.due())
+	}
 	for _, list := range [2][]actor{w.clients, w.others} {
 		for _, a := range list {
 			at = min(at, a.due())
@@ -117,7 +127,7 @@ func (w *world) nextDue() clock.Instant {
 }
 
 // step moves time to the next instant at which anything is due, and does what
-// is due then: timers first, then the network, the node and the actors. It
+// is due then: timers first, then the network, the nodes and the actors. It
 // reports false when nothing will ever be due.
 func (w *world) step() bool {
 	at := w.nextDue()
@@ -129,7 +139,9 @@ func (w *world) step() bool {
 		w.timers.pop()()
 	}
 	w.net.Advance(w.now)
-	w.node.advance()
+	for _, n := range w.nodes {
+		n.advance()
+	}
 	for _, list := range [2][]actor{w.clients, w.others} {
 		for _, a := range list {
 			if !w.stopped && a.due() <= w.now {
@@ -163,7 +175,7 @@ func (w *world) client(e *plan.Event) actor {
 	return nil
 }
 
-// quiesce ends the fault phase: it heals the network and the node's machine,
+// quiesce ends the fault phase: it heals the network and the nodes' machines,
 // and tells the clients to finish their work.
 func (w *world) quiesce() {
 	w.quiesced = true
@@ -172,7 +184,10 @@ func (w *world) quiesce() {
 	for _, a := range w.clients {
 		w.resetLink(a.host())
 	}
-	w.node.clearFaults()
+	for _, n := range w.nodes {
+		w.resetLink(n.net)
+		n.clearFaults()
+	}
 	for _, a := range w.clients {
 		a.quiesce()
 	}

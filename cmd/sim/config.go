@@ -22,6 +22,7 @@ type config struct {
 	listPlanted bool
 
 	// How.
+	cluster     bool
 	from        uint64
 	workers     int
 	trace       bool
@@ -43,6 +44,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
 
   sim -seed 1                        run one seed
   sim --seeds 1..1000 --workers 2    run a range of seeds
+  sim --cluster -seed 1              run one seed on three nodes
   sim --minutes 10                   run seeds for 10 minutes
   sim --replay FILE                  run a scenario, or a plan that failed
   sim --replay FILE --shrink         also search for the smallest plan that fails
@@ -60,6 +62,7 @@ func (c *config) parse(args []string) error {
 	f.Usage = func() { fmt.Fprint(c.stderr, usage+f.FlagUsages()) }
 	f.Uint64Var(&c.seed, "seed", 0, "run this seed")
 	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B")
+	f.BoolVar(&c.cluster, "cluster", false, "seeds make plans for three nodes")
 	f.Uint64Var(&c.from, "from", 1, "with --minutes: the first seed")
 	f.IntVar(&c.workers, "workers", 1, "number of runs in parallel")
 	f.Float64Var(&c.minutes, "minutes", 0, "run seeds for this many minutes; 0.1 is 6 seconds")

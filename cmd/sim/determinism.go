@@ -90,7 +90,7 @@ func traceLine(p *plan.Plan, effect int) string {
 // checkMany checks the determinism of a range of seeds, one after another.
 func (c *config) checkMany() int {
 	for seed := c.first; seed <= c.last; seed++ {
-		if code := c.checkDeterminism(plan.Draw(seed)); code != 0 {
+		if code := c.checkDeterminism(c.draw(seed)); code != 0 {
 			return code
 		}
 	}

@@ -46,12 +46,28 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case c.replay != "":
 		return c.runFile()
 	case c.first == c.last:
-		return c.runPlan(plan.Draw(c.first), fmt.Sprintf("-seed %d", c.first))
+		return c.runPlan(c.draw(c.first), c.seedArgs(c.first))
 	case c.determinism:
 		return c.checkMany()
 	default:
 		return c.runMany()
 	}
+}
+
+// draw makes the random plan of a seed.
+func (c *config) draw(seed uint64) *plan.Plan {
+	if c.cluster {
+		return plan.DrawCluster(seed)
+	}
+	return plan.Draw(seed)
+}
+
+// seedArgs returns the arguments that run a seed again.
+func (c *config) seedArgs(seed uint64) string {
+	if c.cluster {
+		return fmt.Sprintf("--cluster -seed %d", seed)
+	}
+	return fmt.Sprintf("-seed %d", seed)
 }
 
 func (c *config) badUsage(err error) int {

@@ -18,7 +18,7 @@ func (c *config) runMany() int {
 	t := total{reached: map[string]uint64{}}
 	status := sim.Held
 	lastLine := start
-	sim.Many(c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
+	sim.Many(c.draw, c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
 		t.add(r)
 		if v := sim.Verdict(p, r); v == sim.Broke || v != sim.Held && status == sim.Held {
 			status = v
@@ -27,7 +27,7 @@ func (c *config) runMany() int {
 			t.failed++
 			c.clearLine()
 			c.print(p, r, time.Since(start))
-			c.reportFailure(p, r, fmt.Sprintf("-seed %d", p.Seed))
+			c.reportFailure(p, r, c.seedArgs(p.Seed))
 		}
 		if time.Since(lastLine) > c.progressEvery() {
 			lastLine = time.Now()

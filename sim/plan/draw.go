@@ -13,8 +13,10 @@ import (
 // that handles them.
 const poisonPermille = 160
 
-// Draw makes the random plan of a seed.
-func Draw(seed uint64) *Plan { return draw(seed, kinds) }
+// Draw makes the random plan of a seed for a single node.
+func Draw(seed uint64) *Plan {
+	return draw(seed, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))
+}
 
 // draw makes the random plan of a seed from some kinds of events. Their order
 // does not matter.

@@ -10,8 +10,10 @@ var (
 
 // Arguments that several kinds of fault have.
 var (
-	area = Param{Name: "area", Unit: Word, Words: areaWords, What: "the files that are hit"}
-	down = Param{Name: "down", Unit: Time, Max: 24 * hour, What: "how long until the broker starts again"}
+	area        = Param{Name: "area", Unit: Word, Words: areaWords, What: "the files that are hit"}
+	down        = Param{Name: "down", Unit: Time, Max: 24 * hour, What: "how long until the broker starts again"}
+	direction   = Param{Name: "dir", Unit: Word, Words: dirWords, What: "in which direction"}
+	packetDelay = Param{Name: "delay", Unit: Time, Max: hour, Default: 50 * millisecond, What: "of a packet; half of it to twice as much"}
 	// powerLossOn is about the start that follows when the broker has ended
 	// over a request that failed.
 	powerLossOn = Param{Name: "power_loss_on", Unit: Word, Words: onWords, What: "lose power when the next start does this to the disk; now: do not"}
@@ -29,7 +31,7 @@ var crashArgs = []Param{
 	{Name: "in_recovery", Unit: Count, Max: 100, What: "how often to crash again while the broker recovers"},
 }
 
-var processKinds = []*Kind{
+var processKinds = hittingNodes([]*Kind{
 	{Name: "kill", About: Process, Args: crashArgs, draw: repeated((*generator).kill, 4),
 		What: "The broker's process is killed. What it wrote survives."},
 	{Name: "power_loss", About: Process, Args: crashArgs, draw: repeated((*generator).powerLoss, 4),
@@ -38,9 +40,9 @@ var processKinds = []*Kind{
 		What: "The broker is asked to stop, drains its connections and ends."},
 	{Name: "pause", About: Process, Args: []Param{lasting(second)}, draw: repeated((*generator).pause, 3),
 		What: "The broker's process gets no processor time."},
-}
+})
 
-var diskKinds = []*Kind{
+var diskKinds = hittingNodes([]*Kind{
 	{Name: "disk_slow", About: Disk, draw: repeated((*generator).diskSlow, 3),
 		What: "The disk is slow.",
 		Args: []Param{{Name: "latency", Unit: Permille, Max: 1_000_000, Default: 1000, What: "of its requests"}, lasting(second)}},
@@ -69,30 +71,30 @@ var diskKinds = []*Kind{
 		What: "The next write reports success and lands in another place."},
 	{Name: "read_fail", About: Disk, Beyond: true, Args: []Param{area}, draw: sometimesBeyond(20, (*generator).readFail),
 		What: "A range of a file cannot be read until it is overwritten."},
-}
+})
 
-var clockKinds = []*Kind{
+var clockKinds = hittingNodes([]*Kind{
 	{Name: "wall_step", About: Clock, draw: repeated((*generator).wallStep, 3),
 		What: "The wall clock jumps.",
 		Args: []Param{{Name: "by", Unit: Time, Min: -1000 * hour, Max: 1000 * hour, What: "how far"}}},
 	{Name: "clock_rate", About: Clock, draw: repeated((*generator).clockRate, 2),
 		What: "The monotonic clock runs slow or fast from now on.",
 		Args: []Param{{Name: "rate", Unit: Permille, Min: 1, Max: 1_000_000, Default: 1000, What: "how much time passes on it in a second"}}},
-}
+})
 
 var networkKinds = []*Kind{
 	{Name: "cut", About: Network, Args: []Param{client}, draw: repeated((*generator).cut, 5),
 		What: "The connections of a client break."},
-	{Name: "cut_all", About: Network, draw: repeated((*generator).cutAll, 2),
+	{Name: "cut_all", About: Network, Args: []Param{nodeParam}, draw: repeated((*generator).cutAll, 2),
 		What: "Every connection breaks at once, and all clients connect again."},
 	{Name: "half_open", About: Network, Args: []Param{client}, draw: repeated((*generator).halfOpen, 3),
 		What: "The connections of a client fall silent, and neither end notices."},
 	{Name: "partition", About: Network, draw: repeated((*generator).partition, 3),
 		What: "No packet passes between a client and the broker.",
-		Args: []Param{client, {Name: "dir", Unit: Word, Words: dirWords, What: "in which direction"}, lasting(second)}},
+		Args: []Param{client, direction, lasting(second)}},
 	{Name: "slow_link", About: Network, draw: repeated((*generator).slowLink, 2),
 		What: "The network between a client and the broker is slow.",
-		Args: []Param{client, {Name: "delay", Unit: Time, Max: hour, Default: 50 * millisecond, What: "of a packet; half of it to twice as much"}, lasting(second)}},
+		Args: []Param{client, packetDelay, lasting(second)}},
 }
 
 var clientKinds = []*Kind{

@@ -25,19 +25,20 @@ type Kind struct {
 // Subject is what an event is about.
 type Subject string
 
-// The subjects. Events about the first five are faults.
+// The subjects. Events about the first six are faults.
 const (
 	Process  Subject = "process"
 	Disk     Subject = "disk"
 	Clock    Subject = "clock"
 	Network  Subject = "network"
+	Cluster  Subject = "cluster" // they need three nodes
 	Client   Subject = "client"
 	Load     Subject = "load" // what clients do, good ones and bad ones
 	Operator Subject = "operator"
 	Scenario Subject = "scenario" // for plans that people write
 )
 
-var subjects = []Subject{Process, Disk, Clock, Network, Client, Load, Operator, Scenario}
+var subjects = []Subject{Process, Disk, Clock, Network, Cluster, Client, Load, Operator, Scenario}
 
 // Fault reports whether an event of this kind is a fault, and not something
 // that a broker is there for.
@@ -50,7 +51,7 @@ func (k *Kind) startsClient() bool { return k.param("id") != nil }
 // Kinds returns every kind of event, by subject.
 func Kinds() []*Kind { return kinds }
 
-var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clientKinds, loadKinds, operatorKinds, scenarioKinds)
+var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, operatorKinds, scenarioKinds)
 
 func kindNamed(list []*Kind, name string) *Kind {
 	if i := slices.IndexFunc(list, func(k *Kind) bool { return k.Name == name }); i >= 0 {

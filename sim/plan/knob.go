@@ -58,6 +58,7 @@ const (
 // checkpoints files many times.
 var knobs = []*Knob{
 	// The broker's configuration.
+	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
 	{Param{Name: "journal_file_bytes", Unit: Bytes, Min: 16 << 10, Max: 1 << 30, Default: 256 << 10, What: "size of a journal file"},
 		oneOf(32<<10, 64<<10, 256<<10, 1<<20)},
 	{Param{Name: "journal_cap_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 16 << 20, What: "size of the journal beyond which publishes are refused"}, nil},

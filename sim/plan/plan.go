@@ -72,6 +72,14 @@ func (e *Event) Int(name string) int64 {
 	return p.Default
 }
 
+// Lasts returns how long the event lasts, 0 if it takes no time.
+func (e *Event) Lasts() clock.Duration {
+	if e.Kind.param("for") == nil {
+		return 0
+	}
+	return e.Span("for")
+}
+
 // On reports whether the flag called name is 1.
 func (e *Event) On(name string) bool { return e.Int(name) != 0 }
 

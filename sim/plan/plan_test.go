@@ -88,7 +88,7 @@ func TestPlansDiffer(t *testing.T) {
 	with := map[string]int{}
 	for seed := uint64(1); seed <= seeds; seed++ {
 		seen := map[string]bool{}
-		for _, e := range Draw(seed).Events {
+		for _, e := range DrawCluster(seed).Events {
 			seen[e.Kind.Name] = true
 		}
 		for k := range seen { // order-free: counts
@@ -112,7 +112,7 @@ func TestDrawsAreIndependent(t *testing.T) {
 	slices.Reverse(moved)
 	without := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.Name == "cut" })
 	for seed := uint64(1); seed <= 50; seed++ {
-		p := Draw(seed)
+		p := draw(seed, kinds)
 		if q := draw(seed, moved); q.String() != p.String() {
 			t.Fatalf("seed %d: the plan depends on the order of the registry", seed)
 		}

@@ -1,0 +1,195 @@
+package sim
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simclock"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+// startNodes makes the machines of the plan and starts a node on each.
+func (w *world) startNodes() {
+	count := int(w.plan.Knob("nodes"))
+	for i := range count {
+		suffix := ""
+		if count > 1 {
+			suffix = strconv.Itoa(i + 1)
+		}
+		w.nodes = append(w.nodes, newSimNode(w, uint16(i+1), suffix))
+		w.fastest.rates = append(w.fastest.rates, simclock.RateNormal)
+	}
+	w.leader = w.nodes[0]
+	config := w.leader.config()
+	w.clusterID = config.ClusterID()
+	for _, n := range w.nodes {
+		n.start()
+	}
+}
+
+// clustered reports whether the plan has three nodes.
+func (w *world) clustered() bool { return len(w.nodes) > 1 }
+
+// addrs returns where clients reach the nodes.
+func (w *world) addrs() (addrs []string) {
+	for _, n := range w.nodes {
+		addrs = append(addrs, n.addr())
+	}
+	return addrs
+}
+
+// drawAddr draws the node that a client without a library dials: mostly the
+// leader.
+func (w *world) drawAddr(r *prng.Rand) string {
+	if w.clustered() && r.Bool(300) {
+		return w.nodes[r.Intn(len(w.nodes))].addr()
+	}
+	return w.leader.addr()
+}
+
+// onMajority reports whether the journals of most nodes have something. A node
+// whose disk lies counts: it cannot know better.
+func (w *world) onMajority(has func(*journalTracker) bool) bool {
+	count := 0
+	for _, n := range w.nodes {
+		if has(&n.journal) || w.model.liesTo(n) {
+			count++
+		}
+	}
+	return count > len(w.nodes)/2
+}
+
+// nodesNamed returns the nodes that a word of a plan stands for now.
+func (w *world) nodesNamed(word string) []*simNode {
+	at := int(w.leader.id - 1)
+	byRole := slices.Concat(w.nodes[at:], w.nodes[:at])
+	switch word {
+	case "leader":
+		return byRole[:1]
+	case "follower":
+		return byRole[1:2]
+	case "third":
+		return byRole[2:]
+	case "followers":
+		return byRole[1:]
+	case "leader_and_follower":
+		return byRole[:2]
+	case "all":
+		return byRole
+	}
+	id := word[1] - '0'
+	return w.nodes[id-1 : id]
+}
+
+// onNodes makes an injector that hits the nodes that the event names. All
+// faults that destroy data hit the same node of a cluster, and only while the
+// others can do without it.
+func onNodes(f func(*simNode, *plan.Event)) injector {
+	return func(w *world, e *plan.Event) {
+		nodes := w.nodesNamed(e.Word("node"))
+		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe") {
+			if w.model.victim == nil && w.replicas.allVoted() {
+				w.model.victim = nodes[0]
+			}
+			if w.model.victim == nil {
+				return
+			}
+			nodes = []*simNode{w.model.victim}
+		}
+		for _, n := range nodes {
+			if w.clustered() {
+				w.trace("%s is hit: %s", n.net.Name(), e)
+				w.coverage.Reach("fault." + e.Kind.Name)
+			}
+			n.trouble(e.Lasts())
+			f(n, e)
+		}
+	}
+}
+
+// trouble notes that a fault hits the node from now on for a span.
+func (n *simNode) trouble(span clock.Duration) {
+	n.troubledUntil = max(n.troubledUntil, n.w.now.Add(span))
+}
+
+func (n *simNode) injectSplit(e *plan.Event) {
+	for _, other := range n.w.nodesNamed(e.Word("from")) {
+		if other != n {
+			n.cutFrom(other.net, e)
+			other.splitUntil = max(other.splitUntil, n.w.now.Add(e.Lasts()))
+		}
+	}
+}
+
+func (n *simNode) injectSlowPeers(e *plan.Event) { n.w.slowLink(n.net, e) }
+func (n *simNode) injectWipe(e *plan.Event)      { n.wipe(e.Span("down")) }
+
+func (n *simNode) injectSilentNode(*plan.Event) {
+	silenceConns(n.net)
+	for _, a := range n.w.others {
+		if h, ok := a.(*hostile); ok {
+			h.mustClose = false // it may never hear of the close
+		}
+	}
+}
+
+func (n *simNode) injectHandover(*plan.Event) {
+	if n.process != nil {
+		n.query(inspect.Query{Kind: inspect.QueryTransfer})
+	}
+}
+
+// wipe kills the node and gives it an empty disk. It starts again after the
+// span.
+func (n *simNode) wipe(down clock.Duration) {
+	n.w.coverage.Reach("sim.wiped")
+	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
+	n.journal.reset()
+	n.newDisk(n.rand.Uint64())
+	if n.w.quiesced {
+		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))
+	}
+}
+
+// wipeSoon is an operator who replaces a damaged disk.
+func (n *simNode) wipeSoon() {
+	damaged := n.disk
+	n.w.after(200*clock.Millisecond, func() {
+		if n.disk == damaged {
+			n.w.coverage.Reach("sim.damaged_disk_replaced")
+			n.wipe(0)
+		}
+	})
+}
+
+// fastestClock runs at each instant as fast as the fastest clock of a node.
+type fastestClock struct {
+	rates   []int64       // of the nodes' clocks, in permille
+	since   clock.Instant // of the world: when a rate changed last
+	reading clock.Instant // then
+}
+
+func (c *fastestClock) read(now clock.Instant) clock.Instant {
+	return c.reading + (now-c.since)*clock.Instant(slices.Max(c.rates))/simclock.RateNormal
+}
+
+// setClockRate sets how fast the node's monotonic clock runs, in permille.
+func (n *simNode) setClockRate(rate int64) {
+	c, now := &n.w.fastest, n.w.now
+	c.reading, c.since = c.read(now), now
+	c.rates[n.id-1] = rate
+	n.clock.Advance(now)
+	n.clock.SetRate(rate)
+}
+
+// uptime reads a clock that never runs slower than log time.
+func (w *world) uptime() clock.Instant {
+	if w.clustered() {
+		return w.fastest.read(w.now)
+	}
+	return w.leader.uptime()
+}

@@ -1,0 +1,97 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// nodeWords name nodes: by their role when the event happens, or by their ids.
+// "follower" has the next id after the leader, and "third" is the other one.
+var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3"}
+
+var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
+
+// hittingNodes gives each kind the argument that says which nodes it hits.
+func hittingNodes(kinds []*Kind) []*Kind {
+	for _, k := range kinds {
+		k.Args = append(slices.Clip(k.Args), nodeParam)
+	}
+	return kinds
+}
+
+var clusterKinds = hittingNodes([]*Kind{
+	{Name: "split", About: Cluster, draw: (*generator).splits,
+		What: "No packet passes between some nodes. Clients reach all of them.",
+		Args: []Param{{Name: "from", Unit: Word, Words: nodeWords, Default: int64(slices.Index(nodeWords, "all")), What: "the nodes on the other side"}, direction, lasting(second)}},
+	{Name: "slow_peers", About: Cluster, Args: []Param{packetDelay, lasting(second)}, draw: repeated((*generator).slowPeers, 3),
+		What: "The network between a node and the others is slow."},
+	{Name: "silent_node", About: Cluster, draw: repeated((*generator).silentNode, 1),
+		What: "The connections of a node fall silent, and neither end notices."},
+	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
+		What: "An operator asks a node to hand the lead over."},
+	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),
+		What: "A node dies, and starts again with an empty disk."},
+})
+
+// clusterStretch is how much longer the plan of a cluster is than that of a
+// single node: elections take seconds.
+const clusterStretch = 3
+
+// DrawCluster makes the random plan of a seed for three nodes. It has the
+// events of Draw, each aimed at some of the nodes, and the faults that only a
+// cluster can have.
+func DrawCluster(seed uint64) *Plan {
+	p := draw(seed, kinds)
+	p.setKnob("nodes", 3)
+	p.End *= clusterStretch
+	for i := range p.Events {
+		e := &p.Events[i]
+		e.At *= clusterStretch
+		if e.Kind.param("node") != nil {
+			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
+		}
+	}
+	return p
+}
+
+// CheckNodes returns an error if the plan cannot be run with its number of
+// nodes.
+func (p *Plan) CheckNodes() error {
+	switch p.Knob("nodes") {
+	case 2:
+		return errors.New("knob nodes must be 1 or 3")
+	case 3:
+		return nil
+	}
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.About == Cluster || e.Kind.param("node") != nil && e.Word("node") != "leader" {
+			return fmt.Errorf("%q needs a cluster: add \"knob nodes 3\"", e.String())
+		}
+	}
+	return nil
+}
+
+func (g *generator) splits(r *prng.Rand) {
+	for range r.Weighted(3, 2, 2, 1, 1, 1) {
+		g.add(r, g.anytime(r), "split", num("from", r.Weighted(1, 1, 1, 0, 0, 5)), num("dir", r.Weighted(2, 1, 1)), forMillis(r, 100, pick(r, 2000, 6000, 15_000)))
+	}
+}
+
+func (g *generator) slowPeers(r *prng.Rand) {
+	g.add(r, g.anytime(r), "slow_peers", num("delay", clock.Duration(pick(r, 5, 50, 300))*clock.Millisecond), forMillis(r, 200, 8000))
+}
+
+// silentNode leaves plans with poison messages alone, see startPoisoned.
+func (g *generator) silentNode(r *prng.Rand) {
+	if !g.poisoned {
+		g.add(r, g.anytime(r), "silent_node")
+	}
+}
+
+func (g *generator) wipe(r *prng.Rand) { g.add(r, g.anytime(r), "wipe", downTime(r)) }
+
+func (g *generator) handover(r *prng.Rand) { g.add(r, g.anytime(r), "handover") }

@@ -1,0 +1,218 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// replicaWatch checks the nodes of a cluster against each other:
+//
+//   - All nodes apply the same entries, and make the same state of them.
+//   - An entry is durable on a majority of the disks before any node applies it.
+//   - No epoch is served twice.
+//   - While a majority is well, the cluster is not long without a leader.
+//   - In the end every node votes and has applied everything.
+//
+// It learns the entries from what the nodes write to their journals.
+type replicaWatch struct {
+	w           *world
+	before      map[op.Hash]op.Hash // of each entry that was written: the one before it
+	log         []op.Hash           // the entries that any node has applied, by number
+	digests     map[op.Number][16]byte
+	leaders     map[op.Epoch]incarnationOf
+	nodes       [3]watchedNode
+	ledAt       clock.Instant // when a node served last
+	committedAt clock.Instant // when the log grew last
+}
+
+// incarnationOf names one life of one node.
+type incarnationOf struct {
+	id          uint16
+	incarnation int
+}
+
+// watchedNode is what was seen of a node.
+type watchedNode struct {
+	applied op.Number
+	reloads int
+	voted   bool // it was a voter once
+}
+
+const (
+	// digestEvery is the distance between the entries at which states are
+	// compared.
+	digestEvery = 256
+	// failoverMax is how long a majority that is well may be without a leader:
+	// three leases on the slowest clock of random plans.
+	failoverMax = 18 * clock.Second
+	// troubleEchoes is how long a node may be out of reach after a fault: the
+	// network sends again with growing pauses.
+	troubleEchoes = 6 * clock.Second
+	convergeMax   = 2 * clock.Minute
+)
+
+func newReplicaWatch(w *world) replicaWatch {
+	return replicaWatch{w: w, before: map[op.Hash]op.Hash{}, log: make([]op.Hash, 1), digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
+}
+
+// onWritten takes an entry that a node writes, and returns its hash.
+func (r *replicaWatch) onWritten(e *op.Entry) op.Hash {
+	hash := e.Hash()
+	r.before[hash] = e.Header.PrevHash
+	return hash
+}
+
+// check runs before the effects of a node's turn are carried out.
+func (r *replicaWatch) check(n *simNode) {
+	n.journal.collect()
+	seen := &r.nodes[n.id-1]
+	if n.process.Reloads() > seen.reloads {
+		n.journal.reset() // the node has abandoned its journal
+	}
+	seen.reloads = n.process.Reloads()
+	if n.process.Votes() {
+		seen.voted, n.failures = true, 0
+	} else {
+		n.trouble(0)
+	}
+	if applied := n.process.Applied(); applied != seen.applied && applied > 0 {
+		seen.applied = applied
+		r.checkApplied(n, applied, n.process.AppliedHash())
+		if applied%digestEvery == 0 {
+			r.checkState(n)
+		}
+	}
+	r.checkLeader(n)
+}
+
+// checkApplied compares an entry that a node has applied with the log, or adds
+// it and those before it.
+func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) {
+	var added []op.Hash
+	for ; int(number) >= len(r.log); number, hash = number-1, r.before[hash] {
+		added = append(added, hash)
+		r.w.judge.checks++
+		if !r.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] }) {
+			r.w.fail(PropertyDurable, "%s has applied entry %d, which is not durable on a majority of the nodes", n.net.Name(), number)
+		}
+	}
+	if number > 0 && r.log[number] != hash && !r.excuseLoss() {
+		r.w.fail(PropertyAgreement, "%s has applied %x as entry %d, where %x was applied before", n.net.Name(), hash, number, r.log[number])
+	}
+	for _, hash := range slices.Backward(added) {
+		r.log, r.committedAt = append(r.log, hash), r.w.now
+	}
+}
+
+// excuseLoss ends the run as held if committed entries may be lost: the disk of
+// one node has lost data without a trace, and the other node that has them was
+// in trouble too.
+func (r *replicaWatch) excuseLoss() bool {
+	w, last := r.w, r.log[len(r.log)-1]
+	if w.model.beyond == nil || !slices.ContainsFunc(w.nodes, func(n *simNode) bool {
+		return n != w.model.victim && n.journal.entries[last] && max(n.troubledUntil, n.splitUntil) > r.committedAt.Add(-troubleEchoes)
+	}) {
+		return false
+	}
+	w.coverage.Reach("sim.loss_excused")
+	w.model.lossExcused, w.stopped = true, true
+	return true
+}
+
+// checkState compares the state of a node with that of the first node that has
+// applied as much.
+func (r *replicaWatch) checkState(n *simNode) {
+	m := n.process.Machine()
+	applied, _, _ := m.View().Applied()
+	if applied != n.process.Applied() || !n.process.Ready() {
+		return // it is between two ops of an entry, or loads its state
+	}
+	digest := m.Digest()
+	if first, ok := r.digests[applied]; ok && first != digest {
+		r.w.fail(PropertyAgreement, "after entry %d the state of %s is %x, and it was %x before", applied, n.net.Name(), digest, first)
+	}
+	r.digests[applied] = digest
+}
+
+// checkLeader notices a node that begins to serve, and that none does.
+func (r *replicaWatch) checkLeader(n *simNode) {
+	w := r.w
+	if !n.serving() {
+		if w.now.Sub(r.ledAt) > failoverMax && w.now.Sub(r.majorityWellSince()) > failoverMax {
+			w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
+		}
+		return
+	}
+	r.ledAt = w.now
+	epoch, self := n.process.Epoch(), incarnationOf{n.id, n.incarnation}
+	if first, ok := r.leaders[epoch]; ok {
+		if first != self && !r.excuseLoss() {
+			w.fail(PropertyOneLeader, "%s serves epoch %d, which node%d has served", n.net.Name(), epoch, first.id)
+		}
+		return
+	}
+	r.leaders[epoch] = self
+	if n != w.leader && len(r.leaders) > 1 {
+		w.coverage.Reach("sim.failover")
+	}
+	n.beginTerm(int(epoch))
+}
+
+// majorityWellSince returns since when no fault has hit two of the nodes.
+func (r *replicaWatch) majorityWellSince() clock.Instant {
+	var until []clock.Instant
+	for _, n := range r.w.nodes {
+		if n.disk.Free() < enoughSpace {
+			n.trouble(0)
+		}
+		until = append(until, n.troubledUntil)
+	}
+	slices.Sort(until)
+	return until[1]
+}
+
+// allVoted reports whether the cluster is formed: each node was a voter.
+func (r *replicaWatch) allVoted() bool {
+	return !slices.ContainsFunc(r.nodes[:], func(n watchedNode) bool { return !n.voted })
+}
+
+// converge waits until every node of a cluster votes and has applied all
+// entries, and compares their states. It reports false when the run has ended.
+func (r *replicaWatch) converge() bool {
+	w := r.w
+	if !w.clustered() {
+		return true
+	}
+	if !w.runUntil(w.now.Add(convergeMax), func() bool { return r.lagging() == "" }) {
+		w.failStuck(r.lagging())
+		return false
+	}
+	for _, n := range w.nodes {
+		r.checkState(n)
+		if err := n.process.Check(); err != nil && !w.model.spoiled(n) {
+			w.fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
+		}
+	}
+	return !w.stopped
+}
+
+// lagging describes what converge waits for, "" for nothing.
+func (r *replicaWatch) lagging() string {
+	if !r.w.leader.serving() {
+		return "no node serves"
+	}
+	for _, n := range r.w.nodes {
+		switch last := op.Number(len(r.log) - 1); {
+		case n.process == nil:
+			return n.net.Name() + " is down: " + n.lastDown
+		case n.process.Applied() != last:
+			return fmt.Sprintf("%s has applied %d of %d entries", n.net.Name(), n.process.Applied(), last)
+		case !n.process.Votes():
+			return n.net.Name() + " does not vote"
+		}
+	}
+	return ""
+}
