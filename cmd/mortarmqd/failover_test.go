@@ -24,6 +24,7 @@ import (
 var (
 	failoverTime = flag.Duration("failover.time", 0, "how long TestFailover repeats all kinds of fault; 0: the main kinds once")
 	failoverRate = flag.Int("failover.rate", 200, "messages of 1 KiB that TestFailover publishes per second")
+	failoverTLS  = flag.Bool("failover.tls", false, "TestFailover uses TLS between the nodes")
 	failoverSeed = flag.Uint64("failover.seed", 1, "the order of TestFailover's faults, and their pauses")
 )
 
@@ -73,6 +74,9 @@ func TestFailover(t *testing.T) {
 	l := &load{recorder: recorder{begin: time.Now()}}
 	c := newTrio(t, l.observe)
 	l.c = c
+	if *failoverTLS {
+		c.useTLS(nil)
+	}
 	c.heal()
 	c.healthy()
 	stop := l.start()

@@ -50,7 +50,7 @@ func membership(c *config.Config) store.Membership {
 
 func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
-	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, Log: log, AcceptedMax: d.accepted()}
+	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, Log: log, AcceptedMax: d.accepted()}
 	o.Node = node.Config{
 		Version: version.String(),
 		Settings: op.Settings{

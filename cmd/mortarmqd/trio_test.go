@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,6 +26,7 @@ type trio struct {
 	nodes   [3]*process // nil: it does not run
 	clients [3]*proxy
 	links   [3][3]*proxy // from, to
+	flags   []string     // of every node
 	lives   []*process
 }
 
@@ -74,7 +76,7 @@ func (c *trio) args(i int) []string {
 }
 
 func (c *trio) start(i int, flags ...string) {
-	p := start(c.t, append(c.args(i), flags...)...)
+	p := start(c.t, slices.Concat(c.args(i), c.flags, flags)...)
 	c.nodes[i], c.lives = p, append(c.lives, p)
 	c.route(i, &p.client, &p.peer)
 }

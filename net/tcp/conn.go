@@ -22,6 +22,8 @@ type conn struct {
 	changed    sync.Cond          // paused, closing, writeBroken or done has changed
 	socket     *stdnet.TCPConn    // nil while dialing
 	raw        syscall.RawConn    // of socket
+	layer      io.ReadWriter      // over socket, or nil (layer.go)
+	dialed     string             // the address
 	cancelDial context.CancelFunc // cancels the dial
 	drainTimer *time.Timer        // ends Close's drain after DrainMillis
 
@@ -67,6 +69,9 @@ func (c *conn) attach(socket *stdnet.TCPConn) bool {
 		return false
 	}
 	c.socket, c.raw = socket, raw
+	if wrap := c.network.options.PeerLayer; wrap != nil && (c.plane == net.PlanePeer || c.plane == net.PlaneDialed) {
+		c.layer = wrap(socket, c.dialed)
+	}
 	setSocketOptions(socket)
 	c.network.inbox.post(c, net.Event{Kind: net.EventOpened, Remote: socket.RemoteAddr().String()})
 	c.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 func (n *Network) dial(id net.ConnID, addr string) {
 	c := newConn(n, id, net.PlaneDialed)
 	ctx, cancel := context.WithTimeout(n.closing, n.options.DialTimeout)
-	c.cancelDial = cancel
+	c.cancelDial, c.dialed = cancel, addr
 	if !n.register(c) {
 		cancel()
 		return

@@ -37,6 +37,9 @@ type Options struct {
 	// Refusal is sent to a connection that is closed at once because the
 	// process has no descriptor for it.
 	Refusal []byte
+	// PeerLayer, if set, is used for connections that are dialed, or accepted
+	// for PlanePeer.
+	PeerLayer Layer
 	// DialTimeout bounds a dial. The default is 5 s.
 	DialTimeout time.Duration
 	// NextID returns the ConnID of a new accepted connection. It must be at

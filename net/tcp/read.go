@@ -6,6 +6,7 @@ type reader struct {
 	unreported bool  // bytes were posted, and Arrived or Wake must be called
 	err        error // why the stream cannot be read any more
 	wait       readWait
+	buf        []byte // for a layer
 }
 
 // read runs the reader: it reads until the stream ends, then ends the
@@ -15,7 +16,12 @@ func (c *conn) read() {
 	r.begin()
 	readOn := c.read
 	for c.awaitReadable() {
-		closed := !r.next() // closed by this side
+		closed := false // by this side
+		if c.layer != nil {
+			r.nextOfLayer()
+		} else {
+			closed = !r.next()
+		}
 		arrived := r.unreported
 		r.unreported = false
 		if !closed && r.err == nil {

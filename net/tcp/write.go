@@ -95,7 +95,10 @@ func (s *sendBatch) write(c *conn) {
 		s.vector = append(s.vector[:0], together)
 	}
 	s.bufs = s.vector
-	err := c.raw.Write(s.tryWriteFunc)
+	var err error
+	if c.layer == nil {
+		err = c.raw.Write(s.tryWriteFunc)
+	}
 	if err == nil {
 		err = s.err
 	}
@@ -135,6 +138,10 @@ func (c *conn) postProgress() {
 // empty.
 func (c *conn) writeQueue() {
 	w := writer{c: c, lastMove: c.network.now()}
+	write := w.write
+	if c.layer != nil {
+		write = w.writeToLayer
+	}
 	var spare []byte
 	for {
 		c.mu.Lock()
@@ -153,7 +160,7 @@ func (c *conn) writeQueue() {
 		c.pending = spare[:0]
 		c.mu.Unlock()
 		spare = w.left
-		if err := w.write(); err != nil {
+		if err := write(); err != nil {
 			c.writeFailed()
 		}
 	}

@@ -36,6 +36,9 @@ func (c *Config) resolveCluster() error {
 	case c.Shrink && len(c.Peers) > 0:
 		return errors.New("--shrink-and-accept-data-loss makes a single node: remove peers")
 	}
+	if err := c.resolvePeerTLS(); err != nil {
+		return err
+	}
 	path := c.values["cluster_secret_file"].text
 	if len(c.Peers) == 0 {
 		if len(c.LeaderPriority) > 0 {

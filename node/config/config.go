@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ type Config struct {
 	ListenAdmin             string
 	Peers                   []Peer
 	LeaderPriority          []uint16
+	PeerTLS                 *tls.Config // nil: none
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
 	DataDir                 string

@@ -17,7 +17,7 @@ type laterKey struct {
 
 const (
 	whyNoWS      = "this version has no WebSocket gateway"
-	whyNoTLS     = "this version has no TLS; put a TLS proxy in front"
+	whyNoTLS     = "this version has no TLS for clients; put a TLS proxy in front"
 	whyRetention = "this version keeps every message until its topic is deleted"
 )
 

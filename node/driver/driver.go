@@ -4,6 +4,7 @@ package driver
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -48,7 +49,8 @@ type storage interface {
 type Options struct {
 	DataDir      string
 	ListenClient string
-	ListenPeer   string // empty for a single node
+	ListenPeer   string      // empty for a single node
+	PeerTLS      *tls.Config // for both ends of connections between nodes, or nil
 	Node         node.Config
 	Log          *slog.Logger
 	// AcceptedMax bounds the sockets of clients, including those that are being
@@ -83,7 +85,7 @@ func Open(o Options) (*Driver, error) {
 	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now()}
 	d.net = tcp.New(tcp.Options{
 		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax,
-		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany),
+		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 	})
 	var err error
 	if d.listener, err = d.net.Bind(o.ListenClient, net.PlaneClient); err != nil {
