@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Check verifies that the store has exactly the partitions that the machine
@@ -42,6 +43,9 @@ func (n *Node) Epoch() op.Epoch { return n.epoch }
 // Pending returns how many ops the node has proposed and not applied, for
 // checkers.
 func (n *Node) Pending() int { return n.refs.n }
+
+// Accepts reports whether the node serves and accepts changes, for checkers.
+func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wire.CodeOK }
 
 // Votes reports whether the node has recovered and is no learner, for checkers.
 func (n *Node) Votes() bool { return n.Ready() && n.replica.Votes() }

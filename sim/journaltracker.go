@@ -167,7 +167,9 @@ func (t *journalTracker) readWrites(path string, r *disk.Request) {
 		jw := journalWrite{writtenBytes: written, last: w.First + op.Number(w.Entries) - 1}
 		t.readEntries(&jw, buf[op.WritePrefix:w.Bytes], seed)
 		t.writes = append(t.writes, jw)
-		t.node.late.applied.onWrite(t.node.late.turn, jw.last, jw.bytes)
+		if !t.node.w.clustered() {
+			t.node.late.applied.onWrite(t.node.late.turn, jw.last, jw.bytes)
+		}
 		next := (int(w.Bytes) + format.JournalBlock - 1) / format.JournalBlock * format.JournalBlock
 		buf = buf[min(next, len(buf)):]
 	}

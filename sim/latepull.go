@@ -91,7 +91,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 		return // records may be unreadable
 	}
 	s := c.sub(q.pull.sub)
-	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.unfinished && l.patient.Sub(c.fullAt) > 200*clock.Millisecond {
+	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
 		if p := l.firstDelivery(s); p != nil {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}

@@ -25,7 +25,7 @@ type stoppedDelivery struct {
 // beginStop runs when the node is asked to stop. It answers what it has
 // executed, and reads nothing more.
 func (l *lateWatch) beginStop() {
-	if l.stop.begun || !l.served {
+	if l.stop.begun || !l.node.serving() {
 		return
 	}
 	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.uptime()}

@@ -24,8 +24,9 @@ import (
 // Limits of time run on the patient clock. It stands still while the node does
 // not serve, stops, or gets no processor time.
 //
-// It watches a single node only: in a cluster the disk does not tell when an op
-// is applied.
+// In a cluster it also stands still while the leader refuses changes. There the
+// disk does not tell when an op is applied, so the node is asked whether any is
+// pending. replicaWatch checks how long it takes until a node serves.
 type lateWatch struct {
 	w       *world
 	node    *simNode
@@ -40,6 +41,7 @@ type lateWatch struct {
 
 	reads      int            // requests of the node that read a file
 	readAt     clock.Instant  // on the patient clock: when one was last under way
+	refusedAt  clock.Instant  // likewise: when the node last served and refused changes
 	waited     clock.Duration // of the start, for nothing that the disk does
 	full       bool           // it had more frames to execute than a turn may
 	unfinished bool           // the node asks for another turn at once: it has not done all that is due
@@ -62,7 +64,7 @@ const longAgo = -clock.Instant(clock.Hour)
 
 // reset begins with another incarnation.
 func (l *lateWatch) reset() {
-	*l = lateWatch{w: l.w, node: l.node, renewed: map[uint64]clock.Instant{}, readAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{w: l.w, node: l.node, renewed: map[uint64]clock.Instant{}, readAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -71,16 +73,13 @@ func (l *lateWatch) fail(format string, args ...any) {
 
 // beginTurn reads what a turn is given.
 func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
-	if l.w.clustered() {
-		return
-	}
 	gap := now.Mono.Sub(l.mono)
 	switch {
 	case l.turn == 0 || l.paused:
 	case l.served && l.stop.begun: // it reads nothing that a client says
 	case l.served:
 		l.patient = l.patient.Add(gap)
-	case l.idle && !l.lacksResources():
+	case l.idle && !l.lacksResources() && !l.w.clustered():
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
@@ -119,16 +118,20 @@ const enoughSpace = 32 << 20
 // endTurn runs when the effects of a turn are carried out.
 func (l *lateWatch) endTurn() {
 	n := l.node
-	if l.w.clustered() {
-		return
-	}
 	l.idle = n.disk.Idle() && len(n.completions) == 0
-	l.served, l.unfinished = n.serving(), n.out.Deadline <= l.mono
-	l.applied.endTurn(l.turn, l.idle && !l.lacksResources())
+	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
+	if !l.w.clustered() {
+		l.applied.endTurn(l.turn, l.idle && !l.lacksResources())
+	} else if l.served && n.process.Pending() == 0 {
+		l.applied.turn = l.turn
+	}
 	if l.reads > 0 {
 		l.readAt = l.patient
 	}
 	if !l.served {
+		if n.serving() {
+			l.refusedAt = l.patient
+		}
 		return
 	}
 	l.waited = 0
@@ -146,6 +149,9 @@ func (l *lateWatch) endTurn() {
 
 // sample makes the checks that are too slow for every turn.
 func (l *lateWatch) sample() {
+	if !l.served {
+		return
+	}
 	v := l.node.process.Machine().View()
 	l.checkRetries(v)
 	l.checkHeld(v)
