@@ -43,8 +43,11 @@ const clusterStretch = 3
 
 // DrawCluster makes the random plan of a seed for three nodes. It has the
 // events of Draw, each aimed at some of the nodes, and the faults that only a
-// cluster can have.
+// cluster can have. Or it is about elections alone.
 func DrawCluster(seed uint64) *Plan {
+	if prng.New(seed).Fork("elections").Bool(electionsPermille) {
+		return drawElections(seed)
+	}
 	p := draw(seed, kinds)
 	p.setKnob("nodes", 3)
 	p.End *= clusterStretch
