@@ -165,6 +165,7 @@ func (k *checker) endCheck() {
 	j := k.j
 	slices.Sort(j.retirer.free)
 	j.phase = phaseChecked
+	k.cursor.releaseBuffer()
 	j.last, j.lastHash = k.tip, k.tipHash
 	if k.end.torn {
 		j.emit(Event{Kind: EventTornTail, Path: k.end.path, Offset: k.end.offset, Number: k.tip + 1, What: k.end.why})

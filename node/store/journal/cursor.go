@@ -84,6 +84,12 @@ func (c *cursor) close() {
 	c.Close()
 }
 
+// releaseBuffer frees the buffer, and what points into it.
+func (c *cursor) releaseBuffer() {
+	c.ReleaseBuffer()
+	c.header, c.entry = nil, op.Entry{}
+}
+
 // tick opens a file again for which no file descriptor was left.
 func (c *cursor) tick(now clock.Instant) {
 	if c.retry.Due(now) {

@@ -89,6 +89,7 @@ func (r *reader) stream(ev *Event) bool {
 	case foundEnd:
 		j.phase = phaseRunning
 		j.checker = checker{j: j}
+		c.releaseBuffer()
 		j.emit(Event{Kind: EventStreamed})
 		j.preparer.prepareNext()
 	case foundError:

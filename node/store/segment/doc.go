@@ -33,7 +33,8 @@
 //	takeback.go           has a partition take its shared tails back
 //	checkpoint.go         returns the tails for a checkpoint, and syncs names
 //	reader.go             reads a record; read.go has the queue and the cache,
-//	                      indexsearch.go finds the record in the index
+//	                      indexsearch.go finds the record in the index,
+//	                      largeread.go lets large reads take turns
 //	rebuild.go            rebuilds an index; resync.go gets it past damage
 //	recovery.go           recovers all partitions
 //	partitionrecovery.go  recovers one; partitionfiles.go sorts its files

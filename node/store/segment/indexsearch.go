@@ -110,6 +110,7 @@ func (r *reader) narrowSearch(s *Set, err disk.Errno) {
 
 // startRebuild has the index rebuilt from the segment: the file is of no use.
 func (r *reader) startRebuild(s *Set) {
+	r.dropChunk(s) // largeReads invariant 2
 	s.files.release(r.index)
 	r.index = nil
 	r.rebuild = s.startRebuild(r, r.p, r.segment)

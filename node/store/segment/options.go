@@ -16,7 +16,8 @@ type Options struct {
 	// tailing consumers, for all partitions together. The default is 64 MiB.
 	TailBytesMax int64
 	// ReadCacheBytes bounds the memory of what was read from segments. The
-	// default is 64 MiB.
+	// default is 64 MiB. Reads of more than ReadChunkBytes that are in flight
+	// take a quarter as much, or one record.
 	ReadCacheBytes int64
 	// ReadChunkBytes is how much one read of a segment asks for: 256 KiB by
 	// default, at least 8 KiB.

@@ -19,7 +19,8 @@ const (
 	recoverOpen                         // open the active segment and its index
 	recoverReadEnds                     // read the header and the end of the index
 	recoverCheckEnds                    // find the last index entry before the position
-	recoverCheckTail                    // verify the records from there to the position
+	recoverReadTail                     // read the records from there to the position
+	recoverCheckTail                    // verify them
 	recoverRebuilt                      // or else take the result of a scan
 	recoverCut                          // remove what is later than the position
 	recoverSyncDir                      // only to repeat that sync
@@ -103,6 +104,8 @@ func (r *partitionRecovery) advance(s *Set) {
 			r.readEnds(s, err)
 		case recoverCheckEnds:
 			r.checkEnds(s, err)
+		case recoverReadTail:
+			r.readTail(s)
 		case recoverCheckTail:
 			r.checkTail(s, err)
 		case recoverRebuilt:
@@ -180,10 +183,6 @@ func (r *partitionRecovery) openAgain(s *Set) {
 	s.files.release(r.data)
 	s.files.release(r.index)
 	r.data, r.index = nil, nil
-	if r.chunk != nil {
-		s.pool.put(r.chunk)
-		r.chunk = nil
-	}
 	r.step = recoverOpen
 	s.retryLater(r)
 }
@@ -260,7 +259,8 @@ func (r *partitionRecovery) checkEnds(s *Set, err disk.Errno) {
 			break
 		}
 		r.count, r.indexed = r.low+uint32(i)+1, e.Offset
-		r.readTail(s, e, int(size))
+		r.walk = recordWalk{offset: int64(e.Offset), next: e.Sequence}
+		r.step = recoverReadTail
 		return
 	}
 	if r.low == 0 {
@@ -271,21 +271,28 @@ func (r *partitionRecovery) checkEnds(s *Set, err disk.Errno) {
 	r.step = recoverReadEnds
 }
 
-// readTail reads the size bytes from the index entry e to the position.
-func (r *partitionRecovery) readTail(s *Set, e format.IndexEntry, size int) {
-	r.walk = recordWalk{offset: int64(e.Offset), next: e.Sequence}
+// readTail reads from the last index entry to the position.
+func (r *partitionRecovery) readTail(s *Set) {
+	size := int(r.pos.Offset - r.walk.offset)
+	if !s.mayRead(r, size) {
+		return
+	}
 	r.chunk = s.pool.get(classFor(size))
 	r.chunk.p = r.p
 	r.chunk.buf = r.chunk.buf[:size]
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: int64(e.Offset), Buf: r.chunk.buf})
+	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: r.walk.offset, Buf: r.chunk.buf})
 	r.step = recoverCheckTail
 }
 
 // checkTail checks that the records from the last index entry on end exactly at
 // the position, and that no entry is missing.
 func (r *partitionRecovery) checkTail(s *Set, err disk.Errno) {
-	if err == disk.OK && r.chunkRead == len(r.chunk.buf) {
-		_, bad := r.walk.verify(r.chunk.buf)
+	b := r.chunk.buf // stays as it is until the turn ends
+	s.pool.put(r.chunk)
+	r.chunk = nil
+	s.endRead(r)
+	if err == disk.OK && r.chunkRead == len(b) {
+		_, bad := r.walk.verify(b)
 		if bad == nil && r.walk.next == r.pos.Last+1 && len(r.walk.entries) == 1 {
 			r.step = recoverCut
 			return

@@ -188,8 +188,10 @@ func (r *reader) readChunk(s *Set, err disk.Errno) {
 	}
 	size := int(min(left, int64(max(s.options.ReadChunkBytes, r.want))))
 	if r.c != nil && cap(r.c.buf) < size {
-		s.pool.put(r.c)
-		r.c = nil
+		r.dropChunk(s)
+	}
+	if !s.mayRead(r, size) {
+		return
 	}
 	if r.c == nil {
 		r.c = s.pool.get(classFor(size))
@@ -279,15 +281,22 @@ func (r *reader) finish(s *Set) {
 	s.reads.reportReady(p, seq)
 }
 
+// dropChunk frees the memory of the last read.
+func (r *reader) dropChunk(s *Set) {
+	if r.c != nil {
+		s.pool.put(r.c)
+		r.c = nil
+	}
+	s.endRead(r)
+}
+
 // release releases what the reader holds.
 func (r *reader) release(s *Set) {
 	s.files.release(r.data)
 	s.files.release(r.index)
-	if r.c != nil {
-		s.pool.put(r.c)
-	}
+	r.dropChunk(s)
 	p := r.p
-	r.data, r.index, r.c, r.p, r.from = nil, nil, nil, nil, nil
+	r.data, r.index, r.p, r.from = nil, nil, nil, nil
 	s.reads.readers--
 	s.removeWorker(r)
 	s.reads.idle = append(s.reads.idle, r)

@@ -148,6 +148,9 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 		b.bad = "the segment is missing"
 	case err != disk.OK:
 		b.bad = "cannot be opened: " + err.String()
+	case !s.mayRead(b, b.scan.want):
+		b.scan.shrink(s)
+		return
 	case !b.p.dropped && b.scan.next(s, b, b.data.handle):
 		b.step = rebuildVerify
 		return
@@ -160,6 +163,8 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 // and stays.
 func (b *rebuild) scanned(s *Set) {
 	b.scanDone = true
+	b.scan.shrink(s)
+	s.endRead(b)
 	s.files.release(b.data)
 	s.files.release(b.resync.index)
 	b.data, b.resync.index = nil, nil

@@ -16,6 +16,7 @@ type segmentScan struct {
 	limit   int64
 	buf     []byte
 	have    int // bytes of buf that were read and not verified yet
+	want    int // size to which buf must grow for a record
 	begun   bool
 	readMax int // the most that the next read asks for, 0 for all of buf
 	walk    recordWalk
@@ -31,12 +32,19 @@ func (c *segmentScan) next(s *Set, w worker, h disk.Handle) bool {
 	if at >= c.limit {
 		return false
 	}
-	if c.buf == nil {
-		c.buf = make([]byte, s.options.ReadChunkBytes)
+	if size := max(s.options.ReadChunkBytes, c.want); len(c.buf) < size {
+		c.buf = append(make([]byte, 0, size), c.buf[:c.have]...)[:size]
 	}
 	n := c.readSize()
 	s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: h, Offset: at, Buf: c.buf[c.have : c.have+int(n)]})
 	return true
+}
+
+// shrink frees a buffer that has grown. What was not verified is read again.
+func (c *segmentScan) shrink(s *Set) {
+	if len(c.buf) > s.options.ReadChunkBytes {
+		c.buf, c.have = nil, 0
+	}
 }
 
 // readSize returns how many bytes the next read asks for.
@@ -83,13 +91,9 @@ func (c *segmentScan) verify(clusterID [16]byte, n int, err disk.Errno) string {
 		return "the segment ends early"
 	}
 	if size, err := format.RecordSize(b); err == nil && size > len(c.buf) {
-		grown := make([]byte, size)
-		copy(grown, b)
-		c.buf = grown
-	} else {
-		copy(c.buf, b)
+		c.want = size
 	}
-	c.have = len(b)
+	c.have = copy(c.buf, b)
 	return ""
 }
 

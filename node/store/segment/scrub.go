@@ -160,6 +160,7 @@ func (r *scrubber) pause(s *Set) clock.Duration {
 func (r *scrubber) endSegment(s *Set, atLeast clock.Duration) {
 	s.files.release(r.data)
 	r.data, r.active, r.reading = nil, false, false
+	r.scan.shrink(s)
 	s.removeWorker(r)
 	r.at = s.now.Add(max(atLeast, r.pause(s)))
 	s.workerLeft(r.scan.p)

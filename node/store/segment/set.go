@@ -56,6 +56,7 @@ type Set struct {
 	writes     writeQueue
 	checkpoint checkpoint
 	reads      readQueue
+	large      largeReads
 	rebuilds   []*rebuild
 
 	recovery *recovery    // nil when there is none in progress
@@ -184,6 +185,7 @@ func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.reads.startReaders()
 	s.evict()
 	s.pool.recycle()
+	s.grantReads() // now they can reuse what was evicted
 	out = append(out, s.requests...)
 	clear(s.requests)
 	s.requests = s.requests[:0]
@@ -217,7 +219,7 @@ func (s *Set) retry() {
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
 	at := s.retryAt
-	if s.shared.again {
+	if s.shared.again || s.large.again {
 		at = s.now
 	}
 	if s.recovery == nil { // nothing is verified before

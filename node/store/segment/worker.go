@@ -27,6 +27,7 @@ type workerBase struct {
 	slot    uint32     // which the tags of its requests name
 	waiting int        // the requests and workers that it waits for
 	err     disk.Errno // the first failure since takeErr; a failed sync takes precedence
+	granted int64      // bytes for a large read (largeread.go)
 }
 
 func (b *workerBase) base() *workerBase { return b }
@@ -64,6 +65,7 @@ func (s *Set) removeWorker(w worker) {
 	assert(b.waiting == 0, "a worker ends while it waits")
 	sl := &s.slots[b.slot]
 	assert(sl.w == w, "a worker ends twice")
+	s.endRead(w)
 	sl.generation++
 	sl.w = nil
 	s.freeSlots = append(s.freeSlots, b.slot)
