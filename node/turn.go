@@ -71,6 +71,8 @@ type Effects struct {
 
 // Reset empties the effects and keeps their memory.
 func (e *Effects) Reset() {
+	clear(e.Net)
+	clear(e.Disk)
 	clear(e.Answers)
 	clear(e.Logs)
 	e.Net, e.Disk, e.Answers, e.Logs = e.Net[:0], e.Disk[:0], e.Answers[:0], e.Logs[:0]

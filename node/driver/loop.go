@@ -132,6 +132,10 @@ func (l *loop) setTimer() bool {
 // time, because a source calls notify only when it had nothing to poll before.
 func (l *loop) gather() {
 	l.token.clearPending() // before anything is polled, see loopToken
+	// Or the end of a long turn would keep its buffers through shorter ones.
+	clear(l.in)
+	clear(l.completions)
+	clear(l.events)
 	l.in = l.in[:0]
 	l.completions = append(l.disk.Poll(l.completions[:0]), l.inline.takeCompletions()...)
 	for i := range l.completions {

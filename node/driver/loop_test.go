@@ -7,6 +7,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/clock/osclock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node"
 )
 
 // Goal: wait returns for a notify, also for one that came before, and for a
@@ -52,5 +55,21 @@ func TestWait(t *testing.T) {
 	l.wait()
 	if d.clock.Read().Mono < l.out.Deadline || l.timerAt != clock.Never {
 		t.Errorf("wait returned before the deadline, the timer is set for %d", l.timerAt)
+	}
+}
+
+// Goal: the loop keeps no buffer of a turn that was longer than the next ones.
+func TestLongTurnLeavesNoBuffer(t *testing.T) {
+	l, buf := newLoop(openDriver(t, t.TempDir())), []byte{1}
+	in := []node.Input{99: {Disk: disk.Completion{Buf: buf}}}
+	done, reads := []disk.Completion{99: {Buf: buf}}, []disk.Request{99: {Buf: buf}}
+	events, sends := []net.Event{99: {Data: buf}}, []net.Request{99: {Data: buf}}
+	l.in, l.completions, l.events, l.out.Disk, l.out.Net = in, done, events, reads, sends
+	l.gather()
+	l.turn()
+	for i, kept := range [][]byte{in[99].Disk.Buf, done[99].Buf, reads[99].Buf, events[99].Data, sends[99].Data} {
+		if kept != nil {
+			t.Errorf("buffer %d is kept", i)
+		}
 	}
 }
