@@ -12,6 +12,7 @@ type answerWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 	timeout time.Duration
+	onBegin func() // called before the first byte
 	began   time.Time
 	written int
 }
@@ -28,6 +29,7 @@ func (a *answerWriter) WriteHeader(status int) {
 func (a *answerWriter) setDeadline() {
 	if a.began.IsZero() {
 		a.began = time.Now()
+		a.onBegin()
 	}
 	_ = a.control.SetWriteDeadline(a.began.Add(a.timeout + writeMore*time.Duration(a.written>>20)))
 }

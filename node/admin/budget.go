@@ -26,6 +26,10 @@ func (b *budget) acquire(ctx context.Context, n int) bool {
 		b.mu.Unlock()
 		return true
 	}
+	if ctx.Err() != nil { // it does not wait, so nobody is to make way for it
+		b.mu.Unlock()
+		return false
+	}
 	c := &claim{n, make(chan struct{})}
 	b.waiting = append(b.waiting, c)
 	b.mu.Unlock()
@@ -35,6 +39,13 @@ func (b *budget) acquire(ctx context.Context, n int) bool {
 	case <-ctx.Done():
 		return !b.cancel(c)
 	}
+}
+
+// wanted reports whether a claim waits.
+func (b *budget) wanted() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.waiting) > 0
 }
 
 // cancel removes a claim. It returns false when the claim was granted

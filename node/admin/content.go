@@ -42,11 +42,13 @@ const encodingBase64 = "base64"
 // escapes would make it more than twice as long. So a message takes at most
 // about twice its size.
 func EncodeText(b []byte) (text, encoding string) {
-	if utf8.Valid(b) && escapedSize(b) <= 2*len(b) {
+	if isText(b) {
 		return string(b), ""
 	}
 	return base64.StdEncoding.EncodeToString(b), encodingBase64
 }
+
+func isText(b []byte) bool { return utf8.Valid(b) && escapedSize(b) <= 2*len(b) }
 
 // escapedSize returns how many bytes encoding/json writes for b, which is
 // UTF-8, without the quotes around it and without escapes for HTML.

@@ -64,10 +64,11 @@ func (h *handler) deadLetters(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body := DeadLetters{Items: []DeadLetter{}, Next: uint64s(a.Next), Done: a.Done}
+	var large largeValues
 	for i := range a.DeadLetters {
-		body.Items = append(body.Items, deadLetterBody(&a.DeadLetters[i], q.Values))
+		body.Items = append(body.Items, deadLetterBody(&a.DeadLetters[i], q.Values, &large))
 	}
-	reply(w, http.StatusOK, body)
+	large.reply(w, body)
 }
 
 func deadLettersQuery(v url.Values) (inspect.Query, *failure) {
@@ -99,13 +100,13 @@ func deadLettersQuery(v url.Values) (inspect.Query, *failure) {
 	return q, nil
 }
 
-func deadLetterBody(d *inspect.DeadLetter, values bool) DeadLetter {
+func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) DeadLetter {
 	b := DeadLetter{
 		Partition: d.Partition, Sequence: Uint64(d.Record.Sequence), State: d.State, Reason: "unreadable",
 		ProducerID: Uint64(d.Record.ProducerID), ProducerSeq: Uint64(d.Record.ProducerSeq),
 	}
 	if values {
-		c := MakeContent(d.Record.Key, d.Record.Value)
+		c := large.content(d.Record.Key, d.Record.Value)
 		b.Content = &c
 	}
 	if d.Unreadable {

@@ -13,6 +13,6 @@
 // operators reach it.
 //
 // What a request can cost is bounded: the number of connections (listen.go),
-// the memory of answers (limits.go, budget.go), and the time that a reader may
-// take (answerwriter.go).
+// the memory of headers (header.go) and answers (limits.go, budget.go,
+// largevalues.go), and the time that a reader may take (answerwriter.go).
 package admin

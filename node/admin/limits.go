@@ -15,10 +15,12 @@ import (
 // requests share: a request reserves its part before the node builds the
 // answer, waits for it, and is refused after budgetWait. The size of a scrape
 // is known only when it is made, so only one is made at a time, and scrapes
-// have a budget of their own. A reader that is too slow loses the connection.
+// have a budget of their own. A reader that is too slow loses the connection,
+// and much sooner if another request waits for its memory.
 const (
 	// answersBytesMax bounds the larger answers that are being built or sent,
-	// all together. It also bounds the scrapes that are being sent.
+	// all together. It also bounds the scrapes that are being sent. One that is
+	// charged with more is sent alone.
 	answersBytesMax = inspect.AnswerBytesMax
 	// answerBytes is what a request reserves at first. If its answer is larger,
 	// because of a record of megabytes or a list of thousands, it reserves
@@ -30,6 +32,10 @@ const (
 	// budgetWait is how long a request waits for its part of the budget, and a
 	// connection for its place.
 	budgetWait = 3 * time.Second
+	// holdMin is how long an answer is sent before it makes way for a request
+	// that waits. It is less than budgetWait, so that request is not refused.
+	holdMin  = 2 * time.Second
+	holdPoll = 50 * time.Millisecond
 
 	headerBytesMax = 16 << 10
 	bodyBytesMax   = 64 << 10
@@ -49,13 +55,14 @@ type limits struct {
 	scrapes  budget        // memory of scrapes that are being sent
 	scraping budget        // one: who makes a scrape
 	wait     time.Duration // budgetWait, shorter in tests
+	hold     time.Duration // holdMin, different in tests
 	write    time.Duration // writeTimeout, shorter in tests
 }
 
 func newLimits() *limits {
 	return &limits{
 		answers: budget{free: answersBytesMax}, scrapes: budget{free: answersBytesMax}, scraping: budget{free: 1},
-		wait: budgetWait, write: writeTimeout,
+		wait: budgetWait, hold: holdMin, write: writeTimeout,
 	}
 }
 
@@ -96,6 +103,29 @@ func (res *reservation) shrink(n int) {
 		res.budget.release(res.held - n)
 		res.held = n
 	}
+}
+
+// makeWay closes the request's connection when another request waits for the
+// budget, after holdMin and until ctx ends. That ends the reservation.
+func (res *reservation) makeWay(ctx context.Context) {
+	k, ok := ctx.Value(connKey{}).(*trackedConn)
+	if !ok || res.held == 0 {
+		return
+	}
+	go func(b *budget) {
+		for pause := res.limits.hold; ; pause = holdPoll {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(pause):
+			}
+			if b.wanted() {
+				k.dropUnsent()
+				k.Close()
+				return
+			}
+		}
+	}(res.budget)
 }
 
 // mayBeLarge reports whether an answer to q may need a reservation.
@@ -156,6 +186,11 @@ func (h *handler) withLimits(next http.Handler) http.Handler {
 		res := &reservation{limits: h.limits}
 		defer res.shrink(0)
 		a := &answerWriter{ResponseWriter: w, control: http.NewResponseController(w), timeout: h.limits.write}
+		// The request's context ends when the client closes its sending side.
+		// It can go on reading after that.
+		sending, sent := context.WithCancel(context.WithoutCancel(r.Context()))
+		defer sent()
+		a.onBegin = func() { res.makeWay(sending) }
 		if r.ContentLength > bodyBytesMax {
 			f := badRequest("the request's body is larger than %d bytes: the admin port needs none", bodyBytesMax)
 			f.status = http.StatusRequestEntityTooLarge

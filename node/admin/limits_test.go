@@ -94,7 +94,7 @@ func patientPort(t *testing.T, q Querier, o Options, write, wait time.Duration) 
 		t.Fatal(err)
 	}
 	h := newHandler(q, o)
-	h.limits.wait, h.limits.write = wait, write
+	h.limits.wait, h.limits.write, h.limits.hold = wait, write, 24*time.Hour
 	if write == 0 {
 		h.limits.write = 24 * time.Hour
 	}

@@ -55,6 +55,7 @@ type trackedConn struct {
 	// waitsSince is since when the connection waits for its client without
 	// progress. It is zero only while the broker works on a request.
 	waitsSince time.Time
+	header     headerCount
 }
 
 func limitConnections(l stdnet.Listener, most int, limits *limits) *listener {
@@ -120,6 +121,18 @@ func (k *trackedConn) setWaiting(since time.Time) (before time.Time) {
 	defer k.listener.mu.Unlock()
 	before, k.waitsSince = k.waitsSince, since
 	return before
+}
+
+// Read fails once the header has too many items. The http.Server answers 400.
+func (k *trackedConn) Read(b []byte) (n int, err error) {
+	if k.header.items <= headerItemsMax {
+		n, err = k.Conn.Read(b)
+		k.header.add(b[:n])
+	}
+	if k.header.items > headerItemsMax {
+		return 0, errHeaderItems
+	}
+	return n, err
 }
 
 // Write writes b, and so waits for the client once the system's buffers are

@@ -52,10 +52,18 @@ func badRequest(format string, args ...any) *failure {
 func (f *failure) reply(w http.ResponseWriter) { reply(w, f.status, f.Error) }
 
 func reply(w http.ResponseWriter, status int, body any) {
+	beginJSON(w, status)
+	writeJSON(indented{w}, body)
+}
+
+func beginJSON(w http.ResponseWriter, status int) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff") // or a browser might run HTML in a value
 	w.WriteHeader(status)
-	enc := json.NewEncoder(indented{w})
+}
+
+func writeJSON(w io.Writer, body any) {
+	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	_ = enc.Encode(body) // the reader has gone
 }

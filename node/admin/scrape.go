@@ -1,8 +1,8 @@
 package admin
 
 import (
-	stdbytes "bytes"
 	"maps"
+	stdnet "net"
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/wire"
@@ -19,7 +19,7 @@ func (h *handler) oneScrape(next http.HandlerFunc) http.HandlerFunc {
 		}
 		maps.Copy(w.Header(), whole.header)
 		w.WriteHeader(whole.status)
-		_, _ = w.Write(whole.body.Bytes()) // the reader has gone
+		_, _ = whole.pieces.WriteTo(w) // the reader has gone
 	}
 }
 
@@ -32,7 +32,7 @@ func (h *handler) makeScrape(whole *bufferedAnswer, r *http.Request, next http.H
 	defer h.limits.scraping.release(1)
 	next(whole, r)
 	res, ok := r.Context().Value(reservationKey{}).(*reservation)
-	if ok && !res.reserve(r.Context(), &h.limits.scrapes, min(whole.body.Cap(), answersBytesMax), h.limits.wait) {
+	if ok && !res.reserve(r.Context(), &h.limits.scrapes, min(len(whole.pieces)*writePiece, answersBytesMax), h.limits.wait) {
 		return newFailure(wire.CodeBackpressure, textNoBudget)
 	}
 	return nil
@@ -43,11 +43,21 @@ func (h *handler) makeScrape(whole *bufferedAnswer, r *http.Request, next http.H
 type bufferedAnswer struct {
 	header http.Header
 	status int
-	body   stdbytes.Buffer
+	pieces stdnet.Buffers // one buffer that doubles would take three times as much
 }
 
 func (b *bufferedAnswer) Header() http.Header { return b.header }
 
 func (b *bufferedAnswer) WriteHeader(status int) { b.status = status }
 
-func (b *bufferedAnswer) Write(p []byte) (int, error) { return b.body.Write(p) }
+func (b *bufferedAnswer) Write(p []byte) (int, error) {
+	for rest := p; len(rest) > 0; {
+		if n := len(b.pieces); n == 0 || len(b.pieces[n-1]) == writePiece {
+			b.pieces = append(b.pieces, make([]byte, 0, writePiece))
+		}
+		last := &b.pieces[len(b.pieces)-1]
+		n := min(len(rest), writePiece-len(*last))
+		*last, rest = append(*last, rest[:n]...), rest[n:]
+	}
+	return len(p), nil
+}

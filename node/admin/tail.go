@@ -40,10 +40,11 @@ func (h *handler) tail(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body := Tail{Items: []Record{}, Next: uint64s(a.Next)}
+	var large largeValues
 	for i := range a.Records {
-		body.Items = append(body.Items, recordBody(a.Partitions[i], &a.Records[i]))
+		body.Items = append(body.Items, recordBody(a.Partitions[i], &a.Records[i], &large))
 	}
-	reply(w, http.StatusOK, body)
+	large.reply(w, body)
 }
 
 func tailQuery(r *http.Request) (inspect.Query, error) {
@@ -72,8 +73,8 @@ func sequences(list, name string) ([]uint64, error) {
 	if list == "" {
 		return nil, nil
 	}
-	var numbers []uint64
-	for _, part := range strings.Split(list, ",") {
+	numbers := make([]uint64, 0, strings.Count(list, ",")+1)
+	for part := range strings.SplitSeq(list, ",") {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("%s must be a list of numbers", name)
@@ -83,10 +84,10 @@ func sequences(list, name string) ([]uint64, error) {
 	return numbers, nil
 }
 
-func recordBody(partition uint16, r *format.Record) Record {
+func recordBody(partition uint16, r *format.Record, large *largeValues) Record {
 	return Record{
 		Partition: partition, Sequence: Uint64(r.Sequence), Time: timeOf(r.Timestamp),
-		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: MakeContent(r.Key, r.Value),
+		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.content(r.Key, r.Value),
 	}
 }
 
