@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -19,6 +20,10 @@ type tap struct {
 func (t *tap) observe(c *coreClient, e *net.Event) {
 	switch e.Kind {
 	case net.EventOpened:
+		if e.Conn&core.LookoutConn != 0 {
+			c.w.coverage.Reach("sim.lookout")
+			return
+		}
 		*t = tap{conn: e.Conn}
 	case net.EventBytes:
 		if e.Conn != t.conn {
