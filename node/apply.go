@@ -93,6 +93,8 @@ func (n *Node) applyOps() bool {
 		n.storeResult(h, encoded)
 		if a.own {
 			n.reportResult(h)
+		} else if n.op.Kind == op.KindEpochStart {
+			n.compareSettings(h.Epoch, &n.op.Settings)
 		}
 	}
 	n.appliedHeader, n.appliedHash = *h, a.entry.Hash()

@@ -45,6 +45,7 @@ type cluster struct {
 	leaderEpoch op.Epoch
 	quorum      quorum
 	handover    handover
+	fitness     fitness
 	watches     [replica.NodesMax]peerWatch
 }
 
@@ -113,6 +114,7 @@ func (n *Node) tickPeers() {
 		n.cluster.plane.Tick(n.now.Mono)
 		n.drainPeers()
 		n.askFormed()
+		n.handOverIfDamaged()
 		n.advanceHandover()
 		n.watchLag()
 		n.catchUp.tick()
@@ -169,6 +171,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	if err == nil && n.phase >= phaseFollowing {
 		err = n.replica.Receive(n.now.Mono, &c.in)
 		n.watchMessage(&c.in)
+		c.fitness.note(&c.in)
 		n.followRole()
 		n.applyCommitted()
 		if err == nil && n.replica.Behind(&c.in) {
@@ -214,6 +217,7 @@ func (n *Node) sendMessages() {
 // replica notices.
 func (n *Node) sendMessage(m *replica.Message) {
 	c := &n.cluster
+	n.describeFitness(m)
 	m.Put(c.head[:])
 	c.parts = append(append(c.parts[:0], c.head[:]), m.Entries...)
 	c.plane.Send(c.peers[m.To].ID, false, c.parts...)

@@ -33,7 +33,7 @@ func (n *Node) beginHandover(to uint16) bool {
 		return false
 	}
 	for place, p := range c.peers {
-		if p.ID != n.config.Store.NodeID && (to == 0 || to == p.ID) && n.absence(place) == "" {
+		if (to == 0 || to == p.ID) && n.counts(place) {
 			c.handover = handover{active: true, epoch: n.epoch, to: to, askAt: n.now.Mono, until: n.now.Mono.Add(n.replica.Lease())}
 			n.logf(LevelInfo, "handing over: leader epoch %d takes no more changes", n.epoch)
 			return true

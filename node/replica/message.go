@@ -59,6 +59,11 @@ type Message struct {
 	// Restarted says that the sender has not caught up with a leader since its
 	// process began: its disk may have lost the end of its log.
 	Restarted bool
+	// Damaged says that the sender knows of a damaged partition, and RoomKiB how
+	// many publishes its disk has room for. Both are for the node: a replica
+	// neither sets nor reads them.
+	Damaged bool
+	RoomKiB uint32
 
 	// Last is the sender's last entry, and LastEpoch its epoch. An Append has
 	// the leader's last sealed entry.
@@ -82,12 +87,12 @@ type Message struct {
 //
 //	offset size field
 //	     0    1 kind
-//	     1    1 flags: bit 0 Yes, bit 1 Learner, bit 2 Restarted
+//	     1    1 flags: bit 0 Yes, bit 1 Learner, bit 2 Restarted, bit 3 Damaged
 //	     2    2 zero
 //	     4    4 Epoch
 //	     8   24 Last: number, hash
 //	    32    4 LastEpoch
-//	    36    4 zero
+//	    36    4 RoomKiB
 //	    40   24 Prev
 //	    64   24 Commit
 //	    88    8 Everywhere
@@ -97,6 +102,7 @@ const (
 	flagYes       = 1
 	flagLearner   = 2
 	flagRestarted = 4
+	flagDamaged   = 8
 )
 
 // ErrMessage is the error for bytes that are no message.
@@ -117,9 +123,13 @@ func (m *Message) Put(b []byte) {
 	if m.Restarted {
 		b[1] |= flagRestarted
 	}
+	if m.Damaged {
+		b[1] |= flagDamaged
+	}
 	be.PutUint32(b[4:], uint32(m.Epoch))
 	m.Last.put(b[8:])
 	be.PutUint32(b[32:], uint32(m.LastEpoch))
+	be.PutUint32(b[36:], m.RoomKiB)
 	m.Prev.put(b[40:])
 	m.Commit.put(b[64:])
 	be.PutUint64(b[88:], uint64(m.Everywhere))
@@ -140,13 +150,14 @@ func readPosition(b []byte) (p Position) {
 // borrow b.
 func (m *Message) Decode(b []byte, from, to int) error {
 	be := binary.BigEndian
-	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner|flagRestarted ||
-		be.Uint16(b[2:]) != 0 || be.Uint32(b[36:]) != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
+	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner|flagRestarted|flagDamaged ||
+		be.Uint16(b[2:]) != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
 		return ErrMessage
 	}
 	*m = Message{
 		Kind: Kind(b[0]), From: from, To: to, Epoch: op.Epoch(be.Uint32(b[4:])),
 		Yes: b[1]&flagYes != 0, Learner: b[1]&flagLearner != 0, Restarted: b[1]&flagRestarted != 0,
+		Damaged: b[1]&flagDamaged != 0, RoomKiB: be.Uint32(b[36:]),
 		Last: readPosition(b[8:]), LastEpoch: op.Epoch(be.Uint32(b[32:])),
 		Prev: readPosition(b[40:]), Commit: readPosition(b[64:]), Everywhere: op.Number(be.Uint64(b[88:])),
 		Entries: m.Entries[:0],

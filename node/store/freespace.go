@@ -1,6 +1,8 @@
 package store
 
 import (
+	"math"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
@@ -162,6 +164,23 @@ func (s *Store) HasRoom(bytes int64) bool {
 	f.refused = true
 	f.reportChange(false)
 	return false
+}
+
+// Room returns a number of bytes that HasRoom would accept: at least half of
+// the largest one.
+func (s *Store) Room() int64 {
+	f := &s.freeSpace
+	switch {
+	case !f.known:
+		return math.MaxInt64
+	case f.low:
+		return 0
+	}
+	room := max(0, f.left()-f.wanted(0))
+	for room > 0 && f.lacks(room) {
+		room /= 2
+	}
+	return room
 }
 
 // update follows what the journal and checkpoints have taken and given back.

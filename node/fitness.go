@@ -1,0 +1,82 @@
+package node
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// fitness is what the other nodes said last about their disks (cluster.md,
+// "Degradation").
+type fitness struct {
+	room    [replica.NodesMax]int64 // bytes of publishes
+	damaged [replica.NodesMax]bool
+
+	log        waitLog       // of refused publishes
+	handoverAt clock.Instant // when a damaged leader may try again
+}
+
+// damagedHandoverEvery is the pause after a handover that failed. The leader
+// takes no changes while it tries.
+const damagedHandoverEvery = 30 * clock.Second
+
+// describeFitness puts the state of this node's disk into m.
+func (n *Node) describeFitness(m *replica.Message) {
+	m.Damaged = len(n.damages.list) > 0
+	m.RoomKiB = uint32(min(n.store.Room()>>10, math.MaxUint32))
+}
+
+func (f *fitness) note(m *replica.Message) {
+	f.room[m.From], f.damaged[m.From] = int64(m.RoomKiB)<<10, m.Damaged
+}
+
+// counts reports whether the node at a place is a follower that makes a
+// majority with this leader.
+func (n *Node) counts(place int) bool {
+	return n.cluster.peers[place].ID != n.config.Store.NodeID && n.absence(place) == ""
+}
+
+// followerHasRoom reports whether a follower that counts can take publishes of
+// so many bytes. If none counts, that is for the quorum to refuse.
+func (n *Node) followerHasRoom(bytes int64) bool {
+	f, full := &n.cluster.fitness, uint16(0)
+	for place, p := range n.cluster.peers {
+		if !n.counts(place) {
+			continue
+		}
+		if f.room[place] > bytes {
+			return true
+		}
+		full = p.ID
+	}
+	if full != 0 && f.log.due(n.now.Mono) {
+		n.config.Coverage.Reach("node.followers_full")
+		n.logf(LevelWarn, "publishes are refused, because no follower has room for them: free some disk space on node %d", full)
+	}
+	return full == 0
+}
+
+// handOverIfDamaged passes the lead to a node that can serve every partition.
+func (n *Node) handOverIfDamaged() {
+	c := &n.cluster
+	if len(n.damages.list) == 0 || c.handover.active || n.now.Mono < c.fitness.handoverAt {
+		return
+	}
+	for place, p := range c.peers {
+		if !c.fitness.damaged[place] && !c.watches[place].lagging && n.beginHandover(p.ID) {
+			n.config.Coverage.Reach("node.damaged_leader_hands_over")
+			c.fitness.handoverAt = n.now.Mono.Add(damagedHandoverEvery)
+			return
+		}
+	}
+}
+
+// compareSettings warns if the present leader has other settings than this
+// node.
+func (n *Node) compareSettings(epoch op.Epoch, s *op.Settings) {
+	if _, follows := n.replica.Leader(); follows && epoch == n.replica.Epoch() && *s != n.config.Settings {
+		n.logf(LevelWarn, "the leader's settings count, and would change if this node led: the leader has %+v, this node has %+v", *s, n.config.Settings)
+	}
+}

@@ -1,0 +1,63 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: publishes are refused when no follower has room, while other changes
+// are committed. One follower with room is enough.
+func TestFollowersWithoutRoom(t *testing.T) {
+	c := newTrio(t)
+	l, f, g := c.healthy()
+	c.declare("a")
+	leader := c.nodes[l].node
+	publish := func(want wire.Code) {
+		t.Helper()
+		leader.out = new(Effects)
+		if got := (broker{leader}).Propose(&op.Op{Kind: op.KindPublish, Topic: 1, Value: []byte("x")}, noRef); got != want {
+			t.Fatalf("%v, want %v", got, want)
+		}
+	}
+	leave := func(i int, free int64) {
+		d, before := c.nodes[i].disk, leader.cluster.fitness.room[i]
+		d.SetCapacity(d.Used() + free)
+		c.until("the leader hears of it", func() bool { return leader.cluster.fitness.room[i] == 0 != (before == 0) })
+	}
+	leave(f, 1<<20)
+	publish(wire.CodeOK)
+	leave(g, 1<<20)
+	publish(wire.CodeStorageHighWatermark)
+	c.declare("b")
+	leave(f, 1<<30)
+	publish(wire.CodeOK)
+}
+
+// Goal: a leader with a damaged partition hands over to the node without one,
+// and the lead stays where it is when all are damaged.
+func TestDamagedLeaderHandsOver(t *testing.T) {
+	c := newTrio(t)
+	l, f, g := c.healthy()
+	damage := func(i int) {
+		n, end := c.nodes[i].node, c.now.Mono.Add(5*clock.Second)
+		n.out = new(Effects)
+		n.addDamage(Damage{partitionRef: partitionRef{1, 0}, What: "a bad checksum"})
+		c.until("time passes", func() bool { return c.now.Mono > end })
+	}
+	c.declare("a")
+	for _, step := range []struct{ damaged, leads int }{{f, l}, {l, g}, {g, g}} {
+		if damage(step.damaged); c.leader() != &c.nodes[step.leads] {
+			t.Fatalf("node %d is damaged, and node %d does not lead", step.damaged+1, step.leads+1)
+		}
+	}
+}
+
+// Goal: a follower warns of settings that differ from the leader's.
+func TestOtherSettings(t *testing.T) {
+	c := newTrioWith(t, func(c *Config) { c.Settings.DeliveryMaxAttempts = c.Store.NodeID })
+	_, f, _ := c.healthy()
+	c.awaitLog(f, "the leader's settings count")
+}
