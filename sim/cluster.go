@@ -149,6 +149,7 @@ func (n *simNode) wipe(down clock.Duration) {
 	n.w.coverage.Reach("sim.wiped")
 	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
 	n.journal.reset()
+	n.w.promises.onWiped(n)
 	n.newDisk(n.rand.Uint64())
 	if n.w.quiesced {
 		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))

@@ -22,7 +22,7 @@
 // turn (simnode.go), and so does every client that wants one.
 //
 // A plan has one node or three (cluster.go). The nodes of a cluster are checked
-// against each other (replicawatch.go).
+// against each other (replicawatch.go, promisewatch.go).
 //
 // Outside the node there are actors (actor.go):
 //

@@ -21,6 +21,7 @@ const (
 	PropertyLeak         = "leak"         // connections are left after their clients have gone
 
 	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
+	PropertyPromise   = "promise"    // a node voted, led or committed against a rule of replication
 	PropertyOneLeader = "one-leader" // an epoch was served twice
 	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
 )
 
 // replicaWatch checks the nodes of a cluster against each other:
@@ -19,13 +20,19 @@ import (
 // It learns the entries from what the nodes write to their journals.
 type replicaWatch struct {
 	w           *world
-	before      map[op.Hash]op.Hash // of each entry that was written: the one before it
-	log         []op.Hash           // the entries that any node has applied, by number
+	written     map[op.Hash]writtenEntry
+	log         []op.Hash // the entries that any node has applied, by number
 	digests     map[op.Number][16]byte
 	leaders     map[op.Epoch]incarnationOf
-	nodes       [3]watchedNode
+	nodes       [replica.NodesMax]watchedNode
 	ledAt       clock.Instant // when a node served last
 	committedAt clock.Instant // when the log grew last
+}
+
+// writtenEntry is an entry that a node has given to its disk.
+type writtenEntry struct {
+	before op.Hash
+	epoch  op.Epoch
 }
 
 // incarnationOf names one life of one node.
@@ -55,14 +62,26 @@ const (
 )
 
 func newReplicaWatch(w *world) replicaWatch {
-	return replicaWatch{w: w, before: map[op.Hash]op.Hash{}, log: make([]op.Hash, 1), digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
+	return replicaWatch{w: w, written: map[op.Hash]writtenEntry{}, log: make([]op.Hash, 1), digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
 }
 
 // onWritten takes an entry that a node writes, and returns its hash.
 func (r *replicaWatch) onWritten(e *op.Entry) op.Hash {
 	hash := e.Hash()
-	r.before[hash] = e.Header.PrevHash
+	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch}
 	return hash
+}
+
+// leadsTo reports whether p may be in the log that ends with last.
+func (r *replicaWatch) leadsTo(p, last replica.Position) bool {
+	for last.Number > p.Number {
+		e, ok := r.written[last.Hash]
+		if !ok {
+			return true // it waits for the journal
+		}
+		last = replica.Position{Number: last.Number - 1, Hash: e.before}
+	}
+	return last == p
 }
 
 // check runs before the effects of a node's turn are carried out.
@@ -81,6 +100,9 @@ func (r *replicaWatch) check(n *simNode) {
 	if applied := n.process.Applied(); applied != seen.applied && applied > 0 {
 		seen.applied = applied
 		r.checkApplied(n, applied, n.process.AppliedHash())
+		if applied > r.w.promises.committable {
+			r.w.fail(PropertyPromise, "%s has applied entry %d, but no voter has reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
+		}
 		if applied%digestEvery == 0 {
 			r.checkState(n)
 		}
@@ -92,7 +114,7 @@ func (r *replicaWatch) check(n *simNode) {
 // it and those before it.
 func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) {
 	var added []op.Hash
-	for ; int(number) >= len(r.log); number, hash = number-1, r.before[hash] {
+	for ; int(number) >= len(r.log); number, hash = number-1, r.written[hash].before {
 		added = append(added, hash)
 		r.w.judge.checks++
 		if !r.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] }) {

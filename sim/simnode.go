@@ -23,16 +23,17 @@ import (
 // incarnation with a node.Node of its own. The disk, the clock and the host in
 // the network outlive them.
 type simNode struct {
-	w       *world
-	id      uint16 // from 1
-	rand    *prng.Rand
-	disk    *simdisk.Disk
-	clock   *simclock.Clock
-	net     *simnet.Host
-	process *node.Node // nil while it is down
-	journal journalTracker
-	clients map[net.ConnID]*wire.FrameReader // read what the node sends to each
-	late    lateWatch
+	w         *world
+	id        uint16 // from 1
+	rand      *prng.Rand
+	disk      *simdisk.Disk
+	clock     *simclock.Clock
+	net       *simnet.Host
+	process   *node.Node // nil while it is down
+	journal   journalTracker
+	clients   map[net.ConnID]*wire.FrameReader // read what the node sends to each
+	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
+	late      lateWatch
 
 	// The incarnation.
 	incarnation  int
@@ -102,7 +103,7 @@ func (n *simNode) start() {
 	n.clock.Restart()
 	n.applied, n.served = 0, false
 	n.journal.reset()
-	n.clients = map[net.ConnID]*wire.FrameReader{}
+	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
 	n.late.reset()
 	n.disk.Restart()
 	n.net.Restart()
@@ -252,6 +253,7 @@ func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	n.journal.observe(disks)
 	if n.w.clustered() {
 		n.w.replicas.check(n)
+		n.w.promises.observeSent(n, reqs)
 	}
 	n.w.judge.checkDurable(n)
 	n.w.leases.observeSent(n, reqs)

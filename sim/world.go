@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
@@ -36,6 +37,7 @@ type world struct {
 	model    faultModel
 	leases   leaseWatch
 	replicas replicaWatch
+	promises promiseWatch
 	fastest  fastestClock
 
 	net          *simnet.World
@@ -67,6 +69,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.onNetEffect,
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
+	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
 	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)
