@@ -57,6 +57,10 @@ type partition struct {
 	dirtyBytes                 int64 // that are not known to be written
 
 	shared []format.SharedTail // the records after written (shared.go)
+	// Where in its shared tail the last record was found: consumers continue
+	// from there.
+	hintSequence op.Sequence
+	hintAt       int
 
 	written       op.Sequence
 	createdTo     op.Sequence // segments up to this base have files

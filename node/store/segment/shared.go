@@ -133,6 +133,7 @@ func (h *sharedSegments) use(segment op.PartitionID, n int64) {
 // forgetShared records that nothing uses the shared tails of p any more, from
 // the one with this index on.
 func (s *Set) forgetShared(p *partition, from int) {
+	p.hintSequence = 0
 	for i := range p.shared[from:] {
 		t := &p.shared[from+i]
 		s.shared.use(t.Segment, -int64(t.Length)-sharedCost)
@@ -245,14 +246,20 @@ func (s *Set) inMemory(p *partition, seq op.Sequence) bool {
 
 // readShared returns the record seq of p if it is in a shared tail in memory.
 func (s *Set) readShared(p *partition, seq op.Sequence) (format.Record, bool) {
-	if t := p.sharedTailOf(seq); t != nil {
-		for b := s.sharedInMemory(t); len(b) > 0; {
-			rec, n := format.ViewRecord(b)
-			if rec.Sequence == seq {
-				return rec, true
-			}
-			b = b[n:]
+	t, at := p.sharedTailOf(seq), 0
+	if t == nil {
+		return format.Record{}, false
+	}
+	if p.hintSequence <= seq && p.sharedTailOf(p.hintSequence) == t {
+		at = p.hintAt
+	}
+	for b := s.sharedInMemory(t); at < len(b); {
+		rec, n := format.ViewRecord(b[at:])
+		if rec.Sequence == seq {
+			p.hintSequence, p.hintAt = seq, at
+			return rec, true
 		}
+		at += n
 	}
 	return format.Record{}, false
 }

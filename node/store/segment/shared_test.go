@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -148,4 +149,34 @@ func TestSharedSegmentDamaged(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Goal: reading on in a shared tail in memory does not walk over the records
+// before, and any other order still finds its records.
+func TestSharedTailIsReadOn(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	for seq := op.Sequence(1); seq <= 20; seq++ {
+		r := record(1, 0, seq, 10)
+		if w.s.Append(1, 0, &r); seq%10 == 0 {
+			w.s.share(w.s.find(1, 0))
+		}
+	}
+	read := func(seqs ...op.Sequence) {
+		for _, seq := range seqs {
+			want := record(1, 0, seq, 10)
+			if got, st := w.s.Read(1, 0, seq); st != Hit || !same(&got, &want) {
+				t.Fatalf("sequence %d: status %d, %+v", seq, st, got)
+			}
+		}
+	}
+	read(9, 12, 20, 11, 5, 1, 15)
+	p := w.s.find(1, 0)
+	both := slices.Concat(w.s.sharedInMemory(&p.shared[0]), w.s.sharedInMemory(&p.shared[1]))
+	w.s.takeBackShared(p, 0, both)
+	w.s.share(p)
+	read(16, 3)
+	decoy := record(2, 7, 4, 10) // in place of the first record
+	decoy.Append(w.s.sharedInMemory(&p.shared[0])[:0])
+	read(4)
 }
