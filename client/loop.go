@@ -170,7 +170,7 @@ func (c *Client) deliverEvent(e *core.Event) {
 		if answer != nil {
 			answer <- *e
 		}
-	case core.EventProducerReady, core.EventProducerFailed, core.EventProducerMoved:
+	case core.EventProducerReady, core.EventProducerFailed, core.EventProducerMoved, core.EventProducerWaits:
 		c.mu.Lock()
 		p := c.producers[e.Handle]
 		c.mu.Unlock()

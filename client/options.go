@@ -117,6 +117,11 @@ type ProducerOptions struct {
 	// MaxBufferedBytes is how many bytes of memory their keys and values may
 	// take. One message is always accepted. Default 32 MiB.
 	MaxBufferedBytes int
+	// OnWait is called with the reason when the broker keeps refusing the
+	// publishes to a partition, for example because its disk is full. They are
+	// still repeated. It runs in a goroutine of its own; of the reasons that
+	// come meanwhile only the last one is kept.
+	OnWait func(reason error)
 }
 
 // Validate returns an error if Client.Producer would refuse the options.

@@ -61,7 +61,8 @@ type Producer struct {
 	room        chan struct{} // holds one: an accept that waits for room may try again
 	idle        chan struct{} // closed when unfinished and inCallbacks are 0; nil while nothing waits for that
 
-	callbacks []publishCallback // used by the loop only
+	callbacks     []publishCallback // used by the loop only
+	waitCallbacks callbackQueue     // for OnWait
 }
 
 // Producer returns a producer for a topic. The topic is created if it does not
@@ -71,7 +72,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 		return nil, err
 	}
 	p := &Producer{c: c, opt: opt.withDefaults(), handle: c.newHandle(), topic: topic,
-		ready: make(chan struct{}), room: make(chan struct{}, 1)}
+		ready: make(chan struct{}), room: make(chan struct{}, 1), waitCallbacks: callbackQueue{limit: 1}}
 	c.mu.Lock()
 	c.producers[p.handle] = p
 	c.mu.Unlock()
@@ -97,6 +98,12 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 
 // onEvent handles an event of the core. The loop calls it.
 func (p *Producer) onEvent(e *core.Event) {
+	if e.Kind == core.EventProducerWaits {
+		if err := fromCore(&e.Err); p.opt.OnWait != nil {
+			p.waitCallbacks.add(func() { p.opt.OnWait(err) })
+		}
+		return
+	}
 	if e.Kind == core.EventProducerMoved {
 		p.partitions.Store(int32(e.Partitions))
 		return

@@ -29,6 +29,10 @@ const (
 	// EventProducerMoved: the topic of a producer is another one than before,
 	// of the same name. Fields: Handle, TopicID, Partitions.
 	EventProducerMoved
+	// EventProducerWaits: the broker keeps refusing the publishes to a
+	// partition, and they are repeated. The event comes again after an OK, or
+	// with another code. Fields: Handle, Partition, Err.
+	EventProducerWaits
 	// EventJoined: a consumer is a member of its group, for the first time or
 	// again. Fields: Handle, Member.
 	EventJoined

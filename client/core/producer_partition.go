@@ -37,7 +37,8 @@ type producerPartition struct {
 	inFlightID    uint64
 	inFlightLimit int
 	restarting    bool
-	failures      int // restarts since the last OK
+	failures      int       // restarts since the last OK
+	waitsFor      wire.Code // of the last EventProducerWaits since an OK
 	resumeAt      clock.Instant
 
 	queued     bool // it is in publisher.sendable

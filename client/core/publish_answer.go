@@ -18,7 +18,7 @@ func (pub *publisher) takeAnswered(i int32) (*producerPartition, *message) {
 // publishOK handles the OK of a PUB.
 func (pub *publisher) publishOK(i int32, res *wire.PubResult) {
 	pp, m := pub.takeAnswered(i)
-	pp.failures = 0
+	pp.failures, pp.waitsFor = 0, wire.CodeOK
 	pp.inFlightLimit = min(2*pp.inFlightLimit, inFlightMax)
 	if !m.has(abandoned) {
 		pub.out.Published = append(pub.out.Published, Published{Ref: m.ref, Producer: pp.producer.handle, Partition: pp.number,
@@ -55,6 +55,7 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 			m.flags |= uncertain
 		}
 		pp.restart()
+		pp.reportWait(err)
 	default:
 		err.Unknown = (unclear || m.has(uncertain)) && !m.has(uncommittable)
 		pp.reportFailure(m, err)
@@ -62,6 +63,17 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 		pp.remove(i)
 	}
 	pp.afterAnswer()
+}
+
+// quietFailures is how many failures in a row pass without EventProducerWaits.
+const quietFailures = 5
+
+// reportWait tells the application of a refusal that lasts.
+func (pp *producerPartition) reportWait(err Err) {
+	if pp.failures > quietFailures && pp.waitsFor != err.Code {
+		pp.waitsFor = err.Code
+		pp.publisher.event(Event{Kind: EventProducerWaits, Handle: pp.producer.handle, Partition: pp.number, Err: err})
+	}
 }
 
 // sequenceMissing reports whether a code may mean that a sequence before the

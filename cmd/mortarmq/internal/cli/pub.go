@@ -118,7 +118,7 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	if err := c.declareTopic(ctx, cl); err != nil {
 		return err
 	}
-	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{})
+	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{OnWait: c.reportWaits(ctx)})
 	if err != nil {
 		return err
 	}
@@ -133,6 +133,18 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	flushErr := p.Close(waiting)
 	progress()
 	return errors.Join(err, counts.failure(), flushErr)
+}
+
+// reportWaits returns a function that prints why publishes wait, unless it has
+// printed that reason last.
+func (c *call) reportWaits(ctx context.Context) func(error) {
+	last := wire.CodeOK
+	return func(reason error) {
+		if code, _ := client.CodeOf(reason); code != last && ctx.Err() == nil {
+			last = code
+			fmt.Fprintf(c.Stderr, "mortarmq: waiting for the broker (%s), trying again\n", errorText(reason))
+		}
+	}
 }
 
 // pubAll publishes all messages of the input. The caller has already scanned
