@@ -194,9 +194,15 @@ func (r *FrameReader) Unread() []byte {
 }
 
 // Partial returns how many bytes of an incomplete frame have arrived, after
-// Next has returned false. While it is not 0, the half-frame timeout runs, and
-// the caller must continue to read.
+// Next has returned false. While it is not 0, the half-frame timeout runs.
 func (r *FrameReader) Partial() int { return len(r.buf) }
+
+// Announced returns the size on the wire of the incomplete frame, or 0 if there
+// is none or its header has not arrived.
+func (r *FrameReader) Announced() int {
+	size, _ := r.frameSize(r.buf) // Next has refused a bad header
+	return size
+}
 
 // Held returns how much memory, in bytes, the reader holds between two calls of
 // Feed (R1, R2).

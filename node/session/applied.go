@@ -19,6 +19,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.onQuotaOutcome(o)
 	switch o.Kind {
 	case op.KindPublish:
+		s.conns.input.onOutcome(o)
 		if r, ok := s.conns.waiting(ref); ok {
 			r.answerPublished(res)
 		}

@@ -35,10 +35,33 @@ func (s *Sessions) Bounds() error {
 	if err := s.conns.checkStrangers(); err != nil {
 		return err
 	}
+	if err := s.conns.checkInput(); err != nil {
+		return err
+	}
+	if err := s.conns.checkQueues(); err != nil {
+		return err
+	}
+	if n, most := s.deadLetters.bytes, deadLetterBytesMax+wire.MaxFrameLen; n > most {
+		return fmt.Errorf("session: %d bytes of dead letters are under way, %d at most", n, most)
+	}
 	if err := s.groups.checkBounds(); err != nil {
 		return err
 	}
 	return s.checkGroupBytes()
+}
+
+// checkQueues checks the count that maySend relies on. The sum has no exact
+// limit, because the network reports a Send as unwritten in a later turn.
+func (cs *connections) checkQueues() error {
+	sum := 0
+	for i := range cs.slots.used {
+		c := cs.slots.at(i)
+		sum += max(c.queueBytes, c.unwritten)
+	}
+	if sum != cs.queueBytes {
+		return fmt.Errorf("session: unwritten output takes %d bytes, %d were counted", sum, cs.queueBytes)
+	}
+	return nil
 }
 
 // checkGroupBytes checks what all groups take. Members of groups that exist may

@@ -28,6 +28,12 @@ type Config struct {
 	// Default 32 MiB, which costs the process 64 MiB together with what the
 	// garbage collector has not freed yet.
 	StrangerBytes int
+	// InputBytes bounds the large frames of all other connections together, and
+	// once more the rest of their input (input.go). Default 128 MiB.
+	InputBytes int
+	// OutputBytes is the unwritten output of all connections together from
+	// which on PULLs are sent little (output.go). Default 128 MiB.
+	OutputBytes int
 	// MaxPartitions bounds the partitions of all topics. Default 200 000.
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
@@ -77,6 +83,7 @@ const (
 	pullBytesMax        = 32 << 20 // MSG frames of one PULL (broker.md, "Credit")
 	pauseUnwrittenBytes = 1 << 20  // unwritten output at which reading pauses
 	pauseHeldBytes      = 64 << 10 // held input at which reading pauses
+	scarceOutputBytes   = 64 << 10 // output of a connection with MSGs, while OutputBytes is used up
 	keptBufferBytesMax  = 1 << 20  // larger output buffers are not kept
 	keptBytesMax        = 16 << 20 // output buffers that are kept, in all
 	noticeBytesMax      = 8 << 20  // unread NOTICEs: twice those of all partitions of all subscriptions
@@ -91,6 +98,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: StrangersMin is below 0: use 0 for the default of 64")
 	case c.StrangerBytes < 0:
 		return errors.New("session: StrangerBytes is below 0: use 0 for the default of 32 MiB")
+	case c.InputBytes < 0 || c.OutputBytes < 0:
+		return errors.New("session: InputBytes or OutputBytes is below 0: use 0 for the default of 128 MiB")
 	case c.MaxPartitions < 0:
 		return errors.New("session: max_partitions is below 0: use 0 for the default of 200000")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:
@@ -117,6 +126,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.StrangerBytes == 0 {
 		c.StrangerBytes = 32 << 20
+	}
+	if c.InputBytes == 0 {
+		c.InputBytes = 128 << 20
+	}
+	if c.OutputBytes == 0 {
+		c.OutputBytes = 128 << 20
 	}
 	if c.MaxPartitions == 0 {
 		c.MaxPartitions = 200_000

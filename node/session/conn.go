@@ -26,6 +26,7 @@ const (
 	holdOutput                    // too much output is unwritten
 	holdStop                      // the node stops
 	holdTurn                      // it is in connections.toResume
+	holdRoom                      // its large frame waits for room (input.go)
 )
 
 // conn is one connection. An idle one has no ring, buffer or queue.
@@ -62,10 +63,12 @@ type conn struct {
 
 	reader          wire.FrameReader
 	held            []byte // input that waits for hold to end
+	input           connInput
 	ring            ring
 	unansweredBytes int
 	out             []byte // output of this turn
 	unwritten       int    // output of earlier turns that the network has not written yet
+	queueBytes      int    // the most that was unwritten since nothing was: the network keeps that memory
 	noticeBytes     int    // NOTICEs sent since output began to wait
 
 	openedAt      clock.Instant
@@ -180,11 +183,4 @@ func (c *conn) closeDrained() {
 	if c.conns.stopping && c.ring.len() == 0 {
 		c.close()
 	}
-}
-
-// dropInput drops what was read and not executed: nothing is read any more.
-func (c *conn) dropInput() {
-	c.held = nil
-	c.reader = wire.FrameReader{}
-	c.countStranger()
 }

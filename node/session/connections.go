@@ -30,7 +30,10 @@ type connections struct {
 	turnedAway []net.ConnID // new connections while all places are taken
 	shutOut    []net.ConnID // new connections of a node that stops
 
-	strangerBytes int // what connections before CONNECT hold (stranger.go)
+	strangerBytes int   // what connections before CONNECT hold (stranger.go)
+	input         input // what the others hold
+	queueBytes    int   // the sum of conn.queueBytes
+	servedBytes   int   // MSG frames of this turn
 	buffers       buffers
 
 	identified bool // OnIdentity was called
@@ -74,6 +77,8 @@ func (cs *connections) remove(c *conn) {
 	assert(cs.byID[c.id] == c, "connections invariant 1: a connection is removed twice")
 	delete(cs.byID, c.id)
 	cs.places.leave(c)
+	c.dropInput()
+	cs.queueBytes -= c.queueBytes
 	cs.strangerBytes -= c.strangerBytes
 	assert(cs.strangerBytes >= 0, "connections invariant 3")
 	cs.timers.remove(c.index)
@@ -107,6 +112,7 @@ func (cs *connections) refusalText(code wire.Code) string {
 // endEpoch is called when a leader epoch is over: no connection has a
 // subscription any more.
 func (cs *connections) endEpoch() {
+	cs.input.proposed = 0
 	for i := range cs.slots.used {
 		if c := cs.slots.at(i); c.state != connFree {
 			c.endEpoch()
@@ -128,7 +134,7 @@ func (cs *connections) drain() {
 			}
 		default:
 			c.hold |= holdStop
-			c.held = nil
+			c.dropInput()
 			c.finishPulls()
 			if fault.On("drain_answers_nobody") {
 				c.close()

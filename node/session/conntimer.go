@@ -28,6 +28,9 @@ func (c *conn) nextTimeout() clock.Instant {
 	if c.unwritten > 0 {
 		at = min(at, c.progressAt.Add(slowOutputTimeout))
 	}
+	if c.input.reserved > 0 {
+		at = min(at, c.input.paceAt)
+	}
 	if c.pulls != nil {
 		at = min(at, c.pulls.nextTimeout())
 	}
@@ -40,6 +43,7 @@ func (c *conn) nextTimeout() clock.Instant {
 // onTimer ends the connection if a timeout is over, and does what else is due.
 func (c *conn) onTimer() {
 	assert(c.state != connFree, "a closed connection has a timeout")
+	c.checkPace()
 	now := c.conns.now
 	slow := c.unwritten > 0 && now >= c.progressAt.Add(slowOutputTimeout)
 	switch {
@@ -93,6 +97,7 @@ func (c *conn) onProgress(unwritten int) {
 	moved := unwritten <= c.unwritten || c.unwritten == 0
 	c.unwritten = unwritten
 	c.countStranger()
+	c.countQueue()
 	if moved {
 		c.progressAt = c.conns.now
 	}

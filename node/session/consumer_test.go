@@ -21,7 +21,12 @@ type consumer struct {
 
 // newConsumer returns a consumer of a topic with count messages of some size.
 func newConsumer(t testing.TB, value, count int) *consumer {
+	return newConsumerWith(t, op.Settings{}, value, count)
+}
+
+func newConsumerWith(t testing.TB, settings op.Settings, value, count int) *consumer {
 	w := newWorld(Config{})
+	w.settings = settings
 	w.identify(0)
 	w.lead()
 	p := w.connectedAs(t, 1, wire.FlagConnectServerInfo|wire.FlagConnectMsgTime) // the most expensive flags

@@ -15,6 +15,11 @@ import (
 // applied at once.
 const deadLettersMax = 64
 
+// deadLetterBytesMax is how many bytes of the dead letters of all groups are
+// proposed and not applied before the next one waits. Each group makes its own
+// copy of a message, and publishers wait behind these copies.
+const deadLetterBytesMax = 8 << 20
+
 // deadLetterPause is how long a twin that cannot be written is left alone.
 const deadLetterPause = 1 * clock.Second
 
@@ -36,7 +41,8 @@ type deadLetters struct {
 
 	jobs     map[deadLetterKey]*deadLetterJob
 	lists    [jobIdle][]*deadLetterJob // by state
-	rejects  []deadLetter              // rejected messages whose source records are being read
+	rejects  []deadLetter              // rejected messages that wait for their source records, or for room
+	bytes    int                       // keys and values that are proposed and not applied
 	reading  bool                      // a source record is being read; OnRecords follows
 	envelope []byte                    // scratch
 }
@@ -150,15 +156,21 @@ func (dl *deadLetters) checkAll() {
 // resume ends the pauses: what was refused is proposed again.
 func (dl *deadLetters) resume() { dl.ready(jobPaused) }
 
+// full reports whether the next dead letter has to wait for an outcome.
+func (dl *deadLetters) full() bool { return dl.bytes >= deadLetterBytesMax }
+
+// hasWork reports whether a job can go on at once.
+func (dl *deadLetters) hasWork() bool { return len(dl.lists[jobReady]) > 0 && !dl.full() }
+
 // run proposes the dead letters that can be proposed now, as many as this turn
 // may.
 func (dl *deadLetters) run() {
-	if !dl.reading {
+	if !dl.reading && !dl.full() {
 		dl.ready(jobReading)
 		dl.runRejects()
 	}
 	done := 0
-	for ; done < len(dl.lists[jobReady]) && !dl.work.Full(work.DeadLetters); done++ {
+	for ; done < len(dl.lists[jobReady]) && !dl.full() && !dl.work.Full(work.DeadLetters); done++ {
 		dl.runJob(dl.lists[jobReady][done])
 	}
 	dl.lists[jobReady] = slices.Delete(dl.lists[jobReady], 0, done)
@@ -184,7 +196,7 @@ func (dl *deadLetters) runJob(j *deadLetterJob) {
 		if !ok {
 			break
 		}
-		if dl.work.Full(work.DeadLetters) {
+		if dl.full() || dl.work.Full(work.DeadLetters) {
 			next = jobReady
 			break
 		}
@@ -250,7 +262,10 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags = op.FlagKey
 	}
-	return dl.propose(d.ref), false
+	if code = dl.propose(d.ref); code == wire.CodeOK {
+		dl.bytes += len(rec.Key) + len(rec.Value)
+	}
+	return code, false
 }
 
 // reject executes a NACK that makes its message a dead letter at once.
@@ -264,10 +279,13 @@ func (dl *deadLetters) reject(r request, i uint32) {
 }
 
 // proposeReject proposes the dead letter of a rejected message, or keeps it
-// until its source record is read. r is the NACK.
+// until its source record is read and there is room. r is the NACK.
 func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
-	code, reading := dl.proposeDeadLetter(d)
-	if reading {
+	code, waits := wire.CodeOK, dl.full()
+	if !waits {
+		code, waits = dl.proposeDeadLetter(d)
+	}
+	if waits {
 		dl.rejects = append(dl.rejects, *d)
 		return
 	}
@@ -293,6 +311,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 // onDeadLetter is called with the outcome of a DeadLetter. DLQ_PATH_OVERFLOW
 // settles the message too: as quarantined.
 func (dl *deadLetters) onDeadLetter(o *op.Op, res *machine.Result) {
+	dl.bytes = max(0, dl.bytes-len(o.Key)-len(o.Value)) // it may be reported twice
 	settled := res.Code == wire.CodeOK || res.Code == wire.CodeDLQPathOverflow
 	dl.deliveries.onSettled(o, settled)
 	if o.Cause != op.CauseAttempts {

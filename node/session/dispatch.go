@@ -17,6 +17,7 @@ func (s *Sessions) receive(c *conn, data []byte) {
 		if len(c.held) > pauseHeldBytes && !c.paused {
 			c.flushLater()
 		}
+		c.limitInput()
 		return
 	}
 	if c.stranger && !c.hasRoomFor(data) {
@@ -29,6 +30,7 @@ func (s *Sessions) receive(c *conn, data []byte) {
 		c.held = append(c.held, rest...)
 	}
 	c.limitStranger()
+	c.limitInput()
 	if c.reader.Partial() > 0 { // the half-frame timeout may be the next one
 		c.checkBy(c.nextTimeout())
 	}
@@ -51,6 +53,9 @@ func (s *Sessions) readFrames(c *conn, stage work.Stage) {
 			return
 		}
 		c.frameAt = s.now
+		if c.input.reserved > 0 {
+			c.releaseRoom()
+		}
 		if c.state == connReady {
 			s.work.Step(stage, f.Op.String())
 			s.work.Visit(1)
@@ -81,6 +86,7 @@ func (s *Sessions) resumeAll() {
 				c.held = rest
 			}
 		}
+		c.limitInput()
 		c.checkBy(c.nextTimeout())
 		c.flushLater()
 	}
@@ -90,7 +96,8 @@ func (s *Sessions) resumeAll() {
 func (s *Sessions) execute(c *conn, f wire.Frame) {
 	switch f.Op {
 	case wire.OpErr, wire.OpOK:
-		return // read and ignored
+		c.mayPing(f.Op) // read and ignored, but counted
+		return
 	case wire.OpConnect:
 		s.connect(c, f)
 		return
@@ -137,7 +144,7 @@ func (s *Sessions) execute(c *conn, f wire.Frame) {
 
 // ping executes PING.
 func (s *Sessions) ping(c *conn, f wire.Frame) {
-	if !c.mayPing() {
+	if !c.mayPing(f.Op) {
 		return
 	}
 	r := c.push(f)

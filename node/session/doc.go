@@ -83,10 +83,11 @@
 //     (leaseclock.go).
 //  8. Frames of a connection are read only while it has fewer than 1024
 //     requests and 32 MiB unanswered, and little unwritten output. Reading
-//     stops between two frames.
+//     stops between two frames, or in a large frame that waits for room.
 //  9. All memory that a client can make grow has a bound: ring, held bytes,
 //     output, subscriptions, unsettled messages, PULLs. What strangers hold has
-//     one bound for all of them together. Bounds checks this.
+//     one bound for all of them together. So have the input of the others
+//     (input.go) and dead letters under way. Bounds checks this.
 //
 // # What it does not do
 //

@@ -169,3 +169,57 @@ func TestPullBytes(t *testing.T) {
 		t.Fatalf("%d frames", n)
 	}
 }
+
+// Goal: while the unwritten output of all connections is at its limit, small
+// messages are sent a few at a time, and large ones wait.
+func TestOutputTogether(t *testing.T) {
+	for _, c := range []struct{ size, during, after int }{{30_000, 2 + 1, 0}, {100_000, 0, 5 + 1}} {
+		k := newConsumer(t, c.size, 5)
+		for id := net.ConnID(2); id < 6; id++ {
+			k.connected(t, id)
+			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: pullBytesMax})
+			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: 1})
+		}
+		k.send(k.p, k.c.pullFrame(1, command{values: map[string]string{"bytes": "1000000", "wait": "5000"}}))
+		k.pass(clock.Second)
+		during := len(k.p.take())
+		k.drop(k.conns[2])
+		k.pass(retryPause)
+		bounds(t, k.world)
+		if after := len(k.p.take()); during != c.during || after != c.after {
+			t.Fatalf("%d frames and then %d, want %+v", during, after, c)
+		}
+	}
+}
+
+// Goal: dead letters under way are bounded in bytes, whether they were rejected
+// or their attempts are used up. All are written in the end.
+func TestDeadLetterBytes(t *testing.T) {
+	const size, count = deadLetterBytesMax / 4, 6
+	for reason := range 2 {
+		k := newConsumerWith(t, op.Settings{DeliveryMaxAttempts: 1}, size, count)
+		k.send(k.p, k.pull)
+		k.endTurn()
+		k.check = func(w *world) {
+			bytes := 0
+			for _, q := range w.queue {
+				bytes += len(q.bytes)
+			}
+			if bytes > deadLetterBytesMax+size {
+				t.Fatalf("reason %d: %d bytes are under way", reason, bytes)
+			}
+		}
+		for _, f := range k.p.take()[:count] {
+			var m wire.Msg
+			must(m.Decode(f.Payload))
+			k.send(k.p, (&wire.Nack{
+				SubscriptionID: 1, TopicID: m.TopicID, Seq: m.Sequence, DeliveryID: m.DeliveryID,
+				OwnershipEpoch: m.OwnershipEpoch, Reason: wire.NackReason(reason),
+			}).Append(nil))
+		}
+		k.endTurn()
+		if n := k.m.View().LastSeq(2, 0); n != count || len(k.p.take()) != count || k.s.deadLetters.bytes != 0 {
+			t.Fatalf("reason %d: %d dead letters, %d bytes are still counted", reason, n, k.s.deadLetters.bytes)
+		}
+	}
+}

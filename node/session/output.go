@@ -97,6 +97,23 @@ func (c *conn) outputFull() bool {
 	return c.unwritten > pauseUnwrittenBytes || len(c.out) > pauseUnwrittenBytes
 }
 
+// countQueue brings connections.queueBytes up to date.
+func (c *conn) countQueue() {
+	bytes := 0
+	if c.unwritten > 0 {
+		bytes = max(c.queueBytes, c.unwritten)
+	}
+	c.conns.queueBytes += bytes - c.queueBytes
+	c.queueBytes = bytes
+}
+
+// maySend reports whether the output of all connections leaves room for a
+// message of this one. A client that reads is always sent small messages.
+func (c *conn) maySend(size int) bool {
+	cs := c.conns
+	return cs.queueBytes+cs.servedBytes < cs.cfg.OutputBytes || c.unwritten+len(c.out)+size <= scarceOutputBytes
+}
+
 // sendNotice appends a NOTICE to the output. NOTICEs are sent unasked. A member
 // that keeps itself alive, reads nothing, and has other members come and go
 // would make them grow. Beyond noticeBytesMax its connection counts as one that
@@ -140,6 +157,7 @@ func (cs *connections) flush(out []net.Request) []net.Request {
 		}
 	}
 	cs.toFlush = cs.toFlush[:0]
+	cs.servedBytes = 0
 	return out
 }
 
@@ -174,7 +192,7 @@ func (c *conn) flush(out []net.Request) []net.Request {
 
 // pause stops or resumes reading where that has changed.
 func (c *conn) pause(out []net.Request) []net.Request {
-	want := c.state == connReady && (c.hold&(holdLimit|holdOutput|holdStop) != 0 || c.hold != 0 && len(c.held) > pauseHeldBytes)
+	want := c.state == connReady && (c.hold&(holdLimit|holdOutput|holdStop|holdRoom) != 0 || c.hold != 0 && len(c.held) > pauseHeldBytes)
 	switch {
 	case want && !c.paused:
 		out = append(out, net.Request{Kind: net.RequestPauseRead, Conn: c.id})

@@ -67,6 +67,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	}
 	switch code := ts.propose(r.ref()); code {
 	case wire.CodeOK:
+		r.c.conns.input.onProposed(o)
 	case wire.CodeInternal:
 		r.refuse(code, ts.broker.Unreadable(o.Topic, part, 0))
 	default:

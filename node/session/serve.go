@@ -265,6 +265,9 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 		return endPull
 	case v.sent.messages > 0 && (uint64(v.sent.bytes+size) > uint64(p.maxBytes) || v.sent.frames+size+wire.MaxMsgOverhead > pullBytesMax):
 		return endPull
+	case !m.conn.maySend(size):
+		v.retryAt = min(v.retryAt, ps.now.Add(retryPause))
+		return skipPartition
 	}
 	gp.oversizedSince = 0
 	return proceed

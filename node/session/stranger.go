@@ -21,6 +21,7 @@ import (
 
 // strangerPingsMax bounds the PINGs of one stranger. A client that reads no
 // answers could otherwise make them grow here and in the system's buffers.
+// ERR and OK count as PINGs: they have no answer, but take time to read.
 const strangerPingsMax = 256
 
 // The most that one stranger holds: of a frame, and of answers with the ERR
@@ -32,7 +33,7 @@ const (
 
 const (
 	textTooManyStrangers = "connections without a successful CONNECT have reached their limit of memory: back off and try again"
-	textTooManyPings     = "256 PINGs were answered before CONNECT: send CONNECT first"
+	textTooManyPings     = "256 frames were read before CONNECT: send CONNECT first"
 )
 
 // countStranger brings connections.strangerBytes up to date.
@@ -70,13 +71,16 @@ func (c *conn) limitStranger() {
 	}
 }
 
-// mayPing counts a PING. It ends a stranger that sends too many.
-func (c *conn) mayPing() bool {
+// mayPing counts a PING, ERR or OK. It ends a stranger that sends too many.
+func (c *conn) mayPing(frame wire.Op) bool {
 	if !c.stranger {
 		return true
 	}
 	if c.pings >= strangerPingsMax && !fault.On("pings_without_bound") {
-		c.fail(wire.CodeNotAuthenticated, wire.OpPing, textTooManyPings)
+		if frame != wire.OpPing {
+			frame = wire.OpNone // ERR and OK are no requests
+		}
+		c.fail(wire.CodeNotAuthenticated, frame, textTooManyPings)
 		return false
 	}
 	c.pings++

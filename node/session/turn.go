@@ -41,7 +41,7 @@ func (s *Sessions) proposeAgain() {
 
 // hasWork reports whether this turn has left something to the next one.
 func (s *Sessions) hasWork() bool {
-	return !s.conns.toResume.empty() || !s.conns.toPull.empty() || s.deliveries.changeover.pending() || len(s.deadLetters.lists[jobReady]) > 0
+	return !s.conns.toResume.empty() || !s.conns.toPull.empty() || s.deliveries.changeover.pending() || s.deadLetters.hasWork()
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -81,9 +81,11 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueChangeover()
 	}
+	s.conns.grantRoom()
 	for !s.conns.toResume.empty() && !s.work.Full(work.Held) || !s.conns.toPull.empty() && !s.work.Full(work.Pulls) {
 		s.resumeAll()
 		s.pulls.serveWoken()
+		s.conns.grantRoom()
 	}
 	unheard := s.broker.Refusing() != wire.CodeOK || s.stopping && !fault.On("stop_charges")
 	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
