@@ -59,9 +59,9 @@ type Message struct {
 	// Restarted says that the sender has not caught up with a leader since its
 	// process began: its disk may have lost the end of its log.
 	Restarted bool
-	// Damaged says that the sender knows of a damaged partition, and RoomKiB how
-	// many publishes its disk has room for. Both are for the node: a replica
-	// neither sets nor reads them.
+	// Damaged says that the sender knows of a damaged partition, and RoomKiB
+	// how much room its disk has for publishes. Both are for the node: a
+	// replica neither sets nor reads them.
 	Damaged bool
 	RoomKiB uint32
 
