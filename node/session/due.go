@@ -117,6 +117,9 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 	if seq > ps.view.LastSeq(topic, gp.part) || seq == gp.nextFirst && ps.firstWaits(gp) {
 		return 0, false, false
 	}
+	if seq == gp.passed {
+		return uint64(gp.passedBytes), true, true
+	}
 	rec, found := ps.broker.Record(topic, gp.part, seq)
 	return uint64(len(rec.Value)), found == LookupHit || found == LookupPending, found == LookupHit
 }

@@ -50,10 +50,12 @@ type groupPartition struct {
 	sent      sentLists   // the same messages, by when they were sent
 	due       dueHeap
 
-	loading        bool          // there may be more that earlier owners were handed
-	loadedTo       op.Sequence   // the last of it that was added
+	loadedTo       op.Sequence   // the last that was added of what earlier owners were handed
+	loading        bool          // there may be more of that
 	lacksMemory    bool          // first deliveries wait because of GroupsMaxBytes
 	reading        bool          // a record is being read; OnRecords follows
+	passedBytes    uint32        // size of the value of passed
+	passed         op.Sequence   // the last message that a PULL passed over for its size, 0: none
 	unreadable     op.Sequence   // a record that is due and cannot be read, 0: none
 	oversizedSince clock.Instant // since when the next message is larger than the window, 0: it is not
 }

@@ -171,6 +171,9 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 			ds.postpone(i, v.logNow+settlingPause)
 			continue
 		}
+		if msg.seq == gp.passed && ps.passesAgain(gp) {
+			return skipPartition
+		}
 		rec, found := ps.broker.Record(gp.group.topic, gp.part, msg.seq)
 		switch found {
 		case LookupHit:
@@ -211,6 +214,9 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		if waits {
 			return proceed
 		}
+		if gp.nextFirst == gp.passed && ps.passesAgain(gp) {
+			return skipPartition
+		}
 		rec, found := ps.broker.Record(topic, gp.part, gp.nextFirst)
 		switch found {
 		case LookupHit:
@@ -240,6 +246,35 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 	return proceed
 }
 
+// passesOver reports whether the next message of a partition has to wait
+// because of the size of its value, while other partitions go on.
+func (ps *pulls) passesOver(gp *groupPartition, value uint64) bool {
+	v := &ps.serving
+	if !gp.mayHold(value) {
+		return true
+	}
+	if value <= v.m.creditWindow.bytes {
+		return false
+	}
+	if v.oversized == 0 {
+		v.oversized = value
+	}
+	if gp.oversizedSince == 0 {
+		gp.oversizedSince = ps.now
+	}
+	return true
+}
+
+// passesAgain reports whether fits would pass over gp.passed once more. It
+// needs no record: those of many partitions would push each other out of the
+// cache, and the PULL would wait for reads for ever.
+func (ps *pulls) passesAgain(gp *groupPartition) bool {
+	return !ps.serving.hasAll() && ps.passesOver(gp, uint64(gp.passedBytes))
+}
+
+// hasAll reports whether the PULL was sent as many messages as it may get.
+func (v *serving) hasAll() bool { return v.sent.messages >= min(int(v.pull.maxMsgs), pullMessagesMax) }
+
 // fits returns proceed if a message may be sent now, within the limits of the
 // PULL and of the member's credit; otherwise what the PULL does instead.
 func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
@@ -248,17 +283,10 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	size, value := len(rec.Key)+len(rec.Value), uint64(len(rec.Value))
 	b := m.balance()
 	switch {
-	case v.sent.messages >= min(int(p.maxMsgs), pullMessagesMax):
+	case v.hasAll():
 		return endPull
-	case !gp.mayHold(value):
-		return skipPartition
-	case value > m.creditWindow.bytes:
-		if v.oversized == 0 {
-			v.oversized = value
-		}
-		if gp.oversizedSince == 0 {
-			gp.oversizedSince = ps.now
-		}
+	case ps.passesOver(gp, value):
+		gp.passed, gp.passedBytes = rec.Sequence, uint32(value)
 		return skipPartition
 	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):
 		v.short, v.next = true, value
