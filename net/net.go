@@ -35,6 +35,10 @@ const (
 // polled. One read may exceed it.
 const ReadAheadBytes = 256 << 10
 
+// PollEventsMax is how many events of admitted connections one Poll of the real
+// network returns. So a turn is short even if all connections break at once.
+const PollEventsMax = 1024
+
 // EventKind is the kind of an Event.
 type EventKind uint8
 

@@ -76,13 +76,13 @@ func (s *stage) turn() {
 	}
 	s.now.Wall = 1_700_000_000_000 + clock.WallMillis(s.now.Mono/clock.Instant(clock.Millisecond))
 	s.out.Reset()
-	in := s.in
+	in := s.in[:min(len(s.in), net.PollEventsMax)] // as from the real network
 	begun := cpuTime()
 	s.node.Turn(s.now, in, &s.out)
 	if s.turns != nil {
 		s.turns.add(cpuTime()-begun, s.node)
 	}
-	s.in = s.disk.execute(s.out.Disk, nil)
+	s.in = s.disk.execute(s.out.Disk, s.in[len(in):])
 	s.answers += len(s.out.Answers)
 	for i := range s.out.Net {
 		r := &s.out.Net[i]

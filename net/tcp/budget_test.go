@@ -75,3 +75,25 @@ func TestInboxCountsMemory(t *testing.T) {
 		}
 	}
 }
+
+// Goal: the ends of many connections are handed out over several polls, in
+// their order, and the poller is woken for the rest.
+func TestPollBoundsEvents(t *testing.T) {
+	n, _, woken := opened(t, Options{})
+	const all = 2*net.PollEventsMax + 1
+	in := &n.inbox
+	in.mu.Lock()
+	for i := range all {
+		in.admitted.posted = append(in.admitted.posted, postedEvent{conn: new(conn), Event: net.Event{Kind: net.EventClosed, Conn: net.ConnID(i)}})
+	}
+	in.mu.Unlock()
+	for got := 0; got < all; {
+		events := n.Poll(nil, 1<<20)
+		if len(events) != min(net.PollEventsMax, all-got) || events[0].Conn != net.ConnID(got) {
+			t.Fatalf("after %d events come %d", got, len(events))
+		}
+		if got += len(events); got < all {
+			<-woken
+		}
+	}
+}

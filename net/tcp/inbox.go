@@ -1,7 +1,6 @@
 package tcp
 
 import (
-	"math"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/net"
@@ -180,7 +179,7 @@ func (in *inbox) poll(into []net.Event, bytesMax int) []net.Event {
 	if in.strangers.len() > 0 {
 		share = bytesMax / strangerShare
 	}
-	into, bytes := in.take(&in.admitted, into, bytesMax-share, math.MaxInt)
+	into, bytes := in.take(&in.admitted, into, bytesMax-share, len(into)+net.PollEventsMax)
 	if in.strangers.len() > 0 {
 		if bytes > 0 {
 			bytesMax = min(share, bytesMax-bytes)
