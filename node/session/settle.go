@@ -137,6 +137,9 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 		return
 	}
 	if settled {
+		if ds.messages.at(i).flags&msgSettling == 0 {
+			gp.owner.heldLess() // it was held again when the outcome seemed unknown
+		}
 		waited := gp.full() || gp.lacksMemory
 		ds.remove(i)
 		if waited && !ds.firstWaits(gp) {
