@@ -185,6 +185,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	case err == nil:
 	case err == replica.ErrDivergent:
 		n.exit(true, wire.CodeDivergentCommitted.String()+": this node and the leader, node "+utoa(uint64(c.peers[place].ID))+", have committed different entries; keep this data directory for inspection and start the node with an empty one")
+		n.out.Exit.Divergent = true
 	default:
 		n.logf(LevelError, "node %d broke the protocol between nodes: %v", c.peers[place].ID, err)
 		c.plane.Drop(c.peers[place].ID, err.Error())

@@ -50,10 +50,11 @@ type LogRecord struct {
 // Exit says that the node has ended, and why. Failed is false after a drain
 // that was asked for.
 type Exit struct {
-	Failed bool
-	Reason string
-	Damage bool       // Reason names a damaged place
-	Err    disk.Errno // of the failed disk request that ended the node, or disk.OK
+	Failed    bool
+	Reason    string
+	Divergent bool       // the leader has committed other entries than this node
+	Damage    bool       // Reason names a damaged place
+	Err       disk.Errno // of the failed disk request that ended the node, or disk.OK
 }
 
 // Effects are what a turn asks of its driver. The driver executes them once,

@@ -80,6 +80,8 @@ func (w *world) nodesNamed(word string) []*simNode {
 		return byRole[:2]
 	case "all":
 		return byRole
+	case "victim":
+		return slices.DeleteFunc(byRole, func(n *simNode) bool { return n != w.model.victim })
 	}
 	id := word[1] - '0'
 	return w.nodes[id-1 : id]
@@ -92,7 +94,7 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
 		nodes := w.nodesNamed(e.Word("node"))
 		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe") {
-			if w.model.victim == nil && w.replicas.allVoted() {
+			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
 				w.model.victim = nodes[0]
 			}
 			if w.model.victim == nil {

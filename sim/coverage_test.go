@@ -22,6 +22,14 @@ var statesWanted = []string{
 	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED",
 }
 
+// clusterStatesWanted are those that only three nodes reach.
+var clusterStatesWanted = []string{
+	"sim.failover", "sim.wiped", "sim.lookout", "catchup.switched", "catchup.segment_kept", "catchup.gave_up",
+	"node.deposed", "node.quorum_lost", "node.joined_as_learner", "node.followers_full",
+	"replica.truncated", "replica.fed_from_journal", "replica.follower_too_far_behind", "replica.learner_votes", "replica.third_not_heard",
+	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED", "code.IN_SYNC_REPLICAS_NOT_ENOUGH",
+}
+
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 120
 
@@ -31,9 +39,15 @@ func TestCoverage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("many seeds")
 	}
+	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, statesWanted) })
+	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, clusterStatesWanted) })
+}
+
+// reach runs seeds until they have reached the states.
+func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
 	reached := map[string]uint64{}
 	missing := func() (names []string) {
-		for _, state := range statesWanted {
+		for _, state := range wanted {
 			if reached[state] == 0 {
 				names = append(names, state)
 			}
@@ -41,7 +55,7 @@ func TestCoverage(t *testing.T) {
 		return names
 	}
 	for seed := uint64(1); seed <= coverageSeeds; seed++ {
-		r := Run(plan.Draw(seed), Options{})
+		r := Run(draw(seed), Options{})
 		if r.Status != Held {
 			t.Fatalf("seed %d: %s at %d: %s", seed, r.Property, r.At, r.What)
 		}
@@ -49,7 +63,7 @@ func TestCoverage(t *testing.T) {
 			reached[state] += n
 		}
 		if len(missing()) == 0 {
-			t.Logf("all %d states within %d seeds", len(statesWanted), seed)
+			t.Logf("all %d states within %d seeds", len(wanted), seed)
 			return
 		}
 	}

@@ -118,6 +118,8 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 // run is over: the exit was wrong, or the node will not start again.
 func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
+	case e.Divergent && m.w.replicas.excuseLoss():
+		return false
 	case !m.excusesExit(n, e):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space

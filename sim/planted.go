@@ -108,6 +108,22 @@ var bugs = []Bug{
 }
 
 var clusterBugs = []Bug{
+	{"replica_commit_alone", PropertyDurable, []string{PropertyPromise}, "a leader commits what it alone has flushed"},
+	{"replica_commit_before_own_sync", PropertyDurable, []string{PropertyPromise}, "a leader commits what a follower alone has flushed"},
+	{"replica_flushed_before_sync", PropertyDurable, []string{PropertyPromise}, "a follower reports entries as flushed when it has received them"},
+	{"replica_commit_older_epochs", PropertyPromise, nil, "a leader commits entries of older epochs before one of its own"},
+	{"replica_join_by_number", PropertyAgreement, []string{PropertyPromise, PropertyAvailability, PropertyDurable}, "a follower joins entries to its log without comparing the hash"},
+	{"replica_leads_unpromised", PropertyPromise, nil, "a candidate asks for votes before its promise is durable"},
+	{"replica_prevote_counts", PropertyPromise, nil, "the answer to a pre-vote counts as a vote"},
+	{"replica_vote_before_sync", PropertyPromise, nil, "a node votes before its promise is durable"},
+	{"replica_vote_by_length", PropertyPromise, nil, "a node votes for a longer log of an older epoch"},
+	{"replica_vote_for_shorter_log", PropertyPromise, nil, "a node votes for a shorter log"},
+	{"replica_learner_counts", PropertyPromise, nil, "the flushes of a learner count for a majority"},
+	{"replica_learner_forgotten", PropertyPromise, nil, "a learner votes after a start"},
+	{"replica_learner_unsaved", PropertyPromise, nil, "a node says whether it is a learner before its disk does"},
+	{"replica_learner_votes_early", PropertyPromise, nil, "a learner votes before it has caught up"},
+	{"catchup_learner_forgotten", PropertyPromise, nil, "a learner votes when it has copied a checkpoint"},
+	{"catchup_copy_not_synced", PropertyAvailability, nil, "a copied checkpoint counts before its files are synced"},
 	{"restarted_majority_elects", PropertyAgreement, nil, "two nodes that have restarted elect without waiting for the third"},
 }
 

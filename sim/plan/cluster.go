@@ -11,7 +11,8 @@ import (
 
 // nodeWords name nodes: by their role when the event happens, or by their ids.
 // "follower" has the next id after the leader, and "third" is the other one.
-var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3"}
+// "victim" is the node whose disk has lost data, if there is one.
+var nodeWords = []string{"leader", "follower", "third", "followers", "leader_and_follower", "all", "n1", "n2", "n3", "victim"}
 
 var nodeParam = Param{Name: "node", Unit: Word, Words: nodeWords, What: "the nodes of a cluster that are hit"}
 
@@ -57,7 +58,12 @@ func DrawCluster(seed uint64) *Plan {
 		if e.Kind.param("node") != nil {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}
+		if e.Kind.Beyond { // a start makes it matter
+			g, r := generator{plan: p, kinds: kinds}, prng.New(e.Seed)
+			g.add(r, e.At+clock.Duration(r.Range(0, 300*millisecond)), "power_loss", word("node", nodeWords, "victim"))
+		}
 	}
+	p.sort()
 	return p
 }
 
