@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -40,6 +41,9 @@ type cluster struct {
 	head  [replica.HeaderSize]byte
 	parts [][]byte // of a message that is sent
 
+	// open says that the node knows whose files it has, or that it has none.
+	// Before that it has no links: a peer would take it for an empty node.
+	open        bool
 	forming     forming
 	leader      uint16 // as the sessions know it
 	leaderEpoch op.Epoch
@@ -111,7 +115,9 @@ func (n *Node) tickPeers() {
 		n.followRole()
 	}
 	if n.cluster.plane != nil {
-		n.cluster.plane.Tick(n.now.Mono)
+		if n.cluster.open {
+			n.cluster.plane.Tick(n.now.Mono)
+		}
 		n.drainPeers()
 		n.askFormed()
 		n.handOverIfDamaged()
@@ -125,6 +131,17 @@ func (n *Node) tickPeers() {
 // place returns the place of a node in the table of peers.
 func (c *cluster) place(id uint16) int {
 	return slices.IndexFunc(c.peers, func(p Peer) bool { return p.ID == id })
+}
+
+// onPeerEvent takes an event of a connection between nodes.
+func (n *Node) onPeerEvent(ev *net.Event) {
+	if n.cluster.open {
+		n.cluster.plane.OnEvent(n.now.Mono, ev)
+		n.drainPeers()
+	} else if ev.Kind == net.EventOpened {
+		n.config.Coverage.Reach("node.peer_before_identity")
+		n.out.Net = append(n.out.Net, net.Request{Kind: net.RequestAbort, Conn: ev.Conn}) // the peer dials again
+	}
 }
 
 // drainPeers handles what the other nodes did.
@@ -283,7 +300,7 @@ func (n *Node) failPending(epoch op.Epoch) {
 // peersDeadline returns when the plane or the forming of a cluster goes on
 // though nothing happened.
 func (n *Node) peersDeadline() clock.Instant {
-	if n.cluster.plane == nil {
+	if !n.cluster.open {
 		return clock.Never
 	}
 	at := min(n.cluster.plane.NextDeadline(), n.cluster.handover.deadline(n.now.Mono))

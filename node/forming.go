@@ -34,7 +34,7 @@ const formingAskEvery = 500 * clock.Millisecond
 
 // beginForming begins to ask the other nodes.
 func (n *Node) beginForming() {
-	n.cluster.forming = forming{active: true, askAt: n.now.Mono}
+	n.cluster.forming, n.cluster.open = forming{active: true, askAt: n.now.Mono}, true
 	n.logf(LevelInfo, "empty data directory: asking the other nodes whether the cluster is new")
 }
 

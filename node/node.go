@@ -231,8 +231,7 @@ func (n *Node) onInput(in *Input) {
 	switch in.Kind {
 	case InputNet:
 		if in.Net.Plane != net.PlaneClient && n.cluster.plane != nil {
-			n.cluster.plane.OnEvent(n.now.Mono, &in.Net)
-			n.drainPeers()
+			n.onPeerEvent(&in.Net)
 			return
 		}
 		n.queries.busyUntil = n.now.Mono.Add(busyFor)
@@ -274,6 +273,7 @@ func (n *Node) identify() {
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
 		if n.cluster.plane != nil {
 			n.cluster.plane.SetIdentity(id.ClusterID)
+			n.cluster.open = true
 		}
 	}
 }
