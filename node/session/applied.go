@@ -77,6 +77,10 @@ func (r request) answerPublished(res *machine.Result) {
 // answerApplied answers another request with the outcome of its op. onJoined
 // has answered SUB.
 func (r request) answerApplied(o *op.Op, res *machine.Result) {
+	if o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic { // see refuseUnknown
+		r.refuse(res.Code, textNoSuchName)
+		return
+	}
 	if res.Code != wire.CodeOK {
 		r.refuse(res.Code, res.Message)
 		return

@@ -49,7 +49,7 @@ func (ts *topics) declareTwin(r request, m *wire.Declare, remove bool) {
 	t, ok := ts.view.TopicByName(m.Topic)
 	switch {
 	case !ok:
-		r.refuse(wire.CodeUnknownTopic, "a dead-letter topic is created with its source topic: declare that one first (mortarmq topics create NAME)")
+		ts.refuseUnknown(r, "a dead-letter topic is created with its source topic: declare that one first (mortarmq topics create NAME)")
 		return
 	case m.PartitionCount != 0 && m.PartitionCount != t.Partitions:
 		r.refuse(wire.CodeTopicExistsMismatch, "a dead-letter topic has the partition_count of its source topic: send that one, or 0")
@@ -70,10 +70,27 @@ func (ts *topics) lookUp(r request, m *wire.Declare) {
 	}
 	t, ok := ts.view.TopicByName(m.Topic)
 	if !ok {
-		r.refuse(wire.CodeUnknownTopic, "no topic has this name: declare it first (mortarmq topics create NAME)")
+		ts.refuseUnknown(r, textNoSuchName)
 		return
 	}
 	answerExisting(r, &t)
+}
+
+const textNoSuchName = "no topic has this name: declare it first (mortarmq topics create NAME)"
+
+// refuseUnknown answers that no topic has a name. A client may give up for
+// that, and the leader of a cluster may be deposed without knowing it. So there
+// the answer waits for the commit of an op that changes nothing: a Purge of
+// topic 0, which never exists.
+func (ts *topics) refuseUnknown(r request, text string) {
+	if !ts.cfg.Quorum {
+		r.refuse(wire.CodeUnknownTopic, text)
+		return
+	}
+	ts.proposal = op.Op{Kind: op.KindPurge}
+	if code := ts.propose(r.ref()); code != wire.CodeOK {
+		r.refuse(code, "")
+	}
 }
 
 // answerExisting answers with a topic that existed before.
