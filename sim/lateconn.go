@@ -38,6 +38,7 @@ type lateRequest struct {
 	slow   bool // more than one op must be applied for the answer, or a record be read
 	shares bool // a SUB with SHARE_CREDIT
 
+	rejects   uint64 // the delivery that a NACK makes a dead letter
 	pull      pullLimits
 	oldestAt  clock.Instant // since when it is the oldest
 	overdueAt clock.Instant // since when a PULL misses a message that comes again, 0: it does not
@@ -116,6 +117,9 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpNack:
 		var m wire.Nack
 		q.slow = m.Decode(f.Payload) == nil && m.Reason == wire.NackReject
+		if q.slow {
+			q.rejects = m.DeliveryID
+		}
 	case wire.OpAck:
 		var m wire.Ack
 		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
@@ -195,7 +199,10 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused
 	if len(c.requests) > 0 {
-		c.requests[0].oldestAt = l.patient
+		next := &c.requests[0]
+		if next.oldestAt = l.patient; next.op == wire.OpPull {
+			next.turn = max(next.turn, l.turn) // what the PULL before it was sent is not applied yet
+		}
 	}
 }
 

@@ -65,7 +65,7 @@ func (l *lateWatch) checkEndings() {
 		delete(l.renewed, uint64(e.delivery))
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
-		if ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch && !o.Revoking {
+		if ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch && !o.Revoking && !l.isRejected(e.delivery) {
 			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(e.at).Millis())
 		}
 	}
@@ -81,6 +81,14 @@ func (l *lateWatch) checkEndings() {
 			l.checkSilence(v, c)
 		}
 	}
+}
+
+// isRejected reports whether a NACK that rejects the delivery has no answer
+// yet: its record may have to be read.
+func (l *lateWatch) isRejected(id op.DeliveryID) bool {
+	return slices.ContainsFunc(l.conns, func(c *lateConn) bool {
+		return slices.ContainsFunc(c.requests, func(q lateRequest) bool { return q.rejects == uint64(id) })
+	})
 }
 
 // checkSilence looks for members of a silent connection that should have been
