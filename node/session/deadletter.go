@@ -39,12 +39,13 @@ type deadLetters struct {
 	groups     *groups
 	deliveries *deliveries
 
-	jobs     map[deadLetterKey]*deadLetterJob
-	lists    [jobIdle][]*deadLetterJob // by state
-	rejects  []deadLetter              // rejected messages that wait for their source records, or for room
-	bytes    int                       // keys and values that are proposed and not applied
-	reading  bool                      // a source record is being read; OnRecords follows
-	envelope []byte                    // scratch
+	jobs      map[deadLetterKey]*deadLetterJob
+	lists     [jobIdle][]*deadLetterJob // by state
+	rejects   []deadLetter              // rejected messages that wait for their source records, or for room
+	jobsFirst bool                      // rejects have taken the last room
+	bytes     int                       // keys and values that are proposed and not applied
+	reading   bool                      // a source record is being read; OnRecords follows
+	envelope  []byte                    // scratch
 }
 
 // deadLetterKey names a partition of a group.
@@ -165,10 +166,20 @@ func (dl *deadLetters) hasWork() bool { return len(dl.lists[jobReady]) > 0 && !d
 // run proposes the dead letters that can be proposed now, as many as this turn
 // may.
 func (dl *deadLetters) run() {
+	if dl.jobsFirst {
+		dl.runJobs()
+	}
 	if !dl.reading && !dl.full() {
 		dl.ready(jobReading)
 		dl.runRejects()
+		dl.jobsFirst = dl.full()
 	}
+	dl.runJobs()
+}
+
+// runJobs runs the jobs that are ready.
+func (dl *deadLetters) runJobs() {
+	dl.jobsFirst = dl.jobsFirst && dl.full()
 	done := 0
 	for ; done < len(dl.lists[jobReady]) && !dl.full() && !dl.work.Full(work.DeadLetters); done++ {
 		dl.runJob(dl.lists[jobReady][done])

@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// A frame of more than largeFrameBytes is large. While others wait for room, a
-// large frame must grow by paceBytes within each paceTimeout. That is a third
-// of the rate that the keepalive demands of the largest frame.
+// A frame of more than largeFrameBytes is large. While others wait for room, the
+// large frames that have some must grow by paceBytes within each paceTimeout,
+// each by an equal share: honest senders may share one link.
 const (
 	largeFrameBytes = 256 << 10
 	paceBytes       = 256 << 10
@@ -41,6 +41,7 @@ const (
 //  3. A connection is in waiting while it has holdRoom.
 type input struct {
 	reserved int
+	frames   int // that have reserved it
 	proposed int // values of large PUBs without an outcome
 	loose    int
 	waiting  []*conn // oldest first
@@ -50,9 +51,9 @@ type input struct {
 type connInput struct {
 	reserved int
 	loose    int
-	heldCap  int           // the largest array that conn.held may be the end of
+	heldCap  int           // the largest capacity of conn.held: its array stays whole
 	paced    int           // bytes of the large frame when it last kept its pace
-	paceAt   clock.Instant // when paceBytes more are due
+	paceAt   clock.Instant // when its next share of paceBytes is due
 }
 
 // limitInput is called when input has arrived or was executed.
@@ -63,7 +64,7 @@ func (c *conn) limitInput() {
 	cs := c.conns
 	switch {
 	case c.input.reserved > 0:
-		if n := c.reader.Partial(); n >= c.input.paced+paceBytes {
+		if n := c.reader.Partial() + len(c.held); n >= c.input.paced+paceBytes/cs.input.frames {
 			c.input.paced, c.input.paceAt = n, cs.now.Add(paceTimeout)
 		}
 	case c.hold&holdRoom != 0 || c.reader.Announced() <= largeFrameBytes:
@@ -111,6 +112,7 @@ func (c *conn) takeRoom() bool {
 		return false
 	}
 	cs.input.reserved += size
+	cs.input.frames++
 	c.input.reserved, c.input.paced, c.input.paceAt = size, c.reader.Partial(), cs.now.Add(paceTimeout)
 	c.checkBy(c.input.paceAt)
 	return true
@@ -118,6 +120,10 @@ func (c *conn) takeRoom() bool {
 
 // releaseRoom is called when the large frame is complete or dropped.
 func (c *conn) releaseRoom() {
+	if c.input.reserved == 0 {
+		return
+	}
+	c.conns.input.frames--
 	c.conns.input.reserved -= c.input.reserved
 	c.input.reserved = 0
 }

@@ -90,7 +90,7 @@ func TestLargeFramesKeepPace(t *testing.T) {
 		w.send(peers[3], pub[:100])
 		wantStates(t, w, peers, "rrpp")
 		w.event(net.Event{Kind: net.EventProgress, Conn: 2, Queued: unread})
-		w.send(peers[0], pub[100:][:paceBytes])
+		w.send(peers[0], pub[100:][:paceBytes/2])
 		w.send(peers[1], pub[100:101])
 		w.pass(clock.Second)
 		wantStates(t, w, peers, "rcrp")
