@@ -214,7 +214,7 @@ func (l *load) drain(name string) (counters []checker.Counters) {
 	var s admin.Stats
 	l.c.until(name+" has settled everything", func() bool {
 		i := l.c.healthy()
-		return l.c.ask(i, http.MethodGet, "/v1/groups/"+name, &g) && g.Lag == 0 && l.c.ask(i, http.MethodGet, "/stats?group="+name, &s)
+		return l.c.ask(i, http.MethodGet, "/v1/groups/"+name, &g) && g.Lag == 0 && l.c.ask(i, http.MethodGet, "/stats?group="+name, &s) && len(s.Groups) > 0
 	})
 	if n := uint64(len(l.Publishes)); s.Groups[0].Delivered != n || s.Groups[0].Dropped != 0 || s.Topics[0].Produced != n {
 		l.c.t.Errorf("%d were published: %+v", n, s)
@@ -230,10 +230,13 @@ func (l *load) drain(name string) (counters []checker.Counters) {
 
 // readLogs returns the partitions as a node has them, which leads for that.
 func (l *load) readLogs(node int) (logs []checker.Log) {
-	l.c.until("a transfer", func() bool {
-		return l.c.ask(l.c.healthy(), http.MethodPost, fmt.Sprint("/v1/leader/transfer?to=", node+1), new(admin.Leader))
-	})
-	for part, records := range l.c.nodes[node].log(loadTopic) {
+	lead := func() {
+		l.c.until("a transfer", func() bool {
+			return l.c.ask(l.c.healthy(), http.MethodPost, fmt.Sprint("/v1/leader/transfer?to=", node+1), new(admin.Leader))
+		})
+	}
+	lead()
+	for part, records := range l.c.nodes[node].logAfter(loadTopic, lead) {
 		log := checker.Log{Partition: checker.Partition{Topic: l.topic, Partition: uint16(part)}}
 		var next [loadProducers]uint64
 		for _, r := range records {

@@ -165,6 +165,12 @@ func (p *process) term() int {
 // order. It waits until the broker serves.
 func (p *process) log(topic string) [][]admin.Record {
 	p.t.Helper()
+	return p.logAfter(topic, func() {})
+}
+
+// logAfter is log. It calls refused each time the broker does not serve.
+func (p *process) logAfter(topic string, refused func()) [][]admin.Record {
+	p.t.Helper()
 	var log [][]admin.Record
 	from := ""
 	for {
@@ -176,6 +182,7 @@ func (p *process) log(topic string) [][]admin.Record {
 		err = json.NewDecoder(resp.Body).Decode(&page)
 		resp.Body.Close()
 		if resp.StatusCode == http.StatusServiceUnavailable {
+			refused()
 			continue
 		}
 		if err != nil || resp.StatusCode != http.StatusOK {

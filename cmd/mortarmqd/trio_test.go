@@ -67,7 +67,7 @@ func (c *trio) args(i int) []string {
 	}
 	text, err := json.Marshal(map[string]any{
 		"node_id": i + 1, "peers": peers, "data_dir": c.dataDir(i), "cluster_secret_file": c.write("secret", []byte(c.dir)),
-		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "listen_peer": "127.0.0.1:0", "delivery_max_attempts": 1000,
+		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "listen_peer": "127.0.0.1:0", "delivery_max_attempts": 1000, "storage_reserve": "0%",
 	})
 	if err != nil {
 		c.t.Fatal(err)
