@@ -15,7 +15,8 @@ import (
 )
 
 // catchUp is a node's part in copying checkpoints, to it and from it
-// (cluster.md, "Catch-up"). A single node has none.
+// (cluster.md, "Catch-up"). A single node has none, unless it leaves its
+// cluster with this start: then it finishes or removes a copy.
 type catchUp struct {
 	n       *Node
 	env     catchup.Env
@@ -35,7 +36,7 @@ type catchUp struct {
 }
 
 func newCatchUp(n *Node) *catchUp {
-	if n.cluster.plane == nil {
+	if n.cluster.plane == nil && n.config.Store.Membership != store.MembershipShrink {
 		return nil
 	}
 	c := &catchUp{n: n}

@@ -3,9 +3,12 @@ package node
 import (
 	"flag"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -122,6 +125,28 @@ func TestCatchUpAfterCrash(t *testing.T) {
 			if found := damageOn(c.nodes[c.lead].disk); found != "" {
 				t.Fatalf("effect %d, way %d: %s", at, way, found)
 			}
+		}
+	}
+}
+
+// Goal: a node that leaves its cluster in the middle of a catch-up keeps no
+// copy that could replace its data later.
+func TestShrinkAmidCatchUp(t *testing.T) {
+	c := newBehind(t, nil)
+	c.start(c.late)
+	m := &c.nodes[c.late]
+	config := m.node.config
+	config.Peers, config.NewClusterID, config.Store.Membership = nil, [16]byte{1}, store.MembershipShrink
+	c.until("the switch", func() bool { return m.node.Reloads() > 0 })
+	for effect := 0; c.nextEffect(); effect++ {
+		if effect%stride(7) != 0 {
+			continue
+		}
+		d := m.disk.Clone()
+		d.Crash(simdisk.Kill)
+		_, err := recoverAlone(config, d, c.now, 10_000)
+		if err != nil || slices.ContainsFunc(d.Files(), func(p string) bool { return strings.HasPrefix(p, "incoming/") }) {
+			t.Fatalf("effect %d: %v %v", effect, err, d.Files())
 		}
 	}
 }

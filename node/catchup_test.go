@@ -140,7 +140,7 @@ func TestCatchUpLeaderChanges(t *testing.T) {
 		c.nodes[c.late].host.Reset(id)
 	}
 	c.wait(clock.Second)
-	c.nodes[c.lead].node.replica.Transfer()
+	c.nodes[c.lead].node.replica.TransferTo(c.other)
 	c.until("the next leader", c.nodes[c.other].node.Serving)
 	c.caughtUp()
 	c.want("catchup.resumed", 1)

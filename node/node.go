@@ -322,8 +322,10 @@ func (n *Node) endTurn() {
 		}
 		out.Deadline = min(out.Deadline, n.drainUntil)
 	}
-	if n.cluster.plane != nil {
+	if n.catchUp != nil {
 		n.catchUp.endTurn(out)
+	}
+	if n.cluster.plane != nil {
 		out.Net = n.cluster.plane.EndTurn(n.now.Mono, out.Net)
 	}
 	if fault.On("effects_next_turn") {

@@ -16,7 +16,7 @@ type Source struct {
 	*worker
 	to      int
 	pin     *store.Pin // nil: nothing is kept
-	done    bool       // only the journal is
+	done    bool       // the files are sent, and only the journal is kept
 	attempt uint64
 	movedAt clock.Instant
 

@@ -132,7 +132,7 @@ func (l *loop) setTimer() bool {
 // time, because a source calls notify only when it had nothing to poll before.
 func (l *loop) gather() {
 	l.token.clearPending() // before anything is polled, see loopToken
-	// Or the end of a long turn would keep its buffers through shorter ones.
+	// Old elements beyond the new length would keep their buffers alive.
 	clear(l.in)
 	clear(l.completions)
 	clear(l.events)

@@ -306,12 +306,6 @@ func (r *Replica) meetOthers(now clock.Instant) {
 	r.becomeVoter(now)
 }
 
-// Transfer hands leadership to a follower that has everything, once nothing is
-// proposed any more. It returns false if there is none yet.
-func (r *Replica) Transfer() bool {
-	return r.Leads() && len(r.queue) == 0 && r.handOver(r.last.Number)
-}
-
 // handOver has the follower campaign that has flushed most, if that is least or
 // more.
 func (r *Replica) handOver(least op.Number) bool {

@@ -114,7 +114,7 @@ func (r *Replica) leaderDeadline() clock.Instant {
 	if r.config.Nodes == 1 {
 		return clock.Never
 	}
-	// On a fixed grid, or each turn would put the look off.
+	// The times are fixed, because otherwise each turn would postpone them.
 	lease := clock.Instant(r.config.Lease)
 	at := (r.fedAt/lease + 1) * lease
 	for i := range r.config.Nodes {

@@ -25,7 +25,8 @@ func (r *Replica) Progress(place int) Progress {
 // Lease returns how long a leader counts as alive after it was heard.
 func (r *Replica) Lease() clock.Duration { return r.config.Lease }
 
-// TransferTo is Transfer to the follower at a place.
+// TransferTo hands the lead to the follower at a place. It returns false unless
+// that one has flushed everything that was proposed.
 func (r *Replica) TransferTo(place int) bool {
 	p := &r.peers[place]
 	if !r.Leads() || len(r.queue) > 0 || !p.connected || p.learner || p.lied || p.flushed < r.last.Number {

@@ -228,7 +228,7 @@ func (c *cluster) fail(t *rapid.T, i int, fault string) {
 		c.nodes[i].held = true
 	case "transfer":
 		if n := c.nodes[i]; n.up {
-			n.r.Transfer()
+			transfer(n.r)
 			c.finish(i)
 		}
 	case "end epoch":

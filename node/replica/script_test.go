@@ -106,7 +106,7 @@ func (c *cluster) run(t *testing.T, d *datadriven.TestData) {
 	case "cut", "join":
 		c.link(arg(0), arg(1), d.Cmd == "join")
 	case "transfer":
-		c.note("%d hands over: %v", arg(0), c.nodes[arg(0)].r.Transfer())
+		c.note("%d hands over: %v", arg(0), transfer(c.nodes[arg(0)].r))
 		c.finish(arg(0))
 	case "campaign":
 		c.nodes[arg(0)].r.campaign(c.now)
@@ -164,3 +164,6 @@ func describe(m *Message) string {
 	}
 	return text
 }
+
+// transfer hands the lead to any follower that can take it.
+func transfer(r *Replica) bool { return r.TransferTo(2) || r.TransferTo(1) || r.TransferTo(0) }
