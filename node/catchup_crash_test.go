@@ -136,7 +136,7 @@ func TestShrinkAmidCatchUp(t *testing.T) {
 	c.start(c.late)
 	m := &c.nodes[c.late]
 	config := m.node.config
-	config.Peers, config.NewClusterID, config.Store.Membership = nil, [16]byte{1}, store.MembershipShrink
+	config.Peers, config.Store.Membership = nil, store.MembershipShrink
 	c.until("the switch", func() bool { return m.node.Reloads() > 0 })
 	for effect := 0; c.nextEffect(); effect++ {
 		if effect%stride(7) != 0 {

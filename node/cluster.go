@@ -54,10 +54,11 @@ type cluster struct {
 }
 
 func newCluster(c *Config) cluster {
-	cl := cluster{peers: c.sortedPeers(), leader: wire.NoLeader}
+	cl := cluster{peers: slices.Clone(c.Peers), leader: wire.NoLeader}
 	if len(c.Peers) == 0 {
 		return cl
 	}
+	slices.SortFunc(cl.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 	config := peer.Config{Self: c.Store.NodeID, Secret: c.Secret, Random: c.Random, Version: messagesVersion}
 	for _, p := range cl.peers {
 		config.Peers = append(config.Peers, peer.Peer{ID: p.ID, Addr: p.Addr})
@@ -75,17 +76,12 @@ func (n *Node) newReplica() *replica.Replica {
 	}, journal{n})
 }
 
-// sortedPeers returns the peers by id.
-func (c *Config) sortedPeers() []Peer {
-	return slices.SortedFunc(slices.Values(c.Peers), func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-}
-
 // checkPeers names what is wrong with the table of peers.
 func (c *Config) checkPeers() error {
+	if c.NewClusterID == [16]byte{} {
+		return errors.New("node: NewClusterID must not be zero")
+	}
 	if len(c.Peers) == 0 {
-		if c.NewClusterID == [16]byte{} {
-			return errors.New("node: NewClusterID must not be zero")
-		}
 		return nil
 	}
 	seen := map[uint16]bool{}

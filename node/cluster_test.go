@@ -53,7 +53,8 @@ func (c *trio) start(i int) {
 	c.lives++
 	config := Config{
 		Store: store.Options{NodeID: uint16(i + 1), JournalFileBytes: 4 << 20, JournalCapBytes: 64 << 20}, Secret: []byte("secret"), Random: [32]byte{c.lives},
-		Settings: op.Settings{DeliveryMaxAttempts: 5},
+		NewClusterID: [16]byte{1, c.lives},
+		Settings:     op.Settings{DeliveryMaxAttempts: 5},
 	}
 	for k := range c.nodes {
 		config.Peers = append(config.Peers, Peer{ID: uint16(k + 1), Addr: fmt.Sprintf("node%d:7189", k+1), ClientAddr: fmt.Sprintf("node%d:7188", k+1)})
@@ -210,4 +211,22 @@ func TestCluster(t *testing.T) {
 		digest = c.nodes[0].node.Machine().Digest()
 		return c.nodes[1].node.Machine().Digest() == digest && c.nodes[2].node.Machine().Digest() == digest
 	})
+}
+
+// Goal: the directory of an earlier cluster with the same secret gets no link.
+// It would win with its later epoch, and replace the data of the others.
+func TestDirectoryOfEarlierCluster(t *testing.T) {
+	c := newTrio(t)
+	c.healthy()
+	old := c.nodes[2].disk
+	for i := range c.nodes {
+		c.kill(i)
+		c.nodes[i].disk = simdisk.New(simdisk.Options{Seed: 5})
+		c.start(i)
+	}
+	c.healthy()
+	c.kill(2)
+	c.nodes[2].disk = old
+	c.start(2)
+	c.awaitLog(2, "another cluster")
 }

@@ -1,10 +1,6 @@
 package node
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/binary"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -97,7 +93,10 @@ func (n *Node) form() {
 		}
 	}
 	if f.cluster == [16]byte{} {
-		f.cluster = n.config.ClusterID()
+		if n.config.Store.NodeID != n.cluster.peers[0].ID {
+			return // the first node chooses the id, and then opens its links again
+		}
+		f.cluster = n.config.NewClusterID
 	}
 	f.active = false
 	if learner {
@@ -107,18 +106,4 @@ func (n *Node) form() {
 		n.logf(LevelInfo, "the cluster is new: %d nodes", len(n.cluster.peers))
 	}
 	n.store.Bootstrap(store.Identity{ClusterID: f.cluster, NodeID: n.config.Store.NodeID}, learner)
-}
-
-// ClusterID returns the id that a new cluster gets, the same on every node.
-func (c *Config) ClusterID() (id [16]byte) {
-	if len(c.Peers) == 0 {
-		return c.NewClusterID
-	}
-	mac := hmac.New(sha256.New, c.Secret)
-	mac.Write([]byte("cluster"))
-	for _, p := range c.sortedPeers() {
-		mac.Write(binary.BigEndian.AppendUint16(nil, p.ID))
-	}
-	copy(id[:], mac.Sum(nil))
-	return id
 }

@@ -18,7 +18,7 @@ import (
 // Config is the configuration of a node. Only NewClusterID and Store.NodeID
 // must be set.
 type Config struct {
-	// NewClusterID is the cluster id that an empty directory gets.
+	// NewClusterID is the id of a cluster that this node creates. It is random.
 	NewClusterID [16]byte
 	// Version is the program's version, for QueryBroker and SERVER_INFO.
 	Version string

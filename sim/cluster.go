@@ -24,8 +24,7 @@ func (w *world) startNodes() {
 		w.fastest.rates = append(w.fastest.rates, simclock.RateNormal)
 	}
 	w.leader = w.nodes[0]
-	config := w.leader.config()
-	w.clusterID = config.ClusterID()
+	prng.New(w.plan.Seed).Fill(w.clusterID[:])
 	for _, n := range w.nodes {
 		n.start()
 	}

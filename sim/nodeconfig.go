@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
-	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
 const token = "let me in"
@@ -73,9 +72,10 @@ func (n *simNode) config() node.Config {
 	if w.plan.Knob("authenticate") != 0 {
 		c.Session.TokenDigests = [][32]byte{tokenDigest}
 	}
-	prng.New(p.Seed).Fill(c.NewClusterID[:])
+	c.NewClusterID = w.clusterID
+	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
 	if w.clustered() {
-		c.Secret = c.NewClusterID[:]
+		c.Secret = []byte("between nodes")
 		n.rand.Fill(c.Random[:])
 		for _, o := range w.nodes {
 			c.Peers = append(c.Peers, node.Peer{ID: o.id, Addr: o.peerAddr(), ClientAddr: o.addr()})
