@@ -197,7 +197,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	switch {
 	case err == nil:
 	case err == replica.ErrDivergent:
-		n.exit(true, wire.CodeDivergentCommitted.String()+": this node and the leader, node "+utoa(uint64(c.peers[place].ID))+", have committed different entries; keep this data directory for inspection and start the node with an empty one")
+		n.exit(true, wire.CodeDivergentCommitted.String()+": this node and the leader, node "+utoa(uint64(c.peers[place].ID))+", have committed different entries; one of the two directories does not belong here, perhaps the leader's: keep both, and see runbook RB-1")
 		n.out.Exit.Divergent = true
 	default:
 		n.logf(LevelError, "node %d broke the protocol between nodes: %v", c.peers[place].ID, err)

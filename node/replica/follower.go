@@ -60,6 +60,8 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 func (r *Replica) take(m *Message) (gap bool, err error) {
 	prev := m.Prev
 	switch {
+	case m.Last.Number < r.applied.Number && m.Epoch > r.appliedHeader.Epoch:
+		return false, ErrDivergent // a leader has all that earlier epochs committed
 	case prev.Number > r.last.Number:
 		return true, nil
 	case prev.Number >= r.applied.Number && r.hashAt(prev.Number) != prev.Hash && !fault.On("replica_join_by_number"):

@@ -176,3 +176,23 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+// Goal: a follower that has applied more than a later leader has reports the
+// divergence at once. It looked like one without any lag.
+func TestLeaderWithShorterLog(t *testing.T) {
+	c := newCluster(t, 3, 1, usual)
+	c.settle(lease)
+	l := c.leader()
+	c.propose(l, 1)
+	c.settle(lease)
+	f := (l + 1) % 3
+	r := c.nodes[f].r
+	m := Message{Kind: KindAppend, From: l, To: f, Epoch: r.Epoch() + 3, Last: Position{Number: 1}}
+	if err := r.Receive(c.now, &m); err != nil {
+		t.Fatal(err)
+	}
+	r.OnVoteDurable(c.now, m.Epoch, false)
+	if err := r.Receive(c.now, &m); err != ErrDivergent {
+		t.Fatal(err)
+	}
+}
