@@ -120,6 +120,7 @@ func (n *Node) tickPeers() {
 		n.advanceHandover()
 		n.watchLag()
 		n.catchUp.tick()
+		n.limitHeld()
 	}
 	n.updateQuorum()
 }

@@ -33,6 +33,7 @@ type member struct {
 	logs []string
 	exit string
 
+	mayFail bool // its exit does not fail the test
 	answers []inspect.Answer
 }
 
@@ -131,7 +132,8 @@ func (c *trio) step() {
 			m.logs = append(m.logs, l.Text)
 		}
 		m.answers = append(m.answers, out.Answers...)
-		if out.Exit != nil && !out.Exit.Failed {
+		if out.Exit != nil && (!out.Exit.Failed || m.mayFail) {
+			m.exit = out.Exit.Reason
 			c.kill(i)
 			continue
 		}
@@ -228,5 +230,5 @@ func TestDirectoryOfEarlierCluster(t *testing.T) {
 	c.kill(2)
 	c.nodes[2].disk = old
 	c.start(2)
-	c.awaitLog(2, "another cluster")
+	c.awaitLog(2, "it belongs to the cluster")
 }

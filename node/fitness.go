@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -61,6 +62,9 @@ func (n *Node) followerHasRoom(bytes int64) bool {
 // handOverIfDamaged passes the lead to a node that can serve every partition.
 func (n *Node) handOverIfDamaged() {
 	c := &n.cluster
+	if n.phase != phaseServing {
+		c.fitness.handoverAt = 0
+	}
 	if len(n.damages.list) == 0 || c.handover.active || n.now.Mono < c.fitness.handoverAt {
 		return
 	}
@@ -70,6 +74,23 @@ func (n *Node) handOverIfDamaged() {
 			c.fitness.handoverAt = n.now.Mono.Add(damagedHandoverEvery)
 			return
 		}
+	}
+}
+
+// limitHeld ends a follower whose damaged partitions keep too much in memory.
+// It cannot write their records, and cannot refuse them as a leader does.
+func (n *Node) limitHeld() {
+	if n.phase != phaseFollowing {
+		return
+	}
+	held := int64(0)
+	for i := range n.damages.list {
+		d := &n.damages.list[i]
+		held += n.store.HeldBytes(d.topic, d.partition)
+	}
+	if held > cmp.Or(n.config.HeldBytesMax, 256<<20) {
+		n.exit(true, "this node cannot write the records of a damaged partition, and keeps "+utoa(uint64(held))+" bytes of them in memory: give it an empty directory (runbook RB-1)")
+		n.out.Exit.Damage = true
 	}
 }
 

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -60,4 +62,20 @@ func TestOtherSettings(t *testing.T) {
 	c := newTrioWith(t, func(c *Config) { c.Settings.DeliveryMaxAttempts = c.Store.NodeID })
 	_, f, _ := c.healthy()
 	c.awaitLog(f, "the leader's settings count")
+}
+
+// Goal: the leader reports a damaged follower, and the follower ends before the
+// records that it cannot write fill its memory.
+func TestDamagedFollowerEnds(t *testing.T) {
+	c := newLagging(t, func(c *Config) { c.HeldBytesMax, c.Store.SegmentMaxBytes = 200<<10, 1<<20 })
+	m := &c.nodes[c.late]
+	c.publish("a", 40, 5000)
+	c.level()
+	c.kill(c.late)
+	m.disk.Lose("topics/1/0/" + format.SegmentName(1, format.SegmentSuffix))
+	c.start(c.late)
+	c.until("the leader knows", func() bool { return strings.Contains(c.info(c.lead).Degraded, "damaged") })
+	m.mayFail = true
+	c.publish("a", 50, 5000)
+	c.until("the exit", func() bool { return strings.Contains(m.exit, "empty directory") })
 }

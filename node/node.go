@@ -38,6 +38,9 @@ type Config struct {
 	// lead. The first one is the least patient with a leader that is silent.
 	LeaderPriority []uint16
 	Random         [32]byte
+	// HeldBytesMax bounds the records that a follower keeps in memory for
+	// damaged partitions. Default 256 MiB.
+	HeldBytesMax int64
 	// TurnEntries replaces the bound of the entries that a turn visits, for
 	// tests. 0 stands for work.EntriesMax.
 	TurnEntries int

@@ -176,6 +176,8 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 		for place, p := range info.Peers {
 			if why := n.absence(place); why != "" {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d %s", p.ID, why)
+			} else if c.fitness.damaged[place] && n.hears(place) {
+				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d has a damaged partition", p.ID)
 			} else if p.Lagging {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("%s: node %d is %d entries behind", wire.CodeFollowerLag, p.ID, p.Lag)
 			}

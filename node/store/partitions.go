@@ -62,6 +62,12 @@ func (s *Store) NextPartition(topic op.TopicID, partition op.PartitionID) (op.To
 	return s.segments.NextPartition(topic, partition)
 }
 
+// HeldBytes returns how many bytes of records a damaged partition keeps in
+// memory.
+func (s *Store) HeldBytes(topic op.TopicID, partition op.PartitionID) int64 {
+	return s.segments.HeldBytes(topic, partition)
+}
+
 // DamageOf returns what damage is known of a partition. The slice is borrowed
 // until the next call.
 func (s *Store) DamageOf(topic op.TopicID, partition op.PartitionID) []segment.Damage {

@@ -133,6 +133,15 @@ func (s *Set) Last(topic op.TopicID, part op.PartitionID) op.Sequence {
 	return 0
 }
 
+// HeldBytes returns how many bytes of records a damaged partition keeps in
+// memory, because it cannot write them.
+func (s *Set) HeldBytes(topic op.TopicID, part op.PartitionID) int64 {
+	if p := s.find(topic, part); p != nil {
+		return p.heldBytes
+	}
+	return 0
+}
+
 // NextPartition returns the first partition with a record that comes after
 // another one, with its last sequence. The last sequence is 0 if there is none.
 // To begin, after is partition 0 of topic 0, which does not exist.
