@@ -3,6 +3,7 @@ package tcp
 import (
 	stdnet "net"
 	"os"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -69,6 +70,7 @@ func dialled(t testing.TB, n *Network, addr string, woken chan struct{}, k int) 
 			}
 		}
 	}
+	slices.Sort(ids) // they are accepted in order, and opened in any
 	return sockets, ids
 }
 
