@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// A frame of more than largeFrameBytes is large. While others wait for room, the
-// large frames that have some must grow by paceBytes within each paceTimeout,
-// each by an equal share: honest senders may share one link.
+// A frame of more than largeFrameBytes is large. While others wait for room,
+// those that have some must grow by paceBytes within each paceTimeout, each
+// by an equal share: honest senders may share one link.
 const (
 	largeFrameBytes = 256 << 10
 	paceBytes       = 256 << 10
