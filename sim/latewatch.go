@@ -39,6 +39,9 @@ type lateWatch struct {
 	served  bool // at the end of the last turn
 	paused  bool // the process got no processor time since then
 
+	applying  bool // the last turn may have left ops to apply
+	applyTurn int  // in which that began, or this one
+
 	reads      int            // requests of the node that read a file
 	readAt     clock.Instant  // on the patient clock: when one was last under way
 	refusedAt  clock.Instant  // likewise: when the node last served and refused changes
@@ -84,7 +87,9 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
 	}
-	l.turn++
+	if l.turn++; !l.applying {
+		l.applyTurn = l.turn
+	}
 	l.mono, l.paused = now.Mono, false
 	if l.node.disk.Free() < enoughSpace {
 		l.scarceAt = l.mono
@@ -217,7 +222,9 @@ func (l *lateWatch) beginEffects() {
 	if number != l.applied.number {
 		l.appliedAt = l.mono
 	}
-	l.applied.onApplied(l.turn, number)
+	// The next batch may be closed as soon as this one begins to be applied.
+	l.applied.onApplied(l.applyTurn, number)
+	l.applying = l.node.process.Work().Full(work.Apply)
 }
 
 // observeRequests reads what a turn asks of the disk and of the network. What

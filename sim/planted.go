@@ -49,7 +49,7 @@ var bugs = []Bug{
 	{"no_descriptor_ends_node", PropertyAvailability, nil, "a missing file descriptor ends the node, instead of another try"},
 	{"journal_files_not_counted", PropertyAvailability, nil, "the space of the journal's next files is promised to publishes"},
 	{"flush_skips_dropped", PropertyAvailability, []string{PropertyOffline}, "a checkpoint says that the segments of a topic are durable that was deleted before they were synced"},
-	{"carried_tail_not_appended", PropertyPanic, []string{PropertyReplay, PropertyAvailability, checker.PropertyLost}, "a start forgets the records that are in the checkpoint and not in segments"},
+	{"carried_tail_not_appended", PropertyPanic, []string{PropertyInvariant, PropertyReplay, PropertyAvailability, checker.PropertyLost}, "a start forgets the records that are in the checkpoint and not in segments"},
 	{"tail_carried_over_unsynced", PropertyAvailability, []string{PropertyOffline, PropertyReplay}, "a checkpoint takes the end of a partition itself though the segment before it is not synced"},
 	{"shared_segment_removed_early", PropertyOffline, []string{PropertyAvailability, PropertyReplay}, "a shared segment is removed before a checkpoint without it is durable"},
 

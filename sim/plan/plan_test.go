@@ -88,7 +88,7 @@ func TestPlansDiffer(t *testing.T) {
 	with := map[string]int{}
 	for seed := uint64(1); seed <= seeds; seed++ {
 		seen := map[string]bool{}
-		for _, e := range DrawCluster(seed).Events {
+		for _, e := range draw(seed, kinds).Events {
 			seen[e.Kind.Name] = true
 		}
 		for k := range seen { // order-free: counts
