@@ -87,6 +87,9 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
 	}
+	if l.paused && l.lacksResources() {
+		l.scarceAt = l.scarceAt.Add(gap) // it could not try again meanwhile
+	}
 	if l.turn++; !l.applying {
 		l.applyTurn = l.turn
 	}
