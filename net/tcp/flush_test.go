@@ -20,6 +20,10 @@ func closedBehind(t *testing.T, size int) (n *Network, woken chan struct{}, sock
 	begin := time.Now()
 	n.now = func() time.Time { return begin.Add(time.Duration(elapsed.Load())) }
 	sockets, ids := dialled(t, n, addr, woken, 1)
+	// A buffer that grows by itself could serve a read without the sender.
+	if err := sockets[0].(*stdnet.TCPConn).SetReadBuffer(128 << 10); err != nil {
+		t.Fatal(err)
+	}
 	n.Submit([]net.Request{
 		{Kind: net.RequestSend, Conn: ids[0], Data: make([]byte, size)},
 		{Kind: net.RequestClose, Conn: ids[0]},
