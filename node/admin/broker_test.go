@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -127,7 +128,8 @@ func (b *broker) publish(topic string, n int) {
 	}
 }
 
-// consume runs a consumer until it has handled n messages.
+// consume runs a consumer until it has handled n messages. Calls of handle do
+// not overlap, even for different partitions.
 func (b *broker) consume(topic, group string, n int, handle func(*client.Delivery) error) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -137,6 +139,7 @@ func (b *broker) consume(topic, group string, n int, handle func(*client.Deliver
 		b.t.Fatal(err)
 	}
 	var handled atomic.Int64
+	var handling sync.Mutex
 	enough := make(chan struct{})
 	go func() {
 		select {
@@ -146,6 +149,8 @@ func (b *broker) consume(topic, group string, n int, handle func(*client.Deliver
 		}
 	}()
 	err = c.Run(ctx, func(_ context.Context, d *client.Delivery) error {
+		handling.Lock()
+		defer handling.Unlock()
 		err := handle(d)
 		if handled.Add(1) == int64(n) {
 			close(enough)
