@@ -41,6 +41,9 @@ func (s *Sessions) Bounds() error {
 	if err := s.conns.checkQueues(); err != nil {
 		return err
 	}
+	if err := s.conns.checkUnread(); err != nil {
+		return err
+	}
 	if n, most := s.deadLetters.bytes, deadLetterBytesMax+wire.MaxFrameLen; n > most {
 		return fmt.Errorf("session: %d bytes of dead letters are under way, %d at most", n, most)
 	}

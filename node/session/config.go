@@ -34,6 +34,9 @@ type Config struct {
 	// OutputBytes is the unwritten output of all connections together from
 	// which on PULLs are sent little (output.go). Default 128 MiB.
 	OutputBytes int
+	// AnswerBytes bounds the unread answers and NOTICEs of all connections
+	// together (unread.go). Default 64 MiB.
+	AnswerBytes int
 	// MaxPartitions bounds the partitions of all topics. Default 200 000.
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
@@ -100,6 +103,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: StrangerBytes is below 0: use 0 for the default of 32 MiB")
 	case c.InputBytes < 0 || c.OutputBytes < 0:
 		return errors.New("session: InputBytes or OutputBytes is below 0: use 0 for the default of 128 MiB")
+	case c.AnswerBytes < 0:
+		return errors.New("session: AnswerBytes is below 0: use 0 for the default of 64 MiB")
 	case c.MaxPartitions < 0:
 		return errors.New("session: max_partitions is below 0: use 0 for the default of 200000")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:
@@ -132,6 +137,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.OutputBytes == 0 {
 		c.OutputBytes = 128 << 20
+	}
+	if c.AnswerBytes == 0 {
+		c.AnswerBytes = 64 << 20
 	}
 	if c.MaxPartitions == 0 {
 		c.MaxPartitions = 200_000

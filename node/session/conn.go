@@ -70,6 +70,7 @@ type conn struct {
 	unwritten       int    // output of earlier turns that the network has not written yet
 	queueBytes      int    // the most that was unwritten since nothing was: the network keeps that memory
 	noticeBytes     int    // NOTICEs sent since output began to wait
+	unread          connUnread
 
 	openedAt      clock.Instant
 	frameAt       clock.Instant // last complete frame
@@ -176,6 +177,16 @@ func (c *conn) close() {
 	c.checkBy(c.closeAt)
 	c.flushLater()
 }
+
+// abort ends the connection at once, and drops its unwritten output.
+func (c *conn) abort() {
+	c.close()
+	c.wantAbort, c.closeAt = true, clock.Never
+	c.dropUnread()
+	c.flushLater()
+}
+
+func (c *conn) aborted() bool { return c.state == connClosing && c.closeAt == clock.Never }
 
 // closeDrained closes the connection when the node stops and everything is
 // answered.

@@ -34,6 +34,7 @@ type connections struct {
 	input         input // what the others hold
 	queueBytes    int   // the sum of conn.queueBytes
 	servedBytes   int   // MSG frames of this turn
+	unread        unread
 	buffers       buffers
 
 	identified bool // OnIdentity was called
@@ -78,6 +79,7 @@ func (cs *connections) remove(c *conn) {
 	delete(cs.byID, c.id)
 	cs.places.leave(c)
 	c.dropInput()
+	c.dropUnread()
 	cs.queueBytes -= c.queueBytes
 	cs.strangerBytes -= c.strangerBytes
 	assert(cs.strangerBytes >= 0, "connections invariant 3")

@@ -48,9 +48,7 @@ func (c *conn) onTimer() {
 	slow := c.unwritten > 0 && now >= c.progressAt.Add(slowOutputTimeout)
 	switch {
 	case c.state == connClosing && now >= c.closeAt:
-		c.wantAbort = true
-		c.closeAt = clock.Never
-		c.flushLater()
+		c.abort()
 	case c.state == connOpened && now >= c.openedAt.Add(authTimeout):
 		c.fail(wire.CodeAuthTimeout, wire.OpNone, "no successful CONNECT within 10 s: send CONNECT first")
 	case c.state == connFailing && now >= c.closeAt:

@@ -77,7 +77,7 @@ func (ps *pulls) send(gp *groupPartition, i uint32, rec *format.Record) {
 	v.sent.messages++
 	v.sent.bytes += len(rec.Key) + len(rec.Value)
 	v.sent.frames += len(c.out) - before
-	ps.conns.servedBytes += len(c.out) - before
+	c.countServed(len(c.out) - before)
 	m.sent.add(msg.size)
 	m.taken.add(msg.size)
 	ps.deliveries.lease(i)

@@ -177,6 +177,7 @@ func TestOutputTogether(t *testing.T) {
 		k := newConsumer(t, c.size, 5)
 		for id := net.ConnID(2); id < 6; id++ {
 			k.connected(t, id)
+			k.s.conns.byID[id].countServed(0) // its output is messages
 			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: pullBytesMax})
 			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: 1})
 		}

@@ -99,19 +99,34 @@ func (c *conn) outputFull() bool {
 
 // countQueue brings connections.queueBytes up to date.
 func (c *conn) countQueue() {
-	bytes := 0
-	if c.unwritten > 0 {
-		bytes = max(c.queueBytes, c.unwritten)
+	switch before := c.queueBytes; {
+	case c.unwritten == 0:
+		c.conns.queueBytes -= before
+		c.queueBytes = 0
+		c.dropUnread()
+	case c.unwritten > before:
+		c.conns.queueBytes += c.unwritten - before
+		c.queueBytes = c.unwritten
+		c.limitUnread(before)
 	}
-	c.conns.queueBytes += bytes - c.queueBytes
-	c.queueBytes = bytes
 }
 
 // maySend reports whether the output of all connections leaves room for a
 // message of this one. A client that reads is always sent small messages.
 func (c *conn) maySend(size int) bool {
+	return !c.conns.scarce() || c.unwritten+len(c.out)+size <= scarceOutputBytes
+}
+
+// scarce reports whether Config.OutputBytes is used up.
+func (cs *connections) scarce() bool { return cs.queueBytes+cs.servedBytes >= cs.cfg.OutputBytes }
+
+// countServed counts n bytes of MSG frames that were appended to the output.
+func (c *conn) countServed(n int) {
 	cs := c.conns
-	return cs.queueBytes+cs.servedBytes < cs.cfg.OutputBytes || c.unwritten+len(c.out)+size <= scarceOutputBytes
+	if !cs.scarce() {
+		c.unread.freeUntil = cs.unread.turn + reportTurns
+	}
+	cs.servedBytes += n
 }
 
 // sendNotice appends a NOTICE to the output. NOTICEs are sent unasked. A member
@@ -158,6 +173,7 @@ func (cs *connections) flush(out []net.Request) []net.Request {
 	}
 	cs.toFlush = cs.toFlush[:0]
 	cs.servedBytes = 0
+	cs.unread.turn++
 	return out
 }
 

@@ -1,0 +1,94 @@
+package session
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// reportTurns is how many turns the network may take to report a Send as
+// unwritten. The report waits behind up to 16 MiB of input, and a turn takes
+// about 1 MiB of that.
+const reportTurns = 64
+
+// unread bounds the answers and NOTICEs that wait for all clients together.
+// Unlike messages they cannot be withheld. So when they take too much, the
+// connection that has kept the most for the longest time is aborted. An ERR
+// would only wait behind them.
+//
+// The network reports how long a queue is, not what it holds. All growth of a
+// queue counts here, with two exceptions that spare consumers on slow links.
+// The first scarceOutputBytes are free. And so is growth just after a message
+// that Config.OutputBytes had room for: it uses up that room.
+//
+// Invariants:
+//
+//  1. bytes is the sum over the connections.
+//  2. bytes is at most Config.AnswerBytes.
+type unread struct {
+	bytes int
+	turn  uint64 // counts turns
+}
+
+// connUnread is one connection's part of unread.
+type connUnread struct {
+	bytes     int           // a part of conn.queueBytes
+	since     clock.Instant // when bytes was last 0
+	freeUntil uint64        // the turn from which on growth counts again
+}
+
+// limitUnread is called when queueBytes has grown. before is what it was.
+func (c *conn) limitUnread(before int) {
+	cs, grown := c.conns, c.queueBytes-max(before, scarceOutputBytes)
+	if grown <= 0 || cs.unread.turn < c.unread.freeUntil || c.aborted() {
+		return
+	}
+	if c.unread.bytes == 0 {
+		c.unread.since = cs.now
+	}
+	c.unread.bytes += grown
+	cs.unread.bytes += grown
+	for cs.unread.bytes > cs.cfg.AnswerBytes {
+		cs.countRefusal(wire.CodeSlowConsumer)
+		cs.worstReader().abort()
+	}
+}
+
+// dropUnread is called when the network frees the connection's queue.
+func (c *conn) dropUnread() {
+	c.conns.unread.bytes -= c.unread.bytes
+	c.unread.bytes = 0
+}
+
+// worstReader returns the connection with the largest product of unread bytes
+// and their age. Bytes alone would pick a client that reads a burst. Time
+// without progress would miss one that reads a byte now and then.
+func (cs *connections) worstReader() (worst *conn) {
+	most := int64(0)
+	for i := range cs.slots.used {
+		c := cs.slots.at(i)
+		if cost := int64(c.unread.bytes) * (1 + cs.now.Sub(c.unread.since).Millis()); cost > most {
+			worst, most = c, cost
+		}
+	}
+	assert(worst != nil, "unread invariant 1: bytes of no connection are counted")
+	return worst
+}
+
+// checkUnread returns an error if an invariant of unread is broken.
+func (cs *connections) checkUnread() error {
+	sum := 0
+	for i := range cs.slots.used {
+		c := cs.slots.at(i)
+		if c.unread.freeUntil == 0 && !c.aborted() { // all of its queue counts
+			sum += max(0, c.queueBytes-scarceOutputBytes)
+		} else {
+			sum += min(c.unread.bytes, c.queueBytes)
+		}
+	}
+	if sum != cs.unread.bytes || sum > cs.cfg.AnswerBytes {
+		return fmt.Errorf("session: unread answers and NOTICEs take %d bytes, %d were counted, %d at most", sum, cs.unread.bytes, cs.cfg.AnswerBytes)
+	}
+	return nil
+}
