@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -72,7 +73,7 @@ func (b broker) Pending() int { return b.n.refs.n }
 
 // Record looks a record up, see Node.record.
 func (b broker) Record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
-	return b.n.record(topic, part, seq)
+	return b.n.record(segment.ForDelivery, topic, part, seq)
 }
 
 // LogTime returns the log time of an op that is proposed now.

@@ -203,7 +203,7 @@ func (c *lagging) caughtUp() {
 func (c *lagging) value(i int, topic op.TopicID, p op.PartitionID, seq op.Sequence) (value string) {
 	c.until("a record", func() bool {
 		m := &c.nodes[i]
-		r, found := m.node.record(topic, p, seq)
+		r, found := broker{m.node}.Record(topic, p, seq)
 		if value = string(r.Value); m.disk.Idle() {
 			m.next = c.now.Mono
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
 // The last minute is counted in latencySlices spans of latencySpan each. One of
@@ -119,7 +120,7 @@ func (n *Node) observeDeliver(o *op.Op) {
 // observeLatency counts the latency of one message for as many as given. A
 // record that is not in memory is left out.
 func (n *Node) observeLatency(t op.TopicID, p op.PartitionID, seq op.Sequence, messages uint32) {
-	rec, found := n.record(t, p, seq)
+	rec, found := n.record(segment.ForMetric, t, p, seq)
 	if found != session.LookupHit {
 		return
 	}

@@ -9,9 +9,9 @@ import (
 
 // record looks a record up in the store. One that is in memory is returned at
 // once and borrowed until the turn ends. For any other a read from disk begins,
-// and store.EventReadReady follows.
-func (n *Node) record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
-	rec, status := n.store.Read(topic, part, seq)
+// if the purpose allows it, and store.EventReadReady follows.
+func (n *Node) record(purpose segment.Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
+	rec, status := n.store.ReadFor(purpose, topic, part, seq)
 	switch status {
 	case segment.Hit:
 		return rec, session.LookupHit

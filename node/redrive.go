@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -92,7 +93,7 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 		return true
 	case machine.DeadLetterLive:
 	}
-	rec, found := n.record(t.ID, part, seq)
+	rec, found := n.record(segment.ForChange, t.ID, part, seq)
 	switch found {
 	case session.LookupHit:
 	case session.LookupPending:

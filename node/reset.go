@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -45,7 +46,7 @@ func (n *Node) continueSearches(q *waitingQuery, c *change, g machine.GroupView)
 				return false
 			}
 			middle := s.low + (s.high-s.low)/2
-			rec, found := n.record(g.Topic, op.PartitionID(p), middle)
+			rec, found := n.record(segment.ForChange, g.Topic, op.PartitionID(p), middle)
 			if found == session.LookupPending {
 				done = false
 				break

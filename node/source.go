@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
 // source is the node as package inspect reads it.
@@ -20,7 +21,7 @@ func (s source) JournalStalled() bool  { return s.n.stalled }
 func (s source) LowSpace() bool        { return s.n.space.low }
 
 func (s source) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
-	return s.n.record(t, p, seq)
+	return s.n.record(segment.ForQuestion, t, p, seq)
 }
 
 func (s source) Damage(t op.TopicID) []inspect.DamageInfo {

@@ -35,8 +35,8 @@ type Source interface {
 	Measure(s *Stats)
 
 	// Record looks a record up. LookupPending means that it is being read from
-	// disk: the end of the read is a turn. A hit is borrowed until the turn
-	// ends.
+	// disk, or that too many others are: the end of a read is a turn. A hit is
+	// borrowed until the turn ends.
 	Record(op.TopicID, op.PartitionID, op.Sequence) (format.Record, session.Lookup)
 	// Damage returns the damaged partitions of a topic or twin.
 	Damage(op.TopicID) []DamageInfo

@@ -51,6 +51,11 @@ func (s *Store) Read(topic op.TopicID, partition op.PartitionID, sequence op.Seq
 	return s.segments.Read(topic, partition, sequence)
 }
 
+// ReadFor is Read, but begins a read only if the purpose allows it.
+func (s *Store) ReadFor(purpose segment.Purpose, topic op.TopicID, partition op.PartitionID, sequence op.Sequence) (format.Record, segment.Status) {
+	return s.segments.ReadFor(purpose, topic, partition, sequence)
+}
+
 // LastSequence returns the last sequence of a partition, 0 if it has no record.
 func (s *Store) LastSequence(topic op.TopicID, partition op.PartitionID) op.Sequence {
 	return s.segments.Last(topic, partition)

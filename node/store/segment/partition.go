@@ -81,8 +81,8 @@ type partition struct {
 	flushing bool        // the checkpoint waits until it is written and synced
 	flushTo  op.Sequence // up to here
 
-	cached  *chunk        // chunks that were read from disk, the last used one first
-	reading []op.Sequence // reads in flight or waiting
+	cached  *chunk // chunks that were read from disk, the last used one first
+	reading []unfinishedRead
 
 	// Until its files were checked after a start, nothing is written, and only
 	// the active segment is known.

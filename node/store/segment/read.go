@@ -13,6 +13,30 @@ const (
 	readPause = 100 * clock.Millisecond
 )
 
+// Purpose says whom a read serves. That decides how many may be unfinished.
+type Purpose uint8
+
+const (
+	// ForDelivery always begins a read. Its caller waits for it.
+	ForDelivery Purpose = iota
+	// ForQuestion and ForChange serve operators, and have OperatorReadsMax
+	// reads each. Beyond that none begins: ask again when any read has ended.
+	ForQuestion
+	ForChange
+	// ForMetric never begins a read.
+	ForMetric
+)
+
+// OperatorReadsMax bounds the unfinished reads of ForQuestion, and those of
+// ForChange. They outlive their requests, and consumers wait behind them.
+const OperatorReadsMax = 64
+
+// unfinishedRead is a read of a partition that waits or is in flight.
+type unfinishedRead struct {
+	seq     op.Sequence
+	purpose Purpose
+}
+
 // wantedRead is a read that waits for a reader.
 type wantedRead struct {
 	p   *partition
@@ -24,7 +48,8 @@ type readQueue struct {
 	set         *Set
 	wanted      fifo[wantedRead]
 	readers     int
-	idle        []*reader // to be reused
+	unfinished  [ForMetric]int // by purpose
+	idle        []*reader      // to be reused
 	pausedUntil clock.Instant
 }
 
@@ -32,6 +57,11 @@ type readQueue struct {
 // what was read before. Otherwise the status is Pending, and the record is read
 // from its segment. A hit is borrowed until Take.
 func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
+	return s.ReadFor(ForDelivery, topic, part, seq)
+}
+
+// ReadFor is Read, but begins a read only if the purpose allows it.
+func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
 	p := s.find(topic, part)
 	if p == nil || seq == 0 || seq > p.last {
 		return format.Record{}, Missing
@@ -48,15 +78,23 @@ func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (form
 	if p.isUnreadable(seq) {
 		return format.Record{}, Damaged
 	}
+	if !s.reads.mayBegin(purpose) {
+		return format.Record{}, Pending
+	}
 	for _, r := range p.reading {
-		if r == seq {
+		if r.seq == seq {
 			return format.Record{}, Pending
 		}
 	}
 	assert(p.unchecked || p.segmentOf(seq) >= 0 || p.sharedTailOf(seq) != nil, "a record that is in no segment")
-	p.reading = append(p.reading, seq)
+	p.reading = append(p.reading, unfinishedRead{seq, purpose})
+	s.reads.unfinished[purpose]++
 	s.reads.wanted.push(wantedRead{p, seq})
 	return format.Record{}, Pending
+}
+
+func (q *readQueue) mayBegin(purpose Purpose) bool {
+	return purpose == ForDelivery || purpose != ForMetric && q.unfinished[purpose] < OperatorReadsMax
 }
 
 // cachedChunkOf returns the cached chunk that holds seq, or nil. It makes the
@@ -144,7 +182,8 @@ func (q *readQueue) pause() { q.pausedUntil = q.set.now.Add(readPause) }
 // reportReady reports that a read has ended, whatever its outcome.
 func (q *readQueue) reportReady(p *partition, seq op.Sequence) {
 	for i, r := range p.reading {
-		if r == seq {
+		if r.seq == seq {
+			q.unfinished[r.purpose]--
 			last := len(p.reading) - 1
 			p.reading[i] = p.reading[last]
 			p.reading = p.reading[:last]
