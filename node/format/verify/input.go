@@ -27,7 +27,7 @@ func (in *input) read(off int64, n int) []byte {
 	if size := in.f.Size() - off; int64(n) > size {
 		n = int(max(size, 0))
 	}
-	if want := max(n, chunkBytes); len(in.buf) < want {
+	if want := max(n, int(min(chunkBytes, in.f.Size()))); len(in.buf) < want {
 		in.buf = make([]byte, want)
 	}
 	in.off, in.n = off, 0
