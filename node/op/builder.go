@@ -86,7 +86,7 @@ func (b *Builder) grow(n int) {
 	if need <= cap(b.buf) {
 		return
 	}
-	size := max(need, 2*cap(b.buf), 16*pageSize)
+	size := max(need, 2*cap(b.buf))
 	size = (size + pageSize - 1) / pageSize * pageSize
 	raw := make([]byte, size+pageSize)
 	off := int(-uintptr(unsafe.Pointer(unsafe.SliceData(raw))) & (pageSize - 1))

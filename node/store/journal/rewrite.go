@@ -140,7 +140,7 @@ func (r *rewriter) filePrepared() {
 	if _, ok := j.index.find(r.from); !ok {
 		panic("journal: an entry that is to be copied is in no write")
 	}
-	r.buf = disk.AlignedBuffer(rewriteBytes)
+	r.buf = disk.AlignedBuffer(format.JournalBlock)
 	r.n = op.WritePrefix
 	r.stage = rewriteRead
 	j.reader.start(r.from, j.last)
@@ -196,7 +196,7 @@ func (r *rewriter) copyEntry(e *op.Entry) {
 	}
 	size := format.FrameOverhead + len(e.Body)
 	if need := int(roundToBlock(int64(r.n + size))); need > len(r.buf) {
-		grown := disk.AlignedBuffer(need)
+		grown := disk.AlignedBuffer(max(need, min(2*len(r.buf), 2*rewriteBytes)))
 		copy(grown, r.buf[:r.n])
 		r.buf = grown
 	}

@@ -66,8 +66,9 @@ func (s *Set) tailChunk(p *partition, n int, rec *format.Record) *chunk {
 		n += format.SegmentHeaderSize
 	}
 	// A tail that is twice as long has chunks that are twice as large. So the
-	// first records of a partition take little, and a long tail few chunks.
-	c := s.pool.get(max(classFor(n), min(classTop, classWithin(p.tailCap))))
+	// first records of a partition take little, and a long tail few chunks. A
+	// chunk ends with its segment, so each segment begins with small ones.
+	c := s.pool.get(max(classFor(n), min(classTop, classWithin(min(p.tailCap, 2*int64(p.offset))))))
 	p.tailCap += int64(cap(c.buf))
 	if !p.held {
 		s.dirtyCap += int64(cap(c.buf))
