@@ -161,7 +161,7 @@ func (c *coreClient) turn() {
 	c.deadline = c.out.Deadline
 	for i := range c.out.Requests {
 		r := &c.out.Requests[i]
-		c.w.record("client "+netKind(r.Kind), uint64(c.id), uint64(r.Conn), sum(r.Data))
+		c.w.recordOf("client ", netKind(r.Kind), uint64(c.id), uint64(r.Conn), sum(r.Data))
 		if r.Kind == net.RequestSend && r.Conn == c.tap.conn {
 			c.tap.credit.observeRequests(c, r)
 		}

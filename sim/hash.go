@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
@@ -18,11 +17,11 @@ type rollingHash struct {
 }
 
 // add adds an effect.
-func (h *rollingHash) add(words ...uint64) {
+func (h *rollingHash) add(kind, at uint64, words []uint64) {
+	h.mix(kind)
+	h.mix(at)
 	for _, w := range words {
-		h.a = prng.Mix(h.a, w)
-		h.b = (h.b ^ w) * 0x9fb21c651e98df25
-		h.b ^= h.b >> 29
+		h.mix(w)
 	}
 	h.effects++
 	if h.keep {
@@ -30,9 +29,22 @@ func (h *rollingHash) add(words ...uint64) {
 	}
 }
 
-// sum is a fast hash of bytes that are part of an effect.
-func sum(b []byte) uint64 {
-	return uint64(crc32.Checksum(b, op.Castagnoli))<<32 | uint64(crc32.ChecksumIEEE(b))
+func (h *rollingHash) mix(w uint64) {
+	a, b := (h.a+w)*0x9e3779b97f4a7c15, (h.b^w)*0x9fb21c651e98df25
+	h.a, h.b = a^a>>32, b^b>>29
+}
+
+// sum is a fast hash of bytes that are part of an effect. It is not the CRC
+// that entries and packets carry: that one would cancel what it covers.
+func sum(b []byte) uint64 { return uint64(crc32.ChecksumIEEE(b))<<32 | uint64(len(b)) }
+
+// sumText is a fast hash of a name.
+func sumText(s string) uint64 {
+	h := uint64(len(s))
+	for i := range len(s) {
+		h = h*31 + uint64(s[i])
+	}
+	return h
 }
 
 // identity is a hash over all of a message's content. It names the message in a

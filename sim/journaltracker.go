@@ -28,8 +28,10 @@ type journalTracker struct {
 	durable map[messageKey]bool
 	// entries has every entry that was seen to be durable, in a cluster.
 	entries map[op.Hash]bool
-	op      op.Op
-	buf     []byte // reused
+	// synced is set by a sync of the disk, and cleared by collect.
+	synced bool
+	op     op.Op
+	buf    []byte // reused
 }
 
 // openFile is an open file of the journal, with the name that it has now.
@@ -105,7 +107,10 @@ func (t *journalTracker) collect() {
 	if t.node.w.model.liesTo(t.node) {
 		t.writes = nil
 	}
-	t.firstNotDurable(math.MaxUint64)
+	if t.synced {
+		t.synced = false
+		t.firstNotDurable(math.MaxUint64)
+	}
 }
 
 // observe reads the requests that the node submits to the disk.
@@ -212,15 +217,12 @@ func (t *journalTracker) survives(w *writtenBytes) bool {
 // firstNotDurable returns the first write with ops up to upTo that is not
 // durable, nil when all are. It forgets the durable writes before that.
 func (t *journalTracker) firstNotDurable(upTo op.Number) *journalWrite {
-	n := 0
-	for n < len(t.writes) && t.writes[n].last <= upTo {
-		if !t.survives(&t.writes[n].writtenBytes) {
-			return &t.writes[n]
+	for ; len(t.writes) > 0 && t.writes[0].last <= upTo; t.writes = t.writes[1:] {
+		if !t.survives(&t.writes[0].writtenBytes) {
+			return &t.writes[0]
 		}
-		t.addDurable(&t.writes[n])
-		n++
+		t.addDurable(&t.writes[0])
 	}
-	t.writes = t.writes[n:]
 	return nil
 }
 

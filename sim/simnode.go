@@ -53,6 +53,9 @@ type simNode struct {
 	queries     []node.Input          // the same
 	onAnswer    func(*inspect.Answer) // receives answers that nothing else waits for
 
+	// The knobs that every turn needs.
+	turnDelayMin, turnDelayMax, partialTurns int64
+
 	// Its end.
 	crashes       crashPlan
 	failures      int // exits by failure since the node last served
@@ -72,6 +75,7 @@ func newSimNode(w *world, id uint16, suffix string) *simNode {
 	n := &simNode{w: w, id: id, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
+	n.turnDelayMin, n.turnDelayMax, n.partialTurns = w.plan.Knob("turn_delay_min"), w.plan.Knob("turn_delay_max"), w.plan.Knob("partial_turns")
 	n.journal.node, n.late.node, n.late.w = n, n, w
 	n.net = w.net.Host("node" + suffix)
 	return n
@@ -84,7 +88,8 @@ func (n *simNode) newDisk(seed uint64) {
 }
 
 func (n *simNode) onDiskEffect(e simdisk.Effect) {
-	n.w.record("disk "+e.What, sum([]byte(e.Path)), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
+	n.w.recordOf("disk ", e.What, sumText(e.Path), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
+	n.journal.synced = n.journal.synced || strings.HasPrefix(e.What, "sync")
 	if n.process != nil {
 		n.crashes.observe(&e)
 	}
@@ -171,8 +176,7 @@ func (n *simNode) advance() {
 // wantTurn schedules a turn for inputs, unless one is scheduled.
 func (n *simNode) wantTurn() {
 	if n.turnAt == clock.Never {
-		p := n.w.plan
-		n.turnAt = n.w.now.Add(clock.Duration(n.rand.Range(int64(p.Span("turn_delay_min")), int64(p.Span("turn_delay_max")))))
+		n.turnAt = n.w.now.Add(clock.Duration(n.rand.Range(n.turnDelayMin, n.turnDelayMax)))
 	}
 }
 
@@ -217,7 +221,7 @@ func (n *simNode) gatherInputs() {
 	n.completions = n.disk.Poll(n.completions)
 	n.w.model.checkSpace(n)
 	netBytes, completions := 1<<20, len(n.completions)
-	if n.rand.Bool(int(n.w.plan.Knob("partial_turns"))) {
+	if n.rand.Bool(int(n.partialTurns)) {
 		netBytes = 1 + n.rand.Intn(2000)
 		completions = n.rand.Intn(len(n.completions) + 1)
 	}
@@ -266,7 +270,7 @@ func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 func (n *simNode) recordEffects() {
 	for i := range n.out.Net {
 		r := &n.out.Net[i]
-		n.w.record("node "+netKind(r.Kind), uint64(r.Conn), sum(r.Data))
+		n.w.recordOf("node ", netKind(r.Kind), uint64(r.Conn), sum(r.Data))
 	}
 	for i := range n.out.Disk {
 		r := &n.out.Disk[i]
@@ -274,7 +278,7 @@ func (n *simNode) recordEffects() {
 		if r.Kind == disk.KindWrite {
 			content = sum(r.Buf)
 		}
-		n.w.record("node disk "+r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
+		n.w.recordOf("node disk ", r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
 	}
 }
 

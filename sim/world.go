@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
@@ -88,14 +89,13 @@ func (w *world) at(at clock.Instant, f func()) { w.timers.push(at, f) }
 func (w *world) after(d clock.Duration, f func()) { w.at(w.now.Add(d), f) }
 
 // record adds an effect to the hash, and to the trace.
-func (w *world) record(kind string, words ...uint64) {
-	h := uint64(len(kind))
-	for i := range len(kind) {
-		h = h*31 + uint64(kind[i])
-	}
-	w.hash.add(append(words, h, uint64(w.now))...)
+func (w *world) record(kind string, words ...uint64) { w.recordOf("", kind, words...) }
+
+// recordOf is record for a kind whose name has two parts. It does not allocate.
+func (w *world) recordOf(source, kind string, words ...uint64) {
+	w.hash.add(sumText(source)<<1^sumText(kind), uint64(w.now), words)
 	if w.options.Trace != nil {
-		w.options.Trace(fmt.Sprintf("%d %s %s %x", w.hash.effects, formatInstant(w.now), kind, words))
+		w.options.Trace(fmt.Sprintf("%d %s %s%s %x", w.hash.effects, formatInstant(w.now), source, kind, slices.Clone(words)))
 	}
 }
 
@@ -112,7 +112,7 @@ func formatInstant(t clock.Instant) string {
 }
 
 func (w *world) onNetEffect(e simnet.Effect) {
-	w.record("net "+e.What, uint64(e.Conn), uint64(e.Bytes), sum([]byte(e.From+">"+e.To)))
+	w.recordOf("net ", e.What, uint64(e.Conn), uint64(e.Bytes), sumText(e.From)<<1^sumText(e.To))
 }
 
 // nextDue is the next instant at which anything is due.
@@ -131,10 +131,10 @@ func (w *world) nextDue() clock.Instant {
 
 // step moves time to the next instant at which anything is due, and does what
 // is due then: timers first, then the network, the nodes and the actors. It
-// reports false when nothing will ever be due.
-func (w *world) step() bool {
+// reports false when nothing is due up to the instant end.
+func (w *world) step(end clock.Instant) bool {
 	at := w.nextDue()
-	if at == clock.Never {
+	if at == clock.Never || at > end {
 		return false
 	}
 	w.now = max(w.now, at)
@@ -162,7 +162,7 @@ func (w *world) runUntil(end clock.Instant, done func() bool) bool {
 		if done() {
 			return true
 		}
-		if w.nextDue() > end || !w.step() {
+		if !w.step(end) {
 			w.now = max(w.now, end)
 			return done()
 		}

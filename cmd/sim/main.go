@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime/debug"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -15,7 +16,13 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+func main() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(600) // a run is small, and all of it is garbage soon
+		debug.SetMemoryLimit(4 << 30)
+	}
+	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
+}
 
 func run(args []string, stdout, stderr io.Writer) int {
 	c := &config{stdout: stdout, stderr: stderr, watched: terminal.Is(stderr)}

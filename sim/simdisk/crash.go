@@ -25,7 +25,7 @@ func (d *Disk) Crash(kind CrashKind) {
 			d.executeUnseen(o)
 		}
 	}
-	d.reads = readHeap{}
+	d.reads, d.dueKnown = readHeap{}, false
 	d.done = nil
 	d.down = true
 	for _, h := range d.opened {

@@ -16,7 +16,9 @@ type Disk struct {
 	lanes        [disk.LaneRead]orderedLane
 	reads        readHeap
 	stalled      [disk.LaneCount]clock.Instant
-	slowPermille int64 // factor of all latencies
+	slowPermille int64         // factor of all latencies
+	due          clock.Instant // NextDeadline, if dueKnown
+	dueKnown     bool          // cleared by a change of lanes, reads or stalled
 	sequence     uint64
 	done         []disk.Completion
 	counters     disk.Counters
@@ -61,7 +63,7 @@ func (d *Disk) Submit(reqs []disk.Request) {
 		return
 	}
 	for i := range reqs {
-		d.sequence++
+		d.sequence, d.dueKnown = d.sequence+1, false
 		o := pendingRequest{req: reqs[i], sequence: d.sequence}
 		switch lane := reqs[i].Lane; lane {
 		case disk.LaneRead:
@@ -108,8 +110,11 @@ func (d *Disk) Counters() disk.Counters { return d.counters }
 
 // NextDeadline returns the instant at which the next request is due, or Never.
 func (d *Disk) NextDeadline() clock.Instant {
-	_, due := d.next()
-	return due
+	if !d.dueKnown {
+		_, d.due = d.next()
+		d.dueKnown = true
+	}
+	return d.due
 }
 
 // next returns the lane whose next request is due first. Of two that are due
@@ -140,13 +145,14 @@ func (d *Disk) head(lane disk.Lane) *pendingRequest {
 // Advance sets the disk's time to now and executes all requests that are due by
 // then. An earlier time than the present one has no effect.
 func (d *Disk) Advance(now clock.Instant) {
-	for !d.down {
+	for !d.down && d.NextDeadline() <= now {
 		lane, due := d.next()
-		if due > now || due == clock.Never {
+		if due == clock.Never {
 			break
 		}
 		d.now = max(d.now, due)
 		d.complete(lane)
+		d.dueKnown = false
 	}
 	d.now = max(d.now, now)
 }

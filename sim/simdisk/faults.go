@@ -152,12 +152,13 @@ func (d *Disk) lacksDescriptor(r *disk.Request) bool {
 func (d *Disk) SetSlow(permille int64) { d.slowPermille = permille }
 
 // StallUntil completes no request of a lane before at.
-func (d *Disk) StallUntil(lane disk.Lane, at clock.Instant) { d.stalled[lane] = at }
+func (d *Disk) StallUntil(lane disk.Lane, at clock.Instant) { d.stalled[lane], d.dueKnown = at, false }
 
 // ClearFaults cancels all requested faults that have not happened yet, slowness
 // and stalls included. Damage remains.
 func (d *Disk) ClearFaults() {
 	d.faults, d.slowPermille, d.stalled = faults{}, 1000, [disk.LaneCount]clock.Instant{}
+	d.dueKnown = false
 }
 
 // any reports whether a requested fault depends on a path.

@@ -118,9 +118,7 @@ func (h *Host) Submit(reqs []net.Request) {
 // budget, unless the first is larger.
 func (h *Host) Poll(into []net.Event, budget int) []net.Event {
 	for i, b := range h.lent {
-		for j := range b {
-			b[j] = overwriteByte
-		}
+		overwrite(b)
 		h.lent[i] = nil
 	}
 	h.lent = h.lent[:0]
@@ -205,4 +203,11 @@ func (h *Host) drop(e *endpoint) {
 	h.endpoints[last] = nil
 	h.endpoints = h.endpoints[:last]
 	delete(h.conns, e.id)
+}
+
+// overwrite fills b with overwriteByte.
+func overwrite(b []byte) {
+	for n := copy(b, []byte{overwriteByte}); n < len(b); n *= 2 {
+		copy(b[n:], b[:n])
+	}
 }
