@@ -1,0 +1,48 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// Limits of Mutate.
+const (
+	mutationsMax = 4
+	// mutatedEventsMax keeps the mutants of mutants from growing for ever.
+	mutatedEventsMax = 200
+)
+
+// Mutate returns a copy of a random plan with a few changes, which follow from
+// the seed. A fault moves, goes or happens twice, or an event draws other
+// numbers. Clients, knobs and the targets of faults stay, so the copy keeps to
+// the fault model if p does. Its run equals that of p up to the first change.
+func Mutate(p *Plan, seed uint64) *Plan {
+	c, r := p.clone(), prng.New(seed).Fork("mutate")
+	for range 1 + r.Intn(mutationsMax) {
+		if len(c.Events) == 0 {
+			break
+		}
+		i := r.Intn(len(c.Events))
+		e := &c.Events[i]
+		switch how := r.Weighted(1, 3, 1, 2); {
+		case how == 0 || !e.Kind.Fault():
+			e.Seed = r.Uint64()
+		case how == 1:
+			e.At = c.near(r, e.At)
+		case how == 2 || len(c.Events) >= mutatedEventsMax:
+			c.Events = slices.Delete(c.Events, i, i+1)
+		default:
+			c.Events = append(c.Events, Event{At: c.near(r, e.At), Kind: e.Kind, Args: slices.Clone(e.Args), Seed: r.Uint64()})
+		}
+	}
+	c.sort()
+	return c
+}
+
+// near draws an instant of the fault phase close to at.
+func (p *Plan) near(r *prng.Rand, at clock.Duration) clock.Duration {
+	by := pick(r, millisecond, 30*millisecond, second)
+	return min(max(at+clock.Duration(r.Range(-by, by)), 0), p.End)
+}
