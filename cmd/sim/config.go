@@ -22,18 +22,19 @@ type config struct {
 	listPlanted bool
 
 	// How.
-	cluster     bool
-	from        uint64
-	workers     int
-	trace       bool
-	shrink      bool
-	determinism bool
-	planted     string
-	plan        bool
-	panics      bool
-	out         string
-	hashes      bool
-	showReached bool
+	cluster      bool
+	from         uint64
+	workers      int
+	trace        bool
+	shrink       bool
+	determinism  bool
+	otherProgram string
+	planted      string
+	plan         bool
+	panics       bool
+	out          string
+	hashes       bool
+	showReached  bool
 
 	first, last    uint64 // seeds
 	stdout, stderr io.Writer
@@ -46,6 +47,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim --seeds 1..1000 --workers 2    run a range of seeds
   sim --cluster -seed 1              run one seed on three nodes
   sim --minutes 10                   run seeds for 10 minutes
+  sim farm --minutes 10 --dir DIR    a campaign that can be resumed; see sim farm --help
   sim --replay FILE                  run a scenario, or a plan that failed
   sim --replay FILE --shrink         also search for the smallest plan that fails
   sim --check-determinism -seed 1    run the seed twice, in two processes, and compare
@@ -58,8 +60,6 @@ Exit codes: 0 held, 1 a property broke, 2 bad usage, 3 inconclusive.
 
 func (c *config) parse(args []string) error {
 	f := pflag.NewFlagSet("sim", pflag.ContinueOnError)
-	f.SetOutput(c.stderr)
-	f.Usage = func() { fmt.Fprint(c.stderr, usage+f.FlagUsages()) }
 	f.Uint64Var(&c.seed, "seed", 0, "run this seed")
 	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B")
 	f.BoolVar(&c.cluster, "cluster", false, "seeds make plans for three nodes")
@@ -71,6 +71,7 @@ func (c *config) parse(args []string) error {
 	f.BoolVar(&c.trace, "trace", false, "print every effect")
 	f.BoolVar(&c.shrink, "shrink", false, "also write the smallest plan that still fails, as NAME.min.txt")
 	f.BoolVar(&c.determinism, "check-determinism", false, "run twice, the second time in another process, and compare every effect")
+	f.StringVar(&c.otherProgram, "other-program", "", "with --check-determinism: another build of sim for the second run, such as one with -race")
 	f.StringVar(&c.planted, "planted", "", "enable this planted bug (build tag faults)")
 	f.BoolVar(&c.listPlanted, "list-planted", false, "list the planted bugs")
 	f.BoolVar(&c.listEvents, "list-events", false, "list the events and knobs of plans")
@@ -80,13 +81,23 @@ func (c *config) parse(args []string) error {
 	f.BoolVar(&c.showReached, "reached", false, "print the states that a run reached")
 	f.BoolVar(&c.hashes, "hashes", false, "write the hash after every effect to standard output, binary (--check-determinism reads it)")
 	_ = f.MarkHidden("hashes")
+	if err := c.parseFlags(f, usage, args); err != nil {
+		return err
+	}
+	return c.check(f.Changed("seed"))
+}
+
+// parseFlags reads a command line that has flags alone.
+func (c *config) parseFlags(f *pflag.FlagSet, usage string, args []string) error {
+	f.SetOutput(c.stderr)
+	f.Usage = func() { fmt.Fprint(c.stderr, usage+f.FlagUsages()) }
 	if err := f.Parse(twoDashes(args)); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q: see --help", f.Arg(0))
 	}
-	return c.check(f.Changed("seed"))
+	return nil
 }
 
 // twoDashes adds the second dash to long flags that have one. It allows -seed
@@ -103,7 +114,7 @@ func twoDashes(args []string) []string {
 }
 
 // check finds out what to do, and which seeds to run.
-func (c *config) check(oneSeed bool) error {
+func (c *config) check(oneSeed bool) (err error) {
 	modes := 0
 	for _, on := range []bool{oneSeed, c.seeds != "", c.minutes > 0, c.replay != "", c.convert != "", c.listPlanted, c.listEvents} {
 		if on {
@@ -117,15 +128,23 @@ func (c *config) check(oneSeed bool) error {
 	case oneSeed:
 		c.first, c.last = c.seed, c.seed
 	case c.minutes > 0:
-		c.first, c.last = c.from, 1<<63
+		c.first, c.last = c.from, seedMax
 	case c.seeds != "":
-		a, b, ok := strings.Cut(c.seeds, "..")
-		var err, err2 error
-		c.first, err = strconv.ParseUint(a, 10, 64)
-		c.last, err2 = strconv.ParseUint(b, 10, 64)
-		if !ok || err != nil || err2 != nil || c.last < c.first {
-			return fmt.Errorf("--seeds must be A..B with A <= B, not %q", c.seeds)
-		}
+		c.first, c.last, err = parseSeeds(c.seeds)
 	}
-	return nil
+	return err
+}
+
+// seedMax is the last seed that a range can have.
+const seedMax = 1<<64 - 2
+
+// parseSeeds reads A..B.
+func parseSeeds(text string) (first, last uint64, err error) {
+	a, b, ok := strings.Cut(text, "..")
+	first, err = strconv.ParseUint(a, 10, 64)
+	last, err2 := strconv.ParseUint(b, 10, 64)
+	if !ok || err != nil || err2 != nil || last < first || last > seedMax {
+		return 0, 0, fmt.Errorf("--seeds must be A..B with A <= B, not %q", text)
+	}
+	return first, last, nil
 }

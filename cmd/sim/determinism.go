@@ -2,12 +2,15 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -24,10 +27,17 @@ func (c *config) writeHashes(r *sim.Result) int {
 
 // checkDeterminism runs the plan here and in another process, and compares
 // every effect. The other process has another garbage collector setting, number
-// of processors, environment and map seed.
-func (c *config) checkDeterminism(p *plan.Plan) int {
+// of processors, environment and map seed. A run that is deterministic has the
+// exit code of its verdict.
+func (c *config) checkDeterminism(p *plan.Plan, how string) int {
+	var theirs []uint64
+	var err error
+	var other sync.WaitGroup
+	other.Go(func() { theirs, err = c.hashesElsewhere(p) })
+	start := time.Now()
 	mine := sim.Run(p, sim.Options{KeepHashes: true})
-	theirs, err := c.hashesElsewhere(p)
+	took := time.Since(start)
+	other.Wait()
 	if err != nil {
 		return c.badUsage(err)
 	}
@@ -42,7 +52,11 @@ func (c *config) checkDeterminism(p *plan.Plan) int {
 		return int(sim.Broke)
 	}
 	fmt.Fprintf(c.stdout, "deterministic: seed %d: %d events, hash %016x%016x\n", p.Seed, mine.Events, mine.Hash[0], mine.Hash[1])
-	return 0
+	if sim.Failed(p, mine) {
+		c.print(p, mine, took)
+		c.reportFailure(p, mine, how)
+	}
+	return int(sim.Verdict(p, mine))
 }
 
 // hashesElsewhere runs the plan in another process and returns its hashes.
@@ -64,8 +78,8 @@ func (c *config) hashesElsewhere(p *plan.Plan) ([]uint64, error) {
 	if c.planted != "" {
 		args = append(args, "--planted", c.planted)
 	}
-	cmd := exec.Command(self, args...)
-	cmd.Env = append(os.Environ(), "GOGC=13", "GOMAXPROCS=1", "GODEBUG=randautoseed=0", "MORTARMQ_SIM=elsewhere")
+	cmd := exec.Command(cmp.Or(c.otherProgram, self), args...)
+	cmd.Env = append(os.Environ(), "GOGC=70", "GOMAXPROCS=1", "GODEBUG=randautoseed=0", "MORTARMQ_SIM=elsewhere")
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, c.stderr
 	if err := cmd.Run(); err != nil {
@@ -90,7 +104,7 @@ func traceLine(p *plan.Plan, effect int) string {
 // checkMany checks the determinism of a range of seeds, one after another.
 func (c *config) checkMany() int {
 	for seed := c.first; seed <= c.last; seed++ {
-		if code := c.checkDeterminism(c.draw(seed)); code != 0 {
+		if code := c.checkDeterminism(c.draw(seed), c.seedArgs(seed)); code != 0 {
 			return code
 		}
 	}

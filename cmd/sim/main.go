@@ -26,10 +26,10 @@ func main() {
 
 func run(args []string, stdout, stderr io.Writer) int {
 	c := &config{stdout: stdout, stderr: stderr, watched: terminal.Is(stderr)}
+	if len(args) > 0 && args[0] == "farm" {
+		return c.runFarm(args[1:])
+	}
 	if err := c.parse(args); err != nil {
-		if err == pflag.ErrHelp {
-			return int(sim.Held)
-		}
 		return c.badUsage(err)
 	}
 	switch {
@@ -77,7 +77,12 @@ func (c *config) seedArgs(seed uint64) string {
 	return fmt.Sprintf("-seed %d", seed)
 }
 
+// badUsage prints the error and returns the exit code. A request for help is
+// no error.
 func (c *config) badUsage(err error) int {
+	if err == pflag.ErrHelp {
+		return int(sim.Held)
+	}
 	fmt.Fprintln(c.stderr, "sim:", err)
 	return int(sim.BadPlan)
 }
@@ -121,7 +126,7 @@ func (c *config) runPlan(p *plan.Plan, how string) int {
 		return 0
 	}
 	if c.determinism {
-		return c.checkDeterminism(p)
+		return c.checkDeterminism(p, how)
 	}
 	o := sim.Options{Panics: c.panics, KeepHashes: c.hashes}
 	if c.trace {
@@ -138,7 +143,8 @@ func (c *config) runPlan(p *plan.Plan, how string) int {
 	}
 	c.reportFailure(p, r, how)
 	if c.shrink {
-		c.writePlan(c.shrinkPlan(p), r, ".min.txt")
+		small, result := c.shrinkPlan(p, r)
+		c.writePlan(small, result, ".min.txt")
 	}
 	return int(sim.Verdict(p, r))
 }

@@ -203,3 +203,25 @@ func TestPlainRefusesPlanted(t *testing.T) {
 		t.Fatalf("exit code %d: %s", code, out)
 	}
 }
+
+// Goal: the command farm runs seeds, resumes, and refuses bad flags.
+func TestFarm(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"--seeds 1..1 --guided 0", 0, "1 seeds and 0 mutants"},
+		{"--seeds 1..2 --guided 0 --minutes 60", 0, "2 seeds and 0 mutants"},
+		{"--seeds 2..3", 2, "first seed 1"},
+		{"", 2, "farm needs"},
+		{"--minutes 1 --nodes 2", 2, "1 or 3"},
+		{"--minutes 1 --guided 100", 2, "0 to 99"},
+	} {
+		var out bytes.Buffer
+		if code := run(append([]string{"farm", "--dir", dir}, strings.Fields(c.args)...), &out, &out); code != c.code || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: exit code %d: %s", c.args, code, &out)
+		}
+	}
+}

@@ -93,8 +93,7 @@ func (c *config) writePlan(p *plan.Plan, r *sim.Result, ending string) {
 	path := filepath.Join(dir, name+ending)
 	err := os.MkdirAll(dir, 0o755)
 	if err == nil {
-		text := fmt.Sprintf("# %s: %s\n%s", r.Property, r.What, p)
-		err = os.WriteFile(path, []byte(text), 0o644)
+		err = os.WriteFile(path, []byte(sim.Scenario(p, r)), 0o644)
 	}
 	if err != nil {
 		fmt.Fprintf(c.stderr, "sim: the plan could not be written: %v\n", err)
@@ -104,13 +103,8 @@ func (c *config) writePlan(p *plan.Plan, r *sim.Result, ending string) {
 }
 
 // shrinkPlan looks for a smaller plan that breaks the same property.
-func (c *config) shrinkPlan(p *plan.Plan) *plan.Plan {
-	want := sim.Run(p, sim.Options{}).Property
-	tried := 0
-	small := plan.Shrink(p, func(candidate *plan.Plan) bool {
-		tried++
-		return sim.Run(candidate, sim.Options{}).Property == want
-	}, 600)
-	fmt.Fprintf(c.stdout, "shrunk from %d events to %d in %d runs\n", len(p.Events), len(small.Events), tried)
-	return small
+func (c *config) shrinkPlan(p *plan.Plan, r *sim.Result) (*plan.Plan, *sim.Result) {
+	small, result, runs := sim.Shrink(p, r, sim.ShrinkRuns)
+	fmt.Fprintf(c.stdout, "shrunk from %d events to %d in %d runs\n", len(p.Events), len(small.Events), runs)
+	return small, result
 }

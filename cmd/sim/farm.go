@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/version"
+	"github.com/mortarmq/mortarmq/cmd/sim/internal/farm"
+	"github.com/mortarmq/mortarmq/sim"
+)
+
+const farmUsage = `Run a campaign of many seeds. The same command resumes it.
+
+  sim farm --minutes 60 --dir DIR
+  sim farm --seeds 1..50000 --nodes 3 --dir DIR
+
+DIR/index.html shows the progress, the failures and the states that were reached.
+Exit codes: 0 no failure is left, 1 one is, 2 bad usage, 3 stopped by a signal.
+
+`
+
+// runFarm runs the command "sim farm".
+func (c *config) runFarm(args []string) int {
+	o, err := c.parseFarm(args)
+	if err == nil && o.Planted != "" {
+		err = sim.Plant(o.Planted)
+	}
+	if err != nil {
+		return c.badUsage(err)
+	}
+	signaled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(signaled, stop) // a second signal kills
+	ctx, cancel := context.WithCancel(signaled)
+	defer cancel()
+	if c.minutes > 0 {
+		defer time.AfterFunc(time.Duration(c.minutes*float64(time.Minute)), cancel).Stop()
+	}
+	fmt.Fprintln(c.stdout, "summary:", filepath.Join(o.Dir, "index.html"))
+	state, err := farm.Run(ctx, o)
+	code := int(sim.Held)
+	if err != nil {
+		code = c.badUsage(err)
+	} else if signaled.Err() != nil {
+		code = int(sim.Inconclusive)
+	}
+	if state != nil {
+		fmt.Fprintln(c.stdout, state.Summary())
+		if state.Unmended() > 0 {
+			code = int(sim.Broke)
+		}
+	}
+	return code
+}
+
+func (c *config) parseFarm(args []string) (farm.Options, error) {
+	o := farm.Options{First: 1, Last: seedMax, Build: version.String(), Log: c.stdout}
+	f := pflag.NewFlagSet("sim farm", pflag.ContinueOnError)
+	f.StringVar(&o.Dir, "dir", "", "the directory of the campaign")
+	f.Float64Var(&c.minutes, "minutes", 0, "start runs for this many minutes")
+	f.StringVar(&c.seeds, "seeds", "", "run seeds A..B (default from 1 on)")
+	f.IntVar(&o.Nodes, "nodes", 0, "1 or 3 (default one node for odd seeds, three for even ones)")
+	f.IntVar(&o.Workers, "workers", runtime.GOMAXPROCS(0), "number of runs in parallel")
+	f.IntVar(&o.GuidedPercent, "guided", 20, "percent of the runs that mutate a plan which reached a rare state")
+	f.IntVar(&o.ShrinkRuns, "shrink-runs", sim.ShrinkRuns, "the most runs that shrinking one failure may take")
+	f.StringVar(&o.Planted, "planted", "", "enable this planted bug (build tag faults)")
+	err := c.parseFlags(f, farmUsage, args)
+	switch {
+	case err != nil:
+	case o.Dir == "" || c.minutes <= 0 && c.seeds == "":
+		err = errors.New("farm needs --dir DIR, and --minutes M or --seeds A..B")
+	case o.Nodes != 0 && o.Nodes != 1 && o.Nodes != 3:
+		err = errors.New("--nodes must be 1 or 3")
+	case o.GuidedPercent < 0 || o.GuidedPercent > 99:
+		err = errors.New("--guided must be 0 to 99")
+	case o.Workers < 1:
+		err = errors.New("--workers must be at least 1")
+	case c.seeds != "":
+		o.First, o.Last, err = parseSeeds(c.seeds)
+	}
+	return o, err
+}

@@ -1,0 +1,45 @@
+package farm
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/sim"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// keep makes a plan that has held the corpus's plan for all states that it has
+// reached.
+func (s *State) keep(p *plan.Plan, r *sim.Result) {
+	text := p.String()
+	for state := range r.Reached {
+		s.Corpus[state] = text
+	}
+}
+
+// mutant draws a state and mutates its plan. A state that half as many runs
+// have reached is four times as likely. It returns nil without a plan, or if
+// the plan is of a version that had other events.
+func (s *State) mutant(r *prng.Rand) *plan.Plan {
+	states := slices.Sorted(maps.Keys(s.Corpus))
+	if len(states) == 0 {
+		return nil
+	}
+	runs := make([]float64, len(states))
+	for i, state := range states {
+		runs[i] = float64(max(1, s.Seeds.Reached[state]+s.Mutants.Reached[state]))
+	}
+	least := slices.Min(runs)
+	weights := make([]int, len(states))
+	for i, n := range runs {
+		weights[i] = int(1e6 * least * least / (n * n))
+	}
+	state := states[r.Weighted(weights...)]
+	p, err := plan.Parse(s.Corpus[state])
+	if err != nil {
+		delete(s.Corpus, state)
+		return nil
+	}
+	return plan.Mutate(p, r.Uint64())
+}
