@@ -180,7 +180,7 @@ func (c *catchUp) endTurn(out *Effects) {
 func (c *catchUp) Objection(offer *format.Superblock) string {
 	n := c.n
 	switch own, _ := n.store.Superblock(); {
-	case offer.ClusterID != own.ClusterID:
+	case offer.ClusterID != own.ClusterID || offer.Lineage != own.Lineage:
 		return "it is of another cluster"
 	case offer.Promised > n.replica.Epoch():
 		// This node's leader may be deposed, and not have the entry.

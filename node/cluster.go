@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/peer"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -125,6 +126,14 @@ func (n *Node) tickPeers() {
 	n.updateQuorum()
 }
 
+// identify tells the plane whose files this node has. A directory that grows
+// gets its links when it begins to form.
+func (c *cluster) identify(id store.Identity) {
+	c.plane.SetIdentity(id.ClusterID)
+	c.plane.SetLineage(peer.Lineage(id.Lineage))
+	c.open = !id.Lineage.Growing()
+}
+
 // place returns the place of a node in the table of peers.
 func (c *cluster) place(id uint16) int {
 	return slices.IndexFunc(c.peers, func(p Peer) bool { return p.ID == id })
@@ -149,7 +158,7 @@ func (n *Node) drainPeers() {
 		place := c.place(ev.Peer)
 		switch ev.Kind {
 		case peer.EventUp:
-			c.up[place] = true
+			c.up[place], c.watches[place].refusal = true, ""
 			n.logf(LevelInfo, "node %d is connected", ev.Peer)
 			n.onPeer(place, ev)
 		case peer.EventDown:
@@ -160,6 +169,9 @@ func (n *Node) drainPeers() {
 			n.onPeerMessage(place, ev.Data)
 		case peer.EventRefused:
 			n.logf(LevelWarn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
+			if place >= 0 && !c.up[place] {
+				c.watches[place].refusal = ev.Why
+			}
 		case peer.EventInvalid:
 		}
 	}
@@ -168,7 +180,7 @@ func (n *Node) drainPeers() {
 func (n *Node) onPeer(place int, ev *peer.Event) {
 	n.catchUp.fetcher.OnPeer(place, ev.Kind == peer.EventUp)
 	if n.cluster.forming.active {
-		n.formWith(place, ev.Kind == peer.EventUp, ev.Cluster)
+		n.formWith(place, ev)
 	}
 	if n.phase >= phaseFollowing {
 		n.replica.OnPeer(n.now.Mono, place, ev.Kind == peer.EventUp)
@@ -208,6 +220,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 
 // startReplica begins to take part in the replicated log.
 func (n *Node) startReplica(promised op.Epoch, learner bool) {
+	n.phase = phaseFollowing
 	n.replica.Start(n.now.Mono, promised, learner)
 	for place, up := range n.cluster.up {
 		if up {

@@ -275,8 +275,7 @@ func (n *Node) identify() {
 		n.identified = true
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
 		if n.cluster.plane != nil {
-			n.cluster.plane.SetIdentity(id.ClusterID)
-			n.cluster.open = true
+			n.cluster.identify(id)
 		}
 	}
 }

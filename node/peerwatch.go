@@ -26,6 +26,8 @@ type peerWatch struct {
 	epoch op.Epoch
 	last  op.Number
 
+	refusal string // why the last attempt to connect failed
+
 	lied bool // the log has reported it
 	lies uint64
 
@@ -163,10 +165,10 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 	info.Quorum = inspect.QuorumReadOnly
 	switch {
 	case c.forming.active:
-		info.Degraded = "the data directory is empty: this node waits for both other nodes"
+		info.Degraded = c.forming.waits + c.refusals()
 	case n.phase < phaseFollowing:
 	case !known:
-		info.Degraded = "no leader is known: an election needs two nodes that have their data"
+		info.Degraded = "no leader is known: an election needs two nodes that have their data" + c.refusals()
 	case n.replica.Leads() && (!info.Serving || c.handover.active):
 		info.Degraded = textLeaderChanges
 	case c.quorum.refusing != wire.CodeOK:
@@ -183,6 +185,16 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 			}
 		}
 	}
+}
+
+// refusals says why nodes are not connected, as the end of a sentence.
+func (c *cluster) refusals() (text string) {
+	for place, p := range c.peers {
+		if why := c.watches[place].refusal; why != "" {
+			text += fmt.Sprintf("; node %d: %s", p.ID, why)
+		}
+	}
+	return text
 }
 
 const textLeaderChanges = "the next leader epoch is starting: try again in a moment"

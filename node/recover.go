@@ -13,7 +13,7 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 	switch ev.Kind {
 	case store.EventEmptyDir:
 		if n.cluster.plane != nil {
-			n.beginForming()
+			n.beginForming(ev)
 			return
 		}
 		n.logf(LevelInfo, "empty data directory: creating a new cluster of one node")
@@ -84,7 +84,6 @@ func (n *Node) replay(e *op.Entry) {
 
 // onRecovered begins to take part in the replicated log.
 func (n *Node) onRecovered(ev *store.Event) {
-	n.phase = phaseFollowing
 	if ev.Carried > 0 {
 		n.config.Coverage.Reach("node.tail_carried")
 	}
@@ -95,6 +94,10 @@ func (n *Node) onRecovered(ev *store.Event) {
 		n.replica.SetApplied(replica.Position{Number: ev.Number, Hash: ev.Hash}, &n.appliedHeader)
 	}
 	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, n.replayed)
+	if n.cluster.plane != nil && ev.Identity.Lineage.Growing() {
+		n.beginForming(ev)
+		return
+	}
 	n.startReplica(ev.Promised, ev.Learner)
 }
 

@@ -15,6 +15,10 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.meters.batchFlushed(n.now.Mono)
 		n.applyCommitted()
 	case store.EventSuperblockDurable:
+		if f := &n.cluster.forming; f.growing {
+			f.finishGrowing(n, ev)
+			return
+		}
 		n.replica.OnVoteDurable(n.now.Mono, ev.Promised, ev.Learner)
 		n.followRole()
 	case store.EventTruncated:

@@ -22,7 +22,9 @@ import (
 //	    32    4 promised leader epoch
 //	    36    1 1 for a learner
 //	    37    1 1 for one of three nodes
-//	    38   26 zeros
+//	    38    2 zeros
+//	    40   16 lineage: origin
+//	    56    8 lineage: draw
 //	    64    8 checkpoint: op, 0 for none
 //	    72    4 checkpoint: leader epoch of its entry
 //	    76    4 epoch in the metadata snapshot's name
@@ -50,6 +52,7 @@ type Superblock struct {
 	Learner bool
 	// Clustered says that the node is one of three.
 	Clustered bool
+	Lineage   Lineage
 
 	// installed has the bytes 36 to 63 of a slot of version 1. An older binary
 	// reads them until the slot is of a newer version.
@@ -104,6 +107,8 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 		if s.Clustered {
 			b[installedAt+1] = 1
 		}
+		copy(b[40:], s.Lineage.Origin[:])
+		copy(b[56:], s.Lineage.Draw[:])
 	}
 	be.PutUint64(b[64:], uint64(s.CheckpointOp))
 	be.PutUint32(b[72:], uint32(s.CheckpointEpoch))
@@ -133,8 +138,10 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	s.Promised = op.Epoch(be.Uint32(b[32:]))
 	if s.FormatVersion == VersionFirst {
 		copy(s.installed[:], b[installedAt:])
-	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[installedAt+2:installedEnd]) {
+	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[installedAt+2:40]) {
 		return s, ErrSuperblock
+	} else {
+		s.Lineage = Lineage{[16]byte(b[40:]), [8]byte(b[56:])}
 	}
 	s.CheckpointOp = op.Number(be.Uint64(b[64:]))
 	s.CheckpointEpoch = op.Epoch(be.Uint32(b[72:]))

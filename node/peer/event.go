@@ -27,6 +27,7 @@ type Event struct {
 	Peer    uint16
 	Version uint16
 	Cluster [16]byte
+	Lineage Lineage // goes with Cluster
 	Addr    string
 	Why     string
 	Data    []byte // borrowed until the next call of Next

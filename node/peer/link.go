@@ -25,6 +25,7 @@ type link struct {
 	upAt    clock.Instant
 
 	cluster  [16]byte // of both ends; zero if neither has one
+	lineage  Lineage  // that the other end has named
 	order    uint64   // of the newest control connection that was accepted
 	instance [16]byte // the process at the other end
 	before   [16]byte // the process before it
@@ -80,14 +81,14 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 		if l.up() {
 			p.end(l, "a newer connection has taken its place")
 		}
-		l.upAt, l.order, l.cluster, l.refusal = p.now, c.order, cluster, ""
+		l.upAt, l.order, l.cluster, l.lineage, l.refusal = p.now, c.order, cluster, in.lineage, ""
 		if cluster == [16]byte{} {
 			l.cluster = c.cluster
 		}
 		if in.instance != l.instance {
 			l.before, l.instance = l.instance, in.instance
 		}
-		p.events = append(p.events, Event{Kind: EventUp, Peer: l.id, Cluster: cluster, Version: in.version})
+		p.events = append(p.events, Event{Kind: EventUp, Peer: l.id, Cluster: cluster, Lineage: in.lineage, Version: in.version})
 	}
 	c.ready, c.heardAt = true, p.now
 	c.from = newRoute(l.cluster, l.id, p.cfg.Self)

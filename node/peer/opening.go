@@ -29,6 +29,7 @@ const (
 	otherCluster         // both have a cluster id, and these differ
 	otherPeers           // the two tables of peers have different ids
 	doubledID            // another process with this id is connected
+	otherLineage         // one cluster id, but two histories
 )
 
 // proofBytes is the length of a challenge and of a proof.
@@ -41,13 +42,15 @@ const (
 	verdictAt  = versionAt + 2
 	countAt    = verdictAt + 1
 	instanceAt = countAt + 1
-	idsAt      = instanceAt + 16
+	lineageAt  = instanceAt + 16
+	idsAt      = lineageAt + lineageBytes
 )
 
 type introduction struct {
 	version  uint16
 	verdict  verdict
 	instance [16]byte // names the process
+	lineage  Lineage
 	ids      []uint16 // all nodes of the cluster, in rising order
 }
 
@@ -57,6 +60,7 @@ func (in *introduction) append(b []byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, in.version)
 	b = append(b, byte(in.verdict), byte(len(in.ids)))
 	b = append(b, in.instance[:]...)
+	b = append(append(b, in.lineage.Origin[:]...), in.lineage.Draw[:]...)
 	for _, id := range in.ids {
 		b = binary.BigEndian.AppendUint16(b, id)
 	}
@@ -71,6 +75,7 @@ func (in *introduction) decode(b []byte) bool {
 	in.version = binary.BigEndian.Uint16(b[versionAt:])
 	in.verdict = verdict(b[verdictAt])
 	in.instance = [16]byte(b[instanceAt:])
+	in.lineage = Lineage{[16]byte(b[lineageAt:]), [8]byte(b[lineageAt+16:])}
 	in.ids = make([]uint16, b[countAt])
 	for i := range in.ids {
 		in.ids[i] = binary.BigEndian.Uint16(b[idsAt+2*i:])
@@ -107,7 +112,7 @@ func (p *Plane) proof(c *conn, byDialer bool, r *route, payload []byte) []byte {
 
 // introduce sends the introduction of this node.
 func (p *Plane) introduce(c *conn, v verdict) {
-	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, ids: p.ids}
+	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, lineage: p.lineage, ids: p.ids}
 	r := newRoute(c.cluster, p.cfg.Self, c.peer)
 	payload := in.append(nil)
 	copy(payload, p.proof(c, c.dialed, &r, payload))
@@ -189,6 +194,8 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 		return
 	case cluster != [16]byte{} && c.cluster != [16]byte{} && cluster != c.cluster:
 		v = otherCluster
+	case c.channel == control && cluster != [16]byte{} && cluster == c.cluster && !p.lineage.fits(in.lineage):
+		v = otherLineage
 	case l == nil || !slices.Equal(in.ids, p.ids):
 		v = otherPeers
 	case l.isLate(c, in):
@@ -214,6 +221,8 @@ func (p *Plane) explain(v verdict, id uint16, cluster [16]byte, in *introduction
 		return fmt.Sprintf("it belongs to the cluster %x, this node to %x", cluster, p.cluster)
 	case otherPeers:
 		return fmt.Sprintf("its table of peers has the ids %d, that of this node %d", in.ids, p.ids)
+	case otherLineage:
+		return p.explainLineage(in.lineage)
 	case doubledID:
 		return fmt.Sprintf("two running nodes have the id %d", id)
 	}

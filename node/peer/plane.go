@@ -69,6 +69,7 @@ type Plane struct {
 	ids      []uint16 // of Peers, in rising order
 	instance [16]byte // names this process
 	cluster  [16]byte // zero: not known
+	lineage  Lineage
 
 	links      []link // one for each other node, by id
 	conns      map[net.ConnID]*conn
@@ -118,11 +119,16 @@ func (p *Plane) SetIdentity(cluster [16]byte) {
 		return
 	}
 	p.cluster = cluster
+	p.reopen("the cluster id of this node has changed", func(l *link) bool { return l.cluster != cluster })
+}
+
+// reopen ends the links that are outdated, and those that are being opened.
+func (p *Plane) reopen(why string, outdated func(*link) bool) {
 	for i := range p.links {
 		l := &p.links[i]
 		switch {
-		case l.up() && l.cluster != cluster:
-			p.end(l, "the cluster id of this node has changed")
+		case l.up() && outdated(l):
+			p.end(l, why)
 		case l.opening != nil && !l.up():
 			p.abort(l.opening) // it may have told the old one
 			l.opening, l.dialAt = nil, p.now

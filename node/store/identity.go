@@ -1,17 +1,21 @@
 package store
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // Identity names the cluster and the node that a directory belongs to.
 type Identity struct {
 	ClusterID [16]byte
 	NodeID    uint16
+	Lineage   format.Lineage
 }
 
 // Known returns the identity and an epoch that this node has promised for good:
 // later starts know of one that is not lower. ok is false until the superblock
-// was read, or written by Bootstrap.
+// was read and converted, or written by Bootstrap.
 func (s *Store) Known() (id Identity, promised op.Epoch, ok bool) {
 	sb := &s.superblock.durable
-	return Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID}, s.superblock.known, sb.ClusterID != [16]byte{}
+	return Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID, Lineage: sb.Lineage}, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb
 }

@@ -22,15 +22,27 @@ const (
 
 func (m Membership) clustered() bool { return m == MembershipCluster || m == MembershipGrow }
 
-// converted returns sb as recovery leaves it.
-func (o *Options) converted(sb format.Superblock) format.Superblock {
-	switch {
-	case o.Membership == MembershipGrow && !sb.Clustered:
-		sb.Clustered, sb.NodeID = true, o.NodeID
+// converted returns sb as recovery leaves it. A new lineage is right once the
+// journal is checked.
+func (s *Store) converted(sb format.Superblock) format.Superblock {
+	switch o := &s.options; {
+	case o.Membership == MembershipGrow && (!sb.Clustered || sb.Lineage.Growing()):
+		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
 	case o.Membership == MembershipShrink && sb.Clustered:
-		sb.Clustered, sb.Learner = false, false
+		sb.Clustered, sb.Learner, sb.Lineage = false, false, format.Lineage{}
 	}
 	return sb
+}
+
+// Grow gives a directory whose lineage is Growing that of its cluster.
+// EventSuperblockDurable follows.
+func (s *Store) Grow(lineage format.Lineage, learner bool) {
+	w := &s.superblock.wanted
+	if !w.Lineage.Growing() || lineage.Growing() || lineage.Origin != w.Lineage.Origin {
+		panic("store: Grow into another history")
+	}
+	w.Lineage = lineage
+	s.SetVote(w.Promised, learner)
 }
 
 // otherMembership returns why a directory is of the wrong kind, or "".

@@ -93,7 +93,7 @@ func (r *recoverer) chooseSlot(b []byte) {
 	case s.options.otherMembership(&sb) != "":
 		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
 		return
-	case s.options.converted(sb).NodeID != s.options.NodeID:
+	case s.converted(sb).NodeID != s.options.NodeID:
 		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
 		return
 	case s.options.ClusterID != [16]byte{} && sb.ClusterID != s.options.ClusterID:
@@ -188,7 +188,7 @@ func (r *recoverer) replay() {
 // finish ends recovery, or Bootstrap.
 func (r *recoverer) finish() {
 	s, sb := r.store, &r.store.superblock.durable
-	r.stage = recoverDone
+	r.stage, s.identity.Lineage = recoverDone, sb.Lineage
 	s.state, s.superblock.reported = stateRunning, r.number
 	s.emit(Event{
 		Kind: EventRecovered, Identity: s.identity, Promised: sb.Promised, Learner: sb.Learner,

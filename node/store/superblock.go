@@ -126,7 +126,7 @@ func (b *superblockWriter) startRound() {
 // Older binaries refuse the directory from the first slot on. Nothing else in
 // it is changed yet. The same round converts its membership.
 func (b *superblockWriter) upgrade() {
-	b.wanted = b.store.options.converted(b.wanted)
+	b.wanted = b.store.converted(b.wanted)
 	b.wanted.FormatVersion = format.Newest
 	b.writing = b.wanted
 	b.writing.Revision++
@@ -173,7 +173,7 @@ func (b *superblockWriter) finishRound() {
 	s := b.store
 	b.stage, b.firstSlot, b.durable = superblockIdle, 0, b.writing
 	if s.state == stateRecovering {
-		if b.durable.FormatVersion < format.Newest || s.options.converted(b.durable) != b.durable {
+		if b.durable.FormatVersion < format.Newest || s.converted(b.durable) != b.durable {
 			b.upgrade()
 		} else {
 			s.recoverer.syncNames()
