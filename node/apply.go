@@ -101,6 +101,7 @@ func (n *Node) applyOps() bool {
 	if n.phase == phaseFollowing && n.replica.Serving() {
 		n.phase, n.epoch = phaseServing, n.replica.Epoch()
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
+		deleteDoomed(n)
 		n.sessions.OnEpoch(n.now, n.epoch, true)
 	}
 	return true

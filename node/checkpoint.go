@@ -69,6 +69,7 @@ func (n *Node) advanceCheckpoint() (more bool) {
 	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) {
 		h := &n.appliedHeader
 		n.machine.BeginCheckpoint()
+		n.store.ForgetDoomed(n.view.Deleted)
 		n.store.BeginCheckpoint(h.Number, h.Epoch, n.appliedHash, h.LogTime)
 		c.phase, c.kind = checkpointPieces, store.PieceLog
 	}

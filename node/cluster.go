@@ -51,6 +51,7 @@ type cluster struct {
 	quorum      quorum
 	handover    handover
 	fitness     fitness
+	doom        doom
 	watches     [replica.NodesMax]peerWatch
 }
 
@@ -117,7 +118,8 @@ func (n *Node) tickPeers() {
 		}
 		n.drainPeers()
 		n.askFormed()
-		n.handOverIfDamaged()
+		n.handOverIfUnfit()
+		n.cluster.doom.tick(n)
 		n.advanceHandover()
 		n.watchLag()
 		n.catchUp.tick()
@@ -203,6 +205,9 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		if err == nil && n.replica.Behind(&c.in) {
 			n.catchUp.fetch(place)
 		}
+	}
+	if isDoomMessage(data) {
+		err = c.doom.receive(n, place, data)
 	}
 	if catchup.IsMessage(data) { // and so none of a replica
 		err = n.catchUp.receive(place, data)

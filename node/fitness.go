@@ -16,12 +16,17 @@ type fitness struct {
 	damaged [replica.NodesMax]bool
 
 	log        waitLog       // of refused publishes
-	handoverAt clock.Instant // when a damaged leader may try again
+	handoverAt clock.Instant // when an unfit leader may try again
+	roomAt     clock.Instant // when this node had room last, or did not lead
 }
 
-// damagedHandoverEvery is the pause after a handover that failed. The leader
+// unfitHandoverEvery is the pause after a handover that failed. The leader
 // takes no changes while it tries.
-const damagedHandoverEvery = 30 * clock.Second
+const unfitHandoverEvery = 30 * clock.Second
+
+// fullHandoverAfter is how long a leader without room waits. A checkpoint may
+// make some, or the followers may turn out to be as full.
+const fullHandoverAfter = 2 * clock.Second
 
 // describeFitness puts the state of this node's disk into m.
 func (n *Node) describeFitness(m *replica.Message) {
@@ -59,19 +64,42 @@ func (n *Node) followerHasRoom(bytes int64) bool {
 	return full == 0
 }
 
-// handOverIfDamaged passes the lead to a node that can serve every partition.
-func (n *Node) handOverIfDamaged() {
+// onlyLeaderFull reports whether this leader has had no room for a while, and
+// the other two nodes could take publishes without it.
+func (f *fitness) onlyLeaderFull(n *Node) bool {
+	if n.phase != phaseServing || !n.space.low {
+		f.roomAt = n.now.Mono
+		return false
+	}
+	fit := 0
+	for place := range n.cluster.peers {
+		if n.counts(place) && f.room[place] > 0 {
+			fit++
+		}
+	}
+	return fit == 2 && n.now.Mono.Sub(f.roomAt) >= fullHandoverAfter
+}
+
+// handOverIfUnfit passes the lead to a node that can serve every partition, if
+// this one is damaged or full.
+func (n *Node) handOverIfUnfit() {
 	c := &n.cluster
 	if n.phase != phaseServing {
 		c.fitness.handoverAt = 0
 	}
-	if len(n.damages.list) == 0 || c.handover.active || n.now.Mono < c.fitness.handoverAt {
+	full := c.fitness.onlyLeaderFull(n)
+	if len(n.damages.list) == 0 && !full || c.handover.active || n.now.Mono < c.fitness.handoverAt {
 		return
 	}
 	for place, p := range c.peers {
 		if !c.fitness.damaged[place] && !c.watches[place].lagging && n.beginHandover(p.ID) {
-			n.config.Coverage.Reach("node.damaged_leader_hands_over")
-			c.fitness.handoverAt = n.now.Mono.Add(damagedHandoverEvery)
+			if full {
+				n.config.Coverage.Reach("node.full_leader_hands_over")
+				n.logf(LevelWarn, "only this node has no room for publishes: node %d is to lead", p.ID)
+			} else {
+				n.config.Coverage.Reach("node.damaged_leader_hands_over")
+			}
+			c.fitness.handoverAt = n.now.Mono.Add(unfitHandoverEvery)
 			return
 		}
 	}

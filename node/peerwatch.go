@@ -180,6 +180,8 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d %s", p.ID, why)
 			} else if c.fitness.damaged[place] && n.hears(place) {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d has a damaged partition", p.ID)
+			} else if p.ID != info.NodeID && n.replica.Leads() && c.fitness.room[place] == 0 {
+				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d has no room for publishes: delete a topic, or give it more disk space", p.ID)
 			} else if p.Lagging {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("%s: node %d is %d entries behind", wire.CodeFollowerLag, p.ID, p.Lag)
 			}

@@ -47,14 +47,14 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.addDamage(Damage{partitionRef: partitionRef{ev.Topic, ev.Partition}, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
 	case store.EventJournalStalled:
 		n.stalled = true
-		n.reachStall("node.journal", ev.Err)
+		n.noteStall("node.journal", ev.Err)
 		if !n.waits.journal.due(n.now.Mono) {
 			return
 		}
 		n.waits.stalled = true
 		n.logf(LevelError, "%s: the journal cannot be written, and nothing is acknowledged until it can be: %s (%s)", shortageOf(ev.Err), remedyOf(ev.Err), ev.Path)
 	case store.EventCheckpointStalled, store.EventSegmentStalled:
-		n.reachStall("node.segment_or_checkpoint", ev.Err)
+		n.noteStall("node.segment_or_checkpoint", ev.Err)
 		if !n.waits.files.due(n.now.Mono) {
 			return
 		}
@@ -105,12 +105,13 @@ func (n *Node) onJournalMoves() {
 	}
 }
 
-// reachStall counts that something waits for space or for a file descriptor.
-func (n *Node) reachStall(what string, e disk.Errno) {
+// noteStall notes that something waits for space or for a file descriptor.
+func (n *Node) noteStall(what string, e disk.Errno) {
 	if e == disk.ErrTooManyFiles {
 		n.config.Coverage.Reach(what + "_without_descriptor")
 		return
 	}
+	n.cluster.doom.startWaits = n.phase == phaseRecovering
 	n.config.Coverage.Reach(what + "_stalled")
 }
 

@@ -43,7 +43,8 @@ type Fetcher struct {
 	stage    fetchStage
 	from     int
 	attempt  uint64
-	failures int // since the last copy
+	failures int  // since the last copy
+	noRoom   bool // see LacksRoom
 	nextAt   clock.Instant
 
 	// Of the attempt:
@@ -68,6 +69,9 @@ func (e *Env) NewFetcher(follower Follower, seed uint64, chunkBytes int) *Fetche
 
 // Active reports whether an attempt is under way.
 func (f *Fetcher) Active() bool { return f.stage >= fetchAsking }
+
+// LacksRoom reports whether the last attempt ended because the disk was full.
+func (f *Fetcher) LacksRoom() bool { return f.noRoom }
 
 // Bytes returns how much of the last attempt came from the other node, and how
 // much this one had.
@@ -178,7 +182,7 @@ func (f *Fetcher) GiveUp(why string) {
 	f.Coverage.Reach("catchup.gave_up")
 	now := f.Host.Now()
 	f.nextAt = now.Add(min(pauseMin<<min(f.failures, 8), pauseMax))
-	if f.last.Err == disk.ErrNoSpace {
+	if f.noRoom = f.last.Err == disk.ErrNoSpace; f.noRoom {
 		// The next attempt may be in vain, too: the source gets a rest.
 		f.Coverage.Reach("catchup.disk_full")
 		f.nextAt = f.nextAt.Add(now.Sub(f.begunAt))
@@ -204,7 +208,7 @@ func (f *Fetcher) Finish() *format.Superblock {
 		f.GiveUp(why)
 		return nil
 	}
-	f.failures = 0
+	f.failures, f.noRoom = 0, false
 	f.end(kindDone, fetchIdle)
 	return &f.offer
 }

@@ -35,6 +35,8 @@ import (
 //	   120    8 first journal file that is needed
 //	   128    8 newest journal file whose header is synced, 0 for none
 //	   136      zeros
+//	  1024 2048 doomed topics: their ids in rising order, then zeros
+//	  3072      zeros
 //	  4092    4 CRC-32C of everything before
 //
 // Version 1 has at offset 36 the epoch that was installed last, and the number
@@ -71,6 +73,8 @@ type Superblock struct {
 	// to the file JournalFirst.
 	JournalFirst   uint64
 	JournalCurrent uint64
+
+	Doomed Doomed
 }
 
 // Sizes of the superblock's file, in bytes.
@@ -119,6 +123,7 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 	be.PutUint64(b[112:], s.SnapshotRecords)
 	be.PutUint64(b[120:], s.JournalFirst)
 	be.PutUint64(b[128:], s.JournalCurrent)
+	copy(b[doomedAt:doomedEnd], s.Doomed)
 	endHeader(b)
 }
 
@@ -129,7 +134,9 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	if s.FormatVersion, err = checkHeader(b, SuperblockSlotSize, SuperblockMagic, ErrSuperblock); err != nil {
 		return s, err
 	}
-	if b[5] != slot || !isZero(b[superblockEnd:SuperblockSlotSize-4]) {
+	var ok bool
+	s.Doomed, ok = decodeDoomed(b[doomedAt:doomedEnd])
+	if !ok || b[5] != slot || !isZero(b[superblockEnd:doomedAt]) || !isZero(b[doomedEnd:SuperblockSlotSize-4]) {
 		return s, ErrSuperblock
 	}
 	s.NodeID = be.Uint16(b[6:])

@@ -73,6 +73,26 @@ func (v View) NextTopic(after op.TopicID) (TopicView, bool) {
 	return TopicView{}, false
 }
 
+// Deleted reports whether there was a source topic with an id, and is no more.
+func (v View) Deleted(source op.TopicID) bool {
+	pairs := v.m.topics.pairs
+	return int(source/2) < len(pairs) && pairs[source/2] == nil
+}
+
+// AppendDeleted appends a bit for each source topic that there ever was, the
+// lowest bit of a byte first. It is 1 if the topic is deleted.
+func (v View) AppendDeleted(b []byte) []byte {
+	for i, pair := range v.m.topics.pairs {
+		if i%8 == 0 {
+			b = append(b, 0)
+		}
+		if pair == nil {
+			b[len(b)-1] |= 1 << (i % 8)
+		}
+	}
+	return b
+}
+
 // Topics returns the number of topics without twins.
 func (v View) Topics() int { return v.m.topics.live }
 

@@ -58,6 +58,7 @@ type checkpointer struct {
 	tails           []byte            // a block of them; reused
 	flushed         bool              // the segments are synced
 	logEnded        bool              // the log's file has its last block
+	deleted         format.Doomed     // see ForgetDoomed
 	heldOp          op.Number         // the checkpoint that has the tails of damaged partitions
 
 	journalTaken uint64        // by the journal, when the last checkpoint was begun
@@ -259,6 +260,7 @@ func (k *checkpointer) writeSuperblock() {
 	w.CheckpointOp, w.CheckpointEpoch, w.CheckpointHash, w.CheckpointTime = h.Number, h.Epoch, h.Hash, h.LogTime
 	w.MetadataRecords, w.SnapshotRecords, w.SnapshotEpoch = k.metadataRecords, snapshot.records, snapshot.epoch
 	w.JournalFirst = max(w.JournalFirst, s.journal.FileOf(h.Number+1))
+	w.Doomed = format.NewDoomed(slices.DeleteFunc(w.Doomed.IDs(), k.deleted.Has))
 	s.superblock.checkpointWanted = true
 	s.superblock.startRound()
 }

@@ -38,6 +38,9 @@ func (s *Store) loading() bool {
 // AppendRecord copies rec to the end of its partition. rec.Sequence is the one
 // after the partition's last.
 func (s *Store) AppendRecord(topic op.TopicID, partition op.PartitionID, rec *format.Record) op.Sequence {
+	if s.superblock.durable.Doomed.Has(topic) {
+		return rec.Sequence
+	}
 	before := s.segments.DirtyBytes()
 	sequence := s.segments.Append(topic, partition, rec)
 	s.freeSpace.addAppended(s.segments.DirtyBytes() - before)

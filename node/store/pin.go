@@ -23,15 +23,17 @@ type Pin struct {
 }
 
 // Superblock returns the durable superblock. ok is false unless the store runs,
-// and has cut all segments back to its checkpoint.
+// has cut all segments back to its checkpoint, and has removed doomed ones.
 func (s *Store) Superblock() (sb format.Superblock, ok bool) {
-	return s.superblock.durable, s.state == stateRunning && s.segments.Checked()
+	return s.superblock.durable, s.state == stateRunning && s.segments.Checked() &&
+		!s.superblock.dooming && (s.Doomed() == "" || !s.segments.Removing())
 }
 
-// Pin pins the durable checkpoint. It returns nil if there is none.
+// Pin pins the durable checkpoint. It returns nil if there is none, or if it
+// may name a doomed topic.
 func (s *Store) Pin() *Pin {
 	sb := s.superblock.durable
-	if s.state != stateRunning || sb.CheckpointOp == 0 {
+	if s.state != stateRunning || sb.CheckpointOp == 0 || s.Doomed() != "" {
 		return nil
 	}
 	p := &Pin{Superblock: sb, JournalFrom: sb.CheckpointOp + 1, cleaner: &s.cleaner, paths: []string{

@@ -50,6 +50,7 @@ type superblockWriter struct {
 	// The procedures that wait for the next round and for the present one.
 	voteWanted, voteWriting             bool // SetVote
 	checkpointWanted, checkpointWriting bool
+	dooming                             bool // Doom, in the present one
 
 	// unreported is a flush or a truncation that is synced and not yet
 	// reported. Both slots have to name the journal file that it went to: if
@@ -114,7 +115,9 @@ func (b *superblockWriter) startRound() {
 	}
 	b.writing = b.wanted
 	b.writing.Revision = b.durable.Revision + 1
-	b.writing.JournalCurrent = max(b.durable.JournalCurrent, b.store.journal.NewestFile())
+	if b.store.state != stateRecovering {
+		b.writing.JournalCurrent = max(b.durable.JournalCurrent, b.store.journal.NewestFile())
+	}
 	b.voteWriting, b.voteWanted = b.voteWanted, false
 	b.checkpointWriting, b.checkpointWanted = b.checkpointWanted, false
 	b.stage = superblockFirstSlot
@@ -172,7 +175,10 @@ func (b *superblockWriter) complete(c *disk.Completion) {
 func (b *superblockWriter) finishRound() {
 	s := b.store
 	b.stage, b.firstSlot, b.durable = superblockIdle, 0, b.writing
-	if s.state == stateRecovering {
+	if b.dooming {
+		b.finishDoom()
+		defer s.handleSegmentEvents()
+	} else if s.state == stateRecovering {
 		if b.durable.FormatVersion < format.Newest || s.converted(b.durable) != b.durable {
 			b.upgrade()
 		} else {

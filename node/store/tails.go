@@ -105,7 +105,7 @@ func (l *loader) joinTails() {
 		l.damaged("the tail of a partition is missing")
 		return
 	}
-	l.tails = tails
+	l.tails = slices.DeleteFunc(tails, func(t format.Tail) bool { return l.store.Doomed().Has(t.Topic) })
 }
 
 // positions returns where the segments of all partitions end.

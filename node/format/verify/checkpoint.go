@@ -94,6 +94,7 @@ func (v *verifier) checkCheckpoint(path, magic string) {
 		}
 	}
 	if ok && magic == format.LogCheckpointMagic {
+		ends.drop(v.super.Doomed)
 		v.positions, v.shared = ends.positions(), ends.shared()
 	}
 }

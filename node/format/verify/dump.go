@@ -111,6 +111,9 @@ func (d *dumper) superblock() {
 		if s.Lineage != (format.Lineage{}) {
 			d.line("  lineage_origin=%x lineage_draw=%x", s.Lineage.Origin, s.Lineage.Draw)
 		}
+		if s.Doomed != "" {
+			d.line("  doomed_topics=%d", s.Doomed.IDs())
+		}
 		d.line("  checkpoint_op=%d checkpoint_epoch=%d checkpoint_hash=%x checkpoint_log_time=%d", s.CheckpointOp, s.CheckpointEpoch, s.CheckpointHash, s.CheckpointTime)
 		d.line("  metadata_records=%d snapshot_records=%d snapshot_epoch=%d", s.MetadataRecords, s.SnapshotRecords, s.SnapshotEpoch)
 		d.line("  journal_first=%d journal_current=%d", s.JournalFirst, s.JournalCurrent)

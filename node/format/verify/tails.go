@@ -128,6 +128,11 @@ func (e *partitionEnds) take(earlier *partitionEnds) bool {
 	return true
 }
 
+// drop drops the partitions of doomed topics, when all blocks were added.
+func (e *partitionEnds) drop(doomed format.Doomed) {
+	e.all = slices.DeleteFunc(e.all, func(p partitionEnd) bool { return doomed.Has(p.Topic) })
+}
+
 // positions returns where the segments of all partitions end, in order.
 func (e *partitionEnds) positions() []format.Position {
 	all := make([]format.Position, len(e.all))

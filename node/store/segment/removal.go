@@ -15,9 +15,10 @@ const (
 // removals are the topics that were dropped and whose files are still there.
 type removals struct {
 	topics  fifo[*topic]
-	wanted  int  // how many of them Unlink has asked for
-	active  int  // that are being removed
-	pending bool // EventUnlinked is to come
+	doomed  fifo[*topic] // whose files go at once
+	wanted  int          // how many of them Unlink has asked for
+	active  int          // that are being removed
+	pending bool         // EventUnlinked is to come
 }
 
 // DropTopic stops serving all partitions of topic. Their files stay until
@@ -94,6 +95,7 @@ func (s *Set) Unlink(n int) {
 // startRemovals starts the next removals, a few at a time. It waits for a topic
 // that has workers: they end soon.
 func (s *Set) startRemovals() {
+	s.removeDoomed()
 	r := &s.removals
 	for r.wanted > 0 && r.active < removalsMax && r.topics.peek().busy == 0 {
 		t := r.topics.pop()
