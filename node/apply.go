@@ -63,10 +63,23 @@ func (n *Node) beginEntry(e *op.Entry) bool {
 	return true
 }
 
-// mayApply reports whether this turn may apply another op. What recovery found
-// is applied at once.
-func (n *Node) mayApply() bool {
-	return n.unbounded || n.phase < phaseFollowing || n.phase == phaseFollowing && n.cluster.plane == nil || !n.work.Full(work.Apply)
+// appliesAtOnce reports whether ops are applied without a budget, as those are
+// that recovery found.
+func (n *Node) appliesAtOnce() bool {
+	return n.unbounded || n.phase < phaseFollowing || n.phase == phaseFollowing && n.cluster.plane == nil
+}
+
+// applyToGroups applies n.op to as many groups as this turn may. It reports
+// whether the rest of the op may follow.
+func (n *Node) applyToGroups() bool {
+	if n.appliesAtOnce() {
+		return true
+	}
+	for n.machine.GroupsLeft(&n.op) && !n.work.Full(work.Apply) {
+		n.work.Step(work.Apply, n.op.Kind.String())
+		n.sessions.OnGroupRemoved(n.now, n.machine.ApplyToGroup(&n.applying.entry.Header, &n.op))
+	}
+	return !n.work.Full(work.Apply)
 }
 
 // applyOps applies the ops of the entry that was begun. It returns false when
@@ -75,12 +88,15 @@ func (n *Node) applyOps() bool {
 	a := &n.applying
 	h := &a.entry.Header
 	for ; a.left > 0; a.left-- {
-		if !n.mayApply() {
+		if n.work.Full(work.Apply) && !n.appliesAtOnce() {
 			return false
 		}
 		rest, err := n.op.Decode(a.rest)
 		if err != nil {
 			panic("node: an entry with a valid checksum does not decode: " + err.Error())
+		}
+		if n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
+			return false
 		}
 		encoded := a.rest[:len(a.rest)-len(rest)]
 		a.rest = rest

@@ -18,6 +18,8 @@ type meters struct {
 	latency latencies         // publish to first delivery, over the last minute
 	e2e     inspect.Histogram // the same observations since the start, in milliseconds
 
+	turnEntriesMax int // of the turns that began after recovery
+
 	checkpoint   op.Number // of the last one that was completed, 0 for none
 	checkpointAt clock.Instant
 }

@@ -202,6 +202,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	}
 	n.now, n.out = now, out
 	n.work.BeginTurn()
+	ready := n.Ready()
 	if fault.Enabled {
 		n.applyEarly()
 	}
@@ -228,6 +229,9 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	}
 	n.answerQueries(len(in) > 0)
 	n.endTurn()
+	if ready {
+		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
+	}
 }
 
 func (n *Node) onInput(in *Input) {

@@ -61,6 +61,7 @@ var (
 	pendingBytes    = gauge("journal_pending_bytes", "Bytes that are not yet synced to the journal.")
 	journalFull     = gauge("journal_full", "1 while publishes wait for a checkpoint to free the journal.")
 	journalStalled  = gauge("journal_stalled", "1 while nothing is acknowledged because the disk is full or no file descriptor is left.")
+	turnEntriesMax  = gauge("turn_entries_max", "The most entries that one turn has visited since the node was ready.")
 	checkpointOp    = gauge("checkpoint_op", "Journal entry of the last checkpoint since the start, or 0 if there is none.")
 	checkpointAge   = gauge("checkpoint_age_seconds", "Seconds since the last checkpoint. Absent before the first one.")
 	diskFree        = gauge("disk_free_bytes", "Free bytes of the file system that holds data_dir.")
@@ -200,6 +201,7 @@ func (c scrape) journal(e emitter) {
 	e.put(producerBytes, float64(j.WindowBytes))
 	e.histogram(flushSeconds, &c.s.FlushMicros, 1e6)
 	e.histogram(batchBytes, &c.s.BatchBytes, 1)
+	e.put(turnEntriesMax, float64(c.s.TurnEntriesMax))
 	e.histogram(entryOps, &c.s.EntryOps, 1)
 	e.histogram(e2eSeconds, &c.s.E2EMillis, 1e3)
 }

@@ -32,6 +32,8 @@ type Stats struct {
 	FlushMicros Histogram // from a batch's submission to the end of its sync
 	BatchBytes  Histogram // of one journal batch
 	EntryOps    Histogram // ops of one journal entry
+
+	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
 
 // CodeCount is how many ERR frames carried a code since the start.

@@ -22,6 +22,7 @@ type Machine struct {
 
 	settings op.Settings
 	mutation uint64 // metadata ops that took effect
+	groupAt  int    // the last group that the op under way was applied to
 
 	topics     topicTable
 	groups     groupTable
@@ -67,7 +68,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		panic("machine: Apply before FinishLoad")
 	}
 	*res = Result{}
-	m.number, m.epoch, m.logTime = h.Number, h.Epoch, max(m.logTime, h.LogTime)
+	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:
 		m.publish(o, res)
@@ -92,10 +93,17 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 }
 
-// applyMetadata applies a metadata op, unless the op names a mutation that is
-// no longer the last one.
+// enter takes over the header of the entry whose op is applied.
+func (m *Machine) enter(h *op.Header) {
+	m.number, m.epoch, m.logTime = h.Number, h.Epoch, max(m.logTime, h.LogTime)
+}
+
+// fenced reports whether o names a mutation that is no longer the last one.
+func (m *Machine) fenced(o *op.Op) bool { return o.Mutation != 0 && o.Mutation != m.mutation }
+
+// applyMetadata applies a metadata op, unless it is fenced.
 func (m *Machine) applyMetadata(o *op.Op, res *Result) {
-	if o.Mutation != 0 && o.Mutation != m.mutation {
+	if m.fenced(o) {
 		res.refuse(wire.CodeMutationFenced, "another change came first: send this one again")
 		return
 	}
@@ -132,28 +140,15 @@ func (m *Machine) ApplyMetadata(h *op.Header, o *op.Op) {
 	}
 	var res Result
 	m.metadataOnly, m.loading = true, true
-	m.number, m.epoch, m.logTime = h.Number, h.Epoch, max(m.logTime, h.LogTime)
+	m.enter(h)
 	m.applyMetadata(o, &res)
 	m.metadataOnly = false
 }
 
-// startEpoch drops the members of earlier epochs. What they held is due at once
-// without further work: their ownership epochs are over.
+// startEpoch drops the members of earlier epochs.
 func (m *Machine) startEpoch(o *op.Op, res *Result) {
 	m.settings = withDefaults(o.Settings)
-	m.work.Visit(len(m.groups.byID))
-	for _, g := range m.groups.byID {
-		if g == nil || g.memberCount == 0 && g.holdUntil == 0 {
-			continue
-		}
-		m.snapshot.saveGroup(g)
-		if g.memberCount > 0 {
-			g.memberCount = 0
-			g.membershipEpoch++
-			m.rebalance(g)
-		}
-		g.holdUntil = m.logTime + HoldMillis
-	}
+	m.finishGroups(o)
 	m.mutation++
 	res.AllGroupsChanged = true
 }

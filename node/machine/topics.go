@@ -138,6 +138,7 @@ func (t *topic) declare(id op.TopicID, partitions uint16, res *Result) {
 // deleteTopic removes a topic, its twin and their groups. Their ids are not
 // used again.
 func (m *Machine) deleteTopic(o *op.Op, res *Result) {
+	m.finishGroups(o)
 	t := &m.topics
 	if wire.CheckTopicName(o.Name) != nil {
 		res.refuse(wire.CodeInvalidTopic, "the name is not valid, or it names a dead-letter topic: delete its source topic instead")
@@ -149,12 +150,6 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 		return
 	}
 	id := sourceID(int(at))
-	m.work.Visit(len(m.groups.byID))
-	for _, g := range m.groups.byID {
-		if g != nil && (g.topic == id || g.topic == id+1) {
-			m.removeGroup(g)
-		}
-	}
 	pair := t.pairs[at]
 	for twin := range pair.partitions {
 		partitions := &pair.partitions[twin]

@@ -87,6 +87,7 @@ func (c *conn) writeAnswers() {
 		c.unansweredBytes -= int(a.size)
 		closes, subscribed, id := a.flags&flagClose != 0, a.kind == answerSub, a.id
 		c.ring.pop()
+		c.conns.stats.Unanswered--
 		if subscribed {
 			if m := c.member(id); m != nil {
 				m.beginNotices()

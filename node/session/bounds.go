@@ -29,6 +29,9 @@ func (s *Sessions) Bounds() error {
 			}
 		}
 	}
+	if err := s.conns.checkStats(); err != nil {
+		return err
+	}
 	if err := s.conns.checkPlaces(); err != nil {
 		return err
 	}
@@ -113,7 +116,7 @@ func (gs *groups) checkBounds() error {
 			}
 		}
 	}
-	if n, partitions := len(gs.revokes), gs.partitions.inUse(); n > revokesMax(partitions)+1 {
+	if n, partitions := len(gs.revokes.heap), gs.partitions.inUse(); n > partitions {
 		return fmt.Errorf("session: %d revokes are listed, for %d partitions", n, partitions)
 	}
 	return nil

@@ -35,7 +35,6 @@ func (ds *deliveries) continueChangeover() {
 		}
 		k.ended = k.ended[:len(k.ended)-1]
 		ds.groups.release(gp)
-		ds.groups.trimRevokes()
 	}
 }
 

@@ -79,6 +79,7 @@ type conn struct {
 	closeAt       clock.Instant // connFailing: AUTH_FAILED is due; connClosing: Abort is due
 	publishFullAt clock.Instant // publish_rate_limit: when the bucket is full again
 
+	epochs       uint32 // connections.epochs, unless subs and pulls are of an epoch that is over
 	leaderLost   uint32 // leadership.lost when the connection was opened
 	lastSubID    uint16 // subscription ids count from 1
 	lastNoticeID uint64 // notice ids count from 1
@@ -89,7 +90,7 @@ type conn struct {
 // member returns the subscription with an id, or nil.
 func (c *conn) member(subID uint16) *member {
 	for _, m := range c.subs {
-		if m.subID == subID {
+		if m.subID == subID && c.epochs == c.conns.epochs {
 			return m
 		}
 	}
@@ -103,6 +104,7 @@ func (c *conn) asksFor(flag uint16) bool { return c.flags&flag != 0 }
 // there are too many unanswered requests.
 func (c *conn) push(f wire.Frame) request {
 	n, a := c.ring.push()
+	c.conns.stats.Unanswered++
 	*a = answer{op: f.Op, size: uint32(f.Size())}
 	c.unansweredBytes += f.Size()
 	if (c.ring.len() >= wire.MaxUnansweredRequests || c.unansweredBytes >= wire.MaxUnansweredBytes) && !fault.On("unanswered_without_bound") {
@@ -147,6 +149,7 @@ func (c *conn) flushLater() {
 // The ERR names the op that it answers, or wire.OpNone.
 func (c *conn) fail(code wire.Code, answers wire.Op, text string) {
 	n, a := c.ring.push()
+	c.conns.stats.Unanswered++
 	*a = answer{op: answers, flags: flagClose}
 	c.stopReading()
 	a.kind, a.code, a.text = answerErr, code, text

@@ -37,6 +37,9 @@ type connections struct {
 	unread        unread
 	buffers       buffers
 
+	epochs              uint32 // that have ended
+	updateAt, updateEnd uint32 // the slots that are left to update (everyconn.go)
+
 	identified bool // OnIdentity was called
 	cluster    [16]byte
 }
@@ -62,8 +65,8 @@ func (cs *connections) open(id net.ConnID) {
 	*c = conn{
 		conns: cs, index: i, gen: c.gen + 1, id: id, state: connOpened, stranger: true,
 		openedAt: cs.now, frameAt: cs.now, byteAt: cs.now,
-		leaderLost: cs.leader.lost,
-		reader:     wire.FrameReader{MaxLen: wire.MaxFrameLenBeforeConnect, FromClient: true},
+		leaderLost: cs.leader.lost, epochs: cs.epochs,
+		reader: wire.FrameReader{MaxLen: wire.MaxFrameLenBeforeConnect, FromClient: true},
 	}
 	if fault.On("stranger_stays_late") {
 		c.openedAt = c.openedAt.Add(3 * clock.Second)
@@ -84,6 +87,10 @@ func (cs *connections) remove(c *conn) {
 	cs.strangerBytes -= c.strangerBytes
 	assert(cs.strangerBytes >= 0, "connections invariant 3")
 	cs.timers.remove(c.index)
+	cs.stats.Unanswered -= c.ring.len()
+	if c.pulls != nil {
+		cs.stats.WaitingPulls -= c.pulls.n
+	}
 	cs.buffers.put(c.out)
 	i, gen := c.index, c.gen
 	*c = conn{gen: gen}
@@ -109,40 +116,4 @@ func (cs *connections) refusalText(code wire.Code) string {
 	}
 	info, _ := code.Info()
 	return info.Advice
-}
-
-// endEpoch is called when a leader epoch is over: no connection has a
-// subscription any more.
-func (cs *connections) endEpoch() {
-	cs.input.proposed = 0
-	for i := range cs.slots.used {
-		if c := cs.slots.at(i); c.state != connFree {
-			c.endEpoch()
-		}
-	}
-}
-
-// drain is called when the node stops: nothing new is read, and each connection
-// closes once it has no unanswered request.
-func (cs *connections) drain() {
-	for i := range cs.slots.used {
-		c := cs.slots.at(i)
-		switch c.state {
-		case connFree:
-		case connClosing:
-			if c.closeAt != clock.Never {
-				c.closeAt = c.closeDeadline()
-				c.checkBy(c.closeAt)
-			}
-		default:
-			c.hold |= holdStop
-			c.dropInput()
-			c.finishPulls()
-			if fault.On("drain_answers_nobody") {
-				c.close()
-				continue
-			}
-			c.closeDrained()
-		}
-	}
 }

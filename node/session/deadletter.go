@@ -1,8 +1,6 @@
 package session
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -46,6 +44,11 @@ type deadLetters struct {
 	bytes     int                       // keys and values that are proposed and not applied
 	reading   bool                      // a source record is being read; OnRecords follows
 	envelope  []byte                    // scratch
+
+	jobsDue    [jobIdle]int // the first jobs of each list, whose wait is over
+	rejectsDue int          // likewise
+	scanning   bool         // at the start of an epoch, the jobs of all groups are begun
+	scanned    op.GroupID   // up to this one
 }
 
 // deadLetterKey names a partition of a group.
@@ -125,14 +128,21 @@ func (dl *deadLetters) put(j *deadLetterJob, state jobState) {
 	}
 }
 
-// ready makes the jobs of another state ready.
+// ready makes the jobs of another state ready whose wait is over, as many as
+// this turn may.
 func (dl *deadLetters) ready(state jobState) {
-	list := dl.lists[state]
-	dl.lists[state] = list[:0]
-	for _, j := range list {
-		dl.put(j, jobReady)
+	for ; dl.jobsDue[state] > 0 && !dl.work.Full(work.Wakes); dl.jobsDue[state]-- {
+		dl.work.Step(work.Wakes, "dead letters that waited")
+		dl.work.Visit(1)
+		dl.put(dl.pop(state), jobReady)
 	}
-	dl.work.Visit(len(list))
+}
+
+// pop removes the first job of a list.
+func (dl *deadLetters) pop(state jobState) *deadLetterJob {
+	j := dl.lists[state][0]
+	dl.lists[state] = dl.lists[state][1:]
+	return j
 }
 
 // checkGroup begins the jobs of a group.
@@ -147,55 +157,66 @@ func (dl *deadLetters) checkGroup(group op.GroupID) {
 	}
 }
 
-// checkAll begins the jobs of all groups, at the start of an epoch.
-func (dl *deadLetters) checkAll() {
-	for v, ok := dl.view.NextGroup(0); ok; v, ok = dl.view.NextGroup(v.ID) {
+// scan begins the jobs of as many further groups as this turn may.
+func (dl *deadLetters) scan() {
+	for dl.scanning && !dl.work.Full(work.Wakes) {
+		dl.work.Step(work.Wakes, "dead letters of an earlier epoch")
+		v, ok := dl.view.NextGroup(dl.scanned)
+		dl.scanned, dl.scanning = v.ID, ok
 		dl.checkGroup(v.ID)
 	}
 }
 
 // resume ends the pauses: what was refused is proposed again.
-func (dl *deadLetters) resume() { dl.ready(jobPaused) }
+func (dl *deadLetters) resume() { dl.jobsDue[jobPaused] = len(dl.lists[jobPaused]) }
 
 // full reports whether the next dead letter has to wait for an outcome.
 func (dl *deadLetters) full() bool { return dl.bytes >= deadLetterBytesMax }
 
-// hasWork reports whether a job can go on at once.
-func (dl *deadLetters) hasWork() bool { return len(dl.lists[jobReady]) > 0 && !dl.full() }
+// waits reports whether the next dead letter has to wait, if only for a turn.
+func (dl *deadLetters) waits() bool { return dl.full() || dl.work.Full(work.DeadLetters) }
+
+// hasWork reports whether something can go on at once.
+func (dl *deadLetters) hasWork() bool {
+	return dl.scanning || dl.jobsDue != [jobIdle]int{} || len(dl.lists[jobReady])+dl.rejectsDue > 0 && !dl.full()
+}
 
 // run proposes the dead letters that can be proposed now, as many as this turn
 // may.
 func (dl *deadLetters) run() {
+	if !dl.reading && !dl.full() {
+		dl.jobsDue[jobReading], dl.rejectsDue = len(dl.lists[jobReading]), len(dl.rejects)
+	}
+	dl.scan()
+	dl.ready(jobPaused)
+	dl.ready(jobReading)
 	if dl.jobsFirst {
 		dl.runJobs()
 	}
-	if !dl.reading && !dl.full() {
-		dl.ready(jobReading)
-		dl.runRejects()
-		dl.jobsFirst = dl.full()
-	}
+	dl.runRejects()
 	dl.runJobs()
 }
 
 // runJobs runs the jobs that are ready.
 func (dl *deadLetters) runJobs() {
-	dl.jobsFirst = dl.jobsFirst && dl.full()
-	done := 0
-	for ; done < len(dl.lists[jobReady]) && !dl.full() && !dl.work.Full(work.DeadLetters); done++ {
-		dl.runJob(dl.lists[jobReady][done])
+	dl.jobsFirst = dl.jobsFirst && dl.waits()
+	for len(dl.lists[jobReady]) > 0 && !dl.waits() {
+		dl.runJob(dl.pop(jobReady))
 	}
-	dl.lists[jobReady] = slices.Delete(dl.lists[jobReady], 0, done)
 }
 
 // runRejects proposes the dead letters of rejected messages whose source
-// records are read.
+// records may be read by now.
 func (dl *deadLetters) runRejects() {
-	rejects := dl.rejects
-	dl.rejects = nil
-	for k := range rejects {
-		if r, ok := dl.conns.waiting(rejects[k].ref); ok {
-			dl.proposeReject(r, &rejects[k])
+	for ; dl.rejectsDue > 0 && !dl.waits(); dl.rejectsDue-- {
+		dl.work.Step(work.DeadLetters, "rejected message")
+		dl.work.Visit(1)
+		d := dl.rejects[0]
+		dl.rejects = dl.rejects[1:]
+		if r, ok := dl.conns.waiting(d.ref); ok {
+			dl.proposeReject(r, &d)
 		}
+		dl.jobsFirst = dl.waits()
 	}
 }
 
@@ -203,16 +224,16 @@ func (dl *deadLetters) runRejects() {
 func (dl *deadLetters) runJob(j *deadLetterJob) {
 	next := jobIdle
 	for j.inFlight < deadLettersMax && next == jobIdle {
-		d, ok := dl.view.NextDead(j.group, j.part, j.after)
-		if !ok {
-			break
-		}
-		if dl.full() || dl.work.Full(work.DeadLetters) {
+		if dl.waits() {
 			next = jobReady
 			break
 		}
 		dl.work.Step(work.DeadLetters, "dead letter")
 		dl.work.Visit(1)
+		d, ok := dl.view.NextDead(j.group, j.part, j.after)
+		if !ok {
+			break
+		}
 		code, reading := dl.proposeDeadLetter(&deadLetter{
 			group: j.group, part: j.part, cause: op.CauseAttempts, attempts: d.Attempts,
 			seq: d.Sequence, id: d.Delivery, epoch: d.Ownership,
@@ -275,6 +296,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	}
 	if code = dl.propose(d.ref); code == wire.CodeOK {
 		dl.bytes += len(rec.Key) + len(rec.Value)
+		dl.work.Copy(len(rec.Key) + len(rec.Value))
 	}
 	return code, false
 }

@@ -72,6 +72,7 @@ func (s *Sessions) resumeAll() {
 		if c.hold&holdTurn == 0 {
 			continue // it has closed since
 		}
+		c.update()
 		c.hold &^= holdTurn
 		if c.hold != 0 || c.state != connReady {
 			continue

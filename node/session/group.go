@@ -23,7 +23,7 @@ type groups struct {
 	byID       []*group // by group id
 	partitions slab[groupPartition]
 
-	revokes []revoke     // oldest first; each ends after those before it
+	revokes deadlines    // when they end without the owner: by groupPartition.index, on the lease clock
 	held    []op.GroupID // groups whose first assignment of the epoch waits
 	isHeld  map[op.GroupID]bool
 	heldAt  clock.Instant // when the first of them may be due
@@ -33,7 +33,7 @@ type groups struct {
 type group struct {
 	id         op.GroupID
 	topic      op.TopicID
-	next       *group // the next group that reads the same topic
+	prev, next *group // among the groups that read the same topic
 	members    []*member
 	partitions []*groupPartition // by partition id
 	membership uint32            // membership epoch
@@ -93,7 +93,6 @@ func (gs *groups) remove(g *group) {
 	}
 	gs.topics.removeReader(g)
 	gs.byID[g.id] = nil
-	gs.trimRevokes()
 }
 
 // sync compares what the members of a group were told with the applied state,

@@ -44,7 +44,8 @@ type input struct {
 	frames   int // that have reserved it
 	proposed int // values of large PUBs without an outcome
 	loose    int
-	waiting  []*conn // oldest first
+	waiting  []*conn   // oldest first
+	largest  deadlines // connections with loose input, by its negative size
 }
 
 // connInput is one connection's part of input.
@@ -89,18 +90,19 @@ func (c *conn) countInput() {
 	if in.reserved == 0 {
 		loose += c.reader.Held()
 	}
+	if loose < in.loose {
+		c.conns.input.largest.remove(c.index)
+	}
+	if loose > 0 {
+		c.conns.input.largest.lower(c.index, clock.Instant(-loose))
+	}
 	c.conns.input.loose += loose - in.loose
 	in.loose = loose
 }
 
 // largestInput returns the connection with the most loose input.
 func (cs *connections) largestInput() *conn {
-	most := cs.slots.at(0)
-	for i := range cs.slots.used {
-		if c := cs.slots.at(i); c.input.loose > most.input.loose {
-			most = c
-		}
-	}
+	most := cs.slots.at(cs.input.largest.heap[0].index)
 	assert(most.state == connReady, "input invariant 1: a connection that is not read holds input")
 	return most
 }

@@ -66,12 +66,13 @@ func (ms *members) leaveLater(l pendingLeave) {
 	ms.retryWithin(retryPause)
 }
 
-// retryLeaves proposes the pending leaves again.
+// retryLeaves proposes the leaves again that are due, as many as this turn may.
 func (ms *members) retryLeaves() {
-	pending := ms.pendingLeaves
-	ms.pendingLeaves = nil
-	ms.work.Visit(len(pending))
-	for _, l := range pending {
+	for ; ms.leavesDue > 0 && !ms.work.Full(work.Timers); ms.leavesDue-- {
+		ms.work.Step(work.Timers, "leave that was refused")
+		ms.work.Visit(1)
+		l := ms.pendingLeaves[0]
+		ms.pendingLeaves = ms.pendingLeaves[1:]
 		ms.proposeLeave(l, nil)
 	}
 }
@@ -166,10 +167,17 @@ func (ms *members) detach(m *member) {
 func (ms *members) onTopicDeleted(id op.TopicID) {
 	for _, t := range [2]op.TopicID{id, id + 1} {
 		for g := ms.topics.groupsOf(t); g != nil; g = ms.topics.groupsOf(t) {
-			for n := len(g.members); n > 0; n-- { // with the last one the group is removed
-				ms.loseTopic(g.members[n-1])
-			}
+			ms.loseGroup(g)
 		}
+	}
+}
+
+// loseGroup takes all members out of a group whose topic is deleted. With the
+// last one the group is removed.
+func (ms *members) loseGroup(g *group) {
+	ms.work.Visit(len(g.members))
+	for n := len(g.members); n > 0; n-- {
+		ms.loseTopic(g.members[n-1])
 	}
 }
 

@@ -24,6 +24,7 @@ type members struct {
 	slots         slab[member]
 	timeouts      deadlines // by member.index, on the lease clock
 	pendingLeaves []pendingLeave
+	leavesDue     int    // the first ones, whose pause is over
 	suspects      []byte // scratch of appendSuspects
 }
 

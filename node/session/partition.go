@@ -111,6 +111,7 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 	}
 	ds, g, part := gs.deliveries, gp.group, gp.part
 	gp.owner, gp.loading = nil, false
+	gs.revokes.remove(gp.index)
 	ds.removeAll(gp)
 	if gp.unsettled > 0 {
 		ds.leases.remove(gp.index)

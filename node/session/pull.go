@@ -52,6 +52,7 @@ func (ps *pulls) pull(r request, payload []byte) {
 		waitMs: p.WaitMs, maxMsgs: p.MaxMsgs,
 	}
 	q.n++
+	ps.stats.WaitingPulls++
 	if q.n == 1 {
 		ps.serveAll(c)
 	}
@@ -99,6 +100,7 @@ func (ps *pulls) serveWoken() {
 		c.inPull = false
 		ps.work.Step(work.Pulls, "waiting PULL")
 		ps.work.Visit(pullVisits)
+		c.update()
 		if c.state == connReady && ps.leader.leading {
 			ps.serveAll(c)
 		}
@@ -121,11 +123,11 @@ func (ps *pulls) serveAll(c *conn) {
 		m := c.member(p.subID)
 		switch {
 		case m == nil || m.leaving:
-			c.pulls.remove(0)
+			c.removePull(0)
 			r.refuse(wire.CodeUnknownMember, textNoMember)
 			continue
 		case m.group == nil:
-			c.pulls.remove(0)
+			c.removePull(0)
 			r.refuse(wire.CodeUnknownTopic, textTopicGone)
 			continue
 		case c.outputFull():
@@ -138,7 +140,7 @@ func (ps *pulls) serveAll(c *conn) {
 			return
 		}
 		m.recordActivity()
-		c.pulls.remove(0)
+		c.removePull(0)
 		switch v := &ps.serving; v.code {
 		case wire.CodeOK:
 			r.ok()

@@ -31,8 +31,10 @@ type pullQueue struct {
 
 func (q *pullQueue) first() *pull { return &q.list[0] }
 
-// remove removes the PULL at k.
-func (q *pullQueue) remove(k int) {
+// removePull removes the PULL at k.
+func (c *conn) removePull(k int) {
+	q := c.pulls
+	c.conns.stats.WaitingPulls--
 	assert(k < q.n, "a PULL is removed that is not there")
 	copy(q.list[k:], q.list[k+1:q.n])
 	q.n--
@@ -96,7 +98,7 @@ func (c *conn) checkPullTimer() {
 func (c *conn) finishPulls() {
 	for c.hasPulls() {
 		r := request{c, c.pulls.first().n}
-		c.pulls.remove(0)
+		c.removePull(0)
 		r.ok()
 	}
 }
@@ -107,7 +109,7 @@ func (c *conn) endEpoch() {
 	c.subs = nil
 	for c.hasPulls() {
 		r := request{c, c.pulls.first().n}
-		c.pulls.remove(0)
+		c.removePull(0)
 		r.refuseEpochOver()
 	}
 }
@@ -119,7 +121,7 @@ func (c *conn) refusePulls(subID uint16, code wire.Code, text string) {
 	}
 	for k := 0; k < c.pulls.n; {
 		if p := c.pulls.list[k]; p.subID == subID {
-			c.pulls.remove(k)
+			c.removePull(k)
 			request{c, p.n}.refuse(code, text)
 			continue
 		}

@@ -9,14 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// revoke is a partition that its owner was asked to give up.
-type revoke struct {
-	group    op.GroupID
-	part     op.PartitionID
-	epoch    op.OwnershipEpoch
-	deadline clock.Instant // on the lease clock: then it ends without the owner
-}
-
 // beginRevoke asks a partition's owner to give it up. An owner that was never
 // sent the ASSIGN need not be asked.
 func (gs *groups) beginRevoke(gp *groupPartition) {
@@ -31,44 +23,13 @@ func (gs *groups) beginRevoke(gp *groupPartition) {
 	case gs.proposeRevoked(gp, op.CauseConfirmed) != wire.CodeOK:
 		deadline = gs.leaseClock.now
 	}
-	gs.addRevoke(revoke{gp.group.id, gp.part, gp.epoch, deadline})
+	gs.addRevoke(gp, deadline)
 }
 
-func (gs *groups) addRevoke(r revoke) {
-	gs.trimRevokes()
+func (gs *groups) addRevoke(gp *groupPartition, deadline clock.Instant) {
 	if !fault.On("revoke_without_end") {
-		gs.revokes = append(gs.revokes, r)
+		gs.revokes.lower(gp.index, deadline)
 	}
-}
-
-// trimRevokes drops the revokes that have ended, once there are many. It is
-// called where a revoke is added and where partitions are removed: the number
-// of partitions bounds the number of revokes.
-func (gs *groups) trimRevokes() {
-	if len(gs.revokes) < revokesMax(gs.partitions.inUse()) {
-		return
-	}
-	gs.work.Visit(len(gs.revokes))
-	kept := gs.revokes[:0]
-	for _, r := range gs.revokes {
-		if gs.revoked(r) != nil {
-			kept = append(kept, r)
-		}
-	}
-	gs.revokes = kept
-}
-
-// revokesMax is how many revokes are listed at most before those that have
-// ended are dropped.
-func revokesMax(partitions int) int { return 2*partitions + 64 }
-
-// revoked returns the partition of a revoke that has not ended, or nil.
-func (gs *groups) revoked(r revoke) *groupPartition {
-	gp := gs.partition(r.group, r.part)
-	if gp == nil || gp.epoch != r.epoch || !gp.revoking || gp.revokeProposed {
-		return nil
-	}
-	return gp
 }
 
 // proposeRevoked ends a revoke.
@@ -82,17 +43,17 @@ func (gs *groups) proposeRevoked(gp *groupPartition, cause uint8) wire.Code {
 // expireRevokes ends the revokes whose owner did not answer in time.
 func (gs *groups) expireRevokes() {
 	now := gs.leaseClock.now
-	done := 0
-	for ; done < len(gs.revokes) && gs.revokes[done].deadline <= now && !gs.work.Full(work.Timers); done++ {
+	for !gs.work.Full(work.Timers) {
+		i, ok := gs.revokes.due(now)
+		if !ok {
+			return
+		}
 		gs.work.Step(work.Timers, "end of a revoke")
 		gs.work.Visit(1)
-		gp := gs.revoked(gs.revokes[done])
-		if gp != nil && gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK {
-			gs.revokes[done].deadline = now.Add(retryPause)
-			break
+		if gp := gs.partitions.at(i); !gp.revokeProposed && gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK {
+			gs.revokes.lower(i, now.Add(retryPause))
 		}
 	}
-	gs.revokes = append(gs.revokes[:0], gs.revokes[done:]...)
 }
 
 // onRevoked is called with the outcome of a Revoked. If it had no effect, the
@@ -104,7 +65,7 @@ func (gs *groups) onRevoked(o *op.Op, res *machine.Result) {
 	gp := gs.partition(o.Group, o.Partition)
 	if gp != nil && gp.revoking && gp.revokeProposed && gp.ownerID == o.Member {
 		gp.revokeProposed = false
-		gs.addRevoke(revoke{o.Group, o.Partition, gp.epoch, gs.leaseClock.now.Add(revokeTimeout)})
+		gs.addRevoke(gp, gs.leaseClock.now.Add(revokeTimeout))
 	}
 }
 

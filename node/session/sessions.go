@@ -71,6 +71,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 		return
 	}
 	s.work.Step(work.Inputs, "connection")
+	c.update()
 	switch ev.Kind {
 	case net.EventBytes:
 		s.receive(c, ev.Data)
@@ -99,7 +100,7 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	s.beginEpoch(epoch)
 	if leading {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
-		s.deadLetters.checkAll()
+		s.deadLetters.scanning = true
 	}
 }
 
@@ -128,5 +129,14 @@ func (s *Sessions) ReadOnlyText() string { return s.readOnlyText() }
 func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionID) {
 	s.begin(now)
 	s.deadLetters.reading = false
-	s.topics.onRecords(t, part)
+	s.topics.wake(t, part, news{read: true})
+}
+
+// OnGroupRemoved is called when a group is removed before the rest of its topic
+// is. 0 stands for no group.
+func (s *Sessions) OnGroupRemoved(now clock.Reading, id op.GroupID) {
+	if g := s.groups.find(id); g != nil {
+		s.begin(now)
+		s.members.loseGroup(g)
+	}
 }

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"fmt"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -28,23 +30,30 @@ type Stats struct {
 // Connections returns how many connections are open.
 func (s *Sessions) Connections() int { return s.conns.slots.inUse() }
 
-// Stats returns the sums. It looks at every connection, so it is not for every
-// turn.
+// Stats returns the sums.
 func (s *Sessions) Stats() Stats {
 	out := s.stats
 	out.Connections = s.conns.slots.inUse()
-	s.work.Visit(int(s.conns.slots.used))
-	for i := range s.conns.slots.used {
-		c := s.conns.slots.at(i)
-		out.Unanswered += c.ring.len()
-		if c.pulls != nil {
-			out.WaitingPulls += c.pulls.n
-		}
-	}
 	out.Subscriptions = s.members.slots.inUse()
 	out.Deliveries = s.deliveries.messages.inUse()
 	out.GroupBytes = s.groupBytes()
 	return out
+}
+
+// checkStats compares the sums that are kept with the connections.
+func (cs *connections) checkStats() error {
+	unanswered, pulls := 0, 0
+	for i := range cs.slots.used {
+		c := cs.slots.at(i)
+		unanswered += c.ring.len()
+		if c.pulls != nil {
+			pulls += c.pulls.n
+		}
+	}
+	if s := &cs.stats; unanswered != s.Unanswered || pulls != s.WaitingPulls {
+		return fmt.Errorf("session: %d requests and %d PULLs wait; counted were %d and %d", unanswered, pulls, s.Unanswered, s.WaitingPulls)
+	}
+	return nil
 }
 
 // Explain says what a partition of a group waits for.

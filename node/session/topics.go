@@ -1,8 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -15,11 +13,13 @@ type topics struct {
 	*env
 	list       []topic // by topic id
 	forgetting int     // producers that ops in the log's queue forget
+	wakes      wakes
 }
 
 type topic struct {
 	nextPartition uint16 // of a PUB that leaves the choice to the broker
 	groups        *group // the first of those that read the topic
+	readers       int    // their number
 }
 
 // at returns a topic, which need not exist.
@@ -41,50 +41,35 @@ func (ts *topics) groupsOf(id op.TopicID) *group {
 // addReader adds a group to those of its topic.
 func (ts *topics) addReader(g *group) {
 	t := ts.at(g.topic)
+	if t.groups != nil {
+		t.groups.prev = g
+	}
 	g.next, t.groups = t.groups, g
+	t.readers++
 }
 
 // removeReader removes a group from those of its topic.
 func (ts *topics) removeReader(g *group) {
-	for at := &ts.at(g.topic).groups; *at != nil; at = &(*at).next {
-		ts.work.Visit(1)
-		if *at == g {
-			*at = g.next
-			return
-		}
+	t := ts.at(g.topic)
+	t.readers--
+	if ts.wakes.next == g {
+		ts.wakes.next = g.next
 	}
-	panic("session: topics invariant 1: a group is not listed at its topic")
+	if g.next != nil {
+		g.next.prev = g.prev
+	}
+	if g.prev != nil {
+		g.prev.next = g.next
+		return
+	}
+	assert(t.groups == g, "topics invariant 1: a group is not listed at its topic")
+	t.groups = g.next
 }
 
 // forgetReaders removes all groups.
 func (ts *topics) forgetReaders() {
 	for id := range ts.list {
-		ts.list[id].groups = nil
+		ts.list[id].groups, ts.list[id].readers = nil, 0
 	}
-}
-
-// onAppended wakes the PULLs that a new record may complete. Every publish
-// takes this path.
-func (ts *topics) onAppended(o *op.Op, res *machine.Result) {
-	for g := ts.groupsOf(res.Append.Topic); g != nil; g = g.next {
-		ts.work.Visit(1)
-		if gp := g.partitions[res.Append.Partition]; gp.owner != nil && gp.mayHold(0) {
-			gp.owner.addReady(max(1, uint64(len(o.Key)+len(o.Value))))
-		}
-		if fault.On("one_group_woken") {
-			break
-		}
-	}
-}
-
-// onRecords wakes the PULLs that wait for a record of a partition to be read.
-func (ts *topics) onRecords(id op.TopicID, part op.PartitionID) {
-	for g := ts.groupsOf(id); g != nil; g = g.next {
-		ts.work.Visit(1)
-		if int(part) < len(g.partitions) {
-			gp := g.partitions[part]
-			gp.reading = false
-			gp.wakePull()
-		}
-	}
+	ts.wakes = wakes{waiting: map[topicPartition]news{}}
 }

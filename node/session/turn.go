@@ -34,14 +34,16 @@ func (s *Sessions) proposeAgain() {
 	if s.now >= s.retryAt {
 		s.retryAt = clock.Never
 		s.deadLetters.resume()
-		s.members.retryLeaves()
+		s.members.leavesDue = len(s.members.pendingLeaves)
 	}
+	s.members.retryLeaves()
 	s.deadLetters.run()
 }
 
 // hasWork reports whether this turn has left something to the next one.
 func (s *Sessions) hasWork() bool {
-	return !s.conns.toResume.empty() || !s.conns.toPull.empty() || s.deliveries.changeover.pending() || s.deadLetters.hasWork()
+	return !s.conns.toResume.empty() || !s.conns.toPull.empty() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() ||
+		s.conns.updating() || s.topics.wakes.pending() || s.members.leavesDue > 0
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -65,18 +67,17 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 	if s.now >= s.deliveries.pausedUntil {
 		at = min(at, s.deliveries.leases.earliest())
 	}
-	if len(s.groups.revokes) > 0 {
-		at = min(at, s.groups.revokes[0].deadline)
-	}
-	return at
+	return min(at, s.groups.revokes.earliest())
 }
 
 // EndTurn does what the events of the turn made possible. It appends to out
 // what connections send, close and pause: one Send per connection.
 func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.begin(now)
+	s.conns.continueUpdates()
 	if s.leader.leading {
 		s.proposeAgain()
+		s.topics.continueWakes()
 		s.topics.forgetProducers()
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueChangeover()
@@ -99,7 +100,7 @@ func (s *Sessions) Stop(now clock.Reading) {
 	s.begin(now)
 	if !s.stopping {
 		s.stopping = true
-		s.conns.drain()
+		s.conns.updateAll()
 	}
 }
 

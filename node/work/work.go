@@ -39,9 +39,13 @@ const (
 	Leases                   // leases end
 	DeadLetters              // dead letters are proposed
 	Changeover               // partitions change their owners
+	Wakes                    // many groups or connections are told what has happened
 	Pulls                    // PULLs that wait are served
 	Queries                  // operators are answered
 	Background               // checkpoints, snapshots, and what was deleted is freed
+	Tails                    // the store adds partitions to a checkpoint
+	Writes                   // the store moves records to segments
+	Reads                    // the store verifies what it has read
 	Inputs                   // what cannot wait: connections come and go, and the disk answers
 	stages
 )
@@ -49,8 +53,12 @@ const (
 // budgetMin is the least budget: with less, a checkpoint would not go on.
 const budgetMin = 16
 
-// shares are the budgets of the stages, in 32nds of the bounds.
-var shares = [stages]int{Apply: 6, Frames: 3, Held: 3, Timers: 2, Leases: 2, DeadLetters: 1, Changeover: 2, Pulls: 3, Queries: 2, Background: 8}
+// shares are the budgets of the stages, in 32nds of the bounds. Writes has as
+// many bytes as Apply, so that it keeps up.
+var shares = [stages]Count{
+	Apply: {6, 8}, Frames: {3, 3}, Held: {3, 3}, Timers: {1, 0}, Leases: {1, 0}, DeadLetters: {1, 1}, Changeover: {2, 0},
+	Wakes: {2, 0}, Pulls: {3, 3}, Queries: {2, 2}, Background: {4, 1}, Tails: {2, 2}, Writes: {1, 8}, Reads: {1, 1},
+}
 
 // Count is an amount of work.
 type Count struct {
@@ -116,14 +124,14 @@ func (m *Meter) Limit() int {
 }
 
 // Budget returns how many entries a stage may visit in a turn.
-func (m *Meter) Budget(s Stage) int { return max(budgetMin, m.Limit()*shares[s]/32) }
+func (m *Meter) Budget(s Stage) int { return max(budgetMin, m.Limit()*shares[s].Entries/32) }
 
 // bytes returns how many bytes a stage may copy in a turn.
-func (s Stage) bytes() int { return BytesMax * shares[s] / 32 }
+func (s Stage) bytes() int { return BytesMax * shares[s].Bytes / 32 }
 
 // Full reports whether a stage has used up its budget for this turn.
 func (m *Meter) Full(s Stage) bool {
-	return m.used[s].Entries >= m.Budget(s) || m.used[s].Bytes >= s.bytes()
+	return m.used[s].Entries >= m.Budget(s) || m.used[s].Bytes > s.bytes()
 }
 
 // Turn returns the work of the turn so far.

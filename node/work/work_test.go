@@ -43,11 +43,11 @@ func TestBudget(t *testing.T) {
 
 // Goal: the budgets of all stages together are the bound of a turn.
 func TestShares(t *testing.T) {
-	sum := 0
+	var sum Count
 	for _, n := range shares {
-		sum += n
+		sum = Count{sum.Entries + n.Entries, sum.Bytes + n.Bytes}
 	}
-	if sum != 32 {
+	if sum != (Count{32, 32}) {
 		t.Fatalf("%d/32", sum)
 	}
 }

@@ -1,0 +1,60 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// Two ops change any number of groups: EpochStart and TopicDelete. The node may
+// apply them group by group, over several turns. Apply does what is left, so
+// its result and the state after it do not depend on that.
+
+// GroupsLeft reports whether o, the next op to be applied, has groups left for
+// ApplyToGroup.
+func (m *Machine) GroupsLeft(o *op.Op) bool {
+	return (o.Kind == op.KindEpochStart || o.Kind == op.KindTopicDelete) && !m.fenced(o) && m.groupAt+1 < len(m.groups.byID)
+}
+
+// ApplyToGroup applies o to the next group. It returns the group if that was
+// removed, or 0. No other op is applied, and no checkpoint or snapshot begins,
+// until Apply was called with o.
+func (m *Machine) ApplyToGroup(h *op.Header, o *op.Op) (removed op.GroupID) {
+	m.enter(h)
+	return m.applyToGroup(o)
+}
+
+func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
+	m.work.Visit(1)
+	m.groupAt++
+	switch g := m.groups.byID[m.groupAt]; {
+	case g == nil:
+	case o.Kind == op.KindEpochStart:
+		m.dropMembers(g)
+	default:
+		if t, _ := m.topics.find(g.topic); t.name == string(o.Name) {
+			m.removeGroup(g)
+			return g.id
+		}
+	}
+	return 0
+}
+
+// finishGroups applies o to the groups that are left.
+func (m *Machine) finishGroups(o *op.Op) {
+	for m.GroupsLeft(o) {
+		m.applyToGroup(o)
+	}
+	m.groupAt = 0
+}
+
+// dropMembers drops the members of earlier epochs. What they held is due at
+// once without further work: their ownership epochs are over.
+func (m *Machine) dropMembers(g *group) {
+	if g.memberCount == 0 && g.holdUntil == 0 {
+		return
+	}
+	m.snapshot.saveGroup(g)
+	if g.memberCount > 0 {
+		g.memberCount = 0
+		g.membershipEpoch++
+		m.rebalance(g)
+	}
+	g.holdUntil = m.logTime + HoldMillis
+}
