@@ -49,7 +49,7 @@ var rooms = []room{
 	{path: "node/work", det: true},
 	{path: "node/format", det: true, may: []string{"node/op"}},
 	{path: "node/replica", det: true, may: []string{"node/op", "clock", "fault"}},
-	{path: "node/store", det: true, may: []string{"node/op", "node/format", "disk", "clock", "fault"}},
+	{path: "node/store", det: true, may: []string{"node/op", "node/format", "node/work", "disk", "clock", "fault"}},
 	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
 	{path: "node/session", det: true, may: []string{"node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault"}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net"}},

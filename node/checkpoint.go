@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // pieceBytesMax bounds one piece of a checkpoint, and with it what a turn
@@ -68,11 +69,13 @@ func (n *Node) advanceCheckpoint() (more bool) {
 	c := &n.checkpoint
 	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) {
 		h := &n.appliedHeader
+		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()
 		n.store.ForgetDoomed(n.view.Deleted)
 		n.store.BeginCheckpoint(h.Number, h.Epoch, n.appliedHash, h.LogTime)
 		c.phase, c.kind = checkpointPieces, store.PieceLog
 	}
+	n.work.Step(work.Background, stepCheckpoint)
 	for c.phase == checkpointPieces {
 		room := min(n.store.CheckpointRoom(), pieceBytesMax)
 		if room <= 0 {

@@ -183,9 +183,10 @@ func New(c Config) (*Node, error) {
 	if err := c.checkPeers(); err != nil {
 		return nil, err
 	}
-	n := &Node{config: c, store: store.New(c.Store), machine: machine.New(), meters: newMeters()}
+	n := &Node{config: c, machine: machine.New(), meters: newMeters()}
 	n.view, n.work = n.machine.View(), n.machine.Work()
-	n.work.Max = c.TurnEntries
+	n.work.Max, n.config.Store.Work = c.TurnEntries, n.work
+	n.store = store.New(n.config.Store)
 	n.cluster = newCluster(&n.config)
 	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
 	n.sessions = session.New(c.Session, n.machine, broker{n})
@@ -215,6 +216,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 		n.startStore()
 	}
 	if n.store.NextDeadline() <= now.Mono {
+		n.work.Step(work.Inputs, stepStore)
 		n.store.Tick(now.Mono)
 	}
 	for i := 0; i < len(in) && n.phase != phaseEnded; i++ {
@@ -313,7 +315,6 @@ func (n *Node) endTurn() {
 	}
 	n.work.Step(work.Background, stepSnapshot)
 	more := n.advanceSnapshot()
-	n.work.Step(work.Background, stepCheckpoint)
 	more = n.advanceCheckpoint() || more
 	n.work.Step(work.Background, stepSweep)
 	more = n.machine.Sweep() || more

@@ -175,6 +175,9 @@ func plays() []play {
 				}
 			}},
 			scrape,
+			{"topic deleted", (*scene).deleteTopic},
+		}},
+		{"10000 lost", (*scene).manyConnections, []act{
 			{"all lost", func(c *scene) func() bool {
 				for _, a := range c.crowd {
 					a.drop()
@@ -244,9 +247,12 @@ func (c *scene) manyGroups() {
 	}
 }
 
-func (c *scene) manyConnections() {
+func (c *scene) manyConnections() { c.gather(loaded(10_000, 1000)) }
+
+// gather makes a crowd: each has a group of its own, and a PULL that waits.
+func (c *scene) gather(n int) {
 	c.begin(1, 1)
-	for i := range loaded(10_000, 1000) {
+	for i := range n {
 		a := c.connect()
 		a.join(c.topic, fmt.Sprint("group", i))
 		a.owns(1)

@@ -5,6 +5,7 @@ import "github.com/mortarmq/mortarmq/node/work"
 // Names of the steps of a turn that are no frame and no op.
 const (
 	stepDisk       = "disk completion"
+	stepStore      = "deadline of the store"
 	stepQuery      = "query"
 	stepStop       = "stop"
 	stepTick       = "deadline"

@@ -79,7 +79,7 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 			w.Next = w.statsPause
 			return false
 		}
-		if f.topic != 0 && !a.reserve(q, i.statsBytes(f)) {
+		if t, ok := i.view.Topic(f.topic); ok && !a.reserve(q, topicSize+partitionSize*int(t.Partitions)) {
 			a.refuseTooLarge()
 			return true
 		}
@@ -91,8 +91,8 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 		}
 		w.after, w.stage = 0, statsGroups
 	}
-	if !i.collectGroups(f, w, a) {
-		return false
+	if !i.collectGroups(q, f, w, a) {
+		return a.TooLarge
 	}
 	for at := range a.Stats.Topics {
 		a.Stats.Topics[at].subtractFloors()
@@ -107,6 +107,9 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 // groups.
 func (i *Inspector) isSmall() bool {
 	n, most := 2*i.view.Partitions(), i.view.Work().Limit() // with those of the twins
+	if n+i.view.Groups() > most {
+		return false
+	}
 	for g, ok := i.view.NextGroup(0); ok && n <= most; g, ok = i.view.NextGroup(g.ID) {
 		n += int(g.Partitions)
 	}
@@ -135,18 +138,6 @@ func (i *Inspector) findStatsFilter(q *Query, a *Answer) (statsFilter, bool) {
 		a.Refuse(wire.CodeUnknownTopic, TextNoTopic)
 	}
 	return statsFilter{topic: t.ID}, ok
-}
-
-// statsBytes returns what the stats of one topic and its groups take.
-func (i *Inspector) statsBytes(f statsFilter) int {
-	t, _ := i.view.Topic(f.topic)
-	size := topicSize + partitionSize*int(t.Partitions)
-	for g, ok := i.view.NextGroup(0); ok; g, ok = i.view.NextGroup(g.ID) {
-		if f.hasGroup(g) {
-			size += groupSize + len(g.Name) + partitionSize*int(g.Partitions)
-		}
-	}
-	return size
 }
 
 func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
@@ -183,7 +174,7 @@ func (t *TopicStats) subtractFloors() {
 	t.floors = nil
 }
 
-func (i *Inspector) collectGroups(f statsFilter, w *Wait, a *Answer) bool {
+func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	s := a.Stats
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
 		if i.goOn(w, a) {
@@ -193,6 +184,10 @@ func (i *Inspector) collectGroups(f statsFilter, w *Wait, a *Answer) bool {
 		at, known := slices.BinarySearchFunc(s.Topics, uint16(g.Topic), func(t TopicStats, id uint16) int { return cmp.Compare(t.ID, id) })
 		if !f.hasTopic(g.Topic) || !known { // the topic was made since
 			continue
+		}
+		if f.topic != 0 && f.hasGroup(g) && !a.reserve(q, groupSize+len(g.Name)+partitionSize*int(g.Partitions)) {
+			a.refuseTooLarge()
+			return false
 		}
 		t := &s.Topics[at]
 		t.Groups++

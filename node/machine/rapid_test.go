@@ -56,6 +56,9 @@ func (w *world) apply(o op.Op) (res Result) {
 		w.m.epoch, w.m.logTime = w.h.Epoch, w.h.LogTime
 		digest = w.m.Digest()
 	}
+	for w.m.GroupsLeft(&o) && w.pick("group by group", 3) > 0 {
+		w.m.ApplyToGroup(&w.h, &o)
+	}
 	w.m.Apply(&w.h, &o, &res)
 	w.md.now, w.md.epoch = w.h.LogTime, w.h.Epoch
 	if watch && res.Code != wire.CodeOK && res.Code != wire.CodeDLQPathOverflow && w.m.Digest() != digest {

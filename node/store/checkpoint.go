@@ -17,6 +17,9 @@ const (
 // PieceMax bounds a piece in bytes.
 const PieceMax = format.BlockBytesMax
 
+// smallCheckpointBytes take no longer to write than the syncs of a checkpoint.
+const smallCheckpointBytes = 1 << 20
+
 // CheckpointDue reports whether enough was appended, or enough time has passed,
 // for a checkpoint at the entry applied. None is due before something is
 // applied that the last one does not have, however much is flushed.
@@ -32,7 +35,15 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
 		return true // it frees space
 	}
-	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt()
+	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
+}
+
+// paysOff reports whether a checkpoint is worth its bytes. It repeats what has
+// not changed. So a large one waits until the journal has grown by as much,
+// which a start replays about as fast. Files of deleted topics do not wait.
+func (k *checkpointer) paysOff() bool {
+	s := k.store
+	return k.bytes <= smallCheckpointBytes || s.journal.Taken()-k.journalTaken >= uint64(k.bytes) || s.segments.Dropped() > 0
 }
 
 // Checkpointing reports whether a checkpoint is in progress.

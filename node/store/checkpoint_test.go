@@ -58,3 +58,32 @@ func TestCheckpointWaits(t *testing.T) {
 		}
 	}
 }
+
+// Goal: age alone does not repeat a large checkpoint: it costs at most as many
+// bytes as the journal has got since the last one. A deletion does not wait.
+func TestLargeCheckpointWaitsForChanges(t *testing.T) {
+	w := newWorld(t, 23)
+	m := &model{}
+	m.start(w)
+	w.recover()
+	w.promise(1)
+	w.s.options.CheckpointBytes, w.s.options.JournalCapBytes = 1<<30, 1<<30
+	const size = smallCheckpointBytes + 1
+	due := func() bool { return w.s.CheckpointDue(m.app.applied) }
+	w.appendOne(m, 1000)
+	w.s.checkpointer.firstAppend = w.now.Add(-w.s.options.CheckpointEvery)
+	if !due() {
+		t.Fatal("a small checkpoint is not due for its age")
+	}
+	w.s.checkpointer.bytes = size
+	for !due() {
+		w.appendOne(m, 30_000)
+	}
+	if n := w.s.journal.Taken(); n < size || n > size*5/4 {
+		t.Fatalf("a checkpoint of %d bytes is due after %d bytes of journal", size, n)
+	}
+	w.s.checkpointer.bytes = 2 * size
+	if w.s.DropTopic(1); !due() {
+		t.Fatal("the files of a deleted topic wait")
+	}
+}

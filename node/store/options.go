@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // Options are a store's properties. The zero value works for everything but
@@ -19,6 +20,9 @@ type Options struct {
 	// ClusterID, if it is not zero, is the only cluster whose files are
 	// accepted.
 	ClusterID [16]byte
+	// Work counts and bounds the work of each turn after recovery. Default: no
+	// bound.
+	Work *work.Meter
 
 	// JournalFileBytes is the size of a journal file. The default is 64 MiB.
 	JournalFileBytes int64
@@ -30,7 +34,8 @@ type Options struct {
 	// a small disk. The default is 256 MiB.
 	CheckpointBytes int64
 	// CheckpointEvery is the time from the first append after a checkpoint
-	// until the next checkpoint is due. The default is 30 s.
+	// until the next checkpoint is due, unless that is much larger than what
+	// has changed. The default is 30 s.
 	CheckpointEvery clock.Duration
 	// SegmentMaxBytes is the size of a segment. The default is 64 MiB.
 	SegmentMaxBytes int64

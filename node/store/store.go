@@ -185,6 +185,9 @@ func (s *Store) Take(out []disk.Request) []disk.Request {
 	if s.segments != nil {
 		out = s.segments.Take(out)
 	}
+	if s.state == stateRunning && s.options.Work != nil {
+		s.segments.SetMeter(s.options.Work)
+	}
 	return out
 }
 

@@ -16,6 +16,8 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 	assert(rec.Sequence == p.last+1, "invariant 1: a sequence that does not follow")
 	s.checkpoint.saveBeforeChange(p)
 	n := rec.Size()
+	s.work.Copy(n)
+	p.idle = false
 	if p.base == 0 || p.outdated || (p.held || len(p.shared) > 0) && p.tailFirst == nil || p.offset+int64(n) > s.options.SegmentMaxBytes && p.offset > format.SegmentHeaderSize {
 		p.beginSegment(rec.Sequence)
 	}
@@ -69,6 +71,7 @@ func (s *Set) tailChunk(p *partition, n int, rec *format.Record) *chunk {
 	// first records of a partition take little, and a long tail few chunks. A
 	// chunk ends with its segment, so each segment begins with small ones.
 	c := s.pool.get(max(classFor(n), min(classTop, classWithin(min(p.tailCap, 2*int64(p.offset))))))
+	s.work.Visit(1)
 	p.tailCap += int64(cap(c.buf))
 	if !p.held {
 		s.dirtyCap += int64(cap(c.buf))
@@ -112,6 +115,7 @@ func (s *Set) addDirty(p *partition, c *chunk, n int) {
 // bounds.
 func (s *Set) evict() {
 	for s.clean.oldest != nil && s.clean.bytes+s.dirtyCap > s.options.TailBytesMax {
+		s.work.Visit(1)
 		c := s.clean.oldest
 		p := c.p
 		assert(p.tailFirst == c && p.dirty != c, "partition invariant 2: eviction out of order")

@@ -7,12 +7,11 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // Bounds of one step of a checkpoint.
 const (
-	// visitsMax is how many partitions a step visits.
-	visitsMax = 4096
 	// namesMax is how many directories are synced at a time.
 	namesMax = 64
 	// carriedPiece is how many bytes one tail has of a partition that is
@@ -20,6 +19,8 @@ const (
 	// checked for long after a start.
 	carriedPiece = 1 << 20
 )
+
+const stepTail = "tail for a checkpoint"
 
 // checkpoint is the part that the set has in a checkpoint: the tails of all
 // partitions as they were at BeginCheckpoint, while appends go on.
@@ -97,7 +98,7 @@ func (s *Set) KeptTails() []uint32 { return s.checkpoint.kept }
 func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 	k := &s.checkpoint
 	b = k.takeSaved(b, limit)
-	for visits := 0; k.active && !k.visited && len(b) < limit && visits < visitsMax; visits++ {
+	for k.active && !k.visited && len(b) < limit && s.work.begin(work.Tails, stepTail) {
 		p := s.from(k.next)
 		if p == nil {
 			k.visited = true
@@ -106,7 +107,10 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 		k.next = p.key() + 1
 		k.saveBeforeChange(p)
 		s.leaveSparse(p)
-		b = k.takeSaved(b, limit)
+		s.shareIdle(p)
+		if k.savedTo < len(k.saved) {
+			b = k.takeOne(b)
+		}
 	}
 	b = k.takeHeld(b, limit)
 	k.endIfDone()
@@ -121,12 +125,19 @@ func (s *Set) TailsLeft() bool {
 
 // takeSaved moves saved tails to b.
 func (k *checkpoint) takeSaved(b []byte, limit int) []byte {
-	for k.savedTo < len(k.saved) && len(b) < limit {
-		_, n, err := format.DecodeTail(k.saved[k.savedTo:])
-		assert(err == nil, "a tail that was saved does not decode")
-		b = append(b, k.saved[k.savedTo:k.savedTo+n]...)
-		k.savedTo += n
+	for k.savedTo < len(k.saved) && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
+		b = k.takeOne(b)
 	}
+	return b
+}
+
+// takeOne moves the next saved tail to b.
+func (k *checkpoint) takeOne(b []byte) []byte {
+	_, n, err := format.DecodeTail(k.saved[k.savedTo:])
+	assert(err == nil, "a tail that was saved does not decode")
+	b = append(b, k.saved[k.savedTo:k.savedTo+n]...)
+	k.savedTo += n
+	k.set.work.Copy(n)
 	if k.savedTo == len(k.saved) {
 		k.saved, k.savedTo = k.saved[:0], 0
 	}
@@ -156,6 +167,7 @@ func (k *checkpoint) save(p *partition) {
 		return
 	}
 	if p.canCarry(k.set.options.CarryBytes) {
+		k.set.work.Copy(int(p.dirtyBytes))
 		k.saved = p.appendCarried(k.saved)
 		return
 	}
@@ -213,7 +225,7 @@ func (p *partition) appendCarried(b []byte) []byte {
 
 // takeHeld moves records of held partitions to b.
 func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
-	for len(k.held) > 0 && len(b) < limit {
+	for len(k.held) > 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
 		h := &k.held[0]
 		t := format.Tail{Position: h.p.heldAt, Shared: h.shared}
 		h.shared = nil
@@ -223,6 +235,7 @@ func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
 				h.at = h.c.head
 			}
 			n := min(len(h.c.buf)-h.at, int(h.left), limit-len(b))
+			k.set.work.Copy(n)
 			t.Records = h.c.buf[h.at : h.at+n]
 			h.at, h.left = h.at+n, h.left-int64(n)
 		}

@@ -23,7 +23,8 @@
 //
 // A partition without a record is nothing: no file, no memory, no tail. One
 // with a short tail has no file until the tail becomes long. If the memory is
-// needed, short tails go to a shared segment (shared.go).
+// needed, or checkpoints would repeat many of them, short tails go to a shared
+// segment (shared.go).
 //
 // What waits for the disk is a worker (worker.go). Each kind has a file of its
 // own:

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -21,6 +22,7 @@ type failer interface {
 
 // world drives a set on a simulated disk, as a node does.
 type world struct {
+	meter  *work.Meter // nil: turns have no bound
 	t      failer
 	d      *simdisk.Disk
 	o      Options
@@ -52,6 +54,13 @@ func (w *world) boot() {
 // completions and events.
 func (w *world) turn() {
 	w.reqs = w.s.Take(w.reqs[:0])
+	if w.meter != nil {
+		if err := w.meter.Check(); err != nil {
+			w.t.Fatalf("%v", err)
+		}
+		w.meter.BeginTurn()
+		w.meter.Step(work.Inputs, "test")
+	}
 	w.d.Submit(w.reqs)
 	w.done = w.d.Poll(w.done[:0])
 	w.s.Tick(w.now)
@@ -142,7 +151,7 @@ func (w *world) flush() []Position {
 func (w *world) settle() {
 	for range 100_000 {
 		w.turn()
-		if !w.s.Busy() && len(w.reqs) == 0 && !w.s.shared.again {
+		if !w.s.Busy() && len(w.reqs) == 0 && !w.s.shared.again && !w.s.work.pending() {
 			return
 		}
 		if at := w.d.NextDeadline(); at != clock.Never {

@@ -78,6 +78,7 @@ type partition struct {
 
 	// Its part in checkpoints:
 	saved    uint32      // the generation that has it (checkpoint.go)
+	idle     bool        // nothing was appended since a checkpoint visited it
 	flushing bool        // the checkpoint waits until it is written and synced
 	flushTo  op.Sequence // up to here
 

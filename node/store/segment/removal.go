@@ -33,6 +33,7 @@ func (s *Set) DropTopic(id op.TopicID) {
 }
 
 func (s *Set) dropTopic(t *topic) {
+	s.work.Visit(len(t.partitions))
 	for _, p := range t.partitions {
 		if p == nil {
 			continue

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // scrubber verifies the sealed segments one after another, in the order of
@@ -77,7 +78,8 @@ func (r *scrubber) beginSegment(s *Set) {
 func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 	visits := 0
 	for p := s.from(r.lastKey); p != nil; p = s.from(p.key() + 1) {
-		if visits++; visits > visitsMax {
+		s.work.Visit(1)
+		if visits++; visits > s.work.Budget(work.Tails) {
 			return p, segment{}
 		}
 		for j := range p.segments {

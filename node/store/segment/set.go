@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // Status is the answer of Read.
@@ -33,6 +34,8 @@ type Set struct {
 	now     clock.Instant
 	events  fifo[Event]
 	failed  bool // invariant 10
+	work    budget
+	read    disk.Completion // scratch of continueReads
 
 	topics      []*topic // by id, nil for one without a record
 	heldChanged bool     // the tail of a held partition, since the last checkpoint
@@ -73,6 +76,7 @@ func New(o Options) *Set {
 	}
 	o = o.withDefaults()
 	s := &Set{options: o, retryAt: clock.Never}
+	s.work.Meter = new(work.Meter)
 	s.pool.max = o.TailBytesMax / 4
 	s.files = fileTable{set: s, files: make(map[fileKey]*file)}
 	s.writes.set = s
@@ -186,11 +190,14 @@ func (s *Set) emit(ev Event) { s.events.push(ev) }
 // Take appends to out the requests queued since the last call. It ends the
 // turn: what Read returned is no longer borrowed.
 func (s *Set) Take(out []disk.Request) []disk.Request {
+	s.work.again = false
+	s.writes.queueStalled()
 	s.writes.relieveMemory()
 	s.continueLeaving()
 	before := s.shared.takenBack
 	s.writes.startWriters()
 	s.shared.again = s.shared.takenBack != before
+	s.work.Step(work.Inputs, "memory of the store")
 	s.reads.startReaders()
 	s.evict()
 	s.pool.recycle()
@@ -212,12 +219,13 @@ func (s *Set) Tick(now clock.Instant) {
 		s.recovery.tick(s)
 	}
 	s.scrub.tick(s)
+	s.continueReads()
 }
 
 // retry continues what waited for space or for a file descriptor.
 func (s *Set) retry() {
 	s.retryAt = clock.Never
-	s.writes.queueStalled()
+	s.writes.stalledDue = len(s.writes.stalled)
 	waiting := s.waiting
 	s.waiting = nil
 	for _, w := range waiting {
@@ -228,7 +236,7 @@ func (s *Set) retry() {
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
 	at := s.retryAt
-	if s.shared.again || s.large.again {
+	if s.shared.again || s.large.again || s.work.pending() {
 		at = s.now
 	}
 	if s.recovery == nil { // nothing is verified before

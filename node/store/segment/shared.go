@@ -7,11 +7,13 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 const (
-	// shareBytesMax is how many bytes one turn moves to shared segments.
-	shareBytesMax = 1 << 20
+	// Idle tails leave the checkpoint while all tails take more than one part
+	// in idleShare of TailBytesMax.
+	idleShare = 64
 	// sharedCost is what a shared tail takes beside its records.
 	sharedCost = format.RecordHeaderSize + 4
 )
@@ -97,6 +99,16 @@ func (s *Set) share(p *partition) {
 	s.writes.remove(p)
 	s.dropTail(p)
 	p.segments = p.segments[:p.segmentOf(p.written)+1]
+}
+
+// shareIdle moves the tail of p to a shared segment if two checkpoints have
+// carried it unchanged, so that later ones need not. A checkpoint calls it for
+// every partition.
+func (s *Set) shareIdle(p *partition) {
+	if p.idle && p.waiting != 0 && s.dirtyBytes > s.options.TailBytesMax/idleShare && s.canShare(p) && !s.sharedFull() {
+		s.share(p)
+	}
+	p.idle = true
 }
 
 // sharedSegmentFor chooses the shared segment for a record of n bytes. It
@@ -291,6 +303,9 @@ func (s *Set) isSparse(segment op.PartitionID) bool {
 func (s *Set) continueLeaving() {
 	h := &s.shared
 	for !h.leaving.empty() && s.writes.writers+s.writes.queue.len() < writersMax && s.dirtyBytes <= s.options.TailBytesMax/2 && !s.sharedFull() {
+		if !s.work.begin(work.Writes, "tail of a sparse segment") {
+			return
+		}
 		if p := h.leaving.pop(); len(p.shared) > 0 && !p.dropped {
 			s.writes.enqueue(p)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -179,4 +180,44 @@ func TestSharedTailIsReadOn(t *testing.T) {
 	decoy := record(2, 7, 4, 10) // in place of the first record
 	decoy.Append(w.s.sharedInMemory(&p.shared[0])[:0])
 	read(4)
+}
+
+// Goal: checkpoints do not repeat records that stay as they are, though memory
+// is not needed. Those move to a shared segment, once.
+func TestIdleTailsLeaveCheckpoint(t *testing.T) {
+	o := smallOptions()
+	o.TailBytesMax, o.CarryBytes, o.SegmentMaxBytes = 1<<20, 4<<10, 1<<20
+	w := newWorld(t, 5, o)
+	w.recover(nil)
+	const size, places = 1000, (sharers + 1) * (format.TailHeaderSize + format.SharedTailSize)
+	w.share(1, size)
+	var at []Position
+	for n := range 5 {
+		at = w.flush()
+		if got := len(w.saved); n < 2 && got < sharers*size || n >= 2 && got > places+int(o.TailBytesMax/idleShare) {
+			t.Fatalf("checkpoint %d has %d bytes", n, got)
+		}
+	}
+	if own, shared := w.files(); own > 0 || shared > sharers*size*5/4 {
+		t.Fatalf("%d segments, and %d bytes in shared ones", own, shared)
+	}
+	w.crash(simdisk.PowerLoss, at)
+	w.checkSharers(1, size)
+}
+
+// Goal: with a meter no turn goes beyond its budgets, when many partitions are
+// shared, checkpointed and read at once. All of that still ends.
+func TestBudgets(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	w.meter = &work.Meter{Max: 1}
+	w.s.SetMeter(w.meter)
+	w.meter.Step(work.Inputs, "test")
+	w.share(1, 300)
+	w.flush()
+	for part := range op.PartitionID(sharers) {
+		w.s.Read(1, part, 1)
+	}
+	w.settle()
+	w.checkSharers(1, 300)
 }

@@ -77,6 +77,7 @@ func (s *Set) submit(w worker, r disk.Request) {
 	r.Tag = disk.Tag{Owner: s.options.Owner, Slot: b.slot, Gen: s.slots[b.slot].generation}
 	b.waiting++
 	s.inFlight++
+	s.work.Visit(1)
 	s.requests = append(s.requests, r)
 }
 
@@ -102,6 +103,15 @@ func (s *Set) wake(w worker, e disk.Errno) {
 // Complete takes the completion of a request of this set. Stale completions are
 // ignored.
 func (s *Set) Complete(c *disk.Completion) {
+	if c.Kind != disk.KindRead {
+		s.complete(c)
+		return
+	}
+	s.work.reads.push(*c)
+	s.continueReads()
+}
+
+func (s *Set) complete(c *disk.Completion) {
 	if c.Tag.Owner != s.options.Owner || int(c.Tag.Slot) >= len(s.slots) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // writersMax bounds the partitions that are written at a time.
@@ -15,12 +16,13 @@ const writersMax = 16
 // the list of those with a tail of about that length. One that could not be
 // written is stalled for a while.
 type writeQueue struct {
-	set     *Set
-	queue   fifo[*partition]
-	waiting [64]partitionList // by the number of bits in their dirtyBytes
-	stalled []*partition      // until Set.retryAt
-	writers int
-	idle    []*writer // to be reused
+	set        *Set
+	queue      fifo[*partition]
+	waiting    [64]partitionList // by the number of bits in their dirtyBytes
+	stalled    []*partition      // until Set.retryAt
+	stalledDue int               // the first ones, whose pause is over
+	writers    int
+	idle       []*writer // to be reused
 }
 
 // partitionList is partitions in the order in which they came.
@@ -79,17 +81,17 @@ func (q *writeQueue) remove(p *partition) {
 // Short tails go to a shared segment.
 func (q *writeQueue) relieveMemory() {
 	s := q.set
-	at, shared := len(q.waiting)-1, int64(0)
+	at, shared := len(q.waiting)-1, false
 	for at > 0 && (s.dirtyBytes > s.options.TailBytesMax/2 || s.dirtyCap > s.options.TailBytesMax) {
 		p := q.waiting[at].oldest
 		switch {
 		case p == nil:
 			at--
 		case s.canShare(p):
-			if shared >= shareBytesMax || s.sharedFull() {
+			if s.sharedFull() || !s.work.begin(work.Writes, "tail for a shared segment") {
 				return
 			}
-			shared += p.dirtyBytes + sharedCost
+			shared = true
 			s.share(p)
 		case q.writers+q.queue.len() < 2*writersMax:
 			q.enqueue(p)
@@ -97,24 +99,24 @@ func (q *writeQueue) relieveMemory() {
 			return
 		}
 	}
-	if shared > 0 && at == 0 {
+	if shared && at == 0 {
 		q.enqueue(s.find(format.SharedTopic, s.shared.newest)) // it has most of what is left
 	}
 }
 
-// queueStalled enqueues the stalled partitions.
+// queueStalled enqueues the stalled partitions whose pause is over.
 func (q *writeQueue) queueStalled() {
-	for i, p := range q.stalled {
-		q.stalled[i] = nil
+	for ; q.stalledDue > 0 && q.set.work.begin(work.Writes, "write that had failed"); q.stalledDue-- {
+		p := q.stalled[0]
+		q.stalled[0], q.stalled = nil, q.stalled[1:]
 		p.stalled = false
 		q.enqueue(p)
 	}
-	q.stalled = q.stalled[:0]
 }
 
 // startWriters starts writers for the partitions at the front of the queue.
 func (q *writeQueue) startWriters() {
-	for q.writers < writersMax && !q.queue.empty() && !q.set.failed {
+	for q.writers < writersMax && !q.queue.empty() && !q.set.failed && q.set.work.begin(work.Writes, "write of a partition") {
 		p := q.queue.pop()
 		p.queued = false
 		if p.dropped || p.held {

@@ -191,6 +191,7 @@ func (w *writer) writeChunk(s *Set, c *chunk) {
 		if len(w.small) == w.smallFrom {
 			w.smallAt = at
 		}
+		s.work.Copy(len(buf))
 		w.small = append(w.small, buf...)
 		return
 	}
