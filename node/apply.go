@@ -95,7 +95,7 @@ func (n *Node) applyOps() bool {
 		if err != nil {
 			panic("node: an entry with a valid checksum does not decode: " + err.Error())
 		}
-		if n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
+		if n.versions.refuses(n.op.Settings.Version) || n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
 			return false
 		}
 		encoded := a.rest[:len(a.rest)-len(rest)]
@@ -169,9 +169,12 @@ func (n *Node) logQuarantine() {
 // both behind the journal. Encoded is the op as the entry has it.
 func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	if a := &n.result.Append; a.Present {
-		flags := uint16(0)
+		flags, settings := uint16(0), n.view.Settings()
 		if n.op.Flags&op.FlagKey != 0 {
 			flags = format.RecordFlagKey
+		}
+		if fault.On("segment_size_of_each_node") {
+			settings = n.config.Settings
 		}
 		envelope := n.op.Envelope
 		if format.RecordKind(a.Kind) != format.RecordDeadLetter {
@@ -180,6 +183,8 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
+			Older:       format.IsOlder(settings.Version),
+			SegmentMax:  settings.SegmentMaxBytes,
 			Sequence:    a.Sequence,
 			ProducerID:  a.ProducerID,
 			ProducerSeq: a.ProducerSeq,

@@ -37,6 +37,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 			return wire.CodeBackpressure
 		}
 	}
+	o.Older = format.IsOlder(n.view.Settings().Version)
 	if !n.replica.Propose(o) {
 		return wire.CodeMetadataReadOnly
 	}

@@ -28,9 +28,6 @@ type Peer struct {
 // LeaderPriority before it campaigns.
 const patienceStep = 400 * clock.Millisecond
 
-// messagesVersion is the version of the messages between replicas.
-const messagesVersion = 1
-
 // cluster is a node's part in a cluster of three: the connections to the other
 // nodes, and who leads.
 type cluster struct {
@@ -61,7 +58,7 @@ func newCluster(c *Config) cluster {
 		return cl
 	}
 	slices.SortFunc(cl.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
-	config := peer.Config{Self: c.Store.NodeID, Secret: c.Secret, Random: c.Random, Version: messagesVersion}
+	config := peer.Config{Self: c.Store.NodeID, Secret: c.Secret, Random: c.Random, Version: uint16(c.Settings.Version)}
 	for _, p := range cl.peers {
 		config.Peers = append(config.Peers, peer.Peer{ID: p.ID, Addr: p.Addr})
 	}
@@ -74,7 +71,7 @@ func (n *Node) newReplica() *replica.Replica {
 	return replica.New(replica.Config{
 		Self: max(0, n.cluster.place(c.Store.NodeID)), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
 		Patience:   patienceStep * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
-		EpochStart: op.Op{Kind: op.KindEpochStart, Settings: c.Settings}, Coverage: c.Coverage,
+		EpochStart: n.versions.epochStart(), Coverage: c.Coverage,
 	}, journal{n})
 }
 
@@ -120,6 +117,7 @@ func (n *Node) tickPeers() {
 		n.askFormed()
 		n.handOverIfUnfit()
 		n.cluster.doom.tick(n)
+		n.versions.raise()
 		n.advanceHandover()
 		n.watchLag()
 		n.catchUp.tick()
@@ -162,6 +160,7 @@ func (n *Node) drainPeers() {
 		case peer.EventUp:
 			c.up[place], c.watches[place].refusal = true, ""
 			n.logf(LevelInfo, "node %d is connected", ev.Peer)
+			n.versions.onUp(place, ev.Version)
 			n.onPeer(place, ev)
 		case peer.EventDown:
 			c.up[place] = false
@@ -193,6 +192,9 @@ func (n *Node) onPeer(place int, ev *peer.Event) {
 func (n *Node) onPeerMessage(place int, data []byte) {
 	c := &n.cluster
 	err := c.in.Decode(data, place, c.place(n.config.Store.NodeID))
+	if err == nil && n.versions.refuses(c.in.Version) {
+		return
+	}
 	if err == nil && c.forming.active {
 		n.formAfter(place, &c.in)
 	}
@@ -251,6 +253,7 @@ func (n *Node) sendMessages() {
 func (n *Node) sendMessage(m *replica.Message) {
 	c := &n.cluster
 	n.describeFitness(m)
+	m.Version = n.view.Settings().Version
 	m.Put(c.head[:])
 	c.parts = append(append(c.parts[:0], c.head[:]), m.Entries...)
 	c.plane.Send(c.peers[m.To].ID, false, c.parts...)

@@ -125,7 +125,9 @@ func (n *Node) limitHeld() {
 // compareSettings warns if the present leader has other settings than this
 // node.
 func (n *Node) compareSettings(epoch op.Epoch, s *op.Settings) {
-	if _, follows := n.replica.Leader(); follows && epoch == n.replica.Epoch() && *s != n.config.Settings {
-		n.logf(LevelWarn, "the leader's settings count, and would change if this node led: the leader has %+v, this node has %+v", *s, n.config.Settings)
+	own := n.config.Settings
+	own.Version = s.Version
+	if _, follows := n.replica.Leader(); follows && epoch == n.replica.Epoch() && *s != own {
+		n.logf(LevelWarn, "the leader's settings count, and would change if this node led: the leader has %+v, this node has %+v", *s, own)
 	}
 }

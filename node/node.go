@@ -1,11 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -23,7 +25,8 @@ type Config struct {
 	// Version is the program's version, for QueryBroker and SERVER_INFO.
 	Version string
 	// Settings go into each EpochStart of this node. Fields that are 0 get
-	// their defaults in setDefaults.
+	// their defaults in setDefaults. SegmentMaxBytes is that of Store. Version
+	// is the highest that the node knows: a test lowers it for an older binary.
 	Settings op.Settings
 	// DrainMax bounds the drain after InputStop. Default 8 s.
 	DrainMax clock.Duration
@@ -69,6 +72,8 @@ func (c *Config) setDefaults() {
 	if s.ProducerWindowBytes == 0 {
 		s.ProducerWindowBytes = 256 << 20
 	}
+	s.Version = cmp.Or(s.Version, format.Newest)
+	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
 	if c.DrainMax == 0 {
 		c.DrainMax = 8 * clock.Second
 	}
@@ -109,10 +114,11 @@ type Node struct {
 	now clock.Reading
 	out *Effects
 
-	cluster cluster
-	catchUp *catchUp // nil: a single node
-	refs    refQueue
-	epoch   op.Epoch // in which this node serves and refs were proposed, or 0
+	cluster  cluster
+	versions versions
+	catchUp  *catchUp // nil: a single node
+	refs     refQueue
+	epoch    op.Epoch // in which this node serves and refs were proposed, or 0
 
 	// Memory that is reused from turn to turn.
 	event   store.Event
@@ -187,7 +193,7 @@ func New(c Config) (*Node, error) {
 	n.view, n.work = n.machine.View(), n.machine.Work()
 	n.work.Max, n.config.Store.Work = c.TurnEntries, n.work
 	n.store = store.New(n.config.Store)
-	n.cluster = newCluster(&n.config)
+	n.cluster, n.versions.n = newCluster(&n.config), n
 	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})

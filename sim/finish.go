@@ -33,6 +33,7 @@ func (w *world) finish() {
 	for _, n := range w.nodes {
 		n.verifyOffline()
 	}
+	w.compareSegments()
 	if w.stopped || !w.readLogs() {
 		return
 	}

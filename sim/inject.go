@@ -43,6 +43,7 @@ var injectors = map[string]injector{
 	"slow_peers":  onNodes((*simNode).injectSlowPeers),
 	"silent_node": onNodes((*simNode).injectSilentNode),
 	"handover":    onNodes((*simNode).injectHandover),
+	"upgrade":     onNodes((*simNode).injectUpgrade),
 	"wipe":        onNodes((*simNode).injectWipe),
 
 	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),

@@ -41,6 +41,7 @@ func (n *simNode) config() node.Config {
 		Coverage:    w.coverage,
 		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{
+			Version:             n.binaryVersion(),
 			DeliveryMaxAttempts: uint16(p.Knob("attempts")),
 			RetryBackoffBaseMs:  uint32(p.Span("backoff").Millis()),
 			RetryBackoffMaxMs:   uint32(p.Span("backoff_max").Millis()),
@@ -59,7 +60,7 @@ func (n *simNode) config() node.Config {
 			JournalCapBytes:         max(p.Knob("journal_cap_bytes"), 2*p.Knob("journal_file_bytes")),
 			CheckpointBytes:         p.Knob("checkpoint_bytes"),
 			CheckpointEvery:         p.Span("checkpoint_every"),
-			SegmentMaxBytes:         p.Knob("segment_bytes"),
+			SegmentMaxBytes:         n.segmentBytes(),
 			CarryBytes:              p.Knob("carry_bytes"),
 			TailBytesMax:            p.Knob("tail_bytes"),
 			RecoverWait:             p.Span("recover_wait"),
@@ -92,4 +93,10 @@ func pollMaxWait(d clock.Duration) clock.Duration {
 		return -1
 	}
 	return d
+}
+
+// segmentBytes returns the node's segment_max_bytes. In a cluster each has
+// another one.
+func (n *simNode) segmentBytes() int64 {
+	return n.w.plan.Knob("segment_bytes") + int64(n.id-1)*3000
 }

@@ -67,6 +67,7 @@ func newReplicaWatch(w *world) replicaWatch {
 
 // onWritten takes an entry that a node writes, and returns its hash.
 func (r *replicaWatch) onWritten(e *op.Entry) op.Hash {
+	r.w.checkVersion(e)
 	hash := e.Hash()
 	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch}
 	return hash

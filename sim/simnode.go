@@ -34,6 +34,7 @@ type simNode struct {
 	clients   map[net.ConnID]*wire.FrameReader // read what the node sends to each
 	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
 	late      lateWatch
+	upgraded  bool
 
 	// The incarnation.
 	incarnation  int

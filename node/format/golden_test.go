@@ -152,6 +152,7 @@ func parts() []unit {
 	dead.Kind, dead.Envelope = RecordDeadLetter, goldenEnvelope.Append(nil)
 	record := func(b []byte) (any, uint8, error) {
 		r, size, err := DecodeRecord(b)
+		r.Older = false          // it tells the version, too
 		if len(r.Envelope) > 0 { // it has the version under which it was written
 			r.Envelope = bytes.Clone(r.Envelope)
 			r.Envelope[4] = Newest

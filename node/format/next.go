@@ -21,7 +21,7 @@ import (
 
 const (
 	testNext = 1
-	// nextRecordFlags are set in every record that this binary writes.
+	// nextRecordFlags are set in every record that is not Older.
 	nextRecordFlags uint16 = 1 << 15
 )
 
@@ -35,6 +35,9 @@ func nextRecordSize(flags uint16) int {
 }
 
 func appendNextRecord(b []byte, r *Record) []byte {
+	if r.Older {
+		return b
+	}
 	return binary.BigEndian.AppendUint64(b, ^uint64(r.Sequence))
 }
 

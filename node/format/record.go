@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -23,13 +24,16 @@ import (
 //	    40    8 timestamp, Unix ms, never below its predecessor's
 //	    48    4 leader_epoch
 //	    52    1 kind: 0 local, 1 quorum, 2 dead letter, 3 reserved
-//	    53    3 zero
+//	    53    3 segment_max_bytes / 256, as the log had it; 0 in version 1
 //	    56      key, envelope (kind 2 alone: MMDL), value
 const RecordHeaderSize = 56
 
 // RecordBytesMax bounds a whole record in bytes: the largest value and key of
 // the wire and the largest envelope fit.
 const RecordBytesMax = 16 << 20
+
+// SegmentMaxUnit is the unit in which a record has the size of segments.
+const SegmentMaxUnit = 256
 
 // RecordFlagKey is the flag of a record that has a key.
 const RecordFlagKey uint16 = 1 << 0
@@ -66,9 +70,14 @@ type Record struct {
 	Timestamp   uint64 // Unix ms
 	LeaderEpoch op.Epoch
 	Kind        RecordKind
-	Key         []byte
-	Envelope    []byte // dead letters alone: an encoded Envelope
-	Value       []byte
+	// Older says that the log was not yet at the Newest version (IsOlder).
+	Older bool
+	// SegmentMax is the size at which segments ended when the record was
+	// applied: a multiple of SegmentMaxUnit, or 0 if the log did not say.
+	SegmentMax uint32
+	Key        []byte
+	Envelope   []byte // dead letters alone: an encoded Envelope
+	Value      []byte
 }
 
 // Errors of the record decoders. ErrRecordShort means that the bytes end inside
@@ -82,7 +91,29 @@ var (
 
 // Size returns the number of bytes that Append appends.
 func (r *Record) Size() int {
-	return RecordHeaderSize + nextRecordSize(nextRecordFlags) + len(r.Key) + len(r.Envelope) + len(r.Value)
+	return RecordHeaderSize + nextRecordSize(r.layoutFlags()) + len(r.Key) + len(r.Envelope) + len(r.Value)
+}
+
+func (r *Record) layoutFlags() uint16 {
+	if r.Older {
+		return 0
+	}
+	return nextRecordFlags
+}
+
+// BeginsSegment reports whether r begins a new segment, after one that ends at
+// offset and may be of an older version. fallback stands for a SegmentMax of 0.
+func (r *Record) BeginsSegment(offset int64, outdated bool, fallback int64) bool {
+	return outdated && !r.Older || offset > SegmentHeaderSize && offset+int64(r.Size()) > cmp.Or(int64(r.SegmentMax), fallback)
+}
+
+// SegmentHeader returns the header of the segment that r begins.
+func (r *Record) SegmentHeader(cluster [16]byte, topic op.TopicID, partition op.PartitionID) SegmentHeader {
+	h := SegmentHeader{FormatVersion: Newest, Topic: topic, Partition: partition, Base: r.Sequence, ClusterID: cluster, Created: r.Timestamp}
+	if r.Older {
+		h.FormatVersion--
+	}
+	return h
 }
 
 // Append appends the encoding of r to b. It panics on a record that would not
@@ -102,7 +133,7 @@ func (r *Record) Append(b []byte) []byte {
 	start := len(b)
 	b = be.AppendUint32(b, uint32(size-4))
 	b = append(b, 0, 0, 0, 0)
-	b = be.AppendUint16(b, r.Flags|nextRecordFlags)
+	b = be.AppendUint16(b, r.Flags|r.layoutFlags())
 	b = be.AppendUint16(b, uint16(len(r.Key)))
 	b = be.AppendUint32(b, uint32(len(r.Envelope)+len(r.Value)))
 	b = be.AppendUint64(b, uint64(r.Sequence))
@@ -110,7 +141,7 @@ func (r *Record) Append(b []byte) []byte {
 	b = be.AppendUint64(b, r.ProducerSeq)
 	b = be.AppendUint64(b, r.Timestamp)
 	b = be.AppendUint32(b, uint32(r.LeaderEpoch))
-	b = append(b, byte(r.Kind), 0, 0, 0)
+	b = be.AppendUint32(b, uint32(r.Kind)<<24|r.SegmentMax/SegmentMaxUnit)
 	b = appendNextRecord(b, r)
 	b = append(b, r.Key...)
 	b = append(b, r.Envelope...)
@@ -174,8 +205,9 @@ func (r *Record) decode(b []byte) error {
 	r.Timestamp = be.Uint64(b[40:])
 	r.LeaderEpoch = op.Epoch(be.Uint32(b[48:]))
 	r.Kind = RecordKind(b[52])
+	r.Older, r.SegmentMax = ^flags&nextRecordFlags != 0, be.Uint32(b[52:])%(1<<24)*SegmentMaxUnit
 	if int64(header+keyLen)+valueLen != int64(len(b)) || !checkNextRecord(b[RecordHeaderSize:header], r.Sequence) || r.Sequence == 0 || r.Kind > RecordDeadLetter ||
-		b[53]|b[54]|b[55] != 0 || r.Flags&^RecordFlagKey != 0 || r.Flags&RecordFlagKey == 0 && keyLen > 0 {
+		r.Flags&^RecordFlagKey != 0 || r.Flags&RecordFlagKey == 0 && keyLen > 0 {
 		return ErrRecordFields
 	}
 	rest := b[header:]

@@ -14,7 +14,7 @@ const (
 	// VersionTails keeps short tails of partitions in the log checkpoint (block
 	// kind 5) instead of segments. Partitions without a record are in none. The
 	// superblock says whether the node is a learner, and no longer which epoch
-	// was installed.
+	// was installed. The log names its version and the size of segments.
 	VersionTails uint8 = 2
 
 	// versionLast is the latest version of this list.
@@ -27,7 +27,14 @@ const (
 	// Newest is the highest version that this binary reads, and the one that it
 	// writes. It is versionLast, except in a build for tests (next.go).
 	Newest = versionLast + testNext
+	// OldestInCluster is the lowest version that this binary can write into a
+	// log, for nodes with an older one. Clusters began with VersionTails.
+	OldestInCluster = max(VersionTails, Newest-1)
 )
+
+// IsOlder reports whether ops and records of a log at a version have the
+// layouts of the version before Newest.
+func IsOlder(version uint8) bool { return max(version, OldestInCluster) < Newest }
 
 // VersionError refuses a file that a newer binary wrote. A decoder leaves Path
 // empty; its caller sets it.

@@ -147,7 +147,9 @@ func (m *Machine) ApplyMetadata(h *op.Header, o *op.Op) {
 
 // startEpoch drops the members of earlier epochs.
 func (m *Machine) startEpoch(o *op.Op, res *Result) {
+	version := max(m.settings.Version, o.Settings.Version)
 	m.settings = withDefaults(o.Settings)
+	m.settings.Version = version
 	m.finishGroups(o)
 	m.mutation++
 	res.AllGroupsChanged = true

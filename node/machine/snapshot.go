@@ -9,7 +9,7 @@ import (
 
 // snapshotVersion is the first byte of a snapshot. Another layout takes another
 // number, and LoadMetadata reads all of them.
-const snapshotVersion = 1
+const snapshotVersion = 2
 
 // noMember is the index of a member in a snapshot where there is none.
 const noMember = 0xFF
@@ -24,7 +24,8 @@ const (
 // settings, topics, groups, owners, epochs and the mutation id. Big-endian:
 //
 //	version 1, mutation id 8, settings (attempts 2, backoff base 4, max 4,
-//	partitions 2, topics 2, window bytes 8), epoch floors (membership 4,
+//	partitions 2, topics 2, window bytes 8; from version 2 on format version
+//	1, segment bytes 4), epoch floors (membership 4,
 //	assignment 4, ownership 8), last group id 2
 //	pairs 2, for each: 0 if deleted; else 1, partitions 2, epoch 4, name length
 //	1, name
@@ -52,6 +53,7 @@ func (m *Machine) appendMetadataHeader(b []byte) []byte {
 	s := &m.settings
 	b = putU32(putU32(putU16(b, s.DeliveryMaxAttempts), s.RetryBackoffBaseMs), s.RetryBackoffMaxMs)
 	b = putU64(putU16(putU16(b, s.PartitionDefaultCount), s.MaxTopics), s.ProducerWindowBytes)
+	b = putU32(append(b, s.Version), s.SegmentMaxBytes)
 	f := &m.groups.floor
 	b = putU64(putU32(putU32(b, f.membership), f.assignment), uint64(f.ownership))
 	b = putU16(b, uint16(m.groups.lastID))
@@ -99,13 +101,17 @@ func (g *group) encode(b []byte) []byte {
 func (m *Machine) LoadMetadata(data []byte) error {
 	m.loading = true
 	r := &reader{b: data}
-	if v := r.u8(); v != snapshotVersion {
+	v := r.u8()
+	if v == 0 || v > snapshotVersion {
 		return damaged("metadata snapshot of version %d", v)
 	}
 	m.mutation = r.u64()
 	m.settings = op.Settings{
 		DeliveryMaxAttempts: r.u16(), RetryBackoffBaseMs: r.u32(), RetryBackoffMaxMs: r.u32(),
 		PartitionDefaultCount: r.u16(), MaxTopics: r.u16(), ProducerWindowBytes: r.u64(),
+	}
+	if v > 1 {
+		m.settings.Version, m.settings.SegmentMaxBytes = r.u8(), r.u32()
 	}
 	m.groups.floor = epochs{r.u32(), r.u32(), op.OwnershipEpoch(r.u64())}
 	m.groups.lastID = op.GroupID(r.u16())

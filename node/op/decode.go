@@ -13,6 +13,9 @@ func (o *Op) Decode(b []byte) ([]byte, error) {
 		return rest, err
 	}
 	*o = Op{Kind: Kind(b[0]), Flags: b[1]}
+	if b[0] == layoutEpochStartVersion {
+		o.Kind = KindEpochStart
+	}
 	if o.Kind == KindInvalid || o.Kind >= kindEnd || o.Flags >= flagsEnd {
 		return nil, errOp
 	}
@@ -109,7 +112,8 @@ func (o *Op) decodeRecord(b []byte) ([]byte, error) {
 }
 
 func (o *Op) decodeSettings(b []byte) ([]byte, error) {
-	if len(b) < settingsFixed || b[24] != 0 || b[25] != 0 {
+	hasVersion := b[0] == layoutEpochStartVersion
+	if len(b) < settingsFixed || hasVersion && len(b) < versionFixed || hasVersion != (b[24] != 0) || b[25] != 0 {
 		return nil, errOp
 	}
 	be := binary.BigEndian
@@ -120,6 +124,10 @@ func (o *Op) decodeSettings(b []byte) ([]byte, error) {
 		PartitionDefaultCount: be.Uint16(b[12:]),
 		MaxTopics:             be.Uint16(b[14:]),
 		ProducerWindowBytes:   be.Uint64(b[16:]),
+	}
+	if hasVersion {
+		o.Settings.Version, o.Settings.SegmentMaxBytes = b[24], be.Uint32(b[settingsFixed:])
+		return b[versionFixed:], nil
 	}
 	return b[settingsFixed:], nil
 }

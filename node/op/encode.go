@@ -16,8 +16,13 @@ const (
 	settleFixed   = 40
 	recordFixed   = 72
 	settingsFixed = 26
+	versionFixed  = 30
 	namedFixed    = 40
 )
+
+// layoutEpochStartVersion is the layout of KindEpochStart that names the format
+// version. It is how a binary learns that it is too old for a log.
+const layoutEpochStartVersion = 254
 
 // Size returns the number of bytes that Append appends.
 func (o *Op) Size() int {
@@ -34,6 +39,9 @@ func (o *Op) Size() int {
 	case KindDeadLetter, KindRedrive:
 		return recordFixed + len(o.Key) + len(o.Envelope) + len(o.Value)
 	case KindEpochStart:
+		if o.Settings.Version > 0 {
+			return versionFixed
+		}
 		return settingsFixed
 	default:
 		return namedFixed + len(o.Name)
@@ -125,14 +133,18 @@ func (o *Op) appendRecord(b []byte) []byte {
 
 func (o *Op) appendSettings(b []byte) []byte {
 	be := binary.BigEndian
-	s := &o.Settings
+	s, number := &o.Settings, len(b)-2
 	b = be.AppendUint16(b, s.DeliveryMaxAttempts)
 	b = be.AppendUint32(b, s.RetryBackoffBaseMs)
 	b = be.AppendUint32(b, s.RetryBackoffMaxMs)
 	b = be.AppendUint16(b, s.PartitionDefaultCount)
 	b = be.AppendUint16(b, s.MaxTopics)
 	b = be.AppendUint64(b, s.ProducerWindowBytes)
-	return append(b, 0, 0)
+	if b = append(b, s.Version, 0); s.Version == 0 {
+		return b
+	}
+	b[number] = layoutEpochStartVersion
+	return be.AppendUint32(b, s.SegmentMaxBytes)
 }
 
 // appendNamed encodes all other kinds.

@@ -26,7 +26,8 @@ func samples() []Op {
 	letter.Kind, letter.Cause = KindDeadLetter, CauseAttempts
 	redrive.Kind = KindRedrive
 	return []Op{
-		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6}},
+		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 0, 0}},
+		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},
 		{Kind: KindTopicCreate, Partitions: 4, Mutation: 9, Name: []byte("orders")},
 		{Kind: KindTopicDelete, Mutation: 9, Name: []byte("orders")},
 		{Kind: KindPublish, Flags: FlagKey | FlagQuorum, Topic: 1, Partition: 2, ProducerID: 7, ProducerSeq: 8, Timestamp: 9, Key: []byte("key"), Value: []byte("value")},
@@ -65,6 +66,9 @@ func TestGoldenOps(t *testing.T) {
 			var number int
 			if fmt.Sscan(l, &kind, &number, &bytes); kind != o.Kind.String() {
 				continue
+			}
+			if o.Kind == KindEpochStart && number != int(b[0]) {
+				continue // each layout has a sample of its own
 			}
 			if number == int(b[0]) {
 				found = true

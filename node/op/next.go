@@ -6,8 +6,8 @@ import "encoding/binary"
 
 // layoutJoinNext is a second layout of KindJoin, for tests alone. It proves
 // that an existing kind can get a new layout, and shows how: the layout has a
-// number of its own, Append writes it, and Decode reads it and the first one
-// into the same Op.
+// number of its own, Append writes it unless the op is Older, and Decode reads
+// it and the first one into the same Op.
 //
 //	offset size field
 //	     0    1 number: 255
@@ -20,11 +20,11 @@ const layoutJoinNext = 255
 const joinLengthBytes = 4
 
 func (o *Op) nextSize() (n int, ok bool) {
-	return joinLengthBytes + namedFixed + len(o.Name), o.Kind == KindJoin
+	return joinLengthBytes + namedFixed + len(o.Name), o.Kind == KindJoin && !o.Older
 }
 
 func (o *Op) appendNext(b []byte) (out []byte, ok bool) {
-	if o.Kind != KindJoin {
+	if o.Kind != KindJoin || o.Older {
 		return b, false
 	}
 	b = append(b, layoutJoinNext, o.Flags)

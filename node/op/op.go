@@ -37,6 +37,10 @@ type Settings struct {
 	PartitionDefaultCount uint16
 	MaxTopics             uint16
 	ProducerWindowBytes   uint64
+	// Version is the format version of the log from here on, unless it had a
+	// higher one. Version 1 has 0, and no SegmentMaxBytes.
+	Version         uint8
+	SegmentMaxBytes uint32
 }
 
 // Op is one op of any kind. One struct serves all kinds so that ops can be
@@ -49,6 +53,7 @@ type Op struct {
 	Cause       uint8
 	Reason      uint8
 	StartPolicy uint8
+	Older       bool // for Append: the log is not yet at the newest format version
 	Topic       TopicID
 	Partition   PartitionID
 	Partitions  uint16

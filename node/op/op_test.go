@@ -36,7 +36,10 @@ func drawOp(t *rapid.T) Op {
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Envelope, o.Value = raw("key", 40), raw("env", 80), raw("value", 300)
 	case KindEpochStart:
-		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f")}
+		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
+		if o.Settings.Version > 0 {
+			o.Settings.SegmentMaxBytes = rapid.Uint32().Draw(t, "segment")
+		}
 	default:
 		o.Topic, o.Partition, o.Group = id()
 		o.Cause, o.StartPolicy, o.Partitions = rapid.Byte().Draw(t, "cause"), rapid.Byte().Draw(t, "pol"), rapid.Uint16().Draw(t, "n")

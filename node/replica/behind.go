@@ -44,3 +44,6 @@ func (r *Replica) Covers(p Position) bool {
 
 // VoteSaved reports whether the disk has this node's promise and learner state.
 func (r *Replica) VoteSaved() bool { return r.saved() }
+
+// SetEpochStart replaces Config.EpochStart, for the epochs to come.
+func (r *Replica) SetEpochStart(o op.Op) { r.config.EpochStart = o }

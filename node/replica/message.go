@@ -64,6 +64,9 @@ type Message struct {
 	// replica neither sets nor reads them.
 	Damaged bool
 	RoomKiB uint32
+	// Version is the format version of what the sender has applied. It is for
+	// the node, too.
+	Version uint8
 
 	// Last is the sender's last entry, and LastEpoch its epoch. An Append has
 	// the leader's last sealed entry.
@@ -88,7 +91,8 @@ type Message struct {
 //	offset size field
 //	     0    1 kind
 //	     1    1 flags: bit 0 Yes, bit 1 Learner, bit 2 Restarted, bit 3 Damaged
-//	     2    2 zero
+//	     2    1 Version
+//	     3    1 zero
 //	     4    4 Epoch
 //	     8   24 Last: number, hash
 //	    32    4 LastEpoch
@@ -113,7 +117,7 @@ var ErrMessage = errors.New("replica: malformed message")
 func (m *Message) Put(b []byte) {
 	be := binary.BigEndian
 	clear(b[:HeaderSize])
-	b[0] = byte(m.Kind)
+	b[0], b[2] = byte(m.Kind), m.Version
 	if m.Yes {
 		b[1] |= flagYes
 	}
@@ -151,13 +155,13 @@ func readPosition(b []byte) (p Position) {
 func (m *Message) Decode(b []byte, from, to int) error {
 	be := binary.BigEndian
 	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner|flagRestarted|flagDamaged ||
-		be.Uint16(b[2:]) != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
+		b[3] != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
 		return ErrMessage
 	}
 	*m = Message{
 		Kind: Kind(b[0]), From: from, To: to, Epoch: op.Epoch(be.Uint32(b[4:])),
 		Yes: b[1]&flagYes != 0, Learner: b[1]&flagLearner != 0, Restarted: b[1]&flagRestarted != 0,
-		Damaged: b[1]&flagDamaged != 0, RoomKiB: be.Uint32(b[36:]),
+		Damaged: b[1]&flagDamaged != 0, RoomKiB: be.Uint32(b[36:]), Version: b[2],
 		Last: readPosition(b[8:]), LastEpoch: op.Epoch(be.Uint32(b[32:])),
 		Prev: readPosition(b[40:]), Commit: readPosition(b[64:]), Everywhere: op.Number(be.Uint64(b[88:])),
 		Entries: m.Entries[:0],

@@ -286,7 +286,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	}
 	env := format.Envelope{
 		Reason: d.cause, Topic: g.Topic, Partition: d.part, Attempts: uint32(d.attempts), Sequence: d.seq,
-		Time: uint64(dl.wall), Group: d.group, GroupName: []byte(g.Name),
+		Time: uint64(dl.wall), Group: d.group, GroupName: []byte(g.Name), FormatVersion: dl.view.Settings().Version,
 	}
 	dl.envelope = env.Append(dl.envelope[:0])
 	o.Envelope, o.Key, o.Value = dl.envelope, rec.Key, rec.Value

@@ -16,6 +16,8 @@ const appPartitions = 3
 // Each entry appends a record, every fourth entry appends a metadata op, and a
 // state that is a function of the log goes into the checkpoints.
 type app struct {
+	segmentMax func(op.Epoch) uint32 // may be nil
+
 	w       *world
 	applied op.Number
 	epoch   op.Epoch
@@ -47,6 +49,9 @@ func (a *app) apply(number op.Number, epoch op.Epoch, logTime op.LogMillis, hash
 	p := int(number % appPartitions)
 	a.parts[p]++
 	r := appRecord(number, a.parts[p], body)
+	if a.segmentMax != nil {
+		r.SegmentMax = a.segmentMax(epoch)
+	}
 	a.w.s.AppendRecord(1, op.PartitionID(p), &r)
 	if number%4 == 0 {
 		m := fmt.Sprintf("m%d", number)

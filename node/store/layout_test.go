@@ -27,7 +27,7 @@ type replicaRun struct {
 // truncated.
 func (r *replicaRun) start() {
 	w := r.w
-	r.app = &app{w: w}
+	r.app = &app{w: w, segmentMax: func(e op.Epoch) uint32 { return 4096 << (e % 3) }}
 	w.afterEvent = func(ev *Event) {
 		if ev.Kind != EventEntry || ev.Entry.Header.Number <= w.loaded.Commit {
 			r.app.onEvent(ev)
@@ -124,6 +124,8 @@ func (r *replicaRun) interrupt(t *rapid.T) {
 		w.turn()
 	case 1:
 		w.crash(simdisk.CrashKind(rapid.IntRange(0, 1).Draw(t, "kind")))
+		w.opts.SegmentMaxBytes = rapid.Int64Range(4096, 1<<16).Draw(t, "segment")
+		w.opts.CarryBytes = rapid.SampledFrom([]int64{1, 16 << 10}).Draw(t, "carry")
 		r.start()
 	case 2:
 		r.app.endTurn(true, 3)
@@ -144,9 +146,8 @@ func (r *replicaRun) interrupt(t *rapid.T) {
 // truncations, and when what was flushed, committed and written do not show in
 // them. So replicas can compare and repair their files byte for byte.
 //
-// Two things shape the files and are not in the log yet: SegmentMaxBytes, and
-// the density of the index (format.IndexDue). Apply will have to pass them to
-// the segments when an op changes them.
+// The size of segments changes with the epoch, also while records wait in a
+// checkpoint. Each life has other options.
 func TestFilesFollowLog(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
@@ -158,7 +159,7 @@ func TestFilesFollowLog(t *testing.T) {
 		leader.promise(100)
 		var entries []op.Entry
 		for n := range rapid.IntRange(1, 60).Draw(t, "entries") {
-			b := leader.build(op.Epoch(2+n/20), bytes.Repeat([]byte{byte(n)}, rapid.SampledFrom([]int{0, 100, 3000}).Draw(t, "size")))
+			b := leader.build(op.Epoch(2+n/8), bytes.Repeat([]byte{byte(n)}, rapid.SampledFrom([]int{0, 100, 3000}).Draw(t, "size")))
 			leader.s.Append(b)
 			leader.turn()
 			leader.until("Flushed", leader.s.CanAppend)
@@ -172,9 +173,13 @@ func TestFilesFollowLog(t *testing.T) {
 		}
 		want := run().finish()
 		r := run()
+		r.log = entries[:len(entries)-1] // the last one is for the last checkpoint
 		for range rapid.IntRange(1, 40).Draw(t, "acts") {
 			r.interrupt(t)
 		}
+		r.w.crash(simdisk.Kill)
+		r.w.opts.CarryBytes, r.log = 1, entries
+		r.start()
 		got := r.finish()
 		if names := slices.Sorted(maps.Keys(want)); !slices.Equal(names, slices.Sorted(maps.Keys(got))) {
 			t.Fatalf("files %v, want %v", slices.Sorted(maps.Keys(got)), names)

@@ -37,7 +37,8 @@ type Options struct {
 	// until the next checkpoint is due, unless that is much larger than what
 	// has changed. The default is 30 s.
 	CheckpointEvery clock.Duration
-	// SegmentMaxBytes is the size of a segment. The default is 64 MiB.
+	// SegmentMaxBytes is the size of a segment whose records name none. The
+	// default is 64 MiB.
 	SegmentMaxBytes int64
 	// TailBytesMax and ReadCacheBytes bound the memory of segments: of what was
 	// written and is kept for tailing consumers, and of what was read. The

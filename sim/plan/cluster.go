@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
@@ -34,6 +35,8 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "The connections of a node fall silent, and neither end notices."},
 	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
 		What: "An operator asks a node to hand the lead over."},
+	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: upgrades(),
+		What: "A node stops, and starts with the newest format version. Until then it knew the oldest that a cluster can have."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),
 		What: "A node dies, and starts again with an empty disk."},
 })
@@ -55,7 +58,7 @@ func DrawCluster(seed uint64) *Plan {
 	for i := range p.Events {
 		e := &p.Events[i]
 		e.At *= clusterStretch
-		if e.Kind.param("node") != nil {
+		if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}
 		if e.Kind.Beyond { // a start makes it matter
@@ -104,3 +107,15 @@ func (g *generator) silentNode(r *prng.Rand) {
 func (g *generator) wipe(r *prng.Rand) { g.add(r, g.anytime(r), "wipe", downTime(r)) }
 
 func (g *generator) handover(r *prng.Rand) { g.add(r, g.anytime(r), "handover") }
+
+// upgrades draws a rolling upgrade, if this binary has two versions for it.
+func upgrades() func(*generator, *prng.Rand) {
+	if format.OldestInCluster == format.Newest {
+		return nil
+	}
+	return func(g *generator, r *prng.Rand) {
+		for _, node := range [...]string{"n1", "n2", "n3"} {
+			g.add(r, g.anytime(r), "upgrade", word("node", nodeWords, node), downTime(r))
+		}
+	}
+}

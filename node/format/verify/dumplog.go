@@ -113,6 +113,9 @@ func (d *dumper) op(o *op.Op) string {
 	switch o.Kind {
 	case op.KindEpochStart:
 		c := &o.Settings
+		if c.Version > 0 {
+			s += fmt.Sprintf(" format_version=%d segment_max_bytes=%d", c.Version, c.SegmentMaxBytes)
+		}
 		return s + fmt.Sprintf(" delivery_max_attempts=%d retry_backoff_base_ms=%d retry_backoff_max_ms=%d partition_default_count=%d max_topics=%d producer_window_bytes=%d",
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
 	case op.KindLeave, op.KindRevoked:

@@ -18,8 +18,8 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 	n := rec.Size()
 	s.work.Copy(n)
 	p.idle = false
-	if p.base == 0 || p.outdated || (p.held || len(p.shared) > 0) && p.tailFirst == nil || p.offset+int64(n) > s.options.SegmentMaxBytes && p.offset > format.SegmentHeaderSize {
-		p.beginSegment(rec.Sequence)
+	if p.base == 0 || (p.held || len(p.shared) > 0) && p.tailFirst == nil || rec.BeginsSegment(p.offset, p.outdated, s.options.SegmentMaxBytes) {
+		p.beginSegment(rec.Sequence, rec.Older)
 	}
 	c := s.tailChunk(p, n, rec)
 	at := uint32(p.offset)
@@ -50,9 +50,9 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 
 // beginSegment begins the segment whose first record is base. Its files are
 // made with the first write.
-func (p *partition) beginSegment(base op.Sequence) {
-	p.base, p.offset, p.indexed, p.entries, p.outdated = base, format.SegmentHeaderSize, 0, 0, false
-	p.segments = append(p.segments, segment{base: base})
+func (p *partition) beginSegment(base op.Sequence, outdated bool) {
+	p.base, p.offset, p.indexed, p.entries, p.outdated = base, format.SegmentHeaderSize, 0, 0, outdated
+	p.segments = append(p.segments, segment{base: base, outdated: outdated})
 }
 
 // tailChunk returns the tail chunk of p for rec, which has n bytes: the last
@@ -79,7 +79,7 @@ func (s *Set) tailChunk(p *partition, n int, rec *format.Record) *chunk {
 	c.p, c.base, c.offset = p, p.base, p.offset
 	if withHeader {
 		c.offset, c.head = 0, format.SegmentHeaderSize
-		h := format.SegmentHeader{Topic: p.topic, Partition: p.part, Base: p.base, ClusterID: s.options.ClusterID, Created: rec.Timestamp}
+		h := rec.SegmentHeader(s.options.ClusterID, p.topic, p.part)
 		c.buf = c.buf[:format.SegmentHeaderSize]
 		h.PutSegment(c.buf)
 		if !p.held {

@@ -48,9 +48,9 @@
 //  1. The sequences of a partition are appended from 1 without a gap, and its
 //     segments have the records in that order.
 //  2. A segment's file is named after its first record. A record begins a new
-//     segment if it would end beyond SegmentMaxBytes and is not the first one,
-//     or if the active one has an older format version. Except for the latter,
-//     bytes and names are a function of the records and of the options alone.
+//     segment if it would end beyond its SegmentMax and is not the first one,
+//     or if the active one has an older format version than the record. So
+//     bytes and names are a function of the records alone.
 //  3. The tail chunks of a partition are contiguous, and have every byte that
 //     is neither known to be written nor in a shared segment.
 //  4. A partition has one writer at a time. It writes in order, and syncs only

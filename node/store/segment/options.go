@@ -10,7 +10,8 @@ import (
 // Options of a Set. The zero value works.
 type Options struct {
 	// SegmentMaxBytes is the size at which a segment ends: 64 MiB by default,
-	// at most 2 GiB. A larger record has a segment of its own.
+	// at most 2 GiB. A larger record has a segment of its own. It counts for
+	// shared segments, and for records that name no size.
 	SegmentMaxBytes int64
 	// TailBytesMax bounds the memory of what was written and is kept for
 	// tailing consumers, for all partitions together. The default is 64 MiB.
