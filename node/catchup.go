@@ -24,6 +24,7 @@ type catchUp struct {
 	fetcher *catchup.Fetcher
 	swap    *catchup.Switch
 	usage   catchup.Usage
+	pace    pace
 
 	last  op.Number // of the log, when the fetch began
 	log   waitLog
@@ -125,7 +126,10 @@ func (c *catchUp) tick() {
 		return
 	}
 	n.store.KeepJournalFrom(n.replica.KeepFrom())
+	c.pace.advance(n.now.Mono, n.replica.Commit(), n.meters.batchBytes.Sum)
+	n.replica.HoldReads(c.pace.holds())
 	for _, s := range c.sources {
+		s.Hold(c.pace.holds())
 		s.Tick(n.replica.KeepFrom(), n.store.CheckpointOp())
 	}
 	if c.fetcher.Active() && n.replica.Last() > c.last {
@@ -169,8 +173,9 @@ func (c *catchUp) endTurn(out *Effects) {
 			c.offer = nil
 		}
 	}
+	c.pace.waiting = c.n.replica.Waiting()
 	out.Disk = c.env.Take(out.Disk)
-	out.Deadline = min(out.Deadline, c.env.NextDeadline(), c.fetcher.Deadline())
+	out.Deadline = min(out.Deadline, c.env.NextDeadline(), c.fetcher.Deadline(), c.pace.deadline())
 	for _, s := range c.sources {
 		out.Deadline = min(out.Deadline, s.Deadline())
 	}
@@ -202,6 +207,7 @@ func (c *catchUp) Now() clock.Instant { return c.n.now.Mono }
 
 // Send implements catchup.Host.
 func (c *catchUp) Send(to int, header, data []byte) {
+	c.pace.spend(len(data))
 	c.n.cluster.plane.Send(c.n.cluster.peers[to].ID, true, header, data)
 }
 

@@ -27,6 +27,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		if ev.Err == disk.ErrIO && n.waits.files.due(n.now.Mono) {
 			n.logf(LevelWarn, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
 		}
+		n.catchUp.pace.spend(len(ev.Data))
 		n.replica.OnJournalRead(n.now.Mono, ev.Number, ev.Data, ev.Err == disk.OK)
 	case store.EventReadReady:
 		n.sessions.OnRecords(n.now, ev.Topic, ev.Partition)

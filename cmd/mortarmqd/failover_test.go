@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -25,6 +26,7 @@ var (
 	failoverTime = flag.Duration("failover.time", 0, "how long TestFailover repeats all kinds of fault; 0: the main kinds once")
 	failoverRate = flag.Int("failover.rate", 200, "messages of 1 KiB that TestFailover publishes per second")
 	failoverTLS  = flag.Bool("failover.tls", false, "TestFailover uses TLS between the nodes")
+	failoverOnly = flag.String("failover.only", "", "TestFailover has only the kinds of fault whose names have this text")
 	failoverSeed = flag.Uint64("failover.seed", 1, "the order of TestFailover's faults, and their pauses")
 )
 
@@ -89,8 +91,12 @@ func TestFailover(t *testing.T) {
 	gaps, elections := make([][]time.Duration, kinds), make([]int, kinds)
 	const elected = "serving: leader epoch"
 	leader := c.healthy()
-	for l.takeGap(); gaps[0] == nil || time.Since(l.begin) < *failoverTime; {
+	l.takeGap()
+	for first := true; first || time.Since(l.begin) < *failoverTime; first = false {
 		for _, k := range rng.Perm(kinds) {
+			if !strings.Contains(clusterFaults[k].name, *failoverOnly) {
+				continue
+			}
 			before, f := c.logged(elected), 1+rng.IntN(2)
 			clusterFaults[k].inject(c, leader, (leader+f)%3, (leader+3-f)%3)
 			l.awaitPublishes()
@@ -105,7 +111,9 @@ func TestFailover(t *testing.T) {
 	}
 	t.Logf("%-18s %6s %9s  longest time of a producer without an OK", "fault", "times", "elections")
 	for k, g := range gaps {
-		slices.Sort(g)
+		if slices.Sort(g); g == nil {
+			continue
+		}
 		t.Logf("%-18s %6d %9d  median %v, worst %v", clusterFaults[k].name, len(g), elections[k], g[len(g)/2], g[len(g)-1])
 	}
 	stop()

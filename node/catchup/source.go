@@ -23,6 +23,7 @@ type Source struct {
 	reads []Message // that wait, of one stream
 	file  file      // that is open, if size is not 0
 	size  int64
+	held  bool
 	buf   []byte
 }
 
@@ -84,8 +85,14 @@ func (s *Source) refuse(attempt uint64, why string) {
 	s.send(s.to, Message{kind: kindRefuse, attempt: attempt, data: []byte(why[:min(len(why), reasonMax)])})
 }
 
+// Hold says whether further reads have to wait.
+func (s *Source) Hold(held bool) {
+	s.held = held
+	s.readNext()
+}
+
 func (s *Source) readNext() {
-	if s.busy() || len(s.reads) == 0 {
+	if s.held || s.busy() || len(s.reads) == 0 {
 		return
 	}
 	m := s.reads[0]

@@ -47,3 +47,11 @@ func (r *Replica) VoteSaved() bool { return r.saved() }
 
 // SetEpochStart replaces Config.EpochStart, for the epochs to come.
 func (r *Replica) SetEpochStart(o op.Op) { r.config.EpochStart = o }
+
+// HoldReads says whether followers have to wait for entries that only the
+// journal has.
+func (r *Replica) HoldReads(held bool) { r.held = held }
+
+// Waiting reports whether entries wait for this node's disk, or a leader's for
+// their commit.
+func (r *Replica) Waiting() bool { return r.writing || r.Leads() && r.commit < r.last.Number }

@@ -162,7 +162,7 @@ func (r *Replica) feedOne(now clock.Instant, to int) bool {
 	p := &r.peers[to]
 	t, ok := r.window.find(p.next.Number + 1)
 	if !ok {
-		if r.reading == nobody && !r.cutting {
+		if r.reading == nobody && !r.cutting && !r.held {
 			r.reading, r.readEpoch = to, r.promised
 			r.log.ReadJournal(p.next.Number+1, r.limits.entries)
 		}

@@ -116,6 +116,7 @@ type Replica struct {
 	reading    int      // the peer for which the journal is read, or nobody
 	readEpoch  op.Epoch // when that was asked
 	read       []byte
+	held       bool     // see HoldReads
 	parts      [][]byte // of messages of this turn
 
 	// A follower (follower.go).
