@@ -49,6 +49,7 @@ type cluster struct {
 	handover    handover
 	fitness     fitness
 	doom        doom
+	reports     reports
 	watches     [replica.NodesMax]peerWatch
 }
 
@@ -120,6 +121,7 @@ func (n *Node) tickPeers() {
 		n.versions.raise()
 		n.advanceHandover()
 		n.watchLag()
+		n.cluster.reports.tick(n)
 		n.catchUp.tick()
 		n.limitHeld()
 	}
@@ -201,6 +203,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	if err == nil && n.phase >= phaseFollowing {
 		err = n.replica.Receive(n.now.Mono, &c.in)
 		n.watchMessage(&c.in)
+		c.reports.onMessage(n, &c.in)
 		c.fitness.note(&c.in)
 		n.followRole()
 		n.applyCommitted()

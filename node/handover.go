@@ -54,6 +54,7 @@ func (n *Node) advanceHandover() {
 		h.active = false
 	case n.now.Mono >= h.until:
 		h.active = false
+		n.cluster.reports.count(wire.CodeElectionTimeout)
 		n.logf(LevelWarn, "%s: no other node has taken over the lead", wire.CodeElectionTimeout)
 	case n.now.Mono >= h.askAt && n.refs.n == 0:
 		if place, ok := n.successor(); ok && n.replica.TransferTo(place) {

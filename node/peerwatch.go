@@ -157,7 +157,7 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 	for place := range c.peers {
 		info.Peers = append(info.Peers, n.peerInfo(place))
 	}
-	info.Role = info.Peers[c.place(info.NodeID)].Role
+	info.Role, info.Reports = info.Peers[c.place(info.NodeID)].Role, c.reports.totals()
 	leader, known := n.leaderPlace()
 	if known {
 		info.LeaderID = c.peers[leader].ID
@@ -168,7 +168,7 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 		info.Degraded = c.forming.waits + c.refusals()
 	case n.phase < phaseFollowing:
 	case !known:
-		info.Degraded = "no leader is known: an election needs two nodes that have their data" + c.refusals()
+		info.Degraded = c.reports.leaderlessReason() + c.refusals()
 	case n.replica.Leads() && (!info.Serving || c.handover.active):
 		info.Degraded = textLeaderChanges
 	case c.quorum.refusing != wire.CodeOK:
@@ -182,6 +182,8 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d has a damaged partition", p.ID)
 			} else if p.ID != info.NodeID && n.replica.Leads() && c.fitness.room[place] == 0 {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d has no room for publishes: delete a topic, or give it more disk space", p.ID)
+			} else if c.reports.behind[place] {
+				info.Quorum, info.Degraded = inspect.QuorumSoft, wire.CodeCatchupRequired.String()+": "+textBehind(p.ID)
 			} else if p.Lagging {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("%s: node %d is %d entries behind", wire.CodeFollowerLag, p.ID, p.Lag)
 			}

@@ -59,6 +59,7 @@ func (h *handler) leaderTransfer(w http.ResponseWriter, r *http.Request) {
 // The metrics of a cluster of three.
 var (
 	leaderID      = gauge("leader_id", "Id of the node that leads, or 0 if none is known.")
+	clusterCodes  = counter("cluster_reports_total", "How often this node has reported a code about its cluster.", "code")
 	peerRole      = gauge("peer_role", "0 unknown, 1 learner, 2 follower, 3 leader.", "peer")
 	peerConnected = gauge("peer_connected", "1 while this node has a link to the node.", "peer")
 	peerEpoch     = gauge("peer_leader_epoch", "Leader epoch that the node named last.", "peer")
@@ -73,6 +74,9 @@ func (c scrape) cluster(e emitter) {
 	b := &c.s.Broker
 	if len(b.Peers) > 0 {
 		e.put(leaderID, float64(b.LeaderID))
+	}
+	for _, r := range b.Reports {
+		e.put(clusterCodes, float64(r.Count), r.Code.String())
 	}
 	for _, p := range b.Peers {
 		id := strconv.Itoa(int(p.ID))

@@ -70,7 +70,7 @@ func TestMetricsDocs(t *testing.T) {
 	one.MustRegister(scrape{&inspect.Stats{
 		Topics: []inspect.TopicStats{{Name: "t", Partitions: []inspect.PartitionStats{{}}}}, Groups: []inspect.GroupStats{{Name: "g", HasOldest: true, InFlight: 1}},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
-		Broker: inspect.BrokerInfo{Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
+		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
 	}})
 	families, err := one.Gather()
 	if err != nil {

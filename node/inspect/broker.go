@@ -26,6 +26,8 @@ type BrokerInfo struct {
 	Role     Role
 	Peers    []PeerInfo
 	Degraded string
+	// Reports count the codes that are about nodes, since the start.
+	Reports []CodeCount
 }
 
 // QuorumState is which changes the node can take.

@@ -37,8 +37,9 @@ type peer struct {
 	next     Position // the entry before the next one that it gets
 	joined   bool     // next is in this node's log
 	learner  bool
-	lied     bool // it has lost what it had flushed
-	behind   bool // the journal no longer has what it needs
+	lied     bool      // it has lost what it had flushed
+	behind   bool      // the journal no longer has what it needs
+	unread   op.Number // the entry that it needed then
 	flushed  op.Number
 	applied  Position
 	has      op.Number // applied, or Everywhere of the leader before
@@ -227,7 +228,7 @@ func (r *Replica) OnJournalRead(now clock.Instant, number op.Number, data []byte
 	}
 	if !ok {
 		r.config.Coverage.Reach("replica.follower_too_far_behind")
-		p.behind = true
+		p.behind, p.unread = true, number
 		return
 	}
 	h, err := op.DecodeHeader(data)

@@ -22,6 +22,18 @@ func (r *Replica) Progress(place int) Progress {
 	return Progress{Flushed: max(p.flushed, p.applied.Number), Learner: p.learner, Lied: p.lied}
 }
 
+// NeedsCheckpoint reports whether this leader's journal lacked the next entry
+// of the follower at a place, when it was read last.
+func (r *Replica) NeedsCheckpoint(place int) bool {
+	p := &r.peers[place]
+	return p.connected && p.known && p.unread == p.next.Number+1
+}
+
+// Lacks reports whether this log is known not to have an entry.
+func (r *Replica) Lacks(p Position) bool {
+	return p.Number > r.last.Number || p.Number >= r.applied.Number && r.hashAt(p.Number) != p.Hash
+}
+
 // Lease returns how long a leader counts as alive after it was heard.
 func (r *Replica) Lease() clock.Duration { return r.config.Lease }
 

@@ -1,0 +1,65 @@
+package node
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// wantReports checks how often a node has counted and logged a code.
+func (c *lagging) wantReports(i int, code wire.Code, n int) {
+	c.t.Helper()
+	if all := c.info(i).Reports; !slices.Contains(all, inspect.CodeCount{Code: code, Count: uint64(n)}) || c.logged(i, code.String()) != n {
+		c.t.Errorf("node %d: want %v %d times: %v, %q", i+1, code, n, all, c.nodes[i].logs)
+	}
+}
+
+func (c *lagging) wantReason(i int, code wire.Code) {
+	c.t.Helper()
+	if why := c.info(i).Degraded; !strings.HasPrefix(why, code.String()) {
+		c.t.Errorf("node %d: want %v: %q", i+1, code, why)
+	}
+}
+
+// Goal: a follower reports a gap once. It and its leader report once that it
+// needs a checkpoint, and show that until it has one.
+func TestReportsOfCatchUp(t *testing.T) {
+	c := newBehind(t, nil)
+	c.nodes[c.late].logs = nil
+	c.halfWay()
+	c.stall(5 * clock.Second)
+	c.wait(4 * clock.Second)
+	c.wantReports(c.late, wire.CodeLogGap, 1)
+	for _, i := range []int{c.lead, c.late} {
+		c.wantReports(i, wire.CodeCatchupRequired, 1)
+		c.wantReason(i, wire.CodeCatchupRequired)
+	}
+	c.healthy()
+	for _, code := range reportedCodes {
+		c.wantReports(c.other, code, 0)
+	}
+}
+
+// Goal: a node that is alone reports a timeout, and with an empty node that it
+// elects nobody. Both end when a second node with data is back.
+func TestReportsOfElections(t *testing.T) {
+	c := newLagging(t, nil)
+	c.kill(c.lead)
+	c.kill(c.late)
+	c.wait(9 * clock.Second)
+	c.wantReports(c.other, wire.CodeElectionTimeout, 0)
+	c.wait(20 * clock.Second)
+	c.wantReports(c.other, wire.CodeElectionTimeout, 1)
+	c.wantReason(c.other, wire.CodeElectionTimeout)
+	c.startWith(simdisk.New(simdisk.Options{}), c.late)
+	c.wait(10 * clock.Second)
+	c.wantReports(c.other, wire.CodeUncleanElectionRejected, 1)
+	c.wantReason(c.other, wire.CodeUncleanElectionRejected)
+	c.start(c.lead)
+	c.healthy()
+}
