@@ -25,15 +25,15 @@ type catchUp struct {
 	swap    *catchup.Switch
 	usage   catchup.Usage
 	pace    pace
+	repair  *repair
+	rebuild rebuild
 
 	last  op.Number // of the log, when the fetch began
 	log   waitLog
 	level Level // at which the present attempt is logged
 
-	// While the old store is being closed: the superblocks of the source and of
-	// this node.
-	offer, own *format.Superblock
-	reloads    int
+	closed  func() // goes on when the abandoned store is closed; nil without one
+	reloads int
 }
 
 func newCatchUp(n *Node) *catchUp {
@@ -47,12 +47,13 @@ func newCatchUp(n *Node) *catchUp {
 	}
 	c.fetcher = c.env.NewFetcher(c, binary.BigEndian.Uint64(n.config.Random[:]), n.config.Store.ReadChunkBytes)
 	c.swap = c.env.NewSwitch(func() { n.store.Start(n.now.Mono) })
+	c.repair = newRepair(c)
 	return c
 }
 
 // Reloads returns how often the node has dropped its state, to recover from
-// another node's checkpoint. Each time Applied and Machine begin anew, as after
-// a start.
+// another node's checkpoint or after a repair. Each time Applied and Machine
+// begin anew, as after a start.
 func (n *Node) Reloads() int {
 	if n.catchUp == nil {
 		return 0
@@ -77,10 +78,10 @@ func (c *catchUp) complete(done *disk.Completion) bool {
 		return true
 	}
 	c.usage.Completed(done)
-	if c.offer != nil && inflight.IsFailedSync(done.Kind, done.Err) {
+	if c.closed != nil && inflight.IsFailedSync(done.Kind, done.Err) {
 		c.Fail("the data directory", done.Err)
 	}
-	return c.offer != nil
+	return c.closed != nil
 }
 
 // receive takes a message of package catchup.
@@ -89,6 +90,11 @@ func (c *catchUp) receive(place int, data []byte) error {
 	switch {
 	case err != nil:
 		return err
+	case m.ForDonor():
+		c.repair.donors[place].Receive(&m)
+		return nil
+	case m.ForMender():
+		return c.repair.mender.Receive(place, &m)
 	case !m.ForSource():
 		return c.fetcher.Receive(place, &m)
 	case len(c.n.damages.list) > 0:
@@ -100,7 +106,7 @@ func (c *catchUp) receive(place int, data []byte) error {
 // fetch is called whenever the leader says that this node needs a checkpoint.
 func (c *catchUp) fetch(leader int) {
 	n := c.n
-	if _, ok := n.store.Superblock(); !ok {
+	if _, ok := n.store.Superblock(); !ok || !c.repair.mender.Idle() {
 		return
 	}
 	sources := []int{leader}
@@ -109,6 +115,12 @@ func (c *catchUp) fetch(leader int) {
 			sources = append(sources, place)
 		}
 	}
+	c.fetchFrom(sources, "the leader's journal no longer has what follows op "+utoa(uint64(n.Applied())))
+}
+
+// fetchFrom begins an attempt, if one is due.
+func (c *catchUp) fetchFrom(sources []int, why string) {
+	n := c.n
 	from, begun := c.fetcher.Begin(sources)
 	if !begun {
 		return
@@ -116,7 +128,7 @@ func (c *catchUp) fetch(leader int) {
 	if c.last, c.level = n.replica.Last(), LevelDebug; c.log.due(n.now.Mono) {
 		c.level = LevelWarn
 	}
-	n.logf(c.level, "the leader's journal no longer has what follows op %d: fetching the checkpoint of node %d", n.Applied(), n.cluster.peers[from].ID)
+	n.logf(c.level, "%s: fetching the checkpoint of node %d", why, n.cluster.peers[from].ID)
 }
 
 // tick does what is due, in each turn.
@@ -136,25 +148,57 @@ func (c *catchUp) tick() {
 		c.fetcher.GiveUp("the log goes on without it")
 	}
 	c.fetcher.Tick()
+	c.rebuild.tick(c)
+	c.repair.tick()
 	if !c.fetcher.Ready() || !n.replica.VoteSaved() {
 		return
 	}
-	if own, ok := n.store.Superblock(); ok {
-		if c.offer, c.own = c.fetcher.Finish(), &own; c.offer != nil {
-			c.reload()
+	if own, ok := c.superblock(); ok {
+		if offer := c.fetcher.Finish(); offer != nil {
+			c.reload(offer, own)
 		}
 	}
 }
 
-// reload drops the store and all that came from it. Connections stay.
-func (c *catchUp) reload() {
+// onPeer is called when a node is connected, or no longer.
+func (c *catchUp) onPeer(place int, up bool) {
+	c.fetcher.OnPeer(place, up)
+	c.repair.mender.OnPeer(place)
+	c.rebuild.voters[place] = false
+}
+
+// superblock returns this node's, and whether a copy may replace its files now.
+func (c *catchUp) superblock() (format.Superblock, bool) {
+	if c.rebuild.own != nil {
+		return *c.rebuild.own, c.rebuild.sources() != nil
+	}
+	return c.n.store.Superblock()
+}
+
+// Blank implements catchup.Follower.
+func (c *catchUp) Blank() format.Superblock {
+	own, _ := c.superblock()
+	return format.Superblock{ClusterID: own.ClusterID, Lineage: own.Lineage, Clustered: own.Clustered}
+}
+
+// reload switches to a copy.
+func (c *catchUp) reload(offer *format.Superblock, own format.Superblock) {
 	n := c.n
 	fetched, kept := c.fetcher.Bytes()
-	n.logf(LevelInfo, "switching to the checkpoint at op %d: %d bytes were fetched, and %d were here", c.offer.CheckpointOp, fetched, kept)
-	c.log = waitLog{}
+	n.logf(LevelInfo, "switching to the checkpoint at op %d: %d bytes were fetched, and %d were here", offer.CheckpointOp, fetched, kept)
+	c.log, c.rebuild = waitLog{}, rebuild{}
+	own.Promised = max(own.Promised, offer.Promised) // only a rebuild takes a higher one
+	c.abandon(func() { c.swap.Commit(offer, &own) })
+}
+
+// abandon drops the store and all that came from it, and calls closed when its
+// files are. Connections stay.
+func (c *catchUp) abandon(closed func()) {
+	n := c.n
+	c.closed = closed
 	c.reloads++
 	for _, s := range c.sources {
-		s.End("it takes a checkpoint itself")
+		s.End("it replaces files itself")
 	}
 	n.phase, n.store, n.replica = phaseRecovering, store.New(n.config.Store), n.newReplica()
 	n.machine.Reset()
@@ -166,16 +210,17 @@ func (c *catchUp) reload() {
 // endTurn adds to the effects. So far they have the store's requests alone.
 func (c *catchUp) endTurn(out *Effects) {
 	c.usage.Submitted(len(out.Disk))
-	if c.offer != nil {
+	if c.closed != nil {
 		var closed bool
 		if out.Disk, closed = c.usage.Close(out.Disk); closed {
-			c.swap.Commit(c.offer, c.own)
-			c.offer = nil
+			c.closed()
+			c.closed = nil
 		}
 	}
 	c.pace.waiting = c.n.replica.Waiting()
 	out.Disk = c.env.Take(out.Disk)
 	out.Deadline = min(out.Deadline, c.env.NextDeadline(), c.fetcher.Deadline(), c.pace.deadline())
+	out.Deadline = min(out.Deadline, c.repair.mender.Deadline(), c.rebuild.deadline())
 	for _, s := range c.sources {
 		out.Deadline = min(out.Deadline, s.Deadline())
 	}
@@ -184,9 +229,12 @@ func (c *catchUp) endTurn(out *Effects) {
 // Objection implements catchup.Follower.
 func (c *catchUp) Objection(offer *format.Superblock) string {
 	n := c.n
-	switch own, _ := n.store.Superblock(); {
+	switch own, _ := c.superblock(); {
 	case offer.ClusterID != own.ClusterID || offer.Lineage != own.Lineage:
 		return "it is of another cluster"
+	case c.rebuild.own != nil: // this node has no log
+	case offer.CheckpointOp == 0:
+		return "it has none"
 	case offer.Promised > n.replica.Epoch():
 		// This node's leader may be deposed, and not have the entry.
 		return "that node is in a later epoch"

@@ -52,3 +52,6 @@ func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wi
 
 // Votes reports whether the node has recovered and is no learner, for checkers.
 func (n *Node) Votes() bool { return n.Ready() && n.replica.Votes() }
+
+// Damages returns the damaged partitions, borrowed, for checkers.
+func (n *Node) Damages() []Damage { return n.damages.list }

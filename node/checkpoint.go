@@ -67,7 +67,7 @@ func (n *Node) advanceCheckpoint() (more bool) {
 		return false
 	}
 	c := &n.checkpoint
-	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) {
+	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && (n.catchUp == nil || !n.catchUp.repair.mender.Frozen()) {
 		h := &n.appliedHeader
 		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()

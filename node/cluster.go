@@ -181,7 +181,7 @@ func (n *Node) drainPeers() {
 }
 
 func (n *Node) onPeer(place int, ev *peer.Event) {
-	n.catchUp.fetcher.OnPeer(place, ev.Kind == peer.EventUp)
+	n.catchUp.onPeer(place, ev.Kind == peer.EventUp)
 	if n.cluster.forming.active {
 		n.formWith(place, ev)
 	}
@@ -200,7 +200,10 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	if err == nil && c.forming.active {
 		n.formAfter(place, &c.in)
 	}
-	if err == nil && n.phase >= phaseFollowing {
+	if err == nil {
+		n.catchUp.rebuild.note(&c.in)
+	}
+	if err == nil && n.phase >= phaseFollowing && (!c.fitness.overfull || c.in.Kind != replica.KindAppend) {
 		err = n.replica.Receive(n.now.Mono, &c.in)
 		n.watchMessage(&c.in)
 		c.reports.onMessage(n, &c.in)

@@ -69,6 +69,14 @@ func (d *damages) forget(t op.TopicID) {
 	d.list = slices.DeleteFunc(d.list, func(x Damage) bool { return x.topic == t })
 }
 
+// mended drops the damage of a partition, if it had any.
+func (d *damages) mended(n *Node, ref partitionRef) {
+	if i, ok := d.find(ref); ok {
+		n.logf(LevelWarn, "the damage with the diagnostic id %s is repaired; check the disk", d.list[i].ID)
+		d.list = slices.Delete(d.list, i, i+1)
+	}
+}
+
 // addDamage records that a partition is damaged, and logs the place. A
 // partition keeps its first place, and its diagnostic id.
 func (n *Node) addDamage(place Damage) {
@@ -151,8 +159,12 @@ func (n *Node) unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) strin
 	if seq > 0 {
 		what = "cannot be read at sequence " + utoa(uint64(seq))
 	}
+	remedy := "stop the broker and run mortarmq verify"
+	if n.cluster.plane != nil {
+		remedy = "try again, it is repaired if another node has the records"
+	}
 	return "partition " + utoa(uint64(p)) + " of " + n.topicName(t) + " is damaged and " + what +
-		": stop the broker and run mortarmq verify; diagnostic id " + d.ID
+		": " + remedy + "; diagnostic id " + d.ID
 }
 
 func utoa(v uint64) string { return strconv.FormatUint(v, 10) }

@@ -15,6 +15,8 @@ type fitness struct {
 	room    [replica.NodesMax]int64 // bytes of publishes
 	damaged [replica.NodesMax]bool
 
+	overfull bool // this node is: see limitHeld
+
 	log        waitLog       // of refused publishes
 	handoverAt clock.Instant // when an unfit leader may try again
 	roomAt     clock.Instant // when this node had room last, or did not lead
@@ -92,7 +94,8 @@ func (n *Node) handOverIfUnfit() {
 		return
 	}
 	for place, p := range c.peers {
-		if !c.fitness.damaged[place] && !c.watches[place].lagging && n.beginHandover(p.ID) {
+		// A leader cannot switch to repaired segments: any follower will do.
+		if (!c.fitness.damaged[place] || n.catchUp.repair.mender.Ready()) && !c.watches[place].lagging && n.beginHandover(p.ID) {
 			if full {
 				n.config.Coverage.Reach("node.full_leader_hands_over")
 				n.logf(LevelWarn, "only this node has no room for publishes: node %d is to lead", p.ID)
@@ -105,20 +108,18 @@ func (n *Node) handOverIfUnfit() {
 	}
 }
 
-// limitHeld ends a follower whose damaged partitions keep too much in memory.
-// It cannot write their records, and cannot refuse them as a leader does.
+// limitHeld has a follower take no entries while its damaged partitions keep
+// too much in memory. It cannot write their records, and cannot refuse them as
+// a leader does.
 func (n *Node) limitHeld() {
-	if n.phase != phaseFollowing {
-		return
-	}
-	held := int64(0)
-	for i := range n.damages.list {
+	f, held := &n.cluster.fitness, int64(0)
+	for i := 0; i < len(n.damages.list) && n.phase == phaseFollowing; i++ {
 		d := &n.damages.list[i]
 		held += n.store.HeldBytes(d.topic, d.partition)
 	}
-	if held > cmp.Or(n.config.HeldBytesMax, 256<<20) {
-		n.exit(true, "this node cannot write the records of a damaged partition, and keeps "+utoa(uint64(held))+" bytes of them in memory: give it an empty directory (runbook RB-1)")
-		n.out.Exit.Damage = true
+	before := f.overfull
+	if f.overfull = held > cmp.Or(n.config.HeldBytesMax, 256<<20); f.overfull && !before {
+		n.logf(LevelError, "this node cannot write the records of a damaged partition, and keeps %d bytes of them in memory: it takes no entries until that is repaired (runbook RB-1)", held)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -64,18 +65,26 @@ func TestOtherSettings(t *testing.T) {
 	c.awaitLog(f, "the leader's settings count")
 }
 
-// Goal: the leader reports a damaged follower, and the follower ends before the
-// records that it cannot write fill its memory.
-func TestDamagedFollowerEnds(t *testing.T) {
-	c := newLagging(t, func(c *Config) { c.HeldBytesMax, c.Store.SegmentMaxBytes = 200<<10, 1<<20 })
+// Goal: the leader reports a damaged follower, and the follower stops before
+// the records that it cannot write fill its memory. It goes on after a repair.
+func TestDamagedFollowerStops(t *testing.T) {
+	c := newLagging(t, func(c *Config) {
+		c.HeldBytesMax, c.Store.SegmentMaxBytes, c.Store.TailBytesMax = 200<<10, 1<<20, 16<<10
+	})
 	m := &c.nodes[c.late]
 	c.publish("a", 40, 5000)
 	c.level()
 	c.kill(c.late)
 	m.disk.Lose("topics/1/0/" + format.SegmentName(1, format.SegmentSuffix))
 	c.start(c.late)
+	for _, i := range []int{c.lead, c.other} { // the repair has to wait
+		c.nodes[i].disk.StallUntil(disk.LaneRead, c.now.Mono.Add(8*clock.Second))
+	}
 	c.until("the leader knows", func() bool { return strings.Contains(c.info(c.lead).Degraded, "damaged") })
-	m.mayFail = true
-	c.publish("a", 50, 5000)
-	c.until("the exit", func() bool { return strings.Contains(m.exit, "empty directory") })
+	c.publish("a", 60, 5000)
+	c.awaitLog(c.late, "it takes no entries")
+	if held := m.node.store.HeldBytes(1, 0); held > 220<<10 {
+		t.Fatalf("%d bytes are held", held)
+	}
+	c.caughtUp()
 }

@@ -41,11 +41,13 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 	case store.EventSpaceChanged:
 		n.onSpaceChanged(ev)
 	case store.EventDamage:
-		if ev.Fatal {
+		if !ev.Fatal {
+			n.addDamage(Damage{partitionRef: partitionRef{ev.Topic, ev.Partition}, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
+		} else if n.catchUp == nil || !n.catchUp.rebuild.begin(n.catchUp, ev) {
 			n.exitDamaged(ev)
-			return
 		}
-		n.addDamage(Damage{partitionRef: partitionRef{ev.Topic, ev.Partition}, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
+	case store.EventMended:
+		n.damages.mended(n, partitionRef{ev.Topic, ev.Partition})
 	case store.EventJournalStalled:
 		n.stalled = true
 		n.noteStall("node.journal", ev.Err)

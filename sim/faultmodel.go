@@ -24,8 +24,8 @@ import (
 // while a lying disk held acknowledged bytes back, and where damage hits what
 // looks like the unsynced end of the journal.
 //
-// A cluster must survive these faults on one node, the victim. When the victim
-// names damage, it gets an empty disk, as an operator would give it one. A loss
+// A cluster must survive these faults on one node, the victim. It has to repair
+// the damage that it names. Only if it ends does it get an empty disk. A loss
 // is excused only if another node was in trouble at the same time.
 type faultModel struct {
 	w *world
@@ -107,10 +107,8 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 		return
 	}
 	m.damageNamed = true
-	if !m.spoiled(n) {
+	if !m.spoiled(n) && !m.w.rot.explains(n, r.Text) {
 		m.w.fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
-	} else if m.w.clustered() {
-		n.wipeSoon()
 	}
 }
 

@@ -27,9 +27,10 @@ func (w *world) finish() {
 		return
 	}
 	w.runUntil(w.now.Add(restTime), func() bool { return false })
-	if !w.drain() || !w.disconnectAll() || !w.replicas.converge() || !w.stopNodes() {
+	if !w.drain() || !w.disconnectAll() || !w.awaitRepairs() || !w.replicas.converge() || !w.stopNodes() {
 		return
 	}
+	w.rot.undoUnnoticed()
 	for _, n := range w.nodes {
 		n.verifyOffline()
 	}

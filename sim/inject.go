@@ -44,6 +44,7 @@ var injectors = map[string]injector{
 	"silent_node": onNodes((*simNode).injectSilentNode),
 	"handover":    onNodes((*simNode).injectHandover),
 	"upgrade":     onNodes((*simNode).injectUpgrade),
+	"segment_rot": onNodes((*simNode).injectSegmentRot),
 	"wipe":        onNodes((*simNode).injectWipe),
 
 	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),

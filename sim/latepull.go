@@ -87,7 +87,7 @@ func (l *lateWatch) onNotice(c *lateConn, m *wire.Notice) {
 // checkPull checks the oldest request of a connection, a PULL that waits. One
 // that finds no credit does not wait, so credit does not matter here.
 func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
-	if l.w.model.beyond != nil || l.lacksResources() {
+	if l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() {
 		return // records may be unreadable
 	}
 	s := c.sub(q.pull.sub)
@@ -141,7 +141,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		}
 		q := &c.requests[0]
 		s := c.sub(q.pull.sub)
-		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.lacksResources() || l.patient == c.fullAt || !l.missesRetry(v, s) {
+		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() || l.patient == c.fullAt || !l.missesRetry(v, s) {
 			q.overdueAt = 0
 			continue
 		}

@@ -108,6 +108,7 @@ var bugs = []Bug{
 }
 
 var clusterBugs = []Bug{
+	{"repair_only_from_whole_nodes", PropertyRepair, []string{PropertyLiveness}, "a node with any damage gives no records to the others"},
 	{"segment_size_of_each_node", PropertySameFiles, nil, "a node ends segments by its own configuration"},
 	{"replica_commit_alone", PropertyDurable, []string{PropertyPromise}, "a leader commits what it alone has flushed"},
 	{"replica_commit_before_own_sync", PropertyDurable, []string{PropertyPromise}, "a leader commits what a follower alone has flushed"},

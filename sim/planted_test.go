@@ -76,10 +76,11 @@ func catcher(name string, r *sim.Result) string {
 // byScenario has the planted bugs that random plans do not reach, each with the
 // scenario that shows it.
 var byScenario = map[string]string{
-	"lowest_suspected":          "oldest_delivery_charged",
-	"restarted_majority_elects": "cluster_lying_leader_and_laggard",
-	"credit_not_shared":         "handler_never_ends",
-	"journal_files_not_counted": "publishes_fill_the_disk",
+	"lowest_suspected":             "oldest_delivery_charged",
+	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
+	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
+	"credit_not_shared":            "handler_never_ends",
+	"journal_files_not_counted":    "publishes_fill_the_disk",
 }
 
 // Goal: random plans catch every planted bug within a thousand seeds, from each

@@ -23,6 +23,7 @@ const (
 	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
 	PropertyPromise   = "promise"    // a node voted, led or committed against a rule of replication
 	PropertySameFiles = "same-files" // the segments of two nodes differ
+	PropertyRepair    = "repair"     // a node keeps damage that another one could mend
 	PropertyOneLeader = "one-leader" // an epoch was served twice
 	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
 

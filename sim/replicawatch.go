@@ -237,5 +237,5 @@ func (r *replicaWatch) lagging() string {
 			return n.net.Name() + " does not vote"
 		}
 	}
-	return ""
+	return r.w.knownDamage()
 }

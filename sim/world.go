@@ -38,6 +38,7 @@ type world struct {
 	model    faultModel
 	leases   leaseWatch
 	replicas replicaWatch
+	rot      segmentRot
 	promises promiseWatch
 	fastest  fastestClock
 

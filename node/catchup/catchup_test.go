@@ -92,3 +92,5 @@ func TestFailedSync(t *testing.T) {
 		t.Fatal("the node goes on")
 	}
 }
+
+func (h *host) Blank() format.Superblock { return format.Superblock{} }

@@ -17,6 +17,16 @@
 //     them. Every start of a node of a cluster begins with this step, or with
 //     the removal of a copy that does not count.
 //
+// # The life of a repair
+//
+//  1. A [Mender] writes each damaged segment anew, into incoming. It takes the
+//     records from this node's store, and asks the [Donor] of another node for
+//     those that cannot be read.
+//  2. The node abandons its store, the Switch renames the new files over the
+//     old ones, and the node recovers. Its log and its vote stay.
+//
+// Damaged shared tails go back into the store's memory instead.
+//
 // # Invariants
 //
 //  1. Before the copy counts, nothing outside of incoming is changed.
@@ -29,6 +39,10 @@
 //     one record or block, one index, and a position for each partition.
 //  6. A pin ends when its follower stands still for stillMax.
 //  7. A failed sync ends the node.
+//  8. A new segment gets its name when it is whole and synced. A Mender holds
+//     two chunks or records and one index, or one partition's shared tails.
+//  9. A new segment has all records that a checkpoint says to be in it. So none
+//     begins between the repair of a growing segment and the switch.
 //
 // # What it does not do
 //

@@ -19,6 +19,8 @@ const (
 type Follower interface {
 	// Objection returns why the node cannot take a checkpoint, or "".
 	Objection(offer *format.Superblock) string
+	// Blank returns the superblock of a directory of this node without entries.
+	Blank() format.Superblock
 	// GaveUp says why an attempt has ended.
 	GaveUp(from int, why string)
 }
@@ -67,6 +69,9 @@ func (e *Env) NewFetcher(follower Follower, seed uint64, chunkBytes int) *Fetche
 	return f
 }
 
+// Idle reports whether nothing is left of any attempt.
+func (f *Fetcher) Idle() bool { return f.stage == fetchIdle }
+
 // Active reports whether an attempt is under way.
 func (f *Fetcher) Active() bool { return f.stage >= fetchAsking }
 
@@ -112,6 +117,9 @@ func (f *Fetcher) Receive(from int, m *Message) error {
 		f.GiveUp("that node says " + strconv.Quote(string(m.data)))
 	case m.kind == kindData:
 		return f.onData(m)
+	case m.kind == kindBlank && f.stage == fetchAsking:
+		f.offer = f.follower.Blank()
+		f.consider(m)
 	case f.stage != fetchAsking || m.file.kind != fileMetadata:
 		return ErrMessage
 	default:
@@ -125,7 +133,14 @@ func (f *Fetcher) onOffer(m *Message) {
 	f.offer, err = format.DecodeSuperblock(m.data, 0)
 	if err := fitting(err, m.file.first <= f.offer.SnapshotRecords); err != nil {
 		f.GiveUp("the offer: " + err.Error())
-	} else if why := f.follower.Objection(&f.offer); why != "" {
+		return
+	}
+	f.consider(m)
+}
+
+// consider begins the copy of f.offer, unless the node objects.
+func (f *Fetcher) consider(m *Message) {
+	if why := f.follower.Objection(&f.offer); why != "" {
 		f.GiveUp(why)
 	} else {
 		f.stage = fetchCopying

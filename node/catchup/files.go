@@ -13,7 +13,10 @@ var dirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.TopicsD
 // metadata log.
 func (f *Fetcher) copyAll(metadata file) {
 	f.positions = positions{at: map[file]int{}}
-	files := []file{{kind: fileLog}, {kind: fileCursor}}
+	var files []file
+	if f.offer.CheckpointOp > 0 {
+		files = append(files, file{kind: fileLog}, file{kind: fileCursor})
+	}
 	if f.offer.SnapshotRecords > 0 {
 		files = append(files, file{kind: fileSnapshot})
 	}

@@ -12,14 +12,18 @@ import (
 type kind uint8
 
 const (
-	kindAsk    kind = 128 + iota // for a checkpoint
-	kindRead                     // size bytes of file from offset on
-	kindBusy                     // the Fetcher goes on with files of its own
-	kindDone                     // it has all files, and will need the journal
-	kindCancel                   // it needs nothing any more
-	kindOffer                    // data is a superblock; file is the first of the metadata log
-	kindData                     // data is from offset on; size is that of the file
-	kindRefuse                   // there is no pin; data says why
+	kindAsk     kind = 128 + iota // for a checkpoint
+	kindRead                      // size bytes of file from offset on
+	kindBusy                      // the Fetcher goes on with files of its own
+	kindDone                      // it has all files, and will need the journal
+	kindCancel                    // it needs nothing any more
+	kindOffer                     // data is a superblock; file is the first of the metadata log
+	kindData                      // data is from offset on; size is that of the file
+	kindRefuse                    // there is no pin; data says why
+	kindBlank                     // there is no checkpoint yet: the journal has everything
+	kindSuspect                   // the Fetcher found file damaged at offset
+	kindWant                      // size bytes of the records from that of file to the sequence offset
+	kindRecords                   // data is whole records, perhaps none
 )
 
 // Bounds of what is on the way.
@@ -66,7 +70,8 @@ func (f file) segmentPath(suffix string) string {
 	return format.PartitionDir(f.topic, f.partition) + "/" + format.SegmentName(op.Sequence(f.first), suffix)
 }
 
-// Message is what a Fetcher and a Source say to each other.
+// Message is what a Fetcher and a Source say to each other, or a Mender and a
+// Donor.
 type Message struct {
 	kind         kind
 	file         file
@@ -85,7 +90,13 @@ var ErrMessage = errors.New("catchup: malformed message")
 func IsMessage(b []byte) bool { return len(b) > 0 && kind(b[0]) >= kindAsk }
 
 // ForSource reports whether a Fetcher sent m.
-func (m *Message) ForSource() bool { return m.kind < kindOffer }
+func (m *Message) ForSource() bool { return m.kind < kindOffer || m.kind == kindSuspect }
+
+// ForDonor reports whether a Mender sent m.
+func (m *Message) ForDonor() bool { return m.kind == kindWant }
+
+// ForMender reports whether a Donor sent m.
+func (m *Message) ForMender() bool { return m.kind == kindRecords }
 
 func (m *Message) header() []byte {
 	be := binary.BigEndian
@@ -100,15 +111,15 @@ func (m *Message) header() []byte {
 // Decode reads a message. It borrows b.
 func Decode(b []byte) (Message, error) {
 	be := binary.BigEndian
-	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRefuse || fileKind(b[1]) > fileSegment || b[2]|b[3] != 0 {
+	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRecords || fileKind(b[1]) > fileSegment || b[2]|b[3] != 0 {
 		return Message{}, ErrMessage
 	}
 	m := Message{
 		kind: kind(b[0]), file: file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:])},
 		attempt: be.Uint64(b[16:]), stream: be.Uint64(b[24:]), offset: int64(be.Uint64(b[32:])), size: int64(be.Uint64(b[40:])), data: b[headerSize:],
 	}
-	if m.offset < 0 || m.size < 0 || len(m.data) > chunkBytesMax || m.kind == kindRefuse && len(m.data) > reasonMax ||
-		m.ForSource() && (len(m.data) > 0 || m.size > chunkBytesMax) {
+	if m.offset < 0 || m.size < 0 || len(m.data) > chunkBytesMax && m.kind != kindRecords || m.kind == kindRefuse && len(m.data) > reasonMax ||
+		(m.ForSource() || m.ForDonor()) && (len(m.data) > 0 || m.size > chunkBytesMax) {
 		return Message{}, ErrMessage
 	}
 	return m, nil

@@ -18,6 +18,7 @@ type Source struct {
 	pin     *store.Pin // nil: nothing is kept
 	done    bool       // the files are sent, and only the journal is kept
 	attempt uint64
+	store   *store.Store // of the pin
 	movedAt clock.Instant
 
 	reads []Message // that wait, of one stream
@@ -30,7 +31,12 @@ type Source struct {
 // NewSource returns the source for the node at a place.
 func (e *Env) NewSource(to int) *Source {
 	s := &Source{to: to}
-	s.worker = e.newWorker(disk.LaneRead, func(err disk.Errno) { s.End("cannot read " + s.path + ": " + err.String()) })
+	s.worker = e.newWorker(disk.LaneRead, func(err disk.Errno) {
+		if err == disk.ErrIO || err == disk.ErrNotExist {
+			s.suspect(s.file, 0)
+		}
+		s.End("cannot read " + s.path + ": " + err.String())
+	})
 	return s
 }
 
@@ -60,6 +66,8 @@ func (s *Source) Receive(m *Message, from *store.Store) error {
 		s.done = true
 		s.pin.ReleaseFiles()
 		s.stopReading()
+	case kindSuspect:
+		s.suspect(m.file, m.offset)
 	case kindCancel:
 		s.release()
 	default:
@@ -70,15 +78,28 @@ func (s *Source) Receive(m *Message, from *store.Store) error {
 func (s *Source) offer(attempt uint64, from *store.Store) {
 	if s.release(); from != nil {
 		s.pin = from.Pin()
+		if sb, ok := from.Superblock(); ok && sb.CheckpointOp == 0 {
+			s.send(s.to, Message{kind: kindBlank, attempt: attempt})
+			return
+		}
 	}
 	if s.pin == nil {
-		s.refuse(attempt, "it is starting, is damaged, or has no checkpoint")
+		s.refuse(attempt, "it is starting, or damaged")
 		return
 	}
 	s.attempt, s.done, s.movedAt = attempt, false, s.Host.Now()
+	s.store = from
 	slot := make([]byte, format.SuperblockSlotSize)
 	s.pin.Superblock.Put(slot, 0)
 	s.send(s.to, Message{kind: kindOffer, attempt: attempt, file: file{kind: fileMetadata, first: s.pin.MetadataFirst}, data: slot})
+}
+
+// suspect has this node mend a segment that cannot be copied. It may never read
+// that segment itself.
+func (s *Source) suspect(f file, offset int64) {
+	if f.kind == fileSegment && s.pin != nil && !s.pin.Lost() {
+		s.store.Suspect(f.topic, f.partition, op.Sequence(f.first), offset)
+	}
 }
 
 func (s *Source) refuse(attempt uint64, why string) {
@@ -101,8 +122,9 @@ func (s *Source) readNext() {
 		s.answer(m)
 		return
 	}
+	s.file, s.size = m.file, 0
 	s.do(func() {
-		s.file, s.size = m.file, s.last.N
+		s.size = s.last.N
 		s.answer(m)
 	}, closeFile(), open(m.file.path(&s.pin.Superblock), disk.FlagReadOnly))
 }
@@ -125,7 +147,7 @@ func (s *Source) stopReading() {
 func (s *Source) release() {
 	if s.pin != nil {
 		s.pin.Release()
-		s.pin = nil
+		s.pin, s.store = nil, nil
 		s.stopReading()
 	}
 }

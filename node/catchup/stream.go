@@ -100,6 +100,7 @@ func (f *Fetcher) writeNext() {
 	}
 	if err != nil {
 		f.Coverage.Reach("catchup.source_damaged")
+		f.tell(Message{kind: kindSuspect, file: f.scan.file, offset: f.scan.offset})
 		f.GiveUp(fmt.Sprintf("its file %s at offset %d: %v", f.scan.file.path(&f.offer), f.scan.offset, err))
 		return
 	}

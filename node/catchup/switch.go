@@ -51,6 +51,28 @@ func (s *Switch) Commit(offer, own *format.Superblock) {
 	s.do(s.Start, append(steps, syncDir(format.IncomingDir), syncDir(""), rename(format.Incoming(temp), format.Incoming(format.SuperblockName)))...)
 }
 
+// Mend moves the files of a Mender to their places, and goes on with Start.
+// Each of them is right by itself, so it may be interrupted anywhere.
+func (s *Switch) Mend() {
+	s.patient = false
+	s.walk(format.Incoming(format.TopicsDir), func(dir string, files []disk.DirEntry) []disk.Request {
+		own := strings.TrimPrefix(dir, format.Incoming(""))
+		steps := []disk.Request{syncDir(dir), mkdir(own)}
+		for _, e := range files {
+			steps = append(steps, rename(dir+"/"+e.Name, own+"/"+e.Name))
+		}
+		return steps
+	}, s.Start)
+}
+
+// syncMended syncs the names that Mend may have changed, in this process or in
+// the last one. The store will append to these files.
+func (s *Switch) syncMended() {
+	s.walk(format.Incoming(format.TopicsDir), func(dir string, _ []disk.DirEntry) []disk.Request {
+		return []disk.Request{syncDir(strings.TrimPrefix(dir, format.Incoming("")))}
+	}, s.cleanUp)
+}
+
 // Start finishes a switch, or removes a copy that does not count. It first
 // syncs the names that it has found: the last process may not have.
 func (s *Switch) Start() {
@@ -65,7 +87,7 @@ func (s *Switch) Start() {
 			s.do(func() { s.moveKept(left) }, syncDir(format.IncomingDir), remove(format.SuperblockName), syncDir(""))
 		default:
 			s.Coverage.Reach("catchup.leftover_removed")
-			s.do(s.cleanUp, syncDir(""), syncDir(format.IncomingDir))
+			s.do(s.syncMended, syncDir(""), syncDir(format.IncomingDir))
 		}
 	}, list(format.IncomingDir))
 }

@@ -79,6 +79,8 @@ const (
 	EventCheckpointStalled
 	EventSegmentStalled
 	EventSegmentResumed
+	// EventMended: Partition of Topic has no known damage any more.
+	EventMended
 	// EventRepaired: recovery truncated Path to Offset, removed it (Offset 0),
 	// or rebuilt the index at Path.
 	EventRepaired
@@ -92,7 +94,7 @@ const (
 	EventRefused
 )
 
-var eventNames = [...]string{"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded", "entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done", "read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled", "segment_stalled", "segment_resumed", "repaired", "space_changed", "refused"}
+var eventNames = [...]string{"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded", "entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done", "read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled", "segment_stalled", "segment_resumed", "mended", "repaired", "space_changed", "refused"}
 
 func (k EventKind) String() string {
 	if int(k) < len(eventNames) {

@@ -82,6 +82,24 @@ func (s *Store) DamageOf(topic op.TopicID, partition op.PartitionID) []segment.D
 	return s.segments.Damage(topic, partition)
 }
 
+// NextRepair continues a walk over what is damaged, see segment.Set.NextRepair.
+func (s *Store) NextRepair(w *segment.RepairWalk) segment.Repair {
+	defer s.handleSegmentEvents()
+	return s.segments.NextRepair(w)
+}
+
+// MendShared ends a repair of shared tails, see segment.Set.MendShared.
+func (s *Store) MendShared(r *segment.Repair, records []byte) segment.Status {
+	defer s.handleSegmentEvents()
+	return s.segments.MendShared(r, records)
+}
+
+// Suspect records damage that was found while a segment was copied.
+func (s *Store) Suspect(topic op.TopicID, partition op.PartitionID, base op.Sequence, offset int64) {
+	s.segments.Suspect(topic, partition, base, offset)
+	s.handleSegmentEvents()
+}
+
 // handleSegmentEvents continues what waits for an event of the segments, and
 // passes the others on.
 func (s *Store) handleSegmentEvents() {
@@ -102,6 +120,8 @@ func (s *Store) handleSegmentEvents() {
 			s.emit(Event{Kind: EventSegmentResumed, Topic: se.Topic, Partition: se.Partition})
 		case segment.EventDamage:
 			s.reportDamage(Event{Topic: se.Topic, Partition: se.Partition, Path: se.Path, Offset: se.Offset, Sequence: uint64(se.Sequence), What: se.Damage.What})
+		case segment.EventMended:
+			s.emit(Event{Kind: EventMended, Topic: se.Topic, Partition: se.Partition})
 		case segment.EventFailed:
 			s.fail(se.Err, se.Path)
 		case segment.EventUnlinked:

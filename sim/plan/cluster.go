@@ -37,6 +37,8 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "An operator asks a node to hand the lead over."},
 	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: upgrades(),
 		What: "A node stops, and starts with the newest format version. Until then it knew the oldest that a cluster can have."},
+	{Name: "segment_rot", About: Cluster, draw: repeated((*generator).segmentRot, 3),
+		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),
 		What: "A node dies, and starts again with an empty disk."},
 })
@@ -119,3 +121,5 @@ func upgrades() func(*generator, *prng.Rand) {
 		}
 	}
 }
+
+func (g *generator) segmentRot(r *prng.Rand) { g.add(r, g.anytime(r), "segment_rot") }

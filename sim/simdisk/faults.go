@@ -97,6 +97,24 @@ func (d *Disk) Rot(path string, offset int64, mask []byte) bool {
 	return true
 }
 
+// Restore undoes Rot of one byte: where path has rotten at offset, in the cache
+// or durably, it gets whole.
+func (d *Disk) Restore(path string, offset int64, rotten, whole byte) {
+	file := d.fileAt(path)
+	if file == nil || offset >= file.size || int(offset/pageSize) >= len(file.pages) {
+		return
+	}
+	p, at := &file.pages[offset/pageSize], offset%pageSize
+	if p.cache != nil && p.cache.data[at] == rotten {
+		p.cache = d.pages.writable(p.cache)
+		p.cache.data[at] = whole
+	}
+	if p.durable != nil && p.durable.data[at] == rotten {
+		p.durable = d.pages.writable(p.durable)
+		p.durable.data[at] = whole
+	}
+}
+
 // Lose removes the file or directory at path, durably. Open handles still see
 // it. It reports whether there was one.
 func (d *Disk) Lose(path string) bool {

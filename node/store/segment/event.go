@@ -42,6 +42,8 @@ const (
 	EventCut
 	// EventScrubbed: every sealed segment was verified once more.
 	EventScrubbed
+	// EventMended: Partition of Topic has no known damage any more.
+	EventMended
 )
 
 // Event is something that happened in the set.

@@ -208,6 +208,9 @@ func (s *Set) takeBackShared(p *partition, first int, records []byte) {
 	s.forgetShared(p, first)
 	s.writes.remove(p)
 	s.dropTail(p)
+	if p.held { // MendShared
+		p.held, p.heldBytes, s.heldChanged = false, 0, true
+	}
 	i := p.segmentOf(p.written)
 	p.segments = p.segments[:i+1]
 	p.last, p.base, p.offset, p.entries, p.indexed, p.outdated = p.written, 0, 0, 0, 0, false
@@ -323,6 +326,9 @@ func (s *Set) dropShared() {
 			continue
 		}
 		shared[n] = nil
+		if len(p.damage) > 0 {
+			s.reportMended(p)
+		}
 		s.dropTopic(&topic{id: format.SharedTopic, partitions: []*partition{p}, hasFiles: true})
 		if fault.On("shared_segment_removed_early") {
 			s.removals.active++

@@ -1,0 +1,78 @@
+package node
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// rebuild replaces a journal, checkpoint or metadata with which the node cannot
+// start (cluster.md, "Damaged nodes"). No store runs meanwhile.
+type rebuild struct {
+	own    *format.Superblock // nil: there is nothing to replace
+	closed bool               // the damaged store is
+	voters [replica.NodesMax]bool
+	askAt  clock.Instant
+}
+
+// begin takes fatal damage. It reports false if no peer can help: without
+// a superblock nobody knows whose files these are.
+func (r *rebuild) begin(c *catchUp, ev *store.Event) bool {
+	n := c.n
+	own, _ := n.store.Superblock()
+	if n.identify(); n.cluster.plane == nil || n.phase != phaseRecovering || !n.identified || !n.cluster.open || n.config.Store.Membership == store.MembershipGrow && !own.Clustered {
+		return false
+	}
+	n.config.Coverage.Reach("repair.rebuild")
+	n.logDamage("%s offset %d sequence %d: %s; this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
+	// It gives up entries that it has acknowledged.
+	own.Learner = true
+	*r = rebuild{own: &own, askAt: n.now.Mono.Add(formingAskEvery)}
+	c.abandon(func() { r.closed = true })
+	return true
+}
+
+// sources returns the other two nodes if both have their logs. Then each
+// committed entry is on one of them, and this node's log may go.
+func (r *rebuild) sources() (places []int) {
+	for place, votes := range r.voters {
+		if votes {
+			places = append(places, place)
+		}
+	}
+	if len(places) < replica.NodesMax-1 {
+		return nil
+	}
+	return places
+}
+
+// tick asks the other nodes whether they vote, and then for a checkpoint.
+func (r *rebuild) tick(c *catchUp) {
+	n := c.n
+	if n.now.Mono < r.deadline() {
+		return
+	}
+	r.askAt = n.now.Mono.Add(formingAskEvery)
+	for place, up := range n.cluster.up {
+		if up && !r.voters[place] {
+			n.sendMessage(&replica.Message{Kind: replica.KindPreVote, To: place, Learner: true})
+		}
+	}
+	if sources := r.sources(); sources != nil && r.closed {
+		c.fetchFrom(sources, "this node is damaged")
+	}
+}
+
+// note takes any message of another replica. In an Append, Learner is about the
+// receiver.
+func (r *rebuild) note(m *replica.Message) {
+	r.voters[m.From] = !m.Learner || m.Kind == replica.KindAppend
+}
+
+func (r *rebuild) deadline() clock.Instant {
+	if r.own == nil {
+		return clock.Never
+	}
+	return r.askAt
+}

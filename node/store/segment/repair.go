@@ -1,0 +1,164 @@
+package segment
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+)
+
+// Repair is a run of records that has to be written anew, because some of them
+// are damaged. The set only says what to do: package catchup gets the records.
+type Repair struct {
+	Topic       op.TopicID
+	Partition   op.PartitionID
+	First, Last op.Sequence // Last is 0 for no repair
+
+	// Shared says that they are the partition's shared tails, for MendShared.
+	// Otherwise they are a segment, and those that are missing after it.
+	Shared bool
+	// Growing says that the segment is still written to.
+	Growing bool
+
+	size     int64         // of the segment that begins with First, if it is there
+	named    []op.Sequence // the segments that damage names
+	fallback int64         // SegmentMaxBytes
+}
+
+// BeginsSegment reports whether rec begins a new segment, after the one with
+// the header h that ends at offset. sized says that its records name their size
+// of segments. If not, the options may have changed since, and what is known of
+// the old files counts.
+func (r *Repair) BeginsSegment(rec *format.Record, h *format.SegmentHeader, offset int64, sized bool) bool {
+	if !sized && h.Base == r.First && offset < r.size {
+		return false
+	}
+	return !sized && slices.Contains(r.named, rec.Sequence) || rec.BeginsSegment(offset, h.FormatVersion < format.Newest, r.fallback)
+}
+
+// RepairWalk is the place of a walk over all partitions. The zero value is the
+// beginning.
+type RepairWalk struct {
+	Done bool
+	// Stuck says that a checkpoint waits for a shared segment that is gone.
+	// Only a new start helps.
+	Stuck bool
+
+	key   uint32
+	after op.Sequence
+}
+
+// NextRepair continues a walk. It visits a bounded number of partitions, so it
+// may return no repair before the walk is done.
+func (s *Set) NextRepair(w *RepairWalk) Repair {
+	for s.work.begin(work.Tails, "search for damage") {
+		p := s.from(w.key)
+		if w.Done = p == nil; w.Done {
+			break
+		}
+		if p.key() != w.key {
+			w.key, w.after = p.key(), 0
+		}
+		switch {
+		case p.unchecked:
+		case p.topic != format.SharedTopic:
+			if r := s.repairOf(p, w.after); r.Last > w.after {
+				w.after = r.Last
+				return r
+			}
+		case len(p.damage) == 0:
+		case p.stalled && s.checkpoint.active:
+			w.Stuck = true
+		case int(p.part) >= len(s.shared.used) || s.shared.used[p.part] == 0:
+			s.reportMended(p) // the next checkpoint drops it
+		}
+		w.key, w.after = w.key+1, 0
+	}
+	return Repair{}
+}
+
+// repairOf returns the first repair of p after a sequence. Shared tails wait
+// until the partition's own segments are whole.
+func (s *Set) repairOf(p *partition, after op.Sequence) Repair {
+	r := Repair{Topic: p.topic, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
+	for _, base := range r.named {
+		if base <= after || len(p.segments) == 0 {
+			continue
+		}
+		if i := p.segmentOf(base); i < 0 {
+			r.First, r.Last = 1, p.segments[0].base-1
+		} else {
+			r.First, r.Last, r.size = p.segments[i].base, p.segmentEnd(i), p.segments[i].size
+			r.Growing = !p.finished(r.First)
+		}
+		if p.held {
+			r.Last = min(r.Last, p.heldAt.Last)
+		}
+		return r
+	}
+	inDamaged := func(t format.SharedTail) bool { return len(s.find(format.SharedTopic, t.Segment).damage) > 0 }
+	if len(r.named) == 0 && (len(p.damage) > 0 || slices.ContainsFunc(p.shared, inDamaged)) {
+		if len(p.shared) == 0 { // it could take them back after all
+			p.damage, p.unreadable = nil, nil
+			s.reportMended(p)
+			return r
+		}
+		r.Shared, r.First, r.Last = true, p.written+1, p.shared[len(p.shared)-1].Last
+	}
+	return r
+}
+
+// damagedSegments returns the bases of the partition's own segments that have
+// known damage, in order.
+func (p *partition) damagedSegments() (bases []op.Sequence) {
+	for i := range p.damage {
+		if name, own := strings.CutPrefix(p.damage[i].Path, p.dir()); own {
+			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(name, "/"))
+			bases = append(bases, max(base, 1))
+		}
+	}
+	if p.held && p.heldAt.Base > 0 && p.isUnreadable(p.heldAt.Base) {
+		bases = append(bases, p.heldAt.Base)
+	}
+	slices.Sort(bases)
+	return bases
+}
+
+// MendShared has a partition take its shared tails back, from records, which
+// are all those of r. The status is Hit if it did, Pending if it may in a later
+// turn, and Missing if r is out of date.
+func (s *Set) MendShared(r *Repair, records []byte) Status {
+	p := s.find(r.Topic, r.Partition)
+	if p == nil {
+		return Missing
+	}
+	if now := s.repairOf(p, 0); !now.Shared || now.First != r.First || now.Last != r.Last {
+		return Missing
+	}
+	if p.writer != nil || p.held && s.checkpoint.active || !s.work.begin(work.Writes, "repair of shared tails") {
+		return Pending
+	}
+	for _, t := range p.shared { // the other partitions leave a damaged segment, too
+		owner := s.find(format.SharedTopic, t.Segment)
+		if i := slices.IndexFunc(p.damage, func(d Damage) bool { return d.Path == owner.path(1, format.SegmentSuffix) }); i >= 0 {
+			s.addDamage(owner, p.damage[i], 1, 0)
+		}
+	}
+	s.takeBackShared(p, 0, records)
+	p.damage, p.unreadable = nil, nil
+	s.reportMended(p)
+	return Hit
+}
+
+func (s *Set) reportMended(p *partition) {
+	s.emit(Event{Kind: EventMended, Topic: p.topic, Partition: p.part})
+}
+
+// Suspect records damage that was found while a segment was copied.
+func (s *Set) Suspect(topic op.TopicID, part op.PartitionID, base op.Sequence, offset int64) {
+	if p := s.find(topic, part); p != nil && base > 0 && base <= p.written {
+		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Offset: offset, Sequence: base, What: "another node could not copy the segment"}, 1, 0)
+	}
+}

@@ -1,0 +1,71 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+// segmentRot is the bits that have flipped in segments of a cluster. Each
+// segment is hit on one node at most, so the others can mend it.
+type segmentRot []flippedBit
+
+type flippedBit struct {
+	disk   *simdisk.Disk
+	path   string
+	offset int64
+	whole  byte
+}
+
+func (n *simNode) injectSegmentRot(e *plan.Event) {
+	w, r := n.w, prng.New(e.Seed)
+	paths := slices.DeleteFunc(n.ownSegments(), func(path string) bool {
+		size := n.disk.Size(path)
+		return size == 0 || slices.ContainsFunc(w.rot, func(f flippedBit) bool { return f.path == path }) ||
+			slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.disk.Size(path) < size })
+	})
+	if len(paths) == 0 {
+		return
+	}
+	path := paths[r.Intn(len(paths))]
+	offset := r.Range(0, n.disk.Size(path)-1)
+	w.rot = append(w.rot, flippedBit{n.disk, path, offset, n.disk.ReadFile(path)[offset]})
+	n.disk.Rot(path, offset, []byte{1})
+	w.trace("a bit flips in %s at %d", path, offset)
+}
+
+// explains reports whether a line of a node's log names a segment that was hit.
+func (s segmentRot) explains(n *simNode, line string) bool {
+	return slices.ContainsFunc(s, func(f flippedBit) bool { return f.disk == n.disk && strings.Contains(line, f.path) })
+}
+
+// undoUnnoticed flips the bits back that are left when the nodes have stopped
+// without known damage. Then all files must verify, and be equal.
+func (s segmentRot) undoUnnoticed() {
+	for _, f := range s {
+		f.disk.Restore(f.path, f.offset, f.whole^1, f.whole)
+	}
+}
+
+// awaitRepairs waits until no node of a cluster knows of damage. It reports
+// false when the run has ended.
+func (w *world) awaitRepairs() bool {
+	if w.clustered() && !w.runUntil(w.now.Add(convergeMax), func() bool { return w.knownDamage() == "" }) && !w.stopped {
+		w.fail(PropertyRepair, "%s", w.knownDamage())
+	}
+	return !w.stopped
+}
+
+// knownDamage describes damage that a node knows of, "" for none.
+func (w *world) knownDamage() string {
+	for _, n := range w.nodes {
+		if n.process != nil && len(n.process.Damages()) > 0 {
+			d := n.process.Damages()[0]
+			return n.net.Name() + " has not repaired " + d.Path + ": " + d.What
+		}
+	}
+	return ""
+}
