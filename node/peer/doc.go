@@ -23,8 +23,9 @@
 //  4. EventMessage brings what the other node sent.
 //  5. The link ends if one of its connections ends, if nothing comes from the
 //     other node for 5 s, or if it takes nothing for 5 s of what is queued for
-//     it. It also ends when a newer connection of the same node has proved
-//     itself. EventDown reports the end.
+//     it. It also ends when a newer connection of the same process has proved
+//     itself. Another process with that id is refused while the link is up.
+//     EventDown reports the end.
 //
 // # The life of a stranger
 //

@@ -73,11 +73,13 @@ func TestBulkOfAnotherProcess(t *testing.T) {
 	n.hosts[1].onMsg = func(ev *Event) { t.Errorf("%q arrived", ev.Data) }
 	n.hosts[0].turn(nil)
 	n.streams[0].record()
+	n.streams[0].push(1, item{kind: net.EventClosed, cause: net.CauseReset})
+	n.streams[0].arrive(1)
 	twin := n.host("elsewhere:1", New(config(1, 2, 7)))
 	twin.turn(nil)
 	twins := n.streams[len(n.streams)-1]
 	twins.record()
-	expect(t, n.hosts[1].told(), "up 1\ndown 1: a newer connection has taken its place\nup 1\n")
+	expect(t, n.hosts[1].told(), "up 1\ndown 1: the connection broke\nup 1\n")
 	n.streams[1].record() // the first process does not know yet
 	n.wait(0)
 	expect(t, twin.told(), "up 2\n")

@@ -28,7 +28,6 @@ type link struct {
 	lineage  Lineage  // that the other end has named
 	order    uint64   // of the newest control connection that was accepted
 	instance [16]byte // the process at the other end
-	before   [16]byte // the process before it
 
 	refusal   string // the last EventRefused
 	refusalAt clock.Instant
@@ -85,9 +84,7 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 		if cluster == [16]byte{} {
 			l.cluster = c.cluster
 		}
-		if in.instance != l.instance {
-			l.before, l.instance = l.instance, in.instance
-		}
+		l.instance = in.instance
 		p.events = append(p.events, Event{Kind: EventUp, Peer: l.id, Cluster: cluster, Lineage: in.lineage, Version: in.version})
 	}
 	c.ready, c.heardAt = true, p.now

@@ -201,8 +201,15 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 	case l.isLate(c, in):
 		p.abort(c) // its other end is gone, or will find that its link has ended
 		return
-	case c.channel == control && l.up() && in.instance == l.before:
+	case c.channel == control && l.up() && in.instance != l.instance:
+		// The process that has the link keeps it: with a link each, the two
+		// would be in two majorities. If its machine has restarted, the ping is
+		// answered with a reset, and the next dial succeeds.
 		v = doubledID
+		if q := &l.queues[control]; q.queued() == 0 {
+			r := newRoute(l.cluster, p.cfg.Self, l.id)
+			q.add(kindPing, &r)
+		}
 	}
 	if v == accepted {
 		p.ready(c, cluster, in)
@@ -224,7 +231,7 @@ func (p *Plane) explain(v verdict, id uint16, cluster [16]byte, in *introduction
 	case otherLineage:
 		return p.explainLineage(in.lineage)
 	case doubledID:
-		return fmt.Sprintf("two running nodes have the id %d", id)
+		return fmt.Sprintf("another process still has the link: if this goes on, two running nodes have the id %d", id)
 	}
 	return fmt.Sprintf("it refuses this node for a reason that only later versions know, %d", v)
 }

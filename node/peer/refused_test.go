@@ -75,21 +75,22 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// Goal: of two running nodes with one id the one that connected last stays, and
+// Goal: of two running nodes with one id the one that has the link stays, and
 // the other is refused with the reason at both ends. When the first is gone,
-// the other may come back.
+// the other may come.
 func TestDoubledID(t *testing.T) {
 	n := cluster(2)
 	n.wait(0)
 	twin := n.host("elsewhere:1", New(config(1, 2, 7)))
-	n.wait(5 * clock.Second)
-	expect(t, n.hosts[0].told(), "up 2\ndown 2: the connection broke\nrefused 2: two running nodes have the id 1\n")
-	expect(t, twin.told(), "up 2\n")
-	expect(t, n.hosts[1].told(), "up 1\ndown 1: a newer connection has taken its place\nup 1\nrefused 1: two running nodes have the id 1\n")
-
-	twin.plane = nil // without a word
-	n.wait(7 * clock.Second)
+	n.wait(2 * clock.Second)
+	const why = "another process still has the link: if this goes on, two running nodes have the id 1\n"
 	expect(t, n.hosts[0].told(), "up 2\n")
+	expect(t, twin.told(), "refused 2: "+why)
+	expect(t, n.hosts[1].told(), "up 1\nrefused 1: "+why)
+
+	n.hosts[0].plane = nil // without a word
+	n.wait(7 * clock.Second)
+	expect(t, twin.told(), "up 2\n")
 	expect(t, n.hosts[1].told(), "down 1: nothing came from it for 5 s\nup 1\n")
 }
 
