@@ -3,18 +3,29 @@
 package sim_test
 
 import (
+	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
-	"sort"
-	"strconv"
+	"strings"
+	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
+
+var rewrite = flag.Bool("rewrite", false, "add the seeds that catch planted bugs to "+hintsFile)
+
+// hintsFile has seeds that once caught each bug. With -short they run first.
+// They change only the order of the search: a stale one costs time.
+const hintsFile = "testdata/planted_seeds.json"
+
+// hintsMax is how many seeds are kept for a bug.
+const hintsMax = 8
 
 // starts are the seeds from which a planted bug is searched for.
 var starts = []uint64{1, 100_001, 200_001, 300_001, 400_001}
@@ -25,52 +36,134 @@ const caughtWithin = 1000
 // TestMain lets this binary search for one bug. Each bug needs a process of its
 // own, because the state of failpoint is global.
 func TestMain(m *testing.M) {
-	if name := os.Getenv("SIM_PLANTED"); name != "" {
-		os.Exit(search(name))
+	if text := os.Getenv("SIM_PLANTED"); text != "" {
+		var s search
+		err := json.Unmarshal([]byte(text), &s)
+		if err == nil {
+			err = s.run()
+		}
+		if err != nil {
+			fmt.Println(err)
+			os.Exit(1)
+		}
+		os.Exit(0)
 	}
 	os.Exit(m.Run())
 }
 
-// search plants a bug and runs seeds until one breaks. It prints how many seeds
-// that took, and which property broke.
-func search(name string) int {
-	if err := sim.Plant(name); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 2
-	}
-	start, err := strconv.ParseUint(os.Getenv("SIM_START"), 10, 64)
-	if err != nil {
-		return 2
-	}
-	draw := plan.Draw
-	if (sim.Bug{Name: name}).NeedsCluster() {
-		draw = plan.DrawCluster
-	}
-	for n := range uint64(caughtWithin) {
-		if r := sim.Run(draw(start+n), sim.Options{}); r.Status == sim.Broke {
-			fmt.Printf("%d %s\n", n+1, catcher(name, r))
-			return 0
-		}
-	}
-	return 1
+// search looks for a bug in caughtWithin seeds from Start on.
+type search struct {
+	Bug   sim.Bug
+	Start uint64
+	Hints []uint64
 }
 
-// catcher returns the broken property that is there for the bug, or the first
-// that broke if none is.
-func catcher(name string, r *sim.Result) string {
-	for _, b := range sim.Planted() {
-		if b.Name != name {
-			continue
-		}
-		for _, p := range append([]string{b.Property}, b.Also...) {
-			for _, f := range r.All {
-				if f.Property == p {
-					return p
-				}
-			}
+// seeds returns the seeds in the order in which they run.
+func (s *search) seeds() []uint64 {
+	var first, rest []uint64
+	for seed := s.Start; seed < s.Start+caughtWithin; seed++ {
+		if slices.Contains(s.Hints, seed) {
+			first = append(first, seed)
+		} else {
+			rest = append(rest, seed)
 		}
 	}
-	return r.Property
+	return append(first, rest...)
+}
+
+// run plants the bug, and runs seeds until a property breaks that is there for
+// it. It prints how many seeds that took, the last one, and the property. A
+// seed that breaks another property does not count, and must hold without the
+// bug.
+func (s *search) run() error {
+	if err := sim.Plant(s.Bug.Name); err != nil {
+		return err
+	}
+	draw := plan.Draw
+	if s.Bug.NeedsCluster() {
+		draw = plan.DrawCluster
+	}
+	others := map[string]int{}
+	for i, seed := range s.seeds() {
+		r := sim.Run(draw(seed), sim.Options{})
+		if r.Status != sim.Broke {
+			continue
+		}
+		for _, f := range r.All {
+			if f.Property == s.Bug.Property || slices.Contains(s.Bug.Also, f.Property) {
+				fmt.Println(i+1, seed, f.Property)
+				return nil
+			}
+		}
+		others[r.Property]++
+		fault.Pull(s.Bug.Name)
+		if r := sim.Run(draw(seed), sim.Options{}); r.Status == sim.Broke {
+			return fmt.Errorf("seed %d breaks without the bug: %s: %s", seed, r.Property, r.What)
+		}
+		if err := fault.Plant(s.Bug.Name); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("not caught within %d seeds; other properties that broke: %v", caughtWithin, others)
+}
+
+// inProcess runs the search in a process of its own.
+func (s *search) inProcess(t *testing.T) (took int, seed uint64, property string) {
+	text, err := json.Marshal(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), "SIM_PLANTED="+string(text))
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		_, err = fmt.Sscan(string(out), &took, &seed, &property)
+	}
+	if err != nil {
+		t.Fatalf("from seed %d: %v: %s", s.Start, err, out)
+	}
+	return took, seed, property
+}
+
+// hints is the content of hintsFile.
+type hints struct {
+	mu    sync.Mutex
+	seeds map[string][]uint64
+}
+
+func readHints(t *testing.T) *hints {
+	h := new(hints)
+	text, err := os.ReadFile(hintsFile)
+	if err == nil {
+		err = json.Unmarshal(text, &h.seeds)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+func (h *hints) of(bug string) []uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.seeds[bug]
+}
+
+// add adds a seed, and writes the file with a line for each bug.
+func (h *hints) add(t *testing.T, bug string, seed uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if old := h.seeds[bug]; !slices.Contains(old, seed) {
+		h.seeds[bug] = append([]uint64{seed}, old[:min(len(old), hintsMax-1)]...)
+	}
+	text, err := json.Marshal(h.seeds)
+	if err == nil {
+		lines := strings.NewReplacer("{", "{\n", "],", "],\n", "}", "\n}\n").Replace(string(text))
+		err = os.WriteFile(hintsFile, []byte(lines), 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 // byScenario has the planted bugs that random plans do not reach, each with the
@@ -86,46 +179,32 @@ var byScenario = map[string]string{
 // Goal: random plans catch every planted bug within a thousand seeds, from each
 // of five starts (from one with -short), by a property that is there for it.
 func TestPlanted(t *testing.T) {
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	from := starts
-	if testing.Short() {
-		from = starts[:1]
-	}
+	known := readHints(t)
 	for _, b := range sim.Planted() {
 		t.Run(b.Name, func(t *testing.T) {
 			if scenario := byScenario[b.Name]; scenario != "" {
 				t.Skipf("random plans do not reach it: scenarios/%s.txt shows it", scenario)
 			}
 			t.Parallel() // each runs in a process of its own
+			if testing.Short() {
+				s := search{b, starts[0], known.of(b.Name)}
+				n, seed, property := s.inProcess(t)
+				t.Logf("caught after %d seeds, in seed %d, by %s", n, seed, property)
+				if *rewrite && n > 1 {
+					known.add(t, b.Name, seed)
+				}
+				return
+			}
 			var took []int
 			by := map[string]int{}
-			for _, start := range from {
-				cmd := exec.Command(self)
-				cmd.Dir = filepath.Dir(self)
-				cmd.Env = append(os.Environ(), "SIM_PLANTED="+b.Name, fmt.Sprintf("SIM_START=%d", start))
-				out, err := cmd.CombinedOutput()
-				var n int
-				var property string
-				if err != nil {
-					t.Errorf("from seed %d: not caught within %d seeds: %v %s", start, caughtWithin, err, out)
-					continue
-				}
-				if _, err := fmt.Sscan(string(out), &n, &property); err != nil {
-					t.Fatalf("%v: %s", err, out)
-				}
-				if property != b.Property && !slices.Contains(b.Also, property) {
-					t.Errorf("from seed %d: caught by %s: add it to Also in planted.go if it breaks for the same reason", start, property)
-				}
+			for _, start := range starts {
+				s := search{Bug: b, Start: start}
+				n, _, property := s.inProcess(t)
 				took = append(took, n)
 				by[property]++
 			}
-			sort.Ints(took)
-			if len(took) > 0 {
-				t.Logf("caught after %d seeds in the median, %d at worst, by %v", took[len(took)/2], took[len(took)-1], by)
-			}
+			slices.Sort(took)
+			t.Logf("caught after %d seeds in the median, %d at worst, by %v", took[len(took)/2], took[len(took)-1], by)
 		})
 	}
 }
