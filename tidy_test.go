@@ -61,7 +61,7 @@ var rooms = []room{
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/..."}},
-	{path: "sim", det: true, may: []string{"node/...", "client/core", "wire", "clock", "disk", "net", "fault", "checker"}},
+	{path: "sim", det: true, may: []string{"node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
 	{path: "scenarios", may: []string{"sim/..."}},

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/peer"
@@ -130,7 +131,7 @@ func (n *Node) form() {
 		id.ClusterID = n.config.NewClusterID
 	}
 	f.active, id.NodeID = false, n.config.Store.NodeID
-	learner := most == peerInUse
+	learner := most == peerInUse && !fault.On("empty_node_votes")
 	if learner {
 		n.config.Coverage.Reach("node.joined_as_learner")
 		n.logf(LevelWarn, "the cluster is in use, and this node lacks its data: it takes a copy, and its vote does not count until it has one")

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -71,6 +72,9 @@ func (n *Node) loadMetadataOp(ev *store.Event) {
 // replay applies an entry that is known to be committed. The replica gets the
 // others: whether they are is for a leader to say.
 func (n *Node) replay(e *op.Entry) {
+	if fault.On("uncommitted_replayed") {
+		n.committed = max(n.committed, e.Header.Number)
+	}
 	if e.Header.Number <= n.committed {
 		n.apply(e)
 		n.replayed++

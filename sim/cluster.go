@@ -92,7 +92,7 @@ func (w *world) nodesNamed(word string) []*simNode {
 func onNodes(f func(*simNode, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
 		nodes := w.nodesNamed(e.Word("node"))
-		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe") {
+		if w.clustered() && (e.Kind.Beyond || e.Kind.Name == "wipe" || e.Kind.Name == "twin") {
 			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
 				w.model.victim = nodes[0]
 			}
@@ -102,6 +102,9 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 			nodes = []*simNode{w.model.victim}
 		}
 		for _, n := range nodes {
+			if n.swapped {
+				continue // the fault would hit the disk of another node
+			}
 			if w.clustered() {
 				w.trace("%s is hit: %s", n.net.Name(), e)
 				w.coverage.Reach("fault." + e.Kind.Name)
@@ -131,7 +134,33 @@ func (n *simNode) injectWipe(e *plan.Event)      { n.wipe(e.Span("down")) }
 
 func (n *simNode) injectSilentNode(*plan.Event) {
 	silenceConns(n.net)
-	for _, a := range n.w.others {
+	n.w.excuseHostile()
+}
+
+// injectOldConns holds back what the present connections carry, at most until
+// the fault phase ends.
+func (n *simNode) injectOldConns(e *plan.Event) {
+	w, conns := n.w, n.net.Conns()
+	until := min(w.now.Add(e.Lasts()), clock.Instant(w.plan.End))
+	for _, id := range conns {
+		n.net.Delay(id, until)
+	}
+	w.excuseHostile()
+	w.at(until, func() {
+		for _, id := range conns {
+			switch {
+			case !n.net.Orphaned(id):
+			case n.clients[id] != nil:
+				w.coverage.Reach("sim.old_request")
+			default:
+				w.coverage.Reach("sim.old_peer_message")
+			}
+		}
+	})
+}
+
+func (w *world) excuseHostile() {
+	for _, a := range w.others {
 		if h, ok := a.(*hostile); ok {
 			h.mustClose = false // it may never hear of the close
 		}
@@ -183,7 +212,7 @@ func (c *fastestClock) read(now clock.Instant) clock.Instant {
 func (n *simNode) setClockRate(rate int64) {
 	c, now := &n.w.fastest, n.w.now
 	c.reading, c.since = c.read(now), now
-	c.rates[n.id-1] = rate
+	c.rates[n.slot] = rate
 	n.clock.Advance(now)
 	n.clock.SetRate(rate)
 }

@@ -107,6 +107,10 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 		return
 	}
 	m.damageNamed = true
+	m.w.coverage.Reach("sim.damage_named")
+	if m.w.clustered() && n.serving() {
+		m.w.coverage.Reach("sim.leader_names_damage")
+	}
 	if !m.spoiled(n) && !m.w.rot.explains(n, r.Text) {
 		m.w.fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
 	}

@@ -148,6 +148,8 @@ func (w *world) connections() (count int) {
 
 // stopNodes asks the nodes to stop and waits until they have.
 func (w *world) stopNodes() bool {
+	w.beforeEnding = map[string]uint64{}
+	w.coverage.AddTo(w.beforeEnding)
 	for _, n := range w.nodes {
 		n.stopping = true
 		n.stop(0)

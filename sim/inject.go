@@ -46,6 +46,9 @@ var injectors = map[string]injector{
 	"upgrade":     onNodes((*simNode).injectUpgrade),
 	"segment_rot": onNodes((*simNode).injectSegmentRot),
 	"wipe":        onNodes((*simNode).injectWipe),
+	"old_conns":   onNodes((*simNode).injectOldConns),
+	"swap_dirs":   onNodes((*simNode).injectSwapDirs),
+	"twin":        onNodes((*simNode).injectTwin),
 
 	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
 	"client_leave": onClient(func(_ *world, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),

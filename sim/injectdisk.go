@@ -1,9 +1,12 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
@@ -92,6 +95,13 @@ func (n *simNode) injectBitRot(e *plan.Event) {
 	if _, _, ok := n.damagedFile(e, r, int(e.Int("n"))); !ok {
 		return
 	}
+	if place := e.Word("place"); place != "any" {
+		if path, offset := n.findPlace(place); path != "" {
+			n.w.coverage.Reach("sim.rot_in_" + place)
+			n.disk.Rot(path, offset, []byte{1 << r.Intn(8)})
+		}
+		return
+	}
 	d, recent := n.disk, n.journal.claims
 	paths := n.files(areaPrefix(e))
 	for range e.Int("n") {
@@ -107,4 +117,29 @@ func (n *simNode) injectBitRot(e *plan.Event) {
 			d.Rot(path, r.Range(from, size-1), []byte{1 << r.Intn(8)})
 		}
 	}
+}
+
+// findPlace returns a byte in the place that a word of a plan names. The path
+// is "" if the node has no such place.
+func (n *simNode) findPlace(place string) (path string, offset int64) {
+	switch place {
+	case "last_entry":
+		for _, c := range slices.Backward(n.journal.claims) {
+			if c.durable && c.bytes > op.WritePrefix {
+				return c.path, c.offset + c.bytes - 1
+			}
+		}
+	case "sealed_segment":
+		paths := slices.DeleteFunc(n.files("topics/"), func(p string) bool { return !strings.HasSuffix(p, format.SegmentSuffix) })
+		if len(paths) > 1 && disk.Parent(paths[0]) == disk.Parent(paths[1]) {
+			return paths[0], n.disk.Size(paths[0]) / 2
+		}
+	case "snapshot":
+		for _, p := range n.files(format.MetadataDir) {
+			if _, _, ok := format.ParseSnapshotName(strings.TrimPrefix(p, format.MetadataDir+"/")); ok {
+				return p, n.disk.Size(p) / 2
+			}
+		}
+	}
+	return "", 0
 }

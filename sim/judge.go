@@ -163,7 +163,7 @@ func (j *judge) compareRecovered(n *simNode) {
 			j.fail(PropertyReplay, fmt.Sprintf("op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves", d.applied, d.vouched, d.recovered))
 		}
 		d.known = false
-		n.late.checkCharges()
+		n.late.checkCharges(n)
 		n.failures = 0
 	case n.process.Following():
 		if d.recovered = min(d.recovered, applied); applied != d.applied || d.recovered < d.applied {

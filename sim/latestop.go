@@ -29,6 +29,10 @@ func (l *lateWatch) beginStop() {
 		return
 	}
 	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.uptime()}
+	if n := l.node; n == l.w.leader && l.served && n.process.Pending() == 0 && n.deadline > l.w.now {
+		l.noteAllOut() // nothing but the stop can charge, and this turn may close connections
+	}
+	l.stop.taken = l.stop.taken || l.w.clustered()
 	for _, c := range l.conns {
 		c.ignored = c.ignored || c.paused
 		for i := range c.requests {
@@ -57,9 +61,9 @@ func (l *lateWatch) checkExit() {
 	}
 }
 
-// endStopTurn notes what is out at the end of the turn in which the node was
+// noteAllOut notes what is out, before or after the turn in which the node is
 // asked to stop.
-func (l *lateWatch) endStopTurn() {
+func (l *lateWatch) noteAllOut() {
 	if !l.stop.begun || l.stop.taken {
 		return
 	}
@@ -84,15 +88,18 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 	}
 }
 
-// checkCharges runs when the next incarnation serves. A stop charges nobody:
+// checkCharges runs when next begins the next term. A stop charges nobody:
 // only a NACK, or the end of a lease, can have charged what was out.
-func (l *lateWatch) checkCharges() {
+func (l *lateWatch) checkCharges(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
 	if l.w.model.excusesLoss() || l.w.model.diskUntrue() {
 		return
 	}
-	v := l.node.process.Machine().View()
+	if len(out) > 0 && next != l.node {
+		l.w.coverage.Reach("sim.stop_checked_at_successor")
+	}
+	v := next.process.Machine().View()
 	for _, o := range out {
 		_, givenBack := leases.givenBack[uint64(o.delivery)]
 		sent, ok := leases.sent[uint64(o.delivery)]

@@ -152,7 +152,7 @@ func (l *lateWatch) endTurn() {
 		l.checkConn(c)
 	}
 	l.checkEndings()
-	l.endStopTurn()
+	l.noteAllOut()
 }
 
 // sample makes the checks that are too slow for every turn.

@@ -47,6 +47,9 @@ var diskTriggers = []diskTrigger{
 	{"checkpoint_write", "write", "checkpoints/"},
 	{"segment_create", "open", "topics/"},
 	{"metadata_write", "write", "metadata/"},
+	{"copy_write", "write", "incoming/topics/"},
+	{"copy_whole", "open", "incoming/journal/"},
+	{"copy_switch", "rename", "incoming/metadata"},
 }
 
 // triggerFor returns the trigger of a word, nil for "now".
@@ -182,6 +185,10 @@ func (n *simNode) onExit(e *node.Exit) {
 	if !e.Failed {
 		n.late.checkExit()
 		n.endIncarnation(crash{kind: simdisk.Kill, down: n.crashes.last.down, why: "stop"})
+		return
+	}
+	if n.swapped {
+		n.onForeignDirRefused(e)
 		return
 	}
 	n.failures++

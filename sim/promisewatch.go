@@ -3,11 +3,13 @@ package sim
 import (
 	"cmp"
 	"encoding/binary"
+	"math/bits"
 
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/wire/msgtrans"
 )
 
 // promiseWatch reads what the nodes of a cluster send to each other, and checks
@@ -16,7 +18,7 @@ import (
 type promiseWatch struct {
 	w      *world
 	epochs map[op.Epoch]*watchedEpoch
-	nodes  [replica.NodesMax]promiser
+	nodes  [twinSlot + 1]promiser
 	// committable is the highest entry that a follower has flushed in the
 	// entry's own epoch.
 	committable op.Number
@@ -28,43 +30,67 @@ type watchedEpoch struct {
 	lastEpoch  op.Epoch // of the candidate's log
 	last       op.Number
 	voted, led bool
+	everywhere op.Number // the most that the leader has said both followers have
+	// By place: the node has said that it has less, or that it is a learner.
+	lost, learner [replica.NodesMax]bool
 }
 
 // promiser is what one node has promised.
 type promiser struct {
 	durable format.Superblock // as it was read last
 	epoch   op.Epoch          // the highest in which another node may count on it
-	owes    op.Number         // what was committed when its disk was wiped
+	flushed op.Number         // what it has reported in that epoch
+	owes    op.Number         // what it knew to be committed, or what was when its disk was wiped
+
+	// Since its process began:
+	learns bool // it was a learner after its last turn
+	met    uint // bit set of the places that have sent it a message
 }
 
 // The layout of a packet (peers.md, "The bytes").
 const (
-	packetKindAt, packetMessage = 3, 4
-	packetLengthAt              = 10
-	packetPayloadAt             = 40
+	packetMessage    = 4 // its biz_type
+	packetReceiverAt = msgtrans.HeaderBytes + 18
 )
 
 // observeSent reads what a turn of a node sends to its peers.
 func (p *promiseWatch) observeSent(n *simNode, reqs []net.Request) {
+	p.checkLearner(n)
 	for i := range reqs {
 		r := &reqs[i]
 		if r.Kind != net.RequestSend || n.clients[r.Conn] != nil {
 			continue
 		}
-		whole := append(n.peerBytes[r.Conn], r.Data...)
-		b := whole
-		for len(b) >= packetPayloadAt {
-			end := packetPayloadAt + int(binary.BigEndian.Uint32(b[packetLengthAt:]))
-			if end > len(b) {
-				break
-			}
-			if b[packetKindAt] == packetMessage && p.message.Decode(b[packetPayloadAt:end], 0, 0) == nil {
-				p.onMessage(n, &p.message)
-			}
-			b = b[end:]
+		b, part := r.Data, n.peerBytes[r.Conn]
+		if len(part) > 0 {
+			part = append(part, b...)
+			b = part
 		}
-		n.peerBytes[r.Conn] = append(whole[:0], b...)
+		if rest := p.readPackets(n, b); len(rest) != len(part) {
+			n.peerBytes[r.Conn] = append(part[:0], rest...)
+		} else if len(part) > 0 {
+			n.peerBytes[r.Conn] = part
+		}
 	}
+}
+
+// readPackets reads the whole packets in b, and returns the rest.
+func (p *promiseWatch) readPackets(n *simNode, b []byte) []byte {
+	for len(b) >= msgtrans.HeaderBytes {
+		h, err := msgtrans.ParseHeader(b)
+		if err != nil {
+			p.w.fail(PropertyProtocol, "%s sends to a peer: %v", n.net.Name(), err)
+		}
+		if err != nil || h.PacketBytes() > int64(len(b)) {
+			break
+		}
+		to, payload := binary.BigEndian.Uint16(b[packetReceiverAt:]), b[msgtrans.HeaderBytes+h.ExtBytes:h.PacketBytes()]
+		if h.Biz == packetMessage && p.message.Decode(payload, int(n.id)-1, int(to)-1) == nil {
+			p.onMessage(n, &p.message)
+		}
+		b = b[h.PacketBytes():]
+	}
+	return b
 }
 
 func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
@@ -73,7 +99,14 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		e = new(watchedEpoch)
 		p.epochs[m.Epoch] = e
 	}
+	p.nodes[m.To].met |= 1 << m.From
+	if m.Kind == replica.KindAppended {
+		e.learner[m.From] = e.learner[m.From] || m.Learner
+		e.lost[m.From] = e.lost[m.From] || m.Last.Number < e.everywhere
+	}
 	switch {
+	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:
+		p.w.coverage.Reach("sim.laggard_asks")
 	case m.Kind == replica.KindVote:
 		e.lastEpoch, e.last = m.LastEpoch, m.Last.Number
 		p.checkSaved(n, m)
@@ -84,13 +117,10 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		e.voted = true
 		p.checkVoter(n, m)
 	case m.Kind == replica.KindAppend:
-		if e.led = true; !e.voted {
-			p.fail(n, m, "no other node has voted for it")
-		}
-		if len(m.Entries) == 0 && m.Prev.Number > 0 && !p.w.replicas.leadsTo(m.Prev, m.Last) {
-			p.fail(n, m, "the entry that it vouches for is not in its log")
-		}
+		p.checkAppend(n, m, e)
 	case m.Kind != replica.KindAppended || m.Prev.Number == 0:
+	case m.To != int(m.Epoch)%replica.NodesMax:
+		p.fail(n, m, "the node that it follows does not lead that epoch")
 	case m.Learner:
 		p.checkSaved(n, m)
 	default:
@@ -101,24 +131,60 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	}
 }
 
+// checkAppend checks what a leader sends.
+func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpoch) {
+	switch {
+	case !e.voted:
+		p.fail(n, m, "no other node has voted for it")
+	case len(m.Entries) == 0:
+		if m.Prev.Number > 0 && !p.w.replicas.leadsTo(m.Prev, m.Last) {
+			p.fail(n, m, "the entry that it vouches for is not in its log")
+		}
+	case e.lost[m.To] && m.Prev.Number < e.everywhere && !m.Learner && !e.learner[m.To] && !p.w.model.spoiled(n):
+		p.fail(n, m, "the follower had flushed these entries, has lost them, and is not made a learner")
+	}
+	if !e.led && int(n.process.Applied()) < len(p.w.replicas.log)-1 {
+		p.w.coverage.Reach("sim.leads_before_replay")
+	}
+	if e.led = true; m.Everywhere > e.last { // or it is the word of an earlier leader
+		e.everywhere = max(e.everywhere, m.Everywhere)
+	}
+	v := &p.nodes[n.slot]
+	v.owes = max(v.owes, n.process.Applied())
+}
+
+// checkLearner checks a learner that has become a voter in this turn.
+func (p *promiseWatch) checkLearner(n *simNode) {
+	v, votes := &p.nodes[n.slot], n.process.Votes()
+	if v.learns && votes && bits.OnesCount(v.met) < 2 && n.slot != twinSlot {
+		p.w.fail(PropertyPromise, "%s is a learner no more, but has not heard the promises of both other nodes since its start", n.net.Name())
+	}
+	v.learns = n.process.Ready() && !votes
+}
+
 // checkVoter checks a vote or a flush that counts.
 func (p *promiseWatch) checkVoter(n *simNode, m *replica.Message) {
 	p.checkSaved(n, m)
-	v := &p.nodes[n.id-1]
+	v := &p.nodes[n.slot]
 	switch {
 	case p.w.model.spoiled(n):
 	case m.Epoch < v.epoch:
 		p.fail(n, m, "it has taken part in a later epoch")
 	case m.Last.Number < v.owes:
-		p.fail(n, m, "it lacks entries that were committed before its disk was wiped")
+		p.fail(n, m, "it lacks entries that it knew to be committed, or that were before its disk was wiped")
+	case m.Epoch == v.epoch && m.Last.Number < v.flushed:
+		p.fail(n, m, "it lacks entries that it has reported as flushed")
 	}
-	v.epoch = max(v.epoch, m.Epoch)
+	if m.Epoch > v.epoch {
+		v.epoch, v.flushed = m.Epoch, 0
+	}
+	v.flushed, v.owes = max(v.flushed, m.Prev.Number), max(v.owes, m.Commit.Number)
 }
 
 // checkSaved checks that no power loss can take back what a message says of its
 // sender.
 func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
-	s := &p.nodes[n.id-1].durable
+	s := &p.nodes[n.slot].durable
 	saved := func() bool { return s.Promised >= m.Epoch && s.Learner == m.Learner }
 	if saved() || p.w.model.spoiled(n) {
 		return
@@ -136,10 +202,16 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 	}
 }
 
+// onStart runs when a process begins.
+func (p *promiseWatch) onStart(n *simNode) {
+	v := &p.nodes[n.slot]
+	v.learns, v.met = false, 0
+}
+
 // onWiped runs when a node loses its disk.
 func (p *promiseWatch) onWiped(n *simNode) {
-	v := &p.nodes[n.id-1]
-	v.durable, v.owes = format.Superblock{}, op.Number(len(p.w.replicas.log)-1)
+	v := &p.nodes[n.slot]
+	v.durable, v.flushed, v.owes = format.Superblock{}, 0, op.Number(len(p.w.replicas.log)-1)
 }
 
 func (p *promiseWatch) fail(n *simNode, m *replica.Message, why string) {

@@ -24,7 +24,7 @@ type replicaWatch struct {
 	log         []op.Hash // the entries that any node has applied, by number
 	digests     map[op.Number][16]byte
 	leaders     map[op.Epoch]incarnationOf
-	nodes       [replica.NodesMax]watchedNode
+	nodes       [twinSlot + 1]watchedNode
 	ledAt       clock.Instant // when a node served last
 	committedAt clock.Instant // when the log grew last
 }
@@ -87,8 +87,11 @@ func (r *replicaWatch) leadsTo(p, last replica.Position) bool {
 
 // check runs before the effects of a node's turn are carried out.
 func (r *replicaWatch) check(n *simNode) {
+	if n.swapped && n.process.Ready() {
+		r.w.fail(PropertyPromise, "%s runs with the directory, and so the promises, of another node", n.net.Name())
+	}
 	n.journal.collect()
-	seen := &r.nodes[n.id-1]
+	seen := &r.nodes[n.slot]
 	if n.process.Reloads() > seen.reloads {
 		n.journal.reset() // the node has abandoned its journal
 	}
@@ -178,6 +181,10 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 		return
 	}
 	r.leaders[epoch] = self
+	if r.written[n.process.AppliedHash()].epoch != epoch {
+		w.fail(PropertyPromise, "%s serves epoch %d before it has applied an entry of it", n.net.Name(), epoch)
+	}
+	w.leader.late.checkCharges(n)
 	if n != w.leader && len(r.leaders) > 1 {
 		w.coverage.Reach("sim.failover")
 	}
@@ -199,7 +206,7 @@ func (r *replicaWatch) majorityWellSince() clock.Instant {
 
 // allVoted reports whether the cluster is formed: each node was a voter.
 func (r *replicaWatch) allVoted() bool {
-	return !slices.ContainsFunc(r.nodes[:], func(n watchedNode) bool { return !n.voted })
+	return !slices.ContainsFunc(r.nodes[:twinSlot], func(n watchedNode) bool { return !n.voted })
 }
 
 // converge waits until every node of a cluster votes and has applied all

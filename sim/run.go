@@ -61,6 +61,10 @@ func Run(p *plan.Plan, o Options) *Result {
 	return w.result()
 }
 
+// statesOfEnding are reached by the stop and the start with which every run
+// ends. That does not count, or a scenario would reach them without its faults.
+var statesOfEnding = []string{"node.drain", "node.deposed", "node.quorum_lost", "sim.failover", "sim.leads_before_replay", "sim.laggard_asks"}
+
 // result summarizes the run.
 func (w *world) result() *Result {
 	h := &w.rec.h
@@ -74,6 +78,13 @@ func (w *world) result() *Result {
 		r.Restarts += n.incarnation - 1
 	}
 	w.coverage.AddTo(r.Reached)
+	for _, state := range statesOfEnding {
+		if n, ok := w.beforeEnding[state]; ok {
+			r.Reached[state] = n
+		} else if w.beforeEnding != nil {
+			delete(r.Reached, state)
+		}
+	}
 	for _, state := range w.plan.Reach {
 		if r.Reached[state] == 0 && len(r.All) == 0 {
 			r.All = append(r.All, checker.Finding{Property: PropertyReach, What: "the run did not reach " + state})

@@ -25,6 +25,8 @@ import (
 type simNode struct {
 	w         *world
 	id        uint16 // from 1
+	slot      int    // tells machines apart: id-1, or twinSlot
+	swapped   bool   // it has the disk of another node
 	rand      *prng.Rand
 	disk      *simdisk.Disk
 	clock     *simclock.Clock
@@ -73,7 +75,7 @@ type simNode struct {
 // newSimNode returns a machine that has not started. suffix tells it apart from
 // the others of a cluster.
 func newSimNode(w *world, id uint16, suffix string) *simNode {
-	n := &simNode{w: w, id: id, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
+	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
 	n.turnDelayMin, n.turnDelayMax, n.partialTurns = w.plan.Knob("turn_delay_min"), w.plan.Knob("turn_delay_max"), w.plan.Knob("partial_turns")
@@ -116,6 +118,7 @@ func (n *simNode) start() {
 	n.listen(n.addr(), net.PlaneClient)
 	if n.w.clustered() {
 		n.listen(n.peerAddr(), net.PlanePeer)
+		n.w.promises.onStart(n)
 	} else {
 		n.beginTerm(n.incarnation)
 	}

@@ -61,6 +61,8 @@ type world struct {
 	hangOver   bool // no handler hangs any more
 	stopped    bool // the run has ended
 	faultCount int  // faults that happened
+
+	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }
 
 func newWorld(p *plan.Plan, o Options) *world {

@@ -138,6 +138,9 @@ func (r *Replica) hasMajority() bool {
 	for i := range r.config.Nodes {
 		n += r.votes >> i & 1
 	}
+	if fault.On("own_vote_counts_twice") {
+		n++
+	}
 	return n > r.config.Nodes/2
 }
 

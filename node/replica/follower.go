@@ -130,6 +130,9 @@ func (r *Replica) checkEntry(data []byte, prev Position, epoch op.Epoch) (e op.E
 // follows when no write is in flight.
 func (r *Replica) cut(p Position) {
 	r.config.Coverage.Reach("replica.truncated")
+	if fault.On("cut_below_commit") {
+		p = r.applied
+	}
 	if p.Number == r.applied.Number {
 		r.lastHeader = r.appliedHeader
 	} else {

@@ -136,7 +136,7 @@ func (r *Replica) feed(now clock.Instant) {
 			continue
 		}
 		for p.known && !p.behind && p.next.Number < r.last.Number && len(p.inFlight) < r.limits.inFlight && p.bytes < r.limits.inFlightBytes {
-			if !r.feedOne(now, i) {
+			if fault.On("last_entry_not_sent") && p.next.Number+1 == r.commit && r.commit == r.last.Number || !r.feedOne(now, i) {
 				break
 			}
 		}

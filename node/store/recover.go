@@ -93,7 +93,7 @@ func (r *recoverer) chooseSlot(b []byte) {
 	case s.options.otherMembership(&sb) != "":
 		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
 		return
-	case s.converted(sb).NodeID != s.options.NodeID:
+	case s.converted(sb).NodeID != s.options.NodeID && !fault.On("foreign_dir_taken"):
 		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
 		return
 	case s.options.ClusterID != [16]byte{} && sb.ClusterID != s.options.ClusterID:

@@ -41,6 +41,13 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),
 		What: "A node dies, and starts again with an empty disk."},
+	{Name: "old_conns", About: Cluster, Args: []Param{lasting(10 * second)}, draw: repeated((*generator).oldConns, 1),
+		What: "The connections of a node stand still while new ones work. Then they come alive."},
+	{Name: "swap_dirs", About: Cluster, Args: []Param{lasting(second)}, draw: repeated((*generator).swapDirs, 1),
+		What: "A node and the next one die, and start with each other's data directories for a while."},
+	{Name: "twin", About: Cluster, // an opening draws it
+		What: "A fourth machine runs with the id of a node.",
+		Args: []Param{{Name: "copy", Unit: Flag, Max: 1, What: "1: with a copy of the node's directory; 0: with an empty one"}, lasting(5 * second)}},
 })
 
 // clusterStretch is how much longer the plan of a cluster is than that of a
@@ -104,6 +111,17 @@ func (g *generator) silentNode(r *prng.Rand) {
 	if !g.poisoned {
 		g.add(r, g.anytime(r), "silent_node")
 	}
+}
+
+// oldConns does so, too.
+func (g *generator) oldConns(r *prng.Rand) {
+	if !g.poisoned {
+		g.add(r, g.anytime(r), "old_conns", forMillis(r, 1000, pick(r, 6000, 30_000)))
+	}
+}
+
+func (g *generator) swapDirs(r *prng.Rand) {
+	g.add(r, g.anytime(r), "swap_dirs", forMillis(r, 1, 1500))
 }
 
 func (g *generator) wipe(r *prng.Rand) { g.add(r, g.anytime(r), "wipe", downTime(r)) }

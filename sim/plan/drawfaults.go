@@ -47,7 +47,7 @@ func (g *generator) crash(r *prng.Rand, kind string) {
 		args = append(args, num("in_recovery", 1+r.Intn(4)))
 	}
 	if r.Bool(350) {
-		args = append(args, num("on", 1+r.Intn(len(onWords)-1)))
+		args = append(args, num("on", 1+r.Intn(onCopy-1)))
 	}
 	g.add(r, g.anytime(r), kind, args...)
 }

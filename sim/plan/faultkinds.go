@@ -4,9 +4,13 @@ package plan
 var (
 	areaWords = []string{"journal", "superblock", "metadata", "topics", "checkpoints"}
 	laneWords = []string{"journal", "background", "read"} // in the order of disk.Lane
-	onWords   = []string{"now", "journal_write", "journal_prepare", "superblock_write", "checkpoint_write", "segment_create", "metadata_write"}
+	onWords   = []string{"now", "journal_write", "journal_prepare", "superblock_write", "checkpoint_write", "segment_create", "metadata_write", "copy_write", "copy_whole", "copy_switch"}
 	dirWords  = []string{"both", "to_node", "from_node"}
 )
+
+// onCopy is the first of the onWords that are about the copy of a checkpoint
+// from another node: half of it, all of it, and half of the switch to it.
+const onCopy = 7
 
 // Arguments that several kinds of fault have.
 var (
@@ -14,6 +18,7 @@ var (
 	down        = Param{Name: "down", Unit: Time, Max: 24 * hour, What: "how long until the broker starts again"}
 	direction   = Param{Name: "dir", Unit: Word, Words: dirWords, What: "in which direction"}
 	packetDelay = Param{Name: "delay", Unit: Time, Max: hour, Default: 50 * millisecond, What: "of a packet; half of it to twice as much"}
+	rotPlace    = Param{Name: "place", Unit: Word, Words: []string{"any", "last_entry", "sealed_segment", "snapshot"}, What: "a certain place instead of the area"}
 	// powerLossOn is about the start that follows when the broker has ended
 	// over a request that failed.
 	powerLossOn = Param{Name: "power_loss_on", Unit: Word, Words: onWords, What: "lose power when the next start does this to the disk; now: do not"}
@@ -64,7 +69,7 @@ var diskKinds = hittingNodes([]*Kind{
 		Args: []Param{{Name: "n", Unit: Count, Min: -1, Max: 1_000_000, Default: 1, What: "how many; -1: all from now on"}}},
 	{Name: "bit_rot", About: Disk, Beyond: true, draw: sometimesBeyond(40, (*generator).bitRot),
 		What: "A bit of a file flips, mostly in what was written lately.",
-		Args: []Param{area, {Name: "n", Unit: Count, Min: 1, Max: 100, Default: 1, What: "how many times"}}},
+		Args: []Param{area, {Name: "n", Unit: Count, Min: 1, Max: 100, Default: 1, What: "how many times"}, rotPlace}},
 	{Name: "lose_file", About: Disk, Beyond: true, Args: []Param{area}, draw: sometimesBeyond(20, (*generator).loseFile),
 		What: "A file vanishes."},
 	{Name: "misdirect_write", About: Disk, Beyond: true, Args: []Param{area}, draw: sometimesBeyond(20, (*generator).misdirectWrite),

@@ -77,11 +77,7 @@ func (w *World) release(chosen func(*pipe) bool) {
 		}
 		p.held = false
 		again := w.now.Add(clock.Duration(w.rand.Range(int64(w.options.RepeatMax)/1000, int64(w.options.RepeatMax))))
-		for i := range p.packets.all() {
-			k := &p.packets.all()[i]
-			k.due = max(k.due, again)
-		}
-		p.lastDue = max(p.lastDue, again)
+		p.delay(again)
 		p.schedule()
 	}
 }
@@ -148,6 +144,40 @@ func (h *Host) Silence(id net.ConnID) bool {
 		p.silent = true
 	}
 	return true
+}
+
+// Delay lets nothing arrive on a connection of the host before an instant.
+// Other connections overtake it. What waits is kept, also when its sender dies.
+func (h *Host) Delay(id net.ConnID, until clock.Instant) {
+	e := h.conns[id]
+	if e == nil {
+		return
+	}
+	h.world.observe("delay", h, nil, id, 0)
+	for _, p := range e.connection.pipes {
+		p.delay(until)
+		p.keptUntil = until
+	}
+}
+
+// delay lets no packet arrive before an instant.
+func (p *pipe) delay(until clock.Instant) {
+	for i := range p.packets.all() {
+		k := &p.packets.all()[i]
+		k.due = max(k.due, until)
+	}
+	p.lastDue = max(p.lastDue, until)
+}
+
+// Orphaned reports whether bytes are on their way to the host on a connection
+// whose other end is gone.
+func (h *Host) Orphaned(id net.ConnID) bool {
+	e := h.conns[id]
+	if e == nil {
+		return false
+	}
+	p := e.connection.pipes[1-e.side]
+	return p.sender() == nil && !p.silent && p.packets.len() > 0 && p.packets.first().kind == packetData
 }
 
 // Crash ends the host's process or its machine. A machine can also lose power

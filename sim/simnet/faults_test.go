@@ -199,6 +199,28 @@ func TestSilence(t *testing.T) {
 	}
 }
 
+// Goal: a delayed connection brings its bytes late, also when its sender has
+// gone.
+func TestDelay(t *testing.T) {
+	r := connected(t, Options{Seed: 1})
+	id := r.b.Conns()[0]
+	r.sendA("x")
+	r.b.Delay(id, clock.Instant(clock.Hour))
+	r.sendA("y")
+	if r.b.Orphaned(id) {
+		t.Error("orphaned while the sender is there")
+	}
+	r.a.Submit([]net.Request{{Kind: net.RequestClose, Conn: 1}})
+	r.pass(30 * clock.Minute)
+	if len(r.seenB.data) != 0 || !r.b.Orphaned(id) {
+		t.Errorf("%q has arrived, orphaned: %v", r.seenB.data, r.b.Orphaned(id))
+	}
+	r.pass(clock.Hour)
+	if len(r.seenB.data) == 0 {
+		t.Error("nothing has arrived")
+	}
+}
+
 // Goal: a slow link delays and limits the bytes.
 func TestSlowLink(t *testing.T) {
 	r := connected(t, Options{Seed: 1})

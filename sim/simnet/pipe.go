@@ -41,9 +41,10 @@ type pipe struct {
 	connection   *connection
 	side         int // side of the sender
 	packets      fifo[packet]
-	scheduled    bool // the arrival of the first packet is in World.events
-	held         bool // the pipe is in World.heldPipes
-	silent       bool // all packets are dropped
+	scheduled    bool          // the arrival of the first packet is in World.events
+	held         bool          // the pipe is in World.heldPipes
+	silent       bool          // all packets are dropped
+	keptUntil    clock.Instant // no packet is dropped before
 	lastDue      clock.Instant
 	windowBytes  int // bytes sent, but not polled by the receiver
 	unackedBytes int // of these, bytes polled whose acknowledgement waits
@@ -160,6 +161,9 @@ func (p *pipe) acknowledge(n int) {
 // dropTail drops a random number of the packets under way, beginning with the
 // last.
 func (p *pipe) dropTail() {
+	if p.world.now < p.keptUntil {
+		return
+	}
 	p.packets.cut(p.world.rand.Intn(p.packets.len() + 1))
 }
 

@@ -1,0 +1,102 @@
+package sim
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simclock"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+// This file has the mistakes of an operator who runs a cluster.
+
+// injectSwapDirs starts the node and the next one with each other's disks for a
+// while. Both must refuse them. It does nothing unless both disks are intact
+// and say whose they are.
+func (n *simNode) injectSwapDirs(e *plan.Event) {
+	w := n.w
+	other := w.nodes[int(n.id)%len(w.nodes)]
+	both := []*simNode{n, other}
+	for _, m := range both {
+		if m.process == nil || !m.process.Ready() || w.model.spoiled(m) {
+			return
+		}
+	}
+	swap := func() {
+		for _, m := range both {
+			m.crash(crash{kind: simdisk.Kill, why: e.Kind.Name})
+			m.journal.reset()
+			m.swapped = !m.swapped
+		}
+		n.disk, other.disk = other.disk, n.disk
+	}
+	swap()
+	other.trouble(e.Lasts())
+	w.after(e.Lasts(), swap)
+}
+
+// onForeignDirRefused is a supervisor that starts the node again and again.
+func (n *simNode) onForeignDirRefused(e *node.Exit) {
+	n.w.coverage.Reach("sim.foreign_dir_refused")
+	n.endIncarnation(crash{kind: simdisk.Kill, down: 500 * clock.Millisecond, why: "exit: " + e.Reason})
+}
+
+// twinSlot is the slot of the twin, behind those of the nodes.
+const twinSlot = replica.NodesMax
+
+// twin is a fourth machine that runs with the id of one of the nodes. Nobody
+// has its address, so it reaches only the nodes that it dials. It is checked
+// like a node, and no fault hits it.
+type twin struct {
+	absentClient
+	node *simNode
+}
+
+// injectTwin starts a twin of the node. A run has one at most.
+func (n *simNode) injectTwin(e *plan.Event) {
+	w := n.w
+	if len(w.fastest.rates) > twinSlot || w.model.spoiled(n) {
+		return
+	}
+	t := newSimNode(w, n.id, "twin")
+	t.slot = twinSlot
+	w.fastest.rates = append(w.fastest.rates, 0)
+	t.setClockRate(simclock.RateNormal)
+	if e.On("copy") {
+		t.disk = n.disk.Clone()
+		t.disk.Crash(simdisk.Kill)
+	} else {
+		w.promises.onWiped(t)
+	}
+	// For a majority the two disks count as one.
+	t.journal.durable, t.journal.entries = n.journal.durable, n.journal.entries
+	t.start()
+	a := &twin{node: t}
+	w.others = append(w.others, a)
+	w.after(e.Lasts(), a.quiesce)
+}
+
+func (t *twin) due() clock.Instant {
+	n := t.node
+	if n.process != nil && n.turnAt == clock.Never && n.net.Pending() {
+		return n.w.now
+	}
+	return n.due()
+}
+
+func (t *twin) turn() {
+	t.node.advance()
+	for i := range t.node.out.Logs {
+		if strings.Contains(t.node.out.Logs[i].Text, "two running nodes") {
+			t.node.w.coverage.Reach("sim.twin_refused")
+		}
+	}
+}
+
+func (t *twin) quiesce() {
+	t.node.stopping = true
+	t.node.crash(crash{kind: simdisk.Kill, why: "the operator has noticed"})
+}

@@ -1,0 +1,97 @@
+package plan
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// An opening is a few faults that must meet in a certain order, which chance
+// hardly ever brings about. It begins at an instant at which the cluster is
+// well, and returns how long no other fault may come.
+var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Duration{
+	(*generator).forkAndSlowReads,
+	(*generator).learnerAlone,
+	(*generator).followerLies,
+	(*generator).journalUnreadable,
+	(*generator).crashInCopy,
+	(*generator).twin,
+}
+
+// opening draws one of the openings or none, and returns when it is over.
+func (g *generator) opening(r *prng.Rand) clock.Duration {
+	if r.Bool(300) {
+		return clock.Second
+	}
+	at := between(r, 2500, 3500)
+	return at + openings[r.Intn(len(openings))](g, r, at)
+}
+
+// between draws a span from limits in milliseconds.
+func between(r *prng.Rand, low, high int64) clock.Duration {
+	return clock.Duration(r.Range(low, high)) * clock.Millisecond
+}
+
+func hits(nodes string) Arg { return word("node", nodeWords, nodes) }
+
+// forkAndSlowReads brings a leader back with entries that nobody else has. It
+// gets heartbeats while its successor waits for the journal.
+func (g *generator) forkAndSlowReads(r *prng.Rand, at clock.Duration) clock.Duration {
+	alone, away := between(r, 150, 1000), between(r, 5500, 7000)
+	g.add(r, at, "split", num("for", away))
+	g.add(r, at+alone, "kill")
+	g.add(r, at+away, "disk_stall", word("lane", laneWords, "read"), forMillis(r, 1500, 3000))
+	return away + 2*clock.Second
+}
+
+// learnerAlone restarts a learner, which then reaches the leader alone.
+func (g *generator) learnerAlone(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.add(r, at, "wipe", hits("follower"))
+	g.add(r, at, "disk_stall", word("lane", laneWords, "read"), num("for", 1500*clock.Millisecond))
+	at += between(r, 500, 1500)
+	g.add(r, at, "split", hits("follower"), word("from", nodeWords, "third"), forMillis(r, 2000, 4000))
+	g.add(r, at, "kill", hits("follower"))
+	return 4 * clock.Second
+}
+
+// fewCheckpoints keeps checkpoints and new journal files out of an opening.
+func (g *generator) fewCheckpoints() {
+	g.plan.setKnob("checkpoint_every", 5*second)
+	g.plan.setKnob("checkpoint_bytes", 1<<20)
+	g.plan.setKnob("journal_file_bytes", 1<<20)
+}
+
+// followerLies brings a follower back with less than it has reported.
+func (g *generator) followerLies(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.fewCheckpoints()
+	lies := between(r, 100, 600)
+	g.add(r, at, "sync_lie", hits("follower"), num("n", -1))
+	g.add(r, at+lies, "power_loss", hits("victim"), num("down", between(r, 2, 500)))
+	g.add(r, at+lies+clock.Millisecond, "sync_lie", hits("follower"), num("n", 0))
+	return 4 * clock.Second
+}
+
+// journalUnreadable spoils entries on the leader that a follower lacks. The
+// follower asks for a checkpoint, which may be older than its log.
+func (g *generator) journalUnreadable(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.fewCheckpoints()
+	at += 3 * clock.Second // behind the first one
+	away := between(r, 500, 1500)
+	g.add(r, at, "kill", hits("follower"), num("down", away))
+	g.add(r, at+away-200*clock.Millisecond, "bit_rot", num("n", 3))
+	return away + 6*clock.Second
+}
+
+// crashInCopy takes the power from a node that copies a checkpoint.
+func (g *generator) crashInCopy(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.add(r, at, "wipe", hits("follower"))
+	g.add(r, at+clock.Millisecond, "power_loss", hits("victim"), num("on", onCopy+r.Intn(3)))
+	return 2 * clock.Second
+}
+
+// twin runs a node twice. That is safe only while the links of the node hold
+// (cluster.md, "Peer plane").
+func (g *generator) twin(r *prng.Rand, at clock.Duration) clock.Duration {
+	lasts := between(r, 500, 5000)
+	g.add(r, at+clock.Second, "twin", hits([]string{"n1", "n2"}[r.Intn(2)]), num("copy", r.Intn(2)), num("for", lasts))
+	return lasts + 2*clock.Second
+}
