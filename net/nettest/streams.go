@@ -12,7 +12,7 @@ import (
 func testOpen(s *suite) {
 	c, v := s.pair()
 	client, server := s.client.conns[c], s.server.conns[v]
-	if client.plane != net.PlaneDialed || server.plane != net.PlaneClient {
+	if client.plane != net.PlaneDialed || server.plane != s.Plane {
 		s.Errorf("planes %d and %d", client.plane, server.plane)
 	}
 	if client.remote == "" || server.remote == "" {

@@ -9,9 +9,13 @@ import (
 // Harness is a pair of new networks that can reach each other. Server and
 // Client may be the same network.
 type Harness struct {
-	// Server listens on Addr for PlaneClient; Client dials.
+	// Server listens on Addr for Plane; Client dials.
 	Server, Client net.Network
 	Addr           string
+	// Plane is PlaneClient by default.
+	Plane net.Plane
+	// Queues says that no Send is written at once, however small.
+	Queues bool
 	// Nowhere is an address that refuses connections.
 	Nowhere string
 	// Step blocks until something may have happened. The suite calls it only

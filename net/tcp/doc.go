@@ -68,7 +68,7 @@
 // the build tag portable, reads and writes go through the standard library and
 // may block (*_portable.go). A reader then waits with a small buffer of its
 // own, Submit leaves all writing to the writer, and it is unknown what the peer
-// has acknowledged. The same holds everywhere for connections with a [Layer].
+// has acknowledged. The first two hold also for connections with a [Layer].
 //
 // # What it does not do
 //

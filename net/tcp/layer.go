@@ -43,6 +43,7 @@ func (r *reader) nextOfLayer() {
 func (w *writer) writeToLayer() error {
 	c := w.c
 	defer c.socket.SetWriteDeadline(time.Time{})
+	defer w.watchAcked()()
 	for len(w.left) > 0 {
 		c.socket.SetWriteDeadline(time.Now().Add(net.FlushMillis * time.Millisecond))
 		n, err := c.layer.Write(w.left[:min(len(w.left), layerBytes)])

@@ -16,6 +16,8 @@ import "sync"
 //     goroutine (acceptGate). Connections that are not accepted wait in the
 //     system's backlog, where they cost this process nothing.
 //
+// Only connections of PlaneClient are strangers here, so none has a Layer.
+//
 // Invariants (inbox.mu guards flow and inbox):
 //
 //  1. The events of one connection are in one queue at a time. After

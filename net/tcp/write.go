@@ -171,6 +171,7 @@ type writer struct {
 	c        *conn
 	left     []byte    // what remains of the part of the queue that is being written
 	lastMove time.Time // when a byte was last seen to leave the queue or to reach the peer; guarded by c.mu
+	written  int64     // bytes that have left the queue; guarded by c.mu
 	wait     writeWait
 }
 
@@ -184,6 +185,7 @@ func (w *writer) recordWritten(n int) {
 	c, now := w.c, w.c.network.now()
 	c.mu.Lock()
 	w.lastMove = now
+	w.written += int64(n)
 	if !c.done {
 		c.queued -= n
 		c.postProgress()

@@ -4,8 +4,10 @@ package tcp
 
 import (
 	"errors"
+	"math"
 	stdnet "net"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -134,6 +136,37 @@ func (w *writer) checkAcked(fd uintptr) {
 		w.recordWritten(0)
 	}
 	w.wait.unacked = n
+}
+
+// watchAcked calls checkAcked every progressInterval until stop. It is for a
+// write to a layer, which cannot be interrupted for that.
+func (w *writer) watchAcked() (stop func()) {
+	var mu sync.Mutex // guards timer and w.wait.unacked
+	var timer *time.Timer
+	mu.Lock()
+	defer mu.Unlock()
+	written := int64(-1) // at the last check
+	timer = time.AfterFunc(progressInterval, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if timer == nil {
+			return
+		}
+		w.c.mu.Lock()
+		if w.written != written { // the peer may have taken bytes since
+			written, w.wait.unacked = w.written, math.MaxInt
+		}
+		w.c.mu.Unlock()
+		if w.c.raw.Control(w.checkAcked) == nil {
+			timer.Reset(progressInterval)
+		}
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		timer.Stop()
+		timer = nil
+	}
 }
 
 // writeRefusal writes the refusal to a new socket and reads what the peer has

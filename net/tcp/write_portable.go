@@ -44,6 +44,9 @@ type writeWait struct {
 	watch   *time.Timer // guarded by c.mu
 }
 
+// watchAcked does nothing: with a small buffer each write shows progress.
+func (*writer) watchAcked() (stop func()) { return func() {} }
+
 // write writes w.left and waits for the socket as needed.
 func (w *writer) write() error {
 	c := w.c
