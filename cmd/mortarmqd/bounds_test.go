@@ -10,6 +10,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -174,4 +175,48 @@ func TestShortLivedStrangers(t *testing.T) {
 	if came.Load() < 10_000 {
 		t.Errorf("only %d came", came.Load())
 	}
+}
+
+// Goal: many authenticated connections that hardly read hold no more
+// together than their bound: the broker resets some, and keeps one that reads.
+func TestUnreadAnswersTogether(t *testing.T) {
+	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
+	reader := connected(t, p, 1)[0]
+	asks := bytes.Repeat((&wire.Heartbeat{SubscriptionID: 9, MemberID: 1}).Append(nil), 1000)
+	// Small segments keep the system's buffers small.
+	dialer := stdnet.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) {
+			syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1000)
+		})
+	}}
+	const conns, keptMax = 80, 70 // each is read until it holds 1 MiB
+	ended := make(chan struct{}, conns)
+	for range conns {
+		c, err := dialer.Dial("tcp", p.client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		go func() {
+			_, err := c.Write((&wire.Connect{ProtocolVersion: wire.Version}).Append(nil))
+			for err == nil {
+				_, err = c.Write(asks)
+			}
+			ended <- struct{}{}
+		}()
+		go func() { // just enough that no timeout ends the connection
+			for err := error(nil); err == nil; _, err = io.CopyN(io.Discard, c, 128<<10) {
+				time.Sleep(10 * time.Second)
+			}
+		}()
+	}
+	for range conns - keptMax {
+		select {
+		case <-ended:
+		case <-time.After(2 * time.Minute):
+			t.Fatalf("the broker keeps more than %d of the connections", keptMax)
+		}
+		exchange(t, reader, (&wire.Ping{}).Append(nil), wire.AppendOKEmpty(nil, wire.OpPing))
+	}
+	t.Logf("%d MiB at most", p.peakKiB()>>10)
 }
