@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"math"
 
@@ -35,6 +36,10 @@ func (n *Node) Check() error {
 	}
 	return nil
 }
+
+// Bounds returns an error if something that clients or operators can make grow
+// is beyond its limit. It is for checkers, while the node serves.
+func (n *Node) Bounds() error { return errors.Join(n.sessions.Bounds(), n.store.ReadBounds()) }
 
 // AppliedHash returns the hash of the last entry that was applied whole, for
 // checkers.

@@ -28,6 +28,7 @@ type hostile struct {
 	rest   []byte        // of the attack, to be sent byte by byte
 	gone   bool
 
+	hoards      bool          // it takes the memory that all connections share
 	mustClose   bool          // the broker must close the connection
 	deafUntil   clock.Instant // it reads nothing before
 	floodsTopic bool          // it floods the topic that it declares
@@ -46,6 +47,7 @@ func (w *world) startHostile(e *plan.Event) {
 	for range e.Int("n") {
 		w.hostileCount++
 		h := &hostile{w: w, id: w.hostileCount, rand: prng.New(r.Uint64()), net: w.net.Host(fmt.Sprintf("hostile%d", w.hostileCount))}
+		h.hoards = e.Int("hoard") != 0
 		h.nextAt = w.now.Add(clock.Duration(r.Range(0, int64(20*clock.Millisecond))))
 		w.others = append(w.others, h)
 	}
@@ -77,6 +79,8 @@ func (h *hostile) turn() {
 		h.phase = hostileDialing
 		h.nextAt = clock.Never
 		h.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: 1, Addr: h.w.drawAddr(h.rand)}})
+	case h.hoards:
+		h.disconnect()
 	case len(h.rest) > 0:
 		h.send(h.rest[:1])
 		h.rest = h.rest[1:]
@@ -127,7 +131,7 @@ func (h *hostile) send(b []byte) {
 func (h *hostile) attack() {
 	b := h.drawAttack()
 	n := len(b)
-	if h.rand.Bool(400) {
+	if h.rand.Bool(400) && !h.hoards {
 		n = h.rand.Intn(len(b) + 1)
 	}
 	if n > 0 {
@@ -148,6 +152,9 @@ func (h *hostile) drawAttack() []byte {
 		flags = uint16(h.rand.Uint64())
 	}
 	connect := (&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: h.w.clientToken()}).Append(nil)
+	if h.hoards {
+		return h.hoard(connect)
+	}
 	n := h.rand.Intn(17)
 	if n < 11 {
 		return h.malformed(n, connect)
@@ -215,6 +222,19 @@ func (h *hostile) excessive(n int, connect []byte) []byte {
 		b := (&wire.Sub{Group: []byte("hostile"), TopicID: 60_000, Partition: wire.PartitionAny}).Append(connect)
 		b[len(connect)+5+h.rand.Intn(len(b)-len(connect)-5)] ^= byte(1 + h.rand.Intn(255))
 		return b
+	}
+}
+
+// hoard returns what keeps memory of the broker behind a good CONNECT.
+func (h *hostile) hoard(connect []byte) []byte {
+	switch h.rand.Intn(4) {
+	case 0: // the start of a frame of 320 KiB
+		return append(connect, 0, 5, 0, 0, byte(wire.OpPub))
+	case 1: // most of a frame of 192 KiB
+		return append(append(connect, 0, 3, 0, 0, byte(wire.OpPub)), make([]byte, 190<<10)...)
+	default: // requests with long answers, which it does not read
+		h.net.Submit([]net.Request{{Kind: net.RequestPauseRead, Conn: 1}})
+		return append(connect, bytes.Repeat((&wire.Heartbeat{SubscriptionID: 9, MemberID: 1}).Append(nil), 5000)...)
 	}
 }
 

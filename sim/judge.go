@@ -84,7 +84,7 @@ func (j *judge) afterTurn(n *simNode) {
 	}
 	if w.now >= j.boundsAt && n.serving() {
 		j.boundsAt = w.now.Add(boundsEvery)
-		if err := n.process.Sessions().Bounds(); err != nil {
+		if err := n.process.Bounds(); err != nil {
 			j.fail(PropertyMemory, err.Error())
 			return
 		}

@@ -91,7 +91,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 		return // records may be unreadable
 	}
 	s := c.sub(q.pull.sub)
-	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
+	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.lacksOutput() && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
 		if p := l.firstDelivery(s); p != nil {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}
@@ -125,6 +125,10 @@ func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
 // deliveries come one by one.
 func (l *lateWatch) lacksMemory() bool { return l.w.plan.Knob("groups_bytes") < 1<<20 }
 
+// lacksOutput reports whether a message may have to wait for the output of
+// other connections.
+func (l *lateWatch) lacksOutput() bool { return l.w.plan.Knob("output_bytes") < 16<<20 }
+
 // owns reports whether the member owns a partition that it was told it owns,
 // and need not give it up.
 func (l *lateWatch) owns(v machine.View, s *lateSub, p *latePartition) bool {
@@ -141,7 +145,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		}
 		q := &c.requests[0]
 		s := c.sub(q.pull.sub)
-		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() || l.patient == c.fullAt || !l.missesRetry(v, s) {
+		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() || l.lacksOutput() || l.patient == c.fullAt || !l.missesRetry(v, s) {
 			q.overdueAt = 0
 			continue
 		}

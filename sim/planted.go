@@ -85,6 +85,9 @@ var bugs = []Bug{
 	{"gone_looked_up_once", PropertyTopicReplaced, nil, "the client library looks a name that is gone up once, and not for 5 s"},
 	{"strangers_without_bound", PropertyMemory, nil, "the memory for partial frames of connections before CONNECT has no limit"},
 	{"pings_without_bound", PropertyMemory, nil, "PINGs before CONNECT are answered without a limit"},
+	{"unread_without_bound", PropertyMemory, nil, "the unread answers of all connections together have no limit"},
+	{"large_frames_without_bound", PropertyMemory, nil, "every large frame is given room at once"},
+	{"dead_letters_without_bound", PropertyMemory, nil, "dead letters are proposed however many bytes of them are under way"},
 	{"answer_without_bound", PropertyMemory, nil, "an answer of the admin side may become as large as it likes"},
 
 	// What comes too late.

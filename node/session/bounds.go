@@ -47,7 +47,7 @@ func (s *Sessions) Bounds() error {
 	if err := s.conns.checkUnread(); err != nil {
 		return err
 	}
-	if n, most := s.deadLetters.bytes, deadLetterBytesMax+wire.MaxFrameLen; n > most {
+	if n, most := s.deadLetters.bytes, s.cfg.DeadLetterBytes+s.deadLetters.lastBytes; n > most {
 		return fmt.Errorf("session: %d bytes of dead letters are under way, %d at most", n, most)
 	}
 	if err := s.groups.checkBounds(); err != nil {
@@ -66,6 +66,9 @@ func (cs *connections) checkQueues() error {
 	}
 	if sum != cs.queueBytes {
 		return fmt.Errorf("session: unwritten output takes %d bytes, %d were counted", sum, cs.queueBytes)
+	}
+	if most := scarceOutputBytes + wire.MaxMsgOverhead; cs.scarcePeak > most {
+		return fmt.Errorf("session: messages made an output %d bytes long while memory was scarce, %d at most", cs.scarcePeak, most)
 	}
 	return nil
 }

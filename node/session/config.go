@@ -37,6 +37,10 @@ type Config struct {
 	// AnswerBytes bounds the unread answers and NOTICEs of all connections
 	// together (unread.go). Default 64 MiB.
 	AnswerBytes int
+	// DeadLetterBytes is how many bytes of the dead letters of all groups are
+	// proposed and not applied before the next one waits. Each group makes its
+	// own copy of a message, and publishers wait behind these. Default 8 MiB.
+	DeadLetterBytes int
 	// MaxPartitions bounds the partitions of all topics. Default 200 000.
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
@@ -105,6 +109,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: InputBytes or OutputBytes is below 0: use 0 for the default of 128 MiB")
 	case c.AnswerBytes < 0:
 		return errors.New("session: AnswerBytes is below 0: use 0 for the default of 64 MiB")
+	case c.DeadLetterBytes < 0:
+		return errors.New("session: DeadLetterBytes is below 0: use 0 for the default of 8 MiB")
 	case c.MaxPartitions < 0:
 		return errors.New("session: max_partitions is below 0: use 0 for the default of 200000")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:
@@ -140,6 +146,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.AnswerBytes == 0 {
 		c.AnswerBytes = 64 << 20
+	}
+	if c.DeadLetterBytes == 0 {
+		c.DeadLetterBytes = 8 << 20
 	}
 	if c.MaxPartitions == 0 {
 		c.MaxPartitions = 200_000

@@ -34,6 +34,7 @@ type connections struct {
 	input         input // what the others hold
 	queueBytes    int   // the sum of conn.queueBytes
 	servedBytes   int   // MSG frames of this turn
+	scarcePeak    int   // the longest output behind a MSG that was sent while scarce, for Bounds
 	unread        unread
 	buffers       buffers
 

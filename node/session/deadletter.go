@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -12,11 +13,6 @@ import (
 // deadLettersMax is how many dead letters of one partition are proposed and not
 // applied at once.
 const deadLettersMax = 64
-
-// deadLetterBytesMax is how many bytes of the dead letters of all groups are
-// proposed and not applied before the next one waits. Each group makes its own
-// copy of a message, and publishers wait behind these copies.
-const deadLetterBytesMax = 8 << 20
 
 // deadLetterPause is how long a twin that cannot be written is left alone.
 const deadLetterPause = 1 * clock.Second
@@ -42,6 +38,7 @@ type deadLetters struct {
 	rejects   []deadLetter              // rejected messages that wait for their source records, or for room
 	jobsFirst bool                      // rejects have taken the last room
 	bytes     int                       // keys and values that are proposed and not applied
+	lastBytes int                       // of the one that was proposed last
 	reading   bool                      // a source record is being read; OnRecords follows
 	envelope  []byte                    // scratch
 
@@ -171,7 +168,9 @@ func (dl *deadLetters) scan() {
 func (dl *deadLetters) resume() { dl.jobsDue[jobPaused] = len(dl.lists[jobPaused]) }
 
 // full reports whether the next dead letter has to wait for an outcome.
-func (dl *deadLetters) full() bool { return dl.bytes >= deadLetterBytesMax }
+func (dl *deadLetters) full() bool {
+	return dl.bytes >= dl.cfg.DeadLetterBytes && !fault.On("dead_letters_without_bound")
+}
 
 // waits reports whether the next dead letter has to wait, if only for a turn.
 func (dl *deadLetters) waits() bool { return dl.full() || dl.work.Full(work.DeadLetters) }
@@ -295,8 +294,9 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 		o.Flags = op.FlagKey
 	}
 	if code = dl.propose(d.ref); code == wire.CodeOK {
-		dl.bytes += len(rec.Key) + len(rec.Value)
 		dl.work.Copy(len(rec.Key) + len(rec.Value))
+		dl.lastBytes = len(rec.Key) + len(rec.Value)
+		dl.bytes += dl.lastBytes
 	}
 	return code, false
 }

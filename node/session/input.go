@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -110,7 +111,7 @@ func (cs *connections) largestInput() *conn {
 // takeRoom reserves room for the connection's large frame, if there is enough.
 func (c *conn) takeRoom() bool {
 	cs, size := c.conns, c.reader.Announced()
-	if used := cs.input.reserved + cs.input.proposed; used > 0 && used+size > cs.cfg.InputBytes {
+	if used := cs.input.reserved + cs.input.proposed; used > 0 && used+size > cs.cfg.InputBytes && !fault.On("large_frames_without_bound") {
 		return false
 	}
 	cs.input.reserved += size
@@ -200,7 +201,7 @@ func (cs *connections) checkInput() error {
 		return fmt.Errorf("session: %d bytes of input are reserved, %d are loose, %d frames wait; counted were %d, %d and %d",
 			reserved, loose, waiting, in.reserved, in.loose, len(in.waiting))
 	}
-	if most := cs.cfg.InputBytes; reserved > max(most, wire.MaxFrameLen+4) || loose > most {
+	if most := cs.cfg.InputBytes; reserved > most && cs.input.frames > 1 || loose > most {
 		return fmt.Errorf("session: %d bytes of input are reserved and %d are loose, %d at most each", reserved, loose, most)
 	}
 	return nil

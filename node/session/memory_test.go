@@ -196,6 +196,7 @@ func TestOutputTogether(t *testing.T) {
 // Goal: dead letters under way are bounded in bytes, whether they were rejected
 // or their attempts are used up. All are written in the end.
 func TestDeadLetterBytes(t *testing.T) {
+	const deadLetterBytesMax = 8 << 20
 	const size, count = deadLetterBytesMax / 4, 6
 	for reason := range 2 {
 		k := newConsumerWith(t, op.Settings{DeliveryMaxAttempts: 1}, size, count)

@@ -123,7 +123,9 @@ func (cs *connections) scarce() bool { return cs.queueBytes+cs.servedBytes >= cs
 // countServed counts n bytes of MSG frames that were appended to the output.
 func (c *conn) countServed(n int) {
 	cs := c.conns
-	if !cs.scarce() {
+	if cs.scarce() {
+		cs.scarcePeak = max(cs.scarcePeak, c.unwritten+len(c.out))
+	} else {
 		c.unread.freeUntil = cs.unread.turn + reportTurns
 	}
 	cs.servedBytes += n

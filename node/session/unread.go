@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -49,7 +50,7 @@ func (c *conn) limitUnread(before int) {
 	}
 	c.unread.bytes += grown
 	cs.unread.bytes += grown
-	for cs.unread.bytes > cs.cfg.AnswerBytes {
+	for cs.unread.bytes > cs.cfg.AnswerBytes && !fault.On("unread_without_bound") {
 		cs.countRefusal(wire.CodeSlowConsumer)
 		cs.worstReader().abort()
 	}

@@ -45,6 +45,9 @@ type Options struct {
 	// defaults are 64 MiB each.
 	TailBytesMax   int64
 	ReadCacheBytes int64
+	// SegmentReadBytes is how much one read of a segment asks for, unless its
+	// record is larger. The default is 256 KiB.
+	SegmentReadBytes int
 	// RecoverWait is how long a start waits until the segments of all
 	// partitions are checked. After that the check goes on beside the service.
 	// The default is 1 s.

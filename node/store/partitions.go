@@ -13,7 +13,7 @@ const replayDirtyBytesMax = 64 << 20
 // newSegments makes the segment set, once the cluster id is known.
 func (s *Store) newSegments() {
 	s.segments = segment.New(segment.Options{
-		SegmentMaxBytes: s.options.SegmentMaxBytes, TailBytesMax: s.options.TailBytesMax, ReadCacheBytes: s.options.ReadCacheBytes,
+		SegmentMaxBytes: s.options.SegmentMaxBytes, TailBytesMax: s.options.TailBytesMax, ReadCacheBytes: s.options.ReadCacheBytes, ReadChunkBytes: s.options.SegmentReadBytes,
 		HandlesMax: s.options.SegmentHandlesMax, CarryBytes: s.options.CarryBytes, RecoverWait: s.options.RecoverWait, ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
 	})
 	s.segments.Tick(s.now)
@@ -58,6 +58,9 @@ func (s *Store) Read(topic op.TopicID, partition op.PartitionID, sequence op.Seq
 func (s *Store) ReadFor(purpose segment.Purpose, topic op.TopicID, partition op.PartitionID, sequence op.Sequence) (format.Record, segment.Status) {
 	return s.segments.ReadFor(purpose, topic, partition, sequence)
 }
+
+// ReadBounds returns an error if reads of records are beyond their limits.
+func (s *Store) ReadBounds() error { return s.segments.ReadBounds() }
 
 // LastSequence returns the last sequence of a partition, 0 if it has no record.
 func (s *Store) LastSequence(topic op.TopicID, partition op.PartitionID) op.Sequence {

@@ -104,11 +104,13 @@ func (g *generator) rawRequests(r *prng.Rand) {
 }
 
 func (g *generator) hostile(r *prng.Rand) {
-	if !r.Bool(400) {
-		return
+	if r.Bool(400) {
+		for range 1 + r.Intn(4) {
+			g.add(r, g.anytime(r), "hostile", num("n", 1+r.Intn(12)))
+		}
 	}
-	for range 1 + r.Intn(4) {
-		g.add(r, g.anytime(r), "hostile", num("n", 1+r.Intn(12)))
+	if min(g.plan.Knob("input_bytes"), g.plan.Knob("answer_bytes")) < 1<<20 {
+		g.add(r, g.anytime(r), "hostile", num("n", 4+r.Intn(8)), num("hoard", 1))
 	}
 }
 

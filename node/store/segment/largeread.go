@@ -1,6 +1,10 @@
 package segment
 
-import "github.com/mortarmq/mortarmq/disk"
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/disk"
+)
 
 // largeReads bounds the memory of reads that are larger than ReadChunkBytes. A
 // record is verified as a whole, so the number of workers is no useful bound:
@@ -56,4 +60,23 @@ func (s *Set) grantReads() {
 		s.wake(c.w, disk.OK)
 		l.again = l.again || c.w.base().granted == 0
 	}
+}
+
+// ReadBounds returns an error if large reads, or those of operators, are beyond
+// their limits. It is for the simulator and for tests.
+func (s *Set) ReadBounds() error {
+	grants, bytes := 0, int64(0)
+	for i := range s.slots {
+		if w := s.slots[i].w; w != nil && w.base().granted > 0 {
+			grants, bytes = grants+1, bytes+w.base().granted
+		}
+	}
+	if most := s.options.ReadCacheBytes / 4; bytes != s.large.granted || grants > 1 && bytes > most {
+		return fmt.Errorf("segment: %d large reads take %d bytes, %d were counted, %d at most", grants, bytes, s.large.granted, most)
+	}
+	u, reads := s.reads.unfinished, s.reads.wanted.len()+s.reads.readers
+	if u[ForDelivery]+u[ForQuestion]+u[ForChange] != reads || max(u[ForQuestion], u[ForChange]) > OperatorReadsMax {
+		return fmt.Errorf("segment: %d reads are unfinished, counted by purpose as %v", reads, u)
+	}
+	return nil
 }
