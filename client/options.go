@@ -20,7 +20,8 @@ type Options struct {
 	// Addrs are the client addresses of the brokers as HOST:PORT. Name all
 	// three of a cluster: one is enough to find the leader, but only while that
 	// node runs. When an answer is a second overdue, the others are asked
-	// whether there is a new leader. Default DefaultAddr.
+	// whether there is a new leader, or up to ConnectTimeout later if it has
+	// just taken long to connect. Default DefaultAddr.
 	Addrs []string
 	// Token authenticates the client. It has at most 65 535 bytes. Default
 	// empty, for a broker without tokens.

@@ -41,6 +41,7 @@ func leaderOf(message string) string {
 // not, it closes the connection, and the next one goes to the leader if that is
 // known.
 func (cn *connection) connected(res *wire.ConnectResult) bool {
+	cn.core.lookout.onConnectAnswer(cn.due)
 	if res.HasHint && res.Hint.LeaderID != res.Hint.NodeID {
 		if hint := string(res.Hint.Addr); hint != "" && hint != cn.addr {
 			cn.redirect(hint)

@@ -29,6 +29,19 @@ type lookout struct {
 	// refusedUntil is how long a refusal for lack of a majority is a reason to
 	// ask: until the request is repeated.
 	refusedUntil clock.Instant
+	restUntil    clock.Instant // see onConnectAnswer
+}
+
+// restFactor is how much longer a rest lasts than the CONNECT before it took.
+const restFactor = 8
+
+// onConnectAnswer is called when a node answers a CONNECT whose time would have
+// ended at due. If that took long, the nodes are likely busy with many clients.
+// Their questions would make it worse, so there is a rest.
+func (l *lookout) onConnectAnswer(due clock.Instant) {
+	timeout := l.options.ConnectTimeout
+	took := timeout - due.Sub(l.now)
+	l.restUntil = l.now.Add(min(restFactor*took, timeout))
 }
 
 // onRefusal is called with the code of each ERR of the connection.
@@ -47,7 +60,7 @@ func (l *lookout) deadline() clock.Instant {
 		return l.due
 	case after == 0 || !slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != cn.addr }):
 	case cn.phase == phaseDialing || cn.phase == phaseConnecting:
-		return max(l.due, cn.due.Add(after-l.options.ConnectTimeout))
+		return max(l.due, l.restUntil, cn.due.Add(after-l.options.ConnectTimeout))
 	case cn.phase != phaseOpen:
 	case l.now < l.refusedUntil:
 		return l.due
@@ -55,7 +68,7 @@ func (l *lookout) deadline() clock.Instant {
 		if oldest := cn.unanswered.at(0); oldest.number > cn.lastNonPull {
 			after += clock.Duration(oldest.waitMillis) * clock.Millisecond
 		}
-		return max(l.due, cn.quietSince.Add(after))
+		return max(l.due, l.restUntil, cn.quietSince.Add(after))
 	}
 	return clock.Never
 }
@@ -101,6 +114,7 @@ func (l *lookout) onNet(ev *net.Event) {
 		var ok wire.OK
 		var res wire.ConnectResult
 		if whole && f.Op == wire.OpOK && ok.Decode(f.Payload) == nil && res.Decode(ok.Result, clientFlags) == nil {
+			l.onConnectAnswer(l.due)
 			l.onAnswer(&res)
 		}
 		if whole || err != nil {

@@ -81,3 +81,19 @@ func TestDeposedLeader(t *testing.T) {
 	}
 	lead(1, "a:1", 1, 15, 1)
 }
+
+// Goal: a client whose CONNECT took long does not add questions to the load for
+// a while.
+func TestLookoutRests(t *testing.T) {
+	w := newClusterWorld(t)
+	cn := &w.core.conn
+	cn.due = w.now.Add(cn.options.ConnectTimeout - 500*clock.Millisecond)
+	cn.connected(&wire.ConnectResult{})
+	begin := w.now
+	w.current().dead = true
+	w.publish(1, 1, 0, "", "a")
+	w.until("a question", func() bool { return w.core.lookout.asked > 0 })
+	if d := w.now.Sub(begin); d < 4*clock.Second || d > 5*clock.Second {
+		t.Errorf("the first question comes after %v", d)
+	}
+}
