@@ -27,6 +27,7 @@ type groups struct {
 	held    []op.GroupID // groups whose first assignment of the epoch waits
 	isHeld  map[op.GroupID]bool
 	heldAt  clock.Instant // when the first of them may be due
+	rush    rush
 }
 
 // group is a consumer group with members here.

@@ -86,6 +86,30 @@ func (gs *groups) holdAssignment(id op.GroupID, until op.LogMillis) {
 	}
 }
 
+// A rush begins after rushMin members. Each further one prolongs it by
+// rushPerMember, to at most rushAhead from now.
+const (
+	rushMin       = 100
+	rushPerMember = 10 * clock.Millisecond
+	rushAhead     = 500 * clock.Millisecond
+	rushMillisMax = 10_000 // after the hold
+)
+
+// rush is many members that come back to held groups. The hold lasts as long:
+// each one that came after it would take partitions from all others of its
+// group, which costs several times as much as to come back.
+type rush struct {
+	members int
+	until   clock.Instant
+}
+
+// add counts a member that has joined a held group.
+func (r *rush) add(now clock.Instant) {
+	if r.members++; r.members > rushMin {
+		r.until = min(max(r.until, now).Add(rushPerMember), now.Add(rushAhead))
+	}
+}
+
 // assignHeld proposes Assign for the groups whose members have had their time
 // to come back, as many as this turn may.
 func (gs *groups) assignHeld() {
@@ -97,6 +121,10 @@ func (gs *groups) assignHeld() {
 		if v, ok := gs.view.Group(id); ok && v.HoldUntil != 0 {
 			if gs.broker.LogTime() < v.HoldUntil {
 				gs.heldAt = gs.instantOf(v.HoldUntil)
+				return
+			}
+			if gs.now < gs.rush.until && gs.broker.LogTime() < v.HoldUntil+rushMillisMax {
+				gs.heldAt = gs.rush.until
 				return
 			}
 			if gs.work.Full(work.Timers) {

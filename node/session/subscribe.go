@@ -70,6 +70,9 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 		return
 	}
 	g, a, c := ms.groups.ensure(res.Group), r.answer(), r.c
+	if v, _ := ms.view.Group(g.id); v.HoldUntil != 0 {
+		ms.groups.rush.add(ms.now)
+	}
 	c.lastSubID++
 	i, m := ms.slots.take()
 	assert(len(m.partitions) == 0, "member invariant 1: a new member owns partitions")
