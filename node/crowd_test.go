@@ -39,6 +39,12 @@ func TestCrowd(t *testing.T) {
 			c.node.sessions.OnEpoch(c.now, c.node.epoch+1, true)
 			return everybody(c, refused)
 		}},
+		{"all lost", func(c *scene) func() bool {
+			for _, a := range c.crowd {
+				a.drop()
+			}
+			return func() bool { return c.node.sessions.Stats().Subscriptions == 1 }
+		}},
 		{"stop", func(c *scene) func() bool {
 			c.in = append(c.in, Input{Kind: InputStop})
 			return func() bool { return len(c.actors) == 0 }

@@ -39,7 +39,11 @@ func (ms *members) abandon(m *member) {
 		ms.remove(m)
 	case ms.stopping && !fault.On("stop_charges") || m.leaving || fault.On("vanished_member_kept"):
 		m.leaving = true // a stop charges nobody: the next epoch drops the members (broker.md)
+	case ms.work.Full(work.Timers):
+		ms.timeouts.lower(m.index, ms.leaseClock.now) // expire goes on with it
 	default:
+		ms.work.Step(work.Timers, "member without a connection")
+		ms.work.Visit(1)
 		ms.giveUp(m)
 	}
 }
@@ -77,7 +81,8 @@ func (ms *members) retryLeaves() {
 	}
 }
 
-// expire gives up the members that were silent for too long.
+// expire gives up the members that were silent for too long, and those whose
+// connections ended in a turn that had no budget left.
 func (ms *members) expire() {
 	now := ms.leaseClock.now
 	for !ms.work.Full(work.Timers) {
@@ -85,9 +90,13 @@ func (ms *members) expire() {
 		if !ok {
 			return
 		}
+		m := ms.slots.at(i)
+		if m.conn == nil {
+			ms.abandon(m)
+			continue
+		}
 		ms.work.Step(work.Timers, "silence of a member")
 		ms.work.Visit(1)
-		m := ms.slots.at(i)
 		if m.leaving || m.group == nil {
 			continue
 		}
