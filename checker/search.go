@@ -12,24 +12,29 @@ type operation[O any] interface {
 // beginning with the state initial. The result is not conclusive if the search
 // took more than the given number of steps.
 func findOrder[O, S any, P operation[O]](ops []O, initial S, steps int, step func(S, P) (bool, S)) (ok, conclusive bool) {
+	ok = porcupine.CheckOperations(searchOf(ops, initial, &steps, step))
+	return ok, ok || steps >= 0
+}
+
+// searchOf returns what porcupine needs for a search. Each step of the model
+// lowers left, and fails when that is below 0.
+func searchOf[O, S any, P operation[O]](ops []O, initial S, left *int, step func(S, P) (bool, S)) (porcupine.Model, []porcupine.Operation) {
 	history := make([]porcupine.Operation, len(ops))
 	for i := range ops {
 		o := P(&ops[i])
 		call, ret := o.span()
 		history[i] = porcupine.Operation{Input: o, Call: call, Return: ret}
 	}
-	left := steps
 	model := porcupine.Model{
 		Init: func() any { return initial },
 		Step: func(state, input, _ any) (bool, any) {
-			if left--; left < 0 {
+			if *left--; *left < 0 {
 				return false, state
 			}
 			return step(state.(S), input.(P))
 		},
 	}
-	ok = porcupine.CheckOperations(model, history)
-	return ok, ok || left >= 0
+	return model, history
 }
 
 // searchInterval returns the interval of an operation for the search. It scales

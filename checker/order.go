@@ -1,0 +1,138 @@
+package checker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/anishathalye/porcupine"
+)
+
+const (
+	// orderStepsMax is the budget of Linearize per partition. It is below that
+	// of Check, because this search also keeps its best attempts.
+	orderStepsMax = 300_000
+	// inferredRecordsMax limits a log that is made from what clients saw.
+	inferredRecordsMax = 1 << 17
+	// unseenPayload is the payload of its records that no client saw.
+	unseenPayload = 1<<64 - 1
+)
+
+// Order is the linearization of one partition, for people.
+type Order struct {
+	Partition Partition
+	// Steps begins with the longest order that porcupine found, of Placed
+	// operations. The others follow by their returns. Reads that add nothing
+	// are left out.
+	Steps  []Step
+	Placed int
+	// GaveUp is set if the search ran out of its budget, and Cut if it got only
+	// the first operations.
+	GaveUp, Cut bool
+	// Inferred is set if the history has no final logs. The log is then made
+	// from what clients saw, and refusals are left out.
+	Inferred bool
+}
+
+// Step is an operation of an Order.
+type Step struct {
+	What         string
+	Client       int // of a publish, or -1
+	Sequence     int // that it appends, or that the log must have reached
+	Call, Return Time
+	Point        Time // when it takes effect in this order, if it is placed
+}
+
+// Linearize returns an order for each partition. It explains; Check judges.
+func Linearize(h *History) (orders []Order) {
+	inferred := len(h.Logs) == 0
+	if inferred {
+		h = withInferredLogs(h)
+	}
+	x := newIndex(h)
+	for i := range h.Logs {
+		if l := &h.Logs[i]; !l.Twin && len(l.Records) > 0 {
+			o := orderOf(x, l)
+			o.Inferred = inferred
+			orders = append(orders, o)
+		}
+	}
+	return orders
+}
+
+func orderOf(x *index, l *Log) Order {
+	chain := chainOf(l)
+	all := linearOps(x, l, chain)
+	_, earliest := checkIntervals(x, l, all)
+	if earliest == nil {
+		earliest = make([]Time, len(chain))
+	}
+	all = shrinkOps(all, earliest)
+	ops, left := limitOps(all, linearOperationsMax), orderStepsMax
+	model, history := searchOf(ops, linearState{0, chain[0]}, &left, func(s linearState, o *linearOp) (bool, linearState) { return o.step(s, chain) })
+	_, info := porcupine.CheckOperationsVerbose(model, history, 0)
+	var best []int
+	for _, order := range info.PartialLinearizations()[0] { // in no fixed order
+		if len(order) > len(best) || len(order) == len(best) && slices.Compare(order, best) < 0 {
+			best = order
+		}
+	}
+	o := Order{Partition: l.Partition, Placed: len(best), GaveUp: left < 0, Cut: len(ops) < len(all)}
+	placed, point := make([]bool, len(ops)), Time(0)
+	for _, i := range best {
+		placed[i], point = true, max(point, ops[i].call)
+		o.Steps = append(o.Steps, stepOf(x, &ops[i], point))
+	}
+	for i := range ops {
+		if !placed[i] {
+			o.Steps = append(o.Steps, stepOf(x, &ops[i], 0))
+		}
+	}
+	slices.SortStableFunc(o.Steps[o.Placed:], func(a, b Step) int { return cmp.Compare(a.Return, b.Return) })
+	return o
+}
+
+func stepOf(x *index, o *linearOp, point Time) Step {
+	s := Step{What: o.what, Client: -1, Sequence: o.low, Call: o.call, Return: o.ret, Point: point}
+	if o.source >= 0 {
+		p := &x.h.Publishes[o.source]
+		s.Client, s.Call = p.Client, p.Call
+	}
+	return s
+}
+
+// withInferredLogs returns the publishes and deliveries of h, with logs that
+// have at each sequence the first message that a client saw there.
+func withInferredLogs(h *History) *History {
+	out := &History{Deliveries: h.Deliveries}
+	records := map[Partition][]Record{}
+	see := func(p Partition, sequence, payload uint64) {
+		if sequence == 0 || sequence > inferredRecordsMax {
+			return
+		}
+		if records[p] == nil {
+			out.Logs = append(out.Logs, Log{Partition: p})
+		}
+		for uint64(len(records[p])) < sequence {
+			records[p] = append(records[p], Record{Payload: unseenPayload})
+		}
+		if r := &records[p][sequence-1]; r.Payload == unseenPayload {
+			r.Payload = payload
+		}
+	}
+	for _, p := range h.Publishes {
+		if p.Outcome != Refused {
+			out.Publishes = append(out.Publishes, p)
+			see(p.Partition, p.Sequence, p.Payload)
+			see(p.Partition, p.Commit, unseenPayload)
+		}
+	}
+	for _, d := range h.Deliveries {
+		if records[d.Partition] != nil { // not a twin
+			see(d.Partition, d.Sequence, d.Payload)
+		}
+	}
+	for i := range out.Logs {
+		out.Logs[i].Records = records[out.Logs[i].Partition]
+	}
+	return out
+}
