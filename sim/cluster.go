@@ -109,6 +109,7 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 				w.trace("%s is hit: %s", n.net.Name(), e)
 				w.coverage.Reach("fault." + e.Kind.Name)
 			}
+			n.showHit(e)
 			n.trouble(e.Lasts())
 			f(n, e)
 		}

@@ -185,7 +185,7 @@ func (c *coreClient) turn() {
 }
 
 func (c *coreClient) onEvent(e *core.Event) {
-	c.w.trace("client %d: event %d %s%s", c.id, e.Kind, e.Text, e.Err.Message)
+	c.w.trace("client %d: event %d %s %s", c.id, e.Kind, e.Text, e.Err.Message)
 	switch e.Kind {
 	case core.EventProducerReady:
 		c.ready = true

@@ -110,6 +110,7 @@ func (w *world) inject(e *plan.Event) {
 	if e.Kind.Fault() {
 		w.faultCount++
 	}
+	w.showEvent(e)
 	injectors[e.Kind.Name](w, e)
 }
 

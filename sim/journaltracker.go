@@ -188,6 +188,7 @@ func (t *journalTracker) readEntries(jw *journalWrite, b []byte, seed uint32) {
 			return
 		}
 		e := op.Entry{Header: h, Raw: b[op.FramePrefix:format.FrameOverhead], Body: b[format.FrameOverhead:size]}
+		t.showEntry(&e, &jw.writtenBytes)
 		if w := t.node.w; w.clustered() {
 			jw.entries = append(jw.entries, w.replicas.onWritten(&e))
 		}

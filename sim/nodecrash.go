@@ -160,6 +160,7 @@ func (n *simNode) endIncarnation(c crash) {
 		n.w.model.onPowerLoss()
 	}
 	n.net.Crash(simnet.CrashKind(c.kind))
+	n.show()
 	n.completions, n.queries = n.completions[:0], n.queries[:0]
 	n.deadline, n.turnAt = clock.Never, clock.Never
 	n.pausedUntil = 0

@@ -58,6 +58,7 @@ func Run(p *plan.Plan, o Options) *Result {
 	w := newWorld(p, o)
 	w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
 	w.finish()
+	w.showHistory()
 	return w.result()
 }
 

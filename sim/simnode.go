@@ -96,6 +96,7 @@ func (n *simNode) onDiskEffect(e simdisk.Effect) {
 	if n.process != nil {
 		n.crashes.observe(&e)
 	}
+	n.showDisk(&e)
 }
 
 // start begins an incarnation.
@@ -259,6 +260,7 @@ func (n *simNode) gatherInputs() {
 func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	n.late.beginEffects()
 	n.journal.observe(disks)
+	n.show()
 	if n.w.clustered() {
 		n.w.replicas.check(n)
 		n.w.promises.observeSent(n, reqs)

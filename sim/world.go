@@ -16,6 +16,8 @@ import (
 type Options struct {
 	// Trace receives a line for every effect, when set.
 	Trace func(line string)
+	// Observer watches the run, when set.
+	Observer Observer
 	// KeepHashes keeps the rolling hash after every effect, for Result.Hashes.
 	KeepHashes bool
 	// Panics lets a panic of the broker or of a client through, with its stack,
@@ -70,7 +72,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.hash.keep = o.KeepHashes
 	w.rec.poisons, w.rec.exposed = map[uint64]bool{}, map[string]bool{}
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
-	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.onNetEffect,
+	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.netObserver(), Tapper: o.Observer,
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
@@ -104,6 +106,7 @@ func (w *world) recordOf(source, kind string, words ...uint64) {
 
 // trace adds a line to the trace that is not an effect.
 func (w *world) trace(format string, args ...any) {
+	w.showNote(format, args...)
 	if w.options.Trace != nil {
 		w.options.Trace(fmt.Sprintf("  %s %s", formatInstant(w.now), fmt.Sprintf(format, args...)))
 	}

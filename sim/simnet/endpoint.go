@@ -73,6 +73,9 @@ func (e *endpoint) send(data []byte) {
 		return
 	}
 	e.sendQueue.push(append([]byte(nil), data...))
+	if tap := e.out().tap; tap != nil {
+		tap.Sent(e.host.world.now, data)
+	}
 	e.queuedBytes += len(data)
 	waited := e.queuedBytes > len(data)
 	e.fillWindow()

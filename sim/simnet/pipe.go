@@ -48,6 +48,7 @@ type pipe struct {
 	lastDue      clock.Instant
 	windowBytes  int // bytes sent, but not polled by the receiver
 	unackedBytes int // of these, bytes polled whose acknowledgement waits
+	tap          Tap // nil without Options.Tapper
 }
 
 // connection holds the two ends and the two directions of a connection. An end
@@ -63,6 +64,9 @@ func newConnection(w *World, from, to *Host, addr string, id net.ConnID) *connec
 	c := &connection{addr: addr, id: id}
 	c.pipes[0] = &pipe{world: w, from: from, to: to, connection: c, side: 0}
 	c.pipes[1] = &pipe{world: w, from: to, to: from, connection: c, side: 1}
+	if t := w.options.Tapper; t != nil {
+		c.pipes[0].tap, c.pipes[1].tap = t.Tap(from.name, to.name), t.Tap(to.name, from.name)
+	}
 	return c
 }
 
@@ -132,6 +136,9 @@ func (p *pipe) deliver(k packet) {
 			p.connection.pipes[1-p.side].send(packetReset, nil)
 		}
 		return
+	}
+	if p.tap != nil {
+		p.tap.Arrived(w.now, len(k.data))
 	}
 	e.receive(k)
 }

@@ -23,6 +23,8 @@ type Options struct {
 	// Observe, if set, is called with every effect in the order in which they
 	// happen.
 	Observe func(Effect)
+	// Tapper, if set, gets to read every stream.
+	Tapper Tapper
 }
 
 // Link is one direction between two hosts.

@@ -1,0 +1,105 @@
+package sim
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// Observer watches a run. It must change nothing that it is shown.
+type Observer interface {
+	simnet.Tapper
+	// Event gets an event of the plan, and then Hit each node that it hits.
+	Event(at clock.Instant, e *plan.Event)
+	Hit(n NodeView, e *plan.Event)
+	// Note gets the lines of the trace that are not effects.
+	Note(at clock.Instant, text string)
+	Net(e simnet.Effect)
+	Disk(n NodeView, e simdisk.Effect)
+	// Node gets a node after each turn, and when its process has ended.
+	Node(n NodeView)
+	// Entry gets an entry that a node gives to its disk. Its bytes are
+	// borrowed. durable asks the disk model about it, also later.
+	Entry(n NodeView, e op.Entry, durable func() bool)
+	// End gets what the clients saw.
+	End(h *checker.History)
+}
+
+// NodeView is a node at one instant.
+type NodeView struct {
+	At                        clock.Instant
+	Name                      string
+	Disk                      *simdisk.Disk
+	Up, Ready, Votes, Serving bool
+	Epoch                     op.Epoch // in which it serves
+	Applied                   op.Number
+}
+
+func (n *simNode) view() NodeView {
+	v := NodeView{At: n.w.now, Name: n.net.Name(), Disk: n.disk}
+	if p := n.process; p != nil {
+		v.Up, v.Ready, v.Votes, v.Serving = true, p.Ready(), p.Votes(), p.Serving()
+		v.Epoch, v.Applied = p.Epoch(), p.Applied()
+	}
+	return v
+}
+
+// netObserver returns the function that gets the effects of the network.
+func (w *world) netObserver() func(simnet.Effect) {
+	if o := w.options.Observer; o != nil {
+		return func(e simnet.Effect) {
+			w.onNetEffect(e)
+			e.At = w.now // faults come before the network moves to the present
+			o.Net(e)
+		}
+	}
+	return w.onNetEffect
+}
+
+func (w *world) showEvent(e *plan.Event) {
+	if o := w.options.Observer; o != nil {
+		o.Event(w.now, e)
+	}
+}
+
+func (w *world) showNote(format string, args ...any) {
+	if o := w.options.Observer; o != nil {
+		o.Note(w.now, fmt.Sprintf(format, args...))
+	}
+}
+
+func (w *world) showHistory() {
+	if o := w.options.Observer; o != nil {
+		o.End(&w.rec.h)
+	}
+}
+
+func (n *simNode) show() {
+	if o := n.w.options.Observer; o != nil {
+		o.Node(n.view())
+	}
+}
+
+func (n *simNode) showHit(e *plan.Event) {
+	if o := n.w.options.Observer; o != nil {
+		o.Hit(n.view(), e)
+	}
+}
+
+func (n *simNode) showDisk(e *simdisk.Effect) {
+	if o := n.w.options.Observer; o != nil {
+		o.Disk(n.view(), *e)
+	}
+}
+
+func (t *journalTracker) showEntry(e *op.Entry, in *writtenBytes) {
+	if o := t.node.w.options.Observer; o != nil {
+		own := *in // survives changes it
+		o.Entry(t.node.view(), *e, func() bool { return t.survives(&own) })
+	}
+}
