@@ -63,6 +63,7 @@ var rooms = []room{
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/..."}},
 	{path: "sim", det: true, may: []string{"node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
+	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
 	{path: "scenarios", may: []string{"sim/..."}},
 	{path: "cmd", may: []string{"..."}},

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 )
@@ -35,6 +36,8 @@ type config struct {
 	out          string
 	hashes       bool
 	showReached  bool
+	report       string
+	reportAt     time.Duration
 
 	first, last    uint64 // seeds
 	stdout, stderr io.Writer
@@ -50,6 +53,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim farm --minutes 10 --dir DIR    a campaign that can be resumed; see sim farm --help
   sim --replay FILE                  run a scenario, or a plan that failed
   sim --replay FILE --shrink         also search for the smallest plan that fails
+  sim -seed 1 --report run.html      also draw the run, for a browser
   sim --check-determinism -seed 1    run the seed twice, in two processes, and compare
   sim --planted NAME --seeds 1..50   run with a planted bug (build tag faults)
   sim --list-events                  list what a plan can contain
@@ -75,6 +79,8 @@ func (c *config) parse(args []string) error {
 	f.StringVar(&c.planted, "planted", "", "enable this planted bug (build tag faults)")
 	f.BoolVar(&c.listPlanted, "list-planted", false, "list the planted bugs")
 	f.BoolVar(&c.listEvents, "list-events", false, "list the events and knobs of plans")
+	f.StringVar(&c.report, "report", "", "write the run into this HTML file; with --shrink the smallest one")
+	f.DurationVar(&c.reportAt, "report-at", 0, "keep the report's events around this time (default: the break, or the end of the faults)")
 	f.BoolVar(&c.plan, "plan", false, "print the plan without running it")
 	f.BoolVar(&c.panics, "panics", false, "do not recover from panics; they end the program with a stack trace")
 	f.StringVar(&c.out, "out", "", "directory for plans that failed (default sim-failures, or the directory of FILE with --replay)")
@@ -132,7 +138,7 @@ func (c *config) check(oneSeed bool) (err error) {
 	case c.seeds != "":
 		c.first, c.last, err = parseSeeds(c.seeds)
 	}
-	return err
+	return errors.Join(err, c.checkReport())
 }
 
 // seedMax is the last seed that a range can have.

@@ -139,12 +139,13 @@ func (c *config) runPlan(p *plan.Plan, how string) int {
 	}
 	c.print(p, r, time.Since(start))
 	if !sim.Failed(p, r) {
-		return int(sim.Verdict(p, r))
+		return c.writeReport(p, how, sim.Verdict(p, r))
 	}
 	c.reportFailure(p, r, how)
 	if c.shrink {
 		small, result := c.shrinkPlan(p, r)
 		c.writePlan(small, result, ".min.txt")
+		return c.writeReport(small, how+" --shrink", sim.Verdict(p, r))
 	}
-	return int(sim.Verdict(p, r))
+	return c.writeReport(p, how, sim.Verdict(p, r))
 }
