@@ -67,6 +67,10 @@ type load struct {
 	// Of each producer: the call and the return of its last publish.
 	called, returned [loadProducers]checker.Time
 	gap              time.Duration // the longest between two returns of a producer
+
+	// For the report.
+	faults   []injectedFault
+	findings []checker.Finding
 }
 
 // Goal: three real brokers are killed, stopped and cut off under load. No
@@ -76,6 +80,7 @@ func TestFailover(t *testing.T) {
 	l := &load{recorder: recorder{begin: time.Now()}}
 	c := newTrio(t, l.observe)
 	l.c = c
+	defer l.writeReport()
 	if *failoverTLS {
 		c.useTLS(nil)
 	}
@@ -98,9 +103,11 @@ func TestFailover(t *testing.T) {
 				continue
 			}
 			before, f := c.logged(elected), 1+rng.IntN(2)
+			healed := l.noteFault(clusterFaults[k].name, leader, (leader+f)%3)
 			clusterFaults[k].inject(c, leader, (leader+f)%3, (leader+3-f)%3)
 			l.awaitPublishes()
 			pause(5 * time.Second)
+			healed()
 			c.heal()
 			pause(time.Second)
 			leader = c.healthy()
@@ -281,6 +288,7 @@ func (l *load) judge() {
 	defer l.Unlock()
 	if v := checker.Check(&l.History, checker.Options{}); len(v.Findings)+len(v.Inconclusive) > 0 {
 		l.c.t.Errorf("%+v", v)
+		l.findings = v.Findings
 	}
 	l.c.t.Logf("checked %d publishes, %d deliveries, %d settles", len(l.Publishes), len(l.Deliveries), len(l.Settles))
 }

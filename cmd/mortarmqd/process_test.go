@@ -15,6 +15,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/node/admin"
 )
@@ -65,6 +66,9 @@ type process struct {
 	peer     string
 	laterLog lockedText
 	ended    chan error
+	// Of a process of a trio.
+	node    int
+	endedAt time.Time
 }
 
 // lockedText is a text that is read while it is written.

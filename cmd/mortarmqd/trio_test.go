@@ -77,6 +77,7 @@ func (c *trio) args(i int) []string {
 
 func (c *trio) start(i int, flags ...string) {
 	p := start(c.t, slices.Concat(c.args(i), c.flags, flags)...)
+	p.node = i
 	c.nodes[i], c.lives = p, append(c.lives, p)
 	c.route(i, &p.client, &p.peer)
 }
@@ -104,6 +105,7 @@ func (c *trio) end(s syscall.Signal, nodes ...int) {
 		if err := <-c.nodes[i].ended; err != nil && s == syscall.SIGTERM {
 			c.t.Fatalf("node %d after SIGTERM: %v", i+1, err)
 		}
+		c.nodes[i].endedAt = time.Now()
 		c.nodes[i] = nil
 		c.route(i, nil, nil)
 	}
