@@ -98,13 +98,10 @@ func roomOf(pkg string) (room, bool) {
 }
 
 func matches(pattern, path string) bool {
-	if pattern == "..." {
-		return true
-	}
 	if base, ok := strings.CutSuffix(pattern, "/..."); ok {
 		return path == base || strings.HasPrefix(path, base+"/")
 	}
-	return path == pattern
+	return path == pattern || pattern == "..."
 }
 
 func (r room) allows(path string) bool {
