@@ -20,7 +20,7 @@ for (const [kind, x] of Object.entries(run.kinds)) {
 // A finding is an event in the lane that it names first.
 const breaks = run.findings.map((f, n) => ({
   kind: "break", at: Math.min(f.At || run.end, run.end), i: 1e15 + n, text: `${f.Property}: ${f.What}`,
-  lane: Math.max(0, run.lanes.indexOf(f.What.match(/node\d|client \d+/)?.[0].replace(" ", ""))),
+  lane: Math.max(0, run.lanes.indexOf(f.What.match(/node\d|nodetwin|client \d+/)?.[0].replace(" ", ""))),
 }));
 const kinds = Object.keys(run.kinds).filter(kind => !STATES.includes(kind));
 const events = kinds.flatMap(ofKind).concat(breaks).sort(byTime);

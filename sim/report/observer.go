@@ -85,7 +85,7 @@ func (o *observer) Hit(n sim.NodeView, _ *plan.Event) {
 }
 
 // speaker matches the beginning of a note that is about a node or a client.
-var speaker = regexp.MustCompile(`^(node\d?|client \d+):? `)
+var speaker = regexp.MustCompile(`^(node\w*|client \d+):? `)
 
 func (o *observer) Note(at clock.Instant, text string) {
 	lane := World
