@@ -66,9 +66,13 @@ func startCluster(t *testing.T) (all *broker, nodes [3]*broker) {
 func TestClusterCommands(t *testing.T) {
 	all, nodes := startCluster(t)
 	// A command is repeated, because a busy machine may cause an election.
-	expect := func(b *broker, line, want string, wantCode int) {
+	// So are the commands before it, which put the lead where it must be.
+	expect := func(b *broker, line, want string, wantCode int, before ...string) {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			for _, line := range before {
+				all.run(line)
+			}
 			out, code := b.run(line)
 			if code == wantCode && strings.Contains(out, want) {
 				return
@@ -82,7 +86,7 @@ func TestClusterCommands(t *testing.T) {
 	expect(all, "topics create orders", "\t1\n", exitOK)
 	expect(all, "leader transfer --to x", "id of a node", exitUsage)
 	expect(all, "leader transfer --to 1", "1\t", exitOK)
-	expect(nodes[2], "dlq purge orders", "STALE_LEADER_EPOCH: this node does not lead: ask the admin port of node", exitRefused)
+	expect(nodes[2], "dlq purge orders", "STALE_LEADER_EPOCH: this node does not lead: ask the admin port of node", exitRefused, "leader transfer --to 1")
 	expect(all, "dlq purge orders", "0", exitOK)
 	expect(all, "leader transfer --to 3", "3\t", exitOK)
 	nodes[2].stop()
