@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -43,6 +44,8 @@ type recoverer struct {
 	shared   int    // shared tails
 
 	commit op.Number // the highest entry that is known to be committed
+
+	firstTime op.LogMillis // of the first entry above the checkpoint
 
 	// The journal's last entry:
 	number  op.Number
@@ -197,7 +200,10 @@ func (r *recoverer) finish() {
 	r.buf = nil
 	s.loader = loader{store: s}
 	if number, _ := s.journal.Last(); number > sb.CheckpointOp {
-		s.checkpointer.firstAppend = s.now
+		// Earlier lives count. Otherwise a node that is restarted often would
+		// replay more each time.
+		age := min(int64(r.logTime-r.firstTime), s.options.CheckpointEvery.Millis())
+		s.checkpointer.firstAppend = s.now.Add(-clock.Duration(age) * clock.Millisecond)
 	}
 	s.freeSpace.askAt = s.now
 	s.metadataLog.writeNext() // what the replay has appended
@@ -268,6 +274,9 @@ func (r *recoverer) next(ev *Event) bool {
 			return false
 		}
 		if je.Kind == journal.EventEntry {
+			if h := &je.Entry.Header; h.Number == s.CheckpointOp()+1 {
+				r.firstTime = h.LogTime
+			}
 			*ev = Event{Kind: EventEntry, Entry: je.Entry}
 			return true
 		}
