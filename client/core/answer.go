@@ -87,6 +87,9 @@ func (c *Core) onOK(r *request, result []byte) error {
 func (c *Core) connected(res *wire.ConnectResult) {
 	if res.HasInfo {
 		c.conn.server = newServerInfo(&res.Info)
+		if id := &c.directory.identity; id.known && res.Hint.LeaderEpoch > id.epoch {
+			c.publisher.endBackoffs()
+		}
 		void := c.directory.identity.update(res.Info.ClusterID, res.Hint.LeaderEpoch)
 		if void {
 			c.subscriber.handled = handledMessages{} // they are ids of other messages

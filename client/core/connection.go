@@ -49,6 +49,7 @@ type connection struct {
 	nextAddr       int    // index in Options.Addrs, used without a hint
 	redirects      int    // hints followed since the last pause
 	failures       int    // attempts since a request was answered
+	electing       bool   // a node knew no leader since the last pause
 	leaderRefusals int    // refusals in a row by a node that leads but cannot commit
 
 	buf         []byte // frames of this turn
@@ -180,7 +181,7 @@ func (cn *connection) lost(err Err) {
 	cn.failures++
 	cn.due = cn.now
 	if cn.leaderHint == "" && cn.failures%len(cn.options.Addrs) == 0 || cn.redirects > redirectsMax {
-		cn.due = cn.now.Add(cn.backoff(cn.failures / len(cn.options.Addrs)))
+		cn.due = cn.now.Add(cn.pause(cn.failures / len(cn.options.Addrs)))
 		cn.redirects = 0
 	}
 	cn.core.connectionLost()

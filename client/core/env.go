@@ -16,12 +16,14 @@ func (e *env) event(ev Event) { e.out.Events = append(e.out.Events, ev) }
 // backoff returns the pause before repeat number n, counted from 1. The pause
 // doubles with each repeat up to Options.BackoffMax. Half of it is random, so
 // that clients that failed together do not come back together.
-func (e *env) backoff(n int) clock.Duration {
+func (e *env) backoff(n int) clock.Duration { return e.backoffUpTo(n, e.options.BackoffMax) }
+
+func (e *env) backoffUpTo(n int, longest clock.Duration) clock.Duration {
 	d := e.options.BackoffBase
-	for i := 1; i < n && d < e.options.BackoffMax; i++ {
+	for i := 1; i < n && d < longest; i++ {
 		d *= 2
 	}
-	d = min(d, e.options.BackoffMax)
+	d = min(d, longest)
 	return d/2 + clock.Duration(e.rng.below(uint64(d/2)+1))
 }
 

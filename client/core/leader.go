@@ -17,6 +17,11 @@ const (
 	// leaderRefusalsMax is how often in a row a node that leads may refuse to
 	// commit before another address is tried.
 	leaderRefusalsMax = 3
+	// electionPauseMax bounds the pause after a round over all addresses in
+	// which a node knew no leader: there may be one at any moment. After
+	// electionRounds the pauses are as long as usual.
+	electionPauseMax = 250 * clock.Millisecond
+	electionRounds   = 60
 )
 
 // leaderPrefix precedes the leader's address at the end of a STALE_LEADER_EPOCH
@@ -47,6 +52,7 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 			cn.redirect(hint)
 			return false
 		}
+		cn.electing = true
 		cn.hangUp()
 		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker does not know who leads"})
 		return false
@@ -58,6 +64,16 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 	}
 	cn.phase, cn.redirects = phaseOpen, 0
 	return true
+}
+
+// pause returns the pause after a round of attempts, counted from 1.
+func (cn *connection) pause(round int) clock.Duration {
+	longest := cn.options.BackoffMax
+	if cn.electing && round <= electionRounds {
+		longest = min(longest, max(electionPauseMax, cn.options.BackoffBase))
+	}
+	cn.electing = false
+	return cn.backoffUpTo(round, longest)
 }
 
 // redirect closes the connection and dials another address: at once, unless too

@@ -43,7 +43,7 @@ func TestLookout(t *testing.T) {
 		w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Epoch = 3, "c:1", 2
 		begin := w.now
 		w.until("the new leader", func() bool { return w.core.conn.addr == "c:1" })
-		if took, o := w.now.Sub(begin), w.outcome(1); o.Err.Failed() || took > clock.Second {
+		if o, took := w.outcome(1), w.now.Sub(begin); o.Err.Failed() || took > clock.Second {
 			t.Errorf("silent %v: %+v after %v", silent, o, took)
 		}
 		w.checkViolations()
@@ -96,4 +96,33 @@ func TestLookoutRests(t *testing.T) {
 	if d := w.now.Sub(begin); d < 4*clock.Second || d > 5*clock.Second {
 		t.Errorf("the first question comes after %v", d)
 	}
+}
+// Goal: a publish goes on within a short pause after an election of several
+// seconds. If there is no leader for long, the client asks less often.
+func TestPauseInElection(t *testing.T) {
+	w := newClusterWorld(t)
+	elect := func(d clock.Duration) {
+		w.broker.LeaderID, w.broker.LeaderAddr = wire.NoLeader, ""
+		w.cut(w.current(), 0)
+		w.runFor(d)
+	}
+	for i := range uint64(5) {
+		elect(6 * clock.Second)
+		if pause := w.core.conn.pauseLeft(w); pause > electionPauseMax {
+			t.Fatalf("a pause of %v", pause)
+		}
+		w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Epoch = 3, "c:1", 2+i
+		w.publish(1, 1+i, 0, "", "a")
+		w.outcome(1 + i)
+	}
+	elect(20 * clock.Second)
+	if pause := w.core.conn.pauseLeft(w); pause < clock.Second {
+		t.Errorf("a pause of %v after 20 s", pause)
+	}
+}
+
+// pauseLeft runs until the connection pauses, and returns for how long.
+func (cn *connection) pauseLeft(w *world) clock.Duration {
+	w.until("a pause", func() bool { return cn.phase == phaseWaiting && cn.due > w.now })
+	return cn.due.Sub(w.now)
 }

@@ -143,6 +143,13 @@ func (pub *publisher) deadline() clock.Instant {
 	return d
 }
 
+// endBackoffs is called for a new leader, which has refused nothing yet.
+func (pub *publisher) endBackoffs() {
+	for _, pp := range pub.backingOff {
+		pp.resumeAt = pub.now
+	}
+}
+
 // wakeAll wakes every queue.
 func (pub *publisher) wakeAll() {
 	for _, p := range pub.producers {
