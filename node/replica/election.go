@@ -272,7 +272,7 @@ func (r *Replica) awaitLeader(now clock.Instant) {
 		return
 	}
 	l := r.config.Lease
-	r.electionAt = now.Add(r.config.Patience + r.delay(l, l+l/3))
+	r.electionAt = now.Add(r.config.Patience + r.delay(l, l+l/10))
 }
 
 // OnPeer is called when a node is connected, or no longer.
