@@ -20,8 +20,8 @@ const (
 	// electionPauseMax bounds the pause after a round over all addresses in
 	// which a node knew no leader: there may be one at any moment. After
 	// electionRounds the pauses are as long as usual.
-	electionPauseMax = 250 * clock.Millisecond
-	electionRounds   = 60
+	electionPauseMax = 500 * clock.Millisecond
+	electionRounds   = 24
 )
 
 // leaderPrefix precedes the leader's address at the end of a STALE_LEADER_EPOCH

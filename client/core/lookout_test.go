@@ -97,6 +97,7 @@ func TestLookoutRests(t *testing.T) {
 		t.Errorf("the first question comes after %v", d)
 	}
 }
+
 // Goal: a publish goes on within a short pause after an election of several
 // seconds. If there is no leader for long, the client asks less often.
 func TestPauseInElection(t *testing.T) {
@@ -107,8 +108,8 @@ func TestPauseInElection(t *testing.T) {
 		w.runFor(d)
 	}
 	for i := range uint64(5) {
-		elect(6 * clock.Second)
-		if pause := w.core.conn.pauseLeft(w); pause > electionPauseMax {
+		elect(5 * clock.Second)
+		if pause := w.round(); pause > electionPauseMax {
 			t.Fatalf("a pause of %v", pause)
 		}
 		w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Epoch = 3, "c:1", 2+i
@@ -116,13 +117,18 @@ func TestPauseInElection(t *testing.T) {
 		w.outcome(1 + i)
 	}
 	elect(20 * clock.Second)
-	if pause := w.core.conn.pauseLeft(w); pause < clock.Second {
+	if pause := w.round(); pause < clock.Second {
 		t.Errorf("a pause of %v after 20 s", pause)
 	}
 }
 
-// pauseLeft runs until the connection pauses, and returns for how long.
-func (cn *connection) pauseLeft(w *world) clock.Duration {
-	w.until("a pause", func() bool { return cn.phase == phaseWaiting && cn.due > w.now })
-	return cn.due.Sub(w.now)
+// round returns the time from one round over the three addresses to the next.
+func (w *world) round() clock.Duration {
+	var at [2]clock.Instant
+	for i := range at {
+		next := w.core.conn.failures/3 + 1
+		w.until("a round", func() bool { return w.core.conn.failures/3 >= next })
+		at[i] = w.now
+	}
+	return at[1].Sub(at[0])
 }
