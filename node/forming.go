@@ -75,14 +75,14 @@ func (n *Node) formWith(place int, ev *peer.Event) {
 }
 
 // formAfter takes any message of a node that belongs to a cluster: it names an
-// epoch of the cluster if there ever was one.
+// epoch of the cluster if there ever was one. A learner may have forgotten it.
 func (n *Node) formAfter(place int, m *replica.Message) {
 	f := &n.cluster.forming
 	if f.states[place] < peerAsked {
 		return
 	}
 	f.states[place] = peerFormed
-	if m.Epoch > f.promised || m.Last.Number > f.last {
+	if m.Epoch > f.promised || m.Last.Number > f.last || m.Learner {
 		f.states[place] = peerInUse
 	}
 	n.form()

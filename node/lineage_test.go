@@ -144,3 +144,17 @@ func TestGrowInterrupted(t *testing.T) {
 		c.killAll()
 	}
 }
+
+// Goal: two empty nodes do not take a damaged one for the first of a new
+// cluster. They would vote, and it would replace the last copy by theirs.
+func TestEmptyNodesBesideDamagedOne(t *testing.T) {
+	c := newStored(t)
+	c.kill(c.lead)
+	c.kill(c.other)
+	c.spoil(c.late, "checkpoints/")
+	c.startWith(simdisk.New(simdisk.Options{}), c.lead, c.other)
+	if c.wait(15 * clock.Second); c.leader() != nil {
+		t.Error("a node serves")
+	}
+	c.want("catchup.switched", 0)
+}
