@@ -37,7 +37,9 @@ func (r *repair) tick() {
 		from = n.store
 	}
 	for _, d := range r.donors {
-		d.Tick(from)
+		if !r.c.pace.holds() {
+			d.Tick(from)
+		}
 	}
 	if damaged && n.phase >= phaseFollowing && r.c.fetcher.Idle() {
 		if _, checked := n.store.Superblock(); checked && len(r.Donors()) > 0 {

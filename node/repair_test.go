@@ -91,6 +91,19 @@ func TestRepairOnLeader(t *testing.T) {
 	}
 }
 
+// Goal: a record that is larger than a chunk travels alone, and replaces one
+// that the disk cannot read.
+func TestRepairLargeRecord(t *testing.T) {
+	c := newStored(t)
+	c.publish("a", 2, 300_000)
+	c.level()
+	c.wait(clock.Second)
+	c.nodes[c.late].disk.FailReads(segmentOfA(16), 280_000, 1)
+	c.read(c.late, 1, 0, 16, session.LookupHit)
+	c.healed()
+	c.want("repair.records_fetched", 1)
+}
+
 // Goal: three damaged nodes repair each other, also within one segment.
 func TestRepairEachOther(t *testing.T) {
 	for _, hit := range [][3]op.Sequence{{1, 5, 13}, {5, 6, 7}, {5, 5, 9}} {
