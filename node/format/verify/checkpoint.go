@@ -94,7 +94,9 @@ func (v *verifier) checkCheckpoint(path, magic string) {
 		}
 	}
 	if ok && magic == format.LogCheckpointMagic {
-		ends.drop(v.super.Doomed)
+		if v.super != nil {
+			ends.drop(v.super.Doomed)
+		}
 		v.positions, v.shared = ends.positions(), ends.shared()
 	}
 }
