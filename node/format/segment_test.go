@@ -179,3 +179,11 @@ func FuzzEnvelope(f *testing.F) {
 		}
 	})
 }
+
+// Goal: a record has the size of segments where formats.md says.
+func TestRecordSegmentMax(t *testing.T) {
+	b := (&Record{Sequence: 1, Kind: RecordQuorum, SegmentMax: 0x7f020300}).Append(nil)
+	if r, _, err := DecodeRecord(b); err != nil || string(b[52:56]) != "\x01\x7f\x02\x03" || r.SegmentMax != 0x7f020300 {
+		t.Fatalf("%x: %+v, %v", b, r, err)
+	}
+}
