@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
 )
@@ -13,6 +14,7 @@ type rebuild struct {
 	own    *format.Superblock // nil: there is nothing to replace
 	closed bool               // the damaged store is
 	voters [replica.NodesMax]bool
+	last   [replica.NodesMax]op.Number // of their logs
 	askAt  clock.Instant
 }
 
@@ -33,15 +35,20 @@ func (r *rebuild) begin(c *catchUp, ev *store.Event) bool {
 	return true
 }
 
-// sources returns the other two nodes if both have their logs. Then each
-// committed entry is on one of them, and this node's log may go.
+// sources returns the nodes whose state may replace this one's. Both others
+// must have their logs: then each committed entry is on one of them. A source
+// must have reached this node's checkpoint, or whole segments would be lost.
 func (r *rebuild) sources() (places []int) {
+	voters := 0
 	for place, votes := range r.voters {
-		if votes {
+		if !votes {
+			continue
+		}
+		if voters++; r.last[place] >= r.own.CheckpointOp {
 			places = append(places, place)
 		}
 	}
-	if len(places) < replica.NodesMax-1 {
+	if voters < replica.NodesMax-1 {
 		return nil
 	}
 	return places
@@ -55,7 +62,7 @@ func (r *rebuild) tick(c *catchUp) {
 	}
 	r.askAt = n.now.Mono.Add(formingAskEvery)
 	for place, up := range n.cluster.up {
-		if up && !r.voters[place] {
+		if up && (!r.voters[place] || r.last[place] < r.own.CheckpointOp) {
 			n.sendMessage(&replica.Message{Kind: replica.KindPreVote, To: place, Learner: true})
 		}
 	}
@@ -68,6 +75,7 @@ func (r *rebuild) tick(c *catchUp) {
 // receiver.
 func (r *rebuild) note(m *replica.Message) {
 	r.voters[m.From] = !m.Learner || m.Kind == replica.KindAppend
+	r.last[m.From] = m.Last.Number
 }
 
 func (r *rebuild) deadline() clock.Instant {

@@ -177,6 +177,21 @@ func TestRepairCrashes(t *testing.T) {
 	}
 }
 
+// Goal: no power loss brings a replaced segment back. It would lack what was
+// appended to the new one.
+func TestRepairIsDurable(t *testing.T) {
+	c := newStored(t)
+	c.nodes[c.late].disk.Rot(segmentOfA(13), 500, []byte{1})
+	c.read(c.late, 1, 0, 13, session.LookupHit)
+	for seed := range uint64(20) {
+		d := c.nodes[c.late].disk.Clone()
+		d.Reseed(seed)
+		if d.Crash(simdisk.PowerLoss); damageOn(d) != "" {
+			t.Fatal(damageOn(d))
+		}
+	}
+}
+
 // Goal: no checkpoint gets ahead of a growing segment that is repaired.
 func TestRepairGrowingSegment(t *testing.T) {
 	c := newStored(t)
@@ -281,4 +296,19 @@ func TestRebuildWaits(t *testing.T) {
 	}
 	c.spoil(c.other, "checkpoints/") // the bits flip back
 	c.healed()
+}
+
+// Goal: a damaged node does not give up its records for the state of a node
+// that lacks them.
+func TestRebuildNotFromLaggard(t *testing.T) {
+	c := newBehind(t, nil)
+	l := c.nodes[c.lead].node
+	l.out = new(Effects)
+	l.addDamage(Damage{partitionRef: partitionRef{1, 0}}) // it is no source
+	c.spoil(c.other, "checkpoints/")
+	c.start(c.late)
+	c.wait(10 * clock.Second)
+	c.want("catchup.switched", 0)
+	l.damages.forget(1)
+	c.caughtUp()
 }

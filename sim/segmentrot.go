@@ -2,8 +2,10 @@ package sim
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -38,8 +40,14 @@ func (n *simNode) injectSegmentRot(e *plan.Event) {
 }
 
 // explains reports whether a line of a node's log names a segment that was hit.
+// The place must not lie behind the bit: the node would have made that one.
 func (s segmentRot) explains(n *simNode, line string) bool {
-	return slices.ContainsFunc(s, func(f flippedBit) bool { return f.disk == n.disk && strings.Contains(line, f.path) })
+	return slices.ContainsFunc(s, func(f flippedBit) bool {
+		_, rest, _ := strings.Cut(line, f.path+" offset ")
+		number, _, _ := strings.Cut(rest, " ")
+		offset, err := strconv.ParseInt(number, 10, 64)
+		return f.disk == n.disk && err == nil && offset <= max(f.offset, format.SegmentHeaderSize)
+	})
 }
 
 // undoUnnoticed flips the bits back that are left when the nodes have stopped

@@ -57,7 +57,7 @@ func (s *Switch) Mend() {
 	s.patient = false
 	s.walk(format.Incoming(format.TopicsDir), func(dir string, files []disk.DirEntry) []disk.Request {
 		own := strings.TrimPrefix(dir, format.Incoming(""))
-		steps := []disk.Request{syncDir(dir), mkdir(own)}
+		steps := []disk.Request{syncDir(format.IncomingDir), syncDir(dir), mkdir(own)}
 		for _, e := range files {
 			steps = append(steps, rename(dir+"/"+e.Name, own+"/"+e.Name))
 		}
@@ -69,7 +69,7 @@ func (s *Switch) Mend() {
 // the last one. The store will append to these files.
 func (s *Switch) syncMended() {
 	s.walk(format.Incoming(format.TopicsDir), func(dir string, _ []disk.DirEntry) []disk.Request {
-		return []disk.Request{syncDir(strings.TrimPrefix(dir, format.Incoming("")))}
+		return []disk.Request{syncDir(strings.TrimPrefix(dir, format.Incoming(""))), syncDir(dir)}
 	}, s.cleanUp)
 }
 
