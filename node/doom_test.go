@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
@@ -128,4 +129,30 @@ func TestDoomMessageBounds(t *testing.T) {
 			t.Errorf("message %d: %v", i, err)
 		}
 	}
+}
+
+// Goal: a deletion also frees a node whose start waits for space.
+func TestDoomDuringStart(t *testing.T) {
+	c := newLagging(t, nil)
+	c.publish("b", 160, 15_000)
+	c.level()
+	m := &c.nodes[c.late]
+	c.wait(clock.Second)
+	sb, _ := m.node.store.Superblock()
+	c.kill(c.late)
+	for n := range sb.JournalCurrent + 5 {
+		if n < sb.JournalFirst || n > sb.JournalCurrent {
+			m.disk.Lose(format.JournalName(n)) // a spare file
+		}
+	}
+	m.disk.Crash(simdisk.PowerLoss)
+	m.disk.Restart()
+	m.disk.SetCapacity(m.disk.Used())
+	c.start(c.late)
+	if c.wait(3 * clock.Second); m.node.Ready() {
+		t.Fatal("the start does not wait")
+	}
+	c.delete("b")
+	c.caughtUp()
+	c.want("node.topic_doomed", 1)
 }
