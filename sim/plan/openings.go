@@ -17,13 +17,16 @@ var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Durat
 	(*generator).twin,
 }
 
-// opening draws one of the openings or none, and returns when it is over.
+// opening draws an opening or none, and returns when it is over.
 func (g *generator) opening(r *prng.Rand) clock.Duration {
-	if r.Bool(300) {
-		return clock.Second
+	rare, at := r.Bool(300), between(r, 2500, 3500)
+	switch {
+	case !rare:
+		return at + openings[r.Intn(len(openings))](g, r, at)
+	case r.Bool(350):
+		return at + g.longFork(r, at)
 	}
-	at := between(r, 2500, 3500)
-	return at + openings[r.Intn(len(openings))](g, r, at)
+	return clock.Second
 }
 
 // between draws a span from limits in milliseconds.
@@ -32,6 +35,20 @@ func between(r *prng.Rand, low, high int64) clock.Duration {
 }
 
 func hits(nodes string) Arg { return word("node", nodeWords, nodes) }
+
+// longFork brings a leader back just after it is replaced. Its log is longer
+// than that of its successor, whose clients stand still. Their link breaks
+// before the fork is found, so a heartbeat names an entry that differs.
+func (g *generator) longFork(r *prng.Rand, at clock.Duration) clock.Duration {
+	away := between(r, 5100, 5600) // the links end, and its entries with them
+	g.add(r, at, "split", num("for", away))
+	for id := range g.nextClient {
+		g.add(r, at+clock.Second, "client_stall", num("client", id), num("for", away+2*clock.Second))
+	}
+	g.add(r, at+away, "disk_stall", word("lane", laneWords, "read"), num("for", 2500*clock.Millisecond))
+	g.add(r, at+away+1500*clock.Millisecond, "cut_all")
+	return away + 3*clock.Second
+}
 
 // forkAndSlowReads brings a leader back with entries that nobody else has. It
 // gets heartbeats while its successor waits for the journal.
