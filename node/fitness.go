@@ -113,9 +113,8 @@ func (n *Node) handOverIfUnfit() {
 // a leader does.
 func (n *Node) limitHeld() {
 	f, held := &n.cluster.fitness, int64(0)
-	for i := 0; i < len(n.damages.list) && n.phase == phaseFollowing; i++ {
-		d := &n.damages.list[i]
-		held += n.store.HeldBytes(d.topic, d.partition)
+	if n.phase == phaseFollowing {
+		held = n.store.HeldBytes()
 	}
 	before := f.overfull
 	if f.overfull = held > cmp.Or(n.config.HeldBytesMax, 256<<20); f.overfull && !before {

@@ -83,7 +83,7 @@ func TestDamagedFollowerStops(t *testing.T) {
 	c.until("the leader knows", func() bool { return strings.Contains(c.info(c.lead).Degraded, "damaged") })
 	c.publish("a", 60, 5000)
 	c.awaitLog(c.late, "it takes no entries")
-	if held := m.node.store.HeldBytes(1, 0); held > 220<<10 {
+	if held := m.node.store.HeldBytes(); held > 220<<10 {
 		t.Fatalf("%d bytes are held", held)
 	}
 	c.caughtUp()

@@ -73,11 +73,9 @@ func (s *Store) NextPartition(topic op.TopicID, partition op.PartitionID) (op.To
 	return s.segments.NextPartition(topic, partition)
 }
 
-// HeldBytes returns how many bytes of records a damaged partition keeps in
-// memory.
-func (s *Store) HeldBytes(topic op.TopicID, partition op.PartitionID) int64 {
-	return s.segments.HeldBytes(topic, partition)
-}
+// HeldBytes returns how many bytes of records the damaged partitions keep in
+// memory, because they cannot write them.
+func (s *Store) HeldBytes() int64 { return s.segments.HeldBytes() }
 
 // DamageOf returns what damage is known of a partition. The slice is borrowed
 // until the next call.

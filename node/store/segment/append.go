@@ -40,7 +40,7 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 	c.last, p.last = rec.Sequence, rec.Sequence
 	p.offset += int64(n)
 	if p.held { // nothing is written
-		p.heldBytes += int64(n)
+		s.addHeld(p, int64(n))
 		s.heldChanged = true
 	} else {
 		s.addDirty(p, c, n)

@@ -152,7 +152,7 @@ func (s *Set) hold(p *partition, pos Position) {
 	for c := p.dirty; c != nil; c = c.next {
 		s.dirtyBytes -= int64(len(c.buf))
 		s.dirtyCap -= int64(cap(c.buf))
-		p.heldBytes += int64(len(c.buf) - c.head)
+		s.addHeld(p, int64(len(c.buf)-c.head))
 	}
 	p.dirty, p.dirtyBytes = nil, 0
 	p.held, p.heldAt, s.heldChanged = true, pos, true

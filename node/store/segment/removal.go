@@ -39,6 +39,7 @@ func (s *Set) dropTopic(t *topic) {
 			continue
 		}
 		p.parent, p.dropped = t, true
+		s.heldBytes -= p.heldBytes
 		if p.workers > 0 {
 			t.busy++
 		}

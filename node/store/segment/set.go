@@ -38,6 +38,7 @@ type Set struct {
 	read    disk.Completion // scratch of continueReads
 
 	topics      []*topic // by id, nil for one without a record
+	heldBytes   int64    // of all partitions that are not dropped
 	heldChanged bool     // the tail of a held partition, since the last checkpoint
 
 	// Workers (worker.go):
@@ -137,13 +138,15 @@ func (s *Set) Last(topic op.TopicID, part op.PartitionID) op.Sequence {
 	return 0
 }
 
-// HeldBytes returns how many bytes of records a damaged partition keeps in
-// memory, because it cannot write them.
-func (s *Set) HeldBytes(topic op.TopicID, part op.PartitionID) int64 {
-	if p := s.find(topic, part); p != nil {
-		return p.heldBytes
+// HeldBytes returns how many bytes of records the damaged partitions keep in
+// memory, because they cannot write them.
+func (s *Set) HeldBytes() int64 { return s.heldBytes }
+
+// addHeld changes the bytes that a partition holds.
+func (s *Set) addHeld(p *partition, n int64) {
+	if p.heldBytes += n; !p.dropped {
+		s.heldBytes += n
 	}
-	return 0
 }
 
 // NextPartition returns the first partition with a record that comes after

@@ -209,7 +209,8 @@ func (s *Set) takeBackShared(p *partition, first int, records []byte) {
 	s.writes.remove(p)
 	s.dropTail(p)
 	if p.held { // MendShared
-		p.held, p.heldBytes, s.heldChanged = false, 0, true
+		s.addHeld(p, -p.heldBytes)
+		p.held, s.heldChanged = false, true
 	}
 	i := p.segmentOf(p.written)
 	p.segments = p.segments[:i+1]
