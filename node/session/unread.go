@@ -28,14 +28,17 @@ const reportTurns = 64
 //  1. bytes is the sum over the connections.
 //  2. bytes is at most Config.AnswerBytes.
 type unread struct {
-	bytes int
-	turn  uint64 // counts turns
+	bytes   int
+	turn    uint64  // counts turns
+	holders []*conn // those that have such bytes
+	next    int     // in holders: where the next search begins
 }
 
 // connUnread is one connection's part of unread.
 type connUnread struct {
 	bytes     int           // a part of conn.queueBytes
 	since     clock.Instant // when bytes was last 0
+	at        int           // in unread.holders, unless bytes is 0
 	freeUntil uint64        // the turn from which on growth counts again
 }
 
@@ -46,7 +49,8 @@ func (c *conn) limitUnread(before int) {
 		return
 	}
 	if c.unread.bytes == 0 {
-		c.unread.since = cs.now
+		c.unread.since, c.unread.at = cs.now, len(cs.unread.holders)
+		cs.unread.holders = append(cs.unread.holders, c)
 	}
 	c.unread.bytes += grown
 	cs.unread.bytes += grown
@@ -58,17 +62,30 @@ func (c *conn) limitUnread(before int) {
 
 // dropUnread is called when the network frees the connection's queue.
 func (c *conn) dropUnread() {
-	c.conns.unread.bytes -= c.unread.bytes
+	if c.unread.bytes == 0 {
+		return
+	}
+	u := &c.conns.unread
+	last := u.holders[len(u.holders)-1]
+	u.holders[c.unread.at], last.unread.at = last, c.unread.at
+	u.holders = u.holders[:len(u.holders)-1]
+	u.bytes -= c.unread.bytes
 	c.unread.bytes = 0
 }
 
+// readersCompared bounds the work of worstReader.
+const readersCompared = 64
+
 // worstReader returns the connection with the largest product of unread bytes
-// and their age. Bytes alone would pick a client that reads a burst. Time
-// without progress would miss one that reads a byte now and then.
+// and their age, among the next readersCompared that have any. Bytes alone
+// would pick a client that reads a burst. Time without progress would miss one
+// that reads a byte now and then.
 func (cs *connections) worstReader() (worst *conn) {
-	most := int64(0)
-	for i := range cs.slots.used {
-		c := cs.slots.at(i)
+	most, u := int64(0), &cs.unread
+	for range min(len(u.holders), readersCompared) {
+		cs.work.Visit(1)
+		u.next = (u.next + 1) % len(u.holders)
+		c := u.holders[u.next]
 		if cost := int64(c.unread.bytes) * (1 + cs.now.Sub(c.unread.since).Millis()); cost > most {
 			worst, most = c, cost
 		}
