@@ -79,6 +79,10 @@ func (n *Node) continueReset(q *waitingQuery, c *change) {
 		return // the end of a read is a turn
 	}
 	n.work.Visit(int(g.Partitions))
+	if code, why := n.sessions.AdmitReset(c.group); code != wire.CodeOK {
+		c.end(code, why)
+		return
+	}
 	o := op.Op{Kind: op.KindGroupReset, Group: c.group}
 	for p := range g.Partitions {
 		o.Partition = op.PartitionID(p)

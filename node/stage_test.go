@@ -51,12 +51,15 @@ type actor struct {
 	got     int        // MSGs since the last PULL
 }
 
-func newStage(t testing.TB) *stage {
+func newStage(t testing.TB, changes ...func(*Config)) *stage {
 	c := Config{
 		NewClusterID: [16]byte{1},
 		Settings:     op.Settings{DeliveryMaxAttempts: 1},
 		Session:      session.Config{MaxConnections: 100_000, GroupsMaxBytes: 8 << 30, MaxPartitions: 1 << 20},
 		Store:        store.Options{NodeID: 1, TailBytesMax: 8 << 30, JournalCapBytes: 8 << 30},
+	}
+	for _, change := range changes {
+		change(&c)
 	}
 	n, err := New(c)
 	if err != nil {

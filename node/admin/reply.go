@@ -34,7 +34,7 @@ func newFailure(code wire.Code, text string) *failure {
 	switch code {
 	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
 		status = http.StatusNotFound
-	case wire.CodeGroupMemberLimit, wire.CodeGroupExistsMismatch:
+	case wire.CodeGroupMemberLimit, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded:
 		status = http.StatusConflict
 	case wire.CodeMalformedPayload:
 		status = http.StatusBadRequest

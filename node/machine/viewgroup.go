@@ -53,6 +53,21 @@ func (v View) GroupBytes() uint64 {
 	return v.m.groups.memory + uint64(l.count)*ledgerEntrySize + l.slots*indexSlotSize
 }
 
+// ResetBytes returns by how much a reset of all partitions of a group makes
+// GroupBytes grow.
+func (v View) ResetBytes(id op.GroupID) (bytes uint64) {
+	g := v.m.groups.find(id)
+	if g == nil {
+		return 0
+	}
+	for p := op.PartitionID(0); uint16(p) < g.partitions; p += pageSize {
+		if g.cursors.find(p) == nil {
+			bytes += cursorPageSize + pointerSize
+		}
+	}
+	return bytes
+}
+
 // Owner returns the owner of a partition.
 func (v View) Owner(id op.GroupID, p op.PartitionID) (OwnerView, bool) {
 	g := v.m.groups.find(id)

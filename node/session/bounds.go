@@ -101,6 +101,9 @@ func (c *conn) checkBounds() error {
 		}
 	}
 	for _, m := range c.subs {
+		if m.wastesRoom() {
+			return fmt.Errorf("session: subscription %d of connection %d has room for %d partitions, and owns %d", m.subID, c.id, cap(m.partitions), len(m.partitions))
+		}
 		if max(m.creditWindow.count, m.taken.count) > math.MaxUint16 || max(m.creditWindow.bytes, m.taken.bytes) > math.MaxUint32 {
 			return fmt.Errorf("session: subscription %d of connection %d: window %+v, taken %+v", m.subID, c.id, m.creditWindow, m.taken)
 		}

@@ -143,12 +143,8 @@ func (ms *members) remove(m *member) {
 		c.subs = slices.Delete(c.subs, at, at+1)
 		c.refusePulls(m.subID, wire.CodeUnknownMember, textNoMember)
 	}
-	partitions := m.partitions[:0]
-	if cap(partitions) > partitionsKeepMax {
-		partitions = nil
-	}
 	i := m.index
-	*m = member{partitions: partitions}
+	*m = member{partitions: m.partitions[:0]}
 	ms.slots.release(i)
 }
 

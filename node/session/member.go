@@ -28,7 +28,7 @@ type members struct {
 	suspects      []byte // scratch of appendSuspects
 }
 
-// partitionsKeepMax is the largest list of partitions that a free slot keeps.
+// partitionsKeepMax is the largest list of partitions that is kept empty.
 const partitionsKeepMax = 64
 
 // reset forgets all members: their leader epoch is over.
@@ -144,7 +144,15 @@ func (m *member) removePartition(gp *groupPartition) {
 		at--
 	}
 	assert(at >= 0, "member invariant 1: a partition is not listed at its owner")
-	m.partitions = slices.Delete(m.partitions, at, at+1)
+	if m.partitions = slices.Delete(m.partitions, at, at+1); m.wastesRoom() {
+		m.partitions = append([]*groupPartition(nil), m.partitions...)
+	}
+}
+
+// wastesRoom reports whether the list of partitions is much too large. No quota
+// counts its unused part.
+func (m *member) wastesRoom() bool {
+	return cap(m.partitions) > max(partitionsKeepMax, 4*len(m.partitions))
 }
 
 // heldLess wakes the PULL that waits for the member if a partition may have

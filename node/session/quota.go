@@ -125,6 +125,15 @@ func (r request) proposeWithin() {
 	}
 }
 
+// AdmitReset returns why a group may not be reset, or CodeOK. A reset gives it
+// a cursor for each partition, and has the quota of a group that exists.
+func (s *Sessions) AdmitReset(group op.GroupID) (wire.Code, string) {
+	if n := s.view.ResetBytes(group); n > 0 && s.groupBytes()+s.quota.joining.sum+n > 2*s.cfg.GroupsMaxBytes {
+		return wire.CodeQuotaExceeded, textGroupsMax
+	}
+	return wire.CodeOK, ""
+}
+
 // onQuotaOutcome is called with the outcome of an op.
 func (e *env) onQuotaOutcome(o *op.Op) {
 	switch o.Kind {
