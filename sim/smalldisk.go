@@ -3,6 +3,7 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
 )
 
 // largeDisk is more than a run can fill.
@@ -28,13 +29,14 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 }
 
 // checkSpace checks that the node does not fill the disk by itself: it refuses
-// publishes while there is room for everything else.
+// publishes while there is room for everything else. A copy from another node
+// may not fit beside the node's own files: it is removed and tried again.
 func (m *faultModel) checkSpace(n *simNode) {
 	if m.diskFilled {
 		return
 	}
 	for i := range n.completions {
-		if c := &n.completions[i]; c.Err == disk.ErrNoSpace {
+		if c := &n.completions[i]; c.Err == disk.ErrNoSpace && len(n.files(format.IncomingDir)) == 0 {
 			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 			return
 		}
