@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/sim"
@@ -19,6 +20,8 @@ import (
 )
 
 var rewrite = flag.Bool("rewrite", false, "add the seeds that catch planted bugs to "+hintsFile)
+
+var shrink = flag.Bool("shrink", true, "without -short: shrink the first plan that catches each planted bug")
 
 // hintsFile has seeds that once caught each bug. With -short they run first.
 // They change only the order of the search: a stale one costs time.
@@ -53,9 +56,10 @@ func TestMain(m *testing.M) {
 
 // search looks for a bug in caughtWithin seeds from Start on.
 type search struct {
-	Bug   sim.Bug
-	Start uint64
-	Hints []uint64
+	Bug    sim.Bug
+	Start  uint64
+	Hints  []uint64
+	Shrink bool // the plan that catches it
 }
 
 // seeds returns the seeds in the order in which they run.
@@ -92,7 +96,7 @@ func (s *search) run() error {
 		for _, f := range r.All {
 			if f.Property == s.Bug.Property || slices.Contains(s.Bug.Also, f.Property) {
 				fmt.Println(i+1, seed, f.Property)
-				return nil
+				return s.shrink(draw(seed), r)
 			}
 		}
 		others[r.Property]++
@@ -107,6 +111,25 @@ func (s *search) run() error {
 	return fmt.Errorf("not caught within %d seeds; other properties that broke: %v", caughtWithin, others)
 }
 
+// shrink shrinks the plan that has caught the bug, if that is asked for. The
+// text of the result must be a scenario that breaks the same property.
+func (s *search) shrink(p *plan.Plan, r *sim.Result) error {
+	if !s.Shrink {
+		return nil
+	}
+	start := time.Now()
+	small, result, runs := sim.Shrink(p, r, sim.ShrinkRuns)
+	fmt.Printf("shrunk from %d events to %d, in %d runs and %.1f s", len(p.Events), len(small.Events), runs, time.Since(start).Seconds())
+	scenario, err := plan.Parse(sim.Scenario(small, result))
+	if err == nil && (scenario.Title == "" || len(scenario.Events) >= len(p.Events) || sim.Run(scenario, sim.Options{}).Property != r.Property) {
+		err = fmt.Errorf("no smaller scenario that breaks %s:\n%s", r.Property, scenario)
+	}
+	return err
+}
+
+// shrunkAlways are the bugs whose plans are shrunk with -short, too.
+var shrunkAlways = []string{"ack_floor_off_by_one", "dead_letter_twice", "ledger_not_replayed", "replica_vote_for_shorter_log"}
+
 // inProcess runs the search in a process of its own.
 func (s *search) inProcess(t *testing.T) (took int, seed uint64, property string) {
 	text, err := json.Marshal(s)
@@ -114,13 +137,16 @@ func (s *search) inProcess(t *testing.T) (took int, seed uint64, property string
 		t.Fatal(err)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), "SIM_PLANTED="+string(text))
+	cmd.Env = append(os.Environ(), "GOGC=600", "SIM_PLANTED="+string(text))
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		_, err = fmt.Sscan(string(out), &took, &seed, &property)
 	}
 	if err != nil {
 		t.Fatalf("from seed %d: %v: %s", s.Start, err, out)
+	}
+	if _, shrunk, _ := strings.Cut(string(out), "\n"); shrunk != "" {
+		t.Log(shrunk)
 	}
 	return took, seed, property
 }
@@ -187,7 +213,7 @@ func TestPlanted(t *testing.T) {
 			}
 			t.Parallel() // each runs in a process of its own
 			if testing.Short() {
-				s := search{b, starts[0], known.of(b.Name)}
+				s := search{b, starts[0], known.of(b.Name), slices.Contains(shrunkAlways, b.Name)}
 				n, seed, property := s.inProcess(t)
 				t.Logf("caught after %d seeds, in seed %d, by %s", n, seed, property)
 				if *rewrite && n > 1 {
@@ -198,7 +224,7 @@ func TestPlanted(t *testing.T) {
 			var took []int
 			by := map[string]int{}
 			for _, start := range starts {
-				s := search{Bug: b, Start: start}
+				s := search{Bug: b, Start: start, Shrink: start == starts[0] && *shrink}
 				n, _, property := s.inProcess(t)
 				took = append(took, n)
 				by[property]++
