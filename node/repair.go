@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/binary"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -13,10 +14,11 @@ import (
 // repair is a node's part in mending damaged partitions, its own and those of
 // the others (cluster.md, "Damaged nodes").
 type repair struct {
-	c      *catchUp
-	mender *catchup.Mender
-	donors [replica.NodesMax]*catchup.Donor
-	log    waitLog
+	c       *catchUp
+	mender  *catchup.Mender
+	donors  [replica.NodesMax]*catchup.Donor
+	log     waitLog
+	readyAt clock.Instant // since when the mender is Ready, if it is
 }
 
 func newRepair(c *catchUp) *repair {
@@ -47,7 +49,15 @@ func (r *repair) tick() {
 		}
 	}
 	r.mender.Tick()
-	if !r.mender.Ready() || n.replica.Leads() || n.cluster.handover.active || !n.replica.VoteSaved() {
+	if !r.mender.Ready() {
+		r.readyAt = n.now.Mono
+		return
+	}
+	if n.cluster.handover.active || !n.replica.VoteSaved() {
+		return
+	}
+	if n.replica.Leads() {
+		r.stepDownIfLate()
 		return
 	}
 	n.config.Coverage.Reach("repair.switched")
@@ -59,6 +69,17 @@ func (r *repair) tick() {
 		n.cluster.plane.Drop(p.ID, "this node recovers after a repair")
 	}
 	n.drainPeers()
+}
+
+// stepDownIfLate ends a lead that no follower has taken over for a lease. They
+// may need a copy first, which this node can only give after the switch.
+func (r *repair) stepDownIfLate() {
+	if n := r.c.n; n.now.Mono.Sub(r.readyAt) >= n.replica.Lease() {
+		n.config.Coverage.Reach("repair.leader_stepped_down")
+		n.logf(LevelWarn, "no follower can take over: this node stops leading, to switch to its repaired segments")
+		n.replica.StepDown(n.now.Mono)
+		n.followRole()
+	}
 }
 
 // Donors implements catchup.Patient.

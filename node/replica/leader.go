@@ -102,6 +102,9 @@ func (r *Replica) endWithoutMajority(now clock.Instant) {
 	}
 }
 
+// StepDown ends the lead of this node, without a successor.
+func (r *Replica) StepDown(now clock.Instant) { r.becomeFollower(now) }
+
 // silent reports whether p was not heard for long: it has not answered four
 // heartbeats. It gets nothing then: if it hears this node but is not heard, it
 // must be free to campaign.
