@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/peer"
 )
 
 // The descriptors that the process keeps for other things than clients.
@@ -32,6 +33,9 @@ const (
 	// otherFiles are for journal, checkpoint, snapshot, metadata and
 	// superblock, and for what each worker of the disk opens for a moment.
 	otherFiles = 64
+	// clusterDescriptors are for the peer port, the links that this node dials,
+	// and the files that it copies.
+	clusterDescriptors = peer.AcceptedMax + 16
 )
 
 // descriptors is how the process divides its limit of open files.
@@ -74,9 +78,12 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 	}
 	d.files = max(d.segments, segmentsInUse) + otherFiles
 	kept := d.files + d.admin + baseDescriptors + spareDescriptors + d.strangers
+	if len(c.Peers) > 0 {
+		kept += clusterDescriptors
+	}
 	d.clients = min(limit-kept, c.MaxConnections)
 	if d.clients < 1 {
-		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and the admin port; raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
+		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and its other ports; raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
 			limit, kept, kept+c.MaxConnections, c.MaxConnections)
 	}
 	return d, nil

@@ -12,6 +12,9 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/wire"
+
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/peer"
 )
 
 // limited returns the command that runs the program under a limit of open
@@ -82,5 +85,14 @@ func TestDescriptorLimit(t *testing.T) {
 		if _, err := fmt.Sscanf(line, "Max open files %s %s", &now, &most); err == nil && now != most {
 			t.Errorf("the soft limit is %s of %s", now, most)
 		}
+	}
+}
+
+// Goal: a node of a cluster has descriptors for its files while all three ports
+// are full.
+func TestDescriptorsOfCluster(t *testing.T) {
+	d, err := shareDescriptors(1024, &config.Config{MaxConnections: 10_000, AdminMaxConnections: 64, Peers: make([]config.Peer, 3)})
+	if all := d.accepted() + d.admin + peer.AcceptedMax + d.files + baseDescriptors; err != nil || all > d.limit {
+		t.Fatalf("%d descriptors: %+v, %v", all, d, err)
 	}
 }

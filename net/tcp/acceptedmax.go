@@ -12,19 +12,21 @@ import (
 // of one that the program has closed is cut short, that of the oldest first.
 // Connections that are not accepted wait in the system's backlog.
 
-// isAccepted reports whether connections of the plane count towards
-// AcceptedMax. Those of other brokers do not, so clients cannot keep them out.
-// How many there may be is the program's decision.
-func isAccepted(p net.Plane) bool { return p == net.PlaneClient }
+// places counts the connections of one plane. Each plane has its own bound, so
+// clients cannot keep other brokers out. Network.mu guards it.
+type places struct {
+	used, max int      // max is 0 for no bound
+	draining  connList // closed by the program, and waiting for the peer's end
+}
 
 // awaitPlace blocks an accept loop, which has accepted one connection more,
 // until the process may have it. It returns false if the network is closed.
 func (n *Network) awaitPlace(plane net.Plane) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for isAccepted(plane) && !n.closed && n.options.AcceptedMax > 0 && n.accepted >= n.options.AcceptedMax {
-		if c := n.draining.oldest; c != nil {
-			n.draining.remove(c)
+	for p := &n.places[plane]; !n.closed && p.max > 0 && p.used >= p.max; {
+		if c := p.draining.oldest; c != nil {
+			p.draining.remove(c)
 			n.mu.Unlock()
 			c.finish(net.CauseLocal)
 			n.mu.Lock()
@@ -42,9 +44,9 @@ func (n *Network) awaitPlace(plane net.Plane) bool {
 func (n *Network) drainBegins(c *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if isAccepted(c.plane) && n.conns[c.id] == c { // else it has ended since
-		n.draining.push(c)
-		n.mayAccept.Signal()
+	if n.conns[c.id] == c { // else it has ended since
+		n.places[c.plane].draining.push(c)
+		n.mayAccept.Broadcast()
 	}
 }
 

@@ -15,6 +15,12 @@ import (
 // another one has ended. None that the program uses is closed for it.
 func TestAcceptedMax(t *testing.T) {
 	n, addr, woken := opened(t, Options{StrangerBytes: 1 << 20, AcceptedMax: 2})
+	testTwoPlaces(t, n, addr, woken)
+	n, addr, woken = openedForPeers(t, Options{AcceptedMax: 1, PeersAcceptedMax: 2})
+	testTwoPlaces(t, n, addr, woken)
+}
+
+func testTwoPlaces(t *testing.T, n *Network, addr string, woken chan struct{}) {
 	sockets, ids := dialled(t, n, addr, woken, 2)
 	third, err := stdnet.Dial("tcp", addr)
 	if err != nil {

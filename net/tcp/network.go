@@ -29,11 +29,13 @@ type Options struct {
 	// (package net, invariant 9) may take before their readers stop. 0 means
 	// that accepted connections are not treated as strangers. See stranger.go.
 	StrangerBytes int
-	// AcceptedMax bounds the accepted connections that are not closed yet,
+	// AcceptedMax bounds the connections of clients that are not closed yet,
 	// including those whose Close is draining. 0 means no bound. One more waits
 	// until there is room (acceptedmax.go), so the program has to close what it
 	// does not want.
 	AcceptedMax int
+	// PeersAcceptedMax is the same for PlanePeer.
+	PeersAcceptedMax int
 	// Refusal is sent to a connection that is closed at once because the
 	// process has no descriptor for it.
 	Refusal []byte
@@ -69,8 +71,7 @@ type Network struct {
 	mu             sync.RWMutex
 	conns          map[net.ConnID]*conn
 	listeners      []*stdnet.TCPListener
-	accepted       int       // how many of conns were accepted
-	draining       connList  // accepted, closed by the program, and waiting for the peer's end
+	places         [net.PlaneDialed + 1]places
 	mayAccept      sync.Cond // awaitPlace may find a place
 	waitingAccepts int       // accept loops in awaitPlace
 	closed         bool
@@ -103,6 +104,7 @@ func New(options Options) *Network {
 	}
 	n := &Network{options: options, conns: make(map[net.ConnID]*conn), now: time.Now}
 	n.mayAccept.L = &n.mu
+	n.places[net.PlaneClient].max, n.places[net.PlanePeer].max = options.AcceptedMax, options.PeersAcceptedMax
 	n.closing, n.stop = context.WithCancel(context.Background())
 	n.inbox.init(options, &n.blocks)
 	n.sends.init(&n.blocks)
@@ -177,11 +179,9 @@ func (n *Network) register(c *conn) bool {
 		return false
 	}
 	n.conns[c.id] = c
-	if isAccepted(c.plane) {
-		n.accepted++
-		if n.options.StrangerBytes > 0 {
-			n.inbox.addStranger(c)
-		}
+	n.places[c.plane].used++
+	if c.plane == net.PlaneClient && n.options.StrangerBytes > 0 {
+		n.inbox.addStranger(c)
 	}
 	n.tasks.Add(1)
 	return true
@@ -190,11 +190,11 @@ func (n *Network) register(c *conn) bool {
 func (n *Network) unregister(c *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.conns[c.id] == c && isAccepted(c.plane) {
-		n.accepted--
-		n.mayAccept.Signal()
+	if n.conns[c.id] == c {
+		n.places[c.plane].used--
+		n.mayAccept.Broadcast()
 	}
-	n.draining.remove(c)
+	n.places[c.plane].draining.remove(c)
 	delete(n.conns, c.id)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/peer"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -84,7 +85,7 @@ type Driver struct {
 func Open(o Options) (*Driver, error) {
 	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now()}
 	d.net = tcp.New(tcp.Options{
-		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax,
+		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 	})
 	var err error

@@ -20,6 +20,9 @@ const (
 	QueueBytes = 8 << 20
 	// PeersMax is the largest number of nodes in a cluster.
 	PeersMax = 16
+	// AcceptedMax is how many accepted sockets a plane needs: for strangers,
+	// for the links, and some that are new or are being closed.
+	AcceptedMax = strangersMax + 2*PeersMax + 8
 
 	strangersMax        = 256
 	strangerPacketBytes = 512
