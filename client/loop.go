@@ -142,11 +142,19 @@ func (c *Client) sleep(timer *time.Timer, now, deadline clock.Instant) {
 
 // deliver passes a turn's effects to the producers and consumers.
 func (c *Client) deliver(out *core.Effects) {
+	// A caller who gets ErrTopicReplaced must see the new topic's partitions.
+	for i := range out.Events {
+		if e := &out.Events[i]; e.Kind == core.EventProducerMoved {
+			c.deliverEvent(e)
+		}
+	}
 	if len(out.Published) > 0 {
 		c.deliverOutcomes(out.Published)
 	}
 	for i := range out.Events {
-		c.deliverEvent(&out.Events[i])
+		if e := &out.Events[i]; e.Kind != core.EventProducerMoved {
+			c.deliverEvent(e)
+		}
 	}
 	if len(out.Deliveries) > 0 {
 		c.deliverMessages(out.Deliveries)
