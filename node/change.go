@@ -28,7 +28,7 @@ type change struct {
 	inFlight int
 	ended    bool // it proposes nothing more
 	code     wire.Code
-	message  string // of the first refusal
+	message  string // of the refusal that is kept
 
 	group     op.GroupID // reset, delete
 	searches  []search   // reset to a time
@@ -84,10 +84,10 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 }
 
 // end makes the change propose nothing more. Of several refusals it keeps the
-// first.
+// first, unless a later one says that the outcome is unknown.
 func (c *change) end(code wire.Code, message string) {
 	c.ended = true
-	if c.code == wire.CodeOK {
+	if c.code == wire.CodeOK || code == wire.CodeQuorumLost {
 		c.code, c.message = code, message
 	}
 }
