@@ -29,14 +29,17 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 }
 
 // checkSpace checks that the node does not fill the disk by itself: it refuses
-// publishes while there is room for everything else. A copy from another node
-// may not fit beside the node's own files: it is removed and tried again.
+// publishes while there is room for everything else. A follower cannot refuse
+// what the other two have room for, and a copy may not fit beside a node's own
+// files (cluster.md, "Full disks").
 func (m *faultModel) checkSpace(n *simNode) {
-	if m.diskFilled {
-		return
-	}
 	for i := range n.completions {
-		if c := &n.completions[i]; c.Err == disk.ErrNoSpace && len(n.files(format.IncomingDir)) == 0 {
+		switch c := &n.completions[i]; {
+		case c.Err != disk.ErrNoSpace || m.diskFilled:
+		case m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0):
+			m.w.coverage.Reach("sim.disk_filled_by_peers")
+			m.diskFilled = true
+		default:
 			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 			return
 		}
