@@ -3,6 +3,7 @@
 package node
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -70,5 +71,32 @@ func TestCrowd(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
+	}
+}
+
+// Goal: PULLs do not propose ops faster than they are applied. Everybody's ops
+// would wait behind them.
+func TestBurstOfPulls(t *testing.T) {
+	const groups, partitions = 80, 1024
+	s := newStage(t)
+	producer := s.connect()
+	topic := producer.declare("t", partitions)
+	producer.publish(topic, partitions, 1)
+	members := make([]*actor, groups)
+	for i := range members {
+		members[i] = s.connect()
+		members[i].join(topic, fmt.Sprint("g", i))
+		members[i].owns(partitions)
+	}
+	for _, a := range members {
+		a.pull(partitions, 0, 0)
+	}
+	most := 0
+	s.until("all are served", func() bool {
+		most = max(most, s.node.refs.n)
+		return !slices.ContainsFunc(members, func(a *actor) bool { return a.got < partitions })
+	})
+	if most > 10_000 {
+		t.Fatalf("%d ops waited", most)
 	}
 }

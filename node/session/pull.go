@@ -15,6 +15,7 @@ type pulls struct {
 	conns      *connections
 	deliveries *deliveries
 	serving    serving // the PULL that is being served
+	skipped    int     // turns since PULLs last had theirs, see yield
 }
 
 // pull executes PULL: it joins the queue of its connection.
@@ -89,10 +90,36 @@ func (ps *pulls) endWait(c *conn) {
 // beside its partitions and messages.
 const pullVisits = 4
 
+// Limits of yield.
+const (
+	backlogOps = work.EntriesMax
+	skippedMax = 16
+)
+
+// yield reports whether PULLs leave this turn to ops that are committed and not
+// applied. A PULL can propose more ops than a turn applies, and everybody's ops
+// would wait behind them. A disk that stands still holds no PULL back.
+func (ps *pulls) yield() bool {
+	return ps.skipped < skippedMax && ps.work.Full(work.Apply) && ps.broker.Pending() > backlogOps
+}
+
+// mayServe reports whether a PULL that was woken is to be served in this turn.
+func (ps *pulls) mayServe() bool {
+	return !ps.conns.toPull.empty() && !ps.work.Full(work.Pulls) && !ps.yield()
+}
+
+func (ps *pulls) endTurn() {
+	if ps.yield() {
+		ps.skipped++
+	} else {
+		ps.skipped = 0
+	}
+}
+
 // serveWoken serves the PULLs for which something happened, as many as this
 // turn may.
 func (ps *pulls) serveWoken() {
-	for !ps.conns.toPull.empty() && !ps.work.Full(work.Pulls) {
+	for ps.mayServe() {
 		c := ps.conns.toPull.pop()
 		if !c.inPull {
 			continue // it has closed since
@@ -133,6 +160,9 @@ func (ps *pulls) serveAll(c *conn) {
 		case c.outputFull():
 			p.retryAt = ps.now.Add(retryPause)
 			c.checkBy(p.retryAt)
+			return
+		case ps.yield():
+			c.pullLater()
 			return
 		}
 		if waits := ps.serve(m, p); waits {

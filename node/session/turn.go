@@ -83,11 +83,12 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.deliveries.continueChangeover()
 	}
 	s.conns.grantRoom()
-	for !s.conns.toResume.empty() && !s.work.Full(work.Held) || !s.conns.toPull.empty() && !s.work.Full(work.Pulls) {
+	for !s.conns.toResume.empty() && !s.work.Full(work.Held) || s.pulls.mayServe() {
 		s.resumeAll()
 		s.pulls.serveWoken()
 		s.conns.grantRoom()
 	}
+	s.pulls.endTurn()
 	unheard := s.broker.Refusing() != wire.CodeOK || s.stopping && !fault.On("stop_charges")
 	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
 	s.deliveries.changeover.left = s.work.Budget(work.Changeover)
