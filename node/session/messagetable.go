@@ -35,7 +35,8 @@ func (h hashSlots) mask() uint64 { return uint64(len(h) - 1) }
 // home returns the slot where a message belongs.
 func (h hashSlots) home(partition uint32, seq op.Sequence) uint64 {
 	x := (uint64(seq) ^ uint64(partition)<<40) * 0x9E3779B97F4A7C15
-	return (x ^ x>>29) & h.mask()
+	x = (x ^ x>>32) * 0x9E3779B97F4A7C15 // the partition was in the top bits alone
+	return (x ^ x>>32) & h.mask()
 }
 
 // find returns the slot of a message, or the free one that ends the search.
