@@ -56,8 +56,10 @@ func Run(p *plan.Plan, o Options) *Result {
 		return &Result{Status: BadPlan, Property: PropertyPlan, What: err.Error()}
 	}
 	w := newWorld(p, o)
-	w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
-	w.finish()
+	w.guard("the simulator", func() {
+		w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
+		w.finish()
+	})
 	w.showHistory()
 	return w.result()
 }

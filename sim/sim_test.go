@@ -135,3 +135,13 @@ func TestArrival(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a panic anywhere in a run is a finding, so that a campaign goes on.
+func TestPanicOfSimulator(t *testing.T) {
+	inject := injectors["producer"]
+	defer func() { injectors["producer"] = inject }()
+	injectors["producer"] = func(*world, *plan.Event) { panic("a bug") }
+	if r := Run(plan.Draw(1), Options{}); r.Property != PropertyPanic {
+		t.Fatalf("%v: %s", r.Status, r.What)
+	}
+}

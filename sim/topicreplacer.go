@@ -117,6 +117,7 @@ type topicUser struct {
 	messages  []replacedMessage
 	published int  // so many are given to the core
 	outcomes  int  // so many have an outcome
+	joined    bool // at least once
 	moved     bool // the producer has found the new topic, in an earlier turn
 }
 
@@ -163,7 +164,8 @@ func (u *topicUser) onPublished(o *core.Published) {
 func (u *topicUser) onEvent(e *core.Event) {
 	switch e.Kind {
 	case core.EventJoined:
-		if u.published == 0 {
+		if !u.joined {
+			u.joined = true
 			u.queueInput(core.Input{Kind: core.InputProducer, Handle: userProducer, Topic: u.replacer.topic, Producer: &core.ProducerOptions{MustExist: true}})
 		}
 	case core.EventProducerReady:
