@@ -33,7 +33,7 @@ func TestBeyondMaxConnections(t *testing.T) {
 	b := runDriver(t, d)
 	b.connected()
 	beyond := b.dial()
-	told := func(p *peer) {
+	told := func(p *testClient) {
 		t.Helper()
 		f, err := p.frame()
 		if err != nil || wire.Op(f[0]) != wire.OpErr {

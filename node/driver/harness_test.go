@@ -59,25 +59,25 @@ func (b *broker) stopAndWait() {
 	}
 }
 
-// peer is a client that sends and reads frames by hand.
-type peer struct {
+// testClient is a client that sends and reads frames by hand.
+type testClient struct {
 	stdnet.Conn
 	t  *testing.T
 	in *bufio.Reader
 }
 
-func (b *broker) dial() *peer {
+func (b *broker) dial() *testClient {
 	b.t.Helper()
 	c, err := stdnet.Dial("tcp", b.ClientAddr())
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	b.t.Cleanup(func() { c.Close() })
-	return &peer{Conn: c, t: b.t, in: bufio.NewReader(c)}
+	return &testClient{Conn: c, t: b.t, in: bufio.NewReader(c)}
 }
 
 // connected returns a client whose CONNECT was answered, and the answer.
-func (b *broker) connected() (*peer, wire.ConnectResult) {
+func (b *broker) connected() (*testClient, wire.ConnectResult) {
 	b.t.Helper()
 	p := b.dial()
 	p.send((&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectLeaderHint}).Append(nil))
@@ -89,7 +89,7 @@ func (b *broker) connected() (*peer, wire.ConnectResult) {
 }
 
 // declared returns a client that has declared the topic.
-func (b *broker) declared() *peer {
+func (b *broker) declared() *testClient {
 	b.t.Helper()
 	p, _ := b.connected()
 	p.send(declare())
@@ -97,7 +97,7 @@ func (b *broker) declared() *peer {
 	return p
 }
 
-func (p *peer) send(frame []byte) {
+func (p *testClient) send(frame []byte) {
 	p.t.Helper()
 	if _, err := p.Write(frame); err != nil {
 		p.t.Fatal(err)
@@ -106,7 +106,7 @@ func (p *peer) send(frame []byte) {
 
 // ok reads the next frame, which must be OK to a request of that kind, and
 // returns its result.
-func (p *peer) ok(o wire.Op) []byte {
+func (p *testClient) ok(o wire.Op) []byte {
 	p.t.Helper()
 	f, err := p.frame()
 	if err != nil {
@@ -122,7 +122,7 @@ func (p *peer) ok(o wire.Op) []byte {
 	return ok.Result
 }
 
-func (p *peer) frame() ([]byte, error) {
+func (p *testClient) frame() ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(p.in, head[:]); err != nil {
 		return nil, err

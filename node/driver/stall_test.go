@@ -75,7 +75,7 @@ func (s *stallingDisk) Submit(reqs []disk.Request) {
 
 // stall lets p publish until a write is blocked. The channel gets the sequence
 // of that publish when it is answered, or 0 when p is closed before.
-func (s *stallingDisk) stall(p *peer) (published chan uint64) {
+func (s *stallingDisk) stall(p *testClient) (published chan uint64) {
 	published = make(chan uint64, 1)
 	s.on.Store(true)
 	go func() {
