@@ -42,14 +42,14 @@ spec:
             - |
               go install "github.com/mortarmq/mortarmq/cmd/sim@$REVISION" || exit 2
               let first=JOB_COMPLETION_INDEX*10000+1 last=first+9999
-              exec sim farm --seeds "$first..$last" --dir "/farm/part-$JOB_COMPLETION_INDEX"
+              exec sim farm --seeds "$first..$last" --dir "/campaign/part-$JOB_COMPLETION_INDEX"
           resources:
             limits:
               cpu: "2"
               memory: 5Gi
           volumeMounts:
             - name: farm
-              mountPath: /farm
+              mountPath: /campaign
       volumes:
         - name: farm
           persistentVolumeClaim:
