@@ -117,7 +117,7 @@ func (k key) check(value string) (int64, error) {
 func nearestKey(name string) string {
 	best, bestDistance := "", len(name)/2+1
 	for _, k := range keys {
-		d := Distance(name, k.name)
+		d := distance(name, k.name)
 		if strings.HasPrefix(name, "listen_") && strings.HasPrefix(k.name, "listen_client") {
 			d = min(d, 2) // listen_tcp and the like mean the client port
 		}
@@ -128,8 +128,8 @@ func nearestKey(name string) string {
 	return best
 }
 
-// Distance returns the number of single-letter edits between a and b.
-func Distance(a, b string) int {
+// distance returns the number of single-letter edits between a and b.
+func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

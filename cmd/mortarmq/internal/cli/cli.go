@@ -17,8 +17,6 @@ import (
 	"io"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"github.com/mortarmq/mortarmq/client"
 )
 
@@ -45,6 +43,7 @@ type Env struct {
 // call is one call of a command, with its arguments and flags.
 type call struct {
 	*Env
+	command   *command
 	columns   []string // of the command's output
 	args      []string
 	addrs     string
@@ -61,7 +60,7 @@ type call struct {
 // except wrong usage, is treated as caused by the interrupt.
 func (e *Env) Run(ctx context.Context) int {
 	err := e.runInterruptibly(ctx)
-	if err == nil || errors.Is(err, errPrinted) {
+	if err == nil {
 		return exitOK
 	}
 	var usage usageError
@@ -103,45 +102,4 @@ func unlessInterrupted[T any](ctx context.Context, f func() (T, error)) (T, erro
 		var none T
 		return none, errInterrupted
 	}
-}
-
-// run finds the command, parses its flags and runs it.
-func (e *Env) run(ctx context.Context) error {
-	use := &call{Env: e}
-	c, rest, err := use.findCommand(commands())
-	if err != nil {
-		return err
-	}
-	use.columns = c.columns
-	flags := pflag.NewFlagSet("mortarmq "+c.name, pflag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	flags.SortFlags = false
-	if c.flags != nil {
-		c.flags(flags, use)
-	}
-	use.commonFlags(flags)
-	if c.offline {
-		for _, name := range []string{"addr", "admin", "token-file"} {
-			_ = flags.MarkHidden(name) // every command accepts these flags, but here they have no effect
-		}
-		if c.columns == nil {
-			_ = flags.MarkHidden("json")
-		}
-	}
-	if err := flags.Parse(rest); err != nil {
-		if errors.Is(err, pflag.ErrHelp) {
-			fmt.Fprint(e.Stdout, c.help(), flags.FlagUsages())
-			return nil
-		}
-		return usagef("%v; see mortarmq %s --help", err, c.name)
-	}
-	use.args = flags.Args()
-	if len(use.args) != c.argCount() {
-		return usagef("%s", strings.TrimSpace("usage: mortarmq "+c.name+" "+c.args))
-	}
-	if c.offline {
-		_, err := unlessInterrupted(ctx, func() (none struct{}, err error) { return none, c.run(ctx, use) })
-		return err
-	}
-	return c.run(ctx, use)
 }

@@ -26,7 +26,8 @@ var deadLetterColumns = []string{"partition", "sequence", "source_partition", "s
 // messageColumns are the columns of sub and tail with --format tsv.
 var messageColumns = []string{"partition", "sequence", "attempt", "time", "producer_id", "producer_seq", "key", "value"}
 
-// commands returns all commands, in the order in which the help lists them.
+// commands returns all commands, in the order in which the help lists them. A
+// new command is a row here; tree.go hands the rows to cobra.
 func commands() []command {
 	return []command{
 		{name: "topics create", args: "NAME", summary: "declare a topic", columns: []string{"result", "topic_id"},
@@ -83,9 +84,9 @@ func (c *command) argCount() int {
 	return n
 }
 
-// help returns the text that --help prints above the flags.
+// help returns the text that --help prints above the usage.
 func (c *command) help() string {
-	text := strings.TrimSpace("mortarmq "+c.name+" "+c.args) + "\n\n" + c.summary + "\n\n"
+	text := c.summary + "\n\n"
 	if c.columns != nil {
 		when := ""
 		if c.columnsFlag != "" {
@@ -96,5 +97,5 @@ func (c *command) help() string {
 	if c.details != "" {
 		text += c.details + "\n"
 	}
-	return strings.TrimRight(text, "\n") + "\n\n"
+	return strings.TrimRight(text, "\n")
 }

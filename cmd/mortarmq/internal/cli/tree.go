@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/version"
+)
+
+func init() { cobra.EnableCommandSorting = false } // the order is that of the table
+
+const rootHelp = `mortarmq manages a MortarMQ broker, and publishes and consumes messages.
+
+Flags may stand before or after the command. --addr, --admin and --token-file
+can also be set with MORTARMQ_ADDR, MORTARMQ_ADMIN and MORTARMQ_TOKEN_FILE.
+
+Exit codes: 0 done, 2 wrong usage or input, 3 no broker reached, 4 refused,
+130 interrupted.`
+
+// run finds the command, parses its flags and runs it.
+func (e *Env) run(ctx context.Context) error {
+	c := &call{Env: e}
+	root := c.tree()
+	root.SetArgs(append([]string{}, e.Args...)) // for nil, cobra takes os.Args
+	if err := root.ExecuteContext(ctx); err != nil {
+		return usagef("%v", err)
+	}
+	switch {
+	case c.command == nil: // cobra has answered: help, version or completion
+		return nil
+	case c.command.offline:
+		_, err := unlessInterrupted(ctx, func() (none struct{}, err error) { return none, c.command.run(ctx, c) })
+		return err
+	}
+	return c.command.run(ctx, c)
+}
+
+// tree returns the table of commands as cobra's tree. Executing the tree fills
+// in c and runs no command, so each of its errors is wrong usage.
+func (c *call) tree() *cobra.Command {
+	root := branch(&cobra.Command{Use: "mortarmq", Long: rootHelp, Version: version.String(), SilenceErrors: true, SilenceUsage: true})
+	root.SetOut(c.Stdout)
+	root.SetErr(c.Stderr)
+	root.SetVersionTemplate("mortarmq {{.Version}}\n")
+	root.SetFlagErrorFunc(flagError)
+	c.commonFlags(root.PersistentFlags())
+	for _, row := range commands() {
+		parent := root
+		if first, second, ok := strings.Cut(row.name, " "); ok {
+			if parent = child(root, first); parent == nil {
+				parent = branch(&cobra.Command{Use: first})
+				root.AddCommand(parent)
+			}
+			parent.Short = strings.TrimPrefix(parent.Short+", "+second, ", ")
+		}
+		parent.AddCommand(c.leaf(&row))
+	}
+	// By itself, cobra answers an unknown word behind these two with success.
+	root.InitDefaultCompletionCmd()
+	branch(child(root, "completion"))
+	root.InitDefaultHelpCmd()
+	child(root, "help").Args = func(_ *cobra.Command, args []string) error {
+		cmd, rest, err := root.Find(args)
+		if err == nil && len(rest) > 0 && cmd.HasSubCommands() {
+			return unknownCommand(cmd, rest)
+		}
+		return err
+	}
+	return root
+}
+
+// leaf returns cobra's command for a row of the table.
+func (c *call) leaf(row *command) *cobra.Command {
+	word := row.name[strings.LastIndex(row.name, " ")+1:]
+	cmd := &cobra.Command{Use: strings.TrimSpace(word + " " + row.args), Short: row.summary, Long: row.help()}
+	cmd.Flags().SortFlags = false
+	c.values = nil
+	if row.flags != nil {
+		row.flags(cmd.Flags(), c)
+	}
+	values := c.values
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if len(args) != row.argCount() {
+			return fmt.Errorf("usage: mortarmq %s", strings.TrimSpace(row.name+" "+row.args))
+		}
+		c.command, c.columns, c.values, c.args = row, row.columns, values, args
+		return nil
+	}
+	if row.offline { // it accepts the common flags, but they have no effect
+		cmd.SetHelpFunc(func(_ *cobra.Command, args []string) {
+			cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "json" || row.columns == nil })
+			cmd.Root().HelpFunc()(cmd, args)
+		})
+	}
+	return cmd
+}
+
+// branch makes cmd a command that needs a subcommand.
+func branch(cmd *cobra.Command) *cobra.Command {
+	cmd.Args, cmd.SuggestionsMinimumDistance = cobra.ArbitraryArgs, 2
+	cmd.RunE = func(_ *cobra.Command, words []string) error {
+		switch {
+		case len(words) > 0 && words[0] == "help":
+			return cmd.Help()
+		case len(words) > 0:
+			return unknownCommand(cmd, words)
+		case cmd.HasParent():
+			return fmt.Errorf("%s needs a subcommand: %s", cmd.Name(), childNames(cmd, ""))
+		}
+		cmd.PrintErr(cmd.UsageString())
+		return usagef("no command given")
+	}
+	return cmd
+}
+
+// child returns the subcommand with that name, or nil.
+func child(cmd *cobra.Command, name string) *cobra.Command {
+	if i := slices.IndexFunc(cmd.Commands(), func(c *cobra.Command) bool { return c.Name() == name }); i >= 0 {
+		return cmd.Commands()[i]
+	}
+	return nil
+}
+
+func childNames(cmd *cobra.Command, prefix string) string {
+	var names []string
+	for _, c := range cmd.Commands() {
+		names = append(names, prefix+c.Name())
+	}
+	return strings.Join(names, ", ")
+}
+
+// unknownCommand returns the error for words that name no subcommand of cmd.
+func unknownCommand(cmd *cobra.Command, words []string) error {
+	prefix := strings.TrimPrefix(cmd.CommandPath()+" ", "mortarmq ")
+	near := cmd.SuggestionsFor(words[0])
+	for i, name := range near {
+		if len(words) > 1 && child(child(cmd, name), words[1]) != nil {
+			name += " " + words[1]
+		}
+		near[i] = fmt.Sprintf("%q", prefix+name)
+	}
+	switch {
+	case len(near) > 0:
+		return usagef("no command %q: did you mean %s?", prefix+words[0], strings.Join(near, " or "))
+	case cmd.HasParent():
+		return usagef("no command %q; the commands are %s", prefix+words[0], childNames(cmd, prefix))
+	}
+	return usagef("no command %q; mortarmq --help lists them", words[0])
+}
+
+// flagError says where the flags are listed. Behind a mistyped command its
+// flags are unknown, so there the error names the command.
+func flagError(cmd *cobra.Command, err error) error {
+	switch words := cmd.Flags().Args(); {
+	case !cmd.HasSubCommands():
+		return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
+	case len(words) > 0:
+		return unknownCommand(cmd, words)
+	}
+	return fmt.Errorf("%w; %s --help lists commands and flags", err, cmd.CommandPath())
+}
