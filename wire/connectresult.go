@@ -5,6 +5,15 @@ const (
 	leaderHintFixed = 14 // with an empty address
 	serverInfoFixed = 37 // with an empty version
 	clusterIDSize   = 16
+	featuresSize    = 4
+)
+
+// Features say which tails of requests a broker knows. It would ignore or
+// reject the others, so a client does not send them.
+const (
+	FeatureHeaders  uint32 = 1 << 0 // headers in PUB, a text in NACK
+	FeatureDelay    uint32 = 1 << 1 // a delay in PUB
+	FeatureSettings uint32 = 1 << 2 // the group's settings in SUB's OK
 )
 
 var (
@@ -81,6 +90,7 @@ func (m *LeaderHint) Append(b []byte) []byte {
 //	32      4     credit_bytes, the default credit limit in bytes
 //	36      1     version_len
 //	37      V     version
+//	37+V    4     features; missing if there are none
 //
 // Later versions may add fields at the end.
 type ServerInfo struct {
@@ -92,6 +102,15 @@ type ServerInfo struct {
 	CreditCount         uint16
 	CreditBytes         uint32
 	Version             []byte // of the broker, at most 255 bytes; borrowed from the result
+	Features            uint32
+}
+
+// size returns info_len.
+func (m *ServerInfo) size() int {
+	if m.Features == 0 {
+		return serverInfoFixed + len(m.Version)
+	}
+	return serverInfoFixed + len(m.Version) + featuresSize
 }
 
 // decode reads the info_len bytes in p. Bytes after the known fields are
@@ -112,12 +131,15 @@ func (m *ServerInfo) decode(p []byte) error {
 	m.CreditCount = be.Uint16(p[30:])
 	m.CreditBytes = be.Uint32(p[32:])
 	m.Version = p[37 : 37+n : 37+n]
+	if rest := p[37+n:]; len(rest) >= featuresSize {
+		m.Features = be.Uint32(rest)
+	}
 	return nil
 }
 
 func (m *ServerInfo) append(b []byte) []byte {
 	assert(len(m.Version) <= 1<<8-1, "version does not fit version_len")
-	b = be.AppendUint16(b, uint16(serverInfoFixed+len(m.Version)))
+	b = be.AppendUint16(b, uint16(m.size()))
 	b = append(b, m.ClusterID[:]...)
 	b = be.AppendUint32(b, m.DeliveryLeaseMillis)
 	b = be.AppendUint32(b, m.MemberTimeoutMillis)
@@ -126,7 +148,10 @@ func (m *ServerInfo) append(b []byte) []byte {
 	b = be.AppendUint16(b, m.CreditCount)
 	b = be.AppendUint32(b, m.CreditBytes)
 	b = append(b, byte(len(m.Version)))
-	return append(b, m.Version...)
+	if b = append(b, m.Version...); m.Features == 0 {
+		return b
+	}
+	return be.AppendUint32(b, m.Features)
 }
 
 // ConnectResult is the result in CONNECT's OK. It is empty, or with LEADER_HINT
@@ -179,7 +204,7 @@ func (m *ConnectResult) AppendOK(b []byte) []byte {
 	}
 	size := leaderHintFixed + len(m.Hint.Addr)
 	if m.HasInfo {
-		size += 2 + serverInfoFixed + len(m.Info.Version)
+		size += 2 + m.Info.size()
 	}
 	b = appendOKHead(b, OpConnect, size)
 	b = m.Hint.Append(b)

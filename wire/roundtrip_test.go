@@ -239,7 +239,7 @@ func TestErrTails(t *testing.T) {
 func TestConnectResultFlags(t *testing.T) {
 	// Goal: a result may contain only what the request asked for, and
 	// SERVER_INFO may have further fields at its end.
-	full := ConnectResult{HasHint: true, HasInfo: true, Info: ServerInfo{CreditCount: 5, Version: []byte("1.2")}}
+	full := ConnectResult{HasHint: true, HasInfo: true, Info: ServerInfo{CreditCount: 5, Version: []byte("1.2"), Features: FeatureHeaders}}
 	result := full.AppendOK(nil)[frameHeaderSize+okHeaderSize:]
 	var got ConnectResult
 	for flags, want := range map[uint16]bool{0: false, FlagConnectLeaderHint: false, FlagConnectServerInfo: true, connectFlags: true} {

@@ -20,6 +20,7 @@ type serverInfo struct {
 	pullWaitMax   clock.Duration
 	attemptsMax   int
 	credit        amount
+	features      uint32
 }
 
 func newServerInfo(info *wire.ServerInfo) serverInfo {
@@ -30,6 +31,7 @@ func newServerInfo(info *wire.ServerInfo) serverInfo {
 		pullWaitMax:   clock.Duration(info.PollMaxWaitMillis) * clock.Millisecond,
 		attemptsMax:   int(info.DeliveryMaxAttempts),
 		credit:        amount{int64(info.CreditCount), int64(info.CreditBytes)},
+		features:      info.Features,
 	}
 }
 

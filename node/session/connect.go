@@ -90,6 +90,10 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 	}
 }
 
+// features are the tails of requests that this broker knows. It may still
+// refuse one while the log has an older format version.
+const features uint32 = 0
+
 // appendConnected appends CONNECT's OK with the fields that the client asked
 // for.
 func (c *conn) appendConnected(b []byte) []byte {
@@ -102,7 +106,7 @@ func (c *conn) appendConnected(b []byte) []byte {
 		m.Info = wire.ServerInfo{
 			ClusterID: cs.cluster, DeliveryLeaseMillis: millis(cs.cfg.DeliveryLease), MemberTimeoutMillis: millis(memberTimeout),
 			PollMaxWaitMillis: millis(cs.cfg.PollMaxWait), DeliveryMaxAttempts: cs.cfg.DeliveryMaxAttempts,
-			CreditCount: cs.cfg.CreditCount, CreditBytes: cs.cfg.CreditBytes, Version: []byte(cs.cfg.Version),
+			CreditCount: cs.cfg.CreditCount, CreditBytes: cs.cfg.CreditBytes, Version: []byte(cs.cfg.Version), Features: features,
 		}
 	}
 	return m.AppendOK(b)
