@@ -24,7 +24,7 @@ func (n *simNode) injectUpgrade(e *plan.Event) {
 
 // checkVersion checks that every node could decode an entry that is written.
 func (w *world) checkVersion(e *op.Entry) {
-	if format.OldestInCluster == format.Newest || !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.binaryVersion() < format.Newest }) {
+	if !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.binaryVersion() < format.Newest }) {
 		return
 	}
 	var o op.Op

@@ -15,7 +15,7 @@ import (
 //	     0    4 record_len = 52 + key_len + value_len
 //	     4    4 CRC-32C of everything after this field
 //	     8    2 flags: bit 0 key present, bit 1 tombstone, bit 2 headers (both
-//	            reserved: refused), rest 0
+//	            reserved: refused), bit 14 version 3 or later, rest 0
 //	    10    2 key_len
 //	    12    4 value_len: of the envelope, if there is one, and the value
 //	    16    8 sequence; the first of a partition is 1
@@ -37,6 +37,15 @@ const SegmentMaxUnit = 256
 
 // RecordFlagKey is the flag of a record that has a key.
 const RecordFlagKey uint16 = 1 << 0
+
+// These flags tell under which version of the log a record was applied, and so
+// in which segment it belongs. They are not part of Record.Flags.
+const (
+	recordFlagOperable uint16 = 1 << 14 // VersionOperable or later
+
+	newestRecordFlags = recordFlagOperable | nextRecordFlags
+	olderRecordFlags  = recordFlagOperable * testNext
+)
 
 // RecordKind is how a record came into its partition.
 type RecordKind uint8
@@ -96,9 +105,9 @@ func (r *Record) Size() int {
 
 func (r *Record) layoutFlags() uint16 {
 	if r.Older {
-		return 0
+		return olderRecordFlags
 	}
-	return nextRecordFlags
+	return newestRecordFlags
 }
 
 // BeginsSegment reports whether r begins a new segment, after one that ends at
@@ -198,14 +207,14 @@ func (r *Record) decode(b []byte) error {
 	be := binary.BigEndian
 	flags, keyLen, valueLen := be.Uint16(b[8:]), int(be.Uint16(b[10:])), int64(be.Uint32(b[12:]))
 	header := RecordHeaderSize + nextRecordSize(flags)
-	r.Flags = flags &^ nextRecordFlags
+	r.Flags = flags &^ newestRecordFlags
 	r.Sequence = op.Sequence(be.Uint64(b[16:]))
 	r.ProducerID = be.Uint64(b[24:])
 	r.ProducerSeq = be.Uint64(b[32:])
 	r.Timestamp = be.Uint64(b[40:])
 	r.LeaderEpoch = op.Epoch(be.Uint32(b[48:]))
 	r.Kind = RecordKind(b[52])
-	r.Older, r.SegmentMax = ^flags&nextRecordFlags != 0, be.Uint32(b[52:])%(1<<24)*SegmentMaxUnit
+	r.Older, r.SegmentMax = ^flags&newestRecordFlags != 0, be.Uint32(b[52:])%(1<<24)*SegmentMaxUnit
 	if int64(header+keyLen)+valueLen != int64(len(b)) || !checkNextRecord(b[RecordHeaderSize:header], r.Sequence) || r.Sequence == 0 || r.Kind > RecordDeadLetter ||
 		r.Flags&^RecordFlagKey != 0 || r.Flags&RecordFlagKey == 0 && keyLen > 0 {
 		return ErrRecordFields

@@ -16,9 +16,12 @@ const (
 	// superblock says whether the node is a learner, and no longer which epoch
 	// was installed. The log names its version and the size of segments.
 	VersionTails uint8 = 2
+	// VersionOperable has the layouts that formats.md lists under "Version 3".
+	// Each record has a flag that tells it from an older one.
+	VersionOperable uint8 = 3
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionTails
+	versionLast = VersionOperable
 )
 
 const (

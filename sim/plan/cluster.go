@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
@@ -35,7 +34,7 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "The connections of a node fall silent, and neither end notices."},
 	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
 		What: "An operator asks a node to hand the lead over."},
-	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: upgrades(),
+	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: (*generator).upgrades,
 		What: "A node stops, and starts with the newest format version. Until then it knew the oldest that a cluster can have."},
 	{Name: "segment_rot", About: Cluster, draw: repeated((*generator).segmentRot, 3),
 		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
@@ -128,15 +127,13 @@ func (g *generator) wipe(r *prng.Rand) { g.add(r, g.anytime(r), "wipe", downTime
 
 func (g *generator) handover(r *prng.Rand) { g.add(r, g.anytime(r), "handover") }
 
-// upgrades draws a rolling upgrade, if this binary has two versions for it.
-func upgrades() func(*generator, *prng.Rand) {
-	if format.OldestInCluster == format.Newest {
-		return nil
+// upgrades draws a rolling upgrade for one plan in five.
+func (g *generator) upgrades(r *prng.Rand) {
+	if !r.Bool(200) {
+		return
 	}
-	return func(g *generator, r *prng.Rand) {
-		for _, node := range [...]string{"n1", "n2", "n3"} {
-			g.add(r, g.anytime(r), "upgrade", word("node", nodeWords, node), downTime(r))
-		}
+	for _, node := range [...]string{"n1", "n2", "n3"} {
+		g.add(r, g.anytime(r), "upgrade", word("node", nodeWords, node), downTime(r))
 	}
 }
 
