@@ -32,6 +32,7 @@ type room struct {
 var rooms = []room{
 	{path: "wire", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},
+	{path: "wire/api"},
 	{path: "clock", det: true},
 	{path: "clock/osclock", may: []string{"clock"}},
 	{path: "disk", det: true},
@@ -57,8 +58,9 @@ var rooms = []room{
 	{path: "node/inspect", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
 	{path: "node/config", may: []string{"wire", "node/...", "github.com/spf13/pflag"}},
-	{path: "node/admin", may: []string{"wire", "clock", "node/...", "github.com/prometheus/client_golang/..."}},
+	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
+	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/..."}},
 	{path: "sim", det: true, may: []string{"node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},

@@ -9,27 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
-// Broker is the body of /v1/broker, /healthz and /readyz.
-type Broker struct {
-	NodeID      uint16 `json:"node_id"`
-	UptimeS     int64  `json:"uptime_s"`
-	Connections int    `json:"connections"`
-	Version     string `json:"version"`
-	Serving     bool   `json:"serving"`
-	LeaderEpoch uint32 `json:"leader_epoch"`
-	LastOp      Uint64 `json:"last_op"`
-	FreeBytes   int64  `json:"free_bytes"`
-	LowSpace    bool   `json:"low_space"`
-	// Level is healthy, low_space, damaged, disk_full, recovering or stopping,
-	// and in a cluster also soft, learner or read_only. Reason explains it.
-	Level   string   `json:"level"`
-	Reason  string   `json:"reason,omitempty"`
-	Damaged []Damage `json:"damaged,omitempty"`
-	// A single node has neither of these.
-	Role  string `json:"role,omitempty"`
-	Peers []Peer `json:"peers,omitempty"`
-}
-
 func brokerBody(b *inspect.BrokerInfo) Broker {
 	body := Broker{
 		NodeID: b.NodeID, UptimeS: int64(b.Uptime) / int64(time.Second), Connections: b.Connections, Version: b.Version,
@@ -98,15 +77,8 @@ func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool)
 	reply(w, status, body)
 }
 
-// Leader is the body of /v1/leader. LeaderID is 0 while the leader is unknown.
-type Leader struct {
-	LeaderID    uint16 `json:"leader_id"`
-	LeaderEpoch uint32 `json:"leader_epoch"`
-	QuorumState string `json:"quorum_state"`
-}
-
 func (h *handler) leader(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker}); ok {
-		reply(w, http.StatusOK, Leader{a.Broker.LeaderID, a.Broker.LeaderEpoch, a.Broker.Quorum.String()})
+		reply(w, http.StatusOK, Leader{LeaderID: a.Broker.LeaderID, LeaderEpoch: a.Broker.LeaderEpoch, QuorumState: a.Broker.Quorum.String()})
 	}
 }

@@ -57,10 +57,10 @@ func TestChanges(t *testing.T) {
 	b.publish("orders", 1200)
 	b.consume("orders", "g", 1200, func(*client.Delivery) error { return client.Reject(errBad) })
 	var r Redriven
-	if status := b.call("POST", "/v1/dlq/orders/redrive", "", &r); status != 200 || r != (Redriven{1200, 0}) {
+	if status := b.call("POST", "/v1/dlq/orders/redrive", "", &r); status != 200 || r != (Redriven{Redriven: 1200, Skipped: 0}) {
 		t.Fatalf("%d %+v", status, r)
 	}
-	if b.call("POST", "/v1/dlq/orders/redrive", "", &r); r != (Redriven{0, 1200}) {
+	if b.call("POST", "/v1/dlq/orders/redrive", "", &r); r != (Redriven{Redriven: 0, Skipped: 1200}) {
 		t.Fatalf("again: %+v", r)
 	}
 	var p Purged

@@ -7,21 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
-// Peer is a node of the cluster in /v1/broker. What the node that answers does
-// not know is null.
-type Peer struct {
-	NodeID      uint16  `json:"node_id"`
-	ClientAddr  string  `json:"client_addr"`
-	Role        string  `json:"role"`
-	Connected   bool    `json:"connected"`
-	LeaderEpoch *uint32 `json:"leader_epoch"`
-	FlushedOp   *Uint64 `json:"flushed_op"`
-	Lag         *uint64 `json:"lag"`
-	LastHeardMs *int64  `json:"last_heard_ms"`
-	Lagging     bool    `json:"lagging"`
-	LostSyncs   uint64  `json:"lost_syncs"`
-}
-
 func peerBodies(peers []inspect.PeerInfo) (bodies []Peer) {
 	for _, p := range peers {
 		b := Peer{NodeID: p.ID, ClientAddr: p.ClientAddr, Role: p.Role.String(), Connected: p.Connected, Lagging: p.Lagging, LostSyncs: p.LostSyncs}
@@ -53,7 +38,7 @@ func (h *handler) leaderTransfer(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, Leader{a.Broker.LeaderID, a.Broker.LeaderEpoch, a.Broker.Quorum.String()})
+	reply(w, http.StatusOK, Leader{LeaderID: a.Broker.LeaderID, LeaderEpoch: a.Broker.LeaderEpoch, QuorumState: a.Broker.Quorum.String()})
 }
 
 // The metrics of a cluster of three.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // changer calls change when the first bytes of a body are written.
@@ -50,7 +51,7 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 			t.Fatal(path, w.Code, len(body.Items), err)
 		}
 		for i, r := range a.Records {
-			if body.Items[i] != MakeContent(r.Key, r.Value) {
+			if body.Items[i] != api.MakeContent(r.Key, r.Value) {
 				t.Errorf("%s: item %d differs", path, i)
 			}
 		}

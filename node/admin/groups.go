@@ -8,51 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
-// Group is an item of /v1/groups. The body of /v1/groups/{name} is one with
-// Items.
-type Group struct {
-	Group           string           `json:"group"`
-	Topic           string           `json:"topic"`
-	Lag             uint64           `json:"lag"`
-	State           string           `json:"state"`
-	Members         int              `json:"members"`
-	MembershipEpoch uint32           `json:"membership_epoch"`
-	AssignmentEpoch uint32           `json:"assignment_epoch"`
-	Items           []GroupPartition `json:"items,omitempty"`
-}
-
-// GroupPartition is one partition of a group. Member is 0 where it has no
-// owner. OldestDeliveryMs is how long the owner has had the unsettled message
-// that it was sent first.
-type GroupPartition struct {
-	Partition        uint16 `json:"partition"`
-	Member           Uint64 `json:"member"`
-	AssignmentEpoch  uint32 `json:"assignment_epoch"`
-	OwnershipEpoch   Uint64 `json:"ownership_epoch"`
-	Lag              uint64 `json:"lag"`
-	Floor            Uint64 `json:"floor"`
-	LastSeq          Uint64 `json:"last_seq"`
-	OldestDeliveryMs int64  `json:"oldest_delivery_ms"`
-}
-
-// GroupReset is the body of the answer to a reset: per partition the sequence
-// that is delivered next.
-type GroupReset struct {
-	Group string         `json:"group"`
-	Items []PartitionSeq `json:"items"`
-}
-
-// PartitionSeq is a sequence in a partition.
-type PartitionSeq struct {
-	Partition uint16 `json:"partition"`
-	Sequence  Uint64 `json:"sequence"`
-}
-
-// Result is the body of the answer to a change that has no other results.
-type Result struct {
-	Result string `json:"result"`
-}
-
 func groupBody(g *inspect.GroupInfo) Group {
 	b := Group{
 		Group: g.Name, Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
@@ -101,7 +56,7 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 	}
 	body := GroupReset{Group: pathName(r), Items: []PartitionSeq{}}
 	for p, seq := range a.Sequences {
-		body.Items = append(body.Items, PartitionSeq{uint16(p), Uint64(seq)})
+		body.Items = append(body.Items, PartitionSeq{Partition: uint16(p), Sequence: Uint64(seq)})
 	}
 	reply(w, http.StatusOK, body)
 }
@@ -135,5 +90,5 @@ func (h *handler) groupDelete(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	reply(w, http.StatusOK, Result{"deleted"})
+	reply(w, http.StatusOK, Result{Result: "deleted"})
 }

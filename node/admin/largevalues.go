@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // largeValues are the values of an answer that are encoded in pieces while they
@@ -30,11 +32,11 @@ const valueStart = `"value":"`
 func (l *largeValues) content(key, value []byte) Content {
 	if len(value) <= indentMax {
 		l.values = append(l.values, largeValue{text: true})
-		return MakeContent(key, value)
+		return api.MakeContent(key, value)
 	}
-	c, v := MakeContent(key, nil), largeValue{value, isText(value)}
+	c, v := api.MakeContent(key, nil), largeValue{value, api.IsText(value)}
 	if !v.text {
-		c.ValueEncoding = encodingBase64
+		c.ValueEncoding = api.EncodingBase64
 	}
 	l.values, l.some = append(l.values, v), true
 	return c

@@ -67,7 +67,7 @@ func TestReads(t *testing.T) {
 	}
 	var leader Leader
 	b.get("/v1/leader", &leader)
-	if leader != (Leader{1, 1, "healthy"}) {
+	if leader != (Leader{LeaderID: 1, LeaderEpoch: 1, QuorumState: "healthy"}) {
 		t.Fatalf("%+v", leader)
 	}
 	var x List[Explanation]

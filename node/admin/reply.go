@@ -10,13 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Error is the body of a reply that reports an error.
-type Error struct {
-	Code    string `json:"code"`
-	Name    string `json:"name"`
-	Message string `json:"message"`
-}
-
 // failure is a reply that reports an error.
 type failure struct {
 	status int
@@ -66,11 +59,6 @@ func writeJSON(w io.Writer, body any) {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	_ = enc.Encode(body) // the reader has gone
-}
-
-// List is a body with items.
-type List[T any] struct {
-	Items []T `json:"items"`
 }
 
 // indented indents small bodies for people to read. Each Write must be one

@@ -9,23 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
-
-// Record is an item of /v1/tail.
-type Record struct {
-	Partition   uint16 `json:"partition"`
-	Sequence    Uint64 `json:"sequence"`
-	Time        string `json:"time"`
-	ProducerID  Uint64 `json:"producer_id"`
-	ProducerSeq Uint64 `json:"producer_seq"`
-	Content
-}
-
-// Tail is the body of /v1/tail. Next goes into the next request's from.
-type Tail struct {
-	Items []Record `json:"items"`
-	Next  []Uint64 `json:"next"`
-}
 
 // tail has the parameters topic, from (comma-separated, one per partition),
 // back and max.
@@ -92,8 +77,4 @@ func recordBody(partition uint16, r *format.Record, large *largeValues) Record {
 }
 
 // timeOf formats a time in Unix ms as FormatTime does.
-func timeOf(ms uint64) string { return FormatTime(time.UnixMilli(int64(ms))) }
-
-// FormatTime formats a time as all answers have it: RFC 3339 in UTC, to the
-// millisecond.
-func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+func timeOf(ms uint64) string { return api.FormatTime(time.UnixMilli(int64(ms))) }

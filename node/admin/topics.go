@@ -13,17 +13,6 @@ const (
 	topicDeadLettersDamaged = "dlq_damaged"
 )
 
-// Topic is an item of /v1/topics.
-type Topic struct {
-	Name         string   `json:"name"`
-	Partitions   uint16   `json:"partitions"`
-	State        string   `json:"state"`
-	CreatedEpoch uint32   `json:"created_epoch"`
-	TopicID      uint16   `json:"topic_id"`
-	LastSeqs     []Uint64 `json:"last_seqs"`
-	Damaged      []Damage `json:"damaged,omitempty"`
-}
-
 func topicBody(t *inspect.TopicInfo) Topic {
 	body := Topic{Name: t.Name, Partitions: t.Partitions, State: topicActive, CreatedEpoch: t.CreatedEpoch, TopicID: t.ID, LastSeqs: uint64s(t.LastSeqs)}
 	switch {

@@ -2,13 +2,15 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // answers is an admin port that returns these answers one after another, and
@@ -22,10 +24,10 @@ func (a *answers) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-func refuses(status int, name, message string) func(http.ResponseWriter) {
+func refuses(status int, code wire.Code, message string) func(http.ResponseWriter) {
 	return func(w http.ResponseWriter) {
 		w.WriteHeader(status)
-		_ = json.NewEncoder(w).Encode(admin.Error{Code: "2003", Name: name, Message: message})
+		_ = json.NewEncoder(w).Encode(api.Error{Code: fmt.Sprintf("%04X", uint16(code)), Name: code.String(), Message: message})
 	}
 }
 
@@ -38,7 +40,7 @@ func responds(text string) func(http.ResponseWriter) {
 // broker is reported as such.
 func TestStarting(t *testing.T) {
 	defer func(d time.Duration) { startingTimeout = d }(startingTimeout)
-	starting := refuses(http.StatusServiceUnavailable, "METADATA_READ_ONLY", "the broker is starting: try again")
+	starting := refuses(http.StatusServiceUnavailable, wire.CodeMetadataReadOnly, "the broker is starting: try again")
 	for _, c := range []struct {
 		name    string
 		answers answers
@@ -47,9 +49,9 @@ func TestStarting(t *testing.T) {
 		want    string
 	}{
 		{"starts", answers{starting, starting, responds(`{"items":[{"name":"orders"}]}`)}, time.Hour, exitOK, "orders\t"},
-		{"hangs", answers{starting}, 0, exitRefused, "METADATA_READ_ONLY: the broker is starting: try again"},
-		{"stops", answers{refuses(http.StatusServiceUnavailable, "METADATA_READ_ONLY", "the broker is stopping")}, time.Hour, exitRefused, "stopping"},
-		{"busy", answers{refuses(http.StatusServiceUnavailable, "BACKPRESSURE", "try again")}, time.Hour, exitRefused, "BACKPRESSURE: try again"},
+		{"hangs", answers{starting}, 1, exitRefused, "METADATA_READ_ONLY: the broker is starting: try again"},
+		{"stops", answers{refuses(http.StatusServiceUnavailable, wire.CodeMetadataReadOnly, "the broker is stopping")}, time.Hour, exitRefused, "stopping"},
+		{"busy", answers{refuses(http.StatusServiceUnavailable, wire.CodeBackpressure, "try again")}, time.Hour, exitRefused, "BACKPRESSURE: try again"},
 		{"elsewhere", answers{responds("<html>hello</html>")}, time.Hour, exitNoBroker, "is not a broker's admin port"},
 		{"nowhere", answers{func(w http.ResponseWriter) { http.Error(w, "not found", http.StatusNotFound) }}, time.Hour, exitNoBroker, "is not a broker's admin port (404 Not Found)"},
 	} {

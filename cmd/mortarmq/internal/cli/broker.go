@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
-func brokerStatus(ctx context.Context, c *call) error {
-	var b admin.Broker
-	if err := c.get(ctx, "/v1/broker", nil, &b); err != nil {
+func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
+	b, err := a.Broker(ctx)
+	if err != nil {
 		return err
 	}
 	t := c.table()
@@ -29,9 +29,9 @@ func brokerStatus(ctx context.Context, c *call) error {
 	return nil
 }
 
-func leaderGet(ctx context.Context, c *call) error {
-	var l admin.Leader
-	if err := c.get(ctx, "/v1/leader", nil, &l); err != nil {
+func leaderGet(ctx context.Context, c *call, a *admin.Client) error {
+	l, err := a.Leader(ctx)
+	if err != nil {
 		return err
 	}
 	t := c.table()

@@ -52,8 +52,7 @@ type call struct {
 	json      bool
 	values    any // the values of the command's own flags
 
-	leaderAdmin string // the leader's among several admin addresses, once it is found
-	benchAddr   string // where the load generator connects
+	benchAddr string // where the load generator connects
 }
 
 // Run runs the command and returns its exit code. Any error after an interrupt,

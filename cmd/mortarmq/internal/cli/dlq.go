@@ -4,14 +4,11 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"net/http"
-	"net/url"
-	"strconv"
-	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type dlqOptions struct {
@@ -38,14 +35,12 @@ func dlqShowFlags(f *pflag.FlagSet, c *call) {
 	f.Uint64Var(&o.sequence, "sequence", 0, "with --partition: only this dead letter")
 }
 
-func dlqPath(topic, what string) string { return "/v1/dlq/" + escapeSegment(topic) + "/" + what }
-
 // eachDeadLetter calls f for every dead letter of a list, and page after each
 // page of the list.
-func (c *call) eachDeadLetter(ctx context.Context, query url.Values, f func(*admin.DeadLetter) error, page func() error) error {
+func (c *call) eachDeadLetter(ctx context.Context, a *admin.Client, query admin.DeadLetterOptions, f func(*api.DeadLetter) error, page func() error) error {
 	for {
-		var body admin.DeadLetters
-		if err := c.get(ctx, "/v1/dlq", query, &body); err != nil {
+		body, err := a.DeadLetters(ctx, c.args[0], query)
+		if err != nil {
 			return err
 		}
 		for i := range body.Items {
@@ -56,47 +51,38 @@ func (c *call) eachDeadLetter(ctx context.Context, query url.Values, f func(*adm
 		if err := page(); err != nil || body.Done {
 			return err
 		}
-		query.Set("from", commaList(body.Next))
+		query.From = body.Next
 	}
-}
-
-// commaList returns a list of numbers in the form that the admin port expects.
-func commaList(list []admin.Uint64) string {
-	texts := make([]string, len(list))
-	for i, n := range list {
-		texts[i] = strconv.FormatUint(uint64(n), 10)
-	}
-	return strings.Join(texts, ",")
 }
 
 // deadLetterCells returns the cells of a row of dlq list.
-func deadLetterCells(d *admin.DeadLetter) []any {
+func deadLetterCells(d *api.DeadLetter) []any {
 	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, d.Group, d.Attempts, d.Reason, d.Time, d.State}
 }
 
-func dlqList(ctx context.Context, c *call) error {
+func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
 	t := c.table()
-	query := url.Values{"topic": {c.args[0]}, "max": {"1000"}, "state": {o.state}}
-	row := func(d *admin.DeadLetter) error {
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state}
+	row := func(d *api.DeadLetter) error {
 		t.row(deadLetterCells(d)...)
 		return nil
 	}
-	if err := c.eachDeadLetter(ctx, query, row, t.stream); err != nil {
+	if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
 		return err
 	}
 	return t.print()
 }
 
 // dlqShow prints the columns of dlq list and then producer, key and value.
-func dlqShow(ctx context.Context, c *call) error {
+func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
 	one := o.partition >= 0
 	if one != (o.sequence > 0) || o.partition > math.MaxUint16 {
 		return usagef("--partition and --sequence must be given together")
 	}
 	t := c.table()
-	row := func(d *admin.DeadLetter) error {
+	row := func(d *api.DeadLetter) error {
 		if d.Content == nil {
 			return fmt.Errorf("the broker returned no value for dead letter %d of partition %d", d.Sequence, d.Partition)
 		}
@@ -107,28 +93,27 @@ func dlqShow(ctx context.Context, c *call) error {
 		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value))...)
 		return nil
 	}
-	query := url.Values{"topic": {c.args[0]}, "max": {"1000"}, "state": {o.state}, "values": {"true"}}
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true}
 	if !one {
-		if err := c.eachDeadLetter(ctx, query, row, t.stream); err != nil {
+		if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
 			return err
 		}
 		return t.print()
 	}
 	// The list begins at the wanted sequence. The partitions before it begin
 	// beyond their end and are empty.
-	from := make([]admin.Uint64, o.partition+1)
+	from := make([]api.Uint64, o.partition+1)
 	for p := range from {
 		from[p] = math.MaxInt64
 	}
-	from[o.partition] = admin.Uint64(o.sequence)
-	query.Set("from", commaList(from))
-	query.Set("max", "1")
-	var body admin.DeadLetters
-	if err := c.get(ctx, "/v1/dlq", query, &body); err != nil {
+	from[o.partition] = api.Uint64(o.sequence)
+	query.From, query.Max = from, 1
+	body, err := a.DeadLetters(ctx, c.args[0], query)
+	if err != nil {
 		return err
 	}
 	for i := range body.Items {
-		if d := &body.Items[i]; int(d.Partition) == o.partition && d.Sequence == admin.Uint64(o.sequence) {
+		if d := &body.Items[i]; int(d.Partition) == o.partition && d.Sequence == api.Uint64(o.sequence) {
 			if err := row(d); err != nil {
 				return err
 			}
@@ -142,9 +127,9 @@ func dlqShow(ctx context.Context, c *call) error {
 
 // dlqRedrive has no timeout, because a redrive may take long. An interrupted
 // one can be repeated.
-func dlqRedrive(ctx context.Context, c *call) error {
-	var r admin.Redriven
-	if err := c.request(ctx, http.MethodPost, dlqPath(c.args[0], "redrive"), nil, &r); err != nil {
+func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
+	r, err := a.Redrive(ctx, c.args[0])
+	if err != nil {
 		return err
 	}
 	t := c.table()
@@ -152,9 +137,9 @@ func dlqRedrive(ctx context.Context, c *call) error {
 	return t.print()
 }
 
-func dlqPurge(ctx context.Context, c *call) error {
-	var p admin.Purged
-	if err := c.change(ctx, http.MethodPost, dlqPath(c.args[0], "purge"), nil, &p); err != nil {
+func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
+	p, err := a.Purge(ctx, c.args[0])
+	if err != nil {
 		return err
 	}
 	t := c.table()

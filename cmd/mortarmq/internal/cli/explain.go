@@ -2,12 +2,12 @@ package cli
 
 import (
 	"context"
-	"net/url"
 	"strconv"
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type explainOptions struct{ group string }
@@ -20,23 +20,20 @@ func explainFlags(f *pflag.FlagSet, c *call) {
 
 // explain prints one key and its value per line. The lines of each group begin
 // with the group's name.
-func explain(ctx context.Context, c *call) error {
-	if _, err := strconv.ParseUint(c.args[1], 10, 16); err != nil {
+func explain(ctx context.Context, c *call, a *admin.Client) error {
+	partition, err := strconv.ParseUint(c.args[1], 10, 16)
+	if err != nil {
 		return usagef("PARTITION is a number from 0, not %q", c.args[1])
 	}
-	query := url.Values{"topic": {c.args[0]}, "partition": {c.args[1]}}
-	if group := c.values.(*explainOptions).group; group != "" {
-		query.Set("group", group)
-	}
-	var list admin.List[admin.Explanation]
-	if err := c.get(ctx, "/v1/explain", query, &list); err != nil {
+	list, err := a.Explain(ctx, c.args[0], uint16(partition), c.values.(*explainOptions).group)
+	if err != nil {
 		return err
 	}
 	if c.json {
-		return c.printJSON(list)
+		return c.printJSON(api.List[api.Explanation]{Items: list})
 	}
 	t := c.table()
-	for _, x := range list.Items {
+	for _, x := range list {
 		t.row("group", x.Group)
 		t.row("holds", x.Holds)
 		t.row("why", x.Why)

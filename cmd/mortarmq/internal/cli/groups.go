@@ -2,12 +2,10 @@ package cli
 
 import (
 	"context"
-	"net/http"
-	"net/url"
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 type groupsListOptions struct{ topic string }
@@ -18,29 +16,23 @@ func groupsListFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.topic, "topic", "", "only the groups that read this topic")
 }
 
-func groupsList(ctx context.Context, c *call) error {
-	query := url.Values{}
-	if topic := c.values.(*groupsListOptions).topic; topic != "" {
-		query.Set("topic", topic)
-	}
-	var list admin.List[admin.Group]
-	if err := c.get(ctx, "/v1/groups", query, &list); err != nil {
+func groupsList(ctx context.Context, c *call, a *admin.Client) error {
+	list, err := a.Groups(ctx, c.values.(*groupsListOptions).topic)
+	if err != nil {
 		return err
 	}
 	t := c.table()
-	for _, g := range list.Items {
+	for _, g := range list {
 		t.row(g.Group, g.Topic, g.Lag, g.State)
 	}
 	return t.print()
 }
 
-func groupPath(name string) string { return "/v1/groups/" + escapeSegment(name) }
-
 // groupsDescribe prints one line per partition. member is 0 for a partition
 // without an owner.
-func groupsDescribe(ctx context.Context, c *call) error {
-	var g admin.Group
-	if err := c.get(ctx, groupPath(c.args[0]), nil, &g); err != nil {
+func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
+	g, err := a.Group(ctx, c.args[0])
+	if err != nil {
 		return err
 	}
 	t := c.table()
@@ -59,13 +51,13 @@ func groupsResetFlags(f *pflag.FlagSet, c *call) {
 }
 
 // groupsReset prints for each partition the sequence that is delivered next.
-func groupsReset(ctx context.Context, c *call) error {
+func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*groupsResetOptions)
 	if o.to == "" {
 		return usagef("--to is missing: earliest, latest, a sequence or a time")
 	}
-	var r admin.GroupReset
-	if err := c.change(ctx, http.MethodPost, groupPath(c.args[0])+"/reset", url.Values{"to": {o.to}}, &r); err != nil {
+	r, err := a.ResetGroup(ctx, c.args[0], admin.ResetOptions{To: o.to})
+	if err != nil {
 		return err
 	}
 	t := c.table()
@@ -75,12 +67,11 @@ func groupsReset(ctx context.Context, c *call) error {
 	return t.print()
 }
 
-func groupsDelete(ctx context.Context, c *call) error {
-	var r admin.Result
-	if err := c.change(ctx, http.MethodDelete, groupPath(c.args[0]), nil, &r); err != nil {
+func groupsDelete(ctx context.Context, c *call, a *admin.Client) error {
+	if err := a.DeleteGroup(ctx, c.args[0]); err != nil {
 		return err
 	}
 	t := c.table()
-	t.row(r.Result)
+	t.row("deleted")
 	return t.print()
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Goal: JSON output shows a value that is not UTF-8 in base64, with a field
@@ -27,16 +27,16 @@ func TestBinaryValues(t *testing.T) {
 		}
 		for i, raw := range splitMessages(t, out) {
 			var m struct {
-				Sequence    admin.Uint64 `json:"sequence"`
-				ProducerID  admin.Uint64 `json:"producer_id"`
-				ProducerSeq admin.Uint64 `json:"producer_seq"`
-				admin.Content
+				Sequence    api.Uint64 `json:"sequence"`
+				ProducerID  api.Uint64 `json:"producer_id"`
+				ProducerSeq api.Uint64 `json:"producer_seq"`
+				api.Content
 			}
 			if err := json.Unmarshal(raw, &m); err != nil {
 				t.Fatalf("%s: %v in %s", line, err, raw)
 			}
 			key, got, err := m.Bytes()
-			if err != nil || string(key) != "k" || m.KeyEncoding != "" || m.Sequence != admin.Uint64(i+1) || m.ProducerSeq != m.Sequence || m.ProducerID == 0 {
+			if err != nil || string(key) != "k" || m.KeyEncoding != "" || m.Sequence != api.Uint64(i+1) || m.ProducerSeq != m.Sequence || m.ProducerID == 0 {
 				t.Errorf("%s: %+v %v", line, m, err)
 			}
 			if i == 0 && (string(got) != value || m.ValueEncoding != "base64") || i == 1 && (string(got) != "text <&>" || m.ValueEncoding != "") {

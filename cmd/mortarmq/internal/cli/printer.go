@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // printer prints messages in one of the formats of sub and tail.
@@ -32,17 +32,17 @@ func newPrinter(c *call, format string) (*printer, error) {
 
 // message is a message as sub and tail print it.
 type message struct {
-	Partition   uint16       `json:"partition"`
-	Sequence    admin.Uint64 `json:"sequence"`
-	Attempt     uint16       `json:"attempt,omitempty"` // set by sub only
-	Time        string       `json:"time,omitempty"`    // empty if an older broker does not send it
-	ProducerID  admin.Uint64 `json:"producer_id"`
-	ProducerSeq admin.Uint64 `json:"producer_seq"`
-	admin.Content
+	Partition   uint16     `json:"partition"`
+	Sequence    api.Uint64 `json:"sequence"`
+	Attempt     uint16     `json:"attempt,omitempty"` // set by sub only
+	Time        string     `json:"time,omitempty"`    // empty if an older broker does not send it
+	ProducerID  api.Uint64 `json:"producer_id"`
+	ProducerSeq api.Uint64 `json:"producer_seq"`
+	api.Content
 	key, value []byte
 }
 
-func (p *printer) record(r *admin.Record) error {
+func (p *printer) record(r *api.Record) error {
 	key, value, err := r.Bytes()
 	if err != nil {
 		return fmt.Errorf("message %d of partition %d: %w", r.Sequence, r.Partition, err)
@@ -58,7 +58,7 @@ func (p *printer) print(m *message) error {
 		_, err := fmt.Fprintln(p.out, tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value)}))
 		return err
 	case "json":
-		m.Content = admin.MakeContent(m.key, m.value)
+		m.Content = api.MakeContent(m.key, m.value)
 		return p.json.Encode(m)
 	}
 	p.line = append(append(p.line[:0], m.value...), '\n')

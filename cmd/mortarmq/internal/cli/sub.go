@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type subOptions struct {
@@ -207,11 +207,11 @@ func (s *subscriber) write(d *client.Delivery) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := message{
-		Partition: d.Partition, Sequence: admin.Uint64(d.Sequence), Attempt: uint16(d.Attempt),
-		ProducerID: admin.Uint64(d.ProducerID), ProducerSeq: admin.Uint64(d.ProducerSeq), key: d.Key, value: d.Value,
+		Partition: d.Partition, Sequence: api.Uint64(d.Sequence), Attempt: uint16(d.Attempt),
+		ProducerID: api.Uint64(d.ProducerID), ProducerSeq: api.Uint64(d.ProducerSeq), key: d.Key, value: d.Value,
 	}
 	if !d.Time.IsZero() {
-		m.Time = admin.FormatTime(d.Time)
+		m.Time = api.FormatTime(d.Time)
 	}
 	err := s.out.print(&m)
 	if err == nil {

@@ -8,7 +8,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // table prints rows: as tab-separated values, aligned under a header on a
@@ -99,7 +99,7 @@ func (t *table) printJSON() error {
 		item := map[string]any{}
 		for i, name := range t.columns {
 			if b, ok := r[i].(bytesCell); ok {
-				text, encoding := admin.EncodeText(b)
+				text, encoding := api.EncodeText(b)
 				if encoding != "" {
 					item[name+"_encoding"] = encoding
 				}

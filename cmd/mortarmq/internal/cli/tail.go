@@ -2,13 +2,12 @@ package cli
 
 import (
 	"context"
-	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 type tailOptions struct {
@@ -32,27 +31,25 @@ const tailPollInterval = 200 * time.Millisecond
 
 // tail prints the messages of a topic, which it reads from the admin port. It
 // needs no group and settles nothing.
-func tail(ctx context.Context, c *call) error {
+func tail(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*tailOptions)
 	w, err := newPrinter(c, o.format)
 	if err != nil {
 		return err
 	}
-	query := url.Values{"topic": {c.args[0]}, "max": {"1000"}}
+	query := admin.TailOptions{Max: 1000}
 	switch o.from {
 	case "latest":
-		query.Set("back", "0")
 	case "earliest":
-		query.Set("back", strconv.FormatUint(1<<62, 10))
+		query.Back = 1 << 62
 	default:
-		if _, err := strconv.ParseUint(o.from, 10, 62); err != nil {
+		if query.Back, err = strconv.ParseUint(o.from, 10, 62); err != nil {
 			return usagef("--from must be earliest, latest or a number of records, not %q", o.from)
 		}
-		query.Set("back", o.from)
 	}
 	for left := o.count; ; {
-		var page admin.Tail
-		if err := c.get(ctx, "/v1/tail", query, &page); err != nil {
+		page, err := a.Tail(ctx, c.args[0], query)
+		if err != nil {
 			if ctx.Err() != nil {
 				return interruptedTail(o, left)
 			}
@@ -69,7 +66,7 @@ func tail(ctx context.Context, c *call) error {
 		if err := w.out.Flush(); err != nil {
 			return err
 		}
-		query.Set("from", commaList(page.Next))
+		query.From = page.Next
 		if len(page.Items) > 0 {
 			continue
 		}

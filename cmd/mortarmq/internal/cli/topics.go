@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -68,13 +68,13 @@ func topicsDelete(ctx context.Context, c *call) error {
 	return t.print()
 }
 
-func topicsList(ctx context.Context, c *call) error {
-	var list admin.List[admin.Topic]
-	if err := c.get(ctx, "/v1/topics", nil, &list); err != nil {
+func topicsList(ctx context.Context, c *call, a *admin.Client) error {
+	list, err := a.Topics(ctx)
+	if err != nil {
 		return err
 	}
 	t := c.table()
-	for _, topic := range list.Items {
+	for _, topic := range list {
 		t.row(topic.Name, topic.Partitions, topic.State, topic.CreatedEpoch)
 	}
 	return t.print()

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // verifyDir checks a data directory and prints the findings and a summary. The
@@ -30,7 +30,7 @@ func verifyDir(_ context.Context, c *call) error {
 	r := verify.Verify(dataDir{dir}, verify.Options{})
 	t := c.table()
 	for _, f := range r.Findings {
-		t.row(f.Level.String(), bytesCell(f.Path), f.Offset, admin.Uint64(f.Sequence), f.What)
+		t.row(f.Level.String(), bytesCell(f.Path), f.Offset, api.Uint64(f.Sequence), f.What)
 	}
 	if err := t.print(); err != nil {
 		return err

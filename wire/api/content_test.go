@@ -1,4 +1,4 @@
-package admin
+package api
 
 import (
 	"encoding/json"
@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// encode writes c as reply does.
+// encode writes c as the admin port does.
 func encode(c Content) string {
 	var out strings.Builder
 	enc := json.NewEncoder(&out)

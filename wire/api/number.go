@@ -1,4 +1,4 @@
-package admin
+package api
 
 import "strconv"
 
@@ -16,13 +16,4 @@ func (n *Uint64) UnmarshalText(text []byte) error {
 	v, err := strconv.ParseUint(string(text), 10, 64)
 	*n = Uint64(v)
 	return err
-}
-
-// uint64s converts a list.
-func uint64s[T ~uint64](list []T) []Uint64 {
-	out := make([]Uint64, len(list))
-	for i, n := range list {
-		out[i] = Uint64(n)
-	}
-	return out
 }

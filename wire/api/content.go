@@ -1,4 +1,4 @@
-package admin
+package api
 
 import (
 	"encoding/base64"
@@ -35,20 +35,21 @@ func (c *Content) Bytes() (key, value []byte, err error) {
 	return key, value, nil
 }
 
-// encodingBase64 is the encoding of bytes that are not text. Text has none.
-const encodingBase64 = "base64"
+// EncodingBase64 is the encoding of bytes that are not text. Text has none.
+const EncodingBase64 = "base64"
 
 // EncodeText encodes bytes as a JSON string. UTF-8 becomes base64 too if
 // escapes would make it more than twice as long. So a message takes at most
 // about twice its size.
 func EncodeText(b []byte) (text, encoding string) {
-	if isText(b) {
+	if IsText(b) {
 		return string(b), ""
 	}
-	return base64.StdEncoding.EncodeToString(b), encodingBase64
+	return base64.StdEncoding.EncodeToString(b), EncodingBase64
 }
 
-func isText(b []byte) bool { return utf8.Valid(b) && escapedSize(b) <= 2*len(b) }
+// IsText reports whether EncodeText leaves b as it is.
+func IsText(b []byte) bool { return utf8.Valid(b) && escapedSize(b) <= 2*len(b) }
 
 // escapedSize returns how many bytes encoding/json writes for b, which is
 // UTF-8, without the quotes around it and without escapes for HTML.
@@ -72,7 +73,7 @@ func decodeText(text, encoding string) ([]byte, error) {
 	switch encoding {
 	case "":
 		return []byte(text), nil
-	case encodingBase64:
+	case EncodingBase64:
 		return base64.StdEncoding.DecodeString(text)
 	}
 	return nil, fmt.Errorf("its encoding %q is not known", encoding)

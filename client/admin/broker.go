@@ -1,0 +1,25 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Broker returns the state of the broker and of its peers.
+func (c *Client) Broker(ctx context.Context) (api.Broker, error) {
+	return get[api.Broker](ctx, c, "/v1/broker", nil)
+}
+
+// Leader returns who leads.
+func (c *Client) Leader(ctx context.Context) (api.Leader, error) {
+	return get[api.Leader](ctx, c, "/v1/leader", nil)
+}
+
+// TransferLeader hands the lead over to a node, or for 0 to any follower that
+// has every entry.
+func (c *Client) TransferLeader(ctx context.Context, node uint16) (api.Leader, error) {
+	defer c.leader.Store(nil)
+	return change[api.Leader](ctx, c, http.MethodPost, "/v1/leader/transfer", params("to", unlessZero(node)))
+}

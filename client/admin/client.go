@@ -1,0 +1,189 @@
+// Package admin does from Go what an operator does with the command line. It
+// talks to the admin port of a broker, or to those of a cluster, where it finds
+// the leader. Topics are created and deleted with package client.
+//
+// The errors are those of package client. A refusal is a [*client.Error]. If no
+// admin port answers, the error is [client.ErrNoBroker]. If a change may have
+// been made, in whole or in part, it is [client.ErrOutcomeUnknown].
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	stdnet "net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// DefaultAddr is the admin port of a local broker with its default
+// configuration.
+const DefaultAddr = "127.0.0.1:7190"
+
+const (
+	readTimeout   = 10 * time.Second
+	changeTimeout = 40 * time.Second // longer than the broker takes before it gives up
+	retryPause    = 100 * time.Millisecond
+	// leaderWait is how long the search for the leader waits for the other
+	// nodes after one has answered. A node may stand still.
+	leaderWait = time.Second
+)
+
+// Options configure a Client. The zero value works.
+type Options struct {
+	// Addrs are the admin addresses as HOST:PORT. Of several, the leader's is
+	// used. Default DefaultAddr.
+	Addrs []string
+	// Token authenticates the client. Default none.
+	Token string
+	// RetryTimeout is how long a request is repeated while the broker starts or
+	// the cluster elects a leader. Default 5 s.
+	RetryTimeout time.Duration
+}
+
+// Validate returns an error if New would refuse the options.
+func (o Options) Validate() error {
+	for _, a := range o.Addrs {
+		if _, port, err := stdnet.SplitHostPort(a); err != nil || port == "" {
+			return fmt.Errorf("mortarmq: the address %q is not HOST:PORT", a)
+		}
+	}
+	if o.RetryTimeout < 0 {
+		return errors.New("mortarmq: RetryTimeout is negative")
+	}
+	return nil
+}
+
+// Client sends requests to admin ports. Several goroutines may use it at once.
+// It keeps no connection, so there is nothing to close.
+type Client struct {
+	options Options
+	http    *http.Client
+	leader  atomic.Pointer[string] // its address, or nil if it has to be found
+}
+
+// New returns a Client. It does not connect yet.
+func New(o Options) (*Client, error) {
+	if err := o.Validate(); err != nil {
+		return nil, err
+	}
+	if o.Addrs = slices.Clone(o.Addrs); len(o.Addrs) == 0 {
+		o.Addrs = []string{DefaultAddr}
+	}
+	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	return &Client{options: o, http: &http.Client{Transport: transport}}, nil
+}
+
+// get reads a path. Names in it must be escaped.
+func get[T any](ctx context.Context, c *Client, path string, query url.Values) (body T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	err = c.do(ctx, request{method: http.MethodGet, path: path, query: query}, &body)
+	return body, err
+}
+
+// change sends a request that changes something and may be repeated.
+func change[T any](ctx context.Context, c *Client, method, path string, query url.Values) (body T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	err = c.do(ctx, request{method: method, path: path, query: query}, &body)
+	return body, err
+}
+
+// do sends a request to the leader, and again while waiting may help.
+func (c *Client) do(ctx context.Context, r request, body any) error {
+	for until := time.Now().Add(c.options.RetryTimeout); ; {
+		addr, err := c.leaderAddr(ctx)
+		if err != nil {
+			return err
+		}
+		if err = c.exchange(ctx, addr, r, body); err == nil {
+			return nil
+		}
+		c.leader.Store(nil)
+		if !c.mayPass(err) || ctx.Err() != nil || time.Now().After(until) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", err, ctx.Err())
+		case <-time.After(retryPause):
+		}
+	}
+}
+
+// mayPass reports whether a request that failed has changed nothing and may
+// succeed in a moment. A single broker that stops refuses with the same code as
+// one that starts, but there waiting does not help.
+func (c *Client) mayPass(err error) bool {
+	code, _ := client.CodeOf(err)
+	switch {
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return false
+	case len(c.options.Addrs) == 1:
+		return code == wire.CodeMetadataReadOnly && strings.Contains(err.Error(), "starting")
+	}
+	return code == wire.CodeStaleLeaderEpoch || code == wire.CodeMetadataReadOnly || errors.Is(err, client.ErrNoBroker)
+}
+
+// leaderAddr returns the address for the next request.
+func (c *Client) leaderAddr(ctx context.Context) (string, error) {
+	if len(c.options.Addrs) == 1 {
+		return c.options.Addrs[0], nil
+	}
+	if addr := c.leader.Load(); addr != nil {
+		return *addr, nil
+	}
+	addr, err := c.findLeader(ctx, c.options.Addrs)
+	if err == nil {
+		c.leader.Store(&addr)
+	}
+	return addr, err
+}
+
+// findLeader asks all admin ports at once. It returns that of the leader or, if
+// none says that it leads, of another node.
+func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error) {
+	type answer struct {
+		addr string
+		body api.Broker
+		err  error
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	answers := make(chan answer, len(addrs))
+	for _, addr := range addrs {
+		go func() {
+			a := answer{addr: addr}
+			a.err = c.exchange(ctx, addr, request{method: http.MethodGet, path: "/v1/broker"}, &a.body)
+			answers <- a
+		}()
+	}
+	var best answer
+	var errs []error
+	for range addrs {
+		switch a := <-answers; {
+		case a.err != nil:
+			errs = append(errs, a.err)
+		case best.addr == "":
+			best = a
+			time.AfterFunc(leaderWait, cancel)
+		case a.body.LeaderEpoch > best.body.LeaderEpoch, a.body.LeaderEpoch == best.body.LeaderEpoch && a.body.Role == "leader":
+			best = a
+		}
+	}
+	if best.addr == "" {
+		return "", errors.Join(errs...)
+	}
+	return best.addr, nil
+}

@@ -1,0 +1,46 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+func groupPath(name string) string { return "/v1/groups/" + escapeSegment(name) }
+
+// Groups lists the groups of a topic, or for "" all groups.
+func (c *Client) Groups(ctx context.Context, topic string) ([]api.Group, error) {
+	list, err := get[api.List[api.Group]](ctx, c, "/v1/groups", params("topic", topic))
+	return list.Items, err
+}
+
+// Group describes one group, with an item for each partition.
+func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
+	return get[api.Group](ctx, c, groupPath(name), nil)
+}
+
+// ResetOptions say where ResetGroup moves a group.
+type ResetOptions struct {
+	// To is "earliest", "latest", a sequence, or a time in RFC 3339.
+	To string
+}
+
+// ResetGroup moves a group that has no members. It returns the sequences that
+// are delivered next.
+func (c *Client) ResetGroup(ctx context.Context, name string, o ResetOptions) (api.GroupReset, error) {
+	return change[api.GroupReset](ctx, c, http.MethodPost, groupPath(name)+"/reset", params("to", o.To))
+}
+
+// DeleteGroup deletes a group that has no members.
+func (c *Client) DeleteGroup(ctx context.Context, name string) error {
+	_, err := change[api.Result](ctx, c, http.MethodDelete, groupPath(name), nil)
+	return err
+}
+
+// Explain says what holds up a partition for a group, or for "" for each group.
+func (c *Client) Explain(ctx context.Context, topic string, partition uint16, group string) ([]api.Explanation, error) {
+	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", params("topic", topic, "partition", fmt.Sprint(partition), "group", group))
+	return list.Items, err
+}

@@ -1,0 +1,147 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// ErrNotAdminPort means that a server answered which is not the admin port of a
+// broker. The error also is [client.ErrNoBroker].
+var ErrNotAdminPort = errors.New("not a broker's admin port")
+
+// answerBytesMax is more than the largest answer of a broker.
+const answerBytesMax = 64 << 20
+
+// request is a request to an admin port.
+type request struct {
+	method, path string
+	query        url.Values
+}
+
+// unanswered is the error of a request that no broker answered.
+type unanswered struct {
+	error
+	foreign bool // something else answered
+	unknown bool // a change was sent
+}
+
+func (e unanswered) Error() string {
+	if e.unknown {
+		return "mortarmq: " + e.error.Error() + " (the outcome is unknown)"
+	}
+	return "mortarmq: " + e.error.Error()
+}
+
+func (e unanswered) Unwrap() error { return e.error }
+
+func (e unanswered) Is(target error) bool {
+	return target == client.ErrNoBroker || target == ErrNotAdminPort && e.foreign || target == client.ErrOutcomeUnknown && e.unknown
+}
+
+// exchange sends one request and decodes the answer into body.
+func (c *Client) exchange(ctx context.Context, addr string, r request, body any) error {
+	resp, err := c.send(ctx, addr, r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	changes := r.method != http.MethodGet
+	data, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
+	if err != nil {
+		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err), unknown: changes}
+	}
+	if resp.StatusCode == http.StatusOK {
+		if err := json.Unmarshal(data, body); err != nil {
+			return unanswered{error: fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", addr, ErrNotAdminPort, err), unknown: changes}
+		}
+		return nil
+	}
+	var e api.Error
+	_ = json.Unmarshal(data, &e) // then there is no code
+	code, err := strconv.ParseUint(e.Code, 16, 16)
+	if err != nil || e.Name == "" { // a proxy may have passed the request on
+		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
+	}
+	return &client.Error{Code: wire.Code(code), Message: e.Message, Unknown: changes && wire.Code(code) == wire.CodeInternal}
+}
+
+// send sends one request and waits for the head of the answer.
+func (c *Client) send(ctx context.Context, addr string, r request) (*http.Response, error) {
+	address := "http://" + addr + r.path
+	if len(r.query) > 0 {
+		address += "?" + r.query.Encode()
+	}
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	req, err := http.NewRequestWithContext(ctx, r.method, address, nil)
+	if err != nil {
+		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	if c.options.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+c.options.Token)
+	}
+	resp, err := c.http.Do(req)
+	if err == nil {
+		return resp, nil
+	}
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		err = e.Err
+	}
+	if strings.Contains(err.Error(), "malformed HTTP") {
+		return nil, unanswered{error: fmt.Errorf("the server at %s does not speak HTTP, so it is not an admin port (a client port?)", addr), foreign: true}
+	}
+	return nil, unanswered{error: fmt.Errorf("no broker answers on the admin port %s: %w", addr, err), unknown: r.method != http.MethodGet && connected.Load()}
+}
+
+// params returns the query of names and values, without the empty values.
+func params(pairs ...string) url.Values {
+	query := url.Values{}
+	for pair := range slices.Chunk(pairs, 2) {
+		if pair[1] != "" {
+			query.Set(pair[0], pair[1])
+		}
+	}
+	return query
+}
+
+// unlessZero returns v as the value of a parameter that is left out for zero.
+func unlessZero[T comparable](v T) string {
+	var zero T
+	if v == zero {
+		return ""
+	}
+	return fmt.Sprint(v)
+}
+
+// commaList returns numbers as the value of a parameter.
+func commaList[T ~uint16 | ~uint64](list []T) string {
+	texts := make([]string, len(list))
+	for i, n := range list {
+		texts[i] = strconv.FormatUint(uint64(n), 10)
+	}
+	return strings.Join(texts, ",")
+}
+
+// escapeSegment returns any name as one segment of a URL's path. It also
+// escapes "." and "..", which would otherwise be taken for this segment and the
+// one before.
+func escapeSegment(name string) string {
+	if name == "." || name == ".." {
+		return strings.ReplaceAll(name, ".", "%2E")
+	}
+	return url.PathEscape(name)
+}

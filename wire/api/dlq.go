@@ -1,0 +1,38 @@
+package api
+
+// DeadLetter is an item of /v1/dlq. Partition and Sequence are its place in the
+// twin. The fields from SourcePartition to Time are from its envelope. Content
+// is set only for values=true.
+type DeadLetter struct {
+	Partition       uint16 `json:"partition"`
+	Sequence        Uint64 `json:"sequence"`
+	State           string `json:"state"`
+	SourcePartition uint16 `json:"source_partition"`
+	SourceSequence  Uint64 `json:"source_sequence"`
+	Group           string `json:"group"`
+	Attempts        uint32 `json:"attempts"`
+	Reason          string `json:"reason"`
+	Time            string `json:"time"`
+	ProducerID      Uint64 `json:"producer_id"`
+	ProducerSeq     Uint64 `json:"producer_seq"`
+	*Content
+}
+
+// DeadLetters is the body of /v1/dlq. Unless Done is set, Next goes into the
+// next request's from.
+type DeadLetters struct {
+	Items []DeadLetter `json:"items"`
+	Next  []Uint64     `json:"next"`
+	Done  bool         `json:"done"`
+}
+
+// Redriven is the body of the answer to a redrive.
+type Redriven struct {
+	Redriven uint64 `json:"redriven"`
+	Skipped  uint64 `json:"skipped"`
+}
+
+// Purged is the body of the answer to a purge.
+type Purged struct {
+	Purged uint64 `json:"purged"`
+}

@@ -1,0 +1,16 @@
+// Package api holds the JSON bodies of the admin port (operations.md, "Admin
+// port"). Package node/admin sends them, and package client/admin reads them.
+// A body only gains fields.
+package api
+
+// Error is the body of a reply that reports an error.
+type Error struct {
+	Code    string `json:"code"`
+	Name    string `json:"name"`
+	Message string `json:"message"`
+}
+
+// List is a body with items.
+type List[T any] struct {
+	Items []T `json:"items"`
+}

@@ -1,0 +1,81 @@
+package api
+
+// Explanation is an item of /v1/explain: one partition of one group. Holds is
+// the one thing that holds it up, Why explains it, and Sequence is the lowest
+// unsettled message.
+type Explanation struct {
+	Group          string `json:"group"`
+	Topic          string `json:"topic"`
+	Partition      uint16 `json:"partition"`
+	Holds          string `json:"holds"`
+	Why            string `json:"why"`
+	Sequence       Uint64 `json:"sequence"`
+	Floor          Uint64 `json:"floor"`
+	LastSeq        Uint64 `json:"last_seq"`
+	Lag            uint64 `json:"lag"`
+	State          string `json:"state"`
+	Owner          Uint64 `json:"owner"`
+	OwnershipEpoch Uint64 `json:"ownership_epoch"`
+	LastHeardMs    int64  `json:"last_heard_ms"`
+	Pulling        bool   `json:"pulling"`
+	Leases         uint32 `json:"leases"`
+	LeaseEndsMs    int64  `json:"lease_ends_ms"`
+	// OldestDeliveryMs is how long the owner has had the unsettled message that
+	// it was sent first.
+	OldestDeliveryMs int64  `json:"oldest_delivery_ms"`
+	Waiting          int    `json:"waiting"`
+	NextDue          string `json:"next_due"`
+	Dead             uint32 `json:"dead"`
+	CreditCount      uint32 `json:"credit_count"`
+	CreditBytes      uint64 `json:"credit_bytes"`
+	WindowCount      uint32 `json:"window_count"`
+	WindowBytes      uint64 `json:"window_bytes"`
+	// Damage says where the partition is damaged. It is empty if the partition
+	// is not.
+	Damage string `json:"damage"`
+}
+
+// Group is an item of /v1/groups. The body of /v1/groups/{name} is one with
+// Items.
+type Group struct {
+	Group           string           `json:"group"`
+	Topic           string           `json:"topic"`
+	Lag             uint64           `json:"lag"`
+	State           string           `json:"state"`
+	Members         int              `json:"members"`
+	MembershipEpoch uint32           `json:"membership_epoch"`
+	AssignmentEpoch uint32           `json:"assignment_epoch"`
+	Items           []GroupPartition `json:"items,omitempty"`
+}
+
+// GroupPartition is one partition of a group. Member is 0 where it has no
+// owner. OldestDeliveryMs is how long the owner has had the unsettled message
+// that it was sent first.
+type GroupPartition struct {
+	Partition        uint16 `json:"partition"`
+	Member           Uint64 `json:"member"`
+	AssignmentEpoch  uint32 `json:"assignment_epoch"`
+	OwnershipEpoch   Uint64 `json:"ownership_epoch"`
+	Lag              uint64 `json:"lag"`
+	Floor            Uint64 `json:"floor"`
+	LastSeq          Uint64 `json:"last_seq"`
+	OldestDeliveryMs int64  `json:"oldest_delivery_ms"`
+}
+
+// GroupReset is the body of the answer to a reset: per partition the sequence
+// that is delivered next.
+type GroupReset struct {
+	Group string         `json:"group"`
+	Items []PartitionSeq `json:"items"`
+}
+
+// PartitionSeq is a sequence in a partition.
+type PartitionSeq struct {
+	Partition uint16 `json:"partition"`
+	Sequence  Uint64 `json:"sequence"`
+}
+
+// Result is the body of the answer to a change that has no other results.
+type Result struct {
+	Result string `json:"result"`
+}

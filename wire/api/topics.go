@@ -1,0 +1,54 @@
+package api
+
+import (
+	"fmt"
+	"time"
+)
+
+// Damage is a damaged partition, which takes no new records. DiagnosticID
+// stands in the log line that names the place, and in the errors that the
+// damage causes.
+type Damage struct {
+	Topic        string `json:"topic"`
+	Partition    uint16 `json:"partition"`
+	DiagnosticID string `json:"diagnostic_id"`
+	Path         string `json:"path"`
+	Offset       int64  `json:"offset"`
+	Sequence     Uint64 `json:"sequence"`
+	What         string `json:"what"`
+}
+
+func (d Damage) String() string {
+	return fmt.Sprintf("%s offset %d sequence %d: %s; diagnostic id %s", d.Path, d.Offset, d.Sequence, d.What, d.DiagnosticID)
+}
+
+// Topic is an item of /v1/topics.
+type Topic struct {
+	Name         string   `json:"name"`
+	Partitions   uint16   `json:"partitions"`
+	State        string   `json:"state"`
+	CreatedEpoch uint32   `json:"created_epoch"`
+	TopicID      uint16   `json:"topic_id"`
+	LastSeqs     []Uint64 `json:"last_seqs"`
+	Damaged      []Damage `json:"damaged,omitempty"`
+}
+
+// Record is an item of /v1/tail.
+type Record struct {
+	Partition   uint16 `json:"partition"`
+	Sequence    Uint64 `json:"sequence"`
+	Time        string `json:"time"`
+	ProducerID  Uint64 `json:"producer_id"`
+	ProducerSeq Uint64 `json:"producer_seq"`
+	Content
+}
+
+// Tail is the body of /v1/tail. Next goes into the next request's from.
+type Tail struct {
+	Items []Record `json:"items"`
+	Next  []Uint64 `json:"next"`
+}
+
+// FormatTime formats a time as all answers have it: RFC 3339 in UTC, to the
+// millisecond.
+func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
