@@ -85,10 +85,10 @@
 // # What it does not do
 //
 // It reads no record, clock or configuration. Log time is in the header,
-// settings come with EpochStart, the content of a dead letter is in its op. It
-// knows no connection, lease, credit limit or waiting PULL: when a lease runs
-// out the leader proposes an Expire. It does not decide what to answer before
-// an op is committed; View shows the leader what is already settled for good.
+// settings come with EpochStart and Set, a dead letter's content is in its op.
+// It knows no connection, lease, credit limit or waiting PULL: when a lease
+// runs out the leader proposes an Expire. It does not decide what to answer
+// before an op is committed; View shows the leader what is settled for good.
 //
 // Three things are left out on purpose: a list of settled ranges (see above), a
 // timer wheel of due times (the leader has one, and the others need only the

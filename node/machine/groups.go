@@ -31,6 +31,7 @@ type group struct {
 	topic           op.TopicID
 	startPolicy     uint8
 	name            string
+	overrides       op.Overrides
 	membershipEpoch uint32
 	assignmentEpoch uint32
 	holdUntil       op.LogMillis // 0: partitions are assigned as members come

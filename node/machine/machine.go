@@ -126,6 +126,8 @@ func (m *Machine) applyMetadata(o *op.Op, res *Result) {
 		m.deleteGroup(o, res)
 	case op.KindGroupReset:
 		m.resetGroup(o, res)
+	case op.KindSet:
+		m.set(o, res)
 	default:
 		panic("machine: cannot apply " + o.Kind.String())
 	}

@@ -17,7 +17,7 @@ import (
 //	Assign        Group MembershipEpoch AssignmentEpoch GroupChanged
 //	EpochStart    AllGroupsChanged
 //	Deliver       Count: how many of the run took effect
-//	Ack           -
+//	Ack, Set      -
 //	Nack, Expire  Due, or Dead; Leave sets Dead if a message is dead by it
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before

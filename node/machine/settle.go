@@ -53,7 +53,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 		return
 	}
 	if o.Flags&op.FlagDelay == 0 || fault.On("nack_delay_ignored") {
-		delay = backoff(&m.settings, e)
+		delay = m.backoff(g, e)
 	}
 	m.charge(g, n, delay)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
@@ -66,7 +66,7 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 		return
 	}
 	e := m.ledger.at(n)
-	m.charge(g, n, backoff(&m.settings, e))
+	m.charge(g, n, m.backoff(g, e))
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
@@ -113,7 +113,7 @@ func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 	e := m.ledger.at(n)
 	m.checkpoint.saveEntry(e)
 	e.charges++
-	if e.charges >= m.settings.DeliveryMaxAttempts {
+	if uint64(e.charges) >= m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts)) {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
@@ -124,9 +124,9 @@ func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 // backoff returns how long the entry waits if it is charged now: base x 2^(n-1)
 // with n charges, up to the maximum. It varies by up to a tenth, by the
 // delivery id.
-func backoff(s *op.Settings, e *ledgerEntry) op.LogMillis {
-	limit := uint64(s.RetryBackoffMaxMs)
-	d := uint64(s.RetryBackoffBaseMs)
+func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
+	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
+	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
 	for range e.charges {
 		if d >= 2*limit {
 			break

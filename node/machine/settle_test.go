@@ -92,7 +92,7 @@ func TestBackoff(t *testing.T) {
 	low, high := uint64(1<<62), uint64(0)
 	for charges, want := range []uint64{1000, 2000, 4000, 8000, 16_000, 30_000, 30_000} {
 		for id := range op.DeliveryID(500) {
-			d := uint64(backoff(&m.settings, &ledgerEntry{charges: uint16(charges), delivery: id}))
+			d := uint64(m.backoff(&group{}, &ledgerEntry{charges: uint16(charges), delivery: id}))
 			if d < want*9/10 || d > min(want*11/10, 30_000) {
 				t.Fatalf("%d ms after charge %d", d, charges+1)
 			}
@@ -105,7 +105,7 @@ func TestBackoff(t *testing.T) {
 		t.Fatalf("jitter from %d to %d", low, high)
 	}
 	m.settings.RetryBackoffBaseMs, m.settings.RetryBackoffMaxMs = 1<<32-1, 1<<32-1
-	if d := backoff(&m.settings, &ledgerEntry{charges: 65_535}); d != 1<<32-1 {
+	if d := m.backoff(&group{}, &ledgerEntry{charges: 65_535}); d != 1<<32-1 {
 		t.Fatal(d)
 	}
 }

@@ -18,6 +18,7 @@ const noMember = 0xFF
 const (
 	topicPresent  = 1
 	ownerRevoking = 1
+	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
 )
 
 // EncodeMetadata appends a snapshot of the state that metadata ops change:
@@ -33,6 +34,9 @@ const (
 //	membership epoch 4, assignment epoch 4, hold until 8, name length 1, name,
 //	members 1, then 8 each; for each partition: epoch 8, owner 1 and target 1
 //	as index of the member or 255, revoking 1
+//
+// A topic or group with hasOverrides has behind its name: length 2,
+// op.Overrides.
 func (m *Machine) EncodeMetadata(b []byte) []byte {
 	b = m.appendMetadataHeader(b)
 	for _, t := range m.topics.pairs {
@@ -65,17 +69,17 @@ func (t *topic) encode(b []byte) []byte {
 	if t == nil {
 		return append(b, 0)
 	}
-	b = putU16(append(b, topicPresent), t.partitionCount)
+	b = putU16(append(b, topicPresent|overridesBit(t.overrides)), t.partitionCount)
 	b = append(putU32(b, uint32(t.createdEpoch)), byte(len(t.name)))
-	return append(b, t.name...)
+	return appendOverrides(append(b, t.name...), t.overrides)
 }
 
 // encode appends the group's part of a snapshot.
 func (g *group) encode(b []byte) []byte {
-	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), g.startPolicy)
+	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), g.startPolicy|overridesBit(g.overrides))
 	b = putU32(putU32(b, g.membershipEpoch), g.assignmentEpoch)
 	b = append(putU64(b, uint64(g.holdUntil)), byte(len(g.name)))
-	b = append(b, g.name...)
+	b = appendOverrides(append(b, g.name...), g.overrides)
 	b = append(b, byte(g.memberCount))
 	for _, id := range g.members() {
 		b = putU64(b, uint64(id))
@@ -123,12 +127,14 @@ func (m *Machine) LoadMetadata(data []byte) error {
 		if r.bad {
 			break
 		}
-		if r.u8() != topicPresent {
+		bits := r.u8()
+		if bits&^hasOverrides != topicPresent {
 			m.topics.pairs = append(m.topics.pairs, nil)
 			continue
 		}
 		t := &topic{partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
 		t.name = string(r.take(int(r.u8())))
+		t.overrides = r.overrides(bits)
 		_, twice := m.topics.byName[t.name]
 		if r.bad || t.partitionCount == 0 || t.partitionCount > wire.MaxPartitions || t.name == "" || twice {
 			return damaged("topic %d", sourceID(pair))
@@ -150,6 +156,8 @@ func (m *Machine) loadGroup(r *reader) error {
 	g := &group{id: op.GroupID(r.u16()), topic: op.TopicID(r.u16()), startPolicy: r.u8()}
 	g.membershipEpoch, g.assignmentEpoch, g.holdUntil = r.u32(), r.u32(), op.LogMillis(r.u64())
 	g.name = string(r.take(int(r.u8())))
+	g.overrides = r.overrides(g.startPolicy)
+	g.startPolicy &^= hasOverrides
 	members := int(r.u8())
 	t, _ := m.topics.find(g.topic)
 	_, twice := m.groups.byName[g.name]

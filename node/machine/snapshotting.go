@@ -8,8 +8,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 //
 // Invariants, while it is active:
 //
-//  1. A topic changes only by being deleted. deleted has those that were
-//     deleted since.
+//  1. before has the bytes of the topics that were changed or deleted since.
 //  2. A group whose snapshot is number is encoded, or was made since. All
 //     others are as they were. Before one changes, saveGroup encodes it into
 //     changed.
@@ -21,7 +20,7 @@ type snapshotting struct {
 	topics  int    // pairs
 	topicAt int    // pair
 	groupAt int
-	deleted map[int]*topic
+	before  map[int][]byte
 	changed map[op.GroupID][]byte
 }
 
@@ -30,7 +29,7 @@ type snapshotting struct {
 func (m *Machine) BeginSnapshot() {
 	m.snapshot = snapshotting{
 		number: m.snapshot.number + 1, active: true, header: m.appendMetadataHeader(nil),
-		topics: len(m.topics.pairs), groups: putU16(nil, uint16(m.groups.live)), deleted: map[int]*topic{}, changed: map[op.GroupID][]byte{},
+		topics: len(m.topics.pairs), groups: putU16(nil, uint16(m.groups.live)), before: map[int][]byte{}, changed: map[op.GroupID][]byte{},
 	}
 }
 
@@ -50,11 +49,11 @@ func (m *Machine) NextSnapshotPiece(b []byte, limit int) (out []byte, done bool)
 		if left--; left < 0 || len(b) >= limit {
 			return b, false
 		}
-		t := m.topics.pairs[s.topicAt]
-		if t == nil {
-			t = s.deleted[s.topicAt]
+		if before, ok := s.before[s.topicAt]; ok {
+			b = append(b, before...)
+		} else {
+			b = m.topics.pairs[s.topicAt].encode(b)
 		}
-		b = t.encode(b)
 	}
 	b = append(b, s.groups...)
 	s.groups = nil
@@ -85,9 +84,9 @@ func (s *snapshotting) saveGroup(g *group) {
 	}
 }
 
-// saveTopic must be called before a topic is deleted.
+// saveTopic must be called before the metadata of t changes, or t is deleted.
 func (s *snapshotting) saveTopic(pair int, t *topic) {
-	if s.active && pair >= s.topicAt && pair < s.topics {
-		s.deleted[pair] = t
+	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
+		s.before[pair] = t.encode(nil)
 	}
 }

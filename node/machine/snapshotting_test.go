@@ -42,6 +42,8 @@ func TestSnapshotPieces(t *testing.T) {
 		l.apply(op.Op{Kind: op.KindTopicDelete, Name: fmt.Appendf(nil, "t%d", i+1)})
 		l.apply(op.Op{Kind: op.KindGroupDelete, Group: op.GroupID(3000 - i)})
 		l.apply(op.Op{Kind: op.KindJoin, Topic: 1, Name: []byte("g7"), Member: op.MemberID(op.MakeID(1, uint64(10_000+i)))})
+		l.apply(setOp(11_001, 0, op.SettingLease, uint64(1000+i)))
+		l.apply(setOp(0, 2900, op.SettingLease, uint64(1000+i)))
 		if i == 3 {
 			l.apply(op.Op{Kind: op.KindEpochStart})
 		}

@@ -53,6 +53,6 @@ func (m *Machine) chargeLowest(g *group, member op.MemberID) (dead bool) {
 // attempt is left.
 func (m *Machine) chargeVanished(g *group, n uint32) (dead bool) {
 	e := m.ledger.at(n)
-	m.charge(g, n, backoff(&m.settings, e))
+	m.charge(g, n, m.backoff(g, e))
 	return e.state == DeliveryDead
 }

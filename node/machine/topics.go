@@ -14,6 +14,7 @@ type topic struct {
 	twinName       string // it may be longer than wire.MaxTopicLen: then it can be shown, but not declared
 	partitionCount uint16
 	createdEpoch   op.Epoch
+	overrides      op.Overrides        // of the source
 	partitions     [2]paged[partition] // of source and twin
 }
 

@@ -161,5 +161,8 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 	if o.Kind == KindLeave && o.Cause == CauseSuspects && (nameLen%SuspectSize != 0 || nameLen > SuspectsMax*SuspectSize) {
 		return nil, errOp
 	}
+	if o.Kind == KindSet && !ValidOverrides(o.Name) {
+		return nil, errOp
+	}
 	return b[nameLen:], nil
 }

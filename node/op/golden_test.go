@@ -45,6 +45,7 @@ func samples() []Op {
 		{Kind: KindGroupReset, Group: 3, Partition: 2, Sequence: 4, Mutation: 9},
 		redrive,
 		{Kind: KindPurge, Topic: 2, Partition: 2, Sequence: 4},
+		{Kind: KindSet, Topic: 1, Group: 3, Name: []byte(Overrides("").With(SettingLease, 5000).With(SettingAttempts, Unset))},
 	}
 }
 

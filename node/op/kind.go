@@ -66,11 +66,14 @@ const (
 	// KindPurge records the dead letters in Partition of Topic, a twin, up to
 	// Sequence as purged.
 	KindPurge
+	// KindSet changes settings of Group, or of Topic if Group is 0. Name holds
+	// the changes as Overrides.
+	KindSet
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
@@ -82,7 +85,7 @@ func (k Kind) String() string {
 // Metadata reports whether ops of the kind go into the metadata log (MMML).
 func (k Kind) Metadata() bool {
 	switch k {
-	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign, KindGroupDelete, KindGroupReset:
+	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign, KindGroupDelete, KindGroupReset, KindSet:
 		return true
 	}
 	return false

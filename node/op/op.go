@@ -68,7 +68,7 @@ type Op struct {
 	ProducerID  uint64
 	ProducerSeq uint64
 	Timestamp   uint64 // Unix ms; raised by Apply to its predecessor's
-	Name        []byte // topic or group; Leave: suspects
+	Name        []byte // topic or group; Leave: suspects; Set: Overrides
 	Key         []byte
 	Value       []byte
 	Envelope    []byte // DeadLetter

@@ -51,6 +51,9 @@ func drawOp(t *rapid.T) Op {
 			o.Member = MemberID(u64.Draw(t, "m"))
 		}
 		o.Name = raw("name", 255)
+		if k == KindSet {
+			o.Name = []byte(Overrides("").With(drawSetting(t), u64.Draw(t, "value")))
+		}
 		if k == KindLeave && rapid.Bool().Draw(t, "suspects") {
 			o.Cause = CauseSuspects
 		}

@@ -118,6 +118,8 @@ func (d *dumper) op(o *op.Op) string {
 		}
 		return s + fmt.Sprintf(" delivery_max_attempts=%d retry_backoff_base_ms=%d retry_backoff_max_ms=%d partition_default_count=%d max_topics=%d producer_window_bytes=%d",
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
+	case op.KindSet:
+		return s + changesText(op.Overrides(o.Name))
 	case op.KindLeave, op.KindRevoked:
 		s += " partition=" + strconv.Itoa(int(o.Partition)) + " cause=" + causeText(o.Cause)
 	case op.KindDeadLetter, op.KindRedrive:
@@ -141,6 +143,18 @@ func (d *dumper) op(o *op.Op) string {
 		s += " value=" + d.text(o.Value)
 	}
 	return s
+}
+
+// changesText lists the changes of a Set.
+func changesText(changes op.Overrides) (text string) {
+	for i := range changes.Len() {
+		if s, value := changes.At(i); value == op.Unset {
+			text += fmt.Sprintf(" %v=default", s)
+		} else {
+			text += fmt.Sprintf(" %v=%d", s, value)
+		}
+	}
+	return text
 }
 
 // causeText returns the name of a cause of node/op.

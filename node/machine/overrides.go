@@ -1,0 +1,92 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// set changes settings of a group or a topic. The leader has checked the ranges
+// of the values, so that they are no part of the format.
+func (m *Machine) set(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	t, twin := m.topics.find(o.Topic)
+	switch {
+	case g != nil:
+		m.snapshot.saveGroup(g)
+		g.overrides = g.overrides.Changed(op.Overrides(o.Name))
+	case o.Group != 0:
+		res.refuse(wire.CodeUnknownGroup, "no such group")
+		return
+	case t == nil:
+		res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
+		return
+	case twin != 0:
+		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic has no settings: change those of its source topic, or of a group")
+		return
+	default:
+		m.snapshot.saveTopic(int(o.Topic/2), t)
+		t.overrides = t.overrides.Changed(op.Overrides(o.Name))
+	}
+	m.mutation++
+}
+
+// overrides returns those of a topic. A twin has none.
+func (t *topicTable) overrides(id op.TopicID) op.Overrides {
+	if pair, twin := t.find(id); pair != nil && twin == 0 {
+		return pair.overrides
+	}
+	return ""
+}
+
+// setting returns a group's own value of s, or else its topic's, or else
+// fallback.
+func (m *Machine) setting(g *group, s op.Setting, fallback uint64) uint64 {
+	return g.overrides.Get(s, m.topics.overrides(g.topic).Get(s, fallback))
+}
+
+// TopicOverrides returns the settings that a topic has of its own. A twin has
+// none.
+func (v View) TopicOverrides(id op.TopicID) op.Overrides { return v.m.topics.overrides(id) }
+
+// GroupOverrides returns the settings that a group has of its own.
+func (v View) GroupOverrides(id op.GroupID) op.Overrides {
+	if g := v.m.groups.find(id); g != nil {
+		return g.overrides
+	}
+	return ""
+}
+
+// GroupSetting returns a group's own value of s, or else its topic's, or else
+// fallback.
+func (v View) GroupSetting(id op.GroupID, s op.Setting, fallback uint64) uint64 {
+	if g := v.m.groups.find(id); g != nil {
+		return v.m.setting(g, s, fallback)
+	}
+	return fallback
+}
+
+// overridesBit returns hasOverrides if there are any.
+func overridesBit(o op.Overrides) byte {
+	if o == "" {
+		return 0
+	}
+	return hasOverrides
+}
+
+// appendOverrides appends o to a snapshot, unless it is empty.
+func appendOverrides(b []byte, o op.Overrides) []byte {
+	if o == "" {
+		return b
+	}
+	return append(putU16(b, uint16(len(o))), o...)
+}
+
+// overrides reads what appendOverrides has appended, if bits says so.
+func (r *reader) overrides(bits byte) op.Overrides {
+	if bits&hasOverrides == 0 {
+		return ""
+	}
+	b := r.take(int(r.u16()))
+	r.bad = r.bad || len(b) == 0 || !op.ValidOverrides(b)
+	return op.Overrides(b)
+}
