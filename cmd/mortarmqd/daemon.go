@@ -12,9 +12,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
-	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/driver"
+	"github.com/mortarmq/mortarmq/node/server"
 )
 
 // Main is one run of the program. Tests start it as main does.
@@ -75,15 +74,9 @@ func (m Main) serve(c *config.Config) error {
 	if c.Shrink {
 		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; never start those with their data again")
 	}
-	// The ports come first: a start that fails because of a port leaves no
-	// directory.
-	port, err := admin.Bind(c.ListenAdmin)
+	limits := server.Limits{Segments: files.segments, Clients: files.clients, Strangers: files.strangers, Accepted: files.accepted()}
+	d, err := server.Open(c, server.Options{Version: version.String(), Log: log, Limits: limits})
 	if err != nil {
-		return err
-	}
-	d, err := driver.Open(driverOptions(c, &files, log))
-	if err != nil {
-		port.Close()
 		return err
 	}
 	defer func() {
@@ -91,15 +84,8 @@ func (m Main) serve(c *config.Config) error {
 			log.Warn("a disk request has not finished: stopping without it")
 		}
 	}()
-	a := admin.Serve(port, c.ListenAdmin, d, admin.Options{TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections})
-	defer a.Close()
-	where := []any{"client", d.ClientAddr(), "admin", a.Addr(), "data_dir", c.DataDir}
-	if c.ListenPeer != "" {
-		where = append(where, "peer", d.PeerAddr())
-	}
-	log.Info("listening", where...)
 	if m.Ready != nil {
-		m.Ready(d.ClientAddr(), a.Addr())
+		m.Ready(d.ClientAddr(), d.AdminAddr())
 	}
 	ended := make(chan struct{})
 	defer close(ended)
@@ -113,7 +99,7 @@ func (m Main) serve(c *config.Config) error {
 
 // stopOnSignals calls Stop for each signal until ended is closed: the first
 // call drains the broker, the second one ends it at once.
-func (m Main) stopOnSignals(d *driver.Driver, ended <-chan struct{}) {
+func (m Main) stopOnSignals(d *server.Server, ended <-chan struct{}) {
 	for {
 		select {
 		case <-m.Signals:

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	stdnet "net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -43,6 +45,7 @@ type Server struct {
 	listener *listener
 	addr     string
 	done     chan error
+	conns    sync.WaitGroup
 }
 
 // handler serves the requests of the port.
@@ -62,6 +65,18 @@ func (s *Server) Close() {
 	s.http.Close() // its error is that of closing the listener, which is of no use
 	<-s.done
 	s.http.Close() // a connection may have been accepted meanwhile
+}
+
+// Wait waits, after Close, until the last request has returned.
+func (s *Server) Wait() { s.conns.Wait() }
+
+func (s *Server) countConn(_ stdnet.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.conns.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		s.conns.Done()
+	}
 }
 
 // query asks the node and waits for the answer, but not longer than limit.

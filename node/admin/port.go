@@ -33,7 +33,7 @@ func (h *handler) serve(l stdnet.Listener) *Server {
 	p := &Server{handler: *h, listener: limitConnections(l, h.options.MaxConnections, h.limits), addr: l.Addr().String(), done: make(chan error, 1)}
 	p.http = &http.Server{
 		Handler: whileWorking(p.mux()), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
-		MaxHeaderBytes: headerBytesMax, ConnContext: keepConn,
+		MaxHeaderBytes: headerBytesMax, ConnContext: keepConn, ConnState: p.countConn,
 	}
 	// Or clients that ask again and again would keep their places for ever.
 	p.http.SetKeepAlivesEnabled(false)

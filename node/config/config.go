@@ -60,7 +60,7 @@ type Config struct {
 type value struct {
 	text   string
 	number int64
-	source string // default, file or flag
+	source string // default, file, flag or program
 }
 
 // ErrHelp is what Load returns for --help.

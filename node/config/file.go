@@ -76,10 +76,7 @@ func (c *Config) setFromFile(name string, v any) error {
 		if l, ok := laterByName(name); ok {
 			return l.check(v)
 		}
-		if near := nearestKey(name); near != "" {
-			return fmt.Errorf("%s: unknown key: did you mean %s?", name, near)
-		}
-		return fmt.Errorf("%s: unknown key; see mortarmqd --help", name)
+		return unknownKey(name)
 	}
 	if k.kind == kindList {
 		text, err := json.Marshal(v)

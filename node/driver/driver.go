@@ -13,8 +13,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/disk/osdisk"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/peer"
@@ -25,6 +25,8 @@ import (
 const (
 	// turnBytesMax bounds the client bytes that one turn gets.
 	turnBytesMax = 4 << 20
+	// pipeBytesMax bounds those that it gets from pipes in addition.
+	pipeBytesMax = 1 << 20
 	// strangerBytesMax bounds the bytes of connections before CONNECT that are
 	// read and not polled.
 	strangerBytesMax = 2 << 20
@@ -49,7 +51,7 @@ type storage interface {
 // Options are what a driver needs beside the node's own configuration.
 type Options struct {
 	DataDir      string
-	ListenClient string
+	ListenClient string      // empty: no port
 	ListenPeer   string      // empty for a single node
 	PeerTLS      *tls.Config // for both ends of connections between nodes, or nil
 	Node         node.Config
@@ -59,6 +61,11 @@ type Options struct {
 	// the node's sessions allow, MaxConnections and StrangersMin together. 0
 	// means no bound.
 	AcceptedMax int
+	// Pipes lets clients in this process connect without a socket.
+	Pipes bool
+	// Disk, if it is set, replaces DataDir. Its requests must be complete when
+	// Submit returns.
+	Disk disk.Disk
 }
 
 // Driver drives one node.
@@ -67,7 +74,9 @@ type Driver struct {
 	clock    *osclock.Clock
 	disk     storage
 	net      *tcp.Network
-	listener *tcp.Listener
+	listener *tcp.Listener // nil without a client port
+	pipes    *pipe.Network // nil without Options.Pipes
+	serving  chan struct{}
 	peers    *tcp.Listener // nil for a single node
 	node     *node.Node
 	queries  queryInbox
@@ -83,15 +92,20 @@ type Driver struct {
 // the node serves wait until it does. Errors are written for the operator: they
 // name what is in the way.
 func Open(o Options) (*Driver, error) {
-	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now()}
+	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{})}
 	d.net = tcp.New(tcp.Options{
 		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 	})
 	var err error
-	if d.listener, err = d.net.Bind(o.ListenClient, net.PlaneClient); err != nil {
-		d.Close()
-		return nil, fmt.Errorf("listen_client: %w", err)
+	if o.ListenClient != "" {
+		if d.listener, err = d.net.Bind(o.ListenClient, net.PlaneClient); err != nil {
+			d.Close()
+			return nil, fmt.Errorf("listen_client: %w", err)
+		}
+	}
+	if o.Pipes {
+		d.pipes = pipe.NewServer(d.token.notify, tcp.NextID)
 	}
 	if o.ListenPeer != "" {
 		if d.peers, err = d.net.Bind(o.ListenPeer, net.PlanePeer); err != nil {
@@ -99,14 +113,12 @@ func Open(o Options) (*Driver, error) {
 			return nil, fmt.Errorf("listen_peer: %w", err)
 		}
 	}
-	files, err := osdisk.Open(o.DataDir, d.token.notify)
-	if err != nil {
+	if d.disk, err = openStorage(&o, d.token.notify); err != nil {
 		d.Close()
 		return nil, err
 	}
-	d.disk = files
 	if o.Node.Session.AdvertisedAddr == "" {
-		o.Node.Session.AdvertisedAddr = d.listener.Addr()
+		o.Node.Session.AdvertisedAddr = d.ClientAddr()
 	}
 	if d.node, err = node.New(o.Node); err != nil {
 		d.Close()
@@ -115,8 +127,30 @@ func Open(o Options) (*Driver, error) {
 	return d, nil
 }
 
-// ClientAddr returns the address that clients connect to.
-func (d *Driver) ClientAddr() string { return d.listener.Addr() }
+// ClientAddr returns the address that clients connect to, if there is one.
+func (d *Driver) ClientAddr() string {
+	if d.listener == nil {
+		return ""
+	}
+	return d.listener.Addr()
+}
+
+// Pipes returns the server's side of Options.Pipes, or nil. Clients may dial
+// after Ready.
+func (d *Driver) Pipes() *pipe.Network { return d.pipes }
+
+// Ready is closed when the node has begun to answer clients.
+func (d *Driver) Ready() <-chan struct{} { return d.serving }
+
+// refuseClients turns new clients away.
+func (d *Driver) refuseClients() {
+	if d.listener != nil {
+		d.listener.Close()
+	}
+	if d.pipes != nil {
+		d.pipes.Refuse()
+	}
+}
 
 // PeerAddr returns the address that the other nodes of a cluster connect to.
 func (d *Driver) PeerAddr() string { return d.peers.Addr() }
@@ -146,6 +180,9 @@ func (d *Driver) Run(ctx context.Context) error {
 func (d *Driver) Close() {
 	d.queries.close()
 	d.net.Close()
+	if d.pipes != nil {
+		d.pipes.Close()
+	}
 	if d.disk != nil {
 		d.disk.Close()
 	}

@@ -142,13 +142,16 @@ func (l *loop) gather() {
 		l.in = append(l.in, node.Input{Kind: node.InputDisk, Disk: l.completions[i]})
 	}
 	l.events = l.net.Poll(l.events[:0], turnBytesMax)
+	if l.pipes != nil {
+		l.events = l.pipes.Poll(l.events, pipeBytesMax)
+	}
 	for i := range l.events {
 		l.in = append(l.in, node.Input{Kind: node.InputNet, Net: l.events[i]})
 	}
 	l.in = l.queries.take(l.in)
 	if !l.stopSent && l.stop.Load() > 0 {
 		l.stopSent = true
-		l.listener.Close() // new clients are not served
+		l.refuseClients()
 		l.in = append(l.in, node.Input{Kind: node.InputStop})
 	}
 }
@@ -165,13 +168,17 @@ func (l *loop) turn() {
 	}
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)
+		if l.pipes != nil { // each network ignores the connections of the other
+			l.pipes.Submit(l.out.Net)
+		}
 	}
 	for i := range l.out.Answers {
 		l.queries.answer(&l.out.Answers[i])
 	}
 	if !l.ready && l.node.Ready() {
 		l.ready = true
-		if !l.stopSent {
+		close(l.serving)
+		if !l.stopSent && l.listener != nil {
 			l.listener.Accept()
 		}
 		c := l.disk.Counters()

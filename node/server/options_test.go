@@ -1,6 +1,6 @@
 //go:build linux || darwin
 
-package main
+package server
 
 import (
 	"os"
@@ -36,6 +36,7 @@ func TestKeysHaveEffects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	names = append(names, "../../cmd/mortarmqd/daemon.go", "../../cmd/mortarmqd/descriptors.go")
 	var code strings.Builder
 	for _, name := range names {
 		if strings.HasSuffix(name, "_test.go") {
@@ -51,7 +52,7 @@ func TestKeysHaveEffects(t *testing.T) {
 	for i := range fields.NumField() {
 		name := fields.Field(i).Name
 		if fields.Field(i).IsExported() && !regexp.MustCompile(`\.`+name+`\b`).MatchString(code.String()) {
-			t.Errorf("no file of this package uses Config.%s", name)
+			t.Errorf("neither this package nor mortarmqd uses Config.%s", name)
 		}
 	}
 }

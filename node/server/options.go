@@ -1,13 +1,11 @@
 //go:build linux || darwin
 
-package main
+package server
 
 import (
 	"crypto/rand"
-	"log/slog"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/cmd/internal/version"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/driver"
@@ -48,11 +46,12 @@ func membership(c *config.Config) store.Membership {
 	return store.MembershipSingle
 }
 
-func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Options {
+func driverOptions(c *config.Config, s *Options) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
-	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, Log: log, AcceptedMax: d.accepted()}
+	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, Log: s.Log, AcceptedMax: s.Limits.Accepted}
+	o.Pipes, o.Disk = s.Pipes, s.Disk
 	o.Node = node.Config{
-		Version: version.String(),
+		Version: s.Version,
 		Settings: op.Settings{
 			DeliveryMaxAttempts:   c.DeliveryMaxAttempts,
 			RetryBackoffBaseMs:    c.RetryBackoffBaseMs,
@@ -63,8 +62,8 @@ func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Op
 		Session: session.Config{
 			NodeID:           c.NodeID,
 			TokenDigests:     c.TokenDigests,
-			MaxConnections:   d.clients,
-			StrangersMin:     d.strangers,
+			MaxConnections:   s.Limits.Clients,
+			StrangersMin:     s.Limits.Strangers,
 			MaxPartitions:    c.MaxPartitions,
 			GroupsMaxBytes:   c.GroupsMaxBytes,
 			PublishRateLimit: int(c.PublishRateLimit),
@@ -77,7 +76,7 @@ func driverOptions(c *config.Config, d *descriptors, log *slog.Logger) driver.Op
 			NodeID:                  c.NodeID,
 			Membership:              membership(c),
 			SegmentMaxBytes:         c.SegmentMaxBytes,
-			SegmentHandlesMax:       d.segments,
+			SegmentHandlesMax:       s.Limits.Segments,
 			MetadataSnapshotRecords: c.MetadataSnapshotRecords,
 			ReservePercent:          reserve.Percent,
 			ReserveBytes:            reserve.Bytes,

@@ -1,0 +1,31 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// FromValues returns the configuration in which the given keys have the given
+// values, and all others their defaults. A value is written as for its flag,
+// and a list as JSON.
+func FromValues(values map[string]string) (*Config, error) {
+	c := &Config{values: map[string]value{}}
+	for _, k := range keys {
+		c.values[k.name] = value{text: k.fallback, source: "default"}
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if _, ok := keyByName(name); !ok {
+			return nil, unknownKey(name)
+		}
+		c.values[name] = value{text: values[name], source: "program"}
+	}
+	return c, c.resolve()
+}
+
+func unknownKey(name string) error {
+	if near := nearestKey(name); near != "" {
+		return fmt.Errorf("%s: unknown key: did you mean %s?", name, near)
+	}
+	return fmt.Errorf("%s: unknown key; see mortarmqd --help", name)
+}

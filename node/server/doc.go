@@ -1,0 +1,7 @@
+// Package server assembles a broker from its configuration: the node, its
+// driver and the admin port. The program mortarmqd and package broker both run
+// what it assembles, so a key of the configuration has the same effect in both.
+//
+// It leaves the process alone: signals, the limit of open files and the
+// runtime's settings belong to the program.
+package server

@@ -1,0 +1,83 @@
+//go:build linux || darwin
+
+package server
+
+import (
+	"log/slog"
+	stdnet "net"
+
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/driver"
+)
+
+// Options are what the program decides, beside the configuration.
+type Options struct {
+	Version string
+	Log     *slog.Logger
+	Limits  Limits
+	// Pipes and Disk are those of driver.Options.
+	Pipes bool
+	Disk  disk.Disk
+}
+
+// Limits are the broker's shares of the limit of open files.
+type Limits struct {
+	Segments  int // segment files that are kept open
+	Clients   int // connections of clients
+	Strangers int // connections before CONNECT, beside those of clients
+	Accepted  int // both, and those that are being closed
+}
+
+// Server is a broker whose ports are open. Run, of its driver, starts it.
+type Server struct {
+	*driver.Driver
+	admin *admin.Server // nil without listen_admin
+}
+
+// Open takes the ports whose addresses are not empty, and the data directory.
+func Open(c *config.Config, o Options) (*Server, error) {
+	// The ports come first: a start that fails because of a port leaves no
+	// directory.
+	var port stdnet.Listener
+	var err error
+	if c.ListenAdmin != "" {
+		if port, err = admin.Bind(c.ListenAdmin); err != nil {
+			return nil, err
+		}
+	}
+	s := &Server{}
+	if s.Driver, err = driver.Open(driverOptions(c, &o)); err != nil {
+		if port != nil {
+			port.Close()
+		}
+		return nil, err
+	}
+	if port != nil {
+		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections})
+	}
+	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}
+	if c.ListenPeer != "" {
+		where = append(where, "peer", s.PeerAddr())
+	}
+	o.Log.Info("listening", where...)
+	return s, nil
+}
+
+// AdminAddr returns the address of the admin port, or "" if there is none.
+func (s *Server) AdminAddr() string {
+	if s.admin == nil {
+		return ""
+	}
+	return s.admin.Addr()
+}
+
+// Close gives ports, goroutines and the directory back. It waits for the disk.
+func (s *Server) Close() {
+	if s.admin != nil {
+		s.admin.Close()
+		defer s.admin.Wait() // a request that waits for the node ends with the driver
+	}
+	s.Driver.Close()
+}
