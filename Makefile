@@ -17,7 +17,7 @@ short: ## the tests that take seconds, and style
 	go test -short . ./wire/... ./node/... ./client/... ./checker ./cmd/sim
 
 race: ## the tests of what has goroutines, under the race detector
-	go test -race -short ./disk/... ./net/... ./client/... ./node/driver/... ./node/admin/... ./cmd/mortarmq/...
+	go test -race -short ./disk/... ./net/... ./client/... ./broker/... ./node/driver/... ./node/admin/... ./cmd/mortarmq/...
 
 lint: ## vet and staticcheck
 	bash .ci/run lint

@@ -40,6 +40,7 @@ var rooms = []room{
 	{path: "disk/disktest", may: []string{"disk"}},
 	{path: "net", det: true},
 	{path: "net/tcp", may: []string{"net", "golang.org/x/sys/unix", "golang.org/x/sys/windows"}},
+	{path: "net/pipe", may: []string{"net"}},
 	{path: "net/nettest", may: []string{"net"}},
 	{path: "net/acked", may: []string{"golang.org/x/sys/unix"}},
 	{path: "net/ws", may: []string{"net", "net/acked", "github.com/coder/websocket"}},
@@ -61,6 +62,8 @@ var rooms = []room{
 	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
+	{path: "node/server", may: []string{"clock", "disk", "node/..."}},
+	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/..."}},
 	{path: "sim", det: true, may: []string{"node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
@@ -271,7 +274,7 @@ func checkLengths(t *testing.T, fset *token.FileSet, f *ast.File, name string, l
 // Goal: the top level of the repository contains only what ARCHITECTURE.md
 // names, and files that .gitignore excludes.
 func TestTopLevel(t *testing.T) {
-	allowed := strings.Fields("node sim wire disk net clock fault client checker cmd scenarios docs go.mod go.sum tidy_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
+	allowed := strings.Fields("node sim wire disk net clock fault client broker checker cmd scenarios docs go.mod go.sum tidy_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)

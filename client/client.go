@@ -27,7 +27,7 @@ type Client struct {
 	done  chan struct{} // closed when the loop has ended
 
 	core  *core.Core // used by the loop only
-	net   network    // used by the loop only
+	net   Network    // used by the loop only
 	ended bool       // used by the loop only: the core has closed
 	// turnAt is the time of the loop's last turn. Handlers take it as the time
 	// of their start, because it is cheaper than reading the clock, and hardly
@@ -80,7 +80,11 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	coreOpt := opt.core()
 	coreOpt.FirstConn = net.ConnID(clientCount.Add(1) << 32)
 	c.core = core.New(coreOpt)
-	c.net = newNetwork(c.inbox.wakeLoop)
+	if opt.Network != nil {
+		c.net = opt.Network(c.inbox.wakeLoop)
+	} else {
+		c.net = newNetwork(c.inbox.wakeLoop)
+	}
 	go c.loop()
 	if err := c.awaitConnection(ctx); err != nil {
 		c.Close()

@@ -65,8 +65,8 @@ func (b *inbox) end() []core.Input {
 	return in
 }
 
-// network is a net.Network that can be closed.
-type network interface {
+// Network carries the bytes of a Client. See Options.Network.
+type Network interface {
 	net.Network
 	// Close ends every connection and waits for the goroutines that serve them.
 	Close() error
@@ -74,7 +74,7 @@ type network interface {
 
 // newNetwork returns the network of a Client. It calls wake when there is
 // something to poll.
-func newNetwork(wake func()) network { return tcp.New(tcp.Options{Wake: wake}) }
+func newNetwork(wake func()) Network { return tcp.New(tcp.Options{Wake: wake}) }
 
 const (
 	// pollBytes is how many received bytes one turn handles.

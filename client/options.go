@@ -58,6 +58,11 @@ type Options struct {
 	// wait, the oldest are dropped.
 	OnConnection func(addr string, err error)
 
+	// Network, if set, returns what the client uses in place of TCP. That calls
+	// wake when there is something to poll. Package broker sets it for clients
+	// in the broker's process.
+	Network func(wake func()) Network
+
 	// Seed makes backoffs and producer ids repeatable, for tests. Two clients
 	// with the same seed would deduplicate each other's messages. Default 0: a
 	// random seed.

@@ -1,0 +1,129 @@
+//go:build linux || darwin
+
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/net/pipe"
+	"github.com/mortarmq/mortarmq/node/server"
+)
+
+// ErrClosed is the error of Client and Dial when the broker has ended.
+var ErrClosed = errors.New("mortarmq: the broker has ended")
+
+// Broker is a broker that runs. Its methods may be called from any goroutine.
+type Broker struct {
+	server *server.Server
+	nodes  []string // the client addresses of a cluster
+	done   chan struct{}
+	err    error // why it has ended; set before done is closed
+
+	closing context.Context // ends when Close is called, or the broker has ended
+	cancel  context.CancelFunc
+	stop    sync.Once
+
+	mu     sync.Mutex
+	client *client.Client
+}
+
+// Open starts a broker. A single node serves when Open returns. For a node of a
+// cluster Open does not wait, because that needs the other nodes.
+func Open(o Options) (*Broker, error) {
+	c, err := o.config()
+	if err != nil {
+		return nil, wrap(err)
+	}
+	b := &Broker{done: make(chan struct{})}
+	if b.server, err = server.Open(c, o.server(c)); err != nil {
+		return nil, wrap(err)
+	}
+	for _, p := range c.Peers {
+		b.nodes = append(b.nodes, p.ClientAddr)
+	}
+	b.closing, b.cancel = context.WithCancel(context.Background())
+	go b.run()
+	if len(b.nodes) == 0 {
+		select {
+		case <-b.server.Ready():
+		case <-b.done:
+			return nil, b.err
+		}
+	}
+	return b, nil
+}
+
+func (b *Broker) run() {
+	defer close(b.done)
+	b.err = wrap(b.server.Run(context.Background()))
+	b.closeClient() // or it would wait for ever for a broker that has failed
+	b.server.Close()
+}
+
+// Client returns the broker's own client, the same at every call. Do not close
+// it: it ends with the broker. For a token or other options, use Dial.
+func (b *Broker) Client() (*client.Client, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var err error
+	if b.client == nil {
+		b.client, err = b.Dial(b.closing, client.Options{})
+	}
+	return b.client, err
+}
+
+// Dial returns a new client, which the caller closes. Dial sets its Addrs and
+// Network. The client of a single node uses no socket. That of a cluster uses
+// TCP, because any node may lead.
+func (b *Broker) Dial(ctx context.Context, o client.Options) (*client.Client, error) {
+	if b.closing.Err() != nil {
+		return nil, ErrClosed
+	}
+	o.Addrs, o.Network = b.nodes, nil
+	if pipes := b.server.Pipes(); pipes != nil {
+		o.Addrs = []string{pipe.Addr}
+		o.Network = func(wake func()) client.Network { return pipes.NewClient(wake) }
+	}
+	return client.Dial(ctx, o)
+}
+
+// ClientAddr returns the address of the client port, or "" if there is none.
+func (b *Broker) ClientAddr() string { return b.server.ClientAddr() }
+
+// AdminAddr returns the address of the admin port, or "" if there is none.
+func (b *Broker) AdminAddr() string { return b.server.AdminAddr() }
+
+// Done is closed when the broker has ended: by Close, or by itself where
+// mortarmqd would exit, as after a failed fsync. Close then returns the reason.
+func (b *Broker) Done() <-chan struct{} { return b.done }
+
+// Close closes the broker's own client, drains the other connections for at
+// most 8 s, and gives ports and directory back. It may be called more than
+// once.
+func (b *Broker) Close() error {
+	b.closeClient()
+	b.stop.Do(b.server.Stop)
+	<-b.done
+	return b.err
+}
+
+func (b *Broker) closeClient() {
+	b.cancel()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.client != nil {
+		b.client.Close()
+		b.client = nil
+	}
+}
+
+func wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("mortarmq: %w", err)
+}

@@ -1,0 +1,56 @@
+//go:build linux || darwin
+
+package brokertest
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/broker"
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Broker is the broker of one test.
+type Broker struct {
+	*broker.Broker
+	t testing.TB
+}
+
+// Start starts a broker that ends with the test. Its warnings go to the test's
+// log. Each of config is KEY=VALUE, for broker.Options.Config. Code that dials
+// by itself needs "listen_client=127.0.0.1:0" and ClientAddr.
+func Start(t testing.TB, config ...string) *Broker {
+	t.Helper()
+	o := broker.Options{InMemory: true, Config: map[string]string{}}
+	o.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	for _, pair := range config {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			t.Fatalf("brokertest: %q is not KEY=VALUE", pair)
+		}
+		o.Config[key] = value
+	}
+	b, err := broker.Open(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := b.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return &Broker{Broker: b, t: t}
+}
+
+// Client returns a new client that ends with the test, unless it is closed
+// before. Call it from the test's goroutine.
+func (b *Broker) Client() *client.Client {
+	b.t.Helper()
+	c, err := b.Dial(b.t.Context(), client.Options{})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	b.t.Cleanup(func() { c.Close() })
+	return c
+}

@@ -1,0 +1,13 @@
+// Package brokertest gives a test a real broker of its own, on Linux and macOS.
+// It keeps its data in memory, opens no port and starts in milliseconds.
+//
+//	func TestOrders(t *testing.T) {
+//		c := brokertest.Start(t).Client()
+//		p, err := c.Producer(t.Context(), "orders", client.ProducerOptions{})
+//		...
+//	}
+//
+// Time is real. To see a redelivery soon, shorten its wait:
+//
+//	brokertest.Start(t, "retry_backoff_base_ms=100")
+package brokertest

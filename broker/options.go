@@ -1,0 +1,100 @@
+//go:build linux || darwin
+
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+// Options configure a Broker. Either Dir or InMemory must be set.
+type Options struct {
+	// Dir is the data directory. It is created if it does not exist.
+	Dir string
+	// InMemory keeps all data in memory, where it is lost with Close. It is for
+	// tests, and for a single node.
+	InMemory bool
+	// Config has keys of mortarmqd (operations.md, "Configuration"), with
+	// values as for their flags, and lists as JSON. The defaults are the same,
+	// except that listen_client and listen_admin have none: no port is opened.
+	// Dir and Log replace data_dir, log_level and log_format.
+	Config map[string]string
+	// Log gets the broker's log. Default slog.Default().
+	Log *slog.Logger
+}
+
+// Validate returns an error if Open would refuse the options.
+func (o Options) Validate() error {
+	_, err := o.config()
+	return wrap(err)
+}
+
+func (o Options) config() (*config.Config, error) {
+	if o.InMemory == (o.Dir != "") {
+		return nil, errors.New("set either Options.Dir or Options.InMemory")
+	}
+	for _, key := range []string{"data_dir", "log_level", "log_format"} {
+		if _, ok := o.Config[key]; ok {
+			return nil, fmt.Errorf("%s: use Options.Dir and Options.Log instead", key)
+		}
+	}
+	c, err := config.FromValues(o.Config)
+	if err != nil {
+		return nil, err
+	}
+	c.DataDir, c.ListenClient, c.ListenAdmin = o.Dir, o.Config["listen_client"], o.Config["listen_admin"]
+	if len(c.Peers) > 0 && (o.InMemory || c.ListenClient == "") {
+		return nil, errors.New("peers: a node of a cluster needs Options.Dir and listen_client")
+	}
+	return c, nil
+}
+
+// The shares of open files. They are modest: the limit is the program's.
+const (
+	segmentsOpen = 256
+	strangersMax = 64
+	closingMax   = 32
+)
+
+func (o Options) server(c *config.Config) server.Options {
+	s := server.Options{Version: version(), Log: o.Log, Pipes: len(c.Peers) == 0, Limits: server.Limits{
+		Segments: segmentsOpen, Clients: c.MaxConnections, Strangers: strangersMax, Accepted: c.MaxConnections + strangersMax + closingMax,
+	}}
+	if s.Log == nil {
+		s.Log = slog.Default()
+	}
+	if o.InMemory {
+		s.Disk = memoryDisk{simdisk.New(simdisk.Options{})}
+	}
+	return s
+}
+
+// version returns the version of this module in the program.
+func version() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range info.Deps {
+			if m.Path == "github.com/mortarmq/mortarmq" {
+				return m.Version
+			}
+		}
+	}
+	return "devel"
+}
+
+// memoryDisk is the simulator's disk without faults. Its time passes at once.
+type memoryDisk struct{ *simdisk.Disk }
+
+func (d memoryDisk) Submit(reqs []disk.Request) {
+	d.Disk.Submit(reqs)
+	for due := d.NextDeadline(); due != clock.Never; due = d.NextDeadline() {
+		d.Advance(due)
+	}
+}
