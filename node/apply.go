@@ -192,6 +192,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			LeaderEpoch: a.LeaderEpoch,
 			Key:         n.op.Key,
 			Envelope:    envelope,
+			Headers:     n.op.Headers,
 			Value:       n.op.Value,
 		})
 	}

@@ -27,7 +27,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	}
 	switch o.Kind {
 	case op.KindPublish, op.KindDeadLetter, op.KindRedrive:
-		if bytes := int64(n.replica.Pending() + len(o.Key) + len(o.Value)); !n.store.HasRoom(bytes) || !n.followerHasRoom(bytes) {
+		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.followerHasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}
 		if code := n.checkDamage(o); code != wire.CodeOK {

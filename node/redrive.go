@@ -106,7 +106,7 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 	// to a time relies on timestamps that never fall within a partition.
 	o := op.Op{
 		Kind: op.KindRedrive, Topic: t.ID, Partition: part, Sequence: seq, Timestamp: uint64(n.now.Wall),
-		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value,
+		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
 	}
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags |= op.FlagKey
@@ -116,9 +116,9 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 	}
 	switch code := n.propose(c, &o); code {
 	case wire.CodeOK:
-		n.work.Copy(len(rec.Key) + len(rec.Value))
+		n.work.Copy(rec.ContentSize())
 		r.left--
-		r.bytes += len(rec.Key) + len(rec.Value)
+		r.bytes += rec.ContentSize()
 		return true
 	case wire.CodeBackpressure:
 		q.wait.Next = n.now.Mono.Add(changePause)

@@ -100,6 +100,6 @@ func (a *coreCredit) observeAnswer(refused bool) {
 // it.
 func (a *coreCredit) spend(m *wire.Msg) bool {
 	a.count--
-	a.bytes -= int64(len(m.Value))
+	a.bytes -= int64(m.CreditSize())
 	return a.count >= 0 && a.bytes >= 0
 }

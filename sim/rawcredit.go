@@ -29,7 +29,7 @@ func newRawCredit(count, bytes int64) rawCredit {
 // spend takes a MSG off the credit. It reports whether there was enough.
 func (c *rawCredit) spend(m *wire.Msg) bool {
 	c.count--
-	c.bytes -= int64(len(m.Value))
+	c.bytes -= int64(m.CreditSize())
 	return c.count >= 0 && c.bytes >= 0
 }
 

@@ -59,10 +59,10 @@ func res1[T any, P interface {
 var codecs = []codec{
 	op1[Connect]("connect", OpConnect, func(m any) bool { return m.(*Connect).ClientFlags&^connectFlags != 0 }),
 	op1[Declare]("declare", OpDeclare, func(m any) bool { return m.(*Declare).Flags&^declareFlags != 0 }),
-	op1[Pub]("pub", OpPub, func(m any) bool { return m.(*Pub).Flags > 1 }),
+	op1[Pub]("pub", OpPub, func(m any) bool { return m.(*Pub).Flags&^pubFlags != 0 }),
 	op1[Sub]("sub", OpSub, func(m any) bool { return m.(*Sub).Flags&^subFlags != 0 }),
 	op1[Ack]("ack", OpAck, func(m any) bool { return m.(*Ack).Flags&^ackFlags != 0 }),
-	op1[Nack]("nack", OpNack, func(m any) bool { return m.(*Nack).Flags > 1 }),
+	op1[Nack]("nack", OpNack, func(m any) bool { return m.(*Nack).Flags&^nackFlags != 0 }),
 	op1[Ping]("ping", OpPing, never),
 	{file: "err", op: OpErr, unknown: never,
 		decode: func(p []byte, arg bool) (any, error) {
@@ -146,6 +146,8 @@ func dumpValue(x any) string {
 			s = append(s, strconv.FormatUint(x.At(i), 10))
 		}
 		return "[" + strings.Join(s, ",") + "]"
+	case Headers:
+		return dumpValue([]byte(x))
 	case []byte:
 		if len(x) > 64 {
 			return fmt.Sprintf("bytes(%d)", len(x))

@@ -17,9 +17,12 @@ const (
 	// FlagConnectMsgTime asks for the record's timestamp at the end of each MSG
 	// (FlagMsgTime).
 	FlagConnectMsgTime uint16 = 1 << 3
+	// FlagConnectHeaders asks for the headers of each MSG (FlagMsgHeaders).
+	// They count for credit then.
+	FlagConnectHeaders uint16 = 1 << 4
 )
 
-const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime
+const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders
 
 var (
 	errConnectVersion = &DecodeError{Code: CodeUnsupportedVersion, Message: "only protocol version 1 is supported"}
@@ -35,7 +38,7 @@ var (
 //
 //	offset  size  field
 //	0       1     protocol_version
-//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME
+//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS
 //	3       2     token_len
 //	5       T     token
 //	5+T     4     reserved, 0

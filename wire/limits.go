@@ -6,9 +6,19 @@ const (
 	// MaxFrameLen bounds the length field of a frame: the op byte and the
 	// payload.
 	MaxFrameLen = 16 << 20
-	// MaxValueLen bounds the value of a PUB or a MSG. The rest of the frame is
-	// for headers, the key and later tails.
+	// MaxValueLen bounds the value of a message together with its headers. The
+	// rest of the frame is for the key and the other fields.
 	MaxValueLen = MaxFrameLen - 1024
+	// MaxCreditSize bounds value and headers of a MSG: the broker adds headers
+	// to a dead letter.
+	MaxCreditSize = MaxValueLen + 640
+	// MaxHeadersLen bounds the encoded headers of a PUB, MaxHeaders their
+	// number, and MaxHeaderNameLen the name of each.
+	MaxHeadersLen    = 16 << 10
+	MaxHeaders       = 256
+	MaxHeaderNameLen = 255
+	// MaxNackText bounds the text of a NACK.
+	MaxNackText = 255
 	// MaxKeyLen bounds the key of a PUB or a MSG.
 	MaxKeyLen = 255
 	// MaxTopicLen bounds a topic name.
@@ -111,7 +121,7 @@ const (
 const (
 	// The largest PUB and the largest MSG fit a frame.
 	_ uint = MaxFrameLen - (1 + pubFixedSize + MaxKeyLen + MaxValueLen)
-	_ uint = MaxFrameLen - (1 + msgFixedSize + MaxKeyLen + MaxValueLen + msgTimeSize)
+	_ uint = MaxFrameLen - (MaxMsgOverhead + MaxKeyLen + MaxCreditSize)
 	// The largest OK fills a frame exactly.
 	_ uint = MaxFrameLen - (1 + okHeaderSize + MaxOKResultLen)
 	_ uint = (1 + okHeaderSize + MaxOKResultLen) - MaxFrameLen

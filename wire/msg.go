@@ -6,22 +6,24 @@ const (
 	// FlagMsgFromDLQ means that the message is a dead letter.
 	FlagMsgFromDLQ uint16 = 1 << 1
 	// FlagMsgTime means that the record's timestamp follows the value. It is
-	// set if the client asked for it with FlagConnectMsgTime. Bit 3 is reserved
-	// for headers.
+	// set if the client asked for it with FlagConnectMsgTime.
 	FlagMsgTime uint16 = 1 << 2
+	// FlagMsgHeaders means that headers follow. It is set if there are some,
+	// and the client asked for them with FlagConnectHeaders.
+	FlagMsgHeaders uint16 = 1 << 3
 	// FlagMsgSuspect means that so many attempts of the message were charged
 	// that it may be what makes its consumers fail (broker.md, "A member that
 	// vanishes"). It is set if the client announced FlagConnectMarksWork.
 	FlagMsgSuspect uint16 = 1 << 4
 )
 
-const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgSuspect
+const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect
 
 const msgTimeSize = 8
 
-// MaxMsgOverhead is the largest size of a MSG frame without its key and value,
-// in bytes.
-const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize
+// MaxMsgOverhead is the largest size of a MSG frame without key, value and
+// headers, in bytes.
+const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -47,12 +49,13 @@ var (
 //	24      8     ownership_epoch, opaque: echoed in ACK and NACK
 //	32      8     producer_id
 //	40      8     producer_seq
-//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit4 SUSPECT
+//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
 //	56+K    V     value
 //	56+K+V  8     with MSG_TIME: timestamp, Unix ms
+//	        2+H   with HEADERS: headers_len, headers
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -64,10 +67,14 @@ type Msg struct {
 	ProducerID     uint64
 	ProducerSeq    uint64
 	Flags          uint16
-	Key            []byte // borrowed from the payload
-	Value          []byte // borrowed from the payload
-	Timestamp      uint64 // Unix ms, with FlagMsgTime only
+	Key            []byte  // borrowed from the payload
+	Value          []byte  // borrowed from the payload
+	Timestamp      uint64  // Unix ms, with FlagMsgTime only
+	Headers        Headers // with FlagMsgHeaders only; borrowed from the payload
 }
+
+// CreditSize returns how many bytes of credit the delivery takes.
+func (m *Msg) CreditSize() int { return len(m.Value) + len(m.Headers) }
 
 // Decode reads a payload. After an error m is undefined.
 func (m *Msg) Decode(p []byte) error {
@@ -104,7 +111,11 @@ func (m *Msg) Decode(p []byte) error {
 	if m.Attempt == 0 {
 		return errMsgAttempt
 	}
-	rest = rest[v:]
+	return m.decodeTail(rest[v:])
+}
+
+// decodeTail reads what follows the value.
+func (m *Msg) decodeTail(rest []byte) (err error) {
 	m.Timestamp = 0
 	if m.Flags&FlagMsgTime != 0 {
 		if len(rest) < msgTimeSize {
@@ -112,6 +123,15 @@ func (m *Msg) Decode(p []byte) error {
 		}
 		m.Timestamp = be.Uint64(rest)
 		rest = rest[msgTimeSize:]
+	}
+	m.Headers = nil
+	if m.Flags&FlagMsgHeaders != 0 {
+		if rest, err = m.Headers.decodeTail(rest); err != nil {
+			return err
+		}
+		if _, err = m.Headers.Count(); err != nil {
+			return err
+		}
 	}
 	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
@@ -125,18 +145,23 @@ func (m *Msg) Append(b []byte) []byte {
 }
 
 // TailSize returns how many bytes AppendTail appends.
-func (m *Msg) TailSize() int {
+func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgTime != 0 {
-		return msgTimeSize
+		n += msgTimeSize
 	}
-	return 0
+	if m.Flags&FlagMsgHeaders != 0 {
+		n += headersLenSize + len(m.Headers)
+	}
+	return n
 }
 
-// AppendTail appends what follows the value: the timestamp with FlagMsgTime,
-// otherwise nothing.
+// AppendTail appends what the flags announce behind the value.
 func (m *Msg) AppendTail(b []byte) []byte {
 	if m.Flags&FlagMsgTime != 0 {
 		b = be.AppendUint64(b, m.Timestamp)
+	}
+	if m.Flags&FlagMsgHeaders != 0 {
+		b = m.Headers.appendTail(b)
 	}
 	return b
 }

@@ -3,7 +3,10 @@ package wire
 // FlagNackDelay means that delay_ms follows. It replaces the backoff.
 const FlagNackDelay uint16 = 1 << 0
 
-const nackFlags = FlagNackDelay
+// FlagNackText means that a text follows, for the dead letter to keep.
+const FlagNackText uint16 = 1 << 1
+
+const nackFlags = FlagNackDelay | FlagNackText
 
 // NackReason is why a delivery is returned (wire-protocol.md, "NACK reason").
 type NackReason uint8
@@ -26,6 +29,7 @@ var (
 	errNackShort  = malformed("NACK ends before its last field")
 	errNackReason = malformed("NACK reason must be 0, 1 or 2")
 	errNackDelay  = malformed("NACK has the DELAY flag but ends before delay_ms")
+	errNackText   = malformed("NACK has the TEXT flag but ends before its text does")
 	errNackTail   = malformed("NACK has bytes after its last field that no flag announces")
 )
 
@@ -39,8 +43,9 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY
+//	31      2     flags: bit0 DELAY, bit1 TEXT
 //	33      4     delay_ms, only with DELAY
+//	        1+T   text_len, text, only with TEXT
 type Nack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -51,6 +56,7 @@ type Nack struct {
 	Reason         NackReason
 	Flags          uint16
 	DelayMs        uint32 // only with FlagNackDelay, otherwise 0
+	Text           []byte // only with FlagNackText; borrowed from the payload
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -66,7 +72,7 @@ func (m *Nack) Decode(p []byte) error {
 	m.OwnershipEpoch = be.Uint64(p[22:])
 	m.Reason = NackReason(p[30])
 	m.Flags = be.Uint16(p[31:])
-	m.DelayMs = 0
+	m.DelayMs, m.Text = 0, nil
 	if m.Reason >= NackSlow {
 		return errNackReason
 	}
@@ -78,17 +84,28 @@ func (m *Nack) Decode(p []byte) error {
 		m.DelayMs = be.Uint32(rest)
 		rest = rest[4:]
 	}
+	if m.Flags&FlagNackText != 0 {
+		if len(rest) == 0 || int(rest[0]) >= len(rest) {
+			return errNackText
+		}
+		end := 1 + int(rest[0])
+		m.Text, rest = rest[1:end:end], rest[end:]
+	}
 	if len(rest) > 0 && m.Flags&^nackFlags == 0 {
 		return errNackTail
 	}
 	return nil
 }
 
-// Append appends the whole frame, with delay_ms if FlagNackDelay is set.
+// Append appends the whole frame, with what its flags announce.
 func (m *Nack) Append(b []byte) []byte {
 	n := nackFixed
 	if m.Flags&FlagNackDelay != 0 {
 		n += 4
+	}
+	if m.Flags&FlagNackText != 0 {
+		assert(len(m.Text) <= MaxNackText, "NACK text is longer than MaxNackText")
+		n += 1 + len(m.Text)
 	}
 	b = appendHead(b, OpNack, n)
 	b = be.AppendUint16(b, m.SubscriptionID)
@@ -101,6 +118,9 @@ func (m *Nack) Append(b []byte) []byte {
 	b = be.AppendUint16(b, m.Flags)
 	if m.Flags&FlagNackDelay != 0 {
 		b = be.AppendUint32(b, m.DelayMs)
+	}
+	if m.Flags&FlagNackText != 0 {
+		b = append(append(b, byte(len(m.Text))), m.Text...)
 	}
 	return b
 }

@@ -3,7 +3,10 @@ package wire
 // FlagPubWantPartition asks for the partition of the record in PUB's OK.
 const FlagPubWantPartition uint16 = 1 << 0
 
-const pubFlags = FlagPubWantPartition
+// FlagPubHeaders means that headers follow the value.
+const FlagPubHeaders uint16 = 1 << 1
+
+const pubFlags = FlagPubWantPartition | FlagPubHeaders
 
 // ResultDeduplicated in result_flags means that the record existed already. The
 // OK then describes the existing one.
@@ -40,19 +43,21 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
 //	28+K    V     value
+//	28+K+V  2+H   with HEADERS: headers_len, headers
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
 	ProducerID  uint64
 	ProducerSeq uint64
 	Flags       uint16
-	Key         []byte // borrowed from the payload
-	Value       []byte // borrowed from the payload
+	Key         []byte  // borrowed from the payload
+	Value       []byte  // borrowed from the payload
+	Headers     Headers // with FlagPubHeaders only; borrowed from the payload
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -82,7 +87,21 @@ func (m *Pub) Decode(p []byte) error {
 	m.Flags = be.Uint16(p[20:])
 	m.Key = p[24 : 24+k : 24+k]
 	m.Value = rest[:v:v]
-	if len(rest) > int(v) && m.Flags&^pubFlags == 0 {
+	return m.decodeTail(rest[v:])
+}
+
+// decodeTail reads what follows the value.
+func (m *Pub) decodeTail(rest []byte) (err error) {
+	m.Headers = nil
+	if m.Flags&FlagPubHeaders != 0 {
+		if rest, err = m.Headers.decodeTail(rest); err != nil {
+			return err
+		}
+		if err = m.Headers.Check(len(m.Value)); err != nil {
+			return err
+		}
+	}
+	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
 	}
 	return nil
@@ -109,16 +128,32 @@ func (m *Pub) CheckProducer() Code {
 
 // Append appends the whole frame.
 func (m *Pub) Append(b []byte) []byte {
-	return append(m.AppendHeader(b, len(m.Value)), m.Value...)
+	return m.AppendTail(append(m.AppendHeader(b, len(m.Value)), m.Value...))
+}
+
+// TailSize returns how many bytes AppendTail appends.
+func (m *Pub) TailSize() (n int) {
+	if m.Flags&FlagPubHeaders != 0 {
+		n += headersLenSize + len(m.Headers)
+	}
+	return n
+}
+
+// AppendTail appends what the flags announce behind the value.
+func (m *Pub) AppendTail(b []byte) []byte {
+	if m.Flags&FlagPubHeaders != 0 {
+		b = m.Headers.appendTail(b)
+	}
+	return b
 }
 
 // AppendHeader appends the frame up to its value, which has the given size. The
-// caller sends the value right after it, without copying it. m.Value is not
-// used.
+// caller sends the value right after it, without copying it, and then what
+// AppendTail appends. m.Value is not used.
 func (m *Pub) AppendHeader(b []byte, value int) []byte {
 	assert(len(m.Key) <= MaxKeyLen, "PUB key is longer than MaxKeyLen")
 	assert(value >= 0 && value <= MaxValueLen, "PUB value is longer than MaxValueLen")
-	b = appendHead(b, OpPub, pubFixedSize+len(m.Key)+value)
+	b = appendHead(b, OpPub, pubFixedSize+len(m.Key)+value+m.TailSize())
 	b = be.AppendUint16(b, m.TopicID)
 	b = be.AppendUint16(b, m.Partition)
 	b = be.AppendUint64(b, m.ProducerID)

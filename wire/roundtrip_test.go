@@ -24,7 +24,13 @@ func within(t *rapid.T, m any) {
 		if m.Flags&FlagNackDelay == 0 {
 			m.DelayMs = 0
 		}
+		if m.Flags&FlagNackText == 0 {
+			m.Text = nil
+		}
+	case *Pub:
+		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
 	case *Msg:
+		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
 		m.Attempt = max(m.Attempt, 1)
 		if m.Flags&FlagMsgTime == 0 {
 			m.Timestamp = 0
@@ -63,6 +69,14 @@ func within(t *rapid.T, m any) {
 			m.Partition = 0
 		}
 	}
+}
+
+// headersIf makes headers of random bytes, if they are announced.
+func headersIf(announced bool, random []byte) (h Headers) {
+	for ; announced && len(random) > 0; random = random[len(random)/2+1:] {
+		h = AppendHeader(h, "name", random[:len(random)/2])
+	}
+	return h
 }
 
 // fill sets every field of a struct to a random value.

@@ -10,6 +10,7 @@ import (
 	stdnet "net"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -51,7 +52,7 @@ func TestLargeValuesAreNotCopied(t *testing.T) {
 			t.Fatal(path, w.Code, len(body.Items), err)
 		}
 		for i, r := range a.Records {
-			if body.Items[i] != api.MakeContent(r.Key, r.Value) {
+			if !reflect.DeepEqual(body.Items[i], api.MakeContent(r.Key, r.Value)) {
 				t.Errorf("%s: item %d differs", path, i)
 			}
 		}

@@ -69,7 +69,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		ProducerID: Uint64(d.Record.ProducerID), ProducerSeq: Uint64(d.Record.ProducerSeq),
 	}
 	if values {
-		c := large.content(d.Record.Key, d.Record.Value)
+		c := large.record(&d.Record)
 		b.Content = &c
 	}
 	if d.Unreadable {
@@ -77,7 +77,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 	}
 	e := &d.Envelope
 	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), Uint64(e.Sequence), string(e.GroupName), e.Attempts
-	b.Time = timeOf(e.Time)
+	b.Time, b.Text = timeOf(e.Time), string(e.Text)
 	switch e.Reason {
 	case op.CauseAttempts:
 		b.Reason = "attempts"

@@ -8,12 +8,15 @@ import (
 	"net/http"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // largeValues are the values of an answer that are encoded in pieces while they
 // are sent. Package json builds a whole body, and needs ten times the size of a
-// value for that. There is one for each Content, empty if that has its value.
+// value for that. There is one for each Content and each Header, empty if that
+// has its value.
 type largeValues struct {
 	values []largeValue
 	some   bool // one is not empty
@@ -39,6 +42,16 @@ func (l *largeValues) content(key, value []byte) Content {
 		c.ValueEncoding = api.EncodingBase64
 	}
 	l.values, l.some = append(l.values, v), true
+	return c
+}
+
+// record is content with the headers of the record.
+func (l *largeValues) record(r *format.Record) Content {
+	c := l.content(r.Key, r.Value)
+	for name, value := range wire.Headers(r.Headers).All {
+		c.Headers = append(c.Headers, api.MakeHeader(string(name), value))
+		l.values = append(l.values, largeValue{text: true})
+	}
 	return c
 }
 

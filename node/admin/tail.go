@@ -72,7 +72,7 @@ func sequences(list, name string) ([]uint64, error) {
 func recordBody(partition uint16, r *format.Record, large *largeValues) Record {
 	return Record{
 		Partition: partition, Sequence: Uint64(r.Sequence), Time: timeOf(r.Timestamp),
-		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.content(r.Key, r.Value),
+		ProducerID: Uint64(r.ProducerID), ProducerSeq: Uint64(r.ProducerSeq), Content: large.record(r),
 	}
 }
 

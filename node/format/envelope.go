@@ -11,9 +11,9 @@ import (
 const EnvelopeMagic = "MMDL"
 
 // EnvelopeBytesMax bounds an envelope in bytes.
-const EnvelopeBytesMax = 512
+const EnvelopeBytesMax = 1024
 
-// envelopeFixed is the size of an envelope without the group's name, in bytes.
+// envelopeFixed is the size of an envelope without name and text, in bytes.
 // The checksum of the record covers the envelope.
 //
 //	offset size field
@@ -29,6 +29,7 @@ const EnvelopeBytesMax = 512
 //	    32    2 group id
 //	    34    2 length of the group's name
 //	    36      the group's name, as it was then
+//	            since version 3: the text, up to the end
 const envelopeFixed = 36
 
 // Envelope is where a dead letter came from, and why. The source topic is an id
@@ -44,17 +45,18 @@ type Envelope struct {
 	Time          uint64 // Unix ms
 	Group         op.GroupID
 	GroupName     []byte
+	Text          []byte // of the last NACK that had one
 }
 
 // ErrEnvelope is the error of the decoders for bytes that are no envelope.
 var ErrEnvelope = errors.New("format: malformed dead-letter envelope")
 
-// The longest group name of the wire fits (limits.go there).
-const _ uint = EnvelopeBytesMax - envelopeFixed - 255
+// The longest group name and text of the wire fit (limits.go there).
+const _ uint = EnvelopeBytesMax - envelopeFixed - 2*255
 
 // Append appends the encoding of e to b.
 func (e *Envelope) Append(b []byte) []byte {
-	size := envelopeFixed + len(e.GroupName)
+	size := envelopeFixed + len(e.GroupName) + len(e.Text)
 	if size > EnvelopeBytesMax {
 		panic("format: an envelope beyond its limit")
 	}
@@ -73,7 +75,7 @@ func (e *Envelope) Append(b []byte) []byte {
 	b = be.AppendUint64(b, e.Time)
 	b = be.AppendUint16(b, uint16(e.Group))
 	b = be.AppendUint16(b, uint16(len(e.GroupName)))
-	return append(b, e.GroupName...)
+	return append(append(b, e.GroupName...), e.Text...)
 }
 
 // EnvelopeSize returns the size of the envelope at the front of b, of any
@@ -107,9 +109,13 @@ func DecodeEnvelope(b []byte) (e Envelope, err error) {
 	e.Sequence = op.Sequence(be.Uint64(b[16:]))
 	e.Time = be.Uint64(b[24:])
 	e.Group = op.GroupID(be.Uint16(b[32:]))
-	if n != len(b) || n != envelopeFixed+int(be.Uint16(b[34:])) {
+	nameEnd := envelopeFixed + int(be.Uint16(b[34:]))
+	if n != len(b) || nameEnd > n || nameEnd < n && e.FormatVersion < VersionOperable {
 		return e, ErrEnvelope
 	}
-	e.GroupName = b[envelopeFixed:n:n]
+	e.GroupName = b[envelopeFixed:nameEnd:nameEnd]
+	if nameEnd < n {
+		e.Text = b[nameEnd:n:n]
+	}
 	return e, nil
 }

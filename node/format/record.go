@@ -14,10 +14,10 @@ import (
 //	offset size field
 //	     0    4 record_len = 52 + key_len + value_len
 //	     4    4 CRC-32C of everything after this field
-//	     8    2 flags: bit 0 key present, bit 1 tombstone, bit 2 headers (both
-//	            reserved: refused), bit 14 version 3 or later, rest 0
+//	     8    2 flags: bit 0 key present, bit 1 tombstone (reserved: refused),
+//	            bit 2 headers, bit 14 version 3 or later, rest 0
 //	    10    2 key_len
-//	    12    4 value_len: of the envelope, if there is one, and the value
+//	    12    4 value_len: of all that follows the key
 //	    16    8 sequence; the first of a partition is 1
 //	    24    8 producer_id
 //	    32    8 producer_seq
@@ -25,7 +25,8 @@ import (
 //	    48    4 leader_epoch
 //	    52    1 kind: 0 local, 1 quorum, 2 dead letter, 3 reserved
 //	    53    3 segment_max_bytes / 256, as the log had it; 0 in version 1
-//	    56      key, envelope (kind 2 alone: MMDL), value
+//	    56      key, envelope (kind 2 alone: MMDL), with bit 2 headers_len (2)
+//	            and headers, value
 const RecordHeaderSize = 56
 
 // RecordBytesMax bounds a whole record in bytes: the largest value and key of
@@ -37,6 +38,11 @@ const SegmentMaxUnit = 256
 
 // RecordFlagKey is the flag of a record that has a key.
 const RecordFlagKey uint16 = 1 << 0
+
+// recordFlagHeaders is in the encoding of a record with Headers.
+const recordFlagHeaders uint16 = 1 << 2
+
+const headersLenSize = 2
 
 // These flags tell under which version of the log a record was applied, and so
 // in which segment it belongs. They are not part of Record.Flags.
@@ -86,6 +92,7 @@ type Record struct {
 	SegmentMax uint32
 	Key        []byte
 	Envelope   []byte // dead letters alone: an encoded Envelope
+	Headers    []byte // as wire.Headers
 	Value      []byte
 }
 
@@ -100,8 +107,19 @@ var (
 
 // Size returns the number of bytes that Append appends.
 func (r *Record) Size() int {
-	return RecordHeaderSize + nextRecordSize(r.layoutFlags()) + len(r.Key) + len(r.Envelope) + len(r.Value)
+	return RecordHeaderSize + nextRecordSize(r.layoutFlags()) + len(r.Key) + r.valueLen()
 }
+
+// valueLen returns the number of bytes behind the key.
+func (r *Record) valueLen() int {
+	if len(r.Headers) > 0 {
+		return len(r.Envelope) + headersLenSize + len(r.Headers) + len(r.Value)
+	}
+	return len(r.Envelope) + len(r.Value)
+}
+
+// ContentSize returns the bytes of key, headers and value.
+func (r *Record) ContentSize() int { return len(r.Key) + len(r.Headers) + len(r.Value) }
 
 func (r *Record) layoutFlags() uint16 {
 	if r.Older {
@@ -129,7 +147,7 @@ func (r *Record) SegmentHeader(cluster [16]byte, topic op.TopicID, partition op.
 // decode.
 func (r *Record) Append(b []byte) []byte {
 	size := r.Size()
-	if size > RecordBytesMax || len(r.Key) > 1<<16-1 || r.Sequence == 0 {
+	if size > RecordBytesMax || max(len(r.Key), len(r.Headers)) > 1<<16-1 || r.Sequence == 0 {
 		panic("format: a record beyond the limits")
 	}
 	if len(r.Key) > 0 && r.Flags&RecordFlagKey == 0 || r.Flags&^RecordFlagKey != 0 || r.Kind > RecordDeadLetter {
@@ -144,7 +162,7 @@ func (r *Record) Append(b []byte) []byte {
 	b = append(b, 0, 0, 0, 0)
 	b = be.AppendUint16(b, r.Flags|r.layoutFlags())
 	b = be.AppendUint16(b, uint16(len(r.Key)))
-	b = be.AppendUint32(b, uint32(len(r.Envelope)+len(r.Value)))
+	b = be.AppendUint32(b, uint32(r.valueLen()))
 	b = be.AppendUint64(b, uint64(r.Sequence))
 	b = be.AppendUint64(b, r.ProducerID)
 	b = be.AppendUint64(b, r.ProducerSeq)
@@ -154,6 +172,10 @@ func (r *Record) Append(b []byte) []byte {
 	b = appendNextRecord(b, r)
 	b = append(b, r.Key...)
 	b = append(b, r.Envelope...)
+	if len(r.Headers) > 0 {
+		be.PutUint16(b[start+8:], be.Uint16(b[start+8:])|recordFlagHeaders)
+		b = append(be.AppendUint16(b, uint16(len(r.Headers))), r.Headers...)
+	}
 	b = append(b, r.Value...)
 	be.PutUint32(b[start+4:], crc32.Checksum(b[start+8:], op.Castagnoli))
 	return b
@@ -207,7 +229,7 @@ func (r *Record) decode(b []byte) error {
 	be := binary.BigEndian
 	flags, keyLen, valueLen := be.Uint16(b[8:]), int(be.Uint16(b[10:])), int64(be.Uint32(b[12:]))
 	header := RecordHeaderSize + nextRecordSize(flags)
-	r.Flags = flags &^ newestRecordFlags
+	r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders
 	r.Sequence = op.Sequence(be.Uint64(b[16:]))
 	r.ProducerID = be.Uint64(b[24:])
 	r.ProducerSeq = be.Uint64(b[32:])
@@ -230,6 +252,16 @@ func (r *Record) decode(b []byte) error {
 			return ErrRecordFields
 		}
 		r.Envelope, rest = rest[:n:n], rest[n:]
+	}
+	if flags&recordFlagHeaders != 0 {
+		if len(rest) < headersLenSize || flags&recordFlagOperable == 0 {
+			return ErrRecordFields
+		}
+		end := headersLenSize + int(be.Uint16(rest))
+		if end == headersLenSize || end > len(rest) {
+			return ErrRecordFields
+		}
+		r.Headers, rest = rest[headersLenSize:end:end], rest[end:]
 	}
 	r.Value = rest[:len(rest):len(rest)]
 	return nil

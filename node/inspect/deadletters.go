@@ -101,14 +101,14 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 				a.Refuse(wire.CodeInternal, i.source.Unreadable(t.ID, part, next))
 				return true
 			}
-			size := deadLetterSize
+			size := deadLetterSize + len(rec.Envelope)
 			if q.Values {
-				size += len(rec.Key) + len(rec.Value)
+				size += contentSize(&rec)
 			}
 			if full = !a.reserve(q, size); full {
 				break
 			}
-			valueBytes += len(rec.Value)
+			valueBytes += contentSize(&rec)
 			a.DeadLetters = append(a.DeadLetters, makeDeadLetter(p, state, &rec, q.Values))
 		}
 		a.Next = append(a.Next, uint64(next))
@@ -145,9 +145,9 @@ func makeDeadLetter(p uint16, state machine.DeadLetterState, rec *format.Record,
 	d := DeadLetter{Partition: p, State: deadLetterStateName(state), Record: *rec}
 	env, err := format.DecodeEnvelope(copyOf(rec.Envelope))
 	d.Envelope, d.Unreadable = env, err != nil
-	d.Record.Envelope, d.Record.Key, d.Record.Value = nil, nil, nil
+	d.Record.Envelope, d.Record.Key, d.Record.Value, d.Record.Headers = nil, nil, nil, nil
 	if values {
-		d.Record.Key, d.Record.Value = copyOf(rec.Key), copyOf(rec.Value)
+		d.Record.Key, d.Record.Value, d.Record.Headers = copyOf(rec.Key), copyOf(rec.Value), copyOf(rec.Headers)
 	}
 	return d
 }

@@ -208,7 +208,7 @@ func (i *Inspector) holdDue(g machine.GroupView, x *Explanation) (Hold, string) 
 	s := &x.Session
 	message := "message " + utoa(x.Sequence)
 	rec, found := i.source.Record(g.Topic, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
-	size := uint64(len(rec.Value))
+	size := i.sessions.CreditSize(g.ID, op.PartitionID(x.Partition), &rec)
 	switch {
 	case s.Stuck || found == session.LookupDamaged || found == session.LookupMissing:
 		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"

@@ -50,6 +50,7 @@ type Source interface {
 type Sessions interface {
 	Stats() session.Stats
 	Explain(op.GroupID, op.PartitionID) session.Explain
+	CreditSize(op.GroupID, op.PartitionID, *format.Record) uint64
 	HeldBack(op.GroupID, op.PartitionID, op.Sequence, uint64) bool
 	Lease(op.GroupID, op.PartitionID, op.Sequence) (sent, ends clock.Duration, ok bool)
 }

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
@@ -32,10 +33,10 @@ func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 				a.Refuse(wire.CodeInternal, i.source.Unreadable(t.ID, part, next))
 				return true
 			}
-			if full = !a.reserve(q, recordSize+len(rec.Key)+len(rec.Value)+len(rec.Envelope)); full {
+			if full = !a.reserve(q, recordSize+contentSize(&rec)+len(rec.Envelope)); full {
 				break
 			}
-			rec.Key, rec.Value, rec.Envelope = copyOf(rec.Key), copyOf(rec.Value), copyOf(rec.Envelope)
+			rec.Key, rec.Value, rec.Envelope, rec.Headers = copyOf(rec.Key), copyOf(rec.Value), copyOf(rec.Envelope), copyOf(rec.Headers)
 			a.Records = append(a.Records, rec)
 			a.Partitions = append(a.Partitions, p)
 			next++
@@ -68,3 +69,12 @@ func tailStart(q *Query, p uint16, last op.Sequence) op.Sequence {
 
 // copyOf returns a copy of borrowed bytes, nil for none.
 func copyOf(b []byte) []byte { return append([]byte(nil), b...) }
+
+// headerSize is what a header takes in an answer besides its bytes.
+const headerSize = 64
+
+// contentSize returns what key, headers and value take in an answer.
+func contentSize(rec *format.Record) int {
+	n, _ := wire.Headers(rec.Headers).Count()
+	return rec.ContentSize() + n*headerSize
+}

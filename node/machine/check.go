@@ -49,7 +49,7 @@ func (m *Machine) Check() error {
 	if entries != m.ledger.count {
 		return fmt.Errorf("machine: M6: %d entries in cursors, %d in the ledger", entries, m.ledger.count)
 	}
-	return nil
+	return m.ledger.checkTexts(m.groups.byID)
 }
 
 // unfreed returns how many entries were removed and are not freed yet.

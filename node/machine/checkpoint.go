@@ -26,6 +26,7 @@ const (
 //  3. The walk over the state encodes the units that are left, each once.
 type checkpoint struct {
 	generation uint32
+	ledger     *ledger
 	active     [pieceKinds]bool
 	early      [pieceKinds][]byte // records that were encoded before their turn
 	earlyAt    [pieceKinds]int    // up to here they were handed out
@@ -61,6 +62,7 @@ func (m *Machine) BeginCheckpoint() {
 	m.AbortCheckpoint()
 	c := &m.checkpoint
 	c.generation++
+	c.ledger = &m.ledger
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
@@ -211,7 +213,7 @@ func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool)
 		e := m.ledger.at(c.entryAt)
 		if e.saved != c.generation {
 			e.saved = c.generation
-			b = appendEntry(b, e)
+			b = c.ledger.appendEntry(b, e)
 			c.counts[PieceCursor][1]++
 		}
 	}
@@ -316,6 +318,6 @@ func (c *checkpoint) saveEntry(e *ledgerEntry) {
 		return
 	}
 	e.saved = c.generation
-	c.early[PieceCursor] = appendEntry(c.early[PieceCursor], e)
+	c.early[PieceCursor] = c.ledger.appendEntry(c.early[PieceCursor], e)
 	c.counts[PieceCursor][1]++
 }

@@ -30,6 +30,7 @@ type cursor struct {
 	index       *entryIndex // nil without entries, mostly
 	count       uint32      // entries
 	dead        deadList    // entries that wait for DeadLetter
+	texts       int32       // entries with the text of a NACK
 	head, tail  uint32
 	saved       uint32 // the checkpoint that needs nothing more of it but its entries
 }

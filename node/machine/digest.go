@@ -49,7 +49,7 @@ func (m *Machine) Digest() (d [16]byte) {
 			b = appendCursor(b, g.id, p, &c)
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
-				b = appendEntry(b, m.ledger.at(n))
+				b = m.ledger.appendEntry(b, m.ledger.at(n))
 				flush(1 << 16)
 			}
 		}

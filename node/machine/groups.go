@@ -129,6 +129,7 @@ func (m *Machine) removeGroup(g *group) {
 	}
 	m.snapshot.saveGroup(g)
 	m.checkpoint.keepGroup(g)
+	m.ledger.texts.removeGroup(g.id)
 	if g.cursors.pages != nil {
 		m.ledger.removed.add(g.cursors.pages)
 	}

@@ -38,6 +38,7 @@ type ledger struct {
 	slab[ledgerEntry]
 	slots      uint64                    // of all indexes
 	removed    removals[[]*page[cursor]] // of deleted groups, and what a reset removed
+	texts      nackTexts
 	checkpoint *checkpoint
 }
 
@@ -62,6 +63,9 @@ func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence)
 func (l *ledger) remove(c *cursor, n uint32) {
 	e := l.at(n)
 	l.checkpoint.saveEntry(e)
+	if c.texts > 0 && l.texts.free(e) {
+		l.texts.count(c, e.group, -1)
+	}
 	l.removeFromIndex(c, e.seq)
 	if e.prev != 0 {
 		l.at(e.prev).next = e.next
@@ -85,6 +89,9 @@ func (l *ledger) remove(c *cursor, n uint32) {
 
 // clear removes all entries of a cursor. They are freed later.
 func (l *ledger) clear(c *cursor) {
+	if c.texts > 0 {
+		l.texts.count(c, l.at(c.head).group, -int(c.texts))
+	}
 	l.dropIndex(c)
 	if c.count > 0 {
 		l.removed.add([]*page[cursor]{{*c}})

@@ -78,9 +78,9 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagCursor:
 			l.got[PieceCursor][0]++
 			return l.cursor(r)
-		case tagLedgerEntry:
+		case tagLedgerEntry, tagLedgerEntryText:
 			l.got[PieceCursor][1]++
-			return l.entry(r)
+			return l.entry(r, tag == tagLedgerEntryText)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -210,7 +210,7 @@ func (l *loader) cursor(r *reader) error {
 	return nil
 }
 
-func (l *loader) entry(r *reader) error {
+func (l *loader) entry(r *reader, hasText bool) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
@@ -228,6 +228,9 @@ func (l *loader) entry(r *reader) error {
 	e.state = DeliveryState(r.u8())
 	if e.state > DeliveryDead {
 		return damaged("entry %d of partition %d of group %d", e.seq, p, id)
+	}
+	if hasText {
+		l.m.ledger.texts.set(c, e, r.take(int(r.u8())))
 	}
 	e.next = c.head
 	c.head = n

@@ -105,7 +105,7 @@ func (m *Machine) appendRecord(p *partition, o *op.Op, id op.TopicID, res *Resul
 	p.last++
 	assert(p.last != 0, 3)
 	p.timestamp = max(p.timestamp, o.Timestamp)
-	p.bytes += uint64(len(o.Key)) + uint64(len(o.Value))
+	p.bytes += uint64(o.ContentSize())
 	kind := RecordLocal
 	switch {
 	case o.Kind == op.KindDeadLetter:

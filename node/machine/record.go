@@ -19,6 +19,7 @@ import (
 //	              dlq 8, quarantined 8, retries 8, entries 4
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
 //	              due 8, attempts 2, charges 2, state 1
+//	entry, text   as entry, then the length of a NACK's text 1, the text
 //	cursor end    cursors 8, entries 8
 //
 // The end records count the records before them in their file. A partition that
@@ -33,6 +34,7 @@ const (
 	tagCursor
 	tagLedgerEntry
 	tagCursorEnd
+	tagLedgerEntryText
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -119,11 +121,15 @@ func appendCursor(b []byte, g op.GroupID, p op.PartitionID, c *cursor) []byte {
 	return endRecord(b, at)
 }
 
-func appendEntry(b []byte, e *ledgerEntry) []byte {
+func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b, at := beginRecord(b, tagLedgerEntry)
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
 	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
 	b = append(putU16(putU16(b, e.attempts), e.charges), byte(e.state))
+	if text := l.texts.of(e); text != nil {
+		b[at] = tagLedgerEntryText
+		b = append(append(b, byte(len(text))), text...)
+	}
 	return endRecord(b, at)
 }

@@ -49,6 +49,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 		if o.Flags&op.FlagDelay != 0 {
 			e.due += delay
 		}
+		m.ledger.texts.offer(g, e, o.Text)
 		res.Due = e.due
 		return
 	}
@@ -56,6 +57,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 		delay = m.backoff(g, e)
 	}
 	m.charge(g, n, delay)
+	m.ledger.texts.offer(g, e, o.Text)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 

@@ -88,6 +88,7 @@ func (l *ledger) freePage(cursors *page[cursor], left *int) bool {
 			n := c.head
 			c.head = l.at(n).next
 			c.count--
+			l.texts.free(l.at(n))
 			l.put(n)
 		}
 	}

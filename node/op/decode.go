@@ -2,17 +2,15 @@ package op
 
 import "encoding/binary"
 
-// Decode reads one op from the front of b into o and returns the bytes behind
-// it. Slices in o borrow from b. It allocates nothing. Anything that Append
-// could not have written is an error.
-func (o *Op) Decode(b []byte) ([]byte, error) {
+// decodeLayout is Decode without the tail.
+func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errOp
 	}
 	if rest, ok, err := o.decodeNext(b); ok {
 		return rest, err
 	}
-	*o = Op{Kind: Kind(b[0]), Flags: b[1]}
+	*o = Op{Kind: Kind(b[0]), Flags: b[1] &^ flagTail}
 	if b[0] == layoutEpochStartVersion {
 		o.Kind = KindEpochStart
 	}

@@ -24,8 +24,8 @@ const (
 // version. It is how a binary learns that it is too old for a log.
 const layoutEpochStartVersion = 254
 
-// Size returns the number of bytes that Append appends.
-func (o *Op) Size() int {
+// layoutSize is Size without the tail.
+func (o *Op) layoutSize() int {
 	if n, ok := o.nextSize(); ok {
 		return n
 	}
@@ -48,8 +48,8 @@ func (o *Op) Size() int {
 	}
 }
 
-// Append appends the encoding of o to b.
-func (o *Op) Append(b []byte) []byte {
+// appendLayout is Append without the tail.
+func (o *Op) appendLayout(b []byte) []byte {
 	if b, ok := o.appendNext(b); ok {
 		return b
 	}

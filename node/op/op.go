@@ -72,5 +72,7 @@ type Op struct {
 	Key         []byte
 	Value       []byte
 	Envelope    []byte // DeadLetter
+	Headers     []byte // Publish, DeadLetter, Redrive: as wire.Headers
+	Text        []byte // Nack
 	Settings    Settings
 }

@@ -83,6 +83,7 @@ type deadLetter struct {
 	seq      op.Sequence
 	id       op.DeliveryID
 	epoch    op.OwnershipEpoch
+	text     []byte // of the NACK that rejects it
 }
 
 // reset forgets all jobs: their leader epoch is over. It answers the NACKs that
@@ -287,27 +288,30 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 		Reason: d.cause, Topic: g.Topic, Partition: d.part, Attempts: uint32(d.attempts), Sequence: d.seq,
 		Time: uint64(dl.wall), Group: d.group, GroupName: []byte(g.Name), FormatVersion: dl.view.Settings().Version,
 	}
+	if env.Text = d.text; len(d.text) == 0 {
+		env.Text = dl.view.NackText(d.group, d.part, d.seq)
+	}
 	dl.envelope = env.Append(dl.envelope[:0])
-	o.Envelope, o.Key, o.Value = dl.envelope, rec.Key, rec.Value
+	o.Envelope, o.Key, o.Value, o.Headers = dl.envelope, rec.Key, rec.Value, rec.Headers
 	o.ProducerID, o.ProducerSeq, o.Timestamp = rec.ProducerID, rec.ProducerSeq, rec.Timestamp
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags = op.FlagKey
 	}
 	if code = dl.propose(d.ref); code == wire.CodeOK {
-		dl.work.Copy(len(rec.Key) + len(rec.Value))
-		dl.lastBytes = len(rec.Key) + len(rec.Value)
+		dl.work.Copy(rec.ContentSize())
+		dl.lastBytes = rec.ContentSize()
 		dl.bytes += dl.lastBytes
 	}
 	return code, false
 }
 
 // reject executes a NACK that makes its message a dead letter at once.
-func (dl *deadLetters) reject(r request, i uint32) {
+func (dl *deadLetters) reject(r request, i uint32, text []byte) {
 	msg, gp := dl.deliveries.at(i)
 	dl.deliveries.markSettling(i)
 	dl.proposeReject(r, &deadLetter{
 		ref: r.ref(), group: gp.group.id, part: gp.part, cause: op.CauseReject, attempts: msg.attempts,
-		seq: msg.seq, id: msg.delivery, epoch: gp.epoch,
+		seq: msg.seq, id: msg.delivery, epoch: gp.epoch, text: text,
 	})
 }
 
@@ -319,6 +323,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 		code, waits = dl.proposeDeadLetter(d)
 	}
 	if waits {
+		d.text = append([]byte(nil), d.text...) // it was borrowed from the NACK
 		dl.rejects = append(dl.rejects, *d)
 		return
 	}
@@ -344,7 +349,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 // onDeadLetter is called with the outcome of a DeadLetter. DLQ_PATH_OVERFLOW
 // settles the message too: as quarantined.
 func (dl *deadLetters) onDeadLetter(o *op.Op, res *machine.Result) {
-	dl.bytes = max(0, dl.bytes-len(o.Key)-len(o.Value)) // it may be reported twice
+	dl.bytes = max(0, dl.bytes-o.ContentSize()) // it may be reported twice
 	settled := res.Code == wire.CodeOK || res.Code == wire.CodeDLQPathOverflow
 	dl.deliveries.onSettled(o, settled)
 	if o.Cause != op.CauseAttempts {

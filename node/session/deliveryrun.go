@@ -67,22 +67,23 @@ func (ps *pulls) send(gp *groupPartition, i uint32, rec *format.Record) {
 	msg.delivery = v.run.delivery + op.DeliveryID(v.run.count)
 	v.run.count++
 	msg.flags = 0
-	msg.size = uint32(len(rec.Value))
+	msg.size = uint32(ps.creditSize(c, rec))
+	size := len(rec.Key) + int(msg.size)
 	if msg.attempts < 1<<16-1 {
 		msg.attempts++
 	}
 	before := len(c.out)
-	c.reserve(wire.MaxMsgOverhead + len(rec.Key) + len(rec.Value))
+	c.reserve(wire.MaxMsgOverhead + size)
 	c.out = ps.appendMsg(c.out, gp, msg, rec)
 	v.sent.messages++
-	v.sent.bytes += len(rec.Key) + len(rec.Value)
+	v.sent.bytes += size
 	v.sent.frames += len(c.out) - before
 	c.countServed(len(c.out) - before)
 	m.sent.add(msg.size)
 	m.taken.add(msg.size)
 	ps.deliveries.lease(i)
 	ps.work.Visit(1)
-	ps.work.Copy(len(rec.Key) + len(rec.Value))
+	ps.work.Copy(size)
 }
 
 // appendMsg appends the MSG of one delivery.
@@ -107,6 +108,9 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 		if fault.On("msg_time_of_delivery") {
 			m.Timestamp = uint64(ps.wall)
 		}
+	}
+	if m.Headers = ps.headersFor(gp.owner.conn, rec); len(m.Headers) > 0 {
+		m.Flags |= wire.FlagMsgHeaders
 	}
 	return m.Append(b)
 }

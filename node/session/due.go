@@ -61,7 +61,7 @@ func (c *dueCounter) add(gp *groupPartition, seq op.Sequence) bool {
 	rec, found := c.ps.broker.Record(gp.group.topic, gp.part, seq)
 	if found == LookupHit {
 		c.messages++
-		c.bytes += uint64(len(rec.Key) + len(rec.Value))
+		c.bytes += uint64(rec.ContentSize())
 	}
 	if c.pending = found == LookupPending; c.pending {
 		c.ps.serving.reading = true
@@ -98,7 +98,7 @@ func (c *dueCounter) countNew(gp *groupPartition) bool {
 	return false
 }
 
-// nextDue returns the size of the value of a partition's next message. due says
+// nextDue returns the credit size of a partition's next message. due says
 // whether there is one, known whether its record is in memory.
 func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 	if !gp.delivering() {
@@ -121,7 +121,7 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 		return uint64(gp.passedBytes), true, true
 	}
 	rec, found := ps.broker.Record(topic, gp.part, seq)
-	return uint64(len(rec.Value)), found == LookupHit || found == LookupPending, found == LookupHit
+	return uint64(ps.creditSize(gp.owner.conn, &rec)), found == LookupHit || found == LookupPending, found == LookupHit
 }
 
 // oversizedNext returns the size of the message that is sent next, if that is

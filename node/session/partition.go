@@ -54,7 +54,7 @@ type groupPartition struct {
 	loading        bool          // there may be more of that
 	lacksMemory    bool          // first deliveries wait because of GroupsMaxBytes
 	reading        bool          // a record is being read; OnRecords follows
-	passedBytes    uint32        // size of the value of passed
+	passedBytes    uint32        // credit size of passed, for this owner
 	passed         op.Sequence   // the last message that a PULL passed over for its size, 0: none
 	unreadable     op.Sequence   // a record that is due and cannot be read, 0: none
 	oversizedSince clock.Instant // since when the next message is larger than the window, 0: it is not
@@ -89,7 +89,7 @@ func (gs *groups) beginOwnership(gp *groupPartition, m *member) {
 	gp.owner = m
 	m.addPartition(gp)
 	cv, _ := gs.view.Cursor(gp.group.id, gp.part)
-	gp.nextFirst, gp.unreadable = cv.NextFirst, 0
+	gp.nextFirst, gp.unreadable, gp.passed = cv.NextFirst, 0, 0
 	gp.loading = cv.Handed > 0
 	m.wakePull()
 }

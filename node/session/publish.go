@@ -54,10 +54,14 @@ func (ts *topics) publish(r request, payload []byte) {
 
 // proposePublish proposes the op of a PUB.
 func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
+	if len(m.Headers) > 0 && !ts.takesHeaders() {
+		r.refuse(wire.CodeMetadataReadOnly, textHeadersTooNew)
+		return
+	}
 	o := &ts.proposal
 	*o = op.Op{
 		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part,
-		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value,
+		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
 	}
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey

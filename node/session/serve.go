@@ -32,7 +32,7 @@ type serving struct {
 // sentSoFar counts what a PULL was sent.
 type sentSoFar struct {
 	messages int
-	bytes    int // keys and values
+	bytes    int // keys, values and headers
 	frames   int // bytes of MSG frames
 }
 
@@ -280,7 +280,8 @@ func (v *serving) hasAll() bool { return v.sent.messages >= min(int(v.pull.maxMs
 func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	v := &ps.serving
 	m, p := v.m, v.pull
-	size, value := len(rec.Key)+len(rec.Value), uint64(len(rec.Value))
+	value := uint64(ps.creditSize(m.conn, rec))
+	size := len(rec.Key) + int(value)
 	b := m.balance()
 	switch {
 	case v.hasAll():

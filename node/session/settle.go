@@ -98,12 +98,15 @@ func (ds *deliveries) nack(r request, payload []byte) {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)
 		return
 	}
+	if !ds.takesHeaders() {
+		m.Text = nil // the NACK counts without it
+	}
 	if m.Reason == wire.NackReject {
-		ds.deadLetters.reject(r, i)
+		ds.deadLetters.reject(r, i, m.Text)
 		return
 	}
 	ds.prepare(op.KindNack, i)
-	ds.proposal.Reason = uint8(m.Reason)
+	ds.proposal.Reason, ds.proposal.Text = uint8(m.Reason), m.Text
 	if m.Flags&wire.FlagNackDelay != 0 {
 		ds.proposal.Flags, ds.proposal.DelayMillis = op.FlagDelay, min(m.DelayMs, nackDelayMax)
 	}

@@ -40,7 +40,7 @@ func (w *wakes) pending() bool { return w.next != nil || len(w.queue) > 0 }
 // onAppended wakes the PULLs that a new record may complete. Every publish
 // takes this path.
 func (ts *topics) onAppended(o *op.Op, res *machine.Result) {
-	ts.wake(res.Append.Topic, res.Append.Partition, news{bytes: max(1, uint64(len(o.Key)+len(o.Value)))})
+	ts.wake(res.Append.Topic, res.Append.Partition, news{bytes: max(1, uint64(o.ContentSize()))})
 }
 
 // wake tells all groups of a topic the news: at once if they are few.

@@ -10,11 +10,29 @@ import (
 // it is; what is not is in base64, with the encoding beside it. So no byte is
 // replaced by U+FFFD.
 type Content struct {
-	Key           string `json:"key"`
-	KeyEncoding   string `json:"key_encoding,omitempty"`
+	Key           string   `json:"key"`
+	KeyEncoding   string   `json:"key_encoding,omitempty"`
+	Value         string   `json:"value"`
+	ValueEncoding string   `json:"value_encoding,omitempty"`
+	Headers       []Header `json:"headers,omitempty"`
+}
+
+// Header is a header of a message in JSON. Its value is encoded as in Content.
+type Header struct {
+	Name          string `json:"name"`
 	Value         string `json:"value"`
 	ValueEncoding string `json:"value_encoding,omitempty"`
 }
+
+// MakeHeader encodes a header.
+func MakeHeader(name string, value []byte) Header {
+	h := Header{Name: name}
+	h.Value, h.ValueEncoding = EncodeText(value)
+	return h
+}
+
+// Bytes returns the value as it was published.
+func (h *Header) Bytes() ([]byte, error) { return decodeText(h.Value, h.ValueEncoding) }
 
 // MakeContent encodes a key and a value.
 func MakeContent(key, value []byte) Content {

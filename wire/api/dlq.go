@@ -12,6 +12,7 @@ type DeadLetter struct {
 	Group           string `json:"group"`
 	Attempts        uint32 `json:"attempts"`
 	Reason          string `json:"reason"`
+	Text            string `json:"text,omitempty"`
 	Time            string `json:"time"`
 	ProducerID      Uint64 `json:"producer_id"`
 	ProducerSeq     Uint64 `json:"producer_seq"`

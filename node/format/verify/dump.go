@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // DumpOptions are how much of the contents a dump shows. The zero value works.
@@ -154,7 +155,17 @@ func (d *dumper) record(at int64, size int, r *format.Record) {
 	if len(r.Envelope) > 0 {
 		line += " " + d.envelope(r.Envelope)
 	}
-	d.line("%s value=%s", line, d.text(r.Value))
+	d.line("%s%s value=%s", line, d.headers(r.Headers), d.text(r.Value))
+}
+
+func (d *dumper) headers(h wire.Headers) (s string) {
+	if _, err := h.Count(); err != nil {
+		return " headers=" + strconv.Quote(err.Error())
+	}
+	for name, value := range h.All {
+		s += " header:" + string(name) + "=" + d.text(value)
+	}
+	return s
 }
 
 func (d *dumper) envelope(b []byte) string {
@@ -162,7 +173,11 @@ func (d *dumper) envelope(b []byte) string {
 	if err != nil {
 		return "envelope=" + strconv.Quote(err.Error())
 	}
-	return fmt.Sprintf("source=%d/%d/%d group=%d(%q) attempts=%d reason=%s died=%d", e.Topic, e.Partition, e.Sequence, e.Group, e.GroupName, e.Attempts, causeText(e.Reason), e.Time)
+	s := fmt.Sprintf("source=%d/%d/%d group=%d(%q) attempts=%d reason=%s died=%d", e.Topic, e.Partition, e.Sequence, e.Group, e.GroupName, e.Attempts, causeText(e.Reason), e.Time)
+	if len(e.Text) > 0 {
+		s += " text=" + d.text(e.Text)
+	}
+	return s
 }
 
 func (d *dumper) index() {

@@ -140,7 +140,10 @@ func (d *dumper) op(o *op.Op) string {
 		s += " key=" + d.text(o.Key)
 	}
 	if o.Kind == op.KindPublish || o.Kind == op.KindDeadLetter || o.Kind == op.KindRedrive {
-		s += " value=" + d.text(o.Value)
+		s += d.headers(o.Headers) + " value=" + d.text(o.Value)
+	}
+	if len(o.Text) > 0 {
+		s += " text=" + d.text(o.Text)
 	}
 	return s
 }

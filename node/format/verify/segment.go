@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // segmentWalk goes through one segment.
@@ -129,7 +130,11 @@ func (k *segmentWalk) decode(offset int64) (format.Record, int, error) {
 	if err != nil {
 		return format.Record{}, 0, err
 	}
-	return format.DecodeRecord(k.in.read(offset, size))
+	rec, size, err := format.DecodeRecord(k.in.read(offset, size))
+	if _, malformed := wire.Headers(rec.Headers).Count(); err == nil && malformed != nil {
+		err = format.ErrRecordFields
+	}
+	return rec, size, err
 }
 
 // accept takes the next record, of size bytes, as good.
