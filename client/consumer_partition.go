@@ -103,7 +103,7 @@ var (
 // dropWaiting returns the messages to the broker that wait for a handler.
 func (p *consumerPartition) dropWaiting() {
 	for _, d := range p.queue[p.head:] {
-		d.settle(core.SettleDrop, nil)
+		d.settle(core.SettleDrop, nil, nil)
 	}
 	clear(p.queue)
 	p.queue, p.head = p.queue[:0], 0
@@ -137,9 +137,9 @@ func (s *Consumer) deliver(in []core.Delivery, out []Delivery) {
 		p := s.partition(d.Partition)
 		out[i] = Delivery{Partition: d.Partition, Sequence: d.Sequence, Attempt: int(d.Attempt), Redelivered: d.Redelivered, FromDLQ: d.FromDLQ,
 			Time: timeOf(d.Time), ProducerID: d.ProducerID, ProducerSeq: d.ProducerSeq, Key: d.Key, Value: d.Value,
-			consumer: s, id: d.DeliveryID, ctx: p.ctx}
+			headers: d.Headers, consumer: s, id: d.DeliveryID, ctx: p.ctx}
 		if s.paused || s.stopping || s.isEnded || p.ctx == nil {
-			out[i].settle(core.SettleDrop, nil)
+			out[i].settle(core.SettleDrop, nil, nil)
 			continue
 		}
 		p.queue = append(p.queue, &out[i])

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Delivery is a message for a handler. The handler may keep Key and Value, but
@@ -26,6 +27,7 @@ type Delivery struct {
 	Key         []byte
 	Value       []byte
 
+	headers  wire.Headers
 	consumer *Consumer
 	id       uint64 // delivery_id
 	ctx      context.Context
@@ -58,7 +60,8 @@ func (e *settleError) Error() string {
 func (e *settleError) Unwrap() error { return e.err }
 
 // Reject returns an error with which a handler makes the message a dead letter
-// at once. err is the reason, and may be nil.
+// at once. err is the reason, and may be nil. The dead letter keeps 255 bytes
+// of its text, as of any last error of a handler.
 func Reject(err error) error { return &settleError{how: core.SettleReject, err: err} }
 
 // Release returns an error with which a handler returns the message without a
@@ -101,13 +104,13 @@ func (d *Delivery) handle() {
 		}
 		d.finish(err)
 	}()
-	err = d.consumer.handler(d.ctx, d)
+	err = d.consumer.handler(d.context(), d)
 }
 
 // finish settles the delivery by the result of its handler.
 func (d *Delivery) finish(err error) {
 	if err == nil {
-		d.settle(core.SettleAck, nil)
+		d.settle(core.SettleAck, nil, nil)
 		return
 	}
 	how := core.SettleRetry
@@ -118,15 +121,15 @@ func (d *Delivery) finish(err error) {
 	// The settlement comes after OnError, so that OnError and the next handler
 	// of the partition do not overlap. It comes even if OnError ends the
 	// goroutine.
-	defer d.settle(how, e)
+	defer d.settle(how, e, nackText(err))
 	if d.consumer.opt.OnError != nil {
 		d.consumer.opt.OnError(d, err)
 	}
 }
 
 // settle posts the settlement to the loop. e may be nil.
-func (d *Delivery) settle(how core.Settle, e *settleError) {
-	in := core.Input{Kind: core.InputSettle, Handle: d.consumer.handle, Partition: d.Partition, Delivery: d.id, Settle: how}
+func (d *Delivery) settle(how core.Settle, e *settleError, text []byte) {
+	in := core.Input{Kind: core.InputSettle, Handle: d.consumer.handle, Partition: d.Partition, Delivery: d.id, Settle: how, Value: text}
 	if e != nil && e.hasDelay {
 		in.HasDelay, in.Delay = true, clock.Duration(e.delay)
 	}

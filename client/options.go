@@ -6,6 +6,8 @@ import (
 	stdnet "net"
 	"time"
 
+	"go.opentelemetry.io/otel/propagation"
+
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
 )
@@ -67,6 +69,11 @@ type Options struct {
 	// with the same seed would deduplicate each other's messages. Default 0: a
 	// random seed.
 	Seed uint64
+
+	// Propagator carries trace context in headers, from the context of Publish
+	// to that of the handler: for example otel.GetTextMapPropagator(). The
+	// client starts no spans. Default nil: none is carried.
+	Propagator propagation.TextMapPropagator
 }
 
 // Validate returns an error if Dial would refuse the options.

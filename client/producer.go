@@ -26,6 +26,7 @@ type Message struct {
 	Key       []byte // at most 255 bytes; may be empty
 	Value     []byte // at most 16 776 192 bytes (16 MiB - 1 KiB); may be empty
 	Partition Partition
+	Headers   Headers // they count into the limit of Value
 }
 
 // Result is where a message was stored.

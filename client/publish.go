@@ -61,8 +61,8 @@ func (p *Producer) Publish(ctx context.Context, m Message) (Result, error) {
 }
 
 // PublishAsync publishes a message and does not wait until it is stored. It
-// waits only if the buffer is full, until ctx ends. The caller may change Key
-// and Value when PublishAsync returns.
+// waits only if the buffer is full, until ctx ends. The caller may change Key,
+// Value and Headers when PublishAsync returns.
 //
 // If it returns nil, callback is called once with the outcome, as Publish would
 // return it; callback may be nil. Callbacks of one partition are called in the
@@ -87,10 +87,16 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	if len(m.Key) > wire.MaxKeyLen || len(m.Value) > wire.MaxValueLen {
 		return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a key has at most 255 bytes and a value at most 16776192"}
 	}
-	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)); err != nil {
+	if propagator := p.c.opt.Propagator; propagator != nil {
+		m.Headers = m.Headers.withTrace(ctx, propagator)
+	}
+	if err := m.Headers.Validate(); err != nil {
 		return 0, err
 	}
-	e.chunk, in.Key, in.Value = p.buffer.add(m.Key, m.Value)
+	if err := p.lockWithRoom(ctx, len(m.Key)+len(m.Value)+m.Headers.size()); err != nil {
+		return 0, err
+	}
+	e.chunk, in.Key, in.Value, in.Headers = p.buffer.add(m.Key, m.Value, m.Headers)
 	in.Ref = p.begin(e)
 	// Posting under the mutex keeps the order in which messages were accepted.
 	posted := p.c.inbox.post(&in)

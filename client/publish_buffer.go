@@ -1,5 +1,7 @@
 package client
 
+import "github.com/mortarmq/mortarmq/wire"
+
 const (
 	// chunkSize is the size in bytes of an allocation that messages share.
 	chunkSize = 64 << 10
@@ -38,9 +40,9 @@ func (b *publishBuffer) hasRoom(n, max int) bool {
 	return b.bytes+chunkSize <= max
 }
 
-// add copies a key and a value. It returns the copies and the chunk to release.
-func (b *publishBuffer) add(key, value []byte) (c *chunk, k, v []byte) {
-	n := len(key) + len(value)
+// add copies a message. It returns the copies and the chunk to release.
+func (b *publishBuffer) add(key, value []byte, headers Headers) (c *chunk, k, v, h []byte) {
+	n := len(key) + len(value) + headers.size()
 	if n > sharedMax {
 		c = &chunk{buf: make([]byte, 0, n)}
 		b.bytes += n
@@ -53,7 +55,11 @@ func (b *publishBuffer) add(key, value []byte) (c *chunk, k, v []byte) {
 	c.messages++
 	at := len(c.buf)
 	c.buf = append(append(c.buf, key...), value...)
-	return c, c.buf[at : at+len(key) : at+len(key)], c.buf[at+len(key) : at+n : at+n]
+	end := len(c.buf)
+	for _, x := range headers {
+		c.buf = wire.AppendHeader(c.buf, x.Name, x.Value)
+	}
+	return c, c.buf[at : at+len(key) : at+len(key)], c.buf[at+len(key) : end : end], c.buf[end : at+n : at+n]
 }
 
 func (b *publishBuffer) nextChunk() {

@@ -158,14 +158,14 @@ func (p *consumerPartition) releaseQueue() {
 // settleQueued settles the i-th queued delivery without a handler.
 func (p *consumerPartition) settleQueued(i int, how Settle) {
 	d := p.queue.remove(i)
-	p.consumer.credit.free(1, uint32(len(d.Value)))
-	p.queueSettle(how, d.Sequence, d.DeliveryID).bytes = uint32(len(d.Value))
+	p.consumer.credit.free(1, uint32(d.creditSize()))
+	p.queueSettle(how, d.Sequence, d.DeliveryID).bytes = uint32(d.creditSize())
 }
 
 // dropQueued removes the i-th queued delivery without settling it.
 func (p *consumerPartition) dropQueued(i int) {
 	d := p.queue.remove(i)
-	p.consumer.credit.free(1, uint32(len(d.Value)))
+	p.consumer.credit.free(1, uint32(d.creditSize()))
 }
 
 // dropExpired drops a queued delivery whose lease the broker refused to renew:

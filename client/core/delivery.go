@@ -18,12 +18,12 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	if s == nil || int(m.Partition) >= len(s.partitions) || m.TopicID != s.topicID {
 		return nil // of a membership that has ended here
 	}
-	s.credit.spend(len(m.Value))
+	s.credit.spend(m.CreditSize())
 	s.pulls.received()
 	s.reportedTrouble = ""
 	p := s.partitions[m.Partition]
 	if !p.owned || p.revoking || s.stopping || p.epoch != m.OwnershipEpoch {
-		s.credit.free(1, uint32(len(m.Value)))
+		s.credit.free(1, uint32(m.CreditSize()))
 		if p.owned && p.epoch == m.OwnershipEpoch { // else its lease would run out, which is charged
 			p.queueSettle(SettleRelease, m.Sequence, m.DeliveryID)
 		}
@@ -36,9 +36,12 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 		Redelivered: m.Flags&wire.FlagMsgRedelivered != 0, FromDLQ: m.Flags&wire.FlagMsgFromDLQ != 0,
 		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp,
 		Sequence: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
-		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Key: m.Key, Value: m.Value}
+		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Key: m.Key, Value: m.Value, Headers: m.Headers}
 	if !f.Owned {
 		d.Key, d.Value = sub.copyMessage(m.Key, m.Value)
+		if len(m.Headers) > 0 {
+			_, d.Headers = sub.copyMessage(nil, m.Headers)
+		}
 	}
 	p.queue.push(queuedDelivery{Delivery: d, renewed: s.now})
 	if s.opt.StrictOrder {
@@ -117,7 +120,7 @@ func (p *consumerPartition) handOut() {
 		if len(p.unsettled) == 0 {
 			p.serviceTime.begin(s.now)
 		}
-		u := unsettled{seq: d.Sequence, deliveryID: d.DeliveryID, newestID: d.DeliveryID, bytes: uint32(len(d.Value)), renewed: d.renewed,
+		u := unsettled{seq: d.Sequence, deliveryID: d.DeliveryID, newestID: d.DeliveryID, bytes: uint32(d.creditSize()), renewed: d.renewed,
 			topicID: s.topicID, generation: s.generation, brokerChanges: s.subscriber.directory.identity.changes}
 		if len(p.unsettled) < s.opt.Handlers {
 			u.started = s.now

@@ -27,13 +27,13 @@ type deliveryQueue struct {
 }
 
 func (q *deliveryQueue) push(d queuedDelivery) {
-	q.bytes += int64(len(d.Value))
+	q.bytes += int64(d.creditSize())
 	q.ring.push(d)
 }
 
 // remove takes out the i-th delivery and returns it.
 func (q *deliveryQueue) remove(i int) queuedDelivery {
-	q.bytes -= int64(len(q.at(i).Value))
+	q.bytes -= int64(q.at(i).creditSize())
 	if i == 0 {
 		return q.pop()
 	}

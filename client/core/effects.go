@@ -101,7 +101,10 @@ type Delivery struct {
 	Time           uint64 // when the broker wrote the message, in Unix ms; 0 if it does not say
 	Key            []byte
 	Value          []byte
+	Headers        wire.Headers
 }
+
+func (d *Delivery) creditSize() int { return len(d.Value) + len(d.Headers) }
 
 // Settled is what became of a settlement. The broker answered it with Code
 // (CodeOK, or a refusal that is not repeated). Or Lost is set, and nothing is

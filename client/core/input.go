@@ -31,7 +31,7 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value. Answer: Effects.Published.
+	// Key, Value, Headers. Answer: Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
 	// Fields: Handle, Ref. Answer: Effects.Published.
@@ -43,8 +43,9 @@ const (
 	// Topic, Group, Consumer. Answer: EventJoined or EventConsumerFailed.
 	InputConsumer
 	// InputSettle settles a delivery. Delay counts for SettleRetry and
-	// SettleRelease. Fields: Handle, Partition, Delivery, Settle, HasDelay,
-	// Delay. Answer: Effects.Settled.
+	// SettleRelease. Value is the text of a NACK; the core keeps it. Fields:
+	// Handle, Partition, Delivery, Settle, HasDelay, Delay, Value.
+	// Answer: Effects.Settled.
 	InputSettle
 	// InputProgress renews the lease of a delivery. Fields: Handle, Partition,
 	// Delivery.
@@ -111,6 +112,7 @@ type Input struct {
 	Delay     clock.Duration
 	Key       []byte
 	Value     []byte
+	Headers   []byte // as wire.Headers; borrowed like Value
 	Topic     string
 	Group     string
 	Producer  *ProducerOptions // nil for the defaults; read during the turn only

@@ -11,6 +11,7 @@ type message struct {
 	ref         uint64
 	key         []byte // borrowed until the outcome
 	value       []byte // borrowed until the outcome
+	headers     []byte // borrowed until the outcome
 	producerID  uint64
 	producerSeq uint64
 	partition   *producerPartition
@@ -54,7 +55,28 @@ func (m *message) clearSequence() {
 }
 
 // size returns the length of the message's PUB frame.
-func (m *message) size() int { return pubOverhead + len(m.key) + len(m.value) }
+func (m *message) size() int {
+	f := m.frame()
+	return pubOverhead + len(m.key) + len(m.value) + f.TailSize()
+}
+
+// frame returns a PUB with the message's key and tails.
+func (m *message) frame() wire.Pub {
+	f := wire.Pub{Key: m.key, Headers: m.headers}
+	if len(m.headers) > 0 {
+		f.Flags |= wire.FlagPubHeaders
+	}
+	return f
+}
+
+// unsupported says why a broker with these features cannot take the message. It
+// returns "" if it can.
+func (m *message) unsupported(features uint32) string {
+	if len(m.headers) > 0 && features&wire.FeatureHeaders == 0 {
+		return "the broker does not know headers: upgrade it"
+	}
+	return ""
+}
 
 // pubOverhead is the length of a PUB frame without key and value.
 const pubOverhead = 33

@@ -74,6 +74,10 @@ func (p *producer) publish(in *Input) {
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload,
 			Message: "a key has at most 255 bytes and a value at most 16776192"})
 		return
+	case len(in.Headers) > 0 && wire.Headers(in.Headers).Check(len(in.Value)) != nil:
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload,
+			Message: "the headers are malformed, or have more than 16776192 bytes together with the value"})
+		return
 	case partition == AnyPartition:
 		partition = p.choosePartition(in.Key)
 	case int(partition) >= len(p.partitions):
@@ -83,7 +87,7 @@ func (p *producer) publish(in *Input) {
 	}
 	i := pub.messages.add()
 	m := pub.messages.at(i)
-	m.ref, m.key, m.value = in.Ref, in.Key, in.Value
+	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
 	if in.Partition != AnyPartition {
 		m.flags |= partitionGiven
 	}
@@ -153,6 +157,7 @@ func (p *producer) cancel(ref uint64) {
 				pp.reportFailure(m, err)
 				m.flags |= abandoned
 				m.key, m.value = append([]byte(nil), m.key...), append([]byte(nil), m.value...) // no longer borrowed
+				m.headers = append([]byte(nil), m.headers...)
 				return
 			}
 			pp.reportFailure(m, err)
@@ -189,7 +194,7 @@ func (p *producer) end(err Err) {
 			pp.reportFailure(m, e)
 			if m.has(inFlight) {
 				m.flags |= abandoned
-				m.key, m.value = nil, nil
+				m.key, m.value, m.headers = nil, nil, nil
 			} else {
 				pp.remove(i)
 			}

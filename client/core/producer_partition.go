@@ -116,7 +116,12 @@ func (pp *producerPartition) send() {
 	pub := pp.publisher
 	i := pp.unsent
 	m := pub.messages.at(i)
-	f := wire.Pub{TopicID: pp.producer.topic.id, Partition: pp.number, Key: m.key}
+	if why := m.unsupported(pub.conn.server.features); why != "" {
+		pp.refuseUnsent(i, why)
+		return
+	}
+	f := m.frame()
+	f.TopicID, f.Partition = pp.producer.topic.id, pp.number
 	if !pp.producer.plain {
 		if m.producerSeq == 0 {
 			m.producerID, m.producerSeq = pp.producerID, pp.nextSeq
@@ -130,6 +135,7 @@ func (pp *producerPartition) send() {
 	} else {
 		pub.conn.sendUncopied(m.value)
 	}
+	pub.conn.buf = f.AppendTail(pub.conn.buf)
 	m.flags |= inFlight
 	m.bytes = int32(m.size())
 	pp.unsent = m.next
@@ -138,6 +144,21 @@ func (pp *producerPartition) send() {
 	pub.inFlight++
 	pub.inFlightBytes += int(m.bytes)
 	pub.conn.request(request{op: wire.OpPub, index: i, bytes: uint32(m.bytes)})
+}
+
+// refuseUnsent fails the next message, of which this broker would drop a part.
+// It waits for those in flight, so that outcomes stay in order.
+func (pp *producerPartition) refuseUnsent(i int32, why string) {
+	if pp.inFlight > 0 {
+		pp.restarting = true
+		return
+	}
+	m := pp.publisher.messages.at(i)
+	err := Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeUnsupportedVersion, Message: why, Unknown: m.maybeCommitted()}
+	pp.reportFailure(m, err)
+	pp.skipSequence(i, !err.Unknown)
+	pp.remove(i)
+	pp.restartIfIdle()
 }
 
 // restart makes the queue repeat its messages after a backoff.

@@ -28,7 +28,7 @@ func (p *consumerPartition) absorbRedelivery(m *wire.Msg) bool {
 		}
 	}
 	if s.subscriber.handled.has(s.now, p.handledMessage(m.Sequence)) || redelivered && s.replies.hasAck(p, m.Sequence) {
-		s.credit.free(1, uint32(len(m.Value)))
+		s.credit.free(1, uint32(m.CreditSize()))
 		p.queueSettle(SettleAck, m.Sequence, m.DeliveryID)
 		return true
 	}

@@ -26,8 +26,9 @@ type reply struct {
 	settle      Settle
 	hasDelay    bool
 	delayMillis uint32
+	text        []byte // of a NACK
 	topicID     uint16
-	bytes       uint32 // of the message's value
+	bytes       uint32 // of credit that the message takes
 	seq         uint64
 	deliveryID  uint64
 	givenID     uint64        // the delivery that the application settled; 0 if the core settled by itself
@@ -119,6 +120,9 @@ func (q *replyQueue) write(r *reply) wire.Op {
 		Seq: r.seq, DeliveryID: r.deliveryID, OwnershipEpoch: r.epoch, Reason: nackReason(r.settle)}
 	if r.hasDelay {
 		m.Flags, m.DelayMs = wire.FlagNackDelay, r.delayMillis
+	}
+	if len(r.text) > 0 && conn.server.features&wire.FeatureHeaders != 0 {
+		m.Flags, m.Text = m.Flags|wire.FlagNackText, r.text
 	}
 	conn.buf = m.Append(conn.buf)
 	return wire.OpNack

@@ -7,7 +7,7 @@ import (
 
 // clientFlags are what this client understands (wire-protocol.md,
 // "client_flags").
-const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime
+const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders
 
 // serverInfo is what the broker says about itself in CONNECT's OK. The zero
 // value is for a broker that does not answer SERVER_INFO. Then the options and

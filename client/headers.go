@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.opentelemetry.io/otel/propagation"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Header is a name and a value that travel with a message.
+type Header struct {
+	Name  string // 1 to 255 visible ASCII characters; case matters
+	Value string // any bytes
+}
+
+// Headers are the headers of a message. They keep their order, and names may
+// repeat. There are at most 256 of 16 KiB in all, with 3 bytes for each besides
+// name and value. A *Headers is a carrier for OpenTelemetry's propagators.
+type Headers []Header
+
+// Get returns the value of the first header with that name, or "".
+func (h Headers) Get(name string) string {
+	for _, x := range h {
+		if x.Name == name {
+			return x.Value
+		}
+	}
+	return ""
+}
+
+// Set replaces all headers with that name by one at the end.
+func (h *Headers) Set(name, value string) {
+	*h = append(slices.DeleteFunc(*h, func(x Header) bool { return x.Name == name }), Header{name, value})
+}
+
+// Keys returns the name of each header.
+func (h Headers) Keys() []string {
+	names := make([]string, len(h))
+	for i, x := range h {
+		names[i] = x.Name
+	}
+	return names
+}
+
+// Validate returns an error if no message may have these headers.
+func (h Headers) Validate() error {
+	for _, x := range h {
+		if !wire.ValidHeaderName(x.Name) {
+			return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: fmt.Sprintf("the header name %.40q is not 1 to 255 visible ASCII characters", x.Name)}
+		}
+	}
+	if len(h) > wire.MaxHeaders || h.size() > wire.MaxHeadersLen {
+		return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message has at most 256 headers of 16384 bytes in all"}
+	}
+	return nil
+}
+
+// size returns the length of the encoding.
+func (h Headers) size() (n int) {
+	for _, x := range h {
+		n += wire.HeaderOverhead + len(x.Name) + len(x.Value)
+	}
+	return n
+}
+
+// withTrace returns a copy of h with the trace context of ctx.
+func (h Headers) withTrace(ctx context.Context, p propagation.TextMapPropagator) Headers {
+	traced := append(make(Headers, 0, len(h)+2), h...)
+	p.Inject(ctx, &traced)
+	return traced
+}
+
+// Headers returns a copy of the message's headers. Those of a dead letter begin
+// with its origin, reason and text: see wire.HeaderTopic.
+func (d *Delivery) Headers() (h Headers) {
+	for name, value := range d.headers.All {
+		h = append(h, Header{string(name), string(value)})
+	}
+	return h
+}
+
+// Header returns the value of the first header with that name, or "".
+func (d *Delivery) Header(name string) string { return string(d.headers.Get(name)) }
+
+// context returns the handler's context, with the trace of the message.
+func (d *Delivery) context() context.Context {
+	if len(d.headers) == 0 || d.consumer.c.opt.Propagator == nil {
+		return d.ctx
+	}
+	h := d.Headers()
+	return d.consumer.c.opt.Propagator.Extract(d.ctx, &h)
+}
+
+// nackText returns the text for the NACK of a handler that returned err.
+func nackText(err error) []byte {
+	if e, ok := err.(*settleError); ok && e.err == nil {
+		return nil
+	}
+	text := fmt.Sprint(err) // which survives an Error method that panics
+	return []byte(strings.ToValidUTF8(text[:min(len(text), wire.MaxNackText)], ""))
+}
