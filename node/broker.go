@@ -49,12 +49,12 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 }
 
 // checkDamage returns CodeOK if the partition that o appends to can take a
-// record. A dead letter goes to the twin, a redriven one back to its source.
+// record. A dead letter goes to the twin, a redriven one to its destination.
 func (n *Node) checkDamage(o *op.Op) wire.Code {
 	switch {
 	case o.Kind == op.KindDeadLetter && o.Topic%2 == 1 && n.damages.of(o.Topic+1, o.Partition) != nil:
 		return wire.CodeDLQUnavailable
-	case o.Kind == op.KindRedrive && n.damages.of(o.Topic-1, o.Partition) != nil,
+	case o.Kind == op.KindRedrive && n.damages.of(o.Destination()) != nil,
 		o.Kind == op.KindPublish && n.damages.of(o.Topic, o.Partition) != nil:
 		return wire.CodeInternal
 	}

@@ -66,7 +66,7 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 	case c.ended:
 	case n.stopping: // the drain waits only for ops that were proposed
 		c.end(wire.CodeMetadataReadOnly, textStopping)
-	case q.Kind == inspect.QueryRedrive:
+	case q.Kind == inspect.QueryRedrive, q.Kind == inspect.QueryPurge:
 		n.continueRedrive(q, c)
 	default:
 		n.continueReset(q, c)
@@ -121,7 +121,7 @@ func (n *Node) beginChange(q *waitingQuery, c *change) {
 			c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
 			return
 		}
-		if q.Kind == inspect.QueryPurge {
+		if q.Kind == inspect.QueryPurge && !q.Letters.Some {
 			n.purge(c, t)
 			return
 		}
@@ -132,7 +132,7 @@ func (n *Node) beginChange(q *waitingQuery, c *change) {
 		case !ok:
 			c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
 			return
-		case len(g.Members) > 0:
+		case len(g.Members) > 0 && !q.Reset.DryRun:
 			c.end(wire.CodeGroupMemberLimit, "the group has members: stop its consumers first")
 			return
 		}

@@ -14,22 +14,27 @@ import (
 const (
 	// redriveMax bounds the dead letters that one QueryRedrive publishes back.
 	redriveMax = 1000
-	// redriveBytesMax ends a QueryRedrive: nothing more is proposed once its
-	// ops have that many bytes of keys and values.
+	// redriveBytesMax ends a QueryRedrive: nothing more is proposed once it
+	// has read that many bytes of keys and values.
 	redriveBytesMax = 8 << 20
+	// redriveReadsMax ends one that reads dead letters of other groups.
+	redriveReadsMax = 4 * redriveMax
 )
 
 // redrive is the progress of a QueryRedrive through the dead letters of a twin.
 // It reads each live one and proposes a Redrive op, which appends the message
 // to its source partition and marks the dead letter. That is one op, so a
 // redrive that is killed half way has done each dead letter completely or not
-// at all, and the next redrive skips those that are done.
+// at all, and the next redrive skips those that are done. A QueryPurge with a
+// selection goes the same way, with a Purge op for each dead letter.
 type redrive struct {
 	twin     op.TopicID
+	to       op.TopicID // where they go, 0 for their source
+	reads    int
 	next     []uint64 // per partition, the dead letter to look at next
 	until    []uint64 // per partition, the last one
 	left     int      // how many may still be proposed
-	bytes    int      // of keys and values proposed
+	bytes    int      // of keys and values read
 	redriven uint64
 	skipped  uint64
 }
@@ -37,6 +42,9 @@ type redrive struct {
 func (n *Node) beginRedrive(q *waitingQuery, c *change, t machine.TopicView) {
 	r := &c.redrive
 	r.twin, r.left = t.ID, min(max(q.Max, 1), redriveMax)
+	if q.Letters.Some && !c.checkSelection(n.view, &q.Letters, t) {
+		return
+	}
 	for p := range t.Partitions {
 		last := uint64(n.view.LastSeq(t.ID, op.PartitionID(p)))
 		if int(p) < len(q.Until) {
@@ -47,7 +55,12 @@ func (n *Node) beginRedrive(q *waitingQuery, c *change, t machine.TopicView) {
 			v, _ := n.view.Partition(t.ID, op.PartitionID(p))
 			next = v.PurgedTo + 1
 		}
-		r.next = append(r.next, uint64(next))
+		if !q.Letters.Partitions.Has(p) {
+			last = 0
+		} else if q.Letters.Last > 0 {
+			last = min(last, q.Letters.Last)
+		}
+		r.next = append(r.next, max(uint64(next), q.Letters.First))
 		r.until = append(r.until, last)
 	}
 }
@@ -63,7 +76,7 @@ func (n *Node) continueRedrive(q *waitingQuery, c *change) {
 	}
 	for p := range r.next {
 		for ; r.next[p] <= r.until[p]; r.next[p]++ {
-			if r.left == 0 || r.bytes >= redriveBytesMax {
+			if r.left == 0 || r.bytes >= redriveBytesMax || r.reads >= redriveReadsMax {
 				c.ended = true
 				return
 			}
@@ -85,13 +98,16 @@ func (n *Node) continueRedrive(q *waitingQuery, c *change) {
 // ended.
 func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uint16, seq op.Sequence) bool {
 	r, part := &c.redrive, op.PartitionID(p)
-	switch n.view.DeadLetter(t.ID, part, seq) {
-	case machine.DeadLetterRedriven:
+	state, purges, anyGroup := n.view.DeadLetter(t.ID, part, seq), q.Kind == inspect.QueryPurge, q.Letters.Group == ""
+	skips := state == machine.DeadLetterRedriven && !purges
+	switch {
+	case state != machine.DeadLetterLive && !skips:
+		return true
+	case anyGroup && skips:
 		r.skipped++
 		return true
-	case machine.DeadLetterPurged, machine.DeadLetterNone:
-		return true
-	case machine.DeadLetterLive:
+	case anyGroup && purges: // it is not read, so a damaged one can be purged
+		return c.purgeOne(n, part, seq)
 	}
 	rec, found := n.record(segment.ForChange, t.ID, part, seq)
 	switch found {
@@ -102,10 +118,25 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 		c.end(wire.CodeInternal, n.unreadable(t.ID, part, seq))
 		return false
 	}
+	if selected := anyGroup || gaveUp(q.Letters.Group, &rec); !selected || skips || purges {
+		r.reads++
+		r.bytes += rec.ContentSize()
+		if selected && skips {
+			r.skipped++
+		}
+		return !selected || skips || c.purgeOne(n, part, seq)
+	}
+	return c.proposeRedrive(n, q, part, seq, &rec)
+}
+
+// proposeRedrive proposes a dead letter that was read. It returns what
+// redriveOne does.
+func (c *change) proposeRedrive(n *Node, q *waitingQuery, part op.PartitionID, seq op.Sequence, rec *format.Record) bool {
+	r := &c.redrive
 	// The message comes back as it was published, except for its time: a reset
 	// to a time relies on timestamps that never fall within a partition.
 	o := op.Op{
-		Kind: op.KindRedrive, Topic: t.ID, Partition: part, Sequence: seq, Timestamp: uint64(n.now.Wall),
+		Kind: op.KindRedrive, Topic: r.twin, Partition: part, Sequence: seq, Timestamp: uint64(n.now.Wall),
 		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
 	}
 	if rec.Flags&format.RecordFlagKey != 0 {
@@ -113,6 +144,9 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 	}
 	if n.config.Session.Quorum {
 		o.Flags |= op.FlagQuorum
+	}
+	if q.Letters.Some && !c.direct(n.view, &o) {
+		return false
 	}
 	switch code := n.propose(c, &o); code {
 	case wire.CodeOK:
@@ -122,8 +156,9 @@ func (n *Node) redriveOne(q *waitingQuery, c *change, t machine.TopicView, p uin
 		return true
 	case wire.CodeBackpressure:
 		q.wait.Next = n.now.Mono.Add(changePause)
-	case wire.CodeInternal: // the source partition is damaged
-		c.end(code, n.unreadable(t.ID-1, part, 0))
+	case wire.CodeInternal: // the destination is damaged
+		to, toPart := o.Destination()
+		c.end(code, n.unreadable(to, toPart, 0))
 	default:
 		c.end(code, "")
 	}

@@ -20,6 +20,9 @@ import (
 type search struct{ low, high op.Sequence }
 
 func (n *Node) beginReset(q *waitingQuery, c *change, g machine.GroupView) {
+	if !c.checkPartitions(q.Reset.Partitions, g.Partitions) {
+		return
+	}
 	c.sequences = make([]uint64, g.Partitions)
 	if q.Reset.To != inspect.ResetToTime {
 		return
@@ -27,7 +30,7 @@ func (n *Node) beginReset(q *waitingQuery, c *change, g machine.GroupView) {
 	for p := range g.Partitions {
 		v, _ := n.view.Partition(g.Topic, op.PartitionID(p))
 		s := search{1, v.LastSeq + 1}
-		if v.LastTimestamp < q.Reset.Value {
+		if v.LastTimestamp < q.Reset.Value || !q.Reset.Partitions.Has(p) {
 			s.low = s.high
 		}
 		c.searches = append(c.searches, s)
@@ -85,6 +88,9 @@ func (n *Node) continueReset(q *waitingQuery, c *change) {
 	}
 	o := op.Op{Kind: op.KindGroupReset, Group: c.group}
 	for p := range g.Partitions {
+		if !q.Reset.Partitions.Has(p) {
+			continue
+		}
 		o.Partition = op.PartitionID(p)
 		switch q.Reset.To {
 		case inspect.ResetToEarliest:
@@ -99,7 +105,9 @@ func (n *Node) continueReset(q *waitingQuery, c *change) {
 				o.Sequence++
 			}
 		}
-		if !n.proposeOrEnd(c, &o) {
+		if q.Reset.DryRun {
+			c.sequences[p] = uint64(n.view.ResetSequence(g.Topic, o.Partition, o.Sequence))
+		} else if !n.proposeOrEnd(c, &o) {
 			return
 		}
 	}

@@ -26,13 +26,48 @@ func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOpti
 	return get[api.DeadLetters](ctx, c, "/v1/dlq", query)
 }
 
-// Redrive publishes each live dead letter back to its topic, once.
-func (c *Client) Redrive(ctx context.Context, topic string) (r api.Redriven, err error) {
-	err = c.do(ctx, request{method: http.MethodPost, path: "/v1/dlq/" + escapeSegment(topic) + "/redrive"}, &r)
+// Selection says which live dead letters are meant: those that match every
+// field that is set. The zero value means all.
+type Selection struct {
+	// Group is the group that gave them up.
+	Group string
+	// Partitions are where they are.
+	Partitions []uint16
+	// First and Last bound their sequences in the dead-letter topic, and are
+	// included. They need Partitions.
+	First, Last uint64
+	// Limit takes so many at most, by partition and then by sequence.
+	Limit uint64
+}
+
+// selected ends the path of a change that parameters narrow. A broker that
+// would ignore them does not know the path.
+const selected = "/selected"
+
+func (s Selection) request(topic, verb, to string) request {
+	r := request{method: http.MethodPost, path: "/v1/dlq/" + escapeSegment(topic) + "/" + verb}
+	r.query = params("to", to, "group", s.Group, "partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
+	if len(r.query) > 0 {
+		r.path += selected
+	}
+	return r
+}
+
+// Redrive publishes dead letters back to their topic, each once. Only ctx
+// limits its time. After an error, the same call does the rest, but Limit
+// counts anew.
+func (c *Client) Redrive(ctx context.Context, topic string, s Selection) (api.Redriven, error) {
+	return c.RedriveTo(ctx, topic, "", s)
+}
+
+// RedriveTo is like Redrive, but publishes to another topic, which must exist.
+func (c *Client) RedriveTo(ctx context.Context, topic, to string, s Selection) (r api.Redriven, err error) {
+	err = c.do(ctx, s.request(topic, "redrive", to), &r)
 	return r, err
 }
 
-// Purge discards the live dead letters.
-func (c *Client) Purge(ctx context.Context, topic string) (api.Purged, error) {
-	return change[api.Purged](ctx, c, http.MethodPost, "/v1/dlq/"+escapeSegment(topic)+"/purge", nil)
+// Purge discards dead letters. Time and errors are as for Redrive.
+func (c *Client) Purge(ctx context.Context, topic string, s Selection) (p api.Purged, err error) {
+	err = c.do(ctx, s.request(topic, "purge", ""), &p)
+	return p, err
 }

@@ -23,14 +23,23 @@ func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
 
 // ResetOptions say where ResetGroup moves a group.
 type ResetOptions struct {
-	// To is "earliest", "latest", a sequence, or a time in RFC 3339.
+	// To is "earliest", "latest", a sequence, a time in RFC 3339, or a time
+	// before the broker's present such as "-15m" or "-7d".
 	To string
+	// Partitions are those to move. Default all.
+	Partitions []uint16
+	// DryRun changes nothing. The group may have members then.
+	DryRun bool
 }
 
 // ResetGroup moves a group that has no members. It returns the sequences that
 // are delivered next.
 func (c *Client) ResetGroup(ctx context.Context, name string, o ResetOptions) (api.GroupReset, error) {
-	return change[api.GroupReset](ctx, c, http.MethodPost, groupPath(name)+"/reset", params("to", o.To))
+	path := groupPath(name) + "/reset"
+	if o.DryRun || len(o.Partitions) > 0 {
+		path += selected
+	}
+	return change[api.GroupReset](ctx, c, http.MethodPost, path, params("to", o.To, "partition", commaList(o.Partitions), "dry_run", unlessZero(o.DryRun)))
 }
 
 // DeleteGroup deletes a group that has no members.

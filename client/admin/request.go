@@ -76,7 +76,8 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 	if err != nil || e.Name == "" { // a proxy may have passed the request on
 		return unanswered{error: fmt.Errorf("the server at %s is %w (%s)", addr, ErrNotAdminPort, resp.Status), unknown: changes && resp.StatusCode >= 500}
 	}
-	return &client.Error{Code: wire.Code(code), Message: e.Message, Unknown: changes && wire.Code(code) == wire.CodeInternal}
+	info, _ := wire.Code(code).Info()
+	return &client.Error{Code: wire.Code(code), Message: e.Message, Unknown: changes && (e.Partial || info.Outcome == wire.OutcomeUnknown)}
 }
 
 // send sends one request and waits for the head of the answer.

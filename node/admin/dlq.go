@@ -87,35 +87,42 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 	return b
 }
 
-// redrive sends queries until all dead letters are done that there were at its
-// beginning.
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
-	q := inspect.Query{Kind: inspect.QueryRedrive, Topic: pathName(r), Max: redriveStep}
-	var body Redriven
-	for {
-		a, f := h.query(r.Context(), q, changeTimeout)
-		body.Redriven += a.Redriven
-		body.Skipped += a.Skipped
-		if f != nil {
-			if body.Redriven > 0 {
-				f.Message += fmt.Sprintf("; %d were redriven before that: repeat the redrive for the rest", body.Redriven)
-			}
-			f.reply(w)
-			return
-		}
-		if a.Done {
-			reply(w, http.StatusOK, body)
-			return
-		}
-		q.From, q.Until = a.Next, a.Until
+	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive, "to"); ok {
+		reply(w, http.StatusOK, Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped})
 	}
 }
 
 func (h *handler) purge(w http.ResponseWriter, r *http.Request) {
-	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPurge, Topic: pathName(r)}, changeTimeout)
-	if f != nil {
-		f.reply(w)
-		return
+	if sum, ok := h.takeLetters(w, r, inspect.QueryPurge); ok {
+		reply(w, http.StatusOK, Purged{Purged: sum.Purged})
 	}
-	reply(w, http.StatusOK, Purged{Purged: a.Purged})
+}
+
+// takeLetters sends queries until the limit is reached, or all selected dead
+// letters are done that there were at its beginning. If that fails it replies
+// with the error and returns false.
+func (h *handler) takeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind, more ...string) (sum inspect.Answer, ok bool) {
+	letters, left, f := selection(r, more...)
+	q := inspect.Query{Kind: kind, Topic: pathName(r), Letters: letters}
+	for f == nil {
+		var a inspect.Answer
+		q.Max = int(min(left, redriveStep))
+		a, f = h.query(r.Context(), q, changeTimeout)
+		sum.Redriven += a.Redriven
+		sum.Skipped += a.Skipped
+		sum.Purged += a.Purged
+		if left -= a.Redriven + a.Purged; f == nil && (a.Done || left == 0) {
+			return sum, true
+		}
+		q.From, q.Until = a.Next, a.Until
+	}
+	switch f.Partial = sum.Redriven+sum.Purged > 0; {
+	case sum.Redriven > 0:
+		f.Message += fmt.Sprintf("; %d were redriven before that: repeat the redrive for the rest", sum.Redriven)
+	case sum.Purged > 0:
+		f.Message += fmt.Sprintf("; %d were purged before that: repeat the purge for the rest", sum.Purged)
+	}
+	f.reply(w)
+	return sum, false
 }

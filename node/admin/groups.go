@@ -41,10 +41,10 @@ func (h *handler) group(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// groupReset has the parameter to: earliest, latest, a sequence, or a time in
-// RFC 3339.
+// groupReset has the parameters to (earliest, latest, a sequence or a time),
+// partition and dry_run=true.
 func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
-	to, f := resetTo(r.URL.Query().Get("to"))
+	to, f := resetQuery(r)
 	if f != nil {
 		f.reply(w)
 		return
@@ -56,9 +56,27 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 	}
 	body := GroupReset{Group: pathName(r), Items: []PartitionSeq{}}
 	for p, seq := range a.Sequences {
+		if !to.Partitions.Has(uint16(p)) {
+			continue
+		}
 		body.Items = append(body.Items, PartitionSeq{Partition: uint16(p), Sequence: Uint64(seq)})
 	}
 	reply(w, http.StatusOK, body)
+}
+
+func resetQuery(r *http.Request) (to inspect.ResetTo, f *failure) {
+	v, f := strictQuery(r, "to", "partition", "dry_run")
+	if f != nil {
+		return to, f
+	}
+	if to, f = resetTo(v.Get("to")); f != nil {
+		return to, f
+	}
+	if to.DryRun = v.Has("dry_run"); to.DryRun && v.Get("dry_run") != "true" {
+		return to, badRequest("dry_run must be true, or left out")
+	}
+	to.Partitions, f = partitionList(v)
+	return to, f
 }
 
 func resetTo(to string) (inspect.ResetTo, *failure) {
@@ -71,9 +89,9 @@ func resetTo(to string) (inspect.ResetTo, *failure) {
 	if seq, err := strconv.ParseUint(to, 10, 64); err == nil && seq > 0 {
 		return inspect.ResetTo{To: inspect.ResetToSequence, Value: seq}, nil
 	}
-	t, err := time.Parse(time.RFC3339, to)
+	t, err := parseTime(to, time.Now())
 	if err != nil {
-		return inspect.ResetTo{}, badRequest("to must be earliest, latest, a sequence from 1, or a time such as 2026-01-31T12:00:00Z, not %q", to)
+		return inspect.ResetTo{}, badRequest("to must be earliest, latest, a sequence from 1, or a time such as 2026-01-31T12:00:00Z or -15m, not %q", to)
 	}
 	// Messages have times in whole milliseconds. The first one that is not
 	// older than t is not older than t rounded up.

@@ -72,10 +72,13 @@ func (h *handler) routes() []route {
 		{"GET /v1/groups", "?topic=T: all groups, or those of a topic", h.groups},
 		{"GET /v1/groups/{name}", "one group, with an item per partition", h.group},
 		{"POST /v1/groups/{name}/reset", "?to=earliest|latest|SEQ|TIME: set the position of a group that has no members", h.requireToken(h.groupReset)},
+		{"POST /v1/groups/{name}/reset/selected", "?to=TO&partition=0,1&dry_run=true: reset some partitions, or say where to", h.requireToken(h.groupReset)},
 		{"DELETE /v1/groups/{name}", "delete a group that has no members", h.requireToken(h.groupDelete)},
 		{"GET /v1/dlq", "?topic=T&state=live: dead letters", h.deadLetters},
 		{"POST /v1/dlq/{name}/redrive", "publish each dead letter back to its topic, once", h.requireToken(h.redrive)},
+		{"POST /v1/dlq/{name}/redrive/selected", "?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some", h.requireToken(h.redrive)},
 		{"POST /v1/dlq/{name}/purge", "discard the dead letters", h.requireToken(h.purge)},
+		{"POST /v1/dlq/{name}/purge/selected", "?group=G&partition=P&first=S&last=S&limit=N: purge some", h.requireToken(h.purge)},
 		{"GET /v1/explain", "?topic=T&partition=P&group=G: what blocks a partition", h.explain},
 	}
 	if !h.options.NoMetrics {
@@ -90,7 +93,7 @@ func (h *handler) mux() http.Handler {
 	index.WriteString("The admin port of MortarMQ\n\n")
 	for _, r := range h.routes() {
 		mux.HandleFunc(r.pattern, r.serve)
-		fmt.Fprintf(&index, "%-32s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
+		fmt.Fprintf(&index, "%-38s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -27,7 +27,7 @@ func newFailure(code wire.Code, text string) *failure {
 	switch code {
 	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
 		status = http.StatusNotFound
-	case wire.CodeGroupMemberLimit, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded:
+	case wire.CodeInvalidTopic, wire.CodeGroupMemberLimit, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded:
 		status = http.StatusConflict
 	case wire.CodeMalformedPayload:
 		status = http.StatusBadRequest

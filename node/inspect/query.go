@@ -1,6 +1,10 @@
 package inspect
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // QueryKind is what a query asks for.
 type QueryKind uint8
@@ -22,8 +26,8 @@ const (
 	QueryStats                 // Topic or Group or neither, NoTopics -> Stats
 	QueryGroupReset            // Group, Reset -> Sequences
 	QueryGroupDelete           // Group
-	QueryRedrive               // Topic, From, Until, Max -> Redriven, Skipped, Next, Until, Done
-	QueryPurge                 // Topic -> Purged
+	QueryRedrive               // Topic, Letters, From, Until, Max -> Redriven, Skipped, Next, Until, Done
+	QueryPurge                 // Topic -> Purged, Done; with Letters.Some as QueryRedrive
 	QueryTransfer              // Node or 0 -> Broker: after the handover
 )
 
@@ -61,6 +65,7 @@ type Query struct {
 	// NoTopics asks QueryStats for what concerns the node alone.
 	NoTopics bool
 	Reset    ResetTo
+	Letters  Letters
 }
 
 // FromOf returns the sequence that From has for a partition, 0 for none.
@@ -94,4 +99,29 @@ const (
 type ResetTo struct {
 	To    ResetKind
 	Value uint64
+
+	Partitions Partitions // the others stay where they are, and have sequence 0 in the answer
+	DryRun     bool       // answer where the group would go, and change nothing
+}
+
+// Partitions is a rising list of partitions. An empty one stands for all.
+type Partitions []uint16
+
+// Has reports whether p is meant.
+func (l Partitions) Has(p uint16) bool {
+	_, ok := slices.BinarySearch(l, p)
+	return ok || len(l) == 0
+}
+
+// Fit reports whether a topic with n partitions has all of them.
+func (l Partitions) Fit(n uint16) bool { return len(l) == 0 || l[len(l)-1] < n }
+
+// Letters selects the dead letters of a redrive or a purge. The zero value
+// selects all.
+type Letters struct {
+	Some        bool   // must be set with any other field, and for a purge that Max limits
+	Group       string // the group that gave them up, or ""
+	Partitions  Partitions
+	First, Last uint64 // sequences in the twin; 0 is no bound
+	To          string // redrive: the topic that gets them, or "" for their source
 }

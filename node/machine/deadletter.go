@@ -64,10 +64,9 @@ func (m *Machine) findDead(c *cursor, o *op.Op, res *Result) uint32 {
 	return n
 }
 
-// redrive appends a dead letter to its source again, once.
+// redrive appends a dead letter to its source or to another topic, once.
 func (m *Machine) redrive(o *op.Op, res *Result) {
-	t := m.topics.findTwin(o, res)
-	if t == nil {
+	if m.topics.findTwin(o, res) == nil {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
@@ -82,16 +81,14 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 		res.Deduplicated = true
 		return
 	}
-	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
-	redriven := m.topics.redriven[key]
-	if redriven == nil {
-		redriven = &redrivenRanges{}
-		m.topics.redriven[key] = redriven
+	var to partitionKey
+	to.topic, to.partition = o.Destination()
+	t := m.topics.findDestination(to, res)
+	if t == nil || !fault.On("redrive_twice") && !m.mark(m.topics.redriven, o, res) {
+		return
 	}
-	if !fault.On("redrive_twice") {
-		redriven.add(o.Sequence)
-	}
-	m.appendRecord(m.partitionForAppend(t, 0, partitionKey{o.Topic - 1, o.Partition}), o, o.Topic-1, res)
+	m.appendRecord(m.partitionForAppend(t, 0, to), o, to.topic, res)
+	res.Append.Partition = to.partition
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
 }
 
@@ -105,12 +102,16 @@ func (m *Machine) purge(o *op.Op, res *Result) {
 	if p == nil {
 		return
 	}
+	if o.Cause == op.CauseSelected {
+		m.purgeSelected(o, res)
+		return
+	}
 	to := min(o.Sequence, p.last)
 	if to <= p.purged {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, p)
-	res.Count = uint64(to - p.purged)
+	res.Count = uint64(to-p.purged) - m.passPurgedAhead(key, to)
 	if redriven := m.topics.redriven[key]; redriven != nil {
 		res.Count -= redriven.countTo(to) - redriven.countTo(p.purged)
 	}
@@ -142,7 +143,7 @@ func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetter
 		return DeadLetterNone
 	case t.redriven[key].has(s):
 		return DeadLetterRedriven
-	case s <= p.purged:
+	case s <= p.purged, t.purgedAhead[key].has(s):
 		return DeadLetterPurged
 	}
 	return DeadLetterLive

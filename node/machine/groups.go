@@ -170,9 +170,14 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	if !fault.On("reset_keeps_entries") {
 		m.ledger.clear(c)
 	}
-	c.next = min(max(o.Sequence, 1), m.topics.lastSeq(g.topic, o.Partition)+1)
+	c.next = m.View().ResetSequence(g.topic, o.Partition, o.Sequence)
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
 	res.Group, res.Sequence = o.Group, c.next
+}
+
+// ResetSequence returns the sequence that is delivered next after a reset to s.
+func (v View) ResetSequence(t op.TopicID, p op.PartitionID, s op.Sequence) op.Sequence {
+	return min(max(s, 1), v.LastSeq(t, p)+1)
 }
 
 // findIdle returns a group without members, or refuses.

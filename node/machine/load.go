@@ -127,19 +127,10 @@ func (l *loader) partition(r *reader) error {
 	if part.last == 0 || part.purged > part.last || uint64(n)*16 != uint64(len(r.b)) {
 		return damaged("position of partition %d of topic %d", p, id)
 	}
-	if n > 0 {
-		redriven := &redrivenRanges{}
-		floor := op.Sequence(0)
-		for range n {
-			x := seqRange{op.Sequence(r.u64()), op.Sequence(r.u64())}
-			if x.from <= floor || x.to < x.from || x.to > part.last {
-				return damaged("marks of partition %d of topic %d", p, id)
-			}
-			floor = x.to + 1
-			redriven.ranges = append(redriven.ranges, x)
-			redriven.count += uint64(x.to - x.from + 1)
+	for range n {
+		if !topics.loadMark(key, part, seqRange{op.Sequence(r.u64()), op.Sequence(r.u64())}) {
+			return damaged("marks of partition %d of topic %d", p, id)
 		}
-		topics.redriven[key] = redriven
 	}
 	if fault.On("sequence_reused_after_recovery") && n == 0 && part.purged < part.last {
 		part.last--

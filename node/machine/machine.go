@@ -51,6 +51,7 @@ func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*redrivenRanges)
+	m.topics.purgedAhead = make(map[partitionKey]*redrivenRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
 	m.dedup.index = make(map[producerKey]uint32)

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -31,12 +32,17 @@ type mPartition struct {
 	producers map[uint64]*mProducer
 	redriven  map[op.Sequence]bool
 	purged    op.Sequence
+	selected  []op.Sequence // purged one by one
+}
+
+func (p *mPartition) live(s op.Sequence) bool {
+	return s > p.purged && int(s) <= len(p.stamps) && !p.redriven[s] && !slices.Contains(p.selected, s)
 }
 
 // purgedLive counts the dead letters that were live when they were purged.
 func (p *mPartition) purgedLive() (n uint64) {
-	for s := op.Sequence(1); s <= p.purged; s++ {
-		if !p.redriven[s] {
+	for s := op.Sequence(1); int(s) <= len(p.stamps); s++ {
+		if !p.redriven[s] && !p.live(s) {
 			n++
 		}
 	}

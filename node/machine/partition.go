@@ -127,4 +127,5 @@ func (m *Machine) removePartition(key partitionKey, p *partition) {
 	m.checkpoint.savePartition(&m.topics, key, p)
 	m.dedup.removeAll(p)
 	delete(m.topics.redriven, key)
+	delete(m.topics.purgedAhead, key)
 }

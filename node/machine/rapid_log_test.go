@@ -154,8 +154,23 @@ func (w *world) Redrive(*rapid.T) {
 	done := false
 	if code == wire.CodeOK {
 		done = p.redriven[o.Sequence]
-		if o.Sequence == 0 || int(o.Sequence) > len(p.stamps) || o.Sequence <= p.purged && !done {
+		if !p.live(o.Sequence) && !done {
 			code = wire.CodeUnknownDelivery
+		}
+	}
+	to := o
+	if w.pick("elsewhere", 3) == 1 {
+		to.Topic, to.Partition = w.anyTopic(), op.PartitionID(w.pick("to", 3))
+		o.SetDestination(to.Topic, to.Partition)
+		var twin int
+		switch t, twin = w.md.topic(to.Topic); {
+		case code != wire.CodeOK || done:
+		case t == nil:
+			code = wire.CodeUnknownTopic
+		case twin != 0:
+			code = wire.CodeInvalidTopic
+		case uint16(to.Partition) >= t.n:
+			code = wire.CodeUnknownPartition
 		}
 	}
 	res := w.apply(o)
@@ -167,7 +182,7 @@ func (w *world) Redrive(*rapid.T) {
 	}
 	if !done {
 		p.redriven[o.Sequence] = true
-		w.appended(res, t.parts[0][o.Partition], &o, t.id, RecordQuorum)
+		w.appended(res, t.parts[0][to.Partition], &to, t.id, RecordQuorum)
 	}
 }
 
@@ -196,14 +211,20 @@ func (w *world) deadLetters(o *op.Op) (*mTopic, *mPartition, wire.Code) {
 
 func (w *world) Purge(*rapid.T) {
 	o := op.Op{Kind: op.KindPurge, Topic: w.anyTwin(), Partition: op.PartitionID(w.pick("part", 6) / 5), Sequence: op.Sequence(w.pick("seq", 4))}
+	if w.pick("selected", 2) == 0 {
+		o.Cause = op.CauseSelected
+	}
 	_, p, code := w.deadLetters(&o)
 	res := w.apply(o)
 	if !w.want(o, res, code) {
 		return
 	}
 	n := uint64(0)
-	for s := p.purged + 1; s <= o.Sequence && int(s) <= len(p.stamps); s++ {
-		if !p.redriven[s] {
+	if o.Cause == op.CauseSelected && p.live(o.Sequence) {
+		n, p.selected = 1, append(p.selected, o.Sequence)
+	}
+	for s := p.purged + 1; o.Cause != op.CauseSelected && s <= o.Sequence && int(s) <= len(p.stamps); s++ {
+		if p.live(s) {
 			n++
 		}
 		p.purged = s

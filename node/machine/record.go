@@ -12,6 +12,7 @@ import (
 //	log header    number 8, epoch 4, log time 8, accepts 8
 //	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
+//	              (purged ones follow them, see purgedAheadBit)
 //	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
 //	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
 //	log end       partitions 8, dedup windows 8
@@ -74,15 +75,7 @@ func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) [
 	b = putU64(putU64(b, uint64(p.last)), p.timestamp)
 	b = putU64(putU64(b, p.bytes), p.plain)
 	b = putU64(b, uint64(p.purged))
-	redriven := t.redriven[key]
-	if redriven == nil {
-		return endRecord(putU32(b, 0), at)
-	}
-	b = putU32(b, uint32(len(redriven.ranges)))
-	for _, r := range redriven.ranges {
-		b = putU64(putU64(b, uint64(r.from)), uint64(r.to))
-	}
-	return endRecord(b, at)
+	return endRecord(t.appendMarks(b, key), at)
 }
 
 func (t *dedupTable) appendWindow(b []byte, w *dedupWindow) []byte {

@@ -26,6 +26,9 @@ type topicTable struct {
 	live       int
 	partitions int                              // of all topics, without those of twins
 	redriven   map[partitionKey]*redrivenRanges // of twins' partitions
+
+	// purgedAhead are the purged dead letters above partition.purged.
+	purgedAhead map[partitionKey]*redrivenRanges
 }
 
 // partitionKey names a partition of a topic or twin.

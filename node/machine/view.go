@@ -117,6 +117,9 @@ func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 		pv.Redriven = redriven.count
 		pv.Purged -= redriven.countTo(part.purged)
 	}
+	if ahead := v.m.topics.purgedAhead[partitionKey{t, p}]; ahead != nil {
+		pv.Purged += ahead.count
+	}
 	return pv, true
 }
 

@@ -100,6 +100,9 @@ func (o *Op) decodeRecord(b []byte) ([]byte, error) {
 	o.ProducerSeq = be.Uint64(b[56:])
 	o.Timestamp = be.Uint64(b[64:])
 	b = b[recordFixed:]
+	if o.Kind == KindRedrive && o.Cause == CauseElsewhere && envLen != destinationSize {
+		return nil, errOp
+	}
 	if keyLen+envLen > len(b) || valueLen > len(b)-keyLen-envLen {
 		return nil, errOp
 	}

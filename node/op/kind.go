@@ -60,11 +60,11 @@ const (
 	// that Sequence is delivered next. The group must have no members.
 	KindGroupReset
 	// KindRedrive appends the dead letter at Sequence in Partition of Topic, a
-	// twin, to its source partition again and records it as redriven, once. The
+	// twin, to its Destination and records it as redriven, once. The
 	// content is as in KindDeadLetter.
 	KindRedrive
 	// KindPurge records the dead letters in Partition of Topic, a twin, up to
-	// Sequence as purged.
+	// Sequence as purged; with CauseSelected only the one at Sequence.
 	KindPurge
 	// KindSet changes settings of Group, or of Topic if Group is 0. Name holds
 	// the changes as Overrides.

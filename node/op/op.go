@@ -9,7 +9,7 @@ const (
 	flagsEnd
 )
 
-// Causes of Leave and Revoked, and reasons of DeadLetter.
+// Causes of Leave and Revoked, and reasons of the ops about dead letters.
 const (
 	CauseLeave     uint8 = iota // the member said so
 	CauseVanished               // its connection or session was lost: the lowest sequence of each partition is charged; no longer written
@@ -19,6 +19,8 @@ const (
 	CauseAttempts               // DeadLetter: attempts used up
 	CauseReject                 // DeadLetter: NACK reject
 	CauseSuspects               // Leave: its connection or session was lost; the suspects that the op names are charged
+	CauseSelected               // Redrive, Purge: this dead letter was selected, and those before it may stay live
+	CauseElsewhere              // Redrive: selected, and Envelope holds its Destination
 )
 
 // Reasons of Nack, as on the wire.

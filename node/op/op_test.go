@@ -35,6 +35,9 @@ func drawOp(t *rapid.T) Op {
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Envelope, o.Value = raw("key", 40), raw("env", 80), raw("value", 300)
+		if k == KindRedrive && o.Cause == CauseElsewhere {
+			o.SetDestination(o.Topic, o.Partition)
+		}
 	case KindEpochStart:
 		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
 		if o.Settings.Version > 0 {

@@ -8,6 +8,8 @@ type Error struct {
 	Code    string `json:"code"`
 	Name    string `json:"name"`
 	Message string `json:"message"`
+	// Partial means that a part of the change was made before the error.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // List is a body with items.

@@ -3,16 +3,21 @@
 package terminal
 
 import (
-	"io"
 	"os"
+
+	"golang.org/x/term"
 )
 
-// Is reports whether w is a terminal.
-func Is(w io.Writer) bool {
-	f, ok := w.(*os.File)
+// Is reports whether a reader or a writer is a terminal. /dev/null is none.
+func Is(stream any) (is bool) {
+	f, ok := stream.(*os.File)
 	if !ok {
 		return false
 	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0 && f.Name() != os.DevNull
+	conn, err := f.SyscallConn()
+	if err != nil {
+		return false
+	}
+	_ = conn.Control(func(fd uintptr) { is = term.IsTerminal(int(fd)) }) // a closed file is none
+	return is
 }

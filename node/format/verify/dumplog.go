@@ -124,11 +124,17 @@ func (d *dumper) op(o *op.Op) string {
 		s += " partition=" + strconv.Itoa(int(o.Partition)) + " cause=" + causeText(o.Cause)
 	case op.KindDeadLetter, op.KindRedrive:
 		s += " partition=" + strconv.Itoa(int(o.Partition)) + " cause=" + causeText(o.Cause)
-		if len(o.Envelope) > 0 {
+		if o.Kind == op.KindRedrive && o.Cause == op.CauseElsewhere {
+			t, p := o.Destination()
+			s += fmt.Sprintf(" to_topic=%d to_partition=%d", t, p)
+		} else if len(o.Envelope) > 0 {
 			s += " " + d.envelope(o.Envelope)
 		}
 	case op.KindPublish, op.KindDeliver, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindGroupReset, op.KindPurge:
 		s += " partition=" + strconv.Itoa(int(o.Partition))
+		if o.Cause == op.CauseSelected {
+			s += " cause=" + causeText(o.Cause)
+		}
 	}
 	switch n := o.Suspects(); {
 	case n > 0:
@@ -162,7 +168,7 @@ func changesText(changes op.Overrides) (text string) {
 
 // causeText returns the name of a cause of node/op.
 func causeText(c uint8) string {
-	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects"}
+	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere"}
 	if int(c) < len(names) {
 		return names[c]
 	}

@@ -49,6 +49,7 @@ type call struct {
 	addrs     string
 	admin     string
 	tokenFile string
+	yes       bool // of a destructive command
 	json      bool
 	values    any // the values of the command's own flags
 

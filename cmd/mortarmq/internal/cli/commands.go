@@ -16,6 +16,7 @@ type command struct {
 	columnsFlag string   // the flag without which the columns are not printed, or ""
 	details     string   // more text for --help
 	offline     bool     // the command does not connect to a broker
+	destructive bool     // the command calls confirm, and has --yes
 	run         func(context.Context, *call) error
 	flags       func(*pflag.FlagSet, *call)
 }
@@ -33,7 +34,7 @@ func commands() []command {
 		{name: "topics create", args: "NAME", summary: "declare a topic", columns: []string{"result", "topic_id"},
 			details: "result is created or existed.", run: topicsCreate, flags: topicsCreateFlags},
 		{name: "topics delete", args: "NAME", summary: "delete a topic, its dead letters and its groups", columns: []string{"result"},
-			details: "result is deleted or not_found.", run: topicsDelete},
+			details: "result is deleted or not_found.", destructive: true, run: topicsDelete},
 		{name: "topics list", summary: "list topics", columns: []string{"name", "partitions", "state", "created_epoch"},
 			details: "state is active, damaged or dlq_damaged.", run: withAdmin(topicsList)},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", columns: []string{"group", "topic", "lag", "state"},
@@ -41,16 +42,16 @@ func commands() []command {
 		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag", columns: []string{"member", "assignment_epoch", "ownership_epoch", "lag", "partition", "oldest_delivery_ms"},
 			details: "One line per partition. member is 0 if the partition has no owner.", run: withAdmin(groupsDescribe)},
 		{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME", summary: "set the position of a group that has no members", columns: []string{"partition", "sequence"},
-			details: "sequence is the next one to be delivered.", run: withAdmin(groupsReset), flags: groupsResetFlags},
-		{name: "groups delete", args: "G", summary: "delete a group that has no members", columns: []string{"result"}, run: withAdmin(groupsDelete)},
+			details: "sequence is the next one to be delivered.", destructive: true, run: withAdmin(groupsReset), flags: groupsResetFlags},
+		{name: "groups delete", args: "G", summary: "delete a group that has no members", columns: []string{"result"}, destructive: true, run: withAdmin(groupsDelete)},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", columns: []string{"key", "value"},
 			run: withAdmin(explain), flags: explainFlags},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", columns: deadLetterColumns, run: withAdmin(dlqList), flags: dlqListFlags},
 		{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value",
 			columns: append(deadLetterColumns[:len(deadLetterColumns):len(deadLetterColumns)], "producer_id", "producer_seq", "key", "value"),
 			run:     withAdmin(dlqShow), flags: dlqShowFlags},
-		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once", columns: []string{"redriven", "skipped"}, run: withAdmin(dlqRedrive)},
-		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", columns: []string{"purged"}, run: withAdmin(dlqPurge)},
+		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once", columns: []string{"redriven", "skipped"}, run: withAdmin(dlqRedrive), flags: dlqRedriveFlags},
+		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", columns: []string{"purged"}, destructive: true, run: withAdmin(dlqPurge), flags: selectFlags},
 		{name: "leader get", summary: "show who leads", columns: []string{"leader_id", "leader_epoch", "quorum_state"}, run: withAdmin(leaderGet)},
 		{name: "leader transfer", args: "[--to NODE]", summary: "hand the lead over to a follower", columns: []string{"leader_id", "leader_epoch"}, run: withAdmin(leaderTransfer), flags: leaderTransferFlags},
 		{name: "broker status", summary: "show the broker's state", columns: []string{"node_id", "uptime_s", "connections", "version"},

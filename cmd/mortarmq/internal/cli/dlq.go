@@ -124,25 +124,3 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
-
-// dlqRedrive has no timeout, because a redrive may take long. An interrupted
-// one can be repeated.
-func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
-	r, err := a.Redrive(ctx, c.args[0])
-	if err != nil {
-		return err
-	}
-	t := c.table()
-	t.row(r.Redriven, r.Skipped)
-	return t.print()
-}
-
-func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
-	p, err := a.Purge(ctx, c.args[0])
-	if err != nil {
-		return err
-	}
-	t := c.table()
-	t.row(p.Purged)
-	return t.print()
-}

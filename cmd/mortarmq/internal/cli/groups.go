@@ -42,21 +42,26 @@ func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	return t.print()
 }
 
-type groupsResetOptions struct{ to string }
-
 func groupsResetFlags(f *pflag.FlagSet, c *call) {
-	o := &groupsResetOptions{}
+	o := &admin.ResetOptions{}
 	c.values = o
-	f.StringVar(&o.to, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31T12:00:00Z, which means the first message that is not older")
+	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31T12:00:00Z, -15m or -7d, which means the first message that is not older")
+	partitionsFlag(f, &o.Partitions)
+	f.BoolVar(&o.DryRun, "dry-run", false, "print where the group would go, and change nothing")
 }
 
 // groupsReset prints for each partition the sequence that is delivered next.
 func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
-	o := c.values.(*groupsResetOptions)
-	if o.to == "" {
+	o := c.values.(*admin.ResetOptions)
+	if o.To == "" {
 		return usagef("--to is missing: earliest, latest, a sequence or a time")
 	}
-	r, err := a.ResetGroup(ctx, c.args[0], admin.ResetOptions{To: o.to})
+	if !o.DryRun {
+		if err := c.confirm(ctx, "Move group %q at %s to %s in %s?", c.args[0], c.admin, o.To, partitionsText(o.Partitions)); err != nil {
+			return err
+		}
+	}
+	r, err := a.ResetGroup(ctx, c.args[0], *o)
 	if err != nil {
 		return err
 	}
@@ -68,6 +73,9 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func groupsDelete(ctx context.Context, c *call, a *admin.Client) error {
+	if err := c.confirm(ctx, "Delete group %q at %s and its position?", c.args[0], c.admin); err != nil {
+		return err
+	}
 	if err := a.DeleteGroup(ctx, c.args[0]); err != nil {
 		return err
 	}

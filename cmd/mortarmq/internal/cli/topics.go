@@ -48,6 +48,9 @@ func topicsCreate(ctx context.Context, c *call) error {
 }
 
 func topicsDelete(ctx context.Context, c *call) error {
+	if err := c.confirm(ctx, "Delete topic %q at %s with its messages, dead letters and groups?", c.args[0], c.addrs); err != nil {
+		return err
+	}
 	cl, err := c.dial(ctx)
 	if err != nil {
 		return err

@@ -84,6 +84,10 @@ func (c *call) leaf(row *command) *cobra.Command {
 		row.flags(cmd.Flags(), c)
 	}
 	values := c.values
+	if row.destructive {
+		cmd.Flags().BoolVarP(&c.yes, "yes", "y", false, "do not ask on a terminal")
+	}
+	c.addCompletion(cmd, row)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if len(args) != row.argCount() {
 			return fmt.Errorf("usage: mortarmq %s", strings.TrimSpace(row.name+" "+row.args))

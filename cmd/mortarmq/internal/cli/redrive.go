@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+)
+
+// selectOptions are the flags of dlq redrive and dlq purge.
+type selectOptions struct {
+	admin.Selection
+	sequences string // as they were given
+	to        string
+}
+
+// selectFlags refuses empty values and 0, which would select everything. A
+// script with an unset variable gives such values.
+func selectFlags(f *pflag.FlagSet, c *call) {
+	o := &selectOptions{}
+	c.values = o
+	f.Func("group", "only those that this `group` gave up", setName(&o.Group))
+	partitionsFlag(f, &o.Partitions)
+	f.Func("sequence", "with --partition: only this `sequence` of dlq list, or FIRST-LAST", func(text string) error {
+		first, last, isRange := strings.Cut(text, "-")
+		if !isRange {
+			last = first
+		}
+		if o.sequences != "" && o.sequences != text {
+			return errors.New("it may be given once")
+		}
+		o.sequences = text
+		return cmp.Or(setPositive(&o.First)(first), setPositive(&o.Last)(last))
+	})
+	f.Func("limit", "at most this `number`, in the order of dlq list", setPositive(&o.Limit))
+}
+
+func dlqRedriveFlags(f *pflag.FlagSet, c *call) {
+	selectFlags(f, c)
+	f.Func("to", "publish them to this `topic`, which must exist", setName(&c.values.(*selectOptions).to))
+}
+
+func setName(name *string) func(string) error {
+	return func(text string) error {
+		if *name = text; text == "" {
+			return errors.New("it is empty")
+		}
+		return nil
+	}
+}
+
+func setPositive(n *uint64) func(string) error {
+	return func(text string) (err error) {
+		if *n, err = strconv.ParseUint(text, 10, 64); err != nil || *n == 0 {
+			return errors.New("it is not a positive number")
+		}
+		return nil
+	}
+}
+
+func partitionsFlag(f *pflag.FlagSet, list *[]uint16) {
+	f.Func("partition", "only in this `partition`; separate several with commas", func(text string) error {
+		for part := range strings.SplitSeq(text, ",") {
+			p, err := strconv.ParseUint(part, 10, 16)
+			if err != nil {
+				return errors.New("a partition is a number from 0")
+			}
+			*list = append(*list, uint16(p))
+		}
+		return nil
+	})
+}
+
+func partitionsText(list []uint16) string {
+	if len(list) == 0 {
+		return "all partitions"
+	}
+	return "partition " + strings.ReplaceAll(strings.Trim(fmt.Sprint(list), "[]"), " ", ", ")
+}
+
+// describe names the selected dead letters in a question.
+func (o *selectOptions) describe() string {
+	text := "all live dead letters"
+	if o.Limit > 0 {
+		text = "up to " + plural(o.Limit, "live dead letter")
+	}
+	if o.Group != "" {
+		text += fmt.Sprintf(" of group %q", o.Group)
+	}
+	if o.sequences != "" {
+		text += " with sequence " + o.sequences
+	}
+	return text + " in " + partitionsText(o.Partitions)
+}
+
+func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*selectOptions)
+	r, err := a.RedriveTo(ctx, c.args[0], o.to, o.Selection)
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	t.row(r.Redriven, r.Skipped)
+	return t.print()
+}
+
+func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*selectOptions)
+	if err := c.confirm(ctx, "Discard %s of topic %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
+		return err
+	}
+	p, err := a.Purge(ctx, c.args[0], o.Selection)
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	t.row(p.Purged)
+	return t.print()
+}

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"math"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+)
+
+// strictQuery returns the parameters of a change that they narrow. It refuses
+// any that is unknown, empty or repeated, because the change would otherwise
+// take more than was meant. For the same reason such a change has a second
+// path, which ends in /selected: older brokers ignore these parameters, and do
+// not know that path.
+func strictQuery(r *http.Request, names ...string) (url.Values, *failure) {
+	v, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	for name, values := range v {
+		if !slices.Contains(names, name) {
+			return nil, badRequest("there is no parameter %q; there are %s", name, strings.Join(names, ", "))
+		}
+		if len(values) > 1 || values[0] == "" {
+			return nil, badRequest("%s must have one value", name)
+		}
+	}
+	return v, nil
+}
+
+// partitionList parses the parameter partition.
+func partitionList(v url.Values) (list inspect.Partitions, f *failure) {
+	numbers, err := sequences(v.Get("partition"), "partition")
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	for _, n := range numbers {
+		list = append(list, uint16(min(n, math.MaxUint16))) // no topic has that one
+	}
+	slices.Sort(list)
+	return slices.Compact(list), nil
+}
+
+// selection parses the parameters that select dead letters, and those of more.
+func selection(r *http.Request, more ...string) (l inspect.Letters, limit uint64, f *failure) {
+	v, f := strictQuery(r, append(more, "group", "partition", "first", "last", "limit")...)
+	if f != nil {
+		return l, 0, f
+	}
+	l, limit = inspect.Letters{Some: len(v) > 0, Group: v.Get("group"), To: v.Get("to")}, math.MaxUint64
+	if l.Partitions, f = partitionList(v); f != nil {
+		return l, 0, f
+	}
+	for name, n := range map[string]*uint64{"first": &l.First, "last": &l.Last, "limit": &limit} {
+		if !v.Has(name) {
+			continue
+		}
+		var err error
+		if *n, err = strconv.ParseUint(v.Get(name), 10, 64); err != nil || *n == 0 {
+			return l, 0, badRequest("%s must be a positive number", name)
+		}
+	}
+	switch {
+	case l.First|l.Last != 0 && len(l.Partitions) == 0:
+		f = badRequest("a sequence needs a partition")
+	case l.Last > 0 && l.First > l.Last:
+		f = badRequest("the first sequence is above the last")
+	}
+	return l, limit, f
+}
+
+// parseTime parses a time in RFC 3339, or one before now such as -90s, -1h30m
+// or -7d.
+func parseTime(text string, now time.Time) (time.Time, error) {
+	if !strings.HasPrefix(text, "-") {
+		return time.Parse(time.RFC3339, text)
+	}
+	if days, ok := strings.CutSuffix(text[1:], "d"); ok {
+		n, err := strconv.ParseUint(days, 10, 16)
+		return now.UTC().AddDate(0, 0, -int(n)), err
+	}
+	d, err := time.ParseDuration(text)
+	return now.Add(d), err
+}

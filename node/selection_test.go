@@ -1,0 +1,81 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: a redrive of one group's dead letters to another topic, interrupted at
+// any point and begun again, moves each once, in order, to its key's partition.
+// It leaves those of another group, and one that was purged.
+func TestRedriveElsewhereKilled(t *testing.T) {
+	const letters = 30
+	halves := 0
+	q := inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 1000, Letters: inspect.Letters{Some: true, Group: "h", To: "repair"}}
+	for at := range 30 {
+		h := newHarness(t, nil)
+		p := h.connect()
+		orders, repair, part := p.declare("orders", 1), op.TopicID(p.declare("repair", 7)), op.PartitionID(wire.Partition([]byte("key"), 7))
+		h.makeDeadLetters(orders, letters, 20_000)
+		p.join(orders, "h", 1, 1000)
+		for _, m := range p.consume(letters) {
+			p.nack(&m, wire.NackReject, 0)
+		}
+		p.drop()
+		h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders", Max: 1, Letters: inspect.Letters{Some: true, Group: "h"}})
+		h.restartCold()
+		h.begin(q)
+		for range 2 * at {
+			h.step()
+		}
+		h.crash([]simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss}[at%2])
+		a := h.mustAsk(q)
+		if a.Redriven > 0 && a.Skipped > 0 {
+			halves++
+		}
+		if v := h.node.view; a.Redriven+a.Skipped != letters-1 || v.LastSeq(repair, part) != letters-1 || v.LastSeq(op.TopicID(orders), 0) != letters {
+			t.Fatalf("killed after %d turns: %+v", 2*at, a)
+		}
+		for i, r := range h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "repair", Max: 1000, Back: letters}).Records {
+			if string(r.Value[:4]) != fmt.Sprintf("%04d", i+1) || len(r.Envelope) > 0 {
+				t.Fatalf("message %d is %.4s", i+1, r.Value)
+			}
+		}
+		if a := h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders"}); a.Purged != letters {
+			t.Fatalf("%d were left", a.Purged)
+		}
+	}
+	if halves < 3 {
+		t.Fatalf("only %d kills came half way: the test proves little", halves)
+	}
+}
+
+// Goal: a query that finds only dead letters of other groups ends after a
+// bounded number of bytes, and says where to go on.
+func TestSelectionReadsBounded(t *testing.T) {
+	h := newHarness(t, nil)
+	orders := h.connect().declare("orders", 1)
+	for range redriveBytesMax>>19 + 1 {
+		h.makeDeadLetters(orders, 1, 1<<19)
+	}
+	a := h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders", Max: 1, Letters: inspect.Letters{Some: true, Group: "h"}})
+	if a.Done || a.Purged != 0 || a.Next[0] != a.Until[0] {
+		t.Fatalf("%+v", a)
+	}
+}
+
+// Goal: a log that older nodes read gets no op with a selection, which they
+// would apply to other dead letters.
+func TestSelectionNeedsVersion(t *testing.T) {
+	h := newHarness(t, func(c *Config) { c.Settings.Version = format.VersionTails })
+	h.makeDeadLetters(h.connect().declare("orders", 1), 1, 1)
+	if a := h.ask(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders", Letters: inspect.Letters{Some: true}}); a.Code != wire.CodeUnsupportedVersion {
+		t.Fatalf("%+v", a)
+	}
+}
