@@ -124,6 +124,14 @@ type ProducerOptions struct {
 	// the answer, the publish fails with ErrOutcomeUnknown. By default it is
 	// repeated, and the broker stores it once.
 	Plain bool
+	// ID lets a program repeat a load that was cut off. A Producer with the
+	// same ID that publishes the same messages to the same partitions in the
+	// same order stores only those that are missing. So each message needs a
+	// key or a partition. One that was stored more than 1024 messages before
+	// the end of its partition fails with SEQ_EXPIRED; a later success in that
+	// partition proves that it is stored. Behind a message that the broker
+	// refuses, all of its partition fail. Default 0: a new id.
+	ID uint64
 	// MaxBufferedMessages is how many messages the Producer accepts that have
 	// no outcome yet. When there are so many, publishing waits. Default 16 384.
 	MaxBufferedMessages int
@@ -139,6 +147,9 @@ type ProducerOptions struct {
 
 // Validate returns an error if Client.Producer would refuse the options.
 func (o ProducerOptions) Validate() error {
+	if o.Plain && o.ID != 0 {
+		return errors.New("mortarmq: Plain excludes ID")
+	}
 	if o.MaxBufferedMessages < 0 || o.MaxBufferedBytes < 0 {
 		return errors.New("mortarmq: a bound of the producer's buffer is negative")
 	}

@@ -78,7 +78,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 	c.producers[p.handle] = p
 	c.mu.Unlock()
 	in := core.Input{Kind: core.InputProducer, Handle: p.handle, Topic: topic,
-		Producer: &core.ProducerOptions{Plain: opt.Plain, MustExist: opt.MustExist}}
+		Producer: &core.ProducerOptions{Plain: opt.Plain, MustExist: opt.MustExist, ID: opt.ID, KeepID: opt.ID != 0}}
 	if !c.inbox.post(&in) {
 		p.removeIfFinished()
 		return nil, &Error{Op: wire.OpDeclare, cause: ErrClosed}

@@ -125,6 +125,10 @@ type ProducerOptions struct {
 	MustExist bool
 	// ID is the first producer_id. Default 0: it is drawn from Options.Seed.
 	ID uint64
+	// KeepID gives the nth message of a partition the producer_seq n under ID,
+	// whatever becomes of those before it. Behind one that is not committed,
+	// all fail.
+	KeepID bool
 }
 
 // ConsumerOptions configure a consumer. A zero field stands for its default.

@@ -10,6 +10,7 @@ type producer struct {
 	plain      bool   // without producer_id, so that uncertain messages cannot be repeated
 	mustExist  bool   // it does not create its topic
 	id         uint64 // the first producer_id in every partition
+	keepID     bool   // see ProducerOptions
 	ready      bool
 	topic      *topic               // nil while it is not ready
 	partitions []*producerPartition // by number; nil before the first message

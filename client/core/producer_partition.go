@@ -51,6 +51,10 @@ func (pp *producerPartition) enqueue(i int32) {
 	messages := &pp.publisher.messages
 	m := messages.at(i)
 	m.partition, m.prev, m.next = pp, pp.tail, none
+	if pp.producer.keepID {
+		m.producerID, m.producerSeq = pp.producerID, pp.nextSeq
+		pp.nextSeq++
+	}
 	if pp.tail == none {
 		pp.head = i
 	} else {
@@ -195,7 +199,7 @@ func (pp *producerPartition) restartIfIdle() {
 func (pp *producerPartition) skipSequence(i int32, notCommitted bool) {
 	messages := &pp.publisher.messages
 	m := messages.at(i)
-	if m.producerSeq == 0 || m.has(uncommittable) {
+	if m.producerSeq == 0 || m.has(uncommittable) || pp.producer.keepID {
 		return
 	}
 	id := m.producerID

@@ -163,3 +163,32 @@ func TestRefusedSequence(t *testing.T) {
 		}
 	}
 }
+
+// Goal: with KeepID, a load that any refusal has cut off can be repeated. Each
+// message is then stored once, in order.
+func TestKeepID(t *testing.T) {
+	for _, info := range wire.Codes() {
+		if info.Retry == wire.RetryNever && info.Close {
+			continue // it ends the client
+		}
+		w := newWorld(t, Options{Addrs: []string{"a:1", "b:1"}})
+		for run := range uint64(2) {
+			w.producer(Handle(run+1), "orders", &ProducerOptions{ID: 7, KeepID: true})
+			for i := range uint64(5) {
+				if run == 0 && i == 2 {
+					w.outcome(1)
+					w.broker.Refuse = refuseOnce(wire.OpPub, info.Code)
+				}
+				w.publish(Handle(run+1), 5*run+i, 0, "", fmt.Sprint(i))
+			}
+			w.outcome(5*run + 4)
+		}
+		got := ""
+		for _, r := range w.broker.Topic("orders").Partitions[0].Log {
+			got += r.Value
+		}
+		if got != "01234" {
+			t.Errorf("%v: the log has %s", info.Code, got)
+		}
+	}
+}

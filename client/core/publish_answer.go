@@ -58,6 +58,9 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 		pp.reportWait(err)
 	default:
 		err.Unknown = (unclear || m.has(uncertain)) && !m.has(uncommittable)
+		if pp.producer.keepID && err.Code == wire.CodeSeqExpired { // an earlier run may have stored it
+			err.Unknown, pp.failures, pp.inFlightLimit = true, 0, min(2*pp.inFlightLimit, inFlightMax)
+		}
 		pp.reportFailure(m, err)
 		pp.skipSequence(i, !err.Unknown)
 		pp.remove(i)
@@ -95,7 +98,7 @@ func (pp *producerPartition) refusedForEarlier(m *message, code wire.Code) bool 
 		// a copy on an old connection may follow the missing message there.
 		return m.producerID == pp.producerID && pp.restarting || m.producerID != pp.producerID && !m.has(uncertain)
 	case wire.CodeSeqExpired:
-		return pp.restarting && !m.has(uncertain)
+		return pp.restarting && (!m.has(uncertain) || pp.producer.keepID)
 	}
 	return false
 }

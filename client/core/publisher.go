@@ -29,7 +29,7 @@ func (pub *publisher) newProducer(in *Input) {
 	if opt == nil {
 		opt = &ProducerOptions{}
 	}
-	p := &producer{publisher: pub, handle: in.Handle, plain: opt.Plain, mustExist: opt.MustExist, id: opt.ID}
+	p := &producer{publisher: pub, handle: in.Handle, plain: opt.Plain, mustExist: opt.MustExist, id: opt.ID, keepID: opt.KeepID}
 	if p.id == 0 {
 		p.id = pub.rng.producerID()
 	}

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
 )
@@ -53,7 +54,8 @@ type call struct {
 	json      bool
 	values    any // the values of the command's own flags
 
-	benchAddr string // where the load generator connects
+	lost      atomic.Bool // the client of dial has no connection
+	benchAddr string      // where the load generator connects
 }
 
 // Run runs the command and returns its exit code. Any error after an interrupt,

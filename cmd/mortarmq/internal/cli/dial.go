@@ -25,7 +25,7 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	connected, lost := atomic.Bool{}, atomic.Bool{}
+	connected, lost := atomic.Bool{}, &c.lost
 	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
 		switch {
 		case ctx.Err() != nil: // the command is about to end and has printed its last message

@@ -22,6 +22,8 @@ type pubOptions struct {
 	separator string
 	size      int
 	rate      float64
+
+	producerID string
 }
 
 func pubFlags(f *pflag.FlagSet, c *call) {
@@ -32,6 +34,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
+	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 }
 
 func (o *pubOptions) validate() error {
@@ -118,12 +121,18 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	if err := c.declareTopic(ctx, cl); err != nil {
 		return err
 	}
-	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{OnWait: c.reportWaits(ctx)})
+	id := producerIDOf(o.producerID)
+	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{ID: id, OnWait: c.reportWaits(ctx)})
 	if err != nil {
 		return err
 	}
 	progress := c.progress(counts)
-	err = pubAll(ctx, o, input, p, counts)
+	load, record := newRepeatableLoad(p, id, counts), counts.recordResult
+	publish := load.publish
+	if id == 0 {
+		publish = func(ctx context.Context, m client.Message) error { return p.PublishAsync(ctx, m, record) }
+	}
+	err = pubAll(ctx, o, input, publish, counts)
 	// Wait for the answers to all messages that were sent, even after an error
 	// of the input, and for a limited time after an interrupt. A second
 	// interrupt ends the program.
@@ -132,7 +141,7 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	context.AfterFunc(ctx, func() { time.AfterFunc(pubAnswerTimeout, giveUp) })
 	flushErr := p.Close(waiting)
 	progress()
-	return errors.Join(err, counts.failure(), flushErr)
+	return errors.Join(err, counts.failure(), flushErr, load.end())
 }
 
 // reportWaits returns a function that prints why publishes wait, unless it has
@@ -150,7 +159,7 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 // pubAll publishes all messages of the input. The caller has already scanned
 // the first one. It stops at the first failure, because later messages would
 // otherwise be stored without the one that failed.
-func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, p *client.Producer, n *pubCounts) error {
+func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(context.Context, client.Message) error, n *pubCounts) error {
 	begin := time.Now()
 	for more := true; more && s.Err() == nil; more = s.Scan() { // after an error the last piece may be incomplete
 		m := client.Message{Key: []byte(o.key), Value: s.Bytes()}
@@ -170,7 +179,7 @@ func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, p *client.Prod
 				return err
 			}
 		}
-		if err := p.PublishAsync(ctx, m, n.recordResult); err != nil {
+		if err := publish(ctx, m); err != nil {
 			return fmt.Errorf("message %d: %w", n.sent.Load()+1, err)
 		}
 		n.sent.Add(1)

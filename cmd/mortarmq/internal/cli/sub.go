@@ -22,6 +22,10 @@ type subOptions struct {
 	exec    string
 	noRenew bool
 	format  string
+
+	parallel int
+	untilEnd bool
+	maxWait  time.Duration
 }
 
 func subFlags(f *pflag.FlagSet, c *call) {
@@ -33,26 +37,16 @@ func subFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.exec, "exec", "", "run this shell command for each message instead of printing it; the value is on its standard input; exit status 0 acknowledges the message, any other status has it delivered again")
 	f.BoolVar(&o.noRenew, "no-renew", false, "with --exec: do not renew a message's lease while its command runs; if the command takes longer than delivery_lease_ms, the message is charged and delivered again")
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
+	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands at once, also for one partition, which gives up the order; 0 means one for each partition")
+	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the group has settled all messages that the topic has now; uses the admin port")
+	f.DurationVar(&o.maxWait, "max-wait", 0, "exit when there was no message for this long, such as 5s; 0 means no limit")
 }
 
-// subscriber handles the messages of one sub.
-type subscriber struct {
-	c        *call
-	o        *subOptions
-	stop     context.CancelFunc
-	mu       sync.Mutex // guards out, reserved and failed
-	out      *printer
-	reserved uint64
-	settled  uint64
-	failed   error
-}
+// parallelMax is the default credit of a partition. More commands would get no
+// message.
+const parallelMax = 256
 
-var errCountReached = errors.New("the count is reached")
-
-// sub consumes until the count is reached or it is interrupted. It acknowledges
-// a message after printing it.
-func sub(ctx context.Context, c *call) error {
-	o := c.values.(*subOptions)
+func (o *subOptions) validate() error {
 	if o.group == "" {
 		return usagef("--group is missing")
 	}
@@ -61,6 +55,42 @@ func sub(ctx context.Context, c *call) error {
 	}
 	if o.noRenew && o.exec == "" {
 		return usagef("--no-renew requires --exec")
+	}
+	switch {
+	case o.parallel < 0 || o.parallel > parallelMax:
+		return usagef("--parallel must be 1 to %d", parallelMax)
+	case o.parallel > 0 && o.exec == "":
+		return usagef("--parallel requires --exec")
+	case o.parallel > 0 && o.noRenew: // leases would end while messages wait for their turn
+		return usagef("--parallel and --no-renew cannot be combined")
+	case o.maxWait < 0:
+		return usagef("--max-wait must not be negative")
+	}
+	return nil
+}
+
+// subscriber handles the messages of one sub.
+type subscriber struct {
+	c        *call
+	o        *subOptions
+	stop     context.CancelFunc
+	mu       sync.Mutex // guards the fields below
+	out      *printer
+	reserved uint64
+	settled  uint64
+	failed   error
+
+	lastHandled time.Time
+}
+
+var errCountReached = errors.New("the count is reached")
+
+// sub consumes until a flag ends it or it is interrupted. It acknowledges a
+// message after printing it.
+func sub(ctx context.Context, c *call) error {
+	o := c.values.(*subOptions)
+	if err := o.validate(); err != nil {
+		return err
 	}
 	out, err := newPrinter(c, o.format)
 	if err != nil {
@@ -83,7 +113,7 @@ func sub(ctx context.Context, c *call) error {
 	}
 	ended := make(chan struct{})
 	context.AfterFunc(ctx, func() { s.closeIfUnanswered(cl, ended) })
-	err = consumer.Run(run, s.handle)
+	err = s.consume(run, consumer)
 	close(ended)
 	switch {
 	case s.failed != nil:
@@ -92,10 +122,12 @@ func sub(ctx context.Context, c *call) error {
 		return fmt.Errorf("%w: the broker does not answer, so the last acknowledged messages may be delivered again", errInterrupted)
 	case !errors.Is(err, context.Canceled):
 		return err
-	case s.settled < o.count:
+	case ctx.Err() != nil && o.untilEnd:
+		return fmt.Errorf("%w before the end", errInterrupted)
+	case ctx.Err() != nil && s.settled < o.count:
 		return interruptedAfter(s.settled, o.count)
 	}
-	return nil // the count is reached, or an interrupt ended a sub without a count
+	return nil // an end is reached, or an interrupt ended a sub that has none
 }
 
 // leaveTimeout limits how long an interrupted sub waits for the broker to
@@ -134,7 +166,7 @@ func interruptedAfter(n, of uint64) error {
 // Unless --no-renew is set, the lease of a message is renewed while its command
 // runs, so the command runs only once.
 func (c *call) consumerOptions(o *subOptions) client.ConsumerOptions {
-	return client.ConsumerOptions{NoRenew: o.noRenew, OnTrouble: func(err error) {
+	return client.ConsumerOptions{NoRenew: o.noRenew, PartitionHandlers: o.parallel, OnTrouble: func(err error) {
 		fmt.Fprintf(c.Stderr, "mortarmq: %s; waiting until it can be read again\n", errorText(err))
 	}}
 }
@@ -192,6 +224,7 @@ func (s *subscriber) reserve() bool {
 func (s *subscriber) recordOutcome(done bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.lastHandled = time.Now()
 	if !done {
 		s.reserved--
 		return

@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: a change is repeated only if it certainly had no effect. Otherwise a
+// limit would count twice. A selection goes to a path that older brokers
+// refuse.
+func TestRepeats(t *testing.T) {
+	refusal := fmt.Sprintf(`{"code":"%04X","name":"STALE_LEADER_EPOCH"`, uint16(wire.CodeStaleLeaderEpoch))
+	for first, repeated := range map[string]bool{refusal + "}": true, refusal + `,"partial":true}`: false, "": false} {
+		var changes atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.RequestURI != "/v1/dlq/t/purge/selected?limit=3" || changes.Add(1) > 1:
+				fmt.Fprint(w, "{}")
+			case first == "":
+				panic(http.ErrAbortHandler)
+			default:
+				http.Error(w, first, http.StatusServiceUnavailable)
+			}
+		}))
+		c, err := New(Options{Addrs: []string{"127.0.0.1:1", server.Listener.Addr().String()}, RetryTimeout: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = c.Purge(t.Context(), "t", Selection{Limit: 3})
+		if errors.Is(err, client.ErrOutcomeUnknown) == repeated || (changes.Load() == 2) != repeated {
+			t.Errorf("%s: %d requests: %v", first, changes.Load(), err)
+		}
+		server.Close()
+	}
+}
