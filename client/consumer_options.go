@@ -90,7 +90,7 @@ type ConsumerOptions struct {
 	Lease time.Duration
 	// MaxAttempts is the delivery_max_attempts of such a broker. Default 5.
 	MaxAttempts int
-	// RetryBackoffMax is the broker's retry_backoff_max_ms, which no broker
+	// RetryBackoffMax is the group's retry_backoff_max_ms, which no broker
 	// sends. With StrictOrder the consumer waits little longer than this for a
 	// message that failed. Default 30 s.
 	RetryBackoffMax time.Duration

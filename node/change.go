@@ -34,6 +34,8 @@ type change struct {
 	searches  []search   // reset to a time
 	sequences []uint64   // reset: the result of each partition's op
 
+	settings []inspect.SettingValue // set: as its op has left them
+
 	redrive redrive
 	purged  uint64
 }
@@ -80,6 +82,7 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 	a.Refuse(c.code, c.message)
 	a.Sequences, a.Purged = c.sequences, c.purged
 	c.redrive.report(a)
+	a.Settings = c.settings
 	return true
 }
 
@@ -115,6 +118,8 @@ func (n *Node) proposeOrEnd(c *change, o *op.Op) bool {
 // the changes that read nothing.
 func (n *Node) beginChange(q *waitingQuery, c *change) {
 	switch q.Kind {
+	case inspect.QuerySet:
+		c.proposeSet(n, &q.Query)
 	case inspect.QueryRedrive, inspect.QueryPurge:
 		t, ok := inspect.TwinOf(n.view, q.Topic)
 		if !ok {
@@ -178,6 +183,8 @@ func (n *Node) changeApplied(id uint64, o *op.Op, res *machine.Result) {
 		switch o.Kind {
 		case op.KindGroupReset:
 			c.sequences[o.Partition] = uint64(res.Sequence)
+		case op.KindSet:
+			c.settings = n.inspector.Settings(o.Topic, o.Group)
 		case op.KindPurge:
 			c.purged += res.Count
 		case op.KindRedrive:

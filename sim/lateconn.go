@@ -194,7 +194,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	c.requests = c.requests[1:]
 	c.heardAt, c.silentTurn = l.patient, 0
 	var sub wire.SubResult
-	if q.op == wire.OpSub && result != nil && sub.Decode(result) == nil {
+	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
 		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares})
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused

@@ -54,7 +54,7 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		t.credit.observeAnswer(false)
 		var ok wire.OK
 		var sub wire.SubResult
-		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.Decode(ok.Result) == nil {
+		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			t.member = sub.MemberID
 		}
 	case wire.OpMsg:

@@ -93,7 +93,12 @@ var codecs = []codec{
 	res1[PubResult]("result_pub", OpPub, func(m any) bool { return m.(*PubResult).ResultFlags > 1 },
 		func(m *PubResult, p []byte, arg bool) error { return m.Decode(p, arg) }),
 	res1[SubResult]("result_sub", OpSub, never,
-		func(m *SubResult, p []byte, _ bool) error { return m.Decode(p) }),
+		func(m *SubResult, p []byte, arg bool) error {
+			if arg {
+				return m.DecodeTailed(p)
+			}
+			return m.Decode(p)
+		}),
 	res1[CreditResult]("result_credit", OpCredit, never,
 		func(m *CreditResult, p []byte, _ bool) error { return m.Decode(p) }),
 }

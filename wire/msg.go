@@ -17,13 +17,13 @@ const (
 	FlagMsgSuspect uint16 = 1 << 4
 )
 
-const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect
+const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts
 
 const msgTimeSize = 8
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
-const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize
+const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -49,13 +49,15 @@ var (
 //	24      8     ownership_epoch, opaque: echoed in ACK and NACK
 //	32      8     producer_id
 //	40      8     producer_seq
-//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT
+//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
 //	56+K    V     value
 //	56+K+V  8     with MSG_TIME: timestamp, Unix ms
 //	        2+H   with HEADERS: headers_len, headers
+//	        4     with LEASE: lease_ms
+//	        2     with ATTEMPTS: max_attempts
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -71,6 +73,8 @@ type Msg struct {
 	Value          []byte  // borrowed from the payload
 	Timestamp      uint64  // Unix ms, with FlagMsgTime only
 	Headers        Headers // with FlagMsgHeaders only; borrowed from the payload
+	LeaseMillis    uint32  // with FlagMsgLease only
+	MaxAttempts    uint16  // with FlagMsgAttempts only
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -133,7 +137,10 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 			return err
 		}
 	}
-	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
+	if len(rest) < m.settingsSize() {
+		return errMsgSettings
+	}
+	if rest = m.decodeSettings(rest); len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
 	}
 	return nil
@@ -152,7 +159,7 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgHeaders != 0 {
 		n += headersLenSize + len(m.Headers)
 	}
-	return n
+	return n + m.settingsSize()
 }
 
 // AppendTail appends what the flags announce behind the value.
@@ -163,7 +170,7 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	if m.Flags&FlagMsgHeaders != 0 {
 		b = m.Headers.appendTail(b)
 	}
-	return b
+	return m.appendSettings(b)
 }
 
 // AppendHeader appends the frame up to its value, which has the given size. The

@@ -29,7 +29,12 @@ func within(t *rapid.T, m any) {
 		}
 	case *Pub:
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
+	case *SubResult:
+		if !m.HasSettings {
+			m.LeaseMillis, m.Attempts = 0, 0
+		}
 	case *Msg:
+		onlyAnnouncedSettings(m)
 		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
 		m.Attempt = max(m.Attempt, 1)
 		if m.Flags&FlagMsgTime == 0 {
@@ -105,6 +110,15 @@ func fillStruct(t *rapid.T, v reflect.Value) {
 	}
 }
 
+func onlyAnnouncedSettings(m *Msg) {
+	if m.Flags&FlagMsgLease == 0 {
+		m.LeaseMillis = 0
+	}
+	if m.Flags&FlagMsgAttempts == 0 {
+		m.MaxAttempts = 0
+	}
+}
+
 // announced returns the flags with which the request must have asked for such a
 // result.
 func announced(m any) bool {
@@ -113,6 +127,8 @@ func announced(m any) bool {
 		return m.HasHint
 	case *PubResult:
 		return m.HasPartition
+	case *SubResult:
+		return m.HasSettings
 	}
 	return false
 }

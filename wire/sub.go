@@ -6,11 +6,15 @@ import "unicode/utf8"
 // creating the group.
 const FlagSubMustExist uint16 = 1 << 0
 
+// FlagSubSettings asks for the group's lease and attempts: in SUB's OK, and in
+// every MSG for which they are others.
+const FlagSubSettings uint16 = 1 << 1
+
 // FlagSubShareCredit makes the broker share the subscription's credit among its
 // partitions (protocol.md, "Sharing the credit").
 const FlagSubShareCredit uint16 = 1 << 2
 
-const subFlags = FlagSubMustExist | FlagSubShareCredit
+const subFlags = FlagSubMustExist | FlagSubSettings | FlagSubShareCredit
 
 // StartPolicy is where a new group starts. Later SUBs of the group do not
 // change it.
@@ -24,8 +28,9 @@ const (
 )
 
 const (
-	subFixed      = 15
-	subResultSize = 18
+	subFixed        = 15
+	subResultSize   = 18
+	subSettingsSize = 6
 )
 
 var (
@@ -52,7 +57,7 @@ var (
 //	6+G     1     start_policy
 //	7+G     2     credit_count
 //	9+G     4     credit_bytes
-//	13+G    2     flags: bit0 MUST_EXIST, bit2 SHARE_CREDIT
+//	13+G    2     flags: bit0 MUST_EXIST, bit1 SETTINGS, bit2 SHARE_CREDIT
 type Sub struct {
 	Group       []byte // borrowed from the payload
 	TopicID     uint16
@@ -144,18 +149,35 @@ func CheckGroupName(name []byte) error {
 //	2       8     member_id
 //	10      4     membership_epoch
 //	14      4     assignment_epoch
+//	18      4     with SETTINGS: lease_ms
+//	22      2     with SETTINGS: attempts
 type SubResult struct {
 	SubscriptionID  uint16
 	MemberID        uint64
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
+	HasSettings     bool
+	LeaseMillis     uint32
+	Attempts        uint16
 }
 
-// Decode reads a result.
+// DecodeTailed is Decode for a SUB that may have had FlagSubSettings. An older
+// broker ignores that flag.
+func (m *SubResult) DecodeTailed(p []byte) error {
+	if len(p) != subResultSize+subSettingsSize {
+		return m.Decode(p)
+	}
+	err := m.Decode(p[:subResultSize])
+	m.HasSettings, m.LeaseMillis, m.Attempts = true, be.Uint32(p[18:]), be.Uint16(p[22:])
+	return err
+}
+
+// Decode reads a result without settings.
 func (m *SubResult) Decode(p []byte) error {
 	if len(p) < subResultSize {
 		return errSubResult
 	}
+	*m = SubResult{}
 	if len(p) > subResultSize {
 		return errSubResultTail
 	}
@@ -168,9 +190,17 @@ func (m *SubResult) Decode(p []byte) error {
 
 // AppendOK appends the whole OK frame.
 func (m *SubResult) AppendOK(b []byte) []byte {
-	b = appendOKHead(b, OpSub, subResultSize)
+	size := subResultSize
+	if m.HasSettings {
+		size += subSettingsSize
+	}
+	b = appendOKHead(b, OpSub, size)
 	b = be.AppendUint16(b, m.SubscriptionID)
 	b = be.AppendUint64(b, m.MemberID)
 	b = be.AppendUint32(b, m.MembershipEpoch)
-	return be.AppendUint32(b, m.AssignmentEpoch)
+	b = be.AppendUint32(b, m.AssignmentEpoch)
+	if m.HasSettings {
+		b = be.AppendUint16(be.AppendUint32(b, m.LeaseMillis), m.Attempts)
+	}
+	return b
 }

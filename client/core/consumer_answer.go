@@ -12,7 +12,7 @@ func (sub *subscriber) repliesOf(r *request) *replyQueue {
 func (sub *subscriber) onResult(r *request, result []byte) error {
 	if r.op == wire.OpSub {
 		var res wire.SubResult
-		if err := res.Decode(result); err != nil {
+		if err := res.DecodeTailed(result); err != nil {
 			return err
 		}
 		if r.consumer.hasMembership(r.generation) && r.consumer.state == stateSubscribing {

@@ -41,11 +41,12 @@ type consumerPartition struct {
 // ConsumerOptions.Handlers.
 type unsettled struct {
 	seq        uint64
-	deliveryID uint64        // the application settles it by this id
-	newestID   uint64        // the newest delivery of the message, which the result settles
-	renewed    clock.Instant // when its lease last began
-	started    clock.Instant // when its handler began; 0 while it waits for one
-	bytes      uint32        // of its value
+	deliveryID uint64         // the application settles it by this id
+	newestID   uint64         // the newest delivery of the message, which the result settles
+	renewed    clock.Instant  // when its lease last began
+	lease      clock.Duration // its length
+	started    clock.Instant  // when its handler began; 0 while it waits for one
+	bytes      uint32         // of its value
 
 	generation    uint32 // consumer.generation when it was handed out
 	brokerChanges uint32 // brokerIdentity.changes then

@@ -20,6 +20,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	}
 	s.credit.spend(m.CreditSize())
 	s.pulls.received()
+	s.takeSettings(&m)
 	s.reportedTrouble = ""
 	p := s.partitions[m.Partition]
 	if !p.owned || p.revoking || s.stopping || p.epoch != m.OwnershipEpoch {
@@ -43,7 +44,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 			_, d.Headers = sub.copyMessage(nil, m.Headers)
 		}
 	}
-	p.queue.push(queuedDelivery{Delivery: d, renewed: s.now})
+	p.queue.push(queuedDelivery{Delivery: d, renewed: s.now, lease: s.settings.lease})
 	if s.opt.StrictOrder {
 		p.queue.sortLast()
 	}
@@ -121,7 +122,7 @@ func (p *consumerPartition) handOut() {
 			p.serviceTime.begin(s.now)
 		}
 		u := unsettled{seq: d.Sequence, deliveryID: d.DeliveryID, newestID: d.DeliveryID, bytes: uint32(d.creditSize()), renewed: d.renewed,
-			topicID: s.topicID, generation: s.generation, brokerChanges: s.subscriber.directory.identity.changes}
+			lease: d.lease, topicID: s.topicID, generation: s.generation, brokerChanges: s.subscriber.directory.identity.changes}
 		if len(p.unsettled) < s.opt.Handlers {
 			u.started = s.now
 		}

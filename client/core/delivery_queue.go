@@ -5,7 +5,8 @@ import "github.com/mortarmq/mortarmq/clock"
 // queuedDelivery is a delivery that waits for a handler.
 type queuedDelivery struct {
 	Delivery
-	renewed clock.Instant // when its lease last began
+	renewed clock.Instant  // when its lease last began
+	lease   clock.Duration // its length
 	working workingState
 }
 

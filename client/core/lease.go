@@ -20,20 +20,20 @@ const (
 
 // renewLeases renews the leases that are due.
 func (s *consumer) renewLeases() {
-	s.renewAt = s.now.Add(s.settings.lease / checksPerLease)
+	s.renewAt = s.now.Add(s.settings.shortestLease / checksPerLease)
 	for _, p := range s.partitions {
 		if !p.owned {
 			continue
 		}
 		for i := range p.unsettled {
 			u := &p.unsettled[i]
-			if !u.lost && s.isRenewalDue(u.renewed) && (i >= s.opt.Handlers || s.renewsHandler(u)) {
+			if !u.lost && s.isRenewalDue(u.renewed, u.lease) && (i >= s.opt.Handlers || s.renewsHandler(u)) {
 				u.renewed = s.now
 				p.queueReply(replyProgress, u.seq, u.newestID)
 			}
 		}
 		for i := range p.queue.len() {
-			if d := p.queue.at(i); s.isRenewalDue(d.renewed) {
+			if d := p.queue.at(i); s.isRenewalDue(d.renewed, d.lease) {
 				d.renewed = s.now
 				p.queueReply(replyProgress, d.Sequence, d.DeliveryID)
 			}
@@ -43,8 +43,8 @@ func (s *consumer) renewLeases() {
 	s.scheduleAllHandOuts() // a suspect may have waited for a handler that is stuck now
 }
 
-func (s *consumer) isRenewalDue(leaseBegan clock.Instant) bool {
-	return s.now.Sub(leaseBegan) >= s.settings.lease/renewalsPerLease
+func (s *consumer) isRenewalDue(leaseBegan clock.Instant, lease clock.Duration) bool {
+	return s.now.Sub(leaseBegan) >= lease/renewalsPerLease
 }
 
 // renewsHandler reports whether to renew the lease of a delivery that a handler
@@ -58,7 +58,7 @@ func (s *consumer) renewsHandler(u *unsettled) bool {
 func (q *replyQueue) renewDelayed() {
 	for i := range q.delayed {
 		r := q.at(q.delayed[i].index)
-		if r.kind == replySettle && r.isOwned() && q.consumer.isRenewalDue(r.renewed) {
+		if r.kind == replySettle && r.isOwned() && q.consumer.isRenewalDue(r.renewed, q.consumer.settings.shortestLease) {
 			r.renewed = q.consumer.now
 			r.partition.queueReply(replyProgress, r.seq, r.deliveryID)
 		}

@@ -222,3 +222,25 @@ func TestMemberTimeout(t *testing.T) {
 		t.Fatalf("%d signs of life in 30 s", n)
 	}
 }
+
+// Goal: no lease runs out while the group's lease changes under slow handlers.
+// Each delivery is renewed by its own lease.
+func TestLeaseChanges(t *testing.T) {
+	w := newWorld(t, Options{})
+	w.broker.Info.Features |= wire.FeatureSettings
+	l := newTimedApplication(w, 1, always(3*clock.Second))
+	l.consumeWith(1, ConsumerOptions{Handlers: 1, HandOut: 1})
+	l.until("joined", clock.Minute, func() bool { return w.broker.Group("g") != nil })
+	g := w.broker.Group("g")
+	for p, lease := range []clock.Duration{30 * clock.Second, 500 * clock.Millisecond, clock.Hour, 30 * clock.Second} {
+		g.Lease = lease
+		w.feed("orders", p, 3)
+		l.until("delivered", clock.Minute, func() bool { return len(g.Delivered[p]) == 3 })
+	}
+	l.until("all settled", clock.Minute, func() bool {
+		if charged, dead := charges(g); charged+dead > 0 {
+			t.Fatalf("%d charged, %d dead letters", charged, dead)
+		}
+		return g.Unsettled() == 0
+	})
+}

@@ -53,6 +53,9 @@ func (s *consumer) sendSub() {
 	if s.opt.Latest {
 		m.StartPolicy = wire.StartLatest
 	}
+	if s.subscriber.conn.server.features&wire.FeatureSettings != 0 {
+		m.Flags |= wire.FlagSubSettings
+	}
 	if s.opt.GroupMustExist {
 		m.Flags |= wire.FlagSubMustExist
 	}
@@ -89,6 +92,7 @@ func (s *consumer) joined(res *wire.SubResult) {
 	s.membershipEpoch, s.assignmentEpoch = res.MembershipEpoch, res.AssignmentEpoch
 	s.epochsSeen++
 	s.joinFailed, s.staleRefusals = 0, 0
+	s.settings.join(res)
 	s.credit.reset(s.settings.credit)
 	s.pulls.reset()
 	s.renewAt = s.now.Add(s.settings.lease / checksPerLease)

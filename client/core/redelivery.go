@@ -20,7 +20,7 @@ func (p *consumerPartition) absorbRedelivery(m *wire.Msg) bool {
 				continue
 			}
 			s.credit.free(1, u.bytes)
-			u.newestID, u.renewed = m.DeliveryID, s.now
+			u.newestID, u.renewed, u.lease = m.DeliveryID, s.now, s.settings.lease
 			if s.subscriber.conn.server.known {
 				p.queueReply(replyWorking, u.seq, u.newestID)
 			}

@@ -80,7 +80,7 @@ func (w *wiretap) answer(f wire.Frame) {
 	switch {
 	case f.Op == wire.OpOK && ok.Decode(f.Payload) == nil:
 		var sub wire.SubResult
-		if ok.RequestOp == wire.OpSub && sub.Decode(ok.Result) == nil {
+		if ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			w.member = sub.MemberID
 		}
 		w.answered(ok.RequestOp, checker.OK, wire.CodeOK)

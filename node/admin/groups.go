@@ -37,7 +37,9 @@ func (h *handler) groups(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) group(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryGroup, Group: pathName(r)}); ok {
-		reply(w, http.StatusOK, groupBody(&a.Groups[0]))
+		body := groupBody(&a.Groups[0])
+		body.Settings = settingBodies(a.Settings)
+		reply(w, http.StatusOK, body)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // The values of Topic.State.
@@ -22,6 +23,9 @@ func topicBody(t *inspect.TopicInfo) Topic {
 		body.State = topicDeadLettersDamaged
 	}
 	body.Damaged = append(damageBodies(t.Damaged), damageBodies(t.DeadLettersDamaged)...)
+	for p, h := range t.Held {
+		body.Items = append(body.Items, api.TopicPartition{Partition: uint16(p), FirstSeq: Uint64(h.FirstSeq), LastSeq: body.LastSeqs[p], Bytes: h.Bytes})
+	}
 	return body
 }
 
@@ -39,6 +43,8 @@ func (h *handler) topics(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) topic(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryTopic, Topic: pathName(r)}); ok {
-		reply(w, http.StatusOK, topicBody(&a.Topics[0]))
+		body := topicBody(&a.Topics[0])
+		body.Settings = settingBodies(a.Settings)
+		reply(w, http.StatusOK, body)
 	}
 }

@@ -51,6 +51,7 @@ type Answer struct {
 	Groups    []GroupInfo
 	Explained []Explanation
 	Stats     *Stats
+	Settings  []SettingValue
 
 	Records     []format.Record
 	DeadLetters []DeadLetter

@@ -24,7 +24,7 @@ const (
 	HoldRevoking     Hold = "revoking"          // the partition moves to another member
 	HoldLeaving      Hold = "owner_leaving"     // its owner is being removed from the group
 	HoldUntold       Hold = "owner_not_told"    // its owner has just got it and was not notified yet
-	HoldInFlightFull Hold = "window_full"       // 65 536 messages are handed out and unsettled
+	HoldInFlightFull Hold = "window_full"       // max_unsettled messages are handed out and unsettled
 	HoldDeadLetter   Hold = "dead_letter"       // the message waits for its dead letter
 	HoldLease        Hold = "leased"            // its consumer has the message
 	HoldBackoff      Hold = "backoff"           // its next delivery is not due yet
@@ -158,7 +158,7 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 	case !s.Owned || !s.Told:
 		return HoldUntold, "member " + utoa(uint64(x.Owner.Member)) + " owns the partition but has not been notified yet: its SUB is being answered"
 	case s.Full:
-		return HoldInFlightFull, "65536 messages are delivered and not settled, which is the limit: settle some of them"
+		return HoldInFlightFull, "as many messages are delivered and not settled as max_unsettled allows: settle some of them"
 	}
 	d, ok := i.view.Delivery(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
 	if !ok && op.Sequence(x.Sequence) < s.NextFirst {

@@ -79,6 +79,7 @@ func (i *Inspector) answerGroup(q *Query, a *Answer) {
 		})
 	}
 	a.Groups = append(a.Groups, info)
+	a.Settings = i.Settings(g.Topic, g.ID)
 }
 
 func (i *Inspector) answerGroups(q *Query, w *Wait, a *Answer) bool {

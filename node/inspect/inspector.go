@@ -49,6 +49,7 @@ type Source interface {
 // Sessions is what answers read of session.Sessions.
 type Sessions interface {
 	Stats() session.Stats
+	DefaultLease() clock.Duration
 	Explain(op.GroupID, op.PartitionID) session.Explain
 	CreditSize(op.GroupID, op.PartitionID, *format.Record) uint64
 	HeldBack(op.GroupID, op.PartitionID, op.Sequence, uint64) bool

@@ -16,11 +16,11 @@ type QueryKind uint8
 const (
 	QueryInvalid     QueryKind = iota
 	QueryTopics                // -> Topics: all topics
-	QueryTopic                 // Topic -> Topics: that topic
+	QueryTopic                 // Topic -> Topics: that topic; Settings
 	QueryBroker                // -> Broker
 	QueryTail                  // Topic, From or Back, Max -> Records, Partitions, Next
 	QueryGroups                // Topic or "" -> Groups: those of the topic, or all
-	QueryGroup                 // Group -> Groups: that group, with Partitions
+	QueryGroup                 // Group -> Groups: that group, with Partitions; Settings
 	QueryExplain               // Topic, Partition, Group or "" -> Explained: one group, or all of the topic
 	QueryDeadLetters           // Topic, From, Max, States, Values -> DeadLetters, Next, Until, Done
 	QueryStats                 // Topic or Group or neither, NoTopics -> Stats
@@ -28,6 +28,7 @@ const (
 	QueryGroupDelete           // Group
 	QueryRedrive               // Topic, Letters, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 	QueryPurge                 // Topic -> Purged, Done; with Letters.Some as QueryRedrive
+	QuerySet                   // Topic or Group, Changes -> Settings
 	QueryTransfer              // Node or 0 -> Broker: after the handover
 )
 
@@ -62,6 +63,8 @@ type Query struct {
 	// and values too.
 	States DeadLetterStates
 	Values bool
+	// Changes are within the ranges of their settings.
+	Changes op.Overrides
 	// NoTopics asks QueryStats for what concerns the node alone.
 	NoTopics bool
 	Reset    ResetTo

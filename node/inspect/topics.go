@@ -15,6 +15,14 @@ type TopicInfo struct {
 	LastSeqs     []uint64
 	// Damaged are its damaged partitions, DeadLettersDamaged those of its twin.
 	Damaged, DeadLettersDamaged []DamageInfo
+	// Held has one element per partition, in the answer to QueryTopic.
+	Held []Held
+}
+
+// Held is what a partition holds.
+type Held struct {
+	FirstSeq op.Sequence
+	Bytes    uint64
 }
 
 func (i *Inspector) answerTopic(q *Query, a *Answer) {
@@ -23,7 +31,15 @@ func (i *Inspector) answerTopic(q *Query, a *Answer) {
 		a.Refuse(wire.CodeUnknownTopic, TextNoTopic)
 		return
 	}
-	a.Topics = append(a.Topics, i.topicInfo(t))
+	info := i.topicInfo(t)
+	for p := range op.PartitionID(t.Partitions) {
+		v, _ := i.view.Partition(t.ID, p)
+		info.Held = append(info.Held, Held{FirstSeq: 1, Bytes: v.Bytes})
+	}
+	a.Topics = append(a.Topics, info)
+	if !t.IsTwin {
+		a.Settings = i.Settings(t.ID, 0)
+	}
 }
 
 func (i *Inspector) answerTopics(q *Query, w *Wait, a *Answer) bool {

@@ -56,7 +56,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxUnsettled: {Name: "max_unsettled", Min: 1, Max: wire.MaxUnsettled, Default: wire.MaxUnsettled, OfGroups: true,
 		Usage: "messages of one partition that are delivered to a group and not settled; with 1, none overtakes one that failed"},
 	SettingMessageBytes: {Name: "message_max_bytes", Unit: UnitBytes, Min: 1, Max: wire.MaxValueLen, Default: wire.MaxValueLen,
-		Usage: "size of the largest message that may be published, without its key"},
+		Usage: "size of the largest message that may be published: value and headers"},
 	SettingPublishRate: {Name: "publish_max_rate", Max: 10_000_000,
 		Usage: "messages that all connections together may publish per second; 0 means no limit"},
 }

@@ -18,7 +18,7 @@ const (
 	answerConnect                   // what the client flags ask for
 	answerDeclare                   // id: topic, a: partitions, b: created
 	answerPub                       // id: partition, a: sequence, b: leader epoch, c: last sequence
-	answerSub                       // id: subscription, a: member, b: membership epoch, c: assignment epoch
+	answerSub                       // id: subscription, a: member, b: lease and membership epoch, c: attempts and assignment epoch
 	answerCredit                    // id: subscription, a and b: balance plus what was ever sent, c: credit epoch
 )
 
@@ -29,6 +29,7 @@ const (
 	flagClose                           // the connection closes behind the answer
 	flagBarrier                         // the frames behind the request wait for its outcome
 	flagShareCredit                     // the SUB asks for that
+	flagSettings                        // the SUB asks for them
 )
 
 // answer is the place of one request in a connection's ring, from when the
@@ -64,7 +65,7 @@ func (a *answer) setPublished(seq op.Sequence, epoch op.Epoch, last op.Sequence,
 // setJoined makes the answer to a SUB.
 func (a *answer) setJoined(m *member) {
 	a.kind, a.id = answerSub, m.subID
-	a.a, a.b, a.c = uint64(m.id), uint64(m.membership), uint64(m.assignment)
+	a.a, a.b, a.c = uint64(m.id), uint64(m.told.leaseMillis)<<32|uint64(m.membership), uint64(m.told.attempts)<<32|uint64(m.assignment)
 }
 
 // setCredit makes the answer to a CREDIT.
@@ -119,6 +120,7 @@ func (c *conn) writeAnswer(a *answer) {
 		b = m.AppendOK(b)
 	case answerSub:
 		m := wire.SubResult{SubscriptionID: a.id, MemberID: a.a, MembershipEpoch: uint32(a.b), AssignmentEpoch: uint32(a.c)}
+		m.HasSettings, m.LeaseMillis, m.Attempts = a.flags&flagSettings != 0, uint32(a.b>>32), uint16(a.c>>32)
 		b = m.AppendOK(b)
 	case answerCredit:
 		b = c.appendCredit(b, a)

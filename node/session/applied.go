@@ -47,6 +47,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.topics.forgetting = max(0, s.topics.forgetting-1) // an op whose fate is unknown is reported twice
 	case op.KindRevoked:
 		s.groups.onRevoked(o, res)
+	case op.KindSet:
+		s.groups.onSet(o)
 	case op.KindAssign:
 		s.groups.onAssigned(o, res)
 	default:

@@ -42,9 +42,9 @@ func (ds *deliveries) continueChangeover() {
 // this turn may.
 func (ds *deliveries) removeAll(gp *groupPartition) {
 	for ; gp.unsettled > 0 && ds.changeover.left > 0; ds.changeover.left-- {
-		i := gp.leased.head
+		i := gp.leased.first(&ds.messages)
 		if i != none {
-			gp.leased.head = ds.messages.at(i).links[inLeased].next
+			gp.leased.remove(i, &ds.messages)
 		} else {
 			last := len(gp.due) - 1
 			i, gp.due = gp.due[last], gp.due[:last]

@@ -101,6 +101,17 @@ func checkConn(c *conn) error {
 	return nil
 }
 
+// all returns the messages of the list, then those of the heap.
+func (q *leaseQueue) all(in *slab[unsettled]) (all []uint32) {
+	for i := q.list.head; i != none; i = in.at(i).links[inLeased].next {
+		all = append(all, i)
+	}
+	if q.heap != nil {
+		all = append(all, *q.heap...)
+	}
+	return all
+}
+
 func checkMember(s *Sessions, m *member) error {
 	var out, held credit
 	holding := 0
@@ -109,7 +120,7 @@ func checkMember(s *Sessions, m *member) error {
 			return fmt.Errorf("member invariant 1: partitions")
 		}
 		var of credit
-		for i := gp.leased.head; i != none; i = s.deliveries.messages.at(i).links[inLeased].next {
+		for _, i := range gp.leased.all(&s.deliveries.messages) {
 			msg := s.deliveries.messages.at(i)
 			out.add(msg.size)
 			if msg.flags&msgSettling == 0 && !gp.givenBack {
@@ -137,8 +148,11 @@ func checkPartition(w *world, gp *groupPartition) error {
 	}
 	seen := map[op.Sequence]*unsettled{}
 	last := int64(0)
-	for i := gp.leased.head; i != none; i = ds.messages.at(i).links[inLeased].next {
+	for _, i := range gp.leased.all(&ds.messages) {
 		msg := ds.messages.at(i)
+		if msg.links[inLeased].prev == inHeap { // not before its parent
+			last = ds.messages.at((*gp.leased.heap)[(int(msg.place)-1)/2]).at
+		}
 		if msg.state != msgLeased || msg.at < last {
 			return fmt.Errorf("doc.go, invariant 3: the leases are out of order")
 		}

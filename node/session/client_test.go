@@ -37,7 +37,7 @@ func (c *client) learn(f wire.Frame) {
 		must(m.Decode(f.Payload))
 		if m.RequestOp == wire.OpSub {
 			var r wire.SubResult
-			must(r.Decode(m.Result))
+			must(r.DecodeTailed(m.Result))
 			u := c.sub(r.SubscriptionID)
 			u.member, u.membership, u.assignment = r.MemberID, r.MembershipEpoch, r.AssignmentEpoch
 		}
@@ -180,6 +180,9 @@ func subscribeFrame(a command) []byte {
 	}
 	if a.has("must_exist") {
 		m.Flags |= wire.FlagSubMustExist
+	}
+	if a.has("settings") {
+		m.Flags |= wire.FlagSubSettings
 	}
 	if a.has("share_credit") {
 		m.Flags |= wire.FlagSubShareCredit

@@ -147,6 +147,7 @@ var commands = map[string]func(*script, command){
 	// and applies them later all the same.
 	"manual":    func(s *script, a command) { s.w.manual = true },
 	"auto":      func(s *script, a command) { s.w.manual = false },
+	"set":       (*script).set,
 	"apply":     (*script).apply,
 	"fail":      func(s *script, a command) { s.w.failAll(code(a.flags[0])) },
 	"uncertain": func(s *script, a command) { s.w.reportLost(code(a.flags[0])) },

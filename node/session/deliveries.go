@@ -69,12 +69,13 @@ func (ds *deliveries) add(gp *groupPartition, seq op.Sequence) (uint32, *unsettl
 func (ds *deliveries) lease(i uint32) {
 	msg, gp := ds.at(i)
 	msg.state = msgLeased
-	msg.at = int64(ds.leaseClock.now.Add(ds.cfg.DeliveryLease))
+	lease := gp.owner.nextLease()
+	msg.at = int64(ds.leaseClock.now.Add(ds.leaseLength(lease)))
 	if fault.On("lease_ends_late") {
 		msg.at += int64(3 * clock.Second)
 	}
 	msg.sentAt = ds.now
-	gp.leased.pushBack(i, &ds.messages, inLeased)
+	gp.leased.push(i, lease, &ds.messages)
 	gp.sent[msg.sentAs()].pushBack(i, &ds.messages, inSent)
 	gp.out.add(msg.size)
 	gp.owner.out.add(msg.size)
@@ -82,12 +83,12 @@ func (ds *deliveries) lease(i uint32) {
 	ds.leases.lower(gp.index, clock.Instant(msg.at))
 }
 
-// renewLease begins the lease of a leased message anew.
+// renewLease begins the lease of a leased message anew, with its length.
 func (ds *deliveries) renewLease(i uint32) {
 	msg, gp := ds.at(i)
-	msg.at = int64(ds.leaseClock.now.Add(ds.cfg.DeliveryLease))
-	gp.leased.remove(i, &ds.messages, inLeased)
-	gp.leased.pushBack(i, &ds.messages, inLeased)
+	lease := gp.leased.remove(i, &ds.messages)
+	msg.at = int64(ds.leaseClock.now.Add(ds.leaseLength(lease)))
+	gp.leased.push(i, lease, &ds.messages)
 	ds.leases.lower(gp.index, clock.Instant(msg.at))
 }
 
@@ -110,7 +111,7 @@ func (ds *deliveries) markWorking(i uint32) {
 func (ds *deliveries) endLease(i uint32) {
 	msg, gp := ds.at(i)
 	assert(msg.state == msgLeased, "a lease ends that did not begin")
-	gp.leased.remove(i, &ds.messages, inLeased)
+	gp.leased.remove(i, &ds.messages)
 	gp.sent[msg.sentAs()].remove(i, &ds.messages, inSent)
 	gp.out.subtract(msg.size)
 	gp.owner.out.subtract(msg.size)
@@ -219,8 +220,8 @@ func (ds *deliveries) expireLeases() {
 			continue
 		}
 		refused := !ds.expirePartition(gp, &left)
-		if gp.leased.head != none {
-			ds.leases.lower(p, clock.Instant(ds.messages.at(gp.leased.head).at))
+		if i := gp.leased.first(&ds.messages); i != none {
+			ds.leases.lower(p, clock.Instant(ds.messages.at(i).at))
 		}
 		if refused {
 			ds.pausedUntil = ds.now.Add(retryPause)
@@ -233,7 +234,7 @@ func (ds *deliveries) expireLeases() {
 // as many as are left to do. It returns false if an op was refused.
 func (ds *deliveries) expirePartition(gp *groupPartition, left *int) bool {
 	now := ds.leaseClock.now
-	for i := gp.leased.head; i != none && *left > 0; i = gp.leased.head {
+	for i := gp.leased.first(&ds.messages); i != none && *left > 0; i = gp.leased.first(&ds.messages) {
 		msg := ds.messages.at(i)
 		if clock.Instant(msg.at) > now {
 			return true

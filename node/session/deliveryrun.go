@@ -93,6 +93,7 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 		DeliveryID: uint64(msg.delivery), Attempt: msg.attempts, OwnershipEpoch: uint64(gp.epoch),
 		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value,
 	}
+	gp.owner.tellSettings(&m)
 	if msg.attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 		if ps.isSuspect(gp, msg.seq) {

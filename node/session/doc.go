@@ -69,7 +69,7 @@
 //     looked up in the connection's own list, deliveries in the partitions of
 //     that subscription.
 //  3. The unsettled messages of a partition belong to its current ownership
-//     epoch. Each one under a lease is in the partition's list of leases, in
+//     epoch. Each one under a lease is in the partition's queue of leases, in
 //     the order in which they end.
 //  4. A delivery id is used once. The Deliver that names it is proposed before
 //     any op that refers to it.

@@ -173,7 +173,7 @@ func (m *member) unreadablePartition() (first *groupPartition) {
 		if !gp.delivering() {
 			continue
 		}
-		if gp.loading || gp.unreadable == 0 || gp.leased.head != none {
+		if gp.loading || gp.unreadable == 0 || !gp.leased.empty() {
 			return nil
 		}
 		if first == nil {

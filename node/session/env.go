@@ -35,6 +35,8 @@ type env struct {
 	proposal op.Op
 	stats    Stats
 	work     *work.Meter
+
+	sets uint64 // counts the outcomes of Set ops
 }
 
 // beginTurn stores the turn's reading of the clock.

@@ -39,6 +39,9 @@ type group struct {
 	partitions []*groupPartition // by partition id
 	membership uint32            // membership epoch
 	assignment uint32            // assignment epoch
+
+	env    *env
+	cached groupSettings // see settings
 }
 
 // reset forgets all groups: their leader epoch is over.
@@ -72,7 +75,7 @@ func (gs *groups) ensure(id op.GroupID) *group {
 	}
 	v, ok := gs.view.Group(id)
 	assert(ok, "a group that was just joined does not exist")
-	g := &group{id: id, topic: v.Topic, partitions: make([]*groupPartition, v.Partitions)}
+	g := &group{env: gs.env, id: id, topic: v.Topic, partitions: make([]*groupPartition, v.Partitions)}
 	gs.work.Visit(len(g.partitions))
 	for p := range g.partitions {
 		gs.take(g, op.PartitionID(p))

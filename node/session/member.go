@@ -66,6 +66,8 @@ type member struct {
 	reserved     uint64        // bytes of the balance for a message that waits until that suffices
 	shortSince   clock.Instant // since when its PULLs bring nothing because the next message does not fit the balance, 0: they do
 
+	told toldSettings
+
 	// As last told to the client, and confirmed by it.
 	membership          uint32
 	assignment          uint32

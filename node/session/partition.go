@@ -4,7 +4,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // groupPartition is one partition of a group: who owns it, and what its owner
@@ -40,13 +39,13 @@ type groupPartition struct {
 	revoking       bool          // nothing more is delivered: REVOKE was sent, or need not be
 	revokeProposed bool          // a Revoked is in the log's queue
 	givenBack      bool          // its owner has confirmed the REVOKE, and holds nothing of it any more
+	unsettled      uint32        // see invariant 1
 	notices        [2]sentNotice // by kind
 
 	nextFirst op.Sequence // the next first delivery
-	unsettled uint32
 	out       credit      // leased messages
 	held      credit      // by the owner: leased, and no ACK or NACK is in the log's queue
-	leased    messageList // by the end of their leases
+	leased    leaseQueue  // by the end of their leases
 	sent      sentLists   // the same messages, by when they were sent
 	due       dueHeap
 
@@ -72,7 +71,7 @@ func (gp *groupPartition) delivering() bool { return gp.assigned && !gp.revoking
 
 // full reports whether first deliveries have to wait until something is
 // settled.
-func (gp *groupPartition) full() bool { return gp.unsettled >= wire.MaxUnsettled }
+func (gp *groupPartition) full() bool { return gp.unsettled >= gp.group.settings().maxUnsettled }
 
 // wakePull wakes the PULL that waits for the partition's owner, if there is
 // one.
@@ -134,7 +133,7 @@ func (gs *groups) take(g *group, part op.PartitionID) *groupPartition {
 
 // reset clears a partition. It keeps the memory of its heap.
 func (gp *groupPartition) reset(index uint32, g *group, part op.PartitionID) {
-	*gp = groupPartition{index: index, group: g, part: part, leased: emptyList, sent: sentLists{emptyList, emptyList, emptyList}, due: gp.due[:0]}
+	*gp = groupPartition{index: index, group: g, part: part, leased: leaseQueue{list: emptyList}, sent: sentLists{emptyList, emptyList, emptyList}, due: gp.due[:0]}
 }
 
 // release frees the slot of a partition that no group has any more.

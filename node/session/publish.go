@@ -45,8 +45,7 @@ func (ts *topics) publish(r request, payload []byte) {
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, op.PartitionID(part)) {
 		return
 	}
-	if !r.c.takePublishToken() {
-		r.refuse(wire.CodeRateLimited, "this connection exceeds publish_rate_limit: back off")
+	if !ts.admit(r, &m) {
 		return
 	}
 	ts.proposePublish(r, &m, op.PartitionID(part))

@@ -33,6 +33,7 @@ func show(f wire.Frame) string {
 		if m.ProducerID != 0 {
 			fmt.Fprintf(&b, " producer=%d/%d", m.ProducerID, m.ProducerSeq)
 		}
+		b.WriteString(showSettings(m.LeaseMillis, m.MaxAttempts))
 		if m.Flags&wire.FlagMsgRedelivered != 0 {
 			b.WriteString(" REDELIVERED")
 		}
@@ -106,8 +107,9 @@ func showResult(b *strings.Builder, m wire.OK) {
 		}
 	case wire.OpSub:
 		var r wire.SubResult
-		must(r.Decode(m.Result))
+		must(r.DecodeTailed(m.Result))
 		fmt.Fprintf(b, " sub=%d member=%s epochs=%d/%d", r.SubscriptionID, showID(r.MemberID), r.MembershipEpoch, r.AssignmentEpoch)
+		b.WriteString(showSettings(r.LeaseMillis, r.Attempts))
 	case wire.OpCredit:
 		var r wire.CreditResult
 		must(r.Decode(m.Result))

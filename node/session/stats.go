@@ -69,7 +69,7 @@ type Explain struct {
 	NextFirst      op.Sequence    // next first delivery
 	LeaseEnds      clock.Duration // until the first lease ends, 0: none
 	OldestDelivery clock.Duration // since the owner was sent what it has had for the longest, if Out > 0
-	Full           bool           // 65 536 messages are handed out and not settled
+	Full           bool           // max_unsettled messages are handed out and not settled
 	Reading        bool           // a record is being read
 	Stuck          bool           // a record cannot be read
 	Oversized      bool           // the next message is larger than the window
@@ -99,7 +99,7 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 			x.NextDue = op.LogMillis(at)
 		}
 	}
-	if first := gp.leased.head; first != none {
+	if first := gp.leased.first(&s.deliveries.messages); first != none {
 		x.LeaseEnds = max(0, clock.Instant(s.deliveries.messages.at(first).at).Sub(s.leaseClock.now))
 		x.OldestDelivery = s.now.Sub(s.deliveries.messages.at(gp.sent.oldest(&s.deliveries.messages)).sentAt)
 	}

@@ -32,6 +32,9 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if m.Flags&wire.FlagSubShareCredit != 0 {
 		a.flags |= flagShareCredit
 	}
+	if m.Flags&wire.FlagSubSettings != 0 {
+		a.flags |= flagSettings
+	}
 	ms.proposal = op.Op{
 		Kind: op.KindJoin, Topic: op.TopicID(m.TopicID), Name: m.Group, StartPolicy: uint8(m.StartPolicy),
 		Member: ms.ids.nextMember(),
@@ -84,6 +87,9 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 		marksWork:    c.asksFor(wire.FlagConnectMarksWork),
 		sharesCredit: a.flags&flagShareCredit != 0,
 		creditWindow: credit{a.a, a.b},
+	}
+	if a.flags&flagSettings != 0 {
+		m.told = g.toTell()
 	}
 	g.members = append(g.members, m)
 	c.subs = append(c.subs, m)

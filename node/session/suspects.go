@@ -18,7 +18,7 @@ func (ps *pulls) isSuspect(gp *groupPartition, seq op.Sequence) bool {
 		return false
 	}
 	d, ok := ps.view.Delivery(gp.group.id, gp.part, seq)
-	return ok && d.Charges >= suspectCharges(ps.view.Settings().DeliveryMaxAttempts)
+	return ok && d.Charges >= suspectCharges(gp.group.settings().attempts)
 }
 
 // suspectsOf returns what a member that is lost was most likely working on,
@@ -42,7 +42,7 @@ func (ms *members) suspectsOf(m *member) []byte {
 	ms.work.Visit(2 * len(m.partitions))
 	for _, gp := range m.partitions {
 		if fault.On("vanished_charged_for_all") {
-			ms.addSuspects(gp, gp.leased.head, inLeased)
+			ms.addSuspects(gp, gp.leased.list.head, inLeased)
 		} else {
 			ms.addSuspects(gp, gp.sent[sentWorking].head, inSent)
 		}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -20,6 +21,8 @@ type topic struct {
 	nextPartition uint16 // of a PUB that leaves the choice to the broker
 	groups        *group // the first of those that read the topic
 	readers       int    // their number
+
+	publishFullAt clock.Instant // when the token bucket of publish_max_rate is full
 }
 
 // at returns a topic, which need not exist.

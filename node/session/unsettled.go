@@ -22,7 +22,7 @@ type unsettled struct {
 	sentAt    clock.Instant // leased: when its owner was sent it
 	partition uint32        // groupPartition.index
 	links     [2]links      // in leased and sent of its partition, while leased
-	place     uint32        // in the partition's dueHeap, while waiting or dead
+	place     uint32        // in the partition's dueHeap, while waiting or dead; else see leaseQueue
 	size      uint32        // of the value in bytes: what it took of the credit
 	attempts  uint16        // deliveries so far
 	state     msgState
@@ -56,9 +56,8 @@ const never = int64(^uint64(0) >> 1)
 type links struct{ prev, next uint32 }
 
 // messageList lists the leased messages of a partition, by their indices in
-// deliveries.messages. Each of them is in two: in leased, where all leases last
-// equally long and begin at its end, so that the first one ends first; and in
-// one of sent.
+// deliveries.messages. Each of them is in two: in that of leased (but see
+// leaseQueue), and in one of sent.
 type messageList struct{ head, tail uint32 }
 
 var emptyList = messageList{none, none}

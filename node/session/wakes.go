@@ -32,6 +32,8 @@ type topicPartition struct {
 type news struct {
 	bytes uint64 // were appended
 	read  bool   // a read has ended
+
+	settings bool // of the topic have changed, for all partitions
 }
 
 // pending reports whether the next turn has work.
@@ -63,7 +65,7 @@ func (w *wakes) add(key topicPartition, n news) {
 	if !ok {
 		w.queue = append(w.queue, key)
 	}
-	w.waiting[key] = news{before.bytes + n.bytes, before.read || n.read}
+	w.waiting[key] = news{before.bytes + n.bytes, before.read || n.read, before.settings || n.settings}
 }
 
 // continueWakes tells as many groups as this turn may.
@@ -84,6 +86,9 @@ func (ts *topics) continueWakes() {
 // tell tells one group the news, and returns the next one.
 func (ts *topics) tell(g *group, part op.PartitionID, n news) *group {
 	ts.work.Visit(1)
+	if n.settings {
+		g.wakePulls()
+	}
 	switch gp := g.partitions[part]; {
 	case n.read:
 		gp.reading = false

@@ -46,6 +46,8 @@ type Group struct {
 	MembershipEpoch uint32           `json:"membership_epoch"`
 	AssignmentEpoch uint32           `json:"assignment_epoch"`
 	Items           []GroupPartition `json:"items,omitempty"`
+
+	Settings []Setting `json:"settings,omitempty"` // not in a list of groups
 }
 
 // GroupPartition is one partition of a group. Member is 0 where it has no

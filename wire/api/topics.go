@@ -31,6 +31,19 @@ type Topic struct {
 	TopicID      uint16   `json:"topic_id"`
 	LastSeqs     []Uint64 `json:"last_seqs"`
 	Damaged      []Damage `json:"damaged,omitempty"`
+
+	// These are not in a list of topics.
+	Settings []Setting        `json:"settings,omitempty"`
+	Items    []TopicPartition `json:"items,omitempty"`
+}
+
+// TopicPartition is what a partition holds. FirstSeq is above LastSeq if that
+// is nothing.
+type TopicPartition struct {
+	Partition uint16 `json:"partition"`
+	FirstSeq  Uint64 `json:"first_seq"`
+	LastSeq   Uint64 `json:"last_seq"`
+	Bytes     uint64 `json:"bytes"` // of its messages, without what files add
 }
 
 // Record is an item of /v1/tail.

@@ -55,7 +55,8 @@ type delivery struct {
 	out     bool // a member has it; else it is delivered again when it is due
 	working bool // WORKING has come for this delivery
 	bytes   int64
-	lease   clock.Instant // its end
+	lease   clock.Instant  // its end
+	length  clock.Duration // of the lease
 	due     clock.Instant
 }
 

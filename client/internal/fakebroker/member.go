@@ -13,6 +13,7 @@ type member struct {
 	s              *Session
 	subscriptionID uint16
 	id             uint64
+	toldLease      clock.Duration // 0: it did not ask
 	lastHeard      clock.Instant
 	epochs         [2]uint32 // the membership and assignment epoch that it was told
 	gone           bool
@@ -114,7 +115,11 @@ func (s *Session) subscribe(m *wire.Sub) {
 		return
 	}
 	o := g.join(s, m)
-	s.Out = (&wire.SubResult{SubscriptionID: o.subscriptionID, MemberID: o.id, MembershipEpoch: o.epochs[0], AssignmentEpoch: o.epochs[1]}).AppendOK(s.Out)
+	if m.Flags&wire.FlagSubSettings != 0 {
+		o.toldLease = g.Lease
+	}
+	s.Out = (&wire.SubResult{SubscriptionID: o.subscriptionID, MemberID: o.id, MembershipEpoch: o.epochs[0], AssignmentEpoch: o.epochs[1],
+		HasSettings: o.toldLease != 0, LeaseMillis: uint32(o.toldLease.Millis()), Attempts: attemptsMax}).AppendOK(s.Out)
 	g.rebalance()
 }
 
@@ -238,7 +243,7 @@ func (s *Session) settle(op wire.Op, m *wire.Nack, flags uint16) {
 	delay := clock.Duration(m.DelayMs) * clock.Millisecond
 	switch {
 	case flags&wire.FlagAckProgress != 0:
-		d.lease = s.b.Now.Add(o.g.Lease)
+		d.lease = s.b.Now.Add(d.length)
 		d.working = d.working || flags&wire.FlagAckWorking != 0
 		s.b.Renewals++
 	case m.Reason == wire.NackRelease:

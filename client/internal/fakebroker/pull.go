@@ -226,6 +226,9 @@ func (p *pull) send(gp *groupPartition, d *delivery, left *int) bool {
 	if d.attempt > 1 {
 		msg.Flags = wire.FlagMsgRedelivered
 	}
+	if d.length = m.g.Lease; m.toldLease != 0 && m.toldLease != d.length {
+		msg.Flags, msg.LeaseMillis = msg.Flags|wire.FlagMsgLease, uint32(d.length.Millis())
+	}
 	if m.s.marksWork && d.charges >= m.g.b.SuspectAfter {
 		msg.Flags |= wire.FlagMsgSuspect
 	}

@@ -28,12 +28,19 @@ func groupsList(ctx context.Context, c *call, a *admin.Client) error {
 	return t.print()
 }
 
+func groupsDescribeFlags(f *pflag.FlagSet, c *call) {
+	c.values = f.Bool("settings", false, "show the group's settings instead")
+}
+
 // groupsDescribe prints one line per partition. member is 0 for a partition
 // without an owner.
 func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	g, err := a.Group(ctx, c.args[0])
 	if err != nil {
 		return err
+	}
+	if *c.values.(*bool) {
+		return c.printSettings(g.Settings)
 	}
 	t := c.table()
 	for _, p := range g.Items {

@@ -14,18 +14,26 @@ import (
 // broker refuses for now. The error has the last refusal.
 var declareTimeout = 10 * time.Second
 
-type topicsOptions struct{ partitions int }
+type topicsOptions struct {
+	partitions int
+	set        []string
+}
 
 func topicsCreateFlags(f *pflag.FlagSet, c *call) {
 	o := &topicsOptions{}
 	c.values = o
 	f.IntVar(&o.partitions, "partitions", 0, "number of partitions; 0 is the broker's default")
+	f.StringArrayVar(&o.set, "set", nil, "a setting as `KEY=VALUE`, see topics set; may be repeated; uses the admin port")
 }
 
 func topicsCreate(ctx context.Context, c *call) error {
 	o := c.values.(*topicsOptions)
 	if o.partitions < 0 || o.partitions > wire.MaxPartitions {
 		return usagef("--partitions must be 1 to %d", wire.MaxPartitions)
+	}
+	changes, err := parseChanges(o.set, false)
+	if err != nil {
+		return err
 	}
 	cl, err := c.dial(ctx)
 	if err != nil {
@@ -36,6 +44,9 @@ func topicsCreate(ctx context.Context, c *call) error {
 	defer cancel()
 	topic, err := cl.Declare(ctx, c.args[0], o.partitions)
 	if err != nil {
+		return err
+	}
+	if err := c.setDeclared(ctx, topic.ID, changes); err != nil {
 		return err
 	}
 	result := "existed"

@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+var settingColumns = []string{"setting", "value", "source"}
+
+// settingsHelp lists the settings of topics, or of groups.
+func settingsHelp(ofGroups bool) string {
+	text := "VALUE is a number, a time such as 30s or 7d, a size such as 1MiB, or default.\nKEY is one of:"
+	for s := op.Setting(1); s < op.SettingEnd; s++ {
+		if info := s.Info(); info.OfGroups || !ofGroups {
+			text += fmt.Sprintf("\n  %-22s %s", info.Name, info.Usage)
+		}
+	}
+	return text
+}
+
+// parseChanges reads and checks arguments of the form KEY=VALUE.
+func parseChanges(args []string, ofGroup bool) (admin.Changes, error) {
+	changes := admin.Changes{}
+	for _, arg := range args {
+		name, value, ok := strings.Cut(arg, "=")
+		if !ok {
+			return nil, usagef("%q is not KEY=VALUE", arg)
+		}
+		if _, _, err := config.ParseSetting(name, value, ofGroup); err != nil {
+			return nil, usagef("%v", err)
+		}
+		changes[name] = value
+	}
+	return changes, nil
+}
+
+func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
+	return c.set(ctx, a.SetTopic, false)
+}
+
+func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
+	return c.set(ctx, a.SetGroup, true)
+}
+
+func (c *call) set(ctx context.Context, set func(context.Context, string, admin.Changes) ([]api.Setting, error), ofGroup bool) error {
+	changes, err := parseChanges(c.args[1:], ofGroup)
+	if err != nil {
+		return err
+	}
+	list, err := set(ctx, c.args[0], changes)
+	if err != nil {
+		return err
+	}
+	return c.printSettings(list)
+}
+
+func (c *call) printSettings(list []api.Setting) error {
+	t := c.tableOf(settingColumns)
+	for _, s := range list {
+		t.row(s.Name, s.Value, s.Source)
+	}
+	return t.print()
+}
+
+// setDeclared makes the changes of topics create --set. The admin port has an
+// address of its own, which may be that of another broker by mistake.
+func (c *call) setDeclared(ctx context.Context, id uint16, changes admin.Changes) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	err := withAdmin(func(ctx context.Context, c *call, a *admin.Client) error {
+		t, err := a.Topic(ctx, c.args[0])
+		if err != nil {
+			return err
+		}
+		if t.TopicID != id {
+			return usagef("the broker at --admin has another topic of this name")
+		}
+		_, err = a.SetTopic(ctx, c.args[0], changes)
+		return err
+	})(ctx, c)
+	if err != nil {
+		return fmt.Errorf("the topic exists, but --set failed: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,66 @@
+package config
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// ParseSetting reads a change of one setting of a topic or a group. The text
+// "default" stands for op.Unset.
+func ParseSetting(name, text string, ofGroup bool) (op.Setting, uint64, error) {
+	var names []string
+	for s := op.Setting(1); s < op.SettingEnd; s++ {
+		info := s.Info()
+		switch fits := info.OfGroups || !ofGroup; {
+		case info.Name == name && fits:
+			value, err := parseValue(info, text)
+			return s, value, err
+		case info.Name == name:
+			return 0, 0, fmt.Errorf("%s is a setting of topics, not of groups", name)
+		case fits:
+			names = append(names, info.Name)
+		}
+	}
+	return 0, 0, fmt.Errorf("%q is no setting: use one of %s", name, strings.Join(names, ", "))
+}
+
+func parseValue(info op.SettingInfo, text string) (uint64, error) {
+	if text == "default" {
+		return op.Unset, nil
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	ok, what := err == nil, "a whole number"
+	switch {
+	case ok:
+	case info.Unit == op.UnitBytes:
+		n, err = ParseSize(text)
+		ok, what = err == nil, "a size such as 4096 or 64KiB"
+	case info.Unit == op.UnitMillis:
+		n, ok = parseMillis(text)
+		what = "a time such as 1500, 30s or 7d"
+	case info.Unit == op.UnitBool:
+		n, ok = map[string]int64{"false": 0, "true": 1}[text]
+		what = "true nor false"
+	}
+	if !ok {
+		return 0, fmt.Errorf("%s: %q is neither %s nor default", info.Name, text, what)
+	}
+	if n < 0 || uint64(n) < info.Min || uint64(n) > info.Max {
+		return 0, fmt.Errorf("%s: %s is out of range (%d to %d)", info.Name, text, info.Min, info.Max)
+	}
+	return uint64(n), nil
+}
+
+// parseMillis reads whole days, or a time.Duration of whole milliseconds.
+func parseMillis(text string) (int64, bool) {
+	if digits, ok := strings.CutSuffix(text, "d"); ok {
+		days, err := strconv.ParseInt(digits, 10, 32)
+		return days * 24 * time.Hour.Milliseconds(), err == nil
+	}
+	d, err := time.ParseDuration(text)
+	return d.Milliseconds(), err == nil && d%time.Millisecond == 0
+}

@@ -1,0 +1,43 @@
+package inspect
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// SettingValue is the value of a setting that is in force.
+type SettingValue struct {
+	Setting op.Setting
+	Value   uint64
+	Source  string // "group", "topic" or "default"
+}
+
+// Default returns the value of a setting for those who have none of their own.
+func (i *Inspector) Default(s op.Setting) uint64 {
+	switch broker := i.view.Settings(); s {
+	case op.SettingLease:
+		return uint64(i.sessions.DefaultLease().Millis())
+	case op.SettingAttempts:
+		return uint64(broker.DeliveryMaxAttempts)
+	case op.SettingBackoffBase:
+		return uint64(broker.RetryBackoffBaseMs)
+	case op.SettingBackoffMax:
+		return uint64(broker.RetryBackoffMaxMs)
+	}
+	return s.Info().Default
+}
+
+// Settings returns all settings of a group, or of its topic if group is 0.
+func (i *Inspector) Settings(topic op.TopicID, group op.GroupID) (list []SettingValue) {
+	for s := op.Setting(1); s < op.SettingEnd; s++ {
+		if group != 0 && !s.Info().OfGroups {
+			continue
+		}
+		v := SettingValue{s, i.view.GroupOverrides(group).Get(s, op.Unset), "group"}
+		if v.Value == op.Unset {
+			v = SettingValue{s, i.view.TopicOverrides(topic).Get(s, op.Unset), "topic"}
+		}
+		if v.Value == op.Unset {
+			v = SettingValue{s, i.Default(s), "default"}
+		}
+		list = append(list, v)
+	}
+	return list
+}

@@ -1,0 +1,133 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// groupSettings are the settings in force for a group, as far as sessions need
+// them (broker.md, "Settings of topics and groups").
+type groupSettings struct {
+	asOf         uint64 // env.sets + 1 when they were read
+	lease        leaseMillis
+	maxUnsettled uint32
+	attempts     uint16
+}
+
+// leaseMillis is the length of a lease. 0 stands for Config.DeliveryLease.
+type leaseMillis uint32
+
+func (e *env) leaseLength(l leaseMillis) clock.Duration {
+	if l == 0 {
+		return e.cfg.DeliveryLease
+	}
+	return clock.Duration(l) * clock.Millisecond
+}
+
+// DefaultLease returns the lease of groups for which none is set.
+func (s *Sessions) DefaultLease() clock.Duration { return s.cfg.DeliveryLease }
+
+// settings returns the group's settings. They are read again when they are
+// needed after a Set, so a Set visits none of a topic's groups.
+func (g *group) settings() *groupSettings {
+	if g.cached.asOf <= g.env.sets {
+		g.readSettings()
+	}
+	return &g.cached
+}
+
+func (g *group) readSettings() {
+	v := g.env.view
+	g.cached = groupSettings{
+		asOf:         g.env.sets + 1,
+		lease:        leaseMillis(v.GroupSetting(g.id, op.SettingLease, 0)),
+		maxUnsettled: uint32(v.GroupSetting(g.id, op.SettingMaxUnsettled, wire.MaxUnsettled)),
+		attempts:     uint16(v.GroupSetting(g.id, op.SettingAttempts, uint64(v.Settings().DeliveryMaxAttempts))),
+	}
+}
+
+// onSet is called with the outcome of a Set. PULLs may have waited for a higher
+// max_unsettled.
+func (gs *groups) onSet(o *op.Op) {
+	if o.Group == 0 && fault.On("topic_set_misses_groups") {
+		return
+	}
+	gs.sets++
+	if o.Group == 0 {
+		gs.topics.wake(o.Topic, 0, news{settings: true})
+	} else if g := gs.find(o.Group); g != nil {
+		g.wakePulls()
+	}
+}
+
+func (g *group) wakePulls() {
+	for _, m := range g.members {
+		m.wakePull()
+	}
+}
+
+// toldSettings is what a member was told in SUB's OK. It is zero if the member
+// did not ask.
+type toldSettings struct {
+	leaseMillis uint32
+	attempts    uint16
+}
+
+// toTell returns what a member that asks is told now.
+func (g *group) toTell() toldSettings {
+	s := g.settings()
+	return toldSettings{millis(g.env.leaseLength(s.lease)), s.attempts}
+}
+
+// nextLease returns the lease of the member's next delivery. One that cannot be
+// told renews by the broker's lease, so it gets no shorter one.
+func (m *member) nextLease() leaseMillis {
+	e, lease := m.group.env, m.group.settings().lease
+	if m.told == (toldSettings{}) && e.leaseLength(lease) < e.cfg.DeliveryLease {
+		return 0
+	}
+	return lease
+}
+
+// tellSettings adds to a MSG what is no longer as SUB's OK has told.
+func (m *member) tellSettings(msg *wire.Msg) {
+	if m.told == (toldSettings{}) {
+		return
+	}
+	now := m.group.toTell()
+	if now.leaseMillis != m.told.leaseMillis {
+		msg.Flags, msg.LeaseMillis = msg.Flags|wire.FlagMsgLease, now.leaseMillis
+	}
+	if now.attempts != m.told.attempts {
+		msg.Flags, msg.MaxAttempts = msg.Flags|wire.FlagMsgAttempts, now.attempts
+	}
+}
+
+// admit refuses a PUB that is too large for its topic, or too fast for its
+// topic or its connection. It reports whether the PUB may be proposed.
+func (ts *topics) admit(r request, m *wire.Pub) bool {
+	id := op.TopicID(m.TopicID)
+	own := ts.view.TopicOverrides(id)
+	if uint64(len(m.Value)+len(m.Headers)) > own.Get(op.SettingMessageBytes, wire.MaxValueLen) {
+		r.refuse(wire.CodeMutationNotPackable, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that (mortarmq topics set)")
+		return false
+	}
+	var fullAt clock.Instant
+	if rate := own.Get(op.SettingPublishRate, 0); rate > 0 {
+		fullAt = max(ts.at(id).publishFullAt, ts.now).Add(clock.Second / clock.Duration(rate))
+		if fullAt.Sub(ts.now) > publishBurst {
+			r.refuse(wire.CodeRateLimited, "the topic's publish_max_rate is reached: back off")
+			return false
+		}
+	}
+	if !r.c.takePublishToken() {
+		r.refuse(wire.CodeRateLimited, "this connection exceeds publish_rate_limit: back off")
+		return false
+	}
+	if fullAt != 0 {
+		ts.at(id).publishFullAt = fullAt
+	}
+	return true
+}
