@@ -31,7 +31,7 @@ func duplicates(x *index) (found []Finding) {
 			if r.DeadLetter {
 				continue
 			}
-			if first, ok := payloads[r.Payload]; ok && x.mayBeRedriven(l.Partition) {
+			if first, ok := payloads[r.Payload]; ok && (x.mayBeRedriven(l.Partition) || x.wasMoved(l.Partition, r.Payload)) {
 				continue
 			} else if ok {
 				found = append(found, finding(PropertyDuplicate, x.lastReturn(l.Partition, r.Payload), "%v holds message %x at %d and at %d", l.Partition, r.Payload, first+1, j+1))
@@ -102,6 +102,9 @@ func abortedReads(x *index) (found []Finding) {
 			if x.h.Publishes[i].Outcome != Refused {
 				return
 			}
+		}
+		if x.wasMoved(p, payload) {
+			return
 		}
 		if len(all) == 0 {
 			found = append(found, finding(PropertyAborted, at, "%s: %v holds %x, which no client published", where, p, payload))

@@ -140,6 +140,13 @@ func TestRedriven(t *testing.T) {
 		}, nil},
 		{"fewer in the answer", func(h *History) { h.Redrives[0].Done, h.Redrives[0].Redriven = true, 0 }, []string{PropertyRedrive}},
 		{"more in the answer", func(h *History) { h.Redrives[1].Redriven = 3 }, []string{PropertyRedrive}},
+		{"of another group", func(h *History) { h.Redrives[0].Group, h.Redrives[1].Group = "other", "other" }, []string{PropertyRedrive}},
+		{"beyond the last", func(h *History) { h.Redrives[0].Last, h.Redrives[1].Last = 1, 1 }, []string{PropertyRedrive}},
+		{"to another topic as well", func(h *History) {
+			other := logOf(1)
+			other.Partition.Topic, h.Redrives[0].To = 3, 3
+			h.Logs = append(h.Logs, other)
+		}, []string{PropertyRedrive}},
 		{"without a request", func(h *History) { h.Redrives = nil }, []string{PropertyDuplicate}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

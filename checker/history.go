@@ -170,6 +170,11 @@ type Redrive struct {
 	Done     bool
 	Until    []uint64
 	Redriven uint64 // number of dead letters that the answer says were redriven
+
+	// The selection, where it is not zero.
+	Group       string
+	First, Last uint64 // sequences in the twin
+	To          uint16 // the topic that gets them instead of their source
 }
 
 // Purge is a request to give up the dead letters of a twin, so that they are

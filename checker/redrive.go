@@ -30,19 +30,22 @@ func redrives(x *index) (found []Finding) {
 }
 
 // redrivenCopies compares how often the partition source holds each message
-// with the dead letters in its twin.
+// with the dead letters in its twin. Copies in other topics count too.
 func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
 	type count struct{ dead, must, records int }
 	counts := map[uint64]*count{}
-	until := x.redrivenUntil(twin.Partition)
+	moved := x.moved(twin)
 	for j := range twin.Records {
 		c := counts[twin.Records[j].Payload]
 		if c == nil {
-			c = &count{}
+			c = &count{records: len(moved[twin.Records[j].Payload])}
 			counts[twin.Records[j].Payload] = c
 		}
-		c.dead++
-		if uint64(j+1) <= until {
+		may, must := x.redriven(twin.Partition, uint64(j+1), twin.Records[j].Source.Group)
+		if may {
+			c.dead++
+		}
+		if must {
 			c.must++
 		}
 	}
@@ -69,10 +72,10 @@ func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
 	return found
 }
 
-// redrivenUntil returns the sequence of a twin's partition up to which every
-// dead letter was certainly redriven: a redrive was completed before any purge
-// was requested.
-func (x *index) redrivenUntil(twin Partition) (until uint64) {
+// redriven reports whether a redrive has selected the dead letter at a sequence
+// of a twin's partition, and whether it was certainly redriven: that redrive
+// was completed before any purge was requested.
+func (x *index) redriven(twin Partition, s uint64, group string) (may, must bool) {
 	first := Forever
 	for i := range x.h.Purges {
 		if p := &x.h.Purges[i]; p.Topic == twin.Topic {
@@ -81,11 +84,41 @@ func (x *index) redrivenUntil(twin Partition) (until uint64) {
 	}
 	for i := range x.h.Redrives {
 		r := &x.h.Redrives[i]
-		if r.Topic == twin.Topic && r.Done && r.Return <= first && int(twin.Partition) < len(r.Until) {
-			until = max(until, r.Until[twin.Partition])
+		if r.Topic == twin.Topic && (r.Group == "" || r.Group == group) && s >= r.First && (r.Last == 0 || s <= r.Last) {
+			may = true
+			must = must || r.Done && r.Return <= first && int(twin.Partition) < len(r.Until) && s <= r.Until[twin.Partition]
 		}
 	}
-	return until
+	return may, must
+}
+
+// moved returns, for each message of a twin's partition, the partitions of
+// other topics that a redrive has put it into: one for each copy.
+func (x *index) moved(twin *Log) map[uint64][]Partition {
+	copies := map[uint64][]Partition{}
+	for i := range x.h.Logs {
+		l := &x.h.Logs[i]
+		if !slices.ContainsFunc(x.h.Redrives, func(r Redrive) bool { return r.Topic == twin.Partition.Topic && r.To != 0 && r.To == l.Partition.Topic }) {
+			continue
+		}
+		for j := range l.Records {
+			if p := l.Records[j].Payload; slices.ContainsFunc(twin.Records, func(r Record) bool { return r.Payload == p }) {
+				copies[p] = append(copies[p], l.Partition)
+			}
+		}
+	}
+	return copies
+}
+
+// wasMoved reports whether a message came into a partition as a dead letter of
+// another topic.
+func (x *index) wasMoved(p Partition, payload uint64) bool {
+	for i := range x.h.Logs {
+		if twin := &x.h.Logs[i]; twin.Twin && slices.Contains(x.moved(twin)[payload], p) {
+			return true
+		}
+	}
+	return false
 }
 
 // redriveAnswers compares the number of redriven dead letters with the answers
@@ -106,6 +139,10 @@ func (x *index) redriveAnswers() (found []Finding) {
 		for i := range x.h.Logs {
 			if l := &x.h.Logs[i]; l.Partition.Topic == t-1 {
 				came += l.repeats()
+			} else if l.Partition.Topic == t {
+				for _, copies := range x.moved(l) {
+					came += uint64(len(copies))
+				}
 			}
 		}
 		if came < answered[t] || came > answered[t] && !lost[t] {

@@ -57,6 +57,9 @@ type groupChange struct {
 	breaks   []checker.Break // for the history, once the change is made
 }
 
+// purgeStep is how many selected dead letters one query purges.
+const purgeStep = 3
+
 const jobPauseMax = 100 * clock.Millisecond
 
 // groupQueries are the queries that change a group. A group with members
@@ -124,12 +127,15 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 	case "redrive":
 		r := &j.redrive
 		q.Kind, q.Max, q.From, q.Until = inspect.QueryRedrive, int(j.event.Int("n")), r.from, r.until
+		to := o.selectLetters(j, &q)
 		if !r.running {
 			r.running, r.index = true, len(h.Redrives)
-			h.Redrives = append(h.Redrives, checker.Redrive{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever})
+			h.Redrives = append(h.Redrives, checker.Redrive{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever,
+				Group: q.Letters.Group, First: q.Letters.First, Last: q.Letters.Last, To: to})
 		}
 	case "purge":
-		q.Kind = inspect.QueryPurge
+		q.Kind, q.Max, q.From, q.Until = inspect.QueryPurge, purgeStep, j.redrive.from, j.redrive.until
+		o.selectLetters(j, &q)
 		h.Purges = append(h.Purges, checker.Purge{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever})
 	default:
 		q.Kind, q.Group = groupQueries[j.kind], groupOf(j.event)
@@ -140,6 +146,22 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 		o.prepareBreaks(j)
 	}
 	return q
+}
+
+// selectLetters sets the selection of a redrive or a purge. It returns the id
+// of the topic that gets the dead letters, or 0 for their source.
+func (o *operator) selectLetters(j *job, q *inspect.Query) (to uint16) {
+	e, l := j.event, &q.Letters
+	l.First, l.Last = uint64(e.Int("first")), uint64(e.Int("last"))
+	if e.On("by_group") {
+		l.Group = groupName(e.Int("topic"), e.Int("group"))
+	}
+	if topics := o.w.plan.Topics; j.kind == "redrive" && e.On("to_next") && len(topics) > 1 {
+		next := (int(e.Int("topic")) + 1) % len(topics)
+		l.To, to = topics[next].Name, o.w.admin.topicIDs[next]
+	}
+	l.Some = l.Group != "" || l.To != "" || l.First > 0 || l.Last > 0
+	return to
 }
 
 // resetTo returns where a group is to go on. A plan says how long ago a time
@@ -237,6 +259,10 @@ func (o *operator) onAnswer(j *job, a *inspect.Answer) {
 		return
 	}
 	switch {
+	case a.Code == wire.CodeUnsupportedVersion: // a selection, while an older node is left
+	case j.kind == "purge" && a.Code == wire.CodeOK && !a.Done:
+		j.redrive.from, j.redrive.until = a.Next, a.Until
+		return
 	case j.kind == "redrive":
 		o.onRedriven(j, a)
 		return

@@ -162,7 +162,20 @@ func (g *generator) redrives(r *prng.Rand) {
 	}
 }
 
+// selections redrives and purges some dead letters, in one plan of five.
+func (g *generator) selections(r *prng.Rand) {
+	if !r.Bool(200) {
+		return
+	}
+	for range 2 + r.Intn(5) {
+		group, first := r.Intn(groups), r.Intn(6)
+		g.add(r, g.anytime(r), []string{"redrive", "purge"}[r.Intn(2)], num("topic", g.topicOf(group)), num("group", group),
+			num("by_group", r.Intn(2)), num("first", first), num("last", first+1+r.Intn(4)))
+	}
+}
+
 func (g *generator) purge(r *prng.Rand) {
+	g.selections(g.rand.Fork("selections"))
 	if r.Bool(120) {
 		g.add(r, g.anytime(r), "purge", g.anyTopic(r))
 	}

@@ -108,12 +108,22 @@ func groupChangeArgs(more ...Param) []Param {
 		{Name: "for", Unit: Time, Max: 24 * hour, Default: second, What: "how long to try"}, want}, more...)
 }
 
+// selectionArgs are the arguments that select dead letters.
+func selectionArgs(more ...Param) []Param {
+	return append(append([]Param{topic}, more...), group,
+		Param{Name: "by_group", Unit: Flag, Max: 1, What: "only those of the group"},
+		Param{Name: "first", Unit: Count, Max: unbounded, What: "only those from this sequence on"},
+		Param{Name: "last", Unit: Count, Max: unbounded, What: "only those up to this sequence"})
+}
+
 var operatorKinds = []*Kind{
 	{Name: "redrive", About: Operator, draw: (*generator).redrives,
-		What: "All dead letters of a topic are put back into it.",
-		Args: []Param{topic, {Name: "n", Unit: Count, Min: 1, Max: 1_000_000, Default: 100, What: "how many at a time"}}},
-	{Name: "purge", About: Operator, Args: []Param{topic}, draw: (*generator).purge,
-		What: "All dead letters of a topic are deleted."},
+		What: "Dead letters of a topic are put back into it, or into another one.",
+		Args: selectionArgs(
+			Param{Name: "n", Unit: Count, Min: 1, Max: 1_000_000, Default: 100, What: "how many at a time"},
+			Param{Name: "to_next", Unit: Flag, Max: 1, What: "they go to the next topic of the plan"})},
+	{Name: "purge", About: Operator, Args: selectionArgs(), draw: (*generator).purge,
+		What: "Dead letters of a topic are deleted."},
 	{Name: "reset_group", About: Operator, draw: (*generator).resetGroups,
 		What: "A group goes on at another place of its topic.",
 		Args: groupChangeArgs(
