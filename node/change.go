@@ -120,6 +120,9 @@ func (n *Node) beginChange(q *waitingQuery, c *change) {
 	switch q.Kind {
 	case inspect.QuerySet:
 		c.proposeSet(n, &q.Query)
+	case inspect.QueryBarrier:
+		n.proposeOrEnd(c, barrier())
+		c.ended = true
 	case inspect.QueryRedrive, inspect.QueryPurge:
 		t, ok := inspect.TwinOf(n.view, q.Topic)
 		if !ok {
@@ -175,6 +178,9 @@ func (n *Node) changeApplied(id uint64, o *op.Op, res *machine.Result) {
 		c.inFlight--
 		if res.Code == wire.CodeQuorumLost { // invariant 2
 			c.inFlight = 0
+		}
+		if o.Kind == op.KindForgetProducer && res.Code == wire.CodeSeqExpired {
+			return // a barrier is committed
 		}
 		if res.Code != wire.CodeOK {
 			c.end(res.Code, res.Message)

@@ -253,7 +253,7 @@ func (n *Node) onInput(in *Input) {
 		n.sessions.OnEvent(n.now, &in.Net)
 	case InputDisk:
 		n.work.Step(work.Inputs, stepDisk)
-		if n.catchUp == nil || !n.catchUp.complete(&in.Disk) {
+		if !n.queries.lender.Complete(n.now.Mono, &in.Disk) && (n.catchUp == nil || !n.catchUp.complete(&in.Disk)) {
 			n.store.Complete(n.now.Mono, &in.Disk)
 		}
 		n.drainStore()
@@ -338,6 +338,7 @@ func (n *Node) endTurn() {
 	if n.catchUp != nil {
 		n.catchUp.endTurn(out)
 	}
+	out.Disk = n.queries.lender.Take(out.Disk)
 	if n.cluster.plane != nil {
 		out.Net = n.cluster.plane.EndTurn(n.now.Mono, out.Net)
 	}

@@ -4,7 +4,9 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -27,6 +29,7 @@ type queries struct {
 	lastChange uint64         // id of the change that was begun last
 	busyUntil  clock.Instant
 	restUntil  clock.Instant
+	lender     *catchup.Lender // nil until the first backup
 }
 
 // waitingQuery is a query without an answer. It is looked at in every turn that
@@ -37,7 +40,8 @@ type waitingQuery struct {
 	change *change // nil for a question, and for a change that was not begun
 	putOff bool    // it may be able to go on, and was not looked at
 
-	handingOver bool // QueryTransfer has begun a handover
+	handingOver bool      // QueryTransfer has begun a handover
+	goal        op.Number // QueryBackupBegin waits for a checkpoint with this entry
 }
 
 // isFree reports whether a look at the query takes no work.
@@ -73,7 +77,7 @@ func (n *Node) cancelQuery(id uint64) {
 // deadline returns when the first waiting query is to be looked at again though
 // nothing happened.
 func (q *queries) deadline() clock.Instant {
-	d := clock.Never
+	d := q.lender.Deadline()
 	for i := range q.waiting {
 		d = min(d, q.waiting[i].wait.Next)
 	}
@@ -86,6 +90,7 @@ func (q *queries) deadline() clock.Instant {
 // would keep each other awake.
 func (n *Node) answerQueries(inputs bool) {
 	qs, now := &n.queries, n.now.Mono
+	qs.lender.Tick(now, n.store)
 	if len(qs.waiting) == 0 {
 		return
 	}
@@ -131,6 +136,9 @@ func (q *queries) hurry(now clock.Instant) bool {
 func (n *Node) answer(q *waitingQuery, a *inspect.Answer) bool {
 	if q.Kind == inspect.QueryTransfer {
 		return n.answerTransfer(q, a)
+	}
+	if q.Kind >= inspect.QueryBackupBegin && q.Kind <= inspect.QueryBackupEnd {
+		return backups{n}.answer(q, a)
 	}
 	if !q.Kind.IsChange() {
 		return n.inspector.Answer(&q.Query, &q.wait, a)

@@ -30,6 +30,7 @@ const answerBytesMax = 64 << 20
 type request struct {
 	method, path string
 	query        url.Values
+	sentTo       *string // if it is set, it gets the address that was asked
 }
 
 // unanswered is the error of a request that no broker answered.
@@ -59,6 +60,12 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 		return err
 	}
 	defer resp.Body.Close()
+	if r.sentTo != nil {
+		*r.sentTo = addr
+	}
+	if part, ok := body.(*filePart); ok && resp.StatusCode == http.StatusOK {
+		return part.read(addr, resp)
+	}
 	changes := r.method != http.MethodGet
 	data, err := io.ReadAll(io.LimitReader(resp.Body, answerBytesMax))
 	if err != nil {

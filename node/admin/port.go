@@ -81,6 +81,9 @@ func (h *handler) routes() []route {
 		{"POST /v1/dlq/{name}/redrive/selected", "?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some", h.requireToken(h.redrive)},
 		{"POST /v1/dlq/{name}/purge", "discard the dead letters", h.requireToken(h.purge)},
 		{"POST /v1/dlq/{name}/purge/selected", "?group=G&partition=P&first=S&last=S&limit=N: purge some", h.requireToken(h.purge)},
+		{"POST /v1/backups", "begin a backup: keep a checkpoint with all that is acknowledged", h.requireToken(h.backupBegin)},
+		{"GET /v1/backups/{id}", "?path=P&offset=N&max=N: bytes of one of its files", h.requireToken(h.backupRead)},
+		{"DELETE /v1/backups/{id}", "end the backup", h.requireToken(h.backupEnd)},
 		{"GET /v1/explain", "?topic=T&partition=P&group=G: what blocks a partition", h.explain},
 	}
 	if !h.options.NoMetrics {

@@ -27,6 +27,11 @@
 //
 // Damaged shared tails go back into the store's memory instead.
 //
+// # Backups
+//
+// A [Lender] pins a checkpoint for the admin port, and package node/backup
+// checks what it reads from there with [Walk].
+//
 // # Invariants
 //
 //  1. Before the copy counts, nothing outside of incoming is changed.

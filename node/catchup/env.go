@@ -33,6 +33,7 @@ type Host interface {
 type Env struct {
 	Host     Host
 	Coverage *fault.Coverage // may be nil
+	owner    uint8           // 0 stands for Owner
 	workers  []*worker
 }
 

@@ -13,21 +13,27 @@ var dirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.TopicsD
 // metadata log.
 func (f *Fetcher) copyAll(metadata file) {
 	f.positions = positions{at: map[file]int{}}
-	var files []file
-	if f.offer.CheckpointOp > 0 {
-		files = append(files, file{kind: fileLog}, file{kind: fileCursor})
-	}
-	if f.offer.SnapshotRecords > 0 {
-		files = append(files, file{kind: fileSnapshot})
-	}
-	if f.offer.MetadataRecords > f.offer.SnapshotRecords {
-		files = append(files, metadata)
-	}
+	files := firstFiles(&f.offer, metadata)
 	var steps []disk.Request
 	for _, dir := range dirs {
 		steps = append(steps, mkdir(format.Incoming(dir)))
 	}
 	f.do(func() { f.copyFiles(files) }, steps...)
+}
+
+// firstFiles returns the first file of each kind, but for segments.
+func firstFiles(sb *format.Superblock, metadata file) []file {
+	var files []file
+	if sb.CheckpointOp > 0 {
+		files = append(files, file{kind: fileLog}, file{kind: fileCursor})
+	}
+	if sb.SnapshotRecords > 0 {
+		files = append(files, file{kind: fileSnapshot})
+	}
+	if sb.MetadataRecords > sb.SnapshotRecords {
+		files = append(files, metadata)
+	}
+	return files
 }
 
 // copyFiles copies what is no segment.

@@ -1,6 +1,8 @@
 package catchup
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -44,8 +46,8 @@ func (w *worker) take(out []disk.Request) []disk.Request {
 	if w.inFlight || !w.busy() || w.Host.Now() < w.notBefore {
 		return out
 	}
-	r := w.steps[0]
-	r.Lane, r.Tag, r.Handle = w.lane, disk.Tag{Owner: Owner, Slot: w.slot}, disk.Handle(Owner<<24|w.slot)
+	r, owner := w.steps[0], cmp.Or(w.owner, Owner)
+	r.Lane, r.Tag, r.Handle = w.lane, disk.Tag{Owner: owner, Slot: w.slot}, disk.Handle(uint32(owner)<<24|w.slot)
 	if w.inFlight = true; r.Path != "" {
 		w.path = r.Path
 	}

@@ -52,6 +52,7 @@ type Answer struct {
 	Explained []Explanation
 	Stats     *Stats
 	Settings  []SettingValue
+	Backup    BackupAnswer
 
 	Records     []format.Record
 	DeadLetters []DeadLetter

@@ -29,7 +29,13 @@ const (
 	QueryRedrive               // Topic, Letters, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 	QueryPurge                 // Topic -> Purged, Done; with Letters.Some as QueryRedrive
 	QuerySet                   // Topic or Group, Changes -> Settings
+	QueryBarrier               // commits an op that changes nothing: this node still leads
 	QueryTransfer              // Node or 0 -> Broker: after the handover
+
+	// Package node answers these, too. They put nothing into the log.
+	QueryBackupBegin // -> Backup: when a checkpoint with all that is committed is pinned
+	QueryBackupRead  // Backup -> Backup
+	QueryBackupEnd   // Backup
 )
 
 // IsChange reports whether package node executes queries of the kind.
@@ -68,6 +74,7 @@ type Query struct {
 	// NoTopics asks QueryStats for what concerns the node alone.
 	NoTopics bool
 	Reset    ResetTo
+	Backup   *BackupQuery
 	Letters  Letters
 }
 

@@ -44,6 +44,9 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 			s.members.onTopicDeleted(res.TopicID)
 		}
 	case op.KindForgetProducer:
+		if o.Topic == 0 {
+			break // the barrier of a backup
+		}
 		s.topics.forgetting = max(0, s.topics.forgetting-1) // an op whose fate is unknown is reported twice
 	case op.KindRevoked:
 		s.groups.onRevoked(o, res)

@@ -28,6 +28,9 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if s.state != stateRunning || k.stage != checkpointIdle || applied <= s.superblock.durable.CheckpointOp || s.segments.AwaitsDrop() {
 		return false
 	}
+	if k.wanted > s.CheckpointOp() && applied >= k.wanted {
+		return true
+	}
 	due := min(s.options.CheckpointBytes, s.freeSpace.journalCap()/4)
 	if k.done == 0 && s.journalBytes() >= due {
 		return true // the journal of earlier lives is enough
@@ -36,6 +39,11 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 		return true // it frees space
 	}
 	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
+}
+
+// WantCheckpoint makes a checkpoint due that has the entry number.
+func (s *Store) WantCheckpoint(number op.Number) {
+	s.checkpointer.wanted = max(s.checkpointer.wanted, number)
 }
 
 // paysOff reports whether a checkpoint is worth its bytes. It repeats what has

@@ -61,6 +61,7 @@ type checkpointer struct {
 	deleted         format.Doomed     // see ForgetDoomed
 	heldOp          op.Number         // the checkpoint that has the tails of damaged partitions
 
+	wanted       op.Number     // see WantCheckpoint
 	journalTaken uint64        // by the journal, when the last checkpoint was begun
 	firstAppend  clock.Instant // since then; Never if there was none
 	done         uint64        // checkpoints of this life

@@ -52,6 +52,9 @@ func (s *Store) Pin() *Pin {
 // Lost reports whether the pin keeps nothing any more.
 func (p *Pin) Lost() bool { return !slices.Contains(p.cleaner.pins, p) }
 
+// Names reports whether path is one of the pinned files that are no segments.
+func (p *Pin) Names(path string) bool { return slices.Contains(p.paths, path) }
+
 // ReleaseFiles gives up all but the journal.
 func (p *Pin) ReleaseFiles() { p.paths, p.cleaner.unpinned = nil, true }
 
@@ -62,7 +65,7 @@ func (p *Pin) Release() {
 }
 
 func (c *cleaner) isPinned(path string) bool {
-	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return slices.Contains(p.paths, path) })
+	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return p.Names(path) })
 }
 
 func (c *cleaner) segmentsPinned() bool {

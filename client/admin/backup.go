@@ -1,0 +1,84 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// backupTimeout is longer than the broker waits for a checkpoint.
+const backupTimeout = 6 * time.Minute
+
+// Backup reads the files of a checkpoint, for package node/backup, which makes
+// a backup of them. It is for one goroutine.
+type Backup struct {
+	client     *Client
+	addr, path string
+}
+
+// Backup returns a Backup that has not begun.
+func (c *Client) Backup() *Backup { return &Backup{client: c} }
+
+// Begin has the leader keep a checkpoint with all that is acknowledged. It does
+// so until End, or until nothing was read for 30 s.
+func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
+	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
+	defer cancel()
+	err = b.client.do(ctx, request{method: http.MethodPost, path: "/v1/backups", sentTo: &b.addr}, &body)
+	b.path = fmt.Sprint("/v1/backups/", uint64(body.ID))
+	return body, err
+}
+
+// Read reads a file from offset on, and returns its size, too. into has at most
+// api.BackupReadBytesMax bytes. Read asks the node that began the backup, even
+// if that leads no more. It tries again for Options.RetryTimeout.
+func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error) {
+	r := request{method: http.MethodGet, path: b.path, query: params("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))}
+	for until := (time.Time{}); ; time.Sleep(retryPause) {
+		part := filePart{data: into}
+		limited, cancel := context.WithTimeout(ctx, changeTimeout)
+		err := b.client.exchange(limited, b.addr, r, &part)
+		cancel()
+		if err == nil {
+			return len(part.data), part.size, nil
+		}
+		if until.IsZero() {
+			until = time.Now().Add(b.client.options.RetryTimeout)
+		}
+		code, _ := client.CodeOf(err)
+		if !errors.Is(err, client.ErrNoBroker) && code != wire.CodeBackpressure || ctx.Err() != nil || time.Now().After(until) {
+			return 0, 0, err
+		}
+	}
+}
+
+// End lets the broker give the files up.
+func (b *Backup) End(ctx context.Context) error {
+	return b.client.exchange(ctx, b.addr, request{method: http.MethodDelete, path: b.path}, &struct{}{})
+}
+
+// filePart is the body of an answer that is no JSON.
+type filePart struct {
+	data []byte
+	size int64
+}
+
+func (p *filePart) read(addr string, resp *http.Response) (err error) {
+	p.size, err = strconv.ParseInt(resp.Header.Get(api.FileSizeHeader), 10, 64)
+	if err != nil || resp.ContentLength < 0 || resp.ContentLength > int64(len(p.data)) {
+		return unanswered{error: fmt.Errorf("the server at %s is %w", addr, ErrNotAdminPort)}
+	}
+	p.data = p.data[:resp.ContentLength]
+	if _, err := io.ReadFull(resp.Body, p.data); err != nil {
+		return unanswered{error: fmt.Errorf("the connection to the admin port %s was lost: %w", addr, err)}
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package admin
+
+import (
+	"errors"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// checkpointTimeout bounds the wait for the checkpoint of a backup.
+const checkpointTimeout = 5 * time.Minute
+
+var chunks = sync.Pool{New: func() any { return new([inspect.BackupChunkBytes]byte) }}
+
+// backupBegin commits an op first. A leader that was replaced, and lacks what
+// the next one has acknowledged, cannot do that.
+func (h *handler) backupBegin(w http.ResponseWriter, r *http.Request) {
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryBarrier}, changeTimeout)
+	if f == nil {
+		a, f = h.query(r.Context(), inspect.Query{Kind: inspect.QueryBackupBegin}, checkpointTimeout)
+	}
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, api.Backup{ID: api.Uint64(a.Backup.ID), Superblock: a.Backup.Superblock, MetadataFirst: api.Uint64(a.Backup.MetadataFirst)})
+}
+
+func (h *handler) backupRead(w http.ResponseWriter, r *http.Request) {
+	params := r.URL.Query()
+	id, errID := strconv.ParseUint(r.PathValue("id"), 10, 64)
+	offset, errOffset := strconv.ParseUint(params.Get("offset"), 10, 62)
+	most, errMost := strconv.ParseUint(params.Get("max"), 10, 62)
+	if errors.Join(errID, errOffset, errMost) != nil || most > api.BackupReadBytesMax {
+		badRequest("the id, offset and max must be numbers, and max at most %d", api.BackupReadBytesMax).reply(w)
+		return
+	}
+	res := r.Context().Value(reservationKey{}).(*reservation)
+	if !res.reserve(r.Context(), &h.limits.answers, inspect.BackupChunkBytes, h.limits.wait) {
+		newFailure(wire.CodeBackpressure, textNoBudget).reply(w)
+		return
+	}
+	h.sendFile(w, r, &inspect.BackupQuery{ID: id, Path: params.Get("path"), Offset: int64(offset)}, int64(most))
+}
+
+// sendFile sends chunk after chunk. If a later one fails, the body is shorter
+// than its header says, and the next request gets the reason.
+func (h *handler) sendFile(w http.ResponseWriter, r *http.Request, q *inspect.BackupQuery, left int64) {
+	chunk := chunks.Get().(*[inspect.BackupChunkBytes]byte)
+	defer chunks.Put(chunk)
+	for first := true; first || left > 0; first = false {
+		q.Into = chunk[:min(left, inspect.BackupChunkBytes)]
+		a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryBackupRead, Backup: q}, changeTimeout)
+		if f != nil {
+			if first {
+				f.reply(w)
+			}
+			return
+		}
+		if first {
+			left = max(0, min(left, a.Backup.Size-q.Offset))
+			w.Header().Set("Content-Type", "application/octet-stream")
+			w.Header().Set("X-Content-Type-Options", "nosniff")
+			w.Header().Set("Content-Length", strconv.FormatInt(left, 10))
+			w.Header().Set(api.FileSizeHeader, strconv.FormatInt(a.Backup.Size, 10))
+		}
+		n, err := w.Write(chunk[:a.Backup.Read])
+		if err != nil || n == 0 {
+			return
+		}
+		q.Offset, left = q.Offset+int64(n), left-int64(n)
+	}
+}
+
+func (h *handler) backupEnd(w http.ResponseWriter, r *http.Request) {
+	id, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
+	if err != nil {
+		badRequest("the id must be a number").reply(w)
+	} else if _, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBackupEnd, Backup: &inspect.BackupQuery{ID: id}}); ok {
+		reply(w, http.StatusOK, struct{}{})
+	}
+}

@@ -1,0 +1,229 @@
+package catchup
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+const (
+	lenderOwner = Owner + 1
+	// loansMax is how many backups run at a time. With two, one that was killed
+	// can be started again before its loan has ended.
+	loansMax = 2
+)
+
+// Errors of a Lender, for the operator.
+var (
+	ErrLoans  = errors.New("two backups are running: wait for one; a backup whose program has gone ends after 30 s")
+	ErrNoPin  = errors.New("the node frees the space of deleted topics: try again")
+	ErrNoLoan = errors.New("the broker does not know this backup: start it again")
+	ErrPath   = errors.New("that is no file of the backup")
+)
+
+// Lender lets backups read this node's checkpoint, as a Source lets another
+// node. It keeps no journal for them, and a failed read casts no suspicion on a
+// segment: the path is the client's. Complete, Tick, Take and Deadline do
+// nothing on a nil Lender.
+type Lender struct {
+	env   Env
+	now   turnTime
+	loans [loansMax]loan
+	last  uint64 // id
+	ended func(pin *store.Pin, why string)
+}
+
+// turnTime is the Host of workers that only read.
+type turnTime struct {
+	Host
+	at clock.Instant
+}
+
+func (t *turnTime) Now() clock.Instant { return t.at }
+
+// Stalled does nothing: the read is repeated until its caller gives up.
+func (*turnTime) Stalled(string, disk.Errno) {}
+
+// loan is what is kept for one backup.
+type loan struct {
+	*worker
+	id    uint64
+	pin   *store.Pin // nil: it has ended
+	why   string     // and why
+	store *store.Store
+	until clock.Instant
+
+	opened string // the path of the open file
+	size   int64  // of that file
+	asked  span   // what buf has, unless the worker is busy
+	buf    []byte
+}
+
+type span struct {
+	path   string
+	offset int64
+	bytes  int
+}
+
+// NewLender returns a Lender that calls ended for each loan that ends. seed is
+// fresh for each process.
+func NewLender(seed uint64, ended func(pin *store.Pin, why string)) *Lender {
+	l := &Lender{last: seed >> 1, ended: ended}
+	l.env = Env{Host: &l.now, owner: lenderOwner}
+	for i := range l.loans {
+		k := &l.loans[i]
+		k.worker = l.env.newWorker(disk.LaneRead, func(err disk.Errno) { l.end(k, "cannot read "+k.path+": "+err.String()) })
+	}
+	return l
+}
+
+// Full reports whether Lend would return ErrLoans.
+func (l *Lender) Full() bool { return l.free() == nil }
+
+func (l *Lender) free() *loan {
+	for i := range l.loans {
+		if l.loans[i].pin == nil {
+			return &l.loans[i]
+		}
+	}
+	return nil
+}
+
+// Lend pins the durable checkpoint, and returns the id of the loan.
+func (l *Lender) Lend(from *store.Store) (uint64, *store.Pin, error) {
+	k := l.free()
+	if k == nil {
+		return 0, nil, ErrLoans
+	}
+	if k.pin = from.Pin(); k.pin == nil {
+		return 0, nil, ErrNoPin
+	}
+	l.last++
+	k.id, k.store, k.until, k.pin.JournalFrom = l.last, from, l.now.at.Add(stillMax), math.MaxUint64
+	return k.id, k.pin, nil
+}
+
+func (l *Lender) find(id uint64) (*loan, error) {
+	for i := range l.loans {
+		switch k := &l.loans[i]; {
+		case k.id != id || id == 0:
+		case k.pin == nil:
+			return nil, errors.New("the backup has ended: " + k.why)
+		default:
+			return k, nil
+		}
+	}
+	return nil, ErrNoLoan
+}
+
+// Read returns at most so many bytes of a file, borrowed for the turn, and the
+// file's size. It renews the loan. If ready is false, the caller asks again
+// after the next completion.
+func (l *Lender) Read(id uint64, path string, offset int64, bytes int) (data []byte, size int64, ready bool, err error) {
+	k, err := l.find(id)
+	want := span{path, offset, min(bytes, chunkBytesMax)}
+	switch {
+	case err != nil:
+		return nil, 0, true, err
+	case k.busy():
+		return nil, 0, false, nil
+	case offset < 0 || path == "" || path != k.opened && !k.pin.Names(path) && !isSegment(path):
+		return nil, 0, true, ErrPath
+	}
+	if k.until = l.now.at.Add(stillMax); k.asked == want {
+		return k.buf, k.size, true, nil
+	}
+	if k.asked = want; path == k.opened {
+		k.readAsked()
+	} else {
+		k.do(func() {
+			k.opened, k.size = path, k.last.N
+			k.readAsked()
+		}, closeFile(), open(path, disk.FlagReadOnly))
+	}
+	return nil, 0, false, nil
+}
+
+func (k *loan) readAsked() {
+	n := int(max(0, min(int64(k.asked.bytes), k.size-k.asked.offset)))
+	k.buf = slices.Grow(k.buf[:0], n)[:n]
+	k.do(func() { k.buf = k.buf[:k.last.N] }, read(min(k.asked.offset, k.size), k.buf))
+}
+
+func isSegment(path string) bool {
+	f := file{kind: fileSegment}
+	_, err := fmt.Sscanf(path, "topics/%d/%d/%d", &f.topic, &f.partition, &f.first)
+	return err == nil && f.path(nil) == path
+}
+
+// Return ends a loan, if it has not ended.
+func (l *Lender) Return(id uint64) {
+	if k, err := l.find(id); err == nil {
+		l.end(k, "its program has finished")
+	}
+}
+
+func (l *Lender) end(k *loan, why string) {
+	k.pin.Release()
+	l.ended(k.pin, why)
+	*k = loan{worker: k.worker, id: k.id, why: why}
+	k.do(func() {}, closeFile())
+}
+
+// Tick is called in each turn, after the inputs and before any Lend or Read.
+// present is the node's store.
+func (l *Lender) Tick(now clock.Instant, present *store.Store) {
+	if l == nil {
+		return
+	}
+	l.now.at = now
+	for i := range l.loans {
+		switch k := &l.loans[i]; {
+		case k.pin == nil:
+		case k.store != present:
+			l.end(k, "the node replaces its files")
+		case k.pin.Lost():
+			l.end(k, "the broker's disk is full")
+		case now >= k.until:
+			l.end(k, "nothing was read for 30 s")
+		}
+	}
+}
+
+// Complete takes a completion if it is the Lender's, and reports that.
+func (l *Lender) Complete(now clock.Instant, c *disk.Completion) bool {
+	if l == nil || c.Tag.Owner != lenderOwner {
+		return false
+	}
+	l.now.at = now
+	l.env.Complete(c)
+	return true
+}
+
+// Take appends the requests that are due to out, at the end of a turn.
+func (l *Lender) Take(out []disk.Request) []disk.Request {
+	if l == nil {
+		return out
+	}
+	return l.env.Take(out)
+}
+
+// Deadline returns when Tick or Take have something to do in a later turn.
+func (l *Lender) Deadline() clock.Instant {
+	at := clock.Never
+	for i := 0; l != nil && i < loansMax; i++ {
+		k := &l.loans[i]
+		if k.pin != nil {
+			at = min(at, k.until)
+		}
+		if k.notBefore > l.now.at {
+			at = min(at, k.notBefore)
+		}
+	}
+	return at
+}
