@@ -62,6 +62,7 @@ var rooms = []room{
 	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
+	{path: "node/backup", may: []string{"wire/api", "node/format", "node/catchup"}},
 	{path: "node/server", may: []string{"clock", "disk", "node/..."}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},

@@ -32,7 +32,7 @@ func LockShared(root string) (unlock func(), err error) {
 		held = append(held, fd)
 		if flock(fd, unix.LOCK_SH) == unix.EWOULDBLOCK {
 			unlock()
-			return nil, fmt.Errorf("%w by a broker: stop the broker first", ErrInUse)
+			return nil, fmt.Errorf("%w by a broker or a backup: stop that first", ErrInUse)
 		}
 	}
 	return unlock, nil

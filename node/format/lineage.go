@@ -9,7 +9,8 @@ import (
 
 // Lineage tells apart histories that have one cluster id (cluster.md, "From one
 // node to three"). It is zero for a single node, and for a cluster that began
-// with empty directories.
+// with empty directories. But a backup that was restored under its old cluster
+// id has a Draw.
 type Lineage struct {
 	// Origin names the state of the single node that the cluster grew from.
 	Origin [16]byte

@@ -16,7 +16,7 @@ var validUses = map[string]string{
 	"topics describe": "t", "topics set": "t max_unsettled=1", "groups set": "g max_unsettled=1",
 	"topics create": "t", "topics delete": "t", "topics list": "", "groups list": "", "groups describe": "g", "groups reset": "g --to latest",
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
-	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "",
+	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy", "restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "",
 	"bench": "--runs 1 --loads 1x1",
 }
 
@@ -25,6 +25,7 @@ var validUses = map[string]string{
 func TestExitCodes(t *testing.T) {
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
 	dialTimeout = 50 * time.Millisecond
+	t.Chdir(t.TempDir()) // backup creates its directory
 	noBroker := &broker{t: t, env: map[string]string{"MORTARMQ_ADDR": "127.0.0.1:1", "MORTARMQ_ADMIN": "127.0.0.1:1"}}
 	for _, c := range commands() {
 		use, ok := validUses[c.name]

@@ -6,27 +6,34 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// verifyDir checks a data directory and prints the findings and a summary. The
-// exit code is 4 if the directory is damaged.
+// verifyDir checks a data directory or a backup, and prints the findings and a
+// summary. The exit code is 4 if it is damaged.
 func verifyDir(_ context.Context, c *call) error {
 	dir := c.args[0]
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return usagef("%s is not a directory", dir)
-	}
-	if ours, err := verify.Recognize(dataDir{dir}); err != nil {
-		return usagef("%s: %v", dir, err)
-	} else if !ours {
-		return usagef("%s contains no files of a broker: is it the right data_dir?", dir)
 	}
 	unlock, err := lockShared(dir)
 	if err != nil {
 		return usagef("%s: %v", dir, err)
 	}
 	defer unlock()
+	what := "data directory"
+	if ours, err := verify.Recognize(dataDir{dir}); err != nil {
+		return usagef("%s: %v", dir, err)
+	} else if !ours {
+		what = "backup"
+		if dir, err = backup.Newest(dir); err != nil {
+			return err
+		} else if dir == "" {
+			return usagef("%s contains no files of a broker: is it the right data_dir?", c.args[0])
+		}
+	}
 	r := verify.Verify(dataDir{dir}, verify.Options{})
 	t := c.table()
 	for _, f := range r.Findings {
@@ -42,7 +49,7 @@ func verifyDir(_ context.Context, c *call) error {
 	fmt.Fprintf(c.Stderr, "%s, %s, %s in segments, %s in the journal%s\n",
 		plural(r.Files, "file"), plural(r.Bytes, "byte"), plural(r.Records, "record"), plural(r.Entries, "entry"), version)
 	if r.Damaged() {
-		return errors.New("the data directory is damaged")
+		return errors.New("the " + what + " is damaged")
 	}
 	return nil
 }

@@ -1,0 +1,43 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"crypto/sha256"
+	"os"
+	"strings"
+	"testing"
+)
+
+// Goal: backup, restore and verify refuse what they must, and say why.
+func TestBackupRefusals(t *testing.T) {
+	b, top := newBroker(t, [][32]byte{sha256.Sum256([]byte("secret"))}), t.TempDir()
+	if os.WriteFile(top+"/token", []byte("secret"), 0o600) != nil || os.MkdirAll(top+"/cut/partial", 0o700) != nil {
+		t.Fatal("cannot write")
+	}
+	for _, step := range []struct {
+		line string
+		code int
+		text string
+	}{
+		{"backup @/b", exitRefused, "requires a token"},
+		{"backup @/b --rate 5", exitUsage, "--rate"},
+		{"backup @", exitUsage, "no part of a backup"},
+		{"backup @/token", exitUsage, "not a directory"},
+		{"backup " + b.dir, exitUsage, "in use"},
+		{"restore @/b @/data", exitUsage, "has no backup"},
+		{"restore @/cut @/data", exitUsage, "has finished"},
+		{"verify @/cut", exitRefused, "has finished"},
+		{"backup @/b --token-file @/token", exitOK, "01000000000000000000000000000000"},
+		{"verify @/b", exitOK, "format version"},
+		{"restore @/b " + b.dir, exitUsage, "in use"},
+		{"restore @/b @/data --node-id 0", exitUsage, "--node-id"},
+		{"restore @/b @/data --same-cluster", exitOK, "01000000000000000000000000000000"},
+		{"restore @/b @/data", exitUsage, "not empty"},
+		{"verify @/data", exitOK, "format version"},
+	} {
+		if out, code := b.run(strings.ReplaceAll(step.line, "@", top)); code != step.code || !strings.Contains(out, step.text) {
+			t.Errorf("%s: exit %d: %s", step.line, code, out)
+		}
+	}
+}

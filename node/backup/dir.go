@@ -1,0 +1,115 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// Names in the directory of a backup (formats.md, "A backup").
+const (
+	partialName = "partial"
+	wholePrefix = "op-"
+)
+
+// ErrDirectory matches the errors about a directory that cannot be used.
+var ErrDirectory = errors.New("unsuitable directory")
+
+type directoryError struct{ error }
+
+func (directoryError) Is(target error) bool { return target == ErrDirectory }
+
+func unsuitable(text string, args ...any) error { return directoryError{fmt.Errorf(text, args...)} }
+
+// names lists a directory, without what systems put into an empty one.
+func names(dir string) (list []string, err error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if name := e.Name(); name != "lost+found" && name[0] != '.' {
+			list = append(list, name)
+		}
+	}
+	return list, err
+}
+
+// opOf returns the op in the name of a whole backup, or 0.
+func opOf(name string) uint64 {
+	digits, found := strings.CutPrefix(name, wholePrefix)
+	if n, ok := format.ParseNumber(digits); found && ok {
+		return n
+	}
+	return 0
+}
+
+// Newest returns the path of the backup that counts in dir. It is laid out as a
+// data directory. Newest returns "" if dir has nothing of a backup, and an
+// error if it has only an unfinished one.
+func Newest(dir string) (string, error) {
+	list, err := names(dir)
+	if path := newestOf(dir, list); err != nil || path != "" || !slices.Contains(list, partialName) {
+		return path, err
+	}
+	return "", unsuitable("no backup into %s has finished: run mortarmq backup again", dir)
+}
+
+func newestOf(dir string, list []string) (path string) {
+	var highest uint64
+	for _, name := range list {
+		if n := opOf(name); n > highest {
+			highest, path = n, filepath.Join(dir, name)
+		}
+	}
+	return path
+}
+
+func readSuperblock(root string) (sb format.Superblock, err error) {
+	path := filepath.Join(root, format.SuperblockName)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return sb, err
+	}
+	if sb, err = format.DecodeSuperblock(b, 0); errors.Is(err, format.ErrSuperblock) && len(b) > format.SuperblockSlotSize {
+		sb, err = format.DecodeSuperblock(b[format.SuperblockSlotSize:], 1)
+	}
+	if err != nil {
+		return sb, fmt.Errorf("%s: %w", path, err)
+	}
+	return sb, nil
+}
+
+// makeRoot creates a directory and those above it, with durable names.
+func makeRoot(dir string) error {
+	dir = filepath.Clean(dir)
+	parent := filepath.Dir(dir)
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
+		return err
+	}
+	if err := makeRoot(parent); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	return syncDir(parent)
+}
+
+// claim creates a directory if it is missing, locks it and lists it.
+func claim(dir string) (list []string, unlock func(), err error) {
+	if err := makeRoot(dir); err != nil {
+		return nil, nil, directoryError{err}
+	}
+	if unlock, err = lock(dir, true); err != nil {
+		return nil, nil, err
+	}
+	if list, err = names(dir); err != nil {
+		unlock()
+		return nil, nil, directoryError{err}
+	}
+	return list, unlock, nil
+}

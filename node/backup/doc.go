@@ -1,0 +1,22 @@
+// Package backup copies a checkpoint of a running broker into a directory, and
+// makes a data directory of that copy (storage.md, "Backup"). It runs in the
+// operator's program, not in the broker.
+//
+// The life of a backup: [Take] fills DIR/partial, file by file. A segment that
+// DIR has is linked, and of one that has grown only the rest is fetched. When
+// all is synced, partial is renamed to op-N, and earlier backups are removed.
+// [Restore] copies the highest op-N into an empty directory.
+//
+// Invariants:
+//
+//  1. A file is never changed once it has its name: it may be a link into the
+//     earlier backup. So that one is whole until the new one is.
+//  2. Every byte of a backup or a restored directory was checked against the
+//     checksums of its format in the run that made it, fetched or not.
+//  3. A segment of DIR is used only if the broker has the same last record at
+//     the same place.
+//  4. A restored directory gets its superblock last. Before that no broker
+//     starts on it.
+//
+// It keeps one backup in a directory. It neither compresses nor encrypts.
+package backup

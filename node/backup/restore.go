@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// RestoreOptions say whose directory Restore makes. The zero value works.
+type RestoreOptions struct {
+	// SameCluster keeps the cluster id, so that clients go on as after a
+	// restart. By default it is new, and they forget what they knew.
+	SameCluster bool
+	// NodeID is the node_id of the broker that will run on it. Default 1.
+	NodeID uint16
+}
+
+// Restore makes dataDir, which is empty or missing, the directory of a single
+// node with the backup in dir. If that fails, it leaves dataDir empty.
+func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none Result, err error) {
+	unlockFrom, err := lock(dir, false)
+	if err != nil {
+		return none, err
+	}
+	defer unlockFrom()
+	from, err := Newest(dir)
+	if err != nil || from == "" {
+		return none, cmp.Or(err, unsuitable("%s has no backup: name the directory that mortarmq backup was given", dir))
+	}
+	was, err := readSuperblock(from)
+	if err != nil {
+		return none, err
+	}
+	list, unlock, err := claim(dataDir)
+	if err != nil {
+		return none, err
+	}
+	defer unlock()
+	if len(list) > 0 {
+		return none, unsuitable("%s is not empty: move it away, or choose another directory", dataDir)
+	}
+	sb := o.superblock(was)
+	r := restorer{ctx: ctx, from: newTree(from), to: newTree(dataDir), result: resultOf(&sb), buf: make([]byte, readBytesMax)}
+	if err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile); err == nil {
+		err = r.to.finish(sb)
+	}
+	if err != nil {
+		return none, errors.Join(err, r.to.remove(format.SuperblockName), r.to.remove(topDirs[:]...))
+	}
+	return r.result, nil
+}
+
+// superblock returns that of the restored directory. It begins a new history,
+// so either its cluster id or its lineage is new.
+func (o RestoreOptions) superblock(sb format.Superblock) format.Superblock {
+	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage = cmp.Or(o.NodeID, 1), false, false, format.Lineage{}
+	if o.SameCluster {
+		rand.Read(sb.Lineage.Draw[:])
+	} else {
+		rand.Read(sb.ClusterID[:])
+	}
+	return sb
+}
+
+// metadataFirst names the first file of the metadata log. If that is missing,
+// the walk says so.
+func metadataFirst(root string, sb *format.Superblock) (first uint64) {
+	list, _ := names(filepath.Join(root, format.MetadataDir))
+	for _, name := range list {
+		if n, ok := format.ParseMetadataName(name); ok && n <= sb.SnapshotRecords {
+			first = max(first, n)
+		}
+	}
+	return first
+}
+
+// restorer is one Restore.
+type restorer struct {
+	ctx      context.Context
+	from, to *tree
+	buf      []byte
+	result   Result
+}
+
+func (r *restorer) copyFile(f *catchup.File) error {
+	in, err := os.Open(r.from.at(f.Path()))
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	info, err := in.Stat()
+	if err != nil {
+		return err
+	}
+	read := func(at int64) ([]byte, int64, error) {
+		n, err := in.ReadAt(r.buf, at)
+		if err == nil || err == io.EOF {
+			err = r.ctx.Err()
+		}
+		return r.buf[:n], info.Size(), err
+	}
+	err = r.to.create(f.Path(), func(out *os.File) error {
+		if err := copyRest(&syncedFile{file: out}, f, "backup", read); err != nil {
+			return err
+		}
+		return format.SetCluster(out, r.result.ClusterID)
+	})
+	r.result.CopiedBytes += f.Checked()
+	name, index := f.Index()
+	if err != nil || index == nil {
+		return err
+	}
+	return r.to.create(name, func(out *os.File) error {
+		if _, err := out.Write(index); err != nil {
+			return err
+		}
+		return format.SetCluster(out, r.result.ClusterID)
+	})
+}

@@ -1,0 +1,151 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// attemptsMax is how many checkpoints are tried, while topics are deleted.
+	attemptsMax = 10
+	endTimeout  = 2 * time.Second
+)
+
+// ErrDiverged means that the broker's history does not continue that of the
+// backup in the directory. That backup stays as it is.
+var ErrDiverged = errors.New("keep it, and back up into a new directory")
+
+// Broker gives the files of a checkpoint. Backup of package client/admin is
+// one, and explains the methods.
+type Broker interface {
+	Begin(ctx context.Context) (api.Backup, error)
+	Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
+	End(ctx context.Context) error
+}
+
+// Take makes a backup of a broker in dir, in place of the one that is there.
+// bytesPerSecond bounds what is fetched. It is at least RateMin, or 0 for no
+// bound.
+func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r Result, err error) {
+	if bytesPerSecond != 0 && bytesPerSecond < RateMin {
+		return r, fmt.Errorf("the rate is below %d bytes per second", RateMin)
+	}
+	list, unlock, err := claim(dir)
+	if err != nil {
+		return r, err
+	}
+	defer unlock()
+	for _, name := range list {
+		if name != partialName && opOf(name) == 0 {
+			return r, unsuitable("%s has %s, which is no part of a backup: choose an empty directory", dir, name)
+		}
+	}
+	t := taker{remote: newRemote(ctx, from, bytesPerSecond), earlier: newestOf(dir, list)}
+	for range attemptsMax {
+		t.tree = newTree(filepath.Join(dir, partialName))
+		if err = t.attempt(); !errors.Is(err, catchup.ErrNeedsJournal) {
+			break
+		}
+	}
+	if err != nil {
+		return r, err
+	}
+	if err := t.tree.finish(t.offer); err != nil {
+		return r, err
+	}
+	if err := os.Rename(t.tree.root, filepath.Join(dir, fmt.Sprint(wholePrefix, t.result.Op))); err != nil {
+		return r, err
+	}
+	if err := syncDir(dir); err != nil {
+		return r, err
+	}
+	return t.result, newTree(dir).remove(list...)
+}
+
+// taker is one Take.
+type taker struct {
+	*remote
+	earlier string // the backup that counts so far, or ""
+	tree    *tree
+	offer   format.Superblock
+	result  Result
+}
+
+// attempt copies the files of one checkpoint.
+func (t *taker) attempt() error {
+	// Of an attempt that was cut off, only segments can be of use.
+	if err := t.tree.remove(format.SuperblockName, format.CheckpointsDir, format.MetadataDir); err != nil {
+		return err
+	}
+	begun, err := t.broker.Begin(t.ctx)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), endTimeout)
+		defer cancel()
+		_ = t.broker.End(ctx) // or the broker ends it by itself
+	}()
+	if t.offer, err = format.DecodeSuperblock(begun.Superblock, 0); err != nil {
+		return fmt.Errorf("the broker's superblock: %w", err)
+	}
+	if err := t.checkHistory(); err != nil {
+		return err
+	}
+	t.result = resultOf(&t.offer)
+	return catchup.Walk(&t.offer, uint64(begun.MetadataFirst), t.copyFile)
+}
+
+// checkHistory refuses an offer that does not come after the earlier backup.
+func (t *taker) checkHistory() error {
+	if t.earlier == "" {
+		return nil
+	}
+	now := &t.offer
+	switch was, err := readSuperblock(t.earlier); {
+	case err != nil:
+		return fmt.Errorf("%w: back up into a new directory", err)
+	case was.ClusterID != now.ClusterID:
+		return t.diverged("is of the cluster %x, and the broker of %x", was.ClusterID, now.ClusterID)
+	case was.Lineage != now.Lineage || was.Clustered != now.Clustered:
+		return t.diverged("is of another history: one side was restored, has grown or has shrunk")
+	case was.CheckpointOp >= now.CheckpointOp || was.CheckpointEpoch > now.CheckpointEpoch:
+		return t.diverged("has entries that the broker lacks")
+	}
+	return nil
+}
+
+func (t *taker) diverged(text string, args ...any) error {
+	return fmt.Errorf("the backup %s %s: %w", t.earlier, fmt.Sprintf(text, args...), ErrDiverged)
+}
+
+func (t *taker) copyFile(f *catchup.File) error {
+	own, err := t.findOwn(f)
+	if err != nil {
+		return err
+	}
+	kept := f.Checked()
+	if !own.enough || own.size != kept || !t.tree.link(f.Path(), own.path) {
+		err = t.tree.create(f.Path(), func(file *os.File) error {
+			out := &syncedFile{file: file}
+			if err := t.copyOwn(out, f, own.path); err != nil || own.enough {
+				return err
+			}
+			return copyRest(out, f, "broker", func(at int64) ([]byte, int64, error) { return t.read(f.Path(), at, len(t.buf)) })
+		})
+	}
+	t.result.KeptBytes += kept
+	t.result.CopiedBytes += f.Checked() - kept
+	if name, index := f.Index(); err == nil && index != nil {
+		return t.tree.write(name, index)
+	}
+	return err
+}

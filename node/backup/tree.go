@@ -1,0 +1,107 @@
+package backup
+
+import (
+	"errors"
+	"os"
+	"path"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// topDirs are the directories at the top of a data directory.
+var topDirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.TopicsDir, format.JournalDir}
+
+// tree is a data directory that is being made.
+type tree struct {
+	root   string
+	wanted map[string]bool // the files and directories that belong to it
+}
+
+func newTree(root string) *tree { return &tree{root: root, wanted: map[string]bool{}} }
+
+func (t *tree) at(name string) string { return filepath.Join(t.root, filepath.FromSlash(name)) }
+
+// want records that a file belongs to the tree, and makes its directory.
+func (t *tree) want(name string) error {
+	for p := name; p != "."; p = path.Dir(p) {
+		t.wanted[p] = true
+	}
+	return os.MkdirAll(t.at(path.Dir(name)), 0o755)
+}
+
+// create makes a file. It gets its name when it is whole and synced.
+func (t *tree) create(name string, fill func(*os.File) error) error {
+	if err := t.want(name); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(t.at(name)+".tmp", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return err
+	}
+	if err = fill(f); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), t.at(name))
+}
+
+func (t *tree) write(name string, data []byte) error {
+	return t.create(name, func(f *os.File) error {
+		_, err := f.Write(data)
+		return err
+	})
+}
+
+// link takes a synced file as it is. It reports whether the file system can.
+func (t *tree) link(name, from string) bool {
+	return t.want(name) == nil && (from == t.at(name) || os.RemoveAll(t.at(name)) == nil && os.Link(from, t.at(name)) == nil)
+}
+
+// finish adds a journal without entries and, when all is synced, the
+// superblock.
+func (t *tree) finish(sb format.Superblock) error {
+	// Recovery fills the empty file, as if its preparation was interrupted.
+	sb.JournalFirst, sb.JournalCurrent = 1, 0
+	if err := t.write(format.JournalName(1), nil); err != nil {
+		return err
+	}
+	for _, dir := range topDirs {
+		if err := errors.Join(os.MkdirAll(t.at(dir), 0o755), t.settle(dir)); err != nil {
+			return err
+		}
+	}
+	if err := syncDir(t.root); err != nil {
+		return err
+	}
+	slots := make([]byte, format.SuperblockSize)
+	sb.Put(slots, 0)
+	sb.Put(slots[format.SuperblockSlotSize:], 1)
+	return errors.Join(t.write(format.SuperblockName, slots), syncDir(t.root))
+}
+
+// settle removes what earlier attempts have left under dir, and syncs the names
+// of the rest.
+func (t *tree) settle(dir string) error {
+	entries, err := os.ReadDir(t.at(dir))
+	for i := 0; i < len(entries) && err == nil; i++ {
+		if name := dir + "/" + entries[i].Name(); !t.wanted[name] {
+			err = os.RemoveAll(t.at(name))
+		} else if entries[i].IsDir() {
+			err = t.settle(name)
+		}
+	}
+	return errors.Join(err, syncDir(t.at(dir)))
+}
+
+// remove removes files and directories, in this order.
+func (t *tree) remove(names ...string) error {
+	for _, name := range names {
+		if err := os.RemoveAll(t.at(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/backup"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// lent is a node as backup.Broker. It asks what the admin port asks.
+type lent struct {
+	ask    func(inspect.Query) inspect.Answer
+	onRead func(path string) error // before each read, if it is set
+	id     uint64
+	begins int
+}
+
+func refusal(a *inspect.Answer) error {
+	if a.Code == wire.CodeOK {
+		return nil
+	}
+	return errors.New(a.Code.String() + ": " + a.Message)
+}
+
+func (l *lent) Begin(context.Context) (api.Backup, error) {
+	a := l.ask(inspect.Query{Kind: inspect.QueryBarrier})
+	if l.begins++; a.Code == wire.CodeOK {
+		a = l.ask(inspect.Query{Kind: inspect.QueryBackupBegin})
+	}
+	l.id = a.Backup.ID
+	return api.Backup{Superblock: a.Backup.Superblock, MetadataFirst: api.Uint64(a.Backup.MetadataFirst)}, refusal(&a)
+}
+
+func (l *lent) Read(_ context.Context, path string, offset int64, into []byte) (int, int64, error) {
+	if l.onRead != nil {
+		if err := l.onRead(path); err != nil {
+			return 0, 0, err
+		}
+	}
+	q := &inspect.BackupQuery{ID: l.id, Path: path, Offset: offset, Into: into[:min(len(into), 40_000)]}
+	a := l.ask(inspect.Query{Kind: inspect.QueryBackupRead, Backup: q})
+	return a.Backup.Read, a.Backup.Size, refusal(&a)
+}
+
+func (l *lent) End(context.Context) error {
+	l.ask(inspect.Query{Kind: inspect.QueryBackupEnd, Backup: &inspect.BackupQuery{ID: l.id}})
+	return nil
+}
+
+func (l *lent) take(t *testing.T, dir string) backup.Result {
+	t.Helper()
+	r, err := backup.Take(t.Context(), l, dir, 0)
+	if left, _ := os.ReadDir(dir); err != nil || len(left) != 1 {
+		t.Fatal(err, left)
+	}
+	return r
+}
+
+func (c *trio) lent(i int) *lent {
+	return &lent{ask: func(q inspect.Query) inspect.Answer {
+		m := &c.nodes[i]
+		m.in, m.answers = append(m.in, Input{Kind: InputQuery, Query: q}), nil
+		c.until("an answer", func() bool { return len(m.answers) > 0 })
+		return m.answers[0]
+	}}
+}
+
+// restored runs a single node on the backup in dir. That must have the state
+// with the digest, and every record of it.
+func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any) *harness {
+	t.Helper()
+	data := t.TempDir()
+	if _, err := backup.Restore(t.Context(), dir, data, o); err != nil {
+		t.Fatal(err)
+	}
+	h := &harness{t: t, disk: loadDisk(t, os.DirFS(data)), answers: map[uint64]inspect.Answer{}}
+	h.config = Config{NewClusterID: [16]byte{9}, Store: store.Options{NodeID: 1, Membership: store.MembershipSingle}}
+	h.now.Wall = 1_800_000_000_000
+	smallFiles(&h.config)
+	if found := damageOn(h.disk); found != "" {
+		t.Fatal(found)
+	}
+	var err error
+	if h.node, err = New(h.config); err != nil {
+		t.Fatal(err)
+	}
+	if h.until("recovery", h.node.Following); h.node.machine.Digest() != digest {
+		t.Fatal("the restored state is another one")
+	}
+	h.kill()
+	view := h.node.view
+	for topic, ok := view.NextTopic(0); ok; topic, ok = view.NextTopic(topic.ID) {
+		for p := range op.PartitionID(topic.Partitions) {
+			for seq := op.Sequence(1); seq <= view.LastSeq(topic.ID, p); seq++ {
+				h.until("a record", func() bool {
+					_, found := broker{h.node}.Record(topic.ID, p, seq)
+					return found == session.LookupHit
+				})
+			}
+		}
+	}
+	return h
+}
+
+// loadDisk returns a simulated disk with the files.
+func loadDisk(t *testing.T, files fs.FS) *simdisk.Disk {
+	d := simdisk.New(simdisk.Options{})
+	err := fs.WalkDir(files, ".", func(path string, e fs.DirEntry, err error) error {
+		if err != nil || path == "." {
+			return err
+		}
+		if e.IsDir() {
+			d.Submit([]disk.Request{{Kind: disk.KindMkdir, Path: path}})
+			return nil
+		}
+		b, err := fs.ReadFile(files, path)
+		d.Submit([]disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: path}, {Kind: disk.KindWrite, Buf: b}, {Kind: disk.KindClose}})
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for ; !d.Idle(); d.Poll(nil) {
+		d.Advance(d.NextDeadline())
+	}
+	return d
+}
