@@ -1,0 +1,107 @@
+package mortarmq
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Goal: if a comment cites a page, the page exists and has the heading or
+// paragraph that the comment names. The links of the pages lead to existing
+// files.
+func TestCitations(t *testing.T) {
+	pages := map[string]string{} // text by base name; pages with the same name are joined
+	for _, dir := range []string{"docs", "docs/design"} {
+		names, err := filepath.Glob(dir + "/*.md")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range names {
+			text, err := os.ReadFile(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkLinks(t, name, string(text))
+			pages[filepath.Base(name)] += string(text)
+		}
+	}
+	for _, name := range []string{"README.md", "ARCHITECTURE.md", "SIMULATION.md"} {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkLinks(t, name, string(text))
+	}
+	cited := 0
+	for _, p := range load(t) {
+		for _, f := range p.Syntax {
+			for _, group := range f.Comments {
+				for _, cite := range citation.FindAllStringSubmatch(unwrap(group.Text()), -1) {
+					cited++
+					text, ok := pages[cite[1]]
+					if at := p.Fset.Position(group.Pos()); !ok {
+						t.Errorf("%s: there is no page %s", at, cite[1])
+					} else if cite[2] != "" && !leadsIn(text, cite[2]) {
+						t.Errorf("%s: %s has no heading or paragraph that begins with %q", at, cite[1], cite[2])
+					}
+				}
+			}
+		}
+	}
+	if cited < 50 {
+		t.Errorf("only %d citations were found", cited)
+	}
+}
+
+var (
+	citation = regexp.MustCompile(`\b([a-z-]+\.md)\b(?:, "([^"]+)")?`)
+	link     = regexp.MustCompile(`\]\(([^)#:]+)\)`)
+)
+
+// unwrap joins the lines of a comment.
+func unwrap(s string) string { return strings.Join(strings.Fields(s), " ") }
+
+// leadsIn reports whether a heading, a paragraph or a list item of the page
+// begins with words.
+func leadsIn(page, words string) bool {
+	begin := strings.NewReplacer("*", "", "`", "")
+	words = begin.Replace(words)
+	for _, line := range strings.Split(page, "\n") {
+		line = strings.TrimLeft(begin.Replace(line), "#-0123456789. ")
+		if strings.HasPrefix(strings.ToLower(line), strings.ToLower(words)) {
+			return true
+		}
+	}
+	return false
+}
+
+func checkLinks(t *testing.T, name, text string) {
+	for _, m := range link.FindAllStringSubmatch(text, -1) {
+		if _, err := os.Stat(filepath.Join(filepath.Dir(name), m[1])); err != nil {
+			t.Errorf("%s: the link to %s leads nowhere", name, m[1])
+		}
+	}
+}
+
+// Goal: the pages name files that exist.
+func TestNamedFiles(t *testing.T) {
+	named := regexp.MustCompile("(?:`|as )((?:[a-z]+/)+[a-z_]*(?:<br>)?[a-z_]+(?:\\.[a-z]+)?)[`\n]")
+	found := 0
+	for _, page := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "SIMULATION.md", "docs/README.md"} {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range named.FindAllStringSubmatch(string(text), -1) {
+			found++
+			if _, err := os.Stat(strings.Replace(m[1], "<br>", "/", 1)); err != nil {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
+		}
+	}
+	if found < 50 {
+		t.Error("names of files found:", found)
+	}
+}
