@@ -73,14 +73,14 @@ func (j *Journal) SetRoom(room bool, free int) {
 
 // prepareNext begins to prepare the next file if one is wanted. One file is
 // kept ready, and a second one as soon as an eighth of the current file is
-// written.
+// written, or a write waits: only a file that gets ready lets it go on.
 func (p *preparer) prepareNext() {
 	j, w := p.j, &p.j.writer
 	if p.active || p.requests.Busy() || j.phase != phaseRunning {
 		return
 	}
 	wanted := 1
-	if w.offset+int64(len(w.buf)) > j.options.FileBytes/8 {
+	if w.offset+int64(len(w.buf)) > j.options.FileBytes/8 || w.state == writeWaiting {
 		wanted = 2
 	}
 	switch {

@@ -264,3 +264,32 @@ func TestRemoveSpare(t *testing.T) {
 		t.Fatalf("%d of %d removed, %d of %d ready, %d files begun", removed, spares, b.j.Prepared(), ready, zeros)
 	}
 }
+
+// Goal: a truncation that a full disk holds up goes on when there is room, or
+// a retired file. It waits early in a file, where one prepared file is usual.
+func TestTruncationWaitsForRoom(t *testing.T) {
+	for _, way := range []string{"room", "retired"} {
+		b := &harness{open: map[disk.Handle]bool{}, events: map[EventKind]int{}}
+		b.refuse = func(*disk.Request) disk.Errno { return disk.OK }
+		b.j = New(Options{FileBytes: 256 << 10, FreeFiles: 4, ReadChunkBytes: 8 << 10})
+		b.j.Bootstrap([16]byte{1})
+		for b.settle(); b.j.writer.file.number == 1; {
+			b.append(t)
+		}
+		number, hash := b.j.Last()
+		b.append(t)
+		b.j.SetRoom(false, 4)
+		b.j.Truncate(number, hash)
+		if b.settle(); !b.j.Stalled() {
+			t.Fatal("the truncation does not wait")
+		}
+		if way == "room" {
+			b.j.SetRoom(true, 4)
+		} else {
+			b.j.Retire(2)
+		}
+		if b.settle(); b.events[EventTruncated] != 1 {
+			t.Errorf("%s: the truncation still waits", way)
+		}
+	}
+}
