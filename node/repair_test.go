@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"crypto/subtle"
 	"maps"
 	"slices"
 	"strings"
@@ -311,4 +312,32 @@ func TestRebuildNotFromLaggard(t *testing.T) {
 	c.want("catchup.switched", 0)
 	l.damages.forget(1)
 	c.caughtUp()
+}
+
+// Goal: whole records of a damaged segment need no other node, whatever their
+// size. Those in the file of another partition are not taken.
+func TestRepairSalvages(t *testing.T) {
+	for _, foreign := range []bool{false, true} {
+		c := newLagging(t, func(c *Config) { c.Store.TailBytesMax, c.Store.ScrubBytesPerSecond = 16<<10, -1 })
+		c.publish("a", 2, 2000)
+		c.publish("a", 1, 40_000)
+		c.publish("b", 12, 15_000)
+		c.level()
+		c.wait(clock.Second)
+		path, d := segmentOfA(1), c.nodes[c.late].disk
+		whole, flips := d.ReadFile(path), []byte{1}
+		if foreign {
+			flips = d.ReadFile("topics/3/0/1.mqs")[:format.SegmentHeaderSize]
+			subtle.XORBytes(flips, flips, whole)
+		}
+		c.nodes[c.lead].disk.FailReads(path, 0, int64(len(whole)))
+		c.kill(c.other)
+		c.kill(c.late)
+		d.Rot(path, 0, flips)
+		c.start(c.late)
+		c.wait(5 * clock.Second)
+		if bytes.Equal(d.ReadFile(path), whole) == foreign || (c.logged(c.late, "repaired, with 0 bytes") == 1) == foreign {
+			t.Errorf("foreign %t: %q", foreign, c.nodes[c.late].logs)
+		}
+	}
 }

@@ -21,7 +21,7 @@
 //
 //  1. A [Mender] writes each damaged segment anew, into incoming. It takes the
 //     records from this node's store, and asks the [Donor] of another node for
-//     those that cannot be read.
+//     those that cannot be read. If none has them, it looks in the old file.
 //  2. The node abandons its store, the Switch renames the new files over the
 //     old ones, and the node recovers. Its log and its vote stay.
 //

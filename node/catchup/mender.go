@@ -41,6 +41,7 @@ const (
 // mending.go has one repair.
 type Mender struct {
 	*worker
+	old   *worker // reads the damaged segment
 	node  Patient
 	chunk int    // bytes
 	asked uint64 // names the last question
@@ -70,6 +71,7 @@ func (e *Env) NewMender(node Patient, seed uint64, chunkBytes int) *Mender {
 		}
 		m.skip(m.path + ": " + err.String())
 	})
+	m.old = e.newWorker(disk.LaneRead, func(disk.Errno) { m.old.do(m.notFound, closeFile()) })
 	return m
 }
 
@@ -100,7 +102,7 @@ func (m *Mender) Begin(s *store.Store) {
 func (m *Mender) Tick() {
 	m.again = false
 	switch {
-	case m.stage < mendFixed || m.busy():
+	case m.stage < mendFixed || m.busy() || m.old.busy():
 	case m.stage == mendReady:
 		if m.Host.Now() >= m.until {
 			m.discard()

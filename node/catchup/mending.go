@@ -1,8 +1,6 @@
 package catchup
 
 import (
-	"fmt"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -20,13 +18,14 @@ const (
 )
 
 // mending is the repair that a Mender works on. It takes each record from this
-// node's store, and from a Donor if it cannot be read there.
+// node's store, and from a Donor if it cannot be read there. The last resort
+// is salvage.
 type mending struct {
 	segment.Repair
 	next op.Sequence
 	buf  []byte // what is not written yet
 
-	given    []byte // the records from next on that a Donor has sent
+	given    []byte // the records from next on, from a Donor or salvaged
 	donors   []int  // the first is asked, and then the others
 	giveUpAt clock.Instant
 
@@ -91,7 +90,7 @@ func (m *Mender) record() (rec format.Record, ok bool) {
 func (m *Mender) ask(donors []int) {
 	g := &m.mending
 	if len(donors) == 0 {
-		m.skip(fmt.Sprintf("no other node has given record %d", g.next))
+		m.salvage(m.chunk)
 		return
 	}
 	m.asked++
