@@ -192,7 +192,8 @@ func (m *machine) crashAndReplay(t *rapid.T) {
 }
 
 // checkRecovered checks that each partition ends where it did at the
-// checkpoint, and its files where the position says.
+// checkpoint, and its files where the position says, or behind the carried
+// records that were written since.
 func (m *machine) checkRecovered(t *rapid.T) {
 	for _, q := range m.durable {
 		if got := m.s.Last(q.topic, q.part); int(got) != len(q.sizes) {
@@ -203,8 +204,15 @@ func (m *machine) checkRecovered(t *rapid.T) {
 		}
 	}
 	for _, at := range m.positions {
-		if at.Base > 0 && m.s.recovery == nil && m.d.Size(format.PartitionDir(at.Topic, at.Partition)+"/"+format.SegmentName(at.Base, format.SegmentSuffix)) != at.Offset {
-			t.Fatalf("the files do not end at %+v", at)
+		if at.Base == 0 || m.s.recovery != nil {
+			continue
+		}
+		p, want := m.s.find(at.Topic, at.Partition), at.Offset
+		if p.written > at.Last { // a long carried tail is written at once
+			want = p.segments[p.segmentOf(at.Base)].size
+		}
+		if got := m.d.Size(p.path(at.Base, format.SegmentSuffix)); got != want {
+			t.Fatalf("the segment has %d bytes, not %d; the position is %+v", got, want, at)
 		}
 	}
 }
