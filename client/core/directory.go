@@ -160,7 +160,7 @@ func (d *directory) lookUpAgain(t *topic) bool {
 		// The broker has other data than before. The users of the name start
 		// over there, and that includes creating the topic.
 		k.mustExist, k.due = false, d.now
-	case d.now < t.goneUntil:
+	case k.due < t.goneUntil: // an answer that was slow tells of an earlier time
 		k.failures++
 		k.due = min(d.now.Add(d.backoff(k.failures)), t.goneUntil)
 	default:
