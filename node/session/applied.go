@@ -78,7 +78,7 @@ func (r request) answerPublished(res *machine.Result) {
 // has answered SUB.
 func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	if o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic { // see refuseUnknown
-		r.refuse(res.Code, textNoSuchName)
+		r.refuse(res.Code, r.answer().text)
 		return
 	}
 	if res.Code != wire.CodeOK {

@@ -76,21 +76,34 @@ func (ts *topics) lookUp(r request, m *wire.Declare) {
 	answerExisting(r, &t)
 }
 
-const textNoSuchName = "no topic has this name: declare it first (mortarmq topics create NAME)"
+const (
+	textNoSuchName = "no topic has this name: declare it first (mortarmq topics create NAME)"
+	textNoSuchID   = "no topic has this id: declare it first (mortarmq topics create NAME)"
+)
 
-// refuseUnknown answers that no topic has a name. A client may give up for
+// refuseUnknown answers that there is no such topic. A client may give up for
 // that, and the leader of a cluster may be deposed without knowing it. So there
 // the answer waits for the commit of an op that changes nothing: a Purge of
 // topic 0, which never exists.
-func (ts *topics) refuseUnknown(r request, text string) {
-	if !ts.cfg.Quorum {
+func (e *env) refuseUnknown(r request, text string) {
+	if !e.cfg.Quorum {
 		r.refuse(wire.CodeUnknownTopic, text)
 		return
 	}
-	ts.proposal = op.Op{Kind: op.KindPurge}
-	if code := ts.propose(r.ref()); code != wire.CodeOK {
+	e.proposal, r.answer().text = op.Op{Kind: op.KindPurge}, text
+	if code := e.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
 	}
+}
+
+// refuseUnknownID is refuseUnknown for an id. That of a deleted topic is never
+// used again, whoever leads.
+func (e *env) refuseUnknownID(r request, id op.TopicID) {
+	if id == 0 || e.view.Deleted((id-1)|1) {
+		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
+		return
+	}
+	e.refuseUnknown(r, textNoSuchID)
 }
 
 // answerExisting answers with a topic that existed before.

@@ -136,6 +136,19 @@ func (ds *deliveries) unmark(i uint32, flags uint8) {
 		gp.hold(msg.size)
 	}
 	msg.flags &^= flags
+	if msg.state == msgLeased && msg.flags&(msgOverdue|msgEnding) == msgOverdue {
+		ds.expireFirst(i)
+	}
+}
+
+// expireFirst has the lease of an overdue message end before all others.
+func (ds *deliveries) expireFirst(i uint32) {
+	msg, gp := ds.at(i)
+	msg.flags &^= msgOverdue
+	msg.at = min(int64(ds.leaseClock.now), ds.messages.at(gp.leased.head).at)
+	gp.leased.remove(i, &ds.messages, inLeased)
+	gp.leased.insert(i, none, &ds.messages, inLeased)
+	ds.leases.lower(gp.index, clock.Instant(msg.at))
 }
 
 // giveBack counts all that a partition's owner has as settled. It has confirmed
@@ -246,6 +259,8 @@ func (ds *deliveries) expirePartition(gp *groupPartition, left *int) bool {
 			}
 			msg.flags |= msgExpiring
 			ds.stats.Expired++
+		} else if msg.flags&msgExpiring == 0 {
+			msg.flags |= msgOverdue
 		}
 		// The outcome of the op ends the delivery, however long the log takes.
 		// Until then the message only has to be checked again.

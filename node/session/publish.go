@@ -22,7 +22,7 @@ func (ts *topics) publish(r request, payload []byte) {
 	id := op.TopicID(m.TopicID)
 	t, ok := ts.view.Topic(id)
 	if !ok {
-		r.refuse(wire.CodeUnknownTopic, "no topic has this id: declare it first (mortarmq topics create NAME)")
+		ts.refuseUnknownID(r, id)
 		return
 	}
 	if t.IsTwin {

@@ -156,10 +156,12 @@ func (ds *deliveries) onReturned(o *op.Op, res *machine.Result) {
 	if i, gp := ds.ofOp(o); i != none {
 		msg := ds.messages.at(i)
 		switch {
+		case res.Code != wire.CodeOK && msg.delivery != o.Delivery:
+		case res.Code == wire.CodeQuorumLost:
+			// An Expire stays in the log, so no PROGRESS may promise a lease.
+			ds.unmark(i, msgSettling)
 		case res.Code != wire.CodeOK:
-			if msg.delivery == o.Delivery {
-				ds.unmark(i, msgEnding)
-			}
+			ds.unmark(i, msgEnding)
 		case res.Dead:
 			ds.markDead(i)
 			gp.owner.heldLess()

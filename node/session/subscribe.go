@@ -15,7 +15,7 @@ func (ms *members) subscribe(r request, payload []byte) {
 		return
 	}
 	if _, ok := ms.view.Topic(op.TopicID(m.TopicID)); !ok {
-		r.refuse(wire.CodeUnknownTopic, "no topic has this id: declare it first (mortarmq topics create NAME)")
+		ms.refuseUnknownID(r, op.TopicID(m.TopicID))
 		return
 	}
 	if len(r.c.subs) >= wire.MaxSubscriptionsPerConn || r.c.lastSubID == 1<<16-1 {

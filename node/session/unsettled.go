@@ -43,6 +43,7 @@ const (
 	msgSettling uint8 = 1 << iota // its ACK or NACK is in the log's queue
 	msgExpiring                   // its Expire is in the log's queue
 	msgWorking                    // its member says that it works on it
+	msgOverdue                    // its lease ran out while it was msgSettling
 )
 
 // msgEnding are the flags of a message whose delivery an op in the log's queue
