@@ -107,6 +107,7 @@ func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 // heldGroup is a group whose first assignment of the epoch is due.
 type heldGroup struct {
 	id   op.GroupID
+	hold op.LogMillis  // its end, which tells the holds of two epochs apart
 	at   clock.Instant // since when, on the patient clock
 	turn int           // the first turn more than lateMax behind it, 0: that is still to come
 }
@@ -120,8 +121,8 @@ func (l *lateWatch) checkHeld(v machine.View) {
 		if g.HoldUntil == 0 || g.HoldUntil > now || len(g.Members) == 0 {
 			continue
 		}
-		h := heldGroup{id: g.ID, at: l.patient}
-		if i := slices.IndexFunc(l.held, func(o heldGroup) bool { return o.id == g.ID }); i >= 0 {
+		h := heldGroup{id: g.ID, hold: g.HoldUntil, at: l.patient}
+		if i := slices.IndexFunc(l.held, func(o heldGroup) bool { return o.id == h.id && o.hold == h.hold }); i >= 0 {
 			h = l.held[i]
 		}
 		if l.isOver(h.at, &h.turn) {

@@ -102,7 +102,7 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 		case node.InputNet:
 			l.observeEvent(&x.Net)
 		case node.InputDisk:
-			if x.Disk.Lane == disk.LaneRead {
+			if readWaitsFor(x.Disk.Lane, x.Disk.Kind) {
 				l.reads--
 			}
 			if x.Disk.Err != disk.OK {
@@ -113,6 +113,12 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 		default:
 		}
 	}
+}
+
+// readWaitsFor reports whether the read of a record may wait for a request. A
+// reader shares the file that a writer is opening.
+func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
+	return lane == disk.LaneRead || lane == disk.LaneBackground && kind == disk.KindOpen
 }
 
 // lacksResources reports whether the node may be waiting until the disk has
@@ -234,7 +240,7 @@ func (l *lateWatch) beginEffects() {
 // it sends is passed to onSent.
 func (l *lateWatch) observeRequests(reqs []net.Request, disks []disk.Request) {
 	for i := range disks {
-		if disks[i].Lane == disk.LaneRead {
+		if readWaitsFor(disks[i].Lane, disks[i].Kind) {
 			l.reads++
 		}
 	}

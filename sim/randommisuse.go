@@ -21,8 +21,8 @@ func (m *randomRole) misuse(r *rawClient, rand *prng.Rand) {
 				m.publishSequence(r, i, sequence)
 			}
 		}
-	case 3: // a gap in the sequences
-		sequence := p.next + 2 + uint64(rand.Intn(2000))
+	case 3: // a gap in the sequences, behind all that may be in the log
+		sequence := uint64(len(p.sent)) + 3 + uint64(rand.Intn(2000))
 		m.publish(r, i, sequence, nil, content(r.w.rec.nextMessage(), 20), rawRequest{wantCode: wire.CodeSeqGap, alsoCode: wire.CodeSeqExpired})
 	case 4: // a new producer that does not begin at 1
 		pub.ProducerID, pub.ProducerSeq = rand.Uint64()|1, 2+uint64(rand.Intn(9))

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
@@ -110,7 +111,7 @@ func (r *topicReplacer) disconnect() {
 //
 // It checks that neither its producer nor its consumer ends, that each message
 // is stored unless it was on its way when the topic was deleted, and that every
-// message comes that the new topic has acknowledged.
+// message comes that the new topic has acknowledged, or is a dead letter.
 type topicUser struct {
 	steadyClient
 	replacer  *topicReplacer
@@ -202,12 +203,30 @@ func (u *topicUser) unfinished() string {
 	if u.outcomes < len(u.messages) {
 		return fmt.Sprintf("%d of %d messages to %s have an outcome", u.outcomes, len(u.messages), u.replacer.topic)
 	}
+	dead := u.deadLetters()
 	for i, m := range u.messages {
-		if m.acknowledged && !m.delivered {
+		if !m.acknowledged || m.delivered {
+			continue
+		}
+		if dead--; dead < 0 {
 			return fmt.Sprintf("message %d was acknowledged after %s was replaced, and does not come", i, u.replacer.topic)
 		}
 	}
 	return ""
+}
+
+// deadLetters counts those of the new topic. A message becomes one without
+// having come if the network swallows each of its deliveries.
+func (u *topicUser) deadLetters() (n int) {
+	if !u.w.leader.serving() {
+		return 0
+	}
+	v := u.w.leader.process.Machine().View()
+	twin, _ := v.TopicByName([]byte(u.replacer.topic + ".dlq"))
+	for p := range op.PartitionID(twin.Partitions) {
+		n += int(v.LastSeq(twin.ID, p))
+	}
+	return n
 }
 
 func (u *topicUser) disconnect() {
