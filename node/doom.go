@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -14,6 +15,9 @@ import (
 type doom struct {
 	startWaits bool // recovery has found the disk full
 	askAt      clock.Instant
+	// deleted has the bits of all answers. Each answer continues the store's
+	// search, also one of a node that lags.
+	deleted []byte
 }
 
 // The first bytes of its messages (peers.md, "Deleted topics").
@@ -56,13 +60,16 @@ func (d *doom) tick(n *Node) {
 // receive takes a message of the node at a place.
 func (d *doom) receive(n *Node, place int, b []byte) error {
 	kind, bits := b[0], b[1:]
+	n.work.Step(work.Inputs, stepDoom)
 	switch {
 	case len(bits) > deletedBytesMax, kind == kindAskDeleted && len(bits) > 0:
 		return errDoomMessage
 	case kind == kindAskDeleted && n.phase >= phaseFollowing:
 		n.cluster.plane.Send(n.cluster.peers[place].ID, true, n.view.AppendDeleted([]byte{kindDeleted}))
 	case kind == kindDeleted && d.wanted(n):
-		ids := n.store.Doom(func(id op.TopicID) bool { return int(id/16) < len(bits) && bits[id/16]>>(id/2%8)&1 == 1 })
+		n.work.Copy(len(bits))
+		d.note(bits)
+		ids := n.store.Doom(d.isDeleted)
 		if len(ids) == 0 {
 			return nil
 		}
@@ -77,6 +84,18 @@ func (d *doom) receive(n *Node, place int, b []byte) error {
 		}
 	}
 	return nil
+}
+
+// note adds the bits of an answer.
+func (d *doom) note(bits []byte) {
+	d.deleted = append(d.deleted, bits[min(len(d.deleted), len(bits)):]...)
+	for i, b := range bits {
+		d.deleted[i] |= b
+	}
+}
+
+func (d *doom) isDeleted(source op.TopicID) bool {
+	return int(source/16) < len(d.deleted) && d.deleted[source/16]>>(source/2%8)&1 == 1
 }
 
 // deleteDoomed proposes the deletion of the doomed topics that still exist, as

@@ -124,7 +124,7 @@ func (m *Machine) LoadMetadata(data []byte) error {
 			break
 		}
 		if r.u8() != topicPresent {
-			m.topics.pairs = append(m.topics.pairs, nil)
+			m.topics.set(pair, nil)
 			continue
 		}
 		t := &topic{partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}

@@ -21,6 +21,7 @@ type topic struct {
 // 2i+1 and 2i+2 for pair i.
 type topicTable struct {
 	pairs      []*topic // nil for deleted ones
+	deleted    []byte   // a bit for each of pairs, see View.AppendDeleted
 	byName     map[string]uint16
 	live       int
 	partitions int                              // of all topics, without those of twins
@@ -67,13 +68,23 @@ func (t *topicTable) lastSeq(id op.TopicID, p op.PartitionID) op.Sequence {
 	return 0
 }
 
+// set fills the next place, or empties any with nil.
+func (t *topicTable) set(at int, pair *topic) {
+	if at == len(t.pairs) {
+		t.pairs = append(t.pairs, nil)
+	}
+	if at/8 == len(t.deleted) {
+		t.deleted = append(t.deleted, 0)
+	}
+	if t.pairs[at] = pair; pair == nil {
+		t.deleted[at/8] |= 1 << (at % 8)
+	}
+}
+
 // add puts a topic into its place, which is behind all others.
 func (t *topicTable) add(at int, pair *topic) {
 	pair.twinName = pair.name + dlqSuffix
-	for len(t.pairs) <= at {
-		t.pairs = append(t.pairs, nil)
-	}
-	t.pairs[at] = pair
+	t.set(at, pair)
 	t.byName[pair.name] = uint16(at)
 	t.live++
 	t.partitions += int(pair.partitionCount)
@@ -160,7 +171,7 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	}
 	m.snapshot.saveTopic(int(at), pair)
 	delete(t.byName, pair.name)
-	t.pairs[at] = nil
+	t.set(int(at), nil)
 	t.live--
 	t.partitions -= int(pair.partitionCount)
 	m.mutation++

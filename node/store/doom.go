@@ -19,21 +19,14 @@ const doomBatch = 16
 
 // Doom dooms some of the topics that have files and whose deletion is
 // committed. It returns their sources' ids. It also works while a start waits
-// for space.
+// for space. Among many topics it takes several calls to find them.
 func (s *Store) Doom(deleted func(source op.TopicID) bool) (added []op.TopicID) {
 	b := &s.superblock
 	if s.state != stateRunning && (s.state != stateRecovering || s.recoverer.stage < recoverRewriteJournal) || b.stage != superblockIdle {
 		return nil
 	}
 	ids := b.wanted.Doomed.IDs()
-	for id := range s.segments.TopicsWithFiles {
-		if len(added) == min(doomBatch, format.DoomedMax-len(ids)) {
-			break
-		}
-		if source := (id - 1) | 1; deleted(source) && !slices.Contains(added, source) {
-			added = append(added, source)
-		}
-	}
+	added = s.segments.FindDeleted(deleted, min(doomBatch, format.DoomedMax-len(ids)))
 	if len(added) > 0 {
 		for len(s.cleaner.pins) > 0 {
 			s.cleaner.pins[0].Release()

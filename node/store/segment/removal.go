@@ -14,11 +14,13 @@ const (
 
 // removals are the topics that were dropped and whose files are still there.
 type removals struct {
-	topics  fifo[*topic]
-	doomed  fifo[*topic] // whose files go at once
-	wanted  int          // how many of them Unlink has asked for
-	active  int          // that are being removed
-	pending bool         // EventUnlinked is to come
+	topics   fifo[*topic]
+	byID     map[op.TopicID]*topic // the same, without shared segments
+	searchAt int                   // the id at which FindDeleted begins
+	doomed   fifo[*topic]          // whose files go at once
+	wanted   int                   // how many of them Unlink has asked for
+	active   int                   // that are being removed
+	pending  bool                  // EventUnlinked is to come
 }
 
 // DropTopic stops serving all partitions of topic. Their files stay until
@@ -28,7 +30,10 @@ func (s *Set) DropTopic(id op.TopicID) {
 		return // it has no record
 	}
 	t := s.topics[id]
-	s.topics[id] = nil
+	if s.removals.byID == nil {
+		s.removals.byID = map[op.TopicID]*topic{}
+	}
+	s.topics[id], s.removals.byID[id] = nil, t
 	s.dropTopic(t)
 }
 
@@ -101,6 +106,7 @@ func (s *Set) startRemovals() {
 	r := &s.removals
 	for r.wanted > 0 && r.active < removalsMax && r.topics.peek().busy == 0 {
 		t := r.topics.pop()
+		delete(r.byID, t.id)
 		r.wanted--
 		if t.hasFiles {
 			r.active++
