@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -205,6 +206,9 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	}
 	if err == nil && n.phase >= phaseFollowing && (!c.fitness.overfull || c.in.Kind != replica.KindAppend) {
 		err = n.replica.Receive(n.now.Mono, &c.in)
+		if fault.On("leader_lease_on_wall_clock") {
+			c.quorum.heardWall = n.now.Wall
+		}
 		n.watchMessage(&c.in)
 		c.reports.onMessage(n, &c.in)
 		c.fitness.note(&c.in)

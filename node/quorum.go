@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -19,7 +20,8 @@ type quorum struct {
 	refusing  wire.Code     // why changes are refused, or CodeOK
 	withPeer  clock.Instant // when a follower was connected last
 	committed op.Number
-	movedAt   clock.Instant // when commit moved last, or nothing waited for it
+	movedAt   clock.Instant    // when commit moved last, or nothing waited for it
+	heardWall clock.WallMillis // only for a planted bug
 }
 
 // updateQuorum decides whether changes are refused. When that begins, the
@@ -28,7 +30,7 @@ type quorum struct {
 func (n *Node) updateQuorum() {
 	q := &n.cluster.quorum
 	if n.cluster.plane == nil || n.phase != phaseServing {
-		*q = quorum{withPeer: n.now.Mono, movedAt: n.now.Mono}
+		*q = quorum{withPeer: n.now.Mono, movedAt: n.now.Mono, heardWall: n.now.Wall}
 		return
 	}
 	if n.replica.Followers() > 0 {
@@ -37,9 +39,12 @@ func (n *Node) updateQuorum() {
 	if c := n.replica.Commit(); c > q.committed || n.refs.n == 0 {
 		q.committed, q.movedAt = c, n.now.Mono
 	}
-	code := wire.CodeOK
+	code, quorate := wire.CodeOK, n.replica.Quorate(n.now.Mono)
+	if fault.On("leader_lease_on_wall_clock") {
+		quorate = int64(n.now.Wall)-int64(q.heardWall) <= n.replica.Lease().Millis()
+	}
 	switch {
-	case !n.replica.Quorate(n.now.Mono):
+	case !quorate, fault.On("quorum_stays_lost") && q.refusing != wire.CodeOK:
 		code = wire.CodeLeaseExpired
 	case n.now.Mono.Sub(q.withPeer) >= aloneAfter:
 		code = wire.CodeInSyncReplicasNotEnough

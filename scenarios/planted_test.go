@@ -54,6 +54,7 @@ func TestScenariosSee(t *testing.T) {
 		{"cluster_fork_and_slow_reads", "replica_commit_unmatched"},
 		{"cluster_fork_and_slow_reads", "replica_heartbeat_vouches"},
 		{"cluster_learner_hears_one", "replica_learner_misses_promises"},
+		{"cluster_lease_and_wall_clock", "leader_lease_on_wall_clock"},
 		{"cluster_lying_follower", "replica_lie_unnoticed"},
 		{"cluster_swapped_directories", "foreign_dir_taken"},
 		{"consumer_stopped_past_its_lease", "reused_delivery_id"},

@@ -142,6 +142,9 @@ var clusterBugs = []Bug{
 	{"catchup_learner_forgotten", PropertyPromise, nil, "a learner votes when it has copied a checkpoint"},
 	{"catchup_copy_not_synced", PropertyAvailability, nil, "a copied checkpoint counts before its files are synced"},
 	{"restarted_majority_elects", PropertyAgreement, nil, "two nodes that have restarted elect without waiting for the third"},
+	{"leader_lease_on_wall_clock", PropertyLate, nil, "a leader measures its lease by the wall clock"},
+	{"stale_leader_commits", PropertyDurable, []string{PropertyPromise}, "a leader that has lost its followers commits a write alone"},
+	{"quorum_stays_lost", PropertyFailover, nil, "a leader goes on refusing changes when its majority is back"},
 }
 
 // Plant switches a planted bug on for the rest of the process. It first proves

@@ -198,6 +198,7 @@ var byScenario = map[string]string{
 	"lowest_suspected":             "oldest_delivery_charged",
 	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
 	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
+	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
 	"credit_not_shared":            "handler_never_ends",
 	"journal_files_not_counted":    "publishes_fill_the_disk",
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
@@ -14,7 +15,9 @@ import (
 //   - All nodes apply the same entries, and make the same state of them.
 //   - An entry is durable on a majority of the disks before any node applies it.
 //   - No epoch is served twice.
-//   - While a majority is well, the cluster is not long without a leader.
+//   - While a majority is well, the cluster is not long without a leader that
+//     commits.
+//   - A leader that hears no other node for a lease refuses changes.
 //   - In the end every node votes and has applied everything.
 //
 // It learns the entries from what the nodes write to their journals.
@@ -45,7 +48,8 @@ type incarnationOf struct {
 type watchedNode struct {
 	applied op.Number
 	reloads int
-	voted   bool // it was a voter once
+	voted   bool          // it was a voter once
+	heardAt clock.Instant // by its own clock, see checkLease
 }
 
 const (
@@ -55,6 +59,8 @@ const (
 	// failoverMax is how long a majority that is well may be without a leader:
 	// three leases on the slowest clock of random plans.
 	failoverMax = 18 * clock.Second
+	// unheardMax is a leader's lease, and a second for being late.
+	unheardMax = 4 * clock.Second
 	// troubleEchoes is how long a node may be out of reach after a fault: the
 	// network sends again with growing pauses.
 	troubleEchoes = 6 * clock.Second
@@ -111,6 +117,8 @@ func (r *replicaWatch) check(n *simNode) {
 			r.checkState(n)
 		}
 	}
+	r.checkFailover(n)
+	r.checkLease(n)
 	r.checkLeader(n)
 }
 
@@ -163,16 +171,39 @@ func (r *replicaWatch) checkState(n *simNode) {
 	r.digests[applied] = digest
 }
 
-// checkLeader notices a node that begins to serve, and that none does.
+// checkFailover notices that no node serves. A leader that refuses changes, or
+// commits none of those that wait, does not count.
+func (r *replicaWatch) checkFailover(n *simNode) {
+	w := r.w
+	if n.process.Accepts() && n.process.Pending() == 0 {
+		r.ledAt = w.now
+	} else if n.serving() {
+		r.ledAt = max(r.ledAt, r.committedAt)
+	}
+	if w.now.Sub(r.ledAt) > failoverMax && w.now.Sub(r.majorityWellSince()) > failoverMax {
+		w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
+	}
+}
+
+// checkLease notices a leader that takes changes though no byte of a peer has
+// come for long. After a pause it may need a few turns to see that.
+func (r *replicaWatch) checkLease(n *simNode) {
+	seen, now := &r.nodes[n.slot], n.clock.Read().Mono
+	heard := slices.ContainsFunc(n.events, func(e net.Event) bool { return e.Plane != net.PlaneClient && len(e.Data) > 0 })
+	if heard || !n.serving() {
+		seen.heardAt = now
+	}
+	if silence := now.Sub(seen.heardAt); silence > unheardMax && n.process.Accepts() && r.w.now > n.pausedUntil.Add(clock.Second) {
+		r.w.fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
+	}
+}
+
+// checkLeader notices a node that begins to serve.
 func (r *replicaWatch) checkLeader(n *simNode) {
 	w := r.w
 	if !n.serving() {
-		if w.now.Sub(r.ledAt) > failoverMax && w.now.Sub(r.majorityWellSince()) > failoverMax {
-			w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
-		}
 		return
 	}
-	r.ledAt = w.now
 	epoch, self := n.process.Epoch(), incarnationOf{n.id, n.incarnation}
 	if first, ok := r.leaders[epoch]; ok {
 		if first != self && !r.excuseLoss() {

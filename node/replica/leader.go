@@ -311,7 +311,7 @@ func (r *Replica) advanceCommit() {
 	if fault.On("replica_commit_before_own_sync") {
 		n = r.last.Number
 	}
-	if r.config.Nodes > 1 && !fault.On("replica_commit_alone") {
+	if r.config.Nodes > 1 && !fault.On("replica_commit_alone") && (!fault.On("stale_leader_commits") || r.Followers() > 0) {
 		best := op.Number(0)
 		for i := range r.config.Nodes {
 			if p := &r.peers[i]; i != r.config.Self && (!p.learner && !p.lied || fault.On("replica_learner_counts")) {
