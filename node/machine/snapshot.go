@@ -129,7 +129,7 @@ func (m *Machine) LoadMetadata(data []byte) error {
 		}
 		bits := r.u8()
 		if bits&^hasOverrides != topicPresent {
-			m.topics.pairs = append(m.topics.pairs, nil)
+			m.topics.set(pair, nil)
 			continue
 		}
 		t := &topic{partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
