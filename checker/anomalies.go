@@ -130,24 +130,33 @@ func abortedReads(x *index) (found []Finding) {
 }
 
 // pollOrder finds owners of a partition that got first deliveries out of the
-// log's order, or with gaps.
+// log's order, or with gaps. A message with a delay may be passed, but only by
+// those with a shorter one.
 func pollOrder(x *index) (found []Finding) {
 	type reader struct {
 		groupPartition
 		ownership uint64
 		member    uint64
 	}
-	last := map[reader]uint64{}
+	got, delays := map[reader]firstDeliveries{}, x.delays()
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
 		if d.Attempt != 1 {
 			continue
 		}
 		k := reader{groupPartition{d.Group, d.Partition}, d.Ownership, d.Member}
-		before, ok := last[k]
-		last[k] = max(before, d.Sequence)
+		if got[k] == nil {
+			got[k] = firstDeliveries{}
+		}
+		delay := delays[position{d.Partition, d.Sequence}]
+		before, plain := got[k].highest(delay), got[k][0]
+		got[k][delay] = max(got[k][delay], d.Sequence)
+		next := plain + 1 // without a delay
+		for delay == 0 && delays[position{d.Partition, next}] > 0 {
+			next++
+		}
 		switch {
-		case !ok || d.Sequence == before+1:
+		case d.Sequence > before && (plain == 0 || delay > 0 || d.Sequence == next):
 		case d.Sequence <= before:
 			found = append(found, finding(PropertyNonMonotonic, d.At, "group %s, %v: member %x got sequence %d for the first time after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
 		default:

@@ -27,6 +27,7 @@ const (
 	PropertyResetToTime  = "reset-to-time"
 	PropertyDeliveryIDs  = "delivery-id-reused"
 	PropertyTimes        = "message-time"
+	PropertyEarly        = "never-early"
 	PropertyPoison       = "only-poisons-die"
 )
 
@@ -68,7 +69,7 @@ func Check(h *History, o Options) Verdict {
 	var v Verdict
 	for _, f := range []func(*index) []Finding{
 		lostWrites, duplicates, inconsistentOffsets, abortedReads, pollOrder, unseenMessages,
-		atLeastOnce, settledStays, deadLetters, redrives, charges, accounting, countersFall, deliveryIDs, resetsToTime, messageTimes, onlyPoisonsDie,
+		atLeastOnce, settledStays, deadLetters, redrives, charges, accounting, countersFall, deliveryIDs, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
 	} {
 		found := f(x)
 		v.Findings = append(v.Findings, found[:min(len(found), findingsPerCheckMax)]...)

@@ -35,6 +35,7 @@ type Publish struct {
 	ProducerID  uint64 // 0, as ProducerSeq, for a plain publish
 	ProducerSeq uint64
 	Payload     uint64 // identity of the message, the same for its repeats
+	Delay       Time   // before which it must not be delivered, from Call on
 	Call        Time
 	Return      Time // Forever if the outcome is unknown
 	Outcome     Outcome

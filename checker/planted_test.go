@@ -97,6 +97,15 @@ var deadLetterFaults = []plantedFault{
 		h.Settles = h.Settles[:2]
 		h.Counters[1].Delivered, h.Counters[1].Dropped, h.Counters[1].DLQ = 2, 1, 1
 	}, []string{PropertyPoison}},
+	{"a delay is cut short", func(h *History) { h.Publishes[2].Delay = 22 }, []string{PropertyEarly}},
+	{"a delayed message is passed", func(h *History) {
+		h.Publishes[1].Delay = 5
+		h.Deliveries[1], h.Deliveries[2] = msg(3, 103, 1, 5, 51), msg(2, 102, 1, 5, 52)
+	}, nil},
+	{"a delayed message is passed by one with the same delay", func(h *History) {
+		h.Publishes[1].Delay, h.Publishes[2].Delay = 5, 5
+		h.Deliveries[1], h.Deliveries[2] = msg(3, 103, 1, 5, 51), msg(2, 102, 1, 5, 52)
+	}, []string{PropertyNonMonotonic}},
 	{"a poison message dies", func(h *History) {
 		h.Poisons, h.PoisonGroups = []uint64{3}, []string{"g"}
 		h.Logs[1].Records = []Record{{Payload: 3, DeadLetter: true, Source: Source{testPartition, 3, "g"}}}

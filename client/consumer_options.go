@@ -30,6 +30,7 @@ type ConsumerOptions struct {
 	// StrictOrder handles no message of a partition before the one before it is
 	// settled, even if that failed and has to be retried. It costs a round trip
 	// for each message. The order holds while this member owns the partition.
+	// A message with a Delay takes part in it from when it is due.
 	// StrictOrder excludes PartitionHandlers above 1.
 	StrictOrder bool
 	// StopGrace is how long a stop waits for running handlers before it ends

@@ -27,7 +27,15 @@ type Message struct {
 	Value     []byte // at most 16 776 192 bytes (16 MiB - 1 KiB); may be empty
 	Partition Partition
 	Headers   Headers // they count into the limit of Value
+	// Delay is how long the broker keeps the message from all groups once it
+	// has it, at most MaxDelay. Later messages pass it, also those with its
+	// key. Time in which no broker serves does not count. A negative Delay is
+	// none, so time.Until may be used.
+	Delay time.Duration
 }
+
+// MaxDelay is the longest Delay of a Message: 30 days.
+const MaxDelay = time.Duration(wire.MaxPubDelayMillis) * time.Millisecond
 
 // Result is where a message was stored.
 type Result struct {

@@ -26,7 +26,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return code
 	}
 	switch o.Kind {
-	case op.KindPublish, op.KindDeadLetter, op.KindRedrive:
+	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindTick:
 		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.followerHasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}

@@ -23,14 +23,14 @@ type coreProducer struct {
 type burst struct {
 	left, size, keys int64
 	poisonPermille   int
-	gap              clock.Duration
+	gap, delay       clock.Duration
 	rand             *prng.Rand
 }
 
 func (s *coreProducer) addBurst(c *coreClient, e *plan.Event) {
 	s.bursts = append(s.bursts, burst{
 		left: e.Int("n"), size: e.Int("size"), keys: e.Int("keys"), poisonPermille: int(e.Int("poison")),
-		gap: e.Span("gap"), rand: prng.New(e.Seed),
+		gap: e.Span("gap"), delay: e.Span("delay"), rand: prng.New(e.Seed),
 	})
 	if c.core != nil {
 		c.wantTurn()
@@ -68,7 +68,8 @@ func (s *coreProducer) publish(c *coreClient, b *burst) {
 	i := c.w.rec.addPublish(checker.Publish{Client: c.id, Partition: partition(c.topicID(), 0),
 		Payload: identity(key, value), Call: checker.Time(c.w.now)})
 	s.unanswered = append(s.unanswered, i)
-	c.queueInput(core.Input{Kind: core.InputPublish, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value})
+	delay := c.w.delays.choose(&c.w.rec.h.Publishes[i], b.delay)
+	c.queueInput(core.Input{Kind: core.InputPublish, Delay: delay, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value})
 }
 
 // onPublished adds the outcome of a publish to the history.
@@ -82,6 +83,7 @@ func (s *coreProducer) onPublished(c *coreClient, p *core.Published) {
 	case !p.Err.Failed():
 		h.Outcome, h.Return = checker.OK, checker.Time(c.w.now)
 		h.Sequence, h.Commit, h.Deduplicated = p.Sequence, p.CommitSeq, p.Deduplicated
+		c.w.delays.onAcknowledged(h)
 		c.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(p.Partition), h.Payload})
 	case !p.Err.Unknown:
 		h.Outcome, h.Return, h.Code = checker.Refused, checker.Time(c.w.now), p.Err.Code

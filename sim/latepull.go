@@ -92,7 +92,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	}
 	s := c.sub(q.pull.sub)
 	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.lacksOutput() && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
-		if p := l.firstDelivery(s); p != nil {
+		if p := l.firstDelivery(s); p != nil && !l.mayBeDeferring() {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}
 	}
@@ -159,7 +159,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 }
 
 // missesRetry reports whether a message of the member's partitions is due
-// again.
+// again, or for the first time in a plan with delays.
 func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 	now := l.logTime(v)
 	for i := range s.owned {
@@ -167,7 +167,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 		if !l.owns(v, s, p) {
 			continue
 		}
-		due, holds := false, false
+		due, holds := l.w.delays.used && l.missesFirst(v, p, now), false
 		for d, ok := v.NextDelivery(p.group, p.partition, 0); ok; d, ok = v.NextDelivery(p.group, p.partition, d.Sequence) {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut

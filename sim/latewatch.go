@@ -227,6 +227,7 @@ func (a *appliedTurns) endTurn(turn int, idle bool) {
 
 // beginEffects runs before the requests of a turn are observed.
 func (l *lateWatch) beginEffects() {
+	l.w.delays.onTurn(l.node.process.Machine().View())
 	number := l.node.process.Applied()
 	if number != l.applied.number {
 		l.appliedAt = l.mono

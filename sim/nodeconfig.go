@@ -55,6 +55,7 @@ func (n *simNode) config() node.Config {
 			AnswerBytes:      int(p.Knob("answer_bytes")),
 			DeadLetterBytes:  int(p.Knob("dead_letter_bytes")),
 			GroupsMaxBytes:   uint64(p.Knob("groups_bytes")),
+			MaxDelayed:       int(p.Knob("max_delayed")),
 			DeliveryLease:    p.Span("lease"),
 			PollMaxWait:      pollMaxWait(p.Span("poll_wait_max")),
 		},

@@ -42,6 +42,12 @@ var bugs = []Bug{
 	{"credit_leak", PropertyLiveness, nil, "credit that clients give back gets lost, until none is left"},
 	{"reused_delivery_id", checker.PropertyDeliveryIDs, []string{checker.PropertySettledStays, checker.PropertyOwnership, PropertyPanic}, "a redelivery has the id of the delivery before"},
 
+	// Delayed messages.
+	{"delay_lost_at_restart", PropertyReplay, []string{checker.PropertyEarly, checker.PropertyNonMonotonic}, "a start forgets the due times in the checkpoint"},
+	{"deferred_due_early", checker.PropertyEarly, []string{checker.PropertyNonMonotonic}, "a group delivers a delayed message up to 10 ms before its time"},
+	{"delay_ends_late", PropertyLate, []string{checker.PropertyNonMonotonic}, "a group delivers a delayed message 3 s after its time"},
+	{"delay_holds_partition", PropertyLate, nil, "the messages behind a delayed one wait for it"},
+
 	// Files.
 	{"segment_flush_without_sync", PropertyAvailability, []string{PropertyReplay}, "a checkpoint does not wait until its segments are synced"},
 	{"other_slot_first", PropertyAvailability, nil, "a start writes the superblock's other slot before the one that it read, whose sync may have failed"},

@@ -42,6 +42,7 @@ type world struct {
 	replicas replicaWatch
 	rot      segmentRot
 	promises promiseWatch
+	delays   delays
 	fastest  fastestClock
 
 	net          *simnet.World
@@ -76,6 +77,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
+	w.delays = newDelays(p)
 	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)

@@ -58,6 +58,8 @@ const (
 	AuthTimeoutMillis = 10_000
 	// AuthFailDelayMillis is the delay before AUTH_FAILED is sent.
 	AuthFailDelayMillis = 100
+	// MaxPubDelayMillis bounds the delay of a PUB: 30 days.
+	MaxPubDelayMillis uint32 = 30 * 24 * 60 * 60 * 1000
 )
 
 // Limits of topics, groups and partitions (wire-protocol.md, "Field rules").

@@ -6,7 +6,12 @@ const FlagPubWantPartition uint16 = 1 << 0
 // FlagPubHeaders means that headers follow the value.
 const FlagPubHeaders uint16 = 1 << 1
 
-const pubFlags = FlagPubWantPartition | FlagPubHeaders
+// FlagPubDelay means that delay_ms follows the value and the headers.
+const FlagPubDelay uint16 = 1 << 2
+
+const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay
+
+const pubDelaySize = 4
 
 // ResultDeduplicated in result_flags means that the record existed already. The
 // OK then describes the existing one.
@@ -30,6 +35,7 @@ var (
 	errPubKey        = malformed("PUB key_len reaches beyond the payload")
 	errPubValueLong  = malformed("PUB value is longer than 16776192 bytes")
 	errPubValue      = malformed("PUB value_len reaches beyond the payload")
+	errPubDelayLong  = malformed("PUB delay_ms is more than 30 days")
 	errPubTail       = malformed("PUB has bytes after its last field that no flag announces")
 	errPubResult     = malformed("OK of PUB ends before its last field")
 	errPubDurability = malformed("OK of PUB has a durability that is neither 0 nor 1")
@@ -43,12 +49,13 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
 //	28+K    V     value
 //	28+K+V  2+H   with HEADERS: headers_len, headers
+//	last    4     with DELAY: delay_ms
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
@@ -58,6 +65,7 @@ type Pub struct {
 	Key         []byte  // borrowed from the payload
 	Value       []byte  // borrowed from the payload
 	Headers     Headers // with FlagPubHeaders only; borrowed from the payload
+	DelayMillis uint32  // with FlagPubDelay only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -92,13 +100,21 @@ func (m *Pub) Decode(p []byte) error {
 
 // decodeTail reads what follows the value.
 func (m *Pub) decodeTail(rest []byte) (err error) {
-	m.Headers = nil
+	m.Headers, m.DelayMillis = nil, 0
 	if m.Flags&FlagPubHeaders != 0 {
 		if rest, err = m.Headers.decodeTail(rest); err != nil {
 			return err
 		}
 		if err = m.Headers.Check(len(m.Value)); err != nil {
 			return err
+		}
+	}
+	if m.Flags&FlagPubDelay != 0 {
+		if len(rest) < pubDelaySize {
+			return errPubShort
+		}
+		if m.DelayMillis, rest = be.Uint32(rest), rest[pubDelaySize:]; m.DelayMillis > MaxPubDelayMillis {
+			return errPubDelayLong
 		}
 	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
@@ -136,6 +152,9 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&FlagPubHeaders != 0 {
 		n += headersLenSize + len(m.Headers)
 	}
+	if m.Flags&FlagPubDelay != 0 {
+		n += pubDelaySize
+	}
 	return n
 }
 
@@ -143,6 +162,9 @@ func (m *Pub) TailSize() (n int) {
 func (m *Pub) AppendTail(b []byte) []byte {
 	if m.Flags&FlagPubHeaders != 0 {
 		b = m.Headers.appendTail(b)
+	}
+	if m.Flags&FlagPubDelay != 0 {
+		b = be.AppendUint32(b, m.DelayMillis)
 	}
 	return b
 }

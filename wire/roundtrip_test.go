@@ -28,6 +28,9 @@ func within(t *rapid.T, m any) {
 			m.Text = nil
 		}
 	case *Pub:
+		if m.DelayMillis %= MaxPubDelayMillis + 1; m.Flags&FlagPubDelay == 0 {
+			m.DelayMillis = 0
+		}
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
 	case *SubResult:
 		if !m.HasSettings {

@@ -46,7 +46,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	}
 	p.queue.push(queuedDelivery{Delivery: d, renewed: s.now, lease: s.settings.lease})
 	if s.opt.StrictOrder {
-		p.queue.sortLast()
+		p.queue.sortLast(p.awaited.seq)
 	}
 	p.scheduleHandOut()
 	return nil

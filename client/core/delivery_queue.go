@@ -47,10 +47,15 @@ func (q *deliveryQueue) remove(i int) queuedDelivery {
 	return d
 }
 
-// sortLast moves the newest delivery forward, so that the sequences rise.
-func (q *deliveryQueue) sortLast() {
-	for i := q.n - 1; i > 0 && q.at(i).Sequence < q.at(i-1).Sequence; i-- {
+// sortLast moves the newest delivery forward, so that the sequences rise. But
+// the message that is awaited comes first: a delayed one with a lower sequence
+// may have come since it failed.
+func (q *deliveryQueue) sortLast(awaited uint64) {
+	for i := q.n - 1; i > 0; i-- {
 		a, b := q.at(i), q.at(i-1)
+		if b.Sequence == awaited || a.Sequence != awaited && a.Sequence >= b.Sequence {
+			return
+		}
 		*a, *b = *b, *a
 	}
 }

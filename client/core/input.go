@@ -31,7 +31,7 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers. Answer: Effects.Published.
+	// Key, Value, Headers, Delay. Answer: Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
 	// Fields: Handle, Ref. Answer: Effects.Published.

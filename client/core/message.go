@@ -15,8 +15,9 @@ type message struct {
 	producerID  uint64
 	producerSeq uint64
 	partition   *producerPartition
-	prev, next  int32     // neighbours in the partition's queue
-	bytes       int32     // on the wire, while in flight
+	prev, next  int32 // neighbours in the partition's queue
+	bytes       int32 // on the wire, while in flight
+	delayMillis uint32
 	lastCode    wire.Code // of the last refusal
 	flags       messageFlags
 }
@@ -66,6 +67,9 @@ func (m *message) frame() wire.Pub {
 	if len(m.headers) > 0 {
 		f.Flags |= wire.FlagPubHeaders
 	}
+	if m.delayMillis > 0 {
+		f.Flags, f.DelayMillis = f.Flags|wire.FlagPubDelay, m.delayMillis
+	}
 	return f
 }
 
@@ -74,6 +78,9 @@ func (m *message) frame() wire.Pub {
 func (m *message) unsupported(features uint32) string {
 	if len(m.headers) > 0 && features&wire.FeatureHeaders == 0 {
 		return "the broker does not know headers: upgrade it"
+	}
+	if m.delayMillis > 0 && features&wire.FeatureDelay == 0 {
+		return "the broker does not know delays: upgrade it"
 	}
 	return ""
 }

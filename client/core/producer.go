@@ -1,6 +1,9 @@
 package core
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // producer publishes to one topic. It is ready when the directory has resolved
 // the topic's name. It ends with InputCloseProducer or with the Core.
@@ -79,6 +82,9 @@ func (p *producer) publish(in *Input) {
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload,
 			Message: "the headers are malformed, or have more than 16776192 bytes together with the value"})
 		return
+	case in.Delay > clock.Duration(wire.MaxPubDelayMillis)*clock.Millisecond:
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a delay is at most 30 days"})
+		return
 	case partition == AnyPartition:
 		partition = p.choosePartition(in.Key)
 	case int(partition) >= len(p.partitions):
@@ -89,6 +95,9 @@ func (p *producer) publish(in *Input) {
 	i := pub.messages.add()
 	m := pub.messages.at(i)
 	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
+	if in.Delay > 0 {
+		m.delayMillis = uint32((in.Delay + clock.Millisecond - 1).Millis())
+	}
 	if in.Partition != AnyPartition {
 		m.flags |= partitionGiven
 	}

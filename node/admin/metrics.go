@@ -50,6 +50,10 @@ var (
 	retries   = counter("group_retries_total", "Redeliveries, that is deliveries after a message's first one.", "topic", "group")
 	latency   = gauge("e2e_latency_ms", "Time from publish to first delivery over the last minute, in milliseconds. Absent while nothing is delivered.", "quantile")
 
+	topicDelayed = gauge("topic_delayed", "Messages of a topic that were published with a delay and are not due yet. Absent if there are none.", "topic")
+	groupDelayed = gauge("group_delayed", "The part of a group's lag that is not due yet. Absent if there is none.", "topic", "group")
+	delayedUsed  = gauge("delayed_used", "How much of max_delayed is used.")
+
 	oldestDelivery = gauge("group_oldest_delivery_seconds", "How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
 	oldest         = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")
 	members        = gauge("group_members", "Members of a group.", "topic", "group")
@@ -197,6 +201,7 @@ func (c scrape) journal(e emitter) {
 	}
 	e.put(partitions, float64(j.Partitions))
 	e.put(groupsBytes, float64(c.s.Sessions.GroupBytes))
+	e.put(delayedUsed, float64(c.s.Sessions.DueTimes))
 	e.put(producers, float64(j.Producers))
 	e.put(producerBytes, float64(j.WindowBytes))
 	e.histogram(flushSeconds, &c.s.FlushMicros, 1e6)
@@ -209,6 +214,9 @@ func (c scrape) journal(e emitter) {
 func topicMetrics(e emitter, t *topicSeries) {
 	e.put(produced, float64(t.Produced), t.Name)
 	e.put(bytes, float64(t.Bytes), t.Name)
+	if t.Delayed > 0 {
+		e.put(topicDelayed, float64(t.Delayed), t.Name)
+	}
 	for p := range t.Partitions {
 		part := strconv.Itoa(p)
 		if t.summed {
@@ -231,6 +239,9 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(members, float64(g.Members))
 	put(waitingDead, float64(g.Dead))
 	put(quarantined, float64(g.Quarantined))
+	if g.Delayed > 0 {
+		put(groupDelayed, float64(g.Delayed))
+	}
 	if g.InFlight > 0 {
 		put(oldestDelivery, float64(g.OldestDelivery.Millis())/1000)
 	}

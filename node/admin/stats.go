@@ -23,7 +23,8 @@ type TopicStats struct {
 	Topic    string           `json:"topic"`
 	Produced uint64           `json:"produced"`
 	Bytes    uint64           `json:"bytes"`
-	Plain    uint64           `json:"plain"` // publishes without a producer_id
+	Plain    uint64           `json:"plain"`   // publishes without a producer_id
+	Delayed  uint64           `json:"delayed"` // messages that are not due yet
 	Groups   int              `json:"groups"`
 	Items    []PartitionStats `json:"items"`
 }
@@ -47,6 +48,7 @@ type GroupStats struct {
 	Members     int     `json:"members"`
 	Start       int64   `json:"start"`
 	Lag         uint64  `json:"lag"`
+	Delayed     uint64  `json:"delayed"` // of Lag, not due yet
 	InFlight    uint64  `json:"in_flight"`
 	Dead        uint64  `json:"dead"`
 	Delivered   uint64  `json:"delivered"`
@@ -171,7 +173,7 @@ func (b *Stats) section(name string, st *inspect.Stats) bool {
 }
 
 func topicStatsBody(t *inspect.TopicStats) TopicStats {
-	b := TopicStats{Topic: t.Name, Produced: t.Produced, Bytes: t.Bytes, Plain: t.Plain, Groups: t.Groups, Items: []PartitionStats{}}
+	b := TopicStats{Topic: t.Name, Produced: t.Produced, Bytes: t.Bytes, Plain: t.Plain, Delayed: t.Delayed, Groups: t.Groups, Items: []PartitionStats{}}
 	for p, v := range t.Partitions {
 		b.Items = append(b.Items, PartitionStats{p, Uint64(v.LastSeq), v.Depth, v.Purged, v.Redriven, v.Damaged})
 	}
@@ -180,7 +182,7 @@ func topicStatsBody(t *inspect.TopicStats) TopicStats {
 
 func groupStatsBody(g *inspect.GroupStats) GroupStats {
 	b := GroupStats{
-		Group: g.Name, Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, InFlight: g.InFlight, Dead: g.Dead,
+		Group: g.Name, Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
 		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Retries: g.Retries, OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
 	}
 	for p, lag := range g.Lags {

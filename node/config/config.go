@@ -39,6 +39,7 @@ type Config struct {
 	MaxTopics               uint16
 	MaxPartitions           int
 	GroupsMaxBytes          uint64
+	MaxDelayed              int
 	PublishRateLimit        uint32
 	MaxConnections          int
 	AdminMaxConnections     int
@@ -166,6 +167,7 @@ func (c *Config) resolve() error {
 	c.MetadataSnapshotRecords = int(num("metadata_snapshot_records"))
 	c.MaxTopics = uint16(num("max_topics"))
 	c.MaxPartitions = int(num("max_partitions"))
+	c.MaxDelayed = int(num("max_delayed"))
 	c.GroupsMaxBytes = uint64(num("groups_max_bytes"))
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))
 	c.MaxConnections = int(num("max_connections"))

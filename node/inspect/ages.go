@@ -44,7 +44,7 @@ type oldestMessage struct {
 }
 
 func keyOf(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) ageKey {
-	if int64(c.Floor) == c.Start {
+	if int64(c.Floor) == c.Start && c.Deferred == 0 {
 		return ageKey{start: c.Start, topic: g.Topic, partition: uint32(p)}
 	}
 	return ageKey{topic: g.Topic, group: g.ID, partition: uint32(p)}
@@ -87,10 +87,10 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 // because the message is being read.
 func (i *Inspector) updateAge(g *machine.GroupView, p op.PartitionID, w *Wait) bool {
 	c, _ := i.view.Cursor(g.ID, p)
-	if c.Unsettled == 0 {
+	key, seq := keyOf(g, p, &c), i.backlog(g, p, &c).Oldest
+	if seq == 0 {
 		return true
 	}
-	key, seq := keyOf(g, p, &c), c.Floor+1
 	known, ok := i.ages.known[key]
 	if !ok {
 		if known, ok = i.ages.before[key]; ok {
@@ -112,6 +112,14 @@ func (i *Inspector) updateAge(g *machine.GroupView, p op.PartitionID, w *Wait) b
 		delete(i.ages.before, key)
 	}
 	return true
+}
+
+// backlog returns which of a cursor's unsettled messages wait for their delay.
+func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) machine.Backlog {
+	if c.Unsettled == 0 {
+		return machine.Backlog{}
+	}
+	return i.view.Backlog(g.ID, p, i.source.LogTime())
 }
 
 // oldestAge returns how old the oldest unsettled message of a partition is, in

@@ -157,6 +157,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 			ts.Produced += uint64(v.LastSeq)
 			ts.Bytes += v.Bytes
 			ts.Plain += v.Plain
+			ts.Delayed += i.view.DelayedIn(t.ID, op.PartitionID(p))
 			ts.Partitions[p] = PartitionStats{LastSeq: uint64(v.LastSeq), Depth: uint64(v.LastSeq), Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil}
 		}
 		a.Stats.Topics = append(a.Stats.Topics, ts)
@@ -229,7 +230,8 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	x := i.sessions.Explain(g.ID, p)
 	gs.InFlight += uint64(x.Out)
 	gs.OldestDelivery = max(gs.OldestDelivery, x.OldestDelivery)
-	if c.Unsettled == 0 {
+	backlog := i.backlog(g, p, c)
+	if gs.Delayed += backlog.Delayed; backlog.Oldest == 0 {
 		return
 	}
 	if age, ok := i.oldestAge(g, p, c); ok {

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -19,11 +20,13 @@ const (
 	HoldDiskFull     Hold = "disk_full"         // nothing is acknowledged, or nothing but publishes is waited for and they are refused
 	HoldNoGroup      Hold = "no_group"          // no group reads the topic
 	HoldNothing      Hold = "nothing"           // everything is settled
+	HoldDelayed      Hold = "delayed"           // all that is unsettled was published with a delay, and is not due
 	HoldReturning    Hold = "members_return"    // after a restart the members have a second to come back
 	HoldNoMembers    Hold = "no_members"        //
 	HoldRevoking     Hold = "revoking"          // the partition moves to another member
 	HoldLeaving      Hold = "owner_leaving"     // its owner is being removed from the group
 	HoldUntold       Hold = "owner_not_told"    // its owner has just got it and was not notified yet
+	HoldDelayedFull  Hold = "delayed_full"      // max_delayed keeps the group from going past a delayed message
 	HoldInFlightFull Hold = "window_full"       // max_unsettled messages are handed out and unsettled
 	HoldDeadLetter   Hold = "dead_letter"       // the message waits for its dead letter
 	HoldLease        Hold = "leased"            // its consumer has the message
@@ -48,11 +51,12 @@ type Explanation struct {
 	LastSeq   uint64
 	Holds     Hold
 	Why       string // Holds in words
-	Sequence  uint64 // the lowest unsettled message, 0 for none
+	Sequence  uint64 // the lowest unsettled message, a delayed one only if there is no other; 0 for none
+	Backlog   machine.Backlog
 	Cursor    machine.CursorView
 	Owner     machine.OwnerView
 	Session   session.Explain
-	NextDue   clock.WallMillis // of the earliest redelivery, 0 for none
+	NextDue   clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
 	Damage    *DamageInfo      // of the partition, nil for none
 }
 
@@ -128,12 +132,11 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		Topic: t.Name, Partition: p, Group: g.Name, State: groupStateName(i.groupState(g)), LastSeq: uint64(c.LastSeq),
 		Cursor: c, Owner: o, Session: i.sessions.Explain(g.ID, part), Damage: damageOf(i.source.Damage(t.ID), p),
 	}
-	if d := x.Session.NextDue; d != 0 {
-		x.NextDue = i.wallAt(d)
+	x.Backlog = i.view.Backlog(g.ID, part, i.source.LogTime())
+	if again, first := x.Session.NextDue, x.Backlog.Next.Due; again != 0 || first != 0 {
+		x.NextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
 	}
-	if c.Unsettled > 0 {
-		x.Sequence = uint64(c.Floor) + 1
-	}
+	x.Sequence = uint64(cmp.Or(x.Backlog.Oldest, x.Backlog.Next.Sequence))
 	x.Holds, x.Why = i.hold(g, &x)
 	return x
 }
@@ -147,6 +150,9 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 		return HoldDiskFull, TextJournalStalled
 	case x.Sequence == 0:
 		return i.holdIdle(HoldNothing, "everything is settled")
+	case x.Backlog.Oldest == 0:
+		left := clock.Duration(x.NextDue-i.source.Now().Wall) * clock.Millisecond
+		return i.holdIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: message "+utoa(x.Sequence)+" is due in "+seconds(left))
 	case i.groupState(g) == machine.GroupHeld:
 		return HoldReturning, "the broker has just started and gives the group's members one second to come back: wait"
 	case len(g.Members) == 0:
@@ -157,11 +163,13 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 		return HoldRevoking, "the partition is moving from member " + utoa(uint64(x.Owner.Member)) + " to member " + utoa(uint64(x.Owner.Target)) + ": the broker waits for the old owner's CONTROL_ACK, at most 10 s"
 	case !s.Owned || !s.Told:
 		return HoldUntold, "member " + utoa(uint64(x.Owner.Member)) + " owns the partition but has not been notified yet: its SUB is being answered"
+	case s.CannotDefer:
+		return HoldDelayedFull, "message " + utoa(uint64(s.NextFirst)) + " is not due, and the group cannot go past it because twice max_delayed is used: delete groups that nobody needs, or raise max_delayed"
 	case s.Full:
 		return HoldInFlightFull, "as many messages are delivered and not settled as max_unsettled allows: settle some of them"
 	}
 	d, ok := i.view.Delivery(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
-	if !ok && op.Sequence(x.Sequence) < s.NextFirst {
+	if _, _, leased := i.sessions.Lease(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence)); !ok && leased {
 		// The message was sent, and its Deliver is not applied yet.
 		d, ok = machine.DeliveryView{Attempts: 1, State: machine.DeliveryOut}, true
 	}

@@ -66,6 +66,7 @@ type TopicStats struct {
 	Produced   uint64 // records committed
 	Bytes      uint64 // of their keys and values
 	Plain      uint64 // publishes without a producer id
+	Delayed    uint64 // messages that are not due yet
 	Groups     int
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition
@@ -89,6 +90,7 @@ type GroupStats struct {
 	Members     int
 	Start       int64
 	Lag         uint64 // unsettled
+	Delayed     uint64 // of Lag, not due yet
 	InFlight    uint64 // with a consumer, under a lease
 	Dead        uint64 // waiting for their dead letter
 	Delivered   uint64

@@ -49,7 +49,10 @@ func (m *Machine) Check() error {
 	if entries != m.ledger.count {
 		return fmt.Errorf("machine: M6: %d entries in cursors, %d in the ledger", entries, m.ledger.count)
 	}
-	return m.ledger.checkTexts(m.groups.byID)
+	if err := m.ledger.checkTexts(m.groups.byID); err != nil {
+		return err
+	}
+	return m.checkDelays()
 }
 
 // unfreed returns how many entries were removed and are not freed yet.
@@ -200,7 +203,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if c.next < 1 || c.next > last+1 {
 		return fail(6, "next")
 	}
-	if int64(c.next)-1-c.start != int64(c.delivered)+int64(c.dropped)+int64(c.count) {
+	if int64(c.next)-1-c.start != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
 		return fail(5, "the sum")
 	}
 	if c.dlq+c.quarantined > c.dropped {

@@ -31,6 +31,8 @@ type checkpoint struct {
 	early      [pieceKinds][]byte // records that were encoded before their turn
 	earlyAt    [pieceKinds]int    // up to here they were handed out
 	counts     [pieceKinds][2]uint64
+	frozen     [pieceKinds][]frozenSchedule
+	delays     *delayTable
 
 	header [64]byte // log header record, as of Begin
 	begun  bool     // the header was handed out
@@ -63,6 +65,7 @@ func (m *Machine) BeginCheckpoint() {
 	c := &m.checkpoint
 	c.generation++
 	c.ledger = &m.ledger
+	c.delays = &m.delays
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
@@ -98,9 +101,10 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 	} else {
 		b, done = c.walkCursors(m, b, limit)
 	}
+	b = c.walkFrozen(kind, b, limit)
 	m.work.Visit(m.turnMax() - max(c.left, 0))
 	m.work.Copy(len(b))
-	if !done || c.earlyAt[kind] < len(c.early[kind]) {
+	if !done || c.earlyAt[kind] < len(c.early[kind]) || len(c.frozen[kind]) > 0 {
 		return b, false
 	}
 	tag := tagLogEnd
@@ -153,6 +157,7 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			p.saved = c.generation
 			if p.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, c.partitionAt}, p)
+				c.freeze(PieceLog, uint16(id), c.partitionAt, c.delays.schedules[partitionKey{id, c.partitionAt}])
 				c.counts[PieceLog][0]++
 			}
 		}
@@ -256,6 +261,9 @@ func (c *checkpoint) encodeCursor(b []byte, g op.GroupID, p op.PartitionID, cur 
 	if cur.untouched() {
 		return b
 	}
+	if cur.deferred != nil {
+		c.freeze(PieceCursor, uint16(g), p, &cur.deferred.schedule)
+	}
 	c.counts[PieceCursor][0]++
 	return appendCursor(b, g, p, cur)
 }
@@ -290,6 +298,7 @@ func (c *checkpoint) savePartition(t *topicTable, key partitionKey, p *partition
 	p.saved = c.generation
 	if p.last > 0 {
 		c.early[PieceLog] = t.appendPartition(c.early[PieceLog], key, p)
+		c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.schedules[key])
 		c.counts[PieceLog][0]++
 	}
 }

@@ -13,14 +13,14 @@ import (
 // Invariants (M5, M6), with last the partition's last sequence:
 //
 //  1. 1 <= next <= last+1; every entry's sequence is below next.
-//  2. next-1 - start == delivered + dropped + count. The last+1-next messages
-//     that were never delivered, added on both sides, make this M5.
+//  2. next-1 - start == delivered + dropped + count + deferred. The
+//     last+1-next messages from next on, added on both sides, make this M5.
 //  3. dlq + quarantined <= dropped; count <= wire.MaxUnsettled.
 //  4. The entries are a list from head to tail in rising order of sequence, and
 //     index finds exactly them.
 //  5. The dead entries are a list of their own.
 type cursor struct {
-	next        op.Sequence // the lowest that was never delivered
+	next        op.Sequence // the lowest that was neither delivered nor deferred
 	start       int64
 	delivered   uint64
 	dropped     uint64
@@ -28,6 +28,7 @@ type cursor struct {
 	quarantined uint64
 	retries     uint64
 	index       *entryIndex // nil without entries, mostly
+	deferred    *deferred   // nil: none
 	count       uint32      // entries
 	dead        deadList    // entries that wait for DeadLetter
 	texts       int32       // entries with the text of a NACK
@@ -44,7 +45,7 @@ type deadList struct{ head, tail, count uint32 }
 const (
 	groupSize       = 512 // with its name and maps
 	ownerRunSize    = 40
-	cursorPageSize  = 96 * pageSize
+	cursorPageSize  = 104 * pageSize
 	ledgerEntrySize = 64
 	startSize       = 8
 	indexSlotSize   = 4
@@ -135,12 +136,16 @@ func (m *Machine) deliver(o *op.Op, res *Result) {
 			break
 		}
 		var e *ledgerEntry
-		if seq == c.next {
+		if seq == c.next || c.deferred.has(seq) {
 			if c.count == wire.MaxUnsettled {
 				break
 			}
 			e = m.ledger.add(c, g.id, o.Partition, seq)
-			c.next++
+			if seq == c.next {
+				c.next++
+			} else {
+				m.delays.removeDeferred(g, c, seq)
+			}
 		} else {
 			n := m.ledger.find(c, seq)
 			if n == 0 || m.ledger.at(n).state == DeliveryDead {

@@ -28,6 +28,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
+				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.logTime)
 				flush(1 << 16)
 			}
 		}
@@ -47,6 +48,9 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := range op.PartitionID(g.partitions) {
 			c := g.cursor(p)
 			b = appendCursor(b, g.id, p, &c)
+			if c.deferred != nil {
+				b = c.deferred.digest(b, 0)
+			}
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
 				b = m.ledger.appendEntry(b, m.ledger.at(n))

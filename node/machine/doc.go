@@ -39,6 +39,14 @@
 // and due. So moving a partition, losing a member and starting an epoch change
 // no entries.
 //
+// # Delayed messages
+//
+// A Publish with a delay puts a due time into its partition's schedule, until
+// log time reaches it (delay.go). If a group comes to the message before that,
+// Defer raises NextFirst above it and puts it into the cursor's own schedule.
+// It is unsettled there, and holds the floor. Its first Deliver moves it to the
+// ledger. Nothing happens at the moment when a message becomes due.
+//
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
@@ -81,6 +89,7 @@
 //	    letter is redriven at most once.
 //	M11 What Digest covers does not depend on how the state was reached: by
 //	    applying every op, or from a checkpoint and the ops behind it.
+//	M12 A deferred message lies between Floor and NextFirst, and has no entry.
 //
 // # What it does not do
 //

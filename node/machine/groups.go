@@ -43,6 +43,7 @@ type group struct {
 	cursors         paged[cursor]
 	starts          []op.Sequence // by partition, where the group began; nil: at the first message of each
 	memory          uint64        // in bytes, without entries and indexes
+	deferred        int           // messages, of all cursors
 	made            uint32        // the checkpoint that does not have it: it was made since that began
 	snapshot        uint32        // the snapshot that needs nothing more of it
 }
@@ -137,6 +138,7 @@ func (m *Machine) removeGroup(g *group) {
 	t.byID[g.id] = nil
 	t.live--
 	t.memory -= g.memory
+	m.delays.deferred -= g.deferred
 }
 
 // deleteGroup removes a group without members.
@@ -167,6 +169,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 		return
 	}
 	c := m.changeCursor(g, o.Partition)
+	m.delays.clearDeferred(g, c)
 	if !fault.On("reset_keeps_entries") {
 		m.ledger.clear(c)
 	}

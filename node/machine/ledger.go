@@ -42,18 +42,28 @@ type ledger struct {
 	checkpoint *checkpoint
 }
 
-// add makes the entry of seq, which is above all others of the cursor. The
-// cursor is that of partition p in group g.
+// add makes the entry of seq, which is deferred or above all others of the
+// cursor. The cursor is that of partition p in group g.
 func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence) *ledgerEntry {
 	l.growIndex(c)
 	n, e := l.get()
 	*e = ledgerEntry{seq: seq, group: g, partition: p, saved: l.checkpoint.generation, prev: c.tail}
-	if c.tail != 0 {
-		l.at(c.tail).next = n
+	if d := c.deferred; d != nil {
+		if above, ok := d.entries.ceiling(keyValue{key: uint64(seq)}); ok {
+			e.prev, e.next = l.at(uint32(above.value)).prev, uint32(above.value)
+		}
+		d.entries.add(keyValue{uint64(seq), uint64(n)})
+	}
+	if e.prev != 0 {
+		l.at(e.prev).next = n
 	} else {
 		c.head = n
 	}
-	c.tail = n
+	if e.next != 0 {
+		l.at(e.next).prev = n
+	} else {
+		c.tail = n
+	}
 	c.count++
 	l.addToIndex(c, n)
 	return e
@@ -67,6 +77,9 @@ func (l *ledger) remove(c *cursor, n uint32) {
 		l.texts.count(c, e.group, -1)
 	}
 	l.removeFromIndex(c, e.seq)
+	if c.deferred != nil {
+		c.deferred.entries.remove(keyValue{uint64(e.seq), uint64(n)})
+	}
 	if e.prev != 0 {
 		l.at(e.prev).next = e.next
 	} else {
@@ -127,8 +140,12 @@ func (l *ledger) unlinkDead(c *cursor, e *ledgerEntry) {
 
 // floor returns the highest sequence up to which everything is settled.
 func (l *ledger) floor(c *cursor) op.Sequence {
-	if c.head == 0 {
-		return c.next - 1
+	lowest := c.next
+	if c.head != 0 {
+		lowest = l.at(c.head).seq
 	}
-	return l.at(c.head).seq - 1
+	if c.deferred != nil {
+		lowest = min(lowest, c.deferred.lowest().Sequence)
+	}
+	return lowest - 1
 }

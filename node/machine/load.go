@@ -61,6 +61,9 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 				return nil
 			}
 			return l.dedupWindow(r)
+		case tagDelayed:
+			l.got[PieceLog][1]++
+			return l.delayed(r)
 		case tagLogEnd:
 			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -81,6 +84,9 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagLedgerEntry, tagLedgerEntryText:
 			l.got[PieceCursor][1]++
 			return l.entry(r, tag == tagLedgerEntryText)
+		case tagDeferred:
+			l.got[PieceCursor][1]++
+			return l.deferred(r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -302,6 +308,9 @@ func (l *loader) finishCursor(g *group, c *cursor) error {
 		}
 		if e.state == DeliveryDead {
 			ledger.linkDead(c, n)
+		}
+		if c.deferred != nil {
+			c.deferred.entries.add(keyValue{uint64(e.seq), uint64(n)})
 		}
 	}
 	ledger.rebuildIndex(c)

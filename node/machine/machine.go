@@ -28,6 +28,7 @@ type Machine struct {
 	groups     groupTable
 	dedup      dedupTable
 	ledger     ledger
+	delays     delayTable
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -54,6 +55,7 @@ func (m *Machine) Reset() {
 	m.topics.purgedAhead = make(map[partitionKey]*redrivenRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
+	m.delays.schedules = make(map[partitionKey]*schedule)
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.settings = withDefaults(op.Settings{})
@@ -75,6 +77,9 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.publish(o, res)
 	case op.KindDeliver:
 		m.deliver(o, res)
+	case op.KindDefer:
+		m.deferRun(o, res)
+	case op.KindTick:
 	case op.KindAck:
 		m.ack(o, res)
 	case op.KindNack:

@@ -49,6 +49,9 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	}
 	p := m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition})
 	m.appendRecord(p, o, o.Topic, res)
+	if o.DelayMillis > 0 {
+		m.delay(o, res)
+	}
 	if o.ProducerID == 0 {
 		p.plain++
 	} else {
@@ -126,6 +129,7 @@ func (m *Machine) appendRecord(p *partition, o *op.Op, id op.TopicID, res *Resul
 func (m *Machine) removePartition(key partitionKey, p *partition) {
 	m.checkpoint.savePartition(&m.topics, key, p)
 	m.dedup.removeAll(p)
+	m.delays.removeAll(key)
 	delete(m.topics.redriven, key)
 	delete(m.topics.purgedAhead, key)
 }

@@ -22,6 +22,9 @@ import (
 //	              due 8, attempts 2, charges 2, state 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
 //	cursor end    cursors 8, entries 8
+//	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
+//	              the log end counts it as a dedup window
+//	deferred      the same with a group; the cursor end counts it as an entry
 //
 // The end records count the records before them in their file. A partition that
 // never had a message has no record, and neither has a cursor at the first
@@ -36,6 +39,8 @@ const (
 	tagLedgerEntry
 	tagCursorEnd
 	tagLedgerEntryText
+	tagDelayed
+	tagDeferred
 )
 
 // recordHeaderSize is the size of tag and length in bytes.

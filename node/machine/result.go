@@ -8,7 +8,7 @@ import (
 // Result is the outcome of applying one op. Apply overwrites all of it. Nothing
 // in it is borrowed. Which fields are set depends on the kind:
 //
-//	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append
+//	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append Due
 //	TopicCreate   TopicID Partitions Created (0 created, 1 it existed)
 //	TopicDelete   Created (2 deleted, 3 not found); TopicID of what was deleted:
 //	              it, its twin and the groups of both are gone
@@ -17,6 +17,7 @@ import (
 //	Assign        Group MembershipEpoch AssignmentEpoch GroupChanged
 //	EpochStart    AllGroupsChanged
 //	Deliver       Count: how many of the run took effect
+//	Defer         Count, likewise
 //	Ack, Set      -
 //	Nack, Expire  Due, or Dead; Leave sets Dead if a message is dead by it
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
@@ -41,7 +42,7 @@ type Result struct {
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
 
-	// Due is when the message may be delivered again, in log time.
+	// Due is when the message may be delivered (again), in log time.
 	Due op.LogMillis
 	// Dead is set when the message's attempts are used up. The leader then
 	// reads the source record and proposes a DeadLetter; until that the message

@@ -98,7 +98,7 @@ func (v View) Cursor(id op.GroupID, p op.PartitionID) (CursorView, bool) {
 	last := v.m.topics.lastSeq(g.topic, p)
 	return CursorView{
 		Floor: v.m.ledger.floor(&c), NextFirst: c.next, LastSeq: last, Start: c.start,
-		Unsettled: uint64(last+1-c.next) + uint64(c.count), Handed: c.count, Dead: c.dead.count,
+		Unsettled: uint64(last+1-c.next) + uint64(c.count) + uint64(c.deferred.len()), Handed: c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
 		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries,
 	}, true
 }
@@ -167,7 +167,7 @@ func (v View) Settled(id op.GroupID, p op.PartitionID, s op.Sequence) bool {
 		return false
 	}
 	c := g.cursor(p)
-	return s > 0 && s < c.next && v.m.ledger.find(&c, s) == 0
+	return s > 0 && s < c.next && v.m.ledger.find(&c, s) == 0 && !c.deferred.has(s)
 }
 
 func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {

@@ -69,16 +69,17 @@ type OwnerView struct {
 
 // CursorView is how far a group is with a partition. All sequences up to Floor
 // are settled. Those from NextFirst on were never delivered. Between them,
-// exactly those with a Delivery are not settled.
+// exactly those with a Delivery and the deferred ones are not settled.
 //
 //	LastSeq - Start = Delivered + Dropped + Unsettled, DLQ <= Dropped
 type CursorView struct {
 	Floor       op.Sequence
-	NextFirst   op.Sequence // lowest sequence that was never delivered
+	NextFirst   op.Sequence // lowest sequence that was neither delivered nor deferred
 	LastSeq     op.Sequence // the partition's, committed
 	Start       int64       // may be negative after a reset
 	Unsettled   uint64      // of LastSeq - Start
 	Handed      uint32      // of Unsettled, those delivered at least once: at most wire.MaxUnsettled
+	Deferred    uint32      // of Unsettled, those below NextFirst that were never delivered
 	Dead        uint32      // of Handed, those that wait for DeadLetter
 	Delivered   uint64
 	Dropped     uint64

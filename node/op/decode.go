@@ -19,8 +19,8 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return o.decodePublish(b)
-	case KindDeliver, KindAck, KindNack, KindExpire:
+		return o.decodeDelay(o.decodePublish(b))
+	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire:
 		return o.decodeDelivery(b)
 	case KindDeadLetter, KindRedrive:
 		return o.decodeRecord(b)
@@ -55,7 +55,7 @@ func (o *Op) decodeDelivery(b []byte) ([]byte, error) {
 		return nil, errOp
 	}
 	be := binary.BigEndian
-	if o.Kind == KindDeliver {
+	if o.Kind == KindDeliver || o.Kind == KindDefer {
 		o.Group = GroupID(be.Uint16(b[2:]))
 		o.Partition = PartitionID(be.Uint16(b[4:]))
 		o.Count = be.Uint32(b[8:])

@@ -31,8 +31,8 @@ func (o *Op) layoutSize() int {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return publishFixed + len(o.Key) + len(o.Value)
-	case KindDeliver:
+		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize()
+	case KindDeliver, KindDefer:
 		return deliverFixed
 	case KindAck, KindNack, KindExpire:
 		return settleFixed
@@ -56,8 +56,8 @@ func (o *Op) appendLayout(b []byte) []byte {
 	b = append(b, byte(o.Kind), o.Flags)
 	switch o.Kind {
 	case KindPublish:
-		return o.appendPublish(b)
-	case KindDeliver:
+		return o.appendDelay(o.appendPublish(b))
+	case KindDeliver, KindDefer:
 		return o.appendDeliver(b)
 	case KindAck, KindNack, KindExpire:
 		return o.appendSettle(b)

@@ -36,6 +36,8 @@ func samples() []Op {
 		{Kind: KindRevoked, Cause: CauseTimeout, Group: 3, Partition: 2, Member: 5},
 		{Kind: KindAssign, Group: 3},
 		{Kind: KindDeliver, Group: 3, Partition: 2, Count: 10, Sequence: 4, Delivery: 5, Ownership: 6},
+		{Kind: KindDefer, Group: 3, Partition: 2, Count: 10, Sequence: 4, Ownership: 6},
+		{Kind: KindTick},
 		{Kind: KindAck, Group: 3, Partition: 2, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindNack, Flags: FlagDelay, Reason: NackRelease, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindExpire, Group: 3, Partition: 2, Sequence: 4, Delivery: 5, Ownership: 6},

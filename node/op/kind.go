@@ -22,7 +22,8 @@ const (
 	KindTopicCreate
 	// KindTopicDelete removes the topic Name, its twin and their groups.
 	KindTopicDelete
-	// KindPublish appends Key and Value to Partition of Topic.
+	// KindPublish appends Key and Value to Partition of Topic. With FlagDelay
+	// the message is due after DelayMillis.
 	KindPublish
 	// KindJoin adds Member to the group Name on Topic. It creates the group
 	// with StartPolicy unless FlagMustExist is set.
@@ -69,11 +70,16 @@ const (
 	// KindSet changes settings of Group, or of Topic if Group is 0. Name holds
 	// the changes as Overrides.
 	KindSet
+	// KindDefer moves Group past Count messages of Partition, from Sequence on,
+	// which are not due. The ownership epoch is Ownership.
+	KindDefer
+	// KindTick does nothing. Its entry records the log time.
+	KindTick
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {

@@ -3,7 +3,7 @@ package op
 // Flags of an op.
 const (
 	FlagMustExist uint8 = 1 << iota // Join: UNKNOWN_GROUP instead of creating the group
-	FlagDelay                       // Nack: DelayMillis replaces the backoff
+	FlagDelay                       // Nack: DelayMillis replaces the backoff; Publish: it has DelayMillis
 	FlagKey                         // Publish, DeadLetter, Redrive: a key is present
 	FlagQuorum                      // Publish: committed by a majority of several
 	flagsEnd

@@ -18,10 +18,13 @@ func drawOp(t *rapid.T) Op {
 	}
 	switch k {
 	case KindPublish:
+		if o.Flags&FlagDelay != 0 {
+			o.DelayMillis = rapid.Uint32().Draw(t, "delay")
+		}
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Value = raw("key", 40), raw("value", 300)
-	case KindDeliver:
+	case KindDeliver, KindDefer:
 		_, o.Partition, o.Group = id()
 		o.Count = rapid.Uint32().Draw(t, "count")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))

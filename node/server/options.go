@@ -66,6 +66,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			StrangersMin:     s.Limits.Strangers,
 			MaxPartitions:    c.MaxPartitions,
 			GroupsMaxBytes:   c.GroupsMaxBytes,
+			MaxDelayed:       c.MaxDelayed,
 			PublishRateLimit: int(c.PublishRateLimit),
 			PollMaxWait:      pollMaxWait(c.PollMaxWaitMs),
 			DeliveryLease:    clock.Duration(c.DeliveryLeaseMs) * clock.Millisecond,

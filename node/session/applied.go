@@ -20,6 +20,9 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	switch o.Kind {
 	case op.KindPublish:
 		s.conns.input.onOutcome(o)
+		if o.DelayMillis > 0 {
+			s.delays.onOutcome(1, res)
+		}
 		if r, ok := s.conns.waiting(ref); ok {
 			r.answerPublished(res)
 		}
@@ -33,6 +36,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		if res.Code != wire.CodeOK { // the partition has another owner since
 			s.stats.DeliverRefused++
 		}
+	case op.KindDefer:
+		s.groups.onDeferred(o, res)
 	case op.KindAck:
 		s.deliveries.onSettled(o, res.Code == wire.CodeOK)
 	case op.KindNack, op.KindExpire:

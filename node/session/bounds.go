@@ -53,6 +53,9 @@ func (s *Sessions) Bounds() error {
 	if err := s.groups.checkBounds(); err != nil {
 		return err
 	}
+	if _, n := s.view.Delays(); n > 2*s.cfg.MaxDelayed {
+		return fmt.Errorf("session: %d messages are deferred, %d at most", n, 2*s.cfg.MaxDelayed)
+	}
 	return s.checkGroupBytes()
 }
 

@@ -167,6 +167,9 @@ func publishFrame(a command) []byte {
 	if id, seq, ok := strings.Cut(a.str("producer", ""), "/"); ok {
 		m.ProducerID, m.ProducerSeq = number(id), number(seq)
 	}
+	if v, ok := a.values["delay"]; ok {
+		m.Flags, m.DelayMillis = m.Flags|wire.FlagPubDelay, uint32(duration(v).Millis())
+	}
 	if a.has("want") {
 		m.Flags |= wire.FlagPubWantPartition
 	}

@@ -174,7 +174,7 @@ func (s *script) node(a command) {
 	cfg := Config{
 		NodeID: uint16(a.num("id", 1)), AdvertisedAddr: a.str("addr", "h:7188"), MaxConnections: int(a.num("max_connections", 0)),
 		StrangersMin:  int(a.num("strangers", 0)),
-		MaxPartitions: int(a.num("max_partitions", 0)), GroupsMaxBytes: uint64(a.num("groups_bytes", 0)),
+		MaxPartitions: int(a.num("max_partitions", 0)), GroupsMaxBytes: uint64(a.num("groups_bytes", 0)), MaxDelayed: int(a.num("max_delayed", 0)),
 		PublishRateLimit: int(a.num("rate", 0)), Quorum: a.has("quorum"),
 		DeliveryMaxAttempts: uint16(a.num("attempts", 0)), Version: a.str("version", "v9"),
 	}
@@ -193,7 +193,7 @@ func (s *script) node(a command) {
 	if !a.has("nameless") {
 		s.w.identify(0)
 	}
-	s.w.settings = op.Settings{DeliveryMaxAttempts: uint16(a.num("attempts", 0)), MaxTopics: uint16(a.num("max_topics", 0))}
+	s.w.settings = op.Settings{DeliveryMaxAttempts: uint16(a.num("attempts", 0)), MaxTopics: uint16(a.num("max_topics", 0)), Version: uint8(a.num("format", 3))}
 	if !a.has("follower") {
 		s.w.lead()
 	}

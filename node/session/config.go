@@ -45,6 +45,9 @@ type Config struct {
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
 	GroupsMaxBytes uint64
+	// MaxDelayed bounds the due times of delayed messages (delay.go). Default
+	// 5 000 000.
+	MaxDelayed int
 	// PublishRateLimit bounds the PUBs of a connection per second. 0: no bound.
 	PublishRateLimit int
 	// PollMaxWait bounds wait_ms of a PULL. Default 5 s; below 0 no PULL waits.
@@ -113,6 +116,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: DeadLetterBytes is below 0: use 0 for the default of 8 MiB")
 	case c.MaxPartitions < 0:
 		return errors.New("session: max_partitions is below 0: use 0 for the default of 200000")
+	case c.MaxDelayed < 0:
+		return errors.New("session: max_delayed is below 0: use 0 for the default of 5000000")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:
 		return errors.New("session: publish_rate_limit is not between 0 (off) and 1000000000")
 	case c.DeliveryLease < 0:
@@ -152,6 +157,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MaxPartitions == 0 {
 		c.MaxPartitions = 200_000
+	}
+	if c.MaxDelayed == 0 {
+		c.MaxDelayed = 5_000_000
 	}
 	if c.GroupsMaxBytes == 0 {
 		c.GroupsMaxBytes = 1 << 30

@@ -31,7 +31,7 @@ type takenMessage struct {
 	index    uint32
 	first    bool // it is a first delivery: there was nothing before
 	delivery op.DeliveryID
-	at       int64
+	at       int64 // of a first delivery: when it was due if it was deferred, else 0
 	flags    uint8
 	size     uint32
 }
@@ -146,7 +146,7 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 		t := v.taken[k]
 		msg := ds.messages.at(t.index)
 		if t.first {
-			gp.nextFirst = msg.seq
+			gp.takeBack(msg.seq, op.LogMillis(t.at))
 			ds.remove(t.index)
 			continue
 		}

@@ -55,6 +55,10 @@
 // MSG is a push and no answer: it leaves when its PULL is served, perhaps
 // before answers that the OK of that PULL waits for.
 //
+// A PULL that comes to a delayed message proposes a Defer and goes on behind
+// it. The message is a first delivery before all others once it is due
+// (delay.go).
+//
 // A delivery ends by ACK, NACK, the end of its lease or the end of the
 // ownership, whichever is first in the log. A PULL that finds too little waits.
 // What may change that wakes it, once a turn. A member whose PULL waits is

@@ -89,9 +89,17 @@ func (c *dueCounter) countDue(gp *groupPartition, place int) bool {
 // one that is being read.
 func (c *dueCounter) countNew(gp *groupPartition) bool {
 	c.pending = false
-	last := c.ps.view.LastSeq(gp.group.topic, gp.part)
+	last, delays := c.ps.view.LastSeq(gp.group.topic, gp.part), c.ps.dueTimes() > 0
+	if delays {
+		if d, _ := c.ps.findFirst(gp, last); d.Sequence == 0 {
+			return false
+		}
+		if c.countDeferred(gp) {
+			return true
+		}
+	}
 	for seq := gp.nextFirst; seq <= last && !c.pending; seq++ {
-		if c.add(gp, seq) {
+		if due := !delays || !c.skips(gp, seq); due && c.add(gp, seq) || c.seen >= countMax {
 			return true
 		}
 	}
@@ -104,7 +112,9 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 	if !gp.delivering() {
 		return 0, false, false
 	}
-	topic, seq := gp.group.topic, gp.nextFirst
+	topic := gp.group.topic
+	first := ps.peekFirst(gp, ps.view.LastSeq(topic, gp.part), ps.broker.LogTime()).Sequence
+	seq := first
 	if gp.loading && len(gp.due) == 0 {
 		return 0, true, false
 	}
@@ -114,7 +124,7 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 			seq = msg.seq
 		}
 	}
-	if seq > ps.view.LastSeq(topic, gp.part) || seq == gp.nextFirst && ps.firstWaits(gp) {
+	if seq == 0 || seq == first && ps.firstWaits(gp) {
 		return 0, false, false
 	}
 	if seq == gp.passed {

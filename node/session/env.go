@@ -27,6 +27,7 @@ type env struct {
 	leader     leadership
 	ids        idCounter
 	quota      quota
+	delays     delays
 	stopping   bool          // Stop was called
 	retryAt    clock.Instant // when Tick repeats what was refused
 

@@ -42,12 +42,13 @@ type groupPartition struct {
 	unsettled      uint32        // see invariant 1
 	notices        [2]sentNotice // by kind
 
-	nextFirst op.Sequence // the next first delivery
+	nextFirst op.Sequence // the next first delivery, unless a deferred message is due
 	out       credit      // leased messages
 	held      credit      // by the owner: leased, and no ACK or NACK is in the log's queue
 	leased    leaseQueue  // by the end of their leases
 	sent      sentLists   // the same messages, by when they were sent
 	due       dueHeap
+	deferrals *deferrals // nil until a delayed message needs it
 
 	loadedTo       op.Sequence   // the last that was added of what earlier owners were handed
 	loading        bool          // there may be more of that

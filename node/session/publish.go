@@ -45,7 +45,7 @@ func (ts *topics) publish(r request, payload []byte) {
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, op.PartitionID(part)) {
 		return
 	}
-	if !ts.admit(r, &m) {
+	if m.DelayMillis > 0 && !ts.admitsDelay(r) || !ts.admit(r, &m) {
 		return
 	}
 	ts.proposePublish(r, &m, op.PartitionID(part))
@@ -65,12 +65,18 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey
 	}
+	if m.DelayMillis > 0 {
+		o.Flags, o.DelayMillis = o.Flags|op.FlagDelay, m.DelayMillis
+	}
 	if ts.cfg.Quorum {
 		o.Flags |= op.FlagQuorum
 	}
 	switch code := ts.propose(r.ref()); code {
 	case wire.CodeOK:
 		r.c.conns.input.onProposed(o)
+		if m.DelayMillis > 0 {
+			ts.delays.proposed++
+		}
 	case wire.CodeInternal:
 		r.refuse(code, ts.broker.Unreadable(o.Topic, part, 0))
 	default:

@@ -48,7 +48,7 @@ func (r *reserved) end(name []byte) {
 
 // Bytes of memory that a group takes here, beside those in the machine.
 const (
-	ownedPartitionBytes = 256 // a groupPartition, and its places in lists
+	ownedPartitionBytes = 264 // a groupPartition, and its places in lists
 	unsettledBytes      = 80  // an unsettled message, and its places in tables
 	newGroupBytes       = 1024
 	startBytes          = 8 // of a partition where a new group begins at the latest message

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -202,11 +203,19 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 	return proceed
 }
 
-// deliverFirst sends first deliveries in log order.
+// deliverFirst sends first deliveries: deferred messages that are due, then
+// the others in log order.
 func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 	v, topic := &ps.serving, gp.group.topic
 	last := ps.view.LastSeq(topic, gp.part)
-	for gp.nextFirst <= last {
+	for delays := ps.dueTimes() > 0; delays || gp.nextFirst <= last; {
+		d := machine.Delayed{Sequence: gp.nextFirst}
+		if delays {
+			var next verdict
+			if d, next = ps.findFirst(gp, last); next != proceed {
+				return next
+			}
+		}
 		waits := ps.firstWaits(gp)
 		if gp.lacksMemory = waits && !gp.full(); gp.lacksMemory {
 			v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
@@ -214,18 +223,18 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		if waits {
 			return proceed
 		}
-		if gp.nextFirst == gp.passed && ps.passesAgain(gp) {
+		if d.Sequence == gp.passed && ps.passesAgain(gp) {
 			return skipPartition
 		}
-		rec, found := ps.broker.Record(topic, gp.part, gp.nextFirst)
+		rec, found := ps.broker.Record(topic, gp.part, d.Sequence)
 		switch found {
 		case LookupHit:
 		case LookupPending:
 			gp.reading, v.reading = true, true
 			return skipPartition
 		default:
-			if gp.unreadable != gp.nextFirst {
-				gp.unreadable = gp.nextFirst
+			if gp.unreadable != d.Sequence {
+				gp.unreadable = d.Sequence
 				ps.stats.Unreadable++
 			}
 			v.retryAt = min(v.retryAt, ps.now.Add(unreadablePause*clock.Millisecond))
@@ -235,12 +244,16 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		if next := ps.fits(gp, &rec); next != proceed {
 			return next
 		}
-		if !ps.joinRun(gp, gp.nextFirst) {
+		if !ps.joinRun(gp, d.Sequence) {
 			return endPull
 		}
-		i, _ := ps.deliveries.add(gp, gp.nextFirst)
-		v.taken = append(v.taken, takenMessage{index: i, first: true})
-		gp.nextFirst++
+		i, _ := ps.deliveries.add(gp, d.Sequence)
+		v.taken = append(v.taken, takenMessage{index: i, first: true, at: int64(d.Due)})
+		if d.Due != 0 {
+			gp.changeDeferrals().sent = d
+		} else {
+			gp.nextFirst++
+		}
 		ps.send(gp, i, &rec)
 	}
 	return proceed

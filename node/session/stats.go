@@ -16,6 +16,7 @@ type Stats struct {
 	Subscriptions int
 	Deliveries    int    // messages that were handed out and are not settled
 	GroupBytes    uint64 // memory of all groups
+	DueTimes      int    // used of MaxDelayed
 
 	Refused        uint64 // connections turned away
 	Messages       uint64 // MSG sent
@@ -37,6 +38,7 @@ func (s *Sessions) Stats() Stats {
 	out.Subscriptions = s.members.slots.inUse()
 	out.Deliveries = s.deliveries.messages.inUse()
 	out.GroupBytes = s.groupBytes()
+	out.DueTimes = s.dueTimes()
 	return out
 }
 
@@ -70,6 +72,7 @@ type Explain struct {
 	LeaseEnds      clock.Duration // until the first lease ends, 0: none
 	OldestDelivery clock.Duration // since the owner was sent what it has had for the longest, if Out > 0
 	Full           bool           // max_unsettled messages are handed out and not settled
+	CannotDefer    bool           // the next message is not due, and MaxDelayed keeps the group from going past it
 	Reading        bool           // a record is being read
 	Stuck          bool           // a record cannot be read
 	Oversized      bool           // the next message is larger than the window
@@ -107,6 +110,7 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 	if m == nil {
 		return x
 	}
+	x.CannotDefer = s.deferRoom() <= 0 && s.peekFirst(gp, 0, s.broker.LogTime()).nextDue != 0
 	left := m.balance()
 	x.Leaving, x.Installed, x.LastHeard = m.leaving, m.confirmedAssignment, s.leaseClock.now.Sub(m.activeAt)
 	x.WindowCount, x.WindowBytes = uint32(m.creditWindow.count), m.creditWindow.bytes
@@ -120,7 +124,7 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 // waits because the owner's credit is kept for its other partitions.
 func (s *Sessions) HeldBack(id op.GroupID, part op.PartitionID, seq op.Sequence, value uint64) bool {
 	gp := s.groups.partition(id, part)
-	if gp == nil || !gp.delivering() || seq >= gp.nextFirst && s.firstWaits(gp) {
+	if gp == nil || !gp.delivering() || s.deliveries.find(gp, seq) == none && s.firstWaits(gp) {
 		return false
 	}
 	return !gp.mayHold(value)

@@ -25,6 +25,7 @@ func (s *Sessions) Tick(now clock.Reading) {
 		s.members.expire()
 		s.groups.expireRevokes()
 		s.groups.assignHeld()
+		s.keepTime()
 		s.proposeAgain()
 	}
 }
@@ -53,7 +54,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	}
 	at := s.conns.timers.earliest()
 	if s.leader.leading {
-		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.heldAt, s.retryAt)
+		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.heldAt, s.nextTick(), s.retryAt)
 		if s.now < s.deliveries.pausedUntil {
 			at = min(at, s.deliveries.pausedUntil)
 		}

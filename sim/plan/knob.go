@@ -109,6 +109,8 @@ var knobs = []*Knob{
 		sometimes(500, 1, 100)},
 	{Param{Name: "groups_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 1 << 30, What: "memory for all groups, beyond which first deliveries come one by one"},
 		sometimes(400, 48<<10)},
+	{Param{Name: "max_delayed", Unit: Count, Min: 1, Max: 20_000_000, Default: 5_000_000, What: "due times beyond which publishes with a delay are refused"},
+		sometimes(200, 3, 40)},
 	{Param{Name: "authenticate", Unit: Flag, Max: 1, Default: 0, What: "1: clients must send a token"},
 		sometimes(300, 1)},
 
@@ -118,6 +120,8 @@ var knobs = []*Knob{
 		oneOf(4, 64, 256)},
 	{Param{Name: "credit_bytes", Unit: Bytes, Min: 1, Max: math.MaxUint32, Default: 256 << 10, What: "the same in bytes"},
 		oneOf(16<<10, 128<<10, 256<<10)},
+	{Param{Name: "delays", Unit: Permille, Max: 1000, What: "messages that producers give a delay, of 1 ms to 8 s"},
+		sometimes(200, 30, 300, 900)},
 	{Param{Name: "in_flight", Unit: Count, Min: 1, Max: math.MaxInt32, Default: 64, What: "publishes that a producer has unanswered at most"},
 		oneOf(1, 16, 128)},
 

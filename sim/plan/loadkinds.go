@@ -77,6 +77,7 @@ var loadKinds = []*Kind{
 			{Name: "size", Unit: Bytes, Max: 4 << 20, Default: 100, What: "of a message's value"},
 			{Name: "keys", Unit: Count, Max: math.MaxInt32, What: "how many keys they have; 0: none has a key"},
 			permille("poison", "messages that kill a client that handles them and is mortal"),
+			{Name: "delay", Unit: Time, Max: 720 * hour, What: "before which they are not delivered"},
 			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"}}},
 	{Name: "raw_requests", About: Load, draw: (*generator).rawRequests,
 		What: "A raw client publishes, and asks for what a good client does not ask for.",

@@ -13,6 +13,7 @@ type Explanation struct {
 	Floor          Uint64 `json:"floor"`
 	LastSeq        Uint64 `json:"last_seq"`
 	Lag            uint64 `json:"lag"`
+	Delayed        uint64 `json:"delayed"` // of Lag, not due yet
 	State          string `json:"state"`
 	Owner          Uint64 `json:"owner"`
 	OwnershipEpoch Uint64 `json:"ownership_epoch"`

@@ -41,6 +41,7 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		t.row("floor", x.Floor)
 		t.row("last_seq", x.LastSeq)
 		t.row("lag", x.Lag)
+		t.row("delayed", x.Delayed)
 		t.row("state", x.State)
 		t.row("owner", x.Owner)
 		t.row("ownership_epoch", x.OwnershipEpoch)

@@ -24,6 +24,7 @@ type pubOptions struct {
 	rate      float64
 
 	producerID string
+	delay      time.Duration
 }
 
 func pubFlags(f *pflag.FlagSet, c *call) {
@@ -32,6 +33,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
+	f.DurationVar(&o.delay, "delay", 0, "deliver each message no earlier than this after it is stored, such as 90s; at most 720h")
 	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
@@ -45,6 +47,8 @@ func (o *pubOptions) validate() error {
 		return usagef("--size and --key-separator cannot be combined")
 	case o.size < 0 || o.size > wire.MaxValueLen:
 		return usagef("--size must be 1 to %d", wire.MaxValueLen)
+	case o.delay < 0 || o.delay > client.MaxDelay:
+		return usagef("--delay must be 0 to 720h, which is 30 days")
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
 	case len(o.key) > wire.MaxKeyLen:
@@ -162,7 +166,7 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(context.Context, client.Message) error, n *pubCounts) error {
 	begin := time.Now()
 	for more := true; more && s.Err() == nil; more = s.Scan() { // after an error the last piece may be incomplete
-		m := client.Message{Key: []byte(o.key), Value: s.Bytes()}
+		m := client.Message{Key: []byte(o.key), Value: s.Bytes(), Delay: o.delay}
 		if o.separator != "" {
 			key, value, ok := bytes.Cut(m.Value, []byte(o.separator))
 			if !ok {

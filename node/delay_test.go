@@ -1,0 +1,92 @@
+//go:build linux
+
+package node
+
+import (
+	"flag"
+	"runtime"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+var delayedMessages = flag.Int("delayed.messages", 70_000, "how many messages become due at once in TestDueAtOnce, a multiple of 500")
+
+func delayedPub(b []byte, topic uint16, millis uint32) []byte {
+	return (&wire.Pub{TopicID: topic, Flags: wire.FlagPubDelay, DelayMillis: millis, Value: []byte("later")}).Append(b)
+}
+
+// Goal: a group goes past more delayed messages than it may have unsettled.
+// Neither that nor their becoming due at once makes a long turn.
+func TestDueAtOnce(t *testing.T) {
+	runtime.LockOSThread() // for cpuTime
+	defer runtime.UnlockOSThread()
+	s := newStage(t)
+	a := s.connect()
+	topic := a.declare("orders", 1)
+	for n := 0; n < *delayedMessages; n += 500 {
+		var b []byte
+		for i := range uint32(500) {
+			b = delayedPub(b, topic, 20_000+i*7%500)
+		}
+		want := a.results + 500
+		a.send(b)
+		s.until("the answers", func() bool { return a.results >= want })
+	}
+	a.publish(topic, 1, 1)
+	a.join(topic, "g")
+	a.owns(1)
+	s.turns, a.keeps = &turnLog{}, true
+	if a.consume(1); a.kept[0].Sequence != uint64(*delayedMessages)+1 {
+		t.Fatalf("message %d comes first", a.kept[0].Sequence)
+	}
+	s.until("the ops", func() bool { return s.node.Pending() == 0 })
+	s.now.Mono += clock.Instant(25 * clock.Second)
+	for left := *delayedMessages; left > 0; left -= 500 {
+		a.kept = a.kept[:0]
+		a.consume(500)
+		var b []byte
+		for _, m := range a.kept {
+			b = (&wire.Ack{SubscriptionID: m.SubscriptionID, TopicID: topic, Seq: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch}).Append(b)
+		}
+		want := a.results + 500
+		a.send(b)
+		s.until("the answers", func() bool { return a.results >= want })
+	}
+	s.until("the due times are freed", func() bool { return s.node.sessions.Stats().DueTimes == 0 })
+	t.Logf("ms of a turn (median, 99.9 %%, most), turns, most entries and bytes: %v", s.turns)
+	if a.errs > 0 || s.turns.most.Entries > work.EntriesMax {
+		t.Fatalf("%d refusals, and a turn of %d entries", a.errs, s.turns.most.Entries)
+	}
+}
+
+// Goal: explain and the numbers tell delayed messages from those that are held
+// up, and name max_delayed where it stops a group.
+func TestExplainDelayed(t *testing.T) {
+	h := newHarness(t, func(c *Config) { c.Session.MaxDelayed = 1 })
+	p, other := h.connect(), h.connect()
+	orders := p.declare("orders", 1)
+	p.join(orders, "g", 1, 10)
+	p.ok(delayedPub(nil, orders, 5000))
+	h.expectHold(inspect.HoldDelayed, 1, "1 message with a delay: message 1 is due in ")
+	s := h.mustAsk(inspect.Query{Kind: inspect.QueryStats, Group: "g"}).Stats
+	if g := s.Groups[0]; g.Lag != 1 || g.Delayed != 1 || g.HasOldest || s.Topics[0].Delayed != 1 || s.Sessions.DueTimes != 1 {
+		t.Fatalf("%+v", s)
+	}
+	p.publish(orders, 0, "now")
+	h.expectHold(inspect.HoldNoPull, 2, "does not request")
+	other.join(orders, "other", 1, 10)
+	other.consume(1)
+	h.expectHold(inspect.HoldDelayedFull, 2, "message 1 is not due")
+	other.leave()
+	h.mustAsk(inspect.Query{Kind: inspect.QueryGroupDelete, Group: "other"})
+	p.ack(&p.consume(1)[0])
+	h.expectHold(inspect.HoldDelayed, 1, "due in ")
+	h.pass(5 * clock.Second)
+	h.expectHold(inspect.HoldNoPull, 1, "does not request")
+	p.consume(1)
+	h.expectHold(inspect.HoldLease, 1, "not acknowledged")
+}

@@ -1,0 +1,203 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// DeferMax bounds the messages of one Defer.
+const DeferMax = 512
+
+// Delayed is a message that was published with a delay.
+type Delayed struct {
+	Sequence op.Sequence
+	Due      op.LogMillis
+}
+
+// schedule is delayed messages of one partition, in two orders.
+type schedule struct {
+	bySeq pairSet // sequence, due time
+	byDue pairSet // due time, sequence
+}
+
+func (s *schedule) add(d Delayed) {
+	s.bySeq.add(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.add(keyValue{uint64(d.Due), uint64(d.Sequence)})
+}
+
+func (s *schedule) remove(d Delayed) {
+	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
+	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
+}
+
+// dueTime returns when a message is due, 0 if s is nil or does not have it.
+func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
+	if s == nil {
+		return 0
+	}
+	if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
+		return op.LogMillis(p.value)
+	}
+	return 0
+}
+
+// earliest returns the message that is due first. s is not empty.
+func (s *schedule) earliest() Delayed {
+	p := s.byDue.first()
+	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}
+}
+
+// lowest returns the message with the lowest sequence. s is not empty.
+func (s *schedule) lowest() Delayed {
+	p := s.bySeq.first()
+	return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+}
+
+// delayTable has the due times of all messages that are not due yet (broker.md,
+// "Delayed messages").
+//
+// Invariants:
+//
+//  1. A message whose due time log time has reached means nothing here. Sweep
+//     removes it, and neither Apply nor the digest depend on when.
+//  2. No schedule is empty. fronts has the earliest due time of each.
+type delayTable struct {
+	schedules map[partitionKey]*schedule
+	fronts    pairSet
+	count     int // messages in schedules
+	deferred  int // messages that groups have deferred
+}
+
+// front returns the pair that stands for a schedule in fronts.
+func (s *schedule) front(key partitionKey) keyValue {
+	return keyValue{uint64(s.earliest().Due), uint64(key.topic)<<16 | uint64(key.partition)}
+}
+
+// partitionOf returns the partition of a pair in fronts.
+func partitionOf(front keyValue) partitionKey {
+	return partitionKey{op.TopicID(front.value >> 16), op.PartitionID(front.value)}
+}
+
+func (t *delayTable) add(key partitionKey, d Delayed) {
+	s := t.schedules[key]
+	isFront := s == nil || d.Due < s.earliest().Due
+	if s == nil {
+		s = &schedule{}
+		t.schedules[key] = s
+	} else if isFront {
+		t.fronts.remove(s.front(key))
+	}
+	s.add(d)
+	t.count++
+	if isFront {
+		t.fronts.add(s.front(key))
+	}
+}
+
+// removeAll forgets the schedule of a partition.
+func (t *delayTable) removeAll(key partitionKey) {
+	if s := t.schedules[key]; s != nil {
+		t.fronts.remove(s.front(key))
+		t.count -= s.bySeq.count
+		delete(t.schedules, key)
+	}
+}
+
+// sweep removes messages that are due, and counts its visits down from what is
+// left for this turn. It reports whether there are more.
+func (t *delayTable) sweep(now op.LogMillis, left *int) (more bool) {
+	for t.count > 0 && t.fronts.first().key <= uint64(now) {
+		if *left <= 0 {
+			return true
+		}
+		key := partitionOf(t.fronts.first())
+		s := t.schedules[key]
+		t.fronts.remove(s.front(key))
+		for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left-- {
+			s.remove(s.earliest())
+			t.count--
+		}
+		if s.bySeq.count == 0 {
+			delete(t.schedules, key)
+		} else {
+			t.fronts.add(s.front(key))
+		}
+	}
+	return false
+}
+
+// delay notes when the record that a Publish has appended is due. Log time is
+// rounded down, so a whole delay needs one millisecond more.
+func (m *Machine) delay(o *op.Op, res *Result) {
+	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + 1
+	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due})
+}
+
+// deferred is the messages that a cursor has gone past because they were not
+// due, until their first delivery. It is never empty.
+type deferred struct {
+	schedule
+	// entries has sequence and number of the cursor's entries, at least of
+	// those above the lowest deferred message. It tells where the entry of a
+	// deferred message goes in the cursor's list.
+	entries pairSet
+}
+
+// len returns the number of messages. d may be nil.
+func (d *deferred) len() int {
+	if d == nil {
+		return 0
+	}
+	return d.bySeq.count
+}
+
+// has reports whether a message is deferred. d may be nil.
+func (d *deferred) has(seq op.Sequence) bool { return d != nil && d.dueTime(seq) != 0 }
+
+// deferRun moves a cursor past messages that were not due when the leader came
+// to them. One that has become due since is deferred as due now.
+func (m *Machine) deferRun(o *op.Op, res *Result) {
+	g := m.checkOwnership(o, res)
+	if g == nil {
+		return
+	}
+	c := m.changeCursor(g, o.Partition)
+	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
+	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
+	for ; o.Sequence <= c.next && c.next < end; c.next++ {
+		due := max(s.dueTime(c.next), m.logTime, 1)
+		if fault.On("delay_ends_late") {
+			due += 3000
+		}
+		m.delays.addDeferred(g, c, Delayed{c.next, due})
+		res.Count++
+	}
+	m.work.Visit(int(res.Count))
+}
+
+func (t *delayTable) addDeferred(g *group, c *cursor, d Delayed) {
+	if c.deferred == nil {
+		c.deferred = &deferred{}
+	}
+	c.deferred.add(d)
+	g.deferred++
+	t.deferred++
+}
+
+// removeDeferred removes a message that the cursor has deferred.
+func (t *delayTable) removeDeferred(g *group, c *cursor, seq op.Sequence) {
+	c.deferred.remove(Delayed{seq, c.deferred.dueTime(seq)})
+	g.deferred--
+	t.deferred--
+	if c.deferred.len() == 0 {
+		c.deferred = nil
+	}
+}
+
+// clearDeferred removes all messages that the cursor has deferred.
+func (t *delayTable) clearDeferred(g *group, c *cursor) {
+	g.deferred -= c.deferred.len()
+	t.deferred -= c.deferred.len()
+	c.deferred = nil
+}

@@ -1,0 +1,164 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// frozenSchedule is what a checkpoint has yet to encode of a schedule. It is
+// frozen when its partition or cursor is encoded.
+type frozenSchedule struct {
+	id        uint16 // of the topic or the group
+	partition op.PartitionID
+	blocks    []pairBlock
+}
+
+// scheduleTags are the tags of a schedule's records in each kind of piece.
+var scheduleTags = [pieceKinds]byte{PieceLog: tagDelayed, PieceCursor: tagDeferred}
+
+// pairsPerVisit is how many pairs in a row count as an entry.
+const pairsPerVisit = 3
+
+// freeze adds a schedule, which may be nil, to the checkpoint.
+func (c *checkpoint) freeze(kind PieceKind, id uint16, p op.PartitionID, s *schedule) {
+	if s != nil {
+		c.frozen[kind] = append(c.frozen[kind], frozenSchedule{id, p, s.bySeq.freeze()})
+	}
+}
+
+// walkFrozen encodes frozen schedules, a record for each block.
+func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
+	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
+		f := &c.frozen[kind][0]
+		b = appendSchedule(b, scheduleTags[kind], f.id, f.partition, f.blocks[0].pairs)
+		c.left -= len(f.blocks[0].pairs) / pairsPerVisit
+		c.counts[kind][1]++
+		if f.blocks = f.blocks[1:]; len(f.blocks) == 0 {
+			*f, c.frozen[kind] = frozenSchedule{}, c.frozen[kind][1:]
+		}
+	}
+	return b
+}
+
+func appendSchedule(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyValue) []byte {
+	b, at := beginRecord(b, tag)
+	b = putU16(putU16(b, id), uint16(p))
+	for _, x := range pairs {
+		b = putU64(putU64(b, x.key), x.value)
+	}
+	return endRecord(b, at)
+}
+
+// digest appends the messages that are due after a time, whatever blocks they
+// are in. s may be nil.
+func (s *schedule) digest(b []byte, after op.LogMillis) []byte {
+	if s == nil {
+		return b
+	}
+	for x := range s.byDue.from(uint64(after) + 1) {
+		b = putU64(putU64(b, x.key), x.value)
+	}
+	return b
+}
+
+func (l *loader) delayed(r *reader) error {
+	id, p := r.ids()
+	key := partitionKey{op.TopicID(id), p}
+	for len(r.b) > 0 && !r.bad {
+		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
+		if d.Due == 0 || l.m.delays.schedules[key].dueTime(d.Sequence) != 0 {
+			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
+		}
+		if !fault.On("delay_lost_at_restart") {
+			l.m.delays.add(key, d)
+		}
+	}
+	return nil
+}
+
+func (l *loader) deferred(r *reader) error {
+	id, p := r.ids()
+	g := l.m.groups.find(op.GroupID(id))
+	if g == nil || uint16(p) >= g.partitions {
+		return damaged("deferred messages of partition %d of group %d, which is not in the metadata", p, id)
+	}
+	c := l.m.changeCursor(g, p)
+	for len(r.b) > 0 && !r.bad {
+		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
+		if d.Due == 0 || c.deferred.has(d.Sequence) {
+			return damaged("deferred message %d of partition %d of group %d", d.Sequence, p, id)
+		}
+		if fault.On("delay_lost_at_restart") {
+			d.Due = 1
+		}
+		l.m.delays.addDeferred(g, c, d)
+	}
+	return nil
+}
+
+// isValid reports whether a schedule has messages, all of them up to last, and
+// the same ones in both orders.
+func (s *schedule) isValid(last op.Sequence) bool {
+	n, before := 0, uint64(0)
+	for x := range s.bySeq.from(0) {
+		want := keyValue{x.value, x.key}
+		if got, _ := s.byDue.ceiling(want); got != want || x.key <= before || x.key > uint64(last) {
+			return false
+		}
+		n, before = n+1, x.key
+	}
+	return n > 0 && n == s.bySeq.count && n == s.byDue.count
+}
+
+// checkDelays verifies M12 and the invariants of delayTable.
+func (m *Machine) checkDelays() error {
+	t := &m.delays
+	count, deferred := 0, 0
+	for front := range t.fronts.from(0) {
+		key := partitionOf(front)
+		s := t.schedules[key]
+		if s == nil || !s.isValid(m.topics.lastSeq(key.topic, key.partition)) || s.front(key) != front {
+			return fmt.Errorf("machine: M12: the delayed messages of %+v", key)
+		}
+		count += s.bySeq.count
+	}
+	for _, g := range m.groups.byID {
+		if g == nil {
+			continue
+		}
+		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
+			c := g.cursors.find(p)
+			if c.deferred != nil && !m.ledger.fitsDeferred(c) {
+				return fmt.Errorf("machine: M12: the deferred messages of group %d partition %d", g.id, p)
+			}
+			deferred += c.deferred.len()
+		}
+	}
+	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.schedules) {
+		return fmt.Errorf("machine: M12: %d delayed and %d deferred messages, %d and %d counted", count, deferred, t.count, t.deferred)
+	}
+	return nil
+}
+
+// fitsDeferred reports whether a cursor's deferred messages and its entries fit
+// together.
+func (l *ledger) fitsDeferred(c *cursor) bool {
+	d, known := c.deferred, 0
+	if !d.isValid(c.next - 1) {
+		return false
+	}
+	for n := c.head; n != 0; n = l.at(n).next {
+		seq := l.at(n).seq
+		want := keyValue{uint64(seq), uint64(n)}
+		got, _ := d.entries.ceiling(want)
+		if d.has(seq) || got != want && seq > d.lowest().Sequence {
+			return false
+		}
+		if got == want {
+			known++
+		}
+	}
+	return known == d.entries.count
+}

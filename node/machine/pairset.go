@@ -1,0 +1,183 @@
+package machine
+
+import (
+	"iter"
+	"slices"
+)
+
+// keyValue is a pair. Pairs are ordered by key, and then by value.
+type keyValue struct{ key, value uint64 }
+
+func (a keyValue) less(b keyValue) bool { return a.key < b.key || a.key == b.key && a.value < b.value }
+
+// blockMax is the most pairs of a block.
+const blockMax = 256
+
+// pairSet is an ordered set: a B-tree of two levels. A change moves a part of
+// one block, and now and then the list of blocks. The blocks have no pointers,
+// and a set is freed by forgetting it. The zero value is empty.
+//
+// Invariants:
+//
+//  1. No block is empty, and the pairs rise through all blocks.
+//  2. A block that is frozen is copied before it changes.
+type pairSet struct {
+	blocks []pairBlock
+	count  int
+}
+
+type pairBlock struct {
+	pairs  []keyValue
+	frozen bool
+}
+
+func (b *pairBlock) last() keyValue { return b.pairs[len(b.pairs)-1] }
+
+// search returns the place of the first pair that is not less than p. If there
+// is none, block is the number of blocks.
+func (s *pairSet) search(p keyValue) (block, at int) {
+	for high := len(s.blocks); block < high; {
+		if middle := (block + high) / 2; s.blocks[middle].last().less(p) {
+			block = middle + 1
+		} else {
+			high = middle
+		}
+	}
+	if block == len(s.blocks) {
+		return block, 0
+	}
+	pairs := s.blocks[block].pairs
+	for high := len(pairs); at < high; {
+		if middle := (at + high) / 2; pairs[middle].less(p) {
+			at = middle + 1
+		} else {
+			high = middle
+		}
+	}
+	return block, at
+}
+
+// first returns the least pair of a set that is not empty.
+func (s *pairSet) first() keyValue { return s.blocks[0].pairs[0] }
+
+// ceiling returns the first pair that is not less than p.
+func (s *pairSet) ceiling(p keyValue) (keyValue, bool) {
+	block, at := s.search(p)
+	if block == len(s.blocks) {
+		return keyValue{}, false
+	}
+	return s.blocks[block].pairs[at], true
+}
+
+// from returns the pairs from a key on. The set must not change meanwhile.
+func (s *pairSet) from(key uint64) iter.Seq[keyValue] {
+	return func(yield func(keyValue) bool) {
+		for block, at := s.search(keyValue{key: key}); block < len(s.blocks); block, at = block+1, 0 {
+			for _, p := range s.blocks[block].pairs[at:] {
+				if !yield(p) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// countFrom returns how many pairs there are from a key on. It visits blocks,
+// and no pairs.
+func (s *pairSet) countFrom(key uint64) int {
+	block, below := s.search(keyValue{key: key})
+	for i := range block {
+		below += len(s.blocks[i].pairs)
+	}
+	return s.count - below
+}
+
+// gap returns the lowest key from key on that no pair has. No key may be in the
+// set twice. It visits blocks, and the pairs of one.
+func (s *pairSet) gap(key uint64) uint64 {
+	for block, at := s.search(keyValue{key: key}); block < len(s.blocks); block, at = block+1, 0 {
+		rest := s.blocks[block].pairs[at:]
+		if s.blocks[block].last().key-key >= uint64(len(rest)) {
+			for ; rest[0].key == key; rest = rest[1:] {
+				key++
+			}
+			break
+		}
+		key += uint64(len(rest))
+	}
+	return key
+}
+
+// change returns a block that is about to change.
+func (s *pairSet) change(block int) *pairBlock {
+	b := &s.blocks[block]
+	if b.frozen {
+		*b = pairBlock{pairs: slices.Clone(b.pairs)}
+	}
+	return b
+}
+
+// add adds a pair that is not in the set.
+func (s *pairSet) add(p keyValue) {
+	block, at := s.search(p)
+	switch {
+	case at == 0 && block > 0 && len(s.blocks[block-1].pairs) < blockMax:
+		block, at = block-1, len(s.blocks[block-1].pairs)
+	case block == len(s.blocks): // so pairs that come in order fill their blocks
+		s.blocks = append(s.blocks, pairBlock{})
+	case len(s.blocks[block].pairs) == blockMax:
+		b := &s.blocks[block]
+		upper := pairBlock{pairs: slices.Clone(b.pairs[blockMax/2:])}
+		b.pairs = b.pairs[:blockMax/2]
+		s.blocks = slices.Insert(s.blocks, block+1, upper)
+		if at > blockMax/2 {
+			block, at = block+1, at-blockMax/2
+		}
+	}
+	b := s.change(block)
+	b.pairs = slices.Insert(b.pairs, at, p)
+	s.count++
+}
+
+// remove removes a pair, if it is in the set.
+func (s *pairSet) remove(p keyValue) {
+	block, at := s.search(p)
+	if block == len(s.blocks) || s.blocks[block].pairs[at] != p {
+		return
+	}
+	b := s.change(block)
+	b.pairs = slices.Delete(b.pairs, at, at+1)
+	s.count--
+	switch {
+	case len(b.pairs) == 0:
+		s.removeBlock(block)
+	case s.merge(block-1) || s.merge(block):
+	case block > 0 && len(b.pairs) < cap(b.pairs)/3, len(b.pairs) < cap(b.pairs)/8: // the first one is often emptied soon
+		b.pairs = slices.Clone(b.pairs)
+	}
+}
+
+// merge makes one block of a block and the next, if they are small. So the
+// list of blocks shrinks with the set.
+func (s *pairSet) merge(block int) bool {
+	if block < 0 || block+1 == len(s.blocks) || len(s.blocks[block].pairs)+len(s.blocks[block+1].pairs) > blockMax/2 {
+		return false
+	}
+	s.blocks[block] = pairBlock{pairs: slices.Concat(s.blocks[block].pairs, s.blocks[block+1].pairs)}
+	s.removeBlock(block + 1)
+	return true
+}
+
+func (s *pairSet) removeBlock(block int) {
+	if s.blocks = slices.Delete(s.blocks, block, block+1); len(s.blocks) < cap(s.blocks)/4 {
+		s.blocks = slices.Clone(s.blocks)
+	}
+}
+
+// freeze returns the blocks as they are now. Later changes leave them alone.
+func (s *pairSet) freeze() []pairBlock {
+	for i := range s.blocks {
+		s.blocks[i].frozen = true
+	}
+	return slices.Clone(s.blocks)
+}

@@ -1,0 +1,89 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// Delays returns how many due times the partitions keep, and how many messages
+// the groups have deferred.
+func (v View) Delays() (delayed, deferred int) { return v.m.delays.count, v.m.delays.deferred }
+
+// DelayedIn returns how many messages of a partition are not due. One that has
+// become due counts until the next op is applied and Sweep has come to it.
+func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
+	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
+		return uint64(s.bySeq.count)
+	}
+	return 0
+}
+
+// NotDue returns how many messages in a row, from seq on and up to most, are
+// not due at now, and the earliest of their due times. now is not below the
+// applied log time.
+func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
+	s := v.m.delays.schedules[partitionKey{t, p}]
+	if s == nil {
+		return 0, 0
+	}
+	for x := range s.bySeq.from(uint64(seq)) {
+		due := op.LogMillis(x.value)
+		if n == most || x.key != uint64(seq)+uint64(n) || due <= now {
+			break
+		}
+		if n++; n == 1 || due < earliest {
+			earliest = due
+		}
+	}
+	v.m.work.Visit(n / pairsPerVisit)
+	return n, earliest
+}
+
+// NextDeferred returns the message that follows after among those that a group
+// has deferred, by due time and then by sequence.
+func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Delayed, bool) {
+	_, c := v.cursor(id, p)
+	if c == nil || c.deferred == nil {
+		return Delayed{}, false
+	}
+	x, ok := c.deferred.byDue.ceiling(keyValue{uint64(after.Due), uint64(after.Sequence) + 1})
+	return Delayed{op.Sequence(x.value), op.LogMillis(x.key)}, ok
+}
+
+// Backlog divides what a group has not settled of a partition, for operators.
+// It lags as DelayedIn does.
+type Backlog struct {
+	Delayed uint64      // messages that are not due yet
+	Next    Delayed     // one of them: the earliest that is deferred, or else the lowest
+	Oldest  op.Sequence // of the others, the lowest that was delivered, or else the next to be; 0: none
+}
+
+// Backlog returns the backlog of a group in a partition at now.
+func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Backlog) {
+	g := v.m.groups.find(id)
+	if g == nil || uint16(p) >= g.partitions {
+		return b
+	}
+	c := g.cursor(p)
+	b.Oldest = c.next
+	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
+		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
+		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
+		b.Delayed, b.Next = uint64(s.bySeq.countFrom(uint64(c.next))), Delayed{op.Sequence(x.key), op.LogMillis(x.value)}
+		b.Oldest = op.Sequence(s.bySeq.gap(uint64(c.next)))
+	}
+	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
+		b.Oldest = 0
+	}
+	if d := c.deferred; d != nil {
+		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
+		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
+		if next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1}); ok {
+			b.Next = next
+		}
+		if d.earliest().Due <= now {
+			b.Oldest = d.earliest().Sequence
+		}
+	}
+	if c.head != 0 {
+		b.Oldest = v.m.ledger.at(c.head).seq
+	}
+	return b
+}

@@ -1,0 +1,237 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// delays is what the leader keeps about all delayed messages (broker.md,
+// "Delayed messages"). Their due times are in the machine alone, so a message
+// costs nothing here until it is sent.
+type delays struct {
+	proposed int          // due times that ops in the log's queue will add
+	tickedAt op.LogMillis // when a Tick was last due
+}
+
+// deferrals is how far one ownership is ahead of the applied state with the
+// messages that its group defers.
+//
+// Invariant 1: the deferred messages up to sent were sent, and no others. So
+// nothing is sent for the first time while a message is due whose Defer is not
+// applied: it would be overtaken, and then be missed.
+type deferrals struct {
+	sent     machine.Delayed
+	ops      int          // Defers in the log's queue
+	earliest op.LogMillis // no message of theirs is due before
+}
+
+const (
+	textDelayVersion = "a delay needs format version 3: upgrade and start all nodes of the cluster"
+	textDelayedMax   = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
+)
+
+// dueTimes returns how much of MaxDelayed is used.
+func (e *env) dueTimes() int {
+	delayed, deferred := e.view.Delays()
+	return delayed + deferred + e.delays.proposed
+}
+
+// deferRoom returns how many more messages the groups may defer. They may take
+// as much again as publishes, so that publishes are refused first.
+func (e *env) deferRoom() int { return 2*e.cfg.MaxDelayed - e.dueTimes() }
+
+// admitsDelay reports whether a PUB may have a delay, or else refuses it.
+func (ts *topics) admitsDelay(r request) bool {
+	switch {
+	case ts.view.Settings().Version < format.VersionOperable:
+		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
+	case ts.dueTimes() >= ts.cfg.MaxDelayed:
+		r.refuse(wire.CodeQuotaExceeded, textDelayedMax)
+	default:
+		return true
+	}
+	return false
+}
+
+// onOutcome is called with the outcome of an op that was to add n due times. It
+// reports whether the outcome is final: after QUORUM_LOST another one follows.
+func (d *delays) onOutcome(n int, res *machine.Result) bool {
+	if res.Code == wire.CodeQuorumLost {
+		return false
+	}
+	d.proposed = max(0, d.proposed-n)
+	return true
+}
+
+// onDeferred is called with the outcome of a Defer.
+func (gs *groups) onDeferred(o *op.Op, res *machine.Result) {
+	gp := gs.partition(o.Group, o.Partition)
+	if gs.delays.onOutcome(int(o.Count), res) && gp != nil && gp.epoch == o.Ownership && gp.deferrals != nil {
+		gp.deferrals.ops--
+		gp.wakePull()
+	}
+}
+
+// tickMillis is how long the log is without an entry at most, while a message
+// is not due. The next leader epoch goes on at the log time of the last entry.
+const tickMillis = 1000
+
+// nextTick returns when a Tick is due, or clock.Never.
+func (e *env) nextTick() clock.Instant {
+	if delayed, _ := e.view.Delays(); delayed == 0 || e.stopping {
+		return clock.Never
+	}
+	_, _, applied := e.view.Applied()
+	return e.instantOf(max(applied, e.delays.tickedAt) + tickMillis)
+}
+
+// keepTime proposes a Tick if one is due.
+func (e *env) keepTime() {
+	if e.nextTick() > e.now {
+		return
+	}
+	e.delays.tickedAt = e.broker.LogTime()
+	if e.broker.Pending() == 0 {
+		e.proposal = op.Op{Kind: op.KindTick}
+		e.propose(Ref{}) // if it is refused, the next one does as well
+	}
+}
+
+// lastDeferred returns the last deferred message that the owner was sent.
+func (gp *groupPartition) lastDeferred() machine.Delayed {
+	if gp.deferrals == nil {
+		return machine.Delayed{}
+	}
+	return gp.deferrals.sent
+}
+
+func (gp *groupPartition) changeDeferrals() *deferrals {
+	if gp.deferrals == nil {
+		gp.deferrals = &deferrals{}
+	}
+	return gp.deferrals
+}
+
+// takeBack undoes the last first delivery. due is 0 unless it was deferred.
+func (gp *groupPartition) takeBack(seq op.Sequence, due op.LogMillis) {
+	if due == 0 {
+		gp.nextFirst = seq
+	} else {
+		gp.deferrals.sent = machine.Delayed{Sequence: seq - 1, Due: due}
+	}
+}
+
+// upcoming is what a partition delivers next for the first time.
+type upcoming struct {
+	// Sequence is 0 if nothing is due. Due is 0 unless the message is deferred.
+	machine.Delayed
+	deferredDue op.LogMillis // of the next deferred message, if that is not due
+	nextDue     op.LogMillis // of the message at nextFirst, if that is not due
+}
+
+// peekFirst returns the next first delivery of a partition whose last sequence
+// is last: a deferred message that is due, or else the next one of the log.
+func (e *env) peekFirst(gp *groupPartition, last op.Sequence, now op.LogMillis) (f upcoming) {
+	if k := gp.deferrals; k != nil && k.ops > 0 && k.earliest <= now {
+		return f // invariant 1; onDeferred follows
+	}
+	if d, ok := e.view.NextDeferred(gp.group.id, gp.part, gp.lastDeferred()); ok {
+		if fault.On("deferred_due_early") && d.Due <= now+10 || d.Due <= now {
+			return upcoming{Delayed: d}
+		}
+		f.deferredDue = d.Due
+	}
+	if _, f.nextDue = e.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, now, 1); f.nextDue == 0 && gp.nextFirst <= last {
+		f.Sequence = gp.nextFirst
+	}
+	return f
+}
+
+// findFirst is peekFirst for the PULL that is served. It defers what is in the
+// way. If nothing is due, it notes when to look again.
+func (ps *pulls) findFirst(gp *groupPartition, last op.Sequence) (machine.Delayed, verdict) {
+	v := &ps.serving
+	for {
+		f := ps.peekFirst(gp, last, v.logNow)
+		if f.Sequence != 0 {
+			return f.Delayed, proceed
+		}
+		ps.retryAtLogTime(f.deferredDue)
+		ps.retryAtLogTime(f.nextDue)
+		if f.nextDue == 0 || fault.On("delay_holds_partition") {
+			return f.Delayed, skipPartition
+		}
+		if next := ps.deferRun(gp); next != proceed {
+			return f.Delayed, next
+		}
+	}
+}
+
+// retryAtLogTime has the PULL served again at a log time, unless that is 0.
+func (ps *pulls) retryAtLogTime(t op.LogMillis) {
+	if t != 0 {
+		ps.serving.retryAt = min(ps.serving.retryAt, ps.instantOf(t))
+	}
+}
+
+// deferPerLoad is how many messages are deferred for one of changeover's
+// budget. So a turn defers no more than a turn applies.
+const deferPerLoad = 2
+
+// deferRun defers messages from nextFirst on, which is not due.
+func (ps *pulls) deferRun(gp *groupPartition) verdict {
+	v, budget := &ps.serving, &ps.deliveries.changeover
+	switch {
+	case ps.deferRoom() <= 0:
+		v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
+		return skipPartition
+	case budget.left == 0:
+		budget.waiting = append(budget.waiting, gp.index)
+		return skipPartition
+	case !ps.endRun(gp):
+		return endPull
+	}
+	n, earliest := ps.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, budget.left*deferPerLoad, ps.deferRoom()))
+	ps.proposal = op.Op{Kind: op.KindDefer, Group: gp.group.id, Partition: gp.part, Count: uint32(n), Sequence: gp.nextFirst, Ownership: gp.epoch}
+	if v.refused = ps.propose(Ref{}); v.refused != wire.CodeOK {
+		return endPull
+	}
+	ps.work.Visit(1)
+	budget.left -= (n + deferPerLoad - 1) / deferPerLoad
+	ps.delays.proposed += n
+	gp.nextFirst += op.Sequence(n)
+	k := gp.changeDeferrals()
+	if k.ops++; k.ops == 1 || earliest < k.earliest {
+		k.earliest = earliest
+	}
+	return proceed
+}
+
+// countDeferred counts the deferred messages of a partition that are due, up to
+// one that is being read.
+func (c *dueCounter) countDeferred(gp *groupPartition) bool {
+	for d := gp.lastDeferred(); !c.pending; {
+		var ok bool
+		if d, ok = c.ps.view.NextDeferred(gp.group.id, gp.part, d); !ok || d.Due > c.ps.serving.logNow {
+			c.ps.retryAtLogTime(d.Due)
+			break
+		}
+		if c.add(gp, d.Sequence) {
+			return true
+		}
+	}
+	return false
+}
+
+// skips reports whether a message that was never delivered is not due.
+func (c *dueCounter) skips(gp *groupPartition, seq op.Sequence) bool {
+	n, due := c.ps.view.NotDue(gp.group.topic, gp.part, seq, c.ps.serving.logNow, 1)
+	c.ps.retryAtLogTime(due)
+	c.ps.work.Visit(n)
+	c.seen += n
+	return n > 0
+}

@@ -1,0 +1,104 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simclock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// delays gives messages their delays, and knows by when each message is due
+// without asking the broker. lateWatch checks with it that a delayed message is
+// not late, and that those behind it do not wait for it. Package checker finds
+// one that is early.
+type delays struct {
+	used     bool  // by the plan
+	permille int   // of the messages get a random delay
+	fastest  int64 // rate of a clock, in permille
+	logTime  op.LogMillis
+	asked    map[uint64]clock.Duration // by payload
+	dueBy    map[checker.Partition][]machine.Delayed
+}
+
+// randomDelays are shorter than a commit, longer than a restart, and between.
+var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond, 300 * clock.Millisecond, 2 * clock.Second, 8 * clock.Second}
+
+func newDelays(p *plan.Plan) delays {
+	d := delays{
+		permille: int(p.Knob("delays")), fastest: simclock.RateNormal,
+		asked: map[uint64]clock.Duration{}, dueBy: map[checker.Partition][]machine.Delayed{},
+	}
+	for i := range p.Events {
+		switch e := &p.Events[i]; e.Kind.Name {
+		case "clock_rate":
+			d.fastest = max(d.fastest, e.Int("rate"))
+		case "upgrade": // it may never be complete
+			d.permille = 0
+		case "publish":
+			d.used = d.used || e.Span("delay") > 0
+		}
+	}
+	d.used = d.used || d.permille > 0
+	return d
+}
+
+// choose returns the delay of a publish: the plan's, or else perhaps a random
+// one. The history gets how long that is on the fastest clock.
+func (d *delays) choose(h *checker.Publish, delay clock.Duration) clock.Duration {
+	if !d.used {
+		return 0
+	}
+	if r := prng.New(h.Payload); delay == 0 && r.Bool(d.permille) {
+		delay = randomDelays[r.Intn(len(randomDelays))]
+	}
+	d.asked[h.Payload], h.Delay = delay, checker.Time(int64(delay)/d.fastest*simclock.RateNormal)
+	return delay
+}
+
+// onTurn notes the highest log time that a node has applied.
+func (d *delays) onTurn(v machine.View) {
+	_, _, at := v.Applied()
+	d.logTime = max(d.logTime, at)
+}
+
+// onAcknowledged notes by when a message is due.
+func (d *delays) onAcknowledged(h *checker.Publish) {
+	if d.used {
+		due := d.logTime + op.LogMillis(d.asked[h.Payload].Millis())
+		d.dueBy[h.Partition] = append(d.dueBy[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: due})
+	}
+}
+
+// lacksDueTimes reports whether groups may have to wait at a delayed message.
+func (l *lateWatch) lacksDueTimes() bool { return l.w.plan.Knob("max_delayed") < 1<<20 }
+
+// mayBeDeferring reports whether first deliveries may wait for a Defer.
+func (l *lateWatch) mayBeDeferring() bool {
+	return l.w.delays.used && (l.node.process.Pending() > 0 || l.lacksDueTimes())
+}
+
+// missesFirst reports whether a partition has a message that is due and was
+// never delivered.
+func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMillis) bool {
+	g, _ := v.Group(p.group)
+	c, _ := v.Cursor(p.group, p.partition)
+	if c.Deferred > 0 {
+		l.w.coverage.Reach("sim.deferred")
+	}
+	if c.Handed > 0 && l.lacksMemory() || uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
+		return false
+	}
+	for _, m := range l.w.delays.dueBy[partition(uint16(g.Topic), uint16(p.partition))] {
+		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now || m.Sequence > c.NextFirst && l.lacksDueTimes() {
+			continue
+		}
+		if _, handed := v.Delivery(p.group, p.partition, m.Sequence); !handed && !v.Settled(p.group, p.partition, m.Sequence) {
+			return true
+		}
+	}
+	return false
+}
