@@ -138,17 +138,17 @@ func (ds *deliveries) unmark(i uint32, flags uint8) {
 	}
 	msg.flags &^= flags
 	if msg.state == msgLeased && msg.flags&(msgOverdue|msgEnding) == msgOverdue {
-		ds.expireFirst(i)
+		ds.expireNow(i)
 	}
 }
 
-// expireFirst has the lease of an overdue message end before all others.
-func (ds *deliveries) expireFirst(i uint32) {
+// expireNow has the lease of an overdue message end now.
+func (ds *deliveries) expireNow(i uint32) {
 	msg, gp := ds.at(i)
 	msg.flags &^= msgOverdue
-	msg.at = min(int64(ds.leaseClock.now), ds.messages.at(gp.leased.head).at)
-	gp.leased.remove(i, &ds.messages, inLeased)
-	gp.leased.insert(i, none, &ds.messages, inLeased)
+	lease := gp.leased.remove(i, &ds.messages)
+	msg.at = int64(ds.leaseClock.now)
+	gp.leased.push(i, lease, &ds.messages)
 	ds.leases.lower(gp.index, clock.Instant(msg.at))
 }
 
