@@ -159,6 +159,7 @@ func pollOrder(x *index) (found []Finding) {
 		case d.Sequence > before && (plain == 0 || delay > 0 || d.Sequence == next):
 		case d.Sequence <= before:
 			found = append(found, finding(PropertyNonMonotonic, d.At, "group %s, %v: member %x got sequence %d for the first time after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
+		case d.Sequence-1 <= x.expiredTo[k.groupPartition]:
 		default:
 			found = append(found, finding(PropertySkipping, d.At, "group %s, %v: member %x got sequence %d for the first time right after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
 		}
@@ -194,7 +195,7 @@ func unseenMessages(x *index) (found []Finding) {
 		if !known {
 			continue
 		}
-		for s := from; s <= b.LastSeq; s++ {
+		for s := max(from, x.expiredTo[gp]+1); s <= b.LastSeq; s++ {
 			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] {
 				continue
 			}

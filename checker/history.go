@@ -123,6 +123,8 @@ type Log struct {
 	Partition Partition
 	Twin      bool
 	Records   []Record
+	// Trimmed is how many of them retention has taken. The driver kept copies.
+	Trimmed uint64
 }
 
 // Counters are a sample of the broker's counters for one partition of a group.
@@ -139,6 +141,7 @@ type Counters struct {
 	Dropped     uint64
 	DLQ         uint64
 	Quarantined uint64
+	Expired     uint64 // as the driver has counted them
 	Ownership   uint64
 }
 
@@ -186,6 +189,14 @@ type Purge struct {
 	Return Time
 }
 
+// Expiry says that forced retention has taken from a group what it had not
+// settled, up to a sequence.
+type Expiry struct {
+	Group     string
+	Partition Partition
+	To        uint64
+}
+
 // History is the input of Check. Its slices are in the order of the calls, and
 // deliveries in the order of their arrival.
 type History struct {
@@ -197,6 +208,7 @@ type History struct {
 	Breaks     []Break
 	Redrives   []Redrive
 	Purges     []Purge
+	Expiries   []Expiry
 	// Poisons are the payloads that kill every consumer that handles them. In
 	// the groups of PoisonGroups every consumer marks its work as our client
 	// does, and nothing but poison costs attempts.

@@ -35,6 +35,7 @@ type index struct {
 	published    map[message][]int // indices of History.Publishes
 	lastCounters map[groupPartition]int
 	breaks       map[groupPartition][]*Break
+	expiredTo    map[groupPartition]uint64
 	partitions   []groupPartition // in the order of their first sample; without those of deleted groups
 }
 
@@ -51,6 +52,11 @@ func newIndex(h *History) *index {
 	for i := range h.Breaks {
 		gp := groupPartition{h.Breaks[i].Group, h.Breaks[i].Partition}
 		x.breaks[gp] = append(x.breaks[gp], &h.Breaks[i])
+	}
+	x.expiredTo = map[groupPartition]uint64{}
+	for _, e := range h.Expiries {
+		gp := groupPartition{e.Group, e.Partition}
+		x.expiredTo[gp] = max(x.expiredTo[gp], e.To)
 	}
 	var all []groupPartition
 	for i := range h.Counters {

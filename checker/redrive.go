@@ -45,7 +45,7 @@ func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
 		if may {
 			c.dead++
 		}
-		if must {
+		if must && uint64(j+1) > twin.Trimmed {
 			c.must++
 		}
 	}

@@ -107,6 +107,9 @@ func (n *Node) applyOps() bool {
 		n.work.Visit(1)
 		n.machine.Apply(h, &n.op, &n.result)
 		n.storeResult(h, encoded)
+		if n.config.OnApplied != nil {
+			n.config.OnApplied(h, &n.op, &n.result)
+		}
 		if a.own {
 			n.reportResult(h)
 		} else if n.op.Kind == op.KindEpochStart {
@@ -118,6 +121,7 @@ func (n *Node) applyOps() bool {
 		n.phase, n.epoch = phaseServing, n.replica.Epoch()
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 		deleteDoomed(n)
+		n.retention.BeginEpoch()
 		n.sessions.OnEpoch(n.now, n.epoch, true)
 	}
 	return true
@@ -130,6 +134,7 @@ func (n *Node) Applied() op.Number { return n.appliedHeader.Number }
 // proposer.
 func (n *Node) reportResult(h *op.Header) {
 	n.reportOutcome(h, &n.result)
+	n.retention.OnApplied(&n.op, &n.result)
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}
@@ -184,6 +189,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
 			Older:       format.IsOlder(settings.Version),
+			First:       a.First,
 			SegmentMax:  settings.SegmentMaxBytes,
 			Sequence:    a.Sequence,
 			ProducerID:  a.ProducerID,
@@ -195,6 +201,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			Headers:     n.op.Headers,
 			Value:       n.op.Value,
 		})
+	}
+	if n.result.Cut > 0 {
+		n.store.Cut(n.op.Topic, n.op.Partition, n.result.Cut)
 	}
 	if n.op.Kind.Metadata() && n.result.Code == wire.CodeOK {
 		n.store.AppendMetadata(*h, encoded)

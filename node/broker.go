@@ -42,6 +42,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return wire.CodeMetadataReadOnly
 	}
 	n.refs.push(ref)
+	n.retention.OnProposed(o.Kind)
 	if o.Kind == op.KindDeliver {
 		n.observeDeliver(o)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/retention"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -50,6 +51,10 @@ type Config struct {
 	// Coverage counts the states that a simulator run reaches. It is nil in
 	// production.
 	Coverage *fault.Coverage
+	// OnApplied shows each applied op to a checker. It is nil in production.
+	OnApplied func(*op.Header, *op.Op, *machine.Result)
+	// Retention has the values for topics and groups without their own.
+	Retention op.Overrides
 }
 
 func (c *Config) setDefaults() {
@@ -108,6 +113,7 @@ type Node struct {
 	replica   *replica.Replica
 	sessions  *session.Sessions
 	inspector *inspect.Inspector
+	retention *retention.Planner
 	work      *work.Meter
 
 	// Of the current turn.
@@ -197,6 +203,7 @@ func New(c Config) (*Node, error) {
 	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
+	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
 	return n, nil
 }
 
@@ -236,6 +243,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 		n.sessions.Tick(now)
 	}
 	n.answerQueries(len(in) > 0)
+	n.retention.Tick(now)
 	n.endTurn()
 	if ready {
 		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
@@ -325,7 +333,7 @@ func (n *Node) endTurn() {
 	n.work.Step(work.Background, stepSweep)
 	more = n.machine.Sweep() || more
 	out.Disk = n.store.Take(out.Disk)
-	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.deadline(), n.replica.NextDeadline(), n.peersDeadline(), n.quorumDeadline())
+	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.deadline(), n.replica.NextDeadline(), n.peersDeadline(), n.quorumDeadline(), n.retention.Deadline())
 	if n.early != nil || more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}

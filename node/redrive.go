@@ -75,6 +75,7 @@ func (n *Node) continueRedrive(q *waitingQuery, c *change) {
 		return
 	}
 	for p := range r.next {
+		r.next[p] = max(r.next[p], uint64(n.view.FirstSeq(t.ID, op.PartitionID(p))))
 		for ; r.next[p] <= r.until[p]; r.next[p]++ {
 			if r.left == 0 || r.bytes >= redriveBytesMax || r.reads >= redriveReadsMax {
 				c.ended = true

@@ -43,6 +43,7 @@ func (n *Node) continueSearches(q *waitingQuery, c *change, g machine.GroupView)
 	done := true
 	for p := range c.searches {
 		s := &c.searches[p]
+		s.low = max(s.low, n.view.FirstSeq(g.Topic, op.PartitionID(p)))
 		for s.low < s.high {
 			if n.work.Full(work.Queries) {
 				q.wait.Next = n.now.Mono

@@ -40,6 +40,7 @@ func (w *world) expectCounters(e *plan.Event) {
 	counters := map[string]int64{"charges": 0, "charged_most": 0, "members": int64(len(g.Members))}
 	for p := range g.Partitions {
 		if only := e.Int("partition"); only < 0 || only == int64(p) {
+			counters["first"] += int64(v.FirstSeq(g.Topic, op.PartitionID(p)))
 			addCounters(counters, v, g.ID, op.PartitionID(p))
 		}
 	}
@@ -59,7 +60,7 @@ func addCounters(counters map[string]int64, v machine.View, g op.GroupID, p op.P
 		{Name: "floor", Value: int64(c.Floor)}, {Name: "next", Value: int64(c.NextFirst)}, {Name: "start", Value: c.Start},
 		{Name: "handed", Value: int64(c.Handed)}, {Name: "dead", Value: int64(c.Dead)}, {Name: "unsettled", Value: int64(c.Unsettled)},
 		{Name: "delivered", Value: int64(c.Delivered)}, {Name: "dropped", Value: int64(c.Dropped)}, {Name: "dlq", Value: int64(c.DLQ)},
-		{Name: "quarantined", Value: int64(c.Quarantined)}, {Name: "retries", Value: int64(c.Retries)},
+		{Name: "quarantined", Value: int64(c.Quarantined)}, {Name: "retries", Value: int64(c.Retries)}, {Name: "expired", Value: int64(c.Expired())},
 	} {
 		counters[a.Name] += a.Value
 	}

@@ -16,7 +16,7 @@ var statesWanted = []string{
 	"sim.backoff_over_restart", "sim.redriven", "sim.redrive_cut_off", "sim.purge", "sim.reset_group", "sim.reset_to_time", "sim.delete_group", "sim.answer_too_large",
 	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
-	"sim.core_credit_too_small",
+	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
 	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED",

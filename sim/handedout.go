@@ -39,7 +39,7 @@ type contentKey struct {
 
 // reset begins with another life of the process.
 func (h *handedOut) reset(c *coreClient) {
-	*h = handedOut{done: map[contentKey]bool{}}
+	*h = handedOut{done: map[contentKey]bool{}, repeats: c.w.plan.Knob("group_idle") > 0}
 	for i := range c.w.plan.Events {
 		e := &c.w.plan.Events[i]
 		if _, changes := groupQueries[e.Kind.Name]; changes && groupOf(e) == c.group() {

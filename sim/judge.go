@@ -128,7 +128,7 @@ func (j *judge) sample() {
 				Partition: checker.Partition{Topic: uint16(g.Topic), Partition: p},
 				LastSeq:   uint64(c.LastSeq), Start: c.Start, Floor: uint64(c.Floor), NextFirst: uint64(c.NextFirst),
 				Unsettled: c.Unsettled, Delivered: c.Delivered, Dropped: c.Dropped, DLQ: c.DLQ, Quarantined: c.Quarantined,
-				Ownership: uint64(o.Epoch),
+				Ownership: uint64(o.Epoch), Expired: j.w.retained.expiredOf(g.ID, p),
 			})
 		}
 	}

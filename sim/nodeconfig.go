@@ -80,6 +80,7 @@ func (n *simNode) config() node.Config {
 	if w.plan.Knob("authenticate") != 0 {
 		c.Session.TokenDigests = [][32]byte{tokenDigest}
 	}
+	w.retained.configure(n, &c)
 	c.NewClusterID = w.clusterID
 	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
 	if w.clustered() {

@@ -48,6 +48,12 @@ var bugs = []Bug{
 	{"delay_ends_late", PropertyLate, []string{checker.PropertyNonMonotonic}, "a group delivers a delayed message 3 s after its time"},
 	{"delay_holds_partition", PropertyLate, nil, "the messages behind a delayed one wait for it"},
 
+	// Retention.
+	{"retention_always_forced", PropertyRetention, nil, "age and size take what is not settled, without retention_force"},
+	{"retention_without_grace", PropertyRetention, nil, "settled messages are removed before their grace is over"},
+	{"segment_removed_before_checkpoint", PropertyAvailability, []string{PropertyOffline}, "retention removes a segment that the checkpoint still names"},
+	{"last_segment_kept", PropertySpace, nil, "a quiet partition keeps its last segment for ever"},
+
 	// Files.
 	{"segment_flush_without_sync", PropertyAvailability, []string{PropertyReplay}, "a checkpoint does not wait until its segments are synced"},
 	{"other_slot_first", PropertyAvailability, nil, "a start writes the superblock's other slot before the one that it read, whose sync may have failed"},

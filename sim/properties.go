@@ -20,6 +20,9 @@ const (
 	PropertyStop         = "stop"         // a stop left something unanswered, or charged a delivery
 	PropertyLeak         = "leak"         // connections are left after their clients have gone
 
+	PropertyRetention = "retention" // something was removed that had to stay
+	PropertySpace     = "space"     // what retention may remove stays
+
 	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
 	PropertyPromise   = "promise"    // a node voted, led or committed against a rule of replication
 	PropertySameFiles = "same-files" // the segments of two nodes differ

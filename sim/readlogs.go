@@ -54,10 +54,11 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 			if code = a.Code; code != wire.CodeOK {
 				return
 			}
+			w.retained.restore(w.rec.h.Logs[first:], a)
 			for j := range a.Records {
 				w.addRecord(&w.rec.h.Logs[first+int(a.Partitions[j])], &a.Records[j])
 			}
-			left -= min(left, uint64(len(a.Records)))
+			left -= min(left, uint64(len(a.Records))+a.Removed)
 			copy(from, a.Next)
 		}
 		w.leader.query(inspect.Query{Kind: inspect.QueryTail, Topic: name, From: from, Max: 1000})

@@ -191,6 +191,7 @@ func (n *simNode) turn() {
 	n.gatherInputs()
 	n.out.Reset()
 	now := n.clock.Read()
+	n.w.wallMax = max(n.w.wallMax, now.Wall)
 	n.late.beginTurn(now, n.inputs)
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return

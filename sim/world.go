@@ -41,9 +41,11 @@ type world struct {
 	leases   leaseWatch
 	replicas replicaWatch
 	rot      segmentRot
+	retained *retentionWatch // nil without retention
 	promises promiseWatch
 	delays   delays
 	fastest  fastestClock
+	wallMax  clock.WallMillis // the latest that a node has read
 
 	net          *simnet.World
 	nodes        []*simNode // one or three
@@ -78,6 +80,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
 	w.delays = newDelays(p)
+	w.retained = newRetentionWatch(w)
 	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)

@@ -59,14 +59,14 @@ func (f *Fetcher) copyPartitions() {
 	}
 	end := f.positions.list[0]
 	f.positions.list = f.positions.list[1:]
-	if end.Gone() {
+	if end.Base == 0 {
 		f.do(f.copyPartitions, closeFile()) // in another turn
 		return
 	}
 	dir := format.PartitionDir(end.Topic, end.Partition)
 	f.do(func() {
 		f.own = f.last.Entries
-		f.copySegments(end, 1)
+		f.copySegments(end, uint64(end.Removed)+1)
 	}, mkdir(format.Incoming(dir)), list(dir))
 }
 

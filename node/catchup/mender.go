@@ -133,6 +133,11 @@ func (m *Mender) nextRepair() {
 func (m *Mender) skip(why string) {
 	m.Coverage.Reach("repair.failed")
 	m.node.NotMended(&m.mending.Repair, why)
+	m.leave()
+}
+
+// leave ends the present repair without a result.
+func (m *Mender) leave() {
 	m.mending = mending{}
 	m.do(func() {}, closeFile())
 }

@@ -80,7 +80,7 @@ func (m *Mender) record() (rec format.Record, ok bool) {
 	case segment.Damaged:
 		m.ask(m.node.Donors())
 	case segment.Missing:
-		m.skip("the topic is deleted")
+		m.leave() // the topic is deleted, or retention has taken the segment
 	case segment.Hit, segment.Pending:
 	}
 	return rec, status == segment.Hit

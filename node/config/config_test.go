@@ -76,7 +76,7 @@ func TestRefusals(t *testing.T) {
 		{`{"node_id": 1, "node_id": 2}`, "", "node_id: appears twice"},
 		{`{"peers": [{"id": 1}]}`, "", "peers: "},
 		{`{"listen_ws": "127.0.0.1:7191"}`, "", `listen_ws: this version has no WebSocket gateway; only the default "off" is accepted`},
-		{`{"retention_ms": 1000}`, "", "retention_ms: this version keeps every message"},
+		{`{"retention_ms": -1}`, "", "retention_ms: -1 is out of range"},
 		{`{"tls_key_file": null}`, "", "tls_key_file: this version has no TLS"},
 		{`{"peers": [], "peers": []}`, "", "peers: appears twice"},
 		{"", "--listen-ws off", "--listen-ws: this version has no WebSocket gateway"},

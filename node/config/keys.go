@@ -5,6 +5,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // kind is the type of a key's value.
@@ -57,6 +59,13 @@ var keys = []key{
 	{name: "credit_initial_bytes", kind: kindBytes, fallback: "2MiB", min: 1, max: math.MaxUint32, usage: "bytes of unsettled messages that a subscription may hold if it requests no other number"},
 	{name: "metadata_snapshot_records", kind: kindInt, fallback: "8192", min: 1, max: 1 << 24, usage: "metadata changes after which a new snapshot is written"},
 	{name: "storage_reserve", kind: kindText, fallback: "10%,10GiB", usage: "free disk space below which publishes are refused: a percentage, a size, or both (the smaller one counts)"},
+	settingKey(op.SettingRetentionSettled),
+	settingKey(op.SettingRetentionGrace),
+	settingKey(op.SettingRetentionMillis),
+	settingKey(op.SettingRetentionBytes),
+	settingKey(op.SettingRetentionForce),
+	settingKey(op.SettingDeadLetterRetention),
+	settingKey(op.SettingGroupIdle),
 	{name: "max_topics", kind: kindInt, fallback: "32767", min: 1, max: 32767, usage: "maximum number of topics"},
 	{name: "max_partitions", kind: kindInt, fallback: "200000", min: 1, max: 33553408, usage: "maximum number of partitions of all topics together"},
 	{name: "groups_max_bytes", kind: kindBytes, fallback: "1GiB", min: 1 << 20, max: 1 << 40, usage: "memory for all consumer groups together; beyond it new groups are refused, and messages are delivered one by one"},

@@ -16,9 +16,8 @@ type laterKey struct {
 }
 
 const (
-	whyNoWS      = "this version has no WebSocket gateway"
-	whyNoTLS     = "this version has no TLS for clients; put a TLS proxy in front"
-	whyRetention = "this version keeps every message until its topic is deleted"
+	whyNoWS  = "this version has no WebSocket gateway"
+	whyNoTLS = "this version has no TLS for clients; put a TLS proxy in front"
 )
 
 // laterKeys are in the order of the docs.
@@ -29,8 +28,6 @@ var laterKeys = []laterKey{
 	{"tls_cert_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
 	{"tls_key_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
 	{"tls_client_ca_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
-	{"retention_bytes", whyRetention, []string{`"off"`}},
-	{"retention_ms", whyRetention, []string{`"off"`}},
 }
 
 func laterByName(name string) (laterKey, bool) {

@@ -190,6 +190,11 @@ type Position struct {
 	Entries  uint32 // of the active segment's index
 	Indexed  uint32 // offset of the last record with an entry
 	Outdated bool   // the segment has an older format version
+
+	// Removed is the last sequence that retention has taken out of the
+	// segments. The one after it begins a segment. If it is Last or more, the
+	// partition has no segment.
+	Removed op.Sequence
 }
 
 // Append appends the encoding of p to b.
@@ -225,12 +230,22 @@ func (p *Position) decode(b []byte) {
 }
 
 func (p *Position) valid() bool {
-	return p.Offset >= 0 && p.Base <= p.Last && (p.Base == 0) == (p.Offset == 0)
+	return p.Offset >= 0 && p.Base <= p.Last && (p.Base == 0) == (p.Offset == 0) && (p.Base == 0 || p.Base > p.Removed)
 }
 
 // Gone reports whether the records up to Last are nowhere. The topic was
 // deleted while the checkpoint was written: its op is in the journal.
-func (p *Position) Gone() bool { return p.Base == 0 && p.Last > 0 }
+func (p *Position) Gone() bool { return p.Base == 0 && p.Last > p.Removed }
+
+// Without returns p without the segments up to the sequence removed.
+func (p *Position) Without(removed op.Sequence) Position {
+	if removed >= p.Last {
+		return Position{Topic: p.Topic, Partition: p.Partition, Last: p.Last, Removed: removed}
+	}
+	rest := *p
+	rest.Removed = removed
+	return rest
+}
 
 // HeldHeaderSize is the number of bytes before the records in a block of kind
 // BlockHeld.

@@ -15,7 +15,8 @@ import (
 //	     0    4 record_len = 52 + key_len + value_len
 //	     4    4 CRC-32C of everything after this field
 //	     8    2 flags: bit 0 key present, bit 1 tombstone (reserved: refused),
-//	            bit 2 headers, bit 14 version 3 or later, rest 0
+//	            bit 2 headers, bit 13 begins a segment, bit 14 version 3 or
+//	            later, rest 0
 //	    10    2 key_len
 //	    12    4 value_len: of all that follows the key
 //	    16    8 sequence; the first of a partition is 1
@@ -43,6 +44,9 @@ const RecordFlagKey uint16 = 1 << 0
 const recordFlagHeaders uint16 = 1 << 2
 
 const headersLenSize = 2
+
+// recordFlagFirst stands for Record.First.
+const recordFlagFirst uint16 = 1 << 13
 
 // These flags tell under which version of the log a record was applied, and so
 // in which segment it belongs. They are not part of Record.Flags.
@@ -87,6 +91,9 @@ type Record struct {
 	Kind        RecordKind
 	// Older says that the log was not yet at the Newest version (IsOlder).
 	Older bool
+	// First says that the record begins a segment, because a Trim has sealed
+	// the one before.
+	First bool
 	// SegmentMax is the size at which segments ended when the record was
 	// applied: a multiple of SegmentMaxUnit, or 0 if the log did not say.
 	SegmentMax uint32
@@ -121,17 +128,20 @@ func (r *Record) valueLen() int {
 // ContentSize returns the bytes of key, headers and value.
 func (r *Record) ContentSize() int { return len(r.Key) + len(r.Headers) + len(r.Value) }
 
-func (r *Record) layoutFlags() uint16 {
-	if r.Older {
-		return olderRecordFlags
+func (r *Record) layoutFlags() (flags uint16) {
+	if r.First {
+		flags = recordFlagFirst
 	}
-	return newestRecordFlags
+	if r.Older {
+		return flags | olderRecordFlags
+	}
+	return flags | newestRecordFlags
 }
 
 // BeginsSegment reports whether r begins a new segment, after one that ends at
 // offset and may be of an older version. fallback stands for a SegmentMax of 0.
 func (r *Record) BeginsSegment(offset int64, outdated bool, fallback int64) bool {
-	return outdated && !r.Older || offset > SegmentHeaderSize && offset+int64(r.Size()) > cmp.Or(int64(r.SegmentMax), fallback)
+	return r.First || outdated && !r.Older || offset > SegmentHeaderSize && offset+int64(r.Size()) > cmp.Or(int64(r.SegmentMax), fallback)
 }
 
 // SegmentHeader returns the header of the segment that r begins.
@@ -229,7 +239,10 @@ func (r *Record) decode(b []byte) error {
 	be := binary.BigEndian
 	flags, keyLen, valueLen := be.Uint16(b[8:]), int(be.Uint16(b[10:])), int64(be.Uint32(b[12:]))
 	header := RecordHeaderSize + nextRecordSize(flags)
-	r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders
+	r.First = flags&recordFlagFirst != 0 && flags&recordFlagOperable != 0
+	if r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders; r.First {
+		r.Flags &^= recordFlagFirst
+	}
 	r.Sequence = op.Sequence(be.Uint64(b[16:]))
 	r.ProducerID = be.Uint64(b[24:])
 	r.ProducerSeq = be.Uint64(b[32:])

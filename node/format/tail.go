@@ -25,14 +25,19 @@ const TailHeaderSize = PositionSize + 12
 //	    36    4 offset in the segment of the last record with an entry
 //	    40    1 1 if the segment has an older format version
 //	    41    1 number of shared tails
-//	    42    2 zero
-//	    44      shared tails, SharedTailSize bytes each
+//	    42    1 1 if Removed is not 0 (since version 3)
+//	    43    1 zero
+//	    44    8 Removed, unless it is 0
+//	            shared tails, SharedTailSize bytes each
 //	            records
 type Tail struct {
 	Position
 	Shared  []SharedTail // between the position and the records
 	Records []byte
 }
+
+// removedSize is the size of Removed in a tail that has it.
+const removedSize = 8
 
 // SharedTopic is the topic id that has the shared segments: each is a partition
 // of it, with one segment. They hold short tails of many partitions, one in the
@@ -107,6 +112,10 @@ func (t *Tail) Append(b []byte) []byte {
 		b[start+40] = 1
 	}
 	b[start+41] = uint8(len(t.Shared))
+	if t.Removed > 0 {
+		b[start+42] = 1
+		b = binary.BigEndian.AppendUint64(b, uint64(t.Removed))
+	}
 	for i := range t.Shared {
 		b = t.Shared[i].append(b)
 	}
@@ -117,7 +126,7 @@ func (t *Tail) Append(b []byte) []byte {
 
 // PutTailLength puts the length of the records into the tail that is all of b.
 func PutTailLength(b []byte) {
-	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-TailHeaderSize-int(b[41])*SharedTailSize))
+	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-TailHeaderSize-int(b[42])*removedSize-int(b[41])*SharedTailSize))
 }
 
 // DecodeTail reads the tail at the front of b and returns its size.
@@ -129,11 +138,15 @@ func DecodeTail(b []byte) (t Tail, size int, err error) {
 	t.decode(b)
 	t.Entries, t.Indexed, t.Outdated = binary.BigEndian.Uint32(b[32:]), binary.BigEndian.Uint32(b[36:]), b[40] == 1
 	shared := int(b[41])
-	at := TailHeaderSize + shared*SharedTailSize
-	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || !isZero(b[42:44]) || int64(t.Indexed) > t.Offset {
+	sharedAt := TailHeaderSize
+	if b[42] == 1 && len(b) >= sharedAt+removedSize {
+		t.Removed, sharedAt = op.Sequence(binary.BigEndian.Uint64(b[sharedAt:])), sharedAt+removedSize
+	}
+	at := sharedAt + shared*SharedTailSize
+	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || b[43] != 0 || int64(t.Indexed) > t.Offset {
 		return t, 0, ErrCheckpoint
 	}
-	if !t.decodeShared(b[TailHeaderSize:], shared) {
+	if !t.decodeShared(b[sharedAt:], shared) {
 		return t, 0, ErrCheckpoint
 	}
 	size = at + int(n)

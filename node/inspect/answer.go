@@ -71,6 +71,7 @@ type Answer struct {
 	Redriven  uint64
 	Skipped   uint64 // dead letters that an earlier redrive has published back
 	Purged    uint64
+	Removed   uint64 // QueryTail: records from Query.From on that retention has taken
 	// Done means that QueryDeadLetters or QueryRedrive reached the end of every
 	// partition.
 	Done bool

@@ -85,7 +85,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := i.view.LastSeq(t.ID, part)
-		next := i.firstDeadLetter(q, t.ID, p)
+		next := max(i.firstDeadLetter(q, t.ID, p), i.view.FirstSeq(t.ID, part))
 		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next++ {
 			visited++
 			state := i.view.DeadLetter(t.ID, part, next)

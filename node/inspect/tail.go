@@ -22,7 +22,10 @@ func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := i.view.LastSeq(t.ID, part)
-		next := tailStart(q, p, last)
+		next := max(tailStart(q, p, last), i.view.FirstSeq(t.ID, part))
+		if from := q.FromOf(p); from > 0 {
+			a.Removed += uint64(next - from)
+		}
 		for next <= last && len(a.Records) < limit && a.Bytes < pageBytesMax && !full {
 			rec, found := i.source.Record(t.ID, part, next)
 			if found == session.LookupPending {

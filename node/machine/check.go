@@ -206,6 +206,9 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if int64(c.next)-1-c.start != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
 		return fail(5, "the sum")
 	}
+	if m.ledger.floor(c) < m.topics.front(partitionKey{g.topic, p}).trimmed {
+		return fail(13, "the floor")
+	}
 	if c.dlq+c.quarantined > c.dropped {
 		return fail(5, "dead letters")
 	}

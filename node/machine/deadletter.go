@@ -37,7 +37,8 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
 		return
 	}
-	m.appendRecord(m.partitionForAppend(t, 1, partitionKey{o.Topic + 1, o.Partition}), o, o.Topic+1, res)
+	to := partitionKey{o.Topic + 1, o.Partition}
+	m.appendRecord(m.partitionForAppend(t, 1, to), o, to, res)
 	res.LeaderEpoch = m.epoch
 	if e := m.ledger.at(n); fault.On("dead_letter_twice") && e.state == DeliveryDead && e.due == 0 {
 		e.due = 1
@@ -70,6 +71,10 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
+	if o.Sequence > 0 && o.Sequence <= m.topics.front(key).trimmed {
+		res.Deduplicated = true // a Trim came first: the redrive goes on without it
+		return
+	}
 	switch m.topics.deadLetterState(key, o.Sequence) {
 	case DeadLetterNone:
 		res.refuse(wire.CodeUnknownDelivery, "no such dead letter")
@@ -87,8 +92,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 	if t == nil || !fault.On("redrive_twice") && !m.mark(m.topics.redriven, o, res) {
 		return
 	}
-	m.appendRecord(m.partitionForAppend(t, 0, to), o, to.topic, res)
-	res.Append.Partition = to.partition
+	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
 }
 
@@ -139,7 +143,7 @@ func (t *topicTable) findTwin(o *op.Op, res *Result) *topic {
 func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetterState {
 	p := t.partition(key)
 	switch {
-	case p == nil || s == 0 || s > p.last:
+	case p == nil || s <= t.front(key).trimmed || s > p.last:
 		return DeadLetterNone
 	case t.redriven[key].has(s):
 		return DeadLetterRedriven

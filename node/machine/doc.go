@@ -29,7 +29,8 @@
 //	        charges used up       v
 //	                            Dead --DeadLetter--> settled (dropped)
 //
-// A dropped message is in the twin, unless it came from there.
+// A dropped message is in the twin, unless it came from there, or has expired:
+// a Drop settles messages in any state (trim.go).
 //
 // The floor is one below the lowest entry, or NextFirst - 1 without entries.
 // What is settled above the floor needs no memory: it is below NextFirst and
@@ -90,6 +91,7 @@
 //	M11 What Digest covers does not depend on how the state was reached: by
 //	    applying every op, or from a checkpoint and the ops behind it.
 //	M12 A deferred message lies between Floor and NextFirst, and has no entry.
+//	M13 No group's floor is below the last record that a Trim has taken.
 //
 // # What it does not do
 //

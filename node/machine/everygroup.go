@@ -2,13 +2,16 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// Two ops change any number of groups: EpochStart and TopicDelete. The node may
-// apply them group by group, over several turns. Apply does what is left, so
-// its result and the state after it do not depend on that.
+// Three ops visit any number of groups: EpochStart, TopicDelete and Trim. The
+// node may apply them group by group, over several turns. Apply does what is
+// left, so its result and the state after it do not depend on that.
 
 // GroupsLeft reports whether o, the next op to be applied, has groups left for
 // ApplyToGroup.
 func (m *Machine) GroupsLeft(o *op.Op) bool {
+	if o.Kind == op.KindTrim {
+		return m.groupAt < len(m.topics.readers(o.Topic))
+	}
 	return (o.Kind == op.KindEpochStart || o.Kind == op.KindTopicDelete) && !m.fenced(o) && m.groupAt+1 < len(m.groups.byID)
 }
 
@@ -23,10 +26,15 @@ func (m *Machine) ApplyToGroup(h *op.Header, o *op.Op) (removed op.GroupID) {
 func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
 	m.work.Visit(1)
 	m.groupAt++
+	if o.Kind == op.KindTrim {
+		m.holdTrim(o, m.groupAt-1)
+		return 0
+	}
 	switch g := m.groups.byID[m.groupAt]; {
 	case g == nil:
 	case o.Kind == op.KindEpochStart:
 		m.dropMembers(g)
+		m.noteIdle(g, max(m.settings.Version, o.Settings.Version))
 	default:
 		if t, _ := m.topics.find(g.topic); t.name == string(o.Name) {
 			m.removeGroup(g)

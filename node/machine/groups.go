@@ -35,6 +35,7 @@ type group struct {
 	membershipEpoch uint32
 	assignmentEpoch uint32
 	holdUntil       op.LogMillis // 0: partitions are assigned as members come
+	idleSince       op.LogMillis // when its last member left; 0: it has one
 	memberCount     int
 	revokes         int                     // partitions that are being revoked
 	member          [maxMembers]op.MemberID // in rising order
@@ -106,10 +107,16 @@ func (m *Machine) makeGroup(o *op.Op, t *topic) *group {
 	}
 	g.owners = owners{{ownership{epoch: floor.ownership + 1}, g.partitions}}
 	m.groups.add(g)
+	m.topics.addReader(g)
 	if o.StartPolicy == startLatest {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.lastSeq(g.topic, p))
+		}
+	} else if t.fronts[1-g.topic%2].pages != nil {
+		m.work.Visit(int(g.partitions))
+		for p := range op.PartitionID(g.partitions) {
+			m.setStart(g, p, m.topics.front(partitionKey{g.topic, p}).trimmed)
 		}
 	}
 	return g
@@ -134,6 +141,7 @@ func (m *Machine) removeGroup(g *group) {
 	if g.cursors.pages != nil {
 		m.ledger.removed.add(g.cursors.pages)
 	}
+	m.topics.removeReader(g)
 	delete(t.byName, g.name)
 	t.byID[g.id] = nil
 	t.live--
@@ -145,6 +153,10 @@ func (m *Machine) removeGroup(g *group) {
 func (m *Machine) deleteGroup(o *op.Op, res *Result) {
 	g := m.groups.findIdle(o.Group, res)
 	if g == nil {
+		return
+	}
+	if o.Sequence != 0 && o.Sequence != op.Sequence(g.membershipEpoch) {
+		res.refuse(wire.CodeMutationFenced, "the group had a member meanwhile")
 		return
 	}
 	m.removeGroup(g)
@@ -180,7 +192,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 
 // ResetSequence returns the sequence that is delivered next after a reset to s.
 func (v View) ResetSequence(t op.TopicID, p op.PartitionID, s op.Sequence) op.Sequence {
-	return min(max(s, 1), v.LastSeq(t, p)+1)
+	return min(max(s, v.FirstSeq(t, p)), v.LastSeq(t, p)+1)
 }
 
 // findIdle returns a group without members, or refuses.

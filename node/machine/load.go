@@ -53,7 +53,10 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 			l.hasHeader = true
 		case tagPartition:
 			l.got[PieceLog][0]++
-			return l.partition(r)
+			return l.partition(r, front{})
+		case tagTrimmed:
+			l.got[PieceLog][0]++
+			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1})
 		case tagDedupWindow:
 			l.got[PieceLog][1]++
 			if fault.On("dedup_lost_at_restart") {
@@ -114,7 +117,7 @@ func eachRecord(data []byte, f func(tag byte, r *reader) error) error {
 	return nil
 }
 
-func (l *loader) partition(r *reader) error {
+func (l *loader) partition(r *reader, f front) error {
 	topics := &l.m.topics
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
@@ -130,8 +133,11 @@ func (l *loader) partition(r *reader) error {
 	part.bytes, part.plain = r.u64(), r.u64()
 	part.purged = op.Sequence(r.u64())
 	n := r.u32()
-	if part.last == 0 || part.purged > part.last || uint64(n)*16 != uint64(len(r.b)) {
+	if part.last == 0 || part.purged > part.last || f.trimmed > part.last || uint64(n)*16 != uint64(len(r.b)) {
 		return damaged("position of partition %d of topic %d", p, id)
+	}
+	if f != (front{}) {
+		topics.setFront(key, f)
 	}
 	for range n {
 		if !topics.loadMark(key, part, seqRange{op.Sequence(r.u64()), op.Sequence(r.u64())}) {

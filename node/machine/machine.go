@@ -21,8 +21,10 @@ type Machine struct {
 	logTime op.LogMillis
 
 	settings op.Settings
-	mutation uint64 // metadata ops that took effect
-	groupAt  int    // the last group that the op under way was applied to
+	mutation uint64        // metadata ops that took effect
+	groupAt  int           // the last group that the op under way was applied to
+	trimHeld op.Sequence   // by how much these groups lower a Trim
+	dropped  []op.Sequence // see View.Dropped
 
 	topics     topicTable
 	groups     groupTable
@@ -92,6 +94,10 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.redrive(o, res)
 	case op.KindPurge:
 		m.purge(o, res)
+	case op.KindTrim:
+		m.trim(o, res)
+	case op.KindDrop:
+		m.drop(o, res)
 	case op.KindForgetProducer:
 		m.forgetProducer(o, res)
 	default:

@@ -78,6 +78,7 @@ func (m *Machine) leave(o *op.Op, res *Result) {
 // membersChanged ends a change of a group's members.
 func (m *Machine) membersChanged(g *group, member op.MemberID, res *Result) {
 	g.membershipEpoch++
+	m.noteIdle(g, m.settings.Version)
 	if g.holdUntil == 0 {
 		m.rebalance(g)
 	}

@@ -48,7 +48,7 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		}
 	}
 	p := m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition})
-	m.appendRecord(p, o, o.Topic, res)
+	m.appendRecord(p, o, partitionKey{o.Topic, o.Partition}, res)
 	if o.DelayMillis > 0 {
 		m.delay(o, res)
 	}
@@ -102,9 +102,9 @@ func (m *Machine) partitionForAppend(t *topic, twin int, key partitionKey) *part
 	return &page[key.partition%pageSize]
 }
 
-// appendRecord gives the op's record the next place in p, a partition of topic
-// id. res.Append tells the node to store it.
-func (m *Machine) appendRecord(p *partition, o *op.Op, id op.TopicID, res *Result) {
+// appendRecord gives the op's record the next place in p, the partition with the
+// key. res.Append tells the node to store it.
+func (m *Machine) appendRecord(p *partition, o *op.Op, key partitionKey, res *Result) {
 	p.last++
 	assert(p.last != 0, 3)
 	p.timestamp = max(p.timestamp, o.Timestamp)
@@ -118,9 +118,13 @@ func (m *Machine) appendRecord(p *partition, o *op.Op, id op.TopicID, res *Resul
 	}
 	res.Sequence = p.last
 	res.Append = Append{
-		Present: true, Kind: kind, Topic: id, Partition: o.Partition,
+		Present: true, Kind: kind, Topic: key.topic, Partition: key.partition,
 		Sequence: p.last, Timestamp: p.timestamp, LeaderEpoch: m.epoch,
 		ProducerID: o.ProducerID, ProducerSeq: o.ProducerSeq,
+	}
+	if f := m.topics.front(key); f.sealed {
+		res.Append.First = true
+		m.topics.setFront(key, front{trimmed: f.trimmed})
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 //	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
 //	              (purged ones follow them, see purgedAheadBit)
+//	trimmed       trimmed 8, sealed 1, and then as a partition
 //	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
 //	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
 //	log end       partitions 8, dedup windows 8
@@ -41,6 +42,7 @@ const (
 	tagLedgerEntryText
 	tagDelayed
 	tagDeferred
+	tagTrimmed
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -76,6 +78,12 @@ func (m *Machine) appendHeader(b []byte) []byte {
 
 func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
 	b, at := beginRecord(b, tagPartition)
+	if f := t.front(key); f != (front{}) {
+		b[at] = tagTrimmed
+		if b = append(putU64(b, uint64(f.trimmed)), 0); f.sealed {
+			b[len(b)-1] = 1
+		}
+	}
 	b = putU16(putU16(b, uint16(key.topic)), uint16(key.partition))
 	b = putU64(putU64(b, uint64(p.last)), p.timestamp)
 	b = putU64(putU64(b, p.bytes), p.plain)

@@ -23,6 +23,8 @@ import (
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before
 //	Purge         Count: how many became purged
+//	Trim          Sequence: the last record that is gone; Cut
+//	Drop          Sequence: how far it came; Count: how many expired
 //	GroupReset    Sequence: what is delivered next
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before
@@ -51,6 +53,7 @@ type Result struct {
 	Count uint64
 
 	Append Append
+	Cut    op.Sequence // the store gives up the segments up to here
 
 	// GroupChanged names the group whose targets or owners changed, 0 for none.
 	// The session compares what its members know with the View.
@@ -62,6 +65,7 @@ type Result struct {
 // envelope are the op's.
 type Append struct {
 	Present     bool
+	First       bool  // it begins a segment
 	Kind        uint8 // RecordLocal, RecordQuorum, RecordDeadLetter
 	Topic       op.TopicID
 	Partition   op.PartitionID

@@ -18,6 +18,7 @@ const noMember = 0xFF
 const (
 	topicPresent  = 1
 	ownerRevoking = 1
+	isIdle        = 0x40 // in the start policy of a group
 	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
 )
 
@@ -36,7 +37,7 @@ const (
 //	as index of the member or 255, revoking 1
 //
 // A topic or group with hasOverrides has behind its name: length 2,
-// op.Overrides.
+// op.Overrides. Then a group with isIdle has the log time since when, 8.
 func (m *Machine) EncodeMetadata(b []byte) []byte {
 	b = m.appendMetadataHeader(b)
 	for _, t := range m.topics.pairs {
@@ -76,10 +77,13 @@ func (t *topic) encode(b []byte) []byte {
 
 // encode appends the group's part of a snapshot.
 func (g *group) encode(b []byte) []byte {
-	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), g.startPolicy|overridesBit(g.overrides))
+	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), g.startPolicy|overridesBit(g.overrides)|byte(min(g.idleSince, 1))*isIdle)
 	b = putU32(putU32(b, g.membershipEpoch), g.assignmentEpoch)
 	b = append(putU64(b, uint64(g.holdUntil)), byte(len(g.name)))
 	b = appendOverrides(append(b, g.name...), g.overrides)
+	if g.idleSince != 0 {
+		b = putU64(b, uint64(g.idleSince))
+	}
 	b = append(b, byte(g.memberCount))
 	for _, id := range g.members() {
 		b = putU64(b, uint64(id))
@@ -157,7 +161,10 @@ func (m *Machine) loadGroup(r *reader) error {
 	g.membershipEpoch, g.assignmentEpoch, g.holdUntil = r.u32(), r.u32(), op.LogMillis(r.u64())
 	g.name = string(r.take(int(r.u8())))
 	g.overrides = r.overrides(g.startPolicy)
-	g.startPolicy &^= hasOverrides
+	if g.startPolicy&isIdle != 0 {
+		g.idleSince = op.LogMillis(r.u64())
+	}
+	g.startPolicy &^= hasOverrides | isIdle
 	members := int(r.u8())
 	t, _ := m.topics.find(g.topic)
 	_, twice := m.groups.byName[g.name]
@@ -193,5 +200,6 @@ func (m *Machine) loadGroup(r *reader) error {
 	}
 	g.owners = g.owners.pack(list)
 	m.groups.add(g)
+	m.topics.addReader(g)
 	return nil
 }

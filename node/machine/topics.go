@@ -16,6 +16,8 @@ type topic struct {
 	createdEpoch   op.Epoch
 	overrides      op.Overrides        // of the source
 	partitions     [2]paged[partition] // of source and twin
+	fronts         [2]paged[front]     // likewise
+	readers        [2][]op.GroupID     // likewise
 }
 
 // topicTable holds all topics. A source and its twin are a pair, with the ids

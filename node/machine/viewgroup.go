@@ -16,7 +16,7 @@ func (v View) Group(id op.GroupID) (GroupView, bool) {
 	return GroupView{
 		ID: g.id, Name: g.name, Topic: g.topic, Partitions: g.partitions,
 		MembershipEpoch: g.membershipEpoch, AssignmentEpoch: g.assignmentEpoch,
-		HoldUntil: g.holdUntil, State: g.state(), StartPolicy: g.startPolicy, Members: g.members(),
+		HoldUntil: g.holdUntil, IdleSince: g.idleSince, State: g.state(), StartPolicy: g.startPolicy, Members: g.members(),
 	}, true
 }
 

@@ -52,6 +52,7 @@ type GroupView struct {
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
 	HoldUntil       op.LogMillis // log time at which Assign is due, 0: not held
+	IdleSince       op.LogMillis // when its last member left; 0: it has one
 	State           GroupState
 	StartPolicy     uint8
 	Members         []op.MemberID

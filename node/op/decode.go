@@ -147,9 +147,12 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 	if be.Uint16(b[14:]) != 0 {
 		return nil, errOp
 	}
-	if o.Kind == KindForgetProducer {
+	switch o.Kind {
+	case KindForgetProducer:
 		o.ProducerID = be.Uint64(b[16:])
-	} else {
+	case KindTrim:
+		o.Cut = Sequence(be.Uint64(b[16:]))
+	default:
 		o.Member = MemberID(be.Uint64(b[16:]))
 	}
 	o.Sequence = Sequence(be.Uint64(b[24:]))

@@ -157,9 +157,8 @@ func (o *Op) appendNamed(b []byte) []byte {
 	b = be.AppendUint16(b, uint16(o.Group))
 	b = be.AppendUint16(b, uint16(len(o.Name)))
 	b = append(b, 0, 0)
-	// These share 8 bytes: ForgetProducer has a ProducerID and no Member, and
-	// no other kind here has a ProducerID.
-	b = be.AppendUint64(b, uint64(o.Member)|o.ProducerID)
+	// These share 8 bytes: no kind here has more than one of them.
+	b = be.AppendUint64(b, uint64(o.Member)|o.ProducerID|uint64(o.Cut))
 	b = be.AppendUint64(b, uint64(o.Sequence))
 	b = be.AppendUint64(b, o.Mutation)
 	return append(b, o.Name...)

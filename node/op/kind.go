@@ -55,7 +55,8 @@ const (
 	// KindForgetProducer drops the dedup window of ProducerID in Partition of
 	// Topic, so that all windows together stay within their budget.
 	KindForgetProducer
-	// KindGroupDelete removes Group, which must have no members.
+	// KindGroupDelete removes Group, which must have no members. If Sequence is
+	// not 0, it must be the membership epoch of the group.
 	KindGroupDelete
 	// KindGroupReset moves the floor of Group's Partition to Sequence - 1, so
 	// that Sequence is delivered next. The group must have no members.
@@ -75,11 +76,18 @@ const (
 	KindDefer
 	// KindTick does nothing. Its entry records the log time.
 	KindTick
+	// KindTrim gives up the records of Partition of Topic up to Sequence, as
+	// far as every group has settled them. If that reaches Cut, the segments up
+	// to Cut go. With CauseSeal the next record begins a segment.
+	KindTrim
+	// KindDrop settles the messages of Group's Partition up to Sequence as
+	// expired, or the first ones of them. Group reads Topic.
+	KindDrop
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {

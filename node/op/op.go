@@ -21,6 +21,7 @@ const (
 	CauseSuspects               // Leave: its connection or session was lost; the suspects that the op names are charged
 	CauseSelected               // Redrive, Purge: this dead letter was selected, and those before it may stay live
 	CauseElsewhere              // Redrive: selected, and Envelope holds its Destination
+	CauseSeal                   // Trim: the active segment ends
 )
 
 // Reasons of Nack, as on the wire.
@@ -64,7 +65,8 @@ type Op struct {
 	DelayMillis uint32
 	Member      MemberID
 	Sequence    Sequence
-	Mutation    uint64 // metadata kinds: the mutation id that the op follows, 0: any
+	Cut         Sequence // Trim: the last record of a segment, or 0
+	Mutation    uint64   // metadata kinds: the mutation id that the op follows, 0: any
 	Delivery    DeliveryID
 	Ownership   OwnershipEpoch
 	ProducerID  uint64

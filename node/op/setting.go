@@ -16,6 +16,13 @@ const (
 	SettingMaxUnsettled
 	SettingMessageBytes
 	SettingPublishRate
+	SettingRetentionSettled
+	SettingRetentionGrace
+	SettingRetentionMillis
+	SettingRetentionBytes
+	SettingRetentionForce
+	SettingDeadLetterRetention
+	SettingGroupIdle
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -42,7 +49,10 @@ type SettingInfo struct {
 	Usage    string
 }
 
-const dayMillis = 24 * 60 * 60 * 1000
+const (
+	dayMillis     = 24 * 60 * 60 * 1000
+	centuryMillis = 36500 * dayMillis
+)
 
 var settingInfos = [SettingEnd]SettingInfo{
 	SettingLease: {Name: "delivery_lease_ms", Unit: UnitMillis, Min: 500, Max: dayMillis, OfGroups: true,
@@ -59,6 +69,20 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "size of the largest message that may be published: value and headers"},
 	SettingPublishRate: {Name: "publish_max_rate", Max: 10_000_000,
 		Usage: "messages that all connections together may publish per second; 0 means no limit"},
+	SettingRetentionSettled: {Name: "retention_settled", Unit: UnitBool, Max: 1,
+		Usage: "remove messages that every group of their topic has settled, if there is a group"},
+	SettingRetentionGrace: {Name: "retention_grace_ms", Unit: UnitMillis, Max: dayMillis, Default: 60_000,
+		Usage: "time for which retention_settled keeps a settled message at least"},
+	SettingRetentionMillis: {Name: "retention_ms", Unit: UnitMillis, Max: centuryMillis,
+		Usage: "age at which messages are removed; 0 means never"},
+	SettingRetentionBytes: {Name: "retention_bytes", Unit: UnitBytes, Max: 1 << 50,
+		Usage: "size of a partition beyond which its oldest messages are removed; 0 means no limit"},
+	SettingRetentionForce: {Name: "retention_force", Unit: UnitBool, Max: 1,
+		Usage: "age and size also remove messages that a group has not settled: it loses them"},
+	SettingDeadLetterRetention: {Name: "dlq_retention_ms", Unit: UnitMillis, Max: centuryMillis,
+		Usage: "time after which dead letters are removed; 0 means never"},
+	SettingGroupIdle: {Name: "group_idle_ms", Unit: UnitMillis, Max: centuryMillis, OfGroups: true,
+		Usage: "time without members after which a group is deleted; 0 means never"},
 }
 
 // Valid reports whether there is such a setting.

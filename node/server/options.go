@@ -51,7 +51,8 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, Log: s.Log, AcceptedMax: s.Limits.Accepted}
 	o.Pipes, o.Disk = s.Pipes, s.Disk
 	o.Node = node.Config{
-		Version: s.Version,
+		Version:   s.Version,
+		Retention: c.Retention(),
 		Settings: op.Settings{
 			DeliveryMaxAttempts:   c.DeliveryMaxAttempts,
 			RetryBackoffBaseMs:    c.RetryBackoffBaseMs,

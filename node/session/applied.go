@@ -44,6 +44,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.deliveries.onReturned(o, res)
 	case op.KindDeadLetter:
 		s.deadLetters.onDeadLetter(o, res)
+	case op.KindDrop:
+		s.deliveries.onDropped(o, res)
 	case op.KindTopicDelete:
 		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
 			s.members.onTopicDeleted(res.TopicID)

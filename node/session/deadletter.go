@@ -275,6 +275,9 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	if t.IsTwin { // it is settled as quarantined, and not written again
 		return dl.propose(d.ref), false
 	}
+	if d.seq < dl.view.FirstSeq(g.Topic, d.part) {
+		return wire.CodeUnknownDelivery, false
+	}
 	rec, found := dl.broker.Record(g.Topic, d.part, d.seq)
 	switch found {
 	case LookupHit:
@@ -332,7 +335,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 	}
 	if gp := dl.groups.partition(d.group, d.part); gp != nil {
 		if i := dl.deliveries.find(gp, d.seq); i != none && dl.deliveries.messages.at(i).delivery == d.id {
-			dl.deliveries.unmark(i, msgSettling)
+			dl.deliveries.onEndRefused(i, msgSettling)
 		}
 	}
 	switch code {

@@ -149,7 +149,7 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 			gp.wakePull()
 		}
 	} else if ds.messages.at(i).delivery == o.Delivery {
-		ds.unmark(i, msgSettling)
+		ds.onEndRefused(i, msgSettling)
 	}
 }
 
@@ -164,7 +164,7 @@ func (ds *deliveries) onReturned(o *op.Op, res *machine.Result) {
 			// An Expire stays in the log, so no PROGRESS may promise a lease.
 			ds.unmark(i, msgSettling)
 		case res.Code != wire.CodeOK:
-			ds.unmark(i, msgEnding)
+			ds.onEndRefused(i, msgEnding)
 		case res.Dead:
 			ds.markDead(i)
 			gp.owner.heldLess()

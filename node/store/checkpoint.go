@@ -35,7 +35,7 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if k.done == 0 && s.journalBytes() >= due {
 		return true // the journal of earlier lives is enough
 	}
-	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
+	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
 		return true // it frees space
 	}
 	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
@@ -48,10 +48,10 @@ func (s *Store) WantCheckpoint(number op.Number) {
 
 // paysOff reports whether a checkpoint is worth its bytes. It repeats what has
 // not changed. So a large one waits until the journal has grown by as much,
-// which a start replays about as fast. Files of deleted topics do not wait.
+// which a start replays about as fast. Files that can be removed do not wait.
 func (k *checkpointer) paysOff() bool {
 	s := k.store
-	return k.bytes <= smallCheckpointBytes || s.journal.Taken()-k.journalTaken >= uint64(k.bytes) || s.segments.Dropped() > 0
+	return k.bytes <= smallCheckpointBytes || s.journal.Taken()-k.journalTaken >= uint64(k.bytes) || s.segments.Dropped() > 0 || s.segments.CutsWait()
 }
 
 // Checkpointing reports whether a checkpoint is in progress.

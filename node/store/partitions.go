@@ -30,6 +30,27 @@ func (s *Store) DropTopic(topic op.TopicID) {
 	s.handleSegmentEvents()
 }
 
+// Cut gives up the segments of a partition up to the sequence last. Their files
+// are removed after the next checkpoint, when no Pin keeps them.
+func (s *Store) Cut(topic op.TopicID, partition op.PartitionID, last op.Sequence) {
+	s.segments.Cut(topic, partition, last)
+}
+
+// PlanCut says which segments can go, see segment.Set.PlanCut.
+func (s *Store) PlanCut(topic op.TopicID, partition op.PartitionID, last op.Sequence) (cut op.Sequence, seal bool) {
+	return s.segments.PlanCut(topic, partition, last)
+}
+
+// Bytes returns the size of a partition, see segment.Set.Bytes.
+func (s *Store) Bytes(topic op.TopicID, partition op.PartitionID) int64 {
+	return s.segments.Bytes(topic, partition)
+}
+
+// BytesAfter returns how much of it comes after the record that was just read.
+func (s *Store) BytesAfter(topic op.TopicID, partition op.PartitionID, rec *format.Record) int64 {
+	return s.segments.BytesAfter(topic, partition, rec)
+}
+
 // loading reports whether recovery has yet to return entries.
 func (s *Store) loading() bool {
 	return s.state == stateRecovering && s.recoverer.stage < recoverReplay

@@ -19,6 +19,7 @@ type Pin struct {
 	JournalFrom op.Number
 
 	cleaner *cleaner
+	number  uint64   // of the checkpoint among those of this life
 	paths   []string // of the files that are no segments; nil after ReleaseFiles
 }
 
@@ -36,7 +37,7 @@ func (s *Store) Pin() *Pin {
 	if s.state != stateRunning || sb.CheckpointOp == 0 || s.Doomed() != "" {
 		return nil
 	}
-	p := &Pin{Superblock: sb, JournalFrom: sb.CheckpointOp + 1, cleaner: &s.cleaner, paths: []string{
+	p := &Pin{Superblock: sb, JournalFrom: sb.CheckpointOp + 1, cleaner: &s.cleaner, number: s.checkpointer.done, paths: []string{
 		format.LogCheckpointName(sb.CheckpointOp), format.CursorCheckpointName(sb.CheckpointOp), format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch),
 	}}
 	for _, first := range s.metadataLog.files {
@@ -70,6 +71,17 @@ func (c *cleaner) isPinned(path string) bool {
 
 func (c *cleaner) segmentsPinned() bool {
 	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return p.paths != nil })
+}
+
+// oldestInUse returns the oldest checkpoint of this life whose files are kept.
+func (c *cleaner) oldestInUse() uint64 {
+	oldest := c.store.checkpointer.done
+	for _, p := range c.pins {
+		if p.paths != nil {
+			oldest = min(oldest, p.number)
+		}
+	}
+	return oldest
 }
 
 // updatePins ends the pins that a full disk cannot afford, and removes what was

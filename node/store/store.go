@@ -183,6 +183,7 @@ func (s *Store) completeOwn(c *disk.Completion) {
 func (s *Store) Take(out []disk.Request) []disk.Request {
 	out = s.queue.Take(s.journal.Take(out))
 	if s.segments != nil {
+		s.segments.AllowRemoval(uint32(s.cleaner.oldestInUse()))
 		out = s.segments.Take(out)
 	}
 	if s.state == stateRunning && s.options.Work != nil {

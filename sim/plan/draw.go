@@ -25,6 +25,7 @@ func draw(seed uint64, kinds []*Kind) *Plan {
 	g.poisoned = g.rand.Fork("poisoned").Bool(poisonPermille)
 	g.plan.End = clock.Duration(g.rand.Fork("end").Range(4, 16)) * clock.Second
 	g.knobs()
+	g.retention()
 	g.topics()
 	kinds = slices.Clone(kinds)
 	slices.SortFunc(kinds, func(a, b *Kind) int {

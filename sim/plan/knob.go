@@ -114,6 +114,15 @@ var knobs = []*Knob{
 	{Param{Name: "authenticate", Unit: Flag, Max: 1, Default: 0, What: "1: clients must send a token"},
 		sometimes(300, 1)},
 
+	// Retention, for all topics (retention.go).
+	{Param{Name: "retention_settled", Unit: Flag, Max: 1, What: "1: messages that every group has settled are removed"}, nil},
+	{Param{Name: "retention_grace", Unit: Time, Max: hour, What: "how long they are kept first"}, nil},
+	{Param{Name: "retention_age", Unit: Time, Max: 1000 * hour, What: "age at which messages are removed; 0: never"}, nil},
+	{Param{Name: "retention_bytes", Unit: Bytes, Max: 1 << 40, What: "size of a partition beyond which messages are removed; 0: none"}, nil},
+	{Param{Name: "retention_force", Unit: Flag, Max: 1, What: "1: age and size also remove what is not settled"}, nil},
+	{Param{Name: "dlq_retention", Unit: Time, Max: 1000 * hour, What: "age at which dead letters are removed; 0: never"}, nil},
+	{Param{Name: "group_idle", Unit: Time, Max: 1000 * hour, What: "time without members after which a group is deleted; 0: never"}, nil},
+
 	// The clients. The smallest credit takes the largest message that plans
 	// publish, but not two of them, or must be widened for it.
 	{Param{Name: "credit_count", Unit: Count, Min: 1, Max: math.MaxUint16, Default: 64, What: "messages that a consumer lets the broker send ahead"},

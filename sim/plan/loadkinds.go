@@ -174,6 +174,8 @@ var counters = []Param{
 	counter("dropped", "messages that were given up"),
 	counter("dlq", "messages that became dead letters"),
 	counter("quarantined", "dead letters that died again"),
+	counter("expired", "messages that retention took before they were settled"),
+	counter("first", "the first message that the partition still has"),
 	counter("retries", "deliveries that came again"),
 	counter("charges", "deliveries that were charged, of messages that are not settled"),
 	counter("charged_most", "the same for the message that was charged most"),

@@ -130,7 +130,7 @@ func (d *dumper) op(o *op.Op) string {
 		} else if len(o.Envelope) > 0 {
 			s += " " + d.envelope(o.Envelope)
 		}
-	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindGroupReset, op.KindPurge:
+	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop:
 		s += " partition=" + strconv.Itoa(int(o.Partition))
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)

@@ -53,7 +53,7 @@ func (v *verifier) checkTopics() {
 		case slices.Contains(notDirs, dir), slices.Contains(notDirs, format.TopicsDir+"/"+strconv.Itoa(int(pos.Topic))):
 			v.addDamage(dir, 0, 1, "is not a directory")
 		default:
-			v.addDamage(dir+"/"+format.SegmentName(1, format.SegmentSuffix), 0, 1, "the partition's directory is missing")
+			v.addDamage(dir+"/"+format.SegmentName(pos.Removed+1, format.SegmentSuffix), 0, uint64(pos.Removed+1), "the partition's directory is missing")
 		}
 	}
 }
@@ -104,11 +104,14 @@ func (v *verifier) listSegments(dir string) []segmentFiles {
 func (v *verifier) checkPartition(pos format.Position) {
 	dir := format.PartitionDir(pos.Topic, pos.Partition)
 	all := v.listSegments(dir)
-	next := op.Sequence(1) // with which the next segment must begin
+	next := pos.Removed + 1 // with which the next segment must begin
 	for i := range all {
 		f := &all[i]
 		covered := f.base <= pos.Base
 		switch {
+		case f.base <= pos.Removed:
+			v.addNote(f.name, 0, uint64(f.base), "was given up by retention: the next start removes it")
+			continue
 		case !covered && f.irregular:
 			v.addNote(f.name, 0, uint64(f.base), notRegular+", later than the checkpoint: the next start removes it")
 			continue

@@ -18,7 +18,7 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 	n := rec.Size()
 	s.work.Copy(n)
 	p.idle = false
-	if p.base == 0 || (p.held || len(p.shared) > 0) && p.tailFirst == nil || rec.BeginsSegment(p.offset, p.outdated, s.options.SegmentMaxBytes) {
+	if p.base == 0 || p.last == p.cut || (p.held || len(p.shared) > 0) && p.tailFirst == nil || rec.BeginsSegment(p.offset, p.outdated, s.options.SegmentMaxBytes) {
 		p.beginSegment(rec.Sequence, rec.Older)
 	}
 	c := s.tailChunk(p, n, rec)
@@ -132,20 +132,28 @@ func (s *Set) evict() {
 }
 
 // dropTail frees the tail chunks of p. No writer may work on them.
-func (s *Set) dropTail(p *partition) {
+func (s *Set) dropTail(p *partition) { s.dropChunks(p, p.last) }
+
+// dropChunks frees the tail chunks of p that end with last or before.
+func (s *Set) dropChunks(p *partition, last op.Sequence) {
 	assert(p.writer == nil, "a tail is dropped while a writer works on it")
-	for c := p.tailFirst; c != nil; {
-		next := c.next
+	for c := p.tailFirst; c != nil && c.last <= last; c = p.tailFirst {
+		if p.tailFirst = c.next; p.dirty == c {
+			p.dirty = c.next
+		}
+		p.tailCap -= int64(cap(c.buf))
 		switch {
 		case p.held:
 		case c.evictable:
 			s.clean.remove(c)
 		default:
 			s.dirtyBytes -= int64(len(c.buf) - c.written)
+			p.dirtyBytes -= int64(len(c.buf) - c.written)
 			s.dirtyCap -= int64(cap(c.buf))
 		}
 		s.pool.put(c)
-		c = next
 	}
-	p.tailFirst, p.tailLast, p.dirty, p.tailCap, p.dirtyBytes = nil, nil, nil, 0, 0
+	if p.tailFirst == nil {
+		p.tailLast = nil
+	}
 }

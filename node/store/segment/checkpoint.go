@@ -63,6 +63,7 @@ type checkpoint struct {
 // heldTail is the records of a held partition that are still to be returned.
 type heldTail struct {
 	p      *partition
+	end    Position
 	last   op.Sequence         // of them
 	shared []format.SharedTail // before them, until they are returned
 	left   int64               // bytes
@@ -159,7 +160,7 @@ func (k *checkpoint) save(p *partition) {
 		return
 	}
 	if p.held {
-		h := heldTail{p: p, last: p.last, shared: slices.Clone(p.shared), left: p.heldBytes, c: p.tailFirst}
+		h := heldTail{p: p, end: p.heldAt.Without(p.cut), last: p.last, shared: slices.Clone(p.shared), left: p.heldBytes, c: p.tailFirst}
 		if h.c != nil {
 			h.at = h.c.head
 		}
@@ -178,6 +179,7 @@ func (k *checkpoint) save(p *partition) {
 		Topic: p.topic, Partition: p.part, Last: p.last, Base: p.base, Offset: p.offset,
 		Entries: p.entries, Indexed: p.indexed, Outdated: p.outdated,
 	}}
+	t.Position = t.Without(p.cut)
 	k.saved = t.Append(k.saved)
 }
 
@@ -198,7 +200,7 @@ func (p *partition) position() Position {
 		seg := &p.segments[i]
 		at.Base, at.Offset, at.Entries, at.Indexed, at.Outdated = seg.base, seg.size, seg.entries, seg.indexed, seg.outdated
 	}
-	return at
+	return at.Without(p.cut)
 }
 
 // appendCarried appends to b where the segments of p end, and the records after
@@ -227,7 +229,7 @@ func (p *partition) appendCarried(b []byte) []byte {
 func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
 	for len(k.held) > 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
 		h := &k.held[0]
-		t := format.Tail{Position: h.p.heldAt, Shared: h.shared}
+		t := format.Tail{Position: h.end, Shared: h.shared}
 		h.shared = nil
 		if h.left > 0 {
 			if h.at == len(h.c.buf) {

@@ -40,6 +40,7 @@
 //	recovery.go           recovers all partitions
 //	partitionrecovery.go  recovers one; partitionfiles.go sorts its files
 //	scrub.go              verifies sealed segments
+//	trim.go               removes the segments that retention has given up
 //	removal.go            removes the files of dropped topics, and what
 //	                      recovery has moved out of the way
 //
@@ -49,8 +50,9 @@
 //     segments have the records in that order.
 //  2. A segment's file is named after its first record. A record begins a new
 //     segment if it would end beyond its SegmentMax and is not the first one,
-//     or if the active one has an older format version than the record. So
-//     bytes and names are a function of the records alone.
+//     or if the active one has an older format version than the record, or if
+//     the record says so. So bytes and names are a function of the records
+//     alone.
 //  3. The tail chunks of a partition are contiguous, and have every byte that
 //     is neither known to be written nor in a shared segment.
 //  4. A partition has one writer at a time. It writes in order, and syncs only

@@ -172,11 +172,16 @@ func (t *fileTable) removeIdle(f *file) {
 // closeIdle closes the idle files of p.
 func (t *fileTable) closeIdle(p *partition) {
 	for _, seg := range p.segments {
-		for _, index := range [...]bool{false, true} {
-			if f := t.files[fileKey{p.key(), seg.base, index}]; f != nil && f.idle {
-				t.removeIdle(f)
-				t.closeFile(f)
-			}
+		t.closeSegment(p, seg.base)
+	}
+}
+
+// closeSegment closes a segment and its index, if they are idle.
+func (t *fileTable) closeSegment(p *partition, base op.Sequence) {
+	for _, index := range [...]bool{false, true} {
+		if f := t.files[fileKey{p.key(), base, index}]; f != nil && f.idle {
+			t.removeIdle(f)
+			t.closeFile(f)
 		}
 	}
 }

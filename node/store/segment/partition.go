@@ -62,6 +62,12 @@ type partition struct {
 	hintSequence op.Sequence
 	hintAt       int
 
+	// Retention (trim.go):
+	cut       op.Sequence // the log has given up the segments up to here
+	removed   op.Sequence // the set has forgotten them up to here
+	cutIn     uint32      // the first checkpoint of this life that has cut
+	cutQueued bool
+
 	written       op.Sequence
 	createdTo     op.Sequence // segments up to this base have files
 	dirCreated    bool

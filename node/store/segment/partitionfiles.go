@@ -28,8 +28,8 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	}
 	r.sortNames(s)
 	p.segments = append(r.sealed, p.segments...)
-	if first := p.segments[0].base; first > 1 {
-		s.addDamage(p, Damage{Path: p.path(1, format.SegmentSuffix), Sequence: 1, What: "the segment is missing"}, 1, first-1)
+	if first := p.segments[0].base; first > p.removed+1 {
+		s.addMissingFront(p)
 	}
 	switch {
 	case slices.Contains(r.irregular, pos.Base):
@@ -43,16 +43,22 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	}
 }
 
+// addMissingFront records that segments before the first one of p are missing.
+func (s *Set) addMissingFront(p *partition) {
+	first := p.removed + 1
+	s.addDamage(p, Damage{Path: p.path(first, format.SegmentSuffix), Sequence: first, What: "the segment is missing"}, first, p.segments[0].base-1)
+}
+
 // notListed ends the recovery of a partition whose directory cannot be listed.
 func (r *partitionRecovery) notListed(s *Set, err disk.Errno) {
-	d := Damage{Path: r.p.dir(), Sequence: 1, What: "cannot be listed: " + err.String()}
+	d := Damage{Path: r.p.dir(), Sequence: r.p.removed + 1, What: "cannot be listed: " + err.String()}
 	switch err {
 	case disk.ErrNotExist:
-		d.Path, d.What = r.p.path(1, format.SegmentSuffix), "the partition's directory is missing"
+		d.Path, d.What = r.p.path(d.Sequence, format.SegmentSuffix), "the partition's directory is missing"
 	case disk.ErrInvalid:
 		d.What = "is not a directory"
 	}
-	s.addDamage(r.p, d, 1, r.pos.Last)
+	s.addDamage(r.p, d, d.Sequence, r.pos.Last)
 	r.hold(s)
 }
 
@@ -78,6 +84,8 @@ func (r *partitionRecovery) sortNames(s *Set) {
 		base, index, ok := format.ParseSegmentName(e.Name)
 		switch {
 		case !ok || e.Dir:
+		case base <= p.removed:
+			s.trims.garbage.push(garbage{p: p, segments: []segment{{base: base}}})
 		case base > r.pos.Base:
 			r.later = append(r.later, p.dir()+"/"+e.Name)
 		case e.Irregular && index:

@@ -63,7 +63,7 @@ func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (form
 // ReadFor is Read, but begins a read only if the purpose allows it.
 func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
 	p := s.find(topic, part)
-	if p == nil || seq == 0 || seq > p.last {
+	if p == nil || seq <= p.removed || seq > p.last {
 		return format.Record{}, Missing
 	}
 	if c := p.tailChunkOf(seq); c != nil {

@@ -151,7 +151,7 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 	case !s.mayRead(b, b.scan.want):
 		b.scan.shrink(s)
 		return
-	case !b.p.dropped && b.scan.next(s, b, b.data.handle):
+	case !b.scan.obsolete() && b.scan.next(s, b, b.data.handle):
 		b.step = rebuildVerify
 		return
 	}
@@ -169,7 +169,7 @@ func (b *rebuild) scanned(s *Set) {
 	s.files.release(b.resync.index)
 	b.data, b.resync.index = nil, nil
 	entries := b.scan.walk.entries
-	b.persist = b.persist && !b.noDescriptor && !b.p.dropped && len(entries) > 0 && (b.bad == "" || !b.waitForFile && len(entries) >= int(b.segment.entries))
+	b.persist = b.persist && !b.noDescriptor && !b.scan.obsolete() && len(entries) > 0 && (b.bad == "" || !b.waitForFile && len(entries) >= int(b.segment.entries))
 	b.step = rebuildEnd
 	if b.persist {
 		b.step = rebuildWrite

@@ -50,7 +50,7 @@ func (s *Set) Recover(positions []Position) {
 	r := &recovery{until: s.now.Add(s.options.RecoverWait)}
 	for i, pos := range positions {
 		assert(i == 0 || key(positions[i-1].Topic, positions[i-1].Partition) < key(pos.Topic, pos.Partition), "positions out of order")
-		if pos.Last == 0 {
+		if pos.Last == 0 && pos.Removed == 0 {
 			continue // it has no segment
 		}
 		p := s.add(pos.Topic, pos.Partition)
@@ -60,6 +60,11 @@ func (s *Set) Recover(positions []Position) {
 			if n := len(s.gone); n == 0 || s.gone[n-1] != pos.Topic {
 				s.gone = append(s.gone, pos.Topic)
 			}
+			continue
+		}
+		p.cut, p.removed = pos.Removed, min(pos.Removed, pos.Last)
+		if pos.Base == 0 {
+			s.queueCut(p)
 			continue
 		}
 		p.base, p.offset, p.createdTo, p.dirCreated, p.parent.hasFiles = pos.Base, pos.Offset, pos.Base, true, true

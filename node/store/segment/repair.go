@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -42,7 +43,7 @@ func (r *Repair) BeginsSegment(rec *format.Record, h *format.SegmentHeader, offs
 // beginning.
 type RepairWalk struct {
 	Done bool
-	// Stuck says that a checkpoint waits for a shared segment that is gone.
+	// Stuck says that a checkpoint waits for a segment that is gone.
 	// Only a new start helps.
 	Stuck bool
 
@@ -63,6 +64,8 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 		}
 		switch {
 		case p.unchecked:
+		case p.cutQueued: // the other nodes may no longer have the records
+			w.Stuck = w.Stuck || p.waitsForStart()
 		case p.topic != format.SharedTopic:
 			if r := s.repairOf(p, w.after); r.Last > w.after {
 				w.after = r.Last
@@ -88,7 +91,7 @@ func (s *Set) repairOf(p *partition, after op.Sequence) Repair {
 			continue
 		}
 		if i := p.segmentOf(base); i < 0 {
-			r.First, r.Last = 1, p.segments[0].base-1
+			r.First, r.Last = p.removed+1, p.segments[0].base-1
 		} else {
 			r.First, r.Last, r.size = p.segments[i].base, p.segmentEnd(i), p.segments[i].size
 			r.Growing = !p.finished(r.First)
@@ -105,7 +108,7 @@ func (s *Set) repairOf(p *partition, after op.Sequence) Repair {
 			s.reportMended(p)
 			return r
 		}
-		r.Shared, r.First, r.Last = true, p.written+1, p.shared[len(p.shared)-1].Last
+		r.Shared, r.First, r.Last = true, max(p.written, p.cut)+1, p.shared[len(p.shared)-1].Last
 	}
 	return r
 }
@@ -116,14 +119,14 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 	for i := range p.damage {
 		if name, own := strings.CutPrefix(p.damage[i].Path, p.dir()); own {
 			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(name, "/"))
-			bases = append(bases, max(base, 1))
+			bases = append(bases, cmp.Or(base, p.removed+1))
 		}
 	}
 	if p.held && p.heldAt.Base > 0 && p.isUnreadable(p.heldAt.Base) {
 		bases = append(bases, p.heldAt.Base)
 	}
 	slices.Sort(bases)
-	return bases
+	return slices.DeleteFunc(bases, func(base op.Sequence) bool { return base <= p.removed })
 }
 
 // MendShared has a partition take its shared tails back, from records, which
@@ -158,7 +161,7 @@ func (s *Set) reportMended(p *partition) {
 
 // Suspect records damage that was found while a segment was copied.
 func (s *Set) Suspect(topic op.TopicID, part op.PartitionID, base op.Sequence, offset int64) {
-	if p := s.find(topic, part); p != nil && base > 0 && base <= p.written {
+	if p := s.find(topic, part); p != nil && base > p.removed && base <= p.written {
 		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Offset: offset, Sequence: base, What: "another node could not copy the segment"}, 1, 0)
 	}
 }

@@ -26,6 +26,9 @@ func (c *segmentScan) start(p *partition, seg segment, limit int64) {
 	*c = segmentScan{p: p, segment: seg, limit: limit, buf: c.buf, walk: recordWalk{next: seg.base, entries: c.walk.entries[:0]}}
 }
 
+// obsolete reports whether nobody needs the segment any more.
+func (c *segmentScan) obsolete() bool { return c.p.dropped || c.segment.base <= c.p.removed }
+
 // next submits the next read, as a request of w. It reports false at the end.
 func (c *segmentScan) next(s *Set, w worker, h disk.Handle) bool {
 	at := c.walk.offset + int64(c.have)

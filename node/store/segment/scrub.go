@@ -99,7 +99,7 @@ func (r *scrubber) advance(s *Set) {
 	err := r.takeErr()
 	p := r.scan.p
 	switch {
-	case p.dropped:
+	case r.scan.obsolete():
 		r.endSegment(s, 0)
 	case err == disk.ErrTooManyFiles:
 		r.endSegment(s, clock.Second)
@@ -121,7 +121,7 @@ func (r *scrubber) advance(s *Set) {
 
 // readNext reads the next piece of the segment, or ends the segment.
 func (r *scrubber) readNext(s *Set) {
-	if r.scan.p.dropped {
+	if r.scan.obsolete() {
 		r.endSegment(s, 0)
 		return
 	}

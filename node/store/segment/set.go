@@ -66,6 +66,7 @@ type Set struct {
 	recovery *recovery    // nil when there is none in progress
 	gone     []op.TopicID // see AwaitsDrop
 	removals removals
+	trims    trims
 	shared   sharedSegments
 	scrub    scrubber
 }
@@ -194,6 +195,7 @@ func (s *Set) emit(ev Event) { s.events.push(ev) }
 // turn: what Read returned is no longer borrowed.
 func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.work.again = false
+	s.continueTrims()
 	s.writes.queueStalled()
 	s.writes.relieveMemory()
 	s.continueLeaving()
@@ -229,6 +231,7 @@ func (s *Set) Tick(now clock.Instant) {
 func (s *Set) retry() {
 	s.retryAt = clock.Never
 	s.writes.stalledDue = len(s.writes.stalled)
+	s.trims.due = s.trims.blocked.len()
 	waiting := s.waiting
 	s.waiting = nil
 	for _, w := range waiting {
@@ -239,7 +242,7 @@ func (s *Set) retry() {
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
 	at := s.retryAt
-	if s.shared.again || s.large.again || s.work.pending() {
+	if s.shared.again || s.trims.again || s.large.again || s.work.pending() {
 		at = s.now
 	}
 	if s.recovery == nil { // nothing is verified before

@@ -50,7 +50,7 @@ type sharedSegments struct {
 // not so short, and the partition has a segment already, it goes there.
 func (s *Set) canShare(p *partition) bool {
 	return p.topic != format.SharedTopic && p.dirty != nil && !s.isLong(p) && len(p.shared) < format.SharedTailsMax &&
-		(len(p.shared) > 0 || p.written == 0 || p.dirtyBytes <= s.options.CarryBytes) &&
+		(len(p.shared) > 0 || p.written == p.removed || p.dirtyBytes <= s.options.CarryBytes) &&
 		!p.held && !p.unchecked && !p.unsynced && !p.flushing
 }
 
@@ -212,6 +212,9 @@ func (s *Set) takeBackShared(p *partition, first int, records []byte) {
 		s.addHeld(p, -p.heldBytes)
 		p.held, s.heldChanged = false, true
 	}
+	if first == 0 && p.cut >= p.written && p.cut > p.removed {
+		s.forget(p, p.cut)
+	}
 	i := p.segmentOf(p.written)
 	p.segments = p.segments[:i+1]
 	p.last, p.base, p.offset, p.entries, p.indexed, p.outdated = p.written, 0, 0, 0, 0, false
@@ -223,7 +226,9 @@ func (s *Set) takeBackShared(p *partition, first int, records []byte) {
 	}
 	for len(records) > 0 {
 		rec, n := format.ViewRecord(records)
-		s.Append(p.topic, p.part, &rec)
+		if rec.Sequence > p.removed {
+			s.Append(p.topic, p.part, &rec)
+		}
 		records = records[n:]
 	}
 }

@@ -1,0 +1,164 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// DropMax bounds the messages that one Drop settles one by one. Those that the
+// group has not come to cost nothing.
+const DropMax = 1024
+
+// versionIdle is the format version from which on groups note when they became
+// idle. Before, nodes with an older binary would come to another state.
+const versionIdle = 3
+
+// front is what retention has done to a partition.
+type front struct {
+	trimmed op.Sequence // the last record that is gone
+	sealed  bool        // the next record begins a segment
+}
+
+// front returns the front of a partition.
+func (t *topicTable) front(key partitionKey) front {
+	if pair, twin := t.find(key.topic); pair != nil {
+		if f := pair.fronts[twin].find(key.partition); f != nil {
+			return *f
+		}
+	}
+	return front{}
+}
+
+// setFront sets the front of a partition that exists.
+func (t *topicTable) setFront(key partitionKey, f front) {
+	pair, twin := t.find(key.topic)
+	if pair.fronts[twin].find(key.partition) == nil {
+		pair.fronts[twin].add(key.partition, pair.partitionCount)
+	}
+	*pair.fronts[twin].find(key.partition) = f
+}
+
+// readers returns the groups of a topic or twin, in rising order.
+func (t *topicTable) readers(id op.TopicID) []op.GroupID {
+	if pair, twin := t.find(id); pair != nil {
+		return pair.readers[twin]
+	}
+	return nil
+}
+
+func (t *topicTable) addReader(g *group) {
+	pair, twin := t.find(g.topic)
+	at, _ := slices.BinarySearch(pair.readers[twin], g.id)
+	pair.readers[twin] = slices.Insert(pair.readers[twin], at, g.id)
+}
+
+func (t *topicTable) removeReader(g *group) {
+	pair, twin := t.find(g.topic)
+	if at, _ := slices.BinarySearch(pair.readers[twin], g.id); at > 0 {
+		pair.readers[twin] = slices.Delete(pair.readers[twin], at, at+1)
+	} else { // a TopicDelete removes all of them, in order
+		pair.readers[twin] = pair.readers[twin][1:]
+	}
+}
+
+// holdTrim lowers a Trim to the floor of the group with a place among its
+// topic's. The group may have been made or reset since the leader looked.
+func (m *Machine) holdTrim(o *op.Op, place int) {
+	g := m.groups.find(m.topics.readers(o.Topic)[place])
+	if uint16(o.Partition) < g.partitions {
+		c := g.cursor(o.Partition)
+		m.trimHeld = max(m.trimHeld, o.Sequence-min(o.Sequence, m.ledger.floor(&c)))
+	}
+}
+
+// trim moves the front of a partition, but past no group's floor.
+func (m *Machine) trim(o *op.Op, res *Result) {
+	m.finishGroups(o)
+	key, to := partitionKey{o.Topic, o.Partition}, o.Sequence-m.trimHeld
+	m.trimHeld = 0
+	p, f := m.topics.partition(key), m.topics.front(key)
+	if p == nil || p.last == 0 {
+		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
+		return
+	}
+	m.checkpoint.savePartition(&m.topics, key, p)
+	f.trimmed = max(f.trimmed, min(to, p.last))
+	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
+	m.topics.setFront(key, f)
+	if _, twin := m.topics.find(o.Topic); twin != 0 {
+		m.passPurgedAhead(key, f.trimmed)
+		p.purged = max(p.purged, f.trimmed)
+	}
+	switch res.Sequence = f.trimmed; {
+	case f.trimmed == p.last && !fault.On("last_segment_kept"):
+		res.Cut = p.last
+	case o.Cut <= f.trimmed:
+		res.Cut = o.Cut
+	}
+}
+
+// drop settles the lowest messages of a cursor as expired.
+func (m *Machine) drop(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	if g == nil || g.topic != o.Topic || uint16(o.Partition) >= g.partitions {
+		res.refuse(wire.CodeUnknownGroup, "no such group")
+		return
+	}
+	c, to := m.changeCursor(g, o.Partition), min(o.Sequence, m.topics.lastSeq(g.topic, o.Partition))
+	m.dropped = m.dropped[:0]
+	for floor := m.ledger.floor(c); floor < to && res.Count < DropMax; floor = m.ledger.floor(c) {
+		switch m.work.Visit(1); {
+		case floor+1 == c.next:
+			res.Count += uint64(to - floor)
+			c.next = to + 1
+		case c.deferred.has(floor + 1):
+			m.delays.removeDeferred(g, c, floor+1)
+			res.Count++
+		default:
+			m.dropped = append(m.dropped, floor+1)
+			m.ledger.remove(c, c.head)
+			res.Count++
+		}
+	}
+	c.dropped += res.Count
+	res.Sequence = min(to, m.ledger.floor(c))
+}
+
+// noteIdle notes whether a group has members, in a log of a format version.
+func (m *Machine) noteIdle(g *group, version uint8) {
+	if idle := g.memberCount == 0; version >= versionIdle && idle != (g.idleSince != 0) {
+		m.snapshot.saveGroup(g)
+		if g.idleSince = 0; idle {
+			g.idleSince = max(m.logTime, 1)
+		}
+	}
+}
+
+// FirstSeq returns the first sequence of a partition that retention has not
+// taken. It is above LastSeq if the partition is empty.
+func (v View) FirstSeq(t op.TopicID, p op.PartitionID) op.Sequence {
+	return v.m.topics.front(partitionKey{t, p}).trimmed + 1
+}
+
+// DueTo returns the sequence up to which no message that a partition has waits
+// for its delay. It lags as DelayedIn does.
+func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
+	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
+		if x, ok := s.bySeq.ceiling(keyValue{key: uint64(v.FirstSeq(t, p))}); ok {
+			return op.Sequence(x.key - 1)
+		}
+	}
+	return v.LastSeq(t, p)
+}
+
+// Readers returns the groups of a topic or twin in rising order, borrowed.
+func (v View) Readers(t op.TopicID) []op.GroupID { return v.m.topics.readers(t) }
+
+// Dropped returns the delivered messages that the last Drop settled, borrowed.
+func (v View) Dropped() []op.Sequence { return v.m.dropped }
+
+// Expired returns how many of the dropped messages retention has taken.
+func (c *CursorView) Expired() uint64 { return c.Dropped - c.DLQ - c.Quarantined }

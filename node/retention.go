@@ -1,0 +1,34 @@
+package node
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/retention"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// retentionHost is the node as retention.Host.
+type retentionHost struct{ n *Node }
+
+func (h retentionHost) Accepts() bool {
+	n := h.n
+	return n.Accepts() && !n.stopping && n.view.Settings().Version >= format.VersionOperable
+}
+
+func (h retentionHost) Store() retention.Store { return h.n.store }
+func (h retentionHost) LogTime() op.LogMillis  { return broker(h).LogTime() }
+
+func (h retentionHost) Propose(o *op.Op) bool {
+	n := h.n
+	switch o.Kind {
+	case op.KindDrop: // it may take as much memory as a reset
+		if code, _ := n.sessions.AdmitReset(o.Group); code != wire.CodeOK {
+			return false
+		}
+	case op.KindGroupDelete:
+		g, _ := n.view.Group(o.Group)
+		n.logf(LevelInfo, "deleting group %s: it had no member for longer than group_idle_ms", g.Name)
+	default:
+	}
+	return broker(h).Propose(o, noRef) == wire.CodeOK
+}

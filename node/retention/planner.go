@@ -1,0 +1,169 @@
+package retention
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store/segment"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// The pause after a round grows with its steps, so that rounds take a small
+	// share of the time.
+	roundPause = clock.Second
+	stepPause  = 20 * clock.Microsecond
+	// pendingMax bounds the ops in the log's queue.
+	pendingMax = 256
+)
+
+// Host is what a Planner needs of the node.
+type Host interface {
+	// Accepts reports whether the node leads, and its log takes these ops.
+	Accepts() bool
+	// Propose reports whether o is in the log's queue.
+	Propose(o *op.Op) bool
+	LogTime() op.LogMillis
+	Store() Store
+}
+
+// Store is what a Planner needs of store.Store.
+type Store interface {
+	ReadFor(segment.Purpose, op.TopicID, op.PartitionID, op.Sequence) (format.Record, segment.Status)
+	Bytes(op.TopicID, op.PartitionID) int64
+	BytesAfter(op.TopicID, op.PartitionID, *format.Record) int64
+	PlanCut(op.TopicID, op.PartitionID, op.Sequence) (cut op.Sequence, seal bool)
+}
+
+// Planner proposes what the settings of retention ask for.
+type Planner struct {
+	view     machine.View
+	host     Host
+	defaults op.Overrides
+	now      clock.Reading
+	proposal op.Op
+
+	topics  map[op.TopicID]*topic // those with a rule
+	nextAt  clock.Instant         // of the next round
+	round   round
+	pending int // Trims, Drops and GroupDeletes in the log's queue
+	changes int // Sets, likewise
+}
+
+// round is where a round is.
+type round struct {
+	active   bool
+	steps    int
+	ruled    bool // something has a rule
+	reading  bool // the visit waits for a record
+	topic    op.TopicID
+	left     uint16 // partitions of it
+	visit    visit
+	inGroups bool
+	group    op.GroupID
+}
+
+// New returns a Planner that waits for BeginEpoch. defaults are the broker's.
+func New(view machine.View, host Host, defaults op.Overrides) *Planner {
+	return &Planner{view: view, host: host, defaults: defaults, nextAt: clock.Never}
+}
+
+// BeginEpoch is called when the node begins to serve.
+func (p *Planner) BeginEpoch() {
+	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, topics: map[op.TopicID]*topic{}}
+}
+
+// OnProposed is called for each op that the node proposes.
+func (p *Planner) OnProposed(k op.Kind) { p.count(k, 1) }
+
+func (p *Planner) count(k op.Kind, n int) {
+	switch k {
+	case op.KindTrim, op.KindDrop, op.KindGroupDelete:
+		p.pending += n
+	case op.KindSet:
+		p.changes += n
+	default:
+	}
+}
+
+// OnApplied is called when such an op is applied.
+func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
+	p.count(o.Kind, -1)
+	switch o.Kind {
+	case op.KindSet, op.KindTopicCreate:
+		if id := max(o.Topic, res.TopicID); o.Kind == op.KindSet || p.view.TopicOverrides(id) != "" {
+			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
+		}
+	case op.KindTopicDelete:
+		if res.Created == machine.CreatedDeleted {
+			delete(p.topics, res.TopicID)
+			delete(p.topics, res.TopicID+1)
+		}
+	case op.KindDrop:
+		if res.Code == wire.CodeOK && res.Sequence < o.Sequence {
+			p.nextAt = 0 // there were too many for one op
+		}
+	default:
+	}
+}
+
+// Deadline returns when Tick has something to do though nothing happened.
+func (p *Planner) Deadline() clock.Instant {
+	switch r := &p.round; {
+	case !r.active && (p.nextAt == clock.Never || p.pending > 0), r.reading, p.changes > 0, p.pending >= pendingMax, !p.host.Accepts():
+		return clock.Never
+	case r.active:
+		return p.now.Mono
+	}
+	return max(p.nextAt, p.now.Mono)
+}
+
+// Tick is called in each turn. It has what operators leave of their budget.
+func (p *Planner) Tick(now clock.Reading) {
+	r, meter := &p.round, p.view.Work()
+	for p.now, r.reading = now, false; p.Deadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
+		meter.Step(work.Queries, "retention")
+		meter.Visit(1)
+		switch {
+		case !r.active:
+			*r, p.nextAt = round{active: true, ruled: p.defaults != ""}, clock.Never
+		case r.inGroups:
+			p.nextGroup()
+		case r.left == 0:
+			t, ok := p.view.NextTopic(r.topic)
+			r.topic, r.left, r.inGroups = t.ID, t.Partitions, !ok
+			r.ruled = r.ruled || p.setting(t.ID, op.SettingGroupIdle) > 0
+		default:
+			p.continueTopic()
+		}
+	}
+}
+
+// setting returns a setting of a topic. A twin has those of its source.
+func (p *Planner) setting(id op.TopicID, s op.Setting) uint64 {
+	return p.view.TopicOverrides((id-1)|1).Get(s, p.defaults.Get(s, s.Info().Default))
+}
+
+// nextGroup ends the next group if it is idle for too long, or else the round.
+func (p *Planner) nextGroup() {
+	r := &p.round
+	g, ok := p.view.NextGroup(r.group)
+	if r.group, r.active = g.ID, ok; !ok {
+		if r.ruled {
+			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause+clock.Duration(r.steps)*stepPause))
+		}
+		return
+	}
+	idle := op.LogMillis(p.view.GroupSetting(g.ID, op.SettingGroupIdle, p.defaults.Get(op.SettingGroupIdle, 0)))
+	r.ruled = r.ruled || idle > 0
+	if idle > 0 && g.IdleSince != 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil) {
+		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
+	}
+}
+
+func (p *Planner) propose(o op.Op) bool {
+	p.proposal = o
+	return p.host.Propose(&p.proposal)
+}

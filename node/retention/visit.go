@@ -1,0 +1,194 @@
+package retention
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store/segment"
+)
+
+// A search reads records, so it is repeated only when the age or the size has
+// grown by one part in slackShare, or the age by slackMax.
+const (
+	slackShare = 16
+	slackMax   = 5 * clock.Minute
+)
+
+// rule is the settings of a topic or twin.
+type rule struct {
+	settled, force bool
+	grace          clock.Duration
+	millis, bytes  uint64
+}
+
+// topic is what earlier rounds have found out under one rule.
+type topic struct {
+	rule
+	partitions map[op.PartitionID]partition // those that are not empty
+}
+
+type partition struct {
+	old      op.Sequence   // up to here the records are too old, or beyond the size
+	keptTime uint64        // no later one is older; Unix ms
+	searchAt clock.Instant // no search for age before
+	appended uint64        // bytes, at the last search for size
+
+	settled   op.Sequence // every group had settled up to here
+	settledAt clock.Instant
+}
+
+// visit is the work on one partition.
+type visit struct {
+	partition
+	begun bool
+	part  op.PartitionID
+	high  op.Sequence // the search: nothing above is old
+	group op.GroupID  // the walk: the last one, 0 for none
+	floor op.Sequence // the lowest so far
+}
+
+func (p *Planner) ruleOf(id op.TopicID) rule {
+	r := rule{force: p.setting(id, op.SettingRetentionForce) != 0 || fault.On("retention_always_forced")}
+	if id%2 == 0 {
+		r.millis = p.setting(id, op.SettingDeadLetterRetention)
+		return r
+	}
+	r.settled, r.grace = p.setting(id, op.SettingRetentionSettled) != 0, clock.Duration(p.setting(id, op.SettingRetentionGrace))*clock.Millisecond
+	r.millis, r.bytes = p.setting(id, op.SettingRetentionMillis), p.setting(id, op.SettingRetentionBytes)
+	return r
+}
+
+// continueTopic takes one step in the round's topic.
+func (p *Planner) continueTopic() {
+	r, v := &p.round, &p.round.visit
+	t, now := p.topics[r.topic], p.ruleOf(r.topic)
+	if _, ok := p.view.Topic(r.topic); !ok || !now.settled && now.millis == 0 && now.bytes == 0 {
+		delete(p.topics, r.topic)
+		r.left, *v = 0, visit{}
+		return
+	}
+	if t == nil || t.rule != now {
+		t, *v = &topic{now, map[op.PartitionID]partition{}}, visit{}
+		p.topics[r.topic] = t
+	}
+	switch r.ruled = true; {
+	case !v.begun:
+		p.beginVisit(t)
+	case v.old < v.high:
+		p.search(t)
+	case !p.nextReader(t):
+		p.trim(t)
+		t.partitions[v.part] = v.partition
+		r.left, *v = r.left-1, visit{}
+	}
+}
+
+// beginVisit begins with the next partition, and decides whether to search.
+func (p *Planner) beginVisit(t *topic) {
+	r, v := &p.round, &p.round.visit
+	part := op.PartitionID(r.left - 1)
+	log, _ := p.view.Partition(r.topic, part)
+	trimmed := p.view.FirstSeq(r.topic, part) - 1
+	if trimmed == log.LastSeq {
+		delete(t.partitions, part)
+		r.left--
+		return
+	}
+	*v = visit{partition: t.partitions[part], begun: true, part: part, floor: log.LastSeq}
+	if v.old = max(v.old, trimmed); v.old > trimmed && !t.force {
+		return // a group holds what the last search has found
+	}
+	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
+		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
+		if r.topic%2 == 1 && log.LastTimestamp+t.millis <= uint64(p.now.Wall) {
+			v.old = log.LastSeq
+		}
+	}
+	appended := log.Bytes + uint64(log.LastSeq)*format.RecordHeaderSize
+	if t.bytes > 0 && appended > v.appended+t.bytes/slackShare && uint64(p.host.Store().Bytes(r.topic, part)) > t.bytes {
+		v.high, v.appended = log.LastSeq, appended
+	}
+}
+
+// search halves what is left of the search. A record that cannot be read is
+// kept, until a later one is found to be old.
+func (p *Planner) search(t *topic) {
+	r, v, store := &p.round, &p.round.visit, p.host.Store()
+	middle := v.high - (v.high-v.old)/2
+	rec, status := store.ReadFor(segment.ForChange, r.topic, v.part, middle)
+	switch {
+	case status == segment.Pending:
+		r.reading = true
+	case status != segment.Hit:
+		v.high, v.keptTime, v.appended = middle-1, 0, 0
+	case t.millis > 0 && timeOf(&rec)+t.millis <= uint64(p.now.Wall),
+		t.bytes > 0 && uint64(store.BytesAfter(r.topic, v.part, &rec)) >= t.bytes:
+		v.old = middle
+	default:
+		v.high, v.keptTime = middle-1, timeOf(&rec)
+	}
+}
+
+// timeOf returns when a record came into its partition. The timestamp of a dead
+// letter is that of its message.
+func timeOf(rec *format.Record) uint64 {
+	if rec.Kind != format.RecordDeadLetter {
+		return rec.Timestamp
+	}
+	e, _ := format.DecodeEnvelope(rec.Envelope)
+	return max(e.Time, rec.Timestamp)
+}
+
+// nextReader visits the next group of the topic, if there is one.
+func (p *Planner) nextReader(t *topic) bool {
+	r, v := &p.round, &p.round.visit
+	readers := p.view.Readers(r.topic)
+	at, found := slices.BinarySearch(readers, v.group)
+	if found {
+		at++
+	}
+	if at == len(readers) {
+		return false
+	}
+	v.group = readers[at]
+	c, _ := p.view.Cursor(v.group, v.part)
+	if t.force && c.Floor < v.old && p.propose(op.Op{Kind: op.KindDrop, Topic: r.topic, Partition: v.part, Group: v.group, Sequence: v.old}) {
+		c.Floor = v.old
+	}
+	v.floor = min(v.floor, c.Floor)
+	return true
+}
+
+// trim ends a visit.
+func (p *Planner) trim(t *topic) {
+	r, v := &p.round, &p.round.visit
+	trimmed := p.view.FirstSeq(r.topic, v.part) - 1
+	due := p.view.DueTo(r.topic, v.part) // a group may come for the others
+	if t.force {
+		due = max(due, v.old)
+	}
+	v.floor = min(v.floor, due)
+	to := max(trimmed, min(v.old, v.floor))
+	if !t.settled || v.group == 0 {
+		v.settled = 0
+	} else {
+		v.settled = min(v.settled, v.floor)
+		if p.now.Mono.Sub(v.settledAt) >= t.grace || fault.On("retention_without_grace") {
+			to = max(to, v.settled)
+		}
+		if v.settled <= to { // the grace of the next ones begins
+			v.settled, v.settledAt = v.floor, p.now.Mono
+		}
+	}
+	cut, seal := p.host.Store().PlanCut(r.topic, v.part, to)
+	o := op.Op{Kind: op.KindTrim, Topic: r.topic, Partition: v.part, Sequence: to, Cut: cut}
+	if seal {
+		o.Cause = op.CauseSeal
+	}
+	if to > trimmed || cut > 0 {
+		p.propose(o)
+	}
+}

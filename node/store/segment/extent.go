@@ -1,0 +1,79 @@
+package segment
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// sealShare bounds how small a segment may be that retention seals: one part in
+// so many of SegmentMaxBytes.
+const sealShare = 64
+
+// PlanCut says what follows if the records of a partition up to last are given
+// up. cut is for Cut, or 0 if no further segment can go. seal says that the
+// active segment should end, because half of it is given up.
+func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (cut op.Sequence, seal bool) {
+	p := s.find(topic, part)
+	if p == nil {
+		return 0, false
+	}
+	if p.held || len(p.shared) > 0 { // where later segments begin is not known
+		last = min(last, max(p.written, 1)-1)
+	} else {
+		seal = last >= p.base && last < p.last && last-p.base >= p.last-last && p.offset >= s.options.SegmentMaxBytes/sealShare
+	}
+	// Records of version 1 name no size of segments, so a replay may lay them
+	// out in another way.
+	if i := p.segmentOf(last + 1); i >= 0 && !p.segments[i].outdated && p.segments[i].base-1 > p.cut {
+		cut = p.segments[i].base - 1
+	}
+	return cut, seal
+}
+
+// Bytes returns how many bytes the segments of a partition have, written or
+// not, without indexes. It is too low until recovery has checked the partition.
+func (s *Set) Bytes(topic op.TopicID, part op.PartitionID) int64 {
+	if p := s.find(topic, part); p != nil {
+		return s.bytesFrom(p, 0)
+	}
+	return 0
+}
+
+// bytesFrom is Bytes from the segment i on.
+func (s *Set) bytesFrom(p *partition, i int) int64 {
+	s.work.Visit(len(p.segments) / 256)
+	n := p.sharedBytes() + p.dirtyBytes + p.heldBytes
+	for _, seg := range p.segments[i:] {
+		n += seg.size
+	}
+	return n
+}
+
+// BytesAfter returns how many of the Bytes of a partition come after rec. Read
+// has just returned it.
+func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Record) int64 {
+	p, seq, n := s.find(topic, part), rec.Sequence, -int64(rec.Size())
+	if c := p.tailChunkOf(seq); c != nil {
+		for n -= int64(c.hintAt); c != nil; c = c.next {
+			n += int64(len(c.buf))
+		}
+		return n
+	}
+	t, c := p.sharedTailOf(seq), s.reads.cachedChunkOf(p, seq)
+	switch {
+	case t == nil && c.base > 0:
+		return n + s.bytesFrom(p, p.segmentOf(seq)) - c.offset - int64(c.hintAt)
+	case t == nil: // it has moved since it was read, so only later segments count
+		return s.bytesFrom(p, p.segmentOf(seq)+1)
+	case c == nil:
+		n += int64(t.Length) - int64(p.hintAt)
+	default: // the rest of the chunk is in t, too
+		n += int64(len(c.buf) - c.hintAt)
+	}
+	for _, later := range p.shared {
+		if later.Last > t.Last {
+			n += int64(later.Length)
+		}
+	}
+	return n + p.dirtyBytes + p.heldBytes
+}
