@@ -55,7 +55,7 @@ var rooms = []room{
 	{path: "node/session", det: true, may: []string{"node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault"}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
-	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store", "wire", "clock", "fault"}},
+	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault"}},
 	{path: "node/inspect", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
 	{path: "node/config", may: []string{"wire", "node/...", "github.com/spf13/pflag"}},

@@ -151,7 +151,7 @@ func pollOrder(x *index) (found []Finding) {
 		delay := delays[position{d.Partition, d.Sequence}]
 		before, plain := got[k].highest(delay), got[k][0]
 		got[k][delay] = max(got[k][delay], d.Sequence)
-		next := plain + 1 // without a delay
+		next := max(plain, min(x.expiredTo[k.groupPartition], d.Sequence-1)) + 1 // without a delay, and not expired
 		for delay == 0 && delays[position{d.Partition, next}] > 0 {
 			next++
 		}
@@ -159,7 +159,6 @@ func pollOrder(x *index) (found []Finding) {
 		case d.Sequence > before && (plain == 0 || delay > 0 || d.Sequence == next):
 		case d.Sequence <= before:
 			found = append(found, finding(PropertyNonMonotonic, d.At, "group %s, %v: member %x got sequence %d for the first time after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
-		case d.Sequence-1 <= x.expiredTo[k.groupPartition]:
 		default:
 			found = append(found, finding(PropertySkipping, d.At, "group %s, %v: member %x got sequence %d for the first time right after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
 		}

@@ -24,6 +24,9 @@ func (s source) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.
 	return s.n.record(segment.ForQuestion, t, p, seq)
 }
 
+func (s source) StoredBytes(t op.TopicID, p op.PartitionID) int64 { return s.n.store.Bytes(t, p) }
+func (s source) Retention() op.Overrides                          { return s.n.config.Retention }
+
 func (s source) Damage(t op.TopicID) []inspect.DamageInfo {
 	return s.n.damageInfos(s.n.damages.ofTopic(t))
 }

@@ -58,6 +58,7 @@ var (
 	oldest         = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")
 	members        = gauge("group_members", "Members of a group.", "topic", "group")
 	waitingDead    = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
+	groupExpired   = counter("group_expired_total", "Messages that retention_force removed before the group had settled them.", "topic", "group")
 	quarantined    = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
 	lastOp          = gauge("journal_last_op", "Number of the last applied journal entry.")
@@ -238,6 +239,7 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(retries, float64(g.Retries))
 	put(members, float64(g.Members))
 	put(waitingDead, float64(g.Dead))
+	put(groupExpired, float64(g.Expired))
 	put(quarantined, float64(g.Quarantined))
 	if g.Delayed > 0 {
 		put(groupDelayed, float64(g.Delayed))

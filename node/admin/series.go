@@ -75,6 +75,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Dropped += g.Dropped
 		other.DLQ += g.DLQ
 		other.Quarantined += g.Quarantined
+		other.Expired += g.Expired
 		other.Retries += g.Retries
 		other.OldestMillis = max(other.OldestMillis, g.OldestMillis)
 		other.HasOldest = other.HasOldest || g.HasOldest

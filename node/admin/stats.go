@@ -55,6 +55,7 @@ type GroupStats struct {
 	Dropped     uint64  `json:"dropped"`
 	DLQ         uint64  `json:"dlq"`
 	Quarantined uint64  `json:"quarantined"`
+	Expired     uint64  `json:"expired"`
 	Retries     uint64  `json:"retries"`
 	OldestMs    *uint64 `json:"oldest_unsettled_ms,omitempty"`
 	// OldestDeliveryMs is how long a consumer has had the unsettled message
@@ -183,7 +184,7 @@ func topicStatsBody(t *inspect.TopicStats) TopicStats {
 func groupStatsBody(g *inspect.GroupStats) GroupStats {
 	b := GroupStats{
 		Group: g.Name, Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
-		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Retries: g.Retries, OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
+		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries, OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
 	}
 	for p, lag := range g.Lags {
 		b.Items = append(b.Items, GroupPartitionStats{p, lag})

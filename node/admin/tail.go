@@ -24,7 +24,7 @@ func (h *handler) tail(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	body := Tail{Items: []Record{}, Next: uint64s(a.Next)}
+	body := Tail{Items: []Record{}, Next: uint64s(a.Next), Removed: a.Removed}
 	var large largeValues
 	for i := range a.Records {
 		body.Items = append(body.Items, recordBody(a.Partitions[i], &a.Records[i], &large))

@@ -12,7 +12,7 @@ func settingKey(s op.Setting) key {
 	k := key{name: info.Name, fallback: strconv.FormatUint(info.Default, 10), max: int64(info.Max), canBeOff: info.Default == 0, usage: info.Usage}
 	switch info.Unit {
 	case op.UnitBool:
-		return key{name: k.name, kind: kindBool, fallback: "false", choices: []string{"true", "false"}, usage: k.usage}
+		return key{name: k.name, kind: kindBool, fallback: "false", max: 1, choices: []string{"true", "false"}, usage: k.usage}
 	case op.UnitBytes:
 		k.kind = kindBytes
 	default:

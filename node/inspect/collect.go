@@ -158,7 +158,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 			ts.Bytes += v.Bytes
 			ts.Plain += v.Plain
 			ts.Delayed += i.view.DelayedIn(t.ID, op.PartitionID(p))
-			ts.Partitions[p] = PartitionStats{LastSeq: uint64(v.LastSeq), Depth: uint64(v.LastSeq), Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil}
+			ts.Partitions[p] = PartitionStats{LastSeq: uint64(v.LastSeq), Depth: uint64(v.LastSeq + 1 - i.view.FirstSeq(t.ID, op.PartitionID(p))), Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil}
 		}
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
@@ -166,11 +166,12 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 }
 
 // subtractFloors subtracts from each partition's Depth the lowest floor of the
-// topic's groups. Depth is LastSeq until then. A floor may be above that if the
-// groups were looked at in a later turn.
+// topic's groups. Depth is all that it has until then. A floor may be above
+// LastSeq if the groups were looked at in a later turn.
 func (t *TopicStats) subtractFloors() {
 	for p, floor := range t.floors {
-		t.Partitions[p].Depth -= min(t.Partitions[p].Depth, floor)
+		x := &t.Partitions[p]
+		x.Depth = min(x.Depth, x.LastSeq-min(x.LastSeq, floor))
 	}
 	t.floors = nil
 }
@@ -226,6 +227,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Dropped += c.Dropped
 	gs.DLQ += c.DLQ
 	gs.Quarantined += c.Quarantined
+	gs.Expired += c.Expired()
 	gs.Retries += c.Retries
 	x := i.sessions.Explain(g.ID, p)
 	gs.InFlight += uint64(x.Out)

@@ -38,6 +38,10 @@ type Source interface {
 	// disk, or that too many others are: the end of a read is a turn. A hit is
 	// borrowed until the turn ends.
 	Record(op.TopicID, op.PartitionID, op.Sequence) (format.Record, session.Lookup)
+	// StoredBytes returns the size of a partition's segments.
+	StoredBytes(op.TopicID, op.PartitionID) int64
+	// Retention returns the broker's defaults of retention.
+	Retention() op.Overrides
 	// Damage returns the damaged partitions of a topic or twin.
 	Damage(op.TopicID) []DamageInfo
 	// Unreadable returns the message of an INTERNAL answer about a record that

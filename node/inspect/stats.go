@@ -97,6 +97,7 @@ type GroupStats struct {
 	Dropped     uint64
 	DLQ         uint64
 	Quarantined uint64
+	Expired     uint64
 	Retries     uint64
 	// OldestMillis is the age of the oldest unsettled message. HasOldest is
 	// false when there is none, or when it cannot be read.

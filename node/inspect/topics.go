@@ -33,8 +33,7 @@ func (i *Inspector) answerTopic(q *Query, a *Answer) {
 	}
 	info := i.topicInfo(t)
 	for p := range op.PartitionID(t.Partitions) {
-		v, _ := i.view.Partition(t.ID, p)
-		info.Held = append(info.Held, Held{FirstSeq: 1, Bytes: v.Bytes})
+		info.Held = append(info.Held, Held{FirstSeq: i.view.FirstSeq(t.ID, p), Bytes: uint64(i.source.StoredBytes(t.ID, p))})
 	}
 	a.Topics = append(a.Topics, info)
 	if !t.IsTwin {

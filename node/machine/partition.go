@@ -102,8 +102,8 @@ func (m *Machine) partitionForAppend(t *topic, twin int, key partitionKey) *part
 	return &page[key.partition%pageSize]
 }
 
-// appendRecord gives the op's record the next place in p, the partition with the
-// key. res.Append tells the node to store it.
+// appendRecord gives the op's record the next place in p, the partition with
+// the key. res.Append tells the node to store it.
 func (m *Machine) appendRecord(p *partition, o *op.Op, key partitionKey, res *Result) {
 	p.last++
 	assert(p.last != 0, 3)

@@ -47,6 +47,8 @@ func samples() []Op {
 		{Kind: KindGroupReset, Group: 3, Partition: 2, Sequence: 4, Mutation: 9},
 		redrive,
 		{Kind: KindPurge, Topic: 2, Partition: 2, Sequence: 4},
+		{Kind: KindTrim, Cause: CauseSeal, Topic: 1, Partition: 2, Sequence: 4, Cut: 3},
+		{Kind: KindDrop, Topic: 1, Partition: 2, Group: 3, Sequence: 4},
 		{Kind: KindSet, Topic: 1, Group: 3, Name: []byte(Overrides("").With(SettingLease, 5000).With(SettingAttempts, Unset))},
 	}
 }

@@ -51,9 +51,12 @@ func drawOp(t *rapid.T) Op {
 		o.Cause, o.StartPolicy, o.Partitions = rapid.Byte().Draw(t, "cause"), rapid.Byte().Draw(t, "pol"), rapid.Uint16().Draw(t, "n")
 		o.Sequence = Sequence(u64.Draw(t, "s"))
 		o.Mutation = u64.Draw(t, "mutation")
-		if k == KindForgetProducer {
+		switch k {
+		case KindForgetProducer:
 			o.ProducerID = u64.Draw(t, "pid")
-		} else {
+		case KindTrim:
+			o.Cut = Sequence(u64.Draw(t, "cut"))
+		default:
 			o.Member = MemberID(u64.Draw(t, "m"))
 		}
 		o.Name = raw("name", 255)

@@ -60,6 +60,9 @@ type Record struct {
 type Tail struct {
 	Items []Record `json:"items"`
 	Next  []Uint64 `json:"next"`
+	// Removed counts the messages that were asked for and are skipped, because
+	// retention has removed them.
+	Removed uint64 `json:"removed,omitempty"`
 }
 
 // FormatTime formats a time as all answers have it: RFC 3339 in UTC, to the

@@ -20,6 +20,7 @@ import (
 type chunk struct {
 	buf         []byte // the capacity is the size of its class
 	class       uint8
+	sharedIn    op.PartitionID // the shared segment that it was read from, if base is 0
 	p           *partition
 	base        op.Sequence // of its segment
 	offset      int64       // of buf[0] in the segment

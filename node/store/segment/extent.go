@@ -67,7 +67,9 @@ func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Reco
 		return s.bytesFrom(p, p.segmentOf(seq)+1)
 	case c == nil:
 		n += int64(t.Length) - int64(p.hintAt)
-	default: // the rest of the chunk is in t, too
+	case c.offset >= int64(t.Offset) && c.sharedIn == t.Segment:
+		n += int64(t.Offset) + int64(t.Length) - c.offset - int64(c.hintAt)
+	default: // it has moved, and the rest of the chunk with it
 		n += int64(len(c.buf) - c.hintAt)
 	}
 	for _, later := range p.shared {

@@ -224,7 +224,7 @@ func (r *reader) verifyChunk(s *Set, err disk.Errno) {
 		c.buf = c.buf[:used]
 		c.base, c.offset, c.first, c.last, c.written = r.segment.base, start, first, r.walk.next-1, used
 		if r.from != r.p {
-			c.base = 0 // no record of the partition's segments follows it
+			c.base, c.sharedIn = 0, r.from.part // no record of the partition's segments follows it
 		}
 		c.entries = append(c.entries, r.walk.entries...)
 		s.reads.addToCache(c)

@@ -212,7 +212,7 @@ func (s *Set) takeBackShared(p *partition, first int, records []byte) {
 		s.addHeld(p, -p.heldBytes)
 		p.held, s.heldChanged = false, true
 	}
-	if first == 0 && p.cut >= p.written && p.cut > p.removed {
+	if first == 0 && p.cut >= p.written && p.cut > p.removed && !p.flushing { // a flush ends with a write
 		s.forget(p, p.cut)
 	}
 	i := p.segmentOf(p.written)

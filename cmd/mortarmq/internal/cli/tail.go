@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -54,6 +55,9 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 				return interruptedTail(o, left)
 			}
 			return err
+		}
+		if page.Removed > 0 {
+			fmt.Fprintf(c.Stderr, "mortarmq: skipped %d messages that retention has removed\n", page.Removed)
 		}
 		for i := range page.Items {
 			if err := w.record(&page.Items[i]); err != nil {

@@ -1,0 +1,119 @@
+package node
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// retained is a topic "t" with one partition and a client.
+type retained struct {
+	*harness
+	p  *remote
+	id uint16
+}
+
+func newRetained(t *testing.T, defaults op.Overrides) *retained {
+	h := newHarness(t, func(c *Config) {
+		c.Retention, c.Store.SegmentMaxBytes, c.Store.CarryBytes, c.Store.CheckpointEvery = defaults, 8<<10, 1, clock.Second
+	})
+	p := h.connect()
+	return &retained{h, p, p.declare("t", 1)}
+}
+
+// fill publishes records of 1000 bytes.
+func (r *retained) fill(n int) {
+	for range n {
+		r.p.publish(r.id, 0, strings.Repeat("x", 944))
+	}
+}
+
+func (r *retained) set(s op.Setting, value uint64) {
+	r.mustAsk(inspect.Query{Kind: inspect.QuerySet, Topic: "t", Changes: op.Overrides("").With(s, value)})
+}
+
+// want lets time pass. Then a topic must begin with first.
+func (r *retained) want(d clock.Duration, topic string, first op.Sequence) {
+	r.t.Helper()
+	r.pass(d)
+	if got := r.mustAsk(inspect.Query{Kind: inspect.QueryTopic, Topic: topic}).Topics[0].Held[0]; got.FirstSeq != first {
+		r.t.Fatalf("%s has %+v, and should begin with %d", topic, got, first)
+	}
+}
+
+// Goal: a size that is set later counts for what is on the disk already. A read
+// below the first sequence says so. A pin keeps the files until it ends.
+func TestRetentionBySize(t *testing.T) {
+	r := newRetained(t, "")
+	r.fill(40)
+	r.pass(2 * clock.Second)
+	r.kill()
+	pin := r.node.store.Pin()
+	r.set(op.SettingRetentionBytes, 10_000)
+	r.want(4*clock.Second, "t", 31)
+	if a := r.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "t", From: []uint64{5}}); a.Removed != 26 || a.Records[0].Sequence != 31 {
+		t.Fatalf("%d are removed before %d", a.Removed, a.Records[0].Sequence)
+	}
+	if r.disk.Size("topics/1/0/1.mqs") < 0 {
+		t.Fatal("a pinned segment is gone")
+	}
+	pin.Release()
+	r.pass(2 * clock.Second)
+	if r.disk.Size("topics/1/0/17.mqs") >= 0 || r.disk.Size("topics/1/0/25.mqs") < 0 {
+		t.Fatal(r.disk.Files())
+	}
+}
+
+// Goal: a topic's own value counts before the broker's, and retention_settled
+// needs a group.
+func TestRetentionDefaults(t *testing.T) {
+	r := newRetained(t, op.Overrides("").With(op.SettingRetentionMillis, 1000).With(op.SettingRetentionSettled, 1).With(op.SettingRetentionGrace, 0))
+	r.set(op.SettingRetentionMillis, 0)
+	r.fill(3)
+	r.want(4*clock.Second, "t", 1)
+	r.set(op.SettingRetentionMillis, op.Unset)
+	r.want(2*clock.Second, "t", 4)
+}
+
+// Goal: the age of a dead letter counts from when it became one, and it
+// outlives its message. One that is gone is neither listed nor redriven.
+func TestRetentionOfDeadLetters(t *testing.T) {
+	r := newRetained(t, op.Overrides("").With(op.SettingDeadLetterRetention, 4000))
+	r.fill(1)
+	r.pass(5 * clock.Second)
+	r.p.join(r.id, "g", 1, 10)
+	r.set(op.SettingRetentionMillis, 1)
+	r.p.nack(&r.p.consume(1)[0], wire.NackReject, 0)
+	r.want(3*clock.Second, "t", 2)
+	r.want(0, "t.dlq", 1)
+	r.want(3*clock.Second, "t.dlq", 2)
+	for _, kind := range []inspect.QueryKind{inspect.QueryDeadLetters, inspect.QueryRedrive} {
+		if a := r.mustAsk(inspect.Query{Kind: kind, Topic: "t", From: []uint64{1}}); len(a.DeadLetters) > 0 || a.Redriven > 0 || !a.Done {
+			t.Fatalf("%+v", a)
+		}
+	}
+}
+
+// Goal: force over many groups keeps to the bound of a turn.
+func TestRetentionTurnsAreShort(t *testing.T) {
+	r := newRetained(t, "")
+	r.fill(2)
+	for i := range 1000 {
+		broker{r.node}.Propose(&op.Op{Kind: op.KindJoin, Topic: op.TopicID(r.id), Member: 1, Name: []byte(utoa(uint64(i)))}, noRef)
+	}
+	r.set(op.SettingRetentionForce, 1)
+	r.set(op.SettingRetentionMillis, 1)
+	r.until("the trim", func() bool {
+		if name, n := r.node.Work().Longest(); r.node.Work().Check() != nil || n > 500 && (name == "trim" || name == "retention") {
+			t.Fatalf("%s visits %d: %v", name, n, r.node.Work().Check())
+		}
+		return r.node.view.FirstSeq(op.TopicID(r.id), 0) == 3
+	})
+	if c, _ := r.node.view.Cursor(1000, 0); c.Expired() != 2 {
+		t.Fatalf("%+v", c)
+	}
+}

@@ -1,0 +1,119 @@
+package segment
+
+import (
+	"flag"
+	"math/rand/v2"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/format/verify"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+var cutSeeds = flag.Uint64("cut.seeds", 30, "how many cases TestCuts runs")
+
+// cutModel is the log of one partition.
+type cutModel struct {
+	records []format.Record
+	ends    []op.Sequence // of its sealed segments
+	offset  int64
+	cut     op.Sequence
+}
+
+func (m *cutModel) add(part op.PartitionID, size int, seal bool) *format.Record {
+	last := op.Sequence(len(m.records))
+	rec := record(1, part, last+1, size)
+	if rec.First = seal || m.cut == last; rec.BeginsSegment(m.offset, false, smallOptions().SegmentMaxBytes) {
+		m.ends, m.offset = append(m.ends, last), format.SegmentHeaderSize
+	}
+	m.records, m.offset = append(m.records, rec), m.offset+int64(rec.Size())
+	return &rec
+}
+
+// Goal: cuts come at any moment of writes, shared tails, reads, checkpoints and
+// recoveries. What the last checkpoint names stays whole, all after a cut can
+// be read, and in the end no other file is left.
+func TestCuts(t *testing.T) {
+	for seed := range *cutSeeds {
+		r, o := rand.New(rand.NewPCG(seed, 1)), smallOptions()
+		o.RecoverWait = clock.Duration(seed % 2)
+		w, logs := newWorld(t, seed, o), make([]cutModel, 1+seed%7)
+		w.recover(nil)
+		var durable []Position
+		for range 300 {
+			part := op.PartitionID(r.IntN(len(logs)))
+			switch m, n := &logs[part], r.IntN(100); {
+			case n < 55:
+				w.s.Append(1, part, m.add(part, r.IntN(50<<r.IntN(10)), n == 0))
+			case n < 65:
+				ends := append([]op.Sequence{op.Sequence(len(m.records))}, m.ends[max(0, len(m.ends)-3):]...)
+				m.cut = max(m.cut, ends[r.IntN(len(ends))])
+				w.s.Cut(1, part, m.cut)
+			case n < 75:
+				w.s.Read(1, part, m.cut+1+op.Sequence(r.IntN(3)))
+			case n < 90:
+				w.pass(w.now.Add(clock.Second))
+			case n < 97 && !w.checkpointing:
+				w.begin()
+			case n < 97:
+				durable = w.end()
+				w.s.AllowRemoval(w.s.checkpoint.generation)
+			default:
+				w.crash(simdisk.PowerLoss, durable)
+				w.replayCuts(logs)
+			}
+		}
+		w.checkCuts(seed, logs)
+	}
+}
+
+func (w *world) replayCuts(logs []cutModel) {
+	for i, m := range logs {
+		part := op.PartitionID(i)
+		for _, rec := range m.records[w.s.Last(1, part):] {
+			w.s.Append(1, part, &rec)
+		}
+		w.s.Cut(1, part, m.cut)
+	}
+}
+
+func (w *world) checkCuts(seed uint64, logs []cutModel) {
+	if w.checkpointing {
+		w.end()
+	}
+	durable := w.flush()
+	w.s.AllowRemoval(w.s.checkpoint.generation)
+	for end := w.now.Add(3 * retryAfter); w.now < end; w.settle() {
+		w.pass(end)
+	}
+	for i, m := range logs {
+		part, after := op.PartitionID(i), int64(0)
+		for p := w.s.find(1, part); p != nil && p.cached != nil; {
+			w.s.reads.uncache(p.cached) // BytesAfter is too low for what has moved
+		}
+		for seq := op.Sequence(len(m.records)); seq > m.cut; seq-- {
+			rec, status := w.read(1, part, seq)
+			if status != Hit || !same(&rec, &m.records[seq-1]) {
+				w.t.Fatalf("seed %d: record %d of %d: status %d, %v", seed, seq, i, status, w.s.Damage(1, part))
+			}
+			if got := w.s.BytesAfter(1, part, &rec); got < after || got > after+int64(len(m.ends)+1)*format.SegmentHeaderSize {
+				w.t.Fatalf("seed %d: %d bytes follow record %d of %d, not %d", seed, after, seq, i, got)
+			}
+			after += int64(rec.Size())
+		}
+		for _, file := range w.d.Files() {
+			if base, _, _ := format.ParseSegmentName(path.Base(file)); strings.HasPrefix(file, format.PartitionDir(1, part)+"/") && base <= m.cut {
+				w.t.Fatalf("seed %d: %s is left after the cut at %d", seed, file, m.cut)
+			}
+		}
+	}
+	for _, f := range w.verify(durable).Findings {
+		if f.Level == verify.Damage {
+			w.t.Fatalf("seed %d: %v", seed, f)
+		}
+	}
+}
