@@ -167,21 +167,6 @@ type waits struct {
 	stalled, low bool
 }
 
-// journal is the store as replica.Log.
-type journal struct{ n *Node }
-
-func (j journal) CanAppend() bool { return j.n.store.CanAppend() }
-func (j journal) Append(b *op.Builder) {
-	j.n.meters.batchSubmitted(j.n.now.Mono, b.Len())
-	j.n.store.Append(b)
-	if j.n.phase == phaseServing && fault.On("apply_before_commit") {
-		j.n.early = b
-	}
-}
-func (j journal) Truncate(last op.Number, hash op.Hash)   { j.n.store.Truncate(last, hash) }
-func (j journal) SetVote(promised op.Epoch, learner bool) { j.n.store.SetVote(promised, learner) }
-func (j journal) ReadJournal(number op.Number, max int)   { j.n.store.ReadJournal(number, max) }
-
 // New returns a node that has done nothing yet. An error names the option that
 // is not valid.
 func New(c Config) (*Node, error) {

@@ -117,3 +117,23 @@ func TestRetentionTurnsAreShort(t *testing.T) {
 		t.Fatalf("%+v", c)
 	}
 }
+
+// Goal: a backup begins at the first segment that is left, and is whole though
+// retention takes everything while it is copied. So is that of an empty topic.
+func TestRetentionDuringBackup(t *testing.T) {
+	r, dir := newRetained(t, op.Overrides("").With(op.SettingRetentionBytes, 20_000)), t.TempDir()
+	r.fill(40)
+	r.want(3*clock.Second, "t", 21)
+	var digest any
+	l := &lent{ask: r.ask}
+	l.onRead = func(string) error {
+		digest, l.onRead = r.node.machine.Digest(), nil
+		r.set(op.SettingRetentionMillis, 1)
+		r.want(4*clock.Second, "t", 41)
+		return nil
+	}
+	l.take(t, dir)
+	restored(t, dir, asNewCluster, digest)
+	l.take(t, dir)
+	restored(t, dir, asNewCluster, r.node.machine.Digest())
+}

@@ -36,7 +36,10 @@ func Walk(sb *format.Superblock, metadataFirst uint64, visit func(*File) error) 
 		}
 	}
 	for _, end := range ends.list {
-		if err := chain(file{fileSegment, end.Topic, end.Partition, 1}, end); err != nil {
+		if end.Base == 0 {
+			continue // retention has left it no segment
+		}
+		if err := chain(file{fileSegment, end.Topic, end.Partition, uint64(end.Removed) + 1}, end); err != nil {
 			return err
 		}
 	}

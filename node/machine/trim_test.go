@@ -77,3 +77,22 @@ func TestIdleDeleteIsFenced(t *testing.T) {
 	l.refused(wire.CodeMutationFenced, stale)
 	l.must(fresh)
 }
+
+// Goal: a message that is not due holds a Trim, until a Drop takes it.
+func TestDropOfDeferred(t *testing.T) {
+	l := newLog(t, op.Settings{})
+	id := l.topic("t", 1)
+	g, _ := l.join("g", id)
+	l.must(op.Op{Kind: op.KindPublish, Flags: op.FlagDelay, Topic: id, DelayMillis: 1000})
+	l.publish(id, 0, 2)
+	w, _ := l.v.Owner(g, 0)
+	l.must(op.Op{Kind: op.KindDefer, Group: g, Sequence: 1, Count: 1, Ownership: w.Epoch})
+	l.deliver(g, 0, 2, 1)
+	trim := op.Op{Kind: op.KindTrim, Topic: id, Sequence: 3}
+	if l.v.DueTo(id, 0) != 0 || l.must(trim).Sequence != 0 {
+		t.Fatal("it is taken")
+	}
+	if l.must(op.Op{Kind: op.KindDrop, Topic: id, Group: g, Sequence: 3}).Count != 3 || l.must(trim).Sequence != 3 || l.v.DueTo(id, 0) != 3 {
+		t.Fatalf("%+v", l.cursor(g, 0))
+	}
+}
