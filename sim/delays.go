@@ -18,6 +18,7 @@ import (
 type delays struct {
 	used     bool  // by the plan
 	permille int   // of the messages get a random delay
+	left     int64 // random delays: a small max_delayed lets few through in the time of a run
 	fastest  int64 // rate of a clock, in permille
 	logTime  op.LogMillis
 	asked    map[uint64]clock.Duration // by payload
@@ -29,7 +30,7 @@ var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond
 
 func newDelays(p *plan.Plan) delays {
 	d := delays{
-		permille: int(p.Knob("delays")), fastest: simclock.RateNormal,
+		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal,
 		asked: map[uint64]clock.Duration{}, dueBy: map[checker.Partition][]machine.Delayed{},
 	}
 	for i := range p.Events {
@@ -52,7 +53,8 @@ func (d *delays) choose(h *checker.Publish, delay clock.Duration) clock.Duration
 	if !d.used {
 		return 0
 	}
-	if r := prng.New(h.Payload); delay == 0 && r.Bool(d.permille) {
+	if r := prng.New(h.Payload); delay == 0 && d.left > 0 && r.Bool(d.permille) {
+		d.left--
 		delay = randomDelays[r.Intn(len(randomDelays))]
 	}
 	d.asked[h.Payload], h.Delay = delay, checker.Time(int64(delay)/d.fastest*simclock.RateNormal)
