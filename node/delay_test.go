@@ -39,8 +39,19 @@ func TestDueAtOnce(t *testing.T) {
 	a.publish(topic, 1, 1)
 	a.join(topic, "g")
 	a.owns(1)
+	other := s.connect()
+	small := other.declare("small", 1)
+	other.call(delayedPub(nil, small, 20_000))
+	other.publish(small, 1, 1)
+	other.join(small, "other")
+	other.owns(1)
 	s.turns, a.keeps = &turnLog{}, true
-	if a.consume(1); a.kept[0].Sequence != uint64(*delayedMessages)+1 {
+	want := a.results + 2
+	a.pull(1, 5000, 1)
+	if other.consume(1); len(s.turns.times) > 10 {
+		t.Fatalf("another group waits for %d turns", len(s.turns.times))
+	}
+	if s.until("a message", func() bool { return a.results >= want }); a.kept[0].Sequence != uint64(*delayedMessages)+1 {
 		t.Fatalf("message %d comes first", a.kept[0].Sequence)
 	}
 	s.until("the ops", func() bool { return s.node.Pending() == 0 })
@@ -56,7 +67,7 @@ func TestDueAtOnce(t *testing.T) {
 		a.send(b)
 		s.until("the answers", func() bool { return a.results >= want })
 	}
-	s.until("the due times are freed", func() bool { return s.node.sessions.Stats().DueTimes == 0 })
+	s.until("the due times are freed", func() bool { return s.node.sessions.Stats().DueTimes == 1 }) // of the other group
 	t.Logf("ms of a turn (median, 99.9 %%, most), turns, most entries and bytes: %v", s.turns)
 	if a.errs > 0 || s.turns.most.Entries > work.EntriesMax {
 		t.Fatalf("%d refusals, and a turn of %d entries", a.errs, s.turns.most.Entries)

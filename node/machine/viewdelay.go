@@ -51,7 +51,7 @@ func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Dela
 // It lags as DelayedIn does.
 type Backlog struct {
 	Delayed uint64      // messages that are not due yet
-	Next    Delayed     // one of them: the earliest that is deferred, or else the lowest
+	Next    Delayed     // one of them: the earliest of those that are deferred and the next one
 	Oldest  op.Sequence // of the others, the lowest that was delivered, or else the next to be; 0: none
 }
 
@@ -75,7 +75,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	if d := c.deferred; d != nil {
 		v.m.work.Visit(len(d.byDue.blocks) / blockMax)
 		b.Delayed += uint64(d.byDue.countFrom(uint64(now) + 1))
-		if next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1}); ok {
+		if next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1}); ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
 			b.Next = next
 		}
 		if d.earliest().Due <= now {

@@ -180,28 +180,31 @@ func (ps *pulls) retryAtLogTime(t op.LogMillis) {
 
 // deferPerLoad is how many messages are deferred for one of changeover's
 // budget. So a turn defers no more than a turn applies.
-const deferPerLoad = 2
+const deferPerLoad = 3
 
-// deferRun defers messages from nextFirst on, which is not due.
+// deferRun defers messages from nextFirst on, which is not due. A PULL takes
+// half of the budget that it finds, so that one group keeps no other waiting.
 func (ps *pulls) deferRun(gp *groupPartition) verdict {
 	v, budget := &ps.serving, &ps.deliveries.changeover
+	share := (budget.left+v.deferring+1)/2 - v.deferring
 	switch {
 	case ps.deferRoom() <= 0:
 		v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
 		return skipPartition
-	case budget.left == 0:
+	case share <= 0:
 		budget.waiting = append(budget.waiting, gp.index)
 		return skipPartition
 	case !ps.endRun(gp):
 		return endPull
 	}
-	n, earliest := ps.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, budget.left*deferPerLoad, ps.deferRoom()))
+	n, earliest := ps.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, share*deferPerLoad, ps.deferRoom()))
 	ps.proposal = op.Op{Kind: op.KindDefer, Group: gp.group.id, Partition: gp.part, Count: uint32(n), Sequence: gp.nextFirst, Ownership: gp.epoch}
 	if v.refused = ps.propose(Ref{}); v.refused != wire.CodeOK {
 		return endPull
 	}
 	ps.work.Visit(1)
-	budget.left -= (n + deferPerLoad - 1) / deferPerLoad
+	cost := (n + deferPerLoad - 1) / deferPerLoad
+	budget.left, v.deferring = budget.left-cost, v.deferring+cost
 	ps.delays.proposed += n
 	gp.nextFirst += op.Sequence(n)
 	k := gp.changeDeferrals()

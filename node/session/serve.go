@@ -22,6 +22,7 @@ type serving struct {
 	oversized uint64    // size of the first message that is larger than the window, 0: none
 	reading   bool      // a record is being read
 	refused   wire.Code // of a Deliver
+	deferring int       // of changeover's budget, taken for Defers
 
 	logNow  op.LogMillis
 	retryAt clock.Instant // when something else may become due
