@@ -64,7 +64,7 @@ func TestUnsettled(t *testing.T) {
 	p.serving()
 	restart := time.Since(begin)
 	after := p.residentKiB()
-	limit := 50<<10 + int(total*350/1000)
+	limit := unsettledKiBMax(total)
 	t.Logf("%d messages published in %v, delayed in %v: %d KiB resident; restart %v, then %d KiB", total, published, delayed, before, restart, after)
 	if before > limit || after > limit {
 		t.Fatalf("%d and %d KiB resident, at most %d", before, after, limit)
@@ -76,9 +76,19 @@ func TestUnsettled(t *testing.T) {
 	flowPast(ctx, t, p, partitions, uint64(total)/partitions)
 }
 
+// unsettledKiBMax returns the memory that a broker may take with so many
+// messages that wait.
+func unsettledKiBMax(messages int64) int { return 50<<10 + int(messages*350/1000) }
+
 // publishEvenly publishes the same number of messages to each partition of
 // topic orders.
 func publishEvenly(ctx context.Context, t *testing.T, p *process, partitions int, total int) {
+	t.Helper()
+	publishDelayed(ctx, t, p, partitions, total, 0)
+}
+
+// publishDelayed is publishEvenly with a delay.
+func publishDelayed(ctx context.Context, t *testing.T, p *process, partitions int, total int, delay time.Duration) {
 	t.Helper()
 	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
 	if err != nil {
@@ -94,7 +104,7 @@ func publishEvenly(ctx context.Context, t *testing.T, p *process, partitions int
 	}
 	value := make([]byte, 100)
 	for i := range total {
-		m := client.Message{Partition: client.InPartition(uint16(i % partitions)), Value: value}
+		m := client.Message{Partition: client.InPartition(uint16(i % partitions)), Value: value, Delay: delay}
 		if err := producer.PublishAsync(ctx, m, nil); err != nil {
 			t.Fatal(err)
 		}
