@@ -54,7 +54,7 @@ func (n *Network) drainBegins(c *conn) {
 // registered.
 func (n *Network) turnAway(socket *stdnet.TCPConn) {
 	n.turnedAway.Add(1)
-	if len(n.options.Refusal) > 0 {
+	if len(n.options.Refusal) > 0 && n.options.ClientLayer == nil {
 		n.refuse(socket)
 		socket.CloseWrite()
 	}

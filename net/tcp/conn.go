@@ -69,7 +69,11 @@ func (c *conn) attach(socket *stdnet.TCPConn) bool {
 		return false
 	}
 	c.socket, c.raw = socket, raw
-	if wrap := c.network.options.PeerLayer; wrap != nil && (c.plane == net.PlanePeer || c.plane == net.PlaneDialed) {
+	wrap := c.network.options.PeerLayer
+	if c.plane == net.PlaneClient {
+		wrap = c.network.options.ClientLayer
+	}
+	if wrap != nil {
 		c.layer = wrap(socket, c.dialed)
 	}
 	setSocketOptions(socket)
@@ -134,7 +138,11 @@ func (c *conn) close() {
 		return
 	}
 	c.closing = true
-	c.changed.Broadcast() // a paused reader drains from now on
+	c.changed.Broadcast()                               // a paused reader drains from now on
+	if c.layer != nil && !c.writing && !c.writeBroken { // endLayer may block
+		c.writing = true
+		c.network.tasks.Go(c.writeQueue)
+	}
 	if c.writing {
 		c.closeAsked = c.network.now()
 		c.mu.Unlock()

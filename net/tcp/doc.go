@@ -32,7 +32,8 @@
 //   - An accept loop waits while too many strangers wait for the polling
 //     goroutine (stranger.go), until Poll has handed out their events. It also
 //     waits while there are AcceptedMax connections (acceptedmax.go), until one
-//     has ended or Submit has closed one.
+//     has ended or Submit has closed one, and for a second at most while too
+//     many strangers have a Layer (layerstrangers.go).
 //   - A writer waits until the peer takes bytes. Close gives up after
 //     FlushMillis.
 //

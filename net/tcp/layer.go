@@ -26,15 +26,39 @@ func (r *reader) nextOfLayer() {
 	if r.buf == nil {
 		r.buf = make([]byte, min(layerBytes, blockBytes))
 	}
+	// The read may wait for ever, so it holds neither a stranger's turn nor
+	// memory of a budget. Its bytes wait for that in buf.
+	n.inbox.pauseReader(c)
 	var k int
 	k, r.err = c.layer.Read(r.buf)
-	c.mu.Lock()
-	discard := c.discarding()
-	c.mu.Unlock()
-	if k > 0 && !discard {
-		b := n.blocks.get()
-		r.unreported = n.inbox.postBytes(c, b, copy(b.data[:], r.buf[:k]))
+	for k > 0 && c.wantsBytes() {
+		if stop, _ := n.inbox.reserveRead(c); !stop {
+			b := n.blocks.get()
+			r.unreported = n.inbox.postBytes(c, b, copy(b.data[:], r.buf[:k]))
+			return
+		}
+		n.inbox.awaitRoom(c)
 	}
+	n.inbox.pauseReader(c)
+}
+
+// wantsBytes reports whether bytes that were read are to be posted.
+func (c *conn) wantsBytes() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.done && !c.discarding()
+}
+
+// endLayer ends the stream of a layer that marks its end.
+func (c *conn) endLayer() {
+	if l, ok := c.layer.(interface{ CloseWrite() error }); ok {
+		l.CloseWrite() // the socket's stream ends in any case
+	}
+}
+
+// extendLayerWrite gives the peer FlushMillis from now to take more.
+func (c *conn) extendLayerWrite() {
+	c.socket.SetWriteDeadline(time.Now().Add(net.FlushMillis * time.Millisecond))
 }
 
 // writeToLayer is write for a connection with a layer. A write that timed out
@@ -44,8 +68,8 @@ func (w *writer) writeToLayer() error {
 	c := w.c
 	defer c.socket.SetWriteDeadline(time.Time{})
 	defer w.watchAcked()()
+	c.extendLayerWrite()
 	for len(w.left) > 0 {
-		c.socket.SetWriteDeadline(time.Now().Add(net.FlushMillis * time.Millisecond))
 		n, err := c.layer.Write(w.left[:min(len(w.left), layerBytes)])
 		if err != nil {
 			c.socket.SetReadDeadline(time.Now().Add(net.DrainMillis * time.Millisecond))

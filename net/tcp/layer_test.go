@@ -5,9 +5,12 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	stdnet "net"
+	"runtime"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/nettest"
@@ -31,12 +34,7 @@ func tlsLayer(t *testing.T) Layer {
 		t.Fatal(err)
 	}
 	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, InsecureSkipVerify: true}
-	return func(socket stdnet.Conn, dialed string) io.ReadWriter {
-		if dialed != "" {
-			return tls.Client(socket, config)
-		}
-		return tls.Server(socket, config)
-	}
+	return TLS{Config: func() *tls.Config { return config }, Failed: func(string, error) {}}.Layer
 }
 
 // Goal: TLS keeps the contract of package net.
@@ -45,4 +43,72 @@ func TestConformanceTLS(t *testing.T) {
 		n, addr, woken := openedForPeers(t, Options{PeerLayer: tlsLayer(t)})
 		return nettest.Harness{Server: n, Client: n, Addr: addr, Plane: net.PlanePeer, Queues: true, Nowhere: nowhere(t), Step: func() { <-woken }}
 	})
+}
+
+// Goal: it does so for strangers too, with a budget below any read.
+func TestConformanceTLSStrangers(t *testing.T) {
+	nettest.Run(t, func(t *testing.T) nettest.Harness {
+		n, addr, woken := opened(t, Options{PeerLayer: tlsLayer(t), ClientLayer: tlsLayer(t), StrangerBytes: 1})
+		return nettest.Harness{Server: n, Client: n, Addr: addr, Queues: true, Nowhere: nowhere(t), Step: func() { <-woken }}
+	})
+}
+
+func plainLayer(socket stdnet.Conn, _ string) io.ReadWriter { return socket }
+
+// Goal: a stranger with a layer that is woken and has nothing to read lets the
+// next one read.
+func TestSilentLayerPassesItsTurnOn(t *testing.T) {
+	n, addr, woken := opened(t, Options{ClientLayer: plainLayer, StrangerBytes: 1})
+	sockets, _ := dialled(t, n, addr, woken, 2)
+	for i, s := range sockets { // the first byte uses up the budget
+		s.Write([]byte("x"))
+		for blocked := 0; blocked <= i; runtime.Gosched() {
+			n.inbox.mu.Lock()
+			blocked = len(n.inbox.blockedReaders)
+			n.inbox.mu.Unlock()
+		}
+	}
+	sockets[1].Write([]byte("y"))
+	for got := 0; got < 3; {
+		select {
+		case <-woken:
+		case <-time.After(20 * time.Second):
+			t.Fatalf("only %d bytes are read", got)
+		}
+		for _, e := range n.Poll(nil, 1<<20) {
+			got += len(e.Data)
+		}
+	}
+}
+
+// Goal: the oldest stranger with a layer makes room, and no admitted one does.
+func TestLayerStrangersAreBounded(t *testing.T) {
+	n, addr, woken := opened(t, Options{ClientLayer: plainLayer, StrangerBytes: 1 << 20})
+	n.layered.mu.Lock()
+	n.layered.max = 2
+	n.layered.mu.Unlock()
+	_, friend := dialled(t, n, addr, woken, 1)
+	n.Submit([]net.Request{{Kind: net.RequestAdmit, Conn: friend[0]}})
+	_, ids := dialled(t, n, addr, woken, 2)
+	dialled(t, n, addr, woken, 1)
+	if n.ConnCount() != 3 || n.lookup(ids[0]) != nil || n.TurnedAway() != 1 {
+		t.Fatalf("%d connections, %d turned away", n.ConnCount(), n.TurnedAway())
+	}
+}
+
+// Goal: a handshake that goes on and on is ended.
+func TestHandshakeIsBounded(t *testing.T) {
+	near, far := stdnet.Pipe()
+	defer near.Close()
+	go func() {
+		record := make([]byte, 5+1<<14)
+		copy(record, []byte{22, 3, 1, 0x40, 0, 1, 0, 0xFF, 0xFF}) // a ClientHello of 64 KiB
+		for range 4 {
+			far.Write(record)
+		}
+		far.Close()
+	}()
+	if _, err := tlsLayer(t)(near, "").Read(make([]byte, 1)); !errors.Is(err, errOverhead) {
+		t.Fatal(err)
+	}
 }

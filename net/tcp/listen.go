@@ -122,6 +122,9 @@ func (n *Network) accept(l acceptor, plane net.Plane) {
 
 func (n *Network) serve(socket *stdnet.TCPConn, plane net.Plane) {
 	c := newConn(n, n.options.NextID(), plane)
+	if plane == net.PlaneClient && n.options.hasLayerStrangers() {
+		n.layered.add(c)
+	}
 	if !n.register(c) {
 		socket.Close()
 		return

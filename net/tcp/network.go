@@ -42,6 +42,9 @@ type Options struct {
 	// PeerLayer, if set, is used for connections that are dialed, or accepted
 	// for PlanePeer.
 	PeerLayer Layer
+	// ClientLayer, if set, is used for those accepted for PlaneClient. They get
+	// no Refusal.
+	ClientLayer Layer
 	// DialTimeout bounds a dial. The default is 5 s.
 	DialTimeout time.Duration
 	// NextID returns the ConnID of a new accepted connection. It must be at
@@ -67,6 +70,7 @@ type Network struct {
 	blocks  blockPool
 	inbox   inbox
 	sends   sendBatch
+	layered layerStrangers
 
 	mu             sync.RWMutex
 	conns          map[net.ConnID]*conn
@@ -103,6 +107,7 @@ func New(options Options) *Network {
 		options.NextID = NextID
 	}
 	n := &Network{options: options, conns: make(map[net.ConnID]*conn), now: time.Now}
+	n.layered.max = layerStrangersMax
 	n.mayAccept.L = &n.mu
 	n.places[net.PlaneClient].max, n.places[net.PlanePeer].max = options.AcceptedMax, options.PeersAcceptedMax
 	n.closing, n.stop = context.WithCancel(context.Background())
@@ -161,7 +166,8 @@ func (n *Network) ConnCount() int {
 // AcceptErrors returns how many accepts failed, mostly for want of descriptors.
 func (n *Network) AcceptErrors() uint64 { return n.acceptErrors.Load() }
 
-// TurnedAway returns how many connections were closed for want of a descriptor.
+// TurnedAway returns how many connections were closed for want of a descriptor,
+// or to make room for a stranger with a Layer.
 func (n *Network) TurnedAway() uint64 { return n.turnedAway.Load() }
 
 func (n *Network) lookup(id net.ConnID) *conn {
@@ -188,6 +194,7 @@ func (n *Network) register(c *conn) bool {
 }
 
 func (n *Network) unregister(c *conn) {
+	n.layered.remove(c)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns[c.id] == c {

@@ -16,7 +16,8 @@ import "sync"
 //     goroutine (acceptGate). Connections that are not accepted wait in the
 //     system's backlog, where they cost this process nothing.
 //
-// Only connections of PlaneClient are strangers here, so none has a Layer.
+// Only connections of PlaneClient are strangers here. Those with a Layer are
+// bounded in number, too (layerstrangers.go).
 //
 // Invariants (inbox.mu guards flow and inbox):
 //
@@ -59,6 +60,7 @@ func (in *inbox) openedSettled(c *conn) {
 
 // admit makes c an ordinary connection.
 func (n *Network) admit(c *conn) {
+	n.layered.remove(c)
 	in := &n.inbox
 	in.mu.Lock()
 	c.flow.stranger = false

@@ -126,9 +126,24 @@ func (c *conn) enqueue(bufs [][]byte) {
 	c.postProgress()
 }
 
+// progressFilter hides the progress of small sends where all sends go through
+// the queue. Those that the system takes at once are not worth an event, and
+// are no sign of life of the peer.
+type progressFilter struct{ begun bool }
+
+// smallQueueBytes is the longest queue that progressFilter hides.
+const smallQueueBytes = 16 << 10
+
+func (t *progressFilter) allows(queued int) bool {
+	t.begun = t.begun || queued > smallQueueBytes
+	tell := t.begun
+	t.begun = tell && queued > 0
+	return tell
+}
+
 // postProgress reports how much is queued. c.mu is held (invariant 4).
 func (c *conn) postProgress() {
-	if !c.progressFilter.allows(c.queued) {
+	if (c.layer != nil || !writesAtOnce) && !c.progressFilter.allows(c.queued) {
 		return
 	}
 	c.network.inbox.post(c, net.Event{Kind: net.EventProgress, Queued: c.queued})
@@ -152,6 +167,7 @@ func (c *conn) writeQueue() {
 			closing := c.closing && !c.writeBroken
 			c.mu.Unlock()
 			if closing {
+				c.endLayer()
 				c.halfClose()
 			}
 			return
@@ -183,6 +199,9 @@ const progressInterval = net.ProgressMillis * time.Millisecond / 2
 // took bytes that had left it before.
 func (w *writer) recordWritten(n int) {
 	c, now := w.c, w.c.network.now()
+	if c.layer != nil {
+		c.extendLayerWrite()
+	}
 	c.mu.Lock()
 	w.lastMove = now
 	w.written += int64(n)

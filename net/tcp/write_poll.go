@@ -13,11 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// progressFilter lets every number pass: what is queued here could not be
-// written at once.
-type progressFilter struct{}
-
-func (*progressFilter) allows(int) bool { return true }
+// writesAtOnce says that Submit writes to a socket without a Layer itself.
+const writesAtOnce = true
 
 // setSocketOptions changes nothing.
 func setSocketOptions(*stdnet.TCPConn) {}

@@ -22,16 +22,8 @@ func setSocketOptions(socket *stdnet.TCPConn) {
 	socket.SetWriteBuffer(bufferBytes) // on failure the system's default works too
 }
 
-// progressFilter hides the progress of small sends. All sends go through the
-// queue here, and those that the system takes at once are not worth an event.
-type progressFilter struct{ begun bool }
-
-func (t *progressFilter) allows(queued int) bool {
-	t.begun = t.begun || queued > pieceBytes
-	tell := t.begun
-	t.begun = tell && queued > 0
-	return tell
-}
+// writesAtOnce says that all sends go through the queue.
+const writesAtOnce = false
 
 // tryWrite writes nothing, because a write might wait. The writer does it.
 func (s *sendBatch) tryWrite(uintptr) bool { return true }
