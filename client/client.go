@@ -37,6 +37,7 @@ type Client struct {
 	publishCallbacks    publishCallbacks
 	connectionCallbacks callbackQueue // Options.OnConnection
 	closeOnce           sync.Once
+	handshakes          handshakes
 
 	mu          sync.Mutex
 	connected   chan struct{} // closed by the first connection
@@ -83,7 +84,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	if opt.Network != nil {
 		c.net = opt.Network(c.inbox.wakeLoop)
 	} else {
-		c.net = newNetwork(c.inbox.wakeLoop)
+		c.net = newNetwork(c.inbox.wakeLoop, c.handshakes.layer(opt.TLS))
 	}
 	go c.loop()
 	if err := c.awaitConnection(ctx); err != nil {
@@ -147,6 +148,7 @@ func (c *Client) Close() error {
 
 // connectionChanged records that a connection was made, or lost with an error.
 func (c *Client) connectionChanged(addr string, err error) {
+	err = c.handshakes.explain(addr, err)
 	c.mu.Lock()
 	if err == nil && !c.isConnected {
 		c.isConnected = true

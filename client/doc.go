@@ -98,6 +98,7 @@
 //   - [ErrClosed]: the Client or the Producer was closed.
 //   - [ErrNoBroker]: [Dial] found no broker that leads.
 //   - [ErrUnauthorized]: the token is missing or wrong.
+//   - [ErrNotPermitted]: its user lacks the right.
 //   - [ErrNotFound]: the topic, partition or group does not exist.
 //   - [ErrSession], [ErrMetadata], [ErrQuota], [ErrReplication]: why the broker
 //     refused the request, in four groups.

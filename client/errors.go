@@ -31,6 +31,9 @@ var (
 	// ErrUnauthorized means that the token is missing or wrong (AUTH_FAILED,
 	// AUTH_TIMEOUT or NOT_AUTHENTICATED).
 	ErrUnauthorized = errors.New("mortarmq: not authenticated")
+	// ErrNotPermitted means that the token's user lacks the right
+	// (NOT_PERMITTED).
+	ErrNotPermitted = errors.New("mortarmq: not permitted")
 	// ErrNotFound means that the topic, partition or group does not exist
 	// (UNKNOWN_TOPIC, UNKNOWN_PARTITION or UNKNOWN_GROUP).
 	ErrNotFound = errors.New("mortarmq: not found")
@@ -135,6 +138,8 @@ func (e *Error) Is(target error) bool {
 		return segment == 0x6000
 	case ErrUnauthorized:
 		return e.Code == wire.CodeAuthFailed || e.Code == wire.CodeAuthTimeout || e.Code == wire.CodeNotAuthenticated
+	case ErrNotPermitted:
+		return e.Code == wire.CodeNotPermitted
 	case ErrNotFound:
 		return e.Code == wire.CodeUnknownTopic || e.Code == wire.CodeUnknownPartition || e.Code == wire.CodeUnknownGroup
 	}

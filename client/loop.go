@@ -74,7 +74,9 @@ type Network interface {
 
 // newNetwork returns the network of a Client. It calls wake when there is
 // something to poll.
-func newNetwork(wake func()) Network { return tcp.New(tcp.Options{Wake: wake}) }
+func newNetwork(wake func(), layer tcp.Layer) Network {
+	return tcp.New(tcp.Options{Wake: wake, PeerLayer: layer})
+}
 
 const (
 	// pollBytes is how many received bytes one turn handles.

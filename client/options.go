@@ -1,6 +1,7 @@
 package client
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	stdnet "net"
@@ -28,6 +29,11 @@ type Options struct {
 	// Token authenticates the client. It has at most 65 535 bytes. Default
 	// empty, for a broker without tokens.
 	Token string
+	// TLS, if set, is used for every connection. &tls.Config{} trusts the
+	// system's authorities. Without a ServerName a broker's certificate must
+	// name the host that is dialed, which may be the leader's client_addr.
+	// Default nil: no TLS.
+	TLS *tls.Config
 
 	// DialTimeout is how long Dial tries to connect, if its context does not
 	// end before. Default 10 s.
@@ -80,6 +86,9 @@ type Options struct {
 func (o Options) Validate() error {
 	if o.DialTimeout < 0 {
 		return errors.New("mortarmq: DialTimeout is negative")
+	}
+	if o.TLS != nil && o.Network != nil {
+		return errors.New("mortarmq: TLS is for TCP: set either TLS or Network")
 	}
 	for _, a := range o.Addrs {
 		if _, port, err := stdnet.SplitHostPort(a); err != nil || port == "" {

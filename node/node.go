@@ -230,6 +230,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	n.answerQueries(len(in) > 0)
 	n.retention.Tick(now)
 	n.endTurn()
+	out.Audits = n.sessions.TakeAudits(out.Audits)
 	if ready {
 		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
 	}
@@ -257,6 +258,8 @@ func (n *Node) onInput(in *Input) {
 	case InputStop:
 		n.work.Step(work.Inputs, stepStop)
 		n.beginStop()
+	case InputUsers:
+		n.sessions.OnUsers(n.now, in.Users)
 	case InputInvalid:
 		panic("node: an input without a kind")
 	}

@@ -134,6 +134,13 @@ func (q *queries) hurry(now clock.Instant) bool {
 
 // answer answers q into a. It returns false when q has to wait.
 func (n *Node) answer(q *waitingQuery, a *inspect.Answer) bool {
+	if q.change == nil && !q.Permitted(n.view) {
+		a.Refuse(wire.CodeNotPermitted, "")
+		if n.phase != phaseServing { // it may not know the group yet
+			a.Refuse(source{n}.NotServing())
+		}
+		return true
+	}
 	if q.Kind == inspect.QueryTransfer {
 		return n.answerTransfer(q, a)
 	}

@@ -4,7 +4,9 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/session"
 )
 
 // InputKind is what an input carries.
@@ -19,6 +21,7 @@ const (
 	InputQuery             // Query: of an operator
 	InputCancel            // Query.ID: the caller has gone; there is an answer in this turn at the latest
 	InputStop              // drain, then exit
+	InputUsers             // Users: they replace those of Config.Session, which has some
 )
 
 // Input is one thing that happened to the node.
@@ -27,6 +30,7 @@ type Input struct {
 	Net   net.Event
 	Disk  disk.Completion
 	Query inspect.Query
+	Users *access.Users
 }
 
 // Level ranks log records as log/slog does.
@@ -66,6 +70,7 @@ type Effects struct {
 	Disk     []disk.Request
 	Answers  []inspect.Answer
 	Logs     []LogRecord
+	Audits   []session.Audit
 	Deadline clock.Instant // when the next turn is due though nothing happened
 	Exit     *Exit
 }
@@ -78,5 +83,5 @@ func (e *Effects) Reset() {
 	clear(e.Logs)
 	e.Net, e.Disk, e.Answers, e.Logs = e.Net[:0], e.Disk[:0], e.Answers[:0], e.Logs[:0]
 	e.Deadline = clock.Never
-	e.Exit = nil
+	e.Audits, e.Exit = nil, nil
 }

@@ -22,6 +22,7 @@ const (
 	CodeUnknownPartition     Code = 0x0009
 	CodeInternal             Code = 0x000A
 	CodeInvalidTopic         Code = 0x000B
+	CodeNotPermitted         Code = 0x000C
 	CodeSeqGap               Code = 0x0010
 	CodeSeqExpired           Code = 0x0011
 	CodeProducerEpochStale   Code = 0x0012

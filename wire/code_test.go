@@ -22,6 +22,7 @@ const publishedCodes = `
 0009 | UNKNOWN_PARTITION | no | no | - | fix the client
 000A | INTERNAL | no | ? | - | report it with the diagnostic id in the message
 000B | INVALID_TOPIC | no | no | - | fix the name; the message says what is wrong with it
+000C | NOT_PERMITTED | no | no | - | ask the operator for the right
 0010 | SEQ_GAP | no | no | - | publish the missing messages first, or use a new producer_id
 0011 | SEQ_EXPIRED | no | no | - | use a new producer_id: this sequence is older than the deduplication window
 0012 | PRODUCER_EPOCH_STALE | no | no | l | find the leader again
@@ -65,14 +66,14 @@ const publishedCodes = `
 `
 
 func TestCodesArePublished(t *testing.T) {
-	// Goal: there are exactly 51 codes, ordered, with the published columns.
+	// Goal: there are exactly 52 codes, ordered, with the published columns.
 	close := map[bool]string{true: "yes", false: "no"}
 	outcome := map[Outcome]string{OutcomeNo: "no", OutcomeUnknown: "?"}
 	retry := map[Retry]string{RetryNever: "-", RetryBackoff: "b", RetryLeader: "l", RetryRejoin: "r", RetryContinue: "c"}
 	want := strings.Split(strings.TrimSpace(publishedCodes), "\n")
 	got := Codes()
-	if len(got) != 51 || len(want) != 51 {
-		t.Fatalf("%d codes, %d published, want 51", len(got), len(want))
+	if len(got) != 52 || len(want) != 52 {
+		t.Fatalf("%d codes, %d published, want 52", len(got), len(want))
 	}
 	for i, c := range got {
 		row := fmt.Sprintf("%04X | %s | %s | %s | %s | %s",
@@ -115,8 +116,8 @@ func TestCodesUnknown(t *testing.T) {
 			t.Fatalf("%d: %q, want %q", n, c.String(), want)
 		}
 	}
-	if known != 51 {
-		t.Fatalf("%d codes have a row, want 51", known)
+	if known != 52 {
+		t.Fatalf("%d codes have a row, want 52", known)
 	}
 }
 

@@ -27,6 +27,8 @@ var codeTable = [...]CodeInfo{
 		"report it with the diagnostic id in the message"},
 	{CodeInvalidTopic, "INVALID_TOPIC", false, OutcomeNo, RetryNever,
 		"fix the name; the message says what is wrong with it"},
+	{CodeNotPermitted, "NOT_PERMITTED", false, OutcomeNo, RetryNever,
+		"ask the operator for the right"},
 	{CodeSeqGap, "SEQ_GAP", false, OutcomeNo, RetryNever,
 		"publish the missing messages first, or use a new producer_id"},
 	{CodeSeqExpired, "SEQ_EXPIRED", false, OutcomeNo, RetryNever,

@@ -10,6 +10,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	stdnet "net"
@@ -45,6 +46,8 @@ type Options struct {
 	Addrs []string
 	// Token authenticates the client. Default none.
 	Token string
+	// TLS, if set, is used for every request. Default nil: plain HTTP.
+	TLS *tls.Config
 	// RetryTimeout is how long a request is repeated while the broker starts or
 	// the cluster elects a leader. Default 5 s.
 	RetryTimeout time.Duration
@@ -80,7 +83,7 @@ func New(o Options) (*Client, error) {
 		o.Addrs = []string{DefaultAddr}
 	}
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
 	return &Client{options: o, http: &http.Client{Transport: transport}}, nil
 }
 

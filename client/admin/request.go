@@ -90,6 +90,9 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 // send sends one request and waits for the head of the answer.
 func (c *Client) send(ctx context.Context, addr string, r request) (*http.Response, error) {
 	address := "http://" + addr + r.path
+	if c.options.TLS != nil {
+		address = "https://" + addr + r.path
+	}
 	if len(r.query) > 0 {
 		address += "?" + r.query.Encode()
 	}

@@ -128,7 +128,7 @@ func (d *directory) callRefused(k *declareCall, err Err, info wire.CodeInfo) {
 		k.uncertain = true
 	}
 	repeat := info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader
-	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic // the users of the topic need an answer
+	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic && err.Code != wire.CodeNotPermitted // the users of the topic need an answer
 	if !k.abandoned && repeat {
 		k.failures++
 		k.due = d.now.Add(d.backoff(k.failures))

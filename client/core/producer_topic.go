@@ -47,7 +47,9 @@ func (pub *publisher) topicGone(t *topic, err Err) {
 		}
 		p.startOver(func(m *message) (Err, bool) {
 			e := err
-			if m.maybeCommitted() {
+			if err.Code == wire.CodeNotPermitted { // the topic may still be there
+				e.Unknown = m.maybeCommitted()
+			} else if m.maybeCommitted() {
 				e.Reason, e.Unknown = ReasonReplaced, true
 			}
 			return e, true

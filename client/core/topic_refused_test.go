@@ -54,3 +54,23 @@ func TestUnknownTopicOfLostConnection(t *testing.T) {
 		w.checkViolations()
 	}
 }
+
+// Goal: a look-up that is NOT_PERMITTED is not repeated for ever: the publish
+// fails. When the right is back, the producer goes on.
+func TestLookUpNotPermitted(t *testing.T) {
+	w := newWorld(t, Options{})
+	w.producer(1, "orders", nil)
+	w.broker.Refuse = func(o wire.Op) (wire.Code, string) {
+		return map[wire.Op]wire.Code{wire.OpPub: wire.CodeUnknownTopic, wire.OpDeclare: wire.CodeNotPermitted}[o], ""
+	}
+	w.publish(1, 1, 0, "", "a")
+	if o := w.outcome(1); o.Err.Code != wire.CodeNotPermitted || o.Err.Unknown {
+		t.Errorf("%+v", o.Err)
+	}
+	w.broker.Refuse = nil
+	w.publish(1, 2, 0, "", "b")
+	if o := w.outcome(2); o.Err.Failed() {
+		t.Errorf("%+v", o.Err)
+	}
+	w.checkViolations()
+}

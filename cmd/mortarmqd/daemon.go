@@ -9,6 +9,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
@@ -75,7 +77,11 @@ func (m Main) serve(c *config.Config) error {
 		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; never start those with their data again")
 	}
 	limits := server.Limits{Segments: files.segments, Clients: files.clients, Strangers: files.strangers, Accepted: files.accepted()}
-	d, err := server.Open(c, server.Options{Version: version.String(), Log: log, Limits: limits})
+	hangUp := make(chan os.Signal, 1)
+	if len(c.Watched) > 0 { // else the broker ends with its terminal, like any program
+		signal.Notify(hangUp, syscall.SIGHUP)
+	}
+	d, err := server.Open(c, server.Options{Version: version.String(), Log: log, Limits: limits, Reload: hangUp})
 	if err != nil {
 		return err
 	}

@@ -82,3 +82,17 @@ func TestPeerTLS(t *testing.T) {
 	c.healthy()
 	c.end(syscall.SIGTERM, 0, 1, 2)
 }
+
+// Goal: a node that runs takes a new certificate and a new authority, for
+// connections that it dials and those that it accepts.
+func TestPeerTLSReload(t *testing.T) {
+	c := newTrio(t, nil)
+	c.useTLS(nil)
+	c.start(1)
+	c.useTLS(nil)
+	c.signal(1, syscall.SIGHUP)
+	c.until("the reload", func() bool { return c.logged(`"reloaded"`) > 0 })
+	c.heal()
+	c.until("both links", func() bool { return strings.Count(c.nodes[1].laterLog.String(), "is connected") >= 2 })
+	c.end(syscall.SIGKILL, 0, 1, 2)
+}

@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	stdnet "net"
 	"net/http"
 	"sync"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -32,6 +35,13 @@ type Options struct {
 	// TokenDigests are SHA-256 digests of the tokens that may make changes.
 	// Without any, everyone who reaches the port may.
 	TokenDigests [][32]byte
+	// Users, if set, returns the users in force. They take the place of
+	// TokenDigests, and reading needs a right, too.
+	Users func() *access.Users
+	// TLS, if set, returns the TLS of a new connection.
+	TLS func() *tls.Config
+	// Log, if set, gets a line for each change.
+	Log *slog.Logger
 	// NoMetrics switches /metrics off.
 	NoMetrics bool
 	// MaxConnections bounds the connections. Default ConnectionsMax.
@@ -83,6 +93,7 @@ func (s *Server) countConn(_ stdnet.Conn, state http.ConnState) {
 func (h *handler) query(ctx context.Context, q inspect.Query, limit time.Duration) (inspect.Answer, *failure) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	q.Scope = scopeOf(ctx)
 	a, err := h.queryBounded(ctx, q)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
@@ -91,6 +102,8 @@ func (h *handler) query(ctx context.Context, q inspect.Query, limit time.Duratio
 		return a, newFailure(wire.CodeInternal, err.Error())
 	case a.Code != wire.CodeOK:
 		return a, newFailure(a.Code, a.Message)
+	case q.Scope != nil:
+		hideOthers(q.Scope, &a)
 	}
 	return a, nil
 }

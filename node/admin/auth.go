@@ -26,12 +26,7 @@ func (h *handler) requireToken(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if !h.hasToken(r) {
-			select {
-			case <-time.After(authFailPause):
-			case <-r.Context().Done():
-			}
-			w.Header().Set("WWW-Authenticate", "Bearer")
-			newFailure(wire.CodeAuthFailed, "a change requires a client token: send Authorization: Bearer TOKEN, or use mortarmq --token-file").reply(w)
+			refuseToken(w, r, "a change requires a client token")
 			return
 		}
 		next(w, r)
@@ -44,16 +39,34 @@ func (h *handler) hasToken(r *http.Request) bool {
 	if len(h.options.TokenDigests) == 0 {
 		return true
 	}
-	// The scheme is not case-sensitive (RFC 9110, 11.1).
-	scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !ok || !strings.EqualFold(scheme, "Bearer") {
+	token, ok := bearer(r)
+	if !ok {
 		return false
 	}
-	token = strings.TrimLeft(token, " ")
 	digest := sha256.Sum256([]byte(token))
 	found := 0
 	for i := range h.options.TokenDigests {
 		found |= subtle.ConstantTimeCompare(digest[:], h.options.TokenDigests[i][:])
 	}
 	return found == 1
+}
+
+// bearer returns the token of a request, if it has one.
+func bearer(r *http.Request) (string, bool) {
+	// The scheme is not case-sensitive (RFC 9110, 11.1).
+	scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !ok || !strings.EqualFold(scheme, "Bearer") {
+		return "", false
+	}
+	return strings.TrimLeft(token, " "), true
+}
+
+// refuseToken answers a request without a right token, after a pause.
+func refuseToken(w http.ResponseWriter, r *http.Request, why string) {
+	select {
+	case <-time.After(authFailPause):
+	case <-r.Context().Done():
+	}
+	w.Header().Set("WWW-Authenticate", "Bearer")
+	newFailure(wire.CodeAuthFailed, why+": send Authorization: Bearer TOKEN, or use mortarmq --token-file").reply(w)
 }

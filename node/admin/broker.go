@@ -57,7 +57,7 @@ func damagedReason(list []inspect.DamageInfo) string {
 
 func (h *handler) broker(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker}); ok {
-		reply(w, http.StatusOK, brokerBody(&a.Broker))
+		reply(w, http.StatusOK, brokerFor(r, brokerBody(&a.Broker)))
 	}
 }
 
@@ -74,7 +74,7 @@ func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool)
 	if !body.Serving || body.Level == levelDamaged && !readiness {
 		status = http.StatusServiceUnavailable
 	}
-	reply(w, status, body)
+	reply(w, status, brokerFor(r, body))
 }
 
 func (h *handler) leader(w http.ResponseWriter, r *http.Request) {

@@ -10,7 +10,8 @@
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are
 // configured (auth.go). Reading needs none, so bind the port where only
-// operators reach it.
+// operators reach it. Where users are configured, every path but those of
+// health asks for a right (rights.go). Changes are logged (audit.go).
 //
 // What a request can cost is bounded: the number of connections (listen.go),
 // the memory of headers (header.go) and answers (limits.go, budget.go,

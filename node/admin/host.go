@@ -13,10 +13,10 @@ import (
 // name was made to lead to 127.0.0.1, could read and change everything through
 // a browser on this machine. An address, localhost and the name in listen_admin
 // are accepted. Over other interfaces every name is: the broker does not know
-// its names in the network.
+// its names in the network. With TLS the browser checks the name.
 func (h *handler) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if overLoopback(r) && !h.isOurHost(r.Host) {
+		if h.options.TLS == nil && overLoopback(r) && !h.isOurHost(r.Host) {
 			f := newFailure(wire.CodeAuthFailed, "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin")
 			f.status = http.StatusForbidden
 			f.reply(w)

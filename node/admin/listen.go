@@ -77,7 +77,7 @@ func (l *listener) Accept() (stdnet.Conn, error) {
 			time.Sleep(placePoll)
 		}
 		if k != nil {
-			if tcp, ok := c.(*stdnet.TCPConn); ok {
+			if tcp, ok := socketOf(c); ok {
 				_ = tcp.SetWriteBuffer(socketBytes) // without it the connection works too
 			}
 			return k, nil
@@ -151,7 +151,7 @@ func (k *trackedConn) Write(b []byte) (int, error) {
 // would keep what the client does not take, for minutes and for as many
 // connections as there ever were.
 func (k *trackedConn) dropUnsent() {
-	if tcp, ok := k.Conn.(*stdnet.TCPConn); ok {
+	if tcp, ok := socketOf(k.Conn); ok {
 		_ = tcp.SetLinger(0) // fails only if the connection is closed
 	}
 }
@@ -197,7 +197,7 @@ func refuseConn(c stdnet.Conn, most int) {
 	_, _ = c.Read(make([]byte, headerBytesMax)) // a peer that sends nothing is answered too
 	_ = c.SetDeadline(time.Now().Add(linger))
 	_, err := fmt.Fprintf(c, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s", len(body), body)
-	tcp, ok := c.(*stdnet.TCPConn)
+	tcp, ok := socketOf(c)
 	if err != nil || !ok || tcp.CloseWrite() != nil {
 		return // the peer has gone
 	}

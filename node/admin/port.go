@@ -26,6 +26,9 @@ func Bind(addr string) (stdnet.Listener, error) {
 func Serve(l stdnet.Listener, addr string, q Querier, o Options) *Server {
 	h := newHandler(q, o)
 	h.hostName = hostOf(addr)
+	if o.TLS != nil {
+		l = tlsListener{l, o.TLS}
+	}
 	return h.serve(l)
 }
 
@@ -97,7 +100,7 @@ func (h *handler) mux() http.Handler {
 	var index strings.Builder
 	index.WriteString("The admin port of MortarMQ\n\n")
 	for _, r := range h.routes() {
-		mux.HandleFunc(r.pattern, r.serve)
+		mux.HandleFunc(r.pattern, h.guard(r))
 		fmt.Fprintf(&index, "%-38s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {

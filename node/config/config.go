@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 // Config is a complete, valid configuration. Sizes are in bytes and times in
@@ -21,7 +23,6 @@ type Config struct {
 	ListenAdmin             string
 	Peers                   []Peer
 	LeaderPriority          []uint16
-	PeerTLS                 *tls.Config // nil: none
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
 	DataDir                 string
@@ -46,6 +47,12 @@ type Config struct {
 	MetricsEnabled          bool
 	LogLevel                string
 	LogFormat               string
+
+	// These return what is in force, and are nil where nothing is configured.
+	// Watched reads their files again.
+	PeerTLS, ClientTLS, AdminTLS func() *tls.Config
+	Users                        func() *access.Users
+	Watched                      []Watched
 
 	// Grow is set by --grow-to-cluster, Shrink by
 	// --shrink-and-accept-data-loss.
@@ -183,8 +190,10 @@ func (c *Config) resolve() error {
 			return err
 		}
 	}
-	if err := c.resolveCluster(); err != nil {
-		return err
+	for _, resolve := range []func() error{c.resolveUsers, c.resolveTLS, c.resolveCluster} {
+		if err := resolve(); err != nil {
+			return err
+		}
 	}
 	return c.crossCheck()
 }
@@ -201,8 +210,8 @@ func (c *Config) crossCheck() error {
 			return err
 		}
 		host, _, _ := stdnet.SplitHostPort(a.addr)
-		if a.key == "listen_client" && len(c.TokenDigests) == 0 && !loopback(host) {
-			return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file first, or listen on 127.0.0.1", a.addr)
+		if a.key == "listen_client" && len(c.TokenDigests) == 0 && c.Users == nil && !loopback(host) {
+			return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1", a.addr)
 		}
 	}
 	return nil

@@ -37,7 +37,7 @@ const unset = "-"
 // keys is the table, in the order of the docs.
 var keys = []key{
 	{name: "node_id", kind: kindInt, fallback: "1", min: 1, max: 65534, usage: "number of this node"},
-	{name: "listen_client", kind: kindText, fallback: "127.0.0.1:7188", usage: "address of the client port; an address that other machines can reach requires token_digest_file"},
+	{name: "listen_client", kind: kindText, fallback: "127.0.0.1:7188", usage: "address of the client port; an address that other machines can reach requires token_digest_file or users_file"},
 	{name: "peers", kind: kindList, fallback: "[]", usage: "the three nodes of a cluster, this one too, the same on every node; empty: a single node"},
 	{name: "leader_priority", kind: kindList, fallback: "[]", usage: "ids of the nodes, in the order in which they should lead; empty: the order of peers"},
 	{name: "cluster_secret_file", kind: kindText, fallback: unset, usage: "file with the text by which the nodes of a cluster recognize each other, at least 16 characters"},
@@ -47,6 +47,12 @@ var keys = []key{
 	{name: "listen_peer", kind: kindText, fallback: "0.0.0.0:7189", usage: "address of the port for the other nodes; not opened without peers"},
 	{name: "listen_admin", kind: kindText, fallback: "127.0.0.1:7190", usage: "address of the admin port"},
 	{name: "token_digest_file", kind: kindText, fallback: unset, usage: "file with the SHA-256 digests of the client tokens, one per line; create them with mortarmq hash-token"},
+	{name: "users_file", kind: kindText, fallback: unset, usage: "JSON file with users, their digests, rights and quotas, in place of token_digest_file; read again on SIGHUP and every 10 s"},
+	{name: "tls_cert_file", kind: kindText, fallback: unset, usage: "file with the certificate chain in PEM; with it the client port and the admin port speak only TLS; read again like users_file"},
+	{name: "tls_key_file", kind: kindText, fallback: unset, usage: "file with the private key of that certificate"},
+	{name: "tls_client_ca_file", kind: kindText, fallback: unset, usage: "file with the certificates that may sign those of clients"},
+	{name: "tls_client_auth", kind: kindText, fallback: "auto", choices: []string{"auto", "required", "optional"}, usage: "whether a client must show a certificate; auto: required if tls_client_ca_file is set"},
+	{name: "tls_admin_client_auth", kind: kindText, fallback: "auto", choices: []string{"auto", "required", "optional"}, usage: "the same for the admin port; auto: as tls_client_auth"},
 	{name: "data_dir", kind: kindText, fallback: "./data", usage: "directory for all data; created if it does not exist"},
 	{name: "segment_max_bytes", kind: kindBytes, fallback: "64MiB", min: 1 << 20, max: 1 << 30, usage: "size at which a partition starts a new segment file"},
 	{name: "partition_default_count", kind: kindInt, fallback: "4", min: 1, max: 1024, usage: "partitions of a topic that is declared without a partition count"},

@@ -15,19 +15,13 @@ type laterKey struct {
 	accepted []string // as JSON; the first one is the default
 }
 
-const (
-	whyNoWS  = "this version has no WebSocket gateway"
-	whyNoTLS = "this version has no TLS for clients; put a TLS proxy in front"
-)
+const whyNoWS = "this version has no WebSocket gateway"
 
 // laterKeys are in the order of the docs.
 var laterKeys = []laterKey{
 	{"listen_ws", whyNoWS, []string{`"off"`}},
 	{"listen_quic", "this version has no QUIC gateway", []string{`"off"`}},
 	{"ws_origins", whyNoWS, []string{`["localhost","127.0.0.1"]`, `[]`}},
-	{"tls_cert_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
-	{"tls_key_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
-	{"tls_client_ca_file", whyNoTLS, []string{`"off"`, `"-"`, `""`}},
 }
 
 func laterByName(name string) (laterKey, bool) {

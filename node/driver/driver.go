@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/peer"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
@@ -51,11 +52,13 @@ type storage interface {
 // Options are what a driver needs beside the node's own configuration.
 type Options struct {
 	DataDir      string
-	ListenClient string      // empty: no port
-	ListenPeer   string      // empty for a single node
-	PeerTLS      *tls.Config // for both ends of connections between nodes, or nil
+	ListenClient string // empty: no port
+	ListenPeer   string // empty for a single node
 	Node         node.Config
 	Log          *slog.Logger
+	// PeerTLS and ClientTLS, if set, return the TLS of a new connection: for
+	// both ends of one between nodes, and for one of a client.
+	PeerTLS, ClientTLS func() *tls.Config
 	// AcceptedMax bounds the sockets of clients, including those that are being
 	// closed. One more waits for another to be closed. So it must be above what
 	// the node's sessions allow, MaxConnections and StrangersMin together. 0
@@ -85,6 +88,8 @@ type Driver struct {
 	stop     atomic.Int32   // calls of Stop
 	tasks    sync.WaitGroup // the loop goroutine, and those blocked by a stalled disk
 	opened   time.Time
+
+	users atomic.Pointer[access.Users] // that the node has not got yet
 }
 
 // Open takes the port and then the data directory, which it makes if it is
@@ -96,6 +101,7 @@ func Open(o Options) (*Driver, error) {
 	d.net = tcp.New(tcp.Options{
 		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
+		ClientLayer: clientLayer(o.ClientTLS, o.Log),
 	})
 	var err error
 	if o.ListenClient != "" {
@@ -154,6 +160,13 @@ func (d *Driver) refuseClients() {
 
 // PeerAddr returns the address that the other nodes of a cluster connect to.
 func (d *Driver) PeerAddr() string { return d.peers.Addr() }
+
+// SetUsers replaces the users that the node was configured with. They count for
+// all that clients send from now on.
+func (d *Driver) SetUsers(users *access.Users) {
+	d.users.Store(users)
+	d.token.notify()
+}
 
 // Stop asks the node to drain and exit. A second call ends Run at once.
 func (d *Driver) Stop() {

@@ -145,6 +145,9 @@ func (l *loop) gather() {
 	if l.pipes != nil {
 		l.events = l.pipes.Poll(l.events, pipeBytesMax)
 	}
+	if l.users.Load() != nil { // after the poll and before its events, see SetUsers
+		l.in = append(l.in, node.Input{Kind: node.InputUsers, Users: l.users.Swap(nil)})
+	}
 	for i := range l.events {
 		l.in = append(l.in, node.Input{Kind: node.InputNet, Net: l.events[i]})
 	}
@@ -165,6 +168,9 @@ func (l *loop) turn() {
 	l.node.Turn(now, l.in, &l.out)
 	for _, r := range l.out.Logs {
 		l.log.Log(context.Background(), slog.Level(r.Level), r.Text)
+	}
+	for _, a := range l.out.Audits {
+		l.log.Info("audit", "user", a.User, "from", a.From, "action", a.Action, "result", a.Result.String())
 	}
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)

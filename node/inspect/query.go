@@ -3,6 +3,7 @@ package inspect
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -50,6 +51,8 @@ type Query struct {
 	Group     string
 	Partition uint16
 	Node      uint16
+	// Scope, if set, has the topics that the query may name (scope.go).
+	Scope *access.Scope
 	// From is, per partition, the sequence to read from. A partition that is
 	// missing, or 0, starts Back records before its end (QueryTail) or with the
 	// first dead letter that was not purged.

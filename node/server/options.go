@@ -48,7 +48,7 @@ func membership(c *config.Config) store.Membership {
 
 func driverOptions(c *config.Config, s *Options) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
-	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, Log: s.Log, AcceptedMax: s.Limits.Accepted}
+	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, ClientTLS: c.ClientTLS, Log: s.Log, AcceptedMax: s.Limits.Accepted}
 	o.Pipes, o.Disk = s.Pipes, s.Disk
 	o.Node = node.Config{
 		Version:   s.Version,
@@ -83,6 +83,9 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			ReservePercent:          reserve.Percent,
 			ReserveBytes:            reserve.Bytes,
 		},
+	}
+	if c.Users != nil {
+		o.Node.Session.Users = c.Users()
 	}
 	for _, p := range c.Peers {
 		o.Node.Peers = append(o.Node.Peers, node.Peer{ID: p.ID, Addr: p.Addr, ClientAddr: p.ClientAddr})

@@ -5,6 +5,8 @@ package server
 import (
 	"log/slog"
 	stdnet "net"
+	"os"
+	"sync"
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/admin"
@@ -17,6 +19,8 @@ type Options struct {
 	Version string
 	Log     *slog.Logger
 	Limits  Limits
+	// Reload, if set, asks to read users and certificates at once.
+	Reload <-chan os.Signal
 	// Pipes and Disk are those of driver.Options.
 	Pipes bool
 	Disk  disk.Disk
@@ -34,6 +38,9 @@ type Limits struct {
 type Server struct {
 	*driver.Driver
 	admin *admin.Server // nil without listen_admin
+
+	reloading     sync.WaitGroup
+	stopReloading func()
 }
 
 // Open takes the ports whose addresses are not empty, and the data directory.
@@ -55,7 +62,15 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		return nil, err
 	}
 	if port != nil {
-		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections})
+		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{
+			Users: c.Users, TLS: c.AdminTLS, Log: o.Log,
+			TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
+		})
+	}
+	stopped := make(chan struct{})
+	s.stopReloading = sync.OnceFunc(func() { close(stopped) })
+	if len(c.Watched) > 0 {
+		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, func() { reload(c, s.SetUsers, o.Log) }) })
 	}
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}
 	if c.ListenPeer != "" {
@@ -75,6 +90,8 @@ func (s *Server) AdminAddr() string {
 
 // Close gives ports, goroutines and the directory back. It waits for the disk.
 func (s *Server) Close() {
+	s.stopReloading()
+	defer s.reloading.Wait()
 	if s.admin != nil {
 		s.admin.Close()
 		defer s.admin.Wait() // a request that waits for the node ends with the driver

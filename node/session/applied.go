@@ -46,7 +46,10 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.deadLetters.onDeadLetter(o, res)
 	case op.KindDrop:
 		s.deliveries.onDropped(o, res)
+	case op.KindTopicCreate:
+		s.conns.audits.onOutcome(ref, "create", o, res)
 	case op.KindTopicDelete:
+		s.conns.audits.onOutcome(ref, "delete", o, res)
 		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
 			s.members.onTopicDeleted(res.TopicID)
 		}
@@ -90,7 +93,7 @@ func (r request) answerPublished(res *machine.Result) {
 // has answered SUB.
 func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	if o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic { // see refuseUnknown
-		r.refuse(res.Code, r.answer().text)
+		r.refuse(r.answer().code, r.answer().text)
 		return
 	}
 	if res.Code != wire.CodeOK {

@@ -138,6 +138,10 @@ var commands = map[string]func(*script, command){
 	"progress":   (*script).progress,
 	"discard":    (*script).discard,
 
+	// Users. "user" replaces or adds one, or removes one that is "gone".
+	"user":   (*script).user,
+	"audits": (*script).audits,
+
 	// Time. "jump" moves it without a turn.
 	"pass": func(s *script, a command) { s.w.pass(duration(a.flags[0])) },
 	"jump": func(s *script, a command) { s.w.jump(duration(a.flags[0])) },
@@ -188,6 +192,9 @@ func (s *script) node(a command) {
 	}
 	if v, ok := a.values["token"]; ok {
 		cfg.TokenDigests = [][32]byte{sha256.Sum256([]byte("other")), sha256.Sum256([]byte(v))}
+	}
+	if a.has("users") {
+		cfg.Users = s.usersNow()
 	}
 	s.w = newWorld(cfg)
 	if !a.has("nameless") {

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,6 +19,8 @@ type Config struct {
 	// TokenDigests are the SHA-256 digests of the tokens that are accepted.
 	// Without any, every token is.
 	TokenDigests [][32]byte
+	// Users, if set, take the place of TokenDigests. OnUsers replaces them.
+	Users *access.Users
 	// MaxConnections bounds the connections (places.go). Default 10 000.
 	MaxConnections int
 	// StrangersMin is how many connections before CONNECT there may be even if

@@ -48,6 +48,9 @@ type conn struct {
 	hold  uint8  // reasons to hold back frames
 	flags uint16 // client_flags of CONNECT: what the client understands
 
+	remote string    // the client's address
+	user   *connUser // nil before CONNECT, and without users
+
 	// What EndTurn has to do for the connection, and the lists that it is in.
 	inFlush   bool
 	inPull    bool

@@ -26,17 +26,24 @@ func (s *Sessions) connect(c *conn, f wire.Frame) {
 		r.refuseMalformed(err)
 		return
 	}
-	if !s.accepts(m.Token) { // onTimer refuses the request after the delay
+	login, ok := s.authenticate(m.Token)
+	if !ok { // onTimer refuses the request after the delay
 		c.state = connFailing
 		c.dropInput()
 		c.closeAt = s.now.Add(authFailDelay)
 		c.checkBy(c.closeAt)
 		return
 	}
-	if !s.conns.admit(c) {
-		r.turnAway()
+	if !s.conns.users.hasPlace(login) {
+		s.stats.Refused++
+		r.turnAway(textUserConnections)
 		return
 	}
+	if !s.conns.admit(c) {
+		r.turnAway(TextTooMany)
+		return
+	}
+	c.setUser(login)
 	c.state, c.wantAdmit = connReady, true
 	c.flushLater()
 	c.countStranger()
@@ -79,7 +86,7 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 	}
 	for i := range s.conns.slots.used {
 		c := s.conns.slots.at(i)
-		if c.state != connReady || c.ring.len() == 0 {
+		if c.stranger || c.state != connReady && c.state != connEnding || c.ring.len() == 0 {
 			continue
 		}
 		r := request{c, c.ring.head}

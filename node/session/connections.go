@@ -18,6 +18,8 @@ import (
 type connections struct {
 	*env
 	places places
+	users  users
+	audits audits
 
 	slots  slab[conn]
 	byID   map[net.ConnID]*conn
@@ -48,7 +50,7 @@ type connections struct {
 // open accepts a new connection or turns it away: with BACKPRESSURE while
 // clients that have authenticated take all places; without a word when the node
 // stops, for which there is no code that closes.
-func (cs *connections) open(id net.ConnID) {
+func (cs *connections) open(id net.ConnID, remote string) {
 	switch {
 	case cs.stopping:
 		cs.stats.Refused++
@@ -64,7 +66,7 @@ func (cs *connections) open(id net.ConnID) {
 	i, c := cs.slots.take()
 	assert(c.state == connFree, "connections invariant 1: a slot is used twice")
 	*c = conn{
-		conns: cs, index: i, gen: c.gen + 1, id: id, state: connOpened, stranger: true,
+		conns: cs, index: i, gen: c.gen + 1, id: id, remote: remote, state: connOpened, stranger: true,
 		openedAt: cs.now, frameAt: cs.now, byteAt: cs.now,
 		leaderLost: cs.leader.lost, epochs: cs.epochs,
 		reader: wire.FrameReader{MaxLen: wire.MaxFrameLenBeforeConnect, FromClient: true},
@@ -82,6 +84,7 @@ func (cs *connections) remove(c *conn) {
 	assert(cs.byID[c.id] == c, "connections invariant 1: a connection is removed twice")
 	delete(cs.byID, c.id)
 	cs.places.leave(c)
+	c.setUser(nil)
 	c.dropInput()
 	c.dropUnread()
 	cs.queueBytes -= c.queueBytes

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -11,6 +12,9 @@ func (ts *topics) declare(r request, payload []byte) {
 	var m wire.Declare
 	if err := m.Decode(payload); err != nil {
 		r.refuseMalformed(err)
+		return
+	}
+	if !r.permitName(&m) {
 		return
 	}
 	if m.Flags&wire.FlagDeclareLookup != 0 {
@@ -33,6 +37,10 @@ func (ts *topics) declare(r request, payload []byte) {
 	if remove {
 		ts.proposal = op.Op{Kind: op.KindTopicDelete, Name: m.Topic}
 		r.proposeBarrier()
+		return
+	}
+	if !r.c.may(access.Create, m.Topic) {
+		ts.declareExisting(r, &m)
 		return
 	}
 	ts.proposal = op.Op{Kind: op.KindTopicCreate, Name: m.Topic, Partitions: m.PartitionCount}
@@ -86,11 +94,16 @@ const (
 // the answer waits for the commit of an op that changes nothing: a Purge of
 // topic 0, which never exists.
 func (e *env) refuseUnknown(r request, text string) {
+	e.refuseUnknownAs(r, wire.CodeUnknownTopic, text)
+}
+
+// refuseUnknownAs is refuseUnknown with another code.
+func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
 	if !e.cfg.Quorum {
-		r.refuse(wire.CodeUnknownTopic, text)
+		r.refuse(code, text)
 		return
 	}
-	e.proposal, r.answer().text = op.Op{Kind: op.KindPurge}, text
+	e.proposal, r.answer().code, r.answer().text = op.Op{Kind: op.KindPurge}, code, text
 	if code := e.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
 	}

@@ -16,6 +16,7 @@
 //	pulls        PULL and MSG; CREDIT
 //	deadLetters  messages whose attempts are used up
 //	quota        what all clients together may create; refuses DECLARE and SUB
+//	users        who is connected, with which rights (rights.go) and quotas
 //	env          what they share: the time of the turn, the leader, the node
 //
 // # The life of a connection

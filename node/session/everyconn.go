@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-// The end of a leader epoch and the stop of the node change every connection. A
-// walk over several turns does that. A connection that acts before the walk
-// reaches it is updated first.
+// The end of a leader epoch, new users and the stop of the node change every
+// connection. A walk over several turns does that. A connection that acts
+// before the walk reaches it is updated first.
 
 // endEpoch is called when a leader epoch is over: no connection has a
 // subscription any more.
@@ -38,12 +38,15 @@ func (cs *connections) continueUpdates() {
 	}
 }
 
-// update applies the end of an epoch and the stop, if the connection has missed
-// them so far.
+// update applies the end of an epoch, new users and the stop, if the connection
+// has missed them so far.
 func (c *conn) update() {
 	if c.epochs != c.conns.epochs {
 		c.epochs = c.conns.epochs
 		c.endEpoch()
+	}
+	if c.user != nil && c.user.Of != c.conns.users.current && c.state == connReady {
+		c.updateUser()
 	}
 	if c.conns.stopping && c.hold&holdStop == 0 {
 		c.drain()

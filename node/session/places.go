@@ -85,7 +85,7 @@ func (p *places) leave(c *conn) {
 func (c *conn) turnAway() {
 	assert(c.stranger, "places: a client that has authenticated is turned away")
 	if c.state == connFailing {
-		request{c, c.ring.tail - 1}.turnAway()
+		request{c, c.ring.tail - 1}.turnAway(TextTooMany)
 		return
 	}
 	c.fail(wire.CodeBackpressure, wire.OpNone, TextTooMany)
@@ -94,12 +94,12 @@ func (c *conn) turnAway() {
 // turnAway closes the connection with BACKPRESSURE instead of an answer to its
 // CONNECT. The ERR names no request, because it is the connection that is
 // refused.
-func (r request) turnAway() {
+func (r request) turnAway(text string) {
 	a := r.answer()
 	a.op = wire.OpNone
 	a.flags |= flagClose
 	r.c.stopReading()
-	r.refuse(wire.CodeBackpressure, TextTooMany)
+	r.refuse(wire.CodeBackpressure, text)
 }
 
 // checkPlaces returns an error if there are more connections than there may be.

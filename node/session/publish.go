@@ -25,6 +25,9 @@ func (ts *topics) publish(r request, payload []byte) {
 		ts.refuseUnknownID(r, id)
 		return
 	}
+	if r.c.user != nil && !r.permitPublish(id) {
+		return
+	}
 	if t.IsTwin {
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no PUB: publish to its source topic")
 		return
@@ -43,6 +46,10 @@ func (ts *topics) publish(r request, payload []byte) {
 		a.flags |= flagWantPartition
 	}
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, op.PartitionID(part)) {
+		return
+	}
+	if u := r.c.user; u != nil && !u.account.hasRoom(ts.now) {
+		r.refuse(wire.CodeRateLimited, textUserRate)
 		return
 	}
 	if m.DelayMillis > 0 && !ts.admitsDelay(r) || !ts.admit(r, &m) {
@@ -74,6 +81,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	switch code := ts.propose(r.ref()); code {
 	case wire.CodeOK:
 		r.c.conns.input.onProposed(o)
+		if u := r.c.user; u != nil {
+			u.account.charge(ts.now, r.answer().size)
+		}
 		if m.DelayMillis > 0 {
 			ts.delays.proposed++
 		}

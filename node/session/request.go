@@ -81,6 +81,9 @@ func (r request) proposeBarrier() bool {
 		r.refuse(code, "")
 		return false
 	}
+	if r.answer().op == wire.OpDeclare {
+		r.audit()
+	}
 	r.answer().flags |= flagBarrier
 	c.hold |= holdBarrier
 	return true

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 // script runs one file of dialogues. A block is some lines, a line of dashes
@@ -24,6 +25,7 @@ type script struct {
 	clients map[string]*client
 	order   []string // names of the clients, in the order of their opening
 	next    net.ConnID
+	users   []access.User
 	said    []string // what commands print
 }
 

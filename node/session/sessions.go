@@ -36,6 +36,8 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, work: m.Work()}}
 	e := &s.env
 	s.conns = connections{env: e, byID: map[net.ConnID]*conn{}}
+	s.conns.users = users{current: cfg.Users, accounts: map[string]*account{}, members: &s.members}
+	s.conns.audits.proposed = map[Ref]Audit{}
 	e.quota = quota{groups: &s.groups, deliveries: &s.deliveries}
 	s.topics = topics{env: e}
 	s.groups = groups{env: e, topics: &s.topics, deliveries: &s.deliveries, deadLetters: &s.deadLetters}
@@ -63,7 +65,7 @@ func (s *Sessions) begin(now clock.Reading) {
 func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 	s.begin(now)
 	if ev.Kind == net.EventOpened {
-		s.conns.open(ev.Conn)
+		s.conns.open(ev.Conn, ev.Remote)
 		return
 	}
 	c := s.conns.byID[ev.Conn]

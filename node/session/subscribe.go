@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -16,6 +17,9 @@ func (ms *members) subscribe(r request, payload []byte) {
 	}
 	if _, ok := ms.view.Topic(op.TopicID(m.TopicID)); !ok {
 		ms.refuseUnknownID(r, op.TopicID(m.TopicID))
+		return
+	}
+	if !r.permit(access.Consume, op.TopicID(m.TopicID), textNoConsume) {
 		return
 	}
 	if len(r.c.subs) >= wire.MaxSubscriptionsPerConn || r.c.lastSubID == 1<<16-1 {
@@ -59,7 +63,7 @@ func (ms *members) initialWindow(count uint16, bytes uint32) credit {
 func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		if waits {
-			r.refuse(res.Code, res.Message)
+			r.refuseJoin(o, res)
 		}
 		return
 	}
@@ -94,6 +98,9 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 	g.members = append(g.members, m)
 	c.subs = append(c.subs, m)
 	ms.timeouts.lower(i, ms.leaseClock.now.Add(memberTimeout))
+	if !c.mayByID(access.Consume, g.topic) { // the right went while the Join was in the log
+		ms.dismiss(m)
+	}
 	a.setJoined(m)
 	r.decided()
 }

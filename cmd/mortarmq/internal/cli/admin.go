@@ -24,7 +24,7 @@ func (c *call) adminClient(ctx context.Context) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return admin.New(admin.Options{Addrs: addrs, Token: token, RetryTimeout: startingTimeout})
+	return admin.New(admin.Options{Addrs: addrs, Token: token, TLS: c.tls, RetryTimeout: startingTimeout})
 }
 
 // withAdmin makes a command of a function that uses the admin port.

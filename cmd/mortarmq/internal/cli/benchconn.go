@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	stdnet "net"
@@ -44,9 +45,8 @@ const (
 
 // dialBench returns a connection that is ready to publish to the topic, always
 // to the same partition.
-func dialBench(ctx context.Context, addr, token, topic string, partitions uint16, index, inFlight, size int) (*benchConn, error) {
-	d := stdnet.Dialer{Timeout: 5 * time.Second}
-	conn, err := d.DialContext(ctx, "tcp", addr)
+func dialBench(ctx context.Context, config *tls.Config, addr, token, topic string, partitions uint16, index, inFlight, size int) (*benchConn, error) {
+	conn, err := dialSocket(ctx, addr, config)
 	switch {
 	case ctx.Err() != nil:
 		return nil, errInterrupted

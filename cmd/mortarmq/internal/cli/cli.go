@@ -12,6 +12,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -51,6 +52,8 @@ type call struct {
 	admin     string
 	tokenFile string
 	yes       bool // of a destructive command
+	tlsFlags  tlsFlags
+	tls       *tls.Config // of tlsFlags; nil for none
 	json      bool
 	values    any // the values of the command's own flags
 

@@ -76,6 +76,7 @@ func commands() []command {
 		{name: "verify", args: "DATA_DIR", summary: "check every file of a stopped broker or of a backup; changes nothing", columns: []string{"level", "path", "offset", "sequence", "what"},
 			offline: true, run: verifyDir},
 		{name: "dump", args: "FILE", summary: "print a file of the data directory as text", offline: true, run: dumpFile, flags: dumpFlags},
+		{name: "new-token", args: "FILE", summary: "write a random token into a new file and print its digest", offline: true, run: newToken},
 		{name: "hash-token", summary: "print the digest line of a token read from standard input", offline: true, run: hashToken},
 		{name: "bench", summary: "measure durable publishing and compare it with the device's limit",
 			columns: []string{"connections", "in_flight", "per_second", "per_second_min", "per_second_max", "p50_us", "p99_us", "p999_us", "ratio", "ratio_min", "ratio_max"},

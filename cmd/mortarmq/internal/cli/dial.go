@@ -26,7 +26,7 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 		return nil, err
 	}
 	connected, lost := atomic.Bool{}, &c.lost
-	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
+	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, TLS: c.tls, DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
 		switch {
 		case ctx.Err() != nil: // the command is about to end and has printed its last message
 		case err != nil && !connected.Load() && strings.Contains(err.Error(), "the leader is at "): // a follower

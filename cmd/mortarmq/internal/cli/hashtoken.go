@@ -2,10 +2,13 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/wire"
@@ -27,5 +30,22 @@ func hashToken(_ context.Context, c *call) error {
 	}
 	sum := sha256.Sum256([]byte(token))
 	_, err = fmt.Fprintln(c.Stdout, hex.EncodeToString(sum[:]))
+	return err
+}
+
+// newToken writes a random token into a new file that only its owner can read,
+// and prints the digest.
+func newToken(_ context.Context, c *call) error {
+	f, err := os.OpenFile(c.args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return usagef("%v", err)
+	}
+	token := rand.Text()
+	_, err = fmt.Fprintln(f, token)
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(c.args[0])
+		return err
+	}
+	_, err = fmt.Fprintf(c.Stdout, "%x\n", sha256.Sum256([]byte(token)))
 	return err
 }

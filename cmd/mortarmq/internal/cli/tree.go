@@ -17,7 +17,8 @@ func init() { cobra.EnableCommandSorting = false } // the order is that of the t
 const rootHelp = `mortarmq manages a MortarMQ broker, and publishes and consumes messages.
 
 Flags may stand before or after the command. --addr, --admin and --token-file
-can also be set with MORTARMQ_ADDR, MORTARMQ_ADMIN and MORTARMQ_TOKEN_FILE.
+can also be set with MORTARMQ_ADDR, MORTARMQ_ADMIN and MORTARMQ_TOKEN_FILE,
+and the --tls flags likewise, such as MORTARMQ_TLS_CA_FILE.
 
 Exit codes: 0 done, 2 wrong usage or input, 3 no broker reached, 4 refused,
 130 interrupted.`

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	stdnet "net"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// tlsFlags are the flags for TLS on both ports.
+type tlsFlags struct {
+	on                        bool
+	ca, cert, key, serverName string
+}
+
+func (t *tlsFlags) define(f *pflag.FlagSet, getenv func(string) string) {
+	// A value that is not understood must not send the token in clear.
+	on, err := strconv.ParseBool(getenv("MORTARMQ_TLS"))
+	on = on || err != nil && getenv("MORTARMQ_TLS") != ""
+	f.BoolVar(&t.on, "tls", on, "use TLS; each of the other --tls flags implies it")
+	f.StringVar(&t.ca, "tls-ca-file", getenv("MORTARMQ_TLS_CA_FILE"), "file with the certificates to trust, in place of the system's")
+	f.StringVar(&t.cert, "tls-cert-file", getenv("MORTARMQ_TLS_CERT_FILE"), "file with the client certificate")
+	f.StringVar(&t.key, "tls-key-file", getenv("MORTARMQ_TLS_KEY_FILE"), "file with the private key of the client certificate")
+	f.StringVar(&t.serverName, "tls-server-name", getenv("MORTARMQ_TLS_SERVER_NAME"), "name in the broker's certificate, if not the host of its address")
+}
+
+// loadTLS sets c.tls once, if the flags ask for TLS.
+func (c *call) loadTLS(ctx context.Context) (err error) {
+	if c.tls == nil && c.tlsFlags != (tlsFlags{}) {
+		c.tls, err = unlessInterrupted(ctx, c.tlsFlags.readFiles) // they may be pipes
+	}
+	return err
+}
+
+func (t tlsFlags) readFiles() (*tls.Config, error) {
+	config := &tls.Config{ServerName: t.serverName}
+	if t.ca != "" {
+		text, err := os.ReadFile(t.ca)
+		if err != nil {
+			return nil, usagef("--tls-ca-file: %v", err)
+		}
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(text) {
+			return nil, usagef("--tls-ca-file: %s has no certificate in PEM", t.ca)
+		}
+	}
+	if (t.cert == "") != (t.key == "") {
+		return nil, usagef("--tls-cert-file and --tls-key-file: set both, or none")
+	}
+	if t.cert != "" {
+		cert, err := tls.LoadX509KeyPair(t.cert, t.key)
+		if err != nil {
+			return nil, usagef("--tls-cert-file and --tls-key-file: %v", err)
+		}
+		config.Certificates = []tls.Certificate{cert}
+	}
+	return config, nil
+}
+
+// dialSocket connects to addr, with TLS unless config is nil.
+func dialSocket(ctx context.Context, addr string, config *tls.Config) (stdnet.Conn, error) {
+	d := &stdnet.Dialer{Timeout: 5 * time.Second}
+	if config == nil {
+		return d.DialContext(ctx, "tcp", addr)
+	}
+	return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", addr)
+}

@@ -1,0 +1,20 @@
+// Package access says who may do what: users, their tokens, their rights by
+// topic pattern, and their quotas (docs/access.md).
+//
+// Package config makes Users from the users file. The node gets them with its
+// configuration, and each later version as an input. They are not replicated:
+// like every limit that the leader applies before it proposes an op, they are
+// unknown to Apply.
+//
+// # Invariants
+//
+//  1. Users never change once they are made, so goroutines share them.
+//  2. A digest belongs to one user.
+//  3. A right follows from the name of a topic, whether or not it exists.
+//  4. No wildcard stands for the "dlq" of a twin. Otherwise "orders.*" would
+//     give away the dead letters of "orders".
+//
+// # What it does not do
+//
+// It refuses nothing and counts nothing: packages session and admin do.
+package access

@@ -1,0 +1,107 @@
+package access
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode"
+)
+
+// Limits.
+const (
+	UsersMax     = 4096
+	DigestsMax   = 16  // of one user
+	RulesMax     = 256 // of one user
+	NameBytesMax = 64
+	// PublishRateMax is one publish in the unit of the clock.
+	PublishRateMax = 1_000_000_000
+)
+
+// Nobody stands for the user where no users are configured.
+const Nobody = "-"
+
+// Digest is the SHA-256 digest of a token.
+type Digest = [sha256.Size]byte
+
+// User is one user.
+type User struct {
+	Name    string
+	Digests []Digest
+	Rules   []Rule
+	// Monitor lets the user read the state of all topics on the admin port, but
+	// no message.
+	Monitor bool
+	Quota   Quota
+}
+
+// Quota bounds all connections of a user to one node together. 0 is no bound.
+type Quota struct {
+	Connections        int64
+	PublishesPerSecond int64
+	BytesPerSecond     int64 // of PUB frames
+}
+
+// Login is one token of a user.
+type Login struct {
+	*User
+	Digest Digest
+	Of     *Users
+}
+
+// Users is one version of all users.
+type Users struct {
+	byDigest map[Digest]*Login
+	byName   map[string]*User
+}
+
+// New checks the users and takes ownership of them. Without any, nobody is let
+// in.
+func New(list []User) (*Users, error) {
+	if len(list) > UsersMax {
+		return nil, fmt.Errorf("there are %d users, %d at most", len(list), UsersMax)
+	}
+	us := &Users{byDigest: map[Digest]*Login{}, byName: map[string]*User{}}
+	for i := range list {
+		if err := us.add(&list[i]); err != nil {
+			return nil, fmt.Errorf("user %q: %w", list[i].Name, err)
+		}
+	}
+	return us, nil
+}
+
+func (us *Users) add(u *User) error {
+	switch q := u.Quota; {
+	case u.Name == "" || u.Name == Nobody || len(u.Name) > NameBytesMax || strings.ContainsFunc(u.Name, unicode.IsControl):
+		return fmt.Errorf("a name has 1 to %d bytes, no control character, and is not %q", NameBytesMax, Nobody)
+	case us.byName[u.Name] != nil:
+		return errors.New("the name is there twice")
+	case len(u.Digests) > DigestsMax || len(u.Rules) > RulesMax:
+		return fmt.Errorf("a user has at most %d digests and %d patterns", DigestsMax, RulesMax)
+	case min(q.Connections, q.PublishesPerSecond, q.BytesPerSecond) < 0 || q.PublishesPerSecond > PublishRateMax:
+		return fmt.Errorf("a quota is below 0, or above %d publishes: use 0 for no limit", PublishRateMax)
+	}
+	for _, r := range u.Rules {
+		if err := r.validate(); err != nil {
+			return fmt.Errorf("%q: %w", r.Pattern, err)
+		}
+	}
+	for _, d := range u.Digests {
+		if other := us.byDigest[d]; other != nil {
+			return fmt.Errorf("user %q has the same digest: a token belongs to one user", other.Name)
+		}
+		if d == sha256.Sum256(nil) {
+			return errors.New("a digest is that of the empty token: create a token with mortarmq new-token")
+		}
+		us.byDigest[d] = &Login{User: u, Digest: d, Of: us}
+	}
+	us.byName[u.Name] = u
+	return nil
+}
+
+// Find returns the login of a digest, or nil. The time that it takes depends on
+// the digest alone, from which no token follows.
+func (us *Users) Find(d Digest) *Login { return us.byDigest[d] }
+
+// Has reports whether there is a user of that name.
+func (us *Users) Has(name string) bool { return us.byName[name] != nil }

@@ -1,0 +1,130 @@
+//go:build linux || darwin
+
+package admin
+
+import (
+	"crypto/sha256"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+const everybody = "publish consume operate mover monitor root"
+
+// withUsers returns a handler for everybody. A user's token is its name.
+func withUsers(t *testing.T, q Querier) *handler {
+	on := func(r access.Rights, pattern string) []access.Rule {
+		return []access.Rule{{Rights: r, Pattern: pattern}}
+	}
+	list := []access.User{
+		{Name: "publish", Rules: on(access.Publish|access.Create|access.Delete, "a.*")},
+		{Name: "consume", Rules: on(access.Consume, "a.*")},
+		{Name: "operate", Rules: on(access.Operate, "a.*")},
+		{Name: "mover", Rules: on(access.Operate|access.Publish, "a.*")},
+		{Name: "monitor", Monitor: true},
+		{Name: "root", Rules: on(access.Operate, ">")},
+	}
+	for i := range list {
+		list[i].Digests = []access.Digest{sha256.Sum256([]byte(list[i].Name))}
+	}
+	users, err := access.New(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := newHandler(q, Options{Users: func() *access.Users { return users }})
+	return &h
+}
+
+func askAs(h http.Handler, user, request string) (int, string) {
+	method, path, _ := strings.Cut(request, " ")
+	w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
+	r.Header.Set("Authorization", "Bearer "+user)
+	h.ServeHTTP(w, r)
+	return w.Code, w.Body.String()
+}
+
+// rightsCases say who may send a request, beside root. The group "ours" reads
+// a.b, and "theirs" reads a.
+var rightsCases = []struct{ request, who string }{
+	{"GET /v1/broker", everybody}, {"GET /v1/leader", everybody}, {"GET /v1/topics/a.b", everybody},
+	{"GET /metrics", "monitor"}, {"GET /stats?topic=a.b", "monitor"},
+	{"GET /v1/topics/a", "monitor"}, {"GET /v1/topics/a.dlq", "monitor"}, {"GET /v1/topics/none", "monitor"},
+	{"GET /v1/groups/ours", "consume operate mover monitor"}, {"GET /v1/groups/theirs", "monitor"}, {"GET /v1/groups/none", "monitor"},
+	{"GET /v1/groups?topic=a", "monitor"},
+	{"GET /v1/explain?topic=a.b&partition=0", "consume operate mover monitor"},
+	{"GET /v1/explain?topic=a.b&partition=0&group=theirs", "monitor"},
+	{"GET /v1/tail?topic=a.b", "consume operate mover"}, {"GET /v1/tail?topic=a.dlq", ""}, {"GET /v1/tail?topic=a.b&new=1", ""},
+	{"GET /v1/dlq?topic=a.b", "consume operate mover"}, {"GET /v1/dlq?topic=a", ""}, {"GET /v1/dlq?topic=a.dlq.dlq", ""},
+	{"POST /v1/groups/ours/reset?to=1", "operate mover"}, {"POST /v1/groups/theirs/reset?to=1", ""},
+	{"POST /v1/groups/ours/reset/selected?to=1&dry_run=true", "operate mover"},
+	{"POST /v1/dlq/a.b/redrive", "operate mover"}, {"POST /v1/dlq/a.dlq/redrive", ""},
+	{"POST /v1/dlq/a.b/redrive/selected?to=a.c", "mover"}, {"POST /v1/dlq/a.b/redrive/selected?to=a", ""},
+	{"POST /v1/dlq/a.b/purge", "operate mover"}, {"POST /v1/dlq/a.b/purge/selected?limit=1", "operate mover"}, {"POST /v1/dlq/a/purge", ""},
+	{"POST /v1/topics/a.b/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/topics/a/settings?delivery_max_attempts=3", ""},
+	{"POST /v1/groups/ours/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/groups/theirs/settings?delivery_max_attempts=3", ""},
+	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""},
+	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
+	{"DELETE /v1/groups/ours", "operate"}, // then it is gone
+}
+
+// Goal: each path is allowed to and refused for the right users. All refusals
+// are the same, and lists leave out the topics of others.
+func TestRights(t *testing.T) {
+	b := newBroker(t, Options{}, "")
+	for topic, group := range map[string]string{"a.b": "ours", "a": "theirs"} {
+		b.publish(topic, 1)
+		b.consume(topic, group, 1, func(*client.Delivery) error { return nil })
+	}
+	h := withUsers(t, b.driver).mux()
+	for _, list := range []string{"GET /v1/topics", "GET /v1/groups"} {
+		if _, body := askAs(h, "consume", list); !strings.Contains(body, `"a.b"`) || strings.Contains(body, `"a"`) {
+			t.Errorf("%s: %s", list, body)
+		}
+	}
+	if status, body := askAs(h, "", "GET /readyz"); status != http.StatusOK || strings.Contains(body, `"test"`) {
+		t.Errorf("a probe: %d %s", status, body)
+	}
+	_, refusal := askAs(h, "publish", "GET /metrics")
+	for _, c := range rightsCases {
+		for user := range strings.FieldsSeq(everybody) {
+			status, body := askAs(h, user, c.request)
+			may := strings.Contains(c.who+" root", user)
+			if may == (status == http.StatusForbidden) || status == http.StatusUnauthorized || !may && body != refusal {
+				t.Errorf("%s as %s: %d %s", c.request, user, status, body)
+			}
+		}
+	}
+}
+
+// Goal: every route but the probes needs a token. One without an opening is for
+// those who operate all topics. No opening outlives its route.
+func TestClosedByDefault(t *testing.T) {
+	h := withUsers(t, stub{})
+	var waiting sync.WaitGroup
+	for _, r := range h.routes() {
+		waiting.Go(func() {
+			status, _ := askAs(h.mux(), "stranger", r.pattern)
+			if probe := r.pattern == "GET /healthz" || r.pattern == "GET /readyz"; probe == (status == http.StatusUnauthorized) {
+				t.Errorf("%s: %d", r.pattern, status)
+			}
+		})
+	}
+	waiting.Wait()
+	added := h.guard(route{pattern: "GET /new", serve: func(http.ResponseWriter, *http.Request) {}})
+	for user := range strings.FieldsSeq(everybody) {
+		if status, _ := askAs(added, user, "GET /new"); (status == http.StatusOK) != (user == "root") {
+			t.Errorf("%s: %d", user, status)
+		}
+	}
+	for pattern := range openings {
+		if !slices.ContainsFunc(h.routes(), func(r route) bool { return r.pattern == pattern }) {
+			t.Errorf("%s is no route", pattern)
+		}
+	}
+}

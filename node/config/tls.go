@@ -1,0 +1,74 @@
+package config
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// resolvePeerTLS reads the files for TLS between the nodes, if there are any.
+func (c *Config) resolvePeerTLS() (err error) {
+	keys := c.withFiles("tls_peer_cert_file", "tls_peer_key_file", "tls_peer_ca_file")
+	switch {
+	case len(keys) == 0:
+		return nil
+	case len(keys) < 3:
+		return errors.New("tls_peer_cert_file, tls_peer_key_file and tls_peer_ca_file: set all three, or none")
+	case len(c.Peers) == 0:
+		return errors.New("tls_peer_cert_file: a single node has no peers: remove it, or set peers")
+	}
+	c.PeerTLS, err = watch(c, "TLS of the peer port", keys, parseTLS(keys, tls.VersionTLS13, "required"))
+	return err
+}
+
+// resolveTLS does the same for the client port and the admin port.
+func (c *Config) resolveTLS() (err error) {
+	keys := c.withFiles("tls_cert_file", "tls_key_file", "tls_client_ca_file")
+	clients, admins := c.values["tls_client_auth"].text, c.values["tls_admin_client_auth"].text
+	switch {
+	case len(keys) > 0 && len(c.withFiles("tls_cert_file", "tls_key_file")) < 2:
+		return fmt.Errorf("%s: TLS needs both tls_cert_file and tls_key_file", keys[0])
+	case len(keys) < 3 && (clients != "auto" || admins != "auto"):
+		return errors.New("tls_client_auth and tls_admin_client_auth: client certificates need tls_client_ca_file")
+	case len(keys) == 0:
+		return nil
+	case admins == "auto":
+		admins = clients
+	}
+	if c.ClientTLS, err = watch(c, "TLS of the client port", keys, parseTLS(keys, tls.VersionTLS12, clients)); err != nil {
+		return err
+	}
+	c.AdminTLS, err = watch(c, "TLS of the admin port", keys, parseTLS(keys, tls.VersionTLS12, admins))
+	return err
+}
+
+// parseTLS returns the parser for the files of keys: a certificate, its key,
+// and perhaps the authorities for the other end.
+func parseTLS(keys []string, versionMin uint16, auth string) func([][]byte) (*tls.Config, error) {
+	return func(files [][]byte) (*tls.Config, error) {
+		for i, f := range files { // package pem would skip the last block
+			if text := string(f); strings.Count(text, "-----BEGIN ") != strings.Count(text, "-----END ") {
+				return nil, fmt.Errorf("%s: the file is cut off", keys[i])
+			}
+		}
+		cert, err := tls.X509KeyPair(files[0], files[1])
+		if err != nil {
+			return nil, fmt.Errorf("%s and %s: %w", keys[0], keys[1], err)
+		}
+		config := &tls.Config{MinVersion: versionMin, Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true}
+		if len(files) == 2 {
+			return config, nil
+		}
+		trusted := x509.NewCertPool()
+		if !trusted.AppendCertsFromPEM(files[2]) {
+			return nil, fmt.Errorf("%s: the file has no certificate in PEM", keys[2])
+		}
+		config.RootCAs, config.ClientCAs, config.ClientAuth = trusted, trusted, tls.RequireAndVerifyClientCert
+		if auth == "optional" {
+			config.ClientAuth = tls.VerifyClientCertIfGiven
+		}
+		return config, nil
+	}
+}

@@ -1,0 +1,70 @@
+package config
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"sync/atomic"
+)
+
+// watchedBytesMax bounds a file that is read again.
+const watchedBytesMax = 16 << 20
+
+// Watched is a part of the configuration that follows its files.
+type Watched struct {
+	Name string
+	// Reread reads the files and reports whether the part has changed. After an
+	// error it is as before. One goroutine at a time may call it.
+	Reread func() (changed bool, err error)
+}
+
+// withFiles returns those of the keys that name a file.
+func (c *Config) withFiles(keys ...string) []string {
+	return slices.DeleteFunc(keys, func(key string) bool {
+		path := c.values[key].text
+		return path == unset || path == "" || path == "off"
+	})
+}
+
+// watch parses the files of keys and adds them to c.Watched. current returns
+// the last result, on any goroutine.
+func watch[T any](c *Config, name string, keys []string, parse func([][]byte) (*T, error)) (current func() *T, err error) {
+	var value atomic.Pointer[T]
+	var inForce [][]byte
+	reread := func() (changed bool, err error) {
+		files := make([][]byte, len(keys))
+		for i, key := range keys {
+			if files[i], err = readRegular(c.values[key].text); err != nil {
+				return false, fmt.Errorf("%s: %w", key, err)
+			}
+		}
+		if slices.EqualFunc(files, inForce, bytes.Equal) {
+			return false, nil
+		}
+		v, err := parse(files)
+		if err != nil {
+			return false, err
+		}
+		inForce = files
+		value.Store(v)
+		return true, nil
+	}
+	c.Watched = append(c.Watched, Watched{name, reread})
+	_, err = reread()
+	return value.Load, err
+}
+
+// readRegular reads a file. It refuses a pipe, which would block the next time.
+func readRegular(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && (!info.Mode().IsRegular() || info.Size() > watchedBytesMax) {
+		return nil, fmt.Errorf("%s is not a regular file of at most 16 MiB", path)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, watchedBytesMax))
+}

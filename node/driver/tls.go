@@ -1,0 +1,54 @@
+//go:build linux || darwin
+
+package driver
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/net/tcp"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	peerHandshakeTimeout   = 3 * time.Second
+	clientHandshakeTimeout = wire.AuthTimeoutMillis * time.Millisecond
+	// handshakeLogEvery bounds what strangers can write into the log.
+	handshakeLogEvery = 10 * time.Second
+)
+
+// peerLayer returns the layer between nodes for config, which may be nil.
+func peerLayer(config func() *tls.Config, log *slog.Logger) tcp.Layer {
+	if config == nil {
+		return nil
+	}
+	return tcp.TLS{Config: config, HandshakeTimeout: peerHandshakeTimeout, Failed: logRarely(log, "a TLS handshake between nodes failed")}.Layer
+}
+
+// clientLayer is the same for clients.
+func clientLayer(config func() *tls.Config, log *slog.Logger) tcp.Layer {
+	if config == nil {
+		return nil
+	}
+	return tcp.TLS{
+		Config: config, HandshakeTimeout: clientHandshakeTimeout, Failed: logRarely(log, "a TLS handshake with a client failed"),
+		NotTLS: wire.AppendErr(nil, wire.CodeUnsupportedVersion, wire.OpNone, "this port speaks TLS: connect with it (mortarmq --tls)"),
+	}.Layer
+}
+
+// logRarely returns a function that logs a failed handshake, unless it has just
+// logged one.
+func logRarely(log *slog.Logger, text string) func(string, error) {
+	var mu sync.Mutex
+	var loggedAt time.Time
+	return func(remote string, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(loggedAt) >= handshakeLogEvery {
+			loggedAt = time.Now()
+			log.Warn(text, "remote", remote, "error", err)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Audit says who created or deleted a topic, and from where.
+type Audit struct {
+	User, From, Action string
+	Result             wire.Code // CodeOK, or one whose outcome is unknown
+}
+
+// audits remembers who proposed an op, because the connection may have ended
+// when the op is applied. Each proposed op has an outcome, which ends that.
+type audits struct {
+	proposed map[Ref]Audit
+	done     []Audit // in this turn
+}
+
+// audit is called when the request's TopicCreate or TopicDelete is proposed.
+func (r request) audit() {
+	a := Audit{User: access.Nobody, From: r.c.remote}
+	if r.c.user != nil {
+		a.User = r.c.user.Name
+	}
+	r.c.conns.audits.proposed[r.ref()] = a
+}
+
+// onOutcome keeps an audit if its op has changed something, or may have.
+func (as *audits) onOutcome(ref Ref, verb string, o *op.Op, res *machine.Result) {
+	a, ok := as.proposed[ref]
+	delete(as.proposed, ref)
+	created := wire.DeclareOutcome(res.Created)
+	changed := res.Code == wire.CodeOK && (created == wire.DeclareCreated || created == wire.DeclareDeleted)
+	if info, _ := res.Code.Info(); ok && (changed || info.Outcome == wire.OutcomeUnknown) {
+		a.Action, a.Result = verb+" topic "+string(o.Name), res.Code
+		as.done = append(as.done, a)
+	}
+}
+
+// TakeAudits appends the audits since the last call to out.
+func (s *Sessions) TakeAudits(out []Audit) []Audit {
+	out = append(out, s.conns.audits.done...)
+	s.conns.audits.done = nil
+	return out
+}

@@ -1,0 +1,158 @@
+package session
+
+import (
+	"crypto/sha256"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// users holds who may connect, and what each user has used of its quota.
+//
+// Invariants:
+//
+//  1. A connection executes no frame and is sent no MSG under users that were
+//     replaced: conn.update comes first.
+//  2. Only current users have accounts. An account outlives its connections,
+//     so to connect again fills no bucket.
+type users struct {
+	current  *access.Users // nil: there are none, and every client may do everything
+	accounts map[string]*account
+	members  *members
+}
+
+// account is what one user has used.
+type account struct {
+	quota       access.Quota
+	connections int64
+	// When the buckets are full again. Each holds publishBurst.
+	publishesFullAt, bytesFullAt clock.Instant
+}
+
+// connUser is the user of a connection.
+type connUser struct {
+	*access.Login
+	account     *account
+	publishesTo op.TopicID // the last topic that a PUB was permitted for
+}
+
+const (
+	textTokenRemoved    = "the token of this connection was removed: connect with another one"
+	textUserConnections = "this user has reached its max_connections: close one, or try again later"
+	textUserRate        = "this user exceeds its publishes_per_second or bytes_per_second: back off"
+)
+
+// accountsPerVisit is how many accounts count as one entry of a turn's work.
+const accountsPerVisit = 4
+
+// OnUsers replaces Config.Users, which was set. Connections whose token is gone
+// end, and so do subscriptions without a right.
+func (s *Sessions) OnUsers(now clock.Reading, next *access.Users) {
+	s.begin(now)
+	us := &s.conns.users
+	assert(us.current != nil && next != nil, "users are switched on or off while the node runs")
+	us.current = next
+	s.work.Step(work.Inputs, "users")
+	s.work.Visit(len(us.accounts) / accountsPerVisit)
+	for name := range us.accounts { // order-free: only deletes
+		if !next.Has(name) {
+			delete(us.accounts, name)
+		}
+	}
+	s.conns.updateAll()
+}
+
+// authenticate reports whether a token is right. login is nil without users.
+func (s *Sessions) authenticate(token []byte) (login *access.Login, ok bool) {
+	if s.conns.users.current == nil {
+		return nil, s.accepts(token)
+	}
+	login = s.conns.users.current.Find(sha256.Sum256(token))
+	return login, login != nil
+}
+
+// accountOf returns the account of a current user. A new quota begins with full
+// buckets.
+func (us *users) accountOf(u *access.User) *account {
+	a := us.accounts[u.Name]
+	if a == nil {
+		a = &account{}
+		us.accounts[u.Name] = a
+	}
+	if a.quota != u.Quota {
+		*a = account{quota: u.Quota, connections: a.connections}
+	}
+	return a
+}
+
+// hasPlace reports whether a login, which may be nil, may connect once more.
+func (us *users) hasPlace(l *access.Login) bool {
+	return l == nil || l.Quota.Connections == 0 || us.accountOf(l.User).connections < l.Quota.Connections
+}
+
+// setUser makes the connection one of a login, or of none.
+func (c *conn) setUser(l *access.Login) {
+	if c.user != nil {
+		c.user.account.connections--
+		c.user = nil
+	}
+	if l != nil {
+		c.user = &connUser{Login: l, account: c.conns.users.accountOf(l.User)}
+		c.user.account.connections++
+	}
+}
+
+// updateUser applies the current users to a connection that has older ones.
+// Requests that it has executed keep their outcomes.
+func (c *conn) updateUser() {
+	us := &c.conns.users
+	login := us.current.Find(c.user.Digest)
+	if login == nil && fault.On("removed_user_stays") {
+		return
+	}
+	if login != nil {
+		c.setUser(login)
+	}
+	c.conns.work.Visit(len(c.subs))
+	for _, m := range c.subs {
+		if m.group != nil && (login == nil || !c.mayByID(access.Consume, m.group.topic)) {
+			us.members.dismiss(m)
+		}
+	}
+	if login == nil {
+		c.fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
+	}
+}
+
+// dismiss ends a membership whose right is gone. That is no fault of a message,
+// so none is charged.
+func (ms *members) dismiss(m *member) {
+	if m.leaving {
+		return
+	}
+	m.leaving = true
+	if !ms.stopping { // else the next epoch drops it
+		ms.proposeLeave(pendingLeave{m.group.id, m.id, op.CauseSuspects}, nil)
+	}
+}
+
+// hasRoom reports whether neither bucket is empty. A PUB may take more than is
+// left, so one that is larger than the bucket passes, too. Later ones wait the
+// longer.
+func (a *account) hasRoom(now clock.Instant) bool {
+	return max(a.publishesFullAt, a.bytesFullAt) < now.Add(publishBurst)
+}
+
+// charge takes a PUB out of the buckets.
+func (a *account) charge(now clock.Instant, bytes uint32) {
+	if rate := clock.Duration(a.quota.PublishesPerSecond); rate > 0 {
+		a.publishesFullAt = max(a.publishesFullAt, now).Add((clock.Second-1)/rate + 1)
+	}
+	if rate := clock.Duration(a.quota.BytesPerSecond); rate > 0 {
+		a.bytesFullAt = max(a.bytesFullAt, now).Add((clock.Second*clock.Duration(bytes)-1)/rate + 1)
+	}
+}

@@ -1,0 +1,45 @@
+package session
+
+import (
+	"crypto/sha256"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+// user changes a user. Its token is its name, unless it has "tokens".
+func (s *script) user(a command) {
+	u := access.User{Name: a.flags[0], Quota: access.Quota{
+		Connections: int64(a.num("connections", 0)), PublishesPerSecond: int64(a.num("rate", 0)), BytesPerSecond: int64(a.num("bytes", 0)),
+	}}
+	for token := range strings.SplitSeq(a.str("tokens", u.Name), ",") {
+		u.Digests = append(u.Digests, sha256.Sum256([]byte(token)))
+	}
+	for i, right := range []string{"publish", "consume", "create", "delete", "operate"} {
+		if pattern, ok := a.values[right]; ok {
+			u.Rules = append(u.Rules, access.Rule{Rights: 1 << i, Pattern: pattern})
+		}
+	}
+	s.users = slices.DeleteFunc(s.users, func(o access.User) bool { return o.Name == u.Name })
+	if !a.has("gone") {
+		s.users = append(s.users, u)
+	}
+	s.w.s.OnUsers(s.w.now, s.usersNow())
+	if n := len(s.w.s.conns.users.accounts); n > len(s.users) {
+		s.t.Errorf("%d accounts of %d users", n, len(s.users))
+	}
+}
+
+func (s *script) usersNow() *access.Users {
+	users, err := access.New(slices.Clone(s.users))
+	must(err)
+	return users
+}
+
+func (s *script) audits(command) {
+	for _, a := range s.w.s.TakeAudits(nil) {
+		s.say("%s: %s: %v", a.User, a.Action, a.Result)
+	}
+	s.say("%d under way", len(s.w.s.conns.audits.proposed))
+}
