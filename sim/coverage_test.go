@@ -19,7 +19,7 @@ var statesWanted = []string{
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
-	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED",
+	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed",
 }
 
 // clusterStatesWanted are those that only three nodes reach.

@@ -63,6 +63,7 @@ var injectors = map[string]injector{
 	"raw_requests":  assign,
 	"step":          assign,
 	"hostile":       (*world).startHostile,
+	"guest":         (*world).startGuest,
 	"topic_churn":   func(w *world, e *plan.Event) { w.admin.churn(e) },
 	"discard_topic": (*world).discardTopic,
 	"replace_topic": (*world).replaceTopic,

@@ -17,7 +17,7 @@ var tokenDigest = sha256.Sum256([]byte(token))
 // clientToken returns the token that clients send, nil when the plan asks for
 // none.
 func (w *world) clientToken() []byte {
-	if w.plan.Knob("authenticate") == 0 {
+	if w.plan.Knob("authenticate") == 0 && w.users.current == nil {
 		return nil
 	}
 	return []byte(token)
@@ -47,7 +47,7 @@ func (n *simNode) config() node.Config {
 			RetryBackoffMaxMs:   uint32(p.Span("backoff_max").Millis()),
 		},
 		Session: session.Config{
-			NodeID: n.id, AdvertisedAddr: n.addr(),
+			NodeID: n.id, AdvertisedAddr: n.addr(), Users: w.users.current,
 			PublishRateLimit: int(p.Knob("rate_limit")),
 			StrangerBytes:    int(p.Knob("stranger_bytes")),
 			InputBytes:       int(p.Knob("input_bytes")),

@@ -54,6 +54,10 @@ var bugs = []Bug{
 	{"segment_removed_before_checkpoint", PropertyAvailability, []string{PropertyOffline}, "retention removes a segment that the checkpoint still names"},
 	{"last_segment_kept", PropertySpace, nil, "a quiet partition keeps its last segment for ever"},
 
+	// Users.
+	{"removed_user_stays", PropertyRights, nil, "a connection goes on after its token was removed"},
+	{"wildcard_matches_twin", PropertyRights, nil, "the pattern a.* gives rights on a.dlq, the dead letters of another topic"},
+
 	// Files.
 	{"segment_flush_without_sync", PropertyAvailability, []string{PropertyReplay}, "a checkpoint does not wait until its segments are synced"},
 	{"other_slot_first", PropertyAvailability, nil, "a start writes the superblock's other slot before the one that it read, whose sync may have failed"},

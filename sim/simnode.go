@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -49,6 +50,7 @@ type simNode struct {
 	lastDown     string        // why the last incarnation ended
 
 	// Its turns.
+	users       *access.Users // that the node has
 	deadline    clock.Instant // what the node asked for, in world time
 	turnAt      clock.Instant // the next turn for inputs, Never while there are none
 	pausedUntil clock.Instant
@@ -107,7 +109,7 @@ func (n *simNode) start() {
 		return
 	}
 	n.incarnation++
-	n.process, n.restarting = process, false
+	n.process, n.restarting, n.users = process, false, n.w.users.current
 	n.clock.Advance(n.w.now)
 	n.clock.Restart()
 	n.applied, n.served = 0, false
@@ -237,7 +239,7 @@ func (n *simNode) gatherInputs() {
 			n.clients[e.Conn] = &wire.FrameReader{}
 		}
 	}
-	n.inputs = append(n.inputs[:0], n.queries...)
+	n.inputs = append(n.w.users.appendInput(n, n.inputs[:0]), n.queries...)
 	n.queries = n.queries[:0]
 	i, j := 0, 0
 	for i < completions || j < len(n.events) {

@@ -46,6 +46,7 @@ type world struct {
 	delays   delays
 	fastest  fastestClock
 	wallMax  clock.WallMillis // the latest that a node has read
+	users    users
 
 	net          *simnet.World
 	nodes        []*simNode // one or three
@@ -81,6 +82,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
 	w.delays = newDelays(p)
 	w.retained = newRetentionWatch(w)
+	w.users.begin(p)
 	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)

@@ -123,6 +123,16 @@ func (g *generator) topicChurn(r *prng.Rand) {
 	}
 }
 
+// guests gives the broker users.
+func (g *generator) guests(r *prng.Rand) {
+	if !r.Bool(200) {
+		return
+	}
+	for range 1 + r.Intn(2) {
+		g.add(r, g.anytime(r)/2, "guest", forMillis(r, 2000, 6000))
+	}
+}
+
 // discardTopics deletes topics that are in use, mostly on a full disk. In half
 // of the cases the broker dies soon after.
 func (g *generator) discardTopics(r *prng.Rand) {

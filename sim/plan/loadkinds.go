@@ -88,6 +88,8 @@ var loadKinds = []*Kind{
 			flag("hoard", 0, "1: they authenticate, and hold memory with unfinished frames and unread answers")}},
 	{Name: "topic_churn", About: Load, Args: []Param{times("how many topics")}, draw: (*generator).topicChurn,
 		What: "Topics that no client uses are made and deleted."},
+	{Name: "guest", About: Load, draw: (*generator).guests, Args: []Param{lasting(second)},
+		What: "A user asks for what it may and may not, while its rights change and its tokens are removed."},
 	{Name: "discard_topic", About: Load, draw: (*generator).discardTopics,
 		What: "A topic is made, published to, and deleted while its messages are on their way to its files.",
 		Args: []Param{messages(1),
