@@ -1,6 +1,9 @@
 package checker
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // deadLetters finds messages with too many dead letters, and counters that
 // disagree with the number of dead letters. A message has at most one dead
@@ -76,9 +79,9 @@ func charges(x *index) (found []Finding) {
 			if len(x.breaks[groupPartition{k.group, k.Partition}]) > 0 {
 				continue // it is not known how many of them were released before the break
 			}
-			if r.DeadLetter && !r.Rejected && r.Attempts < x.h.MaxAttempts+released[k] {
+			if most := cmp.Or(r.MaxAttempts, x.h.MaxAttempts); r.DeadLetter && !r.Rejected && r.Attempts < most+released[k] {
 				found = append(found, finding(PropertyCharges, 0, "group %s, %v: sequence %d became a dead letter after %d deliveries, %d of them free of charge; it takes %d charged ones",
-					k.group, k.Partition, k.sequence, r.Attempts, released[k], x.h.MaxAttempts))
+					k.group, k.Partition, k.sequence, r.Attempts, released[k], most))
 			}
 		}
 	}

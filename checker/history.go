@@ -115,6 +115,7 @@ type Record struct {
 	DeadLetter  bool
 	Source      Source // Source, Attempts and Rejected are those of a dead letter
 	Attempts    uint32 // number of deliveries
+	MaxAttempts uint32 // of its group when it died; 0: History.MaxAttempts
 	Rejected    bool   // a consumer rejected it; otherwise its attempts were used up
 }
 

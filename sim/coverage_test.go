@@ -17,6 +17,7 @@ var statesWanted = []string{
 	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed",
+	"sim.set_max_unsettled", "sim.kept_publish_max_rate",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
 	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed",

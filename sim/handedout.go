@@ -62,7 +62,7 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 		if h.key(c, &o.Delivery) == h.key(c, d) {
 			c.w.fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x", c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
 		}
-		if (d.Suspect || o.Suspect) && c.w.now.Sub(o.since) < stuckLeases*c.w.plan.Span("lease") {
+		if (d.Suspect || o.Suspect) && c.w.now.Sub(o.since) < stuckLeases*c.w.settings.shortestLease() {
 			c.w.fail(PropertySuspectAlone, "client %d is handed sequence %d of partition %d (suspect %v) beside sequence %d of %d (suspect %v)",
 				c.id, d.Sequence, d.Partition, d.Suspect, o.Sequence, o.Partition, o.Suspect)
 		}

@@ -72,6 +72,7 @@ var injectors = map[string]injector{
 	"purge":         beginJob,
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
+	"set":           func(w *world, e *plan.Event) { w.settings.begin(e) },
 	"admin_queries": func(w *world, e *plan.Event) { w.queries.begin(e) },
 
 	"expect_counters": (*world).expectCounters,

@@ -40,6 +40,7 @@ type lateRequest struct {
 
 	rejects   uint64 // the delivery that a NACK makes a dead letter
 	pull      pullLimits
+	pub       readPub
 	oldestAt  clock.Instant // since when it is the oldest
 	overdueAt clock.Instant // since when a PULL misses a message that comes again, 0: it does not
 }
@@ -125,6 +126,8 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
 			l.renewed[m.DeliveryID] = l.patient
 		}
+	case wire.OpPub:
+		q.pub = l.readPub(f.Payload)
 	case wire.OpPull:
 		q.pull.decode(f.Payload)
 	default:
@@ -162,6 +165,7 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 	case wire.OpOK:
 		var m wire.OK
 		if m.Decode(f.Payload) == nil {
+			l.checkPub(c, m.RequestOp, wire.CodeOK, m.Result)
 			l.onAnswer(c, m.RequestOp, m.Result)
 		}
 	case wire.OpErr:
@@ -169,6 +173,7 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 		if m.DecodeTailed(f.Payload) == nil {
 			info, _ := m.Code.Info()
 			c.refused = c.refused || info.Close
+			l.checkPub(c, m.RequestOp, m.Code, nil)
 			l.onAnswer(c, m.RequestOp, nil)
 		}
 	case wire.OpMsg:
@@ -195,7 +200,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	c.heardAt, c.silentTurn = l.patient, 0
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
-		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares})
+		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, told: sub})
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused
 	if len(c.requests) > 0 {

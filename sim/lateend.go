@@ -24,8 +24,9 @@ type ending struct {
 	at        clock.Instant // its limit, on the patient clock
 	turn      int           // the first turn more than lateMax behind it, 0: that is still to come
 	partition latePartition
-	sequence  op.Sequence   // of a lease
-	delivery  op.DeliveryID // likewise
+	sequence  op.Sequence    // of a lease
+	delivery  op.DeliveryID  // likewise
+	lease     clock.Duration // likewise
 }
 
 // isOver reports whether the end is so late that it must be in the applied
@@ -40,10 +41,16 @@ func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
 	return l.applied.turn >= *turn
 }
 
-func (l *lateWatch) addLease(p *latePartition, m *wire.Msg) {
-	l.leases = append(l.leases, ending{
-		at: l.patient.Add(l.w.plan.Span("lease")), partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
+func (l *lateWatch) addLease(p *latePartition, m *wire.Msg, lease clock.Duration) {
+	l.insertLease(ending{
+		at: l.patient.Add(lease), lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
 	})
+}
+
+// insertLease puts a lease behind those that end no later.
+func (l *lateWatch) insertLease(e ending) {
+	i, _ := slices.BinarySearchFunc(l.leases, e.at+1, func(o ending, at clock.Instant) int { return cmp.Compare(o.at, at) })
+	l.leases = slices.Insert(l.leases, i, e)
 }
 
 func (l *lateWatch) addRevoke(p *latePartition) {
@@ -56,10 +63,9 @@ func (l *lateWatch) checkEndings() {
 	for len(l.leases) > 0 && l.isOver(l.leases[0].at, &l.leases[0].turn) {
 		e := l.leases[0]
 		l.leases = l.leases[1:]
-		if at := l.renewed[uint64(e.delivery)].Add(l.w.plan.Span("lease")); at > e.at {
+		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > e.at {
 			e.at, e.turn = at, 0
-			i, _ := slices.BinarySearchFunc(l.leases, at, func(o ending, at clock.Instant) int { return cmp.Compare(o.at, at) })
-			l.leases = slices.Insert(l.leases, i, e)
+			l.insertLease(e)
 			continue
 		}
 		delete(l.renewed, uint64(e.delivery))

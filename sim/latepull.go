@@ -14,13 +14,15 @@ type lateSub struct {
 	member uint64
 	shares bool // SHARE_CREDIT: a partition of which the member holds something may have to wait
 	owned  []latePartition
+	told   wire.SubResult
 }
 
 type latePartition struct {
 	group     op.GroupID
 	partition op.PartitionID
 	epoch     op.OwnershipEpoch
-	sent      op.Sequence // the highest that was sent
+	sent      op.Sequence   // the highest that was sent
+	unsettled []op.Sequence // that were sent under a max_unsettled, and some that are settled
 }
 
 // pullLimits is what a PULL says about how long it waits.
@@ -62,7 +64,7 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
 		p.sent = max(p.sent, op.Sequence(m.Sequence))
-		l.addLease(p, m)
+		l.addLease(p, m, l.checkSettings(s, p, m))
 	}
 }
 
@@ -114,11 +116,17 @@ func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
 		}
 		next := max(c.NextFirst, p.sent+1)
 		handed := uint64(c.Handed) + uint64(next-c.NextFirst)
-		if next <= c.LastSeq && handed < wire.MaxUnsettled && (handed == 0 || !s.shares && !l.lacksMemory()) {
+		if next <= c.LastSeq && handed < l.maxUnsettled(v, p.group) && (handed == 0 || !s.shares && !l.lacksMemory()) {
 			return p
 		}
 	}
 	return nil
+}
+
+// maxUnsettled returns the lowest limit that a group can have now.
+func (l *lateWatch) maxUnsettled(v machine.View, id op.GroupID) uint64 {
+	g, _ := v.Group(id)
+	return uint64(l.w.settings.since(scope{g.Topic, id}, op.SettingMaxUnsettled, l.knowsAt()).low)
 }
 
 // lacksMemory reports whether the groups may have so little memory that first

@@ -103,7 +103,7 @@ func (l *lateWatch) checkCharges(next *simNode) {
 	for _, o := range out {
 		_, givenBack := leases.givenBack[uint64(o.delivery)]
 		sent, ok := leases.sent[uint64(o.delivery)]
-		ended := !ok || uptime.Sub(sent.uptime) > l.w.plan.Span("lease")-rounding
+		ended := !ok || uptime.Sub(sent.uptime) > sent.lease-rounding
 		d, open := v.Delivery(o.group, o.partition, o.sequence)
 		if open && !givenBack && !ended && d.Charges > o.charges {
 			l.w.fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped", o.group, o.partition, o.delivery, o.sequence)

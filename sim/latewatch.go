@@ -56,6 +56,7 @@ type lateWatch struct {
 	leases  []ending
 	revokes []ending
 	held    []heldGroup
+	limited []limitedPub
 	stop    stopWatch
 }
 

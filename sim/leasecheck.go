@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // check runs on the complete history. It looks for messages that were delivered
@@ -16,8 +17,8 @@ func (l *leaseWatch) check(h *checker.History) {
 		return
 	}
 	settled := firstSettles(h)
-	wait := l.w.plan.Span("lease") + l.backoff(1) - rounding
 	for _, p := range l.pairs {
+		wait := l.sent[p.before].lease + l.backoff(1, p.before, p.at) - rounding
 		from := max(l.sent[p.before].uptime, l.renewed[p.before])
 		call, asked := settled[p.before]
 		if took := l.sent[p.after].uptime.Sub(from); took < wait && !(asked && call <= checker.Time(p.at)) {
@@ -45,9 +46,12 @@ func (l *leaseWatch) fail(property string, at clock.Instant, format string, args
 	l.w.judge.findings = append(l.w.judge.findings, checker.Finding{Property: property, At: checker.Time(at), What: fmt.Sprintf(format, args...)})
 }
 
-// backoff is the shortest wait of a message that was charged n times.
-func (l *leaseWatch) backoff(n int) clock.Duration {
-	d, limit := l.w.plan.Span("backoff"), l.w.plan.Span("backoff_max")
+// backoff is the shortest wait of a message that was charged n times, the last
+// time for a delivery and before an instant.
+func (l *leaseWatch) backoff(n int, delivery uint64, before clock.Instant) clock.Duration {
+	s := l.sent[delivery]
+	d := clock.Duration(l.w.settings.during(s.scope, op.SettingBackoffBase, s.at, before).low)
+	limit := clock.Duration(l.w.settings.during(s.scope, op.SettingBackoffMax, s.at, before).low)
 	for i := 1; i < n && d < 2*limit; i++ {
 		d *= 2
 	}
@@ -119,7 +123,7 @@ func (l *leaseWatch) addSettle(b *backoffState, s *checker.Settle) {
 	wait := g.delay
 	if s.Kind == checker.Retry {
 		if b.retries++; wait == 0 {
-			wait = l.backoff(b.retries)
+			wait = l.backoff(b.retries, s.DeliveryID, clock.Instant(s.Return))
 		}
 	}
 	b.due, b.wait, b.delivery, b.term = g.uptime.Add(wait-rounding), wait, s.DeliveryID, g.term

@@ -43,6 +43,11 @@ type ownedMessage struct {
 type sending struct {
 	uptime clock.Instant
 	term   int
+	at     clock.Instant // of the world
+
+	// lateWatch knows the subscription, and sets these.
+	scope scope
+	lease clock.Duration // at least
 }
 
 // deliveryPair is a delivery, and the next one of the same message to the same
@@ -90,7 +95,6 @@ func (l *leaseWatch) observeSent(n *simNode, reqs []net.Request) {
 			if !ok {
 				break
 			}
-			n.late.onSent(r.Conn, f)
 			switch f.Op {
 			case wire.OpMsg:
 				l.observeMsg(n, r.Conn, f.Payload)
@@ -98,6 +102,7 @@ func (l *leaseWatch) observeSent(n *simNode, reqs []net.Request) {
 				l.observeNotice(n, f.Payload)
 			default:
 			}
+			n.late.onSent(r.Conn, f)
 		}
 	}
 }
@@ -108,7 +113,7 @@ func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 		l.w.fail(PropertyProtocol, "the node sends a MSG that does not decode: %v", err)
 		return
 	}
-	l.sent[m.DeliveryID] = sending{l.w.uptime(), n.term}
+	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.now, lease: l.w.settings.shortestLease()}
 	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}
 	if before, ok := l.last[k]; ok {
 		l.pairs = append(l.pairs, deliveryPair{before, m.DeliveryID, m.Sequence, l.w.now})

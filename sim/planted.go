@@ -69,6 +69,11 @@ var bugs = []Bug{
 	{"tail_carried_over_unsynced", PropertyAvailability, []string{PropertyOffline, PropertyReplay}, "a checkpoint takes the end of a partition itself though the segment before it is not synced"},
 	{"shared_segment_removed_early", PropertyOffline, []string{PropertyAvailability, PropertyReplay}, "a shared segment is removed before a checkpoint without it is durable"},
 
+	// Settings of topics and groups.
+	{"topic_set_misses_groups", PropertySettings, []string{PropertyLate}, "groups with members keep the old settings of their topic"},
+	{"charge_by_broker_attempts", checker.PropertyCharges, nil, "a charge goes by the broker's attempts, not by the group's"},
+	{"topic_rate_per_partition", PropertySettings, nil, "a topic takes its publish_max_rate once for each partition"},
+
 	// Leases, retries and dead letters.
 	{"lease_on_wall_clock", PropertyLease, []string{checker.PropertyCharges}, "leases follow the wall clock"},
 	{"release_charges", checker.PropertyCharges, nil, "a release costs an attempt"},

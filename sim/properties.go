@@ -35,6 +35,7 @@ const (
 	PropertyCredit        = "credit"         // a client was sent more than its credit
 	PropertyLease         = "lease"          // a message was delivered again before its lease was over
 	PropertyBackoff       = "backoff"        // a message was delivered again before its backoff or delay was over
+	PropertySettings      = "settings"       // the node went by another setting than an operator has made
 	PropertyHandledOnce   = "handled-once"   // the client library handed out a message again that was done
 	PropertyTopicReplaced = "topic-replaced" // a client did not survive that its topic was deleted and created again
 	PropertySuspectAlone  = "suspect-alone"  // the client library handed out a suspect beside another message

@@ -96,6 +96,7 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 		w.coverage.Reach("sim.dead_letter")
 		rec.DeadLetter, rec.Attempts, rec.Rejected = true, e.Attempts, e.Reason == op.CauseReject
 		rec.Source = checker.Source{Partition: partition(uint16(e.Topic), uint16(e.Partition)), Sequence: uint64(e.Sequence), Group: string(e.GroupName)}
+		rec.MaxAttempts = w.settings.fewestAttempts(rec.Source, e.Group)
 	}
 	l.Records = append(l.Records, rec)
 }

@@ -49,7 +49,7 @@ func (l *leaseWatch) observeNotice(n *simNode, payload []byte) {
 // leased reports whether a delivery is certain to be under its lease now.
 func (l *leaseWatch) leased(delivery uint64) bool {
 	s, ok := l.sent[delivery]
-	return ok && s.term == l.w.leader.term && l.w.uptime().Sub(s.uptime) < l.w.plan.Span("lease")-rounding
+	return ok && s.term == l.w.leader.term && l.w.uptime().Sub(s.uptime) < s.lease-rounding
 }
 
 // checkRevokes looks for deliveries that were charged while their partition is

@@ -322,7 +322,7 @@ func (n *simNode) query(q inspect.Query) uint64 {
 }
 
 func (n *simNode) deliverAnswer(a *inspect.Answer) {
-	if !n.w.operator.takeAnswer(a) && !n.w.queries.takeAnswer(a) && n.onAnswer != nil {
+	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && n.onAnswer != nil {
 		n.onAnswer(a)
 	}
 }

@@ -69,5 +69,5 @@ func (l *leaseWatch) outWhenOwnerVanished(h *checker.History, settled map[uint64
 func (l *leaseWatch) wasOut(d, next *checker.Delivery, settled map[uint64]checker.Time) bool {
 	_, asked := settled[d.DeliveryID]
 	before, after := l.sent[d.DeliveryID], l.sent[next.DeliveryID]
-	return !asked && d.Ownership < next.Ownership && before.term == after.term && after.uptime.Sub(before.uptime) < l.w.plan.Span("lease")
+	return !asked && d.Ownership < next.Ownership && before.term == after.term && after.uptime.Sub(before.uptime) < before.lease
 }

@@ -33,6 +33,9 @@ func (w *world) checkVersion(e *op.Entry) {
 	err := e.Each(&o, func(int) error {
 		o.Older = true
 		older, version = o.Append(older), max(version, o.Settings.Version)
+		if o.Kind == op.KindSet {
+			version = max(version, format.VersionOperable)
+		}
 		if len(o.Envelope) > 4 {
 			version = max(version, o.Envelope[4])
 		}

@@ -39,6 +39,7 @@ type world struct {
 	coverage *fault.Coverage
 	model    faultModel
 	leases   leaseWatch
+	settings settingsModel
 	replicas replicaWatch
 	rot      segmentRot
 	retained *retentionWatch // nil without retention
@@ -83,6 +84,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.delays = newDelays(p)
 	w.retained = newRetentionWatch(w)
 	w.users.begin(p)
+	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
 	w.startNodes()
 	w.admin = newAdmin(w)
 	w.others = append(w.others, w.admin)

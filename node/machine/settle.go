@@ -115,7 +115,11 @@ func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 	e := m.ledger.at(n)
 	m.checkpoint.saveEntry(e)
 	e.charges++
-	if uint64(e.charges) >= m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts)) {
+	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
+	if fault.On("charge_by_broker_attempts") {
+		attempts = uint64(m.settings.DeliveryMaxAttempts)
+	}
+	if uint64(e.charges) >= attempts {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return

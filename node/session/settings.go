@@ -116,6 +116,10 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	}
 	var fullAt clock.Instant
 	if rate := own.Get(op.SettingPublishRate, 0); rate > 0 {
+		if fault.On("topic_rate_per_partition") {
+			t, _ := ts.view.Topic(id)
+			rate *= uint64(t.Partitions)
+		}
 		fullAt = max(ts.at(id).publishFullAt, ts.now).Add(clock.Second / clock.Duration(rate))
 		if fullAt.Sub(ts.now) > publishBurst {
 			r.refuse(wire.CodeRateLimited, "the topic's publish_max_rate is reached: back off")

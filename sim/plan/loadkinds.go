@@ -134,6 +134,7 @@ var operatorKinds = []*Kind{
 			Param{Name: "value", Unit: Count, Max: unbounded, What: "the sequence, or how many ms ago the time was"})},
 	{Name: "delete_group", About: Operator, Args: groupChangeArgs(), draw: (*generator).deleteGroups,
 		What: "A group is deleted."},
+	setKind,
 	{Name: "admin_queries", About: Operator, Args: []Param{times("how many questions")}, draw: (*generator).adminQueries,
 		What: "The admin side is asked for more than an answer may hold."},
 }

@@ -1,0 +1,46 @@
+package plan
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+var setKind = &Kind{Name: "set", About: Operator, draw: (*generator).sets,
+	What: "The settings that are named change, of a topic or of a group. 0 is the way back to the default.",
+	Args: []Param{topic, {Name: "group", Unit: Index, Min: -1, Max: math.MaxUint16, Default: -1, What: "which of the topic's groups; -1: the topic itself"}, twin,
+		{Name: "lease", Unit: Time, Max: 24 * hour, What: "delivery_lease_ms"},
+		{Name: "attempts", Unit: Count, Max: 1000, What: "delivery_max_attempts"},
+		{Name: "backoff", Unit: Time, Max: 24 * hour, What: "retry_backoff_base_ms"},
+		{Name: "backoff_max", Unit: Time, Max: 24 * hour, What: "retry_backoff_max_ms"},
+		{Name: "unsettled", Unit: Count, Max: 1 << 16, What: "max_unsettled"},
+		{Name: "size", Unit: Bytes, Max: 4 << 20, What: "message_max_bytes, of a topic"},
+		{Name: "rate", Unit: Count, Max: 1_000_000, What: "publish_max_rate, of a topic"}}}
+
+// sets changes settings in a fifth of the plans, but not those of the topic
+// with poison messages.
+func (g *generator) sets(r *prng.Rand) {
+	if !r.Bool(200) {
+		return
+	}
+	for range 3 + r.Intn(10) {
+		group := r.Intn(groups)
+		args := []Arg{num("topic", g.topicOf(group))}
+		changes := []Arg{
+			num("lease", pick(r, 0, 500, 2000, 20_000)*millisecond), num("attempts", pick(r, 0, 1, 2, 8)),
+			num("backoff", pick(r, 0, 100, 400, 1500)*millisecond), num("backoff_max", pick(r, 0, 100, 3000, 3000)*millisecond),
+			num("unsettled", pick(r, 0, 1, 4, 30)),
+		}
+		if r.Bool(500) {
+			args = append(args, num("group", group))
+		} else { // raw clients repeat their small messages until they are stored
+			changes = append(changes, num("size", pick(r, 0, 999, 1000, 30_000)), num("rate", pick(r, 0, 50, 200)))
+		}
+		for _, c := range changes {
+			if r.Bool(450) {
+				args = append(args, c)
+			}
+		}
+		g.add(r, g.anytime(r), "set", args...)
+	}
+}

@@ -1,0 +1,201 @@
+package sim
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// settingsModel changes settings, and tells the judges which ones can have been
+// in force. It knows that from what was asked and answered, not from the node's
+// state.
+//
+// It asks for one change at a time, until that is answered. Between question
+// and answer the old value and the new one are both right.
+type settingsModel struct {
+	w        *world
+	waiting  []*plan.Event // the first one is being asked for
+	query    uint64        // about the last of changes; 0: none waits for its answer
+	changes  []settingsChange
+	lastSent map[groupMessage]sentMessage
+}
+
+// scope is a group with its topic, or a topic with group 0.
+type scope struct {
+	topic op.TopicID
+	group op.GroupID
+}
+
+// settingsChange is a query that has or may have changed settings.
+type settingsChange struct {
+	scope
+	values      op.Overrides
+	asked, done clock.Instant // done is Never without an OK
+	term        int
+}
+
+// settingArgs are the names that plans have for settings.
+var settingArgs = map[string]op.Setting{
+	"lease": op.SettingLease, "attempts": op.SettingAttempts, "backoff": op.SettingBackoffBase, "backoff_max": op.SettingBackoffMax,
+	"unsettled": op.SettingMaxUnsettled, "size": op.SettingMessageBytes, "rate": op.SettingPublishRate,
+}
+
+// planUnit converts a setting to the unit of plans and judges.
+func planUnit(s op.Setting) int64 {
+	if s.Info().Unit == op.UnitMillis {
+		return int64(clock.Millisecond)
+	}
+	return 1
+}
+
+func (m *settingsModel) begin(e *plan.Event) {
+	m.waiting = append(m.waiting, e)
+	m.pursue(e)
+}
+
+// pursue asks for a change when it is its turn, and again after a failover.
+func (m *settingsModel) pursue(e *plan.Event) {
+	if m.w.quiesced || !slices.Contains(m.waiting, e) {
+		return
+	}
+	if n := m.w.leader; m.waiting[0] == e && m.w.ready && n.serving() && (m.query == 0 || m.changes[len(m.changes)-1].term != n.term) {
+		m.ask(e)
+	}
+	m.w.after(jobPauseMax, func() { m.pursue(e) })
+}
+
+func (m *settingsModel) ask(e *plan.Event) {
+	q := inspect.Query{Kind: inspect.QuerySet, Topic: m.w.plan.Topics[e.Int("topic")].Name}
+	if e.Int("group") >= 0 {
+		q.Topic, q.Group = "", groupOf(e)
+	}
+	for _, a := range e.Args {
+		if s, ok := settingArgs[a.Name]; ok && (q.Group == "" || s.Info().OfGroups) {
+			q.Changes = q.Changes.With(s, cmp.Or(uint64(a.Value/planUnit(s)), op.Unset))
+		}
+	}
+	of := m.scopeOf(e)
+	if of.topic == 0 { // there is no such group
+		m.waiting, m.query = m.waiting[1:], 0
+		return
+	}
+	m.changes = append(m.changes, settingsChange{of, q.Changes, m.w.now, clock.Never, m.w.leader.term})
+	m.query = m.w.leader.query(q)
+}
+
+func (m *settingsModel) scopeOf(e *plan.Event) scope {
+	if e.Int("group") < 0 {
+		return scope{topic: op.TopicID(m.w.admin.topicIDs[e.Int("topic")])}
+	}
+	g, _ := m.w.leader.process.Machine().View().GroupByName([]byte(groupOf(e)))
+	return scope{g.Topic, g.ID}
+}
+
+// takeAnswer reports whether an answer of the node is that to a change.
+func (m *settingsModel) takeAnswer(a *inspect.Answer) bool {
+	if m.query == 0 || a.ID != m.query {
+		return false
+	}
+	m.query = 0
+	m.w.record("set answer", uint64(a.Code))
+	switch last := len(m.changes) - 1; a.Code {
+	case wire.CodeOK:
+		if c := m.changes[last]; m.w.leader.process != nil && m.scopeOf(m.waiting[0]) != c.scope {
+			c.scope = m.scopeOf(m.waiting[0]) // the group was made anew: either may have changed
+			m.changes = append(m.changes, c)
+			break
+		}
+		m.changes[last].done, m.waiting = m.w.now, m.waiting[1:]
+	case wire.CodeQuorumLost:
+	case wire.CodeMalformedPayload: // the backoff would be above its limit
+		m.changes, m.waiting = m.changes[:last], m.waiting[1:]
+	default:
+		m.changes = m.changes[:last]
+	}
+	return true
+}
+
+// extremes are the lowest and the highest value that a setting can have had.
+type extremes struct {
+	low, high int64
+	term      int // in which it was set, 0: it may be the broker's
+}
+
+func (b extremes) has(v int64) bool { return b.low <= v && v <= b.high }
+
+// noRate is the rate of a topic without a limit.
+const noRate = math.MaxInt64
+
+func (m *settingsModel) ofBroker(s op.Setting) int64 {
+	switch p := m.w.plan; s {
+	case op.SettingLease:
+		return p.Knob("lease")
+	case op.SettingAttempts:
+		return p.Knob("attempts")
+	case op.SettingBackoffBase:
+		return p.Knob("backoff")
+	case op.SettingBackoffMax:
+		return p.Knob("backoff_max")
+	case op.SettingPublishRate:
+		return noRate
+	}
+	return int64(s.Info().Default)
+}
+
+// during returns the extremes of a setting between two instants of the world. A
+// fault beyond the fault model may bring any earlier value back.
+func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) extremes {
+	var inherited extremes
+	if of.group != 0 {
+		inherited = m.during(scope{topic: of.topic}, s, from, to)
+	} else {
+		inherited.low = m.ofBroker(s)
+		inherited.high = inherited.low
+	}
+	b := inherited
+	for _, c := range m.changes {
+		value, next := c.values.Get(s, 0), inherited
+		if c.scope != of || value == 0 || c.asked > to {
+			continue
+		}
+		if v := int64(value) * planUnit(s); value != op.Unset {
+			next = extremes{v, v, c.term}
+		}
+		if c.done >= from || m.w.model.beyond != nil {
+			next = extremes{low: min(b.low, next.low), high: max(b.high, next.high)}
+		}
+		b = next
+	}
+	return b
+}
+
+func (m *settingsModel) since(of scope, s op.Setting, from clock.Instant) extremes {
+	return m.during(of, s, from, m.w.now)
+}
+
+// shortestLease returns the shortest lease that any group can have had.
+func (m *settingsModel) shortestLease() clock.Duration {
+	lease := m.ofBroker(op.SettingLease)
+	for _, c := range m.changes {
+		lease = min(lease, m.since(c.scope, op.SettingLease, 0).low)
+	}
+	return clock.Duration(lease)
+}
+
+// seen counts that a setting had its effect: in the term in which it was set,
+// or after a restart or a failover.
+func (m *settingsModel) seen(s op.Setting, b extremes) {
+	switch {
+	case b.term == 0:
+	case b.term == m.w.leader.term:
+		m.w.coverage.Reach("sim.set_" + s.String())
+	default:
+		m.w.coverage.Reach("sim.kept_" + s.String())
+	}
+}

@@ -1,0 +1,186 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// sentMessage is the last delivery of a message to a group.
+type sentMessage struct {
+	scope
+	at       clock.Instant // of the world
+	delivery uint64
+	charges  uint16 // before it
+}
+
+// checkSettings compares a MSG with the settings of its group. It tells
+// leaseWatch the shortest lease that the delivery can have, and returns the
+// longest.
+func (l *lateWatch) checkSettings(s *lateSub, p *latePartition, msg *wire.Msg) clock.Duration {
+	m, of := &l.w.settings, scope{op.TopicID(msg.TopicID), p.group}
+	lease, attempts := m.since(of, op.SettingLease, l.knowsAt()), m.since(of, op.SettingAttempts, l.knowsAt())
+	if s.told.HasSettings {
+		millis, most := int64(cmp.Or(msg.LeaseMillis, s.told.LeaseMillis)), int64(cmp.Or(msg.MaxAttempts, s.told.Attempts))
+		low, high := clock.Duration(lease.low).Millis(), clock.Duration(lease.high).Millis()
+		if millis < low || millis > high || !attempts.has(most) {
+			l.w.fail(PropertySettings, "delivery %x has a lease of %d ms and %d attempts; its group has %d to %d ms and %d to %d", msg.DeliveryID, millis, most, low, high, attempts.low, attempts.high)
+		}
+		lease.low = millis * int64(clock.Millisecond)
+		lease.high = lease.low
+	} else {
+		if msg.Flags&(wire.FlagMsgLease|wire.FlagMsgAttempts) != 0 {
+			l.w.fail(PropertyProtocol, "delivery %x has settings that its member did not ask for", msg.DeliveryID)
+		}
+		broker := m.ofBroker(op.SettingLease)
+		lease.low, lease.high = max(lease.low, broker), max(lease.high, broker)
+	}
+	sent := l.w.leases.sent[msg.DeliveryID]
+	sent.scope, sent.lease = of, clock.Duration(lease.low)
+	l.w.leases.sent[msg.DeliveryID] = sent
+	if len(m.changes) > 0 && l.node == l.w.leader {
+		v := l.node.process.Machine().View()
+		m.checkUnsettled(v, of, p, msg)
+		m.checkAttempts(v, of, msg)
+	}
+	return clock.Duration(lease.high)
+}
+
+// knowsAt returns the instant up to which the node knows all changes. One that
+// was deposed misses those of its successor.
+func (l *lateWatch) knowsAt() clock.Instant {
+	if l.node != l.w.leader {
+		return 0
+	}
+	return l.w.now
+}
+
+// checkUnsettled checks that a first delivery is within max_unsettled.
+func (m *settingsModel) checkUnsettled(v machine.View, of scope, p *latePartition, msg *wire.Msg) {
+	limit := m.since(of, op.SettingMaxUnsettled, m.w.now)
+	if _, exists := v.Group(of.group); !exists || limit.high == wire.MaxUnsettled {
+		return
+	}
+	seq := op.Sequence(msg.Sequence)
+	p.unsettled = append(slices.DeleteFunc(p.unsettled, func(s op.Sequence) bool { return s == seq || v.Settled(p.group, p.partition, s) }), seq)
+	switch n := int64(len(p.unsettled)); {
+	case msg.Attempt > 1:
+	case n > limit.high:
+		m.w.fail(PropertySettings, "with delivery %x, %d messages of its partition are unsettled; max_unsettled is %d", msg.DeliveryID, n, limit.high)
+	case n == limit.high && seq < v.LastSeq(of.topic, p.partition):
+		m.seen(op.SettingMaxUnsettled, limit)
+	}
+}
+
+// checkAttempts checks that a message does not come again after the charge that
+// had to be its last.
+func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
+	g, _ := v.Group(of.group)
+	d, _ := v.Delivery(of.group, op.PartitionID(msg.Partition), op.Sequence(msg.Sequence))
+	k := groupMessage{group: g.Name, partition: partition(msg.TopicID, msg.Partition), sequence: msg.Sequence}
+	before := m.lastSent[k]
+	m.lastSent[k] = sentMessage{of, m.w.now, msg.DeliveryID, d.Charges}
+	if before.scope != of || d.Charges <= before.charges {
+		return
+	}
+	attempts := m.since(of, op.SettingAttempts, before.at)
+	if int64(d.Charges) >= attempts.high {
+		m.w.fail(checker.PropertyCharges, "group %s: sequence %d comes again with %d charges; it has %d attempts", g.Name, msg.Sequence, d.Charges, attempts.high)
+	}
+	if int64(d.Charges) >= m.ofBroker(op.SettingAttempts) {
+		m.seen(op.SettingAttempts, attempts)
+	}
+	m.seeWait(before)
+}
+
+// seeWait counts the waits of charged messages that the broker's settings do
+// not explain.
+func (m *settingsModel) seeWait(before sentMessage) {
+	waited := int64(m.w.now - before.at)
+	base := m.since(before.scope, op.SettingBackoffBase, before.at)
+	switch _, givenBack := m.w.leases.givenBack[before.delivery]; {
+	case m.w.leases.sent[before.delivery].term != m.w.leader.term:
+	case !givenBack:
+		if waited < m.ofBroker(op.SettingLease) {
+			m.seen(op.SettingLease, m.since(before.scope, op.SettingLease, before.at))
+		}
+	case before.charges == 0 && waited > 2*m.ofBroker(op.SettingBackoffBase):
+		m.seen(op.SettingBackoffBase, base)
+	case before.charges > 0 && waited < min(base.low*3/2, m.ofBroker(op.SettingBackoffMax)):
+		m.seen(op.SettingBackoffMax, m.since(before.scope, op.SettingBackoffMax, before.at))
+	}
+}
+
+// fewestAttempts returns how many charges a dead letter has had at least.
+func (m *settingsModel) fewestAttempts(s checker.Source, group op.GroupID) uint32 {
+	last := m.lastSent[groupMessage{group: s.Group, partition: s.Partition, sequence: s.Sequence}]
+	return uint32(m.since(scope{op.TopicID(s.Partition.Topic), group}, op.SettingAttempts, last.at).low)
+}
+
+// readPub is a PUB that the node has read.
+type readPub struct {
+	topic    op.TopicID
+	size     int64
+	at, mono clock.Instant // of the world, and of the node
+}
+
+func (l *lateWatch) readPub(payload []byte) readPub {
+	var m wire.Pub
+	if len(l.w.settings.changes) == 0 || m.Decode(payload) != nil {
+		return readPub{}
+	}
+	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), l.knowsAt(), l.mono}
+}
+
+// checkPub compares the answer to a PUB with the limits of its topic.
+func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []byte) {
+	if to != wire.OpPub || c.ignored || len(c.requests) == 0 || c.requests[0].pub.topic == 0 {
+		return
+	}
+	m, p := &l.w.settings, c.requests[0].pub
+	size, rate := m.since(scope{topic: p.topic}, op.SettingMessageBytes, p.at), m.since(scope{topic: p.topic}, op.SettingPublishRate, p.at)
+	var res wire.PubResult
+	switch {
+	case code == wire.CodeMutationNotPackable:
+		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
+			l.w.fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
+		}
+	case code == wire.CodeRateLimited && l.w.plan.Knob("rate_limit") == 0:
+		if m.seen(op.SettingPublishRate, rate); rate.low == noRate {
+			l.w.fail(PropertySettings, "topic %d has no publish_max_rate, and a PUB is refused for its rate", p.topic)
+		}
+	case res.Decode(result, false) != nil && res.Decode(result, true) != nil, res.ResultFlags&wire.ResultDeduplicated != 0:
+	case p.size > size.high:
+		l.w.fail(PropertySettings, "topic %d takes a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.high)
+	case rate.high != noRate:
+		l.checkRate(p, rate.high)
+	}
+}
+
+// limitedPub is a PUB that was stored under a rate.
+type limitedPub struct {
+	readPub
+	rate int64
+}
+
+// checkRate checks that the last PUBs of a topic, however many, have used no
+// more than the time since the first was read, and the second of the bucket.
+func (l *lateWatch) checkRate(p readPub, rate int64) {
+	l.limited = append(l.limited[max(0, len(l.limited)-1000):], limitedPub{p, rate})
+	first, used := l.mono, clock.Duration(0)
+	for _, o := range slices.Backward(l.limited) {
+		if o.topic != p.topic {
+			continue
+		}
+		first, used = min(first, o.mono), used+clock.Second/clock.Duration(o.rate)
+		if used > l.mono.Sub(first)+clock.Second {
+			l.w.fail(PropertySettings, "topic %d took in %d ms what publish_max_rate allows in %d ms", p.topic, l.mono.Sub(first).Millis(), used.Millis())
+			return
+		}
+	}
+}
