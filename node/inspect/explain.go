@@ -166,7 +166,7 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 	case s.CannotDefer:
 		return HoldDelayedFull, "message " + utoa(uint64(s.NextFirst)) + " is not due, and the group cannot go past it because twice max_delayed is used: delete groups that nobody needs, or raise max_delayed"
 	case s.Full:
-		return HoldInFlightFull, "as many messages are delivered and not settled as max_unsettled allows: settle some of them"
+		return HoldInFlightFull, "max_unsettled is " + utoa(uint64(s.MaxUnsettled)) + ", and so many messages are delivered and not settled: settle some of them"
 	}
 	d, ok := i.view.Delivery(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
 	if _, _, leased := i.sessions.Lease(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence)); !ok && leased {

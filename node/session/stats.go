@@ -73,6 +73,7 @@ type Explain struct {
 	OldestDelivery clock.Duration // since the owner was sent what it has had for the longest, if Out > 0
 	Full           bool           // max_unsettled messages are handed out and not settled
 	CannotDefer    bool           // the next message is not due, and MaxDelayed keeps the group from going past it
+	MaxUnsettled   uint32         // of the group
 	Reading        bool           // a record is being read
 	Stuck          bool           // a record cannot be read
 	Oversized      bool           // the next message is larger than the window
@@ -95,7 +96,7 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 	x := Explain{
 		Owned: gp.owner != nil, Member: gp.ownerID, Told: gp.assigned, Revoking: gp.revoking,
 		Out: gp.unsettled - uint32(len(gp.due)), Waiting: len(gp.due), NextFirst: gp.nextFirst,
-		Full: gp.full(), Reading: gp.reading, Stuck: gp.unreadable != 0, Oversized: gp.oversizedSince != 0,
+		Full: gp.full(), MaxUnsettled: gp.group.settings().maxUnsettled, Reading: gp.reading, Stuck: gp.unreadable != 0, Oversized: gp.oversizedSince != 0,
 	}
 	if len(gp.due) > 0 {
 		if at := s.deliveries.messages.at(gp.due[0]).at; at != never {
