@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -139,6 +140,9 @@ func (c *change) proposeRedrive(n *Node, q *waitingQuery, part op.PartitionID, s
 	o := op.Op{
 		Kind: op.KindRedrive, Topic: r.twin, Partition: part, Sequence: seq, Timestamp: uint64(n.now.Wall),
 		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
+	}
+	if fault.On("redrive_drops_headers") {
+		o.Headers = nil
 	}
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags |= op.FlagKey

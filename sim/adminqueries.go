@@ -73,10 +73,10 @@ func (q *adminQueries) takeAnswer(a *inspect.Answer) bool {
 // answerBytes returns how much memory an answer holds at least.
 func answerBytes(a *inspect.Answer) (n int) {
 	for i := range a.Records {
-		n += len(a.Records[i].Key) + len(a.Records[i].Value) + len(a.Records[i].Envelope) + 64
+		n += a.Records[i].ContentSize() + len(a.Records[i].Envelope) + 64
 	}
 	for i := range a.DeadLetters {
-		n += len(a.DeadLetters[i].Record.Key) + len(a.DeadLetters[i].Record.Value) + 128
+		n += a.DeadLetters[i].Record.ContentSize() + 128
 	}
 	for i := range a.Topics {
 		n += len(a.Topics[i].Name) + 8*len(a.Topics[i].LastSeqs) + 64

@@ -29,6 +29,7 @@ type unansweredSettle struct {
 func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
 	c.w.record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	s.handed.add(c, d)
+	c.w.headers.onDelivered(s.handed.key(c, d), d.Headers, d.FromDLQ)
 	if s.hangs(c, d) {
 		return
 	}
@@ -107,7 +108,7 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 	if kind == checker.Retry || kind == checker.Release {
 		c.w.leases.onGivenBack(d.DeliveryID, 0)
 	}
-	c.queueInput(core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle})
+	c.queueInput(core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle, Value: c.w.headers.forSettle(i)})
 }
 
 // onSettled adds the answer to a settlement to the history.

@@ -69,7 +69,8 @@ func (s *coreProducer) publish(c *coreClient, b *burst) {
 		Payload: identity(key, value), Call: checker.Time(c.w.now)})
 	s.unanswered = append(s.unanswered, i)
 	delay := c.w.delays.choose(&c.w.rec.h.Publishes[i], b.delay)
-	c.queueInput(core.Input{Kind: core.InputPublish, Delay: delay, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value})
+	c.queueInput(core.Input{Kind: core.InputPublish, Delay: delay, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value,
+		Headers: c.w.headers.forPublish(c.w.rec.h.Publishes[i].Payload)})
 }
 
 // onPublished adds the outcome of a publish to the history.

@@ -33,6 +33,7 @@ const (
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
 	PropertyRights        = "rights"         // a user got an answer that its rights and tokens do not explain
 	PropertyCredit        = "credit"         // a client was sent more than its credit
+	PropertyHeaders       = "headers"        // headers or the text of a NACK did not arrive as they were sent
 	PropertyLease         = "lease"          // a message was delivered again before its lease was over
 	PropertyBackoff       = "backoff"        // a message was delivered again before its backoff or delay was over
 	PropertySettings      = "settings"       // the node went by another setting than an operator has made

@@ -24,6 +24,9 @@ func (r *rawClient) drawFlags() uint16 {
 			r.flags |= f
 		}
 	}
+	if r.w.headers.permille > 0 && r.rand.Bool(500) {
+		r.flags |= wire.FlagConnectHeaders
+	}
 	return r.flags
 }
 

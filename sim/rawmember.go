@@ -92,6 +92,9 @@ func (r *rawClient) settle(d *rawDelivery, kind checker.SettleKind, epoch uint64
 	if delay > 0 {
 		m.Flags, m.DelayMs = wire.FlagNackDelay, uint32(delay.Millis())
 	}
+	if m.Text = r.w.headers.forSettle(q.index); m.Text != nil {
+		m.Flags |= wire.FlagNackText
+	}
 	r.sendBuf = m.Append(r.sendBuf)
 	q.op = wire.OpNack
 	r.expectAnswer(q)
@@ -186,10 +189,15 @@ func (r *rawClient) onMsg(m *wire.Msg) {
 	if hasTime := m.Flags&wire.FlagMsgTime != 0; hasTime != r.announced(wire.FlagConnectMsgTime) {
 		r.w.fail(PropertyProtocol, "raw client %d announced flags %x, and a MSG has flags %x", r.id, r.flags, m.Flags)
 	}
+	if r.announced(wire.FlagConnectHeaders) {
+		r.w.headers.onDelivered(contentKey{partition(m.TopicID, m.Partition), m.Sequence, payload}, m.Headers, m.Flags&wire.FlagMsgFromDLQ != 0)
+	} else if m.Flags&wire.FlagMsgHeaders != 0 {
+		r.w.fail(PropertyProtocol, "raw client %d did not ask for headers, and a MSG has some", r.id)
+	}
 	if c := &r.member.credit; !c.spend(m) {
 		r.w.fail(PropertyCredit, "raw client %d was sent sequence %d beyond its credit: %d messages and %d bytes are left", r.id, m.Sequence, c.count, c.bytes)
 	}
 	d := rawDelivery{Msg: *m, member: r.member.MemberID, poison: r.w.rec.poisons[payload]}
-	d.Key, d.Value = nil, make([]byte, len(m.Value))
+	d.Key, d.Headers, d.Value = nil, nil, make([]byte, m.CreditSize())
 	r.role.onMsg(r, &d)
 }

@@ -33,7 +33,7 @@ func (w *world) checkVersion(e *op.Entry) {
 	err := e.Each(&o, func(int) error {
 		o.Older = true
 		older, version = o.Append(older), max(version, o.Settings.Version)
-		if o.Kind == op.KindSet {
+		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
 		if len(o.Envelope) > 4 {

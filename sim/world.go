@@ -40,6 +40,7 @@ type world struct {
 	model    faultModel
 	leases   leaseWatch
 	settings settingsModel
+	headers  headerWatch
 	replicas replicaWatch
 	rot      segmentRot
 	retained *retentionWatch // nil without retention
@@ -79,6 +80,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
 	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.netObserver(), Tapper: o.Observer,
 		Link: simnet.Link{DelayMin: p.Span("link_delay_min"), DelayMax: p.Span("link_delay_max")}})
+	w.headers = newHeaderWatch(w)
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
 	w.delays = newDelays(p)

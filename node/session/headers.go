@@ -3,6 +3,7 @@ package session
 import (
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -52,7 +53,7 @@ func (ps *pulls) appendOrigin(h []byte, rec *format.Record) []byte {
 
 // creditSize returns the bytes of credit that a record takes on a connection.
 func (ps *pulls) creditSize(c *conn, rec *format.Record) int {
-	if len(rec.Headers)+len(rec.Envelope) == 0 {
+	if len(rec.Headers)+len(rec.Envelope) == 0 || fault.On("headers_take_no_credit") {
 		return len(rec.Value)
 	}
 	return len(rec.Value) + len(ps.headersFor(c, rec))

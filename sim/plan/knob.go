@@ -133,6 +133,8 @@ var knobs = []*Knob{
 		sometimes(200, 30, 300, 900)},
 	{Param{Name: "in_flight", Unit: Count, Min: 1, Max: math.MaxInt32, Default: 64, What: "publishes that a producer has unanswered at most"},
 		oneOf(1, 16, 128)},
+	{Param{Name: "headers", Unit: Permille, Max: 1000, Default: 0, What: "messages that have headers, and NACKs that have a text"},
+		sometimes(200, 500, 1000)},
 
 	// The simulated machine and network.
 	{Param{Name: "disk_bytes", Unit: Bytes, Min: 1 << 20, Max: 1 << 40, Default: 1 << 30, What: "size of the disk during the fault phase, at least four journal files and 2 MiB"},
