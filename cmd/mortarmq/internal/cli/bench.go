@@ -19,14 +19,15 @@ import (
 )
 
 type benchOptions struct {
-	loads      string
-	size       int
-	seconds    float64
-	runs       int
-	topic      string
-	partitions uint16
-	deviceDir  string
-	consume    string
+	loads       string
+	size        int
+	headerBytes int
+	seconds     float64
+	runs        int
+	topic       string
+	partitions  uint16
+	deviceDir   string
+	consume     string
 }
 
 func benchFlags(f *pflag.FlagSet, c *call) {
@@ -34,6 +35,7 @@ func benchFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.StringVar(&o.loads, "loads", "1x1,16x1,64x1,64x16", "loads to measure, each as CONNECTIONSxINFLIGHT: connections and requests in flight on each")
 	f.IntVar(&o.size, "size", 1024, "size of a message in bytes")
+	f.IntVar(&o.headerBytes, "header-bytes", 0, "size of the headers of a message in bytes, besides --size")
 	f.Float64Var(&o.seconds, "seconds", 3, "duration of each measurement in seconds, after half a second of warm-up")
 	f.IntVar(&o.runs, "runs", 5, "number of times that every measurement is repeated")
 	f.StringVar(&o.topic, "topic", "bench", "topic to publish to; if it does not exist, it is created and removed at the end")
@@ -59,6 +61,8 @@ func (o *benchOptions) parse() ([]load, error) {
 	switch {
 	case o.size < 0 || o.size > wire.MaxValueLen:
 		return nil, usagef("--size must be 0 to %d", wire.MaxValueLen)
+	case o.headerBytes != 0 && (o.headerBytes < benchHeaderMin || o.headerBytes > min(wire.MaxHeadersLen, wire.MaxValueLen-o.size)):
+		return nil, usagef("--header-bytes must be 0 or %d to %d, and with --size at most %d", benchHeaderMin, wire.MaxHeadersLen, wire.MaxValueLen)
 	case o.seconds <= 0 || o.runs < 1:
 		return nil, usagef("--seconds and --runs must be positive")
 	case o.partitions < 1 || o.partitions > wire.MaxPartitions:
@@ -194,6 +198,7 @@ func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publis
 		if conns[i], err = dialBench(ctx, c.tls, c.benchAddr, token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
 			return 0, err
 		}
+		conns[i].setHeaders(o.headerBytes)
 	}
 	span := time.Duration(o.seconds * float64(time.Second))
 	warm := time.Now().Add(500 * time.Millisecond)

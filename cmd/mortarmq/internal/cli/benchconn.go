@@ -27,6 +27,8 @@ type benchConn struct {
 	producerSeq  uint64
 	partition    uint16
 	value        []byte
+	headers      wire.Headers
+	pubFlags     uint16
 	sentAt       []time.Time // of the requests in flight; a ring that begins at oldest
 	oldest       int
 	inFlight     int
@@ -173,6 +175,7 @@ func (c *benchConn) run(warm, end time.Time) error {
 		for now.Before(end) && c.inFlight < len(c.sentAt) {
 			c.producerSeq++
 			p := wire.Pub{TopicID: c.topicID, Partition: c.partition, ProducerID: c.producerID, ProducerSeq: c.producerSeq, Value: c.value}
+			p.Flags, p.Headers = c.pubFlags, c.headers
 			c.out = p.Append(c.out)
 			c.sentAt[(c.oldest+c.inFlight)%len(c.sentAt)] = now
 			c.inFlight++

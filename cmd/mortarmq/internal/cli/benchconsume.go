@@ -190,7 +190,7 @@ func (c *call) publishPaced(ctx context.Context, o *benchOptions, g *benchGroup,
 	total := int64(rate * o.seconds)
 	g.target.Store(g.settled.Load() + total)
 	g.measuring.Store(true)
-	value := make([]byte, o.size)
+	value, headers := make([]byte, o.size), benchHeaders(o.headerBytes)
 	begin := time.Now()
 	for i := range total {
 		if due := begin.Add(time.Duration(float64(i) / rate * float64(time.Second))); time.Until(due) > 200*time.Microsecond {
@@ -199,7 +199,7 @@ func (c *call) publishPaced(ctx context.Context, o *benchOptions, g *benchGroup,
 			}
 		}
 		binary.BigEndian.PutUint64(value, uint64(time.Now().UnixNano()))
-		if err := p.PublishAsync(ctx, client.Message{Value: value}, nil); err != nil {
+		if err := p.PublishAsync(ctx, client.Message{Value: value, Headers: headers}, nil); err != nil {
 			return err
 		}
 	}

@@ -22,10 +22,10 @@ type command struct {
 }
 
 // deadLetterColumns are the columns of dlq list.
-var deadLetterColumns = []string{"partition", "sequence", "source_partition", "source_sequence", "group", "attempts", "reason", "time", "state"}
+var deadLetterColumns = []string{"partition", "sequence", "source_partition", "source_sequence", "group", "attempts", "reason", "time", "state", "text"}
 
 // messageColumns are the columns of sub and tail with --format tsv.
-var messageColumns = []string{"partition", "sequence", "attempt", "time", "producer_id", "producer_seq", "key", "value"}
+var messageColumns = []string{"partition", "sequence", "attempt", "time", "producer_id", "producer_seq", "key", "value", "headers"}
 
 // commands returns all commands, in the order in which the help lists them. A
 // new command is a row here; tree.go hands the rows to cobra.
@@ -54,7 +54,7 @@ func commands() []command {
 			run: withAdmin(explain), flags: explainFlags},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", columns: deadLetterColumns, run: withAdmin(dlqList), flags: dlqListFlags},
 		{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value",
-			columns: append(deadLetterColumns[:len(deadLetterColumns):len(deadLetterColumns)], "producer_id", "producer_seq", "key", "value"),
+			columns: append(deadLetterColumns[:len(deadLetterColumns):len(deadLetterColumns)], "producer_id", "producer_seq", "key", "value", "headers"),
 			run:     withAdmin(dlqShow), flags: dlqShowFlags},
 		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once", columns: []string{"redriven", "skipped"}, run: withAdmin(dlqRedrive), flags: dlqRedriveFlags},
 		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", columns: []string{"purged"}, destructive: true, run: withAdmin(dlqPurge), flags: selectFlags},
@@ -66,7 +66,7 @@ func commands() []command {
 			details: "A topic that does not exist is created with the first message.", run: pub, flags: pubFlags},
 		{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
-				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE and\nMORTARMQ_ATTEMPT in its environment.", run: sub, flags: subFlags},
+				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\nMORTARMQ_ATTEMPT and MORTARMQ_HEADER_NAME for each header in its environment.", run: sub, flags: subFlags},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery.", run: withAdmin(tail), flags: tailFlags},
 		{name: "backup", args: "DIR", summary: "copy a running broker into DIR, or bring that copy up to date", columns: backupColumns,

@@ -57,7 +57,11 @@ func (c *call) eachDeadLetter(ctx context.Context, a *admin.Client, query admin.
 
 // deadLetterCells returns the cells of a row of dlq list.
 func deadLetterCells(d *api.DeadLetter) []any {
-	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, d.Group, d.Attempts, d.Reason, d.Time, d.State}
+	var text any = emptyCell{}
+	if d.Text != "" {
+		text = d.Text
+	}
+	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, d.Group, d.Attempts, d.Reason, d.Time, d.State, text}
 }
 
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
@@ -90,7 +94,7 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 		if err != nil {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
-		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value))...)
+		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers))...)
 		return nil
 	}
 	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true}

@@ -40,6 +40,7 @@ type message struct {
 	ProducerSeq api.Uint64 `json:"producer_seq"`
 	api.Content
 	key, value []byte
+	headers    headersCell
 }
 
 func (p *printer) record(r *api.Record) error {
@@ -48,17 +49,18 @@ func (p *printer) record(r *api.Record) error {
 		return fmt.Errorf("message %d of partition %d: %w", r.Sequence, r.Partition, err)
 	}
 	return p.print(&message{
-		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, key: key, value: value,
+		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, key: key, value: value, headers: r.Headers,
 	})
 }
 
 func (p *printer) print(m *message) error {
 	switch p.format {
 	case "tsv":
-		_, err := fmt.Fprintln(p.out, tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value)}))
+		_, err := fmt.Fprintln(p.out, tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers}))
 		return err
 	case "json":
 		m.Content = api.MakeContent(m.key, m.value)
+		m.Headers = m.headers
 		return p.json.Encode(m)
 	}
 	p.line = append(append(p.line[:0], m.value...), '\n')

@@ -17,6 +17,7 @@ import (
 )
 
 type pubOptions struct {
+	headers   client.Headers
 	file      string
 	key       string
 	separator string
@@ -34,6 +35,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.DurationVar(&o.delay, "delay", 0, "deliver each message no earlier than this after it is stored, such as 90s; at most 720h")
+	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
@@ -166,7 +168,7 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(context.Context, client.Message) error, n *pubCounts) error {
 	begin := time.Now()
 	for more := true; more && s.Err() == nil; more = s.Scan() { // after an error the last piece may be incomplete
-		m := client.Message{Key: []byte(o.key), Value: s.Bytes(), Delay: o.delay}
+		m := client.Message{Key: []byte(o.key), Value: s.Bytes(), Delay: o.delay, Headers: o.headers}
 		if o.separator != "" {
 			key, value, ok := bytes.Cut(m.Value, []byte(o.separator))
 			if !ok {

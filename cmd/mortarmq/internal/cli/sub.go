@@ -241,7 +241,7 @@ func (s *subscriber) write(d *client.Delivery) error {
 	defer s.mu.Unlock()
 	m := message{
 		Partition: d.Partition, Sequence: api.Uint64(d.Sequence), Attempt: uint16(d.Attempt),
-		ProducerID: api.Uint64(d.ProducerID), ProducerSeq: api.Uint64(d.ProducerSeq), key: d.Key, value: d.Value,
+		ProducerID: api.Uint64(d.ProducerID), ProducerSeq: api.Uint64(d.ProducerSeq), key: d.Key, value: d.Value, headers: headersOf(d),
 	}
 	if !d.Time.IsZero() {
 		m.Time = api.FormatTime(d.Time)
@@ -268,6 +268,7 @@ func (s *subscriber) execute(ctx context.Context, d *client.Delivery) error {
 		"MORTARMQ_PARTITION="+strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE="+strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT="+strconv.Itoa(d.Attempt))
+	cmd.Env = append(cmd.Env, headersEnv(d.Headers())...)
 	if err := cmd.Run(); err != nil {
 		fmt.Fprintf(s.c.Stderr, "mortarmq: message %d of partition %d, attempt %d: %v\n", d.Sequence, d.Partition, d.Attempt, err)
 		return err

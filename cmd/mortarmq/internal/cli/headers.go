@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// headersFlag is a flag that adds a header each time that it is given.
+type headersFlag client.Headers
+
+func (f *headersFlag) String() string { return "" }
+func (f *headersFlag) Type() string   { return "NAME=VALUE" }
+
+func (f *headersFlag) Set(text string) error {
+	name, value, ok := strings.Cut(text, "=")
+	if !ok {
+		return errors.New("a header is NAME=VALUE")
+	}
+	*f = append(*f, client.Header{Name: name, Value: value})
+	if e, ok := errors.AsType[*client.Error](client.Headers(*f).Validate()); ok {
+		return errors.New(e.Message)
+	}
+	return nil
+}
+
+// headersCell is a cell with the headers of a message: a JSON list, or "-".
+type headersCell []api.Header
+
+func headersOf(d *client.Delivery) (cell headersCell) {
+	for _, h := range d.Headers() {
+		cell = append(cell, api.MakeHeader(h.Name, []byte(h.Value)))
+	}
+	return cell
+}
+
+func (h headersCell) String() string {
+	if len(h) == 0 {
+		return "-"
+	}
+	text, _ := json.Marshal(h) // strings alone cannot fail
+	return string(text)
+}
+
+// headersEnv returns the variables for the command of --exec. Of headers with
+// the same variable the first counts, so it comes last.
+func headersEnv(headers client.Headers) []string {
+	env := make([]string, len(headers))
+	for i, h := range headers {
+		name := strings.Map(func(r rune) rune {
+			if 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
+				return r
+			}
+			return '_'
+		}, strings.ToUpper(h.Name))
+		env[len(env)-1-i] = "MORTARMQ_HEADER_" + name + "=" + strings.ReplaceAll(h.Value, "\x00", "")
+	}
+	return env
+}
+
+// benchHeaderMin is the size of a header of bench without its value.
+const benchHeaderMin = wire.HeaderOverhead + len("bench")
+
+// benchHeaders returns headers that take size bytes, about 50 each.
+func benchHeaders(size int) (h client.Headers) {
+	for left := min((size+49)/50, wire.MaxHeaders); left > 0; left-- {
+		h = append(h, client.Header{Name: "bench", Value: strings.Repeat("x", size/left-benchHeaderMin)})
+		size -= size / left
+	}
+	return h
+}
+
+// setHeaders gives each PUB headers of that many bytes.
+func (c *benchConn) setHeaders(size int) {
+	for _, h := range benchHeaders(size) {
+		c.pubFlags |= wire.FlagPubHeaders
+		c.headers = wire.AppendHeader(c.headers, h.Name, h.Value)
+	}
+}
