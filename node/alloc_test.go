@@ -123,7 +123,7 @@ func TestTurnAllocations(t *testing.T) {
 	}
 	const batch = 250
 	r := newRig(t)
-	hello := (&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo | wire.FlagConnectMsgTime}).Append(nil)
+	hello := (&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo | wire.FlagConnectMsgTime | wire.FlagConnectHeaders}).Append(nil)
 	hello = (&wire.Declare{Topic: []byte("t"), PartitionCount: 1}).Append(hello)
 	r.send(hello, 2)
 	var topic wire.DeclareResult
@@ -172,11 +172,17 @@ type pipeline struct {
 	epochs []byte
 }
 
+var oneHeader = wire.AppendHeader(nil, "name", "value")
+
 func (p *pipeline) round(n int) {
 	b := p.buf[:0]
 	for range n {
 		p.seq++
-		b = (&wire.Pub{TopicID: p.topic, ProducerID: 7, ProducerSeq: p.seq, Key: p.value[:8], Value: p.value[:]}).Append(b)
+		m := wire.Pub{TopicID: p.topic, ProducerID: 7, ProducerSeq: p.seq, Key: p.value[:8], Value: p.value[:]}
+		if p.seq%2 == 0 {
+			m.Flags, m.Headers, m.Value = wire.FlagPubHeaders, oneHeader, m.Value[len(oneHeader):]
+		}
+		b = m.Append(b)
 	}
 	p.r.send(b, n)
 	p.epochs = binary.BigEndian.AppendUint64(p.epochs[:0], p.notice.OwnershipEpoch)

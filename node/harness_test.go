@@ -205,13 +205,15 @@ func (h *harness) mustAsk(q inspect.Query) inspect.Answer {
 }
 
 // connect opens a connection and authenticates.
-func (h *harness) connect() *remote {
+func (h *harness) connect() *remote { return h.connectAs(0) }
+
+func (h *harness) connectAs(flags uint16) *remote {
 	h.t.Helper()
 	h.lastID++
 	p := &remote{s: h, id: net.FirstAccepted + h.lastID}
 	h.peers[p.id] = p
 	h.in = append(h.in, Input{Kind: InputNet, Net: net.Event{Kind: net.EventOpened, Conn: p.id}})
-	p.ok((&wire.Connect{ProtocolVersion: wire.Version}).Append(nil))
+	p.ok((&wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags}).Append(nil))
 	return p
 }
 

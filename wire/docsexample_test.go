@@ -225,6 +225,8 @@ func (f *docFrame) matches(layout []string) error {
 			count := m[4]
 			if l := f.field(count); l != nil {
 				count = l.value
+			} else if optional && strings.HasSuffix(count, "_len") {
+				count = "0"
 			}
 			n, err := strconv.Atoi(count)
 			if err != nil {

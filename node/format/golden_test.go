@@ -59,7 +59,7 @@ type unit struct {
 }
 
 // unitSince has the first version of the units that are newer than version 1.
-var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails}
+var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails, "record_headers": VersionOperable}
 
 // put encodes a header of size bytes.
 func put(size int, f func(b []byte)) []byte {
@@ -150,6 +150,9 @@ func parts() []unit {
 	write := journalWrite()
 	dead := goldenRecord
 	dead.Kind, dead.Envelope = RecordDeadLetter, goldenEnvelope.Append(nil)
+	full, envelope := dead, goldenEnvelope
+	envelope.Text = []byte("why")
+	full.Envelope, full.Headers = envelope.Append(nil), []byte("\x01a\x00\x02bc")
 	record := func(b []byte) (any, uint8, error) {
 		r, size, err := DecodeRecord(b)
 		r.Older = false          // it tells the version, too
@@ -188,6 +191,7 @@ func parts() []unit {
 		{"checkpoint_tails", tails, tails.Append(nil, blockSeed), block, false},
 		{"checkpoint_kept", kept, kept.Append(nil, blockSeed), block, false},
 		{"record", goldenRecord, goldenRecord.Append(nil), record, false},
+		{"record_headers", full, full.Append(nil), record, false},
 		{"record_dead_letter", dead, dead.Append(nil), record, false},
 	}
 }

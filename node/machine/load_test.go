@@ -26,7 +26,7 @@ func sample(t testing.TB) (m *Machine, metadata, log, cursor []byte) {
 		o := op.Op{Kind: op.KindDeadLetter, Topic: id, Cause: op.CauseReject, Group: g, Sequence: 2*i + 1, Delivery: d + op.DeliveryID(2*i), Ownership: own}
 		l.must(o)
 	}
-	l.must(op.Op{Kind: op.KindNack, Group: g, Sequence: 2, Delivery: d + 1, Ownership: own})
+	l.must(op.Op{Kind: op.KindNack, Group: g, Sequence: 2, Delivery: d + 1, Ownership: own, Text: []byte("why")})
 	l.must(op.Op{Kind: op.KindRedrive, Topic: id + 1, Sequence: 2})
 	l.must(op.Op{Kind: op.KindPurge, Topic: id + 1, Sequence: 1})
 	l.m.BeginCheckpoint()

@@ -77,6 +77,7 @@ func (w *world) Ack(*rapid.T) {
 
 func (w *world) Nack(*rapid.T) {
 	o, _ := w.delivery(op.KindNack)
+	o.Text = []byte(rapid.SampledFrom([]string{"", "a", "bc"}).Draw(w.T, "text"))
 	o.Reason = rapid.SampledFrom([]uint8{op.NackRetry, op.NackRelease}).Draw(w.T, "reason")
 	if rapid.Bool().Draw(w.T, "delay") {
 		o.Flags, o.DelayMillis = op.FlagDelay, rapid.SampledFrom([]uint32{0, 500, 100_000_000}).Draw(w.T, "ms")

@@ -45,7 +45,11 @@ func TestBinaryValues(t *testing.T) {
 		}
 	}
 	for _, line := range []string{"sub orders --group j --count 1", "tail orders --from earliest --count 1", "tail orders --from earliest --count 1 --format tsv"} {
-		if out, code := b.run(line); code != exitOK || !strings.HasSuffix(out, value+"\n") {
+		end := value + "\n"
+		if strings.HasSuffix(line, "tsv") {
+			end = value + "\t-\n" // no headers
+		}
+		if out, code := b.run(line); code != exitOK || !strings.HasSuffix(out, end) {
 			t.Errorf("%s: exit %d: %q", line, code, out)
 		}
 	}

@@ -23,7 +23,7 @@ var masks = []struct {
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z`), "TIME"},
 	{regexp.MustCompile(`127\.0\.0\.1:\d+`), "HOST:PORT"},
 	{regexp.MustCompile(`producer_id": "\d+"`), `producer_id": "ID"`},
-	{regexp.MustCompile(`(live|redriven|purged)\t\d+\t`), "$1\tID\t"},
+	{regexp.MustCompile(`((?:live|redriven|purged)\tbad)\t\d+\t`), "$1\tID\t"},
 }
 
 // Goal: the operator's commands print the documented columns, refuse with the
@@ -129,7 +129,7 @@ func TestOperatorToken(t *testing.T) {
 			t.Errorf("%s with its token: %d %s", line, code, out)
 		}
 	}
-	if out, code := b.run("dlq list orders --state redriven"); code != exitOK || !strings.HasSuffix(out, "Z\tredriven\n") {
+	if out, code := b.run("dlq list orders --state redriven"); code != exitOK || !strings.HasSuffix(out, "Z\tredriven\tbad\n") {
 		t.Errorf("%d %s", code, out)
 	}
 }
