@@ -79,6 +79,8 @@ func TestScenariosSee(t *testing.T) {
 		{"publishes_fill_the_disk", "journal_files_not_counted"},
 		{"redrive_cut_off", "redrive_twice"},
 		{"restart_amid_backoffs", "backoff_lost_on_new_owner"},
+		{"retention_waits_for_slowest_group", "retention_always_forced"},
+		{"retention_waits_for_slowest_group", "last_segment_kept"},
 		{"revoke_charges_nothing", "lease_ends_in_revoke"},
 	} {
 		t.Run(c.scenario+"/"+c.bug, func(t *testing.T) {

@@ -87,7 +87,7 @@ func (l *lateWatch) mayBeDeferring() bool {
 // never delivered.
 func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMillis) bool {
 	g, _ := v.Group(p.group)
-	c, _ := v.Cursor(p.group, p.partition)
+	c, _ := l.cursor(v, p)
 	if c.Deferred > 0 {
 		l.w.coverage.Reach("sim.deferred")
 	}

@@ -110,7 +110,7 @@ func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
 	v := l.node.process.Machine().View()
 	for i := range s.owned {
 		p := &s.owned[i]
-		c, ok := v.Cursor(p.group, p.partition)
+		c, ok := l.cursor(v, p)
 		if !ok || !l.owns(v, s, p) {
 			continue
 		}
@@ -127,6 +127,22 @@ func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
 func (l *lateWatch) maxUnsettled(v machine.View, id op.GroupID) uint64 {
 	g, _ := v.Group(id)
 	return uint64(l.w.settings.since(scope{g.Topic, id}, op.SettingMaxUnsettled, l.knowsAt()).low)
+}
+
+// mayHoldExpired returns how many expired messages the owner has at most. They
+// count for its limits until their deliveries end (broker.md, "Retention").
+func (l *lateWatch) mayHoldExpired(v machine.View, p *latePartition) uint32 {
+	c, _ := v.Cursor(p.group, p.partition)
+	return uint32(min(c.Expired(), uint64(l.node.process.Sessions().Explain(p.group, p.partition).Out)))
+}
+
+// cursor returns the cursor of a partition, with those messages in Handed.
+func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView, bool) {
+	c, ok := v.Cursor(p.group, p.partition)
+	if c.Expired() > 0 {
+		c.Handed += l.mayHoldExpired(v, p)
+	}
+	return c, ok
 }
 
 // lacksMemory reports whether the groups may have so little memory that first
@@ -175,7 +191,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 		if !l.owns(v, s, p) {
 			continue
 		}
-		due, holds := l.w.delays.used && l.missesFirst(v, p, now), false
+		due, holds := l.w.delays.used && l.missesFirst(v, p, now), l.mayHoldExpired(v, p) > 0
 		for d, ok := v.NextDelivery(p.group, p.partition, 0); ok; d, ok = v.NextDelivery(p.group, p.partition, d.Sequence) {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut

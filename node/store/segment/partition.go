@@ -70,6 +70,7 @@ type partition struct {
 
 	written       op.Sequence
 	createdTo     op.Sequence // segments up to this base have files
+	openedTo      op.Sequence // this one may have some, though no write has succeeded
 	dirCreated    bool
 	namesUnsynced bool // files were created, and the directory is not synced
 	unsynced      bool

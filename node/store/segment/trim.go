@@ -122,8 +122,11 @@ func (s *Set) followCut(p *partition) bool {
 
 // forget has p forget its segments up to the sequence last.
 func (s *Set) forget(p *partition, last op.Sequence) {
-	if n := p.segmentOf(last) + 1; p.dirCreated && n > 0 {
+	if n := p.segmentOf(min(last, p.createdTo)) + 1; n > 0 {
 		s.trims.garbage.push(garbage{p, p.segments[:n:n], p.cutIn})
+	}
+	if p.openedTo > max(p.createdTo, p.removed) && p.openedTo <= last {
+		s.trims.garbage.push(garbage{p, []segment{{base: p.openedTo}}, p.cutIn})
 	}
 	p.segments = p.segments[p.segmentOf(last)+1:]
 	p.removed, p.written = last, max(p.written, last)
@@ -180,7 +183,7 @@ func (t *trims) removeNext(s *Set) {
 		t.garbage.pop()
 	}
 	s.files.closeSegment(p, base)
-	if p.dropped || base > p.createdTo {
+	if p.dropped {
 		return
 	}
 	if t.waiting == 0 {

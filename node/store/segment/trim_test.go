@@ -53,6 +53,10 @@ func TestCuts(t *testing.T) {
 				ends := append([]op.Sequence{op.Sequence(len(m.records))}, m.ends[max(0, len(m.ends)-3):]...)
 				m.cut = max(m.cut, ends[r.IntN(len(ends))])
 				w.s.Cut(1, part, m.cut)
+			case n < 66: // a write finds the disk full
+				w.d.SetCapacity(1)
+				w.settle()
+				w.d.SetCapacity(1 << 30)
 			case n < 75:
 				w.s.Read(1, part, m.cut+1+op.Sequence(r.IntN(3)))
 			case n < 90:
@@ -116,4 +120,17 @@ func (w *world) checkCuts(seed uint64, logs []cutModel) {
 			w.t.Fatalf("seed %d: %v", seed, f)
 		}
 	}
+}
+
+// Goal: the files of a segment go although no write to them ever succeeded.
+func TestCutAfterFailedWrite(t *testing.T) {
+	w, logs := newWorld(t, 1, smallOptions()), make([]cutModel, 1)
+	w.recover(nil)
+	w.d.SetCapacity(40_000)
+	w.s.Append(1, 0, logs[0].add(0, 100_000, false))
+	w.until(EventStalled, nil)
+	logs[0].cut = 1
+	w.s.Cut(1, 0, 1)
+	w.settle()
+	w.checkCuts(0, logs)
 }

@@ -80,6 +80,7 @@ func (w *writer) advance(s *Set) {
 			w.takeBack(s)
 		case writeOpen:
 			create := w.segment > w.p.createdTo
+			w.p.openedTo = w.segment
 			w.data = s.files.acquire(w, w.p, w.segment, false, create)
 			w.index = s.files.acquire(w, w.p, w.segment, true, true) // an index that vanished is rebuilt when it is needed
 			w.step = writeEmpty
