@@ -121,6 +121,24 @@ func TestStrictOrder(t *testing.T) {
 	w.checkViolations()
 }
 
+// Goal: the order holds when the group gets more attempts after the consumer
+// has joined.
+func TestStrictOrderWithMoreAttempts(t *testing.T) {
+	w := newWorld(t, Options{})
+	w.broker.Info.Features |= wire.FeatureSettings
+	a := newApplication(w, 1)
+	w.feed("orders", 0, 2)
+	a.consume(1, ConsumerOptions{StrictOrder: true})
+	for range 8 {
+		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
+		w.broker.Group("g").Attempts = 7
+		a.settle(0, SettleRetry, clock.Second)
+	}
+	if slices.Index(a.received, "0/2") != 7 {
+		t.Fatalf("order %v", a.received)
+	}
+}
+
 // Goal: a revoke is confirmed only after the handler has ended and the
 // application has confirmed it. No message is lost.
 func TestRevoke(t *testing.T) {

@@ -43,7 +43,7 @@ type TopicPartition struct {
 	Partition uint16 `json:"partition"`
 	FirstSeq  Uint64 `json:"first_seq"`
 	LastSeq   Uint64 `json:"last_seq"`
-	Bytes     uint64 `json:"bytes"` // of its messages, without what files add
+	Bytes     uint64 `json:"bytes"` // as stored
 }
 
 // Record is an item of /v1/tail.

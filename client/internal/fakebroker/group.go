@@ -21,6 +21,7 @@ type Group struct {
 	b          *Broker
 	Name       string
 	Topic      *Topic
+	Attempts   int
 	Lease      clock.Duration // default: that of Broker.Info, or 30 s
 	members    []*member
 	partitions []*groupPartition
@@ -71,7 +72,7 @@ func (b *Broker) Group(name string) *Group {
 }
 
 func (b *Broker) newGroup(name string, t *Topic, latest bool) *Group {
-	g := &Group{b: b, Name: name, Topic: t, Lease: 30 * clock.Second}
+	g := &Group{b: b, Name: name, Topic: t, Attempts: attemptsMax, Lease: 30 * clock.Second}
 	if b.Info != nil {
 		g.Lease = clock.Duration(b.Info.DeliveryLeaseMillis) * clock.Millisecond
 	}
@@ -202,7 +203,7 @@ func (g *Group) charge(p *groupPartition, d *delivery, delay clock.Duration) {
 	d.out = false
 	d.charges++
 	d.due = g.b.Now.Add(delay)
-	if d.charges >= attemptsMax {
+	if d.charges >= g.Attempts {
 		g.settle(p, d, wire.NackReject)
 	}
 }

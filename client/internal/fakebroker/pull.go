@@ -229,6 +229,9 @@ func (p *pull) send(gp *groupPartition, d *delivery, left *int) bool {
 	if d.length = m.g.Lease; m.toldLease != 0 && m.toldLease != d.length {
 		msg.Flags, msg.LeaseMillis = msg.Flags|wire.FlagMsgLease, uint32(d.length.Millis())
 	}
+	if m.toldLease != 0 && m.g.Attempts != attemptsMax {
+		msg.Flags, msg.MaxAttempts = msg.Flags|wire.FlagMsgAttempts, uint16(m.g.Attempts)
+	}
 	if m.s.marksWork && d.charges >= m.g.b.SuspectAfter {
 		msg.Flags |= wire.FlagMsgSuspect
 	}
