@@ -237,3 +237,38 @@ func TestBackupAndDamage(t *testing.T) {
 	_, err = backup.Take(t.Context(), l, t.TempDir(), 0)
 	wantError(t, err, "broker's file "+segment+" is damaged")
 }
+
+// Goal: a full disk ends a backup, and gets the space back that it kept.
+func TestBackupAndFullDisk(t *testing.T) {
+	h := newHarness(t, smallFiles)
+	h.fillFirst(12, "x")
+	l := &lent{ask: h.ask}
+	l.onRead = func(string) error {
+		h.disk.SetCapacity(h.disk.Used() + 500<<10)
+		broker{h.node}.Propose(&op.Op{Kind: op.KindTopicDelete, Name: []byte("a")}, noRef)
+		h.pass(5 * clock.Second)
+		return nil
+	}
+	_, err := backup.Take(t.Context(), l, t.TempDir(), 0)
+	if wantError(t, err, "disk is full"); h.disk.Size("topics/1/0/1.mqs") >= 0 {
+		t.Error("the segment is kept")
+	}
+}
+
+// Goal: one directory follows a topic whose segments retention seals and takes.
+func TestBackupFollowsRetention(t *testing.T) {
+	r, dir := newRetained(t, op.Overrides("").With(op.SettingRetentionMillis, 2000)), t.TempDir()
+	for i, n := range []int{3, 2, 9, 1, 0, 0, 0, 1, 12, 2} {
+		r.fill(n)
+		r.pass(clock.Duration(500+100*i) * clock.Millisecond)
+		var digest any
+		(&lent{ask: func(q inspect.Query) inspect.Answer {
+			a := r.ask(q)
+			if q.Kind == inspect.QueryBarrier {
+				digest = r.node.machine.Digest()
+			}
+			return a
+		}}).take(t, dir)
+		restored(t, dir, asNewCluster, digest)
+	}
+}
