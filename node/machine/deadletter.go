@@ -115,11 +115,7 @@ func (m *Machine) purge(o *op.Op, res *Result) {
 		return
 	}
 	m.checkpoint.savePartition(&m.topics, key, p)
-	res.Count = uint64(to-p.purged) - m.passPurgedAhead(key, to)
-	if redriven := m.topics.redriven[key]; redriven != nil {
-		res.Count -= redriven.countTo(to) - redriven.countTo(p.purged)
-	}
-	p.purged = to
+	res.Count = m.raisePurged(key, p, to)
 }
 
 // findTwin returns the pair of an op about dead letters, or refuses.

@@ -135,10 +135,10 @@ func TestRedrivePurge(t *testing.T) {
 	}
 }
 
-// Goal: redrivenRanges are a set, held as ranges with gaps between them.
+// Goal: letterRanges are a set, held as ranges with gaps between them.
 func TestRedrivenRanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		k := &redrivenRanges{}
+		k := &letterRanges{}
 		set := map[op.Sequence]bool{}
 		for range rapid.IntRange(1, 60).Draw(t, "n") {
 			s := op.Sequence(rapid.IntRange(1, 40).Draw(t, "s"))

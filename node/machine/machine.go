@@ -53,8 +53,8 @@ func New() *Machine {
 func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
-	m.topics.redriven = make(map[partitionKey]*redrivenRanges)
-	m.topics.purgedAhead = make(map[partitionKey]*redrivenRanges)
+	m.topics.redriven = make(map[partitionKey]*letterRanges)
+	m.topics.purgedAhead = make(map[partitionKey]*letterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
 	m.delays.schedules = make(map[partitionKey]*schedule)

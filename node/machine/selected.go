@@ -21,11 +21,11 @@ const purgedAheadBit = 1 << 63
 
 // mark adds the live dead letter of an op to the ranges of its partition in
 // marks, or refuses.
-func (m *Machine) mark(marks map[partitionKey]*redrivenRanges, o *op.Op, res *Result) bool {
+func (m *Machine) mark(marks map[partitionKey]*letterRanges, o *op.Op, res *Result) bool {
 	key, s := partitionKey{o.Topic, o.Partition}, o.Sequence
 	r := marks[key]
 	if r == nil {
-		r = &redrivenRanges{}
+		r = &letterRanges{}
 	}
 	if (o.Cause == op.CauseSelected || o.Cause == op.CauseElsewhere) && len(r.ranges) >= selectedRangesMax && !r.has(s-1) && !r.has(s+1) {
 		res.refuse(wire.CodeQuotaExceeded, textScattered)
@@ -45,8 +45,22 @@ func (m *Machine) purgeSelected(o *op.Op, res *Result) {
 	}
 }
 
-// passPurgedAhead must be called when partition.purged rises to s. It drops the
-// marks that this covers, and returns how many dead letters they were.
+// raisePurged moves p.purged up to s, and returns how many live dead letters it
+// has passed.
+func (m *Machine) raisePurged(key partitionKey, p *partition, s op.Sequence) uint64 {
+	live := uint64(s-p.purged) - m.passPurgedAhead(key, s)
+	if r := m.topics.redriven[key]; r != nil {
+		m.work.Copy(16 * (len(r.ranges) - 1))
+		r.fold(m.topics.front(key).trimmed)
+		passed := r.countTo(s)
+		live, r.passed = live-(passed-r.passed), passed
+	}
+	p.purged = s
+	return live
+}
+
+// passPurgedAhead drops the marks of purged dead letters up to s, and returns
+// how many they were.
 func (m *Machine) passPurgedAhead(key partitionKey, s op.Sequence) uint64 {
 	r := m.topics.purgedAhead[key]
 	if r == nil {
@@ -108,7 +122,7 @@ func (t *topicTable) loadMark(key partitionKey, p *partition, x seqRange) bool {
 	}
 	r := marks[key]
 	if r == nil {
-		r = &redrivenRanges{}
+		r = &letterRanges{}
 	} else {
 		floor = r.ranges[len(r.ranges)-1].to + 1
 	}
@@ -117,6 +131,9 @@ func (t *topicTable) loadMark(key partitionKey, p *partition, x seqRange) bool {
 	}
 	r.ranges = append(r.ranges, x)
 	r.count += uint64(x.to - x.from + 1)
+	if x.from <= p.purged {
+		r.passed += uint64(min(x.to, p.purged) - x.from + 1)
+	}
 	marks[key] = r
 	return true
 }

@@ -23,7 +23,7 @@ func withLetters(t *testing.T, n op.Sequence) *log {
 func TestSelectedModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		l, model := withLetters(t, 24), slices.Repeat([]DeadLetterState{DeadLetterLive}, 24)
-		counts := map[DeadLetterState]uint64{}
+		counts, trimmed := map[DeadLetterState]uint64{}, 0
 		for range 30 {
 			s := rapid.IntRange(1, len(model)).Draw(r, "sequence")
 			o, from, state := op.Op{Kind: op.KindPurge, Cause: op.CauseSelected, Topic: 2, Sequence: op.Sequence(s)}, s-1, DeadLetterPurged
@@ -34,6 +34,10 @@ func TestSelectedModel(t *testing.T) {
 				o.Kind, state = op.KindRedrive, DeadLetterRedriven
 			}
 			purged := counts[DeadLetterPurged] + l.do(o).Count
+			if o.Cause == 0 { // retention takes some of what was purged
+				trimmed = max(trimmed, rapid.IntRange(0, s).Draw(r, "trim"))
+				l.must(op.Op{Kind: op.KindTrim, Topic: 2, Sequence: op.Sequence(trimmed)})
+			}
 			for i := from; i < s; i++ {
 				if model[i] == DeadLetterLive {
 					model[i] = state
@@ -53,6 +57,9 @@ func TestSelectedModel(t *testing.T) {
 					r.Fatalf("%+v and %d purged, want %v", p, purged, counts)
 				}
 				for i, want := range model {
+					if i < trimmed {
+						want = DeadLetterNone
+					}
 					if got := v.DeadLetter(2, 0, op.Sequence(i+1)); got != want {
 						r.Fatalf("dead letter %d is %v, want %v", i+1, got, want)
 					}
@@ -63,7 +70,8 @@ func TestSelectedModel(t *testing.T) {
 }
 
 // Goal: selections make a bounded number of ranges. At the bound, a neighbour
-// of a range is still taken, and so is an op without a selection.
+// of a range is still taken, and so is an op without a selection. Retention
+// makes room again.
 func TestSelectedRangesMax(t *testing.T) {
 	for _, kind := range []op.Kind{op.KindRedrive, op.KindPurge} {
 		l := withLetters(t, 3*selectedRangesMax)
@@ -81,5 +89,8 @@ func TestSelectedRangesMax(t *testing.T) {
 		if len(l.m.topics.purgedAhead) > 0 {
 			t.Error("a purge of all has left ranges")
 		}
+		l.must(op.Op{Kind: op.KindTrim, Topic: 2, Sequence: 100})
+		o.Cause, o.Sequence = op.CauseSelected, o.Sequence+5
+		l.must(o)
 	}
 }

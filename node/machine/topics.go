@@ -27,11 +27,11 @@ type topicTable struct {
 	deleted    []byte   // a bit for each of pairs, see View.AppendDeleted
 	byName     map[string]uint16
 	live       int
-	partitions int                              // of all topics, without those of twins
-	redriven   map[partitionKey]*redrivenRanges // of twins' partitions
+	partitions int                            // of all topics, without those of twins
+	redriven   map[partitionKey]*letterRanges // of twins' partitions
 
 	// purgedAhead are the purged dead letters above partition.purged.
-	purgedAhead map[partitionKey]*redrivenRanges
+	purgedAhead map[partitionKey]*letterRanges
 }
 
 // partitionKey names a partition of a topic or twin.

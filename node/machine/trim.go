@@ -89,8 +89,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
 	if _, twin := m.topics.find(o.Topic); twin != 0 {
-		m.passPurgedAhead(key, f.trimmed)
-		p.purged = max(p.purged, f.trimmed)
+		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}
 	switch res.Sequence = f.trimmed; {
 	case f.trimmed == p.last && !fault.On("last_segment_kept"):

@@ -108,7 +108,7 @@ func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 	pv := PartitionView{LastSeq: part.last, LastTimestamp: part.timestamp, Bytes: part.bytes, Plain: part.plain, PurgedTo: part.purged, Purged: uint64(part.purged)}
 	if redriven := v.m.topics.redriven[partitionKey{t, p}]; redriven != nil {
 		pv.Redriven = redriven.count
-		pv.Purged -= redriven.countTo(part.purged)
+		pv.Purged -= redriven.passed
 	}
 	if ahead := v.m.topics.purgedAhead[partitionKey{t, p}]; ahead != nil {
 		pv.Purged += ahead.count

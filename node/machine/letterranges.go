@@ -6,20 +6,21 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// redrivenRanges are the dead letters of a twin's partition that were redriven,
-// as ranges in rising order with gaps between them. A purge leaves them: it is
-// about the live ones. A redrive takes the live ones in order, so gaps come
-// from purges alone: 16 bytes for each purge that an operator asks for.
-type redrivenRanges struct {
+// letterRanges are dead letters of a twin's partition, as ranges in rising
+// order with gaps between them: those that were redriven, or those that were
+// purged by a selection. Gaps come from purges and from selections
+// (selectedRangesMax).
+type letterRanges struct {
 	ranges []seqRange
 	count  uint64 // of sequences
+	passed uint64 // those of them up to partition.purged
 }
 
 // seqRange is a range of sequences, with both ends.
 type seqRange struct{ from, to op.Sequence }
 
 // find returns the index of the first range that ends at or behind s.
-func (r *redrivenRanges) find(s op.Sequence) int {
+func (r *letterRanges) find(s op.Sequence) int {
 	i, _ := slices.BinarySearchFunc(r.ranges, s, func(x seqRange, s op.Sequence) int {
 		if x.to < s {
 			return -1
@@ -29,8 +30,8 @@ func (r *redrivenRanges) find(s op.Sequence) int {
 	return i
 }
 
-// has reports whether s was redriven.
-func (r *redrivenRanges) has(s op.Sequence) bool {
+// has reports whether s is in r.
+func (r *letterRanges) has(s op.Sequence) bool {
 	if r == nil {
 		return false
 	}
@@ -39,7 +40,7 @@ func (r *redrivenRanges) has(s op.Sequence) bool {
 }
 
 // add adds s, which is not in r.
-func (r *redrivenRanges) add(s op.Sequence) {
+func (r *letterRanges) add(s op.Sequence) {
 	r.count++
 	i := r.find(s)
 	joinsBefore := i > 0 && r.ranges[i-1].to+1 == s
@@ -58,7 +59,7 @@ func (r *redrivenRanges) add(s op.Sequence) {
 }
 
 // countTo returns how many sequences up to s are in r.
-func (r *redrivenRanges) countTo(s op.Sequence) (n uint64) {
+func (r *letterRanges) countTo(s op.Sequence) (n uint64) {
 	for _, x := range r.ranges {
 		if x.from > s {
 			break
@@ -66,4 +67,14 @@ func (r *redrivenRanges) countTo(s op.Sequence) (n uint64) {
 		n += uint64(min(x.to, s) - x.from + 1)
 	}
 	return n
+}
+
+// fold joins the ranges that end at or before s into one with as many
+// sequences. Of dead letters that retention took, only the number matters.
+func (r *letterRanges) fold(s op.Sequence) {
+	if i := r.find(s+1) - 1; i > 0 {
+		x := &r.ranges[i]
+		x.from = x.to + 1 - op.Sequence(r.countTo(x.to))
+		r.ranges = slices.Clone(r.ranges[i:])
+	}
 }
