@@ -26,6 +26,7 @@ type pubOptions struct {
 
 	producerID string
 	delay      time.Duration
+	json       jsonInput
 }
 
 func pubFlags(f *pflag.FlagSet, c *call) {
@@ -39,6 +40,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
+	o.json.flags(f)
 }
 
 func (o *pubOptions) validate() error {
@@ -51,6 +53,10 @@ func (o *pubOptions) validate() error {
 		return usagef("--size must be 1 to %d", wire.MaxValueLen)
 	case o.delay < 0 || o.delay > client.MaxDelay:
 		return usagef("--delay must be 0 to 720h, which is 30 days")
+	case o.json.used() && (o.size != 0 || o.separator != ""):
+		return usagef("lines of JSON cannot be combined with --size or --key-separator")
+	case o.json.describes && o.json.namesFields():
+		return usagef("--ndjson has fixed names of fields: leave it out to name your own")
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
 	case len(o.key) > wire.MaxKeyLen:
@@ -175,6 +181,11 @@ func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(c
 				return usagef("line %d has no key separator %q", n.sent.Load()+1, o.separator)
 			}
 			m.Key, m.Value = key, value
+		}
+		if o.json.used() {
+			if err := o.json.parse(&m); err != nil {
+				return usagef("line %d: %v", n.sent.Load()+1, err)
+			}
 		}
 		if err := o.checkSize(&m, n); err != nil {
 			return err

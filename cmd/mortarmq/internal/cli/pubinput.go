@@ -13,7 +13,11 @@ import (
 // scanner returns a scanner that splits the input into messages.
 func (o *pubOptions) scanner(in io.Reader) *bufio.Scanner {
 	s := bufio.NewScanner(in)
-	s.Buffer(make([]byte, 256<<10), wire.MaxValueLen+wire.MaxKeyLen+64)
+	lineMax := wire.MaxValueLen + wire.MaxKeyLen + 64
+	if o.json.describes {
+		lineMax = jsonLineMax
+	}
+	s.Buffer(make([]byte, 256<<10), lineMax)
 	if o.size > 0 {
 		s.Split(splitChunks(o.size))
 	} else {
