@@ -57,6 +57,8 @@
 //     message that failed comes later than those behind it, unless
 //     [ConsumerOptions].StrictOrder is set. Different partitions are handled at
 //     the same time.
+//   - A message with a [Message].Delay is handled when it is due. Those behind
+//     it do not wait for it.
 //   - A partition belongs to one member of the group. When it moves to another
 //     one, its handler finishes first, for at most 10 s.
 //   - A message that kills its process becomes a dead letter, too. The Client
