@@ -80,6 +80,12 @@ func checkHeadersOver(t *testing.T, b *broker, interrupt func()) {
 
 // Goal: headers and texts outlast a restart.
 func TestHeadersOverRestart(t *testing.T) {
+	b, restart := startRestartable(t)
+	checkHeadersOver(t, b, restart)
+}
+
+// startRestartable starts a broker, and returns what restarts it.
+func startRestartable(t *testing.T) (*broker, func()) {
 	b, dir := &broker{t: t}, t.TempDir()
 	open := func() *embedded.Broker {
 		e, err := embedded.Open(embedded.Options{Dir: dir, Log: slog.New(slog.DiscardHandler), Config: map[string]string{
@@ -92,13 +98,13 @@ func TestHeadersOverRestart(t *testing.T) {
 		return e
 	}
 	e := open()
-	defer func() { e.Close() }()
-	checkHeadersOver(t, b, func() {
+	t.Cleanup(func() { e.Close() })
+	return b, func() {
 		if err := e.Close(); err != nil {
 			t.Fatal(err)
 		}
 		e = open()
-	})
+	}
 }
 
 // Goal: headers and texts outlast the leader that took them.
