@@ -58,5 +58,10 @@ func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wi
 // Votes reports whether the node has recovered and is no learner, for checkers.
 func (n *Node) Votes() bool { return n.Ready() && n.replica.Votes() }
 
+// Storing reports which long procedure the store is in, for checkers.
+func (n *Node) Storing() (rewrite, checkpoint bool) {
+	return n.store.Rewriting(), n.store.Checkpointing()
+}
+
 // Damages returns the damaged partitions, borrowed, for checkers.
 func (n *Node) Damages() []Damage { return n.damages.list }

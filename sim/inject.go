@@ -15,6 +15,7 @@ type injector func(w *world, e *plan.Event)
 var injectors = map[string]injector{
 	"kill":       onNodes((*simNode).injectCrash),
 	"power_loss": onNodes((*simNode).injectCrash),
+	"crash_at":   onNodes((*simNode).injectCrashAt),
 	"stop":       onNodes((*simNode).injectStop),
 	"pause":      onNodes((*simNode).injectPause),
 

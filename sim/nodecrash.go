@@ -15,7 +15,8 @@ import (
 // crash says how the node dies, and when it starts again.
 type crash struct {
 	kind    simdisk.CrashKind
-	inWrite bool // a power loss comes while the disk writes
+	inWrite bool            // a power loss comes while the disk writes
+	choose  simdisk.Chooser // what a power loss leaves; nil: it is drawn
 	down    clock.Duration
 	why     string
 }
@@ -31,6 +32,8 @@ type crashPlan struct {
 	// afterFailure becomes the trigger of a power loss when the node has ended
 	// over a failed request.
 	afterFailure *diskTrigger
+
+	countdowns []countdown
 
 	inRecovery int   // further crashes while the node recovers
 	last       crash // they are like this one
@@ -151,9 +154,12 @@ func (n *simNode) endIncarnation(c crash) {
 	n.lastDown = c.why
 	n.trouble(c.down)
 	n.w.trace("%s is down: %s", n.net.Name(), c.why)
-	if c.kind == simdisk.PowerLoss && c.inWrite {
+	switch {
+	case c.choose != nil:
+		n.disk.LosePowerAs(c.choose)
+	case c.kind == simdisk.PowerLoss && c.inWrite:
 		n.disk.LosePowerInWrite()
-	} else {
+	default:
 		n.disk.Crash(c.kind)
 	}
 	if c.kind == simdisk.PowerLoss {

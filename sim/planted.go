@@ -60,6 +60,7 @@ var bugs = []Bug{
 
 	// Files.
 	{"segment_flush_without_sync", PropertyAvailability, []string{PropertyReplay}, "a checkpoint does not wait until its segments are synced"},
+	{"rewrite_header_before_sync", PropertyReplay, []string{PropertyAvailability}, "a start writes the header of its new journal file before the copied entries are synced"},
 	{"other_slot_first", PropertyAvailability, nil, "a start writes the superblock's other slot before the one that it read, whose sync may have failed"},
 	{"root_name_not_synced", PropertyDurable, []string{PropertyReplay}, "the name of a new data directory is not synced"},
 	{"no_descriptor_ends_node", PropertyAvailability, nil, "a missing file descriptor ends the node, instead of another try"},

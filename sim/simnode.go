@@ -158,7 +158,7 @@ func (n *simNode) due() clock.Instant {
 // advance moves the disk to the present and gives the node the turn that is
 // due.
 func (n *simNode) advance() {
-	n.disk.Advance(n.w.now)
+	n.advanceDisk()
 	if n.process == nil || n.w.stopped {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -23,6 +24,9 @@ type Options struct {
 	// Panics lets a panic of the broker or of a client through, with its stack,
 	// instead of reporting it as a broken property.
 	Panics bool
+
+	// beforeEffect sees each effect on a disk while a countdown runs.
+	beforeEffect func(*simNode, *disk.Request)
 }
 
 // world is one run: the nodes, their clients, the network between them, and

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/sim"
 )
 
 // config is the command line.
@@ -38,6 +40,8 @@ type config struct {
 	showReached  bool
 	report       string
 	reportAt     time.Duration
+	enumerate    bool
+	bounds       sim.Bounds
 
 	first, last    uint64 // seeds
 	stdout, stderr io.Writer
@@ -53,6 +57,7 @@ const usage = `Run the broker in a simulated world with faults, and check its pr
   sim farm --minutes 10 --dir DIR    a campaign that can be resumed; see sim farm --help
   sim --replay FILE                  run a scenario, or a plan that failed
   sim --replay FILE --shrink         also search for the smallest plan that fails
+  sim --replay FILE --enumerate      try every state of the disk after a power loss
   sim -seed 1 --report run.html      also draw the run, for a browser
   sim --check-determinism -seed 1    run the seed twice, in two processes, and compare
   sim --planted NAME --seeds 1..50   run with a planted bug (build tag faults)
@@ -74,6 +79,9 @@ func (c *config) parse(args []string) error {
 	f.StringVar(&c.convert, "convert", "", "rewrite the plan of version 1 in this file as version 2")
 	f.BoolVar(&c.trace, "trace", false, "print every effect")
 	f.BoolVar(&c.shrink, "shrink", false, "also write the smallest plan that still fails, as NAME.min.txt")
+	f.BoolVar(&c.enumerate, "enumerate", false, "lose power before each effect on the disk, in every way; a failure is written as NAME.crash.txt")
+	f.IntVar(&c.bounds.Effects, "effects", 1000, "with --enumerate: the most effects of each node")
+	f.IntVar(&c.bounds.States, "states", 64, "with --enumerate: the most states at each effect")
 	f.BoolVar(&c.determinism, "check-determinism", false, "run twice, the second time in another process, and compare every effect")
 	f.StringVar(&c.otherProgram, "other-program", "", "with --check-determinism: another build of sim for the second run, such as one with -race")
 	f.StringVar(&c.planted, "planted", "", "enable this planted bug (build tag faults)")
@@ -90,7 +98,7 @@ func (c *config) parse(args []string) error {
 	if err := c.parseFlags(f, usage, args); err != nil {
 		return err
 	}
-	return c.check(f.Changed("seed"))
+	return errors.Join(c.check(f.Changed("seed")), c.checkEnumerate(f.Changed("effects") || f.Changed("states")))
 }
 
 // parseFlags reads a command line that has flags alone.

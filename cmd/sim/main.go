@@ -96,6 +96,9 @@ func (c *config) runFile() int {
 	if err != nil {
 		return c.badUsage(fmt.Errorf("%s: %w", c.replay, err))
 	}
+	if c.enumerate {
+		return c.enumeratePlan(p)
+	}
 	return c.runPlan(p, "--replay "+c.replay)
 }
 

@@ -22,6 +22,9 @@ type Stats struct {
 	Low         bool
 }
 
+// Rewriting reports whether a start is copying the end of the journal.
+func (s *Store) Rewriting() bool { return s.recoverer.stage == recoverRewriteJournal }
+
 // Stats returns the store's counters.
 func (s *Store) Stats() Stats {
 	last, _ := s.journal.Last()

@@ -41,6 +41,8 @@ var processKinds = hittingNodes([]*Kind{
 		What: "The broker's process is killed. What it wrote survives."},
 	{Name: "power_loss", About: Process, Args: crashArgs, draw: repeated((*generator).powerLoss, 4),
 		What: "The machine loses its power. Of what was not synced any part survives."},
+	{Name: "crash_at", About: Process, Args: crashAtArgs, draw: (*generator).crashesAt,
+		What: "The broker crashes at a counted effect on its disk: in a recovery, a rewrite of the journal or a checkpoint, once or twice."},
 	{Name: "stop", About: Process, Args: []Param{down}, draw: repeated((*generator).stop, 2),
 		What: "The broker is asked to stop, drains its connections and ends."},
 	{Name: "pause", About: Process, Args: []Param{lasting(second)}, draw: repeated((*generator).pause, 3),

@@ -25,6 +25,15 @@ func (d *Disk) Crash(kind CrashKind) {
 			d.executeUnseen(o)
 		}
 	}
+	d.endProcess()
+	if kind == PowerLoss {
+		d.losePower()
+	}
+	d.observe(Effect{What: [...]string{"kill", "power loss"}[kind]})
+}
+
+// endProcess forgets reads and completions, and closes all handles.
+func (d *Disk) endProcess() {
 	d.reads, d.dueKnown = readHeap{}, false
 	d.done = nil
 	d.down = true
@@ -34,10 +43,6 @@ func (d *Disk) Crash(kind CrashKind) {
 	}
 	clear(d.handles)
 	d.opened = nil
-	if kind == PowerLoss {
-		d.losePower()
-	}
-	d.observe(Effect{What: [...]string{"kill", "power loss"}[kind]})
 }
 
 // LosePowerInWrite is Crash with a PowerLoss while the disk writes what it was
@@ -110,10 +115,17 @@ func (d *Disk) losePower() {
 	default:
 		t.commit(func(int) bool { return d.rand.Bool(500) })
 	}
+	d.remountRoot(func(c *content) { d.pages.powerLoss(c, d.rand) })
+}
+
+// remountRoot forgets the changes of names that are not durable. lose decides
+// what remains of a file.
+func (d *Disk) remountRoot(lose func(*content)) {
+	t := d.tree
 	clear(t.pending)
 	t.pending = t.pending[:0]
 	d.pages.allocated = 0
-	d.remount(t.root)
+	d.remount(t.root, lose)
 }
 
 // loseRoot removes the whole root. The node's next process creates it again.
@@ -125,15 +137,15 @@ func (d *Disk) loseRoot() {
 
 // remount makes the durable entries of a directory the visible ones, and
 // decides what remains of its files.
-func (d *Disk) remount(dir *inode) {
+func (d *Disk) remount(dir *inode, lose func(*content)) {
 	dir.entries = append(dir.entries[:0:0], dir.durable...)
 	for _, e := range dir.entries {
 		e.node.parent, e.node.name = dir, e.name
 		if e.node.dir {
-			d.remount(e.node)
+			d.remount(e.node, lose)
 			continue
 		}
-		d.pages.powerLoss(&e.node.file, d.rand)
+		lose(&e.node.file)
 		d.pages.allocated += e.node.file.allocated
 	}
 }

@@ -145,16 +145,27 @@ func (d *Disk) head(lane disk.Lane) *pendingRequest {
 // Advance sets the disk's time to now and executes all requests that are due by
 // then. An earlier time than the present one has no effect.
 func (d *Disk) Advance(now clock.Instant) {
-	for !d.down && d.NextDeadline() <= now {
-		lane, due := d.next()
-		if due == clock.Never {
-			break
-		}
-		d.now = max(d.now, due)
-		d.complete(lane)
-		d.dueKnown = false
+	for !d.down && d.NextDeadline() <= now && d.due != clock.Never {
+		d.Step()
 	}
 	d.now = max(d.now, now)
+}
+
+// Due returns the request that Advance would execute first, borrowed, or nil.
+func (d *Disk) Due(now clock.Instant) *disk.Request {
+	if d.down || d.NextDeadline() > now || d.due == clock.Never {
+		return nil
+	}
+	lane, _ := d.next()
+	return &d.head(lane).req
+}
+
+// Step executes the request that Due has returned.
+func (d *Disk) Step() {
+	lane, due := d.next()
+	d.now = max(d.now, due)
+	d.complete(lane)
+	d.dueKnown = false
 }
 
 // complete executes the first request of a lane and starts the one behind it.

@@ -13,7 +13,8 @@
 // The life of a disk: New creates it, and one driver calls Submit, Advance and
 // Poll. Crash closes all handles and ends the requests under way, when the node
 // dies. Restart makes the disk usable for the node's next process. One Disk
-// serves all processes of its node.
+// serves all processes of its node. Crash draws what a power loss leaves.
+// States lists what it can leave, and LosePowerAs leaves one of these.
 //
 // Invariants:
 //

@@ -157,6 +157,11 @@ func (s *pageStore) powerLoss(c *content, r *prng.Rand) {
 			}
 		}
 	}
+	s.endAt(c, size)
+}
+
+// endAt gives a file the size that a power loss has left. All of it is durable.
+func (s *pageStore) endAt(c *content, size int64) {
 	c.dirty, c.stale = c.dirty[:0], c.stale[:0]
 	c.size, c.durableSize, c.minSize, c.sizeDirty, c.sizeStale = size, size, size, false, false
 	c.trim(false)
@@ -180,10 +185,7 @@ func (c *content) sizeAfterLoss(mode int, cut bool, r *prng.Rand) int64 {
 	if !c.sizeDirty {
 		return c.size
 	}
-	low, high := c.durableSize, max(c.durableSize, c.size)
-	if cut {
-		low, high = c.minSize, c.size
-	}
+	low, high := c.sizeRange(cut)
 	switch {
 	case mode == lossNone:
 		return c.size
@@ -195,6 +197,14 @@ func (c *content) sizeAfterLoss(mode int, cut bool, r *prng.Rand) int64 {
 		return high
 	}
 	return r.Range(low, high)
+}
+
+// sizeRange bounds the size of a file after a power loss.
+func (c *content) sizeRange(cut bool) (low, high int64) {
+	if cut {
+		return c.minSize, c.size
+	}
+	return c.durableSize, max(c.durableSize, c.size)
 }
 
 // losePage draws a version for each sector of a page that is not durable.
@@ -228,6 +238,11 @@ func (s *pageStore) losePage(c *content, i int, mode int, cut bool, r *prng.Rand
 			clear(dst[max(0, beyond):])
 		}
 	}
+	s.forgetVersions(p)
+}
+
+// forgetVersions makes the cached version of a page its only one.
+func (s *pageStore) forgetVersions(p *page) {
 	s.release(p.intermediate)
 	s.release(p.durable)
 	p.durable, p.intermediate, p.dirty, p.stale, p.hasIntermediate = nil, nil, 0, 0, 0

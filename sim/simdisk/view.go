@@ -22,6 +22,15 @@ func (d *Disk) Size(path string) int64 {
 	return -1
 }
 
+// Describe names a request that is due and its file, for people.
+func (d *Disk) Describe(r *disk.Request) string {
+	path := r.Path
+	if h := d.handles[r.Handle]; h != nil && path == "" && r.Kind != disk.KindSyncDir && r.Kind != disk.KindSyncRoot {
+		path = h.node.path()
+	}
+	return r.Kind.String() + " /" + path
+}
+
 // Free returns how many bytes of the capacity are not in use.
 func (d *Disk) Free() int64 { return max(0, d.options.Capacity-d.Used()) }
 

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/sim"
+	"github.com/mortarmq/mortarmq/sim/plan"
+)
+
+// boundMax limits --effects and --states. Each effect keeps a disk in memory.
+const boundMax = 100_000
+
+// checkEnumerate refuses flags that would do nothing. bounded says that a bound
+// was given.
+func (c *config) checkEnumerate(bounded bool) error {
+	switch b := c.bounds; {
+	case !c.enumerate && bounded:
+		return errors.New("--effects and --states need --enumerate")
+	case c.enumerate && (c.replay == "" || c.plan || c.determinism || c.trace || c.panics || c.shrink || c.showReached || c.report != ""):
+		return errors.New("--enumerate needs --replay FILE, and takes only --effects, --states, --workers, --planted and --out")
+	case min(b.Effects, b.States) < 1 || max(b.Effects, b.States) > boundMax:
+		return fmt.Errorf("--effects and --states must be 1 to %d", boundMax)
+	}
+	return nil
+}
+
+// enumeratePlan tries the states after power losses, and says which it did not.
+func (c *config) enumeratePlan(p *plan.Plan) int {
+	start := time.Now()
+	c.bounds.Workers = c.workers
+	e := sim.Enumerate(p, c.bounds)
+	cut, in := 0, map[string]int{}
+	for _, point := range e.Points {
+		in[point.Window] += point.Tried
+		if point.Cut {
+			cut++
+			fmt.Fprintf(c.stdout, "cut short: %s: a sample of %d states\n", point, point.Tried)
+		}
+	}
+	fmt.Fprintf(c.stdout, "tried %d states at %d of %d effects in %.1f s: %d in a rewrite, %d elsewhere in a start, %d in a checkpoint\n",
+		e.States, len(e.Points), e.Effects, time.Since(start).Seconds(), in["rewrite"], in["recovery"], in["checkpoint"])
+	switch {
+	case e.Plan != nil:
+		c.print(e.Plan, e.Result, time.Since(start))
+		c.writePlan(e.Plan, e.Result, ".crash.txt")
+		return int(e.Result.Status)
+	case cut > 0 || len(e.Points) < e.Effects:
+		fmt.Fprintf(c.stdout, "held, but not complete: --states %d cut %d effects short, --effects %d left %d out\n",
+			c.bounds.States, cut, c.bounds.Effects, e.Effects-len(e.Points))
+	default:
+		fmt.Fprintln(c.stdout, "held: neither --states nor --effects left anything out")
+	}
+	return int(sim.Held)
+}

@@ -1,0 +1,136 @@
+package simdisk
+
+import (
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// State names what a power loss leaves of a certain disk. From 0 on, its digits
+// are the answers of a Chooser, each in the base of its question. Below
+// OnlyDurable it is the seed of random answers.
+type State int64
+
+// The two extreme states.
+const (
+	AllKept     State = 0
+	OnlyDurable State = -1
+)
+
+// stateMax bounds the states that consist of digits.
+const stateMax = 1 << 62
+
+// triesPerState bounds the search for states, because different answers can
+// leave the same files.
+const triesPerState = 16
+
+// Chooser returns the answers that lead to the state.
+func (s State) Chooser() Chooser {
+	switch {
+	case s == OnlyDurable:
+		return func(n int) int { return n - 1 }
+	case s < OnlyDurable:
+		r := prng.New(uint64(s))
+		lossPermille := [...]int{30, 150, 500, 850}[r.Intn(4)]
+		return func(n int) int {
+			if n > 1 && r.Bool(lossPermille) {
+				return 1 + r.Intn(n-1)
+			}
+			return 0
+		}
+	}
+	return func(n int) int {
+		digit := s % State(n)
+		s /= State(n)
+		return int(digit)
+	}
+}
+
+// States returns at most limit states that LosePowerAs can leave now. No two
+// have the same names and contents. If they are not all, they are the two
+// extreme ones and a random sample.
+func (d *Disk) States(limit int) (states []State, all bool) {
+	seen := map[[sha256.Size]byte]bool{}
+	isNew := func(choose Chooser) bool {
+		c, before := d.Clone(), len(seen)
+		c.LosePowerAs(choose)
+		seen[c.digest()] = true
+		return len(seen) > before
+	}
+	var o odometer
+	for range limit * triesPerState {
+		fresh := isNew(o.choose)
+		s, ok := o.state()
+		if !ok || len(seen) > limit {
+			break
+		}
+		if fresh {
+			states = append(states, s)
+		}
+		if !o.next() {
+			return states, true
+		}
+	}
+	clear(seen)
+	states = nil
+	for s := AllKept; len(states) < limit && int(-s) < limit*triesPerState; s-- {
+		if isNew(s.Chooser()) {
+			states = append(states, s)
+		}
+	}
+	return states, false
+}
+
+// digest sums up the names and contents.
+func (d *Disk) digest() [sha256.Size]byte {
+	h, buf := sha256.New(), make([]byte, pageSize)
+	fmt.Fprintln(h, d.tree.rootDurable)
+	walk(d.tree.root, "", func(path string, node *inode) {
+		fmt.Fprintln(h, path, node.dir, node.file.size)
+		for at := int64(0); at < node.file.size; at += pageSize {
+			h.Write(buf[:d.pages.read(&node.file, at, buf)])
+		}
+	})
+	return [sha256.Size]byte(h.Sum(nil))
+}
+
+// odometer goes through all sequences of answers, depth first.
+type odometer struct {
+	digits []digit
+	asked  int
+}
+
+type digit struct{ value, base int }
+
+func (o *odometer) choose(n int) int {
+	if o.asked == len(o.digits) {
+		o.digits = append(o.digits, digit{0, n})
+	}
+	o.asked++
+	return o.digits[o.asked-1].value
+}
+
+// next moves to the next sequence. It reports false after the last.
+func (o *odometer) next() bool {
+	for i := len(o.digits) - 1; i >= 0; i-- {
+		if d := &o.digits[i]; d.value+1 < d.base {
+			d.value++
+			o.digits, o.asked = o.digits[:i+1], 0
+			return true
+		}
+	}
+	return false
+}
+
+// state returns the sequence as a State, and false if none is large enough.
+func (o *odometer) state() (s State, ok bool) {
+	for i := len(o.digits) - 1; i >= 0; i-- {
+		d := o.digits[i]
+		if s >= stateMax/State(d.base) {
+			return 0, false
+		}
+		s = s*State(d.base) + State(d.value)
+	}
+	return s, true
+}
