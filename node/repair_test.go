@@ -128,6 +128,9 @@ func TestRepairBesideLoss(t *testing.T) {
 	}
 	c.read(c.late, 1, 0, 1, session.LookupDamaged)
 	c.awaitLog(c.late, "no other node has given record 1")
+	if c.marks.Count("repair.failed") == 0 {
+		t.Fatal("no repair was given up")
+	}
 	c.wait(5 * clock.Second)
 	l := int(c.serving().config.Store.NodeID - 1)
 	c.nodes[l].disk.Rot(segmentOfA(9), 500, []byte{1})

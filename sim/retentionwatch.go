@@ -208,7 +208,11 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 			r.fail("topic %d partition %d loses sequence %d before it is due", o.Topic, o.Partition, l.trimmed+1)
 		}
 	}
-	r.w.coverage.Reach([...]string{"sim.dead_letters_trimmed", "sim.trimmed"}[o.Topic%2])
+	if o.Topic%2 == 0 {
+		r.w.coverage.Reach("sim.dead_letters_trimmed")
+	} else {
+		r.w.coverage.Reach("sim.trimmed")
+	}
 	if to == v.LastSeq(o.Topic, o.Partition) {
 		r.w.coverage.Reach("sim.emptied")
 	}
