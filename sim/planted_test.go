@@ -195,6 +195,7 @@ func (h *hints) add(t *testing.T, bug string, seed uint64) {
 // byScenario has the planted bugs that random plans do not reach, each with the
 // scenario that shows it.
 var byScenario = map[string]string{
+	"rewrite_header_before_sync":   "short_life", // with --enumerate
 	"lowest_suspected":             "oldest_delivery_charged",
 	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
 	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
