@@ -258,6 +258,24 @@ func (r *retentionWatch) expiredOf(g op.GroupID, p uint16) uint64 {
 	return r.groups[g].expired[p]
 }
 
+// tookAsOld reports whether age or size have taken the message of a topic whose
+// content has a number. A group that comes later does not get it.
+func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
+	if r == nil {
+		return false
+	}
+	t, _ := r.w.leader.process.Machine().View().TopicByName([]byte(topic))
+	for p := range op.PartitionID(t.Partitions) {
+		l := r.log(t.ID, p)
+		for i := range min(int(l.trimmed), len(l.records)) {
+			if number(l.records[i].Value) == message {
+				return r.mayTake(l, op.Sequence(i+1))
+			}
+		}
+	}
+	return false
+}
+
 // restore adds to the final logs of a topic what the answer to a tail skips, as
 // far as Trims have taken it.
 func (r *retentionWatch) restore(logs []checker.Log, a *inspect.Answer) {

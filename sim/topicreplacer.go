@@ -205,7 +205,7 @@ func (u *topicUser) unfinished() string {
 	}
 	dead := u.deadLetters()
 	for i, m := range u.messages {
-		if !m.acknowledged || m.delivered {
+		if !m.acknowledged || m.delivered || u.w.retained.tookAsOld(u.replacer.topic, uint64(i)) {
 			continue
 		}
 		if dead--; dead < 0 {
