@@ -119,13 +119,18 @@ func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	middle := v.high - (v.high-v.old)/2
 	rec, status := store.ReadFor(segment.ForChange, r.topic, v.part, middle)
+	after := int64(0)
+	if status == segment.Hit && t.bytes > 0 {
+		after = store.BytesAfter(r.topic, v.part, &rec)
+	}
 	switch {
+	case after == segment.Moved: // the next step reads it again
 	case status == segment.Pending:
 		r.reading = true
 	case status != segment.Hit:
 		v.high, v.keptTime, v.appended = middle-1, 0, 0
 	case t.millis > 0 && timeOf(&rec)+t.millis <= uint64(p.now.Wall),
-		t.bytes > 0 && uint64(store.BytesAfter(r.topic, v.part, &rec)) >= t.bytes:
+		t.bytes > 0 && uint64(after) >= t.bytes:
 		v.old = middle
 	default:
 		v.high, v.keptTime = middle-1, timeOf(&rec)

@@ -49,6 +49,10 @@ func (s *Set) bytesFrom(p *partition, i int) int64 {
 	return n
 }
 
+// Moved is the answer of BytesAfter for a record that is no longer where it was
+// read from. The next Read finds its new place.
+const Moved = -1
+
 // BytesAfter returns how many of the Bytes of a partition come after rec. Read
 // has just returned it.
 func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Record) int64 {
@@ -63,14 +67,13 @@ func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Reco
 	switch {
 	case t == nil && c.base > 0:
 		return n + s.bytesFrom(p, p.segmentOf(seq)) - c.offset - int64(c.hintAt)
-	case t == nil: // it has moved since it was read, so only later segments count
-		return s.bytesFrom(p, p.segmentOf(seq)+1)
 	case c == nil:
 		n += int64(t.Length) - int64(p.hintAt)
-	case c.offset >= int64(t.Offset) && c.sharedIn == t.Segment:
+	case t != nil && c.offset >= int64(t.Offset) && c.sharedIn == t.Segment:
 		n += int64(t.Offset) + int64(t.Length) - c.offset - int64(c.hintAt)
-	default: // it has moved, and the rest of the chunk with it
-		n += int64(len(c.buf) - c.hintAt)
+	default:
+		s.reads.uncache(c)
+		return Moved
 	}
 	for _, later := range p.shared {
 		if later.Last > t.Last {

@@ -96,11 +96,11 @@ func (w *world) checkCuts(seed uint64, logs []cutModel) {
 	}
 	for i, m := range logs {
 		part, after := op.PartitionID(i), int64(0)
-		for p := w.s.find(1, part); p != nil && p.cached != nil; {
-			w.s.reads.uncache(p.cached) // BytesAfter is too low for what has moved
-		}
 		for seq := op.Sequence(len(m.records)); seq > m.cut; seq-- {
 			rec, status := w.read(1, part, seq)
+			for status == Hit && w.s.BytesAfter(1, part, &rec) == Moved {
+				rec, status = w.read(1, part, seq)
+			}
 			if status != Hit || !same(&rec, &m.records[seq-1]) {
 				w.t.Fatalf("seed %d: record %d of %d: status %d, %v", seed, seq, i, status, w.s.Damage(1, part))
 			}
