@@ -70,7 +70,7 @@ func (s *coreProducer) publish(c *coreClient, b *burst) {
 	s.unanswered = append(s.unanswered, i)
 	delay := c.w.delays.choose(&c.w.rec.h.Publishes[i], b.delay)
 	c.queueInput(core.Input{Kind: core.InputPublish, Delay: delay, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value,
-		Headers: c.w.headers.forPublish(c.w.rec.h.Publishes[i].Payload)})
+		Headers: c.w.headers.forPublish(c.w.rec.h.Publishes[i].Payload, false)})
 }
 
 // onPublished adds the outcome of a publish to the history.

@@ -38,8 +38,9 @@ func newHeaderWatch(w *world) headerWatch {
 }
 
 // forPublish returns the headers of a message, the same each time. There are
-// none while a node has an older binary: the plan may never upgrade it.
-func (hw *headerWatch) forPublish(payload uint64) wire.Headers {
+// none while a node has an older binary: the plan may never upgrade it. A
+// message that mustFit stays below every message_max_bytes that plans draw.
+func (hw *headerWatch) forPublish(payload uint64, mustFit bool) wire.Headers {
 	h, known := hw.published[payload]
 	if known || hw.permille == 0 {
 		return h
@@ -51,7 +52,7 @@ func (hw *headerWatch) forPublish(payload uint64) wire.Headers {
 			r.Fill(value)
 			h = wire.AppendHeader(h, fmt.Sprint("h", r.Intn(5)), value)
 		}
-		if r.Bool(5) {
+		if r.Bool(5) && !mustFit {
 			h = wire.AppendHeader(h, "x", make([]byte, wire.MaxHeadersLen-len(h)-wire.HeaderOverhead-1))
 		}
 	}

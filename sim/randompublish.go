@@ -104,7 +104,7 @@ func (m *randomRole) publish(r *rawClient, i int, sequence uint64, key, value []
 }
 
 func (r *rawClient) sendPub(m *wire.Pub, q rawRequest) {
-	if m.Headers = r.w.headers.forPublish(identity(m.Key, m.Value)); len(m.Headers) > 0 {
+	if m.Headers = r.w.headers.forPublish(identity(m.Key, m.Value), true); len(m.Headers) > 0 {
 		m.Flags |= wire.FlagPubHeaders
 	}
 	r.sendBuf = m.Append(r.sendBuf)
