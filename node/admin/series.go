@@ -42,6 +42,7 @@ func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
 	for _, t := range all[listed:] {
 		other.Produced += t.Produced
 		other.Bytes += t.Bytes
+		other.Delayed += t.Delayed
 		p := sumPartitions(t.Partitions)
 		other.Partitions[0].Depth += p.Depth
 		other.Partitions[0].LastSeq += p.LastSeq
@@ -69,6 +70,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Members += g.Members
 		other.Start += g.Start
 		other.Lag += g.Lag
+		other.Delayed += g.Delayed
 		other.InFlight += g.InFlight
 		other.Dead += g.Dead
 		other.Delivered += g.Delivered
