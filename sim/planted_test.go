@@ -19,7 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-var rewrite = flag.Bool("rewrite", false, "add the seeds that catch planted bugs to "+hintsFile)
+var rewrite = flag.Bool("rewrite", false, "add the seeds that catch planted bugs to "+hintsFile+", and write their rows of "+pageFile)
 
 var shrink = flag.Bool("shrink", true, "without -short: shrink the first plan that catches each planted bug")
 
@@ -41,9 +41,13 @@ const caughtWithin = 1000
 func TestMain(m *testing.M) {
 	if text := os.Getenv("SIM_PLANTED"); text != "" {
 		var s search
+		var c catch
 		err := json.Unmarshal([]byte(text), &s)
 		if err == nil {
-			err = s.run()
+			err = s.run(&c)
+		}
+		if err == nil {
+			err = json.NewEncoder(os.Stdout).Encode(c)
 		}
 		if err != nil {
 			fmt.Println(err)
@@ -62,24 +66,34 @@ type search struct {
 	Shrink bool // the plan that catches it
 }
 
+// catch is the result of a search.
+type catch struct {
+	Took     int // seeds
+	Seed     uint64
+	Property string
+	Others   map[string]int // properties that broke and do not count
+
+	Events, ShrinkRuns int // of the shrunk plan
+	ShrinkSeconds      float64
+}
+
+var notCaught = catch{Took: caughtWithin + 1, Property: "nothing"}
+
 // seeds returns the seeds in the order in which they run.
 func (s *search) seeds() []uint64 {
-	var first, rest []uint64
+	seeds := slices.Clone(s.Hints) // the newest first
 	for seed := s.Start; seed < s.Start+caughtWithin; seed++ {
-		if slices.Contains(s.Hints, seed) {
-			first = append(first, seed)
-		} else {
-			rest = append(rest, seed)
+		if !slices.Contains(s.Hints, seed) {
+			seeds = append(seeds, seed)
 		}
 	}
-	return append(first, rest...)
+	return slices.DeleteFunc(seeds, func(seed uint64) bool { return seed < s.Start || seed >= s.Start+caughtWithin })
 }
 
 // run plants the bug, and runs seeds until a property breaks that is there for
-// it. It prints how many seeds that took, the last one, and the property. A
-// seed that breaks another property does not count, and must hold without the
-// bug.
-func (s *search) run() error {
+// it. A seed that breaks another property does not count, and must hold without
+// the bug.
+func (s *search) run(c *catch) error {
 	if err := sim.Plant(s.Bug.Name); err != nil {
 		return err
 	}
@@ -87,7 +101,8 @@ func (s *search) run() error {
 	if s.Bug.NeedsCluster() {
 		draw = plan.DrawCluster
 	}
-	others := map[string]int{}
+	*c = notCaught
+	c.Others = map[string]int{}
 	for i, seed := range s.seeds() {
 		r := sim.Run(draw(seed), sim.Options{})
 		if r.Status != sim.Broke {
@@ -95,11 +110,11 @@ func (s *search) run() error {
 		}
 		for _, f := range r.All {
 			if f.Property == s.Bug.Property || slices.Contains(s.Bug.Also, f.Property) {
-				fmt.Println(i+1, seed, f.Property)
-				return s.shrink(draw(seed), r)
+				c.Took, c.Seed, c.Property = i+1, seed, f.Property
+				return s.shrink(draw(seed), r, c)
 			}
 		}
-		others[r.Property]++
+		c.Others[r.Property]++
 		fault.Pull(s.Bug.Name)
 		if r := sim.Run(draw(seed), sim.Options{}); r.Status == sim.Broke {
 			return fmt.Errorf("seed %d breaks without the bug: %s: %s", seed, r.Property, r.What)
@@ -108,18 +123,18 @@ func (s *search) run() error {
 			return err
 		}
 	}
-	return fmt.Errorf("not caught within %d seeds; other properties that broke: %v", caughtWithin, others)
+	return nil
 }
 
 // shrink shrinks the plan that has caught the bug, if that is asked for. The
 // text of the result must be a scenario that breaks the same property.
-func (s *search) shrink(p *plan.Plan, r *sim.Result) error {
+func (s *search) shrink(p *plan.Plan, r *sim.Result, c *catch) error {
 	if !s.Shrink {
 		return nil
 	}
 	start := time.Now()
 	small, result, runs := sim.Shrink(p, r, sim.ShrinkRuns)
-	fmt.Printf("shrunk from %d events to %d, in %d runs and %.1f s", len(p.Events), len(small.Events), runs, time.Since(start).Seconds())
+	c.Events, c.ShrinkRuns, c.ShrinkSeconds = len(small.Events), runs, time.Since(start).Seconds()
 	scenario, err := plan.Parse(sim.Scenario(small, result))
 	if err == nil && (scenario.Title == "" || len(scenario.Events) >= len(p.Events) || sim.Run(scenario, sim.Options{}).Property != r.Property) {
 		err = fmt.Errorf("no smaller scenario that breaks %s:\n%s", r.Property, scenario)
@@ -131,7 +146,7 @@ func (s *search) shrink(p *plan.Plan, r *sim.Result) error {
 var shrunkAlways = []string{"ack_floor_off_by_one", "dead_letter_twice", "ledger_not_replayed", "replica_vote_for_shorter_log"}
 
 // inProcess runs the search in a process of its own.
-func (s *search) inProcess(t *testing.T) (took int, seed uint64, property string) {
+func (s *search) inProcess(t *testing.T) (c catch) {
 	text, err := json.Marshal(s)
 	if err != nil {
 		t.Fatal(err)
@@ -140,15 +155,20 @@ func (s *search) inProcess(t *testing.T) (took int, seed uint64, property string
 	cmd.Env = append(os.Environ(), "GOGC=600", "SIM_PLANTED="+string(text))
 	out, err := cmd.CombinedOutput()
 	if err == nil {
-		_, err = fmt.Sscan(string(out), &took, &seed, &property)
+		err = json.Unmarshal(out, &c)
 	}
 	if err != nil {
 		t.Fatalf("from seed %d: %v: %s", s.Start, err, out)
 	}
-	if _, shrunk, _ := strings.Cut(string(out), "\n"); shrunk != "" {
-		t.Log(shrunk)
+	if c.Took > caughtWithin {
+		t.Errorf("from seed %d: not caught within %d seeds; other properties that broke: %v", s.Start, caughtWithin, c.Others)
+	} else {
+		t.Logf("caught after %d seeds, in seed %d, by %s", c.Took, c.Seed, c.Property)
 	}
-	return took, seed, property
+	if c.ShrinkRuns > 0 {
+		t.Logf("shrunk to %d events, in %d runs and %.1f s", c.Events, c.ShrinkRuns, c.ShrinkSeconds)
+	}
+	return c
 }
 
 // hints is the content of hintsFile.
@@ -175,17 +195,20 @@ func (h *hints) of(bug string) []uint64 {
 	return h.seeds[bug]
 }
 
-// add adds a seed, and writes the file with a line for each bug.
+// add puts a seed first, and writes the file with a line for each bug.
 func (h *hints) add(t *testing.T, bug string, seed uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if old := h.seeds[bug]; !slices.Contains(old, seed) {
+	old := slices.DeleteFunc(h.seeds[bug], func(s uint64) bool { return s == seed })
+	if len(old) == 0 && seed == starts[0] {
+		delete(h.seeds, bug) // the search begins there anyway
+	} else {
 		h.seeds[bug] = append([]uint64{seed}, old[:min(len(old), hintsMax-1)]...)
 	}
 	text, err := json.Marshal(h.seeds)
 	if err == nil {
 		lines := strings.NewReplacer("{", "{\n", "],", "],\n", "}", "\n}\n").Replace(string(text))
-		err = os.WriteFile(hintsFile, []byte(lines), 0o644)
+		err = replaceFile(hintsFile, lines)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -211,28 +234,31 @@ func TestPlanted(t *testing.T) {
 	for _, b := range sim.Planted() {
 		t.Run(b.Name, func(t *testing.T) {
 			if scenario := byScenario[b.Name]; scenario != "" {
+				if *rewrite {
+					scenarioRow(b, scenario).writeTo(t, pageFile)
+				}
 				t.Skipf("random plans do not reach it: scenarios/%s.txt shows it", scenario)
 			}
 			t.Parallel() // each runs in a process of its own
+			first := search{Bug: b, Start: starts[0], Shrink: *shrink}
 			if testing.Short() {
-				s := search{b, starts[0], known.of(b.Name), slices.Contains(shrunkAlways, b.Name)}
-				n, seed, property := s.inProcess(t)
-				t.Logf("caught after %d seeds, in seed %d, by %s", n, seed, property)
-				if *rewrite && n > 1 {
-					known.add(t, b.Name, seed)
+				first.Hints, first.Shrink = known.of(b.Name), slices.Contains(shrunkAlways, b.Name)
+			}
+			catches := []catch{first.inProcess(t)}
+			if *rewrite && !t.Failed() {
+				known.add(t, b.Name, catches[0].Seed)
+			}
+			r := newRow(b) // a search with hints measures nothing
+			if !testing.Short() {
+				for _, start := range starts[1:] {
+					catches = append(catches, (&search{Bug: b, Start: start}).inProcess(t))
 				}
-				return
+				r = measuredRow(b, catches)
+				t.Log(strings.Join(r[:], " | "))
 			}
-			var took []int
-			by := map[string]int{}
-			for _, start := range starts {
-				s := search{Bug: b, Start: start, Shrink: start == starts[0] && *shrink}
-				n, _, property := s.inProcess(t)
-				took = append(took, n)
-				by[property]++
+			if *rewrite {
+				r.writeTo(t, pageFile)
 			}
-			slices.Sort(took)
-			t.Logf("caught after %d seeds in the median, %d at worst, by %v", took[len(took)/2], took[len(took)-1], by)
 		})
 	}
 }

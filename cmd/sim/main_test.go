@@ -167,14 +167,14 @@ func TestListEvents(t *testing.T) {
 	}
 }
 
-// Goal: the table of planted bugs in SIMULATION.md names every planted bug, and
-// no other.
+// Goal: the table of planted bugs in docs/planted.md names every planted bug,
+// and no other.
 func TestPlantedDocs(t *testing.T) {
-	data, err := os.ReadFile("../../SIMULATION.md")
+	data, err := os.ReadFile("../../docs/planted.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(data), "\n| bug | caught by |")
+	_, table, _ := strings.Cut(string(data), "\n| bug | nodes |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := map[string]bool{}
 	for _, row := range regexp.MustCompile(`(?m)^\| ([a-z_]+) \|`).FindAllStringSubmatch(table, -1) {
@@ -182,12 +182,12 @@ func TestPlantedDocs(t *testing.T) {
 	}
 	for _, b := range sim.Planted() {
 		if !rows[b.Name] {
-			t.Errorf("SIMULATION.md lacks the row | %s | PROPERTY | MEDIAN | WORST |: go test -tags faults ./sim -run Planted/%s -v", b.Name, b.Name)
+			t.Errorf("docs/planted.md lacks %s: go test -tags faults ./sim -run Planted/%s -rewrite", b.Name, b.Name)
 		}
 		delete(rows, b.Name)
 	}
 	for name := range rows {
-		t.Errorf("SIMULATION.md has %s, which does not exist", name)
+		t.Errorf("docs/planted.md has %s, which does not exist", name)
 	}
 }
 
