@@ -125,6 +125,8 @@ func (n *Node) tickPeers() {
 		n.cluster.reports.tick(n)
 		n.catchUp.tick()
 		n.limitHeld()
+	} else {
+		n.cluster.doom.tickAlone(n)
 	}
 	n.updateQuorum()
 }

@@ -11,9 +11,11 @@ import (
 
 // doom frees the space of deleted topics on a node that has no room to get as
 // far as their deletion (cluster.md, "Full disks"). It asks the other nodes
-// which topics they have deleted, and tells the store.
+// which topics they have deleted, and tells the store. A single node knows that
+// by itself, but may have no room for the checkpoint after the deletion.
 type doom struct {
 	startWaits bool // recovery has found the disk full
+	filesWait  bool // a write has found it full since the last checkpoint
 	askAt      clock.Instant
 	// deleted has the bits of all answers. Each answer continues the store's
 	// search, also one of a node that lags.
@@ -54,6 +56,19 @@ func (d *doom) tick(n *Node) {
 		if n.cluster.up[place] {
 			n.cluster.plane.Send(p.ID, true, []byte{kindAskDeleted})
 		}
+	}
+}
+
+// tickAlone is tick for a single node. The writes that are repeated cause the
+// turns that it needs.
+func (d *doom) tickAlone(n *Node) {
+	if !d.filesWait || !n.space.low || n.phase != phaseServing || n.now.Mono < d.askAt {
+		return
+	}
+	d.askAt = n.now.Mono.Add(doomAskEvery)
+	n.work.Step(work.Inputs, stepDoom)
+	if ids := n.store.Doom(n.view.Deleted); len(ids) > 0 {
+		n.logf(LevelInfo, "making room: removing the files of the deleted topics with the ids %d", ids)
 	}
 }
 

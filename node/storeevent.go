@@ -33,6 +33,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.sessions.OnRecords(n.now, ev.Topic, ev.Partition)
 	case store.EventCheckpointDone:
 		n.checkpoint.done()
+		n.cluster.doom.filesWait = false
 		n.meters.checkpoint, n.meters.checkpointAt = ev.Number, n.now.Mono
 		n.config.Coverage.Reach("node.checkpoint")
 		n.logf(LevelDebug, "checkpoint at op %d", ev.Number)
@@ -114,7 +115,7 @@ func (n *Node) noteStall(what string, e disk.Errno) {
 		n.config.Coverage.Reach(what + "_without_descriptor")
 		return
 	}
-	n.cluster.doom.startWaits = n.phase == phaseRecovering
+	n.cluster.doom.startWaits, n.cluster.doom.filesWait = n.phase == phaseRecovering, true
 	n.config.Coverage.Reach(what + "_stalled")
 }
 
