@@ -72,7 +72,7 @@ func (d *damages) forget(t op.TopicID) {
 // mended drops the damage of a partition, if it had any.
 func (d *damages) mended(n *Node, ref partitionRef) {
 	if i, ok := d.find(ref); ok {
-		n.logf(LevelWarn, "the damage with the diagnostic id %s is repaired; check the disk", d.list[i].ID)
+		n.logf(LevelWarn, "the damage with the diagnostic id %s is repaired, or its records are removed; check the disk", d.list[i].ID)
 		d.list = slices.Delete(d.list, i, i+1)
 	}
 }

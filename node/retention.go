@@ -18,6 +18,16 @@ func (h retentionHost) Accepts() bool {
 func (h retentionHost) Store() retention.Store { return h.n.store }
 func (h retentionHost) LogTime() op.LogMillis  { return broker(h).LogTime() }
 
+// WarnKept warns if the disk is full: then no publish pushes the rest out.
+func (h retentionHost) WarnKept(id op.TopicID) bool {
+	n := h.n
+	if n.space.low {
+		t, _ := n.view.Topic(id)
+		n.logf(LevelWarn, "retention cannot free a segment of %s while it keeps its last messages: if publishes stay refused, add space, or have these removed by age", t.Name)
+	}
+	return n.space.low
+}
+
 func (h retentionHost) Propose(o *op.Op) bool {
 	n := h.n
 	switch o.Kind {

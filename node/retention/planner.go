@@ -27,6 +27,9 @@ type Host interface {
 	Propose(o *op.Op) bool
 	LogTime() op.LogMillis
 	Store() Store
+	// WarnKept is told that a segment of the topic is mostly removed, and stays
+	// for the rest. It reports whether it has warned the operator.
+	WarnKept(op.TopicID) bool
 }
 
 // Store is what a Planner needs of store.Store.

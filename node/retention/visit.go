@@ -28,6 +28,7 @@ type rule struct {
 type topic struct {
 	rule
 	partitions map[op.PartitionID]partition // those that are not empty
+	warned     bool                         // by Host.WarnKept
 }
 
 type partition struct {
@@ -71,7 +72,7 @@ func (p *Planner) continueTopic() {
 		return
 	}
 	if t == nil || t.rule != now {
-		t, *v = &topic{now, map[op.PartitionID]partition{}}, visit{}
+		t, *v = &topic{rule: now, partitions: map[op.PartitionID]partition{}}, visit{}
 		p.topics[r.topic] = t
 	}
 	switch r.ruled = true; {
@@ -195,5 +196,7 @@ func (p *Planner) trim(t *topic) {
 	}
 	if to > trimmed || cut > 0 {
 		p.propose(o)
+	} else if seal && !t.warned {
+		t.warned = p.host.WarnKept(r.topic)
 	}
 }
