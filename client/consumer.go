@@ -211,7 +211,7 @@ var errStopGrace = errors.New("mortarmq: the consumer is stopping and its grace 
 
 // Pause takes no more messages until Resume. Running handlers continue.
 // Messages that wait for a handler go back to the broker, which counts no
-// attempt for them.
+// attempt for them. With StrictOrder the consumer keeps them.
 func (s *Consumer) Pause() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -84,6 +84,14 @@ func (s *consumer) addPartitions() {
 func (s *consumer) pause() {
 	s.paused = true
 	for _, p := range s.partitions {
+		p.pause()
+	}
+}
+
+// pause releases the queue. With StrictOrder it stays: after a resume, later
+// messages could arrive before the released ones.
+func (p *consumerPartition) pause() {
+	if !p.consumer.opt.StrictOrder {
 		p.releaseQueue()
 	}
 }

@@ -113,7 +113,7 @@ func (p *consumerPartition) handOut() {
 		return
 	}
 	if s.paused {
-		p.releaseQueue()
+		p.pause()
 		return
 	}
 	for i := p.next(); i >= 0 && p.mayHandOut(p.queue.at(i)); i = p.next() {
