@@ -29,6 +29,11 @@ const (
 	PropertyTimes        = "message-time"
 	PropertyEarly        = "never-early"
 	PropertyPoison       = "only-poisons-die"
+	PropertyEpoch        = "leader-epoch"
+	PropertyFields       = "message-fields"
+	PropertyAsPublished  = "as-published"
+	PropertyKey          = "one-key-one-partition"
+	PropertyStart        = "group-start"
 )
 
 const (
@@ -70,6 +75,7 @@ func Check(h *History, o Options) Verdict {
 	for _, f := range []func(*index) []Finding{
 		lostWrites, duplicates, inconsistentOffsets, abortedReads, pollOrder, unseenMessages,
 		atLeastOnce, settledStays, deadLetters, redrives, charges, accounting, countersFall, deliveryIDs, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
+		leaderEpochs, messageFields, asPublished, keyPartitions, groupStarts,
 	} {
 		found := f(x)
 		v.Findings = append(v.Findings, found[:min(len(found), findingsPerCheckMax)]...)

@@ -22,6 +22,9 @@
 //	counters.go     the broker's counters add up, and some of them never fall
 //	ids.go          a delivery id is used once
 //	times.go        a message has the time of its record
+//	fields.go       OK, MSG and every copy of a message agree with its record;
+//	                a key has one partition
+//	start.go        a group begins where one of its first SUBs asked for
 //	delay.go        a message is not delivered before its delay is over
 //	poison.go       a message dies only if it kills its consumers
 //	redrive.go      a dead letter is redriven exactly once, however often that is

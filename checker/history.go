@@ -44,6 +44,10 @@ type Publish struct {
 	Sequence     uint64
 	Commit       uint64
 	Deduplicated bool
+	// LeaderEpoch is that of the OK (History.Detailed).
+	LeaderEpoch uint64
+	// Key is set if the key of the message was to choose its partition.
+	Key string
 	// Once is set if the publish was sent exactly once. Deduplicated and the
 	// code of a refusal then refer to this very request.
 	Once bool
@@ -68,6 +72,17 @@ type Delivery struct {
 	// it was not released: its member vanished and was charged for another
 	// delivery.
 	Spared bool
+	// As in the MSG (History.Detailed).
+	ProducerID, ProducerSeq uint64
+	Flags                   uint16
+}
+
+// Subscribe is a SUB.
+type Subscribe struct {
+	Group  string
+	Latest bool
+	Call   Time
+	Return Time // Forever without an OK
 }
 
 // SettleKind is the way in which a client ended a delivery.
@@ -112,6 +127,7 @@ type Record struct {
 	ProducerSeq uint64
 	Payload     uint64
 	Timestamp   uint64 // Unix ms
+	LeaderEpoch uint64 // History.Detailed
 	DeadLetter  bool
 	Source      Source // Source, Attempts and Rejected are those of a dead letter
 	Attempts    uint32 // number of deliveries
@@ -204,6 +220,7 @@ type History struct {
 	Publishes  []Publish
 	Deliveries []Delivery
 	Settles    []Settle
+	Subscribes []Subscribe // all of a group, or none
 	Logs       []Log
 	Counters   []Counters // in order of time
 	Breaks     []Break
@@ -221,6 +238,8 @@ type History struct {
 	// Drained is set if faults ended and then every group was served until it
 	// had no message left. Counters then ends with one sample of each.
 	Drained bool
+	// Detailed is set if the driver knows leader epochs, producers and flags.
+	Detailed bool
 }
 
 // Generation returns how many breaks a partition of a group had had when it was
