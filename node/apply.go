@@ -109,6 +109,9 @@ func (n *Node) applyOps() bool {
 		n.storeResult(h, encoded)
 		if n.config.OnApplied != nil {
 			n.config.OnApplied(h, &n.op, &n.result)
+			if n.checkpoint.phase == checkpointPieces && n.result.Code == wire.CodeOK {
+				n.config.Coverage.Reach("checkpoint." + n.op.Kind.String())
+			}
 		}
 		if a.own {
 			n.reportResult(h)

@@ -3,7 +3,6 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/wire"
@@ -33,7 +32,12 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		if code := n.checkDamage(o); code != wire.CodeOK {
 			return code
 		}
-		if n.replica.Pending() > replica.PendingBytesMax || n.store.JournalFull() {
+		if n.replica.Pending() > n.config.PendingBytesMax {
+			n.config.Coverage.Reach("node.pending_full")
+			return wire.CodeBackpressure
+		}
+		if n.store.JournalFull() {
+			n.config.Coverage.Reach("node.journal_full")
 			return wire.CodeBackpressure
 		}
 	}

@@ -48,6 +48,8 @@ type Config struct {
 	// TurnEntries replaces the bound of the entries that a turn visits, for
 	// tests. 0 stands for work.EntriesMax.
 	TurnEntries int
+	// PendingBytesMax replaces replica.PendingBytesMax, for tests.
+	PendingBytesMax int
 	// Coverage counts the states that a simulator run reaches. It is nil in
 	// production.
 	Coverage *fault.Coverage
@@ -79,6 +81,7 @@ func (c *Config) setDefaults() {
 	}
 	s.Version = cmp.Or(s.Version, format.Newest)
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
+	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
 	if c.DrainMax == 0 {
 		c.DrainMax = 8 * clock.Second
 	}

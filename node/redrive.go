@@ -144,6 +144,9 @@ func (c *change) proposeRedrive(n *Node, q *waitingQuery, part op.PartitionID, s
 	if fault.On("redrive_drops_headers") {
 		o.Headers = nil
 	}
+	if fault.On("redrive_drops_producer") {
+		o.ProducerID, o.ProducerSeq = 0, 0
+	}
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags |= op.FlagKey
 	}

@@ -29,6 +29,7 @@ type unansweredSettle struct {
 func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
 	c.w.record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	s.handed.add(c, d)
+	c.maybePause()
 	c.w.headers.onDelivered(s.handed.key(c, d), d.Headers, d.FromDLQ)
 	if s.hangs(c, d) {
 		return

@@ -17,6 +17,7 @@ type coreCredit struct {
 	unanswered   []creditRequest
 	count, bytes int64
 	marksWork    bool // CONNECT announced MARKS_WORK
+	sub          int  // the last SUB, in the history
 }
 
 // creditRequest is a request of any kind, with what it changes.
@@ -47,10 +48,16 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
 				c.w.leases.onWorking(m.DeliveryID)
 			}
+		case wire.OpNack:
+			var m wire.Nack
+			if m.Decode(f.Payload) == nil && m.Reason == wire.NackRelease {
+				c.w.leases.released[m.DeliveryID] = c.w.now
+			}
 		case wire.OpSub:
 			var m wire.Sub
 			if m.Decode(f.Payload) == nil {
 				a.onSub(&m)
+				a.sub = c.w.rec.addSubscribe(&m, c.w.now)
 			}
 		case wire.OpCredit:
 			var m wire.Credit

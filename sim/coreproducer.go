@@ -66,11 +66,12 @@ func (s *coreProducer) publish(c *coreClient, b *burst) {
 	}
 	// The partition is known from the outcome, or else from the final logs.
 	i := c.w.rec.addPublish(checker.Publish{Client: c.id, Partition: partition(c.topicID(), 0),
-		Payload: identity(key, value), Call: checker.Time(c.w.now)})
+		Payload: identity(key, value), Key: string(key), Call: checker.Time(c.w.now)})
 	s.unanswered = append(s.unanswered, i)
 	delay := c.w.delays.choose(&c.w.rec.h.Publishes[i], b.delay)
 	c.queueInput(core.Input{Kind: core.InputPublish, Delay: delay, Handle: handle, Ref: uint64(i), Partition: core.AnyPartition, Key: key, Value: value,
 		Headers: c.w.headers.forPublish(c.w.rec.h.Publishes[i].Payload, false)})
+	c.maybeCancel(i)
 }
 
 // onPublished adds the outcome of a publish to the history.
@@ -80,10 +81,13 @@ func (s *coreProducer) onPublished(c *coreClient, p *core.Published) {
 	h := &c.w.rec.h.Publishes[i]
 	h.Partition.Partition = p.Partition
 	h.ProducerID, h.ProducerSeq = p.ProducerID, p.ProducerSeq
+	if p.Err.Reason == core.ReasonCanceled {
+		c.w.coverage.Reach("sim.canceled")
+	}
 	switch {
 	case !p.Err.Failed():
 		h.Outcome, h.Return = checker.OK, checker.Time(c.w.now)
-		h.Sequence, h.Commit, h.Deduplicated = p.Sequence, p.CommitSeq, p.Deduplicated
+		h.Sequence, h.Commit, h.Deduplicated, h.LeaderEpoch = p.Sequence, p.CommitSeq, p.Deduplicated, p.LeaderEpoch
 		c.w.delays.onAcknowledged(h)
 		c.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(p.Partition), h.Payload})
 	case !p.Err.Unknown:

@@ -41,6 +41,8 @@ func newDelays(p *plan.Plan) delays {
 			d.permille = 0
 		case "publish":
 			d.used = d.used || e.Span("delay") > 0
+		case "discard_topic":
+			d.used = d.used || e.On("read")
 		}
 	}
 	d.used = d.used || d.permille > 0

@@ -18,6 +18,7 @@ type handedOut struct {
 	// repeats allows messages that are done: the plan resets or deletes the
 	// group.
 	repeats bool
+	strict  *strictWatch // nil without StrictOrder
 }
 
 // handling is a delivery that the application is at work on.
@@ -40,6 +41,9 @@ type contentKey struct {
 // reset begins with another life of the process.
 func (h *handedOut) reset(c *coreClient) {
 	*h = handedOut{done: map[contentKey]bool{}, repeats: c.w.plan.Knob("group_idle") > 0}
+	if c.spec.On("strict_order") {
+		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
+	}
 	for i := range c.w.plan.Events {
 		e := &c.w.plan.Events[i]
 		if _, changes := groupQueries[e.Kind.Name]; changes && groupOf(e) == c.group() {
@@ -70,6 +74,7 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 	if d.Suspect {
 		c.w.coverage.Reach("sim.suspect")
 	}
+	h.strict.onHandedOut(c, d)
 	h.current = append(h.current, handling{*d, c.w.now})
 }
 
@@ -78,6 +83,7 @@ func (h *handedOut) remove(c *coreClient, d *core.Delivery, how core.Settle) {
 	if i := slices.IndexFunc(h.current, func(o handling) bool { return o.DeliveryID == d.DeliveryID }); i >= 0 {
 		h.current = slices.Delete(h.current, i, i+1)
 	}
+	h.strict.onSettled(c, d, how)
 	if how == core.SettleAck {
 		h.done[h.key(c, d)] = true
 	}

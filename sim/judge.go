@@ -20,6 +20,7 @@ const (
 type judge struct {
 	w            *world
 	findings     []checker.Finding
+	noted        []checker.Finding // see world.note
 	inconclusive []string
 	checks       uint64 // acknowledgements that were compared with the disk model
 
@@ -93,6 +94,8 @@ func (j *judge) afterTurn(n *simNode) {
 		j.sampleAt = w.now.Add(sampleEvery)
 		j.sample()
 		n.late.sample()
+		w.audit.ask(n)
+		n.shadow.checkDirs()
 	}
 }
 

@@ -112,6 +112,9 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpSub:
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
+		if len(c.requests) > 0 && len(c.subs) > 0 {
+			l.w.coverage.Reach("sim.sub_behind_requests")
+		}
 	case wire.OpHeartbeat:
 		var m wire.Heartbeat
 		q.holds = m.Decode(f.Payload) == nil && m.State == wire.HeartbeatLeave
@@ -125,6 +128,8 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		var m wire.Ack
 		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
 			l.renewed[m.DeliveryID] = l.patient
+		} else {
+			l.markLeaseEnd(m.DeliveryID)
 		}
 	case wire.OpPub:
 		q.pub = l.readPub(f.Payload)
@@ -201,6 +206,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
 		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, told: sub})
+		if len(c.subs) > 1 && len(c.subs[0].owned) > 0 {
+			l.w.coverage.Reach("sim.two_subscriptions")
+		}
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused
 	if len(c.requests) > 0 {

@@ -21,6 +21,9 @@ func (l *leaseWatch) check(h *checker.History) {
 		wait := l.sent[p.before].lease + l.backoff(1, p.before, p.at) - rounding
 		from := max(l.sent[p.before].uptime, l.renewed[p.before])
 		call, asked := settled[p.before]
+		if at, ok := l.released[p.before]; ok && !asked {
+			call, asked = checker.Time(at), true
+		}
 		if took := l.sent[p.after].uptime.Sub(from); took < wait && !(asked && call <= checker.Time(p.at)) {
 			l.fail(PropertyLease, p.at, "delivery %x of sequence %d was not given back and went out again after %d ms; lease and backoff are %d ms",
 				p.before, p.sequence, took.Millis(), wait.Millis())

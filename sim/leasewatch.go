@@ -23,6 +23,9 @@ type leaseWatch struct {
 
 	givenBack map[uint64]giveBack // retries and releases, by delivery
 	renewed   map[uint64]clock.Instant
+	// released says when a library sent a release, in world time. The history
+	// has one of its own accord only from the answer on.
+	released map[uint64]clock.Instant
 	// working has the deliveries to clients that announce MARKS_WORK. It is
 	// true for those that the client said it works on, whatever the answer was.
 	working map[uint64]bool
@@ -72,7 +75,7 @@ const rounding = 2 * clock.Millisecond
 
 func newLeaseWatch(w *world) leaseWatch {
 	return leaseWatch{
-		w: w, last: map[ownedMessage]uint64{}, sent: map[uint64]sending{},
+		w: w, last: map[ownedMessage]uint64{}, sent: map[uint64]sending{}, released: map[uint64]clock.Instant{},
 		givenBack: map[uint64]giveBack{}, renewed: map[uint64]clock.Instant{}, working: map[uint64]bool{},
 	}
 }

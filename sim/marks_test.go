@@ -54,6 +54,8 @@ func composedMarks() map[string][]string {
 		`"sim.kept_" + s.String()`:                 each("sim.kept_*", settings...),
 		`what + "_stalled"`:                        each("node.*_stalled", "journal", "segment_or_checkpoint"),
 		`what + "_without_descriptor"`:             each("node.*_without_descriptor", "journal", "segment_or_checkpoint"),
+		`"checkpoint." + n.op.Kind.String()`: each("checkpoint.*", "publish", "deliver", "ack", "nack", "dead_letter", "defer", "join", "leave",
+			"expire", "revoked", "redrive", "purge", "set", "group_reset", "group_delete", "topic_delete"),
 		// These two count whatever comes by. Not every code can reach a client.
 		`"code." + code.String()`: {"code.SEQ_GAP"},
 		`"fault." + e.Kind.Name`:  {"fault.handover"},

@@ -81,6 +81,8 @@ func (n *simNode) config() node.Config {
 		c.Session.TokenDigests = [][32]byte{tokenDigest}
 	}
 	w.retained.configure(n, &c)
+	n.configureLimits(&c)
+	n.shadow.configure(n, &c)
 	c.NewClusterID = w.clusterID
 	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
 	if w.clustered() {
@@ -92,6 +94,23 @@ func (n *simNode) config() node.Config {
 		}
 	}
 	return c
+}
+
+// configureLimits sets the limits at which publishes are refused.
+func (n *simNode) configureLimits(c *node.Config) {
+	c.PendingBytesMax = int(n.w.plan.Knob("pending_bytes"))
+	if !n.w.quiesced {
+		c.Settings.ProducerWindowBytes = uint64(n.w.plan.Knob("window_bytes"))
+	}
+}
+
+// widenWindows restarts a node that has little memory for dedup windows, as an
+// operator would who raises it. Otherwise producers could never finish.
+func (n *simNode) widenWindows() {
+	if n.w.plan.Knob("window_bytes") != 0 && n.process != nil {
+		n.trouble(drainMax)
+		n.stop(0)
+	}
 }
 
 // pollMaxWait converts the longest wait of a PULL: a plan's 0 means no wait,

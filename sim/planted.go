@@ -42,6 +42,24 @@ var bugs = []Bug{
 	{"credit_leak", PropertyLiveness, nil, "credit that clients give back gets lost, until none is left"},
 	{"reused_delivery_id", checker.PropertyDeliveryIDs, []string{checker.PropertySettledStays, checker.PropertyOwnership, PropertyPanic}, "a redelivery has the id of the delivery before"},
 
+	// Details that one property alone sees.
+	{"duplicate_has_new_epoch", checker.PropertyEpoch, nil, "the OK of a duplicate names the present leader epoch"},
+	{"commit_one_ahead", checker.PropertyLinear, nil, "the OK of a publish names a commit that is one too high"},
+	{"redelivery_without_producer", checker.PropertyFields, nil, "a redelivery has no producer id and sequence"},
+	{"redelivery_not_flagged", checker.PropertyFields, nil, "a redelivery lacks the flag REDELIVERED"},
+	{"latest_one_early", checker.PropertyStart, nil, "a group that begins at the latest gets the last old message"},
+	{"broker_hashes_key_prefix", checker.PropertyKey, nil, "the broker chooses another partition for a key than clients do"},
+	{"strict_passes_released", PropertyStrictOrder, nil, "StrictOrder does not wait for a message that was released"},
+	{"redrive_drops_producer", checker.PropertyAsPublished, nil, "a redriven message loses its producer id and sequence"},
+	{"expiry_is_free", PropertyLeaseCharge, nil, "a lease that runs out costs no attempt"},
+	{"assign_from_scratch", PropertyMoves, nil, "an assignment ignores who has the partitions"},
+	{"depth_of_last_group", PropertyNumbers, nil, "depth goes by the last group, not by the slowest"},
+	{"lag_without_handed", PropertyNumbers, nil, "lag leaves out what consumers hold"},
+	{"stats_deliver_dead_letters", PropertyNumbers, nil, "stats count dead letters as delivered"},
+	{"explain_names_newest", PropertyNumbers, nil, "explain names the newest delivery, not the oldest"},
+	{"window_of_a_thousand", PropertyWindow, nil, "a repeat is recognized only 1000 back"},
+	{"deleted_topic_stays", PropertyLeftover, nil, "no checkpoint removes the files of a deleted topic"},
+
 	// Delayed messages.
 	{"delay_lost_at_restart", PropertyReplay, []string{checker.PropertyEarly, checker.PropertyNonMonotonic}, "a start forgets the due times in the checkpoint"},
 	{"deferred_due_early", checker.PropertyEarly, []string{checker.PropertyNonMonotonic}, "a group delivers a delayed message up to 10 ms before its time"},

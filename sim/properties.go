@@ -20,6 +20,13 @@ const (
 	PropertyStop         = "stop"         // a stop left something unanswered, or charged a delivery
 	PropertyLeak         = "leak"         // connections are left after their clients have gone
 
+	PropertyLeaseCharge = "charge-per-lease" // a delivery was charged twice, without a cause, or not at all
+	PropertyMoves       = "fewest-moves"     // a change of members moved too many partitions, or left unequal shares
+	PropertyNumbers     = "admin-numbers"    // depth, lag, stats or explain differ from the model
+	PropertyStrictOrder = "strict-order"     // the client library let a message overtake under StrictOrder
+	PropertyWindow      = "dedup-window"     // a repeat within the dedup window was not recognized
+	PropertyLeftover    = "leftover"         // the directory of a deleted topic stays
+
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // what retention may remove stays
 

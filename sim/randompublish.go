@@ -56,9 +56,9 @@ func (m *randomRole) startProducers(r *rawClient) {
 	}
 }
 
-// publishNext publishes a new message, or one that is to be published again.
-func (m *randomRole) publishNext(r *rawClient, rand *prng.Rand) {
-	i := rand.Intn(len(m.producers))
+// publishNext publishes to partition i a new message, or one that is to be
+// published again.
+func (m *randomRole) publishNext(r *rawClient, rand *prng.Rand, i int) {
 	p := &m.producers[i]
 	if p.rewinding {
 		return
@@ -118,12 +118,18 @@ func (m *randomRole) onPublished(r *rawClient, q *rawRequest, result []byte, cod
 	p.unanswered = max(0, p.unanswered-1)
 	h := &r.w.rec.h.Publishes[q.index]
 	sent := p.find(h)
+	if sent != nil && sent.ok && h.Payload == sent.payload {
+		p.checkRepeat(r.w, h, code)
+	}
 	if code == wire.CodeOK {
 		var res wire.PubResult
-		if err := res.Decode(result, false); err != nil {
+		if err := res.Decode(result, h.Key != ""); err != nil {
 			return err
 		}
-		h.Outcome, h.Return = checker.OK, checker.Time(r.w.now)
+		if res.HasPartition {
+			h.Partition.Partition = res.Partition
+		}
+		h.Outcome, h.Return, h.LeaderEpoch = checker.OK, checker.Time(r.w.now), res.LeaderEpoch
 		h.Sequence, h.Commit, h.Deduplicated = res.Sequence, res.CommitSeq, res.ResultFlags&wire.ResultDeduplicated != 0
 		if sent != nil {
 			if h.Deduplicated && !sent.ok && sent.term < r.w.leader.term {
@@ -131,7 +137,7 @@ func (m *randomRole) onPublished(r *rawClient, q *rawRequest, result []byte, cod
 			}
 			sent.ok = true
 		}
-		r.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(q.partition), h.Payload})
+		r.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(h.Partition.Partition), h.Payload})
 	} else {
 		h.Outcome, h.Code = outcomeOf(code), code
 		if h.Outcome == checker.Refused {

@@ -29,6 +29,7 @@ type randomRole struct {
 // rawWork is the part of a raw_requests event that is not sent yet.
 type rawWork struct {
 	left   int64
+	far    bool
 	misuse int // permille of the requests that no good client sends
 	rand   *prng.Rand
 }
@@ -37,6 +38,7 @@ type rawWork struct {
 type longHeldDelivery struct {
 	rawDelivery
 	renewAt, settleAt clock.Instant
+	exact             bool // the client wakes up for settleAt
 }
 
 const (
@@ -46,7 +48,7 @@ const (
 
 func (m *randomRole) assign(r *rawClient, e *plan.Event) {
 	if e.Kind.Name == "raw_requests" {
-		m.work = append(m.work, rawWork{left: e.Int("n"), misuse: int(e.Int("misuse")), rand: prng.New(e.Seed)})
+		m.work = append(m.work, rawWork{left: e.Int("n"), far: e.On("far"), misuse: int(e.Int("misuse")), rand: prng.New(e.Seed)})
 		r.nextAt = min(r.nextAt, r.w.now)
 	}
 }
@@ -76,10 +78,15 @@ func (m *randomRole) act(r *rawClient) {
 			break
 		}
 		w.left--
-		if w.rand.Bool(w.misuse) {
+		switch {
+		case w.far:
+			m.publishFar(r, w.rand)
+		case r.w.whim(w.rand):
+			m.publishByKey(r, w.rand)
+		case w.rand.Bool(w.misuse):
 			m.misuse(r, w.rand)
-		} else {
-			m.publishNext(r, w.rand)
+		default:
+			m.publishNext(r, w.rand, w.rand.Intn(len(m.producers)))
 		}
 	}
 	if w.left == 0 {
@@ -91,6 +98,11 @@ func (m *randomRole) nextAct(r *rawClient, soon clock.Instant) clock.Instant {
 	holds := len(m.unsettled) > 0 || len(m.longHeld) > 0 && !r.member.left
 	if r.phase == rawOpen && len(m.work) == 0 && !r.w.quiesced && !holds {
 		return r.w.now.Add(100 * clock.Millisecond) // there is nothing to do but to keep the connection
+	}
+	for i := range m.longHeld {
+		if d := &m.longHeld[i]; d.exact && d.settleAt > r.w.now {
+			soon = min(soon, d.settleAt)
+		}
 	}
 	return soon
 }
@@ -112,7 +124,7 @@ func (m *randomRole) consume(r *rawClient) {
 			break // later
 		}
 		m.unsettled = m.unsettled[1:]
-		if m.holdLong(r, &d) || m.markFirst(r, &d) {
+		if m.holdToEnd(r, &d) || m.holdLong(r, &d) || m.markFirst(r, &d) {
 			continue
 		}
 		m.settle(r, &d)
@@ -155,7 +167,7 @@ func (m *randomRole) holdLong(r *rawClient, d *rawDelivery) bool {
 	if r.w.quiesced || lease > 3*clock.Second || len(m.longHeld) >= 5 || !r.rand.Bool(10) {
 		return false
 	}
-	m.longHeld = append(m.longHeld, longHeldDelivery{*d, r.w.now.Add(lease * 6 / 10), r.w.now.Add(lease * 14 / 10)})
+	m.longHeld = append(m.longHeld, longHeldDelivery{*d, r.w.now.Add(lease * 6 / 10), r.w.now.Add(lease * 14 / 10), false})
 	return true
 }
 

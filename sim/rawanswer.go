@@ -15,6 +15,7 @@ type rawRequest struct {
 	alsoCode wire.Code // another code that is right
 
 	partition int           // of a PUB
+	sub       int           // a SUB, in the history
 	credit    wire.Credit   // a CREDIT
 	wantTopic uint16        // of a lookup: the id to be found
 	working   uint64        // the delivery that a WORKING, or a worker's ACK, is about
@@ -120,6 +121,7 @@ func (r *rawClient) onOK(q *rawRequest, result []byte) error {
 		return r.checkConnectResult(result)
 	case wire.OpSub:
 		r.member.joined = true
+		r.w.rec.onSubscribed(q.sub, r.w.now)
 		r.member.credit = newRawCredit(r.initialCredit(), wire.DefaultCreditBytes)
 		r.role.onJoined(r)
 		return r.member.SubResult.Decode(result)

@@ -46,7 +46,7 @@ func (r *rawClient) subscribe(credit int64, also wire.Code) {
 		m.CreditBytes = wire.DefaultCreditBytes
 	}
 	r.sendBuf = m.Append(r.sendBuf)
-	r.expectAnswer(rawRequest{op: wire.OpSub, index: -1, alsoCode: also})
+	r.expectAnswer(rawRequest{op: wire.OpSub, index: -1, sub: r.w.rec.addSubscribe(&m, r.w.now), alsoCode: also})
 }
 
 // pull sends a PULL for all that the member owns.

@@ -86,7 +86,7 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 		w.fail(PropertyOffline, "%v: the timestamp of sequence %d falls from %d to %d", l.Partition, r.Sequence, l.Records[n-1].Timestamp, r.Timestamp)
 		return
 	}
-	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: identity(r.Key, r.Value), Timestamp: r.Timestamp}
+	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
 	w.headers.onRecord(contentKey{l.Partition, uint64(r.Sequence), rec.Payload}, r)
 	if r.Kind == format.RecordDeadLetter {
 		e, err := format.DecodeEnvelope(r.Envelope)
@@ -124,7 +124,7 @@ func (w *world) completeHistory() {
 			}
 		}
 	}
-	w.rec.h.Drained = true
+	w.rec.h.Drained, w.rec.h.Detailed = true, true
 	w.rec.h.PoisonGroups = w.rec.poisonGroups()
 	w.rec.h.MaxAttempts = uint32(w.plan.Knob("attempts"))
 }

@@ -67,6 +67,17 @@ func (r *recorder) addSettle(s checker.Settle) int {
 	return len(r.h.Settles) - 1
 }
 
+// addSubscribe records that a SUB is sent, and returns the index of the entry.
+func (r *recorder) addSubscribe(m *wire.Sub, now clock.Instant) int {
+	r.h.Subscribes = append(r.h.Subscribes, checker.Subscribe{Group: string(m.Group), Latest: m.StartPolicy == wire.StartLatest, Call: checker.Time(now), Return: checker.Forever})
+	return len(r.h.Subscribes) - 1
+}
+
+// onSubscribed records the OK of a SUB.
+func (r *recorder) onSubscribed(i int, now clock.Instant) {
+	r.h.Subscribes[i].Return = checker.Time(now)
+}
+
 // operations returns how many requests clients have sent.
 func (r *recorder) operations() uint64 {
 	return uint64(len(r.h.Publishes)+len(r.h.Settles)) + r.polls + r.requests
@@ -87,5 +98,6 @@ func (r *recorder) addDelivery(client int, group string, member uint64, m *wire.
 	r.h.Deliveries = append(r.h.Deliveries, checker.Delivery{
 		Client: client, Group: group, Member: member, Partition: partition(m.TopicID, m.Partition), Sequence: m.Sequence, DeliveryID: m.DeliveryID,
 		Ownership: m.OwnershipEpoch, Attempt: m.Attempt, Payload: payload, At: checker.Time(now), Timestamp: m.Timestamp,
+		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Flags: m.Flags,
 	})
 }

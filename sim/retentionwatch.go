@@ -117,7 +117,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 
 func (l *copiedLog) add(o *op.Op, a *machine.Append) {
 	rec := format.Record{
-		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID, ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp,
+		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID, ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
 		Key: bytes.Clone(o.Key), Headers: bytes.Clone(o.Headers), Value: bytes.Clone(o.Value),
 	}
 	if rec.Kind == format.RecordDeadLetter {

@@ -72,7 +72,7 @@ var statesOfEnding = []string{"node.drain", "node.deposed", "node.quorum_lost", 
 func (w *world) result() *Result {
 	h := &w.rec.h
 	r := &Result{
-		All: w.judge.findings, Refused: w.model.refused, Beyond: w.model.beyondName(),
+		All: append(w.judge.findings, w.model.excuse(w.judge.noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
 		Events: w.hash.effects, Operations: w.rec.operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
 		Checks:  w.judge.checks,
 		Virtual: clock.Duration(w.now), Hash: [2]uint64{w.hash.a, w.hash.b}, Hashes: w.hash.each, Reached: map[string]uint64{},

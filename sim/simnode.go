@@ -37,6 +37,7 @@ type simNode struct {
 	clients   map[net.ConnID]*wire.FrameReader // read what the node sends to each
 	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
 	late      lateWatch
+	shadow    shadow
 	upgraded  bool
 
 	// The incarnation.
@@ -322,7 +323,7 @@ func (n *simNode) query(q inspect.Query) uint64 {
 }
 
 func (n *simNode) deliverAnswer(a *inspect.Answer) {
-	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && n.onAnswer != nil {
+	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && !n.w.audit.takeAnswer(n, a) && n.onAnswer != nil {
 		n.onAnswer(a)
 	}
 }

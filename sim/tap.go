@@ -56,6 +56,7 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		var sub wire.SubResult
 		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			t.member = sub.MemberID
+			c.w.rec.onSubscribed(t.credit.sub, c.w.now)
 		}
 	case wire.OpMsg:
 		var m wire.Msg
@@ -76,5 +77,6 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 	if m.Attempt > 1 {
 		c.w.coverage.Reach("sim.redelivered")
 	}
+	c.consumer.handed.strict.onMsg(m)
 	c.w.rec.addDelivery(c.id, c.group(), t.member, m, identity(m.Key, m.Value), c.w.now)
 }

@@ -11,7 +11,7 @@ import (
 
 // topicDiscarder makes a topic, publishes to it, and deletes it while its
 // messages are on their way to the segments. A checkpoint may be under way that
-// names the topic, and the disk may be full. No client reads the messages. The
+// names the topic, and the disk may be full. It may read the messages, too. The
 // run checks that the node and its files survive the delete.
 type topicDiscarder struct {
 	steadyClient
@@ -20,6 +20,7 @@ type topicDiscarder struct {
 	rand       *prng.Rand
 	unanswered int64 // publishes
 	ended      bool
+	readers    discardReaders
 }
 
 // References of the requests that declare the topic and delete it.
@@ -52,6 +53,7 @@ func (d *topicDiscarder) begin() {
 
 func (d *topicDiscarder) turn() {
 	d.runCore()
+	d.readers.turn(d)
 	for range d.out.Published {
 		if d.unanswered--; d.unanswered == 0 {
 			d.onPublished()
@@ -65,6 +67,9 @@ func (d *topicDiscarder) turn() {
 func (d *topicDiscarder) onEvent(e *core.Event) {
 	switch {
 	case e.Kind == core.EventDeclared && e.Ref == refDeclareTopic && !e.Err.Failed():
+		if d.event.On("read") {
+			d.readers.add(d)
+		}
 		d.queueInput(core.Input{Kind: core.InputProducer, Handle: handle, Topic: d.topic, Producer: &core.ProducerOptions{MustExist: true}})
 	case e.Kind == core.EventProducerReady && d.unanswered == 0:
 		d.publish()
@@ -76,7 +81,7 @@ func (d *topicDiscarder) onEvent(e *core.Event) {
 func (d *topicDiscarder) publish() {
 	for ; d.unanswered < d.event.Int("n"); d.unanswered++ {
 		d.queueInput(core.Input{Kind: core.InputPublish, Handle: handle, Ref: uint64(d.unanswered), Partition: core.AnyPartition,
-			Value: content(uint64(d.unanswered), int(d.event.Int("size")))})
+			Value: content(uint64(d.unanswered), int(d.event.Int("size"))), Delay: d.readers.delay(d, uint64(d.unanswered))})
 	}
 }
 
@@ -92,6 +97,7 @@ func (d *topicDiscarder) onPublished() {
 		if d.w.stopped || d.ended {
 			return
 		}
+		d.readers.markDelete(d)
 		d.queueInput(core.Input{Kind: core.InputCloseProducer, Handle: handle})
 		d.queueInput(core.Input{Kind: core.InputDelete, Ref: refDeleteTopic, Topic: d.topic})
 	})

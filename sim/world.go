@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
@@ -53,6 +54,8 @@ type world struct {
 	fastest  fastestClock
 	wallMax  clock.WallMillis // the latest that a node has read
 	users    users
+	whims    int // the knob
+	audit    audit
 
 	net          *simnet.World
 	nodes        []*simNode // one or three
@@ -90,6 +93,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.delays = newDelays(p)
 	w.retained = newRetentionWatch(w)
 	w.users.begin(p)
+	w.whims, w.audit = int(p.Knob("whims")), audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
 	w.startNodes()
 	w.admin = newAdmin(w)
@@ -211,6 +215,7 @@ func (w *world) quiesce() {
 	for _, n := range w.nodes {
 		w.resetLink(n.net)
 		n.clearFaults()
+		n.widenWindows()
 	}
 	for _, a := range w.clients {
 		a.quiesce()
@@ -220,4 +225,14 @@ func (w *world) quiesce() {
 // fail ends the run: a property broke.
 func (w *world) fail(property, format string, args ...any) {
 	w.judge.fail(property, fmt.Sprintf(format, args...))
+}
+
+// note reports a broken property in the end, behind all other findings. The run
+// goes on, and so shows what else sees the same mistake.
+func (w *world) note(property, format string, args ...any) {
+	if len(w.judge.noted) == 0 {
+		what := fmt.Sprintf(format, args...)
+		w.trace("FINDING %s: %s", property, what)
+		w.judge.noted = append(w.judge.noted, checker.Finding{Property: property, At: checker.Time(w.now), What: what})
+	}
 }

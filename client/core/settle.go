@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -108,7 +109,7 @@ func (p *consumerPartition) awaitRedelivery(r *reply) {
 	if p.awaited.seq != r.seq {
 		p.awaited = awaitedRedelivery{}
 	}
-	if r.settle != SettleRetry && r.settle != SettleRelease {
+	if r.settle != SettleRetry && (r.settle != SettleRelease || fault.On("strict_passes_released")) {
 		p.awaited = awaitedRedelivery{}
 		return
 	}

@@ -15,7 +15,7 @@ const failuresMax = 20
 // runMany runs a range of seeds with a progress line, and prints a summary.
 func (c *config) runMany() int {
 	start := time.Now()
-	t := total{reached: map[string]uint64{}}
+	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}}
 	status := sim.Held
 	lastLine := start
 	sim.Many(c.draw, c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
@@ -47,6 +47,7 @@ type total struct {
 	events, operations, committed       uint64
 	virtual                             float64
 	reached                             map[string]uint64
+	seeds                               map[string]uint64 // that reached each state
 	operationsEach, faultsEach          []uint64
 	failed                              int
 }
@@ -69,6 +70,7 @@ func (t *total) add(r *sim.Result) {
 	}
 	for name, n := range r.Reached {
 		t.reached[name] += n
+		t.seeds[name]++
 	}
 }
 
@@ -103,6 +105,7 @@ func (c *config) printSummary(t *total, took time.Duration) {
 	fmt.Fprintf(c.stdout, "%d events, %d client operations (median %d a seed), %d committed messages, median %d faults a seed, %.0f simulated seconds per second\n",
 		t.events, t.operations, median(t.operationsEach), t.committed, median(t.faultsEach), t.virtual/took.Seconds())
 	fmt.Fprintf(c.stdout, "reached: %s\n", reached(t.reached))
+	fmt.Fprintf(c.stdout, "in how many seeds: %s\n", reached(t.seeds))
 }
 
 func median(v []uint64) uint64 {

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -137,6 +138,9 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		x.NextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
 	}
 	x.Sequence = uint64(cmp.Or(x.Backlog.Oldest, x.Backlog.Next.Sequence))
+	if fault.On("explain_names_newest") && c.Handed > 0 {
+		x.Sequence = uint64(c.NextFirst - 1)
+	}
 	x.Holds, x.Why = i.hold(g, &x)
 	return x
 }

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -123,6 +124,9 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 	for p := range g.Partitions {
 		c, _ := i.view.Cursor(g.ID, op.PartitionID(p))
 		info.Lag += c.Unsettled
+		if fault.On("lag_without_handed") {
+			info.Lag -= uint64(c.Handed)
+		}
 	}
 	return info
 }

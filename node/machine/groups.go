@@ -112,6 +112,9 @@ func (m *Machine) makeGroup(o *op.Op, t *topic) *group {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.lastSeq(g.topic, p))
+			if fault.On("latest_one_early") {
+				m.setStart(g, p, max(m.topics.lastSeq(g.topic, p), m.View().FirstSeq(g.topic, p))-1)
+			}
 		}
 	} else if t.fronts[1-g.topic%2].pages != nil {
 		m.work.Visit(int(g.partitions))

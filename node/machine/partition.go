@@ -58,6 +58,9 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		m.dedup.accept(p, w, o, run{res.Sequence, m.epoch, 1}, m.logTime)
 	}
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
+	if fault.On("commit_one_ahead") {
+		res.CommitSeq++
+	}
 }
 
 // checkProducerSeq looks the op's producer sequence up. isNew means that the

@@ -36,6 +36,9 @@ func (m *Machine) rebalance(g *group) {
 	for p := range list {
 		targets[p] = list[p].target
 	}
+	if fault.On("assign_from_scratch") {
+		clear(targets[:])
+	}
 	assign(g.members(), targets[:len(list)])
 	changed := false
 	g.revokes = 0

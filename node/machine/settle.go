@@ -69,6 +69,9 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 	}
 	e := m.ledger.at(n)
 	m.charge(g, n, m.backoff(g, e))
+	if fault.On("expiry_is_free") && e.state != DeliveryDead {
+		e.charges--
+	}
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 

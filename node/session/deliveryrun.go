@@ -96,6 +96,12 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 	gp.owner.tellSettings(&m)
 	if msg.attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
+		if fault.On("redelivery_not_flagged") {
+			m.Flags &^= wire.FlagMsgRedelivered
+		}
+		if fault.On("redelivery_without_producer") {
+			m.ProducerID, m.ProducerSeq = 0, 0
+		}
 		if ps.isSuspect(gp, msg.seq) {
 			m.Flags |= wire.FlagMsgSuspect
 		}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -97,6 +98,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 // choosePartition chooses the partition of a PUB that leaves the choice to the
 // broker: by its key, or else the next partition that is not damaged.
 func (ts *topics) choosePartition(m *wire.Pub, partitions uint16) uint16 {
+	if fault.On("broker_hashes_key_prefix") && len(m.Key) > 0 {
+		return wire.Partition(m.Key[:1], partitions)
+	}
 	if len(m.Key) > 0 {
 		return wire.Partition(m.Key, partitions)
 	}
@@ -117,6 +121,9 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 	d := ts.view.Dedup(id, part, m.ProducerID, m.ProducerSeq)
 	switch d.Verdict {
 	case machine.VerdictDuplicate:
+		if fault.On("duplicate_has_new_epoch") {
+			_, d.Epoch, _ = ts.view.Applied()
+		}
 		r.answer().setPublished(d.Sequence, d.Epoch, ts.view.LastSeq(id, part), true)
 		r.decided()
 		return true

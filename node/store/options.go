@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/work"
 )
@@ -23,6 +24,8 @@ type Options struct {
 	// Work counts and bounds the work of each turn after recovery. Default: no
 	// bound.
 	Work *work.Meter
+	// Coverage counts the states that a simulator run reaches, or is nil.
+	Coverage *fault.Coverage
 
 	// JournalFileBytes is the size of a journal file. The default is 64 MiB.
 	JournalFileBytes int64

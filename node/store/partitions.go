@@ -15,6 +15,7 @@ func (s *Store) newSegments() {
 	s.segments = segment.New(segment.Options{
 		SegmentMaxBytes: s.options.SegmentMaxBytes, TailBytesMax: s.options.TailBytesMax, ReadCacheBytes: s.options.ReadCacheBytes, ReadChunkBytes: s.options.SegmentReadBytes,
 		HandlesMax: s.options.SegmentHandlesMax, CarryBytes: s.options.CarryBytes, RecoverWait: s.options.RecoverWait, ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
+		Coverage: s.options.Coverage,
 	})
 	s.segments.Tick(s.now)
 }

@@ -37,6 +37,7 @@ func draw(seed uint64, kinds []*Kind) *Plan {
 			k.draw(&g, g.rand.Fork("event "+k.Name))
 		}
 	}
+	g.corners(g.rand.Fork("corners"))
 	g.plan.End += g.longer
 	g.plan.sort()
 	return g.plan

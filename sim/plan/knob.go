@@ -114,6 +114,12 @@ var knobs = []*Knob{
 	{Param{Name: "authenticate", Unit: Flag, Max: 1, Default: 0, What: "1: clients must send a token"},
 		sometimes(300, 1)},
 
+	// Rare states (corners.go).
+	{Param{Name: "pending_bytes", Unit: Bytes, Max: 256 << 20, What: "uncommitted bytes beyond which publishes are refused; 0: the broker's limit"}, nil},
+	{Param{Name: "window_bytes", Unit: Bytes, Max: 256 << 20, What: "memory for dedup windows, until a restart after the fault phase; 0: the broker's default"}, nil},
+	{Param{Name: "whims", Unit: Permille, Max: 1000, What: "messages at which a client cancels, pauses, settles as the lease ends, or lets the broker route a key"}, nil},
+	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
+
 	// Retention, for all topics (retention.go).
 	{Param{Name: "retention_settled", Unit: Flag, Max: 1, What: "1: messages that every group has settled are removed"}, nil},
 	{Param{Name: "retention_grace", Unit: Time, Max: hour, What: "how long they are kept first"}, nil},

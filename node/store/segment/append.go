@@ -128,6 +128,7 @@ func (s *Set) evict() {
 	}
 	for s.cache.oldest != nil && s.cache.bytes > s.options.ReadCacheBytes {
 		s.reads.uncache(s.cache.oldest)
+		s.options.Coverage.Reach("read.evicted")
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -43,6 +44,8 @@ type Options struct {
 	Owner uint8
 	// ClusterID is in the headers of segments.
 	ClusterID [16]byte
+	// Coverage counts the states that a simulator run reaches, or is nil.
+	Coverage *fault.Coverage
 }
 
 const (

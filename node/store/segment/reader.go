@@ -228,6 +228,13 @@ func (r *reader) verifyChunk(s *Set, err disk.Errno) {
 		}
 		c.entries = append(c.entries, r.walk.entries...)
 		s.reads.addToCache(c)
+		s.options.Coverage.Reach("read.cold")
+		if used < len(b) {
+			s.options.Coverage.Reach("read.record_crosses_chunk")
+		}
+		if used > s.options.ReadChunkBytes {
+			s.options.Coverage.Reach("read.record_above_chunk")
+		}
 		r.finish(s)
 		return
 	}

@@ -1,0 +1,112 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// audit asks the admin side about a group at each sample, and compares the
+// answer with the node's shadow. An answer counts if no op was applied between
+// it and its question: then there is only one right number.
+type audit struct {
+	w    *world
+	on   bool                // the knob
+	open map[uint64]question // by the id of the query
+}
+
+type question struct {
+	group *shadowGroup
+	ops   uint64 // of the shadow
+}
+
+func (a *audit) ask(n *simNode) {
+	s := &n.shadow
+	if !a.on || a.w.quiesced || len(s.groups) == 0 {
+		return
+	}
+	r := prng.New(uint64(a.w.now))
+	v, id := n.process.Machine().View(), sortedKeys(s.groups)[r.Intn(len(s.groups))]
+	g, _ := v.Group(id)
+	t, _ := v.Topic(g.Topic)
+	kind := [...]inspect.QueryKind{inspect.QueryStats, inspect.QueryGroup, inspect.QueryExplain}[r.Intn(3)]
+	a.open[n.query(inspect.Query{Kind: kind, Topic: t.Name, Group: g.Name, Partition: uint16(r.Intn(int(g.Partitions)))})] = question{s.groups[id], s.ops}
+	n.wantTurn()
+}
+
+// takeAnswer judges an answer. It reports whether it was for the audit.
+func (a *audit) takeAnswer(n *simNode, answer *inspect.Answer) bool {
+	q, ok := a.open[answer.ID]
+	delete(a.open, answer.ID)
+	if !ok || answer.Code != wire.CodeOK || q.ops != n.shadow.ops || !n.process.Accepts() {
+		return ok
+	}
+	a.w.coverage.Reach("sim.audited")
+	g := q.group
+	var lag, delivered, dropped uint64
+	for _, c := range g.cursors {
+		lag, delivered, dropped = lag+c.lag(), delivered+c.delivered, dropped+c.dropped
+	}
+	for _, info := range answer.Groups {
+		a.compare(g, "lag", info.Lag, lag)
+		a.compare(g, "members", uint64(info.Members), uint64(len(g.members)))
+		for p := range info.Partitions {
+			a.compare(g, "a floor", uint64(info.Partitions[p].Cursor.Floor), g.cursors[p].floor)
+		}
+	}
+	for i := range answer.Explained {
+		a.checkExplained(g, &answer.Explained[i])
+	}
+	if s := answer.Stats; s != nil {
+		a.compare(g, "stats: lag", s.Groups[0].Lag, lag)
+		a.compare(g, "stats: delivered", s.Groups[0].Delivered, delivered)
+		a.compare(g, "stats: dropped", s.Groups[0].Dropped, dropped)
+		for p, lag := range s.Groups[0].Lags {
+			a.compare(g, "stats: the lag of a partition", lag, g.cursors[p].lag())
+		}
+		a.checkTopic(&n.shadow, g, &s.Topics[0])
+	}
+	return true
+}
+
+func (a *audit) compare(g *shadowGroup, what string, got, want uint64) {
+	if got != want {
+		a.w.note(PropertyNumbers, "group %s: %s is %d, and %d in the model", g.name, what, got, want)
+	}
+}
+
+func (a *audit) checkTopic(s *shadow, g *shadowGroup, t *inspect.TopicStats) {
+	produced := uint64(0)
+	for p, got := range t.Partitions {
+		l := s.log(op.TopicID(t.ID), op.PartitionID(p))
+		floor := l.last
+		for _, o := range s.groups { // order-free: a minimum
+			if p < len(o.cursors) && o.cursors[p].log == l {
+				floor = min(floor, o.cursors[p].floor)
+			}
+		}
+		a.compare(g, "stats: the depth of a partition", got.Depth, l.last-max(floor, l.trimmed))
+		produced += l.last
+	}
+	a.compare(g, "stats: produced", t.Produced, produced)
+}
+
+func (a *audit) checkExplained(g *shadowGroup, x *inspect.Explanation) {
+	c := &g.cursors[x.Partition]
+	a.compare(g, "explain: the last sequence", x.LastSeq, c.log.last)
+	unsettled := x.Sequence > c.floor && x.Sequence <= c.log.last && !c.settled[x.Sequence]
+	switch {
+	case c.lag() == 0:
+		a.compare(g, "explain: the message that waits", x.Sequence, 0)
+	case !unsettled || !a.w.delays.used: // a delayed one is named last
+		a.compare(g, "explain: the message that waits", x.Sequence, c.floor+1)
+	}
+	switch x.Holds {
+	case inspect.HoldNothing:
+		a.compare(g, "explain: lag", 0, c.lag())
+	case inspect.HoldNoMembers:
+		a.compare(g, "explain: members", 0, uint64(len(g.members)))
+	default:
+	}
+}

@@ -1,0 +1,75 @@
+package plan
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// cornersPermille of the plans aim at states that chance hardly reaches.
+const cornersPermille = 200
+
+// corners adds small limits and rare requests to a plan that is complete.
+func (g *generator) corners(r *prng.Rand) {
+	if !r.Bool(cornersPermille) {
+		return
+	}
+	p := g.plan
+	p.setKnob("audit", 1)
+	p.setKnob("whims", pick(r, 5, 30, 100))
+	if r.Bool(400) { // all reads are cold
+		p.setKnob("tail_bytes", 1)
+		p.setKnob("carry_bytes", 1)
+		p.setKnob("read_cache_bytes", 256<<10)
+		p.setKnob("segment_bytes", pick(r, 4<<10, 256<<10))
+	}
+	switch r.Intn(5) {
+	case 0:
+		p.setKnob("pending_bytes", pick(r, 300, 8<<10))
+	case 1:
+		p.setKnob("journal_cap_bytes", 1)
+	case 2:
+		p.setKnob("window_bytes", pick(r, 500, 2000))
+	}
+	if r.Bool(500) {
+		g.loneRawClient(r)
+	}
+	at := g.anytime(r) * 3 / 4
+	g.add(r, at, "discard_topic", num("n", r.Range(10, 80)), num("read", 1), forMillis(r, 50, 1500))
+	if r.Bool(500) {
+		g.longCheckpoint(r, at)
+	}
+}
+
+// loneRawClient adds a raw client with a group of its own. It keeps its
+// partitions, so its leases can run out.
+func (g *generator) loneRawClient(r *prng.Rand) {
+	if !g.poisoned {
+		g.plan.setKnob("lease", second)
+	}
+	client := num("client", g.addClient(r, early(r), "raw_client", num("topic", 0), num("group", groups)))
+	at := 300*clock.Millisecond + g.anytime(r)/4
+	g.add(r, at, "raw_requests", client, num("n", 60))
+	if r.Bool(500) {
+		g.add(r, at, "raw_requests", client, num("n", 1600), num("far", 1))
+	}
+}
+
+// longCheckpoint holds a checkpoint up between two small pieces, while an
+// operator changes what it has still to write. A crash often follows, so that
+// the checkpoint is read.
+func (g *generator) longCheckpoint(r *prng.Rand, at clock.Duration) {
+	g.plan.setKnob("piece_bytes", 512)
+	g.plan.setKnob("journal_file_bytes", 1<<20) // the stall holds the next file up, too
+	g.plan.setKnob("checkpoint_every", 300*millisecond)
+	at = max(at-400*clock.Millisecond, 0)
+	g.add(r, at, "disk_stall", word("lane", laneWords, "background"), num("for", 2*clock.Second))
+	soon := func() clock.Duration { return at + clock.Duration(r.Range(400*millisecond, 1500*millisecond)) }
+	topic := num("topic", 0)
+	g.add(r, soon(), "redrive", topic)
+	g.add(r, soon(), "purge", topic)
+	g.add(r, soon(), "set", topic, num("unsettled", 30))
+	g.add(r, soon(), []string{"reset_group", "delete_group"}[r.Intn(2)], topic, num("group", 0), num("crash_clients", 1), forMillis(r, 200, 500))
+	if r.Bool(700) {
+		g.add(r, at+clock.Duration(r.Range(2*second, 2100*millisecond)), "kill", downTime(r))
+	}
+}

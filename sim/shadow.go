@@ -1,0 +1,262 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// shadow is a plain model of the plan's topics and their groups, beside the
+// machine of a node that serves. It begins as a copy in each epoch, and then
+// follows the ops by rules of its own. So no failover or lost answer makes it
+// uncertain. It judges charges and assignments; audit compares answers with it.
+type shadow struct {
+	n       *simNode
+	ops     uint64 // counts ops and starts: while it stands still, so does the state
+	logs    map[checker.Partition]*shadowLog
+	groups  map[op.GroupID]*shadowGroup // nil while there is no copy
+	deleted []deletedTopic
+}
+
+type shadowLog struct{ trimmed, last uint64 }
+
+type shadowGroup struct {
+	name    string
+	members []op.MemberID
+	targets []op.MemberID // by partition
+	cursors []shadowCursor
+}
+
+type shadowCursor struct {
+	log                *shadowLog
+	floor              uint64
+	settled            map[uint64]bool // above floor
+	delivered, dropped uint64
+	charges            map[op.Sequence]shadowCharges
+}
+
+// shadowCharges are the charges of a message, and the delivery of the last one.
+type shadowCharges struct {
+	count int
+	last  op.DeliveryID
+}
+
+// deletedTopic is a topic whose directory has to go.
+type deletedTopic struct {
+	id          op.TopicID
+	checkpoints uint64 // that were done before
+}
+
+// configure begins with another incarnation.
+func (s *shadow) configure(n *simNode, c *node.Config) {
+	*s = shadow{n: n, ops: s.ops + 1}
+	other := c.OnApplied
+	c.OnApplied = func(h *op.Header, o *op.Op, res *machine.Result) {
+		if other != nil {
+			other(h, o, res)
+		}
+		s.ops++
+		if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
+			s.groups = nil
+			return
+		}
+		v := n.process.Machine().View()
+		meter := *v.Work()
+		if s.groups == nil {
+			s.copyAll(v)
+		} else {
+			s.apply(v, o, res)
+		}
+		*v.Work() = meter // this is not the node's work
+	}
+}
+
+func (s *shadow) copyAll(v machine.View) {
+	s.logs, s.groups = map[checker.Partition]*shadowLog{}, map[op.GroupID]*shadowGroup{}
+	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.admin.isPlanned(t.ID); p++ {
+			s.logs[partition(uint16(t.ID), uint16(p))] = &shadowLog{uint64(v.FirstSeq(t.ID, p) - 1), uint64(v.LastSeq(t.ID, p))}
+		}
+	}
+	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
+		s.copyGroup(v, g.ID)
+	}
+}
+
+func (s *shadow) log(t op.TopicID, p op.PartitionID) *shadowLog {
+	return s.logs[partition(uint16(t), uint16(p))]
+}
+
+func (s *shadow) copyGroup(v machine.View, id op.GroupID) {
+	g, _ := v.Group(id)
+	if s.log(g.Topic, 0) == nil {
+		return
+	}
+	x := &shadowGroup{name: g.Name, members: slices.Clone(g.Members)}
+	for p := range op.PartitionID(g.Partitions) {
+		owner, _ := v.Owner(id, p)
+		x.targets, x.cursors = append(x.targets, owner.Target), append(x.cursors, shadowCursor{log: s.log(g.Topic, p)})
+		x.cursors[p].copy(v, id, p)
+	}
+	s.groups[id] = x
+}
+
+func (c *shadowCursor) copy(v machine.View, g op.GroupID, p op.PartitionID) {
+	from, _ := v.Cursor(g, p)
+	*c = shadowCursor{c.log, uint64(from.Floor), map[uint64]bool{}, from.Delivered, from.Dropped, map[op.Sequence]shadowCharges{}}
+	for seq := from.Floor + 1; seq < from.NextFirst; seq++ {
+		if d, ok := v.Delivery(g, p, seq); ok {
+			c.charges[seq] = shadowCharges{count: int(d.Charges)}
+		} else if v.Settled(g, p, seq) {
+			c.settle(seq)
+		}
+	}
+}
+
+func (c *shadowCursor) settle(seq op.Sequence) {
+	delete(c.charges, seq)
+	for c.settled[uint64(seq)] = true; c.settled[c.floor+1]; c.floor++ {
+		delete(c.settled, c.floor+1)
+	}
+}
+
+func (c *shadowCursor) lag() uint64 { return c.log.last - c.floor - uint64(len(c.settled)) }
+
+// apply follows an op that the machine has applied.
+func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
+	if l := s.log(res.Append.Topic, res.Append.Partition); l != nil {
+		l.last++
+	}
+	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
+		s.n.w.coverage.Reach("sim.windows_full")
+	}
+	if res.Code != wire.CodeOK && res.Code != wire.CodeDLQPathOverflow {
+		return
+	}
+	switch g := s.groups[o.Group]; {
+	case o.Kind == op.KindTopicDelete && res.Created == machine.CreatedDeleted:
+		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.n.w.coverage.Count("node.checkpoint")})
+	case o.Kind == op.KindTrim && s.log(o.Topic, o.Partition) != nil:
+		s.log(o.Topic, o.Partition).trimmed = uint64(res.Sequence)
+	case o.Kind == op.KindJoin && s.groups[res.Group] == nil:
+		s.copyGroup(v, res.Group)
+	case o.Kind == op.KindJoin:
+		g = s.groups[res.Group]
+		g.members = append(g.members, o.Member)
+		s.checkMoves(v, res.Group)
+	case g != nil:
+		s.applyToGroup(v, g, o)
+	}
+}
+
+func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
+	switch c := &g.cursors[o.Partition]; o.Kind {
+	case op.KindAck:
+		c.delivered++
+		c.settle(o.Sequence)
+	case op.KindDeadLetter:
+		c.dropped++
+		c.settle(o.Sequence)
+	case op.KindDeliver:
+		for i := range op.Sequence(o.Count) {
+			s.checkCharges(v, o, o.Partition, o.Sequence+i)
+		}
+	case op.KindNack, op.KindExpire:
+		s.checkCharges(v, o, o.Partition, o.Sequence)
+	case op.KindLeave:
+		g.members = slices.DeleteFunc(g.members, func(m op.MemberID) bool { return m == o.Member })
+		s.checkMoves(v, o.Group)
+		for p := range g.cursors {
+			for _, seq := range sortedKeys(g.cursors[p].charges) {
+				s.checkCharges(v, o, op.PartitionID(p), seq)
+			}
+		}
+	case op.KindAssign, op.KindRevoked:
+		s.checkMoves(v, o.Group)
+	case op.KindGroupReset, op.KindDrop: // these have judges of their own
+		c.copy(v, o.Group, o.Partition)
+	case op.KindGroupDelete:
+		delete(s.groups, o.Group)
+	default:
+	}
+}
+
+// checkCharges reads the charges of a message after an op. A retry and the end
+// of a lease cost one, a member that vanishes may, and no delivery costs two.
+func (s *shadow) checkCharges(v machine.View, o *op.Op, p op.PartitionID, seq op.Sequence) {
+	d, ok := v.Delivery(o.Group, p, seq)
+	if !ok {
+		return
+	}
+	g := s.groups[o.Group]
+	c := g.cursors[p].charges[seq]
+	must := o.Kind == op.KindExpire || o.Kind == op.KindNack && o.Reason == op.NackRetry
+	may := o.Kind == op.KindLeave && o.Cause == op.CauseSuspects
+	if c.last != d.Delivery && (must || may && int(d.Charges) > c.count) {
+		c = shadowCharges{c.count + 1, d.Delivery}
+	}
+	if g.cursors[p].charges[seq] = c; int(d.Charges) != c.count {
+		s.n.w.note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
+	}
+}
+
+// checkMoves compares the assignment of a group with the one before.
+func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
+	g := s.groups[id]
+	before := slices.Clone(g.targets)
+	had, has, kept := map[op.MemberID]int{}, map[op.MemberID]int{}, 0
+	for p, was := range before {
+		owner, _ := v.Owner(id, op.PartitionID(p))
+		had[was]++
+		has[owner.Target]++
+		if g.targets[p] = owner.Target; was == owner.Target {
+			kept++
+		}
+	}
+	if now, _ := v.Group(id); now.HoldUntil != 0 || len(g.members) == 0 {
+		return
+	}
+	share, larger := len(before)/len(g.members), len(before)%len(g.members)
+	canKeep, owned, even := 0, 0, true
+	for _, m := range g.members {
+		if canKeep += min(had[m], share); had[m] > share && larger > 0 {
+			canKeep, larger = canKeep+1, larger-1
+		}
+		owned, even = owned+has[m], even && (has[m] == share || has[m] == share+1)
+	}
+	if !even || owned != len(before) || kept < canKeep {
+		s.n.w.note(PropertyMoves, "group %s with the members %x: the owners %x became %x; equal shares can keep %d partitions", g.name, g.members, before, g.targets, canKeep)
+	}
+}
+
+// checkDirs looks for the directories of deleted topics. One checkpoint may
+// have been under way, the next removes them, and a third begins after that. In
+// a cluster a node that catches up may pin them for longer.
+func (s *shadow) checkDirs() {
+	w := s.n.w
+	for len(s.deleted) > 0 && w.coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 && !w.clustered() && w.model.beyond == nil {
+		w.coverage.Reach("sim.deleted_dirs_checked")
+		for twin := range op.TopicID(2) {
+			dir := fmt.Sprintf("%s/%d", format.TopicsDir, s.deleted[0].id+twin)
+			if _, err := s.n.disk.Offline().ReadDir(dir); err == nil {
+				w.note(PropertyLeftover, "%s is there three checkpoints after its topic was deleted", dir)
+			}
+		}
+		s.deleted = s.deleted[1:]
+	}
+}
+
+func sortedKeys[K cmp.Ordered, V any](m map[K]V) (keys []K) {
+	for k := range m { // order-free: sorted below
+		keys = append(keys, k)
+	}
+	slices.Sort(keys)
+	return keys
+}

@@ -1,0 +1,102 @@
+package sim
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// whim decides whether a client does something now that is right but rare.
+// Without the knob whims it draws nothing.
+func (w *world) whim(r *prng.Rand) bool { return w.whims > 0 && !w.quiesced && r.Bool(w.whims) }
+
+// queueSoon gives the core an input within a span, if it still lives then.
+func (c *coreClient) queueSoon(span clock.Duration, in core.Input) {
+	life := c.life
+	c.w.after(clock.Duration(c.rand.Range(0, int64(span))), func() {
+		if c.core != nil && c.life == life {
+			c.queueInput(in)
+		}
+	})
+}
+
+// maybeCancel cancels a publish of the history: before it is sent, on its way,
+// or while it waits for another try.
+func (c *coreClient) maybeCancel(i int) {
+	if c.w.whim(c.rand) {
+		span := [...]clock.Duration{0, clock.Millisecond, clock.Second}[c.rand.Intn(3)]
+		c.queueSoon(span, core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
+	}
+}
+
+// maybePause pauses a consumer for a while.
+func (c *coreClient) maybePause() {
+	if c.w.whim(c.rand) && !c.spec.On("mortal") {
+		c.w.coverage.Reach("sim.paused")
+		c.queueInput(core.Input{Kind: core.InputPause, Handle: handle})
+		c.queueSoon([...]clock.Duration{clock.Millisecond, clock.Second}[c.rand.Intn(2)], core.Input{Kind: core.InputResume, Handle: handle})
+	}
+}
+
+// holdToEnd decides whether to settle a delivery just as its lease ends.
+func (m *randomRole) holdToEnd(r *rawClient, d *rawDelivery) bool {
+	if !r.w.whim(r.rand) {
+		return false
+	}
+	sent := r.w.leases.sent[d.DeliveryID]
+	at := sent.at.Add(sent.lease - clock.Duration(r.rand.Range(0, r.w.plan.Knob("link_delay_max"))))
+	m.longHeld = append(m.longHeld, longHeldDelivery{*d, at, at, true})
+	return true
+}
+
+// markLeaseEnd notes an ACK that the node reads within two turns of the end of
+// its lease.
+func (l *lateWatch) markLeaseEnd(delivery uint64) {
+	sent := l.w.leases.sent[delivery]
+	if off := int64(l.w.now.Sub(sent.at) - sent.lease); max(off, -off) <= 2*l.node.turnDelayMax {
+		l.w.coverage.Reach("sim.settled_at_lease_end")
+	}
+}
+
+// publishByKey lets the broker choose the partition, for a key that producers
+// with the library use too.
+func (m *randomRole) publishByKey(r *rawClient, rand *prng.Rand) {
+	key, value := fmt.Appendf(nil, "k%d", rand.Intn(3)), content(r.w.rec.nextMessage(), 20)
+	i := r.w.rec.addPublish(checker.Publish{Client: r.id, Partition: partition(r.topicID(), 0), Key: string(key), Payload: identity(key, value), Call: checker.Time(r.w.now)})
+	m.producers[0].unanswered++
+	r.sendPub(&wire.Pub{TopicID: r.topicID(), Partition: wire.PartitionAny, Flags: wire.FlagPubWantPartition, Key: key, Value: value}, rawRequest{index: i})
+}
+
+// farBack is a little more than a dedup window holds.
+const farBack = 1100
+
+// publishFar publishes to the first partition, or repeats a publish of it. Half
+// of the repeats are near the end of the dedup window.
+func (m *randomRole) publishFar(r *rawClient, rand *prng.Rand) {
+	known, back := m.producers[0].firstUnknown(), uint64(rand.Range(1, farBack))
+	if rand.Bool(500) {
+		back = uint64(rand.Range(wire.DedupWindow-4, wire.DedupWindow+2))
+	}
+	if back < known && rand.Bool(300) {
+		m.publishSequence(r, 0, known-back)
+	} else {
+		m.publishNext(r, rand, 0)
+	}
+}
+
+// checkRepeat judges the answer to a publish that is known to be in the log.
+func (p *partitionProducer) checkRepeat(w *world, h *checker.Publish, code wire.Code) {
+	switch behind := uint64(len(p.sent)) - h.ProducerSeq; {
+	case code == wire.CodeOK && behind >= 1000:
+		w.coverage.Reach("sim.repeat_far_back")
+	case code != wire.CodeSeqExpired:
+	case behind >= wire.DedupWindow:
+		w.coverage.Reach("sim.repeat_beyond_window")
+	case behind > randomUnansweredMax: // else it may have been sent before the first one was stored
+		w.note(PropertyWindow, "sequence %d of producer %x has expired, though only %d follow it", h.ProducerSeq, p.id, behind)
+	}
+}
