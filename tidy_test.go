@@ -60,7 +60,7 @@ var rooms = []room{
 	{path: "node/inspect", det: true, may: []string{"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
 	{path: "node/config", may: []string{"wire", "node/...", "github.com/spf13/pflag"}},
-	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "node/...", "github.com/prometheus/client_golang/..."}},
+	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/format", "node/catchup"}},

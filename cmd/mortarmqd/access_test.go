@@ -190,3 +190,27 @@ func TestClientCertificates(t *testing.T) {
 		g.kill()
 	}
 }
+
+// Goal: neither port takes a handshake that would cost much memory.
+func TestLargeHandshakes(t *testing.T) {
+	files := &trio{t: t, dir: t.TempDir()}
+	known, _ := files.certificate("known", "127.0.0.1")
+	g, cert := startGuarded(t, files, "--tls-client-ca-file", known[1])
+	defer g.kill()
+	pair, err := tls.LoadX509KeyPair(known[1], known[3])
+	g.check(err)
+	for _, c := range []struct {
+		protocols, chainBytes int
+		taken                 bool
+	}{{3000, 32 << 10, true}, {4096, 0, false}, {0, 48 << 10, false}} {
+		config := trusting(cert)
+		config.NextProtos = slices.Repeat([]string{"a"}, c.protocols)
+		chain := slices.Repeat(pair.Certificate, 1+c.chainBytes/len(pair.Certificate[0]))
+		config.Certificates = []tls.Certificate{{Certificate: chain, PrivateKey: pair.PrivateKey}}
+		_, err := g.dial("root", config, new(atomic.Int32))
+		_, adminErr := g.adminAs("root", config).Topics(t.Context())
+		if (err == nil) != c.taken || (adminErr == nil) != c.taken {
+			t.Errorf("%+v: client port: %v; admin port: %v", c, err, adminErr)
+		}
+	}
+}

@@ -26,14 +26,18 @@ func openedForPeers(t *testing.T, options Options) (*Network, string, chan struc
 	return n, addr, woken
 }
 
-// tlsLayer returns TLS with a new certificate that nobody verifies.
-func tlsLayer(t *testing.T) Layer {
+// tlsConfig has a new certificate that nobody verifies.
+func tlsConfig(t *testing.T) *tls.Config {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, InsecureSkipVerify: true}
+	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, InsecureSkipVerify: true}
+}
+
+func tlsLayer(t *testing.T) Layer {
+	config := tlsConfig(t)
 	return TLS{Config: func() *tls.Config { return config }, Failed: func(string, error) {}}.Layer
 }
 
@@ -110,5 +114,23 @@ func TestHandshakeIsBounded(t *testing.T) {
 	}()
 	if _, err := tlsLayer(t)(near, "").Read(make([]byte, 1)); !errors.Is(err, errOverhead) {
 		t.Fatal(err)
+	}
+}
+
+// Goal: Failed hears of a refusal that follows the client's handshake, as that
+// of its certificate does in TLS 1.3.
+func TestLateAlertIsReported(t *testing.T) {
+	near, far := stdnet.Pipe()
+	defer near.Close()
+	server := tlsConfig(t)
+	server.ClientAuth = tls.RequireAnyClientCert
+	go func() {
+		tls.Server(far, server).Handshake()
+		far.Close()
+	}()
+	var told error
+	client := TLS{Config: func() *tls.Config { return &tls.Config{InsecureSkipVerify: true} }, Failed: func(_ string, err error) { told = err }}
+	if _, err := client.Layer(near, "mq:1").Read(make([]byte, 1)); err == nil || told != err {
+		t.Fatalf("Read: %v; Failed: %v", err, told)
 	}
 }

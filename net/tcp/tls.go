@@ -7,7 +7,6 @@ import (
 	"io"
 	stdnet "net"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -28,7 +27,7 @@ type TLS struct {
 
 // Layer is the Layer.
 func (t TLS) Layer(socket stdnet.Conn, dialed string) io.ReadWriter {
-	s := &tlsStream{options: t, addr: dialed, socket: meteredSocket{Conn: socket}}
+	s := &tlsStream{options: t, addr: dialed, socket: MeteredSocket{Conn: socket}}
 	s.handshake = sync.OnceValue(s.shakeHands)
 	config := t.Config()
 	if dialed == "" {
@@ -47,7 +46,7 @@ func (t TLS) Layer(socket stdnet.Conn, dialed string) io.ReadWriter {
 type tlsStream struct {
 	options   TLS
 	addr      string
-	socket    meteredSocket
+	socket    MeteredSocket
 	conn      *tls.Conn
 	handshake func() error
 }
@@ -73,10 +72,10 @@ func (s *tlsStream) Read(b []byte) (int, error) {
 	if err := s.handshake(); err != nil {
 		return 0, err
 	}
-	s.socket.read.Store(0)
+	s.socket.Reset()
 	n, err := s.conn.Read(b)
 	// Package tls does not export the type of an alert.
-	if alert, ok := err.(*stdnet.OpError); ok && alert.Op == "remote error" {
+	if alert, ok := errors.AsType[*stdnet.OpError](err); ok && alert.Op == "remote error" {
 		s.options.Failed(s.addr, err)
 	}
 	return n, err
@@ -91,25 +90,3 @@ func (s *tlsStream) Write(b []byte) (int, error) {
 
 // CloseWrite tells the peer that the stream is complete.
 func (s *tlsStream) CloseWrite() error { return s.conn.CloseWrite() }
-
-// overheadBytesMax bounds what is read for the handshake, and for each Read.
-// Package tls would collect 256 KiB for whoever announces a certificate.
-const overheadBytesMax = 48 << 10
-
-var errOverhead = errors.New("tls: the peer sent more than 48 KiB of handshake")
-
-// meteredSocket fails when overheadBytesMax were read since read was reset.
-type meteredSocket struct {
-	stdnet.Conn
-	read atomic.Int64
-}
-
-func (m *meteredSocket) Read(b []byte) (int, error) {
-	left := overheadBytesMax - int(m.read.Load())
-	if left <= 0 {
-		return 0, errOverhead
-	}
-	n, err := m.Conn.Read(b[:min(len(b), left)])
-	m.read.Add(int64(n))
-	return n, err
-}

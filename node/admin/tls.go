@@ -6,6 +6,7 @@ import (
 	"fmt"
 	stdnet "net"
 
+	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -22,14 +23,23 @@ func (l tlsListener) Accept() (stdnet.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tlsConn{tls.Server(c, l.config())}, nil
+	socket := &tcp.MeteredSocket{Conn: c}
+	return tlsConn{tls.Server(socket, l.config()), socket}, nil
 }
 
-type tlsConn struct{ *tls.Conn }
+type tlsConn struct {
+	*tls.Conn
+	socket *tcp.MeteredSocket
+}
 
 // Read tells a client that speaks plain HTTP what is wrong.
 func (c tlsConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+	err := c.Handshake() // returns at once when it is done
+	var n int
+	if err == nil {
+		c.socket.Reset()
+		n, err = c.Conn.Read(b)
+	}
 	if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
 		const code = wire.CodeUnsupportedVersion
 		body := fmt.Sprintf(`{"code": "%04X", "name": "%v", "message": "this port speaks TLS: use https (mortarmq --tls)"}`+"\n", uint16(code), code)
@@ -46,7 +56,7 @@ func (c tlsConn) Close() error { return c.NetConn().Close() }
 // socketOf returns the socket of a connection, with or without TLS.
 func socketOf(c stdnet.Conn) (*stdnet.TCPConn, bool) {
 	if t, ok := c.(tlsConn); ok {
-		c = t.NetConn()
+		c = t.socket.Conn
 	}
 	socket, ok := c.(*stdnet.TCPConn)
 	return socket, ok
