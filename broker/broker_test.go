@@ -125,3 +125,18 @@ func TestCluster(t *testing.T) {
 		c.Close()
 	}
 }
+
+// Goal: no broker starts in a backup, and the attempt leaves nothing there.
+func TestBackupIsNoDataDirectory(t *testing.T) {
+	whole := filepath.Join(t.TempDir(), "op-75")
+	must(0, os.Mkdir(whole, 0o700))
+	for entries, dir := range []string{whole + "/", filepath.Dir(whole)} {
+		b, err := Open(Options{Dir: dir, Log: quiet})
+		if err == nil {
+			b.Close()
+		}
+		if !strings.Contains(fmt.Sprint(err), "mortarmq restore") || len(must(os.ReadDir(dir))) != entries {
+			t.Errorf("%s: %v", dir, err)
+		}
+	}
+}

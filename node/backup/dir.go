@@ -58,6 +58,13 @@ func Newest(dir string) (string, error) {
 	return "", unsuitable("no backup into %s has finished: run mortarmq backup again", dir)
 }
 
+// Holds reports whether dir has a whole backup, or is named as one is.
+func Holds(dir string) bool {
+	list, _ := names(dir)       // who uses dir reports that it cannot be read
+	abs, _ := filepath.Abs(dir) // likewise
+	return newestOf(dir, list) != "" || opOf(filepath.Base(abs)) != 0
+}
+
 func newestOf(dir string, list []string) (path string) {
 	var highest uint64
 	for _, name := range list {

@@ -3,6 +3,7 @@
 package server
 
 import (
+	"fmt"
 	"log/slog"
 	stdnet "net"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/driver"
 )
@@ -45,6 +47,11 @@ type Server struct {
 
 // Open takes the ports whose addresses are not empty, and the data directory.
 func Open(c *config.Config, o Options) (*Server, error) {
+	// The broker would start empty beside the backup, or write into files that
+	// several backups share.
+	if o.Disk == nil && backup.Holds(c.DataDir) {
+		return nil, fmt.Errorf("data_dir: %s is a backup, by the name op-NUMBER: make a data directory of it with mortarmq restore", c.DataDir)
+	}
 	// The ports come first: a start that fails because of a port leaves no
 	// directory.
 	var port stdnet.Listener
