@@ -54,6 +54,14 @@ func TestSources(t *testing.T) {
 	}
 }
 
+// Goal: a time may have a unit, as in the settings of a topic.
+func TestTimesWithUnits(t *testing.T) {
+	c, err := Load([]string{"--config", write(t, "c.json", `{"retention_ms": "7d"}`), "--delivery-lease-ms", "2m"}, io.Discard)
+	if err != nil || c.values["retention_ms"].number != 604_800_000 || c.values["delivery_lease_ms"].number != 120_000 {
+		t.Fatal(c, err)
+	}
+}
+
 // Goal: each kind of mistake stops the start with one line that names the key
 // and says what to write.
 func TestRefusals(t *testing.T) {
@@ -77,6 +85,8 @@ func TestRefusals(t *testing.T) {
 		{`{"peers": [{"id": 1}]}`, "", "peers: "},
 		{`{"listen_ws": "127.0.0.1:7191"}`, "", `listen_ws: this version has no WebSocket gateway; only the default "off" is accepted`},
 		{`{"retention_ms": -1}`, "", "retention_ms: -1 is out of range"},
+		{`{"delivery_lease_ms": "2d"}`, "", "delivery_lease_ms: 2d is out of range"},
+		{"", "--retention-ms 1w", `retention_ms: "1w" is not a number of milliseconds, or a time such as`},
 		{`{"tls_key_file": null}`, "", "tls_key_file: must be a string"},
 		{`{"peers": [], "peers": []}`, "", "peers: appears twice"},
 		{"", "--listen-ws off", "--listen-ws: this version has no WebSocket gateway"},

@@ -101,7 +101,7 @@ func (c *Config) setFromFile(name string, v any) error {
 		}
 		c.values[name] = value{text: v.String(), source: "file"}
 	case string:
-		if k.kind == kindInt && (!k.canBeOff || v != "off") {
+		if k.kind == kindInt && !k.isTime() && (!k.canBeOff || v != "off") {
 			return fmt.Errorf("%s: must be a whole number, not a string", name)
 		}
 		c.values[name] = value{text: v, source: "file"}

@@ -93,6 +93,9 @@ func keyByName(name string) (key, bool) {
 	return key{}, false
 }
 
+// isTime reports whether the key counts milliseconds, and so takes a unit.
+func (k key) isTime() bool { return strings.HasSuffix(k.name, "_ms") }
+
 // check checks a value. It returns the number that the value stands for, if the
 // key is a number.
 func (k key) check(value string) (int64, error) {
@@ -116,8 +119,14 @@ func (k key) check(value string) (int64, error) {
 	if err != nil && k.kind == kindBytes {
 		n, err = ParseSize(value)
 	}
+	if ms, ok := ParseMillis(value); ok && k.isTime() {
+		n, err = ms, nil
+	}
 	if err != nil {
 		what := "a whole number"
+		if k.isTime() {
+			what = `a number of milliseconds, or a time such as "30s" or "7d"`
+		}
 		if k.kind == kindBytes {
 			what = `a number of bytes, or a size such as "64MiB"`
 		}

@@ -40,7 +40,7 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 		n, err = ParseSize(text)
 		ok, what = err == nil, "a size such as 4096 or 64KiB"
 	case info.Unit == op.UnitMillis:
-		n, ok = parseMillis(text)
+		n, ok = ParseMillis(text)
 		what = "a time such as 1500, 30s or 7d"
 	case info.Unit == op.UnitBool:
 		n, ok = map[string]int64{"false": 0, "true": 1}[text]
@@ -55,8 +55,8 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	return uint64(n), nil
 }
 
-// parseMillis reads whole days, or a time.Duration of whole milliseconds.
-func parseMillis(text string) (int64, bool) {
+// ParseMillis reads whole days, or a time.Duration of whole milliseconds.
+func ParseMillis(text string) (int64, bool) {
 	if digits, ok := strings.CutSuffix(text, "d"); ok {
 		days, err := strconv.ParseInt(digits, 10, 32)
 		return days * 24 * time.Hour.Milliseconds(), err == nil

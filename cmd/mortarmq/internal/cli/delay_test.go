@@ -27,7 +27,7 @@ func checkDelayOver(t *testing.T, b *broker, interrupt func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	b.eventually("topics create t --partitions 1")
-	b.eventually("pub t --key never --delay 720h")
+	b.eventually("pub t --key never --delay 30d")
 	b.eventually("pub t --key now")
 	if out, code := b.run("sub t --group before --count 1 --json"); code == exitOK && !strings.Contains(out, `"now"`) { // an election may fail it
 		t.Fatal(out)
@@ -73,6 +73,9 @@ func checkDelayOver(t *testing.T, b *broker, interrupt func()) {
 // Goal: delays outlast a restart.
 func TestDelayOverRestart(t *testing.T) {
 	b, restart := startRestartable(t)
+	if out, code := b.run("pub t --delay 213504d"); code != exitUsage { // 2^64 ns and 25 minutes
+		t.Fatal(code, out)
+	}
 	if out, code := b.run("pub t --delay 721h"); code != exitUsage {
 		t.Errorf("exit %d: %s", code, out)
 	}

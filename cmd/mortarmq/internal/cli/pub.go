@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -35,12 +36,21 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
-	f.DurationVar(&o.delay, "delay", 0, "deliver each message no earlier than this after it is stored, such as 90s; at most 720h")
+	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 	o.json.flags(f)
+}
+
+func (o *pubOptions) setDelay(text string) error {
+	ms, ok := config.ParseMillis(text)
+	if !ok || ms < 0 || ms > client.MaxDelay.Milliseconds() {
+		return errors.New("must be a time from 0 to 30d, such as 500ms, 90s or 7d")
+	}
+	o.delay = time.Duration(ms) * time.Millisecond
+	return nil
 }
 
 func (o *pubOptions) validate() error {
@@ -51,8 +61,6 @@ func (o *pubOptions) validate() error {
 		return usagef("--size and --key-separator cannot be combined")
 	case o.size < 0 || o.size > wire.MaxValueLen:
 		return usagef("--size must be 1 to %d", wire.MaxValueLen)
-	case o.delay < 0 || o.delay > client.MaxDelay:
-		return usagef("--delay must be 0 to 720h, which is 30 days")
 	case o.json.used() && (o.size != 0 || o.separator != ""):
 		return usagef("lines of JSON cannot be combined with --size or --key-separator")
 	case o.json.describes && o.json.namesFields():
