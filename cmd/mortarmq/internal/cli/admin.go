@@ -46,7 +46,7 @@ func (c *call) adminError(err error) error {
 	case errors.Is(err, admin.ErrNotAdminPort):
 		return fmt.Errorf("%w; use --admin to set another address", err)
 	case errors.Is(err, client.ErrNoBroker):
-		return fmt.Errorf("%w: is mortarmqd running? Use --admin to set another address", err)
+		return fmt.Errorf("%w: %s", err, noBrokerHint(err, "--admin"))
 	case errors.Is(err, client.ErrUnauthorized) && c.tokenFile == "":
 		return errNoToken
 	case errors.As(err, &refused) && refused.Code == wire.CodeMalformedPayload:

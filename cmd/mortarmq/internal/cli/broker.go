@@ -13,7 +13,12 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 		return err
 	}
 	t := c.table()
-	t.row(b.NodeID, b.UptimeS, b.Connections, b.Version)
+	if b.Version == "" { // the other values are withheld too, and not 0
+		t.row(b.NodeID, emptyCell{}, emptyCell{}, emptyCell{})
+		fmt.Fprintln(c.Stderr, `mortarmq: the broker shows its state only to a monitor and to an operator of ">"`)
+	} else {
+		t.row(b.NodeID, b.UptimeS, b.Connections, b.Version)
+	}
 	if *c.values.(*bool) {
 		t = c.peerTable(b.Peers)
 	}

@@ -31,7 +31,7 @@ func startCluster(t *testing.T) (all *broker, nodes [3]*broker) {
 		d, err := driver.Open(driver.Options{
 			DataDir: t.TempDir(), ListenClient: "127.0.0.1:0", ListenPeer: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
 			Node: node.Config{
-				Peers: append([]node.Peer(nil), peers...), NewClusterID: [16]byte{byte(id)}, Secret: []byte("secret"), Random: [32]byte{byte(id)}, Session: session.Config{NodeID: id},
+				Peers: append([]node.Peer(nil), peers...), NewClusterID: [16]byte{byte(id)}, Version: "test", Secret: []byte("secret"), Random: [32]byte{byte(id)}, Session: session.Config{NodeID: id},
 				Store: store.Options{NodeID: id, JournalFileBytes: 4 << 20, ReservePercent: -1, ReserveBytes: -1},
 			},
 		})

@@ -44,7 +44,7 @@ func (c *call) dial(ctx context.Context) (*client.Client, error) {
 	}})
 	switch {
 	case errors.Is(err, client.ErrNoBroker):
-		return nil, noBrokerError{fmt.Errorf("%w: is mortarmqd running? Use --addr to set another address", err)}
+		return nil, noBrokerError{fmt.Errorf("%w: %s", err, noBrokerHint(err, "--addr"))}
 	case errors.Is(err, client.ErrUnauthorized) && token == "":
 		return nil, errNoToken
 	}

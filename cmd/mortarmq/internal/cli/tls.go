@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	stdnet "net"
 	"os"
 	"strconv"
@@ -68,4 +69,16 @@ func dialSocket(ctx context.Context, addr string, config *tls.Config) (stdnet.Co
 		return d.DialContext(ctx, "tcp", addr)
 	}
 	return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", addr)
+}
+
+// noBrokerHint says what to try when no broker was reached at the addresses of
+// flag.
+func noBrokerHint(err error, flag string) string {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "check --tls-ca-file and --tls-server-name"
+	}
+	if alert, ok := errors.AsType[*stdnet.OpError](err); ok && alert.Op == "remote error" {
+		return "check --tls-cert-file and --tls-key-file"
+	}
+	return "is mortarmqd running? Use " + flag + " to set another address"
 }

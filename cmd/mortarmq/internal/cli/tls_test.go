@@ -64,6 +64,9 @@ func TestTLSAndUsers(t *testing.T) {
 		{"topics create other", exitRefused, "NOT_PERMITTED"},
 		{"dlq redrive t", exitRefused, "NOT_PERMITTED"},
 		{"topics list --tls-server-name other", exitNoBroker, "valid for mq"},
+		{"topics list --tls-ca-file=", exitNoBroker, "check --tls-ca-file"},
+		{"broker status", exitOK, "1\t-\t-\t-\n"},
+		{"broker status --peers", exitOK, "only to a monitor"},
 		{"topics list --tls-key-file=", exitUsage, "set both"},
 	} {
 		if out, code := b.run(c.line); code != c.code || !strings.Contains(out, c.want) {
