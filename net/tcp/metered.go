@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// overheadBytesMax bounds what is read for the handshake, and for each Read.
+	// overheadBytesMax bounds what is read for the handshake and for each Read.
 	// Package tls would collect 256 KiB for whoever announces a certificate.
 	overheadBytesMax = 48 << 10
 	// helloBytesMax bounds what a server reads before it answers. Package tls
