@@ -32,11 +32,12 @@ type lateConn struct {
 
 // lateRequest is a request that has no answer yet.
 type lateRequest struct {
-	op     wire.Op
-	turn   int  // in which it was executed, at the latest
-	holds  bool // the requests behind it are executed after its answer
-	slow   bool // more than one op must be applied for the answer, or a record be read
-	shares bool // a SUB with SHARE_CREDIT
+	op      wire.Op
+	turn    int  // in which it was executed, at the latest
+	holds   bool // the requests behind it are executed after its answer
+	slow    bool // more than one op must be applied for the answer, or a record be read
+	shares  bool // a SUB with SHARE_CREDIT
+	ordered bool // a SUB with ORDERED
 
 	rejects   uint64 // the delivery that a NACK makes a dead letter
 	pull      pullLimits
@@ -112,6 +113,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpSub:
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
+		q.ordered = m.Flags&wire.FlagSubOrdered != 0
 		if len(c.requests) > 0 && len(c.subs) > 0 {
 			l.w.coverage.Reach("sim.sub_behind_requests")
 		}
@@ -205,7 +207,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	c.heardAt, c.silentTurn = l.patient, 0
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
-		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, told: sub})
+		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub})
 		if len(c.subs) > 1 && len(c.subs[0].owned) > 0 {
 			l.w.coverage.Reach("sim.two_subscriptions")
 		}

@@ -10,11 +10,12 @@ import (
 // lateSub is a subscription, with the partitions that its member was told it
 // owns.
 type lateSub struct {
-	id     uint16
-	member uint64
-	shares bool // SHARE_CREDIT: a partition of which the member holds something may have to wait
-	owned  []latePartition
-	told   wire.SubResult
+	id      uint16
+	member  uint64
+	shares  bool // SHARE_CREDIT: a partition of which the member holds something may have to wait
+	ordered bool // ORDERED: first deliveries may wait for a message that was delivered
+	owned   []latePartition
+	told    wire.SubResult
 }
 
 type latePartition struct {
@@ -191,7 +192,8 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 		if !l.owns(v, s, p) {
 			continue
 		}
-		due, holds := l.w.delays.used && l.missesFirst(v, p, now), l.mayHoldExpired(v, p) > 0
+		c, _ := v.Cursor(p.group, p.partition)
+		due, holds := l.w.delays.used && l.missesFirst(v, p, now) && !(s.ordered && c.Handed > 0), l.mayHoldExpired(v, p) > 0
 		for d, ok := v.NextDelivery(p.group, p.partition, 0); ok; d, ok = v.NextDelivery(p.group, p.partition, d.Sequence) {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut

@@ -14,7 +14,11 @@ const FlagSubSettings uint16 = 1 << 1
 // partitions (protocol.md, "Sharing the credit").
 const FlagSubShareCredit uint16 = 1 << 2
 
-const subFlags = FlagSubMustExist | FlagSubSettings | FlagSubShareCredit
+// FlagSubOrdered keeps credit for a message that comes again: first deliveries
+// of its partition wait for it (protocol.md, "Sharing the credit").
+const FlagSubOrdered uint16 = 1 << 3
+
+const subFlags = FlagSubMustExist | FlagSubSettings | FlagSubShareCredit | FlagSubOrdered
 
 // StartPolicy is where a new group starts. Later SUBs of the group do not
 // change it.
@@ -57,7 +61,7 @@ var (
 //	6+G     1     start_policy
 //	7+G     2     credit_count
 //	9+G     4     credit_bytes
-//	13+G    2     flags: bit0 MUST_EXIST, bit1 SETTINGS, bit2 SHARE_CREDIT
+//	13+G    2     flags: bit0 MUST_EXIST, bit1 SETTINGS, bit2 SHARE_CREDIT, bit3 ORDERED
 type Sub struct {
 	Group       []byte // borrowed from the payload
 	TopicID     uint16

@@ -56,6 +56,9 @@ func (s *consumer) sendSub() {
 	if s.subscriber.conn.server.features&wire.FeatureSettings != 0 {
 		m.Flags |= wire.FlagSubSettings
 	}
+	if s.opt.StrictOrder {
+		m.Flags |= wire.FlagSubOrdered
+	}
 	if s.opt.GroupMustExist {
 		m.Flags |= wire.FlagSubMustExist
 	}

@@ -121,6 +121,8 @@ func (s *consumer) room() int64 {
 		n, held := p.startableMax(), int64(len(p.unsettled)+p.queue.len()-p.queuedAgain())
 		if held <= n/2 {
 			room = max(room, n-held)
+		} else if p.awaited.seq != 0 && p.queue.find(p.awaited.seq) < 0 {
+			room = max(room, 1) // the queue waits for that one
 		}
 		if room >= s.credit.limit.count {
 			break

@@ -30,6 +30,7 @@ const (
 	flagBarrier                         // the frames behind the request wait for its outcome
 	flagShareCredit                     // the SUB asks for that
 	flagSettings                        // the SUB asks for them
+	flagOrdered                         // the SUB asks for that
 )
 
 // answer is the place of one request in a connection's ring, from when the

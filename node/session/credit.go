@@ -48,9 +48,19 @@ func (gp *groupPartition) mayHold(value uint64) bool {
 	if !m.sharesCredit || gp.held.count == 0 || len(m.partitions) == 1 || fault.On("credit_not_shared") {
 		return true
 	}
+	if m.ordered && len(gp.due) > 0 {
+		return true // what it holds waits for this redelivery
+	}
 	reserved := min(uint64(len(m.partitions)-m.holding), m.creditWindow.count/4)
 	left := m.balance().minus(credit{reserved, m.reserved})
 	return gp.held.count+1 < left.count && gp.held.bytes+value+value <= left.bytes
+}
+
+// awaitsReturn reports whether first deliveries wait because of ORDERED: a
+// message is neither with the owner nor settled. They would take the credit
+// that it needs if it comes again.
+func (gp *groupPartition) awaitsReturn() bool {
+	return gp.owner != nil && gp.owner.ordered && uint64(gp.unsettled) > gp.held.count
 }
 
 // isShortFor reports whether the balance has been too small for the next

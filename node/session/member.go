@@ -62,6 +62,7 @@ type member struct {
 	leaving   bool // a Leave is proposed, or will be
 	marksWork bool // its client says WORKING, and is told SUSPECT
 
+	ordered      bool          // SUB had ORDERED
 	sharesCredit bool          // among its partitions: see mayHold
 	reserved     uint64        // bytes of the balance for a message that waits until that suffices
 	shortSince   clock.Instant // since when its PULLs bring nothing because the next message does not fit the balance, 0: they do

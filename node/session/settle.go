@@ -143,7 +143,7 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 		if ds.messages.at(i).flags&msgSettling == 0 {
 			gp.owner.heldLess() // it was held again when the outcome seemed unknown
 		}
-		waited := gp.full() || gp.lacksMemory
+		waited := gp.full() || gp.lacksMemory || gp.awaitsReturn()
 		ds.remove(i)
 		if waited && !ds.firstWaits(gp) {
 			gp.wakePull()

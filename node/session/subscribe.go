@@ -36,6 +36,9 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if m.Flags&wire.FlagSubShareCredit != 0 {
 		a.flags |= flagShareCredit
 	}
+	if m.Flags&wire.FlagSubOrdered != 0 {
+		a.flags |= flagOrdered
+	}
 	if m.Flags&wire.FlagSubSettings != 0 {
 		a.flags |= flagSettings
 	}
@@ -90,6 +93,7 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 		partitions: m.partitions, lastServed: -1,
 		marksWork:    c.asksFor(wire.FlagConnectMarksWork),
 		sharesCredit: a.flags&flagShareCredit != 0,
+		ordered:      a.flags&flagOrdered != 0,
 		creditWindow: credit{a.a, a.b},
 	}
 	if a.flags&flagSettings != 0 {
