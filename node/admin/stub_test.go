@@ -192,14 +192,14 @@ func TestLatencyBuckets(t *testing.T) {
 func TestSeriesBounded(t *testing.T) {
 	s := &inspect.Stats{Broker: inspect.BrokerInfo{Serving: true}}
 	for i := range topicSeriesMax + 100 {
-		topic := inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%d", i), Produced: 3, Bytes: 5, Partitions: make([]inspect.PartitionStats, 16)}
+		topic := inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%d", i), Produced: 3, Bytes: 5, Delayed: 1, Partitions: make([]inspect.PartitionStats, 16)}
 		for p := range topic.Partitions {
 			topic.Partitions[p] = inspect.PartitionStats{LastSeq: 2, Depth: 1}
 		}
 		s.Topics = append(s.Topics, topic)
 	}
 	for i := range groupSeriesMax + 100 {
-		s.Groups = append(s.Groups, inspect.GroupStats{Name: fmt.Sprintf("g%d", i), Topic: "t1", Lag: 7, Delivered: 1, HasOldest: i%2 == 0, OldestMillis: uint64(i) * 1000})
+		s.Groups = append(s.Groups, inspect.GroupStats{Name: fmt.Sprintf("g%d", i), Topic: "t1", Lag: 7, Delayed: 1, Delivered: 1, HasOldest: i%2 == 0, OldestMillis: uint64(i) * 1000})
 	}
 	server := httptest.NewServer(Handler(stub{inspect.Answer{Stats: s}}, Options{}))
 	defer server.Close()
@@ -223,6 +223,8 @@ func TestSeriesBounded(t *testing.T) {
 		"mortarmq_group_lag":                      {groupSeriesMax + 1, 7 * (groupSeriesMax + 100)},
 		"mortarmq_topic_messages_delivered_total": {groupSeriesMax + 1, groupSeriesMax + 100},
 		"mortarmq_group_oldest_unsettled_seconds": {groupSeriesMax + 1, -1},
+		"mortarmq_topic_delayed":                  {topicSeriesMax + 1, topicSeriesMax + 100},
+		"mortarmq_group_delayed":                  {groupSeriesMax + 1, groupSeriesMax + 100},
 		"mortarmq_partitions_damaged":             {1, 0},
 	} {
 		f := families[name]
