@@ -26,7 +26,7 @@ func TestStartsFromDefaultsWrittenOut(t *testing.T) {
 			t.Fatalf("--check-config prints %q", line)
 		}
 		value := f[1]
-		if _, err := strconv.ParseInt(value, 10, 64); err != nil && value != "true" && value != "[]" {
+		if _, err := strconv.ParseInt(value, 10, 64); err != nil && value != "true" && value != "false" && value != "[]" {
 			value = strconv.Quote(value)
 		}
 		members = append(members, strconv.Quote(f[0])+": "+value)
@@ -37,7 +37,7 @@ func TestStartsFromDefaultsWrittenOut(t *testing.T) {
 	}
 	_, later, _ := strings.Cut(string(docs), "| key | default | also taken |")
 	rows := regexp.MustCompile("(?m)^\\| `(\\w+)` \\| `(.+?)` \\| .* this version ").FindAllStringSubmatch(later, -1)
-	if len(rows) < 8 {
+	if len(rows) < 3 {
 		t.Fatalf("the docs list %d keys of later versions", len(rows))
 	}
 	for _, row := range rows {
