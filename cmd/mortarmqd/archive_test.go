@@ -139,6 +139,9 @@ func TestOldDirectories(t *testing.T) {
 		p.kill()
 		p = start(t, withPorts(dir)...)
 		checkBatches(t, p, archivedBatches+1)
+		if version >= format.VersionOperable {
+			checkOperable(t, p)
+		}
 		if code := p.term(); code != 0 {
 			t.Fatalf("version %d: exit %d", version, code)
 		}
@@ -151,6 +154,7 @@ func writeArchive(t *testing.T, path string) {
 	dir := t.TempDir()
 	p := start(t, withPorts(dir)...)
 	publishBatch(t, p, 0)
+	publishOperable(t, p, operableTopics[0])
 	for {
 		named, err := filepath.Glob(filepath.Join(dir, "checkpoints", "cursor-*.mqc"))
 		if err != nil {
@@ -163,6 +167,7 @@ func writeArchive(t *testing.T, path string) {
 	}
 	time.Sleep(time.Second)
 	publishBatch(t, p, 1)
+	publishOperable(t, p, operableTopics[1])
 	p.kill()
 	pack(t, dir, path)
 }
