@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -58,7 +59,7 @@ func (b backups) begin(q *waitingQuery, a *inspect.Answer) bool {
 		a.Refuse(source{n}.NotServing())
 	case len(n.damages.list) > 0:
 		a.Refuse(wire.CodeReadOnlyDegraded, "a partition is damaged, so a backup would not be whole: see mortarmq broker status")
-	case n.store.CheckpointOp() < q.goal && !b.lender().Full():
+	case n.store.CheckpointOp() < q.goal && !b.lender().Full() && !fault.On("backup_of_last_checkpoint"):
 		n.store.WantCheckpoint(q.goal)
 		return false
 	default:

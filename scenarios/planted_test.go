@@ -47,6 +47,8 @@ func TestScenariosSee(t *testing.T) {
 	for _, c := range []struct{ scenario, bug string }{
 		{"ack_above_and_late", "ack_floor_off_by_one"},
 		{"all_members_die_and_rejoin", "vanished_member_kept"},
+		{"backup_beside_retention", "backup_of_last_checkpoint"},
+		{"backup_beside_retention", "backup_pin_stays"},
 		{"cluster_rot_on_all_nodes", "repair_only_from_whole_nodes"},
 		{"cluster_rolling_upgrade", "segment_size_of_each_node"},
 		{"cluster_lying_leader_and_laggard", "restarted_majority_elects"},

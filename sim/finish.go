@@ -27,7 +27,7 @@ func (w *world) finish() {
 		return
 	}
 	w.runUntil(w.now.Add(restTime), func() bool { return false })
-	if !w.drain() || !w.disconnectAll() || !w.awaitRepairs() || !w.retained.awaitSpace() || !w.replicas.converge() || !w.stopNodes() {
+	if !w.drain() || !w.disconnectAll() || !w.awaitBackups() || !w.awaitRepairs() || !w.retained.awaitSpace() || !w.replicas.converge() || !w.stopNodes() {
 		return
 	}
 	w.rot.undoUnnoticed()

@@ -40,7 +40,7 @@ type contentKey struct {
 
 // reset begins with another life of the process.
 func (h *handedOut) reset(c *coreClient) {
-	*h = handedOut{done: map[contentKey]bool{}, repeats: c.w.plan.Knob("group_idle") > 0}
+	*h = handedOut{done: map[contentKey]bool{}, repeats: everSets(c.w.plan, "group_idle")}
 	if c.spec.On("strict_order") {
 		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
 	}

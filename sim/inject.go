@@ -74,6 +74,7 @@ var injectors = map[string]injector{
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
 	"set":           func(w *world, e *plan.Event) { w.settings.begin(e) },
+	"backup":        (*world).startBackup,
 	"admin_queries": func(w *world, e *plan.Event) { w.queries.begin(e) },
 
 	"expect_counters": (*world).expectCounters,

@@ -72,6 +72,10 @@ var bugs = []Bug{
 	{"segment_removed_before_checkpoint", PropertyAvailability, []string{PropertyOffline}, "retention removes a segment that the checkpoint still names"},
 	{"last_segment_kept", PropertySpace, nil, "a quiet partition keeps its last segment for ever"},
 
+	// Backups.
+	{"backup_of_last_checkpoint", PropertyBackup, nil, "a backup takes the checkpoint that is there, without what was acknowledged since"},
+	{"backup_pin_stays", PropertyBackup, nil, "the files of a backup whose program has died are kept for ever"},
+
 	// Users.
 	{"removed_user_stays", PropertyRights, nil, "a connection goes on after its token was removed"},
 	{"wildcard_matches_twin", PropertyRights, nil, "the pattern a.* gives rights on a.dlq, the dead letters of another topic"},

@@ -29,6 +29,7 @@ const (
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // what retention may remove stays
+	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
 
 	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
 	PropertyPromise   = "promise"    // a node voted, led or committed against a rule of replication

@@ -22,7 +22,7 @@ func (r *retentionWatch) awaitSpace() bool {
 		return false
 	}
 	wall, reason := w.leader.clock.Read().Wall, ""
-	end := w.now.Add(clock.Minute + 2*w.plan.Span("retention_grace") + 2*w.plan.Span("checkpoint_every"))
+	end := w.now.Add(clock.Minute + 2*r.rules.longestGrace + 2*w.plan.Span("checkpoint_every"))
 	for !w.stopped && w.now < end {
 		if reason = r.kept(wall); reason == "" {
 			return true
@@ -41,7 +41,10 @@ func (r *retentionWatch) kept(wall clock.WallMillis) string {
 	}
 	v, wall := w.leader.process.Machine().View(), min(wall, w.leader.clock.Read().Wall)
 	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= format.VersionOperable; t, ok = v.NextTopic(t.ID) {
-		settled := w.plan.Knob("retention_settled") != 0 && !t.IsTwin && len(v.Readers(t.ID)) > 0
+		if age, size := r.rules.limits(t.ID); age == 0 && size == 0 && !r.rules.takesSettled(t.ID) {
+			continue // without a rule nothing is removed, not even a file
+		}
+		settled := r.rules.takesSettled(t.ID) && len(v.Readers(t.ID)) > 0
 		for p := range op.PartitionID(t.Partitions) {
 			first := v.FirstSeq(t.ID, p)
 			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, wall, 80)) {

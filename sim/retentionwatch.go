@@ -14,14 +14,14 @@ import (
 )
 
 // retentionWatch sees the ops that the nodes apply, and checks that retention
-// takes nothing that the plan's knobs do not allow. It keeps a copy of each
-// record, so that the history has whole logs in the end.
+// takes nothing that the settings in force do not allow. It keeps a copy of
+// each record, so that the history has whole logs in the end.
 type retentionWatch struct {
-	w        *world
-	settings op.Overrides
-	seen     opPlace // the last op that any node has applied
-	logs     map[checker.Partition]*copiedLog
-	groups   map[op.GroupID]*watchedGroup
+	w      *world
+	rules  retentionRules
+	seen   opPlace // the last op that any node has applied
+	logs   map[checker.Partition]*copiedLog
+	groups map[op.GroupID]*watchedGroup
 }
 
 // opPlace is the place of an op in the log.
@@ -32,6 +32,7 @@ type opPlace struct {
 }
 
 type copiedLog struct {
+	topic     op.TopicID
 	records   []format.Record
 	ends      []int64         // the bytes up to the end of each
 	settledAt []clock.Instant // by uptime: when all groups had first settled each
@@ -40,6 +41,7 @@ type copiedLog struct {
 }
 
 type watchedGroup struct {
+	scope
 	expired   []uint64        // by partition
 	breaks    []checker.Break // if it were deleted now
 	members   int
@@ -48,17 +50,10 @@ type watchedGroup struct {
 
 // newRetentionWatch returns nil if the plan has no retention.
 func newRetentionWatch(w *world) *retentionWatch {
-	p, settings, sum := w.plan, op.Overrides(""), int64(0)
-	for i, value := range [...]int64{ // in the order of the settings
-		p.Knob("retention_settled"), p.Span("retention_grace").Millis(), p.Span("retention_age").Millis(), p.Knob("retention_bytes"),
-		p.Knob("retention_force"), p.Span("dlq_retention").Millis(), p.Span("group_idle").Millis(),
-	} {
-		settings, sum = settings.With(op.SettingRetentionSettled+op.Setting(i), uint64(value)), sum+value
-	}
-	if sum == 0 {
+	if !everSets(w.plan, retentionArgs...) {
 		return nil
 	}
-	return &retentionWatch{w: w, settings: settings, logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
+	return &retentionWatch{w: w, rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
 }
 
 // configure sets retention up for an incarnation.
@@ -67,7 +62,7 @@ func (r *retentionWatch) configure(n *simNode, c *node.Config) {
 		return
 	}
 	at, reloads := opPlace{}, 0
-	c.Retention = r.settings
+	c.Retention = r.rules.broker
 	c.OnApplied = func(h *op.Header, o *op.Op, res *machine.Result) {
 		if at.index++; at.entry != h.Number || reloads != n.process.Reloads() {
 			at, reloads = opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()
@@ -83,7 +78,7 @@ func (r *retentionWatch) configure(n *simNode, c *node.Config) {
 func (r *retentionWatch) log(t op.TopicID, p op.PartitionID) *copiedLog {
 	key := partition(uint16(t), uint16(p))
 	if r.logs[key] == nil {
-		r.logs[key] = &copiedLog{due: map[op.Sequence]op.LogMillis{}}
+		r.logs[key] = &copiedLog{topic: t, due: map[op.Sequence]op.LogMillis{}}
 	}
 	return r.logs[key]
 }
@@ -107,6 +102,8 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		r.checkDrop(v, o, res)
 	case o.Kind == op.KindGroupDelete && o.Sequence != 0:
 		r.checkIdle(v, r.groups[o.Group])
+	default:
+		r.rules.onApplied(v, o)
 	}
 	if o.Kind.Metadata() {
 		r.noteGroups(v)
@@ -145,7 +142,7 @@ func (r *retentionWatch) noteGroups(v machine.View) {
 		if x.members > 0 {
 			_, _, x.idleSince = v.Applied()
 		}
-		x.members, x.breaks = len(g.Members), x.breaks[:0]
+		x.scope, x.members, x.breaks = scope{g.Topic, g.ID}, len(g.Members), x.breaks[:0]
 		for p := range op.PartitionID(g.Partitions) {
 			owner, _ := v.Owner(g.ID, p)
 			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: partition(uint16(g.Topic), uint16(p)), Ownership: uint64(owner.Epoch), Fresh: true})
@@ -177,13 +174,14 @@ func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMil
 	if int(seq) > len(l.records) {
 		return false
 	}
-	rec, p := &l.records[seq-1], r.w.plan
-	since, age, limit := rec.Timestamp, p.Span("retention_age"), p.Knob("retention_bytes")
+	rec := &l.records[seq-1]
+	since := rec.Timestamp
 	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
-		since, age, limit = max(since, e.Time), p.Span("dlq_retention"), 0
+		since = max(since, e.Time)
 	}
+	age, limit := r.rules.limits(l.topic)
 	after := l.ends[len(l.ends)-1] - l.ends[seq-1]
-	return age > 0 && since+uint64(age.Millis()) <= uint64(wall) || limit > 0 && after*percent/100 >= limit
+	return age > 0 && since+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
 }
 
 // mayTake reports whether age or size allow to take a record. The headers of
@@ -198,13 +196,13 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 }
 
 func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
-	l, p := r.log(o.Topic, o.Partition), r.w.plan
+	l := r.log(o.Topic, o.Partition)
 	if to <= l.trimmed {
 		return
 	}
 	_, _, now := v.Applied()
 	for ; l.trimmed < to; l.trimmed++ {
-		if l.due[l.trimmed+1] > now && p.Knob("retention_force") == 0 {
+		if l.due[l.trimmed+1] > now && !r.rules.forced(o.Topic) {
 			r.fail("topic %d partition %d loses sequence %d before it is due", o.Topic, o.Partition, l.trimmed+1)
 		}
 	}
@@ -216,7 +214,8 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 	if to == v.LastSeq(o.Topic, o.Partition) {
 		r.w.coverage.Reach("sim.emptied")
 	}
-	settled := p.Knob("retention_settled") != 0 && o.Topic%2 == 1 && int(to) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[to-1]) >= p.Span("retention_grace")-rounding
+	settled := r.rules.takesSettled(o.Topic) && int(to) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[to-1]) >= r.rules.grace(o.Topic)-rounding
+	r.rules.seeTrim(o.Topic, settled)
 	switch {
 	case to > lowestFloor(v, o.Topic, o.Partition):
 		r.fail("topic %d partition %d is trimmed up to %d, which a group has not settled", o.Topic, o.Partition, to)
@@ -227,10 +226,11 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 
 func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result) {
 	g, _ := v.Group(o.Group)
-	if force := r.w.plan.Knob("retention_force"); force == 0 || !r.mayTake(r.log(o.Topic, o.Partition), res.Sequence) {
-		r.fail("group %s loses %d messages of partition %d, up to %d; retention_force is %d", g.Name, res.Count, o.Partition, res.Sequence, force)
+	if force := r.rules.forced(o.Topic); !force || !r.mayTake(r.log(o.Topic, o.Partition), res.Sequence) {
+		r.fail("group %s loses %d messages of partition %d, up to %d; retention_force is %t", g.Name, res.Count, o.Partition, res.Sequence, force)
 	}
 	r.w.coverage.Reach("sim.expired")
+	r.rules.seen(sourceScope(o.Topic), op.SettingRetentionForce)
 	if x := r.groups[g.ID]; x != nil {
 		x.expired[o.Partition] += res.Count
 	}
@@ -240,10 +240,11 @@ func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result
 
 func (r *retentionWatch) checkIdle(v machine.View, g *watchedGroup) {
 	_, _, now := v.Applied()
-	if idle := op.LogMillis(r.w.plan.Span("group_idle").Millis()); idle == 0 || g.members > 0 || now < g.idleSince+idle {
+	if idle := op.LogMillis(r.rules.in(g.scope, op.SettingGroupIdle)); idle == 0 || g.members > 0 || now < g.idleSince+idle {
 		r.fail("group %s is deleted %d ms after it had a member", g.breaks[0].Group, now-g.idleSince)
 	}
 	r.w.coverage.Reach("sim.idle_group_deleted")
+	r.rules.seen(g.scope, op.SettingGroupIdle)
 	for _, b := range g.breaks {
 		b.From, b.To = checker.Time(r.w.now), checker.Time(r.w.now)
 		r.w.rec.h.Breaks = append(r.w.rec.h.Breaks, b)

@@ -56,6 +56,7 @@ func Run(p *plan.Plan, o Options) *Result {
 		return &Result{Status: BadPlan, Property: PropertyPlan, What: err.Error()}
 	}
 	w := newWorld(p, o)
+	defer w.backups.stop()
 	w.guard("the simulator", func() {
 		w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
 		w.finish()

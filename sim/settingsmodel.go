@@ -44,6 +44,9 @@ type settingsChange struct {
 var settingArgs = map[string]op.Setting{
 	"lease": op.SettingLease, "attempts": op.SettingAttempts, "backoff": op.SettingBackoffBase, "backoff_max": op.SettingBackoffMax,
 	"unsettled": op.SettingMaxUnsettled, "size": op.SettingMessageBytes, "rate": op.SettingPublishRate,
+	"retention_settled": op.SettingRetentionSettled, "retention_grace": op.SettingRetentionGrace, "retention_age": op.SettingRetentionMillis,
+	"retention_bytes": op.SettingRetentionBytes, "retention_force": op.SettingRetentionForce,
+	"dlq_retention": op.SettingDeadLetterRetention, "group_idle": op.SettingGroupIdle,
 }
 
 // planUnit converts a setting to the unit of plans and judges.
@@ -77,7 +80,11 @@ func (m *settingsModel) ask(e *plan.Event) {
 	}
 	for _, a := range e.Args {
 		if s, ok := settingArgs[a.Name]; ok && (q.Group == "" || s.Info().OfGroups) {
-			q.Changes = q.Changes.With(s, cmp.Or(uint64(a.Value/planUnit(s)), op.Unset))
+			value := uint64(a.Value / planUnit(s))
+			if !e.On("off") || !slices.Contains(retentionArgs, a.Name) {
+				value = cmp.Or(value, op.Unset)
+			}
+			q.Changes = q.Changes.With(s, value)
 		}
 	}
 	of := m.scopeOf(e)

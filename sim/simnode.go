@@ -220,6 +220,7 @@ func (n *simNode) turn() {
 	n.served = n.served || n.serving()
 	n.late.endTurn()
 	n.w.judge.afterTurn(n)
+	n.w.backups.afterTurn(n)
 }
 
 // gatherInputs collects what has happened for the next turn. Some turns get
@@ -323,7 +324,7 @@ func (n *simNode) query(q inspect.Query) uint64 {
 }
 
 func (n *simNode) deliverAnswer(a *inspect.Answer) {
-	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && !n.w.audit.takeAnswer(n, a) && n.onAnswer != nil {
+	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && !n.w.audit.takeAnswer(n, a) && !n.w.backups.takeAnswer(a) && n.onAnswer != nil {
 		n.onAnswer(a)
 	}
 }

@@ -54,6 +54,7 @@ type world struct {
 	fastest  fastestClock
 	wallMax  clock.WallMillis // the latest that a node has read
 	users    users
+	backups  backups
 	whims    int // the knob
 	audit    audit
 

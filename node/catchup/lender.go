@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
@@ -169,7 +170,9 @@ func (l *Lender) Return(id uint64) {
 }
 
 func (l *Lender) end(k *loan, why string) {
-	k.pin.Release()
+	if l.now.at < k.until || !fault.On("backup_pin_stays") {
+		k.pin.Release()
+	}
 	l.ended(k.pin, why)
 	*k = loan{worker: k.worker, id: k.id, why: why}
 	k.do(func() {}, closeFile())

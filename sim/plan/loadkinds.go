@@ -137,6 +137,7 @@ var operatorKinds = []*Kind{
 	{Name: "delete_group", About: Operator, Args: groupChangeArgs(), draw: (*generator).deleteGroups,
 		What: "A group is deleted."},
 	setKind,
+	backupKind,
 	{Name: "admin_queries", About: Operator, Args: []Param{times("how many questions")}, draw: (*generator).adminQueries,
 		What: "The admin side is asked for more than an answer may hold."},
 }

@@ -1,5 +1,7 @@
 package plan
 
+import "github.com/mortarmq/mortarmq/sim/prng"
+
 // retentionPermille of the plans have retention.
 const retentionPermille = 200
 
@@ -9,7 +11,38 @@ func (g *generator) retention() {
 	if !r.Bool(retentionPermille) {
 		return
 	}
-	for _, a := range [...]Arg{
+	for _, a := range retentionValues(r) {
+		if a.Value != 0 {
+			g.plan.Knobs = append(g.plan.Knobs, a)
+		}
+	}
+}
+
+// retentionSets changes the retention of topics and groups in some plans, with
+// or without the knobs.
+func (g *generator) retentionSets() {
+	r := g.rand.Fork("retention sets")
+	if !r.Bool(120) {
+		return
+	}
+	for range 3 + r.Intn(8) {
+		group := r.Intn(groups)
+		args := []Arg{num("topic", g.topicOf(group)), num("off", r.Intn(2))}
+		if r.Bool(150) {
+			args = append(args, num("group", group), num("group_idle", pick(r, 0, 2*second, 2*second)))
+		} else {
+			for _, a := range retentionValues(r) {
+				if r.Bool(600) {
+					args = append(args, a)
+				}
+			}
+		}
+		g.add(r, g.anytime(r), "set", args...)
+	}
+}
+
+func retentionValues(r *prng.Rand) []Arg {
+	return []Arg{
 		{"retention_settled", pick(r, 0, 1, 1)},
 		{"retention_grace", pick(r, 0, 0, 2500*millisecond)},
 		{"retention_age", pick(r, 0, 200*millisecond, 3*second)},
@@ -17,9 +50,5 @@ func (g *generator) retention() {
 		{"retention_force", pick(r, 0, 1)},
 		{"dlq_retention", pick(r, 0, 500*millisecond, 4*second)},
 		{"group_idle", pick(r, 0, 0, 0, 0, 2*second)},
-	} {
-		if a.Value != 0 {
-			g.plan.Knobs = append(g.plan.Knobs, a)
-		}
 	}
 }

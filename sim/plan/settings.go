@@ -15,11 +15,20 @@ var setKind = &Kind{Name: "set", About: Operator, draw: (*generator).sets,
 		{Name: "backoff_max", Unit: Time, Max: 24 * hour, What: "retry_backoff_max_ms"},
 		{Name: "unsettled", Unit: Count, Max: 1 << 16, What: "max_unsettled"},
 		{Name: "size", Unit: Bytes, Max: 4 << 20, What: "message_max_bytes, of a topic"},
-		{Name: "rate", Unit: Count, Max: 1_000_000, What: "publish_max_rate, of a topic"}}}
+		{Name: "rate", Unit: Count, Max: 1_000_000, What: "publish_max_rate, of a topic"},
+		{Name: "retention_settled", Unit: Flag, Max: 1, What: "retention_settled, of a topic"},
+		{Name: "retention_grace", Unit: Time, Max: hour, What: "retention_grace_ms, of a topic"},
+		{Name: "retention_age", Unit: Time, Max: 1000 * hour, What: "retention_ms, of a topic"},
+		{Name: "retention_bytes", Unit: Bytes, Max: 1 << 40, What: "retention_bytes, of a topic"},
+		{Name: "retention_force", Unit: Flag, Max: 1, What: "retention_force, of a topic"},
+		{Name: "dlq_retention", Unit: Time, Max: 1000 * hour, What: "dlq_retention_ms, of a topic"},
+		{Name: "group_idle", Unit: Time, Max: 1000 * hour, What: "group_idle_ms"},
+		{Name: "off", Unit: Flag, Max: 1, What: "1: for the last seven, 0 is a value, whatever the default is"}}}
 
 // sets changes settings in a fifth of the plans, but not those of the topic
 // with poison messages.
 func (g *generator) sets(r *prng.Rand) {
+	g.retentionSets()
 	if !r.Bool(200) {
 		return
 	}

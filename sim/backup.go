@@ -1,0 +1,244 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	backupAttempts = 10
+	backupMax      = 5 * clock.Minute  // after the fault phase
+	pinLasts       = 31 * clock.Second // without a read, at most
+	backupDigests  = 16
+)
+
+// The ways in which a backup may end without being complete.
+var (
+	errVanished = errors.New("its program dies")
+	errCutOff   = errors.New("it is cut off")
+)
+
+// backups are all that a run has begun.
+type backups []*backupRun
+
+// backupRun asks a node what `mortarmq backup` asks through the admin port.
+// catchup.Walk blocks, so it is a coroutine: it runs inside a timer of the
+// world, and never beside it.
+type backupRun struct {
+	w                          *world
+	event                      *plan.Event
+	node                       *simNode
+	incarnation, term, reloads int // of the node, when the backup began
+	began                      clock.Instant
+	applied                    op.Number         // then
+	digests                    map[op.Number]any // of the node's next states
+
+	resume, stop func()
+	yield        func(struct{}) bool
+	query        uint64 // 0: it is answered
+	answer       inspect.Answer
+	done         bool
+
+	loan      uint64
+	offer     format.Superblock
+	reads     int64
+	pinEndsAt clock.Instant // by the node's uptime; 0 unless the backup has vanished
+}
+
+func (w *world) startBackup(e *plan.Event) {
+	n := w.leader
+	if !w.ready || !n.serving() {
+		return
+	}
+	b := &backupRun{w: w, event: e, node: n, incarnation: n.incarnation, term: n.term, reloads: n.process.Reloads(),
+		began: w.now, applied: n.applied, digests: map[op.Number]any{}}
+	next, stop := iter.Pull(b.run)
+	b.resume, b.stop = func() { next() }, stop
+	w.backups = append(w.backups, b)
+	b.resume()
+}
+
+// stop ends the coroutines.
+func (bs *backups) stop() {
+	for _, b := range *bs {
+		b.stop()
+	}
+}
+
+// takeAnswer reports whether an answer of a node is for a backup.
+func (bs backups) takeAnswer(a *inspect.Answer) bool {
+	for _, b := range bs {
+		if b.query == a.ID {
+			b.query, b.answer = 0, *a
+			return true
+		}
+	}
+	return false
+}
+
+// afterTurn notes the states of which a backup's checkpoint may be.
+func (bs backups) afterTurn(n *simNode) {
+	for _, b := range bs {
+		if b.node != n || b.done || b.loan != 0 || len(b.digests) == backupDigests || !b.nodeLives() || !n.serving() {
+			continue
+		}
+		if m := n.process.Machine(); n.applied == n.process.Applied() && b.digests[n.applied] == nil {
+			b.digests[n.applied] = m.Digest()
+		}
+	}
+}
+
+func (b *backupRun) nodeLives() bool {
+	return b.node.process != nil && b.node.incarnation == b.incarnation
+}
+
+// sleep reports whether the backup can go on after a span.
+func (b *backupRun) sleep(d clock.Duration) bool {
+	b.w.after(d, b.resume)
+	return b.yield(struct{}{}) && b.nodeLives()
+}
+
+// ask waits for the answer to a query. Every refusal may cut a backup off, but
+// not one which says that a file of it is missing.
+func (b *backupRun) ask(kind inspect.QueryKind, q *inspect.BackupQuery) error {
+	if !b.sleep(0) {
+		return errCutOff
+	}
+	b.query = b.node.query(inspect.Query{Kind: kind, Backup: q})
+	for d := clock.Millisecond / 2; b.query != 0; d = min(2*d, 100*clock.Millisecond) {
+		if !b.sleep(d) {
+			return errCutOff
+		}
+	}
+	a := &b.answer
+	b.w.record("backup answer", uint64(kind), uint64(a.Code), uint64(a.Backup.Read))
+	switch {
+	case a.Code == wire.CodeOK:
+		return nil
+	case a.Code == wire.CodeMalformedPayload || strings.HasSuffix(a.Message, disk.ErrNotExist.String()):
+		return errors.New(a.Message)
+	}
+	return fmt.Errorf("%w: %s", errCutOff, a.Message)
+}
+
+func (b *backupRun) run(yield func(struct{}) bool) {
+	b.yield = yield
+	err := catchup.ErrNeedsJournal
+	for i := 0; i < backupAttempts && err == catchup.ErrNeedsJournal; i++ {
+		err = b.attempt()
+		b.w.trace("backup as of op %d ends after %d reads: %v", b.offer.CheckpointOp, b.reads, err)
+		if err == errVanished || b.loan != 0 && b.ask(inspect.QueryBackupEnd, &inspect.BackupQuery{ID: b.loan}) != nil {
+			b.pinEndsAt = b.node.uptime().Add(pinLasts)
+		}
+	}
+	b.done = true
+}
+
+// attempt copies the files of one checkpoint, and judges them.
+func (b *backupRun) attempt() (err error) {
+	b.loan = 0
+	for _, kind := range [...]inspect.QueryKind{inspect.QueryBarrier, inspect.QueryBackupBegin} {
+		if err := b.ask(kind, nil); err != nil {
+			return err
+		}
+	}
+	b.loan = b.answer.Backup.ID
+	to, chunk := newRestored(b), make([]byte, b.event.Int("chunk"))
+	if b.offer, err = format.DecodeSuperblock(b.answer.Backup.Superblock, 0); err == nil {
+		err = catchup.Walk(&b.offer, b.answer.Backup.MetadataFirst, func(f *catchup.File) error { return b.copyFile(to, f, chunk) })
+	}
+	switch {
+	case err == nil:
+		if b.overtaken() {
+			b.w.coverage.Reach("sim.backup_overtaken")
+		}
+		err = to.check()
+	case err == errVanished, err == catchup.ErrNeedsJournal, errors.Is(err, errCutOff), b.mayLoseFiles():
+		return err
+	}
+	if err != nil && !b.w.model.excusesLoss() {
+		b.w.fail(PropertyBackup, "the backup of %s as of op %d: %v", b.node.net.Name(), b.offer.CheckpointOp, err)
+	}
+	return err
+}
+
+func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err error) {
+	var data []byte
+	for done := false; !done; {
+		if !b.w.quiesced && !b.sleep(b.event.Span("gap")) {
+			return errCutOff
+		}
+		if err := b.ask(inspect.QueryBackupRead, &inspect.BackupQuery{ID: b.loan, Path: f.Path(), Offset: int64(len(data)), Into: chunk}); err != nil {
+			return err
+		}
+		if b.reads++; b.reads == b.event.Int("vanish") {
+			return errVanished
+		}
+		read := chunk[:b.answer.Backup.Read]
+		data = append(data, read...)
+		if done, err = f.Feed(read, b.answer.Backup.Size); err != nil {
+			return fmt.Errorf("%s at offset %d: %w", f.Path(), f.Checked(), err)
+		}
+	}
+	to.write(f.Path(), data[:f.Checked()])
+	if name, index := f.Index(); index != nil {
+		to.write(name, index)
+	}
+	return nil
+}
+
+// mayLoseFiles reports whether something has happened that a pin is no guard
+// against: damage, a full disk, or a leader's end, after which its files may be
+// replaced.
+func (b *backupRun) mayLoseFiles() bool {
+	w, n := b.w, b.node
+	return w.model.spoiled(n) || w.model.diskFilled || w.diskBytes() < largeDisk || !n.serving() || n.term != b.term ||
+		slices.ContainsFunc(w.plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.now })
+}
+
+// overtaken reports whether the node has a later checkpoint beside the
+// backup's.
+func (b *backupRun) overtaken() bool {
+	own := b.offer.CheckpointOp
+	return b.node.disk.Size(format.CursorCheckpointName(own)) >= 0 && slices.ContainsFunc(b.node.files(format.CheckpointsDir), func(path string) bool {
+		var other op.Number
+		_, err := fmt.Sscanf(path, format.CheckpointsDir+"/cursor-%d", &other)
+		return err == nil && other > own
+	})
+}
+
+// awaitBackups waits until all backups have ended, and no node keeps a file for
+// one. It reports false when the run has ended.
+func (w *world) awaitBackups() bool {
+	for _, b := range w.backups {
+		if !w.runUntil(w.now.Add(backupMax), func() bool { return b.done && (!b.nodeLives() || b.node.uptime() >= b.pinEndsAt) }) {
+			w.failStuck("a backup gets no answer")
+			return false
+		}
+	}
+	end := w.now.Add(clock.Minute) // a copy to another node may have the same pin
+	for _, b := range w.backups {
+		for !w.stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && !w.model.spoiled(b.node) && b.overtaken() {
+			if w.now > end {
+				w.fail(PropertyBackup, "%s keeps the checkpoint of op %d for a backup that has ended", b.node.net.Name(), b.offer.CheckpointOp)
+			}
+			w.runUntil(w.now.Add(200*clock.Millisecond), func() bool { return false })
+		}
+		if b.pinEndsAt != 0 && b.nodeLives() && b.node.disk.Size(format.CursorCheckpointName(b.offer.CheckpointOp)) < 0 {
+			w.coverage.Reach("sim.backup_pin_expired")
+		}
+	}
+	return !w.stopped
+}

@@ -1,0 +1,113 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+)
+
+// retentionArgs name the settings of retention, as knobs and in a set.
+var retentionArgs = []string{"retention_settled", "retention_grace", "retention_age", "retention_bytes", "retention_force", "dlq_retention", "group_idle"}
+
+// retentionRules are the settings of retention at the last op that was applied.
+// They follow the Sets in the log, not a node's state. So no op may go by a
+// value that a Set before it has replaced.
+type retentionRules struct {
+	w            *world
+	broker       op.Overrides
+	own          map[scope]op.Overrides
+	longestGrace clock.Duration
+}
+
+// everSets reports whether a knob or an event of a plan gives one of these
+// settings a value.
+func everSets(p *plan.Plan, names ...string) bool {
+	gives := func(a plan.Arg) bool { return a.Value != 0 && slices.Contains(names, a.Name) }
+	return slices.ContainsFunc(p.Knobs, gives) ||
+		slices.ContainsFunc(p.Events, func(e plan.Event) bool { return slices.ContainsFunc(e.Args, gives) })
+}
+
+// newRetentionRules leaves a broker without any of the knobs its defaults.
+func newRetentionRules(w *world) retentionRules {
+	r := retentionRules{w: w, own: map[scope]op.Overrides{}, longestGrace: w.plan.Span("retention_grace")}
+	if slices.ContainsFunc(retentionArgs, func(name string) bool { return w.plan.Knob(name) != 0 }) {
+		for _, name := range retentionArgs {
+			s := settingArgs[name]
+			r.broker = r.broker.With(s, uint64(w.plan.Knob(name)/planUnit(s)))
+		}
+	}
+	return r
+}
+
+// onApplied is called for each op that succeeds.
+func (r *retentionRules) onApplied(v machine.View, o *op.Op) {
+	switch {
+	case o.Kind == op.KindSet:
+		of := scope{o.Topic, o.Group}
+		if g, ok := v.Group(o.Group); ok {
+			of.topic = g.Topic
+		}
+		r.own[of] = r.own[of].Changed(op.Overrides(o.Name))
+		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
+	case o.Kind == op.KindEpochStart && r.w.model.beyond != nil && !r.w.clustered(): // a Set may be lost
+		for of := range r.own { // order-free: each on its own
+			if r.own[of] = v.TopicOverrides(of.topic); of.group != 0 {
+				r.own[of] = v.GroupOverrides(of.group)
+			}
+		}
+	}
+}
+
+// in returns a setting of a group, or of a topic that is no twin.
+func (r *retentionRules) in(of scope, s op.Setting) uint64 {
+	return r.own[of].Get(s, r.own[scope{topic: of.topic}].Get(s, r.broker.Get(s, s.Info().Default)))
+}
+
+// sourceScope returns whose settings count for the records of a topic or twin.
+func sourceScope(t op.TopicID) scope { return scope{topic: (t - 1) | 1} }
+
+func (r *retentionRules) takesSettled(t op.TopicID) bool {
+	return t%2 == 1 && r.in(sourceScope(t), op.SettingRetentionSettled) != 0
+}
+
+func (r *retentionRules) grace(t op.TopicID) clock.Duration {
+	return clock.Duration(r.in(sourceScope(t), op.SettingRetentionGrace)) * clock.Millisecond
+}
+
+func (r *retentionRules) forced(t op.TopicID) bool {
+	return r.in(sourceScope(t), op.SettingRetentionForce) != 0
+}
+
+// limits returns the age in ms and the size beyond which records go. 0 is none.
+func (r *retentionRules) limits(t op.TopicID) (age uint64, size int64) {
+	of := sourceScope(t)
+	if t%2 == 0 {
+		return r.in(of, op.SettingDeadLetterRetention), 0
+	}
+	return r.in(of, op.SettingRetentionMillis), int64(r.in(of, op.SettingRetentionBytes))
+}
+
+// seen counts that a setting had its effect, if an operator has made it.
+func (r *retentionRules) seen(of scope, s op.Setting) {
+	r.w.settings.seen(s, r.w.settings.since(of, s, r.w.now))
+}
+
+// seeTrim counts the settings that alone explain a Trim.
+func (r *retentionRules) seeTrim(t op.TopicID, settled bool) {
+	of := sourceScope(t)
+	switch age, size := r.limits(t); {
+	case t%2 == 0:
+		r.seen(of, op.SettingDeadLetterRetention)
+	case age == 0 && size == 0:
+		r.seen(of, op.SettingRetentionSettled)
+		r.seen(of, op.SettingRetentionGrace)
+	case settled:
+	case size == 0:
+		r.seen(of, op.SettingRetentionMillis)
+	case age == 0:
+		r.seen(of, op.SettingRetentionBytes)
+	}
+}
