@@ -25,6 +25,10 @@ type guest struct {
 	nextAt clock.Instant
 	until  clock.Instant
 
+	quota   access.Quota
+	buckets map[*simNode]*guestBucket
+	bucket  *guestBucket // of the node that it has dialed
+
 	conn    net.ConnID // the last one
 	open    bool
 	reader  wire.FrameReader
@@ -47,6 +51,7 @@ const guestPatience = clock.Second
 
 func (w *world) startGuest(e *plan.Event) {
 	g := &guest{w: w, rand: prng.New(e.Seed), net: w.net.Host(fmt.Sprintf("guest%d", len(w.users.guests))), nextAt: w.now, until: w.now.Add(e.Span("for"))}
+	g.quota, g.buckets = access.Quota{PublishesPerSecond: e.Int("rate"), BytesPerSecond: e.Int("bytes")}, map[*simNode]*guestBucket{}
 	w.users.guests, w.others = append(w.users.guests, g), append(w.others, g)
 	g.changeGrant()
 }
@@ -90,10 +95,12 @@ func (g *guest) turn() {
 	case g.open:
 		g.ask()
 	default:
+		addr := g.w.drawAddr(g.rand)
+		g.useBucket(addr)
 		g.conn++
 		g.open, g.reader, g.token, g.dialed = true, wire.FrameReader{}, g.rand.Intn(2), len(g.grants)-1
 		g.request.op, g.nextAt = wire.OpConnect, g.w.now.Add(guestPatience)
-		g.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: g.conn, Addr: g.w.drawAddr(g.rand)}})
+		g.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: g.conn, Addr: addr}})
 	}
 }
 
@@ -139,7 +146,11 @@ func (g *guest) ask() {
 
 func (g *guest) send(op wire.Op, right access.Rights, topic string, m interface{ Append([]byte) []byte }) {
 	g.request, g.nextAt = guestRequest{op, right, topic, len(g.grants) - 1}, g.w.now.Add(guestPatience)
-	g.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: g.conn, Data: m.Append(nil)}})
+	frame := m.Append(nil)
+	if op == wire.OpPub {
+		g.bucket.onSent(g, len(frame))
+	}
+	g.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: g.conn, Data: frame}})
 }
 
 func (g *guest) onFrame(f wire.Frame) {
@@ -170,6 +181,9 @@ func (g *guest) onAnswer(code wire.Code, result []byte) {
 	fits := func(x grant) bool { return x.tokens[g.token] && q.fits(x, code, result) }
 	if !slices.ContainsFunc(g.grants[q.since:], fits) {
 		g.w.fail(PropertyRights, "%s with token %d got %v for a %v of %q, which needs rights %d; it had %+v", g.net.Name(), g.token, code, q.op, q.topic, q.right, g.grants[q.since:])
+	}
+	if q.op == wire.OpPub {
+		g.bucket.onAnswer(g, code)
 	}
 	switch {
 	case code == wire.CodeNotPermitted:

@@ -39,7 +39,7 @@ const (
 	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
 
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
-	PropertyRights        = "rights"         // a user got an answer that its rights and tokens do not explain
+	PropertyRights        = "rights"         // a user got an answer that its rights, tokens and quota do not explain
 	PropertyCredit        = "credit"         // a client was sent more than its credit
 	PropertyHeaders       = "headers"        // headers or the text of a NACK did not arrive as they were sent
 	PropertyLease         = "lease"          // a message was delivered again before its lease was over

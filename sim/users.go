@@ -29,7 +29,7 @@ func (us *users) write() {
 	list := []access.User{{Name: "all", Digests: []access.Digest{tokenDigest}, Rules: []access.Rule{{Rights: access.Any, Pattern: access.Everything}}}}
 	for _, g := range us.guests {
 		if last := g.grants[len(g.grants)-1]; last.tokens != [2]bool{} {
-			list = append(list, last.user(g.net.Name()))
+			list = append(list, last.user(g.net.Name(), g.quota))
 		}
 	}
 	var err error
@@ -86,8 +86,8 @@ func (g grant) may(rights access.Rights, topic string) bool {
 	return false
 }
 
-func (g grant) user(name string) access.User {
-	u := access.User{Name: name}
+func (g grant) user(name string, quota access.Quota) access.User {
+	u := access.User{Name: name, Quota: quota}
 	for i, has := range g.tokens {
 		if has {
 			u.Digests = append(u.Digests, sha256.Sum256(guestToken(name, i)))
