@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
@@ -40,15 +39,17 @@ func (r *restored) execute(reqs ...disk.Request) {
 	}
 }
 
-func (r *restored) mkdir(dir string) {
-	if dir != "." {
-		r.mkdir(path.Dir(dir))
-		r.execute(disk.Request{Kind: disk.KindMkdir, Path: dir})
+// makeDirs makes the directories of a path, up to its last slash.
+func (r *restored) makeDirs(path string) {
+	for i, c := range path {
+		if c == '/' {
+			r.execute(disk.Request{Kind: disk.KindMkdir, Path: path[:i]})
+		}
 	}
 }
 
 func (r *restored) write(name string, data []byte) {
-	r.mkdir(path.Dir(name))
+	r.makeDirs(name)
 	r.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: name}, disk.Request{Kind: disk.KindWrite, Buf: data}, disk.Request{Kind: disk.KindClose})
 }
 
@@ -59,7 +60,7 @@ func (r *restored) start() (err error) {
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage, sb.JournalFirst, sb.JournalCurrent = 1, false, false, format.Lineage{}, 1, 0
 	sb.Put(slots, 0)
 	sb.Put(slots[format.SuperblockSlotSize:], 1)
-	r.mkdir(format.TopicsDir)
+	r.makeDirs(format.TopicsDir + "/")
 	r.write(format.JournalName(1), nil)
 	r.write(format.SuperblockName, slots)
 	for _, f := range verify.Verify(offlineFS{r.disk}, verify.Options{JournalFileBytes: journalBytes}).Findings {
