@@ -88,9 +88,13 @@ func (bs backups) takeAnswer(a *inspect.Answer) bool {
 	return false
 }
 
-// afterTurn notes the states of which a backup's checkpoint may be.
+// afterTurn notes the states of which a backup's checkpoint may be, and
+// that its pin may keep files.
 func (bs backups) afterTurn(n *simNode) {
 	for _, b := range bs {
+		if b.node == n && !b.over() {
+			n.shadow.onPinned()
+		}
 		if b.node != n || b.done || b.loan != 0 || len(b.digests) == backupDigests || !b.nodeLives() || !n.serving() {
 			continue
 		}
@@ -102,6 +106,11 @@ func (bs backups) afterTurn(n *simNode) {
 
 func (b *backupRun) nodeLives() bool {
 	return b.node.process != nil && b.node.incarnation == b.incarnation
+}
+
+// over reports whether the backup has ended, and its pin must have.
+func (b *backupRun) over() bool {
+	return b.done && (!b.nodeLives() || b.node.uptime() >= b.pinEndsAt)
 }
 
 // sleep reports whether the backup can go on after a span.
@@ -223,7 +232,7 @@ func (b *backupRun) overtaken() bool {
 // one. It reports false when the run has ended.
 func (w *world) awaitBackups() bool {
 	for _, b := range w.backups {
-		if !w.runUntil(w.now.Add(backupMax), func() bool { return b.done && (!b.nodeLives() || b.node.uptime() >= b.pinEndsAt) }) {
+		if !w.runUntil(w.now.Add(backupMax), b.over) {
 			w.failStuck("a backup gets no answer")
 			return false
 		}

@@ -236,6 +236,14 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 	}
 }
 
+// onPinned begins the count of checkpoints anew: the pin of a backup keeps the
+// segments of deleted topics (storage.md, "Backup").
+func (s *shadow) onPinned() {
+	for i := range s.deleted {
+		s.deleted[i].checkpoints = s.n.w.coverage.Count("node.checkpoint")
+	}
+}
+
 // checkDirs looks for the directories of deleted topics. One checkpoint may
 // have been under way, the next removes them, and a third begins after that. In
 // a cluster a node that catches up may pin them for longer.
