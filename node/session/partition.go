@@ -74,6 +74,10 @@ func (gp *groupPartition) delivering() bool { return gp.assigned && !gp.revoking
 // settled.
 func (gp *groupPartition) full() bool { return gp.unsettled >= gp.group.settings().maxUnsettled }
 
+// awaitsOwn reports whether first deliveries wait for messages of their own
+// partition, however much memory there is.
+func (gp *groupPartition) awaitsOwn() bool { return gp.full() || gp.awaitsReturn() }
+
 // wakePull wakes the PULL that waits for the partition's owner, if there is
 // one.
 func (gp *groupPartition) wakePull() {

@@ -155,5 +155,5 @@ const groupsPause = 1 * clock.Second
 // partition goes on with one message at a time. ACKs and redeliveries never
 // wait.
 func (e *env) firstWaits(gp *groupPartition) bool {
-	return gp.full() || gp.awaitsReturn() || gp.unsettled > 0 && e.groupBytes() >= e.cfg.GroupsMaxBytes
+	return gp.awaitsOwn() || gp.unsettled > 0 && e.groupBytes() >= e.cfg.GroupsMaxBytes
 }

@@ -218,7 +218,7 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 			}
 		}
 		waits := ps.firstWaits(gp)
-		if gp.lacksMemory = waits && !gp.full() && !gp.awaitsReturn(); gp.lacksMemory {
+		if gp.lacksMemory = waits && !gp.awaitsOwn(); gp.lacksMemory {
 			v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
 		}
 		if waits {

@@ -143,9 +143,10 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 		if ds.messages.at(i).flags&msgSettling == 0 {
 			gp.owner.heldLess() // it was held again when the outcome seemed unknown
 		}
-		waited := gp.full() || gp.lacksMemory || gp.awaitsReturn()
+		// Only a PULL that is served notes that memory is the next obstacle.
+		waited := gp.awaitsOwn()
 		ds.remove(i)
-		if waited && !ds.firstWaits(gp) {
+		if waited && !gp.awaitsOwn() || gp.lacksMemory && !ds.firstWaits(gp) {
 			gp.wakePull()
 		}
 	} else if ds.messages.at(i).delivery == o.Delivery {
