@@ -125,7 +125,10 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 			}
 		case disk.KindClose:
 			t.forgetHandle(r.Handle)
+		case disk.KindRemove:
+			t.beforeFileGoes(r.Path)
 		case disk.KindRename:
+			t.beforeFileGoes(r.Path)
 			for h := range t.files {
 				if t.files[h].path == r.Path {
 					t.files[h].path = r.Path2
@@ -137,6 +140,16 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 					t.readWrites(f.path, r)
 				}
 			}
+		}
+	}
+}
+
+// beforeFileGoes looks at a file's writes for the last time. A checkpoint may
+// replace what recovery has written before the node applies another op.
+func (t *journalTracker) beforeFileGoes(path string) {
+	for i := range t.writes {
+		if t.writes[i].path == path {
+			t.survives(&t.writes[i].writtenBytes)
 		}
 	}
 }
