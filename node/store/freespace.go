@@ -191,7 +191,9 @@ func (f *freeSpace) update() {
 	s, o := f.store, &f.store.options
 	// Half of the checkpoint's room is for what the estimate does not know,
 	// such as the rounding of files to blocks.
-	room := f.left()-o.JournalFileBytes >= o.checkpointRoom(s.checkpointer.bytes)/2
+	spare := f.left() - o.checkpointRoom(s.checkpointer.bytes)/2
+	s.segments.SetRoom(spare)
+	room := spare >= o.JournalFileBytes
 	keep := min(o.CheckpointBytes, f.journalCap()/4) / o.JournalFileBytes
 	s.journal.SetRoom(room || fault.On("journal_files_not_counted"), int(max(1, keep)))
 	if f.tight() {

@@ -34,15 +34,17 @@ const (
 //  3. A shared segment is removed after a checkpoint in which it has no tail.
 //  4. If less than half a segment is in use, the checkpoint has the partitions
 //     take their tails back. So what is no longer in use is at most as much as
-//     what is, and the newest segment.
+//     what is, and the newest segment. That waits while the disk is full.
 type sharedSegments struct {
 	begun      bool             // this life has one
 	newest     op.PartitionID   // of any life
 	used       []int64          // bytes in use, by partition
 	leaving    fifo[*partition] // those that have to take their tails back
 	collecting bool             // the present checkpoint adds to leaving: it was empty when that began
-	takenBack  int64            // bytes that were taken back so far
-	again      bool             // some were while Take decided what to write: it has to decide again
+	roomKnown  bool             // see SetRoom
+	room       int64
+	takenBack  int64 // bytes that were taken back so far
+	again      bool  // some were while Take decided what to write: it has to decide again
 	buf        []byte
 }
 
@@ -307,12 +309,23 @@ func (s *Set) isSparse(segment op.PartitionID) bool {
 	return (segment != h.newest || !h.begun) && h.used[segment] < s.options.SegmentMaxBytes/2
 }
 
+// SetRoom says how many bytes of the disk the tails of sparse segments may
+// take. They are there twice until the next checkpoint.
+func (s *Set) SetRoom(bytes int64) { s.shared.roomKnown, s.shared.room = true, bytes }
+
+// hasRoomToLeave reports whether the disk has room for the shared tails of p,
+// beside those that other partitions may be taking back.
+func (s *Set) hasRoomToLeave(p *partition) bool {
+	others := int64(s.writes.writers+s.writes.queue.len()) * writeFactor * s.options.CarryBytes
+	return !s.shared.roomKnown || others+p.sharedBytes() <= s.shared.room
+}
+
 // continueLeaving has further partitions take their shared tails back, as long
-// as there is memory for them.
+// as there is memory and disk space for them.
 func (s *Set) continueLeaving() {
 	h := &s.shared
 	for !h.leaving.empty() && s.writes.writers+s.writes.queue.len() < writersMax && s.dirtyBytes <= s.options.TailBytesMax/2 && !s.sharedFull() {
-		if !s.work.begin(work.Writes, "tail of a sparse segment") {
+		if !s.hasRoomToLeave(h.leaving.peek()) || !s.work.begin(work.Writes, "tail of a sparse segment") {
 			return
 		}
 		if p := h.leaving.pop(); len(p.shared) > 0 && !p.dropped {

@@ -221,3 +221,23 @@ func TestBudgets(t *testing.T) {
 	w.settle()
 	w.checkSharers(1, 300)
 }
+
+// Goal: tails leave sparse segments only when the disk has room for them twice.
+func TestSparseSegmentsWaitForRoom(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	w.share(1, 100)
+	w.share(2, 100)
+	at := w.flush()
+	w.o.SegmentMaxBytes *= 100 // so all are sparse
+	w.crash(simdisk.PowerLoss, at)
+	for _, room := range []int64{0, 1 << 20} {
+		w.s.SetRoom(room)
+		w.flush()
+		w.settle()
+		if moved := w.s.TakenBack(); (moved > 0) != (room > 0) {
+			t.Fatalf("%d bytes have moved, with room for %d", moved, room)
+		}
+	}
+	w.checkSharers(2, 100)
+}
