@@ -17,7 +17,7 @@ import (
 var backupColumns = []string{"cluster_id", "op", "copied_bytes", "kept_bytes"}
 
 func backupFlags(f *pflag.FlagSet, c *call) {
-	c.values = f.String("rate", "32MiB", "bytes per second that are fetched at most; 0 means no limit")
+	c.values = f.String("rate", "16MiB", "bytes per second that are fetched at most; 0 means no limit")
 }
 
 func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
