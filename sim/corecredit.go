@@ -100,7 +100,7 @@ func (a *coreCredit) observeAnswer(refused bool) {
 		a.count += min(q.count, 0)
 		a.bytes += min(q.bytes, 0)
 	}
-	a.unanswered = a.unanswered[1:]
+	a.unanswered = dropFirst(a.unanswered)
 }
 
 // spend takes a MSG off the balance. It reports whether there was credit for

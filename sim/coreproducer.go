@@ -40,7 +40,7 @@ func (s *coreProducer) addBurst(c *coreClient, e *plan.Event) {
 // publishDue publishes while the knob in_flight and the pauses of the plan
 // allow it.
 func (s *coreProducer) publishDue(c *coreClient) {
-	for c.ready && len(s.bursts) > 0 && len(s.unanswered) < int(c.w.plan.Knob("in_flight")) {
+	for c.ready && len(s.bursts) > 0 && len(s.unanswered) < int(c.w.knobs.inFlight) {
 		if s.resumeAt > c.w.now {
 			c.deadline = min(c.deadline, s.resumeAt)
 			return

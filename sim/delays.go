@@ -78,7 +78,7 @@ func (d *delays) onAcknowledged(h *checker.Publish) {
 }
 
 // lacksDueTimes reports whether groups may have to wait at a delayed message.
-func (l *lateWatch) lacksDueTimes() bool { return l.w.plan.Knob("max_delayed") < 1<<20 }
+func (l *lateWatch) lacksDueTimes() bool { return l.w.knobs.maxDelayed < 1<<20 }
 
 // mayBeDeferring reports whether first deliveries may wait for a Defer.
 func (l *lateWatch) mayBeDeferring() bool {

@@ -231,7 +231,7 @@ func (t *journalTracker) survives(w *writtenBytes) bool {
 // firstNotDurable returns the first write with ops up to upTo that is not
 // durable, nil when all are. It forgets the durable writes before that.
 func (t *journalTracker) firstNotDurable(upTo op.Number) *journalWrite {
-	for ; len(t.writes) > 0 && t.writes[0].last <= upTo; t.writes = t.writes[1:] {
+	for ; len(t.writes) > 0 && t.writes[0].last <= upTo; t.writes = dropFirst(t.writes) {
 		if !t.survives(&t.writes[0].writtenBytes) {
 			return &t.writes[0]
 		}

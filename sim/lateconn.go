@@ -203,7 +203,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 		return
 	}
 	q := c.requests[0]
-	c.requests = c.requests[1:]
+	c.requests = dropFirst(c.requests)
 	c.heardAt, c.silentTurn = l.patient, 0
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {

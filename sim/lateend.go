@@ -62,7 +62,7 @@ func (l *lateWatch) checkEndings() {
 	v := l.node.process.Machine().View()
 	for len(l.leases) > 0 && l.isOver(l.leases[0].at, &l.leases[0].turn) {
 		e := l.leases[0]
-		l.leases = l.leases[1:]
+		l.leases = dropFirst(l.leases)
 		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > e.at {
 			e.at, e.turn = at, 0
 			l.insertLease(e)

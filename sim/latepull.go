@@ -99,7 +99,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}
 	}
-	wait := min(q.pull.wait, l.w.plan.Span("poll_wait_max"))
+	wait := min(q.pull.wait, l.w.knobs.pollWaitMax)
 	if late := l.patient.Sub(q.oldestAt) - wait; min(late, l.patient.Sub(c.fullAt), l.patient.Sub(l.readAt)) > lateMax {
 		l.fail("a PULL that may wait %d ms has no answer %d ms later", wait.Millis(), late.Millis())
 	}
@@ -148,11 +148,11 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 
 // lacksMemory reports whether the groups may have so little memory that first
 // deliveries come one by one.
-func (l *lateWatch) lacksMemory() bool { return l.w.plan.Knob("groups_bytes") < 1<<20 }
+func (l *lateWatch) lacksMemory() bool { return l.w.knobs.groupsBytes < 1<<20 }
 
 // lacksOutput reports whether a message may have to wait for the output of
 // other connections.
-func (l *lateWatch) lacksOutput() bool { return l.w.plan.Knob("output_bytes") < 16<<20 }
+func (l *lateWatch) lacksOutput() bool { return l.w.knobs.outputBytes < 16<<20 }
 
 // owns reports whether the member owns a partition that it was told it owns,
 // and need not give it up.

@@ -123,7 +123,7 @@ func (m *randomRole) consume(r *rawClient) {
 		if !r.w.quiesced && r.rand.Bool(20) {
 			break // later
 		}
-		m.unsettled = m.unsettled[1:]
+		m.unsettled = dropFirst(m.unsettled)
 		if m.holdToEnd(r, &d) || m.holdLong(r, &d) || m.markFirst(r, &d) {
 			continue
 		}
@@ -163,7 +163,7 @@ func (m *randomRole) settle(r *rawClient, d *rawDelivery) {
 
 // holdLong decides whether to hold a delivery for longer than its lease.
 func (m *randomRole) holdLong(r *rawClient, d *rawDelivery) bool {
-	lease := r.w.plan.Span("lease")
+	lease := r.w.knobs.lease
 	if r.w.quiesced || lease > 3*clock.Second || len(m.longHeld) >= 5 || !r.rand.Bool(10) {
 		return false
 	}

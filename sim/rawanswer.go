@@ -67,7 +67,7 @@ func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 		return
 	}
 	q := r.unanswered[0]
-	r.unanswered = r.unanswered[1:]
+	r.unanswered = dropFirst(r.unanswered)
 	if q.step == nil && !q.allows(code) && !(code == wire.CodeInternal && r.w.model.damageNamed) {
 		r.w.fail(PropertyProtocol, "raw client %d: %v was answered with %v, wanted %v or %v", r.id, op, code, q.wantCode, q.alsoCode)
 		return

@@ -142,9 +142,9 @@ const noRate = math.MaxInt64
 func (m *settingsModel) ofBroker(s op.Setting) int64 {
 	switch p := m.w.plan; s {
 	case op.SettingLease:
-		return p.Knob("lease")
+		return int64(m.w.knobs.lease)
 	case op.SettingAttempts:
-		return p.Knob("attempts")
+		return m.w.knobs.attempts
 	case op.SettingBackoffBase:
 		return p.Knob("backoff")
 	case op.SettingBackoffMax:

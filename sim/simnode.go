@@ -59,9 +59,6 @@ type simNode struct {
 	queries     []node.Input          // the same
 	onAnswer    func(*inspect.Answer) // receives answers that nothing else waits for
 
-	// The knobs that every turn needs.
-	turnDelayMin, turnDelayMax, partialTurns int64
-
 	// Its end.
 	crashes       crashPlan
 	failures      int // exits by failure since the node last served
@@ -81,7 +78,6 @@ func newSimNode(w *world, id uint16, suffix string) *simNode {
 	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
-	n.turnDelayMin, n.turnDelayMax, n.partialTurns = w.plan.Knob("turn_delay_min"), w.plan.Knob("turn_delay_max"), w.plan.Knob("partial_turns")
 	n.journal.node, n.late.node, n.late.w = n, n, w
 	n.net = w.net.Host("node" + suffix)
 	return n
@@ -184,7 +180,7 @@ func (n *simNode) advance() {
 // wantTurn schedules a turn for inputs, unless one is scheduled.
 func (n *simNode) wantTurn() {
 	if n.turnAt == clock.Never {
-		n.turnAt = n.w.now.Add(clock.Duration(n.rand.Range(n.turnDelayMin, n.turnDelayMax)))
+		n.turnAt = n.w.now.Add(clock.Duration(n.rand.Range(n.w.knobs.turnDelayMin, n.w.knobs.turnDelayMax)))
 	}
 }
 
@@ -231,7 +227,7 @@ func (n *simNode) gatherInputs() {
 	n.completions = n.disk.Poll(n.completions)
 	n.w.model.checkSpace(n)
 	netBytes, completions := 1<<20, len(n.completions)
-	if n.rand.Bool(int(n.partialTurns)) {
+	if n.rand.Bool(n.w.knobs.partialTurns) {
 		netBytes = 1 + n.rand.Intn(2000)
 		completions = n.rand.Intn(len(n.completions) + 1)
 	}

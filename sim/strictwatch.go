@@ -69,7 +69,7 @@ func (s *strictWatch) onSettled(c *coreClient, d *core.Delivery, how core.Settle
 	if s == nil {
 		return
 	}
-	key, attempts := c.consumer.handed.key(c, d), c.w.plan.Knob("attempts")
+	key, attempts := c.consumer.handed.key(c, d), c.w.knobs.attempts
 	if how == core.SettleRetry {
 		s.retries[key]++
 	}

@@ -11,7 +11,7 @@ import (
 // binaryVersion returns the highest format version that the node knows at its
 // next start.
 func (n *simNode) binaryVersion() uint8 {
-	if !n.upgraded && slices.ContainsFunc(n.w.plan.Events, func(e plan.Event) bool { return e.Kind.Name == "upgrade" }) {
+	if n.w.knobs.upgrades && !n.upgraded {
 		return format.OldestInCluster
 	}
 	return format.Newest

@@ -12,7 +12,9 @@ import (
 
 // whim decides whether a client does something now that is right but rare.
 // Without the knob whims it draws nothing.
-func (w *world) whim(r *prng.Rand) bool { return w.whims > 0 && !w.quiesced && r.Bool(w.whims) }
+func (w *world) whim(r *prng.Rand) bool {
+	return w.knobs.whims > 0 && !w.quiesced && r.Bool(w.knobs.whims)
+}
 
 // queueSoon gives the core an input within a span, if it still lives then.
 func (c *coreClient) queueSoon(span clock.Duration, in core.Input) {
@@ -57,7 +59,7 @@ func (m *randomRole) holdToEnd(r *rawClient, d *rawDelivery) bool {
 // its lease.
 func (l *lateWatch) markLeaseEnd(delivery uint64) {
 	sent := l.w.leases.sent[delivery]
-	if off := int64(l.w.now.Sub(sent.at) - sent.lease); max(off, -off) <= 2*l.node.turnDelayMax {
+	if off := int64(l.w.now.Sub(sent.at) - sent.lease); max(off, -off) <= 2*l.w.knobs.turnDelayMax {
 		l.w.coverage.Reach("sim.settled_at_lease_end")
 	}
 }

@@ -34,6 +34,7 @@ type Options struct {
 // virtual time.
 type world struct {
 	plan     *plan.Plan
+	knobs    knobs
 	options  Options
 	rand     *prng.Rand
 	now      clock.Instant
@@ -55,7 +56,6 @@ type world struct {
 	wallMax  clock.WallMillis // the latest that a node has read
 	users    users
 	backups  backups
-	whims    int // the knob
 	audit    audit
 
 	net          *simnet.World
@@ -82,7 +82,7 @@ type world struct {
 }
 
 func newWorld(p *plan.Plan, o Options) *world {
-	w := &world{plan: p, options: o, rand: prng.New(prng.Mix(p.Seed, 0x776f726c64)), coverage: fault.NewCoverage(), now: 1}
+	w := &world{plan: p, knobs: knobsOf(p), options: o, rand: prng.New(prng.Mix(p.Seed, 0x776f726c64)), coverage: fault.NewCoverage(), now: 1}
 	w.hash.keep = o.KeepHashes
 	w.rec.poisons, w.rec.exposed = map[uint64]bool{}, map[string]bool{}
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
@@ -94,7 +94,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.delays = newDelays(p)
 	w.retained = newRetentionWatch(w)
 	w.users.begin(p)
-	w.whims, w.audit = int(p.Knob("whims")), audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
+	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 	w.settings = settingsModel{w: w, lastSent: map[groupMessage]sentMessage{}}
 	w.startNodes()
 	w.admin = newAdmin(w)

@@ -152,6 +152,9 @@ func (m *Meter) Longest() (name string, entries int) {
 // a step visited more than StepMax.
 func (m *Meter) Check() error {
 	m.Step(m.stage, "")
+	if m.turn.Entries <= budgetMin && m.turn.Bytes == 0 {
+		return nil
+	}
 	for s := range stages {
 		used, most, name := m.used[s], m.most[s], m.name[s]
 		switch {

@@ -35,6 +35,8 @@ type open struct {
 	handle   disk.Handle
 	node     *inode
 	readOnly bool
+	path     string // see pathOf
+	pathAt   uint64 // the tree.changes for which path is right
 }
 
 // New returns an empty disk.

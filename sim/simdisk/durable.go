@@ -1,6 +1,10 @@
 package simdisk
 
-import "github.com/mortarmq/mortarmq/sim/prng"
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
 
 // sync makes durable what was dirty at version upTo. The contract leaves open
 // whether a sync covers later writes, so that is drawn.
@@ -73,25 +77,27 @@ func (s *pageStore) failSync(c *content) {
 	}
 }
 
-// readPages copies a range of the file into b. pick chooses the block to copy
-// each sector from.
-func readPages(c *content, offset int64, b []byte, size int64, pick func(*page, int) *block) int {
+// readPages copies a range of the file into b: the cached version of each
+// sector, or the durable one.
+func readPages(c *content, offset int64, b []byte, size int64, durable bool) int {
 	if offset >= size {
 		return 0
 	}
 	n := int(min(int64(len(b)), size-offset))
 	for done := 0; done < n; {
 		at := offset + int64(done)
-		from := int(at % sectorSize)
-		step := min(sectorSize-from, n-done)
-		dst := b[done : done+step]
+		from, to, source := int(at%pageSize), pageSize, (*block)(nil)
 		if i := int(at / pageSize); i < len(c.pages) {
-			j := int(at%pageSize) / sectorSize
-			copy(dst, sector(pick(&c.pages[i], j), j)[from:])
-		} else {
-			clear(dst)
+			p := &c.pages[i]
+			source = p.cache
+			if j := from / sectorSize; durable && p.dirty|p.stale != 0 {
+				to = (j + 1) * sectorSize
+				if (p.dirty|p.stale)>>j&1 != 0 {
+					source = p.durable
+				}
+			}
 		}
-		done += step
+		done += copy(b[done:n], cmp.Or(source, zeroBlock).data[from:to])
 	}
 	return n
 }
@@ -107,12 +113,7 @@ func (c *content) certainSize() int64 {
 // readDurable reads the durable version of the file. For a dirty sector a power
 // loss can also leave another version (see certain).
 func (c *content) readDurable(offset int64, b []byte) int {
-	return readPages(c, offset, b, c.certainSize(), func(p *page, j int) *block {
-		if (p.dirty|p.stale)>>j&1 != 0 {
-			return p.durable
-		}
-		return p.cache
-	})
+	return readPages(c, offset, b, c.certainSize(), true)
 }
 
 // certain reports whether every power loss leaves the range as the cache has

@@ -21,10 +21,7 @@ func (d *Disk) execute(o *pendingRequest) disk.Completion {
 			c.Err = disk.ErrBadHandle
 			break
 		}
-		path = ""
-		if d.options.Observe != nil || d.faults.any() {
-			path = h.node.path() // only computed if needed, because it allocates
-		}
+		path = d.pathOf(h)
 		c.N, c.Err = d.executeOnHandle(o, h, path)
 	case disk.KindRename:
 		c.Err = d.rename(r.Path, r.Path2)
@@ -45,6 +42,15 @@ func (d *Disk) execute(o *pendingRequest) disk.Completion {
 	}
 	d.observe(Effect{What: r.Kind.String(), Lane: r.Lane, Path: path, Offset: r.Offset, Length: max(r.Length, int64(len(r.Buf))), Err: c.Err})
 	return c
+}
+
+// pathOf returns the present path of an open file. It allocates only after a
+// name has changed.
+func (d *Disk) pathOf(h *open) string {
+	if h.path == "" || h.pathAt != d.tree.changes {
+		h.path, h.pathAt = h.node.path(), d.tree.changes
+	}
+	return h.path
 }
 
 // executeOnHandle executes a request on an open handle. path is the file's

@@ -179,11 +179,6 @@ func (d *Disk) ClearFaults() {
 	d.dueKnown = false
 }
 
-// any reports whether a requested fault depends on a path.
-func (f *faults) any() bool {
-	return len(f.syncs)+len(f.writes)+len(f.misdirects) > 0 || f.lies != 0
-}
-
 // take removes from list the first prefix that path has. It reports whether
 // there was one.
 func take(list *[]string, path string) bool {

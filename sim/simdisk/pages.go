@@ -278,7 +278,7 @@ func (s *pageStore) truncate(c *content, size int64) {
 // read fills b from offset and returns how many bytes of it lie inside the
 // file.
 func (s *pageStore) read(c *content, offset int64, b []byte) int {
-	return readPages(c, offset, b, c.size, func(p *page, _ int) *block { return p.cache })
+	return readPages(c, offset, b, c.size, false)
 }
 
 // missing returns the number of pages that a write of the range has to

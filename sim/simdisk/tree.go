@@ -46,6 +46,7 @@ type tree struct {
 	root        *inode
 	rootDurable bool // the name of the root itself is durable
 	lastID      uint64
+	changes     uint64   // counts the calls of apply
 	pending     []nameOp // in the order of the changes
 }
 
@@ -158,6 +159,7 @@ func (n *inode) path() string {
 // apply makes the changes in the cache at once. They become durable later,
 // together.
 func (t *tree) apply(changes ...nameChange) {
+	t.changes++
 	o := nameOp{n: len(changes)}
 	for i, c := range changes {
 		o.changes[i] = c
