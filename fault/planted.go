@@ -3,7 +3,7 @@
 package fault
 
 import (
-	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -15,41 +15,44 @@ const Enabled = true
 
 const prefix = "github.com/mortarmq/mortarmq/fault/"
 
-// planted maps the short name of each planted bug to its full name. Most names
-// that On is asked for are not in it. Looking them up allocates nothing, so the
-// allocation tests hold in this build too.
+// planted has the names of the planted bugs. Most names that On is asked for
+// are not among them. Looking for those takes a few comparisons and allocates
+// nothing, so the allocation tests hold in this build too.
 var (
-	planted  atomic.Pointer[map[string]string]
+	planted  atomic.Pointer[[]bug]
 	planting sync.Mutex
 )
 
+// bug has the short name of a planted bug, and that of its failpoint.
+type bug struct{ name, failpoint string }
+
 // On reports whether the planted bug called name is switched on.
 func On(name string) bool {
-	bugs := planted.Load()
-	if bugs == nil {
-		return false
+	for _, b := range bugs() {
+		if b.name == name {
+			_, err := failpoint.Eval(b.failpoint)
+			return err == nil
+		}
 	}
-	full, ok := (*bugs)[name]
-	if !ok {
-		return false
+	return false
+}
+
+func bugs() []bug {
+	if list := planted.Load(); list != nil {
+		return *list
 	}
-	_, err := failpoint.Eval(full)
-	return err == nil
+	return nil
 }
 
 // Plant switches the planted bug called name on for the rest of the process.
 func Plant(name string) error {
 	planting.Lock()
 	defer planting.Unlock()
-	bugs := map[string]string{}
-	if old := planted.Load(); old != nil {
-		bugs = maps.Clone(*old)
-	}
-	bugs[name] = prefix + name
-	if err := failpoint.Enable(bugs[name], "return(true)"); err != nil {
+	b := bug{name, prefix + name}
+	if err := failpoint.Enable(b.failpoint, "return(true)"); err != nil {
 		return err
 	}
-	planted.Store(&bugs)
+	planted.Store(new(append(without(name), b)))
 	return nil
 }
 
@@ -57,9 +60,10 @@ func Plant(name string) error {
 func Pull(name string) {
 	planting.Lock()
 	defer planting.Unlock()
-	if old := planted.Load(); old != nil {
-		bugs := maps.Clone(*old)
-		delete(bugs, name)
-		planted.Store(&bugs)
-	}
+	planted.Store(new(without(name)))
+}
+
+// without returns a copy of the planted bugs that lacks one.
+func without(name string) []bug {
+	return slices.DeleteFunc(slices.Clone(bugs()), func(b bug) bool { return b.name == name })
 }
