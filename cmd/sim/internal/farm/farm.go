@@ -151,6 +151,7 @@ func (f *farm) count(j *job) {
 		s.Builds[f.Build]++
 		s.Open = slices.DeleteFunc(s.Open, func(seed uint64) bool { return seed == j.plan.Seed })
 	}
+	s.noteReached(j.result)
 	if time.Since(f.savedAt) >= saveEvery {
 		f.err = errors.Join(f.err, f.save())
 	}

@@ -109,7 +109,11 @@ func TestGuided(t *testing.T) {
 		return &sim.Result{Reached: map[string]uint64{"usual": 1}}
 	})
 	f.GuidedPercent = 20
-	if m := finish(t, f).Mutants; m.Runs < 30 || m.Reached["rare"] < m.Runs*3/4 {
+	s := finish(t, f)
+	if m := s.Mutants; m.Runs < 30 || m.Reached["rare"] < m.Runs*3/4 {
 		t.Fatalf("%d of %d mutants", m.Reached["rare"], m.Runs)
+	}
+	if rare := s.Until["rare"]; s.Until["usual"] != (Until{1, 10}) || rare.First < 10 || rare.Tenth < rare.First+9 {
+		t.Fatalf("runs until the states were reached: %v", s.Until)
 	}
 }

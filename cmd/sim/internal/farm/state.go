@@ -26,7 +26,26 @@ type State struct {
 	Builds         map[string]uint64 // seeds by the version that ran them
 	Seconds        float64           // of real time
 	Failures       []*Failure
+	Until          map[string]Until  // by state
 	Corpus         map[string]string // for each state a plan that reached it
+}
+
+// Until says how many runs, seeds and mutants together, it took until one of
+// them had reached a state, and until ten had. 0: that is still to come.
+type Until struct{ First, Tenth uint64 }
+
+// noteReached notes the states of the run that was counted last.
+func (s *State) noteReached(r *sim.Result) {
+	for state := range r.Reached {
+		u, runs := s.Until[state], s.Seeds.Runs+s.Mutants.Runs
+		switch s.Seeds.Reached[state] + s.Mutants.Reached[state] {
+		case 1:
+			u.First = runs
+		case 10:
+			u.Tenth = runs
+		}
+		s.Until[state] = u
+	}
 }
 
 // Counts sums up runs.
@@ -62,7 +81,7 @@ func (c *Counts) add(p *plan.Plan, r *sim.Result) {
 // load reads the state in the directory, or returns that of a new campaign.
 func load(o *Options) (*State, error) {
 	s := &State{First: o.First, Nodes: o.Nodes, Planted: o.Planted, Next: o.First,
-		Seeds: newCounts(), Mutants: newCounts(), Builds: map[string]uint64{}, Corpus: map[string]string{}}
+		Seeds: newCounts(), Mutants: newCounts(), Builds: map[string]uint64{}, Until: map[string]Until{}, Corpus: map[string]string{}}
 	path := filepath.Join(o.Dir, "state.json")
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
