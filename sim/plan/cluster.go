@@ -49,8 +49,7 @@ var clusterKinds = hittingNodes([]*Kind{
 		Args: []Param{{Name: "copy", Unit: Flag, Max: 1, What: "1: with a copy of the node's directory; 0: with an empty one"}, lasting(5 * second)}},
 })
 
-// clusterStretch is how much longer the plan of a cluster is than that of a
-// single node: elections take seconds.
+// clusterStretch makes the plans of a cluster long: elections take seconds.
 const clusterStretch = 3
 
 // DrawCluster makes the random plan of a seed for three nodes. It has the
@@ -60,12 +59,10 @@ func DrawCluster(seed uint64) *Plan {
 	if prng.New(seed).Fork("elections").Bool(electionsPermille) {
 		return drawElections(seed)
 	}
-	p := draw(seed, kinds)
+	p := draw(seed, clusterStretch, kinds)
 	p.setKnob("nodes", 3)
-	p.End *= clusterStretch
 	for i := range p.Events {
 		e := &p.Events[i]
-		e.At *= clusterStretch
 		if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}

@@ -37,6 +37,24 @@ func (g *generator) corners(r *prng.Rand) {
 	g.add(r, at, "discard_topic", num("n", r.Range(10, 80)), num("read", 1), forMillis(r, 50, 1500))
 	if r.Bool(500) {
 		g.longCheckpoint(r, at)
+	} else if r.Bool(200) {
+		g.damagedPartition(r)
+	}
+}
+
+// damagedPartition takes a file of a partition away early. So the broker has
+// many checkpoints and starts while it keeps that partition's records aside.
+func (g *generator) damagedPartition(r *prng.Rand) {
+	g.plan.setKnob("segment_bytes", 4<<10)
+	g.plan.setKnob("checkpoint_every", 300*millisecond)
+	at := g.plan.End / (beats + 1) * 4
+	for range 3 {
+		g.add(r, at, "lose_file", word("area", areaWords, "topics"))
+	}
+	for g.add(r, at+20*clock.Millisecond, "kill"); at < g.plan.End*3/4; {
+		at += g.plan.End / 5
+		g.add(r, at, "kill")
+		g.add(r, at+between(r, 20, 150), "kill")
 	}
 }
 
@@ -47,7 +65,7 @@ func (g *generator) loneRawClient(r *prng.Rand) {
 		g.plan.setKnob("lease", second)
 	}
 	client := num("client", g.addClient(r, early(r), "raw_client", num("topic", 0), num("group", groups)))
-	at := 300*clock.Millisecond + g.anytime(r)/4
+	at := latestEarly + g.anytime(r)/4
 	g.add(r, at, "raw_requests", client, num("n", 60))
 	if r.Bool(500) {
 		g.add(r, at, "raw_requests", client, num("n", 1600), num("far", 1))

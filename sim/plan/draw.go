@@ -15,15 +15,17 @@ const poisonPermille = 160
 
 // Draw makes the random plan of a seed for a single node.
 func Draw(seed uint64) *Plan {
-	return draw(seed, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))
+	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
+	return draw(seed, stretch, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order
-// does not matter.
-func draw(seed uint64, kinds []*Kind) *Plan {
+// does not matter. The fault phase lasts stretch times 4 to 16 s: in a short
+// one faults overlap, and in a long one the broker gets work done between them.
+func draw(seed uint64, stretch int64, kinds []*Kind) *Plan {
 	g := generator{plan: &Plan{Seed: seed, Expect: ExpectHeld}, rand: prng.New(prng.Mix(seed, 0x6d6f72746172)), kinds: kinds}
 	g.poisoned = g.rand.Fork("poisoned").Bool(poisonPermille)
-	g.plan.End = clock.Duration(g.rand.Fork("end").Range(4, 16)) * clock.Second
+	g.plan.End = clock.Duration(g.rand.Fork("end").Range(4, 16)*stretch) * clock.Second
 	g.knobs()
 	g.retention()
 	g.topics()
@@ -109,15 +111,28 @@ func bit(b bool) int {
 	return 0
 }
 
-// anytime draws an instant of the fault phase.
+// beats is the number of instants at which bursts and faults meet. A burst
+// takes milliseconds, so by chance a fault would mostly find the broker idle.
+const beats = 12
+
+// beat draws one of these instants.
+func (g *generator) beat(r *prng.Rand) clock.Duration {
+	return g.plan.End / (beats + 1) * clock.Duration(1+r.Intn(beats))
+}
+
+// anytime draws an instant of the fault phase, often just after a beat.
 func (g *generator) anytime(r *prng.Rand) clock.Duration {
+	if r.Bool(400) {
+		return g.beat(r) + clock.Duration(r.Range(0, pick(r, 2, 10, 50)*millisecond))
+	}
 	return clock.Duration(r.Range(int64(50*clock.Millisecond), int64(g.plan.End)))
 }
 
+// latestEarly is the latest instant that early draws.
+const latestEarly = 300 * clock.Millisecond
+
 // early draws an instant at which most clients start.
-func early(r *prng.Rand) clock.Duration {
-	return clock.Duration(r.Range(0, int64(300*clock.Millisecond)))
-}
+func early(r *prng.Rand) clock.Duration { return clock.Duration(r.Range(0, int64(latestEarly))) }
 
 // forMillis draws how long something lasts.
 func forMillis(r *prng.Rand, low, high int64) Arg {

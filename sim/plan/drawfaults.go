@@ -33,6 +33,11 @@ func sometimesBeyond(permille int, one func(g *generator, r *prng.Rand, at clock
 		at := clock.Duration(half + r.Range(0, half-1))
 		one(g, r, at)
 		g.add(r, at+clock.Duration(r.Range(0, int64(500*clock.Millisecond))), "power_loss", num("down", clock.Millisecond))
+		again := at + clock.Duration(r.Range(0, int64(g.plan.End-at)))
+		for range r.Intn(3) { // starts that follow each other, with what the first one made of the damage
+			g.add(r, min(again, g.plan.End), "kill")
+			again += clock.Duration(r.Range(50, 300)) * clock.Millisecond
+		}
 	}
 }
 

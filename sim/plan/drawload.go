@@ -91,7 +91,11 @@ func (g *generator) publishes(r *prng.Rand) {
 		if r.Bool(300) {
 			args = append(args, num("gap", pick(r, 100, 1000, 10_000)*int64(clock.Microsecond)))
 		}
-		g.add(r, clock.Duration(r.Range(0, int64(g.plan.End)*9/10)), "publish", args...)
+		at := clock.Duration(r.Range(0, int64(g.plan.End)*9/10))
+		if r.Bool(600) {
+			at = g.beat(r)
+		}
+		g.add(r, at, "publish", args...)
 	}
 }
 

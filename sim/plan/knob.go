@@ -117,7 +117,8 @@ var knobs = []*Knob{
 	// Rare states (corners.go).
 	{Param{Name: "pending_bytes", Unit: Bytes, Max: 256 << 20, What: "uncommitted bytes beyond which publishes are refused; 0: the broker's limit"}, nil},
 	{Param{Name: "window_bytes", Unit: Bytes, Max: 256 << 20, What: "memory for dedup windows, until a restart after the fault phase; 0: the broker's default"}, nil},
-	{Param{Name: "whims", Unit: Permille, Max: 1000, What: "messages at which a client cancels, pauses, settles as the lease ends, or lets the broker route a key"}, nil},
+	{Param{Name: "whims", Unit: Permille, Max: 1000, What: "messages at which a client cancels, pauses, settles as the lease ends, or lets the broker route a key"},
+		sometimes(250, 2, 10)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},
 
 	// Retention, for all topics (retention.go).
@@ -139,6 +140,8 @@ var knobs = []*Knob{
 		sometimes(200, 30, 300, 900)},
 	{Param{Name: "in_flight", Unit: Count, Min: 1, Max: math.MaxInt32, Default: 64, What: "publishes that a producer has unanswered at most"},
 		oneOf(1, 16, 128)},
+	{Param{Name: "publishes_after", Unit: Count, Max: unbounded, Default: unbounded, What: "messages that a producer still publishes after the fault phase"},
+		sometimes(900, 30)},
 	{Param{Name: "headers", Unit: Permille, Max: 1000, Default: 0, What: "messages that have headers, and NACKs that have a text"},
 		sometimes(200, 500, 1000)},
 

@@ -24,6 +24,7 @@ var (
 	// unconfirmed is for a broker that must not wait without end.
 	unconfirmed = Param{Name: "unconfirmed", Unit: Permille, Max: 1000, What: "REVOKEs that the client does not confirm"}
 	marksWork   = Param{Name: "marks_work", Unit: Flag, Max: 1, What: "1: it announces MARKS_WORK, and says which deliveries it works on"}
+	lookups     = Param{Name: "lookups", Unit: Count, Max: 1000, What: "its first connections, which only look up a topic of topic_churn"}
 )
 
 // messages declares a number of messages.
@@ -64,7 +65,7 @@ var loadKinds = []*Kind{
 			flag("mortal", 0, "1: a poison message kills the client"),
 			flag("hang", 0, "1: handlers of the topic's first partition end only when all other work is done"),
 			restart}},
-	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, twin, unconfirmed, marksWork}, draw: (*generator).startRawClients,
+	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, twin, unconfirmed, marksWork, lookups}, draw: (*generator).startRawClients,
 		What: "A client starts that speaks the protocol without a library, consumes, and does what raw_requests asks of it."},
 	{Name: "worker", About: Load, draw: (*generator).startPoisoned,
 		What: "A consumer starts that speaks the protocol without a library and dies of poison messages.",

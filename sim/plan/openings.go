@@ -15,6 +15,9 @@ var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Durat
 	(*generator).journalUnreadable,
 	(*generator).crashInCopy,
 	(*generator).twin,
+	(*generator).staleLeader,
+	(*generator).followerAhead,
+	(*generator).leaderAlone,
 }
 
 // opening draws an opening or none, and returns when it is over.
@@ -111,4 +114,36 @@ func (g *generator) twin(r *prng.Rand, at clock.Duration) clock.Duration {
 	lasts := between(r, 500, 5000)
 	g.add(r, at+clock.Second, "twin", hits([]string{"n1", "n2"}[r.Intn(2)]), num("copy", r.Intn(2)), num("for", lasts))
 	return lasts + 2*clock.Second
+}
+
+// staleLeader keeps a leader from its followers but not from its clients, while
+// its successor makes topics. A raw client asks both for them.
+func (g *generator) staleLeader(r *prng.Rand, at clock.Duration) clock.Duration {
+	away := between(r, 7000, 9000)
+	g.add(r, at, "split", num("for", away))
+	g.add(r, at+4500*clock.Millisecond, "topic_churn", num("n", 4))
+	g.addClient(r, at+5500*clock.Millisecond, "raw_client", num("topic", 0), num("group", 0), num("lookups", 30))
+	return away
+}
+
+// followerAhead gives one follower entries that the leader then loses before
+// its own sync. The other two elect without that follower.
+func (g *generator) followerAhead(r *prng.Rand, at clock.Duration) clock.Duration {
+	ahead, away := between(r, 200, 600), between(r, 4000, 7000)
+	g.add(r, at, "split", hits("third"), num("for", ahead))
+	g.add(r, at, "disk_stall", word("lane", laneWords, "journal"), num("for", ahead+clock.Millisecond))
+	g.add(r, at, "topic_churn", num("n", 1)) // an entry, before the stall holds up the write of an idle journal
+	g.add(r, at+ahead, "split", hits("follower"), num("for", away))
+	g.add(r, at+ahead, "power_loss", num("down", clock.Millisecond))
+	return ahead + away + 2*clock.Second
+}
+
+// leaderAlone lets a leader refuse changes and then go on in the same epoch. A
+// raw client has a backlog then, so deliveries are refused and taken back.
+func (g *generator) leaderAlone(r *prng.Rand, at clock.Duration) clock.Duration {
+	away := between(r, 1500, 2500)
+	id := g.addClient(r, 0, "raw_client", num("topic", 0), num("group", 1))
+	g.add(r, at-800*clock.Millisecond, "client_stall", num("client", id), num("for", 2*clock.Second))
+	g.add(r, at, "kill", hits("followers"), num("down", away))
+	return away + 3*clock.Second
 }

@@ -88,7 +88,7 @@ func TestPlansDiffer(t *testing.T) {
 	with := map[string]int{}
 	for seed := uint64(1); seed <= seeds; seed++ {
 		seen := map[string]bool{}
-		for _, e := range draw(seed, kinds).Events {
+		for _, e := range draw(seed, 1, kinds).Events {
 			seen[e.Kind.Name] = true
 		}
 		for k := range seen { // order-free: counts
@@ -112,12 +112,12 @@ func TestDrawsAreIndependent(t *testing.T) {
 	slices.Reverse(moved)
 	without := slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.Name == "cut" })
 	for seed := uint64(1); seed <= 50; seed++ {
-		p := draw(seed, kinds)
-		if q := draw(seed, moved); q.String() != p.String() {
+		p := draw(seed, 1, kinds)
+		if q := draw(seed, 1, moved); q.String() != p.String() {
 			t.Fatalf("seed %d: the plan depends on the order of the registry", seed)
 		}
 		p.Events = slices.DeleteFunc(p.Events, func(e Event) bool { return e.Kind.Name == "cut" })
-		if q := draw(seed, without); q.String() != p.String() {
+		if q := draw(seed, 1, without); q.String() != p.String() {
 			t.Fatalf("seed %d: without cut, other events change", seed)
 		}
 	}

@@ -3,6 +3,7 @@ package plan
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
@@ -52,4 +53,26 @@ func (g *generator) sets(r *prng.Rand) {
 		}
 		g.add(r, g.anytime(r), "set", args...)
 	}
+	if r.Bool(400) {
+		g.setBeforeRepeat(r)
+	}
+	if r.Bool(300) { // a lease gets much shorter while slow handlers run
+		topic, group := num("topic", 0), num("group", groups+1)
+		g.addClient(r, early(r), "consumer", topic, group, num("late_ack", 30), num("renew", 1), num("hand_out", 20))
+		for range 3 {
+			g.add(r, g.anytime(r), "set", topic, group, num("lease", pick(r, 0, 150, 300)*millisecond))
+		}
+	}
+}
+
+// setBeforeRepeat lowers the size of messages while a producer misses the
+// answers to larger ones, which it then repeats.
+func (g *generator) setBeforeRepeat(r *prng.Rand) {
+	at, producer := g.anytime(r)*3/4, num("client", g.producers[r.Intn(len(g.producers))])
+	g.add(r, at, "partition", producer, word("dir", dirWords, "from_node"), num("for", 500*millisecond))
+	g.add(r, at, "publish", producer, num("n", 3), num("size", 1500))
+	for topic := range g.topicCount {
+		g.add(r, at+50*clock.Millisecond, "set", num("topic", topic), num("size", 1000))
+	}
+	g.add(r, at+450*clock.Millisecond, "power_loss")
 }
