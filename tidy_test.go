@@ -54,7 +54,7 @@ var rooms = []room{
 	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{"node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault"}},
-	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net"}},
+	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault"}},
 	{path: "node/inspect", det: true, may: []string{"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},

@@ -233,6 +233,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		n.out.Exit.Divergent = true
 	default:
 		n.logf(LevelError, "node %d broke the protocol between nodes: %v", c.peers[place].ID, err)
+		n.out.Logs[len(n.out.Logs)-1].Breach = true
 		c.plane.Drop(c.peers[place].ID, err.Error())
 	}
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -29,7 +30,7 @@ func (r *rebuild) begin(c *catchUp, ev *store.Event) bool {
 	n.config.Coverage.Reach("repair.rebuild")
 	n.logDamage("%s offset %d sequence %d: %s; this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
 	// It gives up entries that it has acknowledged.
-	own.Learner = true
+	own.Learner = !fault.On("rebuilt_node_votes")
 	*r = rebuild{own: &own, askAt: n.now.Mono.Add(formingAskEvery)}
 	c.abandon(func() { r.closed = true })
 	return true

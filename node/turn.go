@@ -49,6 +49,7 @@ type LogRecord struct {
 	Level  Level
 	Text   string
 	Damage bool // Text names a damaged place
+	Breach bool // Text says that a peer broke the protocol
 }
 
 // Exit says that the node has ended, and why. Failed is false after a drain

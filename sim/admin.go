@@ -55,9 +55,12 @@ func (a *admin) churn(e *plan.Event) {
 		if r.Bool(400) {
 			kind = core.InputDelete
 		}
-		a.request(core.Input{Kind: kind, Ref: churnRef, Topic: fmt.Sprintf("churn%d", r.Intn(4)), Count: uint16(r.Intn(4))})
+		a.request(core.Input{Kind: kind, Ref: churnRef, Topic: churnedTopic(r), Count: uint16(r.Intn(4))})
 	}
 }
+
+// churnedTopic draws the name of a topic that churn makes and deletes.
+func churnedTopic(r *prng.Rand) string { return fmt.Sprintf("churn%d", r.Intn(4)) }
 
 func (a *admin) turn() {
 	a.runCore()

@@ -201,6 +201,7 @@ func (c *coreClient) onEvent(e *core.Event) {
 		if e.Err.Reason == core.ReasonDisconnected && strings.HasPrefix(e.Err.Message, "the broker sent") {
 			c.w.fail(PropertyProtocol, "client %d: %s", c.id, e.Err.Message)
 		}
+		c.maybeCancelAll()
 	case core.EventRevoked:
 		c.w.coverage.Reach("sim.revoked")
 	case core.EventStopped:
@@ -251,7 +252,7 @@ func (c *coreClient) stall(until clock.Instant) { c.stalledUntil = until }
 
 func (c *coreClient) quiesce() {
 	c.stalledUntil = 0
-	c.producer.resumeAt = 0
+	c.producer.quiesce(c.w.plan.Knob("publishes_after"))
 	if c.produces && c.core != nil {
 		c.wantTurn()
 	}

@@ -106,10 +106,13 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 	i := c.w.rec.addSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: kind, Partition: partition(c.topicID(), d.Partition),
 		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: d.OwnershipEpoch, Call: checker.Time(c.w.now)})
 	s.unanswered = append(s.unanswered, unansweredSettle{i, d.DeliveryID})
+	in := core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle, Value: c.w.headers.forSettle(i)}
 	if kind == checker.Retry || kind == checker.Release {
-		c.w.leases.onGivenBack(d.DeliveryID, 0)
+		in.Delay = c.maybeDelay()
+		in.HasDelay = in.Delay > 0
+		c.w.leases.onGivenBack(d.DeliveryID, in.Delay)
 	}
-	c.queueInput(core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle, Value: c.w.headers.forSettle(i)})
+	c.queueInput(in)
 }
 
 // onSettled adds the answer to a settlement to the history.

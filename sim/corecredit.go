@@ -48,6 +48,12 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
 				c.w.leases.onWorking(m.DeliveryID)
 			}
+			delete(c.tap.library.unrenewed, m.DeliveryID)
+		case wire.OpControlAck:
+			var m wire.ControlAck
+			if m.Decode(f.Payload) == nil {
+				c.tap.library.onConfirmed(c, &m)
+			}
 		case wire.OpNack:
 			var m wire.Nack
 			if m.Decode(f.Payload) == nil && m.Reason == wire.NackRelease {
@@ -65,7 +71,9 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 				a.onCredit(&m, &q)
 			}
 		}
-		a.unanswered = append(a.unanswered, q)
+		if a.unanswered = append(a.unanswered, q); len(a.unanswered) > undisturbedRequestsMax {
+			c.tap.library.disturbedAt = c.w.now
+		}
 	}
 }
 

@@ -95,6 +95,18 @@ func (s *coreProducer) onPublished(c *coreClient, p *core.Published) {
 	}
 }
 
+// quiesce ends the pauses, and gives up all messages but the next ones. Work
+// without faults costs as much as work with them, and finds little.
+func (s *coreProducer) quiesce(most int64) {
+	s.resumeAt = 0
+	for i := range s.bursts {
+		b := &s.bursts[i]
+		b.left = min(b.left, most)
+		most -= b.left
+	}
+	s.bursts = slices.DeleteFunc(s.bursts, func(b burst) bool { return b.left == 0 })
+}
+
 // forgetUnanswered runs when the process dies: the outcomes stay unknown.
 func (s *coreProducer) forgetUnanswered() { s.unanswered = s.unanswered[:0] }
 

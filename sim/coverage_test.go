@@ -18,11 +18,11 @@ var statesWanted = []string{
 	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed",
-	"sim.set_max_unsettled", "sim.kept_publish_max_rate",
+	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",
 	"read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
 	"sim.deleted_with_members", "sim.deleted_with_dead_letters", "sim.deleted_dirs_checked",
 	"node.pending_full", "node.journal_full", "sim.windows_full", "sim.two_subscriptions", "sim.sub_behind_requests",
-	"sim.canceled", "sim.paused", "sim.settled_at_lease_end", "sim.repeat_far_back", "sim.repeat_beyond_window", "sim.delay_of_hours", "sim.audited",
+	"sim.canceled", "sim.canceled_after_loss", "sim.paused", "sim.settled_at_lease_end", "sim.repeat_far_back", "sim.repeat_beyond_window", "sim.delay_of_hours", "sim.audited",
 	"checkpoint.publish", "checkpoint.deliver", "checkpoint.ack", "checkpoint.nack", "checkpoint.dead_letter", "checkpoint.defer", "checkpoint.join", "checkpoint.leave",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
@@ -34,7 +34,7 @@ var clusterStatesWanted = []string{
 	"sim.failover", "sim.wiped", "sim.lookout", "catchup.switched", "catchup.segment_kept", "catchup.gave_up",
 	"node.deposed", "node.quorum_lost", "node.joined_as_learner", "node.followers_full",
 	"replica.truncated", "replica.fed_from_journal", "replica.follower_too_far_behind", "replica.learner_votes", "replica.third_not_heard",
-	"sim.foreign_dir_refused", "sim.twin_refused", "sim.old_request", "sim.leads_before_replay",
+	"sim.foreign_dir_refused", "sim.twin_refused", "sim.old_request", "sim.leads_before_replay", "sim.lookup_at_deposed_leader",
 	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED",
 }
 

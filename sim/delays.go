@@ -16,14 +16,18 @@ import (
 // not late, and that those behind it do not wait for it. Package checker finds
 // one that is early.
 type delays struct {
-	used     bool  // by the plan
-	permille int   // of the messages get a random delay
-	left     int64 // random delays: a small max_delayed lets few through in the time of a run
-	fastest  int64 // rate of a clock, in permille
-	logTime  op.LogMillis
-	asked    map[uint64]clock.Duration // by payload
-	dueBy    map[checker.Partition][]machine.Delayed
+	used         bool  // by the plan
+	permille     int   // of the messages get a random delay
+	left         int64 // random delays: a small max_delayed lets few through in the time of a run
+	fastest      int64 // rate of a clock, in permille
+	logTime      op.LogMillis
+	asked        map[uint64]askedDelay // by payload
+	notDueBefore op.LogMillis          // an acknowledged message is not due before
+	dueBy        map[checker.Partition][]machine.Delayed
 }
+
+// askedDelay is the delay of a message, and the log time before its publish.
+type askedDelay struct{ delay, at op.LogMillis }
 
 // randomDelays are shorter than a commit, longer than a restart, and between.
 var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond, 300 * clock.Millisecond, 2 * clock.Second, 8 * clock.Second}
@@ -31,7 +35,7 @@ var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond
 func newDelays(p *plan.Plan) delays {
 	d := delays{
 		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal,
-		asked: map[uint64]clock.Duration{}, dueBy: map[checker.Partition][]machine.Delayed{},
+		asked: map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{},
 	}
 	for i := range p.Events {
 		switch e := &p.Events[i]; e.Kind.Name {
@@ -59,7 +63,7 @@ func (d *delays) choose(h *checker.Publish, delay clock.Duration) clock.Duration
 		d.left--
 		delay = randomDelays[r.Intn(len(randomDelays))]
 	}
-	d.asked[h.Payload], h.Delay = delay, checker.Time(int64(delay)/d.fastest*simclock.RateNormal)
+	d.asked[h.Payload], h.Delay = askedDelay{op.LogMillis(delay.Millis()), d.logTime}, checker.Time(int64(delay)/d.fastest*simclock.RateNormal)
 	return delay
 }
 
@@ -72,7 +76,9 @@ func (d *delays) onTurn(v machine.View) {
 // onAcknowledged notes by when a message is due.
 func (d *delays) onAcknowledged(h *checker.Publish) {
 	if d.used {
-		due := d.logTime + op.LogMillis(d.asked[h.Payload].Millis())
+		asked := d.asked[h.Payload]
+		due := d.logTime + asked.delay
+		d.notDueBefore = max(d.notDueBefore, asked.at+asked.delay)
 		d.dueBy[h.Partition] = append(d.dueBy[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: due})
 	}
 }

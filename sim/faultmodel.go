@@ -38,6 +38,7 @@ type faultModel struct {
 	syncLied      bool       // a sync reported success and did nothing
 	lieExposed    bool       // the power went after that
 	fileGone      bool       // a file was lost, or a write went to another place
+	onlySegments  bool       // faults beyond the model have hit nothing but the files of partitions
 	diskFilled    bool       // by somebody else than the node
 
 	// What the node made of it.
@@ -55,9 +56,11 @@ func (m *faultModel) onBeyond(e *plan.Event, places int) {
 		panic("sim: " + e.Kind.Name + " is declared to be within the fault model")
 	}
 	if m.beyond == nil {
-		m.beyond = e.Kind
+		m.beyond, m.onlySegments = e.Kind, true
 	}
 	m.places += places
+	inPlace := e.Kind.Name == "lose_file" || e.Kind.Name == "read_fail" || e.Kind.Name == "bit_rot" && e.Word("place") == "any"
+	m.onlySegments = m.onlySegments && inPlace && e.Word("area") == "topics"
 	m.syncLied = m.syncLied || e.Kind.Name == "sync_lie"
 	m.fileGone = m.fileGone || e.Kind.Name == "lose_file" || e.Kind.Name == "misdirect_write"
 }
@@ -101,8 +104,12 @@ func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
 	return false
 }
 
-// onLog checks that the node names damage only where a fault did some.
+// onLog checks that the node names damage only where a fault did some, and
+// blames a peer only if a disk has lost what it had promised.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
+	if r.Breach && m.victim == nil {
+		m.w.note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
+	}
 	if !r.Damage {
 		return
 	}
@@ -153,8 +160,8 @@ func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:
 		return m.diskFilled && n.disk.Size("superblock.mmsb") < 0
-	case e.Damage:
-		return m.spoiled(n)
+	case e.Damage: // a damaged partition leaves the others in service
+		return m.spoiled(n) && !m.onlySegments
 	case e.Err == disk.ErrIO:
 		return m.requestFailed || m.spoiled(n)
 	case e.Err == disk.ErrNotExist:

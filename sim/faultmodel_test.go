@@ -28,6 +28,7 @@ func TestExitExcused(t *testing.T) {
 		{"no fault", faultModel{}, nil},
 		{"a sync that fails", faultModel{requestFailed: true}, []string{"failed request"}},
 		{"rot", faultModel{beyond: rot}, []string{"failed request", "damage"}},
+		{"rot in a segment", faultModel{beyond: rot, onlySegments: true}, []string{"failed request"}},
 		{"a lost file", faultModel{beyond: rot, fileGone: true}, []string{"failed request", "damage", "missing file"}},
 	} {
 		want := map[string]bool{}

@@ -40,15 +40,9 @@ type contentKey struct {
 
 // reset begins with another life of the process.
 func (h *handedOut) reset(c *coreClient) {
-	*h = handedOut{done: map[contentKey]bool{}, repeats: everSets(c.w.plan, "group_idle")}
+	*h = handedOut{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.plan, c.group())}
 	if c.spec.On("strict_order") {
 		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
-	}
-	for i := range c.w.plan.Events {
-		e := &c.w.plan.Events[i]
-		if _, changes := groupQueries[e.Kind.Name]; changes && groupOf(e) == c.group() {
-			h.repeats = true
-		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -129,12 +128,8 @@ func (hw *headerWatch) checkText(e *format.Envelope) {
 	} else if len(e.Text) > 0 {
 		hw.w.fail(PropertyHeaders, "the dead letter of %+v has the text %q, which no NACK of it had", source, e.Text)
 	}
-	resets := func(ev plan.Event) bool {
-		_, changes := groupQueries[ev.Kind.Name]
-		return changes && groupOf(&ev) == source.Group
-	}
 	for _, t := range sent[at+1:] {
-		if t.counts && hw.w.rec.h.Settles[t.settle].Outcome == checker.OK && !slices.ContainsFunc(hw.w.plan.Events, resets) {
+		if t.counts && hw.w.rec.h.Settles[t.settle].Outcome == checker.OK && !mayBeginAnew(hw.w.plan, source.Group) {
 			hw.w.fail(PropertyHeaders, "the dead letter of %+v has the text %.8q, and not the later %.8q", source, e.Text, t.text)
 		}
 	}

@@ -181,7 +181,8 @@ func (w *world) injectPartition(a actor, e *plan.Event) {
 	}
 }
 
-// cutFrom lets no packet pass between the node and a host, as the event says.
+// cutFrom lets no packet pass between the node and a host, as the event says. A
+// link heals when the last of its cuts has ended.
 func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 	w, dir := n.w, e.Word("dir")
 	each := func(do func(from, to string)) {
@@ -192,8 +193,17 @@ func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 			do(n.net.Name(), h.Name())
 		}
 	}
-	each(w.net.Cut)
-	w.after(e.Span("for"), func() { each(w.net.Heal) })
+	each(func(from, to string) {
+		w.cuts[[2]string{from, to}]++
+		w.net.Cut(from, to)
+	})
+	w.after(e.Span("for"), func() {
+		each(func(from, to string) {
+			if w.cuts[[2]string{from, to}]--; w.cuts[[2]string{from, to}] == 0 {
+				w.net.Heal(from, to)
+			}
+		})
+	})
 }
 
 func (w *world) injectSlowLink(a actor, e *plan.Event) { w.slowLink(a.host(), e) }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -39,7 +40,10 @@ type lateRequest struct {
 	shares  bool // a SUB with SHARE_CREDIT
 	ordered bool // a SUB with ORDERED
 
-	rejects   uint64 // the delivery that a NACK makes a dead letter
+	sub       uint16        // of a HEARTBEAT
+	readAt    clock.Instant // by the node's own clock
+	exists    op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
+	rejects   uint64        // the delivery that a NACK makes a dead letter
 	pull      pullLimits
 	pub       readPub
 	oldestAt  clock.Instant // since when it is the oldest
@@ -72,6 +76,9 @@ func (l *lateWatch) observeEvent(e *net.Event) {
 	}
 	c := l.conn(e.Conn)
 	if c == nil {
+		if e.Kind == net.EventClosed {
+			l.onPeerClosed(e.Conn)
+		}
 		return
 	}
 	switch e.Kind {
@@ -104,12 +111,12 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		return
 	}
 	c.heardAt, c.silentTurn = l.patient, 0
-	q := lateRequest{op: f.Op, turn: l.turn, oldestAt: l.patient}
+	q := lateRequest{op: f.Op, turn: l.turn, readAt: l.mono, oldestAt: l.patient}
 	switch f.Op {
 	case wire.OpConnect:
 		q.holds, q.slow = true, true
 	case wire.OpDeclare:
-		q.holds = true
+		q.holds, q.exists = true, l.w.lookedUp(f.Payload)
 	case wire.OpSub:
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
@@ -120,6 +127,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpHeartbeat:
 		var m wire.Heartbeat
 		q.holds = m.Decode(f.Payload) == nil && m.State == wire.HeartbeatLeave
+		q.sub = m.SubscriptionID
 	case wire.OpNack:
 		var m wire.Nack
 		q.slow = m.Decode(f.Payload) == nil && m.Reason == wire.NackReject
@@ -133,8 +141,14 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		} else {
 			l.markLeaseEnd(m.DeliveryID)
 		}
+	case wire.OpCredit:
+		var m wire.Credit
+		if m.Decode(f.Payload) == nil && m.Mode == wire.CreditSet && c.sub(m.SubscriptionID) != nil {
+			c.sub(m.SubscriptionID).narrowed = true
+		}
 	case wire.OpPub:
 		q.pub = l.readPub(f.Payload)
+		l.w.largeMessages = l.w.largeMessages || len(f.Payload) > smallFrameMax
 	case wire.OpPull:
 		q.pull.decode(f.Payload)
 	default:
@@ -173,6 +187,9 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 		var m wire.OK
 		if m.Decode(f.Payload) == nil {
 			l.checkPub(c, m.RequestOp, wire.CodeOK, m.Result)
+			if m.RequestOp == wire.OpHeartbeat && len(c.requests) > 0 {
+				l.onHeartbeat(c, &c.requests[0])
+			}
 			l.onAnswer(c, m.RequestOp, m.Result)
 		}
 	case wire.OpErr:
@@ -181,6 +198,7 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 			info, _ := m.Code.Info()
 			c.refused = c.refused || info.Close
 			l.checkPub(c, m.RequestOp, m.Code, nil)
+			l.checkDenial(c, &m)
 			l.onAnswer(c, m.RequestOp, nil)
 		}
 	case wire.OpMsg:
@@ -207,7 +225,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	c.heardAt, c.silentTurn = l.patient, 0
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
-		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub})
+		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
 		if len(c.subs) > 1 && len(c.subs[0].owned) > 0 {
 			l.w.coverage.Reach("sim.two_subscriptions")
 		}

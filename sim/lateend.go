@@ -124,7 +124,7 @@ func (l *lateWatch) checkHeld(v machine.View) {
 	now := l.logTime(v)
 	var held []heldGroup
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
-		if g.HoldUntil == 0 || g.HoldUntil > now || len(g.Members) == 0 {
+		if g.HoldUntil == 0 || g.HoldUntil > now || !slices.ContainsFunc(g.Members, l.isTold) {
 			continue
 		}
 		h := heldGroup{id: g.ID, hold: g.HoldUntil, at: l.patient}
@@ -137,4 +137,12 @@ func (l *lateWatch) checkHeld(v machine.View) {
 		held = append(held, h)
 	}
 	l.held = held
+}
+
+// isTold reports whether a connection was told that it is the member. A Join
+// that was answered with QUORUM_LOST makes a member that nobody waits for.
+func (l *lateWatch) isTold(member op.MemberID) bool {
+	return slices.ContainsFunc(l.conns, func(c *lateConn) bool {
+		return slices.ContainsFunc(c.subs, func(s *lateSub) bool { return s.member == uint64(member) })
+	})
 }

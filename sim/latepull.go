@@ -16,6 +16,13 @@ type lateSub struct {
 	ordered bool // ORDERED: first deliveries may wait for a message that was delivered
 	owned   []latePartition
 	told    wire.SubResult
+
+	aliveAt     clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
+	mayBeSilent bool           // for too long, once
+	passedAt    clock.Instant  // when passedOver was counted last
+	narrowed    bool           // a CREDIT has set its window
+	served      op.PartitionID // by the last MSG
+	passedOver  int            // PULLs in a row that brought only that, while another partition waited
 }
 
 type latePartition struct {
@@ -26,18 +33,37 @@ type latePartition struct {
 	unsettled []op.Sequence // that were sent under a max_unsettled, and some that are settled
 }
 
-// pullLimits is what a PULL says about how long it waits.
+// pullLimits is what a PULL says about how long it waits and how much it takes.
 type pullLimits struct {
-	sub      uint16
-	wait     clock.Duration
-	minBytes uint32
+	sub             uint16
+	wait            clock.Duration
+	minBytes        uint32
+	messages, bytes int64 // that it may still be sent
+	served          bool
 }
 
 func (p *pullLimits) decode(payload []byte) {
 	var m wire.Pull
 	if m.Decode(payload) == nil {
-		*p = pullLimits{m.SubscriptionID, clock.Duration(m.WaitMs) * clock.Millisecond, m.MinBytes}
+		*p = pullLimits{sub: m.SubscriptionID, wait: clock.Duration(m.WaitMs) * clock.Millisecond, minBytes: m.MinBytes, messages: int64(m.MaxMsgs), bytes: int64(m.MaxBytes)}
 	}
+}
+
+// countMsg counts a message for the oldest PULL within whose limits it is, and
+// reports whether there is one. max_bytes never holds back the first message.
+func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
+	for i := range c.requests {
+		p := &c.requests[i].pull
+		if c.requests[i].op != wire.OpPull || p.sub != m.SubscriptionID {
+			continue
+		}
+		first = !p.served
+		p.messages, p.bytes, p.served = p.messages-1, p.bytes-int64(len(m.Key)+m.CreditSize()), true
+		if p.messages >= 0 && (p.bytes >= 0 || first) {
+			return true, first
+		}
+	}
+	return false, false
 }
 
 func (c *lateConn) sub(id uint16) *lateSub {
@@ -62,6 +88,11 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	s := c.sub(m.SubscriptionID)
 	if s == nil {
 		return
+	}
+	if ok, first := c.countMsg(m); ok {
+		l.checkTurns(s, op.PartitionID(m.Partition), first)
+	} else if !c.ignored {
+		l.w.note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
 		p.sent = max(p.sent, op.Sequence(m.Sequence))
@@ -95,7 +126,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	}
 	s := c.sub(q.pull.sub)
 	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.lacksOutput() && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
-		if p := l.firstDelivery(s); p != nil && !l.mayBeDeferring() {
+		if p := l.firstDeliveryBeside(s, op.PartitionID(wire.PartitionAny)); p != nil && !l.mayBeDeferring() {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}
 	}
@@ -105,14 +136,14 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	}
 }
 
-// firstDelivery returns a partition of which the member can be sent a message
-// that was never delivered, or nil.
-func (l *lateWatch) firstDelivery(s *lateSub) *latePartition {
+// firstDeliveryBeside returns a partition, other than the given one, of which
+// the member can be sent a message that was never delivered, or nil.
+func (l *lateWatch) firstDeliveryBeside(s *lateSub, beside op.PartitionID) *latePartition {
 	v := l.node.process.Machine().View()
 	for i := range s.owned {
 		p := &s.owned[i]
 		c, ok := l.cursor(v, p)
-		if !ok || !l.owns(v, s, p) {
+		if !ok || p.partition == beside || !l.owns(v, s, p) {
 			continue
 		}
 		next := max(c.NextFirst, p.sent+1)

@@ -50,8 +50,10 @@ type lateWatch struct {
 	unfinished bool           // the node asks for another turn at once: it has not done all that is due
 	idle       bool           // the disk had nothing to do at the end of the last turn
 	scarceAt   clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
+	resumedAt  clock.Instant  // when the last pause ended, by mono
 	appliedAt  clock.Instant  // when the last op was applied, by mono
 
+	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
 	leases  []ending
 	revokes []ending
@@ -68,7 +70,7 @@ const longAgo = -clock.Instant(clock.Hour)
 
 // reset begins with another incarnation.
 func (l *lateWatch) reset() {
-	*l = lateWatch{w: l.w, node: l.node, renewed: map[uint64]clock.Instant{}, readAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, readAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -90,6 +92,9 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 	}
 	if l.paused && l.lacksResources() {
 		l.scarceAt = l.scarceAt.Add(gap) // it could not try again meanwhile
+	}
+	if l.paused {
+		l.resumedAt = now.Mono
 	}
 	if l.turn++; !l.applying {
 		l.applyTurn = l.turn
@@ -170,6 +175,7 @@ func (l *lateWatch) sample() {
 	v := l.node.process.Machine().View()
 	l.checkRetries(v)
 	l.checkHeld(v)
+	l.checkIdle()
 }
 
 // appliedTurns says up to which turn every op that the node proposed is
@@ -249,6 +255,8 @@ func (l *lateWatch) observeRequests(reqs []net.Request, disks []disk.Request) {
 	for i := range reqs {
 		if c := l.conn(reqs[i].Conn); c != nil {
 			l.observeRequest(c, &reqs[i])
+		} else if reqs[i].Kind == net.RequestDial {
+			l.onDial(&reqs[i])
 		}
 	}
 }

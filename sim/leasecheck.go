@@ -53,12 +53,9 @@ func (l *leaseWatch) fail(property string, at clock.Instant, format string, args
 // time for a delivery and before an instant.
 func (l *leaseWatch) backoff(n int, delivery uint64, before clock.Instant) clock.Duration {
 	s := l.sent[delivery]
-	d := clock.Duration(l.w.settings.during(s.scope, op.SettingBackoffBase, s.at, before).low)
-	limit := clock.Duration(l.w.settings.during(s.scope, op.SettingBackoffMax, s.at, before).low)
-	for i := 1; i < n && d < 2*limit; i++ {
-		d *= 2
-	}
-	return min(d-d/10, limit)
+	limit := l.w.settings.during(s.scope, op.SettingBackoffMax, s.at, before).low
+	d := doubled(l.w.settings.during(s.scope, op.SettingBackoffBase, s.at, before).low, limit, n)
+	return min(d-d/10, clock.Duration(limit))
 }
 
 // groupMessage names a message of a group. generation tells apart what the

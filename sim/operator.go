@@ -66,6 +66,14 @@ const jobPauseMax = 100 * clock.Millisecond
 // refuses them.
 var groupQueries = map[string]inspect.QueryKind{"reset_group": inspect.QueryGroupReset, "delete_group": inspect.QueryGroupDelete}
 
+// mayBeginAnew reports whether a group of a plan may get messages again that it
+// has settled: it is reset or deleted, or deleted because it is idle.
+func mayBeginAnew(p *plan.Plan, group string) bool {
+	return everSets(p, "group_idle") || slices.ContainsFunc(p.Events, func(e plan.Event) bool {
+		return groupQueries[e.Kind.Name] != inspect.QueryInvalid && groupOf(&e) == group
+	})
+}
+
 func (j *job) changesGroup() bool { return groupQueries[j.kind] != inspect.QueryInvalid }
 
 // begin starts a job. crash_clients=1 makes the group's clients crash first,

@@ -155,9 +155,31 @@ var bugs = []Bug{
 	{"reset_keeps_entries", PropertyInvariant, []string{PropertyPanic}, "a reset keeps the deliveries of before"},
 	{"reset_to_time_one_late", checker.PropertyResetToTime, nil, "a reset to a time skips the first message of that time"},
 	{"epochs_restart_with_group", checker.PropertyOwnership, []string{checker.PropertyCountersFall}, "a group that is made again has the ownership epochs of the one before"},
+
+	// Mistakes that others planted, and that checks or plans were made for.
+	{"purge_leaves_last", PropertyDeadLetterState, nil, "the last dead letter of a purge stays live"},
+	{"first_message_held_back", PropertyLate, nil, "max_bytes holds back the first message of a PULL"},
+	{"max_bytes_ignored", PropertyPullLimits, nil, "a PULL is sent more than max_bytes"},
+	{"same_partition_first", PropertyTurns, nil, "a PULL begins with the partition that was served last"},
+	{"backoff_above_limit", PropertyDueTime, nil, "a backoff grows beyond its maximum"},
+	{"progress_renews_expired", PropertyLease, nil, "PROGRESS is accepted though the end of the lease is on its way into the log"},
+	{"heartbeat_is_no_sign", PropertyMemberKept, nil, "a member that sends only HEARTBEATs is removed"},
+	{"repeat_must_fit", PropertySettings, nil, "the repeat of a stored message is refused for a size that was lowered since"},
+	{"idle_write_skipped", PropertyIdle, nil, "an idle journal does not record that its last entry is durable"},
+	{"tick_only_for_deferred", PropertyIdle, nil, "log time is kept only for delayed messages that a group has come to"},
+	{"kept_checkpoint_removed", PropertyAvailability, nil, "a start removes the checkpoint that has the records of a damaged partition"},
+	{"lost_publish_called_refused", checker.PropertyAborted, nil, "the library calls a publish refused whose answer was lost"},
+	{"shorter_lease_not_renewed", PropertyRenewal, nil, "the library renews too seldom after a lease was shortened"},
+	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
+	{"release_forgets_delay", PropertyBackoff, nil, "the library sends no delay with a release"},
 }
 
 var clusterBugs = []Bug{
+	{"denial_without_commit", PropertyStaleDenial, nil, "a leader denies a topic without making sure that it still leads"},
+	{"rollback_keeps_credit", PropertyCreditKept, nil, "deliveries that are taken back still cost credit"},
+	{"rebuilt_node_votes", PropertyPromise, nil, "a node that has given up its damaged log votes at once"},
+	{"redial_without_bound", PropertyIdle, nil, "the pause between two dials of a peer doubles for ever"},
+	{"replica_match_outlives_leader", PropertyPromise, []string{PropertyAgreement}, "a follower takes what matched one leader's log to match the next one's"},
 	{"repair_only_from_whole_nodes", PropertyRepair, []string{PropertyLiveness}, "a node with any damage gives no records to the others"},
 	{"segment_size_of_each_node", PropertySameFiles, nil, "a node ends segments by its own configuration"},
 	{"replica_commit_alone", PropertyDurable, []string{PropertyPromise}, "a leader commits what it alone has flushed"},

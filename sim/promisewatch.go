@@ -44,6 +44,7 @@ type promiser struct {
 
 	// Since its process began:
 	learns bool // it was a learner after its last turn
+	ready  bool // it has recovered once
 	met    uint // bit set of the places that have sent it a message
 }
 
@@ -153,13 +154,16 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 	v.owes = max(v.owes, n.process.Applied())
 }
 
-// checkLearner checks a learner that has become a voter in this turn.
+// checkLearner checks a node that has become a voter in this turn.
 func (p *promiseWatch) checkLearner(n *simNode) {
 	v, votes := &p.nodes[n.slot], n.process.Votes()
 	if v.learns && votes && bits.OnesCount(v.met) < 2 && n.slot != twinSlot {
 		p.w.fail(PropertyPromise, "%s is a learner no more, but has not heard the promises of both other nodes since its start", n.net.Name())
 	}
-	v.learns = n.process.Ready() && !votes
+	if !v.ready && votes && n.process.Reloads() > 0 {
+		p.w.fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
+	}
+	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
 }
 
 // checkVoter checks a vote or a flush that counts.
@@ -205,7 +209,7 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 // onStart runs when a process begins.
 func (p *promiseWatch) onStart(n *simNode) {
 	v := &p.nodes[n.slot]
-	v.learns, v.met = false, 0
+	v.learns, v.ready, v.met = false, false, 0
 }
 
 // onWiped runs when a node loses its disk.

@@ -20,12 +20,22 @@ const (
 	PropertyStop         = "stop"         // a stop left something unanswered, or charged a delivery
 	PropertyLeak         = "leak"         // connections are left after their clients have gone
 
-	PropertyLeaseCharge = "charge-per-lease" // a delivery was charged twice, without a cause, or not at all
-	PropertyMoves       = "fewest-moves"     // a change of members moved too many partitions, or left unequal shares
-	PropertyNumbers     = "admin-numbers"    // depth, lag, stats or explain differ from the model
-	PropertyStrictOrder = "strict-order"     // the client library let a message overtake under StrictOrder
-	PropertyWindow      = "dedup-window"     // a repeat within the dedup window was not recognized
-	PropertyLeftover    = "leftover"         // the directory of a deleted topic stays
+	PropertyLeaseCharge     = "charge-per-lease"  // a delivery was charged twice, without a cause, or not at all
+	PropertyMoves           = "fewest-moves"      // a change of members moved too many partitions, or left unequal shares
+	PropertyNumbers         = "admin-numbers"     // depth, lag, stats or explain differ from the model
+	PropertyStrictOrder     = "strict-order"      // the client library let a message overtake under StrictOrder
+	PropertyWindow          = "dedup-window"      // a repeat within the dedup window was not recognized
+	PropertyPullLimits      = "pull-limits"       // a PULL was sent more than it asked for
+	PropertyDeadLetterState = "dead-letter-state" // a dead letter is live, redriven or purged against the model
+	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG
+	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
+	PropertyIdle            = "idle-work"         // a node did not record what is durable, keep log time, or dial a peer again
+	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
+	PropertyTurns           = "partition-turns"   // a partition waited while PULL after PULL brought only another one
+	PropertyRenewal         = "lease-renewed"     // the client library let the lease of a running handler end
+	PropertyRevokeWaits     = "revoke-waits"      // the client library confirmed a REVOKE beside a running handler
+	PropertyDueTime         = "due-time"          // a charge or a release made a message due at another time than its backoff says
+	PropertyLeftover        = "leftover"          // the directory of a deleted topic stays
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // what retention may remove stays

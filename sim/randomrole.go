@@ -17,6 +17,8 @@ type randomRole struct {
 	work      []rawWork
 	producers []partitionProducer // by partition; they are made with the first connection
 
+	lookedUpOn uint64 // the last of the client's dials with which it has looked up a topic
+
 	unsettled []rawDelivery // not answered yet
 	marking   []rawDelivery // whose WORKING has no answer yet
 	longHeld  []longHeldDelivery
@@ -38,7 +40,7 @@ type rawWork struct {
 type longHeldDelivery struct {
 	rawDelivery
 	renewAt, settleAt clock.Instant
-	exact             bool // the client wakes up for settleAt
+	exact             bool // the client wakes up for these instants
 }
 
 const (
@@ -57,7 +59,7 @@ func (m *randomRole) act(r *rawClient) {
 	if len(m.producers) == 0 {
 		m.startProducers(r)
 	}
-	if len(r.unanswered) >= randomUnansweredMax || r.w.now < r.backOffUntil {
+	if m.lookUpChurned(r) || len(r.unanswered) >= randomUnansweredMax || r.w.now < r.backOffUntil {
 		return
 	}
 	m.consume(r)
@@ -96,12 +98,17 @@ func (m *randomRole) act(r *rawClient) {
 
 func (m *randomRole) nextAct(r *rawClient, soon clock.Instant) clock.Instant {
 	holds := len(m.unsettled) > 0 || len(m.longHeld) > 0 && !r.member.left
-	if r.phase == rawOpen && len(m.work) == 0 && !r.w.quiesced && !holds {
-		return r.w.now.Add(100 * clock.Millisecond) // there is nothing to do but to keep the connection
+	if r.phase == rawOpen && len(m.work) == 0 && !holds {
+		if !r.w.quiesced {
+			return r.w.now.Add(100 * clock.Millisecond) // there is nothing to do but to keep the connection
+		}
+		if r.member.idle() && m.unfinished(r) == "" {
+			return r.w.now.Add(idlePause)
+		}
 	}
 	for i := range m.longHeld {
-		if d := &m.longHeld[i]; d.exact && d.settleAt > r.w.now {
-			soon = min(soon, d.settleAt)
+		if d := &m.longHeld[i]; d.exact && d.renewAt > r.w.now { // never after settleAt
+			soon = min(soon, d.renewAt)
 		}
 	}
 	return soon
@@ -133,7 +140,7 @@ func (m *randomRole) consume(r *rawClient) {
 			m.settledBefore = m.settledBefore[max(0, len(m.settledBefore)-rememberedMax):]
 		}
 	}
-	if r.member.pulls > 0 {
+	if !r.mayPull() {
 		return
 	}
 	if len(m.unsettled) == 0 {
@@ -144,7 +151,7 @@ func (m *randomRole) consume(r *rawClient) {
 
 func (m *randomRole) pull(r *rawClient, membership uint32, q rawRequest) {
 	r.pull(&wire.Pull{MembershipEpoch: membership,
-		MaxMsgs: uint16(1 + r.rand.Intn(40)), MaxBytes: uint32(1 + r.rand.Intn(1<<20)), WaitMs: uint16(r.rand.Intn(1000)), MinBytes: uint32(r.rand.Intn(100))}, q)
+		MaxMsgs: uint16(1 + r.rand.Intn(40)), MaxBytes: uint32(1 + r.rand.Intn(1<<r.rand.Range(4, 20))), WaitMs: uint16(r.rand.Intn(1000)), MinBytes: uint32(r.rand.Intn(100))}, q)
 }
 
 // settle answers a delivery, mostly with an ACK.
@@ -246,7 +253,7 @@ func (m *randomRole) onAnswer(r *rawClient, q *rawRequest, result []byte, code w
 	switch {
 	case q.op == wire.OpPub && q.index >= 0:
 		err = m.onPublished(r, q, result, code)
-	case q.op == wire.OpDeclare && code == wire.CodeOK:
+	case q.wantTopic != 0 && code == wire.CodeOK:
 		err = m.onLookedUp(r, q, result)
 	case q.working != 0:
 		m.onMarked(q.working)

@@ -171,7 +171,11 @@ func (r *rawClient) dial() {
 	}
 	r.dials++
 	r.conn, r.phase, r.progressAt = net.ConnID(r.life<<32|r.dials), rawDialing, r.w.now
-	r.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: r.conn, Addr: r.w.drawAddr(r.rand)}})
+	addr := r.w.drawAddr(r.rand)
+	if r.looksUp() {
+		addr = r.w.nodes[r.rand.Intn(len(r.w.nodes))].addr()
+	}
+	r.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: r.conn, Addr: addr}})
 }
 
 func (r *rawClient) abort() {

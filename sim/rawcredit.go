@@ -15,20 +15,21 @@ import (
 // most that the broker may know of, and must not become negative.
 type rawCredit struct {
 	count, bytes int64
-	due          bool // a CREDIT is to be sent
-	usesSet      bool // by SET to target, and not by ADD of owed
+	least        int64 // messages that the balance has at least, as long as all CREDITs are ADDs
+	due          bool  // a CREDIT is to be sent
+	usesSet      bool  // by SET to target, and not by ADD of owed
 	owed         wire.Credit
 	target       wire.Credit
 	widened      bool // target was raised to what a large message takes
 }
 
 func newRawCredit(count, bytes int64) rawCredit {
-	return rawCredit{count: count, bytes: bytes, target: wire.Credit{CreditCount: uint16(count), CreditBytes: uint32(bytes)}}
+	return rawCredit{count: count, bytes: bytes, least: count, target: wire.Credit{CreditCount: uint16(count), CreditBytes: uint32(bytes)}}
 }
 
 // spend takes a MSG off the credit. It reports whether there was enough.
 func (c *rawCredit) spend(m *wire.Msg) bool {
-	c.count--
+	c.count, c.least = c.count-1, c.least-1
 	c.bytes -= int64(m.CreditSize())
 	return c.count >= 0 && c.bytes >= 0
 }
@@ -122,6 +123,9 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 			r.w.coverage.Reach("sim.credit_widened")
 		}
 		c.widened = false
+	}
+	if c.least += int64(q.credit.CreditCount); !c.usesSet && !r.scripted() && int64(res.GrantedCount) < min(c.least, r.initialCredit()) {
+		r.w.note(PropertyCreditKept, "raw client %d has a balance of %d messages; its MSGs and CREDITs leave %d", r.id, res.GrantedCount, c.least)
 	}
 	c.count, c.bytes = int64(res.GrantedCount), int64(res.GrantedBytes)
 	for i := range r.unanswered {

@@ -17,6 +17,23 @@ type rawMember struct {
 	owned      []ownedPartition
 	pulls      int // unanswered
 	credit     rawCredit
+	idlePulls  int           // since the last MSG
+	pulledAt   clock.Instant // when the last PULL was sent
+}
+
+// A member pauses between its PULLs once a few have brought nothing. A broker
+// that lets none wait would else be asked thousands of times a second.
+const (
+	idlePullsMax = 4
+	idlePause    = 25 * clock.Millisecond
+)
+
+func (s *rawMember) idle() bool { return s.idlePulls >= idlePullsMax }
+
+// mayPull reports whether it is time for the next PULL.
+func (r *rawClient) mayPull() bool {
+	s := &r.member
+	return s.pulls == 0 && (!s.idle() || r.w.now >= s.pulledAt.Add(idlePause))
 }
 
 // ownedPartition is a partition that the member owns.
@@ -56,7 +73,7 @@ func (r *rawClient) pull(m *wire.Pull, q rawRequest) {
 	for _, o := range s.owned {
 		m.OwnershipEpochs = wire.AppendEpochs(m.OwnershipEpochs, o.epoch)
 	}
-	s.pulls++
+	s.pulls, s.idlePulls, s.pulledAt = s.pulls+1, s.idlePulls+1, r.w.now
 	r.w.rec.polls++
 	r.sendBuf = m.Append(r.sendBuf)
 	q.op, q.index = wire.OpPull, -1
@@ -178,6 +195,7 @@ func (r *rawClient) onNotice(m *wire.Notice) {
 
 // onMsg checks a delivery, adds it to the history, and gives it to the role.
 func (r *rawClient) onMsg(m *wire.Msg) {
+	r.member.idlePulls = 0
 	if m.Attempt > 1 {
 		r.w.coverage.Reach("sim.redelivered")
 	}

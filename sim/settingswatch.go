@@ -126,6 +126,7 @@ func (m *settingsModel) fewestAttempts(s checker.Source, group op.GroupID) uint3
 type readPub struct {
 	topic    op.TopicID
 	size     int64
+	stored   bool          // it repeats a message that the dedup window has
 	at, mono clock.Instant // of the world, and of the node
 }
 
@@ -134,7 +135,8 @@ func (l *lateWatch) readPub(payload []byte) readPub {
 	if len(l.w.settings.changes) == 0 || m.Decode(payload) != nil {
 		return readPub{}
 	}
-	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), l.knowsAt(), l.mono}
+	known := l.node.process.Machine().View().Dedup(op.TopicID(m.TopicID), op.PartitionID(m.Partition), m.ProducerID, m.ProducerSeq)
+	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), m.ProducerID != 0 && known.Verdict == machine.VerdictDuplicate, l.knowsAt(), l.mono}
 }
 
 // checkPub compares the answer to a PUB with the limits of its topic.
@@ -146,6 +148,10 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 	size, rate := m.since(scope{topic: p.topic}, op.SettingMessageBytes, p.at), m.since(scope{topic: p.topic}, op.SettingPublishRate, p.at)
 	var res wire.PubResult
 	switch {
+	case p.stored && p.size > size.low && code == wire.CodeOK:
+		l.w.coverage.Reach("sim.repeat_above_size")
+	case p.stored && code == wire.CodeMutationNotPackable:
+		l.w.fail(PropertySettings, "topic %d refuses the repeat of a message that it has stored, for its size", p.topic)
 	case code == wire.CodeMutationNotPackable:
 		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
 			l.w.fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)

@@ -25,7 +25,10 @@ type shadow struct {
 	deleted []deletedTopic
 }
 
-type shadowLog struct{ trimmed, last uint64 }
+type shadowLog struct {
+	trimmed, last uint64
+	gone          map[op.Sequence]machine.DeadLetterState // of a twin: the dead letters that are not live
+}
 
 type shadowGroup struct {
 	name    string
@@ -63,6 +66,7 @@ func (s *shadow) configure(n *simNode, c *node.Config) {
 			other(h, o, res)
 		}
 		s.ops++
+		n.traceApplied(h, o, res)
 		if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
 			s.groups = nil
 			return
@@ -82,7 +86,10 @@ func (s *shadow) copyAll(v machine.View) {
 	s.logs, s.groups = map[checker.Partition]*shadowLog{}, map[op.GroupID]*shadowGroup{}
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
 		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.admin.isPlanned(t.ID); p++ {
-			s.logs[partition(uint16(t.ID), uint16(p))] = &shadowLog{uint64(v.FirstSeq(t.ID, p) - 1), uint64(v.LastSeq(t.ID, p))}
+			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p))}
+			if s.logs[partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.admin.topicIDs, uint16(t.ID)) {
+				l.copyDeadLetters(v, t.ID, p)
+			}
 		}
 	}
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
@@ -137,6 +144,9 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
 		s.n.w.coverage.Reach("sim.windows_full")
 	}
+	if o.Kind == op.KindRedrive || o.Kind == op.KindPurge {
+		s.followDeadLetters(v, o, res)
+	}
 	if res.Code != wire.CodeOK && res.Code != wire.CodeDLQPathOverflow {
 		return
 	}
@@ -173,6 +183,9 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 	case op.KindLeave:
 		g.members = slices.DeleteFunc(g.members, func(m op.MemberID) bool { return m == o.Member })
 		s.checkMoves(v, o.Group)
+		if o.Cause == op.CauseSuspects {
+			s.n.late.checkRemoval(o.Member)
+		}
 		for p := range g.cursors {
 			for _, seq := range sortedKeys(g.cursors[p].charges) {
 				s.checkCharges(v, o, op.PartitionID(p), seq)
@@ -201,6 +214,9 @@ func (s *shadow) checkCharges(v machine.View, o *op.Op, p op.PartitionID, seq op
 	may := o.Kind == op.KindLeave && o.Cause == op.CauseSuspects
 	if c.last != d.Delivery && (must || may && int(d.Charges) > c.count) {
 		c = shadowCharges{c.count + 1, d.Delivery}
+		s.checkDue(v, o, &d)
+	} else if o.Kind == op.KindNack && o.Reason == op.NackRelease {
+		s.checkDue(v, o, &d)
 	}
 	if g.cursors[p].charges[seq] = c; int(d.Charges) != c.count {
 		s.n.w.note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -9,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -286,6 +288,14 @@ func (n *simNode) recordEffects() {
 			content = sum(r.Buf)
 		}
 		n.w.recordOf("node disk ", r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
+	}
+}
+
+// traceApplied adds an op that the node has applied to the trace.
+func (n *simNode) traceApplied(h *op.Header, o *op.Op, res *machine.Result) {
+	if trace := n.w.options.Trace; trace != nil {
+		trace(fmt.Sprintf("  %s %s applies %d: %v topic=%d partition=%d group=%d member=%x sequence=%d count=%d delivery=%x: %v",
+			formatInstant(n.w.now), n.net.Name(), h.Number, o.Kind, o.Topic, o.Partition, o.Group, o.Member, o.Sequence, o.Count, o.Delivery, res.Code))
 	}
 }
 

@@ -10,10 +10,11 @@ import (
 // history has every MSG as it arrived: the library queues, replaces and drops
 // some.
 type tap struct {
-	conn   net.ConnID
-	reader wire.FrameReader
-	member uint64 // of the library's one subscription
-	credit coreCredit
+	conn    net.ConnID
+	reader  wire.FrameReader
+	member  uint64 // of the library's one subscription
+	credit  coreCredit
+	library libraryWatch
 }
 
 // observe reads what an event of the network brings.
@@ -24,7 +25,9 @@ func (t *tap) observe(c *coreClient, e *net.Event) {
 			c.w.coverage.Reach("sim.lookout")
 			return
 		}
-		*t = tap{conn: e.Conn}
+		*t = tap{conn: e.Conn, library: newLibraryWatch(c.w.now)}
+	case net.EventClosed:
+		t.library.disturbedAt = c.w.now
 	case net.EventBytes:
 		if e.Conn != t.conn {
 			return
@@ -43,6 +46,7 @@ func (t *tap) observe(c *coreClient, e *net.Event) {
 func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 	switch f.Op {
 	case wire.OpErr:
+		t.library.disturbedAt = c.w.now
 		var e wire.Err
 		if e.DecodeTailed(f.Payload) == nil && e.RequestOp != wire.OpNone {
 			t.credit.observeAnswer(true)
@@ -57,6 +61,11 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			t.member = sub.MemberID
 			c.w.rec.onSubscribed(t.credit.sub, c.w.now)
+		}
+	case wire.OpNotice:
+		var m wire.Notice
+		if m.Decode(f.Payload) == nil {
+			t.library.onNotice(c, &m)
 		}
 	case wire.OpMsg:
 		var m wire.Msg
@@ -78,5 +87,6 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 		c.w.coverage.Reach("sim.redelivered")
 	}
 	c.consumer.handed.strict.onMsg(m)
+	t.library.onMsg(c, m)
 	c.w.rec.addDelivery(c.id, c.group(), t.member, m, identity(m.Key, m.Value), c.w.now)
 }

@@ -35,6 +35,26 @@ func (c *coreClient) maybeCancel(i int) {
 	}
 }
 
+// maybeCancelAll gives up all publishes after a connection was lost. The
+// library must not call those refused that may be stored.
+func (c *coreClient) maybeCancelAll() {
+	if c.w.knobs.whims > 0 && !c.w.quiesced && len(c.producer.unanswered) > 0 && c.rand.Bool(500) {
+		c.w.coverage.Reach("sim.canceled_after_loss")
+		for _, i := range c.producer.unanswered {
+			c.queueInput(core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
+		}
+	}
+}
+
+// maybeDelay returns the delay with which a consumer gives a message back, or 0
+// for none.
+func (c *coreClient) maybeDelay() clock.Duration {
+	if c.w.knobs.whims == 0 || !c.rand.Bool(200) {
+		return 0
+	}
+	return clock.Duration(c.rand.Range(1, 1500)) * clock.Millisecond
+}
+
 // maybePause pauses a consumer for a while.
 func (c *coreClient) maybePause() {
 	if c.w.whim(c.rand) && !c.spec.On("mortal") {
@@ -44,14 +64,20 @@ func (c *coreClient) maybePause() {
 	}
 }
 
-// holdToEnd decides whether to settle a delivery just as its lease ends.
+// holdToEnd decides whether to settle or to renew a delivery just as its lease
+// ends.
 func (m *randomRole) holdToEnd(r *rawClient, d *rawDelivery) bool {
 	if !r.w.whim(r.rand) {
 		return false
 	}
 	sent := r.w.leases.sent[d.DeliveryID]
 	at := sent.at.Add(sent.lease - clock.Duration(r.rand.Range(0, r.w.plan.Knob("link_delay_max"))))
-	m.longHeld = append(m.longHeld, longHeldDelivery{*d, at, at, true})
+	held := longHeldDelivery{*d, at, at, true}
+	if r.rand.Bool(500) { // often while the op that ends the lease is on its way
+		held.renewAt = at.Add(clock.Duration(r.rand.Range(0, int64(2*clock.Millisecond))))
+		held.settleAt = at.Add(sent.lease * 9 / 10)
+	}
+	m.longHeld = append(m.longHeld, held)
 	return true
 }
 

@@ -57,7 +57,7 @@ func (k *workerRole) act(r *rawClient) {
 	}
 	k.renew(r)
 	r.giveCredit()
-	if r.member.pulls == 0 {
+	if r.mayPull() {
 		r.pull(&wire.Pull{MembershipEpoch: r.member.MembershipEpoch, MaxMsgs: 1000, MaxBytes: 1 << 20, WaitMs: 500, MinBytes: 1}, rawRequest{})
 	}
 }

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // takeAnswered takes a message out of flight, because its PUB is answered or
 // never will be.
@@ -115,6 +118,8 @@ func (pub *publisher) publishLost(i int32) {
 	case pp.producer.plain:
 		pp.reportFailure(m, Err{Reason: ReasonDisconnected, Unknown: true, Op: wire.OpPub, Code: m.lastCode})
 		pp.remove(i)
+	case fault.On("lost_publish_called_refused"):
+		pp.restarting = true
 	default:
 		m.flags |= uncertain
 		pp.restarting = true

@@ -59,7 +59,7 @@ func (p *consumerPartition) replySettled(u *unsettled, in *Input) {
 	r := p.queueSettle(how, u.seq, u.newestID)
 	r.givenID, r.bytes = u.deliveryID, u.bytes
 	r.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
-	if in.HasDelay && (how == SettleRetry || how == SettleRelease) {
+	if in.HasDelay && (how == SettleRetry || how == SettleRelease && !fault.On("release_forgets_delay")) {
 		r.hasDelay, r.delayMillis = true, uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))
 	}
 	if p.consumer.opt.StrictOrder {

@@ -143,7 +143,7 @@ func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetter
 		return DeadLetterNone
 	case t.redriven[key].has(s):
 		return DeadLetterRedriven
-	case s <= p.purged, t.purgedAhead[key].has(s):
+	case s <= p.purged && (s < p.purged || !fault.On("purge_leaves_last")), t.purgedAhead[key].has(s):
 		return DeadLetterPurged
 	}
 	return DeadLetterLive

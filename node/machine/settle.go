@@ -145,6 +145,9 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	// From -10 % to +10 % in 1024 steps.
 	steps := mix(uint64(e.delivery)) % 1025
 	d = d - d/10 + d*steps/(5*1024)
+	if fault.On("backoff_above_limit") {
+		return op.LogMillis(d)
+	}
 	return op.LogMillis(min(d, limit))
 }
 

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 )
 
@@ -120,7 +121,10 @@ func (p *Plane) end(l *link, why string) {
 
 // retry chooses the time of the next dial.
 func (l *link) retry(now clock.Instant) {
-	l.backoff = min(max(2*l.backoff, backoffMin), backoffMax)
+	l.backoff = max(2*l.backoff, backoffMin)
+	if !fault.On("redial_without_bound") {
+		l.backoff = min(l.backoff, backoffMax)
+	}
 	if l.dials {
 		l.dialAt = now.Add(l.backoff)
 	}

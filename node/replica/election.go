@@ -261,7 +261,10 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 // it led, Flush drops what is not sealed.
 func (r *Replica) becomeFollower(now clock.Instant) {
 	r.role, r.leader, r.heard = roleFollower, nobody, now
-	r.matched, r.told, r.target = r.commit, r.commit, 0
+	r.told, r.target = r.commit, 0
+	if !fault.On("replica_match_outlives_leader") {
+		r.matched = r.commit
+	}
 	r.awaitLeader(now)
 }
 

@@ -82,7 +82,7 @@ const tickMillis = 1000
 
 // nextTick returns when a Tick is due, or clock.Never.
 func (e *env) nextTick() clock.Instant {
-	if delayed, _ := e.view.Delays(); delayed == 0 || e.stopping {
+	if delayed, deferred := e.view.Delays(); delayed == 0 || e.stopping || deferred == 0 && fault.On("tick_only_for_deferred") {
 		return clock.Never
 	}
 	_, _, applied := e.view.Applied()

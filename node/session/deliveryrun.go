@@ -162,6 +162,9 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 		gp.due.push(t.index, &ds.messages)
 	}
 	m, b := v.m, &v.run
+	if fault.On("rollback_keeps_credit") {
+		b.taken = m.taken
+	}
 	v.sent, m.taken, m.sent, ps.ids.deliveries = b.sentSoFar, b.taken, b.sent, b.deliveries
 	m.conn.out = m.conn.out[:b.output]
 	v.taken, v.run = v.taken[:0], deliveryRun{}

@@ -46,6 +46,9 @@ func (ts *topics) publish(r request, payload []byte) {
 	if m.Flags&wire.FlagPubWantPartition != 0 {
 		a.flags |= flagWantPartition
 	}
+	if fault.On("repeat_must_fit") && !admitsSize(r, &m, ts.view.TopicOverrides(id)) {
+		return
+	}
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, op.PartitionID(part)) {
 		return
 	}

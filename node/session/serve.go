@@ -144,6 +144,9 @@ func (ps *pulls) servePartition(gp *groupPartition) verdict {
 	}
 	if v.sent.messages > before {
 		v.m.lastServed = int(gp.part)
+		if fault.On("same_partition_first") {
+			v.m.lastServed--
+		}
 	}
 	return next
 }
@@ -306,7 +309,7 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):
 		v.short, v.next = true, value
 		return endPull
-	case v.sent.messages > 0 && (uint64(v.sent.bytes+size) > uint64(p.maxBytes) || v.sent.frames+size+wire.MaxMsgOverhead > pullBytesMax):
+	case (v.sent.messages > 0 || fault.On("first_message_held_back")) && (uint64(v.sent.bytes+size) > uint64(p.maxBytes) && !fault.On("max_bytes_ignored") || v.sent.frames+size+wire.MaxMsgOverhead > pullBytesMax):
 		return endPull
 	case !m.conn.maySend(size):
 		v.retryAt = min(v.retryAt, ps.now.Add(retryPause))

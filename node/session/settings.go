@@ -110,8 +110,7 @@ func (m *member) tellSettings(msg *wire.Msg) {
 func (ts *topics) admit(r request, m *wire.Pub) bool {
 	id := op.TopicID(m.TopicID)
 	own := ts.view.TopicOverrides(id)
-	if uint64(len(m.Value)+len(m.Headers)) > own.Get(op.SettingMessageBytes, wire.MaxValueLen) {
-		r.refuse(wire.CodeMutationNotPackable, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that (mortarmq topics set)")
+	if !admitsSize(r, m, own) {
 		return false
 	}
 	var fullAt clock.Instant
@@ -132,6 +131,15 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	}
 	if fullAt != 0 {
 		ts.at(id).publishFullAt = fullAt
+	}
+	return true
+}
+
+// admitsSize refuses a PUB that is too large for a topic with these settings.
+func admitsSize(r request, m *wire.Pub, own op.Overrides) bool {
+	if uint64(len(m.Value)+len(m.Headers)) > own.Get(op.SettingMessageBytes, wire.MaxValueLen) {
+		r.refuse(wire.CodeMutationNotPackable, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that (mortarmq topics set)")
+		return false
 	}
 	return true
 }

@@ -70,7 +70,7 @@ func (ds *deliveries) ack(r request, payload []byte) {
 // renew executes PROGRESS and WORKING: the lease begins anew. WORKING marks the
 // message as one that its member works on, until the delivery ends.
 func (ds *deliveries) renew(r request, i uint32, working bool) {
-	if msg, gp := ds.at(i); msg.state != msgLeased || msg.flags&msgEnding != 0 || gp.givenBack {
+	if msg, gp := ds.at(i); msg.state != msgLeased || msg.flags&msgEnding != 0 && !fault.On("progress_renews_expired") || gp.givenBack {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)
 		return
 	}

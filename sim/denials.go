@@ -1,0 +1,55 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// lookedUp returns the topic that a DECLARE looks up, if the newest leader has
+// it. Otherwise it returns 0.
+func (w *world) lookedUp(payload []byte) op.TopicID {
+	var m wire.Declare
+	if m.Decode(payload) != nil || m.Flags&wire.FlagDeclareLookup == 0 || !w.leader.serving() {
+		return 0
+	}
+	t, _ := w.leader.process.Machine().View().TopicByName(m.Topic)
+	return t.ID
+}
+
+// checkDenial checks an ERR to a LOOKUP. A leader that is deposed, and does not
+// know it, must not deny a topic that its successor has made. Ids are not used
+// again, so a topic that is still there was there all the time.
+func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
+	w := l.w
+	if m.RequestOp != wire.OpDeclare || c.ignored || len(c.requests) == 0 || c.requests[0].exists == 0 || !w.leader.serving() {
+		return
+	}
+	t, exists := w.leader.process.Machine().View().Topic(c.requests[0].exists)
+	if l.node != w.leader && l.node.serving() {
+		w.coverage.Reach("sim.lookup_at_deposed_leader")
+	}
+	if exists && m.Code == wire.CodeUnknownTopic && w.users.current == nil {
+		w.note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
+	}
+}
+
+// looksUp reports whether the client's last dial is for lookUpChurned.
+func (r *rawClient) looksUp() bool { return r.random() && r.dials <= uint64(r.spec.Int("lookups")) }
+
+// lookUpChurned spends each of the client's first connections on one LOOKUP of
+// a topic that topic_churn makes and deletes. So it also asks nodes that do not
+// lead any more. It reports whether this is such a connection.
+func (m *randomRole) lookUpChurned(r *rawClient) bool {
+	switch {
+	case !r.looksUp():
+		return false
+	case m.lookedUpOn != r.dials:
+		m.lookedUpOn = r.dials
+		d := wire.Declare{Topic: []byte(churnedTopic(r.rand)), Flags: wire.FlagDeclareLookup}
+		r.sendBuf = d.Append(r.sendBuf)
+		r.expectAnswer(rawRequest{op: wire.OpDeclare, index: -1, alsoCode: wire.CodeUnknownTopic})
+	case len(r.unanswered) == 0:
+		r.abort()
+	}
+	return true
+}

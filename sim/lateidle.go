@@ -1,0 +1,55 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+)
+
+// Limits of time for what a node does though nobody asks for it.
+const (
+	idleWriteMax = clock.Second // until the journal records what is durable (storage.md)
+	tickMax      = clock.Second // between two entries while a message is not due (broker.md)
+	redialMax    = clock.Second // between two dials of a peer (peers.md)
+)
+
+// checkIdle checks a node that has nothing to do. What it leaves undone shows
+// only after a later fault: rot in the last write passes for a torn end, and a
+// restart makes delayed messages late.
+func (l *lateWatch) checkIdle() {
+	n := l.node
+	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 || l.lacksResources() || l.w.model.beyond != nil {
+		return
+	}
+	idle := l.mono.Sub(l.appliedAt)
+	if idle > idleWriteMax+lateMax && n.journal.vouched() < n.process.Applied() {
+		l.w.note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
+	}
+	delayed := l.w.retained == nil && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
+	if delayed && min(idle, l.patient.Sub(l.refusedAt), l.mono.Sub(l.scarceAt)) > tickMax+lateMax {
+		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
+	}
+}
+
+// lastDial is the newest connection that a node has dialed to a peer.
+type lastDial struct {
+	conn     net.ConnID
+	closed   bool
+	closedAt clock.Instant // by the node's clock
+}
+
+// onDial checks the pause before a dial.
+func (l *lateWatch) onDial(r *net.Request) {
+	if d := l.dials[r.Addr]; d.closed && l.mono.Sub(max(d.closedAt, l.resumedAt)) > redialMax+lateMax {
+		l.w.note(PropertyIdle, "%s has waited %d ms before it dials %s again", l.node.net.Name(), l.mono.Sub(d.closedAt).Millis(), r.Addr)
+	}
+	l.dials[r.Addr] = lastDial{conn: r.Conn}
+}
+
+// onPeerClosed begins that pause.
+func (l *lateWatch) onPeerClosed(conn net.ConnID) {
+	for addr, d := range l.dials { // order-free: one of them at most
+		if d.conn == conn {
+			l.dials[addr] = lastDial{conn, true, l.mono}
+		}
+	}
+}

@@ -1,0 +1,54 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// onHeartbeat runs when a HEARTBEAT is answered with OK. The node has executed
+// it between reading and answering it.
+func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
+	if s := c.sub(q.sub); s != nil {
+		s.mayBeSilent = s.mayBeSilent || l.mono.Sub(s.aliveAt) > silentMax-lateMax
+		s.aliveAt = q.readAt
+	}
+}
+
+// checkRemoval checks the Leave of a member that has vanished. One whose
+// connection is open and whose HEARTBEATs came in time has not.
+func (l *lateWatch) checkRemoval(member op.MemberID) {
+	for _, c := range l.conns {
+		for _, s := range c.subs {
+			silent := l.mono.Sub(s.aliveAt)
+			if s.member == uint64(member) && !c.ignored && !c.refused && !s.mayBeSilent && silent < silentMax-lateMax {
+				l.w.note(PropertyMemberKept, "member %x is removed, though its connection is open and it gave a sign of life %d ms ago", member, silent.Millis())
+			}
+		}
+	}
+}
+
+// Limits of checkTurns.
+const (
+	passedOverMax = 2       // PULLs in a row
+	smallFrameMax = 2 << 10 // the message of such a PUB fits any credit of the library
+)
+
+// checkTurns checks a MSG, which may be the first of its PULL. Partitions are
+// served in turns, so none may wait while PULL after PULL brings only another
+// one. It may if its record is large or not in memory.
+func (l *lateWatch) checkTurns(s *lateSub, p op.PartitionID, first bool) {
+	if p != s.served {
+		s.served, s.passedOver = p, 0
+		return
+	}
+	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
+		return
+	}
+	excused := s.narrowed || s.shares && l.w.largeMessages || l.w.delays.used || l.w.model.beyond != nil || l.w.model.damageNamed ||
+		l.lacksResources() || l.lacksOutput() || l.readAt >= s.passedAt
+	s.passedAt = l.patient
+	if excused || l.firstDeliveryBeside(s, p) == nil {
+		s.passedOver = 0
+	} else if s.passedOver++; s.passedOver > passedOverMax {
+		l.w.note(PropertyTurns, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
+	}
+}
