@@ -63,5 +63,8 @@ func (n *Node) Storing() (rewrite, checkpoint bool) {
 	return n.store.Rewriting(), n.store.Checkpointing()
 }
 
+// JournalFull reports whether publishes wait for a checkpoint, for checkers.
+func (n *Node) JournalFull() bool { return n.store.JournalFull() }
+
 // Damages returns the damaged partitions, borrowed, for checkers.
 func (n *Node) Damages() []Damage { return n.damages.list }

@@ -15,6 +15,7 @@ type knobs struct {
 	partialTurns, whims        int // permille
 	attempts, inFlight         int64
 	groupsBytes, outputBytes   int64
+	journalCapBytes            int64
 	maxDelayed                 int64
 	upgrades                   bool // the nodes begin with an older binary
 }
@@ -26,7 +27,7 @@ func knobsOf(p *plan.Plan) knobs {
 		partialTurns: int(p.Knob("partial_turns")), whims: int(p.Knob("whims")),
 		attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight"),
 		groupsBytes: p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
-		maxDelayed: p.Knob("max_delayed"),
-		upgrades:   slices.Contains(p.Shape(), "upgrade"),
+		maxDelayed: p.Knob("max_delayed"), journalCapBytes: p.Knob("journal_cap_bytes"),
+		upgrades: slices.Contains(p.Shape(), "upgrade"),
 	}
 }

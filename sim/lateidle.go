@@ -13,8 +13,8 @@ const (
 )
 
 // checkIdle checks a node that has nothing to do. What it leaves undone shows
-// only after a later fault: rot in the last write passes for a torn end, and a
-// restart makes delayed messages late.
+// only later: rot in the last write passes for a torn end, a publish is
+// refused, and a restart makes delayed messages late.
 func (l *lateWatch) checkIdle() {
 	n := l.node
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 || l.lacksResources() || l.w.model.beyond != nil {
@@ -24,7 +24,11 @@ func (l *lateWatch) checkIdle() {
 	if idle > idleWriteMax+lateMax && n.journal.vouched() < n.process.Applied() {
 		l.w.note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
 	}
-	delayed := l.w.retained == nil && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
+	if idle > lateMax && n.process.JournalFull() {
+		l.w.note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
+	}
+	// Retention may remove the message, and a full journal takes no TICK.
+	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
 	if delayed && min(idle, l.patient.Sub(l.refusedAt), l.mono.Sub(l.scarceAt)) > tickMax+lateMax {
 		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}

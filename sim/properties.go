@@ -29,7 +29,7 @@ const (
 	PropertyDeadLetterState = "dead-letter-state" // a dead letter is live, redriven or purged against the model
 	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG
 	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
-	PropertyIdle            = "idle-work"         // a node did not record what is durable, keep log time, or dial a peer again
+	PropertyIdle            = "idle-work"         // a node did not record what is durable, free its journal, keep log time, or dial a peer again
 	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
 	PropertyTurns           = "partition-turns"   // a partition waited while PULL after PULL brought only another one
 	PropertyRenewal         = "lease-renewed"     // the client library let the lease of a running handler end

@@ -35,8 +35,11 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if k.done == 0 && s.journalBytes() >= due {
 		return true // the journal of earlier lives is enough
 	}
-	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
-		return true // it frees space
+	if (s.freeSpace.tight() || s.JournalFull()) && s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst {
+		return true // it frees files of the journal
+	}
+	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait()) {
+		return true // it frees segments
 	}
 	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
 }

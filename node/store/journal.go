@@ -71,8 +71,12 @@ func (s *Store) Flushed() op.Number {
 
 // JournalFull reports whether the journal since the checkpoint is larger than
 // it may be: than JournalCapBytes, or an eighth of the disk. Then the changes
-// that clients ask for must wait.
-func (s *Store) JournalFull() bool { return s.journalBytes() > s.freeSpace.journalCap() }
+// that clients ask for must wait for the next checkpoint. There is none without
+// a further entry, so a journal without one is never full.
+func (s *Store) JournalFull() bool {
+	last, _ := s.journal.Last()
+	return last > s.CheckpointOp() && s.journalBytes() > s.freeSpace.journalCap()
+}
 
 // journalBytes returns the size of the journal files that the checkpoint needs.
 func (s *Store) journalBytes() int64 { return s.journal.Bytes(s.superblock.durable.JournalFirst) }
