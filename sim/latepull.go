@@ -131,7 +131,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 		}
 	}
 	wait := min(q.pull.wait, l.w.knobs.pollWaitMax)
-	if late := l.patient.Sub(q.oldestAt) - wait; min(late, l.patient.Sub(c.fullAt), l.patient.Sub(l.readAt)) > lateMax {
+	if late := l.patient.Sub(q.oldestAt) - wait; min(late, l.patient.Sub(c.fullAt), l.patient.Sub(l.slowReadAt)) > lateMax {
 		l.fail("a PULL that may wait %d ms has no answer %d ms later", wait.Millis(), late.Millis())
 	}
 }

@@ -42,16 +42,19 @@ type lateWatch struct {
 	applying  bool // the last turn may have left ops to apply
 	applyTurn int  // in which that began, or this one
 
-	reads      int            // requests of the node that read a file
-	readAt     clock.Instant  // on the patient clock: when one was last under way
-	refusedAt  clock.Instant  // likewise: when the node last served and refused changes
-	waited     clock.Duration // of the start, for nothing that the disk does
-	full       bool           // it had more frames to execute than a turn may
-	unfinished bool           // the node asks for another turn at once: it has not done all that is due
-	idle       bool           // the disk had nothing to do at the end of the last turn
-	scarceAt   clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
-	resumedAt  clock.Instant  // when the last pause ended, by mono
-	appliedAt  clock.Instant  // when the last op was applied, by mono
+	reads       int            // requests of the node that read a file
+	readAt      clock.Instant  // on the patient clock: when one was last under way
+	readsBefore bool           // one was, at the end of the last turn
+	readsFrom   clock.Instant  // on the patient clock: since when some are under way
+	slowReadAt  clock.Instant  // likewise: when that had last gone on for slowReads
+	refusedAt   clock.Instant  // likewise: when the node last served and refused changes
+	waited      clock.Duration // of the start, for nothing that the disk does
+	full        bool           // it had more frames to execute than a turn may
+	unfinished  bool           // the node asks for another turn at once: it has not done all that is due
+	idle        bool           // the disk had nothing to do at the end of the last turn
+	scarceAt    clock.Instant  // when space or file descriptors were last scarce, or the disk failed, by mono
+	resumedAt   clock.Instant  // when the last pause ended, by mono
+	appliedAt   clock.Instant  // when the last op was applied, by mono
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
@@ -65,12 +68,16 @@ type lateWatch struct {
 // lateMax is how much later than its limit of time something may end.
 const lateMax = clock.Second
 
+// slowReads is how long reads may go on without a break, and not excuse a late
+// PULL. The scrubber reads a little all the time.
+const slowReads = 100 * clock.Millisecond
+
 // longAgo is before every instant that matters.
 const longAgo = -clock.Instant(clock.Hour)
 
 // reset begins with another incarnation.
 func (l *lateWatch) reset() {
-	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, readAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, readAt: longAgo, slowReadAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -145,7 +152,13 @@ func (l *lateWatch) endTurn() {
 	} else if l.served && n.process.Pending() == 0 {
 		l.applied.turn = l.turn
 	}
-	if l.reads > 0 {
+	if l.readsBefore && l.patient.Sub(l.readsFrom) > slowReads {
+		l.slowReadAt = l.patient
+	}
+	if !l.readsBefore {
+		l.readsFrom = l.patient
+	}
+	if l.readsBefore = l.reads > 0; l.readsBefore {
 		l.readAt = l.patient
 	}
 	if !l.served {

@@ -10,14 +10,22 @@ import (
 // ShrinkRuns is a budget for Shrink that is enough for most plans.
 const ShrinkRuns = 600
 
+// shrinkEventsMax bounds the effects of all runs of one Shrink, and so its time
+// to about half a minute. A run that is stuck may take millions.
+const shrinkEventsMax = 12_000_000
+
 // Shrink returns the smallest plan that it finds which fails as p did with the
 // result r: the same property breaks. It also returns that plan's result, and
 // the number of runs, which is at most budget. A plan without a title gets one.
 func Shrink(p *plan.Plan, r *Result, budget int) (small *plan.Plan, result *Result, runs int) {
 	result = r
+	events := uint64(0)
 	small = plan.Shrink(p, func(candidate *plan.Plan) bool {
-		runs++
+		if events >= shrinkEventsMax {
+			return false
+		}
 		got := Run(candidate, Options{})
+		runs, events = runs+1, events+got.Events
 		if got.Status != r.Status || got.Property != r.Property {
 			return false
 		}
