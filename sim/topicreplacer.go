@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // topicReplacer deletes a topic while a topicUser publishes to it and consumes
@@ -157,6 +158,9 @@ func (u *topicUser) onPublished(o *core.Published) {
 	switch {
 	case !o.Err.Failed():
 		u.messages[o.Ref].acknowledged = u.moved
+	case o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown && u.w.coverage.Count("sim.windows_full") > 0:
+		// A repeat meets a broker without room for its producer. The library
+		// cannot tell that from one that has forgotten the producer.
 	case o.Err.Reason != core.ReasonReplaced && !u.replacer.mayEndUsers():
 		u.w.fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
