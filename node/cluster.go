@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -232,8 +233,8 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		n.exit(true, wire.CodeDivergentCommitted.String()+": this node and the leader, node "+utoa(uint64(c.peers[place].ID))+", have committed different entries; one of the two directories does not belong here, perhaps the leader's: keep both, and see runbook RB-1")
 		n.out.Exit.Divergent = true
 	default:
-		n.logf(LevelError, "node %d broke the protocol between nodes: %v", c.peers[place].ID, err)
-		n.out.Logs[len(n.out.Logs)-1].Breach = true
+		text := fmt.Sprintf("node %d broke the protocol between nodes: %v", c.peers[place].ID, err)
+		n.out.Logs = append(n.out.Logs, LogRecord{Level: LevelError, Text: text, Breach: true})
 		c.plane.Drop(c.peers[place].ID, err.Error())
 	}
 }

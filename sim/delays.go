@@ -22,7 +22,7 @@ type delays struct {
 	fastest      int64 // rate of a clock, in permille
 	logTime      op.LogMillis
 	asked        map[uint64]askedDelay // by payload
-	notDueBefore op.LogMillis          // an acknowledged message is not due before
+	notDueBefore op.LogMillis          // until this log time, some acknowledged message is not due
 	dueBy        map[checker.Partition][]machine.Delayed
 }
 

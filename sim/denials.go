@@ -28,6 +28,7 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	if l.node != w.leader && l.node.serving() {
 		w.coverage.Reach("sim.lookup_at_deposed_leader")
 	}
+	// A user gets the same code for a topic that it may not see.
 	if exists && m.Code == wire.CodeUnknownTopic && w.users.current == nil {
 		w.note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}

@@ -11,10 +11,10 @@
 //     events, each at its time.
 //   - Run plays it. In the fault phase events start clients, give them work and
 //     inject faults (inject.go).
-//   - At plan.End the world quiesces: faults end, and clients and groups finish
-//     their work (finish.go). The clients leave, the node stops, its files are
-//     verified (offline.go), it starts once more, and its logs are read
-//     (readlogs.go).
+//   - At plan.End the world quiesces: faults end, producers publish as much
+//     more as the plan says, and groups finish their work (finish.go). The
+//     clients leave, the node stops, its files are verified (offline.go), it
+//     starts once more, and its logs are read (readlogs.go).
 //   - The history of what clients saw is judged, and Result tells the verdict.
 //
 // The life of a moment: the world goes to the next instant at which anything is

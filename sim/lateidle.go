@@ -1,15 +1,17 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 )
 
 // Limits of time for what a node does though nobody asks for it.
 const (
-	idleWriteMax = clock.Second // until the journal records what is durable (storage.md)
+	idleWriteMax = clock.Second // until the journal records what is durable; its default is 50 ms
 	tickMax      = clock.Second // between two entries while a message is not due (broker.md)
-	redialMax    = clock.Second // between two dials of a peer (peers.md)
+	redialMax    = clock.Second // between two dials of a peer (cluster.md)
 )
 
 // checkIdle checks a node that has nothing to do. What it leaves undone shows
@@ -24,14 +26,20 @@ func (l *lateWatch) checkIdle() {
 	if idle > idleWriteMax+lateMax && n.journal.vouched() < n.process.Applied() {
 		l.w.note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
 	}
-	if idle > lateMax && n.process.JournalFull() {
+	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
 		l.w.note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
 	// Retention may remove the message, and a full journal takes no TICK.
 	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
-	if delayed && min(idle, l.patient.Sub(l.refusedAt), l.mono.Sub(l.scarceAt)) > tickMax+lateMax {
+	if delayed && min(idle, l.patient.Sub(l.refusedAt)) > tickMax+lateMax && !slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace) {
 		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}
+}
+
+// mayLackSpace reports whether the leader may take no publishes, and no TICK,
+// for the sake of this node's disk.
+func (n *simNode) mayLackSpace() bool {
+	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.now.Sub(n.troubledUntil) < troubleEchoes
 }
 
 // lastDial is the newest connection that a node has dialed to a peer.

@@ -18,11 +18,11 @@ type lateSub struct {
 	told    wire.SubResult
 
 	aliveAt     clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
-	mayBeSilent bool           // for too long, once
+	mayBeSilent bool           // two of those were once so far apart that it may be removed
 	passedAt    clock.Instant  // when passedOver was counted last
 	narrowed    bool           // a CREDIT has set its window
-	served      op.PartitionID // by the last MSG
-	passedOver  int            // PULLs in a row that brought only that, while another partition waited
+	served      op.PartitionID // the partition of the last MSG
+	passedOver  int            // PULLs in a row that brought only this partition, while another one waited
 }
 
 type latePartition struct {
@@ -51,6 +51,8 @@ func (p *pullLimits) decode(payload []byte) {
 
 // countMsg counts a message for the oldest PULL within whose limits it is, and
 // reports whether there is one. max_bytes never holds back the first message.
+// The wire does not say which PULL a MSG is for, so an excess shows only behind
+// the last of several.
 func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
 	for i := range c.requests {
 		p := &c.requests[i].pull
@@ -90,7 +92,7 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 		return
 	}
 	if ok, first := c.countMsg(m); ok {
-		l.checkTurns(s, op.PartitionID(m.Partition), first)
+		l.checkRoundRobin(s, op.PartitionID(m.Partition), first)
 	} else if !c.ignored {
 		l.w.note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
 	}
@@ -138,6 +140,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 
 // firstDeliveryBeside returns a partition, other than the given one, of which
 // the member can be sent a message that was never delivered, or nil.
+// wire.PartitionAny leaves none out.
 func (l *lateWatch) firstDeliveryBeside(s *lateSub, beside op.PartitionID) *latePartition {
 	v := l.node.process.Machine().View()
 	for i := range s.owned {

@@ -18,11 +18,15 @@ import (
 //   - A request whose op is applied has its answer (lateconn.go).
 //   - No PULL waits while there is a message for it (latepull.go).
 //   - What has a limit of time ends at most lateMax behind it (lateend.go).
+//   - An idle node does what it owes without being asked (lateidle.go).
 //   - A start waits for the disk, and for nobody else.
 //   - A stop answers what it accepted, and charges nobody (latestop.go).
 //
-// Limits of time run on the patient clock. It stands still while the node does
-// not serve, stops, or gets no processor time.
+// With what it knows of requests it also checks the limits of a PULL, members
+// that must stay (memberwatch.go) and denials of topics (denials.go).
+//
+// Limits of time that involve a client run on the patient clock. It stands
+// still while the node does not serve, stops, or gets no processor time.
 //
 // In a cluster it also stands still while the leader refuses changes. There the
 // disk does not tell when an op is applied, so the node is asked whether any is
@@ -44,9 +48,9 @@ type lateWatch struct {
 
 	reads       int            // requests of the node that read a file
 	readAt      clock.Instant  // on the patient clock: when one was last under way
-	readsBefore bool           // one was, at the end of the last turn
-	readsFrom   clock.Instant  // on the patient clock: since when some are under way
-	slowReadAt  clock.Instant  // likewise: when that had last gone on for slowReads
+	readsBefore bool           // a read was under way at the end of the last turn
+	readsFrom   clock.Instant  // on the patient clock: since when reads are under way without a break
+	slowReadAt  clock.Instant  // likewise: when they had last lasted longer than slowReads
 	refusedAt   clock.Instant  // likewise: when the node last served and refused changes
 	waited      clock.Duration // of the start, for nothing that the disk does
 	full        bool           // it had more frames to execute than a turn may

@@ -10,7 +10,7 @@ import (
 // libraryWatch checks what the client library owes to the handlers of a
 // consumer, from the frames of one connection:
 //
-//   - It renews the lease of a delivery that a handler works on.
+//   - It renews the first lease of a delivery that a handler works on.
 //   - It confirms a REVOKE only when no handler works on that partition.
 //
 // The broker cannot tell a library that fails in these from a slow one.

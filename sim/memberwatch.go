@@ -14,7 +14,9 @@ func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
 }
 
 // checkRemoval checks the Leave of a member that has vanished. One whose
-// connection is open and whose HEARTBEATs came in time has not.
+// connection is open and whose HEARTBEATs came in time has not. The same op
+// removes a member that has lost its right, but the shadow follows no topic of
+// a guest.
 func (l *lateWatch) checkRemoval(member op.MemberID) {
 	for _, c := range l.conns {
 		for _, s := range c.subs {
@@ -26,16 +28,16 @@ func (l *lateWatch) checkRemoval(member op.MemberID) {
 	}
 }
 
-// Limits of checkTurns.
+// Limits of checkRoundRobin.
 const (
 	passedOverMax = 2       // PULLs in a row
 	smallFrameMax = 2 << 10 // the message of such a PUB fits any credit of the library
 )
 
-// checkTurns checks a MSG, which may be the first of its PULL. Partitions are
-// served in turns, so none may wait while PULL after PULL brings only another
-// one. It may if its record is large or not in memory.
-func (l *lateWatch) checkTurns(s *lateSub, p op.PartitionID, first bool) {
+// checkRoundRobin checks a MSG, which may be the first of its PULL. No
+// partition may wait while PULL after PULL brings only another one, unless its
+// next record is large or not in memory.
+func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	if p != s.served {
 		s.served, s.passedOver = p, 0
 		return
@@ -49,6 +51,6 @@ func (l *lateWatch) checkTurns(s *lateSub, p op.PartitionID, first bool) {
 	if excused || l.firstDeliveryBeside(s, p) == nil {
 		s.passedOver = 0
 	} else if s.passedOver++; s.passedOver > passedOverMax {
-		l.w.note(PropertyTurns, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
+		l.w.note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
 	}
 }

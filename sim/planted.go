@@ -156,11 +156,11 @@ var bugs = []Bug{
 	{"reset_to_time_one_late", checker.PropertyResetToTime, nil, "a reset to a time skips the first message of that time"},
 	{"epochs_restart_with_group", checker.PropertyOwnership, []string{checker.PropertyCountersFall}, "a group that is made again has the ownership epochs of the one before"},
 
-	// Mistakes that others planted, and that checks or plans were made for.
+	// Mistakes that the simulator once missed, or found late.
 	{"purge_leaves_last", PropertyDeadLetterState, nil, "the last dead letter of a purge stays live"},
 	{"first_message_held_back", PropertyLate, nil, "max_bytes holds back the first message of a PULL"},
 	{"max_bytes_ignored", PropertyPullLimits, nil, "a PULL is sent more than max_bytes"},
-	{"same_partition_first", PropertyTurns, nil, "a PULL begins with the partition that was served last"},
+	{"same_partition_first", PropertyRoundRobin, nil, "a PULL begins with the partition that was served last"},
 	{"backoff_above_limit", PropertyDueTime, nil, "a backoff grows beyond its maximum"},
 	{"progress_renews_expired", PropertyLease, nil, "PROGRESS is accepted though the end of the lease is on its way into the log"},
 	{"heartbeat_is_no_sign", PropertyMemberKept, nil, "a member that sends only HEARTBEATs is removed"},
@@ -168,6 +168,7 @@ var bugs = []Bug{
 	{"idle_write_skipped", PropertyIdle, nil, "an idle journal does not record that its last entry is durable"},
 	{"tick_only_for_deferred", PropertyIdle, nil, "log time is kept only for delayed messages that a group has come to"},
 	{"kept_checkpoint_removed", PropertyAvailability, nil, "a start removes the checkpoint that has the records of a damaged partition"},
+	{"full_journal_stays_full", PropertyIdle, []string{PropertyLiveness}, "a journal counts as full though its checkpoint has every entry"},
 	{"lost_publish_called_refused", checker.PropertyAborted, nil, "the library calls a publish refused whose answer was lost"},
 	{"shorter_lease_not_renewed", PropertyRenewal, nil, "the library renews too seldom after a lease was shortened"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},

@@ -223,6 +223,7 @@ var byScenario = map[string]string{
 	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
 	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
 	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
+	"full_journal_stays_full":      "journal_full_and_idle",
 	"credit_not_shared":            "handler_never_ends",
 	"journal_files_not_counted":    "publishes_fill_the_disk",
 }

@@ -31,8 +31,8 @@ const (
 	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
 	PropertyIdle            = "idle-work"         // a node did not record what is durable, free its journal, keep log time, or dial a peer again
 	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
-	PropertyTurns           = "partition-turns"   // a partition waited while PULL after PULL brought only another one
-	PropertyRenewal         = "lease-renewed"     // the client library let the lease of a running handler end
+	PropertyRoundRobin      = "round-robin"       // a partition waited while PULL after PULL brought only another one
+	PropertyRenewal         = "lease-renewed"     // the client library did not renew the first lease of a running handler
 	PropertyRevokeWaits     = "revoke-waits"      // the client library confirmed a REVOKE beside a running handler
 	PropertyDueTime         = "due-time"          // a charge or a release made a message due at another time than its backoff says
 	PropertyLeftover        = "leftover"          // the directory of a deleted topic stays

@@ -10,13 +10,14 @@ import (
 // ShrinkRuns is a budget for Shrink that is enough for most plans.
 const ShrinkRuns = 600
 
-// shrinkEventsMax bounds the effects of all runs of one Shrink, and so its time
-// to about half a minute. A run that is stuck may take millions.
+// shrinkEventsMax bounds the events of all runs of one Shrink, and so its time
+// to about 40 s. A run that is stuck may take millions.
 const shrinkEventsMax = 12_000_000
 
 // Shrink returns the smallest plan that it finds which fails as p did with the
 // result r: the same property breaks. It also returns that plan's result, and
-// the number of runs, which is at most budget. A plan without a title gets one.
+// the number of runs, which is at most budget. It also ends after
+// shrinkEventsMax. A plan without a title gets one.
 func Shrink(p *plan.Plan, r *Result, budget int) (small *plan.Plan, result *Result, runs int) {
 	result = r
 	events := uint64(0)

@@ -198,7 +198,9 @@ func (g *group) checkOwners() error {
 func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	last := m.topics.lastSeq(g.topic, p)
 	fail := func(invariant int, what string) error {
-		return fmt.Errorf("machine: M%d: group %d partition %d: %s: %+v, last %d", invariant, g.id, p, what, *c, last)
+		shown := *c
+		shown.index, shown.deferred = nil, nil // addresses differ from run to run
+		return fmt.Errorf("machine: M%d: group %d partition %d: %s: %+v, last %d", invariant, g.id, p, what, shown, last)
 	}
 	if c.next < 1 || c.next > last+1 {
 		return fail(6, "next")

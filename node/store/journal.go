@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/journal"
 )
@@ -71,11 +72,11 @@ func (s *Store) Flushed() op.Number {
 
 // JournalFull reports whether the journal since the checkpoint is larger than
 // it may be: than JournalCapBytes, or an eighth of the disk. Then the changes
-// that clients ask for must wait for the next checkpoint. There is none without
-// a further entry, so a journal without one is never full.
+// that clients ask for must wait for the next checkpoint. A journal whose
+// entries are all in the checkpoint is never full: nothing could free it.
 func (s *Store) JournalFull() bool {
 	last, _ := s.journal.Last()
-	return last > s.CheckpointOp() && s.journalBytes() > s.freeSpace.journalCap()
+	return (last > s.CheckpointOp() || fault.On("full_journal_stays_full")) && s.journalBytes() > s.freeSpace.journalCap()
 }
 
 // journalBytes returns the size of the journal files that the checkpoint needs.

@@ -29,9 +29,9 @@ type Options struct {
 
 	// JournalFileBytes is the size of a journal file. The default is 64 MiB.
 	JournalFileBytes int64
-	// JournalCapBytes is the size of the journal beyond which JournalFull
-	// reports true, and PUB gets BACKPRESSURE. It is less on a small disk. The
-	// default is 1 GiB.
+	// JournalCapBytes is the size of the journal beyond which PUB gets
+	// BACKPRESSURE, see JournalFull. It is less on a small disk. The default is
+	// 1 GiB.
 	JournalCapBytes int64
 	// CheckpointBytes is how much journal makes a checkpoint due. It is less on
 	// a small disk. The default is 256 MiB.

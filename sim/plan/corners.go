@@ -47,11 +47,12 @@ func (g *generator) corners(r *prng.Rand) {
 func (g *generator) damagedPartition(r *prng.Rand) {
 	g.plan.setKnob("segment_bytes", 4<<10)
 	g.plan.setKnob("checkpoint_every", 300*millisecond)
-	at := g.plan.End / (beats + 1) * 4
+	at := g.plan.End / (peaks + 1) * 4
 	for range 3 {
 		g.add(r, at, "lose_file", word("area", areaWords, "topics"))
 	}
-	for g.add(r, at+20*clock.Millisecond, "kill"); at < g.plan.End*3/4; {
+	g.add(r, at+20*clock.Millisecond, "kill")
+	for at < g.plan.End*3/4 {
 		at += g.plan.End / 5
 		g.add(r, at, "kill")
 		g.add(r, at+between(r, 20, 150), "kill")

@@ -111,19 +111,19 @@ func bit(b bool) int {
 	return 0
 }
 
-// beats is the number of instants at which bursts and faults meet. A burst
+// peaks is the number of instants at which bursts and faults meet. A burst
 // takes milliseconds, so by chance a fault would mostly find the broker idle.
-const beats = 12
+const peaks = 12
 
-// beat draws one of these instants.
-func (g *generator) beat(r *prng.Rand) clock.Duration {
-	return g.plan.End / (beats + 1) * clock.Duration(1+r.Intn(beats))
+// peak draws one of these instants.
+func (g *generator) peak(r *prng.Rand) clock.Duration {
+	return g.plan.End / (peaks + 1) * clock.Duration(1+r.Intn(peaks))
 }
 
-// anytime draws an instant of the fault phase, often just after a beat.
+// anytime draws an instant of the fault phase, often just after a peak.
 func (g *generator) anytime(r *prng.Rand) clock.Duration {
 	if r.Bool(400) {
-		return g.beat(r) + clock.Duration(r.Range(0, pick(r, 2, 10, 50)*millisecond))
+		return g.peak(r) + clock.Duration(r.Range(0, pick(r, 2, 10, 50)*millisecond))
 	}
 	return clock.Duration(r.Range(int64(50*clock.Millisecond), int64(g.plan.End)))
 }

@@ -93,7 +93,7 @@ func (g *generator) publishes(r *prng.Rand) {
 		}
 		at := clock.Duration(r.Range(0, int64(g.plan.End)*9/10))
 		if r.Bool(600) {
-			at = g.beat(r)
+			at = g.peak(r)
 		}
 		g.add(r, at, "publish", args...)
 	}

@@ -24,7 +24,7 @@ var (
 	// unconfirmed is for a broker that must not wait without end.
 	unconfirmed = Param{Name: "unconfirmed", Unit: Permille, Max: 1000, What: "REVOKEs that the client does not confirm"}
 	marksWork   = Param{Name: "marks_work", Unit: Flag, Max: 1, What: "1: it announces MARKS_WORK, and says which deliveries it works on"}
-	lookups     = Param{Name: "lookups", Unit: Count, Max: 1000, What: "its first connections, which only look up a topic of topic_churn"}
+	lookups     = Param{Name: "lookups", Unit: Count, Max: 1000, What: "how many of its first connections only look up a topic of topic_churn"}
 )
 
 // messages declares a number of messages.
