@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -87,7 +88,8 @@ func (n *Node) advanceCheckpoint() (more bool) {
 			n.store.CheckpointPiece(c.kind, piece)
 		}
 		if !done {
-			return len(piece) == 0
+			// A small piece only waits in the store's buffer, and wakes nobody.
+			return len(piece) == 0 || !n.store.CheckpointWrites() && !fault.On("small_piece_wakes_nobody")
 		}
 		if c.kind == store.PieceLog {
 			c.kind = store.PieceCursor

@@ -28,18 +28,15 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if s.state != stateRunning || k.stage != checkpointIdle || applied <= s.superblock.durable.CheckpointOp || s.segments.AwaitsDrop() {
 		return false
 	}
-	if k.wanted > s.CheckpointOp() && applied >= k.wanted {
+	if k.wanted > s.CheckpointOp() && applied >= k.wanted || s.JournalFull() {
 		return true
 	}
 	due := min(s.options.CheckpointBytes, s.freeSpace.journalCap()/4)
 	if k.done == 0 && s.journalBytes() >= due {
 		return true // the journal of earlier lives is enough
 	}
-	if (s.freeSpace.tight() || s.JournalFull()) && s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst {
-		return true // it frees files of the journal
-	}
-	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait()) {
-		return true // it frees segments
+	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
+		return true // it frees space
 	}
 	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
 }
@@ -99,6 +96,12 @@ func (s *Store) CheckpointPiece(kind PieceKind, data []byte) {
 func (s *Store) CheckpointRoom() int {
 	files := &s.checkpointer.files
 	return max(0, 4*s.options.PieceBytes-len(files[0].buf)-len(files[1].buf))
+}
+
+// CheckpointWrites reports whether pieces are on their way to the disk, so that
+// a completion or a deadline will bring another turn.
+func (s *Store) CheckpointWrites() bool {
+	return s.checkpointer.requests.Busy() || s.checkpointer.retry.Pending()
 }
 
 // FinishCheckpoint says that all pieces were added. EventCheckpointDone
