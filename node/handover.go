@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -50,7 +51,7 @@ func (n *Node) advanceHandover() {
 	}
 	_, known := n.replica.Leader()
 	switch {
-	case known && n.replica.Epoch() > h.epoch:
+	case (known || fault.On("handover_ends_early")) && n.replica.Epoch() > h.epoch:
 		h.active = false
 	case n.now.Mono >= h.until:
 		h.active = false

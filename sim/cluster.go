@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // startNodes makes the machines of the plan and starts a node on each.
@@ -169,8 +170,29 @@ func (w *world) excuseHostile() {
 }
 
 func (n *simNode) injectHandover(*plan.Event) {
-	if n.process != nil {
-		n.query(inspect.Query{Kind: inspect.QueryTransfer})
+	if n.process == nil {
+		return
+	}
+	w, before := n.w, n.handover
+	n.handover = askedHandover{n.query(inspect.Query{Kind: inspect.QueryTransfer}), w.now, w.coverage.Count("replica.epoch_started")}
+	if before.query != 0 && w.now.Sub(before.at) < failoverMax || n.late.stop.begun {
+		n.handover.epochs = 0 // it may join one that is about to end
+	}
+}
+
+// askedHandover is the last handover that a node was asked for.
+type askedHandover struct {
+	query  uint64
+	at     clock.Instant
+	epochs uint64 // that had begun before; 0: its answer is not checked
+}
+
+// checkHandover checks an answer of the node. A handover has a lease for its
+// election. It fails earlier only if the wrong node wins.
+func (n *simNode) checkHandover(a *inspect.Answer) {
+	w, h := n.w, &n.handover
+	if took := w.now.Sub(h.at); a.ID == h.query && a.Code == wire.CodeElectionTimeout && took < clock.Second && h.epochs == w.coverage.Count("replica.epoch_started") {
+		w.note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}
 }
 

@@ -29,6 +29,9 @@ func (l *lateWatch) checkIdle() {
 	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
 		l.w.note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.model.damageNamed {
+		l.w.note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
+	}
 	// Retention may remove the message, and a full journal takes no TICK.
 	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
 	if delayed && min(idle, l.patient.Sub(l.refusedAt)) > tickMax+lateMax && !slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace) {

@@ -169,6 +169,11 @@ var bugs = []Bug{
 	{"tick_only_for_deferred", PropertyIdle, nil, "log time is kept only for delayed messages that a group has come to"},
 	{"kept_checkpoint_removed", PropertyAvailability, nil, "a start removes the checkpoint that has the records of a damaged partition"},
 	{"full_journal_stays_full", PropertyIdle, []string{PropertyLiveness}, "a journal counts as full though its checkpoint has every entry"},
+	{"last_partition_decides", PropertyAssignmentEpoch, nil, "assignment_epoch rises only if the last partition moves"},
+	{"trim_heeds_last_group", PropertyRetention, nil, "a Trim stops at the floor of the topic's last group, not at the lowest"},
+	{"refused_credit_counts", PropertyCreditKept, nil, "a CREDIT that is refused sets the window all the same"},
+	{"repeated_in_new_topic", PropertyTopicReplaced, nil, "the library repeats in a new topic what the replaced one may have stored"},
+	{"small_piece_wakes_nobody", PropertyIdle, nil, "a checkpoint waits for any other turn after a piece that is too small to be written"},
 	{"lost_publish_called_refused", checker.PropertyAborted, nil, "the library calls a publish refused whose answer was lost"},
 	{"shorter_lease_not_renewed", PropertyRenewal, nil, "the library renews too seldom after a lease was shortened"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
@@ -177,6 +182,8 @@ var bugs = []Bug{
 
 var clusterBugs = []Bug{
 	{"denial_without_commit", PropertyStaleDenial, nil, "a leader denies a topic without making sure that it still leads"},
+	{"handover_ends_early", PropertyHandover, nil, "a handover ends before the new leader is known"},
+	{"catchup_takes_promise", PropertyPromise, nil, "a node that copies a checkpoint takes its source's promise"},
 	{"rollback_keeps_credit", PropertyCreditKept, nil, "deliveries that are taken back still cost credit"},
 	{"rebuilt_node_votes", PropertyPromise, nil, "a node that has given up its damaged log votes at once"},
 	{"redial_without_bound", PropertyIdle, nil, "the pause between two dials of a peer doubles for ever"},

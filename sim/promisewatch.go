@@ -43,9 +43,10 @@ type promiser struct {
 	owes    op.Number         // what it knew to be committed, or what was when its disk was wiped
 
 	// Since its process began:
-	learns bool // it was a learner after its last turn
-	ready  bool // it has recovered once
-	met    uint // bit set of the places that have sent it a message
+	learns  bool // it was a learner after its last turn
+	ready   bool // it has recovered once
+	running bool // it had recovered after its last turn
+	met     uint // bit set of the places that have sent it a message
 }
 
 // The layout of a packet (peers.md, "The bytes").
@@ -57,6 +58,7 @@ const (
 // observeSent reads what a turn of a node sends to its peers.
 func (p *promiseWatch) observeSent(n *simNode, reqs []net.Request) {
 	p.checkLearner(n)
+	p.checkRecovered(n)
 	for i := range reqs {
 		r := &reqs[i]
 		if r.Kind != net.RequestSend || n.clients[r.Conn] != nil {
@@ -193,23 +195,39 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 	if saved() || p.w.model.spoiled(n) {
 		return
 	}
-	*s = format.Superblock{}
+	if *s = n.durableSuperblock(); !saved() {
+		p.fail(n, m, "its promise, or whether it is a learner, is not durable")
+	}
+}
+
+// durableSuperblock returns the newest superblock that is durable.
+func (n *simNode) durableSuperblock() (s format.Superblock) {
 	b := make([]byte, format.SuperblockSlotSize)
 	for slot := range uint8(2) {
 		n.disk.ReadDurable(format.SuperblockName, int64(slot)*format.SuperblockSlotSize, b)
 		if read, err := format.DecodeSuperblock(b, slot); err == nil && read.Revision >= s.Revision {
-			*s = read
+			s = read
 		}
 	}
-	if !saved() {
-		p.fail(n, m, "its promise, or whether it is a learner, is not durable")
+	return s
+}
+
+// checkRecovered checks a node that has recovered in this turn, perhaps with
+// the files of another one. It must still have its promise.
+func (p *promiseWatch) checkRecovered(n *simNode) {
+	v, ready := &p.nodes[n.slot], n.process.Ready()
+	if ready && !v.running && n.slot != twinSlot && !p.w.model.spoiled(n) {
+		if now := n.durableSuperblock().Promised; now < v.durable.Promised {
+			p.w.fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), v.durable.Promised, now)
+		}
 	}
+	v.running = ready
 }
 
 // onStart runs when a process begins.
 func (p *promiseWatch) onStart(n *simNode) {
 	v := &p.nodes[n.slot]
-	v.learns, v.ready, v.met = false, false, 0
+	v.learns, v.ready, v.running, v.met = false, false, false, 0
 }
 
 // onWiped runs when a node loses its disk.

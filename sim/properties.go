@@ -27,13 +27,14 @@ const (
 	PropertyWindow          = "dedup-window"      // a repeat within the dedup window was not recognized
 	PropertyPullLimits      = "pull-limits"       // a PULL was sent more than it asked for
 	PropertyDeadLetterState = "dead-letter-state" // a dead letter is live, redriven or purged against the model
-	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG
+	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG, or a window by a refused CREDIT
 	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
-	PropertyIdle            = "idle-work"         // a node did not record what is durable, free its journal, keep log time, or dial a peer again
+	PropertyIdle            = "idle-work"         // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
 	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
 	PropertyRoundRobin      = "round-robin"       // a partition waited while PULL after PULL brought only another one
 	PropertyRenewal         = "lease-renewed"     // the client library did not renew the first lease of a running handler
 	PropertyRevokeWaits     = "revoke-waits"      // the client library confirmed a REVOKE beside a running handler
+	PropertyAssignmentEpoch = "assignment-epoch"  // the owners of a group changed under the same epoch
 	PropertyDueTime         = "due-time"          // a charge or a release made a message due at another time than its backoff says
 	PropertyLeftover        = "leftover"          // the directory of a deleted topic stays
 
@@ -46,6 +47,7 @@ const (
 	PropertySameFiles = "same-files" // the segments of two nodes differ
 	PropertyRepair    = "repair"     // a node keeps damage that another one could mend
 	PropertyOneLeader = "one-leader" // an epoch was served twice
+	PropertyHandover  = "handover"   // a handover was given up before its time
 	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
 
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow

@@ -38,6 +38,7 @@ func (r *rawClient) onFrame(f wire.Frame) {
 		if err = r.decodeErr(&m, f.Payload); err == nil && m.RequestOp != wire.OpNone {
 			r.onAnswer(m.RequestOp, nil, m.Code)
 			if m.Code == wire.CodeMessageExceedsCredit {
+				r.checkExceeds(&m)
 				r.member.credit.widen(m.Need())
 			}
 		}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
@@ -16,6 +17,7 @@ import (
 type rawCredit struct {
 	count, bytes int64
 	least        int64 // messages that the balance has at least, as long as all CREDITs are ADDs
+	window       int64 // bytes, as the last SET with an OK has left it
 	due          bool  // a CREDIT is to be sent
 	usesSet      bool  // by SET to target, and not by ADD of owed
 	owed         wire.Credit
@@ -24,7 +26,7 @@ type rawCredit struct {
 }
 
 func newRawCredit(count, bytes int64) rawCredit {
-	return rawCredit{count: count, bytes: bytes, least: count, target: wire.Credit{CreditCount: uint16(count), CreditBytes: uint32(bytes)}}
+	return rawCredit{count: count, bytes: bytes, least: count, window: bytes, target: wire.Credit{CreditCount: uint16(count), CreditBytes: uint32(bytes)}}
 }
 
 // spend takes a MSG off the credit. It reports whether there was enough.
@@ -122,7 +124,7 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 		if c.widened {
 			r.w.coverage.Reach("sim.credit_widened")
 		}
-		c.widened = false
+		c.widened, c.window = false, int64(q.credit.CreditBytes)
 	}
 	if c.least += int64(q.credit.CreditCount); !c.usesSet && !r.scripted() && int64(res.GrantedCount) < min(c.least, r.initialCredit()) {
 		r.w.note(PropertyCreditKept, "raw client %d has a balance of %d messages; its MSGs and CREDITs leave %d", r.id, res.GrantedCount, c.least)
@@ -134,6 +136,15 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 		}
 	}
 	return nil
+}
+
+// checkExceeds checks the MESSAGE_EXCEEDS_CREDIT of a PULL. A SET that was
+// refused must not have made the window smaller.
+func (r *rawClient) checkExceeds(m *wire.Err) {
+	setOnItsWay := slices.ContainsFunc(r.unanswered, func(q rawRequest) bool { return q.op == wire.OpCredit })
+	if need, window := int64(m.Need()), r.member.credit.window; m.RequestOp == wire.OpPull && need > 0 && need <= window && !setOnItsWay {
+		r.w.note(PropertyCreditKept, "raw client %d has a window of %d bytes, and is told that a message of %d exceeds it", r.id, window, need)
+	}
 }
 
 // initialCredit is how many messages the client lets the broker send ahead when

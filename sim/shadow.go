@@ -31,10 +31,11 @@ type shadowLog struct {
 }
 
 type shadowGroup struct {
-	name    string
-	members []op.MemberID
-	targets []op.MemberID // by partition
-	cursors []shadowCursor
+	name       string
+	members    []op.MemberID
+	targets    []op.MemberID // by partition
+	assignment uint32        // its epoch
+	cursors    []shadowCursor
 }
 
 type shadowCursor struct {
@@ -106,7 +107,7 @@ func (s *shadow) copyGroup(v machine.View, id op.GroupID) {
 	if s.log(g.Topic, 0) == nil {
 		return
 	}
-	x := &shadowGroup{name: g.Name, members: slices.Clone(g.Members)}
+	x := &shadowGroup{name: g.Name, members: slices.Clone(g.Members), assignment: g.AssignmentEpoch}
 	for p := range op.PartitionID(g.Partitions) {
 		owner, _ := v.Owner(id, p)
 		x.targets, x.cursors = append(x.targets, owner.Target), append(x.cursors, shadowCursor{log: s.log(g.Topic, p)})
@@ -140,6 +141,8 @@ func (c *shadowCursor) lag() uint64 { return c.log.last - c.floor - uint64(len(c
 func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	if l := s.log(res.Append.Topic, res.Append.Partition); l != nil {
 		l.last++
+	} else if o.Kind == op.KindPublish && res.Append.Topic != 0 {
+		s.n.w.onStored(v, o)
 	}
 	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
 		s.n.w.coverage.Reach("sim.windows_full")
@@ -236,7 +239,11 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 			kept++
 		}
 	}
-	if now, _ := v.Group(id); now.HoldUntil != 0 || len(g.members) == 0 {
+	now, _ := v.Group(id)
+	if kept < len(before) && now.AssignmentEpoch <= g.assignment {
+		s.n.w.note(PropertyAssignmentEpoch, "group %s: the owners %x became %x, and assignment_epoch is still %d", g.name, before, g.targets, now.AssignmentEpoch)
+	}
+	if g.assignment = now.AssignmentEpoch; now.HoldUntil != 0 || len(g.members) == 0 {
 		return
 	}
 	share, larger := len(before)/len(g.members), len(before)%len(g.members)

@@ -41,6 +41,7 @@ type simNode struct {
 	late      lateWatch
 	shadow    shadow
 	upgraded  bool
+	handover  askedHandover
 
 	// The incarnation.
 	incarnation  int
@@ -330,6 +331,7 @@ func (n *simNode) query(q inspect.Query) uint64 {
 }
 
 func (n *simNode) deliverAnswer(a *inspect.Answer) {
+	n.checkHandover(a)
 	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && !n.w.audit.takeAnswer(n, a) && !n.w.backups.takeAnswer(a) && n.onAnswer != nil {
 		n.onAnswer(a)
 	}

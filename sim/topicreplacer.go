@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -123,7 +124,10 @@ type topicUser struct {
 	moved     bool // the producer has found the new topic, in an earlier turn
 }
 
-type replacedMessage struct{ acknowledged, delivered bool } // by the new topic
+type replacedMessage struct {
+	acknowledged, delivered bool // by the new topic
+	storedIn                op.TopicID
+}
 
 // Handles of the user's producer and consumer.
 const (
@@ -195,10 +199,46 @@ func (u *topicUser) publish() {
 	}
 	u.queueInput(core.Input{Kind: core.InputPublish, Handle: userProducer, Ref: uint64(u.published), Partition: core.AnyPartition,
 		Value: content(uint64(u.published), 100)})
-	if u.published++; u.published == len(u.messages)/2 {
+	if u.published++; u.published == len(u.messages)/2-1 && u.replacer.event.On("lose_answers") {
+		u.loseAnswers()
+	}
+	if u.published == len(u.messages)/2 {
 		u.replacer.delete()
 	}
 	u.w.after(u.replacer.event.Span("gap"), u.publish)
+}
+
+// loseAnswers lets nothing reach the user until its topic is likely to be back,
+// and then breaks its connection.
+func (u *topicUser) loseAnswers() {
+	w, e := u.w, u.replacer.event
+	for _, n := range w.nodes {
+		w.net.Cut(n.net.Name(), u.net.Name())
+	}
+	w.after(e.Span("gap")+e.Span("away")+100*clock.Millisecond, func() {
+		resetConns(u.net)
+		for _, n := range w.nodes {
+			w.net.Heal(n.net.Name(), u.net.Name())
+		}
+	})
+}
+
+// onStored checks a message that a topic outside the plan has stored. One that
+// a replaced topic had must not be stored in the new one.
+func (w *world) onStored(v machine.View, o *op.Op) {
+	for _, a := range w.others {
+		u, ok := a.(*topicUser)
+		if !ok {
+			continue
+		}
+		if t, _ := v.Topic(o.Topic); t.Name == u.replacer.topic {
+			m := &u.messages[number(o.Value)]
+			if m.storedIn != 0 && m.storedIn != o.Topic {
+				w.note(PropertyTopicReplaced, "message %d was stored in %s before it was replaced, and is stored again", number(o.Value), t.Name)
+			}
+			m.storedIn = o.Topic
+		}
+	}
 }
 
 func (u *topicUser) unfinished() string {

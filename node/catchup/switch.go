@@ -37,6 +37,9 @@ func (s *Switch) Commit(offer, own *format.Superblock) {
 	if !fault.On("catchup_learner_forgotten") {
 		sb.Learner = own.Learner
 	}
+	if fault.On("catchup_takes_promise") {
+		sb.Promised = offer.Promised
+	}
 	// Recovery fills the empty file, as if its preparation was interrupted.
 	sb.JournalFirst, sb.JournalCurrent = max(own.JournalFirst, own.JournalCurrent)+1, 0
 	slots := make([]byte, format.SuperblockSize)

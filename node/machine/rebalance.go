@@ -44,6 +44,7 @@ func (m *Machine) rebalance(g *group) {
 	g.revokes = 0
 	for p := range list {
 		w := &list[p]
+		changed = changed && !fault.On("last_partition_decides")
 		if w.target != targets[p] {
 			w.target, changed = targets[p], true
 		}

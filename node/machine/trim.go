@@ -70,6 +70,9 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 	g := m.groups.find(m.topics.readers(o.Topic)[place])
 	if uint16(o.Partition) < g.partitions {
 		c := g.cursor(o.Partition)
+		if fault.On("trim_heeds_last_group") {
+			m.trimHeld = 0
+		}
 		m.trimHeld = max(m.trimHeld, o.Sequence-min(o.Sequence, m.ledger.floor(&c)))
 	}
 }

@@ -128,6 +128,9 @@ func (ps *pulls) credit(r request, payload []byte) {
 	window, taken := m.afterCredit(&cr)
 	if m.resizesWindow(&cr) {
 		if need := ps.oversizedNext(m, window); need > 0 {
+			if fault.On("refused_credit_counts") {
+				m.creditWindow, m.taken = window, taken
+			}
 			r.refuseOversized(need)
 			return
 		}

@@ -32,6 +32,8 @@ func (g *generator) corners(r *prng.Rand) {
 	}
 	if r.Bool(500) {
 		g.loneRawClient(r)
+	} else if r.Fork("trim").Bool(300) {
+		g.resetBeforeTrim(r)
 	}
 	at := g.anytime(r) * 3 / 4
 	g.add(r, at, "discard_topic", num("n", r.Range(10, 80)), num("read", 1), forMillis(r, 50, 1500))
@@ -90,5 +92,23 @@ func (g *generator) longCheckpoint(r *prng.Rand, at clock.Duration) {
 	g.add(r, soon(), []string{"reset_group", "delete_group"}[r.Intn(2)], topic, num("group", 0), num("crash_clients", 1), forMillis(r, 200, 500))
 	if r.Bool(700) {
 		g.add(r, at+clock.Duration(r.Range(2*second, 2100*millisecond)), "kill", downTime(r))
+	}
+}
+
+// resetBeforeTrim moves one of two groups back while the journal stalls. So
+// retention proposes to remove what the group is about to need again.
+func (g *generator) resetBeforeTrim(r *prng.Rand) {
+	g.plan.setKnob("retention_settled", 1)
+	g.plan.setKnob("retention_grace", 0)
+	topic, group := num("topic", 0), num("group", groups+2)
+	first := g.addClient(r, 0, "consumer", topic, group)
+	g.addClient(r, latestEarly, "consumer", topic, num("group", groups+3))
+	producer := g.addClient(r, 0, "producer", topic)
+	for range 3 {
+		at := g.anytime(r) * 3 / 4
+		g.add(r, at, "publish", num("client", producer), num("n", 5))
+		g.add(r, at+100*clock.Millisecond, "client_crash", num("client", first), num("for", 2*second))
+		g.add(r, at+150*clock.Millisecond, "disk_stall", word("lane", laneWords, "journal"), num("for", 1200*millisecond))
+		g.add(r, at+150*clock.Millisecond, "reset_group", topic, group, word("to", resetWords, "earliest"), num("for", 100*millisecond))
 	}
 }

@@ -160,7 +160,7 @@ func (g *generator) replaceTopics(r *prng.Rand) {
 	}
 	for range 1 + r.Intn(2) {
 		g.add(r, g.anytime(r), "replace_topic", num("n", r.Range(10, 100)), num("gap", pick(r, 1, 10, 50)*int64(clock.Millisecond)),
-			num("away", pick(r, 0, r.Range(1, 4000))*int64(clock.Millisecond)))
+			num("away", pick(r, 0, r.Range(1, 4000))*int64(clock.Millisecond)), num("lose_answers", bit(r.Fork("answers").Bool(300))))
 	}
 }
 

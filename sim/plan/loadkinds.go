@@ -106,7 +106,8 @@ var loadKinds = []*Kind{
 		What: "A topic that clients use is deleted and created again.",
 		Args: []Param{{Name: "n", Unit: Count, Min: 2, Max: 1_000_000, Default: 100, What: "how many messages are published; the topic is deleted after half of them"},
 			{Name: "gap", Unit: Time, Max: hour, Default: 10 * millisecond, What: "pause between two messages"},
-			{Name: "away", Unit: Time, Max: 4 * second, What: "how long the topic is gone"}}},
+			{Name: "away", Unit: Time, Max: 4 * second, What: "how long the topic is gone"},
+			{Name: "lose_answers", Unit: Flag, Max: 1, What: "1: the last answers of the old topic never reach its producer"}}},
 }
 
 // groupChangeArgs are the arguments of a change that a group with members

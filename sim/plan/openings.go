@@ -18,6 +18,7 @@ var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Durat
 	(*generator).staleLeader,
 	(*generator).followerAhead,
 	(*generator).leaderAlone,
+	(*generator).electionInCopy,
 }
 
 // opening draws an opening or none, and returns when it is over.
@@ -146,4 +147,13 @@ func (g *generator) leaderAlone(r *prng.Rand, at clock.Duration) clock.Duration 
 	g.add(r, at-800*clock.Millisecond, "client_stall", num("client", id), num("for", 2*clock.Second))
 	g.add(r, at, "kill", hits("followers"), num("down", away))
 	return away + 3*clock.Second
+}
+
+// electionInCopy changes the leader while a node copies a checkpoint slowly.
+func (g *generator) electionInCopy(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.plan.setKnob("checkpoint_every", 300*millisecond)
+	g.add(r, at, "wipe", hits("follower"))
+	g.add(r, at, "disk_slow", hits("victim"), num("latency", 20_000), num("for", 3*clock.Second))
+	g.add(r, at+between(r, 300, 1500), "handover")
+	return 4 * clock.Second
 }
