@@ -181,8 +181,8 @@ func (w *world) injectPartition(a actor, e *plan.Event) {
 	}
 }
 
-// cutFrom lets no packet pass between the node and a host, as the event says. Of
-// cuts that overlap, only the last one heals the network when it ends.
+// cutFrom lets no packet pass between the node and a host, as the event says.
+// Of cuts that overlap, only the last one heals the network when it ends.
 func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 	w, dir := n.w, e.Word("dir")
 	each := func(do func(from, to string)) {

@@ -212,13 +212,14 @@ func (n *simNode) durableSuperblock() (s format.Superblock) {
 	return s
 }
 
-// checkRecovered checks a node that has recovered in this turn, perhaps with
-// the files of another one. It must still have its promise.
+// checkRecovered reads the promise of a node that begins or ends a recovery in
+// this turn. It must not fall, though the files may be those of another node.
 func (p *promiseWatch) checkRecovered(n *simNode) {
 	v, ready := &p.nodes[n.slot], n.process.Ready()
-	if ready && !v.running && n.slot != twinSlot && !p.w.model.spoiled(n) {
-		if now := n.durableSuperblock().Promised; now < v.durable.Promised {
-			p.w.fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), v.durable.Promised, now)
+	if ready != v.running && n.slot != twinSlot && !p.w.model.spoiled(n) {
+		before := v.durable.Promised
+		if v.durable = n.durableSuperblock(); v.durable.Promised < before {
+			p.w.fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), before, v.durable.Promised)
 		}
 	}
 	v.running = ready

@@ -208,8 +208,8 @@ func (u *topicUser) publish() {
 	u.w.after(u.replacer.event.Span("gap"), u.publish)
 }
 
-// loseAnswers lets nothing reach the user until its topic is likely to be back,
-// and then breaks its connection.
+// loseAnswers lets nothing reach the user until its topic is likely to be
+// back, and then breaks its connection.
 func (u *topicUser) loseAnswers() {
 	w, e := u.w, u.replacer.event
 	for _, n := range w.nodes {

@@ -152,8 +152,9 @@ func (g *generator) leaderAlone(r *prng.Rand, at clock.Duration) clock.Duration 
 // electionInCopy changes the leader while a node copies a checkpoint slowly.
 func (g *generator) electionInCopy(r *prng.Rand, at clock.Duration) clock.Duration {
 	g.plan.setKnob("checkpoint_every", 300*millisecond)
+	g.plan.setKnob("journal_file_bytes", 32<<10)
 	g.add(r, at, "wipe", hits("follower"))
-	g.add(r, at, "disk_slow", hits("victim"), num("latency", 20_000), num("for", 3*clock.Second))
-	g.add(r, at+between(r, 300, 1500), "handover")
+	g.add(r, at+500*clock.Millisecond, "disk_stall", hits("victim"), word("lane", laneWords, "background"), num("for", 2*clock.Second))
+	g.add(r, at+between(r, 1100, 2000), "handover")
 	return 4 * clock.Second
 }
