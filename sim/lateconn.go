@@ -223,6 +223,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	q := c.requests[0]
 	c.requests = dropFirst(c.requests)
 	c.heardAt, c.silentTurn = l.patient, 0
+	if q.rejects != 0 { // its lease could not end meanwhile, and may go on now
+		l.renewed[q.rejects] = l.patient
+	}
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
 		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
