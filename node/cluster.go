@@ -311,6 +311,7 @@ func (n *Node) endEpoch() {
 	n.logf(LevelWarn, "leader epoch %d of this node has ended", epoch)
 	n.failPending(epoch)
 	n.sessions.OnEpoch(n.now, epoch, false)
+	n.cluster.leaderEpoch = 0 // the sessions still name this node: followRole must tell them
 }
 
 // failPending tells the proposers of all ops that are not applied that nobody
