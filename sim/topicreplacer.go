@@ -164,8 +164,8 @@ func (u *topicUser) onPublished(o *core.Published) {
 		u.messages[o.Ref].acknowledged = u.moved
 	case (o.Err.Code == wire.CodeSeqExpired || o.Err.Code == wire.CodeSeqGap) && o.Err.Unknown && u.w.coverage.Count("sim.windows_full") > 0:
 		// A repeat meets a broker without room for its producer. The library
-		// cannot tell that from one that has forgotten the producer. The repeats
-		// behind it then have a gap before them.
+		// cannot tell that from one that has forgotten the producer. The
+		// repeats behind it then have a gap before them.
 	case o.Err.Reason != core.ReasonReplaced && !u.replacer.mayEndUsers():
 		u.w.fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
