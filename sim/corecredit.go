@@ -2,6 +2,7 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -14,7 +15,7 @@ import (
 // not become negative.
 type coreCredit struct {
 	reader       wire.FrameReader
-	unanswered   []creditRequest
+	unanswered   queue.FIFO[creditRequest]
 	count, bytes int64
 	marksWork    bool // CONNECT announced MARKS_WORK
 	sub          int  // the last SUB, in the history
@@ -48,11 +49,11 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
 				c.w.leases.onWorking(m.DeliveryID)
 			}
-			delete(c.tap.library.unrenewed, m.DeliveryID)
+			delete(c.tap.duties.unrenewed, m.DeliveryID)
 		case wire.OpControlAck:
 			var m wire.ControlAck
 			if m.Decode(f.Payload) == nil {
-				c.tap.library.onConfirmed(c, &m)
+				c.tap.duties.onConfirmed(c, &m)
 			}
 		case wire.OpNack:
 			var m wire.Nack
@@ -71,8 +72,9 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 				a.onCredit(&m, &q)
 			}
 		}
-		if a.unanswered = append(a.unanswered, q); len(a.unanswered) > undisturbedRequestsMax {
-			c.tap.library.disturbedAt = c.w.now
+		a.unanswered.Push(q)
+		if a.unanswered.Len() > undisturbedRequestsMax {
+			c.tap.duties.disturbedAt = c.w.now
 		}
 	}
 }
@@ -98,17 +100,16 @@ func (a *coreCredit) onCredit(m *wire.Credit, q *creditRequest) {
 // observeAnswer completes the oldest request. A CREDIT that was refused has
 // neither added credit nor taken it back.
 func (a *coreCredit) observeAnswer(refused bool) {
-	if len(a.unanswered) == 0 {
+	if a.unanswered.Len() == 0 {
 		return
 	}
-	if q := a.unanswered[0]; q.op == wire.OpCredit && refused {
+	if q := a.unanswered.Pop(); q.op == wire.OpCredit && refused {
 		a.count -= max(q.count, 0)
 		a.bytes -= max(q.bytes, 0)
 	} else if q.op == wire.OpCredit {
 		a.count += min(q.count, 0)
 		a.bytes += min(q.bytes, 0)
 	}
-	a.unanswered = dropFirst(a.unanswered)
 }
 
 // spend takes a MSG off the balance. It reports whether there was credit for

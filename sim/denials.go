@@ -21,10 +21,10 @@ func (w *world) lookedUp(payload []byte) op.TopicID {
 // again, so a topic that is still there was there all the time.
 func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	w := l.w
-	if m.RequestOp != wire.OpDeclare || c.ignored || len(c.requests) == 0 || c.requests[0].exists == 0 || !w.leader.serving() {
+	if m.RequestOp != wire.OpDeclare || c.ignored || c.requests.Len() == 0 || c.requests.First().exists == 0 || !w.leader.serving() {
 		return
 	}
-	t, exists := w.leader.process.Machine().View().Topic(c.requests[0].exists)
+	t, exists := w.leader.process.Machine().View().Topic(c.requests.First().exists)
 	if l.node != w.leader && l.node.serving() {
 		w.coverage.Reach("sim.lookup_at_deposed_leader")
 	}
@@ -49,7 +49,7 @@ func (m *randomRole) lookUpChurned(r *rawClient) bool {
 		d := wire.Declare{Topic: []byte(churnedTopic(r.rand)), Flags: wire.FlagDeclareLookup}
 		r.sendBuf = d.Append(r.sendBuf)
 		r.expectAnswer(rawRequest{op: wire.OpDeclare, index: -1, alsoCode: wire.CodeUnknownTopic})
-	case len(r.unanswered) == 0:
+	case r.unanswered.Len() == 0:
 		r.abort()
 	}
 	return true

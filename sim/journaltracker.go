@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // journalTracker reads every write to the journal as the node submits it, and
@@ -20,7 +21,7 @@ type journalTracker struct {
 	node  *simNode
 	files []openFile
 	// writes are the writes that were not seen to be durable yet, in order.
-	writes []journalWrite
+	writes queue.FIFO[journalWrite]
 	// claims are recent writes: each says up to which op the journal is
 	// durable.
 	claims []durableClaim
@@ -38,6 +39,13 @@ type journalTracker struct {
 type openFile struct {
 	handle disk.Handle
 	path   string
+	seed   uint32 // of its checksums
+	named  bool   // path is the name of a journal file, and seed follows from it
+}
+
+func (t *journalTracker) newOpenFile(h disk.Handle, path string) openFile {
+	file, ok := format.ParseJournalName(strings.TrimPrefix(path, "journal/"))
+	return openFile{h, path, format.JournalSeed(t.node.w.clusterID, file), ok}
 }
 
 // writtenBytes is what one write puts into a file.
@@ -75,16 +83,17 @@ func (t *journalTracker) reset() {
 	if t.durable == nil {
 		t.durable, t.entries = map[messageKey]bool{}, map[op.Hash]bool{}
 	}
-	t.files, t.writes, t.claims = t.files[:0], nil, nil
+	t.files, t.claims = t.files[:0], nil
+	t.writes.Keep(0)
 }
 
 // recordDurable records what is durable by now. It runs before an incarnation
 // ends, because the next one may acknowledge it, and before the disk is
 // damaged.
 func (t *journalTracker) recordDurable() {
-	for i := range t.writes {
-		if t.survives(&t.writes[i].writtenBytes) {
-			t.addDurable(&t.writes[i])
+	for i := range t.writes.All() {
+		if t.survives(&t.writes.All()[i].writtenBytes) {
+			t.addDurable(&t.writes.All()[i])
 		}
 	}
 	for i := range t.claims {
@@ -105,7 +114,7 @@ func (t *journalTracker) addDurable(w *journalWrite) {
 // cluster may replace their files before it applies them.
 func (t *journalTracker) collect() {
 	if t.node.w.model.liesTo(t.node) {
-		t.writes = nil
+		t.writes.Keep(0)
 	}
 	if t.synced {
 		t.synced = false
@@ -121,7 +130,7 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 		case disk.KindOpen:
 			if strings.HasPrefix(r.Path, "journal/") {
 				t.forgetHandle(r.Handle)
-				t.files = append(t.files, openFile{r.Handle, r.Path})
+				t.files = append(t.files, t.newOpenFile(r.Handle, r.Path))
 			}
 		case disk.KindClose:
 			t.forgetHandle(r.Handle)
@@ -131,13 +140,13 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 			t.beforeFileGoes(r.Path)
 			for h := range t.files {
 				if t.files[h].path == r.Path {
-					t.files[h].path = r.Path2
+					t.files[h] = t.newOpenFile(t.files[h].handle, r.Path2)
 				}
 			}
 		case disk.KindWrite:
 			for _, f := range t.files {
-				if f.handle == r.Handle {
-					t.readWrites(f.path, r)
+				if f.handle == r.Handle && f.named {
+					t.readWrites(f.path, f.seed, r)
 				}
 			}
 		}
@@ -147,9 +156,9 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 // beforeFileGoes looks at a file's writes for the last time. A checkpoint may
 // replace what recovery has written before the node applies another op.
 func (t *journalTracker) beforeFileGoes(path string) {
-	for i := range t.writes {
-		if t.writes[i].path == path {
-			t.survives(&t.writes[i].writtenBytes)
+	for i := range t.writes.All() {
+		if t.writes.All()[i].path == path {
+			t.survives(&t.writes.All()[i].writtenBytes)
 		}
 	}
 }
@@ -160,12 +169,7 @@ func (t *journalTracker) forgetHandle(h disk.Handle) {
 
 // readWrites reads the journal writes that one request holds. A file's header,
 // or a write that only says what is durable, holds no ops.
-func (t *journalTracker) readWrites(path string, r *disk.Request) {
-	file, ok := format.ParseJournalName(strings.TrimPrefix(path, "journal/"))
-	if !ok {
-		return
-	}
-	seed := format.JournalSeed(t.node.w.clusterID, file)
+func (t *journalTracker) readWrites(path string, seed uint32, r *disk.Request) {
 	buf := r.Buf
 	for len(buf) >= op.WritePrefix {
 		w, err := format.DecodeJournalWrite(buf, seed)
@@ -184,7 +188,7 @@ func (t *journalTracker) readWrites(path string, r *disk.Request) {
 		}
 		jw := journalWrite{writtenBytes: written, last: w.First + op.Number(w.Entries) - 1}
 		t.readEntries(&jw, buf[op.WritePrefix:w.Bytes], seed)
-		t.writes = append(t.writes, jw)
+		t.writes.Push(jw)
 		if !t.node.w.clustered() {
 			t.node.late.applied.onWrite(t.node.late.turn, jw.last, jw.bytes)
 		}
@@ -231,11 +235,11 @@ func (t *journalTracker) survives(w *writtenBytes) bool {
 // firstNotDurable returns the first write with ops up to upTo that is not
 // durable, nil when all are. It forgets the durable writes before that.
 func (t *journalTracker) firstNotDurable(upTo op.Number) *journalWrite {
-	for ; len(t.writes) > 0 && t.writes[0].last <= upTo; t.writes = dropFirst(t.writes) {
-		if !t.survives(&t.writes[0].writtenBytes) {
-			return &t.writes[0]
+	for ; t.writes.Len() > 0 && t.writes.First().last <= upTo; t.writes.Pop() {
+		if !t.survives(&t.writes.First().writtenBytes) {
+			return t.writes.First()
 		}
-		t.addDurable(&t.writes[0])
+		t.addDurable(t.writes.First())
 	}
 	return nil
 }
@@ -246,9 +250,9 @@ func (t *journalTracker) isDurable(m messageKey) bool {
 	if t.durable[m] {
 		return true
 	}
-	for i := range t.writes {
-		if slices.Contains(t.writes[i].messages, m) {
-			return t.survives(&t.writes[i].writtenBytes)
+	for i := range t.writes.All() {
+		if slices.Contains(t.writes.All()[i].messages, m) {
+			return t.survives(&t.writes.All()[i].writtenBytes)
 		}
 	}
 	return false

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -21,7 +22,7 @@ type lateConn struct {
 	goesOn   bool // requests that were held back may have been executed in this turn
 	reader   wire.FrameReader
 
-	requests []lateRequest
+	requests queue.FIFO[lateRequest]
 	subs     []*lateSub
 
 	heardAt    clock.Instant // the last frame or answer, or the last instant at which a PULL waited
@@ -121,7 +122,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
 		q.ordered = m.Flags&wire.FlagSubOrdered != 0
-		if len(c.requests) > 0 && len(c.subs) > 0 {
+		if c.requests.Len() > 0 && len(c.subs) > 0 {
 			l.w.coverage.Reach("sim.sub_behind_requests")
 		}
 	case wire.OpHeartbeat:
@@ -153,7 +154,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		q.pull.decode(f.Payload)
 	default:
 	}
-	c.requests = append(c.requests, q)
+	c.requests.Push(q)
 }
 
 // observeRequest reads what the node asks of a connection.
@@ -187,8 +188,8 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 		var m wire.OK
 		if m.Decode(f.Payload) == nil {
 			l.checkPub(c, m.RequestOp, wire.CodeOK, m.Result)
-			if m.RequestOp == wire.OpHeartbeat && len(c.requests) > 0 {
-				l.onHeartbeat(c, &c.requests[0])
+			if m.RequestOp == wire.OpHeartbeat && c.requests.Len() > 0 {
+				l.onHeartbeat(c, c.requests.First())
 			}
 			l.onAnswer(c, m.RequestOp, m.Result)
 		}
@@ -217,11 +218,10 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 
 // onAnswer removes the oldest request. result is that of an OK.
 func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
-	if to == wire.OpNone || len(c.requests) == 0 {
+	if to == wire.OpNone || c.requests.Len() == 0 {
 		return
 	}
-	q := c.requests[0]
-	c.requests = dropFirst(c.requests)
+	q := c.requests.Pop()
 	c.heardAt, c.silentTurn = l.patient, 0
 	if q.rejects != 0 { // its lease could not end meanwhile, and may go on now
 		l.renewed[q.rejects] = l.patient
@@ -234,8 +234,8 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 		}
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused
-	if len(c.requests) > 0 {
-		next := &c.requests[0]
+	if c.requests.Len() > 0 {
+		next := c.requests.First()
 		if next.oldestAt = l.patient; next.op == wire.OpPull {
 			next.turn = max(next.turn, l.turn) // what the PULL before it was sent is not applied yet
 		}
@@ -244,8 +244,8 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 
 // beginLater notes that requests may have waited for a turn.
 func (c *lateConn) beginLater(turn int) {
-	for i := range c.requests {
-		c.requests[i].turn = max(c.requests[i].turn, turn)
+	for i := range c.requests.All() {
+		c.requests.All()[i].turn = max(c.requests.All()[i].turn, turn)
 	}
 }
 
@@ -261,10 +261,10 @@ func (l *lateWatch) checkConn(c *lateConn) {
 		c.beginLater(l.turn)
 		c.goesOn = false
 	}
-	if c.ignored || len(c.requests) == 0 {
+	if c.ignored || c.requests.Len() == 0 {
 		return
 	}
-	switch q := &c.requests[0]; {
+	switch q := c.requests.First(); {
 	case q.op == wire.OpPull:
 		c.heardAt, c.silentTurn = l.patient, 0
 		l.checkPull(c, q)

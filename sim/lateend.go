@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -42,15 +41,10 @@ func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
 }
 
 func (l *lateWatch) addLease(p *latePartition, m *wire.Msg, lease clock.Duration) {
-	l.insertLease(ending{
-		at: l.patient.Add(lease), lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
+	at := l.patient.Add(lease)
+	l.leases.Push(at, ending{
+		at: at, lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
 	})
-}
-
-// insertLease puts a lease behind those that end no later.
-func (l *lateWatch) insertLease(e ending) {
-	i, _ := slices.BinarySearchFunc(l.leases, e.at+1, func(o ending, at clock.Instant) int { return cmp.Compare(o.at, at) })
-	l.leases = slices.Insert(l.leases, i, e)
 }
 
 func (l *lateWatch) addRevoke(p *latePartition) {
@@ -60,12 +54,11 @@ func (l *lateWatch) addRevoke(p *latePartition) {
 // checkEndings looks for leases, revokes and members that should have ended.
 func (l *lateWatch) checkEndings() {
 	v := l.node.process.Machine().View()
-	for len(l.leases) > 0 && l.isOver(l.leases[0].at, &l.leases[0].turn) {
-		e := l.leases[0]
-		l.leases = dropFirst(l.leases)
+	for l.leases.Len() > 0 && l.isOver(l.leases.Due(), &l.leases.First().turn) {
+		e := l.leases.Pop()
 		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > e.at {
 			e.at, e.turn = at, 0
-			l.insertLease(e)
+			l.leases.Push(at, e)
 			continue
 		}
 		delete(l.renewed, uint64(e.delivery))
@@ -93,7 +86,7 @@ func (l *lateWatch) checkEndings() {
 // yet: its record may have to be read.
 func (l *lateWatch) isRejected(id op.DeliveryID) bool {
 	return slices.ContainsFunc(l.conns, func(c *lateConn) bool {
-		return slices.ContainsFunc(c.requests, func(q lateRequest) bool { return q.rejects == uint64(id) })
+		return slices.ContainsFunc(c.requests.All(), func(q lateRequest) bool { return q.rejects == uint64(id) })
 	})
 }
 

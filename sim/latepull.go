@@ -54,9 +54,9 @@ func (p *pullLimits) decode(payload []byte) {
 // The wire does not say which PULL a MSG is for, so an excess shows only behind
 // the last of several.
 func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
-	for i := range c.requests {
-		p := &c.requests[i].pull
-		if c.requests[i].op != wire.OpPull || p.sub != m.SubscriptionID {
+	for i := range c.requests.All() {
+		p := &c.requests.All()[i].pull
+		if c.requests.All()[i].op != wire.OpPull || p.sub != m.SubscriptionID {
 			continue
 		}
 		first = !p.served
@@ -199,10 +199,10 @@ func (l *lateWatch) owns(v machine.View, s *lateSub, p *latePartition) bool {
 // over for too long.
 func (l *lateWatch) checkRetries(v machine.View) {
 	for _, c := range l.conns {
-		if c.ignored || len(c.requests) == 0 || c.requests[0].op != wire.OpPull {
+		if c.ignored || c.requests.Len() == 0 || c.requests.First().op != wire.OpPull {
 			continue
 		}
-		q := &c.requests[0]
+		q := c.requests.First()
 		s := c.sub(q.pull.sub)
 		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() || l.lacksOutput() || l.patient == c.fullAt || !l.missesRetry(v, s) {
 			q.overdueAt = 0

@@ -35,9 +35,9 @@ func (l *lateWatch) beginStop() {
 	l.stop.taken = l.stop.taken || l.w.clustered()
 	for _, c := range l.conns {
 		c.ignored = c.ignored || c.paused
-		for i := range c.requests {
-			if c.requests[i].holds {
-				c.requests = c.requests[:i+1]
+		for i := range c.requests.All() {
+			if c.requests.All()[i].holds {
+				c.requests.Keep(i + 1)
 				break
 			}
 		}
@@ -49,8 +49,8 @@ func (s *stopWatch) inTime(now clock.Instant) bool { return s.begun && now.Sub(s
 
 // checkClose runs when the node closes a connection.
 func (l *lateWatch) checkClose(c *lateConn) {
-	if l.stop.inTime(l.mono) && len(c.requests) > 0 && c.admitted && !c.ignored && !c.refused && c.unwritten == 0 {
-		l.w.fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests[0].op)
+	if l.stop.inTime(l.mono) && c.requests.Len() > 0 && c.admitted && !c.ignored && !c.refused && c.unwritten == 0 {
+		l.w.fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
 	}
 }
 

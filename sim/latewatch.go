@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // lateWatch checks that the node does nothing too late. It reads what the
@@ -62,7 +63,7 @@ type lateWatch struct {
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
-	leases  []ending
+	leases  queue.Timed[ending]
 	revokes []ending
 	held    []heldGroup
 	limited []limitedPub

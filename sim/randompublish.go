@@ -80,7 +80,7 @@ func (m *randomRole) publishNext(r *rawClient, rand *prng.Rand, i int) {
 func (m *randomRole) publishRest(r *rawClient) {
 	for i := range m.producers {
 		p := &m.producers[i]
-		if !p.rewinding && p.next <= uint64(len(p.sent)) && len(r.unanswered) < randomUnansweredMax {
+		if !p.rewinding && p.next <= uint64(len(p.sent)) && r.unanswered.Len() < randomUnansweredMax {
 			m.publishSequence(r, i, p.next)
 			p.next++
 		}

@@ -59,7 +59,7 @@ func (m *randomRole) act(r *rawClient) {
 	if len(m.producers) == 0 {
 		m.startProducers(r)
 	}
-	if m.lookUpChurned(r) || len(r.unanswered) >= randomUnansweredMax || r.w.now < r.backOffUntil {
+	if m.lookUpChurned(r) || r.unanswered.Len() >= randomUnansweredMax || r.w.now < r.backOffUntil {
 		return
 	}
 	m.consume(r)
@@ -76,7 +76,7 @@ func (m *randomRole) act(r *rawClient) {
 	}
 	w := &m.work[0]
 	for range 1 + w.rand.Intn(4) {
-		if w.left == 0 || len(r.unanswered) >= randomUnansweredMax {
+		if w.left == 0 || r.unanswered.Len() >= randomUnansweredMax {
 			break
 		}
 		w.left--
@@ -125,12 +125,12 @@ func (m *randomRole) consume(r *rawClient) {
 		return
 	}
 	m.renewLongHeld(r)
-	for len(m.unsettled) > 0 && len(r.unanswered) < randomUnansweredMax {
+	for len(m.unsettled) > 0 && r.unanswered.Len() < randomUnansweredMax {
 		d := m.unsettled[0]
 		if !r.w.quiesced && r.rand.Bool(20) {
 			break // later
 		}
-		m.unsettled = dropFirst(m.unsettled)
+		m.unsettled = m.unsettled[1:]
 		if m.holdToEnd(r, &d) || m.holdLong(r, &d) || m.markFirst(r, &d) {
 			continue
 		}

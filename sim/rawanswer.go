@@ -63,12 +63,11 @@ func (r *rawClient) onFrame(f wire.Frame) {
 // onAnswer checks the answer to the oldest request.
 func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 	r.progressAt = r.w.now
-	if len(r.unanswered) == 0 || r.unanswered[0].op != op {
+	if r.unanswered.Len() == 0 || r.unanswered.First().op != op {
 		r.w.fail(PropertyProtocol, "raw client %d: an answer to %v, but the oldest request is another", r.id, op)
 		return
 	}
-	q := r.unanswered[0]
-	r.unanswered = dropFirst(r.unanswered)
+	q := r.unanswered.Pop()
 	if q.step == nil && !q.allows(code) && !(code == wire.CodeInternal && r.w.model.damageNamed) {
 		r.w.fail(PropertyProtocol, "raw client %d: %v was answered with %v, wanted %v or %v", r.id, op, code, q.wantCode, q.alsoCode)
 		return

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -39,7 +40,7 @@ type rawClient struct {
 	flags      uint16 // client_flags of CONNECT
 	reader     wire.FrameReader
 	sendBuf    []byte
-	unanswered []rawRequest
+	unanswered queue.FIFO[rawRequest]
 	progressAt clock.Instant // the last answer, or the first request after it
 	member     rawMember
 
@@ -157,7 +158,7 @@ func (r *rawClient) act() {
 			r.abort()
 		}
 	case rawOpen:
-		if len(r.unanswered) > 0 && r.w.now > r.progressAt.Add(20*clock.Second) {
+		if r.unanswered.Len() > 0 && r.w.now > r.progressAt.Add(20*clock.Second) {
 			r.abort()
 			return
 		}
@@ -219,7 +220,7 @@ func (r *rawClient) onEvent(e *net.Event) {
 func (r *rawClient) onClosed() {
 	r.conn, r.phase = 0, rawClosed
 	r.reader = wire.FrameReader{}
-	r.unanswered = r.unanswered[:0]
+	r.unanswered.Keep(0)
 	r.member = rawMember{}
 	r.role.onClosed()
 	r.nextAt = r.w.now.Add(clock.Duration(r.rand.Range(int64(clock.Millisecond), int64(100*clock.Millisecond))))
@@ -227,11 +228,11 @@ func (r *rawClient) onClosed() {
 
 // expectAnswer adds the request whose frame was appended to sendBuf.
 func (r *rawClient) expectAnswer(q rawRequest) {
-	if len(r.unanswered) == 0 {
+	if r.unanswered.Len() == 0 {
 		r.progressAt = r.w.now
 	}
 	r.w.rec.requests++
-	r.unanswered = append(r.unanswered, q)
+	r.unanswered.Push(q)
 }
 
 func (r *rawClient) flush() {

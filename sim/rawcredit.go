@@ -130,9 +130,9 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 		r.w.note(PropertyCreditKept, "raw client %d has a balance of %d messages; its MSGs and CREDITs leave %d", r.id, res.GrantedCount, c.least)
 	}
 	c.count, c.bytes = int64(res.GrantedCount), int64(res.GrantedBytes)
-	for i := range r.unanswered {
-		if r.unanswered[i].op == wire.OpCredit {
-			c.onSent(&r.unanswered[i].credit)
+	for i := range r.unanswered.All() {
+		if r.unanswered.All()[i].op == wire.OpCredit {
+			c.onSent(&r.unanswered.All()[i].credit)
 		}
 	}
 	return nil
@@ -141,7 +141,7 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 // checkExceeds checks the MESSAGE_EXCEEDS_CREDIT of a PULL. A SET that was
 // refused must not have made the window smaller.
 func (r *rawClient) checkExceeds(m *wire.Err) {
-	setOnItsWay := slices.ContainsFunc(r.unanswered, func(q rawRequest) bool { return q.op == wire.OpCredit })
+	setOnItsWay := slices.ContainsFunc(r.unanswered.All(), func(q rawRequest) bool { return q.op == wire.OpCredit })
 	if need, window := int64(m.Need()), r.member.credit.window; m.RequestOp == wire.OpPull && need > 0 && need <= window && !setOnItsWay {
 		r.w.note(PropertyCreditKept, "raw client %d has a window of %d bytes, and is told that a message of %d exceeds it", r.id, window, need)
 	}

@@ -61,7 +61,7 @@ func (s *scriptRole) act(r *rawClient) {
 		s.heartbeatAt = r.w.now.Add(heartbeatEvery)
 		r.heartbeat(wire.HeartbeatActive, rawRequest{alsoCode: wire.CodeStaleGeneration})
 	}
-	for len(s.steps) > 0 && len(r.unanswered) < scriptUnansweredMax && s.doStep(r, s.steps[0]) {
+	for len(s.steps) > 0 && r.unanswered.Len() < scriptUnansweredMax && s.doStep(r, s.steps[0]) {
 		s.steps = s.steps[1:]
 	}
 	if !m.joined {
@@ -107,7 +107,7 @@ func (s *scriptRole) doStep(r *rawClient, x *step) bool {
 	}
 	for x.done < uint64(x.event.Int("n")) {
 		d := s.find(uint16(x.event.Int("partition")), uint64(x.event.Int("seq"))+x.done, x.event.On("earlier"))
-		if d == nil || len(r.unanswered) >= scriptUnansweredMax {
+		if d == nil || r.unanswered.Len() >= scriptUnansweredMax {
 			return false
 		}
 		s.answer(r, d, x)
@@ -180,7 +180,7 @@ func (s *scriptRole) onAnswer(r *rawClient, q *rawRequest, _ []byte, code wire.C
 // acknowledgeRest acknowledges what is not settled, including messages that
 // were given back until a later time.
 func (s *scriptRole) acknowledgeRest(r *rawClient) {
-	for ; s.cleared < len(s.deliveries) && len(r.unanswered) < scriptUnansweredMax; s.cleared++ {
+	for ; s.cleared < len(s.deliveries) && r.unanswered.Len() < scriptUnansweredMax; s.cleared++ {
 		d := &s.deliveries[s.cleared]
 		if slices.Contains(s.byMessage[messageSequence{d.Partition, d.Sequence}], s.cleared) && d.member == r.member.MemberID {
 			s.answer(r, d, &step{do: "ack"})

@@ -141,10 +141,10 @@ func (l *lateWatch) readPub(payload []byte) readPub {
 
 // checkPub compares the answer to a PUB with the limits of its topic.
 func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []byte) {
-	if to != wire.OpPub || c.ignored || len(c.requests) == 0 || c.requests[0].pub.topic == 0 {
+	if to != wire.OpPub || c.ignored || c.requests.Len() == 0 || c.requests.First().pub.topic == 0 {
 		return
 	}
-	m, p := &l.w.settings, c.requests[0].pub
+	m, p := &l.w.settings, c.requests.First().pub
 	size, rate := m.since(scope{topic: p.topic}, op.SettingMessageBytes, p.at), m.since(scope{topic: p.topic}, op.SettingPublishRate, p.at)
 	var res wire.PubResult
 	switch {

@@ -10,11 +10,11 @@ import (
 // history has every MSG as it arrived: the library queues, replaces and drops
 // some.
 type tap struct {
-	conn    net.ConnID
-	reader  wire.FrameReader
-	member  uint64 // of the library's one subscription
-	credit  coreCredit
-	library libraryWatch
+	conn   net.ConnID
+	reader wire.FrameReader
+	member uint64 // of the library's one subscription
+	credit coreCredit
+	duties libraryWatch
 }
 
 // observe reads what an event of the network brings.
@@ -25,9 +25,9 @@ func (t *tap) observe(c *coreClient, e *net.Event) {
 			c.w.coverage.Reach("sim.lookout")
 			return
 		}
-		*t = tap{conn: e.Conn, library: newLibraryWatch(c.w.now)}
+		*t = tap{conn: e.Conn, duties: newLibraryWatch(c.w.now)}
 	case net.EventClosed:
-		t.library.disturbedAt = c.w.now
+		t.duties.disturbedAt = c.w.now
 	case net.EventBytes:
 		if e.Conn != t.conn {
 			return
@@ -46,7 +46,7 @@ func (t *tap) observe(c *coreClient, e *net.Event) {
 func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 	switch f.Op {
 	case wire.OpErr:
-		t.library.disturbedAt = c.w.now
+		t.duties.disturbedAt = c.w.now
 		var e wire.Err
 		if e.DecodeTailed(f.Payload) == nil && e.RequestOp != wire.OpNone {
 			t.credit.observeAnswer(true)
@@ -65,7 +65,7 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 	case wire.OpNotice:
 		var m wire.Notice
 		if m.Decode(f.Payload) == nil {
-			t.library.onNotice(c, &m)
+			t.duties.onNotice(c, &m)
 		}
 	case wire.OpMsg:
 		var m wire.Msg
@@ -87,6 +87,6 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 		c.w.coverage.Reach("sim.redelivered")
 	}
 	c.consumer.handed.strict.onMsg(m)
-	t.library.onMsg(c, m)
+	t.duties.onMsg(c, m)
 	c.w.rec.addDelivery(c.id, c.group(), t.member, m, identity(m.Key, m.Value), c.w.now)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
 
@@ -38,7 +39,7 @@ type world struct {
 	options  Options
 	rand     *prng.Rand
 	now      clock.Instant
-	timers   timers
+	timers   queue.Timed[func()]
 	hash     rollingHash
 	rec      recorder
 	judge    judge
@@ -110,7 +111,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 }
 
 // at calls f at an instant.
-func (w *world) at(at clock.Instant, f func()) { w.timers.push(at, f) }
+func (w *world) at(at clock.Instant, f func()) { w.timers.Push(at, f) }
 
 // after calls f when the span has passed.
 func (w *world) after(d clock.Duration, f func()) { w.at(w.now.Add(d), f) }
@@ -145,7 +146,7 @@ func (w *world) onNetEffect(e simnet.Effect) {
 
 // nextDue is the next instant at which anything is due.
 func (w *world) nextDue() clock.Instant {
-	at := min(w.timers.due(), w.net.NextDeadline())
+	at := min(w.timers.Due(), w.net.NextDeadline())
 	for _, n := range w.nodes {
 		at = min(at, n.due())
 	}
@@ -166,8 +167,8 @@ func (w *world) step(end clock.Instant) bool {
 		return false
 	}
 	w.now = max(w.now, at)
-	for !w.stopped && w.timers.due() <= w.now {
-		w.timers.pop()()
+	for !w.stopped && w.timers.Due() <= w.now {
+		w.timers.Pop()()
 	}
 	w.net.Advance(w.now)
 	for _, n := range w.nodes {

@@ -3,6 +3,7 @@ package simnet
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // endpoint is one end of a connection, as the process of its host sees it.
@@ -23,11 +24,11 @@ type endpoint struct {
 	discarding   bool // bytes that arrive are dropped
 	done         bool
 
-	sendQueue       fifo[[]byte] // accepted, but not in the window yet
+	sendQueue       queue.FIFO[[]byte] // accepted, but not in the window yet
 	queuedBytes     int
-	received        fifo[[]byte] // arrived, but not in the host's inbox yet
-	unpolledBytes   int          // bytes in the host's inbox
-	timerGeneration uint32       // the latest timer; earlier ones are void
+	received        queue.FIFO[[]byte] // arrived, but not in the host's inbox yet
+	unpolledBytes   int                // bytes in the host's inbox
+	timerGeneration uint32             // the latest timer; earlier ones are void
 }
 
 func (e *endpoint) out() *pipe { return e.connection.pipes[e.side] }
@@ -42,7 +43,7 @@ func (e *endpoint) post(ev net.Event) {
 func (e *endpoint) setTimer(d clock.Duration) {
 	e.timerGeneration++
 	w := e.host.world
-	w.events.push(event{at: w.now.Add(d), endpoint: e, generation: e.timerGeneration})
+	w.events.Push(w.now.Add(d), event{endpoint: e, generation: e.timerGeneration})
 }
 
 // timerExpired ends a dial without an answer, a flush without a reader, or a
@@ -72,7 +73,7 @@ func (e *endpoint) send(data []byte) {
 	if len(data) == 0 || !e.openedPolled || e.closing || e.done {
 		return
 	}
-	e.sendQueue.push(append([]byte(nil), data...))
+	e.sendQueue.Push(e.host.world.copyOf(data))
 	if tap := e.out().tap; tap != nil {
 		tap.Sent(e.host.world.now, data)
 	}
@@ -102,7 +103,7 @@ func (e *endpoint) continueSending() {
 // nothing is under way. Without it a sender that filled the window of a machine
 // would never learn that the machine has lost its power.
 func (e *endpoint) probe() {
-	if p := e.out(); e.queuedBytes > 0 && p.packets.len() == 0 {
+	if p := e.out(); e.queuedBytes > 0 && p.packets.Len() == 0 {
 		p.send(packetProbe, nil)
 	}
 }
@@ -112,18 +113,18 @@ func (e *endpoint) probe() {
 // lead to small packets forever.
 func (e *endpoint) fillWindow() {
 	p, w := e.out(), e.host.world
-	for e.sendQueue.len() > 0 {
+	for e.sendQueue.Len() > 0 {
 		space := w.options.WindowBytes - p.windowBytes
 		if space <= 0 || space < min(w.options.WindowBytes/4, e.queuedBytes) {
 			return
 		}
-		first := e.sendQueue.first()
+		first := e.sendQueue.First()
 		n := w.packetBytes(min(space, len(*first)))
 		p.windowBytes += n
 		e.queuedBytes -= n
 		p.send(packetData, (*first)[:n:n])
 		if *first = (*first)[n:]; len(*first) == 0 {
-			e.sendQueue.pop()
+			e.sendQueue.Pop()
 		}
 	}
 }
@@ -187,7 +188,7 @@ func (e *endpoint) finish(cause net.Cause) {
 // event.
 func (e *endpoint) remove() {
 	e.done = true
-	e.sendQueue, e.queuedBytes, e.received = fifo[[]byte]{}, 0, fifo[[]byte]{}
+	e.sendQueue, e.queuedBytes, e.received = queue.FIFO[[]byte]{}, 0, queue.FIFO[[]byte]{}
 	e.connection.ends[e.side] = nil
 	e.host.drop(e)
 }

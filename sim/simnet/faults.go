@@ -162,8 +162,8 @@ func (h *Host) Delay(id net.ConnID, until clock.Instant) {
 
 // delay lets no packet arrive before an instant.
 func (p *pipe) delay(until clock.Instant) {
-	for i := range p.packets.all() {
-		k := &p.packets.all()[i]
+	for i := range p.packets.All() {
+		k := &p.packets.All()[i]
 		k.due = max(k.due, until)
 	}
 	p.lastDue = max(p.lastDue, until)
@@ -177,7 +177,7 @@ func (h *Host) Orphaned(id net.ConnID) bool {
 		return false
 	}
 	p := e.connection.pipes[1-e.side]
-	return p.sender() == nil && !p.silent && p.packets.len() > 0 && p.packets.first().kind == packetData
+	return p.sender() == nil && !p.silent && p.packets.Len() > 0 && p.packets.First().kind == packetData
 }
 
 // Crash ends the host's process or its machine. A machine can also lose power

@@ -3,6 +3,7 @@ package simnet
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // packetKind is the meaning of a packet.
@@ -40,7 +41,7 @@ type pipe struct {
 	from, to     *Host
 	connection   *connection
 	side         int // side of the sender
-	packets      fifo[packet]
+	packets      queue.FIFO[packet]
 	scheduled    bool          // the arrival of the first packet is in World.events
 	held         bool          // the pipe is in World.heldPipes
 	silent       bool          // all packets are dropped
@@ -83,18 +84,18 @@ func (p *pipe) send(kind packetKind, data []byte) {
 		due = due.Add(clock.Duration(int64(len(data)) * int64(clock.Second) / route.BytesPerSecond))
 	}
 	p.lastDue = due
-	p.packets.push(packet{kind, due, data})
+	p.packets.Push(packet{kind, due, data})
 	p.schedule()
 }
 
 // schedule schedules the arrival of the first packet, unless that is done
 // already or the pipe is held.
 func (p *pipe) schedule() {
-	if p.scheduled || p.held || p.packets.len() == 0 {
+	if p.scheduled || p.held || p.packets.Len() == 0 {
 		return
 	}
 	p.scheduled = true
-	p.world.events.push(event{at: max(p.world.now, p.packets.first().due), pipe: p})
+	p.world.events.Push(max(p.world.now, p.packets.First().due), event{pipe: p})
 }
 
 // arrive delivers the first packet, or holds the pipe if a cut or a dead
@@ -102,10 +103,10 @@ func (p *pipe) schedule() {
 func (p *pipe) arrive() {
 	w := p.world
 	p.scheduled = false
-	if p.packets.len() == 0 {
+	if p.packets.Len() == 0 {
 		return // it was dropped meanwhile
 	}
-	if p.packets.first().due > w.now {
+	if p.packets.First().due > w.now {
 		p.schedule() // the packet of this event was dropped meanwhile
 		return
 	}
@@ -114,7 +115,7 @@ func (p *pipe) arrive() {
 		w.heldPipes = append(w.heldPipes, p)
 		return
 	}
-	if first := p.packets.pop(); !p.silent {
+	if first := p.packets.Pop(); !p.silent {
 		p.deliver(first)
 	}
 	p.schedule()
@@ -171,7 +172,7 @@ func (p *pipe) dropTail() {
 	if p.world.now < p.keptUntil {
 		return
 	}
-	p.packets.cut(p.world.rand.Intn(p.packets.len() + 1))
+	p.packets.Keep(p.world.rand.Intn(p.packets.Len() + 1))
 }
 
 // packetBytes draws how many of n bytes the next packet holds.

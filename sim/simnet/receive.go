@@ -16,7 +16,7 @@ func (e *endpoint) receive(k packet) {
 			e.in().acknowledge(len(k.data))
 			return
 		}
-		e.received.push(k.data)
+		e.received.Push(k.data)
 		e.fillInbox()
 	case packetEnd:
 		e.peerEnded = true
@@ -36,8 +36,8 @@ func (e *endpoint) reset() {
 		return
 	}
 	if !e.paused {
-		keep := e.host.world.rand.Intn(e.received.len() + 1)
-		for _, b := range e.received.all()[:keep] {
+		keep := e.host.world.rand.Intn(e.received.Len() + 1)
+		for _, b := range e.received.All()[:keep] {
 			e.postBytes(b)
 		}
 	}
@@ -48,10 +48,10 @@ func (e *endpoint) reset() {
 // too far ahead. When the buffer is empty and the stream has ended, it ends the
 // connection.
 func (e *endpoint) fillInbox() {
-	for e.received.len() > 0 && !e.paused && e.unpolledBytes <= net.ReadAheadBytes {
-		e.postBytes(e.received.pop())
+	for e.received.Len() > 0 && !e.paused && e.unpolledBytes <= net.ReadAheadBytes {
+		e.postBytes(e.received.Pop())
 	}
-	if !e.peerEnded || e.received.len() > 0 || e.paused && !e.closing {
+	if !e.peerEnded || e.received.Len() > 0 || e.paused && !e.closing {
 		return
 	}
 	switch {
@@ -72,10 +72,10 @@ func (e *endpoint) postBytes(b []byte) {
 func (e *endpoint) discard() {
 	e.discarding = true
 	n := 0
-	for _, b := range e.received.all() {
+	for _, b := range e.received.All() {
 		n += len(b)
 	}
-	e.received.cut(0)
+	e.received.Keep(0)
 	if n > 0 {
 		e.in().acknowledge(n)
 	}

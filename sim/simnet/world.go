@@ -1,9 +1,12 @@
 package simnet
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // Options configure a world. The zero value is usable.
@@ -53,12 +56,13 @@ type World struct {
 	options      Options
 	rand         *prng.Rand
 	now          clock.Instant
-	events       eventQueue
+	events       queue.Timed[event]
 	hosts        []*Host
 	routes       [][]route // by the numbers of the sending and the receiving host
 	heldPipes    []*pipe   // pipes that wait for the end of a cut or the start of a machine
 	unackedPipes []*pipe   // pipes whose acknowledgements wait for the end of a cut
 	accepted     net.ConnID
+	unused       []byte // the rest of the memory that copyOf cuts from
 }
 
 // route is a link with its faults.
@@ -107,26 +111,36 @@ func (w *World) Host(name string) *Host {
 func (w *World) route(from, to *Host) *route { return &w.routes[from.number][to.number] }
 
 // NextDeadline returns the instant of the next event, or Never.
-func (w *World) NextDeadline() clock.Instant {
-	if len(w.events.heap) == 0 {
-		return clock.Never
-	}
-	return w.events.heap[0].at
-}
+func (w *World) NextDeadline() clock.Instant { return w.events.Due() }
 
 // Advance sets the world's time to now and executes all events that are due by
 // then. An earlier time than the present one has no effect.
 func (w *World) Advance(now clock.Instant) {
-	for len(w.events.heap) > 0 && w.events.heap[0].at <= now {
-		i := w.events.pop()
-		w.now = max(w.now, i.at)
-		if i.pipe != nil {
+	for w.events.Len() > 0 && w.events.Due() <= now {
+		w.now = max(w.now, w.events.Due())
+		if i := w.events.Pop(); i.pipe != nil {
 			i.pipe.arrive()
 		} else {
 			i.endpoint.timerExpired(i.generation)
 		}
 	}
 	w.now = max(w.now, now)
+}
+
+// copyOf returns a copy of bytes that are sent. Many small copies share one
+// allocation.
+func (w *World) copyOf(data []byte) []byte {
+	const shared = 16 << 10
+	if len(data) > shared/8 {
+		return slices.Clone(data)
+	}
+	if len(data) > len(w.unused) {
+		w.unused = make([]byte, shared)
+	}
+	n := copy(w.unused, data)
+	b := w.unused[:n:n]
+	w.unused = w.unused[n:]
+	return b
 }
 
 // observe reports an effect to the observer.
