@@ -82,6 +82,29 @@ func TestDeposedLeader(t *testing.T) {
 	lead(1, "a:1", 1, 15, 1)
 }
 
+// Goal: a replaced leader is not taken for a restored backup because it was
+// paused between two answers, or because another one was met before it.
+func TestDeposedLeaderIsPaused(t *testing.T) {
+	b := brokerIdentity{known: true, epoch: 9, leader: 3}
+	deposed := func(seconds clock.Instant, node uint16) bool {
+		hint := wire.LeaderHint{NodeID: node, LeaderID: node, LeaderEpoch: uint64(node)}
+		return b.deposed(seconds*clock.Instant(clock.Second), &wire.ConnectResult{Hint: hint})
+	}
+	for _, at := range []clock.Instant{1, 60, 65, 70} {
+		if !deposed(at, 1) {
+			t.Fatalf("node 1 counts as restored at %d s", at)
+		}
+	}
+	for at := clock.Instant(75); at < 95; at++ {
+		if !deposed(at, 2) {
+			t.Fatalf("node 2 counts as restored at %d s", at)
+		}
+	}
+	if deposed(95, 2) {
+		t.Fatal("node 2 has led for 20 s, and does not count as restored")
+	}
+}
+
 // Goal: a client whose CONNECT took long does not add questions to the load for
 // a while.
 func TestLookoutRests(t *testing.T) {

@@ -42,24 +42,42 @@ type brokerIdentity struct {
 	epoch   uint64 // the highest leader_epoch of the cluster
 	changes uint32 // counts how often all ids have become void
 
-	leader     uint16        // of epoch
-	doubtUntil clock.Instant // see deposed; 0: no lower epoch was seen since
+	leader uint16 // of epoch
+	doubt  doubtedLeader
 }
 
-// deposedMax is longer than a node leads without a majority.
-const deposedMax = 20 * clock.Second
+// doubtedLeader is a node that says it leads a lower epoch than the highest.
+// The zero value stands for none.
+type doubtedLeader struct {
+	node    uint16
+	epoch   uint64
+	heardAt clock.Instant  // when it said so last
+	led     clock.Duration // for how long it is known to have run and led
+}
+
+const (
+	// deposedMax is longer than a node leads without a majority.
+	deposedMax = 20 * clock.Second
+	// deposedStepMax is the most that the time between two answers counts for
+	// it. The node may have been paused meanwhile.
+	deposedStepMax = deposedMax / 4
+)
 
 // deposed reports whether a node that says it leads was replaced and does not
-// know it yet: another node has led a later epoch. If no better one is found
-// for deposedMax, the cluster was restored from a backup.
+// know it yet: another node has led a later epoch. If it keeps saying so for
+// deposedMax, and no better one is found, it was restored from a backup.
 func (b *brokerIdentity) deposed(now clock.Instant, res *wire.ConnectResult) bool {
 	if b.known && b.cluster == res.Info.ClusterID && res.Hint.LeaderEpoch < b.epoch && res.Hint.NodeID != b.leader {
-		setDefault(&b.doubtUntil, now.Add(deposedMax))
-		if now < b.doubtUntil {
+		d := &b.doubt
+		if d.node != res.Hint.NodeID || d.epoch != res.Hint.LeaderEpoch {
+			*d = doubtedLeader{node: res.Hint.NodeID, epoch: res.Hint.LeaderEpoch, heardAt: now}
+		}
+		d.led, d.heardAt = d.led+min(now.Sub(d.heardAt), deposedStepMax), now
+		if d.led < deposedMax {
 			return true
 		}
 	}
-	b.leader, b.doubtUntil = res.Hint.NodeID, 0
+	b.leader, b.doubt = res.Hint.NodeID, doubtedLeader{}
 	return false
 }
 
