@@ -43,20 +43,18 @@ type cluster struct {
 
 	// open says that the node knows whose files it has, or that it has none.
 	// Before that it has no links: a peer would take it for an empty node.
-	open        bool
-	forming     forming
-	leader      uint16 // as the sessions know it
-	leaderEpoch op.Epoch
-	quorum      quorum
-	handover    handover
-	fitness     fitness
-	doom        doom
-	reports     reports
-	watches     [replica.NodesMax]peerWatch
+	open     bool
+	forming  forming
+	quorum   quorum
+	handover handover
+	fitness  fitness
+	doom     doom
+	reports  reports
+	watches  [replica.NodesMax]peerWatch
 }
 
 func newCluster(c *Config) cluster {
-	cl := cluster{peers: slices.Clone(c.Peers), leader: wire.NoLeader}
+	cl := cluster{peers: slices.Clone(c.Peers)}
 	if len(c.Peers) == 0 {
 		return cl
 	}
@@ -288,12 +286,8 @@ func (n *Node) followRole() {
 	if place, known := r.Leader(); known && c.peers[place].ID != n.config.Store.NodeID {
 		id, addr = c.peers[place].ID, c.peers[place].ClientAddr
 	}
-	if id != c.leader || epoch != c.leaderEpoch {
-		c.leader, c.leaderEpoch = id, epoch
-		n.sessions.SetLeader(id, epoch, addr)
-		if id != wire.NoLeader {
-			n.logf(LevelInfo, "following node %d, leader epoch %d", id, epoch)
-		}
+	if n.sessions.SetLeader(id, epoch, addr) && id != wire.NoLeader {
+		n.logf(LevelInfo, "following node %d, leader epoch %d", id, epoch)
 	}
 }
 
@@ -311,7 +305,6 @@ func (n *Node) endEpoch() {
 	n.logf(LevelWarn, "leader epoch %d of this node has ended", epoch)
 	n.failPending(epoch)
 	n.sessions.OnEpoch(n.now, epoch, false)
-	n.cluster.leaderEpoch = 0 // the sessions still name this node: followRole must tell them
 }
 
 // failPending tells the proposers of all ops that are not applied that nobody

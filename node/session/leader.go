@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -15,13 +16,20 @@ type leadership struct {
 	lost    uint32   // how often this node ceased to lead
 }
 
-// set stores who leads.
-func (l *leadership) set(id uint16, epoch op.Epoch, addr string) {
+// set stores who leads, and reports whether that has changed.
+func (l *leadership) set(id uint16, epoch op.Epoch, addr string) (changed bool) {
+	if l.refusal != "" && l.id == id && l.epoch == epoch && l.addr == addr {
+		return false
+	}
+	if fault.On("deposed_names_itself") && id == wire.NoLeader && l.epoch == epoch && epoch > 0 {
+		return false
+	}
 	l.id, l.epoch, l.addr = id, epoch, addr
 	l.refusal = "this node does not lead: find the leader again"
 	if addr != "" {
 		l.refusal += "; leader=" + addr
 	}
+	return true
 }
 
 // hint returns what a client is told about the leader. node is this node's id.

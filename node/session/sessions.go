@@ -121,8 +121,11 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 }
 
 // SetLeader tells who leads, for hints and refusals. wire.NoLeader means that
-// no leader is known.
-func (s *Sessions) SetLeader(id uint16, epoch op.Epoch, addr string) { s.leader.set(id, epoch, addr) }
+// no leader is known. It reports whether that is news, and costs nothing if it
+// is not.
+func (s *Sessions) SetLeader(id uint16, epoch op.Epoch, addr string) (changed bool) {
+	return s.leader.set(id, epoch, addr)
+}
 
 // ReadOnlyText says why a single node accepts no changes at present.
 func (s *Sessions) ReadOnlyText() string { return s.readOnlyText() }
