@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
@@ -182,7 +183,6 @@ func (w *world) injectPartition(a actor, e *plan.Event) {
 }
 
 // cutFrom lets no packet pass between the node and a host, as the event says.
-// Of cuts that overlap, only the last one heals the network when it ends.
 func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 	w, dir := n.w, e.Word("dir")
 	each := func(do func(from, to string)) {
@@ -193,17 +193,8 @@ func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 			do(n.net.Name(), h.Name())
 		}
 	}
-	each(func(from, to string) {
-		w.cuts[[2]string{from, to}]++
-		w.net.Cut(from, to)
-	})
-	w.after(e.Span("for"), func() {
-		each(func(from, to string) {
-			if w.cuts[[2]string{from, to}]--; w.cuts[[2]string{from, to}] == 0 {
-				w.net.Heal(from, to)
-			}
-		})
-	})
+	each(w.net.Cut)
+	w.after(e.Span("for"), func() { each(w.net.Heal) })
 }
 
 func (w *world) injectSlowLink(a actor, e *plan.Event) { w.slowLink(a.host(), e) }
@@ -214,10 +205,26 @@ func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
 	delay := e.Span("delay")
 	l := simnet.Link{DelayMin: delay / 2, DelayMax: delay * 2, BytesPerSecond: 1 << 20}
 	for _, n := range w.nodes {
-		w.net.SetLink(h.Name(), n.net.Name(), l)
-		w.net.SetLink(n.net.Name(), h.Name(), l)
+		a, b := h.Name(), n.net.Name()
+		w.net.SetLink(a, b, l)
+		w.net.SetLink(b, a, l)
+		w.endAfter(e.Span("for"), [2]string{min(a, b), max(a, b)}, func() {
+			w.net.ResetLink(a, b)
+			w.net.ResetLink(b, a)
+		})
 	}
-	w.after(e.Span("for"), func() { w.resetLink(h) })
+}
+
+// endAfter ends a fault after a span. what is a comparable value that names
+// what the fault has changed. Of faults that change the same and overlap, only
+// the last one to end calls undo.
+func (w *world) endAfter(span clock.Duration, what any, undo func()) {
+	w.lasting[what]++
+	w.after(span, func() {
+		if w.lasting[what]--; w.lasting[what] == 0 {
+			undo()
+		}
+	})
 }
 
 // resetLink gives the links between a host and the nodes their usual delay

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
 // areaPrefixes are the beginnings of the paths that the areas of a fault have.
@@ -18,10 +19,16 @@ var areaPrefixes = map[string]string{
 
 func areaPrefix(e *plan.Event) string { return areaPrefixes[e.Word("area")] }
 
+// diskSetting names something that a fault changes for a while.
+type diskSetting struct {
+	disk *simdisk.Disk
+	name string
+}
+
 func (n *simNode) injectDiskSlow(e *plan.Event) {
 	d := n.disk
 	d.SetSlow(e.Int("latency"))
-	n.w.after(e.Span("for"), func() { d.SetSlow(n.w.plan.Knob("disk_latency")) })
+	n.w.endAfter(e.Span("for"), diskSetting{d, "latency"}, func() { d.SetSlow(n.w.plan.Knob("disk_latency")) })
 }
 
 func (n *simNode) injectDiskStall(e *plan.Event) {
@@ -47,7 +54,7 @@ func (n *simNode) injectDiskFull(e *plan.Event) {
 func (n *simNode) injectDescriptorLimit(e *plan.Event) {
 	d := n.disk
 	d.SetDescriptors(max(1, d.OpenFiles()+int(e.Int("free"))))
-	n.w.after(e.Span("for"), func() { d.SetDescriptors(0) })
+	n.w.endAfter(e.Span("for"), diskSetting{d, "descriptors"}, func() { d.SetDescriptors(0) })
 }
 
 func (n *simNode) injectSyncLie(e *plan.Event) {

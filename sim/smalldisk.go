@@ -21,7 +21,7 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 	w, d := n.w, n.disk
 	w.model.diskFilled = true
 	d.SetCapacity(d.Used() + free)
-	w.after(span, func() {
+	w.endAfter(span, diskSetting{d, "capacity"}, func() {
 		if !w.quiesced {
 			d.SetCapacity(w.diskBytes())
 		}

@@ -60,9 +60,8 @@ type world struct {
 	audit    audit
 
 	net          *simnet.World
-	cuts         map[[2]string]int // by the names of sender and receiver
-	nodes        []*simNode        // one or three
-	leader       *simNode          // the one that has served the highest epoch, or the first
+	nodes        []*simNode // one or three
+	leader       *simNode   // the one that has served the highest epoch, or the first
 	clusterID    [16]byte
 	lastQuery    uint64
 	clients      []actor // by the ids that the plan gives them
@@ -74,19 +73,20 @@ type world struct {
 	discardCount int
 	replaceCount int
 
-	ready         bool // the plan's topics are declared
-	quiesced      bool // the fault phase is over
-	hangOver      bool // no handler hangs any more
-	largeMessages bool // a node has read a PUB above smallFrameMax
-	stopped       bool // the run has ended
-	faultCount    int  // faults that happened
+	ready         bool        // the plan's topics are declared
+	quiesced      bool        // the fault phase is over
+	hangOver      bool        // no handler hangs any more
+	largeMessages bool        // a node has read a PUB above smallFrameMax
+	stopped       bool        // the run has ended
+	faultCount    int         // faults that happened
+	lasting       map[any]int // faults that have not ended, see endAfter
 
 	beforeEnding map[string]uint64 // the coverage before the last stop of the nodes
 }
 
 func newWorld(p *plan.Plan, o Options) *world {
 	w := &world{plan: p, knobs: knobsOf(p), options: o, rand: prng.New(prng.Mix(p.Seed, 0x776f726c64)), coverage: fault.NewCoverage(), now: 1}
-	w.hash.keep, w.cuts = o.KeepHashes, map[[2]string]int{}
+	w.hash.keep, w.lasting = o.KeepHashes, map[any]int{}
 	w.rec.poisons, w.rec.exposed = map[uint64]bool{}, map[string]bool{}
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
 	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.netObserver(), Tapper: o.Observer,

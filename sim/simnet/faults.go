@@ -21,11 +21,18 @@ const (
 )
 
 // Cut stops all packets from one host to another. The other direction is not
-// affected.
-func (w *World) Cut(from, to string) { w.cut(from, to, true) }
+// affected. Cuts may overlap: each needs a Heal.
+func (w *World) Cut(from, to string) {
+	a, b := w.Host(from), w.Host(to)
+	w.setCuts(a, b, w.route(a, b).cuts+1)
+}
 
-// Heal ends a Cut. Packets that waited arrive some time later.
-func (w *World) Heal(from, to string) { w.cut(from, to, false) }
+// Heal ends a Cut, if there is one. After the last one, packets that waited
+// arrive some time later.
+func (w *World) Heal(from, to string) {
+	a, b := w.Host(from), w.Host(to)
+	w.setCuts(a, b, max(0, w.route(a, b).cuts-1))
+}
 
 // Partition cuts both directions between every host of one side and every host
 // of the other.
@@ -42,22 +49,21 @@ func (w *World) Partition(one, other []string) {
 func (w *World) HealAll() {
 	for _, a := range w.hosts {
 		for _, b := range w.hosts {
-			w.Heal(a.name, b.name)
+			w.setCuts(a, b, 0)
 		}
 	}
 }
 
 // IsCut reports whether packets from one host to another are stopped.
-func (w *World) IsCut(from, to string) bool { return w.route(w.Host(from), w.Host(to)).cut }
+func (w *World) IsCut(from, to string) bool { return w.route(w.Host(from), w.Host(to)).isCut() }
 
-func (w *World) cut(from, to string, on bool) {
-	a, b := w.Host(from), w.Host(to)
+func (w *World) setCuts(a, b *Host, cuts int) {
 	r := w.route(a, b)
-	if r.cut == on {
+	before := r.isCut()
+	if r.cuts = cuts; r.isCut() == before {
 		return
 	}
-	r.cut = on
-	if on {
+	if r.isCut() {
 		w.observe("cut", a, b, 0, 0)
 		return
 	}
@@ -218,7 +224,7 @@ func (h *Host) Restart() {
 	}
 	h.state = hostUp
 	h.world.observe("restart", h, nil, 0, 0)
-	h.world.release(func(p *pipe) bool { return p.to == h && !h.world.route(p.from, h).cut })
+	h.world.release(func(p *pipe) bool { return p.to == h && !h.world.route(p.from, h).isCut() })
 }
 
 // Up reports whether the host's process runs.

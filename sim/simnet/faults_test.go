@@ -30,6 +30,26 @@ func TestCut(t *testing.T) {
 	}
 }
 
+// Goal: of cuts that overlap, the last one to end heals the link. A Heal too
+// many does not count against a later cut.
+func TestCutsOverlap(t *testing.T) {
+	w := New(Options{})
+	w.Heal("a", "b")
+	w.Cut("a", "b")
+	w.Cut("a", "b")
+	if w.Heal("a", "b"); !w.IsCut("a", "b") {
+		t.Error("one Heal has ended two cuts")
+	}
+	if w.Heal("a", "b"); w.IsCut("a", "b") {
+		t.Error("two Heals have not")
+	}
+	w.Cut("a", "b")
+	w.Cut("a", "b")
+	if w.HealAll(); w.IsCut("a", "b") {
+		t.Error("HealAll has left a cut")
+	}
+}
+
 // Goal, invariant 3: a cut also stops acknowledgements. The sender's window
 // stays full although its bytes arrive.
 func TestCutHoldsAcknowledgements(t *testing.T) {

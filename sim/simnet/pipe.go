@@ -110,7 +110,7 @@ func (p *pipe) arrive() {
 		p.schedule() // the packet of this event was dropped meanwhile
 		return
 	}
-	if w.route(p.from, p.to).cut || p.to.state == machineDown {
+	if w.route(p.from, p.to).isCut() || p.to.state == machineDown {
 		p.held = true
 		w.heldPipes = append(w.heldPipes, p)
 		return
@@ -153,7 +153,7 @@ func (p *pipe) acknowledge(n int) {
 	if p.silent {
 		return
 	}
-	if w.route(p.to, p.from).cut {
+	if w.route(p.to, p.from).isCut() {
 		if p.unackedBytes == 0 {
 			w.unackedPipes = append(w.unackedPipes, p)
 		}

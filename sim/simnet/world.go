@@ -68,8 +68,10 @@ type World struct {
 // route is a link with its faults.
 type route struct {
 	Link
-	cut bool
+	cuts int // that are not healed
 }
+
+func (r *route) isCut() bool { return r.cuts > 0 }
 
 // New returns a world without hosts.
 func New(options Options) *World {
