@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -34,7 +35,7 @@ func (v *versions) onUp(place int, version uint16) {
 func (v *versions) common() uint8 {
 	version := uint16(v.n.config.Settings.Version)
 	for place, p := range v.n.cluster.peers {
-		if p.ID != v.n.config.Store.NodeID {
+		if p.ID != v.n.config.Store.NodeID && (v.known[place] != 0 || !fault.On("version_without_third")) {
 			version = min(version, v.known[place])
 		}
 	}

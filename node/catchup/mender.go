@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -79,7 +80,7 @@ func (e *Env) NewMender(node Patient, seed uint64, chunkBytes int) *Mender {
 func (m *Mender) Idle() bool { return m.stage == mendIdle }
 
 // Frozen reports whether no checkpoint may begin (invariant 9).
-func (m *Mender) Frozen() bool { return m.frozen }
+func (m *Mender) Frozen() bool { return m.frozen && !fault.On("checkpoint_in_repair") }
 
 // Ready reports whether new segments wait for Switch.Mend.
 func (m *Mender) Ready() bool { return m.stage == mendReady }

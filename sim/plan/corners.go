@@ -49,7 +49,7 @@ func (g *generator) corners(r *prng.Rand) {
 func (g *generator) damagedPartition(r *prng.Rand) {
 	g.plan.setKnob("segment_bytes", 4<<10)
 	g.plan.setKnob("checkpoint_every", 300*millisecond)
-	at := g.plan.End / (peaks + 1) * 4
+	at := g.peakAt(4)
 	for range 3 {
 		g.add(r, at, "lose_file", word("area", areaWords, "topics"))
 	}

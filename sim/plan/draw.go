@@ -115,10 +115,13 @@ func bit(b bool) int {
 // takes milliseconds, so by chance a fault would mostly find the broker idle.
 const peaks = 12
 
-// peak draws one of these instants.
-func (g *generator) peak(r *prng.Rand) clock.Duration {
-	return g.plan.End / (peaks + 1) * clock.Duration(1+r.Intn(peaks))
+// peakAt returns the n-th of these instants, from 1 on.
+func (g *generator) peakAt(n int) clock.Duration {
+	return g.plan.End / (peaks + 1) * clock.Duration(n)
 }
+
+// peak draws one of them.
+func (g *generator) peak(r *prng.Rand) clock.Duration { return g.peakAt(1 + r.Intn(peaks)) }
 
 // anytime draws an instant of the fault phase, often just after a peak.
 func (g *generator) anytime(r *prng.Rand) clock.Duration {

@@ -29,6 +29,10 @@ func (g *generator) opening(r *prng.Rand) clock.Duration {
 		return at + openings[r.Intn(len(openings))](g, r, at)
 	case r.Bool(350):
 		return at + g.longFork(r, at)
+	case r.Bool(400):
+		return at + g.repairUnderCheckpoints(r, at)
+	case r.Bool(250):
+		return at + g.upgradeWithoutThird(r, at)
 	}
 	return clock.Second
 }
@@ -157,4 +161,31 @@ func (g *generator) electionInCopy(r *prng.Rand, at clock.Duration) clock.Durati
 	g.add(r, at+500*clock.Millisecond, "disk_stall", hits("victim"), word("lane", laneWords, "background"), num("for", 2*clock.Second))
 	g.add(r, at+between(r, 1100, 2000), "handover")
 	return 4 * clock.Second
+}
+
+// repairUnderCheckpoints spoils segments that grow, and starts a group that
+// reads them. Checkpoints are due all the time while the node repairs them.
+func (g *generator) repairUnderCheckpoints(r *prng.Rand, at clock.Duration) clock.Duration {
+	g.plan.setKnob("checkpoint_every", 300*millisecond)
+	g.plan.setKnob("checkpoint_bytes", 4<<10)
+	g.plan.setKnob("segment_bytes", 256<<10)
+	g.plan.setKnob("tail_bytes", 1)
+	g.plan.setKnob("carry_bytes", 1)
+	g.add(r, at, "segment_rot")
+	g.add(r, at, "segment_rot")
+	g.addClient(r, at, "consumer", num("topic", 0), num("group", 1))
+	g.add(r, at, "slow_peers", num("delay", between(r, 20, 300)), num("for", 4*second))
+	g.add(r, at, "publish", num("client", g.addClient(r, 0, "producer", num("topic", 0))), num("n", 300), num("size", 1000), num("gap", 10*clock.Millisecond))
+	return 6 * clock.Second
+}
+
+// upgradeWithoutThird upgrades two nodes while the third is down. They elect a
+// leader that has never heard which format versions that one knows.
+func (g *generator) upgradeWithoutThird(r *prng.Rand, at clock.Duration) clock.Duration {
+	away := between(r, 9000, 14_000)
+	g.add(r, at, "kill", hits("n3"), num("down", away))
+	g.add(r, at+between(r, 0, 2000), "upgrade", hits("n1"))
+	g.add(r, at+between(r, 0, 2000), "upgrade", hits("n2"))
+	g.add(r, at+away+between(r, 2000, 8000), "upgrade", hits("n3"))
+	return away + clock.Second
 }
