@@ -174,24 +174,28 @@ func (n *simNode) injectHandover(*plan.Event) {
 		return
 	}
 	w, before := n.w, n.handover
-	n.handover = askedHandover{n.query(inspect.Query{Kind: inspect.QueryTransfer}), w.now, w.coverage.Count("replica.epoch_started")}
-	if before.query != 0 && w.now.Sub(before.at) < failoverMax || n.late.stop.begun {
-		n.handover.epochs = 0 // it may join one that is about to end
+	n.handover = askedHandover{
+		query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: w.now, won: w.promises.won,
+		mayJoin: before.query != 0 && w.now.Sub(before.at) < handoverMax || n.late.stop.begun,
 	}
 }
 
+// handoverMax is longer than a handover takes on the slowest clock.
+const handoverMax = 18 * clock.Second
+
 // askedHandover is the last handover that a node was asked for.
 type askedHandover struct {
-	query  uint64
-	at     clock.Instant
-	epochs uint64 // that had begun before; 0: its answer is not checked
+	query   uint64
+	at      clock.Instant
+	won     int  // elections, until then
+	mayJoin bool // it may join a handover that is about to end
 }
 
 // checkHandover checks an answer of the node. A handover has a lease for its
 // election. It fails earlier only if the wrong node wins.
 func (n *simNode) checkHandover(a *inspect.Answer) {
 	w, h := n.w, &n.handover
-	if took := w.now.Sub(h.at); a.ID == h.query && a.Code == wire.CodeElectionTimeout && took < clock.Second && h.epochs == w.coverage.Count("replica.epoch_started") {
+	if took := w.now.Sub(h.at); a.ID == h.query && a.Code == wire.CodeElectionTimeout && took < clock.Second && !h.mayJoin && h.won == w.promises.won {
 		w.note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}
 }

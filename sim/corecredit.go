@@ -49,7 +49,7 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
 				c.w.leases.onWorking(m.DeliveryID)
 			}
-			delete(c.tap.duties.unrenewed, m.DeliveryID)
+			c.tap.duties.onAck(c.w.now, m.DeliveryID)
 		case wire.OpControlAck:
 			var m wire.ControlAck
 			if m.Decode(f.Payload) == nil {

@@ -1,13 +1,15 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// lookedUp returns the topic that a DECLARE looks up, if the newest leader has
-// it. Otherwise it returns 0.
-func (w *world) lookedUp(payload []byte) op.TopicID {
+// topicOfLookup returns the topic that a DECLARE looks up, if the newest leader
+// has it. Otherwise it returns 0.
+func (w *world) topicOfLookup(payload []byte) op.TopicID {
 	var m wire.Declare
 	if m.Decode(payload) != nil || m.Flags&wire.FlagDeclareLookup == 0 || !w.leader.serving() {
 		return 0
@@ -28,27 +30,27 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	if l.node != w.leader && l.node.serving() {
 		w.coverage.Reach("sim.lookup_at_deposed_leader")
 	}
-	// A user gets the same code for a topic that it may not see.
-	if exists && m.Code == wire.CodeUnknownTopic && w.users.current == nil {
+	// A guest gets the same code for a topic that it may not see.
+	if exists && m.Code == wire.CodeUnknownTopic && !slices.Contains(guestTopics, t.Name) {
 		w.note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }
 
-// looksUp reports whether the client's last dial is for lookUpChurned.
-func (r *rawClient) looksUp() bool { return r.random() && r.dials <= uint64(r.spec.Int("lookups")) }
+// dialedForLookup reports whether the last dial is for lookUpChurned.
+func (r *rawClient) dialedForLookup() bool {
+	return r.random() && r.dials <= uint64(r.spec.Int("lookups"))
+}
 
 // lookUpChurned spends each of the client's first connections on one LOOKUP of
 // a topic that topic_churn makes and deletes. So it also asks nodes that do not
 // lead any more. It reports whether this is such a connection.
 func (m *randomRole) lookUpChurned(r *rawClient) bool {
 	switch {
-	case !r.looksUp():
+	case !r.dialedForLookup():
 		return false
-	case m.lookedUpOn != r.dials:
-		m.lookedUpOn = r.dials
-		d := wire.Declare{Topic: []byte(churnedTopic(r.rand)), Flags: wire.FlagDeclareLookup}
-		r.sendBuf = d.Append(r.sendBuf)
-		r.expectAnswer(rawRequest{op: wire.OpDeclare, index: -1, alsoCode: wire.CodeUnknownTopic})
+	case m.lastLookupDial != r.dials:
+		m.lastLookupDial = r.dials
+		r.sendLookup(churnedTopic(r.rand), 0, rawRequest{alsoCode: wire.CodeUnknownTopic})
 	case r.unanswered.Len() == 0:
 		r.abort()
 	}

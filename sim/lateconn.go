@@ -117,7 +117,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpConnect:
 		q.holds, q.slow = true, true
 	case wire.OpDeclare:
-		q.holds, q.exists = true, l.w.lookedUp(f.Payload)
+		q.holds, q.exists = true, l.w.topicOfLookup(f.Payload)
 	case wire.OpSub:
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
@@ -188,6 +188,9 @@ func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
 		var m wire.OK
 		if m.Decode(f.Payload) == nil {
 			l.checkPub(c, m.RequestOp, wire.CodeOK, m.Result)
+			if m.RequestOp == wire.OpConnect {
+				l.w.replicas.checkHint(l.node, m.Result)
+			}
 			if m.RequestOp == wire.OpHeartbeat && c.requests.Len() > 0 {
 				l.onHeartbeat(c, c.requests.First())
 			}

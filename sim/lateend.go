@@ -135,7 +135,6 @@ func (l *lateWatch) checkHeld(v machine.View) {
 // isTold reports whether a connection was told that it is the member. A Join
 // that was answered with QUORUM_LOST makes a member that nobody waits for.
 func (l *lateWatch) isTold(member op.MemberID) bool {
-	return slices.ContainsFunc(l.conns, func(c *lateConn) bool {
-		return slices.ContainsFunc(c.subs, func(s *lateSub) bool { return s.member == uint64(member) })
-	})
+	_, s := l.subOf(member)
+	return s != nil
 }

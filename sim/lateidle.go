@@ -16,7 +16,7 @@ const (
 
 // checkIdle checks a node that has nothing to do. What it leaves undone shows
 // only later: rot in the last write passes for a torn end, a publish is
-// refused, and a restart makes delayed messages late.
+// refused, a checkpoint never ends, and a restart makes delayed messages late.
 func (l *lateWatch) checkIdle() {
 	n := l.node
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 || l.lacksResources() || l.w.model.beyond != nil {

@@ -17,12 +17,12 @@ type lateSub struct {
 	owned   []latePartition
 	told    wire.SubResult
 
-	aliveAt     clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
-	mayBeSilent bool           // two of those were once so far apart that it may be removed
-	passedAt    clock.Instant  // when passedOver was counted last
-	narrowed    bool           // a CREDIT has set its window
-	served      op.PartitionID // the partition of the last MSG
-	passedOver  int            // PULLs in a row that brought only this partition, while another one waited
+	aliveAt       clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
+	mayBeSilent   bool           // two of those were once so far apart that it may be removed
+	passedAt      clock.Instant  // when passedOver was counted last
+	narrowed      bool           // a CREDIT has set its window
+	lastPartition op.PartitionID // of the last MSG
+	passedOver    int            // PULLs in a row that brought only this partition, while another one waited
 }
 
 type latePartition struct {
@@ -39,7 +39,7 @@ type pullLimits struct {
 	wait            clock.Duration
 	minBytes        uint32
 	messages, bytes int64 // that it may still be sent
-	served          bool
+	gotMessage      bool
 }
 
 func (p *pullLimits) decode(payload []byte) {
@@ -59,8 +59,8 @@ func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
 		if c.requests.All()[i].op != wire.OpPull || p.sub != m.SubscriptionID {
 			continue
 		}
-		first = !p.served
-		p.messages, p.bytes, p.served = p.messages-1, p.bytes-int64(len(m.Key)+m.CreditSize()), true
+		first = !p.gotMessage
+		p.messages, p.bytes, p.gotMessage = p.messages-1, p.bytes-int64(len(m.Key)+m.CreditSize()), true
 		if p.messages >= 0 && (p.bytes >= 0 || first) {
 			return true, first
 		}
@@ -128,7 +128,7 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	}
 	s := c.sub(q.pull.sub)
 	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.lacksOutput() && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
-		if p := l.firstDeliveryBeside(s, op.PartitionID(wire.PartitionAny)); p != nil && !l.mayBeDeferring() {
+		if p := l.waitingPartition(s, nil); p != nil && !l.mayBeDeferring() {
 			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
 		}
 	}
@@ -138,15 +138,14 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	}
 }
 
-// firstDeliveryBeside returns a partition, other than the given one, of which
-// the member can be sent a message that was never delivered, or nil.
-// wire.PartitionAny leaves none out.
-func (l *lateWatch) firstDeliveryBeside(s *lateSub, beside op.PartitionID) *latePartition {
+// waitingPartition returns a partition of which the member can be sent a
+// message that was never delivered, or nil. It leaves out except, if given.
+func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePartition {
 	v := l.node.process.Machine().View()
 	for i := range s.owned {
 		p := &s.owned[i]
 		c, ok := l.cursor(v, p)
-		if !ok || p.partition == beside || !l.owns(v, s, p) {
+		if !ok || p == except || !l.owns(v, s, p) {
 			continue
 		}
 		next := max(c.NextFirst, p.sent+1)

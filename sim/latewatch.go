@@ -48,7 +48,7 @@ type lateWatch struct {
 	applyTurn int  // in which that began, or this one
 
 	reads       int            // requests of the node that read a file
-	readAt      clock.Instant  // on the patient clock: when one was last under way
+	diskReadAt  clock.Instant  // on the patient clock: when one was last under way
 	readsBefore bool           // a read was under way at the end of the last turn
 	readsFrom   clock.Instant  // on the patient clock: since when reads are under way without a break
 	slowReadAt  clock.Instant  // likewise: when they had last lasted longer than slowReads
@@ -82,7 +82,7 @@ const longAgo = -clock.Instant(clock.Hour)
 
 // reset begins with another incarnation.
 func (l *lateWatch) reset() {
-	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, readAt: longAgo, slowReadAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, diskReadAt: longAgo, slowReadAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -164,7 +164,7 @@ func (l *lateWatch) endTurn() {
 		l.readsFrom = l.patient
 	}
 	if l.readsBefore = l.reads > 0; l.readsBefore {
-		l.readAt = l.patient
+		l.diskReadAt = l.patient
 	}
 	if !l.served {
 		if n.serving() {

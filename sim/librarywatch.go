@@ -10,13 +10,13 @@ import (
 // libraryWatch checks what the client library owes to the handlers of a
 // consumer, from the frames of one connection:
 //
-//   - It renews the first lease of a delivery that a handler works on.
+//   - It renews the lease of a delivery that a handler works on.
 //   - It confirms a REVOKE only when no handler works on that partition.
 //
 // The broker cannot tell a library that fails in these from a slow one.
 type libraryWatch struct {
 	revoked     map[uint64]ownedPartition // by the id of the NOTICE
-	unrenewed   map[uint64]bool           // deliveries
+	leasedAt    map[uint64]clock.Instant  // by delivery: when it came, or was renewed last
 	disturbedAt clock.Instant             // by something after which a renewal may be late or needless
 }
 
@@ -24,7 +24,7 @@ type libraryWatch struct {
 const undisturbedRequestsMax = 16
 
 func newLibraryWatch(now clock.Instant) libraryWatch {
-	return libraryWatch{revoked: map[uint64]ownedPartition{}, unrenewed: map[uint64]bool{}, disturbedAt: now}
+	return libraryWatch{revoked: map[uint64]ownedPartition{}, leasedAt: map[uint64]clock.Instant{}, disturbedAt: now}
 }
 
 func (l *libraryWatch) onNotice(c *coreClient, m *wire.Notice) {
@@ -47,17 +47,33 @@ func (l *libraryWatch) onMsg(c *coreClient, m *wire.Msg) {
 	if m.Attempt > 1 { // it may replace a delivery that a handler has
 		l.disturbedAt = c.w.now
 	}
-	if !c.spec.On("renew") {
-		return
+	if c.spec.On("renew") {
+		l.leasedAt[m.DeliveryID] = c.w.now
+		l.checkAtLeaseEnd(c, m.DeliveryID)
 	}
-	id, arrived, life := m.DeliveryID, c.w.now, c.life
-	lease := c.w.leases.sent[id].lease
-	l.unrenewed[id] = true
-	c.w.after(lease, func() {
+}
+
+// onAck notes an ACK that the library sends. It renews the lease, or ends it.
+func (l *libraryWatch) onAck(now clock.Instant, delivery uint64) {
+	if _, ok := l.leasedAt[delivery]; ok {
+		l.leasedAt[delivery] = now
+	}
+}
+
+// checkAtLeaseEnd checks each lease of a delivery, while a handler works on it.
+func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
+	began, lease, life := l.leasedAt[id], c.w.leases.sent[id].lease, c.life
+	c.w.at(began.Add(lease), func() {
+		last, ok := l.leasedAt[id]
 		works := slices.ContainsFunc(c.consumer.handed.current, func(h handling) bool { return h.DeliveryID == id })
-		if works && c.core != nil && c.life == life && l.unrenewed[id] && max(l.disturbedAt, c.stalledUntil) < arrived && !c.w.quiesced {
-			c.w.note(PropertyRenewal, "client %d has worked on delivery %x for its whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
+		switch {
+		case !ok || !works || c.core == nil || c.life != life || c.w.quiesced:
+		case last > began:
+			l.checkAtLeaseEnd(c, id)
+			return
+		case max(l.disturbedAt, c.stalledUntil) < began:
+			c.w.note(PropertyRenewal, "client %d has worked on delivery %x for a whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
 		}
-		delete(l.unrenewed, id)
+		delete(l.leasedAt, id)
 	})
 }

@@ -18,14 +18,25 @@ func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
 // removes a member that has lost its right, but the shadow follows no topic of
 // a guest.
 func (l *lateWatch) checkRemoval(member op.MemberID) {
+	c, s := l.subOf(member)
+	if s == nil || c.ignored || c.refused || s.mayBeSilent {
+		return
+	}
+	if silent := l.mono.Sub(s.aliveAt); silent < silentMax-lateMax {
+		l.w.note(PropertyMemberKept, "member %x is removed, though its connection is open and it gave a sign of life %d ms ago", member, silent.Millis())
+	}
+}
+
+// subOf returns the subscription that was told it is the member, or nil.
+func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 	for _, c := range l.conns {
 		for _, s := range c.subs {
-			silent := l.mono.Sub(s.aliveAt)
-			if s.member == uint64(member) && !c.ignored && !c.refused && !s.mayBeSilent && silent < silentMax-lateMax {
-				l.w.note(PropertyMemberKept, "member %x is removed, though its connection is open and it gave a sign of life %d ms ago", member, silent.Millis())
+			if s.member == uint64(member) {
+				return c, s
 			}
 		}
 	}
+	return nil, nil
 }
 
 // Limits of checkRoundRobin.
@@ -38,17 +49,17 @@ const (
 // partition may wait while PULL after PULL brings only another one, unless its
 // next record is large or not in memory.
 func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
-	if p != s.served {
-		s.served, s.passedOver = p, 0
+	if p != s.lastPartition {
+		s.lastPartition, s.passedOver = p, 0
 		return
 	}
 	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
 		return
 	}
 	excused := s.narrowed || s.shares && l.w.largeMessages || l.w.delays.used || l.w.model.beyond != nil || l.w.model.damageNamed ||
-		l.lacksResources() || l.lacksOutput() || l.readAt >= s.passedAt
+		l.lacksResources() || l.lacksOutput() || l.diskReadAt >= s.passedAt
 	s.passedAt = l.patient
-	if excused || l.firstDeliveryBeside(s, p) == nil {
+	if excused || l.waitingPartition(s, s.find(p)) == nil {
 		s.passedOver = 0
 	} else if s.passedOver++; s.passedOver > passedOverMax {
 		l.w.note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)

@@ -176,6 +176,7 @@ var bugs = []Bug{
 	{"small_piece_wakes_nobody", PropertyIdle, nil, "a checkpoint waits for any other turn after a piece that is too small to be written"},
 	{"lost_publish_called_refused", checker.PropertyAborted, nil, "the library calls a publish refused whose answer was lost"},
 	{"shorter_lease_not_renewed", PropertyRenewal, nil, "the library renews too seldom after a lease was shortened"},
+	{"lease_renewed_once", PropertyRenewal, nil, "the client library takes a renewal to last two leases"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
 	{"release_forgets_delay", PropertyBackoff, nil, "the library sends no delay with a release"},
 }
@@ -221,6 +222,9 @@ var clusterBugs = []Bug{
 	{"restarted_majority_elects", PropertyAgreement, nil, "two nodes that have restarted elect without waiting for the third"},
 	{"leader_lease_on_wall_clock", PropertyLate, nil, "a leader measures its lease by the wall clock"},
 	{"stale_leader_commits", PropertyDurable, []string{PropertyPromise}, "a leader that has lost its followers commits a write alone"},
+	{"deposed_names_itself", PropertyLeaderHint, nil, "a leader that steps down, and knows no later epoch, still names itself to clients"},
+	{"version_without_third", PropertyAgreement, nil, "a leader raises the format version though it has never been connected to one node"},
+	{"checkpoint_in_repair", PropertyAvailability, nil, "a checkpoint begins between the repair of a growing segment and the switch to it"},
 	{"quorum_stays_lost", PropertyFailover, nil, "a leader goes on refusing changes when its majority is back"},
 }
 

@@ -22,6 +22,7 @@ type promiseWatch struct {
 	// committable is the highest entry that a follower has flushed in the
 	// entry's own epoch.
 	committable op.Number
+	won         int             // epochs in which a node has sent as the leader
 	message     replica.Message // reused
 }
 
@@ -149,7 +150,11 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 	if !e.led && int(n.process.Applied()) < len(p.w.replicas.log)-1 {
 		p.w.coverage.Reach("sim.leads_before_replay")
 	}
-	if e.led = true; m.Everywhere > e.last { // or it is the word of an earlier leader
+	if !e.led {
+		e.led = true
+		p.won++
+	}
+	if m.Everywhere > e.last { // or it is the word of an earlier leader
 		e.everywhere = max(e.everywhere, m.Everywhere)
 	}
 	v := &p.nodes[n.slot]

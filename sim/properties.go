@@ -32,7 +32,7 @@ const (
 	PropertyIdle            = "idle-work"         // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
 	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
 	PropertyRoundRobin      = "round-robin"       // a partition waited while PULL after PULL brought only another one
-	PropertyRenewal         = "lease-renewed"     // the client library did not renew the first lease of a running handler
+	PropertyRenewal         = "lease-renewed"     // the client library did not renew the lease of a running handler
 	PropertyRevokeWaits     = "revoke-waits"      // the client library confirmed a REVOKE beside a running handler
 	PropertyAssignmentEpoch = "assignment-epoch"  // the owners of a group changed under the same epoch
 	PropertyDueTime         = "due-time"          // a charge or a release made a message due at another time than its backoff says
@@ -42,13 +42,14 @@ const (
 	PropertySpace     = "space"     // what retention may remove stays
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
 
-	PropertyAgreement = "agreement"  // two nodes applied different entries, or made different states of the same
-	PropertyPromise   = "promise"    // a node voted, led or committed against a rule of replication
-	PropertySameFiles = "same-files" // the segments of two nodes differ
-	PropertyRepair    = "repair"     // a node keeps damage that another one could mend
-	PropertyOneLeader = "one-leader" // an epoch was served twice
-	PropertyHandover  = "handover"   // a handover was given up before its time
-	PropertyFailover  = "failover"   // a majority was well for long, and no node of it served
+	PropertyAgreement  = "agreement"   // two nodes applied different entries, or made different states of the same
+	PropertyPromise    = "promise"     // a node voted, led or committed against a rule of replication
+	PropertySameFiles  = "same-files"  // the segments of two nodes differ
+	PropertyRepair     = "repair"      // a node keeps damage that another one could mend
+	PropertyOneLeader  = "one-leader"  // an epoch was served twice
+	PropertyLeaderHint = "leader-hint" // a node that does not lead told a client that it does
+	PropertyHandover   = "handover"    // a handover was given up before its time
+	PropertyFailover   = "failover"    // a majority was well for long, and no node of it served
 
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
 	PropertyRights        = "rights"         // a user got an answer that its rights, tokens and quota do not explain

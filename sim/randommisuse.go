@@ -95,7 +95,7 @@ func (m *randomRole) misuseMembership(r *rawClient, rand *prng.Rand) {
 func (m *randomRole) lookUp(r *rawClient, rand *prng.Rand) {
 	t := r.spec.Int("topic")
 	name, id := r.w.plan.Topics[t].Name, r.w.admin.topicIDs[t]
-	q := rawRequest{op: wire.OpDeclare, index: -1}
+	var q rawRequest
 	switch rand.Intn(3) {
 	case 0:
 		q.wantTopic = id
@@ -104,12 +104,18 @@ func (m *randomRole) lookUp(r *rawClient, rand *prng.Rand) {
 	default:
 		name, q.wantCode = name+".nobody", wire.CodeUnknownTopic
 	}
-	d := wire.Declare{Topic: []byte(name), PartitionCount: uint16(rand.Intn(2000)), Flags: wire.FlagDeclareLookup}
+	r.sendLookup(name, uint16(rand.Intn(2000)), q)
+}
+
+// sendLookup sends a DECLARE with LOOKUP. The broker must ignore partitions.
+func (r *rawClient) sendLookup(name string, partitions uint16, q rawRequest) {
+	d := wire.Declare{Topic: []byte(name), PartitionCount: partitions, Flags: wire.FlagDeclareLookup}
 	r.sendBuf = d.Append(r.sendBuf)
+	q.op, q.index = wire.OpDeclare, -1
 	r.expectAnswer(q)
 }
 
-func (m *randomRole) onLookedUp(r *rawClient, q *rawRequest, result []byte) error {
+func (m *randomRole) checkLookupResult(r *rawClient, q *rawRequest, result []byte) error {
 	var res wire.DeclareResult
 	if err := res.Decode(result); err != nil {
 		return err

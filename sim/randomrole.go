@@ -17,7 +17,7 @@ type randomRole struct {
 	work      []rawWork
 	producers []partitionProducer // by partition; they are made with the first connection
 
-	lookedUpOn uint64 // the last of the client's dials with which it has looked up a topic
+	lastLookupDial uint64 // the last of the client's dials with which it has looked up a topic
 
 	unsettled []rawDelivery // not answered yet
 	marking   []rawDelivery // whose WORKING has no answer yet
@@ -254,7 +254,7 @@ func (m *randomRole) onAnswer(r *rawClient, q *rawRequest, result []byte, code w
 	case q.op == wire.OpPub && q.index >= 0:
 		err = m.onPublished(r, q, result, code)
 	case q.wantTopic != 0 && code == wire.CodeOK:
-		err = m.onLookedUp(r, q, result)
+		err = m.checkLookupResult(r, q, result)
 	case q.working != 0:
 		m.onMarked(q.working)
 	}

@@ -173,7 +173,7 @@ func (r *rawClient) dial() {
 	r.dials++
 	r.conn, r.phase, r.progressAt = net.ConnID(r.life<<32|r.dials), rawDialing, r.w.now
 	addr := r.w.drawAddr(r.rand)
-	if r.looksUp() {
+	if r.dialedForLookup() {
 		addr = r.w.nodes[r.rand.Intn(len(r.w.nodes))].addr()
 	}
 	r.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: r.conn, Addr: addr}})

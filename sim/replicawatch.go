@@ -8,13 +8,14 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // replicaWatch checks the nodes of a cluster against each other:
 //
 //   - All nodes apply the same entries, and make the same state of them.
 //   - An entry is durable on a majority of the disks before any node applies it.
-//   - No epoch is served twice.
+//   - No epoch is served twice, and only a node that leads says so.
 //   - While a majority is well, the cluster is not long without a leader that
 //     commits.
 //   - A leader that hears no other node for a lease refuses changes.
@@ -220,6 +221,18 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 		w.coverage.Reach("sim.failover")
 	}
 	n.beginTerm(int(epoch))
+}
+
+// checkHint checks the result of a CONNECT. A node that names itself as the
+// leader has led in this turn, or in the one before.
+func (r *replicaWatch) checkHint(n *simNode, result []byte) {
+	var m wire.ConnectResult
+	if !r.w.clustered() || m.Decode(result, wire.FlagConnectServerInfo) != nil || !m.HasHint {
+		return
+	}
+	if m.Hint.LeaderID == n.id && !n.led && n.process.Epoch() == 0 {
+		r.w.note(PropertyLeaderHint, "%s tells a client that it leads epoch %d, but it leads no more", n.net.Name(), m.Hint.LeaderEpoch)
+	}
 }
 
 // majorityWellSince returns since when no fault has hit two of the nodes.

@@ -47,6 +47,7 @@ type simNode struct {
 	incarnation  int
 	term         int           // tells times of service apart: the incarnation, in a cluster the epoch
 	served       bool          // it has served clients
+	led          bool          // it had an epoch of its own before this turn
 	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
 	applied      op.Number     // the last op that was checked to be durable
 	restarting   bool          // the next start is scheduled
@@ -194,6 +195,7 @@ func (n *simNode) turn() {
 	n.out.Reset()
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
+	n.led = n.process.Epoch() != 0
 	n.late.beginTurn(now, n.inputs)
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
