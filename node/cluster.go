@@ -296,8 +296,8 @@ func (n *Node) followRole() {
 func (n *Node) endEpoch() {
 	epoch := n.epoch
 	n.epoch = 0
-	if n.phase != phaseServing && n.refs.n == 0 {
-		return // it ran out of ids, and begins the next one
+	if n.phase != phaseServing && n.refs.n == 0 && n.cluster.plane == nil {
+		return // it ran out of ids, and no other node can lead the next epoch
 	}
 	n.finishEntry() // its proposers hear the outcome
 	n.phase = phaseFollowing

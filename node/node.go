@@ -303,6 +303,7 @@ func (n *Node) endTurn() {
 	n.logSpace()
 	if n.phase == phaseServing && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
+		n.config.Coverage.Reach("node.ids_used_up")
 		n.phase = phaseFollowing
 		n.replica.EndEpoch()
 	}

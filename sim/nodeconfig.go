@@ -56,6 +56,7 @@ func (n *simNode) config() node.Config {
 			DeadLetterBytes:  int(p.Knob("dead_letter_bytes")),
 			GroupsMaxBytes:   uint64(p.Knob("groups_bytes")),
 			MaxDelayed:       int(p.Knob("max_delayed")),
+			FirstEpochIDs:    uint64(p.Knob("epoch_ids")),
 			DeliveryLease:    p.Span("lease"),
 			PollMaxWait:      pollMaxWait(p.Span("poll_wait_max")),
 		},

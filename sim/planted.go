@@ -177,6 +177,7 @@ var bugs = []Bug{
 	{"lost_publish_called_refused", checker.PropertyAborted, nil, "the library calls a publish refused whose answer was lost"},
 	{"shorter_lease_not_renewed", PropertyRenewal, nil, "the library renews too seldom after a lease was shortened"},
 	{"lease_renewed_once", PropertyRenewal, nil, "the client library takes a renewal to last two leases"},
+	{"run_beyond_ids", checker.PropertyDeliveryIDs, nil, "a run of deliveries goes on beyond the last id of its epoch"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
 	{"release_forgets_delay", PropertyBackoff, nil, "the library sends no delay with a release"},
 }

@@ -45,7 +45,7 @@ type simNode struct {
 
 	// The incarnation.
 	incarnation  int
-	term         int           // tells times of service apart: the incarnation, in a cluster the epoch
+	term         int           // tells times of service apart: a count, in a cluster the epoch
 	served       bool          // it has served clients
 	led          bool          // it had an epoch of its own before this turn
 	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
@@ -124,7 +124,7 @@ func (n *simNode) start() {
 		n.listen(n.peerAddr(), net.PlanePeer)
 		n.w.promises.onStart(n)
 	} else {
-		n.beginTerm(n.incarnation)
+		n.beginTerm(n.term + 1)
 	}
 	n.w.record("node start", uint64(n.incarnation))
 	n.deadline = n.w.now
@@ -195,7 +195,8 @@ func (n *simNode) turn() {
 	n.out.Reset()
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
-	n.led = n.process.Epoch() != 0
+	before := n.process.Epoch()
+	n.led = before != 0
 	n.late.beginTurn(now, n.inputs)
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
@@ -205,6 +206,9 @@ func (n *simNode) turn() {
 	for i := range n.out.Logs {
 		n.w.trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
 		n.w.model.onLog(n, &n.out.Logs[i])
+	}
+	if e := n.process.Epoch(); !n.w.clustered() && n.served && e > before {
+		n.beginTerm(n.term + 1) // it had no ids left
 	}
 	if n.crashes.midTurn != nil && (len(n.out.Net)+len(n.out.Disk) > 0) {
 		n.crashInTurn(*n.crashes.midTurn)

@@ -66,6 +66,10 @@ type Config struct {
 	// DeliveryMaxAttempts is told in SERVER_INFO; the machine has its own.
 	// Default 5.
 	DeliveryMaxAttempts uint16
+	// FirstEpochIDs leaves the first epoch that this node leads only its last
+	// member ids and delivery ids, so many of each. It is for tests of their
+	// end. 0: it has all, 2^40 - 1.
+	FirstEpochIDs uint64
 	// Version is the program's, told in SERVER_INFO; at most 255 bytes.
 	Version string
 }
@@ -119,6 +123,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: DeadLetterBytes is below 0: use 0 for the default of 8 MiB")
 	case c.MaxPartitions < 0:
 		return errors.New("session: max_partitions is below 0: use 0 for the default of 200000")
+	case c.FirstEpochIDs > idsMax:
+		return errors.New("session: FirstEpochIDs is above 2^40 - 1: use 0 for all")
 	case c.MaxDelayed < 0:
 		return errors.New("session: max_delayed is below 0: use 0 for the default of 5000000")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:

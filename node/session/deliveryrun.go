@@ -40,13 +40,14 @@ type takenMessage struct {
 // it. It returns false if the PULL has to end.
 func (ps *pulls) joinRun(gp *groupPartition, seq op.Sequence) bool {
 	v := &ps.serving
-	if v.run.count > 0 && seq == v.run.first+op.Sequence(v.run.count) {
+	hasID := ps.ids.deliveries < idsMax
+	if v.run.count > 0 && seq == v.run.first+op.Sequence(v.run.count) && (hasID || fault.On("run_beyond_ids")) {
 		return true
 	}
 	if !ps.endRun(gp) {
 		return false
 	}
-	if ps.ids.deliveries >= idsMax {
+	if !hasID {
 		v.refused = wire.CodeBackpressure // the node begins a new leader epoch
 		return false
 	}

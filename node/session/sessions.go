@@ -103,6 +103,9 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	if leading {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
+		if left := s.cfg.FirstEpochIDs; left > 0 {
+			s.ids.members, s.ids.deliveries, s.cfg.FirstEpochIDs = idsMax-left, idsMax-left, 0
+		}
 	}
 }
 
