@@ -68,6 +68,9 @@ func (s *shadow) configure(n *simNode, c *node.Config) {
 		}
 		s.ops++
 		n.traceApplied(h, o, res)
+		if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
+			n.w.coverage.Reach("sim.producer_forgotten")
+		}
 		if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
 			s.groups = nil
 			return
