@@ -2,6 +2,10 @@ package admin
 
 import "net/http"
 
+// auditURIMax is how many bytes of a request's URI are logged. The right ones
+// are shorter: they hold a topic, a group and a few numbers.
+const auditURIMax = 1024
+
 // audited logs each request that is no read, with who sent it, from where, and
 // the status of the answer. Those without a right token are left out: strangers
 // could fill the log.
@@ -14,6 +18,9 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 		answer := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		next(answer, r)
 		action := r.Method + " " + r.RequestURI
+		if len(r.RequestURI) > auditURIMax {
+			action = r.Method + " " + r.RequestURI[:auditURIMax] + "..."
+		}
 		h.options.Log.Info("audit", "user", user, "from", r.RemoteAddr, "action", action, "result", http.StatusText(answer.status))
 	}
 }
