@@ -56,9 +56,6 @@ func (s *Store) ReadJournal(number op.Number, max int) {
 	s.handleJournalEvents()
 }
 
-// ReadingJournal reports whether a ReadJournal is in flight.
-func (s *Store) ReadingJournal() bool { return s.journal.Reading() }
-
 // Last returns the last entry's number and hash.
 func (s *Store) Last() (op.Number, op.Hash) { return s.journal.Last() }
 

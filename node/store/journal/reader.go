@@ -114,9 +114,6 @@ func (j *Journal) Read(number op.Number, max int) {
 	r.collect()
 }
 
-// Reading reports whether a Read is in flight.
-func (j *Journal) Reading() bool { return j.reader.busy }
-
 // advance continues what reads, except a stream, which Next continues.
 func (r *reader) advance() {
 	switch {
