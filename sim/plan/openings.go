@@ -176,6 +176,9 @@ func (g *generator) repairUnderCheckpoints(r *prng.Rand, at clock.Duration) cloc
 	g.addClient(r, at, "consumer", num("topic", 0), num("group", 1))
 	g.add(r, at, "slow_peers", num("delay", between(r, 20, 300)), num("for", 4*second))
 	g.add(r, at, "publish", num("client", g.addClient(r, 0, "producer", num("topic", 0))), num("n", 300), num("size", 1000), num("gap", 10*clock.Millisecond))
+	if r.Bool(400) { // the node that repairs, or the one that it asks
+		g.add(r, at+between(r, 100, 3000), []string{"kill", "power_loss", "cut_all", "pause"}[r.Intn(4)], num("node", r.Intn(3)))
+	}
 	return 6 * clock.Second
 }
 
