@@ -129,9 +129,15 @@ func (f *freeSpace) addAppended(bytes int64) {
 	}
 }
 
+// inSegments returns the space that records of so many bytes take. Each segment
+// that they fill ends within a block, and so does its index.
+func (f *freeSpace) inSegments(bytes int64) int64 {
+	return bytes + bytes/f.store.options.SegmentMaxBytes*2*disk.Alignment
+}
+
 // left returns the free space that nothing accepted will take.
 func (f *freeSpace) left() int64 {
-	dirty := f.dirty + f.store.segments.TakenBack() - f.moved
+	dirty := f.inSegments(f.dirty + f.store.segments.TakenBack() - f.moved)
 	if fault.On("journal_files_not_counted") {
 		return f.free - dirty
 	}
@@ -152,7 +158,9 @@ func (f *freeSpace) wanted(bytes int64) int64 {
 }
 
 // lacks reports whether publishes of so many bytes would touch the reserve.
-func (f *freeSpace) lacks(bytes int64) bool { return f.left()-bytes < f.wanted(bytes) }
+func (f *freeSpace) lacks(bytes int64) bool {
+	return f.left()-f.inSegments(bytes) < f.wanted(bytes)
+}
 
 // HasRoom reports whether publishes of so many bytes are accepted, which are
 // not yet appended.
@@ -190,7 +198,7 @@ func (f *freeSpace) update() {
 	}
 	s, o := f.store, &f.store.options
 	// Half of the checkpoint's room is for what the estimate does not know,
-	// such as the rounding of files to blocks.
+	// such as the first blocks of a partition.
 	spare := f.left() - o.checkpointRoom(s.checkpointer.bytes)/2
 	s.segments.SetRoom(spare)
 	room := spare >= o.JournalFileBytes
