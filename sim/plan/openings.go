@@ -31,7 +31,7 @@ func (g *generator) opening(r *prng.Rand) clock.Duration {
 		return at + g.longFork(r, at)
 	case r.Bool(400):
 		return at + g.repairUnderCheckpoints(r, at)
-	case r.Bool(250):
+	case r.Bool(600):
 		return at + g.upgradeWithoutThird(r, at)
 	}
 	return clock.Second
