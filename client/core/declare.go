@@ -111,7 +111,7 @@ func (d *directory) callOK(k *declareCall, res wire.DeclareResult) {
 	if k.viaTwin && res.TopicID > 0 {
 		res.TopicID--
 	}
-	if k.producer != nil || k.consumer != nil {
+	if !k.abandoned && (k.producer != nil || k.consumer != nil) {
 		k.joined = d.join(k, res)
 		if k.joined == nil {
 			d.calls = append(d.calls, k) // repeat it after the look-up

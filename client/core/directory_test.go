@@ -360,3 +360,16 @@ func TestDeclareBeforeLookUp(t *testing.T) {
 		w.checkViolations()
 	}
 }
+
+// Goal: a producer that is closed while its DECLARE is on its way does not keep
+// the name of its topic in use.
+func TestAbandonedDeclareJoinsNoTopic(t *testing.T) {
+	w := newWorld(t, Options{})
+	w.producer(1, "orders", nil)
+	w.turn(Input{Kind: InputProducer, Handle: 2, Topic: "billing"})
+	w.turn(Input{Kind: InputCloseProducer, Handle: 2})
+	w.runFor(clock.Second)
+	if d := &w.core.directory; len(d.topics) != 1 || len(d.calls) != 0 {
+		t.Errorf("%d topics are in use, and %d calls are open", len(d.topics), len(d.calls))
+	}
+}
