@@ -106,11 +106,21 @@ func (ps *pulls) conclude(mustAnswer bool) (waits bool) {
 	case !mustAnswer:
 		return true
 	default:
-		if gp := v.m.unreadablePartition(); gp != nil {
+		if gp := v.m.unreadablePartition(); gp != nil && ps.staysUnreadable(gp) {
 			v.code, v.text = wire.CodeInternal, ps.broker.Unreadable(gp.group.topic, gp.part, gp.unreadable)
 		}
 	}
 	return false
+}
+
+// staysUnreadable reports whether the record that could not be read still
+// cannot. It may have been repaired while its message waits for another try.
+func (ps *pulls) staysUnreadable(gp *groupPartition) bool {
+	_, found := ps.broker.Record(gp.group.topic, gp.part, gp.unreadable)
+	if found == LookupHit {
+		gp.unreadable = 0
+	}
+	return found != LookupHit && found != LookupPending
 }
 
 // nextPartition returns where a PULL begins in m.partitions: behind the
@@ -182,6 +192,9 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 		rec, found := ps.broker.Record(gp.group.topic, gp.part, msg.seq)
 		switch found {
 		case LookupHit:
+			if gp.unreadable == msg.seq {
+				gp.unreadable = 0
+			}
 		case LookupPending:
 			gp.reading, v.reading = true, true
 			return proceed
