@@ -2,8 +2,8 @@ package admin
 
 import "net/http"
 
-// auditURIMax is how many bytes of a request's URI are logged. The right ones
-// are shorter: they hold a topic, a group and a few numbers.
+// auditURIMax is how many bytes are logged of the URI of a request that is
+// forbidden. Others are logged whole, or a user could hide what it has done.
 const auditURIMax = 1024
 
 // audited logs each request that is no read, with who sent it, from where, and
@@ -18,7 +18,7 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 		answer := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		next(answer, r)
 		action := r.Method + " " + r.RequestURI
-		if len(r.RequestURI) > auditURIMax {
+		if answer.status == http.StatusForbidden && len(r.RequestURI) > auditURIMax {
 			action = r.Method + " " + r.RequestURI[:auditURIMax] + "..."
 		}
 		h.options.Log.Info("audit", "user", user, "from", r.RemoteAddr, "action", action, "result", http.StatusText(answer.status))
