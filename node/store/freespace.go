@@ -69,7 +69,10 @@ func (o *Options) emptyDirMin() int64 {
 
 // tight reports whether a checkpoint is due as soon as it would free space:
 // there is less than a journal file above the reserve.
-func (f *freeSpace) tight() bool { return f.known && f.lacks(f.store.options.JournalFileBytes) }
+func (f *freeSpace) tight() bool {
+	file := f.store.options.JournalFileBytes
+	return f.known && f.left()-file < f.wanted(file)
+}
 
 // makeWay gives back a spare journal file if what a checkpoint needs was
 // refused for lack of space: another program has taken the checkpoint's room.
@@ -129,10 +132,11 @@ func (f *freeSpace) addAppended(bytes int64) {
 	}
 }
 
-// inSegments returns the space that records of so many bytes take. Each segment
-// that they fill ends within a block, and so does its index.
+// inSegments returns the space that records of so many bytes take at most. Each
+// segment that they fill ends within a block, and so does its index. Two
+// segments in a row hold more than SegmentMaxBytes.
 func (f *freeSpace) inSegments(bytes int64) int64 {
-	return bytes + bytes/f.store.options.SegmentMaxBytes*2*disk.Alignment
+	return bytes + bytes/(f.store.options.SegmentMaxBytes/2)*2*disk.Alignment
 }
 
 // left returns the free space that nothing accepted will take.
