@@ -47,6 +47,7 @@ type simNode struct {
 	incarnation  int
 	term         int           // tells times of service apart: a count, in a cluster the epoch
 	served       bool          // it has served clients
+	epoch        op.Epoch      // the last that it has led
 	led          bool          // it had an epoch of its own before this turn
 	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
 	applied      op.Number     // the last op that was checked to be durable
@@ -113,7 +114,7 @@ func (n *simNode) start() {
 	n.process, n.restarting, n.users = process, false, n.w.users.current
 	n.clock.Advance(n.w.now)
 	n.clock.Restart()
-	n.applied, n.served = 0, false
+	n.applied, n.served, n.epoch = 0, false, 0
 	n.journal.reset()
 	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
 	n.late.reset()
@@ -145,6 +146,16 @@ func (n *simNode) beginTerm(term int) {
 		n.w.leader, n.w.leases.revokes = n, nil
 	}
 	n.term = term
+}
+
+// followEpoch begins a term when a single node begins another epoch without a
+// restart, because it had no ids left.
+func (n *simNode) followEpoch() {
+	e := n.process.Epoch()
+	if !n.w.clustered() && n.epoch != 0 && e > n.epoch {
+		n.beginTerm(n.term + 1)
+	}
+	n.epoch = max(n.epoch, e)
 }
 
 // due is the instant at which the disk or the node has something to do.
@@ -195,8 +206,7 @@ func (n *simNode) turn() {
 	n.out.Reset()
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
-	before := n.process.Epoch()
-	n.led = before != 0
+	n.led = n.process.Epoch() != 0
 	n.late.beginTurn(now, n.inputs)
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
@@ -207,9 +217,7 @@ func (n *simNode) turn() {
 		n.w.trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
 		n.w.model.onLog(n, &n.out.Logs[i])
 	}
-	if e := n.process.Epoch(); !n.w.clustered() && n.served && e > before {
-		n.beginTerm(n.term + 1) // it had no ids left
-	}
+	n.followEpoch()
 	if n.crashes.midTurn != nil && (len(n.out.Net)+len(n.out.Disk) > 0) {
 		n.crashInTurn(*n.crashes.midTurn)
 		return

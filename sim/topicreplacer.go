@@ -112,7 +112,7 @@ func (r *topicReplacer) disconnect() {
 // topicUser publishes to the topic of a topicReplacer and consumes it.
 //
 // It checks that neither its producer nor its consumer ends, that each message
-// is stored unless it was on its way when the topic was deleted or its
+// is stored unless it was on its way when the topic was deleted or a
 // partition is damaged, and that every message comes that the new topic has
 // acknowledged, or is a dead letter.
 type topicUser struct {
@@ -168,6 +168,7 @@ func (u *topicUser) onPublished(o *core.Published) {
 		// cannot tell that from one that has forgotten the producer. The
 		// repeats behind it then have a gap before them.
 	case o.Err.Code == wire.CodeInternal && u.w.model.damageNamed:
+		// A damaged partition takes no message.
 	case o.Err.Reason != core.ReasonReplaced && !u.replacer.mayEndUsers():
 		u.w.fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}

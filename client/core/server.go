@@ -58,8 +58,8 @@ type doubtedLeader struct {
 const (
 	// deposedMax is longer than a node leads without a majority.
 	deposedMax = 20 * clock.Second
-	// deposedStepMax is the most that the time between two answers counts for
-	// it. The node may have been paused meanwhile.
+	// deposedStepMax is the most that is counted of the time between two
+	// answers. The node may have been paused meanwhile.
 	deposedStepMax = deposedMax / 4
 )
 

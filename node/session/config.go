@@ -66,9 +66,9 @@ type Config struct {
 	// DeliveryMaxAttempts is told in SERVER_INFO; the machine has its own.
 	// Default 5.
 	DeliveryMaxAttempts uint16
-	// FirstEpochIDs leaves the first epoch that this node leads only its last
-	// member ids and delivery ids, so many of each. It is for tests of their
-	// end. 0: it has all, 2^40 - 1.
+	// FirstEpochIDs is how many member ids and delivery ids there are in the
+	// first epoch that this process leads. Tests use it to run out of ids.
+	// Default 2^40 - 1, as in all other epochs.
 	FirstEpochIDs uint64
 	// Version is the program's, told in SERVER_INFO; at most 255 bytes.
 	Version string

@@ -5,7 +5,7 @@
 //
 //  1. The order of items follows from the calls alone. Items of one instant
 //     leave in the order in which they came.
-//  2. A queue that does not grow allocates nothing.
+//  2. A queue that does not grow stops allocating.
 //
 // The zero value of each is an empty queue. Neither is safe for concurrent use.
 package queue

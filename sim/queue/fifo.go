@@ -35,7 +35,7 @@ func (f *FIFO[T]) Pop() T {
 	return v
 }
 
-// Keep removes all but the oldest n items.
+// Keep removes all but the oldest n items. n must not exceed Len.
 func (f *FIFO[T]) Keep(n int) {
 	copy(f.items, f.items[f.first:f.first+n])
 	clear(f.items[n:])
