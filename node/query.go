@@ -29,11 +29,12 @@ type queries struct {
 	lastChange uint64         // id of the change that was begun last
 	busyUntil  clock.Instant
 	restUntil  clock.Instant
+	read       bool            // a read has ended since the queries were looked at
 	lender     *catchup.Lender // nil until the first backup
 }
 
-// waitingQuery is a query without an answer. It is looked at in every turn that
-// has the budget, and there is a turn at wait.Next at the latest.
+// waitingQuery is a query without an answer. It is looked at when something has
+// happened and the turn has the budget, and at wait.Next at the latest.
 type waitingQuery struct {
 	inspect.Query
 	wait   inspect.Wait
@@ -48,6 +49,9 @@ type waitingQuery struct {
 func (q *waitingQuery) isFree() bool {
 	return q.Kind == inspect.QueryBroker || q.Kind == inspect.QueryTransfer || q.change != nil && q.change.ended
 }
+
+// isQuestion reports whether the inspector answers the query.
+func (q *waitingQuery) isQuestion() bool { return q.Kind < inspect.QueryGroupReset }
 
 // addQuery queues a query. It is answered in this turn if that is possible.
 func (n *Node) addQuery(q inspect.Query) {
@@ -86,19 +90,21 @@ func (q *queries) deadline() clock.Instant {
 
 // answerQueries answers the queries that can be answered in this turn. Those
 // that it has no budget for come first in the next one. A question that waits
-// for a read asks for that turn only after an input, or else such questions
-// would keep each other awake.
+// for a read is looked at only after an input or a read. Otherwise two of them
+// that take several turns each would keep each other awake.
 func (n *Node) answerQueries(inputs bool) {
 	qs, now := &n.queries, n.now.Mono
 	qs.lender.Tick(now, n.store)
-	if len(qs.waiting) == 0 {
+	news := inputs || qs.read
+	if qs.read = false; len(qs.waiting) == 0 {
 		return
 	}
 	first, others, before := qs.waiting[:0], qs.others[:0], n.work.Turn().Entries
 	for i := range qs.waiting {
 		q := &qs.waiting[i]
-		if !q.isFree() && (now < qs.restUntil || n.work.Full(work.Queries)) {
-			if q.putOff = q.putOff || inputs || q.change != nil || q.wait.Next <= now; q.putOff {
+		due := q.putOff || news || q.change != nil || q.wait.Next <= now
+		if !due && q.isQuestion() || !q.isFree() && (now < qs.restUntil || n.work.Full(work.Queries)) {
+			if q.putOff = due; q.putOff {
 				q.wait.Next = max(now, qs.restUntil)
 				first = append(first, *q)
 			} else {

@@ -31,6 +31,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.replica.OnJournalRead(n.now.Mono, ev.Number, ev.Data, ev.Err == disk.OK)
 	case store.EventReadReady:
 		n.sessions.OnRecords(n.now, ev.Topic, ev.Partition)
+		n.queries.read = true
 	case store.EventCheckpointDone:
 		n.checkpoint.done()
 		n.cluster.doom.filesWait = false
