@@ -88,6 +88,8 @@ const (
 const (
 	// MaxSubscriptionsPerConn bounds the subscriptions of one connection.
 	MaxSubscriptionsPerConn = 64
+	// MaxSubscriptionID is the last id of a connection: none is given twice.
+	MaxSubscriptionID = 1<<16 - 1
 	// MaxWaitingPulls bounds the unanswered PULLs of one connection, including
 	// the one that waits for messages.
 	MaxWaitingPulls = 8

@@ -16,7 +16,7 @@ const (
 	phaseDialing                 // until the network has opened the connection
 	phaseConnecting              // until CONNECT is answered
 	phaseOpen                    // to a node that leads, as far as is known
-	phaseDraining                // to a node that does not lead: answers are read, nothing is sent
+	phaseDraining                // it is of no more use: answers are read, nothing is sent
 	phaseFailed                  // the broker refuses this client for good
 	phaseClosed                  // the application has closed the client
 )
@@ -59,6 +59,8 @@ type connection struct {
 	lastNonPull uint64 // the last of them that was not a PULL
 	lastSent    clock.Instant
 	quietSince  clock.Instant // when the peer last sent or took bytes, while a request is unanswered
+
+	lastSubscription uint16 // the id that the last SUB got
 }
 
 func (cn *connection) onNet(ev *net.Event) {

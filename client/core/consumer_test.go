@@ -362,3 +362,21 @@ func TestPausedHoldsNothing(t *testing.T) {
 	a.until("the rest", func() bool { return w.broker.Group("g").Unsettled() == 0 })
 	w.checkViolations()
 }
+
+// Goal: a consumer joins on another connection when its own has no ids of
+// subscriptions left.
+func TestSubscriptionIDsAreUsedUp(t *testing.T) {
+	w := newWorld(t, Options{})
+	a := newApplication(w, 1)
+	w.feed("orders", 0, 1)
+	a.consume(1, ConsumerOptions{})
+	a.until("the first has joined", func() bool { return w.core.conn.lastSubscription == 1 })
+	first := w.current()
+	w.core.conn.lastSubscription = wire.MaxSubscriptionID
+	w.broker.Refuse = refuseOnce(wire.OpSub, wire.CodeGroupAssignmentLimit)
+	a.consume(2, ConsumerOptions{})
+	a.until("both have joined", func() bool { return len(a.ended) > 0 || w.core.conn.lastSubscription == 2 })
+	if len(a.ended) > 0 || w.current() == first {
+		t.Fatalf("ended: %+v; on the same connection: %v", a.ended, w.current() == first)
+	}
+}

@@ -62,7 +62,7 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		cn.lost(Err{Reason: ReasonDisconnected, Op: wire.OpConnect, Message: "the broker leads an epoch that has ended"})
 		return false
 	}
-	cn.phase, cn.redirects = phaseOpen, 0
+	cn.phase, cn.redirects, cn.lastSubscription = phaseOpen, 0, 0
 	return true
 }
 

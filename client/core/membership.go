@@ -93,6 +93,7 @@ func (s *consumer) joined(res *wire.SubResult) {
 	s.state, s.wasMember = stateMember, true
 	s.subscriptionID, s.memberID = res.SubscriptionID, res.MemberID
 	s.membershipEpoch, s.assignmentEpoch = res.MembershipEpoch, res.AssignmentEpoch
+	s.subscriber.conn.lastSubscription = res.SubscriptionID
 	s.epochsSeen++
 	s.joinFailed, s.staleRefusals = 0, 0
 	s.settings.join(res)
@@ -114,6 +115,11 @@ func (s *consumer) subRefused(err Err, info wire.CodeInfo) {
 	// The broker may still count the consumer's last membership, until that
 	// times out.
 	repeat = repeat || s.wasMember && err.Code == wire.CodeGroupMemberLimit
+	if cn := s.subscriber.conn; err.Code == wire.CodeGroupAssignmentLimit && cn.lastSubscription == wire.MaxSubscriptionID {
+		if repeat = true; cn.phase == phaseOpen {
+			cn.drain(cn.addr) // another connection has new ids
+		}
+	}
 	if s.stopping || repeat {
 		s.joinLater()
 		s.checkStop()

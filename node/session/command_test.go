@@ -137,6 +137,9 @@ var commands = map[string]func(*script, command){
 	"paused":     func(s *script, a command) { s.say("%v", s.clients[a.flags[0]].paused) },
 	"progress":   (*script).progress,
 	"discard":    (*script).discard,
+	"last_sub": func(s *script, a command) {
+		s.w.s.conns.byID[s.clients[a.flags[0]].id].lastSubID = uint16(a.num("id", 0))
+	},
 
 	// Users. "user" replaces or adds one, or removes one that is "gone".
 	"user":   (*script).user,

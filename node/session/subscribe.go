@@ -23,8 +23,12 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if !r.permit(access.Consume, op.TopicID(m.TopicID), textNoConsume) {
 		return
 	}
-	if len(r.c.subs) >= wire.MaxSubscriptionsPerConn || r.c.lastSubID == 1<<16-1 {
+	if len(r.c.subs) >= wire.MaxSubscriptionsPerConn {
 		r.refuse(wire.CodeGroupAssignmentLimit, "this connection already has 64 subscriptions: open another connection for more")
+		return
+	}
+	if r.c.lastSubID == wire.MaxSubscriptionID {
+		r.refuse(wire.CodeGroupAssignmentLimit, "this connection has had 65535 subscriptions, and has no ids left: open another connection")
 		return
 	}
 	if ms.ids.members >= idsMax {
