@@ -33,6 +33,7 @@ type file struct {
 
 	idle         bool
 	newer, older *file // in the idle list
+	creates      bool  // its open does, if there is no such file
 }
 
 // fileTable is the open files. Those that nothing uses stay open, up to
@@ -68,7 +69,7 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 }
 
 func (t *fileTable) openFile(k fileKey, p *partition, create bool) *file {
-	f := &file{key: k, p: p, handle: t.newHandle()}
+	f := &file{key: k, p: p, creates: create, handle: t.newHandle()}
 	t.files[k] = f
 	t.set.addWorker(f)
 	suffix := format.SegmentSuffix

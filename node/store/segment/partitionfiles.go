@@ -55,6 +55,7 @@ func (r *partitionRecovery) notListed(s *Set, err disk.Errno) {
 	switch err {
 	case disk.ErrNotExist:
 		d.Path, d.What = r.p.path(d.Sequence, format.SegmentSuffix), "the partition's directory is missing"
+		r.p.dirCreated = false // for the records after a cut
 	case disk.ErrInvalid:
 		d.What = "is not a directory"
 	}

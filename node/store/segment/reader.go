@@ -96,7 +96,8 @@ func (r *reader) advance(s *Set) {
 // locate decides where to begin reading. If that is not known, it begins a
 // search in the index.
 func (r *reader) locate(s *Set) {
-	if s.inMemory(r.p, r.seq) { // its partition has moved it meanwhile
+	// Its partition may have moved it meanwhile, or its check may have failed.
+	if s.inMemory(r.p, r.seq) || s.failed {
 		r.finish(s)
 		return
 	}

@@ -110,7 +110,7 @@ func (s *Set) startRemovals() {
 		r.wanted--
 		if t.hasFiles {
 			r.active++
-			s.remove(t.dir(), nil)
+			s.startRemover(&remover{topic: t}, t.dir())
 		}
 	}
 	if r.pending && r.wanted == 0 && r.active == 0 {
@@ -139,6 +139,7 @@ type remover struct {
 	listing string       // the directory that is being listed
 	failed  bool
 	waiter  worker // nil: a dropped topic is removed
+	topic   *topic // that Unlink removes, or nil
 }
 
 type removeItem struct {
@@ -149,10 +150,14 @@ type removeItem struct {
 // remove starts the removal of dir, for a worker that waits for it, or because
 // its topic was dropped.
 func (s *Set) remove(dir string, waiter worker) {
-	r := &remover{stack: []removeItem{{dir, true}}, waiter: waiter}
 	if waiter != nil {
 		waiter.base().waiting++
 	}
+	s.startRemover(&remover{waiter: waiter}, dir)
+}
+
+func (s *Set) startRemover(r *remover, dir string) {
+	r.stack = []removeItem{{dir, true}}
 	s.addWorker(r)
 	r.advance(s)
 }
@@ -189,6 +194,9 @@ func (r *remover) advance(s *Set) {
 		if r.waiter != nil {
 			s.wake(r.waiter, disk.OK)
 			return
+		}
+		if t := r.topic; t != nil && t.id == format.SharedTopic && !r.failed {
+			delete(s.shared.dropped, t.partitions[0].part)
 		}
 		s.removals.active--
 		s.startRemovals()

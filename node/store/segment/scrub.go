@@ -20,9 +20,13 @@ type scrubber struct {
 	// The last segment that was begun. The next one is the first after it.
 	lastKey  uint32
 	lastBase op.Sequence
-	data     *file
-	scan     segmentScan
-	n        int // bytes that the last read returned
+	// A round leaves out what has come since it got there. Otherwise it would
+	// never leave what grows faster than it reads.
+	partitionEnd op.Sequence // of the partition of lastKey
+	sharedEnd    int         // the number of shared segments
+	data         *file
+	scan         segmentScan
+	n            int // bytes that the last read returned
 }
 
 // schedule has the first step done at once, unless scrubbing is off.
@@ -47,7 +51,13 @@ func (r *scrubber) tick(s *Set) {
 
 // beginSegment begins to verify the next sealed segment, or ends the round.
 func (r *scrubber) beginSegment(s *Set) {
+	if r.lastKey == 0 && r.lastBase == 0 && len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
+		r.sharedEnd = len(s.topics[format.SharedTopic].partitions)
+	}
 	p, seg := r.nextSegment(s)
+	if p != nil && (p.key() != r.lastKey || r.lastBase == 0) {
+		r.partitionEnd = p.last
+	}
 	if p != nil && seg.base == 0 {
 		r.lastKey, r.lastBase = p.key(), 0
 		r.at = 0 // the search goes on in the next turn
@@ -82,9 +92,12 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 		if visits++; visits > s.work.Budget(work.Tails) {
 			return p, segment{}
 		}
+		if p.topic == format.SharedTopic && int(p.part) >= r.sharedEnd {
+			continue
+		}
 		for j := range p.segments {
 			seg := p.segments[j]
-			isLater := p.key() != r.lastKey || seg.base > r.lastBase
+			isLater := p.key() != r.lastKey || r.lastBase == 0 || seg.base > r.lastBase && seg.base <= r.partitionEnd
 			if isLater && p.finished(seg.base) && seg.size > 0 && !p.isUnreadable(seg.base) {
 				return p, seg
 			}

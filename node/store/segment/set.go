@@ -242,7 +242,7 @@ func (s *Set) retry() {
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
 	at := s.retryAt
-	if s.shared.again || s.trims.again || s.large.again || s.work.pending() {
+	if s.shared.again || s.trims.again || s.large.again || s.work.pending() || !s.events.empty() {
 		at = s.now
 	}
 	if s.recovery == nil { // nothing is verified before

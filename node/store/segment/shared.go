@@ -16,6 +16,9 @@ const (
 	idleShare = 64
 	// sharedCost is what a shared tail takes beside its records.
 	sharedCost = format.RecordHeaderSize + 4
+	// droppedSharedMax is how many of the 65 536 numbers of shared segments may
+	// wait for the removal of their files. Then nothing more is shared.
+	droppedSharedMax = 1 << 14
 )
 
 // sharedSegments takes short tails when their memory is needed. A segment of
@@ -35,13 +38,15 @@ const (
 //  4. If less than half a segment is in use, the checkpoint has the partitions
 //     take their tails back. So what is no longer in use is at most as much as
 //     what is, and the newest segment. That waits while the disk is full.
+//  5. A number is not used again before the files that had it are removed.
 type sharedSegments struct {
-	begun      bool             // this life has one
-	newest     op.PartitionID   // of any life
-	used       []int64          // bytes in use, by partition
-	leaving    fifo[*partition] // those that have to take their tails back
-	collecting bool             // the present checkpoint adds to leaving: it was empty when that began
-	roomKnown  bool             // see SetRoom
+	begun      bool                    // this life has one
+	newest     op.PartitionID          // of any life
+	used       []int64                 // bytes in use, by partition
+	dropped    map[op.PartitionID]bool // whose files are still there; never ranged over
+	leaving    fifo[*partition]        // those that have to take their tails back
+	collecting bool                    // the present checkpoint adds to leaving: it was empty when that began
+	roomKnown  bool                    // see SetRoom
 	room       int64
 	takenBack  int64 // bytes that were taken back so far
 	again      bool  // some were while Take decided what to write: it has to decide again
@@ -53,7 +58,7 @@ type sharedSegments struct {
 func (s *Set) canShare(p *partition) bool {
 	return p.topic != format.SharedTopic && p.dirty != nil && !s.isLong(p) && len(p.shared) < format.SharedTailsMax &&
 		(len(p.shared) > 0 || p.written == p.removed || p.dirtyBytes <= s.options.CarryBytes) &&
-		!p.held && !p.unchecked && !p.unsynced && !p.flushing
+		!p.held && !p.unchecked && !p.unsynced && !p.flushing && len(s.shared.dropped) < droppedSharedMax
 }
 
 // isLong reports whether what is not in the segments of p is worth a write
@@ -121,8 +126,6 @@ func (s *Set) sharedSegmentFor(n int) *partition {
 	if h.begun && p != nil && len(p.damage) == 0 && p.offset+int64(n) <= s.options.SegmentMaxBytes {
 		return p
 	}
-	// The files of one that was dropped may still be there: its number is not
-	// used again before all others were.
 	next := 0
 	if len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
 		next = len(s.topics[format.SharedTopic].partitions)
@@ -131,7 +134,7 @@ func (s *Set) sharedSegmentFor(n int) *partition {
 		h.newest = op.PartitionID(next)
 		return nil
 	}
-	for h.newest++; s.find(format.SharedTopic, h.newest) != nil; h.newest++ {
+	for h.newest++; s.find(format.SharedTopic, h.newest) != nil || h.dropped[h.newest]; h.newest++ {
 	}
 	return nil
 }
@@ -344,7 +347,10 @@ func (s *Set) dropShared() {
 		if p == nil || n < len(s.shared.used) && s.shared.used[n] > 0 {
 			continue
 		}
-		shared[n] = nil
+		if s.shared.dropped == nil {
+			s.shared.dropped = map[op.PartitionID]bool{}
+		}
+		shared[n], s.shared.dropped[p.part] = nil, true
 		if len(p.damage) > 0 {
 			s.reportMended(p)
 		}

@@ -1,0 +1,184 @@
+package segment
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+)
+
+// appendAll appends records of a size to the partition 1/0.
+func (w *world) appendAll(first, last op.Sequence, size int) {
+	for seq := first; seq <= last; seq++ {
+		r := record(1, 0, seq, size)
+		w.s.Append(1, 0, &r)
+	}
+}
+
+// checkHealthy checks that nothing has failed, and that a record of 1/0 is
+// there after a checkpoint and a power loss.
+func (w *world) checkHealthy(seq op.Sequence) {
+	w.t.Helper()
+	w.events = nil
+	w.settle()
+	if w.s.failed || w.damages() != nil {
+		w.t.Fatalf("failed %v, events %+v", w.s.failed, w.events)
+	}
+	w.crash(simdisk.PowerLoss, w.flush())
+	if _, st := w.read(1, 0, seq); st != Hit {
+		w.t.Fatalf("sequence %d has the status %d", seq, st)
+	}
+}
+
+// Goal: a partition whose directory is missing takes records again when
+// retention has cut all that it had.
+func TestMissingDirectoryIsMadeAgain(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	for _, path := range append(w.d.Files(), "topics/1/0") {
+		if strings.HasPrefix(path, "topics/1/0") {
+			w.d.Submit([]disk.Request{{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path}})
+		}
+	}
+	w.now = w.now.Add(clock.Minute)
+	w.d.Advance(w.now)
+	w.d.Poll(nil)
+	w.recover(at)
+	w.s.Cut(1, 0, 300)
+	w.settle()
+	w.appendAll(301, 320, 5000)
+	w.checkHealthy(320)
+}
+
+// Goal: a partition whose shared tails are mended can write to its segment,
+// though that was opened for a read while the partition was held.
+func TestWriteAfterSharedTailsAreMended(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	w.appendAll(1, 10, 1000)
+	w.flush()
+	w.appendAll(11, 11, 100)
+	w.s.share(w.s.find(1, 0))
+	w.crash(simdisk.PowerLoss, w.flush())
+	p := w.s.find(1, 0)
+	tail := p.shared[0]
+	w.d.Rot(format.PartitionDir(format.SharedTopic, tail.Segment)+"/"+format.SegmentName(1, format.SegmentSuffix), int64(tail.Offset)+20, []byte{1})
+	w.appendAll(12, 30, 1000)
+	w.settle()
+	w.s.files.closeIdle(p)
+	if _, st := w.read(1, 0, 5); st != Hit || !p.held {
+		t.Fatalf("status %d, held %v", st, p.held)
+	}
+	r, lost := w.s.repairOf(p, 0), record(1, 0, 11, 100)
+	if st := w.s.MendShared(&r, lost.Append(nil)); st != Hit {
+		t.Fatalf("%+v is not mended: status %d", r, st)
+	}
+	w.turn() // it names the damage in the shared segment
+	w.checkHealthy(11)
+}
+
+// Goal: a writer does not take an index that is missing for a missing segment,
+// though it has joined the open of a reader, which creates nothing.
+func TestWriterJoinsOpenOfMissingIndex(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	w.recover(at)
+	w.settle()
+	p := w.s.find(1, 0)
+	w.s.files.closeIdle(p)
+	w.settle()
+	w.d.Lose(p.path(p.base, format.IndexSuffix))
+	w.d.StallUntil(disk.LaneRead, w.now.Add(clock.Second))
+	w.s.Read(1, 0, 300)
+	w.turn()
+	w.appendAll(301, 330, 5000)
+	w.checkHealthy(330)
+}
+
+// Goal: a read that waits for the check of a partition does not panic when that
+// check ends the set.
+func TestReadWaitsForCheckThatFails(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	w.o.RecoverWait = 1
+	w.boot()
+	w.s.Tick(w.now)
+	w.s.Recover(at)
+	var lists []disk.Request
+	for range 20 {
+		for _, r := range w.s.Take(nil) {
+			if r.Kind == disk.KindList && r.Path == "topics/1/0" {
+				lists = append(lists, r)
+			} else {
+				w.d.Submit([]disk.Request{r})
+			}
+		}
+		w.now = w.now.Add(clock.Second)
+		w.d.Advance(w.now)
+		for _, done := range w.d.Poll(nil) {
+			w.s.Complete(&done)
+		}
+		w.s.Tick(w.now)
+	}
+	w.s.Read(1, 0, 1)
+	w.turn()
+	w.s.Complete(&disk.Completion{Tag: lists[0].Tag, Kind: disk.KindList, Err: disk.ErrPermission})
+	w.until(EventFailed, nil)
+}
+
+// Goal: after 65 536 shared segments, a new one does not get the number of one
+// whose files are still to be removed.
+func TestSharedNumberIsNotUsedTwice(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	gone := record(2, 0, 1, 100)
+	w.s.Append(2, 0, &gone)
+	w.s.share(w.s.find(2, 0))
+	w.flush()
+	w.s.DropTopic(2)
+	shared := w.s.topics[format.SharedTopic]
+	shared.partitions = append(shared.partitions, make([]*partition, 1<<16-1)...)
+	w.s.shared.newest = 1<<16 - 1
+	w.flush() // it drops segment 0
+	w.appendAll(1, 1, 100)
+	w.s.share(w.s.find(1, 0))
+	w.flush()
+	w.s.Unlink(w.s.Dropped())
+	w.until(EventUnlinked, nil)
+	w.checkHealthy(1)
+}
+
+// Goal: the scrubber ends its round though a partition grows faster than it
+// reads.
+func TestScrubLeavesBusyPartition(t *testing.T) {
+	o := smallOptions()
+	o.ScrubBytesPerSecond = 64 << 10
+	w, at := filled(t, o)
+	w.recover(at)
+	for seq := op.Sequence(301); seq < 901; seq += 3 { // 150 KB a second for 20 s
+		w.appendAll(seq, seq+2, 5000)
+		for end := w.now.Add(100 * clock.Millisecond); w.now < end; {
+			w.pass(end)
+		}
+		for _, ev := range w.events {
+			if ev.Kind == EventScrubbed {
+				return
+			}
+		}
+	}
+	t.Fatal("no round has ended")
+}
+
+// Goal: an event that Take emits asks for a turn.
+func TestEventOfTakeIsDue(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	w.recover(at)
+	w.settle()
+	w.s.scrub.at = clock.Never
+	w.s.Read(1, 0, 1)
+	w.s.DropTopic(1)
+	if w.s.Take(nil); w.s.NextDeadline() > w.now {
+		t.Fatal("the reader is not told that its record is gone")
+	}
+}
