@@ -93,7 +93,7 @@ func (ps *pulls) conclude(mustAnswer bool) (waits bool) {
 		if v.m.isShortFor(shortDelay) {
 			v.code, v.oversized = wire.CodeMessageExceedsCredit, v.next
 		}
-	case v.reading:
+	case v.reading && v.refused == wire.CodeOK:
 		return true
 	case v.oversized > 0:
 		v.code = wire.CodeMessageExceedsCredit
