@@ -79,7 +79,12 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 	}
 }
 
+// onSub begins the count anew. CREDITs that have no answer yet were for the
+// subscription before.
 func (a *coreCredit) onSub(m *wire.Sub) {
+	for i, q := range a.unanswered.All() {
+		a.unanswered.All()[i] = creditRequest{op: q.op}
+	}
 	a.count, a.bytes = int64(m.CreditCount), int64(m.CreditBytes)
 	if m.CreditCount == 0 && m.CreditBytes == 0 {
 		a.count, a.bytes = wire.DefaultCreditCount, wire.DefaultCreditBytes
