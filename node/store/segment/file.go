@@ -79,7 +79,7 @@ func (t *fileTable) openFile(k fileKey, p *partition, create bool) *file {
 	r := disk.Request{Kind: disk.KindOpen, Lane: disk.LaneRead, Handle: f.handle, Path: p.path(k.base, suffix)}
 	if create {
 		r.Lane, r.Flags = disk.LaneBackground, disk.FlagCreate
-	} else if p.finished(k.base) {
+	} else if p.finished(k.base) && (!p.held || len(p.shared) == 0) { // MendShared ends such a hold
 		r.Flags = disk.FlagReadOnly
 	}
 	t.set.submit(f, r)

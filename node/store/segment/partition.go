@@ -142,7 +142,7 @@ func (p *partition) tailChunkOf(seq op.Sequence) *chunk {
 // finished reports whether nothing more is written to the segment base.
 func (p *partition) finished(base op.Sequence) bool {
 	if i := p.segmentOf(p.written); len(p.shared) > 0 && i >= 0 {
-		return base < p.segments[i].base // also if it is held: MendShared ends that
+		return p.held || base < p.segments[i].base
 	}
 	return p.held || base < p.base && (p.dirty == nil || p.dirty.base > base) && (!p.unsynced || p.unsyncedBase != base)
 }

@@ -182,3 +182,19 @@ func TestEventOfTakeIsDue(t *testing.T) {
 		t.Fatal("the reader is not told that its record is gone")
 	}
 }
+
+// Goal: the scrubber finds rot in a shared segment that nobody reads.
+func TestScrubFindsRotInSharedSegment(t *testing.T) {
+	o := sharingOptions()
+	o.ScrubBytesPerSecond = 64 << 10
+	w := newWorld(t, 5, o)
+	w.recover(nil)
+	w.share(1, 100)
+	w.crash(simdisk.PowerLoss, w.flush())
+	w.settle()
+	path := w.s.from(0).path(1, format.SegmentSuffix)
+	w.d.Rot(path, 200, []byte{1})
+	if ev := w.until(EventDamage, nil); ev.Damage.Path != path || !strings.HasPrefix(path, "topics/0/") {
+		t.Fatalf("%s has rotted: %+v", path, ev)
+	}
+}

@@ -98,7 +98,7 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 		for j := range p.segments {
 			seg := p.segments[j]
 			isLater := p.key() != r.lastKey || r.lastBase == 0 || seg.base > r.lastBase && seg.base <= r.partitionEnd
-			if isLater && p.finished(seg.base) && seg.size > 0 && !p.isUnreadable(seg.base) {
+			if isLater && (p.finished(seg.base) || s.isSealedShared(p)) && seg.size > 0 && !p.isUnreadable(seg.base) {
 				return p, seg
 			}
 		}

@@ -111,6 +111,9 @@ func (s *Set) add(id op.TopicID, part op.PartitionID) *partition {
 	}
 	p := &partition{parent: t, topic: id, part: part, saved: s.checkpoint.generation}
 	t.partitions[part] = p
+	if id == format.SharedTopic {
+		s.shared.count++
+	}
 	return p
 }
 

@@ -16,9 +16,8 @@ const (
 	idleShare = 64
 	// sharedCost is what a shared tail takes beside its records.
 	sharedCost = format.RecordHeaderSize + 4
-	// droppedSharedMax is how many of the 65 536 numbers of shared segments may
-	// wait for the removal of their files. Then nothing more is shared.
-	droppedSharedMax = 1 << 14
+	// sharedMax is how many numbers there are for shared segments.
+	sharedMax = 1 << 16
 )
 
 // sharedSegments takes short tails when their memory is needed. A segment of
@@ -44,6 +43,7 @@ type sharedSegments struct {
 	newest     op.PartitionID          // of any life
 	used       []int64                 // bytes in use, by partition
 	dropped    map[op.PartitionID]bool // whose files are still there; never ranged over
+	count      int                     // of shared segments that are not dropped
 	leaving    fifo[*partition]        // those that have to take their tails back
 	collecting bool                    // the present checkpoint adds to leaving: it was empty when that began
 	roomKnown  bool                    // see SetRoom
@@ -58,7 +58,16 @@ type sharedSegments struct {
 func (s *Set) canShare(p *partition) bool {
 	return p.topic != format.SharedTopic && p.dirty != nil && !s.isLong(p) && len(p.shared) < format.SharedTailsMax &&
 		(len(p.shared) > 0 || p.written == p.removed || p.dirtyBytes <= s.options.CarryBytes) &&
-		!p.held && !p.unchecked && !p.unsynced && !p.flushing && len(s.shared.dropped) < droppedSharedMax
+		!p.held && !p.unchecked && !p.unsynced && !p.flushing && s.shared.hasNumber()
+}
+
+// hasNumber reports whether a new shared segment would get a number.
+func (h *sharedSegments) hasNumber() bool { return h.count+len(h.dropped) < sharedMax }
+
+// isSealedShared reports whether p is a shared segment to which nothing more
+// is written.
+func (s *Set) isSealedShared(p *partition) bool {
+	return p.topic == format.SharedTopic && (p.part != s.shared.newest || !s.shared.begun) && p.dirty == nil && p.writer == nil && !p.unchecked
 }
 
 // isLong reports whether what is not in the segments of p is worth a write
@@ -130,7 +139,7 @@ func (s *Set) sharedSegmentFor(n int) *partition {
 	if len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
 		next = len(s.topics[format.SharedTopic].partitions)
 	}
-	if h.begun = true; next < 1<<16 {
+	if h.begun = true; next < sharedMax {
 		h.newest = op.PartitionID(next)
 		return nil
 	}
@@ -351,6 +360,7 @@ func (s *Set) dropShared() {
 			s.shared.dropped = map[op.PartitionID]bool{}
 		}
 		shared[n], s.shared.dropped[p.part] = nil, true
+		s.shared.count--
 		if len(p.damage) > 0 {
 			s.reportMended(p)
 		}
