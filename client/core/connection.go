@@ -61,6 +61,7 @@ type connection struct {
 	quietSince  clock.Instant // when the peer last sent or took bytes, while a request is unanswered
 
 	lastSubscription uint16 // the id that the last SUB got
+	drainReason      string
 }
 
 func (cn *connection) onNet(ev *net.Event) {
@@ -202,7 +203,7 @@ func (cn *connection) timers() {
 	case phaseDraining:
 		if cn.now >= cn.due || cn.unanswered.len() == 0 {
 			cn.hangUp()
-			cn.lost(Err{Reason: ReasonDisconnected, Message: "looking for the leader"})
+			cn.lost(Err{Reason: ReasonDisconnected, Message: cn.drainReason})
 		}
 	case phaseOpen:
 		if cn.unanswered.len() > 0 && cn.now >= cn.silentAt() {

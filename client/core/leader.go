@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// drainTime is how long a connection to a node that does not lead stays
-	// open, so that answers that are under way arrive.
+	// drainTime is how long a connection that is of no more use stays open,
+	// so that answers that are under way arrive.
 	drainTime = 500 * clock.Millisecond
 	// redirectsMax is how many leader hints in a row are followed without a
 	// pause.
@@ -120,6 +120,6 @@ func (cn *connection) seekLeader(m *wire.Err) {
 // drain stops sending. The connection is closed when every request is answered,
 // or after drainTime. The next one goes to leaderHint, if there is one.
 func (cn *connection) drain(leaderHint string) {
-	cn.leaderHint = leaderHint
+	cn.leaderHint, cn.drainReason = leaderHint, "looking for the leader"
 	cn.phase, cn.due = phaseDraining, cn.now.Add(drainTime)
 }
