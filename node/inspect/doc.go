@@ -3,11 +3,10 @@
 // (operations.md, "Admin port"). Package node is its only caller, the admin
 // port (node/admin) and the simulator ask.
 //
-// The life of a query: package node queues it and calls Inspector.Answer in
-// every turn until that returns true. An answer may need records that are not
-// in memory: then Answer starts to read them and returns false, and the end of
-// a read is an input of a later turn. After readWait it answers with what it
-// has.
+// The life of a query: package node queues it and calls Inspector.Answer until
+// that returns true: after an input, after a read, and at Wait.Next. An answer
+// may need records that are not in memory: then Answer starts to read them and
+// returns false. After readWait it answers with what it has.
 //
 // A Query may also ask for a change: to reset or delete a group, to redrive or
 // purge dead letters. Query and Answer have fields for these, but package node
