@@ -138,8 +138,9 @@ func (s *coreConsumer) onSettled(c *coreClient, o *core.Settled) {
 		return
 	case o.Code == wire.CodeOK:
 		h.Outcome = checker.OK
-	case o.Code == wire.CodeUnknownDelivery:
-		// It may be settled by the redelivery that the core acknowledged.
+	case o.Code == wire.CodeUnknownDelivery, o.Settle == core.SettleAck:
+		// It may be settled by a redelivery that the core acknowledges by
+		// itself. If the process dies then, the history does not have that.
 		h.Code = o.Code
 		return
 	default:

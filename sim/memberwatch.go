@@ -47,7 +47,7 @@ const (
 
 // checkRoundRobin checks a MSG, which may be the first of its PULL. No
 // partition may wait while PULL after PULL brings only another one, unless its
-// next record is large or not in memory.
+// next record is large or not in memory, or it has just changed its owner.
 func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	if p != s.lastPartition {
 		s.lastPartition, s.passedOver = p, 0
@@ -59,9 +59,16 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	excused := s.narrowed || s.shares && l.w.largeMessages || l.w.delays.used || l.w.model.beyond != nil || l.w.model.damageNamed ||
 		l.lacksResources() || l.lacksOutput() || l.diskReadAt >= s.passedAt
 	s.passedAt = l.patient
-	if excused || l.waitingPartition(s, s.find(p)) == nil {
+	if waiting := l.waitingPartition(s, s.find(p)); excused || waiting == nil || l.mayBeLoading(waiting) {
 		s.passedOver = 0
 	} else if s.passedOver++; s.passedOver > passedOverMax {
 		l.w.note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
 	}
+}
+
+// mayBeLoading reports whether a partition may still load what its earlier
+// owners were handed. That can take several turns.
+func (l *lateWatch) mayBeLoading(p *latePartition) bool {
+	c, _ := l.node.process.Machine().View().Cursor(p.group, p.partition)
+	return c.Handed > 0 && p.sent+1 < c.NextFirst
 }

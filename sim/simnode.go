@@ -43,6 +43,8 @@ type simNode struct {
 	upgraded  bool
 	handover  askedHandover
 
+	servedEpoch op.Epoch // the highest, of all incarnations
+
 	// The incarnation.
 	incarnation  int
 	term         int           // tells times of service apart: a count, in a cluster the epoch
@@ -155,7 +157,7 @@ func (n *simNode) followEpoch() {
 	if !n.w.clustered() && n.epoch != 0 && e > n.epoch {
 		n.beginTerm(n.term + 1)
 	}
-	n.epoch = max(n.epoch, e)
+	n.epoch, n.servedEpoch = max(n.epoch, e), max(n.servedEpoch, e)
 }
 
 // due is the instant at which the disk or the node has something to do.

@@ -13,8 +13,9 @@ type Identity struct {
 }
 
 // Known returns the identity and an epoch that this node has promised for good:
-// later starts know of one that is not lower. ok is false until the superblock
-// was read and converted, or written by Bootstrap.
+// later starts know of one that is not lower, unless the sync of that promise
+// has failed and the power is then lost. ok is false until the superblock was
+// read and converted, or written by Bootstrap.
 func (s *Store) Known() (id Identity, promised op.Epoch, ok bool) {
 	sb := &s.superblock.durable
 	return Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID, Lineage: sb.Lineage}, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb
