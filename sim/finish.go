@@ -30,7 +30,7 @@ func (w *world) finish() {
 	if !w.drain() || !w.disconnectAll() || !w.awaitBackups() || !w.awaitRepairs() || !w.retained.awaitSpace() || !w.replicas.converge() || !w.stopNodes() {
 		return
 	}
-	w.rot.undoUnnoticed()
+	w.rot.undoUnnoticed(w.nodes)
 	for _, n := range w.nodes {
 		n.verifyOffline()
 	}

@@ -72,7 +72,7 @@ func (r *rawClient) checkConnectResult(result []byte) error {
 		i.DeliveryMaxAttempts != uint16(p.Knob("attempts")) || i.CreditCount != wire.DefaultCreditCount || i.CreditBytes != wire.DefaultCreditBytes || string(i.Version) != "sim" {
 		return fmt.Errorf("the plan has another broker than %+v", *i)
 	}
-	// A promise whose sync has failed is in the page cache, but not on the disk.
+	// A promise whose sync has failed may be in the page cache alone.
 	unsynced := r.w.model.requestFailed && op.Epoch(r.epoch) > r.w.leader.servedEpoch
 	if h.LeaderEpoch < r.epoch && !unsynced && !r.w.clustered() && !r.w.model.excusesLoss() && !r.w.model.diskUntrue() {
 		return fmt.Errorf("the leader epoch fell from %d to %d", r.epoch, h.LeaderEpoch)

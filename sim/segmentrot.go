@@ -52,10 +52,19 @@ func (s segmentRot) explains(n *simNode, line string) bool {
 
 // undoUnnoticed flips the bits back that are left when the nodes have stopped
 // without known damage. Then all files must verify, and be equal.
-func (s segmentRot) undoUnnoticed() {
+func (s segmentRot) undoUnnoticed(nodes []*simNode) {
 	for _, f := range s {
-		f.disk.Restore(f.path, f.offset, f.whole^1, f.whole)
+		if !slices.ContainsFunc(nodes, f.isRightOn) {
+			f.disk.Restore(f.path, f.offset, f.whole^1, f.whole)
+		}
 	}
+}
+
+// isRightOn reports whether another node has the flipped byte. Then it was torn
+// when it flipped, and a recovery has written it again.
+func (f flippedBit) isRightOn(n *simNode) bool {
+	var b [1]byte
+	return n.disk != f.disk && n.disk.ReadAt(f.path, f.offset, b[:]) == 1 && b[0] == f.whole^1
 }
 
 // awaitRepairs waits until no node of a cluster knows of damage. It reports
