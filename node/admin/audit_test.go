@@ -6,22 +6,68 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
-// Goal: a user cannot write long lines into the audit log without a right, and
-// cannot hide what it has done behind a long URI.
+// auditedPort runs changes through the audit.
+type auditedPort struct {
+	handler
+	log   strings.Builder
+	tried int
+}
+
+func newAuditedPort() *auditedPort {
+	p := &auditedPort{}
+	p.handler = handler{options: Options{Log: slog.New(slog.NewTextHandler(&p.log, nil))}, limits: newLimits()}
+	return p
+}
+
+// post sends a change that ends with a status, and returns that of the answer.
+func (p *auditedPort) post(uri string, status int) int {
+	answer := httptest.NewRecorder()
+	p.audited("app", func(w http.ResponseWriter, _ *http.Request) {
+		p.tried++
+		w.WriteHeader(status)
+	})(answer, httptest.NewRequest(http.MethodPost, uri, nil))
+	return answer.Code
+}
+
+// Goal: a user cannot write long lines into the audit log, and cannot hide what
+// it has done behind a long URI.
 func TestAuditOfLongURI(t *testing.T) {
-	audit := func(status int) string {
-		var log strings.Builder
-		h := &handler{options: Options{Log: slog.New(slog.NewTextHandler(&log, nil))}}
-		r := httptest.NewRequest(http.MethodPost, "/v1/dlq/t/purge?"+strings.Repeat("&", 15_000)+"group=g", nil)
-		h.audited("app", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })(httptest.NewRecorder(), r)
-		return log.String()
+	uri := func(size int) string {
+		const path, last = "/v1/dlq/t/purge?", "group=g"
+		return path + strings.Repeat("&", size-len(path)-len(last)) + last
 	}
-	if line := audit(http.StatusForbidden); len(line) > auditURIMax+200 || !strings.Contains(line, "POST /v1/dlq/t/purge") {
-		t.Errorf("forbidden: %d bytes: %.200s", len(line), line)
+	p := newAuditedPort()
+	if status := p.post(uri(changeURIMax), http.StatusOK); status != http.StatusOK || !strings.Contains(p.log.String(), "group=g") {
+		t.Errorf("at the bound: status %d, or its line lacks an argument", status)
 	}
-	if !strings.Contains(audit(http.StatusOK), "group=g") {
-		t.Error("the line of a request that was executed lacks an argument")
+	for _, size := range []int{changeURIMax + 1, 15_000} {
+		p = newAuditedPort()
+		status, line := p.post(uri(size), http.StatusOK), p.log.String()
+		if status != http.StatusBadRequest || p.tried > 0 || len(line) > changeURIMax+200 || !strings.Contains(line, "POST /v1/dlq/t/purge") {
+			t.Errorf("%d bytes: status %d, tried %d, a line of %d bytes: %.200s", size, status, p.tried, len(line), line)
+		}
 	}
+}
+
+// Goal: a flood of forbidden changes is counted, and hides no change that was
+// made.
+func TestAuditOfFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newAuditedPort()
+		for range refusalsMax + 100 {
+			p.post("/forbidden", http.StatusForbidden)
+			p.post("/made", http.StatusOK)
+		}
+		time.Sleep(time.Second)
+		p.post("/forbidden", http.StatusForbidden)
+		for text, want := range map[string]int{"/forbidden": refusalsMax + 1, "/made": refusalsMax + 100, "skipped_before=100\n": 1} {
+			if got := strings.Count(p.log.String(), text); got != want {
+				t.Errorf("%d lines have %q, want %d", got, text, want)
+			}
+		}
+	})
 }
