@@ -198,3 +198,52 @@ func TestScrubFindsRotInSharedSegment(t *testing.T) {
 		t.Fatalf("%s has rotted: %+v", path, ev)
 	}
 }
+
+// Goal: while no number of a shared segment is free, tails go to segments of
+// their own. They are shared again when one is.
+func TestNoSharedNumberIsFree(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	w.s.shared.unremoved = map[op.PartitionID]bool{}
+	for n := range sharedMax {
+		w.s.shared.unremoved[op.PartitionID(n)] = true
+	}
+	w.share(1, 100)
+	if w.s.shared.count != 0 {
+		t.Fatalf("%d shared segments were begun", w.s.shared.count)
+	}
+	delete(w.s.shared.unremoved, 0)
+	r := record(2, 0, 1, 100)
+	if w.s.Append(2, 0, &r); !w.s.canShare(w.s.find(2, 0)) {
+		t.Fatal("the free number is not used")
+	}
+	w.crash(simdisk.PowerLoss, w.flush())
+	w.checkSharers(1, 100)
+}
+
+// Goal: the scrubber ends its round though shared segments come faster than it
+// reads them.
+func TestScrubLeavesNewSharedSegments(t *testing.T) {
+	o := sharingOptions()
+	o.ScrubBytesPerSecond = 16 << 10
+	w := newWorld(t, 5, o)
+	w.recover(nil)
+	for part := range op.PartitionID(200) { // 40 KB a second for 20 s
+		r := record(1, part, 1, 4000)
+		w.s.Append(1, part, &r)
+		w.s.shared.begun = false
+		w.s.share(w.s.find(1, part))
+		if part == 4 {
+			w.crash(simdisk.PowerLoss, w.flush()) // a round begins
+		}
+		for end := w.now.Add(100 * clock.Millisecond); w.now < end; {
+			w.pass(end)
+		}
+		for _, ev := range w.events {
+			if ev.Kind == EventScrubbed {
+				return
+			}
+		}
+	}
+	t.Fatal("no round has ended")
+}

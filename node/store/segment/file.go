@@ -33,7 +33,7 @@ type file struct {
 
 	idle         bool
 	newer, older *file // in the idle list
-	creates      bool  // its open does, if there is no such file
+	create       bool  // a writer has joined an open that creates nothing
 }
 
 // fileTable is the open files. Those that nothing uses stay open, up to
@@ -55,7 +55,12 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 	k := fileKey{p.key(), base, index}
 	f := t.files[k]
 	if f == nil {
-		f = t.openFile(k, p, create)
+		f = &file{key: k, p: p, handle: t.newHandle()}
+		t.files[k] = f
+		t.set.addWorker(f)
+		f.submitOpen(t.set, create)
+	} else if create && !f.open {
+		f.create = true
 	}
 	if f.idle {
 		t.removeIdle(f)
@@ -68,10 +73,8 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 	return f
 }
 
-func (t *fileTable) openFile(k fileKey, p *partition, create bool) *file {
-	f := &file{key: k, p: p, creates: create, handle: t.newHandle()}
-	t.files[k] = f
-	t.set.addWorker(f)
+func (f *file) submitOpen(s *Set, create bool) {
+	k, p := f.key, f.p
 	suffix := format.SegmentSuffix
 	if k.index {
 		suffix = format.IndexSuffix
@@ -82,8 +85,7 @@ func (t *fileTable) openFile(k fileKey, p *partition, create bool) *file {
 	} else if p.finished(k.base) && (!p.held || len(p.shared) == 0) { // MendShared ends such a hold
 		r.Flags = disk.FlagReadOnly
 	}
-	t.set.submit(f, r)
-	return f
+	s.submit(f, r)
 }
 
 // release ends one use of f. f may be nil.
@@ -121,12 +123,14 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 	if f.closing {
 		return
 	}
-	if c.Err != disk.OK {
+	switch {
+	case c.Err == disk.OK:
+		f.open, f.size = true, c.N
+	case c.Err == disk.ErrNotExist && f.create: // advance opens it again
+	default:
 		f.failed = true
 		delete(s.files.files, f.key)
-		return
 	}
-	f.open, f.size = true, c.N
 }
 
 func (f *file) advance(s *Set) {
@@ -136,6 +140,11 @@ func (f *file) advance(s *Set) {
 		return
 	}
 	err := f.takeErr()
+	if !f.open && !f.failed {
+		f.create = false
+		f.submitOpen(s, true)
+		return
+	}
 	waiters := f.waiters
 	f.waiters = nil
 	for _, w := range waiters {

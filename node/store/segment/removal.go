@@ -196,7 +196,7 @@ func (r *remover) advance(s *Set) {
 			return
 		}
 		if t := r.topic; t != nil && t.id == format.SharedTopic && !r.failed {
-			delete(s.shared.dropped, t.partitions[0].part)
+			delete(s.shared.unremoved, t.partitions[0].part)
 		}
 		s.removals.active--
 		s.startRemovals()

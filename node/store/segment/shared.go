@@ -42,7 +42,7 @@ type sharedSegments struct {
 	begun      bool                    // this life has one
 	newest     op.PartitionID          // of any life
 	used       []int64                 // bytes in use, by partition
-	dropped    map[op.PartitionID]bool // whose files are still there; never ranged over
+	unremoved  map[op.PartitionID]bool // dropped, but with files; never ranged over
 	count      int                     // of shared segments that are not dropped
 	leaving    fifo[*partition]        // those that have to take their tails back
 	collecting bool                    // the present checkpoint adds to leaving: it was empty when that began
@@ -62,7 +62,7 @@ func (s *Set) canShare(p *partition) bool {
 }
 
 // hasNumber reports whether a new shared segment would get a number.
-func (h *sharedSegments) hasNumber() bool { return h.count+len(h.dropped) < sharedMax }
+func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sharedMax }
 
 // isSealedShared reports whether p is a shared segment to which nothing more
 // is written.
@@ -143,7 +143,7 @@ func (s *Set) sharedSegmentFor(n int) *partition {
 		h.newest = op.PartitionID(next)
 		return nil
 	}
-	for h.newest++; s.find(format.SharedTopic, h.newest) != nil || h.dropped[h.newest]; h.newest++ {
+	for h.newest++; s.find(format.SharedTopic, h.newest) != nil || h.unremoved[h.newest]; h.newest++ {
 	}
 	return nil
 }
@@ -356,10 +356,10 @@ func (s *Set) dropShared() {
 		if p == nil || n < len(s.shared.used) && s.shared.used[n] > 0 {
 			continue
 		}
-		if s.shared.dropped == nil {
-			s.shared.dropped = map[op.PartitionID]bool{}
+		if s.shared.unremoved == nil {
+			s.shared.unremoved = map[op.PartitionID]bool{}
 		}
-		shared[n], s.shared.dropped[p.part] = nil, true
+		shared[n], s.shared.unremoved[p.part] = nil, true
 		s.shared.count--
 		if len(p.damage) > 0 {
 			s.reportMended(p)

@@ -140,19 +140,14 @@ func (q *writeQueue) startWriters() {
 
 // stall keeps p from being written until the next retry.
 func (q *writeQueue) stall(p *partition, path string, err disk.Errno) {
-	q.retryLater(p)
-	if !p.stallReported {
-		p.stallReported = true
-		q.set.emit(Event{Kind: EventStalled, Err: err, Topic: p.topic, Partition: p.part, Path: path})
-	}
-}
-
-// retryLater has p written again after a pause.
-func (q *writeQueue) retryLater(p *partition) {
 	s := q.set
 	p.stalled = true
 	q.stalled = append(q.stalled, p)
 	s.retryAt = min(s.retryAt, s.now.Add(retryAfter))
+	if !p.stallReported {
+		p.stallReported = true
+		s.emit(Event{Kind: EventStalled, Err: err, Topic: p.topic, Partition: p.part, Path: path})
+	}
 }
 
 // reportResumed reports the end of a stall, if there was one.

@@ -325,7 +325,6 @@ func (w *writer) release(s *Set) {
 func (w *writer) abort(s *Set, err disk.Errno) {
 	p, step, path := w.p, w.step, w.p.path(w.segment, format.SegmentSuffix)
 	existed := w.segment <= p.createdTo
-	joinedReader := step == writeEmpty && !w.data.failed && !w.index.creates
 	w.release(s)
 	missing := step == writeEmpty && err == disk.ErrNotExist && existed
 	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles)
@@ -335,8 +334,6 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 		s.writes.stall(p, path, err) // a sync is repeated with all that it covers
 	case step == writeSyncDone:
 		s.fail(path, err)
-	case missing && joinedReader:
-		s.writes.retryLater(p) // only the index is missing, which its own open creates
 	case missing:
 		// The partition waits for the next start (invariant 9).
 		p.stalled = true
