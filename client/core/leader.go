@@ -103,23 +103,25 @@ func (cn *connection) seekLeader(m *wire.Err) {
 		}
 	}
 	if addr != "" && addr != cn.addr {
-		cn.drain(addr)
+		cn.drain(addr, lookingForLeader)
 		return
 	}
 	cn.leaderRefusals++
 	switch m.Code {
 	case wire.CodeStaleLeaderEpoch, wire.CodeProducerEpochStale:
-		cn.drain("")
+		cn.drain("", lookingForLeader)
 	default:
 		if cn.leaderRefusals > leaderRefusalsMax && len(cn.options.Addrs) > 1 {
-			cn.drain("")
+			cn.drain("", lookingForLeader)
 		}
 	}
 }
 
+const lookingForLeader = "looking for the leader"
+
 // drain stops sending. The connection is closed when every request is answered,
 // or after drainTime. The next one goes to leaderHint, if there is one.
-func (cn *connection) drain(leaderHint string) {
-	cn.leaderHint, cn.drainReason = leaderHint, "looking for the leader"
+func (cn *connection) drain(leaderHint, reason string) {
+	cn.leaderHint, cn.drainReason = leaderHint, reason
 	cn.phase, cn.due = phaseDraining, cn.now.Add(drainTime)
 }

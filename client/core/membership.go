@@ -117,8 +117,7 @@ func (s *consumer) subRefused(err Err, info wire.CodeInfo) {
 	repeat = repeat || s.wasMember && err.Code == wire.CodeGroupMemberLimit
 	if cn := s.subscriber.conn; err.Code == wire.CodeGroupAssignmentLimit && cn.lastSubscription == wire.MaxSubscriptionID {
 		if repeat = true; cn.phase == phaseOpen {
-			cn.drain(cn.addr)
-			cn.drainReason = "the connection has no subscription ids left"
+			cn.drain(cn.addr, "the connection has no subscription ids left")
 		}
 	}
 	if s.stopping || repeat {

@@ -6,6 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// notLeading begins the text of STALE_LEADER_EPOCH.
+const notLeading = "this node does not lead: find the leader again"
+
 // leadership is who leads the cluster, as far as this node knows.
 type leadership struct {
 	leading bool     // this node does
@@ -18,14 +21,14 @@ type leadership struct {
 
 // set stores who leads, and reports whether that has changed.
 func (l *leadership) set(id uint16, epoch op.Epoch, addr string) (changed bool) {
-	if l.refusal != "" && l.id == id && l.epoch == epoch && l.addr == addr {
+	if l.id == id && l.epoch == epoch && l.addr == addr {
 		return false
 	}
 	if fault.On("deposed_names_itself") && id == wire.NoLeader && l.epoch == epoch && epoch > 0 {
 		return false
 	}
 	l.id, l.epoch, l.addr = id, epoch, addr
-	l.refusal = "this node does not lead: find the leader again"
+	l.refusal = notLeading
 	if addr != "" {
 		l.refusal += "; leader=" + addr
 	}

@@ -45,6 +45,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.deliveries = deliveries{env: e, groups: &s.groups, deadLetters: &s.deadLetters}
 	s.pulls = pulls{env: e, conns: &s.conns, deliveries: &s.deliveries}
 	s.deadLetters = deadLetters{env: e, conns: &s.conns, groups: &s.groups, deliveries: &s.deliveries}
+	s.leader.refusal = notLeading
 	s.beginEpoch(0)
 	if s.cfg.Quorum {
 		s.SetLeader(wire.NoLeader, 0, "")
@@ -95,6 +96,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 // wait for ever.
 func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	s.begin(now)
+	first := !s.leader.leading && s.leader.lost == 0
 	if s.leader.leading && !leading {
 		s.leader.lost++
 	}
@@ -103,8 +105,8 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	if leading {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
-		if left := s.cfg.FirstEpochIDs; left > 0 {
-			s.ids.members, s.ids.deliveries, s.cfg.FirstEpochIDs = idsMax-left, idsMax-left, 0
+		if left := s.cfg.FirstEpochIDs; left > 0 && first {
+			s.ids.members, s.ids.deliveries = idsMax-left, idsMax-left
 		}
 	}
 }
