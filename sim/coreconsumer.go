@@ -22,6 +22,14 @@ type coreConsumer struct {
 type unansweredSettle struct {
 	index    int // in the history
 	delivery uint64
+	own      bool // the core sent it by itself
+}
+
+func (u unansweredSettle) isAnsweredBy(o *core.Settled) bool {
+	if u.own {
+		return o.Given == 0 && o.Settle == core.SettleAck && u.delivery == o.DeliveryID
+	}
+	return u.delivery == o.Given
 }
 
 // onDelivery decides what becomes of a delivery that the core hands out. The
@@ -105,7 +113,7 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 	kind := settleKinds[settle]
 	i := c.w.rec.addSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: kind, Partition: partition(c.topicID(), d.Partition),
 		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: d.OwnershipEpoch, Call: checker.Time(c.w.now)})
-	s.unanswered = append(s.unanswered, unansweredSettle{i, d.DeliveryID})
+	s.unanswered = append(s.unanswered, unansweredSettle{index: i, delivery: d.DeliveryID})
 	in := core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle, Value: c.w.headers.forSettle(i)}
 	if kind == checker.Retry || kind == checker.Release {
 		in.Delay = c.maybeDelay()
@@ -115,16 +123,29 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 	c.queueInput(in)
 }
 
+// onAckSent adds an ACK to the history that the core sends by itself, for the
+// redelivery of a message that is done. The process may die before its answer.
+func (s *coreConsumer) onAckSent(c *coreClient, m *wire.Ack) {
+	p := partition(m.TopicID, m.Partition)
+	if slices.ContainsFunc(s.unanswered, func(u unansweredSettle) bool {
+		h := &c.w.rec.h.Settles[u.index]
+		return h.Partition == p && h.Sequence == m.Seq && h.Kind == checker.Ack && (!u.own || u.delivery == m.DeliveryID)
+	}) {
+		return
+	}
+	i := c.w.rec.addSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: checker.Ack, Partition: p,
+		Sequence: m.Seq, DeliveryID: m.DeliveryID, Ownership: m.OwnershipEpoch, Call: checker.Time(c.w.now)})
+	s.unanswered = append(s.unanswered, unansweredSettle{index: i, delivery: m.DeliveryID, own: true})
+}
+
 // onSettled adds the answer to a settlement to the history.
 //
 // The answer is about the newest delivery of the message. That may have come
-// while the application was at work on an older one. A core also settles by
-// itself: it acknowledges a redelivery of a message that is done, and releases
-// deliveries that it cannot hand out in time. Such a settlement is not in the
-// history before.
+// while the application was at work on an older one. A core also releases
+// deliveries that it cannot hand out in time. That is new to the history.
 func (s *coreConsumer) onSettled(c *coreClient, o *core.Settled) {
 	var index int
-	if j := slices.IndexFunc(s.unanswered, func(u unansweredSettle) bool { return u.delivery == o.Given }); j >= 0 {
+	if j := slices.IndexFunc(s.unanswered, func(u unansweredSettle) bool { return u.isAnsweredBy(o) }); j >= 0 {
 		index = s.unanswered[j].index
 		s.unanswered = slices.Delete(s.unanswered, j, j+1)
 		c.w.rec.h.Settles[index].DeliveryID = o.DeliveryID
@@ -138,9 +159,8 @@ func (s *coreConsumer) onSettled(c *coreClient, o *core.Settled) {
 		return
 	case o.Code == wire.CodeOK:
 		h.Outcome = checker.OK
-	case o.Code == wire.CodeUnknownDelivery, o.Settle == core.SettleAck:
-		// It may be settled by a redelivery that the core acknowledges by
-		// itself. If the process dies then, the history does not have that.
+	case o.Code == wire.CodeUnknownDelivery:
+		// It may be settled by the redelivery that the core acknowledged.
 		h.Code = o.Code
 		return
 	default:

@@ -49,6 +49,9 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
 				c.w.leases.onWorking(m.DeliveryID)
 			}
+			if m.Flags == 0 {
+				c.consumer.onAckSent(c, &m)
+			}
 			c.tap.duties.onAck(c.w.now, m.DeliveryID)
 		case wire.OpControlAck:
 			var m wire.ControlAck
