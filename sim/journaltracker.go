@@ -91,9 +91,10 @@ func (t *journalTracker) reset() {
 // ends, because the next one may acknowledge it, and before the disk is
 // damaged.
 func (t *journalTracker) recordDurable() {
-	for i := range t.writes.All() {
-		if t.survives(&t.writes.All()[i].writtenBytes) {
-			t.addDurable(&t.writes.All()[i])
+	writes := t.writes.All()
+	for i := range writes {
+		if t.survives(&writes[i].writtenBytes) {
+			t.addDurable(&writes[i])
 		}
 	}
 	for i := range t.claims {
@@ -156,9 +157,10 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 // beforeFileGoes looks at a file's writes for the last time. A checkpoint may
 // replace what recovery has written before the node applies another op.
 func (t *journalTracker) beforeFileGoes(path string) {
-	for i := range t.writes.All() {
-		if t.writes.All()[i].path == path {
-			t.survives(&t.writes.All()[i].writtenBytes)
+	writes := t.writes.All()
+	for i := range writes {
+		if writes[i].path == path {
+			t.survives(&writes[i].writtenBytes)
 		}
 	}
 }
@@ -250,9 +252,10 @@ func (t *journalTracker) isDurable(m messageKey) bool {
 	if t.durable[m] {
 		return true
 	}
-	for i := range t.writes.All() {
-		if slices.Contains(t.writes.All()[i].messages, m) {
-			return t.survives(&t.writes.All()[i].writtenBytes)
+	writes := t.writes.All()
+	for i := range writes {
+		if slices.Contains(writes[i].messages, m) {
+			return t.survives(&writes[i].writtenBytes)
 		}
 	}
 	return false

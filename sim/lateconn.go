@@ -247,8 +247,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 
 // beginLater notes that requests may have waited for a turn.
 func (c *lateConn) beginLater(turn int) {
-	for i := range c.requests.All() {
-		c.requests.All()[i].turn = max(c.requests.All()[i].turn, turn)
+	requests := c.requests.All()
+	for i := range requests {
+		requests[i].turn = max(requests[i].turn, turn)
 	}
 }
 

@@ -20,8 +20,7 @@ const (
 // revoked. When lateMax has passed, the op that ends it must be proposed, so it
 // ends when all that was proposed by then is applied.
 type ending struct {
-	at        clock.Instant // its limit, on the patient clock
-	turn      int           // the first turn more than lateMax behind it, 0: that is still to come
+	turn      int // the first turn more than lateMax behind its limit, 0: that is still to come
 	partition latePartition
 	sequence  op.Sequence    // of a lease
 	delivery  op.DeliveryID  // likewise
@@ -41,23 +40,22 @@ func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
 }
 
 func (l *lateWatch) addLease(p *latePartition, m *wire.Msg, lease clock.Duration) {
-	at := l.patient.Add(lease)
-	l.leases.Push(at, ending{
-		at: at, lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
+	l.leases.Push(l.patient.Add(lease), ending{
+		lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
 	})
 }
 
 func (l *lateWatch) addRevoke(p *latePartition) {
-	l.revokes = append(l.revokes, ending{at: l.patient.Add(revokeMax), partition: *p})
+	l.revokes.Push(l.patient.Add(revokeMax), ending{partition: *p})
 }
 
 // checkEndings looks for leases, revokes and members that should have ended.
 func (l *lateWatch) checkEndings() {
 	v := l.node.process.Machine().View()
 	for l.leases.Len() > 0 && l.isOver(l.leases.Due(), &l.leases.First().turn) {
-		e := l.leases.Pop()
-		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > e.at {
-			e.at, e.turn = at, 0
+		limit, e := l.leases.Due(), l.leases.Pop()
+		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > limit {
+			e.turn = 0
 			l.leases.Push(at, e)
 			continue
 		}
@@ -65,14 +63,13 @@ func (l *lateWatch) checkEndings() {
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
 		if ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch && !o.Revoking && !l.isRejected(e.delivery) {
-			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(e.at).Millis())
+			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(limit).Millis())
 		}
 	}
-	for len(l.revokes) > 0 && l.isOver(l.revokes[0].at, &l.revokes[0].turn) {
-		e := l.revokes[0]
-		l.revokes = l.revokes[1:]
+	for l.revokes.Len() > 0 && l.isOver(l.revokes.Due(), &l.revokes.First().turn) {
+		limit, e := l.revokes.Due(), l.revokes.Pop()
 		if o, ok := v.Owner(e.partition.group, e.partition.partition); ok && o.Epoch == e.partition.epoch {
-			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.patient.Sub(e.at).Millis())
+			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.patient.Sub(limit).Millis())
 		}
 	}
 	for _, c := range l.conns {

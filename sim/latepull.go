@@ -54,9 +54,10 @@ func (p *pullLimits) decode(payload []byte) {
 // The wire does not say which PULL a MSG is for, so an excess shows only behind
 // the last of several.
 func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
-	for i := range c.requests.All() {
-		p := &c.requests.All()[i].pull
-		if c.requests.All()[i].op != wire.OpPull || p.sub != m.SubscriptionID {
+	requests := c.requests.All()
+	for i := range requests {
+		p := &requests[i].pull
+		if requests[i].op != wire.OpPull || p.sub != m.SubscriptionID {
 			continue
 		}
 		first = !p.gotMessage

@@ -64,7 +64,7 @@ type lateWatch struct {
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
 	leases  queue.Timed[ending]
-	revokes []ending
+	revokes queue.Timed[ending]
 	held    []heldGroup
 	limited []limitedPub
 	stop    stopWatch

@@ -59,7 +59,9 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	excused := s.narrowed || s.shares && l.w.largeMessages || l.w.delays.used || l.w.model.beyond != nil || l.w.model.damageNamed ||
 		l.lacksResources() || l.lacksOutput() || l.diskReadAt >= s.passedAt
 	s.passedAt = l.patient
-	if waiting := l.waitingPartition(s, s.find(p)); excused || waiting == nil || l.mayBeLoading(waiting) {
+	if excused {
+		s.passedOver = 0
+	} else if waiting := l.waitingPartition(s, s.find(p)); waiting == nil || l.mayBeLoading(waiting) {
 		s.passedOver = 0
 	} else if s.passedOver++; s.passedOver > passedOverMax {
 		l.w.note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)

@@ -230,7 +230,7 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 	if !r.w.clustered() || m.Decode(result, wire.FlagConnectServerInfo) != nil || !m.HasHint {
 		return
 	}
-	if m.Hint.LeaderID == n.id && !n.led && n.process.Epoch() == 0 {
+	if m.Hint.LeaderID == n.id && !n.wasLeading && n.process.Epoch() == 0 {
 		r.w.note(PropertyLeaderHint, "%s tells a client that it leads epoch %d, but it leads no more", n.net.Name(), m.Hint.LeaderEpoch)
 	}
 }

@@ -50,7 +50,7 @@ type simNode struct {
 	term         int           // tells times of service apart: a count, in a cluster the epoch
 	served       bool          // it has served clients
 	epoch        op.Epoch      // the last that it has led
-	led          bool          // it had an epoch of its own before this turn
+	wasLeading   bool          // before this turn
 	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
 	applied      op.Number     // the last op that was checked to be durable
 	restarting   bool          // the next start is scheduled
@@ -208,7 +208,7 @@ func (n *simNode) turn() {
 	n.out.Reset()
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
-	n.led = n.process.Epoch() != 0
+	n.wasLeading = n.process.Epoch() != 0
 	n.late.beginTurn(now, n.inputs)
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return

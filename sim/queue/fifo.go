@@ -41,3 +41,11 @@ func (f *FIFO[T]) Keep(n int) {
 	clear(f.items[n:])
 	f.items, f.first = f.items[:n], 0
 }
+
+// Clone returns a queue with what clone makes of each item.
+func (f *FIFO[T]) Clone(clone func(T) T) (c FIFO[T]) {
+	for _, v := range f.All() {
+		c.Push(clone(v))
+	}
+	return c
+}

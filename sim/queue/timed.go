@@ -1,6 +1,11 @@
 package queue
 
-import "github.com/mortarmq/mortarmq/clock"
+import (
+	"iter"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+)
 
 // Timed is a queue whose item with the earliest instant leaves first.
 type Timed[T any] struct {
@@ -62,4 +67,24 @@ func (q *Timed[T]) Pop() T {
 	h[n] = timedItem[T]{}
 	q.heap = h[:n]
 	return first
+}
+
+// Unordered yields the items in an order that follows from the calls alone.
+func (q *Timed[T]) Unordered() iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for i := range q.heap {
+			if !yield(q.heap[i].value) {
+				return
+			}
+		}
+	}
+}
+
+// Clone returns a queue with what clone makes of each item.
+func (q *Timed[T]) Clone(clone func(T) T) Timed[T] {
+	c := Timed[T]{slices.Clone(q.heap), q.pushes}
+	for i := range c.heap {
+		c.heap[i].value = clone(c.heap[i].value)
+	}
+	return c
 }

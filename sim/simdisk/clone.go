@@ -22,11 +22,9 @@ func (d *Disk) Clone() *Disk {
 	d.pages.owner, d.pages.free = new(owner), nil
 	c.pages.owner, c.pages.free = new(owner), nil
 	for i := range c.lanes {
-		c.lanes[i] = orderedLane{requests: slices.Clone(d.lanes[i].queued())}
-		ownReads(c.lanes[i].requests)
+		c.lanes[i] = d.lanes[i].Clone(pendingRequest.ownBuffer)
 	}
-	c.reads.requests = slices.Clone(d.reads.requests)
-	ownReads(c.reads.requests)
+	c.reads = d.reads.Clone(pendingRequest.ownBuffer)
 	c.done = slices.Clone(d.done)
 	c.faults.syncs = slices.Clone(d.faults.syncs)
 	c.faults.writes = slices.Clone(d.faults.writes)
@@ -39,14 +37,6 @@ func (d *Disk) Clone() *Disk {
 func (d *Disk) Reseed(seed uint64) {
 	fresh := New(Options{Seed: seed})
 	d.rand, d.pages.rand = fresh.rand, fresh.pages.rand
-}
-
-func ownReads(ops []pendingRequest) {
-	for i := range ops {
-		if r := &ops[i].req; r.Kind == disk.KindRead {
-			r.Buf = make([]byte, len(r.Buf))
-		}
-	}
 }
 
 // cloner copies each inode once. Its map is never iterated.

@@ -1,6 +1,9 @@
 package simdisk
 
-import "github.com/mortarmq/mortarmq/disk"
+import (
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/sim/queue"
+)
 
 // CrashKind is the way in which a node dies.
 type CrashKind uint8
@@ -17,10 +20,10 @@ const (
 // the requests under way must still be unchanged.
 func (d *Disk) Crash(kind CrashKind) {
 	for lane := range disk.LaneRead {
-		d.crashOrdered(d.lanes[lane].queued())
+		d.crashOrdered(d.lanes[lane].All())
 		d.lanes[lane] = orderedLane{}
 	}
-	for _, o := range d.reads.requests {
+	for o := range d.reads.Unordered() {
 		if d.rand.Bool(500) {
 			d.executeUnseen(o)
 		}
@@ -34,7 +37,7 @@ func (d *Disk) Crash(kind CrashKind) {
 
 // endProcess forgets reads and completions, and closes all handles.
 func (d *Disk) endProcess() {
-	d.reads, d.dueKnown = readHeap{}, false
+	d.reads, d.dueKnown = queue.Timed[pendingRequest]{}, false
 	d.done = nil
 	d.down = true
 	for _, h := range d.opened {

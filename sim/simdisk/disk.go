@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
 // Disk implements disk.Disk in virtual time. It has one driver.
@@ -14,7 +15,7 @@ type Disk struct {
 	down    bool // after Crash and before Restart
 
 	lanes        [disk.LaneRead]orderedLane
-	reads        readHeap
+	reads        queue.Timed[pendingRequest]
 	stalled      [disk.LaneCount]clock.Instant
 	slowPermille int64         // factor of all latencies
 	due          clock.Instant // NextDeadline, if dueKnown
@@ -71,13 +72,13 @@ func (d *Disk) Submit(reqs []disk.Request) {
 		case disk.LaneRead:
 			o.started = d.pages.version
 			o.due = d.now.Add(d.latency(&o.req))
-			d.reads.push(o)
+			d.reads.Push(o.due, o)
 		case disk.LaneJournal, disk.LaneBackground:
 			l := &d.lanes[lane]
-			if l.empty() {
+			if l.Len() == 0 {
 				d.start(&o)
 			}
-			l.push(o)
+			l.Push(o)
 		default:
 			d.finish(&o.req, disk.Completion{Err: disk.ErrInvalid})
 		}
@@ -138,10 +139,13 @@ func (d *Disk) next() (lane disk.Lane, due clock.Instant) {
 }
 
 func (d *Disk) head(lane disk.Lane) *pendingRequest {
-	if lane == disk.LaneRead {
-		return d.reads.head()
+	switch {
+	case lane == disk.LaneRead && d.reads.Len() > 0:
+		return d.reads.First()
+	case lane != disk.LaneRead && d.lanes[lane].Len() > 0:
+		return d.lanes[lane].First()
 	}
-	return d.lanes[lane].head()
+	return nil
 }
 
 // Advance sets the disk's time to now and executes all requests that are due by
@@ -173,14 +177,14 @@ func (d *Disk) Step() {
 // complete executes the first request of a lane and starts the one behind it.
 func (d *Disk) complete(lane disk.Lane) {
 	if lane == disk.LaneRead {
-		o := d.reads.pop()
+		o := d.reads.Pop()
 		d.finish(&o.req, d.execute(&o))
 		return
 	}
 	l := &d.lanes[lane]
-	o := l.pop()
+	o := l.Pop()
 	d.finish(&o.req, d.execute(&o))
-	if next := l.head(); next != nil {
+	if next := d.head(lane); next != nil {
 		d.start(next)
 	}
 }
