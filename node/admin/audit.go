@@ -13,7 +13,7 @@ const (
 	// changeURIMax is how many bytes the URI of a change may have. So its line
 	// in the log is short, and still has all that was done.
 	changeURIMax = 4096
-	// refusalsMax is how many changes that were not tried are logged a second.
+	// refusalsMax is how many bad or forbidden requests are logged a second.
 	refusalsMax = 20
 )
 
@@ -27,15 +27,14 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		answer, uri := &statusWriter{ResponseWriter: w, status: http.StatusOK}, r.RequestURI
-		tooLong := len(uri) > changeURIMax
-		if tooLong {
+		if len(uri) > changeURIMax {
 			uri = uri[:changeURIMax] + "..."
 			newFailure(wire.CodeMalformedPayload, fmt.Sprintf("the URI of a change may have %d bytes", changeURIMax)).reply(answer)
 		} else {
 			next(answer, r)
 		}
 		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri, "result", http.StatusText(answer.status)}
-		if tooLong || answer.status == http.StatusForbidden {
+		if answer.status == http.StatusBadRequest || answer.status == http.StatusForbidden {
 			skipped, ok := h.limits.refusals.admit(time.Now())
 			if !ok {
 				return

@@ -53,18 +53,17 @@ func TestAuditOfLongURI(t *testing.T) {
 	}
 }
 
-// Goal: a flood of forbidden changes is counted, and hides no change that was
-// made.
+// Goal: a flood of refused changes is counted, and hides none that was made.
 func TestAuditOfFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newAuditedPort()
-		for range refusalsMax + 100 {
-			p.post("/forbidden", http.StatusForbidden)
+		for i := range refusalsMax + 100 {
+			p.post("/refused", []int{http.StatusForbidden, http.StatusBadRequest}[i%2])
 			p.post("/made", http.StatusOK)
 		}
 		time.Sleep(time.Second)
-		p.post("/forbidden", http.StatusForbidden)
-		for text, want := range map[string]int{"/forbidden": refusalsMax + 1, "/made": refusalsMax + 100, "skipped_before=100\n": 1} {
+		p.post("/refused", http.StatusForbidden)
+		for text, want := range map[string]int{"/refused": refusalsMax + 1, "/made": refusalsMax + 100, "skipped_before=100\n": 1} {
 			if got := strings.Count(p.log.String(), text); got != want {
 				t.Errorf("%d lines have %q, want %d", got, text, want)
 			}
