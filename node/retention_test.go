@@ -98,6 +98,27 @@ func TestRetentionOfDeadLetters(t *testing.T) {
 	}
 }
 
+// Goal: dead letters that cannot be read go when the leader has known of them
+// for as long as they are kept, and no sooner.
+func TestRetentionOfDamagedDeadLetters(t *testing.T) {
+	r := newRetained(t, op.Overrides("").With(op.SettingDeadLetterRetention, 20_000))
+	r.fill(3)
+	r.p.join(r.id, "g", 1, 10)
+	for _, m := range r.p.consume(3) {
+		r.p.nack(&m, wire.NackReject, 0)
+	}
+	r.pass(3 * clock.Second)
+	if !r.disk.Lose("topics/2/0/1.mqs") {
+		t.Fatal(r.disk.Files())
+	}
+	r.kill()
+	r.want(19*clock.Second, "t.dlq", 1)
+	r.want(6*clock.Second, "t.dlq", 4)
+	if r.node.damages.of(2, 0) != nil {
+		t.Fatal("the damage is not forgotten")
+	}
+}
+
 // Goal: force over many groups keeps to the bound of a turn.
 func TestRetentionTurnsAreShort(t *testing.T) {
 	r := newRetained(t, "")

@@ -37,6 +37,9 @@ type partition struct {
 	searchAt clock.Instant // no search for age before
 	appended uint64        // bytes, at the last search for size
 
+	seen   op.Sequence // the partition had the records up to here
+	seenAt uint64      // at this time; Unix ms
+
 	settled   op.Sequence // every group had settled up to here
 	settledAt clock.Instant
 }
@@ -102,6 +105,10 @@ func (p *Planner) beginVisit(t *topic) {
 	if v.old = max(v.old, trimmed); v.old > trimmed && !t.force {
 		return // a group holds what the last search has found
 	}
+	if v.seen <= v.old {
+		_, _, logTime := p.view.Applied()
+		v.seen, v.seenAt = log.LastSeq, max(uint64(p.now.Wall), uint64(logTime))
+	}
 	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
 		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
 		if r.topic%2 == 1 && log.LastTimestamp+t.millis <= uint64(p.now.Wall) {
@@ -115,7 +122,8 @@ func (p *Planner) beginVisit(t *topic) {
 }
 
 // search halves what is left of the search. A record that cannot be read is
-// kept, until a later one is found to be old.
+// kept, until a later one is found to be old, or until this leader has known of
+// it for long enough.
 func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	middle := v.high - (v.high-v.old)/2
@@ -128,6 +136,8 @@ func (p *Planner) search(t *topic) {
 	case after == segment.Moved: // the next step reads it again
 	case status == segment.Pending:
 		r.reading = true
+	case status != segment.Hit && t.millis > 0 && middle <= v.seen && v.seenAt+t.millis <= uint64(p.now.Wall):
+		v.old = middle
 	case status != segment.Hit:
 		v.high, v.keptTime, v.appended = middle-1, 0, 0
 	case t.millis > 0 && timeOf(&rec)+t.millis <= uint64(p.now.Wall),
