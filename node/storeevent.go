@@ -65,7 +65,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		}
 		n.logf(LevelWarn, "%s: writing %s is delayed (%s); the journal is not affected", shortageOf(ev.Err), ev.Path, ev.Err.String())
 	case store.EventJournalFailed:
-		n.exit(true, "a disk request failed: "+ev.What+"; nothing was acknowledged since; check the disk, then start the broker again")
+		n.exit(true, "a disk request failed: "+ev.What+"; nothing was acknowledged since; "+remedyOfFailure(ev.Err)+", then start the broker again")
 		n.out.Exit.Err = ev.Err
 	default:
 		n.onRecoveryEvent(ev)
@@ -134,4 +134,17 @@ func remedyOf(e disk.Errno) string {
 		return "raise the limit of open files"
 	}
 	return "free some disk space"
+}
+
+// remedyOfFailure says what an operator does about a request that has ended the
+// node.
+func remedyOfFailure(e disk.Errno) string {
+	switch e {
+	case disk.ErrExist, disk.ErrInvalid, disk.ErrNotRegular:
+		return "look for a file in the place of a directory on that path, or the reverse, and move it away"
+	case disk.ErrNoSpace:
+		return "free some space"
+	default:
+		return "check the disk"
+	}
 }

@@ -247,3 +247,97 @@ func TestScrubLeavesNewSharedSegments(t *testing.T) {
 	}
 	t.Fatal("no round has ended")
 }
+
+// copyOver puts a copy of one file in the place of another.
+func (w *world) copyOver(from, to string) {
+	const h = 1
+	w.d.Submit([]disk.Request{
+		{Kind: disk.KindOpen, Lane: disk.LaneBackground, Handle: h, Path: to},
+		{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: h, Buf: w.d.ReadFile(from)},
+		{Kind: disk.KindClose, Lane: disk.LaneBackground, Handle: h},
+	})
+	w.now = w.now.Add(clock.Minute)
+	w.d.Advance(w.now)
+	w.d.Poll(nil)
+}
+
+// Goal: the records of another partition's segment are not served, though
+// their sequences fit. A header that has only rotted hides no record.
+func TestSegmentOfAnotherPartition(t *testing.T) {
+	for _, seq := range []op.Sequence{1, 40} {
+		w, at := filled(t, smallOptions())
+		w.copyOver("topics/1/1/1.mqs", "topics/1/0/1.mqs")
+		w.d.Rot("topics/1/1/1.mqs", 20, []byte{1})
+		w.recover(at)
+		w.s.scrub.at = clock.Never
+		if _, st := w.read(1, 0, seq); st == Hit || len(w.damages()) != 1 || w.damages()[0].What != foreignHeader {
+			t.Errorf("sequence %d: status %d, damage %v", seq, st, w.damages())
+		}
+		if _, st := w.read(1, 1, seq); st != Hit {
+			t.Errorf("sequence %d behind a damaged header: status %d", seq, st)
+		}
+	}
+}
+
+// Goal: a partition neither reads nor takes back a tail from another shared
+// segment than its own.
+func TestSharedSegmentOfAnotherNumber(t *testing.T) {
+	w := newWorld(t, 5, sharingOptions())
+	w.recover(nil)
+	for part := range op.PartitionID(2) {
+		r := record(1, part, 1, 100)
+		w.s.Append(1, part, &r)
+		w.s.shared.begun = false
+		w.s.share(w.s.find(1, part))
+	}
+	at := w.flush()
+	w.copyOver("topics/0/1/1.mqs", "topics/0/0/1.mqs")
+	w.crash(simdisk.Kill, at)
+	if _, st := w.read(1, 0, 1); st == Hit {
+		t.Error("the record of another partition is served")
+	}
+	w.crash(simdisk.Kill, at)
+	w.appendAll(2, 30, 1000)
+	if w.settle(); !w.s.find(1, 0).held {
+		t.Error("the record of another partition is taken back")
+	}
+}
+
+// Goal: damage in the last record leaves the others of its segment readable.
+func TestLastRecordIsDamaged(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	path := "topics/1/0/" + format.SegmentName(at[0].Base, format.SegmentSuffix)
+	w.d.Rot(path, w.d.Size(path)-1, []byte{1})
+	w.recover(at)
+	for seq := op.Sequence(300); seq >= at[0].Base; seq-- {
+		if _, st := w.read(1, 0, seq); (st == Hit) != (seq < 300) {
+			t.Fatalf("sequence %d has the status %d", seq, st)
+		}
+	}
+	if len(w.damages()) != 1 || !w.s.find(1, 0).held {
+		t.Fatal(w.damages())
+	}
+}
+
+// Goal: a writer that fails names the path that is in its way.
+func TestWriterNamesObstacle(t *testing.T) {
+	for _, c := range []struct {
+		obstacle disk.Request
+		named    string
+	}{
+		{disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Handle: 1, Path: "topics/1/2"}, "topics/1/2"},
+		{disk.Request{Kind: disk.KindMkdir, Path: "topics/1/2/1.mqi"}, "topics/1/2/1.mqi"},
+	} {
+		w, at := filled(t, smallOptions())
+		w.recover(at)
+		c.obstacle.Lane = disk.LaneBackground
+		w.d.Submit([]disk.Request{c.obstacle})
+		for seq := op.Sequence(1); seq <= 30; seq++ {
+			r := record(1, 2, seq, 5000)
+			w.s.Append(1, 2, &r)
+		}
+		if ev := w.until(EventFailed, nil); ev.Path != c.named {
+			t.Errorf("%s is in the way: %+v", c.named, ev)
+		}
+	}
+}

@@ -19,6 +19,9 @@ type fileKey struct {
 //  1. A file with users is not closed. One without is in the idle list, or is
 //     being closed, or could not be opened.
 //  2. A handle is reused only after its Close has completed.
+//  3. A segment that was not created counts as open only when its header was
+//     read. A record does not name its partition, so only the header tells that
+//     somebody has put another segment in its place.
 type file struct {
 	workerBase
 	key     fileKey
@@ -30,10 +33,13 @@ type file struct {
 	failed  bool // could not be opened
 	closing bool
 	waiters []worker
+	foreign bool // it has the header of another segment
+	header  [format.SegmentHeaderSize]byte
 
 	idle         bool
 	newer, older *file // in the idle list
 	create       bool  // a writer has joined an open that creates nothing
+	readsHeader  bool  // after its open
 }
 
 // fileTable is the open files. Those that nothing uses stay open, up to
@@ -75,6 +81,7 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 
 func (f *file) submitOpen(s *Set, create bool) {
 	k, p := f.key, f.p
+	f.readsHeader = !create && !k.index
 	suffix := format.SegmentSuffix
 	if k.index {
 		suffix = format.IndexSuffix
@@ -86,6 +93,20 @@ func (f *file) submitOpen(s *Set, create bool) {
 		r.Flags = disk.FlagReadOnly
 	}
 	s.submit(f, r)
+}
+
+// whyUnusable returns why no record can be read from f, or "". err is the
+// outcome of its open.
+func (f *file) whyUnusable(err disk.Errno) string {
+	switch {
+	case err == disk.ErrNotExist:
+		return "the segment is missing"
+	case err != disk.OK:
+		return "cannot be opened: " + err.String()
+	case f.foreign:
+		return foreignHeader
+	}
+	return ""
 }
 
 // release ends one use of f. f may be nil.
@@ -124,6 +145,11 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 		return
 	}
 	switch {
+	case c.Kind == disk.KindRead: // a header that is damaged leaves the records readable
+		f.open, f.foreign = true, c.Err == disk.OK && checkHeader(f.header[:c.N], f.p, segment{base: f.key.base}, s.options.ClusterID) == foreignHeader
+	case c.Err == disk.OK && f.readsHeader:
+		f.size = c.N
+		s.submit(f, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Buf: f.header[:]})
 	case c.Err == disk.OK:
 		f.open, f.size = true, c.N
 	case c.Err == disk.ErrNotExist && f.create: // advance opens it again
@@ -140,7 +166,9 @@ func (f *file) advance(s *Set) {
 		return
 	}
 	err := f.takeErr()
-	if !f.open && !f.failed {
+	if f.open {
+		err = disk.OK
+	} else if !f.failed {
 		f.create = false
 		f.submitOpen(s, true)
 		return

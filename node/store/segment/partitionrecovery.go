@@ -315,8 +315,9 @@ func (r *partitionRecovery) useRebuilt(s *Set) {
 	case b.noDescriptor:
 		r.openAgain(s)
 		return
-	case b.bad != "":
-		r.damaged(s, b.damage())
+	case b.bad != "": // the records before it can be read
+		s.addDamage(r.p, b.damage(), min(walk.next, r.pos.Last), r.pos.Last)
+		r.hold(s)
 		return
 	case walk.next != r.pos.Last+1 || walk.offset != r.pos.Offset:
 		r.damaged(s, Damage{Path: r.path(), Offset: walk.offset, Sequence: min(walk.next, r.pos.Last), What: "the segment does not end where the checkpoint says"})

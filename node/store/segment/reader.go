@@ -166,11 +166,7 @@ func (r *reader) startAt(offset int64, next op.Sequence) {
 
 // readChunk reads a chunk from the present place on, or one larger record.
 func (r *reader) readChunk(s *Set, err disk.Errno) {
-	if err != disk.OK {
-		what := "cannot be opened: " + err.String()
-		if err == disk.ErrNotExist {
-			what = "the segment is missing"
-		}
+	if what := r.data.whyUnusable(err); what != "" {
 		first := r.segment.base
 		if r.from != r.p {
 			first = r.walk.next

@@ -100,6 +100,8 @@ func (c *segmentScan) verify(clusterID [16]byte, n int, err disk.Errno) string {
 	return ""
 }
 
+const foreignHeader = "the header belongs to another segment"
+
 // checkHeader returns what is wrong with the header of a segment, "" for
 // nothing.
 func checkHeader(b []byte, p *partition, seg segment, clusterID [16]byte) string {
@@ -112,7 +114,7 @@ func checkHeader(b []byte, p *partition, seg segment, clusterID [16]byte) string
 		return err.Error()
 	}
 	if h.Topic != p.topic || h.Partition != p.part || h.Base != seg.base || h.ClusterID != clusterID {
-		return "the header belongs to another segment"
+		return foreignHeader
 	}
 	return ""
 }

@@ -38,7 +38,7 @@ func (w *writer) readShared(s *Set) {
 	at := 0
 	for i, f := range w.shared {
 		t := &w.p.shared[w.sharedFirst+i]
-		if f != nil && f.open {
+		if f != nil && f.open && !f.foreign {
 			s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Offset: int64(t.Offset), Buf: w.buf[at : at+int(t.Length)]})
 		}
 		at += int(t.Length)

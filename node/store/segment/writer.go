@@ -324,10 +324,10 @@ func (w *writer) release(s *Set) {
 // or the set has failed.
 func (w *writer) abort(s *Set, err disk.Errno) {
 	p, step, path := w.p, w.step, w.p.path(w.segment, format.SegmentSuffix)
-	existed := w.segment <= p.createdTo
+	existed, hit := w.segment <= p.createdTo, w.failedPath()
 	w.release(s)
 	missing := step == writeEmpty && err == disk.ErrNotExist && existed
-	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles)
+	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles || fault.On("full_sync_repeated"))
 	switch {
 	case s.failed || p.dropped || p.held:
 	case shortage:
@@ -339,6 +339,17 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 		p.stalled = true
 		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: "the segment is missing"}, w.segment, p.written)
 	default:
-		s.fail(path, err)
+		s.fail(hit, err)
 	}
+}
+
+// failedPath returns the path of the last step's request that has failed.
+func (w *writer) failedPath() string {
+	switch {
+	case w.step == writeOpen:
+		return w.p.dir()
+	case w.step == writeEmpty && !w.data.failed:
+		return w.p.path(w.segment, format.IndexSuffix)
+	}
+	return w.p.path(w.segment, format.SegmentSuffix)
 }
