@@ -202,7 +202,10 @@ func (c *catchUp) abandon(closed func()) {
 	}
 	n.phase, n.store, n.replica = phaseRecovering, store.New(n.config.Store), n.newReplica()
 	n.machine.Reset()
-	n.applying, n.checkpoint, n.replayed = applying{}, checkpointing{}, 0
+	n.applying, n.replayed = applying{}, 0
+	if !fault.On("checkpoint_outlives_store") {
+		n.checkpoint = checkpointing{}
+	}
 	n.appliedHeader, n.appliedHash = op.Header{}, op.Hash{}
 	n.stalled, n.damages.list = false, nil
 }

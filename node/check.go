@@ -63,6 +63,10 @@ func (n *Node) Storing() (rewrite, checkpoint bool) {
 	return n.store.Rewriting(), n.store.Checkpointing()
 }
 
+// OwesCheckpoint reports whether a checkpoint is due and has not begun, for
+// checkers.
+func (n *Node) OwesCheckpoint() bool { return n.store.CheckpointDue(n.appliedHeader.Number) }
+
 // JournalFull reports whether publishes wait for a checkpoint, for checkers.
 func (n *Node) JournalFull() bool { return n.store.JournalFull() }
 

@@ -19,6 +19,9 @@ type coreCredit struct {
 	count, bytes int64
 	marksWork    bool // CONNECT announced MARKS_WORK
 	sub          int  // the last SUB, in the history
+
+	window int64           // in messages
+	held   map[uint64]bool // deliveries for which no ACK or NACK was sent
 }
 
 // creditRequest is a request of any kind, with what it changes.
@@ -51,6 +54,7 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			}
 			if m.Flags == 0 {
 				c.consumer.onAckSent(c, &m)
+				delete(a.held, m.DeliveryID)
 			}
 			c.tap.duties.onAck(c.w.now, m.DeliveryID)
 		case wire.OpControlAck:
@@ -63,6 +67,7 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			if m.Decode(f.Payload) == nil && m.Reason == wire.NackRelease {
 				c.w.leases.released[m.DeliveryID] = c.w.now
 			}
+			delete(a.held, m.DeliveryID)
 		case wire.OpSub:
 			var m wire.Sub
 			if m.Decode(f.Payload) == nil {
@@ -73,6 +78,7 @@ func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
 			var m wire.Credit
 			if m.Decode(f.Payload) == nil {
 				a.onCredit(&m, &q)
+				a.checkReturned(c, &m)
 			}
 		}
 		a.unanswered.Push(q)
@@ -91,6 +97,17 @@ func (a *coreCredit) onSub(m *wire.Sub) {
 	a.count, a.bytes = int64(m.CreditCount), int64(m.CreditBytes)
 	if m.CreditCount == 0 && m.CreditBytes == 0 {
 		a.count, a.bytes = wire.DefaultCreditCount, wire.DefaultCreditBytes
+	}
+	a.window, a.held = a.count, map[uint64]bool{}
+}
+
+// checkReturned checks a CREDIT that the library sends. An ADD returns all that
+// is free, so the window is short only of what the library may still hold.
+func (a *coreCredit) checkReturned(c *coreClient, m *wire.Credit) {
+	if m.Mode == wire.CreditSet {
+		clear(a.held)
+	} else if missing := a.window - a.count - int64(len(a.held)); missing > 0 {
+		c.w.note(PropertyCreditReturned, "client %d returns credit, but not for %d messages that it has settled", c.id, missing)
 	}
 }
 
@@ -123,6 +140,7 @@ func (a *coreCredit) observeAnswer(refused bool) {
 // spend takes a MSG off the balance. It reports whether there was credit for
 // it.
 func (a *coreCredit) spend(m *wire.Msg) bool {
+	a.held[m.DeliveryID] = true
 	a.count--
 	a.bytes -= int64(m.CreditSize())
 	return a.count >= 0 && a.bytes >= 0

@@ -37,7 +37,12 @@ func (n *simNode) injectDiskStall(e *plan.Event) {
 
 func (n *simNode) injectSyncFail(e *plan.Event) {
 	n.w.model.onFailedRequest()
-	n.disk.FailNextSync(areaPrefix(e))
+	if e.On("no_space") {
+		n.w.model.syncLackedSpace = true
+		n.disk.FailNextSyncForSpace(areaPrefix(e))
+	} else {
+		n.disk.FailNextSync(areaPrefix(e))
+	}
 	n.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
 }
 

@@ -47,7 +47,7 @@ type lateRequest struct {
 	rejects   uint64        // the delivery that a NACK makes a dead letter
 	pull      pullLimits
 	pub       readPub
-	oldestAt  clock.Instant // since when it is the oldest
+	oldestAt  clock.Instant // since when it is the oldest; until then, when it was read
 	overdueAt clock.Instant // since when a PULL misses a message that comes again, 0: it does not
 }
 

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -134,6 +136,9 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 		}
 	}
 	wait := min(q.pull.wait, l.w.knobs.pollWaitMax)
+	if i := slices.IndexFunc(c.requests.All(), func(o lateRequest) bool { return o.op != wire.OpPull }); i >= 0 && !c.paused {
+		wait = min(wait, max(0, c.requests.All()[i].oldestAt.Sub(q.oldestAt))) // that request ends the wait
+	}
 	if late := l.patient.Sub(q.oldestAt) - wait; min(late, l.patient.Sub(c.fullAt), l.patient.Sub(l.slowReadAt)) > lateMax {
 		l.fail("a PULL that may wait %d ms has no answer %d ms later", wait.Millis(), late.Millis())
 	}

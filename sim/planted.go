@@ -180,9 +180,15 @@ var bugs = []Bug{
 	{"run_beyond_ids", checker.PropertyDeliveryIDs, nil, "a run of deliveries goes on beyond the last id of its epoch"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
 	{"release_forgets_delay", PropertyBackoff, nil, "the library sends no delay with a release"},
+	{"full_sync_repeated", PropertyAvailability, []string{PropertyOffline}, "the sync of a segment that has failed for lack of space is repeated"},
+	{"twin_group_before_trim", PropertyInvariant, []string{PropertyLiveness}, "a new group of a twin begins at dead letters that are removed"},
+	{"second_pull_waits_on", PropertyLate, nil, "another request ends the wait of the first PULL only"},
+	{"refused_credit_forgotten", PropertyCreditReturned, nil, "the library forgets the credit of a CREDIT that was refused"},
 }
 
 var clusterBugs = []Bug{
+	{"prevote_beside_leader", PropertyPreVote, nil, "a follower grants a pre-vote though it hears its leader"},
+	{"checkpoint_outlives_store", PropertyLiveness, []string{PropertyPanic}, "a node that switches to a copy waits for its own checkpoint for ever"},
 	{"denial_without_commit", PropertyStaleDenial, nil, "a leader denies a topic without making sure that it still leads"},
 	{"handover_ends_early", PropertyHandover, nil, "a handover ends before the new leader is known"},
 	{"catchup_takes_promise", PropertyPromise, nil, "a node that copies a checkpoint takes its source's promise"},

@@ -48,6 +48,9 @@ type promiser struct {
 	ready   bool // it has recovered once
 	running bool // it had recovered after its last turn
 	met     uint // bit set of the places that have sent it a message
+	hears   heardLeader
+
+	distrusted bool // the last Append to it has said that its flushes do not count
 }
 
 // The layout of a packet (peers.md, "The bytes").
@@ -60,6 +63,7 @@ const (
 func (p *promiseWatch) observeSent(n *simNode, reqs []net.Request) {
 	p.checkLearner(n)
 	p.checkRecovered(n)
+	p.nodes[n.slot].hears.observeLinks(n, reqs)
 	for i := range reqs {
 		r := &reqs[i]
 		if r.Kind != net.RequestSend || n.clients[r.Conn] != nil {
@@ -104,6 +108,7 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 		p.epochs[m.Epoch] = e
 	}
 	p.nodes[m.To].met |= 1 << m.From
+	p.nodes[n.slot].hears.onSent(n, m)
 	if m.Kind == replica.KindAppended {
 		e.learner[m.From] = e.learner[m.From] || m.Learner
 		e.lost[m.From] = e.lost[m.From] || m.Last.Number < e.everywhere
@@ -156,6 +161,9 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 	}
 	if m.Everywhere > e.last { // or it is the word of an earlier leader
 		e.everywhere = max(e.everywhere, m.Everywhere)
+	}
+	if n == p.w.leader {
+		p.nodes[m.To].distrusted = m.Learner
 	}
 	v := &p.nodes[n.slot]
 	v.owes = max(v.owes, n.process.Applied())
@@ -227,13 +235,15 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 			p.w.fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), before, v.durable.Promised)
 		}
 	}
-	v.running = ready
+	if v.running = ready; !ready {
+		v.hears = heardLeader{}
+	}
 }
 
 // onStart runs when a process begins.
 func (p *promiseWatch) onStart(n *simNode) {
 	v := &p.nodes[n.slot]
-	v.learns, v.ready, v.running, v.met = false, false, false, 0
+	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}
 }
 
 // onWiped runs when a node loses its disk.

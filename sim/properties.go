@@ -28,6 +28,7 @@ const (
 	PropertyPullLimits      = "pull-limits"       // a PULL was sent more than it asked for
 	PropertyDeadLetterState = "dead-letter-state" // a dead letter is live, redriven or purged against the model
 	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG, or a window by a refused CREDIT
+	PropertyCreditReturned  = "credit-returned"   // the client library kept the credit of a message that it had settled
 	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
 	PropertyIdle            = "idle-work"         // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
 	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
@@ -48,6 +49,7 @@ const (
 	PropertyRepair     = "repair"      // a node keeps damage that another one could mend
 	PropertyOneLeader  = "one-leader"  // an epoch was served twice
 	PropertyLeaderHint = "leader-hint" // a node that does not lead told a client that it does
+	PropertyPreVote    = "pre-vote"    // a follower that hears its leader would vote for another node
 	PropertyHandover   = "handover"    // a handover was given up before its time
 	PropertyFailover   = "failover"    // a majority was well for long, and no node of it served
 

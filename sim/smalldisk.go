@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
 // largeDisk is more than a run can fill.
@@ -36,6 +37,7 @@ func (m *faultModel) checkSpace(n *simNode) {
 	for i := range n.completions {
 		switch c := &n.completions[i]; {
 		case c.Err != disk.ErrNoSpace || m.diskFilled:
+		case m.syncLackedSpace && inflight.IsFailedSync(c.Kind, c.Err):
 		case m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0):
 			m.w.coverage.Reach("sim.disk_filled_by_peers")
 			m.diskFilled = true

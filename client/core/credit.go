@@ -3,6 +3,7 @@ package core
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/fault"
 )
 
 // Credit is returned when one of these is reached, or when less than a quarter
@@ -139,7 +140,9 @@ func (cr *credit) answered(r *request, res *wire.CreditResult) {
 // refused handles the ERR of a CREDIT, which has changed nothing at the broker.
 func (cr *credit) refused(r *request) {
 	cr.inFlight.sub(amount{int64(r.count), int64(r.bytes)})
-	cr.free(int64(r.count), r.bytes)
+	if !fault.On("refused_credit_forgotten") {
+		cr.free(int64(r.count), r.bytes)
+	}
 	cr.freedSince = cr.consumer.now // so that it is not repeated at once
 	if r.limitBytes > 0 {
 		cr.raise.requested = false

@@ -116,7 +116,7 @@ func (m *Machine) makeGroup(o *op.Op, t *topic) *group {
 				m.setStart(g, p, max(m.topics.lastSeq(g.topic, p), m.View().FirstSeq(g.topic, p))-1)
 			}
 		}
-	} else if t.fronts[1-g.topic%2].pages != nil {
+	} else if t.fronts[1-g.topic%2].pages != nil && !(g.topic%2 == 0 && fault.On("twin_group_before_trim")) {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.front(partitionKey{g.topic, p}).trimmed)

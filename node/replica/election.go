@@ -209,6 +209,9 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 	switch m.Kind {
 	case KindPreVote:
 		alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
+		if fault.On("prevote_beside_leader") && !r.Leads() {
+			alive = false
+		}
 		r.send(m.From, Message{Kind: KindPreVoted, Yes: !r.learner && !m.Learner && r.notBehind(m) && !alive})
 	case KindPreVoted:
 		r.onPreVoted(now, m)

@@ -83,6 +83,9 @@ func (ps *pulls) endWait(c *conn) {
 	}
 	for k := range c.pulls.n {
 		c.pulls.list[k].mustAnswer = true
+		if fault.On("second_pull_waits_on") {
+			break
+		}
 	}
 	ps.serveAll(c)
 }

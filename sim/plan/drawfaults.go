@@ -78,6 +78,9 @@ func mostlyJournal(r *prng.Rand) Arg { return num("area", r.Weighted(5, 1, 1, 1,
 // copies are at risk then.
 func (g *generator) syncFails(r *prng.Rand) {
 	repeated(func(g *generator, r *prng.Rand) { g.add(r, g.anytime(r), "sync_fail", mostlyJournal(r)) }, 2)(g, r.Fork("any"))
+	for r := r.Fork("no space"); r.Bool(300); {
+		g.add(r, g.anytime(r), "sync_fail", num("area", r.Intn(len(areaWords))), num("no_space", 1))
+	}
 	r = r.Fork("superblock")
 	if !r.Bool(250) {
 		return

@@ -18,6 +18,17 @@ func (g *generator) retention() {
 	}
 }
 
+// lateTwinGroup lets a group begin on dead letters of which some are removed,
+// in some plans that remove nothing else.
+func (g *generator) lateTwinGroup() {
+	r := g.rand.Fork("late twin group")
+	if !r.Bool(50) {
+		return
+	}
+	g.add(r, early(r), "set", num("topic", 0), num("dlq_retention", 500*millisecond))
+	g.startConsumer(r, g.anytime(r), num("topic", 0), num("group", 1), num("twin", 1))
+}
+
 // retentionSets changes the retention of topics and groups in some plans, with
 // or without the knobs.
 func (g *generator) retentionSets() {

@@ -30,6 +30,7 @@ var setKind = &Kind{Name: "set", About: Operator, draw: (*generator).sets,
 // with poison messages.
 func (g *generator) sets(r *prng.Rand) {
 	g.retentionSets()
+	g.lateTwinGroup()
 	if !r.Bool(200) {
 		return
 	}

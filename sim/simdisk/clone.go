@@ -27,6 +27,7 @@ func (d *Disk) Clone() *Disk {
 	c.reads = d.reads.Clone(pendingRequest.ownBuffer)
 	c.done = slices.Clone(d.done)
 	c.faults.syncs = slices.Clone(d.faults.syncs)
+	c.faults.fullSyncs = slices.Clone(d.faults.fullSyncs)
 	c.faults.writes = slices.Clone(d.faults.writes)
 	c.faults.misdirects = slices.Clone(d.faults.misdirects)
 	c.cloneTree(d)

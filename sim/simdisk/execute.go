@@ -207,9 +207,9 @@ func (d *Disk) zero(file *content, r *disk.Request) disk.Errno {
 
 func (d *Disk) sync(file *content, started uint64, path string) disk.Errno {
 	d.counters.Syncs++
-	if d.faults.takeSync(path) {
+	if err := d.faults.takeSync(path); err != disk.OK {
 		d.pages.failSync(file)
-		return disk.ErrIO
+		return err
 	}
 	if !d.faults.takeLie(path) {
 		d.pages.sync(file, started)

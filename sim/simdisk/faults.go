@@ -10,6 +10,7 @@ import (
 // faults are the requested faults that have not happened yet.
 type faults struct {
 	syncs, writes []string // path prefixes: the next sync, or write, of such a path fails
+	fullSyncs     []string // the same, for syncs that find no space
 	misdirects    []misdirect
 	lies          int // number of syncs that will lie; negative for all of them
 	lyingPrefix   string
@@ -29,6 +30,12 @@ type span struct{ from, to int64 }
 // with ErrIO if its path begins with prefix. What it should have made durable
 // becomes stale (invariant 5).
 func (d *Disk) FailNextSync(prefix string) { d.faults.syncs = append(d.faults.syncs, prefix) }
+
+// FailNextSyncForSpace is FailNextSync with ErrNoSpace. A file system that
+// allocates blocks late finds only in a sync that it has none.
+func (d *Disk) FailNextSyncForSpace(prefix string) {
+	d.faults.fullSyncs = append(d.faults.fullSyncs, prefix)
+}
 
 // FailNextWrite makes the next Write to a file whose path begins with prefix
 // fail with ErrIO after a part of it.
@@ -191,7 +198,17 @@ func take(list *[]string, path string) bool {
 	return false
 }
 
-func (f *faults) takeSync(path string) bool  { return take(&f.syncs, path) }
+// takeSync returns the error of a sync.
+func (f *faults) takeSync(path string) disk.Errno {
+	switch {
+	case take(&f.syncs, path):
+		return disk.ErrIO
+	case take(&f.fullSyncs, path):
+		return disk.ErrNoSpace
+	}
+	return disk.OK
+}
+
 func (f *faults) takeWrite(path string) bool { return take(&f.writes, path) }
 
 func (f *faults) takeLie(path string) bool {

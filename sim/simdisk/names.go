@@ -15,8 +15,8 @@ func (d *Disk) syncDir(path string) disk.Errno {
 		return err
 	}
 	d.counters.Syncs++
-	if d.faults.takeSync(path) {
-		return disk.ErrIO
+	if err := d.faults.takeSync(path); err != disk.OK {
+		return err
 	}
 	if !d.faults.takeLie(path) {
 		d.tree.syncDir(dir)
@@ -26,8 +26,8 @@ func (d *Disk) syncDir(path string) disk.Errno {
 
 func (d *Disk) syncRoot() disk.Errno {
 	d.counters.Syncs++
-	if d.faults.takeSync("") {
-		return disk.ErrIO
+	if err := d.faults.takeSync(""); err != disk.OK {
+		return err
 	}
 	d.tree.rootDurable = d.tree.rootDurable || !d.faults.takeLie("")
 	return disk.OK

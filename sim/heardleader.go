@@ -1,0 +1,59 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// leaderLease is how long a leader counts as alive after it was heard
+// (cluster.md).
+const leaderLease = 3 * clock.Second
+
+// heardLeader checks that a follower refuses a PreVote while it hears its
+// leader. Otherwise one node with a bad link deposes a leader that is well.
+//
+// It reads only what the follower sends. An Appended may follow a sync, and
+// says nothing about when the leader was heard. But if the Appended before it
+// left nothing to sync or to apply, an Append has come between the two.
+type heardLeader struct {
+	leader  int
+	settled bool          // the last Appended left nothing to do
+	sentAt  clock.Instant // of that Appended, by the node's clock
+	until   clock.Instant // the leader is alive for certain
+}
+
+// observeLinks forgets the leader in a turn that may change a link to a peer.
+func (h *heardLeader) observeLinks(n *simNode, reqs []net.Request) {
+	if h.sentAt == 0 {
+		return
+	}
+	if slices.ContainsFunc(n.events, func(e net.Event) bool { return e.Plane != net.PlaneClient && e.Kind == net.EventClosed }) ||
+		slices.ContainsFunc(reqs, func(r net.Request) bool {
+			return (r.Kind == net.RequestClose || r.Kind == net.RequestAbort) && n.clients[r.Conn] == nil
+		}) {
+		*h = heardLeader{}
+	}
+}
+
+// onSent reads a message that the node sends.
+func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
+	now := n.late.mono
+	switch {
+	case m.Kind == replica.KindPreVoted:
+		if m.Yes && m.To != h.leader && now < h.until {
+			n.w.note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within a lease", n.net.Name(), m.To+1, h.leader+1)
+		}
+	case m.Kind != replica.KindAppended:
+		*h = heardLeader{}
+	default:
+		if m.To != h.leader {
+			*h = heardLeader{leader: m.To}
+		} else if h.settled {
+			h.until = h.sentAt.Add(leaderLease)
+		}
+		h.settled, h.sentAt = m.Last.Number > 0 && m.Prev == m.Last && m.Commit == m.Last, now
+	}
+}
