@@ -104,9 +104,7 @@ func (a *coreCredit) onSub(m *wire.Sub) {
 // checkReturned checks a CREDIT that the library sends. An ADD returns all that
 // is free, so the window is short only of what the library may still hold.
 func (a *coreCredit) checkReturned(c *coreClient, m *wire.Credit) {
-	if m.Mode == wire.CreditSet {
-		clear(a.held)
-	} else if missing := a.window - a.count - int64(len(a.held)); missing > 0 {
+	if missing := a.window - a.count - int64(len(a.held)); missing > 0 && m.Mode == wire.CreditAdd {
 		c.w.note(PropertyCreditReturned, "client %d returns credit, but not for %d messages that it has settled", c.id, missing)
 	}
 }

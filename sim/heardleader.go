@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
@@ -20,6 +21,7 @@ const leaderLease = 3 * clock.Second
 // left nothing to sync or to apply, an Append has come between the two.
 type heardLeader struct {
 	leader  int
+	epoch   op.Epoch      // a follower that promises a later one has no leader
 	settled bool          // the last Appended left nothing to do
 	sentAt  clock.Instant // of that Appended, by the node's clock
 	until   clock.Instant // the leader is alive for certain
@@ -43,14 +45,14 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 	now := n.late.mono
 	switch {
 	case m.Kind == replica.KindPreVoted:
-		if m.Yes && m.To != h.leader && now < h.until {
+		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < h.until {
 			n.w.note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within a lease", n.net.Name(), m.To+1, h.leader+1)
 		}
 	case m.Kind != replica.KindAppended:
 		*h = heardLeader{}
 	default:
-		if m.To != h.leader {
-			*h = heardLeader{leader: m.To}
+		if m.To != h.leader || m.Epoch != h.epoch {
+			*h = heardLeader{leader: m.To, epoch: m.Epoch}
 		} else if h.settled {
 			h.until = h.sentAt.Add(leaderLease)
 		}

@@ -82,3 +82,19 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 	}
 	return ""
 }
+
+// isTrimmedBefore reports whether retention has taken all records before the
+// segment at path.
+func (r *retentionWatch) isTrimmedBefore(path string) bool {
+	if r == nil {
+		return false
+	}
+	for p, log := range r.logs { // order-free: any of them
+		if name, ok := strings.CutPrefix(path, format.PartitionDir(log.topic, op.PartitionID(p.Partition))+"/"); ok {
+			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 {
+				return true
+			}
+		}
+	}
+	return false
+}

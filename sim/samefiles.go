@@ -26,7 +26,8 @@ func (n *simNode) ownSegments() (paths []string) {
 
 // compareSegments checks that the stopped nodes have the same segments, byte
 // for byte. Only the last one of a partition may be shorter than another
-// node's: the rest is in the checkpoint or in the journal.
+// node's: the rest is in the checkpoint or in the journal. So may one that was
+// cut before it was written to its end, and waits for its removal.
 func (w *world) compareSegments() {
 	if !w.clustered() || w.stopped {
 		return
@@ -34,7 +35,7 @@ func (w *world) compareSegments() {
 	for _, n := range w.nodes {
 		paths := n.ownSegments()
 		for i, path := range paths {
-			sealed := i+1 < len(paths) && disk.Parent(paths[i+1]) == disk.Parent(path)
+			sealed := i+1 < len(paths) && disk.Parent(paths[i+1]) == disk.Parent(path) && !w.retained.isTrimmedBefore(paths[i+1])
 			own := n.disk.ReadFile(path)
 			for _, other := range w.nodes {
 				if other == n || other.disk.Size(path) < int64(len(own)) || w.model.spoiled(n) || w.model.spoiled(other) {
