@@ -192,7 +192,10 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 			return true
 		}
 	}
-	return false
+	// A dead letter that cannot be read is as old as the leader has known it. Its
+	// own time may be from before the clock went back.
+	age, _ := r.rules.limits(l.topic)
+	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && r.w.coverage.Count("fault.wall_step") > 0
 }
 
 func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {

@@ -106,8 +106,7 @@ func (p *Planner) beginVisit(t *topic) {
 		return // a group holds what the last search has found
 	}
 	if v.seen <= v.old {
-		_, _, logTime := p.view.Applied()
-		v.seen, v.seenAt = log.LastSeq, max(uint64(p.now.Wall), uint64(logTime))
+		v.seen, v.seenAt = log.LastSeq, max(uint64(p.now.Wall), log.LastTimestamp)
 	}
 	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
 		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
