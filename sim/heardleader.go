@@ -13,8 +13,10 @@ import (
 // (cluster.md).
 const leaderLease = 3 * clock.Second
 
-// heardLeader checks that a follower refuses a PreVote while it hears its
-// leader. Otherwise one node with a bad link deposes a leader that is well.
+// heardLeader is what a follower and its leader must have heard of each other,
+// since the follower's links last changed. It checks that the follower refuses
+// a PreVote while it hears its leader. Otherwise one node with a bad link
+// deposes a leader that is well.
 //
 // It reads only what the follower sends. An Appended may follow a sync, and
 // says nothing about when the leader was heard. But if the Appended before it
@@ -25,6 +27,10 @@ type heardLeader struct {
 	settled bool          // the last Appended left nothing to do
 	sentAt  clock.Instant // of that Appended, by the node's clock
 	until   clock.Instant // the leader is alive for certain
+
+	// logEnd is the first entry that was not committed when the node told this
+	// leader that it is a learner, or 0.
+	logEnd op.Number
 }
 
 // observeLinks forgets the leader in a turn that may change a link to a peer.
@@ -56,6 +62,15 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 		} else if h.settled {
 			h.until = h.sentAt.Add(leaderLease)
 		}
+		if m.Learner && h.logEnd == 0 {
+			h.logEnd = op.Number(len(n.w.replicas.log))
+		}
 		h.settled, h.sentAt = m.Last.Number > 0 && m.Prev == m.Last && m.Commit == m.Last, now
 	}
+}
+
+// hasToldLearner reports whether the sender of an Append must have heard that
+// the node is a learner: it knows of an entry that the node has applied since.
+func (h *heardLeader) hasToldLearner(m *replica.Message) bool {
+	return m.From == h.leader && m.Epoch == h.epoch && h.logEnd > 0 && m.Everywhere >= h.logEnd
 }

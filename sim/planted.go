@@ -187,6 +187,7 @@ var bugs = []Bug{
 }
 
 var clusterBugs = []Bug{
+	{"liar_never_counts", PropertyPromise, nil, "a leader distrusts a follower that had lost entries, also when it has caught up"},
 	{"prevote_beside_leader", PropertyPreVote, nil, "a follower grants a pre-vote though it hears its leader"},
 	{"checkpoint_outlives_store", PropertyLiveness, []string{PropertyPanic}, "a node that switches to a copy waits for its own checkpoint for ever"},
 	{"denial_without_commit", PropertyStaleDenial, nil, "a leader denies a topic without making sure that it still leads"},

@@ -49,8 +49,6 @@ type promiser struct {
 	running bool // it had recovered after its last turn
 	met     uint // bit set of the places that have sent it a message
 	hears   heardLeader
-
-	distrusted bool // the last Append to it has said that its flushes do not count
 }
 
 // The layout of a packet (peers.md, "The bytes").
@@ -162,8 +160,8 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 	if m.Everywhere > e.last { // or it is the word of an earlier leader
 		e.everywhere = max(e.everywhere, m.Everywhere)
 	}
-	if n == p.w.leader {
-		p.nodes[m.To].distrusted = m.Learner
+	if m.Learner && p.nodes[m.To].hears.hasToldLearner(m) {
+		p.fail(n, m, "it has heard that the follower is a learner, and still holds its loss against it")
 	}
 	v := &p.nodes[n.slot]
 	v.owes = max(v.owes, n.process.Applied())

@@ -19,8 +19,7 @@ import (
 //   - While a majority is well, the cluster is not long without a leader that
 //     commits.
 //   - A leader that hears no other node for a lease refuses changes.
-//   - In the end every node votes, is counted by the leader, has applied
-//     everything and makes checkpoints.
+//   - In the end every node votes, has applied everything and makes checkpoints.
 //
 // It learns the entries from what the nodes write to their journals.
 type replicaWatch struct {
@@ -287,8 +286,6 @@ func (r *replicaWatch) lagging() string {
 			return fmt.Sprintf("%s has applied %d of %d entries", n.net.Name(), n.process.Applied(), last)
 		case !n.process.Votes():
 			return n.net.Name() + " does not vote"
-		case n != r.w.leader && r.w.promises.nodes[n.slot].distrusted:
-			return "the leader does not count the flushes of " + n.net.Name()
 		case n.process.OwesCheckpoint():
 			return n.net.Name() + " does not begin a checkpoint that is due"
 		}

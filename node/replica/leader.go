@@ -272,7 +272,7 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) error {
 	p.learner, p.applied = m.Learner, m.Commit
 	r.noteApplied(p, m.Commit.Number)
 	if m.Learner {
-		p.lied, p.flushed = false, 0
+		p.lied, p.flushed = p.lied && fault.On("liar_never_counts"), 0
 	}
 	if !p.known && m.Last.Number < p.flushed && !fault.On("replica_lie_unnoticed") {
 		r.config.Coverage.Reach("replica.follower_lied")
