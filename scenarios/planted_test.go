@@ -50,6 +50,8 @@ func TestScenariosSee(t *testing.T) {
 		{"backup_beside_retention", "backup_of_last_checkpoint"},
 		{"backup_beside_retention", "backup_pin_stays"},
 		{"journal_full_and_idle", "full_journal_stays_full"},
+		{"sync_without_space", "full_sync_repeated"},
+		{"cluster_lying_follower", "liar_never_counts"},
 		{"checkpoint_of_small_pieces", "small_piece_wakes_nobody"},
 		{"cluster_rot_on_all_nodes", "repair_only_from_whole_nodes"},
 		{"cluster_rolling_upgrade", "segment_size_of_each_node"},

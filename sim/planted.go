@@ -180,7 +180,7 @@ var bugs = []Bug{
 	{"run_beyond_ids", checker.PropertyDeliveryIDs, nil, "a run of deliveries goes on beyond the last id of its epoch"},
 	{"revoke_beside_handler", PropertyRevokeWaits, nil, "the library confirms a REVOKE while a handler runs"},
 	{"release_forgets_delay", PropertyBackoff, nil, "the library sends no delay with a release"},
-	{"full_sync_repeated", PropertyAvailability, []string{PropertyOffline}, "the sync of a segment that has failed for lack of space is repeated"},
+	{"full_sync_repeated", PropertyDurable, nil, "the sync of a segment that has failed for lack of space is repeated"},
 	{"twin_group_before_trim", PropertyInvariant, []string{PropertyLiveness}, "a new group of a twin begins at dead letters that are removed"},
 	{"second_pull_waits_on", PropertyLate, nil, "another request ends the wait of the first PULL only"},
 	{"refused_credit_forgotten", PropertyCreditReturned, nil, "the library forgets the credit of a CREDIT that was refused"},

@@ -55,7 +55,8 @@ type simNode struct {
 	applied      op.Number     // the last op that was checked to be durable
 	restarting   bool          // the next start is scheduled
 	stopping     bool          // no next start is to be scheduled
-	lastDown     string        // why the last incarnation ended
+	failedSyncs  failedSyncs
+	lastDown     string // why the last incarnation ended
 
 	// Its turns.
 	users       *access.Users // that the node has
@@ -118,6 +119,7 @@ func (n *simNode) start() {
 	n.clock.Restart()
 	n.applied, n.served, n.epoch = 0, false, 0
 	n.journal.reset()
+	n.failedSyncs = nil
 	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
 	n.late.reset()
 	n.disk.Restart()
@@ -232,6 +234,7 @@ func (n *simNode) turn() {
 		n.onExit(n.out.Exit)
 		return
 	}
+	n.failedSyncs.check(n, n.out.Disk)
 	n.served = n.served || n.serving()
 	n.late.endTurn()
 	n.w.judge.afterTurn(n)
