@@ -1,19 +1,17 @@
 package admin
 
 import (
-	"fmt"
 	"net/http"
 	"sync"
 	"time"
-
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
 	// changeURIMax is how many bytes the URI of a change may have. So its line
 	// in the log is short, and still has all that was done.
 	changeURIMax = 4096
-	// refusalsMax is how many bad or forbidden requests are logged a second.
+	// refusalsMax is how many bad or forbidden requests of a user are logged a
+	// second.
 	refusalsMax = 20
 )
 
@@ -29,13 +27,13 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 		answer, uri := &statusWriter{ResponseWriter: w, status: http.StatusOK}, r.RequestURI
 		if len(uri) > changeURIMax {
 			uri = uri[:changeURIMax] + "..."
-			newFailure(wire.CodeMalformedPayload, fmt.Sprintf("the URI of a change may have %d bytes", changeURIMax)).reply(answer)
+			badRequest("the URI of a change may have %d bytes", changeURIMax).reply(answer)
 		} else {
 			next(answer, r)
 		}
 		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri, "result", http.StatusText(answer.status)}
 		if answer.status == http.StatusBadRequest || answer.status == http.StatusForbidden {
-			skipped, ok := h.limits.refusals.admit(time.Now())
+			skipped, ok := h.limits.refusals.admit(user, time.Now())
 			if !ok {
 				return
 			}
@@ -49,28 +47,37 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// refusalRate keeps users who may change nothing from filling the log.
+// refusalRates bound the lines for requests that have changed nothing. Each
+// user has a rate of its own, so that none can hide what another has tried.
+type refusalRates struct {
+	mu     sync.Mutex
+	byUser map[string]refusalRate
+}
+
 type refusalRate struct {
-	mu      sync.Mutex
 	began   time.Time // the present second
 	logged  int       // in it
 	skipped int       // since the last line
 }
 
 // admit reports whether a refusal is logged, and how many before it were not.
-func (r *refusalRate) admit(now time.Time) (skipped int, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (rs *refusalRates) admit(user string, now time.Time) (skipped int, ok bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	r := rs.byUser[user]
 	if now.Sub(r.began) >= time.Second {
 		r.began, r.logged = now, 0
 	}
-	if r.logged == refusalsMax {
+	if ok = r.logged < refusalsMax; ok {
+		skipped, r.skipped, r.logged = r.skipped, 0, r.logged+1
+	} else {
 		r.skipped++
-		return 0, false
 	}
-	r.logged++
-	skipped, r.skipped = r.skipped, 0
-	return skipped, true
+	if rs.byUser == nil {
+		rs.byUser = map[string]refusalRate{}
+	}
+	rs.byUser[user] = r
+	return skipped, ok
 }
 
 // statusWriter keeps the status of an answer.

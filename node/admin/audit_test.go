@@ -14,11 +14,12 @@ import (
 type auditedPort struct {
 	handler
 	log   strings.Builder
+	user  string
 	tried int
 }
 
 func newAuditedPort() *auditedPort {
-	p := &auditedPort{}
+	p := &auditedPort{user: "app"}
 	p.handler = handler{options: Options{Log: slog.New(slog.NewTextHandler(&p.log, nil))}, limits: newLimits()}
 	return p
 }
@@ -26,7 +27,7 @@ func newAuditedPort() *auditedPort {
 // post sends a change that ends with a status, and returns that of the answer.
 func (p *auditedPort) post(uri string, status int) int {
 	answer := httptest.NewRecorder()
-	p.audited("app", func(w http.ResponseWriter, _ *http.Request) {
+	p.audited(p.user, func(w http.ResponseWriter, _ *http.Request) {
 		p.tried++
 		w.WriteHeader(status)
 	})(answer, httptest.NewRequest(http.MethodPost, uri, nil))
@@ -53,7 +54,8 @@ func TestAuditOfLongURI(t *testing.T) {
 	}
 }
 
-// Goal: a flood of refused changes is counted, and hides none that was made.
+// Goal: a flood of refused changes is counted, and hides none that was made,
+// and none of another user.
 func TestAuditOfFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newAuditedPort()
@@ -61,9 +63,12 @@ func TestAuditOfFlood(t *testing.T) {
 			p.post("/refused", []int{http.StatusForbidden, http.StatusBadRequest}[i%2])
 			p.post("/made", http.StatusOK)
 		}
+		p.user = "other"
+		p.post("/another", http.StatusForbidden)
+		p.user = "app"
 		time.Sleep(time.Second)
 		p.post("/refused", http.StatusForbidden)
-		for text, want := range map[string]int{"/refused": refusalsMax + 1, "/made": refusalsMax + 100, "skipped_before=100\n": 1} {
+		for text, want := range map[string]int{"/another": 1, "/refused": refusalsMax + 1, "/made": refusalsMax + 100, "skipped_before=100\n": 1} {
 			if got := strings.Count(p.log.String(), text); got != want {
 				t.Errorf("%d lines have %q, want %d", got, text, want)
 			}

@@ -57,7 +57,7 @@ type limits struct {
 	wait     time.Duration // budgetWait, shorter in tests
 	hold     time.Duration // holdMin, different in tests
 	write    time.Duration // writeTimeout, shorter in tests
-	refusals refusalRate   // of the audit
+	refusals refusalRates  // of the audit
 }
 
 func newLimits() *limits {
