@@ -112,7 +112,9 @@ func TestRetentionOfDamagedDeadLetters(t *testing.T) {
 		t.Fatal(r.disk.Files())
 	}
 	r.kill()
-	r.want(19*clock.Second, "t.dlq", 1)
+	r.pass(5 * clock.Second)
+	r.now.Wall += 3_600_000 // the clock was behind
+	r.want(14*clock.Second, "t.dlq", 1)
 	r.want(6*clock.Second, "t.dlq", 4)
 	if r.node.damages.of(2, 0) != nil {
 		t.Fatal("the damage is not forgotten")

@@ -35,6 +35,7 @@ type copiedLog struct {
 	topic     op.TopicID
 	records   []format.Record
 	ends      []int64         // the bytes up to the end of each
+	appliedAt []clock.Instant // when the first node applied each
 	settledAt []clock.Instant // by uptime: when all groups had first settled each
 	trimmed   op.Sequence
 	due       map[op.Sequence]op.LogMillis
@@ -91,7 +92,7 @@ func (r *retentionWatch) fail(format string, args ...any) {
 
 func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result) {
 	if a := &res.Append; a.Present {
-		r.log(a.Topic, a.Partition).add(o, a)
+		r.log(a.Topic, a.Partition).add(o, a, r.w.now)
 		r.log(a.Topic, a.Partition).due[a.Sequence] = res.Due
 	}
 	switch {
@@ -112,7 +113,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 }
 
-func (l *copiedLog) add(o *op.Op, a *machine.Append) {
+func (l *copiedLog) add(o *op.Op, a *machine.Append, now clock.Instant) {
 	rec := format.Record{
 		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID, ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
 		Key: bytes.Clone(o.Key), Headers: bytes.Clone(o.Headers), Value: bytes.Clone(o.Value),
@@ -128,6 +129,7 @@ func (l *copiedLog) add(o *op.Op, a *machine.Append) {
 		end += format.SegmentHeaderSize
 	}
 	l.records, l.ends = append(l.records[:before], rec), append(l.ends[:before], end)
+	l.appliedAt = append(l.appliedAt[:before], now)
 }
 
 // noteGroups looks at all groups, after an op that may have changed any.
@@ -188,14 +190,19 @@ func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMil
 // segments count, too, and a clock that goes back makes later records older.
 func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 	for ; int(seq) <= len(l.records); seq++ {
-		if r.isOld(l, seq, r.w.wallMax, 110) {
+		if r.isOld(l, seq, r.w.wallMax, 110) || r.mayBeKnownLongEnough(l, seq) {
 			return true
 		}
 	}
-	// A dead letter that cannot be read is as old as the leader has known it. Its
-	// own time may be from before the clock went back.
+	return false
+}
+
+// mayBeKnownLongEnough reports whether a dead letter may be old by the time
+// that has passed, on a clock that runs twice as fast. That counts for one that
+// cannot be read, though its own time is from before the clock went back.
+func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
-	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && r.w.coverage.Count("fault.wall_step") > 0
+	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age
 }
 
 func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {

@@ -37,8 +37,8 @@ type partition struct {
 	searchAt clock.Instant // no search for age before
 	appended uint64        // bytes, at the last search for size
 
-	seen   op.Sequence // the partition had the records up to here
-	seenAt uint64      // at this time; Unix ms
+	seen   op.Sequence   // the partition had the records up to here
+	seenAt clock.Reading // then; the wall clock is not before their timestamps
 
 	settled   op.Sequence // every group had settled up to here
 	settledAt clock.Instant
@@ -106,7 +106,8 @@ func (p *Planner) beginVisit(t *topic) {
 		return // a group holds what the last search has found
 	}
 	if v.seen <= v.old {
-		v.seen, v.seenAt = log.LastSeq, max(uint64(p.now.Wall), log.LastTimestamp)
+		v.seen, v.seenAt = log.LastSeq, p.now
+		v.seenAt.Wall = max(p.now.Wall, clock.WallMillis(log.LastTimestamp))
 	}
 	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
 		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
@@ -135,7 +136,7 @@ func (p *Planner) search(t *topic) {
 	case after == segment.Moved: // the next step reads it again
 	case status == segment.Pending:
 		r.reading = true
-	case status != segment.Hit && t.millis > 0 && middle <= v.seen && v.seenAt+t.millis <= uint64(p.now.Wall):
+	case status != segment.Hit && t.millis > 0 && middle <= v.seen && p.hasPassed(t.millis, v.seenAt):
 		v.old = middle
 	case status != segment.Hit:
 		v.high, v.keptTime, v.appended = middle-1, 0, 0
@@ -145,6 +146,12 @@ func (p *Planner) search(t *topic) {
 	default:
 		v.high, v.keptTime = middle-1, timeOf(&rec)
 	}
+}
+
+// hasPassed reports whether both clocks have gone on by millis. The wall clock
+// alone may have been wrong at first.
+func (p *Planner) hasPassed(millis uint64, since clock.Reading) bool {
+	return uint64(p.now.Mono.Sub(since.Mono).Millis()) >= millis && uint64(since.Wall)+millis <= uint64(p.now.Wall)
 }
 
 // timeOf returns when a record came into its partition. The timestamp of a dead
