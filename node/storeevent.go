@@ -143,7 +143,7 @@ func remedyOfFailure(e disk.Errno) string {
 	case disk.ErrExist, disk.ErrInvalid, disk.ErrNotRegular:
 		return "look for a file in the place of a directory on that path, or the reverse, and move it away"
 	case disk.ErrNoSpace:
-		return "free some space"
+		return remedyOf(e)
 	default:
 		return "check the disk"
 	}

@@ -341,3 +341,19 @@ func TestWriterNamesObstacle(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a writer leaves the segment of another partition alone, which has come
+// in the place of its own while that was closed.
+func TestWriterMeetsSegmentOfAnotherPartition(t *testing.T) {
+	w, at := filled(t, smallOptions())
+	w.recover(at)
+	w.settle()
+	w.s.files.closeIdle(w.s.find(1, 0))
+	w.settle()
+	name := format.SegmentName(at[0].Base, format.SegmentSuffix)
+	w.copyOver("topics/1/1/"+name, "topics/1/0/"+name)
+	w.appendAll(301, 330, 5000)
+	if ev := w.until(EventDamage, nil); ev.Damage.What != foreignHeader || w.d.Size(ev.Path) != w.d.Size("topics/1/1/"+name) {
+		t.Fatalf("%+v, %d bytes", ev, w.d.Size(ev.Path))
+	}
+}

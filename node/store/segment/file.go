@@ -146,7 +146,10 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 	}
 	switch {
 	case c.Kind == disk.KindRead: // a header that is damaged leaves the records readable
-		f.open, f.foreign = true, c.Err == disk.OK && checkHeader(f.header[:c.N], f.p, segment{base: f.key.base}, s.options.ClusterID) == foreignHeader
+		f.open = true
+		if c.Err == disk.OK {
+			f.foreign = checkHeader(f.header[:c.N], f.p, segment{base: f.key.base}, s.options.ClusterID) == foreignHeader
+		}
 	case c.Err == disk.OK && f.readsHeader:
 		f.size = c.N
 		s.submit(f, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Buf: f.header[:]})

@@ -122,7 +122,7 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 			bases = append(bases, cmp.Or(base, p.removed+1))
 		}
 	}
-	if p.held && p.heldAt.Base > 0 && p.isUnreadable(p.heldAt.Base) {
+	if p.held && p.heldAt.Base > 0 && (p.isUnreadable(p.heldAt.Base) || p.isUnreadable(p.heldAt.Last)) {
 		bases = append(bases, p.heldAt.Base)
 	}
 	slices.Sort(bases)

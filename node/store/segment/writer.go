@@ -67,7 +67,7 @@ func (w *writer) advance(s *Set) {
 		if (w.step == writeReadShared || w.step == writeTakeBack) && !inflight.IsShortage(err) {
 			err = disk.OK // what was not read is found to be damaged
 		}
-		if err != disk.OK || w.p.dropped || w.p.held || s.failed {
+		if err != disk.OK || w.p.dropped || w.p.held || s.failed || w.step == writeEmpty && w.data.foreign {
 			w.abort(s, err)
 			return
 		}
@@ -325,8 +325,11 @@ func (w *writer) release(s *Set) {
 func (w *writer) abort(s *Set, err disk.Errno) {
 	p, step, path := w.p, w.step, w.p.path(w.segment, format.SegmentSuffix)
 	existed, hit := w.segment <= p.createdTo, w.failedPath()
+	missing := ""
+	if step == writeEmpty && existed && (err == disk.ErrNotExist || w.data.foreign) {
+		missing = w.data.whyUnusable(err)
+	}
 	w.release(s)
-	missing := step == writeEmpty && err == disk.ErrNotExist && existed
 	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles || fault.On("full_sync_repeated"))
 	switch {
 	case s.failed || p.dropped || p.held:
@@ -334,10 +337,10 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 		s.writes.stall(p, path, err) // a sync is repeated with all that it covers
 	case step == writeSyncDone:
 		s.fail(path, err)
-	case missing:
+	case missing != "":
 		// The partition waits for the next start (invariant 9).
 		p.stalled = true
-		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: "the segment is missing"}, w.segment, p.written)
+		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: missing}, w.segment, p.written)
 	default:
 		s.fail(hit, err)
 	}
