@@ -138,7 +138,9 @@ func (a *coreCredit) observeAnswer(refused bool) {
 // spend takes a MSG off the balance. It reports whether there was credit for
 // it.
 func (a *coreCredit) spend(m *wire.Msg) bool {
-	a.held[m.DeliveryID] = true
+	if a.held != nil { // without a SUB there is no credit either
+		a.held[m.DeliveryID] = true
+	}
 	a.count--
 	a.bytes -= int64(m.CreditSize())
 	return a.count >= 0 && a.bytes >= 0

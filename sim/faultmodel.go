@@ -31,16 +31,15 @@ type faultModel struct {
 	w *world
 
 	// What has happened.
-	requestFailed   bool       // a write or sync within the model
-	beyond          *plan.Kind // the first fault beyond the model, nil without one
-	victim          *simNode   // of a cluster: the only node whose disk may lose data
-	places          int        // that faults beyond the model have spoiled
-	syncLied        bool       // a sync reported success and did nothing
-	lieExposed      bool       // the power went after that
-	fileGone        bool       // a file was lost, or a write went to another place
-	onlySegments    bool       // faults beyond the model have hit nothing but the files of partitions
-	syncLackedSpace bool       // by a fault
-	diskFilled      bool       // by somebody else than the node
+	requestFailed bool       // a write or sync within the model
+	beyond        *plan.Kind // the first fault beyond the model, nil without one
+	victim        *simNode   // of a cluster: the only node whose disk may lose data
+	places        int        // that faults beyond the model have spoiled
+	syncLied      bool       // a sync reported success and did nothing
+	lieExposed    bool       // the power went after that
+	fileGone      bool       // a file was lost, or a write went to another place
+	onlySegments  bool       // faults beyond the model have hit nothing but the files of partitions
+	diskFilled    bool       // by somebody else than the node
 
 	// What the node made of it.
 	damageNamed bool
@@ -160,7 +159,7 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:
-		return m.syncLackedSpace || m.diskFilled && n.disk.Size("superblock.mmsb") < 0
+		return n.syncLackedSpace || m.diskFilled && n.disk.Size("superblock.mmsb") < 0
 	case e.Damage: // a damaged partition leaves the others in service
 		return m.spoiled(n) && !m.onlySegments
 	case e.Err == disk.ErrIO:

@@ -38,7 +38,6 @@ func (n *simNode) injectDiskStall(e *plan.Event) {
 func (n *simNode) injectSyncFail(e *plan.Event) {
 	n.w.model.onFailedRequest()
 	if e.On("no_space") {
-		n.w.model.syncLackedSpace = true
 		n.disk.FailNextSyncForSpace(areaPrefix(e))
 	} else {
 		n.disk.FailNextSync(areaPrefix(e))

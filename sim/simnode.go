@@ -46,17 +46,18 @@ type simNode struct {
 	servedEpoch op.Epoch // the highest, of all incarnations
 
 	// The incarnation.
-	incarnation  int
-	term         int           // tells times of service apart: a count, in a cluster the epoch
-	served       bool          // it has served clients
-	epoch        op.Epoch      // the last that it has led
-	wasLeading   bool          // before this turn
-	uptimeBefore clock.Instant // of the incarnations before, by their own clocks
-	applied      op.Number     // the last op that was checked to be durable
-	restarting   bool          // the next start is scheduled
-	stopping     bool          // no next start is to be scheduled
-	failedSyncs  failedSyncs
-	lastDown     string // why the last incarnation ended
+	incarnation     int
+	term            int           // tells times of service apart: a count, in a cluster the epoch
+	served          bool          // it has served clients
+	epoch           op.Epoch      // the last that it has led
+	wasLeading      bool          // before this turn
+	uptimeBefore    clock.Instant // of the incarnations before, by their own clocks
+	applied         op.Number     // the last op that was checked to be durable
+	restarting      bool          // the next start is scheduled
+	stopping        bool          // no next start is to be scheduled
+	failedSyncs     failedSyncs
+	syncLackedSpace bool
+	lastDown        string // why the last incarnation ended
 
 	// Its turns.
 	users       *access.Users // that the node has
@@ -119,7 +120,7 @@ func (n *simNode) start() {
 	n.clock.Restart()
 	n.applied, n.served, n.epoch = 0, false, 0
 	n.journal.reset()
-	n.failedSyncs = nil
+	n.failedSyncs, n.syncLackedSpace = nil, false
 	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
 	n.late.reset()
 	n.disk.Restart()

@@ -36,8 +36,10 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 func (m *faultModel) checkSpace(n *simNode) {
 	for i := range n.completions {
 		switch c := &n.completions[i]; {
-		case c.Err != disk.ErrNoSpace || m.diskFilled:
-		case m.syncLackedSpace && inflight.IsFailedSync(c.Kind, c.Err):
+		case c.Err != disk.ErrNoSpace:
+		case inflight.IsFailedSync(c.Kind, c.Err): // only a fault does that
+			n.syncLackedSpace = true
+		case m.diskFilled:
 		case m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0):
 			m.w.coverage.Reach("sim.disk_filled_by_peers")
 			m.diskFilled = true

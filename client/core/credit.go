@@ -2,8 +2,8 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Credit is returned when one of these is reached, or when less than a quarter
