@@ -129,7 +129,7 @@ func (s *coreConsumer) onAckSent(c *coreClient, m *wire.Ack) {
 	p := partition(m.TopicID, m.Partition)
 	if slices.ContainsFunc(s.unanswered, func(u unansweredSettle) bool {
 		h := &c.w.rec.h.Settles[u.index]
-		return h.Partition == p && h.Sequence == m.Seq && h.Kind == checker.Ack && (!u.own || u.delivery == m.DeliveryID)
+		return h.Partition == p && h.Sequence == m.Seq && h.Ownership == m.OwnershipEpoch && h.Kind == checker.Ack && (!u.own || u.delivery == m.DeliveryID)
 	}) {
 		return
 	}

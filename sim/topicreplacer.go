@@ -118,6 +118,7 @@ func (r *topicReplacer) disconnect() {
 type topicUser struct {
 	steadyClient
 	replacer  *topicReplacer
+	metDamage bool
 	messages  []replacedMessage
 	published int  // so many are given to the core
 	outcomes  int  // so many have an outcome
@@ -168,7 +169,9 @@ func (u *topicUser) onPublished(o *core.Published) {
 		// cannot tell that from one that has forgotten the producer. The
 		// repeats behind it then have a gap before them.
 	case o.Err.Code == wire.CodeInternal && u.w.model.damageNamed:
-		// A damaged partition takes no message.
+		u.metDamage = true // a damaged partition takes no message
+	case o.Err.Code == wire.CodeSeqGap && o.Err.Unknown && u.metDamage:
+		// A repeat has a gap before it, where that message was given up.
 	case o.Err.Reason != core.ReasonReplaced && !u.replacer.mayEndUsers():
 		u.w.fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
