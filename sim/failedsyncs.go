@@ -23,7 +23,7 @@ func (f *failedSyncs) check(n *simNode, reqs []disk.Request) {
 	for i := 0; i < len(reqs) && len(*f) > 0; i++ {
 		switch r := &reqs[i]; {
 		case !slices.Contains(*f, r.Handle):
-		case r.Kind == disk.KindClose:
+		case r.Kind == disk.KindClose, r.Kind == disk.KindTruncate && r.Offset == 0: // all is written anew
 			*f = slices.DeleteFunc(*f, func(h disk.Handle) bool { return h == r.Handle })
 		case r.Kind == disk.KindSync:
 			n.w.fail(PropertyDurable, "%s repeats what has failed: %s", n.net.Name(), n.disk.Describe(r))
