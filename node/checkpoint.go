@@ -68,6 +68,9 @@ func (n *Node) advanceCheckpoint() (more bool) {
 		return false
 	}
 	c := &n.checkpoint
+	if n.store.Doomed() != "" && n.applying.left == 0 {
+		n.store.EndDoom(n.appliedHeader.Number, n.view.Deleted)
+	}
 	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && (n.catchUp == nil || !n.catchUp.repair.mender.Frozen()) {
 		h := &n.appliedHeader
 		n.work.Step(work.Inputs, stepCheckpoint)

@@ -46,6 +46,11 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 		if r.pass(5 * clock.Second); r.node.space.low {
 			t.Fatalf("%d steps: no room beside %v", steps, r.disk.Files())
 		}
+		if pin := r.node.store.Pin(); pin == nil { // a leader would give no copy
+			t.Fatalf("%d steps: %d are doomed until the next entry", steps, r.node.store.Doomed().IDs())
+		} else {
+			pin.Release()
+		}
 		p, dir := r.connect(), t.TempDir()
 		other := p.declare("other", 1)
 		p.publish(other, 0, "new")

@@ -11,8 +11,7 @@ import (
 // checkpoint after it. The superblock needs no room. So it names the topic as
 // doomed, and from then on the store has no record of it: the files are
 // removed, further records are not kept, and a start ignores what the
-// checkpoint says of them. The name goes with the first checkpoint after the
-// deletion.
+// checkpoint says of them. The name goes when a checkpoint has the deletion.
 
 // doomBatch is how many topics are doomed at a time.
 const doomBatch = 16
@@ -56,4 +55,21 @@ func (b *superblockWriter) finishDoom() {
 // deleted as of that checkpoint need no name once it counts.
 func (s *Store) ForgetDoomed(deleted func(source op.TopicID) bool) {
 	s.checkpointer.deleted = format.NewDoomed(slices.DeleteFunc(s.Doomed().IDs(), func(id op.TopicID) bool { return !deleted(id) }))
+}
+
+// EndDoom has the names go once all their topics are deleted as of applied. It
+// does not wait for a later entry: that may need a follower, which may need a
+// copy, and a store with doomed topics gives none.
+func (s *Store) EndDoom(applied op.Number, deleted func(source op.TopicID) bool) {
+	b := &s.superblock
+	if s.state != stateRunning || b.stage != superblockIdle || s.checkpointer.stage != checkpointIdle || s.segments.Removing() ||
+		slices.ContainsFunc(b.durable.Doomed.IDs(), func(id op.TopicID) bool { return !deleted(id) }) {
+		return
+	}
+	if applied > b.durable.CheckpointOp {
+		s.WantCheckpoint(applied)
+		return
+	}
+	b.wanted.Doomed = ""
+	b.startRound()
 }
