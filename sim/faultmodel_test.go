@@ -27,6 +27,7 @@ func TestExitExcused(t *testing.T) {
 	}{
 		{"no fault", faultModel{}, nil},
 		{"a sync that fails", faultModel{requestFailed: true}, []string{"failed request"}},
+		{"a sync without space", faultModel{requestFailed: true}, []string{"failed request", "no space"}},
 		{"rot", faultModel{beyond: rot}, []string{"failed request", "damage"}},
 		{"rot in a segment", faultModel{beyond: rot, onlySegments: true}, []string{"failed request"}},
 		{"a lost file", faultModel{beyond: rot, fileGone: true}, []string{"failed request", "damage", "missing file"}},
@@ -35,8 +36,9 @@ func TestExitExcused(t *testing.T) {
 		for _, exit := range c.excused {
 			want[exit] = true
 		}
+		n := &simNode{syncLackedSpace: want["no space"]}
 		for name, exit := range exits {
-			if got := c.model.excusesExit(nil, &exit); got != want[name] {
+			if got := c.model.excusesExit(n, &exit); got != want[name] {
 				t.Errorf("after %s: an exit over %s is excused: %v", c.name, name, got)
 			}
 		}
