@@ -162,7 +162,8 @@ func (m *machine) crashAndReplay(t *rapid.T) {
 	}
 	written := false // after the recovery, because the memory was needed
 	for p := m.s.from(0); p != nil; p = m.s.from(p.key() + 1) {
-		written = written || p.unsynced
+		i := slices.IndexFunc(m.positions, func(at Position) bool { return key(at.Topic, at.Partition) == p.key() })
+		written = written || p.unsynced || i >= 0 && p.written > m.positions[i].Last // a full segment is synced
 	}
 	for _, f := range m.world.verify(m.positions).Findings {
 		if m.s.recovery != nil || written {
