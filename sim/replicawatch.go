@@ -61,7 +61,7 @@ const (
 	// three leases on the slowest clock of random plans.
 	failoverMax = 18 * clock.Second
 	// unheardMax is a leader's lease, and a second for being late.
-	unheardMax = 4 * clock.Second
+	unheardMax = leaderLease + clock.Second
 	// troubleEchoes is how long a node may be out of reach after a fault: the
 	// network sends again with growing pauses.
 	troubleEchoes = 6 * clock.Second

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -149,6 +150,15 @@ func TestSharedNumberIsNotUsedTwice(t *testing.T) {
 	w.checkHealthy(1)
 }
 
+// scrubbedAfter lets time pass, and reports whether the scrubber has ended a
+// round.
+func (w *world) scrubbedAfter(d clock.Duration) bool {
+	for end := w.now.Add(d); w.now < end; {
+		w.pass(end)
+	}
+	return slices.ContainsFunc(w.events, func(ev Event) bool { return ev.Kind == EventScrubbed })
+}
+
 // Goal: the scrubber ends its round though a partition grows faster than it
 // reads.
 func TestScrubLeavesBusyPartition(t *testing.T) {
@@ -158,13 +168,8 @@ func TestScrubLeavesBusyPartition(t *testing.T) {
 	w.recover(at)
 	for seq := op.Sequence(301); seq < 901; seq += 3 { // 150 KB a second for 20 s
 		w.appendAll(seq, seq+2, 5000)
-		for end := w.now.Add(100 * clock.Millisecond); w.now < end; {
-			w.pass(end)
-		}
-		for _, ev := range w.events {
-			if ev.Kind == EventScrubbed {
-				return
-			}
+		if w.scrubbedAfter(100 * clock.Millisecond) {
+			return
 		}
 	}
 	t.Fatal("no round has ended")
@@ -236,13 +241,8 @@ func TestScrubLeavesNewSharedSegments(t *testing.T) {
 		if part == 4 {
 			w.crash(simdisk.PowerLoss, w.flush()) // a round begins
 		}
-		for end := w.now.Add(100 * clock.Millisecond); w.now < end; {
-			w.pass(end)
-		}
-		for _, ev := range w.events {
-			if ev.Kind == EventScrubbed {
-				return
-			}
+		if w.scrubbedAfter(100 * clock.Millisecond) {
+			return
 		}
 	}
 	t.Fatal("no round has ended")

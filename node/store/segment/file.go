@@ -99,14 +99,20 @@ func (f *file) submitOpen(s *Set, create bool) {
 // outcome of its open.
 func (f *file) whyUnusable(err disk.Errno) string {
 	switch {
-	case err == disk.ErrNotExist:
-		return "the segment is missing"
 	case err != disk.OK:
-		return "cannot be opened: " + err.String()
+		return whyNotOpen(err)
 	case f.foreign:
 		return foreignHeader
 	}
 	return ""
+}
+
+// whyNotOpen describes the damage of a segment whose open has failed with err.
+func whyNotOpen(err disk.Errno) string {
+	if err == disk.ErrNotExist {
+		return "the segment is missing"
+	}
+	return "cannot be opened: " + err.String()
 }
 
 // release ends one use of f. f may be nil.

@@ -144,10 +144,8 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 	switch {
 	case err == disk.ErrTooManyFiles:
 		b.noDescriptor = true
-	case err == disk.ErrNotExist:
-		b.bad = "the segment is missing"
 	case err != disk.OK:
-		b.bad = "cannot be opened: " + err.String()
+		b.bad = whyNotOpen(err)
 	case !s.mayRead(b, b.scan.want):
 		b.scan.shrink(s)
 		return

@@ -117,12 +117,8 @@ func (r *scrubber) advance(s *Set) {
 	case err == disk.ErrTooManyFiles:
 		r.endSegment(s, clock.Second)
 	case !r.reading && err != disk.OK:
-		what := "cannot be opened: " + err.String()
-		if err == disk.ErrNotExist {
-			what = "the segment is missing"
-		}
 		base := r.scan.segment.base
-		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: what}, base, p.segmentEnd(p.segmentOf(base)))
+		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: whyNotOpen(err)}, base, p.segmentEnd(p.segmentOf(base)))
 		r.endSegment(s, 0)
 	case !r.reading:
 		r.readNext(s)
