@@ -142,7 +142,8 @@ func (s *coreConsumer) onAckSent(c *coreClient, m *wire.Ack) {
 //
 // The answer is about the newest delivery of the message. That may have come
 // while the application was at work on an older one. A core also releases
-// deliveries that it cannot hand out in time. That is new to the history.
+// deliveries that it cannot hand out in time. The history gets such a release
+// only with its answer.
 func (s *coreConsumer) onSettled(c *coreClient, o *core.Settled) {
 	var index int
 	if j := slices.IndexFunc(s.unanswered, func(u unansweredSettle) bool { return u.isAnsweredBy(o) }); j >= 0 {

@@ -155,7 +155,7 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 
 // excusesExit reports whether a fault that has happened can cause an exit. A
 // full disk and missing file descriptors must not end the node. But it refuses
-// an empty directory on a full disk, and a sync that fails is never repeated.
+// an empty directory on a full disk, and it ends over a sync without space.
 func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:

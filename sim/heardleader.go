@@ -22,11 +22,11 @@ const leaderLease = 3 * clock.Second
 // says nothing about when the leader was heard. But if the Appended before it
 // left nothing to sync or to apply, an Append has come between the two.
 type heardLeader struct {
-	leader  int
-	epoch   op.Epoch      // a follower that promises a later one has no leader
-	settled bool          // the last Appended left nothing to do
-	sentAt  clock.Instant // of that Appended, by the node's clock
-	until   clock.Instant // the leader is alive for certain
+	leader int
+	epoch  op.Epoch      // a follower that promises a later one has no leader
+	idle   bool          // the last Appended left nothing to do
+	sentAt clock.Instant // of that Appended, by the node's clock
+	until  clock.Instant // the leader is alive for certain
 
 	// logEnd is the first entry that was not committed when the node told this
 	// leader that it is a learner, or 0.
@@ -59,13 +59,13 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 	default:
 		if m.To != h.leader || m.Epoch != h.epoch {
 			*h = heardLeader{leader: m.To, epoch: m.Epoch}
-		} else if h.settled {
+		} else if h.idle {
 			h.until = h.sentAt.Add(leaderLease)
 		}
 		if m.Learner && h.logEnd == 0 {
 			h.logEnd = op.Number(len(n.w.replicas.log))
 		}
-		h.settled, h.sentAt = m.Last.Number > 0 && m.Prev == m.Last && m.Commit == m.Last, now
+		h.idle, h.sentAt = m.Last.Number > 0 && m.Prev == m.Last && m.Commit == m.Last, now
 	}
 }
 

@@ -197,9 +197,9 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 	return false
 }
 
-// mayBeKnownLongEnough reports whether a dead letter may be old by the time
-// that has passed, on a clock that runs twice as fast. That counts for one that
-// cannot be read, though its own time is from before the clock went back.
+// mayBeKnownLongEnough reports whether retention may take a dead letter that it
+// cannot read. It does so when the leader has known the letter for the whole
+// age. The leader's clock may run twice as fast as the world's.
 func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
 	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age

@@ -51,7 +51,7 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 // user has a rate of its own, so that none can hide what another has tried.
 type refusalRates struct {
 	mu     sync.Mutex
-	byUser map[string]refusalRate
+	byUser map[string]refusalRate // at most the users that the port has ever had
 }
 
 type refusalRate struct {

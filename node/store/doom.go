@@ -57,9 +57,10 @@ func (s *Store) ForgetDoomed(deleted func(source op.TopicID) bool) {
 	s.checkpointer.deleted = format.NewDoomed(slices.DeleteFunc(s.Doomed().IDs(), func(id op.TopicID) bool { return !deleted(id) }))
 }
 
-// EndDoom has the names go once all their topics are deleted as of applied. It
-// does not wait for a later entry: that may need a follower, which may need a
-// copy, and a store with doomed topics gives none.
+// EndDoom removes the doomed topics from the superblock, if all of them are
+// deleted as of the entry applied. It asks for a checkpoint first if none has
+// that entry. It must not wait for a later entry: a commit may need a follower
+// that needs a copy, and a store with doomed topics gives none.
 func (s *Store) EndDoom(applied op.Number, deleted func(source op.TopicID) bool) {
 	b := &s.superblock
 	if s.state != stateRunning || b.stage != superblockIdle || s.checkpointer.stage != checkpointIdle || s.segments.Removing() ||

@@ -36,10 +36,10 @@ type file struct {
 	foreign bool // it has the header of another segment
 	header  [format.SegmentHeaderSize]byte
 
-	idle         bool
-	newer, older *file // in the idle list
-	create       bool  // a writer has joined an open that creates nothing
-	readsHeader  bool  // after its open
+	idle            bool
+	newer, older    *file // in the idle list
+	createIfMissing bool  // a writer has joined an open that creates nothing
+	readsHeader     bool  // after its open
 }
 
 // fileTable is the open files. Those that nothing uses stay open, up to
@@ -66,7 +66,7 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 		t.set.addWorker(f)
 		f.submitOpen(t.set, create)
 	} else if create && !f.open {
-		f.create = true
+		f.createIfMissing = true
 	}
 	if f.idle {
 		t.removeIdle(f)
@@ -161,7 +161,7 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 		s.submit(f, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Buf: f.header[:]})
 	case c.Err == disk.OK:
 		f.open, f.size = true, c.N
-	case c.Err == disk.ErrNotExist && f.create: // advance opens it again
+	case c.Err == disk.ErrNotExist && f.createIfMissing: // advance opens it again
 	default:
 		f.failed = true
 		delete(s.files.files, f.key)
@@ -178,7 +178,7 @@ func (f *file) advance(s *Set) {
 	if f.open {
 		err = disk.OK
 	} else if !f.failed {
-		f.create = false
+		f.createIfMissing = false
 		f.submitOpen(s, true)
 		return
 	}

@@ -324,10 +324,10 @@ func (w *writer) release(s *Set) {
 // or the set has failed.
 func (w *writer) abort(s *Set, err disk.Errno) {
 	p, step, path := w.p, w.step, w.p.path(w.segment, format.SegmentSuffix)
-	existed, hit := w.segment <= p.createdTo, w.failedPath()
-	missing := ""
+	existed, failedPath := w.segment <= p.createdTo, w.failedPath()
+	damage := ""
 	if step == writeEmpty && existed && (err == disk.ErrNotExist || w.data.foreign) {
-		missing = w.data.whyUnusable(err)
+		damage = w.data.whyUnusable(err)
 	}
 	w.release(s)
 	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles || fault.On("full_sync_repeated"))
@@ -337,12 +337,12 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 		s.writes.stall(p, path, err) // a sync is repeated with all that it covers
 	case step == writeSyncDone:
 		s.fail(path, err)
-	case missing != "":
+	case damage != "":
 		// The partition waits for the next start (invariant 9).
 		p.stalled = true
-		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: missing}, w.segment, p.written)
+		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: damage}, w.segment, p.written)
 	default:
-		s.fail(hit, err)
+		s.fail(failedPath, err)
 	}
 }
 
