@@ -208,6 +208,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	if n.result.Cut > 0 {
 		n.store.Cut(n.op.Topic, n.op.Partition, n.result.Cut)
 	}
+	if n.op.Kind == op.KindEpochStart {
+		n.store.SetLogVersion(n.view.Settings().Version)
+	}
 	if n.op.Kind.Metadata() && n.result.Code == wire.CodeOK {
 		n.store.AppendMetadata(*h, encoded)
 		n.dropStoredTopic()

@@ -27,7 +27,7 @@ type Config struct {
 	Version string
 	// Settings go into each EpochStart of this node. Fields that are 0 get
 	// their defaults in setDefaults. SegmentMaxBytes is that of Store. Version
-	// is the highest that the node knows: a test lowers it for an older binary.
+	// is the highest that the node uses: the key format_version lowers it.
 	Settings op.Settings
 	// DrainMax bounds the drain after InputStop. Default 8 s.
 	DrainMax clock.Duration
@@ -80,6 +80,7 @@ func (c *Config) setDefaults() {
 		s.ProducerWindowBytes = 256 << 20
 	}
 	s.Version = cmp.Or(s.Version, format.Newest)
+	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
 	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
 	if c.DrainMax == 0 {

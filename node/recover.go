@@ -29,6 +29,7 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 		n.checkLoaded(n.machine.LoadCursorPiece(ev.Data), "ledger checkpoint")
 	case store.EventCheckpointLoaded:
 		n.checkLoaded(n.machine.FinishLoad(), "checkpoint")
+		n.store.SetLogVersion(n.view.Settings().Version)
 		n.appliedHeader = op.Header{Number: ev.Number, Epoch: ev.Epoch, LogTime: ev.LogTime}
 		n.appliedHash, n.committed = ev.Hash, ev.Commit
 	case store.EventEntry:

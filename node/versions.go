@@ -25,7 +25,7 @@ const raiseEvery = 30 * clock.Second
 func (v *versions) onUp(place int, version uint16) {
 	n := v.n
 	if own := uint16(n.config.Settings.Version); version != own && version != v.known[place] {
-		n.logf(LevelWarn, "node %d knows format versions up to %d, and this node up to %d: upgrade the older one", n.cluster.peers[place].ID, version, own)
+		n.logf(LevelWarn, "node %d uses format versions up to %d, and this node up to %d: upgrade the older one, or remove its key format_version, when you need no way back", n.cluster.peers[place].ID, version, own)
 	}
 	v.known[place] = version
 	n.replica.SetEpochStart(v.epochStart())
@@ -67,11 +67,17 @@ func (v *versions) raise() {
 	n.beginHandover(0)
 }
 
-// refuses ends the node if it does not know a version that the log has reached.
+// refuses ends the node if the log has reached a version that it does not know,
+// or that is above its pin.
 func (v *versions) refuses(version uint8) bool {
 	own := v.n.config.Settings.Version
-	if version > own {
-		v.n.exit(true, fmt.Sprintf("SEGMENT_VERSION_TOO_NEW: the log of the cluster has format version %d, this binary reads up to %d: start a newer one", version, own))
+	if version <= own {
+		return false
 	}
-	return version > own
+	why := fmt.Sprintf("this binary reads up to %d: start a newer one", format.Newest)
+	if version <= format.Newest {
+		why = fmt.Sprintf("and format_version %d cannot lower it: remove that key, or set it to %d", own, version)
+	}
+	v.n.exit(true, fmt.Sprintf("SEGMENT_VERSION_TOO_NEW: the log of the cluster has format version %d, %s", version, why))
+	return true
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
 // Goal: the log stays at its version while one node knows no higher one,
@@ -45,5 +46,50 @@ func TestVersionIsRaised(t *testing.T) {
 	}
 	if got := c.serving().view.Settings().Version; got != older+1 {
 		t.Fatalf("the version fell to %d", got)
+	}
+}
+
+// Goal: a pinned node keeps the log at its version, and takes the checkpoint of
+// nodes that are not pinned without getting a newer file. Without the pin the
+// log is raised, and then the pin is refused by name, also on an empty disk.
+func TestPinnedNode(t *testing.T) {
+	pins := [3]uint8{format.OldestPinned, format.OldestPinned, format.OldestPinned}
+	c := newLagging(t, func(c *Config) { c.Settings.Version = pins[c.Store.NodeID-1] })
+	restart := func(i int, pin uint8) {
+		c.kill(i)
+		pins[i] = pin
+		c.start(i)
+		c.wait(5 * clock.Second)
+	}
+	restart(c.other, 0)
+	restart(c.lead, 0)
+	c.level()
+	c.kill(c.late)
+	c.publish("a", 100, 15_000)
+	c.start(c.late)
+	c.level()
+	c.want("catchup.switched", 1)
+	late := &c.nodes[c.late]
+	for _, path := range late.disk.Files() {
+		if b := late.disk.ReadFile(path); len(b) > 4 && b[4] > format.OldestPinned {
+			t.Errorf("%s of the pinned node has version %d", path, b[4])
+		}
+	}
+
+	restart(c.late, 0)
+	c.level()
+	if got := c.serving().view.Settings().Version; got != format.Newest {
+		t.Fatalf("without a pin the log has version %d", got)
+	}
+	late.mayFail = true
+	restart(c.late, format.OldestPinned)
+	if !strings.Contains(late.exit, "directory was raised before, and format_version 3 cannot") {
+		t.Fatalf("a pin below the directory: %q", late.exit)
+	}
+	late.disk, late.exit = simdisk.New(simdisk.Options{Seed: 7}), ""
+	c.start(c.late)
+	c.wait(5 * clock.Second)
+	if !strings.Contains(late.exit, "log of the cluster") || !strings.Contains(late.exit, "format_version 3 cannot") {
+		t.Fatalf("a pin below the log: %q", late.exit)
 	}
 }

@@ -18,6 +18,7 @@ type knobs struct {
 	journalCapBytes            int64
 	maxDelayed                 int64
 	upgrades                   bool // the nodes begin with an older binary
+	formatVersion              uint8
 }
 
 func knobsOf(p *plan.Plan) knobs {
@@ -28,6 +29,6 @@ func knobsOf(p *plan.Plan) knobs {
 		attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight"),
 		groupsBytes: p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
 		maxDelayed: p.Knob("max_delayed"), journalCapBytes: p.Knob("journal_cap_bytes"),
-		upgrades: slices.Contains(p.Shape(), "upgrade"),
+		upgrades: slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
 	}
 }

@@ -8,10 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// binaryVersion returns the highest format version that the node knows at its
+// binaryVersion returns the highest format version that the node uses at its
 // next start.
 func (n *simNode) binaryVersion() uint8 {
-	if n.w.knobs.upgrades && !n.upgraded {
+	switch k := &n.w.knobs; {
+	case n.upgraded:
+		return format.Newest
+	case k.formatVersion > 0:
+		return min(max(k.formatVersion, format.OldestPinned), format.Newest)
+	case k.upgrades:
 		return format.OldestInCluster
 	}
 	return format.Newest
@@ -24,14 +29,18 @@ func (n *simNode) injectUpgrade(e *plan.Event) {
 
 // checkVersion checks that every node could decode an entry that is written.
 func (w *world) checkVersion(e *op.Entry) {
-	if !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.binaryVersion() < format.Newest }) {
+	lowest := format.Newest
+	for _, n := range w.nodes {
+		lowest = min(lowest, n.binaryVersion())
+	}
+	if lowest == format.Newest {
 		return
 	}
 	var o op.Op
 	var older []byte
 	version := uint8(0)
 	err := e.Each(&o, func(int) error {
-		o.Older = true
+		o.Older = format.IsOlder(lowest)
 		older, version = o.Append(older), max(version, o.Settings.Version)
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
@@ -41,7 +50,7 @@ func (w *world) checkVersion(e *op.Entry) {
 		}
 		return nil
 	})
-	if err != nil || version == format.Newest || !slices.Equal(older, e.Body) {
+	if err != nil || version > lowest || !slices.Equal(older, e.Body) {
 		w.fail(PropertyAgreement, "entry %d has an op that a node on the older binary cannot read", e.Header.Number)
 	}
 }

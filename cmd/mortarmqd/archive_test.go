@@ -24,7 +24,10 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the data directory of the newest format version into testdata")
+var rewrite = flag.Bool("rewrite", false, "write the data directory of the released format version into testdata, if it is missing")
+
+// released is the format version of the last release.
+const released = format.VersionOperable
 
 // archive is a data directory that a binary of that format version wrote.
 func archive(version uint8) string { return fmt.Sprintf("testdata/v%d.tar.gz", version) }
@@ -127,10 +130,10 @@ func checkBatches(t *testing.T, p *process, batches int) {
 // Goal: this binary opens a data directory of every format version that there
 // was, has all that is in it, and goes on with it.
 func TestOldDirectories(t *testing.T) {
-	if *rewrite {
-		writeArchive(t, archive(format.Newest))
+	if _, err := os.Stat(archive(released)); *rewrite && err != nil {
+		writeArchive(t, archive(released))
 	}
-	for version := format.Oldest; version <= format.Newest; version++ {
+	for version := format.Oldest; version <= released; version++ {
 		dir := t.TempDir()
 		extract(t, archive(version), dir)
 		p := start(t, withPorts(dir)...)

@@ -47,6 +47,7 @@ type Config struct {
 	MetricsEnabled          bool
 	LogLevel                string
 	LogFormat               string
+	FormatVersion           uint8 // 0: the newest
 
 	// These return what is in force, and are nil where nothing is configured.
 	// Watched reads their files again.
@@ -181,6 +182,7 @@ func (c *Config) resolve() error {
 	c.AdminMaxConnections = int(num("admin_max_connections"))
 	c.MetricsEnabled = text("metrics_enabled") == "true"
 	c.LogLevel, c.LogFormat = text("log_level"), text("log_format")
+	c.FormatVersion = uint8(num("format_version"))
 	var err error
 	if c.StorageReserve, err = ParseReserve(text("storage_reserve")); err != nil {
 		return err

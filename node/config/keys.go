@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -82,6 +83,7 @@ var keys = []key{
 	{name: "metrics_enabled", kind: kindBool, fallback: "true", choices: []string{"true", "false"}, usage: "serve /metrics on the admin port"},
 	{name: "log_level", kind: kindText, fallback: "info", choices: []string{"debug", "info", "warn", "error"}, usage: "lowest level that is logged"},
 	{name: "log_format", kind: kindText, fallback: "text", choices: []string{"text", "json"}, usage: "format of the log"},
+	{name: "format_version", kind: kindInt, fallback: "0", min: int64(format.OldestPinned), max: int64(format.Newest), canBeOff: true, usage: "highest format version that the node writes, to keep a way back to the release before; 0 means the newest"},
 }
 
 func keyByName(name string) (key, bool) {
@@ -112,7 +114,7 @@ func (k key) check(value string) (int64, error) {
 		return 0, fmt.Errorf("%s: %q is not one of %s", k.name, value, strings.Join(k.choices, ", "))
 	case kindInt, kindBytes:
 	}
-	if k.canBeOff && value == "off" {
+	if k.canBeOff && (value == "off" || value == "0") {
 		return 0, nil
 	}
 	n, err := strconv.ParseInt(value, 10, 64)

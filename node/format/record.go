@@ -89,7 +89,7 @@ type Record struct {
 	Timestamp   uint64 // Unix ms
 	LeaderEpoch op.Epoch
 	Kind        RecordKind
-	// Older says that the log was not yet at the Newest version (IsOlder).
+	// Older says that the log was not yet at NewestSegment (IsOlder).
 	Older bool
 	// First says that the record begins a segment, because a Trim has sealed
 	// the one before.
@@ -146,9 +146,9 @@ func (r *Record) BeginsSegment(offset int64, outdated bool, fallback int64) bool
 
 // SegmentHeader returns the header of the segment that r begins.
 func (r *Record) SegmentHeader(cluster [16]byte, topic op.TopicID, partition op.PartitionID) SegmentHeader {
-	h := SegmentHeader{FormatVersion: Newest, Topic: topic, Partition: partition, Base: r.Sequence, ClusterID: cluster, Created: r.Timestamp}
+	h := SegmentHeader{FormatVersion: NewestSegment, Topic: topic, Partition: partition, Base: r.Sequence, ClusterID: cluster, Created: r.Timestamp}
 	if r.Older {
-		h.FormatVersion--
+		h.FormatVersion = OldestInCluster
 	}
 	return h
 }

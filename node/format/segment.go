@@ -1,6 +1,7 @@
 package format
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"strconv"
@@ -40,7 +41,7 @@ const SegmentHeaderSize = 64
 // the first record, so the same log gives the same bytes on every node and
 // after every restart.
 type SegmentHeader struct {
-	FormatVersion uint8 // PutSegment and PutIndex take 0 for Newest
+	FormatVersion uint8 // PutSegment and PutIndex take 0 for NewestSegment
 	Topic         op.TopicID
 	Partition     op.PartitionID
 	Base          op.Sequence
@@ -61,7 +62,7 @@ func (h *SegmentHeader) PutIndex(b []byte) { h.put(b, IndexMagic) }
 func (h *SegmentHeader) put(b []byte, magic string) {
 	be := binary.BigEndian
 	b = b[:SegmentHeaderSize]
-	beginHeader(b, magic, h.FormatVersion)
+	beginHeader(b, magic, cmp.Or(h.FormatVersion, NewestSegment))
 	b[5] = segmentHeaderVersion
 	be.PutUint16(b[6:], uint16(h.Topic))
 	be.PutUint16(b[8:], uint16(h.Partition))

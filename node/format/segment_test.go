@@ -70,7 +70,7 @@ func TestSegmentRoundTrips(t *testing.T) {
 		copy(h.ClusterID[:], r.Value)
 		raw := make([]byte, SegmentHeaderSize)
 		h.PutSegment(raw)
-		h.FormatVersion = Newest
+		h.FormatVersion = NewestSegment
 		if back, err := DecodeSegmentHeader(raw); err != nil || back != h {
 			t.Fatalf("%+v is not %+v: %v", back, h, err)
 		}

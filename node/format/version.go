@@ -1,6 +1,10 @@
 package format
 
-import "strconv"
+import (
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // One number, the format version, covers everything in a data directory
 // (formats.md, "Versions"). How to add one stands in formats.md, "A new version
@@ -19,25 +23,43 @@ const (
 	// VersionOperable has the layouts that formats.md lists under "Version 3".
 	// Each record has a flag that tells it from an older one.
 	VersionOperable uint8 = 3
+	// VersionFourth has the layouts that formats.md lists under "Version 4".
+	VersionFourth = op.VersionFourth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionOperable
+	versionLast = VersionFourth
 )
 
 const (
 	// Oldest is the lowest version that this binary reads.
 	Oldest = VersionFirst
 	// Newest is the highest version that this binary reads, and the one that it
-	// writes. It is versionLast, except in a build for tests (next.go).
+	// writes unless it is pinned. It is versionLast, except in a build for
+	// tests (next.go).
 	Newest = versionLast + testNext
+	// NewestSegment is the version of new segments and indexes: the latest one
+	// that changed the layout of every record. A version that leaves records as
+	// they are begins no new segments.
+	NewestSegment = max(VersionOperable, Newest*testNext)
 	// OldestInCluster is the lowest version that this binary can write into a
-	// log, for nodes with an older one. Clusters began with VersionTails.
-	OldestInCluster = max(VersionTails, Newest-1)
+	// log, for nodes with an older one. It is that of the segments before
+	// NewestSegment. Clusters began with VersionTails.
+	OldestInCluster = VersionTails + testNext
+	// OldestPinned is the lowest version in which this binary can write a whole
+	// directory, and so the lowest value of the key format_version.
+	OldestPinned = VersionOperable
 )
 
 // IsOlder reports whether ops and records of a log at a version have the
-// layouts of the version before Newest.
-func IsOlder(version uint8) bool { return max(version, OldestInCluster) < Newest }
+// layouts from before NewestSegment.
+func IsOlder(version uint8) bool { return version < NewestSegment }
+
+// NeedsVersion returns the text that refuses a feature while the log is below
+// the version that brought it. feature is a noun in the singular.
+func NeedsVersion(feature string, version uint8) string {
+	return feature + " needs format version " + strconv.Itoa(int(version)) +
+		": upgrade and start all nodes, and remove the key format_version where it is lower"
+}
 
 // VersionError refuses a file that a newer binary wrote. A decoder leaves Path
 // empty; its caller sets it.

@@ -56,7 +56,7 @@ type Op struct {
 	Cause       uint8
 	Reason      uint8
 	StartPolicy uint8
-	Older       bool // for Append: the log is not yet at the newest format version
+	Older       bool // for Append: what format.IsOlder says of the log
 	Topic       TopicID
 	Partition   PartitionID
 	Partitions  uint16

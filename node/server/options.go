@@ -59,6 +59,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			RetryBackoffMaxMs:     c.RetryBackoffMaxMs,
 			PartitionDefaultCount: c.PartitionDefaultCount,
 			MaxTopics:             c.MaxTopics,
+			Version:               c.FormatVersion,
 		},
 		Session: session.Config{
 			NodeID:           c.NodeID,

@@ -140,6 +140,6 @@ func (b *bootstrapper) complete(c *disk.Completion) {
 // writeSuperblock continues when the journal has its first file.
 func (b *bootstrapper) writeSuperblock() {
 	s := b.store
-	s.superblock.writing = format.Superblock{NodeID: s.identity.NodeID, ClusterID: s.identity.ClusterID, Lineage: s.identity.Lineage, Revision: 1, JournalFirst: 1, Learner: b.learner, Clustered: s.options.Membership.clustered()}
+	s.superblock.writing = format.Superblock{FormatVersion: s.options.FormatVersion, NodeID: s.identity.NodeID, ClusterID: s.identity.ClusterID, Lineage: s.identity.Lineage, Revision: 1, JournalFirst: 1, Learner: b.learner, Clustered: s.options.Membership.clustered()}
 	b.enter(bootstrapSuperblock)
 }

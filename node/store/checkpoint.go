@@ -71,7 +71,7 @@ func (s *Store) BeginCheckpoint(number op.Number, epoch op.Epoch, hash op.Hash, 
 	if number <= s.superblock.durable.CheckpointOp {
 		panic("store: checkpoint invariant 1: an op that is not above the last checkpoint's")
 	}
-	k.begin(format.CheckpointHeader{ClusterID: s.identity.ClusterID, Number: number, Epoch: epoch, Hash: hash, LogTime: logTime})
+	k.begin(format.CheckpointHeader{FormatVersion: s.copiedVersion(), ClusterID: s.identity.ClusterID, Number: number, Epoch: epoch, Hash: hash, LogTime: logTime})
 	if last, _ := s.journal.Last(); last > number {
 		k.firstAppend = s.now // the next checkpoint has it
 	}

@@ -96,7 +96,7 @@ func (r *leftoverRemover) addMetadata(entries []disk.DirEntry) {
 			{Kind: disk.KindTruncate, Handle: handleMetadata, Offset: s.loader.metadataEnd},
 			{Kind: disk.KindSync, Handle: handleMetadata},
 		}
-		if s.loader.metadataVersion < format.Newest {
+		if s.loader.metadataVersion < s.copiedVersion() {
 			// Nothing of a newer format goes into an older file: the next
 			// record begins another one.
 			s.metadataLog.open = false

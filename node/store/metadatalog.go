@@ -95,7 +95,7 @@ func (m *metadataLog) writeNext() {
 		if m.durable < m.buffered {
 			panic("store: metadata invariant 2: the last file is not synced")
 		}
-		h := format.MetadataHeader{ClusterID: m.store.identity.ClusterID, Offset: m.buffered}
+		h := format.MetadataHeader{FormatVersion: m.store.copiedVersion(), ClusterID: m.store.identity.ClusterID, Offset: m.buffered}
 		m.out = append(m.out[:0], make([]byte, format.MetadataHeaderSize)...)
 		h.Put(m.out)
 		m.files = append(m.files, m.buffered)

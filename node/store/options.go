@@ -21,6 +21,9 @@ type Options struct {
 	// ClusterID, if it is not zero, is the only cluster whose files are
 	// accepted.
 	ClusterID [16]byte
+	// FormatVersion is the version to which a start raises the directory. A
+	// directory of a higher one is refused. Default: format.Newest.
+	FormatVersion uint8
 	// Work counts and bounds the work of each turn after recovery. Default: no
 	// bound.
 	Work *work.Meter
@@ -97,6 +100,7 @@ type Options struct {
 
 // withDefaults returns o with defaults for the fields that are zero.
 func (o Options) withDefaults() Options {
+	setDefault(&o.FormatVersion, format.Newest)
 	setDefault(&o.JournalFileBytes, format.JournalFileBytes)
 	setDefault(&o.JournalCapBytes, 1<<30)
 	setDefault(&o.CheckpointBytes, 256<<20)
@@ -131,6 +135,8 @@ func (o Options) Validate() error {
 	switch {
 	case o.NodeID == 0:
 		return errors.New("store: NodeID must not be 0")
+	case o.FormatVersion < format.OldestPinned || o.FormatVersion > format.Newest:
+		return fmt.Errorf("store: FormatVersion %d must be from %d to %d", o.FormatVersion, format.OldestPinned, format.Newest)
 	case o.JournalFileBytes < 4*disk.Alignment || o.JournalFileBytes%disk.Alignment != 0:
 		return fmt.Errorf("store: JournalFileBytes %d must be a multiple of %d and at least four of them", o.JournalFileBytes, disk.Alignment)
 	case o.JournalCapBytes < 2*o.JournalFileBytes:

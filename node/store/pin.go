@@ -37,6 +37,7 @@ func (s *Store) Pin() *Pin {
 	if s.state != stateRunning || sb.CheckpointOp == 0 || s.Doomed() != "" {
 		return nil
 	}
+	sb.FormatVersion = s.copiedVersion() // it goes with the copy
 	p := &Pin{Superblock: sb, JournalFrom: sb.CheckpointOp + 1, cleaner: &s.cleaner, number: s.checkpointer.done, paths: []string{
 		format.LogCheckpointName(sb.CheckpointOp), format.CursorCheckpointName(sb.CheckpointOp), format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch),
 	}}

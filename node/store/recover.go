@@ -93,6 +93,9 @@ func (r *recoverer) chooseSlot(b []byte) {
 	case !valid[chosen]:
 		s.reportDamage(Event{Path: superblockPath, What: "both slots are damaged", Fatal: true})
 		return
+	case sb.FormatVersion > s.options.FormatVersion:
+		s.refuse(superblockPath, sb.FormatVersion, s.options.abovePin(sb.FormatVersion))
+		return
 	case s.options.otherMembership(&sb) != "":
 		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
 		return

@@ -84,6 +84,8 @@ type Store struct {
 	checkpointer checkpointer
 	cleaner      cleaner
 	freeSpace    freeSpace
+
+	logVersion uint8 // by SetLogVersion, at least format.OldestPinned; 0 before
 }
 
 // New returns a store that has not started. It panics if Validate refuses the
@@ -97,7 +99,7 @@ func New(o Options) *Store {
 	s.journal = journal.New(journal.Options{
 		FileBytes: o.JournalFileBytes, FreeFiles: int(max(1, o.CheckpointBytes/o.JournalFileBytes)),
 		IdleWriteAfter: o.IdleWriteAfter, RetryEvery: o.RetryEvery, ReadChunkBytes: o.ReadChunkBytes,
-		Owner: ownerJournal, Handles: ownerJournal << 24,
+		Owner: ownerJournal, Handles: ownerJournal << 24, FormatVersion: o.FormatVersion,
 	})
 	requests := func(slot uint32) inflight.Requests { return inflight.Requests{Owner: ownerStore, Slot: slot} }
 	s.superblock = superblockWriter{store: s, requests: requests(slotSuperblock), buf: disk.AlignedBuffer(disk.Alignment)}

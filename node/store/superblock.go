@@ -124,13 +124,13 @@ func (b *superblockWriter) startRound() {
 	b.writeSlot()
 }
 
-// upgrade raises the directory to this binary's format version, in a round of
+// upgrade raises the directory to Options.FormatVersion, in a round of
 // its own after the repair, which has to write the same bytes (invariant 3).
 // Older binaries refuse the directory from the first slot on. Nothing else in
 // it is changed yet. The same round converts its membership.
 func (b *superblockWriter) upgrade() {
 	b.wanted = b.store.converted(b.wanted)
-	b.wanted.FormatVersion = format.Newest
+	b.wanted.FormatVersion = b.store.options.FormatVersion
 	b.writing = b.wanted
 	b.writing.Revision++
 	b.stage = superblockFirstSlot
@@ -179,7 +179,7 @@ func (b *superblockWriter) finishRound() {
 		b.finishDoom()
 		defer s.handleSegmentEvents()
 	} else if s.state == stateRecovering {
-		if b.durable.FormatVersion < format.Newest || s.converted(b.durable) != b.durable {
+		if b.durable.FormatVersion < s.options.FormatVersion || s.converted(b.durable) != b.durable {
 			b.upgrade()
 		} else {
 			s.recoverer.syncNames()

@@ -55,8 +55,8 @@ func (l *loader) addTails(payload []byte, onlyKept bool) {
 			return
 		}
 		// A segment of the version that wrote the checkpoint is outdated, too,
-		// if that is not the newest any more.
-		t.Outdated = t.Outdated || l.checkpointVersion < format.Newest
+		// if records have changed since.
+		t.Outdated = t.Outdated || l.checkpointVersion < format.NewestSegment
 		if !onlyKept || l.kept.Has(&t) {
 			l.tails = append(l.tails, t)
 		}

@@ -35,7 +35,7 @@ var clusterKinds = hittingNodes([]*Kind{
 	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
 		What: "An operator asks a node to hand the lead over."},
 	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: (*generator).upgrades,
-		What: "A node stops, and starts with the newest format version. Until then it knew the oldest that a cluster can have."},
+		What: "A node stops, and starts with the newest format version. Until then it had that of the knob format_version, or else the oldest that a cluster can have."},
 	{Name: "segment_rot", About: Cluster, draw: repeated((*generator).segmentRot, 3),
 		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),

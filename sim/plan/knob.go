@@ -113,6 +113,8 @@ var knobs = []*Knob{
 		sometimes(200, 3, 40)},
 	{Param{Name: "authenticate", Unit: Flag, Max: 1, Default: 0, What: "1: clients must send a token"},
 		sometimes(300, 1)},
+	{Param{Name: "format_version", Unit: Count, Max: math.MaxUint8, What: "format version to which a node is pinned until its upgrade; 0: none"},
+		sometimes(200, 3)},
 
 	// Rare states (corners.go).
 	{Param{Name: "pending_bytes", Unit: Bytes, Max: 256 << 20, What: "uncommitted bytes beyond which publishes are refused; 0: the broker's limit"}, nil},

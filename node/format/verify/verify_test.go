@@ -23,7 +23,7 @@ func TestWhole(t *testing.T) {
 	if r.Records != 300 || r.Entries != 5 || r.Files < 12 || r.Files > int64(len(files)) || r.Bytes < 300*900 {
 		t.Errorf("%+v", r)
 	}
-	if len(r.Versions) != 8 || r.FormatVersion != format.Newest || slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Version != format.Newest }) {
+	if len(r.Versions) != 8 || r.FormatVersion != format.Newest || slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Version < format.NewestSegment }) {
 		t.Errorf("%d %+v", r.FormatVersion, r.Versions)
 	}
 	if r := Verify(tree{}, fixture); len(r.Findings) != 1 || r.Damaged() {

@@ -18,6 +18,7 @@ type Options struct {
 	ReadChunkBytes int
 	Owner          uint8       // of the tags of all requests
 	Handles        disk.Handle // the first of the journal's own handles
+	FormatVersion  uint8       // of new files
 }
 
 // The journal's handles, counted from Options.Handles: two for reading, and one

@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
@@ -183,7 +185,7 @@ func (j *Journal) writeHandle(number uint64) disk.Handle {
 
 // encodeHeader puts the header of f into headerBuf.
 func (w *writer) encodeHeader(f *file) {
-	h := format.JournalHeader{FormatVersion: f.version, File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash}
+	h := format.JournalHeader{FormatVersion: cmp.Or(f.version, w.j.options.FormatVersion), File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash}
 	h.Put(w.headerBuf)
 }
 

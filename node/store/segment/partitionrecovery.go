@@ -241,7 +241,7 @@ func (r *partitionRecovery) checkEnds(s *Set, err disk.Errno) {
 		return
 	}
 	if h, err := format.DecodeSegmentHeader(r.header[:]); err == nil && r.pos.Entries == 0 {
-		r.p.outdated = h.FormatVersion < format.Newest
+		r.p.outdated = h.FormatVersion < format.NewestSegment
 		r.p.segments[len(r.p.segments)-1].outdated = r.p.outdated
 	}
 	n := r.entriesRead / format.IndexEntrySize

@@ -36,7 +36,7 @@ func (r *Repair) BeginsSegment(rec *format.Record, h *format.SegmentHeader, offs
 	if !sized && h.Base == r.First && offset < r.size {
 		return false
 	}
-	return !sized && slices.Contains(r.named, rec.Sequence) || rec.BeginsSegment(offset, h.FormatVersion < format.Newest, r.fallback)
+	return !sized && slices.Contains(r.named, rec.Sequence) || rec.BeginsSegment(offset, h.FormatVersion < format.NewestSegment, r.fallback)
 }
 
 // RepairWalk is the place of a walk over all partitions. The zero value is the

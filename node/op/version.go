@@ -1,0 +1,6 @@
+package op
+
+// VersionFourth is format.VersionFourth, for packages that may not import
+// format. A layout or a rule of Apply that it has added is used only while
+// Settings.Version is at least this.
+const VersionFourth uint8 = 4

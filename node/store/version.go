@@ -1,0 +1,36 @@
+package store
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// The superblock and the journal never leave the node, and have the version of
+// Options.FormatVersion. Checkpoints and metadata files are copied to other
+// nodes, which may have an older binary. So they follow the version of the log.
+
+// SetLogVersion tells the store the format version of the log: when a
+// checkpoint is loaded, and before each op that raises it is appended. Until
+// the first call all files have the version of Options.FormatVersion.
+func (s *Store) SetLogVersion(version uint8) {
+	before := s.copiedVersion()
+	s.logVersion = max(version, format.OldestPinned)
+	if s.copiedVersion() > before {
+		// Nothing of a newer format goes into an older file.
+		s.metadataLog.rotate()
+	}
+}
+
+// copiedVersion returns the format version of the files that other nodes and
+// backups copy.
+func (s *Store) copiedVersion() uint8 {
+	return cmp.Or(s.logVersion, s.options.FormatVersion)
+}
+
+// abovePin says why a directory of that version is refused by a node that is
+// pinned to a lower one.
+func (o *Options) abovePin(version uint8) string {
+	return "the directory was raised before, and format_version " + utoa(uint64(o.FormatVersion)) +
+		" cannot lower it: remove that key, or set it to " + utoa(uint64(version))
+}
