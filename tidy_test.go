@@ -29,6 +29,7 @@ type room struct {
 
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
+	{path: "internal/units"},
 	{path: "wire", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},
 	{path: "wire/api"},
@@ -59,8 +60,8 @@ var rooms = []room{
 	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault"}},
 	{path: "node/inspect", det: true, may: []string{"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
-	{path: "node/config", may: []string{"wire", "node/...", "github.com/spf13/pflag"}},
-	{path: "node/admin", may: []string{"wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
+	{path: "node/config", may: []string{"internal/...", "wire", "node/...", "github.com/spf13/pflag"}},
+	{path: "node/admin", may: []string{"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/format", "node/catchup"}},
@@ -276,7 +277,7 @@ func checkLengths(t *testing.T, fset *token.FileSet, f *ast.File, name string, l
 // Goal: the top level of the repository contains only what ARCHITECTURE.md
 // names, and files that .gitignore excludes.
 func TestTopLevel(t *testing.T) {
-	allowed := strings.Fields("node sim wire disk net clock fault client broker checker cmd scenarios docs go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
+	allowed := strings.Fields("node sim wire disk net clock fault client broker checker cmd internal scenarios docs go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"errors"
 	"math"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -74,16 +76,12 @@ func selection(r *http.Request, more ...string) (l inspect.Letters, limit uint64
 	return l, limit, f
 }
 
-// parseTime parses a time in RFC 3339, or one before now such as -90s, -1h30m
-// or -7d.
+// parseTime parses a time such as 2026-01-31T12:00:00Z, or one before now such
+// as -90s. A time without a zone is in UTC.
 func parseTime(text string, now time.Time) (time.Time, error) {
-	if !strings.HasPrefix(text, "-") {
-		return time.Parse(time.RFC3339, text)
+	// A reset to +1h would skip every message, and is more likely a slip.
+	if strings.HasPrefix(strings.TrimSpace(text), "+") {
+		return time.Time{}, errors.New("a relative time must be in the past")
 	}
-	if days, ok := strings.CutSuffix(text[1:], "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 16)
-		return now.UTC().AddDate(0, 0, -int(n)), err
-	}
-	d, err := time.ParseDuration(text)
-	return now.Add(d), err
+	return units.Time(text, now.UTC())
 }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -55,12 +55,8 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	return uint64(n), nil
 }
 
-// ParseMillis reads whole days, or a time.Duration of whole milliseconds.
+// ParseMillis reads a time of whole milliseconds, such as "30s" or "1d12h".
 func ParseMillis(text string) (int64, bool) {
-	if digits, ok := strings.CutSuffix(text, "d"); ok {
-		days, err := strconv.ParseInt(digits, 10, 32)
-		return days * 24 * time.Hour.Milliseconds(), err == nil
-	}
-	d, err := time.ParseDuration(text)
-	return d.Milliseconds(), err == nil && d%time.Millisecond == 0
+	ms, err := units.Millis(text)
+	return ms, err == nil
 }

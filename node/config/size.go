@@ -3,29 +3,15 @@ package config
 import (
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/units"
 )
 
-// ParseSize parses a size such as "10GiB", "512KiB" or "4096".
-func ParseSize(s string) (int64, error) {
-	units := []struct {
-		suffix string
-		shift  uint
-	}{{"KiB", 10}, {"MiB", 20}, {"GiB", 30}, {"TiB", 40}, {"B", 0}, {"", 0}}
-	for _, u := range units {
-		digits, ok := strings.CutSuffix(s, u.suffix)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseInt(strings.TrimSpace(digits), 10, 64)
-		if err != nil || n < 0 || n > math.MaxInt64>>u.shift {
-			break
-		}
-		return n << u.shift, nil
-	}
-	return 0, fmt.Errorf("%q is not a size such as 4096, 64MiB or 10GiB", s)
-}
+// ParseSize parses a size such as "4096", "512KiB", "1.5GiB" or "10GB".
+func ParseSize(s string) (int64, error) { return units.Size(s) }
 
 // Reserve is the free space below which publishes are refused: the smaller of
 // the parts that are set.
@@ -34,13 +20,19 @@ type Reserve struct {
 	Bytes   int64 // -1: not set
 }
 
+// decimalComma matches "2,5%", which is not meant as 2 bytes and 5%.
+var decimalComma = regexp.MustCompile(`^\s*[1-9]\d?,\d\s*%\s*$`)
+
 // ParseReserve parses "10%", "10GiB" or "10%,10GiB".
 func ParseReserve(s string) (Reserve, error) {
 	r := Reserve{Percent: -1, Bytes: -1}
+	if decimalComma.MatchString(s) {
+		return r, fmt.Errorf("storage_reserve: %q: a comma separates the percentage from the size; write a whole percentage, or the size with a unit", s)
+	}
 	for _, part := range strings.Split(s, ",") {
 		part = strings.TrimSpace(part)
 		if p, ok := strings.CutSuffix(part, "%"); ok {
-			n, err := strconv.Atoi(p)
+			n, err := strconv.Atoi(strings.TrimSpace(p))
 			if err != nil || n < 0 || n > 90 || r.Percent >= 0 {
 				return r, fmt.Errorf("storage_reserve: %q: give one percentage from 0%% to 90%%", s)
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -34,8 +35,9 @@ func benchFlags(f *pflag.FlagSet, c *call) {
 	o := &benchOptions{}
 	c.values = o
 	f.StringVar(&o.loads, "loads", "1x1,16x1,64x1,64x16", "loads to measure, each as CONNECTIONSxINFLIGHT: connections and requests in flight on each")
-	f.IntVar(&o.size, "size", 1024, "size of a message in bytes")
-	f.IntVar(&o.headerBytes, "header-bytes", 0, "size of the headers of a message in bytes, besides --size")
+	o.size = 1024
+	f.Var((*units.SizeFlag)(&o.size), "size", "size of a message in bytes")
+	f.Var((*units.SizeFlag)(&o.headerBytes), "header-bytes", "size of the headers of a message in bytes, besides --size")
 	f.Float64Var(&o.seconds, "seconds", 3, "duration of each measurement in seconds, after half a second of warm-up")
 	f.IntVar(&o.runs, "runs", 5, "number of times that every measurement is repeated")
 	f.StringVar(&o.topic, "topic", "bench", "topic to publish to; if it does not exist, it is created and removed at the end")

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -38,15 +38,15 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
-	f.IntVar(&o.size, "size", 0, "publish pieces of this many bytes instead of lines")
+	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 	o.json.flags(f)
 }
 
 func (o *pubOptions) setDelay(text string) error {
-	ms, ok := config.ParseMillis(text)
-	if !ok || ms < 0 || ms > client.MaxDelay.Milliseconds() {
+	ms, err := units.Millis(text)
+	if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
 		return errors.New("must be a time from 0 to 30d, such as 500ms, 90s or 7d")
 	}
 	o.delay = time.Duration(ms) * time.Millisecond

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -39,7 +40,7 @@ func subFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
 	f.IntVar(&o.parallel, "parallel", 0, "with --exec: run up to this many commands at once, also for one partition, which gives up the order; 0 means one for each partition")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the group has settled all messages that the topic has now; uses the admin port")
-	f.DurationVar(&o.maxWait, "max-wait", 0, "exit when there was no message for this long, such as 5s; 0 means no limit")
+	f.Var((*units.DurationFlag)(&o.maxWait), "max-wait", "exit when there was no message for this long, such as 5s; 0 means no limit")
 }
 
 // parallelMax is the default credit of a partition. More commands would get no

@@ -1,0 +1,86 @@
+package units
+
+import (
+	"fmt"
+	"math/big"
+	"regexp"
+	"strings"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+var termPattern = regexp.MustCompile(`^` + number + `\s*(\pL+)\s*`)
+
+// durationPerUnit has the units in lower case. Months and years are missing
+// because they have no fixed length.
+var durationPerUnit = map[string]time.Duration{
+	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "ms": time.Millisecond,
+	"s": time.Second, "sec": time.Second, "second": time.Second, "seconds": time.Second,
+	"m": time.Minute, "min": time.Minute, "minute": time.Minute, "minutes": time.Minute,
+	"h": time.Hour, "hour": time.Hour, "hours": time.Hour,
+	"d": day, "day": day, "days": day,
+	"w": 7 * day, "week": 7 * day, "weeks": 7 * day,
+}
+
+// Duration parses what time.ParseDuration does, and also days of 24 hours,
+// weeks, spaces and units in full: 90s, 1d12h, 1w, -1.5d, "7 days".
+func Duration(text string) (time.Duration, error) {
+	n, err := nanoseconds(text)
+	if err != nil {
+		return 0, err
+	}
+	if !n.IsInt64() {
+		return 0, fmt.Errorf("%q is too long", text)
+	}
+	return time.Duration(n.Int64()), nil
+}
+
+// Millis parses a duration of whole milliseconds. Its range is wider than the
+// 292 years of Duration.
+func Millis(text string) (int64, error) {
+	n, err := nanoseconds(text)
+	if err != nil {
+		return 0, err
+	}
+	ms, rest := n.QuoRem(n, big.NewInt(int64(time.Millisecond)), new(big.Int))
+	switch {
+	case rest.Sign() != 0:
+		return 0, fmt.Errorf("%q is not a whole number of milliseconds", text)
+	case !ms.IsInt64():
+		return 0, fmt.Errorf("%q is too long", text)
+	}
+	return ms.Int64(), nil
+}
+
+// nanoseconds adds up the terms of a duration.
+func nanoseconds(text string) (*big.Int, error) {
+	rest, negative := strings.CutPrefix(strings.TrimSpace(text), "-")
+	if !negative {
+		rest = strings.TrimPrefix(rest, "+")
+	}
+	sum := new(big.Int)
+	if rest == "0" { // the only number that needs no unit
+		return sum, nil
+	}
+	for more := true; more; more = rest != "" {
+		m := termPattern.FindStringSubmatch(rest)
+		if m == nil || len(text) > textBytesMax {
+			return nil, notA("time with a unit, such as 500ms, 90s, 1h30m or 7d", text)
+		}
+		digits, unit := m[1], m[2]
+		factor, known := durationPerUnit[strings.ToLower(unit)]
+		switch {
+		case unit == "M":
+			return nil, fmt.Errorf("%q is ambiguous: write m for minutes, or 30d for a month", text)
+		case !known:
+			return nil, fmt.Errorf("%q has the unknown unit %q: use ms, s, m, h, d or w", text, unit)
+		}
+		sum.Add(sum, scale(digits, int64(factor)))
+		rest = rest[len(m[0]):]
+	}
+	if negative {
+		sum.Neg(sum)
+	}
+	return sum, nil
+}

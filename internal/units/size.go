@@ -1,0 +1,68 @@
+package units
+
+import (
+	"fmt"
+	"math/big"
+	"regexp"
+	"strings"
+)
+
+// number matches a decimal number without a sign.
+const number = `(\d+\.?\d*|\.\d+)`
+
+// textBytesMax bounds a value, which may come from the network, and so the cost
+// of exact arithmetic.
+const textBytesMax = 128
+
+var sizePattern = regexp.MustCompile(`^\+?` + number + `\s*([a-z]*)$`)
+
+// bytesPerUnit has the units in lower case.
+var bytesPerUnit = map[string]int64{
+	"": 1, "b": 1,
+	"kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12,
+	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
+	"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
+}
+
+// Size parses a number of bytes such as 4096, 10GB, 512Mi or 1.5GiB. KB to TB
+// are powers of 1000, KiB to TiB powers of 1024. Letter case does not matter.
+// A fraction of a unit is rounded down to whole bytes.
+func Size(text string) (int64, error) {
+	m := sizePattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	if m == nil || len(text) > textBytesMax {
+		return 0, notA("size such as 4096, 64MiB or 1.5GB", text)
+	}
+	digits, unit := m[1], m[2]
+	factor, known := bytesPerUnit[unit]
+	switch {
+	case !known && bytesPerUnit[unit+"b"] != 0:
+		// Kubernetes reads 10M as 10MB, Docker and Java as 10MiB.
+		both := digits + strings.ToUpper(unit)
+		return 0, fmt.Errorf("%q is ambiguous: write %sB for powers of 1000, or %siB for powers of 1024", text, both, both)
+	case !known:
+		return 0, notA("size such as 4096, 64MiB or 1.5GB", text)
+	case factor == 1 && strings.Contains(digits, "."):
+		// In much of the world 1.000 is a thousand.
+		return 0, fmt.Errorf("%q is not a whole number of bytes", text)
+	}
+	n := scale(digits, factor)
+	if !n.IsInt64() {
+		return 0, fmt.Errorf("%q is too large", text)
+	}
+	return n.Int64(), nil
+}
+
+// scale returns digits times factor, rounded down. digits matches number.
+func scale(digits string, factor int64) *big.Int {
+	r, _ := new(big.Rat).SetString(digits)
+	r.Mul(r, big.NewRat(factor, 1))
+	return new(big.Int).Quo(r.Num(), r.Denom())
+}
+
+// notA returns the error for a text that does not have the form of what.
+func notA(what, text string) error {
+	if strings.Contains(text, ",") {
+		return fmt.Errorf("%q is not a %s: write decimals with a point, and thousands without a separator", text, what)
+	}
+	return fmt.Errorf("%q is not a %s", text, what)
+}

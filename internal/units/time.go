@@ -1,0 +1,53 @@
+package units
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// layouts are the forms of ISO 8601 that Time takes. A fraction may follow the
+// seconds.
+var layouts = []string{
+	time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04Z07:00",
+	"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly,
+}
+
+// unixSecondsMax is the end of the year 9999. A larger number is probably in
+// milliseconds.
+const unixSecondsMax = 253402300799
+
+// Time parses a point in time:
+//
+//	2026-12-26T08:00:00Z          RFC 3339
+//	2026-12-26 08:00, 2026-12-26  in the zone of now
+//	@1798272000                   seconds since 1970, as for date(1)
+//	-15m, +1d12h                  a Duration before or after now
+func Time(text string, now time.Time) (time.Time, error) {
+	s := strings.TrimSpace(text)
+	if IsRelative(s) {
+		d, err := Duration(s)
+		return now.Add(d), err
+	}
+	if digits, ok := strings.CutPrefix(s, "@"); ok {
+		seconds, err := strconv.ParseUint(digits, 10, 64)
+		if err != nil || seconds > unixSecondsMax {
+			return time.Time{}, fmt.Errorf("%q is not a number of seconds since 1970", text)
+		}
+		return time.Unix(int64(seconds), 0).In(now.Location()), nil
+	}
+	s = strings.Replace(strings.ToUpper(s), " ", "T", 1)
+	for _, layout := range layouts {
+		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, fmt.Errorf("%q is not a time such as 2026-01-31, 2026-01-31T12:00:00Z or -15m", text)
+}
+
+// IsRelative reports whether Time counts text from now.
+func IsRelative(text string) bool {
+	text = strings.TrimSpace(text)
+	return strings.HasPrefix(text, "-") || strings.HasPrefix(text, "+")
+}
