@@ -74,6 +74,7 @@ var rooms = []room{
 	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
 	{path: "scenarios", may: []string{"sim/..."}},
+	{path: "internal/compat"},
 	{path: "cmd", may: []string{"..."}},
 }
 

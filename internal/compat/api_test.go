@@ -1,0 +1,178 @@
+package compat
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+	"golang.org/x/tools/txtar"
+)
+
+const (
+	module    = "github.com/mortarmq/mortarmq"
+	apiRecord = "testdata/api.txt"
+)
+
+func inModule(path string) bool { return strings.HasPrefix(path, module+"/") }
+
+// importable reports whether a program outside this module can import a path.
+func importable(path string) bool {
+	return inModule(path) && !strings.HasPrefix(path, module+"/cmd/") && !strings.Contains(path+"/", "/internal/")
+}
+
+// load returns the packages of the tree in dir, and further ones, as Linux has
+// them.
+func load(t *testing.T, dir string, further ...string) []*types.Package {
+	t.Helper()
+	config := packages.Config{Mode: packages.NeedName | packages.NeedTypes, Dir: dir, Env: append(os.Environ(), "GOOS=linux")}
+	pkgs, err := packages.Load(&config, append(further, "./...")...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []*types.Package
+	for _, p := range pkgs {
+		if len(p.Errors) > 0 {
+			t.Fatal(p.Errors)
+		}
+		all = append(all, p.Types)
+	}
+	return all
+}
+
+// recordAPI returns the record of the tree in dir.
+func recordAPI(t *testing.T, dir string) []byte {
+	return txtar.Format(declare(slices.DeleteFunc(load(t, dir), func(p *types.Package) bool { return !importable(p.Path()) })))
+}
+
+// recordedAPI is the packages of a record. It implements types.Importer.
+type recordedAPI struct {
+	fset    *token.FileSet
+	sources map[string]*ast.File
+	checked map[string]*types.Package // and those of other modules
+}
+
+func parseAPI(t *testing.T, record *txtar.Archive) *recordedAPI {
+	t.Helper()
+	r := &recordedAPI{fset: token.NewFileSet(), sources: map[string]*ast.File{}, checked: map[string]*types.Package{}}
+	for _, f := range record.Files {
+		var err error
+		if r.sources[f.Name], err = parser.ParseFile(r.fset, f.Name, f.Data, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return r
+}
+
+// foreign returns the paths that the record imports from other modules.
+func (r *recordedAPI) foreign() (paths []string) {
+	for _, f := range r.sources {
+		for _, im := range f.Imports {
+			if path := strings.Trim(im.Path.Value, `"`); !inModule(path) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+func (r *recordedAPI) Import(path string) (p *types.Package, err error) {
+	if r.checked[path] == nil {
+		config := types.Config{Importer: r, IgnoreFuncBodies: true}
+		r.checked[path], err = config.Check(path, r.fset, []*ast.File{r.sources[path]}, nil)
+	}
+	return r.checked[path], err
+}
+
+// mayChange matches apidiff's message about the value of a constant that names
+// a newest version or a limit, such as the end of a list.
+var mayChange = regexp.MustCompile(`^(Newest\w*|Max[A-Z]\w*|\w*(Max|Min)|SettingEnd|LaneCount): value changed`)
+
+// tolerated reports whether a change breaks no promise.
+func tolerated(c apidiff.Change) bool {
+	// SettingBackoffMax is the number of a setting, and no limit.
+	return c.Compatible || mayChange.MatchString(c.Message) && !strings.HasPrefix(c.Message, "SettingBackoffMax")
+}
+
+// breaks returns what the packages of now break of those that were recorded.
+func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string) {
+	t.Helper()
+	current := map[string]*types.Package{}
+	for _, p := range now {
+		current[p.Path()] = p
+		if !inModule(p.Path()) {
+			r.checked[p.Path()] = p
+		}
+	}
+	for path := range r.sources {
+		old, err := r.Import(path)
+		if err != nil {
+			t.Fatalf("the record: %v", err)
+		}
+		name := strings.TrimPrefix(path, module+"/")
+		if current[path] == nil {
+			found = append(found, name+": the package is gone")
+			continue
+		}
+		for _, c := range apidiff.Changes(old, current[path]).Changes {
+			if !tolerated(c) {
+				found = append(found, name+": "+c.Message)
+			}
+		}
+	}
+	slices.Sort(found)
+	return found
+}
+
+// Goal: a program that compiled against the release compiles against this tree,
+// and its constants mean the same.
+func TestGoAPI(t *testing.T) {
+	record := parseAPI(t, txtar.Parse(read(t, apiRecord)))
+	if found := record.breaks(t, load(t, root, record.foreign()...)); found != nil {
+		t.Errorf("these changes break programs of the release. Add a new name, and keep the old one as a forward marked Deprecated:\n%s", strings.Join(found, "\n"))
+	}
+}
+
+// Goal: each kind of break is found through a record, and additions pass.
+func TestGoAPIFindsBreaks(t *testing.T) {
+	const before = `package p
+		const Code, BytesMax, Half = 1, 2, 0.5
+		type hidden struct{ Depth int }
+		type Key struct{ ID int; n int }
+		type Sink interface{ Put(Key) }
+		type List[T any] struct{ hidden }
+		func (*List[T]) Add(T)
+		func Dial(string) error`
+	check := func(source string) *types.Package {
+		p, err := parseAPI(t, &txtar.Archive{Files: []txtar.File{{Name: module + "/p", Data: []byte(source)}}}).Import(module + "/p")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	record := declare([]*types.Package{check(before)})
+	for _, c := range []struct{ from, to, want string }{
+		{"func Dial", "func Open(); func Dial", "[]"},
+		{"1, 2,", "1, 3,", "[]"},
+		{"1, 2,", "3, 2,", "Code: value changed"},
+		{"Dial", "Connect", "Dial: removed"},
+		{"(string)", "(string, int)", "Dial: changed"},
+		{"n int", "n []int", "Key: old is comparable"},
+		{"Put(Key)", "Put(Key); Close()", "Sink.Close: added"},
+		{"Depth int", "Depth uint", "Depth: changed"},
+		{"Add(T)", "Push(T)", "Add: removed"},
+	} {
+		after := check(strings.Replace(before, c.from, c.to, 1))
+		if got := fmt.Sprint(parseAPI(t, record).breaks(t, []*types.Package{after})); !strings.Contains(got, c.want) || c.want == "[]" && got != c.want {
+			t.Errorf("%s for %s: %s, want %s", c.to, c.from, got, c.want)
+		}
+	}
+}
