@@ -69,9 +69,9 @@ func (f *file) openat(rootFD int, path string, flags int) disk.Errno {
 	if f.direct.Load() {
 		try |= directFlag
 	}
-	fd, err := retry(func() (int, error) { return unix.Openat(rootFD, path, try, 0o644) })
+	fd, err := retry(func() (int, error) { return unix.Openat(rootFD, path, try, 0o640) })
 	if err == unix.EINVAL && f.direct.Swap(false) {
-		fd, err = retry(func() (int, error) { return unix.Openat(rootFD, path, flags&^unix.O_EXCL, 0o644) })
+		fd, err = retry(func() (int, error) { return unix.Openat(rootFD, path, flags&^unix.O_EXCL, 0o640) })
 	}
 	if err == unix.ELOOP || err == unix.ENXIO || err == unix.EOPNOTSUPP {
 		var stat unix.Stat_t

@@ -51,7 +51,7 @@ func lock(rootFD int, root string) (int, error) {
 	default:
 		return -1, fmt.Errorf("%w: cannot lock the directory %s (%w)", ErrUnusable, root, err)
 	}
-	fd, err := unix.Openat(rootFD, lockName, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o644)
+	fd, err := unix.Openat(rootFD, lockName, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o640)
 	if err != nil {
 		return -1, fmt.Errorf("%w: cannot write in %s (%w): give the broker's user write permission to it, or choose another data_dir", ErrUnusable, root, err)
 	}

@@ -79,7 +79,7 @@ func (d *Disk) mkdirOne(dir string, parent bool) disk.Errno {
 		defer unix.Close(fd)
 		above = fd
 	}
-	_, err := retry(func() (int, error) { return 0, unix.Mkdirat(d.rootFD, dir, 0o755) })
+	_, err := retry(func() (int, error) { return 0, unix.Mkdirat(d.rootFD, dir, 0o750) })
 	if err != nil || !parent {
 		return toErrno(err)
 	}

@@ -66,7 +66,7 @@ type counters struct {
 // missing. The disk calls wake from any goroutine when there are completions to
 // poll and there were none before. wake must not block.
 func Open(root string, wake func()) (*Disk, error) {
-	if err := os.MkdirAll(root, 0o755); err != nil {
+	if err := os.MkdirAll(root, 0o750); err != nil {
 		return nil, fmt.Errorf("%w: cannot create %s (%w): create it, or choose another data_dir", ErrUnusable, root, err)
 	}
 	absolute, err := filepath.Abs(root)

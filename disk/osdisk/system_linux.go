@@ -11,7 +11,7 @@ const directFlag = unix.O_DIRECT
 
 // probeDirect reports whether a direct write to a probe file succeeds.
 func probeDirect(rootFD int) bool {
-	fd, err := unix.Openat(rootFD, probeName, unix.O_RDWR|unix.O_CREAT|directFlag|unix.O_CLOEXEC, 0o644)
+	fd, err := unix.Openat(rootFD, probeName, unix.O_RDWR|unix.O_CREAT|directFlag|unix.O_CLOEXEC, 0o640)
 	if err != nil {
 		return false
 	}

@@ -100,7 +100,7 @@ func makeRoot(dir string) error {
 	if err := makeRoot(parent); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
+	if err := os.Mkdir(dir, 0o750); err != nil {
 		return err
 	}
 	return syncDir(parent)

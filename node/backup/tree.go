@@ -27,7 +27,7 @@ func (t *tree) want(name string) error {
 	for p := name; p != "."; p = path.Dir(p) {
 		t.wanted[p] = true
 	}
-	return os.MkdirAll(t.at(path.Dir(name)), 0o755)
+	return os.MkdirAll(t.at(path.Dir(name)), 0o750)
 }
 
 // create makes a file. It gets its name when it is whole and synced.
@@ -35,7 +35,7 @@ func (t *tree) create(name string, fill func(*os.File) error) error {
 	if err := t.want(name); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(t.at(name)+".tmp", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := os.OpenFile(t.at(name)+".tmp", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (t *tree) finish(sb format.Superblock) error {
 		return err
 	}
 	for _, dir := range topDirs {
-		if err := errors.Join(os.MkdirAll(t.at(dir), 0o755), t.settle(dir)); err != nil {
+		if err := errors.Join(os.MkdirAll(t.at(dir), 0o750), t.settle(dir)); err != nil {
 			return err
 		}
 	}
