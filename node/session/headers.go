@@ -21,10 +21,24 @@ func (ps *pulls) headersFor(c *conn, rec *format.Record) wire.Headers {
 	case !c.asksFor(wire.FlagConnectHeaders):
 		return nil
 	case rec.Kind == format.RecordDeadLetter:
-		ps.headers = append(ps.appendOrigin(ps.headers[:0], rec), rec.Headers...)
+		ps.headers = appendOwnHeaders(ps.appendOrigin(ps.headers[:0], rec), rec.Headers)
 		return ps.headers
 	}
 	return rec.Headers
+}
+
+// appendOwnHeaders appends the headers that a dead letter was published with,
+// except an earlier origin. Otherwise a message that is published again with
+// all that it came with would gain seven headers in each round.
+func appendOwnHeaders(h []byte, own wire.Headers) []byte {
+	for name, value := range own.All {
+		switch string(name) {
+		case wire.HeaderTopic, wire.HeaderPartition, wire.HeaderSequence, wire.HeaderGroup, wire.HeaderAttempts, wire.HeaderReason, wire.HeaderText:
+		default:
+			h = wire.AppendHeader(h, string(name), value)
+		}
+	}
+	return h
 }
 
 // appendOrigin appends what the envelope of a dead letter says, as headers.
