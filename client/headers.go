@@ -32,6 +32,19 @@ func (h Headers) Get(name string) string {
 	return ""
 }
 
+// Values returns the values of all headers with that name, in their order.
+func (h Headers) Values(name string) (values []string) {
+	for _, x := range h {
+		if x.Name == name {
+			values = append(values, x.Value)
+		}
+	}
+	return values
+}
+
+// A propagator asks for Values only if the carrier has it.
+var _ propagation.ValuesGetter = (*Headers)(nil)
+
 // Set replaces all headers with that name by one at the end.
 func (h *Headers) Set(name, value string) {
 	*h = append(slices.DeleteFunc(*h, func(x Header) bool { return x.Name == name }), Header{name, value})
