@@ -85,7 +85,8 @@ func (b *Broker) Dial(ctx context.Context, o client.Options) (*client.Client, er
 	}
 	o.Addrs, o.Network = b.nodes, nil
 	if pipes := b.server.Pipes(); pipes != nil {
-		o.Addrs, o.TLS = []string{pipe.Addr}, nil
+		o.Addrs = []string{pipe.Addr}
+		o.TLS, o.TLSFunc = nil, nil
 		o.Network = func(wake func()) client.Network { return pipes.NewClient(wake) }
 	}
 	return client.Dial(ctx, o)

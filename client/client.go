@@ -26,9 +26,10 @@ type Client struct {
 	inbox inbox
 	done  chan struct{} // closed when the loop has ended
 
-	core  *core.Core // used by the loop only
-	net   Network    // used by the loop only
-	ended bool       // used by the loop only: the core has closed
+	core     *core.Core // used by the loop only
+	net      Network    // used by the loop only
+	ended    bool       // used by the loop only: the core has closed
+	hasToken bool       // used by the loop only
 	// turnAt is the time of the loop's last turn. Handlers take it as the time
 	// of their start, because it is cheaper than reading the clock, and hardly
 	// older: a turn delivers the message, or handles the settlement before it.
@@ -76,6 +77,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		connectionCallbacks: callbackQueue{limit: connectionCallbacksMax},
 		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, consumers: map[core.Handle]*Consumer{},
 	}
+	c.hasToken = opt.Token != ""
 	c.inbox.wake = make(chan struct{}, 1)
 	c.publishCallbacks.init()
 	coreOpt := opt.core()
@@ -84,7 +86,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	if opt.Network != nil {
 		c.net = opt.Network(c.inbox.wakeLoop)
 	} else {
-		c.net = newNetwork(c.inbox.wakeLoop, c.handshakes.layer(opt.TLS))
+		c.net = newNetwork(c.inbox.wakeLoop, c.handshakes.layer(opt))
 	}
 	go c.loop()
 	if err := c.awaitConnection(ctx); err != nil {
@@ -165,7 +167,7 @@ func (c *Client) connectionChanged(addr string, err error) {
 
 // refused records that the broker refuses this client for good.
 func (c *Client) refused(err *core.Err) {
-	if err.Code == wire.CodeAuthFailed && c.opt.Token == "" {
+	if err.Code == wire.CodeAuthFailed && !c.hasToken {
 		err.Message = "no token was given, but the broker requires one"
 	}
 	c.mu.Lock()

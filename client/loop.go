@@ -101,6 +101,7 @@ func (c *Client) loop() {
 		for i := range events {
 			in = append(in, core.Input{Kind: core.InputNet, Net: events[i]})
 		}
+		c.refreshToken(events)
 		now := c.clock.Read().Mono
 		c.turnAt.Store(int64(now))
 		c.core.Turn(now, in, &out)

@@ -29,11 +29,18 @@ type Options struct {
 	// Token authenticates the client. It has at most 65 535 bytes. Default
 	// empty, for a broker without tokens.
 	Token string
+	// TokenFunc, if set, takes the place of Token. It is called for each new
+	// connection, so a token can be replaced while the client runs. The client
+	// waits for it. A token that is too long leaves the last one in force.
+	TokenFunc func() string
 	// TLS, if set, is used for every connection. &tls.Config{} trusts the
 	// system's authorities. Without a ServerName a broker's certificate must
 	// name the host that is dialed, which may be the leader's client_addr.
 	// Default nil: no TLS.
 	TLS *tls.Config
+	// TLSFunc, if set, takes the place of TLS. It is called for each new
+	// connection, on any goroutine, and must not return nil.
+	TLSFunc func() *tls.Config
 
 	// DialTimeout is how long Dial tries to connect, if its context does not
 	// end before. Default 10 s.
@@ -87,7 +94,7 @@ func (o Options) Validate() error {
 	if o.DialTimeout < 0 {
 		return errors.New("mortarmq: DialTimeout is negative")
 	}
-	if o.TLS != nil && o.Network != nil {
+	if (o.TLS != nil || o.TLSFunc != nil) && o.Network != nil {
 		return errors.New("mortarmq: TLS is for TCP: set either TLS or Network")
 	}
 	for _, a := range o.Addrs {

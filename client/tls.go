@@ -20,13 +20,17 @@ type failedHandshake struct {
 	err  error
 }
 
-// layer returns the layer for Options.TLS.
-func (h *handshakes) layer(config *tls.Config) tcp.Layer {
+// layer returns the layer for Options.TLS or Options.TLSFunc.
+func (h *handshakes) layer(o Options) tcp.Layer {
+	config := o.TLSFunc
 	if config == nil {
-		return nil
+		if o.TLS == nil {
+			return nil
+		}
+		config = func() *tls.Config { return o.TLS }
 	}
 	return tcp.TLS{
-		Config: func() *tls.Config { return config },
+		Config: config,
 		Failed: func(addr string, err error) { h.last.Store(&failedHandshake{addr, err}) },
 	}.Layer
 }

@@ -48,6 +48,10 @@ type Options struct {
 	Token string
 	// TLS, if set, is used for every request. Default nil: plain HTTP.
 	TLS *tls.Config
+	// TokenFunc and TLSFunc, if set, take the place of Token and TLS. They are
+	// called for each request, on any goroutine.
+	TokenFunc func() string
+	TLSFunc   func() *tls.Config
 	// RetryTimeout is how long a request is repeated while the broker starts or
 	// the cluster elects a leader. Default 5 s.
 	RetryTimeout time.Duration
@@ -84,7 +88,7 @@ func New(o Options) (*Client, error) {
 	}
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, 5*time.Second)
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
-	return &Client{options: o, http: &http.Client{Transport: transport}}, nil
+	return &Client{options: o, http: &http.Client{Transport: o.transport(transport)}}, nil
 }
 
 // get reads a path. Names in it must be escaped.

@@ -90,7 +90,7 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 // send sends one request and waits for the head of the answer.
 func (c *Client) send(ctx context.Context, addr string, r request) (*http.Response, error) {
 	address := "http://" + addr + r.path
-	if c.options.TLS != nil {
+	if c.options.TLS != nil || c.options.TLSFunc != nil {
 		address = "https://" + addr + r.path
 	}
 	if len(r.query) > 0 {
@@ -102,8 +102,8 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 	if err != nil {
 		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	if c.options.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+c.options.Token)
+	if token := c.options.token(); token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	resp, err := c.http.Do(req)
 	if err == nil {

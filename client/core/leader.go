@@ -112,7 +112,7 @@ func (cn *connection) seekLeader(m *wire.Err) {
 		cn.drain("", lookingForLeader)
 	default:
 		if cn.leaderRefusals > leaderRefusalsMax && len(cn.options.Addrs) > 1 {
-			cn.drain("", lookingForLeader)
+			cn.drain("", m.Code.String()+": "+string(m.Message)+"; "+lookingForLeader)
 		}
 	}
 }

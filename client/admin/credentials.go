@@ -1,0 +1,35 @@
+package admin
+
+import (
+	"crypto/tls"
+	"net/http"
+)
+
+// token returns the token for the next request.
+func (o Options) token() string {
+	if o.TokenFunc != nil {
+		return o.TokenFunc()
+	}
+	return o.Token
+}
+
+// transport returns base, with the TLS of TLSFunc if that is set.
+func (o Options) transport(base *http.Transport) http.RoundTripper {
+	if o.TLSFunc == nil {
+		return base
+	}
+	return freshTLS{base, o.TLSFunc}
+}
+
+// freshTLS gives each request a transport of its own. Nothing is lost by that,
+// because no connection is kept.
+type freshTLS struct {
+	base   *http.Transport
+	config func() *tls.Config
+}
+
+func (f freshTLS) RoundTrip(r *http.Request) (*http.Response, error) {
+	t := f.base.Clone()
+	t.TLSClientConfig = f.config()
+	return t.RoundTrip(r)
+}
