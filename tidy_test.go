@@ -30,6 +30,8 @@ type room struct {
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
 	{path: "internal/units"},
+	{path: "internal/rarelog"},
+	{path: "internal/textfile", may: []string{"github.com/tailscale/hujson", "golang.org/x/text/..."}},
 	{path: "wire", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},
 	{path: "wire/api"},
@@ -62,7 +64,7 @@ var rooms = []room{
 	{path: "node", det: true, may: []string{"node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
 	{path: "node/config", may: []string{"internal/...", "wire", "node/...", "github.com/spf13/pflag"}},
 	{path: "node/admin", may: []string{"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
-	{path: "node/driver", may: []string{"wire", "clock/...", "disk/...", "net/...", "node/..."}},
+	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/format", "node/catchup"}},
 	{path: "node/server", may: []string{"clock", "disk", "node/..."}},

@@ -44,6 +44,9 @@ func (m Main) Run() int {
 		return 0
 	}
 	if c.CheckOnly {
+		for _, text := range c.TakeWarnings(time.Now()) {
+			fmt.Fprintln(m.Stderr, "mortarmqd: warning:", text)
+		}
 		if err := c.Print(m.Stdout); err != nil {
 			return m.fail(err)
 		}

@@ -34,7 +34,7 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 	inFlight := fs.IntSlice("in-flight", []int{1, 256}, "numbers of requests in flight to measure")
 	sizes := fs.IntSlice("size", []int{100, 65536}, "sizes of the payload in bytes to measure")
 	rounds := fs.Int("rounds", 5, "number of rounds; the table shows their median and range")
-	each := fs.Duration("each", time.Second, "duration of each round")
+	each := durationFlag(fs, "each", time.Second, "duration of each round")
 	if err := fs.parse(args, 0, "every setting is an option"); err != nil {
 		return err
 	}

@@ -13,9 +13,11 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/net/msgtrans"
 	"github.com/mortarmq/mortarmq/net/ws"
 )
@@ -125,4 +127,10 @@ func (fs flagSet) parse(args []string, operands int, what string) error {
 		return wrong("%s", what)
 	}
 	return nil
+}
+
+// durationFlag defines a flag that takes all units of time, also days.
+func durationFlag(fs flagSet, name string, value time.Duration, usage string) *time.Duration {
+	fs.Var((*units.DurationFlag)(&value), name, usage)
+	return &value
 }

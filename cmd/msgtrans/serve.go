@@ -23,7 +23,7 @@ func serve(ctx context.Context, args []string, out io.Writer) error {
 	origins := fs.StringSlice("origin", nil, "hosts whose web pages may connect by WebSocket; * means all")
 	reflect := fs.Bool("reflect", false, "send one-way messages back")
 	verbose := fs.Bool("verbose", false, "print the events of connections")
-	drain := fs.Duration("drain", 10*time.Second, "time limit for finishing requests when the server stops, and then for closing each connection")
+	drain := durationFlag(fs, "drain", 10*time.Second, "time limit for finishing requests when the server stops, and then for closing each connection")
 	if err := fs.parse(args, 0, "set the addresses with --listen"); err != nil {
 		return err
 	}

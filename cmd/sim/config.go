@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/sim"
 )
 
@@ -88,7 +89,7 @@ func (c *config) parse(args []string) error {
 	f.BoolVar(&c.listPlanted, "list-planted", false, "list the planted bugs")
 	f.BoolVar(&c.listEvents, "list-events", false, "list the events and knobs of plans")
 	f.StringVar(&c.report, "report", "", "write the run into this HTML file; with --shrink the smallest one")
-	f.DurationVar(&c.reportAt, "report-at", 0, "keep the report's events around this time (default: the break, or the end of the faults)")
+	f.Var((*units.DurationFlag)(&c.reportAt), "report-at", "keep the report's events around this time (default: the break, or the end of the faults)")
 	f.BoolVar(&c.plan, "plan", false, "print the plan without running it")
 	f.BoolVar(&c.panics, "panics", false, "do not recover from panics; they end the program with a stack trace")
 	f.StringVar(&c.out, "out", "", "directory for plans that failed (default sim-failures, or the directory of FILE with --replay)")

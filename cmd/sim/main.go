@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
+	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
@@ -88,7 +89,7 @@ func (c *config) badUsage(err error) int {
 }
 
 func (c *config) runFile() int {
-	text, err := os.ReadFile(c.replay)
+	text, err := textfile.Read(c.replay)
 	if err != nil {
 		return c.badUsage(err)
 	}
@@ -104,7 +105,7 @@ func (c *config) runFile() int {
 
 // convertFile writes a plan of version 1 back as one of version 2.
 func (c *config) convertFile() int {
-	text, err := os.ReadFile(c.convert)
+	text, err := textfile.Read(c.convert)
 	if err != nil {
 		return c.badUsage(err)
 	}
@@ -113,7 +114,7 @@ func (c *config) convertFile() int {
 	}
 	converted, err := plan.Convert(string(text))
 	if err == nil && converted != string(text) {
-		err = os.WriteFile(c.convert, []byte(converted), 0o644)
+		err = os.WriteFile(textfile.Path(c.convert), []byte(converted), 0o644)
 	}
 	if err != nil {
 		return c.badUsage(err)

@@ -72,9 +72,9 @@ func nanoseconds(text string) (*big.Int, error) {
 		factor, known := durationPerUnit[strings.ToLower(unit)]
 		switch {
 		case unit == "M":
-			return nil, fmt.Errorf("%q is ambiguous: write m for minutes, or 30d for a month", text)
+			return nil, &spellingError{text, "is ambiguous", "write m for minutes, or 30d for a month"}
 		case !known:
-			return nil, fmt.Errorf("%q has the unknown unit %q: use ms, s, m, h, d or w", text, unit)
+			return nil, &spellingError{text, "has an unknown unit", "use ms, s, m, h, d or w"}
 		}
 		sum.Add(sum, scale(digits, int64(factor)))
 		rest = rest[len(m[0]):]

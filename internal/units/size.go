@@ -38,7 +38,7 @@ func Size(text string) (int64, error) {
 	case !known && bytesPerUnit[unit+"b"] != 0:
 		// Kubernetes reads 10M as 10MB, Docker and Java as 10MiB.
 		both := digits + strings.ToUpper(unit)
-		return 0, fmt.Errorf("%q is ambiguous: write %sB for powers of 1000, or %siB for powers of 1024", text, both, both)
+		return 0, &spellingError{text, "is ambiguous", fmt.Sprintf("write %sB for powers of 1000, or %siB for powers of 1024", both, both)}
 	case !known:
 		return 0, notA("size such as 4096, 64MiB or 1.5GB", text)
 	case factor == 1 && strings.Contains(digits, "."):
@@ -57,12 +57,4 @@ func scale(digits string, factor int64) *big.Int {
 	r, _ := new(big.Rat).SetString(digits)
 	r.Mul(r, big.NewRat(factor, 1))
 	return new(big.Int).Quo(r.Num(), r.Denom())
-}
-
-// notA returns the error for a text that does not have the form of what.
-func notA(what, text string) error {
-	if strings.Contains(text, ",") {
-		return fmt.Errorf("%q is not a %s: write decimals with a point, and thousands without a separator", text, what)
-	}
-	return fmt.Errorf("%q is not a %s", text, what)
 }

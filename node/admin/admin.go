@@ -40,7 +40,10 @@ type Options struct {
 	Users func() *access.Users
 	// TLS, if set, returns the TLS of a new connection.
 	TLS func() *tls.Config
-	// Log, if set, gets a line for each change.
+	// Expiries, if set, returns when the certificates in force expire, by the
+	// keys of their files.
+	Expiries func() map[string]time.Time
+	// Log, if set, gets a line for each change, and some for wrong tokens.
 	Log *slog.Logger
 	// NoMetrics switches /metrics off.
 	NoMetrics bool

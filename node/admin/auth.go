@@ -26,7 +26,7 @@ func (h *handler) requireToken(next http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if !h.hasToken(r) {
-			refuseToken(w, r, "a change requires a client token")
+			h.refuseToken(w, r, "a change requires a client token")
 			return
 		}
 		next(w, r)
@@ -62,7 +62,10 @@ func bearer(r *http.Request) (string, bool) {
 }
 
 // refuseToken answers a request without a right token, after a pause.
-func refuseToken(w http.ResponseWriter, r *http.Request, why string) {
+func (h *handler) refuseToken(w http.ResponseWriter, r *http.Request, why string) {
+	if h.options.Log != nil {
+		h.limits.wrongTokens.Log(h.options.Log, "a wrong or missing token was refused", "port", "admin", "remote", r.RemoteAddr)
+	}
 	select {
 	case <-time.After(authFailPause):
 	case <-r.Context().Done():

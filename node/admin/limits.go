@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -58,6 +59,8 @@ type limits struct {
 	hold     time.Duration // holdMin, different in tests
 	write    time.Duration // writeTimeout, shorter in tests
 	refusals refusalRates  // of the audit
+
+	wrongTokens rarelog.Warning
 }
 
 func newLimits() *limits {

@@ -107,6 +107,9 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 	}
 	one := prometheus.NewRegistry()
 	one.MustRegister(scrape{a.Stats})
+	if h.options.Expiries != nil {
+		one.MustRegister(expiries(h.options.Expiries()))
+	}
 	o := promhttp.HandlerOpts{ErrorHandling: promhttp.HTTPErrorOnError}
 	promhttp.HandlerFor(prometheus.Gatherers{one, h.process}, o).ServeHTTP(w, r)
 }

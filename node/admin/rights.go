@@ -81,7 +81,7 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 		if login := h.options.Users().Find(sha256.Sum256([]byte(token))); login != nil {
 			user = login.User
 		} else if !o.public {
-			refuseToken(w, r, "this broker requires the token of a user")
+			h.refuseToken(w, r, "this broker requires the token of a user")
 			return
 		}
 		serve := rt.serve

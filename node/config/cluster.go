@@ -79,7 +79,7 @@ func (c *Config) resolveCluster() error {
 	if err != nil {
 		return fmt.Errorf("cluster_secret_file: %w", err)
 	}
-	if c.ClusterSecret = bytes.TrimSpace(secret); len(c.ClusterSecret) < secretMin {
+	if c.ClusterSecret = c.secretOf(path, secret); len(c.ClusterSecret) < secretMin {
 		return fmt.Errorf("cluster_secret_file: %s has fewer than %d characters", path, secretMin)
 	}
 	return checkAddr("listen_peer", c.ListenPeer)

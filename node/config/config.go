@@ -63,13 +63,16 @@ type Config struct {
 	// VersionOnly is set by --version. Then nothing else is set or checked.
 	VersionOnly bool
 
-	values map[string]value
+	values       map[string]value
+	warnings     []string      // until TakeWarnings
+	certificates *certificates // nil without TLS
 }
 
 type value struct {
 	text   string
 	number int64
 	source string // default, file, flag or program
+	where  string // for the source file: the end of an error, which names the line
 }
 
 // ErrHelp is what Load returns for --help.
@@ -146,16 +149,25 @@ func flagError(err error) error {
 	return err
 }
 
-// resolve checks every value and sets the fields.
-func (c *Config) resolve() error {
+// checkValues checks each value by itself.
+func (c *Config) checkValues() (err error) {
 	for _, k := range keys {
 		v := c.values[k.name]
-		n, err := k.check(v.text)
-		if err != nil {
-			return err
+		if v.text, err = c.tidy(k, v.text); err == nil {
+			v.number, err = k.check(v.text)
 		}
-		v.number = n
+		if err != nil {
+			return fmt.Errorf("%w%s", err, v.where)
+		}
 		c.values[k.name] = v
+	}
+	return nil
+}
+
+// resolve checks every value and sets the fields.
+func (c *Config) resolve() error {
+	if err := c.checkValues(); err != nil {
+		return err
 	}
 	num := func(name string) int64 { return c.values[name].number }
 	text := func(name string) string { return c.values[name].text }
@@ -212,8 +224,14 @@ func (c *Config) crossCheck() error {
 			return err
 		}
 		host, _, _ := stdnet.SplitHostPort(a.addr)
-		if a.key == "listen_client" && len(c.TokenDigests) == 0 && c.Users == nil && !loopback(host) {
+		if len(c.TokenDigests) > 0 || c.Users != nil || loopback(host) {
+			continue
+		}
+		if a.key == "listen_client" {
 			return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1", a.addr)
+		}
+		if c.AdminTLS == nil || c.AdminTLS().ClientAuth != tls.RequireAndVerifyClientCert {
+			c.warnf("listen_admin: %s is reachable from other machines without a token, so anybody there can read messages and reset groups; set users_file, or listen on 127.0.0.1", a.addr)
 		}
 	}
 	return nil
@@ -232,7 +250,7 @@ func checkAddr(name, addr string) error {
 }
 
 func loopback(host string) bool {
-	if host == "localhost" {
+	if strings.EqualFold(host, "localhost") {
 		return true
 	}
 	ip := stdnet.ParseIP(host)

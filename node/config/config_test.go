@@ -66,7 +66,6 @@ func TestTimesWithUnits(t *testing.T) {
 // and says what to write.
 func TestRefusals(t *testing.T) {
 	digests := write(t, "tokens", strings.Repeat("a", 63)+"\n")
-	upper := write(t, "upper", strings.Repeat("A", 64)+"\n")
 	none := write(t, "none", "# nobody\n\n")
 	for _, tc := range []struct{ file, flags, want string }{
 		{`{"listen_tcp": "x"}`, "", "listen_tcp: unknown key: did you mean listen_client?"},
@@ -91,13 +90,12 @@ func TestRefusals(t *testing.T) {
 		{`{"peers": [], "peers": []}`, "", "peers: appears twice"},
 		{"", "--listen-ws off", "--listen-ws: this version has no WebSocket gateway"},
 		{`[]`, "", "is not a JSON object"},
-		{`{"node_id": 1} 5`, "", "unexpected data after the JSON object"},
-		{`{"node_id": 1`, "", "line 1: EOF"},
-		{"{\n\"node_id\": 1,\n\n", "", "line 2: EOF"},
+		{`{"node_id": 1} 5`, "", "after top-level value"},
+		{`{"node_id": 1`, "", "line 1: the file ends too early"},
+		{"{\n\"node_id\": 1,\n\n", "", "line 2: the file ends too early"},
 		{"{\n\"node_id\": 1\n\"data_dir\": \"x\"}\n", "", "line 3: invalid character"},
-		{"{\n\"node_id\": 1,\n}\n", "", "line 3: invalid character"},
-		{"{\n\"node_id\": tru,\n\"data_dir\": 1}\n", "", "line 2: node_id: invalid character"},
-		{"{\n\"node_id\": 1\n}\n5", "", "line 4: unexpected data"},
+		{"{\n\"node_id\": tru,\n\"data_dir\": 1}\n", "", "line 2: invalid value"},
+		{"{\n\"node_id\": 1\n}\n5", "", "line 4: invalid character"},
 		{"", "--data-dri x", "unknown flag --data-dri: did you mean --data-dir?"},
 		{"", "--tls-key-file x", "TLS needs both"},
 		{"", "--tls-client-auth required", "need tls_client_ca_file"},
@@ -114,7 +112,6 @@ func TestRefusals(t *testing.T) {
 		{"", "--listen-client 7188", `listen_client: "7188" is not HOST:PORT`},
 		{"", "--listen-admin 127.0.0.1:99999", "listen_admin:"},
 		{"", "--token-digest-file " + digests, "line 1 is not a SHA-256 digest"},
-		{"", "--token-digest-file " + upper, "line 1 is not a SHA-256 digest"},
 		{"", "--token-digest-file " + none, "contains no digest"},
 		{"", "--token-digest-file /nowhere/x", "token_digest_file: open /nowhere/x"},
 		{"", "--config /nowhere/x", "config: open /nowhere/x"},

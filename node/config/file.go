@@ -4,70 +4,71 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
 )
 
 // readFile reads the keys of a JSON file. The key _comment is allowed at the
 // top level with any value.
 func (c *Config) readFile(path string) error {
-	data, err := os.ReadFile(path)
+	data, err := os.ReadFile(textfile.Path(path))
 	if err != nil {
 		return fmt.Errorf("config: %w", err)
 	}
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.UseNumber()
-	bad := func(err error) error { return fmt.Errorf("config: %s line %d: %w", path, badLine(data), err) }
-	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
+	root, err := textfile.ParseJSON(data)
+	if err != nil {
+		return fmt.Errorf("config: %s %w", path, err)
+	}
+	members, ok := root.Members()
+	if !ok {
 		return fmt.Errorf("config: %s is not a JSON object", path)
 	}
 	seen := map[string]bool{}
-	for dec.More() {
-		t, err := dec.Token()
-		if err != nil {
-			return bad(err)
-		}
-		name, _ := t.(string)
-		var v any
-		if err := dec.Decode(&v); err != nil {
-			return bad(fmt.Errorf("%s: %w", name, err))
-		}
+	for _, m := range members {
+		// A key may be spelled like its flag.
+		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(m.Name)), "-", "_")
 		if name == "_comment" {
 			continue
 		}
 		if seen[name] {
-			return fmt.Errorf("%s: appears twice in %s", name, path)
+			return fmt.Errorf("%s: appears twice in %s, again in line %d", name, path, m.Line())
 		}
 		seen[name] = true
-		if err := c.setFromFile(name, v); err != nil {
-			return err
+		where := fmt.Sprintf(" (%s line %d)", path, m.Line())
+		if err := c.setMember(name, m.Value, where); err != nil {
+			return fmt.Errorf("%w%s", err, where)
 		}
-	}
-	if _, err := dec.Token(); err != nil {
-		return bad(err)
-	}
-	if _, err := dec.Token(); err != io.EOF {
-		return bad(errors.New("unexpected data after the JSON object"))
 	}
 	return nil
 }
 
-// badLine returns the line, from 1, where data stops being JSON.
-func badLine(data []byte) int {
-	var syntax *json.SyntaxError
-	at := len(data)
-	if err := json.Unmarshal(data, new(json.RawMessage)); errors.As(err, &syntax) {
-		at = int(syntax.Offset) - 1
+// setMember takes the value of a key in the file.
+func (c *Config) setMember(name string, member textfile.Value, where string) error {
+	var v any
+	dec := json.NewDecoder(bytes.NewReader(member.JSON()))
+	dec.UseNumber()
+	if err := dec.Decode(&v); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	before := data[:at]
-	if len(bytes.TrimSpace(data[at:])) == 0 { // the data ends too early
-		before = bytes.TrimRight(before, "\n")
+	if !member.IsUTF8() {
+		// An earlier version may have made a directory of the garbled name.
+		if dir, _ := v.(string); name != "data_dir" || !holdsBroker(dir) {
+			return fmt.Errorf("%s: the value %s: save the file as UTF-8", name, textfile.NotUTF8)
+		}
+		c.warnf("data_dir: the value %s; %q holds a broker's files and is used%s", textfile.NotUTF8, v, where)
 	}
-	return 1 + bytes.Count(before, []byte{'\n'})
+	if err := c.setFromFile(name, v); err != nil {
+		return err
+	}
+	if set, ok := c.values[name]; ok {
+		set.where = where
+		c.values[name] = set
+	}
+	return nil
 }
 
 func (c *Config) setFromFile(name string, v any) error {
@@ -101,7 +102,7 @@ func (c *Config) setFromFile(name string, v any) error {
 		}
 		c.values[name] = value{text: v.String(), source: "file"}
 	case string:
-		if k.kind == kindInt && !k.isTime() && (!k.canBeOff || v != "off") {
+		if k.kind == kindInt && !k.isTime() && (!k.canBeOff || !strings.EqualFold(v, "off")) {
 			return fmt.Errorf("%s: must be a whole number, not a string", name)
 		}
 		c.values[name] = value{text: v, source: "file"}
@@ -111,23 +112,22 @@ func (c *Config) setFromFile(name string, v any) error {
 	return nil
 }
 
-// readDigests reads a digest file: lower-case hex, one digest a line, blank
-// lines and
-// # comments allowed.
+// readDigests reads a digest file: one digest a line in hex. Blank lines and
+// comments behind # are allowed.
 func readDigests(path string) ([][32]byte, error) {
-	data, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("token_digest_file: %w", err)
 	}
 	var digests [][32]byte
-	for i, line := range strings.Split(string(data), "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
+	for i, line := range strings.Split(string(text), "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		if strings.TrimSpace(line) == "" {
 			continue
 		}
-		var d [32]byte
-		if n, err := hex.Decode(d[:], []byte(line[:min(len(line), 64)])); err != nil || n != 32 || len(line) != 64 || strings.ToLower(line) != line {
-			return nil, fmt.Errorf("token_digest_file: %s line %d is not a SHA-256 digest in lower-case hex; create one with mortarmq hash-token", path, i+1)
+		d, ok := parseDigest(line)
+		if !ok {
+			return nil, fmt.Errorf("token_digest_file: %s line %d is not a SHA-256 digest in hex; create one with mortarmq hash-token", path, i+1)
 		}
 		digests = append(digests, d)
 	}
@@ -135,4 +135,13 @@ func readDigests(path string) ([][32]byte, error) {
 		return nil, fmt.Errorf("token_digest_file: %s contains no digest", path)
 	}
 	return digests, nil
+}
+
+// parseDigest parses a SHA-256 digest in hex of either case.
+func parseDigest(text string) (digest [32]byte, ok bool) {
+	d, err := hex.DecodeString(strings.TrimSpace(text))
+	if err != nil || len(d) != len(digest) {
+		return digest, false
+	}
+	return [32]byte(d), true
 }

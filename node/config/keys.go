@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -121,8 +122,8 @@ func (k key) check(value string) (int64, error) {
 	if err != nil && k.kind == kindBytes {
 		n, err = ParseSize(value)
 	}
-	if ms, ok := ParseMillis(value); ok && k.isTime() {
-		n, err = ms, nil
+	if err != nil && k.isTime() {
+		n, err = units.Millis(value)
 	}
 	if err != nil {
 		what := "a whole number"
@@ -132,7 +133,7 @@ func (k key) check(value string) (int64, error) {
 		if k.kind == kindBytes {
 			what = `a number of bytes, or a size such as "64MiB"`
 		}
-		return 0, fmt.Errorf("%s: %q is not %s", k.name, value, what)
+		return 0, fmt.Errorf("%s: %q is not %s%s", k.name, value, what, units.Advice(err))
 	}
 	if n < k.min || n > k.max {
 		return 0, fmt.Errorf("%s: %s is out of range (%d to %d)", k.name, value, k.min, k.max)

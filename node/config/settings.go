@@ -29,7 +29,7 @@ func ParseSetting(name, text string, ofGroup bool) (op.Setting, uint64, error) {
 }
 
 func parseValue(info op.SettingInfo, text string) (uint64, error) {
-	if text == "default" {
+	if text = strings.TrimSpace(text); strings.EqualFold(text, "default") {
 		return op.Unset, nil
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
@@ -40,14 +40,14 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 		n, err = ParseSize(text)
 		ok, what = err == nil, "a size such as 4096 or 64KiB"
 	case info.Unit == op.UnitMillis:
-		n, ok = ParseMillis(text)
-		what = "a time such as 1500, 30s or 7d"
+		n, err = units.Millis(text)
+		ok, what = err == nil, "a time such as 1500, 30s or 7d"
 	case info.Unit == op.UnitBool:
-		n, ok = map[string]int64{"false": 0, "true": 1}[text]
+		n, ok = map[string]int64{"false": 0, "true": 1}[strings.ToLower(text)]
 		what = "true nor false"
 	}
 	if !ok {
-		return 0, fmt.Errorf("%s: %q is neither %s nor default", info.Name, text, what)
+		return 0, fmt.Errorf("%s: %q is neither %s nor default%s", info.Name, text, what, units.Advice(err))
 	}
 	if n < 0 || uint64(n) < info.Min || uint64(n) > info.Max {
 		return 0, fmt.Errorf("%s: %s is out of range (%d to %d)", info.Name, text, info.Min, info.Max)

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
 )
 
 // resolvePeerTLS reads the files for TLS between the nodes, if there are any.
@@ -19,7 +22,7 @@ func (c *Config) resolvePeerTLS() (err error) {
 	case len(c.Peers) == 0:
 		return errors.New("tls_peer_cert_file: a single node has no peers: remove it, or set peers")
 	}
-	c.PeerTLS, err = watch(c, "TLS of the peer port", keys, parseTLS(keys, tls.VersionTLS13, "required"))
+	c.PeerTLS, err = watch(c, "TLS of the peer port", keys, c.parseTLS(keys, tls.VersionTLS13, "required"))
 	return err
 }
 
@@ -37,19 +40,25 @@ func (c *Config) resolveTLS() (err error) {
 	case admins == "auto":
 		admins = clients
 	}
-	if c.ClientTLS, err = watch(c, "TLS of the client port", keys, parseTLS(keys, tls.VersionTLS12, clients)); err != nil {
+	if c.ClientTLS, err = watch(c, "TLS of the client port", keys, c.parseTLS(keys, tls.VersionTLS12, clients)); err != nil {
 		return err
 	}
-	c.AdminTLS, err = watch(c, "TLS of the admin port", keys, parseTLS(keys, tls.VersionTLS12, admins))
+	c.AdminTLS, err = watch(c, "TLS of the admin port", keys, c.parseTLS(keys, tls.VersionTLS12, admins))
 	return err
 }
 
 // parseTLS returns the parser for the files of keys: a certificate, its key,
 // and perhaps the authorities for the other end.
-func parseTLS(keys []string, versionMin uint16, auth string) func([][]byte) (*tls.Config, error) {
-	return func(files [][]byte) (*tls.Config, error) {
-		for i, f := range files { // package pem would skip the last block
-			if text := string(f); strings.Count(text, "-----BEGIN ") != strings.Count(text, "-----END ") {
+func (c *Config) parseTLS(keys []string, versionMin uint16, auth string) func([][]byte) (*tls.Config, error) {
+	if c.certificates == nil {
+		c.certificates = &certificates{inForce: map[string]validity{}, warned: map[string]expiryWarning{}}
+	}
+	return func(raw [][]byte) (*tls.Config, error) {
+		files := make([][]byte, len(raw))
+		for i := range raw {
+			files[i] = textfile.PEM(raw[i])
+			// Package pem would skip the last block.
+			if text := string(files[i]); strings.Count(text, "-----BEGIN ") != strings.Count(text, "-----END ") {
 				return nil, fmt.Errorf("%s: the file is cut off", keys[i])
 			}
 		}
@@ -58,9 +67,11 @@ func parseTLS(keys []string, versionMin uint16, auth string) func([][]byte) (*tl
 			return nil, fmt.Errorf("%s and %s: %w", keys[0], keys[1], err)
 		}
 		config := &tls.Config{MinVersion: versionMin, Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true}
+		validities := map[string]validity{keys[0]: validityOf(files[0], false)}
 		if len(files) == 2 {
-			return config, nil
+			return config, c.certificates.replace(validities, time.Now())
 		}
+		validities[keys[2]] = validityOf(files[2], true)
 		trusted := x509.NewCertPool()
 		if !trusted.AppendCertsFromPEM(files[2]) {
 			return nil, fmt.Errorf("%s: the file has no certificate in PEM", keys[2])
@@ -69,6 +80,6 @@ func parseTLS(keys []string, versionMin uint16, auth string) func([][]byte) (*tl
 		if auth == "optional" {
 			config.ClientAuth = tls.VerifyClientCertIfGiven
 		}
-		return config, nil
+		return config, c.certificates.replace(validities, time.Now())
 	}
 }

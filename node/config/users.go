@@ -1,27 +1,58 @@
 package config
 
 import (
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
 // fileUser is a user as the users file has it (docs/access.md).
 type fileUser struct {
-	Name               string   `json:"name"`
-	Digests            []string `json:"digests"`
-	Publish            []string `json:"publish"`
-	Consume            []string `json:"consume"`
-	Create             []string `json:"create"`
-	Delete             []string `json:"delete"`
-	Operate            []string `json:"operate"`
-	Monitor            bool     `json:"monitor"`
-	MaxConnections     int64    `json:"max_connections"`
-	PublishesPerSecond int64    `json:"publishes_per_second"`
-	BytesPerSecond     int64    `json:"bytes_per_second"`
+	Name               string    `json:"name"`
+	Digests            oneOrMore `json:"digests"`
+	Publish            oneOrMore `json:"publish"`
+	Consume            oneOrMore `json:"consume"`
+	Create             oneOrMore `json:"create"`
+	Delete             oneOrMore `json:"delete"`
+	Operate            oneOrMore `json:"operate"`
+	Monitor            bool      `json:"monitor"`
+	MaxConnections     int64     `json:"max_connections"`
+	PublishesPerSecond int64     `json:"publishes_per_second"`
+	BytesPerSecond     size      `json:"bytes_per_second"`
+}
+
+// oneOrMore is a list of strings, or a single one without the brackets.
+type oneOrMore []string
+
+func (l *oneOrMore) UnmarshalJSON(data []byte) error {
+	if data[0] == '"' {
+		data = slices.Concat([]byte("["), data, []byte("]"))
+	}
+	if json.Unmarshal(data, (*[]string)(l)) != nil {
+		return errors.New("must be a string or a list of strings")
+	}
+	for i, text := range *l {
+		(*l)[i] = strings.TrimSpace(text)
+	}
+	return nil
+}
+
+// size is a number of bytes, or a string such as "10MB".
+type size int64
+
+func (s *size) UnmarshalJSON(data []byte) error {
+	if json.Unmarshal(data, (*int64)(s)) == nil {
+		return nil
+	}
+	n, err := units.Size(strings.Trim(string(data), `"`))
+	*s = size(n)
+	return err
 }
 
 // resolveUsers reads the users file, if there is one.
@@ -34,35 +65,50 @@ func (c *Config) resolveUsers() (err error) {
 		return errors.New("users_file and token_digest_file: set only one; give the digests to a user")
 	}
 	c.Users, err = watch(c, "users", keys, func(files [][]byte) (*access.Users, error) {
-		users, err := parseUsers(files[0])
+		users, warnings, err := parseUsers(files[0])
 		if err != nil {
 			return nil, fmt.Errorf("users_file: %w", err)
+		}
+		for _, w := range warnings {
+			c.warnf("users_file: %s", w)
 		}
 		return users, nil
 	})
 	return err
 }
 
+var errNotUsers = errors.New(`the file must be one object, {"users": [...]}`)
+
 // parseUsers parses a users file. One that is half written is no JSON, so it
 // removes nobody.
-func parseUsers(text []byte) (*access.Users, error) {
-	var file struct {
-		Users []fileUser `json:"users"`
+func parseUsers(data []byte) (users *access.Users, warnings []string, err error) {
+	root, err := textfile.ParseJSON(data)
+	if err != nil {
+		return nil, nil, err
 	}
-	if err := unmarshalStrict(string(text), &file); err != nil {
-		return nil, err
+	var check usersCheck
+	if err := check.file(root); err != nil {
+		return nil, nil, err
 	}
-	if file.Users == nil || !json.Valid(text) {
-		return nil, errors.New(`the file must be one object, {"users": [...]}`)
+	// Of two lists the last one counts alone. Package json would merge them.
+	var file []fileUser
+	members, _ := root.Members()
+	if len(members) == 0 || json.Unmarshal(members[len(members)-1].JSON(), &file) != nil || file == nil {
+		return nil, nil, errNotUsers
 	}
-	list := make([]access.User, len(file.Users))
-	for i, f := range file.Users {
+	users, err = usersOf(file)
+	return users, check.warnings, err
+}
+
+func usersOf(file []fileUser) (*access.Users, error) {
+	list := make([]access.User, len(file))
+	for i, f := range file {
 		u := &list[i]
 		u.Name, u.Monitor = f.Name, f.Monitor
-		u.Quota = access.Quota{Connections: f.MaxConnections, PublishesPerSecond: f.PublishesPerSecond, BytesPerSecond: f.BytesPerSecond}
+		u.Quota = access.Quota{Connections: f.MaxConnections, PublishesPerSecond: f.PublishesPerSecond, BytesPerSecond: int64(f.BytesPerSecond)}
 		for k, digest := range f.Digests {
-			d, err := hex.DecodeString(digest)
-			if err != nil || len(d) != len(access.Digest{}) { // not quoted: it may be the token
+			d, ok := parseDigest(digest)
+			if !ok { // not quoted: it may be the token
 				return nil, fmt.Errorf("user %q: digest %d is not a SHA-256 digest in hex; create one with mortarmq new-token", f.Name, k+1)
 			}
 			u.Digests = append(u.Digests, access.Digest(d))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 )
@@ -23,6 +24,8 @@ type loop struct {
 	now     clock.Instant // of the last turn
 	inline  inlineWrites
 	watch   watchdog
+
+	wrongTokens rarelog.Warning
 
 	// Inputs and effects of a turn, whose memory is used again.
 	in          []node.Input
@@ -170,7 +173,7 @@ func (l *loop) turn() {
 		l.log.Log(context.Background(), slog.Level(r.Level), r.Text)
 	}
 	for _, a := range l.out.Audits {
-		l.log.Info("audit", "user", a.User, "from", a.From, "action", a.Action, "result", a.Result.String())
+		l.logAudit(a)
 	}
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)

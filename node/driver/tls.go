@@ -5,9 +5,9 @@ package driver
 import (
 	"crypto/tls"
 	"log/slog"
-	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/rarelog"
 	"github.com/mortarmq/mortarmq/net/tcp"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -15,8 +15,6 @@ import (
 const (
 	peerHandshakeTimeout   = 3 * time.Second
 	clientHandshakeTimeout = wire.AuthTimeoutMillis * time.Millisecond
-	// handshakeLogEvery bounds what strangers can write into the log.
-	handshakeLogEvery = 10 * time.Second
 )
 
 // peerLayer returns the layer between nodes for config, which may be nil.
@@ -41,14 +39,6 @@ func clientLayer(config func() *tls.Config, log *slog.Logger) tcp.Layer {
 // logRarely returns a function that logs a failed handshake, unless it has just
 // logged one.
 func logRarely(log *slog.Logger, text string) func(string, error) {
-	var mu sync.Mutex
-	var loggedAt time.Time
-	return func(remote string, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if time.Since(loggedAt) >= handshakeLogEvery {
-			loggedAt = time.Now()
-			log.Warn(text, "remote", remote, "error", err)
-		}
-	}
+	var w rarelog.Warning
+	return func(remote string, err error) { w.Log(log, text, "remote", remote, "error", err) }
 }

@@ -40,4 +40,11 @@ func reload(c *config.Config, setUsers func(*access.Users), log *slog.Logger) {
 			log.Info("reloaded", "what", w.Name)
 		}
 	}
+	logWarnings(c, log)
+}
+
+func logWarnings(c *config.Config, log *slog.Logger) {
+	for _, text := range c.TakeWarnings(time.Now()) {
+		log.Warn(text)
+	}
 }

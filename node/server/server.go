@@ -52,6 +52,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	if o.Disk == nil && backup.Holds(c.DataDir) {
 		return nil, fmt.Errorf("data_dir: %s is a backup, by the name op-NUMBER: make a data directory of it with mortarmq restore", c.DataDir)
 	}
+	logWarnings(c, o.Log)
 	// The ports come first: a start that fails because of a port leaves no
 	// directory.
 	var port stdnet.Listener
@@ -70,7 +71,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	}
 	if port != nil {
 		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{
-			Users: c.Users, TLS: c.AdminTLS, Log: o.Log,
+			Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log,
 			TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		})
 	}

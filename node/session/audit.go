@@ -7,7 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Audit says who created or deleted a topic, and from where.
+// Audit says who created or deleted a topic, and from where. With the result
+// AUTH_FAILED it says from where a wrong token came.
 type Audit struct {
 	User, From, Action string
 	Result             wire.Code // CodeOK, or one whose outcome is unknown
@@ -27,6 +28,11 @@ func (r request) audit() {
 		a.User = r.c.user.Name
 	}
 	r.c.conns.audits.proposed[r.ref()] = a
+}
+
+func (c *conn) auditWrongToken() {
+	as := &c.conns.audits
+	as.done = append(as.done, Audit{User: access.Nobody, From: c.remote, Action: "connect", Result: wire.CodeAuthFailed})
 }
 
 // onOutcome keeps an audit if its op has changed something, or may have.

@@ -28,6 +28,7 @@ func (s *Sessions) connect(c *conn, f wire.Frame) {
 	}
 	login, ok := s.authenticate(m.Token)
 	if !ok { // onTimer refuses the request after the delay
+		c.auditWrongToken()
 		c.state = connFailing
 		c.dropInput()
 		c.closeAt = s.now.Add(authFailDelay)

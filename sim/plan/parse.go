@@ -47,7 +47,8 @@ func Parse(text string) (*Plan, error) {
 func isComment(line string) bool { return line == "" || line[0] == '#' }
 
 func (p *Plan) parseStatement(line string) error {
-	word, rest, _ := strings.Cut(line, " ")
+	word := strings.Fields(line)[0]
+	rest := strings.TrimSpace(line[len(word):])
 	fields := strings.Fields(rest)
 	var err error
 	switch {

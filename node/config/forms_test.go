@@ -1,0 +1,130 @@
+package config
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// loadFile loads a configuration whose flag names a file with that text. It also
+// returns the warnings.
+func loadFile(t *testing.T, flag, text string) (*Config, string, error) {
+	t.Helper()
+	c, err := Load([]string{flag, write(t, "file", text)}, io.Discard)
+	if err != nil {
+		return nil, "", err
+	}
+	return c, strings.Join(c.TakeWarnings(time.Now()), "\n"), nil
+}
+
+// windows returns ASCII text as PowerShell saves it: UTF-16 with CRLF.
+func windows(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(text, "\n", "\r\n"), ""), "\x00") + "\x00"
+}
+
+// Goal: a configuration means the same however it is saved and spelled.
+func TestConfigForms(t *testing.T) {
+	const clean = "{\"log_level\": \"warn\",\n\"segment_max_bytes\": 1572864}\n"
+	for _, text := range []string{
+		"\uFEFF" + clean, windows(clean), "// f\xfcr prod\n" + clean, strings.Replace(clean, "}", ",}", 1),
+		`{"Log-Level": " WARN ", "segment_max_bytes": "1.5 MiB", "_comment": "f` + "\xfc" + `r"}`,
+	} {
+		if c, warnings, err := loadFile(t, "--config", text); err != nil || warnings != "" || c.LogLevel != "warn" || c.SegmentMaxBytes != 3<<19 {
+			t.Errorf("%q: %s, %v", text, warnings, err)
+		}
+	}
+	for text, want := range map[string]string{
+		"{\n\"data_dir\": \"m\xfcq\"}": "not UTF-8", "{\n\"segment_max_bytes\": \"64M\"}": "write 64MB for", "{\n\"nod_id\": 1}": "did you mean",
+	} {
+		if _, _, err := loadFile(t, "--config", text); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "line 2") {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+// Goal: ~ is the home directory, unless a broker already lives under that name.
+func TestTilde(t *testing.T) {
+	t.Chdir(t.TempDir())
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("USERPROFILE", home)
+	if err := os.MkdirAll("~/mq", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if c, _, err := loadFile(t, "--config", `{"data_dir": "~/mq"}`); err != nil || c.DataDir != filepath.Join(home, "mq") {
+		t.Fatal(c, err)
+	}
+	if err := os.WriteFile("~/mq/"+format.SuperblockName, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if c, warnings, err := loadFile(t, "--config", `{"data_dir": "~/mq"}`); err != nil || c.DataDir != "~/mq" || !strings.Contains(warnings, "holds a broker's files") {
+		t.Fatal(c, warnings, err)
+	}
+}
+
+// Goal: users and digests mean the same however they are saved and spelled. A
+// repeated key gets a warning, and a mistake its line.
+func TestUsersAndDigestForms(t *testing.T) {
+	digest := "AB" + strings.Repeat("0", 62)
+	for _, text := range []string{"\uFEFF" + digest, windows(digest + "\n"), "# f\xfcr\n\n " + digest + " # shop\n"} {
+		if c, _, err := loadFile(t, "--token-digest-file", text); err != nil || !reflect.DeepEqual(c.TokenDigests, [][32]byte{{0xab}}) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+	want := &access.User{Name: "u", Digests: []access.Digest{{0xab}}, Rules: []access.Rule{{Rights: access.Publish, Pattern: "orders"}}, Quota: access.Quota{BytesPerSecond: 1e7}}
+	user := `{"name": "u", "digests": "` + digest + `", "publish": "orders", "bytes_per_second": "10MB",},`
+	for text, warning := range map[string]string{
+		windows(`{"Users": [` + user + "\n]} // end"):                           "",
+		`{"users": [{"publish": ["x"],` + "\n" + user[1:] + "]}":                `line 2: "publish" appears twice`,
+		`{"users": [{"name": "a", "operate": [">"]}], "users": [` + user + "]}": `"users" appears twice`,
+	} {
+		c, warnings, err := loadFile(t, "--users-file", text)
+		if err != nil || !reflect.DeepEqual(c.Users().Find(access.Digest{0xab}).User, want) || !strings.Contains(warnings, warning) || (warnings == "") != (warning == "") {
+			t.Errorf("%q: %s, %v", text, warnings, err)
+		}
+	}
+	for member, cause := range map[string]string{
+		`"publish": 1`: "a list of strings", `"monitor": "yes"`: "true or false", `"max_connections": 1.5`: "whole number", `"read": []`: "unknown field",
+	} {
+		if _, _, err := loadFile(t, "--users-file", "{\"users\": [{\n"+member+"}]}"); err == nil || !strings.Contains(err.Error(), cause) || !strings.Contains(err.Error(), "line 2") {
+			t.Errorf("%s: %v", member, err)
+		}
+	}
+}
+
+// Goal: a secret keeps the bytes that earlier versions use, and an odd file gets
+// a warning.
+func TestSecretForms(t *testing.T) {
+	const secret = "0123456789abcdef"
+	for _, tc := range []struct{ file, want, warning string }{
+		{" " + secret + " \r\n\r\n", secret, ""},
+		{"\uFEFF" + secret + "\n", "\uFEFF" + secret, "BOM"},
+		{windows(secret), windows(secret), "UTF-16"},
+		{secret + "\r\n" + secret, secret + "\r\n" + secret, "CRLF"},
+		{secret + "\xfc", secret + "\xfc", "Latin-1"},
+	} {
+		c := &Config{}
+		got := string(c.secretOf("f", []byte(tc.file)))
+		if warnings := strings.Join(c.warnings, ""); got != tc.want || !strings.Contains(warnings, tc.warning) || (warnings == "") != (tc.warning == "") {
+			t.Errorf("%q: %q, %s", tc.file, got, warnings)
+		}
+	}
+}
+
+// Goal: an admin port that is open to all gets a warning.
+func TestOpenAdminPort(t *testing.T) {
+	digests := " --token-digest-file " + write(t, "digests", strings.Repeat("0", 64))
+	for flags, want := range map[string]int{"": 0, "--listen-admin 0.0.0.0:1": 1, "--listen-admin :1": 1, "--listen-admin 0.0.0.0:1" + digests: 0} {
+		c, err := Load(strings.Fields(flags), io.Discard)
+		if err != nil || len(c.TakeWarnings(time.Now())) != want {
+			t.Errorf("%s: %v", flags, err)
+		}
+	}
+}

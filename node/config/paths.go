@@ -1,0 +1,55 @@
+package config
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/node/format"
+)
+
+// tidy returns a value as the checks expect it. Letter case and spaces matter
+// only in paths.
+func (c *Config) tidy(k key, text string) (string, error) {
+	switch {
+	case k.name == "data_dir":
+		return c.dataDirOf(text)
+	case strings.HasSuffix(k.name, "_file"):
+		return textfile.Path(text), nil
+	}
+	text = strings.TrimSpace(text)
+	if len(k.choices) > 0 || strings.EqualFold(text, "off") {
+		return strings.ToLower(text), nil
+	}
+	return text, nil
+}
+
+// dataDirOf returns the directory that a value of data_dir means.
+func (c *Config) dataDirOf(text string) (string, error) {
+	if text != strings.TrimSpace(text) {
+		c.warnf("data_dir: %q begins or ends with a space, which is part of the directory's name", text)
+	}
+	expanded, err := textfile.ExpandHome(text)
+	// Earlier versions took ~ for a name. The broker must not start empty
+	// somewhere else.
+	if expanded != text && holdsBroker(text) {
+		c.warnf("data_dir: ./%s holds a broker's files, so it is used and not the home directory: move it, or write ./%s", text, text)
+		return text, nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("data_dir: %w", err)
+	}
+	return expanded, nil
+}
+
+// holdsBroker reports whether dir has a broker's files, even damaged ones.
+func holdsBroker(dir string) bool {
+	for _, name := range []string{format.SuperblockName, format.JournalDir} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,83 @@
+package config
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
+)
+
+// repeatsMax bounds the warnings about one users file.
+const repeatsMax = 20
+
+// usersCheck looks at a users file key by key. Package json alone names no
+// line, speaks of Go's types, and overlooks a repeated key.
+type usersCheck struct{ warnings []string }
+
+func (uc *usersCheck) file(root textfile.Value) error {
+	members, _ := root.Members()
+	uc.warnOfRepeats(members)
+	for _, m := range members {
+		users, isList := m.Elements()
+		if !strings.EqualFold(m.Name, "users") || !isList && string(m.JSON()) != "null" {
+			return fmt.Errorf("line %d: %q: %w", m.Line(), m.Name, errNotUsers)
+		}
+		for _, user := range users {
+			if err := uc.user(user); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (uc *usersCheck) user(user textfile.Value) error {
+	members, ok := user.Members()
+	if !ok {
+		return fmt.Errorf(`line %d: a user must be an object, {"name": ...}`, user.Line())
+	}
+	uc.warnOfRepeats(members)
+	for _, m := range members {
+		if err := checkUserKey(m); err != nil {
+			return fmt.Errorf("line %d: %q: %w", m.Line(), m.Name, err)
+		}
+	}
+	return nil
+}
+
+// checkUserKey checks that a user may have the key, and the type of its value.
+func checkUserKey(m textfile.Member) error {
+	if !m.IsUTF8() {
+		return errors.New("the value " + textfile.NotUTF8 + ": save the file as UTF-8")
+	}
+	var names []string
+	for field := range reflect.TypeFor[fileUser]().Fields() {
+		name := field.Tag.Get("json")
+		if !strings.EqualFold(name, m.Name) {
+			names = append(names, name)
+			continue
+		}
+		err := json.Unmarshal(m.JSON(), reflect.New(field.Type).Interface())
+		if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			what := map[reflect.Kind]string{reflect.String: "a string", reflect.Bool: "true or false", reflect.Int64: "a whole number"}
+			return errors.New("must be " + what[field.Type.Kind()])
+		}
+		return err
+	}
+	return errors.New("unknown field; a user has " + strings.Join(names, ", "))
+}
+
+// warnOfRepeats only warns, because such files were always accepted.
+func (uc *usersCheck) warnOfRepeats(members []textfile.Member) {
+	seen := map[string]bool{}
+	for _, m := range members {
+		name := strings.ToLower(m.Name)
+		if seen[name] && len(uc.warnings) < repeatsMax {
+			uc.warnings = append(uc.warnings, fmt.Sprintf("line %d: %q appears twice, and the later value replaces the earlier one", m.Line(), m.Name))
+		}
+		seen[name] = true
+	}
+}
