@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -24,7 +25,10 @@ func (c *call) adminClient(ctx context.Context) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return admin.New(admin.Options{Addrs: addrs, Token: token, TLS: c.tls, RetryTimeout: startingTimeout})
+	if !fitsHTTP(token) {
+		return nil, noBrokerError{fmt.Errorf("--token-file: %s has several lines or a control character, which the admin port cannot take", c.tokenFile)}
+	}
+	return admin.New(admin.Options{Addrs: addrs, TokenFunc: c.credentials.token, TLSFunc: c.credentials.tlsFunc(), RetryTimeout: startingTimeout})
 }
 
 // withAdmin makes a command of a function that uses the admin port.
@@ -34,8 +38,17 @@ func withAdmin(run func(context.Context, *call, *admin.Client) error) func(conte
 		if err != nil {
 			return err
 		}
-		return c.adminError(run(ctx, c, a))
+		err = run(ctx, c, a)
+		if c.credentials.tryVerbatim(err, fitsHTTP) { // the refusal had no effect
+			err = run(ctx, c, a)
+		}
+		return c.adminError(err)
 	}
+}
+
+// fitsHTTP reports whether a header can carry the token.
+func fitsHTTP(token string) bool {
+	return !strings.ContainsFunc(token, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
 // adminError adds to an error of the admin port which flag may help. A request
@@ -47,8 +60,8 @@ func (c *call) adminError(err error) error {
 		return fmt.Errorf("%w; use --admin to set another address", err)
 	case errors.Is(err, client.ErrNoBroker):
 		return fmt.Errorf("%w: %s", err, noBrokerHint(err, "--admin"))
-	case errors.Is(err, client.ErrUnauthorized) && c.tokenFile == "":
-		return errNoToken
+	case errors.Is(err, client.ErrUnauthorized):
+		return c.credentials.explain(err)
 	case errors.As(err, &refused) && refused.Code == wire.CodeMalformedPayload:
 		return usagef("%s", refused.Message)
 	}

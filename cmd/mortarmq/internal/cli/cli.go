@@ -12,7 +12,6 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -53,9 +52,10 @@ type call struct {
 	tokenFile string
 	yes       bool // of a destructive command
 	tlsFlags  tlsFlags
-	tls       *tls.Config // of tlsFlags; nil for none
 	json      bool
 	values    any // the values of the command's own flags
+
+	credentials credentials // of tokenFile and tlsFlags
 
 	lost      atomic.Bool // the client of dial has no connection
 	benchAddr string      // where the load generator connects

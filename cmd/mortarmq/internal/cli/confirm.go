@@ -23,6 +23,7 @@ func (c *call) confirm(ctx context.Context, format string, args ...any) error {
 	if err != nil {
 		fmt.Fprintln(c.Stderr)
 	} else if answer := strings.ToLower(strings.TrimSpace(line)); answer == "y" || answer == "yes" {
+		c.yes = true // a second try does not ask again
 		return nil
 	}
 	return errNotConfirmed

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // dialTimeout limits the search for a broker.
@@ -17,39 +17,60 @@ var dialTimeout = 10 * time.Second
 // dial connects to the broker. It reports on stderr when the connection is lost
 // or restored.
 func (c *call) dial(ctx context.Context) (*client.Client, error) {
-	token, err := c.token(ctx)
-	if err != nil {
+	if _, err := c.token(ctx); err != nil {
 		return nil, err
 	}
 	addrs, err := c.addrList()
 	if err != nil {
 		return nil, err
 	}
-	connected, lost := atomic.Bool{}, &c.lost
-	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, TLS: c.tls, DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
+	o := client.Options{
+		Addrs: addrs, TokenFunc: c.credentials.token, TLSFunc: c.credentials.tlsFunc(), DialTimeout: dialTimeout,
+		OnConnection: c.reportConnections(ctx),
+	}
+	cl, err := client.Dial(ctx, o)
+	if c.credentials.tryVerbatim(err, func(token string) bool { return len(token) <= wire.MaxTokenLen }) {
+		c.lost.Store(false)
+		o.OnConnection = c.reportConnections(ctx)
+		cl, err = client.Dial(ctx, o)
+	}
+	if errors.Is(err, client.ErrNoBroker) {
+		return nil, noBrokerError{fmt.Errorf("%w: %s", err, noBrokerHint(err, "--addr"))}
+	}
+	return cl, c.credentials.explain(err)
+}
+
+// reportConnections returns a function for client.Options.OnConnection.
+func (c *call) reportConnections(ctx context.Context) func(string, error) {
+	// The calls come one after the other.
+	var connected, toldNoLeader bool
+	return func(addr string, err error) {
 		switch {
 		case ctx.Err() != nil: // the command is about to end and has printed its last message
-		case err != nil && !connected.Load() && strings.Contains(err.Error(), "the leader is at "): // a follower
-		case err != nil && lost.Swap(true):
-		case err != nil && connected.Load():
-			fmt.Fprintf(c.Stderr, "mortarmq: connection to %s lost (%s), trying again\n", addr, errorText(err))
-		case err != nil && !errors.Is(err, client.ErrUnauthorized):
-			fmt.Fprintf(c.Stderr, "mortarmq: no connection to %s (%s), trying again\n", addr, errorText(err))
 		case err == nil:
-			connected.Store(true)
-			if lost.Swap(false) {
+			connected, toldNoLeader = true, false
+			if c.lost.Swap(false) {
 				fmt.Fprintf(c.Stderr, "mortarmq: connected to %s\n", addr)
 			}
+		case !connected && strings.Contains(err.Error(), "the leader is at "): // a follower
+		case knowsNoLeader(err) && !toldNoLeader:
+			// Only the first loss of a row is told, but this one has the cause.
+			toldNoLeader = true
+			c.lost.Store(true)
+			fmt.Fprintf(c.Stderr, "mortarmq: no connection to %s (%s: %s), trying again\n", addr, errorText(err), hintNoLeader)
+		case c.lost.Swap(true):
+		case connected:
+			fmt.Fprintf(c.Stderr, "mortarmq: connection to %s lost (%s), trying again\n", addr, errorText(err))
+		case !errors.Is(err, client.ErrUnauthorized):
+			fmt.Fprintf(c.Stderr, "mortarmq: no connection to %s (%s), trying again\n", addr, errorText(err))
 		}
-	}})
-	switch {
-	case errors.Is(err, client.ErrNoBroker):
-		return nil, noBrokerError{fmt.Errorf("%w: %s", err, noBrokerHint(err, "--addr"))}
-	case errors.Is(err, client.ErrUnauthorized) && token == "":
-		return nil, errNoToken
 	}
-	return cl, err
 }
+
+const hintNoLeader = "an election is under way, or there is no quorum of two nodes"
+
+// knowsNoLeader reports whether a node has answered, and knew no leader.
+func knowsNoLeader(err error) bool { return strings.Contains(err.Error(), "does not know who leads") }
 
 // declareTopic creates the command's topic if it does not exist. It reports
 // that, because the name may be mistyped.

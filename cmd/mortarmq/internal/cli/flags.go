@@ -2,10 +2,7 @@ package cli
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	stdnet "net"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -26,25 +23,6 @@ func (c *call) commonFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.tokenFile, "token-file", value(c.tokenFile, "MORTARMQ_TOKEN_FILE", ""), "file that holds the client token")
 	c.tlsFlags.define(f, c.Getenv)
 	f.BoolVar(&c.json, "json", c.json, "print JSON")
-}
-
-// token returns the client token from --token-file, without the newline at its
-// end. It also sets c.tls, so nothing gets the token without what protects it.
-func (c *call) token(ctx context.Context) (string, error) {
-	if err := c.loadTLS(ctx); err != nil {
-		return "", err
-	}
-	if c.tokenFile == "" {
-		return "", nil
-	}
-	data, err := unlessInterrupted(ctx, func() ([]byte, error) { return os.ReadFile(c.tokenFile) }) // the file may be a pipe
-	switch {
-	case errors.Is(err, errInterrupted):
-		return "", err
-	case err != nil:
-		return "", usagef("--token-file: %v", err)
-	}
-	return strings.TrimRight(string(data), "\r\n"), nil
 }
 
 // addrList returns the addresses of --addr.

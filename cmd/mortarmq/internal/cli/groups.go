@@ -52,7 +52,7 @@ func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 func groupsResetFlags(f *pflag.FlagSet, c *call) {
 	o := &admin.ResetOptions{}
 	c.values = o
-	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31T12:00:00Z, -15m or -7d, which means the first message that is not older")
+	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31, 2026-01-31T12:00:00Z, -15m or -7d, which means the first message that is not older")
 	partitionsFlag(f, &o.Partitions)
 	f.BoolVar(&o.DryRun, "dry-run", false, "print where the group would go, and change nothing")
 }
@@ -63,6 +63,7 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 	if o.To == "" {
 		return usagef("--to is missing: earliest, latest, a sequence or a time")
 	}
+	c.resolveResetTo(ctx, a, o)
 	if !o.DryRun {
 		if err := c.confirm(ctx, "Move group %q at %s to %s in %s?", c.args[0], c.admin, o.To, partitionsText(o.Partitions)); err != nil {
 			return err

@@ -9,24 +9,27 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// hashToken prints the digest of the token on standard input. A newline at the
-// end is not part of the token.
+// hashToken prints the digest of the token on standard input. It reads the token
+// as --token-file does.
 func hashToken(_ context.Context, c *call) error {
 	data, err := io.ReadAll(io.LimitReader(c.Stdin, wire.MaxFrameLenBeforeConnect))
 	if err != nil {
 		return usagef("reading the token: %v", err)
 	}
-	token := strings.TrimRight(string(data), "\r\n")
+	token := textfile.Token(data)
 	if token == "" {
 		return usagef("the token on standard input is empty")
 	}
 	if len(token) > 65535 {
 		return usagef("the token is longer than 65535 bytes")
+	}
+	if verbatim := verbatimToken(data); verbatim != token {
+		fmt.Fprintf(c.Stderr, "mortarmq: warning: white space around the token and a byte order mark are left out, and UTF-16 is decoded; for a client that sends the bytes as they are, the digest is %x\n", sha256.Sum256([]byte(verbatim)))
 	}
 	sum := sha256.Sum256([]byte(token))
 	_, err = fmt.Fprintln(c.Stdout, hex.EncodeToString(sum[:]))

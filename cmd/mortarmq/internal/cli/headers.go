@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"errors"
+	"strconv"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -47,19 +48,36 @@ func (h headersCell) String() string {
 }
 
 // headersEnv returns the variables for the command of --exec. Of headers with
-// the same variable the first counts, so it comes last.
+// the same variable the first has it, and later ones get _2, _3 and so on.
 func headersEnv(headers client.Headers) []string {
+	names, taken := make([]string, len(headers)), map[string]bool{}
+	for i, h := range headers {
+		if name := headerVariable(h.Name); !taken[name] {
+			names[i] = name
+			taken[name] = true
+		}
+	}
 	env := make([]string, len(headers))
 	for i, h := range headers {
-		name := strings.Map(func(r rune) rune {
-			if 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
-				return r
+		// A number never takes the variable of a header such as a-2.
+		for n := 2; names[i] == ""; n++ {
+			if name := headerVariable(h.Name) + "_" + strconv.Itoa(n); !taken[name] {
+				names[i] = name
+				taken[name] = true
 			}
-			return '_'
-		}, strings.ToUpper(h.Name))
-		env[len(env)-1-i] = "MORTARMQ_HEADER_" + name + "=" + strings.ReplaceAll(h.Value, "\x00", "")
+		}
+		env[i] = names[i] + "=" + strings.ReplaceAll(h.Value, "\x00", "")
 	}
 	return env
+}
+
+func headerVariable(name string) string {
+	return "MORTARMQ_HEADER_" + strings.Map(func(r rune) rune {
+		if 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' {
+			return r
+		}
+		return '_'
+	}, strings.ToUpper(name))
 }
 
 // benchHeaderMin is the size of a header of bench without its value.

@@ -126,8 +126,8 @@ func TestHeaderFlags(t *testing.T) {
 			t.Errorf("%d bytes for %d", len(c.headers), size)
 		}
 	}
-	env := headersEnv(client.Headers{{Name: "a-b", Value: "1\x00"}, {Name: "A=b", Value: "2"}})
-	if !slices.Equal(env, []string{"MORTARMQ_HEADER_A_B=2", "MORTARMQ_HEADER_A_B=1"}) {
+	env := headersEnv(client.Headers{{Name: "a-b", Value: "1\x00"}, {Name: "A=b", Value: "2"}, {Name: "a-b-2", Value: "3"}})
+	if !slices.Equal(env, []string{"MORTARMQ_HEADER_A_B=1", "MORTARMQ_HEADER_A_B_3=2", "MORTARMQ_HEADER_A_B_2=3"}) {
 		t.Error(env)
 	}
 	for _, line := range []string{"pub t --header a", "pub t --header =b", "pub t --header é=b", "bench --header-bytes 3"} {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -14,6 +15,8 @@ type printer struct {
 	json   *json.Encoder // writes to out, one line per message
 	format string
 	line   []byte
+
+	toTerminal bool
 }
 
 func newPrinter(c *call, format string) (*printer, error) {
@@ -22,7 +25,7 @@ func newPrinter(c *call, format string) (*printer, error) {
 	}
 	switch format {
 	case "plain", "tsv", "json":
-		p := &printer{out: bufio.NewWriterSize(&c.output, 256<<10), format: format}
+		p := &printer{out: bufio.NewWriterSize(&c.output, 256<<10), format: format, toTerminal: terminal.Is(c.Stdout)}
 		p.json = json.NewEncoder(p.out)
 		p.json.SetEscapeHTML(false)
 		return p, nil
@@ -56,7 +59,11 @@ func (p *printer) record(r *api.Record) error {
 func (p *printer) print(m *message) error {
 	switch p.format {
 	case "tsv":
-		_, err := fmt.Fprintln(p.out, tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers}))
+		line := tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers})
+		if p.toTerminal {
+			line = escapeControls(line)
+		}
+		_, err := fmt.Fprintln(p.out, line)
 		return err
 	case "json":
 		m.Content = api.MakeContent(m.key, m.value)

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -23,6 +22,7 @@ type pubOptions struct {
 	key       string
 	separator string
 	size      int
+	text      bool
 	rate      float64
 
 	producerID string
@@ -36,6 +36,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
+	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
 	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
@@ -59,6 +60,8 @@ func (o *pubOptions) validate() error {
 		return usagef("--key and --key-separator cannot be combined")
 	case o.size != 0 && o.separator != "":
 		return usagef("--size and --key-separator cannot be combined")
+	case o.size != 0 && o.text:
+		return usagef("--size and --text cannot be combined")
 	case o.size < 0 || o.size > wire.MaxValueLen:
 		return usagef("--size must be 1 to %d", wire.MaxValueLen)
 	case o.json.used() && (o.size != 0 || o.separator != ""):
@@ -88,7 +91,7 @@ func pub(ctx context.Context, c *call) error {
 	}
 	in := c.Stdin
 	if o.file != "" {
-		f, err := unlessInterrupted(ctx, func() (*os.File, error) { return os.Open(o.file) }) // the file may be a pipe
+		f, err := unlessInterrupted(ctx, func() (*os.File, error) { return os.Open(textfile.Path(o.file)) }) // the file may be a pipe
 		switch {
 		case errors.Is(err, errInterrupted):
 			return err
@@ -134,9 +137,9 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	}
 	defer cl.Close()
 	counts.begun = true
-	input := o.scanner(newInterruptibleReader(ctx, in))
-	if !input.Scan() { // without a message no topic is created
-		return inputError(input, counts)
+	input := newPubLines(o, newInterruptibleReader(ctx, in), c.Stderr)
+	if !input.scan() { // without a message no topic is created
+		return input.err()
 	}
 	if err := c.declareTopic(ctx, cl); err != nil {
 		return err
@@ -161,6 +164,9 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	context.AfterFunc(ctx, func() { time.AfterFunc(pubAnswerTimeout, giveUp) })
 	flushErr := p.Close(waiting)
 	progress()
+	if counts.sent.Load() > 0 {
+		o.json.warnOfAbsentFields(c.Stderr)
+	}
 	return errors.Join(err, counts.failure(), flushErr, load.end())
 }
 
@@ -179,23 +185,11 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 // pubAll publishes all messages of the input. The caller has already scanned
 // the first one. It stops at the first failure, because later messages would
 // otherwise be stored without the one that failed.
-func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(context.Context, client.Message) error, n *pubCounts) error {
+func pubAll(ctx context.Context, o *pubOptions, lines *pubLines, publish func(context.Context, client.Message) error, n *pubCounts) error {
 	begin := time.Now()
-	for more := true; more && s.Err() == nil; more = s.Scan() { // after an error the last piece may be incomplete
-		m := client.Message{Key: []byte(o.key), Value: s.Bytes(), Delay: o.delay, Headers: o.headers}
-		if o.separator != "" {
-			key, value, ok := bytes.Cut(m.Value, []byte(o.separator))
-			if !ok {
-				return usagef("line %d has no key separator %q", n.sent.Load()+1, o.separator)
-			}
-			m.Key, m.Value = key, value
-		}
-		if o.json.used() {
-			if err := o.json.parse(&m); err != nil {
-				return usagef("line %d: %v", n.sent.Load()+1, err)
-			}
-		}
-		if err := o.checkSize(&m, n); err != nil {
+	for more := true; more; more = lines.scan() {
+		m, err := lines.message()
+		if err != nil {
 			return err
 		}
 		if o.rate > 0 {
@@ -212,7 +206,7 @@ func pubAll(ctx context.Context, o *pubOptions, s *bufio.Scanner, publish func(c
 			return nil
 		}
 	}
-	return inputError(s, n)
+	return lines.err()
 }
 
 // sleepUntil waits until due, or returns an error if ctx ends first.

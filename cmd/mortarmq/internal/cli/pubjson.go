@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -26,7 +28,8 @@ const jsonLineMax = 2*wire.MaxValueLen + 64<<10
 // message. With named fields it is the value, and the fields give the rest.
 type jsonInput struct {
 	describes           bool
-	key, headers, delay string // names of fields, or ""
+	key, headers, delay string  // names of fields, or ""
+	seen                [3]bool // some line had key, headers, delay
 }
 
 // messageFields are the fields of a line that describes a message. Those from
@@ -37,7 +40,7 @@ func (j *jsonInput) flags(f *pflag.FlagSet) {
 	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers and delay_ms")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
 	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
-	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay in milliseconds")
+	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
 }
 
 func (j *jsonInput) namesFields() bool { return j.key != "" || j.headers != "" || j.delay != "" }
@@ -63,8 +66,15 @@ func (l jsonLine) text(name string) (text string) {
 // parse takes m.Value for a line, and sets in m what the line gives.
 func (j *jsonInput) parse(m *client.Message) (err error) {
 	var line jsonLine
-	if !utf8.Valid(m.Value) || json.Unmarshal(m.Value, &line) != nil || line == nil {
+	err = json.Unmarshal(m.Value, &line)
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("it is not a JSON object: %w; each line must be a whole one, as jq -c writes them", syntax)
+	}
+	if err != nil || line == nil || !utf8.Valid(m.Value) {
 		return errors.New("it is not a JSON object")
+	}
+	for i, name := range [...]string{j.key, j.headers, j.delay} {
+		j.seen[i] = j.seen[i] || line[name] != nil
 	}
 	headers, delay := j.headers, j.delay
 	switch {
@@ -79,9 +89,12 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 		return err
 	}
 	if line.has(delay) {
-		ms, err := strconv.ParseUint(line.text(delay), 10, 64)
-		if err != nil || ms > uint64(client.MaxDelay.Milliseconds()) {
-			return fmt.Errorf("%s must be whole milliseconds from 0 to %d", delay, client.MaxDelay.Milliseconds())
+		ms, err := strconv.ParseInt(line.text(delay), 10, 64)
+		if err != nil {
+			ms, err = units.Millis(line.text(delay))
+		}
+		if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
+			return fmt.Errorf("%s must be whole milliseconds from 0 to %d, or a time such as 90s", delay, client.MaxDelay.Milliseconds())
 		}
 		m.Delay = time.Duration(ms) * time.Millisecond
 	}
@@ -89,6 +102,17 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 		m.Headers, err = appendJSONHeaders(slices.Clip(m.Headers), line[headers])
 	}
 	return err
+}
+
+// warnOfAbsentFields warns of each named field that no line had. The name is
+// probably mistyped.
+func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
+	flags := [...]string{"--key-field", "--headers-field", "--delay-field"}
+	for i, name := range [...]string{j.key, j.headers, j.delay} {
+		if name != "" && !j.seen[i] {
+			fmt.Fprintf(stderr, "mortarmq: warning: %s: no line had the field %q\n", flags[i], name)
+		}
+	}
 }
 
 // content sets key and value from a line that describes a message.

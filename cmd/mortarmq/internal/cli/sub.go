@@ -263,16 +263,20 @@ func (s *subscriber) write(d *client.Delivery) error {
 func (s *subscriber) execute(ctx context.Context, d *client.Delivery) error {
 	cmd := shell(ctx, s.o.exec)
 	cmd.Stdin = bytes.NewReader(d.Value)
-	cmd.Stdout, cmd.Stderr = s.c.Stdout, s.c.Stderr
+	cmd.Stdout = s.c.Stdout
 	cmd.Env = append(cmd.Environ(),
 		"MORTARMQ_KEY="+string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
 		"MORTARMQ_PARTITION="+strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE="+strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT="+strconv.Itoa(d.Attempt))
 	cmd.Env = append(cmd.Env, headersEnv(d.Headers())...)
-	if err := cmd.Run(); err != nil {
-		fmt.Fprintf(s.c.Stderr, "mortarmq: message %d of partition %d, attempt %d: %v\n", d.Sequence, d.Partition, d.Attempt, err)
-		return err
+	last, err := runKeepingLastLine(cmd, s.c.Stderr)
+	if err == nil {
+		return nil
 	}
-	return nil
+	fmt.Fprintf(s.c.Stderr, "mortarmq: message %d of partition %d, attempt %d: %v\n", d.Sequence, d.Partition, d.Attempt, err)
+	if last != "" { // for the text of the dead letter
+		return fmt.Errorf("%w: %s", err, last)
+	}
+	return err
 }

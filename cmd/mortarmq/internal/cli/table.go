@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -76,7 +78,7 @@ func (t *table) print() error {
 	w := tabwriter.NewWriter(&t.c.output, 0, 8, 2, ' ', 0)
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(t.columns, "\t")))
 	for _, r := range t.rows {
-		fmt.Fprintln(w, tsv(r))
+		fmt.Fprintln(w, escapeControls(tsv(r)))
 	}
 	return w.Flush()
 }
@@ -130,6 +132,25 @@ func tsv(cells []any) string {
 			b.WriteByte('\t')
 		}
 		b.WriteString(escaper.Replace(fmt.Sprint(c)))
+	}
+	return b.String()
+}
+
+// escapeControls returns a line of tsv for a terminal, which would obey the
+// control characters in a client's bytes. Only the tabs between cells stay.
+func escapeControls(line string) string {
+	var b strings.Builder
+	for len(line) > 0 {
+		r, size := utf8.DecodeRuneInString(line)
+		switch {
+		case size == 1 && r != '\t' && (r == utf8.RuneError || unicode.IsControl(r)):
+			fmt.Fprintf(&b, `\x%02x`, line[0])
+		case size > 1 && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)):
+			fmt.Fprintf(&b, `\u%04x`, r)
+		default:
+			b.WriteString(line[:size])
+		}
+		line = line[size:]
 	}
 	return b.String()
 }

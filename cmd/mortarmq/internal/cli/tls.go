@@ -1,16 +1,18 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	stdnet "net"
-	"os"
 	"strconv"
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/internal/textfile"
 )
 
 // tlsFlags are the flags for TLS on both ports.
@@ -30,22 +32,15 @@ func (t *tlsFlags) define(f *pflag.FlagSet, getenv func(string) string) {
 	f.StringVar(&t.serverName, "tls-server-name", getenv("MORTARMQ_TLS_SERVER_NAME"), "name in the broker's certificate, if not the host of its address")
 }
 
-// loadTLS sets c.tls once, if the flags ask for TLS.
-func (c *call) loadTLS(ctx context.Context) (err error) {
-	if c.tls == nil && c.tlsFlags != (tlsFlags{}) {
-		c.tls, err = unlessInterrupted(ctx, c.tlsFlags.readFiles) // they may be pipes
-	}
-	return err
-}
-
-func (t tlsFlags) readFiles() (*tls.Config, error) {
+// config returns the TLS that the flags ask for. read returns a file's content.
+func (t tlsFlags) config(read func(path string) ([]byte, error)) (*tls.Config, error) {
 	config := &tls.Config{ServerName: t.serverName}
 	if t.ca != "" {
-		text, err := os.ReadFile(t.ca)
+		text, err := read(t.ca)
 		if err != nil {
 			return nil, usagef("--tls-ca-file: %v", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(text) {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(textfile.PEM(text)) {
 			return nil, usagef("--tls-ca-file: %s has no certificate in PEM", t.ca)
 		}
 	}
@@ -53,7 +48,10 @@ func (t tlsFlags) readFiles() (*tls.Config, error) {
 		return nil, usagef("--tls-cert-file and --tls-key-file: set both, or none")
 	}
 	if t.cert != "" {
-		cert, err := tls.LoadX509KeyPair(t.cert, t.key)
+		certText, certErr := read(t.cert)
+		keyText, keyErr := read(t.key)
+		cert, err := tls.X509KeyPair(textfile.PEM(certText), textfile.PEM(keyText))
+		err = cmp.Or(certErr, keyErr, err)
 		if err != nil {
 			return nil, usagef("--tls-cert-file and --tls-key-file: %v", err)
 		}
@@ -79,6 +77,9 @@ func noBrokerHint(err error, flag string) string {
 	}
 	if alert, ok := errors.AsType[*stdnet.OpError](err); ok && alert.Op == "remote error" {
 		return "check --tls-cert-file and --tls-key-file"
+	}
+	if knowsNoLeader(err) {
+		return hintNoLeader
 	}
 	return "is mortarmqd running? Use " + flag + " to set another address"
 }

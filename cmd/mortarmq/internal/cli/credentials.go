@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// credentials are the token and the TLS of a call. Their files are read again
+// for each connection, so they can be replaced while a command runs. A file
+// that is missing or half written leaves the last good version in force.
+type credentials struct {
+	mu     sync.Mutex
+	loaded bool
+	files  map[string][]byte // the last good content, by path
+
+	tokenPath string
+	tlsFlags  tlsFlags
+	tls       *tls.Config // nil for none
+	// verbatim is the content of a token file that the broker may know only as
+	// it is written.
+	verbatim string
+}
+
+// token returns the token of --token-file. It also loads TLS, so nothing gets
+// the token without what protects it.
+func (c *call) token(ctx context.Context) (string, error) {
+	if c.tokenFile == "" && c.tlsFlags == (tlsFlags{}) {
+		return "", nil
+	}
+	return unlessInterrupted(ctx, func() (string, error) { // the files may be pipes
+		if err := c.credentials.load(c.tokenFile, c.tlsFlags); err != nil {
+			return "", err
+		}
+		return c.credentials.token(), nil
+	})
+}
+
+// load reads the files for the first time.
+func (cr *credentials) load(tokenPath string, flags tlsFlags) (err error) {
+	cr.mu.Lock()
+	defer cr.mu.Unlock()
+	if cr.loaded {
+		return nil
+	}
+	cr.files, cr.tokenPath, cr.tlsFlags = map[string][]byte{}, tokenPath, flags
+	if flags != (tlsFlags{}) {
+		if cr.tls, err = flags.config(cr.read); err != nil {
+			return err
+		}
+	}
+	if tokenPath != "" {
+		data, err := cr.read(tokenPath)
+		if err != nil {
+			return usagef("--token-file: %v", err)
+		}
+		if len(textfile.Token(data)) > wire.MaxTokenLen {
+			return usagef("--token-file: the token is longer than %d bytes", wire.MaxTokenLen)
+		}
+	}
+	cr.loaded = true
+	return nil
+}
+
+// read returns the content of a file. A pipe is read only once.
+func (cr *credentials) read(path string) ([]byte, error) {
+	at := textfile.Path(path)
+	last, known := cr.files[path]
+	if info, err := os.Stat(at); known && (err != nil || !info.Mode().IsRegular()) {
+		return last, nil
+	}
+	data, err := os.ReadFile(at)
+	if known && (err != nil || len(data) == 0) {
+		return last, nil
+	}
+	if err == nil {
+		cr.files[path] = data
+	}
+	return data, err
+}
+
+// token returns the token for a new connection.
+func (cr *credentials) token() string {
+	cr.mu.Lock()
+	defer cr.mu.Unlock()
+	if cr.tokenPath == "" {
+		return ""
+	}
+	data, _ := cr.read(cr.tokenPath) // it fails only the first time
+	if string(data) == cr.verbatim {
+		return verbatimToken(data)
+	}
+	return textfile.Token(data)
+}
+
+// tlsConfig returns the TLS for a new connection, or nil.
+func (cr *credentials) tlsConfig() *tls.Config {
+	cr.mu.Lock()
+	defer cr.mu.Unlock()
+	if cr.tls == nil {
+		return nil
+	}
+	if config, err := cr.tlsFlags.config(cr.read); err == nil {
+		cr.tls = config
+	}
+	return cr.tls
+}
+
+// tlsFunc returns tlsConfig, or nil if there is no TLS.
+func (cr *credentials) tlsFunc() func() *tls.Config {
+	if cr.tlsFlags == (tlsFlags{}) {
+		return nil
+	}
+	return cr.tlsConfig
+}
+
+// verbatimToken returns a token as earlier versions read it: with a byte order
+// mark, spaces and all.
+func verbatimToken(data []byte) string { return strings.TrimRight(string(data), "\r\n") }
+
+// tryVerbatim reports whether a refused token is worth a second try, and then
+// switches to the verbatim one. The broker's digest may be from an earlier
+// hash-token. sendable says which tokens the protocol can carry.
+func (cr *credentials) tryVerbatim(err error, sendable func(string) bool) bool {
+	if !errors.Is(err, client.ErrUnauthorized) {
+		return false
+	}
+	cr.mu.Lock()
+	defer cr.mu.Unlock()
+	data := cr.files[cr.tokenPath]
+	token := verbatimToken(data)
+	if string(data) == cr.verbatim || token == textfile.Token(data) || !sendable(token) {
+		return false
+	}
+	cr.verbatim = string(data)
+	return true
+}
+
+// explain adds to the refusal of a token what is odd about its file.
+func (cr *credentials) explain(err error) error {
+	if !errors.Is(err, client.ErrUnauthorized) {
+		return err
+	}
+	cr.mu.Lock()
+	defer cr.mu.Unlock()
+	switch token := textfile.Token(cr.files[cr.tokenPath]); {
+	case cr.tokenPath == "":
+		return errNoToken
+	case token == "":
+		return fmt.Errorf("%w; %s is empty", err, cr.tokenPath)
+	case strings.Contains(token, "\n"):
+		return fmt.Errorf("%w; %s has several lines, and all of them are the token", err, cr.tokenPath)
+	case !utf8.ValidString(token):
+		return fmt.Errorf("%w; %s %s", err, cr.tokenPath, textfile.NotUTF8)
+	}
+	return err
+}

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// utf16Of returns ASCII text in UTF-16.
+func utf16Of(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
+// Goal: each form of input gives the clean messages, or keeps its bytes with one
+// warning, or is refused with its line.
+func TestInputForms(t *testing.T) {
+	keyed, text, ndjson := pubOptions{separator: " "}, pubOptions{text: true}, pubOptions{json: jsonInput{describes: true}}
+	for _, c := range []struct {
+		o                 pubOptions
+		in, want, message string
+	}{
+		{keyed, "\uFEFFa 1\n\n\uFEFFa 2\n", "a=1,a=2,", ""},
+		{keyed, "a 1\n\nb\n", "a=1,", "line 3 has no key separator"},
+		{pubOptions{}, "a\n\nb\r\nc\r\n", "=a,=,=b\r,=c\r,", "line 3 has a carriage return (CRLF line endings), and is published byte for byte; --text"},
+		{pubOptions{}, "\uFEFFa\n", "=\uFEFFa,", "BOM"},
+		{pubOptions{}, utf16Of("a\n"), "=\xff\xfea\x00,=\x00,", "is UTF-16"},
+		{pubOptions{}, "z\xe4h\n", "=z\xe4h,", "Latin-1"},
+		{pubOptions{size: 2}, "\uFEFF\r", "=\xef\xbb,=\xbf\r,", ""},
+		{text, utf16Of("a\r\n\r\nb\r\n"), "=a,=,=b,", ""},
+		{text, "\uFEFFa\rb\nc", "=a,=b,=c,", ""},
+		{text, "a\nz\xe4h\n", "=a,", "line 2 is not UTF-8"},
+		{ndjson, utf16Of("\r\n{\"value\": \"a\"}\r\n \r\n{\"value\": \"b\"}\r\n"), "=a,=b,", ""},
+		{ndjson, "\n\n[\n", "", "line 3: it is not a JSON object"},
+		{pubOptions{json: jsonInput{delay: "dealy"}}, `{"delay":5}`, `={"delay":5},`, `--delay-field: no line had the field "dealy"`},
+		{pubOptions{json: jsonInput{delay: "d"}}, "{}\n{\"d\":\"1d\"}", `={},={"d":"1d"},`, ""},
+	} {
+		var got, stderr strings.Builder
+		var m client.Message
+		var err error
+		lines := newPubLines(&c.o, strings.NewReader(c.in), &stderr)
+		for err == nil && lines.scan() {
+			if m, err = lines.message(); err == nil {
+				fmt.Fprintf(&got, "%s=%s,", m.Key, m.Value)
+			}
+		}
+		c.o.json.warnOfAbsentFields(&stderr)
+		if err = errors.Join(err, lines.err()); err != nil {
+			fmt.Fprintln(&stderr, err)
+		}
+		if said := stderr.String(); got.String() != c.want || !strings.Contains(said, c.message) || strings.Count(said, "\n") != min(len(c.message), 1) {
+			t.Errorf("%q: got %q and %q", c.in, got.String(), said)
+		}
+	}
+}
+
+// Goal: the last line is found wherever the buffer ends, and all output but the
+// mark is passed on.
+func TestLastLine(t *testing.T) {
+	const mark = "THEMARK"
+	for padding := 8<<10 - 30; padding < 8<<10+2; padding++ {
+		output := strings.Repeat("x", padding) + "\n the cause\r\n\n"
+		var out strings.Builder
+		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), &out); got != "the cause" || out.String() != output {
+			t.Fatalf("after %d bytes: %q", padding, got)
+		}
+	}
+}
+
+// Goal: no control character of a client reaches a terminal, and text does.
+func TestEscapeControls(t *testing.T) {
+	got := escapeControls(tsv([]any{"\x1b[2J\a\x7f\t", "\x9b\u009b\u202e", "zäh\uFFFD"}))
+	if want := `\x1b[2J\x07\x7f\t` + "\t" + `\x9b\u009b\u202e` + "\tzäh\uFFFD"; got != want {
+		t.Fatal(got)
+	}
+}
+
+// Goal: a command that has lost its broker says once that no node leads.
+func TestNoQuorumIsNamed(t *testing.T) {
+	var stderr strings.Builder
+	report := (&call{Env: &Env{Stderr: &stderr}}).reportConnections(t.Context())
+	broke, leaderless := errors.New("the connection broke"), errors.New("the broker does not know who leads")
+	for _, err := range []error{nil, broke, leaderless, broke, leaderless} {
+		report("a:1", err)
+	}
+	if said := stderr.String(); strings.Count(said, "\n") != 2 || strings.Count(said, "no quorum") != 1 {
+		t.Fatal(said)
+	}
+}

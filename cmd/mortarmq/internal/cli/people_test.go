@@ -1,0 +1,139 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	embedded "github.com/mortarmq/mortarmq/broker"
+)
+
+func writeText(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// feed runs a command with input, and returns its output. It must succeed.
+func (b *broker) feed(input string, args ...string) string {
+	b.t.Helper()
+	var out, errs safeBuffer
+	e := Env{Args: args, Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
+	if code := e.Run(context.Background()); code != exitOK {
+		b.t.Fatalf("%s: exit %d: %s", args, code, errs.String())
+	}
+	return out.String()
+}
+
+// openWithDigests starts a broker that knows those tokens, and returns its log.
+func openWithDigests(t *testing.T, addr string, tokens ...string) (*embedded.Broker, *safeBuffer) {
+	digests, text := filepath.Join(t.TempDir(), "digests"), ""
+	for _, token := range tokens {
+		text += fmt.Sprintf("%x\n", sha256.Sum256([]byte(token)))
+	}
+	writeText(t, digests, text)
+	log := &safeBuffer{}
+	e, err := embedded.Open(embedded.Options{InMemory: true, Log: slog.New(slog.NewTextHandler(log, nil)), Config: map[string]string{
+		"listen_client": addr, "listen_admin": "127.0.0.1:0", "token_digest_file": digests,
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { e.Close() })
+	return e, log
+}
+
+// Goal: a token file works on both ports however it is saved, also with the
+// digest of its very bytes. The log tells of refusals on both ports.
+func TestTokenForms(t *testing.T) {
+	e, log := openWithDigests(t, "127.0.0.1:0", "secret", "\uFEFFold")
+	path := filepath.Join(t.TempDir(), "token")
+	b := &broker{t: t, env: map[string]string{"MORTARMQ_ADDR": e.ClientAddr(), "MORTARMQ_ADMIN": e.AdminAddr(), "MORTARMQ_TOKEN_FILE": path}}
+	for _, text := range []string{"secret \n", "\n\tsecret", "\uFEFFsecret\r\n", utf16Of("secret\r\n"), "\uFEFFold\n"} {
+		writeText(t, path, text)
+		b.feed("", "topics", "create", "t")
+		b.feed("", "dlq", "purge", "t")
+	}
+	if got, want := b.feed("\uFEFFsecret \r\n", "hash-token"), b.feed("secret", "hash-token"); got != want {
+		t.Error(got)
+	}
+	for _, port := range []string{"client", "admin"} {
+		if !strings.Contains(log.String(), `token was refused" port=`+port+" remote=127.0.0.1:") || strings.Contains(log.String(), "secret") {
+			t.Errorf("%s: %s", port, log.String())
+		}
+	}
+}
+
+// Goal: a running command connects with the token that its file has by then.
+func TestTokenIsReadAgain(t *testing.T) {
+	first, _ := openWithDigests(t, "127.0.0.1:0", "one")
+	addr, path := first.ClientAddr(), filepath.Join(t.TempDir(), "token")
+	writeText(t, path, "one")
+	c := &call{Env: &Env{Stderr: &safeBuffer{}}, addrs: addr, tokenFile: path}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	cl, err := c.dial(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	writeText(t, path, "")
+	if got := c.credentials.token(); got != "one" {
+		t.Fatalf("while the file is being written: %q", got)
+	}
+	writeText(t, path, "two")
+	first.Close()
+	openWithDigests(t, addr, "two")
+	if _, err := cl.Declare(ctx, "t", 0); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Goal: a dead letter has the last line of its command's errors, and one origin
+// however often it was published again. Its files are not for others.
+func TestDeadLetterRounds(t *testing.T) {
+	b := newShortLeaseBroker(t)
+	line := `{"key": "k", "value": "v", "headers": {"own": "1"}}`
+	for round := range 3 {
+		b.feed(line, "pub", "t", "--ndjson")
+		b.feed("", "sub", "t", "--group", "g", "--until-end", "--exec", fmt.Sprintf("echo first >&2; echo round %d >&2; exit 3", round))
+		line = b.feed("", "sub", "t.dlq", "--group", "d", "--count", "1", "--json")
+		if strings.Count(line, `"name"`) != 8 || !strings.Contains(line, fmt.Sprintf(`"exit status 3: round %d"`, round)) {
+			t.Fatal(line)
+		}
+	}
+	b.stop()
+	err := filepath.Walk(b.dir, func(path string, info fs.FileInfo, err error) error {
+		if err == nil && path != b.dir && info.Mode().Perm()&0o007 != 0 {
+			t.Errorf("%s is %v", path, info.Mode())
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Goal: a number beyond every end gets a warning, and a date is a time.
+func TestResetTo(t *testing.T) {
+	b := newBroker(t, nil)
+	b.feed("a\nb\nc\n", "pub", "t", "--key", "k")
+	b.feed("", "sub", "t", "--group", "g", "--count", "1")
+	for to, want := range map[string]string{"20261226": "whole backlog of 2 messages", "5": "beyond the end", "4": "", "Earliest": "", "-1w": "", "2001-12-26": "is read as 2001-12-26T00:00:00"} {
+		o := b.runWith(context.Background(), "groups reset g --dry-run --to "+to, nil, &bytes.Buffer{})
+		if o.code != exitOK || !strings.Contains(o.errs, want) || strings.Contains(o.errs, "warning") != (to == "5" || to == "20261226") {
+			t.Errorf("%s: %+v", to, o)
+		}
+	}
+}
