@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// loadFile loads a configuration whose flag names a file with that text. It also
-// returns the warnings.
+// loadFile loads a configuration whose flag names a file with that text. It
+// also returns the warnings.
 func loadFile(t *testing.T, flag, text string) (*Config, string, error) {
 	t.Helper()
 	c, err := Load([]string{flag, write(t, "file", text)}, io.Discard)
@@ -99,8 +99,8 @@ func TestUsersAndDigestForms(t *testing.T) {
 	}
 }
 
-// Goal: a secret keeps the bytes that earlier versions use, and an odd file gets
-// a warning.
+// Goal: a secret keeps the bytes that earlier versions use, and an odd file
+// gets a warning.
 func TestSecretForms(t *testing.T) {
 	const secret = "0123456789abcdef"
 	for _, tc := range []struct{ file, want, warning string }{

@@ -14,8 +14,8 @@ func utf16Of(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }
 
-// Goal: each form of input gives the clean messages, or keeps its bytes with one
-// warning, or is refused with its line.
+// Goal: each form of input gives the clean messages, or keeps its bytes with
+// one warning, or is refused with its line.
 func TestInputForms(t *testing.T) {
 	keyed, text, ndjson := pubOptions{separator: " "}, pubOptions{text: true}, pubOptions{json: jsonInput{describes: true}}
 	for _, c := range []struct {

@@ -14,8 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// hashToken prints the digest of the token on standard input. It reads the token
-// as --token-file does.
+// hashToken prints the digest of the token on standard input. It reads the
+// token as --token-file does.
 func hashToken(_ context.Context, c *call) error {
 	data, err := io.ReadAll(io.LimitReader(c.Stdin, wire.MaxFrameLenBeforeConnect))
 	if err != nil {
