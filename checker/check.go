@@ -70,7 +70,7 @@ func Check(h *History, o Options) Verdict {
 	if o.Steps == 0 {
 		o.Steps = defaultSteps
 	}
-	x := newIndex(h)
+	x := newIndex(h.withCounters())
 	var v Verdict
 	for _, f := range []func(*index) []Finding{
 		lostWrites, duplicates, inconsistentOffsets, abortedReads, pollOrder, unseenMessages,

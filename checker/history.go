@@ -240,6 +240,11 @@ type History struct {
 	Drained bool
 	// Detailed is set if the driver knows leader epochs, producers and flags.
 	Detailed bool
+
+	// Books are checked if Counters is empty.
+	//
+	// Deprecated: Use Counters.
+	Books []Counters
 }
 
 // Generation returns how many breaks a partition of a group had had when it was

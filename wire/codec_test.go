@@ -129,6 +129,9 @@ func dump(m any) string {
 	v := reflect.ValueOf(m).Elem()
 	var parts []string
 	for i := range v.NumField() {
+		if _, ok := m.(*ConnectResult); ok && v.Type().Field(i).Name == "NodeID" {
+			break // the deprecated copy of Hint follows
+		}
 		parts = append(parts, v.Type().Field(i).Name+"="+dumpValue(v.Field(i).Interface()))
 	}
 	return strings.Join(parts, " ")

@@ -55,12 +55,7 @@ func within(t *rapid.T, m any) {
 	case *Credit:
 		m.Mode %= 2
 	case *ConnectResult:
-		if !m.HasHint {
-			*m = ConnectResult{}
-		}
-		if !m.HasInfo {
-			m.Info = ServerInfo{}
-		}
+		*m = sendable(m)
 	case *Err:
 		m.Tail = nil // only two codes may have one: see TestErrTails
 	case *Declare:

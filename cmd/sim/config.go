@@ -94,6 +94,7 @@ func (c *config) parse(args []string) error {
 	f.BoolVar(&c.panics, "panics", false, "do not recover from panics; they end the program with a stack trace")
 	f.StringVar(&c.out, "out", "", "directory for plans that failed (default sim-failures, or the directory of FILE with --replay)")
 	f.BoolVar(&c.showReached, "reached", false, "print the states that a run reached")
+	f.BoolVar(&c.showReached, "marks", false, "an earlier name of --reached")
 	f.BoolVar(&c.hashes, "hashes", false, "write the hash after every effect to standard output, binary (--check-determinism reads it)")
 	_ = f.MarkHidden("hashes")
 	if err := c.parseFlags(f, usage, args); err != nil {

@@ -225,3 +225,10 @@ func TestFarm(t *testing.T) {
 		}
 	}
 }
+
+// Goal: --marks is --reached, which --enumerate does not take.
+func TestMarksFlag(t *testing.T) {
+	if code, said := command(t, "--marks", "--enumerate", "--replay", "plan.txt"); code != 2 || !strings.Contains(said, "takes only") {
+		t.Fatalf("exit code %d: %s", code, said)
+	}
+}

@@ -21,6 +21,10 @@ type ListenOptions struct {
 	// 8.1.2). That costs a round trip, and protects a server under load from
 	// forged addresses. If VerifySource is nil, no client has to.
 	VerifySource func(remote stdnet.Addr) bool
+	// Doubt stands for a VerifySource that is nil.
+	//
+	// Deprecated: Use VerifySource.
+	Doubt func(remote stdnet.Addr) bool
 }
 
 // Slot is what a connection occupies from the first packet of its handshake,
@@ -55,6 +59,9 @@ func Listen(addr string, conf *tls.Config, o ListenOptions) (*Listener, error) {
 	socket, err := stdnet.ListenUDP("udp", local)
 	if err != nil {
 		return nil, err
+	}
+	if o.VerifySource == nil {
+		o.VerifySource = o.Doubt
 	}
 	t := &quicgo.Transport{Conn: socket, VerifySourceAddress: o.VerifySource}
 	if o.Admit != nil {
