@@ -3,6 +3,8 @@
 // neither on the simulator nor on the broker's internals, so it can also judge
 // real clusters.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A driver fills a History while it runs, adds the final logs and the broker's
 // counters, and calls Check. Each Finding names the property that is broken and
 // the first event that breaks it. A check that runs out of its budget is

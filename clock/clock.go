@@ -2,6 +2,8 @@
 // order what happens inside one process. Wall-clock milliseconds are only used
 // for the timestamps of records (cluster.md, "log time").
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Deterministic code never reads a clock. A driver reads one (osclock in
 // production, simclock in the simulator) and passes the reading to the code
 // that it drives. The same readings therefore lead to the same behaviour.

@@ -1,6 +1,8 @@
 // Package disk is the contract between the broker and its files: a queue to
 // which requests are submitted and from which their completions are polled.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a request: the broker fills in a Request during a turn, the
 // driver submits it when the turn has ended, the disk executes it, and its
 // Completion comes back as a later input with the request's Tag. A submission

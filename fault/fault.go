@@ -1,6 +1,8 @@
 // Package fault switches planted bugs on and counts the states that a run
 // reaches.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A planted bug is a wrong variant of the broker behind On(name). In a plain
 // build On is a constant false and the compiler removes the branch; no such
 // binary links the failpoint library, which would open a control port for an

@@ -3,6 +3,8 @@
 // It holds types and constants only. Package net/tcp implements the contract
 // with sockets, and sim/simnet with a simulated network.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // # Life of a connection
 //
 // An accepted connection, or one that RequestDial opens, is announced by

@@ -3,6 +3,8 @@
 // clock. A driver (node/driver in production, sim in the simulator) feeds it
 // inputs and executes its effects.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a publish: bytes of a connection arrive as an input. Session
 // decodes PUB and proposes an op, and replica encodes the op into the batch
 // that it collects. At the end of the turn the batch goes to the store if no

@@ -2,6 +2,8 @@
 // world, injects faults, and checks what they do. SIMULATION.md explains how to
 // use it.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Time, disk, network and chance are simulated, and one goroutine runs
 // everything. So a run follows from its plan, and a failure can be repeated.
 //

@@ -2,6 +2,8 @@
 // machine: connections, the search for the leader, retries, batches, idempotent
 // publishing, group membership, deliveries and credit.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // It starts no goroutine, reads no clock and does no input or output. A driver
 // calls Core.Turn with what has happened and executes the effects: package
 // client does in production, and the simulator in a run. The same inputs at the

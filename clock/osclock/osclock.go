@@ -1,5 +1,7 @@
 // Package osclock implements clock.Clock with the operating system's monotonic
 // and wall clocks.
+//
+// Applications should not import it: it is machinery of MortarMQ.
 package osclock
 
 import (

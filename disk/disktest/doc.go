@@ -3,6 +3,8 @@
 // and the simulated disk pass it, so a broker that works on one works on the
 // other.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The suite does not test speed or the behaviour of a failing device. The
 // simulated disk has its own tests for failures.
 package disktest

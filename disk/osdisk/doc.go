@@ -1,6 +1,8 @@
 // Package osdisk implements package disk with files under one directory of the
 // operating system.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a disk: Open locks the directory and starts the workers, one for
 // each ordered lane and a few for reads. Submit queues requests and returns. A
 // worker makes the system calls and stores the completions for Poll. It calls

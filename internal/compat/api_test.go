@@ -176,3 +176,22 @@ func TestGoAPIFindsBreaks(t *testing.T) {
 		}
 	}
 }
+
+// forApplications are the packages that are no machinery.
+var forApplications = []string{"broker", "broker/brokertest", "client", "client/admin", "net/msgtrans", "net/quic", "net/ws", "wire", "wire/api", "wire/msgtrans"}
+
+// Goal: the comment of every other package warns applications off.
+func TestMachinerySaysSo(t *testing.T) {
+	pkgs, err := packages.Load(&packages.Config{Mode: packages.NeedName | packages.NeedFiles, Dir: root}, "./...")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range pkgs {
+		const warning = "// Applications should not import it: it is machinery of MortarMQ.\n"
+		name := strings.TrimPrefix(p.PkgPath, module+"/")
+		warns := slices.ContainsFunc(p.GoFiles, func(file string) bool { return strings.Contains(string(read(t, file)), warning) })
+		if importable(p.PkgPath) && len(p.GoFiles) > 0 && warns == slices.Contains(forApplications, name) {
+			t.Errorf("%s: either list it in forApplications, or let its package comment say\n%s", name, warning)
+		}
+	}
+}

@@ -1,6 +1,8 @@
 // Package acked reports whether the peer's system has acknowledged what was
 // written to a TCP connection.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A program that shuts a connection down needs this, because the end of the
 // peer's stream does not tell it. If the peer closes before the last bytes
 // reach it, its system answers them with a reset, and that may arrive after the

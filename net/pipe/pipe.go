@@ -1,6 +1,8 @@
 // Package pipe implements the contract of package net in memory, for a server
 // and clients in one process. It has no socket and no goroutine.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A connection is two ends. Send copies bytes into the buffer of the other end,
 // and Poll takes them out. The first windowBytes of a buffer count as written,
 // and the rest as queued, so a sender sees a slow reader as it does with TCP.

@@ -1,5 +1,7 @@
 // Package tcp implements the contract of package net over TCP.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // # Goroutines
 //
 // The program that owns a [Network] calls Submit and Poll from one goroutine at

@@ -1,6 +1,8 @@
 // Package access says who may do what: users, their tokens, their rights by
 // topic pattern, and their quotas (docs/access.md).
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Package config makes Users from the users file. The node gets them with its
 // configuration, and each later version as an input. They are not replicated:
 // like every limit that the leader applies before it proposes an op, they are

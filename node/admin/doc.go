@@ -1,6 +1,8 @@
 // Package admin is the admin port: queries and changes of operators, health and
 // metrics, over HTTP (operations.md, "Admin port").
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a request: it becomes a query of the node, and the node answers
 // it in one turn, so everything in an answer is as of one moment. A scrape of
 // /metrics is one query too. Answers are JSON objects whose keys are the

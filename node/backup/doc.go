@@ -2,6 +2,8 @@
 // makes a data directory of that copy (storage.md, "Backup"). It runs in the
 // operator's program, not in the broker.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a backup: [Take] fills DIR/partial, file by file. A segment that
 // DIR has is linked, and of one that has grown only the rest is fetched. When
 // all is synced, partial is renamed to op-N, and earlier backups are removed.

@@ -2,6 +2,8 @@
 // node to another whose next entry no journal has any more (cluster.md,
 // "Catch-up"). The messages are in peers.md, "Catch-up".
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // # The life of a copy
 //
 //  1. A [Fetcher] asks another node. Its [Source] pins the durable checkpoint,

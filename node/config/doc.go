@@ -1,6 +1,8 @@
 // Package config is the broker's configuration: a JSON file and a flag for each
 // key, where flags win (operations.md, "Configuration").
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a configuration: Load reads file and flags into the table of
 // keys, checks each value's type and range, and checks the values against each
 // other. It returns a complete and valid Config, or an error of one line that

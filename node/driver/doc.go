@@ -3,6 +3,8 @@
 // package near the node that starts goroutines, and it decides nothing that the
 // node could decide.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a driver: Open takes the port and then the lock of the data
 // directory. Run loops until the node exits or the context ends: it waits for
 // something to happen, gathers it, calls Node.Turn and executes the effects.

@@ -3,6 +3,8 @@
 // file on disk, with the table of offsets above the code. The store, verify,
 // dump and the simulator read files through this package alone.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a byte: the store encodes into a buffer of its own and the disk
 // writes it. After a crash the store decodes it again; verify and dump do so
 // without a broker. formats.md lists every magic number and is changed before a

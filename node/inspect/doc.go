@@ -3,6 +3,8 @@
 // (operations.md, "Admin port"). Package node is its only caller, the admin
 // port (node/admin) and the simulator ask.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a query: package node queues it and calls Inspector.Answer until
 // that returns true: after an input, after a read, and at Wait.Next. An answer
 // may need records that are not in memory: then Answer starts to read them and

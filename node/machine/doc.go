@@ -4,6 +4,8 @@
 // the entry's header and the op. So every node that applied the same ops has
 // the same state, which Digest sums up in 16 bytes.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Machine has its parts in fields: topicTable (topics.go), dedupTable
 // (dedup.go), groupTable (groups.go), ledger (ledger.go) and checkpoint
 // (checkpoint.go).

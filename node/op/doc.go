@@ -1,6 +1,8 @@
 // Package op is what the replicated log is made of: ops, the entries that hold
 // them, and number types that must not be mixed.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of an op: the leader's session fills in an Op for a request or a
 // timer. Builder.Add encodes it at once into the batch that is being collected.
 // When the next journal write starts, the batch becomes an Entry. The entry is

@@ -3,6 +3,8 @@
 // secret of the cluster, and demands the same proof. Then it moves messages, of
 // which it knows nothing but their length.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // It is driven in turns, over the contract of package net. The bytes are in
 // peers.md, "The bytes".
 //

@@ -2,6 +2,8 @@
 // one node or three. It knows nothing of topics, nor of files or connections:
 // it defines the Log that it needs, and its messages are values.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The protocol is Raft's (Ongaro and Ousterhout, 2014), with a chain of hashes
 // in place of matching by term and index. An epoch is a term. The design is in
 // cluster.md.

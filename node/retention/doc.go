@@ -1,6 +1,8 @@
 // Package retention decides, on the leader, what may be removed, and proposes
 // the ops for it (broker.md, "Retention").
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A [Planner] works in rounds. A round visits each partition whose topic has a
 // rule, and then each group. A visit of a partition has three parts:
 //

@@ -2,6 +2,8 @@
 // driver and the admin port. The program mortarmqd and package broker both run
 // what it assembles, so a key of the configuration has the same effect in both.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // It leaves the process alone: signals, the limit of open files and the
 // runtime's settings belong to the program.
 package server

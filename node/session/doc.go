@@ -3,6 +3,8 @@
 // NOTICEs. It reads the replicated state through machine.View and changes it
 // only by proposing ops.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // # Parts
 //
 // Sessions receives what happens, hands it to its parts, and collects what they

@@ -2,6 +2,8 @@
 // superblock, the journal, the metadata log, the segments of all partitions,
 // and the checkpoints that tie them together.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a store: New, then Start. From then on Complete takes the disk's
 // completions, Take returns requests for it, and Next returns events. Recovery
 // ends with EventRecovered. In an empty directory EventEmptyDir comes first,

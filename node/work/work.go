@@ -1,6 +1,8 @@
 // Package work bounds what a turn of the node does, whatever the state is
 // (architecture.md, "No turn is long").
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Counted are entries and bytes. An entry is what a loop visits: a frame, an
 // applied op, and above all what clients can make many of, such as members,
 // partitions, groups, connections and unsettled messages. Bytes count where

@@ -2,6 +2,8 @@
 // plans, the registry of events and knobs, the generator that makes a plan from
 // a seed, and the search for a smaller plan that still fails.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A plan lists events, each at an instant of virtual time: clients start and
 // publish, an operator resets a group, the power goes. Knobs configure the
 // broker, the clients and the simulated hardware. Package sim runs a plan.

@@ -2,6 +2,8 @@
 // seeded by splitmix64. Every seed and scenario depends on its sequences, so
 // they must never change (prng_test.go pins them).
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Invariants:
 //
 //  1. The numbers of a Rand depend only on its seed and on how many were drawn

@@ -1,6 +1,8 @@
 // Package queue has the two queues of the simulator: one in the order of
 // arrival, and one in the order of time.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // Invariants:
 //
 //  1. The order of items follows from the calls alone. Items of one instant

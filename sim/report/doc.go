@@ -1,6 +1,8 @@
 // Package report shows a run as one HTML file: a lane per node and client,
 // messages, faults, disks, epochs and the linearization.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // OfPlan makes the report of a simulated run. A test of real processes fills a
 // Report itself, with Add, Set and AddHistory. WriteFile puts the events into
 // page.html, and the scripts beside it draw them.

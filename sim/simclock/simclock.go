@@ -1,6 +1,8 @@
 // Package simclock simulates the clock of a node. It follows the world's time
 // at a rate of its own. Its wall clock may be wrong and may jump.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a clock: New creates it with the node. Advance sets the world's
 // time before the node is driven. Restart is called when the node's process
 // starts again. SetRate and StepWall inject faults.

@@ -3,6 +3,8 @@
 // contract of package disk. In a crash it does everything that the contract
 // does not exclude.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a byte: a Write puts it into the cache when the request is due,
 // not when it is submitted. The sector of 512 bytes that holds it is then
 // dirty. A Sync makes the sector clean, that is, durable. A power loss before

@@ -2,6 +2,8 @@
 // between them, and everything that can go wrong on the way. A Host implements
 // the contract of package net.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a connection: a dial sends a packet, and its arrival creates the
 // other end. Sent bytes wait in the sender's queue. They move into the stream's
 // window as packets of random sizes, and arrive in order after a delay. They

@@ -2,6 +2,8 @@
 // made of its Stream, Codec and Pairing communicate over the byte streams of
 // sim/simnet, in virtual time. Everything in a run follows from one seed.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // # A run
 //
 // The seed determines the number of endpoints, their limits, and which kinds of

@@ -3,6 +3,8 @@
 // so the same code serves the command line and the simulator's disks. It
 // changes nothing.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // A check goes in the order of recovery. The superblock names the journal
 // files, the metadata and the checkpoint that count. The log checkpoint has the
 // position up to which each partition must be whole. What is needed and not

@@ -1,6 +1,8 @@
 // Package inflight keeps account of the disk requests that a procedure has in
 // flight.
 //
+// Applications should not import it: it is machinery of MortarMQ.
+//
 // The life of a group of Requests: Submit queues a few of them. Complete takes
 // every completion, and reports true for the last one of the group: then the
 // procedure continues, with the first failure in Err.
