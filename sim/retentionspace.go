@@ -22,9 +22,10 @@ func (r *retentionWatch) awaitSpace() bool {
 		return false
 	}
 	wall, reason := w.leader.clock.Read().Wall, ""
+	logTime := w.leader.late.logTime(w.leader.process.Machine().View())
 	end := w.now.Add(clock.Minute + 2*r.rules.longestGrace + 2*w.plan.Span("checkpoint_every"))
 	for !w.stopped && w.now < end {
-		if reason = r.kept(wall); reason == "" {
+		if reason = r.kept(wall, logTime); reason == "" {
 			return true
 		}
 		w.runUntil(w.now.Add(200*clock.Millisecond), func() bool { return false })
@@ -34,7 +35,7 @@ func (r *retentionWatch) awaitSpace() bool {
 }
 
 // kept describes something that awaitSpace waits for, "" for nothing.
-func (r *retentionWatch) kept(wall clock.WallMillis) string {
+func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) string {
 	w := r.w
 	if !w.leader.serving() {
 		return "no node serves"
@@ -46,8 +47,11 @@ func (r *retentionWatch) kept(wall clock.WallMillis) string {
 		}
 		settled := r.rules.takesSettled(t.ID) && len(v.Readers(t.ID)) > 0
 		for p := range op.PartitionID(t.Partitions) {
-			first := v.FirstSeq(t.ID, p)
-			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, wall, 80)) {
+			first, at := v.FirstSeq(t.ID, p), wall
+			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) {
+				at = 0 // size alone takes it
+			}
+			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
 				return fmt.Sprintf("%s partition %d still has sequence %d", t.Name, p, first)
 			}
 			if file := r.keptFile(format.PartitionDir(t.ID, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {

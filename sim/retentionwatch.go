@@ -205,12 +205,35 @@ func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) boo
 	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age
 }
 
+// goesAsSettled reports whether retention_settled allows to take a record.
+func (r *retentionWatch) goesAsSettled(l *copiedLog, seq op.Sequence) bool {
+	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-rounding
+}
+
+// isYoungByDelay reports whether only its size may take a record at a log time,
+// because its age counts from when it is due.
+func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.LogMillis) bool {
+	age, _ := r.rules.limits(l.topic)
+	return l.due[seq] != 0 && l.due[seq]+op.LogMillis(age) > now
+}
+
+// checkDueAge checks that age takes no delayed message early, up to a sequence.
+func (r *retentionWatch) checkDueAge(v machine.View, l *copiedLog, to op.Sequence) {
+	_, _, now := v.Applied()
+	for seq := l.trimmed + 1; seq <= to; seq++ {
+		if r.isYoungByDelay(l, seq, now) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
+			r.fail("topic %d loses sequence %d at log time %d, and it is due at %d", l.topic, seq, now, l.due[seq])
+		}
+	}
+}
+
 func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 	l := r.log(o.Topic, o.Partition)
 	if to <= l.trimmed {
 		return
 	}
 	_, _, now := v.Applied()
+	r.checkDueAge(v, l, to)
 	for ; l.trimmed < to; l.trimmed++ {
 		if l.due[l.trimmed+1] > now && !r.rules.forced(o.Topic) {
 			r.fail("topic %d partition %d loses sequence %d before it is due", o.Topic, o.Partition, l.trimmed+1)
@@ -224,7 +247,7 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 	if to == v.LastSeq(o.Topic, o.Partition) {
 		r.w.coverage.Reach("sim.emptied")
 	}
-	settled := r.rules.takesSettled(o.Topic) && int(to) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[to-1]) >= r.rules.grace(o.Topic)-rounding
+	settled := r.goesAsSettled(l, to)
 	r.rules.seeTrim(o.Topic, settled)
 	switch {
 	case to > lowestFloor(v, o.Topic, o.Partition):
@@ -239,6 +262,7 @@ func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result
 	if force := r.rules.forced(o.Topic); !force || !r.mayTake(r.log(o.Topic, o.Partition), res.Sequence) {
 		r.fail("group %s loses %d messages of partition %d, up to %d; retention_force is %t", g.Name, res.Count, o.Partition, res.Sequence, force)
 	}
+	r.checkDueAge(v, r.log(o.Topic, o.Partition), res.Sequence)
 	r.w.coverage.Reach("sim.expired")
 	r.rules.seen(sourceScope(o.Topic), op.SettingRetentionForce)
 	if x := r.groups[g.ID]; x != nil {

@@ -157,7 +157,7 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			p.saved = c.generation
 			if p.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, c.partitionAt}, p)
-				c.freeze(PieceLog, uint16(id), c.partitionAt, c.delays.schedules[partitionKey{id, c.partitionAt}])
+				c.freezeDueTimes(partitionKey{id, c.partitionAt})
 				c.counts[PieceLog][0]++
 			}
 		}
@@ -298,7 +298,7 @@ func (c *checkpoint) savePartition(t *topicTable, key partitionKey, p *partition
 	p.saved = c.generation
 	if p.last > 0 {
 		c.early[PieceLog] = t.appendPartition(c.early[PieceLog], key, p)
-		c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.schedules[key])
+		c.freezeDueTimes(key)
 		c.counts[PieceLog][0]++
 	}
 }

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"math"
+
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -54,24 +56,42 @@ func (s *schedule) lowest() Delayed {
 	return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
 }
 
+// after returns the message that follows d by due time, and then by sequence.
+func (s *schedule) after(d Delayed) (Delayed, bool) {
+	p, ok := s.byDue.ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
+	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}, ok
+}
+
+// atOrAbove returns the first message from a sequence on. If there is none, or
+// s is nil, its sequence is above all others.
+func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
+	if s != nil {
+		if p, ok := s.bySeq.ceiling(keyValue{key: uint64(seq)}); ok {
+			return Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+		}
+	}
+	return Delayed{Sequence: math.MaxUint64}
+}
+
 // delayTable has the due times of all messages that are not due yet (broker.md,
 // "Delayed messages").
 //
 // Invariants:
 //
 //  1. A message whose due time log time has reached means nothing here. Sweep
-//     removes it, and neither Apply nor the digest depend on when.
+//     moves it to the history, and neither Apply nor the digest depend on when.
 //  2. No schedule is empty. fronts has the earliest due time of each.
 type delayTable struct {
 	schedules map[partitionKey]*schedule
 	fronts    pairSet
 	count     int // messages in schedules
 	deferred  int // messages that groups have deferred
+	history   dueHistory
 }
 
 // front returns the pair that stands for a schedule in fronts.
 func (s *schedule) front(key partitionKey) keyValue {
-	return keyValue{uint64(s.earliest().Due), uint64(key.topic)<<16 | uint64(key.partition)}
+	return key.pair(uint64(s.earliest().Due))
 }
 
 // partitionOf returns the partition of a pair in fronts.
@@ -95,8 +115,9 @@ func (t *delayTable) add(key partitionKey, d Delayed) {
 	}
 }
 
-// removeAll forgets the schedule of a partition.
+// removeAll forgets the due times of a partition.
 func (t *delayTable) removeAll(key partitionKey) {
+	t.history.take(key)
 	if s := t.schedules[key]; s != nil {
 		t.fronts.remove(s.front(key))
 		t.count -= s.bySeq.count
@@ -104,9 +125,13 @@ func (t *delayTable) removeAll(key partitionKey) {
 	}
 }
 
-// sweep removes messages that are due, and counts its visits down from what is
-// left for this turn. It reports whether there are more.
-func (t *delayTable) sweep(now op.LogMillis, left *int) (more bool) {
+// sweep moves messages that are due to the history, and counts its visits down
+// from what is left for this turn. It reports whether there are more.
+func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
+	// The history comes first, so it exceeds its limit by one turn's at most.
+	if t.history.sweep(topics, now, left) {
+		return true
+	}
 	for t.count > 0 && t.fronts.first().key <= uint64(now) {
 		if *left <= 0 {
 			return true
@@ -114,17 +139,23 @@ func (t *delayTable) sweep(now op.LogMillis, left *int) (more bool) {
 		key := partitionOf(t.fronts.first())
 		s := t.schedules[key]
 		t.fronts.remove(s.front(key))
-		for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left-- {
-			s.remove(s.earliest())
+		past, trimmed := t.history.take(key), topics.front(key).trimmed
+		for ; *left > 0 && s.bySeq.count > 0 && s.earliest().Due <= now; *left -= 2 {
+			d := s.earliest()
+			s.remove(d)
 			t.count--
+			if d.Sequence > trimmed {
+				past.add(d)
+			}
 		}
+		t.history.put(key, past)
 		if s.bySeq.count == 0 {
 			delete(t.schedules, key)
 		} else {
 			t.fronts.add(s.front(key))
 		}
 	}
-	return false
+	return t.history.count > t.history.limit
 }
 
 // delay notes when the record that a Publish has appended is due. Log time is

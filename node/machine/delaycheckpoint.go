@@ -28,6 +28,13 @@ func (c *checkpoint) freeze(kind PieceKind, id uint16, p op.PartitionID, s *sche
 	}
 }
 
+// freezeDueTimes adds the due times of a partition, also those that have
+// passed.
+func (c *checkpoint) freezeDueTimes(key partitionKey) {
+	c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.schedules[key])
+	c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.history.of(key))
+}
+
 // walkFrozen encodes frozen schedules, a record for each block.
 func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
 	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
@@ -66,12 +73,17 @@ func (s *schedule) digest(b []byte, after op.LogMillis) []byte {
 func (l *loader) delayed(r *reader) error {
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
+	past := l.m.delays.history.take(key)
+	defer l.m.delays.history.put(key, past)
 	for len(r.b) > 0 && !r.bad {
 		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
-		if d.Due == 0 || l.m.delays.schedules[key].dueTime(d.Sequence) != 0 {
+		if d.Due == 0 || l.m.delays.schedules[key].dueTime(d.Sequence) != 0 || past.dueTime(d.Sequence) != 0 {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
-		if !fault.On("delay_lost_at_restart") {
+		switch {
+		case l.hasHeader && d.Due <= l.m.logTime: // without the header, Sweep moves it
+			past.add(d)
+		case !fault.On("delay_lost_at_restart"):
 			l.m.delays.add(key, d)
 		}
 	}
@@ -138,6 +150,23 @@ func (m *Machine) checkDelays() error {
 	}
 	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.schedules) {
 		return fmt.Errorf("machine: M12: %d delayed and %d deferred messages, %d and %d counted", count, deferred, t.count, t.deferred)
+	}
+	return t.history.check(&m.topics)
+}
+
+// check verifies the invariant of the history.
+func (h *dueHistory) check(topics *topicTable) error {
+	count := 0
+	for size := range h.sizes.from(0) {
+		key := partitionOf(size)
+		s := h.of(key)
+		if s == nil || !s.isValid(topics.lastSeq(key.topic, key.partition)) || uint64(s.bySeq.count) != ^size.key {
+			return fmt.Errorf("machine: M12: the past due times of %+v", key)
+		}
+		count += s.bySeq.count
+	}
+	if count != h.count || h.sizes.count != len(h.schedules) {
+		return fmt.Errorf("machine: M12: %d past due times, %d counted", count, h.count)
 	}
 	return nil
 }

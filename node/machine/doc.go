@@ -48,7 +48,8 @@
 // log time reaches it (delay.go). If a group comes to the message before that,
 // Defer raises NextFirst above it and puts it into the cursor's own schedule.
 // It is unsettled there, and holds the floor. Its first Deliver moves it to the
-// ledger. Nothing happens at the moment when a message becomes due.
+// ledger. Nothing happens at the moment when a message becomes due. Its due
+// time is kept for retention and resets (duehistory.go).
 //
 // # Memory
 //

@@ -58,6 +58,7 @@ func (m *Machine) Reset() {
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
 	m.delays.schedules = make(map[partitionKey]*schedule)
+	m.delays.history = dueHistory{schedules: make(map[partitionKey]*pastSchedule), limit: dueHistoryMax}
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.settings = withDefaults(op.Settings{})

@@ -91,6 +91,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	f.trimmed = max(f.trimmed, min(to, p.last))
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
+	m.delays.history.onTrim(key)
 	if _, twin := m.topics.find(o.Topic); twin != 0 {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}

@@ -43,8 +43,7 @@ func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Dela
 	if c == nil || c.deferred == nil {
 		return Delayed{}, false
 	}
-	x, ok := c.deferred.byDue.ceiling(keyValue{uint64(after.Due), uint64(after.Sequence) + 1})
-	return Delayed{op.Sequence(x.value), op.LogMillis(x.key)}, ok
+	return c.deferred.after(after)
 }
 
 // Backlog divides what a group has not settled of a partition, for operators.

@@ -7,7 +7,8 @@
 // rule, and then each group. A visit of a partition has three parts:
 //
 //  1. A binary search finds the last record that is too old, or beyond the
-//     size. It is left out while its last result still holds.
+//     size. It is left out while its last result still holds. Age stops at the
+//     first message whose due time is not old.
 //  2. A walk over the topic's groups finds their lowest floor. With force it
 //     proposes a Drop for each group that is in the way.
 //  3. A Trim is proposed, if there is something to take.

@@ -49,6 +49,8 @@ type visit struct {
 	partition
 	begun bool
 	part  op.PartitionID
+	aged  op.Sequence // no message up to here was due too late to be old
+	aging bool        // aged may still rise
 	high  op.Sequence // the search: nothing above is old
 	group op.GroupID  // the walk: the last one, 0 for none
 	floor op.Sequence // the lowest so far
@@ -81,6 +83,8 @@ func (p *Planner) continueTopic() {
 	switch r.ruled = true; {
 	case !v.begun:
 		p.beginVisit(t)
+	case v.aging:
+		p.passDueTimes(t)
 	case v.old < v.high:
 		p.search(t)
 	case !p.nextReader(t):
@@ -111,13 +115,25 @@ func (p *Planner) beginVisit(t *topic) {
 	}
 	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
 		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
-		if r.topic%2 == 1 && log.LastTimestamp+t.millis <= uint64(p.now.Wall) {
-			v.old = log.LastSeq
-		}
 	}
 	appended := log.Bytes + uint64(log.LastSeq)*format.RecordHeaderSize
 	if t.bytes > 0 && appended > v.appended+t.bytes/slackShare && uint64(p.host.Store().Bytes(r.topic, part)) > t.bytes {
 		v.high, v.appended = log.LastSeq, appended
+	}
+	v.aged, v.aging = v.old, t.millis > 0 && v.old < v.high
+}
+
+// passDueTimes takes one step towards the first message that its due time keeps
+// young. Due times are in no order, so the search cannot find it.
+func (p *Planner) passDueTimes(t *topic) {
+	r, v := &p.round, &p.round.visit
+	since := int64(p.host.LogTime()) - int64(t.millis)
+	next, found := p.view.NextDueAfter(r.topic, v.part, v.aged+1, v.high, since)
+	v.aged = next - 1
+	v.aging = !found && v.aged < v.high
+	// If the last record is old, none has to be read.
+	if log, _ := p.view.Partition(r.topic, v.part); r.topic%2 == 1 && log.LastTimestamp+t.millis <= uint64(p.now.Wall) {
+		v.old = v.aged
 	}
 }
 
@@ -132,15 +148,16 @@ func (p *Planner) search(t *topic) {
 	if status == segment.Hit && t.bytes > 0 {
 		after = store.BytesAfter(r.topic, v.part, &rec)
 	}
+	mayBeOld := t.millis > 0 && middle <= v.aged
 	switch {
 	case after == segment.Moved: // the next step reads it again
 	case status == segment.Pending:
 		r.reading = true
-	case status != segment.Hit && t.millis > 0 && middle <= v.seen && p.hasPassed(t.millis, v.seenAt):
+	case status != segment.Hit && mayBeOld && middle <= v.seen && p.hasPassed(t.millis, v.seenAt):
 		v.old = middle
 	case status != segment.Hit:
 		v.high, v.keptTime, v.appended = middle-1, 0, 0
-	case t.millis > 0 && timeOf(&rec)+t.millis <= uint64(p.now.Wall),
+	case mayBeOld && timeOf(&rec)+t.millis <= uint64(p.now.Wall),
 		t.bytes > 0 && uint64(after) >= t.bytes:
 		v.old = middle
 	default:

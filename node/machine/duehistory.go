@@ -1,0 +1,156 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+const (
+	// dueHistoryMax bounds the due times that are kept after they have passed.
+	dueHistoryMax = 1 << 18
+	// thinShare bounds the error of thinning: a message seems younger by one
+	// part in thinShare at most.
+	thinShare = 16
+	// thinMin is more due times than thinning leaves of a hundred years.
+	thinMin = 1024
+	// dueWalkMax bounds the due times that one NextDueAfter looks at.
+	dueWalkMax = 32
+)
+
+// dueHistory keeps due times that have passed, until their records are trimmed.
+// Retention counts the age of a message from there, and a reset to a time finds
+// the messages that were not due then.
+//
+// Only the leader reads it, to plan ops. It is in checkpoints, but neither
+// Apply nor the digest depend on it.
+//
+// Invariant: no schedule is empty, sizes has a pair for each, and count is the
+// sum of their messages.
+type dueHistory struct {
+	schedules map[partitionKey]*pastSchedule
+	sizes     pairSet // the largest schedule first
+	trimmed   pairSet // partitions that may have due times of trimmed records
+	count     int
+	limit     int // dueHistoryMax, or less in tests
+}
+
+// pastSchedule is the history of one partition.
+type pastSchedule struct {
+	schedule
+	thinnedTo Delayed // where thinning continues
+}
+
+// pair returns the pair that stands for a partition in a set, under a key.
+func (k partitionKey) pair(key uint64) keyValue {
+	return keyValue{key, uint64(k.topic)<<16 | uint64(k.partition)}
+}
+
+// of returns the history of a partition, nil if it has none.
+func (h *dueHistory) of(key partitionKey) *schedule {
+	if s := h.schedules[key]; s != nil {
+		return &s.schedule
+	}
+	return nil
+}
+
+// take removes the history of a partition, and returns it for a change.
+func (h *dueHistory) take(key partitionKey) *pastSchedule {
+	s := h.schedules[key]
+	if s == nil {
+		return &pastSchedule{}
+	}
+	h.sizes.remove(key.pair(^uint64(s.bySeq.count)))
+	h.count -= s.bySeq.count
+	delete(h.schedules, key)
+	return s
+}
+
+// put puts back what take has returned.
+func (h *dueHistory) put(key partitionKey, s *pastSchedule) {
+	if s.bySeq.count > 0 {
+		h.sizes.add(key.pair(^uint64(s.bySeq.count)))
+		h.count += s.bySeq.count
+		h.schedules[key] = s
+	}
+}
+
+// onTrim has sweep look for due times of records that are gone.
+func (h *dueHistory) onTrim(key partitionKey) {
+	if h.schedules[key] != nil {
+		h.trimmed.remove(key.pair(0))
+		h.trimmed.add(key.pair(0))
+	}
+}
+
+// sweep removes the due times of trimmed records, and then keeps the limit at
+// the cost of the largest history. It counts its visits down from what is left
+// for this turn, and reports whether there is more to do.
+func (h *dueHistory) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
+	for ; h.trimmed.count > 0; *left-- {
+		if *left <= 0 {
+			return true
+		}
+		key := partitionOf(h.trimmed.first())
+		s := h.take(key)
+		if s.bySeq.count > 0 && s.lowest().Sequence <= topics.front(key).trimmed {
+			s.remove(s.lowest())
+		} else {
+			h.trimmed.remove(key.pair(0))
+		}
+		h.put(key, s)
+	}
+	for ; h.count > h.limit; *left -= 2 {
+		if *left <= 0 {
+			return true
+		}
+		key := partitionOf(h.sizes.first())
+		s := h.take(key)
+		s.thin(now)
+		h.put(key, s)
+	}
+	return false
+}
+
+// thin takes one step towards fewer due times. Two that are close for their age
+// become one, with the lower sequence and the later time. Retention stops at
+// that sequence until that time, so it takes neither message early.
+func (s *pastSchedule) thin(now op.LogMillis) {
+	if s.bySeq.count <= thinMin {
+		// Hundreds of partitions share the limit, and there may be no two that
+		// are close.
+		s.remove(s.earliest())
+		return
+	}
+	a, _ := s.after(s.thinnedTo)
+	b, ok := s.after(a)
+	switch {
+	case a.Due == 0 || !ok:
+		s.thinnedTo = Delayed{}
+	case b.Due-s.thinnedTo.Due > (now-b.Due)/thinShare:
+		s.thinnedTo = a
+	default:
+		s.remove(a)
+		s.remove(b)
+		s.add(Delayed{min(a.Sequence, b.Sequence), b.Due})
+	}
+}
+
+// NextDueAfter looks for the first delayed message in [from, to] that is or was
+// due after a log time, which may be below 0. It looks at a few messages only.
+// If it finds none, next is where the search continues: above to at its end.
+func (v View) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence, after int64) (next op.Sequence, found bool) {
+	key := partitionKey{t, p}
+	pending, past := v.m.delays.schedules[key], v.m.delays.history.of(key)
+	for range dueWalkMax {
+		d := pending.atOrAbove(from)
+		if x := past.atOrAbove(from); x.Sequence < d.Sequence {
+			d = x
+		}
+		if d.Sequence > to {
+			return to + 1, false
+		}
+		v.m.work.Visit(1)
+		if int64(d.Due) > after {
+			return d.Sequence, true
+		}
+		from = d.Sequence + 1
+	}
+	return from, false
+}
