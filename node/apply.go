@@ -125,6 +125,7 @@ func (n *Node) applyOps() bool {
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 		deleteDoomed(n)
 		n.retention.BeginEpoch()
+		n.sealing = sealing{}
 		n.sessions.OnEpoch(n.now, n.epoch, true)
 	}
 	return true
@@ -138,6 +139,7 @@ func (n *Node) Applied() op.Number { return n.appliedHeader.Number }
 func (n *Node) reportResult(h *op.Header) {
 	n.reportOutcome(h, &n.result)
 	n.retention.OnApplied(&n.op, &n.result)
+	n.sealNearFullDisk()
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}

@@ -57,6 +57,9 @@ type Config struct {
 	OnApplied func(*op.Header, *op.Op, *machine.Result)
 	// Retention has the values for topics and groups without their own.
 	Retention op.Overrides
+	// RetentionPausedBy names what keeps this node from removing anything while
+	// it leads, for the log. Default: nothing does.
+	RetentionPausedBy string
 }
 
 func (c *Config) setDefaults() {
@@ -128,6 +131,7 @@ type Node struct {
 	versions versions
 	catchUp  *catchUp // nil: a single node
 	refs     refQueue
+	sealing  sealing
 	epoch    op.Epoch // in which this node serves and refs were proposed, or 0
 
 	// Memory that is reused from turn to turn.

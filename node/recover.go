@@ -98,6 +98,10 @@ func (n *Node) onRecovered(ev *store.Event) {
 	if ev.Number == n.appliedHeader.Number {
 		n.replica.SetApplied(replica.Position{Number: ev.Number, Hash: ev.Hash}, &n.appliedHeader)
 	}
+	if n.view.HasRemoved() { // the last life may have ended before its wipe
+		n.store.WipeJournal()
+	}
+	n.warnOfPause()
 	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, n.replayed)
 	if n.cluster.plane != nil && ev.Identity.Lineage.Growing() {
 		n.beginForming(ev)

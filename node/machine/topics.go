@@ -23,6 +23,7 @@ type topic struct {
 // topicTable holds all topics. A source and its twin are a pair, with the ids
 // 2i+1 and 2i+2 for pair i.
 type topicTable struct {
+	trimmed    bool     // some partition has lost a record
 	pairs      []*topic // nil for deleted ones
 	deleted    []byte   // a bit for each of pairs, see View.AppendDeleted
 	byName     map[string]uint16

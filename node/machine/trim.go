@@ -39,6 +39,7 @@ func (t *topicTable) setFront(key partitionKey, f front) {
 		pair.fronts[twin].add(key.partition, pair.partitionCount)
 	}
 	*pair.fronts[twin].find(key.partition) = f
+	t.trimmed = t.trimmed || f.trimmed > 0
 }
 
 // readers returns the groups of a topic or twin, in rising order.
@@ -145,6 +146,9 @@ func (m *Machine) noteIdle(g *group, version uint8) {
 func (v View) FirstSeq(t op.TopicID, p op.PartitionID) op.Sequence {
 	return v.m.topics.front(partitionKey{t, p}).trimmed + 1
 }
+
+// HasRemoved reports whether a record was trimmed, or a topic deleted.
+func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs) }
 
 // DueTo returns the sequence up to which no message that a partition has waits
 // for its delay. It lags as DelayedIn does.

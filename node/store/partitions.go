@@ -28,6 +28,7 @@ func (s *Store) DropTopic(topic op.TopicID) {
 		return
 	}
 	s.segments.DropTopic(topic)
+	s.WipeJournal()
 	s.handleSegmentEvents()
 }
 
@@ -35,6 +36,12 @@ func (s *Store) DropTopic(topic op.TopicID) {
 // are removed after the next checkpoint, when no Pin keeps them.
 func (s *Store) Cut(topic op.TopicID, partition op.PartitionID, last op.Sequence) {
 	s.segments.Cut(topic, partition, last)
+	s.WipeJournal()
+}
+
+// ActiveBytes returns the size of a partition's last segment, written or not.
+func (s *Store) ActiveBytes(topic op.TopicID, partition op.PartitionID) int64 {
+	return s.segments.ActiveBytes(topic, partition)
 }
 
 // PlanCut says which segments can go, see segment.Set.PlanCut.

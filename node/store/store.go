@@ -84,6 +84,7 @@ type Store struct {
 	checkpointer checkpointer
 	cleaner      cleaner
 	freeSpace    freeSpace
+	wiping       wiping
 
 	logVersion uint8 // by SetLogVersion, at least format.OldestPinned; 0 before
 }
@@ -204,7 +205,7 @@ func (s *Store) NextDeadline() clock.Instant {
 		at = min(at, s.segments.NextDeadline())
 	}
 	if s.state == stateRunning {
-		at = min(at, s.freeSpace.askAt, s.metadataLog.retry.Deadline(), s.snapshotter.retry.Deadline(), s.checkpointer.deadline())
+		at = min(at, s.freeSpace.askAt, s.metadataLog.retry.Deadline(), s.snapshotter.retry.Deadline(), s.checkpointer.deadline(), s.wipeDeadline())
 	}
 	return at
 }
@@ -239,6 +240,7 @@ func (s *Store) Tick(now clock.Instant) {
 	}
 	s.checkpointer.addTails()
 	s.freeSpace.tick()
+	s.continueWipe()
 }
 
 func utoa(n uint64) string { return strconv.FormatUint(n, 10) }

@@ -83,6 +83,7 @@ type Journal struct {
 	writer   writer
 	preparer preparer
 	retirer  retirer
+	wiper    wiper
 	noRoom   bool // see SetRoom
 
 	appendedBytes uint64 // in this life

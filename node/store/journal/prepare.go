@@ -20,6 +20,7 @@ type preparer struct {
 	leftover bool   // an earlier life has prepared it
 	// What was done, and is not repeated after a shortage.
 	renamed, opened, filled bool
+	wiped                   bool // what it held is overwritten (wipe.go)
 
 	created  uint64 // new files of this life that are filled
 	filling  bool   // a new file takes its space
@@ -84,7 +85,7 @@ func (p *preparer) prepareNext() {
 		wanted = 2
 	}
 	switch {
-	case len(p.ready) >= wanted:
+	case len(p.ready) >= max(wanted, j.wipeWants()):
 	case len(p.leftovers) > 0:
 		number := p.leftovers[0]
 		p.leftovers = p.leftovers[:copy(p.leftovers, p.leftovers[1:])]
@@ -171,6 +172,7 @@ func (p *preparer) submitExisting() {
 	if !p.opened {
 		p.queue(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagDirect, Path: path})
 	}
+	p.queueWipe()
 	if p.leftover {
 		p.queue(disk.Request{Kind: disk.KindWrite, Offset: p.j.options.FileBytes - format.JournalBlock, Buf: p.zeros})
 		p.queue(disk.Request{Kind: disk.KindSync})
@@ -203,7 +205,7 @@ func (p *preparer) recordProgress(c *disk.Completion) {
 	case disk.KindOpen:
 		p.opened = true
 	case disk.KindZero:
-		p.filled = true
+		p.filled = p.filling
 	}
 }
 
@@ -233,6 +235,8 @@ func (p *preparer) completed() {
 	if p.filling {
 		p.created++
 	}
+	j.wiper.onPrepared(p.number, p.filling || p.wiped)
+	p.wiped = false
 	p.active, p.filling, p.retired, p.leftover = false, false, 0, false
 	p.renamed, p.opened, p.filled = false, false, false
 	p.ready = append(p.ready, p.number)

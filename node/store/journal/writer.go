@@ -109,7 +109,7 @@ func (w *writer) recordDurableTo() {
 func (w *writer) start() {
 	j, p := w.j, &w.j.preparer
 	next := w.offset+int64(len(w.buf)) > w.file.size && w.offset > format.JournalBlock
-	next = next || w.truncate && w.file.hasHeader
+	next = next || w.truncate && w.file.hasHeader || j.leavesFile()
 	if w.mustWait(next) {
 		w.state = writeWaiting
 		if p.prepareNext(); p.short() {
@@ -165,6 +165,7 @@ func (w *writer) nextFile() {
 	w.requests.Submit(&j.queue, disk.Request{Kind: disk.KindClose, Lane: disk.LaneJournal, Handle: w.handle})
 	w.file.size = max(w.file.size, w.offset)
 	j.files = append(j.files, w.file)
+	j.wiper.onClosed(w.file.number, w.offset)
 	w.usePrepared()
 	j.preparer.prepareNext()
 }

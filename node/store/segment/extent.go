@@ -30,6 +30,15 @@ func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (
 	return cut, seal
 }
 
+// ActiveBytes returns the size of a partition's last segment, written or not.
+// It is 0 while that is not known.
+func (s *Set) ActiveBytes(topic op.TopicID, part op.PartitionID) int64 {
+	if p := s.find(topic, part); p != nil && !p.held && len(p.shared) == 0 {
+		return p.offset
+	}
+	return 0
+}
+
 // Bytes returns how many bytes the segments of a partition have, written or
 // not, without indexes. It is too low until recovery has checked the partition.
 func (s *Set) Bytes(topic op.TopicID, part op.PartitionID) int64 {

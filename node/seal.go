@@ -1,0 +1,71 @@
+package node
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Space comes back by whole segments, and on a full disk no publish pushes the
+// last one of a partition out. So segments get smaller as the disk fills: the
+// newest messages, which retention keeps, then share none with much else
+// (storage.md, "Retention").
+const (
+	// sealRoomShare: a segment ends when it has one part in so many of the room
+	// for publishes.
+	sealRoomShare = 32
+	// No segment ends before it has sealBytesMin, and one part in sealSizeShare
+	// of its usual size.
+	sealBytesMin  = 256 << 10
+	sealSizeShare = 64
+)
+
+// sealing has the partitions whose Trim with CauseSeal is in the log's queue.
+type sealing map[sealedPartition]bool
+
+type sealedPartition struct {
+	topic op.TopicID
+	part  op.PartitionID
+}
+
+// sealNearFullDisk is called when an op of this leader was applied. After a
+// record it ends the segment, if that is large for the room that is left.
+func (n *Node) sealNearFullDisk() {
+	if n.op.Kind == op.KindTrim && n.op.Cause == op.CauseSeal {
+		delete(n.sealing, sealedPartition{n.op.Topic, n.op.Partition})
+	}
+	a, settings := &n.result.Append, n.view.Settings()
+	if !a.Present || n.stopping || settings.Version < format.VersionOperable {
+		return
+	}
+	limit := max(n.roomForPublishes()/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare, sealBytesMin)
+	key := sealedPartition{a.Topic, a.Partition}
+	if limit >= int64(settings.SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || n.sealing[key] {
+		return
+	}
+	// A Trim up to sequence 0 removes nothing. If it is refused, the next record
+	// tries again.
+	if (broker{n}).Propose(&op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: a.Topic, Partition: a.Partition}, noRef) == wire.CodeOK {
+		n.config.Coverage.Reach("node.sealed_early")
+		n.sealing[key] = true
+	}
+}
+
+// roomForPublishes returns about how many bytes of publishes this node still
+// accepts. In a cluster they need room on one follower, too.
+func (n *Node) roomForPublishes() int64 {
+	own := max(0, n.space.free-n.space.reserve)
+	if n.space.total == 0 { // the disk has not answered yet
+		own = n.store.Room()
+	}
+	follower := int64(-1)
+	for place := range n.cluster.peers {
+		if n.counts(place) {
+			follower = max(follower, n.cluster.fitness.room[place])
+		}
+	}
+	if follower < 0 {
+		return own
+	}
+	return min(own, follower)
+}
