@@ -66,7 +66,7 @@ var rooms = []room{
 	{path: "node/admin", may: []string{"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
-	{path: "node/backup", may: []string{"wire/api", "node/format", "node/catchup"}},
+	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "node/server", may: []string{"clock", "disk", "node/..."}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},

@@ -43,8 +43,8 @@ func (n *Node) sealNearFullDisk() {
 	if limit >= int64(settings.SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || n.sealing[key] {
 		return
 	}
-	// A Trim up to sequence 0 removes nothing. If it is refused, the next record
-	// tries again.
+	// A Trim up to sequence 0 removes nothing. If it is refused, the next
+	// record tries again.
 	if (broker{n}).Propose(&op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: a.Topic, Partition: a.Partition}, noRef) == wire.CodeOK {
 		n.config.Coverage.Reach("node.sealed_early")
 		n.sealing[key] = true

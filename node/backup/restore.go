@@ -20,6 +20,9 @@ type RestoreOptions struct {
 	SameCluster bool
 	// NodeID is the node_id of the broker that will run on it. Default 1.
 	NodeID uint16
+	// PauseRetention adds the file PauseName, so that the broker removes
+	// nothing.
+	PauseRetention bool
 }
 
 // Restore makes dataDir, which is empty or missing, the directory of a single
@@ -48,11 +51,15 @@ func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	}
 	sb := o.superblock(was)
 	r := restorer{ctx: ctx, from: newTree(from), to: newTree(dataDir), result: resultOf(&sb), buf: make([]byte, readBytesMax)}
-	if err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile); err == nil {
+	err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile)
+	if err == nil && o.PauseRetention {
+		err = r.to.pauseRetention() // before the superblock lets a broker start
+	}
+	if err == nil {
 		err = r.to.finish(sb)
 	}
 	if err != nil {
-		return none, errors.Join(err, r.to.remove(format.SuperblockName), r.to.remove(topDirs[:]...))
+		return none, errors.Join(err, r.to.remove(format.SuperblockName, PauseName), r.to.remove(topDirs[:]...))
 	}
 	return r.result, nil
 }

@@ -4,9 +4,11 @@ package server
 
 import (
 	"crypto/rand"
+	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/driver"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -84,6 +86,9 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			ReservePercent:          reserve.Percent,
 			ReserveBytes:            reserve.Bytes,
 		},
+	}
+	if s.Disk == nil && backup.RetentionPaused(c.DataDir) {
+		o.Node.RetentionPausedBy = filepath.Join(c.DataDir, backup.PauseName)
 	}
 	if c.Users != nil {
 		o.Node.Session.Users = c.Users()

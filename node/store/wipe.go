@@ -42,8 +42,8 @@ func (s *Store) continueWipe() {
 	w := &s.wiping
 	w.at = s.now.Add(min(wipeStep, s.options.CheckpointEvery))
 	if !s.journal.Wiping() {
-		// A journal that fills a file between two checkpoints overwrites the old
-		// ones by itself, and a wipe would double what it writes.
+		// A journal that fills a file between two checkpoints overwrites the
+		// old ones by itself, and a wipe would double what it writes.
 		periods := uint64(s.now.Sub(w.decidedAt) / s.options.CheckpointEvery)
 		w.wanted = s.journal.Taken()-w.taken > periods*uint64(s.options.JournalFileBytes)
 		w.decidedAt, w.taken = s.now, s.journal.Taken()
@@ -66,8 +66,8 @@ func (s *Store) retireJournalTo(last op.Number) {
 	switch {
 	case s.Checkpointing():
 	case first > sb.wanted.JournalFirst:
-		// The checkpoint is older than the current file, and a quiet log may have
-		// no op for another one.
+		// The checkpoint is older than the current file, and a quiet log may
+		// have no op for another one.
 		sb.wanted.JournalFirst = first
 		sb.startRound()
 	case sb.durable.JournalFirst < sb.wanted.JournalFirst:

@@ -39,7 +39,8 @@ func (j *Journal) Wiping() bool { return j.wiper.last != 0 }
 func (j *Journal) ContinueWipe() (covered op.Number, retires bool) {
 	p, w := &j.preparer, &j.writer
 	if j.usedBytes(w.file.number) > 0 {
-		// The writer has gone on by itself, in a file that may hold old entries.
+		// The writer has gone on by itself, in a file that may hold old
+		// entries.
 		j.wiper.last = w.file.number
 	}
 	switch {

@@ -4,6 +4,10 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -33,6 +37,7 @@ func restoreFlags(f *pflag.FlagSet, c *call) {
 	o := &backup.RestoreOptions{}
 	c.values = o
 	f.BoolVar(&o.SameCluster, "same-cluster", false, "keep the cluster_id; only if the old broker is gone for good")
+	f.BoolVar(&o.PauseRetention, "pause-retention", false, "the broker removes nothing, until DATA_DIR/"+backup.PauseName+" is removed")
 	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
 }
 
@@ -41,7 +46,31 @@ func restoreBackup(ctx context.Context, c *call) error {
 	if o.NodeID < 1 || o.NodeID > 65534 {
 		return usagef("--node-id: %d is out of range (1 to 65534)", o.NodeID)
 	}
-	return c.printBackup(backup.Restore(ctx, c.args[0], c.args[1], *o))
+	r, err := backup.Restore(ctx, c.args[0], c.args[1], *o)
+	if err == nil && !o.PauseRetention {
+		c.warnOfExpiry(ctx, c.args[1])
+	}
+	return c.printBackup(r, err)
+}
+
+// topicsNamedMax bounds the topics that a warning names.
+const topicsNamedMax = 5
+
+// warnOfExpiry says what retention will take from a restored directory. That is
+// whole by now, so an error here does not fail the command.
+func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
+	remedy := fmt.Sprintf("to keep them, restore with --pause-retention, or create the file %s before the start", filepath.Join(dataDir, backup.PauseName))
+	switch e, err := backup.Expires(ctx, dataDir, time.Now()); {
+	case err != nil:
+		fmt.Fprintf(c.Stderr, "mortarmq: warning: cannot count the messages that retention will remove (%v); %s\n", err, remedy)
+	case e.Removed > 0:
+		if len(e.Topics) > topicsNamedMax {
+			e.Topics = append(e.Topics[:topicsNamedMax], "...")
+		}
+		fmt.Fprintf(c.Stderr, "mortarmq: warning: the first start will remove %d of %s for their age, in %s; %s\n", e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
+	case e.ByBroker > 0:
+		fmt.Fprintf(c.Stderr, "mortarmq: if the broker's configuration has keys for retention, the first start may remove up to %s; %s\n", plural(e.ByBroker, "message"), remedy)
+	}
 }
 
 func (c *call) printBackup(r backup.Result, err error) error {

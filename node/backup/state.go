@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// state is the checkpoint of a restored directory, in memory.
+type state struct {
+	root  string
+	view  machine.View
+	tails map[partitionOf]format.Tail
+}
+
+type partitionOf struct {
+	topic op.TopicID
+	part  op.PartitionID
+}
+
+// loadState reads a directory whose files Restore has checked.
+func loadState(root string) (*state, error) {
+	sb, err := readSuperblock(root)
+	if err != nil {
+		return nil, err
+	}
+	m := machine.New()
+	s := &state{root: root, view: m.View(), tails: map[partitionOf]format.Tail{}}
+	if err := s.loadMetadata(m, &sb); err != nil {
+		return nil, err
+	}
+	if err := s.loadBlocks(format.LogCheckpointName(sb.CheckpointOp), format.LogCheckpointMagic, m.LoadLogPiece); err != nil {
+		return nil, err
+	}
+	if err := s.loadBlocks(format.CursorCheckpointName(sb.CheckpointOp), format.CursorCheckpointMagic, m.LoadCursorPiece); err != nil {
+		return nil, err
+	}
+	return s, m.FinishLoad()
+}
+
+// readBody returns what follows the header of a metadata file.
+func (s *state) readBody(name string) ([]byte, error) {
+	b, err := os.ReadFile(filepath.Join(s.root, name))
+	if err == nil && len(b) <= format.MetadataHeaderSize {
+		return nil, errors.New(name + " is empty")
+	}
+	return b[min(len(b), format.MetadataHeaderSize):], err
+}
+
+// loadMetadata loads the snapshot, and applies the ops after it.
+func (s *state) loadMetadata(m *machine.Machine, sb *format.Superblock) error {
+	if sb.SnapshotRecords > 0 {
+		b, err := s.readBody(format.SnapshotName(sb.SnapshotRecords, sb.SnapshotEpoch))
+		if err != nil {
+			return err
+		}
+		if err := m.LoadMetadata(b); err != nil {
+			return err
+		}
+	}
+	var b []byte
+	for next := metadataFirst(s.root, sb); next < sb.MetadataRecords && sb.SnapshotRecords < sb.MetadataRecords; next++ {
+		var err error
+		if len(b) == 0 { // a file is named after its first record
+			if b, err = s.readBody(format.MetadataName(next)); err != nil {
+				return err
+			}
+		}
+		r, size, err := format.DecodeMetadataRecord(b)
+		if err != nil {
+			return err
+		}
+		var o op.Op
+		if _, err := o.Decode(r.Op); err != nil {
+			return err
+		}
+		if next >= sb.SnapshotRecords {
+			m.ApplyMetadata(&op.Header{Number: r.Number, Epoch: r.Epoch, LogTime: r.LogTime}, &o)
+		}
+		b = b[size:]
+	}
+	return nil
+}
+
+// loadBlocks loads one file of the checkpoint.
+func (s *state) loadBlocks(name, magic string, loadPiece func([]byte) error) error {
+	b, err := os.ReadFile(filepath.Join(s.root, name))
+	if err != nil {
+		return err
+	}
+	h, err := format.DecodeCheckpointHeader(b, magic)
+	for at := format.CheckpointHeaderSize; err == nil && at < len(b); {
+		var k format.Block
+		var size int
+		switch k, size, err = format.DecodeBlock(b[at:], h.Seed()); {
+		case err != nil:
+		case k.Kind == format.BlockPiece:
+			err = loadPiece(k.Payload)
+		case k.Kind == format.BlockTails:
+			err = s.addTails(k.Payload)
+		}
+		at += size
+	}
+	return err
+}
+
+// addTails adds a block of tails. Those of one partition follow each other.
+func (s *state) addTails(b []byte) error {
+	for len(b) > 0 {
+		t, size, err := format.DecodeTail(b)
+		if err != nil {
+			return err
+		}
+		key := partitionOf{t.Topic, t.Partition}
+		all := s.tails[key]
+		all.Shared = append(all.Shared, t.Shared...)
+		all.Records = append(all.Records, t.Records...)
+		s.tails[key] = all
+		b = b[size:]
+	}
+	return nil
+}
