@@ -23,6 +23,7 @@ func TestInputForms(t *testing.T) {
 		in, want, message string
 	}{
 		{keyed, "\uFEFFa 1\n\n\uFEFFa 2\n", "a=1,a=2,", ""},
+		{keyed, " a 1\n b 2\n", "=a 1,=b 2,", "line 1 begins with a space"},
 		{keyed, "a 1\n\nb\n", "a=1,", "line 3 has no key separator"},
 		{pubOptions{}, "a\n\nb\r\nc\r\n", "=a,=,=b\r,=c\r,", "line 3 has a carriage return (CRLF line endings), and is published byte for byte; --text"},
 		{pubOptions{}, "\uFEFFa\n", "=\uFEFFa,", "BOM"},

@@ -22,7 +22,8 @@ type pubLines struct {
 	stderr  io.Writer
 	line    []byte // borrowed until the next call of scan
 	number  uint64 // of line, from 1
-	warned  bool
+
+	warned, warnedOfKey bool
 }
 
 func newPubLines(o *pubOptions, in io.Reader, stderr io.Writer) *pubLines {
@@ -76,6 +77,11 @@ func (l *pubLines) isFiller() bool {
 }
 
 func (l *pubLines) warnOfQuirk() {
+	// With any other separator an empty key is plain to see, and is meant.
+	if !l.warnedOfKey && l.o.separator == " " && l.line[0] == ' ' {
+		l.warnedOfKey = true
+		fmt.Fprintf(l.stderr, "mortarmq: warning: line %d begins with a space, which is the key separator, so it has no key\n", l.number)
+	}
 	if l.warned || l.o.text || l.o.size > 0 || l.o.json.describes {
 		return
 	}
