@@ -164,6 +164,9 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	if ref.Kind == refChange {
 		n.changeApplied(ref.Arg, &n.op, res)
 	}
+	if ref.Kind == refRound {
+		n.queries.readIndex.onOutcome(n, ref.Arg, res)
+	}
 }
 
 // logQuarantine logs that a dead letter died again: it has no twin to go to, so

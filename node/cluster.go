@@ -48,6 +48,7 @@ type cluster struct {
 	quorum   quorum
 	handover handover
 	fitness  fitness
+	caughtUp caughtUp
 	doom     doom
 	reports  reports
 	watches  [replica.NodesMax]peerWatch
@@ -121,6 +122,7 @@ func (n *Node) tickPeers() {
 		n.versions.raise()
 		n.advanceHandover()
 		n.watchLag()
+		n.cluster.caughtUp.update(n)
 		n.cluster.reports.tick(n)
 		n.catchUp.tick()
 		n.limitHeld()
@@ -213,6 +215,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		n.watchMessage(&c.in)
 		c.reports.onMessage(n, &c.in)
 		c.fitness.note(&c.in)
+		c.caughtUp.note(n.replica, &c.in)
 		n.followRole()
 		n.applyCommitted()
 		if err == nil && n.replica.Behind(&c.in) {
@@ -221,6 +224,9 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 	}
 	if isDoomMessage(data) {
 		err = c.doom.receive(n, place, data)
+	}
+	if isRoundMessage(data) {
+		err = n.queries.readIndex.receive(n, place, data)
 	}
 	if catchup.IsMessage(data) { // and so none of a replica
 		err = n.catchUp.receive(place, data)

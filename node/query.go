@@ -31,6 +31,7 @@ type queries struct {
 	restUntil  clock.Instant
 	read       bool            // a read has ended since the queries were looked at
 	lender     *catchup.Lender // nil until the first backup
+	readIndex  readIndex
 }
 
 // waitingQuery is a query without an answer. It is looked at when something has
@@ -40,6 +41,7 @@ type waitingQuery struct {
 	wait   inspect.Wait
 	change *change // nil for a question, and for a change that was not begun
 	putOff bool    // it may be able to go on, and was not looked at
+	round  uint64  // of readIndex, which it waits for; 0: none yet
 
 	handingOver bool      // QueryTransfer has begun a handover
 	goal        op.Number // QueryBackupBegin waits for a checkpoint with this entry
@@ -123,6 +125,7 @@ func (n *Node) answerQueries(inputs bool) {
 	clear(qs.waiting[len(first):])
 	qs.waiting, qs.others = append(first, others...), others
 	clear(others)
+	qs.readIndex.ask(n)
 	if n.work.Full(work.Queries) && now < qs.busyUntil && !qs.hurry(now) {
 		qs.restUntil = now.Add(restPerEntry * clock.Duration(n.work.Turn().Entries-before))
 	}
@@ -140,6 +143,9 @@ func (q *queries) hurry(now clock.Instant) bool {
 
 // answer answers q into a. It returns false when q has to wait.
 func (n *Node) answer(q *waitingQuery, a *inspect.Answer) bool {
+	if !n.queries.readIndex.admit(n, q, a) {
+		return a.Code != wire.CodeOK
+	}
 	if q.change == nil && !q.Permitted(n.view) {
 		a.Refuse(wire.CodeNotPermitted, "")
 		if n.phase != phaseServing { // it may not know the group yet

@@ -59,6 +59,7 @@ func (s source) Broker() inspect.BrokerInfo {
 	}
 	if n.cluster.plane != nil {
 		n.describeCluster(&info)
+		info.CatchingUp = !n.cluster.caughtUp.done
 	}
 	return info
 }

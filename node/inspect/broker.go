@@ -26,6 +26,9 @@ type BrokerInfo struct {
 	Role     Role
 	Peers    []PeerInfo
 	Degraded string
+	// CatchingUp is set until the node has reached its leader for the first
+	// time since the start.
+	CatchingUp bool
 	// Reports count the codes that are about nodes, since the start.
 	Reports []CodeCount
 }
