@@ -18,6 +18,10 @@ type conn struct {
 	network *Network
 	flow    flow
 
+	// See divert.go. Only the reader uses offered.
+	offered     bool
+	adoptedFrom string
+
 	mu         sync.Mutex
 	changed    sync.Cond          // paused, closing, writeBroken or done has changed
 	socket     *stdnet.TCPConn    // nil while dialing
@@ -34,6 +38,7 @@ type conn struct {
 	readEnded   bool // the peer ended its stream while Close flushes
 	writeBroken bool // a write failed; the reader finds the end
 	done        bool
+	detached    bool      // the socket belongs to a Diversion
 	closeAsked  time.Time // when Close was requested, if there was a writer
 
 	// The queue holds what was accepted and not written (write.go). queued is
@@ -73,11 +78,14 @@ func (c *conn) attach(socket *stdnet.TCPConn) bool {
 	if c.plane == net.PlaneClient {
 		wrap = c.network.options.ClientLayer
 	}
-	if wrap != nil {
+	remote := socket.RemoteAddr().String()
+	if c.adoptedFrom != "" {
+		remote = c.adoptedFrom // it has its layer already
+	} else if wrap != nil {
 		c.layer = wrap(socket, c.dialed)
 	}
 	setSocketOptions(socket)
-	c.network.inbox.post(c, net.Event{Kind: net.EventOpened, Remote: socket.RemoteAddr().String()})
+	c.network.inbox.post(c, net.Event{Kind: net.EventOpened, Remote: remote})
 	c.mu.Unlock()
 	return true
 }
@@ -95,7 +103,7 @@ func (c *conn) finish(cause net.Cause) {
 	if c.drainTimer != nil {
 		c.drainTimer.Stop()
 	}
-	socket, cancel := c.socket, c.cancelDial
+	socket, cancel, detached := c.socket, c.cancelDial, c.detached
 	c.changed.Broadcast()
 	c.mu.Unlock()
 
@@ -103,9 +111,11 @@ func (c *conn) finish(cause net.Cause) {
 		cancel()
 	}
 	c.network.unregister(c)
-	if socket != nil {
+	switch {
+	case detached:
+	case socket != nil:
 		socket.Close()
-	} else if c.plane != net.PlaneDialed {
+	case c.plane != net.PlaneDialed:
 		c.network.inbox.endUnannounced(c) // its Opened was never posted
 		return
 	}

@@ -65,6 +65,9 @@
 //     the shared block if no event lies in it. After two Polls without events,
 //     the inbox holds no block.
 //
+// Options.Divert may take a connection out of the network at its first bytes
+// (divert.go).
+//
 // # Portable build
 //
 // The above describes Linux and macOS (*_poll.go). On other systems, and with

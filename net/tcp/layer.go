@@ -31,10 +31,19 @@ func (r *reader) nextOfLayer() {
 	n.inbox.pauseReader(c)
 	var k int
 	k, r.err = c.layer.Read(r.buf)
-	for k > 0 && c.wantsBytes() {
+	if k > 0 && !r.diverts(r.buf[:k]) {
+		r.postCopy(r.buf[:k])
+	}
+}
+
+// postCopy posts bytes that were read outside the budgets, as soon as these
+// have room. They must fit into a block.
+func (r *reader) postCopy(data []byte) {
+	c, n := r.c, r.c.network
+	for c.wantsBytes() {
 		if stop, _ := n.inbox.reserveRead(c); !stop {
 			b := n.blocks.get()
-			r.unreported = n.inbox.postBytes(c, b, copy(b.data[:], r.buf[:k]))
+			r.unreported = n.inbox.postBytes(c, b, copy(b.data[:], data))
 			return
 		}
 		n.inbox.awaitRoom(c)

@@ -45,6 +45,10 @@ type Options struct {
 	// ClientLayer, if set, is used for those accepted for PlaneClient. They get
 	// no Refusal.
 	ClientLayer Layer
+	// Divert, if set, is shown what the first read of each accepted connection
+	// brings. It must not block or keep first. If it returns a Diversion, that
+	// gets the connection before the program gets any bytes.
+	Divert func(plane net.Plane, first []byte) Diversion
 	// DialTimeout bounds a dial. The default is 5 s.
 	DialTimeout time.Duration
 	// NextID returns the ConnID of a new accepted connection. It must be at

@@ -7,6 +7,9 @@ type reader struct {
 	err        error // why the stream cannot be read any more
 	wait       readWait
 	buf        []byte // for a layer
+
+	diversion Diversion // is to get first
+	first     []byte
 }
 
 // read runs the reader: it reads until the stream ends, then ends the
@@ -21,6 +24,9 @@ func (c *conn) read() {
 			r.nextOfLayer()
 		} else {
 			closed = !r.next()
+		}
+		if r.diversion != nil && r.divert() {
+			break
 		}
 		arrived := r.unreported
 		r.unreported = false

@@ -33,7 +33,8 @@ func (r *reader) ready(fd uintptr) bool {
 		}
 		b := n.blocks.get()
 		k, err := unix.Read(int(fd), b.data[:])
-		if k > 0 && !discard {
+		diverted := k > 0 && !discard && r.diverts(b.data[:k])
+		if k > 0 && !discard && !diverted {
 			r.unreported = n.inbox.postBytes(c, b, k) || r.unreported
 			if r.unreported && k < blockBytes {
 				return true // there is probably no more
@@ -45,6 +46,8 @@ func (r *reader) ready(fd uintptr) bool {
 			n.inbox.cancelRead(c)
 		}
 		switch {
+		case diverted:
+			return true
 		case k > 0 || err == unix.EINTR:
 		case err == unix.EAGAIN:
 			return r.unreported

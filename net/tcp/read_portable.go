@@ -27,6 +27,9 @@ func (r *reader) next() bool {
 		}
 		k, err := c.socket.Read(r.wait.data[:])
 		if k > 0 && !c.mustDiscard() {
+			if r.diverts(r.wait.data[:k]) {
+				return true
+			}
 			b := n.blocks.get()
 			copy(b.data[:], r.wait.data[:k])
 			r.unreported = n.inbox.postBytes(c, b, k) || r.unreported
