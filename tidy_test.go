@@ -31,6 +31,7 @@ type room struct {
 var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/rarelog"},
+	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},
 	{path: "internal/textfile", may: []string{"github.com/tailscale/hujson", "golang.org/x/text/..."}},
 	{path: "wire", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},

@@ -218,5 +218,5 @@ func (s source) NotServing() (wire.Code, string) {
 		return wire.CodeStaleLeaderEpoch, "this node does not lead, and knows no leader"
 	}
 	p := &n.cluster.peers[leader]
-	return wire.CodeStaleLeaderEpoch, fmt.Sprintf("this node does not lead: ask the admin port of node %d; leader=%s", p.ID, p.ClientAddr)
+	return wire.CodeStaleLeaderEpoch, fmt.Sprintf("this node does not lead: ask the admin port of node %d; for clients, leader=%s", p.ID, p.ClientAddr)
 }

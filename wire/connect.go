@@ -20,9 +20,12 @@ const (
 	// FlagConnectHeaders asks for the headers of each MSG (FlagMsgHeaders).
 	// They count for credit then.
 	FlagConnectHeaders uint16 = 1 << 4
+	// FlagConnectRelay asks a follower to relay the connection to the leader,
+	// which then answers. The CONNECT must be the first frame, in one write.
+	FlagConnectRelay uint16 = 1 << 5
 )
 
-const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders
+const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders | FlagConnectRelay
 
 var (
 	errConnectVersion = &DecodeError{Code: CodeUnsupportedVersion, Message: "only protocol version 1 is supported"}
@@ -38,7 +41,7 @@ var (
 //
 //	offset  size  field
 //	0       1     protocol_version
-//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS
+//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS, bit5 RELAY
 //	3       2     token_len
 //	5       T     token
 //	5+T     4     reserved, 0

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/peer"
 )
@@ -34,8 +35,8 @@ const (
 	// superblock, and for what each worker of the disk opens for a moment.
 	otherFiles = 64
 	// clusterDescriptors are for the peer port, the links that this node dials,
-	// and the files that it copies.
-	clusterDescriptors = peer.AcceptedMax + 16
+	// the files that it copies, and the admin requests that it relays.
+	clusterDescriptors = peer.AcceptedMax + 16 + relay.AdminMax
 )
 
 // descriptors is how the process divides its limit of open files.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
@@ -49,6 +50,9 @@ type Options struct {
 	NoMetrics bool
 	// MaxConnections bounds the connections. Default ConnectionsMax.
 	MaxConnections int
+	// Relay, if set, passes requests on to other nodes, and brings theirs. It
+	// is that of the driver.
+	Relay *relay.Relay
 }
 
 // Server is the admin port.
@@ -57,7 +61,7 @@ type Server struct {
 	http     *http.Server
 	listener *listener
 	addr     string
-	done     chan error
+	serving  sync.WaitGroup
 	conns    sync.WaitGroup
 }
 
@@ -76,7 +80,7 @@ func (s *Server) Addr() string { return s.addr }
 // Close closes the port and ends every request in flight.
 func (s *Server) Close() {
 	s.http.Close() // its error is that of closing the listener, which is of no use
-	<-s.done
+	s.serving.Wait()
 	s.http.Close() // a connection may have been accepted meanwhile
 }
 
@@ -103,6 +107,8 @@ func (h *handler) query(ctx context.Context, q inspect.Query, limit time.Duratio
 		return a, newFailure(wire.CodeInternal, fmt.Sprintf("the broker did not answer within %v; a requested change may still be made", limit))
 	case err != nil:
 		return a, newFailure(wire.CodeInternal, err.Error())
+	case a.Code == wire.CodeStaleLeaderEpoch:
+		return a, newFailure(a.Code, h.notLeading(ctx, a.Message))
 	case a.Code != wire.CodeOK:
 		return a, newFailure(a.Code, a.Message)
 	case q.Scope != nil:

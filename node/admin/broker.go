@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 func brokerBody(b *inspect.BrokerInfo) Broker {
@@ -31,6 +32,8 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 		body.Level, body.Reason = "read_only", b.Degraded
 	case b.Role == inspect.RoleLearner:
 		body.Level, body.Reason = "learner", b.Degraded
+	case b.CatchingUp:
+		body.Level, body.Reason = "catching_up", cmp.Or(b.Degraded, "this node has not reached the leader's log since its start")
 	case len(b.Damaged) > 0:
 		body.Level, body.Reason = levelDamaged, damagedReason(b.Damaged)
 	case b.LowSpace:
@@ -63,7 +66,8 @@ func (h *handler) broker(w http.ResponseWriter, r *http.Request) {
 
 // health replies with 200 if all is well, or, for readiness, if clients are
 // served. They differ for a damaged partition: all others are served, and a
-// restart would not repair it.
+// restart would not repair it. And they differ for a node that has not caught
+// up yet: it needs no operator, but the cluster cannot spare another node.
 func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool) {
 	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker})
 	if !ok {
@@ -71,10 +75,25 @@ func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool)
 	}
 	body := brokerBody(&a.Broker)
 	status := http.StatusOK
-	if !body.Serving || body.Level == levelDamaged && !readiness {
+	unwell := len(a.Broker.Damaged) > 0
+	if readiness {
+		unwell = a.Broker.CatchingUp
+	}
+	if !body.Serving || unwell {
 		status = http.StatusServiceUnavailable
 	}
 	reply(w, status, brokerFor(r, body))
+}
+
+// live replies with 200 as long as the node runs turns, whatever its state is.
+// A restart would not help a node that recovers, or waits for the others.
+func (h *handler) live(w http.ResponseWriter, r *http.Request) {
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryBroker}, queryTimeout)
+	if f != nil && a.Code != wire.CodeBackpressure { // a refusal is a sign of life, too
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, map[string]bool{"live": true})
 }
 
 func (h *handler) leader(w http.ResponseWriter, r *http.Request) {

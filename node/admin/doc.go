@@ -15,6 +15,9 @@
 // operators reach it. Where users are configured, every path but those of
 // health asks for a right (rights.go). Changes are logged (audit.go).
 //
+// In a cluster a request may ask to be answered by the leader. Then it is
+// passed on before any of this (relay.go, relayport.go).
+//
 // What a request can cost is bounded: the number of connections (listen.go),
 // the memory of headers (header.go) and answers (limits.go, budget.go,
 // largevalues.go), and the time that a reader may take (answerwriter.go).

@@ -13,10 +13,12 @@ import (
 // name was made to lead to 127.0.0.1, could read and change everything through
 // a browser on this machine. An address, localhost and the name in listen_admin
 // are accepted. Over other interfaces every name is: the broker does not know
-// its names in the network. With TLS the browser checks the name.
+// its names in the network. With TLS the browser checks the name, and of a
+// relayed request the node that took it.
 func (h *handler) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if h.options.TLS == nil && overLoopback(r) && !h.isOurHost(r.Host) {
+		checked := h.options.TLS != nil || cameOverRelay(r.Context())
+		if !checked && overLoopback(r) && !h.isOurHost(r.Host) {
 			f := newFailure(wire.CodeAuthFailed, "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin")
 			f.status = http.StatusForbidden
 			f.reply(w)

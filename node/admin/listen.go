@@ -41,6 +41,11 @@ const (
 // long.
 type listener struct {
 	stdnet.Listener
+	*places
+}
+
+// places are those of all listeners of the port.
+type places struct {
 	max    int
 	limits *limits
 
@@ -62,7 +67,7 @@ func limitConnections(l stdnet.Listener, most int, limits *limits) *listener {
 	if most == 0 {
 		most = ConnectionsMax
 	}
-	return &listener{Listener: l, max: most, limits: limits, conns: map[*trackedConn]struct{}{}}
+	return &listener{l, &places{max: most, limits: limits, conns: map[*trackedConn]struct{}{}}}
 }
 
 // Accept returns the next connection that is admitted.

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -106,7 +107,7 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	one := prometheus.NewRegistry()
-	one.MustRegister(scrape{a.Stats})
+	one.MustRegister(scrape{a.Stats, h.options.Relay})
 	if h.options.Expiries != nil {
 		one.MustRegister(expiries(h.options.Expiries()))
 	}
@@ -115,7 +116,10 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 }
 
 // scrape is a prometheus.Collector over one answer of the node.
-type scrape struct{ s *inspect.Stats }
+type scrape struct {
+	s     *inspect.Stats
+	relay *relay.Relay // nil for a single node
+}
 
 // Describe describes nothing: the series depend on the topics and groups that
 // exist.

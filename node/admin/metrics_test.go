@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -71,7 +72,7 @@ func TestMetricsDocs(t *testing.T) {
 		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Partitions: []inspect.PartitionStats{{}}}}, Groups: []inspect.GroupStats{{Name: "g", HasOldest: true, InFlight: 1, Delayed: 1}},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
-	}})
+	}, relay.New(relay.Options{})})
 	one.MustRegister(expiries{"tls_cert_file": {}})
 	families, err := one.Gather()
 	if err != nil {

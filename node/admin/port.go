@@ -33,14 +33,19 @@ func Serve(l stdnet.Listener, addr string, q Querier, o Options) *Server {
 }
 
 func (h *handler) serve(l stdnet.Listener) *Server {
-	p := &Server{handler: *h, listener: limitConnections(l, h.options.MaxConnections, h.limits), addr: l.Addr().String(), done: make(chan error, 1)}
+	p := &Server{handler: *h, listener: limitConnections(l, h.options.MaxConnections, h.limits), addr: l.Addr().String()}
 	p.http = &http.Server{
 		Handler: whileWorking(p.mux()), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		MaxHeaderBytes: headerBytesMax, ConnContext: keepConn, ConnState: p.countConn,
 	}
 	// Or clients that ask again and again would keep their places for ever.
 	p.http.SetKeepAlivesEnabled(false)
-	go func() { p.done <- p.http.Serve(p.listener) }()
+	p.serving.Go(func() { _ = p.http.Serve(p.listener) }) // it ends with Close
+	if rl := h.options.Relay; rl != nil {
+		relayed := newRelayPort(l.Addr())
+		rl.SetAdmin(p.addr, relayed.adopt)
+		p.serving.Go(func() { _ = p.http.Serve(&listener{relayed, p.listener.places}) })
+	}
 	return p
 }
 
@@ -64,7 +69,8 @@ type route struct {
 func (h *handler) routes() []route {
 	routes := []route{
 		{"GET /healthz", "200, or 503 with level and reason if an operator is needed", func(w http.ResponseWriter, r *http.Request) { h.health(w, r, false) }},
-		{"GET /readyz", "200 if clients are served, otherwise 503", func(w http.ResponseWriter, r *http.Request) { h.health(w, r, true) }},
+		{"GET /livez", "200 unless the process hangs", h.live},
+		{"GET /readyz", "200 if clients are served and the node has caught up, otherwise 503", func(w http.ResponseWriter, r *http.Request) { h.health(w, r, true) }},
 		{"GET /stats", "?topic=T, ?group=G or ?section=broker|connections|delivery|journal|rejected: counters", h.stats},
 		{"GET /v1/broker", "the broker's state", h.broker},
 		{"GET /v1/leader", "the leader", h.leader},
@@ -107,5 +113,5 @@ func (h *handler) mux() http.Handler {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte(index.String())) // the reader has gone
 	})
-	return h.withLimits(h.checkHost(escapeSlash(answerUnknown(mux))))
+	return h.withLimits(h.checkHost(h.relayed(escapeSlash(answerUnknown(mux)))))
 }

@@ -25,6 +25,7 @@ type opening struct {
 // openings are by the pattern of a route.
 var openings = map[string]opening{
 	"GET /healthz":                          {monitor: true, public: true},
+	"GET /livez":                            {monitor: true, public: true},
 	"GET /readyz":                           {monitor: true, public: true},
 	"GET /v1/broker":                        {monitor: true, rights: access.Any},
 	"GET /v1/leader":                        {monitor: true, rights: access.Any},

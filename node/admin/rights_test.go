@@ -110,7 +110,7 @@ func TestClosedByDefault(t *testing.T) {
 	for _, r := range h.routes() {
 		waiting.Go(func() {
 			status, _ := askAs(h.mux(), "stranger", r.pattern)
-			if probe := r.pattern == "GET /healthz" || r.pattern == "GET /readyz"; probe == (status == http.StatusUnauthorized) {
+			if probe := r.pattern == "GET /healthz" || r.pattern == "GET /readyz" || r.pattern == "GET /livez"; probe == (status == http.StatusUnauthorized) {
 				t.Errorf("%s: %d", r.pattern, status)
 			}
 		})

@@ -67,6 +67,7 @@ func TestHealthLevels(t *testing.T) {
 		{inspect.BrokerInfo{Serving: true, Stopping: true}, "stopping", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Quorum: inspect.QuorumReadOnly}, "recovering", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower}, "healthy", 200, 200},
+		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower, CatchingUp: true}, "catching_up", 200, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleFollower, Quorum: inspect.QuorumReadOnly}, "read_only", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLearner, Quorum: inspect.QuorumSoft}, "learner", 503, 503},
 		{inspect.BrokerInfo{Peers: three, Role: inspect.RoleLeader, Serving: true, Quorum: inspect.QuorumSoft}, "soft", 200, 200},
@@ -75,12 +76,13 @@ func TestHealthLevels(t *testing.T) {
 		server := httptest.NewServer(Handler(stub{inspect.Answer{Broker: c.info}}, Options{}))
 		healthy, text := get(t, server, "", "/healthz")
 		ready, _ := get(t, server, "", "/readyz")
+		live, _ := get(t, server, "", "/livez")
 		server.Close()
 		var body Broker
 		if err := json.Unmarshal([]byte(text), &body); err != nil {
 			t.Fatal(err)
 		}
-		if healthy != c.healthy || ready != c.ready || body.Level != c.level {
+		if healthy != c.healthy || ready != c.ready || live != 200 || body.Level != c.level {
 			t.Errorf("%+v: %d %d %s", c.info, healthy, ready, text)
 		}
 		if c.level == "damaged" && (!strings.Contains(body.Reason, "partition 3 of orders") || len(body.Damaged) != 1 || body.Damaged[0].DiagnosticID != "x-1") {

@@ -55,8 +55,11 @@ func (c tlsConn) Close() error { return c.NetConn().Close() }
 
 // socketOf returns the socket of a connection, with or without TLS.
 func socketOf(c stdnet.Conn) (*stdnet.TCPConn, bool) {
-	if t, ok := c.(tlsConn); ok {
-		c = t.socket.Conn
+	switch over := c.(type) {
+	case tlsConn:
+		c = over.socket.Conn
+	case relayedConn:
+		c = over.Conn
 	}
 	socket, ok := c.(*stdnet.TCPConn)
 	return socket, ok

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
 	"github.com/mortarmq/mortarmq/net/tcp"
@@ -81,6 +82,7 @@ type Driver struct {
 	pipes    *pipe.Network // nil without Options.Pipes
 	serving  chan struct{}
 	peers    *tcp.Listener // nil for a single node
+	relay    *relay.Relay  // likewise
 	node     *node.Node
 	queries  queryInbox
 	token    loopToken
@@ -99,7 +101,8 @@ type Driver struct {
 func Open(o Options) (*Driver, error) {
 	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{})}
 	d.net = tcp.New(tcp.Options{
-		Wake: d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
+		Divert: d.newRelay(&o),
+		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 		ClientLayer: clientLayer(o.ClientTLS, o.Log),
 	})
@@ -192,6 +195,9 @@ func (d *Driver) Run(ctx context.Context) error {
 // disk.
 func (d *Driver) Close() {
 	d.queries.close()
+	if d.relay != nil {
+		d.relay.Close()
+	}
 	d.net.Close()
 	if d.pipes != nil {
 		d.pipes.Close()

@@ -24,6 +24,7 @@ type loop struct {
 	now     clock.Instant // of the last turn
 	inline  inlineWrites
 	watch   watchdog
+	routes  node.Routes // that the relay has
 
 	wrongTokens rarelog.Warning
 
@@ -175,6 +176,7 @@ func (l *loop) turn() {
 	for _, a := range l.out.Audits {
 		l.logAudit(a)
 	}
+	l.updateRoutes() // before a client or an operator hears of a new leader
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)
 		if l.pipes != nil { // each network ignores the connections of the other

@@ -71,7 +71,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	}
 	if port != nil {
 		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{
-			Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log,
+			Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 			TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		})
 	}

@@ -1,0 +1,51 @@
+package relay
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+
+	"github.com/mortarmq/mortarmq/net/tcp"
+)
+
+// accept takes a relay on the peer port. Until its proof it is a stranger of
+// that port, whose limits of number and time end the reads here.
+func (r *Relay) accept(first []byte, s tcp.Stream, detach func() bool) {
+	o := opening{in: io.MultiReader(bytes.NewReader(first), s), out: s, secret: r.options.Secret}
+	q, err := o.awaitRequest()
+	if err != nil || !detach() {
+		return // the peer port refuses it, and logs that
+	}
+
+	// The answers are so short that the socket takes them at once.
+	admin, caller := r.admin.Load(), fmt.Sprintf("%s via node %d", q.caller, q.from)
+	switch why := r.refusal(&q); {
+	case why != "":
+		_ = o.answer(answerRefused, why) // the connection ends in any case
+	case q.port == portWhere:
+		_ = o.answer(answerAccepted, admin.addr)
+	case o.answer(answerAccepted, "") != nil:
+	case q.port == portAdmin:
+		admin.adopt(s, caller)
+		return
+	default:
+		r.options.Adopt(s, caller)
+		return
+	}
+	s.Close()
+}
+
+// refusal returns why this node does not take a relay, or "".
+func (r *Relay) refusal(q *request) string {
+	switch {
+	case q.to != r.options.Self:
+		return fmt.Sprintf("the node at its address has the id %d", r.options.Self)
+	case q.port < portClient || q.port > portWhere:
+		return "it does not know this kind of relay"
+	case q.port != portClient && r.admin.Load() == nil:
+		return "it has no admin port"
+	case q.port != portWhere && r.options.CallersTLS && !q.tls:
+		return "its ports demand TLS, and those of this node do not"
+	}
+	return ""
+}

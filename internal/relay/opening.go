@@ -1,0 +1,179 @@
+package relay
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+)
+
+// How a relay opens (peers.md, "Relays"):
+//
+//	dialed                        accepted
+//	greeting, challenge    ->
+//	                       <-     challenge
+//	request, with proof    ->
+//	                       <-     answer, with proof
+//
+// The end that dialed proves itself first. So a stranger gets nothing that was
+// made with the secret, and a caller's token goes only to a node that knows it.
+
+// greeting begins a relay. The first byte of a link is 1.
+const greeting = "MQRELAY1"
+
+const (
+	challengeBytes = 32
+	requestFixed   = 6
+	bodyBytesMax   = 512
+)
+
+// The roles, which keep a proof from being sent back to its maker.
+const (
+	roleDialed   = "MortarMQ relay dialed"
+	roleAccepted = "MortarMQ relay accepted"
+)
+
+// port is what a relay leads to.
+type port uint8
+
+const (
+	portClient port = 1 + iota
+	portAdmin
+	portWhere // to nothing: the answer has the address of the admin port
+)
+
+// The first byte of an answer. A text follows.
+const (
+	answerAccepted = 0
+	answerRefused  = 1
+)
+
+var (
+	errMalformed = errors.New("it does not open a relay as a node does")
+	errProof     = errors.New("it does not know the secret of this cluster")
+)
+
+// request is what the end that dialed asks for.
+type request struct {
+	port     port
+	from, to uint16
+	tls      bool   // the caller came over TLS
+	caller   string // its address
+}
+
+func (q *request) encode() []byte {
+	b := []byte{byte(q.port), 0}
+	if q.tls {
+		b[1] = 1
+	}
+	b = binary.BigEndian.AppendUint16(b, q.from)
+	b = binary.BigEndian.AppendUint16(b, q.to)
+	return append(b, q.caller...)
+}
+
+func decodeRequest(b []byte) (request, error) {
+	if len(b) < requestFixed {
+		return request{}, errMalformed
+	}
+	return request{
+		port: port(b[0]), tls: b[1]&1 != 0,
+		from: binary.BigEndian.Uint16(b[2:]), to: binary.BigEndian.Uint16(b[4:]), caller: string(b[requestFixed:]),
+	}, nil
+}
+
+// opening is one end of a relay that is being opened.
+type opening struct {
+	in         io.Reader
+	out        io.Writer
+	secret     []byte
+	challenges [2][challengeBytes]byte // of the end that dialed, and of the other
+}
+
+// open is the part of the end that dialed. It returns the text of the answer.
+func open(s io.ReadWriter, secret []byte, q request) (string, error) {
+	o := opening{in: s, out: s, secret: secret}
+	rand.Read(o.challenges[0][:]) // it never fails
+	if _, err := s.Write(append([]byte(greeting), o.challenges[0][:]...)); err != nil {
+		return "", err
+	}
+	if _, err := io.ReadFull(s, o.challenges[1][:]); err != nil {
+		return "", err
+	}
+	if err := o.send(roleDialed, q.encode()); err != nil {
+		return "", err
+	}
+
+	answer, err := o.receive(roleAccepted)
+	switch {
+	case err != nil:
+		return "", err
+	case len(answer) == 0:
+		return "", errMalformed
+	case answer[0] != answerAccepted:
+		return "", Obstacle(answer[1:])
+	}
+	return string(answer[1:]), nil
+}
+
+// awaitRequest is the part of the end that accepted, up to its answer.
+func (o *opening) awaitRequest() (request, error) {
+	var hello [len(greeting)]byte
+	if _, err := io.ReadFull(o.in, hello[:]); err != nil || string(hello[:]) != greeting {
+		return request{}, errMalformed
+	}
+	if _, err := io.ReadFull(o.in, o.challenges[0][:]); err != nil {
+		return request{}, err
+	}
+	rand.Read(o.challenges[1][:])
+	if _, err := o.out.Write(o.challenges[1][:]); err != nil {
+		return request{}, err
+	}
+	body, err := o.receive(roleDialed)
+	if err != nil {
+		return request{}, err
+	}
+	return decodeRequest(body)
+}
+
+func (o *opening) answer(verdict byte, text string) error {
+	return o.send(roleAccepted, append([]byte{verdict}, text...))
+}
+
+// send sends a body between its length and its proof.
+func (o *opening) send(role string, body []byte) error {
+	b := binary.BigEndian.AppendUint16(nil, uint16(len(body)))
+	b = append(b, body...)
+	_, err := o.out.Write(append(b, o.proof(role, body)...))
+	return err
+}
+
+// receive reads what send has sent, and not a byte more.
+func (o *opening) receive(role string) ([]byte, error) {
+	var length [2]byte
+	if _, err := io.ReadFull(o.in, length[:]); err != nil {
+		return nil, err
+	}
+	n := int(binary.BigEndian.Uint16(length[:]))
+	if n > bodyBytesMax {
+		return nil, errMalformed
+	}
+	b := make([]byte, n+sha256.Size)
+	if _, err := io.ReadFull(o.in, b); err != nil {
+		return nil, err
+	}
+	if !hmac.Equal(b[n:], o.proof(role, b[:n])) {
+		return nil, errProof
+	}
+	return b[:n], nil
+}
+
+func (o *opening) proof(role string, body []byte) []byte {
+	mac := hmac.New(sha256.New, o.secret)
+	mac.Write([]byte(role))
+	mac.Write(o.challenges[0][:])
+	mac.Write(o.challenges[1][:])
+	mac.Write(body)
+	return mac.Sum(nil)
+}

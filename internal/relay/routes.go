@@ -1,0 +1,109 @@
+package relay
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// endGrace is how long a relay goes on after its route has ended. The last
+// answers of a leader that stops may still be on their way.
+const endGrace = 100 * time.Millisecond
+
+// route leads to another node for as long as that is of use.
+type route struct {
+	node      uint16
+	ended     context.Context
+	end       context.CancelFunc
+	adminAddr atomic.Pointer[string] // once the node has told it
+}
+
+func newRoute(parent context.Context, node uint16) *route {
+	r := &route{node: node}
+	r.ended, r.end = context.WithCancel(parent)
+	return r
+}
+
+// routes are where the node can relay to.
+//
+// Invariant 1: clients is nil, or ends with the link to its node.
+type routes struct {
+	mu        sync.Mutex
+	hindrance error  // why no relay may be opened, or nil
+	leader    uint16 // 0: none is known
+	links     map[uint16]*route
+	clients   *route // to the leader that was known last
+}
+
+// SetRoutes tells who leads, or 0, to which nodes there are links, and what
+// keeps this node from opening relays, or nil. It does not block.
+func (r *Relay) SetRoutes(leader uint16, linked []uint16, hindrance error) {
+	rs := &r.routes
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.leader = leader
+	rs.hindrance = hindrance
+
+	for _, p := range r.options.Peers {
+		link, up := rs.links[p.ID], slices.Contains(linked, p.ID)
+		switch {
+		case up && link == nil:
+			rs.links[p.ID] = newRoute(context.Background(), p.ID)
+		case !up && link != nil:
+			link.end()
+			delete(rs.links, p.ID)
+		}
+	}
+
+	// A leader that is only not heard for a while keeps its clients. To hang up
+	// on them would rebalance every group.
+	if c := rs.clients; c != nil && (c.ended.Err() != nil || leader != 0 && leader != c.node) {
+		c.end()
+		rs.clients = nil
+	}
+	if link := rs.links[leader]; rs.clients == nil && link != nil {
+		rs.clients = newRoute(link.ended, leader)
+	}
+}
+
+// Close ends all relays of this node, within a moment.
+func (r *Relay) Close() { r.SetRoutes(0, nil, nil) }
+
+// Leader returns the id of the leader, or 0 if none is known.
+func (r *Relay) Leader() uint16 {
+	r.routes.mu.Lock()
+	defer r.routes.mu.Unlock()
+	return r.routes.leader
+}
+
+func (rs *routes) hindered() error {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.hindrance
+}
+
+// toLeader returns the route for a new client. It is nil if this node leads, or
+// knows no leader.
+func (rs *routes) toLeader() *route {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.leader == 0 {
+		return nil
+	}
+	return rs.clients
+}
+
+// toNode returns the route to a node, or nil if there is no link.
+func (rs *routes) toNode(id uint16) *route {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.links[id]
+}
+
+// afterEnd calls f when the route has ended and its grace is over, unless stop
+// is called before the end.
+func (r *route) afterEnd(f func()) (stop func() bool) {
+	return context.AfterFunc(r.ended, func() { time.AfterFunc(endGrace, f) })
+}

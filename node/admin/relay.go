@@ -1,0 +1,145 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	stdnet "net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// relayTimeout bounds a relayed request. It is longer than any takes.
+const relayTimeout = checkpointTimeout + time.Minute
+
+// notRelayedKey finds, in the context of a request that asked for a relay and
+// is answered here, why that is so: an error.
+type notRelayedKey struct{}
+
+// errLeaderChanged is that error if there seemed to be no need for a relay.
+var errLeaderChanged = errors.New("the leader has just changed")
+
+// relayed passes a request on to the node that its api.RelayHeader names. The
+// caller's token goes with it: that node checks the rights, and logs a change.
+func (h *handler) relayed(next http.Handler) http.Handler {
+	rl := h.options.Relay
+	if rl == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(api.NodeHeader, strconv.Itoa(int(rl.Self())))
+		node, f := h.relayTarget(r)
+		answerHere := func(why error) {
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), notRelayedKey{}, why)))
+		}
+		switch {
+		case f != nil:
+			f.reply(w)
+			return
+		case r.Header.Get(api.RelayHeader) != api.RelayLeader && (node == 0 || node == rl.Self()):
+			next.ServeHTTP(w, r)
+			return
+		case node == 0 || node == rl.Self() || cameOverRelay(r.Context()):
+			answerHere(errLeaderChanged)
+			return
+		}
+
+		conn, err := rl.DialAdmin(r.Context(), node, r.RemoteAddr)
+		switch {
+		case err == nil:
+			defer conn.Close()
+			forward(w, r, conn, node)
+		case r.Header.Get(api.RelayHeader) == api.RelayLeader:
+			answerHere(err) // a follower can answer some requests, such as who leads
+		default:
+			newFailure(wire.CodeBackpressure, err.Error()).reply(w)
+		}
+	})
+}
+
+// relayTarget returns the node that is to answer r, or 0 for this one.
+func (h *handler) relayTarget(r *http.Request) (uint16, *failure) {
+	value := r.Header.Get(api.RelayHeader)
+	switch value {
+	case "":
+		return 0, nil
+	case api.RelayLeader:
+		return h.options.Relay.Leader(), nil
+	}
+	id, err := strconv.ParseUint(value, 10, 16)
+	if err != nil || h.options.Relay.ClientAddr(uint16(id)) == "" {
+		return 0, badRequest("%s must be %s or the id of a node in peers, not %q", api.RelayHeader, api.RelayLeader, value)
+	}
+	return uint16(id), nil
+}
+
+// forward sends r over conn, and copies the answer piece by piece.
+func forward(w http.ResponseWriter, r *http.Request, conn stdnet.Conn, node uint16) {
+	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
+	defer cancel()
+	out := r.Clone(ctx)
+	out.RequestURI = ""
+	out.URL.Scheme = "http"
+	out.URL.Host = "relay"
+	transport := http.Transport{
+		DialContext:       func(context.Context, string, string) (stdnet.Conn, error) { return conn, nil },
+		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: headerBytesMax,
+	}
+
+	resp, err := transport.RoundTrip(out)
+	if err != nil {
+		text := fmt.Sprintf("the relay to node %d broke before the answer", node)
+		if r.Method == http.MethodGet || r.Method == http.MethodHead {
+			newFailure(wire.CodeStaleLeaderEpoch, text+": try again").reply(w)
+		} else {
+			newFailure(wire.CodeQuorumLost, text+": the change may have been made").reply(w)
+		}
+		return
+	}
+	defer resp.Body.Close()
+
+	maps.Copy(w.Header(), resp.Header)
+	w.WriteHeader(resp.StatusCode)
+	if _, err := io.Copy(w, resp.Body); err != nil {
+		panic(http.ErrAbortHandler) // or a part of the answer would look whole
+	}
+}
+
+// notLeading returns the text of STALE_LEADER_EPOCH for a request, or text if
+// no other node is known to lead.
+//
+// Only a text that ends in leader=HOST:PORT says that asking here again will
+// not help. Package client/admin relies on that.
+func (h *handler) notLeading(ctx context.Context, text string) string {
+	rl := h.options.Relay
+	if rl == nil {
+		return text
+	}
+	leader := rl.Leader()
+	if leader == 0 || leader == rl.Self() {
+		return text
+	}
+
+	advice := fmt.Sprintf("send the header %s: %s", api.RelayHeader, api.RelayLeader)
+	if err, ok := ctx.Value(notRelayedKey{}).(error); ok {
+		if !errors.As(err, new(relay.Obstacle)) {
+			return fmt.Sprintf("this node does not lead, and %v: try again", err)
+		}
+		advice = "this node " + err.Error()
+	} else if err := rl.Hindrance(); err != nil {
+		advice = "this node cannot relay: " + err.Error()
+	}
+
+	where := ""
+	if addr := rl.AdminAddr(ctx, leader); addr != "" {
+		where = ", which listens on " + addr
+	}
+	return fmt.Sprintf("this node does not lead: ask the admin port of node %d%s (%s); for clients, leader=%s", leader, where, advice, rl.ClientAddr(leader))
+}

@@ -1,0 +1,53 @@
+//go:build linux || darwin
+
+package driver
+
+import (
+	"errors"
+
+	"github.com/mortarmq/mortarmq/internal/relay"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/net/tcp"
+)
+
+// newRelay makes the relay of a node of a cluster, and returns what the network
+// needs of it. A single node has none.
+func (d *Driver) newRelay(o *Options) func(net.Plane, []byte) tcp.Diversion {
+	if len(o.Node.Peers) == 0 {
+		return nil
+	}
+	options := relay.Options{
+		Self: o.Node.Store.NodeID, Secret: o.Node.Secret, Log: o.Log,
+		PeerLayer: peerLayer(o.PeerTLS, o.Log), CallersTLS: o.ClientTLS != nil,
+		// A relayed client takes two sockets.
+		ClientsMax: (o.Node.Session.MaxConnections + 1) / 2,
+		Adopt:      func(s tcp.Stream, caller string) { d.net.Adopt(s, caller) },
+	}
+	for _, p := range o.Node.Peers {
+		options.Peers = append(options.Peers, relay.Peer(p))
+	}
+	d.relay = relay.New(options)
+	return d.relay.Divert
+}
+
+// Relay returns the relay for the admin port, or nil for a single node.
+func (d *Driver) Relay() *relay.Relay { return d.relay }
+
+// updateRoutes tells the relay what a turn has changed.
+func (l *loop) updateRoutes() {
+	routes := l.node.Routes()
+	if routes == l.routes {
+		return
+	}
+	l.routes = routes
+
+	var hindrance error
+	switch {
+	case routes.Relays:
+	case routes.RelaysSoon: // as in the first moments of a new cluster
+		hindrance = errors.New("the log is about to reach format version 4")
+	default:
+		hindrance = relay.Obstacle("relays need format version 4 on all three nodes")
+	}
+	l.relay.SetRoutes(routes.Leader, l.routes.Linked[:], hindrance)
+}
