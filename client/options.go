@@ -22,7 +22,8 @@ const DefaultAddr = "127.0.0.1:7188"
 type Options struct {
 	// Addrs are the client addresses of the brokers as HOST:PORT. Name all
 	// three of a cluster: one is enough to find the leader, but only while that
-	// node runs. When an answer is a second overdue, the others are asked
+	// node runs. If the leader's own address cannot be reached from here, a
+	// follower relays. When an answer is a second overdue, the others are asked
 	// whether there is a new leader, or up to ConnectTimeout later if it has
 	// just taken long to connect. Default DefaultAddr.
 	Addrs []string

@@ -20,8 +20,9 @@ const backupTimeout = 6 * time.Minute
 // Backup reads the files of a checkpoint, for package node/backup, which makes
 // a backup of them. It is for one goroutine.
 type Backup struct {
-	client     *Client
-	addr, path string
+	client *Client
+	node   answerer // that began the backup
+	path   string
 }
 
 // Backup returns a Backup that has not begun.
@@ -32,7 +33,7 @@ func (c *Client) Backup() *Backup { return &Backup{client: c} }
 func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
-	err = b.client.do(ctx, request{method: http.MethodPost, path: "/v1/backups", sentTo: &b.addr}, &body)
+	err = b.client.do(ctx, request{method: http.MethodPost, path: "/v1/backups", answerer: &b.node}, &body)
 	b.path = fmt.Sprint("/v1/backups/", uint64(body.ID))
 	return body, err
 }
@@ -41,11 +42,11 @@ func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 // api.BackupReadBytesMax bytes. Read asks the node that began the backup, even
 // if that leads no more. It tries again for Options.RetryTimeout.
 func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error) {
-	r := request{method: http.MethodGet, path: b.path, query: params("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))}
+	r := request{method: http.MethodGet, path: b.path, relay: b.node.relay, query: params("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))}
 	for until := (time.Time{}); ; time.Sleep(retryPause) {
 		part := filePart{data: into}
 		limited, cancel := context.WithTimeout(ctx, changeTimeout)
-		err := b.client.exchange(limited, b.addr, r, &part)
+		err := b.client.exchange(limited, b.node.addr, r, &part)
 		cancel()
 		if err == nil {
 			return len(part.data), part.size, nil
@@ -54,7 +55,8 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 			until = time.Now().Add(b.client.options.RetryTimeout)
 		}
 		code, _ := client.CodeOf(err)
-		if !errors.Is(err, client.ErrNoBroker) && code != wire.CodeBackpressure || ctx.Err() != nil || time.Now().After(until) {
+		mayPass := errors.Is(err, client.ErrNoBroker) || code == wire.CodeBackpressure || code == wire.CodeStaleLeaderEpoch
+		if !mayPass || ctx.Err() != nil || time.Now().After(until) {
 			return 0, 0, err
 		}
 	}
@@ -62,7 +64,7 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 
 // End lets the broker give the files up.
 func (b *Backup) End(ctx context.Context) error {
-	return b.client.exchange(ctx, b.addr, request{method: http.MethodDelete, path: b.path}, &struct{}{})
+	return b.client.exchange(ctx, b.node.addr, request{method: http.MethodDelete, path: b.path, relay: b.node.relay}, &struct{}{})
 }
 
 // filePart is the body of an answer that is no JSON.

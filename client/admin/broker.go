@@ -7,9 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// Broker returns the state of the broker and of its peers.
+const brokerPath = "/v1/broker"
+
+// Broker returns the state of the broker and of its peers. With one address it
+// is that of the node there, also if that follows.
 func (c *Client) Broker(ctx context.Context) (api.Broker, error) {
-	return get[api.Broker](ctx, c, "/v1/broker", nil)
+	return get[api.Broker](ctx, c, brokerPath, nil)
 }
 
 // Leader returns who leads.

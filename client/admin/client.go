@@ -1,6 +1,9 @@
 // Package admin does from Go what an operator does with the command line. It
-// talks to the admin port of a broker, or to those of a cluster, where it finds
-// the leader. Topics are created and deleted with package client.
+// talks to the admin port of a broker, or to those of a cluster. There the
+// address of any node is enough: a follower relays to the leader. Of several it
+// finds the leader's.
+//
+// Topics are created and deleted with package client.
 //
 // The errors are those of package client. A refusal is a [*client.Error]. If no
 // admin port answers, the error is [client.ErrNoBroker]. If a change may have
@@ -109,6 +112,10 @@ func change[T any](ctx context.Context, c *Client, method, path string, query ur
 
 // do sends a request to the leader, and again while waiting may help.
 func (c *Client) do(ctx context.Context, r request, body any) error {
+	// With one address, that is how an operator looks at one node.
+	if r.path != brokerPath {
+		r.relay = api.RelayLeader
+	}
 	for until := time.Now().Add(c.options.RetryTimeout); ; {
 		addr, err := c.leaderAddr(ctx)
 		if err != nil {
@@ -137,6 +144,9 @@ func (c *Client) mayPass(err error) bool {
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return false
+	case len(c.options.Addrs) == 1 && code == wire.CodeStaleLeaderEpoch:
+		// A follower that names the leader's address cannot relay to it.
+		return !strings.Contains(err.Error(), "leader=")
 	case len(c.options.Addrs) == 1:
 		return code == wire.CodeMetadataReadOnly && strings.Contains(err.Error(), "starting")
 	}
@@ -172,7 +182,7 @@ func (c *Client) findLeader(ctx context.Context, addrs []string) (string, error)
 	for _, addr := range addrs {
 		go func() {
 			a := answer{addr: addr}
-			a.err = c.exchange(ctx, addr, request{method: http.MethodGet, path: "/v1/broker"}, &a.body)
+			a.err = c.exchange(ctx, addr, request{method: http.MethodGet, path: brokerPath}, &a.body)
 			answers <- a
 		}()
 	}

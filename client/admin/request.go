@@ -30,7 +30,16 @@ const answerBytesMax = 64 << 20
 type request struct {
 	method, path string
 	query        url.Values
-	sentTo       *string // if it is set, it gets the address that was asked
+	// relay is the value of api.RelayHeader. Without one, the node that is
+	// asked answers itself.
+	relay    string
+	answerer *answerer // if it is set, it gets who answered
+}
+
+// answerer is how to reach the node that answered a request.
+type answerer struct {
+	addr  string // that was asked
+	relay string // the node's id; empty if it is a single node, or an older one
 }
 
 // unanswered is the error of a request that no broker answered.
@@ -60,8 +69,8 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 		return err
 	}
 	defer resp.Body.Close()
-	if r.sentTo != nil {
-		*r.sentTo = addr
+	if r.answerer != nil {
+		*r.answerer = answerer{addr, resp.Header.Get(api.NodeHeader)}
 	}
 	if part, ok := body.(*filePart); ok && resp.StatusCode == http.StatusOK {
 		return part.read(addr, resp)
@@ -104,6 +113,9 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 	}
 	if token := c.options.token(); token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	if r.relay != "" {
+		req.Header.Set(api.RelayHeader, r.relay)
 	}
 	resp, err := c.http.Do(req)
 	if err == nil {

@@ -36,13 +36,14 @@ type connection struct {
 	*env
 	core *Core
 
-	phase  phase
-	due    clock.Instant // when the phase ends: time to dial, to abort or to hang up
-	id     net.ConnID
-	nextID net.ConnID
-	reader wire.FrameReader
-	server serverInfo // what the broker said of itself on this connection
-	reason Err        // an ERR that announces the end of the connection
+	phase    phase
+	due      clock.Instant // when the phase ends: time to dial, to abort or to hang up
+	dialedAt clock.Instant
+	id       net.ConnID
+	nextID   net.ConnID
+	reader   wire.FrameReader
+	server   serverInfo // what the broker said of itself on this connection
+	reason   Err        // an ERR that announces the end of the connection
 
 	addr           string // of the broker
 	leaderHint     string // the leader's address, if a broker has named it: the next to dial
@@ -51,6 +52,7 @@ type connection struct {
 	failures       int    // attempts since a request was answered
 	electing       bool   // a node knew no leader since the last pause
 	leaderRefusals int    // refusals in a row by a node that leads but cannot commit
+	detour         detour
 
 	buf         []byte // frames of this turn
 	sent        int    // length of the part of buf that the network has
@@ -132,7 +134,8 @@ func (cn *connection) onBytes(data []byte) {
 }
 
 func (cn *connection) dial() {
-	if cn.leaderHint != "" {
+	hinted := cn.leaderHint != ""
+	if hinted {
 		cn.addr, cn.leaderHint = cn.leaderHint, ""
 	} else {
 		cn.addr = cn.options.Addrs[cn.nextAddr%len(cn.options.Addrs)]
@@ -140,7 +143,8 @@ func (cn *connection) dial() {
 	}
 	cn.id = cn.nextID
 	cn.nextID++
-	cn.phase, cn.due = phaseDialing, cn.now.Add(cn.options.ConnectTimeout)
+	cn.phase, cn.dialedAt = phaseDialing, cn.now
+	cn.due = cn.now.Add(cn.detour.onDial(&cn.options, cn.addr, hinted))
 	cn.reader, cn.reason, cn.leaderRefusals, cn.server = wire.FrameReader{}, Err{}, 0, serverInfo{}
 	cn.out.Requests = append(cn.out.Requests, net.Request{Kind: net.RequestDial, Conn: cn.id, Addr: cn.addr})
 }
@@ -148,6 +152,9 @@ func (cn *connection) dial() {
 func (cn *connection) sendConnect() {
 	cn.phase = phaseConnecting
 	m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: clientFlags, Token: cn.options.Token}
+	if cn.detour.relay {
+		m.ClientFlags |= wire.FlagConnectRelay
+	}
 	cn.buf = m.Append(cn.buf)
 	cn.request(request{op: wire.OpConnect})
 }
@@ -180,6 +187,10 @@ func (cn *connection) lost(err Err) {
 		return
 	}
 	cn.event(Event{Kind: EventDisconnected, Text: cn.addr, Err: err})
+	cn.detour.onFailure(cn.addr)
+	if cn.detour.avoids(cn.leaderHint) {
+		cn.leaderHint = ""
+	}
 	cn.phase = phaseWaiting
 	cn.failures++
 	cn.due = cn.now

@@ -46,10 +46,15 @@ func leaderOf(message string) string {
 // not, it closes the connection, and the next one goes to the leader if that is
 // known.
 func (cn *connection) connected(res *wire.ConnectResult) bool {
-	cn.core.lookout.onConnectAnswer(cn.due)
+	cn.core.lookout.onConnectAnswer(cn.dialedAt)
+	if cn.detour.misled(res.Info.ClusterID) {
+		cn.abort("the broker there belongs to another cluster than the one that named it")
+		return false
+	}
+	cn.detour.hinted = false
 	if res.HasHint && res.Hint.LeaderID != res.Hint.NodeID {
-		if hint := string(res.Hint.Addr); hint != "" && hint != cn.addr {
-			cn.redirect(hint)
+		if hint := string(res.Hint.Addr); hint != "" {
+			cn.followHint(hint, res.Info.ClusterID)
 			return false
 		}
 		cn.electing = true
@@ -63,7 +68,32 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		return false
 	}
 	cn.phase, cn.redirects, cn.lastSubscription = phaseOpen, 0, 0
+	cn.detour = detour{}
 	return true
+}
+
+// followHint goes on after a follower of a cluster has named the leader.
+func (cn *connection) followHint(hint string, cluster [16]byte) {
+	d := &cn.detour
+	if hint == cn.addr { // all nodes may have the address of one load balancer
+		d.avoid(hint)
+	}
+	switch {
+	case !d.avoids(hint):
+		d.cluster = cluster
+		cn.redirect(hint)
+	case !d.relay && d.attempts >= len(cn.options.Addrs):
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Message: "the leader is at " + hint + ", which cannot be reached: asking for a relay"})
+		cn.leaderHint, cn.due, d.relay = cn.addr, cn.now, true
+	default:
+		if d.relay {
+			d.onlyWay = hint
+		}
+		cn.electing = true // it may be gone, and the followers about to notice
+		cn.hangUp()
+		cn.lost(Err{Reason: ReasonDisconnected, Message: "the leader is at " + hint + ", which cannot be reached"})
+	}
 }
 
 // pause returns the pause after a round of attempts, counted from 1.

@@ -35,13 +35,11 @@ type lookout struct {
 // restFactor is how much longer a rest lasts than the CONNECT before it took.
 const restFactor = 8
 
-// onConnectAnswer is called when a node answers a CONNECT whose time would have
-// ended at due. If that took long, the nodes are likely busy with many clients.
-// Their questions would make it worse, so there is a rest.
-func (l *lookout) onConnectAnswer(due clock.Instant) {
-	timeout := l.options.ConnectTimeout
-	took := timeout - due.Sub(l.now)
-	l.restUntil = l.now.Add(min(restFactor*took, timeout))
+// onConnectAnswer is called when a node answers the CONNECT of a dial. If that
+// took long, the nodes are likely busy with many clients. Their questions would
+// make it worse, so there is a rest.
+func (l *lookout) onConnectAnswer(dialedAt clock.Instant) {
+	l.restUntil = l.now.Add(min(restFactor*l.now.Sub(dialedAt), l.options.ConnectTimeout))
 }
 
 // onRefusal is called with the code of each ERR of the connection.
@@ -60,7 +58,7 @@ func (l *lookout) deadline() clock.Instant {
 		return l.due
 	case after == 0 || !slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != cn.addr }):
 	case cn.phase == phaseDialing || cn.phase == phaseConnecting:
-		return max(l.due, l.restUntil, cn.due.Add(after-l.options.ConnectTimeout))
+		return max(l.due, l.restUntil, cn.dialedAt.Add(after))
 	case cn.phase != phaseOpen:
 	case l.now < l.refusedUntil:
 		return l.due
@@ -114,7 +112,7 @@ func (l *lookout) onNet(ev *net.Event) {
 		var ok wire.OK
 		var res wire.ConnectResult
 		if whole && f.Op == wire.OpOK && ok.Decode(f.Payload) == nil && res.Decode(ok.Result, clientFlags) == nil {
-			l.onConnectAnswer(l.due)
+			l.onConnectAnswer(l.due.Add(-l.options.ConnectTimeout))
 			l.onAnswer(&res)
 		}
 		if whole || err != nil {
@@ -133,9 +131,11 @@ func (l *lookout) onAnswer(res *wire.ConnectResult) {
 	switch {
 	case !res.HasInfo || addr == "" || addr == cn.addr || cn.id == 0:
 	case last.known && (last.cluster != res.Info.ClusterID || res.Hint.LeaderEpoch < last.epoch):
+	case cn.detour.avoids(addr) && !slices.Contains(l.options.Addrs, addr):
 	case cn.phase == phaseOpen && res.Hint.LeaderEpoch == last.epoch:
 	default:
-		l.refusedUntil, cn.leaderHint = 0, addr
 		cn.abort("the leader is at " + addr)
+		l.refusedUntil, cn.leaderHint, cn.due = 0, addr, l.now
+		cn.detour.cluster = res.Info.ClusterID
 	}
 }

@@ -110,7 +110,7 @@ func TestDeposedLeaderIsPaused(t *testing.T) {
 func TestLookoutRests(t *testing.T) {
 	w := newClusterWorld(t)
 	cn := &w.core.conn
-	cn.due = w.now.Add(cn.options.ConnectTimeout - 500*clock.Millisecond)
+	cn.dialedAt = w.now.Add(-500 * clock.Millisecond)
 	cn.connected(&wire.ConnectResult{})
 	begin := w.now
 	w.current().dead = true

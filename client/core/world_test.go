@@ -38,8 +38,10 @@ type world struct {
 	now         clock.Instant
 	broker      *fakebroker.Broker
 	unreachable map[string]bool   // addresses that refuse connections
+	silent      map[string]bool   // addresses at which nothing answers
 	nodes       map[string]uint16 // the node at an address, if that is not Broker.NodeID
 	links       []*link
+	dialed      []string // the addresses of all attempts
 
 	outcomes     map[uint64][]Published
 	events       []Event
@@ -92,6 +94,9 @@ func (w *world) turn(in ...Input) {
 func (w *world) submit(r net.Request) {
 	if r.Kind == net.RequestDial {
 		w.links = append(w.links, &link{id: r.Conn, addr: r.Addr})
+		if r.Conn&LookoutConn == 0 {
+			w.dialed = append(w.dialed, r.Addr)
+		}
 		return
 	}
 	l := w.link(r.Conn)
@@ -215,7 +220,7 @@ func (w *world) exchange() bool {
 	moved := false
 	for i := 0; i < len(w.links); i++ {
 		l := w.links[i]
-		if l.session == nil && !l.dead && !l.closing {
+		if l.session == nil && !l.dead && !l.closing && !w.silent[l.addr] {
 			w.open(l)
 			moved = true
 		}

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -28,6 +29,8 @@ type trio struct {
 	links   [3][3]*proxy // from, to
 	flags   []string     // of every node
 	lives   []*process
+	// hidden, if set, is the client_addr of every node.
+	hidden string
 }
 
 // newTrio returns a cluster whose nodes are not started.
@@ -63,7 +66,7 @@ func (c *trio) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("n
 func (c *trio) args(i int) []string {
 	var peers []config.Peer
 	for k := range c.nodes {
-		peers = append(peers, config.Peer{ID: uint16(k + 1), Addr: c.links[i][k].addr(), ClientAddr: c.clients[k].addr()})
+		peers = append(peers, config.Peer{ID: uint16(k + 1), Addr: c.links[i][k].addr(), ClientAddr: cmp.Or(c.hidden, c.clients[k].addr())})
 	}
 	text, err := json.Marshal(map[string]any{
 		"node_id": i + 1, "peers": peers, "data_dir": c.dataDir(i), "cluster_secret_file": c.write("secret", []byte(c.dir)),

@@ -33,6 +33,8 @@ type Broker struct {
 	// lead refuses everything else.
 	NodeID, LeaderID uint16
 	LeaderAddr       string
+	// Relays says that a follower obeys the flag RELAY.
+	Relays bool
 	// SuspectAfter is from how many charges on a MSG is SUSPECT. Default 2.
 	SuspectAfter int
 	// Refuse, if set, may refuse a request before it is executed. It is not

@@ -143,6 +143,9 @@ func (s *Session) connect(f wire.Frame) {
 		return
 	}
 	s.connected = true
+	if s.b.Relays && m.ClientFlags&wire.FlagConnectRelay != 0 {
+		s.NodeID = s.b.LeaderID
+	}
 	if m.ClientFlags&wire.FlagConnectLeaderHint == 0 {
 		s.ok(f.Op)
 		return

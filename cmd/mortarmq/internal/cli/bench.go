@@ -197,7 +197,7 @@ func (c *call) benchLoad(ctx context.Context, o *benchOptions, l load, f *publis
 		}
 	}()
 	for i := range conns {
-		if conns[i], err = dialBench(ctx, c.credentials.tlsConfig(), c.benchAddr, token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
+		if conns[i], err = dialBench(ctx, c.credentials.tlsConfig(), c.benchAt, token, o.topic, o.partitions, i, l.inFlight, o.size); err != nil {
 			return 0, err
 		}
 		conns[i].setHeaders(o.headerBytes)

@@ -47,13 +47,13 @@ const (
 
 // dialBench returns a connection that is ready to publish to the topic, always
 // to the same partition.
-func dialBench(ctx context.Context, config *tls.Config, addr, token, topic string, partitions uint16, index, inFlight, size int) (*benchConn, error) {
-	conn, err := dialSocket(ctx, addr, config)
+func dialBench(ctx context.Context, config *tls.Config, at benchTarget, token, topic string, partitions uint16, index, inFlight, size int) (*benchConn, error) {
+	conn, err := dialSocket(ctx, at.addr, config)
 	switch {
 	case ctx.Err() != nil:
 		return nil, errInterrupted
 	case err != nil:
-		return nil, noBrokerError{fmt.Errorf("no broker answers on %s: %w", addr, err)}
+		return nil, noBrokerError{fmt.Errorf("no broker answers on %s: %w", at.addr, err)}
 	}
 	c := &benchConn{
 		conn: conn, ctx: ctx, in: make([]byte, 64<<10), value: make([]byte, size), sentAt: make([]time.Time, inFlight),
@@ -63,7 +63,7 @@ func dialBench(ctx context.Context, config *tls.Config, addr, token, topic strin
 		c.value[i] = byte('a' + i%26)
 	}
 	c.stopWatching = context.AfterFunc(ctx, func() { conn.Close() })
-	if err := c.handshake(token, topic, partitions, index); err != nil {
+	if err := c.handshake(at.flags, token, topic, partitions, index); err != nil {
 		c.close()
 		return nil, err
 	}
@@ -71,11 +71,11 @@ func dialBench(ctx context.Context, config *tls.Config, addr, token, topic strin
 }
 
 // handshake authenticates the connection and looks up the topic.
-func (c *benchConn) handshake(token, topic string, partitions uint16, index int) error {
+func (c *benchConn) handshake(flags uint16, token, topic string, partitions uint16, index int) error {
 	if err := c.conn.SetDeadline(time.Now().Add(benchConnectTimeout)); err != nil {
 		return c.connectionError(err)
 	}
-	connect := wire.Connect{ProtocolVersion: wire.Version, Token: []byte(token)}
+	connect := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: flags, Token: []byte(token)}
 	declare := wire.Declare{Topic: []byte(topic), PartitionCount: partitions}
 	if _, err := c.conn.Write(declare.Append(connect.Append(nil))); err != nil {
 		return c.connectionError(err)

@@ -33,7 +33,7 @@ func TestBenchInterrupted(t *testing.T) {
 	})
 	defer silent.Wait()
 	for range 2 { // first while it waits for an answer, then before it dials
-		if _, err := dialBench(ctx, nil, l.Addr().String(), "", "t", 1, 0, 1, 1); !errors.Is(err, errInterrupted) {
+		if _, err := dialBench(ctx, nil, benchTarget{addr: l.Addr().String()}, "", "t", 1, 0, 1, 1); !errors.Is(err, errInterrupted) {
 			t.Error(err)
 		}
 	}

@@ -17,6 +17,12 @@ const (
 	benchRepeatPause = 500 * time.Millisecond
 )
 
+// benchTarget is where the load generator connects, and with which flags.
+type benchTarget struct {
+	addr  string
+	flags uint16
+}
+
 // codeError is an ERR that the load generator got.
 type codeError struct {
 	code    wire.Code
@@ -34,8 +40,10 @@ func (c *call) atLeader(ctx context.Context, measure func() error) error {
 		return err
 	}
 	for repeats := 0; ; repeats++ {
-		if c.benchAddr = addrs[0]; len(addrs) > 1 || repeats > 0 {
-			if c.benchAddr, err = c.leaderAddr(ctx, addrs); err != nil {
+		c.benchAt = benchTarget{addr: addrs[0]}
+		if len(addrs) > 1 || repeats > 0 {
+			c.benchAt.flags = wire.FlagConnectRelay // the library may have needed one
+			if c.benchAt.addr, err = c.leaderAddr(ctx, addrs); err != nil {
 				return err
 			}
 		}
@@ -54,7 +62,7 @@ func (c *call) atLeader(ctx context.Context, measure func() error) error {
 	}
 }
 
-// leaderAddr returns the client address of the leader.
+// leaderAddr returns the address at which the library reaches the leader.
 func (c *call) leaderAddr(ctx context.Context, addrs []string) (string, error) {
 	token, err := c.token(ctx)
 	if err != nil {

@@ -57,8 +57,8 @@ type call struct {
 
 	credentials credentials // of tokenFile and tlsFlags
 
-	lost      atomic.Bool // the client of dial has no connection
-	benchAddr string      // where the load generator connects
+	lost    atomic.Bool // the client of dial has no connection
+	benchAt benchTarget // where the load generator connects
 }
 
 // Run runs the command and returns its exit code. Any error after an interrupt,
