@@ -3,36 +3,28 @@
 package main
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/compat"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the data directory of the released format version into testdata, if it is missing")
-
-// released is the format version of the last release.
-const released = format.VersionOperable
+// lastArchive is the version of the last archive in testdata. internal/compat
+// has the directories of later releases.
+const lastArchive = format.VersionOperable
 
 // archive is a data directory that a binary of that format version wrote.
 func archive(version uint8) string { return fmt.Sprintf("testdata/v%d.tar.gz", version) }
 
-// archivedBatches is how many batches an archive holds.
+// archivedBatches is how many batches an archive holds: one in a checkpoint,
+// the other in the journal alone.
 const archivedBatches = 2
 
 // batch is what publishBatch adds, and what becomes of it: a quarter is
@@ -130,10 +122,7 @@ func checkBatches(t *testing.T, p *process, batches int) {
 // Goal: this binary opens a data directory of every format version that there
 // was, has all that is in it, and goes on with it.
 func TestOldDirectories(t *testing.T) {
-	if _, err := os.Stat(archive(released)); *rewrite && err != nil {
-		writeArchive(t, archive(released))
-	}
-	for version := format.Oldest; version <= released; version++ {
+	for version := format.Oldest; version <= lastArchive; version++ {
 		dir := t.TempDir()
 		extract(t, archive(version), dir)
 		p := start(t, withPorts(dir)...)
@@ -151,104 +140,10 @@ func TestOldDirectories(t *testing.T) {
 	}
 }
 
-// writeArchive makes a directory with every kind of file: one batch is in a
-// checkpoint, the other one in the journal alone.
-func writeArchive(t *testing.T, path string) {
-	dir := t.TempDir()
-	p := start(t, withPorts(dir)...)
-	publishBatch(t, p, 0)
-	publishOperable(t, p, operableTopics[0])
-	for {
-		named, err := filepath.Glob(filepath.Join(dir, "checkpoints", "cursor-*.mqc"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(named) > 0 {
-			break
-		}
-		time.Sleep(time.Second) // a checkpoint is made every 30 s
-	}
-	time.Sleep(time.Second)
-	publishBatch(t, p, 1)
-	publishOperable(t, p, operableTopics[1])
-	p.kill()
-	pack(t, dir, path)
-}
-
-// fullSize is the PAX record of a file's size with the zeros at its end, which
-// the archive leaves out: journal files consist of zeros for the most part.
-const fullSize = "MORTARMQ.size"
-
-// pack writes the files of dir into an archive.
-func pack(t *testing.T, dir, path string) {
-	t.Helper()
-	var out bytes.Buffer
-	z := gzip.NewWriter(&out)
-	w := tar.NewWriter(z)
-	err := filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		data, err := os.ReadFile(name)
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(dir, name)
-		if err != nil {
-			return err
-		}
-		content := bytes.TrimRight(data, "\x00")
-		h := &tar.Header{
-			Name: filepath.ToSlash(rel), Mode: 0o600, Size: int64(len(content)), Format: tar.FormatPAX,
-			PAXRecords: map[string]string{fullSize: strconv.Itoa(len(data))},
-		}
-		if err := w.WriteHeader(h); err != nil {
-			return err
-		}
-		_, err = w.Write(content)
-		return err
-	})
-	if err := errors.Join(err, w.Close(), z.Close(), os.WriteFile(path, out.Bytes(), 0o644)); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // extract unpacks an archive into dir.
 func extract(t *testing.T, path, dir string) {
 	t.Helper()
-	f, err := os.Open(path)
-	if err != nil {
+	if err := compat.Unpack(path, dir); err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
-	z, err := gzip.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for r := tar.NewReader(z); ; {
-		h, err := r.Next()
-		if err == io.EOF {
-			return
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := extractFile(filepath.Join(dir, filepath.FromSlash(h.Name)), r, h.PAXRecords[fullSize]); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-// extractFile writes one file of an archive, and a hole for the zeros at its
-// end.
-func extractFile(name string, r io.Reader, full string) error {
-	size, err := strconv.ParseInt(full, 10, 64)
-	if err != nil {
-		return err
-	}
-	content, err := io.ReadAll(r)
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, content, 0o600), os.Truncate(name, size))
 }

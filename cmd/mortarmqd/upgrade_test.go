@@ -67,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 	startNext := func() *process {
 		return startAs(t, exec.Command(daemon, append([]string{"--log-format", "json"}, withPorts(dir)...)...))
 	}
-	extract(t, archive(released), dir)
+	extract(t, archive(lastArchive), dir)
 	p := start(t, withPorts(dir)...)
 	batches := archivedBatches
 	publishBatch(t, p, batches)

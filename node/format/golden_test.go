@@ -23,24 +23,24 @@ var (
 	clusterID        = [16]byte{0: 0xC1, 15: 0xC2}
 	entryHash        = op.Hash{1, 2, 3, 15: 9}
 	goldenSuperblock = Superblock{
-		FormatVersion: released,
+		FormatVersion: sampled,
 		NodeID:        3, Revision: 77, ClusterID: clusterID, Promised: 9, Learner: true,
 		CheckpointOp: 900, CheckpointEpoch: 7, CheckpointHash: op.Hash{4}, CheckpointTime: 123456, MetadataRecords: 40, SnapshotRecords: 30, SnapshotEpoch: 6,
 		JournalFirst: 12, JournalCurrent: 14,
 	}
-	goldenJournalHeader  = JournalHeader{FormatVersion: released, File: 12, ClusterID: clusterID, First: 901, PrevHash: entryHash}
-	goldenMetadataHeader = MetadataHeader{FormatVersion: released, ClusterID: clusterID, Offset: 30}
-	goldenSnapshotHeader = SnapshotHeader{FormatVersion: released, ClusterID: clusterID, Offset: 30, Epoch: 6, CRC: 0xABCDEF, Length: 4}
+	goldenJournalHeader  = JournalHeader{FormatVersion: sampled, File: 12, ClusterID: clusterID, First: 901, PrevHash: entryHash}
+	goldenMetadataHeader = MetadataHeader{FormatVersion: sampled, ClusterID: clusterID, Offset: 30}
+	goldenSnapshotHeader = SnapshotHeader{FormatVersion: sampled, ClusterID: clusterID, Offset: 30, Epoch: 6, CRC: 0xABCDEF, Length: 4}
 	goldenMetadataRecord = MetadataRecord{Offset: 31, Number: 902, Epoch: 7, LogTime: 123999, Op: []byte{1, 2, 3}}
-	goldenCheckpoint     = CheckpointHeader{FormatVersion: released, ClusterID: clusterID, Number: 900, Epoch: 7, Hash: entryHash, LogTime: 123456}
+	goldenCheckpoint     = CheckpointHeader{FormatVersion: sampled, ClusterID: clusterID, Number: 900, Epoch: 7, Hash: entryHash, LogTime: 123456}
 	goldenPosition       = Position{Topic: 513, Partition: 7, Last: 44, Base: 40, Offset: 4096}
 	goldenHeld           = Held{Topic: 3, Partition: 1, Records: []byte("records")}
 	goldenKept           = Kept{Number: 800, Partitions: []uint32{3<<16 | 1}}
 	goldenTail           = Tail{Position: Position{Topic: 513, Partition: 7, Last: 44, Base: 40, Offset: 4096, Entries: 3, Indexed: 4000, Outdated: true}, Shared: []SharedTail{{Segment: 2, Sequence: 9, Offset: 700, Length: 300, Last: 46}, {Segment: 3, Sequence: 1, Offset: 124, Length: 80, Last: 47}}, Records: []byte("records")}
 
-	goldenSegmentHeader = SegmentHeader{FormatVersion: released, Topic: 513, Partition: 7, Base: 0x0102030405060708, ClusterID: clusterID, Created: 1700000000123}
+	goldenSegmentHeader = SegmentHeader{FormatVersion: sampled, Topic: 513, Partition: 7, Base: 0x0102030405060708, ClusterID: clusterID, Created: 1700000000123}
 	goldenIndexEntry    = IndexEntry{Sequence: 9, Timestamp: 1700000000456, Offset: 4096, Length: 77}
-	goldenEnvelope      = Envelope{FormatVersion: released, Reason: op.CauseAttempts, Topic: 513, Partition: 7, Attempts: 5, Sequence: 42, Time: 1700000000789, Group: 3, GroupName: []byte("billing")}
+	goldenEnvelope      = Envelope{FormatVersion: sampled, Reason: op.CauseAttempts, Topic: 513, Partition: 7, Attempts: 5, Sequence: 42, Time: 1700000000789, Group: 3, GroupName: []byte("billing")}
 	goldenRecord        = Record{
 		Flags: RecordFlagKey, Sequence: 42, ProducerID: 0xA1A2A3A4A5A6A7A8, ProducerSeq: 99, Timestamp: 1700000000456,
 		LeaderEpoch: 6, Kind: RecordQuorum, Key: []byte("key"), Value: []byte("hello, mortar"),
@@ -103,43 +103,43 @@ func headers() []unit {
 			if version == VersionFirst { // which has no learners
 				s.Learner, s.installed = true, [installedEnd - installedAt]byte{}
 			}
-			s.FormatVersion = released
+			s.FormatVersion = sampled
 			return s, version, err
 		}, true},
 		{"journal_header", goldenJournalHeader, put(JournalBlock, goldenJournalHeader.Put), func(b []byte) (any, uint8, error) {
 			h, err := DecodeJournalHeader(b)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 		{"metadata_header", goldenMetadataHeader, put(MetadataHeaderSize, goldenMetadataHeader.Put), func(b []byte) (any, uint8, error) {
 			h, err := DecodeMetadataHeader(b)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 		{"snapshot_header", goldenSnapshotHeader, put(MetadataHeaderSize, goldenSnapshotHeader.Put), func(b []byte) (any, uint8, error) {
 			h, err := DecodeSnapshotHeader(b)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 		{"checkpoint_header", goldenCheckpoint, put(CheckpointHeaderSize, func(b []byte) { goldenCheckpoint.Put(b, CursorCheckpointMagic) }), func(b []byte) (any, uint8, error) {
 			h, err := DecodeCheckpointHeader(b, CursorCheckpointMagic)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 		{"segment_header", goldenSegmentHeader, put(SegmentHeaderSize, goldenSegmentHeader.PutSegment), func(b []byte) (any, uint8, error) {
 			h, err := DecodeSegmentHeader(b)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 		{"index_header", goldenSegmentHeader, put(SegmentHeaderSize, goldenSegmentHeader.PutIndex), func(b []byte) (any, uint8, error) {
 			h, err := DecodeIndexHeader(b)
 			version := h.FormatVersion
-			h.FormatVersion = released
+			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
 	}
@@ -159,7 +159,7 @@ func parts() []unit {
 		r.Older = false          // it tells the version, too
 		if len(r.Envelope) > 0 { // it has the version under which it was written
 			r.Envelope = bytes.Clone(r.Envelope)
-			r.Envelope[4] = released
+			r.Envelope[4] = sampled
 		}
 		return r, 0, whole(b, size, err)
 	}
@@ -207,7 +207,7 @@ func unsummed() []unit {
 		{"envelope", goldenEnvelope, goldenEnvelope.Append(nil), func(b []byte) (any, uint8, error) {
 			e, err := DecodeEnvelope(b)
 			version := e.FormatVersion
-			e.FormatVersion = released
+			e.FormatVersion = sampled
 			return e, version, err
 		}, true},
 	}
@@ -222,9 +222,9 @@ func hexLines(b []byte) string {
 	return text.String()
 }
 
-// released is the version of the last release. Its golden files, and those
-// before it, are never written again.
-const released = VersionOperable
+// sampled is the version in which units are encoded here, unless they are
+// newer. Its golden files, and those before it, are never written again.
+const sampled = VersionOperable
 
 // Goal: the bytes on disk never change by accident, and those of every older
 // version are read for ever.
@@ -232,13 +232,13 @@ func TestGolden(t *testing.T) {
 	units := append(append(headers(), parts()...), unsummed()...)
 	for version := Oldest; version <= Newest-testNext; version++ {
 		for _, u := range units {
-			// A unit that the open version leaves alone has no file for it.
-			latest := max(released, unitSince[u.name])
+			// A later version has files only for the units that it adds.
+			latest := max(sampled, unitSince[u.name])
 			if version < unitSince[u.name] || version > latest {
 				continue
 			}
 			path := fmt.Sprintf("testdata/v%d/%s.hex", version, u.name)
-			if *rewrite && version > released && testNext == 0 {
+			if *rewrite && version > sampled && testNext == 0 {
 				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(hexLines(u.bytes)), 0o644)); err != nil {
 					t.Fatal(err)
 				}

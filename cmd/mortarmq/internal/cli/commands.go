@@ -21,7 +21,8 @@ type command struct {
 	flags       func(*pflag.FlagSet, *call)
 }
 
-// deadLetterColumns are the columns of dlq list.
+// deadLetterColumns are the first columns of dlq list and of dlq show. A new
+// column goes at the end of each command, and so not here.
 var deadLetterColumns = []string{"partition", "sequence", "source_partition", "source_sequence", "group", "attempts", "reason", "time", "state", "text"}
 
 // messageColumns are the columns of sub and tail with --format tsv.

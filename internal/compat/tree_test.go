@@ -3,22 +3,19 @@ package compat
 import (
 	"archive/tar"
 	"bytes"
+	"crypto/sha256"
 	"errors"
-	"flag"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
 
-var renew = flag.String("release", "", "with -run Renew: make the records from this commit")
-
-const (
-	root          = "../.."
-	releaseRecord = "testdata/release.txt"
-)
+const root = "../.."
 
 func read(t *testing.T, path string) []byte {
 	t.Helper()
@@ -66,17 +63,19 @@ func checkOut(t *testing.T, commit, dir string) {
 	}
 }
 
-// TestRenew is no test. It writes the records of a release.
-func TestRenew(t *testing.T) {
-	if *renew == "" {
-		t.Skip("only with -release COMMIT")
-	}
-	commit, err := git("rev-parse", "--verify", *renew+"^{commit}")
-	if err != nil {
-		t.Fatalf("-release %s: git knows no such commit", *renew)
-	}
-	tree := t.TempDir()
-	checkOut(t, strings.TrimSpace(string(commit)), tree)
-	write(t, releaseRecord, commit)
-	write(t, apiRecord, recordAPI(t, tree))
+func readLines(t *testing.T, path string) []string {
+	t.Helper()
+	return strings.Split(strings.TrimSuffix(string(read(t, path)), "\n"), "\n")
 }
+
+func writeLines(t *testing.T, path string, lines []string) {
+	t.Helper()
+	write(t, path, []byte(strings.Join(lines, "\n")+"\n"))
+}
+
+// without returns the lines that are not among the others.
+func without(lines, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(lines), func(l string) bool { return slices.Contains(others, l) })
+}
+
+func hash(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }

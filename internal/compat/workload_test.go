@@ -1,0 +1,126 @@
+//go:build linux || darwin
+
+package compat
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// fill uses every feature that leaves something in a data directory. What it
+// makes has a name that ends in tag. A later release adds its features here.
+//
+// Nothing that it leaves changes by itself, however late it is looked at.
+func (o operator) fill(tag string) {
+	o.t.Helper()
+	do := func(input, line string) string {
+		o.t.Helper()
+		return o.do(input, "%s", strings.ReplaceAll(line, "@", tag))
+	}
+
+	// Keys, headers, a producer's window, settings, and a group that is midway.
+	do("", "topics create orders@ --partitions 2 --set message_max_bytes=1MiB --set retention_bytes=1GiB")
+	do(orders, "pub orders@ --key-separator : --header origin=shop --producer-id shop@")
+	do("", "sub orders@ --group billing@ --until-end")
+	do("", "groups set billing@ max_unsettled=100 delivery_lease_ms=5m")
+	do("", "groups reset billing@ --to 2 --yes")
+	do("", "sub orders@ --group gone@ --count 1")
+	do("", "groups delete gone@ --yes")
+
+	// Delays that are over, and one that a group has gone past.
+	do("", "topics create later@ --partitions 1")
+	do("soon\n", "pub later@ --delay 1ms")
+	do("late\n", "pub later@ --delay 30d --header why=reminder")
+	do("now\n", "pub later@")
+	do("", "sub later@ --group clock@ --count 2")
+
+	// Dead letters with a text: live, redriven, redriven elsewhere and purged.
+	do("", "topics create jobs@ --partitions 1 --set delivery_max_attempts=1")
+	do("a\nb\nc\nd\n\xff\n", "pub jobs@ --key job --header try=1")
+	do("", "sub jobs@ --group workers@ --exec false --until-end")
+	o.awaitDeadLetters("jobs"+tag, 5)
+	do("", "dlq redrive jobs@ --partition 0 --sequence 1")
+	do("", "dlq redrive jobs@ --partition 0 --sequence 2 --to later@")
+	do("", "dlq purge jobs@ --partition 0 --sequence 3 --yes")
+
+	// Retention takes a whole segment and a part of the next.
+	do("", "topics create ticks@ --partitions 1 --set retention_settled=true --set retention_grace_ms=0")
+	do(strings.Repeat("x", 1500<<10), "pub ticks@ --size 102400")
+	do("", "sub ticks@ --group chart@ --until-end")
+	do("kept\n", "pub ticks@")
+	eventually(o.t, "retention", func() bool { return do("", "tail ticks@ --from earliest --follow=false") == "kept\n" })
+
+	// Enough for a segment of its own, and a topic that is gone.
+	do("", "topics create blobs@ --partitions 1")
+	do(strings.Repeat("y", 20<<10), "pub blobs@ --size 20480")
+	do("1\n2\n", "pub gone@")
+	do("", "topics delete gone@ --yes")
+}
+
+// orders is the input of a producer with a name.
+const orders = "ann:1\nbob:2\ncat:3\ndan:4\neve:5\nann:6\nbob:7\nfay:8\n"
+
+func (o operator) awaitDeadLetters(topic string, n int) {
+	o.t.Helper()
+	eventually(o.t, "dead letters", func() bool { return strings.Count(o.do("", "dlq list %s", topic), "\n") == n })
+}
+
+// state returns what a broker has of all that fill has left, as lines of fields
+// behind the command that printed them.
+func (o operator) state() (lines []string) {
+	o.t.Helper()
+	add := func(input, command string, fields int) (rows [][]string) {
+		o.t.Helper()
+		for line := range strings.Lines(o.do(input, "%s", command)) {
+			row := strings.Split(strings.TrimSuffix(line, "\n"), "\t")[:fields]
+			rows = append(rows, row)
+			lines = append(lines, command+": "+shorten(strings.Join(row, " | ")))
+		}
+		return rows
+	}
+	// The numbers of fields are those that every release prints.
+	for _, topic := range add("", "topics list", 3) {
+		add("", "tail "+topic[0]+" --from earliest --follow=false --format tsv", 9)
+		add("", "dlq show "+topic[0], 15)
+		lines = append(lines, ownSettings(topic[0], o.do("", "topics describe %s", topic[0]))...)
+		if tag, ok := strings.CutPrefix(topic[0], "orders"); ok { // all are repeats
+			add(orders, "pub "+topic[0]+" --key-separator : --header origin=shop --producer-id shop"+tag, 4)
+		}
+	}
+	for _, group := range add("", "groups list", 3) {
+		lines = append(lines, ownSettings(group[0], o.do("", "groups describe %s --settings", group[0]))...)
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// ownSetting matches a setting whose source is its topic or group.
+var ownSetting = regexp.MustCompile(`(?m)^(setting\t\w+\t.*source=topic|\w+\t\w+\t(topic|group))\b`)
+
+// ownSettings returns the settings in a description that were set.
+func ownSettings(name, description string) (lines []string) {
+	for _, setting := range ownSetting.FindAllString(description, -1) {
+		lines = append(lines, "settings of "+name+": "+strings.ReplaceAll(setting, "\t", " | "))
+	}
+	return lines
+}
+
+// shorten replaces the end of a long line by its hash.
+func shorten(line string) string {
+	const width = 200
+	if line = strings.ToValidUTF8(line, "?"); len(line) <= width {
+		return line
+	}
+	return fmt.Sprintf("%s... %s", line[:width/2], hash([]byte(line)))
+}
+
+// sameState fails if two states differ.
+func sameState(t *testing.T, what string, got, want []string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Fatalf("%s lacks\n%s\nand has\n%s", what, strings.Join(without(want, got), "\n"), strings.Join(without(got, want), "\n"))
+	}
+}
