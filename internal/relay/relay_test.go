@@ -47,9 +47,12 @@ func newPair(t *testing.T, change func(*Options)) (follower, leader *testNode) {
 			close(done)
 			network.Close()
 		})
-		n.SetRoutes(2, []uint16{uint16(2 - i)}, nil)
 		nodes[i] = n
 	}
+
+	// Only now is the table of peers complete, which a route makes a node read.
+	nodes[0].SetRoutes(2, []uint16{2}, nil)
+	nodes[1].SetRoutes(2, []uint16{1}, nil)
 	return nodes[0], nodes[1]
 }
 
