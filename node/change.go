@@ -34,6 +34,8 @@ type change struct {
 	searches  []search   // reset to a time
 	sequences []uint64   // reset: the result of each partition's op
 
+	partitions []uint16 // publish: where the message went, as in sequences
+
 	settings []inspect.SettingValue // set: as its op has left them
 
 	redrive redrive
@@ -83,6 +85,7 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 	a.Sequences, a.Purged = c.sequences, c.purged
 	c.redrive.report(a)
 	a.Settings = c.settings
+	a.Partitions = c.partitions
 	return true
 }
 
@@ -120,6 +123,8 @@ func (n *Node) beginChange(q *waitingQuery, c *change) {
 	switch q.Kind {
 	case inspect.QuerySet:
 		c.proposeSet(n, &q.Query)
+	case inspect.QueryPublish:
+		c.proposePublish(n, &q.Query)
 	case inspect.QueryBarrier:
 		n.proposeOrEnd(c, barrier())
 		c.ended = true
@@ -189,6 +194,9 @@ func (n *Node) changeApplied(id uint64, o *op.Op, res *machine.Result) {
 		switch o.Kind {
 		case op.KindGroupReset:
 			c.sequences[o.Partition] = uint64(res.Sequence)
+		case op.KindPublish:
+			c.partitions = []uint16{uint16(o.Partition)}
+			c.sequences = []uint64{uint64(res.Sequence)}
 		case op.KindSet:
 			c.settings = n.inspector.Settings(o.Topic, o.Group)
 		case op.KindPurge:

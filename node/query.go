@@ -53,7 +53,9 @@ func (q *waitingQuery) isFree() bool {
 }
 
 // isQuestion reports whether the inspector answers the query.
-func (q *waitingQuery) isQuestion() bool { return q.Kind < inspect.QueryGroupReset }
+func (q *waitingQuery) isQuestion() bool {
+	return q.Kind < inspect.QueryGroupReset || q.Kind == inspect.QueryMessage
+}
 
 // addQuery queues a query. It is answered in this turn if that is possible.
 func (n *Node) addQuery(q inspect.Query) {

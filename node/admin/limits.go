@@ -135,7 +135,7 @@ func (res *reservation) makeWay(ctx context.Context) {
 // mayBeLarge reports whether an answer to q may need a reservation.
 func mayBeLarge(q *inspect.Query) bool {
 	switch q.Kind {
-	case inspect.QueryTopics, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup, inspect.QueryExplain, inspect.QueryDeadLetters:
+	case inspect.QueryTopics, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup, inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage:
 		return true
 	case inspect.QueryStats:
 		return q.Topic != "" || q.Group != ""
@@ -196,7 +196,7 @@ func (h *handler) withLimits(next http.Handler) http.Handler {
 		defer sent()
 		a.onBegin = func() { res.makeWay(sending) }
 		if r.ContentLength > bodyBytesMax {
-			f := badRequest("the request's body is larger than %d bytes: the admin port needs none", bodyBytesMax)
+			f := badRequest("the request's body is larger than %d bytes: publish large messages with a client", bodyBytesMax)
 			f.status = http.StatusRequestEntityTooLarge
 			f.reply(a)
 			return

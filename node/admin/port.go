@@ -79,6 +79,8 @@ func (h *handler) routes() []route {
 		{"GET /v1/topics/{name...}", "one topic", h.topic},
 		{"POST /v1/topics/{name}/settings", "?KEY=VALUE&KEY=default: change settings of a topic", h.requireToken(h.topicSet)},
 		{"GET /v1/tail", "?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group", h.tail},
+		{"GET /v1/message", "?topic=T&partition=P&sequence=S: a message's state in each group", h.message},
+		{"POST /v1/topics/{name}/messages", "publish the message in the body", h.requireToken(h.publish)},
 		{"GET /v1/groups", "?topic=T: all groups, or those of a topic", h.groups},
 		{"GET /v1/groups/{name}", "one group, with an item per partition", h.group},
 		{"POST /v1/groups/{name}/settings", "?KEY=VALUE&KEY=default: change settings of a group", h.requireToken(h.groupSet)},

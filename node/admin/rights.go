@@ -20,6 +20,7 @@ type opening struct {
 	monitor bool          // a monitor needs no right
 	public  bool          // it needs no token
 	params  string
+	body    bool // the request may have one
 }
 
 // openings are by the pattern of a route.
@@ -37,6 +38,8 @@ var openings = map[string]opening{
 	"GET /v1/groups/{name}":                 {monitor: true, rights: reading},
 	"GET /v1/explain":                       {monitor: true, rights: reading, params: "topic partition group"},
 	"GET /v1/tail":                          {rights: reading, params: "topic from back max"},
+	"GET /v1/message":                       {monitor: true, rights: reading, params: "topic partition sequence"},
+	"POST /v1/topics/{name}/messages":       {rights: access.Operate, body: true},
 	"GET /v1/dlq":                           {rights: reading, params: "topic state from max values"},
 	"POST /v1/groups/{name}/reset":          {rights: access.Operate, params: "to"},
 	"POST /v1/groups/{name}/reset/selected": {rights: access.Operate, params: "to partition dry_run"},
@@ -61,7 +64,7 @@ func (o opening) covers(r *http.Request) bool {
 			return false
 		}
 	}
-	return r.ContentLength == 0
+	return r.ContentLength == 0 || o.body
 }
 
 // scopeKey finds the access.Scope of a request in its context. A request

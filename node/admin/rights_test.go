@@ -68,6 +68,8 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/dlq/a.b/purge", "operate mover"}, {"POST /v1/dlq/a.b/purge/selected?limit=1", "operate mover"}, {"POST /v1/dlq/a/purge", ""},
 	{"POST /v1/topics/a.b/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/topics/a/settings?delivery_max_attempts=3", ""},
 	{"POST /v1/groups/ours/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/groups/theirs/settings?delivery_max_attempts=3", ""},
+	{"GET /v1/message?topic=a.b&partition=0&sequence=1", "consume operate mover monitor"}, {"GET /v1/message?topic=a&partition=0&sequence=1", "monitor"},
+	{"POST /v1/topics/a.b/messages", "mover"}, {"POST /v1/topics/a/messages", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

@@ -50,6 +50,7 @@ type Answer struct {
 	Broker    BrokerInfo
 	Groups    []GroupInfo
 	Explained []Explanation
+	Messages  []MessageState
 	Stats     *Stats
 	Settings  []SettingValue
 	Backup    BackupAnswer

@@ -148,6 +148,8 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		i.answerGroup(q, a)
 	case QueryExplain:
 		return i.answerExplain(q, w, a)
+	case QueryMessage:
+		return i.answerMessage(q, w, a)
 	case QueryDeadLetters:
 		return i.answerDeadLetters(q, w, a)
 	default:

@@ -12,8 +12,8 @@ type QueryKind uint8
 
 // The kinds of query (operations.md, "Admin port"). Each comment names the
 // fields of Query that the kind uses and, behind the arrow, those of Answer
-// that it sets. The kinds from QueryGroupReset on are changes: package node
-// executes them and answers when they are done.
+// that it sets. IsChange tells the changes: package node executes them and
+// answers when they are done.
 const (
 	QueryInvalid     QueryKind = iota
 	QueryTopics                // -> Topics: all topics
@@ -37,10 +37,15 @@ const (
 	QueryBackupBegin // -> Backup: when a checkpoint with all that is committed is pinned
 	QueryBackupRead  // Backup -> Backup
 	QueryBackupEnd   // Backup
+
+	QueryMessage // a question: Topic, Partition, Sequence -> Messages: one for each group of the topic
+	QueryPublish // a change: Topic, Publish -> Partitions, Sequences: one of each
 )
 
 // IsChange reports whether package node executes queries of the kind.
-func (k QueryKind) IsChange() bool { return k >= QueryGroupReset && k <= QueryTransfer }
+func (k QueryKind) IsChange() bool {
+	return k >= QueryGroupReset && k <= QueryTransfer || k == QueryPublish
+}
 
 // Query is one question, or one change that an operator asks for.
 type Query struct {
@@ -79,6 +84,13 @@ type Query struct {
 	Reset    ResetTo
 	Backup   *BackupQuery
 	Letters  Letters
+	Sequence uint64
+	Publish  *Publish
+}
+
+// Publish is the message of a QueryPublish. It is within the limits of a PUB.
+type Publish struct {
+	Key, Value, Headers []byte
 }
 
 // FromOf returns the sequence that From has for a partition, 0 for none.

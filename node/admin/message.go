@@ -1,0 +1,95 @@
+package admin
+
+import (
+	"encoding/json"
+	"net/http"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// message has the parameters topic, partition and sequence.
+func (h *handler) message(w http.ResponseWriter, r *http.Request) {
+	v := r.URL.Query()
+	partition, badPartition := strconv.ParseUint(v.Get("partition"), 10, 16)
+	sequence, badSequence := strconv.ParseUint(v.Get("sequence"), 10, 64)
+	if badPartition != nil || badSequence != nil || v.Get("topic") == "" {
+		badRequest("topic, partition and sequence are required, and the last two must be numbers").reply(w)
+		return
+	}
+	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryMessage, Topic: v.Get("topic"), Partition: uint16(partition), Sequence: sequence})
+	if !ok {
+		return
+	}
+
+	list := List[api.MessageState]{Items: []api.MessageState{}}
+	for _, m := range a.Messages {
+		item := api.MessageState{Group: m.Group, State: m.State, Attempts: m.Attempts, Member: Uint64(m.Member)}
+		if m.Deadline != 0 {
+			item.Deadline = timeOf(uint64(m.Deadline))
+		}
+		list.Items = append(list.Items, item)
+	}
+	reply(w, http.StatusOK, list)
+}
+
+// publish takes one message, as a Content in the request's body.
+func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
+	// No quota counts this message, so it needs the right to operate beside
+	// that to publish. A redrive to a topic does, too.
+	if s := scopeOf(r.Context()); s != nil && !(s.Has(pathName(r)) && s.User.May(access.Publish, pathName(r))) {
+		newFailure(wire.CodeNotPermitted, "").reply(w)
+		return
+	}
+	m, f := readMessage(w, r)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryPublish, Topic: pathName(r), Publish: m}, changeTimeout)
+	if f != nil {
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, PartitionSeq{Partition: a.Partitions[0], Sequence: Uint64(a.Sequences[0])})
+}
+
+func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *failure) {
+	var c Content
+	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
+	body.DisallowUnknownFields()
+	if err := body.Decode(&c); err != nil {
+		return nil, badRequest(`the body must be JSON such as {"key": "anna", "value": "paid"}: %v`, err)
+	}
+	if body.More() {
+		return nil, badRequest("the body must be one message")
+	}
+	key, value, err := c.Bytes()
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	if len(key) > wire.MaxKeyLen {
+		return nil, badRequest("a key may have %d bytes", wire.MaxKeyLen)
+	}
+
+	m := &inspect.Publish{Key: key, Value: value}
+	for _, header := range c.Headers {
+		text, err := header.Bytes()
+		switch {
+		case err != nil:
+			return nil, badRequest("header %q: %v", header.Name, err)
+		case !wire.ValidHeaderName(header.Name):
+			return nil, badRequest("%q is no name of a header: use 1 to %d visible ASCII characters", header.Name, wire.MaxHeaderNameLen)
+		case len(text) > wire.MaxHeadersLen:
+			return nil, badRequest("the headers may have %d bytes", wire.MaxHeadersLen)
+		}
+		m.Headers = wire.AppendHeader(m.Headers, header.Name, text)
+	}
+	if err := wire.Headers(m.Headers).Check(len(value)); err != nil {
+		return nil, badRequest("%v", err)
+	}
+	return m, nil
+}
