@@ -27,6 +27,8 @@ type catchUp struct {
 	pace    pace
 	repair  *repair
 	rebuild rebuild
+	intake  intake
+	permits permits
 
 	last  op.Number // of the log, when the fetch began
 	log   waitLog
@@ -48,6 +50,7 @@ func newCatchUp(n *Node) *catchUp {
 	c.fetcher = c.env.NewFetcher(c, binary.BigEndian.Uint64(n.config.Random[:]), n.config.Store.ReadChunkBytes)
 	c.swap = c.env.NewSwitch(func() { n.store.Start(n.now.Mono) })
 	c.repair = newRepair(c)
+	c.permits = permits{c: c, survey: c.env.NewSurvey()}
 	return c
 }
 
@@ -103,6 +106,13 @@ func (c *catchUp) receive(place int, data []byte) error {
 	return c.sources[place].Receive(&m, c.n.store)
 }
 
+// note takes any message of another replica.
+func (c *catchUp) note(m *replica.Message) {
+	c.rebuild.note(m)
+	c.permits.note(m)
+	c.intake.note(c.n, m)
+}
+
 // fetch is called whenever the leader says that this node needs a checkpoint.
 func (c *catchUp) fetch(leader int) {
 	n := c.n
@@ -148,6 +158,8 @@ func (c *catchUp) tick() {
 		c.fetcher.GiveUp("the log goes on without it")
 	}
 	c.fetcher.Tick()
+	c.intake.tick(n)
+	c.permits.tick()
 	c.rebuild.tick(c)
 	c.repair.tick()
 	if !c.fetcher.Ready() || !n.replica.VoteSaved() {
@@ -165,6 +177,7 @@ func (c *catchUp) onPeer(place int, up bool) {
 	c.fetcher.OnPeer(place, up)
 	c.repair.mender.OnPeer(place)
 	c.rebuild.voters[place] = false
+	c.permits.flushes[place] = countedFlush{}
 }
 
 // superblock returns this node's, and whether a copy may replace its files now.
@@ -208,6 +221,8 @@ func (c *catchUp) abandon(closed func()) {
 	}
 	n.appliedHeader, n.appliedHash = op.Header{}, op.Hash{}
 	n.stalled, n.damages.list = false, nil
+	c.intake = intake{}
+	c.permits.startWaits = false
 }
 
 // endTurn adds to the effects. So far they have the store's requests alone.

@@ -75,7 +75,6 @@ func (n *Node) advanceCheckpoint() (more bool) {
 		h := &n.appliedHeader
 		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()
-		n.store.ForgetDoomed(n.view.Deleted)
 		n.store.BeginCheckpoint(h.Number, h.Epoch, n.appliedHash, h.LogTime)
 		c.phase, c.kind = checkpointPieces, store.PieceLog
 	}

@@ -49,7 +49,6 @@ type cluster struct {
 	handover handover
 	fitness  fitness
 	caughtUp caughtUp
-	doom     doom
 	reports  reports
 	watches  [replica.NodesMax]peerWatch
 }
@@ -118,7 +117,6 @@ func (n *Node) tickPeers() {
 		n.drainPeers()
 		n.askFormed()
 		n.handOverIfUnfit()
-		n.cluster.doom.tick(n)
 		n.versions.raise()
 		n.advanceHandover()
 		n.watchLag()
@@ -126,8 +124,6 @@ func (n *Node) tickPeers() {
 		n.cluster.reports.tick(n)
 		n.catchUp.tick()
 		n.limitHeld()
-	} else {
-		n.cluster.doom.tickAlone(n)
 	}
 	n.updateQuorum()
 }
@@ -205,7 +201,7 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 		n.formAfter(place, &c.in)
 	}
 	if err == nil {
-		n.catchUp.rebuild.note(&c.in)
+		n.catchUp.note(&c.in)
 	}
 	if err == nil && n.phase >= phaseFollowing && (!c.fitness.overfull || c.in.Kind != replica.KindAppend) {
 		err = n.replica.Receive(n.now.Mono, &c.in)
@@ -222,8 +218,8 @@ func (n *Node) onPeerMessage(place int, data []byte) {
 			n.catchUp.fetch(place)
 		}
 	}
-	if isDoomMessage(data) {
-		err = c.doom.receive(n, place, data)
+	if isPermitMessage(data) {
+		err = n.catchUp.permits.receive(place, data)
 	}
 	if isRoundMessage(data) {
 		err = n.queries.readIndex.receive(n, place, data)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -37,7 +38,7 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 		r := newFilled(t, 0)
 		broker{r.node}.Propose(&op.Op{Kind: op.KindTopicDelete, Name: []byte("t")}, noRef)
 		if steps >= 0 {
-			r.until("the doom", func() bool { return r.timesLogged("making room") > 0 })
+			r.until("the ballast is gone", func() bool { return r.disk.Size(format.BallastName) < 0 })
 			for range steps {
 				r.step()
 			}
@@ -46,10 +47,8 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 		if r.pass(5 * clock.Second); r.node.space.low {
 			t.Fatalf("%d steps: no room beside %v", steps, r.disk.Files())
 		}
-		if pin := r.node.store.Pin(); pin == nil { // a leader would give no copy
-			t.Fatalf("%d steps: %d are doomed until the next entry", steps, r.node.store.Doomed().IDs())
-		} else {
-			pin.Release()
+		if r.disk.Size(format.BallastName) <= 0 {
+			t.Fatalf("%d steps: no new ballast", steps)
 		}
 		p, dir := r.connect(), t.TempDir()
 		other := p.declare("other", 1)
@@ -63,6 +62,19 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 			(&lent{ask: r.ask}).take(t, dir)
 		}
 	}
+}
+
+// Goal: a checkpoint that frees nothing leaves the ballast to one that does.
+// Retention frees the disk as a deletion does.
+func TestBallastWaitsForRetention(t *testing.T) {
+	r := newFilled(t, 0)
+	broker{r.node}.Propose(&op.Op{Kind: op.KindTopicCreate, Name: []byte("new"), Partitions: 1}, noRef)
+	r.pass(40 * clock.Second)
+	if !r.node.store.Checkpointing() || r.disk.Size(format.BallastName) <= 0 {
+		t.Fatalf("no checkpoint waits beside the ballast: %v", r.disk.Files())
+	}
+	r.set(op.SettingRetentionMillis, 1)
+	r.until("room", func() bool { return !r.node.space.low })
 }
 
 // Goal: if what retention keeps holds a segment on a full disk, the log says

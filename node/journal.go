@@ -10,6 +10,13 @@ type journal struct{ n *Node }
 
 func (j journal) CanAppend() bool { return j.n.store.CanAppend() }
 func (j journal) Append(b *op.Builder) {
+	if j.n.cluster.plane == nil {
+		j.write(b)
+		return
+	}
+	j.n.catchUp.intake.append(j.n, b)
+}
+func (j journal) write(b *op.Builder) {
 	j.n.meters.batchSubmitted(j.n.now.Mono, b.Len())
 	j.n.store.Append(b)
 	if j.n.phase == phaseServing && fault.On("apply_before_commit") {

@@ -47,7 +47,8 @@ func TestPaceHoldsCatchUp(t *testing.T) {
 		c.kill(c.late)
 		c.churn()
 		l, missed := c.serving(), c.serving().Applied()
-		c.nodes[c.lead].disk.SetSlow(20_000)
+		// Much slower, and one slow sync would stop commit for a whole period.
+		c.nodes[c.lead].disk.SetSlow(5000)
 		load := func(d clock.Duration) {
 			for end := c.now.Mono.Add(d); c.now.Mono < end; {
 				c.publish("a", 1, 10)

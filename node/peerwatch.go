@@ -167,7 +167,7 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 	case c.forming.active:
 		info.Degraded = c.forming.waits + c.refusals()
 	case n.catchUp.rebuild.own != nil:
-		info.Degraded = "this node is damaged: it takes another node's state as soon as both others run and vote" + c.refusals()
+		info.Degraded = n.catchUp.rebuild.why + ": it takes another node's state as soon as both others run and vote" + c.refusals()
 	case n.phase < phaseFollowing:
 	case !known:
 		info.Degraded = c.reports.leaderlessReason() + c.refusals()

@@ -10,10 +10,13 @@ import (
 )
 
 // rebuild replaces a journal, checkpoint or metadata with which the node cannot
-// start (cluster.md, "Damaged nodes"). No store runs meanwhile.
+// start (cluster.md, "Damaged nodes"), or the data that it has dropped ("Full
+// disks"). No store runs meanwhile.
 type rebuild struct {
 	own    *format.Superblock // nil: there is nothing to replace
-	closed bool               // the damaged store is
+	why    string             // for people
+	closed bool               // the old store is, and dropped files are gone
+	first  int                // the place that is asked first
 	voters [replica.NodesMax]bool
 	last   [replica.NodesMax]op.Number // of their logs
 	askAt  clock.Instant
@@ -31,9 +34,24 @@ func (r *rebuild) begin(c *catchUp, ev *store.Event) bool {
 	n.logDamage("%s offset %d sequence %d: %s; this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
 	// It gives up entries that it has acknowledged.
 	own.Learner = !fault.On("rebuilt_node_votes")
-	*r = rebuild{own: &own, askAt: n.now.Mono.Add(formingAskEvery)}
+	*r = rebuild{own: &own, why: "this node is damaged", askAt: n.now.Mono.Add(formingAskEvery)}
 	c.abandon(func() { r.closed = true })
 	return true
+}
+
+// resumeDrop goes on when the superblock says that the data is dropped: after a
+// permit, and at each start until a copy has replaced it.
+func (n *Node) resumeDrop() {
+	if n.cluster.plane == nil {
+		n.exit(true, "this node of a cluster has dropped its data, and cannot run alone")
+		return
+	}
+	c, r := n.catchUp, &n.catchUp.rebuild
+	own, _ := n.store.Superblock()
+	n.identify()
+	// The leader has measured its own files, so its copy is known to fit.
+	*r = rebuild{own: &own, why: "this node has dropped its data to make room", first: r.first, askAt: n.now.Mono}
+	c.abandon(func() { c.swap.Clear(func() { r.closed = true }) })
 }
 
 // sources returns the nodes whose state may replace this one's. Both others
@@ -41,8 +59,9 @@ func (r *rebuild) begin(c *catchUp, ev *store.Event) bool {
 // must have reached this node's checkpoint, or whole segments would be lost.
 func (r *rebuild) sources() (places []int) {
 	voters := 0
-	for place, votes := range r.voters {
-		if !votes {
+	for i := range r.voters {
+		place := (r.first + i) % len(r.voters)
+		if !r.voters[place] {
 			continue
 		}
 		if voters++; r.last[place] >= r.own.CheckpointOp {
@@ -68,7 +87,7 @@ func (r *rebuild) tick(c *catchUp) {
 		}
 	}
 	if sources := r.sources(); sources != nil && r.closed {
-		c.fetchFrom(sources, "this node is damaged")
+		c.fetchFrom(sources, r.why)
 	}
 }
 

@@ -42,6 +42,8 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 	case store.EventRepaired:
 		n.config.Coverage.Reach("node.segment_cut_back")
 		n.logf(LevelDebug, "recovery repaired %s at offset %d", ev.Path, ev.Offset)
+	case store.EventDropped:
+		n.resumeDrop()
 	case store.EventRefused:
 		n.exit(true, ev.What)
 		n.out.Exit.Err = ev.Err

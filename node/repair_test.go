@@ -269,6 +269,10 @@ func (c *lagging) spoil(i int, prefix string) {
 func TestRebuild(t *testing.T) {
 	for _, prefix := range []string{"journal/", "checkpoints/", "metadata/"} {
 		c := newStored(t)
+		for _, m := range c.nodes { // after an older checkpoint a second copy may follow
+			m.node.store.WantCheckpoint(m.node.Applied())
+		}
+		c.wait(2 * clock.Second)
 		c.spoil(c.lead, prefix)
 		c.healed()
 		c.want("catchup.switched", 1)

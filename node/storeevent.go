@@ -34,7 +34,6 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.queries.read = true
 	case store.EventCheckpointDone:
 		n.checkpoint.done()
-		n.cluster.doom.filesWait = false
 		n.meters.checkpoint, n.meters.checkpointAt = ev.Number, n.now.Mono
 		n.config.Coverage.Reach("node.checkpoint")
 		n.logf(LevelDebug, "checkpoint at op %d", ev.Number)
@@ -116,7 +115,9 @@ func (n *Node) noteStall(what string, e disk.Errno) {
 		n.config.Coverage.Reach(what + "_without_descriptor")
 		return
 	}
-	n.cluster.doom.startWaits, n.cluster.doom.filesWait = n.phase == phaseRecovering, true
+	if n.catchUp != nil {
+		n.catchUp.permits.startWaits = n.phase == phaseRecovering
+	}
 	n.config.Coverage.Reach(what + "_stalled")
 }
 

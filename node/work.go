@@ -13,7 +13,6 @@ const (
 	stepSnapshot   = "metadata snapshot"
 	stepCheckpoint = "checkpoint"
 	stepSweep      = "sweep"
-	stepDoom       = "deleted topics"
 )
 
 // Work returns the meter with the work of the last turn. Its steps have the

@@ -19,6 +19,10 @@
 //     them. Every start of a node of a cluster begins with this step, or with
 //     the removal of a copy that does not count.
 //
+// A node whose disk is too full for that may drop its own files first. A
+// [Survey] finds out whether the copy would fit then, and the Switch removes
+// them.
+//
 // # The life of a repair
 //
 //  1. A [Mender] writes each damaged segment anew, into incoming. It takes the

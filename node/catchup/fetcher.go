@@ -75,6 +75,10 @@ func (f *Fetcher) Idle() bool { return f.stage == fetchIdle }
 // Active reports whether an attempt is under way.
 func (f *Fetcher) Active() bool { return f.stage >= fetchAsking }
 
+// Forget forgets the attempts that have failed, when their cause is gone. The
+// next one asks the first source.
+func (f *Fetcher) Forget() { f.failures, f.noRoom, f.nextAt = 0, false, 0 }
+
 // LacksRoom reports whether the last attempt ended because the disk was full.
 func (f *Fetcher) LacksRoom() bool { return f.noRoom }
 

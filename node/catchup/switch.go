@@ -130,3 +130,18 @@ func (s *Switch) moveDirs(left []disk.DirEntry) {
 }
 
 func (s *Switch) cleanUp() { s.removeIncoming(s.done) }
+
+// Clear removes this node's files but for the superblock and the ballast, and
+// calls done. The superblock must say that they are dropped.
+func (s *Switch) Clear(done func()) {
+	s.patient = true
+	s.clear(dirs[:], done)
+}
+
+func (s *Switch) clear(left []string, done func()) {
+	if len(left) == 0 {
+		done()
+		return
+	}
+	s.removeAll(left[0], func() { s.clear(left[1:], done) })
+}

@@ -113,8 +113,11 @@ func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) 
 }
 
 // removeIncoming removes a copy that does not count, or what a switch has left.
-func (w *worker) removeIncoming(then func()) {
-	w.walk(format.IncomingDir, func(dir string, files []disk.DirEntry) (steps []disk.Request) {
+func (w *worker) removeIncoming(then func()) { w.removeAll(format.IncomingDir, then) }
+
+// removeAll removes a directory at the root, with all that is in it.
+func (w *worker) removeAll(top string, then func()) {
+	w.walk(top, func(dir string, files []disk.DirEntry) (steps []disk.Request) {
 		for _, e := range files {
 			steps = append(steps, remove(dir+"/"+e.Name))
 		}

@@ -9,5 +9,8 @@ const (
 	IncomingDir = "incoming"
 )
 
+// BallastName is a file of zeros that holds the room for a checkpoint.
+const BallastName = "ballast"
+
 // Incoming returns the place in a copy of what will be at path.
 func Incoming(path string) string { return IncomingDir + "/" + path }

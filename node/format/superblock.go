@@ -22,7 +22,8 @@ import (
 //	    32    4 promised leader epoch
 //	    36    1 1 for a learner
 //	    37    1 1 for one of three nodes
-//	    38    2 zeros
+//	    38    1 1 if the data is dropped; zero before version 4
+//	    39    1 zero
 //	    40   16 lineage: origin
 //	    56    8 lineage: draw
 //	    64    8 checkpoint: op, 0 for none
@@ -74,7 +75,11 @@ type Superblock struct {
 	JournalFirst   uint64
 	JournalCurrent uint64
 
+	// Doomed is only in directories of an earlier release.
 	Doomed Doomed
+	// Dropped says that no other file of the directory counts. The node removes
+	// them, and takes a copy from another node.
+	Dropped bool
 }
 
 // Sizes of the superblock's file, in bytes.
@@ -84,6 +89,7 @@ const (
 	superblockEnd      = 136 // zeros follow
 
 	installedAt, installedEnd = 36, 64
+	droppedAt                 = 38
 )
 
 // SuperblockMagic begins each slot.
@@ -110,6 +116,9 @@ func (s *Superblock) Put(b []byte, slot uint8) {
 		}
 		if s.Clustered {
 			b[installedAt+1] = 1
+		}
+		if s.Dropped {
+			b[droppedAt] = 1
 		}
 		copy(b[40:], s.Lineage.Origin[:])
 		copy(b[56:], s.Lineage.Draw[:])
@@ -139,13 +148,18 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	if !ok || b[5] != slot || !isZero(b[superblockEnd:doomedAt]) || !isZero(b[doomedEnd:SuperblockSlotSize-4]) {
 		return s, ErrSuperblock
 	}
+	zerosAt := droppedAt
+	if s.FormatVersion >= VersionFourth && b[droppedAt] == 1 {
+		s.Dropped = true
+		zerosAt++
+	}
 	s.NodeID = be.Uint16(b[6:])
 	s.Revision = be.Uint64(b[8:])
 	copy(s.ClusterID[:], b[16:])
 	s.Promised = op.Epoch(be.Uint32(b[32:]))
 	if s.FormatVersion == VersionFirst {
 		copy(s.installed[:], b[installedAt:])
-	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[installedAt+2:40]) {
+	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[zerosAt:40]) {
 		return s, ErrSuperblock
 	} else {
 		s.Lineage = Lineage{[16]byte(b[40:]), [8]byte(b[56:])}

@@ -70,9 +70,6 @@ func (l *ledger) unfreed() (n int) {
 func (t *topicTable) check() error {
 	live, count := 0, 0
 	for i, pair := range t.pairs {
-		if (t.deleted[i/8]>>(i%8)&1 == 1) != (pair == nil) {
-			return fmt.Errorf("machine: M2: topic %d has the wrong bit among the deleted ones", sourceID(i))
-		}
 		if pair == nil {
 			continue
 		}

@@ -25,7 +25,6 @@ type topic struct {
 type topicTable struct {
 	trimmed    bool     // some partition has lost a record
 	pairs      []*topic // nil for deleted ones
-	deleted    []byte   // a bit for each of pairs, see View.AppendDeleted
 	byName     map[string]uint16
 	live       int
 	partitions int                            // of all topics, without those of twins
@@ -80,12 +79,7 @@ func (t *topicTable) set(at int, pair *topic) {
 	if at == len(t.pairs) {
 		t.pairs = append(t.pairs, nil)
 	}
-	if at/8 == len(t.deleted) {
-		t.deleted = append(t.deleted, 0)
-	}
-	if t.pairs[at] = pair; pair == nil {
-		t.deleted[at/8] |= 1 << (at % 8)
-	}
+	t.pairs[at] = pair
 }
 
 // add puts a topic into its place, which is behind all others.

@@ -81,9 +81,18 @@ func (v View) Deleted(source op.TopicID) bool {
 
 // AppendDeleted appends a bit for each source topic that there ever was, the
 // lowest bit of a byte first. It is 1 if the topic is deleted.
+//
+// Deprecated: Use Deleted.
 func (v View) AppendDeleted(b []byte) []byte {
-	v.m.work.Copy(len(v.m.topics.deleted))
-	return append(b, v.m.topics.deleted...)
+	for i, pair := range v.m.topics.pairs {
+		if i%8 == 0 {
+			b = append(b, 0)
+		}
+		if pair == nil {
+			b[len(b)-1] |= 1 << (i % 8)
+		}
+	}
+	return b
 }
 
 // Topics returns the number of topics without twins.

@@ -58,7 +58,6 @@ type checkpointer struct {
 	tails           []byte            // a block of them; reused
 	flushed         bool              // the segments are synced
 	logEnded        bool              // the log's file has its last block
-	deleted         format.Doomed     // see ForgetDoomed
 	heldOp          op.Number         // the checkpoint that has the tails of damaged partitions
 
 	wanted       op.Number     // see WantCheckpoint
@@ -102,6 +101,7 @@ func (k *checkpointer) begin(h format.CheckpointHeader) {
 		k.header.Put(f.buf, magic)
 	}
 	k.stage = checkpointTakePieces
+	s.cleaner.cuts = s.segments.CutsWait()
 	s.segments.BeginCheckpoint()
 	s.cleaner.checkpointBegun()
 	s.metadataLog.syncTo(k.metadataRecords)
@@ -261,7 +261,6 @@ func (k *checkpointer) writeSuperblock() {
 	w.CheckpointOp, w.CheckpointEpoch, w.CheckpointHash, w.CheckpointTime = h.Number, h.Epoch, h.Hash, h.LogTime
 	w.MetadataRecords, w.SnapshotRecords, w.SnapshotEpoch = k.metadataRecords, snapshot.records, snapshot.epoch
 	w.JournalFirst = max(w.JournalFirst, s.journal.FileOf(h.Number+1))
-	w.Doomed = format.NewDoomed(slices.DeleteFunc(w.Doomed.IDs(), k.deleted.Has))
 	s.superblock.checkpointWanted = true
 	s.superblock.startRound()
 }

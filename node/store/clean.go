@@ -18,7 +18,8 @@ type cleaner struct {
 	lastCheckpoint op.Number // the one before the named one
 	lastHeld       op.Number // the one whose log it needed
 
-	dropped int // topics that were dropped before the last checkpoint was begun
+	dropped int  // topics that were dropped before the last checkpoint was begun
+	cuts    bool // retention had cut segments by then
 
 	keepFrom    op.Number // see KeepJournalFrom
 	retiring    bool      // the journal retires files

@@ -7,8 +7,9 @@
 // The life of a store: New, then Start. From then on Complete takes the disk's
 // completions, Take returns requests for it, and Next returns events. Recovery
 // ends with EventRecovered. In an empty directory EventEmptyDir comes first,
-// and Bootstrap is the answer to it. After EventRefused, or an EventDamage that
-// is fatal, nothing more happens. After EventRecovered the store runs:
+// and Bootstrap is the answer to it. After EventRefused, EventDropped, or an
+// EventDamage that is fatal, nothing more happens. After EventRecovered the
+// store runs:
 //
 //	Append          writes the entries of an op.Builder to the journal;
 //	                EventFlushed reports what is synced
@@ -50,6 +51,7 @@
 //	checkpointer.go  writes checkpoints
 //	tails.go         has the partitions in a checkpoint, and appends them again
 //	clean.go         removes what a checkpoint made superfluous
+//	ballast.go       holds the room for a checkpoint against other programs
 //
 // # Invariants
 //

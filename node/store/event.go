@@ -92,9 +92,12 @@ const (
 	// Version are set if a file has a newer format (SEGMENT_VERSION_TOO_NEW).
 	// Err is ErrNoSpace if the directory is empty and the disk too small.
 	EventRefused
+	// EventDropped: both slots of the superblock say that no other file counts.
+	// The start ends here, and the caller may remove them.
+	EventDropped
 )
 
-var eventNames = [...]string{"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded", "entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done", "read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled", "segment_stalled", "segment_resumed", "mended", "repaired", "space_changed", "refused"}
+var eventNames = [...]string{"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded", "entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done", "read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled", "segment_stalled", "segment_resumed", "mended", "repaired", "space_changed", "refused", "dropped"}
 
 func (k EventKind) String() string {
 	if int(k) < len(eventNames) {

@@ -74,11 +74,13 @@ func (f *freeSpace) tight() bool {
 	return f.known && f.left()-file < f.wanted(file)
 }
 
-// makeWay gives back a spare journal file if what a checkpoint needs was
-// refused for lack of space: another program has taken the checkpoint's room.
+// makeWay gives back a spare journal file, and perhaps the ballast, if what a
+// checkpoint needs was refused for lack of space: another program has taken the
+// checkpoint's room.
 func (f *freeSpace) makeWay(err disk.Errno) {
 	if err == disk.ErrNoSpace && f.store.state == stateRunning {
 		f.store.journal.RemoveSpare()
+		f.store.ballast.release()
 		f.askSoon()
 	}
 }
@@ -97,7 +99,7 @@ func (f *freeSpace) tick() {
 	s := f.store
 	if s.now >= f.askAt && !f.requests.Busy() {
 		f.askAt = clock.Never
-		f.nextDirty = s.segments.DirtyBytes()
+		f.nextDirty = s.segments.DirtyBytes() + s.ballast.growth
 		f.nextFilled, _ = s.journal.Created()
 		f.nextMoved = s.segments.TakenBack()
 		f.requests.Submit(&s.queue, disk.Request{Kind: disk.KindSpace, Lane: disk.LaneRead})
@@ -122,6 +124,7 @@ func (f *freeSpace) complete(c *disk.Completion) {
 	first := !f.known
 	f.known, f.free, f.total, f.dirty, f.filled, f.moved = true, f.requests.N, f.requests.Total, f.nextDirty, f.nextFilled, f.nextMoved
 	f.reportChange(first)
+	f.store.ballast.grow()
 }
 
 // addAppended adds the bytes of records that were appended.
@@ -153,12 +156,19 @@ func (f *freeSpace) left() int64 {
 // are yet to be written to the journal and to segments.
 func (f *freeSpace) wanted(bytes int64) int64 {
 	s, o := f.store, &f.store.options
-	floor := o.checkpointRoom(s.checkpointer.bytes)
-	files := journalAhead + s.journal.FilesFor(bytes) - s.journal.Ahead()
-	if files > 0 && !fault.On("journal_files_not_counted") {
-		floor += int64(files) * o.JournalFileBytes
-	}
+	floor := o.checkpointRoom(s.checkpointer.bytes) + f.inJournal(bytes)
 	return max(floor, o.reserve(f.total))
+}
+
+// inJournal returns the space of the new files that the journal will begin for
+// entries of so many bytes, and after them.
+func (f *freeSpace) inJournal(bytes int64) int64 {
+	j := f.store.journal
+	files := journalAhead + j.FilesFor(bytes) - j.Ahead()
+	if files <= 0 || fault.On("journal_files_not_counted") {
+		return 0
+	}
+	return int64(files) * f.store.options.JournalFileBytes
 }
 
 // lacks reports whether publishes of so many bytes would touch the reserve.
@@ -195,15 +205,37 @@ func (s *Store) Room() int64 {
 	return room
 }
 
+// spare returns the free space that the next checkpoint does not need. Half of
+// the checkpoint's room is for what the estimate does not know, such as the
+// first blocks of a partition.
+func (f *freeSpace) spare() int64 {
+	return f.left() - f.store.options.checkpointRoom(f.store.checkpointer.bytes)/2
+}
+
+// LeavesCheckpointRoom reports whether a checkpoint could still be written
+// after records of so many bytes. Unlike HasRoom it gives them the reserve.
+func (s *Store) LeavesCheckpointRoom(bytes int64) bool {
+	f := &s.freeSpace
+	// The journal begins only the files that there is room for.
+	spare := f.spare()
+	journal := min(f.inJournal(bytes), max(0, spare-spare%s.options.JournalFileBytes))
+	return !f.known || f.inSegments(bytes)+journal <= spare
+}
+
+// Overhead returns how many bytes of a disk of total bytes a store needs beside
+// its data: the journal's files and the reserve.
+func (s *Store) Overhead(total int64) int64 {
+	o := &s.options
+	return (1+journalAhead)*o.JournalFileBytes + max(o.checkpointRoom(s.checkpointer.bytes), o.reserve(total))
+}
+
 // update follows what the journal and checkpoints have taken and given back.
 func (f *freeSpace) update() {
 	if !f.known {
 		return
 	}
 	s, o := f.store, &f.store.options
-	// Half of the checkpoint's room is for what the estimate does not know,
-	// such as the first blocks of a partition.
-	spare := f.left() - o.checkpointRoom(s.checkpointer.bytes)/2
+	spare := f.spare()
 	s.segments.SetRoom(spare)
 	room := spare >= o.JournalFileBytes
 	keep := min(o.CheckpointBytes, f.journalCap()/4) / o.JournalFileBytes

@@ -60,7 +60,7 @@ type loader struct {
 func (l *loader) start() {
 	s := l.store
 	if s.superblock.durable.CheckpointOp == 0 {
-		s.recoverer.repairSuperblock()
+		s.recoverer.finishLoad()
 		return
 	}
 	l.requests.Submit(&s.queue, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: format.MetadataDir})
@@ -140,7 +140,7 @@ func (l *loader) next(ev *Event) bool {
 			l.readFailed()
 		case l.reader.Closed() && l.at == len(l.files):
 			l.reader.ReleaseBuffer()
-			s.recoverer.repairSuperblock()
+			s.recoverer.finishLoad()
 		case l.reader.Closed():
 			l.offset, l.fileDone = 0, false
 			l.reader.Open(l.files[l.at].path)

@@ -1,6 +1,9 @@
 package store
 
-import "github.com/mortarmq/mortarmq/node/format"
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+)
 
 // Membership is whether a node runs alone or as one of three (cluster.md, "From
 // one node to three"). The superblock says which it was. A directory of the
@@ -26,6 +29,9 @@ func (m Membership) clustered() bool { return m == MembershipCluster || m == Mem
 // journal is checked.
 func (s *Store) converted(sb format.Superblock) format.Superblock {
 	switch o := &s.options; {
+	case s.dropping:
+		sb.Dropped = true
+		sb.Learner = !fault.On("dropped_node_votes")
 	case o.Membership == MembershipGrow && (!sb.Clustered || sb.Lineage.Growing()):
 		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
 	case o.Membership == MembershipShrink && sb.Clustered:
@@ -48,6 +54,8 @@ func (s *Store) Grow(lineage format.Lineage, learner bool) {
 // otherMembership returns why a directory is of the wrong kind, or "".
 func (o *Options) otherMembership(sb *format.Superblock) string {
 	switch {
+	case o.Membership == MembershipShrink && sb.Dropped:
+		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
 		return "these files belong to a cluster of three, but peers is empty: set peers; if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/cluster/README.md"
 	case o.Membership == MembershipCluster && !sb.Clustered:

@@ -24,10 +24,9 @@ type Pin struct {
 }
 
 // Superblock returns the durable superblock. ok is false unless the store runs,
-// has cut all segments back to its checkpoint, and has removed doomed ones.
+// and has cut all segments back to its checkpoint.
 func (s *Store) Superblock() (sb format.Superblock, ok bool) {
-	return s.superblock.durable, s.state == stateRunning && s.segments.Checked() &&
-		!s.superblock.dooming && (s.Doomed() == "" || !s.segments.Removing())
+	return s.superblock.durable, s.state == stateRunning && s.segments.Checked()
 }
 
 // Pin pins the durable checkpoint. It returns nil if there is none, or if it

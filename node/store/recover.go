@@ -116,6 +116,10 @@ func (r *recoverer) chooseSlot(b []byte) {
 		s.superblock.firstSlot = uint8(1 - chosen)
 	}
 	s.identity = Identity{ClusterID: sb.ClusterID, NodeID: s.options.NodeID}
+	if sb.Dropped || s.dropping {
+		r.repairSuperblock() // no other file is read
+		return
+	}
 	s.newSegments()
 	s.cleaner.lastCheckpoint, s.cleaner.lastHeld = sb.CheckpointOp, sb.CheckpointOp
 	r.checkJournal()
@@ -144,11 +148,17 @@ func (r *recoverer) loadCheckpoint(ev *journal.Event) {
 	r.store.loader.start()
 }
 
+// finishLoad is called when metadata and checkpoint are read.
+func (r *recoverer) finishLoad() {
+	s, sb := r.store, &r.store.superblock.durable
+	s.emit(Event{Kind: EventCheckpointLoaded, Number: sb.CheckpointOp, Epoch: sb.CheckpointEpoch, Hash: sb.CheckpointHash, LogTime: sb.CheckpointTime, Commit: r.commit})
+	r.repairSuperblock()
+}
+
 // repairSuperblock writes both slots again. Even if they are equal, the page
 // cache may have them from a sync that failed or never ended.
 func (r *recoverer) repairSuperblock() {
 	s, sb := r.store, &r.store.superblock.durable
-	s.emit(Event{Kind: EventCheckpointLoaded, Number: sb.CheckpointOp, Epoch: sb.CheckpointEpoch, Hash: sb.CheckpointHash, LogTime: sb.CheckpointTime, Commit: r.commit})
 	r.stage = recoverRepairSuperblock
 	s.superblock.stage, s.superblock.writing = superblockFirstSlot, *sb
 	s.superblock.writeSlot()

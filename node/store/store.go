@@ -43,6 +43,7 @@ const (
 	slotCheckpoint
 	slotClean
 	slotSpace
+	slotBallast
 )
 
 // The store's own handles.
@@ -52,6 +53,7 @@ const (
 	handleLoad
 	handleMetadata
 	handleSnapshot
+	handleBallast
 	handleCheckpoint // and the one after it
 )
 
@@ -61,6 +63,7 @@ type Store struct {
 	state    state
 	identity Identity
 	now      clock.Instant
+	dropping bool // see Drop
 
 	queue     inflight.Queue
 	events    []Event
@@ -85,6 +88,7 @@ type Store struct {
 	cleaner      cleaner
 	freeSpace    freeSpace
 	wiping       wiping
+	ballast      ballast
 
 	logVersion uint8 // by SetLogVersion, at least format.OldestPinned; 0 before
 }
@@ -116,6 +120,7 @@ func New(o Options) *Store {
 	s.checkpointer = checkpointer{store: s, requests: requests(slotCheckpoint), firstAppend: clock.Never}
 	s.cleaner = cleaner{store: s, requests: requests(slotClean)}
 	s.freeSpace = freeSpace{store: s, requests: requests(slotSpace)}
+	s.ballast = ballast{store: s, requests: requests(slotBallast)}
 	return s
 }
 
@@ -126,6 +131,16 @@ func (s *Store) Start(now clock.Instant) {
 	}
 	s.state, s.now = stateRecovering, now
 	s.recoverer.openSuperblock()
+}
+
+// Drop is called before Start. The start then recovers nothing: it writes into
+// the superblock that the data is dropped, and that the node is a learner. That
+// needs no space. EventDropped follows.
+func (s *Store) Drop() {
+	if s.state != stateNew {
+		panic("store: Drop after Start")
+	}
+	s.dropping = true
 }
 
 // Complete takes the completion of a request. Completions of other owners, and
@@ -178,6 +193,8 @@ func (s *Store) completeOwn(c *disk.Completion) {
 		s.cleaner.complete(c)
 	case slotSpace:
 		s.freeSpace.complete(c)
+	case slotBallast:
+		s.ballast.complete(c)
 	}
 }
 

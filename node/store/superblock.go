@@ -50,7 +50,8 @@ type superblockWriter struct {
 	// The procedures that wait for the next round and for the present one.
 	voteWanted, voteWriting             bool // SetVote
 	checkpointWanted, checkpointWriting bool
-	dooming                             bool // Doom, in the present one
+
+	doomEndsAt op.Number // see EndDoom; 0 until the deletions are applied
 
 	// unreported is a flush or a truncation that is synced and not yet
 	// reported. Both slots have to name the journal file that it went to: if
@@ -175,12 +176,12 @@ func (b *superblockWriter) complete(c *disk.Completion) {
 func (b *superblockWriter) finishRound() {
 	s := b.store
 	b.stage, b.firstSlot, b.durable = superblockIdle, 0, b.writing
-	if b.dooming {
-		b.finishDoom()
-		defer s.handleSegmentEvents()
-	} else if s.state == stateRecovering {
+	if s.state == stateRecovering {
 		if b.durable.FormatVersion < s.options.FormatVersion || s.converted(b.durable) != b.durable {
 			b.upgrade()
+		} else if b.durable.Dropped {
+			s.state = stateEnded
+			s.emit(Event{Kind: EventDropped})
 		} else {
 			s.recoverer.syncNames()
 		}

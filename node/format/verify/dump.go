@@ -112,6 +112,9 @@ func (d *dumper) superblock() {
 		if s.Lineage != (format.Lineage{}) {
 			d.line("  lineage_origin=%x lineage_draw=%x", s.Lineage.Origin, s.Lineage.Draw)
 		}
+		if s.Dropped {
+			d.line("  dropped=true")
+		}
 		if s.Doomed != "" {
 			d.line("  doomed_topics=%d", s.Doomed.IDs())
 		}

@@ -47,6 +47,10 @@ func Verify(fs FS, o Options) *Report {
 	v := &verifier{fs: fs, options: o}
 	v.checkIncoming()
 	if v.checkSuperblock() {
+		if v.super.Dropped {
+			v.addNote(superblockPath, 0, 0, "the node has dropped its data to make room: no other file counts, and the next start in the cluster takes a copy")
+			return &v.report
+		}
 		v.checkJournal()
 		v.checkMetadata()
 	}

@@ -336,6 +336,5 @@ func (k *checkpoint) advance(s *Set) {
 		s.removeWorker(k)
 		k.active, k.syncing, k.names = false, false, nil
 		s.emit(Event{Kind: EventFlushed})
-		s.removeDoomed()
 	}
 }

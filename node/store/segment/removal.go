@@ -14,13 +14,10 @@ const (
 
 // removals are the topics that were dropped and whose files are still there.
 type removals struct {
-	topics   fifo[*topic]
-	byID     map[op.TopicID]*topic // the same, without shared segments
-	searchAt int                   // the id at which FindDeleted begins
-	doomed   fifo[*topic]          // whose files go at once
-	wanted   int                   // how many of them Unlink has asked for
-	active   int                   // that are being removed
-	pending  bool                  // EventUnlinked is to come
+	topics  fifo[*topic]
+	wanted  int  // how many of them Unlink has asked for
+	active  int  // that are being removed
+	pending bool // EventUnlinked is to come
 }
 
 // DropTopic stops serving all partitions of topic. Their files stay until
@@ -30,10 +27,7 @@ func (s *Set) DropTopic(id op.TopicID) {
 		return // it has no record
 	}
 	t := s.topics[id]
-	if s.removals.byID == nil {
-		s.removals.byID = map[op.TopicID]*topic{}
-	}
-	s.topics[id], s.removals.byID[id] = nil, t
+	s.topics[id] = nil
 	s.dropTopic(t)
 }
 
@@ -102,11 +96,9 @@ func (s *Set) Unlink(n int) {
 // startRemovals starts the next removals, a few at a time. It waits for a topic
 // that has workers: they end soon.
 func (s *Set) startRemovals() {
-	s.removeDoomed()
 	r := &s.removals
 	for r.wanted > 0 && r.active < removalsMax && r.topics.peek().busy == 0 {
 		t := r.topics.pop()
-		delete(r.byID, t.id)
 		r.wanted--
 		if t.hasFiles {
 			r.active++
