@@ -53,6 +53,8 @@ func TestScenariosSee(t *testing.T) {
 		{"sync_without_space", "full_sync_repeated"},
 		{"cluster_lying_follower", "liar_never_counts"},
 		{"checkpoint_of_small_pieces", "small_piece_wakes_nobody"},
+		{"cluster_full_follower_and_lost_disk", "drop_without_third"},
+		{"cluster_follower_full_retention", "dropped_node_votes"},
 		{"cluster_rot_on_all_nodes", "repair_only_from_whole_nodes"},
 		{"cluster_rolling_upgrade", "segment_size_of_each_node"},
 		{"cluster_lying_leader_and_laggard", "restarted_majority_elects"},

@@ -97,7 +97,7 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 			if w.model.victim == nil && len(nodes) > 0 && w.replicas.allVoted() {
 				w.model.victim = nodes[0]
 			}
-			if w.model.victim == nil {
+			if w.model.victim == nil || w.lacksOtherThan(w.model.victim) {
 				return
 			}
 			nodes = []*simNode{w.model.victim}
@@ -111,7 +111,11 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 				w.coverage.Reach("fault." + e.Kind.Name)
 			}
 			n.showHit(e)
-			n.trouble(e.Lasts())
+			if e.Kind.Name == "disk_full" {
+				n.trouble(0) // and then as long as it lacks room
+			} else {
+				n.trouble(e.Lasts())
+			}
 			f(n, e)
 		}
 	}
@@ -207,6 +211,7 @@ func (n *simNode) wipe(down clock.Duration) {
 	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
 	n.journal.reset()
 	n.w.promises.onWiped(n)
+	n.drop = dropWatch{wipedAt: n.w.now}
 	n.newDisk(n.rand.Uint64())
 	if n.w.quiesced {
 		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))

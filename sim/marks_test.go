@@ -22,6 +22,7 @@ var byUnitTest = []struct{ mark, file, test string }{
 	{"catchup.pin_lost_to_full_disk", "node/catchup_test.go", "TestCatchUpPinEnds"},
 	{"catchup.resumed", "node/catchup_test.go", "TestCatchUpLeaderChanges"},
 	{"catchup.source_damaged", "node/catchup_test.go", "TestCatchUpRot"},
+	{"node.full_follower_needed", "node/permit_test.go", "TestFullFollowerMakesMajority"},
 	{"node.version_raised", "node/versions_test.go", "TestVersionIsRaised"},
 	{"repair.failed", "node/repair_test.go", "TestRepairBesideLoss"},
 	{"repair.shared_tails", "node/repair_test.go", "TestRepairSharedTails"},

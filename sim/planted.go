@@ -195,6 +195,8 @@ var clusterBugs = []Bug{
 	{"catchup_takes_promise", PropertyPromise, nil, "a node that copies a checkpoint takes its source's promise"},
 	{"rollback_keeps_credit", PropertyCreditKept, nil, "deliveries that are taken back still cost credit"},
 	{"rebuilt_node_votes", PropertyPromise, nil, "a node that has given up its damaged log votes at once"},
+	{"drop_without_third", PropertyPromise, nil, "a leader lets a full follower drop its data, whatever the third node has"},
+	{"dropped_node_votes", PropertyPromise, nil, "a node that has dropped its data votes as soon as it has a copy"},
 	{"redial_without_bound", PropertyIdle, nil, "the pause between two dials of a peer doubles for ever"},
 	{"replica_match_outlives_leader", PropertyPromise, []string{PropertyAgreement}, "a follower takes what matched one leader's log to match the next one's"},
 	{"repair_only_from_whole_nodes", PropertyRepair, []string{PropertyLiveness}, "a node with any damage gives no records to the others"},

@@ -221,6 +221,8 @@ var byScenario = map[string]string{
 	"rewrite_header_before_sync":   "short_life", // with --enumerate
 	"lowest_suspected":             "oldest_delivery_charged",
 	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
+	"drop_without_third":           "cluster_full_follower_and_lost_disk",
+	"dropped_node_votes":           "cluster_follower_full_retention",
 	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
 	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
 	"full_journal_stays_full":      "journal_full_and_idle",

@@ -118,6 +118,7 @@ func (r *replicaWatch) check(n *simNode) {
 			r.checkState(n)
 		}
 	}
+	n.watchRoom()
 	r.checkFailover(n)
 	r.checkLease(n)
 	r.checkLeader(n)
@@ -239,7 +240,7 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 func (r *replicaWatch) majorityWellSince() clock.Instant {
 	var until []clock.Instant
 	for _, n := range r.w.nodes {
-		if n.disk.Free() < enoughSpace {
+		if n.lacksRoom() {
 			n.trouble(0)
 		}
 		until = append(until, n.troubledUntil)

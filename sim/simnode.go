@@ -40,6 +40,8 @@ type simNode struct {
 	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
 	late      lateWatch
 	shadow    shadow
+	room      roomWatch
+	drop      dropWatch
 	upgraded  bool
 	handover  askedHandover
 
@@ -288,6 +290,7 @@ func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	if n.w.clustered() {
 		n.w.replicas.check(n)
 		n.w.promises.observeSent(n, reqs)
+		n.watchDrop(disks)
 	}
 	n.w.judge.checkDurable(n)
 	n.w.leases.observeSent(n, reqs)

@@ -71,6 +71,9 @@ func DrawCluster(seed uint64) *Plan {
 			g.add(r, e.At+clock.Duration(r.Range(0, 300*millisecond)), "power_loss", word("node", nodeWords, "victim"))
 		}
 	}
+	if r := prng.New(seed).Fork("small disk"); r.Bool(smallDiskPermille) {
+		(&generator{plan: p, kinds: kinds}).smallDisk(r)
+	}
 	p.sort()
 	return p
 }

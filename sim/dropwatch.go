@@ -1,0 +1,85 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// dropWatch checks a node of a cluster that drops its data to make room: both
+// other nodes must vote, and have every committed entry that it gives up.
+type dropWatch struct {
+	applied op.Number     // the most since its disk was empty
+	flushed op.Number     // likewise, that it has reported as a voter
+	wipedAt clock.Instant // 0: never
+	dropped bool          // and it does not vote again yet
+}
+
+// watchDrop runs before the disk requests of a turn are submitted.
+func (n *simNode) watchDrop(reqs []disk.Request) {
+	d := &n.drop
+	if n.process.Votes() {
+		d.dropped = false
+	}
+	if n.process.Ready() {
+		d.applied = max(d.applied, n.process.Applied())
+		d.flushed = max(d.flushed, n.w.promises.nodes[n.slot].flushed)
+		return
+	}
+	for i := range reqs {
+		if s, ok := writtenSuperblock(&reqs[i]); ok && s.Dropped && !d.dropped && n.slot != twinSlot {
+			n.checkDrop(&s)
+			*d = dropWatch{wipedAt: d.wipedAt, dropped: true}
+		}
+	}
+}
+
+func writtenSuperblock(r *disk.Request) (s format.Superblock, ok bool) {
+	if r.Kind != disk.KindWrite || len(r.Buf) != format.SuperblockSlotSize {
+		return s, false
+	}
+	s, err := format.DecodeSuperblock(r.Buf, uint8(r.Offset/format.SuperblockSlotSize))
+	return s, err == nil
+}
+
+func (n *simNode) checkDrop(s *format.Superblock) {
+	w := n.w
+	committed := op.Number(len(w.replicas.log) - 1)
+	givenUp := min(committed, max(n.drop.applied, w.promises.nodes[n.slot].flushed))
+	if !s.Learner {
+		w.fail(PropertyPromise, "%s drops its log, and stays a voter", n.net.Name())
+	}
+	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < format.VersionFourth }) {
+		w.fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
+	}
+	for _, other := range w.nodes {
+		if other == n || w.model.spoiled(other) || other.swapped || other.wipedUnnoticed(n) {
+			continue
+		}
+		if has := max(other.drop.applied, other.drop.flushed); has < givenUp || other.durableSuperblock().Learner {
+			w.fail(PropertyPromise, "%s drops its log up to entry %d, but %s is a learner, or has only %d", n.net.Name(), givenUp, other.net.Name(), has)
+		}
+	}
+}
+
+// wipedUnnoticed reports whether the permit of a node may be older than the
+// loss of this node's disk. It was lost a moment ago, or a fault may have held
+// the leader or the permit up.
+func (n *simNode) wipedUnnoticed(permitted *simNode) bool {
+	at := n.drop.wipedAt
+	return at != 0 && (n.w.now.Sub(at) < troubleEchoes || slices.ContainsFunc(n.w.nodes, func(other *simNode) bool {
+		if other == permitted {
+			return other.pausedUntil > at
+		}
+		return other != n && max(other.troubledUntil, other.splitUntil) > at.Add(-clock.Second)
+	}))
+}
+
+// lacksOtherThan reports whether a node other than n has dropped its data, and
+// does not vote yet. Then the cluster cannot do without the data of n.
+func (w *world) lacksOtherThan(n *simNode) bool {
+	return slices.ContainsFunc(w.nodes, func(other *simNode) bool { return other != n && other.drop.dropped })
+}
