@@ -3,7 +3,6 @@ package node
 import (
 	"archive/zip"
 	"io/fs"
-	"path"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -32,10 +31,16 @@ func doomedDisk(t *testing.T, name string) *simdisk.Disk {
 		}
 		data, err := fs.ReadFile(archive, file)
 		file = file[len(name)+1:]
-		if dir := path.Dir(file); dir != "." {
+		if dir := disk.Parent(file); dir != "" {
 			d.Submit([]disk.Request{{Kind: disk.KindMkdir, Path: dir}})
 		}
-		d.Submit([]disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: file}, {Kind: disk.KindWrite, Buf: data}, {Kind: disk.KindClose}})
+		d.Submit([]disk.Request{
+			{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: file}, {Kind: disk.KindWrite, Buf: data}, {Kind: disk.KindSync}, {Kind: disk.KindClose},
+		})
+		for dir := file; dir != ""; {
+			dir = disk.Parent(dir)
+			d.Submit([]disk.Request{{Kind: disk.KindSyncDir, Path: dir}})
+		}
 		for ; !d.Idle(); d.Poll(nil) {
 			d.Step()
 		}
