@@ -113,8 +113,11 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 			n.showHit(e)
 			if e.Kind.Name == "disk_full" {
 				n.trouble(0) // and then as long as it lacks room
-			} else {
+			} else if !isSlowness(e) {
 				n.trouble(e.Lasts())
+			}
+			if e.Kind.Name != "split" { // see noteReach
+				n.outOfReachUntil = max(n.outOfReachUntil, w.now.Add(e.Lasts()))
 			}
 			f(n, e)
 		}

@@ -52,7 +52,7 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 	switch {
 	case m.Kind == replica.KindPreVoted:
 		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < h.until {
-			n.w.note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within a lease", n.net.Name(), m.To+1, h.leader+1)
+			n.w.note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within the election timeout", n.net.Name(), m.To+1, h.leader+1)
 		}
 	case m.Kind != replica.KindAppended:
 		*h = heardLeader{}
@@ -60,7 +60,7 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 		if m.To != h.leader || m.Epoch != h.epoch {
 			*h = heardLeader{leader: m.To, epoch: m.Epoch}
 		} else if h.idle {
-			h.until = h.sentAt.Add(leaderLease)
+			h.until = h.sentAt.Add(n.w.knobs.electionTimeout)
 		}
 		if m.Learner && h.logEnd == 0 {
 			h.logEnd = op.Number(len(n.w.replicas.log))

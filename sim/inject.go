@@ -21,6 +21,7 @@ var injectors = map[string]injector{
 	"pause":      onNodes((*simNode).injectPause),
 
 	"disk_slow":        onNodes((*simNode).injectDiskSlow),
+	"slow_sync":        onNodes((*simNode).injectSlowSync),
 	"disk_stall":       onNodes((*simNode).injectDiskStall),
 	"sync_fail":        onNodes((*simNode).injectSyncFail),
 	"write_fail":       onNodes((*simNode).injectWriteFail),
@@ -41,16 +42,18 @@ var injectors = map[string]injector{
 	"partition": onClient((*world).injectPartition),
 	"slow_link": onClient((*world).injectSlowLink),
 
-	"split":       onNodes((*simNode).injectSplit),
-	"slow_peers":  onNodes((*simNode).injectSlowPeers),
-	"silent_node": onNodes((*simNode).injectSilentNode),
-	"handover":    onNodes((*simNode).injectHandover),
-	"upgrade":     onNodes((*simNode).injectUpgrade),
-	"segment_rot": onNodes((*simNode).injectSegmentRot),
-	"wipe":        onNodes((*simNode).injectWipe),
-	"old_conns":   onNodes((*simNode).injectOldConns),
-	"swap_dirs":   onNodes((*simNode).injectSwapDirs),
-	"twin":        onNodes((*simNode).injectTwin),
+	"split":        onNodes((*simNode).injectSplit),
+	"slow_peers":   onNodes((*simNode).injectSlowPeers),
+	"narrow_peers": onNodes((*simNode).injectNarrowPeers),
+	"silent_node":  onNodes((*simNode).injectSilentNode),
+	"handover":     onNodes((*simNode).injectHandover),
+	"upgrade":      onNodes((*simNode).injectUpgrade),
+	"segment_rot":  onNodes((*simNode).injectSegmentRot),
+	"wipe":         onNodes((*simNode).injectWipe),
+	"old_conns":    onNodes((*simNode).injectOldConns),
+	"swap_dirs":    onNodes((*simNode).injectSwapDirs),
+	"old_copy":     onNodes((*simNode).injectOldCopy),
+	"twin":         onNodes((*simNode).injectTwin),
 
 	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
 	"client_leave": onClient(func(_ *world, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
@@ -203,12 +206,16 @@ func (w *world) injectSlowLink(a actor, e *plan.Event) { w.slowLink(a.host(), e)
 // says.
 func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
 	delay := e.Span("delay")
-	l := simnet.Link{DelayMin: delay / 2, DelayMax: delay * 2, BytesPerSecond: 1 << 20}
+	w.changeLinks(h, e.Span("for"), simnet.Link{DelayMin: delay / 2, DelayMax: delay * 2, BytesPerSecond: 1 << 20})
+}
+
+// changeLinks sets the links between a host and the nodes for a span.
+func (w *world) changeLinks(h *simnet.Host, span clock.Duration, l simnet.Link) {
 	for _, n := range w.nodes {
 		a, b := h.Name(), n.net.Name()
 		w.net.SetLink(a, b, l)
 		w.net.SetLink(b, a, l)
-		w.endAfter(e.Span("for"), [2]string{min(a, b), max(a, b)}, func() {
+		w.endAfter(span, [2]string{min(a, b), max(a, b)}, func() {
 			w.net.ResetLink(a, b)
 			w.net.ResetLink(b, a)
 		})

@@ -10,20 +10,22 @@ import (
 // knobs is what a run needs from its plan in every turn, or for every message.
 // A plan finds a knob by its name, which is too slow for that.
 type knobs struct {
-	lease, pollWaitMax         clock.Duration
-	turnDelayMin, turnDelayMax int64
-	partialTurns, whims        int // permille
-	attempts, inFlight         int64
-	groupsBytes, outputBytes   int64
-	journalCapBytes            int64
-	maxDelayed                 int64
-	upgrades                   bool // the nodes begin with an older binary
-	formatVersion              uint8
+	lease, pollWaitMax           clock.Duration
+	turnDelayMin, turnDelayMax   int64
+	partialTurns, whims          int // permille
+	attempts, inFlight           int64
+	groupsBytes, outputBytes     int64
+	journalCapBytes              int64
+	maxDelayed                   int64
+	upgrades                     bool // the nodes begin with an older binary
+	formatVersion                uint8
+	electionTimeout, restartWait clock.Duration
 }
 
 func knobsOf(p *plan.Plan) knobs {
 	return knobs{
 		lease: p.Span("lease"), pollWaitMax: p.Span("poll_wait_max"),
+		electionTimeout: p.Span("election_timeout"), restartWait: p.Span("restart_wait"),
 		turnDelayMin: p.Knob("turn_delay_min"), turnDelayMax: p.Knob("turn_delay_max"),
 		partialTurns: int(p.Knob("partial_turns")), whims: int(p.Knob("whims")),
 		attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight"),

@@ -55,6 +55,23 @@ type twin struct {
 	node *simNode
 }
 
+// injectOldCopy copies the node's disk. When the event has lasted, the node
+// dies and starts from that copy.
+func (n *simNode) injectOldCopy(e *plan.Event) {
+	w, original, old := n.w, n.disk, n.disk.Clone()
+	old.Crash(simdisk.Kill)
+	w.after(e.Lasts(), func() {
+		if n.disk != original || w.quiesced {
+			return
+		}
+		w.model.onBeyond(e, 2)
+		w.model.syncLied = true // to the node it is the same
+		n.crash(crash{kind: simdisk.Kill, why: "an old copy is put back"})
+		n.journal.reset()
+		n.disk = old
+	})
+}
+
 // injectTwin starts a twin of the node. A run has one at most.
 func (n *simNode) injectTwin(e *plan.Event) {
 	w := n.w

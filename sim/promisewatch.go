@@ -107,6 +107,7 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	}
 	p.nodes[m.To].met |= 1 << m.From
 	p.nodes[n.slot].hears.onSent(n, m)
+	p.w.slow.onSent(n, m)
 	if m.Kind == replica.KindAppended {
 		e.learner[m.From] = e.learner[m.From] || m.Learner
 		e.lost[m.From] = e.lost[m.From] || m.Last.Number < e.everywhere

@@ -53,6 +53,9 @@ const (
 	PropertyHandover   = "handover"    // a handover was given up before its time
 	PropertyFailover   = "failover"    // a majority was well for long, and no node of it served
 
+	PropertySlowLeader   = "slow-leader"   // a leader stayed though its disk was much slower than those of both followers
+	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were well
+
 	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
 	PropertyRights        = "rights"         // a user got an answer that its rights, tokens and quota do not explain
 	PropertyCredit        = "credit"         // a client was sent more than its credit

@@ -17,7 +17,7 @@ import (
 //   - An entry is durable on a majority of the disks before any node applies it.
 //   - No epoch is served twice, and only a node that leads says so.
 //   - While a majority is well, the cluster is not long without a leader that
-//     commits.
+//     commits. How long follows from the speed of disks and links.
 //   - A leader that hears no other node for a lease refuses changes.
 //   - In the end every node votes, has applied everything and makes checkpoints.
 //
@@ -51,6 +51,9 @@ type watchedNode struct {
 	reloads int
 	voted   bool          // it was a voter once
 	heardAt clock.Instant // by its own clock, see checkLease
+
+	reachedAt clock.Instant // when another node could hear it last
+	awayAt    clock.Instant // when it was last out of reach for as long as a restarted node waits
 }
 
 const (
@@ -119,7 +122,9 @@ func (r *replicaWatch) check(n *simNode) {
 		}
 	}
 	n.watchRoom()
+	r.noteReach()
 	r.checkFailover(n)
+	r.w.slow.checkSlowLeader(n)
 	r.checkLease(n)
 	r.checkLeader(n)
 }
@@ -145,17 +150,36 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 
 // excuseLoss ends the run as held if committed entries may be lost: the disk of
 // one node has lost data without a trace, and the other node that has them was
-// in trouble too.
+// out of reach for as long as a restarted node waits.
 func (r *replicaWatch) excuseLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
 	if w.model.beyond == nil || !slices.ContainsFunc(w.nodes, func(n *simNode) bool {
-		return n != w.model.victim && n.journal.entries[last] && max(n.troubledUntil, n.splitUntil) > r.committedAt.Add(-troubleEchoes)
+		awayAt := r.nodes[n.slot].awayAt
+		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	}) {
 		return false
 	}
 	w.coverage.Reach("sim.loss_excused")
 	w.model.lossExcused, w.stopped = true, true
 	return true
+}
+
+// noteReach notes which nodes cannot be heard. A node that has one link left
+// can: every majority without it has a node that it answers.
+func (r *replicaWatch) noteReach() {
+	w := r.w
+	for _, n := range w.nodes {
+		linked := slices.ContainsFunc(w.nodes, func(o *simNode) bool {
+			a, b := n.net.Name(), o.net.Name()
+			return o != n && (w.now > max(n.splitUntil, o.splitUntil) || !w.net.IsCut(a, b) && !w.net.IsCut(b, a))
+		})
+		seen := &r.nodes[n.slot]
+		if linked && n.process != nil && n.process.Votes() && w.now > n.outOfReachUntil {
+			seen.reachedAt = w.now
+		} else if w.now.Sub(seen.reachedAt)+troubleEchoes >= w.knobs.restartWait {
+			seen.awayAt = w.now
+		}
+	}
 }
 
 // checkState compares the state of a node with that of the first node that has
@@ -182,7 +206,9 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	} else if n.serving() {
 		r.ledAt = max(r.ledAt, r.committedAt)
 	}
-	if w.now.Sub(r.ledAt) > failoverMax && w.now.Sub(r.majorityWellSince()) > failoverMax {
+	// failoverMax includes the usual wait of a restarted node.
+	bound := failoverMax + w.slow.allowance(r.ledAt == w.now) + max(0, w.knobs.restartWait-leaderLease)
+	if w.now.Sub(r.ledAt) > bound && w.now.Sub(r.majorityWellSince()) > bound {
 		w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
 	}
 }

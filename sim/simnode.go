@@ -71,11 +71,12 @@ type simNode struct {
 	onAnswer    func(*inspect.Answer) // receives answers that nothing else waits for
 
 	// Its end.
-	crashes       crashPlan
-	failures      int // exits by failure since the node last served
-	died          stateAtCrash
-	troubledUntil clock.Instant // the end of the last fault that hit it
-	splitUntil    clock.Instant // the end of the last split with it on the other side
+	crashes         crashPlan
+	failures        int // exits by failure since the node last served
+	died            stateAtCrash
+	troubledUntil   clock.Instant // the end of the last fault that hit it
+	outOfReachUntil clock.Instant // the same without splits
+	splitUntil      clock.Instant // the end of the last split with it on the other side
 
 	// Memory that turns reuse.
 	inputs []node.Input

@@ -49,6 +49,7 @@ type world struct {
 	settings settingsModel
 	headers  headerWatch
 	replicas replicaWatch
+	slow     slowWatch
 	rot      segmentRot
 	retained *retentionWatch // nil without retention
 	promises promiseWatch
@@ -94,7 +95,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.headers = newHeaderWatch(w)
 	w.leases, w.replicas = newLeaseWatch(w), newReplicaWatch(w)
 	w.promises = promiseWatch{w: w, epochs: map[op.Epoch]*watchedEpoch{}}
-	w.delays = newDelays(p)
+	w.delays, w.slow = newDelays(p), newSlowWatch(w)
 	w.retained = newRetentionWatch(w)
 	w.users.begin(p)
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}

@@ -30,6 +30,9 @@ var clusterKinds = hittingNodes([]*Kind{
 		Args: []Param{{Name: "from", Unit: Word, Words: nodeWords, Default: int64(slices.Index(nodeWords, "all")), What: "the nodes on the other side"}, direction, lasting(second)}},
 	{Name: "slow_peers", About: Cluster, Args: []Param{packetDelay, lasting(second)}, draw: repeated((*generator).slowPeers, 3),
 		What: "The network between a node and the others is slow."},
+	{Name: "narrow_peers", About: Cluster, // drawSlow draws it
+		What: "The links between a node and the others have little bandwidth.",
+		Args: []Param{{Name: "rate", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 1 << 20, What: "that each connection carries in a second"}, lasting(minute)}},
 	{Name: "silent_node", About: Cluster, draw: repeated((*generator).silentNode, 1),
 		What: "The connections of a node fall silent, and neither end notices."},
 	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
@@ -44,6 +47,8 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "The connections of a node stand still while new ones work. Then they come alive."},
 	{Name: "swap_dirs", About: Cluster, Args: []Param{lasting(second)}, draw: repeated((*generator).swapDirs, 1),
 		What: "A node and the next one die, and start with each other's data directories for a while."},
+	{Name: "old_copy", About: Cluster, Beyond: true, Args: []Param{lasting(5 * second)}, // for scenarios
+		What: "A node's directory is copied. Later the node dies, and starts from that copy."},
 	{Name: "twin", About: Cluster, // an opening draws it
 		What: "A fourth machine runs with the id of a node.",
 		Args: []Param{{Name: "copy", Unit: Flag, Max: 1, What: "1: with a copy of the node's directory; 0: with an empty one"}, lasting(5 * second)}},
@@ -54,11 +59,23 @@ const clusterStretch = 3
 
 // DrawCluster makes the random plan of a seed for three nodes. It has the
 // events of Draw, each aimed at some of the nodes, and the faults that only a
-// cluster can have. Or it is about elections alone.
+// cluster can have. Or it is about elections alone, or about slow machines.
 func DrawCluster(seed uint64) *Plan {
-	if prng.New(seed).Fork("elections").Bool(electionsPermille) {
-		return drawElections(seed)
+	r := prng.New(seed)
+	draw, timeout := drawMixed, pick(r.Fork("election timeout"), 700, 3000)
+	switch {
+	case r.Fork("slow").Bool(slowPermille):
+		draw, timeout = drawSlow, 700
+	case r.Fork("elections").Bool(electionsPermille):
+		draw = drawElections
 	}
+	p := draw(seed)
+	p.setKnob("election_timeout", timeout*millisecond)
+	return p
+}
+
+// drawMixed makes a plan for three nodes with every kind of event.
+func drawMixed(seed uint64) *Plan {
 	p := draw(seed, clusterStretch, kinds)
 	p.setKnob("nodes", 3)
 	for i := range p.Events {

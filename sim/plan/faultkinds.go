@@ -53,6 +53,9 @@ var diskKinds = hittingNodes([]*Kind{
 	{Name: "disk_slow", About: Disk, draw: repeated((*generator).diskSlow, 3),
 		What: "The disk is slow.",
 		Args: []Param{{Name: "latency", Unit: Permille, Max: 1_000_000, Default: 1000, What: "of its requests"}, lasting(second)}},
+	{Name: "slow_sync", About: Disk, // drawSlow draws it
+		What: "Every sync takes long.",
+		Args: []Param{{Name: "takes", Unit: Time, Max: hour, Default: second, What: "how much longer than usual"}, lasting(minute)}},
 	{Name: "disk_stall", About: Disk, draw: repeated((*generator).diskStall, 3),
 		What: "One of the disk's queues completes nothing.",
 		Args: []Param{{Name: "lane", Unit: Word, Words: laneWords, What: "which queue"}, lasting(second)}},

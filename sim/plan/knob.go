@@ -59,6 +59,8 @@ const (
 var knobs = []*Knob{
 	// The broker's configuration.
 	{Param{Name: "nodes", Unit: Count, Min: 1, Max: 3, Default: 1, What: "1, or 3 for a cluster"}, nil},
+	{Param{Name: "election_timeout", Unit: Time, Min: 100 * millisecond, Max: 3 * second, Default: 3 * second, What: "how long a follower waits for a silent leader; random plans also have the broker's 700 ms"}, nil},
+	{Param{Name: "restart_wait", Unit: Time, Min: second, Max: 1000 * hour, Default: 3 * second, What: "how long a restarted node waits for a silent one"}, nil},
 	{Param{Name: "journal_file_bytes", Unit: Bytes, Min: 16 << 10, Max: 1 << 30, Default: 256 << 10, What: "size of a journal file"},
 		oneOf(32<<10, 64<<10, 256<<10, 1<<20)},
 	{Param{Name: "journal_cap_bytes", Unit: Bytes, Min: 1, Max: 1 << 40, Default: 16 << 20, What: "size of the journal beyond which publishes are refused"}, nil},

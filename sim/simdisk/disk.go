@@ -17,9 +17,10 @@ type Disk struct {
 	lanes        [disk.LaneRead]orderedLane
 	reads        queue.Timed[pendingRequest]
 	stalled      [disk.LaneCount]clock.Instant
-	slowPermille int64         // factor of all latencies
-	due          clock.Instant // NextDeadline, if dueKnown
-	dueKnown     bool          // cleared by a change of lanes, reads or stalled
+	slowPermille int64          // factor of all latencies
+	syncDelay    clock.Duration // added to the latency of syncs
+	due          clock.Instant  // NextDeadline, if dueKnown
+	dueKnown     bool           // cleared by a change of lanes, reads or stalled
 	sequence     uint64
 	done         []disk.Completion
 	counters     disk.Counters
@@ -199,6 +200,7 @@ func (d *Disk) finish(r *disk.Request, c disk.Completion) {
 func (d *Disk) latency(r *disk.Request) clock.Duration {
 	l := &d.options.Latency
 	low, high, bytes := l.MetaMin, l.MetaMax, int64(0)
+	delay := clock.Duration(0)
 	switch r.Kind {
 	case disk.KindRead:
 		low, high, bytes = l.ReadMin, l.ReadMax, int64(len(r.Buf))
@@ -207,14 +209,14 @@ func (d *Disk) latency(r *disk.Request) clock.Duration {
 	case disk.KindZero:
 		low, high, bytes = l.WriteMin, l.WriteMax, max(0, min(r.Length, defaultCapacity))
 	case disk.KindSync, disk.KindSyncDir, disk.KindSyncRoot:
-		low, high = l.SyncMin, l.SyncMax
+		low, high, delay = l.SyncMin, l.SyncMax, d.syncDelay
 	}
 	t := d.rand.Range(int64(low), int64(high))
 	t += bytes >> 10 * int64(l.PerMiB) >> 10
 	if d.rand.Bool(l.TailPermille) {
 		t *= l.TailFactor
 	}
-	return clock.Duration(t / 1000 * d.slowPermille)
+	return clock.Duration(t/1000*d.slowPermille) + delay
 }
 
 // observe reports an effect to the observer.

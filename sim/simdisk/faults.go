@@ -176,6 +176,12 @@ func (d *Disk) lacksDescriptor(r *disk.Request) bool {
 // permille/1000.
 func (d *Disk) SetSlow(permille int64) { d.slowPermille = permille }
 
+// SetSyncDelay adds a span to the latency of syncs that start from now on.
+func (d *Disk) SetSyncDelay(delay clock.Duration) { d.syncDelay = delay }
+
+// SyncDelay returns that span.
+func (d *Disk) SyncDelay() clock.Duration { return d.syncDelay }
+
 // StallUntil completes no request of a lane before at.
 func (d *Disk) StallUntil(lane disk.Lane, at clock.Instant) { d.stalled[lane], d.dueKnown = at, false }
 
@@ -183,7 +189,7 @@ func (d *Disk) StallUntil(lane disk.Lane, at clock.Instant) { d.stalled[lane], d
 // and stalls included. Damage remains.
 func (d *Disk) ClearFaults() {
 	d.faults, d.slowPermille, d.stalled = faults{}, 1000, [disk.LaneCount]clock.Instant{}
-	d.dueKnown = false
+	d.dueKnown, d.syncDelay = false, 0
 }
 
 // take removes from list the first prefix that path has. It reports whether

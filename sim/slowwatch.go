@@ -1,0 +1,138 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// slowWatch knows how slow the disks and links of a cluster are. A slow node is
+// well: it is not in trouble, and only widens the bounds. It checks that
+//
+//   - a leader that is much slower than both followers does not stay, and
+//   - no node campaigns against a leader while all three are well.
+type slowWatch struct {
+	w *world
+
+	// The slowest that things were since the cluster committed last.
+	syncTakes clock.Duration
+	rate      int64 // of a link in bytes a second, or 0
+
+	narrowRate int64 // of the last narrow_peers
+	narrowEnd  clock.Instant
+	largest    int64 // message of the plan, in bytes
+
+	slowLeader      *simNode
+	slowLeaderSince clock.Instant
+	slowLeaderLog   int // the length of the log then
+
+	// changeAt is when a node last had a reason of its own to end an epoch.
+	changeAt clock.Instant
+}
+
+const (
+	// failoverSyncs is how many syncs a failover may take. Most of them go by
+	// until a leader knows that its disk is worse than those of the others.
+	failoverSyncs = 30
+	// slowSync is a sync that is slow by any measure.
+	slowSync = 300 * clock.Millisecond
+	// calmAfter is how long all nodes are well before they must keep a leader.
+	calmAfter = 2 * troubleEchoes
+)
+
+func newSlowWatch(w *world) slowWatch {
+	s := slowWatch{w: w}
+	for i := range w.plan.Events {
+		if e := &w.plan.Events[i]; e.Kind.Name == "publish" {
+			s.largest = max(s.largest, e.Int("size"))
+		}
+	}
+	return s
+}
+
+func (n *simNode) injectSlowSync(e *plan.Event) {
+	d := n.disk
+	d.SetSyncDelay(e.Span("takes"))
+	n.w.endAfter(e.Span("for"), diskSetting{d, "sync delay"}, func() { d.SetSyncDelay(0) })
+}
+
+func (n *simNode) injectNarrowPeers(e *plan.Event) {
+	w, rate := n.w, e.Int("rate")
+	w.slow.narrowRate = rate
+	w.slow.narrowEnd = max(w.slow.narrowEnd, w.now.Add(e.Lasts()))
+	w.changeLinks(n.net, e.Lasts(), simnet.Link{
+		DelayMin: w.plan.Span("link_delay_min"), DelayMax: w.plan.Span("link_delay_max"), BytesPerSecond: rate,
+	})
+}
+
+// isSlowness reports whether an event slows a node, and leaves it well.
+func isSlowness(e *plan.Event) bool {
+	return e.Kind.Name == "slow_sync" || e.Kind.Name == "narrow_peers"
+}
+
+// allowance returns how much longer than failoverMax the cluster may take to
+// commit. committed says that it has done so just now.
+func (s *slowWatch) allowance(committed bool) clock.Duration {
+	if committed {
+		s.syncTakes, s.rate = 0, 0
+	}
+	for _, n := range s.w.nodes {
+		s.syncTakes = max(s.syncTakes, n.disk.SyncDelay())
+	}
+	if s.w.now < s.narrowEnd && (s.rate == 0 || s.narrowRate < s.rate) {
+		s.rate = s.narrowRate
+	}
+	allowed := failoverSyncs * s.syncTakes
+	if s.rate > 0 {
+		// A producer repeats its message to each new leader.
+		allowed += clock.Duration(4*s.largest/s.rate) * clock.Second
+	}
+	return allowed
+}
+
+// allWellFor reports whether no fault has hit any node for a span.
+func (s *slowWatch) allWellFor(span clock.Duration) bool {
+	for _, n := range s.w.nodes {
+		if s.w.now.Sub(max(n.troubledUntil, n.splitUntil)) < span {
+			return false
+		}
+	}
+	return true
+}
+
+// checkSlowLeader notices a leader that keeps committing at the pace of its
+// slow disk, beside two followers with fast ones.
+func (s *slowWatch) checkSlowLeader(n *simNode) {
+	w := s.w
+	if n != w.leader {
+		return
+	}
+	takes := n.disk.SyncDelay()
+	alone := n.serving() && takes >= slowSync && w.now > s.narrowEnd && s.allWellFor(calmAfter)
+	for _, other := range w.nodes {
+		alone = alone && (other == n || other.disk.SyncDelay() == 0)
+	}
+	if !alone || s.slowLeader != n {
+		s.slowLeader, s.slowLeaderSince, s.slowLeaderLog = n, w.now, len(w.replicas.log)
+		return
+	}
+	busy := len(w.replicas.log) > s.slowLeaderLog+10
+	if busy && w.now.Sub(s.slowLeaderSince) > failoverMax+10*takes {
+		w.fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks", n.net.Name(), formatInstant(s.slowLeaderSince), takes.Millis())
+	}
+}
+
+// onSent checks a message that a node sends.
+func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
+	w := s.w
+	// A campaign shows when its promise is durable, some syncs after its cause.
+	calm := calmAfter + failoverSyncs*s.syncTakes
+	switch {
+	case m.Kind == replica.KindCampaign, !w.leader.serving():
+		s.changeAt = w.now
+	case m.Kind != replica.KindVote || m.Epoch <= w.leader.process.Epoch():
+	case w.now.Sub(s.changeAt) > calm && s.allWellFor(calm):
+		w.fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
+	}
+}
