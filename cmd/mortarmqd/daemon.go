@@ -66,7 +66,10 @@ func (m Main) fail(err error) int {
 // serve runs the broker and the admin port until the broker ends.
 func (m Main) serve(c *config.Config) error {
 	tuneRuntime()
-	log := newLogger(c, m.Stderr)
+	stderr := &logWriter{to: m.Stderr}
+	defer stderr.flush(closeMax)
+	log := newLogger(c, stderr)
+	stderr.onDropped = func(lines int) { log.Warn("standard error was blocked, and log lines were dropped", "lines", lines) }
 	limit, err := raiseLimit()
 	if err != nil {
 		return err
