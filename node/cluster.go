@@ -26,10 +26,6 @@ type Peer struct {
 	ClientAddr string // of its listener for clients
 }
 
-// patienceStep is how much longer each node waits than the one before it in
-// LeaderPriority before it campaigns.
-const patienceStep = 400 * clock.Millisecond
-
 // cluster is a node's part in a cluster of three: the connections to the other
 // nodes, and who leads.
 type cluster struct {
@@ -71,7 +67,8 @@ func (n *Node) newReplica() *replica.Replica {
 	c := &n.config
 	return replica.New(replica.Config{
 		Self: max(0, n.cluster.place(c.Store.NodeID)), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
-		Patience:   patienceStep * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
+		Lease: c.Timeouts.lease(), ElectionTimeout: c.Timeouts.Election, DiskTimeout: c.Timeouts.Disk, RestartWait: c.Timeouts.Restart,
+		Patience:   c.Timeouts.patienceStep() * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
 		EpochStart: n.versions.epochStart(), Coverage: c.Coverage,
 	}, journal{n})
 }
@@ -146,9 +143,22 @@ func (n *Node) onPeerEvent(ev *net.Event) {
 	if n.cluster.open {
 		n.cluster.plane.OnEvent(n.now.Mono, ev)
 		n.drainPeers()
+		n.hearPartialMessages()
 	} else if ev.Kind == net.EventOpened {
 		n.config.Coverage.Reach("node.peer_before_identity")
 		n.out.Net = append(n.out.Net, net.Request{Kind: net.RequestAbort, Conn: ev.Conn}) // the peer dials again
+	}
+}
+
+// hearPartialMessages takes the first bytes of a long message as a sign of
+// life.
+func (n *Node) hearPartialMessages() {
+	c := &n.cluster
+	for place := range c.peers {
+		if c.plane.Receiving(c.peers[place].ID, n.now.Mono) && !c.fitness.overfull && !fault.On("only_whole_messages_heard") {
+			c.watches[place].heard = n.now.Mono
+			n.replica.OnBytes(n.now.Mono, place)
+		}
 	}
 }
 

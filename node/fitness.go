@@ -5,6 +5,8 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
@@ -82,26 +84,40 @@ func (f *fitness) onlyLeaderFull(n *Node) bool {
 	return fit == 2 && n.now.Mono.Sub(f.roomAt) >= fullHandoverAfter
 }
 
+// unfit returns why this leader should hand over, or "". state names that for
+// the simulator.
+func (n *Node) unfit() (why, state string) {
+	switch {
+	case n.cluster.fitness.onlyLeaderFull(n):
+		return "only this node has no room for publishes", "node.full_leader_hands_over"
+	case len(n.damages.list) > 0:
+		return "this node has a damaged partition", "node.damaged_leader_hands_over"
+	case n.replica.Outpaced() && !fault.On("slow_leader_stays"):
+		return "this node's disk is much slower than those of both followers", "node.slow_leader_hands_over"
+	case n.disk.info(n.now.Mono).State == inspect.DiskHung && n.replica.Followers() == replica.NodesMax-1:
+		// Checkpoints or reads hang. The replica sees only the journal.
+		return "this node's disk hangs", "node.hung_leader_hands_over"
+	}
+	return "", ""
+}
+
 // handOverIfUnfit passes the lead to a node that can serve every partition, if
-// this one is damaged or full.
+// this one is damaged, full or slow.
 func (n *Node) handOverIfUnfit() {
 	c := &n.cluster
 	if n.phase != phaseServing {
 		c.fitness.handoverAt = 0
 	}
-	full := c.fitness.onlyLeaderFull(n)
-	if len(n.damages.list) == 0 && !full || c.handover.active || n.now.Mono < c.fitness.handoverAt {
+	why, state := n.unfit()
+	if why == "" || c.handover.active || n.now.Mono < c.fitness.handoverAt {
 		return
 	}
 	for place, p := range c.peers {
 		// A leader cannot switch to repaired segments: any follower will do.
-		if (!c.fitness.damaged[place] || n.catchUp.repair.mender.Ready()) && !c.watches[place].lagging && n.beginHandover(p.ID) {
-			if full {
-				n.config.Coverage.Reach("node.full_leader_hands_over")
-				n.logf(LevelWarn, "only this node has no room for publishes: node %d is to lead", p.ID)
-			} else {
-				n.config.Coverage.Reach("node.damaged_leader_hands_over")
-			}
+		whole := !c.fitness.damaged[place] || n.catchUp.repair.mender.Ready()
+		if whole && !c.watches[place].lagging && n.beginHandover(p.ID) {
+			n.config.Coverage.Reach(state)
+			n.logf(LevelWarn, "%s: node %d is to lead", why, p.ID)
 			c.fitness.handoverAt = n.now.Mono.Add(unfitHandoverEvery)
 			return
 		}

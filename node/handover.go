@@ -13,7 +13,7 @@ import (
 // handover passes the lead to a follower (cluster.md, "Handover"). The leader
 // refuses new ops and answers those that it has. Then it asks a follower that
 // has every entry to campaign. The handover ends when this node knows the
-// leader of a later epoch, or after a lease.
+// leader of a later epoch, or after a lease and the syncs of an election.
 type handover struct {
 	active bool
 	epoch  op.Epoch // that is to end
@@ -35,7 +35,7 @@ func (n *Node) beginHandover(to uint16) bool {
 	}
 	for place, p := range c.peers {
 		if (to == 0 || to == p.ID) && n.counts(place) {
-			c.handover = handover{active: true, epoch: n.epoch, to: to, askAt: n.now.Mono, until: n.now.Mono.Add(n.replica.Lease())}
+			c.handover = handover{active: true, epoch: n.epoch, to: to, askAt: n.now.Mono, until: n.now.Mono.Add(n.replica.Lease() + n.allowSyncs())}
 			n.logf(LevelInfo, "handing over: leader epoch %d takes no more changes", n.epoch)
 			return true
 		}

@@ -1,13 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -17,88 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/work"
 )
-
-// Config is the configuration of a node. Only NewClusterID and Store.NodeID
-// must be set.
-type Config struct {
-	// NewClusterID is the id of a cluster that this node creates. It is random.
-	NewClusterID [16]byte
-	// Version is the program's version, for QueryBroker and SERVER_INFO.
-	Version string
-	// Settings go into each EpochStart of this node. Fields that are 0 get
-	// their defaults in setDefaults. SegmentMaxBytes is that of Store. Version
-	// is the highest that the node uses: the key format_version lowers it.
-	Settings op.Settings
-	// DrainMax bounds the drain after InputStop. Default 8 s.
-	DrainMax clock.Duration
-	Session  session.Config
-	Store    store.Options
-	// Peers are the three nodes of a cluster, this one too, or none: a single
-	// node. Secret is what they have in common, and Random is fresh for each
-	// process.
-	Peers  []Peer
-	Secret []byte
-	// LeaderPriority has the ids of peers in the order in which they should
-	// lead. The first one is the least patient with a leader that is silent.
-	LeaderPriority []uint16
-	Random         [32]byte
-	// HeldBytesMax bounds the records that a follower keeps in memory for
-	// damaged partitions. Default 256 MiB.
-	HeldBytesMax int64
-	// TurnEntries replaces the bound of the entries that a turn visits, for
-	// tests. 0 stands for work.EntriesMax.
-	TurnEntries int
-	// PendingBytesMax replaces replica.PendingBytesMax, for tests.
-	PendingBytesMax int
-	// Coverage counts the states that a simulator run reaches. It is nil in
-	// production.
-	Coverage *fault.Coverage
-	// OnApplied shows each applied op to a checker. It is nil in production.
-	OnApplied func(*op.Header, *op.Op, *machine.Result)
-	// Retention has the values for topics and groups without their own.
-	Retention op.Overrides
-	// RetentionPausedBy names what keeps this node from removing anything while
-	// it leads, for the log. Default: nothing does.
-	RetentionPausedBy string
-}
-
-func (c *Config) setDefaults() {
-	s := &c.Settings
-	if s.DeliveryMaxAttempts == 0 {
-		s.DeliveryMaxAttempts = 5
-	}
-	if s.RetryBackoffBaseMs == 0 {
-		s.RetryBackoffBaseMs = 1000
-	}
-	if s.RetryBackoffMaxMs == 0 {
-		s.RetryBackoffMaxMs = 30_000
-	}
-	if s.PartitionDefaultCount == 0 {
-		s.PartitionDefaultCount = 4
-	}
-	if s.MaxTopics == 0 {
-		s.MaxTopics = 32767
-	}
-	if s.ProducerWindowBytes == 0 {
-		s.ProducerWindowBytes = 256 << 20
-	}
-	s.Version = cmp.Or(s.Version, format.Newest)
-	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
-	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
-	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
-	if c.DrainMax == 0 {
-		c.DrainMax = 8 * clock.Second
-	}
-	if len(c.Peers) > 0 {
-		c.Session.Quorum = true
-		for _, p := range c.Peers {
-			if p.ID == c.Store.NodeID {
-				c.Session.AdvertisedAddr = p.ClientAddr
-			}
-		}
-	}
-	c.Session.Version, c.Session.DeliveryMaxAttempts = c.Version, s.DeliveryMaxAttempts
-}
 
 type phase uint8
 
@@ -153,6 +69,7 @@ type Node struct {
 	delayed       []net.Request // likewise
 	damages       damages
 	space         diskSpace
+	disk          diskWatch
 	identified    bool // the sessions know the cluster id of the node's files
 	startedAt     clock.Reading
 	stopping      bool
@@ -189,6 +106,7 @@ func New(c Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{config: c, machine: machine.New(), meters: newMeters()}
+	n.disk.timeout = c.Timeouts.Disk
 	n.view, n.work = n.machine.View(), n.machine.Work()
 	n.work.Max, n.config.Store.Work = c.TurnEntries, n.work
 	n.store = store.New(n.config.Store)
@@ -255,6 +173,7 @@ func (n *Node) onInput(in *Input) {
 		n.sessions.OnEvent(n.now, &in.Net)
 	case InputDisk:
 		n.work.Step(work.Inputs, stepDisk)
+		n.disk.complete(n.now.Mono, &in.Disk)
 		if !n.queries.lender.Complete(n.now.Mono, &in.Disk) && (n.catchUp == nil || !n.catchUp.complete(&in.Disk)) {
 			n.store.Complete(n.now.Mono, &in.Disk)
 		}
@@ -306,6 +225,7 @@ func (n *Node) endTurn() {
 	// EndTurn may propose ops, so the batch is flushed after it.
 	out.Net = n.sessions.EndTurn(n.now, out.Net)
 	n.logSpace()
+	n.disk.report(n)
 	if n.phase == phaseServing && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
 		n.config.Coverage.Reach("node.ids_used_up")
@@ -347,6 +267,8 @@ func (n *Node) endTurn() {
 	if n.cluster.plane != nil {
 		out.Net = n.cluster.plane.EndTurn(n.now.Mono, out.Net)
 	}
+	n.disk.submit(n.now.Mono, out.Disk)
+	out.Deadline = min(out.Deadline, n.disk.deadline(n.now.Mono))
 	if fault.On("effects_next_turn") {
 		n.delayEffects()
 	}

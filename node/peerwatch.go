@@ -34,10 +34,14 @@ type peerWatch struct {
 	// The node is expected to reach goal, which was the leader's last entry at
 	// goalAt. This node had written goalBytes by then.
 	goal      op.Number
+	goalOpen  bool // it did not have that entry then
 	goalEpoch op.Epoch
 	goalAt    clock.Instant
 	goalBytes uint64
 	lagging   bool
+
+	took    clock.Duration // until it reached its last goal
+	slowRun int            // goals in a row for which it was slow
 }
 
 // watchMessage notes a message that the replica has received.
@@ -99,7 +103,25 @@ func (n *Node) watchLag() {
 			w.lagging = false
 			n.logf(LevelInfo, "node %d has caught up", p.ID)
 		}
+		n.timeGoal(place, ok && w.goalEpoch == n.replica.Epoch() && w.goalOpen)
+		w.goalOpen = flushed < last
 		w.goal, w.goalEpoch, w.goalAt, w.goalBytes = last, n.replica.Epoch(), n.now.Mono, written
+	}
+}
+
+// timeGoal notes how long a node took for its goal, if it has reached one.
+func (n *Node) timeGoal(place int, reached bool) {
+	w := &n.cluster.watches[place]
+	if w.goalEpoch != n.replica.Epoch() {
+		w.slowRun = 0
+	}
+	if !reached {
+		return
+	}
+	w.took = n.now.Mono.Sub(w.goalAt)
+	w.slowRun++
+	if !n.disk.isSlow(w.took) {
+		w.slowRun = 0
 	}
 }
 
@@ -170,7 +192,7 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 		info.Degraded = n.catchUp.rebuild.why + ": it takes another node's state as soon as both others run and vote" + c.refusals()
 	case n.phase < phaseFollowing:
 	case !known:
-		info.Degraded = c.reports.leaderlessReason() + c.refusals()
+		info.Degraded = c.reports.leaderlessReason() + n.awaited() + c.refusals()
 	case n.replica.Leads() && (!info.Serving || c.handover.active):
 		info.Degraded = textLeaderChanges
 	case c.quorum.refusing != wire.CodeOK:
@@ -188,9 +210,21 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, wire.CodeCatchupRequired.String()+": "+textBehind(p.ID)
 			} else if p.Lagging {
 				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("%s: node %d is %d entries behind", wire.CodeFollowerLag, p.ID, p.Lag)
+			} else if w := &c.watches[place]; p.ID != info.NodeID && w.slowRun >= slowSyncs {
+				info.Quorum, info.Degraded = inspect.QuorumSoft, fmt.Sprintf("node %d is slow: it takes %d ms to sync an entry", p.ID, w.took.Millis())
 			}
 		}
 	}
+}
+
+// awaited says for which node this one waits after its restart, as the end of a
+// sentence.
+func (n *Node) awaited() string {
+	place, ok := n.replica.Awaited(n.now.Mono)
+	if !ok {
+		return ""
+	}
+	return fmt.Sprintf("; this node has restarted, and waits for node %d before it takes part (restart_wait_ms)", n.cluster.peers[place].ID)
 }
 
 // refusals says why nodes are not connected, as the end of a sentence.

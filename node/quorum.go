@@ -11,8 +11,8 @@ import (
 // Times after which a leader without a working majority refuses changes
 // (cluster.md, "Degradation").
 const (
-	aloneAfter = clock.Second
-	stuckAfter = 5 * clock.Second
+	aloneAfter    = clock.Second
+	stuckAfterMin = 5 * clock.Second
 )
 
 // quorum is whether a majority follows this leader.
@@ -39,6 +39,7 @@ func (n *Node) updateQuorum() {
 	if c := n.replica.Commit(); c > q.committed || n.refs.n == 0 {
 		q.committed, q.movedAt = c, n.now.Mono
 	}
+	q.movedAt = max(q.movedAt, n.sentForCommit())
 	code, quorate := wire.CodeOK, n.replica.Quorate(n.now.Mono)
 	if fault.On("leader_lease_on_wall_clock") {
 		quorate = int64(n.now.Wall)-int64(q.heardWall) <= n.replica.Lease().Millis()
@@ -48,7 +49,7 @@ func (n *Node) updateQuorum() {
 		code = wire.CodeLeaseExpired
 	case n.now.Mono.Sub(q.withPeer) >= aloneAfter:
 		code = wire.CodeInSyncReplicasNotEnough
-	case n.now.Mono.Sub(q.movedAt) >= stuckAfter, q.refusing == wire.CodeReadOnlyDegraded && n.replica.Commit() < n.replica.Last():
+	case n.now.Mono.Sub(q.movedAt) >= n.stuckAfter(), q.refusing == wire.CodeReadOnlyDegraded && n.replica.Commit() < n.replica.Last():
 		code = wire.CodeReadOnlyDegraded
 	}
 	if code == q.refusing || n.applying.left > 0 { // the next turn follows at once
@@ -64,6 +65,23 @@ func (n *Node) updateQuorum() {
 		n.logf(LevelError, "%s: changes are refused until a majority of the nodes answers", code)
 		n.forgetPending()
 	}
+}
+
+// stuckAfter returns how long commit may stand still. Slow disks get their
+// time: otherwise every publish would be refused just before it is committed.
+func (n *Node) stuckAfter() clock.Duration { return max(stuckAfterMin, n.allowSyncs()) }
+
+// sentForCommit returns when a follower last took bytes of the entries that
+// commit waits for, or 0. A long entry on a narrow link is not stuck.
+func (n *Node) sentForCommit() (at clock.Instant) {
+	commit := n.replica.Commit()
+	for place, p := range n.cluster.peers {
+		movedAt, sending := n.cluster.plane.Sending(p.ID)
+		if sending && n.counts(place) && n.replica.Progress(place).Flushed == commit {
+			at = max(at, movedAt)
+		}
+	}
+	return at
 }
 
 // forgetPending answers what waits for a commit with QUORUM_LOST. The ops stay
@@ -88,7 +106,7 @@ func (n *Node) quorumDeadline() clock.Instant {
 	q := &n.cluster.quorum
 	at := clock.Never
 	if n.refs.n > 0 && q.refusing == wire.CodeOK {
-		at = q.movedAt.Add(stuckAfter)
+		at = q.movedAt.Add(n.stuckAfter())
 	}
 	if n.replica.Followers() == 0 && q.refusing == wire.CodeOK {
 		at = min(at, q.withPeer.Add(aloneAfter))

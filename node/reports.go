@@ -103,7 +103,7 @@ func (r *reports) tick(n *Node) {
 		r.election = wire.CodeElectionTimeout
 	}
 	if r.election != before {
-		r.report(n, LevelError, r.election, r.whyLeaderless())
+		r.report(n, LevelError, r.election, r.whyLeaderless()+n.awaited())
 	}
 }
 

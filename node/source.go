@@ -52,6 +52,7 @@ func (s source) Broker() inspect.BrokerInfo {
 		TotalBytes:   n.space.total,
 		LowSpace:     n.space.low,
 		JournalStall: n.stalled,
+		Disk:         n.disk.describe(n.now.Mono),
 		Damaged:      n.damageInfos(n.damages.list),
 	}
 	if info.Serving {

@@ -73,7 +73,7 @@ func (c *coreClient) start() {
 	if !c.produces {
 		c.consumer.handed.reset(c)
 	}
-	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: clock.Second, Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
+	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
 	c.net.Restart()
 	c.w.record("client start", uint64(c.id), c.life)
 	c.deadline = c.w.now

@@ -39,6 +39,7 @@ func (n *simNode) config() node.Config {
 		Version:     "sim",
 		DrainMax:    drainMax,
 		Coverage:    w.coverage,
+		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{
 			Version:             n.binaryVersion(),

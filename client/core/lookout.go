@@ -12,6 +12,13 @@ import (
 // causes. They carry one CONNECT and its answer.
 const LookoutConn net.ConnID = 1 << 62
 
+// UsualLookoutAfter is the Options.LookoutAfter of the library. It is below an
+// election timeout, so that a client moves as soon as there is a new leader.
+const UsualLookoutAfter = 250 * clock.Millisecond
+
+// lookoutPauseMax is the longest pause between two questions.
+const lookoutPauseMax = 500 * clock.Millisecond
+
 // lookout asks the other nodes who leads, while the one of the connection is
 // silent or has no majority. A leader that stands still or is cut off cannot
 // say that it was replaced. A slow one looks the same, and to hang up on it
@@ -95,7 +102,10 @@ func (l *lookout) end() {
 	if l.id != 0 {
 		l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestAbort, Conn: l.id})
 	}
-	l.id, l.due, l.reader = 0, l.now.Add(l.options.LookoutAfter/2), wire.FrameReader{}
+	// A leader that is silent for long and not replaced is only slow. Its
+	// clients must not keep the other nodes busy.
+	pause := max(l.options.LookoutAfter/2, min(l.now.Sub(l.conn.quietSince)/8, lookoutPauseMax))
+	l.id, l.due, l.reader = 0, l.now.Add(pause), wire.FrameReader{}
 }
 
 func (l *lookout) onNet(ev *net.Event) {

@@ -28,6 +28,9 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 	case b.JournalStall:
 		body.Level, body.Reason = "disk_full", inspect.TextJournalStalled
 		body.Serving = false
+	case b.Disk.State == inspect.DiskHung:
+		body.Level, body.Reason = "disk_hung", b.Disk.Reason
+		body.Serving = false
 	case len(b.Peers) > 0 && b.Quorum == inspect.QuorumReadOnly:
 		body.Level, body.Reason = "read_only", b.Degraded
 	case b.Role == inspect.RoleLearner:
@@ -38,6 +41,8 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 		body.Level, body.Reason = levelDamaged, damagedReason(b.Damaged)
 	case b.LowSpace:
 		body.Level, body.Reason = "low_space", "the free space is used up to the reserve: publishes are refused until space is freed"
+	case b.Disk.State == inspect.DiskSlow:
+		body.Level, body.Reason = "disk_slow", b.Disk.Reason
 	case b.Quorum == inspect.QuorumSoft:
 		body.Level, body.Reason = "soft", b.Degraded
 	default:

@@ -66,6 +66,9 @@ var (
 	flushedOp       = gauge("journal_flushed_op", "Number of the last journal entry known to be synced.")
 	pendingBytes    = gauge("journal_pending_bytes", "Bytes that are not yet synced to the journal.")
 	journalFull     = gauge("journal_full", "1 while publishes wait for a checkpoint to free the journal.")
+	diskState       = gauge("disk_state", "0 well, 1 slow, 2 hung.")
+	diskSync        = gauge("disk_sync_seconds", "How long the journal's last write and sync took.")
+	diskWait        = gauge("disk_wait_seconds", "For how long a queue of the disk has had requests and completed none.")
 	journalStalled  = gauge("journal_stalled", "1 while nothing is acknowledged because the disk is full or no file descriptor is left.")
 	turnEntriesMax  = gauge("turn_entries_max", "The most entries that one turn has visited since the node was ready.")
 	checkpointOp    = gauge("checkpoint_op", "Journal entry of the last checkpoint since the start, or 0 if there is none.")
@@ -203,6 +206,10 @@ func (c scrape) journal(e emitter) {
 	e.put(pendingBytes, float64(j.PendingBytes))
 	e.flag(journalFull, j.Full)
 	e.flag(journalStalled, j.Stalled)
+	d := &c.s.Broker.Disk
+	e.put(diskState, float64(d.State))
+	e.put(diskSync, seconds(d.SyncTook))
+	e.put(diskWait, seconds(d.Waited))
 	e.put(checkpointOp, float64(j.CheckpointOp))
 	if j.CheckpointOp > 0 {
 		e.put(checkpointAge, seconds(j.CheckpointAge))

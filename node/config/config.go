@@ -23,6 +23,9 @@ type Config struct {
 	ListenAdmin             string
 	Peers                   []Peer
 	LeaderPriority          []uint16
+	ElectionTimeoutMs       int64
+	DiskTimeoutMs           int64
+	RestartWaitMs           int64
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
 	DataDir                 string
@@ -174,6 +177,7 @@ func (c *Config) resolve() error {
 	c.NodeID = uint16(num("node_id"))
 	c.ListenClient, c.ListenAdmin = text("listen_client"), text("listen_admin")
 	c.ListenPeer = text("listen_peer")
+	c.ElectionTimeoutMs, c.DiskTimeoutMs, c.RestartWaitMs = num("election_timeout_ms"), num("disk_timeout_ms"), num("restart_wait_ms")
 	c.DataDir = text("data_dir")
 	c.SegmentMaxBytes = num("segment_max_bytes")
 	c.PartitionDefaultCount = uint16(num("partition_default_count"))

@@ -24,17 +24,21 @@ const (
 
 // key is one row of the configuration table.
 type key struct {
-	name     string
-	kind     kind
-	fallback string
-	min, max int64 // for kindInt and kindBytes
-	canBeOff bool  // 0 and "off" switch it off
-	usage    string
-	choices  []string // for kindText and kindBool: the only values
+	name       string
+	kind       kind
+	fallback   string
+	min, max   int64 // for kindInt and kindBytes
+	canBeOff   bool  // 0 and "off" switch it off
+	canBeNever bool  // "never" stands for neverMillis
+	usage      string
+	choices    []string // for kindText and kindBool: the only values
 }
 
 // unset is the value of a text key that names no file.
 const unset = "-"
+
+// neverMillis is a hundred years.
+const neverMillis = 100 * 365 * 86400000
 
 // keys is the table, in the order of the docs.
 var keys = []key{
@@ -42,6 +46,9 @@ var keys = []key{
 	{name: "listen_client", kind: kindText, fallback: "127.0.0.1:7188", usage: "address of the client port; an address that other machines can reach requires token_digest_file or users_file"},
 	{name: "peers", kind: kindList, fallback: "[]", usage: "the three nodes of a cluster, this one too, the same on every node; empty: a single node"},
 	{name: "leader_priority", kind: kindList, fallback: "[]", usage: "ids of the nodes, in the order in which they should lead; empty: the order of peers"},
+	{name: "election_timeout_ms", kind: kindInt, fallback: "700", min: 100, max: 60000, usage: "time after which the followers replace a silent leader; raise it for distant or overloaded machines"},
+	{name: "disk_timeout_ms", kind: kindInt, fallback: "3000", min: 100, max: 600000, usage: "time after which a leader whose disk hangs gives way to a faster node; a sync is slow from a twelfth of it on"},
+	{name: "restart_wait_ms", kind: kindInt, fallback: "3000", min: 1000, max: 86400000, canBeNever: true, usage: "time for which a restarted node waits for a silent one before it votes and counts; never: until it has heard both others"},
 	{name: "cluster_secret_file", kind: kindText, fallback: unset, usage: "file with the text by which the nodes of a cluster recognize each other, at least 16 characters"},
 	{name: "tls_peer_cert_file", kind: kindText, fallback: unset, usage: "file with this node's certificate in PEM, for TLS between the nodes; it names the host of the node's addr in peers"},
 	{name: "tls_peer_key_file", kind: kindText, fallback: unset, usage: "file with the private key of that certificate"},
@@ -117,6 +124,9 @@ func (k key) check(value string) (int64, error) {
 	}
 	if k.canBeOff && (value == "off" || value == "0") {
 		return 0, nil
+	}
+	if k.canBeNever && value == "never" {
+		return neverMillis, nil
 	}
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil && k.kind == kindBytes {

@@ -18,6 +18,7 @@ type BrokerInfo struct {
 	TotalBytes   int64
 	LowSpace     bool
 	JournalStall bool
+	Disk         DiskInfo
 	// Damaged are the damaged partitions, by topic and number.
 	Damaged []DamageInfo
 

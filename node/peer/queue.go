@@ -64,6 +64,28 @@ func (p *Plane) Heard(from uint16) (clock.Instant, bool) {
 	return at, true
 }
 
+// Receiving reports whether a part of a message has come from a peer's control
+// connection at now, and the rest is still to come.
+func (p *Plane) Receiving(from uint16, now clock.Instant) bool {
+	l := p.link(from)
+	if l == nil || !l.up() {
+		return false
+	}
+	c := l.queues[control].conn
+	return c.heardAt == now && !c.reader.lent && len(c.reader.held) > packetBytes
+}
+
+// Sending returns when a peer last took a part of what waits for its control
+// connection, or false if nothing waits.
+func (p *Plane) Sending(to uint16) (clock.Instant, bool) {
+	l := p.link(to)
+	if l == nil {
+		return 0, false
+	}
+	q := &l.queues[control]
+	return q.movedAt, q.unwritten > 0
+}
+
 func (q *queue) queued() int { return len(q.out) + q.unwritten }
 
 func (q *queue) add(kind uint8, r *route, parts ...[]byte) {

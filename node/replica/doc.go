@@ -55,18 +55,27 @@
 //     leader's log: the follower commits up to it.
 //  11. What a read of the journal returns is sent only in the epoch in which it
 //     was asked for: this log may have been truncated since.
+//  12. A node that has restarted and not caught up makes a majority with a
+//     second one only if the third has said that its log is not ahead of the
+//     leader's, or has been silent for RestartWait.
 //
 // # Time without a leader
 //
-// A broken connection, a restart or a later epoch costs less than a sixth of a
-// lease; a leader that stands still, or whose disk does, up to one and a third;
-// one that is heard but hears nobody, two.
+// A broken connection, a restart or a later epoch costs less than a third of an
+// election timeout. A leader that stands still costs a little more than one,
+// and one that is heard but hears nobody three quarters of a lease more. A disk
+// that hangs costs the disk timeout. The election itself takes five syncs,
+// however long they are.
 //
 // # Files
 //
 //	replica.go   the state, and what the node asks it
 //	window.go    the entries that are in memory
-//	election.go  promises, votes, timers
+//	batch.go     from a proposed op to an entry in the Log
+//	election.go  promises and votes
+//	timeouts.go  signs of life, and when a node campaigns
+//	restart.go   the third node's veto after a restart
+//	slowdisk.go  a leader whose disk holds commit back
 //	leader.go    the followers' progress, and commit
 //	follower.go  what the leader sends
 //	progress.go  how far the nodes are, for operators and a handover

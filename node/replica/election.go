@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -19,6 +21,10 @@ func (r *Replica) saved() bool {
 	return r.durable == r.promised && (r.learnerSaved == r.learner || fault.On("replica_learner_unsaved"))
 }
 
+// promising reports whether a promise is on its way to the disk. An election is
+// under way then, and this node neither begins nor backs another one.
+func (r *Replica) promising() bool { return r.durable != r.promised }
+
 // Votes reports whether this node is no learner, on its disk too.
 func (r *Replica) Votes() bool { return !r.learner && !r.learnerSaved }
 
@@ -36,6 +42,7 @@ func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bo
 		r.answer(true)
 	case r.owner(promised) != r.config.Self:
 		r.send(r.owner(promised), Message{Kind: KindVoted, Yes: !learner})
+		r.awaitLeader(now) // the candidate's time begins only now
 	}
 }
 
@@ -48,16 +55,24 @@ func (r *Replica) Tick(now clock.Instant) {
 		r.endWithoutMajority(now)
 	}
 	if r.Leads() {
-		r.endWithSlowDisk(now)
+		r.endWithHungDisk(now)
 	}
 	if r.role < roleFollower || r.role > roleCandidate || now < r.electionAt {
 		return
 	}
-	if r.learner {
+	switch {
+	case r.learner:
 		r.meetOthers(now)
-		return
+	case r.promising():
+		r.askAgain(now)
+	case r.role == roleCandidate && r.seen <= r.promised && !fault.On("late_vote_dropped"):
+		// A voter may need any time for its promise. A new epoch would only
+		// make it begin again.
+		r.askAgain(now)
+		r.sendAll(Message{Kind: KindVote})
+	case !r.oversleeps(now):
+		r.ask(now)
 	}
-	r.ask(now)
 }
 
 // NextDeadline returns when Tick or Flush has something to do, or Never.
@@ -75,24 +90,12 @@ func (r *Replica) NextDeadline() clock.Instant {
 // cut off uses up no epoch, and one that lags deposes nobody.
 func (r *Replica) ask(now clock.Instant) {
 	r.role, r.leader, r.votes = roleAsking, nobody, 1<<r.config.Self
-	r.doubt.raised, r.doubt.notAhead = r.restarted, r.votes
-	r.electionAt = now.Add(r.delay(r.config.Lease/12, r.config.Lease/4))
-	if r.hasMajority() {
+	r.askAgain(now)
+	if r.hasMajority(now) {
 		r.campaign(now)
 		return
 	}
 	r.sendAll(Message{Kind: KindPreVote})
-}
-
-// doubt is why a node does not campaign yet, though a majority would vote for
-// it. One of that majority has restarted, and its disk may have lost committed
-// entries without a trace. Then only the third node has them. So the node waits
-// up to a lease for an answer which says that the third log is not ahead. If it
-// is ahead, the third node wins meanwhile.
-type doubt struct {
-	raised   bool
-	notAhead int           // bit set of places
-	until    clock.Instant // 0: the wait has not begun
 }
 
 // onPreVoted takes an answer to ask.
@@ -100,28 +103,13 @@ func (r *Replica) onPreVoted(now clock.Instant, m *Message) {
 	if r.role != roleAsking {
 		return
 	}
-	d := &r.doubt
 	if m.Yes && !m.Learner {
 		r.votes |= 1 << m.From
-		d.raised = d.raised || m.Restarted
 	}
-	if m.Learner || m.Last == r.last || !r.notBehind(m) {
-		d.notAhead |= 1 << m.From
+	// A no may also end the veto against an earlier yes.
+	if r.hasMajority(now) {
+		r.campaign(now)
 	}
-	if !r.hasMajority() {
-		return
-	}
-	if d.raised && d.notAhead != 1<<r.config.Nodes-1 && !fault.On("restarted_majority_elects") {
-		if d.until == 0 || now.Sub(d.until) > 2*r.config.Lease { // or it was of an earlier majority
-			d.until = now.Add(r.config.Lease)
-		}
-		if now < d.until {
-			r.electionAt = min(r.electionAt, d.until)
-			return
-		}
-		r.config.Coverage.Reach("replica.third_not_heard")
-	}
-	r.campaign(now)
 }
 
 func (r *Replica) sendAll(m Message) {
@@ -132,16 +120,18 @@ func (r *Replica) sendAll(m Message) {
 	}
 }
 
-// hasMajority reports whether the votes are enough.
-func (r *Replica) hasMajority() bool {
-	n := 0
+// hasMajority reports whether the votes are enough: this node's own, and in a
+// cluster one more.
+func (r *Replica) hasMajority(now clock.Instant) bool {
+	if r.config.Nodes == 1 || fault.On("own_vote_counts_twice") {
+		return true
+	}
 	for i := range r.config.Nodes {
-		n += r.votes >> i & 1
+		if i != r.config.Self && r.votes>>i&1 == 1 && !r.vetoedElection(now, i, r.logEnd()) {
+			return true
+		}
 	}
-	if fault.On("own_vote_counts_twice") {
-		n++
-	}
-	return n > r.config.Nodes/2
+	return false
 }
 
 // campaign promises the next epoch that this node may use. If there is none,
@@ -166,11 +156,11 @@ func (r *Replica) campaign(now clock.Instant) {
 
 // gather asks for votes, now that this node's own is durable.
 func (r *Replica) gather(now clock.Instant) {
-	r.electionAt = now.Add(r.delay(r.config.Lease/6, r.config.Lease/3))
+	r.askAgain(now)
 	if !fault.On("replica_prevote_counts") {
 		r.votes = 1 << r.config.Self
 	}
-	if r.hasMajority() {
+	if r.hasMajority(now) {
 		r.lead(now)
 		return
 	}
@@ -194,7 +184,7 @@ func (r *Replica) hearsLeader(now clock.Instant) bool {
 	case r.leader == nobody:
 		return false
 	}
-	return r.peers[r.leader].connected && now.Sub(r.heard) < r.config.Lease
+	return r.peers[r.leader].connected && now.Sub(r.heard) < r.timeout()
 }
 
 // Receive takes a message. An error means that the sender breaks the protocol:
@@ -204,22 +194,26 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 		return nil
 	}
 	p := &r.peers[m.From]
+	if !p.met {
+		r.probe(r.third(m.From)) // if it leads, this node may now follow
+	}
 	p.heard, p.promised, p.met = now, m.Epoch, true
+	p.said = reportOf(now, m)
 	r.seen = max(r.seen, m.Epoch)
 	switch m.Kind {
 	case KindPreVote:
-		alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
-		if fault.On("prevote_beside_leader") && !r.Leads() {
-			alive = false
+		if r.Leads() && !p.known && !m.Learner {
+			p.sentAt = now.Add(-r.config.Lease) // it gets a heartbeat at once
 		}
-		r.send(m.From, Message{Kind: KindPreVoted, Yes: !r.learner && !m.Learner && r.notBehind(m) && !alive})
+		r.send(m.From, Message{Kind: KindPreVoted, Yes: r.wouldVote(now, m)})
 	case KindPreVoted:
 		r.onPreVoted(now, m)
 	case KindVote:
 		return r.onVote(now, m)
 	case KindVoted:
 		if r.role == roleCandidate && m.Epoch == r.promised && m.Yes && !m.Learner {
-			if r.votes |= 1 << m.From; r.hasMajority() {
+			r.votes |= 1 << m.From
+			if r.hasMajority(now) {
 				r.lead(now)
 			}
 		}
@@ -235,6 +229,21 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 	return nil
 }
 
+// wouldVote answers a PreVote.
+func (r *Replica) wouldVote(now clock.Instant, m *Message) bool {
+	alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
+	if fault.On("prevote_beside_leader") && !r.Leads() {
+		alive = false
+	}
+	return !alive && !m.Learner && !r.promising() && r.mayVoteFor(now, m)
+}
+
+// mayVoteFor reports whether the sender of m may have this node's vote, as far
+// as logs decide.
+func (r *Replica) mayVoteFor(now clock.Instant, m *Message) bool {
+	return !r.learner && r.notBehind(m) && !r.vetoedElection(now, m.From, m.logEnd())
+}
+
 // onVote votes for the candidate, or answers why not. The vote is sent when it
 // is durable.
 func (r *Replica) onVote(now clock.Instant, m *Message) error {
@@ -242,7 +251,7 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 		return ErrMessage
 	}
 	repeated := m.Epoch == r.promised && r.leader == nobody
-	if r.learner || m.Epoch <= r.promised && !repeated || !r.notBehind(m) {
+	if outdated := m.Epoch <= r.promised && !repeated; outdated || !r.mayVoteFor(now, m) {
 		r.send(m.From, Message{Kind: KindVoted})
 		return nil
 	}
@@ -264,29 +273,23 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 // it led, Flush drops what is not sealed.
 func (r *Replica) becomeFollower(now clock.Instant) {
 	r.role, r.leader, r.heard = roleFollower, nobody, now
-	r.told, r.target = r.commit, 0
+	r.told, r.target, r.gaps = r.commit, 0, gaps{}
 	if !fault.On("replica_match_outlives_leader") {
 		r.matched = r.commit
 	}
 	r.awaitLeader(now)
 }
 
-// awaitLeader sets when this node loses patience with the leader.
-func (r *Replica) awaitLeader(now clock.Instant) {
-	if r.learner { // see meetOthers
-		r.electionAt = min(r.electionAt, now.Add(r.config.Lease/6))
-		return
-	}
-	l := r.config.Lease
-	r.electionAt = now.Add(r.config.Patience + r.delay(l, l+l/10))
-}
-
 // OnPeer is called when a node is connected, or no longer.
 func (r *Replica) OnPeer(now clock.Instant, place int, connected bool) {
+	if connected && !slices.ContainsFunc(r.peers[:], func(p peer) bool { return p.connected }) {
+		r.linkedAt = now
+	}
 	p := &r.peers[place]
 	p.connected, p.known = connected, false
 	if connected {
 		p.heard, p.sentAt = now, now.Add(-r.config.Lease)
+		r.probe(place)
 	}
 	if connected || r.leader != place || r.role != roleFollower || r.learner {
 		return
@@ -295,48 +298,15 @@ func (r *Replica) OnPeer(now clock.Instant, place int, connected bool) {
 	r.askSoon(now)
 }
 
-// askSoon has this node ask for votes soon: the others know whether a leader is
-// alive.
-func (r *Replica) askSoon(now clock.Instant) {
-	l := r.config.Lease
-	r.electionAt = min(r.electionAt, now.Add(r.config.Patience/8+r.delay(l/60, l/12)))
-}
-
 // meetOthers asks the others for their promises: a learner votes again only
 // when it has heard both (cluster.md, "Learners"). If it hears no leader, this
 // is also how a leader hears of it.
 func (r *Replica) meetOthers(now clock.Instant) {
-	r.electionAt = now.Add(r.config.Lease / 6)
+	r.electionAt = now.Add(r.heartbeat())
 	for i := range r.config.Nodes {
 		if i != r.config.Self && (!r.peers[i].met || !r.hearsLeader(now)) {
 			r.send(i, Message{Kind: KindPreVote})
 		}
 	}
 	r.becomeVoter(now)
-}
-
-// handOver has the follower campaign that has flushed most, if that is least or
-// more.
-func (r *Replica) handOver(least op.Number) bool {
-	best := nobody
-	for i := range r.config.Nodes {
-		p := &r.peers[i]
-		if i != r.config.Self && p.connected && !p.learner && !p.lied && p.flushed >= least {
-			best, least = i, p.flushed
-		}
-	}
-	if best == nobody {
-		return false
-	}
-	r.send(best, Message{Kind: KindCampaign})
-	return true
-}
-
-// endWithSlowDisk ends the lead of a node whose disk has not completed a write
-// for a lease. Nothing is committed without it, but the others can.
-func (r *Replica) endWithSlowDisk(now clock.Instant) {
-	if r.writing && now.Sub(r.writeAt) >= r.config.Lease && r.handOver(1) {
-		r.config.Coverage.Reach("replica.slow_disk")
-		r.becomeFollower(now)
-	}
 }

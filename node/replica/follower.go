@@ -18,8 +18,16 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		return ErrMessage
 	}
 	if m.Epoch < r.promised && !fault.On("replica_deposed_leader_appends") {
-		r.answer0(m.From)
+		// A promise that is not durable yet deposes nobody: a vote follows it,
+		// or it never completes.
+		if !r.promising() {
+			r.answer0(m.From)
+		}
 		return nil
+	}
+	follows := r.leader == m.From && m.Epoch == r.promised
+	if !follows && !r.mayFollow(now, m) {
+		return nil // it goes on asking the others
 	}
 	if m.Epoch > r.promised || r.role != roleFollower {
 		if m.Epoch == r.promised && r.Leads() {
@@ -31,10 +39,11 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		r.promise(m.Epoch)
 	}
 	if r.leader != m.From {
-		r.leader, r.target, r.doubt = m.From, m.Last.Number, doubt{}
+		r.leader, r.target = m.From, m.Last.Number
+		r.heard, r.answeredAt = now, now
 	}
-	r.heard, r.everywhere = now, m.Everywhere
-	r.awaitLeader(now)
+	r.everywhere = m.Everywhere
+	r.hearLeader(now)
 	if m.Learner && !r.learner {
 		r.config.Coverage.Reach("replica.made_learner")
 		r.learner, r.target = true, m.Last.Number
@@ -42,6 +51,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 		r.log.SetVote(r.promised, true)
 	}
 	if !r.saved() || r.cutting {
+		r.showLife(now)
 		return nil // the leader hears when this is over
 	}
 	gap, err := r.take(m)
@@ -52,6 +62,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	if !r.cutting && (gap || r.flushed == r.last.Number) || len(m.Entries) == 0 {
 		r.answer(gap || m.Yes) // otherwise the flush does
 	}
+	r.showLife(now)
 	return nil
 }
 
@@ -199,6 +210,7 @@ func (r *Replica) answer(gap bool) {
 		n = max(n, min(r.matched, r.last.Number))
 	}
 	r.send(r.leader, Message{Kind: KindAppended, Yes: gap, Prev: Position{n, r.hashAt(n)}, Commit: r.applied})
+	r.answered = true
 }
 
 // answer0 tells the leader of an older epoch that it is deposed.

@@ -136,6 +136,7 @@ func TestReceivedIsBounded(t *testing.T) {
 	c := &cluster{t: t, now: 1, nodes: []*testNode{n}}
 	n.r.limits.received = 10000
 	n.r.Start(1, 1, false)
+	n.r.restarted = false
 	n.r.OnPeer(1, 1, true)
 	var prev Position
 	for range 100 {

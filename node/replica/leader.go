@@ -31,6 +31,7 @@ type peer struct {
 	met       bool // it was heard since this process began
 	promised  op.Epoch
 	heard     clock.Instant
+	said      report
 
 	// On the leader:
 	known    bool     // next is set
@@ -51,7 +52,7 @@ type peer struct {
 // lead begins to lead the promised epoch.
 func (r *Replica) lead(now clock.Instant) {
 	r.config.Coverage.Reach("replica.epoch_started")
-	r.role, r.leader, r.restarted, r.doubt = roleStarting, r.config.Self, false, doubt{}
+	r.role, r.leader, r.restarted, r.race = roleStarting, r.config.Self, false, race{}
 	r.logBase, r.logFrom = r.lastHeader.LogTime, now
 	r.epochStart = r.last.Number + 1
 	r.dropQueue()
@@ -105,9 +106,9 @@ func (r *Replica) endWithoutMajority(now clock.Instant) {
 // StepDown ends the lead of this node, without a successor.
 func (r *Replica) StepDown(now clock.Instant) { r.becomeFollower(now) }
 
-// silent reports whether p was not heard for long: it has not answered four
-// heartbeats. It gets nothing then: if it hears this node but is not heard, it
-// must be free to campaign.
+// silent reports whether p was not heard for long: for three quarters of a
+// lease. It gets nothing then: if it hears this node but is not heard, it must
+// be free to campaign.
 func (r *Replica) silent(now clock.Instant, p *peer) bool {
 	return now.Sub(p.heard) >= r.config.Lease*3/4
 }
@@ -123,7 +124,7 @@ func (r *Replica) leaderDeadline() clock.Instant {
 	at := (r.fedAt/lease + 1) * lease
 	for i := range r.config.Nodes {
 		if p := &r.peers[i]; i != r.config.Self && p.connected && !r.silent(r.fedAt, p) {
-			at = min(at, p.sentAt.Add(r.config.Lease/6))
+			at = min(at, p.sentAt.Add(r.heartbeat()))
 		}
 	}
 	return at
@@ -143,7 +144,7 @@ func (r *Replica) feed(now clock.Instant) {
 				break
 			}
 		}
-		if now.Sub(p.sentAt) >= r.config.Lease/6 {
+		if now.Sub(p.sentAt) >= r.heartbeat() {
 			// Prev says that an entry is in this log: the follower may commit
 			// up to it.
 			m := Message{Kind: KindAppend}
@@ -283,6 +284,7 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) error {
 	}
 	if n := m.Prev.Number; (!m.Learner || fault.On("replica_learner_counts")) && n > p.flushed && n <= r.last.Number && (n <= r.commit || r.hashAt(n) == m.Prev.Hash) {
 		p.flushed = n
+		r.race.onFlushed(now, m.From, n)
 	}
 	for len(p.inFlight) > 0 && p.inFlight[0].last <= m.Prev.Number {
 		p.bytes -= p.inFlight[0].bytes
@@ -363,7 +365,7 @@ func (r *Replica) dropQueue() {
 	for _, b := range r.queue {
 		r.window.reuse(b)
 	}
-	r.queue, r.queued = r.queue[:0], 0
+	r.queue, r.queued, r.queuedAt = r.queue[:0], 0, clock.Never
 }
 
 // EndEpoch ends the epoch that this node leads. Nothing more is proposed in it;

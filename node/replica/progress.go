@@ -34,14 +34,14 @@ func (r *Replica) Lacks(p Position) bool {
 	return p.Number > r.last.Number || p.Number >= r.applied.Number && r.hashAt(p.Number) != p.Hash
 }
 
-// Lease returns how long a leader counts as alive after it was heard.
+// Lease returns how long a leader takes ops after it has heard a follower.
 func (r *Replica) Lease() clock.Duration { return r.config.Lease }
 
 // TransferTo hands the lead to the follower at a place. It returns false unless
 // that one has flushed everything that was proposed.
 func (r *Replica) TransferTo(place int) bool {
 	p := &r.peers[place]
-	if !r.Leads() || len(r.queue) > 0 || !p.connected || p.learner || p.lied || p.flushed < r.last.Number {
+	if !r.Leads() || len(r.queue) > 0 || !p.connected || !p.known || p.learner || p.lied || p.flushed < r.last.Number {
 		return false
 	}
 	r.send(place, Message{Kind: KindCampaign})

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -40,9 +42,17 @@ type Config struct {
 	// Self is this node's place in the table of peers, and Nodes the size of
 	// the table: 1 or 3.
 	Self, Nodes int
-	// Lease is how long a leader counts as alive after it was heard. Default
-	// 3 s.
+	// Lease is how long a leader takes ops after it has heard a follower.
+	// Default 3 s. It is the default of the next three, too.
 	Lease clock.Duration
+	// ElectionTimeout is how long a follower waits for a silent leader. It is
+	// at most Lease.
+	ElectionTimeout clock.Duration
+	// DiskTimeout is how long an op may wait for the leader's disk, if a
+	// follower is much faster.
+	DiskTimeout clock.Duration
+	// RestartWait is how long a node that has restarted waits for a silent one.
+	RestartWait clock.Duration
 	// Patience is how much longer than other nodes this one waits before it
 	// campaigns.
 	Patience clock.Duration
@@ -83,13 +93,15 @@ type Replica struct {
 	durable      op.Epoch // the promise that is on the disk
 	seen         op.Epoch // the highest epoch that another node named
 	learner      bool
-	learnerSaved bool // what the disk says of it
-	restarted    bool // see Message.Restarted
-	doubt        doubt
-	votes        int // bit set of places
-	leader       int // of the promised epoch, or nobody
+	learnerSaved bool          // what the disk says of it
+	restarted    bool          // see Message.Restarted
+	linkedAt     clock.Instant // since when any node is connected
+	votes        int           // bit set of places
+	leader       int           // of the promised epoch, or nobody
 	heard        clock.Instant
 	electionAt   clock.Instant
+	gaps         gaps
+	overslept    bool // see oversleeps
 
 	// The log. Entries above submitted are not in the Log yet.
 	window        window
@@ -103,11 +115,14 @@ type Replica struct {
 	appliedHeader op.Header
 	lent          bool // the caller works on the entry applied
 	writing       bool
-	writeAt       clock.Instant // when the write began
+	writeAt       clock.Instant  // when the write began
+	writeTook     clock.Duration // the last one
 
 	// The leader (leader.go).
 	queue      []*op.Builder // not sealed; the last one takes what is proposed
 	queued     int           // bytes in queue
+	queuedAt   clock.Instant // since when its oldest op waits
+	race       race
 	epochStart op.Number
 	logBase    op.LogMillis // log time at logFrom
 	logFrom    clock.Instant
@@ -120,20 +135,23 @@ type Replica struct {
 	parts      [][]byte // of messages of this turn
 
 	// A follower (follower.go).
-	matched  op.Number // the highest entry that is known to be in the leader's log
-	told     op.Number // the leader's commit, as far as matched
-	cutting  bool      // what is above last is being dropped
-	truncate bool      // the Log does it
-	target   op.Number // a learner must have so much before it votes
-	check    op.Op     // memory for checkEntry
+	matched    op.Number // the highest entry that is known to be in the leader's log
+	told       op.Number // the leader's commit, as far as matched
+	cutting    bool      // what is above last is being dropped
+	truncate   bool      // the Log does it
+	target     op.Number // a learner must have so much before it votes
+	answered   bool      // see showLife
+	answeredAt clock.Instant
+	check      op.Op // memory for checkEntry
 }
 
 // New returns a replica over log that knows no entry yet.
 func New(c Config, log Log) *Replica {
-	if c.Lease == 0 {
-		c.Lease = 3 * clock.Second
-	}
-	return &Replica{config: c, limits: usual, log: log, random: c.Seed, leader: nobody, reading: nobody, electionAt: clock.Never}
+	c.Lease = cmp.Or(c.Lease, 3*clock.Second)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.Lease)
+	c.DiskTimeout = cmp.Or(c.DiskTimeout, c.Lease)
+	c.RestartWait = cmp.Or(c.RestartWait, c.Lease)
+	return &Replica{config: c, limits: usual, log: log, random: c.Seed, leader: nobody, reading: nobody, electionAt: clock.Never, queuedAt: clock.Never}
 }
 
 // SetApplied says which entry recovery applied last, and its header: it has
@@ -173,7 +191,7 @@ func (r *Replica) Start(now clock.Instant, promised op.Epoch, learner bool) {
 	// Whether a leader is alive is the others' knowledge: ask them soon.
 	r.electionAt = now
 	if r.config.Nodes > 1 {
-		r.electionAt = now.Add(r.delay(r.config.Lease/20, r.config.Lease/6))
+		r.electionAt = now.Add(r.delay(r.config.ElectionTimeout/20, r.heartbeat()))
 	}
 }
 
@@ -219,84 +237,6 @@ func (r *Replica) LogTime(now clock.Instant) op.LogMillis {
 	return r.logBase + op.LogMillis(now.Sub(r.logFrom).Millis())
 }
 
-// Propose encodes o into the batch that is being collected. It returns false if
-// this node does not serve.
-func (r *Replica) Propose(o *op.Op) bool {
-	if r.role != roleLeading {
-		return false
-	}
-	r.collect(o)
-	return true
-}
-
-func (r *Replica) collect(o *op.Op) {
-	n := len(r.queue)
-	if n == 0 || r.queue[n-1].Len() >= r.limits.batch {
-		r.queue = append(r.queue, r.window.builder())
-		n++
-	}
-	b := r.queue[n-1]
-	before := b.Len()
-	b.Add(o)
-	r.queued += b.Len() - before
-}
-
-// Flush hands the next batch to the Log if none is in flight, and sends what
-// the followers may have. The node calls it at the end of each turn.
-func (r *Replica) Flush(now clock.Instant) {
-	if r.role == roleHalted || r.role == roleNone {
-		return
-	}
-	if r.role == roleEnding && r.applied == r.last && len(r.queue) == 0 {
-		r.campaign(now)
-	}
-	if !r.Leads() {
-		r.dropQueue()
-	}
-	r.release()
-	if r.log.CanAppend() && !r.writing && !r.truncate {
-		if r.cutting {
-			r.finishCut()
-		}
-		switch {
-		case r.truncate:
-		case r.submitted < r.last.Number:
-			r.submit(now)
-		case r.Leads() && len(r.queue) > 0 && r.durable == r.promised:
-			r.seal(now)
-			r.submit(now)
-		}
-	}
-	if r.Leads() {
-		r.feed(now)
-	}
-}
-
-// seal makes entries of the oldest batch of the queue.
-func (r *Replica) seal(now clock.Instant) {
-	b := r.queue[0]
-	copy(r.queue, r.queue[1:])
-	r.queue = r.queue[:len(r.queue)-1]
-	r.queued -= b.Len()
-	first := r.last.Number + 1
-	r.last.Number, r.last.Hash = b.Seal(op.Header{
-		Number:   first,
-		Epoch:    r.promised,
-		PrevHash: r.last.Hash,
-		Commit:   r.commit,
-		LogTime:  r.LogTime(now),
-	})
-	r.lastHeader = b.Entry(b.Entries() - 1).Header
-	r.window.add(b, first, r.last.Number)
-}
-
-// submit hands the oldest batch that is not in the Log to it.
-func (r *Replica) submit(now clock.Instant) {
-	t, _ := r.window.find(r.submitted + 1)
-	r.submitted, r.writing, r.writeAt = t.last, true, now
-	r.log.Append(t.b)
-}
-
 // release gives back the memory of entries that nobody needs: they are applied
 // and flushed, and the followers have them or will read the journal.
 func (r *Replica) release() {
@@ -319,8 +259,9 @@ func (r *Replica) OnFlushed(now clock.Instant, n op.Number) {
 		panic("replica: invariant 3: flushed falls or passes what was submitted")
 	}
 	r.flushed = n
-	r.writing = n < r.submitted
+	r.writing, r.writeTook = n < r.submitted, now.Sub(r.writeAt)
 	if r.Leads() {
+		r.endRace(now)
 		r.advanceCommit()
 	} else {
 		r.follow(now)

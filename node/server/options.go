@@ -55,6 +55,11 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 	o.Node = node.Config{
 		Version:   s.Version,
 		Retention: c.Retention(),
+		Timeouts: node.Timeouts{
+			Election: clock.Duration(c.ElectionTimeoutMs) * clock.Millisecond,
+			Disk:     clock.Duration(c.DiskTimeoutMs) * clock.Millisecond,
+			Restart:  clock.Duration(c.RestartWaitMs) * clock.Millisecond,
+		},
 		Settings: op.Settings{
 			DeliveryMaxAttempts:   c.DeliveryMaxAttempts,
 			RetryBackoffBaseMs:    c.RetryBackoffBaseMs,

@@ -11,8 +11,9 @@ type Broker struct {
 	LastOp      Uint64 `json:"last_op"`
 	FreeBytes   int64  `json:"free_bytes"`
 	LowSpace    bool   `json:"low_space"`
-	// Level is healthy, low_space, damaged, disk_full, recovering or stopping,
-	// and in a cluster also soft, learner or read_only. Reason explains it.
+	// Level is healthy, low_space, damaged, disk_full, disk_slow, disk_hung,
+	// recovering or stopping, and in a cluster also soft, learner or read_only.
+	// Reason explains it.
 	Level   string   `json:"level"`
 	Reason  string   `json:"reason,omitempty"`
 	Damaged []Damage `json:"damaged,omitempty"`

@@ -1,0 +1,98 @@
+package node
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// Config is the configuration of a node. Only NewClusterID and Store.NodeID
+// must be set.
+type Config struct {
+	// NewClusterID is the id of a cluster that this node creates. It is random.
+	NewClusterID [16]byte
+	// Version is the program's version, for QueryBroker and SERVER_INFO.
+	Version string
+	// Settings go into each EpochStart of this node. Fields that are 0 get
+	// their defaults in setDefaults. SegmentMaxBytes is that of Store. Version
+	// is the highest that the node uses: the key format_version lowers it.
+	Settings op.Settings
+	// DrainMax bounds the drain after InputStop. Default 8 s.
+	DrainMax clock.Duration
+	Session  session.Config
+	Store    store.Options
+	// Peers are the three nodes of a cluster, this one too, or none: a single
+	// node. Secret is what they have in common, and Random is fresh for each
+	// process.
+	Peers  []Peer
+	Secret []byte
+	// LeaderPriority has the ids of peers in the order in which they should
+	// lead. The first one is the least patient with a leader that is silent.
+	LeaderPriority []uint16
+	Random         [32]byte
+	Timeouts       Timeouts
+	// HeldBytesMax bounds the records that a follower keeps in memory for
+	// damaged partitions. Default 256 MiB.
+	HeldBytesMax int64
+	// TurnEntries replaces the bound of the entries that a turn visits, for
+	// tests. 0 stands for work.EntriesMax.
+	TurnEntries int
+	// PendingBytesMax replaces replica.PendingBytesMax, for tests.
+	PendingBytesMax int
+	// Coverage counts the states that a simulator run reaches. It is nil in
+	// production.
+	Coverage *fault.Coverage
+	// OnApplied shows each applied op to a checker. It is nil in production.
+	OnApplied func(*op.Header, *op.Op, *machine.Result)
+	// Retention has the values for topics and groups without their own.
+	Retention op.Overrides
+	// RetentionPausedBy names what keeps this node from removing anything while
+	// it leads, for the log. Default: nothing does.
+	RetentionPausedBy string
+}
+
+func (c *Config) setDefaults() {
+	s := &c.Settings
+	if s.DeliveryMaxAttempts == 0 {
+		s.DeliveryMaxAttempts = 5
+	}
+	if s.RetryBackoffBaseMs == 0 {
+		s.RetryBackoffBaseMs = 1000
+	}
+	if s.RetryBackoffMaxMs == 0 {
+		s.RetryBackoffMaxMs = 30_000
+	}
+	if s.PartitionDefaultCount == 0 {
+		s.PartitionDefaultCount = 4
+	}
+	if s.MaxTopics == 0 {
+		s.MaxTopics = 32767
+	}
+	if s.ProducerWindowBytes == 0 {
+		s.ProducerWindowBytes = 256 << 20
+	}
+	s.Version = cmp.Or(s.Version, format.Newest)
+	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
+	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
+	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
+	c.Timeouts.setDefaults()
+	if c.DrainMax == 0 {
+		c.DrainMax = 8 * clock.Second
+	}
+	if len(c.Peers) > 0 {
+		c.Session.Quorum = true
+		for _, p := range c.Peers {
+			if p.ID == c.Store.NodeID {
+				c.Session.AdvertisedAddr = p.ClientAddr
+			}
+		}
+	}
+	c.Session.Version, c.Session.DeliveryMaxAttempts = c.Version, s.DeliveryMaxAttempts
+}

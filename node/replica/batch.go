@@ -1,0 +1,96 @@
+package replica
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Propose encodes o into the batch that is being collected. It returns false if
+// this node does not serve.
+func (r *Replica) Propose(o *op.Op) bool {
+	if r.role != roleLeading {
+		return false
+	}
+	r.collect(o)
+	return true
+}
+
+func (r *Replica) collect(o *op.Op) {
+	n := len(r.queue)
+	if n == 0 || r.queue[n-1].Len() >= r.limits.batch {
+		r.queue = append(r.queue, r.window.builder())
+		n++
+	}
+	b := r.queue[n-1]
+	before := b.Len()
+	b.Add(o)
+	r.queued += b.Len() - before
+}
+
+// Flush hands the next batch to the Log if none is in flight, and sends what
+// the followers may have. The node calls it at the end of each turn.
+func (r *Replica) Flush(now clock.Instant) {
+	if r.role == roleHalted || r.role == roleNone {
+		return
+	}
+	if r.role == roleEnding && r.applied == r.last && len(r.queue) == 0 {
+		r.campaign(now)
+	}
+	if !r.Leads() {
+		r.dropQueue()
+	}
+	r.release()
+	if r.log.CanAppend() && !r.writing && !r.truncate {
+		if r.cutting {
+			r.finishCut()
+		}
+		switch {
+		case r.truncate:
+		case r.submitted < r.last.Number:
+			r.submit(now)
+		case r.maySeal():
+			r.seal(now)
+			r.submit(now)
+		}
+	}
+	if r.maySeal() {
+		r.queuedAt = min(r.queuedAt, now)
+		if r.sealsAhead(now) {
+			r.config.Coverage.Reach("replica.sealed_ahead")
+			r.seal(now)
+		}
+	}
+	if r.Leads() {
+		r.feed(now)
+	}
+}
+
+// maySeal reports whether ops wait for which this node may make entries.
+func (r *Replica) maySeal() bool { return r.Leads() && len(r.queue) > 0 && !r.promising() }
+
+// seal makes entries of the oldest batch of the queue.
+func (r *Replica) seal(now clock.Instant) {
+	b := r.queue[0]
+	copy(r.queue, r.queue[1:])
+	r.queue = r.queue[:len(r.queue)-1]
+	r.queued -= b.Len()
+	first := r.last.Number + 1
+	r.last.Number, r.last.Hash = b.Seal(op.Header{
+		Number:   first,
+		Epoch:    r.promised,
+		PrevHash: r.last.Hash,
+		Commit:   r.commit,
+		LogTime:  r.LogTime(now),
+	})
+	r.lastHeader = b.Entry(b.Entries() - 1).Header
+	r.window.add(b, first, r.last.Number)
+	r.race.begin(now, r.last.Number)
+	r.queuedAt = clock.Never
+}
+
+// submit hands the oldest batch that is not in the Log to it.
+func (r *Replica) submit(now clock.Instant) {
+	t, _ := r.window.find(r.submitted + 1)
+	r.submitted, r.writing, r.writeAt = t.last, true, now
+	r.log.Append(t.b)
+}

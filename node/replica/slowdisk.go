@@ -1,0 +1,124 @@
+package replica
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Commit needs the leader's own flush, so a leader gives way if its disk is
+// what holds commit back. It compares itself with the followers: where all
+// disks are slow, an election would only make things worse.
+
+const (
+	// hungFactor is how many times longer than a follower the leader may take
+	// for one batch. A disk of the same speed can take six times as long: for a
+	// new journal file, and for what is in its queue.
+	hungFactor = 8
+	// A leader is slow if both followers are slowFactor times as fast for
+	// slowBatches batches in a row.
+	slowFactor  = 4
+	slowBatches = 3
+	// SlowShare is the part of Config.DiskTimeout from which on a sync is slow.
+	SlowShare = 12
+)
+
+// race times how long each node takes to flush the batch that the leader sealed
+// last.
+type race struct {
+	last  op.Number // of the batch; 0: the leader has flushed all
+	began clock.Instant
+	took  [NodesMax]clock.Duration // 0: the node has not flushed it yet
+
+	lost      int // races in a row in which the leader was slow
+	lostSince clock.Instant
+	lostUntil clock.Instant
+}
+
+func (c *race) begin(now clock.Instant, last op.Number) {
+	c.last, c.began, c.took = last, now, [NodesMax]clock.Duration{}
+}
+
+// onFlushed takes how far the follower at a place has flushed.
+func (c *race) onFlushed(now clock.Instant, place int, flushed op.Number) {
+	if c.last != 0 && flushed >= c.last && c.took[place] == 0 {
+		c.took[place] = max(1, now.Sub(c.began))
+	}
+}
+
+// endRace is called when the leader has flushed something.
+func (r *Replica) endRace(now clock.Instant) {
+	c := &r.race
+	if c.last == 0 || r.flushed < c.last {
+		return
+	}
+	c.last = 0
+	own := now.Sub(c.began)
+	faster := 0
+	for _, took := range c.took {
+		if took != 0 && took*slowFactor <= own {
+			faster++
+		}
+	}
+	if faster < NodesMax-1 || own < r.config.DiskTimeout/SlowShare {
+		c.lost = 0
+		return
+	}
+	if c.lost == 0 {
+		c.lostSince = c.began
+	}
+	c.lost++
+	c.lostUntil = now
+}
+
+// Outpaced reports whether this leader has been much slower than both followers
+// for two disk timeouts. It still commits, so it can hand over in good order.
+func (r *Replica) Outpaced() bool {
+	c := &r.race
+	return r.Leads() && c.lost >= slowBatches && c.lostUntil.Sub(c.lostSince) >= 2*r.config.DiskTimeout
+}
+
+// sealsAhead reports whether the oldest batch of the queue is sealed though the
+// Log cannot take it. The followers then get it, and show whether they could do
+// better.
+func (r *Replica) sealsAhead(now clock.Instant) bool {
+	if fault.On("only_own_write_timed") {
+		return false
+	}
+	return r.config.Nodes > 1 && r.race.last == 0 && !r.cutting && now.Sub(r.queuedAt) >= r.heartbeat()
+}
+
+// endWithHungDisk ends the lead of a node whose oldest op has waited for its
+// disk too long, whatever the disk is busy with. The follower that was fastest
+// campaigns.
+func (r *Replica) endWithHungDisk(now clock.Instant) {
+	c := &r.race
+	began := c.began
+	if r.cutting && len(r.queue) > 0 {
+		began = r.queuedAt // nothing can be sealed, and so there is no race
+	} else if c.last == 0 {
+		return
+	}
+	waited := now.Sub(began)
+	if waited < r.config.DiskTimeout {
+		return
+	}
+
+	best := nobody
+	for i := range r.config.Nodes {
+		p := &r.peers[i]
+		if i == r.config.Self || !p.connected || !p.known || p.learner || p.lied {
+			continue
+		}
+		faster := c.took[i] != 0 && c.took[i]*hungFactor <= waited
+		if (faster || r.cutting) && (best == nobody || c.took[i] < c.took[best]) {
+			best = i
+		}
+	}
+	if best == nobody {
+		return
+	}
+	r.config.Coverage.Reach("replica.slow_disk")
+	r.send(best, Message{Kind: KindCampaign})
+	r.becomeFollower(now)
+}
