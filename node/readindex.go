@@ -155,11 +155,12 @@ func (x *readIndex) receive(n *Node, place int, data []byte) error {
 	}
 
 	// The promises of a node that does not count are worth nothing: it may have
-	// forgotten a later one.
+	// forgotten a later one. So may one that has restarted, until it follows.
+	leader, follows := n.replica.Leader()
 	self := n.cluster.place(n.config.Store.NodeID)
 	switch {
 	case data[0] == kindAskLeads:
-		if n.absence(self) == "" {
+		if follows && leader == place && n.absence(self) == "" {
 			n.cluster.plane.Send(n.cluster.peers[place].ID, false, roundMessage(kindLeads, epoch, round))
 		}
 	case round > x.asked:
