@@ -88,8 +88,8 @@ var detStd = []string{
 }
 
 // undet lists the files of deterministic rooms that are exempt from the rules:
-// they run workers or write reports (architecture.md, "Packages").
-var undet = []string{"sim/many.go"}
+// they run workers or use reflection (architecture.md, "Packages").
+var undet = []string{"sim/many.go", "sim/sumvalue.go"}
 
 // The limits for every file, function and comment. They may only be lowered.
 const (

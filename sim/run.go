@@ -61,6 +61,7 @@ func Run(p *plan.Plan, o Options) *Result {
 		w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
 		w.finish()
 	})
+	w.recordReached()
 	w.showHistory()
 	return w.result()
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -10,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -298,34 +296,6 @@ func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
 	n.late.observeRequests(reqs, disks)
 	n.net.Submit(reqs)
 	n.disk.Submit(disks)
-}
-
-// recordEffects adds a turn's effects to the hash.
-func (n *simNode) recordEffects() {
-	for i := range n.out.Net {
-		r := &n.out.Net[i]
-		n.w.recordOf("node ", netKind(r.Kind), uint64(r.Conn), sum(r.Data))
-	}
-	for i := range n.out.Disk {
-		r := &n.out.Disk[i]
-		content := uint64(0)
-		if r.Kind == disk.KindWrite {
-			content = sum(r.Buf)
-		}
-		n.w.recordOf("node disk ", r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
-	}
-}
-
-// traceApplied adds an op that the node has applied to the trace.
-func (n *simNode) traceApplied(h *op.Header, o *op.Op, res *machine.Result) {
-	if trace := n.w.options.Trace; trace != nil {
-		trace(fmt.Sprintf("  %s %s applies %d: %v topic=%d partition=%d group=%d member=%x sequence=%d count=%d delivery=%x: %v",
-			formatInstant(n.w.now), n.net.Name(), h.Number, o.Kind, o.Topic, o.Partition, o.Group, o.Member, o.Sequence, o.Count, o.Delivery, res.Code))
-	}
-}
-
-func netKind(k net.RequestKind) string {
-	return [...]string{"?", "dial", "send", "close", "abort", "pause", "resume", "admit"}[k]
 }
 
 // guard calls f and reports whether it returned. A panic of it is a broken
