@@ -28,11 +28,21 @@ func (x *index) delays() map[position]Time {
 func neverEarly(x *index) (found []Finding) {
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
-		if delay, call := x.delayOf(message{d.Partition, d.Payload}); delay > 0 && d.At < call+delay {
+		if delay, call := x.delayOf(message{d.Partition, d.Payload}); delay > 0 && d.At < call+delay-x.falseDowntime(call, d.At) {
 			found = append(found, finding(PropertyEarly, d.At, "group %s, %v: sequence %d has a delay of %d ns, and was delivered after %d", d.Group, d.Partition, d.Sequence, delay, d.At-call))
 		}
 	}
 	return found
+}
+
+// falseDowntime returns how much of it began between two instants.
+func (x *index) falseDowntime(from, to Time) (sum Time) {
+	for _, f := range x.h.FalseDowntimes {
+		if from <= f.At && f.At <= to {
+			sum += f.Length
+		}
+	}
+	return sum
 }
 
 // firstDeliveries is the highest sequence that one owner got for the first

@@ -214,6 +214,10 @@ type Expiry struct {
 	To        uint64
 }
 
+// FalseDowntime is a step of a node's wall clock between its last entry and its
+// next start, At. The node takes it for downtime, which counts for delays.
+type FalseDowntime struct{ At, Length Time }
+
 // History is the input of Check. Its slices are in the order of the calls, and
 // deliveries in the order of their arrival.
 type History struct {
@@ -227,6 +231,8 @@ type History struct {
 	Redrives   []Redrive
 	Purges     []Purge
 	Expiries   []Expiry
+
+	FalseDowntimes []FalseDowntime
 	// Poisons are the payloads that kill every consumer that handles them. In
 	// the groups of PoisonGroups every consumer marks its work as our client
 	// does, and nothing but poison costs attempts.

@@ -123,6 +123,7 @@ func (n *Node) applyOps() bool {
 	if n.phase == phaseFollowing && n.replica.Serving() {
 		n.phase, n.epoch = phaseServing, n.replica.Epoch()
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
+		n.proposeDowntime()
 		deleteDoomed(n)
 		n.retention.BeginEpoch()
 		n.sealing = sealing{}

@@ -18,6 +18,8 @@ func (j journal) Append(b *op.Builder) {
 }
 func (j journal) write(b *op.Builder) {
 	j.n.meters.batchSubmitted(j.n.now.Mono, b.Len())
+	last := b.Entry(b.Entries() - 1)
+	j.n.measureDowntime(&last.Header)
 	j.n.store.Append(b)
 	if j.n.phase == phaseServing && fault.On("apply_before_commit") {
 		j.n.early = b

@@ -48,6 +48,7 @@ type Node struct {
 	catchUp  *catchUp // nil: a single node
 	refs     refQueue
 	sealing  sealing
+	downtime downtime
 	epoch    op.Epoch // in which this node serves and refs were proposed, or 0
 
 	// Memory that is reused from turn to turn.
@@ -83,13 +84,6 @@ type Node struct {
 type diskSpace struct {
 	free, total, reserve int64 // bytes
 	low                  bool  // free is below the reserve
-}
-
-// waits decide when the node logs that it waits, or refuses, for a shortage.
-type waits struct {
-	journal, files, space waitLog
-	// What the log said last, so that it also says when it ends.
-	stalled, low bool
 }
 
 // New returns a node that has done nothing yet. An error names the option that

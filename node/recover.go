@@ -104,6 +104,7 @@ func (n *Node) onRecovered(ev *store.Event) {
 		n.store.WipeJournal()
 	}
 	n.warnOfPause()
+	n.recoverDowntime()
 	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, n.replayed)
 	if n.cluster.plane != nil && ev.Identity.Lineage.Growing() {
 		n.beginForming(ev)

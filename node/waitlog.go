@@ -2,6 +2,13 @@ package node
 
 import "github.com/mortarmq/mortarmq/clock"
 
+// waits decide when the node logs that it waits, or refuses, for a shortage.
+type waits struct {
+	journal, files, space waitLog
+	// What the log said last, so that it also says when it ends.
+	stalled, low bool
+}
+
 // waitLog decides when a wait is logged that comes up again and again, such as
 // one for disk space: at once, and then after pauses of 1, 2, 4 and so on
 // minutes, at most an hour. A wait that did not come up for so long as the last

@@ -16,11 +16,11 @@ import (
 // not late, and that those behind it do not wait for it. Package checker finds
 // one that is early.
 type delays struct {
-	used         bool  // by the plan
-	permille     int   // of the messages get a random delay
-	left         int64 // random delays: a small max_delayed lets few through in the time of a run
-	fastest      int64 // rate of a clock, in permille
-	logTime      op.LogMillis
+	used         bool                  // by the plan
+	permille     int                   // of the messages get a random delay
+	left         int64                 // random delays: a small max_delayed lets few through in the time of a run
+	fastest      int64                 // rate of a clock, in permille
+	logTime      op.LogMillis          // plus downtime, as all times here
 	asked        map[uint64]askedDelay // by payload
 	notDueBefore op.LogMillis          // until this log time, some acknowledged message is not due
 	dueBy        map[checker.Partition][]machine.Delayed
@@ -70,7 +70,7 @@ func (d *delays) choose(h *checker.Publish, delay clock.Duration) clock.Duration
 // onTurn notes the highest log time that a node has applied.
 func (d *delays) onTurn(v machine.View) {
 	_, _, at := v.Applied()
-	d.logTime = max(d.logTime, at)
+	d.logTime = max(d.logTime, at+v.Downtime())
 }
 
 // onAcknowledged notes by when a message is due.
@@ -82,6 +82,9 @@ func (d *delays) onAcknowledged(h *checker.Publish) {
 		d.dueBy[h.Partition] = append(d.dueBy[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: due})
 	}
 }
+
+// delayTime returns the time in which delays run, or a little less.
+func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
 
 // lacksDueTimes reports whether groups may have to wait at a delayed message.
 func (l *lateWatch) lacksDueTimes() bool { return l.w.knobs.maxDelayed < 1<<20 }
@@ -103,7 +106,7 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 		return false
 	}
 	for _, m := range l.w.delays.dueBy[partition(uint16(g.Topic), uint16(p.partition))] {
-		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now || m.Sequence > c.NextFirst && l.lacksDueTimes() {
+		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.lacksDueTimes() {
 			continue
 		}
 		if _, handed := v.Delivery(p.group, p.partition, m.Sequence); !handed && !v.Settled(p.group, p.partition, m.Sequence) {

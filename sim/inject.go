@@ -152,7 +152,13 @@ func (w *world) startClient(e *plan.Event, start func(w *world, id int, e *plan.
 	}
 }
 
-func (n *simNode) injectWallStep(e *plan.Event) { n.clock.StepWall(e.Span("by").Millis()) }
+func (n *simNode) injectWallStep(e *plan.Event) {
+	n.clock.StepWall(e.Span("by").Millis())
+	n.wallSteps.add(e.Span("by"))
+	if n.process != nil && !n.process.Ready() { // it may not have read its journal yet
+		n.wallSteps.onStart(n.w)
+	}
+}
 
 func (n *simNode) injectClockRate(e *plan.Event) {
 	n.setClockRate(e.Int("rate"))

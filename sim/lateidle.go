@@ -33,7 +33,7 @@ func (l *lateWatch) checkIdle() {
 		l.w.note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
 	}
 	// Retention may remove the message, and a full journal takes no TICK.
-	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.logTime(n.process.Machine().View())
+	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
 	if delayed && min(idle, l.patient.Sub(l.refusedAt)) > tickMax+lateMax && !slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace) {
 		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}

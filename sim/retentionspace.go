@@ -22,7 +22,7 @@ func (r *retentionWatch) awaitSpace() bool {
 		return false
 	}
 	wall, reason := w.leader.clock.Read().Wall, ""
-	logTime := w.leader.late.logTime(w.leader.process.Machine().View())
+	logTime := w.leader.late.delayTime(w.leader.process.Machine().View())
 	end := w.now.Add(clock.Minute + 2*r.rules.longestGrace + 2*w.plan.Span("checkpoint_every"))
 	for !w.stopped && w.now < end {
 		if reason = r.kept(wall, logTime); reason == "" {

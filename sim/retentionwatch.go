@@ -93,7 +93,11 @@ func (r *retentionWatch) fail(format string, args ...any) {
 func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result) {
 	if a := &res.Append; a.Present {
 		r.log(a.Topic, a.Partition).add(o, a, r.w.now)
-		r.log(a.Topic, a.Partition).due[a.Sequence] = res.Due
+		due := res.Due
+		if due != 0 {
+			due += v.Downtime()
+		}
+		r.log(a.Topic, a.Partition).due[a.Sequence] = due
 	}
 	switch {
 	case res.Code != wire.CodeOK:
@@ -210,8 +214,8 @@ func (r *retentionWatch) goesAsSettled(l *copiedLog, seq op.Sequence) bool {
 	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-rounding
 }
 
-// isYoungByDelay reports whether only its size may take a record at a log time,
-// because its age counts from when it is due.
+// isYoungByDelay reports whether only its size may take a record at a delay
+// time, because its age counts from when it is due.
 func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.LogMillis) bool {
 	age, _ := r.rules.limits(l.topic)
 	return l.due[seq] != 0 && l.due[seq]+op.LogMillis(age) > now
@@ -221,7 +225,7 @@ func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.Lo
 func (r *retentionWatch) checkDueAge(v machine.View, l *copiedLog, to op.Sequence) {
 	_, _, now := v.Applied()
 	for seq := l.trimmed + 1; seq <= to; seq++ {
-		if r.isYoungByDelay(l, seq, now) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
+		if r.isYoungByDelay(l, seq, now+v.Downtime()) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
 			r.fail("topic %d loses sequence %d at log time %d, and it is due at %d", l.topic, seq, now, l.due[seq])
 		}
 	}
@@ -235,7 +239,7 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 	_, _, now := v.Applied()
 	r.checkDueAge(v, l, to)
 	for ; l.trimmed < to; l.trimmed++ {
-		if l.due[l.trimmed+1] > now && !r.rules.forced(o.Topic) {
+		if l.due[l.trimmed+1] > now+v.Downtime() && !r.rules.forced(o.Topic) {
 			r.fail("topic %d partition %d loses sequence %d before it is due", o.Topic, o.Partition, l.trimmed+1)
 		}
 	}

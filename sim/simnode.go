@@ -24,6 +24,8 @@ import (
 // incarnation with a node.Node of its own. The disk, the clock and the host in
 // the network outlive them.
 type simNode struct {
+	wallSteps wallSteps
+
 	w         *world
 	id        uint16 // from 1
 	slot      int    // tells machines apart: id-1, or twinSlot
@@ -124,6 +126,7 @@ func (n *simNode) start() {
 	n.failedSyncs, n.syncLackedSpace = nil, false
 	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
 	n.late.reset()
+	n.wallSteps.onStart(n.w)
 	n.disk.Restart()
 	n.net.Restart()
 	n.listen(n.addr(), net.PlaneClient)
@@ -217,6 +220,7 @@ func (n *simNode) turn() {
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
 	}
+	n.wallSteps.afterTurn(n)
 	n.deadline = n.clock.WorldAt(n.out.Deadline)
 	n.recordEffects()
 	for i := range n.out.Logs {

@@ -45,6 +45,9 @@ func (w *world) checkVersion(e *op.Entry) {
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
+		if o.Kind > op.KindDrop {
+			version = max(version, format.VersionFourth)
+		}
 		if len(o.Envelope) > 4 {
 			version = max(version, o.Envelope[4])
 		}

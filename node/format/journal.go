@@ -105,7 +105,8 @@ func JournalSeed(clusterID [16]byte, file uint64) uint32 {
 //	    24    8 number of the write's first entry; 0 without entries
 //	    32    4 bytes of the write with this prefix and without the padding
 //	    36    4 entries in it
-//	    40   24 zero
+//	    40    8 origin, or 0 (since version 4)
+//	    48   16 zero
 //
 // A write without entries only says how far the journal is durable.
 type JournalWrite struct {
@@ -114,6 +115,9 @@ type JournalWrite struct {
 	First     op.Number
 	Bytes     uint32
 	Entries   uint32
+	// Origin is this machine's wall clock when it appended its last entry, less
+	// the log time of that entry: Unix ms, or 0 if it is not known.
+	Origin uint64
 }
 
 // Put writes the prefix into b.
@@ -126,7 +130,8 @@ func (w *JournalWrite) Put(b []byte, seed uint32) {
 	be.PutUint64(b[24:], uint64(w.First))
 	be.PutUint32(b[32:], w.Bytes)
 	be.PutUint32(b[36:], w.Entries)
-	clear(b[40:op.WritePrefix])
+	be.PutUint64(b[40:], w.Origin)
+	clear(b[48:op.WritePrefix])
 	be.PutUint32(b[4:], crc32.Update(seed, op.Castagnoli, b[8:op.WritePrefix]))
 }
 
@@ -134,7 +139,7 @@ func (w *JournalWrite) Put(b []byte, seed uint32) {
 func DecodeJournalWrite(b []byte, seed uint32) (w JournalWrite, err error) {
 	be := binary.BigEndian
 	if len(b) < op.WritePrefix || string(b[:4]) != JournalWriteMagic ||
-		be.Uint32(b[4:]) != crc32.Update(seed, op.Castagnoli, b[8:op.WritePrefix]) || !isZero(b[40:op.WritePrefix]) {
+		be.Uint32(b[4:]) != crc32.Update(seed, op.Castagnoli, b[8:op.WritePrefix]) || !isZero(b[48:op.WritePrefix]) {
 		return w, ErrJournal
 	}
 	w.File = be.Uint64(b[8:])
@@ -142,6 +147,7 @@ func DecodeJournalWrite(b []byte, seed uint32) (w JournalWrite, err error) {
 	w.First = op.Number(be.Uint64(b[24:]))
 	w.Bytes = be.Uint32(b[32:])
 	w.Entries = be.Uint32(b[36:])
+	w.Origin = be.Uint64(b[40:])
 	empty := w.Entries == 0
 	if empty != (w.First == 0) || empty != (w.Bytes == op.WritePrefix) || w.Bytes < op.WritePrefix || !empty && w.DurableTo >= w.First ||
 		uint64(w.Bytes) < op.WritePrefix+uint64(w.Entries)*(op.FramePrefix+op.HeaderSize) {

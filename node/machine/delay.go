@@ -74,11 +74,12 @@ func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
 }
 
 // delayTable has the due times of all messages that are not due yet (broker.md,
-// "Delayed messages").
+// "Delayed messages"). They are in delay time, which is log time plus downtime,
+// and so are those of deferred messages and of the history.
 //
 // Invariants:
 //
-//  1. A message whose due time log time has reached means nothing here. Sweep
+//  1. A message whose due time delay time has reached means nothing here. Sweep
 //     moves it to the history, and neither Apply nor the digest depend on when.
 //  2. No schedule is empty. fronts has the earliest due time of each.
 type delayTable struct {
@@ -87,7 +88,11 @@ type delayTable struct {
 	count     int // messages in schedules
 	deferred  int // messages that groups have deferred
 	history   dueHistory
+	downtime  op.LogMillis // the sum of all Downtime ops
 }
+
+// delayTime returns the delay time of the entry that was applied last.
+func (m *Machine) delayTime() op.LogMillis { return m.logTime + m.delays.downtime }
 
 // front returns the pair that stands for a schedule in fronts.
 func (s *schedule) front(key partitionKey) keyValue {
@@ -162,7 +167,7 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 // rounded down, so a whole delay needs one millisecond more.
 func (m *Machine) delay(o *op.Op, res *Result) {
 	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + 1
-	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due})
+	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due + m.delays.downtime})
 }
 
 // deferred is the messages that a cursor has gone past because they were not
@@ -197,7 +202,7 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
 	for ; o.Sequence <= c.next && c.next < end; c.next++ {
-		due := max(s.dueTime(c.next), m.logTime, 1)
+		due := max(s.dueTime(c.next), m.delayTime(), 1)
 		if fault.On("delay_ends_late") {
 			due += 3000
 		}

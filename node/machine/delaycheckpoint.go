@@ -81,7 +81,7 @@ func (l *loader) delayed(r *reader) error {
 			return damaged("delayed message %d of partition %d of topic %d", d.Sequence, p, id)
 		}
 		switch {
-		case l.hasHeader && d.Due <= l.m.logTime: // without the header, Sweep moves it
+		case l.hasHeader && d.Due <= l.m.delayTime(): // without the header, Sweep moves it
 			past.add(d)
 		case !fault.On("delay_lost_at_restart"):
 			l.m.delays.add(key, d)

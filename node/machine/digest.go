@@ -28,7 +28,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
-				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.logTime)
+				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.delayTime())
 				flush(1 << 16)
 			}
 		}

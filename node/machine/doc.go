@@ -45,11 +45,11 @@
 // # Delayed messages
 //
 // A Publish with a delay puts a due time into its partition's schedule, until
-// log time reaches it (delay.go). If a group comes to the message before that,
-// Defer raises NextFirst above it and puts it into the cursor's own schedule.
-// It is unsettled there, and holds the floor. Its first Deliver moves it to the
-// ledger. Nothing happens at the moment when a message becomes due. Its due
-// time is kept for retention and resets (duehistory.go).
+// delay time reaches it: log time plus downtime (delay.go). If a group comes to
+// the message before that, Defer raises NextFirst above it and puts it into the
+// cursor's own schedule. It is unsettled there, and holds the floor. Its first
+// Deliver moves it to the ledger. Nothing happens at the moment when a message
+// becomes due. Its due time is kept for retention and resets (duehistory.go).
 //
 // # Memory
 //

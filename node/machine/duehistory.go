@@ -147,7 +147,7 @@ func (v View) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence,
 			return to + 1, false
 		}
 		v.m.work.Visit(1)
-		if int64(d.Due) > after {
+		if int64(d.Due)-int64(v.Downtime()) > after {
 			return d.Sequence, true
 		}
 		from = d.Sequence + 1

@@ -47,9 +47,12 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 	l := m.startLoading()
 	return eachRecord(data, func(tag byte, r *reader) error {
 		switch tag {
-		case tagLogHeader:
+		case tagLogHeader, tagLogHeaderDowntime:
 			m.number, m.epoch = op.Number(r.u64()), op.Epoch(r.u32())
 			m.logTime, m.dedup.accepts = op.LogMillis(r.u64()), r.u64()
+			if tag == tagLogHeaderDowntime {
+				m.delays.downtime = op.LogMillis(r.u64())
+			}
 			l.hasHeader = true
 		case tagPartition:
 			l.got[PieceLog][0]++

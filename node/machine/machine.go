@@ -83,6 +83,8 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindDefer:
 		m.deferRun(o, res)
 	case op.KindTick:
+	case op.KindDowntime:
+		m.delays.downtime += op.LogMillis(o.DelayMillis)
 	case op.KindAck:
 		m.ack(o, res)
 	case op.KindNack:

@@ -10,6 +10,7 @@ import (
 // what follows (4) and:
 //
 //	log header    number 8, epoch 4, log time 8, accepts 8
+//	with downtime as a log header, then downtime 8
 //	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
 //	              (purged ones follow them, see purgedAheadBit)
@@ -43,6 +44,7 @@ const (
 	tagDelayed
 	tagDeferred
 	tagTrimmed
+	tagLogHeaderDowntime
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -73,6 +75,10 @@ func (m *Machine) appendHeader(b []byte) []byte {
 	b, at := beginRecord(b, tagLogHeader)
 	b = putU32(putU64(b, uint64(m.number)), uint32(m.epoch))
 	b = putU64(putU64(b, uint64(m.logTime)), m.dedup.accepts)
+	if m.delays.downtime > 0 {
+		b[at] = tagLogHeaderDowntime
+		b = putU64(b, uint64(m.delays.downtime))
+	}
 	return endRecord(b, at)
 }
 

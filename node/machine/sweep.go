@@ -53,7 +53,7 @@ func (r *removals[T]) pop() {
 func (m *Machine) Sweep() (more bool) {
 	left := m.turnMax()
 	more = !m.checkpoint.active[PieceCursor] && m.sweepEntries(&left) || !m.checkpoint.active[PieceLog] && m.sweepWindows(&left)
-	more = more || !m.checkpoint.active[PieceLog] && m.delays.sweep(&m.topics, m.logTime, &left)
+	more = more || !m.checkpoint.active[PieceLog] && m.delays.sweep(&m.topics, m.delayTime(), &left)
 	m.work.Visit(m.turnMax() - left)
 	return more
 }

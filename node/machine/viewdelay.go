@@ -6,6 +6,15 @@ import "github.com/mortarmq/mortarmq/node/op"
 // the groups have deferred.
 func (v View) Delays() (delayed, deferred int) { return v.m.delays.count, v.m.delays.deferred }
 
+// HasDueTimes reports whether any due time is kept, also one that has passed.
+func (v View) HasDueTimes() bool {
+	t := &v.m.delays
+	return t.count+t.deferred+t.history.count > 0
+}
+
+// Downtime returns by how much delay time is ahead of log time.
+func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
+
 // DelayedIn returns how many messages of a partition are not due. One that has
 // become due counts until the next op is applied and Sweep has come to it.
 func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
@@ -16,8 +25,8 @@ func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 }
 
 // NotDue returns how many messages in a row, from seq on and up to most, are
-// not due at now, and the earliest of their due times. now is not below the
-// applied log time.
+// not due at now, and the earliest of their due times. Both are log times, and
+// now is not below the applied one.
 func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
 	s := v.m.delays.schedules[partitionKey{t, p}]
 	if s == nil {
@@ -25,7 +34,7 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 	}
 	for x := range s.bySeq.from(uint64(seq)) {
 		due := op.LogMillis(x.value)
-		if n == most || x.key != uint64(seq)+uint64(n) || due <= now {
+		if n == most || x.key != uint64(seq)+uint64(n) || due <= now+v.Downtime() {
 			break
 		}
 		if n++; n == 1 || due < earliest {
@@ -33,11 +42,21 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 		}
 	}
 	v.m.work.Visit(n / pairsPerVisit)
-	return n, earliest
+	return n, v.logTimeOf(earliest)
+}
+
+// logTimeOf returns the log time of a due time. It is 1 at least, unless the
+// due time is 0.
+func (v View) logTimeOf(due op.LogMillis) op.LogMillis {
+	if due == 0 {
+		return 0
+	}
+	return max(due, v.Downtime()+1) - v.Downtime()
 }
 
 // NextDeferred returns the message that follows after among those that a group
-// has deferred, by due time and then by sequence.
+// has deferred, by due time and then by sequence. Both have delay times,
+// because log times before 0 would be in no order.
 func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Delayed, bool) {
 	_, c := v.cursor(id, p)
 	if c == nil || c.deferred == nil {
@@ -62,6 +81,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	}
 	c := g.cursor(p)
 	b.Oldest = c.next
+	now += v.Downtime()
 	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
@@ -84,5 +104,6 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 	if c.head != 0 {
 		b.Oldest = v.m.ledger.at(c.head).seq
 	}
+	b.Next.Due = v.logTimeOf(b.Next.Due)
 	return b
 }

@@ -20,7 +20,7 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	switch o.Kind {
 	case KindPublish:
 		return o.decodeDelay(o.decodePublish(b))
-	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire:
+	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime:
 		return o.decodeDelivery(b)
 	case KindDeadLetter, KindRedrive:
 		return o.decodeRecord(b)

@@ -34,7 +34,7 @@ func (o *Op) layoutSize() int {
 		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize()
 	case KindDeliver, KindDefer:
 		return deliverFixed
-	case KindAck, KindNack, KindExpire:
+	case KindAck, KindNack, KindExpire, KindDowntime:
 		return settleFixed
 	case KindDeadLetter, KindRedrive:
 		return recordFixed + len(o.Key) + len(o.Envelope) + len(o.Value)
@@ -59,7 +59,7 @@ func (o *Op) appendLayout(b []byte) []byte {
 		return o.appendDelay(o.appendPublish(b))
 	case KindDeliver, KindDefer:
 		return o.appendDeliver(b)
-	case KindAck, KindNack, KindExpire:
+	case KindAck, KindNack, KindExpire, KindDowntime:
 		return o.appendSettle(b)
 	case KindDeadLetter, KindRedrive:
 		return o.appendRecord(b)
@@ -92,7 +92,8 @@ func (o *Op) appendDeliver(b []byte) []byte {
 	return o.appendDelivery(b)
 }
 
-// appendSettle encodes what ends a delivery: Ack, Nack, Expire.
+// appendSettle encodes what ends a delivery: Ack, Nack, Expire. Downtime has
+// the same layout.
 func (o *Op) appendSettle(b []byte) []byte {
 	be := binary.BigEndian
 	b = append(b, o.Reason, 0)

@@ -38,6 +38,7 @@ func samples() []Op {
 		{Kind: KindDeliver, Group: 3, Partition: 2, Count: 10, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindDefer, Group: 3, Partition: 2, Count: 10, Sequence: 4, Ownership: 6},
 		{Kind: KindTick},
+		{Kind: KindDowntime, DelayMillis: 16_000},
 		{Kind: KindAck, Group: 3, Partition: 2, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindNack, Flags: FlagDelay, Reason: NackRelease, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindExpire, Group: 3, Partition: 2, Sequence: 4, Delivery: 5, Ownership: 6},

@@ -83,11 +83,14 @@ const (
 	// KindDrop settles the messages of Group's Partition up to Sequence as
 	// expired, or the first ones of them. Group reads Topic.
 	KindDrop
+	// KindDowntime says that log time has stood still for DelayMillis before
+	// this epoch. Delays count that time. Since version 4.
+	KindDowntime
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {

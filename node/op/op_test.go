@@ -28,7 +28,7 @@ func drawOp(t *rapid.T) Op {
 		_, o.Partition, o.Group = id()
 		o.Count = rapid.Uint32().Draw(t, "count")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
-	case KindAck, KindNack, KindExpire:
+	case KindAck, KindNack, KindExpire, KindDowntime:
 		_, o.Partition, o.Group = id()
 		o.Reason, o.DelayMillis = rapid.Byte().Draw(t, "reason"), rapid.Uint32().Draw(t, "delay")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))

@@ -77,7 +77,8 @@ func (gs *groups) onDeferred(o *op.Op, res *machine.Result) {
 }
 
 // tickMillis is how long the log is without an entry at most, while a message
-// is not due. The next leader epoch goes on at the log time of the last entry.
+// is not due. Downtime counts from the last entry, so a step of the wall clock
+// before it is not taken for downtime.
 const tickMillis = 1000
 
 // nextTick returns when a Tick is due, or clock.Never.
@@ -140,10 +141,11 @@ func (e *env) peekFirst(gp *groupPartition, last op.Sequence, now op.LogMillis) 
 		return f // invariant 1; onDeferred follows
 	}
 	if d, ok := e.view.NextDeferred(gp.group.id, gp.part, gp.lastDeferred()); ok {
-		if fault.On("deferred_due_early") && d.Due <= now+10 || d.Due <= now {
+		downtime := e.view.Downtime()
+		if fault.On("deferred_due_early") && d.Due <= now+downtime+10 || d.Due <= now+downtime {
 			return upcoming{Delayed: d}
 		}
-		f.deferredDue = d.Due
+		f.deferredDue = d.Due - downtime
 	}
 	if _, f.nextDue = e.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, now, 1); f.nextDue == 0 && gp.nextFirst <= last {
 		f.Sequence = gp.nextFirst
@@ -219,8 +221,11 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 func (c *dueCounter) countDeferred(gp *groupPartition) bool {
 	for d := gp.lastDeferred(); !c.pending; {
 		var ok bool
-		if d, ok = c.ps.view.NextDeferred(gp.group.id, gp.part, d); !ok || d.Due > c.ps.serving.logNow {
-			c.ps.retryAtLogTime(d.Due)
+		if d, ok = c.ps.view.NextDeferred(gp.group.id, gp.part, d); !ok {
+			break
+		}
+		if downtime := c.ps.view.Downtime(); d.Due > c.ps.serving.logNow+downtime {
+			c.ps.retryAtLogTime(d.Due - downtime)
 			break
 		}
 		if c.add(gp, d.Sequence) {

@@ -56,6 +56,13 @@ func (s *Store) ReadJournal(number op.Number, max int) {
 	s.handleJournalEvents()
 }
 
+// SetOrigin has the journal record this machine's wall clock with the entries
+// that are appended next, see format.JournalWrite.Origin.
+func (s *Store) SetOrigin(origin uint64) { s.journal.SetOrigin(origin) }
+
+// Origin returns what was recorded with the last entry, or 0.
+func (s *Store) Origin() uint64 { return s.journal.Origin() }
+
 // Last returns the last entry's number and hash.
 func (s *Store) Last() (op.Number, op.Hash) { return s.journal.Last() }
 

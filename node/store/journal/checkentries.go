@@ -114,6 +114,9 @@ func (k *checker) checkWrite(file *file) {
 		file.hasWrites = true
 	}
 	k.durableTo = max(k.durableTo, w.DurableTo)
+	if !k.chainEnded {
+		k.j.origin = w.Origin
+	}
 	if k.chainEnded {
 		k.end.torn = k.end.torn || w.First > k.tip || w.DurableTo > k.tip
 	} else if w.Entries > 0 {

@@ -74,6 +74,7 @@ type Journal struct {
 	lastHash  op.Hash
 	flushed   op.Number // synced
 	durableTo op.Number // the highest entry that a synced write says is durable
+	origin    uint64    // see format.JournalWrite
 
 	// Recovery, in this order. The reader also serves Read.
 	checker  checker

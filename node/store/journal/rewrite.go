@@ -216,7 +216,7 @@ func (r *rewriter) copyEntry(e *op.Entry) {
 func (r *rewriter) writeEntries() {
 	w := &r.j.writer
 	clear(r.buf[r.n:roundToBlock(int64(r.n))])
-	prefix := format.JournalWrite{File: w.file.number, DurableTo: min(r.durableTo, r.first-1), First: r.first, Bytes: uint32(r.n), Entries: r.entries}
+	prefix := format.JournalWrite{File: w.file.number, DurableTo: min(r.durableTo, r.first-1), First: r.first, Bytes: uint32(r.n), Entries: r.entries, Origin: r.j.origin}
 	prefix.Put(r.buf, w.seed)
 	r.stage = rewriteEntries
 	r.submit()
@@ -271,7 +271,7 @@ func (r *rewriter) queue(handle disk.Handle, request disk.Request) {
 // everything up to number was synced.
 func (r *rewriter) recordDurableTo(number op.Number) {
 	w := &r.j.writer
-	prefix := format.JournalWrite{File: w.file.number, DurableTo: number, Bytes: op.WritePrefix}
+	prefix := format.JournalWrite{File: w.file.number, DurableTo: number, Bytes: op.WritePrefix, Origin: r.j.origin}
 	prefix.Put(w.prefixBuf, w.seed)
 	r.queue(w.handle, disk.Request{Kind: disk.KindWrite, Offset: r.offset, Buf: w.prefixBuf})
 }

@@ -193,7 +193,7 @@ func (w *writer) encodeHeader(f *file) {
 // encodePrefixes puts the write's prefix and the frames of its entries into
 // buf.
 func (w *writer) encodePrefixes() {
-	prefix := format.JournalWrite{File: w.file.number, DurableTo: w.j.flushed, First: w.first, Bytes: op.WritePrefix}
+	prefix := format.JournalWrite{File: w.file.number, DurableTo: w.j.flushed, First: w.first, Bytes: op.WritePrefix, Origin: w.j.origin}
 	if w.builder != nil {
 		spans := w.builder.Spans()
 		for _, s := range spans {

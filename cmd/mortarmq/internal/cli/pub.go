@@ -27,6 +27,7 @@ type pubOptions struct {
 
 	producerID string
 	delay      time.Duration
+	at         time.Time
 	json       jsonInput
 }
 
@@ -38,6 +39,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
 	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
+	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 30d from now", o.setAt)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
@@ -68,6 +70,8 @@ func (o *pubOptions) validate() error {
 		return usagef("lines of JSON cannot be combined with --size or --key-separator")
 	case o.json.describes && o.json.namesFields():
 		return usagef("--ndjson has fixed names of fields: leave it out to name your own")
+	case o.delay != 0 && !o.at.IsZero():
+		return usagef("--at and --delay cannot be combined")
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
 	case len(o.key) > wire.MaxKeyLen:
@@ -188,15 +192,15 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 func pubAll(ctx context.Context, o *pubOptions, lines *pubLines, publish func(context.Context, client.Message) error, n *pubCounts) error {
 	begin := time.Now()
 	for more := true; more; more = lines.scan() {
-		m, err := lines.message()
-		if err != nil {
-			return err
-		}
 		if o.rate > 0 {
 			due := begin.Add(time.Duration(float64(n.sent.Load()) / o.rate * float64(time.Second)))
 			if err := sleepUntil(ctx, due); err != nil {
 				return err
 			}
+		}
+		m, err := lines.message() // after the pause, which --at must not count
+		if err != nil {
+			return err
 		}
 		if err := publish(ctx, m); err != nil {
 			return fmt.Errorf("message %d: %w", n.sent.Load()+1, err)

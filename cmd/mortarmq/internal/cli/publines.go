@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -100,7 +101,7 @@ func (l *pubLines) warnOfQuirk() {
 // message returns the message of the line.
 func (l *pubLines) message() (client.Message, error) {
 	o := l.o
-	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delay, Headers: o.headers}
+	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delayAt(time.Now()), Headers: o.headers}
 	if (o.text || o.json.used()) && !utf8.Valid(l.line) {
 		return m, usagef("line %d %s: convert the input with iconv", l.number, textfile.NotUTF8)
 	}

@@ -1,0 +1,69 @@
+package node
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// downtime measures for how long log time has stood still before an epoch of
+// this node (broker.md, "Delayed messages"). It reads this machine's clocks
+// alone: the monotonic one while the process lives, and the wall clock from its
+// last entry to its next start.
+//
+// The origin of an entry is the time at which this node appended it, less its
+// log time. It stays the same while log time runs, and moves by as much as log
+// time stands still. A follower appends an entry after it was made, so it may
+// measure too little, and never too much.
+type downtime struct {
+	known  bool
+	origin int64    // of the last entry, in ms of the monotonic clock
+	epoch  op.Epoch // the last one that this node has begun
+	millis int64    // before that epoch
+}
+
+// downtimeRounding is what the four readings of a measurement lose, in ms.
+const downtimeRounding = 3
+
+func monoMillis(now clock.Reading) int64 { return now.Mono.Sub(0).Millis() }
+
+// recoverDowntime takes the origin from the journal. The journal of a copy or
+// of a restored backup has none.
+func (n *Node) recoverDowntime() {
+	wall := int64(n.store.Origin())
+	n.downtime.known = wall != 0
+	n.downtime.origin = monoMillis(n.now) - (int64(n.now.Wall) - wall)
+}
+
+// measureDowntime is called before entries are appended. h is the last of them.
+func (n *Node) measureDowntime(h *op.Header) {
+	d, origin := &n.downtime, monoMillis(n.now)-int64(h.LogTime)
+	if n.replica.Leads() && h.Epoch == n.replica.Epoch() && h.Epoch != d.epoch {
+		d.epoch, d.millis = h.Epoch, 0
+		if d.known {
+			d.millis = origin - d.origin - downtimeRounding
+		}
+	}
+	d.known, d.origin = true, origin
+	if n.view.Settings().Version >= format.VersionFourth {
+		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(h.LogTime))))
+	}
+}
+
+// proposeDowntime is called when the node begins to serve. The op comes before
+// any publish of the epoch, which it would make due early, and before any
+// member, whose deferred messages it would move.
+func (n *Node) proposeDowntime() {
+	d := &n.downtime
+	if d.epoch != n.epoch || d.millis <= 0 || n.view.Settings().Version < format.VersionFourth || !n.view.HasDueTimes() {
+		return
+	}
+	// The bound is above the longest delay.
+	o := op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(d.millis, math.MaxUint32))}
+	if n.replica.Propose(&o) {
+		n.config.Coverage.Reach("node.downtime_counted")
+		n.refs.push(noRef)
+	}
+}

@@ -1,0 +1,58 @@
+package sim
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// wallSteps are the steps ahead that a node's wall clock has made since the
+// node last recorded it with an entry. A start cannot tell them from downtime.
+// All other steps must move no delay.
+type wallSteps struct {
+	ahead clock.Duration
+	// recordedBy is an entry that is appended after the last step; 0: not
+	// known.
+	recordedBy op.Number
+}
+
+func (s *wallSteps) add(by clock.Duration) {
+	if by > 0 {
+		s.ahead, s.recordedBy = s.ahead+by, 0
+	}
+}
+
+// afterTurn forgets the steps when the node has recorded its clock after them.
+func (s *wallSteps) afterTurn(n *simNode) {
+	if s.ahead == 0 || !n.process.Ready() {
+		return
+	}
+	if s.recordedBy != 0 && n.process.Applied() >= s.recordedBy {
+		*s = wallSteps{}
+		return
+	}
+	for i := range n.out.Disk {
+		r := &n.out.Disk[i]
+		if r.Kind != disk.KindWrite || r.Lane != disk.LaneJournal || s.recordedBy != 0 {
+			continue
+		}
+		// This write may repeat one from before the step. The next one does
+		// not.
+		if string(r.Buf[:4]) == format.JournalWriteMagic {
+			first, entries := binary.BigEndian.Uint64(r.Buf[24:]), binary.BigEndian.Uint32(r.Buf[36:])
+			s.recordedBy = op.Number(first) + op.Number(entries) // 0 without entries
+		}
+	}
+}
+
+// onStart tells the checker by how much delays may end early from now on.
+func (s *wallSteps) onStart(w *world) {
+	s.recordedBy = 0
+	if s.ahead > 0 {
+		w.rec.h.FalseDowntimes = append(w.rec.h.FalseDowntimes, checker.FalseDowntime{At: checker.Time(w.now), Length: checker.Time(s.ahead)})
+	}
+}
