@@ -33,6 +33,7 @@ type change struct {
 	group     op.GroupID // reset, delete
 	searches  []search   // reset to a time
 	sequences []uint64   // reset: the result of each partition's op
+	reset     resetPlan
 
 	partitions []uint16 // publish: where the message went, as in sequences
 
@@ -84,6 +85,7 @@ func (n *Node) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 	a.Refuse(c.code, c.message)
 	a.Sequences, a.Purged = c.sequences, c.purged
 	c.redrive.report(a)
+	n.reportReset(c, a)
 	a.Settings = c.settings
 	a.Partitions = c.partitions
 	return true
@@ -192,11 +194,11 @@ func (n *Node) changeApplied(id uint64, o *op.Op, res *machine.Result) {
 			return
 		}
 		switch o.Kind {
-		case op.KindGroupReset:
-			c.sequences[o.Partition] = uint64(res.Sequence)
 		case op.KindPublish:
 			c.partitions = []uint16{uint16(o.Partition)}
 			c.sequences = []uint64{uint64(res.Sequence)}
+		case op.KindGroupReset: // with kept messages, Skips lead to a later one
+			c.sequences[o.Partition] = max(c.sequences[o.Partition], uint64(res.Sequence))
 		case op.KindSet:
 			c.settings = n.inspector.Settings(o.Topic, o.Group)
 		case op.KindPurge:

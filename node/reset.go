@@ -1,8 +1,6 @@
 package node
 
 import (
-	"math"
-
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -24,9 +22,11 @@ func (n *Node) beginReset(q *waitingQuery, c *change, g machine.GroupView) {
 		return
 	}
 	c.sequences = make([]uint64, g.Partitions)
+	c.reset.partitions = make([]partitionPlan, g.Partitions)
 	if q.Reset.To != inspect.ResetToTime {
 		return
 	}
+	c.reset.since = int64(broker{n}.LogTime()) - (int64(n.now.Wall) - int64(min(q.Reset.Value, 1<<62)))
 	for p := range g.Partitions {
 		v, _ := n.view.Partition(g.Topic, op.PartitionID(p))
 		s := search{1, v.LastSeq + 1}
@@ -70,21 +70,28 @@ func (n *Node) continueSearches(q *waitingQuery, c *change, g machine.GroupView)
 	return done
 }
 
-// continueReset proposes one op per partition, all of them in one turn. So no
-// other op of the group comes between them in the log: when a member joins
-// first, all of them are refused, not some.
+// continueReset plans the reset, and then proposes it.
 func (n *Node) continueReset(q *waitingQuery, c *change) {
 	g, ok := n.view.Group(c.group)
-	if !ok || g.Name != q.Group {
+	switch {
+	case !ok || g.Name != q.Group:
 		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
-		return
+	case c.reset.begun:
+		if c.inFlight == 0 {
+			n.proposeSkips(c)
+		}
+	case q.Reset.To == inspect.ResetToTime && !n.continueSearches(q, c, g): // the end of a read is a turn
+	case n.planReset(q, c, g):
+		n.proposeReset(q, c, g)
 	}
-	if q.Reset.To == inspect.ResetToTime && !n.continueSearches(q, c, g) {
-		return // the end of a read is a turn
-	}
+}
+
+// proposeReset proposes one op per partition, all of them in one turn. So no
+// other op of the group comes between them in the log: when a member joins
+// first, all of them are refused, not some.
+func (n *Node) proposeReset(q *waitingQuery, c *change, g machine.GroupView) {
 	n.work.Visit(int(g.Partitions))
-	if code, why := n.sessions.AdmitReset(c.group); code != wire.CodeOK {
-		c.end(code, why)
+	if !n.admitReset(q, c) {
 		return
 	}
 	o := op.Op{Kind: op.KindGroupReset, Group: c.group}
@@ -92,25 +99,42 @@ func (n *Node) continueReset(q *waitingQuery, c *change) {
 		if !q.Reset.Partitions.Has(p) {
 			continue
 		}
-		o.Partition = op.PartitionID(p)
-		switch q.Reset.To {
-		case inspect.ResetToEarliest:
-			o.Sequence = 1
-		case inspect.ResetToLatest:
-			o.Sequence = math.MaxUint64
-		case inspect.ResetToSequence:
-			o.Sequence = op.Sequence(q.Reset.Value)
-		case inspect.ResetToTime:
-			o.Sequence = c.searches[p].low
-			if fault.On("reset_to_time_one_late") {
-				o.Sequence++
-			}
+		plan := &c.reset.partitions[p]
+		o.Partition, o.Sequence = op.PartitionID(p), plan.target
+		if q.Reset.To == inspect.ResetToTime && fault.On("reset_to_time_one_late") {
+			o.Sequence++
 		}
-		if q.Reset.DryRun {
+		if q.Reset.DryRun || len(plan.kept) > 0 {
 			c.sequences[p] = uint64(n.view.ResetSequence(g.Topic, o.Partition, o.Sequence))
-		} else if !n.proposeOrEnd(c, &o) {
+		}
+		if len(plan.kept) > 0 {
+			o.Sequence = plan.kept[0]
+		}
+		if !q.Reset.DryRun && !n.proposeOrEnd(c, &o) {
 			return
 		}
 	}
-	c.ended = true
+	c.reset.begun, c.ended = true, q.Reset.DryRun
+	if !c.ended {
+		n.proposeSkips(c)
+	}
+}
+
+// admitReset ends the change unless there is memory for the cursors and for the
+// kept messages.
+func (n *Node) admitReset(q *waitingQuery, c *change) bool {
+	kept := 0
+	for i := 0; i < len(c.reset.partitions) && !q.Reset.DryRun; i++ {
+		kept += len(c.reset.partitions[i].kept)
+	}
+	code, why := n.sessions.AdmitReset(c.group)
+	if code == wire.CodeOK {
+		code, why = n.sessions.ReserveKept(kept, c.reset.freed)
+	}
+	if code != wire.CodeOK {
+		c.end(code, why)
+		return false
+	}
+	c.reset.reserved = kept
+	return true
 }

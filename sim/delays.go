@@ -24,6 +24,7 @@ type delays struct {
 	asked        map[uint64]askedDelay // by payload
 	notDueBefore op.LogMillis          // until this log time, some acknowledged message is not due
 	dueBy        map[checker.Partition][]machine.Delayed
+	notBefore    map[checker.Partition][]machine.Delayed // of those with a delay
 }
 
 // askedDelay is the delay of a message, and the log time before its publish.
@@ -35,7 +36,7 @@ var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond
 func newDelays(p *plan.Plan) delays {
 	d := delays{
 		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal,
-		asked: map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{},
+		asked: map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{}, notBefore: map[checker.Partition][]machine.Delayed{},
 	}
 	for i := range p.Events {
 		switch e := &p.Events[i]; e.Kind.Name {
@@ -80,6 +81,27 @@ func (d *delays) onAcknowledged(h *checker.Publish) {
 		due := d.logTime + asked.delay
 		d.notDueBefore = max(d.notDueBefore, asked.at+asked.delay)
 		d.dueBy[h.Partition] = append(d.dueBy[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: due})
+		if asked.delay > 0 {
+			d.notBefore[h.Partition] = append(d.notBefore[h.Partition], machine.Delayed{Sequence: op.Sequence(h.Sequence), Due: asked.at + asked.delay})
+		}
+	}
+}
+
+// checkKept checks that a reset to a time has skipped no message that is not
+// due yet. Retention, a lost write or another reset may take one.
+func (o *operator) checkKept(j *job) {
+	w := o.w
+	if w.retained != nil || w.model.excusesLoss() || len(o.jobs) > 1 || !w.leader.serving() {
+		return
+	}
+	v := w.leader.process.Machine().View()
+	for _, b := range j.change.breaks {
+		for _, m := range w.delays.notBefore[b.Partition] {
+			skipped := v.Settled(j.change.groupID, op.PartitionID(b.Partition.Partition), m.Sequence)
+			if skipped && m.Due > w.delays.logTime && v.Settings().Version >= op.VersionFourth {
+				w.note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
+			}
+		}
 	}
 }
 

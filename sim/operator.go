@@ -280,6 +280,7 @@ func (o *operator) onAnswer(j *job, a *inspect.Answer) {
 		o.w.coverage.Reach("sim." + j.kind)
 		if j.change.since > 0 {
 			o.w.coverage.Reach("sim.reset_to_time")
+			o.checkKept(j)
 		}
 		if j.kind == "purge" {
 			o.w.rec.h.Purges[len(o.w.rec.h.Purges)-1].Return = checker.Time(o.w.now)

@@ -199,6 +199,12 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 		}
 	case op.KindAssign, op.KindRevoked:
 		s.checkMoves(v, o.Group)
+	case op.KindSkip:
+		if o.Ownership != 0 {
+			c.settle(o.Sequence)
+			break
+		}
+		fallthrough // it is part of a reset
 	case op.KindGroupReset, op.KindDrop: // these have judges of their own
 		c.copy(v, o.Group, o.Partition)
 	case op.KindGroupDelete:

@@ -61,7 +61,7 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 		if !to.Partitions.Has(uint16(p)) {
 			continue
 		}
-		body.Items = append(body.Items, PartitionSeq{Partition: uint16(p), Sequence: Uint64(seq)})
+		body.Items = append(body.Items, PartitionSeq{Partition: uint16(p), Sequence: Uint64(seq), Skipped: a.SkippedIn[p]})
 	}
 	reply(w, http.StatusOK, body)
 }

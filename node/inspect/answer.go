@@ -69,6 +69,7 @@ type Answer struct {
 	TooLarge bool
 
 	Sequences []uint64 // QueryGroupReset: per partition the sequence that is delivered next
+	SkippedIn []uint64 // and how many unsettled messages the group will not get
 	Redriven  uint64
 	Skipped   uint64 // dead letters that an earlier redrive has published back
 	Purged    uint64

@@ -82,6 +82,8 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.deliver(o, res)
 	case op.KindDefer:
 		m.deferRun(o, res)
+	case op.KindSkip:
+		m.skip(o, res)
 	case op.KindTick:
 	case op.KindDowntime:
 		m.delays.downtime += op.LogMillis(o.DelayMillis)

@@ -18,6 +18,7 @@ import (
 //	EpochStart    AllGroupsChanged
 //	Deliver       Count: how many of the run took effect
 //	Defer         Count, likewise
+//	Skip          Count: how many were skipped, without the kept ones
 //	Ack, Set      -
 //	Nack, Expire  Due, or Dead; Leave sets Dead if a message is dead by it
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence

@@ -24,6 +24,8 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 		return o.decodeDelivery(b)
 	case KindDeadLetter, KindRedrive:
 		return o.decodeRecord(b)
+	case KindSkip:
+		return o.decodeSkip(b)
 	case KindEpochStart:
 		return o.decodeSettings(b)
 	default:

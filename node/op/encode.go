@@ -38,6 +38,8 @@ func (o *Op) layoutSize() int {
 		return settleFixed
 	case KindDeadLetter, KindRedrive:
 		return recordFixed + len(o.Key) + len(o.Envelope) + len(o.Value)
+	case KindSkip:
+		return skipFixed + len(o.Name)
 	case KindEpochStart:
 		if o.Settings.Version > 0 {
 			return versionFixed
@@ -63,6 +65,8 @@ func (o *Op) appendLayout(b []byte) []byte {
 		return o.appendSettle(b)
 	case KindDeadLetter, KindRedrive:
 		return o.appendRecord(b)
+	case KindSkip:
+		return o.appendSkip(b)
 	case KindEpochStart:
 		return o.appendSettings(b)
 	default:

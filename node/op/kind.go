@@ -86,11 +86,16 @@ const (
 	// KindDowntime says that log time has stood still for DelayMillis before
 	// this epoch. Delays count that time. Since version 4.
 	KindDowntime
+	// KindSkip moves Group past the messages of Partition from Sequence to Cut,
+	// which it will not get. It defers those that Name lists (AppendKept). The
+	// ownership epoch is Ownership, or with 0 the group must have no members.
+	// Since version 4.
+	KindSkip
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {

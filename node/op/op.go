@@ -65,14 +65,14 @@ type Op struct {
 	DelayMillis uint32
 	Member      MemberID
 	Sequence    Sequence
-	Cut         Sequence // Trim: the last record of a segment, or 0
+	Cut         Sequence // Trim: the last record of a segment, or 0; Skip: the last message
 	Mutation    uint64   // metadata kinds: the mutation id that the op follows, 0: any
 	Delivery    DeliveryID
 	Ownership   OwnershipEpoch
 	ProducerID  uint64
 	ProducerSeq uint64
 	Timestamp   uint64 // Unix ms; raised by Apply to its predecessor's
-	Name        []byte // topic or group; Leave: suspects; Set: Overrides
+	Name        []byte // topic or group; Leave: suspects; Set: Overrides; Skip: kept sequences
 	Key         []byte
 	Value       []byte
 	Envelope    []byte // DeadLetter

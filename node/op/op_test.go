@@ -41,6 +41,12 @@ func drawOp(t *rapid.T) Op {
 		if k == KindRedrive && o.Cause == CauseElsewhere {
 			o.SetDestination(o.Topic, o.Partition)
 		}
+	case KindSkip:
+		_, o.Partition, o.Group = id()
+		o.Sequence, o.Cut, o.Ownership = Sequence(u64.Draw(t, "s")), Sequence(u64.Draw(t, "cut")), OwnershipEpoch(u64.Draw(t, "o"))
+		for range rapid.IntRange(0, 3).Draw(t, "kept") {
+			o.AppendKept(Sequence(u64.Draw(t, "k")))
+		}
 	case KindEpochStart:
 		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
 		if o.Settings.Version > 0 {

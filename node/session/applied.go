@@ -38,6 +38,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		}
 	case op.KindDefer:
 		s.groups.onDeferred(o, res)
+	case op.KindSkip:
+		s.delays.onOutcome(o.Kept(), res)
 	case op.KindAck:
 		s.deliveries.onSettled(o, res.Code == wire.CodeOK)
 	case op.KindNack, op.KindExpire:

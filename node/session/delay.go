@@ -44,6 +44,17 @@ func (e *env) dueTimes() int {
 // as much again as publishes, so that publishes are refused first.
 func (e *env) deferRoom() int { return 2*e.cfg.MaxDelayed - e.dueTimes() }
 
+// ReserveKept reserves due times for the messages that a reset keeps, or
+// returns why not. The reset frees some, and the outcome of each Skip ends the
+// reservation of its own. A negative number gives back what no Skip has taken.
+func (s *Sessions) ReserveKept(kept, freed int) (wire.Code, string) {
+	if kept > max(0, s.deferRoom()+freed) {
+		return wire.CodeQuotaExceeded, textDelayedMax
+	}
+	s.delays.proposed = max(0, s.delays.proposed+kept)
+	return wire.CodeOK, ""
+}
+
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.
 func (ts *topics) admitsDelay(r request) bool {
 	switch {

@@ -76,6 +76,8 @@ type GroupReset struct {
 type PartitionSeq struct {
 	Partition uint16 `json:"partition"`
 	Sequence  Uint64 `json:"sequence"`
+	// Skipped is how many unsettled messages a reset has taken from the group.
+	Skipped uint64 `json:"skipped"`
 }
 
 // Result is the body of the answer to a change that has no other results.

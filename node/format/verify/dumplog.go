@@ -118,6 +118,8 @@ func (d *dumper) op(o *op.Op) string {
 		}
 		return s + fmt.Sprintf(" delivery_max_attempts=%d retry_backoff_base_ms=%d retry_backoff_max_ms=%d partition_default_count=%d max_topics=%d producer_window_bytes=%d",
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
+	case op.KindSkip:
+		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
 	case op.KindSet:
 		return s + changesText(op.Overrides(o.Name))
 	case op.KindLeave, op.KindRevoked:

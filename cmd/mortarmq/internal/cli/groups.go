@@ -75,7 +75,7 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, p := range r.Items {
-		t.row(p.Partition, p.Sequence)
+		t.row(p.Partition, p.Sequence, p.Skipped)
 	}
 	return t.print()
 }

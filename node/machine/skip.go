@@ -1,0 +1,68 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const textResetCutShort = "a consumer joined or another reset came before this one was complete, so the group may get older messages: stop its consumers, and repeat the reset"
+
+// skip moves a cursor past messages that its group will not get, and defers the
+// kept ones among them. Skipped messages are neither delivered nor dropped, so
+// start moves, as in a reset (M5).
+func (m *Machine) skip(o *op.Op, res *Result) {
+	g := m.findSkipping(o, res)
+	if g == nil {
+		return
+	}
+	c := m.changeCursor(g, o.Partition)
+	if o.Sequence > c.next { // like a Deliver, it leaves no sequence out
+		return
+	}
+	skipTo := func(next op.Sequence) {
+		res.Count += uint64(next - c.next)
+		c.start += int64(next - c.next)
+		c.next = next
+	}
+	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
+	last := min(o.Cut, m.topics.lastSeq(g.topic, o.Partition))
+	for i := range o.Kept() {
+		// A Drop may have moved the cursor past the first ones.
+		if seq := o.KeptAt(i); c.next <= seq && seq <= last {
+			skipTo(seq)
+			m.delays.addDeferred(g, c, Delayed{seq, max(s.dueTime(seq), m.delayTime(), 1)})
+			c.next++
+		}
+	}
+	skipTo(max(c.next, last+1))
+	m.work.Visit(o.Kept())
+}
+
+// findSkipping returns the group of a Skip, or refuses. The owner of a
+// partition keeps its own count of what comes next, so only its own Skip may
+// move that.
+func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
+	if o.Ownership != 0 {
+		return m.checkOwnership(o, res)
+	}
+	switch g := m.groups.find(o.Group); {
+	case g == nil || uint16(o.Partition) >= g.partitions:
+		res.refuse(wire.CodeUnknownGroup, "no such group")
+	case g.memberCount > 0 || o.Sequence > g.cursor(o.Partition).next:
+		res.refuse(wire.CodeGroupMemberLimit, textResetCutShort)
+	default:
+		return g
+	}
+	return nil
+}
+
+// DeferredBelow returns how many messages below a sequence a group has
+// deferred.
+func (v View) DeferredBelow(id op.GroupID, p op.PartitionID, seq op.Sequence) int {
+	_, c := v.cursor(id, p)
+	if c == nil || c.deferred == nil {
+		return 0
+	}
+	v.m.work.Visit(len(c.deferred.bySeq.blocks) / blockMax)
+	return c.deferred.len() - c.deferred.bySeq.countFrom(uint64(seq))
+}
