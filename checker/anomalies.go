@@ -152,7 +152,7 @@ func pollOrder(x *index) (found []Finding) {
 		before, plain := got[k].highest(delay), got[k][0]
 		got[k][delay] = max(got[k][delay], d.Sequence)
 		next := max(plain, min(x.expiredTo[k.groupPartition], d.Sequence-1)) + 1 // without a delay, and not expired
-		for delay == 0 && delays[position{d.Partition, next}] > 0 {
+		for delay == 0 && (delays[position{d.Partition, next}] > 0 || x.isForAnother(k.groupPartition, next)) {
 			next++
 		}
 		switch {
@@ -195,7 +195,7 @@ func unseenMessages(x *index) (found []Finding) {
 			continue
 		}
 		for s := max(from, x.expiredTo[gp]+1); s <= b.LastSeq; s++ {
-			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] {
+			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] || x.isForAnother(gp, s) {
 				continue
 			}
 			if excused > 0 {
@@ -213,7 +213,7 @@ func unseenMessages(x *index) (found []Finding) {
 func (x *index) firstOwed(gp groupPartition, b *Counters) (from uint64, known bool) {
 	breaks := x.breaks[gp]
 	if len(breaks) == 0 || breaks[len(breaks)-1].Fresh {
-		return uint64(max(b.Start, 0)) + 1, true
+		return x.began(gp, b) + 1, true
 	}
 	next := breaks[len(breaks)-1].Next
 	return next, next > 0

@@ -133,6 +133,7 @@ type Record struct {
 	Attempts    uint32 // number of deliveries
 	MaxAttempts uint32 // of its group when it died; 0: History.MaxAttempts
 	Rejected    bool   // a consumer rejected it; otherwise its attempts were used up
+	OnlyGroup   string // it was redriven for this group alone; "": every group gets it
 }
 
 // Log is the final content of a partition. Records[i] has sequence i+1.

@@ -21,13 +21,13 @@ func atLeastOnce(x *index) (found []Finding) {
 			continue
 		}
 		var acked, maybe, never uint64
-		for s := uint64(max(b.Start, 0)) + 1; s <= b.LastSeq; s++ {
+		for s := x.began(gp, b) + 1; s <= b.LastSeq; s++ {
 			switch e := all[groupMessage{group: gp.group, position: position{gp.Partition, s}}]; {
 			case e != nil && e.acked:
 				acked++
 			case e != nil && e.maybeAcked:
 				maybe++
-			default:
+			case !x.isForAnother(gp, s):
 				never++
 			}
 		}

@@ -26,7 +26,7 @@ func redrives(x *index) (found []Finding) {
 			found = append(found, x.redrivenCopies(source, twin)...)
 		}
 	}
-	return append(found, x.redriveAnswers()...)
+	return slices.Concat(found, x.redriveAnswers(), deliveredToAnother(x))
 }
 
 // redrivenCopies compares how often the partition source holds each message

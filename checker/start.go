@@ -9,11 +9,15 @@ func groupStarts(x *index) (found []Finding) {
 	for _, gp := range x.partitions {
 		c, l := &x.h.Counters[x.lastCounters[gp]], x.logs[gp.Partition]
 		founders, madeBy := x.founders(gp)
+		began := x.began(gp, c)
+		if c.Start < 0 {
+			began = uint64(c.Start) // nothing explains it
+		}
 		explains := func(s Subscribe) bool {
 			if s.Latest {
-				return x.mayEndAt(gp.Partition, uint64(c.Start), s.Call, madeBy)
+				return x.mayEndAt(gp.Partition, began, s.Call, madeBy)
 			}
-			return uint64(c.Start) <= l.Trimmed
+			return began <= l.Trimmed
 		}
 		if l != nil && len(founders) > 0 && !slices.ContainsFunc(founders, explains) {
 			found = append(found, finding(PropertyStart, c.At, "group %s, %v: it began behind sequence %d, which none of its %d first SUBs explains", gp.group, gp.Partition, c.Start, len(founders)))

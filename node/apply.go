@@ -191,7 +191,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			settings = n.config.Settings
 		}
 		envelope := n.op.Envelope
-		if format.RecordKind(a.Kind) != format.RecordDeadLetter {
+		if format.RecordKind(a.Kind) != format.RecordDeadLetter && n.op.Cause != op.CauseFailedGroup {
 			envelope = nil // a redriven message comes back as it was published
 		}
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{

@@ -156,6 +156,9 @@ func (c *change) proposeRedrive(n *Node, q *waitingQuery, part op.PartitionID, s
 	if q.Letters.Some && !c.direct(n.view, &o) {
 		return false
 	}
+	if q.Letters.OnlyFailedGroup && r.to == 0 {
+		o.Cause, o.Envelope = op.CauseFailedGroup, rec.Envelope
+	}
 	switch code := n.propose(c, &o); code {
 	case wire.CodeOK:
 		n.work.Copy(rec.ContentSize())

@@ -28,6 +28,8 @@ func (c *change) checkSelection(view machine.View, l *inspect.Letters, twin mach
 	switch to, ok := view.TopicByName([]byte(l.To)); {
 	case view.Settings().Version < format.VersionOperable:
 		c.end(wire.CodeUnsupportedVersion, "selecting dead letters needs format version 3: upgrade all nodes of the cluster first")
+	case l.OnlyFailedGroup && view.Settings().Version < format.VersionFourth:
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a redrive for one group", format.VersionFourth))
 	case l.To == "":
 	case !ok:
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")

@@ -17,6 +17,7 @@ import (
 // one that is early.
 type delays struct {
 	used         bool                  // by the plan
+	skips        bool                  // it redrives for one group, and the others skip that
 	permille     int                   // of the messages get a random delay
 	left         int64                 // random delays: a small max_delayed lets few through in the time of a run
 	fastest      int64                 // rate of a clock, in permille
@@ -46,6 +47,8 @@ func newDelays(p *plan.Plan) delays {
 			d.permille = 0
 		case "publish":
 			d.used = d.used || e.Span("delay") > 0
+		case "redrive":
+			d.skips = d.skips || e.On("only_failed")
 		case "discard_topic":
 			d.used = d.used || e.On("read")
 		}
@@ -111,9 +114,13 @@ func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v)
 // lacksDueTimes reports whether groups may have to wait at a delayed message.
 func (l *lateWatch) lacksDueTimes() bool { return l.w.knobs.maxDelayed < 1<<20 }
 
-// mayBeDeferring reports whether first deliveries may wait for a Defer.
+// mayBeDeferring reports whether first deliveries may wait for a Defer, or the
+// applied state lacks a Skip.
 func (l *lateWatch) mayBeDeferring() bool {
-	return l.w.delays.used && (l.node.process.Pending() > 0 || l.lacksDueTimes())
+	if l.node.process.Pending() > 0 {
+		return l.w.delays.used || l.w.delays.skips
+	}
+	return l.w.delays.used && l.lacksDueTimes()
 }
 
 // missesFirst reports whether a partition has a message that is due and was

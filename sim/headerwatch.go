@@ -99,7 +99,7 @@ func (hw *headerWatch) onRecord(key contentKey, r *format.Record) {
 		hw.w.fail(PropertyHeaders, "%v: sequence %d has the headers %.80q, and was published with %.80q", key.partition, key.sequence, r.Headers, want)
 	}
 	e, err := format.DecodeEnvelope(r.Envelope)
-	if err != nil || hw.w.model.excusesLoss() {
+	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.model.excusesLoss() {
 		return
 	}
 	hw.checkText(&e)

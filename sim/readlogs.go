@@ -87,6 +87,7 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 		return
 	}
 	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
+	rec.OnlyGroup = string(r.OnlyGroup())
 	w.headers.onRecord(contentKey{l.Partition, uint64(r.Sequence), rec.Payload}, r)
 	if r.Kind == format.RecordDeadLetter {
 		e, err := format.DecodeEnvelope(r.Envelope)

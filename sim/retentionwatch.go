@@ -122,7 +122,7 @@ func (l *copiedLog) add(o *op.Op, a *machine.Append, now clock.Instant) {
 		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID, ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
 		Key: bytes.Clone(o.Key), Headers: bytes.Clone(o.Headers), Value: bytes.Clone(o.Value),
 	}
-	if rec.Kind == format.RecordDeadLetter {
+	if rec.Kind == format.RecordDeadLetter || o.Cause == op.CauseFailedGroup {
 		rec.Envelope = bytes.Clone(o.Envelope)
 	}
 	before, end := min(int(a.Sequence-1), len(l.records)), int64(rec.Size())

@@ -201,6 +201,7 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 		s.checkMoves(v, o.Group)
 	case op.KindSkip:
 		if o.Ownership != 0 {
+			s.n.w.coverage.Reach("sim.skipped_for_another")
 			c.settle(o.Sequence)
 			break
 		}

@@ -45,7 +45,7 @@ func (w *world) checkVersion(e *op.Entry) {
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
-		if o.Kind > op.KindDrop {
+		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup {
 			version = max(version, format.VersionFourth)
 		}
 		if len(o.Envelope) > 4 {

@@ -66,6 +66,18 @@ func (c *Client) RedriveTo(ctx context.Context, topic, to string, s Selection) (
 	return r, err
 }
 
+// RedriveToFailedGroup is like Redrive, but each message goes only to the group
+// that gave it up. The other groups of the topic skip it.
+func (c *Client) RedriveToFailedGroup(ctx context.Context, topic string, s Selection) (r api.Redriven, err error) {
+	req := s.request(topic, "redrive", "")
+	if len(req.query) == 0 {
+		req.path += selected
+	}
+	req.query.Set("only_failed_group", "true")
+	err = c.do(ctx, req, &r)
+	return r, err
+}
+
 // Purge discards dead letters. Time and errors are as for Redrive.
 func (c *Client) Purge(ctx context.Context, topic string, s Selection) (p api.Purged, err error) {
 	err = c.do(ctx, s.request(topic, "purge", ""), &p)

@@ -88,7 +88,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 }
 
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
-	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive, "to"); ok {
+	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive, "to", "only_failed_group"); ok {
 		reply(w, http.StatusOK, Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped})
 	}
 }

@@ -47,7 +47,7 @@ var openings = map[string]opening{
 	"POST /v1/groups/{name}/settings":       {rights: access.Operate, params: settingNames},
 	"DELETE /v1/groups/{name}":              {rights: access.Operate},
 	"POST /v1/dlq/{name}/redrive":           {rights: access.Operate},
-	"POST /v1/dlq/{name}/redrive/selected":  {rights: access.Operate, params: "group partition first last limit to"},
+	"POST /v1/dlq/{name}/redrive/selected":  {rights: access.Operate, params: "group partition first last limit to only_failed_group"},
 	"POST /v1/dlq/{name}/purge/selected":    {rights: access.Operate, params: "group partition first last limit"},
 	"POST /v1/dlq/{name}/purge":             {rights: access.Operate},
 }

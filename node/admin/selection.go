@@ -55,6 +55,10 @@ func selection(r *http.Request, more ...string) (l inspect.Letters, limit uint64
 		return l, 0, f
 	}
 	l, limit = inspect.Letters{Some: len(v) > 0, Group: v.Get("group"), To: v.Get("to")}, math.MaxUint64
+	l.OnlyFailedGroup = v.Has("only_failed_group")
+	if l.OnlyFailedGroup && (v.Get("only_failed_group") != "true" || l.To != "") {
+		return l, 0, badRequest("only_failed_group must be true or left out, and cannot be combined with to")
+	}
 	if l.Partitions, f = partitionList(v); f != nil {
 		return l, 0, f
 	}

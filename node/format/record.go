@@ -15,8 +15,8 @@ import (
 //	     0    4 record_len = 52 + key_len + value_len
 //	     4    4 CRC-32C of everything after this field
 //	     8    2 flags: bit 0 key present, bit 1 tombstone (reserved: refused),
-//	            bit 2 headers, bit 13 begins a segment, bit 14 version 3 or
-//	            later, rest 0
+//	            bit 2 headers, bit 3 for one group, bit 13 begins a segment,
+//	            bit 14 version 3 or later, rest 0
 //	    10    2 key_len
 //	    12    4 value_len: of all that follows the key
 //	    16    8 sequence; the first of a partition is 1
@@ -26,8 +26,8 @@ import (
 //	    48    4 leader_epoch
 //	    52    1 kind: 0 local, 1 quorum, 2 dead letter, 3 reserved
 //	    53    3 segment_max_bytes / 256, as the log had it; 0 in version 1
-//	    56      key, envelope (kind 2 alone: MMDL), with bit 2 headers_len (2)
-//	            and headers, value
+//	    56      key, envelope (MMDL; with kind 2 or bit 3), with bit 2
+//	            headers_len (2) and headers, value
 const RecordHeaderSize = 56
 
 // RecordBytesMax bounds a whole record in bytes: the largest value and key of
@@ -42,6 +42,10 @@ const RecordFlagKey uint16 = 1 << 0
 
 // recordFlagHeaders is in the encoding of a record with Headers.
 const recordFlagHeaders uint16 = 1 << 2
+
+// recordFlagOneGroup is in the encoding of a record that has an Envelope and is
+// no dead letter (since version 4).
+const recordFlagOneGroup uint16 = 1 << 3
 
 const headersLenSize = 2
 
@@ -98,7 +102,7 @@ type Record struct {
 	// applied: a multiple of SegmentMaxUnit, or 0 if the log did not say.
 	SegmentMax uint32
 	Key        []byte
-	Envelope   []byte // dead letters alone: an encoded Envelope
+	Envelope   []byte // an encoded Envelope: of a dead letter, or see OnlyGroup
 	Headers    []byte // as wire.Headers
 	Value      []byte
 }
@@ -128,9 +132,23 @@ func (r *Record) valueLen() int {
 // ContentSize returns the bytes of key, headers and value.
 func (r *Record) ContentSize() int { return len(r.Key) + len(r.Headers) + len(r.Value) }
 
+// OnlyGroup returns the name of the only group that gets the record, or nil if
+// every group does. Such a record was redriven for the group that gave it up,
+// and has kept its envelope.
+func (r *Record) OnlyGroup() []byte {
+	if r.Kind == RecordDeadLetter || len(r.Envelope) == 0 {
+		return nil
+	}
+	e, _ := DecodeEnvelope(r.Envelope)
+	return e.GroupName
+}
+
 func (r *Record) layoutFlags() (flags uint16) {
 	if r.First {
 		flags = recordFlagFirst
+	}
+	if r.Kind != RecordDeadLetter && len(r.Envelope) > 0 {
+		flags |= recordFlagOneGroup
 	}
 	if r.Older {
 		return flags | olderRecordFlags
@@ -163,8 +181,8 @@ func (r *Record) Append(b []byte) []byte {
 	if len(r.Key) > 0 && r.Flags&RecordFlagKey == 0 || r.Flags&^RecordFlagKey != 0 || r.Kind > RecordDeadLetter {
 		panic("format: a record with flags or a kind that contradict it")
 	}
-	if n, err := EnvelopeSize(r.Envelope); r.Kind == RecordDeadLetter && (err != nil || n != len(r.Envelope)) || r.Kind != RecordDeadLetter && len(r.Envelope) > 0 {
-		panic("format: a dead letter without its envelope, or an envelope without a dead letter")
+	if n, err := EnvelopeSize(r.Envelope); (r.Kind == RecordDeadLetter || len(r.Envelope) > 0) && (err != nil || n != len(r.Envelope)) {
+		panic("format: a dead letter without its envelope, or a malformed envelope")
 	}
 	be := binary.BigEndian
 	start := len(b)
@@ -243,6 +261,10 @@ func (r *Record) decode(b []byte) error {
 	if r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders; r.First {
 		r.Flags &^= recordFlagFirst
 	}
+	oneGroup := flags&recordFlagOneGroup != 0 && flags&recordFlagOperable != 0 && RecordKind(b[52]) != RecordDeadLetter
+	if oneGroup {
+		r.Flags &^= recordFlagOneGroup
+	}
 	r.Sequence = op.Sequence(be.Uint64(b[16:]))
 	r.ProducerID = be.Uint64(b[24:])
 	r.ProducerSeq = be.Uint64(b[32:])
@@ -259,7 +281,7 @@ func (r *Record) decode(b []byte) error {
 		r.Key = rest[:keyLen:keyLen]
 	}
 	rest = rest[keyLen:]
-	if r.Kind == RecordDeadLetter {
+	if r.Kind == RecordDeadLetter || oneGroup {
 		n, err := EnvelopeSize(rest)
 		if err != nil {
 			return ErrRecordFields

@@ -144,9 +144,10 @@ func (l Partitions) Fit(n uint16) bool { return len(l) == 0 || l[len(l)-1] < n }
 // Letters selects the dead letters of a redrive or a purge. The zero value
 // selects all.
 type Letters struct {
-	Some        bool   // must be set with any other field, and for a purge that Max limits
-	Group       string // the group that gave them up, or ""
-	Partitions  Partitions
-	First, Last uint64 // sequences in the twin; 0 is no bound
-	To          string // redrive: the topic that gets them, or "" for their source
+	Some            bool   // must be set with any other field, and for a purge that Max limits
+	Group           string // the group that gave them up, or ""
+	Partitions      Partitions
+	First, Last     uint64 // sequences in the twin; 0 is no bound
+	To              string // redrive: the topic that gets them, or "" for their source
+	OnlyFailedGroup bool   // redrive to their source: each is only for the group that gave it up
 }

@@ -27,7 +27,8 @@ func (m *Machine) mark(marks map[partitionKey]*letterRanges, o *op.Op, res *Resu
 	if r == nil {
 		r = &letterRanges{}
 	}
-	if (o.Cause == op.CauseSelected || o.Cause == op.CauseElsewhere) && len(r.ranges) >= selectedRangesMax && !r.has(s-1) && !r.has(s+1) {
+	selected := o.Cause == op.CauseSelected || o.Cause == op.CauseElsewhere || o.Cause == op.CauseFailedGroup
+	if selected && len(r.ranges) >= selectedRangesMax && !r.has(s-1) && !r.has(s+1) {
 		res.refuse(wire.CodeQuotaExceeded, textScattered)
 		return false
 	}

@@ -11,17 +11,18 @@ const (
 
 // Causes of Leave and Revoked, and reasons of the ops about dead letters.
 const (
-	CauseLeave     uint8 = iota // the member said so
-	CauseVanished               // its connection or session was lost: the lowest sequence of each partition is charged; no longer written
-	CauseStop                   // the broker closes: nothing is charged
-	CauseConfirmed              // Revoked: by CONTROL_ACK
-	CauseTimeout                // Revoked: the owner did not answer in time
-	CauseAttempts               // DeadLetter: attempts used up
-	CauseReject                 // DeadLetter: NACK reject
-	CauseSuspects               // Leave: its connection or session was lost; the suspects that the op names are charged
-	CauseSelected               // Redrive, Purge: this dead letter was selected, and those before it may stay live
-	CauseElsewhere              // Redrive: selected, and Envelope holds its Destination
-	CauseSeal                   // Trim: the active segment ends
+	CauseLeave       uint8 = iota // the member said so
+	CauseVanished                 // its connection or session was lost: the lowest sequence of each partition is charged; no longer written
+	CauseStop                     // the broker closes: nothing is charged
+	CauseConfirmed                // Revoked: by CONTROL_ACK
+	CauseTimeout                  // Revoked: the owner did not answer in time
+	CauseAttempts                 // DeadLetter: attempts used up
+	CauseReject                   // DeadLetter: NACK reject
+	CauseSuspects                 // Leave: its connection or session was lost; the suspects that the op names are charged
+	CauseSelected                 // Redrive, Purge: this dead letter was selected, and those before it may stay live
+	CauseElsewhere                // Redrive: selected, and Envelope holds its Destination
+	CauseSeal                     // Trim: the active segment ends
+	CauseFailedGroup              // Redrive: selected, and only for the group that its Envelope names; since version 4
 )
 
 // Reasons of Nack, as on the wire.

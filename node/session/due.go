@@ -131,6 +131,9 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 		return uint64(gp.passedBytes), true, true
 	}
 	rec, found := ps.broker.Record(topic, gp.part, seq)
+	if ps.isForAnother(gp, &rec) {
+		return 0, true, false // what follows it is not known
+	}
 	return uint64(ps.creditSize(gp.owner.conn, &rec)), found == LookupHit || found == LookupPending, found == LookupHit
 }
 

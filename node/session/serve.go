@@ -258,6 +258,12 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 			return skipPartition
 		}
 		gp.unreadable = 0
+		if d.Due == 0 && ps.isForAnother(gp, &rec) {
+			if next := ps.skipFirst(gp); next != proceed {
+				return next
+			}
+			continue
+		}
 		if next := ps.fits(gp, &rec); next != proceed {
 			return next
 		}

@@ -131,7 +131,8 @@ var operatorKinds = []*Kind{
 		What: "Dead letters of a topic are put back into it, or into another one.",
 		Args: selectionArgs(
 			Param{Name: "n", Unit: Count, Min: 1, Max: 1_000_000, Default: 100, What: "how many at a time"},
-			Param{Name: "to_next", Unit: Flag, Max: 1, What: "they go to the next topic of the plan"})},
+			Param{Name: "to_next", Unit: Flag, Max: 1, What: "they go to the next topic of the plan"},
+			Param{Name: "only_failed", Unit: Flag, Max: 1, What: "each is only for the group that gave it up"})},
 	{Name: "purge", About: Operator, Args: selectionArgs(), draw: (*generator).purge,
 		What: "Dead letters of a topic are deleted."},
 	{Name: "reset_group", About: Operator, draw: (*generator).resetGroups,

@@ -170,7 +170,7 @@ func changesText(changes op.Overrides) (text string) {
 
 // causeText returns the name of a cause of node/op.
 func causeText(c uint8) string {
-	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere"}
+	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere", "seal", "failed_group"}
 	if int(c) < len(names) {
 		return names[c]
 	}

@@ -11,13 +11,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // selectOptions are the flags of dlq redrive and dlq purge.
 type selectOptions struct {
 	admin.Selection
-	sequences string // as they were given
-	to        string
+	sequences       string // as they were given
+	to              string
+	onlyFailedGroup bool
 }
 
 // selectFlags refuses empty values and 0, which would select everything. A
@@ -44,6 +46,7 @@ func selectFlags(f *pflag.FlagSet, c *call) {
 func dlqRedriveFlags(f *pflag.FlagSet, c *call) {
 	selectFlags(f, c)
 	f.Func("to", "publish them to this `topic`, which must exist", setName(&c.values.(*selectOptions).to))
+	f.BoolVar(&c.values.(*selectOptions).onlyFailedGroup, "only-failed-group", false, "deliver each only to the group that gave it up; the other groups skip it")
 }
 
 func setName(name *string) func(string) error {
@@ -101,13 +104,35 @@ func (o *selectOptions) describe() string {
 
 func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
-	r, err := a.RedriveTo(ctx, c.args[0], o.to, o.Selection)
+	var r api.Redriven
+	var err error
+	switch {
+	case o.onlyFailedGroup && o.to != "":
+		return usagef("--only-failed-group and --to cannot be combined: a group reads one topic")
+	case o.onlyFailedGroup:
+		r, err = a.RedriveToFailedGroup(ctx, c.args[0], o.Selection)
+	default:
+		r, err = a.RedriveTo(ctx, c.args[0], o.to, o.Selection)
+	}
 	if err != nil {
 		return err
+	}
+	if r.Redriven > 0 && !o.onlyFailedGroup && o.to == "" {
+		c.warnOfOtherGroups(ctx, a, o.Group)
 	}
 	t := c.table()
 	t.row(r.Redriven, r.Skipped)
 	return t.print()
+}
+
+// warnOfOtherGroups warns if groups get redriven messages that they may have
+// handled already. failed is the selected group, or "".
+func (c *call) warnOfOtherGroups(ctx context.Context, a *admin.Client, failed string) {
+	topic := strings.TrimSuffix(c.args[0], ".dlq")
+	groups, _ := a.Groups(ctx, topic) // the redrive is done, with or without a warning
+	if len(groups) > 1 || len(groups) == 1 && failed != "" && groups[0].Group != failed {
+		fmt.Fprintf(c.Stderr, "mortarmq: warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; --only-failed-group has the others skip them\n", topic, plural(uint64(len(groups)), "group"))
+	}
 }
 
 func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {

@@ -1,0 +1,30 @@
+package checker
+
+// isForAnother reports whether a record was redriven for another group alone.
+func (x *index) isForAnother(gp groupPartition, sequence uint64) bool {
+	r := x.record(position{gp.Partition, sequence})
+	return r != nil && r.OnlyGroup != "" && r.OnlyGroup != gp.group
+}
+
+// began returns the sequence behind which a group began that was never reset.
+// Its start has risen by one for each record that it has skipped since.
+func (x *index) began(gp groupPartition, c *Counters) uint64 {
+	start := uint64(max(c.Start, 0))
+	for s := c.NextFirst - 1; c.NextFirst > 0 && s > 0 && s >= start && start > 0; s-- {
+		if x.isForAnother(gp, s) {
+			start--
+		}
+	}
+	return start
+}
+
+// deliveredToAnother finds messages that were redriven for one group, and
+// delivered to another.
+func deliveredToAnother(x *index) (found []Finding) {
+	for i := range x.h.Deliveries {
+		if d := &x.h.Deliveries[i]; x.isForAnother(groupPartition{d.Group, d.Partition}, d.Sequence) {
+			found = append(found, finding(PropertyRedrive, d.At, "group %s, %v: it got sequence %d, which was redriven for another group", d.Group, d.Partition, d.Sequence))
+		}
+	}
+	return found
+}
