@@ -219,6 +219,14 @@ type Expiry struct {
 // next start, At. The node takes it for downtime, which counts for delays.
 type FalseDowntime struct{ At, Length Time }
 
+// Shrink says that the broker has dropped the sequences up to To from the dedup
+// window of a producer.
+type Shrink struct {
+	Partition  Partition
+	ProducerID uint64
+	To         uint64
+}
+
 // History is the input of Check. Its slices are in the order of the calls, and
 // deliveries in the order of their arrival.
 type History struct {
@@ -234,6 +242,7 @@ type History struct {
 	Expiries   []Expiry
 
 	FalseDowntimes []FalseDowntime
+	Shrinks        []Shrink
 	// Poisons are the payloads that kill every consumer that handles them. In
 	// the groups of PoisonGroups every consumer marks its work as our client
 	// does, and nothing but poison costs attempts.
@@ -252,6 +261,17 @@ type History struct {
 	//
 	// Deprecated: Use Counters.
 	Books []Counters
+}
+
+// Shrunk reports whether the sequence of a publish has left its dedup window
+// because that has shrunk.
+func (h *History) Shrunk(p *Publish) bool {
+	for _, s := range h.Shrinks {
+		if s.Partition == p.Partition && s.ProducerID == p.ProducerID && p.ProducerSeq <= s.To {
+			return true
+		}
+	}
+	return false
 }
 
 // Generation returns how many breaks a partition of a group had had when it was

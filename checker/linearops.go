@@ -26,7 +26,7 @@ func chainOf(l *Log) []uint64 {
 // linearOps returns the operations of the model for one log, in the order of
 // their calls.
 func linearOps(x *index, l *Log, chain []uint64) []linearOp {
-	in := indexLog(l)
+	in := indexLog(x.h, l)
 	var ops []linearOp
 	for i := range x.h.Publishes {
 		if p := &x.h.Publishes[i]; p.Partition == l.Partition {
@@ -50,6 +50,7 @@ type producerSeq struct{ producer, seq uint64 }
 // logIndex finds messages and producers in a log. Its values are sequences of
 // records, except in lastSeq.
 type logIndex struct {
+	history     *History
 	byPayload   map[uint64]int
 	byProducer  map[producerSeq]int
 	firstRecord map[uint64]int    // the first record of a producer
@@ -57,8 +58,8 @@ type logIndex struct {
 }
 
 // indexLog returns the index of a log.
-func indexLog(l *Log) *logIndex {
-	in := &logIndex{byPayload: map[uint64]int{}, byProducer: map[producerSeq]int{}, firstRecord: map[uint64]int{}, lastSeq: map[uint64]uint64{}}
+func indexLog(h *History, l *Log) *logIndex {
+	in := &logIndex{history: h, byPayload: map[uint64]int{}, byProducer: map[producerSeq]int{}, firstRecord: map[uint64]int{}, lastSeq: map[uint64]uint64{}}
 	for i := range l.Records {
 		r := &l.Records[i]
 		if _, ok := in.byPayload[r.Payload]; ok { // a redriven dead letter, which no client published
@@ -162,7 +163,7 @@ func (in *logIndex) refusalLengths(p *Publish) (low, high int, ok bool) {
 		return first, high, true
 	case wire.CodeSeqExpired:
 		switch {
-		case p.ProducerSeq+wire.DedupWindow <= last:
+		case p.ProducerSeq+wire.DedupWindow <= last, in.history.Shrunk(p):
 			// It is below the window from some length on, and unknown before
 			// the producer's first record.
 			return 0, unbounded, true

@@ -220,6 +220,7 @@ func (n *Node) endTurn() {
 	out.Net = n.sessions.EndTurn(n.now, out.Net)
 	n.logSpace()
 	n.disk.report(n)
+	n.logProducers()
 	if n.phase == phaseServing && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
 		n.config.Coverage.Reach("node.ids_used_up")

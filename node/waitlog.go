@@ -5,6 +5,7 @@ import "github.com/mortarmq/mortarmq/clock"
 // waits decide when the node logs that it waits, or refuses, for a shortage.
 type waits struct {
 	journal, files, space waitLog
+	producers, share      waitLog
 	// What the log said last, so that it also says when it ends.
 	stalled, low bool
 }

@@ -71,6 +71,9 @@ func (s *shadow) configure(n *simNode, c *node.Config) {
 		if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
 			n.w.coverage.Reach("sim.producer_forgotten")
 		}
+		if o.Kind == op.KindShrinkWindow && res.Count > 0 {
+			n.w.onShrunk(o)
+		}
 		if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
 			s.groups = nil
 			return

@@ -45,7 +45,7 @@ func (w *world) checkVersion(e *op.Entry) {
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
-		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup {
+		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup || o.User != 0 {
 			version = max(version, format.VersionFourth)
 		}
 		if len(o.Envelope) > 4 {

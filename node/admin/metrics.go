@@ -62,6 +62,8 @@ var (
 	groupExpired   = counter("group_expired_total", "Messages that retention_force removed before the group had settled them.", "topic", "group")
 	quarantined    = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
+	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
+
 	lastOp          = gauge("journal_last_op", "Number of the last applied journal entry.")
 	flushedOp       = gauge("journal_flushed_op", "Number of the last journal entry known to be synced.")
 	pendingBytes    = gauge("journal_pending_bytes", "Bytes that are not yet synced to the journal.")
@@ -218,6 +220,7 @@ func (c scrape) journal(e emitter) {
 	e.put(groupsBytes, float64(c.s.Sessions.GroupBytes))
 	e.put(delayedUsed, float64(c.s.Sessions.DueTimes))
 	e.put(producers, float64(j.Producers))
+	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
 	e.put(producerBytes, float64(j.WindowBytes))
 	e.histogram(flushSeconds, &c.s.FlushMicros, 1e6)
 	e.histogram(batchBytes, &c.s.BatchBytes, 1)

@@ -15,7 +15,7 @@ func (m *Machine) Check() error {
 	if err := m.topics.check(); err != nil {
 		return err
 	}
-	if err := m.dedup.check(&m.topics, m.logTime); err != nil {
+	if err := m.dedup.check(&m.topics, m.logTime, m.settings.Version); err != nil {
 		return err
 	}
 	entries, live, memory := m.ledger.unfreed(), 0, uint64(0)
@@ -94,7 +94,10 @@ func (t *topicTable) check() error {
 	return nil
 }
 
-func (t *dedupTable) check(topics *topicTable, now op.LogMillis) error {
+func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) error {
+	if err := t.checkShares(); err != nil {
+		return err
+	}
 	n, runs, chunks, order, removed := 0, uint64(0), 0, uint64(0), 0
 	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
 		win := t.windows.at(w)
@@ -123,12 +126,35 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis) error {
 				}
 			}
 		}
-		if covered != uint64(win.covered) || covered != min(win.last, wire.DedupWindow) || win.newest.at(uint64(win.newest.count)) > p.last+1 {
+		if covered != uint64(win.covered) || !win.mayCover(covered, version) || win.newest.at(uint64(win.newest.count)) > p.last+1 {
 			return fmt.Errorf("machine: M4: window of %+v covers %d of %d", win.producerKey, covered, win.last)
 		}
 	}
 	if n != t.count || n+removed != len(t.index) || n+removed != t.windows.count || runs != t.runs || chunks != t.chunks.count {
 		return fmt.Errorf("machine: M4: %d windows of %d, %d removed, %d found, %d runs of %d, %d chunks of %d", n, t.count, removed, len(t.index), runs, t.runs, chunks, t.chunks.count)
+	}
+	return nil
+}
+
+// checkShares checks what the windows of each user are counted to cost.
+func (t *dedupTable) checkShares() error {
+	want := map[uint32]uint64{}
+	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
+		win := t.windows.at(w)
+		if win.user == 0 {
+			continue
+		}
+		want[win.user] += dedupWindowCost
+		for c := win.head; c != 0; c = t.chunks.at(c).next {
+			want[win.user] += uint64(t.chunks.at(c).end-t.chunks.at(c).head) * runCost
+		}
+	}
+	same := len(want) == len(t.shares)
+	for user, cost := range want { // order-free: all must be equal
+		same = same && t.shares[user] == cost
+	}
+	if !same {
+		return fmt.Errorf("machine: M4: the shares of %d users are counted wrongly", len(want))
 	}
 	return nil
 }

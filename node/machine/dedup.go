@@ -30,8 +30,9 @@ type producerKey struct {
 // which records they became. Its runs are, in rising order, those in its chunks
 // and then newest.
 //
-// Invariants: covered is the sum of the counts of all runs, and min(last,
-// wire.DedupWindow); no count is 0.
+// Invariants: covered is the sum of the counts of all runs, and at most
+// min(last, wire.DedupWindow); no count is 0. It is less only after a
+// ShrinkWindow.
 type dedupWindow struct {
 	producerKey
 	last         uint64 // the producer sequence that was accepted last
@@ -40,6 +41,8 @@ type dedupWindow struct {
 	active       op.LogMillis // when that was
 	head, tail   uint32       // chunks, oldest first
 	covered      uint16
+	young        youngCounts
+	user         uint32 // whose share it takes; 0: nobody's
 	older, newer uint32 // neighbours by order, among all windows
 	prev, next   uint32 // neighbours in the partition
 	saved        uint32 // the checkpoint that needs nothing more of it
@@ -53,10 +56,11 @@ type dedupTable struct {
 	index   map[producerKey]uint32
 	windows slab[dedupWindow]
 	chunks  slab[runChunk]
-	count   int              // windows
-	runs    uint64           // in the chunks of all windows
-	removed removals[uint32] // first windows of deleted partitions
-	accepts uint64           // publishes with a producer id
+	count   int               // windows
+	runs    uint64            // in the chunks of all windows
+	removed removals[uint32]  // first windows of deleted partitions
+	accepts uint64            // publishes with a producer id
+	shares  map[uint32]uint64 // the cost of each user's windows, until they are freed
 	oldest  uint32
 	newest  uint32
 
@@ -113,9 +117,15 @@ func (t *dedupTable) find(win *dedupWindow, back uint64) (op.Sequence, op.Epoch)
 }
 
 // fits reports whether the window w, 0 for a new one, can take next, a run of
-// one record. A new producer must fit into the budget. A known one may need
-// another run; that is refused only when the windows take twice the budget.
-func (t *dedupTable) fits(w uint32, next run, budget uint64) bool {
+// one record. A new producer must fit into the budget, which from version 4 on
+// has room for runs beside it. A known one may need another run; that is
+// refused only when the windows take twice the budget.
+func (t *dedupTable) fits(w uint32, next run, s *op.Settings) bool {
+	budget := s.ProducerWindowBytes
+	if w == 0 && s.Version >= op.VersionFourth {
+		forIDs, forAll := t.room(budget)
+		return min(forIDs, forAll) >= dedupWindowCost
+	}
 	if w == 0 {
 		return t.cost()+dedupWindowCost <= budget
 	}
@@ -128,14 +138,15 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 	if w == 0 {
 		var win *dedupWindow
 		w, win = t.windows.get()
-		*win = dedupWindow{producerKey: producerKey{o.ProducerID, o.Topic, o.Partition}, saved: t.checkpoint.generation}
+		*win = dedupWindow{producerKey: producerKey{o.ProducerID, o.Topic, o.Partition}, user: o.User, saved: t.checkpoint.generation}
 		t.index[win.producerKey] = w
+		t.charge(win.user, dedupWindowCost)
 		t.link(p, w)
 	} else {
 		t.checkpoint.saveWindow(t, w)
 		t.unlinkOrder(w)
 	}
-	win := t.windows.at(w)
+	win, runs := t.windows.at(w), t.runs
 	if win.newest.joins(r) {
 		win.newest.count++
 	} else {
@@ -148,6 +159,8 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 	if win.covered > wire.DedupWindow {
 		t.dropOldest(p, win)
 	}
+	t.charge(win.user, int64(t.runs-runs)*runCost)
+	win.young.add(win.active, now)
 	win.last = o.ProducerSeq
 	t.accepts++
 	win.order, win.active = t.accepts, now
@@ -193,6 +206,7 @@ func (t *dedupTable) free(w uint32) (chunks int, runs uint32) {
 		t.chunks.put(c)
 		c = next
 	}
+	t.charge(win.user, -dedupWindowCost-int64(runs)*runCost)
 	t.unlinkOrder(w)
 	delete(t.index, win.producerKey)
 	t.windows.put(w)
@@ -241,8 +255,8 @@ func (t *dedupTable) unlinkOrder(w uint32) {
 // the longest idle one first, until it returns false. There are some only while
 // less than an eighth of the budget is left.
 func (m *Machine) forgetCandidates(now op.LogMillis, yield func(ProducerView) bool) {
-	t, budget := &m.dedup, m.settings.ProducerWindowBytes
-	if t.cost() <= budget-budget/8 {
+	t := &m.dedup
+	if !m.dedupIsTight() {
 		return
 	}
 	for n := t.oldest; n != 0; n = t.windows.at(n).newer {

@@ -77,7 +77,7 @@
 //	M2  Topic ids are given in pairs, rise, and are never reused.
 //	M3  A partition's sequences are 1, 2, 3 ... and its timestamps never fall.
 //	M4  A dedup window covers the last min(accepted, 1024) sequences of its
-//	    producer, without a hole.
+//	    producer, without a hole. ShrinkWindow leaves fewer, but one at least.
 //	M5  LastSeq - Start = Delivered + Dropped + Unsettled, DLQ + Quarantined
 //	    <= Dropped, for every (group, partition), after every op.
 //	M6  Every entry of the ledger lies between Floor and NextFirst. There are

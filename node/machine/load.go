@@ -60,13 +60,13 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 		case tagTrimmed:
 			l.got[PieceLog][0]++
 			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1})
-		case tagDedupWindow:
+		case tagDedupWindow, tagDedupWindowUser:
 			l.got[PieceLog][1]++
 			if fault.On("dedup_lost_at_restart") {
 				r.b = nil
 				return nil
 			}
-			return l.dedupWindow(r)
+			return l.dedupWindow(r, tag == tagDedupWindowUser)
 		case tagDelayed:
 			l.got[PieceLog][1]++
 			return l.delayed(r)
@@ -153,8 +153,12 @@ func (l *loader) partition(r *reader, f front) error {
 	return nil
 }
 
-func (l *loader) dedupWindow(r *reader) error {
+func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	table := &l.m.dedup
+	user, runs := uint32(0), table.runs
+	if hasUser {
+		user = r.u32()
+	}
 	producer := r.u64()
 	id, p := r.ids()
 	key := producerKey{producer, op.TopicID(id), p}
@@ -164,7 +168,7 @@ func (l *loader) dedupWindow(r *reader) error {
 	}
 	part := l.m.partitionForAppend(t, 0, partitionKey{key.topic, p})
 	n, w := table.windows.get()
-	*w = dedupWindow{producerKey: key}
+	*w = dedupWindow{producerKey: key, user: user}
 	w.last, w.order, w.active = r.u64(), r.u64(), op.LogMillis(r.u64())
 	covered := uint64(0)
 	for range r.u16() {
@@ -178,10 +182,12 @@ func (l *loader) dedupWindow(r *reader) error {
 		w.newest = x
 		covered += uint64(x.count)
 	}
-	if covered != min(w.last, wire.DedupWindow) || covered == 0 {
+	if !w.mayCover(covered, l.m.settings.Version) {
 		return damaged("window of producer %d in partition %d of topic %d covers %d", producer, p, id, covered)
 	}
 	w.covered = uint16(covered)
+	w.young.this = w.covered
+	table.charge(user, dedupWindowCost+int64(table.runs-runs)*runCost)
 	table.index[key] = n
 	table.link(part, n)
 	l.windows = append(l.windows, n)

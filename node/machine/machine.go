@@ -60,6 +60,7 @@ func (m *Machine) Reset() {
 	m.delays.schedules = make(map[partitionKey]*schedule)
 	m.delays.history = dueHistory{schedules: make(map[partitionKey]*pastSchedule), limit: dueHistoryMax}
 	m.dedup.index = make(map[producerKey]uint32)
+	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.settings = withDefaults(op.Settings{})
 }
@@ -103,6 +104,8 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.trim(o, res)
 	case op.KindDrop:
 		m.drop(o, res)
+	case op.KindShrinkWindow:
+		m.shrinkWindow(o, res)
 	case op.KindForgetProducer:
 		m.forgetProducer(o, res)
 	default:

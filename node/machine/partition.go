@@ -71,7 +71,7 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 	switch d.Verdict {
 	case VerdictNew:
 		next := run{m.topics.lastSeq(o.Topic, o.Partition) + 1, m.epoch, 1}
-		if !m.dedup.fits(w, next, m.settings.ProducerWindowBytes) {
+		if !m.dedup.fits(w, next, &m.settings) {
 			res.refuse(wire.CodeQuotaExceeded, "too many producers are active: the memory for their deduplication windows is used up")
 			return 0, false
 		}

@@ -17,6 +17,7 @@ import (
 //	trimmed       trimmed 8, sealed 1, and then as a partition
 //	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
 //	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
+//	with user     user 4, and then as a dedup window
 //	log end       partitions 8, dedup windows 8
 //	cursor        group 2, partition 2, next 8, start 8, delivered 8, dropped 8,
 //	              dlq 8, quarantined 8, retries 8, entries 4
@@ -45,6 +46,7 @@ const (
 	tagDeferred
 	tagTrimmed
 	tagLogHeaderDowntime
+	tagDedupWindowUser
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -99,6 +101,10 @@ func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) [
 
 func (t *dedupTable) appendWindow(b []byte, w *dedupWindow) []byte {
 	b, at := beginRecord(b, tagDedupWindow)
+	if w.user != 0 {
+		b[at] = tagDedupWindowUser
+		b = putU32(b, w.user)
+	}
 	b = putU64(b, w.producer)
 	b = putU16(putU16(b, uint16(w.topic)), uint16(w.partition))
 	b = putU64(putU64(b, w.last), w.order)

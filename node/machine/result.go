@@ -24,6 +24,7 @@ import (
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before
 //	Purge         Count: how many became purged
+//	ShrinkWindow  Count: how many sequences it dropped
 //	Trim          Sequence: the last record that is gone; Cut
 //	Drop          Sequence: how far it came; Count: how many expired
 //	GroupReset    Sequence: what is delivered next

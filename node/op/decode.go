@@ -19,7 +19,7 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return o.decodeDelay(o.decodePublish(b))
+		return o.decodeUser(o.decodeDelay(o.decodePublish(b)))
 	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime:
 		return o.decodeDelivery(b)
 	case KindDeadLetter, KindRedrive:
@@ -150,7 +150,7 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 		return nil, errOp
 	}
 	switch o.Kind {
-	case KindForgetProducer:
+	case KindForgetProducer, KindShrinkWindow:
 		o.ProducerID = be.Uint64(b[16:])
 	case KindTrim:
 		o.Cut = Sequence(be.Uint64(b[16:]))

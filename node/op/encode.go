@@ -31,7 +31,7 @@ func (o *Op) layoutSize() int {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize()
+		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize() + o.userSize()
 	case KindDeliver, KindDefer:
 		return deliverFixed
 	case KindAck, KindNack, KindExpire, KindDowntime:
@@ -58,7 +58,7 @@ func (o *Op) appendLayout(b []byte) []byte {
 	b = append(b, byte(o.Kind), o.Flags)
 	switch o.Kind {
 	case KindPublish:
-		return o.appendDelay(o.appendPublish(b))
+		return o.appendUser(o.appendDelay(o.appendPublish(b)))
 	case KindDeliver, KindDefer:
 		return o.appendDeliver(b)
 	case KindAck, KindNack, KindExpire, KindDowntime:

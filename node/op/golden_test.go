@@ -38,6 +38,7 @@ func samples() []Op {
 		{Kind: KindDeliver, Group: 3, Partition: 2, Count: 10, Sequence: 4, Delivery: 5, Ownership: 6},
 		{Kind: KindDefer, Group: 3, Partition: 2, Count: 10, Sequence: 4, Ownership: 6},
 		{Kind: KindTick},
+		{Kind: KindShrinkWindow, Topic: 1, Partition: 2, ProducerID: 7, Sequence: 4},
 		{Kind: KindSkip, Group: 3, Partition: 2, Sequence: 4, Cut: 9, Ownership: 6, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
 		{Kind: KindDowntime, DelayMillis: 16_000},
 		{Kind: KindAck, Group: 3, Partition: 2, Sequence: 4, Delivery: 5, Ownership: 6},

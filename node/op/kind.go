@@ -91,11 +91,15 @@ const (
 	// ownership epoch is Ownership, or with 0 the group must have no members.
 	// Since version 4.
 	KindSkip
+	// KindShrinkWindow drops the producer sequences up to Sequence from the
+	// dedup window of ProducerID in Partition of Topic, but never its last one.
+	// Since version 4.
+	KindShrinkWindow
 
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {

@@ -6,6 +6,7 @@ const (
 	FlagDelay                       // Nack: DelayMillis replaces the backoff; Publish: it has DelayMillis
 	FlagKey                         // Publish, DeadLetter, Redrive: a key is present
 	FlagQuorum                      // Publish: committed by a majority of several
+	FlagUser                        // Publish: it has User; since version 4
 	flagsEnd
 )
 
@@ -64,6 +65,7 @@ type Op struct {
 	Group       GroupID
 	Count       uint32
 	DelayMillis uint32
+	User        uint32 // Publish: whose share a new dedup window takes
 	Member      MemberID
 	Sequence    Sequence
 	Cut         Sequence // Trim: the last record of a segment, or 0; Skip: the last message

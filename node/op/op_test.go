@@ -21,6 +21,9 @@ func drawOp(t *rapid.T) Op {
 		if o.Flags&FlagDelay != 0 {
 			o.DelayMillis = rapid.Uint32().Draw(t, "delay")
 		}
+		if o.Flags&FlagUser != 0 {
+			o.User = rapid.Uint32().Draw(t, "user")
+		}
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Value = raw("key", 40), raw("value", 300)
@@ -58,7 +61,7 @@ func drawOp(t *rapid.T) Op {
 		o.Sequence = Sequence(u64.Draw(t, "s"))
 		o.Mutation = u64.Draw(t, "mutation")
 		switch k {
-		case KindForgetProducer:
+		case KindForgetProducer, KindShrinkWindow:
 			o.ProducerID = u64.Draw(t, "pid")
 		case KindTrim:
 			o.Cut = Sequence(u64.Draw(t, "cut"))

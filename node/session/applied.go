@@ -20,6 +20,9 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	switch o.Kind {
 	case op.KindPublish:
 		s.conns.input.onOutcome(o)
+		if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
+			s.topics.onWindowOutcome(o, res)
+		}
 		if o.DelayMillis > 0 {
 			s.delays.onOutcome(1, res)
 		}
@@ -55,7 +58,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
 			s.members.onTopicDeleted(res.TopicID)
 		}
-	case op.KindForgetProducer:
+	case op.KindForgetProducer, op.KindShrinkWindow:
 		if o.Topic == 0 {
 			break // the barrier of a backup
 		}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -21,6 +22,34 @@ func (ts *topics) forgetProducers() {
 			return // a later turn tries again
 		}
 		if ts.forgetting++; ts.forgetting == forgetMax {
+			return
+		}
+	}
+}
+
+// A round over all dedup windows looks at shrinkLooks in a turn, and is
+// followed by a pause.
+const (
+	shrinkLooks = 256
+	shrinkPause = clock.Second
+)
+
+// shrinkWindows proposes that old sequences are dropped from dedup windows, if
+// their memory is nearly used and no producer can be forgotten. Publishes bring
+// the turns for it.
+func (ts *topics) shrinkWindows() {
+	if ts.forgetting > 0 || ts.now < ts.shrinkAt {
+		return
+	}
+	const looksPerCall = 8
+	for range shrinkLooks / looksPerCall {
+		var found bool
+		ts.shrinkPlace, found = ts.view.NextToShrink(ts.shrinkPlace, looksPerCall, ts.broker.LogTime(), &ts.proposal)
+		if found && ts.propose(Ref{}) == wire.CodeOK { // otherwise the next round finds it
+			ts.forgetting++
+		}
+		if ts.shrinkPlace == 0 {
+			ts.shrinkAt = ts.now.Add(shrinkPause)
 			return
 		}
 	}

@@ -56,6 +56,9 @@ func (ts *topics) publish(r request, payload []byte) {
 		r.refuse(wire.CodeRateLimited, textUserRate)
 		return
 	}
+	if !ts.admitsProducer(r, &m) {
+		return
+	}
 	if m.DelayMillis > 0 && !ts.admitsDelay(r) || !ts.admit(r, &m) {
 		return
 	}
@@ -82,6 +85,10 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if ts.cfg.Quorum {
 		o.Flags |= op.FlagQuorum
 	}
+	if id := ts.shareOf(r, m); id != 0 && m.ProducerSeq == 1 { // it makes a window
+		o.Flags |= op.FlagUser
+		o.User = id
+	}
 	switch code := ts.propose(r.ref()); code {
 	case wire.CodeOK:
 		r.c.conns.input.onProposed(o)
@@ -90,6 +97,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 		}
 		if m.DelayMillis > 0 {
 			ts.delays.proposed++
+		}
+		if o.User != 0 {
+			ts.shares.proposed++
 		}
 	case wire.CodeInternal:
 		r.refuse(code, ts.broker.Unreadable(o.Topic, part, 0))

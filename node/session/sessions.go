@@ -117,6 +117,7 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.quota.declaring, s.quota.joining = reserved{}, reserved{}
 	s.conns.endEpoch()
 	s.topics.forgetting = 0
+	s.topics.shares.proposed = 0
 	s.delays = delays{}
 	s.deadLetters.reset()
 	s.deliveries.reset()

@@ -18,12 +18,13 @@ type Stats struct {
 	GroupBytes    uint64 // memory of all groups
 	DueTimes      int    // used of MaxDelayed
 
-	Refused        uint64 // connections turned away
-	Messages       uint64 // MSG sent
-	Expired        uint64 // leases that ended
-	Silenced       uint64 // members given up because they were silent
-	Unreadable     uint64 // records that could not be read when they were due
-	DeliverRefused uint64 // Deliver ops without effect
+	Refused          uint64 // connections turned away
+	Messages         uint64 // MSG sent
+	Expired          uint64 // leases that ended
+	Silenced         uint64 // members given up because they were silent
+	Unreadable       uint64 // records that could not be read when they were due
+	ProducersRefused uint64 // publishes, for the memory of dedup windows
+	DeliverRefused   uint64 // Deliver ops without effect
 	// Rejected counts ERR frames by code. It is borrowed until the next turn.
 	Rejected map[wire.Code]uint64
 }

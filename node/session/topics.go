@@ -13,8 +13,12 @@ import (
 type topics struct {
 	*env
 	list       []topic // by topic id
-	forgetting int     // producers that ops in the log's queue forget
+	forgetting int     // producers that ops in the log's queue forget, or shrink
 	wakes      wakes
+	shares     shares
+
+	shrinkPlace uint32        // where the round over the dedup windows goes on
+	shrinkAt    clock.Instant // when the next one may begin
 }
 
 type topic struct {

@@ -80,6 +80,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.proposeAgain()
 		s.topics.continueWakes()
 		s.topics.forgetProducers()
+		s.topics.shrinkWindows()
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueChangeover()
 	}

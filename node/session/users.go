@@ -37,6 +37,7 @@ type account struct {
 type connUser struct {
 	*access.Login
 	account     *account
+	shareID     uint32
 	publishesTo op.TopicID // the last topic that a PUB was permitted for
 }
 
@@ -101,7 +102,7 @@ func (c *conn) setUser(l *access.Login) {
 		c.user = nil
 	}
 	if l != nil {
-		c.user = &connUser{Login: l, account: c.conns.users.accountOf(l.User)}
+		c.user = &connUser{Login: l, account: c.conns.users.accountOf(l.User), shareID: shareID(l.Name)}
 		c.user.account.connections++
 	}
 }

@@ -104,7 +104,7 @@ func (d *dumper) op(o *op.Op) string {
 		{"flags", uint64(o.Flags)}, {"topic", uint64(o.Topic)}, {"partitions", uint64(o.Partitions)}, {"group", uint64(o.Group)},
 		{"member", uint64(o.Member)}, {"sequence", uint64(o.Sequence)}, {"count", uint64(o.Count)}, {"delivery", uint64(o.Delivery)},
 		{"ownership", uint64(o.Ownership)}, {"delay_ms", uint64(o.DelayMillis)}, {"reason", uint64(o.Reason)}, {"start", uint64(o.StartPolicy)},
-		{"producer", o.ProducerID}, {"producer_seq", o.ProducerSeq}, {"time", o.Timestamp},
+		{"producer", o.ProducerID}, {"producer_seq", o.ProducerSeq}, {"user", uint64(o.User)}, {"time", o.Timestamp},
 	} {
 		if f.value != 0 {
 			s += " " + f.name + "=" + strconv.FormatUint(f.value, 10)
@@ -132,7 +132,7 @@ func (d *dumper) op(o *op.Op) string {
 		} else if len(o.Envelope) > 0 {
 			s += " " + d.envelope(o.Envelope)
 		}
-	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop:
+	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindShrinkWindow, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop:
 		s += " partition=" + strconv.Itoa(int(o.Partition))
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)

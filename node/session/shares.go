@@ -1,0 +1,73 @@
+package session
+
+import (
+	"hash/crc32"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// shares keeps one user from taking all memory of the dedup windows (broker.md,
+// "Producers").
+type shares struct {
+	proposed int // windows of users that ops in the log's queue will make
+
+	// The last publish that was refused for that memory, until the node takes
+	// it.
+	refused     bool
+	refusedUser string // over its share; "": the memory is used up
+}
+
+const textOverShare = "too many producers of this user are active: its share of the memory for deduplication windows is used up; reuse producer ids"
+
+// shareID returns the number under which the log knows a user. It is never 0.
+// Two names with the same number have one share.
+func shareID(name string) uint32 { return max(1, crc32.Checksum([]byte(name), op.Castagnoli)) }
+
+// shareOf returns whose share a PUB takes, 0 for nobody's.
+func (ts *topics) shareOf(r request, m *wire.Pub) uint32 {
+	if r.c.user == nil || m.ProducerID == 0 || ts.view.Settings().Version < format.VersionFourth {
+		return 0
+	}
+	return r.c.user.shareID
+}
+
+// admitsProducer reports whether a PUB that is no repeat is within the share of
+// its user, or else refuses it.
+func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
+	id := ts.shareOf(r, m)
+	if id == 0 || !ts.view.OverShare(id, m.ProducerSeq == 1, ts.shares.proposed) {
+		return true
+	}
+	ts.onNoWindow(r.c.user.Name)
+	r.refuse(wire.CodeQuotaExceeded, textOverShare)
+	return false
+}
+
+// onWindowOutcome is called with the outcome of a Publish that was to make a
+// user's window, or that Apply has refused for lack of memory.
+func (ts *topics) onWindowOutcome(o *op.Op, res *machine.Result) {
+	if o.User != 0 && res.Code != wire.CodeQuorumLost { // another outcome follows that one
+		ts.shares.proposed = max(0, ts.shares.proposed-1)
+	}
+	if res.Code == wire.CodeQuotaExceeded {
+		ts.onNoWindow("")
+	}
+}
+
+func (ts *topics) onNoWindow(user string) {
+	ts.shares.refused = true
+	ts.shares.refusedUser = user
+	ts.stats.ProducersRefused++
+}
+
+// TakeProducerRefusal reports whether a publish was refused for the memory of
+// the dedup windows since the last call. user is over its share, or "" if the
+// memory is used up.
+func (s *Sessions) TakeProducerRefusal() (user string, ok bool) {
+	k := &s.topics.shares
+	ok, k.refused = k.refused, false
+	return k.refusedUser, ok
+}
