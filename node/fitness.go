@@ -112,15 +112,21 @@ func (n *Node) handOverIfUnfit() {
 	if why == "" || c.handover.active || n.now.Mono < c.fitness.handoverAt {
 		return
 	}
+	// The follower that is furthest: the other one may need entries that this
+	// node's disk does not give.
+	best, flushed := uint16(0), op.Number(0)
 	for place, p := range c.peers {
 		// A leader cannot switch to repaired segments: any follower will do.
 		whole := !c.fitness.damaged[place] || n.catchUp.repair.mender.Ready()
-		if whole && !c.watches[place].lagging && n.beginHandover(p.ID) {
-			n.config.Coverage.Reach(state)
-			n.logf(LevelWarn, "%s: node %d is to lead", why, p.ID)
-			c.fitness.handoverAt = n.now.Mono.Add(unfitHandoverEvery)
-			return
+		has := n.replica.Progress(place).Flushed
+		if whole && n.counts(place) && !c.watches[place].lagging && (best == 0 || has > flushed) {
+			best, flushed = p.ID, has
 		}
+	}
+	if best != 0 && n.beginHandover(best) {
+		n.config.Coverage.Reach(state)
+		n.logf(LevelWarn, "%s: node %d is to lead", why, best)
+		c.fitness.handoverAt = n.now.Mono.Add(unfitHandoverEvery)
 	}
 }
 

@@ -36,16 +36,16 @@ func (t *Timeouts) lease() clock.Duration { return max(leaseMin, t.Election) }
 // in LeaderPriority before it campaigns.
 func (t *Timeouts) patienceStep() clock.Duration { return t.Election / 10 }
 
-// syncTime returns how long the slowest disk that this node knows of took for
-// its last sync.
+// syncTime returns how long the last sync took on the majority that commits:
+// this node, and the faster follower.
 func (n *Node) syncTime() clock.Duration {
-	took := n.disk.syncTook
+	follower := clock.Duration(-1)
 	for place := range n.cluster.peers {
-		if n.counts(place) {
-			took = max(took, n.cluster.watches[place].took)
+		if took := n.cluster.watches[place].took; n.counts(place) && (follower < 0 || took < follower) {
+			follower = took
 		}
 	}
-	return took
+	return max(n.disk.syncTook, follower)
 }
 
 // syncsWaitMax bounds allowSyncs: one sync after a long stall says little of
