@@ -100,3 +100,25 @@ func TestExpiryOfBackup(t *testing.T) {
 	r.want(3*clock.Second, "t", 21)
 	r.want(0, "held", 2)
 }
+
+// Goal: that holds for messages in a shared segment, too.
+func TestRemovedTextLeavesSharedSegments(t *testing.T) {
+	const secret, partitions = "a secret text", 32
+	h := newHarness(t, func(c *Config) {
+		c.Retention = op.Overrides("").With(op.SettingRetentionMillis, 100_000)
+		c.Store.JournalFileBytes, c.Store.TailBytesMax, c.Store.CarryBytes = 256<<10, 256<<10, 0
+	})
+	p := h.connect()
+	id := p.declare("t", partitions)
+	for part := range uint16(partitions) {
+		p.publish(id, part, strings.Repeat(secret, 400))
+	}
+	h.pass(95 * clock.Second)
+	if !slices.Contains(h.filesWith(secret), "topics/0/0/1.mqs") {
+		t.Fatalf("the text is only in %v", h.filesWith(secret))
+	}
+	h.pass(65 * clock.Second)
+	if files := h.filesWith(secret); len(files) > 0 {
+		t.Fatalf("the text is in %v", files)
+	}
+}

@@ -8,6 +8,24 @@ import (
 	"pgregory.net/rapid"
 )
 
+// drawOptional draws the fields that a Publish has by its flags.
+func drawOptional(t *rapid.T, o *Op) {
+	if o.Flags&FlagDelay != 0 {
+		o.DelayMillis = rapid.Uint32().Draw(t, "delay")
+	}
+	if o.Flags&FlagUser != 0 {
+		o.User = rapid.Uint32().Draw(t, "user")
+	}
+}
+
+func drawSkip(t *rapid.T, o *Op) {
+	u64 := rapid.Uint64()
+	o.Sequence, o.Cut, o.Ownership = Sequence(u64.Draw(t, "s")), Sequence(u64.Draw(t, "cut")), OwnershipEpoch(u64.Draw(t, "o"))
+	for range rapid.IntRange(0, 3).Draw(t, "kept") {
+		o.AppendKept(Sequence(u64.Draw(t, "k")))
+	}
+}
+
 func drawOp(t *rapid.T) Op {
 	k := Kind(rapid.IntRange(1, int(kindEnd)-1).Draw(t, "kind"))
 	o := Op{Kind: k, Flags: uint8(rapid.IntRange(0, int(flagsEnd)-1).Draw(t, "flags"))}
@@ -18,12 +36,7 @@ func drawOp(t *rapid.T) Op {
 	}
 	switch k {
 	case KindPublish:
-		if o.Flags&FlagDelay != 0 {
-			o.DelayMillis = rapid.Uint32().Draw(t, "delay")
-		}
-		if o.Flags&FlagUser != 0 {
-			o.User = rapid.Uint32().Draw(t, "user")
-		}
+		drawOptional(t, &o)
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Value = raw("key", 40), raw("value", 300)
@@ -46,10 +59,7 @@ func drawOp(t *rapid.T) Op {
 		}
 	case KindSkip:
 		_, o.Partition, o.Group = id()
-		o.Sequence, o.Cut, o.Ownership = Sequence(u64.Draw(t, "s")), Sequence(u64.Draw(t, "cut")), OwnershipEpoch(u64.Draw(t, "o"))
-		for range rapid.IntRange(0, 3).Draw(t, "kept") {
-			o.AppendKept(Sequence(u64.Draw(t, "k")))
-		}
+		drawSkip(t, &o)
 	case KindEpochStart:
 		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
 		if o.Settings.Version > 0 {

@@ -19,16 +19,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.onQuotaOutcome(o)
 	switch o.Kind {
 	case op.KindPublish:
-		s.conns.input.onOutcome(o)
-		if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
-			s.topics.onWindowOutcome(o, res)
-		}
-		if o.DelayMillis > 0 {
-			s.delays.onOutcome(1, res)
-		}
-		if r, ok := s.conns.waiting(ref); ok {
-			r.answerPublished(res)
-		}
+		s.onPublished(o, res, ref)
 		return
 	case op.KindJoin:
 		r, ok := s.conns.waiting(ref)
@@ -80,6 +71,20 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	}
 	if r, ok := s.conns.waiting(ref); ok {
 		r.answerApplied(o, res)
+	}
+}
+
+// onPublished is called with the outcome of a Publish.
+func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
+	s.conns.input.onOutcome(o)
+	if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
+		s.topics.onWindowOutcome(o, res)
+	}
+	if o.DelayMillis > 0 {
+		s.delays.onOutcome(1, res)
+	}
+	if r, ok := s.conns.waiting(ref); ok {
+		r.answerPublished(res)
 	}
 }
 
