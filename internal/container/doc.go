@@ -1,0 +1,13 @@
+// Package container has the data structures that the node and the simulator
+// share: a FIFO, an intrusive list, a heap and a token bucket.
+//
+// Invariants:
+//
+//  1. The order of items follows from the calls alone, never from addresses,
+//     hashes or a clock.
+//  2. A container that does not grow stops allocating.
+//  3. A container keeps no reference to an item that was removed.
+//
+// The zero value of each is ready for use. None is safe for concurrent use,
+// and none has a limit: its owner states and enforces one.
+package container
