@@ -17,8 +17,18 @@ type Sequence uint64
 // the leader's monotonic clock and never falls or jumps.
 type LogMillis uint64
 
-// TopicID names a topic; sources are odd, their dead-letter twins even.
+// TopicID names a topic; sources are odd, their dead-letter twins even. 0 names
+// no topic, and the methods mean nothing for it.
 type TopicID uint16
+
+// IsTwin reports whether the topic holds the dead letters of another one.
+func (id TopicID) IsTwin() bool { return id%2 == 0 }
+
+// Source returns the source of a twin. A source returns itself.
+func (id TopicID) Source() TopicID { return (id - 1) | 1 }
+
+// Twin returns the dead-letter twin of a source. A twin returns itself.
+func (id TopicID) Twin() TopicID { return id.Source() + 1 }
 
 // PartitionID is a partition's index in its topic, from 0.
 type PartitionID uint16
