@@ -1,46 +1,30 @@
 package queue
 
+import "github.com/mortarmq/mortarmq/internal/container"
+
 // FIFO is a queue whose oldest item leaves first.
 type FIFO[T any] struct {
-	items []T
-	first int
+	items container.FIFO[T]
 }
 
 // Len returns the number of items.
-func (f *FIFO[T]) Len() int { return len(f.items) - f.first }
+func (f *FIFO[T]) Len() int { return f.items.Len() }
 
 // First returns the oldest item, borrowed until the queue changes. The queue
 // must not be empty.
-func (f *FIFO[T]) First() *T { return &f.items[f.first] }
+func (f *FIFO[T]) First() *T { return f.items.First() }
 
 // All returns the items, the oldest first, borrowed until the queue changes.
-func (f *FIFO[T]) All() []T { return f.items[f.first:] }
+func (f *FIFO[T]) All() []T { return f.items.All() }
 
 // Push adds an item.
-func (f *FIFO[T]) Push(v T) {
-	if len(f.items) == cap(f.items) && f.first > f.Len() {
-		f.Keep(f.Len())
-	}
-	f.items = append(f.items, v)
-}
+func (f *FIFO[T]) Push(v T) { f.items.Push(v) }
 
 // Pop removes the oldest item and returns it. The queue must not be empty.
-func (f *FIFO[T]) Pop() T {
-	var none T
-	v := f.items[f.first]
-	f.items[f.first] = none
-	if f.first++; f.first == len(f.items) {
-		f.items, f.first = f.items[:0], 0
-	}
-	return v
-}
+func (f *FIFO[T]) Pop() T { return f.items.Pop() }
 
 // Keep removes all but the oldest n items. n must not exceed Len.
-func (f *FIFO[T]) Keep(n int) {
-	copy(f.items, f.items[f.first:f.first+n])
-	clear(f.items[n:])
-	f.items, f.first = f.items[:n], 0
-}
+func (f *FIFO[T]) Keep(n int) { f.items.Keep(n) }
 
 // Clone returns a queue with what clone makes of each item.
 func (f *FIFO[T]) Clone(clone func(T) T) (c FIFO[T]) {

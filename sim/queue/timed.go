@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // Timed is a queue whose item with the earliest instant leaves first.
 type Timed[T any] struct {
-	heap   []timedItem[T]
+	heap   container.Heap[timedItem[T]]
 	pushes uint64
 }
 
@@ -19,9 +20,18 @@ type timedItem[T any] struct {
 	value T
 }
 
-func (a *timedItem[T]) before(b *timedItem[T]) bool {
-	return a.at < b.at || a.at == b.at && a.order < b.order
+// byInstant orders items by their instants, and then by their arrival.
+type byInstant[T any] struct{}
+
+func (byInstant[T]) Before(a, b *timedItem[T]) bool {
+	if a.at != b.at {
+		return a.at < b.at
+	}
+	return a.order < b.order
 }
+
+// Moved has nothing to note: only the first item is ever removed.
+func (byInstant[T]) Moved(*timedItem[T], int) {}
 
 // Len returns the number of items.
 func (q *Timed[T]) Len() int { return len(q.heap) }
@@ -41,33 +51,11 @@ func (q *Timed[T]) First() *T { return &q.heap[0].value }
 // Push adds an item behind all that are due no later.
 func (q *Timed[T]) Push(at clock.Instant, v T) {
 	q.pushes++
-	item := timedItem[T]{at, q.pushes, v}
-	q.heap = append(q.heap, item)
-	i := len(q.heap) - 1
-	for ; i > 0 && at < q.heap[(i-1)/2].at; i = (i - 1) / 2 {
-		q.heap[i] = q.heap[(i-1)/2]
-	}
-	q.heap[i] = item
+	q.heap.Push(timedItem[T]{at, q.pushes, v}, byInstant[T]{})
 }
 
 // Pop removes the first item and returns it. The queue must not be empty.
-func (q *Timed[T]) Pop() T {
-	h, n := q.heap, len(q.heap)-1
-	first, i := h[0].value, 0
-	for child := 1; child < n; i, child = child, 2*child+1 {
-		if child+1 < n && h[child+1].before(&h[child]) {
-			child++
-		}
-		if !h[child].before(&h[n]) {
-			break
-		}
-		h[i] = h[child]
-	}
-	h[i] = h[n]
-	h[n] = timedItem[T]{}
-	q.heap = h[:n]
-	return first
-}
+func (q *Timed[T]) Pop() T { return q.heap.Remove(0, byInstant[T]{}).value }
 
 // Unordered yields the items in an order that follows from the calls alone.
 func (q *Timed[T]) Unordered() iter.Seq[T] {
