@@ -28,6 +28,7 @@ func (d *Disk) Clone() *Disk {
 	c.done = slices.Clone(d.done)
 	c.faults.syncs = slices.Clone(d.faults.syncs)
 	c.faults.fullSyncs = slices.Clone(d.faults.fullSyncs)
+	c.faults.writebacks = slices.Clone(d.faults.writebacks)
 	c.faults.writes = slices.Clone(d.faults.writes)
 	c.faults.misdirects = slices.Clone(d.faults.misdirects)
 	c.cloneTree(d)
@@ -55,7 +56,7 @@ func (d *Disk) cloneTree(from *Disk) {
 	d.handles = make(map[disk.Handle]*open, len(from.opened))
 	d.opened = make([]*open, len(from.opened))
 	for i, h := range from.opened {
-		d.opened[i] = &open{handle: h.handle, node: k.inode(h.node), readOnly: h.readOnly}
+		d.opened[i] = &open{handle: h.handle, node: k.inode(h.node), readOnly: h.readOnly, direct: h.direct}
 		d.handles[h.handle] = d.opened[i]
 	}
 }
@@ -75,6 +76,7 @@ func (k *cloner) inode(n *inode) *inode {
 	c.file.pages = slices.Clone(n.file.pages)
 	c.file.dirty = slices.Clone(n.file.dirty)
 	c.file.stale = slices.Clone(n.file.stale)
+	c.file.hiddenRot = slices.Clone(n.file.hiddenRot)
 	c.file.unreadableSpans = slices.Clone(n.file.unreadableSpans)
 	return c
 }

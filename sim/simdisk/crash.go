@@ -149,6 +149,7 @@ func (d *Disk) remount(dir *inode, lose func(*content)) {
 			continue
 		}
 		lose(&e.node.file)
+		d.pages.dropCache(&e.node.file)
 		d.pages.allocated += e.node.file.allocated
 	}
 }

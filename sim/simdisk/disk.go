@@ -37,6 +37,7 @@ type open struct {
 	handle   disk.Handle
 	node     *inode
 	readOnly bool
+	direct   bool
 	path     string // see pathOf
 	pathAt   uint64 // the tree.changes for which path is right
 }

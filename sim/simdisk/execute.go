@@ -59,10 +59,17 @@ func (d *Disk) executeOnHandle(o *pendingRequest, h *open, path string) (int64, 
 	r, file := &o.req, &h.node.file
 	switch r.Kind {
 	case disk.KindClose:
+		if h.node.opens == 1 {
+			d.failWriteback(file, path) // nobody is left to be told
+		}
 		d.unbind(h)
 		return 0, disk.OK
 	case disk.KindRead:
-		return d.read(file, r)
+		n, err := d.read(file, r)
+		if h.direct {
+			file.showRot(r.Offset, r.Buf[:n])
+		}
+		return n, err
 	case disk.KindSync:
 		return 0, d.sync(file, o.started, path)
 	}
@@ -103,7 +110,7 @@ func (d *Disk) open(r *disk.Request) (int64, disk.Errno) {
 	case node.dir:
 		return 0, disk.ErrInvalid
 	}
-	h := &open{handle: r.Handle, node: node, readOnly: r.Flags&disk.FlagReadOnly != 0}
+	h := &open{handle: r.Handle, node: node, readOnly: r.Flags&disk.FlagReadOnly != 0, direct: r.Flags&disk.FlagDirect != 0}
 	node.opens++
 	d.handles[r.Handle] = h
 	d.opened = append(d.opened, h)
@@ -210,6 +217,9 @@ func (d *Disk) sync(file *content, started uint64, path string) disk.Errno {
 	if err := d.faults.takeSync(path); err != disk.OK {
 		d.pages.failSync(file)
 		return err
+	}
+	if d.failWriteback(file, path) {
+		return disk.ErrIO
 	}
 	if !d.faults.takeLie(path) {
 		d.pages.sync(file, started)

@@ -1,6 +1,7 @@
 package simdisk
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -11,6 +12,7 @@ import (
 type faults struct {
 	syncs, writes []string // path prefixes: the next sync, or write, of such a path fails
 	fullSyncs     []string // the same, for syncs that find no space
+	writebacks    []string // the same, for writes that the kernel makes by itself
 	misdirects    []misdirect
 	lies          int // number of syncs that will lie; negative for all of them
 	lyingPrefix   string
@@ -35,6 +37,24 @@ func (d *Disk) FailNextSync(prefix string) { d.faults.syncs = append(d.faults.sy
 // allocates blocks late finds only in a sync that it has none.
 func (d *Disk) FailNextSyncForSpace(prefix string) {
 	d.faults.fullSyncs = append(d.faults.fullSyncs, prefix)
+}
+
+// FailNextWriteback loses what is not synced of the next file that has such
+// bytes when it is synced or its last handle is closed, if its path begins with
+// prefix. The Sync fails with ErrIO. The Close reports nothing, and neither
+// does a Sync through a later handle: Linux keeps the error in the inode, and
+// may evict an inode that is not open.
+func (d *Disk) FailNextWriteback(prefix string) {
+	d.faults.writebacks = append(d.faults.writebacks, prefix)
+}
+
+// failWriteback reports whether the dirty sectors of a file were lost.
+func (d *Disk) failWriteback(file *content, path string) bool {
+	if len(file.dirty) == 0 || !take(&d.faults.writebacks, path) {
+		return false
+	}
+	d.pages.failSync(file)
+	return true
 }
 
 // FailNextWrite makes the next Write to a file whose path begins with prefix
@@ -102,6 +122,47 @@ func (d *Disk) Rot(path string, offset int64, mask []byte) bool {
 	}
 	d.observe(Effect{What: "rot", Path: path, Offset: offset, Length: int64(len(mask))})
 	return true
+}
+
+// RotBelowCache flips the bits of mask in the byte of path at offset, on the
+// device alone. Only a handle with FlagDirect reads the damage, until a power
+// loss empties the cache. It reports whether the byte is there and durable.
+func (d *Disk) RotBelowCache(path string, offset int64, mask byte) bool {
+	file := d.fileAt(path)
+	if file == nil || offset < 0 || !file.certain(offset, offset+1) {
+		return false
+	}
+	file.hiddenRot = append(file.hiddenRot, flip{offset, mask})
+	d.observe(Effect{What: "rot below cache", Path: path, Offset: offset, Length: 1})
+	return true
+}
+
+// flip is a byte that differs between the device and the cache.
+type flip struct {
+	offset int64
+	mask   byte
+}
+
+// showRot turns b, which was read from the cache at offset, into what the
+// device has.
+func (c *content) showRot(offset int64, b []byte) {
+	for _, f := range c.hiddenRot {
+		if at := f.offset - offset; at >= 0 && at < int64(len(b)) {
+			b[at] ^= f.mask
+		}
+	}
+}
+
+// dropCache ends the difference between the device and the cache.
+func (s *pageStore) dropCache(c *content) {
+	for _, f := range c.hiddenRot {
+		if i := int(f.offset / pageSize); f.offset < c.size && i < len(c.pages) && c.pages[i].cache != nil {
+			p := &c.pages[i]
+			p.cache = s.writable(p.cache)
+			p.cache.data[f.offset%pageSize] ^= f.mask
+		}
+	}
+	c.hiddenRot = nil
 }
 
 // Restore undoes Rot of one byte: where path has rotten at offset, in the cache
@@ -271,6 +332,7 @@ func (c *content) unreadable(offset, length int64) bool {
 
 // repair makes an overwritten range readable, as a drive does that remaps it.
 func (c *content) repair(offset, length int64) {
+	c.hiddenRot = slices.DeleteFunc(c.hiddenRot, func(f flip) bool { return f.offset >= offset && f.offset < offset+length })
 	if len(c.unreadableSpans) == 0 {
 		return
 	}

@@ -65,6 +65,7 @@ type content struct {
 	stale           []int32 // indices of pages that have had stale sectors
 	allocated       int64   // number of pages with a cache block
 	unreadableSpans []span
+	hiddenRot       []flip // see RotBelowCache
 }
 
 // pageStore owns the blocks of a Disk and counts its versions.
