@@ -31,6 +31,9 @@ const (
 	// segmentsInUse.
 	segmentsMin, segmentsMax = 32, 512
 	segmentsInUse            = 160
+	// Segments also get what clients leave over, up to this many in all. One
+	// that cannot stay open until the checkpoint is synced after each write.
+	segmentsPlenty = 8192
 	// otherFiles are for journal, checkpoint, snapshot, metadata and
 	// superblock, and for what each worker of the disk opens for a moment.
 	otherFiles = 64
@@ -87,6 +90,8 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and its other ports; raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
 			limit, kept, kept+c.MaxConnections, c.MaxConnections)
 	}
+	more := min(limit-kept-d.clients, segmentsPlenty-d.segments)
+	d.segments, d.files = d.segments+more, d.files+more
 	return d, nil
 }
 

@@ -96,3 +96,13 @@ func TestDescriptorsOfCluster(t *testing.T) {
 		t.Fatalf("%d descriptors: %+v, %v", all, d, err)
 	}
 }
+
+// Goal: segments get the descriptors that clients do not need, and no others.
+func TestDescriptorsLeftOver(t *testing.T) {
+	for limit, segments := range map[int]int{11_000: 512, 12_000: 1034, 1 << 20: segmentsPlenty} {
+		d, err := shareDescriptors(limit, &config.Config{MaxConnections: 10_000, AdminMaxConnections: 64})
+		if all := d.accepted() + d.admin + d.files + baseDescriptors; err != nil || all > limit || d.segments != segments {
+			t.Errorf("%d descriptors: %+v, %v", all, d, err)
+		}
+	}
+}

@@ -41,7 +41,7 @@
 //	rebuild.go            rebuilds an index; resync.go gets it past damage
 //	recovery.go           recovers all partitions
 //	partitionrecovery.go  recovers one; partitionfiles.go sorts its files
-//	scrub.go              verifies sealed segments
+//	scrub.go              verifies segments, past the page cache
 //	trim.go               removes the segments that retention has given up
 //	removal.go            removes the files of dropped topics, and what
 //	                      recovery has moved out of the way

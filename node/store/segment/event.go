@@ -40,7 +40,7 @@ const (
 	EventIndexRebuilt
 	// EventCut: recovery truncated Path to Offset, or removed it (Offset 0).
 	EventCut
-	// EventScrubbed: every sealed segment was verified once more.
+	// EventScrubbed: every segment was verified once more.
 	EventScrubbed
 	// EventMended: Partition of Topic has no known damage any more.
 	EventMended

@@ -7,9 +7,10 @@ import (
 )
 
 type fileKey struct {
-	part  uint32
-	base  op.Sequence
-	index bool
+	part   uint32
+	base   op.Sequence
+	index  bool
+	direct bool // it is read past the page cache, and has one user
 }
 
 // file is an open segment or index.
@@ -22,6 +23,10 @@ type fileKey struct {
 //  3. A segment that was not created counts as open only when its header was
 //     read. A record does not name its partition, so only the header tells that
 //     somebody has put another segment in its place.
+//  4. A segment that is written and not synced has a user. Linux reports a
+//     failed writeback to the next sync, but may forget it while the file is
+//     not open. The checkpoint would then give up the journal for bytes that
+//     are lost. An index needs no such care: it is a hint.
 type file struct {
 	workerBase
 	key     fileKey
@@ -48,6 +53,7 @@ type fileTable struct {
 	set                    *Set
 	files                  map[fileKey]*file // never ranged over
 	idleOldest, idleNewest *file
+	unsynced               int // see keepUnsynced
 
 	// Handles have the set's owner in their high byte, because several users
 	// share one disk.
@@ -58,7 +64,16 @@ type fileTable struct {
 // acquire returns a file that is open or being opened. If it is being opened, w
 // waits for it. The caller releases it, also if it could not be opened.
 func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, create bool) *file {
-	k := fileKey{p.key(), base, index}
+	return t.acquireKey(w, p, fileKey{part: p.key(), base: base, index: index}, create)
+}
+
+// acquireDirect is acquire for aligned reads of a segment from the device. The
+// caller checks the header.
+func (t *fileTable) acquireDirect(w worker, p *partition, base op.Sequence) *file {
+	return t.acquireKey(w, p, fileKey{part: p.key(), base: base, direct: true}, false)
+}
+
+func (t *fileTable) acquireKey(w worker, p *partition, k fileKey, create bool) *file {
 	f := t.files[k]
 	if f == nil {
 		f = &file{key: k, p: p, handle: t.newHandle()}
@@ -81,7 +96,7 @@ func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, cre
 
 func (f *file) submitOpen(s *Set, create bool) {
 	k, p := f.key, f.p
-	f.readsHeader = !create && !k.index
+	f.readsHeader = !create && !k.index && !k.direct
 	suffix := format.SegmentSuffix
 	if k.index {
 		suffix = format.IndexSuffix
@@ -89,6 +104,8 @@ func (f *file) submitOpen(s *Set, create bool) {
 	r := disk.Request{Kind: disk.KindOpen, Lane: disk.LaneRead, Handle: f.handle, Path: p.path(k.base, suffix)}
 	if create {
 		r.Lane, r.Flags = disk.LaneBackground, disk.FlagCreate
+	} else if k.direct {
+		r.Flags = disk.FlagReadOnly | disk.FlagDirect
 	} else if p.finished(k.base) && (!p.held || len(p.shared) == 0) { // MendShared ends such a hold
 		r.Flags = disk.FlagReadOnly
 	}
@@ -127,7 +144,7 @@ func (t *fileTable) release(f *file) {
 	case f.failed:
 		t.set.removeWorker(f)
 		t.freeHandle(f.handle)
-	case f.p.dropped:
+	case f.p.dropped, f.key.direct:
 		t.closeFile(f)
 	default:
 		t.addIdle(f)
@@ -136,6 +153,39 @@ func (t *fileTable) release(f *file) {
 			t.removeIdle(oldest)
 			t.closeFile(oldest)
 		}
+	}
+}
+
+// filesInUseMax is how many files writers, readers and recovery use at a time.
+const filesInUseMax = 160
+
+// keepUnsynced makes p a user of f, its segment that is written and not synced
+// (invariant 4). It reports false if too many segments are kept like that. Then
+// the caller syncs f before it releases it.
+func (t *fileTable) keepUnsynced(p *partition, f *file) bool {
+	if p.unsyncedFile != nil {
+		assert(p.unsyncedFile == f, "partition invariant 4: two segments are unsynced")
+		return true
+	}
+	// Busy files need handles too. But some segments are kept under any limit,
+	// or a single partition would sync each write.
+	handles := t.set.options.HandlesMax
+	if t.unsynced > max(handles-filesInUseMax, handles/8) {
+		return false
+	}
+	t.unsynced++
+	f.users++
+	p.unsyncedFile = f
+	return true
+}
+
+// releaseUnsynced is called when the unsynced segment of p was synced, or is no
+// longer needed.
+func (t *fileTable) releaseUnsynced(p *partition) {
+	if f := p.unsyncedFile; f != nil {
+		p.unsyncedFile = nil
+		t.unsynced--
+		t.release(f)
 	}
 }
 
@@ -226,7 +276,7 @@ func (t *fileTable) closeIdle(p *partition) {
 // closeSegment closes a segment and its index, if they are idle.
 func (t *fileTable) closeSegment(p *partition, base op.Sequence) {
 	for _, index := range [...]bool{false, true} {
-		if f := t.files[fileKey{p.key(), base, index}]; f != nil && f.idle {
+		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && f.idle {
 			t.removeIdle(f)
 			t.closeFile(f)
 		}

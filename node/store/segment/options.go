@@ -32,9 +32,10 @@ type Options struct {
 	// With writeFactor times as many, the partition is written at once.
 	CarryBytes int64
 	// HandlesMax bounds the files that are kept open while nothing uses them.
-	// The default is 512.
+	// Most of them may be segments that wait for their sync: any further one is
+	// synced after each write. The default is 512.
 	HandlesMax int
-	// ScrubBytesPerSecond bounds the verification of sealed segments. The
+	// ScrubBytesPerSecond bounds the verification of segments. The
 	// default is 4 MiB. A negative value turns the verification off.
 	ScrubBytesPerSecond int64
 	// ScrubPause is the time between two rounds of verification. The default is

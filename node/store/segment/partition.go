@@ -75,6 +75,7 @@ type partition struct {
 	namesUnsynced bool // files were created, and the directory is not synced
 	unsynced      bool
 	unsyncedBase  op.Sequence
+	unsyncedFile  *file // keeps it open until it is synced
 
 	// Its place in the write queue (writequeue.go):
 	queued, stalled bool

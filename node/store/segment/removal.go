@@ -60,6 +60,7 @@ func (s *Set) dropPartition(p *partition) {
 	if p.writer == nil {
 		s.dropTail(p)
 	}
+	s.files.releaseUnsynced(p)
 	s.files.closeIdle(p)
 }
 

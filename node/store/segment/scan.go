@@ -31,16 +31,24 @@ func (c *segmentScan) obsolete() bool { return c.p.dropped || c.segment.base <= 
 
 // next submits the next read, as a request of w. It reports false at the end.
 func (c *segmentScan) next(s *Set, w worker, h disk.Handle) bool {
-	at := c.walk.offset + int64(c.have)
+	at, buf := c.nextRead(s)
+	if buf != nil {
+		s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: h, Offset: at, Buf: buf})
+	}
+	return buf != nil
+}
+
+// nextRead returns the offset and the buffer of the next read, or nil at the
+// end.
+func (c *segmentScan) nextRead(s *Set) (at int64, buf []byte) {
+	at = c.walk.offset + int64(c.have)
 	if at >= c.limit {
-		return false
+		return at, nil
 	}
 	if size := max(s.options.ReadChunkBytes, c.want); len(c.buf) < size {
 		c.buf = append(make([]byte, 0, size), c.buf[:c.have]...)[:size]
 	}
-	n := c.readSize()
-	s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: h, Offset: at, Buf: c.buf[c.have : c.have+int(n)]})
-	return true
+	return at, c.buf[c.have : c.have+int(c.readSize())]
 }
 
 // shrink frees a buffer that has grown. What was not verified is read again.

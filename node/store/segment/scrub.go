@@ -8,9 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-// scrubber verifies the sealed segments one after another, in the order of
-// partitions, at a bounded rate. After a pause it begins again. So rot is found
-// before the record is needed. It does not use the caches.
+// scrubber verifies the segments one after another, in the order of partitions,
+// at a bounded rate. After a pause it begins again. So rot is found before the
+// record is needed. Of an active segment it verifies what is written when it
+// gets there. It uses no cache, not even the kernel's: that may hold a good
+// copy for months of what the device has lost.
 type scrubber struct {
 	workerBase
 	at      clock.Instant // of its next step; Never while it is off or at work
@@ -26,7 +28,13 @@ type scrubber struct {
 	sharedEnd    int         // the number of shared segments
 	data         *file
 	scan         segmentScan
-	n            int // bytes that the last read returned
+	last         op.Sequence // that the scan must reach
+
+	// A direct read takes whole blocks. The scan gets its part of them.
+	blocks []byte
+	skip   int    // bytes of blocks before that part
+	part   []byte // of the scan's buffer
+	n      int    // bytes that the last read gave it
 }
 
 // schedule has the first step done at once, unless scrubbing is off.
@@ -49,7 +57,7 @@ func (r *scrubber) tick(s *Set) {
 	r.beginSegment(s)
 }
 
-// beginSegment begins to verify the next sealed segment, or ends the round.
+// beginSegment begins to verify the next segment, or ends the round.
 func (r *scrubber) beginSegment(s *Set) {
 	if r.lastKey == 0 && r.lastBase == 0 && len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
 		r.sharedEnd = len(s.topics[format.SharedTopic].partitions)
@@ -73,16 +81,17 @@ func (r *scrubber) beginSegment(s *Set) {
 	}
 	r.lastKey, r.lastBase = p.key(), seg.base
 	r.scan.start(p, seg, seg.size)
+	r.last = min(p.segmentEnd(p.segmentOf(seg.base)), p.written)
 	r.active, r.retried = true, false
 	p.workers++
 	s.addWorker(r)
-	r.data = s.files.acquire(r, p, seg.base, false, false)
+	r.data = s.files.acquireDirect(r, p, seg.base)
 	if r.waiting == 0 {
 		r.advance(s)
 	}
 }
 
-// nextSegment returns the first sealed segment after the last one. It visits a
+// nextSegment returns the first segment after the last one. It visits a
 // bounded number of partitions: without a segment, the search goes on at the
 // partition that it returns.
 func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
@@ -98,7 +107,7 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 		for j := range p.segments {
 			seg := p.segments[j]
 			isLater := p.key() != r.lastKey || r.lastBase == 0 || seg.base > r.lastBase && seg.base <= r.partitionEnd
-			if isLater && (p.finished(seg.base) || s.isSealedShared(p)) && seg.size > 0 && !p.isUnreadable(seg.base) {
+			if isLater && seg.size > 0 && !p.isUnreadable(seg.base) {
 				return p, seg
 			}
 		}
@@ -106,7 +115,9 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 	return nil, segment{}
 }
 
-func (r *scrubber) onCompletion(_ *Set, c *disk.Completion) { r.n = int(c.N) }
+func (r *scrubber) onCompletion(_ *Set, c *disk.Completion) {
+	r.n = copy(r.part, r.blocks[r.skip:max(r.skip, int(c.N))])
+}
 
 func (r *scrubber) advance(s *Set) {
 	err := r.takeErr()
@@ -134,15 +145,25 @@ func (r *scrubber) readNext(s *Set) {
 		r.endSegment(s, 0)
 		return
 	}
-	if r.scan.next(s, r, r.data.handle) {
-		r.reading = true
+	r.scan.readMax = s.options.ReadChunkBytes // a large record takes several reads
+	if at, part := r.scan.nextRead(s); part != nil {
+		r.read(s, at, part)
 		return
 	}
-	p, next := r.scan.p, r.scan.walk.next
-	if end := p.segmentEnd(p.segmentOf(r.scan.segment.base)); next <= end {
-		s.addDamage(p, Damage{Path: p.path(next, format.SegmentSuffix), Sequence: next, What: "the segment is missing"}, next, end)
+	if p, next := r.scan.p, r.scan.walk.next; next <= r.last {
+		s.addDamage(p, Damage{Path: p.path(next, format.SegmentSuffix), Sequence: next, What: "the segment is missing"}, next, r.last)
 	}
 	r.endSegment(s, 0)
+}
+
+// read reads the blocks that hold the bytes for part, which lie at an offset.
+func (r *scrubber) read(s *Set, at int64, part []byte) {
+	if r.blocks == nil {
+		r.blocks = disk.AlignedBuffer(s.options.ReadChunkBytes + 2*disk.Alignment)
+	}
+	r.reading, r.part, r.skip = true, part, int(at%disk.Alignment)
+	size := (r.skip + len(part) + disk.Alignment - 1) / disk.Alignment * disk.Alignment
+	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: at - int64(r.skip), Buf: r.blocks[:size]})
 }
 
 // verify verifies a piece. The time of the next one follows from its size.
@@ -170,7 +191,7 @@ func (r *scrubber) pause(s *Set) clock.Duration {
 // at least atLeast long.
 func (r *scrubber) endSegment(s *Set, atLeast clock.Duration) {
 	s.files.release(r.data)
-	r.data, r.active, r.reading = nil, false, false
+	r.data, r.part, r.active, r.reading = nil, nil, false, false
 	r.scan.shrink(s)
 	s.removeWorker(r)
 	r.at = s.now.Add(max(atLeast, r.pause(s)))

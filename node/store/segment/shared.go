@@ -64,12 +64,6 @@ func (s *Set) canShare(p *partition) bool {
 // hasNumber reports whether a new shared segment would get a number.
 func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sharedMax }
 
-// isSealedShared reports whether p is a shared segment to which nothing more
-// is written.
-func (s *Set) isSealedShared(p *partition) bool {
-	return p.topic == format.SharedTopic && (p.part != s.shared.newest || !s.shared.begun) && p.dirty == nil && p.writer == nil && !p.unchecked
-}
-
 // isLong reports whether what is not in the segments of p is worth a write
 // there.
 func (s *Set) isLong(p *partition) bool {

@@ -130,7 +130,10 @@ func (s *Set) forget(p *partition, last op.Sequence) {
 	}
 	p.segments = p.segments[p.segmentOf(last)+1:]
 	p.removed, p.written = last, max(p.written, last)
-	p.unsynced = p.unsynced && p.unsyncedBase > last
+	if p.unsyncedBase <= last {
+		p.unsynced = false
+		s.files.releaseUnsynced(p)
+	}
 	s.forgetDamage(p)
 }
 
@@ -168,7 +171,7 @@ func (t *trims) mayRemove(s *Set) bool {
 	}
 	base := g.segments[0].base
 	for _, index := range [...]bool{false, true} {
-		if f := s.files.files[fileKey{g.p.key(), base, index}]; f != nil && !f.idle {
+		if f := s.files.files[fileKey{part: g.p.key(), base: base, index: index}]; f != nil && !f.idle {
 			return false
 		}
 	}

@@ -240,6 +240,8 @@ func (w *writer) roundDone(s *Set) {
 	switch {
 	case sealed, p.flushing && p.written >= p.flushTo:
 		w.sync(s)
+	case !s.files.keepUnsynced(p, w.data):
+		w.sync(s)
 	case w.hasMore(s):
 		w.requeue(s)
 	default:
@@ -273,6 +275,7 @@ func (w *writer) syncDone(s *Set) {
 	p := w.p
 	assert(p.unsynced && p.unsyncedBase == w.segment, "partition invariant 4: synced what was not written")
 	p.unsynced, p.namesUnsynced = false, false
+	s.files.releaseUnsynced(p)
 	s.reportResumed(p)
 	if p.flushing && p.written >= p.flushTo {
 		s.checkpoint.written(p)
