@@ -24,8 +24,8 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 	case store.EventTruncated:
 		n.replica.OnTruncated()
 	case store.EventJournalRead:
-		if ev.Err == disk.ErrIO && n.waits.files.due(n.now.Mono) {
-			n.logf(LevelWarn, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
+		if ev.Err == disk.ErrIO {
+			n.onJournalUnreadable(ev)
 		}
 		n.catchUp.pace.spend(len(ev.Data))
 		n.replica.OnJournalRead(n.now.Mono, ev.Number, ev.Data, ev.Err == disk.OK)
@@ -68,6 +68,16 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.out.Exit.Err = ev.Err
 	default:
 		n.onRecoveryEvent(ev)
+	}
+}
+
+// onJournalUnreadable takes a read for a follower that has met damage.
+func (n *Node) onJournalUnreadable(ev *store.Event) {
+	// The last checkpoint may be older than the damage. Then it is of no use to
+	// the follower, and this node's next start would need the damaged entry.
+	n.store.WantCheckpoint(n.Applied())
+	if n.waits.files.due(n.now.Mono) {
+		n.logf(LevelWarn, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
 	}
 }
 
