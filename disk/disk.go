@@ -89,7 +89,8 @@ const (
 	// sorted by name.
 	KindList
 	// KindSpace completes with N set to the bytes that are free for the broker,
-	// and Total to the size of the file system in bytes.
+	// and Total to the size of the file system in bytes. N is less while the
+	// file system runs out of inodes.
 	KindSpace
 	// KindSyncRoot makes durable the name of the root, and the names of the
 	// directories above it that were created together with it. Until one

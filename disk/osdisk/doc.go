@@ -23,7 +23,8 @@
 //  4. The lock file and the probe file belong to the disk itself. They are
 //     never listed and cannot be opened.
 //  5. No error is retried, with two exceptions: EINTR, and a file system that
-//     refuses direct requests. Such a file continues through the page cache.
+//     refuses direct requests. Such a file continues through the page cache,
+//     and the disk warns once (OnWarning).
 //
 // A completion of a Write is held back if a Sync follows directly. Both are
 // then posted together, and wake the submitter once.

@@ -42,9 +42,13 @@ func (d *Disk) open(r *disk.Request) (int64, disk.Errno) {
 			flags |= unix.O_EXCL
 		}
 	}
-	f.direct.Store(r.Flags&disk.FlagDirect != 0 && d.direct.supported(d.rootFD))
+	direct := r.Flags&disk.FlagDirect != 0 && directFlag != 0
+	f.direct.Store(direct)
 	if err := f.openat(d.rootFD, r.Path, flags); err != disk.OK {
 		return 0, err
+	}
+	if direct && !f.direct.Load() {
+		d.warnings.noDirect()
 	}
 	var stat unix.Stat_t
 	err := toErrno(unix.Fstat(f.fd, &stat))
@@ -130,7 +134,7 @@ func (d *Disk) read(f *file, r *disk.Request) (int64, disk.Errno) {
 	for total < len(r.Buf) {
 		direct := f.direct.Load()
 		n, err := retry(func() (int, error) { return unix.Pread(f.fd, r.Buf[total:], r.Offset+int64(total)) })
-		if err == unix.EINVAL && direct && f.disableDirect() {
+		if err == unix.EINVAL && direct && d.disableDirect(f) {
 			continue
 		}
 		if err != nil {
@@ -156,7 +160,7 @@ func (d *Disk) write(f *file, b []byte, offset int64) error {
 	for len(b) > 0 {
 		direct := f.direct.Load()
 		n, err := retry(func() (int, error) { return unix.Pwrite(f.fd, b, offset) })
-		if err == unix.EINVAL && direct && f.disableDirect() {
+		if err == unix.EINVAL && direct && d.disableDirect(f) {
 			continue
 		}
 		if err != nil {
@@ -186,7 +190,8 @@ func (d *Disk) zero(f *file, r *disk.Request) disk.Errno {
 // disableDirect makes a file continue through the page cache after its file
 // system has refused a direct request. It reports whether that worked. Two
 // calls at the same time do no harm.
-func (f *file) disableDirect() bool {
+func (d *Disk) disableDirect(f *file) bool {
+	d.warnings.noDirect()
 	flags, err := unix.FcntlInt(uintptr(f.fd), unix.F_GETFL, 0)
 	if err != nil {
 		return false

@@ -68,6 +68,8 @@ func TestIrregular(t *testing.T) {
 // an address that is not aligned.
 func TestDirectFallsBack(t *testing.T) {
 	d, _ := openDisk(t, t.TempDir())
+	var warnings []string
+	d.OnWarning(func(text string) { warnings = append(warnings, text) })
 	off := disk.AlignedBuffer(3 * disk.Alignment)[8:]
 	want := bytes.Repeat([]byte("01234567"), 1024)
 	copy(off, want)
@@ -85,6 +87,52 @@ func TestDirectFallsBack(t *testing.T) {
 	}
 	if !bytes.Equal(in[:len(want)], want) {
 		t.Error("read wrong bytes")
+	}
+	if fellBack := directFlag != 0 && !d.handles.byHandle[1].direct.Load(); fellBack != (len(warnings) == 1) {
+		t.Errorf("fell back: %v, warnings: %q", fellBack, warnings)
+	}
+}
+
+// Goal: a start that can write nothing does not give up direct requests. A
+// limit on the size of files stands in for a full disk.
+func TestDirectOnFullDisk(t *testing.T) {
+	opensDirect := func(d *Disk) bool {
+		runInline(d, []disk.Request{{Kind: disk.KindOpen, Handle: 1, Path: "a", Flags: disk.FlagCreate | disk.FlagDirect}}, nil)
+		return d.handles.byHandle[1].direct.Load()
+	}
+	roomy, _ := openDisk(t, t.TempDir())
+	full, _ := openDisk(t, t.TempDir())
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &unix.Rlimit{Max: limit.Max}); err != nil {
+		t.Fatal(err)
+	}
+	got := opensDirect(full)
+	if err := unix.Setrlimit(unix.RLIMIT_FSIZE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	if want := opensDirect(roomy); got != want {
+		t.Errorf("direct: %v, and with room %v", got, want)
+	}
+}
+
+// Goal: the free space falls to nothing with the last inodes, with one warning.
+// Until then, and where inodes have no limit, it is what df shows.
+func TestSpaceCountsInodes(t *testing.T) {
+	var d Disk
+	warnings := 0
+	d.OnWarning(func(string) { warnings++ })
+	for _, c := range []struct {
+		inodes, free uint64
+		blocks       int64
+		warnings     int
+	}{{0, 0, 800, 0}, {1000, 900, 800, 0}, {1000, 250, 800, 0}, {1000, 25, 100, 1}, {1000, 0, 0, 1}, {1000, 900, 800, 1}, {1000, 0, 0, 2}} {
+		free, total := d.spaceOf(&unix.Statfs_t{Bsize: 4096, Blocks: 1000, Bavail: 800, Files: c.inodes, Ffree: c.free})
+		if free != c.blocks*4096 || total != 1000*4096 || warnings != c.warnings {
+			t.Errorf("%+v: %d of %d bytes, %d warnings", c, free, total, warnings)
+		}
 	}
 }
 

@@ -201,6 +201,28 @@ func (d *Disk) space() (free, total int64, err disk.Errno) {
 	if err := unix.Fstatfs(d.rootFD, &stat); err != nil {
 		return 0, 0, toErrno(err)
 	}
-	unit := blockSize(&stat)
-	return int64(stat.Bavail) * unit, int64(stat.Blocks) * unit, disk.OK
+	free, total = d.spaceOf(&stat)
+	return free, total, disk.OK
+}
+
+// inodeWeight is how many times its share of the bytes a free inode stands for.
+// So inodes matter only when less than a quarter of them is left.
+const inodeWeight = 4
+
+// spaceOf returns the free space and the size of a file system. Without inodes
+// its bytes are of no use. So the free space falls with the last ones, and a
+// reserve of bytes keeps inodes in reserve too.
+func (d *Disk) spaceOf(stat *unix.Statfs_t) (free, total int64) {
+	unit := blockSize(stat)
+	free, total = int64(stat.Bavail)*unit, int64(stat.Blocks)*unit
+	if stat.Files == 0 {
+		return free, total // it has no fixed number of inodes
+	}
+	usable := float64(total) * inodeWeight * float64(stat.Ffree) / float64(stat.Files)
+	limiting := usable < float64(free)
+	d.warnings.inodes(stat.Ffree, stat.Files, limiting)
+	if limiting {
+		free = int64(usable)
+	}
+	return free, total
 }

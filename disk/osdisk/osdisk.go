@@ -21,7 +21,7 @@ const readWorkers = 4
 // The names of the disk's own files in its root.
 const (
 	lockName  = "mortarmq.lock"
-	probeName = "mortarmq.probe"
+	probeName = "mortarmq.probe" // an earlier release may have left one
 )
 
 // ErrInUse is wrapped by the error of Open when another process uses the
@@ -43,7 +43,7 @@ type Disk struct {
 	lanes    [disk.LaneCount]*lane
 	workers  sync.WaitGroup
 	handles  handleTable
-	direct   directProbe
+	warnings warnings
 	counters counters
 
 	mu   sync.Mutex

@@ -6,8 +6,6 @@ import "golang.org/x/sys/unix"
 // cache.
 const directFlag = 0
 
-func probeDirect(int) bool { return false }
-
 // syncData makes a file's data and size durable. On macOS fsync leaves data in
 // the device's cache, which a power cut empties. F_FULLFSYNC empties that cache
 // too. On a file system without F_FULLFSYNC, such as a network share, syncData

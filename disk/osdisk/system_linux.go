@@ -1,25 +1,9 @@
 package osdisk
 
-import (
-	"golang.org/x/sys/unix"
-
-	"github.com/mortarmq/mortarmq/disk"
-)
+import "golang.org/x/sys/unix"
 
 // directFlag makes the requests of a file bypass the page cache.
 const directFlag = unix.O_DIRECT
-
-// probeDirect reports whether a direct write to a probe file succeeds.
-func probeDirect(rootFD int) bool {
-	fd, err := unix.Openat(rootFD, probeName, unix.O_RDWR|unix.O_CREAT|directFlag|unix.O_CLOEXEC, 0o640)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(fd)
-	defer unix.Unlinkat(rootFD, probeName, 0)
-	n, err := retry(func() (int, error) { return unix.Pwrite(fd, zeros[:disk.Alignment], 0) })
-	return err == nil && n == disk.Alignment
-}
 
 // syncData makes a file's data and size durable.
 func syncData(fd int) error { return unix.Fdatasync(fd) }

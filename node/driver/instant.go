@@ -16,6 +16,7 @@ func openStorage(o *Options, wake func()) (storage, error) {
 	if err != nil {
 		return nil, err
 	}
+	files.OnWarning(func(text string) { o.Log.Warn(text) })
 	return files, nil
 }
 
