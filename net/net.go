@@ -75,6 +75,7 @@ type Event struct {
 	Remote string // Opened: the peer's address as text
 	Data   []byte // Bytes: borrowed until the turn has ended (invariant 3)
 	Queued int    // Progress: bytes accepted by Send and not yet written
+	Reason string // Closed: why a dial failed, for people; may be empty
 }
 
 // RequestKind is the kind of a Request.

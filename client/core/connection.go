@@ -87,6 +87,9 @@ func (cn *connection) onNet(ev *net.Event) {
 		err := cn.reason
 		if !err.Failed() {
 			err = Err{Reason: ReasonDisconnected, Message: causeText(ev.Cause)}
+			if ev.Reason != "" {
+				err.Message += " (" + ev.Reason + ")"
+			}
 		}
 		cn.lost(err)
 	}

@@ -92,7 +92,10 @@ func (c *conn) attach(socket *stdnet.TCPConn) bool {
 
 // finish ends the connection. Only the first call has an effect, so the first
 // cause is the one that is reported.
-func (c *conn) finish(cause net.Cause) {
+func (c *conn) finish(cause net.Cause) { c.finishFor(cause, "") }
+
+// finishFor is finish with the Reason of the event.
+func (c *conn) finishFor(cause net.Cause, reason string) {
 	c.mu.Lock()
 	if c.done {
 		c.mu.Unlock()
@@ -119,7 +122,7 @@ func (c *conn) finish(cause net.Cause) {
 		c.network.inbox.endUnannounced(c) // its Opened was never posted
 		return
 	}
-	c.network.inbox.post(c, net.Event{Kind: net.EventClosed, Cause: cause})
+	c.network.inbox.post(c, net.Event{Kind: net.EventClosed, Cause: cause, Reason: reason})
 }
 
 // abort closes the connection at once. The peer sees a reset.

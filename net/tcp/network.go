@@ -49,7 +49,8 @@ type Options struct {
 	// brings. It must not block or keep first. If it returns a Diversion, that
 	// gets the connection before the program gets any bytes.
 	Divert func(plane net.Plane, first []byte) Diversion
-	// DialTimeout bounds a dial. The default is 5 s.
+	// DialTimeout bounds a dial, with its wait for the name server. The default
+	// is 5 s.
 	DialTimeout time.Duration
 	// NextID returns the ConnID of a new accepted connection. It must be at
 	// least FirstAccepted and unique in the process. NextID is called from any
@@ -75,6 +76,7 @@ type Network struct {
 	inbox   inbox
 	sends   sendBatch
 	layered layerStrangers
+	names   names
 
 	mu             sync.RWMutex
 	conns          map[net.ConnID]*conn
@@ -115,6 +117,7 @@ func New(options Options) *Network {
 	n.mayAccept.L = &n.mu
 	n.places[net.PlaneClient].max, n.places[net.PlanePeer].max = options.AcceptedMax, options.PeersAcceptedMax
 	n.closing, n.stop = context.WithCancel(context.Background())
+	n.names.init(n)
 	n.inbox.init(options, &n.blocks)
 	n.sends.init(&n.blocks)
 	return n

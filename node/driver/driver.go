@@ -32,6 +32,9 @@ const (
 	// strangerBytesMax bounds the bytes of connections before CONNECT that are
 	// read and not polled.
 	strangerBytesMax = 2 << 20
+	// dialTimeout is less than package peer waits for a link, so that a dial
+	// fails by itself and tells its reason.
+	dialTimeout = 2500 * time.Millisecond
 )
 
 // storage is what the driver uses of osdisk.Disk. Tests wrap it in one that
@@ -104,7 +107,7 @@ func Open(o Options) (*Driver, error) {
 		Divert: d.newRelay(&o),
 		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
-		ClientLayer: clientLayer(o.ClientTLS, o.Log),
+		ClientLayer: clientLayer(o.ClientTLS, o.Log), DialTimeout: dialTimeout,
 	})
 	var err error
 	if o.ListenClient != "" {

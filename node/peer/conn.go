@@ -126,8 +126,10 @@ func (p *Plane) fail(c *conn, why string) {
 }
 
 // whyClosed says why the network has closed a connection.
-func (c *conn) whyClosed(cause net.Cause) string {
-	switch {
+func (c *conn) whyClosed(ev *net.Event) string {
+	switch cause := ev.Cause; {
+	case cause == net.CauseRefused && ev.Reason != "":
+		return "it cannot be reached: " + ev.Reason
 	case cause == net.CauseRefused:
 		return "it cannot be reached"
 	case c.dialed && c.channel == control && c.want == kindIntroduction && !c.ready:

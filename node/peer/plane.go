@@ -167,7 +167,7 @@ func (p *Plane) OnEvent(now clock.Instant, ev *net.Event) {
 			p.forget(c) // a stranger that says nothing is not worth a line
 			return
 		}
-		p.fail(c, c.whyClosed(ev.Cause))
+		p.fail(c, c.whyClosed(ev))
 	}
 }
 

@@ -115,7 +115,7 @@ func TestNoBroker(t *testing.T) {
 	b := newBroker(t, nil)
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
 	for _, c := range []struct{ addr, want string }{
-		{"127.0.0.1:1", "no answer: is mortarmqd running? Use --addr to set another address"},
+		{"127.0.0.1:1", "refused): is mortarmqd running? Use --addr to set another address"},
 		{b.admin, "an HTTP server answers there, such as a broker's admin port"},
 	} {
 		dialTimeout = 200 * time.Millisecond
