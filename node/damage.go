@@ -124,6 +124,9 @@ func (n *Node) exitDamaged(ev *store.Event) {
 	quarantine := wire.CodeMetadataQuarantined.String() + ": "
 	what, quarantined := strings.CutPrefix(ev.What, quarantine)
 	switch {
+	case !quarantined && n.cluster.plane != nil && n.config.Store.Membership != store.MembershipGrow:
+		// Other damage is replaced from a peer (rebuild.go).
+		n.exit(true, "damage in "+where+what+"; nothing was changed; in a cluster restore no backup: while the other two nodes take publishes, move this directory away and start with an empty directory (runbook RB-1)")
 	case !quarantined:
 		n.exit(true, "damage in "+where+what+"; nothing was changed; restore it from a backup (mortarmq verify lists all damage)")
 	case strings.Contains(what, format.QuarantineDir):

@@ -192,7 +192,7 @@ func (n *Node) describeCluster(info *inspect.BrokerInfo) {
 		info.Degraded = n.catchUp.rebuild.why + ": it takes another node's state as soon as both others run and vote" + c.refusals()
 	case n.phase < phaseFollowing:
 	case !known:
-		info.Degraded = c.reports.leaderlessReason() + n.awaited() + c.refusals()
+		info.Degraded = c.reports.leaderlessReason(n) + n.awaited() + c.refusals()
 	case n.replica.Leads() && (!info.Serving || c.handover.active):
 		info.Degraded = textLeaderChanges
 	case c.quorum.refusing != wire.CodeOK:

@@ -103,13 +103,16 @@ func (r *reports) tick(n *Node) {
 		r.election = wire.CodeElectionTimeout
 	}
 	if r.election != before {
-		r.report(n, LevelError, r.election, r.whyLeaderless()+n.awaited())
+		r.report(n, LevelError, r.election, r.whyLeaderless(n)+n.awaited())
 	}
 }
 
 // unclean reports whether the connected nodes are a majority only with those
 // that have lost their data.
 func (r *reports) unclean(n *Node) bool {
+	if n.clusterIsNew() {
+		return false // the others look like learners until their directories are made
+	}
 	nodes, voters := 1, 0
 	if n.replica.Votes() {
 		voters++
@@ -124,7 +127,17 @@ func (r *reports) unclean(n *Node) bool {
 	return nodes >= 2 && voters < 2
 }
 
-func (r *reports) whyLeaderless() string {
+// clusterIsNew reports whether this node has formed with others that had no
+// data to lose, and has seen no epoch since.
+func (n *Node) clusterIsNew() bool {
+	f := &n.cluster.forming
+	return n.replica.Votes() && n.replica.Epoch() <= f.promised && n.replica.Last() <= f.last
+}
+
+func (r *reports) whyLeaderless(n *Node) string {
+	if n.clusterIsNew() {
+		return "no leader is known: the cluster is new, and its first election needs a second node that has made its data directory"
+	}
 	if r.election == wire.CodeUncleanElectionRejected {
 		return "no leader is elected, because fewer than two of the connected nodes have their data: start a node that has, or see runbook RB-1"
 	}
@@ -132,9 +145,9 @@ func (r *reports) whyLeaderless() string {
 }
 
 // leaderlessReason is the reason in the status of a node that knows no leader.
-func (r *reports) leaderlessReason() string {
+func (r *reports) leaderlessReason(n *Node) string {
 	if r.election == wire.CodeOK {
-		return r.whyLeaderless()
+		return r.whyLeaderless(n)
 	}
-	return r.election.String() + ": " + r.whyLeaderless()
+	return r.election.String() + ": " + r.whyLeaderless(n)
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
@@ -62,4 +64,37 @@ func TestReportsOfElections(t *testing.T) {
 	c.wantReason(c.other, wire.CodeUncleanElectionRejected)
 	c.start(c.lead)
 	c.healthy()
+}
+
+// Goal: a new cluster whose other nodes take long to make their directories
+// has lost no data, and does not say so.
+func TestReportsOfSlowFirstStart(t *testing.T) {
+	c := &lagging{trio: newTrio(t)}
+	c.until("the first node has formed", func() bool { return c.logged(0, "the cluster is new") > 0 })
+	for _, i := range []int{1, 2} {
+		c.nodes[i].disk.StallUntil(disk.LaneBackground, c.now.Mono.Add(20*clock.Second))
+	}
+	c.wait(15 * clock.Second)
+	if why := c.info(0).Degraded; !strings.Contains(why, "the cluster is new") {
+		t.Errorf("the reason: %q", why)
+	}
+	c.serving()
+	for i := range c.nodes {
+		c.wantReports(i, wire.CodeUncleanElectionRejected, 0)
+	}
+}
+
+// Goal: a node of a cluster that has lost its superblock advises an empty
+// directory. A restore would give it a history of its own.
+func TestAdviceWithoutSuperblock(t *testing.T) {
+	c := newLagging(t, nil)
+	c.kill(c.late)
+	m := &c.nodes[c.late]
+	m.disk.Lose(format.SuperblockName)
+	m.mayFail = true
+	c.start(c.late)
+	c.until("the node ends", func() bool { return m.exit != "" })
+	if strings.Contains(m.exit, "restore it") || !strings.Contains(m.exit, "empty directory") {
+		t.Error(m.exit)
+	}
 }
