@@ -3,19 +3,23 @@
 package main
 
 import (
+	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"sync"
+	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// tuneRuntime sets GOMAXPROCS and GOGC. It does so once in a process, however
-// many runs of Main there are.
+// tuneRuntime sets GOGC, GOMAXPROCS and GOMEMLIMIT, unless the operator has. It
+// does so once in a process, however many runs of Main there are.
 var tuneRuntime = sync.OnceFunc(func() {
-	runtime.GOMAXPROCS(processors(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")))
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
+	followLimits()
 })
 
 // gcPercent is GOGC, unless that is set: how much garbage the heap may have, in
@@ -24,14 +28,43 @@ var tuneRuntime = sync.OnceFunc(func() {
 // usual 100 keeps the memory for a large ledger small.
 const gcPercent = 50
 
-// processors returns GOMAXPROCS: one more than the runtime's own choice, which
-// follows the machine and the container's limit. While the loop waits in a
-// system call for the disk, the runtime lends its processor out only after a
-// while. The additional one keeps the readers going meanwhile. A GOMAXPROCS
-// that is set by the operator stays.
-func processors(given int, set string) int {
-	if set != "" {
-		return given
-	}
-	return given + 1
+// limitsEvery is how often the container's limits are read again. It stops the
+// world twice, as briefly as a collection does.
+const limitsEvery = 10 * time.Second
+
+// followLimits fits the runtime to the container, now and from now on. The
+// runtime itself ceases to follow the CPU limit once GOMAXPROCS is set.
+func followLimits() {
+	fitProcessors(os.Getenv("GOMAXPROCS"))
+	fitCollector(os.Getenv("GOMEMLIMIT"), memlimit.FromCgroup)
+	time.AfterFunc(limitsEvery, followLimits)
 }
+
+// fitProcessors sets GOMAXPROCS to one more than the runtime's own choice,
+// which follows the machine and the container's limit. While the loop waits in
+// a system call for the disk, the runtime lends its processor out only after a
+// while. The additional one keeps the readers going meanwhile. set is the
+// operator's value.
+func fitProcessors(set string) {
+	if set == "" {
+		runtime.SetDefaultGOMAXPROCS()
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)
+	}
+}
+
+// fitCollector has garbage collected before the cgroup's limit is reached. A
+// tenth is left for what the kernel counts besides, such as sockets. set is the
+// operator's value.
+func fitCollector(set string, cgroupLimit func() (uint64, error)) {
+	if set != "" {
+		return
+	}
+	limit := int64(math.MaxInt64)
+	if bytes, err := cgroupLimit(); err == nil { // else there is no limit, or none is known
+		limit = int64(min(bytes/10*9, math.MaxInt64))
+	}
+	debug.SetMemoryLimit(limit)
+}
+
+// memoryLimit returns GOMEMLIMIT as it is in force.
+func memoryLimit() int64 { return debug.SetMemoryLimit(-1) }

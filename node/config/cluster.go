@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	stdnet "net"
 	"os"
 	"slices"
+	"strings"
 )
 
 // Peer is a node of the cluster, as the key peers has it.
@@ -67,6 +69,7 @@ func (c *Config) resolveCluster() error {
 	case path == unset || path == "":
 		return errors.New("cluster_secret_file: a cluster needs one: a file with the same random text on every node")
 	}
+	c.warnOfClientAddrs()
 	if len(c.LeaderPriority) == 0 {
 		c.LeaderPriority = ids
 	}
@@ -83,6 +86,27 @@ func (c *Config) resolveCluster() error {
 		return fmt.Errorf("cluster_secret_file: %s has fewer than %d characters", path, secretMin)
 	}
 	return checkAddr("listen_peer", c.ListenPeer)
+}
+
+// warnOfClientAddrs names each client_addr to which no client can be sent. It
+// only warns, because such addresses were always accepted.
+func (c *Config) warnOfClientAddrs() {
+	for i, p := range c.Peers {
+		host, port, _ := stdnet.SplitHostPort(p.ClientAddr)
+		same := slices.IndexFunc(c.Peers[:i], func(q Peer) bool { return strings.EqualFold(q.ClientAddr, p.ClientAddr) })
+		var why string
+		switch {
+		case host == "" || stdnet.ParseIP(host).IsUnspecified():
+			why = "names no host"
+		case strings.Trim(port, "0") == "":
+			why = "has port 0"
+		case same >= 0:
+			why = fmt.Sprintf("is that of node %d too", c.Peers[same].ID)
+		default:
+			continue
+		}
+		c.warnf("peers: client_addr %q of node %d %s: clients are sent there while that node leads, so set the address at which they reach it", p.ClientAddr, p.ID, why)
+	}
 }
 
 // unmarshalStrict decodes text and refuses fields that it does not know.

@@ -44,3 +44,18 @@ func TestCluster(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a client_addr to which no client can be sent is named.
+func TestClientAddrWarnings(t *testing.T) {
+	for addr, want := range map[string]string{
+		"c:2": "", "a:3": "", "0.0.0.0:2": "names no host", "[::]:2": "names no host", ":2": "names no host",
+		"c:0": "has port 0", "A:2": "is that of node 1 too",
+	} {
+		c := Config{Peers: []Peer{{ID: 1, ClientAddr: "a:2"}, {ID: 2, ClientAddr: "b:2"}, {ID: 7, ClientAddr: addr}}}
+		c.warnOfClientAddrs()
+		got := c.warnings
+		if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || !strings.Contains(got[0], "of node 7 "+want)) {
+			t.Errorf("%s: %q", addr, got)
+		}
+	}
+}

@@ -95,6 +95,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 	if s.Disk == nil && backup.RetentionPaused(c.DataDir) {
 		o.Node.RetentionPausedBy = filepath.Join(c.DataDir, backup.PauseName)
 	}
+	fitMemory(&o.Node, s.Limits.MemoryBytes)
 	if c.Users != nil {
 		o.Node.Session.Users = c.Users()
 	}

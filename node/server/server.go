@@ -28,12 +28,16 @@ type Options struct {
 	Disk  disk.Disk
 }
 
-// Limits are the broker's shares of the limit of open files.
+// Limits are the broker's shares of the limit of open files, and its memory.
 type Limits struct {
 	Segments  int // segment files that are kept open
 	Clients   int // connections of clients
 	Strangers int // connections before CONNECT, beside those of clients
 	Accepted  int // both, and those that are being closed
+
+	// MemoryBytes is what the process may use, or 0. Below 2 GiB the budgets of
+	// buffers and caches shrink with it.
+	MemoryBytes int64
 }
 
 // Server is a broker whose ports are open. Run, of its driver, starts it.
@@ -80,6 +84,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	if len(c.Watched) > 0 {
 		s.reloading.Go(func() { reloadUntil(stopped, o.Reload, func() { reload(c, s.SetUsers, o.Log) }) })
 	}
+	logMemory(o.Log, o.Limits.MemoryBytes)
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}
 	if c.ListenPeer != "" {
 		where = append(where, "peer", s.PeerAddr())
