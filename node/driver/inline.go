@@ -13,10 +13,11 @@ import (
 // gains.
 const inlineBytesMax = 64 << 10
 
-// After a slow inline write the disk's worker gets the next journal batches.
+// After several slow inline writes the disk's worker gets the next journal
+// batches.
 const (
 	slowWrite   = 2 * time.Millisecond // an inline write that takes this long is slow
-	slowBatches = 64                   // how many batches the worker gets then
+	slowBatches = 64                   // the most batches that the worker gets then
 )
 
 // inlineWrites is the state of the journal writes that the holder of the token
@@ -25,6 +26,7 @@ type inlineWrites struct {
 	write       *inlineWrite
 	completions []disk.Completion // of the last write, until they are gathered
 	skip        int               // how many batches the worker is still to get
+	penalty     int               // how many it gets after the next slow write
 }
 
 // inlineWrite is the memory of one write after the other. A goroutine that is
@@ -49,7 +51,32 @@ func (i *inlineWrites) takeCompletions() []disk.Completion {
 
 // abandon leaves the write in flight to the goroutine that is blocked in it.
 // Its completions will come from the disk's Poll.
-func (i *inlineWrites) abandon() { i.write, i.completions, i.skip = nil, nil, slowBatches }
+func (i *inlineWrites) abandon() {
+	i.write, i.completions = nil, nil
+	i.ended(true)
+	i.skip = max(i.skip, 1) // the stall may go on
+}
+
+// ended takes note of a write. One slow write says nothing about the next:
+// every disk has some. But the more of the recent ones were slow, the more
+// batches go to the worker, so that a slow disk rarely holds up a turn.
+func (i *inlineWrites) ended(slow bool) {
+	if !slow {
+		i.penalty /= 2
+		return
+	}
+	i.skip = i.penalty
+	i.penalty = min(2*i.penalty+1, slowBatches)
+}
+
+// takesNext reports whether the next batch may be written inline.
+func (i *inlineWrites) takesNext() bool {
+	if i.skip == 0 {
+		return true
+	}
+	i.skip--
+	return false
+}
 
 // submit executes disk requests: a small journal batch on this goroutine, all
 // else by the disk's workers. It returns false when this goroutine was blocked
@@ -67,11 +94,7 @@ func (l *loop) submit(reqs []disk.Request) bool {
 		}
 		bytes += len(reqs[i].Buf)
 	}
-	switch {
-	case bytes > inlineBytesMax:
-	case l.inline.skip > 0:
-		l.inline.skip--
-	case l.disk.ClaimInline(reqs):
+	if bytes <= inlineBytesMax && l.inline.takesNext() && l.disk.ClaimInline(reqs) {
 		return l.runInline(reqs)
 	}
 	l.disk.Submit(reqs)
@@ -97,8 +120,6 @@ func (l *loop) runInline(reqs []disk.Request) bool {
 		return false
 	}
 	w.completions, l.inline.completions = completions, completions
-	if time.Since(began) >= slowWrite {
-		l.inline.skip = slowBatches
-	}
+	l.inline.ended(time.Since(began) >= slowWrite)
 	return true
 }
