@@ -44,7 +44,7 @@ type Config struct {
 	// TurnEntries replaces the bound of the entries that a turn visits, for
 	// tests. 0 stands for work.EntriesMax.
 	TurnEntries int
-	// PendingBytesMax replaces replica.PendingBytesMax, for tests.
+	// PendingBytesMax replaces replica.PendingBytesMax.
 	PendingBytesMax int
 	// Coverage counts the states that a simulator run reaches. It is nil in
 	// production.

@@ -103,8 +103,9 @@ func New(c Config) (*Node, error) {
 	n.disk.timeout = c.Timeouts.Disk
 	n.view, n.work = n.machine.View(), n.machine.Work()
 	n.work.Max, n.config.Store.Work = c.TurnEntries, n.work
-	n.store = store.New(n.config.Store)
 	n.cluster, n.versions.n = newCluster(&n.config), n
+	n.config.Store.Stagger = n.cluster.place(c.Store.NodeID) + 1
+	n.store = store.New(n.config.Store)
 	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})

@@ -38,7 +38,7 @@ func (s *Store) CheckpointDue(applied op.Number) bool {
 	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
 		return true // it frees space
 	}
-	return s.journal.Taken()-k.journalTaken >= uint64(due) || s.now >= k.dueAt() && k.paysOff()
+	return k.grownBy(due) || s.now >= k.dueAt() && k.paysOff()
 }
 
 // WantCheckpoint makes a checkpoint due that has the entry number.

@@ -69,7 +69,7 @@ type checkpointer struct {
 
 // dueAt returns when the next checkpoint is due because of its age, or Never.
 func (k *checkpointer) dueAt() clock.Instant {
-	return k.firstAppend.Add(k.store.options.CheckpointEvery)
+	return k.firstAppend.Add(k.store.options.checkpointAge())
 }
 
 // deadline returns when a write is to be repeated, or the next checkpoint due.

@@ -239,6 +239,7 @@ func (f *freeSpace) update() {
 	s.segments.SetRoom(spare)
 	room := spare >= o.JournalFileBytes
 	keep := min(o.CheckpointBytes, f.journalCap()/4) / o.JournalFileBytes
+	s.journal.SetHeadStart(f.fileHeadStart())
 	s.journal.SetRoom(room || fault.On("journal_files_not_counted"), int(max(1, keep)))
 	if f.tight() {
 		s.cleaner.releaseJournal()

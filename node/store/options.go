@@ -18,6 +18,9 @@ type Options struct {
 	NodeID uint16
 	// Membership is the kind of directory that is taken. Default: any.
 	Membership Membership
+	// Stagger is 1, 2 or 3, another one on each node of a cluster (stagger.go).
+	// The default, 0, is for a single node.
+	Stagger int
 	// ClusterID, if it is not zero, is the only cluster whose files are
 	// accepted.
 	ClusterID [16]byte
@@ -64,7 +67,7 @@ type Options struct {
 	// SegmentHandlesMax bounds the segment files that are kept open. The
 	// default is 512.
 	SegmentHandlesMax int
-	// ScrubBytesPerSecond bounds the verification of sealed segments. The
+	// ScrubBytesPerSecond bounds the verification of segments. The
 	// default is 4 MiB. A negative value turns the verification off.
 	ScrubBytesPerSecond int64
 	// MetadataSnapshotRecords and MetadataSnapshotBytes are how much metadata
@@ -145,6 +148,8 @@ func (o Options) Validate() error {
 		return fmt.Errorf("store: ReadChunkBytes %d must be a multiple of %d", o.ReadChunkBytes, disk.Alignment)
 	case o.CheckpointBytes < 0 || o.CheckpointEvery < 0 || o.SegmentMaxBytes < 4096 || o.CarryBytes < 0 || o.RecoverWait < 0 || o.MetadataSnapshotRecords < 0 || o.MetadataSnapshotBytes < 0:
 		return errors.New("store: a size or time is negative or too small")
+	case o.Stagger < 0 || o.Stagger > staggerMax:
+		return fmt.Errorf("store: Stagger %d is not from 0 to %d", o.Stagger, staggerMax)
 	case o.SegmentHandlesMax < 0:
 		return fmt.Errorf("store: SegmentHandlesMax %d is negative", o.SegmentHandlesMax)
 	case o.ReservePercent > 100:

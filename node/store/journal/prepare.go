@@ -22,6 +22,8 @@ type preparer struct {
 	renamed, opened, filled bool
 	wiped                   bool // what it held is overwritten (wipe.go)
 
+	headStart int64 // see SetHeadStart
+
 	created  uint64 // new files of this life that are filled
 	filling  bool   // a new file takes its space
 	emptying bool   // the space of a new file that the disk refused is given back
@@ -72,6 +74,10 @@ func (j *Journal) SetRoom(room bool, free int) {
 	j.preparer.prepareNext()
 }
 
+// SetHeadStart has files prepared so many bytes of entries earlier than they
+// would be, less than a file. For a time a third one is ready then.
+func (j *Journal) SetHeadStart(bytes int64) { j.preparer.headStart = bytes }
+
 // prepareNext begins to prepare the next file if one is wanted. One file is
 // kept ready, and a second one as soon as an eighth of the current file is
 // written, or a write waits: only a file that gets ready lets it go on.
@@ -81,7 +87,10 @@ func (p *preparer) prepareNext() {
 		return
 	}
 	wanted := 1
-	if w.offset+int64(len(w.buf)) > j.options.FileBytes/8 || w.state == writeWaiting {
+	switch end, mark := w.offset+int64(len(w.buf)), j.options.FileBytes/8; {
+	case p.headStart > 0 && end+p.headStart > j.options.FileBytes+mark:
+		wanted = 3 // the second one of the next file
+	case end > mark || w.state == writeWaiting:
 		wanted = 2
 	}
 	switch {
