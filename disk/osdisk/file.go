@@ -144,7 +144,7 @@ func (d *Disk) read(f *file, r *disk.Request) (int64, disk.Errno) {
 		// A direct read that is not a multiple of the block size has met the
 		// end of the file. Another read from there would be refused, because
 		// its offset is not aligned.
-		if n == 0 || direct && n%512 != 0 {
+		if n == 0 || direct && n%disk.Alignment != 0 {
 			break
 		}
 	}
