@@ -17,6 +17,8 @@
 //     what the socket takes at once. If something is left, it queues the rest
 //     and starts a writer, which ends when the queue is empty.
 //   - A dial has a goroutine until its connection is established or has failed.
+//     For a host name it has one more for each address that it tries, and the
+//     lookup has one that may outlive it (names.go).
 //
 // All of them post events to the inbox, and Poll hands these out. Whichever
 // goroutine finds the end of a connection first calls finish, which closes the
