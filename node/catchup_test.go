@@ -224,9 +224,9 @@ func TestCatchUpGoneTopic(t *testing.T) {
 	c := newBehind(t, nil)
 	l := &c.nodes[c.lead]
 	c.wait(31 * clock.Second)
-	c.publish("b", 1, 5000)
-	c.wait(28 * clock.Second)
 	l.disk.StallUntil(disk.LaneBackground, c.now.Mono.Add(5*clock.Second))
+	c.publish("b", 1, 5000)
+	l.node.store.WantCheckpoint(l.node.Applied())
 	c.until("a checkpoint", l.node.store.Checkpointing)
 	c.publish("b", 2, 10)
 	c.delete("b")
