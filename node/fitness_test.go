@@ -83,7 +83,8 @@ func TestDamagedFollowerStops(t *testing.T) {
 	c.until("the leader knows", func() bool { return strings.Contains(c.info(c.lead).Degraded, "damaged") })
 	c.publish("a", 60, 5000)
 	c.awaitLog(c.late, "it takes no entries")
-	if held := m.node.store.HeldBytes(); held > 220<<10 {
+	// The entries of one turn pass the limit: many, if the follower lags.
+	if held := m.node.store.HeldBytes(); held > 260<<10 || m.node.Applied() == c.serving().Applied() {
 		t.Fatalf("%d bytes are held", held)
 	}
 	c.caughtUp()
