@@ -40,7 +40,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	}
 	if r.leader != m.From {
 		r.leader, r.target = m.From, m.Last.Number
-		r.heard, r.answeredAt = now, now
+		r.heard, r.answeredAt, r.followed = now, now, m.Epoch
 	}
 	r.everywhere = m.Everywhere
 	r.hearLeader(now)

@@ -92,3 +92,24 @@ func (c *cluster) mute(i int, sends bool) {
 		}
 	}
 }
+
+// Goal: a follower that has lost patience in the middle of a long entry follows
+// again when further bytes of it come, and so backs no election.
+func TestBytesAfterPause(t *testing.T) {
+	c := newCluster(t, 3, 1, usual)
+	c.settle(lease)
+	l := c.leader()
+	f := c.nodes[(l+1)%3].r
+	c.link(l, (l+1)%3, false)
+	if !c.until(2*lease, func() bool { return f.role == roleAsking }) {
+		t.Fatal("the follower does not ask")
+	}
+	f.OnBytes(c.now, (l+2)%3)
+	if f.hearsLeader(c.now) {
+		t.Fatal("bytes of the other follower count as the leader's")
+	}
+	f.OnBytes(c.now, l)
+	if !f.hearsLeader(c.now) || f.NextDeadline() < c.now.Add(lease) {
+		t.Error("the follower goes on asking")
+	}
+}

@@ -98,6 +98,7 @@ type Replica struct {
 	linkedAt     clock.Instant // since when any node is connected
 	votes        int           // bit set of places
 	leader       int           // of the promised epoch, or nobody
+	followed     op.Epoch      // the last epoch whose leader this node has followed
 	heard        clock.Instant
 	electionAt   clock.Instant
 	gaps         gaps

@@ -46,6 +46,11 @@ func (r *Replica) OnBytes(now clock.Instant, place int) {
 		return
 	}
 	r.peers[place].heard = now
+	// After a pause of the link this node may have begun to ask. It must not go
+	// on for as long as the entry takes.
+	if r.role == roleAsking && r.followed != 0 && r.followed == r.promised && r.owner(r.promised) == place {
+		r.role, r.leader = roleFollower, place
+	}
 	if r.role == roleFollower && r.leader == place {
 		r.hearLeader(now)
 		r.showLife(now)
