@@ -39,7 +39,10 @@ func (a *audit) ask(n *simNode) {
 func (a *audit) takeAnswer(n *simNode, answer *inspect.Answer) bool {
 	q, ok := a.open[answer.ID]
 	delete(a.open, answer.ID)
-	if !ok || answer.Code != wire.CodeOK || q.ops != n.shadow.ops || !n.process.Accepts() {
+	if !ok || a.w.excused(PropertyNumbers, "an answer equals the model",
+		when(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
+		when(q.ops != n.shadow.ops, "an op was applied meanwhile"),
+	) {
 		return ok
 	}
 	a.w.coverage.Reach("sim.audited")

@@ -177,7 +177,7 @@ func (b *backupRun) attempt() (err error) {
 	case err == errVanished, err == catchup.ErrNeedsJournal, errors.Is(err, errCutOff), b.mayLoseFiles():
 		return err
 	}
-	if err != nil && !b.w.model.excusesLoss() {
+	if err != nil && !b.w.excused(PropertyBackup, "no backup is wrong", b.w.model.ifLoss()) {
 		b.w.fail(PropertyBackup, "the backup of %s as of op %d: %v", b.node.net.Name(), b.offer.CheckpointOp, err)
 	}
 	return err
@@ -213,8 +213,12 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 // replaced.
 func (b *backupRun) mayLoseFiles() bool {
 	w, n := b.w, b.node
-	return w.model.spoiled(n) || w.model.diskFilled || w.diskBytes() < largeDisk || !n.serving() || n.term != b.term ||
-		slices.ContainsFunc(w.plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.now })
+	rotted := slices.ContainsFunc(w.plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.now })
+	return w.excused(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
+		when(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
+		when(!n.serving() || n.term != b.term, "the node leads no more"),
+		when(rotted, "a bit of a segment has flipped"),
+	)
 }
 
 // overtaken reports whether the node has a later checkpoint beside the
@@ -239,7 +243,10 @@ func (w *world) awaitBackups() bool {
 	}
 	end := w.now.Add(clock.Minute) // a copy to another node may have the same pin
 	for _, b := range w.backups {
-		for !w.stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && !w.model.spoiled(b.node) && b.overtaken() {
+		for !w.stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && b.overtaken() {
+			if w.excused(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
+				break
+			}
 			if w.now > end {
 				w.fail(PropertyBackup, "%s keeps the checkpoint of op %d for a backup that has ended", b.node.net.Name(), b.offer.CheckpointOp)
 			}

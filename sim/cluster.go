@@ -56,7 +56,7 @@ func (w *world) drawAddr(r *prng.Rand) string {
 func (w *world) onMajority(has func(*journalTracker) bool) bool {
 	count := 0
 	for _, n := range w.nodes {
-		if has(&n.journal) || w.model.liesTo(n) {
+		if has(&n.journal) || w.excused(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
 			count++
 		}
 	}
@@ -170,8 +170,8 @@ func (n *simNode) injectOldConns(e *plan.Event) {
 
 func (w *world) excuseHostile() {
 	for _, a := range w.others {
-		if h, ok := a.(*hostile); ok {
-			h.mustClose = false // it may never hear of the close
+		if h, ok := a.(*hostile); ok && h.mustClose {
+			h.mustClose = !w.excused(PropertyLiveness, "a hostile connection is closed", when(!h.gone, "it may never hear of the close"))
 		}
 	}
 }
@@ -202,7 +202,15 @@ type askedHandover struct {
 // election. It fails earlier only if the wrong node wins.
 func (n *simNode) checkHandover(a *inspect.Answer) {
 	w, h := n.w, &n.handover
-	if took := w.now.Sub(h.at); a.ID == h.query && a.Code == wire.CodeElectionTimeout && took < clock.Second && !h.mayJoin && h.won == w.promises.won {
+	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {
+		return
+	}
+	if w.excused(PropertyHandover, "a handover is not given up early",
+		when(h.mayJoin, "it may have joined another one"), when(h.won != w.promises.won, "a node has won"),
+	) {
+		return
+	}
+	if took := w.now.Sub(h.at); took < clock.Second {
 		w.note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}
 }

@@ -94,7 +94,9 @@ func (d *delays) onAcknowledged(h *checker.Publish) {
 // due yet. Retention, a lost write or another reset may take one.
 func (o *operator) checkKept(j *job) {
 	w := o.w
-	if w.retained != nil || w.model.excusesLoss() || len(o.jobs) > 1 || !w.leader.serving() {
+	if !w.leader.serving() || w.excused(checker.PropertyResetToTime, "a reset skips nothing that is not due",
+		w.model.ifLoss(), when(w.retained != nil, "the plan has retention"), when(len(o.jobs) > 1, "another change is under way"),
+	) {
 		return
 	}
 	v := w.leader.process.Machine().View()
@@ -131,7 +133,10 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 	if c.Deferred > 0 {
 		l.w.coverage.Reach("sim.deferred")
 	}
-	if c.Handed > 0 && l.lacksMemory() || uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
+	if c.Handed > 0 && l.w.excused(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
+		return false
+	}
+	if uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
 		return false
 	}
 	for _, m := range l.w.delays.dueBy[partition(uint16(g.Topic), uint16(p.partition))] {

@@ -31,7 +31,7 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 		w.coverage.Reach("sim.lookup_at_deposed_leader")
 	}
 	// A guest gets the same code for a topic that it may not see.
-	if exists && m.Code == wire.CodeUnknownTopic && !slices.Contains(guestTopics, t.Name) {
+	if exists && m.Code == wire.CodeUnknownTopic && !w.excused(PropertyStaleDenial, "no topic is denied", when(slices.Contains(guestTopics, t.Name), "a guest may have asked")) {
 		w.note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }

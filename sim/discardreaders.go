@@ -61,7 +61,9 @@ func (r *discardReaders) turn(d *topicDiscarder) {
 		if r.delay(d, number(m.Value)) > 0 {
 			w.note(checker.PropertyEarly, "sequence %d of %s comes hours before its time", m.Sequence, d.topic)
 		}
-		if id := r.putOff[readMessage{m.Consumer, m.Partition, m.Sequence}]; id != 0 && m.DeliveryID > id && m.Attempt > 1 && w.plan.Knob("group_idle") == 0 {
+		id := r.putOff[readMessage{m.Consumer, m.Partition, m.Sequence}]
+		again := id != 0 && m.DeliveryID > id && m.Attempt > 1
+		if again && !w.excused(PropertyBackoff, "a delay of hours lasts", when(w.plan.Knob("group_idle") != 0, "the group may begin anew")) {
 			w.note(PropertyBackoff, "sequence %d of %s was put off for hours, and comes again", m.Sequence, d.topic)
 		}
 		how := [...]core.Settle{core.SettleAck, core.SettleReject, core.SettleRetry}[d.rand.Weighted(3, 1, 1)]

@@ -56,7 +56,9 @@ func (n *simNode) checkDrop(s *format.Superblock) {
 		w.fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
 	for _, other := range w.nodes {
-		if other == n || w.model.spoiled(other) || other.swapped || other.wipedUnnoticed(n) {
+		if other == n || w.excused(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
+			when(other.swapped, "the disks are swapped"), when(other.wipedUnnoticed(n), "a disk was just wiped"),
+		) {
 			continue
 		}
 		if has := max(other.drop.applied, other.drop.flushed); has < givenUp || other.durableSuperblock().Learner {

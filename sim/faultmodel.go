@@ -89,14 +89,38 @@ func (m *faultModel) spoiled(n *simNode) bool {
 // liesTo is diskUntrue for one node.
 func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
-// excusesLoss reports whether acknowledged data may be missing.
-func (m *faultModel) excusesLoss() bool { return m.lieExposed || m.lossExcused }
+// ifLoss is the excuse that acknowledged data may be missing.
+func (m *faultModel) ifLoss() excuse {
+	return when(m.lieExposed || m.lossExcused, "acknowledged data may be lost")
+}
+
+// ifBeyond is the excuse of any fault beyond the model.
+func (m *faultModel) ifBeyond() excuse { return when(m.beyond != nil, "a fault beyond the model") }
+
+// ifBeyondAlone is ifBeyond for a single node, which has nobody to repair it.
+func (m *faultModel) ifBeyondAlone() excuse { return when(!m.w.clustered(), m.ifBeyond()) }
+
+// ifDamage is the excuse that a node has found damage.
+func (m *faultModel) ifDamage() excuse { return when(m.damageNamed, "a node has named damage") }
+
+// ifSpoiled is the excuse that a fault beyond the model has hit a node's disk.
+func (m *faultModel) ifSpoiled(n *simNode) excuse { return when(m.spoiled(n), "the disk is spoiled") }
+
+// ifUntrue is the excuse that a disk may have lied.
+func (m *faultModel) ifUntrue() excuse { return when(m.diskUntrue(), "the disk may have lied") }
+
+// ifLiesTo is ifUntrue for one node.
+func (m *faultModel) ifLiesTo(n *simNode) excuse { return when(m.spoiled(n), m.ifUntrue()) }
 
 // excusesRollback reports whether a restarted node may have come back to less
 // than had been applied. One spoiled place can hide what no durable point
 // covers. Two places, or a lying disk, can hide anything.
 func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
-	if m.lieExposed || m.places > 1 || m.places == 1 && s.recovered >= s.vouched {
+	if m.w.excused(PropertyReplay, "a restart loses no op",
+		when(m.lieExposed, "the power went after a sync had lied"),
+		when(m.places > 1, "several places are spoiled"),
+		when(m.places == 1 && s.recovered >= s.vouched, "the damage looks like a torn end"),
+	) {
 		m.lossExcused = true
 		m.w.coverage.Reach("sim.loss_excused")
 		return true
@@ -107,7 +131,7 @@ func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
 // onLog checks that the node names damage only where a fault did some, and
 // blames a peer only if a disk has lost what it had promised.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
-	if r.Breach && m.victim == nil {
+	if r.Breach && !m.w.excused(PropertyPromise, "no node blames a peer", when(m.victim != nil, "a disk may have lost data")) {
 		m.w.note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
 	}
 	if !r.Damage {
@@ -118,7 +142,7 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	if m.w.clustered() && n.serving() {
 		m.w.coverage.Reach("sim.leader_names_damage")
 	}
-	if !m.spoiled(n) && !m.w.rot.explains(n, r.Text) {
+	if !m.w.excused(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), when(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
 		m.w.fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
 	}
 }
@@ -129,7 +153,7 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Divergent && m.w.replicas.excuseLoss():
 		return false
-	case !m.excusesExit(n, e):
+	case !m.w.excused(PropertyAvailability, "the node does not end by itself", when(m.excusesExit(n, e), "a fault can cause that exit")):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space
 	case m.w.clustered() && m.spoiled(n):
@@ -171,10 +195,9 @@ func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 	}
 }
 
-// excuse drops the findings that an excused loss can bring with it.
-func (m *faultModel) excuse(found []checker.Finding) []checker.Finding {
-	if !m.excusesLoss() {
-		return found
-	}
-	return slices.DeleteFunc(found, func(f checker.Finding) bool { return f.Property != checker.PropertyCounters })
+// unexcused drops the findings that an excused loss can bring with it.
+func (m *faultModel) unexcused(found []checker.Finding) []checker.Finding {
+	return slices.DeleteFunc(found, func(f checker.Finding) bool {
+		return f.Property != checker.PropertyCounters && m.w.excused(f.Property, "a finding counts", m.ifLoss())
+	})
 }

@@ -43,7 +43,7 @@ func (w *world) finish() {
 	v := checker.Check(&w.rec.h, checker.Options{})
 	w.judge.inconclusive = v.Inconclusive
 	if w.model.beyond != nil {
-		v.Findings = w.model.excuse(v.Findings)
+		v.Findings = w.model.unexcused(v.Findings)
 	}
 	w.judge.findings = append(w.judge.findings, v.Findings...)
 }
@@ -78,15 +78,17 @@ func (w *world) drain() bool {
 // failStuck ends the run because something never finished. That is a broken
 // property, unless a fault beyond the fault model excuses it.
 func (w *world) failStuck(reason string) {
-	switch {
-	case w.model.lossExcused: // clients wait for messages that are lost
-		w.stopped = true
-	case w.model.beyond != nil && w.model.damageNamed && !w.clustered():
-		w.model.refused = "a partition is damaged and was refused: " + reason
-		w.stopped = true
-	default:
+	m := &w.model
+	lost := when(m.lossExcused, "clients wait for messages that are lost")
+	refused := when(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
+	if !w.excused(PropertyLiveness, "nothing stays stuck", lost, refused) {
 		w.fail(PropertyLiveness, "at %s, %s after the fault phase: %s", formatInstant(w.now), formatInstant(w.now-clock.Instant(w.plan.End)), reason)
+		return
 	}
+	if !m.lossExcused {
+		m.refused = "a partition is damaged and was refused: " + reason
+	}
+	w.stopped = true
 }
 
 // unfinished describes what the run still waits for, "" for nothing.

@@ -65,12 +65,13 @@ func (b *guestBucket) onAnswer(g *guest, code wire.Code) {
 	case wire.CodeRateLimited:
 		if used := max(0, b.latest.Sub(b.sentAt)) + b.unanswered; used >= clock.Second-rounding {
 			w.coverage.Reach("sim.user_over_quota")
-		} else if w.plan.Knob("rate_limit") == 0 {
+		} else if !w.excused(PropertyRights, "no refusal within the quota", when(w.plan.Knob("rate_limit") != 0, "the broker has a rate, too")) {
 			w.fail(PropertyRights, "%s is refused for its rate, and has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
 		}
 		return
 	case wire.CodeOK:
-		if used := b.earliest.Sub(now); used > clock.Second+rounding && !b.mayBeRefilled(g) {
+		refilled := w.excused(PropertyRights, "no publish beyond the quota", when(b.mayBeRefilled(g), "the bucket may be refilled"))
+		if used := b.earliest.Sub(now); used > clock.Second+rounding && !refilled {
 			w.fail(PropertyRights, "%s may publish, though it has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
 		}
 		b.earliest = max(b.earliest, b.sentAt).Add(b.cost)

@@ -52,7 +52,7 @@ func (h *handedOut) key(c *coreClient, d *core.Delivery) contentKey {
 
 // add checks a delivery that the library hands out.
 func (h *handedOut) add(c *coreClient, d *core.Delivery) {
-	if h.done[h.key(c, d)] && !h.repeats && !c.w.model.excusesLoss() {
+	if !c.w.excused(PropertyHandledOnce, "nothing that is done comes again", c.w.model.ifLoss(), when(h.repeats, "the group may begin anew")) && h.done[h.key(c, d)] {
 		c.w.fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it", c.id, d.Sequence, d.Partition, d.DeliveryID)
 	}
 	for i := range h.current {
@@ -60,7 +60,9 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 		if h.key(c, &o.Delivery) == h.key(c, d) {
 			c.w.fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x", c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
 		}
-		if (d.Suspect || o.Suspect) && c.w.now.Sub(o.since) < stuckLeases*c.w.settings.shortestLease() {
+		if (d.Suspect || o.Suspect) && !c.w.excused(PropertySuspectAlone, "a suspect is alone",
+			when(c.w.now.Sub(o.since) >= stuckLeases*c.w.settings.shortestLease(), "a handler is stuck"),
+		) {
 			c.w.fail(PropertySuspectAlone, "client %d is handed sequence %d of partition %d (suspect %v) beside sequence %d of %d (suspect %v)",
 				c.id, d.Sequence, d.Partition, d.Suspect, o.Sequence, o.Partition, o.Suspect)
 		}

@@ -99,7 +99,7 @@ func (hw *headerWatch) onRecord(key contentKey, r *format.Record) {
 		hw.w.fail(PropertyHeaders, "%v: sequence %d has the headers %.80q, and was published with %.80q", key.partition, key.sequence, r.Headers, want)
 	}
 	e, err := format.DecodeEnvelope(r.Envelope)
-	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.model.excusesLoss() {
+	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.excused(PropertyHeaders, "a dead letter has its origin", hw.w.model.ifLoss()) {
 		return
 	}
 	hw.checkText(&e)
@@ -129,7 +129,8 @@ func (hw *headerWatch) checkText(e *format.Envelope) {
 		hw.w.fail(PropertyHeaders, "the dead letter of %+v has the text %q, which no NACK of it had", source, e.Text)
 	}
 	for _, t := range sent[at+1:] {
-		if t.counts && hw.w.rec.h.Settles[t.settle].Outcome == checker.OK && !mayBeginAnew(hw.w.plan, source.Group) {
+		taken := t.counts && hw.w.rec.h.Settles[t.settle].Outcome == checker.OK
+		if taken && !hw.w.excused(PropertyHeaders, "no later text is left out", when(mayBeginAnew(hw.w.plan, source.Group), "the group may begin anew")) {
 			hw.w.fail(PropertyHeaders, "the dead letter of %+v has the text %.8q, and not the later %.8q", source, e.Text, t.text)
 		}
 	}

@@ -52,7 +52,8 @@ func (j *judge) checkDurable(n *simNode) {
 	}
 	n.applied = applied
 	j.checks++
-	if w := n.journal.firstNotDurable(applied); w != nil && !j.w.model.liesTo(n) {
+	w := n.journal.firstNotDurable(applied)
+	if !j.w.excused(PropertyDurable, "an applied op is durable", j.w.model.ifLiesTo(n)) && w != nil {
 		j.fail(PropertyDurable, fmt.Sprintf("op %d was applied and answered; a power loss now may take the write of ops up to %d: %s offset %d, %d bytes",
 			applied, w.last, w.path, w.offset, w.bytes))
 	}
@@ -107,7 +108,8 @@ func (j *judge) sample() {
 		j.fail(PropertyInvariant, err.Error())
 		return
 	}
-	if err := j.w.leader.process.Check(); err != nil && j.w.model.beyond == nil {
+	err := j.w.leader.process.Check()
+	if !j.w.excused(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
 		j.fail(PropertyInvariant, err.Error())
 		return
 	}
@@ -174,7 +176,7 @@ func (j *judge) compareRecovered(n *simNode) {
 		}
 		j.w.coverage.Reach("sim.replay_compared")
 		digest := n.process.Machine().Digest()
-		if digest != d.digest && !j.w.model.excusesLoss() {
+		if !j.w.excused(PropertyReplay, "a restart has the state that died", j.w.model.ifLoss()) && digest != d.digest {
 			j.fail(PropertyReplay, fmt.Sprintf("at op %d the state was %x before the crash and is %x after it", applied, d.digest, digest))
 		}
 		d.digest = digest

@@ -245,6 +245,12 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 }
 
+// ifIgnored is the excuse of a connection whose requests are not known.
+func (c *lateConn) ifIgnored() excuse { return when(c.ignored, "the requests are not known") }
+
+// ifRefused is the excuse of a connection that the node is closing.
+func (c *lateConn) ifRefused() excuse { return when(c.refused, "the connection is refused") }
+
 // beginLater notes that requests may have waited for a turn.
 func (c *lateConn) beginLater(turn int) {
 	requests := c.requests.All()
@@ -265,14 +271,15 @@ func (l *lateWatch) checkConn(c *lateConn) {
 		c.beginLater(l.turn)
 		c.goesOn = false
 	}
-	if c.ignored || c.requests.Len() == 0 {
+	if c.requests.Len() == 0 || l.w.excused(PropertyLate, "the oldest request is looked at", c.ifIgnored()) {
 		return
 	}
 	switch q := c.requests.First(); {
 	case q.op == wire.OpPull:
 		c.heardAt, c.silentTurn = l.patient, 0
 		l.checkPull(c, q)
-	case !q.slow && l.applied.turn >= q.turn:
+	case l.w.excused(PropertyLate, "an applied op has its answer", when(q.slow, "it takes several ops or a read")):
+	case l.applied.turn >= q.turn:
 		l.fail("the op of a %v is applied, and it has no answer: it was executed %d turns ago", q.op, l.turn-q.turn)
 	}
 }

@@ -62,7 +62,10 @@ func (l *lateWatch) checkEndings() {
 		delete(l.renewed, uint64(e.delivery))
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
-		if ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch && !o.Revoking && !l.isRejected(e.delivery) {
+		isOut := ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch
+		if isOut && !l.w.excused(PropertyLate, "a lease ends in time",
+			when(o.Revoking, "the partition is being revoked"), when(l.isRejected(e.delivery), "a reject is under way"),
+		) {
 			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(limit).Millis())
 		}
 	}

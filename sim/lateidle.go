@@ -19,7 +19,10 @@ const (
 // refused, a checkpoint never ends, and a restart makes delayed messages late.
 func (l *lateWatch) checkIdle() {
 	n := l.node
-	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 || l.lacksResources() || l.w.model.beyond != nil {
+	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
+		return
+	}
+	if l.w.excused(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
 		return
 	}
 	idle := l.mono.Sub(l.appliedAt)
@@ -29,12 +32,19 @@ func (l *lateWatch) checkIdle() {
 	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
 		l.w.note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
-	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.model.damageNamed {
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.excused(PropertyIdle, "a checkpoint goes on", l.w.model.ifDamage()) {
 		l.w.note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
 	}
-	// Retention may remove the message, and a full journal takes no TICK.
-	delayed := l.w.retained == nil && l.w.knobs.journalCapBytes > 1<<20 && l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
-	if delayed && min(idle, l.patient.Sub(l.refusedAt)) > tickMax+lateMax && !slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace) {
+	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
+	if !delayed || l.w.excused(PropertyIdle, "log time goes on for a delayed message",
+		when(l.w.retained != nil, "the plan has retention"), // it may remove the message
+		when(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
+		when(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
+		when(slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace), "a node may lack space"),
+	) {
+		return
+	}
+	if idle > tickMax+lateMax {
 		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}
 }

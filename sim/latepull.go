@@ -96,7 +96,7 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	}
 	if ok, first := c.countMsg(m); ok {
 		l.checkRoundRobin(s, op.PartitionID(m.Partition), first)
-	} else if !c.ignored {
+	} else if !l.w.excused(PropertyPullLimits, "no MSG is beyond its PULL", c.ifIgnored()) {
 		l.w.note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
@@ -126,23 +126,54 @@ func (l *lateWatch) onNotice(c *lateConn, m *wire.Notice) {
 // checkPull checks the oldest request of a connection, a PULL that waits. One
 // that finds no credit does not wait, so credit does not matter here.
 func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
-	if l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() {
-		return // records may be unreadable
-	}
+	l.checkPullServed(c, q)
+	l.checkPullEnds(c, q)
+}
+
+// checkPullServed checks that a PULL does not wait beside a first delivery.
+func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	s := c.sub(q.pull.sub)
-	if s != nil && q.pull.minBytes <= 1 && l.reads == 0 && !l.lacksOutput() && !l.unfinished && l.patient.Sub(max(c.fullAt, l.refusedAt)) > 200*clock.Millisecond {
-		if p := l.waitingPartition(s, nil); p != nil && !l.mayBeDeferring() {
-			l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
-		}
+	if s == nil || l.w.excused(PropertyLate, "no PULL waits beside a message",
+		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(), // records may be unreadable
+		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
+		when(l.unfinished, "the node wants another turn"),
+		when(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
+		when(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+		when(l.mayBeDeferring(), "it may wait for a Defer or a Skip"),
+	) {
+		return
+	}
+	if p := l.waitingPartition(s, nil); p != nil {
+		l.fail("a PULL of member %x waits, and partition %d has a message for it behind sequence %d", s.member, p.partition, p.sent)
+	}
+}
+
+// resumeMax is how long deliveries may take to go on after they had to stop.
+const resumeMax = 200 * clock.Millisecond
+
+// checkPullEnds checks that a PULL is answered when its wait is over.
+func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
+	if l.w.excused(PropertyLate, "a PULL ends with its wait",
+		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(),
+		when(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
+		when(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
+	) {
+		return
 	}
 	wait := min(q.pull.wait, l.w.knobs.pollWaitMax)
 	if i := slices.IndexFunc(c.requests.All(), func(o lateRequest) bool { return o.op != wire.OpPull }); i >= 0 && !c.paused {
 		wait = min(wait, max(0, c.requests.All()[i].oldestAt.Sub(q.oldestAt))) // that request ends the wait
 	}
-	if late := l.patient.Sub(q.oldestAt) - wait; min(late, l.patient.Sub(c.fullAt), l.patient.Sub(l.slowReadAt)) > lateMax {
+	if late := l.patient.Sub(q.oldestAt) - wait; late > lateMax {
 		l.fail("a PULL that may wait %d ms has no answer %d ms later", wait.Millis(), late.Millis())
 	}
 }
+
+// ifMinBytes is the excuse of a PULL that may wait for more than one message.
+func (p *pullLimits) ifMinBytes() excuse { return when(p.minBytes > 1, "min_bytes is above 1") }
+
+// ifReading is the excuse that a message may be on its way from the disk.
+func (l *lateWatch) ifReading() excuse { return when(l.reads > 0, "a read is under way") }
 
 // waitingPartition returns a partition of which the member can be sent a
 // message that was never delivered, or nil. It leaves out except, if given.
@@ -156,7 +187,10 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePar
 		}
 		next := max(c.NextFirst, p.sent+1)
 		handed := uint64(c.Handed) + uint64(next-c.NextFirst)
-		if next <= c.LastSeq && handed < l.maxUnsettled(v, p.group) && (handed == 0 || !s.shares && !l.lacksMemory()) {
+		if next > c.LastSeq || handed >= l.maxUnsettled(v, p.group) {
+			continue
+		}
+		if handed == 0 || !l.w.excused(PropertyLate, "a message does not wait for unsettled ones", when(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
 			return p
 		}
 	}
@@ -185,13 +219,17 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 	return c, ok
 }
 
-// lacksMemory reports whether the groups may have so little memory that first
-// deliveries come one by one.
-func (l *lateWatch) lacksMemory() bool { return l.w.knobs.groupsBytes < 1<<20 }
+// ifLacksMemory is the excuse that the groups may have so little memory that
+// first deliveries come one by one.
+func (l *lateWatch) ifLacksMemory() excuse {
+	return when(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
+}
 
-// lacksOutput reports whether a message may have to wait for the output of
+// ifLacksOutput is the excuse that a message may have to wait for the output of
 // other connections.
-func (l *lateWatch) lacksOutput() bool { return l.w.knobs.outputBytes < 16<<20 }
+func (l *lateWatch) ifLacksOutput() excuse {
+	return when(l.w.knobs.outputBytes < 16<<20, "output has little memory")
+}
 
 // owns reports whether the member owns a partition that it was told it owns,
 // and need not give it up.
@@ -209,7 +247,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		}
 		q := c.requests.First()
 		s := c.sub(q.pull.sub)
-		if s == nil || q.pull.minBytes > 1 || l.applied.turn < q.turn || l.reads > 0 || l.w.model.beyond != nil || l.w.model.damageNamed || l.lacksResources() || l.lacksOutput() || l.patient == c.fullAt || !l.missesRetry(v, s) {
+		if s == nil || l.excusesRetry(c, q) || !l.missesRetry(v, s) {
 			q.overdueAt = 0
 			continue
 		}
@@ -220,6 +258,16 @@ func (l *lateWatch) checkRetries(v machine.View) {
 			l.fail("a PULL of member %x waits, though the backoff or delay of a message is over since %d ms", s.member, late.Millis())
 		}
 	}
+}
+
+// excusesRetry reports whether a PULL may miss a message that is due.
+func (l *lateWatch) excusesRetry(c *lateConn, q *lateRequest) bool {
+	return l.w.excused(PropertyLate, "no PULL misses a retry or a delayed message",
+		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(),
+		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
+		when(l.applied.turn < q.turn, "ops before it are not applied"),
+		when(l.patient == c.fullAt, "the client had much to read"),
+	)
 }
 
 // missesRetry reports whether a message of the member's partitions is due
@@ -237,7 +285,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut
 		}
-		if due && !(s.shares && holds) {
+		if due && !l.w.excused(PropertyLate, "a message does not wait for unsettled ones", when(s.shares && holds, "SHARE_CREDIT")) {
 			return true
 		}
 	}

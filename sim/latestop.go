@@ -49,7 +49,12 @@ func (s *stopWatch) inTime(now clock.Instant) bool { return s.begun && now.Sub(s
 
 // checkClose runs when the node closes a connection.
 func (l *lateWatch) checkClose(c *lateConn) {
-	if l.stop.inTime(l.mono) && c.requests.Len() > 0 && c.admitted && !c.ignored && !c.refused && c.unwritten == 0 {
+	if !l.stop.begun || c.requests.Len() == 0 || !c.admitted {
+		return
+	}
+	if !l.w.excused(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
+		when(!l.stop.inTime(l.mono), "the drain has given up"), when(c.unwritten != 0, "the client had much to read"),
+	) {
 		l.w.fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
 	}
 }
@@ -93,10 +98,10 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 func (l *lateWatch) checkCharges(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
-	if l.w.model.excusesLoss() || l.w.model.diskUntrue() {
+	if len(out) == 0 || l.w.excused(PropertyStop, "a stop charges nobody", l.w.model.ifLoss(), l.w.model.ifUntrue()) {
 		return
 	}
-	if len(out) > 0 && next != l.node {
+	if next != l.node {
 		l.w.coverage.Reach("sim.stop_checked_at_successor")
 	}
 	v := next.process.Machine().View()

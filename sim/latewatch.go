@@ -97,7 +97,7 @@ func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
 	case l.served && l.stop.begun: // it reads nothing that a client says
 	case l.served:
 		l.patient = l.patient.Add(gap)
-	case l.idle && !l.lacksResources() && !l.w.clustered():
+	case l.idle && !l.w.clustered() && !l.w.excused(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
@@ -143,6 +143,11 @@ func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
 // space again, or the process a file descriptor.
 func (l *lateWatch) lacksResources() bool { return l.mono.Sub(l.scarceAt) < 5*clock.Second }
 
+// ifScarce is the excuse of lacksResources.
+func (l *lateWatch) ifScarce() excuse {
+	return when(l.lacksResources(), "space or descriptors may be scarce")
+}
+
 // enoughSpace is more than the node keeps free for checkpoints and its journal.
 // With less it may wait although no request has failed.
 const enoughSpace = 32 << 20
@@ -153,7 +158,7 @@ func (l *lateWatch) endTurn() {
 	l.idle = n.disk.Idle() && len(n.completions) == 0
 	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
 	if !l.w.clustered() {
-		l.applied.endTurn(l.turn, l.idle && !l.lacksResources())
+		l.applied.endTurn(l.turn, l.idle && !l.w.excused(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
 	} else if l.served && n.process.Pending() == 0 {
 		l.applied.turn = l.turn
 	}

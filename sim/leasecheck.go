@@ -13,7 +13,7 @@ import (
 // check runs on the complete history. It looks for messages that were delivered
 // again too early, and marks the deliveries that must not have cost an attempt.
 func (l *leaseWatch) check(h *checker.History) {
-	if l.w.model.excusesLoss() {
+	if l.w.excused(PropertyLease, "nothing comes again early", l.w.model.ifLoss()) {
 		return
 	}
 	settled := firstSettles(h)

@@ -71,7 +71,9 @@ func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
 		case last > began:
 			l.checkAtLeaseEnd(c, id)
 			return
-		case max(l.disturbedAt, c.stalledUntil) < began:
+		case !c.w.excused(PropertyRenewal, "the library renews a lease",
+			when(l.disturbedAt >= began, "the connection was disturbed"), when(c.stalledUntil >= began, "the client has stalled"),
+		):
 			c.w.note(PropertyRenewal, "client %d has worked on delivery %x for a whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
 		}
 		delete(l.leasedAt, id)

@@ -19,7 +19,9 @@ func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
 // a guest.
 func (l *lateWatch) checkRemoval(member op.MemberID) {
 	c, s := l.subOf(member)
-	if s == nil || c.ignored || c.refused || s.mayBeSilent {
+	if s == nil || l.w.excused(PropertyMemberKept, "a live member stays",
+		c.ifIgnored(), c.ifRefused(), when(s.mayBeSilent, "it was silent once"),
+	) {
 		return
 	}
 	if silent := l.mono.Sub(s.aliveAt); silent < silentMax-lateMax {
@@ -56,8 +58,13 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
 		return
 	}
-	excused := s.narrowed || s.shares && l.w.largeMessages || l.w.delays.used || l.w.model.beyond != nil || l.w.model.damageNamed ||
-		l.lacksResources() || l.lacksOutput() || l.diskReadAt >= s.passedAt
+	excused := l.w.excused(PropertyRoundRobin, "no partition is passed over",
+		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(), l.ifLacksOutput(),
+		when(s.narrowed, "a CREDIT has set the window"),
+		when(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
+		when(l.w.delays.used, "the plan has delays"),
+		when(l.diskReadAt >= s.passedAt, "a read was under way"),
+	)
 	s.passedAt = l.patient
 	if excused {
 		s.passedOver = 0

@@ -19,7 +19,7 @@ func (n *simNode) verifyOffline() {
 		switch {
 		case f.Level != verify.Damage:
 			continue
-		case !w.model.spoiled(n):
+		case !w.excused(PropertyOffline, "the files have no damage", w.model.ifSpoiled(n)):
 			w.fail(PropertyOffline, "the directory of the stopped %s does not verify: %s", n.net.Name(), f.String())
 		case w.clustered():
 			n.wipe(0)

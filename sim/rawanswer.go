@@ -68,7 +68,7 @@ func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 		return
 	}
 	q := r.unanswered.Pop()
-	if q.step == nil && !q.allows(code) && !(code == wire.CodeInternal && r.w.model.damageNamed) {
+	if q.step == nil && !q.allows(code) && !r.w.excused(PropertyProtocol, "no code is unexpected", when(code == wire.CodeInternal, r.w.model.ifDamage())) {
 		r.w.fail(PropertyProtocol, "raw client %d: %v was answered with %v, wanted %v or %v", r.id, op, code, q.wantCode, q.alsoCode)
 		return
 	}

@@ -74,7 +74,9 @@ func (r *rawClient) checkConnectResult(result []byte) error {
 	}
 	// A promise whose sync has failed may be in the page cache alone.
 	unsynced := r.w.model.requestFailed && op.Epoch(r.epoch) > r.w.leader.servedEpoch
-	if h.LeaderEpoch < r.epoch && !unsynced && !r.w.clustered() && !r.w.model.excusesLoss() && !r.w.model.diskUntrue() {
+	judged := !r.w.clustered() && !r.w.excused(PropertyProtocol, "the leader epoch does not fall",
+		r.w.model.ifLoss(), r.w.model.ifUntrue(), when(unsynced, "the sync of the promise may have failed"))
+	if judged && h.LeaderEpoch < r.epoch {
 		return fmt.Errorf("the leader epoch fell from %d to %d", r.epoch, h.LeaderEpoch)
 	}
 	r.epoch = h.LeaderEpoch

@@ -142,7 +142,10 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 // refused must not have made the window smaller.
 func (r *rawClient) checkExceeds(m *wire.Err) {
 	setOnItsWay := slices.ContainsFunc(r.unanswered.All(), func(q rawRequest) bool { return q.op == wire.OpCredit })
-	if need, window := int64(m.Need()), r.member.credit.window; m.RequestOp == wire.OpPull && need > 0 && need <= window && !setOnItsWay {
+	if m.RequestOp != wire.OpPull || r.w.excused(PropertyCreditKept, "the window stays", when(setOnItsWay, "a CREDIT is under way")) {
+		return
+	}
+	if need, window := int64(m.Need()), r.member.credit.window; need > 0 && need <= window {
 		r.w.note(PropertyCreditKept, "raw client %d has a window of %d bytes, and is told that a message of %d exceeds it", r.id, window, need)
 	}
 }

@@ -153,10 +153,11 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 // out of reach for as long as a restarted node waits.
 func (r *replicaWatch) excuseLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
-	if w.model.beyond == nil || !slices.ContainsFunc(w.nodes, func(n *simNode) bool {
+	away := slices.ContainsFunc(w.nodes, func(n *simNode) bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
-	}) {
+	})
+	if !w.excused(PropertyAgreement, "nothing that is committed is lost", when(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
 		return false
 	}
 	w.coverage.Reach("sim.loss_excused")
@@ -208,7 +209,10 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	}
 	// failoverMax includes the usual wait of a restarted node.
 	bound := failoverMax + w.slow.allowance(r.ledAt == w.now) + max(0, w.knobs.restartWait-leaderLease)
-	if w.now.Sub(r.ledAt) > bound && w.now.Sub(r.majorityWellSince()) > bound {
+	if w.now.Sub(r.ledAt) <= bound {
+		return
+	}
+	if !w.excused(PropertyFailover, "no failover is late", when(w.now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
 		w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
 	}
 }
@@ -221,7 +225,11 @@ func (r *replicaWatch) checkLease(n *simNode) {
 	if heard || !n.serving() {
 		seen.heardAt = now
 	}
-	if silence := now.Sub(seen.heardAt); silence > unheardMax && n.process.Accepts() && r.w.now > n.pausedUntil.Add(clock.Second) {
+	silence := now.Sub(seen.heardAt)
+	if silence <= unheardMax || !n.process.Accepts() {
+		return
+	}
+	if !r.w.excused(PropertyLate, "a leader that hears nobody refuses changes", when(r.w.now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
 		r.w.fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
 	}
 }
@@ -293,7 +301,8 @@ func (r *replicaWatch) converge() bool {
 	}
 	for _, n := range w.nodes {
 		r.checkState(n)
-		if err := n.process.Check(); err != nil && !w.model.spoiled(n) {
+		err := n.process.Check()
+		if !w.excused(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
 			w.fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
 		}
 	}

@@ -129,7 +129,7 @@ func (r *restored) acknowledged() (map[contentKey]uint64, error) {
 		t, part, seq := op.TopicID(p.Partition.Topic), op.PartitionID(p.Partition.Partition), op.Sequence(p.Sequence)
 		switch {
 		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.admin.isPlanned(t):
-		case w.model.beyond != nil && !w.clustered(): // the node may have lost it
+		case w.excused(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
 		case seq > v.LastSeq(t, part), seq < v.FirstSeq(t, part) && (w.retained == nil || seq > w.retained.log(t, part).trimmed):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:

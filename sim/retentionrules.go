@@ -52,7 +52,7 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op) {
 		}
 		r.own[of] = r.own[of].Changed(op.Overrides(o.Name))
 		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
-	case o.Kind == op.KindEpochStart && r.w.model.beyond != nil && !r.w.clustered(): // a Set may be lost
+	case o.Kind == op.KindEpochStart && r.w.excused(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
 		for of := range r.own { // order-free: each on its own
 			if r.own[of] = v.TopicOverrides(of.topic); of.group != 0 {
 				r.own[of] = v.GroupOverrides(of.group)

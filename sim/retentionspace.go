@@ -14,7 +14,7 @@ import (
 // awaitSpace waits until retention has taken all that it may take now, and all
 // nodes have removed the files. It reports false when the run has ended.
 func (r *retentionWatch) awaitSpace() bool {
-	if r == nil || r.w.model.beyond != nil && !r.w.clustered() {
+	if r == nil || r.w.excused(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
 		return true
 	}
 	w := r.w
@@ -80,7 +80,7 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 		}
 	}
 	for _, n := range r.w.nodes {
-		if own := bases(n); len(own) > 0 && slices.Min(own) < needed && !r.w.model.spoiled(n) {
+		if own := bases(n); len(own) > 0 && slices.Min(own) < needed && !r.w.excused(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
 			return fmt.Sprintf("%s keeps segment %s%d", n.net.Name(), dir, slices.Min(own))
 		}
 	}

@@ -85,7 +85,7 @@ func (r *retentionWatch) log(t op.TopicID, p op.PartitionID) *copiedLog {
 }
 
 func (r *retentionWatch) fail(format string, args ...any) {
-	if !r.w.model.excusesLoss() {
+	if !r.w.excused(PropertyRetention, "nothing goes early", r.w.model.ifLoss()) {
 		r.w.fail(PropertyRetention, format, args...)
 	}
 }
@@ -206,7 +206,8 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 // age. The leader's clock may run twice as fast as the world's.
 func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
-	return l.topic%2 == 0 && age > 0 && r.w.model.damageNamed && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age
+	known := l.topic%2 == 0 && age > 0 && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age
+	return known && r.w.excused(PropertyRetention, "a dead letter goes by its own age", r.w.model.ifDamage())
 }
 
 // goesAsSettled reports whether retention_settled allows to take a record.

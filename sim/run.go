@@ -48,6 +48,7 @@ type Result struct {
 	Hash       [2]uint64
 	Hashes     []uint64          // after every effect, with Options.KeepHashes
 	Reached    map[string]uint64 // see fault.Coverage
+	Excused    []CheckCount      // how often excuses have silenced each check
 }
 
 // Run runs a plan. The result follows from the plan alone.
@@ -74,7 +75,7 @@ var statesOfEnding = []string{"node.drain", "node.deposed", "node.quorum_lost", 
 func (w *world) result() *Result {
 	h := &w.rec.h
 	r := &Result{
-		All: append(w.judge.findings, w.model.excuse(w.judge.noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
+		All: append(w.judge.findings, w.model.unexcused(w.judge.noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
 		Events: w.hash.effects, Operations: w.rec.operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
 		Checks:  w.judge.checks,
 		Virtual: clock.Duration(w.now), Hash: [2]uint64{w.hash.a, w.hash.b}, Hashes: w.hash.each, Reached: map[string]uint64{},
@@ -82,6 +83,7 @@ func (w *world) result() *Result {
 	for _, n := range w.nodes {
 		r.Restarts += n.incarnation - 1
 	}
+	r.Excused = w.checkCounts()
 	w.coverage.AddTo(r.Reached)
 	for _, state := range statesOfEnding {
 		if n, ok := w.beforeEnding[state]; ok {

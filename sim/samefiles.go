@@ -38,7 +38,10 @@ func (w *world) compareSegments() {
 			sealed := i+1 < len(paths) && disk.Parent(paths[i+1]) == disk.Parent(path) && !w.retained.isTrimmedBefore(paths[i+1])
 			own := n.disk.ReadFile(path)
 			for _, other := range w.nodes {
-				if other == n || other.disk.Size(path) < int64(len(own)) || w.model.spoiled(n) || w.model.spoiled(other) {
+				if other == n || other.disk.Size(path) < int64(len(own)) {
+					continue
+				}
+				if w.excused(PropertySameFiles, "segments are equal", cmp.Or(w.model.ifSpoiled(n), w.model.ifSpoiled(other))) {
 					continue
 				}
 				w.coverage.Reach("sim.segments_compared")

@@ -156,8 +156,11 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
 			l.w.fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
 		}
-	case code == wire.CodeRateLimited && l.w.users.current != nil && !l.w.admin.isPlanned(p.topic): // a guest judges its own
-	case code == wire.CodeRateLimited && l.w.plan.Knob("rate_limit") == 0:
+	case code == wire.CodeRateLimited && l.w.excused(PropertySettings, "only a topic with a rate refuses for it",
+		when(l.w.users.current != nil && !l.w.admin.isPlanned(p.topic), "a guest may have asked"), // it judges its own
+		when(l.w.plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
+	):
+	case code == wire.CodeRateLimited:
 		if m.seen(op.SettingPublishRate, rate); rate.low == noRate {
 			l.w.fail(PropertySettings, "topic %d has no publish_max_rate, and a PUB is refused for its rate", p.topic)
 		}

@@ -285,7 +285,10 @@ func (s *shadow) onPinned() {
 // a cluster a node that catches up may pin them for longer.
 func (s *shadow) checkDirs() {
 	w := s.n.w
-	for len(s.deleted) > 0 && w.coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 && !w.clustered() && w.model.beyond == nil {
+	for len(s.deleted) > 0 && w.coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 {
+		if w.excused(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), when(w.clustered(), "a copy may pin it")) {
+			return
+		}
 		w.coverage.Reach("sim.deleted_dirs_checked")
 		for twin := range op.TopicID(2) {
 			dir := fmt.Sprintf("%s/%d", format.TopicsDir, s.deleted[0].id+twin)

@@ -109,7 +109,8 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 		return
 	}
 	takes := n.disk.SyncDelay()
-	alone := n.serving() && takes >= slowSync && w.now > s.narrowEnd && s.allWellFor(calmAfter)
+	alone := n.serving() && takes >= slowSync && !w.excused(PropertySlowLeader, "a slow leader goes",
+		when(w.now <= s.narrowEnd, "links are narrow"), when(!s.allWellFor(calmAfter), "a node was in trouble"))
 	for _, other := range w.nodes {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
@@ -132,7 +133,9 @@ func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
 	case m.Kind == replica.KindCampaign, !w.leader.serving():
 		s.changeAt = w.now
 	case m.Kind != replica.KindVote || m.Epoch <= w.leader.process.Epoch():
-	case w.now.Sub(s.changeAt) > calm && s.allWellFor(calm):
+	case !w.excused(PropertyStableLeader, "nobody campaigns against a leader",
+		when(w.now.Sub(s.changeAt) <= calm, "an epoch was ending"), when(!s.allWellFor(calm), "a node was in trouble"),
+	):
 		w.fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
 	}
 }

@@ -93,15 +93,20 @@ func (n *simNode) lacksRoom() bool { return n.disk.Free() < enoughSpace && n.roo
 // files (cluster.md, "Full disks").
 func (m *faultModel) checkSpace(n *simNode) {
 	for i := range n.completions {
-		switch c := &n.completions[i]; {
-		case c.Err != disk.ErrNoSpace:
-		case inflight.IsFailedSync(c.Kind, c.Err): // only a fault does that
+		c := &n.completions[i]
+		if c.Err != disk.ErrNoSpace {
+			continue
+		}
+		if inflight.IsFailedSync(c.Kind, c.Err) { // only a fault does that
 			n.syncLackedSpace = true
-		case m.diskFilled:
-		case m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0):
+			continue
+		}
+		byPeers := !m.diskFilled && m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0)
+		if byPeers {
 			m.w.coverage.Reach("sim.disk_filled_by_peers")
 			m.diskFilled = true
-		default:
+		}
+		if !m.w.excused(PropertyAvailability, "no request lacks space", when(m.diskFilled, "somebody else has filled the disk")) {
 			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 			return
 		}

@@ -73,7 +73,7 @@ func (s *strictWatch) onSettled(c *coreClient, d *core.Delivery, how core.Settle
 	if how == core.SettleRetry {
 		s.retries[key]++
 	}
-	if len(c.w.settings.changes) > 0 {
+	if how != core.SettleAck && c.w.excused(PropertyStrictOrder, "a retry comes next", when(len(c.w.settings.changes) > 0, "settings have changed")) {
 		attempts = 1
 	}
 	l := strictStep{sequence: d.Sequence, delivery: d.DeliveryID, settle: len(c.w.rec.h.Settles)}

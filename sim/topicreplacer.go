@@ -96,6 +96,9 @@ func (r *topicReplacer) mayEndUsers() bool {
 	return r.ended || r.deleting && !r.replaced && r.w.now >= r.deletedAt.Add(topicAwayMax)
 }
 
+// ifLongAway is the excuse of mayEndUsers.
+func (r *topicReplacer) ifLongAway() excuse { return when(r.mayEndUsers(), "the topic was long away") }
+
 func (r *topicReplacer) unfinished() string {
 	if !r.ended && !r.replaced {
 		return r.topic + " is not replaced"
@@ -161,18 +164,24 @@ func (u *topicUser) turn() {
 
 func (u *topicUser) onPublished(o *core.Published) {
 	u.outcomes++
-	switch {
-	case !o.Err.Failed():
+	if !o.Err.Failed() {
 		u.messages[o.Ref].acknowledged = u.moved
-	case (o.Err.Code == wire.CodeSeqExpired || o.Err.Code == wire.CodeSeqGap) && o.Err.Unknown && u.w.coverage.Count("sim.windows_full") > 0:
-		// A repeat meets a broker without room for its producer. The library
-		// cannot tell that from one that has forgotten the producer. The
-		// repeats behind it then have a gap before them.
-	case o.Err.Code == wire.CodeInternal && u.w.model.damageNamed:
-		u.metDamage = true // a damaged partition takes no message
-	case o.Err.Code == wire.CodeSeqGap && o.Err.Unknown && u.metDamage:
-		// A repeat has a gap before it, where that message was given up.
-	case o.Err.Reason != core.ReasonReplaced && !u.replacer.mayEndUsers():
+		return
+	}
+
+	// A repeat may meet a broker without room for its producer. The library
+	// cannot tell that from one that has forgotten the producer. The repeats
+	// behind it then have a gap before them.
+	gap := o.Err.Code == wire.CodeSeqGap && o.Err.Unknown
+	expired := o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown
+	noRoom := when((gap || expired) && u.w.coverage.Count("sim.windows_full") > 0, "the dedup windows were full")
+
+	// A damaged partition takes no message. A repeat then has a gap before it,
+	// where that message was given up.
+	damage := when(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.model.ifDamage())
+	u.metDamage = u.metDamage || damage != ""
+
+	if o.Err.Reason != core.ReasonReplaced && !u.w.excused(PropertyTopicReplaced, "no publish fails", noRoom, damage, u.replacer.ifLongAway()) {
 		u.w.fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
 }
@@ -189,7 +198,7 @@ func (u *topicUser) onEvent(e *core.Event) {
 	case core.EventProducerMoved:
 		u.moved = true
 	case core.EventProducerFailed, core.EventConsumerFailed:
-		if !u.replacer.mayEndUsers() {
+		if !u.w.excused(PropertyTopicReplaced, "no client ends", u.replacer.ifLongAway()) {
 			u.w.fail(PropertyTopicReplaced, "a client of %s, which was replaced, has ended: %s %s", u.replacer.topic, e.Err.Code, e.Err.Message)
 		}
 	case core.EventStopped:

@@ -124,8 +124,10 @@ func (p *partitionProducer) checkRepeat(w *world, h *checker.Publish, code wire.
 	case code != wire.CodeSeqExpired:
 	case behind >= wire.DedupWindow:
 		w.coverage.Reach("sim.repeat_beyond_window")
-	case w.rec.h.Shrunk(h):
-	case behind > randomUnansweredMax: // else it may have been sent before the first one was stored
+	case !w.excused(PropertyWindow, "no repeat expires within the window",
+		when(w.rec.h.Shrunk(h), "the window has shrunk"),
+		when(behind <= randomUnansweredMax, "it may have been sent before the first one was stored"),
+	):
 		w.note(PropertyWindow, "sequence %d of producer %x has expired, though only %d follow it", h.ProducerSeq, p.id, behind)
 	}
 }

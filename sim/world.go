@@ -45,6 +45,7 @@ type world struct {
 	judge    judge
 	coverage *fault.Coverage
 	model    faultModel
+	excuses  map[checkName]*CheckCount
 	leases   leaseWatch
 	settings settingsModel
 	headers  headerWatch
@@ -88,6 +89,7 @@ type world struct {
 func newWorld(p *plan.Plan, o Options) *world {
 	w := &world{plan: p, knobs: knobsOf(p), options: o, rand: prng.New(prng.Mix(p.Seed, 0x776f726c64)), coverage: fault.NewCoverage(), now: 1}
 	w.hash.keep, w.lasting = o.KeepHashes, map[any]int{}
+	w.excuses = map[checkName]*CheckCount{}
 	w.rec.poisons, w.rec.exposed = map[uint64]bool{}, map[string]bool{}
 	w.judge.w, w.model.w, w.operator.w, w.queries.w = w, w, w, w
 	w.net = simnet.New(simnet.Options{Seed: w.rand.SubSeed("net"), Observe: w.netObserver(), Tapper: o.Observer,

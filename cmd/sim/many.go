@@ -15,7 +15,7 @@ const failuresMax = 20
 // runMany runs a range of seeds with a progress line, and prints a summary.
 func (c *config) runMany() int {
 	start := time.Now()
-	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}}
+	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}, excuses: excuseTable{}}
 	status := sim.Held
 	lastLine := start
 	sim.Many(c.draw, c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
@@ -49,11 +49,13 @@ type total struct {
 	reached                             map[string]uint64
 	seeds                               map[string]uint64 // that reached each state
 	operationsEach, faultsEach          []uint64
+	excuses                             excuseTable
 	failed                              int
 }
 
 func (t *total) add(r *sim.Result) {
 	t.runs++
+	t.excuses.add(r.Excused)
 	t.events += r.Events
 	t.operations += r.Operations
 	t.committed += r.Committed
@@ -106,6 +108,9 @@ func (c *config) printSummary(t *total, took time.Duration) {
 		t.events, t.operations, median(t.operationsEach), t.committed, median(t.faultsEach), t.virtual/took.Seconds())
 	fmt.Fprintf(c.stdout, "reached: %s\n", reached(t.reached))
 	fmt.Fprintf(c.stdout, "in how many seeds: %s\n", reached(t.seeds))
+	if c.showExcuses {
+		t.excuses.print(c.stdout)
+	}
 }
 
 func median(v []uint64) uint64 {
