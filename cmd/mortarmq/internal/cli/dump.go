@@ -13,17 +13,28 @@ import (
 	"github.com/mortarmq/mortarmq/node/format/verify"
 )
 
-type dumpOptions struct{ full bool }
+type dumpOptions struct {
+	full, messages bool
+	topic          string
+}
 
 func dumpFlags(f *pflag.FlagSet, c *call) {
 	o := &dumpOptions{}
 	c.values = o
 	f.BoolVar(&o.full, "full", false, "print whole keys, values and pieces instead of their first 64 bytes")
+	f.BoolVar(&o.messages, "messages", false, "FILE is a data directory: print every message that it still has, as lines of JSON")
+	f.StringVar(&o.topic, "topic", "", "with --messages: only this topic, by name or else by id, in lines that pub --ndjson reads")
 }
 
 // dumpFile prints a file of a data directory as text.
-func dumpFile(_ context.Context, c *call) error {
+func dumpFile(ctx context.Context, c *call) error {
 	path := c.args[0]
+	switch o := c.values.(*dumpOptions); {
+	case o.messages:
+		return dumpMessages(ctx, c, path, o.topic)
+	case o.topic != "":
+		return usagef("--topic needs --messages")
+	}
 	f, err := openFile(path, 0)
 	var at *fs.PathError
 	switch {

@@ -35,6 +35,8 @@ func newPrinter(c *call, format string) (*printer, error) {
 
 // message is a message as sub and tail print it.
 type message struct {
+	Topic       string     `json:"topic,omitempty"` // set by dump only
+	TopicID     uint16     `json:"topic_id,omitempty"`
 	Partition   uint16     `json:"partition"`
 	Sequence    api.Uint64 `json:"sequence"`
 	Attempt     uint16     `json:"attempt,omitempty"` // set by sub only

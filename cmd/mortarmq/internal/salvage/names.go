@@ -1,0 +1,127 @@
+package salvage
+
+import (
+	"cmp"
+	"hash/crc32"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// topicNames knows the names of topics. A topic's id follows from the order of
+// creation, so no op counts after a gap: it could name the wrong topic.
+type topicNames struct {
+	machine *machine.Machine
+	next    op.Number // the entry of the journal that may follow; 0 for none
+	// last is what the metadata log has of the entry next. That may be only a
+	// part, so the journal's copy is preferred.
+	last []format.MetadataRecord
+}
+
+func (n *topicNames) of(id op.TopicID) string {
+	t, _ := n.machine.View().Topic(id)
+	return t.Name
+}
+
+// follow applies an entry of the journal, if it is the next one.
+func (n *topicNames) follow(e *op.Entry) {
+	if e.Header.Number != n.next {
+		return
+	}
+	n.last = nil
+	var o op.Op
+	err := e.Each(&o, func(int) error {
+		if o.Kind.Metadata() {
+			n.machine.ApplyMetadata(&e.Header, &o)
+		}
+		return nil
+	})
+	if err == nil {
+		n.next++
+	}
+}
+
+// replay applies records of the metadata log, up to one that does not decode.
+func (n *topicNames) replay(records []format.MetadataRecord) {
+	for _, r := range records {
+		var o op.Op
+		if _, err := o.Decode(r.Op); err != nil || !o.Kind.Metadata() {
+			n.next, n.last = 0, nil
+			return
+		}
+		n.machine.ApplyMetadata(&op.Header{Number: r.Number, Epoch: r.Epoch, LogTime: r.LogTime}, &o)
+	}
+}
+
+// readMetadata replays the snapshot and the metadata log as far as they are
+// whole, also from the quarantine.
+func (s *salvager) readMetadata() *topicNames {
+	var snapshots, logs []string
+	for _, dir := range []string{format.MetadataDir, format.QuarantineDir} {
+		for _, e := range s.list(dir) {
+			if _, ok := format.ParseMetadataName(e.Name); ok {
+				logs = append(logs, dir+"/"+e.Name)
+			} else if at, _, ok := format.ParseSnapshotName(e.Name); ok && at == s.super.SnapshotRecords {
+				snapshots = append(snapshots, dir+"/"+e.Name)
+			}
+		}
+	}
+	n := &topicNames{machine: machine.New(), next: 1}
+	var offset uint64 // of the next record
+	for _, path := range snapshots {
+		if m := loadSnapshot(s.read(path, wholeFile)); m != nil {
+			n.machine, n.next, offset = m, 0, s.super.SnapshotRecords
+		}
+	}
+
+	var records []format.MetadataRecord
+	for _, r := range s.readMetadataLogs(logs) {
+		if r.Offset == offset {
+			records = append(records, r)
+			offset++
+		}
+	}
+	if offset == s.super.MetadataRecords {
+		n.next = s.super.CheckpointOp + 1
+	} else if len(records) > 0 {
+		n.next = records[len(records)-1].Number
+		whole := slices.IndexFunc(records, func(r format.MetadataRecord) bool { return r.Number == n.next })
+		records, n.last = records[:whole], records[whole:]
+	}
+	n.replay(records)
+	return n
+}
+
+// loadSnapshot returns nil if the file b is not a whole snapshot.
+func loadSnapshot(b []byte) *machine.Machine {
+	h, err := format.DecodeSnapshotHeader(b[:min(len(b), format.MetadataHeaderSize)])
+	if err != nil {
+		return nil
+	}
+	data := b[format.MetadataHeaderSize:]
+	m := machine.New()
+	if crc32.Checksum(data, op.Castagnoli) != h.CRC || m.LoadMetadata(data) != nil {
+		return nil
+	}
+	return m
+}
+
+// readMetadataLogs returns the records of each file up to its first damaged
+// one, all in the order of the log.
+func (s *salvager) readMetadataLogs(paths []string) (all []format.MetadataRecord) {
+	for _, path := range paths {
+		b := s.read(path, wholeFile)
+		for at := format.MetadataHeaderSize; at < len(b); {
+			r, size, err := format.DecodeMetadataRecord(b[at:])
+			if err != nil {
+				break
+			}
+			all = append(all, r)
+			at += size
+		}
+	}
+	slices.SortFunc(all, func(a, b format.MetadataRecord) int { return cmp.Compare(a.Offset, b.Offset) })
+	return all
+}
