@@ -1,0 +1,189 @@
+//go:build linux || darwin
+
+package manual
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// session is one sitting of a reader. In its script, {Heading 2} stands for the
+// second block of commands under that heading. The commands in a table are one
+// block. The rest of the script is what the page says in prose.
+type session struct {
+	name, page string
+	needs      []string // programs that not every machine has
+	script     string
+	prints     []string // in this order
+}
+
+var sessions = []session{
+	{name: "try it", page: "README.md", script: `
+		{Try it 1} &
+		serving
+		{Try it 2}
+		{Install and test 1}
+		{Install and test 3}
+		{What else it does 1}
+		mortarmq verify ~/mortarmq-backup`,
+		prints: []string{"created\t1\n", "3\t3\t0\t0\t", "paid\n", "left\n", "held: seed 1", "retention_settled\t"}},
+	{name: "kill it", page: "README.md", script: `
+		fails 'wait $BROKER'
+		{Kill it 1}`,
+		prints: []string{"all there, once\n"}},
+
+	{name: "three nodes", page: "docs/cluster/README.md", needs: []string{"openssl"}, script: `
+		{Try it on one machine 1}
+		{Try it on one machine 2}
+		{TLS between nodes 1}
+		{With docker compose 1}
+		test -s secrets/digests`,
+		prints: []string{"created\t1\n", "\tleader\t", "all there, once\n", "created\t1\n"}},
+	{name: "grow and shrink", page: "docs/cluster/README.md", script: `
+		mortarmqd & serving
+		echo from the single node | mortarmq pub orders
+		kill $!; wait $!
+		` + threeAddresses + `
+		{From one node to three 1}
+		{Back to one node 1} &
+		export MORTARMQ_ADMIN=127.0.0.1:7193
+		serving
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"orders\t4\tactive", "from the single node\n"}},
+
+	{name: "RB-1 and RB-3", page: "docs/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		{RB-1: quorum degraded 1}
+		{RB-1: quorum degraded 2}
+		await 'mortarmq leader transfer --to 2; mortarmq leader get' '*2?[0-9]*healthy'
+		docs/cluster/cluster.sh kill 2
+		await 'mortarmq leader get' '[13]*soft'
+		{RB-3: leader killed 1}
+		echo lead goes back
+		{RB-3: leader killed 2}`,
+		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
+	{name: "RB-2 and RB-4", page: "docs/runbooks.md", script: `
+		mortarmqd & serving
+		echo before the backup | mortarmq pub orders --key anna
+		mortarmq backup ~/mortarmq-backup
+		echo after the backup | mortarmq pub orders --key anna
+		kill -9 $!; wait $! || true
+		for f in data/metadata/*.mmml; do printf rot | dd of=$f bs=1 seek=70 conv=notrunc; done
+		mortarmqd || true
+		fails 'mortarmq verify data'
+		{RB-2: metadata quarantine 1}
+		fails 'no command'
+		{RB-2: metadata quarantine 2}
+		cat messages.json
+		{RB-4: restore from a backup 1} &
+		serving
+		{RB-2: metadata quarantine 3}
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"METADATA_QUARANTINED", `"value":"before the backup"`, `"value":"after the backup"`, "\nbefore the backup\nbefore the backup\nafter the backup\n"}},
+}
+
+const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183 MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193`
+
+// notRun says why a block is in no session.
+var notRun = map[string]string{
+	"README.md: Try it 3":                             "it is output",
+	"README.md: Install and test 2":                   "it runs this test",
+	"README.md: Use it from Go 1":                     "it may need the network",
+	"README.md: Use it from Go 2":                     "it is Go: client/example_test.go",
+	"README.md: Use it from Go 3":                     "it is Go: broker/example_test.go",
+	"README.md: Use it from Go 4":                     "it is Go: broker/brokertest",
+	"docs/cluster/README.md: Try it on one machine 3": "it is a test of ten minutes",
+}
+
+// edits are all that the test changes in a script, besides ports.
+var edits = []struct {
+	line *regexp.Regexp
+	to   string
+}{
+	// A command gives up after 10 s. A loaded machine may need more to start.
+	{regexp.MustCompile(`(?m)^\s*docs/cluster/cluster\.sh start.*$`), "$0; healthy"},
+	{regexp.MustCompile(`(?m)^mortarmqd .*& BROKER=\$!$`), "$0; serving"},
+	// It needs the network, and ports that the test cannot choose.
+	{regexp.MustCompile(`(?m)^docker compose up .*$`), ""},
+}
+
+var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)
+
+// Goal: the commands of the manual work as they stand.
+func TestCommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the programs and starts clusters")
+	}
+	for _, s := range sessions {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			need(t, s.needs...)
+			page := blocksOf(t, s.page)
+			script := reference.ReplaceAllStringFunc(regexp.MustCompile(`(?m)^\t+`).ReplaceAllString(s.script, ""), func(ref string) string {
+				block, ok := page[strings.Trim(ref, "{}")]
+				if !ok {
+					t.Fatalf("%s has no block %s", s.page, ref)
+				}
+				return block
+			})
+			for _, e := range edits {
+				script = e.line.ReplaceAllString(script, e.to)
+			}
+			printsInOrder(t, bash(t, script), s.prints)
+		})
+	}
+}
+
+// Goal: no block of these pages is left out without a reason.
+func TestEveryBlockRuns(t *testing.T) {
+	scripts := map[string]string{}
+	for _, s := range sessions {
+		scripts[s.page] += s.script
+	}
+	excused := 0
+	for page, script := range scripts {
+		for name, block := range blocksOf(t, page) {
+			if notRun[page+": "+name] != "" {
+				excused++
+			} else if !strings.Contains(script, "{"+name+"}") {
+				t.Errorf("%s: add {%s} to a session, or to notRun:\n%s", page, name, block)
+			}
+		}
+	}
+	if excused != len(notRun) {
+		t.Error("notRun names a block that is gone")
+	}
+}
+
+var commandCell = regexp.MustCompile("^\\|.*\\| `(mortarmq [^`]*)` \\|$")
+
+// blocksOf returns the indented blocks of a page, and the commands in the
+// last column of a table, by heading and number.
+func blocksOf(t *testing.T, page string) map[string]string {
+	blocks := map[string]string{}
+	heading, number := "", 0
+	open := false // the last block may go on
+	for line := range strings.SplitSeq(read(t, filepath.Join(root, page)), "\n") {
+		command, ok := strings.CutPrefix(line, "    ")
+		if cell := commandCell.FindStringSubmatch(line); cell != nil {
+			command, ok = cell[1], true
+		}
+		switch {
+		case ok && open:
+			blocks[fmt.Sprint(heading, " ", number)] += "\n" + command
+		case ok:
+			number++
+			open = true
+			blocks[fmt.Sprint(heading, " ", number)] = command
+		case strings.HasPrefix(line, "#"):
+			heading = strings.TrimLeft(line, "# ")
+			number, open = 0, false
+		case line != "" && line[0] != '|':
+			open = false
+		}
+	}
+	return blocks
+}

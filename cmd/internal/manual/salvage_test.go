@@ -1,0 +1,77 @@
+//go:build linux || darwin
+
+package manual
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/compat"
+)
+
+// sameAsBroker compares what dump finds in ./data with what a broker serves
+// from it: each partition, in its order. The journal knows no sequences.
+const sameAsBroker = `
+plain() { sed -E 's/"(sequence|time)":"[^"]*",//g' | sort -s -t, -k1,1; }
+cp -a data stopped
+mortarmqd & serving
+for topic in $(mortarmq topics list | cut -f1 | sed 'p; s/$/.dlq/'); do
+	mortarmq dump --messages stopped --topic $topic | plain > salvaged
+	mortarmq tail $topic --from earliest --follow=false --json | plain > served
+	cmp <(grep -Fxf served salvaged || true) served
+	# The files may still have what retention has removed.
+	[[ $(mortarmq topics describe $topic | grep 'retention.*source=topic' || true) ]] || cmp salvaged served
+	cat served >> all
+done
+test -s all
+`
+
+// Goal: the salvage step of RB-2 finds each message once, wherever it lies, in
+// the directories of every release.
+func TestSalvage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the programs")
+	}
+	archives, _ := filepath.Glob(root + "/cmd/mortarmqd/testdata/v*.tar.gz")
+	released, _ := filepath.Glob(root + "/internal/compat/testdata/stored/*/data.tar.gz")
+	if len(archives) == 0 || len(released) == 0 {
+		t.Fatal("the stored directories are missing")
+	}
+	for _, archive := range append(archives, released...) {
+		t.Run(filepath.Base(archive), func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			if err := compat.Unpack(archive, dir); err != nil {
+				t.Fatal(err)
+			}
+			bash(t, "mv '"+dir+"' data\n"+sameAsBroker)
+		})
+	}
+}
+
+// Goal: damage in a segment costs one message, unless the journal has it, and a
+// repeated publish is printed once. A topic without a name is found by its id.
+func TestSalvageDamaged(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it builds the programs")
+	}
+	t.Parallel()
+	out := bash(t, `
+mortarmqd & serving
+seq -f 'message %0200g.' 1 5000 > lines
+mortarmq pub big --key k < lines
+mortarmq backup copy # for the checkpoint that it takes
+for again in 1 2; do seq 1 3 | mortarmq pub small --key k --producer-id load; done
+kill -9 $!; wait $! || true
+mortarmq dump --messages data --topic small
+
+segment=$(ls data/topics/1/*/*.mqs)
+printf rot | dd of=$segment bs=1 seek=10000 conv=notrunc
+mortarmq dump --messages data --topic big > with-journal
+rm data/journal/*
+mortarmq dump --messages data --topic big > without-journal
+rm data/metadata/*.mmml
+mortarmq dump --messages data --topic 1 > without-names
+`)
+	printsInOrder(t, out, []string{`"value":"1"`, `"value":"2"`, `"value":"3"`, "\n3 messages\n", "skipped topics/1/", "\n5000 messages\n", "\n4999 messages\n", "lost their name", "\n4999 messages\n"})
+}

@@ -1,0 +1,215 @@
+//go:build linux || darwin
+
+package manual
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+const root = "../../.."
+
+// programs is the directory of the programs under test.
+var programs string
+
+func TestMain(m *testing.M) {
+	var err error
+	if programs, err = os.MkdirTemp("", "mortarmq-manual"); err != nil {
+		panic(err)
+	}
+	code := m.Run()
+	os.RemoveAll(programs)
+	os.Exit(code)
+}
+
+var build = sync.OnceValues(func() ([]byte, error) {
+	cmd := exec.Command("go", "build", "-o", programs+"/", "./cmd/...")
+	cmd.Dir = root
+	return cmd.CombinedOutput()
+})
+
+// wrappers come first on the PATH of a script.
+var wrappers = map[string]string{
+	// Load must not cause elections that the manual does not expect.
+	"mortarmqd": `case "$*" in
+*--config*) exec "$PROGRAMS/mortarmqd" --election-timeout-ms 3000 --disk-timeout-ms 60000 "$@" ;;
+*) exec "$PROGRAMS/mortarmqd" --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 "$@" ;;
+esac`,
+	"go": `case "$*" in
+"build -o bin/ ./cmd/...") ln -s "$WRAPPERS" bin ;;
+"run ./cmd/"*) program=${2#./cmd/}; shift 2; exec "$program" "$@" ;;
+*) echo "the test does not know: go $*" >&2; exit 1 ;;
+esac`,
+}
+
+// prelude begins each script. A command that fails ends it, unless the script
+// has announced that with `fails`.
+const prelude = `
+{ read -r -u 3; kill -9 0; } >/dev/null 2>&1 & disown # when the test is gone
+set -E -o pipefail
+expected='no command'
+fails() { expected=$1; }
+trap 'status=$?; [[ $BASH_COMMAND == "$expected" ]] || { echo "exit code $status: $BASH_COMMAND"; exit 1; }' ERR
+export MORTARMQ_ADDR=127.0.0.1:7188 MORTARMQ_ADMIN=127.0.0.1:7190
+await() { until [[ $(eval "$1" 2>/dev/null || true) == $2 ]]; do sleep 0.1; done; }
+serving() { await 'mortarmq topics list && echo yes' '*yes'; }
+healthy() { await 'mortarmq leader get' '*healthy'; }
+`
+
+// scriptTimeout only ends a script that hangs.
+const scriptTimeout = 4 * time.Minute
+
+// bash runs a script in a new directory that has docs/cluster, and returns all
+// that it printed. No process of the script survives it.
+func bash(t *testing.T, script string) string {
+	t.Helper()
+	need(t, "bash", "go")
+	if out, err := build(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	dir := t.TempDir()
+	withFreePorts := portReplacer(t)
+	copyExample(t, dir, withFreePorts)
+	bin := filepath.Join(dir, "wrappers")
+	for name, text := range wrappers {
+		write(t, filepath.Join(bin, name), "#!/bin/sh\n"+withFreePorts(text)+"\n")
+	}
+	write(t, filepath.Join(dir, "script"), withFreePorts(prelude+script))
+	// Brokers inherit the output. A pipe would stay open as long as they run.
+	out, err := os.Create(filepath.Join(dir, "output"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer out.Close()
+	tether, held, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tether.Close()
+	defer held.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), scriptTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "script")
+	cmd.Dir = dir
+	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "PROGRAMS=" + programs, "WRAPPERS=" + bin, "PATH=" + bin + ":" + programs + ":" + os.Getenv("PATH")}
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.ExtraFiles = []*os.File{tether}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	err = cmd.Wait()
+	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+	printed := read(t, out.Name())
+	if err != nil {
+		logs, _ := filepath.Glob(filepath.Join(dir, "cluster-data/*.log"))
+		for _, log := range logs {
+			t.Logf("%s:\n%s", filepath.Base(log), read(t, log))
+		}
+		t.Fatalf("%v:\n%s", err, printed)
+	}
+	return printed
+}
+
+// need skips the test if a program is missing.
+func need(t *testing.T, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			t.Skipf("these commands need %s, which is not installed", name)
+		}
+	}
+}
+
+// copyExample copies the script and the configurations of docs/cluster.
+func copyExample(t *testing.T, to string, edit func(string) string) {
+	for _, name := range []string{"cluster.sh", "node1.json", "node2.json", "node3.json", "docker/compose.yaml"} {
+		path := filepath.Join("docs/cluster", name)
+		write(t, filepath.Join(to, path), edit(read(t, filepath.Join(root, path))))
+	}
+}
+
+// manualPort matches the ports that the manual uses.
+var manualPort = regexp.MustCompile(`:71[789]\d\b`)
+
+// portReplacer returns a function that gives each port in a text a free one,
+// the same in every text.
+func portReplacer(t *testing.T) func(string) string {
+	free := map[string]string{}
+	return func(text string) string {
+		return manualPort.ReplaceAllStringFunc(text, func(port string) string {
+			if free[port] == "" {
+				free[port] = ":" + strconv.Itoa(freePort(t))
+			}
+			return free[port]
+		})
+	}
+}
+
+// Ports come from below the range that the system gives out for port 0. So no
+// other test is given one while its broker is down.
+var (
+	firstPort  = 10000 + rand.IntN(20000)
+	portsTried atomic.Int32
+)
+
+func freePort(t *testing.T) int {
+	for range 1000 {
+		port := firstPort + int(portsTried.Add(1))
+		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
+			l.Close()
+			return port
+		}
+	}
+	t.Fatal("no port is free")
+	return 0
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// write writes an executable file. It holds the lock of forks, because a child
+// that inherits the open file would make it fail with "text file busy".
+func write(t *testing.T, path, text string) {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// printsInOrder fails unless out has all of want, one after the other.
+func printsInOrder(t *testing.T, out string, want []string) {
+	t.Helper()
+	rest := out
+	for _, w := range want {
+		var ok bool
+		if _, rest, ok = strings.Cut(rest, w); !ok {
+			t.Fatalf("%q is missing in:\n%s", w, out)
+		}
+	}
+}
