@@ -10,10 +10,10 @@ import (
 
 // Goal: if a comment cites a page, the page exists and has the heading or
 // paragraph that the comment names. The links of the pages lead to existing
-// files.
+// files and headings.
 func TestCitations(t *testing.T) {
 	pages := map[string]string{} // text by base name; pages with the same name are joined
-	for _, dir := range []string{"docs", "docs/design"} {
+	for _, dir := range []string{"docs", "docs/design", "docs/cluster", "docs/ci"} {
 		names, err := filepath.Glob(dir + "/*.md")
 		if err != nil {
 			t.Fatal(err)
@@ -27,7 +27,7 @@ func TestCitations(t *testing.T) {
 			pages[filepath.Base(name)] += string(text)
 		}
 	}
-	for _, name := range []string{"README.md", "ARCHITECTURE.md", "SIMULATION.md"} {
+	for _, name := range []string{"README.md", "ARCHITECTURE.md", "SIMULATION.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -57,7 +57,9 @@ func TestCitations(t *testing.T) {
 
 var (
 	citation = regexp.MustCompile(`\b([a-z-]+\.md)\b(?:, "([^"]+)")?`)
-	link     = regexp.MustCompile(`\]\(([^)#:]+)\)`)
+	link     = regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^)]+))?\)`)
+	heading  = regexp.MustCompile(`(?m)^#+ (.*)`)
+	noAnchor = regexp.MustCompile(`[^a-z0-9_ -]`)
 )
 
 // unwrap joins the lines of a comment.
@@ -79,10 +81,32 @@ func leadsIn(page, words string) bool {
 
 func checkLinks(t *testing.T, name, text string) {
 	for _, m := range link.FindAllStringSubmatch(text, -1) {
-		if _, err := os.Stat(filepath.Join(filepath.Dir(name), m[1])); err != nil {
+		target := name
+		if m[1] != "" {
+			target = filepath.Join(filepath.Dir(name), m[1])
+		}
+		if _, err := os.Stat(target); err != nil {
 			t.Errorf("%s: the link to %s leads nowhere", name, m[1])
+		} else if m[2] != "" && !hasAnchor(t, target, m[2]) {
+			t.Errorf("%s: %s has no heading for #%s", name, target, m[2])
 		}
 	}
+}
+
+// hasAnchor reports whether a page has the anchor, as GitHub makes one of each
+// heading.
+func hasAnchor(t *testing.T, page, anchor string) bool {
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range heading.FindAllStringSubmatch(string(text), -1) {
+		words := noAnchor.ReplaceAllString(strings.ToLower(m[1]), "")
+		if strings.ReplaceAll(words, " ", "-") == anchor {
+			return true
+		}
+	}
+	return strings.Contains(string(text), `<a id="`+anchor+`">`)
 }
 
 // Goal: the pages name files that exist.

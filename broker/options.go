@@ -22,7 +22,7 @@ type Options struct {
 	// InMemory keeps all data in memory, where it is lost with Close. It is for
 	// tests, and for a single node.
 	InMemory bool
-	// Config has keys of mortarmqd (operations.md, "Configuration"), with
+	// Config has keys of mortarmqd (configuration.md, "Keys"), with
 	// values as for their flags, and lists as JSON. The defaults are the same,
 	// except that listen_client and listen_admin have none: no port is opened.
 	// Dir and Log replace data_dir, log_level and log_format.

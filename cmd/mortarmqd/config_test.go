@@ -31,7 +31,7 @@ func TestStartsFromDefaultsWrittenOut(t *testing.T) {
 		}
 		members = append(members, strconv.Quote(f[0])+": "+value)
 	}
-	docs, err := os.ReadFile("../../docs/operations.md")
+	docs, err := os.ReadFile("../../docs/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ package compat
 
 import (
 	"go/types"
+	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
@@ -51,7 +52,11 @@ func interfaceOf(t *testing.T, tree string, p programs) facts {
 	}
 	f.addAll("configuration", p.must(t, "mortarmqd --check-config"), `(?m)^(\w+)\t(.*)\tdefault`, "%s has the default %s")
 	// A test of the tree holds this table to the keys that ask for nothing.
-	f.addAll("configuration", string(read(t, filepath.Join(tree, "docs/operations.md"))), "(?m)^\\| `(\\w+)` \\| `([^`]*)` \\| [-`]", "%s is accepted as %s")
+	page := filepath.Join(tree, "docs/configuration.md")
+	if _, err := os.Stat(page); err != nil {
+		page = filepath.Join(tree, "docs/operations.md") // where 431706f has it
+	}
+	f.addAll("configuration", string(read(t, page)), "(?m)^\\| `(\\w+)` \\| `([^`]*)` \\| [-`]", "%s is accepted as %s")
 	for _, line := range readLines(t, filepath.Join(tree, "node/op/testdata/ops.txt")) {
 		f.add("op", "%s has the golden bytes %.16s", strings.Join(strings.Fields(line)[:2], " "), hash([]byte(line)))
 	}

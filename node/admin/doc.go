@@ -1,5 +1,5 @@
 // Package admin is the admin port: queries and changes of operators, health and
-// metrics, over HTTP (operations.md, "Admin port").
+// metrics, over HTTP (admin-api.md, "Admin port").
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -28,7 +28,7 @@ func counter(name, help string, labels ...string) family {
 	return family{prometheus.NewDesc("mortarmq_"+name, help, labels, nil), prometheus.CounterValue}
 }
 
-// The metrics of operations.md, "Metrics". Totals of topics and groups are part
+// The metrics of metrics.md, "Metrics". Totals of topics and groups are part
 // of the replicated state and survive restarts. The others count since the
 // start.
 var (

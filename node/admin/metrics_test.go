@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
-// Goal: after some of everything has happened, every metric of operations.md is
+// Goal: after some of everything has happened, every metric of metrics.md is
 // there with its labels, and the numbers of a scrape add up.
 func TestMetrics(t *testing.T) {
 	b := newBroker(t, Options{}, "")
@@ -61,9 +61,9 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Goal: docs/operations.md names exactly the metrics that exist.
+// Goal: docs/metrics.md names exactly the metrics that exist.
 func TestMetricsDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/operations.md")
+	data, err := os.ReadFile("../../docs/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,12 +82,12 @@ func TestMetricsDocs(t *testing.T) {
 	for _, f := range families {
 		there[f.GetName()] = true
 		if !strings.Contains(string(data), "`"+f.GetName()+"`") {
-			t.Errorf("docs/operations.md lacks %s", f.GetName())
+			t.Errorf("docs/metrics.md lacks %s", f.GetName())
 		}
 	}
 	for _, name := range regexp.MustCompile("`(mortarmq_[a-z0-9_]+)`").FindAllStringSubmatch(string(data), -1) {
 		if !there[name[1]] {
-			t.Errorf("docs/operations.md names %s, which there is not", name[1])
+			t.Errorf("docs/metrics.md names %s, which there is not", name[1])
 		}
 	}
 }

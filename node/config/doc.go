@@ -1,5 +1,5 @@
-// Package config is the broker's configuration: a JSON file and a flag for each
-// key, where flags win (operations.md, "Configuration").
+// Package config is the broker's configuration: a JSON file, and a flag for
+// each key that is not a list. Flags win (configuration.md).
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -34,7 +34,7 @@ func TestParseSetting(t *testing.T) {
 // Goal: the docs have a row for each setting, and one that is a configuration
 // key too has the range of that key.
 func TestSettingsDocs(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/operations.md")
+	docs, err := os.ReadFile("../../docs/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestSettingsDocs(t *testing.T) {
 		}
 		row := fmt.Sprintf("| `%v` | %s | %s | %d to %d | %s |", s, of, fallback, info.Min, info.Max, info.Usage)
 		if !strings.Contains(string(docs), row) {
-			t.Errorf("operations.md lacks the row\n%s", row)
+			t.Errorf("settings.md lacks the row\n%s", row)
 		}
 	}
 }

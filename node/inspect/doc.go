@@ -1,6 +1,6 @@
 // Package inspect answers an operator's questions about a node: its state,
 // topics, groups, records and dead letters, and what holds a partition up
-// (operations.md, "Admin port"). Package node is its only caller, the admin
+// (admin-api.md, "Admin port"). Package node is its only caller, the admin
 // port (node/admin) and the simulator ask.
 //
 // Applications should not import it: it is machinery of MortarMQ.

@@ -10,7 +10,7 @@ import (
 // QueryKind is what a query asks for.
 type QueryKind uint8
 
-// The kinds of query (operations.md, "Admin port"). Each comment names the
+// The kinds of query (admin-api.md, "Admin port"). Each comment names the
 // fields of Query that the kind uses and, behind the arrow, those of Answer
 // that it sets. IsChange tells the changes: package node executes them and
 // answers when they are done.

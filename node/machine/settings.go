@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Defaults of the settings that EpochStart leaves 0 (operations.md).
+// Defaults of the settings that EpochStart leaves 0 (configuration.md).
 const (
 	defaultMaxAttempts   = 5
 	defaultBackoffBaseMs = 1000

@@ -1,4 +1,4 @@
-// Package api holds the JSON bodies of the admin port (operations.md, "Admin
+// Package api holds the JSON bodies of the admin port (admin-api.md, "Admin
 // port"). Package node/admin sends them, and package client/admin reads them.
 // A body only gains fields.
 package api

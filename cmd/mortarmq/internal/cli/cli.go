@@ -6,7 +6,7 @@
 //
 // A command prints its results to stdout: as tab-separated fields without a
 // header into a file or a pipe, aligned under a header on a terminal, and as
-// JSON with --json. Everything else goes to stderr (operations.md, "Command
+// JSON with --json. Everything else goes to stderr (commands.md, "Command
 // line").
 package cli
 

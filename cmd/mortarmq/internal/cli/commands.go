@@ -12,7 +12,7 @@ type command struct {
 	name        string // one or two words
 	args        string
 	summary     string
-	columns     []string // of its output; --help and operations.md list them
+	columns     []string // of its output; --help and commands.md list them
 	columnsFlag string   // the flag without which the columns are not printed, or ""
 	details     string   // more text for --help
 	offline     bool     // the command does not connect to a broker

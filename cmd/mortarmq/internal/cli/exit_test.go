@@ -20,7 +20,7 @@ var validUses = map[string]string{
 	"bench": "--runs 1 --loads 1x1",
 }
 
-// Goal: every command has the exit codes of docs/operations.md: 2 for wrong
+// Goal: every command has the exit codes of docs/commands.md: 2 for wrong
 // arguments, 3 if there is no broker, and 130 after an interrupt.
 func TestExitCodes(t *testing.T) {
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
