@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -66,7 +67,7 @@ func (n *Node) beginEntry(e *op.Entry) bool {
 // appliesAtOnce reports whether ops are applied without a budget, as those are
 // that recovery found.
 func (n *Node) appliesAtOnce() bool {
-	return n.unbounded || n.phase < phaseFollowing || n.phase == phaseFollowing && n.cluster.plane == nil
+	return n.unbounded || n.phase < host.Following || n.phase == host.Following && n.config.single()
 }
 
 // applyToGroups applies n.op to as many groups as this turn may. It reports
@@ -95,12 +96,12 @@ func (n *Node) applyOps() bool {
 		if err != nil {
 			panic("node: an entry with a valid checksum does not decode: " + err.Error())
 		}
-		if n.versions.refuses(n.op.Settings.Version) || n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
+		if n.refusesVersion(n.op.Settings.Version) || n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
 			return false
 		}
 		encoded := a.rest[:len(a.rest)-len(rest)]
 		a.rest = rest
-		if n.phase == phaseRecovering && n.op.Kind == op.KindAck && fault.On("ledger_not_replayed") {
+		if n.phase == host.Recovering && n.op.Kind == op.KindAck && fault.On("ledger_not_replayed") {
 			continue
 		}
 		n.work.Step(work.Apply, n.op.Kind.String())
@@ -120,8 +121,8 @@ func (n *Node) applyOps() bool {
 		}
 	}
 	n.appliedHeader, n.appliedHash = *h, a.entry.Hash()
-	if n.phase == phaseFollowing && n.replica.Serving() {
-		n.phase, n.epoch = phaseServing, n.replica.Epoch()
+	if n.phase == host.Following && n.replica.Serving() {
+		n.phase, n.epoch = host.Serving, n.replica.Epoch()
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
 		n.proposeDowntime()
 		deleteDoomed(n)
@@ -162,11 +163,12 @@ func (n *Node) logTopicIDs(id op.TopicID) {
 func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	ref := n.refs.pop()
 	n.sessions.OnApplied(n.now, h, &n.op, res, ref)
-	if ref.Kind == refChange {
-		n.changeApplied(ref.Arg, &n.op, res)
-	}
-	if ref.Kind == refRound {
-		n.queries.readIndex.onOutcome(n, ref.Arg, res)
+	switch {
+	case ref.Kind == host.RefChange:
+		n.queries.OnApplied(ref.Arg, &n.op, res)
+	case ref.Kind == host.RefRound && host.BarrierCommitted(&n.op, res):
+		n.cluster.ConfirmRound(ref.Arg)
+		n.queries.Wake()
 	}
 }
 
@@ -230,7 +232,7 @@ func (n *Node) dropStoredTopic() {
 		id := n.result.TopicID
 		n.store.DropTopic(id)
 		n.store.DropTopic(id + 1)
-		n.damages.forget(id)
-		n.damages.forget(id + 1)
+		n.repairs.ForgetTopic(id)
+		n.repairs.ForgetTopic(id + 1)
 	}
 }

@@ -18,15 +18,12 @@ type broker struct{ n *Node }
 // alone is decided here and never in Apply (architecture.md, "One idea").
 func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	n := b.n
-	if !n.replica.Serving() || n.cluster.handover.active {
-		return wire.CodeMetadataReadOnly
-	}
-	if code := n.cluster.quorum.refusing; code != wire.CodeOK {
+	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
 	switch o.Kind {
 	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindTick:
-		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.followerHasRoom(bytes) {
+		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.cluster.HasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}
 		if code := n.checkDamage(o); code != wire.CodeOK {
@@ -57,10 +54,10 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 // record. A dead letter goes to the twin, a redriven one to its destination.
 func (n *Node) checkDamage(o *op.Op) wire.Code {
 	switch {
-	case o.Kind == op.KindDeadLetter && o.Topic%2 == 1 && n.damages.of(o.Topic+1, o.Partition) != nil:
+	case o.Kind == op.KindDeadLetter && o.Topic%2 == 1 && n.repairs.Damaged(o.Topic+1, o.Partition):
 		return wire.CodeDLQUnavailable
-	case o.Kind == op.KindRedrive && n.damages.of(o.Destination()) != nil,
-		o.Kind == op.KindPublish && n.damages.of(o.Topic, o.Partition) != nil:
+	case o.Kind == op.KindRedrive && n.repairs.Damaged(o.Destination()),
+		o.Kind == op.KindPublish && n.repairs.Damaged(o.Topic, o.Partition):
 		return wire.CodeInternal
 	}
 	return wire.CodeOK
@@ -68,10 +65,10 @@ func (n *Node) checkDamage(o *op.Op) wire.Code {
 
 // Refusing returns why changes are refused at the moment, or CodeOK.
 func (b broker) Refusing() wire.Code {
-	if !b.n.replica.Serving() || b.n.cluster.handover.active {
+	if !b.n.replica.Serving() {
 		return wire.CodeMetadataReadOnly
 	}
-	return b.n.cluster.quorum.refusing
+	return b.n.cluster.Refusing()
 }
 
 // Pending returns how many proposed ops are not applied yet.
@@ -86,10 +83,10 @@ func (b broker) Record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (
 func (b broker) LogTime() op.LogMillis { return b.n.replica.LogTime(b.n.now.Mono) }
 
 // Damaged reports whether a partition is damaged.
-func (b broker) Damaged(t op.TopicID, p op.PartitionID) bool { return b.n.damages.of(t, p) != nil }
+func (b broker) Damaged(t op.TopicID, p op.PartitionID) bool { return b.n.repairs.Damaged(t, p) }
 
 // Unreadable returns the message of an INTERNAL that damage causes, see
-// Node.unreadable.
+// repair.Manager.Unreadable.
 func (b broker) Unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) string {
-	return b.n.unreadable(t, p, seq)
+	return b.n.repairs.Unreadable(t, p, seq)
 }

@@ -72,7 +72,7 @@ func crashAtEveryEffect(t *testing.T, wiped bool) (found string) {
 		m.disk = simdisk.New(simdisk.Options{Seed: 7})
 	}
 	c.start(c.late)
-	c.until("the fetch", m.node.catchUp.fetcher.Active)
+	c.until("the fetch", m.node.repairs.Fetcher().Active)
 	c.until("the promise", m.node.replica.VoteSaved)
 	old, promised, checkpoint := m.node.replica.Last(), m.node.replica.Epoch(), c.serving().store.CheckpointOp()
 	effect := 0
@@ -112,7 +112,7 @@ func TestCatchUpAfterCrash(t *testing.T) {
 			c := newBehind(t, nil)
 			c.publish("a", 1, 10)
 			c.start(c.late)
-			c.until("the fetch", c.nodes[c.late].node.catchUp.fetcher.Active)
+			c.until("the fetch", c.nodes[c.late].node.repairs.Fetcher().Active)
 			for range at + way*stride(131)/4 {
 				if !c.nextEffect() {
 					return

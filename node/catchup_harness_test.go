@@ -150,7 +150,7 @@ func (c *lagging) halfWay() {
 	c.t.Helper()
 	c.start(c.late)
 	c.until("a part of the copy", func() bool {
-		fetched, _ := c.nodes[c.late].node.catchUp.fetcher.Bytes()
+		fetched, _ := c.nodes[c.late].node.repairs.Fetcher().Bytes()
 		return fetched > 70_000
 	})
 }

@@ -25,7 +25,7 @@ func TestCatchUpRandom(t *testing.T) {
 					c.nodes[c.late].disk = simdisk.New(simdisk.Options{Seed: r.Uint64()})
 				}
 				c.start(c.late)
-				c.until("the fetch", c.nodes[c.late].node.catchUp.fetcher.Active)
+				c.until("the fetch", c.nodes[c.late].node.repairs.Fetcher().Active)
 				for range 4 {
 					c.disturb(r)
 				}

@@ -59,14 +59,14 @@ func TestCatchUp(t *testing.T) {
 func TestCatchUpLinksBreak(t *testing.T) {
 	c := newBehind(t, nil)
 	c.halfWay()
-	for m := &c.nodes[c.late]; m.node.catchUp.fetcher.Active(); {
+	for m := &c.nodes[c.late]; m.node.repairs.Fetcher().Active(); {
 		for _, id := range m.host.Conns() {
 			m.host.Reset(id)
 		}
-		before, _ := m.node.catchUp.fetcher.Bytes()
+		before, _ := m.node.repairs.Fetcher().Bytes()
 		c.until("a chunk", func() bool {
-			now, _ := m.node.catchUp.fetcher.Bytes()
-			return now > before || !m.node.catchUp.fetcher.Active()
+			now, _ := m.node.repairs.Fetcher().Bytes()
+			return now > before || !m.node.repairs.Fetcher().Active()
 		})
 	}
 	c.caughtUp()
@@ -263,9 +263,9 @@ func offerOlderCheckpoint(t *testing.T) (found string) {
 	c.level()
 	n := c.nodes[c.late].node
 	last := n.replica.Last()
-	n.catchUp.last = last
-	n.catchUp.fetcher.Begin([]int{c.lead})
-	c.until("the end of the attempt", func() bool { return !n.catchUp.fetcher.Active() && n.Ready() })
+	n.out = new(Effects)
+	n.repairs.Fetch([]int{c.lead}, "a test asks")
+	c.until("the end of the attempt", func() bool { return !n.repairs.Fetcher().Active() && n.Ready() })
 	if n.replica.Last() < last {
 		return fmt.Sprintf("the log ends at %d, after %d", n.replica.Last(), last)
 	}

@@ -69,6 +69,3 @@ func (n *Node) OwesCheckpoint() bool { return n.store.CheckpointDue(n.appliedHea
 
 // JournalFull reports whether publishes wait for a checkpoint, for checkers.
 func (n *Node) JournalFull() bool { return n.store.JournalFull() }
-
-// Damages returns the damaged partitions, borrowed, for checkers.
-func (n *Node) Damages() []Damage { return n.damages.list }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -43,7 +44,7 @@ func (c *checkpointing) done() { c.phase = checkpointNone }
 // its next piece. It reports whether there is another one.
 func (n *Node) advanceSnapshot() (more bool) {
 	c := &n.checkpoint
-	if c.snapshot == snapshotNone && n.phase >= phaseFollowing && n.applying.left == 0 && n.store.SnapshotDue() {
+	if c.snapshot == snapshotNone && n.phase >= host.Following && n.applying.left == 0 && n.store.SnapshotDue() {
 		n.machine.BeginSnapshot()
 		n.store.BeginSnapshot(n.appliedHeader.Epoch)
 		c.snapshot = snapshotPieces
@@ -64,14 +65,14 @@ func (n *Node) advanceSnapshot() (more bool) {
 // takes long. It reports whether it can go on at once, though no disk request
 // completes.
 func (n *Node) advanceCheckpoint() (more bool) {
-	if n.phase < phaseFollowing || n.phase == phaseEnded {
+	if n.phase < host.Following || n.phase == host.Ended {
 		return false
 	}
 	c := &n.checkpoint
 	if n.store.Doomed() != "" && n.applying.left == 0 {
 		n.store.EndDoom(n.appliedHeader.Number, n.view.Deleted)
 	}
-	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && (n.catchUp == nil || !n.catchUp.repair.mender.Frozen()) {
+	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && !n.repairs.Frozen() {
 		h := &n.appliedHeader
 		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()

@@ -90,7 +90,7 @@ func (c *trio) until(what string, done func() bool) clock.Duration {
 			for i := range c.nodes {
 				if n := c.nodes[i].node; n != nil {
 					t := n.now.Mono
-					c.t.Log(i+1, "phase", n.phase, "next", c.nodes[i].next.Sub(t), "store", n.store.NextDeadline().Sub(t), "sessions", n.sessions.NextDeadline().Sub(t), "replica", n.replica.NextDeadline().Sub(t), "peers", n.peersDeadline().Sub(t), "quorum", n.quorumDeadline().Sub(t))
+					c.t.Log(i+1, "phase", n.phase, "next", c.nodes[i].next.Sub(t), "store", n.store.NextDeadline().Sub(t), "sessions", n.sessions.NextDeadline().Sub(t), "replica", n.replica.NextDeadline().Sub(t), "cluster", n.cluster.Deadline().Sub(t))
 				}
 				for _, l := range c.nodes[i].logs {
 					c.t.Logf("%d: %s", i+1, l)

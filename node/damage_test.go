@@ -10,16 +10,19 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // damagePartition makes the node believe that a partition is damaged.
-func (h *harness) damagePartition(t op.TopicID, p op.PartitionID) {
-	d := &h.node.damages
-	i, _ := d.find(partitionRef{t, p})
-	d.list = slices.Insert(d.list, i, Damage{partitionRef: partitionRef{t, p}, ID: "harm"})
+func (h *harness) damagePartition(t op.TopicID, p op.PartitionID) { markDamaged(h.node, t, p) }
+
+// markDamaged does that to any node, between two turns.
+func markDamaged(n *Node, t op.TopicID, p op.PartitionID) {
+	n.out = new(Effects)
+	n.repairs.AddDamage(repair.Damage{Topic: t, Partition: p})
 }
 
 // newDamagedHarness returns a broker whose topic orders has two partitions with

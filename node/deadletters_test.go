@@ -176,7 +176,7 @@ func TestDamagedTwin(t *testing.T) {
 	if r := h.mustAsk(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 10}); r.Redriven != 1 {
 		t.Fatalf("%+v", r)
 	}
-	h.node.damages = damages{}
+	h.node.repairs.ForgetTopic(op.TopicID(orders) + 1)
 	h.damagePartition(op.TopicID(orders), 0)
 	p.nack(&m, wire.NackReject, 0)
 	if a := h.ask(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 10}); a.Code != wire.CodeInternal || a.Skipped != 1 {

@@ -19,10 +19,17 @@
 // when the drain ends, when the journal fails, or when files that the node
 // cannot do without are damaged.
 //
-// The life of an operator's query (query.go): it is queued, looked at in every
-// turn, and answered by package inspect, or, if it is a change, executed here
-// (change.go): the records that it needs are read, its ops are proposed under a
-// ref of the node's own, and it is answered when the last of them is applied.
+// Node is the turn loop: it takes inputs, applies the log, and collects the
+// effects. What has a life of its own is a part under node/internal, which owns
+// its state and sees the node through an interface (hosts.go):
+//
+//	operator    the queries of the admin port, and the changes among them
+//	cluster     the other nodes, or their absence: links, quorum, handover
+//	repair      damage, catch-up, rebuild and full followers
+//	diskwatch   a disk that is slow or hangs
+//
+// A repair may replace the store under a running node. All that came from the
+// store is one struct (incarnation.go), which is then replaced with it.
 //
 // Invariants:
 //

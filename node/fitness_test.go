@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -25,17 +26,17 @@ func TestFollowersWithoutRoom(t *testing.T) {
 			t.Fatalf("%v, want %v", got, want)
 		}
 	}
-	leave := func(i int, free int64) {
-		d, before := c.nodes[i].disk, leader.cluster.fitness.room[i]
+	leave := func(i int, free int64, heard func() bool) {
+		d := c.nodes[i].disk
 		d.SetCapacity(d.Used() + free)
-		c.until("the leader hears of it", func() bool { return leader.cluster.fitness.room[i] == 0 != (before == 0) })
+		c.until("the leader hears of it", heard)
 	}
-	leave(f, 1<<20)
+	leave(f, 1<<20, func() bool { return strings.Contains(c.info(l).Degraded, "has no room") })
 	publish(wire.CodeOK)
-	leave(g, 1<<20)
+	leave(g, 1<<20, func() bool { return leader.cluster.FollowerRoom() == 0 })
 	publish(wire.CodeStorageHighWatermark)
 	c.declare("b")
-	leave(f, 1<<30)
+	leave(f, 1<<30, func() bool { return leader.cluster.FollowerRoom() > 0 })
 	publish(wire.CodeOK)
 }
 
@@ -47,7 +48,7 @@ func TestDamagedLeaderHandsOver(t *testing.T) {
 	damage := func(i int) {
 		n, end := c.nodes[i].node, c.now.Mono.Add(5*clock.Second)
 		n.out = new(Effects)
-		n.addDamage(Damage{partitionRef: partitionRef{1, 0}, What: "a bad checksum"})
+		n.repairs.AddDamage(repair.Damage{Topic: 1, What: "a bad checksum"})
 		c.until("time passes", func() bool { return c.now.Mono > end })
 	}
 	c.declare("a")

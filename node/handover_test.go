@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -112,7 +113,7 @@ func TestClusterStatus(t *testing.T) {
 	c.declare("b")
 	c.awaitLog(l, "FOLLOWER_LAG")
 	b := c.info(l)
-	if p := b.Peers[f]; b.Quorum != inspect.QuorumSoft || p.Connected || !p.Lagging || p.Lag != 1 || p.Silence < lagTimeMax || b.Peers[g].Lagging || b.Peers[g].Flushed != b.LastOp {
+	if p := b.Peers[f]; b.Quorum != inspect.QuorumSoft || p.Connected || !p.Lagging || p.Lag != 1 || p.Silence < cluster.LagTimeMax || b.Peers[g].Lagging || b.Peers[g].Flushed != b.LastOp {
 		t.Errorf("one is missing: %+v", b)
 	}
 	old.Crash(simdisk.Kill)

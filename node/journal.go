@@ -2,26 +2,23 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // journal is the store as replica.Log.
 type journal struct{ n *Node }
 
-func (j journal) CanAppend() bool { return j.n.store.CanAppend() }
-func (j journal) Append(b *op.Builder) {
-	if j.n.cluster.plane == nil {
-		j.write(b)
-		return
-	}
-	j.n.catchUp.intake.append(j.n, b)
-}
+func (j journal) CanAppend() bool      { return j.n.store.CanAppend() }
+func (j journal) Append(b *op.Builder) { j.n.repairs.Append(b) }
+
+// write appends a batch that has room on the disk.
 func (j journal) write(b *op.Builder) {
 	j.n.meters.batchSubmitted(j.n.now.Mono, b.Len())
 	last := b.Entry(b.Entries() - 1)
 	j.n.measureDowntime(&last.Header)
 	j.n.store.Append(b)
-	if j.n.phase == phaseServing && fault.On("apply_before_commit") {
+	if j.n.phase == host.Serving && fault.On("apply_before_commit") {
 		j.n.early = b
 	}
 }

@@ -1,55 +1,51 @@
 package node
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/cluster"
+	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/retention"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-type phase uint8
-
-const (
-	phaseNew        phase = iota // before the first turn
-	phaseRecovering              // the store loads the checkpoint and replays the journal
-	phaseFollowing               // recovered; another node leads, or none
-	phaseServing                 // the node leads and answers clients
-	phaseEnded                   // Effects.Exit was set
-)
-
 // Node is one broker.
 type Node struct {
-	config    Config
-	phase     phase
-	store     *store.Store
+	config Config
+	incarnation
+
 	machine   *machine.Machine
 	view      machine.View
-	replica   *replica.Replica
+	work      *work.Meter
 	sessions  *session.Sessions
 	inspector *inspect.Inspector
 	retention *retention.Planner
-	work      *work.Meter
+	cluster   cluster.Cluster
+	repairs   *repair.Manager
+	queries   *operator.Queue
+	disk      *diskwatch.Watch
 
 	// Of the current turn.
 	now clock.Reading
 	out *Effects
 
-	cluster  cluster
-	versions versions
-	catchUp  *catchUp // nil: a single node
+	// Of the epoch in which this node serves.
+	epoch    op.Epoch // 0 if there is none
 	refs     refQueue
 	sealing  sealing
 	downtime downtime
-	epoch    op.Epoch // in which this node serves and refs were proposed, or 0
 
 	// Memory that is reused from turn to turn.
 	event   store.Event
@@ -57,26 +53,16 @@ type Node struct {
 	result  machine.Result
 	scratch []byte
 
-	applying      applying
-	unbounded     bool      // see finishEntry
-	appliedHeader op.Header // of the last entry that was applied
-	appliedHash   op.Hash   // likewise
-	replayed      int       // entries that recovery applied
-	committed     op.Number // up to which it applies them
-	checkpoint    checkpointing
-	stalled       bool // the journal waits for space or a file descriptor
-	waits         waits
-	early         *op.Builder   // see planted.go
-	delayed       []net.Request // likewise
-	damages       damages
-	space         diskSpace
-	disk          diskWatch
-	identified    bool // the sessions know the cluster id of the node's files
-	startedAt     clock.Reading
-	stopping      bool
-	drainUntil    clock.Instant // set when stopping
-	queries       queries
-	meters        meters
+	unbounded  bool // see finishEntry
+	waits      waits
+	early      *op.Builder   // see planted.go
+	delayed    []net.Request // likewise
+	space      diskSpace
+	identified bool // the sessions know the cluster id of the node's files
+	startedAt  clock.Reading
+	stopping   bool
+	drainUntil clock.Instant // set when stopping
+	meters     meters
 }
 
 // diskSpace is what the store reported last about the file system of the data
@@ -99,14 +85,20 @@ func New(c Config) (*Node, error) {
 	if err := c.checkPeers(); err != nil {
 		return nil, err
 	}
-	n := &Node{config: c, machine: machine.New(), meters: newMeters()}
-	n.disk.timeout = c.Timeouts.Disk
-	n.view, n.work = n.machine.View(), n.machine.Work()
-	n.work.Max, n.config.Store.Work = c.TurnEntries, n.work
-	n.cluster, n.versions.n = newCluster(&n.config), n
-	n.config.Store.Stagger = n.cluster.place(c.Store.NodeID) + 1
-	n.store = store.New(n.config.Store)
-	n.replica, n.catchUp = n.newReplica(), newCatchUp(n)
+
+	n := &Node{config: c, machine: machine.New(), meters: newMeters(), disk: diskwatch.New(c.Timeouts.Disk)}
+	n.view = n.machine.View()
+	n.work = n.machine.Work()
+	n.work.Max = c.TurnEntries
+	n.config.Store.Work = n.work
+	n.config.Store.Stagger = c.peerIndex() + 1
+
+	n.repairs = repair.New(repairHost{nodeHost{n}}, c.repair())
+	n.cluster = cluster.New(clusterHost{nodeHost{n}}, c.cluster(), n.repairs, n.disk)
+	n.incarnation = newIncarnation(n, host.New)
+	// The seed is not Config.Random: the links between nodes need that to be
+	// secret.
+	n.queries = operator.New(operatorHost{nodeHost{n}}, n.cluster, binary.BigEndian.Uint64(c.NewClusterID[:]))
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
@@ -117,7 +109,7 @@ func New(c Config) (*Node, error) {
 // caller has Reset. The first turn begins recovery. Inputs are borrowed for the
 // call.
 func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
-	if n.phase == phaseEnded {
+	if n.phase == host.Ended {
 		panic("node: invariant 5: a turn after the exit")
 	}
 	n.now, n.out = now, out
@@ -129,26 +121,26 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.applying.left > 0 {
 		n.applyCommitted()
 	}
-	if n.phase == phaseNew {
-		n.phase = phaseRecovering
+	if n.phase == host.New {
+		n.phase = host.Recovering
 		n.startedAt = now
-		n.startStore()
+		n.repairs.StartStore()
 	}
 	if n.store.NextDeadline() <= now.Mono {
 		n.work.Step(work.Inputs, stepStore)
 		n.store.Tick(now.Mono)
 	}
-	for i := 0; i < len(in) && n.phase != phaseEnded; i++ {
+	for i := 0; i < len(in) && n.phase != host.Ended; i++ {
 		n.onInput(&in[i])
 	}
 	n.drainStore()
 	n.identify()
-	n.tickPeers()
+	n.tickReplica()
 	n.work.Step(work.Timers, stepTick)
 	if n.sessions.NextDeadline() <= now.Mono {
 		n.sessions.Tick(now)
 	}
-	n.answerQueries(len(in) > 0)
+	n.queries.Tick(now.Mono, len(in) > 0)
 	n.retention.Tick(now)
 	n.endTurn()
 	out.Audits = n.sessions.TakeAudits(out.Audits)
@@ -160,23 +152,22 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 func (n *Node) onInput(in *Input) {
 	switch in.Kind {
 	case InputNet:
-		if in.Net.Plane != net.PlaneClient && n.cluster.plane != nil {
-			n.onPeerEvent(&in.Net)
+		if in.Net.Plane != net.PlaneClient && n.cluster.OnEvent(&in.Net) {
 			return
 		}
-		n.queries.busyUntil = n.now.Mono.Add(busyFor)
+		n.queries.NoteClient(n.now.Mono)
 		n.sessions.OnEvent(n.now, &in.Net)
 	case InputDisk:
 		n.work.Step(work.Inputs, stepDisk)
-		n.disk.complete(n.now.Mono, &in.Disk)
-		if !n.queries.lender.Complete(n.now.Mono, &in.Disk) && (n.catchUp == nil || !n.catchUp.complete(&in.Disk)) {
+		n.disk.Complete(n.now.Mono, &in.Disk)
+		if !n.queries.Complete(n.now.Mono, &in.Disk) && !n.repairs.Complete(&in.Disk) {
 			n.store.Complete(n.now.Mono, &in.Disk)
 		}
 		n.drainStore()
 	case InputQuery:
-		n.addQuery(in.Query)
+		n.queries.Add(in.Query)
 	case InputCancel:
-		n.cancelQuery(in.Query.ID)
+		n.queries.Cancel(in.Query.ID)
 	case InputStop:
 		n.work.Step(work.Inputs, stepStop)
 		n.beginStop()
@@ -190,7 +181,7 @@ func (n *Node) onInput(in *Input) {
 // drainStore processes the events that the store has, unless ops wait to be
 // applied: those come first.
 func (n *Node) drainStore() {
-	for n.phase != phaseEnded && n.applying.left == 0 && n.store.Next(&n.event) {
+	for n.phase != host.Ended && n.applying.left == 0 && n.store.Next(&n.event) {
 		n.onStoreEvent(&n.event)
 	}
 }
@@ -204,15 +195,25 @@ func (n *Node) identify() {
 	if id, promised, ok := n.store.Known(); ok {
 		n.identified = true
 		n.sessions.OnIdentity(n.now, id.ClusterID, promised)
-		if n.cluster.plane != nil {
-			n.cluster.identify(id)
-		}
+		n.cluster.Identify(id)
 	}
+}
+
+// tickReplica does what is due in the replica, and between the nodes.
+func (n *Node) tickReplica() {
+	if n.phase == host.Ended {
+		return
+	}
+	if n.phase >= host.Following && n.replica.NextDeadline() <= n.now.Mono {
+		n.replica.Tick(n.now.Mono)
+		n.followRole()
+	}
+	n.cluster.Tick()
 }
 
 func (n *Node) endTurn() {
 	out := n.out
-	if n.phase == phaseEnded {
+	if n.phase == host.Ended {
 		n.out = nil
 		return
 	}
@@ -220,12 +221,12 @@ func (n *Node) endTurn() {
 	// EndTurn may propose ops, so the batch is flushed after it.
 	out.Net = n.sessions.EndTurn(n.now, out.Net)
 	n.logSpace()
-	n.disk.report(n)
+	n.disk.Report(nodeHost{n})
 	n.logProducers()
-	if n.phase == phaseServing && n.sessions.IDsUsedUp() {
+	if n.phase == host.Serving && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
 		n.config.Coverage.Reach("node.ids_used_up")
-		n.phase = phaseFollowing
+		n.phase = host.Following
 		n.replica.EndEpoch()
 	}
 	if n.dawdles() {
@@ -234,8 +235,8 @@ func (n *Node) endTurn() {
 		return
 	}
 	n.replica.Flush(n.now.Mono)
-	n.sendMessages()
-	if n.phase != phaseEnded && n.replica.Ended() {
+	n.cluster.SendMessages()
+	if n.phase != host.Ended && n.replica.Ended() {
 		n.exit(true, epochsUsedUp)
 		n.out = nil
 		return
@@ -246,7 +247,7 @@ func (n *Node) endTurn() {
 	n.work.Step(work.Background, stepSweep)
 	more = n.machine.Sweep() || more
 	out.Disk = n.store.Take(out.Disk)
-	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.deadline(), n.replica.NextDeadline(), n.peersDeadline(), n.quorumDeadline(), n.retention.Deadline())
+	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline())
 	if n.early != nil || more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}
@@ -256,15 +257,14 @@ func (n *Node) endTurn() {
 		}
 		out.Deadline = min(out.Deadline, n.drainUntil)
 	}
-	if n.catchUp != nil {
-		n.catchUp.endTurn(out)
-	}
-	out.Disk = n.queries.lender.Take(out.Disk)
-	if n.cluster.plane != nil {
-		out.Net = n.cluster.plane.EndTurn(n.now.Mono, out.Net)
-	}
-	n.disk.submit(n.now.Mono, out.Disk)
-	out.Deadline = min(out.Deadline, n.disk.deadline(n.now.Mono))
+
+	// Repairs count the requests of the store, so they come before all others.
+	var repairsDue clock.Instant
+	out.Disk, repairsDue = n.repairs.EndTurn(out.Disk)
+	out.Disk = n.queries.Take(out.Disk)
+	out.Net = n.cluster.EndTurn(out.Net)
+	n.disk.Submit(n.now.Mono, out.Disk)
+	out.Deadline = min(out.Deadline, repairsDue, n.disk.Deadline(n.now.Mono))
 	if fault.On("effects_next_turn") {
 		n.delayEffects()
 	}
@@ -274,7 +274,7 @@ func (n *Node) endTurn() {
 // exit ends the node. After a failure it drops the effects of the turn: they
 // may acknowledge what is not durable.
 func (n *Node) exit(failed bool, reason string) {
-	n.phase = phaseEnded
+	n.phase = host.Ended
 	n.replica.Halt()
 	n.out.Exit = &Exit{Failed: failed, Reason: reason}
 	if failed {
@@ -287,17 +287,17 @@ func (n *Node) logf(level Level, format string, args ...any) {
 }
 
 // Serving reports whether the node leads and answers clients.
-func (n *Node) Serving() bool { return n.phase == phaseServing }
+func (n *Node) Serving() bool { return n.phase == host.Serving }
 
 // Ready reports whether clients are answered: the node serves, or tells them
 // which one does.
 func (n *Node) Ready() bool {
-	return n.phase == phaseServing || n.phase == phaseFollowing && n.cluster.plane != nil
+	return n.phase == host.Serving || (n.phase == host.Following && !n.config.single())
 }
 
 // Following reports whether recovery is over and the node does not serve. At
 // first the replicated state of a single node is exactly what the disk held.
-func (n *Node) Following() bool { return n.phase == phaseFollowing }
+func (n *Node) Following() bool { return n.phase == host.Following }
 
 // Machine returns the replicated state, for checkers. They must not change it.
 func (n *Node) Machine() *machine.Machine { return n.machine }

@@ -4,39 +4,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 )
-
-// Goal: a busy node gives a quarter more than its log grows, and 16 MB a
-// second. There is no limit under a light load, or while nothing is committed.
-func TestPace(t *testing.T) {
-	for _, c := range []struct {
-		name    string
-		every   int // ms from one entry to the next; each waits 1 ms
-		bytes   uint64
-		commits op.Number
-		want    int // reads of 1 MiB in 10 s, of 10 000
-	}{
-		{"small entries", 1, 0, 1, 156}, {"large entries", 1, 128 << 10, 1, 1719}, {"the largest entries", 2, 16 << 20, 1, 10_000},
-		{"a light load", 10, 1 << 10, 1, 10_000}, {"no quorum", 1, 1 << 10, 0, 10_000},
-	} {
-		var p pace
-		reads := 0
-		for ms := range 11_000 {
-			now, entries := clock.Instant(0).Add(clock.Duration(ms)*clock.Millisecond), ms/c.every
-			p.advance(now, op.Number(entries)*c.commits, uint64(entries)*c.bytes)
-			if p.waiting = ms%c.every == 0; !p.holds() {
-				p.spend(1 << 20)
-				reads += min(1, ms/1000)
-			} else if d := p.deadline().Sub(now); d <= 0 || d > pacePeriod {
-				t.Fatalf("%s: the next turn is due in %v", c.name, d)
-			}
-		}
-		if reads < c.want-1 || reads > c.want+1 {
-			t.Errorf("%s: %d reads, want %d", c.name, reads, c.want)
-		}
-	}
-}
 
 // Goal: neither journal nor checkpoint is sent while a busy leader has no
 // credit. Both are when the load ends, or when the quorum needs the follower.
@@ -54,7 +23,7 @@ func TestPaceHoldsCatchUp(t *testing.T) {
 				c.publish("a", 1, 10)
 			}
 		}
-		load(2 * pacePeriod)
+		load(2 * repair.PacePeriod)
 		c.start(c.late)
 		n := c.nodes[c.late].node
 		if i%2 == 0 {
@@ -62,9 +31,9 @@ func TestPaceHoldsCatchUp(t *testing.T) {
 			c.stall(2 * clock.Second)
 			load(1500 * clock.Millisecond)
 		}
-		l.catchUp.pace.spend(1 << 30)
+		l.repairs.OnJournalRead(1 << 30)
 		load(3 * clock.Second)
-		if fetched, _ := n.catchUp.fetcher.Bytes(); n.Applied() >= missed || fetched > 0 || n.catchUp.fetcher.Active() != (i%2 == 0) {
+		if fetched, _ := n.repairs.Fetcher().Bytes(); n.Applied() >= missed || fetched > 0 || n.repairs.Fetcher().Active() != (i%2 == 0) {
 			t.Fatalf("case %d: %d bytes fetched, op %d of %d", i, fetched, n.Applied(), missed)
 		}
 		if c.nodes[c.lead].disk.SetSlow(1000); i >= 2 {

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -22,7 +24,7 @@ func newStuck(t *testing.T, missed int, change func(*Config)) *lagging {
 	c.level()
 	m := &c.nodes[c.late]
 	m.disk.SetCapacity(m.disk.Used() + 700<<10)
-	for m.node.catchUp.intake.held == nil {
+	for !m.node.repairs.Throttled() {
 		c.publish("big", 1, 15_000)
 		c.wait(100 * clock.Millisecond)
 	}
@@ -76,7 +78,7 @@ func TestFullFollowerDrops(t *testing.T) {
 			c.kill(c.late)
 			c.start(c.late)
 		}
-		c.wait(dropAfter + 5*clock.Second)
+		c.wait(repair.DropAfter + 5*clock.Second)
 		c.want("node.dropped", 0)
 		c.awaitLog(c.lead, "is too small")
 		c.free("big")
@@ -184,20 +186,23 @@ func TestNoPermit(t *testing.T) {
 			c.nodes[c.other].disk.SetSlow(1_000_000)
 			c.start(c.other)
 		},
-		"third is damaged": func(c *lagging) { c.nodes[c.other].node.damages.list = []Damage{{}} },
+		"third is damaged": func(c *lagging) { markDamaged(c.nodes[c.other].node, 0, 0) },
 		"leader is damaged": func(c *lagging) {
-			c.serving().cluster.fitness.handoverAt = clock.Never
-			c.serving().damages.list = []Damage{{}}
+			n := c.serving()
+			markDamaged(n, 0, 0)
+			if n.repairs.Spared(c.late) != 0 {
+				t.Error("a damaged leader gives a permit before it hands over")
+			}
 		},
 	} {
 		c := newStuck(t, 2, nil)
-		p := &c.serving().catchUp.permits
-		if p.spared(c.late) <= c.nodes[c.late].node.store.Flushed() {
+		r := c.serving().repairs
+		if r.Spared(c.late) <= c.nodes[c.late].node.store.Flushed() {
 			t.Fatal("there is no permit to hinder")
 		}
 		hinder(c)
-		if c.wait(clock.Second); p.spared(c.late) != 0 {
-			t.Errorf("%s: the leader spares %d entries", name, p.spared(c.late))
+		if c.wait(clock.Second); r.Spared(c.late) != 0 {
+			t.Errorf("%s: the leader spares %d entries", name, r.Spared(c.late))
 		}
 	}
 }
@@ -207,12 +212,20 @@ func TestNoPermit(t *testing.T) {
 func TestPinnedClusterDoesNotDrop(t *testing.T) {
 	c := newStuck(t, 2, func(c *Config) { c.Settings.Version = format.OldestPinned })
 	c.free("big")
-	c.wait(2 * dropAfter)
+	c.wait(2 * repair.DropAfter)
 	if c.want("node.dropped", 0); c.logged(c.lead, "the disk of node") > 0 || slices.Contains(c.nodes[c.lead].disk.Files(), format.BallastName) {
 		t.Fatalf("%q, %q", c.nodes[c.lead].logs, c.nodes[c.lead].disk.Files())
 	}
 	c.nodes[c.late].disk.SetCapacity(1 << 40)
 	c.caughtUp()
+}
+
+// The first bytes of the messages (peers.md, "Permission to drop").
+const kindAskDeleted, kindAskPermit, kindPermit = 96, 98, 99
+
+func permitMessage(spared op.Number, epoch uint64) []byte {
+	b := binary.BigEndian.AppendUint64([]byte{kindPermit}, uint64(spared))
+	return binary.BigEndian.AppendUint64(b, epoch)
 }
 
 // Goal: a permit counts only beyond the node's log, in no older epoch, and
@@ -221,22 +234,27 @@ func TestLatePermit(t *testing.T) {
 	c := newStuck(t, 2, nil)
 	n, other := c.nodes[c.late].node, c.nodes[c.other].node
 	end, epoch := n.store.Flushed(), uint64(n.replica.Epoch())
-	n.out, other.out = new(Effects), new(Effects)
-	n.catchUp.permits.use(c.lead, end, epoch)
-	n.catchUp.permits.use(c.lead, end+1, epoch-1)
-	other.catchUp.permits.use(c.lead, op.Number(1<<40), epoch)
+	give := func(to *Node, spared op.Number, epoch uint64) {
+		to.out = new(Effects)
+		if err := to.repairs.Receive(c.lead, permitMessage(spared, epoch)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	give(n, end, epoch)
+	give(n, end+1, epoch-1)
+	give(other, op.Number(1<<40), epoch)
 	c.want("node.dropped", 0)
-	n.catchUp.permits.use(c.lead, end+1, epoch)
+	give(n, end+1, epoch)
 	c.want("node.dropped", 1)
 }
 
 // Goal: a message of another size breaks the protocol. The question of the last
 // release does not.
 func TestPermitMessageBounds(t *testing.T) {
-	p := &newLagging(t, nil).serving().catchUp.permits
-	permit := append([]byte{kindPermit}, make([]byte, permitMessageBytes-1)...)
+	r := newLagging(t, nil).serving().repairs
+	permit := permitMessage(0, 0)
 	for i, b := range [][]byte{permit, {kindAskDeleted}, append(permit, 0), permit[:9], {kindAskPermit}, {kindAskDeleted, 0}} {
-		if err := p.receive(0, b); (err == nil) != (i < 2) {
+		if err := r.Receive(0, b); (err == nil) != (i < 2) {
 			t.Errorf("message %d: %v", i, err)
 		}
 	}

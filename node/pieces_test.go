@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
 )
 
 // Goal: an answer about more topics and groups than a turn may look at is built
@@ -22,7 +23,7 @@ func TestAnswersInPieces(t *testing.T) {
 			c.consume(1)
 		}
 	}
-	h.now.Mono = h.now.Mono.Add(busyFor) // time stands still below: no rest would end
+	h.now.Mono = h.now.Mono.Add(operator.BusyFor) // time stands still below: no rest would end
 	for _, q := range []inspect.Query{
 		{Kind: inspect.QueryTopics}, {Kind: inspect.QueryGroups}, {Kind: inspect.QueryGroups, Topic: "t7"},
 		{Kind: inspect.QueryExplain, Topic: "t7"}, {Kind: inspect.QueryStats}, {Kind: inspect.QueryStats, Topic: "t7"},

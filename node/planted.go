@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 )
 
 // applyEarly is the planted bug apply_before_commit, for tests of the
@@ -29,7 +30,7 @@ const dawdleTime = 3 * clock.Second
 // dawdles reports whether the planted bug start_dawdles keeps the node from
 // beginning its epoch.
 func (n *Node) dawdles() bool {
-	return fault.On("start_dawdles") && n.phase == phaseFollowing && n.now.Mono < n.startedAt.Mono.Add(dawdleTime)
+	return fault.On("start_dawdles") && n.phase == host.Following && n.now.Mono < n.startedAt.Mono.Add(dawdleTime)
 }
 
 // delayEffects is the planted bug effects_next_turn: what a turn sends leaves

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -66,7 +67,7 @@ func TestCancelledQuery(t *testing.T) {
 	h.connect()
 	reading := h.begin(inspect.Query{Kind: inspect.QueryTail, Topic: "orders", Back: 1, Max: 1})
 	h.turn()
-	if _, ok := h.answers[reading]; ok || len(h.node.queries.waiting) != 1 {
+	if _, ok := h.answers[reading]; ok || h.node.queries.Len() != 1 {
 		t.Fatal("the query does not wait for its read")
 	}
 	cancel := func(id uint64) {
@@ -75,7 +76,7 @@ func TestCancelledQuery(t *testing.T) {
 		h.turn()
 	}
 	cancel(reading)
-	if a, ok := h.answers[reading]; !ok || a.Code == wire.CodeOK || len(a.Records) > 0 || len(h.node.queries.waiting) != 0 {
+	if a, ok := h.answers[reading]; !ok || a.Code == wire.CodeOK || len(a.Records) > 0 || h.node.queries.Len() != 0 {
 		t.Fatalf("%v %+v", ok, a)
 	}
 	cancel(reading) // the cancel and the answer crossed
@@ -85,10 +86,10 @@ func TestCancelledQuery(t *testing.T) {
 	redrive := h.begin(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 10})
 	h.turn()
 	cancel(redrive)
-	if a, ok := h.answers[redrive]; !ok || a.Code == wire.CodeOK || len(h.node.queries.waiting) != 1 {
+	if a, ok := h.answers[redrive]; !ok || a.Code == wire.CodeOK || h.node.queries.Len() != 1 {
 		t.Fatalf("%v %+v", ok, a)
 	}
-	h.until("the redrive", func() bool { return len(h.node.queries.waiting) == 0 })
+	h.until("the redrive", func() bool { return h.node.queries.Len() == 0 })
 	if a := h.answers[redrive]; a.Code != wire.CodeOK || a.Redriven != 1 {
 		t.Fatalf("%+v", a)
 	}
@@ -103,7 +104,7 @@ func TestQueriesBounded(t *testing.T) {
 	h.kill()
 	refused := 0
 	var ids []uint64
-	for range queriesMax + 10 {
+	for range operator.QueriesMax + 10 {
 		ids = append(ids, h.begin(inspect.Query{Kind: inspect.QueryTail, Topic: "orders", Back: 1, Max: 1}))
 	}
 	h.until("all answers", func() bool { return len(h.answers) >= len(ids) })

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -13,12 +14,7 @@ import (
 func (n *Node) onRecoveryEvent(ev *store.Event) {
 	switch ev.Kind {
 	case store.EventEmptyDir:
-		if n.cluster.plane != nil {
-			n.beginForming(ev)
-			return
-		}
-		n.logf(LevelInfo, "empty data directory: creating a new cluster of one node")
-		n.store.Bootstrap(store.Identity{ClusterID: n.config.NewClusterID, NodeID: n.config.Store.NodeID}, false)
+		n.cluster.Bootstrap(ev)
 	case store.EventMetadataSnapshot:
 		n.checkLoaded(n.machine.LoadMetadata(ev.Data), "metadata snapshot")
 	case store.EventMetadataOp:
@@ -43,7 +39,7 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 		n.config.Coverage.Reach("node.segment_cut_back")
 		n.logf(LevelDebug, "recovery repaired %s at offset %d", ev.Path, ev.Offset)
 	case store.EventDropped:
-		n.resumeDrop()
+		n.repairs.ResumeDrop()
 	case store.EventRefused:
 		n.exit(true, ev.What)
 		n.out.Exit.Err = ev.Err
@@ -55,7 +51,7 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 // checkLoaded ends the node when a part of the checkpoint cannot be loaded. Its
 // checksum was valid, so another version of the program wrote it.
 func (n *Node) checkLoaded(err error, what string) {
-	if err != nil && n.phase != phaseEnded {
+	if err != nil && n.phase != host.Ended {
 		n.exit(true, "the "+what+" cannot be loaded: "+err.Error())
 	}
 }
@@ -106,11 +102,7 @@ func (n *Node) onRecovered(ev *store.Event) {
 	n.warnOfPause()
 	n.recoverDowntime()
 	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, n.replayed)
-	if n.cluster.plane != nil && ev.Identity.Lineage.Growing() {
-		n.beginForming(ev)
-		return
-	}
-	n.startReplica(ev.Promised, ev.Learner)
+	n.cluster.Join(ev)
 }
 
 const epochsUsedUp = "all leader epochs are used up: this data directory can still be read, but no longer served"

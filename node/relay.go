@@ -1,9 +1,6 @@
 package node
 
-import (
-	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/replica"
-)
+import "github.com/mortarmq/mortarmq/node/replica"
 
 // Routes is what a driver needs to relay for clients and operators (cluster.md,
 // "Relays"). The relayed bytes never reach the turns of the node that relays.
@@ -19,20 +16,4 @@ type Routes struct {
 }
 
 // Routes returns the routes as of the last turn.
-func (n *Node) Routes() (r Routes) {
-	c := &n.cluster
-	if c.plane == nil {
-		return r
-	}
-	if place, known := n.leaderPlace(); known && n.phase >= phaseFollowing {
-		r.Leader = c.peers[place].ID
-	}
-	for place, p := range c.peers {
-		if c.up[place] {
-			r.Linked[place] = p.ID
-		}
-	}
-	r.Relays = n.view.Settings().Version >= format.VersionFourth
-	r.RelaysSoon = n.versions.common() >= format.VersionFourth
-	return r
-}
+func (n *Node) Routes() Routes { return Routes(n.cluster.Routes()) }

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -312,12 +313,12 @@ func TestRebuildNotFromLaggard(t *testing.T) {
 	c := newBehind(t, nil)
 	l := c.nodes[c.lead].node
 	l.out = new(Effects)
-	l.addDamage(Damage{partitionRef: partitionRef{1, 0}}) // it is no source
+	l.repairs.AddDamage(repair.Damage{Topic: 1}) // it is no source
 	c.spoil(c.other, "checkpoints/")
 	c.start(c.late)
 	c.wait(10 * clock.Second)
 	c.want("catchup.switched", 0)
-	l.damages.forget(1)
+	l.repairs.ForgetTopic(1)
 	c.caughtUp()
 }
 

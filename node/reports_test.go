@@ -42,7 +42,7 @@ func TestReportsOfCatchUp(t *testing.T) {
 		c.wantReason(i, wire.CodeCatchupRequired)
 	}
 	c.healthy()
-	for _, code := range reportedCodes {
+	for _, code := range []wire.Code{wire.CodeCatchupRequired, wire.CodeLogGap, wire.CodeUncleanElectionRejected, wire.CodeElectionTimeout} {
 		c.wantReports(c.other, code, 0)
 	}
 }

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -54,7 +56,7 @@ func TestResetCountsWhatItSkips(t *testing.T) {
 // Goal: a reset keeps more messages than one lot of Skips, but is refused as a
 // whole beyond twice max_delayed.
 func TestResetKeepsMany(t *testing.T) {
-	const many = keptPerLot + 1000
+	const many = operator.KeptPerLot + 1000
 	h := newHarness(t, func(c *Config) { c.Session.MaxDelayed = many })
 	p := h.connect()
 	id := p.declare("t", 1)
@@ -63,7 +65,7 @@ func TestResetKeepsMany(t *testing.T) {
 	}
 	q := inspect.Query{Kind: inspect.QueryGroupReset, Reset: inspect.ResetTo{To: inspect.ResetToTime, Value: uint64(h.now.Wall)}}
 	for i, want := range []wire.Code{wire.CodeOK, wire.CodeQuotaExceeded} {
-		q.Group = utoa(uint64(i))
+		q.Group = strconv.Itoa(i)
 		p = h.connect()
 		p.join(id, q.Group, 1, 1)
 		p.leave()

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -116,7 +117,7 @@ func TestRetentionOfDamagedDeadLetters(t *testing.T) {
 	r.now.Wall += 3_600_000 // the clock was behind
 	r.want(14*clock.Second, "t.dlq", 1)
 	r.want(6*clock.Second, "t.dlq", 4)
-	if r.node.damages.of(2, 0) != nil {
+	if r.node.repairs.Damaged(2, 0) {
 		t.Fatal("the damage is not forgotten")
 	}
 }
@@ -126,7 +127,7 @@ func TestRetentionTurnsAreShort(t *testing.T) {
 	r := newRetained(t, "")
 	r.fill(2)
 	for i := range 1000 {
-		broker{r.node}.Propose(&op.Op{Kind: op.KindJoin, Topic: op.TopicID(r.id), Member: 1, Name: []byte(utoa(uint64(i)))}, noRef)
+		broker{r.node}.Propose(&op.Op{Kind: op.KindJoin, Topic: op.TopicID(r.id), Member: 1, Name: []byte(strconv.Itoa(i))}, noRef)
 	}
 	r.set(op.SettingRetentionForce, 1)
 	r.set(op.SettingRetentionMillis, 1)

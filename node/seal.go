@@ -58,14 +58,5 @@ func (n *Node) roomForPublishes() int64 {
 	if n.space.total == 0 { // the disk has not answered yet
 		own = n.store.Room()
 	}
-	follower := int64(-1)
-	for place := range n.cluster.peers {
-		if n.counts(place) {
-			follower = max(follower, n.cluster.fitness.room[place])
-		}
-	}
-	if follower < 0 {
-		return own
-	}
-	return min(own, follower)
+	return min(own, n.cluster.FollowerRoom())
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
@@ -61,7 +62,7 @@ func TestRedriveElsewhereKilled(t *testing.T) {
 func TestSelectionReadsBounded(t *testing.T) {
 	h := newHarness(t, nil)
 	orders := h.connect().declare("orders", 1)
-	for range redriveBytesMax>>19 + 1 {
+	for range operator.RedriveBytesMax>>19 + 1 {
 		h.makeDeadLetters(orders, 1, 1<<19)
 	}
 	a := h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders", Max: 1, Letters: inspect.Letters{Some: true, Group: "h"}})

@@ -4,9 +4,11 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // source is the node as package inspect reads it.
@@ -16,7 +18,7 @@ var _ inspect.Source = source{}
 
 func (s source) Now() clock.Reading    { return s.n.now }
 func (s source) LogTime() op.LogMillis { return s.n.replica.LogTime(s.n.now.Mono) }
-func (s source) Serving() bool         { return s.n.phase == phaseServing }
+func (s source) Serving() bool         { return s.n.phase == host.Serving }
 func (s source) JournalStalled() bool  { return s.n.stalled }
 func (s source) LowSpace() bool        { return s.n.space.low }
 
@@ -28,12 +30,14 @@ func (s source) StoredBytes(t op.TopicID, p op.PartitionID) int64 { return s.n.s
 func (s source) Retention() op.Overrides                          { return s.n.config.Retention }
 
 func (s source) Damage(t op.TopicID) []inspect.DamageInfo {
-	return s.n.damageInfos(s.n.damages.ofTopic(t))
+	return s.n.repairs.Describe(s.n.repairs.DamagesOf(t))
 }
 
 func (s source) Unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) string {
-	return s.n.unreadable(t, p, seq)
+	return s.n.repairs.Unreadable(t, p, seq)
 }
+
+func (s source) NotServing() (wire.Code, string) { return s.n.cluster.NotServing() }
 
 // Broker returns the state of the node in short.
 func (s source) Broker() inspect.BrokerInfo {
@@ -41,7 +45,7 @@ func (s source) Broker() inspect.BrokerInfo {
 	info := inspect.BrokerInfo{
 		NodeID:       n.config.Store.NodeID,
 		Version:      n.config.Version,
-		Serving:      n.phase == phaseServing,
+		Serving:      n.phase == host.Serving,
 		Stopping:     n.stopping,
 		Uptime:       n.now.Mono.Sub(n.startedAt.Mono),
 		Connections:  n.sessions.Connections(),
@@ -52,16 +56,13 @@ func (s source) Broker() inspect.BrokerInfo {
 		TotalBytes:   n.space.total,
 		LowSpace:     n.space.low,
 		JournalStall: n.stalled,
-		Disk:         n.disk.describe(n.now.Mono),
-		Damaged:      n.damageInfos(n.damages.list),
+		Disk:         n.disk.Describe(n.now.Mono),
+		Damaged:      n.repairs.Describe(n.repairs.Damages()),
 	}
 	if info.Serving {
 		info.LeaderID, info.Quorum = info.NodeID, inspect.QuorumHealthy
 	}
-	if n.cluster.plane != nil {
-		n.describeCluster(&info)
-		info.CatchingUp = !n.cluster.caughtUp.done
-	}
+	n.cluster.Describe(&info)
 	return info
 }
 
@@ -80,7 +81,7 @@ func (s source) Measure(out *inspect.Stats) {
 		Partitions:     n.view.Partitions(),
 		Producers:      n.view.Producers(),
 		WindowBytes:    n.view.WindowBytes(),
-		WaitingQueries: len(n.queries.waiting),
+		WaitingQueries: n.queries.Len(),
 	}
 	if n.Ready() {
 		out.Journal.FlushedOp, out.Journal.Full = uint64(n.store.Flushed()), n.store.JournalFull()

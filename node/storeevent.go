@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
@@ -15,8 +16,7 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.meters.batchFlushed(n.now.Mono)
 		n.applyCommitted()
 	case store.EventSuperblockDurable:
-		if f := &n.cluster.forming; f.growing {
-			f.finishGrowing(n, ev)
+		if n.cluster.FinishGrowing(ev) {
 			return
 		}
 		n.replica.OnVoteDurable(n.now.Mono, ev.Promised, ev.Learner)
@@ -27,11 +27,11 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		if ev.Err == disk.ErrIO {
 			n.onJournalUnreadable(ev)
 		}
-		n.catchUp.pace.spend(len(ev.Data))
+		n.repairs.OnJournalRead(len(ev.Data))
 		n.replica.OnJournalRead(n.now.Mono, ev.Number, ev.Data, ev.Err == disk.OK)
 	case store.EventReadReady:
 		n.sessions.OnRecords(n.now, ev.Topic, ev.Partition)
-		n.queries.read = true
+		n.queries.Wake()
 	case store.EventCheckpointDone:
 		n.checkpoint.done()
 		n.meters.checkpoint, n.meters.checkpointAt = ev.Number, n.now.Mono
@@ -43,23 +43,23 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.onSpaceChanged(ev)
 	case store.EventDamage:
 		if !ev.Fatal {
-			n.addDamage(Damage{partitionRef: partitionRef{ev.Topic, ev.Partition}, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
-		} else if n.catchUp == nil || !n.catchUp.rebuild.begin(n.catchUp, ev) {
+			n.repairs.AddDamage(repair.Damage{Topic: ev.Topic, Partition: ev.Partition, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
+		} else if !n.repairs.Rebuild(ev) {
 			n.exitDamaged(ev)
 		}
 	case store.EventMended:
-		n.damages.mended(n, partitionRef{ev.Topic, ev.Partition})
+		n.repairs.OnRepaired(ev.Topic, ev.Partition)
 	case store.EventJournalStalled:
 		n.stalled = true
 		n.noteStall("node.journal", ev.Err)
-		if !n.waits.journal.due(n.now.Mono) {
+		if !n.waits.journal.Due(n.now.Mono) {
 			return
 		}
 		n.waits.stalled = true
 		n.logf(LevelError, "%s: the journal cannot be written, and nothing is acknowledged until it can be: %s (%s)", shortageOf(ev.Err), remedyOf(ev.Err), ev.Path)
 	case store.EventCheckpointStalled, store.EventSegmentStalled:
 		n.noteStall("node.segment_or_checkpoint", ev.Err)
-		if !n.waits.files.due(n.now.Mono) {
+		if !n.waits.files.Due(n.now.Mono) {
 			return
 		}
 		n.logf(LevelWarn, "%s: writing %s is delayed (%s); the journal is not affected", shortageOf(ev.Err), ev.Path, ev.Err.String())
@@ -76,7 +76,7 @@ func (n *Node) onJournalUnreadable(ev *store.Event) {
 	// The last checkpoint may be older than the damage. Then it is of no use to
 	// the follower, and this node's next start would need the damaged entry.
 	n.store.WantCheckpoint(n.Applied())
-	if n.waits.files.due(n.now.Mono) {
+	if n.waits.files.Due(n.now.Mono) {
 		n.logf(LevelWarn, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
 	}
 }
@@ -94,16 +94,16 @@ func (n *Node) onSpaceChanged(ev *store.Event) {
 
 // logSpace logs when publishes are refused for lack of space, and when they are
 // accepted again. If that changes often, the log follows with a delay of up to
-// waitLogFirst.
+// host.FirstPause.
 func (n *Node) logSpace() {
 	s := &n.space
 	switch {
 	case s.low == n.waits.low:
 	case !s.low:
 		n.waits.low = false
-		n.waits.space.ended(n.now.Mono)
+		n.waits.space.Ended(n.now.Mono)
 		n.logf(LevelInfo, "publishes are accepted again: %d of %d bytes are free, and %d are the reserve", s.free, s.total, s.reserve)
-	case n.waits.space.due(n.now.Mono):
+	case n.waits.space.Due(n.now.Mono):
 		n.waits.low = true
 		n.logf(LevelWarn, "publishes are refused until space is freed: %d of %d bytes are free, and %d are the reserve", s.free, s.total, s.reserve)
 	}
@@ -114,7 +114,7 @@ func (n *Node) onJournalMoves() {
 	n.stalled = false
 	if n.waits.stalled {
 		n.waits.stalled = false
-		n.waits.journal.ended(n.now.Mono)
+		n.waits.journal.Ended(n.now.Mono)
 		n.logf(LevelInfo, "the journal is written again")
 	}
 }
@@ -125,9 +125,7 @@ func (n *Node) noteStall(what string, e disk.Errno) {
 		n.config.Coverage.Reach(what + "_without_descriptor")
 		return
 	}
-	if n.catchUp != nil {
-		n.catchUp.permits.startWaits = n.phase == phaseRecovering
-	}
+	n.repairs.OnDiskFull()
 	n.config.Coverage.Reach(what + "_stalled")
 }
 

@@ -35,22 +35,3 @@ func (t *Timeouts) lease() clock.Duration { return max(leaseMin, t.Election) }
 // patienceStep returns how much longer each node waits than the one before it
 // in LeaderPriority before it campaigns.
 func (t *Timeouts) patienceStep() clock.Duration { return t.Election / 10 }
-
-// syncTime returns how long the last sync took on the majority that commits:
-// this node, and the faster follower.
-func (n *Node) syncTime() clock.Duration {
-	follower := clock.Duration(-1)
-	for place := range n.cluster.peers {
-		if took := n.cluster.watches[place].took; n.counts(place) && (follower < 0 || took < follower) {
-			follower = took
-		}
-	}
-	return max(n.disk.syncTook, follower)
-}
-
-// syncsWaitMax bounds allowSyncs: one sync after a long stall says little of
-// the next one.
-const syncsWaitMax = clock.Minute
-
-// allowSyncs returns the time for something that takes up to eight syncs.
-func (n *Node) allowSyncs() clock.Duration { return min(8*n.syncTime(), syncsWaitMax) }

@@ -6,7 +6,6 @@ import "github.com/mortarmq/mortarmq/node/work"
 const (
 	stepDisk       = "disk completion"
 	stepStore      = "deadline of the store"
-	stepQuery      = "query"
 	stepStop       = "stop"
 	stepTick       = "deadline"
 	stepEndTurn    = "end of turn"
@@ -16,5 +15,5 @@ const (
 )
 
 // Work returns the meter with the work of the last turn. Its steps have the
-// names of frames and ops, and those above.
+// names of frames and ops, "query", and those above.
 func (n *Node) Work() *work.Meter { return n.work }

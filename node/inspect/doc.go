@@ -12,7 +12,7 @@
 //
 // A Query may also ask for a change: to reset or delete a group, to redrive or
 // purge dead letters. Query and Answer have fields for these, but package node
-// executes them (node/change.go), because they propose ops.
+// executes them (node/internal/operator), because they propose ops.
 //
 // Invariants:
 //

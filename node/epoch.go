@@ -1,0 +1,98 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// startReplica begins to take part in the replicated log.
+func (n *Node) startReplica(promised op.Epoch, learner bool) {
+	n.phase = host.Following
+	n.replica.Start(n.now.Mono, promised, learner)
+	n.cluster.OnReplicaStarted()
+	n.applyCommitted()
+}
+
+// followRole notices that this node has ceased to lead, or follows another
+// node.
+func (n *Node) followRole() {
+	if n.epoch != 0 && (!n.replica.Leads() || n.replica.Epoch() != n.epoch) {
+		n.endEpoch()
+	}
+	n.cluster.ShowLeader()
+}
+
+// endEpoch ends the epoch in which this node served. Nobody is told anymore
+// what becomes of its ops: those in entries may be committed or not.
+func (n *Node) endEpoch() {
+	epoch := n.epoch
+	n.epoch = 0
+	if n.phase != host.Serving && n.refs.n == 0 && n.config.single() {
+		return // it ran out of ids, and no other node can lead the next epoch
+	}
+	n.finishEntry() // its proposers hear the outcome
+	n.phase = host.Following
+	n.config.Coverage.Reach("node.deposed")
+	n.logf(LevelWarn, "leader epoch %d of this node has ended", epoch)
+	n.failPending(epoch)
+	n.sessions.OnEpoch(n.now, epoch, false)
+}
+
+// failPending tells the proposers of all ops that are not applied that nobody
+// knows what becomes of them.
+func (n *Node) failPending(epoch op.Epoch) {
+	h := op.Header{Epoch: epoch, LogTime: n.replica.LogTime(n.now.Mono)}
+	n.replica.EachPending(epoch, &n.op, func(sealed bool) {
+		if n.op.Kind == op.KindEpochStart {
+			return
+		}
+		code := wire.CodeQuorumLost
+		if !sealed {
+			code = wire.CodeStaleLeaderEpoch
+		}
+		n.reportOutcome(&h, &machine.Result{Code: code})
+	})
+}
+
+// forgetPending answers what waits for a commit with QUORUM_LOST. The ops stay
+// in the log, and their results are nobody's.
+func (n *Node) forgetPending() {
+	pending := n.refs.n
+	h := op.Header{Epoch: n.epoch, LogTime: n.replica.LogTime(n.now.Mono)}
+	n.replica.EachPending(n.epoch, &n.op, func(bool) {
+		n.reportOutcome(&h, &machine.Result{Code: wire.CodeQuorumLost})
+	})
+	for range pending {
+		n.refs.push(noRef)
+	}
+}
+
+// compareSettings warns if the present leader has other settings than this
+// node.
+func (n *Node) compareSettings(epoch op.Epoch, s *op.Settings) {
+	own := n.config.Settings
+	own.Version = s.Version
+	if _, follows := n.replica.Leader(); follows && epoch == n.replica.Epoch() && *s != own {
+		n.logf(LevelWarn, "the leader's settings count, and would change if this node led: the leader has %+v, this node has %+v", *s, own)
+	}
+}
+
+// refusesVersion ends the node if the log has reached a version that it does
+// not know, or that is above its pin.
+func (n *Node) refusesVersion(version uint8) bool {
+	own := n.config.Settings.Version
+	if version <= own {
+		return false
+	}
+	why := fmt.Sprintf("this binary reads up to %d: start a newer one", format.Newest)
+	if version <= format.Newest {
+		why = fmt.Sprintf("and format_version %d cannot lower it: remove that key, or set it to %d", own, version)
+	}
+	n.exit(true, fmt.Sprintf("SEGMENT_VERSION_TOO_NEW: the log of the cluster has format version %d, %s", version, why))
+	return true
+}

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
+)
+
+// incarnation is a store and all that came from it. It is replaced whole when
+// the node switches to a copy or to repaired segments, or drops its data. The
+// process and its connections outlive it.
+type incarnation struct {
+	phase   host.Phase
+	store   *store.Store
+	replica *replica.Replica
+
+	applying      applying
+	appliedHeader op.Header // of the last entry that was applied
+	appliedHash   op.Hash   // likewise
+	replayed      int       // entries that recovery applied
+	committed     op.Number // up to which it applies them
+	checkpoint    checkpointing
+	stalled       bool // the journal waits for space or a file descriptor
+}
+
+func newIncarnation(n *Node, phase host.Phase) incarnation {
+	return incarnation{phase: phase, store: store.New(n.config.Store), replica: newReplica(n)}
+}
+
+func newReplica(n *Node) *replica.Replica {
+	c := &n.config
+	return replica.New(replica.Config{
+		Self: max(0, c.peerIndex()), Nodes: max(1, len(c.Peers)), Seed: binary.BigEndian.Uint64(c.Random[:]),
+		Lease: c.Timeouts.lease(), ElectionTimeout: c.Timeouts.Election, DiskTimeout: c.Timeouts.Disk, RestartWait: c.Timeouts.Restart,
+		Patience:   c.Timeouts.patienceStep() * clock.Duration(max(0, slices.Index(c.LeaderPriority, c.Store.NodeID))),
+		EpochStart: n.cluster.EpochStart(), Coverage: c.Coverage,
+	}, journal{n})
+}
+
+// abandon begins the next incarnation. Package repair starts its store, when
+// the files of the last one are closed.
+func (n *Node) abandon() {
+	next := newIncarnation(n, host.Recovering)
+	if fault.On("checkpoint_outlives_store") {
+		next.checkpoint = n.checkpoint
+	}
+	n.incarnation = next
+	n.machine.Reset()
+}
+
+// Reloads returns how often the node has dropped its state, to recover from
+// another node's checkpoint or after a repair. Each time Applied and Machine
+// begin anew, as after a start.
+func (n *Node) Reloads() int { return n.repairs.Reloads() }

@@ -1,0 +1,168 @@
+package cluster
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Cluster is what a node asks of its cluster, be that one node or three.
+type Cluster interface {
+	// Identify takes the identity of the node's files, as soon as it is known.
+	Identify(id store.Identity)
+	// Bootstrap takes EventEmptyDir, and has the directory made.
+	Bootstrap(ev *store.Event)
+	// Join takes EventRecovered, and has the replica started.
+	Join(ev *store.Event)
+	// FinishGrowing takes EventSuperblockDurable if a single node's directory
+	// has become one of a cluster with it. It reports whether that was so.
+	FinishGrowing(ev *store.Event) bool
+	// OnReplicaStarted tells a new replica which peers are connected.
+	OnReplicaStarted()
+	// EpochStart returns the first op of an epoch of this node.
+	EpochStart() op.Op
+
+	// OnEvent takes an event of a connection between nodes. It reports false if
+	// the node has no such connections.
+	OnEvent(ev *net.Event) bool
+	// Tick does what is due, in each turn.
+	Tick()
+	// SendMessages sends what the replica has to say.
+	SendMessages()
+	// EndTurn appends the requests of the links.
+	EndTurn(out []net.Request) []net.Request
+	// Deadline returns when Tick is due though nothing happened.
+	Deadline() clock.Instant
+
+	// Refusing returns why the cluster takes no ops of this leader, or CodeOK.
+	Refusing() wire.Code
+	// HasRoom reports whether the followers allow publishes of so many bytes.
+	HasRoom(bytes int64) bool
+	// FollowerRoom returns the most bytes of publishes that a follower can
+	// take, or math.MaxInt64 if none counts for a majority.
+	FollowerRoom() int64
+
+	// HandOver begins to pass the lead to any follower, if that is possible.
+	HandOver()
+	// Handover reports whether a handover is under way, and whether one was
+	// ever begun.
+	Handover() (active, begun bool)
+	// ShowLeader tells the sessions of a follower where the leader is.
+	ShowLeader()
+
+	// Admit reports whether q may go on. If not, it waits, or a has its
+	// refusal.
+	Admit(q *Request, a *inspect.Answer) bool
+	// BeginRound asks for the confirmation that the queries of a turn wait for.
+	BeginRound()
+	// ConfirmRound is called when the barrier of a round is committed.
+	ConfirmRound(round uint64)
+	// Transfer executes QueryTransfer. leader is the id of the present one, or
+	// 0. It returns false while the handover is under way.
+	Transfer(q *Request, leader uint16, a *inspect.Answer) bool
+	// NotServing returns the refusal of what only a leader that serves can do.
+	NotServing() (wire.Code, string)
+	// Describe sets what info says of the other nodes and the quorum.
+	Describe(info *inspect.BrokerInfo)
+	// Routes returns the routes as of the last turn.
+	Routes() Routes
+}
+
+// Host is the node as its cluster needs it.
+type Host interface {
+	host.Node
+	host.Proposer
+	Sessions() *session.Sessions
+	// Accepts reports whether the node serves and accepts changes.
+	Accepts() bool
+	// Pending returns how many ops the node has proposed and not applied.
+	Pending() int
+	// Applying reports whether an entry is applied in part.
+	Applying() bool
+
+	// Identify calls Cluster.Identify, if the store knows the identity by now.
+	Identify() bool
+	// StartReplica begins to take part in the replicated log.
+	StartReplica(promised op.Epoch, learner bool)
+	// FollowRole is called after anything that may change the replica's role.
+	FollowRole()
+	// ApplyCommitted applies what is committed, as much as this turn may.
+	ApplyCommitted()
+	// ForgetPending answers what waits for a commit with QUORUM_LOST.
+	ForgetPending()
+
+	// Abort closes a connection between nodes at once.
+	Abort(conn net.ConnID)
+	// LogBreach logs that a peer broke the protocol.
+	LogBreach(text string)
+	// RefusesVersion ends the node if it cannot use a log of that version.
+	RefusesVersion(version uint8) bool
+	// ExitDivergent ends the node, whose commits are not the leader's.
+	ExitDivergent(reason string)
+}
+
+// Config is the part of node.Config that is about the cluster.
+type Config struct {
+	Self         uint16 // this node's id
+	Peers        []Peer // none: a single node
+	Secret       []byte
+	Random       [32]byte
+	NewClusterID [16]byte
+	Settings     op.Settings
+	// UnwrittenBytesMax bounds the records that a follower keeps in memory for
+	// damaged partitions.
+	UnwrittenBytesMax int64
+}
+
+// Peer has the fields of node.Peer.
+type Peer struct {
+	ID         uint16
+	Addr       string
+	ClientAddr string
+}
+
+// Routes has the fields of node.Routes.
+type Routes struct {
+	Leader             uint16
+	Linked             [replica.NodesMax]uint16
+	Relays, RelaysSoon bool
+}
+
+// Request is an operator's query that waits for its answer.
+type Request struct {
+	inspect.Query
+	Wait inspect.Wait
+
+	round       uint64 // of readIndex, which it waits for; 0: none yet
+	handingOver bool   // QueryTransfer has begun a handover
+}
+
+// IsQuestion reports whether the inspector answers the query.
+func (q *Request) IsQuestion() bool {
+	return q.Kind < inspect.QueryGroupReset || q.Kind == inspect.QueryMessage
+}
+
+// New returns the cluster of a node. One of three connects repairs to its
+// peers.
+func New(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) Cluster {
+	if len(config.Peers) == 0 {
+		return &single{node: node, config: config}
+	}
+	return newTrio(node, config, repairs, disk)
+}
+
+// epochStart returns the first op of an epoch whose nodes all know a version.
+func (c *Config) epochStart(version uint8) op.Op {
+	o := op.Op{Kind: op.KindEpochStart, Settings: c.Settings}
+	o.Settings.Version = max(version, format.OldestInCluster)
+	return o
+}

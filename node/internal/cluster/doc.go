@@ -1,0 +1,27 @@
+// Package cluster is a node's part in its cluster: the links to the other
+// nodes, and what the node concludes from their messages. Elections and
+// replication are package replica's, and copies are package repair's.
+//
+// Cluster has two implementations. single.go is a node without peers. trio.go
+// is one of three, and passes each message to the parts that need it. Each part
+// has a file and a struct, and only its own methods write that struct:
+//
+//	bootstrap.go   what an empty directory means
+//	quorum.go      whether a majority follows this leader
+//	handover.go    passes the lead to a follower
+//	fitness.go     the disks of the nodes, and when a leader should hand over
+//	versions.go    the format version that all nodes know
+//	readindex.go   confirms the lead before an operator gets an answer
+//	peerwatch.go   when each peer was heard, and how far it lags
+//	caughtup.go    whether this node has reached its leader once
+//	reports.go     logs and counts the codes that are about nodes
+//
+// status.go describes all that to operators.
+//
+// Invariants:
+//
+//  1. A peer index is a position in the table of peers, which is sorted by id.
+//     All nodes agree on it.
+//  2. A node has no links until it knows whose files it has, or that it has
+//     none. A peer would take it for an empty node.
+package cluster

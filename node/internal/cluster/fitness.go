@@ -1,0 +1,148 @@
+package cluster
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// fitness is what the other nodes said last about their disks (cluster.md,
+// "Degradation").
+type fitness struct {
+	room    [replica.NodesMax]int64 // bytes of publishes
+	damaged [replica.NodesMax]bool
+
+	overfull bool // this node is: see limitUnwritten
+
+	log        host.Throttle // of refused publishes
+	handoverAt clock.Instant // when an unfit leader may try again
+	roomAt     clock.Instant // when this node had room last, or did not lead
+}
+
+// unfitHandoverEvery is the pause after a handover that failed. The leader
+// takes no changes while it tries.
+const unfitHandoverEvery = 30 * clock.Second
+
+// fullHandoverAfter is how long a leader without room waits. A checkpoint may
+// make some, or the followers may turn out to be as full.
+const fullHandoverAfter = 2 * clock.Second
+
+func (f *fitness) onMessage(m *replica.Message) {
+	f.room[m.From] = int64(m.RoomKiB) << 10
+	f.damaged[m.From] = m.Damaged
+}
+
+// followerHasRoom reports whether a follower that counts can take publishes of
+// so many bytes. If none counts, that is for the quorum to refuse.
+func (f *fitness) followerHasRoom(c *trio, bytes int64) bool {
+	full := uint16(0)
+	for peerIndex, p := range c.peers {
+		if !c.counts(peerIndex) {
+			continue
+		}
+		if f.room[peerIndex] > bytes {
+			return true
+		}
+		full = p.ID
+	}
+	if full != 0 && f.log.Due(c.node.Now()) {
+		c.node.Coverage().Reach("node.followers_full")
+		c.node.Logf(host.Warn, "publishes are refused, because no follower has room for them: free some disk space on node %d", full)
+	}
+	return full == 0
+}
+
+// followerRoom implements Cluster.FollowerRoom.
+func (f *fitness) followerRoom(c *trio) int64 {
+	most := int64(-1)
+	for peerIndex := range c.peers {
+		if c.counts(peerIndex) {
+			most = max(most, f.room[peerIndex])
+		}
+	}
+	if most < 0 {
+		return math.MaxInt64
+	}
+	return most
+}
+
+// onlyLeaderFull reports whether this leader has had no room for a while, and
+// the other two nodes could take publishes without it.
+func (f *fitness) onlyLeaderFull(c *trio) bool {
+	if c.node.Phase() != host.Serving || !c.node.LowSpace() {
+		f.roomAt = c.node.Now()
+		return false
+	}
+	fit := 0
+	for peerIndex := range c.peers {
+		if c.counts(peerIndex) && f.room[peerIndex] > 0 {
+			fit++
+		}
+	}
+	return fit == 2 && c.node.Now().Sub(f.roomAt) >= fullHandoverAfter
+}
+
+// unfit returns why this leader should hand over, or "". state names that for
+// the simulator.
+func (f *fitness) unfit(c *trio) (why, state string) {
+	switch {
+	case f.onlyLeaderFull(c):
+		return "only this node has no room for publishes", "node.full_leader_hands_over"
+	case c.repairs.HasDamage():
+		return "this node has a damaged partition", "node.damaged_leader_hands_over"
+	case c.node.Replica().Outpaced() && !fault.On("slow_leader_stays"):
+		return "this node's disk is much slower than those of both followers", "node.slow_leader_hands_over"
+	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() == replica.NodesMax-1:
+		// Checkpoints or reads hang. The replica sees only the journal.
+		return "this node's disk hangs", "node.hung_leader_hands_over"
+	}
+	return "", ""
+}
+
+// handOverIfUnfit passes the lead to a node that can serve every partition, if
+// this one is damaged, full or slow.
+func (f *fitness) handOverIfUnfit(c *trio) {
+	if c.node.Phase() != host.Serving {
+		f.handoverAt = 0
+	}
+	why, state := f.unfit(c)
+	if why == "" || c.handover.active || c.node.Now() < f.handoverAt {
+		return
+	}
+	// The follower that is furthest: the other one may need entries that this
+	// node's disk does not give.
+	best, flushed := uint16(0), op.Number(0)
+	for peerIndex, p := range c.peers {
+		// A leader cannot switch to repaired segments: any follower will do.
+		whole := !f.damaged[peerIndex] || c.repairs.SegmentsReady()
+		has := c.node.Replica().Progress(peerIndex).Flushed
+		if whole && c.counts(peerIndex) && !c.watches[peerIndex].lagging && (best == 0 || has > flushed) {
+			best, flushed = p.ID, has
+		}
+	}
+	if best != 0 && c.handover.begin(c, best) {
+		c.node.Coverage().Reach(state)
+		c.node.Logf(host.Warn, "%s: node %d is to lead", why, best)
+		f.handoverAt = c.node.Now().Add(unfitHandoverEvery)
+	}
+}
+
+// limitUnwritten has a follower take no entries while its damaged partitions
+// keep too much in memory. It cannot write their records, and cannot refuse
+// them as a leader does.
+func (f *fitness) limitUnwritten(c *trio) {
+	unwritten := int64(0)
+	if c.node.Phase() == host.Following {
+		unwritten = c.node.Store().HeldBytes()
+	}
+	before := f.overfull
+	f.overfull = unwritten > c.config.UnwrittenBytesMax
+	if f.overfull && !before {
+		c.node.Logf(host.Error, "this node cannot write the records of a damaged partition, and keeps %d bytes of them in memory: it takes no entries until that is repaired (runbook RB-1)", unwritten)
+	}
+}

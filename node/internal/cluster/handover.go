@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// handover passes the lead to a follower (cluster.md, "Handover"). The leader
+// refuses new ops and answers those that it has. Then it asks a follower that
+// has every entry to campaign. The handover ends when this node knows the
+// leader of a later epoch, or after a lease and the syncs of an election.
+type handover struct {
+	active bool
+	epoch  op.Epoch // that is to end
+	to     uint16   // the node that is to lead, or 0 for any
+	askAt  clock.Instant
+	until  clock.Instant
+}
+
+// handoverAskEvery is the time after which a follower is asked again, or the
+// other one: the first may stand still.
+const handoverAskEvery = 600 * clock.Millisecond
+
+// begin begins a handover to a node, or to any for 0. It returns false
+// if no such follower counts.
+func (h *handover) begin(c *trio, to uint16) bool {
+	if c.node.Phase() != host.Serving {
+		return false
+	}
+	for peerIndex, p := range c.peers {
+		wanted := to == 0 || to == p.ID
+		if !wanted || !c.counts(peerIndex) {
+			continue
+		}
+		now := c.node.Now()
+		until := now.Add(c.node.Replica().Lease() + c.allowSyncs())
+		*h = handover{active: true, epoch: c.node.Epoch(), to: to, askAt: now, until: until}
+		c.node.Logf(host.Info, "handing over: leader epoch %d takes no more changes", h.epoch)
+		return true
+	}
+	return false
+}
+
+// advance continues a handover.
+func (h *handover) advance(c *trio) {
+	if !h.active {
+		return
+	}
+	_, known := c.node.Replica().Leader()
+	switch {
+	case (known || fault.On("handover_ends_early")) && c.node.Replica().Epoch() > h.epoch:
+		h.active = false
+	case c.node.Now() >= h.until:
+		h.active = false
+		c.reports.count(wire.CodeElectionTimeout)
+		c.node.Logf(host.Warn, "%s: no other node has taken over the lead", wire.CodeElectionTimeout)
+	case c.node.Now() >= h.askAt && c.node.Pending() == 0:
+		if peerIndex, ok := h.successor(c); ok && c.node.Replica().TransferTo(peerIndex) {
+			h.askAt = c.node.Now().Add(handoverAskEvery)
+		}
+	}
+}
+
+// successor returns the follower that is to lead. If two have every entry, it
+// is the one that was heard last.
+func (h *handover) successor(c *trio) (best int, ok bool) {
+	for peerIndex, p := range c.peers {
+		switch {
+		case peerIndex == c.self, h.to != 0 && h.to != p.ID:
+		case c.absence(peerIndex) != "", c.node.Replica().Progress(peerIndex).Flushed < c.node.Replica().Last():
+		case !ok || c.watches[peerIndex].heard > c.watches[best].heard:
+			best, ok = peerIndex, true
+		}
+	}
+	return best, ok
+}
+
+// deadline returns when the handover goes on though nothing happened.
+func (h *handover) deadline(now clock.Instant) clock.Instant {
+	switch {
+	case !h.active:
+		return clock.Never
+	case h.askAt > now:
+		return min(h.askAt, h.until)
+	}
+	return h.until
+}
+
+// transfer executes QueryTransfer. It returns false while the handover is
+// under way.
+func (h *handover) transfer(c *trio, q *Request, leader uint16, a *inspect.Answer) bool {
+	switch {
+	case q.handingOver && h.active:
+		return false
+	case q.handingOver:
+		moved := leader != 0 && leader != c.config.Self
+		asAsked := q.Node == 0 || leader == q.Node
+		if !moved || !asAsked {
+			a.Refuse(wire.CodeElectionTimeout, "the follower has not taken over in time: see mortarmq broker status --peers")
+		}
+	case q.Node != 0 && c.indexOf(q.Node) < 0:
+		a.Refuse(wire.CodeMalformedPayload, fmt.Sprintf("node %d is not in peers", q.Node))
+	case c.node.Phase() != host.Serving || h.active:
+		a.Refuse(c.NotServing())
+	case q.Node == c.config.Self:
+		// It leads already.
+	case h.begin(c, q.Node):
+		q.handingOver = true
+		h.advance(c)
+		return false
+	case q.Node != 0:
+		a.Refuse(wire.CodeInSyncReplicasNotEnough, fmt.Sprintf("node %d cannot lead: it %s", q.Node, c.absence(c.indexOf(q.Node))))
+	default:
+		a.Refuse(wire.CodeInSyncReplicasNotEnough, "no follower can lead: see mortarmq broker status --peers")
+	}
+	return true
+}

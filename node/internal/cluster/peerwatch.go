@@ -1,0 +1,177 @@
+package cluster
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// A follower lags if it lacks an entry for so long, or while the leader writes
+// so much (cluster.md, "Degradation").
+const (
+	LagTimeMax  = 10 * clock.Second
+	lagBytesMax = 64 << 20
+)
+
+// peerWatch is what operators are told about a node. Neither votes nor commit
+// depend on it.
+type peerWatch struct {
+	// Of its last message.
+	met   bool
+	heard clock.Instant
+	epoch op.Epoch
+	last  op.Number
+
+	refusal string // why the last attempt to connect failed
+
+	lied bool // the log has reported it
+	lies uint64
+
+	// The node is expected to reach goal, which was the leader's last entry at
+	// goalAt. This node had written goalBytes by then.
+	goal      op.Number
+	goalOpen  bool // it did not have that entry then
+	goalEpoch op.Epoch
+	goalAt    clock.Instant
+	goalBytes uint64
+	lagging   bool
+
+	took    clock.Duration // until it reached its last goal
+	slowRun int            // goals in a row for which it was slow
+}
+
+// setRefusal notes why an attempt to connect has failed, or "" when one has
+// not.
+func (w *peerWatch) setRefusal(why string) { w.refusal = why }
+
+// onBytes notes that a part of a message has arrived.
+func (w *peerWatch) onBytes(now clock.Instant) { w.heard = now }
+
+// onMessage notes a message that the replica has received.
+func (w *peerWatch) onMessage(c *trio, m *replica.Message) {
+	w.met = true
+	w.heard = c.node.Now()
+	w.epoch = m.Epoch
+	w.last = m.Last.Number
+
+	p := c.node.Replica().Progress(m.From)
+	if p.Lied && !w.lied {
+		w.lies++
+		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d: its disk loses synced data, or its directory is an older copy; it does not count until it has caught up",
+			c.peers[m.From].ID, p.Flushed, m.Last.Number)
+	}
+	w.lied = p.Lied
+}
+
+// watchLag logs when a follower begins to lag, and when it has caught up: when
+// it reaches a goal in time. Heartbeats cause the turns that it needs.
+func (w *peerWatch) watchLag(c *trio, peerIndex int) {
+	now, written := c.node.Now(), c.node.Written()
+	epoch := c.node.Replica().Epoch()
+	flushed, last, known := c.progress(peerIndex)
+	late := now.Sub(w.goalAt) > LagTimeMax || written-w.goalBytes > lagBytesMax
+	switch {
+	case !known || last == 0 || w.goalEpoch != epoch:
+		w.lagging = false
+	case flushed < w.goal:
+		if late && !w.lagging {
+			w.lagging = true
+			c.node.Logf(host.Warn, "%s: node %d is known to have op %d of %d", wire.CodeFollowerLag, c.peers[peerIndex].ID, flushed, last)
+		}
+		return // the goal stays
+	case w.lagging && (!late || flushed >= last):
+		w.lagging = false
+		c.node.Logf(host.Info, "node %d has caught up", c.peers[peerIndex].ID)
+	}
+
+	// A goal of another epoch, or one that it had already, says nothing about
+	// the node's disk.
+	if w.goalEpoch != epoch {
+		w.slowRun = 0
+	} else if known && w.goalOpen {
+		w.timeGoal(c)
+	}
+
+	w.goal = last
+	w.goalOpen = flushed < last
+	w.goalEpoch = epoch
+	w.goalAt = now
+	w.goalBytes = written
+}
+
+// timeGoal notes how long the node took for the goal that it has reached.
+func (w *peerWatch) timeGoal(c *trio) {
+	w.took = c.node.Now().Sub(w.goalAt)
+	w.slowRun++
+	if !c.disk.IsSlow(w.took) {
+		w.slowRun = 0
+	}
+}
+
+// leaderIndex returns the leader, if it is this node or is heard.
+func (c *trio) leaderIndex() (peerIndex int, ok bool) {
+	peerIndex, ok = c.node.Replica().Leader()
+	return peerIndex, ok && (c.node.Replica().Leads() || c.up[peerIndex] && c.hears(peerIndex))
+}
+
+// hears reports whether a node was heard within the lease.
+func (c *trio) hears(peerIndex int) bool {
+	w := &c.watches[peerIndex]
+	return w.met && c.node.Now().Sub(w.heard) < c.node.Replica().Lease()
+}
+
+// progress returns what a node has flushed, and the leader's last entry. A
+// follower knows that only of itself.
+func (c *trio) progress(peerIndex int) (flushed, last op.Number, ok bool) {
+	flushed = c.node.Replica().Progress(peerIndex).Flushed
+	if c.node.Replica().Leads() {
+		return flushed, c.node.Replica().Last(), true
+	}
+	if leader, known := c.leaderIndex(); known {
+		last = c.watches[leader].last
+	}
+	return flushed, last, peerIndex == c.self
+}
+
+// absence says why a node does not count for a majority, as far as this one
+// knows. It is empty if the node counts.
+func (c *trio) absence(peerIndex int) string {
+	self := peerIndex == c.self
+	switch p := c.node.Replica().Progress(peerIndex); {
+	case !self && !c.up[peerIndex]:
+		return "is not connected"
+	case !self && !c.node.Replica().Leads():
+	case !self && !c.hears(peerIndex):
+		return "does not answer"
+	case p.Learner || p.Lied:
+		return "is a learner, and does not count until it has a copy and has heard both other nodes"
+	}
+	return ""
+}
+
+// counts reports whether a peer is a follower that makes a
+// majority with this leader.
+func (c *trio) counts(peerIndex int) bool {
+	return peerIndex != c.self && c.absence(peerIndex) == ""
+}
+
+// syncTime returns how long the last sync took on the majority that commits:
+// this node, and the faster follower.
+func (c *trio) syncTime() clock.Duration {
+	follower := clock.Duration(-1)
+	for peerIndex := range c.peers {
+		if took := c.watches[peerIndex].took; c.counts(peerIndex) && (follower < 0 || took < follower) {
+			follower = took
+		}
+	}
+	return max(c.disk.Info(c.node.Now()).SyncTook, follower)
+}
+
+// syncsWaitMax bounds allowSyncs: one sync after a long stall says little of
+// the next one.
+const syncsWaitMax = clock.Minute
+
+// allowSyncs returns the time for something that takes up to eight syncs.
+func (c *trio) allowSyncs() clock.Duration { return min(8*c.syncTime(), syncsWaitMax) }

@@ -1,0 +1,174 @@
+package cluster
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// readIndex keeps a leader that was replaced, and does not know it, from
+// answering operators out of its old state (cluster.md, "Current reads").
+//
+// A leader applies an op before it acknowledges it. So its state is current if
+// no later epoch had a leader when the query came. It asks its followers in
+// numbered rounds, and a query waits for a round that began after it. No clock
+// is trusted.
+//
+// Invariant 1: confirmed <= asked.
+type readIndex struct {
+	asked     uint64 // the last round that has begun
+	confirmed uint64 // the last round that a majority has answered
+	wanted    bool   // a query waits for a round that has not begun
+	repeatAt  clock.Instant
+}
+
+const (
+	// roundRepeat is when a new round replaces one without an answer. Its
+	// messages may have been dropped with a link.
+	roundRepeat = 250 * clock.Millisecond
+	// roundWaitMax is how long a question waits. The admin port waits 5 s.
+	roundWaitMax = 3 * clock.Second
+)
+
+// The messages of a round (peers.md, "Current reads"): kind, epoch, round.
+const (
+	kindAskLeads = 112
+	kindLeads    = 113
+	roundBytes   = 1 + 4 + 8
+)
+
+const textUnconfirmed = "no other node confirms that this one still leads, so its state may be outdated: try again, or ask another node"
+
+func isRoundMessage(b []byte) bool {
+	return len(b) > 0 && (b[0] == kindAskLeads || b[0] == kindLeads)
+}
+
+// readsState reports whether the outcome of q depends on the replicated state.
+func (q *Request) readsState() bool {
+	switch q.Kind {
+	case inspect.QueryBroker, inspect.QueryTransfer, inspect.QueryBackupRead, inspect.QueryBackupEnd:
+		return false
+	case inspect.QueryBarrier:
+		return false // its own op is the proof
+	case inspect.QueryStats:
+		return !q.NoTopics
+	default:
+		return true
+	}
+}
+
+// admit reports whether q may go on. If not, it waits, or a has its refusal.
+func (x *readIndex) admit(c *trio, q *Request, a *inspect.Answer) bool {
+	if !q.readsState() {
+		return true
+	}
+	if q.round != 0 && q.round <= x.confirmed {
+		return true
+	}
+
+	code, text := x.refusal(c, q)
+	if code == wire.CodeOK {
+		if q.round == 0 {
+			q.round = x.asked + 1
+		}
+		x.wanted = x.wanted || q.round > x.asked || c.node.Now() >= x.repeatAt
+		q.Wait.Next = x.repeatAt
+		if x.wanted {
+			q.Wait.Next = c.node.Now().Add(roundRepeat)
+		}
+		return false
+	}
+
+	// A scrape still gets the metrics of this node. Those of topics and groups
+	// are for the real leader to export.
+	if q.Kind == inspect.QueryStats && q.Topic == "" && q.Group == "" {
+		q.NoTopics = true
+		return true
+	}
+	a.Refuse(code, text)
+	return false
+}
+
+// refusal returns why q should not wait for a round, or CodeOK.
+func (x *readIndex) refusal(c *trio, q *Request) (wire.Code, string) {
+	refusing := c.quorum.refusing
+	// A majority whose disks stand still answers messages all the same.
+	answers := refusing == wire.CodeOK || (refusing == wire.CodeReadOnlyDegraded && knowsRounds(c.node))
+	switch {
+	case c.node.Phase() != host.Serving:
+		return c.NotServing()
+	case !q.IsQuestion():
+		return refusing, "" // as its op would be
+	case !answers, c.node.Now().Sub(q.Wait.Since) >= roundWaitMax:
+		return wire.CodeStaleLeaderEpoch, textUnconfirmed
+	}
+	return wire.CodeOK, ""
+}
+
+// ask begins one round for all queries that want one in this turn.
+func (x *readIndex) ask(c *trio) {
+	if !x.wanted {
+		return
+	}
+	x.wanted = false
+	x.asked++
+	x.repeatAt = c.node.Now().Add(roundRepeat)
+
+	// Older nodes do not know the messages. A commit proves the same, at the
+	// price of a sync. If the op is refused, the next round tries again.
+	if !knowsRounds(c.node) {
+		c.node.Propose(host.Barrier(), session.Ref{Kind: host.RefRound, Arg: x.asked})
+		return
+	}
+	for _, p := range c.peers {
+		if p.ID != c.config.Self {
+			c.plane.Send(p.ID, false, roundMessage(kindAskLeads, c.node.Epoch(), x.asked))
+		}
+	}
+}
+
+func roundMessage(kind byte, epoch op.Epoch, round uint64) []byte {
+	b := append(make([]byte, 0, roundBytes), kind)
+	b = binary.BigEndian.AppendUint32(b, uint32(epoch))
+	return binary.BigEndian.AppendUint64(b, round)
+}
+
+// receive takes a message of a round from a peer.
+func (x *readIndex) receive(c *trio, peerIndex int, data []byte) error {
+	if len(data) != roundBytes {
+		return replica.ErrMessage
+	}
+	epoch := op.Epoch(binary.BigEndian.Uint32(data[1:]))
+	round := binary.BigEndian.Uint64(data[5:])
+	if c.node.Phase() < host.Following || epoch != c.node.Replica().Epoch() {
+		return nil
+	}
+
+	// The promises of a node that does not count are worth nothing: it may have
+	// forgotten a later one. So may one that has restarted, until it follows.
+	leader, follows := c.node.Replica().Leader()
+	switch {
+	case data[0] == kindAskLeads:
+		if follows && leader == peerIndex && c.absence(c.self) == "" {
+			c.plane.Send(c.peers[peerIndex].ID, false, roundMessage(kindLeads, epoch, round))
+		}
+	case round > x.asked:
+		return replica.ErrMessage
+	case c.counts(peerIndex):
+		x.confirm(round)
+	}
+	return nil
+}
+
+// confirm notes that a majority has answered a round.
+func (x *readIndex) confirm(round uint64) { x.confirmed = max(x.confirmed, round) }
+
+// knowsRounds reports whether all nodes know the messages of a round.
+func knowsRounds(n host.Node) bool { return n.View().Settings().Version >= format.VersionFourth }

@@ -1,0 +1,151 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// electionTimeout is how long a node knows no leader before it says so.
+const electionTimeout = 10 * clock.Second
+
+var reportedCodes = [...]wire.Code{wire.CodeCatchupRequired, wire.CodeLogGap, wire.CodeUncleanElectionRejected, wire.CodeElectionTimeout}
+
+// reports logs and counts the codes that are about nodes, and answer no request
+// (cluster.md, "Codes for operators"). Nothing else depends on it.
+type reports struct {
+	counts [len(reportedCodes)]uint64
+	logs   [len(reportedCodes)]host.Throttle
+
+	behind  [replica.NodesMax]bool // the node needs a checkpoint
+	learner [replica.NodesMax]bool // as it said last
+	gap     bool                   // the last Append did not continue the log
+
+	leaderless bool
+	since      clock.Instant
+	election   wire.Code // why there is no leader, or CodeOK
+}
+
+func (r *reports) count(code wire.Code) (at int) {
+	at = slices.Index(reportedCodes[:], code)
+	r.counts[at]++
+	return at
+}
+
+// report counts a code, and logs it unless that was done lately.
+func (r *reports) report(c *trio, level host.Level, code wire.Code, text string) {
+	if r.logs[r.count(code)].Due(c.node.Now()) {
+		c.node.Logf(level, "%s: %s", code, text)
+	}
+}
+
+// totals returns how often each code was reported.
+func (r *reports) totals() (all []inspect.CodeCount) {
+	for i, code := range reportedCodes {
+		all = append(all, inspect.CodeCount{Code: code, Count: r.counts[i]})
+	}
+	return all
+}
+
+// onMessage takes a message that the replica has received.
+func (r *reports) onMessage(c *trio, m *replica.Message) {
+	r.learner[m.From] = m.Learner && m.Kind != replica.KindAppend
+	if m.Kind != replica.KindAppend || m.Epoch != c.node.Replica().Epoch() {
+		return
+	}
+	// A new leader's first heartbeat names EpochStart, which nobody has yet.
+	gap := c.node.Replica().Lacks(m.Prev) && (len(m.Entries) > 0 || m.Prev.Number != c.node.Replica().Last()+1)
+	if gap && !r.gap {
+		r.report(c, host.Info, wire.CodeLogGap, fmt.Sprintf("this log ends at op %d, and lacks the leader's op %d: asking for what is missing", c.node.Replica().Last(), m.Prev.Number))
+	}
+	r.gap = gap
+	if c.node.Replica().Behind(m) {
+		r.setBehind(c, m.To, true)
+	} else if len(m.Entries) > 0 || m.Last.Number == c.node.Replica().Last() {
+		r.setBehind(c, m.To, false)
+	}
+}
+
+func (r *reports) setBehind(c *trio, peerIndex int, behind bool) {
+	if behind && !r.behind[peerIndex] {
+		r.report(c, host.Warn, wire.CodeCatchupRequired, textBehind(c.peers[peerIndex].ID))
+	}
+	r.behind[peerIndex] = behind
+}
+
+func textBehind(id uint16) string {
+	return fmt.Sprintf("node %d is behind the leader's journal, and fetches a checkpoint", id)
+}
+
+// tick is called in each turn. Heartbeats and pre-votes cause enough of them.
+func (r *reports) tick(c *trio) {
+	for peerIndex, p := range c.peers {
+		if leads := c.node.Replica().Leads(); leads || p.ID != c.config.Self {
+			r.setBehind(c, peerIndex, leads && c.node.Replica().NeedsCheckpoint(peerIndex))
+		}
+	}
+	if _, known := c.leaderIndex(); known || c.node.Phase() != host.Following {
+		r.leaderless = false
+		r.election = wire.CodeOK
+		return
+	}
+	if !r.leaderless {
+		r.leaderless = true
+		r.since = c.node.Now()
+	}
+	before := r.election
+	switch waited := c.node.Now().Sub(r.since); {
+	case waited >= c.node.Replica().Lease() && r.unclean(c):
+		r.election = wire.CodeUncleanElectionRejected
+	case waited >= electionTimeout:
+		r.election = wire.CodeElectionTimeout
+	}
+	if r.election != before {
+		r.report(c, host.Error, r.election, r.whyLeaderless(c)+c.awaited())
+	}
+}
+
+// unclean reports whether the connected nodes are a majority only with those
+// that have lost their data.
+func (r *reports) unclean(c *trio) bool {
+	if c.bootstrap.clusterIsNew(c.node.Replica()) {
+		return false // the others look like learners until their directories are made
+	}
+	nodes, voters := 1, 0
+	if c.node.Replica().Votes() {
+		voters++
+	}
+	for peerIndex, up := range c.up {
+		if !up {
+			continue
+		}
+		nodes++
+		if !r.learner[peerIndex] {
+			voters++
+		}
+	}
+	return nodes >= 2 && voters < 2
+}
+
+func (r *reports) whyLeaderless(c *trio) string {
+	if c.bootstrap.clusterIsNew(c.node.Replica()) {
+		return "no leader is known: the cluster is new, and its first election needs a second node that has made its data directory"
+	}
+	if r.election == wire.CodeUncleanElectionRejected {
+		return "no leader is elected, because fewer than two of the connected nodes have their data: start a node that has, or see runbook RB-1"
+	}
+	return "no leader is known: an election needs two nodes that have their data"
+}
+
+// leaderlessReason is the reason in the status of a node that knows no leader.
+func (r *reports) leaderlessReason(c *trio) string {
+	if r.election == wire.CodeOK {
+		return r.whyLeaderless(c)
+	}
+	return r.election.String() + ": " + r.whyLeaderless(c)
+}

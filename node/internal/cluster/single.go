@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// single is the cluster of a node without peers. It is its own majority.
+type single struct {
+	node   Host
+	config Config
+}
+
+func (s *single) Bootstrap(*store.Event) {
+	s.node.Logf(host.Info, "empty data directory: creating a new cluster of one node")
+	s.node.Store().Bootstrap(store.Identity{ClusterID: s.config.NewClusterID, NodeID: s.config.Self}, false)
+}
+
+func (s *single) Join(ev *store.Event) { s.node.StartReplica(ev.Promised, ev.Learner) }
+
+func (s *single) EpochStart() op.Op { return s.config.epochStart(s.config.Settings.Version) }
+
+func (s *single) Transfer(_ *Request, _ uint16, a *inspect.Answer) bool {
+	a.Refuse(wire.CodeInSyncReplicasNotEnough, "a single node has no follower that could lead")
+	return true
+}
+
+func (s *single) NotServing() (wire.Code, string) {
+	return wire.CodeMetadataReadOnly, s.node.Sessions().ReadOnlyText()
+}
+
+// It has no links.
+
+func (*single) Identify(store.Identity)                 {}
+func (*single) FinishGrowing(*store.Event) bool         { return false }
+func (*single) OnReplicaStarted()                       {}
+func (*single) OnEvent(*net.Event) bool                 { return false }
+func (*single) Tick()                                   {}
+func (*single) SendMessages()                           {}
+func (*single) EndTurn(out []net.Request) []net.Request { return out }
+func (*single) Deadline() clock.Instant                 { return clock.Never }
+func (*single) Describe(*inspect.BrokerInfo)            {}
+func (*single) Routes() Routes                          { return Routes{} }
+
+// No follower holds it back.
+
+func (*single) Refusing() wire.Code { return wire.CodeOK }
+func (*single) HasRoom(int64) bool  { return true }
+func (*single) FollowerRoom() int64 { return math.MaxInt64 }
+
+// No other node can lead, so its state is always current.
+
+func (*single) HandOver()                            {}
+func (*single) Handover() (active, begun bool)       { return false, false }
+func (*single) ShowLeader()                          {}
+func (*single) Admit(*Request, *inspect.Answer) bool { return true }
+func (*single) BeginRound()                          {}
+func (*single) ConfirmRound(uint64)                  {}

@@ -1,0 +1,320 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/peer"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// trio is the cluster of one node of three.
+type trio struct {
+	node    Host
+	config  Config
+	repairs *repair.Manager
+	disk    *diskwatch.Watch
+
+	peers []Peer // by id, this node too
+	self  int    // this node's peer index
+	plane *peer.Plane
+	open  bool // the node may have links (invariant 2)
+	up    [replica.NodesMax]bool
+
+	bootstrap bootstrap
+	quorum    quorum
+	handover  handover
+	fitness   fitness
+	versions  versions
+	readIndex readIndex
+	watches   [replica.NodesMax]peerWatch
+	caughtUp  caughtUp
+	reports   reports
+
+	// Memory that is reused from message to message.
+	event peer.Event
+	in    replica.Message
+	head  [replica.HeaderSize]byte
+	parts [][]byte
+}
+
+func newTrio(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) *trio {
+	c := &trio{node: node, config: config, repairs: repairs, disk: disk, peers: slices.Clone(config.Peers)}
+	slices.SortFunc(c.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
+	c.self = c.indexOf(config.Self)
+
+	plane := peer.Config{Self: config.Self, Secret: config.Secret, Random: config.Random, Version: uint16(config.Settings.Version)}
+	for _, p := range c.peers {
+		plane.Peers = append(plane.Peers, peer.Peer{ID: p.ID, Addr: p.Addr})
+	}
+	c.plane = peer.New(plane)
+	repairs.Connect(links{c})
+	return c
+}
+
+// indexOf returns the peer index of a node, or -1.
+func (c *trio) indexOf(id uint16) int {
+	return slices.IndexFunc(c.peers, func(p Peer) bool { return p.ID == id })
+}
+
+func (c *trio) Identify(id store.Identity) {
+	c.plane.SetIdentity(id.ClusterID)
+	c.plane.SetLineage(peer.Lineage(id.Lineage))
+	// A directory that grows gets its links when its bootstrap begins.
+	c.open = !id.Lineage.Growing()
+}
+
+func (c *trio) Bootstrap(ev *store.Event) {
+	c.node.Identify()
+	c.open = true
+	c.bootstrap.begin(c, ev)
+}
+
+func (c *trio) Join(ev *store.Event) {
+	if ev.Identity.Lineage.Growing() {
+		c.Bootstrap(ev)
+		return
+	}
+	c.node.StartReplica(ev.Promised, ev.Learner)
+}
+
+func (c *trio) OnReplicaStarted() {
+	for peerIndex, up := range c.up {
+		if up {
+			c.node.Replica().OnPeer(c.node.Now(), peerIndex, true)
+		}
+	}
+}
+
+func (c *trio) OnEvent(ev *net.Event) bool {
+	if c.open {
+		c.plane.OnEvent(c.node.Now(), ev)
+		c.drain()
+		c.hearPartialMessages()
+	} else if ev.Kind == net.EventOpened {
+		c.node.Coverage().Reach("node.peer_before_identity")
+		c.node.Abort(ev.Conn) // the peer dials again
+	}
+	return true
+}
+
+// hearPartialMessages takes the first bytes of a long message as a sign of
+// life.
+func (c *trio) hearPartialMessages() {
+	now := c.node.Now()
+	for peerIndex := range c.peers {
+		if c.plane.Receiving(c.peers[peerIndex].ID, now) && !c.fitness.overfull && !fault.On("only_whole_messages_heard") {
+			c.watches[peerIndex].onBytes(now)
+			c.node.Replica().OnBytes(now, peerIndex)
+		}
+	}
+}
+
+// drain handles what the other nodes did.
+func (c *trio) drain() {
+	for c.node.Phase() != host.Ended && c.plane.Next(&c.event) {
+		ev := &c.event
+		peerIndex := c.indexOf(ev.Peer)
+		switch ev.Kind {
+		case peer.EventUp:
+			c.watches[peerIndex].setRefusal("")
+			c.node.Logf(host.Info, "node %d is connected", ev.Peer)
+			c.versions.onUp(c, peerIndex, ev.Version)
+			c.onLink(peerIndex, ev)
+		case peer.EventDown:
+			c.node.Logf(host.Info, "node %d is no longer connected: %s", ev.Peer, ev.Why)
+			c.onLink(peerIndex, ev)
+		case peer.EventMessage:
+			c.onMessage(peerIndex, ev.Data)
+		case peer.EventRefused:
+			c.node.Logf(host.Warn, "no connection with node %d at %s: %s", ev.Peer, ev.Addr, ev.Why)
+			// The id is what the other end claimed, and may be no peer's.
+			if peerIndex >= 0 && !c.up[peerIndex] {
+				c.watches[peerIndex].setRefusal(ev.Why)
+			}
+		case peer.EventInvalid:
+		}
+	}
+}
+
+// onLink takes EventUp or EventDown.
+func (c *trio) onLink(peerIndex int, ev *peer.Event) {
+	up := ev.Kind == peer.EventUp
+	c.up[peerIndex] = up
+	c.repairs.OnLink(peerIndex, up)
+	if c.bootstrap.active {
+		c.bootstrap.onLink(c, peerIndex, ev)
+	}
+	// A replica that starts later hears of the link in OnReplicaStarted.
+	if c.node.Phase() >= host.Following {
+		c.node.Replica().OnPeer(c.node.Now(), peerIndex, up)
+		c.node.FollowRole()
+	}
+}
+
+// onMessage passes a message to the part that its first byte names.
+func (c *trio) onMessage(peerIndex int, data []byte) {
+	var err error
+	switch {
+	case repair.IsMessage(data):
+		err = c.repairs.Receive(peerIndex, data)
+	case isRoundMessage(data):
+		err = c.readIndex.receive(c, peerIndex, data)
+	default:
+		err = c.onReplicaMessage(peerIndex, data)
+	}
+
+	id := c.peers[peerIndex].ID
+	switch {
+	case err == nil:
+	case err == replica.ErrDivergent:
+		c.node.ExitDivergent(fmt.Sprintf("%s: this node and the leader, node %d, have committed different entries; one of the two directories does not belong here, perhaps the leader's: keep both, and see runbook RB-1", wire.CodeDivergentCommitted, id))
+	default:
+		c.node.LogBreach(fmt.Sprintf("node %d broke the protocol between nodes: %v", id, err))
+		c.plane.Drop(id, err.Error())
+	}
+}
+
+func (c *trio) onReplicaMessage(peerIndex int, data []byte) error {
+	m := &c.in
+	if err := m.Decode(data, peerIndex, c.self); err != nil {
+		return err
+	}
+	if c.node.RefusesVersion(m.Version) {
+		return nil
+	}
+
+	// These two need the messages while no replica runs.
+	if c.bootstrap.active {
+		c.bootstrap.onMessage(c, peerIndex, m)
+	}
+	c.repairs.Note(m)
+	if c.node.Phase() < host.Following {
+		return nil
+	}
+	if c.fitness.overfull && m.Kind == replica.KindAppend {
+		return nil // its records would take more memory
+	}
+
+	err := c.node.Replica().Receive(c.node.Now(), m)
+	c.quorum.onMessage(c)
+	c.watches[peerIndex].onMessage(c, m)
+	c.reports.onMessage(c, m)
+	c.fitness.onMessage(m)
+	c.caughtUp.onMessage(c.node.Replica(), m)
+	c.node.FollowRole()
+	c.node.ApplyCommitted()
+	if err == nil && c.node.Replica().Behind(m) {
+		c.repairs.CatchUp(peerIndex)
+	}
+	return err
+}
+
+func (c *trio) Tick() {
+	if c.open {
+		c.plane.Tick(c.node.Now())
+	}
+	c.drain()
+	c.bootstrap.tick(c)
+
+	// These two may begin a handover, which then goes on in the same turn.
+	c.fitness.handOverIfUnfit(c)
+	c.versions.raise(c)
+	c.handover.advance(c)
+
+	for peerIndex := range c.peers {
+		c.watches[peerIndex].watchLag(c, peerIndex)
+	}
+	c.caughtUp.update(c.node)
+	c.reports.tick(c)
+	c.repairs.Tick()
+	c.fitness.limitUnwritten(c)
+	c.quorum.update(c)
+}
+
+func (c *trio) SendMessages() {
+	for _, m := range c.node.Replica().TakeMessages() {
+		c.send(&m)
+	}
+}
+
+// send sends m. One that does not fit into the queue is lost: the replica
+// notices.
+func (c *trio) send(m *replica.Message) {
+	m.Damaged = c.repairs.HasDamage()
+	m.RoomKiB = uint32(min(c.node.Store().Room()>>10, math.MaxUint32))
+	m.Version = c.node.View().Settings().Version
+	m.Put(c.head[:])
+	c.parts = append(append(c.parts[:0], c.head[:]), m.Entries...)
+	c.plane.Send(c.peers[m.To].ID, false, c.parts...)
+}
+
+// probeEvery is the time between two probes of a peer.
+const probeEvery = repair.ProbeEvery
+
+// probe has a peer say how far it is. No node is bound by its answer to a
+// learner's pre-vote.
+func (c *trio) probe(peerIndex int) {
+	c.send(&replica.Message{Kind: replica.KindPreVote, To: peerIndex, Learner: true})
+}
+
+func (c *trio) EndTurn(out []net.Request) []net.Request { return c.plane.EndTurn(c.node.Now(), out) }
+
+func (c *trio) Deadline() clock.Instant {
+	at := c.quorum.deadline(c)
+	if !c.open {
+		return at
+	}
+	return min(at, c.plane.NextDeadline(), c.handover.deadline(c.node.Now()), c.bootstrap.deadline())
+}
+
+func (c *trio) Refusing() wire.Code {
+	if c.handover.active {
+		return wire.CodeMetadataReadOnly
+	}
+	return c.quorum.refusing
+}
+
+func (c *trio) ShowLeader() {
+	if c.node.Phase() == host.Serving {
+		return
+	}
+	leader := Peer{ID: wire.NoLeader}
+	if peerIndex, known := c.node.Replica().Leader(); known && peerIndex != c.self {
+		leader = c.peers[peerIndex]
+	}
+	epoch := c.node.Replica().Epoch()
+	changed := c.node.Sessions().SetLeader(leader.ID, epoch, leader.ClientAddr)
+	if changed && leader.ID != wire.NoLeader {
+		c.node.Logf(host.Info, "following node %d, leader epoch %d", leader.ID, epoch)
+	}
+}
+
+// The rest of Cluster is up to one part each.
+
+func (c *trio) FinishGrowing(ev *store.Event) bool { return c.bootstrap.finishGrowing(c, ev) }
+func (c *trio) EpochStart() op.Op                  { return c.config.epochStart(c.versions.common(c)) }
+func (c *trio) HasRoom(bytes int64) bool           { return c.fitness.followerHasRoom(c, bytes) }
+func (c *trio) FollowerRoom() int64                { return c.fitness.followerRoom(c) }
+func (c *trio) HandOver()                          { c.handover.begin(c, 0) }
+func (c *trio) Handover() (active, begun bool)     { return c.handover.active, c.handover.epoch != 0 }
+func (c *trio) BeginRound()                        { c.readIndex.ask(c) }
+func (c *trio) ConfirmRound(round uint64)          { c.readIndex.confirm(round) }
+
+func (c *trio) Admit(q *Request, a *inspect.Answer) bool { return c.readIndex.admit(c, q, a) }
+
+func (c *trio) Transfer(q *Request, leader uint16, a *inspect.Answer) bool {
+	return c.handover.transfer(c, q, leader, a)
+}

@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// versions keeps the log at a format version that all nodes know (cluster.md,
+// "Versions").
+type versions struct {
+	known   [replica.NodesMax]uint16 // the highest of each other node; 0: it was never connected
+	raiseAt clock.Instant            // when a leader may try again
+}
+
+// raiseEvery is the pause after a handover that was to raise the version.
+const raiseEvery = 30 * clock.Second
+
+// onUp takes the version of a node that is connected.
+func (v *versions) onUp(c *trio, peerIndex int, version uint16) {
+	if own := uint16(c.config.Settings.Version); version != own && version != v.known[peerIndex] {
+		c.node.Logf(host.Warn, "node %d uses format versions up to %d, and this node up to %d: upgrade the older one, or remove its key format_version, when you need no way back", c.peers[peerIndex].ID, version, own)
+	}
+	v.known[peerIndex] = version
+	c.node.Replica().SetEpochStart(c.EpochStart())
+}
+
+// common returns the highest version that all nodes are known to know.
+func (v *versions) common(c *trio) uint8 {
+	version := uint16(c.config.Settings.Version)
+	for peerIndex, p := range c.peers {
+		if v.known[peerIndex] == 0 && fault.On("version_without_third") {
+			continue
+		}
+		if p.ID != c.config.Self {
+			version = min(version, v.known[peerIndex])
+		}
+	}
+	return max(uint8(version), format.OldestInCluster)
+}
+
+// raise has a new epoch begun when all nodes know a higher version than the
+// log's, and keep up.
+func (v *versions) raise(c *trio) {
+	if !c.node.Accepts() || v.common(c) <= c.node.View().Settings().Version || c.node.Now() < v.raiseAt {
+		return
+	}
+	for peerIndex, p := range c.peers {
+		if p.ID != c.config.Self && !c.counts(peerIndex) {
+			return
+		}
+	}
+	v.raiseAt = c.node.Now().Add(raiseEvery)
+	c.node.Coverage().Reach("node.version_raised")
+	c.node.Logf(host.Info, "all nodes know format version %d: the next leader epoch raises the log to it", v.common(c))
+	c.handover.begin(c, 0)
+}

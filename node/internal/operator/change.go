@@ -1,0 +1,201 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// change is the progress of a query that puts ops into the log for an operator.
+//
+// Its life: it is checked against the applied state, reads the records that it
+// needs (a reset to a time their timestamps, a redrive the dead letters),
+// proposes its ops, and is answered when the last of them is applied. What was
+// begun is completed even if the caller has gone meanwhile.
+//
+// Invariants:
+//
+//  1. inFlight is how many of its ops are proposed and not applied. Each has a
+//     ref of the kind host.RefChange with the change's id.
+//  2. It is answered only when inFlight is 0. When the outcome of an op is
+//     unknown, that of the others is too: then inFlight is set to 0, and what
+//     is applied of them later belongs to no change.
+type change struct {
+	node Host
+	view machine.View
+	work *work.Meter
+
+	id       uint64
+	inFlight int
+	ended    bool // it proposes nothing more
+	code     wire.Code
+	message  string // of the refusal that is kept
+
+	group     op.GroupID // reset, delete
+	searches  []search   // reset to a time
+	sequences []uint64   // reset: the result of each partition's op
+	reset     resetPlan
+
+	partitions []uint16 // publish: where the message went, as in sequences
+
+	settings []inspect.SettingValue // set: as its op has left them
+
+	redrive redrive
+	purged  uint64
+}
+
+// changePause is how long a change waits after its op was refused with
+// BACKPRESSURE.
+const changePause = 100 * clock.Millisecond
+
+const textStopping = "the broker is stopping"
+
+// advance continues the change. It reports whether the change can be answered.
+func (c *change) advance(q *waitingQuery) bool {
+	switch {
+	case c.ended:
+	case c.node.Stopping():
+		// The drain waits only for ops that were proposed.
+		c.end(wire.CodeMetadataReadOnly, textStopping)
+	case q.Kind == inspect.QueryRedrive, q.Kind == inspect.QueryPurge:
+		c.continueRedrive(q)
+	default:
+		c.continueReset(q)
+	}
+	return c.ended && c.inFlight <= 0
+}
+
+// report puts the outcome into a.
+func (c *change) report(a *inspect.Answer) {
+	a.Refuse(c.code, c.message)
+	a.Sequences = c.sequences
+	a.Partitions = c.partitions
+	a.Settings = c.settings
+	a.Purged = c.purged
+	c.redrive.report(a)
+	c.reportReset(a)
+}
+
+// end makes the change propose nothing more. Of several refusals it keeps the
+// first, unless a later one says that the outcome is unknown.
+func (c *change) end(code wire.Code, message string) {
+	c.ended = true
+	if c.code == wire.CodeOK || code == wire.CodeQuorumLost {
+		c.code = code
+		c.message = message
+	}
+}
+
+// propose puts one op of a change into the log.
+func (c *change) propose(o *op.Op) wire.Code {
+	code := c.node.Propose(o, session.Ref{Kind: host.RefChange, Arg: c.id})
+	if code == wire.CodeOK {
+		c.inFlight++
+	}
+	return code
+}
+
+// proposeOrEnd puts one op of a change into the log, or ends the change if the
+// op is refused.
+func (c *change) proposeOrEnd(o *op.Op) bool {
+	if code := c.propose(o); code != wire.CodeOK {
+		c.end(code, "")
+		return false
+	}
+	return true
+}
+
+// begin checks what can be checked before anything is read, and completes
+// the changes that read nothing.
+func (c *change) begin(q *waitingQuery) {
+	switch q.Kind {
+	case inspect.QuerySet:
+		c.proposeSet(&q.Query)
+	case inspect.QueryPublish:
+		c.proposePublish(&q.Query)
+	case inspect.QueryBarrier:
+		c.proposeOrEnd(host.Barrier())
+		c.ended = true
+	case inspect.QueryRedrive, inspect.QueryPurge:
+		t, ok := inspect.TwinOf(c.view, q.Topic)
+		if !ok {
+			c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
+			return
+		}
+		if q.Kind == inspect.QueryPurge && !q.Letters.Some {
+			c.purge(t)
+			return
+		}
+		c.beginRedrive(q, t)
+	default:
+		g, ok := c.view.GroupByName([]byte(q.Group))
+		switch {
+		case !ok:
+			c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
+			return
+		case len(g.Members) > 0 && !q.Reset.DryRun:
+			c.end(wire.CodeGroupMemberLimit, "the group has members: stop its consumers first")
+			return
+		}
+		c.group = g.ID
+		if q.Kind == inspect.QueryGroupDelete {
+			c.proposeOrEnd(&op.Op{Kind: op.KindGroupDelete, Group: g.ID})
+			c.ended = true
+			return
+		}
+		c.beginReset(q, g)
+	}
+}
+
+// purge marks every dead letter that a twin has now as purged.
+func (c *change) purge(t machine.TopicView) {
+	c.work.Visit(int(t.Partitions))
+	for p := range t.Partitions {
+		part := op.PartitionID(p)
+		last := c.view.LastSeq(t.ID, part)
+		if last > 0 && !c.proposeOrEnd(&op.Op{Kind: op.KindPurge, Topic: t.ID, Partition: part, Sequence: last}) {
+			return
+		}
+	}
+	c.ended = true
+}
+
+// onApplied records the result of one of the change's ops.
+func (c *change) onApplied(o *op.Op, res *machine.Result) {
+	c.inFlight--
+	if res.Code == wire.CodeQuorumLost { // invariant 2
+		c.inFlight = 0
+	}
+	if host.BarrierCommitted(o, res) {
+		return
+	}
+	if res.Code != wire.CodeOK {
+		c.end(res.Code, res.Message)
+		return
+	}
+
+	switch o.Kind {
+	case op.KindPublish:
+		c.partitions = []uint16{uint16(o.Partition)}
+		c.sequences = []uint64{uint64(res.Sequence)}
+	case op.KindGroupReset:
+		// With kept messages, Skips lead on to a later sequence.
+		c.sequences[o.Partition] = max(c.sequences[o.Partition], uint64(res.Sequence))
+	case op.KindSet:
+		c.settings = c.node.Inspector().Settings(o.Topic, o.Group)
+	case op.KindPurge:
+		c.purged += res.Count
+	case op.KindRedrive:
+		if res.Deduplicated {
+			c.redrive.skipped++
+		} else {
+			c.redrive.redriven++
+		}
+	default:
+	}
+}

@@ -1,0 +1,41 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// proposePublish proposes the op of a message that an operator publishes. It
+// has no producer id, so nothing deduplicates it.
+func (c *change) proposePublish(q *inspect.Query) {
+	m := q.Publish
+	t, ok := c.view.TopicByName([]byte(q.Topic))
+	switch {
+	case !ok:
+		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
+	case t.IsTwin:
+		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
+	case len(m.Headers) > 0 && c.view.Settings().Version < format.VersionOperable:
+		c.end(wire.CodeMetadataReadOnly, "headers need format version 3: upgrade all nodes of the cluster first")
+	case uint64(len(m.Value)+len(m.Headers)) > c.view.TopicOverrides(t.ID).Get(op.SettingMessageBytes, wire.MaxValueLen):
+		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
+	}
+	if c.ended {
+		return
+	}
+
+	o := op.Op{Kind: op.KindPublish, Topic: t.ID, Timestamp: uint64(c.node.Wall()), Key: m.Key, Value: m.Value, Headers: m.Headers}
+	if len(m.Key) > 0 {
+		o.Flags |= op.FlagKey
+		o.Partition = op.PartitionID(wire.Partition(m.Key, t.Partitions))
+	} else {
+		o.Partition = op.PartitionID(c.id % uint64(t.Partitions))
+	}
+	if c.node.NeedsQuorum() {
+		o.Flags |= op.FlagQuorum
+	}
+	c.proposeOrEnd(&o)
+	c.ended = true
+}

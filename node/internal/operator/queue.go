@@ -1,0 +1,283 @@
+package operator
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/cluster"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// QueriesMax bounds the queries that wait for an answer. One more is refused.
+const QueriesMax = 256
+
+// After a turn in which queries have used up their budget, they rest if clients
+// are busy. Otherwise each turn of a publish would have a piece of a scrape.
+const (
+	restPerEntry = clock.Microsecond / 2 // several times what a visit takes
+	hurryAfter   = 2 * clock.Second      // no rest then: the admin port waits 5 s
+)
+
+// BusyFor is how long clients count as busy after an event of a connection.
+const BusyFor = clock.Millisecond
+
+// stepQuery names a look at a query among the steps of a turn.
+const stepQuery = "query"
+
+// Host is the node as operators' queries need it.
+type Host interface {
+	host.Node
+	host.Proposer
+	Work() *work.Meter
+	Sessions() *session.Sessions
+	Inspector() *inspect.Inspector
+	// Ready reports whether the node answers clients, as leader or follower.
+	Ready() bool
+	// Stopping reports whether the drain has begun.
+	Stopping() bool
+	// NeedsQuorum reports whether messages get op.FlagQuorum.
+	NeedsQuorum() bool
+	// Broker returns the state of the node in short.
+	Broker() inspect.BrokerInfo
+	// Record looks a record up for a change. Queue.Wake follows a read.
+	Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.Record, session.Lookup)
+	// HasDamage reports whether any partition is damaged.
+	HasDamage() bool
+	// Unreadable returns the message of an INTERNAL that damage causes.
+	Unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) string
+	// Answer adds a to the effects of the turn.
+	Answer(a inspect.Answer)
+}
+
+// Queue has the queries that are not answered yet.
+type Queue struct {
+	node    Host
+	work    *work.Meter
+	cluster cluster.Cluster
+	backups backups
+
+	waiting    []waitingQuery // those that were put off come first
+	others     []waitingQuery // memory for Tick
+	reply      inspect.Answer // memory for visit: a local one would be allocated
+	lastChange uint64         // id of the change that was begun last
+	busyUntil  clock.Instant
+	restUntil  clock.Instant
+	woken      bool // since the queries were looked at
+}
+
+// waitingQuery is a query without an answer. It is looked at when something has
+// happened and the turn has the budget, and at Wait.Next at the latest.
+type waitingQuery struct {
+	cluster.Request
+	change *change   // nil for a question, and for a change that was not begun
+	putOff bool      // it may be able to go on, and was not looked at
+	goal   op.Number // QueryBackupBegin waits for a checkpoint with this entry
+}
+
+// isFree reports whether a look at the query takes no work.
+func (q *waitingQuery) isFree() bool {
+	if q.change != nil && q.change.ended {
+		return true
+	}
+	return q.Kind == inspect.QueryBroker || q.Kind == inspect.QueryTransfer
+}
+
+// New returns an empty queue. The ids of backups follow from seed.
+func New(node Host, c cluster.Cluster, seed uint64) *Queue {
+	return &Queue{node: node, work: node.Work(), cluster: c, backups: backups{node: node, cluster: c, seed: seed}}
+}
+
+// Add queues a query. It is answered in this turn if that is possible.
+func (qs *Queue) Add(q inspect.Query) {
+	if len(qs.waiting) >= QueriesMax {
+		qs.node.Answer(inspect.Answer{ID: q.ID, Code: wire.CodeBackpressure, Message: "too many requests to the admin port are waiting for an answer: try again"})
+		return
+	}
+	request := cluster.Request{Query: q, Wait: inspect.Wait{Since: qs.node.Now()}}
+	qs.waiting = append(qs.waiting, waitingQuery{Request: request})
+}
+
+// Cancel drops a query whose caller has gone, and answers it with a refusal:
+// that tells the driver that nothing is built for it any more. A change that
+// was begun continues, because its ops may be in the log.
+func (qs *Queue) Cancel(id uint64) {
+	i := slices.IndexFunc(qs.waiting, func(q waitingQuery) bool { return q.ID == id })
+	if i < 0 {
+		return // it was answered before
+	}
+	if qs.waiting[i].change == nil {
+		qs.waiting = slices.Delete(qs.waiting, i, i+1)
+	}
+	a := inspect.Answer{ID: id}
+	a.Refuse(wire.CodeInternal, "no client waits for the answer")
+	qs.node.Answer(a)
+}
+
+// Len returns how many queries wait.
+func (qs *Queue) Len() int { return len(qs.waiting) }
+
+// NoteClient is called for each event of a client's connection.
+func (qs *Queue) NoteClient(now clock.Instant) { qs.busyUntil = now.Add(BusyFor) }
+
+// Wake is called when a read or a round has ended that a query may wait for.
+func (qs *Queue) Wake() { qs.woken = true }
+
+// OnApplied passes the result of an op to the change with an id.
+func (qs *Queue) OnApplied(id uint64, o *op.Op, res *machine.Result) {
+	for i := range qs.waiting {
+		if c := qs.waiting[i].change; c != nil && c.id == id {
+			c.onApplied(o, res)
+			return
+		}
+	}
+}
+
+// Complete reports whether done was a backup's request, and takes it if so.
+func (qs *Queue) Complete(now clock.Instant, done *disk.Completion) bool {
+	return qs.backups.pins.Complete(now, done)
+}
+
+// Take appends the disk requests of backups.
+func (qs *Queue) Take(out []disk.Request) []disk.Request { return qs.backups.pins.Take(out) }
+
+// Deadline returns when the first waiting query is to be looked at again though
+// nothing happened.
+func (qs *Queue) Deadline() clock.Instant {
+	d := qs.backups.pins.Deadline()
+	for i := range qs.waiting {
+		d = min(d, qs.waiting[i].Wait.Next)
+	}
+	return d
+}
+
+// Tick answers the queries that can be answered in this turn. Those that it has
+// no budget for come first in the next one. inputs says whether the turn had
+// any.
+func (qs *Queue) Tick(now clock.Instant, inputs bool) {
+	qs.backups.pins.Tick(now, qs.node.Store())
+	news := inputs || qs.woken
+	qs.woken = false
+	if len(qs.waiting) == 0 {
+		return
+	}
+
+	first, others := qs.waiting[:0], qs.others[:0]
+	workBefore := qs.work.Turn().Entries
+	for i := range qs.waiting {
+		q := &qs.waiting[i]
+		due := q.putOff || news || q.change != nil || q.Wait.Next <= now
+		noBudget := !q.isFree() && (now < qs.restUntil || qs.work.Full(work.Queries))
+		switch {
+		case !due && (q.IsQuestion() || noBudget):
+			// A question that waits for a read is looked at only after news.
+			// Otherwise two of them that take several turns each would keep
+			// each other awake.
+			others = append(others, *q)
+		case noBudget:
+			q.putOff = true
+			q.Wait.Next = max(now, qs.restUntil)
+			first = append(first, *q)
+		case !qs.visit(q):
+			others = append(others, *q)
+		}
+	}
+	clear(qs.waiting[len(first):])
+	qs.waiting = append(first, others...)
+	clear(others)
+	qs.others = others
+
+	qs.cluster.BeginRound()
+	if qs.work.Full(work.Queries) && now < qs.busyUntil && !qs.hurry(now) {
+		qs.restUntil = now.Add(restPerEntry * clock.Duration(qs.work.Turn().Entries-workBefore))
+	}
+}
+
+// hurry reports whether a query has waited for too long to rest.
+func (qs *Queue) hurry(now clock.Instant) bool {
+	for i := range qs.waiting {
+		if now.Sub(qs.waiting[i].Wait.Since) >= hurryAfter {
+			return true
+		}
+	}
+	return false
+}
+
+// visit looks at a query, and reports whether it is answered now.
+func (qs *Queue) visit(q *waitingQuery) bool {
+	qs.work.Step(work.Queries, stepQuery)
+	q.Wait.Next = clock.Never
+	q.putOff = false
+
+	qs.reply = inspect.Answer{ID: q.ID}
+	done := qs.answer(q, &qs.reply)
+	if done {
+		qs.node.Answer(qs.reply)
+	}
+	qs.reply = inspect.Answer{}
+	return done
+}
+
+// answer answers q into a. It returns false when q has to wait.
+func (qs *Queue) answer(q *waitingQuery, a *inspect.Answer) bool {
+	if !qs.cluster.Admit(&q.Request, a) {
+		return a.Code != wire.CodeOK
+	}
+	if q.change == nil && !q.Permitted(qs.node.View()) {
+		a.Refuse(wire.CodeNotPermitted, "")
+		if qs.node.Phase() != host.Serving { // it may not know the group yet
+			a.Refuse(qs.cluster.NotServing())
+		}
+		return true
+	}
+
+	switch {
+	case q.Kind == inspect.QueryTransfer:
+		info := qs.node.Broker()
+		done := qs.cluster.Transfer(&q.Request, info.LeaderID, a)
+		a.Broker = info
+		return done
+	case q.Kind >= inspect.QueryBackupBegin && q.Kind <= inspect.QueryBackupEnd:
+		return qs.backups.answer(q, a)
+	case q.Kind.IsChange():
+		return qs.executeChange(q, a)
+	default:
+		return qs.node.Inspector().Answer(&q.Query, &q.Wait, a)
+	}
+}
+
+// executeChange begins a change or continues it, and answers it into a. It
+// returns false while the change is not done.
+func (qs *Queue) executeChange(q *waitingQuery, a *inspect.Answer) bool {
+	if q.change == nil {
+		if qs.node.Phase() != host.Serving {
+			a.Refuse(qs.cluster.NotServing())
+			return true
+		}
+		if qs.node.Stopping() {
+			a.Refuse(wire.CodeMetadataReadOnly, textStopping)
+			return true
+		}
+		qs.lastChange++
+		q.change = &change{node: qs.node, view: qs.node.View(), work: qs.work, id: qs.lastChange}
+		q.change.begin(q)
+	}
+
+	c := q.change
+	if !c.advance(q) {
+		return false
+	}
+	// A refusal by Propose has no text. The operator needs to know whom to ask.
+	if c.code == wire.CodeMetadataReadOnly && c.message == "" {
+		c.code, c.message = qs.cluster.NotServing()
+	}
+	c.report(a)
+	return true
+}

@@ -1,0 +1,145 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// search is a binary search for the first record of a partition that is not
+// older than a time. The record lies in [low, high]. Timestamps of a partition
+// never fall (machine, M3), so each record that is read halves the rest: at
+// most 64 reads.
+type search struct{ low, high op.Sequence }
+
+func (c *change) beginReset(q *waitingQuery, g machine.GroupView) {
+	if !c.checkPartitions(q.Reset.Partitions, g.Partitions) {
+		return
+	}
+	c.sequences = make([]uint64, g.Partitions)
+	c.reset.partitions = make([]partitionPlan, g.Partitions)
+	if q.Reset.To != inspect.ResetToTime {
+		return
+	}
+
+	ago := int64(c.node.Wall()) - int64(min(q.Reset.Value, 1<<62))
+	c.reset.since = int64(c.node.Replica().LogTime(c.node.Now())) - ago
+	for p := range g.Partitions {
+		v, _ := c.view.Partition(g.Topic, op.PartitionID(p))
+		s := search{1, v.LastSeq + 1}
+		if v.LastTimestamp < q.Reset.Value || !q.Reset.Partitions.Has(p) {
+			s.low = s.high // nothing has to be read
+		}
+		c.searches = append(c.searches, s)
+	}
+}
+
+// continueSearches continues the searches as far as records are in memory and
+// the turn may. It returns true when all of them are done.
+func (c *change) continueSearches(q *waitingQuery, g machine.GroupView) bool {
+	done := true
+	for p := range c.searches {
+		s := &c.searches[p]
+		s.low = max(s.low, c.view.FirstSeq(g.Topic, op.PartitionID(p)))
+		for s.low < s.high {
+			if c.work.Full(work.Queries) {
+				q.Wait.Next = c.node.Now()
+				return false
+			}
+			middle := s.low + (s.high-s.low)/2
+			rec, found := c.node.Record(g.Topic, op.PartitionID(p), middle)
+			if found == session.LookupPending {
+				done = false
+				break
+			}
+			if found != session.LookupHit {
+				c.end(wire.CodeInternal, c.node.Unreadable(g.Topic, op.PartitionID(p), middle)+"; reset to a sequence instead")
+				return false
+			}
+			c.work.Visit(1)
+			if rec.Timestamp < q.Reset.Value {
+				s.low = middle + 1
+			} else {
+				s.high = middle
+			}
+		}
+	}
+	return done
+}
+
+// continueReset plans the reset, and then proposes it.
+func (c *change) continueReset(q *waitingQuery) {
+	g, ok := c.view.Group(c.group)
+	switch {
+	case !ok || g.Name != q.Group:
+		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
+	case c.reset.begun:
+		if c.inFlight == 0 {
+			c.proposeSkips()
+		}
+	case q.Reset.To == inspect.ResetToTime && !c.continueSearches(q, g): // the end of a read is a turn
+	case c.planReset(q, g):
+		c.proposeReset(q, g)
+	}
+}
+
+// proposeReset proposes one op per partition, all of them in one turn. So no
+// other op of the group comes between them in the log: when a member joins
+// first, all of them are refused, not some.
+func (c *change) proposeReset(q *waitingQuery, g machine.GroupView) {
+	c.work.Visit(int(g.Partitions))
+	if !c.admitReset(q) {
+		return
+	}
+	o := op.Op{Kind: op.KindGroupReset, Group: c.group}
+	for p := range g.Partitions {
+		if !q.Reset.Partitions.Has(p) {
+			continue
+		}
+		plan := &c.reset.partitions[p]
+		o.Partition = op.PartitionID(p)
+		o.Sequence = plan.target
+		if q.Reset.To == inspect.ResetToTime && fault.On("reset_to_time_one_late") {
+			o.Sequence++
+		}
+		// In these cases no op reports where the partition ends up.
+		if q.Reset.DryRun || len(plan.kept) > 0 {
+			c.sequences[p] = uint64(c.view.ResetSequence(g.Topic, o.Partition, o.Sequence))
+		}
+		if len(plan.kept) > 0 {
+			o.Sequence = plan.kept[0] // Skips take it on to the target
+		}
+		if !q.Reset.DryRun && !c.proposeOrEnd(&o) {
+			return
+		}
+	}
+
+	c.reset.begun = true
+	c.ended = q.Reset.DryRun
+	if !c.ended {
+		c.proposeSkips()
+	}
+}
+
+// admitReset ends the change unless there is memory for the cursors and for the
+// kept messages.
+func (c *change) admitReset(q *waitingQuery) bool {
+	kept := 0
+	for i := 0; i < len(c.reset.partitions) && !q.Reset.DryRun; i++ {
+		kept += len(c.reset.partitions[i].kept)
+	}
+	code, why := c.node.Sessions().AdmitReset(c.group)
+	if code == wire.CodeOK {
+		code, why = c.node.Sessions().ReserveKept(kept, c.reset.freed)
+	}
+	if code != wire.CodeOK {
+		c.end(code, why)
+		return false
+	}
+	c.reset.reserved = kept
+	return true
+}

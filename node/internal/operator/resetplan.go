@@ -1,0 +1,154 @@
+package operator
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+)
+
+// KeptPerLot bounds the kept messages whose Skips are in the log's queue.
+const KeptPerLot = 32 * op.KeptMax
+
+// resetPlan is what a reset does beside moving a group: it counts the messages
+// that it skips, and a reset to a time keeps those that were not due then.
+//
+// A partition with kept messages is reset to the first of them, and Skips take
+// it on to its target. So a reset that is cut short loses no kept message.
+type resetPlan struct {
+	since      int64 // the time of the reset as log time
+	partitions []partitionPlan
+	planned    int // of the partitions
+	freed      int // deferred messages that the reset forgets
+	reserved   int // kept messages that are in no Skip yet
+	begun      bool
+}
+
+// partitionPlan is that of one partition.
+type partitionPlan struct {
+	target    op.Sequence // is delivered next, beside the kept ones
+	kept      []op.Sequence
+	nextFirst op.Sequence // of the group before the reset
+	// lost is the unsettled messages below both, less the kept ones that were
+	// unsettled.
+	lost int64
+
+	searched, counted op.Sequence // how far kept ones were looked for, and deliveries
+}
+
+// skipped returns how many unsettled messages the group will not get, if next
+// is what the reset has made of the target.
+func (p *partitionPlan) skipped(next op.Sequence) uint64 {
+	return uint64(max(0, p.lost+int64(max(next, p.nextFirst)-p.nextFirst)))
+}
+
+// targetOf returns the sequence that a reset asks for in a partition.
+func targetOf(q *waitingQuery, c *change, p int) op.Sequence {
+	switch q.Reset.To {
+	case inspect.ResetToEarliest:
+		return 1
+	case inspect.ResetToLatest:
+		return math.MaxUint64
+	case inspect.ResetToSequence:
+		return op.Sequence(q.Reset.Value)
+	}
+	return c.searches[p].low
+}
+
+// planReset plans as far as the turn may. It returns true when it is done.
+func (c *change) planReset(q *waitingQuery, g machine.GroupView) bool {
+	r := &c.reset
+	keeps := q.Reset.To == inspect.ResetToTime && c.view.Settings().Version >= format.VersionFourth
+	for r.planned < len(r.partitions) {
+		if c.work.Full(work.Queries) {
+			q.Wait.Next = c.node.Now()
+			return false
+		}
+		c.work.Visit(1)
+		p, part := &r.partitions[r.planned], op.PartitionID(r.planned)
+		p.target = targetOf(q, c, r.planned)
+		switch {
+		case !q.Reset.Partitions.Has(uint16(part)):
+			r.planned++
+		case keeps && p.searched+1 < p.target:
+			r.findKept(c.view, g, part)
+		case r.countLost(c.view, g.ID, part):
+			r.planned++
+		}
+	}
+	return true
+}
+
+// findKept takes one step through the delayed messages below the target.
+func (r *resetPlan) findKept(v machine.View, g machine.GroupView, part op.PartitionID) {
+	p := &r.partitions[part]
+	seq, found := v.NextDueAfter(g.Topic, part, max(p.searched+1, v.FirstSeq(g.Topic, part)), p.target-1, r.since)
+	if !found {
+		p.searched = seq - 1
+		return
+	}
+	p.searched = seq
+	p.kept = append(p.kept, seq)
+	if !v.Settled(g.ID, part, seq) {
+		p.lost--
+	}
+}
+
+// countLost takes one step through the messages below the target that the group
+// has come to and not settled. It reports whether that was all.
+func (r *resetPlan) countLost(v machine.View, g op.GroupID, part op.PartitionID) bool {
+	p := &r.partitions[part]
+	c, _ := v.Cursor(g, part)
+	if p.counted == 0 && p.target >= c.NextFirst {
+		p.lost += int64(c.Handed)
+	} else if d, ok := v.NextDelivery(g, part, p.counted); ok && d.Sequence < p.target {
+		p.counted = d.Sequence
+		p.lost++
+		return false
+	}
+	p.nextFirst = c.NextFirst
+	p.lost += int64(v.DeferredBelow(g, part, p.target))
+	r.freed += int(c.Deferred)
+	return true
+}
+
+// proposeSkips proposes the next lot of Skips, and ends the change after the
+// last one.
+func (c *change) proposeSkips() {
+	r, lot := &c.reset, 0
+	for part := range r.partitions {
+		for p := &r.partitions[part]; len(p.kept) > 0; {
+			if lot >= KeptPerLot {
+				return // the outcome of these brings another turn
+			}
+			count := min(len(p.kept), op.KeptMax)
+			o := op.Op{Kind: op.KindSkip, Group: c.group, Partition: op.PartitionID(part), Sequence: p.kept[0], Cut: p.target - 1}
+			if count < len(p.kept) {
+				o.Cut = p.kept[count] - 1
+			}
+			for _, seq := range p.kept[:count] {
+				o.AppendKept(seq)
+			}
+			if !c.proposeOrEnd(&o) {
+				return
+			}
+			c.node.Coverage().Reach("node.reset_keeps")
+			c.work.Copy(o.Size())
+			p.kept = p.kept[count:]
+			r.reserved -= count
+			lot += count
+		}
+	}
+	c.ended = true
+}
+
+// reportReset adds to the answer how many messages each partition skips.
+func (c *change) reportReset(a *inspect.Answer) {
+	c.node.Sessions().ReserveKept(-c.reset.reserved, 0)
+	for p := range c.reset.partitions {
+		a.SkippedIn = append(a.SkippedIn, c.reset.partitions[p].skipped(op.Sequence(c.sequences[p])))
+	}
+}

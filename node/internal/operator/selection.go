@@ -1,0 +1,71 @@
+package operator
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file holds what a change needs that is about some partitions or some
+// dead letters only (broker.md, "Selected dead letters").
+
+// checkPartitions ends the change unless a topic with n partitions has those of
+// the list.
+func (c *change) checkPartitions(list inspect.Partitions, n uint16) bool {
+	if !list.Fit(n) {
+		c.end(wire.CodeUnknownPartition, fmt.Sprintf("the partitions of the topic are 0 to %d", n-1))
+	}
+	return !c.ended
+}
+
+// checkSelection finds the topic that the dead letters of a twin go to. It ends
+// the change if the selection is not possible.
+func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool {
+	switch to, ok := c.view.TopicByName([]byte(l.To)); {
+	case c.view.Settings().Version < format.VersionOperable:
+		c.end(wire.CodeUnsupportedVersion, "selecting dead letters needs format version 3: upgrade all nodes of the cluster first")
+	case l.OnlyFailedGroup && c.view.Settings().Version < format.VersionFourth:
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a redrive for one group", format.VersionFourth))
+	case l.To == "":
+	case !ok:
+		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")
+	case to.IsTwin:
+		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
+	case to.ID != twin.ID-1:
+		c.redrive.to = to.ID
+	}
+	return c.checkPartitions(l.Partitions, twin.Partitions)
+}
+
+// gaveUp reports whether a dead letter is one of a group.
+func gaveUp(group string, rec *format.Record) bool {
+	e, err := format.DecodeEnvelope(rec.Envelope)
+	return err == nil && string(e.GroupName) == group
+}
+
+// purgeOne proposes to purge one dead letter, or ends the change.
+func (c *change) purgeOne(p op.PartitionID, s op.Sequence) bool {
+	c.redrive.left--
+	return c.proposeOrEnd(&op.Op{Kind: op.KindPurge, Cause: op.CauseSelected, Topic: c.redrive.twin, Partition: p, Sequence: s})
+}
+
+// direct completes the Redrive of a selected dead letter, or ends the change.
+// In another topic a key chooses the partition, as for a publish. Messages
+// without a key stay together as they were.
+func (c *change) direct(o *op.Op) bool {
+	switch to, ok := c.view.Topic(c.redrive.to); {
+	case c.redrive.to == 0:
+		o.Cause = op.CauseSelected
+	case !ok:
+		c.end(wire.CodeUnknownTopic, "the topic to redrive to was deleted")
+	case len(o.Key) > 0:
+		o.SetDestination(to.ID, op.PartitionID(wire.Partition(o.Key, to.Partitions)))
+	default:
+		o.SetDestination(to.ID, o.Partition%op.PartitionID(to.Partitions))
+	}
+	return !c.ended
+}

@@ -1,0 +1,40 @@
+package operator
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// proposeSet proposes the one op that changes settings of a topic or group.
+func (c *change) proposeSet(q *inspect.Query) {
+	t, hasTopic := c.view.TopicByName([]byte(q.Topic))
+	g, hasGroup := c.view.GroupByName([]byte(q.Group))
+	o := op.Op{Kind: op.KindSet, Topic: t.ID, Name: []byte(q.Changes)}
+	own, limit := c.view.TopicOverrides(t.ID), c.node.Inspector().Default(op.SettingBackoffMax)
+	if hasGroup {
+		o.Topic = g.Topic
+		o.Group = g.ID
+		own = c.view.GroupOverrides(g.ID)
+		limit = c.view.TopicOverrides(g.Topic).Get(op.SettingBackoffMax, limit)
+	}
+	base := q.Changes.Get(op.SettingBackoffBase, op.Unset)
+	limit = own.Changed(q.Changes).Get(op.SettingBackoffMax, limit)
+
+	switch {
+	case q.Group != "" && !hasGroup:
+		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
+	case q.Group == "" && !hasTopic:
+		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
+	case c.view.Settings().Version < format.VersionOperable:
+		c.end(wire.CodeMetadataReadOnly, "settings need format version 3: upgrade all nodes of the cluster first")
+	case base != op.Unset && base > limit:
+		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
+	default:
+		c.proposeOrEnd(&o)
+		c.ended = true
+	}
+}

@@ -1,0 +1,22 @@
+// Package repair decides when a node takes data from another one, and gives
+// data to a node that asks. Package catchup moves the bytes.
+//
+// Manager owns all of it:
+//
+//	damage.go     the damaged partitions of this node
+//	segments.go   repairs their segments, and those of the other nodes
+//	copy.go       fetches a checkpoint, when the node lags too far or has none
+//	rebuild.go    replaces files with which the node cannot start
+//	intake.go     throttles the journal of a follower whose disk is full
+//	permit.go     lets such a follower drop its data and take a copy
+//	pace.go       limits what a busy node reads for another one
+//
+// A single node only keeps the list of its damage. If it leaves its cluster
+// with this start, it also finishes or removes a copy.
+//
+// Invariants:
+//
+//  1. Files are replaced only after Manager.abandon, when no request of the
+//     abandoned store is open.
+//  2. What the Manager knows of one store is in perStore, and goes with it.
+package repair

@@ -1,0 +1,108 @@
+package repair
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// intake holds a follower's next batch back while its records would take the
+// room of a checkpoint (cluster.md, "Full disks"). To the replica that is a
+// write that has not completed.
+type intake struct {
+	throttled   *op.Builder // nil: nothing waits for room
+	throttledAt clock.Instant
+
+	written []writtenBatch // that are not applied: their records will take room
+
+	// needed says that the leader commits nothing without this node.
+	needed  bool
+	commit  op.Number     // the highest that a leader has named
+	movedAt clock.Instant // when it rose last, or no entry waited for it
+}
+
+type writtenBatch struct {
+	last  op.Number
+	bytes int64
+}
+
+const (
+	// neededAfter is how long commit stands still before a follower gives up
+	// the room of its checkpoint.
+	neededAfter = clock.Second
+	// throttledQuietly is how long a batch waits before operators are told. The
+	// free space is an estimate, which the disk's next answer may correct.
+	throttledQuietly = 2 * clock.Second
+)
+
+// append writes b, or leaves it to tick.
+func (i *intake) append(n Host, b *op.Builder) {
+	if i.admits(n, b) || !hasRecords(b) {
+		i.write(n, b)
+		return
+	}
+	n.Coverage().Reach("node.entries_held")
+	i.throttled = b
+	i.throttledAt = n.Now()
+}
+
+func (i *intake) write(n Host, b *op.Builder) {
+	n.WriteJournal(b)
+	last, _ := n.Store().Last()
+	i.written = append(i.written, writtenBatch{last, int64(b.Len())})
+}
+
+func (i *intake) admits(n Host, b *op.Builder) bool {
+	last, _ := n.Store().Last()
+	i.written = slices.DeleteFunc(i.written, func(w writtenBatch) bool { return w.last <= n.Applied() || w.last > last })
+	bytes := int64(b.Len())
+	for _, w := range i.written {
+		bytes += w.bytes
+	}
+	// A leader has counted the room before it accepted the publishes.
+	if n.Replica().Leads() || n.Store().LeavesCheckpointRoom(bytes) {
+		i.needed = false
+		return true
+	}
+	return i.needed
+}
+
+// hasRecords reports whether b adds to a segment. Other batches may free space,
+// and the journal has its own bound.
+func hasRecords(b *op.Builder) (found bool) {
+	var o op.Op
+	b.EachOp(&o, func() { found = found || o.Kind == op.KindPublish || len(o.Value) > 0 })
+	return found
+}
+
+// note takes a message that the replica has received.
+func (i *intake) note(n Host, m *replica.Message) {
+	switch commit := m.Commit.Number; {
+	case m.Kind != replica.KindAppend:
+	case commit > i.commit:
+		i.commit = commit
+		i.movedAt = n.Now()
+		// Beyond this node's log it has moved by the third node's flush.
+		i.needed = i.needed && commit <= n.Store().Flushed()
+	case commit >= m.Last.Number:
+		i.movedAt = n.Now()
+	case i.throttled != nil && n.Now().Sub(i.movedAt) >= neededAfter:
+		n.Coverage().Reach("node.full_follower_needed")
+		i.needed = true
+	}
+}
+
+// tick appends the throttled batch, when it may. The store's questions about
+// the free space cause the turns that it needs.
+func (i *intake) tick(n Host) {
+	switch b := i.throttled; {
+	case b == nil:
+	case n.Store().CanAppend() && i.admits(n, b):
+		i.throttled = nil
+		i.write(n, b)
+	case n.Now().Sub(i.throttledAt) >= throttledQuietly:
+		n.StallJournal("the disk is full: this node takes no entries until it has room, and the other two go on (runbook RB-1)")
+	}
+}

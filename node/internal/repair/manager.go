@@ -1,0 +1,352 @@
+package repair
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/node/store/inflight"
+)
+
+// Host is the node as repairs need it.
+type Host interface {
+	host.Node
+	// StartedAt returns when the node ran its first turn.
+	StartedAt() clock.WallMillis
+	// Identify reports whether the node knows whose files it has.
+	Identify() bool
+	// FollowRole is called after anything that may change the replica's role.
+	FollowRole()
+	// Abandon replaces store and replica by new ones that are not started, and
+	// drops all that came from them. Connections stay.
+	Abandon()
+	// WriteJournal appends a batch that has passed Manager.Append.
+	WriteJournal(b *op.Builder)
+	// StallJournal notes that the journal waits, and logs why if that is due.
+	StallJournal(why string)
+	// StallFile notes that the work on a file waits for a shortage to end.
+	StallFile(path string, err disk.Errno)
+	// FailFile ends the node after a disk request that failed.
+	FailFile(path string, err disk.Errno)
+	// LogDamage logs a damaged place.
+	LogDamage(format string, args ...any)
+	// Fail ends the node.
+	Fail(reason string)
+}
+
+// Peers are the nodes of a cluster, by peer index.
+type Peers interface {
+	Self() int
+	ID(peerIndex int) uint16
+	// Open reports whether this node may have links.
+	Open() bool
+	// Up returns which nodes are connected.
+	Up() [replica.NodesMax]bool
+	// Counts reports whether a node makes a majority with this leader.
+	Counts(peerIndex int) bool
+	// HandingOver reports whether this node is passing the lead on.
+	HandingOver() bool
+	// Send queues a message behind those of the replica.
+	Send(peerIndex int, header, data []byte)
+	// Probe has a node send a message, which arrives at Manager.Note.
+	Probe(peerIndex int)
+	// DropAll closes every link. The nodes connect again.
+	DropAll(why string)
+}
+
+// ProbeEvery is the time between two probes of a peer.
+const ProbeEvery = 500 * clock.Millisecond
+
+// Config is the part of node.Config that is about repairs.
+type Config struct {
+	Membership store.Membership
+	ChunkBytes int    // of one read
+	Seed       uint64 // of the ids of attempts
+}
+
+// Manager is a node's part in repairs and copies, to it and from it
+// (cluster.md, "Catch-up" and "Damaged nodes").
+type Manager struct {
+	node   Host
+	config Config
+	peers  Peers // nil: a single node
+	perStore
+	damageIDs uint64 // given since the start
+
+	// switches says that the directory may have a copy in it. Without that, the
+	// fields below are not used.
+	switches bool
+	env      catchup.Env
+	sources  [replica.NodesMax]*catchup.Source
+	swap     *catchup.Switch
+	usage    catchup.Usage // of the disk by the store
+	copy     copier
+	segments segments
+	rebuild  rebuild
+	permits  permits
+	pace     pace
+
+	closed  func() // goes on when the abandoned store is closed; nil without one
+	reloads int
+}
+
+// perStore is what the Manager knows of the present store (invariant 2).
+type perStore struct {
+	damaged    []Damage // in the order of their partitions
+	intake     intake
+	startWaits bool // recovery has found the disk full
+}
+
+// New returns the Manager of a single node. Connect makes it one of a cluster.
+func New(node Host, config Config) *Manager {
+	m := &Manager{node: node, config: config}
+	if config.Membership == store.MembershipShrink {
+		m.prepareSwitches()
+	}
+	return m
+}
+
+// Connect gives the Manager its peers, before the first turn.
+func (m *Manager) Connect(peers Peers) {
+	m.peers = peers
+	m.prepareSwitches()
+}
+
+func (m *Manager) prepareSwitches() {
+	m.switches = true
+	m.env = catchup.Env{Host: envHost{m}, Coverage: m.node.Coverage()}
+	for peerIndex := range m.sources {
+		m.sources[peerIndex] = m.env.NewSource(peerIndex)
+	}
+	m.copy.init(m)
+	m.swap = m.env.NewSwitch(func() { m.node.Store().Start(m.node.Now()) })
+	m.segments.init(m)
+	m.permits = permits{m: m, survey: m.env.NewSurvey()}
+}
+
+// alone reports whether no other node can help.
+func (m *Manager) alone() bool { return m.peers == nil }
+
+// connected returns the peers that this node has a link to.
+func (m *Manager) connected() (peerIndexes []int) {
+	for peerIndex, up := range m.peers.Up() {
+		if up {
+			peerIndexes = append(peerIndexes, peerIndex)
+		}
+	}
+	return peerIndexes
+}
+
+// StartStore begins recovery. A switch may have to be finished first.
+func (m *Manager) StartStore() {
+	if !m.switches {
+		m.node.Store().Start(m.node.Now())
+		return
+	}
+	m.swap.Start()
+}
+
+// Complete sees every completion, and reports whether it was not the store's.
+func (m *Manager) Complete(done *disk.Completion) bool {
+	if !m.switches {
+		return false
+	}
+	if done.Tag.Owner == catchup.Owner {
+		m.env.Complete(done)
+		return true
+	}
+	m.usage.Completed(done)
+	if m.closed == nil {
+		return false
+	}
+	// The abandoned store hears nothing more, but a failed sync still ends the
+	// node.
+	if inflight.IsFailedSync(done.Kind, done.Err) {
+		m.node.FailFile("the data directory", done.Err)
+	}
+	return true
+}
+
+// IsMessage reports whether a peer's message is for Receive.
+func IsMessage(data []byte) bool { return isPermitMessage(data) || catchup.IsMessage(data) }
+
+// Receive takes a message of a peer. An error means that it broke the protocol.
+func (m *Manager) Receive(peerIndex int, data []byte) error {
+	if isPermitMessage(data) {
+		return m.permits.receive(peerIndex, data)
+	}
+	msg, err := catchup.Decode(data)
+	switch {
+	case err != nil:
+		return err
+	case msg.ForDonor():
+		m.segments.donors[peerIndex].Receive(&msg)
+		return nil
+	case msg.ForMender():
+		return m.segments.repairer.Receive(peerIndex, &msg)
+	case !msg.ForSource():
+		return m.copy.fetcher.Receive(peerIndex, &msg)
+	case m.HasDamage():
+		// A copy of this node would not be whole, so it offers none.
+		return m.sources[peerIndex].Receive(&msg, nil)
+	}
+	return m.sources[peerIndex].Receive(&msg, m.node.Store())
+}
+
+// Note takes any message of another replica.
+func (m *Manager) Note(msg *replica.Message) {
+	m.rebuild.note(msg)
+	m.permits.note(msg)
+	m.intake.note(m.node, msg)
+}
+
+// OnLink is called when a peer is connected, or no longer.
+func (m *Manager) OnLink(peerIndex int, up bool) {
+	m.copy.fetcher.OnPeer(peerIndex, up)
+	m.segments.repairer.OnPeer(peerIndex)
+	// It may come back without its log.
+	m.rebuild.forget(peerIndex)
+	m.permits.forget(peerIndex)
+}
+
+// Append writes a batch of the replica, now or when the disk has room.
+func (m *Manager) Append(b *op.Builder) {
+	if m.alone() {
+		m.node.WriteJournal(b)
+		return
+	}
+	m.intake.append(m.node, b)
+}
+
+// Throttled reports whether a batch waits for room on the disk.
+func (m *Manager) Throttled() bool { return m.intake.throttled != nil }
+
+// OnJournalRead counts bytes of the journal that were read for a follower.
+func (m *Manager) OnJournalRead(bytes int) { m.pace.spend(bytes) }
+
+// OnDiskFull is called when a write of the store waits for space.
+func (m *Manager) OnDiskFull() { m.startWaits = m.node.Phase() == host.Recovering }
+
+// CatchUp is called whenever the leader says that this node needs a checkpoint.
+func (m *Manager) CatchUp(leader int) {
+	if _, ok := m.node.Store().Superblock(); !ok || !m.segments.repairer.Idle() {
+		return
+	}
+	sources := []int{leader}
+	for peerIndex, up := range m.peers.Up() {
+		if up && peerIndex != leader {
+			sources = append(sources, peerIndex)
+		}
+	}
+	m.Fetch(sources, fmt.Sprintf("the leader's journal no longer has what follows op %d", m.node.Applied()))
+}
+
+// Fetch begins to copy the checkpoint of one of the sources, if an attempt is
+// due. why is for the log.
+func (m *Manager) Fetch(sources []int, why string) { m.copy.begin(sources, why) }
+
+// Rebuild takes fatal damage. It reports false if no peer can help.
+func (m *Manager) Rebuild(ev *store.Event) bool { return m.switches && m.rebuild.begin(m, ev) }
+
+// ResumeDrop takes EventDropped.
+func (m *Manager) ResumeDrop() { m.rebuild.resumeDrop(m) }
+
+// Rebuilding says why the node waits for another node's state, or "".
+func (m *Manager) Rebuilding() string { return m.rebuild.why }
+
+// SegmentsReady reports whether repaired segments wait for the switch.
+func (m *Manager) SegmentsReady() bool { return m.segments.repairer.Ready() }
+
+// Frozen reports whether a repair forbids checkpoints for now.
+func (m *Manager) Frozen() bool { return m.switches && m.segments.repairer.Frozen() }
+
+// Reloads returns how often the node has abandoned its store.
+func (m *Manager) Reloads() int { return m.reloads }
+
+// Fetcher returns the state of the present copy, for tests.
+func (m *Manager) Fetcher() *catchup.Fetcher { return m.copy.fetcher }
+
+// Spared returns the entry that a permit for a peer would name, for tests.
+func (m *Manager) Spared(peerIndex int) op.Number { return m.permits.spared(peerIndex) }
+
+// Tick does what is due, in each turn of a node with peers.
+func (m *Manager) Tick() {
+	if m.node.Phase() == host.Ended {
+		return
+	}
+
+	// What this node gives.
+	r := m.node.Replica()
+	m.node.Store().KeepJournalFrom(r.KeepFrom())
+	m.pace.advance(m.node.Now(), r.Commit(), m.node.Written())
+	r.HoldReads(m.pace.throttled())
+	for _, s := range m.sources {
+		s.Hold(m.pace.throttled())
+		s.Tick(r.KeepFrom(), m.node.Store().CheckpointOp())
+	}
+
+	// What it takes. The last two may abandon the store.
+	m.copy.tick()
+	m.intake.tick(m.node)
+	m.permits.tick()
+	m.rebuild.tick(m)
+	m.segments.tick()
+	m.copy.switchIfReady()
+}
+
+// abandon drops the store and all that came from it, and calls closed when its
+// files are.
+func (m *Manager) abandon(closed func()) {
+	m.closed = closed
+	m.reloads++
+	for _, s := range m.sources {
+		s.End("it replaces files itself")
+	}
+	m.node.Abandon()
+	m.perStore = perStore{}
+}
+
+// EndTurn appends to the disk requests of a turn, which so far are the store's
+// alone. It also returns when Tick is due though nothing happened.
+func (m *Manager) EndTurn(requests []disk.Request) ([]disk.Request, clock.Instant) {
+	if !m.switches {
+		return requests, clock.Never
+	}
+	m.usage.Submitted(len(requests))
+	if m.closed != nil {
+		var done bool
+		requests, done = m.usage.Close(requests)
+		if done {
+			m.closed()
+			m.closed = nil
+		}
+	}
+	m.pace.endTurn(m.node.Replica().Waiting())
+	requests = m.env.Take(requests)
+
+	at := min(m.env.NextDeadline(), m.copy.fetcher.Deadline(), m.pace.deadline())
+	at = min(at, m.segments.repairer.Deadline(), m.rebuild.deadline())
+	for _, s := range m.sources {
+		at = min(at, s.Deadline())
+	}
+	return requests, at
+}
+
+// send sends a message that counts against the pace.
+func (m *Manager) send(to int, header, data []byte) {
+	m.pace.spend(len(data))
+	m.peers.Send(to, header, data)
+}
+
+// envHost is the Manager as catchup.Host.
+type envHost struct{ m *Manager }
+
+func (h envHost) Now() clock.Instant                  { return h.m.node.Now() }
+func (h envHost) Send(to int, header, data []byte)    { h.m.send(to, header, data) }
+func (h envHost) Stalled(path string, err disk.Errno) { h.m.node.StallFile(path, err) }
+func (h envHost) Fail(path string, err disk.Errno)    { h.m.node.FailFile(path, err) }

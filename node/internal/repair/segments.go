@@ -1,0 +1,102 @@
+package repair
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/catchup"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/node/store/segment"
+)
+
+// segments is a node's part in repairing damaged partitions, its own and those
+// of the others (cluster.md, "Damaged nodes").
+type segments struct {
+	m        *Manager
+	repairer *catchup.Mender
+	donors   [replica.NodesMax]*catchup.Donor
+	log      host.Throttle
+	readyAt  clock.Instant // since when the repairer is Ready, if it is
+}
+
+func (s *segments) init(m *Manager) {
+	s.m = m
+	s.repairer = m.env.NewMender(s, m.config.Seed, m.config.ChunkBytes)
+	for peerIndex := range s.donors {
+		s.donors[peerIndex] = m.env.NewDonor(peerIndex)
+	}
+}
+
+// tick does what is due, in each turn.
+func (s *segments) tick() {
+	m, n := s.m, s.m.node
+	recovered := n.Phase() >= host.Following
+
+	// A damaged node gives too: it may have just what the other one lacks.
+	var from *store.Store
+	if recovered && (!m.HasDamage() || !fault.On("repair_only_from_whole_nodes")) {
+		from = n.Store()
+	}
+	for _, d := range s.donors {
+		if !m.pace.throttled() {
+			d.Tick(from)
+		}
+	}
+
+	// A repair and a copy never run at the same time.
+	if m.HasDamage() && recovered && m.copy.fetcher.Idle() {
+		if _, checked := n.Store().Superblock(); checked && len(s.Donors()) > 0 {
+			s.repairer.Begin(n.Store())
+		}
+	}
+	s.repairer.Tick()
+	s.switchIfReady()
+}
+
+// switchIfReady has a follower recover with its repaired segments.
+func (s *segments) switchIfReady() {
+	m, n := s.m, s.m.node
+	if !s.repairer.Ready() {
+		s.readyAt = n.Now()
+		return
+	}
+	if m.peers.HandingOver() || !n.Replica().VoteSaved() {
+		return
+	}
+	if n.Replica().Leads() {
+		s.stepDownIfLate()
+		return
+	}
+
+	n.Coverage().Reach("repair.switched")
+	bytes := s.repairer.Finish()
+	n.Logf(host.Warn, "damaged segments are repaired, with %d bytes from other nodes: recovering with them; check the disk", bytes)
+	s.log = host.Throttle{}
+	m.abandon(m.swap.Mend)
+	// To the others it is a restart: what was on the way is lost.
+	m.peers.DropAll("this node recovers after a repair")
+}
+
+// stepDownIfLate ends a lead that no follower has taken over for a lease. They
+// may need a copy first, which this node can only give after the switch.
+func (s *segments) stepDownIfLate() {
+	n := s.m.node
+	if n.Now().Sub(s.readyAt) < n.Replica().Lease() {
+		return
+	}
+	n.Coverage().Reach("repair.leader_stepped_down")
+	n.Logf(host.Warn, "no follower can take over: this node stops leading, to switch to its repaired segments")
+	n.Replica().StepDown(n.Now())
+	n.FollowRole()
+}
+
+// Donors implements catchup.Patient.
+func (s *segments) Donors() []int { return s.m.connected() }
+
+// NotMended implements catchup.Patient.
+func (s *segments) NotMended(what *segment.Repair, why string) {
+	if n := s.m.node; s.log.Due(n.Now()) {
+		n.Logf(host.Error, "partition %d of topic %s is not repaired yet: %s (runbook RB-1)", what.Partition, s.m.topicName(what.Topic), why)
+	}
+}

@@ -1,0 +1,83 @@
+package node
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/node/internal/cluster"
+	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// Peer is a node of the cluster.
+type Peer struct {
+	ID         uint16
+	Addr       string // of its listener for peers
+	ClientAddr string // of its listener for clients
+}
+
+// checkPeers names what is wrong with the table of peers.
+func (c *Config) checkPeers() error {
+	if c.NewClusterID == [16]byte{} {
+		return errors.New("node: NewClusterID must not be zero")
+	}
+	if len(c.Peers) == 0 {
+		return nil
+	}
+	seen := map[uint16]bool{}
+	for _, p := range c.Peers {
+		seen[p.ID] = true
+	}
+	switch {
+	case len(c.Peers) != replica.NodesMax:
+		return errors.New("peers: a cluster has three nodes, and a single node has no peers")
+	case len(seen) != len(c.Peers) || seen[0]:
+		return errors.New("peers: each node needs an id of its own, from 1 on")
+	case !seen[c.Store.NodeID]:
+		return errors.New("peers: this node's node_id is not among them")
+	case len(c.Secret) == 0:
+		return errors.New("a cluster needs a secret")
+	}
+	return nil
+}
+
+// single reports whether the node is a cluster of its own.
+func (c *Config) single() bool { return len(c.Peers) == 0 }
+
+// peerIndex returns the position of this node among the peers, by id. It is -1
+// for a single node.
+func (c *Config) peerIndex() int {
+	index := -1
+	for _, p := range c.Peers {
+		if p.ID <= c.Store.NodeID {
+			index++
+		}
+	}
+	return index
+}
+
+// cluster returns what package cluster needs of c.
+func (c *Config) cluster() cluster.Config {
+	config := cluster.Config{
+		Self:              c.Store.NodeID,
+		Secret:            c.Secret,
+		Random:            c.Random,
+		NewClusterID:      c.NewClusterID,
+		Settings:          c.Settings,
+		UnwrittenBytesMax: cmp.Or(c.HeldBytesMax, 256<<20),
+	}
+	for _, p := range c.Peers {
+		config.Peers = append(config.Peers, cluster.Peer(p))
+	}
+	return config
+}
+
+// repair returns what package repair needs of c.
+func (c *Config) repair() repair.Config {
+	return repair.Config{
+		Membership: c.Store.Membership,
+		ChunkBytes: c.Store.ReadChunkBytes,
+		Seed:       binary.BigEndian.Uint64(c.Random[:]),
+	}
+}
