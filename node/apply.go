@@ -124,7 +124,7 @@ func (n *Node) applyOps() bool {
 	if n.phase == host.Following && n.replica.Serving() {
 		n.phase, n.epoch = host.Serving, n.replica.Epoch()
 		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
-		n.proposeDowntime()
+		n.downtime.propose(n)
 		deleteDoomed(n)
 		n.retention.BeginEpoch()
 		n.sealing = sealing{}
@@ -141,7 +141,7 @@ func (n *Node) Applied() op.Number { return n.appliedHeader.Number }
 func (n *Node) reportResult(h *op.Header) {
 	n.reportOutcome(h, &n.result)
 	n.retention.OnApplied(&n.op, &n.result)
-	n.sealNearFullDisk()
+	n.sealing.onApplied(n)
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}

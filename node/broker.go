@@ -26,7 +26,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.cluster.HasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}
-		if code := n.checkDamage(o); code != wire.CodeOK {
+		if code := b.checkDamage(o); code != wire.CodeOK {
 			return code
 		}
 		if n.replica.Pending() > n.config.PendingBytesMax {
@@ -45,14 +45,15 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	n.refs.push(ref)
 	n.retention.OnProposed(o.Kind)
 	if o.Kind == op.KindDeliver {
-		n.observeDeliver(o)
+		n.meters.observeDeliver(n, o)
 	}
 	return wire.CodeOK
 }
 
 // checkDamage returns CodeOK if the partition that o appends to can take a
 // record. A dead letter goes to the twin, a redriven one to its destination.
-func (n *Node) checkDamage(o *op.Op) wire.Code {
+func (b broker) checkDamage(o *op.Op) wire.Code {
+	n := b.n
 	switch {
 	case o.Kind == op.KindDeadLetter && o.Topic%2 == 1 && n.repairs.Damaged(o.Topic+1, o.Partition):
 		return wire.CodeDLQUnavailable

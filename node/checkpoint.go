@@ -20,6 +20,7 @@ type checkpointing struct {
 	phase    checkpointPhase
 	kind     store.PieceKind // of the next piece
 	snapshot snapshotPhase   // of the metadata
+	scratch  []byte          // memory for pieces
 }
 
 type checkpointPhase uint8
@@ -38,12 +39,12 @@ const (
 	snapshotWriting               // the store has all of them
 )
 
-func (c *checkpointing) done() { c.phase = checkpointNone }
+func (c *checkpointing) done()         { c.phase = checkpointNone }
+func (c *checkpointing) snapshotDone() { c.snapshot = snapshotNone }
 
 // advanceSnapshot begins a snapshot of the metadata if one is due, and encodes
 // its next piece. It reports whether there is another one.
-func (n *Node) advanceSnapshot() (more bool) {
-	c := &n.checkpoint
+func (c *checkpointing) advanceSnapshot(n *Node) (more bool) {
 	if c.snapshot == snapshotNone && n.phase >= host.Following && n.applying.left == 0 && n.store.SnapshotDue() {
 		n.machine.BeginSnapshot()
 		n.store.BeginSnapshot(n.appliedHeader.Epoch)
@@ -61,14 +62,13 @@ func (n *Node) advanceSnapshot() (more bool) {
 	return !done
 }
 
-// advanceCheckpoint encodes at most one piece of each kind, so that no turn
+// advance encodes at most one piece of each kind, so that no turn
 // takes long. It reports whether it can go on at once, though no disk request
 // completes.
-func (n *Node) advanceCheckpoint() (more bool) {
+func (c *checkpointing) advance(n *Node) (more bool) {
 	if n.phase < host.Following || n.phase == host.Ended {
 		return false
 	}
-	c := &n.checkpoint
 	if n.store.Doomed() != "" && n.applying.left == 0 {
 		n.store.EndDoom(n.appliedHeader.Number, n.view.Deleted)
 	}
@@ -77,7 +77,8 @@ func (n *Node) advanceCheckpoint() (more bool) {
 		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()
 		n.store.BeginCheckpoint(h.Number, h.Epoch, n.appliedHash, h.LogTime)
-		c.phase, c.kind = checkpointPieces, store.PieceLog
+		c.phase = checkpointPieces
+		c.kind = store.PieceLog
 	}
 	n.work.Step(work.Background, stepCheckpoint)
 	for c.phase == checkpointPieces {
@@ -85,8 +86,8 @@ func (n *Node) advanceCheckpoint() (more bool) {
 		if room <= 0 {
 			return false
 		}
-		piece, done := n.machine.NextCheckpointPiece(machinePiece(c.kind), n.scratch[:0], room)
-		n.scratch = piece[:0]
+		piece, done := n.machine.NextCheckpointPiece(machinePiece(c.kind), c.scratch[:0], room)
+		c.scratch = piece[:0]
 		if len(piece) > 0 {
 			n.store.CheckpointPiece(c.kind, piece)
 		}

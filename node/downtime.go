@@ -29,34 +29,35 @@ const downtimeRounding = 3
 
 func monoMillis(now clock.Reading) int64 { return now.Mono.Sub(0).Millis() }
 
-// recoverDowntime takes the origin from the journal. The journal of a copy or
+// load takes the origin from the journal. The journal of a copy or
 // of a restored backup has none.
-func (n *Node) recoverDowntime() {
+func (d *downtime) load(n *Node) {
 	wall := int64(n.store.Origin())
-	n.downtime.known = wall != 0
-	n.downtime.origin = monoMillis(n.now) - (int64(n.now.Wall) - wall)
+	d.known = wall != 0
+	d.origin = monoMillis(n.now) - (int64(n.now.Wall) - wall)
 }
 
-// measureDowntime is called before entries are appended. h is the last of them.
-func (n *Node) measureDowntime(h *op.Header) {
-	d, origin := &n.downtime, monoMillis(n.now)-int64(h.LogTime)
+// measure is called before entries are appended. h is the last of them.
+func (d *downtime) measure(n *Node, h *op.Header) {
+	origin := monoMillis(n.now) - int64(h.LogTime)
 	if n.replica.Leads() && h.Epoch == n.replica.Epoch() && h.Epoch != d.epoch {
-		d.epoch, d.millis = h.Epoch, 0
+		d.epoch = h.Epoch
+		d.millis = 0
 		if d.known {
 			d.millis = origin - d.origin - downtimeRounding
 		}
 	}
-	d.known, d.origin = true, origin
+	d.known = true
+	d.origin = origin
 	if n.view.Settings().Version >= format.VersionFourth {
 		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(h.LogTime))))
 	}
 }
 
-// proposeDowntime is called when the node begins to serve. The op comes before
+// propose is called when the node begins to serve. The op comes before
 // any publish of the epoch, which it would make due early, and before any
 // member, whose deferred messages it would move.
-func (n *Node) proposeDowntime() {
-	d := &n.downtime
+func (d *downtime) propose(n *Node) {
 	if d.epoch != n.epoch || d.millis <= 0 || n.view.Settings().Version < format.VersionFourth || !n.view.HasDueTimes() {
 		return
 	}

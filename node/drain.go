@@ -1,22 +1,31 @@
 package node
 
-import "github.com/mortarmq/mortarmq/node/internal/host"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+)
 
-// beginStop begins the drain. A leader hands over meanwhile.
-func (n *Node) beginStop() {
-	if n.stopping {
+// drain is the time from InputStop to the exit.
+type drain struct {
+	active bool
+	until  clock.Instant // when the node exits at the latest
+}
+
+// begin begins the drain. A leader hands over meanwhile.
+func (d *drain) begin(n *Node) {
+	if d.active {
 		return
 	}
-	n.stopping = true
-	n.drainUntil = n.now.Mono.Add(n.config.DrainMax)
+	d.active = true
+	d.until = n.now.Mono.Add(n.config.DrainMax)
 	n.config.Coverage.Reach("node.drain")
 	n.logf(LevelInfo, "stopping: draining connections")
 	n.sessions.Stop(n.now)
 	n.cluster.HandOver()
 }
 
-// drained reports whether the drain has nothing left to wait for.
-func (n *Node) drained() bool {
+// done reports whether the drain has nothing left to wait for.
+func (d *drain) done(n *Node) bool {
 	handingOver, handedOver := n.cluster.Handover()
 	if handingOver {
 		return false // the next leader may need this node's vote

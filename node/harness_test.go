@@ -372,7 +372,7 @@ func (h *harness) restartCold() {
 		return h.node.meters.checkpoint > done
 	})
 	h.kill()
-	if h.node.replayed > 20 {
-		h.t.Fatalf("%d entries were replayed: their records are in memory", h.node.replayed)
+	if h.node.recovery.replayed > 20 {
+		h.t.Fatalf("%d entries were replayed: their records are in memory", h.node.recovery.replayed)
 	}
 }

@@ -82,18 +82,10 @@ func (h repairHost) WriteJournal(b *op.Builder)           { journal{h.Node}.writ
 func (h repairHost) LogDamage(format string, args ...any) { h.logDamage(format, args...) }
 func (h repairHost) Fail(reason string)                   { h.exit(true, reason) }
 
-func (h repairHost) StallJournal(why string) {
-	h.stalled = true
-	if h.waits.journal.Due(h.now.Mono) {
-		h.waits.stalled = true
-		h.logf(LevelError, "%s", why)
-	}
-}
+func (h repairHost) StallJournal(why string) { h.stalls.journalWaits(h.Node, "%s", why) }
 
 func (h repairHost) StallFile(path string, err disk.Errno) {
-	if h.waits.files.Due(h.now.Mono) {
-		h.logf(LevelWarn, "%s: the work on %s is delayed: %s", shortageOf(err), path, remedyOf(err))
-	}
+	h.stalls.warnOfFile(h.Node, "%s: the work on %s is delayed: %s", shortageOf(err), path, remedyOf(err))
 }
 
 func (h repairHost) FailFile(path string, err disk.Errno) {
@@ -106,7 +98,7 @@ func (h repairHost) FailFile(path string, err disk.Errno) {
 type operatorHost struct{ nodeHost }
 
 func (h operatorHost) Inspector() *inspect.Inspector { return h.inspector }
-func (h operatorHost) Stopping() bool                { return h.stopping }
+func (h operatorHost) Stopping() bool                { return h.drain.active }
 func (h operatorHost) NeedsQuorum() bool             { return h.config.Session.Quorum }
 func (h operatorHost) Broker() inspect.BrokerInfo    { return source{h.Node}.Broker() }
 func (h operatorHost) HasDamage() bool               { return h.repairs.HasDamage() }

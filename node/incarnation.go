@@ -23,8 +23,7 @@ type incarnation struct {
 	applying      applying
 	appliedHeader op.Header // of the last entry that was applied
 	appliedHash   op.Hash   // likewise
-	replayed      int       // entries that recovery applied
-	committed     op.Number // up to which it applies them
+	recovery      recovery
 	checkpoint    checkpointing
 	stalled       bool // the journal waits for space or a file descriptor
 }

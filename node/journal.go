@@ -16,10 +16,10 @@ func (j journal) Append(b *op.Builder) { j.n.repairs.Append(b) }
 func (j journal) write(b *op.Builder) {
 	j.n.meters.batchSubmitted(j.n.now.Mono, b.Len())
 	last := b.Entry(b.Entries() - 1)
-	j.n.measureDowntime(&last.Header)
+	j.n.downtime.measure(j.n, &last.Header)
 	j.n.store.Append(b)
 	if j.n.phase == host.Serving && fault.On("apply_before_commit") {
-		j.n.early = b
+		j.n.planted.early = b
 	}
 }
 func (j journal) Truncate(last op.Number, hash op.Hash)   { j.n.store.Truncate(last, hash) }

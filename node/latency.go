@@ -4,9 +4,6 @@ import (
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/session"
-	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
 // The last minute is counted in latencySlices spans of latencySpan each. One of
@@ -95,39 +92,4 @@ func (l *latencies) quantiles(now clock.Instant, permille [3]uint64) (values [3]
 		}
 	}
 	return values, count
-}
-
-// observeDeliver measures the run of messages of a Deliver op, which is
-// proposed in the turn that sends them. Messages that the applied state has as
-// delivered are redelivered now and do not count. Nor do dead letters, which
-// are as old as their first publish.
-func (n *Node) observeDeliver(o *op.Op) {
-	g, ok := n.view.Group(o.Group)
-	if !ok || g.Topic%2 == 0 {
-		return
-	}
-	c, ok := n.view.Cursor(o.Group, o.Partition)
-	end := o.Sequence + op.Sequence(o.Count)
-	first := max(o.Sequence, c.NextFirst)
-	if !ok || first >= end {
-		return
-	}
-	count := uint32(end - first)
-	n.observeLatency(g.Topic, o.Partition, first, (count+1)/2)
-	n.observeLatency(g.Topic, o.Partition, end-1, count/2)
-}
-
-// observeLatency counts the latency of one message for as many as given. A
-// record that is not in memory is left out.
-func (n *Node) observeLatency(t op.TopicID, p op.PartitionID, seq op.Sequence, messages uint32) {
-	rec, found := n.record(segment.ForMetric, t, p, seq)
-	if found != session.LookupHit {
-		return
-	}
-	ms := uint64(0)
-	if w := uint64(n.now.Wall); w > rec.Timestamp {
-		ms = w - rec.Timestamp
-	}
-	n.meters.latency.observe(n.now.Mono, ms, messages)
-	n.meters.e2e.Observe(ms, uint64(messages))
 }

@@ -4,6 +4,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
 // meters are what the node measures of itself since it started, for operators.
@@ -46,4 +48,45 @@ func (m *meters) batchFlushed(now clock.Instant) {
 	m.flush.Observe(uint64(now.Sub(m.submittedAt)/clock.Microsecond), 1)
 	m.batchBytes.Observe(uint64(m.pendingBytes), 1)
 	m.pendingBytes = 0
+}
+
+// checkpointDone records that the checkpoint of an entry is durable.
+func (m *meters) checkpointDone(now clock.Instant, number op.Number) {
+	m.checkpoint = number
+	m.checkpointAt = now
+}
+
+// observeDeliver measures the run of messages of a Deliver op, which is
+// proposed in the turn that sends them. Messages that the applied state has as
+// delivered are redelivered now and do not count. Nor do dead letters, which
+// are as old as their first publish.
+func (m *meters) observeDeliver(n *Node, o *op.Op) {
+	g, ok := n.view.Group(o.Group)
+	if !ok || g.Topic%2 == 0 {
+		return
+	}
+	c, ok := n.view.Cursor(o.Group, o.Partition)
+	end := o.Sequence + op.Sequence(o.Count)
+	first := max(o.Sequence, c.NextFirst)
+	if !ok || first >= end {
+		return
+	}
+	count := uint32(end - first)
+	m.observeLatency(n, g.Topic, o.Partition, first, (count+1)/2)
+	m.observeLatency(n, g.Topic, o.Partition, end-1, count/2)
+}
+
+// observeLatency counts the latency of one message for as many as given. A
+// record that is not in memory is left out.
+func (m *meters) observeLatency(n *Node, t op.TopicID, p op.PartitionID, seq op.Sequence, messages uint32) {
+	rec, found := n.record(segment.ForMetric, t, p, seq)
+	if found != session.LookupHit {
+		return
+	}
+	ms := uint64(0)
+	if w := uint64(n.now.Wall); w > rec.Timestamp {
+		ms = w - rec.Timestamp
+	}
+	m.latency.observe(n.now.Mono, ms, messages)
+	m.e2e.Observe(ms, uint64(messages))
 }

@@ -48,28 +48,19 @@ type Node struct {
 	downtime downtime
 
 	// Memory that is reused from turn to turn.
-	event   store.Event
-	op      op.Op
-	result  machine.Result
-	scratch []byte
+	event  store.Event
+	op     op.Op
+	result machine.Result
 
-	unbounded  bool // see finishEntry
-	waits      waits
-	early      *op.Builder   // see planted.go
-	delayed    []net.Request // likewise
-	space      diskSpace
-	identified bool // the sessions know the cluster id of the node's files
-	startedAt  clock.Reading
-	stopping   bool
-	drainUntil clock.Instant // set when stopping
-	meters     meters
-}
-
-// diskSpace is what the store reported last about the file system of the data
-// directory.
-type diskSpace struct {
-	free, total, reserve int64 // bytes
-	low                  bool  // free is below the reserve
+	startedAt   clock.Reading
+	identified  bool // the sessions know the cluster id of the node's files
+	unbounded   bool // see finishEntry
+	drain       drain
+	space       diskSpace
+	stalls      stalls
+	producerLog producerLog
+	meters      meters
+	planted     planted
 }
 
 // New returns a node that has done nothing yet. An error names the option that
@@ -112,12 +103,15 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.phase == host.Ended {
 		panic("node: invariant 5: a turn after the exit")
 	}
-	n.now, n.out = now, out
+	n.now = now
+	n.out = out
 	n.work.BeginTurn()
 	ready := n.Ready()
 	if fault.Enabled {
-		n.applyEarly()
+		n.planted.applyEarly(n)
 	}
+
+	// What the last turn left of an entry comes before anything new.
 	if n.applying.left > 0 {
 		n.applyCommitted()
 	}
@@ -130,11 +124,14 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 		n.work.Step(work.Inputs, stepStore)
 		n.store.Tick(now.Mono)
 	}
+
 	for i := 0; i < len(in) && n.phase != host.Ended; i++ {
 		n.onInput(&in[i])
 	}
 	n.drainStore()
 	n.identify()
+
+	// Timers run after the inputs, which may have moved their deadlines.
 	n.tickReplica()
 	n.work.Step(work.Timers, stepTick)
 	if n.sessions.NextDeadline() <= now.Mono {
@@ -142,8 +139,11 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	}
 	n.queries.Tick(now.Mono, len(in) > 0)
 	n.retention.Tick(now)
+
 	n.endTurn()
+	n.out = nil
 	out.Audits = n.sessions.TakeAudits(out.Audits)
+	// Turns of recovery have no bound on their work.
 	if ready {
 		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
 	}
@@ -170,7 +170,7 @@ func (n *Node) onInput(in *Input) {
 		n.queries.Cancel(in.Query.ID)
 	case InputStop:
 		n.work.Step(work.Inputs, stepStop)
-		n.beginStop()
+		n.drain.begin(n)
 	case InputUsers:
 		n.sessions.OnUsers(n.now, in.Users)
 	case InputInvalid:
@@ -211,51 +211,55 @@ func (n *Node) tickReplica() {
 	n.cluster.Tick()
 }
 
+// endTurn collects the effects of all parts, and the next deadline.
 func (n *Node) endTurn() {
 	out := n.out
 	if n.phase == host.Ended {
-		n.out = nil
 		return
 	}
+
 	n.work.Step(work.Timers, stepEndTurn)
 	// EndTurn may propose ops, so the batch is flushed after it.
 	out.Net = n.sessions.EndTurn(n.now, out.Net)
-	n.logSpace()
+	n.space.report(n)
 	n.disk.Report(nodeHost{n})
-	n.logProducers()
+	n.producerLog.report(n)
 	if n.phase == host.Serving && n.sessions.IDsUsedUp() {
 		n.logf(LevelInfo, "leader epoch %d has used up its ids: starting the next one", n.replica.Epoch())
 		n.config.Coverage.Reach("node.ids_used_up")
 		n.phase = host.Following
 		n.replica.EndEpoch()
 	}
-	if n.dawdles() {
+	if n.planted.dawdles(n) {
 		out.Deadline = n.startedAt.Mono.Add(dawdleTime)
-		n.out = nil
 		return
 	}
+
 	n.replica.Flush(n.now.Mono)
 	n.cluster.SendMessages()
 	if n.phase != host.Ended && n.replica.Ended() {
 		n.exit(true, epochsUsedUp)
-		n.out = nil
 		return
 	}
+
+	// Background work takes one piece a turn, and asks for the next turn at
+	// once.
 	n.work.Step(work.Background, stepSnapshot)
-	more := n.advanceSnapshot()
-	more = n.advanceCheckpoint() || more
+	more := n.checkpoint.advanceSnapshot(n)
+	more = n.checkpoint.advance(n) || more
 	n.work.Step(work.Background, stepSweep)
 	more = n.machine.Sweep() || more
+
 	out.Disk = n.store.Take(out.Disk)
 	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline())
-	if n.early != nil || more || n.applying.left > 0 {
+	if n.planted.early != nil || more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}
-	if n.stopping {
-		if n.drained() || n.now.Mono >= n.drainUntil {
+	if n.drain.active {
+		if n.drain.done(n) || n.now.Mono >= n.drain.until {
 			n.exit(false, "stopped")
 		}
-		out.Deadline = min(out.Deadline, n.drainUntil)
+		out.Deadline = min(out.Deadline, n.drain.until)
 	}
 
 	// Repairs count the requests of the store, so they come before all others.
@@ -266,9 +270,8 @@ func (n *Node) endTurn() {
 	n.disk.Submit(n.now.Mono, out.Disk)
 	out.Deadline = min(out.Deadline, repairsDue, n.disk.Deadline(n.now.Mono))
 	if fault.On("effects_next_turn") {
-		n.delayEffects()
+		n.planted.delayEffects(n)
 	}
-	n.out = nil
 }
 
 // exit ends the node. After a failure it drops the effects of the turn: they

@@ -5,18 +5,26 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
 )
+
+// planted is the state of planted bugs. It stays empty in production.
+type planted struct {
+	early   *op.Builder
+	delayed []net.Request
+}
 
 // applyEarly is the planted bug apply_before_commit, for tests of the
 // simulator: it applies and answers in this turn what the last turn gave to the
 // journal, whether it is synced or not.
-func (n *Node) applyEarly() {
-	b := n.early
+func (p *planted) applyEarly(n *Node) {
+	b := p.early
 	if b == nil {
 		return
 	}
-	n.early = nil
+	p.early = nil
 	for i := range b.Entries() {
 		e := b.Entry(i)
 		n.apply(&e)
@@ -29,20 +37,20 @@ const dawdleTime = 3 * clock.Second
 
 // dawdles reports whether the planted bug start_dawdles keeps the node from
 // beginning its epoch.
-func (n *Node) dawdles() bool {
+func (p *planted) dawdles(n *Node) bool {
 	return fault.On("start_dawdles") && n.phase == host.Following && n.now.Mono < n.startedAt.Mono.Add(dawdleTime)
 }
 
 // delayEffects is the planted bug effects_next_turn: what a turn sends leaves
 // with the next one, which comes at once.
-func (n *Node) delayEffects() {
+func (p *planted) delayEffects(n *Node) {
 	now := n.out.Net
-	n.out.Net, n.delayed = n.delayed, nil
+	n.out.Net, p.delayed = p.delayed, nil
 	for _, r := range now {
 		r.Data = slices.Clone(r.Data)
-		n.delayed = append(n.delayed, r)
+		p.delayed = append(p.delayed, r)
 	}
-	if len(n.delayed) > 0 {
+	if len(p.delayed) > 0 {
 		n.out.Deadline = n.now.Mono
 	}
 }

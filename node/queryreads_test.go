@@ -28,7 +28,7 @@ func TestTailsLeaveFewReads(t *testing.T) {
 	for range 3 {
 		h.mustAsk(tail)
 	}
-	h.node.observeLatency(op.TopicID(topic), partitions-1, 1, 1)
+	h.node.meters.observeLatency(h.node, op.TopicID(topic), partitions-1, 1, 1)
 	h.pass(10 * clock.Second)
 	read := 0
 	for part := range op.PartitionID(partitions) {

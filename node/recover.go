@@ -8,30 +8,37 @@ import (
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
-// onRecoveryEvent processes the events of a start, in this order: the
+// recovery is the progress of a start.
+type recovery struct {
+	committed op.Number // up to which it applies the journal
+	replayed  int       // entries that it has applied
+}
+
+// onEvent processes the events of a start, in this order: the
 // checkpoint is loaded piece by piece, the journal entries above it are
 // applied, and then the node campaigns for an epoch of its own.
-func (n *Node) onRecoveryEvent(ev *store.Event) {
+func (r *recovery) onEvent(n *Node, ev *store.Event) {
 	switch ev.Kind {
 	case store.EventEmptyDir:
 		n.cluster.Bootstrap(ev)
 	case store.EventMetadataSnapshot:
-		n.checkLoaded(n.machine.LoadMetadata(ev.Data), "metadata snapshot")
+		r.checkLoaded(n, n.machine.LoadMetadata(ev.Data), "metadata snapshot")
 	case store.EventMetadataOp:
-		n.loadMetadataOp(ev)
+		r.loadMetadataOp(n, ev)
 	case store.EventLogCheckpoint:
-		n.checkLoaded(n.machine.LoadLogPiece(ev.Data), "log checkpoint")
+		r.checkLoaded(n, n.machine.LoadLogPiece(ev.Data), "log checkpoint")
 	case store.EventCursorCheckpoint:
-		n.checkLoaded(n.machine.LoadCursorPiece(ev.Data), "ledger checkpoint")
+		r.checkLoaded(n, n.machine.LoadCursorPiece(ev.Data), "ledger checkpoint")
 	case store.EventCheckpointLoaded:
-		n.checkLoaded(n.machine.FinishLoad(), "checkpoint")
+		r.checkLoaded(n, n.machine.FinishLoad(), "checkpoint")
 		n.store.SetLogVersion(n.view.Settings().Version)
 		n.appliedHeader = op.Header{Number: ev.Number, Epoch: ev.Epoch, LogTime: ev.LogTime}
-		n.appliedHash, n.committed = ev.Hash, ev.Commit
+		n.appliedHash = ev.Hash
+		r.committed = ev.Commit
 	case store.EventEntry:
-		n.replay(&ev.Entry)
+		r.replay(n, &ev.Entry)
 	case store.EventRecovered:
-		n.onRecovered(ev)
+		r.onRecovered(n, ev)
 	case store.EventTornTail:
 		n.config.Coverage.Reach("node.torn_tail")
 		n.logf(LevelWarn, "removed an unsynced end from the journal: %s offset %d (%s); nothing in it was acknowledged", ev.Path, ev.Offset, ev.What)
@@ -50,19 +57,19 @@ func (n *Node) onRecoveryEvent(ev *store.Event) {
 
 // checkLoaded ends the node when a part of the checkpoint cannot be loaded. Its
 // checksum was valid, so another version of the program wrote it.
-func (n *Node) checkLoaded(err error, what string) {
+func (r *recovery) checkLoaded(n *Node, err error, what string) {
 	if err != nil && n.phase != host.Ended {
 		n.exit(true, "the "+what+" cannot be loaded: "+err.Error())
 	}
 }
 
-func (n *Node) loadMetadataOp(ev *store.Event) {
+func (r *recovery) loadMetadataOp(n *Node, ev *store.Event) {
 	rest, err := n.op.Decode(ev.Data)
 	if err == nil && len(rest) != 0 {
 		err = op.ErrEntry
 	}
 	if err != nil {
-		n.checkLoaded(err, "metadata log")
+		r.checkLoaded(n, err, "metadata log")
 		return
 	}
 	n.machine.ApplyMetadata(&ev.Header, &n.op)
@@ -70,23 +77,23 @@ func (n *Node) loadMetadataOp(ev *store.Event) {
 
 // replay applies an entry that is known to be committed. The replica gets the
 // others: whether they are is for a leader to say.
-func (n *Node) replay(e *op.Entry) {
+func (r *recovery) replay(n *Node, e *op.Entry) {
 	if fault.On("uncommitted_replayed") {
-		n.committed = max(n.committed, e.Header.Number)
+		r.committed = max(r.committed, e.Header.Number)
 	}
-	if e.Header.Number <= n.committed {
+	if e.Header.Number <= r.committed {
 		n.apply(e)
-		n.replayed++
+		r.replayed++
 		return
 	}
-	if e.Header.Number == n.committed+1 {
+	if e.Header.Number == r.committed+1 {
 		n.replica.SetApplied(replica.Position{Number: n.appliedHeader.Number, Hash: n.appliedHash}, &n.appliedHeader)
 	}
 	n.replica.Restore(e)
 }
 
 // onRecovered begins to take part in the replicated log.
-func (n *Node) onRecovered(ev *store.Event) {
+func (r *recovery) onRecovered(n *Node, ev *store.Event) {
 	if ev.Carried > 0 {
 		n.config.Coverage.Reach("node.tail_carried")
 	}
@@ -99,10 +106,17 @@ func (n *Node) onRecovered(ev *store.Event) {
 	if n.view.HasRemoved() { // the last life may have ended before its wipe
 		n.store.WipeJournal()
 	}
-	n.warnOfPause()
-	n.recoverDowntime()
-	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, n.replayed)
+	r.warnOfPause(n)
+	n.downtime.load(n)
+	n.logf(LevelInfo, "recovered: last op %d, entries replayed: %d", ev.Number, r.replayed)
 	n.cluster.Join(ev)
+}
+
+// warnOfPause says at each start that the disk may fill.
+func (r *recovery) warnOfPause(n *Node) {
+	if by := n.config.RetentionPausedBy; by != "" {
+		n.logf(LevelWarn, "retention is paused, so nothing is removed while this node leads: to resume it, remove %s and restart", by)
+	}
 }
 
 const epochsUsedUp = "all leader epochs are used up: this data directory can still be read, but no longer served"

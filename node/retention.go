@@ -12,7 +12,7 @@ type retentionHost struct{ n *Node }
 
 func (h retentionHost) Accepts() bool {
 	n := h.n
-	return n.config.RetentionPausedBy == "" && n.Accepts() && !n.stopping && n.view.Settings().Version >= format.VersionOperable
+	return n.config.RetentionPausedBy == "" && n.Accepts() && !n.drain.active && n.view.Settings().Version >= format.VersionOperable
 }
 
 func (h retentionHost) Store() retention.Store { return h.n.store }
@@ -41,11 +41,4 @@ func (h retentionHost) Propose(o *op.Op) bool {
 	default:
 	}
 	return broker(h).Propose(o, noRef) == wire.CodeOK
-}
-
-// warnOfPause says at each start that the disk may fill.
-func (n *Node) warnOfPause() {
-	if by := n.config.RetentionPausedBy; by != "" {
-		n.logf(LevelWarn, "retention is paused, so nothing is removed while this node leads: to resume it, remove %s and restart", by)
-	}
 }

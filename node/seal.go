@@ -28,35 +28,25 @@ type sealedPartition struct {
 	part  op.PartitionID
 }
 
-// sealNearFullDisk is called when an op of this leader was applied. After a
+// onApplied is called when an op of this leader was applied. After a
 // record it ends the segment, if that is large for the room that is left.
-func (n *Node) sealNearFullDisk() {
+func (s sealing) onApplied(n *Node) {
 	if n.op.Kind == op.KindTrim && n.op.Cause == op.CauseSeal {
-		delete(n.sealing, sealedPartition{n.op.Topic, n.op.Partition})
+		delete(s, sealedPartition{n.op.Topic, n.op.Partition})
 	}
 	a, settings := &n.result.Append, n.view.Settings()
-	if !a.Present || n.stopping || settings.Version < format.VersionOperable {
+	if !a.Present || n.drain.active || settings.Version < format.VersionOperable {
 		return
 	}
-	limit := max(n.roomForPublishes()/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare, sealBytesMin)
+	limit := max(n.space.roomForPublishes(n)/sealRoomShare, int64(settings.SegmentMaxBytes)/sealSizeShare, sealBytesMin)
 	key := sealedPartition{a.Topic, a.Partition}
-	if limit >= int64(settings.SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || n.sealing[key] {
+	if limit >= int64(settings.SegmentMaxBytes) || n.store.ActiveBytes(a.Topic, a.Partition) < limit || s[key] {
 		return
 	}
 	// A Trim up to sequence 0 removes nothing. If it is refused, the next
 	// record tries again.
 	if (broker{n}).Propose(&op.Op{Kind: op.KindTrim, Cause: op.CauseSeal, Topic: a.Topic, Partition: a.Partition}, noRef) == wire.CodeOK {
 		n.config.Coverage.Reach("node.sealed_early")
-		n.sealing[key] = true
+		s[key] = true
 	}
-}
-
-// roomForPublishes returns about how many bytes of publishes this node still
-// accepts. In a cluster they need room on one follower, too.
-func (n *Node) roomForPublishes() int64 {
-	own := max(0, n.space.free-n.space.reserve)
-	if n.space.total == 0 { // the disk has not answered yet
-		own = n.store.Room()
-	}
-	return min(own, n.cluster.FollowerRoom())
 }

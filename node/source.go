@@ -46,7 +46,7 @@ func (s source) Broker() inspect.BrokerInfo {
 		NodeID:       n.config.Store.NodeID,
 		Version:      n.config.Version,
 		Serving:      n.phase == host.Serving,
-		Stopping:     n.stopping,
+		Stopping:     n.drain.active,
 		Uptime:       n.now.Mono.Sub(n.startedAt.Mono),
 		Connections:  n.sessions.Connections(),
 		LeaderEpoch:  uint32(n.replica.Epoch()),

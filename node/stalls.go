@@ -1,0 +1,68 @@
+package node
+
+import (
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+)
+
+// stalls logs the writes that wait for space or a file descriptor.
+type stalls struct {
+	journal, files host.Throttle
+	logged         bool // the log says that the journal waits
+}
+
+// journalWaits notes that the journal cannot be written, and logs why if that
+// is due.
+func (s *stalls) journalWaits(n *Node, format string, args ...any) {
+	n.stalled = true
+	if s.journal.Due(n.now.Mono) {
+		s.logged = true
+		n.logf(LevelError, format, args...)
+	}
+}
+
+// journalMoves ends the wait for the journal: a write was synced.
+func (s *stalls) journalMoves(n *Node) {
+	n.stalled = false
+	if s.logged {
+		s.logged = false
+		s.journal.Ended(n.now.Mono)
+		n.logf(LevelInfo, "the journal is written again")
+	}
+}
+
+// warnOfFile logs trouble with other work on files, if that is due.
+func (s *stalls) warnOfFile(n *Node, format string, args ...any) {
+	if s.files.Due(n.now.Mono) {
+		n.logf(LevelWarn, format, args...)
+	}
+}
+
+// shortageOf says in words what a stalled write waits for.
+func shortageOf(e disk.Errno) string {
+	if e == disk.ErrTooManyFiles {
+		return "no file descriptor is left"
+	}
+	return "the disk is full"
+}
+
+// remedyOf says in words how the operator ends the shortage.
+func remedyOf(e disk.Errno) string {
+	if e == disk.ErrTooManyFiles {
+		return "raise the limit of open files"
+	}
+	return "free some disk space"
+}
+
+// remedyOfFailure says what an operator does about a request that has ended the
+// node.
+func remedyOfFailure(e disk.Errno) string {
+	switch e {
+	case disk.ErrExist, disk.ErrInvalid, disk.ErrNotRegular:
+		return "look for a file in the place of a directory on that path, or the reverse, and move it away"
+	case disk.ErrNoSpace:
+		return remedyOf(e)
+	default:
+		return "check the disk"
+	}
+}
