@@ -53,6 +53,7 @@ func composedMarks() map[string][]string {
 		`"sim." + j.kind + "_cut_off"`:             each("sim.*_cut_off", "redrive", "purge", "reset_group", "delete_group"),
 		`"sim.set_" + s.String()`:                  each("sim.set_*", settings...),
 		`"sim.kept_" + s.String()`:                 each("sim.kept_*", settings...),
+		`unfitState`:                               each("node.*_leader_hands_over", "full", "damaged", "slow", "hung"),
 		`what + "_stalled"`:                        each("node.*_stalled", "journal", "segment_or_checkpoint"),
 		`what + "_without_descriptor"`:             each("node.*_without_descriptor", "journal", "segment_or_checkpoint"),
 		`"checkpoint." + n.op.Kind.String()`: each("checkpoint.*", "publish", "deliver", "ack", "nack", "dead_letter", "defer", "join", "leave",

@@ -110,7 +110,7 @@ func (f *fitness) handOverIfUnfit(c *trio) {
 	if c.node.Phase() != host.Serving {
 		f.handoverAt = 0
 	}
-	why, state := f.unfit(c)
+	why, unfitState := f.unfit(c)
 	if why == "" || c.handover.active || c.node.Now() < f.handoverAt {
 		return
 	}
@@ -126,7 +126,7 @@ func (f *fitness) handOverIfUnfit(c *trio) {
 		}
 	}
 	if best != 0 && c.handover.begin(c, best) {
-		c.node.Coverage().Reach(state)
+		c.node.Coverage().Reach(unfitState)
 		c.node.Logf(host.Warn, "%s: node %d is to lead", why, best)
 		f.handoverAt = c.node.Now().Add(unfitHandoverEvery)
 	}
