@@ -39,8 +39,15 @@ func (d *downtime) load(n *Node) {
 
 // measure is called before entries are appended. h is the last of them.
 func (d *downtime) measure(n *Node, h *op.Header) {
-	origin := monoMillis(n.now) - int64(h.LogTime)
-	if n.replica.Leads() && h.Epoch == n.replica.Epoch() && h.Epoch != d.epoch {
+	logTime := h.LogTime
+	own := n.replica.Leads() && h.Epoch == n.replica.Epoch()
+	if own {
+		// The entry may have waited for a slow or full disk since it was
+		// sealed. Log time ran meanwhile.
+		logTime = n.replica.LogTime(n.now.Mono)
+	}
+	origin := monoMillis(n.now)-int64(logTime)
+	if own && h.Epoch != d.epoch {
 		d.epoch = h.Epoch
 		d.millis = 0
 		if d.known {
@@ -50,7 +57,7 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 	d.known = true
 	d.origin = origin
 	if n.view.Settings().Version >= format.VersionFourth {
-		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(h.LogTime))))
+		n.store.SetOrigin(uint64(max(0, int64(n.now.Wall)-int64(logTime))))
 	}
 }
 
