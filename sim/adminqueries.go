@@ -52,12 +52,11 @@ func (q *adminQueries) ask(r *prng.Rand) {
 	q.open = append(q.open, openQuery{n.query(query), query.Bytes})
 }
 
-// takeAnswer checks an answer. It reports whether it was for one of these
-// queries.
-func (q *adminQueries) takeAnswer(a *inspect.Answer) bool {
+// takeAnswer checks an answer, if it is for one of these queries.
+func (q *adminQueries) takeAnswer(a *inspect.Answer) {
 	i := slices.IndexFunc(q.open, func(o openQuery) bool { return o.id == a.ID })
 	if i < 0 {
-		return false
+		return
 	}
 	bytesMax := q.open[i].bytesMax
 	q.open = slices.Delete(q.open, i, i+1)
@@ -67,7 +66,6 @@ func (q *adminQueries) takeAnswer(a *inspect.Answer) bool {
 	if a.TooLarge {
 		q.w.coverage.Reach("sim.answer_too_large")
 	}
-	return true
 }
 
 // answerBytes returns how much memory an answer holds at least.

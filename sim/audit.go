@@ -11,6 +11,7 @@ import (
 // answer with the node's shadow. An answer counts if no op was applied between
 // it and its question: then there is only one right number.
 type audit struct {
+	blindCheck
 	w    *world
 	on   bool                // the knob
 	open map[uint64]question // by the id of the query
@@ -35,15 +36,15 @@ func (a *audit) ask(n *simNode) {
 	n.wantTurn()
 }
 
-// takeAnswer judges an answer. It reports whether it was for the audit.
-func (a *audit) takeAnswer(n *simNode, answer *inspect.Answer) bool {
+// answered judges an answer that is for the audit.
+func (a *audit) answered(n *simNode, answer *inspect.Answer) {
 	q, ok := a.open[answer.ID]
 	delete(a.open, answer.ID)
 	if !ok || a.w.excused(PropertyNumbers, "an answer equals the model",
 		when(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
 		when(q.ops != n.shadow.ops, "an op was applied meanwhile"),
 	) {
-		return ok
+		return
 	}
 	a.w.coverage.Reach("sim.audited")
 	g := q.group
@@ -70,7 +71,6 @@ func (a *audit) takeAnswer(n *simNode, answer *inspect.Answer) bool {
 		}
 		a.checkTopic(&n.shadow, g, &s.Topics[0])
 	}
-	return true
 }
 
 func (a *audit) compare(g *shadowGroup, what string, got, want uint64) {

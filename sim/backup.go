@@ -31,7 +31,10 @@ var (
 )
 
 // backups are all that a run has begun.
-type backups []*backupRun
+type backups struct {
+	blindCheck
+	runs []*backupRun
+}
 
 // backupRun asks a node what `mortarmq backup` asks through the admin port.
 // catchup.Walk blocks, so it is a coroutine: it runs inside a timer of the
@@ -66,32 +69,30 @@ func (w *world) startBackup(e *plan.Event) {
 		began: w.now, applied: n.applied, digests: map[op.Number]any{}}
 	next, stop := iter.Pull(b.run)
 	b.resume, b.stop = func() { next() }, stop
-	w.backups = append(w.backups, b)
+	w.backups.runs = append(w.backups.runs, b)
 	b.resume()
 }
 
 // stop ends the coroutines.
 func (bs *backups) stop() {
-	for _, b := range *bs {
+	for _, b := range bs.runs {
 		b.stop()
 	}
 }
 
-// takeAnswer reports whether an answer of a node is for a backup.
-func (bs backups) takeAnswer(a *inspect.Answer) bool {
-	for _, b := range bs {
+// answered gives an answer to the backup that waits for it.
+func (bs *backups) answered(_ *simNode, a *inspect.Answer) {
+	for _, b := range bs.runs {
 		if b.query == a.ID {
 			b.query, b.answer = 0, *a
-			return true
 		}
 	}
-	return false
 }
 
 // afterTurn notes the states of which a backup's checkpoint may be, and
 // that its pin may keep files.
-func (bs backups) afterTurn(n *simNode) {
-	for _, b := range bs {
+func (bs *backups) afterTurn(n *simNode) {
+	for _, b := range bs.runs {
 		if b.node == n && !b.over() {
 			n.shadow.onPinned()
 		}
@@ -235,14 +236,14 @@ func (b *backupRun) overtaken() bool {
 // awaitBackups waits until all backups have ended, and no node keeps a file for
 // one. It reports false when the run has ended.
 func (w *world) awaitBackups() bool {
-	for _, b := range w.backups {
+	for _, b := range w.backups.runs {
 		if !w.runUntil(w.now.Add(backupMax), b.over) {
 			w.failStuck("a backup gets no answer")
 			return false
 		}
 	}
 	end := w.now.Add(clock.Minute) // a copy to another node may have the same pin
-	for _, b := range w.backups {
+	for _, b := range w.backups.runs {
 		for !w.stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && b.overtaken() {
 			if w.excused(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
 				break

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -12,15 +13,15 @@ import (
 // dropWatch checks a node of a cluster that drops its data to make room: both
 // other nodes must vote, and have every committed entry that it gives up.
 type dropWatch struct {
+	blindCheck
 	applied op.Number     // the most since its disk was empty
 	flushed op.Number     // likewise, that it has reported as a voter
 	wipedAt clock.Instant // 0: never
 	dropped bool          // and it does not vote again yet
 }
 
-// watchDrop runs before the disk requests of a turn are submitted.
-func (n *simNode) watchDrop(reqs []disk.Request) {
-	d := &n.drop
+// beforeEffects looks for the write with which the node drops its data.
+func (d *dropWatch) beforeEffects(n *simNode, _ []net.Request, reqs []disk.Request) {
 	if n.process.Votes() {
 		d.dropped = false
 	}
@@ -31,7 +32,7 @@ func (n *simNode) watchDrop(reqs []disk.Request) {
 	}
 	for i := range reqs {
 		if s, ok := writtenSuperblock(&reqs[i]); ok && s.Dropped && !d.dropped && n.slot != twinSlot {
-			n.checkDrop(&s)
+			d.checkDrop(n, &s)
 			*d = dropWatch{wipedAt: d.wipedAt, dropped: true}
 		}
 	}
@@ -45,10 +46,10 @@ func writtenSuperblock(r *disk.Request) (s format.Superblock, ok bool) {
 	return s, err == nil
 }
 
-func (n *simNode) checkDrop(s *format.Superblock) {
+func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	w := n.w
 	committed := op.Number(len(w.replicas.log) - 1)
-	givenUp := min(committed, max(n.drop.applied, w.promises.nodes[n.slot].flushed))
+	givenUp := min(committed, max(d.applied, w.promises.nodes[n.slot].flushed))
 	if !s.Learner {
 		w.fail(PropertyPromise, "%s drops its log, and stays a voter", n.net.Name())
 	}
@@ -57,7 +58,7 @@ func (n *simNode) checkDrop(s *format.Superblock) {
 	}
 	for _, other := range w.nodes {
 		if other == n || w.excused(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
-			when(other.swapped, "the disks are swapped"), when(other.wipedUnnoticed(n), "a disk was just wiped"),
+			when(other.swapped, "the disks are swapped"), when(wipedUnnoticed(other, n), "a disk was just wiped"),
 		) {
 			continue
 		}
@@ -68,9 +69,9 @@ func (n *simNode) checkDrop(s *format.Superblock) {
 }
 
 // wipedUnnoticed reports whether the permit of a node may be older than the
-// loss of this node's disk. It was lost a moment ago, or a fault may have held
+// loss of the disk of n. It was lost a moment ago, or a fault may have held
 // the leader or the permit up.
-func (n *simNode) wipedUnnoticed(permitted *simNode) bool {
+func wipedUnnoticed(n, permitted *simNode) bool {
 	at := n.drop.wipedAt
 	return at != 0 && (n.w.now.Sub(at) < troubleEchoes || slices.ContainsFunc(n.w.nodes, func(other *simNode) bool {
 		if other == permitted {

@@ -10,21 +10,26 @@ import (
 // failedSyncs are the open files whose sync a process has seen fail. The kernel
 // has forgotten what that was to write, so another sync would succeed without
 // it. The loss would show only if the power failed before the next start.
-type failedSyncs []disk.Handle
+type failedSyncs struct {
+	blindCheck
+	files []disk.Handle
+}
 
-// check reads the completions of a turn that the node has survived, and its
-// requests.
-func (f *failedSyncs) check(n *simNode, reqs []disk.Request) {
+func (f *failedSyncs) started(*simNode) { f.files = nil }
+
+// afterTurn reads the completions of the turn, and its requests.
+func (f *failedSyncs) afterTurn(n *simNode) {
+	reqs := n.out.Disk
 	for i := range n.inputs {
 		if c := &n.inputs[i].Disk; c.Kind == disk.KindSync && inflight.IsFailedSync(c.Kind, c.Err) {
-			*f = append(*f, c.Handle)
+			f.files = append(f.files, c.Handle)
 		}
 	}
-	for i := 0; i < len(reqs) && len(*f) > 0; i++ {
+	for i := 0; i < len(reqs) && len(f.files) > 0; i++ {
 		switch r := &reqs[i]; {
-		case !slices.Contains(*f, r.Handle):
+		case !slices.Contains(f.files, r.Handle):
 		case r.Kind == disk.KindClose, r.Kind == disk.KindTruncate && r.Offset == 0: // all is written anew
-			*f = slices.DeleteFunc(*f, func(h disk.Handle) bool { return h == r.Handle })
+			f.files = slices.DeleteFunc(f.files, func(h disk.Handle) bool { return h == r.Handle })
 		case r.Kind == disk.KindSync:
 			n.w.fail(PropertyDurable, "%s repeats what has failed: %s", n.net.Name(), n.disk.Describe(r))
 		}

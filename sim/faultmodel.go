@@ -4,8 +4,12 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/store/inflight"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -28,6 +32,7 @@ import (
 // the damage that it names. Only if it ends does it get an empty disk. A loss
 // is excused only if another node was in trouble at the same time.
 type faultModel struct {
+	blindCheck
 	w *world
 
 	// What has happened.
@@ -128,6 +133,13 @@ func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
 	return false
 }
 
+// beforeEffects reads the log lines of a turn.
+func (m *faultModel) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
+	for i := range n.out.Logs {
+		m.onLog(n, &n.out.Logs[i])
+	}
+}
+
 // onLog checks that the node names damage only where a fault did some, and
 // blames a peer only if a disk has lost what it had promised.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
@@ -200,4 +212,37 @@ func (m *faultModel) unexcused(found []checker.Finding) []checker.Finding {
 	return slices.DeleteFunc(found, func(f checker.Finding) bool {
 		return f.Property != checker.PropertyCounters && m.w.excused(f.Property, "a finding counts", m.ifLoss())
 	})
+}
+
+// beforeTurn reads the completions of the disk, also those that wait for a
+// later turn.
+func (m *faultModel) beforeTurn(n *simNode, _ clock.Reading) {
+	for i := range n.inputs {
+		m.checkSpace(n, &n.inputs[i].Disk)
+	}
+	for i := range n.completions {
+		m.checkSpace(n, &n.completions[i])
+	}
+}
+
+// checkSpace checks that the node does not fill the disk by itself: it refuses
+// publishes while there is room for everything else. A follower cannot refuse
+// what the other two have room for, and a copy may not fit beside a node's own
+// files (cluster.md, "Full disks").
+func (m *faultModel) checkSpace(n *simNode, c *disk.Completion) {
+	if c.Err != disk.ErrNoSpace {
+		return
+	}
+	if inflight.IsFailedSync(c.Kind, c.Err) { // only a fault does that
+		n.syncLackedSpace = true
+		return
+	}
+	byPeers := !m.diskFilled && m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0)
+	if byPeers {
+		m.w.coverage.Reach("sim.disk_filled_by_peers")
+		m.diskFilled = true
+	}
+	if !m.w.excused(PropertyAvailability, "no request lacks space", when(m.diskFilled, "somebody else has filled the disk")) {
+		m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
+	}
 }

@@ -156,7 +156,7 @@ func (n *simNode) injectWallStep(e *plan.Event) {
 	n.clock.StepWall(e.Span("by").Millis())
 	n.wallSteps.add(e.Span("by"))
 	if n.process != nil && !n.process.Ready() { // it may not have read its journal yet
-		n.wallSteps.onStart(n.w)
+		n.wallSteps.started(n)
 	}
 }
 

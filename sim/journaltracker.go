@@ -22,6 +22,8 @@ type journalTracker struct {
 	files []openFile
 	// writes are the writes that were not seen to be durable yet, in order.
 	writes queue.FIFO[journalWrite]
+	// submitted are those of the last turn.
+	submitted []journalWrite
 	// claims are recent writes: each says up to which op the journal is
 	// durable.
 	claims []durableClaim
@@ -125,6 +127,7 @@ func (t *journalTracker) collect() {
 
 // observe reads the requests that the node submits to the disk.
 func (t *journalTracker) observe(reqs []disk.Request) {
+	t.submitted = t.submitted[:0]
 	for i := range reqs {
 		r := &reqs[i]
 		switch r.Kind {
@@ -191,9 +194,7 @@ func (t *journalTracker) readWrites(path string, seed uint32, r *disk.Request) {
 		jw := journalWrite{writtenBytes: written, last: w.First + op.Number(w.Entries) - 1}
 		t.readEntries(&jw, buf[op.WritePrefix:w.Bytes], seed)
 		t.writes.Push(jw)
-		if !t.node.w.clustered() {
-			t.node.late.applied.onWrite(t.node.late.turn, jw.last, jw.bytes)
-		}
+		t.submitted = append(t.submitted, jw)
 		next := (int(w.Bytes) + format.JournalBlock - 1) / format.JournalBlock * format.JournalBlock
 		buf = buf[min(next, len(buf)):]
 	}
@@ -208,8 +209,12 @@ func (t *journalTracker) readEntries(jw *journalWrite, b []byte, seed uint32) {
 		}
 		e := op.Entry{Header: h, Raw: b[op.FramePrefix:format.FrameOverhead], Body: b[format.FrameOverhead:size]}
 		t.showEntry(&e, &jw.writtenBytes)
-		if w := t.node.w; w.clustered() {
-			jw.entries = append(jw.entries, w.replicas.onWritten(&e))
+		if n := t.node; n.w.clustered() {
+			hash := e.Hash()
+			jw.entries = append(jw.entries, hash)
+			for _, c := range n.checks {
+				c.entryWritten(&e, hash)
+			}
 		}
 		_ = e.Each(&t.op, func(int) error {
 			if o := &t.op; o.Kind == op.KindPublish {

@@ -6,6 +6,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -18,6 +21,7 @@ const (
 // judge checks the node while the world runs. What it checks it does not ask
 // the node: whether bytes are durable is the answer of the disk model.
 type judge struct {
+	blindCheck
 	w            *world
 	findings     []checker.Finding
 	noted        []checker.Finding // see world.note
@@ -40,9 +44,9 @@ func (j *judge) fail(property, what string) {
 	j.w.stopped = true
 }
 
-// checkDurable runs before the effects of a turn are carried out. They may
-// acknowledge any op that was applied, so all of those must be durable.
-func (j *judge) checkDurable(n *simNode) {
+// beforeEffects checks that all applied ops are durable: the effects may
+// acknowledge any of them.
+func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	if !n.serving() {
 		return
 	}
@@ -139,11 +143,10 @@ func (j *judge) sample() {
 	}
 }
 
-// beforeCrash keeps the state that the next serving incarnation must come back
-// to. An incarnation that never served leaves the one that is kept. In a
-// cluster replicaWatch compares states.
-func (j *judge) beforeCrash(n *simNode) {
-	n.journal.recordDurable()
+// ending keeps the state that the next serving incarnation must come back to.
+// An incarnation that never served leaves the one that is kept. In a cluster
+// replicaWatch compares states.
+func (j *judge) ending(n *simNode, _ *node.Exit) {
 	if n.process == nil || !n.served || j.w.clustered() {
 		return
 	}

@@ -177,8 +177,8 @@ func (l *lateWatch) observeRequest(c *lateConn, r *net.Request) {
 	}
 }
 
-// onSent reads a frame that the node sends.
-func (l *lateWatch) onSent(id net.ConnID, f wire.Frame) {
+// frameSent reads a frame that the node sends.
+func (l *lateWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 	c := l.conn(id)
 	if c == nil {
 		return

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -59,8 +60,11 @@ func (l *lateWatch) checkClose(c *lateConn) {
 	}
 }
 
-// checkExit runs when the node has stopped as it was asked to.
-func (l *lateWatch) checkExit() {
+// ending checks a node that has stopped as it was asked to.
+func (l *lateWatch) ending(_ *simNode, exit *node.Exit) {
+	if exit == nil || exit.Failed {
+		return
+	}
 	for _, c := range l.conns {
 		l.checkClose(c)
 	}

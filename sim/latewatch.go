@@ -33,6 +33,7 @@ import (
 // disk does not tell when an op is applied, so the node is asked whether any is
 // pending. replicaWatch checks how long it takes until a node serves.
 type lateWatch struct {
+	blindCheck
 	w       *world
 	node    *simNode
 	conns   []*lateConn // in the order in which they were opened
@@ -80,8 +81,8 @@ const slowReads = 100 * clock.Millisecond
 // longAgo is before every instant that matters.
 const longAgo = -clock.Instant(clock.Hour)
 
-// reset begins with another incarnation.
-func (l *lateWatch) reset() {
+// started begins with another incarnation.
+func (l *lateWatch) started(*simNode) {
 	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, diskReadAt: longAgo, slowReadAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
 }
 
@@ -89,8 +90,9 @@ func (l *lateWatch) fail(format string, args ...any) {
 	l.w.fail(PropertyLate, format, args...)
 }
 
-// beginTurn reads what a turn is given.
-func (l *lateWatch) beginTurn(now clock.Reading, in []node.Input) {
+// beforeTurn reads what a turn is given.
+func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
+	in := n.inputs
 	gap := now.Mono.Sub(l.mono)
 	switch {
 	case l.turn == 0 || l.paused:
@@ -152,9 +154,8 @@ func (l *lateWatch) ifScarce() excuse {
 // With less it may wait although no request has failed.
 const enoughSpace = 32 << 20
 
-// endTurn runs when the effects of a turn are carried out.
-func (l *lateWatch) endTurn() {
-	n := l.node
+// afterTurn looks for what is late.
+func (l *lateWatch) afterTurn(n *simNode) {
 	l.idle = n.disk.Idle() && len(n.completions) == 0
 	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
 	if !l.w.clustered() {
@@ -255,8 +256,8 @@ func (a *appliedTurns) endTurn(turn int, idle bool) {
 	}
 }
 
-// beginEffects runs before the requests of a turn are observed.
-func (l *lateWatch) beginEffects() {
+// beforeEffects notes what the turn has applied, and what it writes.
+func (l *lateWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	l.w.delays.onTurn(l.node.process.Machine().View())
 	number := l.node.process.Applied()
 	if number != l.applied.number {
@@ -265,11 +266,16 @@ func (l *lateWatch) beginEffects() {
 	// The next batch may be closed as soon as this one begins to be applied.
 	l.applied.onApplied(l.applyTurn, number)
 	l.applying = l.node.process.Work().Full(work.Apply)
+	if !l.w.clustered() {
+		for _, w := range n.journal.submitted {
+			l.applied.onWrite(l.turn, w.last, w.bytes)
+		}
+	}
 }
 
-// observeRequests reads what a turn asks of the disk and of the network. What
-// it sends is passed to onSent.
-func (l *lateWatch) observeRequests(reqs []net.Request, disks []disk.Request) {
+// afterEffects reads what a turn asks of the disk and of the network. A close
+// counts only now, behind the answers of the same turn.
+func (l *lateWatch) afterEffects(_ *simNode, reqs []net.Request, disks []disk.Request) {
 	for i := range disks {
 		if readWaitsFor(disks[i].Lane, disks[i].Kind) {
 			l.reads++

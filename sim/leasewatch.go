@@ -15,6 +15,7 @@ import (
 // the broker's due times are based, runs with it and stands still while the
 // node is down.
 type leaseWatch struct {
+	blindCheck
 	w *world
 
 	last  map[ownedMessage]uint64 // the delivery that was sent last to the message's owner
@@ -80,33 +81,14 @@ func newLeaseWatch(w *world) leaseWatch {
 	}
 }
 
-// observeSent reads what a turn of the node sends.
-func (l *leaseWatch) observeSent(n *simNode, reqs []net.Request) {
-	for i := range reqs {
-		r := &reqs[i]
-		reader := n.clients[r.Conn]
-		if r.Kind != net.RequestSend || reader == nil {
-			continue
-		}
-		reader.Feed(r.Data)
-		for {
-			f, ok, err := reader.Next()
-			if err != nil {
-				l.w.fail(PropertyProtocol, "the node sends bytes that are not a frame: %v", err)
-				return
-			}
-			if !ok {
-				break
-			}
-			switch f.Op {
-			case wire.OpMsg:
-				l.observeMsg(n, r.Conn, f.Payload)
-			case wire.OpNotice:
-				l.observeNotice(n, f.Payload)
-			default:
-			}
-			n.late.onSent(r.Conn, f)
-		}
+// frameSent reads deliveries and notices.
+func (l *leaseWatch) frameSent(n *simNode, conn net.ConnID, f wire.Frame) {
+	switch f.Op {
+	case wire.OpMsg:
+		l.observeMsg(n, conn, f.Payload)
+	case wire.OpNotice:
+		l.observeNotice(n, f.Payload)
+	default:
 	}
 }
 

@@ -39,6 +39,7 @@ func (n *simNode) config() node.Config {
 		Version:     "sim",
 		DrainMax:    drainMax,
 		Coverage:    w.coverage,
+		OnApplied:   n.onApplied,
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{
@@ -82,9 +83,10 @@ func (n *simNode) config() node.Config {
 	if w.plan.Knob("authenticate") != 0 {
 		c.Session.TokenDigests = [][32]byte{tokenDigest}
 	}
-	w.retained.configure(n, &c)
+	if w.retained != nil {
+		c.Retention = w.retained.rules.broker
+	}
 	n.configureLimits(&c)
-	n.shadow.configure(n, &c)
 	c.NewClusterID = w.clusterID
 	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
 	if w.clustered() {

@@ -143,8 +143,16 @@ func (n *simNode) crash(c crash) {
 		return
 	}
 	n.w.record("crash "+c.why, uint64(c.kind))
-	n.w.judge.beforeCrash(n)
+	n.beforeEnd(nil)
 	n.endIncarnation(c)
+}
+
+// beforeEnd gives the checks a last look at the process.
+func (n *simNode) beforeEnd(exit *node.Exit) {
+	n.journal.recordDurable()
+	for _, c := range n.checks {
+		c.ending(n, exit)
+	}
 }
 
 // endIncarnation takes the process away and schedules the next start.
@@ -188,9 +196,8 @@ func (n *simNode) onExit(e *node.Exit) {
 		failed = 1
 	}
 	n.w.record("exit "+e.Reason, failed)
-	n.w.judge.beforeCrash(n)
+	n.beforeEnd(e)
 	if !e.Failed {
-		n.late.checkExit()
 		n.endIncarnation(crash{kind: simdisk.Kill, down: n.crashes.last.down, why: "stop"})
 		return
 	}

@@ -241,19 +241,17 @@ func (o *operator) recordBreaks(j *job, next []uint64) {
 	}
 }
 
-// takeAnswer handles an answer of the node. It reports whether it was for a
-// job.
-func (o *operator) takeAnswer(a *inspect.Answer) bool {
+// takeAnswer handles an answer of the node, if it is for a job.
+func (o *operator) takeAnswer(a *inspect.Answer) {
 	for _, j := range o.jobs {
 		if j.query != 0 && j.query == a.ID {
 			if j.unknown = a.Code == wire.CodeQuorumLost; !j.unknown {
 				j.query = 0
 				o.onAnswer(j, a)
 			}
-			return true
+			return
 		}
 	}
-	return false
 }
 
 func (o *operator) onAnswer(j *job, a *inspect.Answer) {

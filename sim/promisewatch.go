@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -16,6 +17,7 @@ import (
 // the rules of cluster.md that keep acknowledged data. A broken rule loses data
 // only when several faults meet. Here it shows at once.
 type promiseWatch struct {
+	blindCheck
 	w      *world
 	epochs map[op.Epoch]*watchedEpoch
 	nodes  [twinSlot + 1]promiser
@@ -57,8 +59,8 @@ const (
 	packetReceiverAt = msgtrans.HeaderBytes + 18
 )
 
-// observeSent reads what a turn of a node sends to its peers.
-func (p *promiseWatch) observeSent(n *simNode, reqs []net.Request) {
+// beforeEffects reads what a turn of a node sends to its peers.
+func (p *promiseWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Request) {
 	p.checkLearner(n)
 	p.checkRecovered(n)
 	p.nodes[n.slot].hears.observeLinks(n, reqs)
@@ -239,8 +241,8 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 	}
 }
 
-// onStart runs when a process begins.
-func (p *promiseWatch) onStart(n *simNode) {
+// started forgets what held for the process before.
+func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
 	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}
 }

@@ -49,7 +49,11 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 	}
 	for left > 0 {
 		done, code := false, wire.CodeOK
-		w.leader.onAnswer = func(a *inspect.Answer) {
+		query := w.leader.query(inspect.Query{Kind: inspect.QueryTail, Topic: name, From: from, Max: 1000})
+		w.onAnswer = func(a *inspect.Answer) {
+			if a.ID != query {
+				return
+			}
 			done = true
 			if code = a.Code; code != wire.CodeOK {
 				return
@@ -61,7 +65,6 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 			left -= min(left, uint64(len(a.Records))+a.Removed)
 			copy(from, a.Next)
 		}
-		w.leader.query(inspect.Query{Kind: inspect.QueryTail, Topic: name, From: from, Max: 1000})
 		switch ok := w.runUntil(w.now.Add(readMax), func() bool { return done }); {
 		case w.stopped:
 			return false

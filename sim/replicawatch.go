@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -23,6 +24,7 @@ import (
 //
 // It learns the entries from what the nodes write to their journals.
 type replicaWatch struct {
+	blindCheck
 	w           *world
 	written     map[op.Hash]writtenEntry
 	log         []op.Hash // the entries that any node has applied, by number
@@ -75,12 +77,10 @@ func newReplicaWatch(w *world) replicaWatch {
 	return replicaWatch{w: w, written: map[op.Hash]writtenEntry{}, log: make([]op.Hash, 1), digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
 }
 
-// onWritten takes an entry that a node writes, and returns its hash.
-func (r *replicaWatch) onWritten(e *op.Entry) op.Hash {
+// entryWritten learns an entry.
+func (r *replicaWatch) entryWritten(e *op.Entry, hash op.Hash) {
 	r.w.checkVersion(e)
-	hash := e.Hash()
 	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch}
-	return hash
 }
 
 // leadsTo reports whether p may be in the log that ends with last.
@@ -95,8 +95,8 @@ func (r *replicaWatch) leadsTo(p, last replica.Position) bool {
 	return last == p
 }
 
-// check runs before the effects of a node's turn are carried out.
-func (r *replicaWatch) check(n *simNode) {
+// beforeEffects checks what a turn has applied, and who leads.
+func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	if n.swapped && n.process.Ready() {
 		r.w.fail(PropertyPromise, "%s runs with the directory, and so the promises, of another node", n.net.Name())
 	}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -17,9 +16,11 @@ import (
 // takes nothing that the settings in force do not allow. It keeps a copy of
 // each record, so that the history has whole logs in the end.
 type retentionWatch struct {
+	blindCheck
 	w      *world
 	rules  retentionRules
-	seen   opPlace // the last op that any node has applied
+	seen   opPlace                    // the last op that any node has applied
+	places [twinSlot + 1]appliedPlace // by slot
 	logs   map[checker.Partition]*copiedLog
 	groups map[op.GroupID]*watchedGroup
 }
@@ -29,6 +30,12 @@ type opPlace struct {
 	epoch op.Epoch
 	entry op.Number
 	index int
+}
+
+// appliedPlace is the last op that one process has applied.
+type appliedPlace struct {
+	opPlace
+	reloads int
 }
 
 type copiedLog struct {
@@ -57,22 +64,22 @@ func newRetentionWatch(w *world) *retentionWatch {
 	return &retentionWatch{w: w, rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
 }
 
-// configure sets retention up for an incarnation.
-func (r *retentionWatch) configure(n *simNode, c *node.Config) {
-	if r == nil {
-		return
+func (r *retentionWatch) started(n *simNode) { r.places[n.slot] = appliedPlace{} }
+
+// opApplied follows an op when the first node applies it.
+func (r *retentionWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	at := &r.places[n.slot]
+	at.index++
+	if at.entry != h.Number || at.reloads != n.process.Reloads() {
+		*at = appliedPlace{opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
 	}
-	at, reloads := opPlace{}, 0
-	c.Retention = r.rules.broker
-	c.OnApplied = func(h *op.Header, o *op.Op, res *machine.Result) {
-		if at.index++; at.entry != h.Number || reloads != n.process.Reloads() {
-			at, reloads = opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()
-		}
-		// A single node whose disk has lost entries goes on with lower numbers.
-		if s := r.seen; at.epoch > s.epoch || at.entry > s.entry || at.entry == s.entry && at.index > s.index || !r.w.clustered() && n.serving() {
-			r.seen = at
-			r.onApplied(n.process.Machine().View(), o, res)
-		}
+
+	// A single node whose disk has lost entries goes on with lower numbers.
+	alone := !r.w.clustered() && n.serving()
+	laterInEntry := at.entry == r.seen.entry && at.index > r.seen.index
+	if at.epoch > r.seen.epoch || at.entry > r.seen.entry || laterInEntry || alone {
+		r.seen = at.opPlace
+		r.onApplied(n.process.Machine().View(), o, res)
 	}
 }
 

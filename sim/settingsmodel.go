@@ -19,6 +19,7 @@ import (
 // It asks for one change at a time, until that is answered. Between question
 // and answer the old value and the new one are both right.
 type settingsModel struct {
+	blindCheck
 	w        *world
 	waiting  []*plan.Event // the first one is being asked for
 	query    uint64        // about the last of changes; 0: none waits for its answer
@@ -104,10 +105,10 @@ func (m *settingsModel) scopeOf(e *plan.Event) scope {
 	return scope{g.Topic, g.ID}
 }
 
-// takeAnswer reports whether an answer of the node is that to a change.
-func (m *settingsModel) takeAnswer(a *inspect.Answer) bool {
+// answered takes the answer to a change.
+func (m *settingsModel) answered(_ *simNode, a *inspect.Answer) {
 	if m.query == 0 || a.ID != m.query {
-		return false
+		return
 	}
 	m.query = 0
 	m.w.record("set answer", uint64(a.Code))
@@ -125,7 +126,6 @@ func (m *settingsModel) takeAnswer(a *inspect.Answer) bool {
 	default:
 		m.changes = m.changes[:last]
 	}
-	return true
 }
 
 // extremes are the lowest and the highest value that a setting can have had.

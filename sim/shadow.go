@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -18,6 +17,7 @@ import (
 // follows the ops by rules of its own. So no failover or lost answer makes it
 // uncertain. It judges charges and assignments; audit compares answers with it.
 type shadow struct {
+	blindCheck
 	n       *simNode
 	ops     uint64 // counts ops and starts: while it stands still, so does the state
 	logs    map[checker.Partition]*shadowLog
@@ -58,35 +58,31 @@ type deletedTopic struct {
 	checkpoints uint64 // that were done before
 }
 
-// configure begins with another incarnation.
-func (s *shadow) configure(n *simNode, c *node.Config) {
-	*s = shadow{n: n, ops: s.ops + 1}
-	other := c.OnApplied
-	c.OnApplied = func(h *op.Header, o *op.Op, res *machine.Result) {
-		if other != nil {
-			other(h, o, res)
-		}
-		s.ops++
-		n.traceApplied(h, o, res)
-		if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
-			n.w.coverage.Reach("sim.producer_forgotten")
-		}
-		if o.Kind == op.KindShrinkWindow && res.Count > 0 {
-			n.w.onShrunk(o)
-		}
-		if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
-			s.groups = nil
-			return
-		}
-		v := n.process.Machine().View()
-		meter := *v.Work()
-		if s.groups == nil {
-			s.copyAll(v)
-		} else {
-			s.apply(v, o, res)
-		}
-		*v.Work() = meter // this is not the node's work
+// started begins with another incarnation.
+func (s *shadow) started(n *simNode) { *s = shadow{n: n, ops: s.ops + 1} }
+
+// opApplied follows an op. The first one of a time of service makes the copy.
+func (s *shadow) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
+	s.ops++
+	if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
+		n.w.coverage.Reach("sim.producer_forgotten")
 	}
+	if o.Kind == op.KindShrinkWindow && res.Count > 0 {
+		n.w.onShrunk(o)
+	}
+	if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
+		s.groups = nil
+		return
+	}
+
+	v := n.process.Machine().View()
+	meter := *v.Work()
+	if s.groups == nil {
+		s.copyAll(v)
+	} else {
+		s.apply(v, o, res)
+	}
+	*v.Work() = meter // this is not the node's work
 }
 
 func (s *shadow) copyAll(v machine.View) {

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -24,8 +25,6 @@ import (
 // incarnation with a node.Node of its own. The disk, the clock and the host in
 // the network outlive them.
 type simNode struct {
-	wallSteps wallSteps
-
 	w         *world
 	id        uint16 // from 1
 	slot      int    // tells machines apart: id-1, or twinSlot
@@ -38,12 +37,16 @@ type simNode struct {
 	journal   journalTracker
 	clients   map[net.ConnID]*wire.FrameReader // read what the node sends to each
 	peerBytes map[net.ConnID][]byte            // the part of a packet that was sent to a peer
+	room      roomWatch
+	upgraded  bool
+
+	// Its checks. Faults and other checks look at some of them.
+	checks    []check
 	late      lateWatch
 	shadow    shadow
-	room      roomWatch
 	drop      dropWatch
-	upgraded  bool
-	handover  askedHandover
+	handover  handoverWatch
+	wallSteps wallSteps
 
 	servedEpoch op.Epoch // the highest, of all incarnations
 
@@ -57,7 +60,6 @@ type simNode struct {
 	applied         op.Number     // the last op that was checked to be durable
 	restarting      bool          // the next start is scheduled
 	stopping        bool          // no next start is to be scheduled
-	failedSyncs     failedSyncs
 	syncLackedSpace bool
 	lastDown        string // why the last incarnation ended
 
@@ -66,9 +68,8 @@ type simNode struct {
 	deadline    clock.Instant // what the node asked for, in world time
 	turnAt      clock.Instant // the next turn for inputs, Never while there are none
 	pausedUntil clock.Instant
-	completions []disk.Completion     // not given to the node yet
-	queries     []node.Input          // the same
-	onAnswer    func(*inspect.Answer) // receives answers that nothing else waits for
+	completions []disk.Completion // not given to the node yet
+	queries     []node.Input      // the same
 
 	// Its end.
 	crashes         crashPlan
@@ -92,6 +93,7 @@ func newSimNode(w *world, id uint16, suffix string) *simNode {
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
 	n.journal.node, n.late.node, n.late.w = n, n, w
 	n.net = w.net.Host("node" + suffix)
+	n.checks = checksOf(n)
 	return n
 }
 
@@ -123,16 +125,16 @@ func (n *simNode) start() {
 	n.clock.Restart()
 	n.applied, n.served, n.epoch = 0, false, 0
 	n.journal.reset()
-	n.failedSyncs, n.syncLackedSpace = nil, false
+	n.syncLackedSpace = false
 	n.clients, n.peerBytes = map[net.ConnID]*wire.FrameReader{}, map[net.ConnID][]byte{}
-	n.late.reset()
-	n.wallSteps.onStart(n.w)
+	for _, c := range n.checks {
+		c.started(n)
+	}
 	n.disk.Restart()
 	n.net.Restart()
 	n.listen(n.addr(), net.PlaneClient)
 	if n.w.clustered() {
 		n.listen(n.peerAddr(), net.PlanePeer)
-		n.w.promises.onStart(n)
 	} else {
 		n.beginTerm(n.term + 1)
 	}
@@ -216,16 +218,17 @@ func (n *simNode) turn() {
 	now := n.clock.Read()
 	n.w.wallMax = max(n.w.wallMax, now.Wall)
 	n.wasLeading = n.process.Epoch() != 0
-	n.late.beginTurn(now, n.inputs)
+	for _, c := range n.checks {
+		c.beforeTurn(n, now)
+	}
 	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
 	}
-	n.wallSteps.afterTurn(n)
+
 	n.deadline = n.clock.WorldAt(n.out.Deadline)
 	n.recordEffects()
 	for i := range n.out.Logs {
 		n.w.trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
-		n.w.model.onLog(n, &n.out.Logs[i])
 	}
 	n.followEpoch()
 	if n.crashes.midTurn != nil && (len(n.out.Net)+len(n.out.Disk) > 0) {
@@ -234,17 +237,27 @@ func (n *simNode) turn() {
 	}
 	n.submit(n.out.Net, n.out.Disk)
 	for i := range n.out.Answers {
-		n.deliverAnswer(&n.out.Answers[i])
+		for _, c := range n.checks {
+			c.answered(n, &n.out.Answers[i])
+		}
 	}
 	if n.out.Exit != nil {
 		n.onExit(n.out.Exit)
 		return
 	}
-	n.failedSyncs.check(n, n.out.Disk)
+
 	n.served = n.served || n.serving()
-	n.late.endTurn()
-	n.w.judge.afterTurn(n)
-	n.w.backups.afterTurn(n)
+	for _, c := range n.checks {
+		c.afterTurn(n)
+	}
+}
+
+// onApplied is called by the process for each op.
+func (n *simNode) onApplied(h *op.Header, o *op.Op, res *machine.Result) {
+	n.traceApplied(h, o, res)
+	for _, c := range n.checks {
+		c.opApplied(n, h, o, res)
+	}
 }
 
 // gatherInputs collects what has happened for the next turn. Some turns get
@@ -253,7 +266,6 @@ func (n *simNode) turn() {
 func (n *simNode) gatherInputs() {
 	n.turnAt = clock.Never
 	n.completions = n.disk.Poll(n.completions)
-	n.w.model.checkSpace(n)
 	netBytes, completions := 1<<20, len(n.completions)
 	if n.rand.Bool(n.w.knobs.partialTurns) {
 		netBytes = 1 + n.rand.Intn(2000)
@@ -287,19 +299,43 @@ func (n *simNode) gatherInputs() {
 // submit gives effects to the network and the disk, in the order in which the
 // production driver does.
 func (n *simNode) submit(reqs []net.Request, disks []disk.Request) {
-	n.late.beginEffects()
 	n.journal.observe(disks)
 	n.show()
-	if n.w.clustered() {
-		n.w.replicas.check(n)
-		n.w.promises.observeSent(n, reqs)
-		n.watchDrop(disks)
+	for _, c := range n.checks {
+		c.beforeEffects(n, reqs, disks)
 	}
-	n.w.judge.checkDurable(n)
-	n.w.leases.observeSent(n, reqs)
-	n.late.observeRequests(reqs, disks)
+	n.readFrames(reqs)
+
 	n.net.Submit(reqs)
 	n.disk.Submit(disks)
+	for _, c := range n.checks {
+		c.afterEffects(n, reqs, disks)
+	}
+}
+
+// readFrames shows the checks what a turn sends to clients.
+func (n *simNode) readFrames(reqs []net.Request) {
+	for i := range reqs {
+		r := &reqs[i]
+		reader := n.clients[r.Conn]
+		if r.Kind != net.RequestSend || reader == nil {
+			continue
+		}
+		reader.Feed(r.Data)
+		for {
+			f, ok, err := reader.Next()
+			if err != nil {
+				n.w.fail(PropertyProtocol, "the node sends bytes that are not a frame: %v", err)
+				return
+			}
+			if !ok {
+				break
+			}
+			for _, c := range n.checks {
+				c.frameSent(n, r.Conn, f)
+			}
+		}
+	}
 }
 
 // guard calls f and reports whether it returned. A panic of it is a broken
@@ -326,13 +362,6 @@ func (n *simNode) query(q inspect.Query) uint64 {
 	q.ID = n.w.lastQuery
 	n.queries = append(n.queries, node.Input{Kind: node.InputQuery, Query: q})
 	return q.ID
-}
-
-func (n *simNode) deliverAnswer(a *inspect.Answer) {
-	n.checkHandover(a)
-	if !n.w.operator.takeAnswer(a) && !n.w.settings.takeAnswer(a) && !n.w.queries.takeAnswer(a) && !n.w.audit.takeAnswer(n, a) && !n.w.backups.takeAnswer(a) && n.onAnswer != nil {
-		n.onAnswer(a)
-	}
 }
 
 // uptime is how long the node has run, all incarnations together, by its own

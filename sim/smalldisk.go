@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
 // largeDisk is more than a run can fill.
@@ -86,29 +85,3 @@ func (n *simNode) fitsData() bool {
 // lacksRoom reports whether its disk excuses a node of a cluster from making a
 // majority.
 func (n *simNode) lacksRoom() bool { return n.disk.Free() < enoughSpace && n.room.fitsFor < healMax }
-
-// checkSpace checks that the node does not fill the disk by itself: it refuses
-// publishes while there is room for everything else. A follower cannot refuse
-// what the other two have room for, and a copy may not fit beside a node's own
-// files (cluster.md, "Full disks").
-func (m *faultModel) checkSpace(n *simNode) {
-	for i := range n.completions {
-		c := &n.completions[i]
-		if c.Err != disk.ErrNoSpace {
-			continue
-		}
-		if inflight.IsFailedSync(c.Kind, c.Err) { // only a fault does that
-			n.syncLackedSpace = true
-			continue
-		}
-		byPeers := !m.diskFilled && m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0)
-		if byPeers {
-			m.w.coverage.Reach("sim.disk_filled_by_peers")
-			m.diskFilled = true
-		}
-		if !m.w.excused(PropertyAvailability, "no request lacks space", when(m.diskFilled, "somebody else has filled the disk")) {
-			m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
-			return
-		}
-	}
-}

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -14,6 +15,7 @@ import (
 // node last recorded it with an entry. A start cannot tell them from downtime.
 // All other steps must move no delay.
 type wallSteps struct {
+	blindCheck
 	ahead clock.Duration
 	// recordedBy is an entry that is appended after the last step; 0: not
 	// known.
@@ -26,8 +28,9 @@ func (s *wallSteps) add(by clock.Duration) {
 	}
 }
 
-// afterTurn forgets the steps when the node has recorded its clock after them.
-func (s *wallSteps) afterTurn(n *simNode) {
+// beforeEffects forgets the steps when the node has recorded its clock after
+// them.
+func (s *wallSteps) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	if s.ahead == 0 || !n.process.Ready() {
 		return
 	}
@@ -49,8 +52,9 @@ func (s *wallSteps) afterTurn(n *simNode) {
 	}
 }
 
-// onStart tells the checker by how much delays may end early from now on.
-func (s *wallSteps) onStart(w *world) {
+// started tells the checker by how much delays may end early from now on.
+func (s *wallSteps) started(n *simNode) {
+	w := n.w
 	s.recordedBy = 0
 	if s.ahead > 0 {
 		w.rec.h.FalseDowntimes = append(w.rec.h.FalseDowntimes, checker.FalseDowntime{At: checker.Time(w.now), Length: checker.Time(s.ahead)})

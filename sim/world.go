@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -66,8 +67,9 @@ type world struct {
 	leader       *simNode   // the one that has served the highest epoch, or the first
 	clusterID    [16]byte
 	lastQuery    uint64
-	clients      []actor // by the ids that the plan gives them
-	others       []actor // the admin client, and those that the plan does not number
+	onAnswer     func(*inspect.Answer) // of the queries that read the final logs
+	clients      []actor               // by the ids that the plan gives them
+	others       []actor               // the admin client, and those that the plan does not number
 	admin        *admin
 	operator     operator
 	queries      adminQueries

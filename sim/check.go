@@ -1,0 +1,89 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// check watches nodes while the world runs. A node calls each of its checks at
+// the moments below, and knows none of them by name. A check embeds blindCheck,
+// and has the methods for the moments that it cares about.
+//
+// The moments of a turn come in this order: beforeTurn, opApplied,
+// entryWritten, beforeEffects, frameSent, afterEffects, answered, afterTurn. A
+// process that ends in its turn does not come to the last ones. All arguments
+// are borrowed.
+type check interface {
+	// started runs when a process begins, before its first turn.
+	started(n *simNode)
+	// beforeTurn runs when n.inputs are gathered.
+	beforeTurn(n *simNode, now clock.Reading)
+	// opApplied runs inside the turn, for each op.
+	opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result)
+	// entryWritten runs for each entry that a node of a cluster gives to its
+	// journal.
+	entryWritten(e *op.Entry, hash op.Hash)
+	// beforeEffects runs before the network and the disk get the requests of a
+	// turn. A crash in the turn may have cut them short.
+	beforeEffects(n *simNode, reqs []net.Request, disks []disk.Request)
+	// frameSent runs for each frame to a client.
+	frameSent(n *simNode, conn net.ConnID, f wire.Frame)
+	// afterEffects runs when the network and the disk have the requests.
+	afterEffects(n *simNode, reqs []net.Request, disks []disk.Request)
+	// answered runs for each answer of the admin side, whoever has asked.
+	answered(n *simNode, a *inspect.Answer)
+	// afterTurn runs when the process has survived a turn.
+	afterTurn(n *simNode)
+	// ending runs while a process that ends is still there. exit is nil unless
+	// it ends by itself.
+	ending(n *simNode, exit *node.Exit)
+}
+
+// blindCheck sees nothing.
+type blindCheck struct{}
+
+func (blindCheck) started(*simNode)                                        {}
+func (blindCheck) beforeTurn(*simNode, clock.Reading)                      {}
+func (blindCheck) opApplied(*simNode, *op.Header, *op.Op, *machine.Result) {}
+func (blindCheck) entryWritten(*op.Entry, op.Hash)                         {}
+func (blindCheck) beforeEffects(*simNode, []net.Request, []disk.Request)   {}
+func (blindCheck) frameSent(*simNode, net.ConnID, wire.Frame)              {}
+func (blindCheck) afterEffects(*simNode, []net.Request, []disk.Request)    {}
+func (blindCheck) answered(*simNode, *inspect.Answer)                      {}
+func (blindCheck) afterTurn(*simNode)                                      {}
+func (blindCheck) ending(*simNode, *node.Exit)                             {}
+
+// checksOf returns the checks of a node: its own, and those that all nodes
+// share. They run in this order, so a check stands behind those that it reads.
+func checksOf(n *simNode) []check {
+	w := n.w
+	checks := []check{&w.model, &n.wallSteps, &failedSyncs{}}
+	if w.retained != nil {
+		checks = append(checks, w.retained)
+	}
+	checks = append(checks, &n.shadow, &w.leases, &n.late)
+	if w.plan.Knob("nodes") > 1 {
+		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
+	}
+	return append(checks, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
+}
+
+// actorChecks gives the answers of a node to those outside that have asked.
+type actorChecks struct {
+	blindCheck
+	w *world
+}
+
+func (c actorChecks) answered(_ *simNode, a *inspect.Answer) {
+	c.w.operator.takeAnswer(a)
+	c.w.queries.takeAnswer(a)
+	if c.w.onAnswer != nil {
+		c.w.onAnswer(a)
+	}
+}
