@@ -77,6 +77,9 @@ var rooms = []room{
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
 	{path: "sim", det: true, may: []string{"internal/container", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
+	{path: "sim/internal/excuse", det: true},
+	{path: "sim/internal/stage", det: true, may: []string{"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net", "fault", "checker"}},
+	{path: "sim/internal/actor", det: true, may: []string{"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net", "checker"}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
 	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
@@ -93,7 +96,7 @@ var detStd = []string{
 
 // undet lists the files of deterministic rooms that are exempt from the rules:
 // they run workers or use reflection (architecture.md, "Packages").
-var undet = []string{"sim/many.go", "sim/sumvalue.go"}
+var undet = []string{"sim/many.go", "sim/internal/stage/sumvalue.go"}
 
 // commentWidthMax is in columns. A tab counts 4.
 const commentWidthMax = 80

@@ -3,6 +3,7 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -24,10 +25,10 @@ type question struct {
 
 func (a *audit) ask(n *simNode) {
 	s := &n.shadow
-	if !a.on || a.w.quiesced || len(s.groups) == 0 {
+	if !a.on || a.w.Quiesced || len(s.groups) == 0 {
 		return
 	}
-	r := prng.New(uint64(a.w.now))
+	r := prng.New(uint64(a.w.Now))
 	v, id := n.process.Machine().View(), sortedKeys(s.groups)[r.Intn(len(s.groups))]
 	g, _ := v.Group(id)
 	t, _ := v.Topic(g.Topic)
@@ -40,13 +41,13 @@ func (a *audit) ask(n *simNode) {
 func (a *audit) answered(n *simNode, answer *inspect.Answer) {
 	q, ok := a.open[answer.ID]
 	delete(a.open, answer.ID)
-	if !ok || a.w.excused(PropertyNumbers, "an answer equals the model",
-		when(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
-		when(q.ops != n.shadow.ops, "an op was applied meanwhile"),
+	if !ok || a.w.Excused(PropertyNumbers, "an answer equals the model",
+		excuse.When(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
+		excuse.When(q.ops != n.shadow.ops, "an op was applied meanwhile"),
 	) {
 		return
 	}
-	a.w.coverage.Reach("sim.audited")
+	a.w.Coverage.Reach("sim.audited")
 	g := q.group
 	var lag, delivered, dropped uint64
 	for _, c := range g.cursors {
@@ -75,7 +76,7 @@ func (a *audit) answered(n *simNode, answer *inspect.Answer) {
 
 func (a *audit) compare(g *shadowGroup, what string, got, want uint64) {
 	if got != want {
-		a.w.note(PropertyNumbers, "group %s: %s is %d, and %d in the model", g.name, what, got, want)
+		a.w.Note(PropertyNumbers, "group %s: %s is %d, and %d in the model", g.name, what, got, want)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -60,13 +61,13 @@ type backupRun struct {
 	pinEndsAt clock.Instant // by the node's uptime; 0 unless the backup has vanished
 }
 
-func (w *world) startBackup(e *plan.Event) {
+func startBackup(w *world, e *plan.Event) {
 	n := w.leader
-	if !w.ready || !n.serving() {
+	if !w.Ready || !n.serving() {
 		return
 	}
 	b := &backupRun{w: w, event: e, node: n, incarnation: n.incarnation, term: n.term, reloads: n.process.Reloads(),
-		began: w.now, applied: n.applied, digests: map[op.Number]any{}}
+		began: w.Now, applied: n.applied, digests: map[op.Number]any{}}
 	next, stop := iter.Pull(b.run)
 	b.resume, b.stop = func() { next() }, stop
 	w.backups.runs = append(w.backups.runs, b)
@@ -116,7 +117,7 @@ func (b *backupRun) over() bool {
 
 // sleep reports whether the backup can go on after a span.
 func (b *backupRun) sleep(d clock.Duration) bool {
-	b.w.after(d, b.resume)
+	b.w.After(d, b.resume)
 	return b.yield(struct{}{}) && b.nodeLives()
 }
 
@@ -133,7 +134,7 @@ func (b *backupRun) ask(kind inspect.QueryKind, q *inspect.BackupQuery) error {
 		}
 	}
 	a := &b.answer
-	b.w.record("backup answer", uint64(kind), uint64(a.Code), uint64(a.Backup.Read))
+	b.w.Record("backup answer", uint64(kind), uint64(a.Code), uint64(a.Backup.Read))
 	switch {
 	case a.Code == wire.CodeOK:
 		return nil
@@ -148,7 +149,7 @@ func (b *backupRun) run(yield func(struct{}) bool) {
 	err := catchup.ErrNeedsJournal
 	for i := 0; i < backupAttempts && err == catchup.ErrNeedsJournal; i++ {
 		err = b.attempt()
-		b.w.trace("backup as of op %d ends after %d reads: %v", b.offer.CheckpointOp, b.reads, err)
+		b.w.Trace("backup as of op %d ends after %d reads: %v", b.offer.CheckpointOp, b.reads, err)
 		if err == errVanished || b.loan != 0 && b.ask(inspect.QueryBackupEnd, &inspect.BackupQuery{ID: b.loan}) != nil {
 			b.pinEndsAt = b.node.uptime().Add(pinLasts)
 		}
@@ -172,14 +173,14 @@ func (b *backupRun) attempt() (err error) {
 	switch {
 	case err == nil:
 		if b.overtaken() {
-			b.w.coverage.Reach("sim.backup_overtaken")
+			b.w.Coverage.Reach("sim.backup_overtaken")
 		}
 		err = to.check()
 	case err == errVanished, err == catchup.ErrNeedsJournal, errors.Is(err, errCutOff), b.mayLoseFiles():
 		return err
 	}
-	if err != nil && !b.w.excused(PropertyBackup, "no backup is wrong", b.w.model.ifLoss()) {
-		b.w.fail(PropertyBackup, "the backup of %s as of op %d: %v", b.node.net.Name(), b.offer.CheckpointOp, err)
+	if err != nil && !b.w.Excused(PropertyBackup, "no backup is wrong", b.w.model.IfLoss()) {
+		b.w.Fail(PropertyBackup, "the backup of %s as of op %d: %v", b.node.net.Name(), b.offer.CheckpointOp, err)
 	}
 	return err
 }
@@ -187,7 +188,7 @@ func (b *backupRun) attempt() (err error) {
 func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err error) {
 	var data []byte
 	for done := false; !done; {
-		if !b.w.quiesced && !b.sleep(b.event.Span("gap")) {
+		if !b.w.Quiesced && !b.sleep(b.event.Span("gap")) {
 			return errCutOff
 		}
 		if err := b.ask(inspect.QueryBackupRead, &inspect.BackupQuery{ID: b.loan, Path: f.Path(), Offset: int64(len(data)), Into: chunk}); err != nil {
@@ -214,11 +215,11 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 // replaced.
 func (b *backupRun) mayLoseFiles() bool {
 	w, n := b.w, b.node
-	rotted := slices.ContainsFunc(w.plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.now })
-	return w.excused(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
-		when(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
-		when(!n.serving() || n.term != b.term, "the node leads no more"),
-		when(rotted, "a bit of a segment has flipped"),
+	rotted := slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.Now })
+	return w.Excused(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
+		excuse.When(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
+		excuse.When(!n.serving() || n.term != b.term, "the node leads no more"),
+		excuse.When(rotted, "a bit of a segment has flipped"),
 	)
 }
 
@@ -235,27 +236,27 @@ func (b *backupRun) overtaken() bool {
 
 // awaitBackups waits until all backups have ended, and no node keeps a file for
 // one. It reports false when the run has ended.
-func (w *world) awaitBackups() bool {
+func awaitBackups(w *world) bool {
 	for _, b := range w.backups.runs {
-		if !w.runUntil(w.now.Add(backupMax), b.over) {
+		if !w.runUntil(w.Now.Add(backupMax), b.over) {
 			w.failStuck("a backup gets no answer")
 			return false
 		}
 	}
-	end := w.now.Add(clock.Minute) // a copy to another node may have the same pin
+	end := w.Now.Add(clock.Minute) // a copy to another node may have the same pin
 	for _, b := range w.backups.runs {
-		for !w.stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && b.overtaken() {
-			if w.excused(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
+		for !w.Stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && b.overtaken() {
+			if w.Excused(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
 				break
 			}
-			if w.now > end {
-				w.fail(PropertyBackup, "%s keeps the checkpoint of op %d for a backup that has ended", b.node.net.Name(), b.offer.CheckpointOp)
+			if w.Now > end {
+				w.Fail(PropertyBackup, "%s keeps the checkpoint of op %d for a backup that has ended", b.node.net.Name(), b.offer.CheckpointOp)
 			}
-			w.runUntil(w.now.Add(200*clock.Millisecond), func() bool { return false })
+			w.runUntil(w.Now.Add(200*clock.Millisecond), func() bool { return false })
 		}
 		if b.pinEndsAt != 0 && b.nodeLives() && b.node.disk.Size(format.CursorCheckpointName(b.offer.CheckpointOp)) < 0 {
-			w.coverage.Reach("sim.backup_pin_expired")
+			w.Coverage.Reach("sim.backup_pin_expired")
 		}
 	}
-	return !w.stopped
+	return !w.Stopped
 }

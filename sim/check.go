@@ -68,22 +68,8 @@ func checksOf(n *simNode) []check {
 		checks = append(checks, w.retained)
 	}
 	checks = append(checks, &n.shadow, &w.leases, &n.late)
-	if w.plan.Knob("nodes") > 1 {
+	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
 	}
 	return append(checks, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
-}
-
-// actorChecks gives the answers of a node to those outside that have asked.
-type actorChecks struct {
-	blindCheck
-	w *world
-}
-
-func (c actorChecks) answered(_ *simNode, a *inspect.Answer) {
-	c.w.operator.takeAnswer(a)
-	c.w.queries.takeAnswer(a)
-	if c.w.onAnswer != nil {
-		c.w.onAnswer(a)
-	}
 }

@@ -6,14 +6,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/plan"
-	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
 // startNodes makes the machines of the plan and starts a node on each.
 func (w *world) startNodes() {
-	count := int(w.plan.Knob("nodes"))
+	count := int(w.Plan.Knob("nodes"))
 	for i := range count {
 		suffix := ""
 		if count > 1 {
@@ -23,7 +22,6 @@ func (w *world) startNodes() {
 		w.fastest.rates = append(w.fastest.rates, simclock.RateNormal)
 	}
 	w.leader = w.nodes[0]
-	prng.New(w.plan.Seed).Fill(w.clusterID[:])
 	for _, n := range w.nodes {
 		n.start()
 	}
@@ -32,29 +30,12 @@ func (w *world) startNodes() {
 // clustered reports whether the plan has three nodes.
 func (w *world) clustered() bool { return len(w.nodes) > 1 }
 
-// addrs returns where clients reach the nodes.
-func (w *world) addrs() (addrs []string) {
-	for _, n := range w.nodes {
-		addrs = append(addrs, n.addr())
-	}
-	return addrs
-}
-
-// drawAddr draws the node that a client without a library dials: mostly the
-// leader.
-func (w *world) drawAddr(r *prng.Rand) string {
-	if w.clustered() && r.Bool(300) {
-		return w.nodes[r.Intn(len(w.nodes))].addr()
-	}
-	return w.leader.addr()
-}
-
 // onMajority reports whether the journals of most nodes have something. A node
 // whose disk lies counts: it cannot know better.
 func (w *world) onMajority(has func(*journalTracker) bool) bool {
 	count := 0
 	for _, n := range w.nodes {
-		if has(&n.journal) || w.excused(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
+		if has(&n.journal) || w.Excused(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
 			count++
 		}
 	}
@@ -105,8 +86,8 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 				continue // the fault would hit the disk of another node
 			}
 			if w.clustered() {
-				w.trace("%s is hit: %s", n.net.Name(), e)
-				w.coverage.Reach("fault." + e.Kind.Name)
+				w.Trace("%s is hit: %s", n.net.Name(), e)
+				w.Coverage.Reach("fault." + e.Kind.Name)
 			}
 			n.showHit(e)
 			if e.Kind.Name == "disk_full" {
@@ -115,7 +96,7 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 				n.trouble(e.Lasts())
 			}
 			if e.Kind.Name != "split" { // see noteReach
-				n.outOfReachUntil = max(n.outOfReachUntil, w.now.Add(e.Lasts()))
+				n.outOfReachUntil = max(n.outOfReachUntil, w.Now.Add(e.Lasts()))
 			}
 			f(n, e)
 		}
@@ -124,66 +105,58 @@ func onNodes(f func(*simNode, *plan.Event)) injector {
 
 // trouble notes that a fault hits the node from now on for a span.
 func (n *simNode) trouble(span clock.Duration) {
-	n.troubledUntil = max(n.troubledUntil, n.w.now.Add(span))
+	n.troubledUntil = max(n.troubledUntil, n.w.Now.Add(span))
 }
 
-func (n *simNode) injectSplit(e *plan.Event) {
+func injectSplit(n *simNode, e *plan.Event) {
 	for _, other := range n.w.nodesNamed(e.Word("from")) {
 		if other != n {
-			n.cutFrom(other.net, e)
-			other.splitUntil = max(other.splitUntil, n.w.now.Add(e.Lasts()))
+			cutFrom(n, other.net, e)
+			other.splitUntil = max(other.splitUntil, n.w.Now.Add(e.Lasts()))
 		}
 	}
 }
 
-func (n *simNode) injectSlowPeers(e *plan.Event) { n.w.slowLink(n.net, e) }
-func (n *simNode) injectWipe(e *plan.Event)      { n.wipe(e.Span("down")) }
+func injectSlowPeers(n *simNode, e *plan.Event) { n.w.slowLink(n.net, e) }
+func injectWipe(n *simNode, e *plan.Event)      { n.wipe(e.Span("down")) }
 
-func (n *simNode) injectSilentNode(*plan.Event) {
+func injectSilentNode(n *simNode, _ *plan.Event) {
 	silenceConns(n.net)
-	n.w.excuseHostile()
+	n.w.cast.ExcuseHostile()
 }
 
 // injectOldConns holds back what the present connections carry, at most until
 // the fault phase ends.
-func (n *simNode) injectOldConns(e *plan.Event) {
+func injectOldConns(n *simNode, e *plan.Event) {
 	w, conns := n.w, n.net.Conns()
-	until := min(w.now.Add(e.Lasts()), clock.Instant(w.plan.End))
+	until := min(w.Now.Add(e.Lasts()), clock.Instant(w.Plan.End))
 	for _, id := range conns {
 		n.net.Delay(id, until)
 	}
-	w.excuseHostile()
-	w.at(until, func() {
+	w.cast.ExcuseHostile()
+	w.At(until, func() {
 		for _, id := range conns {
 			switch {
 			case !n.net.Orphaned(id):
 			case n.clients[id] != nil:
-				w.coverage.Reach("sim.old_request")
+				w.Coverage.Reach("sim.old_request")
 			default:
-				w.coverage.Reach("sim.old_peer_message")
+				w.Coverage.Reach("sim.old_peer_message")
 			}
 		}
 	})
 }
 
-func (w *world) excuseHostile() {
-	for _, a := range w.others {
-		if h, ok := a.(*hostile); ok && h.mustClose {
-			h.mustClose = !w.excused(PropertyLiveness, "a hostile connection is closed", when(!h.gone, "it may never hear of the close"))
-		}
-	}
-}
-
 // wipe kills the node and gives it an empty disk. It starts again after the
 // span.
 func (n *simNode) wipe(down clock.Duration) {
-	n.w.coverage.Reach("sim.wiped")
+	n.w.Coverage.Reach("sim.wiped")
 	n.crash(crash{kind: simdisk.Kill, down: down, why: "wipe"})
 	n.journal.reset()
 	n.w.promises.onWiped(n)
-	n.drop = dropWatch{wipedAt: n.w.now}
+	n.drop = dropWatch{wipedAt: n.w.Now}
 	n.newDisk(n.rand.Uint64())
-	if n.w.quiesced {
+	if n.w.Quiesced {
 		n.disk.SetCapacity(max(n.w.diskBytes(), largeDisk))
 	}
 }
@@ -191,9 +164,9 @@ func (n *simNode) wipe(down clock.Duration) {
 // wipeSoon is an operator who replaces a damaged disk.
 func (n *simNode) wipeSoon() {
 	damaged := n.disk
-	n.w.after(200*clock.Millisecond, func() {
+	n.w.After(200*clock.Millisecond, func() {
 		if n.disk == damaged {
-			n.w.coverage.Reach("sim.damaged_disk_replaced")
+			n.w.Coverage.Reach("sim.damaged_disk_replaced")
 			n.wipe(0)
 		}
 	})
@@ -212,7 +185,7 @@ func (c *fastestClock) read(now clock.Instant) clock.Instant {
 
 // setClockRate sets how fast the node's monotonic clock runs, in permille.
 func (n *simNode) setClockRate(rate int64) {
-	c, now := &n.w.fastest, n.w.now
+	c, now := &n.w.fastest, n.w.Now
 	c.reading, c.since = c.read(now), now
 	c.rates[n.slot] = rate
 	n.clock.Advance(now)
@@ -222,7 +195,13 @@ func (n *simNode) setClockRate(rate int64) {
 // uptime reads a clock that never runs slower than log time.
 func (w *world) uptime() clock.Instant {
 	if w.clustered() {
-		return w.fastest.read(w.now)
+		return w.fastest.read(w.Now)
 	}
 	return w.leader.uptime()
+}
+
+// lacksOtherThan reports whether a node other than n has dropped its data, and
+// does not vote yet. Then the cluster cannot do without the data of n.
+func (w *world) lacksOtherThan(n *simNode) bool {
+	return slices.ContainsFunc(w.nodes, func(other *simNode) bool { return other != n && other.drop.dropped })
 }

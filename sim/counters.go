@@ -1,38 +1,27 @@
 package sim
 
 import (
-	"fmt"
 	"math"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// groupOf returns the name of the group that an event is about.
-func groupOf(e *plan.Event) string {
-	name := groupName(e.Int("topic"), e.Int("group"))
-	if e.On("twin") {
-		name += "-dlq"
-	}
-	return name
-}
-
-func groupName(topic, group int64) string { return fmt.Sprintf("g%d-%d", group, topic) }
-
 // expectCounters compares the counters of a group with what an event says that
 // they are now.
-func (w *world) expectCounters(e *plan.Event) {
-	name := groupOf(e)
+func expectCounters(w *world, e *plan.Event) {
+	name := actor.GroupOf(e)
 	if !w.leader.serving() {
-		w.fail(PropertyExpectation, "the counters of group %s cannot be read: the node does not serve", name)
+		w.Fail(PropertyExpectation, "the counters of group %s cannot be read: the node does not serve", name)
 		return
 	}
 	v := w.leader.process.Machine().View()
 	g, exists := v.GroupByName([]byte(name))
 	if exists == e.On("absent") {
-		w.fail(PropertyExpectation, "the group %s exists: %v", name, exists)
+		w.Fail(PropertyExpectation, "the group %s exists: %v", name, exists)
 	}
 	if !exists {
 		return
@@ -47,7 +36,7 @@ func (w *world) expectCounters(e *plan.Event) {
 	for _, a := range e.Args {
 		counter, low, high := bounds(a)
 		if got, ok := counters[counter]; ok && (got < low || got > high) {
-			w.fail(PropertyExpectation, "group %s: %s is %d, wanted %s=%d", name, counter, got, a.Name, a.Value)
+			w.Fail(PropertyExpectation, "group %s: %s is %d, wanted %s=%d", name, counter, got, a.Name, a.Value)
 			return
 		}
 	}

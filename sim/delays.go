@@ -5,10 +5,10 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // delays gives messages their delays, and knows by when each message is due
@@ -21,6 +21,7 @@ type delays struct {
 	permille     int                   // of the messages get a random delay
 	left         int64                 // random delays: a small max_delayed lets few through in the time of a run
 	fastest      int64                 // rate of a clock, in permille
+	maxDelayed   int64                 // the knob
 	logTime      op.LogMillis          // plus downtime, as all times here
 	asked        map[uint64]askedDelay // by payload
 	notDueBefore op.LogMillis          // until this log time, some acknowledged message is not due
@@ -36,7 +37,7 @@ var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond
 
 func newDelays(p *plan.Plan) delays {
 	d := delays{
-		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal,
+		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal, maxDelayed: p.Knob("max_delayed"),
 		asked: map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{}, notBefore: map[checker.Partition][]machine.Delayed{},
 	}
 	for i := range p.Events {
@@ -57,9 +58,9 @@ func newDelays(p *plan.Plan) delays {
 	return d
 }
 
-// choose returns the delay of a publish: the plan's, or else perhaps a random
+// Choose returns the delay of a publish: the plan's, or else perhaps a random
 // one. The history gets how long that is on the fastest clock.
-func (d *delays) choose(h *checker.Publish, delay clock.Duration) clock.Duration {
+func (d *delays) Choose(h *checker.Publish, delay clock.Duration) clock.Duration {
 	if !d.used {
 		return 0
 	}
@@ -77,8 +78,8 @@ func (d *delays) onTurn(v machine.View) {
 	d.logTime = max(d.logTime, at+v.Downtime())
 }
 
-// onAcknowledged notes by when a message is due.
-func (d *delays) onAcknowledged(h *checker.Publish) {
+// OnAcknowledged notes by when a message is due.
+func (d *delays) OnAcknowledged(h *checker.Publish) {
 	if d.used {
 		asked := d.asked[h.Payload]
 		due := d.logTime + asked.delay
@@ -92,60 +93,22 @@ func (d *delays) onAcknowledged(h *checker.Publish) {
 
 // checkKept checks that a reset to a time has skipped no message that is not
 // due yet. Retention, a lost write or another reset may take one.
-func (o *operator) checkKept(j *job) {
-	w := o.w
-	if !w.leader.serving() || w.excused(checker.PropertyResetToTime, "a reset skips nothing that is not due",
-		w.model.ifLoss(), when(w.retained != nil, "the plan has retention"), when(len(o.jobs) > 1, "another change is under way"),
+func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
+	if !w.leader.serving() || w.Excused(checker.PropertyResetToTime, "a reset skips nothing that is not due",
+		w.model.IfLoss(), excuse.When(w.retained != nil, "the plan has retention"), excuse.When(!alone, "another change is under way"),
 	) {
 		return
 	}
 	v := w.leader.process.Machine().View()
-	for _, b := range j.change.breaks {
+	for _, b := range breaks {
 		for _, m := range w.delays.notBefore[b.Partition] {
-			skipped := v.Settled(j.change.groupID, op.PartitionID(b.Partition.Partition), m.Sequence)
+			skipped := v.Settled(group, op.PartitionID(b.Partition.Partition), m.Sequence)
 			if skipped && m.Due > w.delays.logTime && v.Settings().Version >= op.VersionFourth {
-				w.note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
+				w.Note(checker.PropertyResetToTime, "group %s, %v: the reset has skipped sequence %d, which is not due", b.Group, b.Partition, m.Sequence)
 			}
 		}
 	}
 }
 
-// delayTime returns the time in which delays run, or a little less.
-func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
-
-// lacksDueTimes reports whether groups may have to wait at a delayed message.
-func (l *lateWatch) lacksDueTimes() bool { return l.w.knobs.maxDelayed < 1<<20 }
-
-// mayBeDeferring reports whether first deliveries may wait for a Defer, or the
-// applied state lacks a Skip.
-func (l *lateWatch) mayBeDeferring() bool {
-	if l.node.process.Pending() > 0 {
-		return l.w.delays.used || l.w.delays.skips
-	}
-	return l.w.delays.used && l.lacksDueTimes()
-}
-
-// missesFirst reports whether a partition has a message that is due and was
-// never delivered.
-func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMillis) bool {
-	g, _ := v.Group(p.group)
-	c, _ := l.cursor(v, p)
-	if c.Deferred > 0 {
-		l.w.coverage.Reach("sim.deferred")
-	}
-	if c.Handed > 0 && l.w.excused(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
-		return false
-	}
-	if uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
-		return false
-	}
-	for _, m := range l.w.delays.dueBy[partition(uint16(g.Topic), uint16(p.partition))] {
-		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.lacksDueTimes() {
-			continue
-		}
-		if _, handed := v.Delivery(p.group, p.partition, m.Sequence); !handed && !v.Settled(p.group, p.partition, m.Sequence) {
-			return true
-		}
-	}
-	return false
-}
+// LacksDueTimes reports whether groups may have to wait at a delayed message.
+func (d *delays) LacksDueTimes() bool { return d.maxDelayed < 1<<20 }

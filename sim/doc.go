@@ -26,29 +26,26 @@
 // A plan has one node or three (cluster.go). The nodes of a cluster are checked
 // against each other (replicawatch.go, promisewatch.go).
 //
-// Outside the node there are actors (actor.go):
+// The clients are in package internal/actor, and see the nodes only through
+// foractors.go. Package internal/stage has what both sides share: time, the
+// network, the hash, the history and the findings.
 //
-//   - coreClient is a producer or consumer that uses the client library.
-//   - rawClient speaks the protocol without the library, in one of three roles:
-//     at random, after a script, or as a worker that dies of poison messages.
-//   - hostile sends what no client may send.
-//   - admin declares topics, and topicDiscarder deletes one in use.
-//   - operator and adminQueries use the node's admin side.
-//
-// Some checks run while the world runs: what the broker acknowledges is
-// durable, its state is consistent and within its limits, a restarted node has
-// the state that died (judge.go), and nothing comes too late (latewatch.go).
+// Some checks run while the world runs (check.go): what the broker acknowledges
+// is durable, its state is consistent and within its limits, a restarted node
+// has the state that died (judge.go), and nothing comes too late
+// (latewatch.go).
 // The others run on the complete history: leases and backoffs that end too
-// early (leasecheck.go), and everything in package checker.
+// early (leasewatch.go), and everything in package checker.
 //
 // The fault model (faultmodel.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
+// Whatever silences a check is an excuse, and is counted (internal/excuse).
 //
 // Invariants:
 //
 //  1. A run follows from its plan alone: one goroutine, virtual time, no map
 //     order. cmd/sim checks that with a rolling hash over every effect
-//     (hash.go).
+//     (internal/stage).
 //  2. An event that is taken out of a plan leaves the random choices of the
 //     others as they were.
 //  3. A run ends early as held only after a refusal, or a loss, that a fault

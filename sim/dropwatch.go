@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 )
 
 // dropWatch checks a node of a cluster that drops its data to make room: both
@@ -51,19 +52,19 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	committed := op.Number(len(w.replicas.log) - 1)
 	givenUp := min(committed, max(d.applied, w.promises.nodes[n.slot].flushed))
 	if !s.Learner {
-		w.fail(PropertyPromise, "%s drops its log, and stays a voter", n.net.Name())
+		w.Fail(PropertyPromise, "%s drops its log, and stays a voter", n.net.Name())
 	}
 	if slices.ContainsFunc(w.nodes, func(o *simNode) bool { return o.binaryVersion() < format.VersionFourth }) {
-		w.fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
+		w.Fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
 	for _, other := range w.nodes {
-		if other == n || w.excused(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
-			when(other.swapped, "the disks are swapped"), when(wipedUnnoticed(other, n), "a disk was just wiped"),
+		if other == n || w.Excused(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
+			excuse.When(other.swapped, "the disks are swapped"), excuse.When(wipedUnnoticed(other, n), "a disk was just wiped"),
 		) {
 			continue
 		}
 		if has := max(other.drop.applied, other.drop.flushed); has < givenUp || other.durableSuperblock().Learner {
-			w.fail(PropertyPromise, "%s drops its log up to entry %d, but %s is a learner, or has only %d", n.net.Name(), givenUp, other.net.Name(), has)
+			w.Fail(PropertyPromise, "%s drops its log up to entry %d, but %s is a learner, or has only %d", n.net.Name(), givenUp, other.net.Name(), has)
 		}
 	}
 }
@@ -73,16 +74,10 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 // the leader or the permit up.
 func wipedUnnoticed(n, permitted *simNode) bool {
 	at := n.drop.wipedAt
-	return at != 0 && (n.w.now.Sub(at) < troubleEchoes || slices.ContainsFunc(n.w.nodes, func(other *simNode) bool {
+	return at != 0 && (n.w.Now.Sub(at) < troubleEchoes || slices.ContainsFunc(n.w.nodes, func(other *simNode) bool {
 		if other == permitted {
 			return other.pausedUntil > at
 		}
 		return other != n && max(other.troubledUntil, other.splitUntil) > at.Add(-clock.Second)
 	}))
-}
-
-// lacksOtherThan reports whether a node other than n has dropped its data, and
-// does not vote yet. Then the cluster cannot do without the data of n.
-func (w *world) lacksOtherThan(n *simNode) bool {
-	return slices.ContainsFunc(w.nodes, func(other *simNode) bool { return other != n && other.drop.dropped })
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -30,7 +31,7 @@ type CrashPoint struct {
 }
 
 func (c CrashPoint) String() string {
-	return fmt.Sprintf("node %d, effect %d at %s (%s)", c.Node, c.Effect, formatInstant(c.At), c.What)
+	return fmt.Sprintf("node %d, effect %d at %s (%s)", c.Node, c.Effect, stage.FormatInstant(c.At), c.What)
 }
 
 // Enumeration says what Enumerate has tried.
@@ -81,7 +82,7 @@ func (e *Enumeration) survey(p *plan.Plan, limit int) (points []CrashPoint) {
 				return
 			}
 			if count++; count <= limit {
-				points = append(points, CrashPoint{Node: id, Effect: count, At: n.w.now, What: n.disk.Describe(r), Window: n.window(), disk: n.disk.Clone()})
+				points = append(points, CrashPoint{Node: id, Effect: count, At: n.w.Now, What: n.disk.Describe(r), Window: n.window(), disk: n.disk.Clone()})
 			}
 		}})
 		if e.Effects += count; !e.holds(q, r) {

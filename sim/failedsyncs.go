@@ -31,7 +31,7 @@ func (f *failedSyncs) afterTurn(n *simNode) {
 		case r.Kind == disk.KindClose, r.Kind == disk.KindTruncate && r.Offset == 0: // all is written anew
 			f.files = slices.DeleteFunc(f.files, func(h disk.Handle) bool { return h == r.Handle })
 		case r.Kind == disk.KindSync:
-			n.w.fail(PropertyDurable, "%s repeats what has failed: %s", n.net.Name(), n.disk.Describe(r))
+			n.w.Fail(PropertyDurable, "%s repeats what has failed: %s", n.net.Name(), n.disk.Describe(r))
 		}
 	}
 }

@@ -9,7 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -94,40 +96,58 @@ func (m *faultModel) spoiled(n *simNode) bool {
 // liesTo is diskUntrue for one node.
 func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
-// ifLoss is the excuse that acknowledged data may be missing.
-func (m *faultModel) ifLoss() excuse {
-	return when(m.lieExposed || m.lossExcused, "acknowledged data may be lost")
+// IfLoss is the excuse that acknowledged data may be missing.
+func (m *faultModel) IfLoss() excuse.Reason {
+	return excuse.When(m.lieExposed || m.lossExcused, "acknowledged data may be lost")
 }
 
 // ifBeyond is the excuse of any fault beyond the model.
-func (m *faultModel) ifBeyond() excuse { return when(m.beyond != nil, "a fault beyond the model") }
+func (m *faultModel) ifBeyond() excuse.Reason {
+	return excuse.When(m.beyond != nil, "a fault beyond the model")
+}
 
 // ifBeyondAlone is ifBeyond for a single node, which has nobody to repair it.
-func (m *faultModel) ifBeyondAlone() excuse { return when(!m.w.clustered(), m.ifBeyond()) }
+func (m *faultModel) ifBeyondAlone() excuse.Reason {
+	return excuse.When(!m.w.clustered(), m.ifBeyond())
+}
 
-// ifDamage is the excuse that a node has found damage.
-func (m *faultModel) ifDamage() excuse { return when(m.damageNamed, "a node has named damage") }
+// IfDamage is the excuse that a node has found damage.
+func (m *faultModel) IfDamage() excuse.Reason {
+	return excuse.When(m.damageNamed, "a node has named damage")
+}
 
 // ifSpoiled is the excuse that a fault beyond the model has hit a node's disk.
-func (m *faultModel) ifSpoiled(n *simNode) excuse { return when(m.spoiled(n), "the disk is spoiled") }
+func (m *faultModel) ifSpoiled(n *simNode) excuse.Reason {
+	return excuse.When(m.spoiled(n), "the disk is spoiled")
+}
 
-// ifUntrue is the excuse that a disk may have lied.
-func (m *faultModel) ifUntrue() excuse { return when(m.diskUntrue(), "the disk may have lied") }
+// IfUntrue is the excuse that a disk may have lied.
+func (m *faultModel) IfUntrue() excuse.Reason {
+	return excuse.When(m.diskUntrue(), "the disk may have lied")
+}
 
 // ifLiesTo is ifUntrue for one node.
-func (m *faultModel) ifLiesTo(n *simNode) excuse { return when(m.spoiled(n), m.ifUntrue()) }
+func (m *faultModel) ifLiesTo(n *simNode) excuse.Reason {
+	return excuse.When(m.spoiled(n), m.IfUntrue())
+}
+
+// IfUnsynced is the excuse that the promise of an epoch may be in the page
+// cache alone.
+func (m *faultModel) IfUnsynced(e op.Epoch) excuse.Reason {
+	return excuse.When(m.requestFailed && e > m.w.leader.servedEpoch, "the sync of the promise may have failed")
+}
 
 // excusesRollback reports whether a restarted node may have come back to less
 // than had been applied. One spoiled place can hide what no durable point
 // covers. Two places, or a lying disk, can hide anything.
 func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
-	if m.w.excused(PropertyReplay, "a restart loses no op",
-		when(m.lieExposed, "the power went after a sync had lied"),
-		when(m.places > 1, "several places are spoiled"),
-		when(m.places == 1 && s.recovered >= s.vouched, "the damage looks like a torn end"),
+	if m.w.Excused(PropertyReplay, "a restart loses no op",
+		excuse.When(m.lieExposed, "the power went after a sync had lied"),
+		excuse.When(m.places > 1, "several places are spoiled"),
+		excuse.When(m.places == 1 && s.recovered >= s.vouched, "the damage looks like a torn end"),
 	) {
 		m.lossExcused = true
-		m.w.coverage.Reach("sim.loss_excused")
+		m.w.Coverage.Reach("sim.loss_excused")
 		return true
 	}
 	return false
@@ -143,19 +163,19 @@ func (m *faultModel) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request
 // onLog checks that the node names damage only where a fault did some, and
 // blames a peer only if a disk has lost what it had promised.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
-	if r.Breach && !m.w.excused(PropertyPromise, "no node blames a peer", when(m.victim != nil, "a disk may have lost data")) {
-		m.w.note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
+	if r.Breach && !m.w.Excused(PropertyPromise, "no node blames a peer", excuse.When(m.victim != nil, "a disk may have lost data")) {
+		m.w.Note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
 	}
 	if !r.Damage {
 		return
 	}
 	m.damageNamed = true
-	m.w.coverage.Reach("sim.damage_named")
+	m.w.Coverage.Reach("sim.damage_named")
 	if m.w.clustered() && n.serving() {
-		m.w.coverage.Reach("sim.leader_names_damage")
+		m.w.Coverage.Reach("sim.leader_names_damage")
 	}
-	if !m.w.excused(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), when(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
-		m.w.fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
+	if !m.w.Excused(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), excuse.When(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
+		m.w.Fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
 	}
 }
 
@@ -165,27 +185,27 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Divergent && m.w.replicas.excuseLoss():
 		return false
-	case !m.w.excused(PropertyAvailability, "the node does not end by itself", when(m.excusesExit(n, e), "a fault can cause that exit")):
+	case !m.w.Excused(PropertyAvailability, "the node does not end by itself", excuse.When(m.excusesExit(n, e), "a fault can cause that exit")):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space
 	case m.w.clustered() && m.spoiled(n):
 		n.wipeSoon()
 		return true
 	case m.requestFailed && n.failures < 20 && e.Err == disk.ErrIO:
-		m.w.coverage.Reach("sim.exit_after_io_fault")
+		m.w.Coverage.Reach("sim.exit_after_io_fault")
 		return true
 	case !m.spoiled(n): // it fails for ever
 	case m.damageNamed || n.failures > 2 || !n.served:
 		// The node refuses, as it must. One that ended over a failed request
 		// may start again, but one that refuses at its start will always do so.
 		m.refused = e.Reason
-		m.w.coverage.Reach("sim.refused")
-		m.w.stopped = true
+		m.w.Coverage.Reach("sim.refused")
+		m.w.Stopped = true
 		return false
 	default:
 		return true
 	}
-	m.w.fail(PropertyAvailability, "the node ended by itself: %s", e.Reason)
+	m.w.Fail(PropertyAvailability, "the node ended by itself: %s", e.Reason)
 	return false
 }
 
@@ -210,7 +230,7 @@ func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 // unexcused drops the findings that an excused loss can bring with it.
 func (m *faultModel) unexcused(found []checker.Finding) []checker.Finding {
 	return slices.DeleteFunc(found, func(f checker.Finding) bool {
-		return f.Property != checker.PropertyCounters && m.w.excused(f.Property, "a finding counts", m.ifLoss())
+		return f.Property != checker.PropertyCounters && m.w.Excused(f.Property, "a finding counts", m.IfLoss())
 	})
 }
 
@@ -239,10 +259,10 @@ func (m *faultModel) checkSpace(n *simNode, c *disk.Completion) {
 	}
 	byPeers := !m.diskFilled && m.w.clustered() && (!n.serving() || len(n.files(format.IncomingDir)) > 0)
 	if byPeers {
-		m.w.coverage.Reach("sim.disk_filled_by_peers")
+		m.w.Coverage.Reach("sim.disk_filled_by_peers")
 		m.diskFilled = true
 	}
-	if !m.w.excused(PropertyAvailability, "no request lacks space", when(m.diskFilled, "somebody else has filled the disk")) {
-		m.w.fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
+	if !m.w.Excused(PropertyAvailability, "no request lacks space", excuse.When(m.diskFilled, "somebody else has filled the disk")) {
+		m.w.Fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 	}
 }

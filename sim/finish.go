@@ -7,6 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
 // Limits of what follows the fault phase, in virtual time.
@@ -23,53 +25,53 @@ const (
 // work, the clients leave, the node stops, and its files are verified. Then the
 // node starts once more, its logs are read, and the history is judged.
 func (w *world) finish() {
-	if w.stopped || !w.drain() {
+	if w.Stopped || !w.drain() {
 		return
 	}
-	w.runUntil(w.now.Add(restTime), func() bool { return false })
-	if !w.drain() || !w.disconnectAll() || !w.awaitBackups() || !w.awaitRepairs() || !w.retained.awaitSpace() || !w.replicas.converge() || !w.stopNodes() {
+	w.runUntil(w.Now.Add(restTime), func() bool { return false })
+	if !w.drain() || !w.disconnectAll() || !awaitBackups(w) || !awaitRepairs(w) || !w.retained.awaitSpace() || !w.replicas.converge() || !w.stopNodes() {
 		return
 	}
 	w.rot.undoUnnoticed(w.nodes)
 	for _, n := range w.nodes {
-		n.verifyOffline()
+		verifyOffline(n)
 	}
-	w.compareSegments()
-	if w.stopped || !w.readLogs() {
+	compareSegments(w)
+	if w.Stopped || !w.readLogs() {
 		return
 	}
 	w.completeHistory()
-	w.leases.check(&w.rec.h)
-	v := checker.Check(&w.rec.h, checker.Options{})
+	w.leases.check(&w.Rec.History)
+	v := checker.Check(&w.Rec.History, checker.Options{})
 	w.judge.inconclusive = v.Inconclusive
 	if w.model.beyond != nil {
 		v.Findings = w.model.unexcused(v.Findings)
 	}
-	w.judge.findings = append(w.judge.findings, v.Findings...)
+	w.Findings = append(w.Findings, v.Findings...)
 }
 
 // drain waits until every client has finished and every group has settled all
 // messages. It reports false when the run has ended.
 func (w *world) drain() bool {
-	if !w.ready && !w.runUntil(w.now.Add(declareMax), func() bool { return w.ready }) {
+	if !w.Ready && !w.runUntil(w.Now.Add(declareMax), func() bool { return w.Ready }) {
 		w.failStuck("the plan's topics are not declared")
 		return false
 	}
 	reason := ""
-	started, checkAt := w.now, w.now
-	ok := w.runUntil(started.Add(w.plan.Span("drain_max")), func() bool {
-		if w.model.damageNamed && !w.clustered() && w.now > started.Add(damagedMax) {
+	started, checkAt := w.Now, w.Now
+	ok := w.runUntil(started.Add(w.Plan.Span("drain_max")), func() bool {
+		if w.model.damageNamed && !w.clustered() && w.Now > started.Add(damagedMax) {
 			w.failStuck(reason)
 			return false
 		}
-		if w.now < checkAt {
+		if w.Now < checkAt {
 			return false
 		}
-		checkAt = w.now.Add(10 * clock.Millisecond)
+		checkAt = w.Now.Add(10 * clock.Millisecond)
 		reason = w.unfinished()
-		return reason == "" && !w.endHanging()
+		return reason == "" && !w.cast.EndHanging()
 	})
-	if !ok && !w.stopped {
+	if !ok && !w.Stopped {
 		w.failStuck(reason)
 	}
 	return ok
@@ -79,16 +81,16 @@ func (w *world) drain() bool {
 // property, unless a fault beyond the fault model excuses it.
 func (w *world) failStuck(reason string) {
 	m := &w.model
-	lost := when(m.lossExcused, "clients wait for messages that are lost")
-	refused := when(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
-	if !w.excused(PropertyLiveness, "nothing stays stuck", lost, refused) {
-		w.fail(PropertyLiveness, "at %s, %s after the fault phase: %s", formatInstant(w.now), formatInstant(w.now-clock.Instant(w.plan.End)), reason)
+	lost := excuse.When(m.lossExcused, "clients wait for messages that are lost")
+	refused := excuse.When(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
+	if !w.Excused(PropertyLiveness, "nothing stays stuck", lost, refused) {
+		w.Fail(PropertyLiveness, "at %s, %s after the fault phase: %s", stage.FormatInstant(w.Now), stage.FormatInstant(w.Now-clock.Instant(w.Plan.End)), reason)
 		return
 	}
 	if !m.lossExcused {
 		m.refused = "a partition is damaged and was refused: " + reason
 	}
-	w.stopped = true
+	w.Stopped = true
 }
 
 // unfinished describes what the run still waits for, "" for nothing.
@@ -96,17 +98,10 @@ func (w *world) unfinished() string {
 	if !w.leader.serving() {
 		return "the node does not serve: " + w.leader.lastDown
 	}
-	for _, list := range [2][]actor{w.clients, w.others} {
-		for _, a := range list {
-			if s := a.unfinished(); s != "" {
-				return s
-			}
-		}
-	}
-	if s := w.operator.unfinished(); s != "" {
+	if s := w.cast.Unfinished(); s != "" {
 		return s
 	}
-	hanging := w.hangingGroups()
+	hanging := w.cast.HangingGroups()
 	v := w.leader.process.Machine().View()
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
 		for p := range g.Partitions {
@@ -124,16 +119,12 @@ func (w *world) unfinished() string {
 // disconnectAll lets every client leave. The node must forget all connections.
 func (w *world) disconnectAll() bool {
 	w.judge.sample() // the last counters, with everything settled
-	for _, list := range [2][]actor{w.clients, w.others} {
-		for _, a := range list {
-			a.disconnect()
-		}
-	}
-	ok := w.runUntil(w.now.Add(closeMax), func() bool {
+	w.cast.Disconnect()
+	ok := w.runUntil(w.Now.Add(closeMax), func() bool {
 		return w.leader.serving() && w.connections() == 0
 	})
-	if !ok && !w.stopped {
-		w.fail(PropertyLeak, "%d connections are left after every client has gone", w.connections())
+	if !ok && !w.Stopped {
+		w.Fail(PropertyLeak, "%d connections are left after every client has gone", w.connections())
 	}
 	return ok
 }
@@ -151,16 +142,16 @@ func (w *world) connections() (count int) {
 // stopNodes asks the nodes to stop and waits until they have.
 func (w *world) stopNodes() bool {
 	w.beforeEnding = map[string]uint64{}
-	w.coverage.AddTo(w.beforeEnding)
+	w.Coverage.AddTo(w.beforeEnding)
 	for _, n := range w.nodes {
 		n.stopping = true
 		n.stop(0)
 	}
-	ok := w.runUntil(w.now.Add(stopMax), func() bool {
+	ok := w.runUntil(w.Now.Add(stopMax), func() bool {
 		return !slices.ContainsFunc(w.nodes, func(n *simNode) bool { return n.process != nil })
 	})
-	if !ok && !w.stopped {
-		w.fail(PropertyLiveness, "the node was asked to stop and did not")
+	if !ok && !w.Stopped {
+		w.Fail(PropertyLiveness, "the node was asked to stop and did not")
 	}
 	return ok
 }

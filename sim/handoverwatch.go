@@ -3,18 +3,19 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-func (n *simNode) injectHandover(*plan.Event) {
+func injectHandover(n *simNode, _ *plan.Event) {
 	if n.process == nil {
 		return
 	}
 	w, before := n.w, n.handover
 	n.handover = handoverWatch{
-		query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: w.now, won: w.promises.won,
-		mayJoin: before.query != 0 && w.now.Sub(before.at) < handoverMax || n.late.stop.begun,
+		query: n.query(inspect.Query{Kind: inspect.QueryTransfer}), at: w.Now, won: w.promises.won,
+		mayJoin: before.query != 0 && w.Now.Sub(before.at) < handoverMax || n.late.stop.begun,
 	}
 }
 
@@ -37,12 +38,12 @@ func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {
 		return
 	}
-	if w.excused(PropertyHandover, "a handover is not given up early",
-		when(h.mayJoin, "it may have joined another one"), when(h.won != w.promises.won, "a node has won"),
+	if w.Excused(PropertyHandover, "a handover is not given up early",
+		excuse.When(h.mayJoin, "it may have joined another one"), excuse.When(h.won != w.promises.won, "a node has won"),
 	) {
 		return
 	}
-	if took := w.now.Sub(h.at); took < clock.Second {
-		w.note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
+	if took := w.Now.Sub(h.at); took < clock.Second {
+		w.Note(PropertyHandover, "%s gives up a handover after %d ms, before any node has won", n.net.Name(), took.Millis())
 	}
 }

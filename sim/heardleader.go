@@ -52,7 +52,7 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 	switch {
 	case m.Kind == replica.KindPreVoted:
 		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < h.until {
-			n.w.note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within the election timeout", n.net.Name(), m.To+1, h.leader+1)
+			n.w.Note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within the election timeout", n.net.Name(), m.To+1, h.leader+1)
 		}
 	case m.Kind != replica.KindAppended:
 		*h = heardLeader{}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
@@ -13,75 +14,60 @@ type injector func(w *world, e *plan.Event)
 
 // injectors has one injector for each kind of event in package plan, by its
 // name.
-var injectors = map[string]injector{
-	"kill":       onNodes((*simNode).injectCrash),
-	"power_loss": onNodes((*simNode).injectCrash),
-	"crash_at":   onNodes((*simNode).injectCrashAt),
-	"stop":       onNodes((*simNode).injectStop),
-	"pause":      onNodes((*simNode).injectPause),
+var injectors = withCast(map[string]injector{
+	"kill":       onNodes(injectCrash),
+	"power_loss": onNodes(injectCrash),
+	"crash_at":   onNodes(injectCrashAt),
+	"stop":       onNodes(injectStop),
+	"pause":      onNodes(injectPause),
 
-	"disk_slow":        onNodes((*simNode).injectDiskSlow),
-	"slow_sync":        onNodes((*simNode).injectSlowSync),
-	"disk_stall":       onNodes((*simNode).injectDiskStall),
-	"sync_fail":        onNodes((*simNode).injectSyncFail),
-	"write_fail":       onNodes((*simNode).injectWriteFail),
-	"disk_full":        onNodes((*simNode).injectDiskFull),
-	"descriptor_limit": onNodes((*simNode).injectDescriptorLimit),
-	"sync_lie":         onNodes((*simNode).injectSyncLie),
-	"bit_rot":          onNodes((*simNode).injectBitRot),
-	"lose_file":        onNodes((*simNode).injectLoseFile),
-	"misdirect_write":  onNodes((*simNode).injectMisdirectWrite),
-	"read_fail":        onNodes((*simNode).injectReadFail),
+	"disk_slow":        onNodes(injectDiskSlow),
+	"slow_sync":        onNodes(injectSlowSync),
+	"disk_stall":       onNodes(injectDiskStall),
+	"sync_fail":        onNodes(injectSyncFail),
+	"write_fail":       onNodes(injectWriteFail),
+	"disk_full":        onNodes(injectDiskFull),
+	"descriptor_limit": onNodes(injectDescriptorLimit),
+	"sync_lie":         onNodes(injectSyncLie),
+	"bit_rot":          onNodes(injectBitRot),
+	"lose_file":        onNodes(injectLoseFile),
+	"misdirect_write":  onNodes(injectMisdirectWrite),
+	"read_fail":        onNodes(injectReadFail),
 
-	"wall_step":  onNodes((*simNode).injectWallStep),
-	"clock_rate": onNodes((*simNode).injectClockRate),
+	"wall_step":  onNodes(injectWallStep),
+	"clock_rate": onNodes(injectClockRate),
 
-	"cut":       onClient((*world).injectCut),
-	"cut_all":   onNodes((*simNode).injectCutAll),
-	"half_open": onClient((*world).injectHalfOpen),
-	"partition": onClient((*world).injectPartition),
-	"slow_link": onClient((*world).injectSlowLink),
+	"cut":       onHost(injectCut),
+	"cut_all":   onNodes(injectCutAll),
+	"half_open": onHost(injectHalfOpen),
+	"partition": onHost(injectPartition),
+	"slow_link": onHost(injectSlowLink),
 
-	"split":        onNodes((*simNode).injectSplit),
-	"slow_peers":   onNodes((*simNode).injectSlowPeers),
-	"narrow_peers": onNodes((*simNode).injectNarrowPeers),
-	"silent_node":  onNodes((*simNode).injectSilentNode),
-	"handover":     onNodes((*simNode).injectHandover),
-	"upgrade":      onNodes((*simNode).injectUpgrade),
-	"segment_rot":  onNodes((*simNode).injectSegmentRot),
-	"wipe":         onNodes((*simNode).injectWipe),
-	"old_conns":    onNodes((*simNode).injectOldConns),
-	"swap_dirs":    onNodes((*simNode).injectSwapDirs),
-	"old_copy":     onNodes((*simNode).injectOldCopy),
-	"twin":         onNodes((*simNode).injectTwin),
+	"split":        onNodes(injectSplit),
+	"slow_peers":   onNodes(injectSlowPeers),
+	"narrow_peers": onNodes(injectNarrowPeers),
+	"silent_node":  onNodes(injectSilentNode),
+	"handover":     onNodes(injectHandover),
+	"upgrade":      onNodes(injectUpgrade),
+	"segment_rot":  onNodes(injectSegmentRot),
+	"wipe":         onNodes(injectWipe),
+	"old_conns":    onNodes(injectOldConns),
+	"swap_dirs":    onNodes(injectSwapDirs),
+	"old_copy":     onNodes(injectOldCopy),
+	"twin":         onNodes(injectTwin),
 
-	"client_crash": onClient(func(_ *world, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
-	"client_leave": onClient(func(_ *world, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
-	"client_stall": onClient(func(w *world, a actor, e *plan.Event) { a.stall(w.now.Add(e.Span("for"))) }),
+	"set":    func(w *world, e *plan.Event) { w.settings.begin(e) },
+	"backup": startBackup,
 
-	"producer":      func(w *world, e *plan.Event) { w.startClient(e, newCoreClient) },
-	"consumer":      func(w *world, e *plan.Event) { w.startClient(e, newCoreClient) },
-	"raw_client":    func(w *world, e *plan.Event) { w.startClient(e, newRawClient) },
-	"member":        func(w *world, e *plan.Event) { w.startClient(e, newRawClient) },
-	"worker":        func(w *world, e *plan.Event) { w.startClient(e, newRawClient) },
-	"publish":       assign,
-	"raw_requests":  assign,
-	"step":          assign,
-	"hostile":       (*world).startHostile,
-	"guest":         (*world).startGuest,
-	"topic_churn":   func(w *world, e *plan.Event) { w.admin.churn(e) },
-	"discard_topic": (*world).discardTopic,
-	"replace_topic": (*world).replaceTopic,
+	"expect_counters": expectCounters,
+})
 
-	"redrive":       beginJob,
-	"purge":         beginJob,
-	"reset_group":   beginJob,
-	"delete_group":  beginJob,
-	"set":           func(w *world, e *plan.Event) { w.settings.begin(e) },
-	"backup":        (*world).startBackup,
-	"admin_queries": func(w *world, e *plan.Event) { w.queries.begin(e) },
-
-	"expect_counters": (*world).expectCounters,
+// withCast adds the events that concern actors alone.
+func withCast(all map[string]injector) map[string]injector {
+	for name, inject := range actor.Injectors { // order-free: a copy
+		all[name] = func(w *world, e *plan.Event) { inject(w.cast, e) }
+	}
+	return all
 }
 
 // checkInjectors returns an error unless every kind of event has an injector,
@@ -111,10 +97,10 @@ func declared(kinds []*plan.Kind, name string) bool {
 
 // inject makes an event of the plan happen. After the fault phase none does.
 func (w *world) inject(e *plan.Event) {
-	if w.quiesced {
+	if w.Quiesced {
 		return
 	}
-	w.record("event "+e.Kind.Name, e.Seed)
+	w.Record("event "+e.Kind.Name, e.Seed)
 	if e.Kind.Fault() {
 		w.faultCount++
 	}
@@ -122,37 +108,17 @@ func (w *world) inject(e *plan.Event) {
 	injectors[e.Kind.Name](w, e)
 }
 
-// onClient makes an injector that does nothing when the plan has no such
-// client.
-func onClient(f func(w *world, a actor, e *plan.Event)) injector {
+// onHost makes an injector that hits the host of a client. It does nothing when
+// the plan has no such client.
+func onHost(f func(*world, *simnet.Host, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
-		if a := w.client(e); a != nil && a.host() != nil {
-			f(w, a, e)
+		if h := w.cast.HostOf(e); h != nil {
+			f(w, h, e)
 		}
 	}
 }
 
-func assign(w *world, e *plan.Event) {
-	if a := w.client(e); a != nil {
-		a.assign(e)
-	}
-}
-
-func beginJob(w *world, e *plan.Event) { w.operator.begin(e) }
-
-// startClient starts a client under the id that the event gives it, unless the
-// id is taken.
-func (w *world) startClient(e *plan.Event, start func(w *world, id int, e *plan.Event) actor) {
-	id := int(e.Int("id"))
-	for id >= len(w.clients) {
-		w.clients = append(w.clients, absentClient{})
-	}
-	if _, free := w.clients[id].(absentClient); free {
-		w.clients[id] = start(w, id, e)
-	}
-}
-
-func (n *simNode) injectWallStep(e *plan.Event) {
+func injectWallStep(n *simNode, e *plan.Event) {
 	n.clock.StepWall(e.Span("by").Millis())
 	n.wallSteps.add(e.Span("by"))
 	if n.process != nil && !n.process.Ready() { // it may not have read its journal yet
@@ -160,16 +126,16 @@ func (n *simNode) injectWallStep(e *plan.Event) {
 	}
 }
 
-func (n *simNode) injectClockRate(e *plan.Event) {
+func injectClockRate(n *simNode, e *plan.Event) {
 	n.setClockRate(e.Int("rate"))
 	if n.process != nil {
 		n.deadline = n.clock.WorldAt(n.out.Deadline)
 	}
 }
 
-func (w *world) injectCut(a actor, _ *plan.Event) { resetConns(a.host()) }
+func injectCut(_ *world, h *simnet.Host, _ *plan.Event) { resetConns(h) }
 
-func (n *simNode) injectCutAll(*plan.Event) { resetConns(n.net) }
+func injectCutAll(n *simNode, _ *plan.Event) { resetConns(n.net) }
 
 func resetConns(h *simnet.Host) {
 	for _, id := range h.Conns() {
@@ -177,7 +143,7 @@ func resetConns(h *simnet.Host) {
 	}
 }
 
-func (w *world) injectHalfOpen(a actor, _ *plan.Event) { silenceConns(a.host()) }
+func injectHalfOpen(_ *world, h *simnet.Host, _ *plan.Event) { silenceConns(h) }
 
 func silenceConns(h *simnet.Host) {
 	for _, id := range h.Conns() {
@@ -185,14 +151,14 @@ func silenceConns(h *simnet.Host) {
 	}
 }
 
-func (w *world) injectPartition(a actor, e *plan.Event) {
+func injectPartition(w *world, h *simnet.Host, e *plan.Event) {
 	for _, n := range w.nodes {
-		n.cutFrom(a.host(), e)
+		cutFrom(n, h, e)
 	}
 }
 
 // cutFrom lets no packet pass between the node and a host, as the event says.
-func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
+func cutFrom(n *simNode, h *simnet.Host, e *plan.Event) {
 	w, dir := n.w, e.Word("dir")
 	each := func(do func(from, to string)) {
 		if dir != "from_node" {
@@ -202,11 +168,11 @@ func (n *simNode) cutFrom(h *simnet.Host, e *plan.Event) {
 			do(n.net.Name(), h.Name())
 		}
 	}
-	each(w.net.Cut)
-	w.after(e.Span("for"), func() { each(w.net.Heal) })
+	each(w.Net.Cut)
+	w.After(e.Span("for"), func() { each(w.Net.Heal) })
 }
 
-func (w *world) injectSlowLink(a actor, e *plan.Event) { w.slowLink(a.host(), e) }
+func injectSlowLink(w *world, h *simnet.Host, e *plan.Event) { w.slowLink(h, e) }
 
 // slowLink makes the links between a host and the nodes slow, as the event
 // says.
@@ -219,11 +185,11 @@ func (w *world) slowLink(h *simnet.Host, e *plan.Event) {
 func (w *world) changeLinks(h *simnet.Host, span clock.Duration, l simnet.Link) {
 	for _, n := range w.nodes {
 		a, b := h.Name(), n.net.Name()
-		w.net.SetLink(a, b, l)
-		w.net.SetLink(b, a, l)
+		w.Net.SetLink(a, b, l)
+		w.Net.SetLink(b, a, l)
 		w.endAfter(span, [2]string{min(a, b), max(a, b)}, func() {
-			w.net.ResetLink(a, b)
-			w.net.ResetLink(b, a)
+			w.Net.ResetLink(a, b)
+			w.Net.ResetLink(b, a)
 		})
 	}
 }
@@ -233,7 +199,7 @@ func (w *world) changeLinks(h *simnet.Host, span clock.Duration, l simnet.Link) 
 // the last one to end calls undo.
 func (w *world) endAfter(span clock.Duration, what any, undo func()) {
 	w.lasting[what]++
-	w.after(span, func() {
+	w.After(span, func() {
 		if w.lasting[what]--; w.lasting[what] == 0 {
 			undo()
 		}
@@ -244,9 +210,9 @@ func (w *world) endAfter(span clock.Duration, what any, undo func()) {
 // again.
 func (w *world) resetLink(h *simnet.Host) {
 	for _, n := range w.nodes {
-		if h != nil && h != n.net {
-			w.net.ResetLink(h.Name(), n.net.Name())
-			w.net.ResetLink(n.net.Name(), h.Name())
+		if h != n.net {
+			w.Net.ResetLink(h.Name(), n.net.Name())
+			w.Net.ResetLink(n.net.Name(), h.Name())
 		}
 	}
 }

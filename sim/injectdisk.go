@@ -25,17 +25,17 @@ type diskSetting struct {
 	name string
 }
 
-func (n *simNode) injectDiskSlow(e *plan.Event) {
+func injectDiskSlow(n *simNode, e *plan.Event) {
 	d := n.disk
 	d.SetSlow(e.Int("latency"))
-	n.w.endAfter(e.Span("for"), diskSetting{d, "latency"}, func() { d.SetSlow(n.w.plan.Knob("disk_latency")) })
+	n.w.endAfter(e.Span("for"), diskSetting{d, "latency"}, func() { d.SetSlow(n.w.Plan.Knob("disk_latency")) })
 }
 
-func (n *simNode) injectDiskStall(e *plan.Event) {
-	n.disk.StallUntil(disk.Lane(e.Int("lane")), n.w.now.Add(e.Span("for")))
+func injectDiskStall(n *simNode, e *plan.Event) {
+	n.disk.StallUntil(disk.Lane(e.Int("lane")), n.w.Now.Add(e.Span("for")))
 }
 
-func (n *simNode) injectSyncFail(e *plan.Event) {
+func injectSyncFail(n *simNode, e *plan.Event) {
 	n.w.model.onFailedRequest()
 	if e.On("no_space") {
 		n.disk.FailNextSyncForSpace(areaPrefix(e))
@@ -45,30 +45,30 @@ func (n *simNode) injectSyncFail(e *plan.Event) {
 	n.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
 }
 
-func (n *simNode) injectWriteFail(e *plan.Event) {
+func injectWriteFail(n *simNode, e *plan.Event) {
 	n.w.model.onFailedRequest()
 	n.disk.FailNextWrite(areaPrefix(e))
 	n.crashes.afterFailure = triggerFor(e.Word("power_loss_on"))
 }
 
-func (n *simNode) injectDiskFull(e *plan.Event) {
+func injectDiskFull(n *simNode, e *plan.Event) {
 	n.fillDisk(e.Int("free"), e.Span("for"))
 }
 
-func (n *simNode) injectDescriptorLimit(e *plan.Event) {
+func injectDescriptorLimit(n *simNode, e *plan.Event) {
 	d := n.disk
 	d.SetDescriptors(max(1, d.OpenFiles()+int(e.Int("free"))))
 	n.w.endAfter(e.Span("for"), diskSetting{d, "descriptors"}, func() { d.SetDescriptors(0) })
 }
 
-func (n *simNode) injectSyncLie(e *plan.Event) {
+func injectSyncLie(n *simNode, e *plan.Event) {
 	n.w.model.onBeyond(e, 0)
 	n.disk.LieSyncs(int(e.Int("n")))
 }
 
 // damagedFile draws the file that a fault beyond the fault model hits, which
 // spoils so many places. It reports false when there is no file.
-func (n *simNode) damagedFile(e *plan.Event, r *prng.Rand, places int) (path string, size int64, ok bool) {
+func damagedFile(n *simNode, e *plan.Event, r *prng.Rand, places int) (path string, size int64, ok bool) {
 	paths := n.files(areaPrefix(e))
 	if len(paths) == 0 {
 		return "", 0, false
@@ -77,38 +77,38 @@ func (n *simNode) damagedFile(e *plan.Event, r *prng.Rand, places int) (path str
 	n.w.model.onBeyond(e, places)
 	path = paths[r.Intn(len(paths))]
 	size = n.disk.Size(path)
-	n.w.trace("%s of %s (%d bytes)", e.Kind.Name, path, size)
+	n.w.Trace("%s of %s (%d bytes)", e.Kind.Name, path, size)
 	return path, size, true
 }
 
-func (n *simNode) injectLoseFile(e *plan.Event) {
-	if path, _, ok := n.damagedFile(e, prng.New(e.Seed), 1); ok {
+func injectLoseFile(n *simNode, e *plan.Event) {
+	if path, _, ok := damagedFile(n, e, prng.New(e.Seed), 1); ok {
 		n.disk.Lose(path)
 	}
 }
 
-func (n *simNode) injectMisdirectWrite(e *plan.Event) {
+func injectMisdirectWrite(n *simNode, e *plan.Event) {
 	r := prng.New(e.Seed)
-	if path, size, ok := n.damagedFile(e, r, 2); ok {
+	if path, size, ok := damagedFile(n, e, r, 2); ok {
 		n.disk.MisdirectNextWrite(areaPrefix(e), path, r.Range(0, max(0, size-1)))
 	}
 }
 
-func (n *simNode) injectReadFail(e *plan.Event) {
+func injectReadFail(n *simNode, e *plan.Event) {
 	r := prng.New(e.Seed)
-	if path, size, ok := n.damagedFile(e, r, 1); ok {
+	if path, size, ok := damagedFile(n, e, r, 1); ok {
 		n.disk.FailReads(path, r.Range(0, max(0, size-1)), r.Range(1, 8192))
 	}
 }
 
-func (n *simNode) injectBitRot(e *plan.Event) {
+func injectBitRot(n *simNode, e *plan.Event) {
 	r := prng.New(e.Seed)
-	if _, _, ok := n.damagedFile(e, r, int(e.Int("n"))); !ok {
+	if _, _, ok := damagedFile(n, e, r, int(e.Int("n"))); !ok {
 		return
 	}
 	if place := e.Word("place"); place != "any" {
-		if path, offset := n.findPlace(place); path != "" {
-			n.w.coverage.Reach("sim.rot_in_" + place)
+		if path, offset := findPlace(n, place); path != "" {
+			n.w.Coverage.Reach("sim.rot_in_" + place)
 			n.disk.Rot(path, offset, []byte{1 << r.Intn(8)})
 		}
 		return
@@ -132,7 +132,7 @@ func (n *simNode) injectBitRot(e *plan.Event) {
 
 // findPlace returns a byte in the place that a word of a plan names. The path
 // is "" if the node has no such place.
-func (n *simNode) findPlace(place string) (path string, offset int64) {
+func findPlace(n *simNode, place string) (path string, offset int64) {
 	switch place {
 	case "last_entry":
 		for _, c := range slices.Backward(n.journal.claims) {

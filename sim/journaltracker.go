@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
@@ -47,7 +48,7 @@ type openFile struct {
 
 func (t *journalTracker) newOpenFile(h disk.Handle, path string) openFile {
 	file, ok := format.ParseJournalName(strings.TrimPrefix(path, "journal/"))
-	return openFile{h, path, format.JournalSeed(t.node.w.clusterID, file), ok}
+	return openFile{h, path, format.JournalSeed(t.node.w.ClusterID, file), ok}
 }
 
 // writtenBytes is what one write puts into a file.
@@ -218,7 +219,7 @@ func (t *journalTracker) readEntries(jw *journalWrite, b []byte, seed uint32) {
 		}
 		_ = e.Each(&t.op, func(int) error {
 			if o := &t.op; o.Kind == op.KindPublish {
-				jw.messages = append(jw.messages, messageKey{o.Topic, o.Partition, identity(o.Key, o.Value)})
+				jw.messages = append(jw.messages, messageKey{o.Topic, o.Partition, stage.Identity(o.Key, o.Value)})
 			}
 			return nil
 		})

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"fmt"
 	"math"
 
 	"github.com/mortarmq/mortarmq/checker"
@@ -23,25 +22,12 @@ const (
 type judge struct {
 	blindCheck
 	w            *world
-	findings     []checker.Finding
-	noted        []checker.Finding // see world.note
 	inconclusive []string
 	checks       uint64 // acknowledgements that were compared with the disk model
 
 	sampleAt, boundsAt clock.Instant // the next checks
 	turnAt             clock.Instant // of the last turn
 	turnsAtOnce        int           // at that instant
-}
-
-// fail adds a finding and ends the run.
-func (j *judge) fail(property, what string) {
-	if j.w.stopped {
-		return
-	}
-	j.w.record("finding " + property)
-	j.w.trace("FINDING %s: %s", property, what)
-	j.findings = append(j.findings, checker.Finding{Property: property, At: checker.Time(j.w.now), What: what})
-	j.w.stopped = true
 }
 
 // beforeEffects checks that all applied ops are durable: the effects may
@@ -57,9 +43,9 @@ func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	n.applied = applied
 	j.checks++
 	w := n.journal.firstNotDurable(applied)
-	if !j.w.excused(PropertyDurable, "an applied op is durable", j.w.model.ifLiesTo(n)) && w != nil {
-		j.fail(PropertyDurable, fmt.Sprintf("op %d was applied and answered; a power loss now may take the write of ops up to %d: %s offset %d, %d bytes",
-			applied, w.last, w.path, w.offset, w.bytes))
+	if !j.w.Excused(PropertyDurable, "an applied op is durable", j.w.model.ifLiesTo(n)) && w != nil {
+		j.w.Fail(PropertyDurable, "op %d was applied and answered; a power loss now may take the write of ops up to %d: %s offset %d, %d bytes",
+			applied, w.last, w.path, w.offset, w.bytes)
 	}
 }
 
@@ -67,36 +53,36 @@ func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 func (j *judge) checkAcknowledged(m messageKey) {
 	j.checks++
 	if !j.w.onMajority(func(t *journalTracker) bool { return t.isDurable(m) }) {
-		j.fail(PropertyDurable, fmt.Sprintf("a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes", m.identity, m.topic, m.partition))
+		j.w.Fail(PropertyDurable, "a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes", m.identity, m.topic, m.partition)
 	}
 }
 
 // afterTurn runs after every turn of a node.
 func (j *judge) afterTurn(n *simNode) {
 	w := j.w
-	if w.now == j.turnAt {
+	if w.Now == j.turnAt {
 		if j.turnsAtOnce++; j.turnsAtOnce > turnsAtOnceMax {
-			j.fail(PropertySpin, fmt.Sprintf("%d turns at one instant", j.turnsAtOnce))
+			j.w.Fail(PropertySpin, "%d turns at one instant", j.turnsAtOnce)
 		}
 	} else {
-		j.turnAt, j.turnsAtOnce = w.now, 0
+		j.turnAt, j.turnsAtOnce = w.Now, 0
 	}
 	if n.died.known {
 		j.compareRecovered(n)
 	}
 	if err := n.process.Work().Check(); err != nil && n.serving() && !n.stopping {
-		j.fail(PropertyWork, err.Error())
+		j.w.Fail(PropertyWork, "%v", err)
 		return
 	}
-	if w.now >= j.boundsAt && n.serving() {
-		j.boundsAt = w.now.Add(boundsEvery)
+	if w.Now >= j.boundsAt && n.serving() {
+		j.boundsAt = w.Now.Add(boundsEvery)
 		if err := n.process.Bounds(); err != nil {
-			j.fail(PropertyMemory, err.Error())
+			j.w.Fail(PropertyMemory, "%v", err)
 			return
 		}
 	}
-	if w.now >= j.sampleAt && n == w.leader && n.serving() {
-		j.sampleAt = w.now.Add(sampleEvery)
+	if w.Now >= j.sampleAt && n == w.leader && n.serving() {
+		j.sampleAt = w.Now.Add(sampleEvery)
 		j.sample()
 		n.late.sample()
 		w.audit.ask(n)
@@ -109,18 +95,18 @@ func (j *judge) afterTurn(n *simNode) {
 func (j *judge) sample() {
 	m := j.w.leader.process.Machine()
 	if err := m.Check(); err != nil {
-		j.fail(PropertyInvariant, err.Error())
+		j.w.Fail(PropertyInvariant, "%v", err)
 		return
 	}
 	err := j.w.leader.process.Check()
-	if !j.w.excused(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
-		j.fail(PropertyInvariant, err.Error())
+	if !j.w.Excused(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
+		j.w.Fail(PropertyInvariant, "%v", err)
 		return
 	}
 	v := m.View()
 	j.w.leases.checkRevokes(v)
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
-		if !j.w.admin.isPlanned(g.Topic) {
+		if !j.w.IsPlanned(g.Topic) {
 			continue
 		}
 		for p := range g.Partitions {
@@ -130,10 +116,10 @@ func (j *judge) sample() {
 			}
 			o, _ := v.Owner(g.ID, op.PartitionID(p))
 			if c.Quarantined > 0 {
-				j.w.coverage.Reach("sim.quarantined")
+				j.w.Coverage.Reach("sim.quarantined")
 			}
-			j.w.rec.h.Counters = append(j.w.rec.h.Counters, checker.Counters{
-				At: checker.Time(j.w.now), Group: g.Name,
+			j.w.Rec.History.Counters = append(j.w.Rec.History.Counters, checker.Counters{
+				At: checker.Time(j.w.Now), Group: g.Name,
 				Partition: checker.Partition{Topic: uint16(g.Topic), Partition: p},
 				LastSeq:   uint64(c.LastSeq), Start: c.Start, Floor: uint64(c.Floor), NextFirst: uint64(c.NextFirst),
 				Unsettled: c.Unsettled, Delivered: c.Delivered, Dropped: c.Dropped, DLQ: c.DLQ, Quarantined: c.Quarantined,
@@ -168,7 +154,7 @@ func (j *judge) compareRecovered(n *simNode) {
 	switch {
 	case n.serving():
 		if d.recovered < d.applied && !j.w.model.excusesRollback(d) {
-			j.fail(PropertyReplay, fmt.Sprintf("op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves", d.applied, d.vouched, d.recovered))
+			j.w.Fail(PropertyReplay, "op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves", d.applied, d.vouched, d.recovered)
 		}
 		d.known = false
 		n.late.checkCharges(n)
@@ -177,10 +163,10 @@ func (j *judge) compareRecovered(n *simNode) {
 		if d.recovered = min(d.recovered, applied); applied != d.applied || d.recovered < d.applied {
 			return
 		}
-		j.w.coverage.Reach("sim.replay_compared")
+		j.w.Coverage.Reach("sim.replay_compared")
 		digest := n.process.Machine().Digest()
-		if !j.w.excused(PropertyReplay, "a restart has the state that died", j.w.model.ifLoss()) && digest != d.digest {
-			j.fail(PropertyReplay, fmt.Sprintf("at op %d the state was %x before the crash and is %x after it", applied, d.digest, digest))
+		if !j.w.Excused(PropertyReplay, "a restart has the state that died", j.w.model.IfLoss()) && digest != d.digest {
+			j.w.Fail(PropertyReplay, "at op %d the state was %x before the crash and is %x after it", applied, d.digest, digest)
 		}
 		d.digest = digest
 	}

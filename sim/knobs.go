@@ -12,11 +12,10 @@ import (
 type knobs struct {
 	lease, pollWaitMax           clock.Duration
 	turnDelayMin, turnDelayMax   int64
-	partialTurns, whims          int // permille
-	attempts, inFlight           int64
+	partialTurns                 int // permille
+	attempts                     int64
 	groupsBytes, outputBytes     int64
 	journalCapBytes              int64
-	maxDelayed                   int64
 	upgrades                     bool // the nodes begin with an older binary
 	formatVersion                uint8
 	electionTimeout, restartWait clock.Duration
@@ -27,10 +26,10 @@ func knobsOf(p *plan.Plan) knobs {
 		lease: p.Span("lease"), pollWaitMax: p.Span("poll_wait_max"),
 		electionTimeout: p.Span("election_timeout"), restartWait: p.Span("restart_wait"),
 		turnDelayMin: p.Knob("turn_delay_min"), turnDelayMax: p.Knob("turn_delay_max"),
-		partialTurns: int(p.Knob("partial_turns")), whims: int(p.Knob("whims")),
-		attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight"),
-		groupsBytes: p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
-		maxDelayed: p.Knob("max_delayed"), journalCapBytes: p.Knob("journal_cap_bytes"),
-		upgrades: slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
+		partialTurns: int(p.Knob("partial_turns")),
+		attempts:     p.Knob("attempts"),
+		groupsBytes:  p.Knob("groups_bytes"), outputBytes: p.Knob("output_bytes"),
+		journalCapBytes: p.Knob("journal_cap_bytes"),
+		upgrades:        slices.Contains(p.Shape(), "upgrade"), formatVersion: uint8(p.Knob("format_version")),
 	}
 }

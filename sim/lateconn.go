@@ -6,6 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -117,13 +119,13 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpConnect:
 		q.holds, q.slow = true, true
 	case wire.OpDeclare:
-		q.holds, q.exists = true, l.w.topicOfLookup(f.Payload)
+		q.holds, q.exists = true, topicOfLookup(l.w, f.Payload)
 	case wire.OpSub:
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
 		q.ordered = m.Flags&wire.FlagSubOrdered != 0
 		if c.requests.Len() > 0 && len(c.subs) > 0 {
-			l.w.coverage.Reach("sim.sub_behind_requests")
+			l.w.Coverage.Reach("sim.sub_behind_requests")
 		}
 	case wire.OpHeartbeat:
 		var m wire.Heartbeat
@@ -233,7 +235,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
 		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
 		if len(c.subs) > 1 && len(c.subs[0].owned) > 0 {
-			l.w.coverage.Reach("sim.two_subscriptions")
+			l.w.Coverage.Reach("sim.two_subscriptions")
 		}
 	}
 	c.goesOn = c.goesOn || q.holds || c.paused
@@ -246,10 +248,14 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 }
 
 // ifIgnored is the excuse of a connection whose requests are not known.
-func (c *lateConn) ifIgnored() excuse { return when(c.ignored, "the requests are not known") }
+func (c *lateConn) ifIgnored() excuse.Reason {
+	return excuse.When(c.ignored, "the requests are not known")
+}
 
 // ifRefused is the excuse of a connection that the node is closing.
-func (c *lateConn) ifRefused() excuse { return when(c.refused, "the connection is refused") }
+func (c *lateConn) ifRefused() excuse.Reason {
+	return excuse.When(c.refused, "the connection is refused")
+}
 
 // beginLater notes that requests may have waited for a turn.
 func (c *lateConn) beginLater(turn int) {
@@ -271,15 +277,53 @@ func (l *lateWatch) checkConn(c *lateConn) {
 		c.beginLater(l.turn)
 		c.goesOn = false
 	}
-	if c.requests.Len() == 0 || l.w.excused(PropertyLate, "the oldest request is looked at", c.ifIgnored()) {
+	if c.requests.Len() == 0 || l.w.Excused(PropertyLate, "the oldest request is looked at", c.ifIgnored()) {
 		return
 	}
 	switch q := c.requests.First(); {
 	case q.op == wire.OpPull:
 		c.heardAt, c.silentTurn = l.patient, 0
 		l.checkPull(c, q)
-	case l.w.excused(PropertyLate, "an applied op has its answer", when(q.slow, "it takes several ops or a read")):
+	case l.w.Excused(PropertyLate, "an applied op has its answer", excuse.When(q.slow, "it takes several ops or a read")):
 	case l.applied.turn >= q.turn:
 		l.fail("the op of a %v is applied, and it has no answer: it was executed %d turns ago", q.op, l.turn-q.turn)
+	}
+}
+
+// markLeaseEnd notes an ACK that the node reads within two turns of the end of
+// its lease.
+func (l *lateWatch) markLeaseEnd(delivery uint64) {
+	sent := l.w.leases.sent[delivery]
+	if off := int64(l.w.Now.Sub(sent.at) - sent.lease); max(off, -off) <= 2*l.w.knobs.turnDelayMax {
+		l.w.Coverage.Reach("sim.settled_at_lease_end")
+	}
+}
+
+// topicOfLookup returns the topic that a DECLARE looks up, if the newest leader
+// has it. Otherwise it returns 0.
+func topicOfLookup(w *world, payload []byte) op.TopicID {
+	var m wire.Declare
+	if m.Decode(payload) != nil || m.Flags&wire.FlagDeclareLookup == 0 || !w.leader.serving() {
+		return 0
+	}
+	t, _ := w.leader.process.Machine().View().TopicByName(m.Topic)
+	return t.ID
+}
+
+// checkDenial checks an ERR to a LOOKUP. A leader that is deposed, and does not
+// know it, must not deny a topic that its successor has made. Ids are not used
+// again, so a topic that is still there was there all the time.
+func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
+	w := l.w
+	if m.RequestOp != wire.OpDeclare || c.ignored || c.requests.Len() == 0 || c.requests.First().exists == 0 || !w.leader.serving() {
+		return
+	}
+	t, exists := w.leader.process.Machine().View().Topic(c.requests.First().exists)
+	if l.node != w.leader && l.node.serving() {
+		w.Coverage.Reach("sim.lookup_at_deposed_leader")
+	}
+	// A guest gets the same code for a topic that it may not see.
+	if exists && m.Code == wire.CodeUnknownTopic && !w.Excused(PropertyStaleDenial, "no topic is denied", excuse.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
+		w.Note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -63,8 +64,8 @@ func (l *lateWatch) checkEndings() {
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
 		isOut := ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch
-		if isOut && !l.w.excused(PropertyLate, "a lease ends in time",
-			when(o.Revoking, "the partition is being revoked"), when(l.isRejected(e.delivery), "a reject is under way"),
+		if isOut && !l.w.Excused(PropertyLate, "a lease ends in time",
+			excuse.When(o.Revoking, "the partition is being revoked"), excuse.When(l.isRejected(e.delivery), "a reject is under way"),
 		) {
 			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(limit).Millis())
 		}
@@ -137,4 +138,41 @@ func (l *lateWatch) checkHeld(v machine.View) {
 func (l *lateWatch) isTold(member op.MemberID) bool {
 	_, s := l.subOf(member)
 	return s != nil
+}
+
+// onHeartbeat runs when a HEARTBEAT is answered with OK. The node has executed
+// it between reading and answering it.
+func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
+	if s := c.sub(q.sub); s != nil {
+		s.mayBeSilent = s.mayBeSilent || l.mono.Sub(s.aliveAt) > silentMax-lateMax
+		s.aliveAt = q.readAt
+	}
+}
+
+// checkRemoval checks the Leave of a member that has vanished. One whose
+// connection is open and whose HEARTBEATs came in time has not. The same op
+// removes a member that has lost its right, but the shadow follows no topic of
+// a guest.
+func (l *lateWatch) checkRemoval(member op.MemberID) {
+	c, s := l.subOf(member)
+	if s == nil || l.w.Excused(PropertyMemberKept, "a live member stays",
+		c.ifIgnored(), c.ifRefused(), excuse.When(s.mayBeSilent, "it was silent once"),
+	) {
+		return
+	}
+	if silent := l.mono.Sub(s.aliveAt); silent < silentMax-lateMax {
+		l.w.Note(PropertyMemberKept, "member %x is removed, though its connection is open and it gave a sign of life %d ms ago", member, silent.Millis())
+	}
+}
+
+// subOf returns the subscription that was told it is the member, or nil.
+func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
+	for _, c := range l.conns {
+		for _, s := range c.subs {
+			if s.member == uint64(member) {
+				return c, s
+			}
+		}
+	}
+	return nil, nil
 }

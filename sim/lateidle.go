@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 )
 
 // Limits of time for what a node does though nobody asks for it.
@@ -22,37 +23,37 @@ func (l *lateWatch) checkIdle() {
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
 		return
 	}
-	if l.w.excused(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
+	if l.w.Excused(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
 		return
 	}
 	idle := l.mono.Sub(l.appliedAt)
 	if idle > idleWriteMax+lateMax && n.journal.vouched() < n.process.Applied() {
-		l.w.note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
+		l.w.Note(PropertyIdle, "the node is idle for %d ms, and no durable write says that op %d is durable", idle.Millis(), n.process.Applied())
 	}
 	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
-		l.w.note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
+		l.w.Note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
-	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.excused(PropertyIdle, "a checkpoint goes on", l.w.model.ifDamage()) {
-		l.w.note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.Excused(PropertyIdle, "a checkpoint goes on", l.w.model.IfDamage()) {
+		l.w.Note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
 	}
 	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
-	if !delayed || l.w.excused(PropertyIdle, "log time goes on for a delayed message",
-		when(l.w.retained != nil, "the plan has retention"), // it may remove the message
-		when(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
-		when(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
-		when(slices.ContainsFunc(l.w.nodes, (*simNode).mayLackSpace), "a node may lack space"),
+	if !delayed || l.w.Excused(PropertyIdle, "log time goes on for a delayed message",
+		excuse.When(l.w.retained != nil, "the plan has retention"), // it may remove the message
+		excuse.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
+		excuse.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
+		excuse.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),
 	) {
 		return
 	}
 	if idle > tickMax+lateMax {
-		l.w.note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
+		l.w.Note(PropertyIdle, "a message is not due, and the log has had no entry for %d ms", idle.Millis())
 	}
 }
 
 // mayLackSpace reports whether the leader may take no publishes, and no TICK,
 // for the sake of this node's disk.
-func (n *simNode) mayLackSpace() bool {
-	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.now.Sub(n.troubledUntil) < troubleEchoes
+func mayLackSpace(n *simNode) bool {
+	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.Now.Sub(n.troubledUntil) < troubleEchoes
 }
 
 // lastDial is the newest connection that a node has dialed to a peer.
@@ -65,7 +66,7 @@ type lastDial struct {
 // onDial checks the pause before a dial.
 func (l *lateWatch) onDial(r *net.Request) {
 	if d := l.dials[r.Addr]; d.closed && l.mono.Sub(max(d.closedAt, l.resumedAt)) > redialMax+lateMax {
-		l.w.note(PropertyIdle, "%s has waited %d ms before it dials %s again", l.node.net.Name(), l.mono.Sub(d.closedAt).Millis(), r.Addr)
+		l.w.Note(PropertyIdle, "%s has waited %d ms before it dials %s again", l.node.net.Name(), l.mono.Sub(d.closedAt).Millis(), r.Addr)
 	}
 	l.dials[r.Addr] = lastDial{conn: r.Conn}
 }

@@ -6,6 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -96,8 +98,8 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	}
 	if ok, first := c.countMsg(m); ok {
 		l.checkRoundRobin(s, op.PartitionID(m.Partition), first)
-	} else if !l.w.excused(PropertyPullLimits, "no MSG is beyond its PULL", c.ifIgnored()) {
-		l.w.note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
+	} else if !l.w.Excused(PropertyPullLimits, "no MSG is beyond its PULL", c.ifIgnored()) {
+		l.w.Note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
 		p.sent = max(p.sent, op.Sequence(m.Sequence))
@@ -133,13 +135,13 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 // checkPullServed checks that a PULL does not wait beside a first delivery.
 func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	s := c.sub(q.pull.sub)
-	if s == nil || l.w.excused(PropertyLate, "no PULL waits beside a message",
-		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(), // records may be unreadable
+	if s == nil || l.w.Excused(PropertyLate, "no PULL waits beside a message",
+		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
 		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
-		when(l.unfinished, "the node wants another turn"),
-		when(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
-		when(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
-		when(l.mayBeDeferring(), "it may wait for a Defer or a Skip"),
+		excuse.When(l.unfinished, "the node wants another turn"),
+		excuse.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
+		excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+		excuse.When(l.mayBeDeferring(), "it may wait for a Defer or a Skip"),
 	) {
 		return
 	}
@@ -153,10 +155,10 @@ const resumeMax = 200 * clock.Millisecond
 
 // checkPullEnds checks that a PULL is answered when its wait is over.
 func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
-	if l.w.excused(PropertyLate, "a PULL ends with its wait",
-		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(),
-		when(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
-		when(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
+	if l.w.Excused(PropertyLate, "a PULL ends with its wait",
+		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
+		excuse.When(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
+		excuse.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
 	) {
 		return
 	}
@@ -170,10 +172,12 @@ func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
 }
 
 // ifMinBytes is the excuse of a PULL that may wait for more than one message.
-func (p *pullLimits) ifMinBytes() excuse { return when(p.minBytes > 1, "min_bytes is above 1") }
+func (p *pullLimits) ifMinBytes() excuse.Reason {
+	return excuse.When(p.minBytes > 1, "min_bytes is above 1")
+}
 
 // ifReading is the excuse that a message may be on its way from the disk.
-func (l *lateWatch) ifReading() excuse { return when(l.reads > 0, "a read is under way") }
+func (l *lateWatch) ifReading() excuse.Reason { return excuse.When(l.reads > 0, "a read is under way") }
 
 // waitingPartition returns a partition of which the member can be sent a
 // message that was never delivered, or nil. It leaves out except, if given.
@@ -190,7 +194,7 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePar
 		if next > c.LastSeq || handed >= l.maxUnsettled(v, p.group) {
 			continue
 		}
-		if handed == 0 || !l.w.excused(PropertyLate, "a message does not wait for unsettled ones", when(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
+		if handed == 0 || !l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", excuse.When(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
 			return p
 		}
 	}
@@ -221,14 +225,14 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 
 // ifLacksMemory is the excuse that the groups may have so little memory that
 // first deliveries come one by one.
-func (l *lateWatch) ifLacksMemory() excuse {
-	return when(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
+func (l *lateWatch) ifLacksMemory() excuse.Reason {
+	return excuse.When(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
 }
 
 // ifLacksOutput is the excuse that a message may have to wait for the output of
 // other connections.
-func (l *lateWatch) ifLacksOutput() excuse {
-	return when(l.w.knobs.outputBytes < 16<<20, "output has little memory")
+func (l *lateWatch) ifLacksOutput() excuse.Reason {
+	return excuse.When(l.w.knobs.outputBytes < 16<<20, "output has little memory")
 }
 
 // owns reports whether the member owns a partition that it was told it owns,
@@ -262,11 +266,11 @@ func (l *lateWatch) checkRetries(v machine.View) {
 
 // excusesRetry reports whether a PULL may miss a message that is due.
 func (l *lateWatch) excusesRetry(c *lateConn, q *lateRequest) bool {
-	return l.w.excused(PropertyLate, "no PULL misses a retry or a delayed message",
-		l.w.model.ifBeyond(), l.w.model.ifDamage(), l.ifScarce(),
+	return l.w.Excused(PropertyLate, "no PULL misses a retry or a delayed message",
+		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
 		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
-		when(l.applied.turn < q.turn, "ops before it are not applied"),
-		when(l.patient == c.fullAt, "the client had much to read"),
+		excuse.When(l.applied.turn < q.turn, "ops before it are not applied"),
+		excuse.When(l.patient == c.fullAt, "the client had much to read"),
 	)
 }
 
@@ -285,7 +289,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut
 		}
-		if due && !l.w.excused(PropertyLate, "a message does not wait for unsettled ones", when(s.shares && holds, "SHARE_CREDIT")) {
+		if due && !l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", excuse.When(s.shares && holds, "SHARE_CREDIT")) {
 			return true
 		}
 	}
@@ -296,4 +300,82 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 func (l *lateWatch) logTime(v machine.View) op.LogMillis {
 	_, _, at := v.Applied()
 	return at + op.LogMillis(l.mono.Sub(l.appliedAt).Millis())
+}
+
+// Limits of checkRoundRobin.
+const (
+	passedOverMax = 2       // PULLs in a row
+	smallFrameMax = 2 << 10 // the message of such a PUB fits any credit of the library
+)
+
+// checkRoundRobin checks a MSG, which may be the first of its PULL. No
+// partition may wait while PULL after PULL brings only another one, unless its
+// next record is large or not in memory, or it has just changed its owner.
+func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
+	if p != s.lastPartition {
+		s.lastPartition, s.passedOver = p, 0
+		return
+	}
+	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
+		return
+	}
+	excused := l.w.Excused(PropertyRoundRobin, "no partition is passed over",
+		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), l.ifLacksOutput(),
+		excuse.When(s.narrowed, "a CREDIT has set the window"),
+		excuse.When(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
+		excuse.When(l.w.delays.used, "the plan has delays"),
+		excuse.When(l.diskReadAt >= s.passedAt, "a read was under way"),
+	)
+	s.passedAt = l.patient
+	if excused {
+		s.passedOver = 0
+	} else if waiting := l.waitingPartition(s, s.find(p)); waiting == nil || l.mayBeLoading(waiting) {
+		s.passedOver = 0
+	} else if s.passedOver++; s.passedOver > passedOverMax {
+		l.w.Note(PropertyRoundRobin, "%d PULLs of member %x brought only partition %d, while another one had a message for it", s.passedOver, s.member, p)
+	}
+}
+
+// mayBeLoading reports whether a partition may still load what its earlier
+// owners were handed. That can take several turns.
+func (l *lateWatch) mayBeLoading(p *latePartition) bool {
+	c, _ := l.node.process.Machine().View().Cursor(p.group, p.partition)
+	return c.Handed > 0 && p.sent+1 < c.NextFirst
+}
+
+// delayTime returns the time in which delays run, or a little less.
+func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
+
+// mayBeDeferring reports whether first deliveries may wait for a Defer, or the
+// applied state lacks a Skip.
+func (l *lateWatch) mayBeDeferring() bool {
+	if l.node.process.Pending() > 0 {
+		return l.w.delays.used || l.w.delays.skips
+	}
+	return l.w.delays.used && l.w.delays.LacksDueTimes()
+}
+
+// missesFirst reports whether a partition has a message that is due and was
+// never delivered.
+func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMillis) bool {
+	g, _ := v.Group(p.group)
+	c, _ := l.cursor(v, p)
+	if c.Deferred > 0 {
+		l.w.Coverage.Reach("sim.deferred")
+	}
+	if c.Handed > 0 && l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
+		return false
+	}
+	if uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
+		return false
+	}
+	for _, m := range l.w.delays.dueBy[stage.Partition(uint16(g.Topic), uint16(p.partition))] {
+		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.w.delays.LacksDueTimes() {
+			continue
+		}
+		if _, handed := v.Delivery(p.group, p.partition, m.Sequence); !handed && !v.Settled(p.group, p.partition, m.Sequence) {
+			return true
+		}
+	}
+	return false
 }

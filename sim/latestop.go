@@ -5,6 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
 // stopWatch checks how a node stops that was asked to.
@@ -30,7 +32,7 @@ func (l *lateWatch) beginStop() {
 		return
 	}
 	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.uptime()}
-	if n := l.node; n == l.w.leader && l.served && n.process.Pending() == 0 && n.deadline > l.w.now {
+	if n := l.node; n == l.w.leader && l.served && n.process.Pending() == 0 && n.deadline > l.w.Now {
 		l.noteAllOut() // nothing but the stop can charge, and this turn may close connections
 	}
 	l.stop.taken = l.stop.taken || l.w.clustered()
@@ -53,10 +55,10 @@ func (l *lateWatch) checkClose(c *lateConn) {
 	if !l.stop.begun || c.requests.Len() == 0 || !c.admitted {
 		return
 	}
-	if !l.w.excused(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
-		when(!l.stop.inTime(l.mono), "the drain has given up"), when(c.unwritten != 0, "the client had much to read"),
+	if !l.w.Excused(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
+		excuse.When(!l.stop.inTime(l.mono), "the drain has given up"), excuse.When(c.unwritten != 0, "the client had much to read"),
 	) {
-		l.w.fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
+		l.w.Fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
 	}
 }
 
@@ -102,20 +104,20 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 func (l *lateWatch) checkCharges(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
-	if len(out) == 0 || l.w.excused(PropertyStop, "a stop charges nobody", l.w.model.ifLoss(), l.w.model.ifUntrue()) {
+	if len(out) == 0 || l.w.Excused(PropertyStop, "a stop charges nobody", l.w.model.IfLoss(), l.w.model.IfUntrue()) {
 		return
 	}
 	if next != l.node {
-		l.w.coverage.Reach("sim.stop_checked_at_successor")
+		l.w.Coverage.Reach("sim.stop_checked_at_successor")
 	}
 	v := next.process.Machine().View()
 	for _, o := range out {
 		_, givenBack := leases.givenBack[uint64(o.delivery)]
 		sent, ok := leases.sent[uint64(o.delivery)]
-		ended := !ok || uptime.Sub(sent.uptime) > sent.lease-rounding
+		ended := !ok || uptime.Sub(sent.uptime) > sent.lease-stage.Rounding
 		d, open := v.Delivery(o.group, o.partition, o.sequence)
 		if open && !givenBack && !ended && d.Charges > o.charges {
-			l.w.fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped", o.group, o.partition, o.delivery, o.sequence)
+			l.w.Fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped", o.group, o.partition, o.delivery, o.sequence)
 			return
 		}
 	}

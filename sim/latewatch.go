@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
@@ -24,7 +25,7 @@ import (
 //   - A stop answers what it accepted, and charges nobody (latestop.go).
 //
 // With what it knows of requests it also checks the limits of a PULL, members
-// that must stay (memberwatch.go) and denials of topics (denials.go).
+// that must stay (lateend.go) and denials of topics (lateconn.go).
 //
 // Limits of time that involve a client run on the patient clock. It stands
 // still while the node does not serve, stops, or gets no processor time.
@@ -87,7 +88,7 @@ func (l *lateWatch) started(*simNode) {
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
-	l.w.fail(PropertyLate, format, args...)
+	l.w.Fail(PropertyLate, format, args...)
 }
 
 // beforeTurn reads what a turn is given.
@@ -99,7 +100,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	case l.served && l.stop.begun: // it reads nothing that a client says
 	case l.served:
 		l.patient = l.patient.Add(gap)
-	case l.idle && !l.w.clustered() && !l.w.excused(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
+	case l.idle && !l.w.clustered() && !l.w.Excused(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
@@ -146,8 +147,8 @@ func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
 func (l *lateWatch) lacksResources() bool { return l.mono.Sub(l.scarceAt) < 5*clock.Second }
 
 // ifScarce is the excuse of lacksResources.
-func (l *lateWatch) ifScarce() excuse {
-	return when(l.lacksResources(), "space or descriptors may be scarce")
+func (l *lateWatch) ifScarce() excuse.Reason {
+	return excuse.When(l.lacksResources(), "space or descriptors may be scarce")
 }
 
 // enoughSpace is more than the node keeps free for checkpoints and its journal.
@@ -159,7 +160,7 @@ func (l *lateWatch) afterTurn(n *simNode) {
 	l.idle = n.disk.Idle() && len(n.completions) == 0
 	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
 	if !l.w.clustered() {
-		l.applied.endTurn(l.turn, l.idle && !l.w.excused(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
+		l.applied.endTurn(l.turn, l.idle && !l.w.Excused(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
 	} else if l.served && n.process.Pending() == 0 {
 		l.applied.turn = l.turn
 	}

@@ -1,8 +1,16 @@
 package sim
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -70,10 +78,6 @@ type giveBack struct {
 	delay  clock.Duration
 }
 
-// rounding is the most that a span can lose because log time counts it in
-// milliseconds.
-const rounding = 2 * clock.Millisecond
-
 func newLeaseWatch(w *world) leaseWatch {
 	return leaseWatch{
 		w: w, last: map[ownedMessage]uint64{}, sent: map[uint64]sending{}, released: map[uint64]clock.Instant{},
@@ -95,32 +99,309 @@ func (l *leaseWatch) frameSent(n *simNode, conn net.ConnID, f wire.Frame) {
 func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 	var m wire.Msg
 	if err := m.Decode(payload); err != nil {
-		l.w.fail(PropertyProtocol, "the node sends a MSG that does not decode: %v", err)
+		l.w.Fail(PropertyProtocol, "the node sends a MSG that does not decode: %v", err)
 		return
 	}
-	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.now, lease: l.w.settings.shortestLease()}
+	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.Now, lease: l.w.settings.shortestLease()}
 	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}
 	if before, ok := l.last[k]; ok {
-		l.pairs = append(l.pairs, deliveryPair{before, m.DeliveryID, m.Sequence, l.w.now})
+		l.pairs = append(l.pairs, deliveryPair{before, m.DeliveryID, m.Sequence, l.w.Now})
 	}
 	l.last[k] = m.DeliveryID
 }
 
-// onGivenBack runs when a client gives a delivery back, to have the message
+// OnGivenBack runs when a client gives a delivery back, to have the message
 // again.
-func (l *leaseWatch) onGivenBack(delivery uint64, delay clock.Duration) {
+func (l *leaseWatch) OnGivenBack(delivery uint64, delay clock.Duration) {
 	l.givenBack[delivery] = giveBack{l.w.uptime(), l.w.leader.term, delay}
 }
 
-// onRenewed runs when a PROGRESS was answered with OK. The lease runs from when
+// OnRenewed runs when a PROGRESS was answered with OK. The lease runs from when
 // it was asked for.
-func (l *leaseWatch) onRenewed(delivery uint64, asked clock.Instant) {
+func (l *leaseWatch) OnRenewed(delivery uint64, asked clock.Instant) {
 	l.renewed[delivery] = max(l.renewed[delivery], asked)
 }
 
-// onDeliveredToMarking runs when a delivery arrives at a client that announces
+// OnDeliveredToMarking runs when a delivery arrives at a client that announces
 // MARKS_WORK.
-func (l *leaseWatch) onDeliveredToMarking(delivery uint64) { l.working[delivery] = false }
+func (l *leaseWatch) OnDeliveredToMarking(delivery uint64) { l.working[delivery] = false }
 
-// onWorking runs when a client says that it works on a delivery.
-func (l *leaseWatch) onWorking(delivery uint64) { l.working[delivery] = true }
+// OnWorking runs when a client says that it works on a delivery.
+func (l *leaseWatch) OnWorking(delivery uint64) { l.working[delivery] = true }
+
+// OnReleased runs when a library sends a release.
+func (l *leaseWatch) OnReleased(delivery uint64) { l.released[delivery] = l.w.Now }
+
+// WasReleased reports whether a library has sent a release.
+func (l *leaseWatch) WasReleased(delivery uint64) bool {
+	_, ok := l.released[delivery]
+	return ok
+}
+
+// LeaseOf returns when a delivery was sent, and its shortest lease.
+func (l *leaseWatch) LeaseOf(delivery uint64) (sentAt clock.Instant, lease clock.Duration) {
+	s := l.sent[delivery]
+	return s.at, s.lease
+}
+
+// openRevoke is a partition that its owner was asked to give up and still owns,
+// with the deliveries that were under their lease then. None of them may be
+// charged until the partition has gone, unless the owner gives it back as
+// failed (broker.md, "Delivery").
+type openRevoke struct {
+	group      op.GroupID
+	partition  op.PartitionID
+	epoch      op.OwnershipEpoch
+	deliveries []chargedDelivery
+}
+
+// chargedDelivery is a delivery, with how often its message was charged.
+type chargedDelivery struct {
+	sequence op.Sequence
+	delivery op.DeliveryID
+	charges  uint16
+}
+
+func (l *leaseWatch) observeNotice(n *simNode, payload []byte) {
+	var m wire.Notice
+	if err := m.Decode(payload); err != nil {
+		l.w.Fail(PropertyProtocol, "the node sends a NOTICE that does not decode: %v", err)
+		return
+	}
+	if m.Kind != wire.NoticeRevoke || n != l.w.leader {
+		return
+	}
+	r := openRevoke{group: op.GroupID(m.GroupID), partition: op.PartitionID(m.Partition), epoch: op.OwnershipEpoch(m.OwnershipEpoch)}
+	v := l.w.leader.process.Machine().View()
+	for d, ok := v.NextDelivery(r.group, r.partition, 0); ok; d, ok = v.NextDelivery(r.group, r.partition, d.Sequence) {
+		if d.State == machine.DeliveryOut && d.Ownership == r.epoch && l.leased(uint64(d.Delivery)) {
+			r.deliveries = append(r.deliveries, chargedDelivery{d.Sequence, d.Delivery, d.Charges})
+		}
+	}
+	l.revokes = append(l.revokes, r)
+}
+
+// leased reports whether a delivery is certain to be under its lease now.
+func (l *leaseWatch) leased(delivery uint64) bool {
+	s, ok := l.sent[delivery]
+	return ok && s.term == l.w.leader.term && l.w.uptime().Sub(s.uptime) < s.lease-stage.Rounding
+}
+
+// checkRevokes looks for deliveries that were charged while their partition is
+// being revoked.
+func (l *leaseWatch) checkRevokes(v machine.View) {
+	l.revokes = slices.DeleteFunc(l.revokes, func(r openRevoke) bool {
+		o, ok := v.Owner(r.group, r.partition)
+		return !ok || o.Epoch != r.epoch
+	})
+	for _, r := range l.revokes {
+		for _, c := range r.deliveries {
+			d, ok := v.Delivery(r.group, r.partition, c.sequence)
+			if _, givenBack := l.givenBack[uint64(c.delivery)]; ok && !givenBack && d.Delivery == c.delivery && d.Charges > c.charges {
+				l.w.Fail(checker.PropertyCharges, "group %d, partition %d is being revoked: delivery %x of sequence %d is charged, and was not given back",
+					r.group, r.partition, c.delivery, c.sequence)
+				return
+			}
+		}
+	}
+}
+
+// check runs on the complete history. It looks for messages that were delivered
+// again too early, and marks the deliveries that must not have cost an attempt.
+func (l *leaseWatch) check(h *checker.History) {
+	if l.w.Excused(PropertyLease, "nothing comes again early", l.w.model.IfLoss()) {
+		return
+	}
+	settled := firstSettles(h)
+	for _, p := range l.pairs {
+		wait := l.sent[p.before].lease + l.backoff(1, p.before, p.at) - stage.Rounding
+		from := max(l.sent[p.before].uptime, l.renewed[p.before])
+		call, asked := settled[p.before]
+		if at, ok := l.released[p.before]; ok && !asked {
+			call, asked = checker.Time(at), true
+		}
+		if took := l.sent[p.after].uptime.Sub(from); took < wait && !(asked && call <= checker.Time(p.at)) {
+			l.fail(PropertyLease, p.at, "delivery %x of sequence %d was not given back and went out again after %d ms; lease and backoff are %d ms",
+				p.before, p.sequence, took.Millis(), wait.Millis())
+		}
+	}
+	l.checkBackoffs(h)
+	l.markUncharged(h, settled)
+}
+
+// firstSettles returns when a client first asked to settle each delivery.
+func firstSettles(h *checker.History) map[uint64]checker.Time {
+	first := map[uint64]checker.Time{}
+	for i := range h.Settles {
+		s := &h.Settles[i]
+		if at, ok := first[s.DeliveryID]; !ok || s.Call < at {
+			first[s.DeliveryID] = s.Call
+		}
+	}
+	return first
+}
+
+func (l *leaseWatch) fail(property string, at clock.Instant, format string, args ...any) {
+	l.w.Findings = append(l.w.Findings, checker.Finding{Property: property, At: checker.Time(at), What: fmt.Sprintf(format, args...)})
+}
+
+// backoff is the shortest wait of a message that was charged n times, the last
+// time for a delivery and before an instant.
+func (l *leaseWatch) backoff(n int, delivery uint64, before clock.Instant) clock.Duration {
+	s := l.sent[delivery]
+	limit := l.w.settings.during(s.scope, op.SettingBackoffMax, s.at, before).low
+	d := doubled(l.w.settings.during(s.scope, op.SettingBackoffBase, s.at, before).low, limit, n)
+	return min(d-d/10, clock.Duration(limit))
+}
+
+// groupMessage names a message of a group. generation tells apart what the
+// group did before and after a reset or delete.
+type groupMessage struct {
+	group      string
+	partition  checker.Partition
+	sequence   uint64
+	generation int
+}
+
+// backoffState says when a message may be delivered again after a client gave
+// it back.
+type backoffState struct {
+	due      clock.Instant
+	wait     clock.Duration
+	delivery uint64 // that was given back last, 0 without one
+	retries  int
+	term     int
+}
+
+// checkBackoffs goes through deliveries and successful retries and releases in
+// the order of their delivery ids. Each retry or release says when the message
+// may be delivered again at the earliest.
+func (l *leaseWatch) checkBackoffs(h *checker.History) {
+	type event struct {
+		delivery uint64
+		settle   bool
+		index    int
+	}
+	var events []event
+	for i := range h.Deliveries {
+		events = append(events, event{h.Deliveries[i].DeliveryID, false, i})
+	}
+	for i := range h.Settles {
+		if s := &h.Settles[i]; s.Outcome == checker.OK && (s.Kind == checker.Retry || s.Kind == checker.Release) {
+			events = append(events, event{s.DeliveryID, true, i})
+		}
+	}
+	slices.SortStableFunc(events, func(a, b event) int { return cmp.Compare(a.delivery, b.delivery) })
+	states := map[groupMessage]*backoffState{}
+	for _, e := range events {
+		if e.settle {
+			s := &h.Settles[e.index]
+			k := groupMessage{s.Group, s.Partition, s.Sequence, h.Generation(s.Group, s.Partition, s.Ownership)}
+			if states[k] == nil {
+				states[k] = &backoffState{}
+			}
+			l.addSettle(states[k], s)
+			continue
+		}
+		d := &h.Deliveries[e.index]
+		if b := states[groupMessage{d.Group, d.Partition, d.Sequence, h.Generation(d.Group, d.Partition, d.Ownership)}]; b != nil {
+			l.checkBackoff(b, d)
+		}
+	}
+}
+
+// addSettle changes when a message may be delivered again.
+func (l *leaseWatch) addSettle(b *backoffState, s *checker.Settle) {
+	g, ok := l.givenBack[s.DeliveryID]
+	if !ok {
+		return
+	}
+	wait := g.delay
+	if s.Kind == checker.Retry {
+		if b.retries++; wait == 0 {
+			wait = l.backoff(b.retries, s.DeliveryID, clock.Instant(s.Return))
+		}
+	}
+	b.due, b.wait, b.delivery, b.term = g.uptime.Add(wait-stage.Rounding), wait, s.DeliveryID, g.term
+}
+
+// checkBackoff checks that a delivery was not sent too early.
+func (l *leaseWatch) checkBackoff(b *backoffState, d *checker.Delivery) {
+	if b.delivery == 0 || d.DeliveryID <= b.delivery {
+		return
+	}
+	sent, ok := l.sent[d.DeliveryID]
+	switch {
+	case !ok:
+	case sent.uptime < b.due:
+		l.fail(PropertyBackoff, clock.Instant(d.At), "group %s, %v: delivery %x of sequence %d was given back for %d ms at least and went out again %d ms too early, as %x",
+			d.Group, d.Partition, b.delivery, d.Sequence, b.wait.Millis(), b.due.Sub(sent.uptime).Millis(), d.DeliveryID)
+	case b.term < sent.term && b.wait > 0:
+		l.w.Coverage.Reach("sim.backoff_over_restart")
+	}
+}
+
+// ownership names a partition under one ownership epoch of a group.
+type ownership struct {
+	group     string
+	partition checker.Partition
+	epoch     uint64
+}
+
+// markUncharged marks the deliveries that cost no attempt, because their owner
+// vanished while they were out. A vanished owner is charged for the deliveries
+// that it said it works on. One that does not say so is charged for its oldest
+// delivery (broker.md, "A member that vanishes").
+func (l *leaseWatch) markUncharged(h *checker.History, settled map[uint64]checker.Time) {
+	out := l.outWhenOwnerVanished(h, settled)
+	oldest := map[ownership]uint64{} // the delivery that an owner may be charged for without a mark
+	for _, i := range out {
+		d := &h.Deliveries[i]
+		if _, marks := l.working[d.DeliveryID]; marks && d.Attempt > 1 {
+			continue
+		}
+		o := ownership{d.Group, d.Partition, d.Ownership}
+		if id, ok := oldest[o]; !ok || d.DeliveryID < id {
+			oldest[o] = d.DeliveryID
+		}
+	}
+	for _, i := range out {
+		d := &h.Deliveries[i]
+		working, marks := l.working[d.DeliveryID]
+		isOldest := d.DeliveryID <= oldest[ownership{d.Group, d.Partition, d.Ownership}] && !(marks && d.Attempt > 1)
+		d.Spared = !working && !isOldest
+		if d.Spared && marks {
+			l.w.Coverage.Reach("sim.spared_unmarked")
+		}
+	}
+}
+
+// outWhenOwnerVanished returns the deliveries that were out when their owner
+// vanished, by their index in the history: no client had asked to settle them,
+// and the next owner got the message before the lease can have ended.
+func (l *leaseWatch) outWhenOwnerVanished(h *checker.History, settled map[uint64]checker.Time) (out []int) {
+	byID := make([]int, len(h.Deliveries))
+	for i := range byID {
+		byID[i] = i
+	}
+	slices.SortFunc(byID, func(a, b int) int { return cmp.Compare(h.Deliveries[a].DeliveryID, h.Deliveries[b].DeliveryID) })
+	last := map[groupMessage]int{}
+	for _, i := range byID {
+		next := &h.Deliveries[i]
+		k := groupMessage{group: next.Group, partition: next.Partition, sequence: next.Sequence}
+		if j, ok := last[k]; ok && l.wasOut(&h.Deliveries[j], next, settled) {
+			out = append(out, j)
+		}
+		last[k] = i
+	}
+	return out
+}
+
+// wasOut reports whether delivery d was out when its owner vanished; next is
+// the next delivery of the message. After a crash of the node between them the
+// node's counters may not know of d.
+func (l *leaseWatch) wasOut(d, next *checker.Delivery, settled map[uint64]checker.Time) bool {
+	_, asked := settled[d.DeliveryID]
+	before, after := l.sent[d.DeliveryID], l.sent[next.DeliveryID]
+	return !asked && d.Ownership < next.Ownership && before.term == after.term && after.uptime.Sub(before.uptime) < before.lease
+}

@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -16,7 +15,7 @@ import (
 // injectSwapDirs starts the node and the next one with each other's disks for a
 // while. Both must refuse them. It does nothing unless both disks are intact
 // and say whose they are.
-func (n *simNode) injectSwapDirs(e *plan.Event) {
+func injectSwapDirs(n *simNode, e *plan.Event) {
 	w := n.w
 	other := w.nodes[int(n.id)%len(w.nodes)]
 	both := []*simNode{n, other}
@@ -35,13 +34,7 @@ func (n *simNode) injectSwapDirs(e *plan.Event) {
 	}
 	swap()
 	other.trouble(e.Lasts())
-	w.after(e.Lasts(), swap)
-}
-
-// onForeignDirRefused is a supervisor that starts the node again and again.
-func (n *simNode) onForeignDirRefused(e *node.Exit) {
-	n.w.coverage.Reach("sim.foreign_dir_refused")
-	n.endIncarnation(crash{kind: simdisk.Kill, down: 500 * clock.Millisecond, why: "exit: " + e.Reason})
+	w.After(e.Lasts(), swap)
 }
 
 // twinSlot is the slot of the twin, behind those of the nodes.
@@ -51,17 +44,16 @@ const twinSlot = replica.NodesMax
 // has its address, so it reaches only the nodes that it dials. It is checked
 // like a node, and no fault hits it.
 type twin struct {
-	absentClient
 	node *simNode
 }
 
 // injectOldCopy copies the node's disk. When the event has lasted, the node
 // dies and starts from that copy.
-func (n *simNode) injectOldCopy(e *plan.Event) {
+func injectOldCopy(n *simNode, e *plan.Event) {
 	w, original, old := n.w, n.disk, n.disk.Clone()
 	old.Crash(simdisk.Kill)
-	w.after(e.Lasts(), func() {
-		if n.disk != original || w.quiesced {
+	w.After(e.Lasts(), func() {
+		if n.disk != original || w.Quiesced {
 			return
 		}
 		w.model.onBeyond(e, 2)
@@ -73,7 +65,7 @@ func (n *simNode) injectOldCopy(e *plan.Event) {
 }
 
 // injectTwin starts a twin of the node. A run has one at most.
-func (n *simNode) injectTwin(e *plan.Event) {
+func injectTwin(n *simNode, e *plan.Event) {
 	w := n.w
 	if len(w.fastest.rates) > twinSlot || w.model.spoiled(n) {
 		return
@@ -92,14 +84,14 @@ func (n *simNode) injectTwin(e *plan.Event) {
 	t.journal.durable, t.journal.entries = n.journal.durable, n.journal.entries
 	t.start()
 	a := &twin{node: t}
-	w.others = append(w.others, a)
-	w.after(e.Lasts(), a.quiesce)
+	w.cast.Add(a.due, a.turn)
+	w.After(e.Lasts(), a.quiesce)
 }
 
 func (t *twin) due() clock.Instant {
 	n := t.node
 	if n.process != nil && n.turnAt == clock.Never && n.net.Pending() {
-		return n.w.now
+		return n.w.Now
 	}
 	return n.due()
 }
@@ -108,7 +100,7 @@ func (t *twin) turn() {
 	t.node.advance()
 	for i := range t.node.out.Logs {
 		if strings.Contains(t.node.out.Logs[i].Text, "two running nodes") {
-			t.node.w.coverage.Reach("sim.twin_refused")
+			t.node.w.Coverage.Reach("sim.twin_refused")
 		}
 	}
 }

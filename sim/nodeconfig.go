@@ -1,27 +1,14 @@
 package sim
 
 import (
-	"crypto/sha256"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 )
-
-const token = "let me in"
-
-var tokenDigest = sha256.Sum256([]byte(token))
-
-// clientToken returns the token that clients send, nil when the plan asks for
-// none.
-func (w *world) clientToken() []byte {
-	if w.plan.Knob("authenticate") == 0 && w.users.current == nil {
-		return nil
-	}
-	return []byte(token)
-}
 
 // addr is where clients reach the node.
 func (n *simNode) addr() string { return n.net.Name() + ":7000" }
@@ -34,11 +21,11 @@ const drainMax = 2 * clock.Second
 
 // config returns the node's configuration as the plan's knobs have it.
 func (n *simNode) config() node.Config {
-	w, p := n.w, n.w.plan
+	w, p := n.w, n.w.Plan
 	c := node.Config{
 		Version:     "sim",
 		DrainMax:    drainMax,
-		Coverage:    w.coverage,
+		Coverage:    w.Coverage,
 		OnApplied:   n.onApplied,
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TurnEntries: int(p.Knob("turn_entries")),
@@ -49,7 +36,7 @@ func (n *simNode) config() node.Config {
 			RetryBackoffMaxMs:   uint32(p.Span("backoff_max").Millis()),
 		},
 		Session: session.Config{
-			NodeID: n.id, AdvertisedAddr: n.addr(), Users: w.users.current,
+			NodeID: n.id, AdvertisedAddr: n.addr(), Users: w.Users,
 			PublishRateLimit: int(p.Knob("rate_limit")),
 			StrangerBytes:    int(p.Knob("stranger_bytes")),
 			InputBytes:       int(p.Knob("input_bytes")),
@@ -80,14 +67,14 @@ func (n *simNode) config() node.Config {
 			ReservePercent:          int(p.Knob("reserve_percent")),
 		},
 	}
-	if w.plan.Knob("authenticate") != 0 {
-		c.Session.TokenDigests = [][32]byte{tokenDigest}
+	if w.Plan.Knob("authenticate") != 0 {
+		c.Session.TokenDigests = [][32]byte{actor.TokenDigest}
 	}
 	if w.retained != nil {
 		c.Retention = w.retained.rules.broker
 	}
 	n.configureLimits(&c)
-	c.NewClusterID = w.clusterID
+	c.NewClusterID = w.ClusterID
 	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
 	if w.clustered() {
 		c.Secret = []byte("between nodes")
@@ -102,16 +89,16 @@ func (n *simNode) config() node.Config {
 
 // configureLimits sets the limits at which publishes are refused.
 func (n *simNode) configureLimits(c *node.Config) {
-	c.PendingBytesMax = int(n.w.plan.Knob("pending_bytes"))
-	if !n.w.quiesced {
-		c.Settings.ProducerWindowBytes = uint64(n.w.plan.Knob("window_bytes"))
+	c.PendingBytesMax = int(n.w.Plan.Knob("pending_bytes"))
+	if !n.w.Quiesced {
+		c.Settings.ProducerWindowBytes = uint64(n.w.Plan.Knob("window_bytes"))
 	}
 }
 
 // widenWindows restarts a node that has little memory for dedup windows, as an
 // operator would who raises it. Otherwise producers could never finish.
 func (n *simNode) widenWindows() {
-	if n.w.plan.Knob("window_bytes") != 0 && n.process != nil {
+	if n.w.Plan.Knob("window_bytes") != 0 && n.process != nil {
 		n.trouble(drainMax)
 		n.stop(0)
 	}
@@ -129,5 +116,19 @@ func pollMaxWait(d clock.Duration) clock.Duration {
 // segmentBytes returns the node's segment_max_bytes. In a cluster each has
 // another one.
 func (n *simNode) segmentBytes() int64 {
-	return n.w.plan.Knob("segment_bytes") + int64(n.id-1)*3000
+	return n.w.Plan.Knob("segment_bytes") + int64(n.id-1)*3000
+}
+
+// binaryVersion returns the highest format version that the node uses at its
+// next start.
+func (n *simNode) binaryVersion() uint8 {
+	switch k := &n.w.knobs; {
+	case n.upgraded:
+		return format.Newest
+	case k.formatVersion > 0:
+		return min(max(k.formatVersion, format.OldestPinned), format.Newest)
+	case k.upgrades:
+		return format.OldestInCluster
+	}
+	return format.Newest
 }

@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -81,7 +83,7 @@ type stateAtCrash struct {
 	recovered op.Number // the least that later incarnations recovered, until one serves
 }
 
-func (n *simNode) injectCrash(e *plan.Event) {
+func injectCrash(n *simNode, e *plan.Event) {
 	if n.process == nil {
 		return
 	}
@@ -101,15 +103,15 @@ func (n *simNode) injectCrash(e *plan.Event) {
 	n.crash(c)
 }
 
-func (n *simNode) injectStop(e *plan.Event) {
+func injectStop(n *simNode, e *plan.Event) {
 	if n.process != nil {
 		n.stop(e.Span("down"))
 	}
 }
 
-func (n *simNode) injectPause(e *plan.Event) {
+func injectPause(n *simNode, e *plan.Event) {
 	if n.process != nil {
-		n.pausedUntil = n.w.now.Add(e.Span("for"))
+		n.pausedUntil = n.w.Now.Add(e.Span("for"))
 		n.late.paused = true
 	}
 }
@@ -118,10 +120,10 @@ func (n *simNode) injectPause(e *plan.Event) {
 func (n *simNode) crashInRecovery() {
 	n.crashes.inRecovery--
 	incarnation, c := n.incarnation, n.crashes.last
-	n.w.after(clock.Duration(n.rand.Range(0, int64(20*clock.Millisecond))), func() {
+	n.w.After(clock.Duration(n.rand.Range(0, int64(20*clock.Millisecond))), func() {
 		if n.incarnation == incarnation && n.process != nil {
 			if !n.served {
-				n.w.coverage.Reach("sim.crash_in_recovery")
+				n.w.Coverage.Reach("sim.crash_in_recovery")
 			}
 			n.crash(c)
 		}
@@ -130,7 +132,7 @@ func (n *simNode) crashInRecovery() {
 
 // crashInTurn crashes the node after a prefix of the turn's effects.
 func (n *simNode) crashInTurn(c crash) {
-	n.w.coverage.Reach("sim.crash_in_turn")
+	n.w.Coverage.Reach("sim.crash_in_turn")
 	cut := n.rand.Intn(len(n.out.Net) + len(n.out.Disk) + 1)
 	sent := min(cut, len(n.out.Net))
 	n.submit(n.out.Net[:sent], n.out.Disk[:cut-sent])
@@ -142,7 +144,7 @@ func (n *simNode) crash(c crash) {
 	if n.process == nil {
 		return
 	}
-	n.w.record("crash "+c.why, uint64(c.kind))
+	n.w.Record("crash "+c.why, uint64(c.kind))
 	n.beforeEnd(nil)
 	n.endIncarnation(c)
 }
@@ -161,7 +163,7 @@ func (n *simNode) endIncarnation(c crash) {
 	n.process, n.crashes.midTurn = nil, nil
 	n.lastDown = c.why
 	n.trouble(c.down)
-	n.w.trace("%s is down: %s", n.net.Name(), c.why)
+	n.w.Trace("%s is down: %s", n.net.Name(), c.why)
 	switch {
 	case c.choose != nil:
 		n.disk.LosePowerAs(c.choose)
@@ -182,8 +184,8 @@ func (n *simNode) endIncarnation(c crash) {
 		return
 	}
 	n.restarting = true
-	n.w.after(c.down, func() {
-		if n.process == nil && !n.stopping && !n.w.stopped {
+	n.w.After(c.down, func() {
+		if n.process == nil && !n.stopping && !n.w.Stopped {
 			n.start()
 		}
 	})
@@ -195,7 +197,7 @@ func (n *simNode) onExit(e *node.Exit) {
 	if e.Failed {
 		failed = 1
 	}
-	n.w.record("exit "+e.Reason, failed)
+	n.w.Record("exit "+e.Reason, failed)
 	n.beforeEnd(e)
 	if !e.Failed {
 		n.endIncarnation(crash{kind: simdisk.Kill, down: n.crashes.last.down, why: "stop"})
@@ -235,4 +237,106 @@ func (n *simNode) clearFaults() {
 func (n *simNode) stop(down clock.Duration) {
 	n.crashes.last.down = down
 	n.queries = append(n.queries, node.Input{Kind: node.InputStop})
+}
+
+// onForeignDirRefused is a supervisor that starts the node again and again.
+func (n *simNode) onForeignDirRefused(e *node.Exit) {
+	n.w.Coverage.Reach("sim.foreign_dir_refused")
+	n.endIncarnation(crash{kind: simdisk.Kill, down: 500 * clock.Millisecond, why: "exit: " + e.Reason})
+}
+
+// countdown is a crash that waits for a number of effects on the disk. It comes
+// just before the last of them. By then the node has made all promises that
+// rest on the effects before.
+type countdown struct {
+	crash
+	window      string // in which effects count
+	left, again int64
+	second      bool
+}
+
+func injectCrashAt(n *simNode, e *plan.Event) {
+	c := countdown{window: e.Word("in"), left: e.Int("effect"), again: e.Int("again"),
+		crash: crash{kind: simdisk.PowerLoss, down: e.Span("down"), why: "power_loss"}}
+	switch e.Word("how") {
+	case "kill":
+		c.kind, c.why = simdisk.Kill, "kill"
+	case "state":
+		c.choose = simdisk.State(e.Int("state")).Chooser()
+	}
+	n.crashes.countdowns = append(n.crashes.countdowns, c)
+	if c.window == "recovery" || c.window == "rewrite" {
+		n.crash(crash{kind: simdisk.Kill, down: c.down, why: "kill"})
+	}
+}
+
+// isEffect reports whether a request can change what a power loss leaves.
+func isEffect(r *disk.Request) bool {
+	switch r.Kind {
+	case disk.KindRead, disk.KindList, disk.KindSpace, disk.KindClose:
+		return false
+	case disk.KindOpen:
+		return r.Flags&disk.FlagCreate != 0
+	}
+	return true
+}
+
+// window names what the node is busy with, "" for nothing special.
+func (n *simNode) window() string {
+	switch rewrite, checkpoint := n.process.Storing(); {
+	case rewrite:
+		return "rewrite"
+	case !n.process.Ready():
+		return "recovery"
+	case checkpoint:
+		return "checkpoint"
+	}
+	return ""
+}
+
+// advanceDisk moves the disk to the present, or up to a crash that is due.
+func (n *simNode) advanceDisk() {
+	for len(n.crashes.countdowns) > 0 && n.process != nil && !n.swapped {
+		r := n.disk.Due(n.w.Now)
+		if r == nil || isEffect(r) && n.countDown(r) {
+			break
+		}
+		n.disk.Step()
+	}
+	n.disk.Advance(n.w.Now)
+}
+
+// countDown counts an effect, and reports whether the node crashed before it.
+func (n *simNode) countDown(r *disk.Request) bool {
+	if f := n.w.options.beforeEffect; f != nil {
+		f(n, r)
+	}
+	window, list, due := n.window(), n.crashes.countdowns, -1
+	for i := range list {
+		if c := &list[i]; c.window == "any" || c.window == window || c.window == "recovery" && window == "rewrite" {
+			if c.left--; c.left <= 0 && due < 0 {
+				due = i
+			}
+		}
+	}
+	if due < 0 {
+		return false
+	}
+	c := list[due]
+	list = slices.Delete(list, due, due+1)
+	if c.again > 0 {
+		list = append(list, countdown{window: c.window, left: c.again, second: true,
+			crash: crash{kind: simdisk.PowerLoss, down: c.down, why: "power_loss"}})
+	}
+	n.crashes.countdowns = list
+	switch {
+	case c.choose != nil:
+		n.w.Coverage.Reach("sim.state_chosen")
+	case window != "" && c.second:
+		n.w.Coverage.Reach("sim.second_crash_at_" + window)
+	case window != "":
+		n.w.Coverage.Reach("sim.crash_at_" + window)
+	}
+	n.crash(c.crash)
+	return true
 }

@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"fmt"
-
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -41,7 +39,7 @@ type NodeView struct {
 }
 
 func (n *simNode) view() NodeView {
-	v := NodeView{At: n.w.now, Name: n.net.Name(), Disk: n.disk}
+	v := NodeView{At: n.w.Now, Name: n.net.Name(), Disk: n.disk}
 	if p := n.process; p != nil {
 		v.Up, v.Ready, v.Votes, v.Serving = true, p.Ready(), p.Votes(), p.Serving()
 		v.Epoch, v.Applied = p.Epoch(), p.Applied()
@@ -54,7 +52,7 @@ func (w *world) netObserver() func(simnet.Effect) {
 	if o := w.options.Observer; o != nil {
 		return func(e simnet.Effect) {
 			w.onNetEffect(e)
-			e.At = w.now // faults come before the network moves to the present
+			e.At = w.Now // faults come before the network moves to the present
 			o.Net(e)
 		}
 	}
@@ -63,19 +61,13 @@ func (w *world) netObserver() func(simnet.Effect) {
 
 func (w *world) showEvent(e *plan.Event) {
 	if o := w.options.Observer; o != nil {
-		o.Event(w.now, e)
-	}
-}
-
-func (w *world) showNote(format string, args ...any) {
-	if o := w.options.Observer; o != nil {
-		o.Note(w.now, fmt.Sprintf(format, args...))
+		o.Event(w.Now, e)
 	}
 }
 
 func (w *world) showHistory() {
 	if o := w.options.Observer; o != nil {
-		o.End(&w.rec.h)
+		o.End(&w.Rec.History)
 	}
 }
 

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"io"
 
@@ -11,16 +13,16 @@ import (
 
 // verifyOffline verifies the files of the stopped node, as `mortarmq verify`
 // does.
-func (n *simNode) verifyOffline() {
+func verifyOffline(n *simNode) {
 	w := n.w
-	report := verify.Verify(offlineFS{n.disk}, verify.Options{JournalFileBytes: w.plan.Knob("journal_file_bytes")})
+	report := verify.Verify(offlineFS{n.disk}, verify.Options{JournalFileBytes: w.Plan.Knob("journal_file_bytes")})
 	for i := range report.Findings {
 		f := &report.Findings[i]
 		switch {
 		case f.Level != verify.Damage:
 			continue
-		case !w.excused(PropertyOffline, "the files have no damage", w.model.ifSpoiled(n)):
-			w.fail(PropertyOffline, "the directory of the stopped %s does not verify: %s", n.net.Name(), f.String())
+		case !w.Excused(PropertyOffline, "the files have no damage", w.model.ifSpoiled(n)):
+			w.Fail(PropertyOffline, "the directory of the stopped %s does not verify: %s", n.net.Name(), f.String())
 		case w.clustered():
 			n.wipe(0)
 		}
@@ -72,4 +74,34 @@ func (f offlineFile) ReadAt(b []byte, offset int64) (int, error) {
 		err = io.EOF
 	}
 	return n, err
+}
+
+// compareSegments checks that the stopped nodes have the same segments, byte
+// for byte. Only the last one of a partition may be shorter than another
+// node's: the rest is in the checkpoint or in the journal. So may one that was
+// cut before it was written to its end, and waits for its removal.
+func compareSegments(w *world) {
+	if !w.clustered() || w.Stopped {
+		return
+	}
+	for _, n := range w.nodes {
+		paths := n.ownSegments()
+		for i, path := range paths {
+			sealed := i+1 < len(paths) && disk.Parent(paths[i+1]) == disk.Parent(path) && !w.retained.isTrimmedBefore(paths[i+1])
+			own := n.disk.ReadFile(path)
+			for _, other := range w.nodes {
+				if other == n || other.disk.Size(path) < int64(len(own)) {
+					continue
+				}
+				if w.Excused(PropertySameFiles, "segments are equal", cmp.Or(w.model.ifSpoiled(n), w.model.ifSpoiled(other))) {
+					continue
+				}
+				w.Coverage.Reach("sim.segments_compared")
+				if b := other.disk.ReadFile(path); !bytes.HasPrefix(b, own) || sealed && len(b) > len(own) {
+					w.Fail(PropertySameFiles, "%s differs: %s has %d bytes, and %s has %d", path, n.net.Name(), len(own), other.net.Name(), len(b))
+					return
+				}
+			}
+		}
+	}
 }

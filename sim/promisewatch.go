@@ -87,7 +87,7 @@ func (p *promiseWatch) readPackets(n *simNode, b []byte) []byte {
 	for len(b) >= msgtrans.HeaderBytes {
 		h, err := msgtrans.ParseHeader(b)
 		if err != nil {
-			p.w.fail(PropertyProtocol, "%s sends to a peer: %v", n.net.Name(), err)
+			p.w.Fail(PropertyProtocol, "%s sends to a peer: %v", n.net.Name(), err)
 		}
 		if err != nil || h.PacketBytes() > int64(len(b)) {
 			break
@@ -116,7 +116,7 @@ func (p *promiseWatch) onMessage(n *simNode, m *replica.Message) {
 	}
 	switch {
 	case m.Kind == replica.KindPreVote && !m.Learner && int(m.Last.Number) < len(p.w.replicas.log)-1:
-		p.w.coverage.Reach("sim.laggard_asks")
+		p.w.Coverage.Reach("sim.laggard_asks")
 	case m.Kind == replica.KindVote:
 		e.lastEpoch, e.last = m.LastEpoch, m.Last.Number
 		p.checkSaved(n, m)
@@ -154,7 +154,7 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 		p.fail(n, m, "the follower had flushed these entries, has lost them, and is not made a learner")
 	}
 	if !e.led && int(n.process.Applied()) < len(p.w.replicas.log)-1 {
-		p.w.coverage.Reach("sim.leads_before_replay")
+		p.w.Coverage.Reach("sim.leads_before_replay")
 	}
 	if !e.led {
 		e.led = true
@@ -174,10 +174,10 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 func (p *promiseWatch) checkLearner(n *simNode) {
 	v, votes := &p.nodes[n.slot], n.process.Votes()
 	if v.learns && votes && bits.OnesCount(v.met) < 2 && n.slot != twinSlot {
-		p.w.fail(PropertyPromise, "%s is a learner no more, but has not heard the promises of both other nodes since its start", n.net.Name())
+		p.w.Fail(PropertyPromise, "%s is a learner no more, but has not heard the promises of both other nodes since its start", n.net.Name())
 	}
 	if !v.ready && votes && n.process.Reloads() > 0 {
-		p.w.fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
+		p.w.Fail(PropertyPromise, "%s could not recover and has given up its log, but is no learner", n.net.Name())
 	}
 	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
 }
@@ -214,18 +214,6 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 	}
 }
 
-// durableSuperblock returns the newest superblock that is durable.
-func (n *simNode) durableSuperblock() (s format.Superblock) {
-	b := make([]byte, format.SuperblockSlotSize)
-	for slot := range uint8(2) {
-		n.disk.ReadDurable(format.SuperblockName, int64(slot)*format.SuperblockSlotSize, b)
-		if read, err := format.DecodeSuperblock(b, slot); err == nil && read.Revision >= s.Revision {
-			s = read
-		}
-	}
-	return s
-}
-
 // checkRecovered reads the promise of a node that begins or ends a recovery in
 // this turn. It must not fall, though the files may be those of another node.
 func (p *promiseWatch) checkRecovered(n *simNode) {
@@ -233,7 +221,7 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 	if ready != v.running && n.slot != twinSlot && !p.excused(n, "a recovery keeps the promise") {
 		before := v.durable.Promised
 		if v.durable = n.durableSuperblock(); v.durable.Promised < before {
-			p.w.fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), before, v.durable.Promised)
+			p.w.Fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), before, v.durable.Promised)
 		}
 	}
 	if v.running = ready; !ready {
@@ -255,9 +243,9 @@ func (p *promiseWatch) onWiped(n *simNode) {
 
 // excused reports whether a node cannot keep a rule, because of its disk.
 func (p *promiseWatch) excused(n *simNode, rule string) bool {
-	return p.w.excused(PropertyPromise, rule, p.w.model.ifSpoiled(n))
+	return p.w.Excused(PropertyPromise, rule, p.w.model.ifSpoiled(n))
 }
 
 func (p *promiseWatch) fail(n *simNode, m *replica.Message, why string) {
-	p.w.fail(PropertyPromise, "%s sends %v in epoch %d, but %s", n.net.Name(), m.Kind, m.Epoch, why)
+	p.w.Fail(PropertyPromise, "%s sends %v in epoch %d, but %s", n.net.Name(), m.Kind, m.Epoch, why)
 }

@@ -1,43 +1,48 @@
 package sim
 
+import (
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+)
+
 // Properties that package sim checks, beside those of package checker.
 const (
-	PropertyPlan        = "plan"        // the plan asks for something that is not possible
-	PropertyReach       = "reach"       // a scenario did not reach a state that it is about
-	PropertyExpectation = "expectation" // a scenario went otherwise than it says
+	PropertyPlan        = "plan"                    // the plan asks for something that is not possible
+	PropertyReach       = "reach"                   // a scenario did not reach a state that it is about
+	PropertyExpectation = actor.PropertyExpectation // a scenario went otherwise than it says
 
-	PropertyPanic        = "panic"        // the broker or a client panicked
-	PropertySpin         = "spin"         // the node took turns without end at one instant
-	PropertyInvariant    = "invariant"    // machine.Check found an inconsistent state
-	PropertyMemory       = "memory"       // something grew beyond its limit
-	PropertyWork         = "work"         // a turn of the node did more than its bound
-	PropertyDurable      = "durable"      // something was acknowledged before it was durable
-	PropertyReplay       = "replay"       // a restarted node came back to another state
-	PropertyOffline      = "offline"      // the files of the stopped node do not verify
-	PropertyAvailability = "availability" // the node ended or refused without a fault that excuses it
-	PropertyLiveness     = "liveness"     // clients or groups did not finish in time after the fault phase
-	PropertyLate         = "late"         // the node answered, delivered or ended something too late
-	PropertyStop         = "stop"         // a stop left something unanswered, or charged a delivery
-	PropertyLeak         = "leak"         // connections are left after their clients have gone
+	PropertyPanic        = stage.PropertyPanic        // the broker or a client panicked
+	PropertySpin         = "spin"                     // the node took turns without end at one instant
+	PropertyInvariant    = "invariant"                // machine.Check found an inconsistent state
+	PropertyMemory       = actor.PropertyMemory       // something grew beyond its limit
+	PropertyWork         = "work"                     // a turn of the node did more than its bound
+	PropertyDurable      = "durable"                  // something was acknowledged before it was durable
+	PropertyReplay       = "replay"                   // a restarted node came back to another state
+	PropertyOffline      = "offline"                  // the files of the stopped node do not verify
+	PropertyAvailability = actor.PropertyAvailability // the node ended or refused without a fault that excuses it
+	PropertyLiveness     = actor.PropertyLiveness     // clients or groups did not finish in time after the fault phase
+	PropertyLate         = "late"                     // the node answered, delivered or ended something too late
+	PropertyStop         = "stop"                     // a stop left something unanswered, or charged a delivery
+	PropertyLeak         = "leak"                     // connections are left after their clients have gone
 
-	PropertyLeaseCharge     = "charge-per-lease"  // a delivery was charged twice, without a cause, or not at all
-	PropertyMoves           = "fewest-moves"      // a change of members moved too many partitions, or left unequal shares
-	PropertyNumbers         = "admin-numbers"     // depth, lag, stats or explain differ from the model
-	PropertyStrictOrder     = "strict-order"      // the client library let a message overtake under StrictOrder
-	PropertyWindow          = "dedup-window"      // a repeat within the dedup window was not recognized
-	PropertyPullLimits      = "pull-limits"       // a PULL was sent more than it asked for
-	PropertyDeadLetterState = "dead-letter-state" // a dead letter is live, redriven or purged against the model
-	PropertyCreditKept      = "credit-kept"       // a balance fell without a MSG, or a window by a refused CREDIT
-	PropertyCreditReturned  = "credit-returned"   // the client library kept the credit of a message that it had settled
-	PropertyStaleDenial     = "stale-denial"      // a node denied a topic that existed from the question to the answer
-	PropertyIdle            = "idle-work"         // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
-	PropertyMemberKept      = "member-kept"       // a member was removed though its HEARTBEATs came in time
-	PropertyRoundRobin      = "round-robin"       // a partition waited while PULL after PULL brought only another one
-	PropertyRenewal         = "lease-renewed"     // the client library did not renew the lease of a running handler
-	PropertyRevokeWaits     = "revoke-waits"      // the client library confirmed a REVOKE beside a running handler
-	PropertyAssignmentEpoch = "assignment-epoch"  // the owners of a group changed under the same epoch
-	PropertyDueTime         = "due-time"          // a charge or a release made a message due at another time than its backoff says
-	PropertyLeftover        = "leftover"          // the directory of a deleted topic stays
+	PropertyLeaseCharge     = "charge-per-lease"           // a delivery was charged twice, without a cause, or not at all
+	PropertyMoves           = "fewest-moves"               // a change of members moved too many partitions, or left unequal shares
+	PropertyNumbers         = "admin-numbers"              // depth, lag, stats or explain differ from the model
+	PropertyStrictOrder     = actor.PropertyStrictOrder    // the client library let a message overtake under StrictOrder
+	PropertyWindow          = actor.PropertyWindow         // a repeat within the dedup window was not recognized
+	PropertyPullLimits      = "pull-limits"                // a PULL was sent more than it asked for
+	PropertyDeadLetterState = "dead-letter-state"          // a dead letter is live, redriven or purged against the model
+	PropertyCreditKept      = actor.PropertyCreditKept     // a balance fell without a MSG, or a window by a refused CREDIT
+	PropertyCreditReturned  = actor.PropertyCreditReturned // the client library kept the credit of a message that it had settled
+	PropertyStaleDenial     = "stale-denial"               // a node denied a topic that existed from the question to the answer
+	PropertyIdle            = "idle-work"                  // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
+	PropertyMemberKept      = "member-kept"                // a member was removed though its HEARTBEATs came in time
+	PropertyRoundRobin      = "round-robin"                // a partition waited while PULL after PULL brought only another one
+	PropertyRenewal         = actor.PropertyRenewal        // the client library did not renew the lease of a running handler
+	PropertyRevokeWaits     = actor.PropertyRevokeWaits    // the client library confirmed a REVOKE beside a running handler
+	PropertyAssignmentEpoch = "assignment-epoch"           // the owners of a group changed under the same epoch
+	PropertyDueTime         = "due-time"                   // a charge or a release made a message due at another time than its backoff says
+	PropertyLeftover        = "leftover"                   // the directory of a deleted topic stays
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // what retention may remove stays
@@ -56,14 +61,14 @@ const (
 	PropertySlowLeader   = "slow-leader"   // a leader stayed though its disk was much slower than those of both followers
 	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were well
 
-	PropertyProtocol      = "protocol"       // a client was sent something that the protocol does not allow
-	PropertyRights        = "rights"         // a user got an answer that its rights, tokens and quota do not explain
-	PropertyCredit        = "credit"         // a client was sent more than its credit
-	PropertyHeaders       = "headers"        // headers or the text of a NACK did not arrive as they were sent
-	PropertyLease         = "lease"          // a message was delivered again before its lease was over
-	PropertyBackoff       = "backoff"        // a message was delivered again before its backoff or delay was over
-	PropertySettings      = "settings"       // the node went by another setting than an operator has made
-	PropertyHandledOnce   = "handled-once"   // the client library handed out a message again that was done
-	PropertyTopicReplaced = "topic-replaced" // a client did not survive that its topic was deleted and created again
-	PropertySuspectAlone  = "suspect-alone"  // the client library handed out a suspect beside another message
+	PropertyProtocol      = actor.PropertyProtocol      // a client was sent something that the protocol does not allow
+	PropertyRights        = actor.PropertyRights        // a user got an answer that its rights, tokens and quota do not explain
+	PropertyCredit        = actor.PropertyCredit        // a client was sent more than its credit
+	PropertyHeaders       = actor.PropertyHeaders       // headers or the text of a NACK did not arrive as they were sent
+	PropertyLease         = "lease"                     // a message was delivered again before its lease was over
+	PropertyBackoff       = actor.PropertyBackoff       // a message was delivered again before its backoff or delay was over
+	PropertySettings      = "settings"                  // the node went by another setting than an operator has made
+	PropertyHandledOnce   = actor.PropertyHandledOnce   // the client library handed out a message again that was done
+	PropertyTopicReplaced = actor.PropertyTopicReplaced // a client did not survive that its topic was deleted and created again
+	PropertySuspectAlone  = actor.PropertySuspectAlone  // the client library handed out a suspect beside another message
 )

@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -20,14 +21,14 @@ func (w *world) readLogs() bool {
 	if !w.replicas.converge() {
 		return false
 	}
-	if !w.runUntil(w.now.Add(readMax), w.leader.serving) {
-		if !w.stopped {
+	if !w.runUntil(w.Now.Add(readMax), w.leader.serving) {
+		if !w.Stopped {
 			w.failStuck("the node does not serve after it was stopped and started")
 		}
 		return false
 	}
-	for i, t := range w.plan.Topics {
-		id := w.admin.topicIDs[i]
+	for i, t := range w.Plan.Topics {
+		id := w.TopicIDs[i]
 		if !w.readTopic(t.Name, id, t.Partitions, false) || !w.readTopic(t.Name+".dlq", id+1, t.Partitions, true) {
 			return false
 		}
@@ -38,12 +39,12 @@ func (w *world) readLogs() bool {
 // readTopic reads the partitions of a topic, or of the twin that has its dead
 // letters.
 func (w *world) readTopic(name string, id uint16, partitions int, twin bool) bool {
-	first := len(w.rec.h.Logs)
+	first := len(w.Rec.History.Logs)
 	v := w.leader.process.Machine().View()
 	from := make([]uint64, partitions)
 	left := uint64(0)
 	for p := range uint16(partitions) {
-		w.rec.h.Logs = append(w.rec.h.Logs, checker.Log{Partition: partition(id, p), Twin: twin})
+		w.Rec.History.Logs = append(w.Rec.History.Logs, checker.Log{Partition: stage.Partition(id, p), Twin: twin})
 		from[p] = 1
 		left += uint64(v.LastSeq(op.TopicID(id), op.PartitionID(p)))
 	}
@@ -58,15 +59,15 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 			if code = a.Code; code != wire.CodeOK {
 				return
 			}
-			w.retained.restore(w.rec.h.Logs[first:], a)
+			w.retained.restore(w.Rec.History.Logs[first:], a)
 			for j := range a.Records {
-				w.addRecord(&w.rec.h.Logs[first+int(a.Partitions[j])], &a.Records[j])
+				w.addRecord(&w.Rec.History.Logs[first+int(a.Partitions[j])], &a.Records[j])
 			}
 			left -= min(left, uint64(len(a.Records))+a.Removed)
 			copy(from, a.Next)
 		}
-		switch ok := w.runUntil(w.now.Add(readMax), func() bool { return done }); {
-		case w.stopped:
+		switch ok := w.runUntil(w.Now.Add(readMax), func() bool { return done }); {
+		case w.Stopped:
 			return false
 		case !ok:
 			w.failStuck(name + " cannot be read to its end")
@@ -82,25 +83,25 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 // addRecord adds a record to a final log of the history.
 func (w *world) addRecord(l *checker.Log, r *format.Record) {
 	if uint64(r.Sequence) != uint64(len(l.Records))+1 {
-		w.fail(PropertyOffline, "%v: sequence %d follows %d", l.Partition, r.Sequence, len(l.Records))
+		w.Fail(PropertyOffline, "%v: sequence %d follows %d", l.Partition, r.Sequence, len(l.Records))
 		return
 	}
 	if n := len(l.Records); n > 0 && r.Timestamp < l.Records[n-1].Timestamp {
-		w.fail(PropertyOffline, "%v: the timestamp of sequence %d falls from %d to %d", l.Partition, r.Sequence, l.Records[n-1].Timestamp, r.Timestamp)
+		w.Fail(PropertyOffline, "%v: the timestamp of sequence %d falls from %d to %d", l.Partition, r.Sequence, l.Records[n-1].Timestamp, r.Timestamp)
 		return
 	}
-	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
+	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: stage.Identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
 	rec.OnlyGroup = string(r.OnlyGroup())
-	w.headers.onRecord(contentKey{l.Partition, uint64(r.Sequence), rec.Payload}, r)
+	w.cast.CheckRecord(l.Partition, r)
 	if r.Kind == format.RecordDeadLetter {
 		e, err := format.DecodeEnvelope(r.Envelope)
 		if err != nil {
-			w.fail(PropertyOffline, "%v: the envelope of sequence %d does not decode: %v", l.Partition, r.Sequence, err)
+			w.Fail(PropertyOffline, "%v: the envelope of sequence %d does not decode: %v", l.Partition, r.Sequence, err)
 			return
 		}
-		w.coverage.Reach("sim.dead_letter")
+		w.Coverage.Reach("sim.dead_letter")
 		rec.DeadLetter, rec.Attempts, rec.Rejected = true, e.Attempts, e.Reason == op.CauseReject
-		rec.Source = checker.Source{Partition: partition(uint16(e.Topic), uint16(e.Partition)), Sequence: uint64(e.Sequence), Group: string(e.GroupName)}
+		rec.Source = checker.Source{Partition: stage.Partition(uint16(e.Topic), uint16(e.Partition)), Sequence: uint64(e.Sequence), Group: string(e.GroupName)}
 		rec.MaxAttempts = w.settings.fewestAttempts(rec.Source, e.Group)
 	}
 	l.Records = append(l.Records, rec)
@@ -114,21 +115,21 @@ func (w *world) completeHistory() {
 		payload uint64
 	}
 	where := map[key]uint16{}
-	for i := range w.rec.h.Logs {
-		l := &w.rec.h.Logs[i]
+	for i := range w.Rec.History.Logs {
+		l := &w.Rec.History.Logs[i]
 		for j := range l.Records {
 			where[key{l.Partition.Topic, l.Records[j].Payload}] = l.Partition.Partition
 		}
 	}
-	for i := range w.rec.h.Publishes {
-		p := &w.rec.h.Publishes[i]
+	for i := range w.Rec.History.Publishes {
+		p := &w.Rec.History.Publishes[i]
 		if p.Outcome == checker.Unknown {
 			if part, ok := where[key{p.Partition.Topic, p.Payload}]; ok {
 				p.Partition.Partition = part
 			}
 		}
 	}
-	w.rec.h.Drained, w.rec.h.Detailed = true, true
-	w.rec.h.PoisonGroups = w.rec.poisonGroups()
-	w.rec.h.MaxAttempts = uint32(w.plan.Knob("attempts"))
+	w.Rec.History.Drained, w.Rec.History.Detailed = true, true
+	w.Rec.History.PoisonGroups = w.Rec.PoisonGroups()
+	w.Rec.History.MaxAttempts = uint32(w.Plan.Knob("attempts"))
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -79,7 +81,7 @@ func newReplicaWatch(w *world) replicaWatch {
 
 // entryWritten learns an entry.
 func (r *replicaWatch) entryWritten(e *op.Entry, hash op.Hash) {
-	r.w.checkVersion(e)
+	checkVersion(r.w, e)
 	r.written[hash] = writtenEntry{e.Header.PrevHash, e.Header.Epoch}
 }
 
@@ -98,7 +100,7 @@ func (r *replicaWatch) leadsTo(p, last replica.Position) bool {
 // beforeEffects checks what a turn has applied, and who leads.
 func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	if n.swapped && n.process.Ready() {
-		r.w.fail(PropertyPromise, "%s runs with the directory, and so the promises, of another node", n.net.Name())
+		r.w.Fail(PropertyPromise, "%s runs with the directory, and so the promises, of another node", n.net.Name())
 	}
 	n.journal.collect()
 	seen := &r.nodes[n.slot]
@@ -115,7 +117,7 @@ func (r *replicaWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Reque
 		seen.applied = applied
 		r.checkApplied(n, applied, n.process.AppliedHash())
 		if applied > r.w.promises.committable {
-			r.w.fail(PropertyPromise, "%s has applied entry %d, but no voter has reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
+			r.w.Fail(PropertyPromise, "%s has applied entry %d, but no voter has reported it, or a later one, as flushed in that entry's epoch", n.net.Name(), applied)
 		}
 		if applied%digestEvery == 0 {
 			r.checkState(n)
@@ -137,14 +139,14 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 		added = append(added, hash)
 		r.w.judge.checks++
 		if !r.w.onMajority(func(t *journalTracker) bool { return t.entries[hash] }) {
-			r.w.fail(PropertyDurable, "%s has applied entry %d, which is not durable on a majority of the nodes", n.net.Name(), number)
+			r.w.Fail(PropertyDurable, "%s has applied entry %d, which is not durable on a majority of the nodes", n.net.Name(), number)
 		}
 	}
 	if number > 0 && r.log[number] != hash && !r.excuseLoss() {
-		r.w.fail(PropertyAgreement, "%s has applied %x as entry %d, where %x was applied before", n.net.Name(), hash, number, r.log[number])
+		r.w.Fail(PropertyAgreement, "%s has applied %x as entry %d, where %x was applied before", n.net.Name(), hash, number, r.log[number])
 	}
 	for _, hash := range slices.Backward(added) {
-		r.log, r.committedAt = append(r.log, hash), r.w.now
+		r.log, r.committedAt = append(r.log, hash), r.w.Now
 	}
 }
 
@@ -157,11 +159,11 @@ func (r *replicaWatch) excuseLoss() bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	})
-	if !w.excused(PropertyAgreement, "nothing that is committed is lost", when(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
+	if !w.Excused(PropertyAgreement, "nothing that is committed is lost", excuse.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
 		return false
 	}
-	w.coverage.Reach("sim.loss_excused")
-	w.model.lossExcused, w.stopped = true, true
+	w.Coverage.Reach("sim.loss_excused")
+	w.model.lossExcused, w.Stopped = true, true
 	return true
 }
 
@@ -172,13 +174,13 @@ func (r *replicaWatch) noteReach() {
 	for _, n := range w.nodes {
 		linked := slices.ContainsFunc(w.nodes, func(o *simNode) bool {
 			a, b := n.net.Name(), o.net.Name()
-			return o != n && (w.now > max(n.splitUntil, o.splitUntil) || !w.net.IsCut(a, b) && !w.net.IsCut(b, a))
+			return o != n && (w.Now > max(n.splitUntil, o.splitUntil) || !w.Net.IsCut(a, b) && !w.Net.IsCut(b, a))
 		})
 		seen := &r.nodes[n.slot]
-		if linked && n.process != nil && n.process.Votes() && w.now > n.outOfReachUntil {
-			seen.reachedAt = w.now
-		} else if w.now.Sub(seen.reachedAt)+troubleEchoes >= w.knobs.restartWait {
-			seen.awayAt = w.now
+		if linked && n.process != nil && n.process.Votes() && w.Now > n.outOfReachUntil {
+			seen.reachedAt = w.Now
+		} else if w.Now.Sub(seen.reachedAt)+troubleEchoes >= w.knobs.restartWait {
+			seen.awayAt = w.Now
 		}
 	}
 }
@@ -193,7 +195,7 @@ func (r *replicaWatch) checkState(n *simNode) {
 	}
 	digest := m.Digest()
 	if first, ok := r.digests[applied]; ok && first != digest {
-		r.w.fail(PropertyAgreement, "after entry %d the state of %s is %x, and it was %x before", applied, n.net.Name(), digest, first)
+		r.w.Fail(PropertyAgreement, "after entry %d the state of %s is %x, and it was %x before", applied, n.net.Name(), digest, first)
 	}
 	r.digests[applied] = digest
 }
@@ -203,17 +205,17 @@ func (r *replicaWatch) checkState(n *simNode) {
 func (r *replicaWatch) checkFailover(n *simNode) {
 	w := r.w
 	if n.process.Accepts() && n.process.Pending() == 0 {
-		r.ledAt = w.now
+		r.ledAt = w.Now
 	} else if n.serving() {
 		r.ledAt = max(r.ledAt, r.committedAt)
 	}
 	// failoverMax includes the usual wait of a restarted node.
-	bound := failoverMax + w.slow.allowance(r.ledAt == w.now) + max(0, w.knobs.restartWait-leaderLease)
-	if w.now.Sub(r.ledAt) <= bound {
+	bound := failoverMax + w.slow.allowance(r.ledAt == w.Now) + max(0, w.knobs.restartWait-leaderLease)
+	if w.Now.Sub(r.ledAt) <= bound {
 		return
 	}
-	if !w.excused(PropertyFailover, "no failover is late", when(w.now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
-		w.fail(PropertyFailover, "no node has served since %s, and two are well since %s", formatInstant(r.ledAt), formatInstant(r.majorityWellSince()))
+	if !w.Excused(PropertyFailover, "no failover is late", excuse.When(w.Now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
+		w.Fail(PropertyFailover, "no node has served since %s, and two are well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
 	}
 }
 
@@ -229,8 +231,8 @@ func (r *replicaWatch) checkLease(n *simNode) {
 	if silence <= unheardMax || !n.process.Accepts() {
 		return
 	}
-	if !r.w.excused(PropertyLate, "a leader that hears nobody refuses changes", when(r.w.now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
-		r.w.fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
+	if !r.w.Excused(PropertyLate, "a leader that hears nobody refuses changes", excuse.When(r.w.Now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
+		r.w.Fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
 	}
 }
 
@@ -243,17 +245,17 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 	epoch, self := n.process.Epoch(), incarnationOf{n.id, n.incarnation}
 	if first, ok := r.leaders[epoch]; ok {
 		if first != self && !r.excuseLoss() {
-			w.fail(PropertyOneLeader, "%s serves epoch %d, which node%d has served", n.net.Name(), epoch, first.id)
+			w.Fail(PropertyOneLeader, "%s serves epoch %d, which node%d has served", n.net.Name(), epoch, first.id)
 		}
 		return
 	}
 	r.leaders[epoch] = self
 	if r.written[n.process.AppliedHash()].epoch != epoch {
-		w.fail(PropertyPromise, "%s serves epoch %d before it has applied an entry of it", n.net.Name(), epoch)
+		w.Fail(PropertyPromise, "%s serves epoch %d before it has applied an entry of it", n.net.Name(), epoch)
 	}
 	w.leader.late.checkCharges(n)
 	if n != w.leader && len(r.leaders) > 1 {
-		w.coverage.Reach("sim.failover")
+		w.Coverage.Reach("sim.failover")
 	}
 	n.beginTerm(int(epoch))
 }
@@ -266,7 +268,7 @@ func (r *replicaWatch) checkHint(n *simNode, result []byte) {
 		return
 	}
 	if m.Hint.LeaderID == n.id && !n.wasLeading && n.process.Epoch() == 0 {
-		r.w.note(PropertyLeaderHint, "%s tells a client that it leads epoch %d, but it leads no more", n.net.Name(), m.Hint.LeaderEpoch)
+		r.w.Note(PropertyLeaderHint, "%s tells a client that it leads epoch %d, but it leads no more", n.net.Name(), m.Hint.LeaderEpoch)
 	}
 }
 
@@ -295,18 +297,18 @@ func (r *replicaWatch) converge() bool {
 	if !w.clustered() {
 		return true
 	}
-	if !w.runUntil(w.now.Add(convergeMax), func() bool { return r.lagging() == "" }) {
+	if !w.runUntil(w.Now.Add(convergeMax), func() bool { return r.lagging() == "" }) {
 		w.failStuck(r.lagging())
 		return false
 	}
 	for _, n := range w.nodes {
 		r.checkState(n)
 		err := n.process.Check()
-		if !w.excused(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
-			w.fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
+		if !w.Excused(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
+			w.Fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
 		}
 	}
-	return !w.stopped
+	return !w.Stopped
 }
 
 // lagging describes what converge waits for, "" for nothing.
@@ -326,5 +328,5 @@ func (r *replicaWatch) lagging() string {
 			return n.net.Name() + " does not begin a checkpoint that is due"
 		}
 	}
-	return r.w.knownDamage()
+	return knownDamage(r.w)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -26,6 +27,12 @@ type restored struct {
 	process *node.Node
 	now     clock.Reading
 	out     node.Effects
+}
+
+// logPlace is the place of a message in a log.
+type logPlace struct {
+	partition checker.Partition
+	sequence  uint64
 }
 
 func newRestored(b *backupRun) *restored {
@@ -56,7 +63,7 @@ func (r *restored) write(name string, data []byte) {
 // start finishes the directory as `mortarmq restore --same-cluster` does,
 // verifies it, and runs the node until it has recovered.
 func (r *restored) start() (err error) {
-	sb, slots, journalBytes := r.of.offer, make([]byte, format.SuperblockSize), r.of.w.plan.Knob("journal_file_bytes")
+	sb, slots, journalBytes := r.of.offer, make([]byte, format.SuperblockSize), r.of.w.Plan.Knob("journal_file_bytes")
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage, sb.JournalFirst, sb.JournalCurrent = 1, false, false, format.Lineage{}, 1, 0
 	sb.Put(slots, 0)
 	sb.Put(slots[format.SuperblockSlotSize:], 1)
@@ -106,7 +113,7 @@ func (r *restored) check() error {
 		return err
 	}
 	if was, is := b.digests[b.offer.CheckpointOp], r.process.Machine().Digest(); was == is {
-		w.coverage.Reach("sim.backup_state_compared")
+		w.Coverage.Reach("sim.backup_state_compared")
 	} else if was != nil {
 		return fmt.Errorf("its state is %x, and the node's was %x", is, was)
 	}
@@ -114,26 +121,26 @@ func (r *restored) check() error {
 	if err == nil {
 		err = r.until(r.process.Serving)
 	}
-	for i := 0; i < len(w.plan.Topics) && err == nil; i++ {
+	for i := 0; i < len(w.Plan.Topics) && err == nil; i++ {
 		err = r.compare(i, wanted)
 	}
 	return err
 }
 
-// acknowledged returns the payloads that the backup must have, by keys without
-// one, and checks that its partitions span them.
-func (r *restored) acknowledged() (map[contentKey]uint64, error) {
-	w, v, wanted := r.of.w, r.process.Machine().View(), map[contentKey]uint64{}
-	for i := range w.rec.h.Publishes {
-		p := &w.rec.h.Publishes[i]
+// acknowledged returns the payloads that the backup must have, and
+// checks that its partitions span them.
+func (r *restored) acknowledged() (map[logPlace]uint64, error) {
+	w, v, wanted := r.of.w, r.process.Machine().View(), map[logPlace]uint64{}
+	for i := range w.Rec.History.Publishes {
+		p := &w.Rec.History.Publishes[i]
 		t, part, seq := op.TopicID(p.Partition.Topic), op.PartitionID(p.Partition.Partition), op.Sequence(p.Sequence)
 		switch {
-		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.admin.isPlanned(t):
-		case w.excused(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
+		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.IsPlanned(t):
+		case w.Excused(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
 		case seq > v.LastSeq(t, part), seq < v.FirstSeq(t, part) && (w.retained == nil || seq > w.retained.log(t, part).trimmed):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:
-			wanted[contentKey{partition: p.Partition, sequence: p.Sequence}] = p.Payload
+			wanted[logPlace{partition: p.Partition, sequence: p.Sequence}] = p.Payload
 		}
 	}
 	return wanted, nil
@@ -141,9 +148,9 @@ func (r *restored) acknowledged() (map[contentKey]uint64, error) {
 
 // compare reads a topic of the plan to its end. Its own retention goes on
 // meanwhile.
-func (r *restored) compare(topic int, wanted map[contentKey]uint64) error {
+func (r *restored) compare(topic int, wanted map[logPlace]uint64) error {
 	w := r.of.w
-	t, id := w.plan.Topics[topic], w.admin.topicIDs[topic]
+	t, id := w.Plan.Topics[topic], w.TopicIDs[topic]
 	from := slices.Repeat([]uint64{1}, t.Partitions)
 	for p := range from {
 		for from[p] <= uint64(r.process.Machine().View().LastSeq(op.TopicID(id), op.PartitionID(p))) {
@@ -157,11 +164,11 @@ func (r *restored) compare(topic int, wanted map[contentKey]uint64) error {
 			}
 			for i := range a.Records {
 				rec := &a.Records[i]
-				key := contentKey{partition: partition(id, uint16(a.Partitions[i])), sequence: uint64(rec.Sequence)}
-				if payload, ok := wanted[key]; ok && payload != identity(rec.Key, rec.Value) {
+				key := logPlace{partition: stage.Partition(id, uint16(a.Partitions[i])), sequence: uint64(rec.Sequence)}
+				if payload, ok := wanted[key]; ok && payload != stage.Identity(rec.Key, rec.Value) {
 					return fmt.Errorf("it has another message as sequence %d of %v", key.sequence, key.partition)
 				} else if ok {
-					w.coverage.Reach("sim.backup_record_compared")
+					w.Coverage.Reach("sim.backup_record_compared")
 				}
 			}
 			copy(from, a.Next)

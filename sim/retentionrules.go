@@ -6,7 +6,6 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
 // retentionArgs name the settings of retention, as knobs and in a set.
@@ -22,21 +21,13 @@ type retentionRules struct {
 	longestGrace clock.Duration
 }
 
-// everSets reports whether a knob or an event of a plan gives one of these
-// settings a value.
-func everSets(p *plan.Plan, names ...string) bool {
-	gives := func(a plan.Arg) bool { return a.Value != 0 && slices.Contains(names, a.Name) }
-	return slices.ContainsFunc(p.Knobs, gives) ||
-		slices.ContainsFunc(p.Events, func(e plan.Event) bool { return slices.ContainsFunc(e.Args, gives) })
-}
-
 // newRetentionRules leaves a broker without any of the knobs its defaults.
 func newRetentionRules(w *world) retentionRules {
-	r := retentionRules{w: w, own: map[scope]op.Overrides{}, longestGrace: w.plan.Span("retention_grace")}
-	if slices.ContainsFunc(retentionArgs, func(name string) bool { return w.plan.Knob(name) != 0 }) {
+	r := retentionRules{w: w, own: map[scope]op.Overrides{}, longestGrace: w.Plan.Span("retention_grace")}
+	if slices.ContainsFunc(retentionArgs, func(name string) bool { return w.Plan.Knob(name) != 0 }) {
 		for _, name := range retentionArgs {
 			s := settingArgs[name]
-			r.broker = r.broker.With(s, uint64(w.plan.Knob(name)/planUnit(s)))
+			r.broker = r.broker.With(s, uint64(w.Plan.Knob(name)/planUnit(s)))
 		}
 	}
 	return r
@@ -52,7 +43,7 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op) {
 		}
 		r.own[of] = r.own[of].Changed(op.Overrides(o.Name))
 		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
-	case o.Kind == op.KindEpochStart && r.w.excused(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
+	case o.Kind == op.KindEpochStart && r.w.Excused(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
 		for of := range r.own { // order-free: each on its own
 			if r.own[of] = v.TopicOverrides(of.topic); of.group != 0 {
 				r.own[of] = v.GroupOverrides(of.group)
@@ -92,7 +83,7 @@ func (r *retentionRules) limits(t op.TopicID) (age uint64, size int64) {
 
 // seen counts that a setting had its effect, if an operator has made it.
 func (r *retentionRules) seen(of scope, s op.Setting) {
-	r.w.settings.seen(s, r.w.settings.since(of, s, r.w.now))
+	r.w.settings.seen(s, r.w.settings.since(of, s, r.w.Now))
 }
 
 // seeTrim counts the settings that alone explain a Trim.

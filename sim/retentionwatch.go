@@ -2,6 +2,9 @@ package sim
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -9,6 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -58,7 +63,7 @@ type watchedGroup struct {
 
 // newRetentionWatch returns nil if the plan has no retention.
 func newRetentionWatch(w *world) *retentionWatch {
-	if !everSets(w.plan, retentionArgs...) {
+	if !stage.EverSets(w.Plan, retentionArgs...) {
 		return nil
 	}
 	return &retentionWatch{w: w, rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
@@ -84,7 +89,7 @@ func (r *retentionWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mach
 }
 
 func (r *retentionWatch) log(t op.TopicID, p op.PartitionID) *copiedLog {
-	key := partition(uint16(t), uint16(p))
+	key := stage.Partition(uint16(t), uint16(p))
 	if r.logs[key] == nil {
 		r.logs[key] = &copiedLog{topic: t, due: map[op.Sequence]op.LogMillis{}}
 	}
@@ -92,14 +97,14 @@ func (r *retentionWatch) log(t op.TopicID, p op.PartitionID) *copiedLog {
 }
 
 func (r *retentionWatch) fail(format string, args ...any) {
-	if !r.w.excused(PropertyRetention, "nothing goes early", r.w.model.ifLoss()) {
-		r.w.fail(PropertyRetention, format, args...)
+	if !r.w.Excused(PropertyRetention, "nothing goes early", r.w.model.IfLoss()) {
+		r.w.Fail(PropertyRetention, format, args...)
 	}
 }
 
 func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result) {
 	if a := &res.Append; a.Present {
-		r.log(a.Topic, a.Partition).add(o, a, r.w.now)
+		r.log(a.Topic, a.Partition).add(o, a, r.w.Now)
 		due := res.Due
 		if due != 0 {
 			due += v.Downtime()
@@ -158,7 +163,7 @@ func (r *retentionWatch) noteGroups(v machine.View) {
 		x.scope, x.members, x.breaks = scope{g.Topic, g.ID}, len(g.Members), x.breaks[:0]
 		for p := range op.PartitionID(g.Partitions) {
 			owner, _ := v.Owner(g.ID, p)
-			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: partition(uint16(g.Topic), uint16(p)), Ownership: uint64(owner.Epoch), Fresh: true})
+			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: stage.Partition(uint16(g.Topic), uint16(p)), Ownership: uint64(owner.Epoch), Fresh: true})
 			r.noteSettled(v, g.Topic, p)
 		}
 	}
@@ -213,13 +218,13 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 // age. The leader's clock may run twice as fast as the world's.
 func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
-	known := l.topic%2 == 0 && age > 0 && uint64(2*r.w.now.Sub(l.appliedAt[seq-1]).Millis()) >= age
-	return known && r.w.excused(PropertyRetention, "a dead letter goes by its own age", r.w.model.ifDamage())
+	known := l.topic%2 == 0 && age > 0 && uint64(2*r.w.Now.Sub(l.appliedAt[seq-1]).Millis()) >= age
+	return known && r.w.Excused(PropertyRetention, "a dead letter goes by its own age", r.w.model.IfDamage())
 }
 
 // goesAsSettled reports whether retention_settled allows to take a record.
 func (r *retentionWatch) goesAsSettled(l *copiedLog, seq op.Sequence) bool {
-	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-rounding
+	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-stage.Rounding
 }
 
 // isYoungByDelay reports whether only its size may take a record at a delay
@@ -252,12 +257,12 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 		}
 	}
 	if o.Topic%2 == 0 {
-		r.w.coverage.Reach("sim.dead_letters_trimmed")
+		r.w.Coverage.Reach("sim.dead_letters_trimmed")
 	} else {
-		r.w.coverage.Reach("sim.trimmed")
+		r.w.Coverage.Reach("sim.trimmed")
 	}
 	if to == v.LastSeq(o.Topic, o.Partition) {
-		r.w.coverage.Reach("sim.emptied")
+		r.w.Coverage.Reach("sim.emptied")
 	}
 	settled := r.goesAsSettled(l, to)
 	r.rules.seeTrim(o.Topic, settled)
@@ -275,13 +280,13 @@ func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result
 		r.fail("group %s loses %d messages of partition %d, up to %d; retention_force is %t", g.Name, res.Count, o.Partition, res.Sequence, force)
 	}
 	r.checkDueAge(v, r.log(o.Topic, o.Partition), res.Sequence)
-	r.w.coverage.Reach("sim.expired")
+	r.w.Coverage.Reach("sim.expired")
 	r.rules.seen(sourceScope(o.Topic), op.SettingRetentionForce)
 	if x := r.groups[g.ID]; x != nil {
 		x.expired[o.Partition] += res.Count
 	}
-	h := &r.w.rec.h
-	h.Expiries = append(h.Expiries, checker.Expiry{Group: g.Name, Partition: partition(uint16(o.Topic), uint16(o.Partition)), To: uint64(res.Sequence)})
+	h := &r.w.Rec.History
+	h.Expiries = append(h.Expiries, checker.Expiry{Group: g.Name, Partition: stage.Partition(uint16(o.Topic), uint16(o.Partition)), To: uint64(res.Sequence)})
 }
 
 func (r *retentionWatch) checkIdle(v machine.View, g *watchedGroup) {
@@ -289,11 +294,11 @@ func (r *retentionWatch) checkIdle(v machine.View, g *watchedGroup) {
 	if idle := op.LogMillis(r.rules.in(g.scope, op.SettingGroupIdle)); idle == 0 || g.members > 0 || now < g.idleSince+idle {
 		r.fail("group %s is deleted %d ms after it had a member", g.breaks[0].Group, now-g.idleSince)
 	}
-	r.w.coverage.Reach("sim.idle_group_deleted")
+	r.w.Coverage.Reach("sim.idle_group_deleted")
 	r.rules.seen(g.scope, op.SettingGroupIdle)
 	for _, b := range g.breaks {
-		b.From, b.To = checker.Time(r.w.now), checker.Time(r.w.now)
-		r.w.rec.h.Breaks = append(r.w.rec.h.Breaks, b)
+		b.From, b.To = checker.Time(r.w.Now), checker.Time(r.w.Now)
+		r.w.Rec.History.Breaks = append(r.w.Rec.History.Breaks, b)
 	}
 }
 
@@ -315,7 +320,7 @@ func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
 	for p := range op.PartitionID(t.Partitions) {
 		l := r.log(t.ID, p)
 		for i := range min(int(l.trimmed), len(l.records)) {
-			if number(l.records[i].Value) == message {
+			if stage.Number(l.records[i].Value) == message {
 				return r.mayTake(l, op.Sequence(i+1))
 			}
 		}
@@ -341,4 +346,96 @@ func (r *retentionWatch) restore(logs []checker.Log, a *inspect.Answer) {
 			r.w.addRecord(l, &copied.records[i])
 		}
 	}
+}
+
+// awaitSpace waits until retention has taken all that it may take now, and all
+// nodes have removed the files. It reports false when the run has ended.
+func (r *retentionWatch) awaitSpace() bool {
+	if r == nil || r.w.Excused(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
+		return true
+	}
+	w := r.w
+	if !w.replicas.converge() {
+		return false
+	}
+	wall, reason := w.leader.clock.Read().Wall, ""
+	logTime := w.leader.late.delayTime(w.leader.process.Machine().View())
+	end := w.Now.Add(clock.Minute + 2*r.rules.longestGrace + 2*w.Plan.Span("checkpoint_every"))
+	for !w.Stopped && w.Now < end {
+		if reason = r.kept(wall, logTime); reason == "" {
+			return true
+		}
+		w.runUntil(w.Now.Add(200*clock.Millisecond), func() bool { return false })
+	}
+	w.Fail(PropertySpace, "%s", reason)
+	return false
+}
+
+// kept describes something that awaitSpace waits for, "" for nothing.
+func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) string {
+	w := r.w
+	if !w.leader.serving() {
+		return "no node serves"
+	}
+	v, wall := w.leader.process.Machine().View(), min(wall, w.leader.clock.Read().Wall)
+	for t, ok := v.NextTopic(0); ok && v.Settings().Version >= format.VersionOperable; t, ok = v.NextTopic(t.ID) {
+		if age, size := r.rules.limits(t.ID); age == 0 && size == 0 && !r.rules.takesSettled(t.ID) {
+			continue // without a rule nothing is removed, not even a file
+		}
+		settled := r.rules.takesSettled(t.ID) && len(v.Readers(t.ID)) > 0
+		for p := range op.PartitionID(t.Partitions) {
+			first, at := v.FirstSeq(t.ID, p), wall
+			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) {
+				at = 0 // size alone takes it
+			}
+			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
+				return fmt.Sprintf("%s partition %d still has sequence %d", t.Name, p, first)
+			}
+			if file := r.keptFile(format.PartitionDir(t.ID, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {
+				return fmt.Sprintf("%s, though the partition begins at %d", file, first)
+			}
+		}
+	}
+	return ""
+}
+
+// keptFile describes a file in dir that has only records below first.
+func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
+	bases := func(n *simNode) (list []op.Sequence) {
+		for _, path := range n.files(dir) {
+			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(path, dir))
+			list = append(list, base)
+		}
+		return list
+	}
+	// Segments of an older version go together.
+	upgraded := slices.ContainsFunc(r.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "upgrade" })
+	needed := op.Sequence(0)
+	for _, base := range append(bases(r.w.leader), last+1) {
+		if base <= first && (base > last || !upgraded) {
+			needed = max(needed, base)
+		}
+	}
+	for _, n := range r.w.nodes {
+		if own := bases(n); len(own) > 0 && slices.Min(own) < needed && !r.w.Excused(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+			return fmt.Sprintf("%s keeps segment %s%d", n.net.Name(), dir, slices.Min(own))
+		}
+	}
+	return ""
+}
+
+// isTrimmedBefore reports whether retention has taken all records before the
+// segment at path.
+func (r *retentionWatch) isTrimmedBefore(path string) bool {
+	if r == nil {
+		return false
+	}
+	for p, log := range r.logs { // order-free: any of them
+		if name, ok := strings.CutPrefix(path, format.PartitionDir(log.topic, op.PartitionID(p.Partition))+"/"); ok {
+			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 {
+				return true
+			}
+		}
+	}
+	return false
 }

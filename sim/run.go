@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -51,6 +52,21 @@ type Result struct {
 	Excused    []CheckCount      // how often excuses have silenced each check
 }
 
+// CheckCount says how often excuses have silenced one check in a run.
+type CheckCount struct {
+	Property  string
+	Check     string        // what it demands
+	Occasions uint64        // on which it asked for its excuses
+	Silenced  uint64        // occasions on which one of them applied at least
+	Excuses   []ExcuseCount // those that have applied
+}
+
+// ExcuseCount says on how many occasions an excuse has applied.
+type ExcuseCount struct {
+	Reason  string
+	Applied uint64
+}
+
 // Run runs a plan. The result follows from the plan alone.
 func Run(p *plan.Plan, o Options) *Result {
 	if err := errors.Join(checkInjectors(plan.Kinds(), injectors), p.CheckNodes()); err != nil {
@@ -58,8 +74,8 @@ func Run(p *plan.Plan, o Options) *Result {
 	}
 	w := newWorld(p, o)
 	defer w.backups.stop()
-	w.guard("the simulator", func() {
-		w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
+	w.Guard("the simulator", func() {
+		w.runUntil(clock.Instant(p.End), func() bool { return w.Quiesced })
 		w.finish()
 	})
 	w.recordReached()
@@ -73,18 +89,25 @@ var statesOfEnding = []string{"node.drain", "node.deposed", "node.quorum_lost", 
 
 // result summarizes the run.
 func (w *world) result() *Result {
-	h := &w.rec.h
+	h := &w.Rec.History
+	events, hash, hashes := w.Hashes()
 	r := &Result{
-		All: append(w.judge.findings, w.model.unexcused(w.judge.noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
-		Events: w.hash.effects, Operations: w.rec.operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
+		All: append(w.Findings, w.model.unexcused(w.Noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
+		Events: events, Operations: w.Rec.Operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
 		Checks:  w.judge.checks,
-		Virtual: clock.Duration(w.now), Hash: [2]uint64{w.hash.a, w.hash.b}, Hashes: w.hash.each, Reached: map[string]uint64{},
+		Virtual: clock.Duration(w.Now), Hash: hash, Hashes: hashes, Reached: map[string]uint64{},
 	}
 	for _, n := range w.nodes {
 		r.Restarts += n.incarnation - 1
 	}
-	r.Excused = w.checkCounts()
-	w.coverage.AddTo(r.Reached)
+	for _, c := range w.Counts() {
+		count := CheckCount{Property: c.Property, Check: c.Check, Occasions: c.Occasions, Silenced: c.Silenced}
+		for _, e := range c.Excuses {
+			count.Excuses = append(count.Excuses, ExcuseCount(e))
+		}
+		r.Excused = append(r.Excused, count)
+	}
+	w.Coverage.AddTo(r.Reached)
 	for _, state := range statesOfEnding {
 		if n, ok := w.beforeEnding[state]; ok {
 			r.Reached[state] = n
@@ -92,7 +115,7 @@ func (w *world) result() *Result {
 			delete(r.Reached, state)
 		}
 	}
-	for _, state := range w.plan.Reach {
+	for _, state := range w.Plan.Reach {
 		if r.Reached[state] == 0 && len(r.All) == 0 {
 			r.All = append(r.All, checker.Finding{Property: PropertyReach, What: "the run did not reach " + state})
 		}
@@ -125,4 +148,40 @@ func committed(h *checker.History) (n uint64) {
 		}
 	}
 	return n
+}
+
+// Failed reports whether a run is not what its plan expects.
+func Failed(p *plan.Plan, r *Result) bool { return Verdict(p, r) != Held }
+
+// Verdict compares a run with what its plan expects. A plan may expect that the
+// node refuses to go on, or that a property breaks: then a run that does so has
+// held.
+func Verdict(p *plan.Plan, r *Result) Status {
+	switch {
+	case r.Status == BadPlan || r.Status == Inconclusive:
+		return r.Status
+	case p.Expect == "" || p.Expect == plan.ExpectHeld:
+		return r.Status
+	case p.Expect == plan.ExpectRefused && r.Status == Held && r.Refused == "":
+		return Broke
+	case p.Expect == plan.ExpectRefused:
+		return r.Status
+	case r.Property == p.Expect:
+		return Held
+	}
+	return Broke
+}
+
+// recordReached adds to the hash how often the run has reached each state.
+func (w *world) recordReached() {
+	reached := map[string]uint64{}
+	w.Coverage.AddTo(reached)
+	var states []string
+	for state := range reached { // order-free: they are sorted
+		states = append(states, state)
+	}
+	slices.Sort(states)
+	for _, state := range states {
+		w.RecordOf("reached ", state, reached[state])
+	}
 }

@@ -22,7 +22,7 @@ type flippedBit struct {
 	whole  byte
 }
 
-func (n *simNode) injectSegmentRot(e *plan.Event) {
+func injectSegmentRot(n *simNode, e *plan.Event) {
 	w, r := n.w, prng.New(e.Seed)
 	paths := slices.DeleteFunc(n.ownSegments(), func(path string) bool {
 		size := n.disk.Size(path)
@@ -36,7 +36,7 @@ func (n *simNode) injectSegmentRot(e *plan.Event) {
 	offset := r.Range(0, n.disk.Size(path)-1)
 	w.rot = append(w.rot, flippedBit{n.disk, path, offset, n.disk.ReadFile(path)[offset]})
 	n.disk.Rot(path, offset, []byte{1})
-	w.trace("a bit flips in %s at %d", path, offset)
+	w.Trace("a bit flips in %s at %d", path, offset)
 }
 
 // explains reports whether a line of a node's log names a segment that was hit.
@@ -69,15 +69,15 @@ func (f flippedBit) isRightOn(n *simNode) bool {
 
 // awaitRepairs waits until no node of a cluster knows of damage. It reports
 // false when the run has ended.
-func (w *world) awaitRepairs() bool {
-	if w.clustered() && !w.runUntil(w.now.Add(convergeMax), func() bool { return w.knownDamage() == "" }) && !w.stopped {
-		w.fail(PropertyRepair, "%s", w.knownDamage())
+func awaitRepairs(w *world) bool {
+	if w.clustered() && !w.runUntil(w.Now.Add(convergeMax), func() bool { return knownDamage(w) == "" }) && !w.Stopped {
+		w.Fail(PropertyRepair, "%s", knownDamage(w))
 	}
-	return !w.stopped
+	return !w.Stopped
 }
 
 // knownDamage describes damage that a node knows of, "" for none.
-func (w *world) knownDamage() string {
+func knownDamage(w *world) string {
 	for _, n := range w.nodes {
 		if n.process != nil && len(n.process.Damages()) > 0 {
 			d := n.process.Damages()[0]

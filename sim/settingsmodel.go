@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -58,6 +59,9 @@ func planUnit(s op.Setting) int64 {
 	return 1
 }
 
+// askPause is how often the model looks whether it can ask for a change.
+const askPause = 100 * clock.Millisecond
+
 func (m *settingsModel) begin(e *plan.Event) {
 	m.waiting = append(m.waiting, e)
 	m.pursue(e)
@@ -65,19 +69,19 @@ func (m *settingsModel) begin(e *plan.Event) {
 
 // pursue asks for a change when it is its turn, and again after a failover.
 func (m *settingsModel) pursue(e *plan.Event) {
-	if m.w.quiesced || !slices.Contains(m.waiting, e) {
+	if m.w.Quiesced || !slices.Contains(m.waiting, e) {
 		return
 	}
-	if n := m.w.leader; m.waiting[0] == e && m.w.ready && n.serving() && (m.query == 0 || m.changes[len(m.changes)-1].term != n.term) {
+	if n := m.w.leader; m.waiting[0] == e && m.w.Ready && n.serving() && (m.query == 0 || m.changes[len(m.changes)-1].term != n.term) {
 		m.ask(e)
 	}
-	m.w.after(jobPauseMax, func() { m.pursue(e) })
+	m.w.After(askPause, func() { m.pursue(e) })
 }
 
 func (m *settingsModel) ask(e *plan.Event) {
-	q := inspect.Query{Kind: inspect.QuerySet, Topic: m.w.plan.Topics[e.Int("topic")].Name}
+	q := inspect.Query{Kind: inspect.QuerySet, Topic: m.w.Plan.Topics[e.Int("topic")].Name}
 	if e.Int("group") >= 0 {
-		q.Topic, q.Group = "", groupOf(e)
+		q.Topic, q.Group = "", actor.GroupOf(e)
 	}
 	for _, a := range e.Args {
 		if s, ok := settingArgs[a.Name]; ok && (q.Group == "" || s.Info().OfGroups) {
@@ -93,15 +97,15 @@ func (m *settingsModel) ask(e *plan.Event) {
 		m.waiting, m.query = m.waiting[1:], 0
 		return
 	}
-	m.changes = append(m.changes, settingsChange{of, q.Changes, m.w.now, clock.Never, m.w.leader.term})
+	m.changes = append(m.changes, settingsChange{of, q.Changes, m.w.Now, clock.Never, m.w.leader.term})
 	m.query = m.w.leader.query(q)
 }
 
 func (m *settingsModel) scopeOf(e *plan.Event) scope {
 	if e.Int("group") < 0 {
-		return scope{topic: op.TopicID(m.w.admin.topicIDs[e.Int("topic")])}
+		return scope{topic: op.TopicID(m.w.TopicIDs[e.Int("topic")])}
 	}
-	g, _ := m.w.leader.process.Machine().View().GroupByName([]byte(groupOf(e)))
+	g, _ := m.w.leader.process.Machine().View().GroupByName([]byte(actor.GroupOf(e)))
 	return scope{g.Topic, g.ID}
 }
 
@@ -111,7 +115,7 @@ func (m *settingsModel) answered(_ *simNode, a *inspect.Answer) {
 		return
 	}
 	m.query = 0
-	m.w.record("set answer", uint64(a.Code))
+	m.w.Record("set answer", uint64(a.Code))
 	switch last := len(m.changes) - 1; a.Code {
 	case wire.CodeOK:
 		if c := m.changes[last]; m.w.leader.process != nil && m.scopeOf(m.waiting[0]) != c.scope {
@@ -119,7 +123,7 @@ func (m *settingsModel) answered(_ *simNode, a *inspect.Answer) {
 			m.changes = append(m.changes, c)
 			break
 		}
-		m.changes[last].done, m.waiting = m.w.now, m.waiting[1:]
+		m.changes[last].done, m.waiting = m.w.Now, m.waiting[1:]
 	case wire.CodeQuorumLost:
 	case wire.CodeMalformedPayload: // the backoff would be above its limit
 		m.changes, m.waiting = m.changes[:last], m.waiting[1:]
@@ -140,7 +144,7 @@ func (b extremes) has(v int64) bool { return b.low <= v && v <= b.high }
 const noRate = math.MaxInt64
 
 func (m *settingsModel) ofBroker(s op.Setting) int64 {
-	switch p := m.w.plan; s {
+	switch p := m.w.Plan; s {
 	case op.SettingLease:
 		return int64(m.w.knobs.lease)
 	case op.SettingAttempts:
@@ -174,7 +178,7 @@ func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) e
 		if v := int64(value) * planUnit(s); value != op.Unset {
 			next = extremes{v, v, c.term}
 		}
-		if c.done >= from || m.w.excused(PropertySettings, "a change of settings lasts", m.w.model.ifBeyond()) {
+		if c.done >= from || m.w.Excused(PropertySettings, "a change of settings lasts", m.w.model.ifBeyond()) {
 			next = extremes{low: min(b.low, next.low), high: max(b.high, next.high)}
 		}
 		b = next
@@ -183,7 +187,7 @@ func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) e
 }
 
 func (m *settingsModel) since(of scope, s op.Setting, from clock.Instant) extremes {
-	return m.during(of, s, from, m.w.now)
+	return m.during(of, s, from, m.w.Now)
 }
 
 // shortestLease returns the shortest lease that any group can have had.
@@ -201,8 +205,8 @@ func (m *settingsModel) seen(s op.Setting, b extremes) {
 	switch {
 	case b.term == 0:
 	case b.term == m.w.leader.term:
-		m.w.coverage.Reach("sim.set_" + s.String())
+		m.w.Coverage.Reach("sim.set_" + s.String())
 	default:
-		m.w.coverage.Reach("sim.kept_" + s.String())
+		m.w.Coverage.Reach("sim.kept_" + s.String())
 	}
 }

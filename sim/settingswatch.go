@@ -8,6 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -29,13 +31,13 @@ func (l *lateWatch) checkSettings(s *lateSub, p *latePartition, msg *wire.Msg) c
 		millis, most := int64(cmp.Or(msg.LeaseMillis, s.told.LeaseMillis)), int64(cmp.Or(msg.MaxAttempts, s.told.Attempts))
 		low, high := clock.Duration(lease.low).Millis(), clock.Duration(lease.high).Millis()
 		if millis < low || millis > high || !attempts.has(most) {
-			l.w.fail(PropertySettings, "delivery %x has a lease of %d ms and %d attempts; its group has %d to %d ms and %d to %d", msg.DeliveryID, millis, most, low, high, attempts.low, attempts.high)
+			l.w.Fail(PropertySettings, "delivery %x has a lease of %d ms and %d attempts; its group has %d to %d ms and %d to %d", msg.DeliveryID, millis, most, low, high, attempts.low, attempts.high)
 		}
 		lease.low = millis * int64(clock.Millisecond)
 		lease.high = lease.low
 	} else {
 		if msg.Flags&(wire.FlagMsgLease|wire.FlagMsgAttempts) != 0 {
-			l.w.fail(PropertyProtocol, "delivery %x has settings that its member did not ask for", msg.DeliveryID)
+			l.w.Fail(PropertyProtocol, "delivery %x has settings that its member did not ask for", msg.DeliveryID)
 		}
 		broker := m.ofBroker(op.SettingLease)
 		lease.low, lease.high = max(lease.low, broker), max(lease.high, broker)
@@ -57,12 +59,12 @@ func (l *lateWatch) knowsAt() clock.Instant {
 	if l.node != l.w.leader {
 		return 0
 	}
-	return l.w.now
+	return l.w.Now
 }
 
 // checkUnsettled checks that a first delivery is within max_unsettled.
 func (m *settingsModel) checkUnsettled(v machine.View, of scope, p *latePartition, msg *wire.Msg) {
-	limit := m.since(of, op.SettingMaxUnsettled, m.w.now)
+	limit := m.since(of, op.SettingMaxUnsettled, m.w.Now)
 	if _, exists := v.Group(of.group); !exists || limit.high == wire.MaxUnsettled {
 		return
 	}
@@ -71,7 +73,7 @@ func (m *settingsModel) checkUnsettled(v machine.View, of scope, p *latePartitio
 	switch n := int64(len(p.unsettled)); {
 	case msg.Attempt > 1:
 	case n > limit.high:
-		m.w.fail(PropertySettings, "with delivery %x, %d messages of its partition are unsettled; max_unsettled is %d", msg.DeliveryID, n, limit.high)
+		m.w.Fail(PropertySettings, "with delivery %x, %d messages of its partition are unsettled; max_unsettled is %d", msg.DeliveryID, n, limit.high)
 	case n == limit.high && seq < v.LastSeq(of.topic, p.partition):
 		m.seen(op.SettingMaxUnsettled, limit)
 	}
@@ -82,15 +84,15 @@ func (m *settingsModel) checkUnsettled(v machine.View, of scope, p *latePartitio
 func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
 	g, _ := v.Group(of.group)
 	d, _ := v.Delivery(of.group, op.PartitionID(msg.Partition), op.Sequence(msg.Sequence))
-	k := groupMessage{group: g.Name, partition: partition(msg.TopicID, msg.Partition), sequence: msg.Sequence}
+	k := groupMessage{group: g.Name, partition: stage.Partition(msg.TopicID, msg.Partition), sequence: msg.Sequence}
 	before := m.lastSent[k]
-	m.lastSent[k] = sentMessage{of, m.w.now, msg.DeliveryID, d.Charges}
+	m.lastSent[k] = sentMessage{of, m.w.Now, msg.DeliveryID, d.Charges}
 	if before.scope != of || d.Charges <= before.charges {
 		return
 	}
 	attempts := m.since(of, op.SettingAttempts, before.at)
 	if int64(d.Charges) >= attempts.high {
-		m.w.fail(checker.PropertyCharges, "group %s: sequence %d comes again with %d charges; it has %d attempts", g.Name, msg.Sequence, d.Charges, attempts.high)
+		m.w.Fail(checker.PropertyCharges, "group %s: sequence %d comes again with %d charges; it has %d attempts", g.Name, msg.Sequence, d.Charges, attempts.high)
 	}
 	if int64(d.Charges) >= m.ofBroker(op.SettingAttempts) {
 		m.seen(op.SettingAttempts, attempts)
@@ -101,7 +103,7 @@ func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
 // seeWait counts the waits of charged messages that the broker's settings do
 // not explain.
 func (m *settingsModel) seeWait(before sentMessage) {
-	waited := int64(m.w.now - before.at)
+	waited := int64(m.w.Now - before.at)
 	base := m.since(before.scope, op.SettingBackoffBase, before.at)
 	switch _, givenBack := m.w.leases.givenBack[before.delivery]; {
 	case m.w.leases.sent[before.delivery].term != m.w.leader.term:
@@ -149,24 +151,24 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 	var res wire.PubResult
 	switch {
 	case p.stored && p.size > size.low && code == wire.CodeOK:
-		l.w.coverage.Reach("sim.repeat_above_size")
+		l.w.Coverage.Reach("sim.repeat_above_size")
 	case p.stored && code == wire.CodeMutationNotPackable:
-		l.w.fail(PropertySettings, "topic %d refuses the repeat of a message that it has stored, for its size", p.topic)
+		l.w.Fail(PropertySettings, "topic %d refuses the repeat of a message that it has stored, for its size", p.topic)
 	case code == wire.CodeMutationNotPackable:
 		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
-			l.w.fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
+			l.w.Fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
 		}
-	case code == wire.CodeRateLimited && l.w.excused(PropertySettings, "only a topic with a rate refuses for it",
-		when(l.w.users.current != nil && !l.w.admin.isPlanned(p.topic), "a guest may have asked"), // it judges its own
-		when(l.w.plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
+	case code == wire.CodeRateLimited && l.w.Excused(PropertySettings, "only a topic with a rate refuses for it",
+		excuse.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // it judges its own
+		excuse.When(l.w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
 	):
 	case code == wire.CodeRateLimited:
 		if m.seen(op.SettingPublishRate, rate); rate.low == noRate {
-			l.w.fail(PropertySettings, "topic %d has no publish_max_rate, and a PUB is refused for its rate", p.topic)
+			l.w.Fail(PropertySettings, "topic %d has no publish_max_rate, and a PUB is refused for its rate", p.topic)
 		}
 	case res.Decode(result, false) != nil && res.Decode(result, true) != nil, res.ResultFlags&wire.ResultDeduplicated != 0:
 	case p.size > size.high:
-		l.w.fail(PropertySettings, "topic %d takes a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.high)
+		l.w.Fail(PropertySettings, "topic %d takes a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.high)
 	case rate.high != noRate:
 		l.checkRate(p, rate.high)
 	}
@@ -189,7 +191,7 @@ func (l *lateWatch) checkRate(p readPub, rate int64) {
 		}
 		first, used = min(first, o.mono), used+clock.Second/clock.Duration(o.rate)
 		if used > l.mono.Sub(first)+clock.Second {
-			l.w.fail(PropertySettings, "topic %d took in %d ms what publish_max_rate allows in %d ms", p.topic, l.mono.Sub(first).Millis(), used.Millis())
+			l.w.Fail(PropertySettings, "topic %d took in %d ms what publish_max_rate allows in %d ms", p.topic, l.mono.Sub(first).Millis(), used.Millis())
 			return
 		}
 	}

@@ -6,9 +6,12 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -65,12 +68,12 @@ func (s *shadow) started(n *simNode) { *s = shadow{n: n, ops: s.ops + 1} }
 func (s *shadow) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
 	s.ops++
 	if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
-		n.w.coverage.Reach("sim.producer_forgotten")
+		n.w.Coverage.Reach("sim.producer_forgotten")
 	}
 	if o.Kind == op.KindShrinkWindow && res.Count > 0 {
-		n.w.onShrunk(o)
+		onShrunk(n.w, o)
 	}
-	if !n.serving() || !n.w.ready || o.Kind == op.KindEpochStart {
+	if !n.serving() || !n.w.Ready || o.Kind == op.KindEpochStart {
 		s.groups = nil
 		return
 	}
@@ -88,9 +91,9 @@ func (s *shadow) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Resu
 func (s *shadow) copyAll(v machine.View) {
 	s.logs, s.groups = map[checker.Partition]*shadowLog{}, map[op.GroupID]*shadowGroup{}
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
-		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.admin.isPlanned(t.ID); p++ {
+		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.IsPlanned(t.ID); p++ {
 			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p))}
-			if s.logs[partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.admin.topicIDs, uint16(t.ID)) {
+			if s.logs[stage.Partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.TopicIDs, uint16(t.ID)) {
 				l.copyDeadLetters(v, t.ID, p)
 			}
 		}
@@ -101,7 +104,7 @@ func (s *shadow) copyAll(v machine.View) {
 }
 
 func (s *shadow) log(t op.TopicID, p op.PartitionID) *shadowLog {
-	return s.logs[partition(uint16(t), uint16(p))]
+	return s.logs[stage.Partition(uint16(t), uint16(p))]
 }
 
 func (s *shadow) copyGroup(v machine.View, id op.GroupID) {
@@ -144,10 +147,10 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	if l := s.log(res.Append.Topic, res.Append.Partition); l != nil {
 		l.last++
 	} else if o.Kind == op.KindPublish && res.Append.Topic != 0 {
-		s.n.w.onStored(v, o)
+		s.n.w.cast.OnStored(v, o)
 	}
 	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
-		s.n.w.coverage.Reach("sim.windows_full")
+		s.n.w.Coverage.Reach("sim.windows_full")
 	}
 	if o.Kind == op.KindRedrive || o.Kind == op.KindPurge {
 		s.followDeadLetters(v, o, res)
@@ -157,7 +160,7 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	}
 	switch g := s.groups[o.Group]; {
 	case o.Kind == op.KindTopicDelete && res.Created == machine.CreatedDeleted:
-		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.n.w.coverage.Count("node.checkpoint")})
+		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.n.w.Coverage.Count("node.checkpoint")})
 	case o.Kind == op.KindTrim && s.log(o.Topic, o.Partition) != nil:
 		s.log(o.Topic, o.Partition).trimmed = uint64(res.Sequence)
 	case o.Kind == op.KindJoin && s.groups[res.Group] == nil:
@@ -200,7 +203,7 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 		s.checkMoves(v, o.Group)
 	case op.KindSkip:
 		if o.Ownership != 0 {
-			s.n.w.coverage.Reach("sim.skipped_for_another")
+			s.n.w.Coverage.Reach("sim.skipped_for_another")
 			c.settle(o.Sequence)
 			break
 		}
@@ -231,7 +234,7 @@ func (s *shadow) checkCharges(v machine.View, o *op.Op, p op.PartitionID, seq op
 		s.checkDue(v, o, &d)
 	}
 	if g.cursors[p].charges[seq] = c; int(d.Charges) != c.count {
-		s.n.w.note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
+		s.n.w.Note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
 	}
 }
 
@@ -250,7 +253,7 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 	}
 	now, _ := v.Group(id)
 	if kept < len(before) && now.AssignmentEpoch <= g.assignment {
-		s.n.w.note(PropertyAssignmentEpoch, "group %s: the owners %x became %x, and assignment_epoch is still %d", g.name, before, g.targets, now.AssignmentEpoch)
+		s.n.w.Note(PropertyAssignmentEpoch, "group %s: the owners %x became %x, and assignment_epoch is still %d", g.name, before, g.targets, now.AssignmentEpoch)
 	}
 	if g.assignment = now.AssignmentEpoch; now.HoldUntil != 0 || len(g.members) == 0 {
 		return
@@ -264,7 +267,7 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 		owned, even = owned+has[m], even && (has[m] == share || has[m] == share+1)
 	}
 	if !even || owned != len(before) || kept < canKeep {
-		s.n.w.note(PropertyMoves, "group %s with the members %x: the owners %x became %x; equal shares can keep %d partitions", g.name, g.members, before, g.targets, canKeep)
+		s.n.w.Note(PropertyMoves, "group %s with the members %x: the owners %x became %x; equal shares can keep %d partitions", g.name, g.members, before, g.targets, canKeep)
 	}
 }
 
@@ -272,7 +275,7 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 // segments of deleted topics (storage.md, "Backup").
 func (s *shadow) onPinned() {
 	for i := range s.deleted {
-		s.deleted[i].checkpoints = s.n.w.coverage.Count("node.checkpoint")
+		s.deleted[i].checkpoints = s.n.w.Coverage.Count("node.checkpoint")
 	}
 }
 
@@ -281,15 +284,15 @@ func (s *shadow) onPinned() {
 // a cluster a node that catches up may pin them for longer.
 func (s *shadow) checkDirs() {
 	w := s.n.w
-	for len(s.deleted) > 0 && w.coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 {
-		if w.excused(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), when(w.clustered(), "a copy may pin it")) {
+	for len(s.deleted) > 0 && w.Coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 {
+		if w.Excused(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), excuse.When(w.clustered(), "a copy may pin it")) {
 			return
 		}
-		w.coverage.Reach("sim.deleted_dirs_checked")
+		w.Coverage.Reach("sim.deleted_dirs_checked")
 		for twin := range op.TopicID(2) {
 			dir := fmt.Sprintf("%s/%d", format.TopicsDir, s.deleted[0].id+twin)
 			if _, err := s.n.disk.Offline().ReadDir(dir); err == nil {
-				w.note(PropertyLeftover, "%s is there three checkpoints after its topic was deleted", dir)
+				w.Note(PropertyLeftover, "%s is there three checkpoints after its topic was deleted", dir)
 			}
 		}
 		s.deleted = s.deleted[1:]
@@ -302,4 +305,112 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) (keys []K) {
 	}
 	slices.Sort(keys)
 	return keys
+}
+
+// checkDue checks when a message that was just charged or released is due again
+// (broker.md, "Charges"). leaseWatch sees only a wait that is too short, and
+// lateWatch takes the due time from the machine.
+func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
+	if d.State != machine.DeliveryWaiting {
+		return
+	}
+	var least, most clock.Duration
+	switch isNack := o.Kind == op.KindNack; {
+	case isNack && o.Flags&op.FlagDelay != 0:
+		least = clock.Duration(min(op.LogMillis(o.DelayMillis), machine.DelayMillisMax)) * clock.Millisecond
+		most = least
+	case !isNack || o.Reason != op.NackRelease:
+		g, _ := v.Group(o.Group)
+		of, m, from := scope{g.Topic, g.ID}, &s.n.w.settings, s.n.late.knowsAt()
+		base, limit := m.since(of, op.SettingBackoffBase, from), m.since(of, op.SettingBackoffMax, from)
+		least = min(doubled(base.low, limit.low, int(d.Charges))*9/10, clock.Duration(limit.low))
+		most = min(doubled(base.high, limit.high, int(d.Charges))*11/10, clock.Duration(limit.high))
+	}
+	_, _, now := v.Applied()
+	if wait := clock.Duration(d.Due-now) * clock.Millisecond; wait < least-stage.Rounding || wait > most+stage.Rounding {
+		s.n.w.Note(PropertyDueTime, "group %d: after the op %v, sequence %d with %d charges is due in %d ms, and not in %d to %d ms", o.Group, o.Kind, d.Sequence, d.Charges, wait.Millis(), least.Millis(), most.Millis())
+	}
+}
+
+// doubled returns the backoff after a number of charges, without its jitter.
+// Far above the limit it grows no more.
+func doubled(base, limit int64, charges int) clock.Duration {
+	for i := 1; i < charges && base < 2*limit; i++ {
+		base *= 2
+	}
+	return clock.Duration(base)
+}
+
+func (l *shadowLog) copyDeadLetters(v machine.View, twin op.TopicID, p op.PartitionID) {
+	l.gone = map[op.Sequence]machine.DeadLetterState{}
+	for seq := op.Sequence(l.trimmed) + 1; seq <= op.Sequence(l.last); seq++ {
+		if state := v.DeadLetter(twin, p, seq); state != machine.DeadLetterLive {
+			l.gone[seq] = state
+		}
+	}
+}
+
+// deadLetter returns what has become of a record of a twin.
+func (l *shadowLog) deadLetter(seq op.Sequence) machine.DeadLetterState {
+	if uint64(seq) <= l.trimmed || uint64(seq) > l.last {
+		return machine.DeadLetterNone
+	}
+	return cmp.Or(l.gone[seq], machine.DeadLetterLive)
+}
+
+// followDeadLetters follows a redrive or a purge. Each takes the live dead
+// letters that it names, counts them, and leaves their neighbours alone.
+func (s *shadow) followDeadLetters(v machine.View, o *op.Op, res *machine.Result) {
+	l := s.log(o.Topic, o.Partition)
+	if l == nil || l.gone == nil || res.Code != wire.CodeOK {
+		return
+	}
+	first, last := max(o.Sequence, 1), min(o.Sequence, op.Sequence(l.last))
+	becomes, counted := machine.DeadLetterPurged, res.Count
+	switch {
+	case o.Kind == op.KindRedrive && res.Deduplicated:
+		becomes, counted = machine.DeadLetterRedriven, 0
+	case o.Kind == op.KindRedrive:
+		becomes, counted = machine.DeadLetterRedriven, 1
+	case o.Cause != op.CauseSelected:
+		first = op.Sequence(l.trimmed) + 1
+	}
+	taken := uint64(0)
+	for seq := first; seq <= last; seq++ {
+		if l.deadLetter(seq) == machine.DeadLetterLive {
+			l.gone[seq], taken = becomes, taken+1
+		}
+	}
+	if taken != counted {
+		s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: the op %v for sequence %d has taken %d dead letters, and %d in the model", o.Topic, o.Partition, o.Kind, o.Sequence, counted, taken)
+	}
+	for seq := first - 1; seq <= last+1; seq++ {
+		if got := v.DeadLetter(o.Topic, o.Partition, seq); got != l.deadLetter(seq) {
+			s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: after the op %v, dead letter %d has state %v, and %v in the model", o.Topic, o.Partition, o.Kind, seq, got, l.deadLetter(seq))
+		}
+	}
+}
+
+// shrinkAge is how old a publish is at least when it leaves a dedup window that
+// shrinks (broker.md, "Producers"), on a clock that runs twice as fast.
+const shrinkAge = 15 * clock.Second
+
+// onShrunk is called when a node has applied a ShrinkWindow. It checks that
+// memory may be short and no young publish goes, and tells the checker which
+// repeats may get SEQ_EXPIRED.
+func onShrunk(w *world, o *op.Op) {
+	w.Coverage.Reach("sim.window_shrunk")
+	h := &w.Rec.History
+	s := checker.Shrink{Partition: stage.Partition(uint16(o.Topic), uint16(o.Partition)), ProducerID: o.ProducerID, To: uint64(o.Sequence)}
+	if w.Plan.Knob("window_bytes") == 0 {
+		w.Note(PropertyWindow, "the window of producer %x shrinks, though there is memory", s.ProducerID)
+	}
+	for i := range h.Publishes {
+		p := &h.Publishes[i]
+		stored := p.Outcome == checker.OK && p.Once && !p.Deduplicated
+		if stored && p.Partition == s.Partition && p.ProducerID == s.ProducerID && p.ProducerSeq <= s.To && w.Now.Sub(clock.Instant(p.Call)) < shrinkAge {
+			w.Note(PropertyWindow, "sequence %d of producer %x leaves its window after %d ms", p.ProducerSeq, s.ProducerID, w.Now.Sub(clock.Instant(p.Call)).Millis())
+		}
+	}
+	h.Shrinks = append(h.Shrinks, s)
 }

@@ -4,10 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/sim/plan"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: seeds hold, and a run follows from its plan alone, also when the plan
@@ -36,7 +34,7 @@ func TestInjectors(t *testing.T) {
 		t.Error(err)
 	}
 	kinds := []*plan.Kind{{Name: "kill"}, {Name: "stop"}}
-	inject := onNodes((*simNode).injectCrash)
+	inject := onNodes(injectCrash)
 	for _, c := range []struct {
 		injectors map[string]injector
 		want      string
@@ -77,8 +75,8 @@ func runWith(t *testing.T, text string, at clock.Duration, do func(w *world)) *R
 		t.Fatal(err)
 	}
 	w := newWorld(p, Options{})
-	w.at(clock.Instant(at), func() { do(w) })
-	w.runUntil(clock.Instant(p.End), func() bool { return w.quiesced })
+	w.At(clock.Instant(at), func() { do(w) })
+	w.runUntil(clock.Instant(p.End), func() bool { return w.Quiesced })
 	w.finish()
 	return w.result()
 }
@@ -118,21 +116,6 @@ at 100ms publish client=0 n=200 size=100 gap=5ms seed=2
 	r := runWith(t, text, 500*clock.Millisecond, func(w *world) { w.leader.disk.LieSyncs(-1) })
 	if r.Status != Broke || r.Property != PropertyDurable {
 		t.Fatalf("%v %s %s", r.Status, r.Property, r.What)
-	}
-}
-
-// Goal: a settlement that the client library makes by itself is in the history
-// from when its delivery arrived. From time 0 on it could belong anywhere, and
-// a few of them were too much for the check of ownership.
-func TestArrival(t *testing.T) {
-	r := recorder{}
-	for i, at := range []clock.Instant{30, 10, 20} {
-		r.addDelivery(1, "g", 1, &wire.Msg{DeliveryID: uint64(i + 1)}, 0, at)
-	}
-	for delivery, want := range []checker.Time{0, 30, 10, 20, 0} {
-		if got := r.arrival(uint64(delivery)); got != want {
-			t.Errorf("delivery %d arrived at %d, wanted %d", delivery, got, want)
-		}
 	}
 }
 

@@ -1,6 +1,9 @@
 package sim
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -8,9 +11,11 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
@@ -90,9 +95,9 @@ type simNode struct {
 func newSimNode(w *world, id uint16, suffix string) *simNode {
 	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
-	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.plan.Knob("wall_start"))})
+	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.Plan.Knob("wall_start"))})
 	n.journal.node, n.late.node, n.late.w = n, n, w
-	n.net = w.net.Host("node" + suffix)
+	n.net = w.Net.Host("node" + suffix)
 	n.checks = checksOf(n)
 	return n
 }
@@ -100,11 +105,11 @@ func newSimNode(w *world, id uint16, suffix string) *simNode {
 // newDisk gives the machine an empty disk.
 func (n *simNode) newDisk(seed uint64) {
 	n.disk = simdisk.New(simdisk.Options{Seed: seed, FreshRoot: true, Capacity: n.w.diskBytes(), Observe: n.onDiskEffect})
-	n.disk.SetSlow(n.w.plan.Knob("disk_latency"))
+	n.disk.SetSlow(n.w.Plan.Knob("disk_latency"))
 }
 
 func (n *simNode) onDiskEffect(e simdisk.Effect) {
-	n.w.recordOf("disk ", e.What, sumText(e.Path), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
+	n.w.RecordOf("disk ", e.What, stage.SumText(e.Path), uint64(e.Offset), uint64(e.Length), uint64(e.Err))
 	n.journal.synced = n.journal.synced || strings.HasPrefix(e.What, "sync")
 	if n.process != nil {
 		n.crashes.observe(&e)
@@ -116,12 +121,12 @@ func (n *simNode) onDiskEffect(e simdisk.Effect) {
 func (n *simNode) start() {
 	process, err := node.New(n.config())
 	if err != nil {
-		n.w.fail(PropertyPlan, "the plan's knobs make no node: %v", err)
+		n.w.Fail(PropertyPlan, "the plan's knobs make no node: %v", err)
 		return
 	}
 	n.incarnation++
-	n.process, n.restarting, n.users = process, false, n.w.users.current
-	n.clock.Advance(n.w.now)
+	n.process, n.restarting, n.users = process, false, n.w.Users
+	n.clock.Advance(n.w.Now)
 	n.clock.Restart()
 	n.applied, n.served, n.epoch = 0, false, 0
 	n.journal.reset()
@@ -138,8 +143,8 @@ func (n *simNode) start() {
 	} else {
 		n.beginTerm(n.term + 1)
 	}
-	n.w.record("node start", uint64(n.incarnation))
-	n.deadline = n.w.now
+	n.w.Record("node start", uint64(n.incarnation))
+	n.deadline = n.w.Now
 	if n.crashes.inRecovery > 0 {
 		n.crashInRecovery()
 	}
@@ -182,11 +187,11 @@ func (n *simNode) due() clock.Instant {
 // due.
 func (n *simNode) advance() {
 	n.advanceDisk()
-	if n.process == nil || n.w.stopped {
+	if n.process == nil || n.w.Stopped {
 		return
 	}
 	if n.crashes.triggered {
-		n.w.coverage.Reach("sim.crash_on_" + n.crashes.trigger.word)
+		n.w.Coverage.Reach("sim.crash_on_" + n.crashes.trigger.word)
 		n.crashes.trigger, n.crashes.triggered = nil, false
 		n.crashes.onTrigger.inWrite = true
 		n.crash(n.crashes.onTrigger)
@@ -195,10 +200,10 @@ func (n *simNode) advance() {
 	if n.disk.Pending() || n.net.Pending() || len(n.queries) > 0 {
 		n.wantTurn()
 	}
-	if n.w.now < n.pausedUntil {
+	if n.w.Now < n.pausedUntil {
 		return
 	}
-	if n.turnAt <= n.w.now || n.deadline <= n.w.now {
+	if n.turnAt <= n.w.Now || n.deadline <= n.w.Now {
 		n.turn()
 	}
 }
@@ -206,13 +211,13 @@ func (n *simNode) advance() {
 // wantTurn schedules a turn for inputs, unless one is scheduled.
 func (n *simNode) wantTurn() {
 	if n.turnAt == clock.Never {
-		n.turnAt = n.w.now.Add(clock.Duration(n.rand.Range(n.w.knobs.turnDelayMin, n.w.knobs.turnDelayMax)))
+		n.turnAt = n.w.Now.Add(clock.Duration(n.rand.Range(n.w.knobs.turnDelayMin, n.w.knobs.turnDelayMax)))
 	}
 }
 
 // turn runs one turn of the node and carries its effects out.
 func (n *simNode) turn() {
-	n.clock.Advance(n.w.now)
+	n.clock.Advance(n.w.Now)
 	n.gatherInputs()
 	n.out.Reset()
 	now := n.clock.Read()
@@ -221,14 +226,14 @@ func (n *simNode) turn() {
 	for _, c := range n.checks {
 		c.beforeTurn(n, now)
 	}
-	if !n.w.guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
+	if !n.w.Guard("the node", func() { n.process.Turn(now, n.inputs, &n.out) }) {
 		return
 	}
 
 	n.deadline = n.clock.WorldAt(n.out.Deadline)
 	n.recordEffects()
 	for i := range n.out.Logs {
-		n.w.trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
+		n.w.Trace("%s: %s", n.net.Name(), n.out.Logs[i].Text)
 	}
 	n.followEpoch()
 	if n.crashes.midTurn != nil && (len(n.out.Net)+len(n.out.Disk) > 0) {
@@ -277,7 +282,12 @@ func (n *simNode) gatherInputs() {
 			n.clients[e.Conn] = &wire.FrameReader{}
 		}
 	}
-	n.inputs = append(n.w.users.appendInput(n, n.inputs[:0]), n.queries...)
+	n.inputs = n.inputs[:0]
+	if n.users != n.w.Users {
+		n.users = n.w.Users
+		n.inputs = append(n.inputs, node.Input{Kind: node.InputUsers, Users: n.users})
+	}
+	n.inputs = append(n.inputs, n.queries...)
 	n.queries = n.queries[:0]
 	i, j := 0, 0
 	for i < completions || j < len(n.events) {
@@ -325,7 +335,7 @@ func (n *simNode) readFrames(reqs []net.Request) {
 		for {
 			f, ok, err := reader.Next()
 			if err != nil {
-				n.w.fail(PropertyProtocol, "the node sends bytes that are not a frame: %v", err)
+				n.w.Fail(PropertyProtocol, "the node sends bytes that are not a frame: %v", err)
 				return
 			}
 			if !ok {
@@ -336,23 +346,6 @@ func (n *simNode) readFrames(reqs []net.Request) {
 			}
 		}
 	}
-}
-
-// guard calls f and reports whether it returned. A panic of it is a broken
-// property.
-func (w *world) guard(name string, f func()) (ok bool) {
-	if w.options.Panics {
-		f()
-		return true
-	}
-	defer func() {
-		if r := recover(); r != nil {
-			w.fail(PropertyPanic, "%s panicked: %v", name, r)
-			ok = false
-		}
-	}()
-	f()
-	return true
 }
 
 // query asks the node's admin side something, and returns the id that the
@@ -370,7 +363,7 @@ func (n *simNode) uptime() clock.Instant {
 	if n.process == nil {
 		return n.uptimeBefore
 	}
-	n.clock.Advance(n.w.now)
+	n.clock.Advance(n.w.Now)
 	return n.uptimeBefore + n.clock.Read().Mono
 }
 
@@ -385,4 +378,63 @@ func (n *simNode) files(prefix string) (paths []string) {
 		}
 	}
 	return paths
+}
+
+// durableSuperblock returns the newest superblock that is durable.
+func (n *simNode) durableSuperblock() (s format.Superblock) {
+	b := make([]byte, format.SuperblockSlotSize)
+	for slot := range uint8(2) {
+		n.disk.ReadDurable(format.SuperblockName, int64(slot)*format.SuperblockSlotSize, b)
+		if read, err := format.DecodeSuperblock(b, slot); err == nil && read.Revision >= s.Revision {
+			s = read
+		}
+	}
+	return s
+}
+
+// ownSegments returns the paths of the node's segments, without shared ones.
+// Those of a partition are in order.
+func (n *simNode) ownSegments() (paths []string) {
+	for _, path := range n.files("topics/") {
+		if strings.HasSuffix(path, format.SegmentSuffix) && !strings.HasPrefix(path, "topics/0/") && !strings.HasPrefix(path, "topics/old-") {
+			paths = append(paths, path)
+		}
+	}
+	slices.SortStableFunc(paths, func(a, b string) int {
+		return cmp.Or(cmp.Compare(disk.Parent(a), disk.Parent(b)), len(a)-len(b))
+	})
+	return paths
+}
+
+// recordEffects adds a turn's effects to the hash.
+func (n *simNode) recordEffects() {
+	for i := range n.out.Net {
+		r := &n.out.Net[i]
+		n.w.RecordOf("node ", stage.NetKind(r.Kind), uint64(r.Conn), stage.Sum(r.Data))
+	}
+	for i := range n.out.Disk {
+		r := &n.out.Disk[i]
+		content := uint64(0)
+		if r.Kind == disk.KindWrite {
+			content = stage.Sum(r.Buf)
+		}
+		n.w.RecordOf("node disk ", r.Kind.String(), uint64(r.Lane), uint64(r.Handle), uint64(r.Offset), uint64(r.Length), content)
+	}
+	for _, l := range n.out.Logs {
+		n.w.Record("node log", uint64(l.Level), stage.SumText(l.Text))
+	}
+	for i := range n.out.Answers {
+		n.w.Record("node answer", stage.SumValue(&n.out.Answers[i]))
+	}
+	for i := range n.out.Audits {
+		n.w.Record("node audit", stage.SumValue(&n.out.Audits[i]))
+	}
+}
+
+// traceApplied adds an op that the node has applied to the trace.
+func (n *simNode) traceApplied(h *op.Header, o *op.Op, res *machine.Result) {
+	if trace := n.w.options.Trace; trace != nil {
+		trace(fmt.Sprintf("  %s %s applies %d: %v topic=%d partition=%d group=%d member=%x sequence=%d count=%d delivery=%x: %v",
+			stage.FormatInstant(n.w.Now), n.net.Name(), h.Number, o.Kind, o.Topic, o.Partition, o.Group, o.Member, o.Sequence, o.Count, o.Delivery, res.Code))
+	}
 }

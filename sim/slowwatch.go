@@ -3,6 +3,8 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/replica"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
@@ -43,26 +45,26 @@ const (
 
 func newSlowWatch(w *world) slowWatch {
 	s := slowWatch{w: w}
-	for i := range w.plan.Events {
-		if e := &w.plan.Events[i]; e.Kind.Name == "publish" {
+	for i := range w.Plan.Events {
+		if e := &w.Plan.Events[i]; e.Kind.Name == "publish" {
 			s.largest = max(s.largest, e.Int("size"))
 		}
 	}
 	return s
 }
 
-func (n *simNode) injectSlowSync(e *plan.Event) {
+func injectSlowSync(n *simNode, e *plan.Event) {
 	d := n.disk
 	d.SetSyncDelay(e.Span("takes"))
 	n.w.endAfter(e.Span("for"), diskSetting{d, "sync delay"}, func() { d.SetSyncDelay(0) })
 }
 
-func (n *simNode) injectNarrowPeers(e *plan.Event) {
+func injectNarrowPeers(n *simNode, e *plan.Event) {
 	w, rate := n.w, e.Int("rate")
 	w.slow.narrowRate = rate
-	w.slow.narrowEnd = max(w.slow.narrowEnd, w.now.Add(e.Lasts()))
+	w.slow.narrowEnd = max(w.slow.narrowEnd, w.Now.Add(e.Lasts()))
 	w.changeLinks(n.net, e.Lasts(), simnet.Link{
-		DelayMin: w.plan.Span("link_delay_min"), DelayMax: w.plan.Span("link_delay_max"), BytesPerSecond: rate,
+		DelayMin: w.Plan.Span("link_delay_min"), DelayMax: w.Plan.Span("link_delay_max"), BytesPerSecond: rate,
 	})
 }
 
@@ -80,7 +82,7 @@ func (s *slowWatch) allowance(committed bool) clock.Duration {
 	for _, n := range s.w.nodes {
 		s.syncTakes = max(s.syncTakes, n.disk.SyncDelay())
 	}
-	if s.w.now < s.narrowEnd && (s.rate == 0 || s.narrowRate < s.rate) {
+	if s.w.Now < s.narrowEnd && (s.rate == 0 || s.narrowRate < s.rate) {
 		s.rate = s.narrowRate
 	}
 	allowed := failoverSyncs * s.syncTakes
@@ -94,7 +96,7 @@ func (s *slowWatch) allowance(committed bool) clock.Duration {
 // allWellFor reports whether no fault has hit any node for a span.
 func (s *slowWatch) allWellFor(span clock.Duration) bool {
 	for _, n := range s.w.nodes {
-		if s.w.now.Sub(max(n.troubledUntil, n.splitUntil)) < span {
+		if s.w.Now.Sub(max(n.troubledUntil, n.splitUntil)) < span {
 			return false
 		}
 	}
@@ -109,18 +111,18 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 		return
 	}
 	takes := n.disk.SyncDelay()
-	alone := n.serving() && takes >= slowSync && !w.excused(PropertySlowLeader, "a slow leader goes",
-		when(w.now <= s.narrowEnd, "links are narrow"), when(!s.allWellFor(calmAfter), "a node was in trouble"))
+	alone := n.serving() && takes >= slowSync && !w.Excused(PropertySlowLeader, "a slow leader goes",
+		excuse.When(w.Now <= s.narrowEnd, "links are narrow"), excuse.When(!s.allWellFor(calmAfter), "a node was in trouble"))
 	for _, other := range w.nodes {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
 	if !alone || s.slowLeader != n {
-		s.slowLeader, s.slowLeaderSince, s.slowLeaderLog = n, w.now, len(w.replicas.log)
+		s.slowLeader, s.slowLeaderSince, s.slowLeaderLog = n, w.Now, len(w.replicas.log)
 		return
 	}
 	busy := len(w.replicas.log) > s.slowLeaderLog+10
-	if busy && w.now.Sub(s.slowLeaderSince) > failoverMax+10*takes {
-		w.fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks", n.net.Name(), formatInstant(s.slowLeaderSince), takes.Millis())
+	if busy && w.Now.Sub(s.slowLeaderSince) > failoverMax+10*takes {
+		w.Fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks", n.net.Name(), stage.FormatInstant(s.slowLeaderSince), takes.Millis())
 	}
 }
 
@@ -131,11 +133,11 @@ func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
 	calm := calmAfter + failoverSyncs*s.syncTakes
 	switch {
 	case m.Kind == replica.KindCampaign, !w.leader.serving():
-		s.changeAt = w.now
+		s.changeAt = w.Now
 	case m.Kind != replica.KindVote || m.Epoch <= w.leader.process.Epoch():
-	case !w.excused(PropertyStableLeader, "nobody campaigns against a leader",
-		when(w.now.Sub(s.changeAt) <= calm, "an epoch was ending"), when(!s.allWellFor(calm), "a node was in trouble"),
+	case !w.Excused(PropertyStableLeader, "nobody campaigns against a leader",
+		excuse.When(w.Now.Sub(s.changeAt) <= calm, "an epoch was ending"), excuse.When(!s.allWellFor(calm), "a node was in trouble"),
 	):
-		w.fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
+		w.Fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
 	}
 }

@@ -15,7 +15,7 @@ const largeDisk = 1 << 30
 // diskBytes returns the size of the node's disk during the fault phase. An
 // empty directory has room on it.
 func (w *world) diskBytes() int64 {
-	return max(w.plan.Knob("disk_bytes"), 2<<20+4*w.plan.Knob("journal_file_bytes"))
+	return max(w.Plan.Knob("disk_bytes"), 2<<20+4*w.Plan.Knob("journal_file_bytes"))
 }
 
 // fillDisk is another program that takes all the space of the node's disk but
@@ -27,7 +27,7 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 	n.room = roomWatch{}
 	w.endAfter(span, diskSetting{d, "capacity"}, func() {
 		n.trouble(0)
-		if !w.quiesced {
+		if !w.Quiesced {
 			d.SetCapacity(w.diskBytes())
 		}
 	})
@@ -47,12 +47,12 @@ const healMax = 40 * clock.Second
 // watchRoom runs in each turn of a node of a cluster.
 func (n *simNode) watchRoom() {
 	w, r := n.w, &n.room
-	if w.now.Sub(r.lookedAt) < clock.Second {
+	if w.Now.Sub(r.lookedAt) < clock.Second {
 		return
 	}
-	r.lookedAt = w.now
+	r.lookedAt = w.Now
 	unwell := func(other *simNode) bool {
-		return other != n && (other.lacksRoom() || w.now.Sub(max(other.troubledUntil, other.splitUntil)) < troubleEchoes)
+		return other != n && (other.lacksRoom() || w.Now.Sub(max(other.troubledUntil, other.splitUntil)) < troubleEchoes)
 	}
 	switch {
 	case n.disk.Free() >= enoughSpace, !n.fitsData():
@@ -67,7 +67,7 @@ func (n *simNode) watchRoom() {
 // stores, beside journal files and a reserve.
 func (n *simNode) fitsData() bool {
 	size := n.disk.Used() + n.disk.Free()
-	room := size - size*max(10, n.w.plan.Knob("reserve_percent"))/100 - 4*n.w.plan.Knob("journal_file_bytes") - 1<<20
+	room := size - size*max(10, n.w.Plan.Knob("reserve_percent"))/100 - 4*n.w.Plan.Knob("journal_file_bytes") - 1<<20
 	for _, other := range n.w.nodes {
 		stored := int64(0)
 		for _, path := range other.disk.Files() {

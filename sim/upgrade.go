@@ -8,27 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// binaryVersion returns the highest format version that the node uses at its
-// next start.
-func (n *simNode) binaryVersion() uint8 {
-	switch k := &n.w.knobs; {
-	case n.upgraded:
-		return format.Newest
-	case k.formatVersion > 0:
-		return min(max(k.formatVersion, format.OldestPinned), format.Newest)
-	case k.upgrades:
-		return format.OldestInCluster
-	}
-	return format.Newest
-}
-
-func (n *simNode) injectUpgrade(e *plan.Event) {
+func injectUpgrade(n *simNode, e *plan.Event) {
 	n.upgraded = true
-	n.injectStop(e)
+	injectStop(n, e)
 }
 
 // checkVersion checks that every node could decode an entry that is written.
-func (w *world) checkVersion(e *op.Entry) {
+func checkVersion(w *world, e *op.Entry) {
 	lowest := format.Newest
 	for _, n := range w.nodes {
 		lowest = min(lowest, n.binaryVersion())
@@ -54,6 +40,6 @@ func (w *world) checkVersion(e *op.Entry) {
 		return nil
 	})
 	if err != nil || version > lowest || !slices.Equal(older, e.Body) {
-		w.fail(PropertyAgreement, "entry %d has an op that a node on the older binary cannot read", e.Header.Number)
+		w.Fail(PropertyAgreement, "entry %d has an op that a node on the older binary cannot read", e.Header.Number)
 	}
 }

@@ -57,6 +57,6 @@ func (s *wallSteps) started(n *simNode) {
 	w := n.w
 	s.recordedBy = 0
 	if s.ahead > 0 {
-		w.rec.h.FalseDowntimes = append(w.rec.h.FalseDowntimes, checker.FalseDowntime{At: checker.Time(w.now), Length: checker.Time(s.ahead)})
+		w.Rec.History.FalseDowntimes = append(w.Rec.History.FalseDowntimes, checker.FalseDowntime{At: checker.Time(w.Now), Length: checker.Time(s.ahead)})
 	}
 }

@@ -1,0 +1,71 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+)
+
+// This file has all that actors can reach of the world and its nodes.
+
+// actorWorld implements actor.World.
+type actorWorld struct{ w *world }
+
+func (a actorWorld) Leader() actor.Node            { return actorNode{a.w.leader} }
+func (a actorWorld) Uptime() clock.Instant         { return a.w.uptime() }
+func (a actorWorld) ShortestLease() clock.Duration { return a.w.settings.shortestLease() }
+func (a actorWorld) SettingsChanged() bool         { return len(a.w.settings.changes) > 0 }
+
+func (a actorWorld) TookAsOld(topic string, message uint64) bool {
+	return a.w.retained.tookAsOld(topic, message)
+}
+
+func (a actorWorld) CheckAcknowledged(h *checker.Publish) {
+	a.w.judge.checkAcknowledged(messageKey{op.TopicID(h.Partition.Topic), op.PartitionID(h.Partition.Partition), h.Payload})
+}
+
+func (a actorWorld) CheckKept(group op.GroupID, breaks []checker.Break, alone bool) {
+	checkKept(a.w, group, breaks, alone)
+}
+
+// actorNodes returns the nodes as actors see them.
+func actorNodes(nodes []*simNode) (seen []actor.Node) {
+	for _, n := range nodes {
+		seen = append(seen, actorNode{n})
+	}
+	return seen
+}
+
+// actorNode implements actor.Node.
+type actorNode struct{ n *simNode }
+
+func (a actorNode) Name() string                 { return a.n.net.Name() }
+func (a actorNode) Addr() string                 { return a.n.addr() }
+func (a actorNode) Process() *node.Node          { return a.n.process }
+func (a actorNode) Serving() bool                { return a.n.serving() }
+func (a actorNode) Stopping() bool               { return a.n.stopping }
+func (a actorNode) Incarnation() int             { return a.n.incarnation }
+func (a actorNode) Term() int                    { return a.n.term }
+func (a actorNode) BinaryVersion() uint8         { return a.n.binaryVersion() }
+func (a actorNode) Uptime() clock.Instant        { return a.n.uptime() }
+func (a actorNode) Wall() clock.WallMillis       { return a.n.clock.Read().Wall }
+func (a actorNode) Query(q inspect.Query) uint64 { return a.n.query(q) }
+func (a actorNode) WantTurn()                    { a.n.wantTurn() }
+
+func (a actorNode) FillDisk(free int64, span clock.Duration) { a.n.fillDisk(free, span) }
+
+// actorChecks gives the answers of a node to those outside that have asked.
+type actorChecks struct {
+	blindCheck
+	w *world
+}
+
+func (c actorChecks) answered(_ *simNode, a *inspect.Answer) {
+	c.w.cast.TakeAnswer(a)
+	if c.w.onAnswer != nil {
+		c.w.onAnswer(a)
+	}
+}

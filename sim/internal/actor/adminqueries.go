@@ -1,0 +1,97 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// adminQueries asks the node's admin side for more than an answer may hold, and
+// checks that each answer keeps to its limit.
+type adminQueries struct {
+	w    *Cast
+	open []openQuery
+}
+
+// openQuery is a query that has no answer yet.
+type openQuery struct {
+	id       uint64
+	bytesMax int
+}
+
+var queryKinds = [...]inspect.QueryKind{
+	inspect.QueryTail, inspect.QueryDeadLetters, inspect.QueryTopics, inspect.QueryGroups, inspect.QueryGroup, inspect.QueryExplain, inspect.QueryStats,
+}
+
+// begin schedules the queries of an event. None waits for the answer to the one
+// before.
+func (q *adminQueries) begin(e *plan.Event) {
+	r := prng.New(e.Seed)
+	for i := range e.Int("n") {
+		q.w.After(clock.Duration(i)*clock.Duration(r.Range(1, int64(20*clock.Millisecond))), func() { q.ask(r) })
+	}
+}
+
+func (q *adminQueries) ask(r *prng.Rand) {
+	n := q.w.Leader()
+	if q.w.Stopped || n.Stopping() || !n.Serving() || !q.w.Ready {
+		return
+	}
+	topic := r.Intn(len(q.w.Plan.Topics))
+	query := inspect.Query{
+		Kind: queryKinds[r.Intn(len(queryKinds))], Topic: q.w.Plan.Topics[topic].Name,
+		Back: r.Uint64() >> 1, Max: 1000, Values: r.Bool(700), Bytes: [...]int{300, 2000, 20_000, 200_000}[r.Intn(4)],
+	}
+	if query.Kind == inspect.QueryGroup {
+		query.Group = groupName(int64(topic), int64(r.Intn(3)))
+	}
+	q.w.Record("admin query", uint64(query.Kind), uint64(query.Bytes))
+	q.open = append(q.open, openQuery{n.Query(query), query.Bytes})
+}
+
+// takeAnswer checks an answer, if it is for one of these queries.
+func (q *adminQueries) takeAnswer(a *inspect.Answer) {
+	i := slices.IndexFunc(q.open, func(o openQuery) bool { return o.id == a.ID })
+	if i < 0 {
+		return
+	}
+	bytesMax := q.open[i].bytesMax
+	q.open = slices.Delete(q.open, i, i+1)
+	if n := answerBytes(a); n > bytesMax {
+		q.w.Fail(PropertyMemory, "an answer of the admin side holds %d bytes, %d were allowed", n, bytesMax)
+	}
+	if a.TooLarge {
+		q.w.Coverage.Reach("sim.answer_too_large")
+	}
+}
+
+// answerBytes returns how much memory an answer holds at least.
+func answerBytes(a *inspect.Answer) (n int) {
+	for i := range a.Records {
+		n += a.Records[i].ContentSize() + len(a.Records[i].Envelope) + 64
+	}
+	for i := range a.DeadLetters {
+		n += a.DeadLetters[i].Record.ContentSize() + 128
+	}
+	for i := range a.Topics {
+		n += len(a.Topics[i].Name) + 8*len(a.Topics[i].LastSeqs) + 64
+	}
+	for i := range a.Groups {
+		n += len(a.Groups[i].Name) + 64*len(a.Groups[i].Partitions) + 64
+	}
+	for i := range a.Explained {
+		n += len(a.Explained[i].Group) + len(a.Explained[i].Why) + 128
+	}
+	if s := a.Stats; s != nil {
+		for i := range s.Topics {
+			n += len(s.Topics[i].Name) + 32*len(s.Topics[i].Partitions) + 64
+		}
+		for i := range s.Groups {
+			n += len(s.Groups[i].Name) + 64
+		}
+	}
+	return n
+}

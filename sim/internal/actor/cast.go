@@ -1,0 +1,181 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// Cast is all actors of a run. It is their way to everything else, too.
+type Cast struct {
+	*stage.Stage
+	World
+	leases Leases
+	delays Delays
+	faults Faults
+	nodes  []Node
+	knobs  castKnobs
+
+	clients  []actor // by the ids that the plan gives them
+	others   []actor // the admin client, and those that the plan does not number
+	admin    *admin
+	guests   []*guest
+	operator operator
+	queries  adminQueries
+	headers  headerWatch
+
+	hostileCount int
+	discardCount int
+	replaceCount int
+	hangOver     bool // no handler hangs any more
+}
+
+// castKnobs are the knobs that actors need for every message. A plan finds a
+// knob by its name, which is too slow for that.
+type castKnobs struct {
+	lease              clock.Duration
+	whims              int // permille
+	attempts, inFlight int64
+}
+
+// New returns a cast without actors. It makes the users file, so it comes
+// before the nodes start.
+func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Cast {
+	w, p := &Cast{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
+	w.knobs = castKnobs{lease: p.Span("lease"), whims: int(p.Knob("whims")), attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight")}
+	w.operator.w = w
+	w.queries.w = w
+	w.headers = newHeaderWatch(w)
+	w.beginUsers()
+	return w
+}
+
+// Start starts the client that declares the plan's topics.
+func (w *Cast) Start(nodes []Node, seed uint64) {
+	w.nodes = nodes
+	w.admin = newAdmin(w, seed)
+	w.others = append(w.others, w.admin)
+}
+
+// all returns the actors in the order of their turns.
+func (w *Cast) all() [2][]actor { return [2][]actor{w.clients, w.others} }
+
+// Due is the next instant at which an actor wants a turn.
+func (w *Cast) Due() clock.Instant {
+	at := clock.Never
+	for _, list := range w.all() {
+		for _, a := range list {
+			at = min(at, a.due())
+		}
+	}
+	return at
+}
+
+// Advance gives each actor the turn that is due.
+func (w *Cast) Advance() {
+	for _, list := range w.all() {
+		for _, a := range list {
+			if !w.Stopped && a.due() <= w.Now {
+				a.turn()
+			}
+		}
+	}
+}
+
+// Add lets a process that is no client take its turns among the actors.
+func (w *Cast) Add(due func() clock.Instant, turn func()) {
+	w.others = append(w.others, process{dueAt: due, takeTurn: turn})
+}
+
+// process is an actor that only takes turns.
+type process struct {
+	absentClient
+	dueAt    func() clock.Instant
+	takeTurn func()
+}
+
+func (p process) due() clock.Instant { return p.dueAt() }
+func (p process) turn()              { p.takeTurn() }
+
+// HostOf returns the host of the client that an event names, nil without one.
+func (w *Cast) HostOf(e *plan.Event) *simnet.Host {
+	if a := w.client(e); a != nil {
+		return a.host()
+	}
+	return nil
+}
+
+// Hosts returns the hosts that HostOf can return.
+func (w *Cast) Hosts() (hosts []*simnet.Host) {
+	for _, a := range w.clients {
+		if h := a.host(); h != nil {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+// TakeAnswer gives an answer of a node's admin side to the actor that waits for
+// it, if any.
+func (w *Cast) TakeAnswer(a *inspect.Answer) {
+	w.operator.takeAnswer(a)
+	w.queries.takeAnswer(a)
+}
+
+// CheckRecord compares a record of a final log with what the actors have sent.
+func (w *Cast) CheckRecord(p checker.Partition, r *format.Record) {
+	w.headers.checkRecord(contentKey{p, uint64(r.Sequence), stage.Identity(r.Key, r.Value)}, r)
+}
+
+// Quiesce tells the clients to finish their work.
+func (w *Cast) Quiesce() {
+	for _, a := range w.clients {
+		a.quiesce()
+	}
+}
+
+// Unfinished describes what an actor still waits for, "" for nothing.
+func (w *Cast) Unfinished() string {
+	for _, list := range w.all() {
+		for _, a := range list {
+			if s := a.unfinished(); s != "" {
+				return s
+			}
+		}
+	}
+	return w.operator.unfinished()
+}
+
+// Disconnect lets every actor leave.
+func (w *Cast) Disconnect() {
+	for _, list := range w.all() {
+		for _, a := range list {
+			a.disconnect()
+		}
+	}
+}
+
+// addrs returns where clients reach the nodes.
+func (w *Cast) addrs() (addrs []string) {
+	for _, n := range w.nodes {
+		addrs = append(addrs, n.Addr())
+	}
+	return addrs
+}
+
+// drawAddr draws the node that a client without a library dials: mostly the
+// leader.
+func (w *Cast) drawAddr(r *prng.Rand) string {
+	if w.clustered() && r.Bool(300) {
+		return w.nodes[r.Intn(len(w.nodes))].Addr()
+	}
+	return w.Leader().Addr()
+}
+
+// clustered reports whether the plan has three nodes.
+func (w *Cast) clustered() bool { return len(w.nodes) > 1 }

@@ -1,0 +1,301 @@
+package actor
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// coreClient is a process that uses the core of the client library, as a
+// producer or as a consumer.
+//
+// The process crashes and starts again: each of its lives has a core of its
+// own.
+type coreClient struct {
+	w         *Cast
+	id        int
+	rand      *prng.Rand
+	net       *simnet.Host
+	spec      *plan.Event // that started it
+	produces  bool
+	groupName string // of a consumer
+
+	core         *core.Core // nil while the process is down
+	life         uint64
+	ready        bool // the producer can publish
+	joined       bool // the consumer is a member of its group
+	awayFor      clock.Duration
+	disconnected bool // for good
+
+	in           []core.Input
+	out          core.Effects
+	events       []net.Event
+	deadline     clock.Instant // what the core asked for
+	turnAt       clock.Instant // the next turn for inputs, Never while there are none
+	stalledUntil clock.Instant
+
+	producer coreProducer
+	consumer coreConsumer
+	tap      tap
+}
+
+// handle names the only producer or consumer of a core.
+const handle core.Handle = 1
+
+func newCoreClient(w *Cast, id int, e *plan.Event) actor {
+	c := &coreClient{w: w, id: id, rand: prng.New(e.Seed), spec: e, produces: e.Kind.Name == "producer", deadline: clock.Never, turnAt: clock.Never}
+	if !c.produces {
+		c.groupName = GroupOf(e)
+	}
+	c.net = w.Net.Host(fmt.Sprintf("client%d", id))
+	c.start()
+	return c
+}
+
+func (c *coreClient) host() *simnet.Host { return c.net }
+func (c *coreClient) group() string      { return c.groupName }
+
+// start begins a life of the process.
+func (c *coreClient) start() {
+	if c.disconnected || c.core != nil {
+		return
+	}
+	c.life++
+	c.ready, c.joined, c.awayFor = false, false, 0
+	if !c.produces {
+		c.consumer.handed.reset(c)
+	}
+	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
+	c.net.Restart()
+	c.w.Record("client start", uint64(c.id), c.life)
+	c.deadline = c.w.Now
+	c.openHandle()
+}
+
+// openHandle asks the core for the producer or consumer, once the plan's topics
+// are declared.
+func (c *coreClient) openHandle() {
+	if !c.w.Ready {
+		waiting := c.core
+		c.w.After(10*clock.Millisecond, func() {
+			if c.core != nil && c.core == waiting {
+				c.openHandle()
+			}
+		})
+		return
+	}
+	t := c.w.Plan.Topics[c.spec.Int("topic")].Name
+	if c.produces {
+		c.queueInput(core.Input{Kind: core.InputProducer, Handle: handle, Topic: t, Producer: &core.ProducerOptions{Plain: c.spec.On("plain"), MustExist: true}})
+		return
+	}
+	if c.spec.On("twin") {
+		t += ".dlq"
+	}
+	c.queueInput(core.Input{Kind: core.InputConsumer, Handle: handle, Topic: t, Group: c.group(), Consumer: c.consumerOptions()})
+}
+
+func (c *coreClient) consumerOptions() *core.ConsumerOptions {
+	p, e := c.w.Plan, c.spec
+	return &core.ConsumerOptions{
+		MustExist: true, Latest: e.On("latest"),
+		CreditCount: uint16(p.Knob("credit_count")), CreditBytes: uint32(p.Knob("credit_bytes")),
+		HandOut: int(e.Int("hand_out")), Handlers: int(e.Int("hand_out")), NoRenew: !e.On("renew"), StrictOrder: e.On("strict_order"),
+		Lease: p.Span("lease"), MaxAttempts: int(p.Knob("attempts")), RetryBackoffMax: p.Span("backoff_max"),
+	}
+}
+
+// onConnect records what kind of consumer the group has, once it is known
+// whether the core announces MARKS_WORK.
+func (c *coreClient) onConnect(marksWork bool) {
+	if !c.produces {
+		c.w.Rec.AddConsumer(c.group(), c.spec.On("mortal"), marksWork)
+	}
+}
+
+// queueInput gives the core an input in its next turn.
+func (c *coreClient) queueInput(in core.Input) {
+	c.in = append(c.in, in)
+	c.wantTurn()
+}
+
+// wantTurn schedules a turn for inputs, unless one is scheduled.
+func (c *coreClient) wantTurn() {
+	if c.turnAt == clock.Never {
+		c.turnAt = c.w.Now.Add(clock.Duration(c.rand.Range(0, int64(20*clock.Microsecond))))
+	}
+}
+
+func (c *coreClient) due() clock.Instant {
+	if c.core == nil {
+		return clock.Never
+	}
+	at := min(c.deadline, c.turnAt)
+	if c.net.Pending() {
+		at = min(at, c.w.Now)
+	}
+	return max(at, c.stalledUntil)
+}
+
+// turn runs a turn of the core and handles its effects.
+func (c *coreClient) turn() {
+	c.turnAt = clock.Never
+	c.events = c.net.Poll(c.events[:0], 64<<10)
+	for i := range c.events {
+		c.tap.observe(c, &c.events[i])
+		c.in = append(c.in, core.Input{Kind: core.InputNet, Net: c.events[i]})
+	}
+	if !c.w.Guard(c.net.Name(), func() { c.core.Turn(c.w.Now, c.in, &c.out) }) {
+		return
+	}
+	clear(c.in)
+	c.in = c.in[:0]
+	c.deadline = c.out.Deadline
+	for i := range c.out.Requests {
+		r := &c.out.Requests[i]
+		c.w.RecordOf("client ", stage.NetKind(r.Kind), uint64(c.id), uint64(r.Conn), stage.Sum(r.Data))
+		if r.Kind == net.RequestSend && r.Conn == c.tap.conn {
+			c.tap.credit.observeRequests(c, r)
+		}
+	}
+	c.net.Submit(c.out.Requests)
+	for i := range c.out.Published {
+		c.producer.onPublished(c, &c.out.Published[i])
+	}
+	for i := range c.out.Deliveries {
+		c.consumer.onDelivery(c, &c.out.Deliveries[i])
+	}
+	for i := range c.out.Settled {
+		c.consumer.onSettled(c, &c.out.Settled[i])
+	}
+	for i := range c.out.Events {
+		c.onEvent(&c.out.Events[i])
+	}
+	if c.produces && c.core != nil {
+		c.producer.publishDue(c)
+	}
+}
+
+func (c *coreClient) onEvent(e *core.Event) {
+	c.w.Trace("client %d: event %d %s %s", c.id, e.Kind, e.Text, e.Err.Message)
+	switch e.Kind {
+	case core.EventProducerReady:
+		c.ready = true
+	case core.EventJoined:
+		c.joined = true
+	case core.EventProducerFailed, core.EventConsumerFailed:
+		if c.core != nil && !c.disconnected {
+			c.w.After(100*clock.Millisecond, func() { c.crash(50 * clock.Millisecond) })
+		}
+	case core.EventFailed:
+		c.w.Fail(PropertyProtocol, "client %d was refused for good: %s", c.id, e.Err.Message)
+	case core.EventDisconnected:
+		if e.Err.Reason == core.ReasonDisconnected && strings.HasPrefix(e.Err.Message, "the broker sent") {
+			c.w.Fail(PropertyProtocol, "client %d: %s", c.id, e.Err.Message)
+		}
+		c.maybeCancelAll()
+	case core.EventRevoked:
+		c.w.Coverage.Reach("sim.revoked")
+	case core.EventStopped:
+		c.queueInput(core.Input{Kind: core.InputClose})
+	case core.EventClosed:
+		c.core = nil
+		c.deadline = clock.Never
+		if c.awayFor > 0 && !c.disconnected {
+			c.w.After(c.awayFor, c.start)
+		}
+	}
+}
+
+func (c *coreClient) assign(e *plan.Event) {
+	if e.Kind.Name == "publish" && c.produces {
+		c.producer.addBurst(c, e)
+	}
+}
+
+// crash ends the process. Nothing learns the outcome of its requests.
+func (c *coreClient) crash(after clock.Duration) {
+	if c.core == nil {
+		return
+	}
+	c.w.Record("client crash", uint64(c.id))
+	c.core = nil
+	clear(c.in)
+	c.in = c.in[:0]
+	c.net.Crash(simnet.Kill)
+	c.deadline, c.turnAt, c.stalledUntil = clock.Never, clock.Never, 0
+	c.producer.forgetUnanswered()
+	c.consumer.forgetUnanswered()
+	if !c.disconnected {
+		c.w.After(after, c.start)
+	}
+}
+
+func (c *coreClient) leaveGroup(span clock.Duration) {
+	if c.produces || c.core == nil || !c.joined || c.disconnected || c.awayFor > 0 {
+		return
+	}
+	c.w.Coverage.Reach("sim.left_group")
+	c.awayFor = max(span, 1)
+	c.queueInput(core.Input{Kind: core.InputStopConsumer, Handle: handle})
+}
+
+func (c *coreClient) stall(until clock.Instant) { c.stalledUntil = until }
+
+func (c *coreClient) quiesce() {
+	c.stalledUntil = 0
+	c.producer.quiesce(c.w.Plan.Knob("publishes_after"))
+	if c.produces && c.core != nil {
+		c.wantTurn()
+	}
+}
+
+func (c *coreClient) unfinished() string {
+	if c.produces {
+		return c.producer.unfinished(c)
+	}
+	if c.core != nil && !c.joined {
+		return fmt.Sprintf("client %d has not joined its group", c.id)
+	}
+	return ""
+}
+
+func (c *coreClient) disconnect() {
+	if c.disconnected {
+		return
+	}
+	c.disconnected = true
+	switch {
+	case c.core == nil, c.awayFor > 0: // it is closed, or about to be
+	case !c.produces && c.joined:
+		c.queueInput(core.Input{Kind: core.InputStopConsumer, Handle: handle})
+	default:
+		c.queueInput(core.Input{Kind: core.InputClose})
+	}
+}
+
+// topicID returns the id of the client's topic.
+func (c *coreClient) topicID() uint16 {
+	id := c.w.TopicIDs[c.spec.Int("topic")]
+	if !c.produces && c.spec.On("twin") {
+		id++ // a topic's twin has the next id
+	}
+	return id
+}
+
+// outcomeOf returns what an error code says about the request that it answers.
+func outcomeOf(code wire.Code) checker.Outcome {
+	if info, ok := code.Info(); ok && info.Outcome != wire.OutcomeUnknown {
+		return checker.Refused
+	}
+	return checker.Unknown
+}

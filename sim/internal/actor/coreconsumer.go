@@ -1,0 +1,177 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// coreConsumer is the application of a coreClient that consumes: it decides
+// what becomes of each message.
+type coreConsumer struct {
+	unanswered []unansweredSettle
+	handed     handedOut
+	hanging    []core.Delivery // with handlers that hang
+}
+
+// unansweredSettle is a settlement that has no answer yet.
+type unansweredSettle struct {
+	index    int // in the history
+	delivery uint64
+	own      bool // the core sent it by itself
+}
+
+func (u unansweredSettle) isAnsweredBy(o *core.Settled) bool {
+	if u.own {
+		return o.Given == 0 && o.Settle == core.SettleAck && u.delivery == o.DeliveryID
+	}
+	return u.delivery == o.Given
+}
+
+// onDelivery decides what becomes of a delivery that the core hands out. The
+// decision follows from the message and the attempt alone.
+func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
+	c.w.Record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
+	s.handed.add(c, d)
+	c.maybePause()
+	c.w.headers.onDelivered(s.handed.key(c, d), d.Headers, d.FromDLQ)
+	if s.hangs(c, d) {
+		return
+	}
+	r := prng.New(prng.Mix(c.spec.Seed, d.Sequence<<16|uint64(d.Partition)<<8|uint64(d.Attempt)))
+	think := clock.Duration(0)
+	if t := c.spec.Int("think"); t > 0 {
+		think = clock.Duration(r.Range(0, 2*t))
+	}
+	settle, late := s.drawSettle(c, r)
+	switch {
+	case c.spec.On("mortal") && c.w.Rec.Poisons[stage.Identity(d.Key, d.Value)]:
+		s.dieOfPoison(c, think)
+		return
+	case c.w.Quiesced && settle != core.SettleReject:
+		settle, think = core.SettleAck, 0
+	case late:
+		think = c.w.Plan.Span("lease") + clock.Duration(r.Range(0, int64(clock.Second)))
+	}
+	s.settleAfter(c, *d, settle, think)
+}
+
+// drawSettle draws how a delivery is settled, and whether after its lease.
+func (s *coreConsumer) drawSettle(c *coreClient, r *prng.Rand) (settle core.Settle, late bool) {
+	draw := int64(r.Intn(1000))
+	for _, choice := range [...]struct {
+		name   string
+		settle core.Settle
+		late   bool
+	}{{"retry", core.SettleRetry, false}, {"reject", core.SettleReject, false}, {"release", core.SettleRelease, false}, {"late_ack", core.SettleAck, true}} {
+		permille := c.spec.Int(choice.name)
+		if draw < permille {
+			return choice.settle, choice.late
+		}
+		draw -= permille
+	}
+	return core.SettleAck, false
+}
+
+var settleKinds = [...]checker.SettleKind{core.SettleAck: checker.Ack, core.SettleRetry: checker.Retry,
+	core.SettleReject: checker.Reject, core.SettleRelease: checker.Release}
+
+// dieOfPoison crashes the process when the handler of a poison message ends.
+func (s *coreConsumer) dieOfPoison(c *coreClient, think clock.Duration) {
+	life := c.life
+	c.w.After(think, func() {
+		if c.core == nil || c.life != life {
+			return
+		}
+		c.w.Coverage.Reach("sim.poisoned")
+		c.crash(clock.Duration(c.rand.Range(0, int64(c.spec.Span("down")))))
+	})
+}
+
+// settleAfter settles a delivery when its handler ends, if the process still
+// lives.
+func (s *coreConsumer) settleAfter(c *coreClient, d core.Delivery, settle core.Settle, think clock.Duration) {
+	life := c.life
+	do := func() {
+		if c.core != nil && c.life == life {
+			s.settle(c, &d, settle)
+		}
+	}
+	if think == 0 {
+		do()
+		return
+	}
+	c.w.After(think, do)
+}
+
+func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settle) {
+	s.handed.remove(c, d, settle)
+	kind := settleKinds[settle]
+	i := c.w.Rec.AddSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: kind, Partition: stage.Partition(c.topicID(), d.Partition),
+		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: d.OwnershipEpoch, Call: checker.Time(c.w.Now)})
+	s.unanswered = append(s.unanswered, unansweredSettle{index: i, delivery: d.DeliveryID})
+	in := core.Input{Kind: core.InputSettle, Handle: handle, Partition: d.Partition, Delivery: d.DeliveryID, Settle: settle, Value: c.w.headers.forSettle(i)}
+	if kind == checker.Retry || kind == checker.Release {
+		in.Delay = c.maybeDelay()
+		in.HasDelay = in.Delay > 0
+		c.w.leases.OnGivenBack(d.DeliveryID, in.Delay)
+	}
+	c.queueInput(in)
+}
+
+// onAckSent adds an ACK to the history that the core sends by itself, for the
+// redelivery of a message that is done. The process may die before its answer.
+func (s *coreConsumer) onAckSent(c *coreClient, m *wire.Ack) {
+	p := stage.Partition(m.TopicID, m.Partition)
+	if slices.ContainsFunc(s.unanswered, func(u unansweredSettle) bool {
+		h := &c.w.Rec.History.Settles[u.index]
+		return h.Partition == p && h.Sequence == m.Seq && h.Ownership == m.OwnershipEpoch && h.Kind == checker.Ack && (!u.own || u.delivery == m.DeliveryID)
+	}) {
+		return
+	}
+	i := c.w.Rec.AddSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: checker.Ack, Partition: p,
+		Sequence: m.Seq, DeliveryID: m.DeliveryID, Ownership: m.OwnershipEpoch, Call: checker.Time(c.w.Now)})
+	s.unanswered = append(s.unanswered, unansweredSettle{index: i, delivery: m.DeliveryID, own: true})
+}
+
+// onSettled adds the answer to a settlement to the history.
+//
+// The answer is about the newest delivery of the message. That may have come
+// while the application was at work on an older one. A core also releases
+// deliveries that it cannot hand out in time. The history gets such a release
+// only with its answer.
+func (s *coreConsumer) onSettled(c *coreClient, o *core.Settled) {
+	var index int
+	if j := slices.IndexFunc(s.unanswered, func(u unansweredSettle) bool { return u.isAnsweredBy(o) }); j >= 0 {
+		index = s.unanswered[j].index
+		s.unanswered = slices.Delete(s.unanswered, j, j+1)
+		c.w.Rec.History.Settles[index].DeliveryID = o.DeliveryID
+	} else {
+		index = c.w.Rec.AddSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: settleKinds[o.Settle], Partition: stage.Partition(c.topicID(), o.Partition),
+			Sequence: o.Sequence, DeliveryID: o.DeliveryID, Ownership: o.OwnershipEpoch, Call: c.w.Rec.Arrival(o.DeliveryID)})
+	}
+	h := &c.w.Rec.History.Settles[index]
+	switch {
+	case o.Lost:
+		return
+	case o.Code == wire.CodeOK:
+		h.Outcome = checker.OK
+	case o.Code == wire.CodeUnknownDelivery:
+		// It may be settled by the redelivery that the core acknowledged.
+		h.Code = o.Code
+		return
+	default:
+		h.Outcome, h.Code = outcomeOf(o.Code), o.Code
+	}
+	if h.Outcome != checker.Unknown {
+		h.Return = checker.Time(c.w.Now)
+	}
+}
+
+// forgetUnanswered runs when the process dies: the outcomes stay unknown.
+func (s *coreConsumer) forgetUnanswered() { s.unanswered, s.hanging = s.unanswered[:0], nil }

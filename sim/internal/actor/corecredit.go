@@ -1,0 +1,147 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/queue"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// coreCredit counts how much the broker may still send to the one subscription
+// of a client library. It reads the bytes of both directions: SUB and CREDIT
+// add to the credit, MSG uses it, and nothing else changes it.
+//
+// Credit that is added counts from the request, credit that is taken back from
+// the answer. So the balance is the most that the broker may know of, and must
+// not become negative.
+type coreCredit struct {
+	reader       wire.FrameReader
+	unanswered   queue.FIFO[creditRequest]
+	count, bytes int64
+	marksWork    bool // CONNECT announced MARKS_WORK
+	sub          int  // the last SUB, in the history
+
+	window int64           // in messages
+	held   map[uint64]bool // deliveries for which no ACK or NACK was sent
+}
+
+// creditRequest is a request of any kind, with what it changes.
+type creditRequest struct {
+	op           wire.Op
+	count, bytes int64
+}
+
+// observeRequests reads what the client sends.
+func (a *coreCredit) observeRequests(c *coreClient, r *net.Request) {
+	a.reader.FromClient = true
+	a.reader.Feed(r.Data)
+	for {
+		f, ok, err := a.reader.Next()
+		if err != nil || !ok {
+			return
+		}
+		q := creditRequest{op: f.Op}
+		switch f.Op {
+		case wire.OpConnect:
+			var m wire.Connect
+			if m.Decode(f.Payload) == nil {
+				a.marksWork = m.ClientFlags&wire.FlagConnectMarksWork != 0
+				c.onConnect(a.marksWork)
+			}
+		case wire.OpAck:
+			var m wire.Ack
+			if m.Decode(f.Payload) == nil && m.Flags&wire.FlagAckWorking != 0 {
+				c.w.leases.OnWorking(m.DeliveryID)
+			}
+			if m.Flags == 0 {
+				c.consumer.onAckSent(c, &m)
+				delete(a.held, m.DeliveryID)
+			}
+			c.tap.duties.onAck(c.w.Now, m.DeliveryID)
+		case wire.OpControlAck:
+			var m wire.ControlAck
+			if m.Decode(f.Payload) == nil {
+				c.tap.duties.onConfirmed(c, &m)
+			}
+		case wire.OpNack:
+			var m wire.Nack
+			if m.Decode(f.Payload) == nil && m.Reason == wire.NackRelease {
+				c.w.leases.OnReleased(m.DeliveryID)
+			}
+			delete(a.held, m.DeliveryID)
+		case wire.OpSub:
+			var m wire.Sub
+			if m.Decode(f.Payload) == nil {
+				a.onSub(&m)
+				a.sub = c.w.Rec.AddSubscribe(&m, c.w.Now)
+			}
+		case wire.OpCredit:
+			var m wire.Credit
+			if m.Decode(f.Payload) == nil {
+				a.onCredit(&m, &q)
+				a.checkReturned(c, &m)
+			}
+		}
+		a.unanswered.Push(q)
+		if a.unanswered.Len() > undisturbedRequestsMax {
+			c.tap.duties.disturbedAt = c.w.Now
+		}
+	}
+}
+
+// onSub begins the count anew. CREDITs that have no answer yet were for the
+// subscription before.
+func (a *coreCredit) onSub(m *wire.Sub) {
+	for i, q := range a.unanswered.All() {
+		a.unanswered.All()[i] = creditRequest{op: q.op}
+	}
+	a.count, a.bytes = int64(m.CreditCount), int64(m.CreditBytes)
+	if m.CreditCount == 0 && m.CreditBytes == 0 {
+		a.count, a.bytes = wire.DefaultCreditCount, wire.DefaultCreditBytes
+	}
+	a.window, a.held = a.count, map[uint64]bool{}
+}
+
+// checkReturned checks a CREDIT that the library sends. An ADD returns all that
+// is free, so the window is short only of what the library may still hold.
+func (a *coreCredit) checkReturned(c *coreClient, m *wire.Credit) {
+	if missing := a.window - a.count - int64(len(a.held)); missing > 0 && m.Mode == wire.CreditAdd {
+		c.w.Note(PropertyCreditReturned, "client %d returns credit, but not for %d messages that it has settled", c.id, missing)
+	}
+}
+
+// onCredit writes into q what a CREDIT changes. The library sends SET only
+// while no delivery is out, so the balance is all of the credit then.
+func (a *coreCredit) onCredit(m *wire.Credit, q *creditRequest) {
+	q.count, q.bytes = int64(m.CreditCount), int64(m.CreditBytes)
+	if m.Mode == wire.CreditSet {
+		q.count, q.bytes = q.count-a.count, q.bytes-a.bytes
+	}
+	a.count += max(q.count, 0)
+	a.bytes += max(q.bytes, 0)
+}
+
+// observeAnswer completes the oldest request. A CREDIT that was refused has
+// neither added credit nor taken it back.
+func (a *coreCredit) observeAnswer(refused bool) {
+	if a.unanswered.Len() == 0 {
+		return
+	}
+	if q := a.unanswered.Pop(); q.op == wire.OpCredit && refused {
+		a.count -= max(q.count, 0)
+		a.bytes -= max(q.bytes, 0)
+	} else if q.op == wire.OpCredit {
+		a.count += min(q.count, 0)
+		a.bytes += min(q.bytes, 0)
+	}
+}
+
+// spend takes a MSG off the balance. It reports whether there was credit for
+// it.
+func (a *coreCredit) spend(m *wire.Msg) bool {
+	if a.held != nil { // without a SUB there is no credit either
+		a.held[m.DeliveryID] = true
+	}
+	a.count--
+	a.bytes -= int64(m.CreditSize())
+	return a.count >= 0 && a.bytes >= 0
+}

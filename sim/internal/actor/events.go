@@ -1,0 +1,68 @@
+package actor
+
+import "github.com/mortarmq/mortarmq/sim/plan"
+
+// Injectors make the events happen that concern actors alone, by name.
+var Injectors = map[string]func(*Cast, *plan.Event){
+	"client_crash": onClient(func(_ *Cast, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
+	"client_leave": onClient(func(_ *Cast, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
+	"client_stall": onClient(func(w *Cast, a actor, e *plan.Event) { a.stall(w.Now.Add(e.Span("for"))) }),
+
+	"producer":      func(w *Cast, e *plan.Event) { w.startClient(e, newCoreClient) },
+	"consumer":      func(w *Cast, e *plan.Event) { w.startClient(e, newCoreClient) },
+	"raw_client":    func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
+	"member":        func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
+	"worker":        func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
+	"publish":       assign,
+	"raw_requests":  assign,
+	"step":          assign,
+	"hostile":       (*Cast).startHostile,
+	"guest":         (*Cast).startGuest,
+	"topic_churn":   func(w *Cast, e *plan.Event) { w.admin.churn(e) },
+	"discard_topic": (*Cast).discardTopic,
+	"replace_topic": (*Cast).replaceTopic,
+
+	"redrive":       beginJob,
+	"purge":         beginJob,
+	"reset_group":   beginJob,
+	"delete_group":  beginJob,
+	"admin_queries": func(w *Cast, e *plan.Event) { w.queries.begin(e) },
+}
+
+// onClient makes an injector that does nothing when the plan has no such
+// client.
+func onClient(f func(w *Cast, a actor, e *plan.Event)) func(*Cast, *plan.Event) {
+	return func(w *Cast, e *plan.Event) {
+		if a := w.client(e); a != nil && a.host() != nil {
+			f(w, a, e)
+		}
+	}
+}
+
+func assign(w *Cast, e *plan.Event) {
+	if a := w.client(e); a != nil {
+		a.assign(e)
+	}
+}
+
+func beginJob(w *Cast, e *plan.Event) { w.operator.begin(e) }
+
+// startClient starts a client under the id that the event gives it, unless the
+// id is taken.
+func (w *Cast) startClient(e *plan.Event, start func(w *Cast, id int, e *plan.Event) actor) {
+	id := int(e.Int("id"))
+	for id >= len(w.clients) {
+		w.clients = append(w.clients, absentClient{})
+	}
+	if _, free := w.clients[id].(absentClient); free {
+		w.clients[id] = start(w, id, e)
+	}
+}
+
+// client returns the client that an event names, nil if it has not started.
+func (w *Cast) client(e *plan.Event) actor {
+	if id := e.Int("client"); id < int64(len(w.clients)) {
+		return w.clients[id]
+	}
+	return nil
+}

@@ -1,0 +1,224 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// guest is a user whose rights and tokens keep changing. It sends one request
+// at a time, whether or not it may. The answer must fit one of the grants that
+// were in force while the request was under way.
+type guest struct {
+	absentClient
+	w      *Cast
+	rand   *prng.Rand
+	net    *simnet.Host
+	grants []grant
+	nextAt clock.Instant
+	until  clock.Instant
+
+	quota   access.Quota
+	buckets map[Node]*guestBucket
+	bucket  *guestBucket // of the node that it has dialed
+
+	conn    net.ConnID // the last one
+	open    bool
+	reader  wire.FrameReader
+	token   int
+	dialed  int          // the grant in force then
+	request guestRequest // its op is 0 while there is none
+	member  guestRequest // the SUB that succeeded last
+	joined  wire.SubResult
+}
+
+type guestRequest struct {
+	op    wire.Op
+	right access.Rights
+	topic string
+	since int // the grant in force when it was sent
+}
+
+// guestPatience is how long a guest waits for an answer.
+const guestPatience = clock.Second
+
+func (w *Cast) startGuest(e *plan.Event) {
+	g := &guest{w: w, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprintf("guest%d", len(w.guests))), nextAt: w.Now, until: w.Now.Add(e.Span("for"))}
+	g.quota, g.buckets = access.Quota{PublishesPerSecond: e.Int("rate"), BytesPerSecond: e.Int("bytes")}, map[Node]*guestBucket{}
+	w.guests, w.others = append(w.guests, g), append(w.others, g)
+	g.changeGrant()
+}
+
+func (g *guest) over() bool { return g.w.Quiesced || g.w.Now >= g.until }
+
+func (g *guest) changeGrant() {
+	g.grants = append(g.grants, drawGrant(g.rand))
+	g.w.writeUsers()
+	g.w.Trace("%s: %+v", g.net.Name(), g.grants[len(g.grants)-1])
+	for _, n := range g.w.nodes {
+		if n.Process() != nil {
+			n.WantTurn()
+		}
+	}
+	if !g.over() {
+		g.w.After(clock.Duration(g.rand.Range(1, int64(400*clock.Millisecond))), g.changeGrant)
+	}
+}
+
+func (g *guest) due() clock.Instant {
+	if g.net.Pending() {
+		return g.w.Now
+	}
+	return g.nextAt
+}
+
+func (g *guest) turn() {
+	for _, e := range g.net.Poll(nil, 64<<10) {
+		if g.open && e.Conn == g.conn {
+			g.onEvent(&e)
+		}
+	}
+	switch {
+	case g.over():
+		g.disconnect()
+		g.nextAt = clock.Never
+	case g.w.Now < g.nextAt:
+	case !g.w.Ready || g.request.op != 0:
+		g.disconnect()
+	case g.open:
+		g.ask()
+	default:
+		addr := g.w.drawAddr(g.rand)
+		g.useBucket(addr)
+		g.conn++
+		g.open, g.reader, g.token, g.dialed = true, wire.FrameReader{}, g.rand.Intn(2), len(g.grants)-1
+		g.request.op, g.nextAt = wire.OpConnect, g.w.Now.Add(guestPatience)
+		g.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: g.conn, Addr: addr}})
+	}
+}
+
+func (g *guest) onEvent(e *net.Event) {
+	switch e.Kind {
+	case net.EventOpened:
+		g.send(wire.OpConnect, 0, "", &wire.Connect{ProtocolVersion: wire.Version, Token: guestToken(g.net.Name(), g.token)})
+	case net.EventBytes:
+		g.reader.Feed(e.Data)
+		for f, ok, _ := g.reader.Next(); ok && g.open; f, ok, _ = g.reader.Next() {
+			g.onFrame(f)
+		}
+	case net.EventClosed:
+		g.disconnect()
+	}
+}
+
+// ask sends a random request. It knows the ids of all topics.
+func (g *guest) ask() {
+	id := func(name string) uint16 {
+		if !g.w.Leader().Serving() {
+			return 0
+		}
+		t, _ := g.w.Leader().Process().Machine().View().TopicByName([]byte(name))
+		return uint16(t.ID)
+	}
+	source, read := GuestTopics[g.rand.Intn(2)], GuestTopics[1+g.rand.Intn(3)]
+	switch n := g.rand.Weighted(3, 1, 4, 2, 4, 3); {
+	case n == 0:
+		g.send(wire.OpDeclare, access.Create, source, &wire.Declare{Topic: []byte(source), PartitionCount: 1})
+	case n == 1:
+		g.send(wire.OpDeclare, access.Delete, source, &wire.Declare{Topic: []byte(source), Flags: wire.FlagDeclareDelete})
+	case n == 2:
+		g.send(wire.OpPub, access.Publish, GuestTopics[0], &wire.Pub{TopicID: id(GuestTopics[0]), Value: []byte("of a guest")})
+	case n == 3 && g.member.op == 0:
+		g.send(wire.OpSub, access.Consume, read, &wire.Sub{TopicID: id(read), Group: fmt.Appendf(nil, "guests%d", id(read)), Partition: wire.PartitionAny})
+	case n == 4 && g.member.op != 0:
+		g.send(wire.OpHeartbeat, access.Consume, g.member.topic, &wire.Heartbeat{SubscriptionID: g.joined.SubscriptionID, MemberID: g.joined.MemberID})
+	default:
+		g.send(wire.OpDeclare, access.Any, read, &wire.Declare{Topic: []byte(read), Flags: wire.FlagDeclareLookup})
+	}
+}
+
+func (g *guest) send(op wire.Op, right access.Rights, topic string, m interface{ Append([]byte) []byte }) {
+	g.request, g.nextAt = guestRequest{op, right, topic, len(g.grants) - 1}, g.w.Now.Add(guestPatience)
+	frame := m.Append(nil)
+	if op == wire.OpPub {
+		g.bucket.onSent(g, len(frame))
+	}
+	g.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: g.conn, Data: frame}})
+}
+
+func (g *guest) onFrame(f wire.Frame) {
+	var ok wire.OK
+	var refusal wire.Err
+	switch {
+	case f.Op == wire.OpOK && ok.Decode(f.Payload) == nil:
+		g.onAnswer(wire.CodeOK, ok.Result)
+	case f.Op != wire.OpErr || refusal.Decode(f.Payload) != nil:
+	case refusal.Code == wire.CodeAuthFailed:
+		if !slices.ContainsFunc(g.grants[g.dialed:], func(x grant) bool { return !x.tokens[g.token] }) {
+			g.w.Fail(PropertyRights, "%s got AUTH_FAILED for a token that was never removed", g.net.Name())
+		}
+		if refusal.RequestOp == wire.OpNone {
+			g.w.Coverage.Reach("sim.user_removed")
+		}
+		g.disconnect()
+	case refusal.RequestOp == wire.OpNone, refusal.Code == wire.CodeStaleLeaderEpoch, refusal.Code == wire.CodeMetadataReadOnly:
+		g.disconnect() // a node that does not lead looks at no right
+	default:
+		g.onAnswer(refusal.Code, nil)
+	}
+}
+
+func (g *guest) onAnswer(code wire.Code, result []byte) {
+	q := g.request
+	g.w.Trace("%s: %+v: %v", g.net.Name(), q, code)
+	fits := func(x grant) bool { return x.tokens[g.token] && q.fits(x, code, result) }
+	if !slices.ContainsFunc(g.grants[q.since:], fits) {
+		g.w.Fail(PropertyRights, "%s with token %d got %v for a %v of %q, which needs rights %d; it had %+v", g.net.Name(), g.token, code, q.op, q.topic, q.right, g.grants[q.since:])
+	}
+	if q.op == wire.OpPub {
+		g.bucket.onAnswer(g, code)
+	}
+	switch {
+	case code == wire.CodeNotPermitted:
+		g.w.Coverage.Reach("code." + code.String())
+	case q.op == wire.OpSub && code == wire.CodeOK && g.joined.Decode(result) == nil:
+		g.member = q
+	case q.op == wire.OpHeartbeat && (code == wire.CodeUnknownMember || code == wire.CodeUnknownTopic):
+		g.member = guestRequest{}
+	}
+	g.request, g.nextAt = guestRequest{}, g.w.Now.Add(clock.Duration(g.rand.Range(1, int64(20*clock.Millisecond))))
+}
+
+// fits reports whether an answer is possible under a grant.
+func (q guestRequest) fits(x grant, code wire.Code, result []byte) bool {
+	sees := x.may(access.Any, q.topic)
+	switch {
+	case q.op == wire.OpConnect || x.may(q.right, q.topic):
+		return code != wire.CodeNotPermitted
+	case q.op == wire.OpHeartbeat:
+		return code == wire.CodeUnknownMember || code == wire.CodeUnknownTopic
+	case q.op != wire.OpDeclare: // a deposed leader that lacks the id waits for a commit, in vain
+		info, _ := code.Info()
+		return info.Retry != wire.RetryNever || code == wire.CodeUnknownTopic || sees && code == wire.CodeNotPermitted
+	case q.right == access.Create && sees:
+		var found wire.DeclareResult
+		return code != wire.CodeOK || found.Decode(result) == nil && found.Created == wire.DeclareIdempotent
+	}
+	return code == wire.CodeNotPermitted
+}
+
+func (g *guest) host() *simnet.Host { return g.net }
+
+func (g *guest) disconnect() {
+	if g.open {
+		g.net.Submit([]net.Request{{Kind: net.RequestAbort, Conn: g.conn}})
+	}
+	g.open, g.request, g.member, g.nextAt = false, guestRequest{}, guestRequest{}, g.w.Now.Add(20*clock.Millisecond)
+}

@@ -1,0 +1,49 @@
+package actor
+
+import "github.com/mortarmq/mortarmq/client/core"
+
+// Handlers that hang: those of a topic's first partition, in consumers that a
+// plan starts with hang=1. They end only when everything else is finished. So a
+// run is stuck if one partition takes from the others what they need.
+
+// hangs reports whether the handler of a delivery hangs, and keeps the
+// delivery.
+func (s *coreConsumer) hangs(c *coreClient, d *core.Delivery) bool {
+	if !c.spec.On("hang") || d.Partition != 0 || c.w.hangOver {
+		return false
+	}
+	s.hanging = append(s.hanging, *d)
+	return true
+}
+
+// endHanging acknowledges what hanging handlers have.
+func (s *coreConsumer) endHanging(c *coreClient) {
+	for i := range s.hanging {
+		if c.core != nil {
+			s.settle(c, &s.hanging[i], core.SettleAck)
+		}
+	}
+	s.hanging = nil
+}
+
+// HangingGroups returns the groups with handlers that hang.
+func (w *Cast) HangingGroups() (names []string) {
+	for _, a := range w.clients {
+		if c, ok := a.(*coreClient); ok && len(c.consumer.hanging) > 0 {
+			names = append(names, c.group())
+		}
+	}
+	return names
+}
+
+// EndHanging lets all handlers end. It reports whether any hung.
+func (w *Cast) EndHanging() bool {
+	found := len(w.HangingGroups()) > 0
+	w.hangOver = true
+	for _, a := range w.clients {
+		if c, ok := a.(*coreClient); ok {
+			c.consumer.endHanging(c)
+		}
+	}
+	return found
+}

@@ -1,0 +1,139 @@
+package actor
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// headerWatch makes the headers of messages and the texts of NACKs, as the knob
+// headers says, and checks that they arrive as they were sent.
+type headerWatch struct {
+	w         *Cast
+	permille  int
+	published map[uint64]wire.Headers       // by payload
+	texts     map[checker.Source][]sentText // oldest first
+	origins   map[contentKey]wire.Headers   // what the broker added to dead letters
+}
+
+// sentText is the text of a NACK.
+type sentText struct {
+	text   []byte
+	settle int  // in the history
+	counts bool // the log had a version with texts
+}
+
+func newHeaderWatch(w *Cast) headerWatch {
+	return headerWatch{
+		w: w, permille: int(w.Plan.Knob("headers")),
+		published: map[uint64]wire.Headers{}, texts: map[checker.Source][]sentText{}, origins: map[contentKey]wire.Headers{},
+	}
+}
+
+// forPublish returns the headers of a message, the same each time. There are
+// none while a node has an older binary: the plan may never upgrade it. A
+// message that mustFit stays below every message_max_bytes that plans draw.
+func (hw *headerWatch) forPublish(payload uint64, mustFit bool) wire.Headers {
+	h, known := hw.published[payload]
+	if known || hw.permille == 0 {
+		return h
+	}
+	r := prng.New(payload).Fork("headers")
+	if r.Bool(hw.permille) && !slices.ContainsFunc(hw.w.nodes, func(n Node) bool { return n.BinaryVersion() < format.VersionOperable }) {
+		for range r.Range(1, 4) {
+			value := make([]byte, r.Intn(60))
+			r.Fill(value)
+			h = wire.AppendHeader(h, fmt.Sprint("h", r.Intn(5)), value)
+		}
+		if r.Bool(5) && !mustFit {
+			h = wire.AppendHeader(h, "x", make([]byte, wire.MaxHeadersLen-len(h)-wire.HeaderOverhead-1))
+		}
+	}
+	hw.published[payload] = h
+	return h
+}
+
+// forSettle returns the text for a settlement of the history, or nil. No two
+// are equal.
+func (hw *headerWatch) forSettle(i int) []byte {
+	s := &hw.w.Rec.History.Settles[i]
+	if hw.permille == 0 || s.Kind == checker.Ack {
+		return nil
+	}
+	r := prng.New(uint64(i)).Fork("text")
+	if !r.Bool(hw.permille) {
+		return nil
+	}
+	t := sentText{text: fmt.Appendf(nil, "%-*d", min(r.Intn(300), wire.MaxNackText), i), settle: i}
+	if p := hw.w.Leader().Process(); p != nil {
+		t.counts = p.Machine().View().Settings().Version >= format.VersionOperable
+	}
+	source := checker.Source{Partition: s.Partition, Sequence: s.Sequence, Group: s.Group}
+	hw.texts[source] = append(hw.texts[source], t)
+	return t.text
+}
+
+// onDelivered checks the headers that a client got that asked for them.
+func (hw *headerWatch) onDelivered(key contentKey, h wire.Headers, dead bool) {
+	want := hw.published[key.payload]
+	origin, ok := bytes.CutSuffix(h, want)
+	switch {
+	case !ok || dead != (len(origin) > 0):
+		hw.w.Fail(PropertyHeaders, "%v: sequence %d is delivered with the headers %.80q, and was published with %.80q", key.partition, key.sequence, h, want)
+	case dead:
+		hw.origins[key] = bytes.Clone(origin)
+	case len(h) > 0:
+		hw.w.Coverage.Reach("sim.headers_delivered")
+	}
+}
+
+// checkRecord checks the headers of a record of a final log.
+func (hw *headerWatch) checkRecord(key contentKey, r *format.Record) {
+	if want := hw.published[key.payload]; !bytes.Equal(r.Headers, want) {
+		hw.w.Fail(PropertyHeaders, "%v: sequence %d has the headers %.80q, and was published with %.80q", key.partition, key.sequence, r.Headers, want)
+	}
+	e, err := format.DecodeEnvelope(r.Envelope)
+	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.Excused(PropertyHeaders, "a dead letter has its origin", hw.w.faults.IfLoss()) {
+		return
+	}
+	hw.checkText(&e)
+	h, seen := hw.origins[key]
+	if !seen {
+		return
+	}
+	hw.w.Coverage.Reach("sim.origin_delivered")
+	reason := map[uint8]string{op.CauseAttempts: "attempts", op.CauseReject: "rejected"}[e.Reason]
+	want := fmt.Sprintf("%d %d %s %d %s %q", e.Partition, e.Sequence, e.GroupName, e.Attempts, reason, e.Text)
+	got := fmt.Sprintf("%s %s %s %s %s %q", h.Get(wire.HeaderPartition), h.Get(wire.HeaderSequence), h.Get(wire.HeaderGroup),
+		h.Get(wire.HeaderAttempts), h.Get(wire.HeaderReason), h.Get(wire.HeaderText))
+	if got != want {
+		hw.w.Fail(PropertyHeaders, "%v: sequence %d was delivered with the origin %s, and has %s", key.partition, key.sequence, got, want)
+	}
+}
+
+// checkText checks that a dead letter has the text of a NACK of its message,
+// and that no later one was taken. After a reset a message may die again.
+func (hw *headerWatch) checkText(e *format.Envelope) {
+	source := checker.Source{Partition: stage.Partition(uint16(e.Topic), uint16(e.Partition)), Sequence: uint64(e.Sequence), Group: string(e.GroupName)}
+	sent := hw.texts[source]
+	at := slices.IndexFunc(sent, func(t sentText) bool { return bytes.Equal(t.text, e.Text) })
+	if at >= 0 {
+		hw.w.Coverage.Reach("sim.text_kept")
+	} else if len(e.Text) > 0 {
+		hw.w.Fail(PropertyHeaders, "the dead letter of %+v has the text %q, which no NACK of it had", source, e.Text)
+	}
+	for _, t := range sent[at+1:] {
+		taken := t.counts && hw.w.Rec.History.Settles[t.settle].Outcome == checker.OK
+		if taken && !hw.w.Excused(PropertyHeaders, "no later text is left out", excuse.When(mayBeginAnew(hw.w.Plan, source.Group), "the group may begin anew")) {
+			hw.w.Fail(PropertyHeaders, "the dead letter of %+v has the text %.8q, and not the later %.8q", source, e.Text, t.text)
+		}
+	}
+}

@@ -1,0 +1,324 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// operator asks the node's admin side for changes while clients run and the
+// node dies: it redrives and purges dead letters, and resets and deletes
+// groups.
+//
+// The life of a job: begin makes it from an event. ask puts its query to the
+// node. When the node dies before it answers, ask puts the query again, as a
+// person would repeat a command. end removes the job: its change was made, or
+// it was given up.
+type operator struct {
+	w    *Cast
+	jobs []*job
+}
+
+// job is one change that the operator wants.
+type job struct {
+	event *plan.Event
+	kind  string
+	rand  *prng.Rand
+	ended bool
+
+	query   uint64 // id of the query that has no answer yet, 0 without one
+	term    int    // of the node that was asked
+	unknown bool   // the answer does not say whether the change is made
+	asked   checker.Time
+
+	redrive redriveState
+	change  groupChange
+}
+
+// redriveState is the progress of a redrive, which takes many queries.
+type redriveState struct {
+	running     bool
+	index       int      // in the history
+	from, until []uint64 // where the next query goes on
+}
+
+// groupChange describes a reset or delete of a group that was asked for.
+type groupChange struct {
+	giveUpAt clock.Instant
+	groupID  op.GroupID
+	since    uint64          // of a reset to a time: Unix ms
+	breaks   []checker.Break // for the history, once the change is made
+}
+
+// purgeStep is how many selected dead letters one query purges.
+const purgeStep = 3
+
+const jobPauseMax = 100 * clock.Millisecond
+
+// groupQueries are the queries that change a group. A group with members
+// refuses them.
+var groupQueries = map[string]inspect.QueryKind{"reset_group": inspect.QueryGroupReset, "delete_group": inspect.QueryGroupDelete}
+
+// mayBeginAnew reports whether a group of a plan may get messages again that it
+// has settled: it is reset or deleted, or deleted because it is idle.
+func mayBeginAnew(p *plan.Plan, group string) bool {
+	return stage.EverSets(p, "group_idle") || slices.ContainsFunc(p.Events, func(e plan.Event) bool {
+		return groupQueries[e.Kind.Name] != inspect.QueryInvalid && GroupOf(&e) == group
+	})
+}
+
+func (j *job) changesGroup() bool { return groupQueries[j.kind] != inspect.QueryInvalid }
+
+// begin starts a job. crash_clients=1 makes the group's clients crash first,
+// for as long as the change is tried.
+func (o *operator) begin(e *plan.Event) {
+	j := &job{event: e, kind: e.Kind.Name, rand: prng.New(e.Seed)}
+	o.jobs = append(o.jobs, j)
+	if j.changesGroup() {
+		j.change.giveUpAt = o.w.Now.Add(e.Span("for"))
+		if e.On("crash_clients") {
+			for _, a := range o.w.clients {
+				if a.group() == GroupOf(e) {
+					a.crash(e.Span("for") + clock.Duration(j.rand.Range(0, int64(jobPauseMax))))
+				}
+			}
+		}
+	}
+	o.ask(j)
+}
+
+// askLater calls ask again after a while.
+func (o *operator) askLater(j *job) {
+	o.w.After(clock.Duration(j.rand.Range(int64(clock.Millisecond), int64(jobPauseMax))), func() { o.ask(j) })
+}
+
+// ask puts the job's next query to the node, once the node serves.
+func (o *operator) ask(j *job) {
+	n := o.w.Leader()
+	switch {
+	case o.w.Stopped || n.Stopping() || j.ended:
+		return
+	case j.query != 0 && j.term == n.Term() && n.Process() != nil && !(j.unknown && n.Process().Pending() == 0):
+		o.askLater(j) // its answer is on the way
+		return
+	case !n.Serving() || !o.w.Ready:
+		o.askLater(j)
+		return
+	case j.query != 0:
+		j.query, j.unknown = 0, false
+		o.onUnanswered(j)
+	}
+	if j.changesGroup() && (o.w.Now > j.change.giveUpAt || o.w.Quiesced) {
+		o.end(j)
+		return
+	}
+	j.asked = checker.Time(o.w.Now)
+	q := o.nextQuery(j)
+	o.w.Record("operator "+j.kind, uint64(j.redrive.index))
+	j.query, j.term = n.Query(q), n.Term()
+	o.askLater(j) // the node may die before it answers
+}
+
+// nextQuery makes the job's next query, and adds to the history that it is
+// asked.
+func (o *operator) nextQuery(j *job) inspect.Query {
+	h := &o.w.Rec.History
+	q := inspect.Query{Topic: o.w.Plan.Topics[j.event.Int("topic")].Name}
+	switch j.kind {
+	case "redrive":
+		r := &j.redrive
+		q.Kind, q.Max, q.From, q.Until = inspect.QueryRedrive, int(j.event.Int("n")), r.from, r.until
+		to := o.selectLetters(j, &q)
+		if !r.running {
+			r.running, r.index = true, len(h.Redrives)
+			h.Redrives = append(h.Redrives, checker.Redrive{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever,
+				Group: q.Letters.Group, First: q.Letters.First, Last: q.Letters.Last, To: to})
+		}
+	case "purge":
+		q.Kind, q.Max, q.From, q.Until = inspect.QueryPurge, purgeStep, j.redrive.from, j.redrive.until
+		o.selectLetters(j, &q)
+		h.Purges = append(h.Purges, checker.Purge{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever})
+	default:
+		q.Kind, q.Group = groupQueries[j.kind], GroupOf(j.event)
+		j.change.since = 0
+		if j.kind == "reset_group" {
+			q.Reset = o.resetTo(j)
+		}
+		o.prepareBreaks(j)
+	}
+	return q
+}
+
+// selectLetters sets the selection of a redrive or a purge. It returns the id
+// of the topic that gets the dead letters, or 0 for their source.
+func (o *operator) selectLetters(j *job, q *inspect.Query) (to uint16) {
+	e, l := j.event, &q.Letters
+	l.First, l.Last = uint64(e.Int("first")), uint64(e.Int("last"))
+	if e.On("by_group") {
+		l.Group = groupName(e.Int("topic"), e.Int("group"))
+	}
+	if topics := o.w.Plan.Topics; j.kind == "redrive" && e.On("to_next") && len(topics) > 1 {
+		next := (int(e.Int("topic")) + 1) % len(topics)
+		l.To, to = topics[next].Name, o.w.TopicIDs[next]
+	}
+	l.OnlyFailedGroup = j.kind == "redrive" && e.On("only_failed") && l.To == ""
+	l.Some = l.OnlyFailedGroup || l.Group != "" || l.To != "" || l.First > 0 || l.Last > 0
+	return to
+}
+
+// resetTo returns where a group is to go on. A plan says how long ago a time
+// was.
+func (o *operator) resetTo(j *job) inspect.ResetTo {
+	r := inspect.ResetTo{To: inspect.ResetKind(j.event.Int("to")), Value: uint64(j.event.Int("value"))}
+	if r.To == inspect.ResetToTime {
+		r.Value = uint64(o.w.Leader().Wall()) - r.Value
+		j.change.since = r.Value
+	}
+	return r
+}
+
+// twinID returns the id of the topic that holds the dead letters.
+func (o *operator) twinID(j *job) uint16 { return o.w.TopicIDs[j.event.Int("topic")] + 1 }
+
+// prepareBreaks keeps the ownership epochs at which a reset or delete will
+// divide the history of the group. They are known when the query is sent: ops
+// take effect in the order in which they are proposed, and a group with members
+// refuses the change. So no member gets a partition under an earlier epoch and
+// keeps it.
+func (o *operator) prepareBreaks(j *job) {
+	c := &j.change
+	c.breaks, c.groupID = nil, 0
+	v := o.w.Leader().Process().Machine().View()
+	g, ok := v.GroupByName([]byte(GroupOf(j.event)))
+	if !ok {
+		return
+	}
+	c.groupID = g.ID
+	for p := range g.Partitions {
+		owner, _ := v.Owner(g.ID, op.PartitionID(p))
+		epoch := uint64(owner.Epoch)
+		if owner.Member != 0 {
+			epoch++
+		}
+		c.breaks = append(c.breaks, checker.Break{Group: g.Name, Partition: checker.Partition{Topic: uint16(g.Topic), Partition: p},
+			Ownership: epoch, From: j.asked, To: checker.Forever, Fresh: j.kind == "delete_group", Since: c.since, Last: uint64(v.LastSeq(g.Topic, op.PartitionID(p)))})
+	}
+}
+
+// onUnanswered handles a query that the node did not answer before it died. The
+// node serves again, so its state shows whether a group was deleted.
+func (o *operator) onUnanswered(j *job) {
+	o.w.Coverage.Reach("sim." + j.kind + "_cut_off")
+	switch j.kind {
+	case "redrive":
+		j.redrive = redriveState{index: j.redrive.index}
+	case "delete_group":
+		g, ok := o.w.Leader().Process().Machine().View().GroupByName([]byte(GroupOf(j.event)))
+		if !ok || g.ID != j.change.groupID {
+			o.recordBreaks(j, nil)
+		}
+	case "reset_group":
+		o.recordBreaks(j, nil)
+	}
+}
+
+// recordBreaks adds a change of a group to the history. next are the sequences
+// where the group goes on, if they are known.
+func (o *operator) recordBreaks(j *job, next []uint64) {
+	for p, b := range j.change.breaks {
+		b.To = checker.Time(o.w.Now)
+		if p < len(next) {
+			b.Next = next[p]
+		}
+		o.w.Rec.History.Breaks = append(o.w.Rec.History.Breaks, b)
+	}
+}
+
+// takeAnswer handles an answer of the node, if it is for a job.
+func (o *operator) takeAnswer(a *inspect.Answer) {
+	for _, j := range o.jobs {
+		if j.query != 0 && j.query == a.ID {
+			if j.unknown = a.Code == wire.CodeQuorumLost; !j.unknown {
+				j.query = 0
+				o.onAnswer(j, a)
+			}
+			return
+		}
+	}
+}
+
+func (o *operator) onAnswer(j *job, a *inspect.Answer) {
+	o.w.Record("operator answer", uint64(a.Code), a.Redriven, a.Skipped, a.Purged)
+	o.w.Trace("operator: %s: %v %s", j.kind, a.Code, a.Message)
+	want := ""
+	if j.changesGroup() {
+		want = j.event.Word("want")
+	}
+	if want != "" && want != a.Code.String() {
+		o.w.Fail(PropertyExpectation, "%s of group %s was answered with %v, wanted %s", j.kind, GroupOf(j.event), a.Code, want)
+		return
+	}
+	switch {
+	case a.Code == wire.CodeUnsupportedVersion: // a selection, while an older node is left
+	case j.kind == "purge" && a.Code == wire.CodeOK && !a.Done:
+		j.redrive.from, j.redrive.until = a.Next, a.Until
+		return
+	case j.kind == "redrive":
+		o.onRedriven(j, a)
+		return
+	case a.Code != wire.CodeOK && want == "" && a.Code != wire.CodeUnknownGroup && a.Code != wire.CodeQuotaExceeded:
+		return // ask tries again
+	case a.Code == wire.CodeOK:
+		o.w.Coverage.Reach("sim." + j.kind)
+		if j.change.since > 0 {
+			o.w.Coverage.Reach("sim.reset_to_time")
+			o.w.CheckKept(j.change.groupID, j.change.breaks, len(o.jobs) == 1)
+		}
+		if j.kind == "purge" {
+			o.w.Rec.History.Purges[len(o.w.Rec.History.Purges)-1].Return = checker.Time(o.w.Now)
+		} else {
+			o.recordBreaks(j, a.Sequences)
+		}
+	}
+	o.end(j)
+}
+
+// onRedriven handles the answer to one query of a redrive.
+func (o *operator) onRedriven(j *job, a *inspect.Answer) {
+	r := &o.w.Rec.History.Redrives[j.redrive.index]
+	r.Redriven += a.Redriven
+	if a.Redriven > 0 {
+		o.w.Coverage.Reach("sim.redriven")
+	}
+	if a.Code != wire.CodeOK {
+		return // ask goes on from the same place
+	}
+	j.redrive.from, j.redrive.until = a.Next, a.Until
+	if !a.Done {
+		return
+	}
+	r.Done, r.Return, r.Until = true, checker.Time(o.w.Now), a.Until
+	o.end(j)
+}
+
+// end removes a job.
+func (o *operator) end(j *job) {
+	j.ended = true
+	o.jobs = slices.DeleteFunc(o.jobs, func(other *job) bool { return other == j })
+}
+
+// unfinished describes what the operator still waits for, "" for nothing.
+func (o *operator) unfinished() string {
+	if len(o.jobs) > 0 {
+		return fmt.Sprintf("the operator waits for %s", o.jobs[0].kind)
+	}
+	return ""
+}

@@ -1,0 +1,78 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+)
+
+// World is what actors can ask of the rest of a run.
+type World interface {
+	// Leader returns the node that has served the highest epoch, or the first.
+	Leader() Node
+	// Uptime reads a clock that never runs slower than log time.
+	Uptime() clock.Instant
+	// ShortestLease returns the shortest lease that any group can have had.
+	ShortestLease() clock.Duration
+	// SettingsChanged reports whether any setting may have been changed.
+	SettingsChanged() bool
+	// TookAsOld reports whether retention has taken the message of a topic
+	// whose content has a number.
+	TookAsOld(topic string, message uint64) bool
+	// CheckAcknowledged checks that a publish with an OK is durable.
+	CheckAcknowledged(*checker.Publish)
+	// CheckKept checks a reset of a group to a time. alone says that no other
+	// change is under way.
+	CheckKept(group op.GroupID, breaks []checker.Break, alone bool)
+}
+
+// Node is a machine that runs the broker. Two are equal if they are the same
+// machine.
+type Node interface {
+	Name() string        // of its host
+	Addr() string        // for clients
+	Process() *node.Node // nil while it is down
+	Serving() bool
+	Stopping() bool // for the end of the run
+	Incarnation() int
+	Term() int // tells times of service apart
+	BinaryVersion() uint8
+	Uptime() clock.Instant
+	Wall() clock.WallMillis
+
+	// Query asks the admin side, and returns the id that the answer will have.
+	Query(inspect.Query) uint64
+	WantTurn()
+	// FillDisk takes all space but free bytes, for a span.
+	FillDisk(free int64, span clock.Duration)
+}
+
+// Leases is the check of leases and backoffs. It learns here what clients do
+// with their deliveries.
+type Leases interface {
+	OnDeliveredToMarking(delivery uint64)
+	OnWorking(delivery uint64)
+	OnRenewed(delivery uint64, asked clock.Instant)
+	OnGivenBack(delivery uint64, delay clock.Duration)
+	OnReleased(delivery uint64)
+	WasReleased(delivery uint64) bool
+	LeaseOf(delivery uint64) (sentAt clock.Instant, lease clock.Duration)
+}
+
+// Delays gives messages their delays, and learns by when they are due.
+type Delays interface {
+	Choose(h *checker.Publish, planned clock.Duration) clock.Duration
+	OnAcknowledged(*checker.Publish)
+	LacksDueTimes() bool
+}
+
+// Faults has the excuses that follow from the faults that have happened.
+type Faults interface {
+	IfLoss() excuse.Reason
+	IfDamage() excuse.Reason
+	IfUntrue() excuse.Reason
+	IfUnsynced(op.Epoch) excuse.Reason
+}

@@ -1,0 +1,23 @@
+package actor
+
+// Properties that actors check. Package sim exports and explains them.
+const (
+	PropertyExpectation    = "expectation"
+	PropertyMemory         = "memory"
+	PropertyAvailability   = "availability"
+	PropertyLiveness       = "liveness"
+	PropertyStrictOrder    = "strict-order"
+	PropertyWindow         = "dedup-window"
+	PropertyCreditKept     = "credit-kept"
+	PropertyCreditReturned = "credit-returned"
+	PropertyRenewal        = "lease-renewed"
+	PropertyRevokeWaits    = "revoke-waits"
+	PropertyProtocol       = "protocol"
+	PropertyRights         = "rights"
+	PropertyCredit         = "credit"
+	PropertyHeaders        = "headers"
+	PropertyBackoff        = "backoff"
+	PropertyHandledOnce    = "handled-once"
+	PropertyTopicReplaced  = "topic-replaced"
+	PropertySuspectAlone   = "suspect-alone"
+)

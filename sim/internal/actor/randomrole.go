@@ -1,0 +1,292 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// randomRole makes a raw client publish and consume at random, and send
+// requests that no good client sends.
+type randomRole struct {
+	work      []rawWork
+	producers []partitionProducer // by partition; they are made with the first connection
+
+	lastLookupDial uint64 // the last of the client's dials with which it has looked up a topic
+
+	unsettled []rawDelivery // not answered yet
+	marking   []rawDelivery // whose WORKING has no answer yet
+	longHeld  []longHeldDelivery
+	// Some deliveries of before, for late repeats: those that were settled, and
+	// those whose partition was revoked before they were settled.
+	settledBefore []rawDelivery
+	revokedBefore []rawDelivery
+}
+
+// rawWork is the part of a raw_requests event that is not sent yet.
+type rawWork struct {
+	left   int64
+	far    bool
+	misuse int // permille of the requests that no good client sends
+	rand   *prng.Rand
+}
+
+// longHeldDelivery is a delivery that the client holds for longer than a lease.
+type longHeldDelivery struct {
+	rawDelivery
+	renewAt, settleAt clock.Instant
+	exact             bool // the client wakes up for these instants
+}
+
+const (
+	randomUnansweredMax = 24 // requests
+	rememberedMax       = 20 // deliveries of before
+)
+
+func (m *randomRole) assign(r *rawClient, e *plan.Event) {
+	if e.Kind.Name == "raw_requests" {
+		m.work = append(m.work, rawWork{left: e.Int("n"), far: e.On("far"), misuse: int(e.Int("misuse")), rand: prng.New(e.Seed)})
+		r.nextAt = min(r.nextAt, r.w.Now)
+	}
+}
+
+func (m *randomRole) act(r *rawClient) {
+	if len(m.producers) == 0 {
+		m.startProducers(r)
+	}
+	if m.lookUpChurned(r) || r.unanswered.Len() >= randomUnansweredMax || r.w.Now < r.backOffUntil {
+		return
+	}
+	m.consume(r)
+	if r.w.Quiesced {
+		m.publishRest(r)
+		return
+	}
+	if len(m.work) == 0 {
+		if r.rand.Bool(50) {
+			r.sendBuf = (&wire.Ping{}).Append(r.sendBuf)
+			r.expectAnswer(rawRequest{op: wire.OpPing, index: -1})
+		}
+		return
+	}
+	w := &m.work[0]
+	for range 1 + w.rand.Intn(4) {
+		if w.left == 0 || r.unanswered.Len() >= randomUnansweredMax {
+			break
+		}
+		w.left--
+		switch {
+		case w.far:
+			m.publishFar(r, w.rand)
+		case r.w.whim(w.rand):
+			m.publishByKey(r, w.rand)
+		case w.rand.Bool(w.misuse):
+			m.misuse(r, w.rand)
+		default:
+			m.publishNext(r, w.rand, w.rand.Intn(len(m.producers)))
+		}
+	}
+	if w.left == 0 {
+		m.work = m.work[1:]
+	}
+}
+
+func (m *randomRole) nextAct(r *rawClient, soon clock.Instant) clock.Instant {
+	holds := len(m.unsettled) > 0 || len(m.longHeld) > 0 && !r.member.left
+	if r.phase == rawOpen && len(m.work) == 0 && !holds {
+		if !r.w.Quiesced {
+			return r.w.Now.Add(100 * clock.Millisecond) // there is nothing to do but to keep the connection
+		}
+		if r.member.idle() && m.unfinished(r) == "" {
+			return r.w.Now.Add(idlePause)
+		}
+	}
+	for i := range m.longHeld {
+		if d := &m.longHeld[i]; d.exact && d.renewAt > r.w.Now { // never after settleAt
+			soon = min(soon, d.renewAt)
+		}
+	}
+	return soon
+}
+
+// consume does what a member of a group does: it joins, pulls, settles, and
+// gives credit back.
+func (m *randomRole) consume(r *rawClient) {
+	if !r.member.subscribed {
+		r.subscribe(0, wire.CodeGroupMemberLimit)
+		return
+	}
+	if !r.member.joined {
+		return
+	}
+	m.renewLongHeld(r)
+	for len(m.unsettled) > 0 && r.unanswered.Len() < randomUnansweredMax {
+		d := m.unsettled[0]
+		if !r.w.Quiesced && r.rand.Bool(20) {
+			break // later
+		}
+		m.unsettled = m.unsettled[1:]
+		if m.holdToEnd(r, &d) || m.holdLong(r, &d) || m.markFirst(r, &d) {
+			continue
+		}
+		m.settle(r, &d)
+		if r.rand.Bool(100) {
+			m.settledBefore = append(m.settledBefore, d)
+			m.settledBefore = m.settledBefore[max(0, len(m.settledBefore)-rememberedMax):]
+		}
+	}
+	if !r.mayPull() {
+		return
+	}
+	if len(m.unsettled) == 0 {
+		r.giveCredit()
+	}
+	m.pull(r, r.member.MembershipEpoch, rawRequest{})
+}
+
+func (m *randomRole) pull(r *rawClient, membership uint32, q rawRequest) {
+	r.pull(&wire.Pull{MembershipEpoch: membership,
+		MaxMsgs: uint16(1 + r.rand.Intn(40)), MaxBytes: uint32(1 + r.rand.Intn(1<<r.rand.Range(4, 20))), WaitMs: uint16(r.rand.Intn(1000)), MinBytes: uint32(r.rand.Intn(100))}, q)
+}
+
+// settle answers a delivery, mostly with an ACK.
+func (m *randomRole) settle(r *rawClient, d *rawDelivery) {
+	kind := checker.Ack
+	if !r.w.Quiesced {
+		kind = [...]checker.SettleKind{checker.Ack, checker.Retry, checker.Reject, checker.Release}[r.rand.Weighted(90, 5, 1, 4)]
+	}
+	delay := clock.Duration(0)
+	if kind == checker.Retry && r.rand.Bool(300) {
+		delay = clock.Duration(r.rand.Range(1, 3000)) * clock.Millisecond
+	}
+	r.settle(d, kind, d.OwnershipEpoch, delay, rawRequest{})
+	r.member.credit.owe(len(d.Value))
+}
+
+// holdLong decides whether to hold a delivery for longer than its lease.
+func (m *randomRole) holdLong(r *rawClient, d *rawDelivery) bool {
+	lease := r.w.knobs.lease
+	if r.w.Quiesced || lease > 3*clock.Second || len(m.longHeld) >= 5 || !r.rand.Bool(10) {
+		return false
+	}
+	m.longHeld = append(m.longHeld, longHeldDelivery{*d, r.w.Now.Add(lease * 6 / 10), r.w.Now.Add(lease * 14 / 10), false})
+	return true
+}
+
+// renewLongHeld renews leases that would end, and settles what was held long
+// enough.
+func (m *randomRole) renewLongHeld(r *rawClient) {
+	kept := m.longHeld[:0]
+	for i := range m.longHeld {
+		d := &m.longHeld[i]
+		if r.w.Now >= d.settleAt || r.w.Quiesced {
+			m.settle(r, &d.rawDelivery)
+			continue
+		}
+		if r.w.Now >= d.renewAt {
+			d.renewAt = d.settleAt
+			r.sendProgress(&d.rawDelivery, rawRequest{alsoCode: wire.CodeUnknownDelivery})
+		}
+		kept = append(kept, *d)
+	}
+	m.longHeld = kept
+}
+
+// markFirst sends WORKING for a delivery that comes again, as MARKS_WORK
+// demands, and keeps it until the answer.
+func (m *randomRole) markFirst(r *rawClient, d *rawDelivery) bool {
+	if !r.marksWork() || d.Attempt == 1 || d.working {
+		return false
+	}
+	r.sendWorking(d, rawRequest{working: d.DeliveryID, alsoCode: wire.CodeUnknownDelivery})
+	m.marking = append(m.marking, *d)
+	return true
+}
+
+// onMarked goes on with a delivery whose WORKING was answered, whatever the
+// answer was. An ACK of a delivery that the client has lost is refused.
+func (m *randomRole) onMarked(delivery uint64) {
+	i := slices.IndexFunc(m.marking, func(d rawDelivery) bool { return d.DeliveryID == delivery })
+	if i < 0 {
+		return // its partition was revoked
+	}
+	m.marking[i].working = true
+	m.unsettled = slices.Insert(m.unsettled, 0, m.marking[i])
+	m.marking = slices.Delete(m.marking, i, i+1)
+}
+
+func (m *randomRole) onJoined(r *rawClient) {
+	c := &r.member.credit
+	c.usesSet = r.rand.Bool(400)
+	if r.rand.Bool(500) {
+		c.narrow(r.rand)
+	}
+}
+
+func (m *randomRole) onMsg(r *rawClient, d *rawDelivery) {
+	if r.member.left {
+		m.unsettled = nil
+	}
+	m.unsettled = append(m.unsettled, *d)
+}
+
+func (m *randomRole) onRevoked(_ *rawClient, partition uint16, confirmed bool) {
+	for i := range m.unsettled {
+		if m.unsettled[i].Partition == partition && confirmed {
+			m.revokedBefore = append(m.revokedBefore, m.unsettled[i])
+		}
+	}
+	m.revokedBefore = m.revokedBefore[max(0, len(m.revokedBefore)-rememberedMax):]
+	revoked := func(d rawDelivery) bool { return d.Partition == partition }
+	m.unsettled = slices.DeleteFunc(m.unsettled, revoked)
+	m.marking = slices.DeleteFunc(m.marking, revoked)
+	m.longHeld = slices.DeleteFunc(m.longHeld, func(d longHeldDelivery) bool { return d.Partition == partition })
+}
+
+func (m *randomRole) onAnswer(r *rawClient, q *rawRequest, result []byte, code wire.Code) {
+	var err error
+	switch {
+	case q.op == wire.OpPub && q.index >= 0:
+		err = m.onPublished(r, q, result, code)
+	case q.wantTopic != 0 && code == wire.CodeOK:
+		err = m.checkLookupResult(r, q, result)
+	case q.working != 0:
+		m.onMarked(q.working)
+	}
+	if err != nil {
+		r.w.Fail(PropertyProtocol, "raw client %d: OK of %v is not right: %v", r.id, q.op, err)
+	}
+}
+
+func (m *randomRole) onClosed() {
+	m.unsettled, m.marking, m.longHeld = nil, nil, nil
+	for i := range m.producers {
+		p := &m.producers[i]
+		p.unanswered, p.rewinding = 0, false
+		p.next = p.firstUnknown()
+	}
+}
+
+func (m *randomRole) onCrash() { m.revokedBefore = nil }
+
+func (m *randomRole) onStart(remembers bool) {
+	if !remembers {
+		m.producers = nil
+	}
+}
+
+func (m *randomRole) quiesce(*rawClient) { m.work = nil }
+
+func (m *randomRole) unfinished(r *rawClient) string {
+	for i := range m.producers {
+		if p := &m.producers[i]; p.firstUnknown() <= uint64(len(p.sent)) {
+			return fmt.Sprintf("raw client %d waits for sequence %d of partition %d", r.id, p.firstUnknown(), i)
+		}
+	}
+	return ""
+}

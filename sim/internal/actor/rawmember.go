@@ -1,0 +1,222 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// rawMember is the one subscription of a raw client's connection.
+type rawMember struct {
+	wire.SubResult
+	subscribed bool // SUB was sent, and is not worth another try
+	joined     bool
+	left       bool // it does not join again with this connection
+	owned      []ownedPartition
+	pulls      int // unanswered
+	credit     rawCredit
+	idlePulls  int           // since the last MSG
+	pulledAt   clock.Instant // when the last PULL was sent
+}
+
+// A member pauses between its PULLs once a few have brought nothing. A broker
+// that lets none wait would else be asked thousands of times a second.
+const (
+	idlePullsMax = 4
+	idlePause    = 25 * clock.Millisecond
+)
+
+func (s *rawMember) idle() bool { return s.idlePulls >= idlePullsMax }
+
+// mayPull reports whether it is time for the next PULL.
+func (r *rawClient) mayPull() bool {
+	s := &r.member
+	return s.pulls == 0 && (!s.idle() || r.w.Now >= s.pulledAt.Add(idlePause))
+}
+
+// ownedPartition is a partition that the member owns.
+type ownedPartition struct {
+	partition uint16
+	epoch     uint64
+}
+
+// rawDelivery is a delivery as a raw client keeps it, without its key and with
+// a value of zeros.
+type rawDelivery struct {
+	wire.Msg
+	member   uint64
+	credited bool // its credit was given back
+	poison   bool // it kills a worker
+	working  bool // the client said that it works on it, and has the answer
+}
+
+func (d *rawDelivery) suspect() bool { return d.Flags&wire.FlagMsgSuspect != 0 }
+
+// subscribe sends SUB for all partitions of the topic. Without credit the
+// broker takes its default.
+func (r *rawClient) subscribe(credit int64, also wire.Code) {
+	r.member.subscribed = true
+	m := wire.Sub{Group: []byte(r.group()), TopicID: r.topicID(), Partition: wire.PartitionAny, CreditCount: uint16(credit)}
+	if credit > 0 {
+		m.CreditBytes = wire.DefaultCreditBytes
+	}
+	r.sendBuf = m.Append(r.sendBuf)
+	r.expectAnswer(rawRequest{op: wire.OpSub, index: -1, sub: r.w.Rec.AddSubscribe(&m, r.w.Now), alsoCode: also})
+}
+
+// pull sends a PULL for all that the member owns.
+func (r *rawClient) pull(m *wire.Pull, q rawRequest) {
+	s := &r.member
+	m.SubscriptionID, m.MemberID, m.AssignmentEpoch = s.SubscriptionID, s.MemberID, s.AssignmentEpoch
+	for _, o := range s.owned {
+		m.OwnershipEpochs = wire.AppendEpochs(m.OwnershipEpochs, o.epoch)
+	}
+	s.pulls, s.idlePulls, s.pulledAt = s.pulls+1, s.idlePulls+1, r.w.Now
+	r.w.Rec.Polls++
+	r.sendBuf = m.Append(r.sendBuf)
+	q.op, q.index = wire.OpPull, -1
+	r.expectAnswer(q)
+}
+
+func (r *rawClient) heartbeat(state wire.HeartbeatState, q rawRequest) {
+	s := &r.member
+	m := wire.Heartbeat{SubscriptionID: s.SubscriptionID, MemberID: s.MemberID, MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch, State: state}
+	r.sendBuf = m.Append(r.sendBuf)
+	q.op, q.index = wire.OpHeartbeat, -1
+	r.expectAnswer(q)
+}
+
+var nackReasons = map[checker.SettleKind]wire.NackReason{checker.Retry: wire.NackRetry, checker.Reject: wire.NackReject, checker.Release: wire.NackRelease}
+
+// settle sends an ACK or a NACK under an ownership epoch, and adds it to the
+// history. A retry or release may ask for a delay.
+func (r *rawClient) settle(d *rawDelivery, kind checker.SettleKind, epoch uint64, delay clock.Duration, q rawRequest) {
+	q.index = r.w.Rec.AddSettle(checker.Settle{Client: r.id, Group: r.group(), Kind: kind, Partition: stage.Partition(d.TopicID, d.Partition),
+		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: epoch, Call: checker.Time(r.w.Now)})
+	if kind == checker.Ack {
+		m := wire.Ack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch}
+		r.sendBuf = m.Append(r.sendBuf)
+		q.op = wire.OpAck
+		r.expectAnswer(q)
+		return
+	}
+	if kind != checker.Reject {
+		r.w.leases.OnGivenBack(d.DeliveryID, delay)
+	}
+	m := wire.Nack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch, Reason: nackReasons[kind]}
+	if delay > 0 {
+		m.Flags, m.DelayMs = wire.FlagNackDelay, uint32(delay.Millis())
+	}
+	if m.Text = r.w.headers.forSettle(q.index); m.Text != nil {
+		m.Flags |= wire.FlagNackText
+	}
+	r.sendBuf = m.Append(r.sendBuf)
+	q.op = wire.OpNack
+	r.expectAnswer(q)
+}
+
+// sendProgress renews the lease of a delivery.
+func (r *rawClient) sendProgress(d *rawDelivery, q rawRequest) {
+	r.sendRenewal(d, wire.FlagAckProgress, q)
+}
+
+// sendWorking says that the client works on a delivery, and renews its lease.
+func (r *rawClient) sendWorking(d *rawDelivery, q rawRequest) {
+	r.w.leases.OnWorking(d.DeliveryID)
+	r.sendRenewal(d, wire.FlagAckProgress|wire.FlagAckWorking, q)
+}
+
+func (r *rawClient) sendRenewal(d *rawDelivery, flags uint16, q rawRequest) {
+	m := wire.Ack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID,
+		OwnershipEpoch: d.OwnershipEpoch, Flags: flags}
+	r.sendBuf = m.Append(r.sendBuf)
+	q.op, q.index, q.renews, q.askedAt = wire.OpAck, -1, d.DeliveryID, r.w.Uptime()
+	r.expectAnswer(q)
+}
+
+// oweCredit has the credit of a delivery given back, once.
+func (r *rawClient) oweCredit(d *rawDelivery) {
+	if !d.credited {
+		d.credited = true
+		r.member.credit.owe(len(d.Value))
+	}
+}
+
+// leaveGroup leaves the group and comes back with another connection. The
+// script of a member has steps for that.
+func (r *rawClient) leaveGroup(span clock.Duration) {
+	s := &r.member
+	if r.scripted() || !s.joined || r.disconnected || r.phase != rawOpen {
+		return
+	}
+	r.heartbeat(wire.HeartbeatLeave, rawRequest{alsoCode: wire.CodeUnknownMember})
+	r.w.Coverage.Reach("sim.left_group")
+	r.w.After(span, func() {
+		if r.phase == rawOpen && !r.disconnected {
+			r.abort()
+		}
+	})
+	s.joined, s.left = false, true
+}
+
+// onNotice follows which partitions the member owns, and confirms the notice.
+// Some REVOKEs stay unconfirmed: the broker must not wait for ever, and until
+// it has waited long enough the partition is still this member's.
+func (r *rawClient) onNotice(m *wire.Notice) {
+	s := &r.member
+	if s.left { // notices for the member that left
+		return
+	}
+	if !s.joined || m.MemberID != s.MemberID {
+		r.w.Fail(PropertyProtocol, "raw client %d: a NOTICE for member %x, which it is not, or not yet", r.id, m.MemberID)
+		return
+	}
+	s.MembershipEpoch, s.AssignmentEpoch = m.MembershipEpoch, m.AssignmentEpoch
+	confirmed := !(m.Kind == wire.NoticeRevoke && !r.w.Quiesced && r.rand.Bool(int(r.spec.Int("unconfirmed"))))
+	i, found := slices.BinarySearchFunc(s.owned, m.Partition, func(o ownedPartition, p uint16) int { return int(o.partition) - int(p) })
+	switch {
+	case m.Kind == wire.NoticeAssign && found:
+		s.owned[i].epoch = m.OwnershipEpoch
+	case m.Kind == wire.NoticeAssign:
+		s.owned = slices.Insert(s.owned, i, ownedPartition{m.Partition, m.OwnershipEpoch})
+	case found:
+		s.owned = slices.Delete(s.owned, i, i+1)
+		r.role.onRevoked(r, m.Partition, confirmed)
+	}
+	if !confirmed {
+		return
+	}
+	a := wire.ControlAck{NoticeID: m.NoticeID, NoticeKind: m.Kind, GroupID: m.GroupID, MembershipEpoch: m.MembershipEpoch, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch}
+	r.sendBuf = a.Append(r.sendBuf)
+	r.expectAnswer(rawRequest{op: wire.OpControlAck, index: -1, alsoCode: wire.CodeStaleGeneration})
+}
+
+// onMsg checks a delivery, adds it to the history, and gives it to the role.
+func (r *rawClient) onMsg(m *wire.Msg) {
+	r.member.idlePulls = 0
+	if m.Attempt > 1 {
+		r.w.Coverage.Reach("sim.redelivered")
+	}
+	if r.marksWork() {
+		r.w.leases.OnDeliveredToMarking(m.DeliveryID)
+	}
+	payload := stage.Identity(m.Key, m.Value)
+	r.w.Rec.AddDelivery(r.id, r.group(), r.member.MemberID, m, payload, r.w.Now)
+	if hasTime := m.Flags&wire.FlagMsgTime != 0; hasTime != r.announced(wire.FlagConnectMsgTime) {
+		r.w.Fail(PropertyProtocol, "raw client %d announced flags %x, and a MSG has flags %x", r.id, r.flags, m.Flags)
+	}
+	if r.announced(wire.FlagConnectHeaders) {
+		r.w.headers.onDelivered(contentKey{stage.Partition(m.TopicID, m.Partition), m.Sequence, payload}, m.Headers, m.Flags&wire.FlagMsgFromDLQ != 0)
+	} else if m.Flags&wire.FlagMsgHeaders != 0 {
+		r.w.Fail(PropertyProtocol, "raw client %d did not ask for headers, and a MSG has some", r.id)
+	}
+	if c := &r.member.credit; !c.spend(m) {
+		r.w.Fail(PropertyCredit, "raw client %d was sent sequence %d beyond its credit: %d messages and %d bytes are left", r.id, m.Sequence, c.count, c.bytes)
+	}
+	d := rawDelivery{Msg: *m, member: r.member.MemberID, poison: r.w.Rec.Poisons[payload]}
+	d.Key, d.Headers, d.Value = nil, nil, make([]byte, m.CreditSize())
+	r.role.onMsg(r, &d)
+}

@@ -1,0 +1,93 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// tap reads what a client library receives, before the library does. The
+// history has every MSG as it arrived: the library queues, replaces and drops
+// some.
+type tap struct {
+	conn   net.ConnID
+	reader wire.FrameReader
+	member uint64 // of the library's one subscription
+	credit coreCredit
+	duties libraryWatch
+}
+
+// observe reads what an event of the network brings.
+func (t *tap) observe(c *coreClient, e *net.Event) {
+	switch e.Kind {
+	case net.EventOpened:
+		if e.Conn&core.LookoutConn != 0 {
+			c.w.Coverage.Reach("sim.lookout")
+			return
+		}
+		*t = tap{conn: e.Conn, duties: newLibraryWatch(c.w.Now)}
+	case net.EventClosed:
+		t.duties.disturbedAt = c.w.Now
+	case net.EventBytes:
+		if e.Conn != t.conn {
+			return
+		}
+		t.reader.Feed(e.Data)
+		for {
+			f, ok, err := t.reader.Next()
+			if err != nil || !ok {
+				return
+			}
+			t.observeFrame(c, f)
+		}
+	}
+}
+
+func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
+	switch f.Op {
+	case wire.OpErr:
+		t.duties.disturbedAt = c.w.Now
+		var e wire.Err
+		if e.DecodeTailed(f.Payload) == nil && e.RequestOp != wire.OpNone {
+			t.credit.observeAnswer(true)
+			if e.Code == wire.CodeMessageExceedsCredit {
+				c.w.Coverage.Reach("sim.core_credit_too_small")
+			}
+		}
+	case wire.OpOK:
+		t.credit.observeAnswer(false)
+		var ok wire.OK
+		var sub wire.SubResult
+		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
+			t.member = sub.MemberID
+			c.w.Rec.OnSubscribed(t.credit.sub, c.w.Now)
+		}
+	case wire.OpNotice:
+		var m wire.Notice
+		if m.Decode(f.Payload) == nil {
+			t.duties.onNotice(c, &m)
+		}
+	case wire.OpMsg:
+		var m wire.Msg
+		if m.Decode(f.Payload) == nil {
+			t.observeMsg(c, &m)
+		}
+	}
+}
+
+func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
+	if !t.credit.spend(m) {
+		c.w.Fail(PropertyCredit, "client %d was sent sequence %d beyond its credit: %d messages and %d bytes are left", c.id, m.Sequence, t.credit.count, t.credit.bytes)
+		return
+	}
+	if t.credit.marksWork {
+		c.w.leases.OnDeliveredToMarking(m.DeliveryID)
+	}
+	if m.Attempt > 1 {
+		c.w.Coverage.Reach("sim.redelivered")
+	}
+	c.consumer.handed.strict.onMsg(m)
+	t.duties.onMsg(c, m)
+	c.w.Rec.AddDelivery(c.id, c.group(), t.member, m, stage.Identity(m.Key, m.Value), c.w.Now)
+}

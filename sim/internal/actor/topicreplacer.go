@@ -1,0 +1,302 @@
+package actor
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// topicReplacer deletes a topic while a topicUser publishes to it and consumes
+// it, and creates it again. The topic is its own, so the history need not say
+// which topic of that name a message belongs to.
+type topicReplacer struct {
+	steadyClient
+	event     *plan.Event
+	topic     string
+	rand      *prng.Rand
+	user      *topicUser
+	deleting  bool
+	deletedAt clock.Instant // when the DELETE was sent
+	replaced  bool
+	ended     bool
+}
+
+// topicAwayMax is how long a topic may be away before its users end. The client
+// library looks a name up for that long.
+const topicAwayMax = 5 * clock.Second
+
+func (w *Cast) replaceTopic(e *plan.Event) {
+	w.replaceCount++
+	name := fmt.Sprintf("replaced%d", w.replaceCount)
+	r := &topicReplacer{steadyClient: newSteadyClient(w, "replacer", "replacer of "+name), event: e, topic: name, rand: prng.New(e.Seed)}
+	r.user = &topicUser{steadyClient: newSteadyClient(w, "user", "user of "+name), replacer: r, messages: make([]replacedMessage, e.Int("n"))}
+	w.others = append(w.others, r, r.user)
+	r.begin()
+}
+
+// begin declares the topic, once the plan's own topics are declared.
+func (r *topicReplacer) begin() {
+	switch {
+	case r.w.Quiesced || r.w.Stopped:
+		r.ended = true
+		return
+	case !r.w.Ready:
+		r.w.After(10*clock.Millisecond, r.begin)
+		return
+	}
+	r.connect(r.rand.Uint64())
+	r.declare()
+}
+
+func (r *topicReplacer) declare() {
+	r.queueInput(core.Input{Kind: core.InputDeclare, Ref: refDeclareTopic, Topic: r.topic, Count: uint16(1 + r.rand.Intn(3))})
+}
+
+// delete runs when the user has published half of its messages.
+func (r *topicReplacer) delete() {
+	r.deleting, r.deletedAt = true, r.w.Now
+	r.queueInput(core.Input{Kind: core.InputDelete, Ref: refDeleteTopic, Topic: r.topic})
+}
+
+func (r *topicReplacer) turn() {
+	r.runCore()
+	for i := range r.out.Events {
+		e := &r.out.Events[i]
+		switch {
+		case e.Kind != core.EventDeclared:
+		case e.Err.Failed():
+			r.ended = true // the run has too many topics
+		case e.Ref == refDeleteTopic:
+			r.w.After(r.event.Span("away"), r.declare)
+		case r.deleting:
+			r.onReplaced()
+		default:
+			r.user.begin()
+		}
+	}
+}
+
+func (r *topicReplacer) onReplaced() {
+	r.ended = r.mayEndUsers()
+	r.replaced = true
+	if !r.ended {
+		r.w.Coverage.Reach("sim.topic_replaced")
+	}
+}
+
+// mayEndUsers reports whether the topic is, or was, away for so long that its
+// users may end. That is so if the broker was down when it was to be created.
+func (r *topicReplacer) mayEndUsers() bool {
+	return r.ended || r.deleting && !r.replaced && r.w.Now >= r.deletedAt.Add(topicAwayMax)
+}
+
+// ifLongAway is the excuse of mayEndUsers.
+func (r *topicReplacer) ifLongAway() excuse.Reason {
+	return excuse.When(r.mayEndUsers(), "the topic was long away")
+}
+
+func (r *topicReplacer) unfinished() string {
+	if !r.ended && !r.replaced {
+		return r.topic + " is not replaced"
+	}
+	return ""
+}
+
+func (r *topicReplacer) disconnect() {
+	if r.core != nil {
+		r.queueInput(core.Input{Kind: core.InputClose})
+	}
+}
+
+// topicUser publishes to the topic of a topicReplacer and consumes it.
+//
+// It checks that neither its producer nor its consumer ends, that each message
+// is stored unless it was on its way when the topic was deleted or a
+// partition is damaged, and that every message comes that the new topic has
+// acknowledged, or is a dead letter.
+type topicUser struct {
+	steadyClient
+	replacer  *topicReplacer
+	metDamage bool
+	messages  []replacedMessage
+	published int  // so many are given to the core
+	outcomes  int  // so many have an outcome
+	joined    bool // at least once
+	moved     bool // the producer has found the new topic, in an earlier turn
+}
+
+type replacedMessage struct {
+	acknowledged, delivered bool // by the new topic
+	storedIn                op.TopicID
+}
+
+// Handles of the user's producer and consumer.
+const (
+	userProducer core.Handle = 1 + iota
+	userConsumer
+)
+
+// begin runs when the topic exists.
+func (u *topicUser) begin() {
+	u.connect(u.replacer.rand.Uint64())
+	u.queueInput(core.Input{Kind: core.InputConsumer, Handle: userConsumer, Topic: u.replacer.topic, Group: u.replacer.topic,
+		Consumer: &core.ConsumerOptions{MustExist: true}})
+}
+
+func (u *topicUser) turn() {
+	u.runCore()
+	for i := range u.out.Published {
+		u.onPublished(&u.out.Published[i])
+	}
+	for i := range u.out.Deliveries {
+		d := &u.out.Deliveries[i]
+		u.messages[stage.Number(d.Value)].delivered = true
+		u.queueInput(core.Input{Kind: core.InputSettle, Handle: userConsumer, Partition: d.Partition, Delivery: d.DeliveryID})
+	}
+	for i := range u.out.Events {
+		u.onEvent(&u.out.Events[i])
+	}
+}
+
+func (u *topicUser) onPublished(o *core.Published) {
+	u.outcomes++
+	if !o.Err.Failed() {
+		u.messages[o.Ref].acknowledged = u.moved
+		return
+	}
+
+	// A repeat may meet a broker without room for its producer. The library
+	// cannot tell that from one that has forgotten the producer. The repeats
+	// behind it then have a gap before them.
+	gap := o.Err.Code == wire.CodeSeqGap && o.Err.Unknown
+	expired := o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown
+	noRoom := excuse.When((gap || expired) && u.w.Coverage.Count("sim.windows_full") > 0, "the dedup windows were full")
+
+	// A damaged partition takes no message. A repeat then has a gap before it,
+	// where that message was given up.
+	damage := excuse.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
+	u.metDamage = u.metDamage || damage != ""
+
+	if o.Err.Reason != core.ReasonReplaced && !u.w.Excused(PropertyTopicReplaced, "no publish fails", noRoom, damage, u.replacer.ifLongAway()) {
+		u.w.Fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
+	}
+}
+
+func (u *topicUser) onEvent(e *core.Event) {
+	switch e.Kind {
+	case core.EventJoined:
+		if !u.joined {
+			u.joined = true
+			u.queueInput(core.Input{Kind: core.InputProducer, Handle: userProducer, Topic: u.replacer.topic, Producer: &core.ProducerOptions{MustExist: true}})
+		}
+	case core.EventProducerReady:
+		u.publish()
+	case core.EventProducerMoved:
+		u.moved = true
+	case core.EventProducerFailed, core.EventConsumerFailed:
+		if !u.w.Excused(PropertyTopicReplaced, "no client ends", u.replacer.ifLongAway()) {
+			u.w.Fail(PropertyTopicReplaced, "a client of %s, which was replaced, has ended: %s %s", u.replacer.topic, e.Err.Code, e.Err.Message)
+		}
+	case core.EventStopped:
+		u.queueInput(core.Input{Kind: core.InputClose})
+	}
+}
+
+// publish publishes the next message, and the others after it. The topic is
+// deleted in the middle.
+func (u *topicUser) publish() {
+	if u.published == len(u.messages) || u.replacer.mayEndUsers() || u.w.Stopped {
+		return
+	}
+	u.queueInput(core.Input{Kind: core.InputPublish, Handle: userProducer, Ref: uint64(u.published), Partition: core.AnyPartition,
+		Value: stage.Content(uint64(u.published), 100)})
+	if u.published++; u.published == len(u.messages)/2-1 && u.replacer.event.On("lose_answers") {
+		u.loseAnswers()
+	}
+	if u.published == len(u.messages)/2 {
+		u.replacer.delete()
+	}
+	u.w.After(u.replacer.event.Span("gap"), u.publish)
+}
+
+// loseAnswers lets nothing reach the user until its topic is likely to be
+// back, and then breaks its connection.
+func (u *topicUser) loseAnswers() {
+	w, e := u.w, u.replacer.event
+	for _, n := range w.nodes {
+		w.Net.Cut(n.Name(), u.net.Name())
+	}
+	w.After(e.Span("gap")+e.Span("away")+100*clock.Millisecond, func() {
+		for _, id := range u.net.Conns() {
+			u.net.Reset(id)
+		}
+		for _, n := range w.nodes {
+			w.Net.Heal(n.Name(), u.net.Name())
+		}
+	})
+}
+
+// OnStored checks a message that a topic outside the plan has stored. One that
+// a replaced topic had must not be stored in the new one.
+func (w *Cast) OnStored(v machine.View, o *op.Op) {
+	for _, a := range w.others {
+		u, ok := a.(*topicUser)
+		if !ok {
+			continue
+		}
+		if t, _ := v.Topic(o.Topic); t.Name == u.replacer.topic {
+			m := &u.messages[stage.Number(o.Value)]
+			if m.storedIn != 0 && m.storedIn != o.Topic {
+				w.Note(PropertyTopicReplaced, "message %d was stored in %s before it was replaced, and is stored again", stage.Number(o.Value), t.Name)
+			}
+			m.storedIn = o.Topic
+		}
+	}
+}
+
+func (u *topicUser) unfinished() string {
+	if u.core == nil || u.replacer.ended {
+		return ""
+	}
+	if u.outcomes < len(u.messages) {
+		return fmt.Sprintf("%d of %d messages to %s have an outcome", u.outcomes, len(u.messages), u.replacer.topic)
+	}
+	dead := u.deadLetters()
+	for i, m := range u.messages {
+		if !m.acknowledged || m.delivered || u.w.TookAsOld(u.replacer.topic, uint64(i)) {
+			continue
+		}
+		if dead--; dead < 0 {
+			return fmt.Sprintf("message %d was acknowledged after %s was replaced, and does not come", i, u.replacer.topic)
+		}
+	}
+	return ""
+}
+
+// deadLetters counts those of the new topic. A message becomes one without
+// having come if the network swallows each of its deliveries.
+func (u *topicUser) deadLetters() (n int) {
+	if !u.w.Leader().Serving() {
+		return 0
+	}
+	v := u.w.Leader().Process().Machine().View()
+	twin, _ := v.TopicByName([]byte(u.replacer.topic + ".dlq"))
+	for p := range op.PartitionID(twin.Partitions) {
+		n += int(v.LastSeq(twin.ID, p))
+	}
+	return n
+}
+
+func (u *topicUser) disconnect() {
+	if u.core != nil {
+		u.queueInput(core.Input{Kind: core.InputStopConsumer, Handle: userConsumer})
+	}
+}

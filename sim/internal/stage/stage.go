@@ -1,0 +1,170 @@
+package stage
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// Options say who watches a run. They do not change what happens in it.
+type Options struct {
+	Trace      func(line string)                   // gets effects and notes
+	Note       func(at clock.Instant, text string) // gets notes alone
+	KeepHashes bool
+	Panics     bool // Guard lets them through
+}
+
+// Stage is what nodes, clients and checks of one run share.
+type Stage struct {
+	excuse.Ledger
+
+	Plan     *plan.Plan
+	Now      clock.Instant
+	Net      *simnet.World
+	Coverage *fault.Coverage
+	Rec      recorder
+
+	// What clients and nodes agree on.
+	ClusterID [16]byte
+	TopicIDs  []uint16      // of the plan's topics, 0 until they are declared
+	Users     *access.Users // the current users file, nil in plans without guests
+
+	// How far the run is.
+	Ready    bool // the plan's topics are declared
+	Quiesced bool // the fault phase is over
+	Stopped  bool // the run has ended
+
+	Findings []checker.Finding
+	Noted    []checker.Finding // see Note
+
+	options Options
+	timers  queue.Timed[func()]
+	hash    rollingHash
+}
+
+// New returns the stage at the first instant of a run. The caller sets Net.
+func New(p *plan.Plan, o Options) *Stage {
+	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), options: o}
+	s.hash.keep = o.KeepHashes
+	s.Rec.Poisons = map[uint64]bool{}
+	s.Rec.exposed = map[string]bool{}
+	prng.New(p.Seed).Fill(s.ClusterID[:])
+	return s
+}
+
+// Rounding is the most that a span can lose because log time counts it in
+// milliseconds.
+const Rounding = 2 * clock.Millisecond
+
+// At calls f at an instant.
+func (s *Stage) At(at clock.Instant, f func()) { s.timers.Push(at, f) }
+
+// After calls f when the span has passed.
+func (s *Stage) After(d clock.Duration, f func()) { s.At(s.Now.Add(d), f) }
+
+// NextTimer returns when the next timer is due.
+func (s *Stage) NextTimer() clock.Instant { return s.timers.Due() }
+
+// FireTimers calls the timers that are due.
+func (s *Stage) FireTimers() {
+	for !s.Stopped && s.timers.Due() <= s.Now {
+		s.timers.Pop()()
+	}
+}
+
+// Record adds an effect to the hash, and to the trace.
+func (s *Stage) Record(kind string, words ...uint64) { s.RecordOf("", kind, words...) }
+
+// RecordOf is Record for a kind whose name has two parts. It does not allocate.
+func (s *Stage) RecordOf(source, kind string, words ...uint64) {
+	s.hash.add(SumText(source)<<1^SumText(kind), uint64(s.Now), words)
+	if s.options.Trace != nil {
+		s.options.Trace(fmt.Sprintf("%d %s %s%s %x", s.hash.effects, FormatInstant(s.Now), source, kind, slices.Clone(words)))
+	}
+}
+
+// Hashes returns the number of effects and their hash. With
+// Options.KeepHashes, each has the hash after every effect.
+func (s *Stage) Hashes() (effects uint64, hash [2]uint64, each []uint64) {
+	return s.hash.effects, [2]uint64{s.hash.a, s.hash.b}, s.hash.each
+}
+
+// Trace adds a line to the trace that is not an effect.
+func (s *Stage) Trace(format string, args ...any) {
+	if s.options.Note != nil {
+		s.options.Note(s.Now, fmt.Sprintf(format, args...))
+	}
+	if s.options.Trace != nil {
+		s.options.Trace(fmt.Sprintf("  %s %s", FormatInstant(s.Now), fmt.Sprintf(format, args...)))
+	}
+}
+
+// FormatInstant writes an instant in seconds.
+func FormatInstant(t clock.Instant) string {
+	return fmt.Sprintf("%d.%09ds", int64(t)/1_000_000_000, int64(t)%1_000_000_000)
+}
+
+// Fail ends the run: a property broke.
+func (s *Stage) Fail(property, format string, args ...any) {
+	if s.Stopped {
+		return
+	}
+	what := fmt.Sprintf(format, args...)
+	s.Record("finding " + property)
+	s.Trace("FINDING %s: %s", property, what)
+	s.Findings = append(s.Findings, checker.Finding{Property: property, At: checker.Time(s.Now), What: what})
+	s.Stopped = true
+}
+
+// Note reports a broken property in the end, behind all other findings. The run
+// goes on, and so shows what else sees the same mistake.
+func (s *Stage) Note(property, format string, args ...any) {
+	if len(s.Noted) == 0 {
+		what := fmt.Sprintf(format, args...)
+		s.Trace("FINDING %s: %s", property, what)
+		s.Noted = append(s.Noted, checker.Finding{Property: property, At: checker.Time(s.Now), What: what})
+	}
+}
+
+// PropertyPanic is broken by a panic under Guard.
+const PropertyPanic = "panic"
+
+// Guard calls f and reports whether it returned. A panic of it is a broken
+// property.
+func (s *Stage) Guard(name string, f func()) (ok bool) {
+	if s.options.Panics {
+		f()
+		return true
+	}
+	defer func() {
+		if r := recover(); r != nil {
+			s.Fail(PropertyPanic, "%s panicked: %v", name, r)
+			ok = false
+		}
+	}()
+	f()
+	return true
+}
+
+// IsPlanned reports whether a topic or twin is one of the plan's topics.
+func (s *Stage) IsPlanned(id op.TopicID) bool {
+	return slices.Contains(s.TopicIDs, uint16(id)) || slices.Contains(s.TopicIDs, uint16(id)-1)
+}
+
+// EverSets reports whether a knob or an event of a plan gives one of these
+// settings a value.
+func EverSets(p *plan.Plan, names ...string) bool {
+	gives := func(a plan.Arg) bool { return a.Value != 0 && slices.Contains(names, a.Name) }
+	return slices.ContainsFunc(p.Knobs, gives) ||
+		slices.ContainsFunc(p.Events, func(e plan.Event) bool { return slices.ContainsFunc(e.Args, gives) })
+}
