@@ -198,3 +198,42 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 		t.Fatalf("%v allocations", n)
 	}
 }
+
+// Goal: Deadlines does what a map from slots to their lowest instants does.
+func TestDeadlinesAgainstModel(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var d Deadlines
+		model := map[uint32]clock.Instant{}
+		earliest := clock.Never
+		for range rapid.IntRange(0, 200).Draw(t, "steps") {
+			slot := rapid.Uint32Range(0, 15).Draw(t, "slot")
+			at := clock.Instant(rapid.IntRange(0, 30).Draw(t, "at"))
+			switch rapid.IntRange(0, 4).Draw(t, "step") {
+			case 3:
+				d.Remove(slot)
+				delete(model, slot)
+			case 4:
+				due, ok := d.Due(at)
+				if dueAt, had := model[due]; ok != (earliest <= at) || ok && (!had || dueAt != earliest) {
+					t.Fatalf("Due(%d) is %d, %v; the model has %v", at, due, ok, model)
+				}
+				if ok {
+					delete(model, due)
+				}
+			default:
+				d.Lower(slot, at)
+				if before, ok := model[slot]; !ok || at < before {
+					model[slot] = at
+				}
+			}
+
+			earliest = clock.Never
+			for _, at := range model {
+				earliest = min(earliest, at)
+			}
+			if d.Len() != len(model) || d.Earliest() != earliest {
+				t.Fatalf("%d slots, the first at %d; the model has %v", d.Len(), d.Earliest(), model)
+			}
+		}
+	})
+}

@@ -1,5 +1,6 @@
 // Package container has the data structures that the node and the simulator
-// share: a FIFO, an intrusive list, a heap and a token bucket.
+// share: a FIFO, an intrusive list, a heap, deadlines on top of that heap, and
+// a token bucket.
 //
 // Invariants:
 //
