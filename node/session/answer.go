@@ -4,157 +4,142 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// answerKind is the kind of an answer. The comments name what the fields id, a,
-// b and c of the answer stand for.
-type answerKind uint8
-
+// The kinds of answers that are no ERR. The comments name what the fields ID,
+// A, B and C of the answer stand for. In a MESSAGE_EXCEEDS_CREDIT, A is the
+// bytes of credit that are needed.
 const (
-	answerNone    answerKind = iota // the request is undecided
-	answerOK                        // an OK without a result
-	answerErr                       // code, text; a: credit bytes needed, for MESSAGE_EXCEEDS_CREDIT
-	answerConnect                   // what the client flags ask for
-	answerDeclare                   // id: topic, a: partitions, b: created
-	answerPub                       // id: partition, a: sequence, b: leader epoch, c: last sequence
-	answerSub                       // id: subscription, a: member, b: lease and membership epoch, c: attempts and assignment epoch
-	answerCredit                    // id: subscription, a and b: balance plus what was ever sent, c: credit epoch
+	answerOK      = conn.KindOwner + iota // an OK without a result
+	answerConnect                         // what the client flags ask for
+	answerDeclare                         // ID: topic, A: partitions, B: created
+	answerPub                             // ID: partition, A: sequence, B: leader epoch, C: last sequence
+	answerSub                             // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
+	answerCredit                          // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
 )
 
 // Flags of an answer.
 const (
 	flagWantPartition uint8 = 1 << iota // the PUB asks for its partition
 	flagDeduplicated                    // the PUB was a repeat
-	flagClose                           // the connection closes behind the answer
-	flagBarrier                         // the frames behind the request wait for its outcome
 	flagShareCredit                     // the SUB asks for that
 	flagSettings                        // the SUB asks for them
 	flagOrdered                         // the SUB asks for that
 )
 
-// answer is the place of one request in a connection's ring, from when the
-// request is read until its answer is written. An answer that is decided early
-// waits here for its turn.
-type answer struct {
-	op    wire.Op // of the request
-	kind  answerKind
-	flags uint8
-	code  wire.Code
-	id    uint16
-	size  uint32 // of the request's frame in bytes
-	text  string
-	a     uint64
-	b     uint64
-	c     uint64
-}
+// answer is an answer in a connection's ring, with the meaning of its result.
+type answer conn.Answer
 
 // setDeclared makes the answer that names a topic.
 func (a *answer) setDeclared(topic op.TopicID, partitions uint16, created wire.DeclareOutcome) {
-	a.kind, a.id, a.a, a.b = answerDeclare, uint16(topic), uint64(partitions), uint64(created)
+	a.Kind = answerDeclare
+	a.ID = uint16(topic)
+	a.A = uint64(partitions)
+	a.B = uint64(created)
 }
 
-// setPublished makes the answer to a PUB, whose partition is in a.id already.
+// setPublished makes the answer to a PUB, whose partition is in a.ID already.
 func (a *answer) setPublished(seq op.Sequence, epoch op.Epoch, last op.Sequence, deduplicated bool) {
-	a.kind = answerPub
+	a.Kind = answerPub
+	a.A = uint64(seq)
+	a.B = uint64(epoch)
+	a.C = uint64(last)
 	if deduplicated {
-		a.flags |= flagDeduplicated
+		a.Flags |= flagDeduplicated
 	}
-	a.a, a.b, a.c = uint64(seq), uint64(epoch), uint64(last)
 }
 
 // setJoined makes the answer to a SUB.
 func (a *answer) setJoined(m *member) {
-	a.kind, a.id = answerSub, m.subID
-	a.a, a.b, a.c = uint64(m.id), uint64(m.told.leaseMillis)<<32|uint64(m.membership), uint64(m.told.attempts)<<32|uint64(m.assignment)
+	a.Kind = answerSub
+	a.ID = m.subID
+	a.A = uint64(m.id)
+	a.B = uint64(m.told.leaseMillis)<<32 | uint64(m.membership)
+	a.C = uint64(m.told.attempts)<<32 | uint64(m.assignment)
 }
 
 // setCredit makes the answer to a CREDIT.
 func (a *answer) setCredit(m *member) {
-	b := m.balance()
-	a.kind, a.id = answerCredit, m.subID
-	a.a, a.b, a.c = b.count+m.sent.count, b.bytes+m.sent.bytes, m.creditEpoch
+	balance := m.balance()
+	a.Kind = answerCredit
+	a.ID = m.subID
+	a.A = balance.count + m.sent.count
+	a.B = balance.bytes + m.sent.bytes
+	a.C = m.creditEpoch
 }
 
-// writeAnswers writes the answers whose turn it is. Some of them close the
+// WriteAnswers writes the answers whose turn it is. Some of them close the
 // connection.
-func (c *conn) writeAnswers() {
-	for c.ring.len() > 0 && c.state != connClosing {
-		a := c.ring.at(c.ring.head)
-		if a.kind == answerNone {
+func (c *clientConn) WriteAnswers() {
+	for {
+		a := (*answer)(c.NextAnswer())
+		if a == nil {
 			break
 		}
-		c.writeAnswer(a)
-		a.text = ""
-		c.unansweredBytes -= int(a.size)
-		closes, subscribed, id := a.flags&flagClose != 0, a.kind == answerSub, a.id
-		c.ring.pop()
-		c.conns.stats.Unanswered--
+		subscribed, subID := a.Kind == answerSub, a.ID
+		c.PopAnswer(c.appendAnswer(c.Output(), a))
+
+		// NOTICEs have waited for SUB's OK (doc.go, invariant 6).
 		if subscribed {
-			if m := c.member(id); m != nil {
+			if m := c.member(subID); m != nil {
 				m.beginNotices()
 			}
 		}
-		if closes {
-			c.close()
-		}
 	}
-	assert(c.ring.len() > 0 || c.unansweredBytes == 0, "conn invariant 4: bytes of no request are unanswered")
-	if c.hold&holdLimit != 0 && c.ring.len() < wire.MaxUnansweredRequests/2 && c.unansweredBytes < wire.MaxUnansweredBytes/2 {
-		c.endHold(holdLimit)
-	}
-	c.closeDrained()
+	c.EndAnswers()
 }
 
-// writeAnswer appends one answer to the connection's output.
-func (c *conn) writeAnswer(a *answer) {
-	b := c.output()
-	switch a.kind {
+// appendAnswer appends the frame of an answer.
+func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
+	switch a.Kind {
 	case answerOK:
-		b = wire.AppendOKEmpty(b, a.op)
-	case answerErr:
-		b = c.appendErr(b, a)
+		return wire.AppendOKEmpty(b, a.Op)
+	case conn.KindErr:
+		return c.appendErr(b, a)
 	case answerPub:
-		b = appendPublished(b, a, c.conns.cfg.Quorum)
+		return appendPublished(b, a, c.conns.cfg.Quorum)
 	case answerDeclare:
-		m := wire.DeclareResult{TopicID: a.id, PartitionCount: uint16(a.a), Created: wire.DeclareOutcome(a.b)}
-		b = m.AppendOK(b)
+		m := wire.DeclareResult{TopicID: a.ID, PartitionCount: uint16(a.A), Created: wire.DeclareOutcome(a.B)}
+		return m.AppendOK(b)
 	case answerSub:
-		m := wire.SubResult{SubscriptionID: a.id, MemberID: a.a, MembershipEpoch: uint32(a.b), AssignmentEpoch: uint32(a.c)}
-		m.HasSettings, m.LeaseMillis, m.Attempts = a.flags&flagSettings != 0, uint32(a.b>>32), uint16(a.c>>32)
-		b = m.AppendOK(b)
+		m := wire.SubResult{
+			SubscriptionID: a.ID, MemberID: a.A, MembershipEpoch: uint32(a.B), AssignmentEpoch: uint32(a.C),
+			HasSettings: a.Flags&flagSettings != 0, LeaseMillis: uint32(a.B >> 32), Attempts: uint16(a.C >> 32),
+		}
+		return m.AppendOK(b)
 	case answerCredit:
-		b = c.appendCredit(b, a)
+		return c.appendCredit(b, a)
 	case answerConnect:
-		b = c.appendConnected(b)
-	case answerNone:
-		panic("session: ring invariant 2: an undecided request is answered")
+		return c.appendConnected(b)
+	default:
+		panic("session: an undecided request is answered")
 	}
-	c.out = b
 }
 
 // appendErr appends an ERR, with its tail if the client understands that.
-func (c *conn) appendErr(b []byte, a *answer) []byte {
+func (c *clientConn) appendErr(b []byte, a *answer) []byte {
 	if c.asksFor(wire.FlagConnectServerInfo) {
-		switch a.code {
+		switch a.Code {
 		case wire.CodeMessageExceedsCredit:
-			return wire.AppendErrNeed(b, a.op, a.text, uint32(a.a))
+			return wire.AppendErrNeed(b, a.Op, a.Text, uint32(a.A))
 		case wire.CodeStaleLeaderEpoch:
 			hint := c.conns.leader.hint(c.conns.cfg.NodeID)
-			m := wire.Err{Code: a.code, RequestOp: a.op, Message: []byte(a.text), Tail: hint.Append(nil)}
+			m := wire.Err{Code: a.Code, RequestOp: a.Op, Message: []byte(a.Text), Tail: hint.Append(nil)}
 			return m.Append(b)
 		}
 	}
-	return wire.AppendErr(b, a.code, a.op, a.text)
+	return wire.AppendErr(b, a.Code, a.Op, a.Text)
 }
 
 // appendPublished appends PUB's OK.
 func appendPublished(b []byte, a *answer, quorum bool) []byte {
-	m := wire.PubResult{Sequence: a.a, LeaderEpoch: a.b, CommitSeq: a.c, HasPartition: a.flags&flagWantPartition != 0, Partition: a.id}
+	m := wire.PubResult{Sequence: a.A, LeaderEpoch: a.B, CommitSeq: a.C, HasPartition: a.Flags&flagWantPartition != 0, Partition: a.ID}
 	if quorum {
 		m.Durability = wire.DurabilityQuorum
 	}
-	if a.flags&flagDeduplicated != 0 {
+	if a.Flags&flagDeduplicated != 0 {
 		m.ResultFlags = wire.ResultDeduplicated
 	}
 	return m.AppendOK(b)
@@ -163,11 +148,11 @@ func appendPublished(b []byte, a *answer, quorum bool) []byte {
 // appendCredit appends CREDIT's OK. The MSGs that were sent since the CREDIT
 // was executed are taken off the balance: the client has them before this
 // answer.
-func (c *conn) appendCredit(b []byte, a *answer) []byte {
-	r := wire.CreditResult{CreditEpoch: a.c}
-	if m := c.member(a.id); m != nil {
-		r.GrantedCount = uint16(a.a - min(a.a, m.sent.count))
-		r.GrantedBytes = uint32(a.b - min(a.b, m.sent.bytes))
+func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
+	r := wire.CreditResult{CreditEpoch: a.C}
+	if m := c.member(a.ID); m != nil {
+		r.GrantedCount = uint16(a.A - min(a.A, m.sent.count))
+		r.GrantedBytes = uint32(a.B - min(a.B, m.sent.bytes))
 		r.OutstandingCount = uint16(min(m.out.count, math.MaxUint16))
 		r.OutstandingBytes = uint32(min(m.out.bytes, math.MaxUint32))
 	}

@@ -76,7 +76,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 
 // onPublished is called with the outcome of a Publish.
 func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
-	s.conns.input.onOutcome(o)
+	s.conns.pool.OnOutcome(len(o.Value))
 	if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
 		s.topics.onWindowOutcome(o, res)
 	}
@@ -103,7 +103,7 @@ func (r request) answerPublished(res *machine.Result) {
 // has answered SUB.
 func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	if o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic { // see refuseUnknown
-		r.refuse(r.answer().code, r.answer().text)
+		r.refuse(r.answer().Code, r.answer().Text)
 		return
 	}
 	if res.Code != wire.CodeOK {
@@ -120,9 +120,9 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 			r.refuse(wire.CodeDLQPathOverflow, "")
 			return
 		}
-		a.kind = answerOK
+		a.Kind = answerOK
 	default:
-		a.kind = answerOK
+		a.Kind = answerOK
 	}
 	r.decided()
 }

@@ -30,7 +30,7 @@ func (r request) audit() {
 	r.c.conns.audits.proposed[r.ref()] = a
 }
 
-func (c *conn) auditWrongToken() {
+func (c *clientConn) auditWrongToken() {
 	as := &c.conns.audits
 	as.done = append(as.done, Audit{User: access.Nobody, From: c.remote, Action: "connect", Result: wire.CodeAuthFailed})
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -14,6 +15,9 @@ import (
 // machine's ledger.
 func check(w *world) error {
 	s := w.s
+	if err := s.conns.pool.CheckInvariants(); err != nil {
+		return err
+	}
 	for i := range s.conns.slots.used {
 		if err := checkConn(s.conns.slots.at(i)); err != nil {
 			return err
@@ -63,39 +67,23 @@ func check(w *world) error {
 	return nil
 }
 
-func checkConn(c *conn) error {
-	if c.state == connFree {
-		if c.held != nil || c.out != nil || c.ring.slots != nil || len(c.subs) > 0 || c.pulls != nil {
+func checkConn(c *clientConn) error {
+	if c.State() == conn.Free {
+		if len(c.subs) > 0 || c.pulls != nil {
 			return fmt.Errorf("a free connection holds something")
 		}
 		return nil
 	}
-	size := 0
-	for n := c.ring.head; n != c.ring.tail; n++ {
-		size += int(c.ring.at(n).size)
-	}
-	if size != c.unansweredBytes || c.ring.len() > wire.MaxUnansweredRequests+1 || size > wire.MaxUnansweredBytes+wire.MaxFrameLen+4 {
-		return fmt.Errorf("conn invariant 4: connection %d: %d requests of %d bytes unanswered, %d counted", c.id, c.ring.len(), size, c.unansweredBytes)
-	}
-	if c.ring.len() > 0 && c.ring.at(c.ring.head).kind != answerNone && c.state != connClosing {
-		return fmt.Errorf("ring invariant 2: connection %d: a decided request waits at the head", c.id)
-	}
-	if c.out != nil {
-		return fmt.Errorf("conn invariant 2: connection %d: output is left after the turn", c.id)
-	}
-	if c.hold == 0 && c.held != nil && c.state == connReady {
-		return fmt.Errorf("conn invariant 1: connection %d: %d bytes are held for no reason", c.id, len(c.held))
-	}
 	if c.pulls != nil {
 		for _, p := range c.pulls.list[:c.pulls.n] {
-			if a := c.ring.at(p.n); !c.ring.holds(p.n) || a.op != wire.OpPull || a.kind != answerNone {
-				return fmt.Errorf("connection %d: a PULL waits that has its answer, or is none", c.id)
+			if a := c.Answer(p.n); !c.Waits(p.n) && c.State() != conn.Closing || a.Op != wire.OpPull || a.Kind != conn.KindUndecided {
+				return fmt.Errorf("connection %d: a PULL waits that has its answer, or is none", c.ID())
 			}
 		}
 	}
 	for k, m := range c.subs {
 		if m.conn != c || k > 0 && c.subs[k-1].subID >= m.subID {
-			return fmt.Errorf("conn invariant 3: connection %d: subscription %d is another connection's, or out of order", c.id, m.subID)
+			return fmt.Errorf("clientConn invariant 1: connection %d: subscription %d is another connection's, or out of order", c.ID(), m.subID)
 		}
 	}
 	return nil
@@ -127,16 +115,16 @@ func checkMember(s *Sessions, m *member) error {
 				of.add(msg.size)
 			}
 		}
-		if of != gp.held {
-			return fmt.Errorf("member invariant 3: %v held of partition %d, %v counted", of, gp.part, gp.held)
+		if of != gp.unacked {
+			return fmt.Errorf("member invariant 3: %v held of partition %d, %v counted", of, gp.part, gp.unacked)
 		}
 		held.count, held.bytes = held.count+of.count, held.bytes+of.bytes
 		if of.count > 0 {
 			holding++
 		}
 	}
-	if out != m.out || held != m.held || holding != m.holding {
-		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted", out, held, holding, m.out, m.held, m.holding)
+	if out != m.out || held != m.unacked || holding != m.holding {
+		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted", out, held, holding, m.out, m.unacked, m.holding)
 	}
 	return nil
 }
@@ -151,7 +139,7 @@ func checkPartition(w *world, gp *groupPartition) error {
 	for _, i := range gp.leased.all(&ds.messages) {
 		msg := ds.messages.at(i)
 		if msg.links[inLeased].prev == inHeap { // not before its parent
-			last = ds.messages.at((*gp.leased.heap)[(int(msg.place)-1)/2]).at
+			last = ds.messages.at((*gp.leased.heap)[(int(msg.heapIndex)-1)/2]).at
 		}
 		if msg.state != msgLeased || msg.at < last {
 			return fmt.Errorf("doc.go, invariant 3: the leases are out of order")
@@ -175,7 +163,7 @@ func checkPartition(w *world, gp *groupPartition) error {
 	}
 	for k, i := range gp.due {
 		msg := ds.messages.at(i)
-		if int(msg.place) != k || k > 0 && dueBefore(msg, ds.messages.at(gp.due[(k-1)/2])) {
+		if int(msg.heapIndex) != k || k > 0 && dueBefore(msg, ds.messages.at(gp.due[(k-1)/2])) {
 			return fmt.Errorf("due heap invariant 1: at %d", k)
 		}
 		if msg.state == msgLeased || (msg.state == msgDead) != (msg.at == never) {

@@ -21,10 +21,10 @@ type Config struct {
 	TokenDigests [][32]byte
 	// Users, if set, take the place of TokenDigests. OnUsers replaces them.
 	Users *access.Users
-	// MaxConnections bounds the connections (places.go). Default 10 000.
+	// MaxConnections bounds the connections. Default 10 000.
 	MaxConnections int
 	// StrangersMin is how many connections before CONNECT there may be even if
-	// fewer places of MaxConnections are free. Default 64.
+	// less is left of MaxConnections. Default 64.
 	StrangersMin int
 	// StrangerBytes bounds the bytes that all connections before CONNECT hold
 	// together. A connection that needs more is closed with BACKPRESSURE.
@@ -32,13 +32,13 @@ type Config struct {
 	// garbage collector has not freed yet.
 	StrangerBytes int
 	// InputBytes bounds the large frames of all other connections together, and
-	// once more the rest of their input (input.go). Default 128 MiB.
+	// once more the rest of their input. Default 128 MiB.
 	InputBytes int
 	// OutputBytes is the unwritten output of all connections together from
-	// which on PULLs are sent little (output.go). Default 128 MiB.
+	// which on PULLs are sent little. Default 128 MiB.
 	OutputBytes int
 	// AnswerBytes bounds the unread answers and NOTICEs of all connections
-	// together (unread.go). Default 64 MiB.
+	// together. Default 64 MiB.
 	AnswerBytes int
 	// DeadLetterBytes is how many bytes of the dead letters of all groups are
 	// proposed and not applied before the next one waits. Each group makes its
@@ -76,35 +76,16 @@ type Config struct {
 
 // Fixed times (wire-protocol.md, broker.md).
 const (
-	authTimeout       = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond
-	authFailDelay     = clock.Duration(wire.AuthFailDelayMillis) * clock.Millisecond
-	keepaliveTimeout  = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond
-	halfFrameTimeout  = clock.Duration(wire.HalfFrameTimeoutMillis) * clock.Millisecond
-	slowOutputTimeout = 30 * clock.Second // until SLOW_CONSUMER
-	closeTimeout      = 2 * clock.Second  // from Close to Abort, when all is written; the network's own drain takes 1 s
-	memberTimeout     = 10 * clock.Second
-	revokeTimeout     = 10 * clock.Second
-	oversizedDelay    = 5 * clock.Second        // until MESSAGE_EXCEEDS_CREDIT, while other messages are served
-	shortDelay        = 100 * clock.Millisecond // the same with SHARE_CREDIT, for a message that fits the window but not the balance
-	gapMax            = 1 * clock.Second        // between turns; a longer gap counts as a pause of the node
-	retryPause        = 100 * clock.Millisecond
-	idleTrim          = 10 * clock.Second // until an idle connection frees its memory
-	publishBurst      = 1 * clock.Second  // of publish_rate_limit that may be used at once
+	memberTimeout  = 10 * clock.Second
+	revokeTimeout  = 10 * clock.Second
+	oversizedDelay = 5 * clock.Second        // until MESSAGE_EXCEEDS_CREDIT, while other messages are served
+	shortDelay     = 100 * clock.Millisecond // the same with SHARE_CREDIT, for a message that fits the window but not the balance
+	gapMax         = 1 * clock.Second        // between turns; a longer gap counts as a pause of the node
+	retryPause     = 100 * clock.Millisecond
 )
 
 // pullMessagesMax is how many messages one PULL is sent at most.
 const pullMessagesMax = 1024
-
-// Limits in bytes.
-const (
-	pullBytesMax        = 32 << 20 // MSG frames of one PULL (broker.md, "Credit")
-	pauseUnwrittenBytes = 1 << 20  // unwritten output at which reading pauses
-	pauseHeldBytes      = 64 << 10 // held input at which reading pauses
-	scarceOutputBytes   = 64 << 10 // output of a connection with MSGs, while OutputBytes is used up
-	keptBufferBytesMax  = 1 << 20  // larger output buffers are not kept
-	keptBytesMax        = 16 << 20 // output buffers that are kept, in all
-	noticeBytesMax      = 8 << 20  // unread NOTICEs: twice those of all partitions of all subscriptions
-)
 
 // Validate returns an error if a value is out of range.
 func (c *Config) Validate() error {

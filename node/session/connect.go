@@ -7,16 +7,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// authFailedText is the same for every cause (errors.md, 0006).
-const authFailedText = "this broker does not know the token: check the token"
-
 // connect executes CONNECT.
-func (s *Sessions) connect(c *conn, f wire.Frame) {
+func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 	r := c.push(f)
-	if c.state != connOpened {
+	if c.State() != conn.Opened {
 		s.pulls.endWait(c)
 		r.refuse(wire.CodeMalformedPayload, "this connection has already sent CONNECT")
 		return
@@ -26,39 +24,33 @@ func (s *Sessions) connect(c *conn, f wire.Frame) {
 		r.refuseMalformed(err)
 		return
 	}
+
 	login, ok := s.authenticate(m.Token)
-	if !ok { // onTimer refuses the request after the delay
+	if !ok {
 		c.auditWrongToken()
-		c.state = connFailing
-		c.dropInput()
-		c.closeAt = s.now.Add(authFailDelay)
-		c.checkBy(c.closeAt)
+		c.RefuseToken()
 		return
 	}
-	if !s.conns.users.hasPlace(login) {
-		s.stats.Refused++
-		r.turnAway(textUserConnections)
+	if !s.conns.users.mayConnect(login) {
+		c.TurnAway(textUserConnections)
 		return
 	}
-	if !s.conns.admit(c) {
-		r.turnAway(TextTooMany)
+	if !c.Admit() {
+		c.TurnAway(TextTooMany)
 		return
 	}
 	c.setUser(login)
-	c.state, c.wantAdmit = connReady, true
-	c.flushLater()
-	c.countStranger()
 	c.flags = m.ClientFlags
-	c.reader.SetMaxLen(wire.MaxFrameLen)
-	a := r.answer()
-	if c.asksFor(wire.FlagConnectServerInfo) && !s.conns.identified { // OnIdentity answers
-		a.flags |= flagBarrier
-		c.hold |= holdBarrier
+
+	// SERVER_INFO names the cluster. If that is not known yet, OnIdentity
+	// answers.
+	if c.asksFor(wire.FlagConnectServerInfo) && !s.conns.identified {
+		c.SetBarrier(r.n)
 		return
 	}
-	a.kind = answerConnect
+	r.answer().Kind = answerConnect
 	r.decided()
-	c.checkBy(c.nextTimeout())
+	c.Reschedule()
 }
 
 // accepts reports whether a token is right. It compares the token's digest with
@@ -81,18 +73,22 @@ func (s *Sessions) accepts(token []byte) bool {
 // for it waits until then.
 func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoch) {
 	s.beginTurn(now)
-	s.conns.identified, s.conns.cluster = true, cluster
+	s.conns.pool.SetTime(s.now)
+	s.conns.identified = true
+	s.conns.cluster = cluster
 	if !s.leader.leading && !s.cfg.Quorum {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 	}
+
 	for i := range s.conns.slots.used {
 		c := s.conns.slots.at(i)
-		if c.stranger || c.state != connReady && c.state != connEnding || c.ring.len() == 0 {
+		n, ok := c.Oldest()
+		if !ok || !c.Authenticated() || c.State() == conn.Closing {
 			continue
 		}
-		r := request{c, c.ring.head}
-		if a := r.answer(); a.op == wire.OpConnect { // everything else waits behind it
-			a.kind = answerConnect
+		r := request{c, n}
+		if a := r.answer(); a.Op == wire.OpConnect { // everything else waits behind it
+			a.Kind = answerConnect
 			r.decided()
 		}
 	}
@@ -104,10 +100,11 @@ const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings
 
 // appendConnected appends CONNECT's OK with the fields that the client asked
 // for.
-func (c *conn) appendConnected(b []byte) []byte {
+func (c *clientConn) appendConnected(b []byte) []byte {
 	cs := c.conns
 	m := wire.ConnectResult{HasInfo: c.asksFor(wire.FlagConnectServerInfo)}
-	if m.HasHint = m.HasInfo || c.asksFor(wire.FlagConnectLeaderHint); m.HasHint {
+	m.HasHint = m.HasInfo || c.asksFor(wire.FlagConnectLeaderHint)
+	if m.HasHint {
 		m.Hint = cs.leader.hint(cs.cfg.NodeID)
 	}
 	if m.HasInfo {

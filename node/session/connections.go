@@ -1,104 +1,85 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// connections holds all connections, and what EndTurn has to do for them.
+// connections holds all client connections. Their bytes, timeouts and limits
+// are the pool's.
+//
+// The end of a leader epoch, new users and the stop of the node change every
+// connection. A walk over several turns does that. A connection that acts
+// before the walk reaches it is updated first.
 //
 // Invariants:
 //
 //  1. byID has exactly the connections that are not free.
-//  2. A connection is in toFlush, toResume or toPull while its flag says so.
-//     One that closed since is still listed, without the flag.
-//  3. strangerBytes is the sum over the connections before CONNECT.
+//  2. A connection is in toPull while it has inPull. One that closed since is
+//     still listed, without the flag.
 type connections struct {
 	*env
-	places places
+	pool   *conn.Pool
 	users  users
 	audits audits
 
-	slots  slab[conn]
-	byID   map[net.ConnID]*conn
-	timers deadlines // by conn.index
-
-	toFlush  []*conn   // something is to be sent, closed or paused
-	toResume connQueue // frames that were held back may be read
-	toPull   connQueue // the waiting PULL may find something
-
-	turnedAway []net.ConnID // new connections while all places are taken
-	shutOut    []net.ConnID // new connections of a node that stops
-
-	strangerBytes int   // what connections before CONNECT hold (stranger.go)
-	input         input // what the others hold
-	queueBytes    int   // the sum of conn.queueBytes
-	servedBytes   int   // MSG frames of this turn
-	scarcePeak    int   // the longest output behind a MSG that was sent while scarce, for Bounds
-	unread        unread
-	buffers       buffers
+	slots  slab[clientConn]
+	byID   map[net.ConnID]*clientConn
+	toPull container.FIFO[*clientConn] // the waiting PULL may find something
 
 	epochs              uint32 // that have ended
-	updateAt, updateEnd uint32 // the slots that are left to update (everyconn.go)
+	updateAt, updateEnd uint32 // the slots that the walk has left to update
 
 	identified bool // OnIdentity was called
 	cluster    [16]byte
 }
 
-// open accepts a new connection or turns it away: with BACKPRESSURE while
-// clients that have authenticated take all places; without a word when the node
-// stops, for which there is no code that closes.
+// TextTooMany is the text of the BACKPRESSURE that a connection beyond the
+// limit gets.
+const TextTooMany = conn.TextTooMany
+
+// connLimits returns the part of the configuration that the pool enforces.
+func (c *Config) connLimits() conn.Limits {
+	return conn.Limits{
+		MaxConnections:       c.MaxConnections,
+		UnauthenticatedMin:   c.StrangersMin,
+		UnauthenticatedBytes: c.StrangerBytes,
+		InputBytes:           c.InputBytes,
+		OutputBytes:          c.OutputBytes,
+		AnswerBytes:          c.AnswerBytes,
+	}
+}
+
+// open adds a new connection, unless the pool turns it away.
 func (cs *connections) open(id net.ConnID, remote string) {
-	switch {
-	case cs.stopping:
-		cs.stats.Refused++
-		cs.shutOut = append(cs.shutOut, id)
-		return
-	case !cs.makeRoom():
-		cs.stats.Refused++
-		cs.countRefusal(wire.CodeBackpressure)
-		cs.turnedAway = append(cs.turnedAway, id)
+	if !cs.pool.Accepts(id) {
 		return
 	}
 	assert(cs.byID[id] == nil, "connections invariant 1: a connection is opened twice")
-	i, c := cs.slots.take()
-	assert(c.state == connFree, "connections invariant 1: a slot is used twice")
-	*c = conn{
-		conns: cs, index: i, gen: c.gen + 1, id: id, remote: remote, state: connOpened, stranger: true,
-		openedAt: cs.now, frameAt: cs.now, byteAt: cs.now,
-		leaderLost: cs.leader.lost, epochs: cs.epochs,
-		reader: wire.FrameReader{MaxLen: wire.MaxFrameLenBeforeConnect, FromClient: true},
-	}
-	if fault.On("stranger_stays_late") {
-		c.openedAt = c.openedAt.Add(3 * clock.Second)
-	}
+
+	slot, c := cs.slots.take()
+	assert(c.State() == conn.Free, "connections invariant 1: a slot is used twice")
+	*c = clientConn{conns: cs, gen: c.gen + 1, remote: remote, leaderLost: cs.leader.lost, epochs: cs.epochs}
 	cs.byID[id] = c
-	cs.places.strangers.push(c)
-	c.checkBy(cs.now.Add(authTimeout))
+	cs.pool.Open(&c.Conn, slot, id, c)
 }
 
 // remove forgets a connection that has ended.
-func (cs *connections) remove(c *conn) {
-	assert(cs.byID[c.id] == c, "connections invariant 1: a connection is removed twice")
-	delete(cs.byID, c.id)
-	cs.places.leave(c)
+func (cs *connections) remove(c *clientConn) {
+	assert(cs.byID[c.ID()] == c, "connections invariant 1: a connection is removed twice")
+	delete(cs.byID, c.ID())
 	c.setUser(nil)
-	c.dropInput()
-	c.dropUnread()
-	cs.queueBytes -= c.queueBytes
-	cs.strangerBytes -= c.strangerBytes
-	assert(cs.strangerBytes >= 0, "connections invariant 3")
-	cs.timers.remove(c.index)
-	cs.stats.Unanswered -= c.ring.len()
 	if c.pulls != nil {
 		cs.stats.WaitingPulls -= c.pulls.n
 	}
-	cs.buffers.put(c.out)
-	i, gen := c.index, c.gen
-	*c = conn{gen: gen}
-	cs.slots.release(i)
+
+	slot := c.Slot()
+	cs.pool.Remove(&c.Conn)
+	*c = clientConn{gen: c.gen} // ops in the log's queue may still name the slot
+	cs.slots.release(slot)
 }
 
 // waiting returns the request that ref names, if it is still undecided.
@@ -107,7 +88,7 @@ func (cs *connections) waiting(ref Ref) (request, bool) {
 		return request{}, false
 	}
 	c := cs.slots.at(ref.Slot)
-	if c.gen != ref.Gen || c.state == connFree || c.state == connClosing || !c.ring.holds(ref.Arg) || c.ring.at(ref.Arg).kind != answerNone {
+	if c.gen != ref.Gen || !c.Waits(ref.Arg) {
 		return request{}, false
 	}
 	return request{c, ref.Arg}, true
@@ -120,4 +101,33 @@ func (cs *connections) refusalText(code wire.Code) string {
 	}
 	info, _ := code.Info()
 	return info.Advice
+}
+
+// endEpoch is called when a leader epoch is over: no connection has a
+// subscription any more.
+func (cs *connections) endEpoch() {
+	cs.pool.ForgetProposed()
+	cs.epochs++
+	cs.updateAll()
+}
+
+// updateAll begins the walk anew.
+func (cs *connections) updateAll() {
+	cs.updateAt = 0
+	cs.updateEnd = cs.slots.used
+	cs.continueUpdates()
+}
+
+// updating reports whether the walk is under way.
+func (cs *connections) updating() bool { return cs.updateAt < cs.updateEnd }
+
+// continueUpdates updates as many connections as this turn may.
+func (cs *connections) continueUpdates() {
+	for ; cs.updating() && !cs.work.Full(work.Wakes); cs.updateAt++ {
+		cs.work.Step(work.Wakes, "news for a connection")
+		cs.work.Visit(1)
+		if c := cs.slots.at(cs.updateAt); c.State() != conn.Free {
+			c.update()
+		}
+	}
 }

@@ -40,12 +40,12 @@ func (m *member) balance() credit { return m.creditWindow.minus(m.taken) }
 // buffers of Choudhury and Hahne). One slow partition holds at most half of the
 // credit, two hold a third each.
 //
-// A partition of which nothing is held is always served. Up to a quarter of the
+// A partition without unacked messages is always served. Up to a quarter of the
 // credit is reserved for that, with one message for each such partition, and as
 // many bytes as the next of these messages needs if the balance was too small.
 func (gp *groupPartition) mayHold(value uint64) bool {
 	m := gp.owner
-	if !m.sharesCredit || gp.held.count == 0 || len(m.partitions) == 1 || fault.On("credit_not_shared") {
+	if !m.sharesCredit || gp.unacked.count == 0 || len(m.partitions) == 1 || fault.On("credit_not_shared") {
 		return true
 	}
 	if m.ordered && len(gp.due) > 0 {
@@ -53,14 +53,14 @@ func (gp *groupPartition) mayHold(value uint64) bool {
 	}
 	reserved := min(uint64(len(m.partitions)-m.holding), m.creditWindow.count/4)
 	left := m.balance().minus(credit{reserved, m.reserved})
-	return gp.held.count+1 < left.count && gp.held.bytes+value+value <= left.bytes
+	return gp.unacked.count+1 < left.count && gp.unacked.bytes+value+value <= left.bytes
 }
 
 // awaitsReturn reports whether first deliveries wait because of ORDERED: a
 // message is neither with the owner nor settled. They would take the credit
 // that it needs if it comes again.
 func (gp *groupPartition) awaitsReturn() bool {
-	return gp.owner != nil && gp.owner.ordered && uint64(gp.unsettled) > gp.held.count
+	return gp.owner != nil && gp.owner.ordered && uint64(gp.unsettled) > gp.unacked.count
 }
 
 // isShortFor reports whether the balance has been too small for the next
@@ -86,11 +86,11 @@ func (gp *groupPartition) hold(size uint32) {
 	if gp.givenBack {
 		return
 	}
-	if gp.held.count == 0 {
+	if gp.unacked.count == 0 {
 		gp.owner.holding++
 	}
-	gp.held.add(size)
-	gp.owner.held.add(size)
+	gp.unacked.add(size)
+	gp.owner.unacked.add(size)
 }
 
 // letGo counts a message that the owner holds no longer.
@@ -98,9 +98,9 @@ func (gp *groupPartition) letGo(size uint32) {
 	if gp.givenBack {
 		return
 	}
-	gp.held.subtract(size)
-	gp.owner.held.subtract(size)
-	if gp.held.count == 0 {
+	gp.unacked.subtract(size)
+	gp.owner.unacked.subtract(size)
+	if gp.unacked.count == 0 {
 		gp.owner.holding--
 	}
 }
@@ -168,7 +168,7 @@ func (m *member) afterCredit(cr *wire.Credit) (window, taken credit) {
 		if fault.On("set_gives_nothing_back") {
 			return by, m.taken
 		}
-		return by, m.held
+		return by, m.unacked
 	}
 	if fault.On("credit_leak") && by.count > 0 {
 		by.count--

@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -34,13 +35,13 @@ type deadLetters struct {
 	deliveries *deliveries
 
 	jobs      map[deadLetterKey]*deadLetterJob
-	lists     [jobIdle][]*deadLetterJob // by state
-	rejects   []deadLetter              // rejected messages that wait for their source records, or for room
-	jobsFirst bool                      // rejects have taken the last room
-	bytes     int                       // keys and values that are proposed and not applied
-	lastBytes int                       // of the one that was proposed last
-	reading   bool                      // a source record is being read; OnRecords follows
-	envelope  []byte                    // scratch
+	lists     [jobIdle]container.FIFO[*deadLetterJob] // by state
+	rejects   container.FIFO[deadLetter]              // rejected messages that wait for their source records, or for room
+	jobsFirst bool                                    // rejects have taken the last room
+	bytes     int                                     // keys and values that are proposed and not applied
+	lastBytes int                                     // of the one that was proposed last
+	reading   bool                                    // a source record is being read; OnRecords follows
+	envelope  []byte                                  // scratch
 
 	jobsDue    [jobIdle]int // the first jobs of each list, whose wait is over
 	rejectsDue int          // likewise
@@ -89,8 +90,8 @@ type deadLetter struct {
 // reset forgets all jobs: their leader epoch is over. It answers the NACKs that
 // wait.
 func (dl *deadLetters) reset() {
-	for k := range dl.rejects {
-		if r, ok := dl.conns.waiting(dl.rejects[k].ref); ok {
+	for _, d := range dl.rejects.All() {
+		if r, ok := dl.conns.waiting(d.ref); ok {
 			r.refuseEpochOver()
 		}
 	}
@@ -122,7 +123,7 @@ func (dl *deadLetters) check(group op.GroupID, part op.PartitionID) {
 func (dl *deadLetters) put(j *deadLetterJob, state jobState) {
 	j.state = state
 	if state != jobIdle {
-		dl.lists[state] = append(dl.lists[state], j)
+		dl.lists[state].Push(j)
 	}
 }
 
@@ -132,15 +133,8 @@ func (dl *deadLetters) ready(state jobState) {
 	for ; dl.jobsDue[state] > 0 && !dl.work.Full(work.Wakes); dl.jobsDue[state]-- {
 		dl.work.Step(work.Wakes, "dead letters that waited")
 		dl.work.Visit(1)
-		dl.put(dl.pop(state), jobReady)
+		dl.put(dl.lists[state].Pop(), jobReady)
 	}
-}
-
-// pop removes the first job of a list.
-func (dl *deadLetters) pop(state jobState) *deadLetterJob {
-	j := dl.lists[state][0]
-	dl.lists[state] = dl.lists[state][1:]
-	return j
 }
 
 // checkGroup begins the jobs of a group.
@@ -166,7 +160,7 @@ func (dl *deadLetters) scan() {
 }
 
 // resume ends the pauses: what was refused is proposed again.
-func (dl *deadLetters) resume() { dl.jobsDue[jobPaused] = len(dl.lists[jobPaused]) }
+func (dl *deadLetters) resume() { dl.jobsDue[jobPaused] = dl.lists[jobPaused].Len() }
 
 // full reports whether the next dead letter has to wait for an outcome.
 func (dl *deadLetters) full() bool {
@@ -178,14 +172,15 @@ func (dl *deadLetters) waits() bool { return dl.full() || dl.work.Full(work.Dead
 
 // hasWork reports whether something can go on at once.
 func (dl *deadLetters) hasWork() bool {
-	return dl.scanning || dl.jobsDue != [jobIdle]int{} || len(dl.lists[jobReady])+dl.rejectsDue > 0 && !dl.full()
+	return dl.scanning || dl.jobsDue != [jobIdle]int{} || dl.lists[jobReady].Len()+dl.rejectsDue > 0 && !dl.full()
 }
 
 // run proposes the dead letters that can be proposed now, as many as this turn
 // may.
 func (dl *deadLetters) run() {
 	if !dl.reading && !dl.full() {
-		dl.jobsDue[jobReading], dl.rejectsDue = len(dl.lists[jobReading]), len(dl.rejects)
+		dl.jobsDue[jobReading] = dl.lists[jobReading].Len()
+		dl.rejectsDue = dl.rejects.Len()
 	}
 	dl.scan()
 	dl.ready(jobPaused)
@@ -200,8 +195,8 @@ func (dl *deadLetters) run() {
 // runJobs runs the jobs that are ready.
 func (dl *deadLetters) runJobs() {
 	dl.jobsFirst = dl.jobsFirst && dl.waits()
-	for len(dl.lists[jobReady]) > 0 && !dl.waits() {
-		dl.runJob(dl.pop(jobReady))
+	for dl.lists[jobReady].Len() > 0 && !dl.waits() {
+		dl.runJob(dl.lists[jobReady].Pop())
 	}
 }
 
@@ -211,8 +206,7 @@ func (dl *deadLetters) runRejects() {
 	for ; dl.rejectsDue > 0 && !dl.waits(); dl.rejectsDue-- {
 		dl.work.Step(work.DeadLetters, "rejected message")
 		dl.work.Visit(1)
-		d := dl.rejects[0]
-		dl.rejects = dl.rejects[1:]
+		d := dl.rejects.Pop()
 		if r, ok := dl.conns.waiting(d.ref); ok {
 			dl.proposeReject(r, &d)
 		}
@@ -327,7 +321,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 	}
 	if waits {
 		d.text = append([]byte(nil), d.text...) // it was borrowed from the NACK
-		dl.rejects = append(dl.rejects, *d)
+		dl.rejects.Push(*d)
 		return
 	}
 	if code == wire.CodeOK {

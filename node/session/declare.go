@@ -104,7 +104,12 @@ func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
 		r.refuse(code, text)
 		return
 	}
-	e.proposal, r.answer().code, r.answer().text = op.Op{Kind: op.KindPurge}, code, text
+
+	// The answer keeps the refusal until the op is applied.
+	a := r.answer()
+	a.Code = code
+	a.Text = text
+	e.proposal = op.Op{Kind: op.KindPurge}
 	if code := e.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
 	}
@@ -113,7 +118,7 @@ func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
 // refuseUnknownID is refuseUnknown for an id. That of a deleted topic is never
 // used again, whoever leads.
 func (e *env) refuseUnknownID(r request, id op.TopicID) {
-	if id == 0 || e.view.Deleted((id-1)|1) {
+	if id == 0 || e.view.Deleted(id.Source()) {
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
 		return
 	}

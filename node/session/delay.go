@@ -3,7 +3,6 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -29,10 +28,7 @@ type deferrals struct {
 	earliest op.LogMillis // no message of theirs is due before
 }
 
-const (
-	textDelayVersion = "a delay needs format version 3: upgrade and start all nodes of the cluster"
-	textDelayedMax   = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
-)
+const textDelayedMax = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
 
 // dueTimes returns how much of MaxDelayed is used.
 func (e *env) dueTimes() int {
@@ -53,19 +49,6 @@ func (s *Sessions) ReserveKept(kept, freed int) (wire.Code, string) {
 	}
 	s.delays.proposed = max(0, s.delays.proposed+kept)
 	return wire.CodeOK, ""
-}
-
-// admitsDelay reports whether a PUB may have a delay, or else refuses it.
-func (ts *topics) admitsDelay(r request) bool {
-	switch {
-	case ts.view.Settings().Version < format.VersionOperable:
-		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
-	case ts.dueTimes() >= ts.cfg.MaxDelayed:
-		r.refuse(wire.CodeQuotaExceeded, textDelayedMax)
-	default:
-		return true
-	}
-	return false
 }
 
 // onOutcome is called with the outcome of an op that was to add n due times. It

@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -27,7 +28,7 @@ type deliveries struct {
 
 	messages slab[unsettled]
 	table    messageTable
-	leases   deadlines // by groupPartition.index, on the lease clock
+	leases   container.Deadlines // by groupPartition.index, on the lease clock
 
 	changeover changeover
 
@@ -80,7 +81,7 @@ func (ds *deliveries) lease(i uint32) {
 	gp.out.add(msg.size)
 	gp.owner.out.add(msg.size)
 	gp.hold(msg.size)
-	ds.leases.lower(gp.index, clock.Instant(msg.at))
+	ds.leases.Lower(gp.index, clock.Instant(msg.at))
 }
 
 // renewLease begins the lease of a leased message anew, with its length.
@@ -89,7 +90,7 @@ func (ds *deliveries) renewLease(i uint32) {
 	lease := gp.leased.remove(i, &ds.messages)
 	msg.at = int64(ds.leaseClock.now.Add(ds.leaseLength(lease)))
 	gp.leased.push(i, lease, &ds.messages)
-	ds.leases.lower(gp.index, clock.Instant(msg.at))
+	ds.leases.Lower(gp.index, clock.Instant(msg.at))
 }
 
 // markWorking marks a leased message as one that its member works on.
@@ -125,7 +126,7 @@ func (ds *deliveries) markSettling(i uint32) {
 	msg, gp := ds.at(i)
 	if msg.state == msgLeased && msg.flags&msgSettling == 0 {
 		gp.letGo(msg.size)
-		gp.owner.heldLess()
+		gp.owner.unackedLess()
 	}
 	msg.flags |= msgSettling
 }
@@ -149,7 +150,7 @@ func (ds *deliveries) expireNow(i uint32) {
 	lease := gp.leased.remove(i, &ds.messages)
 	msg.at = int64(ds.leaseClock.now)
 	gp.leased.push(i, lease, &ds.messages)
-	ds.leases.lower(gp.index, clock.Instant(msg.at))
+	ds.leases.Lower(gp.index, clock.Instant(msg.at))
 }
 
 // giveBack counts all that a partition's owner has as settled. It has confirmed
@@ -157,11 +158,11 @@ func (ds *deliveries) expireNow(i uint32) {
 // is taken from it later.
 func (ds *deliveries) giveBack(gp *groupPartition) {
 	m := gp.owner
-	if gp.held.count > 0 {
+	if gp.unacked.count > 0 {
 		m.holding--
 	}
-	m.held, gp.held, gp.givenBack = m.held.minus(gp.held), credit{}, true
-	m.heldLess()
+	m.unacked, gp.unacked, gp.givenBack = m.unacked.minus(gp.unacked), credit{}, true
+	m.unackedLess()
 }
 
 // detach removes a message from the list of its partition that its state put it
@@ -224,7 +225,7 @@ func (ds *deliveries) expireLeases() {
 		left = 1 << 30
 	}
 	for left > 0 {
-		p, ok := ds.leases.due(ds.leaseClock.now)
+		p, ok := ds.leases.Due(ds.leaseClock.now)
 		if !ok {
 			return
 		}
@@ -234,7 +235,7 @@ func (ds *deliveries) expireLeases() {
 		}
 		refused := !ds.expirePartition(gp, &left)
 		if i := gp.leased.first(&ds.messages); i != none {
-			ds.leases.lower(p, clock.Instant(ds.messages.at(i).at))
+			ds.leases.Lower(p, clock.Instant(ds.messages.at(i).at))
 		}
 		if refused {
 			ds.pausedUntil = ds.now.Add(retryPause)

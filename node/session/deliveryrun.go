@@ -54,7 +54,7 @@ func (ps *pulls) joinRun(gp *groupPartition, seq op.Sequence) bool {
 	v.taken = v.taken[:0]
 	v.run = deliveryRun{
 		first: seq, delivery: op.DeliveryID(op.MakeID(ps.ids.epoch, ps.ids.deliveries+1)),
-		output: len(v.m.conn.output()), sentSoFar: v.sent, taken: v.m.taken, sent: v.m.sent, deliveries: ps.ids.deliveries,
+		output: len(v.m.conn.Output()), sentSoFar: v.sent, taken: v.m.taken, sent: v.m.sent, deliveries: ps.ids.deliveries,
 	}
 	return true
 }
@@ -73,13 +73,10 @@ func (ps *pulls) send(gp *groupPartition, i uint32, rec *format.Record) {
 	if msg.attempts < 1<<16-1 {
 		msg.attempts++
 	}
-	before := len(c.out)
-	c.reserve(wire.MaxMsgOverhead + size)
-	c.out = ps.appendMsg(c.out, gp, msg, rec)
+	out := c.Reserve(wire.MaxMsgOverhead + size)
+	v.sent.frames += c.SendMessage(ps.appendMsg(out, gp, msg, rec))
 	v.sent.messages++
 	v.sent.bytes += size
-	v.sent.frames += len(c.out) - before
-	c.countServed(len(c.out) - before)
 	m.sent.add(msg.size)
 	m.taken.add(msg.size)
 	ps.deliveries.lease(i)
@@ -167,6 +164,6 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 		b.taken = m.taken
 	}
 	v.sent, m.taken, m.sent, ps.ids.deliveries = b.sentSoFar, b.taken, b.sent, b.deliveries
-	m.conn.out = m.conn.out[:b.output]
+	m.conn.Unsend(b.output)
 	v.taken, v.run = v.taken[:0], deliveryRun{}
 }

@@ -1,103 +1,60 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // receive reads bytes of a connection and executes the frames in them. data is
 // borrowed for the call.
-func (s *Sessions) receive(c *conn, data []byte) {
-	if len(data) == 0 || c.state > connReady || c.state == connFailing || c.hold&holdStop != 0 {
-		return // nothing is read behind the end
-	}
-	c.byteAt = s.now
-	if c.hold != 0 || len(c.held) > 0 {
-		c.held = append(c.held, data...)
-		if len(c.held) > pauseHeldBytes && !c.paused {
-			c.flushLater()
-		}
-		c.limitInput()
-		return
-	}
-	if c.stranger && !c.hasRoomFor(data) {
-		c.fail(wire.CodeBackpressure, wire.OpNone, textTooManyStrangers)
-		return
-	}
-	c.reader.Feed(data)
-	s.readFrames(c, work.Frames)
-	if rest := c.reader.Unread(); len(rest) > 0 && c.state == connReady {
-		c.held = append(c.held, rest...)
-	}
-	c.limitStranger()
-	c.limitInput()
-	if c.reader.Partial() > 0 { // the half-frame timeout may be the next one
-		c.checkBy(c.nextTimeout())
-	}
-}
-
-// readFrames executes frames in a stage of the turn, until there are no more,
-// or the rest has to wait.
-func (s *Sessions) readFrames(c *conn, stage work.Stage) {
-	for c.hold == 0 && (c.state == connReady || c.state == connOpened) {
-		if c.state == connReady && s.work.Full(stage) {
-			c.resumeLater()
-			return
-		}
-		f, ok, err := c.reader.Next()
-		if err != nil {
-			c.fail(wire.CodeOf(err), wire.OpNone, messageOf(err))
-			return
-		}
-		if !ok {
-			return
-		}
-		c.frameAt = s.now
-		if c.input.reserved > 0 {
-			c.releaseRoom()
-		}
-		if c.state == connReady {
-			s.work.Step(stage, f.Op.String())
-			s.work.Visit(1)
-		}
-		s.execute(c, f)
+func (s *Sessions) receive(c *clientConn, data []byte) {
+	if c.Receive(data) {
+		s.executeFrames(c, work.Frames)
+		c.EndReceive()
 	}
 }
 
 // resumeAll executes the frames of connections that were held back, as many as
 // this turn may.
 func (s *Sessions) resumeAll() {
-	for !s.conns.toResume.empty() && !s.work.Full(work.Held) {
-		c := s.conns.toResume.pop()
-		if c.hold&holdTurn == 0 {
-			continue // it has closed since
-		}
-		c.update()
-		c.hold &^= holdTurn
-		if c.hold != 0 || c.state != connReady {
+	for s.mayResume() {
+		slot, ok := s.conns.pool.NextToResume()
+		if !ok {
 			continue
 		}
-		c.frameAt, c.byteAt = s.now, s.now // the timeouts did not run meanwhile
-		held := c.held
-		c.held = nil
-		if len(held) > 0 {
-			c.reader.Feed(held)
-			s.readFrames(c, work.Held)
-			if rest := c.reader.Unread(); len(rest) > 0 && c.state == connReady {
-				c.held = rest
-			}
+		c := s.conns.slots.at(slot)
+		c.update()
+		if !c.Resume() {
+			continue
 		}
-		c.limitInput()
-		c.checkBy(c.nextTimeout())
-		c.flushLater()
+		if c.FeedPending() {
+			s.executeFrames(c, work.Held)
+		}
+		c.EndResume()
+	}
+}
+
+// mayResume reports whether this turn has frames to resume, and the budget.
+func (s *Sessions) mayResume() bool { return s.conns.pool.HasToResume() && !s.work.Full(work.Held) }
+
+// executeFrames executes frames in a stage of the turn, until there are no
+// more, or the rest has to wait.
+func (s *Sessions) executeFrames(c *clientConn, stage work.Stage) {
+	for {
+		f, ok := c.NextFrame(stage)
+		if !ok {
+			return
+		}
+		s.execute(c, f)
 	}
 }
 
 // execute executes one frame.
-func (s *Sessions) execute(c *conn, f wire.Frame) {
+func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	switch f.Op {
 	case wire.OpErr, wire.OpOK:
-		c.mayPing(f.Op) // read and ignored, but counted
+		c.MayPing(f.Op) // read and ignored, but counted
 		return
 	case wire.OpConnect:
 		s.connect(c, f)
@@ -107,18 +64,21 @@ func (s *Sessions) execute(c *conn, f wire.Frame) {
 		return
 	default:
 	}
-	if c.state != connReady {
-		c.fail(wire.CodeNotAuthenticated, f.Op, "send CONNECT first")
+	if c.State() != conn.Ready {
+		c.Fail(wire.CodeNotAuthenticated, f.Op, "send CONNECT first")
 		return
 	}
+
 	r := c.push(f)
 	if f.Op != wire.OpPull {
+		// Answers leave in order, so this one would wait behind the PULLs.
 		s.pulls.endWait(c)
 	}
 	if !s.leader.leading {
 		s.refuseNotLeading(r, f)
 		return
 	}
+
 	switch f.Op {
 	case wire.OpPub:
 		s.topics.publish(r, f.Payload)
@@ -144,8 +104,8 @@ func (s *Sessions) execute(c *conn, f wire.Frame) {
 }
 
 // ping executes PING.
-func (s *Sessions) ping(c *conn, f wire.Frame) {
-	if !c.mayPing(f.Op) {
+func (s *Sessions) ping(c *clientConn, f wire.Frame) {
+	if !c.MayPing(f.Op) {
 		return
 	}
 	r := c.push(f)

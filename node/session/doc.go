@@ -10,8 +10,8 @@
 // Sessions receives what happens, hands it to its parts, and collects what they
 // send. Each part is a struct with its own invariants:
 //
-//	connections  connections, their requests and their output; CONNECT and PING
-//	topics       DECLARE and PUB
+//	connections  each client's user, subscriptions and PULLs; CONNECT and PING
+//	topics       DECLARE and PUB; publish.go has all admission of a PUB
 //	groups       groups, their partitions and owners; NOTICE and CONTROL_ACK
 //	members      subscriptions, which are members of groups; SUB and HEARTBEAT
 //	deliveries   messages that were handed out and are not settled; ACK and NACK
@@ -21,24 +21,21 @@
 //	users        who is connected, with which rights (rights.go) and quotas
 //	env          what they share: the time of the turn, the leader, the node
 //
-// # The life of a connection
+// Below them, package internal/conn has the transport of a connection: framing,
+// the order of answers, backpressure, timeouts, and the limits before CONNECT.
 //
-// EventOpened takes a slot, or the connection is refused: because clients take
-// all places, or because the node stops. Until CONNECT succeeds it is a
-// stranger (stranger.go): at most one frame of 66 KiB is read, 256 PINGs are
-// answered, and AUTH_TIMEOUT runs. If it is the oldest one, it makes room for
-// another (places.go). A wrong token is answered after 100 ms. A CONNECT that
-// asks for SERVER_INFO is answered once it is known whose files this node has
-// (OnIdentity).
+// # The life of a request
+//
+// A connection begins with CONNECT. A wrong token is answered after 100 ms. A
+// CONNECT that asks for SERVER_INFO is answered once it is known whose files
+// this node has (OnIdentity).
 //
 // From then on each frame is a request. If the applied state decides it for
 // good it is answered at once. Otherwise it is proposed as an op, with a Ref
-// that names the connection and the request. A request has a place in the
-// connection's ring from when it is read until its answer is written. Answers
-// are written in the order of the requests, whatever the order of the outcomes.
-// DECLARE, SUB and LEAVE hold back the frames behind them until their outcome,
-// so that these frames see it. All that a turn writes to a connection leaves as
-// one Send. An ERR whose code closes the connection does so once it is written.
+// that names the connection and the request. Answers are written in the order
+// of the requests, whatever the order of the outcomes. DECLARE, SUB and LEAVE
+// hold back the frames behind them until their outcome, so that these frames
+// see it.
 //
 // # The life of a subscription
 //
@@ -88,13 +85,11 @@
 //  7. Leases and member timers run on a clock that stands still while changes
 //     are refused, while the node stops, and over gaps between turns
 //     (leaseclock.go).
-//  8. Frames of a connection are read only while it has fewer than 1024
-//     requests and 32 MiB unanswered, and little unwritten output. Reading
-//     stops between two frames, or in a large frame that waits for room.
-//  9. All memory that a client can make grow has a bound: ring, held bytes,
-//     output, subscriptions, unsettled messages, PULLs. What strangers hold has
-//     one bound for all of them together. So have the input of the others
-//     (input.go) and dead letters under way. Bounds checks this.
+//  8. Frames of a connection are read only while it has few unanswered requests
+//     and little unwritten output (internal/conn).
+//  9. All memory that a client can make grow has a bound: input, output,
+//     subscriptions, unsettled messages, PULLs, dead letters under way. Bounds
+//     checks this.
 //
 // # What it does not do
 //

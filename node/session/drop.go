@@ -35,6 +35,6 @@ func (ds *deliveries) onEndRefused(i uint32, flags uint8) {
 		return
 	}
 	ds.remove(i)
-	gp.owner.heldLess()
+	gp.owner.unackedLess()
 	gp.wakePull()
 }

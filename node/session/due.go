@@ -69,20 +69,20 @@ func (c *dueCounter) add(gp *groupPartition, seq op.Sequence) bool {
 	return c.messages >= c.messagesEnough || c.bytes >= c.bytesEnough || c.seen >= countMax
 }
 
-// countDue counts the redeliveries of a partition that are due, from a place in
-// its heap on. What is below a message that is not due is not due either.
-func (c *dueCounter) countDue(gp *groupPartition, place int) bool {
-	if place >= len(gp.due) {
+// countDue counts the redeliveries of a partition that are due, from an index
+// in its heap on. What is below a message that is not due is not due either.
+func (c *dueCounter) countDue(gp *groupPartition, heapIndex int) bool {
+	if heapIndex >= len(gp.due) {
 		return false
 	}
-	v, msg := &c.ps.serving, c.ps.deliveries.messages.at(gp.due[place])
+	v, msg := &c.ps.serving, c.ps.deliveries.messages.at(gp.due[heapIndex])
 	if msg.at > int64(v.logNow) {
 		if msg.at != never {
 			v.retryAt = min(v.retryAt, c.ps.instantOf(op.LogMillis(msg.at)))
 		}
 		return false
 	}
-	return c.add(gp, msg.seq) || c.countDue(gp, 2*place+1) || c.countDue(gp, 2*place+2)
+	return c.add(gp, msg.seq) || c.countDue(gp, 2*heapIndex+1) || c.countDue(gp, 2*heapIndex+2)
 }
 
 // countNew counts the messages of a partition that were never delivered, up to

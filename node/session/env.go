@@ -77,14 +77,6 @@ func (e *env) readOnlyText() string {
 	return "the broker is starting: try again in a moment"
 }
 
-// countRefusal counts an ERR by its code.
-func (e *env) countRefusal(code wire.Code) {
-	if e.stats.Rejected == nil {
-		e.stats.Rejected = map[wire.Code]uint64{}
-	}
-	e.stats.Rejected[code]++
-}
-
 // assert panics when an invariant is broken; what names it.
 func assert(ok bool, what string) {
 	if !ok {

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -23,18 +24,19 @@ type groups struct {
 	byID       []*group // by group id
 	partitions slab[groupPartition]
 
-	revokes deadlines    // when they end without the owner: by groupPartition.index, on the lease clock
-	held    []op.GroupID // groups whose first assignment of the epoch waits
-	isHeld  map[op.GroupID]bool
-	heldAt  clock.Instant // when the first of them may be due
-	rush    rush
+	revokes container.Deadlines // when they end without the owner: by groupPartition.index, on the lease clock
+
+	assignDelayed   container.FIFO[op.GroupID] // groups whose first assignment of the epoch waits
+	isAssignDelayed map[op.GroupID]bool
+	assignAt        clock.Instant // when the first of them may be due
+	rush            rush
 }
 
 // group is a consumer group with members here.
 type group struct {
 	id         op.GroupID
 	topic      op.TopicID
-	prev, next *group // among the groups that read the same topic
+	inTopic    container.Link[group] // among the groups that read the same topic
 	members    []*member
 	partitions []*groupPartition // by partition id
 	membership uint32            // membership epoch
@@ -47,7 +49,7 @@ type group struct {
 // reset forgets all groups: their leader epoch is over.
 func (gs *groups) reset() {
 	gs.topics.forgetReaders()
-	*gs = groups{env: gs.env, topics: gs.topics, deliveries: gs.deliveries, deadLetters: gs.deadLetters, heldAt: clock.Never}
+	*gs = groups{env: gs.env, topics: gs.topics, deliveries: gs.deliveries, deadLetters: gs.deadLetters, assignAt: clock.Never}
 }
 
 // find returns a group that has members here, or nil.
@@ -133,7 +135,7 @@ func (gs *groups) syncEpochs(id op.GroupID) *group {
 	}
 	g.membership, g.assignment = v.MembershipEpoch, v.AssignmentEpoch
 	if v.HoldUntil != 0 {
-		gs.holdAssignment(id, v.HoldUntil)
+		gs.delayAssignment(id, v.HoldUntil)
 	}
 	return g
 }

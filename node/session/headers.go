@@ -16,7 +16,7 @@ func (e *env) takesHeaders() bool { return e.view.Settings().Version >= format.V
 
 // headersFor returns the headers that the MSG of a record has on a connection.
 // They are valid until the next call.
-func (ps *pulls) headersFor(c *conn, rec *format.Record) wire.Headers {
+func (ps *pulls) headersFor(c *clientConn, rec *format.Record) wire.Headers {
 	switch {
 	case !c.asksFor(wire.FlagConnectHeaders):
 		return nil
@@ -66,7 +66,7 @@ func (ps *pulls) appendOrigin(h []byte, rec *format.Record) []byte {
 }
 
 // creditSize returns the bytes of credit that a record takes on a connection.
-func (ps *pulls) creditSize(c *conn, rec *format.Record) int {
+func (ps *pulls) creditSize(c *clientConn, rec *format.Record) int {
 	if len(rec.Headers)+len(rec.Envelope) == 0 || fault.On("headers_take_no_credit") {
 		return len(rec.Value)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -73,7 +74,7 @@ func TestLargeFramesTakeTurns(t *testing.T) {
 		w.endTurn()
 		wantOK(t, peers[k])
 	}
-	if in := w.s.conns.input; in.reserved+in.proposed+in.loose != 0 {
+	if in := w.s.conns.pool.Stats(); in.InputBytes != 0 {
 		t.Fatalf("%+v is left", in)
 	}
 }
@@ -81,16 +82,16 @@ func TestLargeFramesTakeTurns(t *testing.T) {
 // Goal: a large frame that trickles loses its room, but only while another one
 // waits. Unread output does not protect it.
 func TestLargeFramesKeepPace(t *testing.T) {
-	for _, unread := range []int{0, 2 * pauseUnwrittenBytes} {
+	for _, unread := range []int{0, 2 * conn.PauseUnwrittenBytes} {
 		w, peers, pub := crowd(t, 4)
 		w.send(peers[0], pub[:100])
 		w.send(peers[1], pub[:100])
-		w.pass(2*paceTimeout + clock.Second)
+		w.pass(2*conn.PaceTimeout + clock.Second)
 		w.send(peers[2], pub[:100])
 		w.send(peers[3], pub[:100])
 		wantStates(t, w, peers, "rrpp")
 		w.event(net.Event{Kind: net.EventProgress, Conn: 2, Queued: unread})
-		w.send(peers[0], pub[100:][:paceBytes/2])
+		w.send(peers[0], pub[100:][:conn.PaceBytes/2])
 		w.send(peers[1], pub[100:101])
 		w.pass(clock.Second)
 		wantStates(t, w, peers, "rcrp")
@@ -106,7 +107,7 @@ func TestLargeFramesKeepPace(t *testing.T) {
 // connection with the most is closed, not the one that came last.
 func TestLooseInput(t *testing.T) {
 	w, peers, _ := crowd(t, 12)
-	w.event(net.Event{Kind: net.EventProgress, Conn: 1, Queued: 2 * pauseUnwrittenBytes})
+	w.event(net.Event{Kind: net.EventProgress, Conn: 1, Queued: 2 * conn.PauseUnwrittenBytes})
 	w.send(peers[0], make([]byte, 500_000))
 	small := (&wire.Pub{TopicID: 1, Value: make([]byte, 200_000)}).Append(nil)
 	for _, p := range peers[1:11] {
@@ -123,8 +124,8 @@ func TestStrangerIgnoredFrames(t *testing.T) {
 		w, peers, _ := crowd(t, 1)
 		peers = append(peers, w.open(2))
 		frame := []byte{0, 0, 0, 1, byte(o)}
-		w.send(peers[0], bytes.Repeat(frame, 2*strangerPingsMax))
-		w.send(peers[1], bytes.Repeat(frame, strangerPingsMax))
+		w.send(peers[0], bytes.Repeat(frame, 2*conn.UnauthenticatedPingsMax))
+		w.send(peers[1], bytes.Repeat(frame, conn.UnauthenticatedPingsMax))
 		wantStates(t, w, peers, "rr")
 		w.send(peers[1], frame)
 		wantStates(t, w, peers, "rc")

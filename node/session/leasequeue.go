@@ -6,7 +6,7 @@ package session
 // end earlier: the heap takes those.
 //
 // A message keeps the length of its lease in the fields that it does not need
-// for its place: in the list in place, in the heap in links[inLeased].
+// for its position: in the list in heapIndex, in the heap in links[inLeased].
 type leaseQueue struct {
 	list messageList
 	heap *dueHeap // nil while it would be empty
@@ -19,7 +19,7 @@ const inHeap = none - 1
 func (q *leaseQueue) push(i uint32, lease leaseMillis, in *slab[unsettled]) {
 	msg := in.at(i)
 	if q.list.tail == none || in.at(q.list.tail).at <= msg.at {
-		msg.place = uint32(lease)
+		msg.heapIndex = uint32(lease)
 		q.list.pushBack(i, in, inLeased)
 		return
 	}
@@ -35,7 +35,7 @@ func (q *leaseQueue) remove(i uint32, in *slab[unsettled]) leaseMillis {
 	msg := in.at(i)
 	if msg.links[inLeased].prev != inHeap {
 		q.list.remove(i, in, inLeased)
-		return leaseMillis(msg.place)
+		return leaseMillis(msg.heapIndex)
 	}
 	if q.heap.remove(i, in); len(*q.heap) == 0 {
 		q.heap = nil

@@ -27,8 +27,7 @@ func (ms *members) leave(r request, m *member) {
 		return
 	}
 	ms.proposal = op.Op{Kind: op.KindLeave, Group: m.group.id, Member: m.id, Cause: op.CauseLeave}
-	r.proposeBarrier()
-	m.leaving = r.c.ring.holds(r.n) && r.answer().kind == answerNone
+	m.leaving = r.proposeBarrier()
 }
 
 // abandon gives up a member whose connection has ended.
@@ -40,7 +39,7 @@ func (ms *members) abandon(m *member) {
 	case ms.stopping && !fault.On("stop_charges") || m.leaving || fault.On("vanished_member_kept"):
 		m.leaving = true // a stop charges nobody: the next epoch drops the members (broker.md)
 	case ms.work.Full(work.Timers):
-		ms.timeouts.lower(m.index, ms.leaseClock.now) // expire goes on with it
+		ms.timeouts.Lower(m.index, ms.leaseClock.now) // expire goes on with it
 	default:
 		ms.work.Step(work.Timers, "member without a connection")
 		ms.work.Visit(1)
@@ -66,7 +65,7 @@ func (ms *members) proposeLeave(l pendingLeave, suspects []byte) {
 }
 
 func (ms *members) leaveLater(l pendingLeave) {
-	ms.pendingLeaves = append(ms.pendingLeaves, l)
+	ms.pendingLeaves.Push(l)
 	ms.retryWithin(retryPause)
 }
 
@@ -75,9 +74,7 @@ func (ms *members) retryLeaves() {
 	for ; ms.leavesDue > 0 && !ms.work.Full(work.Timers); ms.leavesDue-- {
 		ms.work.Step(work.Timers, "leave that was refused")
 		ms.work.Visit(1)
-		l := ms.pendingLeaves[0]
-		ms.pendingLeaves = ms.pendingLeaves[1:]
-		ms.proposeLeave(l, nil)
+		ms.proposeLeave(ms.pendingLeaves.Pop(), nil)
 	}
 }
 
@@ -86,7 +83,7 @@ func (ms *members) retryLeaves() {
 func (ms *members) expire() {
 	now := ms.leaseClock.now
 	for !ms.work.Full(work.Timers) {
-		i, ok := ms.timeouts.due(now)
+		i, ok := ms.timeouts.Due(now)
 		if !ok {
 			return
 		}
@@ -108,7 +105,7 @@ func (ms *members) expire() {
 			at = at.Add(3 * clock.Second)
 		}
 		if at > now {
-			ms.timeouts.lower(i, at)
+			ms.timeouts.Lower(i, at)
 			continue
 		}
 		ms.stats.Silenced++
@@ -150,7 +147,7 @@ func (ms *members) remove(m *member) {
 
 // detach removes a member from its group, with its partitions.
 func (ms *members) detach(m *member) {
-	ms.timeouts.remove(m.index)
+	ms.timeouts.Remove(m.index)
 	for len(m.partitions) > 0 {
 		ms.groups.endOwnership(m.partitions[len(m.partitions)-1])
 	}
@@ -170,7 +167,7 @@ func (ms *members) detach(m *member) {
 // onTopicDeleted is called when a topic and its twin are deleted. The members
 // of their groups stay, without a group.
 func (ms *members) onTopicDeleted(id op.TopicID) {
-	for _, t := range [2]op.TopicID{id, id + 1} {
+	for _, t := range [2]op.TopicID{id, id.Twin()} {
 		for g := ms.topics.groupsOf(t); g != nil; g = ms.topics.groupsOf(t) {
 			ms.loseGroup(g)
 		}

@@ -46,11 +46,11 @@ func TestWaitingListsBound(t *testing.T) {
 	k := newConsumer(t, 1, 1)
 	s, before := k.s, 2*n
 	for range n {
-		s.deadLetters.rejects = append(s.deadLetters.rejects, deadLetter{})
+		s.deadLetters.rejects.Push(deadLetter{})
 		s.members.leaveLater(pendingLeave{9, 9, op.CauseLeave})
 	}
 	k.check = func(*world) {
-		left := len(s.deadLetters.rejects) + len(s.members.pendingLeaves)
+		left := s.deadLetters.rejects.Len() + s.members.pendingLeaves.Len()
 		if before-left > s.work.Budget(work.DeadLetters)+s.work.Budget(work.Timers) {
 			t.Fatalf("a turn took %d", before-left)
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -22,8 +23,8 @@ type members struct {
 	deadLetters *deadLetters
 
 	slots         slab[member]
-	timeouts      deadlines // by member.index, on the lease clock
-	pendingLeaves []pendingLeave
+	timeouts      container.Deadlines // by member.index, on the lease clock
+	pendingLeaves container.FIFO[pendingLeave]
 	leavesDue     int    // the first ones, whose pause is over
 	suspects      []byte // scratch of appendSuspects
 }
@@ -47,15 +48,16 @@ func (ms *members) reset() {
 //
 //  1. partitions are exactly those whose owner it is, in rising order.
 //  2. The balance is max(0, creditWindow - taken), for messages and for bytes.
-//  3. out counts the leased messages of its partitions. held counts those of
+//  3. out counts the leased messages of its partitions. unacked counts those of
 //     them whose ACK or NACK is not in the log's queue: it is the sum of
-//     groupPartition.held. holding counts the partitions where that is not 0.
+//     groupPartition.unacked. holding counts the partitions where that is not
+//     0.
 //  4. conn is nil or has the member in subs.
 type member struct {
 	index uint32      // in members.slots
 	id    op.MemberID // of the cluster
 	subID uint16      // on its connection
-	conn  *conn       // nil: the connection has ended
+	conn  *clientConn // nil: the connection has ended
 	group *group      // nil: its topic was deleted
 
 	mayNotify bool // SUB's OK is written
@@ -84,7 +86,7 @@ type member struct {
 	creditWindow credit // of the last CREDIT that set it, or of SUB
 	taken        credit // sent and not given back by CREDIT
 	out          credit
-	held         credit
+	unacked      credit
 	holding      int
 	sent         credit // ever
 	creditEpoch  uint64
@@ -158,9 +160,9 @@ func (m *member) wastesRoom() bool {
 	return cap(m.partitions) > max(partitionsKeepMax, 4*len(m.partitions))
 }
 
-// heldLess wakes the PULL that waits for the member if a partition may have
-// been held back by what the member held of it.
-func (m *member) heldLess() {
+// unackedLess wakes the PULL that waits for the member if a partition may have
+// been held back by its unacked messages.
+func (m *member) unackedLess() {
 	if m.sharesCredit {
 		m.wakePull()
 	}

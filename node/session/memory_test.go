@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -57,7 +58,7 @@ func TestIdleConnections(t *testing.T) {
 		q.turn()
 	}
 	each := (heap() - before) / n
-	t.Logf("%d bytes a connection, %d of them the slot", each, unsafe.Sizeof(conn{}))
+	t.Logf("%d bytes a connection, %d of them the slot", each, unsafe.Sizeof(clientConn{}))
 	if each > 1024 || w.s.Stats().Connections != n {
 		t.Fatalf("%d bytes a connection", each)
 	}
@@ -177,8 +178,9 @@ func TestOutputTogether(t *testing.T) {
 		k := newConsumer(t, c.size, 5)
 		for id := net.ConnID(2); id < 6; id++ {
 			k.connected(t, id)
-			k.s.conns.byID[id].countServed(0) // its output is messages
-			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: pullBytesMax})
+			other := k.s.conns.byID[id]
+			other.SendMessage(other.Reserve(0)) // its output is messages
+			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: conn.PullBytesMax})
 			k.event(net.Event{Kind: net.EventProgress, Conn: id, Queued: 1})
 		}
 		k.send(k.p, k.c.pullFrame(1, command{values: map[string]string{"bytes": "1000000", "wait": "5000"}}))

@@ -25,7 +25,7 @@ func (gp *groupPartition) notify(kind wire.NoticeKind) {
 	c := m.conn
 	c.lastNoticeID++
 	gp.notices[kind] = sentNotice{c.lastNoticeID, g.membership, g.assignment}
-	c.sendNotice(&wire.Notice{
+	c.SendNotice(&wire.Notice{
 		NoticeID: c.lastNoticeID, Kind: kind, GroupID: uint16(g.id),
 		MembershipEpoch: g.membership, AssignmentEpoch: g.assignment, OwnershipEpoch: uint64(gp.epoch),
 		TopicID: uint16(g.topic), Partition: uint16(gp.part), MemberID: uint64(m.id),
@@ -67,7 +67,7 @@ func (gs *groups) controlAck(r request, payload []byte) {
 
 // noticedPartition returns the partition of the NOTICE that a CONTROL_ACK of
 // this connection answers, or nil.
-func (c *conn) noticedPartition(m *wire.ControlAck) *groupPartition {
+func (c *clientConn) noticedPartition(m *wire.ControlAck) *groupPartition {
 	if m.NoticeID == 0 || m.NoticeID > c.lastNoticeID {
 		return nil
 	}

@@ -44,7 +44,7 @@ type groupPartition struct {
 
 	nextFirst op.Sequence // the next first delivery, unless a deferred message is due
 	out       credit      // leased messages
-	held      credit      // by the owner: leased, and no ACK or NACK is in the log's queue
+	unacked   credit      // by the owner: leased, and no ACK or NACK is in the log's queue
 	leased    leaseQueue  // by the end of their leases
 	sent      sentLists   // the same messages, by when they were sent
 	due       dueHeap
@@ -106,19 +106,19 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 		if gp.revoking && fault.On("credit_lost_on_revoke") {
 			m.creditWindow.count -= min(m.creditWindow.count, m.out.count)
 		}
-		m.out, m.held = m.out.minus(gp.out), m.held.minus(gp.held)
-		if gp.held.count > 0 {
+		m.out, m.unacked = m.out.minus(gp.out), m.unacked.minus(gp.unacked)
+		if gp.unacked.count > 0 {
 			m.holding--
 		}
 		m.removePartition(gp)
-		m.heldLess()
+		m.unackedLess()
 	}
 	ds, g, part := gs.deliveries, gp.group, gp.part
 	gp.owner, gp.loading = nil, false
-	gs.revokes.remove(gp.index)
+	gs.revokes.Remove(gp.index)
 	ds.removeAll(gp)
 	if gp.unsettled > 0 {
-		ds.leases.remove(gp.index)
+		ds.leases.Remove(gp.index)
 		ds.changeover.ended = append(ds.changeover.ended, gp)
 		gp.group = nil
 		return gs.take(g, part)
@@ -143,7 +143,7 @@ func (gp *groupPartition) reset(index uint32, g *group, part op.PartitionID) {
 
 // release frees the slot of a partition that no group has any more.
 func (gs *groups) release(gp *groupPartition) {
-	gs.deliveries.leases.remove(gp.index)
+	gs.deliveries.leases.Remove(gp.index)
 	if cap(gp.due) > dueKeepMax {
 		gp.due = nil
 	}

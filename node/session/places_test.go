@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -27,7 +28,7 @@ func (i *intruder) open(n int) {
 		case 1:
 			i.w.send(p, wrong[:len(wrong)-1])
 		case 2:
-			i.w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), strangerPingsMax))
+			i.w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), conn.UnauthenticatedPingsMax))
 		case 3:
 			i.w.send(p, wrong)
 		}
@@ -81,7 +82,7 @@ func TestStrangersStayShort(t *testing.T) {
 	w.lead()
 	w.slowClose = true
 	p := w.open(1)
-	w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), strangerPingsMax))
+	w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), conn.UnauthenticatedPingsMax))
 	w.endTurn()
 	queued := p.sent
 	for range 12 {

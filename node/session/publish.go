@@ -3,9 +3,23 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file has every reason for which the leader refuses a PUB before its op
+// is proposed, in the order in which a client meets them.
+
+// publishBurst is how much of a limit on the rate of PUBs may be used at once.
+const publishBurst = 1 * clock.Second
+
+const (
+	textUserRate     = "this user exceeds its publishes_per_second or bytes_per_second: back off"
+	textOverShare    = "too many producers of this user are active: its share of the memory for deduplication windows is used up; reuse producer ids"
+	textDelayVersion = "a delay needs format version 3: upgrade and start all nodes of the cluster"
 )
 
 // publish executes PUB. What the applied state decides for good is answered at
@@ -20,92 +34,62 @@ func (ts *topics) publish(r request, payload []byte) {
 		r.refuse(code, "producer_id, producer_seq, partition and key contradict each other: fix the client")
 		return
 	}
+
+	part, ok := ts.destination(r, &m)
+	if !ok {
+		return
+	}
+	a := r.answer()
+	a.ID = uint16(part)
+	if m.Flags&wire.FlagPubWantPartition != 0 {
+		a.Flags |= flagWantPartition
+	}
+
+	// A repeat is answered before any limit applies. Its message is stored, and
+	// a refusal would say that it is not.
+	if fault.On("repeat_must_fit") && !admitsSize(r, &m, ts.view.TopicOverrides(op.TopicID(m.TopicID))) {
+		return
+	}
+	if m.ProducerID != 0 && ts.answerRepeat(r, &m, part) {
+		return
+	}
+
+	if ts.admit(r, &m) {
+		ts.proposePublish(r, &m, part)
+	}
+}
+
+// destination returns the partition that a PUB goes to. If there is none, or
+// the user may not publish there, it refuses the PUB and returns false.
+func (ts *topics) destination(r request, m *wire.Pub) (op.PartitionID, bool) {
 	id := op.TopicID(m.TopicID)
 	t, ok := ts.view.Topic(id)
 	if !ok {
 		ts.refuseUnknownID(r, id)
-		return
+		return 0, false
 	}
-	if r.c.user != nil && !r.permitPublish(id) {
-		return
+
+	// Topic ids never repeat, so the last permission can be kept.
+	if u := r.c.user; u != nil && u.publishesTo != id {
+		if !r.permit(access.Publish, id, textNoPublish) {
+			return 0, false
+		}
+		u.publishesTo = id
 	}
-	if t.IsTwin {
+	if id.IsTwin() {
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no PUB: publish to its source topic")
-		return
+		return 0, false
 	}
+
 	part := m.Partition
 	if part == wire.PartitionAny {
-		part = ts.choosePartition(&m, t.Partitions)
+		part = ts.choosePartition(m, t.Partitions)
 	}
 	if part >= t.Partitions {
 		r.refuse(wire.CodeUnknownPartition, "partition must be below the topic's partition_count: fix the client")
-		return
+		return 0, false
 	}
-	a := r.answer()
-	a.id = part
-	if m.Flags&wire.FlagPubWantPartition != 0 {
-		a.flags |= flagWantPartition
-	}
-	if fault.On("repeat_must_fit") && !admitsSize(r, &m, ts.view.TopicOverrides(id)) {
-		return
-	}
-	if m.ProducerID != 0 && ts.answerRepeat(r, &m, op.PartitionID(part)) {
-		return
-	}
-	if u := r.c.user; u != nil && !u.account.hasRoom(ts.now) {
-		r.refuse(wire.CodeRateLimited, textUserRate)
-		return
-	}
-	if !ts.admitsProducer(r, &m) {
-		return
-	}
-	if m.DelayMillis > 0 && !ts.admitsDelay(r) || !ts.admit(r, &m) {
-		return
-	}
-	ts.proposePublish(r, &m, op.PartitionID(part))
-}
-
-// proposePublish proposes the op of a PUB.
-func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
-	if len(m.Headers) > 0 && !ts.takesHeaders() {
-		r.refuse(wire.CodeMetadataReadOnly, textHeadersTooNew)
-		return
-	}
-	o := &ts.proposal
-	*o = op.Op{
-		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part,
-		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
-	}
-	if len(m.Key) > 0 {
-		o.Flags |= op.FlagKey
-	}
-	if m.DelayMillis > 0 {
-		o.Flags, o.DelayMillis = o.Flags|op.FlagDelay, m.DelayMillis
-	}
-	if ts.cfg.Quorum {
-		o.Flags |= op.FlagQuorum
-	}
-	if id := ts.shareOf(r, m); id != 0 && m.ProducerSeq == 1 { // it makes a window
-		o.Flags |= op.FlagUser
-		o.User = id
-	}
-	switch code := ts.propose(r.ref()); code {
-	case wire.CodeOK:
-		r.c.conns.input.onProposed(o)
-		if u := r.c.user; u != nil {
-			u.account.charge(ts.now, r.answer().size)
-		}
-		if m.DelayMillis > 0 {
-			ts.delays.proposed++
-		}
-		if o.User != 0 {
-			ts.shares.proposed++
-		}
-	case wire.CodeInternal:
-		r.refuse(code, ts.broker.Unreadable(o.Topic, part, 0))
-	default:
-		r.refuse(code, "")
-	}
+	return op.PartitionID(part), true
 }
 
 // choosePartition chooses the partition of a PUB that leaves the choice to the
@@ -148,19 +132,158 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 	}
 }
 
-// takePublishToken takes one PUB out of the connection's token bucket, which
-// holds the PUBs of publishBurst and fills by publish_rate_limit a second. It
-// reports whether the PUB is within the limit.
-func (c *conn) takePublishToken() bool {
-	limit := c.conns.cfg.PublishRateLimit
-	if limit == 0 {
-		return true
+// admit reports whether a PUB that is no repeat may be proposed, or else
+// refuses it.
+func (ts *topics) admit(r request, m *wire.Pub) bool {
+	if u := r.c.user; u != nil {
+		if !u.account.hasRoom(ts.now) {
+			r.refuse(wire.CodeRateLimited, textUserRate)
+			return false
+		}
+		if !ts.admitsProducer(r, m) {
+			return false
+		}
 	}
-	now := c.conns.now
-	full := max(c.publishFullAt, now).Add(clock.Second / clock.Duration(limit))
-	if full.Sub(now) > publishBurst {
+	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
 		return false
 	}
-	c.publishFullAt = full
+
+	id := op.TopicID(m.TopicID)
+	own := ts.view.TopicOverrides(id)
+	if !admitsSize(r, m, own) || !ts.admitsRate(r, id, own.Get(op.SettingPublishRate, 0)) {
+		return false
+	}
+
+	if len(m.Headers) > 0 && !ts.takesHeaders() {
+		r.refuse(wire.CodeMetadataReadOnly, textHeadersTooNew)
+		return false
+	}
 	return true
+}
+
+// hasRoom reports whether neither bucket is empty. A PUB may take more than is
+// left, so one that is larger than the bucket passes, too. Later ones wait the
+// longer.
+func (a *account) hasRoom(now clock.Instant) bool {
+	return max(a.publishes.Used(now), a.bytes.Used(now)) < publishBurst
+}
+
+// charge takes a PUB out of the buckets. Costs are rounded up, so no PUB is
+// free.
+func (a *account) charge(now clock.Instant, bytes uint32) {
+	if rate := clock.Duration(a.quota.PublishesPerSecond); rate > 0 {
+		a.publishes.Charge(now, (clock.Second-1)/rate+1)
+	}
+	if rate := clock.Duration(a.quota.BytesPerSecond); rate > 0 {
+		a.bytes.Charge(now, (clock.Second*clock.Duration(bytes)-1)/rate+1)
+	}
+}
+
+// admitsProducer reports whether a PUB is within its user's share of the dedup
+// windows, or else refuses it.
+func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
+	id := ts.shareOf(r, m)
+	if id == 0 || !ts.view.OverShare(id, m.ProducerSeq == 1, ts.shares.proposed) {
+		return true
+	}
+	ts.onNoWindow(r.c.user.Name)
+	r.refuse(wire.CodeQuotaExceeded, textOverShare)
+	return false
+}
+
+// admitsDelay reports whether a PUB may have a delay, or else refuses it.
+func (ts *topics) admitsDelay(r request) bool {
+	if ts.view.Settings().Version < format.VersionOperable {
+		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
+		return false
+	}
+	if ts.dueTimes() >= ts.cfg.MaxDelayed {
+		r.refuse(wire.CodeQuotaExceeded, textDelayedMax)
+		return false
+	}
+	return true
+}
+
+// admitsSize refuses a PUB that is too large for a topic with these settings.
+func admitsSize(r request, m *wire.Pub, own op.Overrides) bool {
+	if uint64(len(m.Value)+len(m.Headers)) > own.Get(op.SettingMessageBytes, wire.MaxValueLen) {
+		r.refuse(wire.CodeMutationNotPackable, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that (mortarmq topics set)")
+		return false
+	}
+	return true
+}
+
+// admitsRate takes a PUB out of the buckets of its topic and its connection, or
+// refuses it and takes it out of neither. A topicRate of 0 is no limit.
+func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
+	var topicCost clock.Duration
+	if topicRate > 0 {
+		if fault.On("topic_rate_per_partition") {
+			t, _ := ts.view.Topic(id)
+			topicRate *= uint64(t.Partitions)
+		}
+		topicCost = clock.Second / clock.Duration(topicRate)
+		if ts.at(id).publishes.Used(ts.now)+topicCost > publishBurst {
+			r.refuse(wire.CodeRateLimited, "the topic's publish_max_rate is reached: back off")
+			return false
+		}
+	}
+
+	if rate := clock.Duration(ts.cfg.PublishRateLimit); rate > 0 && !r.c.publishes.Take(ts.now, clock.Second/rate, publishBurst) {
+		r.refuse(wire.CodeRateLimited, "this connection exceeds publish_rate_limit: back off")
+		return false
+	}
+
+	// The topic is charged last. Otherwise a connection that is over its own
+	// limit would use up the rate of all others.
+	if topicRate > 0 {
+		ts.at(id).publishes.Charge(ts.now, topicCost)
+	}
+	return true
+}
+
+// proposePublish proposes the op of a PUB that was admitted. The node may still
+// refuse it.
+func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
+	o := &ts.proposal
+	*o = op.Op{
+		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part,
+		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
+	}
+	if len(m.Key) > 0 {
+		o.Flags |= op.FlagKey
+	}
+	if m.DelayMillis > 0 {
+		o.Flags |= op.FlagDelay
+		o.DelayMillis = m.DelayMillis
+	}
+	if ts.cfg.Quorum {
+		o.Flags |= op.FlagQuorum
+	}
+	if id := ts.shareOf(r, m); id != 0 && m.ProducerSeq == 1 { // it makes a window
+		o.Flags |= op.FlagUser
+		o.User = id
+	}
+
+	if code := ts.propose(r.ref()); code != wire.CodeOK {
+		text := ""
+		if code == wire.CodeInternal {
+			text = ts.broker.Unreadable(o.Topic, part, 0)
+		}
+		r.refuse(code, text)
+		return
+	}
+
+	// The op counts against the limits from now on. The applied state would
+	// show it too late for the PUBs behind it.
+	r.c.conns.pool.OnProposed(len(o.Value))
+	if u := r.c.user; u != nil {
+		u.account.charge(ts.now, r.answer().Size)
+	}
+	if m.DelayMillis > 0 {
+		ts.delays.proposed++
+	}
+	if o.User != 0 {
+		ts.shares.proposed++
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -77,7 +78,7 @@ func (m *member) ownsExactly(epochs wire.EpochList) bool {
 }
 
 // endWait answers the connection's PULLs before a request of another kind.
-func (ps *pulls) endWait(c *conn) {
+func (ps *pulls) endWait(c *clientConn) {
 	if !c.hasPulls() {
 		return
 	}
@@ -109,7 +110,7 @@ func (ps *pulls) yield() bool {
 
 // mayServe reports whether a PULL that was woken is to be served in this turn.
 func (ps *pulls) mayServe() bool {
-	return !ps.conns.toPull.empty() && !ps.work.Full(work.Pulls) && !ps.yield()
+	return !ps.conns.toPull.Empty() && !ps.work.Full(work.Pulls) && !ps.yield()
 }
 
 func (ps *pulls) endTurn() {
@@ -124,7 +125,7 @@ func (ps *pulls) endTurn() {
 // turn may.
 func (ps *pulls) serveWoken() {
 	for ps.mayServe() {
-		c := ps.conns.toPull.pop()
+		c := ps.conns.toPull.Pop()
 		if !c.inPull {
 			continue // it has closed since
 		}
@@ -132,7 +133,7 @@ func (ps *pulls) serveWoken() {
 		ps.work.Step(work.Pulls, "waiting PULL")
 		ps.work.Visit(pullVisits)
 		c.update()
-		if c.state == connReady && ps.leader.leading {
+		if c.State() == conn.Ready && ps.leader.leading {
 			ps.serveAll(c)
 		}
 	}
@@ -140,7 +141,7 @@ func (ps *pulls) serveWoken() {
 
 // serveAll answers the connection's PULLs in their order, until one has to
 // wait.
-func (ps *pulls) serveAll(c *conn) {
+func (ps *pulls) serveAll(c *clientConn) {
 	for c.hasPulls() {
 		p := c.pulls.first()
 		if !p.waiting {
@@ -161,16 +162,16 @@ func (ps *pulls) serveAll(c *conn) {
 			c.removePull(0)
 			r.refuse(wire.CodeUnknownTopic, textTopicGone)
 			continue
-		case c.outputFull():
+		case c.OutputFull():
 			p.retryAt = ps.now.Add(retryPause)
-			c.checkBy(p.retryAt)
+			c.CheckBy(p.retryAt)
 			return
 		case ps.yield():
 			c.pullLater()
 			return
 		}
 		if waits := ps.serve(m, p); waits {
-			c.checkBy(c.pulls.nextTimeout())
+			c.CheckBy(c.pulls.nextTimeout())
 			return
 		}
 		m.recordActivity()

@@ -32,7 +32,7 @@ type pullQueue struct {
 func (q *pullQueue) first() *pull { return &q.list[0] }
 
 // removePull removes the PULL at k.
-func (c *conn) removePull(k int) {
+func (c *clientConn) removePull(k int) {
 	q := c.pulls
 	c.conns.stats.WaitingPulls--
 	assert(k < q.n, "a PULL is removed that is not there")
@@ -53,18 +53,11 @@ func (q *pullQueue) nextTimeout() clock.Instant {
 }
 
 // hasPulls reports whether the connection has unanswered PULLs.
-func (c *conn) hasPulls() bool { return c.pulls != nil && c.pulls.n > 0 }
-
-// trimPulls frees the memory of an empty queue.
-func (c *conn) trimPulls() {
-	if !c.hasPulls() {
-		c.pulls = nil
-	}
-}
+func (c *clientConn) hasPulls() bool { return c.pulls != nil && c.pulls.n > 0 }
 
 // wakePull makes EndTurn serve the connection's first PULL, whatever its
 // min_bytes.
-func (c *conn) wakePull() {
+func (c *clientConn) wakePull() {
 	if c.hasPulls() {
 		p := c.pulls.first()
 		p.readyBytes = uint64(p.minBytes)
@@ -73,39 +66,16 @@ func (c *conn) wakePull() {
 }
 
 // pullLater makes EndTurn serve the connection's first PULL.
-func (c *conn) pullLater() {
+func (c *clientConn) pullLater() {
 	if !c.inPull {
 		c.inPull = true
-		c.conns.toPull.push(c)
-	}
-}
-
-// checkPullTimer wakes the first PULL when its wait is over or something may
-// have become due.
-func (c *conn) checkPullTimer() {
-	if !c.hasPulls() || c.conns.now < c.pulls.nextTimeout() {
-		return
-	}
-	p := c.pulls.first()
-	if c.conns.now >= p.deadline {
-		p.mustAnswer = true
-	}
-	p.retryAt = clock.Never
-	c.pullLater()
-}
-
-// finishPulls answers all PULLs without messages: the connection ends.
-func (c *conn) finishPulls() {
-	for c.hasPulls() {
-		r := request{c, c.pulls.first().n}
-		c.removePull(0)
-		r.ok()
+		c.conns.toPull.Push(c)
 	}
 }
 
 // endEpoch forgets the connection's subscriptions and refuses its PULLs: their
 // leader epoch is over.
-func (c *conn) endEpoch() {
+func (c *clientConn) endEpoch() {
 	c.subs = nil
 	for c.hasPulls() {
 		r := request{c, c.pulls.first().n}
@@ -115,7 +85,7 @@ func (c *conn) endEpoch() {
 }
 
 // refusePulls refuses the PULLs of a subscription that is no member any more.
-func (c *conn) refusePulls(subID uint16, code wire.Code, text string) {
+func (c *clientConn) refusePulls(subID uint16, code wire.Code, text string) {
 	if c.pulls == nil {
 		return
 	}

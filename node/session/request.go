@@ -1,23 +1,26 @@
 package session
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // request names a request that a client waits for: a connection, and the number
 // of the request there. It stays valid until its answer is written.
 type request struct {
-	c *conn
-	n uint64 // in c.ring
+	c *clientConn
+	n uint64
 }
 
-// answer returns the place in the connection's ring that holds the answer.
-func (r request) answer() *answer { return r.c.ring.at(r.n) }
+// answer returns the slot in the connection's ring that holds the answer.
+func (r request) answer() *answer { return (*answer)(r.c.Answer(r.n)) }
 
 // ref names the request in a proposed op.
-func (r request) ref() Ref { return Ref{Kind: refRequest, Slot: r.c.index, Gen: r.c.gen, Arg: r.n} }
+func (r request) ref() Ref { return Ref{Kind: refRequest, Slot: r.c.Slot(), Gen: r.c.gen, Arg: r.n} }
 
 // ok answers with an OK without a result.
 func (r request) ok() {
-	r.answer().kind = answerOK
+	r.answer().Kind = answerOK
 	r.decided()
 }
 
@@ -27,25 +30,19 @@ func (r request) refuse(code wire.Code, text string) {
 	if text == "" {
 		text = r.c.conns.refusalText(code)
 	}
-	r.c.conns.countRefusal(code)
-	a := r.answer()
-	if info, ok := code.Info(); ok && info.Close {
-		a.flags |= flagClose
-		r.c.stopReading()
-	}
-	a.kind, a.code, a.text = answerErr, code, text
+	r.c.SetErr(r.n, code, text)
 	r.decided()
 }
 
 // refuseMalformed answers a request whose payload does not decode.
 func (r request) refuseMalformed(err error) {
-	r.refuse(wire.CodeOf(err), messageOf(err))
+	r.refuse(wire.CodeOf(err), conn.MessageOf(err))
 }
 
 // refuseOversized answers with MESSAGE_EXCEEDS_CREDIT. need is the size of the
 // message in bytes of credit.
 func (r request) refuseOversized(need uint64) {
-	r.answer().a = need
+	r.answer().A = need
 	r.refuse(wire.CodeMessageExceedsCredit, textOversized)
 }
 
@@ -61,14 +58,8 @@ func (r request) refuseEpochOver() {
 // decided is called when the answer of the request is in the ring. It writes
 // all answers whose turn it is.
 func (r request) decided() {
-	c, a := r.c, r.answer()
-	assert(c.ring.holds(r.n) && a.kind != answerNone, "a request is decided twice, or without an answer")
-	if a.flags&flagBarrier != 0 {
-		a.flags &^= flagBarrier
-		c.endHold(holdBarrier)
-	}
-	if r.n == c.ring.head {
-		c.writeAnswers()
+	if r.c.Decide(r.n) {
+		r.c.WriteAnswers()
 	}
 }
 
@@ -81,18 +72,9 @@ func (r request) proposeBarrier() bool {
 		r.refuse(code, "")
 		return false
 	}
-	if r.answer().op == wire.OpDeclare {
+	if r.answer().Op == wire.OpDeclare {
 		r.audit()
 	}
-	r.answer().flags |= flagBarrier
-	c.hold |= holdBarrier
+	c.SetBarrier(r.n)
 	return true
-}
-
-// messageOf returns the text of a decoding error for the client.
-func messageOf(err error) string {
-	if d, ok := err.(*wire.DecodeError); ok {
-		return d.Message
-	}
-	return ""
 }

@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -28,7 +29,7 @@ func (gs *groups) beginRevoke(gp *groupPartition) {
 
 func (gs *groups) addRevoke(gp *groupPartition, deadline clock.Instant) {
 	if !fault.On("revoke_without_end") {
-		gs.revokes.lower(gp.index, deadline)
+		gs.revokes.Lower(gp.index, deadline)
 	}
 }
 
@@ -44,14 +45,14 @@ func (gs *groups) proposeRevoked(gp *groupPartition, cause uint8) wire.Code {
 func (gs *groups) expireRevokes() {
 	now := gs.leaseClock.now
 	for !gs.work.Full(work.Timers) {
-		i, ok := gs.revokes.due(now)
+		i, ok := gs.revokes.Due(now)
 		if !ok {
 			return
 		}
 		gs.work.Step(work.Timers, "end of a revoke")
 		gs.work.Visit(1)
 		if gp := gs.partitions.at(i); !gp.revokeProposed && gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK {
-			gs.revokes.lower(i, now.Add(retryPause))
+			gs.revokes.Lower(i, now.Add(retryPause))
 		}
 	}
 }
@@ -69,20 +70,20 @@ func (gs *groups) onRevoked(o *op.Op, res *machine.Result) {
 	}
 }
 
-// holdAssignment notes that the first assignment of a group in this epoch is
+// delayAssignment notes that the first assignment of a group in this epoch is
 // due at a log time. Until then the members of the last epoch may come back.
-// All groups are held until the same time.
-func (gs *groups) holdAssignment(id op.GroupID, until op.LogMillis) {
+// All groups wait until the same time.
+func (gs *groups) delayAssignment(id op.GroupID, until op.LogMillis) {
 	if fault.On("hold_ends_late") {
 		until += 3000
 	}
-	gs.heldAt = min(gs.heldAt, gs.instantOf(until))
-	if gs.isHeld == nil {
-		gs.isHeld = map[op.GroupID]bool{}
+	gs.assignAt = min(gs.assignAt, gs.instantOf(until))
+	if gs.isAssignDelayed == nil {
+		gs.isAssignDelayed = map[op.GroupID]bool{}
 	}
-	if !gs.isHeld[id] {
-		gs.isHeld[id] = true
-		gs.held = append(gs.held, id)
+	if !gs.isAssignDelayed[id] {
+		gs.isAssignDelayed[id] = true
+		gs.assignDelayed.Push(id)
 	}
 }
 
@@ -95,36 +96,37 @@ const (
 	rushMillisMax = 10_000 // after the hold
 )
 
-// rush is many members that come back to held groups. The hold lasts as long:
-// each one that came after it would take partitions from all others of its
-// group, which costs several times as much as to come back.
+// rush is many members that come back to groups whose assignment is delayed.
+// The delay lasts as long: each one that came after it would take partitions
+// from all others of its group, which costs several times as much as to come
+// back.
 type rush struct {
 	members int
 	until   clock.Instant
 }
 
-// add counts a member that has joined a held group.
+// add counts a member that has joined such a group.
 func (r *rush) add(now clock.Instant) {
 	if r.members++; r.members > rushMin {
 		r.until = min(max(r.until, now).Add(rushPerMember), now.Add(rushAhead))
 	}
 }
 
-// assignHeld proposes Assign for the groups whose members have had their time
+// assignDue proposes Assign for the groups whose members have had their time
 // to come back, as many as this turn may.
-func (gs *groups) assignHeld() {
-	if gs.now < gs.heldAt {
+func (gs *groups) assignDue() {
+	if gs.now < gs.assignAt {
 		return
 	}
-	for ; len(gs.held) > 0; gs.held = gs.held[1:] {
-		id := gs.held[0]
+	for ; !gs.assignDelayed.Empty(); gs.assignDelayed.Pop() {
+		id := *gs.assignDelayed.First()
 		if v, ok := gs.view.Group(id); ok && v.HoldUntil != 0 {
 			if gs.broker.LogTime() < v.HoldUntil {
-				gs.heldAt = gs.instantOf(v.HoldUntil)
+				gs.assignAt = gs.instantOf(v.HoldUntil)
 				return
 			}
 			if gs.now < gs.rush.until && gs.broker.LogTime() < v.HoldUntil+rushMillisMax {
-				gs.heldAt = gs.rush.until
+				gs.assignAt = gs.rush.until
 				return
 			}
 			if gs.work.Full(work.Timers) {
@@ -134,13 +136,16 @@ func (gs *groups) assignHeld() {
 			gs.work.Visit(1)
 			gs.proposal = op.Op{Kind: op.KindAssign, Group: id}
 			if gs.propose(Ref{}) != wire.CodeOK {
-				gs.heldAt = gs.now.Add(retryPause)
+				gs.assignAt = gs.now.Add(retryPause)
 				return
 			}
 		}
-		delete(gs.isHeld, id)
+		delete(gs.isAssignDelayed, id)
 	}
-	gs.held, gs.heldAt = nil, clock.Never
+
+	// That happens once in an epoch, so the memory is not kept.
+	gs.assignDelayed = container.FIFO[op.GroupID]{}
+	gs.assignAt = clock.Never
 }
 
 // onAssigned is called with the outcome of an Assign. If it had no effect, it
@@ -150,6 +155,6 @@ func (gs *groups) onAssigned(o *op.Op, res *machine.Result) {
 		return
 	}
 	if v, ok := gs.view.Group(o.Group); ok && v.HoldUntil != 0 {
-		gs.holdAssignment(o.Group, v.HoldUntil)
+		gs.delayAssignment(o.Group, v.HoldUntil)
 	}
 }

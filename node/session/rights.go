@@ -22,12 +22,12 @@ const (
 )
 
 // may reports whether the connection has one of the rights on a name.
-func (c *conn) may(rights access.Rights, topic []byte) bool {
+func (c *clientConn) may(rights access.Rights, topic []byte) bool {
 	return c.user == nil || c.user.May(rights, string(topic))
 }
 
 // mayByID is may for an id. No user has a right on one that no topic has.
-func (c *conn) mayByID(rights access.Rights, id op.TopicID) bool {
+func (c *clientConn) mayByID(rights access.Rights, id op.TopicID) bool {
 	if c.user == nil {
 		return true
 	}
@@ -46,16 +46,6 @@ func (r request) permit(right access.Rights, id op.TopicID, refusal string) bool
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
 	}
 	return false
-}
-
-// permitPublish is permit for a user's PUB to a topic that exists. Topic ids
-// never repeat, so the last answer can be kept.
-func (r request) permitPublish(id op.TopicID) bool {
-	if r.c.user.publishesTo != id && !r.permit(access.Publish, id, textNoPublish) {
-		return false
-	}
-	r.c.user.publishesTo = id
-	return true
 }
 
 // permitName refuses a DECLARE of a name without any right, and a DELETE

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -311,11 +312,24 @@ func (ps *pulls) passesAgain(gp *groupPartition) bool {
 // hasAll reports whether the PULL was sent as many messages as it may get.
 func (v *serving) hasAll() bool { return v.sent.messages >= min(int(v.pull.maxMsgs), pullMessagesMax) }
 
+// hasRoomFor reports whether the PULL's limits in bytes allow one more message.
+func (v *serving) hasRoomFor(size int) bool {
+	// The first message always goes. Otherwise a large one would block its
+	// partition for ever.
+	if v.sent.messages == 0 && !fault.On("first_message_held_back") {
+		return true
+	}
+	if uint64(v.sent.bytes+size) > uint64(v.pull.maxBytes) && !fault.On("max_bytes_ignored") {
+		return false
+	}
+	return v.sent.frames+size+wire.MaxMsgOverhead <= conn.PullBytesMax
+}
+
 // fits returns proceed if a message may be sent now, within the limits of the
 // PULL and of the member's credit; otherwise what the PULL does instead.
 func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	v := &ps.serving
-	m, p := v.m, v.pull
+	m := v.m
 	value := uint64(ps.creditSize(m.conn, rec))
 	size := len(rec.Key) + int(value)
 	b := m.balance()
@@ -328,9 +342,9 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):
 		v.short, v.next = true, value
 		return endPull
-	case (v.sent.messages > 0 || fault.On("first_message_held_back")) && (uint64(v.sent.bytes+size) > uint64(p.maxBytes) && !fault.On("max_bytes_ignored") || v.sent.frames+size+wire.MaxMsgOverhead > pullBytesMax):
+	case !v.hasRoomFor(size):
 		return endPull
-	case !m.conn.maySend(size):
+	case !m.conn.MaySend(size):
 		v.retryAt = min(v.retryAt, ps.now.Add(retryPause))
 		return skipPartition
 	}

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -18,7 +19,7 @@ import (
 type Sessions struct {
 	env // shared by the parts
 
-	conns       connections // connections, their requests and their output
+	conns       connections // connections and their users: CONNECT and PING
 	topics      topics      // DECLARE and PUB
 	groups      groups      // groups, their partitions and owners
 	members     members     // subscriptions: SUB and HEARTBEAT
@@ -35,7 +36,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	}
 	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, work: m.Work()}}
 	e := &s.env
-	s.conns = connections{env: e, byID: map[net.ConnID]*conn{}}
+	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}
 	s.conns.users = users{current: cfg.Users, accounts: map[string]*account{}, members: &s.members}
 	s.conns.audits.proposed = map[Ref]Audit{}
 	e.quota = quota{groups: &s.groups, deliveries: &s.deliveries}
@@ -58,7 +59,8 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 // begin begins a call that belongs to the turn of a clock reading.
 func (s *Sessions) begin(now clock.Reading) {
 	s.beginTurn(now)
-	s.conns.buffers.reclaim()
+	s.conns.pool.SetTime(s.now)
+	s.conns.pool.Reclaim()
 }
 
 // OnEvent is called when something happens to a connection. ev.Data is borrowed
@@ -79,7 +81,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 	case net.EventBytes:
 		s.receive(c, ev.Data)
 	case net.EventProgress:
-		c.onProgress(ev.Queued)
+		c.OnProgress(ev.Queued)
 	case net.EventClosed:
 		for _, m := range c.subs {
 			s.members.abandon(m)

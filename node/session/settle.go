@@ -141,7 +141,7 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 	}
 	if settled {
 		if ds.messages.at(i).flags&msgSettling == 0 {
-			gp.owner.heldLess() // it was held again when the outcome seemed unknown
+			gp.owner.unackedLess() // it was unacked again when the outcome seemed unknown
 		}
 		// Only a PULL that is served notes that memory is the next obstacle.
 		waited := gp.awaitsOwn()
@@ -168,7 +168,7 @@ func (ds *deliveries) onReturned(o *op.Op, res *machine.Result) {
 			ds.onEndRefused(i, msgEnding)
 		case res.Dead:
 			ds.markDead(i)
-			gp.owner.heldLess()
+			gp.owner.unackedLess()
 		default:
 			settling := msg.flags & msgSettling
 			ds.redeliverAt(i, res.Due)

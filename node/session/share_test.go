@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -16,7 +17,7 @@ func checkWaiting(w *world) error {
 	s := w.s
 	for i := range s.conns.slots.used {
 		c := s.conns.slots.at(i)
-		if c.state != connReady || !c.hasPulls() || c.outputFull() || c.inPull {
+		if c.State() != conn.Ready || !c.hasPulls() || c.OutputFull() || c.inPull {
 			continue
 		}
 		p := c.pulls.first()
@@ -27,7 +28,7 @@ func checkWaiting(w *world) error {
 		for _, gp := range m.partitions {
 			size, due, known := s.pulls.nextDue(gp)
 			if due && known && !gp.reading && gp.mayHold(size) && size <= m.balance().bytes && m.balance().count > 0 {
-				return fmt.Errorf("a PULL waits though partition %d has a message for it: %+v of %+v held, %+v left", gp.part, gp.held, m.held, m.balance())
+				return fmt.Errorf("a PULL waits though partition %d has a message for it: %+v of %+v held, %+v left", gp.part, gp.unacked, m.unacked, m.balance())
 			}
 		}
 	}

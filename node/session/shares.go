@@ -20,8 +20,6 @@ type shares struct {
 	refusedUser string // over its share; "": the memory is used up
 }
 
-const textOverShare = "too many producers of this user are active: its share of the memory for deduplication windows is used up; reuse producer ids"
-
 // shareID returns the number under which the log knows a user. It is never 0.
 // Two names with the same number have one share.
 func shareID(name string) uint32 { return max(1, crc32.Checksum([]byte(name), op.Castagnoli)) }
@@ -32,18 +30,6 @@ func (ts *topics) shareOf(r request, m *wire.Pub) uint32 {
 		return 0
 	}
 	return r.c.user.shareID
-}
-
-// admitsProducer reports whether a PUB that is no repeat is within the share of
-// its user, or else refuses it.
-func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
-	id := ts.shareOf(r, m)
-	if id == 0 || !ts.view.OverShare(id, m.ProducerSeq == 1, ts.shares.proposed) {
-		return true
-	}
-	ts.onNoWindow(r.c.user.Name)
-	r.refuse(wire.CodeQuotaExceeded, textOverShare)
-	return false
 }
 
 // onWindowOutcome is called with the outcome of a Publish that was to make a

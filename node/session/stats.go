@@ -1,8 +1,6 @@
 package session
 
 import (
-	"fmt"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -35,28 +33,16 @@ func (s *Sessions) Connections() int { return s.conns.slots.inUse() }
 // Stats returns the sums.
 func (s *Sessions) Stats() Stats {
 	out := s.stats
+	pool := s.conns.pool.Stats()
+	out.Unanswered = pool.Unanswered
+	out.Refused = pool.Refused
+	out.Rejected = pool.Rejected
 	out.Connections = s.conns.slots.inUse()
 	out.Subscriptions = s.members.slots.inUse()
 	out.Deliveries = s.deliveries.messages.inUse()
 	out.GroupBytes = s.groupBytes()
 	out.DueTimes = s.dueTimes()
 	return out
-}
-
-// checkStats compares the sums that are kept with the connections.
-func (cs *connections) checkStats() error {
-	unanswered, pulls := 0, 0
-	for i := range cs.slots.used {
-		c := cs.slots.at(i)
-		unanswered += c.ring.len()
-		if c.pulls != nil {
-			pulls += c.pulls.n
-		}
-	}
-	if s := &cs.stats; unanswered != s.Unanswered || pulls != s.WaitingPulls {
-		return fmt.Errorf("session: %d requests and %d PULLs wait; counted were %d and %d", unanswered, pulls, s.Unanswered, s.WaitingPulls)
-	}
-	return nil
 }
 
 // Explain says what a partition of a group waits for.
@@ -117,7 +103,7 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 	x.Leaving, x.Installed, x.LastHeard = m.leaving, m.confirmedAssignment, s.leaseClock.now.Sub(m.activeAt)
 	x.WindowCount, x.WindowBytes = uint32(m.creditWindow.count), m.creditWindow.bytes
 	x.LeftCount, x.LeftBytes = uint32(left.count), left.bytes
-	x.Behind = m.conn != nil && m.conn.outputFull()
+	x.Behind = m.conn != nil && m.conn.OutputFull()
 	x.Pulling = m.pullWaits()
 	return x
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -34,16 +35,16 @@ func TestStrangerPings(t *testing.T) {
 	w := newWorld(Config{})
 	w.lead()
 	p := w.open(1)
-	w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), strangerPingsMax))
+	w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), conn.UnauthenticatedPingsMax))
 	w.endTurn()
-	if n := len(p.take()); n != strangerPingsMax || p.closed {
+	if n := len(p.take()); n != conn.UnauthenticatedPingsMax || p.closed {
 		t.Fatalf("%d PINGs were answered, closed %v", n, p.closed)
 	}
 	w.send(p, bytes.Repeat((&wire.Ping{}).Append(nil), 1_000_000))
 	w.event(net.Event{Kind: net.EventProgress, Conn: 1, Queued: p.sent})
 	bounds(t, w)
 	w.endTurn()
-	if e := lastErr(t, p); e.Code != wire.CodeNotAuthenticated || e.RequestOp != wire.OpPing || !p.closed || p.sent > strangerOutputMax {
+	if e := lastErr(t, p); e.Code != wire.CodeNotAuthenticated || e.RequestOp != wire.OpPing || !p.closed || p.sent > conn.UnauthenticatedOutputMax {
 		t.Fatalf("%+v, closed %v, %d bytes", e, p.closed, p.sent)
 	}
 	q := w.connected(t, 2)
@@ -89,10 +90,10 @@ func TestStrangersTogether(t *testing.T) {
 	if p.closed {
 		t.Fatal("there was room, and it was turned away")
 	}
-	w.pass(authTimeout + clock.Second)
+	w.pass(conn.AuthTimeout + clock.Second)
 	bounds(t, w)
-	if w.s.conns.strangerBytes != 0 {
-		t.Fatalf("%d bytes are counted when all strangers are gone", w.s.conns.strangerBytes)
+	if w.s.conns.pool.Stats().UnauthenticatedBytes != 0 {
+		t.Fatalf("%d bytes are counted when all strangers are gone", w.s.conns.pool.Stats().UnauthenticatedBytes)
 	}
 }
 
@@ -111,14 +112,14 @@ func TestStrangersAreForgotten(t *testing.T) {
 		p := w.open(net.ConnID(id + 1))
 		w.send(p, half[:20_000])
 		bounds(t, w)
-		if w.s.conns.strangerBytes < 20_000 {
-			t.Fatalf("%d bytes are counted", w.s.conns.strangerBytes)
+		if w.s.conns.pool.Stats().UnauthenticatedBytes < 20_000 {
+			t.Fatalf("%d bytes are counted", w.s.conns.pool.Stats().UnauthenticatedBytes)
 		}
 		w.send(p, next)
 		bounds(t, w)
 		w.pass(clock.Second)
-		if w.s.conns.strangerBytes != 0 {
-			t.Fatalf("case %d: %d bytes are still counted", id, w.s.conns.strangerBytes)
+		if w.s.conns.pool.Stats().UnauthenticatedBytes != 0 {
+			t.Fatalf("case %d: %d bytes are still counted", id, w.s.conns.pool.Stats().UnauthenticatedBytes)
 		}
 	}
 }

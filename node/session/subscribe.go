@@ -9,7 +9,7 @@ import (
 )
 
 // subscribe executes SUB: it proposes a Join. Until that is applied, the fields
-// a and b of the answer keep the credit window that SUB asks for.
+// A and B of the answer keep the credit window that SUB asks for.
 func (ms *members) subscribe(r request, payload []byte) {
 	var m wire.Sub
 	if err := m.Decode(payload); err != nil {
@@ -37,15 +37,15 @@ func (ms *members) subscribe(r request, payload []byte) {
 	}
 	window := ms.initialWindow(m.CreditCount, m.CreditBytes)
 	a := r.answer()
-	a.a, a.b = window.count, window.bytes
+	a.A, a.B = window.count, window.bytes
 	if m.Flags&wire.FlagSubShareCredit != 0 {
-		a.flags |= flagShareCredit
+		a.Flags |= flagShareCredit
 	}
 	if m.Flags&wire.FlagSubOrdered != 0 {
-		a.flags |= flagOrdered
+		a.Flags |= flagOrdered
 	}
 	if m.Flags&wire.FlagSubSettings != 0 {
-		a.flags |= flagSettings
+		a.Flags |= flagSettings
 	}
 	ms.proposal = op.Op{
 		Kind: op.KindJoin, Topic: op.TopicID(m.TopicID), Name: m.Group, StartPolicy: uint8(m.StartPolicy),
@@ -97,16 +97,16 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 		activeAt: ms.leaseClock.now, activeAtMono: ms.now,
 		partitions: m.partitions, lastServed: -1,
 		marksWork:    c.asksFor(wire.FlagConnectMarksWork),
-		sharesCredit: a.flags&flagShareCredit != 0,
-		ordered:      a.flags&flagOrdered != 0,
-		creditWindow: credit{a.a, a.b},
+		sharesCredit: a.Flags&flagShareCredit != 0,
+		ordered:      a.Flags&flagOrdered != 0,
+		creditWindow: credit{a.A, a.B},
 	}
-	if a.flags&flagSettings != 0 {
+	if a.Flags&flagSettings != 0 {
 		m.told = g.toTell()
 	}
 	g.members = append(g.members, m)
 	c.subs = append(c.subs, m)
-	ms.timeouts.lower(i, ms.leaseClock.now.Add(memberTimeout))
+	ms.timeouts.Lower(i, ms.leaseClock.now.Add(memberTimeout))
 	if !c.mayByID(access.Consume, g.topic) { // the right went while the Join was in the log
 		ms.dismiss(m)
 	}

@@ -2,14 +2,15 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // topics holds what is volatile about topics and twins, and executes the
 // requests that are about a topic: DECLARE and PUB.
 //
-// Invariant 1: the groups of a topic, linked by group.next, are exactly the
-// groups of groups.byID that read it.
+// Invariant 1: the groups of a topic are exactly the groups of groups.byID
+// that read it.
 type topics struct {
 	*env
 	list       []topic // by topic id
@@ -22,11 +23,9 @@ type topics struct {
 }
 
 type topic struct {
-	nextPartition uint16 // of a PUB that leaves the choice to the broker
-	groups        *group // the first of those that read the topic
-	readers       int    // their number
-
-	publishFullAt clock.Instant // when the token bucket of publish_max_rate is full
+	nextPartition uint16                // of a PUB that leaves the choice to the broker
+	groups        container.List[group] // that read the topic, the newest first
+	publishes     container.TokenBucket // of publish_max_rate
 }
 
 // at returns a topic, which need not exist.
@@ -42,41 +41,25 @@ func (ts *topics) groupsOf(id op.TopicID) *group {
 	if int(id) >= len(ts.list) {
 		return nil
 	}
-	return ts.list[id].groups
+	return ts.list[id].groups.Front()
 }
 
 // addReader adds a group to those of its topic.
-func (ts *topics) addReader(g *group) {
-	t := ts.at(g.topic)
-	if t.groups != nil {
-		t.groups.prev = g
-	}
-	g.next, t.groups = t.groups, g
-	t.readers++
-}
+func (ts *topics) addReader(g *group) { ts.at(g.topic).groups.PushFront(&g.inTopic, g) }
 
 // removeReader removes a group from those of its topic.
 func (ts *topics) removeReader(g *group) {
-	t := ts.at(g.topic)
-	t.readers--
+	// A walk that was to visit it next goes on behind it.
 	if ts.wakes.next == g {
-		ts.wakes.next = g.next
+		ts.wakes.next = g.inTopic.Next()
 	}
-	if g.next != nil {
-		g.next.prev = g.prev
-	}
-	if g.prev != nil {
-		g.prev.next = g.next
-		return
-	}
-	assert(t.groups == g, "topics invariant 1: a group is not listed at its topic")
-	t.groups = g.next
+	ts.at(g.topic).groups.Remove(&g.inTopic)
 }
 
 // forgetReaders removes all groups.
 func (ts *topics) forgetReaders() {
 	for id := range ts.list {
-		ts.list[id].groups, ts.list[id].readers = nil, 0
+		ts.list[id].groups = container.List[group]{}
 	}
 	ts.wakes = wakes{waiting: map[topicPartition]news{}}
 }

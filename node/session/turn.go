@@ -11,20 +11,12 @@ import (
 // Tick does what is due now.
 func (s *Sessions) Tick(now clock.Reading) {
 	s.begin(now)
-	for !s.work.Full(work.Timers) {
-		i, ok := s.conns.timers.due(s.now)
-		if !ok {
-			break
-		}
-		s.work.Step(work.Timers, "timeout of a connection")
-		s.work.Visit(1)
-		s.conns.slots.at(i).onTimer()
-	}
+	s.conns.pool.Tick()
 	if s.leader.leading {
 		s.deliveries.expireLeases()
 		s.members.expire()
 		s.groups.expireRevokes()
-		s.groups.assignHeld()
+		s.groups.assignDue()
 		s.keepTime()
 		s.proposeAgain()
 	}
@@ -35,7 +27,7 @@ func (s *Sessions) proposeAgain() {
 	if s.now >= s.retryAt {
 		s.retryAt = clock.Never
 		s.deadLetters.resume()
-		s.members.leavesDue = len(s.members.pendingLeaves)
+		s.members.leavesDue = s.members.pendingLeaves.Len()
 	}
 	s.members.retryLeaves()
 	s.deadLetters.run()
@@ -43,8 +35,10 @@ func (s *Sessions) proposeAgain() {
 
 // hasWork reports whether this turn has left something to the next one.
 func (s *Sessions) hasWork() bool {
-	return !s.conns.toResume.empty() || !s.conns.toPull.empty() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() ||
-		s.conns.updating() || s.topics.wakes.pending() || s.members.leavesDue > 0
+	if s.conns.pool.HasToResume() || !s.conns.toPull.Empty() || s.conns.updating() {
+		return true
+	}
+	return s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -52,9 +46,9 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	if s.hasWork() {
 		return s.now
 	}
-	at := s.conns.timers.earliest()
+	at := s.conns.pool.NextDeadline()
 	if s.leader.leading {
-		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.heldAt, s.nextTick(), s.retryAt)
+		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.nextTick(), s.retryAt)
 		if s.now < s.deliveries.pausedUntil {
 			at = min(at, s.deliveries.pausedUntil)
 		}
@@ -64,11 +58,11 @@ func (s *Sessions) NextDeadline() clock.Instant {
 
 // nextLeaseDeadline returns the first deadline on the lease clock.
 func (s *Sessions) nextLeaseDeadline() clock.Instant {
-	at := s.members.timeouts.earliest()
+	at := s.members.timeouts.Earliest()
 	if s.now >= s.deliveries.pausedUntil {
-		at = min(at, s.deliveries.leases.earliest())
+		at = min(at, s.deliveries.leases.Earliest())
 	}
-	return min(at, s.groups.revokes.earliest())
+	return min(at, s.groups.revokes.Earliest())
 }
 
 // EndTurn does what the events of the turn made possible. It appends to out
@@ -84,17 +78,23 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.work.Step(work.Changeover, "change of owners")
 		s.deliveries.continueChangeover()
 	}
-	s.conns.grantRoom()
-	for !s.conns.toResume.empty() && !s.work.Full(work.Held) || s.pulls.mayServe() {
+
+	// Each of these can make work for the others: a resumed frame may be a
+	// PULL, and an answer may free the frames behind it.
+	s.conns.pool.GrantRoom()
+	for s.mayResume() || s.pulls.mayServe() {
 		s.resumeAll()
 		s.pulls.serveWoken()
-		s.conns.grantRoom()
+		s.conns.pool.GrantRoom()
 	}
 	s.pulls.endTurn()
-	unheard := s.broker.Refusing() != wire.CodeOK || s.stopping && !fault.On("stop_charges")
+
+	// Leases stand still while an ACK could not take effect.
+	stopping := s.stopping && !fault.On("stop_charges")
+	unheard := s.broker.Refusing() != wire.CodeOK || stopping
 	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
 	s.deliveries.changeover.left = s.work.Budget(work.Changeover)
-	return s.conns.flush(out)
+	return s.conns.pool.Flush(out)
 }
 
 // Stop begins the end of the node: nothing new is read, what is committed is
@@ -103,6 +103,7 @@ func (s *Sessions) Stop(now clock.Reading) {
 	s.begin(now)
 	if !s.stopping {
 		s.stopping = true
+		s.conns.pool.Stop()
 		s.conns.updateAll()
 	}
 }

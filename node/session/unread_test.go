@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 )
 
 // Goal: connections that leave their answers unread hold AnswerBytes together,
@@ -23,15 +24,15 @@ func TestUnreadTogether(t *testing.T) {
 	k.endTurn()
 	queue(k.p.id, 4<<20)
 	behind, burst := k.connected(t, 2), k.connected(t, 3)
-	queue(behind.id, scarceOutputBytes)
+	queue(behind.id, conn.ScarceOutputBytes)
 	var deaf []*peer
 	for id := net.ConnID(4); id < 200; id++ {
 		deaf = append(deaf, k.connected(t, id))
-		queue(id, scarceOutputBytes+each)
-		queue(id, scarceOutputBytes+each-1)
+		queue(id, conn.ScarceOutputBytes+each)
+		queue(id, conn.ScarceOutputBytes+each-1)
 		k.pass(10 * clock.Millisecond)
 	}
-	queue(burst.id, scarceOutputBytes+4*each)
+	queue(burst.id, conn.ScarceOutputBytes+4*each)
 	k.pass(10 * clock.Millisecond)
 	queue(burst.id, 0)
 	for i, p := range deaf {
@@ -48,16 +49,16 @@ func TestUnreadTogether(t *testing.T) {
 // reports that were under way at the abort count for nothing.
 func TestUnreadAfterMessage(t *testing.T) {
 	k := newConsumer(t, 10, 1)
-	k.s.cfg.AnswerBytes = 1000
+	k.s.conns.pool.Limits.AnswerBytes = 1000
 	k.send(k.p, k.pull)
-	for range reportTurns + 1 {
+	for range conn.ReportTurns + 1 {
 		k.endTurn()
 	}
 	for _, n := range []int{1001, 1500} {
-		k.event(net.Event{Kind: net.EventProgress, Conn: k.p.id, Queued: scarceOutputBytes + n})
+		k.event(net.Event{Kind: net.EventProgress, Conn: k.p.id, Queued: conn.ScarceOutputBytes + n})
 	}
 	out := k.s.EndTurn(k.now, nil)
-	if len(out) != 1 || out[0].Kind != net.RequestAbort || k.s.conns.unread.bytes != 0 {
-		t.Fatalf("requests %+v, %d bytes are counted", out, k.s.conns.unread.bytes)
+	if len(out) != 1 || out[0].Kind != net.RequestAbort || k.s.conns.pool.Stats().AnswerBytes != 0 {
+		t.Fatalf("requests %+v, %d bytes are counted", out, k.s.conns.pool.Stats().AnswerBytes)
 	}
 }

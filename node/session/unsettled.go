@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -22,7 +23,7 @@ type unsettled struct {
 	sentAt    clock.Instant // leased: when its owner was sent it
 	partition uint32        // groupPartition.index
 	links     [2]links      // in leased and sent of its partition, while leased
-	place     uint32        // in the partition's dueHeap, while waiting or dead; else see leaseQueue
+	heapIndex uint32        // in the partition's dueHeap, while waiting or dead; else see leaseQueue
 	size      uint32        // of the value in bytes: what it took of the credit
 	attempts  uint16        // deliveries so far
 	state     msgState
@@ -53,12 +54,15 @@ const msgEnding = msgSettling | msgExpiring
 // never is later than every log time: when a dead message is due.
 const never = int64(^uint64(0) >> 1)
 
-// links is the place of a message in a messageList.
+// links is the position of a message in a messageList.
 type links struct{ prev, next uint32 }
 
 // messageList lists the leased messages of a partition, by their indices in
 // deliveries.messages. Each of them is in two: in that of leased (but see
 // leaseQueue), and in one of sent.
+//
+// It is no container.List, whose links are pointers: the garbage collector
+// would have to scan every message, and each would be half as large again.
 type messageList struct{ head, tail uint32 }
 
 var emptyList = messageList{none, none}
@@ -143,59 +147,31 @@ func (l *messageList) remove(i uint32, in *slab[unsettled], which int) {
 // they are due and then by sequence. It holds their indices in
 // deliveries.messages.
 //
-// Invariant 1: the message at i has place i.
-type dueHeap []uint32
+// Invariant 1: the message at i has heapIndex i.
+type dueHeap container.Heap[uint32]
 
 // dueKeepMax is the largest heap that a partition without deliveries keeps.
 const dueKeepMax = 64
 
 func (h *dueHeap) push(i uint32, in *slab[unsettled]) {
-	in.at(i).place = uint32(len(*h))
-	*h = append(*h, i)
-	h.up(len(*h)-1, in)
+	(*container.Heap[uint32])(h).Push(i, dueOrder{in})
 }
 
 func (h *dueHeap) remove(i uint32, in *slab[unsettled]) {
-	at, last := int(in.at(i).place), len(*h)-1
-	assert(at <= last && (*h)[at] == i, "due heap invariant 1: a message is not at its place")
-	moved := (*h)[last]
-	*h = (*h)[:last]
-	if at == last {
-		return
-	}
-	(*h)[at] = moved
-	in.at(moved).place = uint32(at)
-	h.up(at, in)
-	h.down(int(in.at(moved).place), in)
+	removed := (*container.Heap[uint32])(h).Remove(int(in.at(i).heapIndex), dueOrder{in})
+	assert(removed == i, "due heap invariant 1: a message is not at its index")
 }
 
-func dueBefore(a, b *unsettled) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
+// dueOrder is the container.Order of a dueHeap.
+type dueOrder struct{ messages *slab[unsettled] }
 
-func (h dueHeap) swap(i, j int, in *slab[unsettled]) {
-	h[i], h[j] = h[j], h[i]
-	in.at(h[i]).place, in.at(h[j]).place = uint32(i), uint32(j)
-}
+func (o dueOrder) Before(i, j *uint32) bool { return dueBefore(o.messages.at(*i), o.messages.at(*j)) }
 
-func (h dueHeap) up(i int, in *slab[unsettled]) {
-	for i > 0 && dueBefore(in.at(h[i]), in.at(h[(i-1)/2])) {
-		h.swap(i, (i-1)/2, in)
-		i = (i - 1) / 2
+func (o dueOrder) Moved(i *uint32, index int) { o.messages.at(*i).heapIndex = uint32(index) }
+
+func dueBefore(a, b *unsettled) bool {
+	if a.at != b.at {
+		return a.at < b.at
 	}
-}
-
-func (h dueHeap) down(i int, in *slab[unsettled]) {
-	for {
-		c := 2*i + 1
-		if c >= len(h) {
-			return
-		}
-		if c+1 < len(h) && dueBefore(in.at(h[c+1]), in.at(h[c])) {
-			c++
-		}
-		if !dueBefore(in.at(h[c]), in.at(h[i])) {
-			return
-		}
-		h.swap(i, c, in)
-		i = c
-	}
+	return a.seq < b.seq
 }

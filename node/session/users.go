@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -16,7 +17,7 @@ import (
 // Invariants:
 //
 //  1. A connection executes no frame and is sent no MSG under users that were
-//     replaced: conn.update comes first.
+//     replaced: clientConn.update comes first.
 //  2. Only current users have accounts. An account outlives its connections,
 //     so to connect again fills no bucket.
 type users struct {
@@ -29,8 +30,8 @@ type users struct {
 type account struct {
 	quota       access.Quota
 	connections int64
-	// When the buckets are full again. Each holds publishBurst.
-	publishesFullAt, bytesFullAt clock.Instant
+	// Each bucket holds publishBurst.
+	publishes, bytes container.TokenBucket
 }
 
 // connUser is the user of a connection.
@@ -44,7 +45,6 @@ type connUser struct {
 const (
 	textTokenRemoved    = "the token of this connection was removed: connect with another one"
 	textUserConnections = "this user has reached its max_connections: close one, or try again later"
-	textUserRate        = "this user exceeds its publishes_per_second or bytes_per_second: back off"
 )
 
 // accountsPerVisit is how many accounts count as one entry of a turn's work.
@@ -90,13 +90,13 @@ func (us *users) accountOf(u *access.User) *account {
 	return a
 }
 
-// hasPlace reports whether a login, which may be nil, may connect once more.
-func (us *users) hasPlace(l *access.Login) bool {
+// mayConnect reports whether a login, which may be nil, may connect once more.
+func (us *users) mayConnect(l *access.Login) bool {
 	return l == nil || l.Quota.Connections == 0 || us.accountOf(l.User).connections < l.Quota.Connections
 }
 
 // setUser makes the connection one of a login, or of none.
-func (c *conn) setUser(l *access.Login) {
+func (c *clientConn) setUser(l *access.Login) {
 	if c.user != nil {
 		c.user.account.connections--
 		c.user = nil
@@ -109,7 +109,7 @@ func (c *conn) setUser(l *access.Login) {
 
 // updateUser applies the current users to a connection that has older ones.
 // Requests that it has executed keep their outcomes.
-func (c *conn) updateUser() {
+func (c *clientConn) updateUser() {
 	us := &c.conns.users
 	login := us.current.Find(c.user.Digest)
 	if login == nil && fault.On("removed_user_stays") {
@@ -125,7 +125,7 @@ func (c *conn) updateUser() {
 		}
 	}
 	if login == nil {
-		c.fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
+		c.Fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
 	}
 }
 
@@ -138,22 +138,5 @@ func (ms *members) dismiss(m *member) {
 	m.leaving = true
 	if !ms.stopping { // else the next epoch drops it
 		ms.proposeLeave(pendingLeave{m.group.id, m.id, op.CauseSuspects}, nil)
-	}
-}
-
-// hasRoom reports whether neither bucket is empty. A PUB may take more than is
-// left, so one that is larger than the bucket passes, too. Later ones wait the
-// longer.
-func (a *account) hasRoom(now clock.Instant) bool {
-	return max(a.publishesFullAt, a.bytesFullAt) < now.Add(publishBurst)
-}
-
-// charge takes a PUB out of the buckets.
-func (a *account) charge(now clock.Instant, bytes uint32) {
-	if rate := clock.Duration(a.quota.PublishesPerSecond); rate > 0 {
-		a.publishesFullAt = max(a.publishesFullAt, now).Add((clock.Second-1)/rate + 1)
-	}
-	if rate := clock.Duration(a.quota.BytesPerSecond); rate > 0 {
-		a.bytesFullAt = max(a.bytesFullAt, now).Add((clock.Second*clock.Duration(bytes)-1)/rate + 1)
 	}
 }

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -14,7 +15,7 @@ import (
 // Invariant 1: queue has the keys of waiting, each once. So the partitions
 // bound both.
 type wakes struct {
-	queue   []topicPartition
+	queue   container.FIFO[topicPartition]
 	waiting map[topicPartition]news
 
 	// The walk under way:
@@ -37,7 +38,7 @@ type news struct {
 }
 
 // pending reports whether the next turn has work.
-func (w *wakes) pending() bool { return w.next != nil || len(w.queue) > 0 }
+func (w *wakes) pending() bool { return w.next != nil || !w.queue.Empty() }
 
 // onAppended wakes the PULLs that a new record may complete. Every publish
 // takes this path.
@@ -51,7 +52,7 @@ func (ts *topics) wake(id op.TopicID, part op.PartitionID, n news) {
 	if g == nil || int(part) >= len(g.partitions) {
 		return
 	}
-	if ts.list[id].readers > max(1, ts.work.Limit()/64) {
+	if ts.list[id].groups.Len() > max(1, ts.work.Limit()/64) {
 		ts.wakes.add(topicPartition{id, part}, n)
 		return
 	}
@@ -63,7 +64,7 @@ func (ts *topics) wake(id op.TopicID, part op.PartitionID, n news) {
 func (w *wakes) add(key topicPartition, n news) {
 	before, ok := w.waiting[key]
 	if !ok {
-		w.queue = append(w.queue, key)
+		w.queue.Push(key)
 	}
 	w.waiting[key] = news{before.bytes + n.bytes, before.read || n.read, before.settings || n.settings}
 }
@@ -77,8 +78,10 @@ func (ts *topics) continueWakes() {
 			continue
 		}
 		ts.work.Visit(1)
-		key := w.queue[0]
-		w.queue, w.next, w.part, w.news = w.queue[1:], ts.groupsOf(key.topic), key.part, w.waiting[key]
+		key := w.queue.Pop()
+		w.next = ts.groupsOf(key.topic)
+		w.part = key.part
+		w.news = w.waiting[key]
 		delete(w.waiting, key)
 	}
 }
@@ -93,12 +96,12 @@ func (ts *topics) tell(g *group, part op.PartitionID, n news) *group {
 	case n.read:
 		gp.reading = false
 		gp.wakePull()
-		return g.next
+		return g.inTopic.Next()
 	case gp.owner != nil && gp.mayHold(0):
 		gp.owner.addReady(n.bytes)
 	}
 	if fault.On("one_group_woken") {
 		return nil
 	}
-	return g.next
+	return g.inTopic.Next()
 }

@@ -1,4 +1,4 @@
-package session
+package conn
 
 // ringMin is the capacity of a connection's first ring.
 const ringMin = 4
@@ -14,21 +14,21 @@ const ringMin = 4
 //  2. The request at head is undecided, except while answers are being written.
 //  3. len(slots) is 0 or a power of two.
 type ring struct {
-	slots []answer
+	slots []Answer
 	head  uint64
 	tail  uint64
 }
 
 func (r *ring) len() int { return int(r.tail - r.head) }
 
-func (r *ring) at(n uint64) *answer { return &r.slots[n&uint64(len(r.slots)-1)] }
+func (r *ring) at(n uint64) *Answer { return &r.slots[n&uint64(len(r.slots)-1)] }
 
 // holds reports whether request n has no written answer yet.
 func (r *ring) holds(n uint64) bool { return n >= r.head && n < r.tail }
 
-// push adds a request behind the others and returns its number. Its place holds
+// push adds a request behind the others and returns its number. Its slot holds
 // the answer to an earlier request until the caller overwrites it.
-func (r *ring) push() (uint64, *answer) {
+func (r *ring) push() (uint64, *Answer) {
 	if r.len() == len(r.slots) {
 		r.grow()
 	}
@@ -40,7 +40,7 @@ func (r *ring) push() (uint64, *answer) {
 func (r *ring) grow() {
 	size := max(ringMin, 2*len(r.slots))
 	assert(size&(size-1) == 0, "ring invariant 3: the size is not a power of two")
-	slots := make([]answer, size)
+	slots := make([]Answer, size)
 	for n := r.head; n != r.tail; n++ {
 		slots[n&uint64(size-1)] = *r.at(n)
 	}

@@ -1,0 +1,109 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// clientConn is a connection with what its requests have made of it: a user,
+// subscriptions and waiting PULLs. It is the conn.Owner of its Conn.
+//
+// Invariant 1: subs is in rising order of subID.
+//
+// The small fields stand together: with at most 512 bytes, a chunk of the slab
+// wastes no part of a page.
+type clientConn struct {
+	conn.Conn
+	conns *connections
+
+	remote    string                // the client's address
+	user      *connUser             // nil before CONNECT, and without users
+	publishes container.TokenBucket // of publish_rate_limit
+
+	subs         []*member
+	pulls        *pullQueue
+	lastNoticeID uint64 // notice ids count from 1
+
+	gen        uint32 // counts the connections that had this slot
+	epochs     uint32 // connections.epochs, unless subs and pulls are of an epoch that is over
+	leaderLost uint32 // leadership.lost when the connection was opened
+	flags      uint16 // client_flags of CONNECT: what the client understands
+	lastSubID  uint16 // subscription ids count from 1
+	inPull     bool   // it is in connections.toPull
+}
+
+// member returns the subscription with an id, or nil.
+func (c *clientConn) member(subID uint16) *member {
+	for _, m := range c.subs {
+		if m.subID == subID && c.epochs == c.conns.epochs {
+			return m
+		}
+	}
+	return nil
+}
+
+// asksFor reports whether the client announced a flag in its CONNECT.
+func (c *clientConn) asksFor(flag uint16) bool { return c.flags&flag != 0 }
+
+// push makes a frame a request.
+func (c *clientConn) push(f wire.Frame) request { return request{c, c.Push(f)} }
+
+// update applies the end of an epoch, new users and the stop, if the connection
+// has missed them so far.
+func (c *clientConn) update() {
+	cs := c.conns
+	if c.epochs != cs.epochs {
+		c.epochs = cs.epochs
+		c.endEpoch()
+	}
+	if c.user != nil && c.user.Of != cs.users.current && c.State() == conn.Ready {
+		c.updateUser()
+	}
+	if cs.stopping {
+		c.Drain()
+	}
+}
+
+// FinishWaiting answers all PULLs without messages: the connection ends.
+func (c *clientConn) FinishWaiting() {
+	for c.hasPulls() {
+		r := request{c, c.pulls.first().n}
+		c.removePull(0)
+		r.ok()
+	}
+}
+
+// Deadline returns when the first PULL has to be served again.
+func (c *clientConn) Deadline() clock.Instant {
+	if c.pulls == nil {
+		return clock.Never
+	}
+	return c.pulls.nextTimeout()
+}
+
+// OnTimer wakes the first PULL when its wait is over or something may have
+// become due.
+func (c *clientConn) OnTimer(idle bool) {
+	if !c.hasPulls() {
+		if idle {
+			c.pulls = nil
+		}
+		return
+	}
+
+	now := c.conns.now
+	if now < c.pulls.nextTimeout() {
+		return
+	}
+	p := c.pulls.first()
+	if now >= p.deadline {
+		p.mustAnswer = true
+	}
+	p.retryAt = clock.Never
+	c.pullLater()
+}
+
+// OnOutputRoom wakes the PULL that the full output may have kept waiting.
+func (c *clientConn) OnOutputRoom() { c.wakePull() }

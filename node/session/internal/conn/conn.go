@@ -1,0 +1,219 @@
+package conn
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// State is where a connection is in its life. It only moves down this list.
+type State uint8
+
+// The states of a connection.
+const (
+	Free    State = iota
+	Opened        // CONNECT has not succeeded
+	Failing       // a wrong token: AUTH_FAILED follows after its delay
+	Ready         // requests are executed
+	Ending        // nothing is read any more; an answer that closes follows
+	Closing       // Close was asked for; EventClosed follows
+)
+
+// Owner executes the requests of a connection. The connection calls it when
+// something happens that the owner did not begin, never for each message.
+type Owner interface {
+	// WriteAnswers writes the answers whose turn it is: see NextAnswer.
+	WriteAnswers()
+	// FinishWaiting answers the requests that could wait for long, because the
+	// connection ends behind them.
+	FinishWaiting()
+	// Deadline returns when OnTimer has to be called, or clock.Never.
+	Deadline() clock.Instant
+	// OnTimer is called at that instant, and at others, while the connection is
+	// Ready. An idle connection should free its memory.
+	OnTimer(idle bool)
+	// OnOutputRoom is called when output that was full has room again.
+	OnOutputRoom()
+}
+
+// Conn is one connection. An idle one has no ring, buffer or queue.
+//
+// Invariants:
+//
+//  1. pendingInput is nil while hold is 0, except within a turn.
+//  2. output.buf is nil between turns.
+//  3. unansweredBytes is the sum of the sizes in ring.
+type Conn struct {
+	pool  *Pool
+	owner Owner
+	id    net.ConnID
+	slot  uint32
+	state State
+	hold  holdReasons
+
+	// What Flush has to do for the connection.
+	inFlush   bool
+	wantAdmit bool // CONNECT has succeeded
+	wantClose bool // behind the output
+	wantAbort bool
+	paused    bool // the network does not read
+
+	reader          wire.FrameReader
+	pendingInput    []byte // waits for hold to end
+	ring            ring
+	unansweredBytes int
+	times           times
+
+	// Before CONNECT in admission.unauthenticated, afterwards in input.waiting.
+	link container.Link[Conn]
+
+	// Its part of what the pool bounds.
+	admission connAdmission
+	input     connInput
+	output    connOutput
+	unread    connUnread
+}
+
+// ID returns the network's name of the connection.
+func (c *Conn) ID() net.ConnID { return c.id }
+
+// Slot returns the slot that the connection was opened with.
+func (c *Conn) Slot() uint32 { return c.slot }
+
+// State returns where the connection is in its life.
+func (c *Conn) State() State { return c.state }
+
+// Fail ends the connection with an ERR behind the answers that it still owes.
+// The ERR names the op that it answers, or wire.OpNone.
+func (c *Conn) Fail(code wire.Code, answers wire.Op, text string) {
+	n, a := c.ring.push()
+	c.pool.unanswered++
+	*a = Answer{Op: answers}
+	c.failRequest(n, code, text)
+}
+
+// failRequest answers request n with an ERR that ends the connection, whatever
+// its code.
+func (c *Conn) failRequest(n uint64, code wire.Code, text string) {
+	c.ring.at(n).closes = true
+	c.stopReading()
+	c.SetErr(n, code, text)
+	if c.Decide(n) {
+		c.owner.WriteAnswers()
+	}
+}
+
+// stopReading drops the input and has the waiting requests answered: an answer
+// that closes the connection follows, and nothing may wait before it.
+func (c *Conn) stopReading() {
+	if c.state >= Ending {
+		return
+	}
+	c.state = Ending
+	c.dropInput()
+	c.owner.FinishWaiting()
+}
+
+// Drain is called while the node stops: nothing new is read, and the connection
+// closes once it has no unanswered request. Only the first call counts.
+func (c *Conn) Drain() {
+	if c.hold&holdStop != 0 {
+		return
+	}
+	c.hold |= holdStop
+
+	if c.state == Closing {
+		// A node that stops does not wait for a slow reader.
+		if !c.aborted() {
+			c.scheduleAbort()
+		}
+		return
+	}
+
+	c.dropInput()
+	c.owner.FinishWaiting()
+	if fault.On("drain_answers_nobody") {
+		c.close()
+	}
+	c.closeIfDrained()
+}
+
+// closeIfDrained closes the connection when the node stops and everything is
+// answered.
+func (c *Conn) closeIfDrained() {
+	if c.pool.stopping && c.ring.len() == 0 {
+		c.close()
+	}
+}
+
+// close closes the connection behind what was sent.
+func (c *Conn) close() {
+	if c.state == Closing {
+		return
+	}
+	c.state = Closing
+	c.wantClose = true
+	c.pool.admission.unlist(c)
+	c.dropInput()
+	c.scheduleAbort()
+	c.flushLater()
+}
+
+// abort ends the connection at once, and drops its unwritten output.
+func (c *Conn) abort() {
+	c.close()
+	c.wantAbort = true
+	c.times.end = clock.Never
+	c.pool.unread.drop(c)
+	c.flushLater()
+}
+
+func (c *Conn) aborted() bool { return c.state == Closing && c.times.end == clock.Never }
+
+// flushLater makes Flush send, close or pause what is to be sent, closed or
+// paused.
+func (c *Conn) flushLater() {
+	if !c.inFlush {
+		c.inFlush = true
+		c.pool.toFlush = append(c.pool.toFlush, c)
+	}
+}
+
+// flush appends what the connection has for the network.
+func (c *Conn) flush(out []net.Request) []net.Request {
+	c.inFlush = false
+	assert(c.hold != 0 || c.pendingInput == nil || c.state != Ready, "conn invariant 1: input is pending for no reason")
+
+	if c.wantAdmit {
+		out = append(out, net.Request{Kind: net.RequestAdmit, Conn: c.id})
+		c.wantAdmit = false
+	}
+
+	if buf := c.output.buf; len(buf) > 0 {
+		out = append(out, net.Request{Kind: net.RequestSend, Conn: c.id, Data: buf})
+		c.pool.buffers.lend(buf)
+	} else {
+		c.pool.buffers.put(buf)
+	}
+	c.output.buf = nil
+
+	switch {
+	case c.wantAbort:
+		out = append(out, net.Request{Kind: net.RequestAbort, Conn: c.id})
+		c.wantAbort = false
+		c.wantClose = false
+	case c.wantClose:
+		out = append(out, net.Request{Kind: net.RequestClose, Conn: c.id})
+		c.wantClose = false
+	case c.state != Closing && c.paused != c.shouldPause():
+		c.paused = !c.paused
+		kind := net.RequestResumeRead
+		if c.paused {
+			kind = net.RequestPauseRead
+		}
+		out = append(out, net.Request{Kind: kind, Conn: c.id})
+	}
+	return out
+}

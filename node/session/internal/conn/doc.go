@@ -1,0 +1,51 @@
+// Package conn is the transport of client connections: it turns bytes into
+// frames, keeps answers in the order of their requests, applies backpressure,
+// runs timeouts, and limits connections before CONNECT. It does not know what
+// a request means. Package session, the Owner of each connection, does.
+//
+// # Parts
+//
+//	Pool       all connections of a node, and what a turn has to do for them
+//	Conn       one connection
+//	admission  how many there may be, and what they hold before CONNECT
+//	input      the memory of input that is not executed yet
+//	output     the memory of output that is not written yet
+//	unread     the part of that which cannot be withheld
+//
+// # The life of a connection
+//
+// Pool.Accepts refuses a connection while clients take all of MaxConnections,
+// or while the node stops. Until Conn.Admit it is unauthenticated: at most one
+// frame of 66 KiB is read, 256 PINGs are answered, and AUTH_TIMEOUT runs. The
+// oldest such connection makes room for a new one.
+//
+// The owner drives the two paths that every message takes, so they need no call
+// through an interface:
+//
+//	in:   Receive, NextFrame and Push for each frame, EndReceive
+//	out:  Decide, NextAnswer and PopAnswer for each answer, EndAnswers
+//
+// A request is in the connection's ring from when it is read until its answer
+// is written. Frames that have to wait become pending input, and go the same
+// way later, from Pool.NextToResume. All that a turn writes to a connection
+// leaves as one Send in Pool.Flush. An ERR whose code closes the connection
+// does so once it is written.
+//
+// # Invariants
+//
+// The structs have invariants of their own. These hold between them:
+//
+//  1. Answers leave a connection in the order of its requests, one each.
+//  2. Frames of a connection are read only while it has fewer than 1024
+//     requests and 32 MiB unanswered, and little unwritten output. Reading
+//     stops between two frames, or in a large frame that waits for room.
+//  3. All memory that a client can make grow has a bound, for one connection
+//     and for all together. Pool.CheckBounds checks this.
+package conn
+
+// assert panics when an invariant is broken; what names it.
+func assert(ok bool, what string) {
+	if !ok {
+		panic("session: " + what)
+	}
+}

@@ -1,0 +1,187 @@
+package conn
+
+import "github.com/mortarmq/mortarmq/wire"
+
+// Limits of one connection's output, in bytes.
+const (
+	// PullBytesMax bounds the MSG frames of one PULL (broker.md, "Credit").
+	PullBytesMax = 32 << 20
+	// PauseUnwrittenBytes is the unwritten output at which reading pauses.
+	PauseUnwrittenBytes = 1 << 20
+	// ScarceOutputBytes bounds an output with MSGs while Limits.OutputBytes is
+	// used up.
+	ScarceOutputBytes = 64 << 10
+	// noticeBytesMax bounds unread NOTICEs: twice those of all partitions of
+	// all subscriptions.
+	noticeBytesMax = 8 << 20
+)
+
+// output counts the output of all connections against Limits.OutputBytes.
+//
+// Invariant 1: queueBytes is the sum over the connections.
+type output struct {
+	queueBytes  int
+	servedBytes int // MSG frames of this turn
+	scarcePeak  int // the longest output behind a MSG that was sent while scarce, for CheckBounds
+}
+
+// connOutput is the output of one connection.
+type connOutput struct {
+	buf         []byte // of this turn
+	unwritten   int    // of earlier turns, which the network has not written yet
+	queueBytes  int    // the most that was unwritten since nothing was: the network keeps that memory
+	noticeBytes int    // NOTICEs sent since output began to wait
+}
+
+// len returns how many bytes wait to be written.
+func (o *connOutput) len() int { return o.unwritten + len(o.buf) }
+
+// scarce reports whether Limits.OutputBytes is used up.
+func (p *Pool) scarce() bool {
+	return p.output.queueBytes+p.output.servedBytes >= p.Limits.OutputBytes
+}
+
+// Output returns the connection's output of this turn. The caller appends to it
+// and hands the result to PopAnswer.
+func (c *Conn) Output() []byte {
+	if c.output.buf == nil {
+		c.beginOutput()
+	}
+	return c.output.buf
+}
+
+func (c *Conn) beginOutput() {
+	o := &c.output
+	if o.unwritten == 0 {
+		o.noticeBytes = 0 // nothing waits that was sent before
+	}
+
+	b := &c.pool.buffers
+	o.buf = b.take(&b.small, 0)
+	if o.buf == nil {
+		o.buf = make([]byte, 0, bufferSmall)
+	}
+	c.flushLater()
+}
+
+// OutputFull reports whether the connection has enough to send for now.
+func (c *Conn) OutputFull() bool {
+	return c.output.unwritten > PauseUnwrittenBytes || len(c.output.buf) > PauseUnwrittenBytes
+}
+
+// MaySend reports whether the output of all connections leaves room for a
+// message of this one. A client that reads is always sent small messages.
+func (c *Conn) MaySend(size int) bool {
+	return !c.pool.scarce() || c.output.len()+size <= ScarceOutputBytes
+}
+
+// Reserve returns Output with room for n more bytes. The caller appends a MSG
+// and hands the result to SendMessage.
+func (c *Conn) Reserve(n int) []byte {
+	old := c.Output()
+	need := len(old) + n
+	if need <= cap(old) {
+		return old
+	}
+
+	b := &c.pool.buffers
+	buf := b.take(&b.large, need)
+	if buf == nil {
+		buf = make([]byte, 0, max(need, 2*cap(old), bufferLarge))
+	}
+	c.output.buf = append(buf, old...)
+	b.put(old)
+	return c.output.buf
+}
+
+// SendMessage takes what Reserve returned with a MSG appended, and returns the
+// length of that frame.
+func (c *Conn) SendMessage(out []byte) int {
+	p := c.pool
+	n := len(out) - len(c.output.buf)
+	c.output.buf = out
+
+	if p.scarce() {
+		p.output.scarcePeak = max(p.output.scarcePeak, c.output.len())
+	} else {
+		// OutputBytes had room for it, so it is not counted as unread too.
+		c.unread.freeUntil = p.unread.turn + ReportTurns
+	}
+	p.output.servedBytes += n
+	return n
+}
+
+// Unsend takes back the MSGs behind the first n bytes of Output.
+func (c *Conn) Unsend(n int) { c.output.buf = c.output.buf[:n] }
+
+// SendNotice appends a NOTICE to the output.
+func (c *Conn) SendNotice(m *wire.Notice) {
+	if c.state == Closing {
+		return
+	}
+	before := len(c.output.buf)
+	c.output.buf = m.Append(c.Output())
+	c.limitNotices(len(c.output.buf) - before)
+}
+
+// limitNotices counts n bytes of NOTICEs, which are sent unasked. A member that
+// keeps itself alive, reads nothing, and has other members come and go would
+// make them grow. Beyond noticeBytesMax its connection counts as one that has
+// read nothing for as long as it may.
+func (c *Conn) limitNotices(n int) {
+	o := &c.output
+	o.noticeBytes += n
+	if o.noticeBytes > noticeBytesMax && o.unwritten > 0 {
+		c.times.progress = c.pool.now.Add(-slowOutputTimeout)
+		c.CheckBy(c.pool.now)
+	}
+}
+
+// OnProgress is called when output moved or began to wait; unwritten is how
+// much waits now.
+func (c *Conn) OnProgress(unwritten int) {
+	assert(unwritten >= 0, "less than nothing is unwritten")
+	p := c.pool
+
+	// An unchanged number means that the peer took some of what was written
+	// before (net, invariant 7).
+	moved := unwritten <= c.output.unwritten || c.output.unwritten == 0
+	c.output.unwritten = unwritten
+	p.admission.count(c)
+	p.countQueue(c)
+
+	if moved {
+		c.times.progress = p.now
+		// A client that reads gets the time to read its last answers.
+		if c.state == Closing && !c.aborted() && c.Authenticated() {
+			c.scheduleAbort()
+		}
+	}
+	if unwritten > 0 {
+		c.CheckBy(c.times.progress.Add(slowOutputTimeout))
+	}
+
+	switch {
+	case unwritten > PauseUnwrittenBytes:
+		c.holdBack(holdOutput)
+	case unwritten <= PauseUnwrittenBytes/2 && c.hold&holdOutput != 0:
+		c.endHold(holdOutput)
+		c.owner.OnOutputRoom()
+	}
+}
+
+// countQueue brings output.queueBytes up to date.
+func (p *Pool) countQueue(c *Conn) {
+	o := &c.output
+	before := o.queueBytes
+	switch {
+	case o.unwritten == 0:
+		p.output.queueBytes -= before
+		o.queueBytes = 0
+		p.unread.drop(c)
+	case o.unwritten > before:
+		p.output.queueBytes += o.unwritten - before
+		o.queueBytes = o.unwritten
+		p.unread.limit(c, before)
+	}
+}
