@@ -47,7 +47,8 @@ func (ds *deliveries) removeAll(gp *groupPartition) {
 			gp.leased.remove(i, &ds.messages)
 		} else {
 			last := len(gp.due) - 1
-			i, gp.due = gp.due[last], gp.due[:last]
+			i = gp.due[last]
+			gp.due = gp.due[:last]
 		}
 		ds.table.remove(i, &ds.messages)
 		ds.messages.release(i)
@@ -84,12 +85,15 @@ func (ds *deliveries) load(gp *groupPartition) bool {
 
 func (ds *deliveries) loadOne(gp *groupPartition, d *machine.DeliveryView) {
 	i, msg := ds.add(gp, d.Sequence)
-	msg.delivery, msg.attempts = d.Delivery, d.Attempts
+	msg.delivery = d.Delivery
+	msg.attempts = d.Attempts
 	switch d.State {
 	case machine.DeliveryDead:
-		msg.state, msg.at = msgDead, never
+		msg.state = msgDead
+		msg.at = never
 	case machine.DeliveryWaiting, machine.DeliveryOut:
-		msg.state, msg.at = msgWaiting, int64(d.Due)
+		msg.state = msgWaiting
+		msg.at = int64(d.Due)
 		if fault.On("backoff_lost_on_new_owner") {
 			msg.at = 0
 		}

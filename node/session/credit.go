@@ -129,7 +129,8 @@ func (ps *pulls) credit(r request, payload []byte) {
 	if m.resizesWindow(&cr) {
 		if need := ps.oversizedNext(m, window); need > 0 {
 			if fault.On("refused_credit_counts") {
-				m.creditWindow, m.taken = window, taken
+				m.creditWindow = window
+				m.taken = taken
 			}
 			r.refuseOversized(need)
 			return
@@ -140,7 +141,8 @@ func (ps *pulls) credit(r request, payload []byte) {
 			gp.oversizedSince = 0
 		}
 	}
-	m.creditWindow, m.taken = window, taken
+	m.creditWindow = window
+	m.taken = taken
 	m.creditEpoch++
 	r.answer().setCredit(m)
 	r.decided()

@@ -154,7 +154,8 @@ func (dl *deadLetters) scan() {
 	for dl.scanning && !dl.work.Full(work.Wakes) {
 		dl.work.Step(work.Wakes, "dead letters of an earlier epoch")
 		v, ok := dl.view.NextGroup(dl.scanned)
-		dl.scanned, dl.scanning = v.ID, ok
+		dl.scanned = v.ID
+		dl.scanning = ok
 		dl.checkGroup(v.ID)
 	}
 }
@@ -285,12 +286,18 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 		Reason: d.cause, Topic: g.Topic, Partition: d.part, Attempts: uint32(d.attempts), Sequence: d.seq,
 		Time: uint64(dl.wall), Group: d.group, GroupName: []byte(g.Name), FormatVersion: dl.view.Settings().Version,
 	}
-	if env.Text = d.text; len(d.text) == 0 {
+	env.Text = d.text
+	if len(d.text) == 0 {
 		env.Text = dl.view.NackText(d.group, d.part, d.seq)
 	}
 	dl.envelope = env.Append(dl.envelope[:0])
-	o.Envelope, o.Key, o.Value, o.Headers = dl.envelope, rec.Key, rec.Value, rec.Headers
-	o.ProducerID, o.ProducerSeq, o.Timestamp = rec.ProducerID, rec.ProducerSeq, rec.Timestamp
+	o.Envelope = dl.envelope
+	o.Key = rec.Key
+	o.Value = rec.Value
+	o.Headers = rec.Headers
+	o.ProducerID = rec.ProducerID
+	o.ProducerSeq = rec.ProducerSeq
+	o.Timestamp = rec.Timestamp
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags = op.FlagKey
 	}

@@ -195,16 +195,19 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 	}
 	n, earliest := ps.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, share*deferPerLoad, ps.deferRoom()))
 	ps.proposal = op.Op{Kind: op.KindDefer, Group: gp.group.id, Partition: gp.part, Count: uint32(n), Sequence: gp.nextFirst, Ownership: gp.epoch}
-	if v.refused = ps.propose(Ref{}); v.refused != wire.CodeOK {
+	v.refused = ps.propose(Ref{})
+	if v.refused != wire.CodeOK {
 		return endPull
 	}
 	ps.work.Visit(1)
 	cost := (n + deferPerLoad - 1) / deferPerLoad
-	budget.left, v.deferring = budget.left-cost, v.deferring+cost
+	budget.left -= cost
+	v.deferring += cost
 	ps.delays.proposed += n
 	gp.nextFirst += op.Sequence(n)
 	k := gp.changeDeferrals()
-	if k.ops++; k.ops == 1 || earliest < k.earliest {
+	k.ops++
+	if k.ops == 1 || earliest < k.earliest {
 		k.earliest = earliest
 	}
 	return proceed

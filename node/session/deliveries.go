@@ -161,7 +161,9 @@ func (ds *deliveries) giveBack(gp *groupPartition) {
 	if gp.unacked.count > 0 {
 		m.holding--
 	}
-	m.unacked, gp.unacked, gp.givenBack = m.unacked.minus(gp.unacked), credit{}, true
+	m.unacked = m.unacked.minus(gp.unacked)
+	gp.unacked = credit{}
+	gp.givenBack = true
 	m.unackedLess()
 }
 
@@ -179,7 +181,9 @@ func (ds *deliveries) detach(i uint32) {
 func (ds *deliveries) redeliverAt(i uint32, due op.LogMillis) {
 	ds.detach(i)
 	msg, gp := ds.at(i)
-	msg.state, msg.flags, msg.at = msgWaiting, 0, int64(due)
+	msg.state = msgWaiting
+	msg.flags = 0
+	msg.at = int64(due)
 	gp.due.push(i, &ds.messages)
 }
 
@@ -195,7 +199,9 @@ func (ds *deliveries) postpone(i uint32, due op.LogMillis) {
 func (ds *deliveries) markDead(i uint32) {
 	ds.detach(i)
 	msg, gp := ds.at(i)
-	msg.state, msg.flags, msg.at = msgDead, 0, never
+	msg.state = msgDead
+	msg.flags = 0
+	msg.at = never
 	gp.due.push(i, &ds.messages)
 }
 

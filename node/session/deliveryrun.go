@@ -98,7 +98,8 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 			m.Flags &^= wire.FlagMsgRedelivered
 		}
 		if fault.On("redelivery_without_producer") {
-			m.ProducerID, m.ProducerSeq = 0, 0
+			m.ProducerID = 0
+			m.ProducerSeq = 0
 		}
 		if ps.isSuspect(gp, msg.seq) {
 			m.Flags |= wire.FlagMsgSuspect
@@ -114,7 +115,8 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 			m.Timestamp = uint64(ps.wall)
 		}
 	}
-	if m.Headers = ps.headersFor(gp.owner.conn, rec); len(m.Headers) > 0 {
+	m.Headers = ps.headersFor(gp.owner.conn, rec)
+	if len(m.Headers) > 0 {
 		m.Flags |= wire.FlagMsgHeaders
 	}
 	return m.Append(b)
@@ -155,7 +157,11 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 			continue
 		}
 		ds.endLease(t.index)
-		msg.state, msg.delivery, msg.at, msg.flags, msg.size = msgWaiting, t.delivery, t.at, t.flags, t.size
+		msg.state = msgWaiting
+		msg.delivery = t.delivery
+		msg.at = t.at
+		msg.flags = t.flags
+		msg.size = t.size
 		msg.attempts--
 		gp.due.push(t.index, &ds.messages)
 	}
@@ -163,7 +169,11 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 	if fault.On("rollback_keeps_credit") {
 		b.taken = m.taken
 	}
-	v.sent, m.taken, m.sent, ps.ids.deliveries = b.sentSoFar, b.taken, b.sent, b.deliveries
+	v.sent = b.sentSoFar
+	m.taken = b.taken
+	m.sent = b.sent
+	ps.ids.deliveries = b.deliveries
 	m.conn.Unsend(b.output)
-	v.taken, v.run = v.taken[:0], deliveryRun{}
+	v.taken = v.taken[:0]
+	v.run = deliveryRun{}
 }

@@ -50,7 +50,8 @@ func (ps *pulls) enoughIsDue(m *member, p *pull) bool {
 			return true
 		}
 	}
-	p.readyBytes, p.countAt = c.bytes, ps.now.Add(clock.Duration(c.seen)*countPause)
+	p.readyBytes = c.bytes
+	p.countAt = ps.now.Add(clock.Duration(c.seen) * countPause)
 	return false
 }
 
@@ -63,7 +64,8 @@ func (c *dueCounter) add(gp *groupPartition, seq op.Sequence) bool {
 		c.messages++
 		c.bytes += uint64(rec.ContentSize())
 	}
-	if c.pending = found == LookupPending; c.pending {
+	c.pending = found == LookupPending
+	if c.pending {
 		c.ps.serving.reading = true
 	}
 	return c.messages >= c.messagesEnough || c.bytes >= c.bytesEnough || c.seen >= countMax

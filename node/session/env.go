@@ -43,7 +43,8 @@ type env struct {
 // beginTurn stores the turn's reading of the clock.
 func (e *env) beginTurn(now clock.Reading) {
 	assert(now.Mono >= e.now, "env invariant 1: the monotonic clock falls")
-	e.now, e.wall = now.Mono, now.Wall
+	e.now = now.Mono
+	e.wall = now.Wall
 	e.leaseClock.advance(now)
 }
 

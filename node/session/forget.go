@@ -21,7 +21,8 @@ func (ts *topics) forgetProducers() {
 		if ts.propose(Ref{}) != wire.CodeOK {
 			return // a later turn tries again
 		}
-		if ts.forgetting++; ts.forgetting == forgetMax {
+		ts.forgetting++
+		if ts.forgetting == forgetMax {
 			return
 		}
 	}

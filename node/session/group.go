@@ -133,7 +133,8 @@ func (gs *groups) syncEpochs(id op.GroupID) *group {
 	if !ok {
 		return nil // its topic is being deleted: onTopicDeleted follows
 	}
-	g.membership, g.assignment = v.MembershipEpoch, v.AssignmentEpoch
+	g.membership = v.MembershipEpoch
+	g.assignment = v.AssignmentEpoch
 	if v.HoldUntil != 0 {
 		gs.delayAssignment(id, v.HoldUntil)
 	}
@@ -150,7 +151,8 @@ func (gs *groups) syncPartition(gp *groupPartition) {
 	}
 	if o.Epoch != gp.epoch || o.Member != gp.ownerID {
 		gp = gs.endOwnership(gp)
-		gp.epoch, gp.ownerID = o.Epoch, o.Member
+		gp.epoch = o.Epoch
+		gp.ownerID = o.Member
 		if m := g.member(o.Member); m != nil {
 			gs.beginOwnership(gp, m)
 		}

@@ -27,7 +27,9 @@ func (l *leadership) set(id uint16, epoch op.Epoch, addr string) (changed bool) 
 	if fault.On("deposed_names_itself") && id == wire.NoLeader && l.epoch == epoch && epoch > 0 {
 		return false
 	}
-	l.id, l.epoch, l.addr = id, epoch, addr
+	l.id = id
+	l.epoch = epoch
+	l.addr = addr
 	l.refusal = notLeading
 	if addr != "" {
 		l.refusal += "; leader=" + addr

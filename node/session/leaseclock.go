@@ -48,7 +48,10 @@ type leaseClock struct {
 // advance begins a turn.
 func (l *leaseClock) advance(now clock.Reading) {
 	if !l.started {
-		l.started, l.last, l.now, l.wall = true, now.Mono, now.Mono, now.Wall
+		l.started = true
+		l.last = now.Mono
+		l.now = now.Mono
+		l.wall = now.Wall
 		return
 	}
 	gap := now.Mono.Sub(l.last)
@@ -58,7 +61,8 @@ func (l *leaseClock) advance(now clock.Reading) {
 	}
 	l.last = now.Mono
 	if gap > gapMax && l.ticking || l.frozen || l.pending && now.Mono.Sub(l.outcomeAt) > gapMax {
-		l.unableAt, l.wasUnable = now.Mono, true
+		l.unableAt = now.Mono
+		l.wasUnable = true
 	}
 	if gap > 0 && gap <= gapMax && !l.frozen || fault.On("lease_on_wall_clock") {
 		l.now = l.now.Add(max(gap, 0))
@@ -74,7 +78,9 @@ func (l *leaseClock) endTurn(frozen, pending, ticking bool) {
 	if pending && !l.pending {
 		l.outcomeAt = l.last
 	}
-	l.frozen, l.pending, l.ticking = frozen, pending, ticking
+	l.frozen = frozen
+	l.pending = pending
+	l.ticking = ticking
 }
 
 // blames reports whether a member that is lost now, and was last active at the

@@ -118,7 +118,8 @@ func (r request) member(subID uint16) *member {
 // recordActivity notes that a member is alive. Its connection is there.
 func (m *member) recordActivity() {
 	e := m.conn.conns.env
-	m.activeAt, m.activeAtMono = e.leaseClock.now, e.now
+	m.activeAt = e.leaseClock.now
+	m.activeAtMono = e.now
 }
 
 // beginNotices is called when SUB's OK is written: no NOTICE may precede it.
@@ -149,7 +150,8 @@ func (m *member) removePartition(gp *groupPartition) {
 		at--
 	}
 	assert(at >= 0, "member invariant 1: a partition is not listed at its owner")
-	if m.partitions = slices.Delete(m.partitions, at, at+1); m.wastesRoom() {
+	m.partitions = slices.Delete(m.partitions, at, at+1)
+	if m.wastesRoom() {
 		m.partitions = append([]*groupPartition(nil), m.partitions...)
 	}
 }
@@ -182,7 +184,8 @@ func (m *member) addReady(bytes uint64) {
 		return
 	}
 	p := m.conn.pulls.first()
-	if p.readyBytes += bytes; p.readyBytes >= uint64(p.minBytes) {
+	p.readyBytes += bytes
+	if p.readyBytes >= uint64(p.minBytes) {
 		m.conn.pullLater()
 	}
 }

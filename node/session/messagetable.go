@@ -84,7 +84,8 @@ func (t *messageTable) put(i uint32, in *slab[unsettled]) {
 	}
 	if 4*(t.used+1) > 3*len(t.slots) {
 		t.move(2*len(t.older), in)
-		t.older, t.moved = t.slots, 0
+		t.older = t.slots
+		t.moved = 0
 		t.slots = make(hashSlots, max(64, 2*len(t.slots)))
 	}
 	t.insert(i, in)

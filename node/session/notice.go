@@ -21,7 +21,8 @@ func (gp *groupPartition) assign() {
 func (gp *groupPartition) notify(kind wire.NoticeKind) {
 	m, g := gp.owner, gp.group
 	assert(m.mayNotify, "doc.go, invariant 6: a NOTICE precedes SUB's OK")
-	m.membership, m.assignment = g.membership, g.assignment
+	m.membership = g.membership
+	m.assignment = g.assignment
 	c := m.conn
 	c.lastNoticeID++
 	gp.notices[kind] = sentNotice{c.lastNoticeID, g.membership, g.assignment}

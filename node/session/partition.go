@@ -93,7 +93,9 @@ func (gs *groups) beginOwnership(gp *groupPartition, m *member) {
 	gp.owner = m
 	m.addPartition(gp)
 	cv, _ := gs.view.Cursor(gp.group.id, gp.part)
-	gp.nextFirst, gp.unreadable, gp.passed = cv.NextFirst, 0, 0
+	gp.nextFirst = cv.NextFirst
+	gp.unreadable = 0
+	gp.passed = 0
 	gp.loading = cv.Handed > 0
 	m.wakePull()
 }
@@ -106,7 +108,8 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 		if gp.revoking && fault.On("credit_lost_on_revoke") {
 			m.creditWindow.count -= min(m.creditWindow.count, m.out.count)
 		}
-		m.out, m.unacked = m.out.minus(gp.out), m.unacked.minus(gp.unacked)
+		m.out = m.out.minus(gp.out)
+		m.unacked = m.unacked.minus(gp.unacked)
 		if gp.unacked.count > 0 {
 			m.holding--
 		}
@@ -114,7 +117,8 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 		m.unackedLess()
 	}
 	ds, g, part := gs.deliveries, gp.group, gp.part
-	gp.owner, gp.loading = nil, false
+	gp.owner = nil
+	gp.loading = false
 	gs.revokes.Remove(gp.index)
 	ds.removeAll(gp)
 	if gp.unsettled > 0 {

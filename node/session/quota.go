@@ -91,7 +91,8 @@ func (e *env) needOf(o *op.Op) (x need) {
 		}
 		x = need{&e.quota.joining, uint64(t.Partitions) * ownedPartitionBytes, e.groupBytes(), 2 * e.cfg.GroupsMaxBytes, textGroupsMax}
 		if !exists {
-			x.n, x.limit = x.n+newGroupBytes, e.cfg.GroupsMaxBytes
+			x.n += newGroupBytes
+			x.limit = e.cfg.GroupsMaxBytes
 			if o.StartPolicy == uint8(wire.StartLatest) {
 				x.n += uint64(t.Partitions) * startBytes
 			}

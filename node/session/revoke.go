@@ -107,7 +107,8 @@ type rush struct {
 
 // add counts a member that has joined such a group.
 func (r *rush) add(now clock.Instant) {
-	if r.members++; r.members > rushMin {
+	r.members++
+	if r.members > rushMin {
 		r.until = min(max(r.until, now).Add(rushPerMember), now.Add(rushAhead))
 	}
 }

@@ -53,7 +53,8 @@ func (r request) permit(right access.Rights, id op.TopicID, refusal string) bool
 func (r request) permitName(m *wire.Declare) bool {
 	right, refusal := access.Any, textNoRight
 	if m.Flags&wire.FlagDeclareDelete != 0 {
-		right, refusal = access.Delete, textNoDelete
+		right = access.Delete
+		refusal = textNoDelete
 	}
 	ok := r.c.may(right, m.Topic)
 	if !ok {

@@ -57,7 +57,8 @@ func (ps *pulls) serve(m *member, p *pull) (waits bool) {
 		v.code = wire.CodeNoCredit
 		return false
 	}
-	if v.oversized = ps.oversizedSince(m, oversizedDelay); v.oversized > 0 {
+	v.oversized = ps.oversizedSince(m, oversizedDelay)
+	if v.oversized > 0 {
 		v.code = wire.CodeMessageExceedsCredit
 		return false
 	}
@@ -92,7 +93,8 @@ func (ps *pulls) conclude(mustAnswer bool) (waits bool) {
 	case v.short:
 		v.code = wire.CodeNoCredit
 		if v.m.isShortFor(shortDelay) {
-			v.code, v.oversized = wire.CodeMessageExceedsCredit, v.next
+			v.code = wire.CodeMessageExceedsCredit
+			v.oversized = v.next
 		}
 	case v.reading && v.refused == wire.CodeOK:
 		return true
@@ -197,7 +199,8 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 				gp.unreadable = 0
 			}
 		case LookupPending:
-			gp.reading, v.reading = true, true
+			gp.reading = true
+			v.reading = true
 			return proceed
 		default: // it may be repaired
 			ds.postpone(i, v.logNow+unreadablePause)
@@ -235,7 +238,8 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 			}
 		}
 		waits := ps.firstWaits(gp)
-		if gp.lacksMemory = waits && !gp.awaitsOwn(); gp.lacksMemory {
+		gp.lacksMemory = waits && !gp.awaitsOwn()
+		if gp.lacksMemory {
 			v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
 		}
 		if waits {
@@ -248,7 +252,8 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		switch found {
 		case LookupHit:
 		case LookupPending:
-			gp.reading, v.reading = true, true
+			gp.reading = true
+			v.reading = true
 			return skipPartition
 		default:
 			if gp.unreadable != d.Sequence {
@@ -337,10 +342,12 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	case v.hasAll():
 		return endPull
 	case ps.passesOver(gp, value):
-		gp.passed, gp.passedBytes = rec.Sequence, uint32(value)
+		gp.passed = rec.Sequence
+		gp.passedBytes = uint32(value)
 		return skipPartition
 	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):
-		v.short, v.next = true, value
+		v.short = true
+		v.next = value
 		return endPull
 	case !v.hasRoomFor(size):
 		return endPull

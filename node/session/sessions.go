@@ -108,7 +108,8 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
 		if left := s.cfg.FirstEpochIDs; left > 0 && first {
-			s.ids.members, s.ids.deliveries = idsMax-left, idsMax-left
+			s.ids.members = idsMax - left
+			s.ids.deliveries = idsMax - left
 		}
 	}
 }
@@ -116,7 +117,8 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 // beginEpoch forgets all that belongs to an earlier leader epoch.
 func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.ids = idCounter{epoch: epoch}
-	s.quota.declaring, s.quota.joining = reserved{}, reserved{}
+	s.quota.declaring = reserved{}
+	s.quota.joining = reserved{}
 	s.conns.endEpoch()
 	s.topics.forgetting = 0
 	s.topics.shares.proposed = 0

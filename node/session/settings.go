@@ -98,9 +98,11 @@ func (m *member) tellSettings(msg *wire.Msg) {
 	}
 	now := m.group.toTell()
 	if now.leaseMillis != m.told.leaseMillis {
-		msg.Flags, msg.LeaseMillis = msg.Flags|wire.FlagMsgLease, now.leaseMillis
+		msg.Flags |= wire.FlagMsgLease
+		msg.LeaseMillis = now.leaseMillis
 	}
 	if now.attempts != m.told.attempts {
-		msg.Flags, msg.MaxAttempts = msg.Flags|wire.FlagMsgAttempts, now.attempts
+		msg.Flags |= wire.FlagMsgAttempts
+		msg.MaxAttempts = now.attempts
 	}
 }

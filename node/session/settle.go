@@ -106,9 +106,11 @@ func (ds *deliveries) nack(r request, payload []byte) {
 		return
 	}
 	ds.prepare(op.KindNack, i)
-	ds.proposal.Reason, ds.proposal.Text = uint8(m.Reason), m.Text
+	ds.proposal.Reason = uint8(m.Reason)
+	ds.proposal.Text = m.Text
 	if m.Flags&wire.FlagNackDelay != 0 {
-		ds.proposal.Flags, ds.proposal.DelayMillis = op.FlagDelay, min(m.DelayMs, nackDelayMax)
+		ds.proposal.Flags = op.FlagDelay
+		ds.proposal.DelayMillis = min(m.DelayMs, nackDelayMax)
 	}
 	ds.proposeSettlement(r, i)
 }

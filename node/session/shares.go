@@ -54,6 +54,7 @@ func (ts *topics) onNoWindow(user string) {
 // memory is used up.
 func (s *Sessions) TakeProducerRefusal() (user string, ok bool) {
 	k := &s.topics.shares
-	ok, k.refused = k.refused, false
+	ok = k.refused
+	k.refused = false
 	return k.refusedUser, ok
 }

@@ -100,9 +100,13 @@ func (s *Sessions) Explain(id op.GroupID, part op.PartitionID) Explain {
 	}
 	x.CannotDefer = s.deferRoom() <= 0 && s.peekFirst(gp, 0, s.broker.LogTime()).nextDue != 0
 	left := m.balance()
-	x.Leaving, x.Installed, x.LastHeard = m.leaving, m.confirmedAssignment, s.leaseClock.now.Sub(m.activeAt)
-	x.WindowCount, x.WindowBytes = uint32(m.creditWindow.count), m.creditWindow.bytes
-	x.LeftCount, x.LeftBytes = uint32(left.count), left.bytes
+	x.Leaving = m.leaving
+	x.Installed = m.confirmedAssignment
+	x.LastHeard = s.leaseClock.now.Sub(m.activeAt)
+	x.WindowCount = uint32(m.creditWindow.count)
+	x.WindowBytes = m.creditWindow.bytes
+	x.LeftCount = uint32(left.count)
+	x.LeftBytes = left.bytes
 	x.Behind = m.conn != nil && m.conn.OutputFull()
 	x.Pulling = m.pullWaits()
 	return x

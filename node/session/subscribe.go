@@ -37,7 +37,8 @@ func (ms *members) subscribe(r request, payload []byte) {
 	}
 	window := ms.initialWindow(m.CreditCount, m.CreditBytes)
 	a := r.answer()
-	a.A, a.B = window.count, window.bytes
+	a.A = window.count
+	a.B = window.bytes
 	if m.Flags&wire.FlagSubShareCredit != 0 {
 		a.Flags |= flagShareCredit
 	}

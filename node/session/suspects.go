@@ -71,7 +71,8 @@ func (ms *members) oldestDelivery(gp *groupPartition) uint32 {
 	if fault.On("lowest_suspected") {
 		for i := again; i != none; i = in.at(i).links[inSent].next {
 			if first == none || in.at(i).seq < in.at(first).seq {
-				first, again = i, none
+				first = i
+				again = none
 			}
 		}
 	}
