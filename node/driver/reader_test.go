@@ -90,6 +90,13 @@ func TestExitInReadersTurn(t *testing.T) {
 			if _, err := p.Write(frame); err != nil {
 				return
 			}
+			// Only an idle journal is written inline. A slow disk would never
+			// be idle if the next requests did not wait for the answers.
+			for range 2 {
+				if _, err := p.frame(); err != nil {
+					return
+				}
+			}
 			time.Sleep(time.Millisecond) // so that the loop goroutine waits, and the next turn is a reader's
 		}
 	}()
