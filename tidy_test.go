@@ -30,6 +30,7 @@ var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/rarelog"},
 	{path: "internal/container", det: true, may: []string{"clock"}},
+	{path: "internal/console"},
 	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},
 	{path: "internal/textfile", may: []string{"github.com/tailscale/hujson", "golang.org/x/text/..."}},
 	{path: "wire", det: true},

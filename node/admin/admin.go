@@ -8,11 +8,13 @@ import (
 	"log/slog"
 	stdnet "net"
 	"net/http"
+	"net/url"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/mortarmq/mortarmq/internal/console"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -63,6 +65,8 @@ type Server struct {
 	addr     string
 	serving  sync.WaitGroup
 	conns    sync.WaitGroup
+
+	stopRecording func() // the history
 }
 
 // handler serves the requests of the port.
@@ -71,14 +75,30 @@ type handler struct {
 	options  Options
 	limits   *limits
 	process  prometheus.Gatherer
+	census   *censusTaker
+	past     *history
+	reasons  *reasons
 	hostName string // the host in the address that the port listens on
 }
 
 // Addr returns the address that the port listens on.
 func (s *Server) Addr() string { return s.addr }
 
+// ConsoleURL returns the address of the console for a browser on this machine.
+func (s *Server) ConsoleURL() string {
+	u := url.URL{Scheme: "http", Host: s.addr, Path: console.Path}
+	if s.options.TLS != nil {
+		u.Scheme = "https"
+	}
+	if host, port, _ := stdnet.SplitHostPort(s.addr); stdnet.ParseIP(host).IsUnspecified() {
+		u.Host = stdnet.JoinHostPort("localhost", port)
+	}
+	return u.String()
+}
+
 // Close closes the port and ends every request in flight.
 func (s *Server) Close() {
+	s.stopRecording()
 	s.http.Close() // its error is that of closing the listener, which is of no use
 	s.serving.Wait()
 	s.http.Close() // a connection may have been accepted meanwhile

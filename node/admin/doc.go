@@ -18,6 +18,11 @@
 // In a cluster a request may ask to be answered by the leader. Then it is
 // passed on before any of this (relay.go, relayport.go).
 //
+// The console's files are served here, too. For it and for scripts, some
+// requests are more than one query: they share a census of all topics
+// (census.go), whose last hour is kept (history.go), or they search page by
+// page (search.go, dlqsearch.go).
+//
 // What a request can cost is bounded: the number of connections (listen.go),
 // the memory of headers (header.go) and answers (limits.go, budget.go,
 // largevalues.go), and the time that a reader may take (answerwriter.go).

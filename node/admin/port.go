@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	stdnet "net"
@@ -8,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/console"
 )
 
 // Bind listens on addr, HOST:PORT. Connections wait until Serve is called.
@@ -29,11 +32,16 @@ func Serve(l stdnet.Listener, addr string, q Querier, o Options) *Server {
 	if o.TLS != nil {
 		l = tlsListener{l, o.TLS}
 	}
-	return h.serve(l)
+	p := h.serve(l)
+	ctx, stop := context.WithCancel(context.Background())
+	p.stopRecording = stop
+	// It may wait for the node, as a request does. So Wait waits for it.
+	p.conns.Go(func() { p.record(ctx) })
+	return p
 }
 
 func (h *handler) serve(l stdnet.Listener) *Server {
-	p := &Server{handler: *h, listener: limitConnections(l, h.options.MaxConnections, h.limits), addr: l.Addr().String()}
+	p := &Server{handler: *h, listener: limitConnections(l, h.options.MaxConnections, h.limits), addr: l.Addr().String(), stopRecording: func() {}}
 	p.http = &http.Server{
 		Handler: whileWorking(p.mux()), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		MaxHeaderBytes: headerBytesMax, ConnContext: keepConn, ConnState: p.countConn,
@@ -56,7 +64,11 @@ func Handler(q Querier, o Options) http.Handler {
 }
 
 func newHandler(q Querier, o Options) handler {
-	return handler{node: q, options: o, process: processMetrics(), limits: newLimits()}
+	return handler{
+		node: q, options: o, process: processMetrics(), limits: newLimits(),
+		census: &censusTaker{node: q, turn: budget{free: 1}, latest: &census{}},
+		past:   &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
+	}
 }
 
 // route is a path of the port and its purpose.
@@ -75,10 +87,14 @@ func (h *handler) routes() []route {
 		{"GET /v1/broker", "the broker's state", h.broker},
 		{"GET /v1/leader", "the leader", h.leader},
 		{"POST /v1/leader/transfer", "?to=NODE: hand the lead over to a follower", h.requireToken(h.leaderTransfer)},
+		{"GET /v1/whoami", "?topic=T: the caller, and what it may do", h.whoami},
+		{"GET /v1/overview", "?search=TEXT&sort=ready&skip=N&max=N or ?topic=T: backlogs, rates, and why groups stand still", h.overview},
+		{"GET /v1/history", "?topic=T&after=UNIX_MS: this node's numbers of the last hour", h.history},
 		{"GET /v1/topics", "all topics", h.topics},
 		{"GET /v1/topics/{name...}", "one topic", h.topic},
 		{"POST /v1/topics/{name}/settings", "?KEY=VALUE&KEY=default: change settings of a topic", h.requireToken(h.topicSet)},
 		{"GET /v1/tail", "?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group", h.tail},
+		{"GET /v1/search", "?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find messages", h.search},
 		{"GET /v1/message", "?topic=T&partition=P&sequence=S: a message's state in each group", h.message},
 		{"POST /v1/topics/{name}/messages", "publish the message in the body", h.requireToken(h.publish)},
 		{"GET /v1/groups", "?topic=T: all groups, or those of a topic", h.groups},
@@ -88,6 +104,8 @@ func (h *handler) routes() []route {
 		{"POST /v1/groups/{name}/reset/selected", "?to=TO&partition=0,1&dry_run=true: reset some partitions, or say where to", h.requireToken(h.groupReset)},
 		{"DELETE /v1/groups/{name}", "delete a group that has no members", h.requireToken(h.groupDelete)},
 		{"GET /v1/dlq", "?topic=T&state=live: dead letters", h.deadLetters},
+		{"GET /v1/dlq/search", "?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find dead letters", h.deadLetterSearch},
+		{"GET /v1/dlq/errors", "?topic=T&from=1,1: count dead letters by their error", h.deadLetterErrors},
 		{"POST /v1/dlq/{name}/redrive", "publish each dead letter back to its topic, once", h.requireToken(h.redrive)},
 		{"POST /v1/dlq/{name}/redrive/selected", "?group=G&partition=P&first=S&last=S&limit=N&to=TOPIC: redrive some", h.requireToken(h.redrive)},
 		{"POST /v1/dlq/{name}/purge", "discard the dead letters", h.requireToken(h.purge)},
@@ -115,5 +133,5 @@ func (h *handler) mux() http.Handler {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte(index.String())) // the reader has gone
 	})
-	return h.withLimits(h.checkHost(h.relayed(escapeSlash(answerUnknown(mux)))))
+	return h.withLimits(h.checkHost(console.Handler(h.relayed(escapeSlash(answerUnknown(mux))))))
 }

@@ -70,6 +70,12 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/groups/ours/settings?delivery_max_attempts=3", "operate mover"}, {"POST /v1/groups/theirs/settings?delivery_max_attempts=3", ""},
 	{"GET /v1/message?topic=a.b&partition=0&sequence=1", "consume operate mover monitor"}, {"GET /v1/message?topic=a&partition=0&sequence=1", "monitor"},
 	{"POST /v1/topics/a.b/messages", "mover"}, {"POST /v1/topics/a/messages", ""},
+	{"GET /v1/whoami", everybody}, {"GET /v1/overview", everybody}, {"GET /v1/history", "monitor"},
+	{"GET /v1/overview?topic=a.b", "consume operate mover monitor"}, {"GET /v1/overview?topic=a", "monitor"}, {"GET /v1/overview?topic=none", "monitor"},
+	{"GET /v1/history?topic=a.b", "consume operate mover monitor"}, {"GET /v1/history?topic=a", "monitor"},
+	{"GET /v1/search?topic=a.b&text=v", "consume operate mover"}, {"GET /v1/search?topic=a", ""},
+	{"GET /v1/dlq/search?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/search?topic=a", ""},
+	{"GET /v1/dlq/errors?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/errors?topic=a", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone
@@ -84,7 +90,7 @@ func TestRights(t *testing.T) {
 		b.consume(topic, group, 1, func(*client.Delivery) error { return nil })
 	}
 	h := withUsers(t, b.driver).mux()
-	for _, list := range []string{"GET /v1/topics", "GET /v1/groups"} {
+	for _, list := range []string{"GET /v1/topics", "GET /v1/groups", "GET /v1/overview"} {
 		if _, body := askAs(h, "consume", list); !strings.Contains(body, `"a.b"`) || strings.Contains(body, `"a"`) {
 			t.Errorf("%s: %s", list, body)
 		}

@@ -89,6 +89,9 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	if c.ListenPeer != "" {
 		where = append(where, "peer", s.PeerAddr())
 	}
+	if s.admin != nil {
+		where = append(where, "console", s.admin.ConsoleURL())
+	}
 	o.Log.Info("listening", where...)
 	return s, nil
 }

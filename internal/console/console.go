@@ -1,0 +1,79 @@
+package console
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"net/http"
+	"path"
+	"strings"
+	"time"
+)
+
+// Path is where the console is on the admin port.
+const Path = "/ui/"
+
+//go:embed ui
+var files embed.FS
+
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// contentTypes do not come from package mime, whose answers depend on the
+// machine. A browser refuses a module of the wrong type.
+var contentTypes = map[string]string{
+	".html": "text/html; charset=utf-8",
+	".js":   "text/javascript; charset=utf-8",
+	".css":  "text/css; charset=utf-8",
+	".svg":  "image/svg+xml",
+}
+
+// Handler serves the console's files, and leads a browser from "/" to them. All
+// other requests go to next.
+func Handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			next.ServeHTTP(w, r)
+			return
+		}
+		if r.URL.Path == "/" {
+			w.Header().Set("Vary", "Accept")
+		}
+		browser := strings.Contains(r.Header.Get("Accept"), "text/html")
+		if r.URL.Path+"/" == Path || r.URL.Path == "/" && browser {
+			// http.Redirect would make it absolute, and lose a proxy's prefix.
+			w.Header().Set("Location", Path[1:])
+			w.WriteHeader(http.StatusFound)
+			return
+		}
+		if !strings.HasPrefix(r.URL.Path, Path) || !serveFile(w, r) {
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+// serveFile reports whether there is a file at the request's path.
+func serveFile(w http.ResponseWriter, r *http.Request) bool {
+	name := r.URL.Path[1:]
+	if r.URL.Path == Path {
+		name += "index.html"
+	}
+	content, err := files.ReadFile(name)
+	if err != nil {
+		return false
+	}
+
+	h := w.Header()
+	h.Set("Content-Type", contentTypes[path.Ext(name)])
+	h.Set("Content-Security-Policy", policy)
+	h.Set("X-Frame-Options", "DENY")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Opener-Policy", "same-origin")
+	h.Set("Referrer-Policy", "no-referrer")
+	// The browser asks each time, so no old module outlives an upgrade.
+	h.Set("Cache-Control", "no-cache")
+	h.Set("ETag", fmt.Sprintf(`"%.12x"`, sha256.Sum256(content)))
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+	return true
+}

@@ -1,0 +1,36 @@
+// The address of a page is "#/NAME?PARAMETERS", so the broker serves one file
+// for all of them.
+
+import { query } from "./api.js";
+
+/**
+ * @param {string} page
+ * @param {Params} params
+ */
+export const address = (page, params = {}) => `#/${page}${query(params)}`;
+
+export function currentAddress() {
+  const [, page, search] = /^#?\/?([^?]*)(.*)$/s.exec(location.hash) ?? [];
+  return { page, params: new URLSearchParams(search) };
+}
+
+/**
+ * Changes parameters of the page that is open, without building it anew.
+ * @param {View} view
+ * @param {Params} changes undefined removes one
+ */
+export function remember(view, changes) {
+  for (const [name, value] of Object.entries(changes)) {
+    if (value === undefined) view.params.delete(name);
+    else view.params.set(name, String(value));
+  }
+  if (view.root.isConnected) history.replaceState(null, "", address(currentAddress().page, Object.fromEntries(view.params)));
+}
+
+/**
+ * Returns some parameters of a page, undefined for those that are empty.
+ * @param {View} view
+ * @param {string[]} names
+ * @returns {Params}
+ */
+export const pick = (view, names) => Object.fromEntries(names.map((name) => [name, view.params.get(name) || undefined]));

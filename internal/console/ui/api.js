@@ -1,0 +1,99 @@
+// The admin API, and the token that goes with each request.
+
+/** A refusal of the broker, or with status 0 the lack of an answer. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} code such as NOT_PERMITTED, or "" if no broker has answered
+   * @param {string} message
+   */
+  constructor(status, code, message) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+
+  /** Whether the same request may succeed later. */
+  get passing() {
+    return this.status === 0 || this.status >= 500;
+  }
+}
+
+// The token lasts as long as the tab. It is no cookie, so no other origin can
+// make the browser send it. Brokers behind one proxy each have their own.
+const tokenKey = `mortarmq token ${location.pathname}`;
+
+export const hasToken = () => sessionStorage.getItem(tokenKey) !== null;
+
+/** @param {string} token "" for none */
+export function setToken(token) {
+  if (token) sessionStorage.setItem(tokenKey, token);
+  else sessionStorage.removeItem(tokenKey);
+}
+
+/**
+ * Returns "?a=1" for the parameters that are defined, or "" for none.
+ * @param {Params} params
+ */
+export function query(params) {
+  const defined = Object.entries(params).filter(([, value]) => value !== undefined);
+  const text = new URLSearchParams(defined.map(([name, value]) => [name, String(value)])).toString();
+  return text && `?${text}`;
+}
+
+/**
+ * Returns a name as a segment of a path.
+ * @param {string} name
+ */
+export function segment(name) {
+  // A browser resolves these, escaped or not, and would ask for another path.
+  if (name === "." || name === "..") {
+    throw new ApiError(400, "", "a browser cannot put this name into a path: use the command mortarmq");
+  }
+  return encodeURIComponent(name);
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {{node?: number, body?: unknown, seconds: number}} options
+ * @returns {Promise<any>}
+ */
+async function request(method, path, { node, body, seconds }) {
+  const headers = new Headers({ "Mortarmq-Relay": String(node ?? "leader") });
+  const token = sessionStorage.getItem(tokenKey);
+  // A header takes bytes, each as one character.
+  if (token) headers.set("Authorization", `Bearer ${String.fromCharCode(...new TextEncoder().encode(token))}`);
+
+  let response, answer;
+  try {
+    const options = { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(seconds * 1000) };
+    response = await fetch(`../${path}`, { ...options, cache: "no-store" });
+    answer = await response.json();
+  } catch {
+    // No answer, or that of a proxy.
+    throw new ApiError(0, "", `the broker does not answer${method === "GET" ? "" : ": the change may have been made"}`);
+  }
+  if (!response.ok) throw new ApiError(response.status, answer.name, answer.message);
+  return answer;
+}
+
+/**
+ * Asks the leader, or another node.
+ * @param {string} path
+ * @param {Params} params
+ * @param {number} [node]
+ */
+export function get(path, params = {}, node = undefined) {
+  return request("GET", path + query(params), { node, seconds: params.time ? 30 : 10 });
+}
+
+/**
+ * Asks for a change. It is never repeated here.
+ * @param {string} path
+ * @param {Params} params
+ * @param {unknown} [body]
+ */
+export function post(path, params, body) {
+  return request("POST", path + query(params), { body, seconds: 600 });
+}

@@ -1,0 +1,162 @@
+// Charts of the last hour.
+
+import { get } from "./api.js";
+import { h, svg, update } from "./dom.js";
+import { number, rate, short, time } from "./format.js";
+
+const hour = 3_600_000;
+const width = 1000;
+const height = 100;
+
+/** @typedef {{key: keyof Counts, title: string}} Line */
+
+/** A chart, whose legend has the values under the pointer, or else the newest. */
+class Chart {
+  /** @type {Sample[]} */
+  samples = [];
+  step = 5000;
+  /** @type {number | undefined} the pointer, from 0 at the left to 1 */
+  pointer;
+  legend = h("div", { class: "legend" });
+  plot = h("div", { class: "plot" });
+
+  /**
+   * @param {string} title
+   * @param {Line[]} lines
+   * @param {(n: number) => string} format
+   */
+  constructor(title, lines, format) {
+    this.title = title;
+    this.lines = lines;
+    this.format = format;
+    this.element = h("section", { class: "card chart" }, h("div", { class: "head" }, h("h2", {}, title), this.legend), this.plot);
+    this.plot.addEventListener("pointermove", (event) => {
+      const box = this.plot.querySelector("svg")?.getBoundingClientRect();
+      this.pointer = box && (event.clientX - box.left) / box.width;
+      this.draw();
+    });
+    this.plot.addEventListener("pointerleave", () => {
+      this.pointer = undefined;
+      this.draw();
+    });
+  }
+
+  draw() {
+    const { samples } = this;
+    // A line that is 0 throughout would only hide the axis.
+    const lines = this.lines.filter((l, i) => i === 0 || samples.some((s) => s[l.key] > 0));
+    if (samples.length < 2) {
+      update(this.plot, h("p", { class: "note" }, "The chart begins in a few seconds."));
+      return;
+    }
+    const from = samples[0].unix_ms;
+    const span = samples[samples.length - 1].unix_ms - from;
+    const top = roundUp(Math.max(...samples.flatMap((s) => lines.map((l) => s[l.key]))));
+    const x = (/** @type {Sample} */ s) => ((s.unix_ms - from) / span * width).toFixed(1);
+    const at = from + (this.pointer ?? 1) * span;
+    const shown = samples.find((s) => s.unix_ms >= at - this.step / 2) ?? samples[samples.length - 1];
+
+    const curves = lines.toReversed().map(({ key }) => svg("g", { class: key }, this.runs().map((run) => {
+      const points = run.map((s) => `${x(s)},${(height - s[key] / top * height).toFixed(1)}`).join(" ");
+      return [svg("polygon", { points: `${x(run[0])},${height} ${points} ${x(run[run.length - 1])},${height}` }), svg("polyline", { points })];
+    })));
+    const pointing = this.pointer !== undefined;
+    const label = `${this.title} since ${time(from)}`;
+    update(this.plot,
+      h("div", { class: "y" }, [top, top / 2, 0].map((n) => h("span", {}, short(n)))),
+      svg("svg", { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
+        svg("path", { class: "grid", d: `M0 0H${width}M0 ${height / 2}H${width}M0 ${height}H${width}` }),
+        curves,
+        pointing && svg("path", { class: "cursor", d: `M${x(shown)} 0V${height}` })),
+      h("div", { class: "x" }, [0, 0.5, 1].map((part) => h("span", {}, time(from + part * span)))));
+    update(this.legend,
+      pointing && h("span", {}, time(shown.unix_ms)),
+      lines.map((l) => h("span", { class: `key ${l.key}` }, `${l.title} `, h("b", {}, this.format(shown[l.key])))));
+  }
+
+  /** Splits the samples where some are missing: no line spans an outage. */
+  runs() {
+    /** @type {Sample[][]} */
+    const runs = [];
+    this.samples.forEach((s, i) => {
+      if (i === 0 || s.unix_ms - this.samples[i - 1].unix_ms > 3 * this.step) runs.push([]);
+      runs[runs.length - 1].push(s);
+    });
+    return runs;
+  }
+}
+
+/**
+ * Returns the end of an axis for n, whose half is a round number too.
+ * @param {number} n
+ */
+function roundUp(n) {
+  const power = 10 ** Math.floor(Math.log10(Math.max(n, 1)));
+  return power * ([2, 3, 4, 6, 8, 10].find((m) => m * power >= n) ?? 10);
+}
+
+/** The charts of a topic or of the broker, and their samples. */
+export class Charts {
+  charts = [
+    new Chart("Throughput", [{ key: "in_per_second", title: "In" }, { key: "out_per_second", title: "Out" }], rate),
+    new Chart("Backlog", [{ key: "ready", title: "Ready" }, { key: "in_flight", title: "In flight" }, { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" }], number),
+  ];
+  element = h("div", { class: "pair" }, this.charts.map((c) => c.element));
+  /** @type {Map<number, Sample>} by time */
+  samples = new Map();
+  /** @type {Map<number | undefined, NodeHistory>} the last answer of each node */
+  nodes = new Map();
+  /** @type {Map<number | undefined, {after: number, nextAt: number}>} */
+  asked = new Map();
+
+  /** @param {string} [topic] */
+  constructor(topic) {
+    this.topic = topic;
+    for (const chart of this.charts) chart.draw();
+  }
+
+  /**
+   * Asks every node, because each has the time in which it led. It waits for
+   * none: a node that is away must not hold up the page.
+   * @param {Broker} broker
+   * @param {() => void} [answered]
+   */
+  refresh(broker, answered) {
+    for (const node of broker.peers?.map((p) => p.node_id) ?? [undefined]) {
+      this.pull(node).then(answered);
+    }
+  }
+
+  /** @param {number | undefined} node */
+  async pull(node) {
+    const state = this.asked.get(node) ?? { after: 0, nextAt: 0 };
+    this.asked.set(node, state);
+    if (Date.now() < state.nextAt) return;
+    state.nextAt = Infinity;
+    try {
+      /** @type {NodeHistory} */
+      const answer = await get("v1/history", { topic: this.topic, after: state.after }, node);
+      this.nodes.set(node, answer);
+      state.after = answer.items.at(-1)?.unix_ms ?? state.after;
+      this.add(answer);
+    } catch {
+      this.nodes.delete(node); // the page tells of a node that is away
+    }
+    state.nextAt = Date.now() + 3500;
+  }
+
+  /** @param {NodeHistory} answer */
+  add(answer) {
+    for (const s of answer.items) this.samples.set(s.unix_ms, s);
+    const newest = Math.max(...this.samples.keys());
+    for (const at of this.samples.keys()) {
+      if (at < newest - hour) this.samples.delete(at);
+    }
+    const sorted = [...this.samples.values()].toSorted((a, b) => a.unix_ms - b.unix_ms);
+    for (const chart of this.charts) {
+      chart.samples = sorted;
+      chart.step = answer.step_ms;
+      chart.draw();
+    }
+  }
+}

@@ -1,0 +1,50 @@
+// Numbers, sizes and times for people.
+
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** @param {number} n */
+export const number = (n) => whole.format(n);
+
+/** @param {number} n */
+export const short = (n) => compact.format(n);
+
+/** @param {number} n per second */
+export const rate = (n) => `${n > 0 && n < 10 ? n.toFixed(1) : number(n)}/s`;
+
+/**
+ * @param {number} n
+ * @param {string} thing
+ */
+export const counted = (n, thing) => `${number(n)} ${thing}${n === 1 ? "" : "s"}`;
+
+/** @param {number} n */
+export function bytes(n) {
+  const power = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), 4);
+  const scaled = n / 1024 ** power;
+  return `${scaled.toFixed(power > 0 && scaled < 10 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @param {number} ms */
+export function duration(ms) {
+  const s = Math.floor(ms / 1000);
+  if (s < 1) return `${ms > 0 && ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
+  if (s < 120) return `${s} s`;
+  if (s < 2 * 3600) return `${Math.floor(s / 60)} min`;
+  if (s < 2 * 86400) return `${Math.floor(s / 3600)} h`;
+  return `${Math.floor(s / 86400)} days`;
+}
+
+/**
+ * Returns a time in the browser's zone, with its date unless that is today.
+ * @param {string | number} when
+ */
+export function time(when) {
+  const t = new Date(when);
+  const local = new Date(t.getTime() - t.getTimezoneOffset() * 60_000).toISOString();
+  const today = t.toDateString() === new Date().toDateString();
+  return local.slice(today ? 11 : 0, 19).replace("T", " ");
+}
+
+/** @param {string} text */
+export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;

@@ -1,0 +1,191 @@
+// The messages of a topic, and one of them. Nothing here consumes any.
+
+import { address, pick, remember } from "./address.js";
+import { ApiError, get, segment } from "./api.js";
+import { h, update } from "./dom.js";
+import { bytes, time } from "./format.js";
+import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
+import { only, Search } from "./search.js";
+import { action, badge, card, field, figure, form, link, note, table } from "./widgets.js";
+
+const pageSize = 50;
+const rowsMax = 500;
+const filters = ["text", "key", "header", "start", "partition"];
+
+/** @type {Page} */
+export function messagesPage(view) {
+  const { root, topic } = view;
+  const list = card("");
+  /** @type {(() => Promise<void>) | undefined} */
+  let refresh;
+
+  const begin = async () => {
+    /** @type {Topic} */
+    const { partitions } = await get(`v1/topics/${segment(topic)}`);
+    const params = pick(view, filters);
+    // Each list draws into an element of its own, so a late answer hurts no other.
+    const place = h("div");
+    list.replaceChildren(place);
+    refresh = Object.values(params).some(Boolean) ? searchList(place, topic, params, partitions) : liveList(place, topic, partitions);
+    await refresh();
+  };
+
+  /** @type {(name: string, placeholder: string) => HTMLInputElement} */
+  const input = (name, placeholder) => h("input", { type: "search", name, placeholder, value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
+  const submit = () => {
+    remember(view, Object.fromEntries([...bar.querySelectorAll("input")].map((i) => [i.name, i.value || undefined])));
+    return begin();
+  };
+  const bar = form("filters", submit,
+    field("Text", input("text", "in key, headers or value"), "grow"),
+    field("Key", input("key", "the whole key")),
+    field("Header", input("header", "name=value")),
+    field("From", input("start", "-15m, 09:30, sequence")),
+    field("Partition", input("partition", "all"), "small"),
+    h("button", { class: "primary" }, "Search"));
+  root.append(bar, list);
+  return () => (refresh ?? begin)();
+}
+
+/**
+ * Shows the newest messages, and leaves some out if they come too fast.
+ * @param {HTMLElement} place
+ * @param {string} topic
+ * @param {number} partitions
+ */
+function liveList(place, topic, partitions) {
+  /** @type {Search<Message>} */
+  const search = new Search("v1/search", { topic, back: Math.min(pageSize, Math.ceil(400 / partitions)), max: 1000, cut: previewBytes });
+  /** @type {Message[]} */
+  let rows = [];
+  let paused = false;
+  const toggle = () => {
+    paused = !paused;
+    draw();
+  };
+  const draw = () => update(place,
+    h("div", { class: "head" }, h("h2", {}, "Newest messages", paused ? badge("plain", "paused") : badge("good", "live")), h("button", { onclick: toggle }, paused ? "Resume" : "Pause")),
+    rows.length > 0 ? messageTable(topic, rows) : note("The topic holds no message. New ones appear here."));
+
+  return async () => {
+    if (paused) return;
+    await search.run((page) => {
+      rows = [...page.items.toReversed(), ...rows].toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, pageSize);
+      return place.isConnected;
+    });
+    draw();
+  };
+}
+
+/**
+ * Returns the parameters for the field From: a sequence, or a time. One without
+ * a zone is in the browser's.
+ * @param {string} text
+ * @param {number} partitions
+ * @returns {Params}
+ */
+function startAt(text, partitions) {
+  if (/^\d+$/.test(text)) return { from: Array(partitions).fill(text).join() };
+  if (text === "" || text.startsWith("-")) return { time: text || undefined };
+  const full = /^\d\d?:\d\d(:\d\d)?$/.test(text) ? `${new Date().toDateString()} ${text}` : text.replace(/^\d{4}-\d\d-\d\d$/, "$&T00:00");
+  const at = new Date(full);
+  return { time: Number.isNaN(at.getTime()) ? text : at.toISOString() }; // the broker says what is wrong
+}
+
+/**
+ * Shows the matches, oldest first. At the end it waits for new ones.
+ * @param {HTMLElement} place
+ * @param {string} topic
+ * @param {Params} params
+ * @param {number} partitions
+ */
+function searchList(place, topic, { start, ...params }, partitions) {
+  /** @type {Search<Message>} */
+  const search = new Search("v1/search", { topic, ...params, ...startAt(String(start ?? "").trim(), partitions), max: pageSize, cut: previewBytes });
+  /** @type {Message[]} */
+  let rows = [];
+  let wanted = pageSize;
+  let refusal = "";
+
+  const draw = () => update(place,
+    h("div", { class: "head" }, h("h2", {}, "Matches, oldest first"), link("messages", { topic }, "Back to the newest")),
+    refusal ? h("p", { class: "problem" }, refusal) : [
+      rows.length > 0 ? messageTable(topic, rows, String(params.text ?? "")) : search.next && note(search.done ? "No message matches." : "No match so far."),
+      h("div", { class: "foot" }, search.progress("message", action(goOn))),
+    ]);
+  const run = async () => {
+    try {
+      await search.run((page) => {
+        wanted -= page.items.length;
+        rows = [...rows, ...page.items].slice(-rowsMax);
+        draw();
+        return wanted > 0 && place.isConnected;
+      });
+    } catch (error) {
+      // A slip in a field must not take the fields away.
+      if (!(error instanceof ApiError && (error.status === 400 || error.code === "UNKNOWN_PARTITION"))) throw error;
+      refusal = error.message;
+    } finally {
+      draw();
+    }
+  };
+  const goOn = () => {
+    wanted = pageSize;
+    return run();
+  };
+  return async () => {
+    if (!refusal && (!search.next || (search.done && wanted > 0))) await run();
+  };
+}
+
+/**
+ * @param {string} topic
+ * @param {Message[]} rows
+ * @param {string} [sought]
+ */
+function messageTable(topic, rows, sought) {
+  const href = (/** @type {Message} */ m) => address("message", { topic, partition: m.partition, sequence: m.sequence });
+  return table([
+    { title: "Time", cell: (m) => h("a", { href: href(m), title: m.time }, time(m.time)) },
+    { title: "Partition · sequence", kind: "wide faint", cell: (m) => `${m.partition} · ${m.sequence}` },
+    { title: "Key", kind: "clip wide", cell: (m) => inline(m.key, m.key_encoding) },
+    { title: "Value", kind: "grow", cell: (m) => h("a", { class: "plain", href: href(m), tabindex: -1 }, inline(m.value, m.value_encoding, sought)) },
+    { title: "Size", kind: "number wide faint", cell: (m) => bytes(m.bytes) },
+  ], rows);
+}
+
+/** @type {Record<string, string[]>} tone, name, and what its deadline is */
+const states = {
+  ready: ["plain", "ready"],
+  delayed: ["info", "delayed", "due at"],
+  in_flight: ["info", "in flight", "lease ends at"],
+  backoff: ["warn", "failed", "next attempt at"],
+  dying: ["bad", "becoming a dead letter"],
+  settled: ["good", "settled"],
+};
+
+/** @type {Page} */
+export function messagePage({ root, topic, params }) {
+  const partition = params.get("partition") ?? "";
+  const sequence = params.get("sequence") ?? "";
+  const [content, groups] = [h("div"), h("div")];
+  root.append(h("h2", { class: "subject" }, "Message ", h("b", {}, sequence), ` of partition ${partition}`), content, groups);
+
+  return async () => {
+    /** @type {{items: MessageState[]}} */
+    const { items } = await get("v1/message", { topic, partition, sequence });
+    if (!content.hasChildNodes()) {
+      /** @type {Found<Message>} */
+      const found = await get("v1/search", { topic, ...only(Number(partition), sequence), cut: shownBytes });
+      const m = found.items.find((item) => item.sequence === sequence);
+      update(content, card("", m ? h("div", { class: "detail" }, facts(m, [["Published", time(m.time)]]), h("div", {}, value(m))) : note("Retention has removed this message.")));
+    }
+    update(groups, card("In each group", items.length === 0 ? note("No group reads this topic.") : table([
+      { title: "Group", kind: "name", cell: (s) => link("group", { topic, group: s.group }, s.group) },
+      { title: "State", cell: (s) => badge(states[s.state]?.[0] ?? "plain", states[s.state]?.[1] ?? s.state) },
+      { title: "Attempts", kind: "number", cell: (s) => figure(s.attempts) },
+      { title: "Deadline", kind: "prose", cell: (s) => (s.deadline ? `${states[s.state]?.[2] ?? ""} ${time(s.deadline)}` : figure(0)) },
+      { title: "Member", kind: "wide", cell: (s) => (s.member ? h("code", {}, s.member) : figure(0)) },
+    ], items), items.some((s) => s.state === "settled") && note("Settled means acknowledged, given up as a dead letter, or skipped.")));
+  };
+}

@@ -1,0 +1,98 @@
+// Keys, values and headers: JSON indented, text as it is, all else in hex.
+
+import { h } from "./dom.js";
+import { bytes } from "./format.js";
+import { note } from "./widgets.js";
+
+/** How many bytes of a value a list asks for, and a message that is open. */
+export const previewBytes = 240;
+export const shownBytes = 64 << 10;
+
+/** @param {string} base64 */
+const decode = (base64) => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0));
+
+/** @param {Uint8Array} data */
+const hex = (data) => Array.from(data, (b) => b.toString(16).padStart(2, "0")).join(" ");
+
+/**
+ * Returns a key or value for one line.
+ * @param {string} text
+ * @param {string} [encoding]
+ * @param {string} [sought] a text to mark
+ */
+export function inline(text, encoding, sought = "") {
+  if (encoding) return h("code", {}, h("span", { class: "tag" }, "hex"), hex(decode(text)));
+  const at = sought ? lower(text).indexOf(lower(sought)) : -1;
+  if (at < 0) return h("code", {}, text);
+  const end = at + sought.length;
+  return h("code", {}, text.slice(0, at), h("mark", {}, text.slice(at, end)), text.slice(end));
+}
+
+/** @param {string} text in which, as for the broker, only A to Z have a case */
+const lower = (text) => text.replace(/[A-Z]/g, (c) => c.toLowerCase());
+
+/** @param {Uint8Array} data */
+function hexDump(data) {
+  const lines = [];
+  for (let at = 0; at < data.length; at += 16) {
+    const row = data.subarray(at, at + 16);
+    const letters = Array.from(row, (b) => (b >= 32 && b < 127 ? String.fromCharCode(b) : ".")).join("");
+    lines.push(`${at.toString(16).padStart(6, "0")}  ${hex(row).padEnd(47)}  ${letters}`);
+  }
+  return lines.join("\n");
+}
+
+/**
+ * Indents JSON, or returns undefined for other text. It moves tokens and parses
+ * no number, because JavaScript would round a long one.
+ * @param {string} text
+ */
+function indent(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+  const tokens = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g) ?? [];
+  let depth = 0;
+  const newline = () => `\n${"  ".repeat(Math.min(depth, 24))}`;
+  return tokens.map((token, i) => {
+    switch (token) {
+      case "{": case "[":
+        depth++;
+        return token + newline();
+      case "}": case "]":
+        depth--;
+        return newline() + token;
+      case ",":
+        return token + newline();
+      case ":":
+        return ": ";
+      default:
+        return h("span", { class: tokens[i + 1] === ":" ? "name" : token[0] === '"' ? "string" : "literal" }, token);
+    }
+  });
+}
+
+/** @param {Message} m */
+export function value(m) {
+  if (m.bytes === 0) return note("The value is empty.");
+  const content = m.value_encoding ? hexDump(decode(m.value)) : (indent(m.value) ?? m.value);
+  return [
+    h("pre", { class: m.value_encoding && "hex", tabindex: 0 }, content),
+    m.bytes > shownBytes && note(`These are the first ${bytes(shownBytes)} of ${bytes(m.bytes)}. The command mortarmq tail prints all of it.`),
+  ];
+}
+
+/**
+ * Returns some facts about a message, and then its key and headers.
+ * @param {Message} m
+ * @param {[string, Child][]} first
+ */
+export function facts(m, first) {
+  return h("dl", {},
+    first.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, fact)]),
+    h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes)),
+    m.key && [h("dt", {}, "Key"), h("dd", {}, inline(m.key, m.key_encoding))],
+    m.headers && [h("dt", {}, "Headers"), h("dd", {}, m.headers.map((x) => h("div", {}, h("code", { class: "name" }, `${x.name}: `), inline(x.value, x.value_encoding))))]);
+}

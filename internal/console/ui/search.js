@@ -1,0 +1,76 @@
+// A search that the broker does in bounded steps.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { counted, number } from "./format.js";
+
+// A search pauses after so many requests, until the user says "Go on".
+const stepsMax = 10;
+
+/**
+ * Returns the parameters of a search for one message. If that is gone, the
+ * search finds the next one.
+ * @param {number} partition
+ * @param {string} sequence
+ */
+export const only = (partition, sequence) => ({ partition, from: "0,".repeat(partition) + sequence, max: 1 });
+
+/** @template T */
+export class Search {
+  /** @type {string[] | undefined} */
+  next;
+  scanned = 0;
+  left = 0;
+  done = false;
+  running = false;
+  cancelled = false;
+
+  /**
+   * @param {string} path
+   * @param {Params} params
+   */
+  constructor(path, params) {
+    this.path = path;
+    this.params = params;
+  }
+
+  /**
+   * Goes on until the end, a pause, or until take has enough.
+   * @param {(page: Found<T> & {others?: number}) => boolean} take returns whether it wants more
+   */
+  async run(take) {
+    if (this.running) return;
+    this.running = true;
+    try {
+      for (let step = 1; this.running && !this.cancelled; step++) {
+        // The time only says where to begin.
+        const position = this.next && { from: this.next.join(), time: undefined };
+        /** @type {Found<T>} */
+        const page = await get(this.path, { ...this.params, ...position });
+        if (this.cancelled) return;
+        this.next = page.next;
+        this.scanned += page.scanned;
+        this.left = page.left;
+        this.done = page.done;
+        if (!take(page) || page.done || step === stepsMax) return;
+      }
+    } finally {
+      this.running = false;
+    }
+  }
+
+  /**
+   * Returns how far the search is.
+   * @param {string} thing
+   * @param {() => unknown} goOn
+   */
+  progress(thing, goOn) {
+    if (!this.next) return h("span", {}, "Searching…");
+    if (this.done) return h("span", {}, `Searched to the end: ${counted(this.scanned, thing)}.`);
+    return [
+      h("span", {}, `Searched ${number(this.scanned)} of ${counted(this.scanned + this.left, thing)}.`),
+      h("progress", { value: this.scanned, max: this.scanned + this.left }),
+      h("button", { disabled: this.running, onclick: goOn }, "Go on"),
+    ];
+  }
+}

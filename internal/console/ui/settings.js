@@ -1,0 +1,92 @@
+// The settings of a topic or group.
+
+import { get, post, segment } from "./api.js";
+import { h } from "./dom.js";
+import { counted } from "./format.js";
+import { ask, badge, card, form, note, toast } from "./widgets.js";
+
+/** @type {Record<string, string>} */
+const meanings = {
+  delivery_lease_ms: "Time after which an unanswered delivery is repeated.",
+  delivery_max_attempts: "Failed deliveries after which a message becomes a dead letter.",
+  retry_backoff_base_ms: "Delay before the first retry. It doubles with each one.",
+  retry_backoff_max_ms: "Longest delay before a retry.",
+  max_unsettled: "Messages of a partition that may be delivered and not settled.",
+  message_max_bytes: "Size of the largest message.",
+  publish_max_rate: "Messages that may be published per second. 0 is no limit.",
+  retention_settled: "Remove messages that every group has settled.",
+  retention_grace_ms: "Time for which a settled message is kept at least.",
+  retention_ms: "Age at which messages are removed. 0 is never.",
+  retention_bytes: "Size of a partition beyond which old messages are removed. 0 is no limit.",
+  retention_force: "Age and size also remove messages that a group has not settled.",
+  dlq_retention_ms: "Age at which dead letters are removed. 0 is never.",
+  group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
+};
+
+/** @type {Record<string, [number, string][]>} by the last word of a name */
+const units = {
+  ms: [[86_400_000, "d"], [3_600_000, "h"], [60_000, "m"], [1000, "s"], [1, "ms"]],
+  bytes: [[2 ** 30, "GiB"], [2 ** 20, "MiB"], [2 ** 10, "KiB"]],
+};
+
+/**
+ * Returns a value exactly, as the broker reads it.
+ * @param {Setting} setting
+ */
+function spell({ name, value }) {
+  if (name === "retention_settled" || name === "retention_force") return String(value === 1);
+  const unit = units[name.split("_").at(-1) ?? ""]?.find(([size]) => value > 0 && value % size === 0);
+  return unit ? `${value / unit[0]}${unit[1]}` : String(value);
+}
+
+/**
+ * @param {string} path of the topic or group
+ * @param {string} owner "topic" or "group"
+ * @param {boolean} mayChange
+ */
+export function settingsCard(path, owner, mayChange) {
+  const rows = h("div", { class: "settings" });
+  let drawn = "";
+  const edited = () => [...rows.querySelectorAll("input")].filter((input) => input.value !== input.defaultValue);
+
+  /** @param {Setting[]} settings */
+  const draw = (settings) => {
+    drawn = JSON.stringify(settings);
+    rows.replaceChildren(...settings.map((s) => h("label", {},
+      h("span", {}, h("code", {}, s.name), s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name])),
+      mayChange ? h("input", { name: s.name, value: spell(s), placeholder: "default", autocomplete: "off" }) : h("code", {}, spell(s)))));
+  };
+
+  const save = async () => {
+    const changes = edited().map((input) => ({ name: input.name, from: input.defaultValue, to: input.value.trim() || "default" }));
+    if (changes.length === 0) {
+      toast("Nothing was changed.");
+      return;
+    }
+    const list = changes.map((c) => h("p", {}, h("code", {}, c.name), `: ${c.from} → `, h("b", {}, c.to)));
+    if (!await ask(`Change ${counted(changes.length, "setting")}?`, list, "Change", "primary")) return;
+    draw((await post(`${path}/settings`, Object.fromEntries(changes.map((c) => [c.name, c.to])))).items);
+    toast("The settings are in force.");
+  };
+
+  return {
+    element: card("Settings", form("", save, rows, mayChange && h("div", { class: "foot" },
+      h("span", {}, "Times and sizes take units: 30s, 7d, 64KiB. An empty field returns to the default."), h("button", { class: "primary" }, "Save")))),
+    /** @param {Setting[]} settings */
+    show(settings) {
+      if (drawn !== JSON.stringify(settings) && edited().length === 0) draw(settings);
+    },
+  };
+}
+
+/** @type {Page} */
+export function settingsPage({ root, topic, me }) {
+  const path = `v1/topics/${segment(topic)}`;
+  const settings = settingsCard(path, "topic", me.may.includes("operate"));
+  root.append(settings.element, note("A group can have values of its own. They are on its page."));
+  return async () => {
+    /** @type {Topic} */
+    const t = await get(path);
+    settings.show(t.settings ?? []);
+  };
+}

@@ -1,0 +1,192 @@
+// Parts that several pages have.
+
+import { address, remember } from "./address.js";
+import { ApiError } from "./api.js";
+import { fixed, h, update } from "./dom.js";
+import { number, sentence } from "./format.js";
+
+/**
+ * @param {Child} title
+ * @param {Child[]} content
+ */
+export const card = (title, ...content) => h("section", { class: "card" }, title && h("h2", {}, title), content);
+
+/** @param {Child[]} content */
+export const note = (...content) => h("p", { class: "note" }, content);
+
+/**
+ * @param {string} tone good, warn, bad, info or plain
+ * @param {string} text
+ */
+export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, text);
+
+/**
+ * @param {string} page
+ * @param {Params} params
+ * @param {Child} text
+ */
+export const link = (page, params, text) => h("a", { href: address(page, params) }, text);
+
+/**
+ * Returns a number of a table, in which zeros recede.
+ * @param {number} n
+ * @param {(n: number) => string} format
+ */
+export const figure = (n, format = number) => (n > 0 ? format(n) : h("span", { class: "zero" }, "–"));
+
+/**
+ * @template T
+ * @param {Column<T>[]} columns
+ * @param {T[]} rows
+ * @param {(row: T) => Child} [below] a line below a row, over all columns
+ */
+export function table(columns, rows, below) {
+  const head = columns.map((c) => h("th", { class: c.kind, scope: "col", "aria-sort": c.order }, c.title));
+  const bodies = rows.map((row) => {
+    const more = below?.(row);
+    return h("tbody", {},
+      h("tr", {}, columns.map((c) => h("td", { class: c.kind }, c.cell(row)))),
+      more && h("tr", { class: "below" }, h("td", { colspan: columns.length }, more)));
+  });
+  return h("div", { class: "scroll" }, h("table", {}, h("thead", {}, h("tr", {}, head)), bodies));
+}
+
+/**
+ * Returns the four numbers of a backlog.
+ * @param {Counts} counts
+ * @param {string} [deadAddress] where the dead letters are
+ */
+export function tiles(counts, deadAddress) {
+  /** @type {(kind: string, title: string, n: number, about: string, href?: string) => Child} */
+  const tile = (kind, title, n, about, href) => h(href ? "a" : "div", { class: `tile ${kind}`, href },
+    h("span", { class: "key" }, title), h("strong", {}, number(n)), h("small", {}, about));
+  return h("div", { class: "tiles" },
+    tile("ready", "Ready", counts.ready, "waiting for a consumer"),
+    tile("in_flight", "In flight", counts.in_flight, "delivered, not settled"),
+    tile("delayed", "Delayed", counts.delayed, "not due yet"),
+    tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up by a group", deadAddress));
+}
+
+/**
+ * Returns a text of explain as a sentence. A member's id is set apart, or it
+ * would run into the number behind it.
+ * @param {string} text
+ */
+export const explanation = (text) => sentence(text).split(/(?<=member )(\d+)/i).map((part, i) => (i % 2 ? h("code", { class: "id" }, part) : part));
+
+/**
+ * Says why a group stands still.
+ * @param {GroupOverview} g
+ * @param {Child} [subject]
+ */
+export function whyStill(g, subject) {
+  const where = g.members > 0 ? `in partition ${g.partition ?? 0}, ` : "";
+  const why = explanation(g.why ? where + g.why : "it has work, and settles nothing");
+  return h("p", { class: "why" }, subject, subject && " stands still. ", why);
+}
+
+/**
+ * Returns a labelled field.
+ * @param {string} label
+ * @param {HTMLElement} control
+ * @param {string} [kind]
+ */
+export const field = (label, control, kind = "") => h("label", { class: `field ${kind}` }, h("span", {}, label), control);
+
+/**
+ * Returns an input for a parameter of the address. It calls changed when the
+ * user pauses.
+ * @param {View} view
+ * @param {string} name
+ * @param {string} placeholder
+ * @param {() => void} changed
+ */
+export function filterInput(view, name, placeholder, changed) {
+  let timer = 0;
+  const input = h("input", { type: "search", name, placeholder, "aria-label": placeholder, value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
+  input.addEventListener("input", () => {
+    clearTimeout(timer);
+    timer = setTimeout(() => {
+      remember(view, { [name]: input.value || undefined });
+      changed();
+    }, 200);
+  });
+  return input;
+}
+
+/**
+ * Returns a form that the page handles itself.
+ * @param {string} kind
+ * @param {() => Promise<unknown>} submit
+ * @param {Child[]} content
+ */
+export function form(kind, submit, ...content) {
+  const run = action(submit);
+  const onsubmit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    run();
+  };
+  return h("form", { class: kind, onsubmit }, content);
+}
+
+/**
+ * Returns a handler that reports the error of work, and that ignores a second
+ * click while work runs.
+ * @param {() => Promise<unknown>} work
+ */
+export function action(work) {
+  let running = false;
+  return async () => {
+    if (running) return;
+    running = true;
+    try {
+      await work();
+    } catch (error) {
+      toast(describe(error), "bad");
+    }
+    running = false;
+  };
+}
+
+/** @param {unknown} error */
+export function describe(error) {
+  if (error instanceof ApiError && error.code === "NOT_PERMITTED") return "Your user lacks the right for this.";
+  return sentence(error instanceof Error ? error.message : String(error));
+}
+
+let toastTimer = 0;
+
+/**
+ * Reports how an action has ended. An error stays until it is dismissed.
+ * @param {string} text
+ * @param {string} tone
+ */
+export function toast(text, tone = "good") {
+  const hide = () => update(fixed("#toast"));
+  clearTimeout(toastTimer);
+  update(fixed("#toast"), h("p", { class: tone }, text, h("button", { class: "quiet", "aria-label": "Dismiss", onclick: hide }, "×")));
+  if (tone === "good") toastTimer = setTimeout(hide, 8000);
+}
+
+/**
+ * Asks a question, and resolves to whether the user agrees. Cancel has the focus.
+ * @param {string} question
+ * @param {Child} consequence
+ * @param {string} verb
+ * @param {string} kind of the button: primary or danger
+ * @returns {Promise<boolean>}
+ */
+export function ask(question, consequence, verb, kind) {
+  const dialog = h("dialog", { "aria-labelledby": "question" });
+  dialog.append(h("h2", { id: "question" }, question), h("div", { class: "consequence" }, consequence), h("div", { class: "buttons" },
+    h("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel"),
+    h("button", { class: kind, onclick: () => dialog.close("yes") }, verb)));
+  fixed("main").append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => {
+    dialog.addEventListener("close", () => {
+      dialog.remove();
+      resolve(dialog.returnValue === "yes");
+    });
+  });
+}

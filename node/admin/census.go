@@ -1,0 +1,213 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// A census serves all requests for censusAgeMin, and longer by that for
+	// every censusSize partitions. So its cost depends neither on the number of
+	// open consoles nor, much, on that of topics.
+	censusAgeMin = time.Second
+	censusAgeMax = 20 * time.Second
+	censusSize   = 20_000
+	// rateSpan is the shortest time that a rate is measured over.
+	rateSpan = 4 * time.Second
+	// A group with work stands still if it has settled nothing for stillAfter,
+	// or if a consumer has had one message for heldAfter while others pass it.
+	stillAfter = 10 * time.Second
+	heldAfter  = time.Minute
+)
+
+// census has the numbers of all topics and groups at one time. It does not
+// change once it is made, so requests share it.
+type census struct {
+	at     time.Time
+	maxAge time.Duration
+	leads  bool // if not, it has no topics
+	syncs  syncCount
+	topics []api.TopicOverview // by name
+
+	// What the next census compares its counters with.
+	published map[uint16]meter // by the id of the topic
+	settled   map[string]meter // by group
+}
+
+// syncCount counts the journal's syncs since the start.
+type syncCount struct{ count, micros uint64 }
+
+// meter makes a rate of a counter, and knows when that changed.
+type meter struct {
+	value     uint64
+	changedAt time.Time
+	base      uint64 // the value at baseAt
+	baseAt    time.Time
+	rate      float32
+}
+
+// read returns the meter after a reading. The zero meter has had none.
+func (m meter) read(value uint64, now time.Time) meter {
+	// A counter falls when a group is reset, or made anew under its name.
+	if m.baseAt.IsZero() || value < m.value {
+		return meter{value: value, changedAt: now, base: value, baseAt: now}
+	}
+	if value != m.value {
+		m.value = value
+		m.changedAt = now
+	}
+	if span := now.Sub(m.baseAt); span >= rateSpan {
+		m.rate = float32(float64(value-m.base) / span.Seconds())
+		m.base = value
+		m.baseAt = now
+	}
+	return m
+}
+
+// censusTaker keeps the latest census.
+type censusTaker struct {
+	node   Querier
+	turn   budget // one: who looks at latest
+	latest *census
+}
+
+// get returns a census that is at most patience times its maxAge old.
+func (t *censusTaker) get(ctx context.Context, patience time.Duration) (*census, *failure) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if !t.turn.acquire(ctx, 1) {
+		return nil, newFailure(wire.CodeBackpressure, "the broker is still counting its topics: try again")
+	}
+	defer t.turn.release(1)
+
+	// A follower's is not kept for requests, because it may lead by now.
+	last := t.latest
+	if last.leads && time.Since(last.at) < patience*last.maxAge {
+		return last, nil
+	}
+	a, err := t.node.Query(ctx, inspect.Query{Kind: inspect.QueryStats})
+	switch {
+	case err != nil:
+		return nil, newFailure(wire.CodeInternal, "the broker has not counted its topics: "+err.Error())
+	case a.Code != wire.CodeOK || a.Stats == nil:
+		return nil, newFailure(a.Code, a.Message)
+	}
+	t.latest = last.next(a.Stats, time.Now())
+	return t.latest, nil
+}
+
+// next returns the census that follows c.
+func (c *census) next(s *inspect.Stats, now time.Time) *census {
+	// A leader that no other node confirms leaves its topics out.
+	whole := len(s.Topics) > 0 || s.Journal.Partitions == 0
+	n := &census{
+		at: now, leads: s.Broker.Serving && whole, syncs: syncCount{micros: s.FlushMicros.Sum},
+		published: make(map[uint16]meter, len(s.Topics)), settled: make(map[string]meter, len(s.Groups)),
+	}
+	for _, count := range s.FlushMicros.Counts {
+		n.syncs.count += count
+	}
+	n.addTopics(c, s.Topics)
+
+	size := 2 * s.Journal.Partitions // with those of the twins
+	for i := range s.Groups {
+		if t := n.topic(s.Groups[i].Topic); t != nil {
+			n.addGroup(c, t, &s.Groups[i])
+			size += t.Partitions
+		}
+	}
+	n.maxAge = min(censusAgeMin*time.Duration(1+size/censusSize), censusAgeMax)
+
+	for i := range n.topics {
+		slices.SortFunc(n.topics[i].Items, func(a, b api.GroupOverview) int {
+			return cmp.Or(cmp.Compare(count(b.Still), count(a.Still)), cmp.Compare(b.Ready, a.Ready), strings.Compare(a.Group, b.Group))
+		})
+	}
+	return n
+}
+
+// addTopics adds the topics, and the twins that a group reads.
+func (c *census) addTopics(last *census, topics []inspect.TopicStats) {
+	dead := map[uint16]uint64{} // by the id of the source, which is the twin's less 1
+	for _, t := range topics {
+		if !t.Twin {
+			continue
+		}
+		for _, p := range t.Partitions {
+			dead[t.ID-1] += p.LastSeq - p.Purged - p.Redriven
+		}
+	}
+	for _, t := range topics {
+		if t.Twin && t.Groups == 0 {
+			continue
+		}
+		in := last.published[t.ID].read(t.Produced, c.at)
+		c.published[t.ID] = in
+		item := api.TopicOverview{
+			Topic: t.Name, Partitions: len(t.Partitions), Published: t.Produced, Items: []api.GroupOverview{},
+			Damaged: slices.ContainsFunc(t.Partitions, func(p inspect.PartitionStats) bool { return p.Damaged }),
+			Counts:  api.Counts{Dead: dead[t.ID], InPerSecond: in.rate},
+		}
+		if t.Groups == 0 { // otherwise they count them
+			item.Delayed = t.Delayed
+		}
+		c.topics = append(c.topics, item)
+	}
+	slices.SortFunc(c.topics, func(a, b api.TopicOverview) int { return strings.Compare(a.Topic, b.Topic) })
+}
+
+func (c *census) addGroup(last *census, t *api.TopicOverview, g *inspect.GroupStats) {
+	out := last.settled[g.Name].read(g.Delivered+g.Dropped, c.at)
+	work := g.Lag - min(g.Lag, g.Delayed)
+	if work == 0 { // to idle is not to stand still
+		out.changedAt = c.at
+	}
+	c.settled[g.Name] = out
+
+	item := api.GroupOverview{Group: g.Name, State: g.State, Members: g.Members, OldestMs: g.OldestMillis}
+	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}
+	stalled := c.at.Sub(out.changedAt) >= stillAfter
+	// A slow consumer holds messages long, too. But it needs no longer for one
+	// than for all that it holds.
+	heldFor := time.Duration(g.OldestDelivery)
+	held := heldFor >= heldAfter && heldFor.Seconds()*float64(out.rate) > 3*float64(g.InFlight)
+	item.Still = work > 0 && (g.Members == 0 || stalled || held)
+
+	addCounts(&t.Counts, &item.Counts)
+	t.OldestMs = max(t.OldestMs, item.OldestMs)
+	t.Groups++
+	t.Still += count(item.Still)
+	t.Items = append(t.Items, item)
+}
+
+// topic returns a topic by its name, or nil.
+func (c *census) topic(name string) *api.TopicOverview {
+	i, ok := slices.BinarySearchFunc(c.topics, name, func(t api.TopicOverview, name string) int { return strings.Compare(t.Topic, name) })
+	if !ok {
+		return nil
+	}
+	return &c.topics[i]
+}
+
+func addCounts(sum, c *api.Counts) {
+	sum.Ready += c.Ready
+	sum.InFlight += c.InFlight
+	sum.Delayed += c.Delayed
+	sum.Dead += c.Dead
+	sum.InPerSecond += c.InPerSecond
+	sum.OutPerSecond += c.OutPerSecond
+}
+
+func count(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

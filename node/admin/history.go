@@ -1,0 +1,187 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	historyStep  = 5 * time.Second
+	historySteps = int(time.Hour / historyStep)
+	// curvesMax bounds the topics whose past is kept, at 28 KiB each.
+	curvesMax = 400
+	// quietSteps is how long a topic must not have changed to lose its curve to
+	// another one.
+	quietSteps = int(5 * time.Minute / historyStep)
+	// syncSteps is how long the time of a sync is averaged over.
+	syncSteps = int(time.Minute / historyStep)
+)
+
+// history keeps the last hour of the broker's numbers, and of the topics', in
+// memory. Step n is at index n % historySteps of every array.
+//
+// Most of many topics are quiet, and their past is their present. So a topic
+// gets a curve only when its numbers change.
+type history struct {
+	mu     sync.Mutex
+	taken  int // steps since the start
+	steps  [historySteps]step
+	topics map[string]*topicHistory
+	curves int // of topics, at most curvesMax
+	syncUs uint64
+}
+
+type step struct {
+	api.Sample // the sums of all topics
+	leads      bool
+	syncs      syncCount
+}
+
+type topicHistory struct {
+	last    api.Counts
+	changed int // the step from which on it has been last
+	known   int // the first step that curve has
+	curve   *[historySteps]api.Counts
+}
+
+// record adds a step to the history every historyStep, until ctx ends.
+func (h *handler) record(ctx context.Context) {
+	ticker := time.NewTicker(historyStep)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		// It runs whether or not anybody looks, so it takes an older census.
+		if c, f := h.census.get(ctx, 3); f == nil {
+			h.past.add(c, time.Now())
+		}
+	}
+}
+
+func (h *history) add(c *census, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := step{Sample: api.Sample{UnixMs: now.UnixMilli()}, leads: c.leads, syncs: c.syncs}
+	if c.leads {
+		h.forget(c)
+	}
+	for i := range c.topics {
+		addCounts(&s.Counts, &c.topics[i].Counts)
+		h.addTopic(&c.topics[i])
+	}
+
+	var before syncCount
+	if h.taken >= syncSteps {
+		before = h.steps[(h.taken-syncSteps)%historySteps].syncs
+	}
+	if n := s.syncs.count - before.count; n > 0 {
+		h.syncUs = (s.syncs.micros - before.micros) / n
+	}
+	h.steps[h.taken%historySteps] = s
+	h.taken++
+}
+
+// forget drops the topics that were deleted, and the curves that say least.
+func (h *history) forget(c *census) {
+	quiet := historySteps
+	if h.curves == curvesMax {
+		quiet = quietSteps
+	}
+	for name, t := range h.topics {
+		deleted := c.topic(name) == nil
+		if t.curve != nil && (deleted || h.taken-t.changed >= quiet) {
+			t.curve = nil
+			h.curves--
+		}
+		if deleted {
+			delete(h.topics, name)
+		}
+	}
+}
+
+func (h *history) addTopic(now *api.TopicOverview) {
+	t := h.topics[now.Topic]
+	if t == nil {
+		t = &topicHistory{last: now.Counts, changed: h.taken}
+		h.topics[now.Topic] = t
+	}
+	if now.Counts != t.last {
+		if t.curve == nil && h.curves < curvesMax {
+			h.curves++
+			t.known = t.changed
+			t.curve = new([historySteps]api.Counts)
+			for i := range t.curve {
+				t.curve[i] = t.last
+			}
+		}
+		t.last = now.Counts
+		t.changed = h.taken
+	}
+	if t.curve != nil {
+		t.curve[h.taken%historySteps] = t.last
+	}
+}
+
+// samples returns those after a time, of a topic or else of the broker, and the
+// mean time of a sync.
+func (h *history) samples(topic string, afterMs int64) (list []api.Sample, syncUs uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	list = []api.Sample{}
+	t := h.topics[topic]
+	for n := max(0, h.taken-historySteps); n < h.taken; n++ {
+		s := h.steps[n%historySteps]
+		switch {
+		case !s.leads || s.UnixMs <= afterMs:
+			continue
+		case topic == "":
+		case t != nil && n >= t.changed:
+			s.Counts = t.last
+		case t != nil && t.curve != nil && n >= t.known:
+			s.Counts = t.curve[n%historySteps]
+		default:
+			continue
+		}
+		list = append(list, s.Sample)
+	}
+	return list, h.syncUs
+}
+
+// history has the parameters topic and after (Unix ms). Every node answers for
+// itself.
+func (h *handler) history(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r, "topic", "after")
+	topic, after := p.Get("topic"), p.number("after", 0, 0, 1<<62)
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	scope := scopeOf(r.Context())
+	if scope != nil && (topic == "" || !scope.Has(topic)) {
+		newFailure(wire.CodeNotPermitted, "").reply(w)
+		return
+	}
+	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker})
+	if !ok {
+		return
+	}
+
+	body := api.History{NodeID: a.Broker.NodeID, StepMs: historyStep.Milliseconds()}
+	items, syncUs := h.past.samples(topic, int64(after))
+	body.Items = items
+	if scope == nil { // as in brokerFor
+		body.FreeBytes = a.Broker.FreeBytes
+		body.TotalBytes = a.Broker.TotalBytes
+		body.SyncUs = syncUs
+	}
+	reply(w, http.StatusOK, body)
+}

@@ -1,0 +1,86 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+)
+
+// busyNode is a leader whose topics get ten messages a second. The group of the
+// first one settles half of them, for a minute.
+type busyNode struct {
+	began   time.Time
+	topics  int
+	queries int
+}
+
+func (n *busyNode) Query(context.Context, inspect.Query) (inspect.Answer, error) {
+	n.queries++
+	seconds := uint64(time.Since(n.began) / time.Second)
+	s := &inspect.Stats{Broker: inspect.BrokerInfo{Serving: true}}
+	for i := range n.topics {
+		s.Topics = append(s.Topics, inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%03d", i), Produced: 10 * seconds, Delayed: seconds})
+	}
+	s.Topics = append(s.Topics, inspect.TopicStats{ID: 9999, Name: "quiet", Delayed: 7})
+	settled := 5 * min(seconds, 60)
+	s.Groups = []inspect.GroupStats{{Name: "g", Topic: "t000", Members: 1, Delivered: settled, Lag: 10*seconds - settled, InFlight: 2}}
+	return inspect.Answer{Stats: s}, nil
+}
+
+// Goal: the history has the last hour and no more, for a bounded number of busy
+// topics and for all quiet ones. The time is virtual.
+func TestHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &busyNode{began: time.Now(), topics: curvesMax + 1}
+		h := newHandler(n, Options{})
+		go h.record(t.Context())
+		time.Sleep(61*time.Minute + time.Second)
+
+		all, _ := h.past.samples("", 0)
+		busy, _ := h.past.samples("t000", 0)
+		quiet, _ := h.past.samples("quiet", 0)
+		if len(all) != historySteps || len(busy) != historySteps || len(quiet) != historySteps {
+			t.Fatal(len(all), len(busy), len(quiet))
+		}
+		if busy[0].Ready != 650-300-2 || busy[0].InPerSecond != 10 || quiet[0].Delayed != 7 || all[0].InPerSecond != 10*(curvesMax+1) {
+			t.Errorf("%+v %+v %+v", busy[0], quiet[0], all[0])
+		}
+		if late, _ := h.past.samples("t000", busy[historySteps-3].UnixMs); len(late) != 2 {
+			t.Errorf("%+v", late)
+		}
+		if beyond, _ := h.past.samples(fmt.Sprint("t", curvesMax), 0); len(beyond) != 1 || h.past.curves != curvesMax {
+			t.Errorf("%d samples of the last topic, %d curves", len(beyond), h.past.curves)
+		}
+	})
+}
+
+// Goal: a group stands still once it has settled nothing for a while, and many
+// requests cost one query. The time is virtual.
+func TestCensus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &busyNode{began: time.Now(), topics: 1}
+		h := newHandler(n, Options{})
+		for second := range 80 {
+			c, _ := h.census.get(t.Context(), 1)
+			if g := c.topic("t000").Items[0]; g.Still != (second >= 70) || second == 30 && g.OutPerSecond != 5 {
+				t.Errorf("second %d: %+v", second, g)
+			}
+			for range 10 {
+				w := httptest.NewRecorder()
+				if h.overview(w, httptest.NewRequest("GET", "/v1/overview?search=quiet", nil)); w.Code != http.StatusOK {
+					t.Fatal(w.Body)
+				}
+			}
+			time.Sleep(time.Second)
+		}
+		if n.queries != 80 {
+			t.Errorf("%d queries", n.queries)
+		}
+	})
+}

@@ -1,0 +1,207 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	overviewTopicsMax = 100
+	// An answer has overviewGroupsMax groups, in equal shares for its topics.
+	overviewGroupsMax = 300
+	// A reason is used for reasonAge. A request looks for new ones for
+	// reasonsTime, in reasonPartitions partitions of each group.
+	reasonAge        = 3 * time.Second
+	reasonsTime      = time.Second
+	reasonPartitions = 4
+)
+
+// sortKeys are the values of the parameter sort, but for name. The largest
+// comes first.
+var sortKeys = map[string]func(*api.TopicOverview) float64{
+	"ready":     func(t *api.TopicOverview) float64 { return float64(t.Ready) },
+	"in_flight": func(t *api.TopicOverview) float64 { return float64(t.InFlight) },
+	"delayed":   func(t *api.TopicOverview) float64 { return float64(t.Delayed) },
+	"dead":      func(t *api.TopicOverview) float64 { return float64(t.Dead) },
+	"in":        func(t *api.TopicOverview) float64 { return float64(t.InPerSecond) },
+	"out":       func(t *api.TopicOverview) float64 { return float64(t.OutPerSecond) },
+	"oldest":    func(t *api.TopicOverview) float64 { return float64(t.OldestMs) },
+	"groups":    func(t *api.TopicOverview) float64 { return float64(t.Groups) },
+	"still":     func(t *api.TopicOverview) float64 { return float64(t.Still) },
+}
+
+// overview has the parameters topic or search, sort, reverse, skip and max.
+func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r, "topic", "search", "sort", "reverse", "skip", "max")
+	skip, most := int(p.number("skip", 0, 0, 1<<20)), int(p.number("max", 50, 1, overviewTopicsMax))
+	key := sortKeys[p.Get("sort")]
+	if key == nil && cmp.Or(p.Get("sort"), "name") != "name" {
+		p.fail("sort must be name, %s, not %q", strings.Join(slices.Sorted(maps.Keys(sortKeys)), ", "), p.Get("sort"))
+	}
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	c, f := h.censusFor(r.Context(), p.Get("topic"))
+	if f != nil {
+		f.reply(w)
+		return
+	}
+
+	body, found := c.search(r.Context(), p.Get("topic"), strings.ToLower(p.Get("search")))
+	if key != nil {
+		slices.SortStableFunc(found, func(a, b *api.TopicOverview) int { return cmp.Compare(key(b), key(a)) })
+	}
+	if p.Get("reverse") == "true" {
+		slices.Reverse(found)
+	}
+	found = found[min(skip, len(found)):min(skip+most, len(found))]
+
+	ctx, cancel := context.WithTimeout(r.Context(), reasonsTime)
+	defer cancel()
+	for _, t := range found {
+		item := *t
+		item.Items = slices.Clone(t.Items[:min(len(t.Items), overviewGroupsMax/len(found))])
+		for i := range item.Items[:min(len(item.Items), t.Still)] {
+			h.addReason(ctx, t.Topic, &item.Items[i])
+		}
+		body.Items = append(body.Items, item)
+	}
+	reply(w, http.StatusOK, body)
+}
+
+// censusFor returns the leader's census. It has the topic, unless that is "".
+func (h *handler) censusFor(ctx context.Context, topic string) (*census, *failure) {
+	if topic == "" {
+		return h.leadersCensus(ctx, 1)
+	}
+	if s := scopeOf(ctx); s != nil && !s.Has(topic) {
+		return nil, newFailure(wire.CodeNotPermitted, "")
+	}
+	c, f := h.leadersCensus(ctx, 1)
+	if f != nil || c.topic(topic) != nil {
+		return c, f
+	}
+	// The topic may be newer than the census.
+	if _, f := h.query(ctx, inspect.Query{Kind: inspect.QueryTopic, Topic: topic}, queryTimeout); f != nil {
+		return nil, f
+	}
+	if _, twin := wire.DLQSource([]byte(topic)); twin {
+		return c, nil // no group reads it
+	}
+	return h.leadersCensus(ctx, 0)
+}
+
+func (h *handler) leadersCensus(ctx context.Context, patience time.Duration) (*census, *failure) {
+	c, f := h.census.get(ctx, patience)
+	if f == nil && !c.leads {
+		f = newFailure(wire.CodeStaleLeaderEpoch, h.notLeading(ctx, "this node does not lead at the moment: try again"))
+	}
+	return c, f
+}
+
+// search returns the sums of all topics that a request may see. Of those it
+// returns the one that is named, or else all with a text in their own name or
+// in that of a group.
+func (c *census) search(ctx context.Context, name, lowerText string) (body api.Overview, found []*api.TopicOverview) {
+	scope := scopeOf(ctx)
+	has := func(s string) bool { return strings.Contains(strings.ToLower(s), lowerText) }
+	groupHas := func(g api.GroupOverview) bool { return has(g.Group) }
+	for i := range c.topics {
+		t := &c.topics[i]
+		if scope != nil && !scope.Has(t.Topic) {
+			continue
+		}
+		addCounts(&body.Counts, &t.Counts)
+		body.Topics++
+		body.Groups += t.Groups
+		body.Still += t.Still
+		if name != "" && name != t.Topic {
+			continue
+		}
+		if has(t.Topic) || slices.ContainsFunc(t.Items, groupHas) {
+			found = append(found, t)
+		}
+	}
+	body.Matched = len(found)
+	body.Items = []api.TopicOverview{}
+	return body, found
+}
+
+// reasons remembers why groups stand still, so that many consoles ask once. All
+// are dropped together, when the first is reasonAge old.
+type reasons struct {
+	mu      sync.Mutex
+	since   time.Time
+	byGroup map[string]reason
+}
+
+type reason struct {
+	partition uint16
+	holds     inspect.Hold
+	why       string
+}
+
+func (rs *reasons) get(group string) (reason, bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if time.Since(rs.since) >= reasonAge {
+		rs.since = time.Now()
+		rs.byGroup = map[string]reason{}
+	}
+	r, ok := rs.byGroup[group]
+	return r, ok
+}
+
+func (rs *reasons) put(group string, r reason) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.byGroup[group] = r
+}
+
+// addReason says why a group stands still, if that is found before ctx ends.
+func (h *handler) addReason(ctx context.Context, topic string, g *api.GroupOverview) {
+	r, ok := h.reasons.get(g.Group)
+	if !ok {
+		if r, ok = h.findReason(ctx, topic, g.Group); ok {
+			h.reasons.put(g.Group, r)
+		}
+	}
+	g.Partition, g.Holds, g.Why = r.partition, string(r.holds), r.why
+}
+
+// findReason explains the partition of a group that is stuck worst.
+func (h *handler) findReason(ctx context.Context, topic, group string) (r reason, ok bool) {
+	if ctx.Err() != nil {
+		return r, false
+	}
+	a, f := h.query(ctx, inspect.Query{Kind: inspect.QueryGroup, Group: group}, queryTimeout)
+	if f != nil {
+		return r, false
+	}
+	parts := a.Groups[0].Partitions
+	slices.SortStableFunc(parts, func(a, b inspect.GroupPartition) int {
+		return cmp.Or(cmp.Compare(b.OldestDelivery, a.OldestDelivery), cmp.Compare(b.Cursor.Handed, a.Cursor.Handed), cmp.Compare(b.Cursor.Unsettled, a.Cursor.Unsettled))
+	})
+	for _, p := range parts[:min(len(parts), reasonPartitions)] {
+		a, f := h.query(ctx, inspect.Query{Kind: inspect.QueryExplain, Topic: topic, Group: group, Partition: p.Partition}, queryTimeout)
+		if f != nil {
+			return r, false
+		}
+		// The backlog of this one may consist of delayed messages.
+		if x := &a.Explained[0]; x.Holds != inspect.HoldDelayed && x.Holds != inspect.HoldNothing {
+			return reason{p.Partition, x.Holds, x.Why}, true
+		}
+	}
+	return r, true
+}

@@ -1,0 +1,240 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// The bounds of one request of a search. It reads pages as /v1/tail does, and
+// filters them outside of the node's turns.
+const (
+	scanRecordsMax = 20_000
+	scanBytesMax   = 32 << 20
+	scanTimeMax    = time.Second
+	// scanPage is how many records one query reads.
+	scanPage = 1000
+	// foundBytesMax ends a search whose matches take that much. So all that it
+	// holds beyond the page that is reserved is small.
+	foundBytesMax = 256 << 10
+	// seekTimeMax bounds the search for a time in all partitions.
+	seekTimeMax = 20 * time.Second
+)
+
+// effort is what a request has spent on a search.
+type effort struct {
+	began   time.Time
+	records int
+	bytes   int
+}
+
+// spent reports whether the request should answer. It reads at least one page,
+// so that a search always gets on.
+func (e *effort) spent() bool {
+	return e.records >= scanRecordsMax || e.bytes >= scanBytesMax || e.records > 0 && time.Since(e.began) >= scanTimeMax
+}
+
+// search is one request's search through the partitions of a topic.
+type search struct {
+	*handler
+	filter
+	effort
+	topic    string
+	max, cut int
+
+	next, last []uint64 // by partition
+	found      []match  // the oldest max
+	removed    uint64
+}
+
+type match struct {
+	format.Record
+	partition uint16
+	bytes     int // of the value before the cut
+}
+
+// search has the parameters topic, partition, from, back, time, key, header,
+// text, max and cut.
+func (h *handler) search(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r, "topic", "partition", "from", "back", "time", "key", "header", "text", "max", "cut")
+	s := &search{
+		handler: h, filter: readFilter(p), topic: p.required("topic"),
+		max: int(p.number("max", 100, 1, scanPage)), cut: int(p.number("cut", wire.MaxValueLen, 0, wire.MaxValueLen)),
+	}
+	if f := s.begin(r.Context(), p); f != nil {
+		f.reply(w)
+		return
+	}
+	before := remaining(s.next, s.last)
+	if f := s.scan(r.Context()); f != nil {
+		f.reply(w)
+		return
+	}
+
+	body := api.Search{Items: []api.Match{}, Progress: progress(before, s.next, s.last), Removed: s.removed}
+	var large largeValues
+	for i := range s.found {
+		m := &s.found[i]
+		body.Items = append(body.Items, api.Match{Record: recordBody(m.partition, &m.Record, &large), Bytes: m.bytes})
+	}
+	large.reply(w, body)
+}
+
+// begin finds where the search begins in each partition: at the latest of from,
+// back and time.
+func (s *search) begin(ctx context.Context, p *params) *failure {
+	from, back := p.sequences("from"), p.number("back", math.MaxUint64, 0, math.MaxUint64)
+	only, f := partitionList(p.Values)
+	since, err := parseTime(p.Get("time"), time.Now())
+	if p.Get("time") != "" && err != nil {
+		p.fail("time must be such as 2026-01-31T12:00:00Z or -15m, not %q", p.Get("time"))
+	}
+	if f = cmp.Or(p.failure, f); f != nil {
+		return f
+	}
+	a, f := s.query(ctx, inspect.Query{Kind: inspect.QueryTopic, Topic: s.topic}, queryTimeout)
+	if f != nil {
+		return f
+	}
+	t := &a.Topics[0]
+	if !only.Fit(t.Partitions) {
+		return newFailure(wire.CodeUnknownPartition, "the topic has no such partition: they are counted from 0")
+	}
+
+	s.last = t.LastSeqs
+	for i, last := range s.last {
+		next := max(uint64(t.Held[i].FirstSeq), last+1-min(back, last))
+		if !only.Has(uint16(i)) {
+			next = last + 1
+		} else if i < len(from) && from[i] > 0 {
+			s.removed += max(from[i], uint64(t.Held[i].FirstSeq)) - from[i]
+			next = max(next, from[i])
+		}
+		s.next = append(s.next, next)
+	}
+	if p.Get("time") == "" {
+		return nil
+	}
+	return s.seek(ctx, uint64(max(since.UnixMilli(), 0)))
+}
+
+// seek skips the records that are older than a time, by a binary search: within
+// a partition timestamps never fall.
+func (s *search) seek(ctx context.Context, ms uint64) *failure {
+	ctx, cancel := context.WithTimeout(ctx, seekTimeMax)
+	defer cancel()
+	for p := range s.next {
+		for high := s.last[p] + 1; s.next[p] < high; {
+			middle := s.next[p] + (high-s.next[p])/2
+			a, f := s.read(ctx, p, middle, 1)
+			switch {
+			case f != nil:
+				return f
+			case a.Removed > 0: // by retention, just now
+				s.next[p] = middle + a.Removed
+			case len(a.Records) == 0:
+				return newFailure(wire.CodeBackpressure, "the disk is too slow to find that time: try again")
+			case a.Records[0].Timestamp < ms:
+				s.next[p] = middle + 1
+			default:
+				high = middle
+			}
+		}
+	}
+	return nil
+}
+
+// read reads up to n records of one partition.
+func (s *search) read(ctx context.Context, partition int, from uint64, n int) (inspect.Answer, *failure) {
+	q := inspect.Query{Kind: inspect.QueryTail, Topic: s.topic, Max: n, From: slices.Repeat([]uint64{math.MaxUint64}, len(s.next))}
+	q.From[partition] = from
+	a, f := s.query(ctx, q, queryTimeout)
+	if f == nil && len(a.Next) != len(s.next) {
+		f = newFailure(wire.CodeUnknownTopic, "the topic was replaced: search again")
+	}
+	return a, f
+}
+
+// scan gives each partition an equal share of the work, so that the matches of
+// all of them come in about the order of their times.
+func (s *search) scan(ctx context.Context) *failure {
+	s.began = time.Now()
+	var open []int
+	for p := range s.next {
+		if s.next[p] <= s.last[p] {
+			open = append(open, p)
+		}
+	}
+	for _, p := range open {
+		end := min(s.last[p]+1, s.next[p]+uint64(max(1, scanRecordsMax/len(open))))
+		// The first page is small, because without a filter it is enough.
+		for n, more := s.max, true; more && s.next[p] < end; n = scanPage {
+			if s.spent() || s.foundBytes() >= foundBytesMax {
+				return nil
+			}
+			a, f := s.read(ctx, p, s.next[p], min(n, int(end-s.next[p])))
+			if f != nil {
+				return f
+			}
+			more = s.take(p, &a)
+		}
+	}
+	return nil
+}
+
+// take keeps the matches of a page. It reports whether the partition's next
+// page may have one that belongs into the answer.
+func (s *search) take(p int, a *inspect.Answer) (more bool) {
+	s.records += max(1, len(a.Records))
+	s.bytes += a.Bytes
+	s.removed += a.Removed
+	s.next[p] = a.Next[p]
+	for _, r := range a.Records {
+		if s.matches(&r, nil) {
+			m := match{r, uint16(p), len(r.Value)}
+			m.Value = cutValue(r.Value, s.cut)
+			s.found = append(s.found, m)
+		}
+	}
+	slices.SortStableFunc(s.found, func(a, b match) int { return cmp.Compare(a.Timestamp, b.Timestamp) })
+
+	// The next request finds again what is too much for this one.
+	for len(s.found) > s.max {
+		m := s.found[len(s.found)-1]
+		s.next[m.partition] = uint64(m.Sequence)
+		s.found = slices.Delete(s.found, len(s.found)-1, len(s.found))
+	}
+	if len(a.Records) == 0 {
+		return false
+	}
+	return len(s.found) < s.max || a.Records[len(a.Records)-1].Timestamp < s.found[s.max-1].Timestamp
+}
+
+func (s *search) foundBytes() (n int) {
+	for i := range s.found {
+		n += s.found[i].ContentSize()
+	}
+	return n
+}
+
+// remaining counts the sequences from next to last.
+func remaining(next, last []uint64) (n uint64) {
+	for p := range next {
+		n += last[p] + 1 - min(next[p], last[p]+1)
+	}
+	return n
+}
+
+// progress returns that of a request which began with so many sequences left.
+func progress(before uint64, next, last []uint64) api.Progress {
+	left := remaining(next, last)
+	return api.Progress{Next: uint64s(next), Scanned: before - min(before, left), Left: left, Done: left == 0}
+}
