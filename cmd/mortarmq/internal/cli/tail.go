@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type tailOptions struct {
@@ -16,12 +18,16 @@ type tailOptions struct {
 	count  uint64
 	follow bool
 	format string
+	filter admin.SearchOptions
 }
 
 func tailFlags(f *pflag.FlagSet, c *call) {
 	o := &tailOptions{}
 	c.values = o
-	f.StringVar(&o.from, "from", "latest", "where to start: earliest, latest, or a number of records before each partition's end")
+	f.StringVar(&o.from, "from", "latest", "where to start: earliest, latest, a time such as -15m, or a number of records before each partition's end")
+	f.StringVar(&o.filter.Key, "key", "", "only messages with this key")
+	f.StringArrayVar(&o.filter.Headers, "header", nil, "only messages with this header, as NAME or NAME=VALUE; may be repeated")
+	f.StringVar(&o.filter.Text, "text", "", "only messages with this text in key, headers or value; A to Z match in either case")
 	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; 0 means no limit")
 	f.BoolVar(&o.follow, "follow", true, "wait for new messages at the end")
 	f.StringVar(&o.format, "format", "plain", "plain, tsv or json")
@@ -38,18 +44,12 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	query := admin.TailOptions{Max: 1000}
-	switch o.from {
-	case "latest":
-	case "earliest":
-		query.Back = 1 << 62
-	default:
-		if query.Back, err = strconv.ParseUint(o.from, 10, 62); err != nil {
-			return usagef("--from must be earliest, latest or a number of records, not %q", o.from)
-		}
+	query, err := o.query()
+	if err != nil {
+		return err
 	}
 	for left := o.count; ; {
-		page, err := a.Tail(ctx, c.args[0], query)
+		page, more, err := tailPage(ctx, a, c.args[0], &query)
 		if err != nil {
 			if ctx.Err() != nil {
 				return interruptedTail(o, left)
@@ -70,8 +70,7 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 		if err := w.out.Flush(); err != nil {
 			return err
 		}
-		query.From = page.Next
-		if len(page.Items) > 0 {
+		if more {
 			continue
 		}
 		if !o.follow {
@@ -83,6 +82,53 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 		case <-time.After(tailPollInterval):
 		}
 	}
+}
+
+// query returns the filters, and where to start.
+func (o *tailOptions) query() (admin.SearchOptions, error) {
+	q := o.filter
+	q.Max = 1000
+	back, err := strconv.ParseUint(o.from, 10, 62)
+	switch {
+	case err == nil:
+	case o.from == "latest":
+		back = 0
+	case o.from == "earliest":
+		back = 1 << 62
+	default:
+		back = 1 << 62
+		if q.Since, err = units.Time(o.from, time.Now()); err != nil || q.Since.After(time.Now()) {
+			return q, usagef("--from must be earliest, latest, a number of records or a past time such as -15m, not %q", o.from)
+		}
+	}
+	q.Back = &back
+	return q, nil
+}
+
+// tailPage reads a page, and moves q behind it. It reports whether the next one
+// should be read at once.
+func tailPage(ctx context.Context, a *admin.Client, topic string, q *admin.SearchOptions) (page api.Tail, more bool, err error) {
+	// Older brokers have no search, so it is used only where it is needed.
+	if q.Key == "" && q.Text == "" && len(q.Headers) == 0 && q.Since.IsZero() {
+		o := admin.TailOptions{From: q.From, Max: q.Max}
+		if q.Back != nil {
+			o.Back = *q.Back
+		}
+		page, err = a.Tail(ctx, topic, o)
+		more = len(page.Items) > 0
+	} else {
+		var found api.Search
+		found, err = a.Search(ctx, topic, *q)
+		page = api.Tail{Next: found.Next, Removed: found.Removed}
+		for _, m := range found.Items {
+			page.Items = append(page.Items, m.Record)
+		}
+		more = !found.Done
+	}
+	q.From = page.Next
+	q.Back = nil
+	q.Since = time.Time{}
+	return page, more, err
 }
 
 // interruptedTail returns the result of an interrupted tail: an error only if a
