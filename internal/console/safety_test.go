@@ -1,0 +1,258 @@
+//go:build linux || darwin
+
+package console_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Goal: markup and control characters stay text in every field that a client
+// can write, on every page, and make none wider than a telephone.
+func TestStrangersText(t *testing.T) {
+	t.Parallel()
+	const (
+		markup  = `<img/src=x/onerror=alert(1)>"'&amp;#?%2F/`
+		control = "\x1b[31m\x00\u202e"
+		shown   = "␛[31m␀‹U+202E›"
+	)
+	topic := strings.NewReplacer(">", "", "#", "").Replace("t" + markup) // no name has these
+	group := "g " + markup + "\u202e" + strings.Repeat("W", 150)
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	must(n.client.Declare(t.Context(), topic, 1))
+	stranger := func(int) client.Message {
+		header := client.Header{Name: "n" + markup, Value: "h" + markup + control}
+		return client.Message{Key: []byte("k" + markup + control), Value: []byte("v" + markup + control), Headers: client.Headers{header}}
+	}
+	n.publish(topic, 1, stranger)
+	n.kill(topic, group, 1, func(*client.Delivery) string { return "e" + markup + control })
+	n.publish(topic, 1, stranger)
+
+	p.visit(n.url)
+	check := func(texts ...string) {
+		t.Helper()
+		p.see(texts...)
+		p.lacks("\x1b", "\x00", "\u202e")
+		p.resize(360, 800)
+		if got := p.eval(`[document.images.length, document.documentElement.scrollWidth]`); got != "1,360" {
+			t.Errorf("%s: images and width are %s", p.eval("location.hash"), got)
+		}
+		p.resize(1280, 800)
+	}
+	shownGroup := "g " + markup + "‹U+202E›"
+	content := []string{"k" + markup + shown, "v" + markup + shown, "n" + markup, "h" + markup + shown, shownGroup}
+	check(topic, shownGroup)
+	p.click("nav a", "Topics")
+	check("Groups", topic, shownGroup)
+	p.click("td a", topic)
+	check("Partitions", topic, shownGroup)
+	p.click("td a", "g ")
+	check("Members", shownGroup)
+	p.click(".tabs a", "Messages")
+	check(content[:2]...)
+	p.click("td a", "")
+	check(content...)
+	p.click(".tabs a", "Settings")
+	check("retention_ms")
+	p.click(".tabs a", "Dead letters")
+	p.click(".errors button", "e"+markup)
+	p.see("Redrive all 1")
+	p.wait(`document.querySelector(".errors button:last-child").ariaPressed === "true"`)
+	p.click("button.letter", "")
+	check(append(content, "e"+markup+shown)...)
+	p.click("button", "Purge all 1")
+	check("Purge 1 dead letter of " + topic + "?")
+	p.click("dialog button", "Purge 1")
+	p.see("This topic has no dead letters.")
+}
+
+// Goal: the console asks for a token, offers what the user may do, and says so
+// when a right is missing.
+func TestUsers(t *testing.T) {
+	t.Parallel()
+	users := fmt.Sprintf(`{"users": [
+		{"name": "root", "digests": [%q], "publish": [">"], "consume": [">"], "create": [">"], "operate": [">"]},
+		{"name": "grafana", "digests": [%q], "monitor": true},
+		{"name": "shop", "digests": [%q], "consume": ["orders"]}]}`, digest("r"), digest("m"), digest("schlüssel"))
+	p, n := newTab(t), openNode(t, "", map[string]string{"users_file": writeFile(t, users)}).dial("r")
+	n.publish("salaries", 1, order)
+	n.publish("orders", 1, order)
+	n.kill("orders", "billing", 1, func(*client.Delivery) string { return "declined" })
+
+	p.visit(n.url)
+	p.open("settings?topic=orders")
+	p.signIn("wrong")
+	p.see("The broker does not know this token.")
+	p.signIn("m")
+	p.see("grafana", "retention_ms")
+	p.lacks("Save", "Publish\n")
+	p.wait(`document.querySelector(".tabs").innerText.split(/\s+/).join() === "Summary,Settings" && !document.querySelector("main input")`)
+	p.open("")
+	p.see("2 topics", "Nodes")
+	p.open("messages?topic=orders")
+	p.see("Your user lacks the right for this.")
+
+	p.click("button", "Sign out")
+	p.signIn("schlüssel")
+	p.see("shop", `{"order":70000}`)
+	p.open("dead?topic=orders")
+	p.see("declined")
+	p.lacks("Redrive", "Purge")
+	p.open("topics")
+	p.see("orders", "1 topic")
+	p.lacks("salaries")
+	p.open("")
+	p.see("1 topic", "Largest backlog")
+	p.open("topic?topic=salaries")
+	p.see("Your user lacks the right for this.")
+}
+
+// Goal: with tokens alone everybody reads, and a token unlocks the changes.
+func TestTokens(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"token_digest_file": writeFile(t, digest("secret")+"\n")}).dial("secret")
+	n.publish("orders", 1, order)
+	p.visit(n.url)
+	p.open("settings?topic=orders")
+	p.see("retention_ms")
+	p.lacks("Save")
+	p.click("a", "Sign in to make changes")
+	p.signIn("secret")
+	p.see("Sign out")
+	p.open("publish?topic=orders")
+	p.click("button", "Publish")
+	p.see("Stored as")
+}
+
+// Goal: the console works under a proxy's prefix, says when the broker is away,
+// and recovers.
+func TestProxyAndRestart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	p, n := newTab(t), openNode(t, dir, nil).dial("")
+	n.publish("orders", 1, order)
+	var target atomic.Pointer[url.URL]
+	target.Store(must(url.Parse(n.url)))
+	proxy := httptest.NewServer(http.StripPrefix("/tools/mq", &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
+			http.Error(w, "<h1>502</h1>", http.StatusBadGateway)
+		},
+	}))
+	t.Cleanup(proxy.Close)
+
+	p.visit(proxy.URL + "/tools/mq/")
+	p.open("publish?topic=orders")
+	p.fill("value", "through the proxy")
+	p.click("button", "Publish")
+	p.see("Stored as")
+	p.click("a", "Messages")
+	p.see("through the proxy")
+
+	target.Store(must(url.Parse("http://127.0.0.1:0"))) // another test may get the broker's port
+	n.client.Close()
+	must(0, n.Close())
+	p.see("The broker does not answer.", "through the proxy")
+	n = openNode(t, dir, nil).dial("")
+	target.Store(must(url.Parse(n.url)))
+	n.publish("orders", 1, func(int) client.Message { return order(5) })
+	p.see(`{"order":70005}`)
+	p.wait(`document.querySelector("#away").textContent === ""`)
+}
+
+// Goal: the console of a follower shows the cluster and changes it, and goes on
+// when the leader ends.
+func TestFailover(t *testing.T) {
+	t.Parallel()
+	p, nodes := newTab(t), openCluster(t)
+	nodes[0].dial("").publish("orders", 1, order)
+	leader := 0
+	for leader == 0 {
+		leader = int(must(nodes[0].admin.Leader(t.Context())).LeaderID)
+	}
+	nodes[0].client.Close()
+	follower := nodes[leader%3]
+	p.visit(follower.url)
+	p.see("1 topic", "leader", "follower")
+	p.wait(`document.body.innerText.match(/ free/g)?.length === 3`)
+
+	must(0, nodes[leader-1].Close())
+	p.see("one node needs attention", "unreachable", "leader")
+	follower.dial("").publish("later", 1, order)
+	p.see("2 topics")
+	p.open("publish?topic=orders")
+	// A busy machine may cause another election, and that refuses a publish.
+	p.wait(`document.querySelector(".foot a") || document.querySelector("form button").click()`)
+	p.click("a", "of partition")
+	p.see("The value is empty.")
+}
+
+// Goal: a page of another origin can neither frame the console nor change
+// anything, and the console's own scripts cannot make markup of a string.
+func TestOtherOrigin(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	must(n.client.Declare(t.Context(), "orders", 1))
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `<!doctype html><iframe src="%sui/" onload="document.title = 'loaded'"></iframe>`, n.url)
+	}))
+	t.Cleanup(other.Close)
+
+	p.call("Page.navigate", object{"url": other.URL}, nil)
+	p.wait(`document.title === "loaded"`)
+	p.eval(`fetch(%s, {method: "POST", mode: "no-cors", body: "{}"})`, n.url+"v1/topics/orders/messages")
+	if last := must(n.admin.Topic(t.Context(), "orders")).LastSeqs[0]; last != 0 {
+		t.Error("another origin has published")
+	}
+	p.visit(n.url)
+	if _, err := p.try(`document.body.innerHTML = "<b>"`); err == nil {
+		t.Error("the policy allows innerHTML")
+	}
+
+	p.browser.mu.Lock()
+	defer p.browser.mu.Unlock()
+	if breaches := fmt.Sprint(p.browser.faults[p.session]); !strings.Contains(breaches, "frame-ancestors") {
+		t.Errorf("the frame was not refused: %s", breaches)
+	}
+	delete(p.browser.faults, p.session)
+}
+
+// Goal: without a browser, too, all files are served with the policy, and "/"
+// answers a script as it did.
+func TestFiles(t *testing.T) {
+	n := openNode(t, "", nil)
+	get := func(path, etag string) *http.Response {
+		r := must(http.NewRequest(http.MethodGet, n.url+path, nil))
+		r.Header.Set("If-None-Match", etag)
+		resp := must(http.DefaultClient.Do(r))
+		resp.Body.Close()
+		return resp
+	}
+	var size int64
+	for _, file := range must(os.ReadDir("ui")) {
+		resp := get("ui/"+file.Name(), "")
+		size += resp.ContentLength
+		if resp.Header.Get("Content-Type") == "" || !strings.HasPrefix(resp.Header.Get("Content-Security-Policy"), "default-src 'none'") {
+			t.Errorf("%s: %s %v", file.Name(), resp.Status, resp.Header)
+		}
+		if again := get("ui/"+file.Name(), resp.Header.Get("ETag")); again.StatusCode != http.StatusNotModified {
+			t.Errorf("%s again: %s", file.Name(), again.Status)
+		}
+	}
+	t.Log(size, "bytes in all")
+	for path, want := range map[string]string{"": "200 text/plain", "ui": "200 text/html", "ui/none.js": "404 application/json"} {
+		resp := get(path, "")
+		if got := fmt.Sprint(resp.StatusCode, " ", resp.Header.Get("Content-Type")); !strings.HasPrefix(got, want) {
+			t.Errorf("/%s: %s", path, got)
+		}
+	}
+}
