@@ -32,7 +32,8 @@ const (
 type census struct {
 	at     time.Time
 	maxAge time.Duration
-	leads  bool // if not, it has no topics
+	leads  bool      // if not, it has no topics
+	since  time.Time // of the first census in a row that leads
 	syncs  syncCount
 	topics []api.TopicOverview // by name
 
@@ -110,6 +111,10 @@ func (c *census) next(s *inspect.Stats, now time.Time) *census {
 	n := &census{
 		at: now, leads: s.Broker.Serving && whole, syncs: syncCount{micros: s.FlushMicros.Sum},
 		published: make(map[uint16]meter, len(s.Topics)), settled: make(map[string]meter, len(s.Groups)),
+	}
+	n.since = now
+	if c.leads {
+		n.since = c.since
 	}
 	for _, count := range s.FlushMicros.Counts {
 		n.syncs.count += count

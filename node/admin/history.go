@@ -39,7 +39,7 @@ type history struct {
 
 type step struct {
 	api.Sample // the sums of all topics
-	leads      bool
+	valid      bool
 	syncs      syncCount
 }
 
@@ -70,7 +70,9 @@ func (h *handler) record(ctx context.Context) {
 func (h *history) add(c *census, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := step{Sample: api.Sample{UnixMs: now.UnixMilli()}, leads: c.leads, syncs: c.syncs}
+	// A new leader has no rates yet. Its zeros would look like an outage.
+	valid := c.leads && c.at.Sub(c.since) >= rateSpan
+	s := step{Sample: api.Sample{UnixMs: now.UnixMilli()}, valid: valid, syncs: c.syncs}
 	if c.leads {
 		h.forget(c)
 	}
@@ -141,7 +143,7 @@ func (h *history) samples(topic string, afterMs int64) (list []api.Sample, syncU
 	for n := max(0, h.taken-historySteps); n < h.taken; n++ {
 		s := h.steps[n%historySteps]
 		switch {
-		case !s.leads || s.UnixMs <= afterMs:
+		case !s.valid || s.UnixMs <= afterMs:
 			continue
 		case topic == "":
 		case t != nil && n >= t.changed:

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -40,7 +41,11 @@ func TestHistory(t *testing.T) {
 		n := &busyNode{began: time.Now(), topics: curvesMax + 1}
 		h := newHandler(n, Options{})
 		go h.record(t.Context())
-		time.Sleep(61*time.Minute + time.Second)
+		time.Sleep(11 * time.Second)
+		if first, _ := h.past.samples("t000", 0); len(first) != 1 || first[0].InPerSecond != 10 {
+			t.Errorf("a sample without a rate: %+v", first)
+		}
+		time.Sleep(time.Hour + 50*time.Second)
 
 		all, _ := h.past.samples("", 0)
 		busy, _ := h.past.samples("t000", 0)
@@ -83,4 +88,19 @@ func TestCensus(t *testing.T) {
 			t.Errorf("%d queries", n.queries)
 		}
 	})
+}
+
+// Goal: a consumer that hangs on one message stands still, though its other
+// partitions move. One that is only slow does not.
+func TestHeldMessage(t *testing.T) {
+	for perSecond, still := range map[uint64]bool{2: false, 100: true} {
+		c := &census{}
+		for second := range uint64(6) {
+			g := inspect.GroupStats{Topic: "t", Members: 1, Lag: 1000, InFlight: 256, Delivered: second * perSecond, OldestDelivery: 120 * clock.Second}
+			c = c.next(&inspect.Stats{Topics: []inspect.TopicStats{{Name: "t"}}, Groups: []inspect.GroupStats{g}}, time.Unix(int64(second), 0))
+		}
+		if g := c.topics[0].Items[0]; g.Still != still {
+			t.Errorf("%+v", g)
+		}
+	}
 }
