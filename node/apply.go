@@ -67,7 +67,11 @@ func (n *Node) beginEntry(e *op.Entry) bool {
 // appliesAtOnce reports whether ops are applied without a budget, as those are
 // that recovery found.
 func (n *Node) appliesAtOnce() bool {
-	return n.unbounded || n.phase < host.Following || n.phase == host.Following && n.config.single()
+	if n.unbounded || n.phase < host.Following {
+		return true
+	}
+	// No client and no peer waits for a single node before it serves.
+	return n.phase == host.Following && n.config.single()
 }
 
 // applyToGroups applies n.op to as many groups as this turn may. It reports
@@ -96,9 +100,15 @@ func (n *Node) applyOps() bool {
 		if err != nil {
 			panic("node: an entry with a valid checksum does not decode: " + err.Error())
 		}
-		if n.refusesVersion(n.op.Settings.Version) || n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
+		if n.refusesVersion(n.op.Settings.Version) {
 			return false
 		}
+		// An op that touches many groups takes several turns. Each decodes it
+		// again.
+		if n.machine.GroupsLeft(&n.op) && !n.applyToGroups() {
+			return false
+		}
+
 		encoded := a.rest[:len(a.rest)-len(rest)]
 		a.rest = rest
 		if n.phase == host.Recovering && n.op.Kind == op.KindAck && fault.On("ledger_not_replayed") {
@@ -120,15 +130,11 @@ func (n *Node) applyOps() bool {
 			n.compareSettings(h.Epoch, &n.op.Settings)
 		}
 	}
-	n.appliedHeader, n.appliedHash = *h, a.entry.Hash()
+
+	n.appliedHeader = *h
+	n.appliedHash = a.entry.Hash()
 	if n.phase == host.Following && n.replica.Serving() {
-		n.phase, n.epoch = host.Serving, n.replica.Epoch()
-		n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
-		n.downtime.propose(n)
-		deleteDoomed(n)
-		n.retention.BeginEpoch()
-		n.sealing = sealing{}
-		n.sessions.OnEpoch(n.now, n.epoch, true)
+		n.beginEpoch()
 	}
 	return true
 }
@@ -161,7 +167,10 @@ func (n *Node) logTopicIDs(id op.TopicID) {
 // reportOutcome tells the proposer of n.op, the oldest one that waits, what
 // became of it.
 func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
-	ref := n.refs.pop()
+	if n.refs.Empty() {
+		panic("node: invariant 3: an op was applied that was not proposed")
+	}
+	ref := n.refs.Pop()
 	n.sessions.OnApplied(n.now, h, &n.op, res, ref)
 	switch {
 	case ref.Kind == host.RefChange:
@@ -231,8 +240,8 @@ func (n *Node) dropStoredTopic() {
 	if n.op.Kind == op.KindTopicDelete && n.result.Created == machine.CreatedDeleted {
 		id := n.result.TopicID
 		n.store.DropTopic(id)
-		n.store.DropTopic(id + 1)
+		n.store.DropTopic(id.Twin())
 		n.repairs.ForgetTopic(id)
-		n.repairs.ForgetTopic(id + 1)
+		n.repairs.ForgetTopic(id.Twin())
 	}
 }

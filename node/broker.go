@@ -42,7 +42,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if !n.replica.Propose(o) {
 		return wire.CodeMetadataReadOnly
 	}
-	n.refs.push(ref)
+	n.refs.Push(ref)
 	n.retention.OnProposed(o.Kind)
 	if o.Kind == op.KindDeliver {
 		n.meters.observeDeliver(n, o)
@@ -55,7 +55,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 func (b broker) checkDamage(o *op.Op) wire.Code {
 	n := b.n
 	switch {
-	case o.Kind == op.KindDeadLetter && o.Topic%2 == 1 && n.repairs.Damaged(o.Topic+1, o.Partition):
+	case o.Kind == op.KindDeadLetter && !o.Topic.IsTwin() && n.repairs.Damaged(o.Topic.Twin(), o.Partition):
 		return wire.CodeDLQUnavailable
 	case o.Kind == op.KindRedrive && n.repairs.Damaged(o.Destination()),
 		o.Kind == op.KindPublish && n.repairs.Damaged(o.Topic, o.Partition):
@@ -73,7 +73,7 @@ func (b broker) Refusing() wire.Code {
 }
 
 // Pending returns how many proposed ops are not applied yet.
-func (b broker) Pending() int { return b.n.refs.n }
+func (b broker) Pending() int { return b.n.refs.Len() }
 
 // Record looks a record up, see Node.record.
 func (b broker) Record(topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {

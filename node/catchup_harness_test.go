@@ -65,7 +65,7 @@ func (c *lagging) commit(o op.Op) {
 	c.until("an op is accepted", func() bool { return broker{c.serving()}.Propose(&o, noRef) == wire.CodeOK })
 	m := c.leader()
 	m.next = c.now.Mono
-	c.until("an op is applied", func() bool { return m.node.refs.n == 0 })
+	c.until("an op is applied", func() bool { return m.node.refs.Len() == 0 })
 }
 
 func (c *lagging) create(name string, partitions uint16) {

@@ -50,7 +50,7 @@ func (n *Node) Epoch() op.Epoch { return n.epoch }
 
 // Pending returns how many ops the node has proposed and not applied, for
 // checkers.
-func (n *Node) Pending() int { return n.refs.n }
+func (n *Node) Pending() int { return n.refs.Len() }
 
 // Accepts reports whether the node serves and accepts changes, for checkers.
 func (n *Node) Accepts() bool { return n.Serving() && broker{n}.Refusing() == wire.CodeOK }

@@ -93,7 +93,7 @@ func TestBurstOfPulls(t *testing.T) {
 	}
 	most := 0
 	s.until("all are served", func() bool {
-		most = max(most, s.node.refs.n)
+		most = max(most, s.node.refs.Len())
 		return !slices.ContainsFunc(members, func(a *actor) bool { return a.got < partitions })
 	})
 	if most > 10_000 {

@@ -8,7 +8,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 func deleteDoomed(n *Node) {
 	for _, id := range n.store.Doomed().IDs() {
 		if t, ok := n.view.Topic(id); ok && n.replica.Propose(&op.Op{Kind: op.KindTopicDelete, Name: []byte(t.Name)}) {
-			n.refs.push(noRef)
+			n.refs.Push(noRef)
 			n.logf(LevelWarn, "deleting topic %s: the cluster had deleted it, and its files are removed", t.Name)
 		}
 	}

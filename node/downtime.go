@@ -46,7 +46,7 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 		// sealed. Log time ran meanwhile.
 		logTime = n.replica.LogTime(n.now.Mono)
 	}
-	origin := monoMillis(n.now)-int64(logTime)
+	origin := monoMillis(n.now) - int64(logTime)
 	if own && h.Epoch != d.epoch {
 		d.epoch = h.Epoch
 		d.millis = 0
@@ -72,6 +72,6 @@ func (d *downtime) propose(n *Node) {
 	o := op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(d.millis, math.MaxUint32))}
 	if n.replica.Propose(&o) {
 		n.config.Coverage.Reach("node.downtime_counted")
-		n.refs.push(noRef)
+		n.refs.Push(noRef)
 	}
 }

@@ -27,12 +27,24 @@ func (n *Node) followRole() {
 	n.cluster.ShowLeader()
 }
 
+// beginEpoch begins to serve. The EpochStart of this node has been applied.
+func (n *Node) beginEpoch() {
+	n.phase = host.Serving
+	n.epoch = n.replica.Epoch()
+	n.logf(LevelInfo, "serving: leader epoch %d", n.epoch)
+	n.downtime.propose(n)
+	deleteDoomed(n)
+	n.retention.BeginEpoch()
+	n.sealing = sealing{}
+	n.sessions.OnEpoch(n.now, n.epoch, true)
+}
+
 // endEpoch ends the epoch in which this node served. Nobody is told anymore
 // what becomes of its ops: those in entries may be committed or not.
 func (n *Node) endEpoch() {
 	epoch := n.epoch
 	n.epoch = 0
-	if n.phase != host.Serving && n.refs.n == 0 && n.config.single() {
+	if n.phase != host.Serving && n.refs.Empty() && n.config.single() {
 		return // it ran out of ids, and no other node can lead the next epoch
 	}
 	n.finishEntry() // its proposers hear the outcome
@@ -62,13 +74,13 @@ func (n *Node) failPending(epoch op.Epoch) {
 // forgetPending answers what waits for a commit with QUORUM_LOST. The ops stay
 // in the log, and their results are nobody's.
 func (n *Node) forgetPending() {
-	pending := n.refs.n
+	pending := n.refs.Len()
 	h := op.Header{Epoch: n.epoch, LogTime: n.replica.LogTime(n.now.Mono)}
 	n.replica.EachPending(n.epoch, &n.op, func(bool) {
 		n.reportOutcome(&h, &machine.Result{Code: wire.CodeQuorumLost})
 	})
 	for range pending {
-		n.refs.push(noRef)
+		n.refs.Push(noRef)
 	}
 }
 

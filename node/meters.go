@@ -62,7 +62,7 @@ func (m *meters) checkpointDone(now clock.Instant, number op.Number) {
 // are as old as their first publish.
 func (m *meters) observeDeliver(n *Node, o *op.Op) {
 	g, ok := n.view.Group(o.Group)
-	if !ok || g.Topic%2 == 0 {
+	if !ok || g.Topic.IsTwin() {
 		return
 	}
 	c, ok := n.view.Cursor(o.Group, o.Partition)

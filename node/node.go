@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
@@ -42,8 +43,8 @@ type Node struct {
 	out *Effects
 
 	// Of the epoch in which this node serves.
-	epoch    op.Epoch // 0 if there is none
-	refs     refQueue
+	epoch    op.Epoch                    // 0 if there is none
+	refs     container.FIFO[session.Ref] // of the ops that are proposed and not applied (invariant 3)
 	sealing  sealing
 	downtime downtime
 

@@ -35,7 +35,7 @@ func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")
 	case to.IsTwin:
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
-	case to.ID != twin.ID-1:
+	case to.ID != twin.ID.Source():
 		c.redrive.to = to.ID
 	}
 	return c.checkPartitions(l.Partitions, twin.Partitions)
