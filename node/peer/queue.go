@@ -64,15 +64,19 @@ func (p *Plane) Heard(from uint16) (clock.Instant, bool) {
 	return at, true
 }
 
-// Receiving reports whether a part of a message has come from a peer's control
-// connection at now, and the rest is still to come.
-func (p *Plane) Receiving(from uint16, now clock.Instant) bool {
+// Receiving returns the beginning of a message on a peer's control connection,
+// if a part of it has come at now, and the rest is still to come. It is
+// borrowed until the next event.
+func (p *Plane) Receiving(from uint16, now clock.Instant) []byte {
 	l := p.link(from)
 	if l == nil || !l.up() {
-		return false
+		return nil
 	}
 	c := l.queues[control].conn
-	return c.heardAt == now && !c.reader.lent && len(c.reader.held) > packetBytes
+	if c.heardAt != now || c.reader.lent || len(c.reader.held) <= packetBytes {
+		return nil
+	}
+	return c.reader.held[packetBytes:]
 }
 
 // Sending returns when a peer last took a part of what waits for its control

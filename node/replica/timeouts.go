@@ -38,7 +38,7 @@ func (r *Replica) hearLeader(now clock.Instant) {
 	r.awaitLeader(now)
 }
 
-// OnBytes is called when a part of a message has come from the node at a place.
+// OnBytes is called when a part of an Append has come from the node at a place.
 // A long entry on a narrow link holds up all heartbeats behind it, so its bytes
 // count in their place.
 func (r *Replica) OnBytes(now clock.Instant, place int) {

@@ -110,12 +110,14 @@ func (c *trio) OnEvent(ev *net.Event) bool {
 	return true
 }
 
-// hearPartialMessages takes the first bytes of a long message as a sign of
-// life.
+// hearPartialMessages takes the first bytes of a long Append as a sign of
+// life. Those of other messages are none: they may come from a former leader.
 func (c *trio) hearPartialMessages() {
 	now := c.node.Now()
 	for peerIndex := range c.peers {
-		if c.plane.Receiving(c.peers[peerIndex].ID, now) && !c.fitness.overfull && !fault.On("only_whole_messages_heard") {
+		part := c.plane.Receiving(c.peers[peerIndex].ID, now)
+		isAppend := len(part) > 0 && replica.Kind(part[0]) == replica.KindAppend
+		if isAppend && !c.fitness.overfull && !fault.On("only_whole_messages_heard") {
 			c.watches[peerIndex].onBytes(now)
 			c.node.Replica().OnBytes(now, peerIndex)
 		}
