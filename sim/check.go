@@ -67,7 +67,7 @@ func checksOf(n *simNode) []check {
 	if w.retained != nil {
 		checks = append(checks, w.retained)
 	}
-	checks = append(checks, &n.shadow, &w.leases, &n.late)
+	checks = append(checks, &n.shadow, &w.delays, &w.leases, &n.late)
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
 	}

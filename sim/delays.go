@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -16,15 +17,17 @@ import (
 // not late, and that those behind it do not wait for it. Package checker finds
 // one that is early.
 type delays struct {
-	used         bool                  // by the plan
-	skips        bool                  // it redrives for one group, and the others skip that
-	permille     int                   // of the messages get a random delay
-	left         int64                 // random delays: a small max_delayed lets few through in the time of a run
-	fastest      int64                 // rate of a clock, in permille
-	maxDelayed   int64                 // the knob
-	logTime      op.LogMillis          // plus downtime, as all times here
-	asked        map[uint64]askedDelay // by payload
-	notDueBefore op.LogMillis          // until this log time, some acknowledged message is not due
+	blindCheck
+	used         bool                              // by the plan
+	skips        bool                              // it redrives for one group, and the others skip that
+	permille     int                               // of the messages get a random delay
+	left         int64                             // random delays: a small max_delayed lets few through in the time of a run
+	fastest      int64                             // rate of a clock, in permille
+	maxDelayed   int64                             // the knob
+	logTime      op.LogMillis                      // plus downtime, as all times here
+	asked        map[uint64]askedDelay             // by payload
+	notDueBefore op.LogMillis                      // until this log time, some acknowledged message is not due
+	lastDelayed  map[checker.Partition]op.Sequence // the highest that a node has stored with a delay
 	dueBy        map[checker.Partition][]machine.Delayed
 	notBefore    map[checker.Partition][]machine.Delayed // of those with a delay
 }
@@ -38,7 +41,8 @@ var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond
 func newDelays(p *plan.Plan) delays {
 	d := delays{
 		permille: int(p.Knob("delays")), left: 10 * p.Knob("max_delayed"), fastest: simclock.RateNormal, maxDelayed: p.Knob("max_delayed"),
-		asked: map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{}, notBefore: map[checker.Partition][]machine.Delayed{},
+		lastDelayed: map[checker.Partition]op.Sequence{},
+		asked:       map[uint64]askedDelay{}, dueBy: map[checker.Partition][]machine.Delayed{}, notBefore: map[checker.Partition][]machine.Delayed{},
 	}
 	for i := range p.Events {
 		switch e := &p.Events[i]; e.Kind.Name {
@@ -70,6 +74,14 @@ func (d *delays) Choose(h *checker.Publish, delay clock.Duration) clock.Duration
 	}
 	d.asked[h.Payload], h.Delay = askedDelay{op.LogMillis(delay.Millis()), d.logTime}, checker.Time(int64(delay)/d.fastest*simclock.RateNormal)
 	return delay
+}
+
+// opApplied notes a message that is stored with a delay.
+func (d *delays) opApplied(_ *simNode, _ *op.Header, _ *op.Op, res *machine.Result) {
+	if a := &res.Append; a.Present && res.Due != 0 {
+		p := stage.Partition(uint16(a.Topic), uint16(a.Partition))
+		d.lastDelayed[p] = max(d.lastDelayed[p], a.Sequence)
+	}
 }
 
 // onTurn notes the highest log time that a node has applied.

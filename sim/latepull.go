@@ -141,7 +141,7 @@ func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 		excuse.When(l.unfinished, "the node wants another turn"),
 		excuse.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
 		excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
-		excuse.When(l.mayBeDeferring(), "it may wait for a Defer or a Skip"),
+		excuse.When(l.mayBeDeferring(s), "it may wait for a Defer or a Skip"),
 	) {
 		return
 	}
@@ -323,7 +323,7 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), l.ifLacksOutput(),
 		excuse.When(s.narrowed, "a CREDIT has set the window"),
 		excuse.When(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
-		excuse.When(l.w.delays.used, "the plan has delays"),
+		excuse.When(l.ownsDelayed(s), "a delayed message may be unsettled"),
 		excuse.When(l.diskReadAt >= s.passedAt, "a read was under way"),
 	)
 	s.passedAt = l.patient
@@ -348,11 +348,29 @@ func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v)
 
 // mayBeDeferring reports whether first deliveries may wait for a Defer, or the
 // applied state lacks a Skip.
-func (l *lateWatch) mayBeDeferring() bool {
-	if l.node.process.Pending() > 0 {
-		return l.w.delays.used || l.w.delays.skips
+func (l *lateWatch) mayBeDeferring(s *lateSub) bool {
+	pending := l.node.process.Pending() > 0
+	if pending && l.w.delays.skips {
+		return true
 	}
-	return l.w.delays.used && l.w.delays.LacksDueTimes()
+	return (pending || l.w.delays.LacksDueTimes()) && l.ownsDelayed(s)
+}
+
+// ownsDelayed reports whether a partition of the member has a message with a
+// delay above its floor.
+func (l *lateWatch) ownsDelayed(s *lateSub) bool {
+	if !l.w.delays.used {
+		return false
+	}
+	v := l.node.process.Machine().View()
+	for _, p := range s.owned {
+		g, _ := v.Group(p.group)
+		c, _ := v.Cursor(p.group, p.partition)
+		if l.w.delays.lastDelayed[stage.Partition(uint16(g.Topic), uint16(p.partition))] > c.Floor {
+			return true
+		}
+	}
+	return false
 }
 
 // missesFirst reports whether a partition has a message that is due and was
