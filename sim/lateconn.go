@@ -72,6 +72,7 @@ func (l *lateWatch) forget(c *lateConn) {
 
 // observeEvent reads an event that the node is given.
 func (l *lateWatch) observeEvent(e *net.Event) {
+	l.noteQueue(e)
 	if e.Kind == net.EventOpened && e.Plane == net.PlaneClient {
 		c := &lateConn{id: e.Conn, openedAt: l.patient, heardAt: l.patient, fullAt: longAgo, reader: wire.FrameReader{FromClient: true}}
 		l.conns = append(l.conns, c)

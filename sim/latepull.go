@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/excuse"
@@ -232,7 +233,35 @@ func (l *lateWatch) ifLacksMemory() excuse.Reason {
 // ifLacksOutput is the excuse that a message may have to wait for the output of
 // other connections.
 func (l *lateWatch) ifLacksOutput() excuse.Reason {
-	return excuse.When(l.w.knobs.outputBytes < 16<<20, "output has little memory")
+	return excuse.When(l.patient.Sub(l.outputAt) <= resumeMax, "output may have used up its memory")
+}
+
+// noteQueue follows which connections of clients have unwritten output.
+func (l *lateWatch) noteQueue(e *net.Event) {
+	switch {
+	case e.Kind == net.EventProgress && e.Queued > 0 && l.node.clients[e.Conn] != nil:
+		l.queued[e.Conn] = true
+	case e.Kind == net.EventProgress, e.Kind == net.EventClosed:
+		delete(l.queued, e.Conn)
+	}
+}
+
+// noteOutput notes a turn in which output may have used up its memory. Only
+// what is unwritten takes some, and what the turn itself sends.
+func (l *lateWatch) noteOutput(reqs []net.Request) {
+	limit := l.w.knobs.outputBytes
+	if limit >= 16<<20 { // more than the clients of a plan leave unread
+		return
+	}
+	sent := int64(0)
+	for i := range reqs {
+		if l.node.clients[reqs[i].Conn] != nil {
+			sent += int64(len(reqs[i].Data))
+		}
+	}
+	if len(l.queued) > 0 || sent >= limit {
+		l.outputAt = l.patient
+	}
 }
 
 // owns reports whether the member owns a partition that it was told it owns,

@@ -54,6 +54,7 @@ type lateWatch struct {
 	readsBefore bool           // a read was under way at the end of the last turn
 	readsFrom   clock.Instant  // on the patient clock: since when reads are under way without a break
 	slowReadAt  clock.Instant  // likewise: when they had last lasted longer than slowReads
+	outputAt    clock.Instant  // likewise: when output may last have used up its memory
 	refusedAt   clock.Instant  // likewise: when the node last served and refused changes
 	waited      clock.Duration // of the start, for nothing that the disk does
 	full        bool           // it had more frames to execute than a turn may
@@ -65,6 +66,7 @@ type lateWatch struct {
 
 	dials   map[string]lastDial      // by address
 	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
+	queued  map[net.ConnID]bool      // connections of clients with unwritten output, also closing ones
 	leases  queue.Timed[ending]
 	revokes queue.Timed[ending]
 	held    []heldGroup
@@ -84,7 +86,11 @@ const longAgo = -clock.Instant(clock.Hour)
 
 // started begins with another incarnation.
 func (l *lateWatch) started(*simNode) {
-	*l = lateWatch{w: l.w, node: l.node, dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, diskReadAt: longAgo, slowReadAt: longAgo, refusedAt: longAgo, scarceAt: longAgo, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out}}
+	*l = lateWatch{
+		w: l.w, node: l.node, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out},
+		dials: map[string]lastDial{}, renewed: map[uint64]clock.Instant{}, queued: map[net.ConnID]bool{},
+		diskReadAt: longAgo, slowReadAt: longAgo, outputAt: longAgo, refusedAt: longAgo, scarceAt: longAgo,
+	}
 }
 
 func (l *lateWatch) fail(format string, args ...any) {
@@ -258,7 +264,8 @@ func (a *appliedTurns) endTurn(turn int, idle bool) {
 }
 
 // beforeEffects notes what the turn has applied, and what it writes.
-func (l *lateWatch) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
+func (l *lateWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Request) {
+	l.noteOutput(reqs)
 	l.w.delays.onTurn(l.node.process.Machine().View())
 	number := l.node.process.Applied()
 	if number != l.applied.number {
