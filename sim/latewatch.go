@@ -132,7 +132,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 			if readWaitsFor(x.Disk.Lane, x.Disk.Kind) {
 				l.reads--
 			}
-			if x.Disk.Err != disk.OK {
+			if l.holdsUp(x.Disk.Err) {
 				l.scarceAt = l.mono
 			}
 		case node.InputStop:
@@ -146,6 +146,19 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 // reader shares the file that a writer is opening.
 func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
 	return lane == disk.LaneRead || lane == disk.LaneBackground && kind == disk.KindOpen
+}
+
+// holdsUp reports whether the node may have to wait after an error of its disk.
+// Every start asks for names that are there or not, and goes on at once.
+func (l *lateWatch) holdsUp(err disk.Errno) bool {
+	switch err {
+	case disk.OK:
+		return false
+	case disk.ErrExist, disk.ErrNotExist:
+		return l.w.model.spoiled(l.node)
+	default:
+		return true
+	}
 }
 
 // lacksResources reports whether the node may be waiting until the disk has
