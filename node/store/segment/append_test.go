@@ -75,15 +75,15 @@ func TestManyPartitions(t *testing.T) {
 			s.Append(op.TopicID(i/1000*2+1), op.PartitionID(i%1000), &r)
 			if i%100 == 0 {
 				reqs = nullDisk(s, reqs)
-				if s.dirtyCap+s.clean.bytes > 2*o.TailBytesMax || len(s.files.files) > o.HandlesMax+2*writersMax {
-					t.Fatalf("%d bytes not written, %d kept, %d files", s.dirtyCap, s.clean.bytes, len(s.files.files))
+				if s.tails.dirtyCap+s.tails.clean.bytes > 2*o.TailBytesMax || len(s.files.files) > o.HandlesMax+2*writersMax {
+					t.Fatalf("%d bytes not written, %d kept, %d files", s.tails.dirtyCap, s.tails.clean.bytes, len(s.files.files))
 				}
 			}
 		}
 	}
 	nullDisk(s, reqs)
-	if s.dirtyBytes > o.TailBytesMax/2 || s.dirtyCap > o.TailBytesMax || s.clean.bytes > o.TailBytesMax {
-		t.Fatalf("%d bytes not written, %d kept", s.DirtyBytes(), s.clean.bytes)
+	if s.tails.dirtyBytes > o.TailBytesMax/2 || s.tails.dirtyCap > o.TailBytesMax || s.tails.clean.bytes > o.TailBytesMax {
+		t.Fatalf("%d bytes not written, %d kept", s.DirtyBytes(), s.tails.clean.bytes)
 	}
 }
 
@@ -97,8 +97,8 @@ func TestShortTailsHaveNoFiles(t *testing.T) {
 		r := record(op.TopicID(i/1000+1), op.PartitionID(i%1000), 1, 100)
 		w.s.Append(op.TopicID(i/1000+1), op.PartitionID(i%1000), &r)
 	}
-	if w.s.dirtyCap > partitions*512 {
-		t.Fatalf("%d bytes of memory", w.s.dirtyCap)
+	if w.s.tails.dirtyCap > partitions*512 {
+		t.Fatalf("%d bytes of memory", w.s.tails.dirtyCap)
 	}
 	for range 2 { // what was carried is carried again
 		at := w.flush()

@@ -45,14 +45,14 @@ type checkpoint struct {
 	active     bool
 	generation uint32
 
-	next    uint32     // the place from which on partitions are not visited yet
-	visited bool       // all of them were
-	saved   []byte     // tails that were saved
-	savedTo int        // up to here they were returned
-	held    []heldTail // that are not yet returned whole
-	keep    bool       // held tails are as they were at the last checkpoint
-	kept    []uint32   // held partitions, by key, whose tails are not returned
-	pending int        // partitions that are flushed
+	next    uint32       // the place from which on partitions are not visited yet
+	visited bool         // all of them were
+	saved   []byte       // tails that were saved
+	savedTo int          // up to here they were returned
+	frozen  []frozenTail // that are not yet returned whole
+	keep    bool         // frozen tails are as they were at the last checkpoint
+	kept    []uint32     // frozen partitions, by key, whose tails are not returned
+	pending int          // partitions that are flushed
 
 	newNames []*topic // whose directories were made and whose names are not synced
 	syncing  bool     // the names are being synced
@@ -60,8 +60,16 @@ type checkpoint struct {
 	inFlight int      // the first ones, whose syncs are in flight
 }
 
-// heldTail is the records of a held partition that are still to be returned.
-type heldTail struct {
+// checkpointState is the part that a partition has in checkpoints.
+type checkpointState struct {
+	saved    uint32      // the generation that has it
+	idle     bool        // nothing was appended since a checkpoint visited it
+	flushing bool        // the checkpoint waits until it is written and synced
+	flushTo  op.Sequence // up to here
+}
+
+// frozenTail is the records of a frozen partition that are not returned yet.
+type frozenTail struct {
 	p      *partition
 	end    Position
 	last   op.Sequence         // of them
@@ -77,18 +85,19 @@ type heldTail struct {
 // Unlink, like a topic that was dropped before.
 func (s *Set) BeginCheckpoint() {
 	k := &s.checkpoint
-	assert(!k.active && !s.recovering(), "a checkpoint begins before the last one has ended, or during recovery")
-	s.dropShared()
-	s.shared.collecting = s.shared.leaving.empty()
+	assert(!k.active && !s.recovery.isBlocking(), "a checkpoint begins before the last one has ended, or during recovery")
+	s.shared.dropUnused()
+	s.shared.collecting = s.shared.leaving.Empty()
 	k.active = true
 	k.generation++
 	k.next, k.visited = 0, false
-	k.saved, k.savedTo, k.held = k.saved[:0], 0, nil
-	k.keep, s.heldChanged = !s.heldChanged, false
+	k.saved, k.savedTo, k.frozen = k.saved[:0], 0, nil
+	k.keep = !s.tails.frozenChanged
+	s.tails.frozenChanged = false
 	k.kept = k.kept[:0]
 }
 
-// KeptTails returns the held partitions whose tails the checkpoint does not
+// KeptTails returns the frozen partitions whose tails the checkpoint does not
 // return: they are as they were when a checkpoint returned them last. They may
 // be many bytes. It is called when EventFlushed has come.
 func (s *Set) KeptTails() []uint32 { return s.checkpoint.kept }
@@ -100,20 +109,20 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 	k := &s.checkpoint
 	b = k.takeSaved(b, limit)
 	for k.active && !k.visited && len(b) < limit && s.work.begin(work.Tails, stepTail) {
-		p := s.from(k.next)
+		p := s.topics.from(k.next)
 		if p == nil {
 			k.visited = true
 			break
 		}
 		k.next = p.key() + 1
 		k.saveBeforeChange(p)
-		s.leaveSparse(p)
-		s.shareIdle(p)
+		s.shared.leaveSparse(p)
+		s.shared.shareIdle(p)
 		if k.savedTo < len(k.saved) {
 			b = k.takeOne(b)
 		}
 	}
-	b = k.takeHeld(b, limit)
+	b = k.takeFrozen(b, limit)
 	k.endIfDone()
 	return b
 }
@@ -121,7 +130,7 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 // TailsLeft reports whether CheckpointTails has more to return now.
 func (s *Set) TailsLeft() bool {
 	k := &s.checkpoint
-	return k.active && !k.visited || len(k.held) > 0 || k.savedTo < len(k.saved)
+	return k.active && !k.visited || len(k.frozen) > 0 || k.savedTo < len(k.saved)
 }
 
 // takeSaved moves saved tails to b.
@@ -147,39 +156,38 @@ func (k *checkpoint) takeOne(b []byte) []byte {
 
 // saveBeforeChange is called before p changes.
 func (k *checkpoint) saveBeforeChange(p *partition) {
-	if k.active && p.saved != k.generation {
+	if k.active && p.checkpoint.saved != k.generation {
 		k.save(p)
 	}
 }
 
 // save saves the tail of p, or has p flushed.
 func (k *checkpoint) save(p *partition) {
-	p.saved = k.generation
-	if p.held && k.keep {
+	p.checkpoint.saved = k.generation
+	if p.isFrozen() && k.keep {
 		k.kept = append(k.kept, p.key())
 		return
 	}
-	if p.held {
-		h := heldTail{p: p, end: p.heldAt.Without(p.cut), last: p.last, shared: slices.Clone(p.shared), left: p.heldBytes, c: p.tailFirst}
+	if p.isFrozen() {
+		h := frozenTail{p: p, end: p.frozen.at.Without(p.trim.cut), last: p.last, shared: slices.Clone(p.shared.tails), left: p.frozenBytes(), c: p.tail.chunks.Front()}
 		if h.c != nil {
 			h.at = h.c.head
 		}
-		k.held = append(k.held, h)
+		k.frozen = append(k.frozen, h)
 		return
 	}
 	if p.canCarry(k.set.options.CarryBytes) {
-		k.set.work.Copy(int(p.dirtyBytes))
+		k.set.work.Copy(int(p.tail.dirtyBytes))
 		k.saved = p.appendCarried(k.saved)
 		return
 	}
-	p.flushing, p.flushTo = true, p.last
+
+	p.checkpoint.flushing = true
+	p.checkpoint.flushTo = p.last
 	k.pending++
 	k.set.writes.enqueue(p)
-	t := format.Tail{Position: Position{
-		Topic: p.topic, Partition: p.part, Last: p.last, Base: p.base, Offset: p.offset,
-		Entries: p.entries, Indexed: p.indexed, Outdated: p.outdated,
-	}}
-	t.Position = t.Without(p.cut)
+	t := format.Tail{Position: p.positionAfter(p.last, p.active)}
+	t.Position = t.Without(p.trim.cut)
 	k.saved = t.Append(k.saved)
 }
 
@@ -190,27 +198,24 @@ func (p *partition) canCarry(carryBytes int64) bool {
 	if p.topic == format.SharedTopic {
 		carryBytes = 0
 	}
-	return p.unchecked || len(p.shared) > 0 || p.writer == nil && (!p.unsynced || fault.On("tail_carried_over_unsynced")) && p.dirtyBytes <= carryBytes
-}
-
-// position returns where the segments of p end on disk.
-func (p *partition) position() Position {
-	at := Position{Topic: p.topic, Partition: p.part, Last: p.written}
-	if i := p.segmentOf(p.written); i >= 0 {
-		seg := &p.segments[i]
-		at.Base, at.Offset, at.Entries, at.Indexed, at.Outdated = seg.base, seg.size, seg.entries, seg.indexed, seg.outdated
+	if p.check.pending || p.hasShared() {
+		return true
 	}
-	return at.Without(p.cut)
+	if p.write.writer != nil {
+		return false
+	}
+	synced := !p.files.unsynced || fault.On("tail_carried_over_unsynced")
+	return synced && p.tail.dirtyBytes <= carryBytes
 }
 
 // appendCarried appends to b where the segments of p end, and the records after
 // that.
 func (p *partition) appendCarried(b []byte) []byte {
-	t := format.Tail{Position: p.position(), Shared: p.shared}
+	t := format.Tail{Position: p.position(), Shared: p.shared.tails}
 	start := len(b)
 	b = t.Append(b)
 	t.Shared = nil
-	for c := p.dirty; c != nil; c = c.next {
+	for c := p.tail.dirty; c != nil; c = c.link.Next() {
 		for rest := c.buf[max(c.head, c.written):]; len(rest) > 0; {
 			if len(b)-start >= carriedPiece {
 				format.PutTailLength(b[start:])
@@ -225,15 +230,15 @@ func (p *partition) appendCarried(b []byte) []byte {
 	return b
 }
 
-// takeHeld moves records of held partitions to b.
-func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
-	for len(k.held) > 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
-		h := &k.held[0]
+// takeFrozen moves records of frozen partitions to b.
+func (k *checkpoint) takeFrozen(b []byte, limit int) []byte {
+	for len(k.frozen) > 0 && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
+		h := &k.frozen[0]
 		t := format.Tail{Position: h.end, Shared: h.shared}
 		h.shared = nil
 		if h.left > 0 {
 			if h.at == len(h.c.buf) {
-				h.c = h.c.next
+				h.c = h.c.link.Next()
 				h.at = h.c.head
 			}
 			n := min(len(h.c.buf)-h.at, int(h.left), limit-len(b))
@@ -242,7 +247,7 @@ func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
 			h.at, h.left = h.at+n, h.left-int64(n)
 		}
 		if b = t.Append(b); h.left == 0 {
-			k.held = k.held[1:]
+			k.frozen = k.frozen[1:]
 		}
 	}
 	return b
@@ -250,7 +255,7 @@ func (k *checkpoint) takeHeld(b []byte, limit int) []byte {
 
 // written records that p is durable as far as the checkpoint needs it.
 func (k *checkpoint) written(p *partition) {
-	p.flushing = false
+	p.checkpoint.flushing = false
 	k.pending--
 	k.endIfDone()
 }
@@ -262,20 +267,20 @@ func (k *checkpoint) drop(p *partition) {
 		return
 	}
 	last := p.last
-	i := slices.IndexFunc(k.held, func(h heldTail) bool { return h.p == p })
+	i := slices.IndexFunc(k.frozen, func(h frozenTail) bool { return h.p == p })
 	switch {
-	case p.saved != k.generation:
-		p.saved = k.generation
-	case p.flushing:
-		last = p.flushTo
-		p.flushing = false
+	case p.checkpoint.saved != k.generation:
+		p.checkpoint.saved = k.generation
+	case p.checkpoint.flushing:
+		last = p.checkpoint.flushTo
+		p.checkpoint.flushing = false
 		k.pending--
 		if fault.On("flush_skips_dropped") {
 			return
 		}
 	case i >= 0:
-		last = k.held[i].last
-		k.held = slices.Delete(k.held, i, i+1)
+		last = k.frozen[i].last
+		k.frozen = slices.Delete(k.frozen, i, i+1)
 	default:
 		return
 	}
@@ -288,7 +293,7 @@ func (k *checkpoint) drop(p *partition) {
 // endIfDone ends the flush if it waits for no partition. The names of new
 // directories come last, each once.
 func (k *checkpoint) endIfDone() {
-	if !k.active || !k.visited || len(k.held) > 0 || k.pending > 0 || k.syncing || k.set.failed {
+	if !k.active || !k.visited || len(k.frozen) > 0 || k.pending > 0 || k.syncing || k.set.failed {
 		return
 	}
 	k.syncing = true
@@ -300,7 +305,7 @@ func (k *checkpoint) endIfDone() {
 		k.names = append(k.names, format.TopicsDir, "")
 	}
 	k.newNames = k.newNames[:0]
-	k.set.addWorker(k)
+	k.set.workers.add(k)
 	k.advance(k.set)
 }
 
@@ -321,20 +326,20 @@ func (k *checkpoint) advance(s *Set) {
 		k.names = k.names[k.inFlight:]
 	case disk.ErrTooManyFiles: // they are synced again
 		k.inFlight = 0
-		s.retryLater(k)
+		s.workers.retryLater(k)
 		return
 	default:
-		s.removeWorker(k)
+		s.workers.remove(k)
 		s.fail(format.TopicsDir, err)
 		return
 	}
 	k.inFlight = min(len(k.names), namesMax)
 	for _, dir := range k.names[:k.inFlight] {
-		s.submit(k, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: dir})
+		s.workers.submit(k, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: dir})
 	}
 	if k.inFlight == 0 {
-		s.removeWorker(k)
+		s.workers.remove(k)
 		k.active, k.syncing, k.names = false, false, nil
-		s.emit(Event{Kind: EventFlushed})
+		s.events.Push(Event{Kind: EventFlushed})
 	}
 }

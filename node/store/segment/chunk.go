@@ -3,6 +3,7 @@ package segment
 import (
 	"sort"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -35,9 +36,8 @@ type chunk struct {
 	hintSequence op.Sequence
 	hintAt       int
 
-	next           *chunk // in the partition's tail or list of cached chunks
-	younger, older *chunk // in the list of those that may be evicted
-	evictable      bool
+	link     container.Link[chunk] // in its partition's tail or cached chunks
+	eviction container.Link[chunk] // in a chunkList
 }
 
 // end returns the offset in the segment after the chunk.
@@ -68,42 +68,6 @@ func (c *chunk) record(seq op.Sequence) format.Record {
 	}
 }
 
-// chunkList is the chunks that may be evicted, the first one in front.
-type chunkList struct {
-	oldest, youngest *chunk
-	bytes            int64
-}
-
-func (l *chunkList) push(c *chunk) {
-	assert(!c.evictable, "chunk: in the list already")
-	c.evictable = true
-	c.older, c.younger = l.youngest, nil
-	if l.youngest != nil {
-		l.youngest.younger = c
-	} else {
-		l.oldest = c
-	}
-	l.youngest = c
-	l.bytes += int64(cap(c.buf))
-}
-
-func (l *chunkList) remove(c *chunk) {
-	assert(c.evictable, "chunk: not in the list")
-	c.evictable = false
-	if c.older != nil {
-		c.older.younger = c.younger
-	} else {
-		l.oldest = c.younger
-	}
-	if c.younger != nil {
-		c.younger.older = c.older
-	} else {
-		l.youngest = c.older
-	}
-	c.older, c.younger = nil, nil
-	l.bytes -= int64(cap(c.buf))
-}
-
 // lastWritten returns the last sequence in c.buf[:c.written]. The records
 // after it were appended while that was being written.
 func (c *chunk) lastWritten() op.Sequence {
@@ -112,4 +76,34 @@ func (c *chunk) lastWritten() op.Sequence {
 	}
 	rec, _ := format.ViewRecord(c.buf[c.written:])
 	return rec.Sequence - 1
+}
+
+// evictable reports whether the chunk is in a chunkList.
+func (c *chunk) evictable() bool { return c.eviction.Linked() }
+
+// chunkList is chunks that may be evicted, the next one in front.
+type chunkList struct {
+	list  container.List[chunk]
+	bytes int64 // their capacity
+}
+
+// oldest returns the chunk to evict next, or nil.
+func (l *chunkList) oldest() *chunk { return l.list.Front() }
+
+func (l *chunkList) push(c *chunk) {
+	l.list.PushBack(&c.eviction, c)
+	l.bytes += int64(cap(c.buf))
+}
+
+func (l *chunkList) remove(c *chunk) {
+	l.list.Remove(&c.eviction)
+	l.bytes -= int64(cap(c.buf))
+}
+
+// touch makes c the last one to be evicted.
+func (l *chunkList) touch(c *chunk) {
+	if l.list.Back() != c {
+		l.list.Remove(&c.eviction)
+		l.list.PushBack(&c.eviction, c)
+	}
 }

@@ -62,18 +62,18 @@ func TestWriteAfterSharedTailsAreMended(t *testing.T) {
 	w.appendAll(1, 10, 1000)
 	w.flush()
 	w.appendAll(11, 11, 100)
-	w.s.share(w.s.find(1, 0))
+	w.s.shared.share(w.s.topics.find(1, 0))
 	w.crash(simdisk.PowerLoss, w.flush())
-	p := w.s.find(1, 0)
-	tail := p.shared[0]
+	p := w.s.topics.find(1, 0)
+	tail := p.shared.tails[0]
 	w.d.Rot(format.PartitionDir(format.SharedTopic, tail.Segment)+"/"+format.SegmentName(1, format.SegmentSuffix), int64(tail.Offset)+20, []byte{1})
 	w.appendAll(12, 30, 1000)
 	w.settle()
 	w.s.files.closeIdle(p)
-	if _, st := w.read(1, 0, 5); st != Hit || !p.held {
-		t.Fatalf("status %d, held %v", st, p.held)
+	if _, st := w.read(1, 0, 5); st != Hit || !p.isFrozen() {
+		t.Fatalf("status %d, held %v", st, p.isFrozen())
 	}
-	r, lost := w.s.repairOf(p, 0), record(1, 0, 11, 100)
+	r, lost := p.nextRepair(w.s, 0), record(1, 0, 11, 100)
 	if st := w.s.MendShared(&r, lost.Append(nil)); st != Hit {
 		t.Fatalf("%+v is not mended: status %d", r, st)
 	}
@@ -87,10 +87,10 @@ func TestWriterJoinsOpenOfMissingIndex(t *testing.T) {
 	w, at := filled(t, smallOptions())
 	w.recover(at)
 	w.settle()
-	p := w.s.find(1, 0)
+	p := w.s.topics.find(1, 0)
 	w.s.files.closeIdle(p)
 	w.settle()
-	w.d.Lose(p.path(p.base, format.IndexSuffix))
+	w.d.Lose(p.path(p.active.base, format.IndexSuffix))
 	w.d.StallUntil(disk.LaneRead, w.now.Add(clock.Second))
 	w.s.Read(1, 0, 300)
 	w.turn()
@@ -135,15 +135,15 @@ func TestSharedNumberIsNotUsedTwice(t *testing.T) {
 	w.recover(nil)
 	gone := record(2, 0, 1, 100)
 	w.s.Append(2, 0, &gone)
-	w.s.share(w.s.find(2, 0))
+	w.s.shared.share(w.s.topics.find(2, 0))
 	w.flush()
 	w.s.DropTopic(2)
-	shared := w.s.topics[format.SharedTopic]
+	shared := w.s.topics.byID[format.SharedTopic]
 	shared.partitions = append(shared.partitions, make([]*partition, 1<<16-1)...)
 	w.s.shared.newest = 1<<16 - 1
 	w.flush() // it drops segment 0
 	w.appendAll(1, 1, 100)
-	w.s.share(w.s.find(1, 0))
+	w.s.shared.share(w.s.topics.find(1, 0))
 	w.flush()
 	w.s.Unlink(w.s.Dropped())
 	w.until(EventUnlinked, nil)
@@ -197,7 +197,7 @@ func TestScrubFindsRotInSharedSegment(t *testing.T) {
 	w.share(1, 100)
 	w.crash(simdisk.PowerLoss, w.flush())
 	w.settle()
-	path := w.s.from(0).path(1, format.SegmentSuffix)
+	path := w.s.topics.from(0).path(1, format.SegmentSuffix)
 	w.d.Rot(path, 200, []byte{1})
 	if ev := w.until(EventDamage, nil); ev.Damage.Path != path || !strings.HasPrefix(path, "topics/0/") {
 		t.Fatalf("%s has rotted: %+v", path, ev)
@@ -219,7 +219,7 @@ func TestNoSharedNumberIsFree(t *testing.T) {
 	}
 	delete(w.s.shared.unremoved, 0)
 	r := record(2, 0, 1, 100)
-	if w.s.Append(2, 0, &r); !w.s.canShare(w.s.find(2, 0)) {
+	if w.s.Append(2, 0, &r); !w.s.shared.canShare(w.s.topics.find(2, 0)) {
 		t.Fatal("the free number is not used")
 	}
 	w.crash(simdisk.PowerLoss, w.flush())
@@ -237,7 +237,7 @@ func TestScrubLeavesNewSharedSegments(t *testing.T) {
 		r := record(1, part, 1, 4000)
 		w.s.Append(1, part, &r)
 		w.s.shared.begun = false
-		w.s.share(w.s.find(1, part))
+		w.s.shared.share(w.s.topics.find(1, part))
 		if part == 4 {
 			w.crash(simdisk.PowerLoss, w.flush()) // a round begins
 		}
@@ -288,7 +288,7 @@ func TestSharedSegmentOfAnotherNumber(t *testing.T) {
 		r := record(1, part, 1, 100)
 		w.s.Append(1, part, &r)
 		w.s.shared.begun = false
-		w.s.share(w.s.find(1, part))
+		w.s.shared.share(w.s.topics.find(1, part))
 	}
 	at := w.flush()
 	w.copyOver("topics/0/1/1.mqs", "topics/0/0/1.mqs")
@@ -298,7 +298,7 @@ func TestSharedSegmentOfAnotherNumber(t *testing.T) {
 	}
 	w.crash(simdisk.Kill, at)
 	w.appendAll(2, 30, 1000)
-	if w.settle(); !w.s.find(1, 0).held {
+	if w.settle(); !w.s.topics.find(1, 0).isFrozen() {
 		t.Error("the record of another partition is taken back")
 	}
 }
@@ -314,7 +314,7 @@ func TestLastRecordIsDamaged(t *testing.T) {
 			t.Fatalf("sequence %d has the status %d", seq, st)
 		}
 	}
-	if len(w.damages()) != 1 || !w.s.find(1, 0).held {
+	if len(w.damages()) != 1 || !w.s.topics.find(1, 0).isFrozen() {
 		t.Fatal(w.damages())
 	}
 }
@@ -348,7 +348,7 @@ func TestWriterMeetsSegmentOfAnotherPartition(t *testing.T) {
 	w, at := filled(t, smallOptions())
 	w.recover(at)
 	w.settle()
-	w.s.files.closeIdle(w.s.find(1, 0))
+	w.s.files.closeIdle(w.s.topics.find(1, 0))
 	w.settle()
 	name := format.SegmentName(at[0].Base, format.SegmentSuffix)
 	w.copyOver("topics/1/1/"+name, "topics/1/0/"+name)

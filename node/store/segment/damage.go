@@ -1,6 +1,11 @@
 package segment
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // Damage is one place where a partition's files are not what they were.
 // Sequence is the first record that is hit, as far as that is known.
@@ -27,9 +32,15 @@ type span struct{ from, to op.Sequence }
 // partition. Beyond it, the last span grows over what lies between.
 const damagesMax = 16
 
+// damageState is the known damage of a partition.
+type damageState struct {
+	places     []Damage
+	unreadable []span
+}
+
 // isUnreadable reports whether seq is known to be unreadable.
-func (p *partition) isUnreadable(seq op.Sequence) bool {
-	for _, b := range p.unreadable {
+func (d *damageState) isUnreadable(seq op.Sequence) bool {
+	for _, b := range d.unreadable {
 		if seq >= b.from && seq <= b.to {
 			return true
 		}
@@ -37,30 +48,80 @@ func (p *partition) isUnreadable(seq op.Sequence) bool {
 	return false
 }
 
-func (p *partition) addUnreadable(from, to op.Sequence) {
-	for i := range p.unreadable {
-		b := &p.unreadable[i]
-		if len(p.unreadable) == damagesMax && i == damagesMax-1 || from >= b.from && from <= b.to+1 && b.to+1 != 0 {
-			b.from, b.to = min(b.from, from), max(b.to, to)
+func (d *damageState) addUnreadable(from, to op.Sequence) {
+	for i := range d.unreadable {
+		b := &d.unreadable[i]
+		lastAllowed := i == damagesMax-1
+		continues := from >= b.from && from <= b.to+1 && b.to+1 != 0
+		if lastAllowed || continues {
+			b.from = min(b.from, from)
+			b.to = max(b.to, to)
 			return
 		}
 	}
-	p.unreadable = append(p.unreadable, span{from, to})
+	d.unreadable = append(d.unreadable, span{from, to})
 }
 
+// isDamaged reports whether p has known damage.
+func (p *partition) isDamaged() bool { return len(p.damage.places) > 0 }
+
 // addDamage records damage that makes the sequences from to to unreadable.
-func (s *Set) addDamage(p *partition, d Damage, from, to op.Sequence) {
-	d.Topic, d.Partition = p.topic, p.part
+func (p *partition) addDamage(s *Set, d Damage, from, to op.Sequence) {
+	d.Topic = p.topic
+	d.Partition = p.part
 	if from <= to {
-		p.addUnreadable(from, to)
+		p.damage.addUnreadable(from, to)
 	}
-	for i := range p.damage {
-		if p.damage[i].Path == d.Path && p.damage[i].Offset == d.Offset {
+
+	// Each place is reported once, however often it is read.
+	for i := range p.damage.places {
+		if known := &p.damage.places[i]; known.Path == d.Path && known.Offset == d.Offset {
 			return
 		}
 	}
-	if len(p.damage) < damagesMax {
-		p.damage = append(p.damage, d)
-		s.emit(Event{Kind: EventDamage, Topic: p.topic, Partition: p.part, Sequence: d.Sequence, Offset: d.Offset, Path: d.Path, Damage: d})
+	if len(p.damage.places) < damagesMax {
+		p.damage.places = append(p.damage.places, d)
+		s.events.Push(Event{Kind: EventDamage, Topic: p.topic, Partition: p.part, Sequence: d.Sequence, Offset: d.Offset, Path: d.Path, Damage: d})
 	}
+}
+
+// addMissingLogStart records that segments before the first one are missing.
+func (p *partition) addMissingLogStart(s *Set) {
+	first := p.trim.removed + 1
+	d := Damage{Path: p.path(first, format.SegmentSuffix), Sequence: first, What: "the segment is missing"}
+	p.addDamage(s, d, first, p.segments[0].base-1)
+}
+
+// forgetDamage forgets the damage of records that are removed.
+func (p *partition) forgetDamage(s *Set) {
+	removed := p.trim.removed
+	hasSegments := p.written > removed
+	if p.isFrozen() && p.written == removed {
+		return // it stays frozen until its shared tails are repaired or cut
+	}
+
+	wasDamaged := p.isDamaged()
+	// If shared tails come first, the damage may be theirs, and has to stay.
+	if hasSegments || !p.hasShared() {
+		p.damage.places = slices.DeleteFunc(p.damage.places, func(d Damage) bool { return d.Sequence <= removed })
+	}
+	p.damage.unreadable = slices.DeleteFunc(p.damage.unreadable, func(u span) bool { return u.to <= removed })
+
+	switch {
+	case hasSegments && p.segments[0].base > removed+1:
+		p.addMissingLogStart(s)
+	case p.isFrozen() && !p.isDamaged():
+		// Only damage gets a frozen partition repaired, so it keeps some.
+		base := p.segments[p.segmentOf(p.written)].base
+		d := Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: "the segment cannot be read"}
+		p.addDamage(s, d, base, p.written)
+	case wasDamaged && !p.isDamaged():
+		p.damage.unreadable = nil
+		p.reportRepaired(s)
+	}
+}
+
+// reportRepaired reports that p has no known damage any more.
+func (p *partition) reportRepaired(s *Set) {
+	s.events.Push(Event{Kind: EventMended, Topic: p.topic, Partition: p.part})
 }

@@ -89,7 +89,7 @@ func TestScrubFindsRot(t *testing.T) {
 	w.until(EventScrubbed, nil)
 	sealed := int64(0)
 	for part := range op.PartitionID(2) {
-		for _, seg := range w.s.find(1, part).segments {
+		for _, seg := range w.s.topics.find(1, part).segments {
 			if seg.base < at[part].Base {
 				sealed += seg.size
 			}

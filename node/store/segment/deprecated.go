@@ -16,7 +16,7 @@ func (s *Set) FindDeleted(func(source op.TopicID) bool, int) (found []op.TopicID
 func (s *Set) Doom(doomed format.Doomed) {
 	for _, source := range doomed.IDs() {
 		s.DropTopic(source)
-		s.DropTopic(source + 1)
+		s.DropTopic(source.Twin())
 	}
 }
 

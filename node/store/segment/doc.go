@@ -28,6 +28,16 @@
 // needed, or checkpoints would repeat many of them, short tails go to a shared
 // segment (shared.go).
 //
+// The methods of Set are the interface. The state belongs to its parts, and a
+// partition has a small struct for each part that keeps something about it. A
+// file has both. Beside the workers below, the parts are:
+//
+//	topic.go              finds a partition
+//	tail.go               the memory of tails, and frozen partitions
+//	readcache.go          the chunks that were read from disk
+//	pool.go               chunks for reuse
+//	shared.go             the shared segments
+//
 // What waits for the disk is a worker (worker.go). Each kind has a file of its
 // own:
 //
@@ -35,7 +45,7 @@
 //	writer.go             writes a partition; writequeue.go decides which one
 //	takeback.go           has a partition take its shared tails back
 //	checkpoint.go         returns the tails for a checkpoint, and syncs names
-//	reader.go             reads a record; read.go has the queue and the cache,
+//	reader.go             reads a record; read.go has the queue,
 //	                      indexsearch.go finds the record in the index,
 //	                      largeread.go lets large reads take turns
 //	rebuild.go            rebuilds an index; resync.go gets it past damage
@@ -69,16 +79,16 @@
 //  8. An index is a hint: an entry counts if the segment agrees with it. An
 //     index that is missing or wrong is rebuilt from its segment alone. If that
 //     is damaged, the scan continues at an entry that the segment confirms.
-//  9. Damage is of one partition. A partition is held if recovery finds that it
-//     does not end as its position says: a record, the active segment or the
+//  9. Damage is of one partition. A partition is frozen if recovery finds that
+//     it does not end as its position says: a record, the active segment or the
 //     whole directory is missing or wrong. Then nothing in it is written, cut
 //     or removed any more, so that a copy that is put back makes it whole. What
-//     is appended after the position stays in memory,
-//     can be read from there, and goes into every checkpoint, which keeps the
-//     old position. The first start that finds the partition whole appends it
-//     again. A segment that vanishes while it is written to delays the flush,
-//     and with it the checkpoint, until the next start, which has all of it
-//     from the journal. Either way nothing is lost.
+//     is appended after the position stays in memory, can be read from there,
+//     and goes into every checkpoint, which keeps the old position. The first
+//     start that finds the partition whole appends it again. A segment that
+//     vanishes while it is written to delays the flush, and with it the
+//     checkpoint, until the next start, which has all of it from the journal.
+//     Either way nothing is lost.
 //  10. A failed sync ends the set (EventFailed), and nothing is reported as
 //     flushed after it. A lack of space or of file descriptors only delays a
 //     partition's writer, which repeats its work. A lack of file descriptors

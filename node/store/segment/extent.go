@@ -13,18 +13,18 @@ const sealShare = 64
 // up. cut is for Cut, or 0 if no further segment can go. seal says that the
 // active segment should end, because half of it is given up.
 func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (cut op.Sequence, seal bool) {
-	p := s.find(topic, part)
+	p := s.topics.find(topic, part)
 	if p == nil {
 		return 0, false
 	}
-	if p.held || len(p.shared) > 0 { // where later segments begin is not known
+	if p.isFrozen() || p.hasShared() { // where later segments begin is not known
 		last = min(last, max(p.written, 1)-1)
 	} else {
-		seal = last >= p.base && last < p.last && last-p.base >= p.last-last && p.offset >= s.options.SegmentMaxBytes/sealShare
+		seal = last >= p.active.base && last < p.last && last-p.active.base >= p.last-last && p.active.size >= s.options.SegmentMaxBytes/sealShare
 	}
 	// Records of version 1 name no size of segments, so a replay may lay them
 	// out in another way.
-	if i := p.segmentOf(last + 1); i >= 0 && !p.segments[i].outdated && p.segments[i].base-1 > p.cut {
+	if i := p.segmentOf(last + 1); i >= 0 && !p.segments[i].outdated && p.segments[i].base-1 > p.trim.cut {
 		cut = p.segments[i].base - 1
 	}
 	return cut, seal
@@ -33,8 +33,8 @@ func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (
 // ActiveBytes returns the size of a partition's last segment, written or not.
 // It is 0 while that is not known.
 func (s *Set) ActiveBytes(topic op.TopicID, part op.PartitionID) int64 {
-	if p := s.find(topic, part); p != nil && !p.held && len(p.shared) == 0 {
-		return p.offset
+	if p := s.topics.find(topic, part); p != nil && !p.isFrozen() && !p.hasShared() {
+		return p.active.size
 	}
 	return 0
 }
@@ -42,20 +42,10 @@ func (s *Set) ActiveBytes(topic op.TopicID, part op.PartitionID) int64 {
 // Bytes returns how many bytes the segments of a partition have, written or
 // not, without indexes. It is too low until recovery has checked the partition.
 func (s *Set) Bytes(topic op.TopicID, part op.PartitionID) int64 {
-	if p := s.find(topic, part); p != nil {
-		return s.bytesFrom(p, 0)
+	if p := s.topics.find(topic, part); p != nil {
+		return p.bytesFrom(s, 0)
 	}
 	return 0
-}
-
-// bytesFrom is Bytes from the segment i on.
-func (s *Set) bytesFrom(p *partition, i int) int64 {
-	s.work.Visit(len(p.segments) / 256)
-	n := p.sharedBytes() + p.dirtyBytes + p.heldBytes
-	for _, seg := range p.segments[i:] {
-		n += seg.size
-	}
-	return n
 }
 
 // Moved is the answer of BytesAfter for a record that is no longer where it was
@@ -65,29 +55,29 @@ const Moved = -1
 // BytesAfter returns how many of the Bytes of a partition come after rec. Read
 // has just returned it.
 func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Record) int64 {
-	p, seq, n := s.find(topic, part), rec.Sequence, -int64(rec.Size())
-	if c := p.tailChunkOf(seq); c != nil {
-		for n -= int64(c.hintAt); c != nil; c = c.next {
+	p, seq, n := s.topics.find(topic, part), rec.Sequence, -int64(rec.Size())
+	if c := p.tail.chunkOf(seq); c != nil {
+		for n -= int64(c.hintAt); c != nil; c = c.link.Next() {
 			n += int64(len(c.buf))
 		}
 		return n
 	}
-	t, c := p.sharedTailOf(seq), s.reads.cachedChunkOf(p, seq)
+	t, c := p.sharedTailOf(seq), s.cache.chunkOf(p, seq)
 	switch {
 	case t == nil && c.base > 0:
-		return n + s.bytesFrom(p, p.segmentOf(seq)) - c.offset - int64(c.hintAt)
+		return n + p.bytesFrom(s, p.segmentOf(seq)) - c.offset - int64(c.hintAt)
 	case c == nil:
-		n += int64(t.Length) - int64(p.hintAt)
+		n += int64(t.Length) - int64(p.shared.hintAt)
 	case t != nil && c.offset >= int64(t.Offset) && c.sharedIn == t.Segment:
 		n += int64(t.Offset) + int64(t.Length) - c.offset - int64(c.hintAt)
 	default:
-		s.reads.uncache(c)
+		s.cache.remove(c)
 		return Moved
 	}
-	for _, later := range p.shared {
+	for _, later := range p.shared.tails {
 		if later.Last > t.Last {
 			n += int64(later.Length)
 		}
 	}
-	return n + p.dirtyBytes + p.heldBytes
+	return n + p.tail.dirtyBytes + p.frozenBytes()
 }

@@ -2,6 +2,7 @@ package segment
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -41,19 +42,30 @@ type file struct {
 	foreign bool // it has the header of another segment
 	header  [format.SegmentHeaderSize]byte
 
-	idle            bool
-	newer, older    *file // in the idle list
-	createIfMissing bool  // a writer has joined an open that creates nothing
-	readsHeader     bool  // after its open
+	idle            container.Link[file] // in fileTable.idle
+	createIfMissing bool                 // a writer has joined an open that creates nothing
+	readsHeader     bool                 // after its open
+}
+
+// fileState is which files of a partition exist, and which are not synced.
+type fileState struct {
+	createdTo    op.Sequence // segments up to this base have files
+	openedTo     op.Sequence // this one may have some, though no write has succeeded
+	unsyncedBase op.Sequence // the newest segment that was written to
+	unsyncedFile *file       // keeps it open until it is synced
+	unsynced     bool        // it is not synced yet
+
+	dirCreated    bool
+	namesUnsynced bool // files were created, and the directory is not synced
 }
 
 // fileTable is the open files. Those that nothing uses stay open, up to
 // HandlesMax.
 type fileTable struct {
-	set                    *Set
-	files                  map[fileKey]*file // never ranged over
-	idleOldest, idleNewest *file
-	unsynced               int // see keepUnsynced
+	set      *Set
+	files    map[fileKey]*file    // never ranged over
+	idle     container.List[file] // the longest unused one first
+	unsynced int                  // see keepUnsynced
 
 	// Handles have the set's owner in their high byte, because several users
 	// share one disk.
@@ -78,13 +90,13 @@ func (t *fileTable) acquireKey(w worker, p *partition, k fileKey, create bool) *
 	if f == nil {
 		f = &file{key: k, p: p, handle: t.newHandle()}
 		t.files[k] = f
-		t.set.addWorker(f)
+		t.set.workers.add(f)
 		f.submitOpen(t.set, create)
 	} else if create && !f.open {
 		f.createIfMissing = true
 	}
-	if f.idle {
-		t.removeIdle(f)
+	if f.idle.Linked() {
+		t.idle.Remove(&f.idle)
 	}
 	f.users++
 	if !f.open {
@@ -106,10 +118,10 @@ func (f *file) submitOpen(s *Set, create bool) {
 		r.Lane, r.Flags = disk.LaneBackground, disk.FlagCreate
 	} else if k.direct {
 		r.Flags = disk.FlagReadOnly | disk.FlagDirect
-	} else if p.finished(k.base) && (!p.held || len(p.shared) == 0) { // MendShared ends such a hold
+	} else if p.finished(k.base) && (!p.isFrozen() || !p.hasShared()) { // MendShared ends such a freeze
 		r.Flags = disk.FlagReadOnly
 	}
-	s.submit(f, r)
+	s.workers.submit(f, r)
 }
 
 // whyUnusable returns why no record can be read from f, or "". err is the
@@ -142,15 +154,15 @@ func (t *fileTable) release(f *file) {
 	switch {
 	case f.users > 0:
 	case f.failed:
-		t.set.removeWorker(f)
+		t.set.workers.remove(f)
 		t.freeHandle(f.handle)
 	case f.p.dropped, f.key.direct:
 		t.closeFile(f)
 	default:
-		t.addIdle(f)
-		for len(t.files) > t.set.options.HandlesMax && t.idleOldest != nil {
-			oldest := t.idleOldest
-			t.removeIdle(oldest)
+		t.idle.PushBack(&f.idle, f)
+		for len(t.files) > t.set.options.HandlesMax && t.idle.Len() > 0 {
+			oldest := t.idle.Front()
+			t.idle.Remove(&oldest.idle)
 			t.closeFile(oldest)
 		}
 	}
@@ -163,8 +175,8 @@ const filesInUseMax = 160
 // (invariant 4). It reports false if too many segments are kept like that. Then
 // the caller syncs f before it releases it.
 func (t *fileTable) keepUnsynced(p *partition, f *file) bool {
-	if p.unsyncedFile != nil {
-		assert(p.unsyncedFile == f, "partition invariant 4: two segments are unsynced")
+	if p.files.unsyncedFile != nil {
+		assert(p.files.unsyncedFile == f, "partition invariant 4: two segments are unsynced")
 		return true
 	}
 	// Busy files need handles too. But some segments are kept under any limit,
@@ -175,15 +187,15 @@ func (t *fileTable) keepUnsynced(p *partition, f *file) bool {
 	}
 	t.unsynced++
 	f.users++
-	p.unsyncedFile = f
+	p.files.unsyncedFile = f
 	return true
 }
 
 // releaseUnsynced is called when the unsynced segment of p was synced, or is no
 // longer needed.
 func (t *fileTable) releaseUnsynced(p *partition) {
-	if f := p.unsyncedFile; f != nil {
-		p.unsyncedFile = nil
+	if f := p.files.unsyncedFile; f != nil {
+		p.files.unsyncedFile = nil
 		t.unsynced--
 		t.release(f)
 	}
@@ -193,7 +205,7 @@ func (t *fileTable) closeFile(f *file) {
 	assert(f.users == 0 && f.open && !f.closing, "file invariant 1")
 	f.closing = true
 	delete(t.files, f.key)
-	t.set.submit(f, disk.Request{Kind: disk.KindClose, Lane: disk.LaneRead, Handle: f.handle})
+	t.set.workers.submit(f, disk.Request{Kind: disk.KindClose, Lane: disk.LaneRead, Handle: f.handle})
 }
 
 func (f *file) onCompletion(s *Set, c *disk.Completion) {
@@ -208,7 +220,7 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 		}
 	case c.Err == disk.OK && f.readsHeader:
 		f.size = c.N
-		s.submit(f, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Buf: f.header[:]})
+		s.workers.submit(f, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Buf: f.header[:]})
 	case c.Err == disk.OK:
 		f.open, f.size = true, c.N
 	case c.Err == disk.ErrNotExist && f.createIfMissing: // advance opens it again
@@ -220,7 +232,7 @@ func (f *file) onCompletion(s *Set, c *disk.Completion) {
 
 func (f *file) advance(s *Set) {
 	if f.closing {
-		s.removeWorker(f)
+		s.workers.remove(f)
 		s.files.freeHandle(f.handle)
 		return
 	}
@@ -235,35 +247,8 @@ func (f *file) advance(s *Set) {
 	waiters := f.waiters
 	f.waiters = nil
 	for _, w := range waiters {
-		s.wake(w, err)
+		s.workers.wake(w, err)
 	}
-}
-
-func (t *fileTable) addIdle(f *file) {
-	f.idle = true
-	f.older, f.newer = t.idleNewest, nil
-	if t.idleNewest != nil {
-		t.idleNewest.newer = f
-	} else {
-		t.idleOldest = f
-	}
-	t.idleNewest = f
-}
-
-func (t *fileTable) removeIdle(f *file) {
-	assert(f.idle, "file invariant 1: not idle")
-	f.idle = false
-	if f.older != nil {
-		f.older.newer = f.newer
-	} else {
-		t.idleOldest = f.newer
-	}
-	if f.newer != nil {
-		f.newer.older = f.older
-	} else {
-		t.idleNewest = f.older
-	}
-	f.older, f.newer = nil, nil
 }
 
 // closeIdle closes the idle files of p.
@@ -276,11 +261,21 @@ func (t *fileTable) closeIdle(p *partition) {
 // closeSegment closes a segment and its index, if they are idle.
 func (t *fileTable) closeSegment(p *partition, base op.Sequence) {
 	for _, index := range [...]bool{false, true} {
-		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && f.idle {
-			t.removeIdle(f)
+		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && f.idle.Linked() {
+			t.idle.Remove(&f.idle)
 			t.closeFile(f)
 		}
 	}
+}
+
+// inUse reports whether a segment or its index has a user.
+func (t *fileTable) inUse(p *partition, base op.Sequence) bool {
+	for _, index := range [...]bool{false, true} {
+		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && !f.idle.Linked() {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *fileTable) newHandle() disk.Handle {

@@ -46,12 +46,12 @@ func TestDropDuringCheckpoint(t *testing.T) {
 			at := w.end()
 			w.settle()                  // the writers at work leave
 			var shared, sharedCap int64 // a shared segment stays until the next checkpoint
-			for p := w.s.from(0); p != nil && p.topic == format.SharedTopic; p = w.s.from(p.key() + 1) {
-				for c := p.dirty; c != nil; c = c.next {
+			for p := w.s.topics.from(0); p != nil && p.topic == format.SharedTopic; p = w.s.topics.from(p.key() + 1) {
+				for c := p.tail.dirty; c != nil; c = c.link.Next() {
 					shared, sharedCap = shared+int64(len(c.buf)-c.written), sharedCap+int64(cap(c.buf))
 				}
 			}
-			if capacity > 0 && (w.s.DirtyBytes() != shared || w.s.dirtyCap != sharedCap) {
+			if capacity > 0 && (w.s.DirtyBytes() != shared || w.s.tails.dirtyCap != sharedCap) {
 				t.Fatalf("after %d turns: %d bytes are left of what was dropped", turns, w.s.DirtyBytes())
 			}
 			w.crash(simdisk.PowerLoss, at)

@@ -151,7 +151,7 @@ func (w *world) flush() []Position {
 func (w *world) settle() {
 	for range 100_000 {
 		w.turn()
-		if !w.s.Busy() && len(w.reqs) == 0 && !w.s.shared.again && !w.s.work.pending() {
+		if !w.s.Busy() && len(w.reqs) == 0 && !w.s.shared.again && !w.s.work.again && w.s.workers.reads.Empty() {
 			return
 		}
 		if at := w.d.NextDeadline(); at != clock.Never {
@@ -282,36 +282,36 @@ func smallOptions() Options {
 // the chunks of every partition.
 func (s *Set) check() {
 	var clean, dirtyCap, dirty, cached int64
-	for p := s.from(0); p != nil; p = s.from(p.key() + 1) {
-		seen := p.dirty == nil
+	for p := s.topics.from(0); p != nil; p = s.topics.from(p.key() + 1) {
+		seen := p.tail.dirty == nil
 		var last op.Sequence
-		for c := p.tailFirst; c != nil; c = c.next {
-			seen = seen || c == p.dirty
+		for c := p.tail.chunks.Front(); c != nil; c = c.link.Next() {
+			seen = seen || c == p.tail.dirty
 			assert(last == 0 || c.first == last+1, "check: a gap between chunks")
 			last = c.last
-			if c.evictable {
+			if c.evictable() {
 				assert(c.written == len(c.buf), "check: a clean chunk that is not written")
 				clean += int64(cap(c.buf))
-			} else if !p.held {
+			} else if !p.isFrozen() {
 				dirtyCap += int64(cap(c.buf))
 				dirty += int64(len(c.buf) - c.written)
 			}
 		}
 		assert(seen && (last == 0 || last == p.last), "check: the tail does not end with the last record")
 		end := p.written
-		if n := len(p.shared); n > 0 {
-			end = p.shared[n-1].Last
+		if n := len(p.shared.tails); n > 0 {
+			end = p.shared.tails[n-1].Last
 		}
-		assert(end == p.last || p.tailFirst != nil && end+1 >= p.tailFirst.first, "check: a record is nowhere")
-		for c := p.cached; c != nil; c = c.next {
+		assert(end == p.last || p.tail.chunks.Front() != nil && end+1 >= p.tail.chunks.Front().first, "check: a record is nowhere")
+		for c := p.reads.cached.Front(); c != nil; c = c.link.Next() {
 			cached += int64(cap(c.buf))
 		}
 	}
 	busy := false // dropped partitions whose memory a writer still uses
-	for _, t := range s.removals.topics.items[s.removals.topics.first:] {
+	for _, t := range s.removals.topics.All() {
 		busy = busy || t.busy > 0
 	}
 	if !busy {
-		assert(clean == s.clean.bytes && dirtyCap == s.dirtyCap && dirty == s.dirtyBytes && cached == s.cache.bytes, "check: the accounts are wrong")
+		assert(clean == s.tails.clean.bytes && dirtyCap == s.tails.dirtyCap && dirty == s.tails.dirtyBytes && cached == s.cache.chunks.bytes, "check: the accounts are wrong")
 	}
 }

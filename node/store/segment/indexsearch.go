@@ -63,7 +63,7 @@ func (r *reader) readIndex(s *Set, err disk.Errno) {
 	}
 	x.choosePiece(r.seq)
 	at := int64(format.SegmentHeaderSize) + int64(x.pieceAt)*format.IndexEntrySize
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle, Offset: at, Buf: x.piece[:x.pieceEntries*format.IndexEntrySize]})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle, Offset: at, Buf: x.piece[:x.pieceEntries*format.IndexEntrySize]})
 	r.step = readIndexDone
 }
 
@@ -113,7 +113,7 @@ func (r *reader) startRebuild(s *Set) {
 	r.dropChunk(s) // largeReads invariant 2
 	s.files.release(r.index)
 	r.index = nil
-	r.rebuild = s.startRebuild(r, r.p, r.segment)
+	r.rebuild = s.rebuilds.start(r, r.p, r.segment)
 	r.step = readRebuilt
 }
 
@@ -126,7 +126,7 @@ func (r *reader) useRebuilt(s *Set) {
 	gap := b.resync.gapAt(r.seq)
 	switch {
 	case gap != nil && !b.noDescriptor:
-		s.addDamage(r.p, Damage{Path: r.p.path(r.segment.base, format.SegmentSuffix), Offset: gap.offset, Sequence: gap.from, What: gap.what}, gap.from, gap.to)
+		r.p.addDamage(s, Damage{Path: r.p.path(r.segment.base, format.SegmentSuffix), Offset: gap.offset, Sequence: gap.from, What: gap.what}, gap.from, gap.to)
 		r.finish(s)
 	case b.noDescriptor || b.bad == "" && r.seq >= end && b.scan.limit < r.segment.size:
 		if b.noDescriptor {
@@ -143,7 +143,7 @@ func (r *reader) useRebuilt(s *Set) {
 		if r.fromIndex && end == r.entry.Sequence {
 			to = r.seq // the index was right: what follows can be found
 		}
-		s.addDamage(r.p, b.damage(), end, to)
+		r.p.addDamage(s, b.damage(), end, to)
 		r.finish(s)
 	}
 }

@@ -49,8 +49,8 @@ func TestLargeSegment(t *testing.T) {
 		}
 	}
 	check(100)
-	if p := w.s.find(1, 0); len(p.segments) != 1 || p.entries < 3*indexPieceEntries {
-		t.Fatalf("%d segments, %d entries", len(p.segments), p.entries)
+	if p := w.s.topics.find(1, 0); len(p.segments) != 1 || p.active.entries < 3*indexPieceEntries {
+		t.Fatalf("%d segments, %d entries", len(p.segments), p.active.entries)
 	}
 	before := w.d.Counters().ReadBytes
 	w.crash(simdisk.PowerLoss, at)
@@ -69,7 +69,7 @@ func TestLargeSegment(t *testing.T) {
 	if read := w.d.Counters().ReadBytes - before; read > 11<<20 {
 		t.Fatalf("recovery read %d bytes", read)
 	}
-	if p := w.s.find(1, 0); len(p.segments) != 2 {
+	if p := w.s.topics.find(1, 0); len(p.segments) != 2 {
 		t.Fatalf("%d segments", len(p.segments))
 	}
 	check(50)

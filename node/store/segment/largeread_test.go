@@ -30,7 +30,7 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 	}
 	for _, what := range []string{"a start", "a start without indexes"} {
 		w.d.Crash(simdisk.Kill)
-		for p := w.s.from(0); p != nil && what != "a start"; p = w.s.from(p.key() + 1) {
+		for p := w.s.topics.from(0); p != nil && what != "a start"; p = w.s.topics.from(p.key() + 1) {
 			if !w.d.Lose(p.path(1, format.IndexSuffix)) {
 				t.Fatal("no index")
 			}

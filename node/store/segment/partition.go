@@ -8,7 +8,8 @@ import (
 )
 
 // segment is what is known of one segment: how much of it and of its index is
-// written. Beyond size its file may hold anything.
+// written. Beyond size its file may hold anything. Only partition.active counts
+// the unwritten part too.
 type segment struct {
 	base     op.Sequence
 	size     int64
@@ -17,94 +18,63 @@ type segment struct {
 	outdated bool   // it has an older format version, if it is not sealed
 }
 
-// topic is the partitions of a topic that have a record.
-type topic struct {
-	id         op.TopicID
-	partitions []*partition // by number, nil for one without a record
-	hasFiles   bool         // there may be a directory of this topic
-	newName    bool         // it is in checkpoint.newNames
-	busy       int          // of a dropped topic: partitions with workers
-}
-
 // partition is the state of one partition that has a record. Without records in
 // memory it holds nothing beyond this struct.
 //
 // Invariants:
 //
 //  1. segments are in order. The last one is the active one, and begins with
-//     base. base is 0 as long as there is none.
-//  2. The chunks from tailFirst on are contiguous and end with last. dirty is
-//     the first of them that is not completely written.
+//     active.base. That is 0 as long as there is none.
+//  2. The chunks of the tail are contiguous and end with last.
 //  3. written is the last sequence in its segments on disk. All above it are in
 //     shared segments or in memory.
-//  4. At most one segment is unsynced: unsyncedBase, the newest that was
-//     written to.
+//  4. At most one segment is unsynced: the newest that was written to.
 type partition struct {
-	parent *topic
-	topic  op.TopicID
-	part   op.PartitionID
+	parent  *topic
+	topic   op.TopicID
+	part    op.PartitionID
+	dropped bool
+	workers int // on its files
 
 	last     op.Sequence
-	base     op.Sequence
-	offset   int64  // in the active segment, of the next record
-	indexed  uint32 // offset of its last record that has an index entry
-	entries  uint32 // of its index, written or not
-	outdated bool   // the active segment has an older format version: the next record begins another one
+	written  op.Sequence
+	active   segment // as it will be when all is written; the next record lies at its size
 	segments []segment
 
-	tailFirst, tailLast, dirty *chunk
-	tailCap                    int64 // capacity of its tail chunks
-	dirtyBytes                 int64 // that are not known to be written
+	// Each of these is declared beside the part of the set that looks after it.
+	tail       tail            // tail.go
+	shared     sharedTails     // shared.go
+	trim       trimState       // trim.go
+	files      fileState       // file.go
+	write      writeState      // writequeue.go
+	checkpoint checkpointState // checkpoint.go
+	reads      readState       // read.go
+	check      checkState      // recovery.go
+	damage     damageState     // damage.go
+	frozen     *frozenState    // tail.go; nil unless it is frozen
+}
 
-	shared []format.SharedTail // the records after written (shared.go)
-	// Where in its shared tail the last record was found: consumers continue
-	// from there.
-	hintSequence op.Sequence
-	hintAt       int
+// isFrozen reports whether the files of p stay as they are (invariant 9 of the
+// package).
+func (p *partition) isFrozen() bool { return p.frozen != nil }
 
-	// Retention (trim.go):
-	cut       op.Sequence // the log has given up the segments up to here
-	removed   op.Sequence // the set has forgotten them up to here
-	cutIn     uint32      // the first checkpoint of this life that has cut
-	cutQueued bool
+// frozenBytes returns how many bytes of records p keeps in memory because it is
+// frozen.
+func (p *partition) frozenBytes() int64 {
+	if p.frozen == nil {
+		return 0
+	}
+	return p.frozen.bytes
+}
 
-	written       op.Sequence
-	createdTo     op.Sequence // segments up to this base have files
-	openedTo      op.Sequence // this one may have some, though no write has succeeded
-	dirCreated    bool
-	namesUnsynced bool // files were created, and the directory is not synced
-	unsynced      bool
-	unsyncedBase  op.Sequence
-	unsyncedFile  *file // keeps it open until it is synced
+// hasShared reports whether p has records in shared segments.
+func (p *partition) hasShared() bool { return len(p.shared.tails) > 0 }
 
-	// Its place in the write queue (writequeue.go):
-	queued, stalled bool
-	stallReported   bool // and its end is not
-	writer          *writer
-	waiting         uint8 // the list that it waits in, 0 for none
-	newer, older    *partition
-
-	// Its part in checkpoints:
-	saved    uint32      // the generation that has it (checkpoint.go)
-	idle     bool        // nothing was appended since a checkpoint visited it
-	flushing bool        // the checkpoint waits until it is written and synced
-	flushTo  op.Sequence // up to here
-
-	cached  *chunk // chunks that were read from disk, the last used one first
-	reading []unfinishedRead
-
-	// Until its files were checked after a start, nothing is written, and only
-	// the active segment is known.
-	unchecked bool
-	check     *partitionRecovery // at work
-
-	damage     []Damage
-	unreadable []span
-	held       bool     // invariant 9 of the package
-	heldAt     Position // its position when it was found damaged
-	heldBytes  int64    // of records after that
-	dropped    bool
-	workers    int // on its files
+// beginSegment begins the segment whose first record is base. Its files are
+// made with the first write.
+func (p *partition) beginSegment(base op.Sequence, outdated bool) {
+	p.active = segment{base: base, size: format.SegmentHeaderSize, outdated: outdated}
+	p.segments = append(p.segments, segment{base: base, outdated: outdated})
 }
 
 // segmentOf returns the index of the segment that seq lies in, -1 for none.
@@ -118,35 +88,58 @@ func (p *partition) segmentEnd(i int) op.Sequence {
 	if i+1 < len(p.segments) {
 		end = p.segments[i+1].base - 1
 	}
-	if len(p.shared) > 0 && p.segments[i].base <= p.written {
+	if p.hasShared() && p.segments[i].base <= p.written {
 		end = min(end, p.written)
 	}
 	return end
 }
 
-// tailChunkOf returns the tail chunk that holds seq, or nil.
-func (p *partition) tailChunkOf(seq op.Sequence) *chunk {
-	if p.tailFirst == nil || seq < p.tailFirst.first {
-		return nil
-	}
-	if p.tailLast.has(seq) {
-		return p.tailLast
-	}
-	for c := p.tailFirst; c != nil; c = c.next {
-		if c.has(seq) {
-			return c
-		}
-	}
-	panic("segment: invariant 3: a gap in a partition's tail")
-}
-
 // finished reports whether nothing more is written to the segment base.
 func (p *partition) finished(base op.Sequence) bool {
-	if i := p.segmentOf(p.written); len(p.shared) > 0 && i >= 0 {
-		return p.held || base < p.segments[i].base
+	if p.isFrozen() {
+		return true
 	}
-	return p.held || base < p.base && (p.dirty == nil || p.dirty.base > base) && (!p.unsynced || p.unsyncedBase != base)
+	// Shared tails continue the last written segment when they come back.
+	if i := p.segmentOf(p.written); p.hasShared() && i >= 0 {
+		return base < p.segments[i].base
+	}
+
+	allWritten := p.tail.dirty == nil || p.tail.dirty.base > base
+	synced := !p.files.unsynced || p.files.unsyncedBase != base
+	return base < p.active.base && allWritten && synced
 }
+
+// position returns where the segments of p end on disk.
+func (p *partition) position() Position {
+	var seg segment
+	if i := p.segmentOf(p.written); i >= 0 {
+		seg = p.segments[i]
+	}
+	at := p.positionAfter(p.written, seg)
+	return at.Without(p.trim.cut)
+}
+
+// positionAfter returns the position at the end of seg, whose last record is
+// last.
+func (p *partition) positionAfter(last op.Sequence, seg segment) Position {
+	return Position{
+		Topic: p.topic, Partition: p.part, Last: last,
+		Base: seg.base, Offset: seg.size, Entries: seg.entries, Indexed: seg.indexed, Outdated: seg.outdated,
+	}
+}
+
+// bytesFrom is Set.Bytes from the segment i on.
+func (p *partition) bytesFrom(s *Set, i int) int64 {
+	s.work.Visit(len(p.segments) / 256)
+	n := p.shared.bytes() + p.tail.dirtyBytes + p.frozenBytes()
+	for _, seg := range p.segments[i:] {
+		n += seg.size
+	}
+	return n
+}
+
+// waitsForStart reports whether p may have lost the segment that it writes to.
+func (p *partition) waitsForStart() bool { return p.write.stalled && p.isDamaged() }
 
 func (p *partition) path(base op.Sequence, suffix string) string {
 	return format.PartitionDir(p.topic, p.part) + "/" + format.SegmentName(base, suffix)

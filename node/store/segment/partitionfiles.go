@@ -15,7 +15,7 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	p, pos := r.p, r.pos
 	switch {
 	case err == disk.ErrTooManyFiles:
-		s.retryLater(r)
+		s.workers.retryLater(r)
 		r.step = recoverList
 		return
 	case saysNothing(err):
@@ -28,8 +28,8 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	}
 	r.sortNames(s)
 	p.segments = append(r.sealed, p.segments...)
-	if first := p.segments[0].base; first > p.removed+1 {
-		s.addMissingFront(p)
+	if first := p.segments[0].base; first > p.trim.removed+1 {
+		p.addMissingLogStart(s)
 	}
 	switch {
 	case slices.Contains(r.irregular, pos.Base):
@@ -43,24 +43,18 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	}
 }
 
-// addMissingFront records that segments before the first one of p are missing.
-func (s *Set) addMissingFront(p *partition) {
-	first := p.removed + 1
-	s.addDamage(p, Damage{Path: p.path(first, format.SegmentSuffix), Sequence: first, What: "the segment is missing"}, first, p.segments[0].base-1)
-}
-
 // notListed ends the recovery of a partition whose directory cannot be listed.
 func (r *partitionRecovery) notListed(s *Set, err disk.Errno) {
-	d := Damage{Path: r.p.dir(), Sequence: r.p.removed + 1, What: "cannot be listed: " + err.String()}
+	d := Damage{Path: r.p.dir(), Sequence: r.p.trim.removed + 1, What: "cannot be listed: " + err.String()}
 	switch err {
 	case disk.ErrNotExist:
 		d.Path, d.What = r.p.path(d.Sequence, format.SegmentSuffix), "the partition's directory is missing"
-		r.p.dirCreated = false // for the records after a cut
+		r.p.files.dirCreated = false // for the records after a cut
 	case disk.ErrInvalid:
 		d.What = "is not a directory"
 	}
-	s.addDamage(r.p, d, d.Sequence, r.pos.Last)
-	r.hold(s)
+	r.p.addDamage(s, d, d.Sequence, r.pos.Last)
+	r.freeze(s)
 }
 
 // saysNothing reports whether err, of a file or directory that could not be
@@ -85,8 +79,8 @@ func (r *partitionRecovery) sortNames(s *Set) {
 		base, index, ok := format.ParseSegmentName(e.Name)
 		switch {
 		case !ok || e.Dir:
-		case base <= p.removed:
-			s.trims.garbage.push(garbage{p: p, segments: []segment{{base: base}}})
+		case base <= p.trim.removed:
+			s.trims.garbage.Push(garbage{p: p, segments: []segment{{base: base}}})
 		case base > r.pos.Base:
 			r.later = append(r.later, p.dir()+"/"+e.Name)
 		case e.Irregular && index:
@@ -123,7 +117,7 @@ func (r *partitionRecovery) checkSealed(s *Set) {
 		if slices.Contains(r.irregular, seg.base) {
 			what = disk.ErrNotRegular.String()
 		}
-		s.addDamage(p, Damage{Path: p.path(seg.base, format.SegmentSuffix), Offset: seg.size, Sequence: seg.base, What: what}, seg.base, r.endBefore(i+1))
+		p.addDamage(s, Damage{Path: p.path(seg.base, format.SegmentSuffix), Offset: seg.size, Sequence: seg.base, What: what}, seg.base, r.endBefore(i+1))
 	}
 }
 
@@ -137,7 +131,7 @@ func (r *partitionRecovery) matchIndexes(s *Set, indexes []segment) {
 			r.sealed[i].entries = entriesIn(x.size)
 			continue
 		}
-		s.addDamage(p, Damage{Path: p.path(x.base, format.SegmentSuffix), Sequence: x.base, What: "the segment is missing"}, x.base, r.endBefore(i))
+		p.addDamage(s, Damage{Path: p.path(x.base, format.SegmentSuffix), Sequence: x.base, What: "the segment is missing"}, x.base, r.endBefore(i))
 	}
 }
 

@@ -59,16 +59,6 @@ type partitionRecovery struct {
 	headerRead, entriesRead, chunkRead int
 }
 
-func (s *Set) recoverPartition(r *recovery, p *partition) {
-	seg := &p.segments[0]
-	pos := Position{Topic: p.topic, Partition: p.part, Last: p.written, Base: seg.base, Offset: seg.size, Entries: seg.entries, Indexed: seg.indexed, Outdated: seg.outdated}
-	w := &partitionRecovery{recovery: r, p: p, pos: pos, dataSize: -1, indexSize: -1}
-	p.check = w
-	p.workers++
-	s.addWorker(w)
-	w.advance(s)
-}
-
 func (r *partitionRecovery) onCompletion(_ *Set, c *disk.Completion) {
 	switch c.Kind {
 	case disk.KindList:
@@ -94,7 +84,7 @@ func (r *partitionRecovery) advance(s *Set) {
 		}
 		switch r.step {
 		case recoverList:
-			s.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: r.p.dir()})
+			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: r.p.dir()})
 			r.step = recoverNames
 		case recoverNames:
 			r.listed(s, err)
@@ -113,11 +103,11 @@ func (r *partitionRecovery) advance(s *Set) {
 		case recoverCut:
 			r.cut(s)
 		case recoverSyncDir:
-			s.submit(r, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: r.p.dir()})
+			s.workers.submit(r, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: r.p.dir()})
 			r.step = recoverDone
 		case recoverDone:
 			if err == disk.ErrTooManyFiles { // the sync of the directory
-				s.retryLater(r)
+				s.workers.retryLater(r)
 				r.step = recoverSyncDir
 				continue
 			}
@@ -135,27 +125,13 @@ func (r *partitionRecovery) path() string { return r.p.path(r.pos.Base, format.S
 // damaged ends the recovery of a partition that does not end as its position
 // says.
 func (r *partitionRecovery) damaged(s *Set, d Damage) {
-	s.addDamage(r.p, d, r.pos.Base, r.pos.Last)
-	r.hold(s)
+	r.p.addDamage(s, d, r.pos.Base, r.pos.Last)
+	r.freeze(s)
 }
 
-func (r *partitionRecovery) hold(s *Set) {
-	s.hold(r.p, r.pos)
+func (r *partitionRecovery) freeze(s *Set) {
+	s.tails.freeze(r.p, r.pos)
 	r.step = recoverDone
-}
-
-// hold leaves all files of p, which end at pos, as they are. What is appended
-// after that is held (invariant 9), and so is what was appended already.
-func (s *Set) hold(p *partition, pos Position) {
-	s.checkpoint.saveBeforeChange(p)
-	s.writes.remove(p)
-	for c := p.dirty; c != nil; c = c.next {
-		s.dirtyBytes -= int64(len(c.buf))
-		s.dirtyCap -= int64(cap(c.buf))
-		s.addHeld(p, int64(len(c.buf)-c.head))
-	}
-	p.dirty, p.dirtyBytes = nil, 0
-	p.held, p.heldAt, s.heldChanged = true, pos, true
 }
 
 func (r *partitionRecovery) finish(s *Set) {
@@ -165,11 +141,12 @@ func (r *partitionRecovery) finish(s *Set) {
 		s.pool.put(r.chunk)
 	}
 	p := r.p
-	r.p, p.check, p.unchecked = nil, nil, false
-	s.removeWorker(r)
-	s.workerLeft(p)
+	r.p = nil
+	p.check = checkState{}
+	s.workers.remove(r)
+	s.removals.workerLeft(p)
 	for _, w := range r.waiters {
-		s.wake(w, disk.OK)
+		s.workers.wake(w, disk.OK)
 	}
 	r.recovery.active--
 	if r.recovery.waiting == 0 {
@@ -184,7 +161,7 @@ func (r *partitionRecovery) openAgain(s *Set) {
 	s.files.release(r.index)
 	r.data, r.index = nil, nil
 	r.step = recoverOpen
-	s.retryLater(r)
+	s.workers.retryLater(r)
 }
 
 // open opens the active segment and its index.
@@ -214,7 +191,7 @@ func (r *partitionRecovery) readEnds(s *Set, err disk.Errno) {
 	case err != disk.OK:
 		r.high = 0 // without the index
 	}
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Buf: r.header[:]})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Buf: r.header[:]})
 	r.headerRead, r.entriesRead, r.chunkRead = 0, 0, 0
 	r.entries = r.entries[:0]
 	if r.high > 0 {
@@ -222,7 +199,7 @@ func (r *partitionRecovery) readEnds(s *Set, err disk.Errno) {
 		r.low = r.high - n
 		r.entries = make([]byte, n*format.IndexEntrySize)
 		at := format.SegmentHeaderSize + int64(r.low)*format.IndexEntrySize
-		s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle, Offset: at, Buf: r.entries})
+		s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle, Offset: at, Buf: r.entries})
 	}
 	r.step = recoverCheckEnds
 }
@@ -241,8 +218,8 @@ func (r *partitionRecovery) checkEnds(s *Set, err disk.Errno) {
 		return
 	}
 	if h, err := format.DecodeSegmentHeader(r.header[:]); err == nil && r.pos.Entries == 0 {
-		r.p.outdated = h.FormatVersion < format.NewestSegment
-		r.p.segments[len(r.p.segments)-1].outdated = r.p.outdated
+		r.p.active.outdated = h.FormatVersion < format.NewestSegment
+		r.p.segments[len(r.p.segments)-1].outdated = r.p.active.outdated
 	}
 	n := r.entriesRead / format.IndexEntrySize
 	if r.high == 0 || err != disk.OK || n*format.IndexEntrySize < len(r.entries) {
@@ -274,13 +251,13 @@ func (r *partitionRecovery) checkEnds(s *Set, err disk.Errno) {
 // readTail reads from the last index entry to the position.
 func (r *partitionRecovery) readTail(s *Set) {
 	size := int(r.pos.Offset - r.walk.offset)
-	if !s.mayRead(r, size) {
+	if !s.large.mayRead(r, size) {
 		return
 	}
 	r.chunk = s.pool.get(classFor(size))
 	r.chunk.p = r.p
 	r.chunk.buf = r.chunk.buf[:size]
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: r.walk.offset, Buf: r.chunk.buf})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: r.walk.offset, Buf: r.chunk.buf})
 	r.step = recoverCheckTail
 }
 
@@ -290,7 +267,7 @@ func (r *partitionRecovery) checkTail(s *Set, err disk.Errno) {
 	b := r.chunk.buf // stays as it is until the turn ends
 	s.pool.put(r.chunk)
 	r.chunk = nil
-	s.endRead(r)
+	s.large.endRead(r)
 	if err == disk.OK && r.chunkRead == len(b) {
 		_, bad := r.walk.verify(b)
 		if bad == nil && r.walk.next == r.pos.Last+1 && len(r.walk.entries) == 1 {
@@ -304,7 +281,7 @@ func (r *partitionRecovery) checkTail(s *Set, err disk.Errno) {
 // startRebuild has the active segment scanned up to the position. That tells
 // whether the index is wrong or the segment.
 func (r *partitionRecovery) startRebuild(s *Set) {
-	r.rebuild = s.startRebuildTo(r, r.p, segment{base: r.pos.Base, size: r.pos.Offset}, r.pos.Offset, true)
+	r.rebuild = s.rebuilds.startTo(r, r.p, segment{base: r.pos.Base, size: r.pos.Offset}, r.pos.Offset, true)
 	r.step = recoverRebuilt
 }
 
@@ -316,8 +293,8 @@ func (r *partitionRecovery) useRebuilt(s *Set) {
 		r.openAgain(s)
 		return
 	case b.bad != "": // the records before it can be read
-		s.addDamage(r.p, b.damage(), min(walk.next, r.pos.Last), r.pos.Last)
-		r.hold(s)
+		r.p.addDamage(s, b.damage(), min(walk.next, r.pos.Last), r.pos.Last)
+		r.freeze(s)
 		return
 	case walk.next != r.pos.Last+1 || walk.offset != r.pos.Offset:
 		r.damaged(s, Damage{Path: r.path(), Offset: walk.offset, Sequence: min(walk.next, r.pos.Last), What: "the segment does not end where the checkpoint says"})
@@ -334,7 +311,7 @@ func (r *partitionRecovery) cut(s *Set) {
 	p := r.p
 	r.step = recoverDone
 	if r.pos.Entries == 0 { // nothing was appended meanwhile
-		p.entries, p.indexed = r.count, r.indexed
+		p.active.entries, p.active.indexed = r.count, r.indexed
 		seg := &p.segments[len(p.segments)-1]
 		seg.entries, seg.indexed = r.count, r.indexed
 	}
@@ -343,11 +320,11 @@ func (r *partitionRecovery) cut(s *Set) {
 		r.truncate(s, r.index, r.indexSize, format.SegmentHeaderSize+int64(r.count)*format.IndexEntrySize, format.IndexSuffix)
 	}
 	for _, path := range r.later {
-		s.emit(Event{Kind: EventCut, Topic: p.topic, Partition: p.part, Path: path})
-		s.submit(r, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path})
+		s.events.Push(Event{Kind: EventCut, Topic: p.topic, Partition: p.part, Path: path})
+		s.workers.submit(r, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: path})
 	}
 	if len(r.later) > 0 {
-		s.submit(r, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: p.dir()})
+		s.workers.submit(r, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: p.dir()})
 	}
 }
 
@@ -356,7 +333,7 @@ func (r *partitionRecovery) truncate(s *Set, f *file, size, to int64, suffix str
 	if size <= to || fault.On("segment_not_cut") {
 		return
 	}
-	s.emit(Event{Kind: EventCut, Topic: r.p.topic, Partition: r.p.part, Path: r.p.path(r.pos.Base, suffix), Offset: to})
-	s.submit(r, disk.Request{Kind: disk.KindTruncate, Lane: disk.LaneBackground, Handle: f.handle, Offset: to})
-	s.submit(r, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: f.handle})
+	s.events.Push(Event{Kind: EventCut, Topic: r.p.topic, Partition: r.p.part, Path: r.p.path(r.pos.Base, suffix), Offset: to})
+	s.workers.submit(r, disk.Request{Kind: disk.KindTruncate, Lane: disk.LaneBackground, Handle: f.handle, Offset: to})
+	s.workers.submit(r, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: f.handle})
 }

@@ -1,7 +1,10 @@
 package segment
 
 import (
+	"fmt"
+
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -37,16 +40,33 @@ type unfinishedRead struct {
 	purpose Purpose
 }
 
+// readState is the reads of a partition.
+type readState struct {
+	cached     container.List[chunk] // that were read from disk, the last used one first
+	unfinished []unfinishedRead
+}
+
+// cachedBefore returns a cached chunk of the segment base that ends right
+// before seq, or nil. Its end is where seq lies.
+func (r *readState) cachedBefore(base, seq op.Sequence) *chunk {
+	for c := r.cached.Front(); c != nil; c = c.link.Next() {
+		if c.base == base && c.last+1 == seq {
+			return c
+		}
+	}
+	return nil
+}
+
 // wantedRead is a read that waits for a reader.
 type wantedRead struct {
 	p   *partition
 	seq op.Sequence
 }
 
-// readQueue is the reads that wait, and the cache of what was read.
+// readQueue is the reads that wait or are in flight.
 type readQueue struct {
 	set         *Set
-	wanted      fifo[wantedRead]
+	wanted      container.FIFO[wantedRead]
 	readers     int
 	unfinished  [ForMetric]int // by purpose
 	idle        []*reader      // to be reused
@@ -62,98 +82,73 @@ func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (form
 
 // ReadFor is Read, but begins a read only if the purpose allows it.
 func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
-	p := s.find(topic, part)
-	if p == nil || seq <= p.removed || seq > p.last {
+	p := s.topics.find(topic, part)
+	if p == nil || seq <= p.trim.removed || seq > p.last {
 		return format.Record{}, Missing
 	}
-	if c := p.tailChunkOf(seq); c != nil {
+	if c := p.tail.chunkOf(seq); c != nil {
 		return c.record(seq), Hit
 	}
-	if c := s.reads.cachedChunkOf(p, seq); c != nil {
+	if c := s.cache.chunkOf(p, seq); c != nil {
 		return c.record(seq), Hit
 	}
-	if rec, ok := s.readShared(p, seq); ok {
+	if rec, ok := s.shared.read(p, seq); ok {
 		return rec, Hit
 	}
-	if p.isUnreadable(seq) {
+	if p.damage.isUnreadable(seq) {
 		return format.Record{}, Damaged
 	}
 	if !s.reads.mayBegin(purpose) {
 		return format.Record{}, Pending
 	}
-	for _, r := range p.reading {
+	for _, r := range p.reads.unfinished {
 		if r.seq == seq {
 			return format.Record{}, Pending
 		}
 	}
-	assert(p.unchecked || p.segmentOf(seq) >= 0 || p.sharedTailOf(seq) != nil, "a record that is in no segment")
-	p.reading = append(p.reading, unfinishedRead{seq, purpose})
+	assert(p.check.pending || p.segmentOf(seq) >= 0 || p.sharedTailOf(seq) != nil, "a record that is in no segment")
+	p.reads.unfinished = append(p.reads.unfinished, unfinishedRead{seq, purpose})
 	s.reads.unfinished[purpose]++
-	s.reads.wanted.push(wantedRead{p, seq})
+	s.reads.wanted.Push(wantedRead{p, seq})
 	return format.Record{}, Pending
+}
+
+// ReadBounds returns an error if large reads, or those of operators, are beyond
+// their limits. It is for the simulator and for tests.
+func (s *Set) ReadBounds() error {
+	grants, bytes := 0, int64(0)
+	for i := range s.workers.slots {
+		if w := s.workers.slots[i].w; w != nil && w.base().granted > 0 {
+			grants, bytes = grants+1, bytes+w.base().granted
+		}
+	}
+	if most := s.options.ReadCacheBytes / 4; bytes != s.large.granted || grants > 1 && bytes > most {
+		return fmt.Errorf("segment: %d large reads take %d bytes, %d were counted, %d at most", grants, bytes, s.large.granted, most)
+	}
+	u, reads := s.reads.unfinished, s.reads.wanted.Len()+s.reads.readers
+	if u[ForDelivery]+u[ForQuestion]+u[ForChange] != reads || max(u[ForQuestion], u[ForChange]) > OperatorReadsMax {
+		return fmt.Errorf("segment: %d reads are unfinished, counted by purpose as %v", reads, u)
+	}
+	return nil
 }
 
 func (q *readQueue) mayBegin(purpose Purpose) bool {
 	return purpose == ForDelivery || purpose != ForMetric && q.unfinished[purpose] < OperatorReadsMax
 }
 
-// cachedChunkOf returns the cached chunk that holds seq, or nil. It makes the
-// chunk the last used one.
-func (q *readQueue) cachedChunkOf(p *partition, seq op.Sequence) *chunk {
-	cache := &q.set.cache
-	var before *chunk
-	for c := p.cached; c != nil; before, c = c, c.next {
-		if !c.has(seq) {
-			continue
-		}
-		if before != nil {
-			before.next = c.next
-			c.next = p.cached
-			p.cached = c
-		}
-		if cache.youngest != c {
-			cache.remove(c)
-			cache.push(c)
-		}
-		return c
+// inMemory reports whether the record seq of p is in memory because it was not
+// written yet.
+func (q *readQueue) inMemory(p *partition, seq op.Sequence) bool {
+	if t := p.sharedTailOf(seq); t != nil {
+		return q.set.shared.inMemory(t) != nil
 	}
-	return nil
-}
-
-// cachedChunkBefore returns a cached chunk of the segment base that ends right
-// before seq, or nil. Its end is where seq lies.
-func (p *partition) cachedChunkBefore(base, seq op.Sequence) *chunk {
-	for c := p.cached; c != nil; c = c.next {
-		if c.base == base && c.last+1 == seq {
-			return c
-		}
-	}
-	return nil
-}
-
-// addToCache adds c, which was read from disk and verified.
-func (q *readQueue) addToCache(c *chunk) {
-	c.next = c.p.cached
-	c.p.cached = c
-	q.set.cache.push(c)
-}
-
-// uncache frees a cached chunk.
-func (q *readQueue) uncache(c *chunk) {
-	at := &c.p.cached
-	for *at != c {
-		assert(*at != nil, "a cached chunk is not in its partition's list")
-		at = &(*at).next
-	}
-	*at = c.next
-	q.set.cache.remove(c)
-	q.set.pool.put(c)
+	return p.tail.chunkOf(seq) != nil
 }
 
 // startReaders starts readers for the reads at the front of the queue.
 func (q *readQueue) startReaders() {
-	for q.readers < readersMax && !q.wanted.empty() && q.set.now >= q.pausedUntil {
-		want := q.wanted.pop()
+	for q.readers < readersMax && !q.wanted.Empty() && q.set.now >= q.pausedUntil {
+		want := q.wanted.Pop()
 		if want.p.dropped {
 			q.reportReady(want.p, want.seq)
 			continue
@@ -168,27 +163,27 @@ func (q *readQueue) startReaders() {
 		r.reset(want)
 		r.p.workers++
 		q.readers++
-		q.set.addWorker(r)
+		q.set.workers.add(r)
 		r.advance(q.set)
 	}
 }
 
 // retry queues a read again, at the end.
-func (q *readQueue) retry(p *partition, seq op.Sequence) { q.wanted.push(wantedRead{p, seq}) }
+func (q *readQueue) retry(p *partition, seq op.Sequence) { q.wanted.Push(wantedRead{p, seq}) }
 
 // pause delays all reads: no file descriptor was left.
 func (q *readQueue) pause() { q.pausedUntil = q.set.now.Add(readPause) }
 
 // reportReady reports that a read has ended, whatever its outcome.
 func (q *readQueue) reportReady(p *partition, seq op.Sequence) {
-	for i, r := range p.reading {
+	for i, r := range p.reads.unfinished {
 		if r.seq == seq {
 			q.unfinished[r.purpose]--
-			last := len(p.reading) - 1
-			p.reading[i] = p.reading[last]
-			p.reading = p.reading[:last]
+			last := len(p.reads.unfinished) - 1
+			p.reads.unfinished[i] = p.reads.unfinished[last]
+			p.reads.unfinished = p.reads.unfinished[:last]
 			break
 		}
 	}
-	q.set.emit(Event{Kind: EventReadReady, Topic: p.topic, Partition: p.part, Sequence: seq})
+	q.set.events.Push(Event{Kind: EventReadReady, Topic: p.topic, Partition: p.part, Sequence: seq})
 }

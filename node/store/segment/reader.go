@@ -63,7 +63,7 @@ func (r *reader) onCompletion(_ *Set, c *disk.Completion) {
 func (r *reader) advance(s *Set) {
 	for r.waiting == 0 && r.p != nil {
 		err := r.takeErr()
-		if r.p.dropped || r.seq <= r.p.removed || r.moved() {
+		if r.p.dropped || r.seq <= r.p.trim.removed || r.moved() {
 			r.finish(s)
 			return
 		}
@@ -97,7 +97,7 @@ func (r *reader) advance(s *Set) {
 // search in the index.
 func (r *reader) locate(s *Set) {
 	// Its partition may have moved it meanwhile, or its check may have failed.
-	if s.inMemory(r.p, r.seq) || s.failed {
+	if s.reads.inMemory(r.p, r.seq) || s.failed {
 		r.finish(s)
 		return
 	}
@@ -105,18 +105,18 @@ func (r *reader) locate(s *Set) {
 		r.locateShared(s, t)
 		return
 	}
-	if r.p.unchecked {
-		s.checkFirst(r.p, r)
+	if r.p.check.pending {
+		s.recovery.checkFirst(s, r.p, r)
 		return
 	}
-	if r.p.isUnreadable(r.seq) {
+	if r.p.damage.isUnreadable(r.seq) {
 		r.finish(s)
 		return
 	}
 	i := r.p.segmentOf(r.seq)
 	r.segment, r.segmentEnd = r.p.segments[i], r.p.segmentEnd(i)
 	base := r.segment.base
-	if c := r.p.cachedChunkBefore(base, r.seq); c != nil {
+	if c := r.p.reads.cachedBefore(base, r.seq); c != nil {
 		r.startAt(c.end(), r.seq)
 		return
 	}
@@ -135,18 +135,18 @@ func (r *reader) locate(s *Set) {
 
 // locateShared has the reader read all records of t.
 func (r *reader) locateShared(s *Set, t *format.SharedTail) {
-	if r.p.isUnreadable(r.seq) {
+	if r.p.damage.isUnreadable(r.seq) {
 		r.finish(s)
 		return
 	}
 	first := r.p.written + 1
-	for i := range r.p.shared {
-		if &r.p.shared[i] == t {
+	for i := range r.p.shared.tails {
+		if &r.p.shared.tails[i] == t {
 			break
 		}
-		first = r.p.shared[i].Last + 1
+		first = r.p.shared.tails[i].Last + 1
 	}
-	r.from = s.find(format.SharedTopic, t.Segment)
+	r.from = s.shared.segment(t.Segment)
 	r.segment, r.segmentEnd = segment{base: 1, size: int64(t.Offset) + int64(t.Length)}, t.Last
 	r.startAt(int64(t.Offset), first)
 }
@@ -172,14 +172,14 @@ func (r *reader) readChunk(s *Set, err disk.Errno) {
 			first = r.walk.next
 		}
 		d := Damage{Path: r.from.path(r.segment.base, format.SegmentSuffix), Sequence: first, What: what}
-		s.addDamage(r.p, d, first, r.segmentEnd)
+		r.p.addDamage(s, d, first, r.segmentEnd)
 		r.finish(s)
 		return
 	}
 	left := r.segment.size - r.walk.offset
 	if left <= 0 {
 		d := Damage{Path: r.p.path(r.walk.next, format.SegmentSuffix), Sequence: r.walk.next, What: "the segment is missing"}
-		s.addDamage(r.p, d, r.walk.next, r.segmentEnd)
+		r.p.addDamage(s, d, r.walk.next, r.segmentEnd)
 		r.finish(s)
 		return
 	}
@@ -187,7 +187,7 @@ func (r *reader) readChunk(s *Set, err disk.Errno) {
 	if r.c != nil && cap(r.c.buf) < size {
 		r.dropChunk(s)
 	}
-	if !s.mayRead(r, size) {
+	if !s.large.mayRead(r, size) {
 		return
 	}
 	if r.c == nil {
@@ -195,7 +195,7 @@ func (r *reader) readChunk(s *Set, err disk.Errno) {
 		r.c.p = r.p
 	}
 	r.c.buf = r.c.buf[:size]
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: r.walk.offset, Buf: r.c.buf})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: r.walk.offset, Buf: r.c.buf})
 	r.step = readChunkDone
 }
 
@@ -224,7 +224,7 @@ func (r *reader) verifyChunk(s *Set, err disk.Errno) {
 			c.base, c.sharedIn = 0, r.from.part // no record of the partition's segments follows it
 		}
 		c.entries = append(c.entries, r.walk.entries...)
-		s.reads.addToCache(c)
+		s.cache.add(c)
 		s.options.Coverage.Reach("read.cold")
 		if used < len(b) {
 			s.options.Coverage.Reach("read.record_crosses_chunk")
@@ -274,7 +274,7 @@ func (r *reader) continueAfter(s *Set, rest []byte) {
 // unreadable, and so is what lies between it and seq.
 func (r *reader) damaged(s *Set, offset int64, what string) {
 	d := Damage{Path: r.from.path(r.segment.base, format.SegmentSuffix), Offset: offset, Sequence: r.walk.next, What: what}
-	s.addDamage(r.p, d, r.walk.next, r.seq)
+	r.p.addDamage(s, d, r.walk.next, r.seq)
 	r.finish(s)
 }
 
@@ -291,7 +291,7 @@ func (r *reader) dropChunk(s *Set) {
 		s.pool.put(r.c)
 		r.c = nil
 	}
-	s.endRead(r)
+	s.large.endRead(r)
 }
 
 // release releases what the reader holds.
@@ -302,7 +302,7 @@ func (r *reader) release(s *Set) {
 	p := r.p
 	r.data, r.index, r.p, r.from = nil, nil, nil, nil
 	s.reads.readers--
-	s.removeWorker(r)
+	s.workers.remove(r)
 	s.reads.idle = append(s.reads.idle, r)
-	s.workerLeft(p)
+	s.removals.workerLeft(p)
 }

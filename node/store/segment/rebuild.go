@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"slices"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/disk"
@@ -49,33 +50,59 @@ type rebuild struct {
 	written bool
 }
 
-// startRebuild begins to rebuild the index of seg, or joins a rebuild in
-// progress. w waits until the segment is scanned. The index file of an active
-// segment is left to its writer.
-func (s *Set) startRebuild(w worker, p *partition, seg segment) *rebuild {
-	return s.startRebuildTo(w, p, seg, seg.size, false)
+// rebuilds is the rebuilds in progress, at most one for a segment.
+type rebuilds struct {
+	set *Set
+	all []*rebuild
 }
 
-// startRebuildTo is startRebuild up to the offset limit.
-func (s *Set) startRebuildTo(w worker, p *partition, seg segment, limit int64, waitForFile bool) *rebuild {
-	for _, b := range s.rebuilds {
-		if b.p == p && b.segment.base == seg.base {
-			if !b.scanDone || b.waitForFile {
-				b.waiters = append(b.waiters, w)
-				w.base().waiting++
-			}
+// find returns the rebuild of a segment, or nil.
+func (r *rebuilds) find(p *partition, base op.Sequence) *rebuild {
+	for _, b := range r.all {
+		if b.p == p && b.segment.base == base {
 			return b
 		}
 	}
-	persist := (waitForFile || p.finished(seg.base)) && !p.held
-	b := &rebuild{p: p, segment: seg, persist: persist, waitForFile: waitForFile, waiters: []worker{w}}
+	return nil
+}
+
+// start begins to rebuild the index of seg, or joins a rebuild in progress. w
+// waits until the segment is scanned. The index file of an active segment is
+// left to its writer.
+func (r *rebuilds) start(w worker, p *partition, seg segment) *rebuild {
+	return r.startTo(w, p, seg, seg.size, false)
+}
+
+// startTo is start up to the offset limit.
+func (r *rebuilds) startTo(w worker, p *partition, seg segment, limit int64, waitForFile bool) *rebuild {
+	if b := r.find(p, seg.base); b != nil {
+		// If it has woken its waiters already, w can use the result at once.
+		if !b.scanDone || b.waitForFile {
+			b.addWaiter(w)
+		}
+		return b
+	}
+
+	persist := (waitForFile || p.finished(seg.base)) && !p.isFrozen()
+	b := &rebuild{p: p, segment: seg, persist: persist, waitForFile: waitForFile}
 	b.scan.start(p, seg, limit)
-	w.base().waiting++
-	s.rebuilds = append(s.rebuilds, b)
+	b.addWaiter(w)
+
+	r.all = append(r.all, b)
 	p.workers++
-	s.addWorker(b)
-	b.advance(s)
+	r.set.workers.add(b)
+	b.advance(r.set)
 	return b
+}
+
+// remove forgets a rebuild that has ended.
+func (r *rebuilds) remove(b *rebuild) {
+	r.all = slices.DeleteFunc(r.all, func(other *rebuild) bool { return other == b })
+}
+
+func (b *rebuild) addWaiter(w worker) {
+	b.waiters = append(b.waiters, w)
+	w.base().waiting++
 }
 
 // entryFor returns the entry at or before seq, which the scan has passed.
@@ -130,7 +157,7 @@ func (b *rebuild) advance(s *Set) {
 			b.write(s, err)
 		case rebuildClose:
 			b.written = err == disk.OK
-			s.submit(b, disk.Request{Kind: disk.KindClose, Lane: disk.LaneBackground, Handle: b.handle})
+			s.workers.submit(b, disk.Request{Kind: disk.KindClose, Lane: disk.LaneBackground, Handle: b.handle})
 			b.step = rebuildEnd
 		case rebuildEnd:
 			b.end(s)
@@ -146,7 +173,7 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 		b.noDescriptor = true
 	case err != disk.OK:
 		b.bad = whyNotOpen(err)
-	case !s.mayRead(b, b.scan.want):
+	case !s.large.mayRead(b, b.scan.want):
 		b.scan.shrink(s)
 		return
 	case !b.scan.obsolete() && b.scan.next(s, b, b.data.handle):
@@ -162,7 +189,7 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 func (b *rebuild) scanned(s *Set) {
 	b.scanDone = true
 	b.scan.shrink(s)
-	s.endRead(b)
+	s.large.endRead(b)
 	s.files.release(b.data)
 	s.files.release(b.resync.index)
 	b.data, b.resync.index = nil, nil
@@ -172,7 +199,7 @@ func (b *rebuild) scanned(s *Set) {
 	if b.persist {
 		b.step = rebuildWrite
 		b.handle = s.files.newHandle()
-		s.submit(b, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneBackground, Flags: disk.FlagCreate, Handle: b.handle, Path: b.p.path(b.segment.base, format.IndexSuffix)})
+		s.workers.submit(b, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneBackground, Flags: disk.FlagCreate, Handle: b.handle, Path: b.p.path(b.segment.base, format.IndexSuffix)})
 	}
 	if !b.waitForFile {
 		b.wakeWaiters(s)
@@ -183,7 +210,7 @@ func (b *rebuild) wakeWaiters(s *Set) {
 	waiters := b.waiters
 	b.waiters = nil
 	for _, w := range waiters {
-		s.wake(w, disk.OK)
+		s.workers.wake(w, disk.OK)
 	}
 }
 
@@ -208,7 +235,7 @@ func (b *rebuild) write(s *Set, err disk.Errno) {
 		{Kind: disk.KindSync},
 	} {
 		r.Lane, r.Handle = disk.LaneBackground, b.handle
-		s.submit(b, r)
+		s.workers.submit(b, r)
 	}
 	b.step = rebuildClose
 }
@@ -221,15 +248,10 @@ func (b *rebuild) end(s *Set) {
 		if i := b.p.segmentOf(b.segment.base); i >= 0 && b.p.segments[i].base == b.segment.base {
 			b.p.segments[i].entries = uint32(len(b.scan.walk.entries))
 		}
-		s.emit(Event{Kind: EventIndexRebuilt, Topic: b.p.topic, Partition: b.p.part, Path: b.p.path(b.segment.base, format.IndexSuffix)})
+		s.events.Push(Event{Kind: EventIndexRebuilt, Topic: b.p.topic, Partition: b.p.part, Path: b.p.path(b.segment.base, format.IndexSuffix)})
 	}
-	for i := range s.rebuilds {
-		if s.rebuilds[i] == b {
-			s.rebuilds = append(s.rebuilds[:i], s.rebuilds[i+1:]...)
-			break
-		}
-	}
+	s.rebuilds.remove(b)
 	b.wakeWaiters(s)
-	s.removeWorker(b)
-	s.workerLeft(b.p)
+	s.workers.remove(b)
+	s.removals.workerLeft(b.p)
 }

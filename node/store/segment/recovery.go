@@ -40,43 +40,51 @@ type recovery struct {
 	lastOld uint64   // the number in the name of the last one
 }
 
+// checkState says whether the files of a partition were checked after a start.
+// Until then nothing is written, and only the active segment is known.
+type checkState struct {
+	pending bool
+	worker  *partitionRecovery // nil until the check begins
+}
+
 // Recover adds the partitions of positions, which must be in order, and cuts
 // every one back to its position. Directories of other topics and partitions
 // are removed: the caller must have read the metadata and found it whole.
 // EventRecovered follows. Until then only Take, Complete, Next and Tick may be
 // called. The cost does not depend on how much is stored.
 func (s *Set) Recover(positions []Position) {
-	assert(len(s.topics) == 0 && s.recovery == nil, "Recover is not the first call")
+	assert(len(s.topics.byID) == 0 && s.recovery == nil, "Recover is not the first call")
 	r := &recovery{until: s.now.Add(s.options.RecoverWait)}
 	for i, pos := range positions {
 		assert(i == 0 || key(positions[i-1].Topic, positions[i-1].Partition) < key(pos.Topic, pos.Partition), "positions out of order")
 		if pos.Last == 0 && pos.Removed == 0 {
 			continue // it has no segment
 		}
-		p := s.add(pos.Topic, pos.Partition)
+		p := s.topics.add(pos.Topic, pos.Partition)
 		p.last, p.written = pos.Last, pos.Last
 		if pos.Gone() {
-			p.addUnreadable(1, pos.Last)
-			if n := len(s.gone); n == 0 || s.gone[n-1] != pos.Topic {
-				s.gone = append(s.gone, pos.Topic)
-			}
+			p.damage.addUnreadable(1, pos.Last)
+			s.removals.addGone(pos.Topic)
 			continue
 		}
-		p.cut, p.removed = pos.Removed, min(pos.Removed, pos.Last)
+		p.trim.cut, p.trim.removed = pos.Removed, min(pos.Removed, pos.Last)
 		if pos.Base == 0 {
-			s.queueCut(p)
+			s.trims.enqueue(p)
 			continue
 		}
-		p.base, p.offset, p.createdTo, p.dirCreated, p.parent.hasFiles = pos.Base, pos.Offset, pos.Base, true, true
-		p.entries, p.indexed, p.outdated, p.unchecked = pos.Entries, pos.Indexed, pos.Outdated, true
-		p.segments = []segment{{base: pos.Base, size: pos.Offset, entries: pos.Entries, indexed: pos.Indexed, outdated: pos.Outdated}}
+
+		p.active = segment{base: pos.Base, size: pos.Offset, entries: pos.Entries, indexed: pos.Indexed, outdated: pos.Outdated}
+		p.segments = []segment{p.active}
+		p.files = fileState{createdTo: pos.Base, dirCreated: true}
+		p.parent.hasFiles = true
+		p.check.pending = true
 		r.partitions = append(r.partitions, p)
 		if pos.Entries == 0 {
 			r.until = clock.Never // nothing can be appended before the index was read
 		}
 	}
 	s.recovery = r
-	s.addWorker(r)
+	s.workers.add(r)
 	r.advance(s)
 }
 
@@ -86,7 +94,7 @@ func (r *recovery) onCompletion(s *Set, c *disk.Completion) {
 	case c.Kind != disk.KindList:
 		return
 	case c.Err == disk.ErrTooManyFiles:
-		s.retryLater(r)
+		s.workers.retryLater(r)
 		return
 	case r.listing == nil:
 		r.listed = true
@@ -103,10 +111,10 @@ func (r *recovery) onCompletion(s *Set, c *disk.Completion) {
 			continue
 		}
 		if r.listing != nil {
-			if p := s.find(r.listing.id, op.PartitionID(n)); p == nil || p.base == 0 {
+			if p := s.topics.find(r.listing.id, op.PartitionID(n)); p == nil || p.active.base == 0 {
 				r.unknown = append(r.unknown, format.PartitionDir(r.listing.id, op.PartitionID(n)))
 			}
-		} else if int(n) < len(s.topics) && s.topics[n] != nil && s.topics[n].hasFiles {
+		} else if t := s.topics.get(op.TopicID(n)); t != nil && t.hasFiles {
 			r.topics = append(r.topics, n)
 		} else {
 			r.unknown = append(r.unknown, topicDir(op.TopicID(n)))
@@ -124,16 +132,15 @@ func (r *recovery) advance(s *Set) {
 		r.unknown, r.moving = r.unknown[r.moving:], 0
 		switch {
 		case !r.listed:
-			s.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: format.TopicsDir})
+			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: format.TopicsDir})
 		case len(r.unknown) > 0:
 			r.moveUnknown(s)
 		case len(r.topics) > 0:
-			r.listing = s.topics[r.topics[0]]
-			s.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: topicDir(r.listing.id)})
+			r.listing = s.topics.byID[r.topics[0]]
+			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: topicDir(r.listing.id)})
 		case r.next < len(r.partitions) && r.active < partitionRecoveriesMax:
-			if p := r.partitions[r.next]; p.unchecked && p.check == nil && !p.dropped {
-				r.active++
-				s.recoverPartition(r, p)
+			if p := r.partitions[r.next]; p.check.pending && p.check.worker == nil && !p.dropped {
+				r.checkPartition(s, p)
 			}
 			r.next++
 		case r.active > 0:
@@ -145,9 +152,9 @@ func (r *recovery) advance(s *Set) {
 		case len(r.moved) > 0:
 			dir := r.moved[len(r.moved)-1]
 			r.moved = r.moved[:len(r.moved)-1]
-			s.remove(dir, r)
+			s.removals.removeDir(dir, r)
 		default:
-			s.removeWorker(r)
+			s.workers.remove(r)
 			s.recovery = nil
 			s.scrub.schedule(s) // there is something to verify now
 			return
@@ -160,7 +167,7 @@ func (r *recovery) advance(s *Set) {
 func (r *recovery) tick(s *Set) {
 	if !r.recovered && r.canWait() && s.now >= r.until {
 		r.recovered = true
-		s.emit(Event{Kind: EventRecovered})
+		s.events.Push(Event{Kind: EventRecovered})
 	}
 }
 
@@ -169,20 +176,33 @@ func (r *recovery) canWait() bool {
 	return r.listed && r.waiting == 0 && len(r.unknown) == 0 && len(r.topics) == 0
 }
 
-// recovering reports whether EventRecovered is still to come.
-func (s *Set) recovering() bool { return s.recovery != nil && !s.recovery.recovered }
+// isBlocking reports whether EventRecovered is still to come. r may be nil.
+func (r *recovery) isBlocking() bool { return r != nil && !r.recovered }
 
 // Checked reports whether recovery has nothing left to cut or remove.
 func (s *Set) Checked() bool { return s.recovery == nil }
 
 // checkFirst has p checked now, if that was not begun. w waits for it.
-func (s *Set) checkFirst(p *partition, w worker) {
-	if p.check == nil {
-		s.recovery.active++
-		s.recoverPartition(s.recovery, p)
+func (r *recovery) checkFirst(s *Set, p *partition, w worker) {
+	if p.check.worker == nil {
+		r.checkPartition(s, p)
 	}
-	p.check.waiters = append(p.check.waiters, w)
+	check := p.check.worker
+	check.waiters = append(check.waiters, w)
 	w.base().waiting++
+}
+
+// checkPartition begins the check of p.
+func (r *recovery) checkPartition(s *Set, p *partition) {
+	// The first segment is still the one that Recover took from the position.
+	pos := p.positionAfter(p.written, p.segments[0])
+	w := &partitionRecovery{recovery: r, p: p, pos: pos, dataSize: -1, indexSize: -1}
+
+	r.active++
+	p.check.worker = w
+	p.workers++
+	s.workers.add(w)
+	w.advance(s)
 }
 
 // moveUnknown begins to move some of the unknown directories. That is one
@@ -193,8 +213,8 @@ func (r *recovery) moveUnknown(s *Set) {
 	for _, dir := range r.unknown[:r.moving] {
 		r.lastOld++
 		to := format.TopicsDir + "/" + format.OldName(r.lastOld)
-		s.emit(Event{Kind: EventCut, Path: dir})
-		s.submit(r, disk.Request{Kind: disk.KindRename, Lane: disk.LaneBackground, Path: dir, Path2: to})
+		s.events.Push(Event{Kind: EventCut, Path: dir})
+		s.workers.submit(r, disk.Request{Kind: disk.KindRename, Lane: disk.LaneBackground, Path: dir, Path2: to})
 		r.moved = append(r.moved, to)
 	}
 }

@@ -1,7 +1,10 @@
 package segment
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -14,115 +17,141 @@ const (
 
 // removals are the topics that were dropped and whose files are still there.
 type removals struct {
-	topics  fifo[*topic]
+	set     *Set
+	topics  container.FIFO[*topic]
 	wanted  int  // how many of them Unlink has asked for
 	active  int  // that are being removed
 	pending bool // EventUnlinked is to come
+
+	gone container.FIFO[op.TopicID] // see AwaitsDrop
 }
 
 // DropTopic stops serving all partitions of topic. Their files stay until
 // Unlink.
 func (s *Set) DropTopic(id op.TopicID) {
-	if int(id) >= len(s.topics) || s.topics[id] == nil {
-		return // it has no record
-	}
-	t := s.topics[id]
-	s.topics[id] = nil
-	s.dropTopic(t)
-}
-
-func (s *Set) dropTopic(t *topic) {
-	s.work.Visit(len(t.partitions))
-	for _, p := range t.partitions {
-		if p == nil {
-			continue
-		}
-		p.parent, p.dropped = t, true
-		s.heldBytes -= p.heldBytes
-		if p.workers > 0 {
-			t.busy++
-		}
-		s.checkpoint.drop(p)
-		s.forgetShared(p, 0)
-		s.dropPartition(p)
-	}
-	s.checkpoint.endIfDone()
-	s.removals.topics.push(t)
-}
-
-// dropPartition frees what memory holds of p. What a writer has in flight is
-// freed when the writer has left.
-func (s *Set) dropPartition(p *partition) {
-	s.writes.remove(p)
-	for p.cached != nil {
-		s.reads.uncache(p.cached)
-	}
-	if p.writer == nil {
-		s.dropTail(p)
-	}
-	s.files.releaseUnsynced(p)
-	s.files.closeIdle(p)
-}
-
-// workerLeft records that a worker on p's files has ended.
-func (s *Set) workerLeft(p *partition) {
-	p.workers--
-	assert(p.workers >= 0, "more workers left a partition than came")
-	if p.dropped && p.workers == 0 {
-		p.parent.busy--
-		s.dropPartition(p)
-		s.startRemovals()
+	if t := s.topics.remove(id); t != nil {
+		s.removals.dropTopic(t)
 	}
 }
 
 // AwaitsDrop reports whether a topic is not dropped yet whose records were gone
 // in the checkpoint. No checkpoint could say where its partitions end.
 func (s *Set) AwaitsDrop() bool {
-	for len(s.gone) > 0 && s.topics[s.gone[0]] == nil {
-		s.gone = s.gone[1:]
+	gone := &s.removals.gone
+	for !gone.Empty() && s.topics.get(*gone.First()) == nil {
+		gone.Pop()
 	}
-	return len(s.gone) > 0
+	return !gone.Empty()
 }
 
 // Dropped returns how many topics were dropped and wait for Unlink.
-func (s *Set) Dropped() int { return s.removals.topics.len() }
+func (s *Set) Dropped() int { return s.removals.topics.Len() }
 
 // Unlink removes the files of the first n of these topics. EventUnlinked
 // follows.
 func (s *Set) Unlink(n int) {
-	s.removals.wanted, s.removals.pending = n, true
-	s.startRemovals()
+	s.removals.wanted = n
+	s.removals.pending = true
+	s.removals.start()
 }
 
-// startRemovals starts the next removals, a few at a time. It waits for a topic
-// that has workers: they end soon.
-func (s *Set) startRemovals() {
-	r := &s.removals
-	for r.wanted > 0 && r.active < removalsMax && r.topics.peek().busy == 0 {
-		t := r.topics.pop()
+// addGone records that the records of a topic were gone in the checkpoint. The
+// calls come in the order of topics.
+func (r *removals) addGone(id op.TopicID) {
+	if all := r.gone.All(); len(all) == 0 || all[len(all)-1] != id {
+		r.gone.Push(id)
+	}
+}
+
+// isGone reports whether addGone was called for a topic that awaits its drop.
+func (r *removals) isGone(id op.TopicID) bool { return slices.Contains(r.gone.All(), id) }
+
+// dropTopic drops the partitions of t, which has left the topic table.
+func (r *removals) dropTopic(t *topic) {
+	s := r.set
+	s.work.Visit(len(t.partitions))
+	for _, p := range t.partitions {
+		if p == nil {
+			continue
+		}
+		p.parent = t // a shared segment is dropped as a topic of its own
+		p.dropped = true
+		if p.workers > 0 {
+			t.busy++
+		}
+
+		s.tails.frozenBytes -= p.frozenBytes()
+		s.checkpoint.drop(p)
+		s.shared.forget(p, 0)
+		r.dropPartition(p)
+	}
+
+	// The checkpoint may have waited only for these partitions.
+	s.checkpoint.endIfDone()
+	r.topics.Push(t)
+}
+
+// dropPartition frees what memory holds of p. What a writer has in flight is
+// freed when the writer has left.
+func (r *removals) dropPartition(p *partition) {
+	s := r.set
+	s.writes.remove(p)
+	s.cache.drop(p)
+	if p.write.writer == nil {
+		s.tails.drop(p)
+	}
+	s.files.releaseUnsynced(p)
+	s.files.closeIdle(p)
+}
+
+// workerLeft records that a worker on p's files has ended.
+func (r *removals) workerLeft(p *partition) {
+	p.workers--
+	assert(p.workers >= 0, "more workers left a partition than came")
+
+	// The last worker of a dropped partition frees what it was still using.
+	if p.dropped && p.workers == 0 {
+		p.parent.busy--
+		r.dropPartition(p)
+		r.start()
+	}
+}
+
+// start starts the next removals, a few at a time.
+func (r *removals) start() {
+	for r.wanted > 0 && r.active < removalsMax {
+		t := *r.topics.First()
+		if t.busy > 0 {
+			break // its workers end soon, and the last one calls again
+		}
+		r.topics.Pop()
 		r.wanted--
 		if t.hasFiles {
 			r.active++
-			s.startRemover(&remover{topic: t}, t.dir())
+			r.startRemover(&remover{topic: t}, t.dir())
 		}
 	}
+
 	if r.pending && r.wanted == 0 && r.active == 0 {
 		r.pending = false
-		s.emit(Event{Kind: EventUnlinked})
+		r.set.events.Push(Event{Kind: EventUnlinked})
 	}
 }
 
-// dir returns the directory that has all files of a dropped topic, or of a
-// shared segment.
-func (t *topic) dir() string {
-	if t.id == format.SharedTopic {
-		return t.partitions[0].dir()
+// removeDir starts the removal of dir, for a worker that waits for it, or
+// because its topic was dropped.
+func (r *removals) removeDir(dir string, waiter worker) {
+	if waiter != nil {
+		waiter.base().waiting++
 	}
-	return topicDir(t.id)
+	r.startRemover(&remover{waiter: waiter}, dir)
 }
 
-// topicDir returns the directory of a topic's partitions.
-func topicDir(id op.TopicID) string { return format.TopicsDir + "/" + itoa(uint64(id)) }
+func (r *removals) startRemover(w *remover, dir string) {
+	w.stack = []removeItem{{dir, true}}
+	r.set.workers.add(w)
+	w.advance(r.set)
+}
 
 // remover removes a directory with all that is in it. Nothing is synced: if the
 // power fails, the next start removes the topic again, as an unknown one.
@@ -140,27 +169,12 @@ type removeItem struct {
 	dir  bool // it is listed first
 }
 
-// remove starts the removal of dir, for a worker that waits for it, or because
-// its topic was dropped.
-func (s *Set) remove(dir string, waiter worker) {
-	if waiter != nil {
-		waiter.base().waiting++
-	}
-	s.startRemover(&remover{waiter: waiter}, dir)
-}
-
-func (s *Set) startRemover(r *remover, dir string) {
-	r.stack = []removeItem{{dir, true}}
-	s.addWorker(r)
-	r.advance(s)
-}
-
 func (r *remover) onCompletion(s *Set, c *disk.Completion) {
 	if c.Err == disk.ErrTooManyFiles {
 		if c.Kind == disk.KindList {
 			r.stack = append(r.stack, removeItem{r.listing, true})
 		}
-		s.retryLater(r)
+		s.workers.retryLater(r)
 		return
 	}
 	switch c.Kind {
@@ -183,16 +197,16 @@ func (r *remover) advance(s *Set) {
 			r.removeNext(s)
 			continue
 		}
-		s.removeWorker(r)
+		s.workers.remove(r)
 		if r.waiter != nil {
-			s.wake(r.waiter, disk.OK)
+			s.workers.wake(r.waiter, disk.OK)
 			return
 		}
 		if t := r.topic; t != nil && t.id == format.SharedTopic && !r.failed {
 			delete(s.shared.unremoved, t.partitions[0].part)
 		}
 		s.removals.active--
-		s.startRemovals()
+		s.removals.start()
 		return
 	}
 }
@@ -209,9 +223,9 @@ func (r *remover) removeNext(s *Set) {
 		r.stack = r.stack[:n]
 		if top.dir {
 			r.listing = top.path
-			s.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: top.path})
+			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: top.path})
 			return
 		}
-		s.submit(r, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: top.path})
+		s.workers.submit(r, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: top.path})
 	}
 }

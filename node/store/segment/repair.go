@@ -55,7 +55,7 @@ type RepairWalk struct {
 // may return no repair before the walk is done.
 func (s *Set) NextRepair(w *RepairWalk) Repair {
 	for s.work.begin(work.Tails, "search for damage") {
-		p := s.from(w.key)
+		p := s.topics.from(w.key)
 		if w.Done = p == nil; w.Done {
 			break
 		}
@@ -63,105 +63,114 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 			w.key, w.after = p.key(), 0
 		}
 		switch {
-		case p.unchecked:
-		case p.cutQueued: // the other nodes may no longer have the records
+		case p.check.pending:
+		case p.trim.queued: // the other nodes may no longer have the records
 			w.Stuck = w.Stuck || p.waitsForStart()
 		case p.topic != format.SharedTopic:
-			if r := s.repairOf(p, w.after); r.Last > w.after {
+			if r := p.nextRepair(s, w.after); r.Last > w.after {
 				w.after = r.Last
 				return r
 			}
-		case len(p.damage) == 0:
-		case p.stalled && s.checkpoint.active:
+		case !p.isDamaged():
+		case p.write.stalled && s.checkpoint.active:
 			w.Stuck = true
-		case int(p.part) >= len(s.shared.used) || s.shared.used[p.part] == 0:
-			s.reportMended(p) // the next checkpoint drops it
+		case !s.shared.inUse(p.part):
+			p.reportRepaired(s) // the next checkpoint drops it
 		}
 		w.key, w.after = w.key+1, 0
 	}
 	return Repair{}
 }
 
-// repairOf returns the first repair of p after a sequence. Shared tails wait
-// until the partition's own segments are whole.
-func (s *Set) repairOf(p *partition, after op.Sequence) Repair {
+// nextRepair returns the first repair of p after a sequence.
+func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
 	r := Repair{Topic: p.topic, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
 	for _, base := range r.named {
 		if base <= after || len(p.segments) == 0 {
 			continue
 		}
 		if i := p.segmentOf(base); i < 0 {
-			r.First, r.Last = p.removed+1, p.segments[0].base-1
+			// The segments before the first one are missing.
+			r.First = p.trim.removed + 1
+			r.Last = p.segments[0].base - 1
 		} else {
-			r.First, r.Last, r.size = p.segments[i].base, p.segmentEnd(i), p.segments[i].size
+			r.First = p.segments[i].base
+			r.Last = p.segmentEnd(i)
+			r.size = p.segments[i].size
 			r.Growing = !p.finished(r.First)
 		}
-		if p.held {
-			r.Last = min(r.Last, p.heldAt.Last)
+		// The records after a frozen position are in memory, and whole.
+		if p.isFrozen() {
+			r.Last = min(r.Last, p.frozen.at.Last)
 		}
 		return r
 	}
-	inDamaged := func(t format.SharedTail) bool { return len(s.find(format.SharedTopic, t.Segment).damage) > 0 }
-	if len(r.named) == 0 && (len(p.damage) > 0 || slices.ContainsFunc(p.shared, inDamaged)) {
-		if len(p.shared) == 0 { // it could take them back after all
-			p.damage, p.unreadable = nil, nil
-			s.reportMended(p)
-			return r
-		}
-		r.Shared, r.First, r.Last = true, max(p.written, p.cut)+1, p.shared[len(p.shared)-1].Last
+
+	// Shared tails wait until the partition's own segments are whole.
+	if len(r.named) > 0 {
+		return r
 	}
+	inDamaged := func(t format.SharedTail) bool { return s.shared.segment(t.Segment).isDamaged() }
+	if !p.isDamaged() && !slices.ContainsFunc(p.shared.tails, inDamaged) {
+		return r
+	}
+	if !p.hasShared() { // it could take them back after all
+		p.damage = damageState{}
+		p.reportRepaired(s)
+		return r
+	}
+
+	r.Shared = true
+	r.First = max(p.written, p.trim.cut) + 1
+	r.Last = p.shared.last()
 	return r
 }
 
 // damagedSegments returns the bases of the partition's own segments that have
 // known damage, in order.
 func (p *partition) damagedSegments() (bases []op.Sequence) {
-	for i := range p.damage {
-		if name, own := strings.CutPrefix(p.damage[i].Path, p.dir()); own {
+	for i := range p.damage.places {
+		if name, own := strings.CutPrefix(p.damage.places[i].Path, p.dir()); own {
 			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(name, "/"))
-			bases = append(bases, cmp.Or(base, p.removed+1))
+			bases = append(bases, cmp.Or(base, p.trim.removed+1))
 		}
 	}
-	if p.held && p.heldAt.Base > 0 && (p.isUnreadable(p.heldAt.Base) || p.isUnreadable(p.heldAt.Last)) {
-		bases = append(bases, p.heldAt.Base)
+	if p.isFrozen() && p.frozen.at.Base > 0 && (p.damage.isUnreadable(p.frozen.at.Base) || p.damage.isUnreadable(p.frozen.at.Last)) {
+		bases = append(bases, p.frozen.at.Base)
 	}
 	slices.Sort(bases)
-	return slices.DeleteFunc(bases, func(base op.Sequence) bool { return base <= p.removed })
+	return slices.DeleteFunc(bases, func(base op.Sequence) bool { return base <= p.trim.removed })
 }
 
 // MendShared has a partition take its shared tails back, from records, which
 // are all those of r. The status is Hit if it did, Pending if it may in a later
 // turn, and Missing if r is out of date.
 func (s *Set) MendShared(r *Repair, records []byte) Status {
-	p := s.find(r.Topic, r.Partition)
+	p := s.topics.find(r.Topic, r.Partition)
 	if p == nil {
 		return Missing
 	}
-	if now := s.repairOf(p, 0); !now.Shared || now.First != r.First || now.Last != r.Last {
+	if now := p.nextRepair(s, 0); !now.Shared || now.First != r.First || now.Last != r.Last {
 		return Missing
 	}
-	if p.writer != nil || p.held && s.checkpoint.active || !s.work.begin(work.Writes, "repair of shared tails") {
+	if p.write.writer != nil || p.isFrozen() && s.checkpoint.active || !s.work.begin(work.Writes, "repair of shared tails") {
 		return Pending
 	}
-	for _, t := range p.shared { // the other partitions leave a damaged segment, too
-		owner := s.find(format.SharedTopic, t.Segment)
-		if i := slices.IndexFunc(p.damage, func(d Damage) bool { return d.Path == owner.path(1, format.SegmentSuffix) }); i >= 0 {
-			s.addDamage(owner, p.damage[i], 1, 0)
+	for _, t := range p.shared.tails { // the other partitions leave a damaged segment, too
+		owner := s.shared.segment(t.Segment)
+		if i := slices.IndexFunc(p.damage.places, func(d Damage) bool { return d.Path == owner.path(1, format.SegmentSuffix) }); i >= 0 {
+			owner.addDamage(s, p.damage.places[i], 1, 0)
 		}
 	}
-	s.takeBackShared(p, 0, records)
-	p.damage, p.unreadable = nil, nil
-	s.reportMended(p)
+	s.shared.takeBack(p, 0, records)
+	p.damage = damageState{}
+	p.reportRepaired(s)
 	return Hit
-}
-
-func (s *Set) reportMended(p *partition) {
-	s.emit(Event{Kind: EventMended, Topic: p.topic, Partition: p.part})
 }
 
 // Suspect records damage that was found while a segment was copied.
 func (s *Set) Suspect(topic op.TopicID, part op.PartitionID, base op.Sequence, offset int64) {
-	if p := s.find(topic, part); p != nil && base > p.removed && base <= p.written {
-		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Offset: offset, Sequence: base, What: "another node could not copy the segment"}, 1, 0)
+	if p := s.topics.find(topic, part); p != nil && base > p.trim.removed && base <= p.written {
+		p.addDamage(s, Damage{Path: p.path(base, format.SegmentSuffix), Offset: offset, Sequence: base, What: "another node could not copy the segment"}, 1, 0)
 	}
 }

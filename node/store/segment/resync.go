@@ -104,5 +104,5 @@ func (b *rebuild) readIndexPiece(s *Set) {
 	y.pieceAt, y.pieceLen, y.pieceRead = y.nextEntry, 0, true
 	n := int(min(b.segment.entries-y.nextEntry, indexPieceEntries)) * format.IndexEntrySize
 	at := int64(format.SegmentHeaderSize) + int64(y.nextEntry)*format.IndexEntrySize
-	s.submit(b, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: y.index.handle, Offset: at, Buf: y.piece[:n]})
+	s.workers.submit(b, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: y.index.handle, Offset: at, Buf: y.piece[:n]})
 }

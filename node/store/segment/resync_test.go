@@ -118,7 +118,7 @@ func TestValueIsNoRecord(t *testing.T) {
 func TestSegmentVanishes(t *testing.T) {
 	w, at := filled(t, smallOptions())
 	w.recover(at)
-	w.s.files.closeIdle(w.s.find(1, 0))
+	w.s.files.closeIdle(w.s.topics.find(1, 0))
 	w.settle()
 	w.d.Lose("topics/1/0/" + format.SegmentName(at[0].Base, format.SegmentSuffix))
 	for part := range op.PartitionID(2) {
@@ -140,7 +140,7 @@ func TestSegmentVanishes(t *testing.T) {
 	if _, st := w.read(1, 0, 301); st != Hit {
 		t.Fatalf("status %d", st)
 	}
-	if p := w.s.find(1, 1); p.written != 301 {
+	if p := w.s.topics.find(1, 1); p.written != 301 {
 		t.Fatalf("the other partition is written up to %d", p.written)
 	}
 	w.s.DropTopic(1)

@@ -27,13 +27,13 @@ func (c *segmentScan) start(p *partition, seg segment, limit int64) {
 }
 
 // obsolete reports whether nobody needs the segment any more.
-func (c *segmentScan) obsolete() bool { return c.p.dropped || c.segment.base <= c.p.removed }
+func (c *segmentScan) obsolete() bool { return c.p.dropped || c.segment.base <= c.p.trim.removed }
 
 // next submits the next read, as a request of w. It reports false at the end.
 func (c *segmentScan) next(s *Set, w worker, h disk.Handle) bool {
 	at, buf := c.nextRead(s)
 	if buf != nil {
-		s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: h, Offset: at, Buf: buf})
+		s.workers.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: h, Offset: at, Buf: buf})
 	}
 	return buf != nil
 }

@@ -59,8 +59,8 @@ func (r *scrubber) tick(s *Set) {
 
 // beginSegment begins to verify the next segment, or ends the round.
 func (r *scrubber) beginSegment(s *Set) {
-	if r.lastKey == 0 && r.lastBase == 0 && len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
-		r.sharedEnd = len(s.topics[format.SharedTopic].partitions)
+	if r.lastKey == 0 && r.lastBase == 0 {
+		r.sharedEnd = len(s.topics.sharedSegments())
 	}
 	p, seg := r.nextSegment(s)
 	if p != nil && (p.key() != r.lastKey || r.lastBase == 0) {
@@ -73,7 +73,7 @@ func (r *scrubber) beginSegment(s *Set) {
 	}
 	if p == nil {
 		if r.lastKey != 0 || r.lastBase != 0 {
-			s.emit(Event{Kind: EventScrubbed})
+			s.events.Push(Event{Kind: EventScrubbed})
 		}
 		r.lastKey, r.lastBase = 0, 0
 		r.at = s.now.Add(s.options.ScrubPause)
@@ -84,7 +84,7 @@ func (r *scrubber) beginSegment(s *Set) {
 	r.last = min(p.segmentEnd(p.segmentOf(seg.base)), p.written)
 	r.active, r.retried = true, false
 	p.workers++
-	s.addWorker(r)
+	s.workers.add(r)
 	r.data = s.files.acquireDirect(r, p, seg.base)
 	if r.waiting == 0 {
 		r.advance(s)
@@ -96,7 +96,7 @@ func (r *scrubber) beginSegment(s *Set) {
 // partition that it returns.
 func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 	visits := 0
-	for p := s.from(r.lastKey); p != nil; p = s.from(p.key() + 1) {
+	for p := s.topics.from(r.lastKey); p != nil; p = s.topics.from(p.key() + 1) {
 		s.work.Visit(1)
 		if visits++; visits > s.work.Budget(work.Tails) {
 			return p, segment{}
@@ -107,7 +107,7 @@ func (r *scrubber) nextSegment(s *Set) (*partition, segment) {
 		for j := range p.segments {
 			seg := p.segments[j]
 			isLater := p.key() != r.lastKey || r.lastBase == 0 || seg.base > r.lastBase && seg.base <= r.partitionEnd
-			if isLater && seg.size > 0 && !p.isUnreadable(seg.base) {
+			if isLater && seg.size > 0 && !p.damage.isUnreadable(seg.base) {
 				return p, seg
 			}
 		}
@@ -129,7 +129,7 @@ func (r *scrubber) advance(s *Set) {
 		r.endSegment(s, clock.Second)
 	case !r.reading && err != disk.OK:
 		base := r.scan.segment.base
-		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: whyNotOpen(err)}, base, p.segmentEnd(p.segmentOf(base)))
+		p.addDamage(s, Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: whyNotOpen(err)}, base, p.segmentEnd(p.segmentOf(base)))
 		r.endSegment(s, 0)
 	case !r.reading:
 		r.readNext(s)
@@ -151,7 +151,7 @@ func (r *scrubber) readNext(s *Set) {
 		return
 	}
 	if p, next := r.scan.p, r.scan.walk.next; next <= r.last {
-		s.addDamage(p, Damage{Path: p.path(next, format.SegmentSuffix), Sequence: next, What: "the segment is missing"}, next, r.last)
+		p.addDamage(s, Damage{Path: p.path(next, format.SegmentSuffix), Sequence: next, What: "the segment is missing"}, next, r.last)
 	}
 	r.endSegment(s, 0)
 }
@@ -163,7 +163,7 @@ func (r *scrubber) read(s *Set, at int64, part []byte) {
 	}
 	r.reading, r.part, r.skip = true, part, int(at%disk.Alignment)
 	size := (r.skip + len(part) + disk.Alignment - 1) / disk.Alignment * disk.Alignment
-	s.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: at - int64(r.skip), Buf: r.blocks[:size]})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.data.handle, Offset: at - int64(r.skip), Buf: r.blocks[:size]})
 }
 
 // verify verifies a piece. The time of the next one follows from its size.
@@ -175,7 +175,7 @@ func (r *scrubber) verify(s *Set, err disk.Errno) {
 	}
 	if what := r.scan.verify(s.options.ClusterID, r.n, err); what != "" {
 		p, walk := r.scan.p, &r.scan.walk
-		s.addDamage(p, Damage{Path: p.path(r.scan.segment.base, format.SegmentSuffix), Offset: walk.offset, Sequence: walk.next, What: what}, walk.next, walk.next)
+		p.addDamage(s, Damage{Path: p.path(r.scan.segment.base, format.SegmentSuffix), Offset: walk.offset, Sequence: walk.next, What: what}, walk.next, walk.next)
 		r.endSegment(s, 0)
 		return
 	}
@@ -193,7 +193,7 @@ func (r *scrubber) endSegment(s *Set, atLeast clock.Duration) {
 	s.files.release(r.data)
 	r.data, r.part, r.active, r.reading = nil, nil, false, false
 	r.scan.shrink(s)
-	s.removeWorker(r)
+	s.workers.remove(r)
 	r.at = s.now.Add(max(atLeast, r.pause(s)))
-	s.workerLeft(r.scan.p)
+	s.removals.workerLeft(r.scan.p)
 }

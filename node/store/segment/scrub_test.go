@@ -17,7 +17,7 @@ func TestScrubReadsTheDevice(t *testing.T) {
 		w, at := filled(t, smallOptions())
 		w.recover(at)
 		open := w.d.OpenFiles()
-		p := w.s.find(1, 0)
+		p := w.s.topics.find(1, 0)
 		w.until(EventScrubbed, nil)
 		seg := pick(p.segments)
 		path := p.path(seg.base, format.SegmentSuffix)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -32,43 +33,31 @@ type Position = format.Position
 type Set struct {
 	options Options
 	now     clock.Instant
-	events  fifo[Event]
+	retryAt clock.Instant // of all that waits for space or for a file descriptor
+	events  container.FIFO[Event]
 	failed  bool // invariant 10
 	work    budget
-	read    disk.Completion // scratch of continueReads
 
-	topics      []*topic // by id, nil for one without a record
-	heldBytes   int64    // of all partitions that are not dropped
-	heldChanged bool     // the tail of a held partition, since the last checkpoint
+	topics  topicTable
+	workers workerTable
+	files   fileTable
 
-	// Workers (worker.go):
-	slots     []slot
-	freeSlots []uint32
-	requests  []disk.Request
-	inFlight  int
-	waiting   []worker      // for a file descriptor
-	retryAt   clock.Instant // of them and of stalled partitions
+	// Memory:
+	pool  pool
+	tails tailMemory
+	cache readCache
 
-	// Memory (chunk.go):
-	pool       pool
-	clean      chunkList // tail chunks that are written
-	cache      chunkList // chunks that were read from disk
-	dirtyCap   int64     // capacity of the tail chunks that are not in clean
-	dirtyBytes int64
-
-	files      fileTable
+	// Work:
 	writes     writeQueue
+	shared     sharedSegments
 	checkpoint checkpoint
 	reads      readQueue
 	large      largeReads
-	rebuilds   []*rebuild
-
-	recovery *recovery    // nil when there is none in progress
-	gone     []op.TopicID // see AwaitsDrop
-	removals removals
-	trims    trims
-	shared   sharedSegments
-	scrub    scrubber
+	rebuilds   rebuilds
+	recovery   *recovery // nil when there is none in progress
+	removals   removals
+	trims      trims
+	scrub      scrubber
 }
 
 // New returns an empty set. It panics if Validate refuses the options.
@@ -80,63 +69,43 @@ func New(o Options) *Set {
 	s := &Set{options: o, retryAt: clock.Never}
 	s.work.Meter = new(work.Meter)
 	s.pool.max = o.TailBytesMax / 4
-	s.files = fileTable{set: s, files: make(map[fileKey]*file)}
+	s.files.files = make(map[fileKey]*file)
+
+	s.topics.set = s
+	s.workers.set = s
+	s.files.set = s
+	s.tails.set = s
+	s.cache.set = s
 	s.writes.set = s
+	s.shared.set = s
 	s.checkpoint.set = s
 	s.reads.set = s
+	s.large.set = s
+	s.rebuilds.set = s
+	s.removals.set = s
+	s.trims.set = s
+
 	s.scrub.schedule(s)
 	return s
 }
 
-// find returns a partition that is served and has a record, or nil.
-func (s *Set) find(id op.TopicID, part op.PartitionID) *partition {
-	if int(id) >= len(s.topics) || s.topics[id] == nil || int(part) >= len(s.topics[id].partitions) {
-		return nil
-	}
-	return s.topics[id].partitions[part]
+// SetMeter has the set count its work, and keep to the budgets of a turn. Until
+// then it does everything at once, as recovery needs it.
+func (s *Set) SetMeter(m *work.Meter) {
+	s.work.Meter = m
+	s.work.bounded = true
 }
 
-// add adds a partition that gets its first record.
-func (s *Set) add(id op.TopicID, part op.PartitionID) *partition {
-	if n := int(id) + 1 - len(s.topics); n > 0 {
-		s.topics = append(s.topics, make([]*topic, n)...)
-	}
-	t := s.topics[id]
-	if t == nil {
-		t = &topic{id: id}
-		s.topics[id] = t
-	}
-	if n := int(part) + 1 - len(t.partitions); n > 0 {
-		t.partitions = append(t.partitions, make([]*partition, n)...)
-	}
-	p := &partition{parent: t, topic: id, part: part, saved: s.checkpoint.generation}
-	t.partitions[part] = p
-	if id == format.SharedTopic {
-		s.shared.count++
-	}
-	return p
-}
-
-// from returns the first partition whose key is at least k, or nil. So a walk
-// over all partitions can pause anywhere.
-func (s *Set) from(k uint32) *partition {
-	first := int(k & (1<<16 - 1))
-	for id := int(k >> 16); id < len(s.topics); id, first = id+1, 0 {
-		if s.topics[id] == nil {
-			continue
-		}
-		for _, p := range s.topics[id].partitions[min(first, len(s.topics[id].partitions)):] {
-			if p != nil {
-				return p
-			}
-		}
-	}
-	return nil
+// SetRoom says how many bytes of the disk the tails of sparse segments may
+// take. They are there twice until the next checkpoint.
+func (s *Set) SetRoom(bytes int64) {
+	s.shared.roomKnown = true
+	s.shared.room = bytes
 }
 
 // Last returns the last sequence of a partition, 0 if it has no record.
 func (s *Set) Last(topic op.TopicID, part op.PartitionID) op.Sequence {
-	if p := s.find(topic, part); p != nil {
+	if p := s.topics.find(topic, part); p != nil {
 		return p.last
 	}
 	return 0
@@ -144,20 +113,13 @@ func (s *Set) Last(topic op.TopicID, part op.PartitionID) op.Sequence {
 
 // HeldBytes returns how many bytes of records the damaged partitions keep in
 // memory, because they cannot write them.
-func (s *Set) HeldBytes() int64 { return s.heldBytes }
-
-// addHeld changes the bytes that a partition holds.
-func (s *Set) addHeld(p *partition, n int64) {
-	if p.heldBytes += n; !p.dropped {
-		s.heldBytes += n
-	}
-}
+func (s *Set) HeldBytes() int64 { return s.tails.frozenBytes }
 
 // NextPartition returns the first partition with a record that comes after
 // another one, with its last sequence. The last sequence is 0 if there is none.
 // To begin, after is partition 0 of topic 0, which does not exist.
 func (s *Set) NextPartition(topic op.TopicID, part op.PartitionID) (op.TopicID, op.PartitionID, op.Sequence) {
-	if p := s.from(key(topic, part) + 1); p != nil {
+	if p := s.topics.from(key(topic, part) + 1); p != nil {
 		return p.topic, p.part, p.last
 	}
 	return 0, 0, 0
@@ -166,54 +128,67 @@ func (s *Set) NextPartition(topic op.TopicID, part op.PartitionID) (op.TopicID, 
 // Damage returns what damage was found in a partition so far, at most 16
 // places. The slice is borrowed until the next call.
 func (s *Set) Damage(topic op.TopicID, part op.PartitionID) []Damage {
-	if p := s.find(topic, part); p != nil {
-		return p.damage
+	if p := s.topics.find(topic, part); p != nil {
+		return p.damage.places
 	}
 	return nil
 }
 
 // DirtyBytes returns how many appended bytes are not yet known to be written:
 // the space that they will take.
-func (s *Set) DirtyBytes() int64 { return s.dirtyBytes }
+func (s *Set) DirtyBytes() int64 { return s.tails.dirtyBytes }
 
 // TakenBack returns how many bytes of shared tails were taken back so far: they
 // will take space once more.
 func (s *Set) TakenBack() int64 { return s.shared.takenBack }
 
 // Busy reports whether requests are in flight.
-func (s *Set) Busy() bool { return s.inFlight > 0 }
+func (s *Set) Busy() bool { return s.workers.inFlight > 0 }
 
 // Next stores the next event in ev and reports whether there was one.
 func (s *Set) Next(ev *Event) bool {
-	if s.events.empty() {
+	if s.events.Empty() {
 		return false
 	}
-	*ev = s.events.pop()
+	*ev = s.events.Pop()
 	return true
 }
-
-func (s *Set) emit(ev Event) { s.events.push(ev) }
 
 // Take appends to out the requests queued since the last call. It ends the
 // turn: what Read returned is no longer borrowed.
 func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.work.again = false
-	s.continueTrims()
+	s.trims.proceed()
 	s.writes.queueStalled()
 	s.writes.relieveMemory()
-	s.continueLeaving()
+	s.shared.continueLeaving()
+
+	// A writer may take shared tails back at once. Then the next turn has to
+	// decide again what to write.
 	before := s.shared.takenBack
 	s.writes.startWriters()
 	s.shared.again = s.shared.takenBack != before
+
 	s.work.Step(work.Inputs, "memory of the store")
 	s.reads.startReaders()
-	s.evict()
+	s.tails.evict()
+	s.cache.evict()
 	s.pool.recycle()
-	s.grantReads() // now they can reuse what was evicted
-	out = append(out, s.requests...)
-	clear(s.requests)
-	s.requests = s.requests[:0]
-	return out
+	s.large.grant() // now they can reuse what was evicted
+
+	return s.workers.takeRequests(out)
+}
+
+// Complete takes the completion of a request of this set. Stale completions are
+// ignored.
+func (s *Set) Complete(c *disk.Completion) {
+	if c.Kind != disk.KindRead {
+		s.workers.complete(c)
+		return
+	}
+	// Verifying a read takes time, so it waits for a turn with the budget.
+	s.workers.reads.Push(*c)
+	s.workers.continueReads()
 }
 
 // Tick sets the time, at the start of each turn, and does what is due.
@@ -227,33 +202,33 @@ func (s *Set) Tick(now clock.Instant) {
 		s.recovery.tick(s)
 	}
 	s.scrub.tick(s)
-	s.continueReads()
+	s.workers.continueReads()
 }
+
+// scheduleRetry has retry called after a pause, or earlier.
+func (s *Set) scheduleRetry() { s.retryAt = min(s.retryAt, s.now.Add(retryAfter)) }
 
 // retry continues what waited for space or for a file descriptor.
 func (s *Set) retry() {
 	s.retryAt = clock.Never
-	s.writes.stalledDue = len(s.writes.stalled)
-	s.trims.due = s.trims.blocked.len()
-	waiting := s.waiting
-	s.waiting = nil
-	for _, w := range waiting {
-		s.wake(w, disk.OK)
-	}
+	s.writes.retry()
+	s.trims.retry()
+	s.workers.retry()
 }
 
 // NextDeadline returns when Tick has something to do, or Never.
 func (s *Set) NextDeadline() clock.Instant {
 	at := s.retryAt
-	if s.shared.again || s.trims.again || s.large.again || s.work.pending() || !s.events.empty() {
+	again := s.shared.again || s.trims.again || s.large.again || s.work.again
+	if again || !s.workers.reads.Empty() || !s.events.Empty() {
 		at = s.now
 	}
 	if s.recovery == nil { // nothing is verified before
 		at = min(at, s.scrub.at)
-	} else if s.recovering() && s.recovery.canWait() {
+	} else if s.recovery.isBlocking() && s.recovery.canWait() {
 		at = min(at, s.recovery.until)
 	}
-	if s.reads.pausedUntil > s.now && !s.reads.wanted.empty() {
+	if s.reads.pausedUntil > s.now && !s.reads.wanted.Empty() {
 		at = min(at, s.reads.pausedUntil)
 	}
 	return at
@@ -263,7 +238,7 @@ func (s *Set) NextDeadline() clock.Instant {
 func (s *Set) fail(path string, err disk.Errno) {
 	if !s.failed {
 		s.failed = true
-		s.emit(Event{Kind: EventFailed, Err: err, Path: path})
+		s.events.Push(Event{Kind: EventFailed, Err: err, Path: path})
 	}
 }
 

@@ -161,9 +161,9 @@ func (m *machine) crashAndReplay(t *rapid.T) {
 		m.settle()
 	}
 	written := false // after the recovery, because the memory was needed
-	for p := m.s.from(0); p != nil; p = m.s.from(p.key() + 1) {
+	for p := m.s.topics.from(0); p != nil; p = m.s.topics.from(p.key() + 1) {
 		i := slices.IndexFunc(m.positions, func(at Position) bool { return key(at.Topic, at.Partition) == p.key() })
-		written = written || p.unsynced || i >= 0 && p.written > m.positions[i].Last // a full segment is synced
+		written = written || p.files.unsynced || i >= 0 && p.written > m.positions[i].Last // a full segment is synced
 	}
 	for _, f := range m.world.verify(m.positions).Findings {
 		if m.s.recovery != nil || written {
@@ -208,7 +208,7 @@ func (m *machine) checkRecovered(t *rapid.T) {
 		if at.Base == 0 || m.s.recovery != nil {
 			continue
 		}
-		p, want := m.s.find(at.Topic, at.Partition), at.Offset
+		p, want := m.s.topics.find(at.Topic, at.Partition), at.Offset
 		if p.written > at.Last { // a long carried tail is written at once
 			want = p.segments[p.segmentOf(at.Base)].size
 		}
@@ -261,7 +261,7 @@ func (m *machine) uncap(t *rapid.T) {
 
 func (m *machine) loseIndex(t *rapid.T) {
 	p := m.pick(t)
-	real := m.s.find(p.topic, p.part)
+	real := m.s.topics.find(p.topic, p.part)
 	if real == nil || len(real.segments) < 2 || m.s.Busy() {
 		t.Skip("no sealed segment")
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -39,26 +40,77 @@ const (
 //     what is, and the newest segment. That waits while the disk is full.
 //  5. A number is not used again before the files that had it are removed.
 type sharedSegments struct {
-	begun      bool                    // this life has one
-	newest     op.PartitionID          // of any life
-	used       []int64                 // bytes in use, by partition
-	unremoved  map[op.PartitionID]bool // dropped, but with files; never ranged over
-	count      int                     // of shared segments that are not dropped
-	leaving    fifo[*partition]        // those that have to take their tails back
-	collecting bool                    // the present checkpoint adds to leaving: it was empty when that began
-	roomKnown  bool                    // see SetRoom
+	set        *Set
+	begun      bool                       // this life has one
+	newest     op.PartitionID             // of any life
+	used       []int64                    // bytes in use, by partition
+	unremoved  map[op.PartitionID]bool    // dropped, but with files; never ranged over
+	count      int                        // of shared segments that are not dropped
+	leaving    container.FIFO[*partition] // those that have to take their tails back
+	collecting bool                       // the present checkpoint adds to leaving: it was empty when that began
+	roomKnown  bool                       // see SetRoom
 	room       int64
 	takenBack  int64 // bytes that were taken back so far
 	again      bool  // some were while Take decided what to write: it has to decide again
 	buf        []byte
 }
 
-// canShare reports whether the tail of p may go to a shared segment. If it is
-// not so short, and the partition has a segment already, it goes there.
-func (s *Set) canShare(p *partition) bool {
-	return p.topic != format.SharedTopic && p.dirty != nil && !s.isLong(p) && len(p.shared) < format.SharedTailsMax &&
-		(len(p.shared) > 0 || p.written == p.removed || p.dirtyBytes <= s.options.CarryBytes) &&
-		!p.held && !p.unchecked && !p.unsynced && !p.flushing && s.shared.hasNumber()
+// sharedTails is the records of a partition that are in shared segments. They
+// follow those that are written to its own.
+type sharedTails struct {
+	tails []format.SharedTail
+	// Where in its shared tail the last record was found: consumers continue
+	// from there.
+	hintSequence op.Sequence
+	hintAt       int
+}
+
+// bytes returns how many bytes the tails have.
+func (t *sharedTails) bytes() (n int64) {
+	for i := range t.tails {
+		n += int64(t.tails[i].Length)
+	}
+	return n
+}
+
+// last returns their last sequence. There must be a tail.
+func (t *sharedTails) last() op.Sequence { return t.tails[len(t.tails)-1].Last }
+
+// sharedTailOf returns the shared tail that has seq, or nil.
+func (p *partition) sharedTailOf(seq op.Sequence) *format.SharedTail {
+	if seq <= p.written {
+		return nil
+	}
+	for i := range p.shared.tails {
+		if t := &p.shared.tails[i]; seq <= t.Last {
+			return t
+		}
+	}
+	return nil
+}
+
+// segment returns the partition of a shared segment, or nil.
+func (h *sharedSegments) segment(number op.PartitionID) *partition {
+	return h.set.topics.find(format.SharedTopic, number)
+}
+
+// canShare reports whether the tail of p may go to a shared segment.
+func (h *sharedSegments) canShare(p *partition) bool {
+	if p.topic == format.SharedTopic || p.tail.dirty == nil || h.isLong(p) {
+		return false
+	}
+	// Its own files have to be known, whole and durable up to the tail.
+	if p.isFrozen() || p.check.pending || p.files.unsynced || p.checkpoint.flushing {
+		return false
+	}
+	if len(p.shared.tails) >= format.SharedTailsMax || !h.hasNumber() {
+		return false
+	}
+
+	// A tail that is not so short goes to the partition's segment, if there is
+	// one that it can continue.
+	noSegment := p.hasShared() || p.written == p.trim.removed
+	return noSegment || p.tail.dirtyBytes <= h.set.options.CarryBytes
 }
 
 // hasNumber reports whether a new shared segment would get a number.
@@ -66,80 +118,76 @@ func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sh
 
 // isLong reports whether what is not in the segments of p is worth a write
 // there.
-func (s *Set) isLong(p *partition) bool {
-	return p.dirtyBytes+p.sharedBytes() >= writeFactor*s.options.CarryBytes
+func (h *sharedSegments) isLong(p *partition) bool {
+	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes
 }
 
-// sharedBytes returns how many bytes the shared tails of p have.
-func (p *partition) sharedBytes() (n int64) {
-	for i := range p.shared {
-		n += int64(p.shared[i].Length)
-	}
-	return n
-}
-
-// sharedFull reports whether shared segments have enough to write.
-func (s *Set) sharedFull() bool {
-	p := s.find(format.SharedTopic, s.shared.newest)
-	return p != nil && len(p.damage) == 0 && p.dirtyBytes >= roundBytesMax
+// isFull reports whether shared segments have enough to write.
+func (h *sharedSegments) isFull() bool {
+	p := h.segment(h.newest)
+	return p != nil && !p.isDamaged() && p.tail.dirtyBytes >= roundBytesMax
 }
 
 // share moves the tail of p to a shared segment.
-func (s *Set) share(p *partition) {
+func (h *sharedSegments) share(p *partition) {
+	s := h.set
 	s.checkpoint.saveBeforeChange(p)
-	h := &s.shared
+
+	// One record has all of it: the key names p, and the value is the tail.
 	h.buf = binary.BigEndian.AppendUint32(h.buf[:0], p.key())
-	for c := p.dirty; c != nil; c = c.next {
+	for c := p.tail.dirty; c != nil; c = c.link.Next() {
 		h.buf = append(h.buf, c.buf[max(c.head, c.written):]...)
 	}
 	rec := format.Record{Flags: format.RecordFlagKey, Key: h.buf[:4], Value: h.buf[4:]}
-	to := s.sharedSegmentFor(rec.Size())
-	if to != nil {
-		rec.Sequence = to.last + 1
-	} else {
-		rec.Sequence = 1
-	}
+	h.chooseSegment(rec.Size())
+	rec.Sequence = s.Last(format.SharedTopic, h.newest) + 1
 	s.Append(format.SharedTopic, h.newest, &rec)
-	to = s.find(format.SharedTopic, h.newest)
-	p.shared = append(p.shared, format.SharedTail{
-		Segment: h.newest, Sequence: uint32(rec.Sequence),
-		Offset: uint32(to.offset) - uint32(len(rec.Value)), Length: uint32(len(rec.Value)), Last: p.last,
+
+	// The value ends the record, and so the segment.
+	end := uint32(h.segment(h.newest).active.size)
+	length := uint32(len(rec.Value))
+	p.shared.tails = append(p.shared.tails, format.SharedTail{
+		Segment: h.newest, Sequence: uint32(rec.Sequence), Offset: end - length, Length: length, Last: p.last,
 	})
-	h.use(h.newest, int64(len(rec.Value))+sharedCost)
+	h.use(h.newest, int64(length)+sharedCost)
+
 	s.writes.remove(p)
-	s.dropTail(p)
+	s.tails.drop(p)
 	p.segments = p.segments[:p.segmentOf(p.written)+1]
 }
 
 // shareIdle moves the tail of p to a shared segment if two checkpoints have
 // carried it unchanged, so that later ones need not. A checkpoint calls it for
 // every partition.
-func (s *Set) shareIdle(p *partition) {
-	if p.idle && p.waiting != 0 && s.dirtyBytes > s.options.TailBytesMax/idleShare && s.canShare(p) && !s.sharedFull() {
-		s.share(p)
+func (h *sharedSegments) shareIdle(p *partition) {
+	s := h.set
+	idle := p.checkpoint.idle && p.write.list != 0
+	tailsAreLarge := s.tails.dirtyBytes > s.options.TailBytesMax/idleShare
+	if idle && tailsAreLarge && h.canShare(p) && !h.isFull() {
+		h.share(p)
 	}
-	p.idle = true
+	p.checkpoint.idle = true // until the next Append
 }
 
-// sharedSegmentFor chooses the shared segment for a record of n bytes. It
-// returns nil if that is a new one.
-func (s *Set) sharedSegmentFor(n int) *partition {
-	h := &s.shared
-	p := s.find(format.SharedTopic, h.newest)
-	if h.begun && p != nil && len(p.damage) == 0 && p.offset+int64(n) <= s.options.SegmentMaxBytes {
-		return p
+// chooseSegment makes newest the shared segment for a record of n bytes.
+func (h *sharedSegments) chooseSegment(n int) {
+	p := h.segment(h.newest)
+	usable := h.begun && p != nil && !p.isDamaged()
+	if usable && p.active.size+int64(n) <= h.set.options.SegmentMaxBytes {
+		return
 	}
-	next := 0
-	if len(s.topics) > 0 && s.topics[format.SharedTopic] != nil {
-		next = len(s.topics[format.SharedTopic].partitions)
-	}
-	if h.begun = true; next < sharedMax {
+
+	h.begun = true
+	if next := len(h.set.topics.sharedSegments()); next < sharedMax {
 		h.newest = op.PartitionID(next)
-		return nil
+		return
 	}
-	for h.newest++; s.find(format.SharedTopic, h.newest) != nil || h.unremoved[h.newest]; h.newest++ {
+
+	// The numbers have wrapped around. canShare has seen that one is free.
+	h.newest++
+	for h.segment(h.newest) != nil || h.unremoved[h.newest] {
+		h.newest++
 	}
-	return nil
 }
 
 // use adds n bytes to those in use of a shared segment.
@@ -150,37 +198,39 @@ func (h *sharedSegments) use(segment op.PartitionID, n int64) {
 	h.used[segment] += n
 }
 
-// forgetShared records that nothing uses the shared tails of p any more, from
-// the one with this index on.
-func (s *Set) forgetShared(p *partition, from int) {
-	p.hintSequence = 0
-	for i := range p.shared[from:] {
-		t := &p.shared[from+i]
-		s.shared.use(t.Segment, -int64(t.Length)-sharedCost)
+// inUse reports whether a partition has a tail in a shared segment.
+func (h *sharedSegments) inUse(segment op.PartitionID) bool {
+	return int(segment) < len(h.used) && h.used[segment] > 0
+}
+
+// forget records that nothing uses the shared tails of p any more, from the one
+// with this index on.
+func (h *sharedSegments) forget(p *partition, from int) {
+	p.shared.hintSequence = 0
+	for _, t := range p.shared.tails[from:] {
+		h.use(t.Segment, -int64(t.Length)-sharedCost)
 	}
-	if p.shared = p.shared[:from]; from == 0 {
-		p.shared = nil
+
+	p.shared.tails = p.shared.tails[:from]
+	if from == 0 {
+		p.shared.tails = nil // frees their memory
 	}
 }
 
-// AppendShared adds the shared tails that a checkpoint has of a partition,
-// after a recovery and before the records that follow them. It reports whether
-// they can be there.
-func (s *Set) AppendShared(topic op.TopicID, part op.PartitionID, tails []format.SharedTail) bool {
-	p := s.find(topic, part)
-	if p == nil {
-		p = s.add(topic, part)
-	}
+// restore gives p the shared tails that a checkpoint has of it. It reports
+// whether they can be there.
+func (h *sharedSegments) restore(p *partition, tails []format.SharedTail) bool {
 	for i := range tails {
 		t := &tails[i]
-		if owner := s.find(format.SharedTopic, t.Segment); topic == format.SharedTopic || owner == nil || owner.last < op.Sequence(t.Sequence) {
+		owner := h.segment(t.Segment)
+		if p.topic == format.SharedTopic || owner == nil || owner.last < op.Sequence(t.Sequence) {
 			return false
 		}
-		s.shared.use(t.Segment, int64(t.Length)+sharedCost)
-		s.shared.newest = max(s.shared.newest, t.Segment)
+		h.use(t.Segment, int64(t.Length)+sharedCost)
+		h.newest = max(h.newest, t.Segment)
 		p.last = t.Last
 	}
-	p.shared = slices.Clone(tails)
+	p.shared.tails = slices.Clone(tails)
 	return true
 }
 
@@ -189,14 +239,19 @@ func (s *Set) AppendShared(topic op.TopicID, part op.PartitionID, tails []format
 // room for others: the last half becomes one, with those before that are not
 // longer than all after them. So a record moves again only when at least as
 // much has come after it.
-func (s *Set) firstToTakeBack(p *partition) int {
-	if s.isLong(p) {
+func (h *sharedSegments) firstToTakeBack(p *partition) int {
+	if h.isLong(p) {
 		return 0
 	}
-	first, after := len(p.shared)/2, p.dirtyBytes
-	for i := len(p.shared) - 1; i >= 0; i-- {
-		t := &p.shared[i]
-		if i < first && (i == first-1 && int64(t.Length) <= after || s.isSparse(t.Segment)) {
+
+	tails := p.shared.tails
+	first := len(tails) / 2
+	after := p.tail.dirtyBytes
+	for i := len(tails) - 1; i >= 0; i-- {
+		t := &tails[i]
+		joins := i == first-1 && int64(t.Length) <= after
+		// A tail in a sparse segment has to leave it (invariant 4).
+		if i < first && (joins || h.isSparse(t.Segment)) {
 			first = i
 		}
 		after += int64(t.Length)
@@ -204,88 +259,79 @@ func (s *Set) firstToTakeBack(p *partition) int {
 	return first
 }
 
-// takeBackShared returns the tail of p to what it would be if records, which
-// are all that its shared tails have from the index first on, had never left
-// memory.
-func (s *Set) takeBackShared(p *partition, first int, records []byte) {
+// takeBack returns the tail of p to what it would be if records, which are all
+// that its shared tails have from the index first on, had never left memory.
+func (h *sharedSegments) takeBack(p *partition, first int, records []byte) {
+	s := h.set
 	s.checkpoint.saveBeforeChange(p)
-	s.shared.takenBack += int64(len(records))
-	for c := p.tailFirst; c != nil; c = c.next {
+	h.takenBack += int64(len(records))
+
+	// The tail in memory follows these records, and is appended again too.
+	for c := p.tail.chunks.Front(); c != nil; c = c.link.Next() {
 		records = append(records, c.buf[c.head:]...)
 	}
-	s.forgetShared(p, first)
+	h.forget(p, first)
 	s.writes.remove(p)
-	s.dropTail(p)
-	if p.held { // MendShared
-		s.addHeld(p, -p.heldBytes)
-		p.held, s.heldChanged = false, true
+	s.tails.drop(p)
+	if p.isFrozen() { // its shared tails are repaired or cut
+		s.tails.unfreeze(p)
 	}
-	if first == 0 && p.cut >= p.written && p.cut > p.removed && !p.flushing { // a flush ends with a write
-		s.forget(p, p.cut)
+
+	// A cut that has waited for this takes effect now. But not during a flush,
+	// which ends with a write.
+	cutWaits := p.trim.cut >= p.written && p.trim.cut > p.trim.removed
+	if first == 0 && cutWaits && !p.checkpoint.flushing {
+		s.trims.forget(p, p.trim.cut)
 	}
+
+	// Go back to where p ended before the first of the records.
 	i := p.segmentOf(p.written)
 	p.segments = p.segments[:i+1]
-	p.last, p.base, p.offset, p.entries, p.indexed, p.outdated = p.written, 0, 0, 0, 0, false
+	p.last = p.written
+	p.active = segment{}
 	if first > 0 {
-		p.last = p.shared[first-1].Last
+		p.last = p.shared.last()
 	} else if i >= 0 {
-		seg := &p.segments[i]
-		p.base, p.offset, p.entries, p.indexed, p.outdated = seg.base, seg.size, seg.entries, seg.indexed, seg.outdated
+		p.active = p.segments[i]
 	}
+
 	for len(records) > 0 {
 		rec, n := format.ViewRecord(records)
-		if rec.Sequence > p.removed {
+		if rec.Sequence > p.trim.removed {
 			s.Append(p.topic, p.part, &rec)
 		}
 		records = records[n:]
 	}
 }
 
-// sharedTailOf returns the shared tail that has seq, or nil.
-func (p *partition) sharedTailOf(seq op.Sequence) *format.SharedTail {
-	if seq <= p.written {
-		return nil
-	}
-	for i := range p.shared {
-		if t := &p.shared[i]; seq <= t.Last {
-			return t
-		}
-	}
-	return nil
-}
-
-// sharedInMemory returns the records of t if they are in memory, or nil.
-func (s *Set) sharedInMemory(t *format.SharedTail) []byte {
+// inMemory returns the records of t if they are in memory, or nil.
+func (h *sharedSegments) inMemory(t *format.SharedTail) []byte {
 	seq := op.Sequence(t.Sequence)
-	if c := s.find(format.SharedTopic, t.Segment).tailChunkOf(seq); c != nil {
+	if c := h.segment(t.Segment).tail.chunkOf(seq); c != nil {
 		rec := c.record(seq)
 		return rec.Value
 	}
 	return nil
 }
 
-// inMemory reports whether the record seq of p is in memory because it was not
-// written yet.
-func (s *Set) inMemory(p *partition, seq op.Sequence) bool {
-	if t := p.sharedTailOf(seq); t != nil {
-		return s.sharedInMemory(t) != nil
-	}
-	return p.tailChunkOf(seq) != nil
-}
-
-// readShared returns the record seq of p if it is in a shared tail in memory.
-func (s *Set) readShared(p *partition, seq op.Sequence) (format.Record, bool) {
-	t, at := p.sharedTailOf(seq), 0
+// read returns the record seq of p if it is in a shared tail in memory.
+func (h *sharedSegments) read(p *partition, seq op.Sequence) (format.Record, bool) {
+	t := p.sharedTailOf(seq)
 	if t == nil {
 		return format.Record{}, false
 	}
-	if p.hintSequence <= seq && p.sharedTailOf(p.hintSequence) == t {
-		at = p.hintAt
+
+	// A shared tail has no index. Without the hint, each read would walk it
+	// from the beginning.
+	at := 0
+	if p.shared.hintSequence <= seq && p.sharedTailOf(p.shared.hintSequence) == t {
+		at = p.shared.hintAt
 	}
-	for b := s.sharedInMemory(t); at < len(b); {
+	for b := h.inMemory(t); at < len(b); {
 		rec, n := format.ViewRecord(b[at:])
 		if rec.Sequence == seq {
-			p.hintSequence, p.hintAt = seq, at
+			p.shared.hintSequence = seq
+			p.shared.hintAt = at
 			return rec, true
 		}
 		at += n
@@ -295,14 +341,13 @@ func (s *Set) readShared(p *partition, seq op.Sequence) (format.Record, bool) {
 
 // leaveSparse has p take its shared tails back if one is in a segment of which
 // little is in use. A checkpoint calls it for every partition.
-func (s *Set) leaveSparse(p *partition) {
-	h := &s.shared
+func (h *sharedSegments) leaveSparse(p *partition) {
 	if !h.collecting {
 		return
 	}
-	for i := range p.shared {
-		if s.isSparse(p.shared[i].Segment) {
-			h.leaving.push(p)
+	for i := range p.shared.tails {
+		if h.isSparse(p.shared.tails[i].Segment) {
+			h.leaving.Push(p)
 			return
 		}
 	}
@@ -310,58 +355,64 @@ func (s *Set) leaveSparse(p *partition) {
 
 // isSparse reports whether little of a shared segment is in use, and nothing
 // will be added to it.
-func (s *Set) isSparse(segment op.PartitionID) bool {
-	h := &s.shared
-	return (segment != h.newest || !h.begun) && h.used[segment] < s.options.SegmentMaxBytes/2
+func (h *sharedSegments) isSparse(segment op.PartitionID) bool {
+	growing := h.begun && segment == h.newest
+	return !growing && h.used[segment] < h.set.options.SegmentMaxBytes/2
 }
-
-// SetRoom says how many bytes of the disk the tails of sparse segments may
-// take. They are there twice until the next checkpoint.
-func (s *Set) SetRoom(bytes int64) { s.shared.roomKnown, s.shared.room = true, bytes }
 
 // hasRoomToLeave reports whether the disk has room for the shared tails of p,
 // beside those that other partitions may be taking back.
-func (s *Set) hasRoomToLeave(p *partition) bool {
-	others := int64(s.writes.writers+s.writes.queue.len()) * writeFactor * s.options.CarryBytes
-	return !s.shared.roomKnown || others+p.sharedBytes() <= s.shared.room
+func (h *sharedSegments) hasRoomToLeave(p *partition) bool {
+	others := int64(h.set.writes.load()) * writeFactor * h.set.options.CarryBytes
+	return !h.roomKnown || others+p.shared.bytes() <= h.room
 }
 
 // continueLeaving has further partitions take their shared tails back, as long
 // as there is memory and disk space for them.
-func (s *Set) continueLeaving() {
-	h := &s.shared
-	for !h.leaving.empty() && s.writes.writers+s.writes.queue.len() < writersMax && s.dirtyBytes <= s.options.TailBytesMax/2 && !s.sharedFull() {
-		if !s.hasRoomToLeave(h.leaving.peek()) || !s.work.begin(work.Writes, "tail of a sparse segment") {
+func (h *sharedSegments) continueLeaving() {
+	s := h.set
+	for !h.leaving.Empty() {
+		// Leaving is never urgent, so it waits for other writes.
+		busy := s.writes.load() >= writersMax || h.isFull()
+		noMemory := s.tails.dirtyBytes > s.options.TailBytesMax/2
+		if busy || noMemory || !h.hasRoomToLeave(*h.leaving.First()) {
 			return
 		}
-		if p := h.leaving.pop(); len(p.shared) > 0 && !p.dropped {
+		if !s.work.begin(work.Writes, "tail of a sparse segment") {
+			return
+		}
+
+		p := h.leaving.Pop()
+		if p.hasShared() && !p.dropped {
 			s.writes.enqueue(p)
 		}
 	}
 }
 
-// dropShared drops the shared segments that have no tail, like a topic.
-func (s *Set) dropShared() {
-	if len(s.topics) == 0 || s.topics[format.SharedTopic] == nil {
-		return
-	}
-	shared := s.topics[format.SharedTopic].partitions
-	for n, p := range shared {
-		if p == nil || n < len(s.shared.used) && s.shared.used[n] > 0 {
+// dropUnused drops the shared segments that have no tail, like a topic.
+func (h *sharedSegments) dropUnused() {
+	s := h.set
+	segments := s.topics.sharedSegments()
+	for n, p := range segments {
+		if p == nil || h.inUse(p.part) {
 			continue
 		}
-		if s.shared.unremoved == nil {
-			s.shared.unremoved = map[op.PartitionID]bool{}
+
+		// Its number stays taken until the files are removed (invariant 5).
+		if h.unremoved == nil {
+			h.unremoved = map[op.PartitionID]bool{}
 		}
-		shared[n], s.shared.unremoved[p.part] = nil, true
-		s.shared.count--
-		if len(p.damage) > 0 {
-			s.reportMended(p)
+		h.unremoved[p.part] = true
+		segments[n] = nil
+		h.count--
+
+		if p.isDamaged() {
+			p.reportRepaired(s)
 		}
-		s.dropTopic(&topic{id: format.SharedTopic, partitions: []*partition{p}, hasFiles: true})
+		s.removals.dropTopic(&topic{id: format.SharedTopic, partitions: []*partition{p}, hasFiles: true})
 		if fault.On("shared_segment_removed_early") {
 			s.removals.active++
-			s.remove(p.dir(), nil)
+			s.removals.removeDir(p.dir(), nil)
 		}
 	}
 }

@@ -30,8 +30,8 @@ func (w *world) share(seq op.Sequence, size int) {
 		}
 	}
 	w.settle()
-	if w.s.dirtyBytes > w.o.TailBytesMax/2 || w.s.dirtyCap > w.o.TailBytesMax {
-		w.t.Fatalf("%d bytes are not written", w.s.dirtyBytes)
+	if w.s.tails.dirtyBytes > w.o.TailBytesMax/2 || w.s.tails.dirtyCap > w.o.TailBytesMax {
+		w.t.Fatalf("%d bytes are not written", w.s.tails.dirtyBytes)
 	}
 }
 
@@ -120,12 +120,12 @@ func TestSharedSegmentDamaged(t *testing.T) {
 	at := w.flush()
 	w.crash(simdisk.PowerLoss, at)
 	var hit *partition
-	for p := w.s.from(1 << 16); hit == nil; p = w.s.from(p.key() + 1) {
-		if len(p.shared) > 0 {
+	for p := w.s.topics.from(1 << 16); hit == nil; p = w.s.topics.from(p.key() + 1) {
+		if p.hasShared() {
 			hit = p
 		}
 	}
-	tail := hit.shared[0]
+	tail := hit.shared.tails[0]
 	w.d.Rot(format.PartitionDir(format.SharedTopic, tail.Segment)+"/"+format.SegmentName(1, format.SegmentSuffix), int64(tail.Offset)+20, []byte{1})
 	if _, st := w.read(1, hit.part, 1); st != Damaged || len(w.s.Damage(1, hit.part)) == 0 {
 		t.Fatalf("status %d", st)
@@ -133,7 +133,7 @@ func TestSharedSegmentDamaged(t *testing.T) {
 	for seq := op.Sequence(2); seq < 60; seq++ {
 		w.share(seq, 100)
 	}
-	if !w.s.find(1, hit.part).held {
+	if !w.s.topics.find(1, hit.part).isFrozen() {
 		t.Fatal("the partition is not held")
 	}
 	part := hit.part
@@ -160,7 +160,7 @@ func TestSharedTailIsReadOn(t *testing.T) {
 	for seq := op.Sequence(1); seq <= 20; seq++ {
 		r := record(1, 0, seq, 10)
 		if w.s.Append(1, 0, &r); seq%10 == 0 {
-			w.s.share(w.s.find(1, 0))
+			w.s.shared.share(w.s.topics.find(1, 0))
 		}
 	}
 	read := func(seqs ...op.Sequence) {
@@ -172,13 +172,13 @@ func TestSharedTailIsReadOn(t *testing.T) {
 		}
 	}
 	read(9, 12, 20, 11, 5, 1, 15)
-	p := w.s.find(1, 0)
-	both := slices.Concat(w.s.sharedInMemory(&p.shared[0]), w.s.sharedInMemory(&p.shared[1]))
-	w.s.takeBackShared(p, 0, both)
-	w.s.share(p)
+	p := w.s.topics.find(1, 0)
+	both := slices.Concat(w.s.shared.inMemory(&p.shared.tails[0]), w.s.shared.inMemory(&p.shared.tails[1]))
+	w.s.shared.takeBack(p, 0, both)
+	w.s.shared.share(p)
 	read(16, 3)
 	decoy := record(2, 7, 4, 10) // in place of the first record
-	decoy.Append(w.s.sharedInMemory(&p.shared[0])[:0])
+	decoy.Append(w.s.shared.inMemory(&p.shared.tails[0])[:0])
 	read(4)
 }
 

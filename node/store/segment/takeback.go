@@ -13,8 +13,8 @@ import (
 // openShared copies the shared tails that are in memory, and opens the segments
 // of the others.
 func (w *writer) openShared(s *Set) {
-	w.segment, w.step, w.sharedFirst = 1, writeReadShared, s.firstToTakeBack(w.p)
-	tails, size, at := w.p.shared[w.sharedFirst:], 0, 0
+	w.segment, w.step, w.sharedFirst = 1, writeReadShared, s.shared.firstToTakeBack(w.p)
+	tails, size, at := w.p.shared.tails[w.sharedFirst:], 0, 0
 	for i := range tails {
 		size += int(tails[i].Length)
 	}
@@ -23,10 +23,10 @@ func (w *writer) openShared(s *Set) {
 	for i := range tails {
 		t := &tails[i]
 		var f *file
-		if b := s.sharedInMemory(t); b != nil {
+		if b := s.shared.inMemory(t); b != nil {
 			copy(w.buf[at:], b)
 		} else {
-			f = s.files.acquire(w, s.find(format.SharedTopic, t.Segment), 1, false, false)
+			f = s.files.acquire(w, s.shared.segment(t.Segment), 1, false, false)
 		}
 		w.shared = append(w.shared, f)
 		at += int(t.Length)
@@ -37,9 +37,9 @@ func (w *writer) openShared(s *Set) {
 func (w *writer) readShared(s *Set) {
 	at := 0
 	for i, f := range w.shared {
-		t := &w.p.shared[w.sharedFirst+i]
+		t := &w.p.shared.tails[w.sharedFirst+i]
 		if f != nil && f.open && !f.foreign {
-			s.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Offset: int64(t.Offset), Buf: w.buf[at : at+int(t.Length)]})
+			s.workers.submit(w, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: f.handle, Offset: int64(t.Offset), Buf: w.buf[at : at+int(t.Length)]})
 		}
 		at += int(t.Length)
 	}
@@ -47,30 +47,30 @@ func (w *writer) readShared(s *Set) {
 }
 
 // takeBack ends the writer. If the shared tails are good, they go back into
-// memory. If not, the partition is held.
+// memory. If not, the partition is frozen.
 func (w *writer) takeBack(s *Set) {
 	p, b, first := w.p, w.buf, w.sharedFirst
 	next := p.written + 1
 	if first > 0 {
-		next = p.shared[first-1].Last + 1
+		next = p.shared.tails[first-1].Last + 1
 	}
 	w.release(s)
-	for i := range p.shared[first:] {
-		t := &p.shared[first+i]
+	for i := range p.shared.tails[first:] {
+		t := &p.shared.tails[first+i]
 		for at := 0; at < int(t.Length); {
 			rec, n, err := format.DecodeRecord(b[at:t.Length])
 			if err == nil && rec.Sequence != next {
 				err = errSequence
 			}
 			if err != nil {
-				d := Damage{Path: s.find(format.SharedTopic, t.Segment).path(1, format.SegmentSuffix), Offset: int64(t.Offset) + int64(at), Sequence: next, What: err.Error()}
-				s.addDamage(p, d, next, t.Last)
-				s.hold(p, p.position())
+				d := Damage{Path: s.shared.segment(t.Segment).path(1, format.SegmentSuffix), Offset: int64(t.Offset) + int64(at), Sequence: next, What: err.Error()}
+				p.addDamage(s, d, next, t.Last)
+				s.tails.freeze(p, p.position())
 				return
 			}
 			at, next = at+n, next+1
 		}
 		b = b[t.Length:]
 	}
-	s.takeBackShared(p, first, w.buf)
+	s.shared.takeBack(p, first, w.buf)
 }

@@ -1,10 +1,9 @@
 package segment
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -19,18 +18,27 @@ import (
 //
 //  1. removed <= cut, and the record after cut begins a segment on every node.
 //  2. A file stays until every checkpoint that is in use has the cut.
-//  3. A partition with cutQueued is in fresh or in blocked, once.
+//  3. A partition that is queued is in fresh or in blocked, once.
 type trims struct {
 	workerBase // removes files
+	set        *Set
 
-	fresh   fifo[*partition]
-	blocked fifo[*partition] // until Set.retryAt
-	due     int              // the first ones, whose pause is over
-	again   bool             // Take has made events, which need a turn
+	fresh   container.FIFO[*partition]
+	blocked container.FIFO[*partition] // until Set.retryAt
+	due     int                        // the first ones, whose pause is over
+	again   bool                       // Take has made events, which need a turn
 
-	garbage fifo[garbage]
+	garbage container.FIFO[garbage]
 	newest  uint32 // the highest cutIn
 	allowed uint32 // see AllowRemoval
+}
+
+// trimState is how far retention has given up the segments of a partition.
+type trimState struct {
+	cut     op.Sequence // the log has given up the segments up to here
+	removed op.Sequence // the set has forgotten them up to here
+	cutIn   uint32      // the first checkpoint of this life that has cut
+	queued  bool        // invariant 3
 }
 
 // garbage is segments that a partition has forgotten.
@@ -43,16 +51,17 @@ type garbage struct {
 // Cut gives up the segments of a partition up to the sequence last. The record
 // after it begins a segment, or will.
 func (s *Set) Cut(topic op.TopicID, part op.PartitionID, last op.Sequence) {
-	p := s.find(topic, part)
-	if p == nil || last <= p.cut || slices.Contains(s.gone, topic) {
+	p := s.topics.find(topic, part)
+	if p == nil || last <= p.trim.cut || s.removals.isGone(topic) {
 		return
 	}
 	assert(last <= p.last, "a cut beyond the last record")
 	s.checkpoint.saveBeforeChange(p)
-	p.cut, p.cutIn = last, s.checkpoint.generation+1
-	s.trims.newest = p.cutIn
-	s.heldChanged = s.heldChanged || p.held
-	s.queueCut(p)
+	p.trim.cut = last
+	p.trim.cutIn = s.checkpoint.generation + 1
+	s.trims.newest = p.trim.cutIn
+	s.tails.frozenChanged = s.tails.frozenChanged || p.isFrozen()
+	s.trims.enqueue(p)
 }
 
 // CutsWait reports whether another checkpoint would let files be removed.
@@ -62,142 +71,145 @@ func (s *Set) CutsWait() bool { return s.trims.newest > s.checkpoint.generation 
 // count from 1, and the one that it has recovered from is 0.
 func (s *Set) AllowRemoval(checkpoint uint32) { s.trims.allowed = checkpoint }
 
-func (s *Set) queueCut(p *partition) {
-	if !p.cutQueued && p.removed < p.cut {
-		p.cutQueued = true
-		s.trims.fresh.push(p)
+// enqueue has p follow its cut soon.
+func (t *trims) enqueue(p *partition) {
+	if !p.trim.queued && p.trim.removed < p.trim.cut {
+		p.trim.queued = true
+		t.fresh.Push(p)
 	}
 }
 
-// continueTrims does as much as this turn may.
-func (s *Set) continueTrims() {
-	t, events := &s.trims, s.events.len()
-	for (t.due > 0 || !t.fresh.empty()) && s.work.begin(work.Writes, "cut of a partition") {
-		from := &t.fresh
+// retry ends the pause of the partitions that are blocked now.
+func (t *trims) retry() { t.due = t.blocked.Len() }
+
+// proceed does as much as this turn may.
+func (t *trims) proceed() {
+	s := t.set
+	events := s.events.Len()
+	for (t.due > 0 || !t.fresh.Empty()) && s.work.begin(work.Writes, "cut of a partition") {
+		var p *partition
 		if t.due > 0 {
-			from, t.due = &t.blocked, t.due-1
+			t.due--
+			p = t.blocked.Pop()
+		} else {
+			p = t.fresh.Pop()
 		}
-		p := from.pop()
-		if p.cutQueued = !s.followCut(p); p.cutQueued {
-			t.blocked.push(p)
-			s.retryAt = min(s.retryAt, s.now.Add(retryAfter))
-		}
-	}
-	for t.waiting < removeBatch && t.mayRemove(s) && s.work.begin(work.Writes, "removal of a segment") {
-		t.removeNext(s)
-	}
-	t.again = s.events.len() > events
-}
 
-// waitsForStart reports whether p may have lost the segment that it writes to.
-func (p *partition) waitsForStart() bool { return p.stalled && len(p.damage) > 0 }
+		if t.followCut(p) {
+			p.trim.queued = false
+		} else {
+			t.blocked.Push(p)
+			s.scheduleRetry()
+		}
+	}
+
+	for t.waiting < removeBatch && t.mayRemove() && s.work.begin(work.Writes, "removal of a segment") {
+		t.removeNext()
+	}
+	t.again = s.events.Len() > events
+}
 
 // followCut has p forget what is cut. It reports false if that has to wait.
-func (s *Set) followCut(p *partition) bool {
-	if p.dropped || p.removed == p.cut {
+func (t *trims) followCut(p *partition) bool {
+	s := t.set
+	cut := p.trim.cut
+	if p.dropped || p.trim.removed == cut {
 		return true
 	}
+
 	s.checkpoint.saveBeforeChange(p)
 	switch {
-	case p.unchecked || p.last < p.cut: // recovery is not done with it
+	case p.check.pending || p.last < cut:
+		// Recovery is not done with it.
 		return false
-	case p.cut < p.written: // these segments are finished
-		s.forget(p, p.cut)
-	case p.writer != nil || p.flushing || p.waitsForStart() || p.held && s.checkpoint.active:
+	case cut < p.written:
+		// These segments are finished.
+		t.forget(p, cut)
+	case p.write.writer != nil || p.checkpoint.flushing || p.waitsForStart():
+		// The cut reaches into the tail, and a write still needs that.
 		return false
-	case len(p.shared) > 0 && p.shared[len(p.shared)-1].Last > p.cut:
-		s.forget(p, p.written) // the rest goes when it takes its tails back
-	case len(p.shared) > 0 || p.held: // its tail is not laid out in segments yet
-		s.takeBackShared(p, 0, nil)
+	case p.isFrozen() && s.checkpoint.active:
+		// The checkpoint may still be copying from its chunks.
+		return false
+	case p.hasShared() && p.shared.last() > cut:
+		// The rest goes when it takes its tails back.
+		t.forget(p, p.written)
+	case p.hasShared() || p.isFrozen():
+		// Its tail is not laid out in segments yet.
+		s.shared.takeBack(p, 0, nil)
 	default:
 		s.writes.remove(p)
-		s.dropChunks(p, p.cut)
-		s.forget(p, p.cut)
-		if p.dirty != nil {
-			s.writes.place(p)
+		s.tails.dropTo(p, cut)
+		t.forget(p, cut)
+		if p.tail.dirty != nil {
+			s.writes.schedule(p)
 		}
 	}
 	return true
 }
 
 // forget has p forget its segments up to the sequence last.
-func (s *Set) forget(p *partition, last op.Sequence) {
-	if n := p.segmentOf(min(last, p.createdTo)) + 1; n > 0 {
-		s.trims.garbage.push(garbage{p, p.segments[:n:n], p.cutIn})
+func (t *trims) forget(p *partition, last op.Sequence) {
+	files := &p.files
+	if n := p.segmentOf(min(last, files.createdTo)) + 1; n > 0 {
+		t.garbage.Push(garbage{p, p.segments[:n:n], p.trim.cutIn})
 	}
-	if p.openedTo > max(p.createdTo, p.removed) && p.openedTo <= last {
-		s.trims.garbage.push(garbage{p, []segment{{base: p.openedTo}}, p.cutIn})
+	// A writer whose first write failed has left files, too.
+	if files.openedTo > max(files.createdTo, p.trim.removed) && files.openedTo <= last {
+		t.garbage.Push(garbage{p, []segment{{base: files.openedTo}}, p.trim.cutIn})
 	}
+
 	p.segments = p.segments[p.segmentOf(last)+1:]
-	p.removed, p.written = last, max(p.written, last)
-	if p.unsyncedBase <= last {
-		p.unsynced = false
-		s.files.releaseUnsynced(p)
+	p.trim.removed = last
+	p.written = max(p.written, last)
+
+	// A segment that is removed needs no sync.
+	if files.unsyncedBase <= last {
+		files.unsynced = false
+		t.set.files.releaseUnsynced(p)
 	}
-	s.forgetDamage(p)
+	p.forgetDamage(t.set)
 }
 
-// forgetDamage forgets the damage of records that are removed.
-func (s *Set) forgetDamage(p *partition) {
-	if p.held && p.written == p.removed {
-		return // it stays held until its shared tails are mended or cut
-	}
-	had := len(p.damage) > 0
-	p.damage = slices.DeleteFunc(p.damage, func(d Damage) bool {
-		return d.Sequence <= p.removed && (p.written > p.removed || len(p.shared) == 0)
-	})
-	p.unreadable = slices.DeleteFunc(p.unreadable, func(u span) bool { return u.to <= p.removed })
-	switch {
-	case p.written > p.removed && p.segments[0].base > p.removed+1:
-		s.addMissingFront(p)
-	case p.held && len(p.damage) == 0:
-		base := p.segments[p.segmentOf(p.written)].base
-		s.addDamage(p, Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: "the segment cannot be read"}, base, p.written)
-	case had && len(p.damage) == 0:
-		p.unreadable = nil
-		s.reportMended(p)
-	}
-}
-
-// mayRemove reports whether the next segment may go now. Whoever still has it
-// open ends with its next step.
-func (t *trims) mayRemove(s *Set) bool {
-	if t.garbage.empty() || s.failed {
+// mayRemove reports whether the next segment may go now.
+func (t *trims) mayRemove() bool {
+	s := t.set
+	if t.garbage.Empty() || s.failed {
 		return false
 	}
-	g := t.garbage.peek()
+	g := t.garbage.First()
 	if g.cutIn > t.allowed && !fault.On("segment_removed_before_checkpoint") {
 		return false
 	}
+
+	// Whoever still has it open ends with its next step.
 	base := g.segments[0].base
-	for _, index := range [...]bool{false, true} {
-		if f := s.files.files[fileKey{part: g.p.key(), base: base, index: index}]; f != nil && !f.idle {
-			return false
-		}
-	}
-	return !slices.ContainsFunc(s.rebuilds, func(b *rebuild) bool { return b.p == g.p && b.segment.base == base })
+	return !s.files.inUse(g.p, base) && s.rebuilds.find(g.p, base) == nil
 }
 
 // removeNext removes the next segment and its index.
-func (t *trims) removeNext(s *Set) {
-	g := &t.garbage.items[t.garbage.first]
+func (t *trims) removeNext() {
+	s := t.set
+	g := t.garbage.First()
 	p, base := g.p, g.segments[0].base
-	if g.segments = g.segments[1:]; len(g.segments) == 0 {
-		t.garbage.pop()
+	g.segments = g.segments[1:]
+	if len(g.segments) == 0 {
+		t.garbage.Pop()
 	}
+
 	s.files.closeSegment(p, base)
 	if p.dropped {
-		return
+		return // its whole directory goes
 	}
 	if t.waiting == 0 {
-		s.addWorker(t)
+		s.workers.add(t)
 	}
 	for _, suffix := range [...]string{format.IndexSuffix, format.SegmentSuffix} {
-		s.submit(t, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: p.path(base, suffix)})
+		s.workers.submit(t, disk.Request{Kind: disk.KindRemove, Lane: disk.LaneBackground, Path: p.path(base, suffix)})
 	}
 }
 
 func (t *trims) onCompletion(*Set, *disk.Completion) {}
 
 // advance ends a batch. The next start removes what could not be removed.
-func (t *trims) advance(s *Set) { s.removeWorker(t) }
+func (t *trims) advance(s *Set) { s.workers.remove(t) }

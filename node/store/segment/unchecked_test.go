@@ -16,8 +16,8 @@ func unchecked(t *testing.T, plant func(*world, []Position)) (*world, *partition
 	w, at := filled(t, o)
 	plant(w, at)
 	w.recover(at)
-	p := w.s.from(0)
-	if !p.unchecked {
+	p := w.s.topics.from(0)
+	if !p.check.pending {
 		t.Fatal("the partition is checked already")
 	}
 	return w, p

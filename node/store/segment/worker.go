@@ -3,7 +3,9 @@ package segment
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
+	"github.com/mortarmq/mortarmq/node/work"
 )
 
 // retryAfter is the pause before a write is repeated that failed for lack of
@@ -46,84 +48,119 @@ type slot struct {
 	w          worker
 }
 
-// addWorker gives w a slot.
-func (s *Set) addWorker(w worker) {
-	b := w.base()
-	if n := len(s.freeSlots); n > 0 {
-		b.slot = s.freeSlots[n-1]
-		s.freeSlots = s.freeSlots[:n-1]
-	} else {
-		b.slot = uint32(len(s.slots))
-		s.slots = append(s.slots, slot{})
-	}
-	s.slots[b.slot].w = w
+// workerTable collects the requests of the workers, and brings each completion
+// to its worker.
+type workerTable struct {
+	set       *Set
+	slots     []slot
+	freeSlots []uint32
+	requests  []disk.Request // since the last Take
+	inFlight  int
+	waiting   []worker // for a file descriptor, until Set.retryAt
+
+	reads container.FIFO[disk.Completion] // that wait for a turn to verify them
+	read  disk.Completion                 // of continueReads; a local one would be allocated
 }
 
-// removeWorker frees the slot of w.
-func (s *Set) removeWorker(w worker) {
+// add gives w a slot.
+func (t *workerTable) add(w worker) {
 	b := w.base()
+	if n := len(t.freeSlots); n > 0 {
+		b.slot = t.freeSlots[n-1]
+		t.freeSlots = t.freeSlots[:n-1]
+	} else {
+		b.slot = uint32(len(t.slots))
+		t.slots = append(t.slots, slot{})
+	}
+	t.slots[b.slot].w = w
+}
+
+// remove frees the slot of w.
+func (t *workerTable) remove(w worker) {
+	b := w.base()
+	sl := &t.slots[b.slot]
 	assert(b.waiting == 0, "a worker ends while it waits")
-	sl := &s.slots[b.slot]
 	assert(sl.w == w, "a worker ends twice")
-	s.endRead(w)
+
+	t.set.large.endRead(w)
 	sl.generation++
 	sl.w = nil
-	s.freeSlots = append(s.freeSlots, b.slot)
+	t.freeSlots = append(t.freeSlots, b.slot)
 }
 
 // submit queues a request of w.
-func (s *Set) submit(w worker, r disk.Request) {
+func (t *workerTable) submit(w worker, r disk.Request) {
 	b := w.base()
-	r.Tag = disk.Tag{Owner: s.options.Owner, Slot: b.slot, Gen: s.slots[b.slot].generation}
+	r.Tag = disk.Tag{Owner: t.set.options.Owner, Slot: b.slot, Gen: t.slots[b.slot].generation}
 	b.waiting++
-	s.inFlight++
-	s.work.Visit(1)
-	s.requests = append(s.requests, r)
+	t.inFlight++
+	t.set.work.Visit(1)
+	t.requests = append(t.requests, r)
+}
+
+// takeRequests moves the queued requests to out.
+func (t *workerTable) takeRequests(out []disk.Request) []disk.Request {
+	out = append(out, t.requests...)
+	clear(t.requests)
+	t.requests = t.requests[:0]
+	return out
 }
 
 // retryLater lets w continue after a pause: no file descriptor was left.
-func (s *Set) retryLater(w worker) {
+func (t *workerTable) retryLater(w worker) {
 	w.base().waiting++
-	s.waiting = append(s.waiting, w)
-	s.retryAt = min(s.retryAt, s.now.Add(retryAfter))
+	t.waiting = append(t.waiting, w)
+	t.set.scheduleRetry()
+}
+
+// retry ends that pause.
+func (t *workerTable) retry() {
+	// A worker that fails again joins a new list, and waits for the next retry.
+	waiting := t.waiting
+	t.waiting = nil
+	for _, w := range waiting {
+		t.wake(w, disk.OK)
+	}
 }
 
 // wake tells w that something that it waited for has ended with e.
-func (s *Set) wake(w worker, e disk.Errno) {
+func (t *workerTable) wake(w worker, e disk.Errno) {
 	b := w.base()
 	b.waiting--
 	if b.err == disk.OK {
 		b.err = e
 	}
 	if b.waiting == 0 {
-		w.advance(s)
+		w.advance(t.set)
 	}
 }
 
-// Complete takes the completion of a request of this set. Stale completions are
-// ignored.
-func (s *Set) Complete(c *disk.Completion) {
-	if c.Kind != disk.KindRead {
-		s.complete(c)
-		return
+// continueReads takes as many completions of reads as this turn may verify.
+func (t *workerTable) continueReads() {
+	for !t.reads.Empty() && t.set.work.begin(work.Reads, "read of a segment") {
+		t.read = t.reads.Pop()
+		t.set.work.Copy(len(t.read.Buf))
+		t.complete(&t.read)
+		t.read.Buf = nil
 	}
-	s.work.reads.push(*c)
-	s.continueReads()
 }
 
-func (s *Set) complete(c *disk.Completion) {
-	if c.Tag.Owner != s.options.Owner || int(c.Tag.Slot) >= len(s.slots) {
+// complete brings a completion to its worker, unless it is stale.
+func (t *workerTable) complete(c *disk.Completion) {
+	if c.Tag.Owner != t.set.options.Owner || int(c.Tag.Slot) >= len(t.slots) {
 		return
 	}
-	sl := &s.slots[c.Tag.Slot]
+	sl := &t.slots[c.Tag.Slot]
 	if sl.w == nil || sl.generation != c.Tag.Gen {
 		return
 	}
-	s.inFlight--
+
+	t.inFlight--
 	w := sl.w
+	// A failed sync ends the set. An earlier, milder error must not hide it.
 	if inflight.IsFailedSync(c.Kind, c.Err) {
 		w.base().err = c.Err
 	}
-	w.onCompletion(s, c)
-	s.wake(w, c.Err)
+	w.onCompletion(t.set, c)
+	t.wake(w, c.Err)
 }

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
@@ -17,63 +17,62 @@ const writersMax = 16
 // written is stalled for a while.
 type writeQueue struct {
 	set        *Set
-	queue      fifo[*partition]
-	waiting    [64]partitionList // by the number of bits in their dirtyBytes
-	stalled    []*partition      // until Set.retryAt
-	stalledDue int               // the first ones, whose pause is over
+	queue      container.FIFO[*partition]
+	waiting    [64]container.List[partition] // by the number of bits in their dirtyBytes
+	stalled    container.FIFO[*partition]    // until Set.retryAt
+	stalledDue int                           // the first ones, whose pause is over
 	writers    int
 	idle       []*writer // to be reused
 }
 
-// partitionList is partitions in the order in which they came.
-type partitionList struct{ oldest, newest *partition }
+// writeState is where a partition is in the write queue.
+type writeState struct {
+	writer        *writer
+	link          container.Link[partition]
+	list          uint8 // the index in writeQueue.waiting, 0 for none
+	queued        bool
+	stalled       bool
+	stallReported bool // and its end is not
+}
+
+// isBusy reports whether the partition is queued, being written or stalled.
+// Then it waits in no list.
+func (w *writeState) isBusy() bool { return w.queued || w.writer != nil || w.stalled }
+
+// load returns how many partitions are queued or being written.
+func (q *writeQueue) load() int { return q.writers + q.queue.Len() }
 
 // enqueue has p written soon.
 func (q *writeQueue) enqueue(p *partition) {
-	if !p.queued && p.writer == nil && !p.stalled && !p.held {
+	if !p.write.isBusy() && !p.isFrozen() {
 		q.remove(p)
-		p.queued = true
-		q.queue.push(p)
+		p.write.queued = true
+		q.queue.Push(p)
 	}
 }
 
-// place is called when p, which has something to write, was appended to, or
-// when its writer has left.
-func (q *writeQueue) place(p *partition) {
-	switch at := uint8(bits.Len64(uint64(p.dirtyBytes))); {
-	case p.queued || p.writer != nil || p.stalled || p.waiting == at:
-	case p.dirtyBytes >= writeFactor*q.set.options.CarryBytes:
+// schedule decides when p, which has something to write, is written. It is
+// called when p was appended to, and when its writer has left.
+func (q *writeQueue) schedule(p *partition) {
+	list := uint8(bits.Len64(uint64(p.tail.dirtyBytes)))
+	switch {
+	case p.write.isBusy() || p.write.list == list:
+		// Most appends change nothing.
+	case p.tail.dirtyBytes >= writeFactor*q.set.options.CarryBytes:
 		q.enqueue(p)
 	default:
 		q.remove(p)
-		list := &q.waiting[at]
-		p.waiting, p.older, p.newer = at, list.newest, nil
-		if list.newest != nil {
-			list.newest.newer = p
-		} else {
-			list.oldest = p
-		}
-		list.newest = p
+		p.write.list = list
+		q.waiting[list].PushBack(&p.write.link, p)
 	}
 }
 
 // remove removes p from the list that it waits in, if there is one.
 func (q *writeQueue) remove(p *partition) {
-	if p.waiting == 0 {
-		return
+	if p.write.list != 0 {
+		q.waiting[p.write.list].Remove(&p.write.link)
+		p.write.list = 0
 	}
-	list := &q.waiting[p.waiting]
-	if p.older != nil {
-		p.older.newer = p.newer
-	} else {
-		list.oldest = p.newer
-	}
-	if p.newer != nil {
-		p.newer.older = p.older
-	} else {
-		list.newest = p.older
-	}
-	p.waiting, p.older, p.newer = 0, nil, nil
 }
 
 // relieveMemory enqueues waiting partitions while the tails take too much
@@ -82,44 +81,43 @@ func (q *writeQueue) remove(p *partition) {
 func (q *writeQueue) relieveMemory() {
 	s := q.set
 	at, shared := len(q.waiting)-1, false
-	for at > 0 && (s.dirtyBytes > s.options.TailBytesMax/2 || s.dirtyCap > s.options.TailBytesMax) {
-		p := q.waiting[at].oldest
+	for at > 0 && (s.tails.dirtyBytes > s.options.TailBytesMax/2 || s.tails.dirtyCap > s.options.TailBytesMax) {
+		p := q.waiting[at].Front()
 		switch {
 		case p == nil:
 			at--
-		case s.canShare(p):
-			if s.sharedFull() || !s.work.begin(work.Writes, "tail for a shared segment") {
+		case s.shared.canShare(p):
+			if s.shared.isFull() || !s.work.begin(work.Writes, "tail for a shared segment") {
 				return
 			}
 			shared = true
-			s.share(p)
-		case q.writers+q.queue.len() < 2*writersMax:
+			s.shared.share(p)
+		case q.load() < 2*writersMax:
 			q.enqueue(p)
 		default:
 			return
 		}
 	}
 	if shared && at == 0 {
-		q.enqueue(s.find(format.SharedTopic, s.shared.newest)) // it has most of what is left
+		q.enqueue(s.shared.segment(s.shared.newest)) // it has most of what is left
 	}
 }
 
 // queueStalled enqueues the stalled partitions whose pause is over.
 func (q *writeQueue) queueStalled() {
 	for ; q.stalledDue > 0 && q.set.work.begin(work.Writes, "write that had failed"); q.stalledDue-- {
-		p := q.stalled[0]
-		q.stalled[0], q.stalled = nil, q.stalled[1:]
-		p.stalled = false
+		p := q.stalled.Pop()
+		p.write.stalled = false
 		q.enqueue(p)
 	}
 }
 
 // startWriters starts writers for the partitions at the front of the queue.
 func (q *writeQueue) startWriters() {
-	for q.writers < writersMax && !q.queue.empty() && !q.set.failed && q.set.work.begin(work.Writes, "write of a partition") {
-		p := q.queue.pop()
-		p.queued = false
-		if p.dropped || p.held {
+	for q.writers < writersMax && !q.queue.Empty() && !q.set.failed && q.set.work.begin(work.Writes, "write of a partition") {
+		p := q.queue.Pop()
+		p.write.queued = false
+		if p.dropped || p.isFrozen() {
 			continue
 		}
 		var w *writer
@@ -130,10 +128,10 @@ func (q *writeQueue) startWriters() {
 			w = new(writer)
 		}
 		w.p, w.step = p, writeBegin
-		p.writer = w
+		p.write.writer = w
 		p.workers++
 		q.writers++
-		q.set.addWorker(w)
+		q.set.workers.add(w)
 		w.advance(q.set)
 	}
 }
@@ -141,19 +139,22 @@ func (q *writeQueue) startWriters() {
 // stall keeps p from being written until the next retry.
 func (q *writeQueue) stall(p *partition, path string, err disk.Errno) {
 	s := q.set
-	p.stalled = true
-	q.stalled = append(q.stalled, p)
-	s.retryAt = min(s.retryAt, s.now.Add(retryAfter))
-	if !p.stallReported {
-		p.stallReported = true
-		s.emit(Event{Kind: EventStalled, Err: err, Topic: p.topic, Partition: p.part, Path: path})
+	p.write.stalled = true
+	q.stalled.Push(p)
+	s.scheduleRetry()
+	if !p.write.stallReported {
+		p.write.stallReported = true
+		s.events.Push(Event{Kind: EventStalled, Err: err, Topic: p.topic, Partition: p.part, Path: path})
 	}
 }
 
+// retry ends the pause of the partitions that are stalled now.
+func (q *writeQueue) retry() { q.stalledDue = q.stalled.Len() }
+
 // reportResumed reports the end of a stall, if there was one.
-func (s *Set) reportResumed(p *partition) {
-	if p.stallReported {
-		p.stallReported = false
-		s.emit(Event{Kind: EventResumed, Topic: p.topic, Partition: p.part})
+func (q *writeQueue) reportResumed(p *partition) {
+	if p.write.stallReported {
+		p.write.stallReported = false
+		q.set.events.Push(Event{Kind: EventResumed, Topic: p.topic, Partition: p.part})
 	}
 }

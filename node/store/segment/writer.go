@@ -67,7 +67,7 @@ func (w *writer) advance(s *Set) {
 		if (w.step == writeReadShared || w.step == writeTakeBack) && !inflight.IsShortage(err) {
 			err = disk.OK // what was not read is found to be damaged
 		}
-		if err != disk.OK || w.p.dropped || w.p.held || s.failed || w.step == writeEmpty && w.data.foreign {
+		if err != disk.OK || w.p.dropped || w.p.isFrozen() || s.failed || w.step == writeEmpty && w.data.foreign {
 			w.abort(s, err)
 			return
 		}
@@ -79,8 +79,8 @@ func (w *writer) advance(s *Set) {
 		case writeTakeBack:
 			w.takeBack(s)
 		case writeOpen:
-			create := w.segment > w.p.createdTo
-			w.p.openedTo = w.segment
+			create := w.segment > w.p.files.createdTo
+			w.p.files.openedTo = w.segment
 			w.data = s.files.acquire(w, w.p, w.segment, false, create)
 			w.index = s.files.acquire(w, w.p, w.segment, true, true) // an index that vanished is rebuilt when it is needed
 			w.step = writeEmpty
@@ -101,27 +101,27 @@ func (w *writer) advance(s *Set) {
 func (w *writer) begin(s *Set) {
 	p := w.p
 	switch {
-	case p.unchecked:
-		s.checkFirst(p, w)
+	case p.check.pending:
+		s.recovery.checkFirst(s, p, w)
 		return
-	case len(p.shared) > 0:
+	case p.hasShared():
 		w.openShared(s)
 		return
-	case s.canShare(p):
+	case s.shared.canShare(p):
 		w.finish(s) // it has no use for a segment of its own yet
 		return
-	case p.unsynced && (p.dirty == nil || p.dirty.base != p.unsyncedBase):
-		w.segment, w.syncOnly = p.unsyncedBase, true
-	case p.dirty != nil:
-		w.segment, w.syncOnly = p.dirty.base, false
+	case p.files.unsynced && (p.tail.dirty == nil || p.tail.dirty.base != p.files.unsyncedBase):
+		w.segment, w.syncOnly = p.files.unsyncedBase, true
+	case p.tail.dirty != nil:
+		w.segment, w.syncOnly = p.tail.dirty.base, false
 	default:
 		w.finish(s)
 		return
 	}
 	w.step = writeOpen
-	if w.segment > p.createdTo && !p.dirCreated {
+	if w.segment > p.files.createdTo && !p.files.dirCreated {
 		p.parent.hasFiles = true
-		s.submit(w, disk.Request{Kind: disk.KindMkdir, Lane: disk.LaneBackground, Path: p.dir()})
+		s.workers.submit(w, disk.Request{Kind: disk.KindMkdir, Lane: disk.LaneBackground, Path: p.dir()})
 	}
 }
 
@@ -129,18 +129,18 @@ func (w *writer) begin(s *Set) {
 // them there.
 func (w *writer) emptyNewFiles(s *Set) {
 	w.step = writeRound
-	if w.segment <= w.p.createdTo {
+	if w.segment <= w.p.files.createdTo {
 		return
 	}
-	if !w.p.dirCreated {
-		w.p.dirCreated = true
+	if !w.p.files.dirCreated {
+		w.p.files.dirCreated = true
 		s.checkpoint.addNewName(w.p.parent)
 	}
-	w.p.namesUnsynced = true
+	w.p.files.namesUnsynced = true
 	for _, f := range [...]*file{w.data, w.index} {
 		if f.size > 0 {
 			f.size = 0
-			s.submit(w, disk.Request{Kind: disk.KindTruncate, Lane: disk.LaneBackground, Handle: f.handle})
+			s.workers.submit(w, disk.Request{Kind: disk.KindTruncate, Lane: disk.LaneBackground, Handle: f.handle})
 		}
 	}
 }
@@ -152,17 +152,17 @@ func (w *writer) writeRound(s *Set) {
 		return
 	}
 	p := w.p
-	w.withHeaders = w.segment > p.createdTo
+	w.withHeaders = w.segment > p.files.createdTo
 	w.pieces, w.buf, w.small, w.smallFrom = w.pieces[:0], w.buf[:0], w.small[:0], 0
 	if w.withHeaders {
-		h, err := format.DecodeSegmentHeader(p.dirty.buf)
-		assert(err == nil && p.dirty.offset == 0, "a new segment does not begin with its header")
+		h, err := format.DecodeSegmentHeader(p.tail.dirty.buf)
+		assert(err == nil && p.tail.dirty.offset == 0, "a new segment does not begin with its header")
 		var header [format.SegmentHeaderSize]byte
 		w.buf = append(w.buf, header[:]...)
 		h.PutIndex(w.buf)
 	}
 	firstEntry, hasEntries, bytes := uint32(0), false, 0
-	for c := p.dirty; c != nil && c.base == w.segment && len(w.pieces) < roundChunksMax && bytes < roundBytesMax; c = c.next {
+	for c := p.tail.dirty; c != nil && c.base == w.segment && len(w.pieces) < roundChunksMax && bytes < roundBytesMax; c = c.link.Next() {
 		bytes += len(c.buf) - c.written
 		w.writeChunk(s, c)
 		for i := c.entriesDone; i < len(c.entries); i++ {
@@ -179,7 +179,7 @@ func (w *writer) writeRound(s *Set) {
 		if !w.withHeaders {
 			at = int64(format.SegmentHeaderSize) + int64(firstEntry)*format.IndexEntrySize
 		}
-		s.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.index.handle, Offset: at, Buf: w.buf})
+		s.workers.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.index.handle, Offset: at, Buf: w.buf})
 	}
 	w.step = writeRoundDone
 }
@@ -197,13 +197,13 @@ func (w *writer) writeChunk(s *Set, c *chunk) {
 		return
 	}
 	w.writeSmall(s)
-	s.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.data.handle, Offset: at, Buf: buf})
+	s.workers.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.data.handle, Offset: at, Buf: buf})
 }
 
 // writeSmall writes the small pieces that were copied and not submitted yet.
 func (w *writer) writeSmall(s *Set) {
 	if buf := w.small[w.smallFrom:]; len(buf) > 0 {
-		s.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.data.handle, Offset: w.smallAt, Buf: buf})
+		s.workers.submit(w, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneBackground, Handle: w.data.handle, Offset: w.smallAt, Buf: buf})
 		w.smallFrom = len(w.small)
 	}
 }
@@ -215,30 +215,27 @@ func (w *writer) roundDone(s *Set) {
 	assert(seg.base == w.segment, "partition invariant 1: a writer without its segment")
 	for _, pc := range w.pieces {
 		c := pc.c
-		s.dirtyBytes -= int64(pc.to - c.written)
-		p.dirtyBytes -= int64(pc.to - c.written)
 		seg.size = c.offset + int64(pc.to)
 		if pc.entries > c.entriesDone {
 			seg.entries += uint32(pc.entries - c.entriesDone)
 			seg.indexed = c.entries[pc.entries-1].Offset
 		}
-		c.written, c.entriesDone = pc.to, pc.entries
+		c.entriesDone = pc.entries
+
+		whole := s.tails.markWritten(p, c, pc.to)
 		p.written = c.lastWritten()
-		if c.written < len(c.buf) {
+		if !whole {
 			break // records were appended meanwhile: it is the last chunk
 		}
-		s.dirtyCap -= int64(cap(c.buf))
-		s.clean.push(c)
-		p.dirty = c.next
 	}
 	if w.withHeaders {
-		p.createdTo = w.segment
+		p.files.createdTo = w.segment
 	}
-	p.unsynced, p.unsyncedBase = true, w.segment
-	s.reportResumed(p)
-	sealed := p.base > w.segment && (p.dirty == nil || p.dirty.base > w.segment)
+	p.files.unsynced, p.files.unsyncedBase = true, w.segment
+	s.writes.reportResumed(p)
+	sealed := p.active.base > w.segment && (p.tail.dirty == nil || p.tail.dirty.base > w.segment)
 	switch {
-	case sealed, p.flushing && p.written >= p.flushTo:
+	case sealed, p.checkpoint.flushing && p.written >= p.checkpoint.flushTo:
 		w.sync(s)
 	case !s.files.keepUnsynced(p, w.data):
 		w.sync(s)
@@ -252,7 +249,7 @@ func (w *writer) roundDone(s *Set) {
 // hasMore reports whether there is something to write without further delay.
 func (w *writer) hasMore(s *Set) bool {
 	p := w.p
-	return p.dirty != nil && (p.dirtyBytes >= writeFactor*s.options.CarryBytes || p.flushing && p.written < p.flushTo)
+	return p.tail.dirty != nil && (p.tail.dirtyBytes >= writeFactor*s.options.CarryBytes || p.checkpoint.flushing && p.written < p.checkpoint.flushTo)
 }
 
 // sync makes durable what is written of the segment, and the names of its
@@ -264,23 +261,23 @@ func (w *writer) sync(s *Set) {
 	if fault.On("segment_flush_without_sync") {
 		return
 	}
-	s.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.data.handle})
-	s.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.index.handle})
-	if p.namesUnsynced {
-		s.submit(w, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: p.dir()})
+	s.workers.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.data.handle})
+	s.workers.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.index.handle})
+	if p.files.namesUnsynced {
+		s.workers.submit(w, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: p.dir()})
 	}
 }
 
 func (w *writer) syncDone(s *Set) {
 	p := w.p
-	assert(p.unsynced && p.unsyncedBase == w.segment, "partition invariant 4: synced what was not written")
-	p.unsynced, p.namesUnsynced = false, false
+	assert(p.files.unsynced && p.files.unsyncedBase == w.segment, "partition invariant 4: synced what was not written")
+	p.files.unsynced, p.files.namesUnsynced = false, false
 	s.files.releaseUnsynced(p)
-	s.reportResumed(p)
-	if p.flushing && p.written >= p.flushTo {
+	s.writes.reportResumed(p)
+	if p.checkpoint.flushing && p.written >= p.checkpoint.flushTo {
 		s.checkpoint.written(p)
 	}
-	if w.hasMore(s) || p.flushing {
+	if w.hasMore(s) || p.checkpoint.flushing {
 		w.requeue(s)
 		return
 	}
@@ -299,8 +296,8 @@ func (w *writer) requeue(s *Set) {
 func (w *writer) finish(s *Set) {
 	p := w.p
 	w.release(s)
-	if p.dirty != nil {
-		s.writes.place(p)
+	if p.tail.dirty != nil {
+		s.writes.schedule(p)
 	}
 }
 
@@ -316,18 +313,18 @@ func (w *writer) release(s *Set) {
 	w.shared = w.shared[:0]
 	w.data, w.index, w.p = nil, nil, nil
 	clear(w.pieces)
-	p.writer = nil
+	p.write.writer = nil
 	s.writes.writers--
-	s.removeWorker(w)
+	s.workers.remove(w)
 	s.writes.idle = append(s.writes.idle, w)
-	s.workerLeft(p)
+	s.removals.workerLeft(p)
 }
 
 // abort ends the writer after a failure, or because its partition was dropped
 // or the set has failed.
 func (w *writer) abort(s *Set, err disk.Errno) {
 	p, step, path := w.p, w.step, w.p.path(w.segment, format.SegmentSuffix)
-	existed, failedPath := w.segment <= p.createdTo, w.failedPath()
+	existed, failedPath := w.segment <= p.files.createdTo, w.failedPath()
 	damage := ""
 	if step == writeEmpty && existed && (err == disk.ErrNotExist || w.data.foreign) {
 		damage = w.data.whyUnusable(err)
@@ -335,15 +332,15 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 	w.release(s)
 	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles || fault.On("full_sync_repeated"))
 	switch {
-	case s.failed || p.dropped || p.held:
+	case s.failed || p.dropped || p.isFrozen():
 	case shortage:
 		s.writes.stall(p, path, err) // a sync is repeated with all that it covers
 	case step == writeSyncDone:
 		s.fail(path, err)
 	case damage != "":
 		// The partition waits for the next start (invariant 9).
-		p.stalled = true
-		s.addDamage(p, Damage{Path: path, Sequence: w.segment, What: damage}, w.segment, p.written)
+		p.write.stalled = true
+		p.addDamage(s, Damage{Path: path, Sequence: w.segment, What: damage}, w.segment, p.written)
 	default:
 		s.fail(failedPath, err)
 	}

@@ -1,0 +1,211 @@
+package segment
+
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// tail is the newest records of a partition, in memory.
+type tail struct {
+	chunks     container.List[chunk]
+	dirty      *chunk // the first one that is not completely written
+	capacity   int64  // of the chunks
+	dirtyBytes int64  // that are not known to be written
+}
+
+// chunkOf returns the chunk that holds seq, or nil.
+func (t *tail) chunkOf(seq op.Sequence) *chunk {
+	// Most consumers read what was just appended.
+	last := t.chunks.Back()
+	if last == nil || last.has(seq) {
+		return last
+	}
+
+	first := t.chunks.Front()
+	if seq < first.first {
+		return nil
+	}
+	for c := first; c != nil; c = c.link.Next() {
+		if c.has(seq) {
+			return c
+		}
+	}
+	panic("segment: invariant 3: a gap in a partition's tail")
+}
+
+// removeFirst removes c, which is the first chunk.
+func (t *tail) removeFirst(c *chunk) {
+	if t.dirty == c {
+		t.dirty = c.link.Next()
+	}
+	t.chunks.Remove(&c.link)
+	t.capacity -= int64(cap(c.buf))
+}
+
+// frozenState is what a frozen partition has beyond others (invariant 9 of the
+// package).
+type frozenState struct {
+	at    Position // its position when it was found damaged
+	bytes int64    // of records after that
+}
+
+// tailMemory gives the tails their chunks, and counts their memory. A chunk is
+// dirty until it is written, and then clean. Those of a frozen partition are
+// neither.
+type tailMemory struct {
+	set        *Set
+	clean      chunkList
+	dirtyCap   int64 // capacity of the dirty chunks
+	dirtyBytes int64 // in them that are not known to be written
+
+	frozenBytes   int64 // of all partitions that are not dropped
+	frozenChanged bool  // the tail of a frozen partition, since the last checkpoint
+}
+
+// chunkFor returns the tail chunk of p for rec, which has n bytes: the last
+// chunk if it has room, or a new one after it. The first chunk of a segment
+// begins with the segment's header.
+func (m *tailMemory) chunkFor(p *partition, n int, rec *format.Record) *chunk {
+	last := p.tail.chunks.Back()
+	if last != nil && last.base == p.active.base && cap(last.buf)-len(last.buf) >= n {
+		return last
+	}
+
+	s := m.set
+	withHeader := p.active.size == format.SegmentHeaderSize
+	if withHeader {
+		n += format.SegmentHeaderSize
+	}
+	// A tail that is twice as long has chunks that are twice as large. So the
+	// first records of a partition take little, and a long tail few chunks. A
+	// chunk ends with its segment, so each segment begins with small ones.
+	grown := min(classTop, classWithin(min(p.tail.capacity, 2*p.active.size)))
+	c := s.pool.get(max(classFor(n), grown))
+	s.work.Visit(1)
+
+	c.p = p
+	c.base = p.active.base
+	c.offset = p.active.size
+	if withHeader {
+		c.offset = 0
+		c.head = format.SegmentHeaderSize
+		c.buf = c.buf[:format.SegmentHeaderSize]
+		h := rec.SegmentHeader(s.options.ClusterID, p.topic, p.part)
+		h.PutSegment(c.buf)
+	}
+
+	assert(last == nil || last.base != c.base || last.end() == c.offset, "partition invariant 2: chunks are not contiguous")
+	p.tail.chunks.PushBack(&c.link, c)
+	p.tail.capacity += int64(cap(c.buf))
+	if !p.isFrozen() {
+		m.dirtyCap += int64(cap(c.buf))
+		m.countDirty(p, c.head)
+	}
+	return c
+}
+
+// countDirty changes the unwritten bytes of p by n.
+func (m *tailMemory) countDirty(p *partition, n int) {
+	m.dirtyBytes += int64(n)
+	p.tail.dirtyBytes += int64(n)
+}
+
+// addDirty records that n bytes were appended to c, the last chunk of p.
+func (m *tailMemory) addDirty(p *partition, c *chunk, n int) {
+	m.countDirty(p, n)
+	// A chunk that was written before it was full becomes dirty again.
+	if c.evictable() {
+		m.clean.remove(c)
+		m.dirtyCap += int64(cap(c.buf))
+	}
+	if p.tail.dirty == nil {
+		p.tail.dirty = c
+	}
+	m.set.writes.schedule(p)
+}
+
+// markWritten records that c, the first dirty chunk of p, is written up to the
+// offset to. It reports whether that is all of c.
+func (m *tailMemory) markWritten(p *partition, c *chunk, to int) bool {
+	m.countDirty(p, c.written-to)
+	c.written = to
+	if to < len(c.buf) {
+		return false
+	}
+
+	m.dirtyCap -= int64(cap(c.buf))
+	m.clean.push(c)
+	p.tail.dirty = c.link.Next()
+	return true
+}
+
+// evict frees clean chunks while the tails take too much memory.
+func (m *tailMemory) evict() {
+	s := m.set
+	for m.clean.oldest() != nil && m.clean.bytes+m.dirtyCap > s.options.TailBytesMax {
+		s.work.Visit(1)
+		c := m.clean.oldest()
+		t := &c.p.tail
+		assert(t.chunks.Front() == c && t.dirty != c, "partition invariant 2: eviction out of order")
+
+		t.removeFirst(c)
+		m.clean.remove(c)
+		s.pool.put(c)
+	}
+}
+
+// drop frees the tail chunks of p. No writer may work on them.
+func (m *tailMemory) drop(p *partition) { m.dropTo(p, p.last) }
+
+// dropTo frees the tail chunks of p that end with last or before.
+func (m *tailMemory) dropTo(p *partition, last op.Sequence) {
+	assert(p.write.writer == nil, "a tail is dropped while a writer works on it")
+	for c := p.tail.chunks.Front(); c != nil && c.last <= last; c = p.tail.chunks.Front() {
+		p.tail.removeFirst(c)
+		switch {
+		case p.isFrozen():
+			// The caller corrects frozenBytes.
+		case c.evictable():
+			m.clean.remove(c)
+		default:
+			m.countDirty(p, c.written-len(c.buf))
+			m.dirtyCap -= int64(cap(c.buf))
+		}
+		m.set.pool.put(c)
+	}
+}
+
+// freeze leaves all files of p, which end at pos, as they are. The records
+// after that stay in memory (invariant 9), also those that it has already.
+func (m *tailMemory) freeze(p *partition, pos Position) {
+	m.set.checkpoint.saveBeforeChange(p)
+	m.set.writes.remove(p)
+	p.frozen = &frozenState{at: pos, bytes: p.frozenBytes()}
+	m.frozenChanged = true
+
+	// Its chunks no longer wait for a write.
+	for c := p.tail.dirty; c != nil; c = c.link.Next() {
+		m.dirtyBytes -= int64(len(c.buf))
+		m.dirtyCap -= int64(cap(c.buf))
+		m.addFrozen(p, int64(len(c.buf)-c.head))
+	}
+	p.tail.dirty = nil
+	p.tail.dirtyBytes = 0
+}
+
+// unfreeze lets p, whose tail was dropped, be written again.
+func (m *tailMemory) unfreeze(p *partition) {
+	m.addFrozen(p, -p.frozen.bytes)
+	p.frozen = nil
+	m.frozenChanged = true
+}
+
+// addFrozen changes the bytes of a frozen partition by n.
+func (m *tailMemory) addFrozen(p *partition, n int64) {
+	p.frozen.bytes += n
+	// Those of a dropped partition have left the sum already.
+	if !p.dropped {
+		m.frozenBytes += n
+	}
+}

@@ -1,0 +1,109 @@
+package segment
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// topic is the partitions of a topic that have a record.
+type topic struct {
+	id         op.TopicID
+	partitions []*partition // by number, nil for one without a record
+	hasFiles   bool         // there may be a directory of this topic
+	newName    bool         // it is in checkpoint.newNames
+	busy       int          // of a dropped topic: partitions with workers
+}
+
+// dir returns the directory that has all files of a dropped topic, or of a
+// shared segment.
+func (t *topic) dir() string {
+	if t.id == format.SharedTopic {
+		return t.partitions[0].dir()
+	}
+	return topicDir(t.id)
+}
+
+// topicDir returns the directory of a topic's partitions.
+func topicDir(id op.TopicID) string { return format.TopicsDir + "/" + itoa(uint64(id)) }
+
+// topicTable finds the partitions that are served and have a record.
+type topicTable struct {
+	set  *Set
+	byID []*topic // nil for one without a record
+}
+
+// get returns a topic, or nil.
+func (t *topicTable) get(id op.TopicID) *topic {
+	if int(id) >= len(t.byID) {
+		return nil
+	}
+	return t.byID[id]
+}
+
+// find returns a partition, or nil.
+func (t *topicTable) find(id op.TopicID, part op.PartitionID) *partition {
+	parent := t.get(id)
+	if parent == nil || int(part) >= len(parent.partitions) {
+		return nil
+	}
+	return parent.partitions[part]
+}
+
+// sharedSegments returns the partitions of the shared segments by number, with
+// nil for an unused number.
+func (t *topicTable) sharedSegments() []*partition {
+	if shared := t.get(format.SharedTopic); shared != nil {
+		return shared.partitions
+	}
+	return nil
+}
+
+// add adds a partition that gets its first record.
+func (t *topicTable) add(id op.TopicID, part op.PartitionID) *partition {
+	if n := int(id) + 1 - len(t.byID); n > 0 {
+		t.byID = append(t.byID, make([]*topic, n)...)
+	}
+	parent := t.byID[id]
+	if parent == nil {
+		parent = &topic{id: id}
+		t.byID[id] = parent
+	}
+	if n := int(part) + 1 - len(parent.partitions); n > 0 {
+		parent.partitions = append(parent.partitions, make([]*partition, n)...)
+	}
+
+	p := &partition{parent: parent, topic: id, part: part}
+	// A checkpoint in progress began before p had a record, and leaves it out.
+	p.checkpoint.saved = t.set.checkpoint.generation
+	parent.partitions[part] = p
+	if id == format.SharedTopic {
+		t.set.shared.count++
+	}
+	return p
+}
+
+// remove removes a topic and returns it, or nil if it has no record.
+func (t *topicTable) remove(id op.TopicID) *topic {
+	removed := t.get(id)
+	if removed != nil {
+		t.byID[id] = nil
+	}
+	return removed
+}
+
+// from returns the first partition whose key is at least k, or nil. So a walk
+// over all partitions can pause anywhere.
+func (t *topicTable) from(k uint32) *partition {
+	first := int(k & (1<<16 - 1))
+	for id := int(k >> 16); id < len(t.byID); id++ {
+		if parent := t.byID[id]; parent != nil && first < len(parent.partitions) {
+			for _, p := range parent.partitions[first:] {
+				if p != nil {
+					return p
+				}
+			}
+		}
+		first = 0 // of all later topics
+	}
+	return nil
+}
