@@ -48,14 +48,14 @@ func (r *Replica) Flush(now clock.Instant) {
 		case r.truncate:
 		case r.submitted < r.last.Number:
 			r.submit(now)
-		case r.maySeal():
+		case r.maySeal() && now >= r.gathersUntil():
 			r.seal(now)
 			r.submit(now)
 		}
 	}
 	if r.maySeal() {
 		r.queuedAt = min(r.queuedAt, now)
-		if r.sealsAhead(now) {
+		if now >= r.gathersUntil() && r.sealsAhead(now) {
 			r.config.Coverage.Reach("replica.sealed_ahead")
 			r.seal(now)
 		}
@@ -67,6 +67,26 @@ func (r *Replica) Flush(now clock.Instant) {
 
 // maySeal reports whether ops wait for which this node may make entries.
 func (r *Replica) maySeal() bool { return r.Leads() && len(r.queue) > 0 && !r.promising() }
+
+const (
+	// gatherBytes is a batch that is worth its syncs in any case.
+	gatherBytes = 256 << 10
+	// gatherWrites is for how many of its own writes a leader gathers at most.
+	// Followers that take longer are far away, and need several batches in
+	// flight.
+	gatherWrites = 3
+)
+
+// gathersUntil returns until when the next batch stays open, or 0. Each batch
+// costs three syncs. One that is sealed before the last one is committed would
+// only wait for the followers' disks, and without the ops that the answers to
+// the last one bring.
+func (r *Replica) gathersUntil() clock.Instant {
+	if r.role != roleLeading || r.commit == r.last.Number || r.queued >= gatherBytes {
+		return 0
+	}
+	return r.writeAt.Add((1 + gatherWrites) * r.writeTook)
+}
 
 // seal makes entries of the oldest batch of the queue.
 func (r *Replica) seal(now clock.Instant) {

@@ -19,7 +19,8 @@
 //
 // This is group commit without a timer. While a write is in flight ops collect,
 // and its completion sends the next batch. So batches grow with load, and an
-// idle node writes at once.
+// idle node writes at once. In a cluster a small batch also waits for the
+// commit of the one before, but no longer than three writes take.
 //
 // On a follower Receive takes the entries of an Append, if they continue its
 // log. Flush hands them to the Log, OnFlushed answers the leader, and

@@ -113,8 +113,8 @@ func (r *Replica) silent(now clock.Instant, p *peer) bool {
 	return now.Sub(p.heard) >= r.config.Lease*3/4
 }
 
-// leaderDeadline returns when the next heartbeat is due, or the next look at
-// the majority.
+// leaderDeadline returns when the next heartbeat or batch is due, or the next
+// look at the majority.
 func (r *Replica) leaderDeadline() clock.Instant {
 	if r.config.Nodes == 1 {
 		return clock.Never
@@ -122,6 +122,9 @@ func (r *Replica) leaderDeadline() clock.Instant {
 	// The times are fixed, because otherwise each turn would postpone them.
 	lease := clock.Instant(r.config.Lease)
 	at := (r.fedAt/lease + 1) * lease
+	if until := r.gathersUntil(); len(r.queue) > 0 && !r.writing && until > r.fedAt {
+		at = min(at, until)
+	}
 	for i := range r.config.Nodes {
 		if p := &r.peers[i]; i != r.config.Self && p.connected && !r.silent(r.fedAt, p) {
 			at = min(at, p.sentAt.Add(r.heartbeat()))

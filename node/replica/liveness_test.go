@@ -113,3 +113,27 @@ func TestBytesAfterPause(t *testing.T) {
 		t.Error("the follower goes on asking")
 	}
 }
+
+// Goal: ops that come while a batch waits for the followers share the next one.
+// They do not wait long for followers that are far away.
+func TestGathering(t *testing.T) {
+	c := newCluster(t, 3, 1, usual)
+	c.settle(lease)
+	l := c.leader()
+	r := c.nodes[l].r
+	c.nodes[l].held = true
+	c.propose(l, 1)
+	c.pass(clock.Millisecond) // the time of the leader's write
+	c.disk(l, 0)
+	first := r.Last()
+	c.propose(l, 1)
+	c.propose(l, 1)
+	c.settle(2 * clock.Millisecond)
+	if r.Last() != first {
+		t.Fatal("a batch is sealed at once, though the last one is not committed")
+	}
+	c.settle(2 * clock.Millisecond)
+	if r.Last() != first+1 || len(r.queue) > 0 {
+		t.Errorf("%d entries after the wait, and %d batches still wait", r.Last()-first, len(r.queue))
+	}
+}
