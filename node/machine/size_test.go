@@ -98,7 +98,7 @@ func BenchmarkDeleteTopic(b *testing.B) {
 	for b.Loop() {
 		l := newLog(b, op.Settings{})
 		id := l.topic("t", 4)
-		for i := range uint64(defaultDedupBytes / dedupWindowCost) {
+		for i := range withDefaults(op.Settings{}).ProducerWindowBytes / dedupWindowCost {
 			if r := l.apply(op.Op{Kind: op.KindPublish, Topic: id, Partition: op.PartitionID(i % 4), ProducerID: i + 1, ProducerSeq: 1}); !r.Append.Present {
 				b.Fatal(i, r)
 			}

@@ -32,22 +32,6 @@ const (
 	NackRelease uint8 = 2
 )
 
-// Settings are the part of the leader's configuration that Apply needs. They
-// take effect with EpochStart, so that every node applies ops by the same
-// settings.
-type Settings struct {
-	DeliveryMaxAttempts   uint16
-	RetryBackoffBaseMs    uint32
-	RetryBackoffMaxMs     uint32
-	PartitionDefaultCount uint16
-	MaxTopics             uint16
-	ProducerWindowBytes   uint64
-	// Version is the format version of the log from here on, unless it had a
-	// higher one. Version 1 has 0, and no SegmentMaxBytes.
-	Version         uint8
-	SegmentMaxBytes uint32
-}
-
 // Op is one op of any kind. One struct serves all kinds so that ops can be
 // reused without allocation. The comment of each kind names the fields that it
 // uses; the others are zero. Byte slices are borrowed: by Builder.Add until it

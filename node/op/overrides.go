@@ -48,6 +48,20 @@ func (o Overrides) Get(s Setting, fallback uint64) uint64 {
 	return fallback
 }
 
+// Value returns the value of s, or its default if o has none.
+func (o Overrides) Value(s Setting) uint64 { return o.Get(s, settingInfos[s].Default) }
+
+// NewerThan returns the first setting in o that a log of this format version
+// must not name, if there is one.
+func (o Overrides) NewerThan(version uint8) (s Setting, ok bool) {
+	for i := range o.Len() {
+		if s, _ := o.At(i); s.Info().Since > version {
+			return s, true
+		}
+	}
+	return 0, false
+}
+
 // With returns o with a value for s.
 func (o Overrides) With(s Setting, value uint64) Overrides {
 	below, above := o.around(s)

@@ -7,7 +7,7 @@ import "github.com/mortarmq/mortarmq/wire"
 type Setting uint8
 
 // The settings. Their numbers are on disk: they are never reused, and a new one
-// belongs to a new format version.
+// goes last (CONTRIBUTING.md, "Add a setting of topics or groups").
 const (
 	SettingLease Setting = iota + 1
 	SettingAttempts
@@ -39,14 +39,23 @@ const (
 	UnitBool // 0 or 1
 )
 
-// SettingInfo describes a setting. A topic can have every setting.
+// SettingInfo is a row of the table of settings. Configuration keys, parsing,
+// help, describe and docs/settings.md follow from it. A topic can have every
+// setting.
 type SettingInfo struct {
 	Name     string
 	Unit     Unit
 	Min, Max uint64
-	Default  uint64 // unless the broker has a configuration key of this name
-	OfGroups bool   // a group can have it, too, and otherwise has its topic's
+	// Default is in force where group, topic and configuration say nothing.
+	// Apply replays old logs with it, so it never changes after a release.
+	Default  uint64
+	OfGroups bool // a group can have it, too, and otherwise has its topic's
 	Usage    string
+	// HasKey says that a configuration key of this name replaces Default.
+	HasKey bool
+	// Since is the first format version whose log may name the setting. An
+	// older binary cannot decode a Set with it, not even one that removes it.
+	Since uint8
 }
 
 const (
@@ -55,34 +64,76 @@ const (
 )
 
 var settingInfos = [SettingEnd]SettingInfo{
-	SettingLease: {Name: "delivery_lease_ms", Unit: UnitMillis, Min: 500, Max: dayMillis, OfGroups: true,
-		Usage: "time after which an unanswered delivery is repeated, unless the consumer renews its lease"},
-	SettingAttempts: {Name: "delivery_max_attempts", Min: 1, Max: 1000, OfGroups: true,
-		Usage: "failed deliveries after which a message becomes a dead letter"},
-	SettingBackoffBase: {Name: "retry_backoff_base_ms", Unit: UnitMillis, Min: 100, Max: dayMillis, OfGroups: true,
-		Usage: "delay before a message's first redelivery; it doubles with each further one"},
-	SettingBackoffMax: {Name: "retry_backoff_max_ms", Unit: UnitMillis, Min: 100, Max: dayMillis, OfGroups: true,
-		Usage: "longest delay before a redelivery, also the first"},
-	SettingMaxUnsettled: {Name: "max_unsettled", Min: 1, Max: wire.MaxUnsettled, Default: wire.MaxUnsettled, OfGroups: true,
-		Usage: "messages of one partition that are delivered to a group and not settled; with 1, none overtakes one that failed"},
-	SettingMessageBytes: {Name: "message_max_bytes", Unit: UnitBytes, Min: 1, Max: wire.MaxValueLen, Default: wire.MaxValueLen,
-		Usage: "size of the largest message that may be published: value and headers"},
-	SettingPublishRate: {Name: "publish_max_rate", Max: 10_000_000,
-		Usage: "messages that all connections together may publish per second; 0 means no limit"},
-	SettingRetentionSettled: {Name: "retention_settled", Unit: UnitBool, Max: 1,
-		Usage: "remove messages that every group of their topic has settled, if there is a group"},
-	SettingRetentionGrace: {Name: "retention_grace_ms", Unit: UnitMillis, Max: dayMillis, Default: 60_000,
-		Usage: "time for which retention_settled keeps a settled message at least"},
-	SettingRetentionMillis: {Name: "retention_ms", Unit: UnitMillis, Max: centuryMillis,
-		Usage: "age at which messages are removed; 0 means never"},
-	SettingRetentionBytes: {Name: "retention_bytes", Unit: UnitBytes, Max: 1 << 50,
-		Usage: "size of a partition beyond which its oldest messages are removed; 0 means no limit"},
-	SettingRetentionForce: {Name: "retention_force", Unit: UnitBool, Max: 1,
-		Usage: "age and size also remove messages that a group has not settled: it loses them"},
-	SettingDeadLetterRetention: {Name: "dlq_retention_ms", Unit: UnitMillis, Max: centuryMillis,
-		Usage: "time after which dead letters are removed; 0 means never"},
-	SettingGroupIdle: {Name: "group_idle_ms", Unit: UnitMillis, Max: centuryMillis, OfGroups: true,
-		Usage: "time without members after which a group is deleted; 0 means never"},
+	SettingLease: {
+		Name: "delivery_lease_ms", Since: versionOperable, OfGroups: true, HasKey: true,
+		Unit: UnitMillis, Default: 30_000, Min: 500, Max: dayMillis,
+		Usage: "time after which an unanswered delivery is repeated, unless the consumer renews its lease",
+	},
+	SettingAttempts: {
+		Name: "delivery_max_attempts", Since: versionOperable, OfGroups: true, HasKey: true,
+		Default: 5, Min: 1, Max: 1000,
+		Usage: "failed deliveries after which a message becomes a dead letter",
+	},
+	SettingBackoffBase: {
+		Name: "retry_backoff_base_ms", Since: versionOperable, OfGroups: true, HasKey: true,
+		Unit: UnitMillis, Default: 1000, Min: 100, Max: dayMillis,
+		Usage: "delay before a message's first redelivery; it doubles with each further one",
+	},
+	SettingBackoffMax: {
+		Name: "retry_backoff_max_ms", Since: versionOperable, OfGroups: true, HasKey: true,
+		Unit: UnitMillis, Default: 30_000, Min: 100, Max: dayMillis,
+		Usage: "longest delay before a redelivery, also the first",
+	},
+	SettingMaxUnsettled: {
+		Name: "max_unsettled", Since: versionOperable, OfGroups: true,
+		Default: wire.MaxUnsettled, Min: 1, Max: wire.MaxUnsettled,
+		Usage: "messages of one partition that are delivered to a group and not settled; with 1, none overtakes one that failed",
+	},
+	SettingMessageBytes: {
+		Name: "message_max_bytes", Since: versionOperable,
+		Unit: UnitBytes, Default: wire.MaxValueLen, Min: 1, Max: wire.MaxValueLen,
+		Usage: "size of the largest message that may be published: value and headers",
+	},
+	SettingPublishRate: {
+		Name: "publish_max_rate", Since: versionOperable,
+		Default: 0, Min: 0, Max: 10_000_000,
+		Usage: "messages that all connections together may publish per second; 0 means no limit",
+	},
+	SettingRetentionSettled: {
+		Name: "retention_settled", Since: versionOperable, HasKey: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "remove messages that every group of their topic has settled, if there is a group",
+	},
+	SettingRetentionGrace: {
+		Name: "retention_grace_ms", Since: versionOperable, HasKey: true,
+		Unit: UnitMillis, Default: 60_000, Min: 0, Max: dayMillis,
+		Usage: "time for which retention_settled keeps a settled message at least",
+	},
+	SettingRetentionMillis: {
+		Name: "retention_ms", Since: versionOperable, HasKey: true,
+		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
+		Usage: "age at which messages are removed; 0 means never",
+	},
+	SettingRetentionBytes: {
+		Name: "retention_bytes", Since: versionOperable, HasKey: true,
+		Unit: UnitBytes, Default: 0, Min: 0, Max: 1 << 50,
+		Usage: "size of a partition beyond which its oldest messages are removed; 0 means no limit",
+	},
+	SettingRetentionForce: {
+		Name: "retention_force", Since: versionOperable, HasKey: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "age and size also remove messages that a group has not settled: it loses them",
+	},
+	SettingDeadLetterRetention: {
+		Name: "dlq_retention_ms", Since: versionOperable, HasKey: true,
+		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
+		Usage: "time after which dead letters are removed; 0 means never",
+	},
+	SettingGroupIdle: {
+		Name: "group_idle_ms", Since: versionOperable, OfGroups: true, HasKey: true,
+		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
+		Usage: "time without members after which a group is deleted; 0 means never",
+	},
 }
 
 // Valid reports whether there is such a setting.

@@ -1,5 +1,8 @@
 package op
 
+// versionOperable is format.VersionOperable, which brought KindSet.
+const versionOperable uint8 = 3
+
 // VersionFourth is format.VersionFourth, for packages that may not import
 // format. A layout or a rule of Apply that it has added is used only while
 // Settings.Version is at least this.

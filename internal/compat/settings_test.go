@@ -1,0 +1,36 @@
+package compat
+
+import (
+	"regexp"
+	"strconv"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Goal: the release can decode each setting that a log of its version may name,
+// and such a log still takes each setting of the release.
+func TestSettingVersions(t *testing.T) {
+	record := read(t, apiRecord)
+	released := func(constant string) uint8 {
+		m := regexp.MustCompile(`(?m)^const ` + constant + ` = (\d+)$`).FindSubmatch(record)
+		if m == nil {
+			t.Fatalf("the record lacks const %s", constant)
+		}
+		n, _ := strconv.Atoi(string(m[1]))
+		return uint8(n)
+	}
+	end, version := op.Setting(released("SettingEnd Setting")), released("Newest uint8")
+
+	for s := op.Setting(1); s < op.SettingEnd; s++ {
+		switch since := s.Info().Since; {
+		case s >= end && since <= version:
+			t.Errorf("%v has Since %d, but the release does not know it and would halt at it: it needs version %d", s, since, version+1)
+		case s < end && since > version:
+			t.Errorf("%v has Since %d, but the release takes it at version %d", s, since, version)
+		case since > format.Newest:
+			t.Errorf("%v has Since %d, which no log reaches: begin that version in node/format/version.go", s, since)
+		}
+	}
+}

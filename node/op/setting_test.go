@@ -1,0 +1,209 @@
+package op
+
+import (
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Goal: each setting has a whole row that agrees with itself.
+func TestSettingRows(t *testing.T) {
+	seen := map[string]bool{}
+	for s := Setting(1); s < SettingEnd; s++ {
+		info := s.Info()
+		if info.Name == "" {
+			t.Errorf("%s has no row in settingInfos", constantNames(t)[s])
+			continue
+		}
+		if seen[info.Name] {
+			t.Errorf("%v is the name of two settings", s)
+		}
+		seen[info.Name] = true
+
+		if info.Since == 0 {
+			t.Errorf("%v has no format version: set Since to the one that is not released yet", s)
+		}
+		if info.Usage == "" {
+			t.Errorf("%v has no Usage, so help and docs do not describe it", s)
+		}
+		// Keys and arguments are parsed as int64, which also rules out Unset.
+		if info.Min >= info.Max || int64(info.Max) < 0 {
+			t.Errorf("%v has no usable range: %d to %d", s, info.Min, info.Max)
+		}
+		if info.Default < info.Min || info.Default > info.Max {
+			t.Errorf("%v has the default %d, which is out of its range", s, info.Default)
+		}
+		if strings.HasSuffix(info.Name, "_ms") != (info.Unit == UnitMillis) {
+			t.Errorf("%v: a name that ends in _ms and UnitMillis go together", s)
+		}
+	}
+}
+
+// Goal: old logs replay as they were first applied. Never edit these values:
+// Apply has read them, or may read them, in the logs of a release.
+func TestSettingDefaultsNeverChange(t *testing.T) {
+	released := []uint64{30_000, 5, 1000, 30_000, 65_536, 16_776_192, 0, 0, 60_000, 0, 0, 0, 0, 0}
+	for i, want := range released {
+		if s := Setting(i + 1); s.Info().Default != want {
+			t.Errorf("%v was released with the default %d, and must keep it", s, want)
+		}
+	}
+
+	want := Settings{
+		DeliveryMaxAttempts: 5, RetryBackoffBaseMs: 1000, RetryBackoffMaxMs: 30_000,
+		PartitionDefaultCount: 4, MaxTopics: 32_767, ProducerWindowBytes: 256 << 20,
+	}
+	if got := (Settings{}).WithDefaults(); got != want {
+		t.Errorf("an EpochStart without values replays as %+v, but was applied as %+v", got, want)
+	}
+}
+
+// Goal: a change is too new for each version below its row's, also if it only
+// removes a value.
+func TestSettingNewerThan(t *testing.T) {
+	for s := Setting(1); s < SettingEnd; s++ {
+		changes, since := Overrides("").With(s, Unset), s.Info().Since
+		if got, _ := changes.NewerThan(since - 1); got != s && since != 0 {
+			t.Errorf("%v passes below version %d", s, since)
+		}
+		if _, ok := changes.NewerThan(since); ok {
+			t.Errorf("%v does not pass at version %d", s, since)
+		}
+	}
+}
+
+// Goal: docs/settings.md has the table. -rewrite writes it.
+func TestSettingDocs(t *testing.T) {
+	const page = "../../docs/settings.md"
+	docs, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	table := "| setting | of | default | range | since format | meaning |\n|---|---|---|---|---|---|\n"
+	for s := Setting(1); s < SettingEnd; s++ {
+		row := docsRow(s.Info())
+		table += row
+		if !*rewrite && !strings.Contains(string(docs), row) {
+			t.Errorf("docs/settings.md lacks the row of %v", s)
+		}
+	}
+
+	want := regexp.MustCompile(`(?m)^\| setting \|.*\n(\|.*\n)+`).ReplaceAllLiteralString(string(docs), table)
+	if *rewrite {
+		if err := os.WriteFile(page, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if want != string(docs) {
+		t.Error("the table in docs/settings.md is out of date: go test ./node/op -run SettingDocs -rewrite")
+	}
+}
+
+func docsRow(info SettingInfo) string {
+	of, fallback := "topic", fmt.Sprint(info.Default)
+	if info.OfGroups {
+		of = "topic, group"
+	}
+	if info.HasKey {
+		fallback = "the broker's (" + fallback + ")"
+	}
+	return fmt.Sprintf("| `%s` | %s | %s | %d to %d | %d | %s |\n", info.Name, of, fallback, info.Min, info.Max, info.Since, info.Usage)
+}
+
+// Goal: the broker reads each setting, and falls back on the default that
+// describe shows. That the setting has the right effect needs a test of its
+// own.
+func TestSettingsAreEnforced(t *testing.T) {
+	names, uses := constantNames(t), brokerUses(t)
+	// The keys of these reach Apply in EpochStart. No other key does.
+	inEpochStart := []Setting{SettingAttempts, SettingBackoffBase, SettingBackoffMax}
+	for s := Setting(1); s < SettingEnd; s++ {
+		if len(uses[names[s]]) == 0 {
+			t.Errorf("nothing enforces %v: no code of the broker reads op.%s", s, names[s])
+		}
+		for _, u := range uses[names[s]] {
+			// Sessions keep a lease of 0, which stands for the broker's.
+			if u.fallback != "" && s != SettingLease {
+				t.Errorf("%v: %v falls back on %s, which describe does not know: take the default from the table", u.at, s, u.fallback)
+			}
+			if u.inApply && s.Info().HasKey && !slices.Contains(inEpochStart, s) {
+				t.Errorf("%v: Apply reads %v, but cannot see its key, which may differ between nodes: remove HasKey", u.at, s)
+			}
+		}
+	}
+}
+
+// constantNames returns the names of the constants, indexed by Setting.
+func constantNames(t *testing.T) []string {
+	source, err := os.ReadFile("setting.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := []string{""}
+	for _, m := range regexp.MustCompile(`(?m)^\t(Setting\w+)( Setting = iota \+ 1)?( +//.*)?$`).FindAllSubmatch(source, -1) {
+		names = append(names, string(m[1]))
+	}
+	if slices.Index(names, "SettingEnd") != int(SettingEnd) {
+		t.Fatalf("setting.go should list one constant a line, but has %v", names)
+	}
+	return names
+}
+
+// use is a place where the broker names a setting.
+type use struct {
+	at       token.Position
+	inApply  bool
+	fallback string // the argument behind it, if that is a value of the caller's own
+}
+
+// brokerUses returns the uses of package op's names below node, by name. It
+// skips the packages that only parse, show or copy settings.
+func brokerUses(t *testing.T) map[string][]use {
+	uses, fset := map[string][]use{}, token.NewFileSet()
+	skipped := []string{"../admin", "../backup", "../config", "../format", "../inspect", "../op"}
+	err := filepath.WalkDir("..", func(path string, _ fs.DirEntry, err error) error {
+		path = filepath.ToSlash(path)
+		if slices.Contains(skipped, path) {
+			return fs.SkipDir
+		}
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		file, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+
+		// A call is visited before its arguments.
+		fallbacks := map[ast.Node]string{}
+		for n := range ast.Preorder(file) {
+			if call, ok := n.(*ast.CallExpr); ok && len(call.Args) >= 2 {
+				last := len(call.Args) - 1
+				if text := types.ExprString(call.Args[last]); ownValue.MatchString(text) {
+					fallbacks[call.Args[last-1]] = text
+				}
+			}
+			if sel, ok := n.(*ast.SelectorExpr); ok && types.ExprString(sel.X) == "op" {
+				u := use{at: fset.Position(n.Pos()), inApply: strings.HasPrefix(path, "../machine/"), fallback: fallbacks[n]}
+				uses[sel.Sel.Name] = append(uses[sel.Sel.Name], u)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return uses
+}
+
+// ownValue matches a number, a constant of wire or math, and a name such as
+// defaultHeaders.
+var ownValue = regexp.MustCompile(`^(\d|wire\.|math\.|default\w*$)`)
