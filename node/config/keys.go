@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -40,8 +41,12 @@ const unset = "-"
 // neverMillis is a hundred years.
 const neverMillis = 100 * 365 * 86400000
 
-// keys is the table, in the order of the docs.
-var keys = []key{
+// epochDefaults has the defaults of the keys that travel in EpochStart.
+var epochDefaults = op.Settings{}.WithDefaults()
+
+// keys is the table, in the order of the docs. The keys of settings come from
+// the table in package op.
+var keys = slices.Concat([]key{
 	{name: "node_id", kind: kindInt, fallback: "1", min: 1, max: 65534, usage: "number of this node"},
 	{name: "listen_client", kind: kindText, fallback: "127.0.0.1:7188", usage: "address of the client port; an address that other machines can reach requires token_digest_file or users_file"},
 	{name: "peers", kind: kindList, fallback: "[]", usage: "the three nodes of a cluster, this one too, the same on every node; empty: a single node"},
@@ -64,24 +69,18 @@ var keys = []key{
 	{name: "tls_admin_client_auth", kind: kindText, fallback: "auto", choices: []string{"auto", "required", "optional"}, usage: "the same for the admin port; auto: as tls_client_auth"},
 	{name: "data_dir", kind: kindText, fallback: "./data", usage: "directory for all data; created if it does not exist"},
 	{name: "segment_max_bytes", kind: kindBytes, fallback: "64MiB", min: 1 << 20, max: 1 << 30, usage: "size at which a partition starts a new segment file"},
-	{name: "partition_default_count", kind: kindInt, fallback: "4", min: 1, max: 1024, usage: "partitions of a topic that is declared without a partition count"},
-	{name: "delivery_max_attempts", kind: kindInt, fallback: "5", min: 1, max: 1000, usage: "failed deliveries after which a message becomes a dead letter; below 3, a poison message can turn its neighbours into dead letters"},
-	{name: "delivery_lease_ms", kind: kindInt, fallback: "30000", min: 500, max: 86400000, usage: "time after which an unanswered delivery is repeated, unless the consumer renews its lease"},
-	{name: "retry_backoff_base_ms", kind: kindInt, fallback: "1000", min: 100, max: 86400000, usage: "delay before a message's first redelivery; it doubles with each further one"},
-	{name: "retry_backoff_max_ms", kind: kindInt, fallback: "30000", min: 100, max: 86400000, usage: "longest delay before a redelivery"},
+	{name: "partition_default_count", kind: kindInt, fallback: fmt.Sprint(epochDefaults.PartitionDefaultCount), min: 1, max: 1024, usage: "partitions of a topic that is declared without a partition count"},
+	settingKey(op.SettingAttempts).noting("below 3, a poison message can turn its neighbours into dead letters"),
+	settingKey(op.SettingLease),
+	settingKey(op.SettingBackoffBase),
+	settingKey(op.SettingBackoffMax),
 	{name: "poll_max_wait_ms", kind: kindInt, fallback: "5000", min: 0, max: 60000, usage: "longest time that a PULL waits for messages; 0 means that it never waits"},
 	{name: "credit_initial_count", kind: kindInt, fallback: "256", min: 1, max: 65535, usage: "unsettled messages that a subscription may hold if it requests no other number"},
 	{name: "credit_initial_bytes", kind: kindBytes, fallback: "2MiB", min: 1, max: math.MaxUint32, usage: "bytes of unsettled messages that a subscription may hold if it requests no other number"},
 	{name: "metadata_snapshot_records", kind: kindInt, fallback: "8192", min: 1, max: 1 << 24, usage: "metadata changes after which a new snapshot is written"},
 	{name: "storage_reserve", kind: kindText, fallback: "10%,10GiB", usage: "free disk space below which publishes are refused: a percentage, a size, or both (the smaller one counts)"},
-	settingKey(op.SettingRetentionSettled),
-	settingKey(op.SettingRetentionGrace),
-	settingKey(op.SettingRetentionMillis),
-	settingKey(op.SettingRetentionBytes),
-	settingKey(op.SettingRetentionForce),
-	settingKey(op.SettingDeadLetterRetention),
-	settingKey(op.SettingGroupIdle),
-	{name: "max_topics", kind: kindInt, fallback: "32767", min: 1, max: 32767, usage: "maximum number of topics"},
+}, fieldlessKeys(), []key{
+	{name: "max_topics", kind: kindInt, fallback: fmt.Sprint(epochDefaults.MaxTopics), min: 1, max: 32767, usage: "maximum number of topics"},
 	{name: "max_partitions", kind: kindInt, fallback: "200000", min: 1, max: 33553408, usage: "maximum number of partitions of all topics together"},
 	{name: "groups_max_bytes", kind: kindBytes, fallback: "1GiB", min: 1 << 20, max: 1 << 40, usage: "memory for all consumer groups together; beyond it new groups are refused, and messages are delivered one by one"},
 	{name: "max_delayed", kind: kindInt, fallback: "5000000", min: 1, max: 20_000_000, usage: "delayed messages that may wait; each counts once, and once more for each group that has gone past it"},
@@ -92,7 +91,7 @@ var keys = []key{
 	{name: "log_level", kind: kindText, fallback: "info", choices: []string{"debug", "info", "warn", "error"}, usage: "lowest level that is logged"},
 	{name: "log_format", kind: kindText, fallback: "text", choices: []string{"text", "json"}, usage: "format of the log"},
 	{name: "format_version", kind: kindInt, fallback: "0", min: int64(format.OldestPinned), max: int64(format.Newest), canBeOff: true, usage: "highest format version that the node writes, to keep a way back to the release before; 0 means the newest"},
-}
+})
 
 func keyByName(name string) (key, bool) {
 	for _, k := range keys {
@@ -101,6 +100,12 @@ func keyByName(name string) (key, bool) {
 		}
 	}
 	return key{}, false
+}
+
+// noting returns k with a note behind its usage.
+func (k key) noting(note string) key {
+	k.usage += "; " + note
+	return k
 }
 
 // isTime reports whether the key counts milliseconds, and so takes a unit.

@@ -2,7 +2,7 @@ package config
 
 import (
 	"fmt"
-	"os"
+	"io"
 	"strings"
 	"testing"
 
@@ -31,27 +31,37 @@ func TestParseSetting(t *testing.T) {
 	}
 }
 
-// Goal: the docs have a row for each setting, and one that is a configuration
-// key too has the range of that key.
-func TestSettingsDocs(t *testing.T) {
-	docs, err := os.ReadFile("../../docs/settings.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+// Goal: a setting has a key just if its row says so, and the key's value is
+// handed on to the node.
+func TestSettingKeys(t *testing.T) {
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
 		info := s.Info()
-		of, fallback := "topic", fmt.Sprint(info.Default)
-		if info.OfGroups {
-			of = "topic, group"
+		if _, ok := keyByName(info.Name); ok != info.HasKey {
+			t.Errorf("%v: its row has HasKey %v, but keys.go disagrees: remove the key there, or set HasKey", s, info.HasKey)
 		}
-		if k, ok := keyByName(info.Name); ok {
-			if fallback = "the broker's"; uint64(k.min) != info.Min || uint64(k.max) != info.Max {
-				t.Errorf("%v has another range than its key", s)
-			}
+		if !info.HasKey {
+			continue
 		}
-		row := fmt.Sprintf("| `%v` | %s | %s | %d to %d | %s |", s, of, fallback, info.Min, info.Max, info.Usage)
-		if !strings.Contains(string(docs), row) {
-			t.Errorf("settings.md lacks the row\n%s", row)
+
+		want := info.Default + 1
+		if want > info.Max {
+			want = info.Min
+		}
+		text := fmt.Sprint(want)
+		if info.Unit == op.UnitBool {
+			text = fmt.Sprint(want != 0)
+		}
+		c, err := Load([]string{"--" + flagName(info.Name), text}, io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all := c.Retention().
+			With(op.SettingLease, uint64(c.DeliveryLeaseMs)).
+			With(op.SettingAttempts, uint64(c.DeliveryMaxAttempts)).
+			With(op.SettingBackoffBase, uint64(c.RetryBackoffBaseMs)).
+			With(op.SettingBackoffMax, uint64(c.RetryBackoffMaxMs))
+		if got := all.Value(s); got != want {
+			t.Errorf("%v: the key is %d, but the node gets %d", s, want, got)
 		}
 	}
 }
