@@ -21,8 +21,8 @@ type Config struct {
 	// Version is the program's version, for QueryBroker and SERVER_INFO.
 	Version string
 	// Settings go into each EpochStart of this node. Fields that are 0 get
-	// their defaults in setDefaults. SegmentMaxBytes is that of Store. Version
-	// is the highest that the node uses: the key format_version lowers it.
+	// their defaults. SegmentMaxBytes is that of Store. Version is
+	// the highest that the node uses: the key format_version lowers it.
 	Settings op.Settings
 	// DrainMax bounds the drain after InputStop. Default 8 s.
 	DrainMax clock.Duration
@@ -51,7 +51,9 @@ type Config struct {
 	Coverage *fault.Coverage
 	// OnApplied shows each applied op to a checker. It is nil in production.
 	OnApplied func(*op.Header, *op.Op, *machine.Result)
-	// Retention has the values for topics and groups without their own.
+	// Retention has the values for topics and groups without their own: of
+	// retention, and of every other setting that has no field in Settings or
+	// Session. Apply never sees them.
 	Retention op.Overrides
 	// RetentionPausedBy names what keeps this node from removing anything while
 	// it leads, for the log. Default: nothing does.
@@ -59,25 +61,8 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	c.Settings = c.Settings.WithDefaults()
 	s := &c.Settings
-	if s.DeliveryMaxAttempts == 0 {
-		s.DeliveryMaxAttempts = 5
-	}
-	if s.RetryBackoffBaseMs == 0 {
-		s.RetryBackoffBaseMs = 1000
-	}
-	if s.RetryBackoffMaxMs == 0 {
-		s.RetryBackoffMaxMs = 30_000
-	}
-	if s.PartitionDefaultCount == 0 {
-		s.PartitionDefaultCount = 4
-	}
-	if s.MaxTopics == 0 {
-		s.MaxTopics = 32767
-	}
-	if s.ProducerWindowBytes == 0 {
-		s.ProducerWindowBytes = 256 << 20
-	}
 	s.Version = cmp.Or(s.Version, format.Newest)
 	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
@@ -95,4 +80,5 @@ func (c *Config) setDefaults() {
 		}
 	}
 	c.Session.Version, c.Session.DeliveryMaxAttempts = c.Version, s.DeliveryMaxAttempts
+	c.Session.Defaults = c.Retention
 }

@@ -21,7 +21,7 @@ func (i *Inspector) Default(s op.Setting) uint64 {
 	case op.SettingBackoffMax:
 		return uint64(broker.RetryBackoffMaxMs)
 	}
-	return i.source.Retention().Get(s, s.Info().Default)
+	return i.source.Retention().Value(s)
 }
 
 // Settings returns all settings of a group, or of its topic if group is 0.

@@ -146,7 +146,7 @@ func (p *Planner) Tick(now clock.Reading) {
 
 // setting returns a setting of a topic. A twin has those of its source.
 func (p *Planner) setting(id op.TopicID, s op.Setting) uint64 {
-	return p.view.TopicOverrides((id-1)|1).Get(s, p.defaults.Get(s, s.Info().Default))
+	return p.view.TopicOverrides((id-1)|1).Get(s, p.defaults.Value(s))
 }
 
 // nextGroup ends the next group if it is idle for too long, or else the round.
@@ -159,7 +159,7 @@ func (p *Planner) nextGroup() {
 		}
 		return
 	}
-	idle := op.LogMillis(p.view.GroupSetting(g.ID, op.SettingGroupIdle, p.defaults.Get(op.SettingGroupIdle, 0)))
+	idle := op.LogMillis(p.view.GroupSetting(g.ID, op.SettingGroupIdle, p.defaults.Value(op.SettingGroupIdle)))
 	r.ruled = r.ruled || idle > 0
 	if idle > 0 && g.IdleSince != 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil) {
 		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -64,8 +65,11 @@ type Config struct {
 	// Quorum says that records are committed by a majority of several nodes.
 	Quorum bool
 	// DeliveryMaxAttempts is told in SERVER_INFO; the machine has its own.
-	// Default 5.
+	// Default: that of op.SettingAttempts.
 	DeliveryMaxAttempts uint16
+	// Defaults has the broker's values of the settings without a field here.
+	// Default: those of the table of settings.
+	Defaults op.Overrides
 	// FirstEpochIDs is how many member ids and delivery ids there are in the
 	// first epoch that this process leads. Tests use it to run out of ids.
 	// Default 2^40 - 1, as in all other epochs.
@@ -161,7 +165,7 @@ func (c Config) withDefaults() Config {
 		c.PollMaxWait = 0
 	}
 	if c.DeliveryLease == 0 {
-		c.DeliveryLease = 30 * clock.Second
+		c.DeliveryLease = clock.Duration(op.SettingLease.Info().Default) * clock.Millisecond
 	}
 	if c.CreditCount == 0 {
 		c.CreditCount = wire.DefaultCreditCount
@@ -170,7 +174,7 @@ func (c Config) withDefaults() Config {
 		c.CreditBytes = wire.DefaultCreditBytes
 	}
 	if c.DeliveryMaxAttempts == 0 {
-		c.DeliveryMaxAttempts = 5
+		c.DeliveryMaxAttempts = uint16(op.SettingAttempts.Info().Default)
 	}
 	return c
 }

@@ -47,7 +47,7 @@ func (ts *topics) publish(r request, payload []byte) {
 
 	// A repeat is answered before any limit applies. Its message is stored, and
 	// a refusal would say that it is not.
-	if fault.On("repeat_must_fit") && !admitsSize(r, &m, ts.view.TopicOverrides(op.TopicID(m.TopicID))) {
+	if fault.On("repeat_must_fit") && !ts.admitsSize(r, &m) {
 		return
 	}
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, part) {
@@ -149,8 +149,7 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	}
 
 	id := op.TopicID(m.TopicID)
-	own := ts.view.TopicOverrides(id)
-	if !admitsSize(r, m, own) || !ts.admitsRate(r, id, own.Get(op.SettingPublishRate, 0)) {
+	if !ts.admitsSize(r, m) || !ts.admitsRate(r, id, ts.topicSetting(id, op.SettingPublishRate)) {
 		return false
 	}
 
@@ -204,9 +203,9 @@ func (ts *topics) admitsDelay(r request) bool {
 	return true
 }
 
-// admitsSize refuses a PUB that is too large for a topic with these settings.
-func admitsSize(r request, m *wire.Pub, own op.Overrides) bool {
-	if uint64(len(m.Value)+len(m.Headers)) > own.Get(op.SettingMessageBytes, wire.MaxValueLen) {
+// admitsSize refuses a PUB that is too large for its topic.
+func (ts *topics) admitsSize(r request, m *wire.Pub) bool {
+	if uint64(len(m.Value)+len(m.Headers)) > ts.topicSetting(op.TopicID(m.TopicID), op.SettingMessageBytes) {
 		r.refuse(wire.CodeMutationNotPackable, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that (mortarmq topics set)")
 		return false
 	}

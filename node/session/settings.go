@@ -43,9 +43,21 @@ func (g *group) readSettings() {
 	g.cached = groupSettings{
 		asOf:         g.env.sets + 1,
 		lease:        leaseMillis(v.GroupSetting(g.id, op.SettingLease, 0)),
-		maxUnsettled: uint32(v.GroupSetting(g.id, op.SettingMaxUnsettled, wire.MaxUnsettled)),
+		maxUnsettled: uint32(g.setting(op.SettingMaxUnsettled)),
 		attempts:     uint16(v.GroupSetting(g.id, op.SettingAttempts, uint64(v.Settings().DeliveryMaxAttempts))),
 	}
+}
+
+// setting returns the group's own value of s, or else its topic's, or else the
+// broker's from Config.Defaults.
+func (g *group) setting(s op.Setting) uint64 {
+	return g.env.view.GroupSetting(g.id, s, g.env.cfg.Defaults.Value(s))
+}
+
+// topicSetting returns a topic's own value of s, or else the broker's from
+// Config.Defaults.
+func (e *env) topicSetting(id op.TopicID, s op.Setting) uint64 {
+	return e.view.TopicOverrides(id).Get(s, e.cfg.Defaults.Value(s))
 }
 
 // onSet is called with the outcome of a Set. PULLs may have waited for a higher

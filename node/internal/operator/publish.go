@@ -12,6 +12,7 @@ import (
 func (c *change) proposePublish(q *inspect.Query) {
 	m := q.Publish
 	t, ok := c.view.TopicByName([]byte(q.Topic))
+	bytesMax := c.view.TopicOverrides(t.ID).Get(op.SettingMessageBytes, c.node.Inspector().Default(op.SettingMessageBytes))
 	switch {
 	case !ok:
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
@@ -19,7 +20,7 @@ func (c *change) proposePublish(q *inspect.Query) {
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 	case len(m.Headers) > 0 && c.view.Settings().Version < format.VersionOperable:
 		c.end(wire.CodeMetadataReadOnly, "headers need format version 3: upgrade all nodes of the cluster first")
-	case uint64(len(m.Value)+len(m.Headers)) > c.view.TopicOverrides(t.ID).Get(op.SettingMessageBytes, wire.MaxValueLen):
+	case uint64(len(m.Value)+len(m.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
 	}
 	if c.ended {

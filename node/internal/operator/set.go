@@ -23,14 +23,19 @@ func (c *change) proposeSet(q *inspect.Query) {
 	}
 	base := q.Changes.Get(op.SettingBackoffBase, op.Unset)
 	limit = own.Changed(q.Changes).Get(op.SettingBackoffMax, limit)
+	version := c.view.Settings().Version
+	newer, hasNewer := q.Changes.NewerThan(version)
 
 	switch {
 	case q.Group != "" && !hasGroup:
 		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
 	case q.Group == "" && !hasTopic:
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
-	case c.view.Settings().Version < format.VersionOperable:
+	case version < format.VersionOperable:
 		c.end(wire.CodeMetadataReadOnly, "settings need format version 3: upgrade all nodes of the cluster first")
+	case hasNewer:
+		// An older binary would halt at this op, and at every replay.
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), newer.Info().Since))
 	case base != op.Unset && base > limit:
 		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
 	default:
