@@ -51,10 +51,13 @@ func TestSettingRows(t *testing.T) {
 // Goal: old logs replay as they were first applied. Never edit these values:
 // Apply has read them, or may read them, in the logs of a release.
 func TestSettingDefaultsNeverChange(t *testing.T) {
-	released := []uint64{30_000, 5, 1000, 30_000, 65_536, 16_776_192, 0, 0, 60_000, 0, 0, 0, 0, 0}
-	for i, want := range released {
-		if s := Setting(i + 1); s.Info().Default != want {
-			t.Errorf("%v was released with the default %d, and must keep it", s, want)
+	frozen := map[Setting]uint64{
+		SettingLease: 30_000, SettingAttempts: 5, SettingBackoffBase: 1000, SettingBackoffMax: 30_000,
+		SettingMaxUnsettled: 65_536, SettingMessageBytes: 16_776_192, SettingRetentionGrace: 60_000,
+	}
+	for s := Setting(1); s < SettingEnd; s++ {
+		if got := s.Info().Default; got != frozen[s] {
+			t.Errorf("%v has the default %d, but is frozen at %d: add a new setting to this test, and leave a released one as it was", s, got, frozen[s])
 		}
 	}
 
