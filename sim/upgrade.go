@@ -34,6 +34,11 @@ func checkVersion(w *world, e *op.Entry) {
 		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup || o.User != 0 {
 			version = max(version, format.VersionFourth)
 		}
+		if o.Kind == op.KindSet {
+			if s, ok := op.Overrides(o.Name).NewerThan(lowest); ok {
+				version = max(version, s.Info().Since)
+			}
+		}
 		if len(o.Envelope) > 4 {
 			version = max(version, o.Envelope[4])
 		}
