@@ -82,7 +82,7 @@ func TestOddNames(t *testing.T) {
 		if code != 0 || strings.Count(out, "\n") != 2 {
 			t.Errorf("describe %s: %d %s", name, code, out)
 		}
-		if out, code := b.run("groups reset --to 1 " + name); code != 0 || out != "0\t1\n1\t1\n" {
+		if out, code := b.run("groups reset --to 1 " + name); code != 0 || out != "0\t1\t0\n1\t1\t0\n" {
 			t.Errorf("reset %s: %d %s", name, code, out)
 		}
 		before, _ := b.run("groups list")
