@@ -228,6 +228,7 @@ var byScenario = map[string]string{
 	"ahead_node_ignored":           "cluster_lie_and_one_link_down",
 	"only_own_write_timed":         "cluster_leader_disk_hangs_idle",
 	"only_whole_messages_heard":    "cluster_large_entry_narrow_links",
+	"catchup_over_newer_log":       "cluster_checkpoint_behind_own_log",
 	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
 	"full_journal_stays_full":      "journal_full_and_idle",
 	"credit_not_shared":            "handler_never_ends",
