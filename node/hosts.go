@@ -81,6 +81,7 @@ func (h repairHost) Abandon()                             { h.abandon() }
 func (h repairHost) WriteJournal(b *op.Builder)           { journal{h.Node}.write(b) }
 func (h repairHost) LogDamage(format string, args ...any) { h.logDamage(format, args...) }
 func (h repairHost) Fail(reason string)                   { h.exit(true, reason) }
+func (h repairHost) JournalStalled() bool                 { return h.stalled }
 
 func (h repairHost) StallJournal(why string) { h.stalls.journalWaits(h.Node, "%s", why) }
 

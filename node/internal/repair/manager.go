@@ -29,6 +29,9 @@ type Host interface {
 	WriteJournal(b *op.Builder)
 	// StallJournal notes that the journal waits, and logs why if that is due.
 	StallJournal(why string)
+	// JournalStalled reports whether the journal has met a shortage since it
+	// synced an entry last.
+	JournalStalled() bool
 	// StallFile notes that the work on a file waits for a shortage to end.
 	StallFile(path string, err disk.Errno)
 	// FailFile ends the node after a disk request that failed.

@@ -116,7 +116,9 @@ func (p *permits) stuck() (end op.Number, stuck bool) {
 		return end, m.startWaits && end > 0
 	}
 	m.startWaits = false
-	noWrite := m.Throttled() || (n.LowSpace() && n.Store().Stats().JournalStalled)
+	// The store's own flag is off during each retry, which would begin the wait
+	// anew every second.
+	noWrite := m.Throttled() || (n.LowSpace() && n.JournalStalled())
 	noCopy := m.copy.lacksRoom()
 	return n.Store().Flushed(), !n.Replica().Leads() && (noWrite || noCopy)
 }
