@@ -8,8 +8,8 @@ import (
 // A window that shrinks keeps what a client may still repeat: the publishes of
 // this period of log time and of the last one, and shrinkKeeps at least.
 const (
-	shrinkPeriod op.LogMillis = 30_000
-	shrinkKeeps               = 32
+	shrinkPeriod = op.LogMillis(30_000)
+	shrinkKeeps  = 32
 	// shrinkMin is how many sequences must go for an op to be worth it.
 	shrinkMin = 16
 )
