@@ -40,7 +40,7 @@ var clusterStatesWanted = []string{
 }
 
 // coverageSeeds are so many that each state is reached.
-const coverageSeeds = 120
+const coverageSeeds = 160
 
 // Goal: random plans reach every state worth reaching, and each plan on the way
 // holds.
