@@ -77,7 +77,7 @@ var rooms = []room{
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
-	{path: "sim", det: true, may: []string{"internal/container", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
+	{path: "sim", det: true, may: []string{"internal/container", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
 	{path: "sim/internal/excuse", det: true},
 	{path: "sim/internal/stage", det: true, may: []string{"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net", "fault", "checker"}},
 	{path: "sim/internal/actor", det: true, may: []string{"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net", "checker"}},

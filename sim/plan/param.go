@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/units"
 )
 
 // Param declares a number that a plan can set: an argument of an event, or a
@@ -106,7 +107,7 @@ func (p *Param) parse(text string) (int64, error) {
 		}
 		return 0, fmt.Errorf("%s=%s is not one of %s", p.Name, text, strings.Join(p.Words, ", "))
 	}
-	v, err := parseNumber(p.Unit, text)
+	v, err := parseValue(p.Unit, text)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", p.Name, err)
 	}
@@ -131,6 +132,22 @@ func (p *Param) rangeText() string {
 	default:
 		return low + " to " + high
 	}
+}
+
+// parseValue reads a number as plans write it, or a size or time as the
+// broker's flags take it. The first wins: released plans have 64k and 4M.
+func parseValue(u Unit, text string) (int64, error) {
+	v, err := parseNumber(u, text)
+	if err == nil {
+		return v, nil
+	}
+	if size, sizeErr := units.Size(text); u == Bytes && sizeErr == nil {
+		return size, nil
+	}
+	if span, spanErr := units.Duration(text); u == Time && spanErr == nil {
+		return int64(span), nil
+	}
+	return 0, err
 }
 
 // parseNumber reads 12, 64k or 1.5ms, with the suffixes that the unit has.

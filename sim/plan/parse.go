@@ -77,7 +77,7 @@ func (p *Plan) parseStatement(line string) error {
 }
 
 func parseInstant(text string) (clock.Duration, error) {
-	v, err := parseNumber(Time, text)
+	v, err := parseValue(Time, text)
 	if err == nil && v < 0 {
 		err = fmt.Errorf("%s is before the run begins", text)
 	}

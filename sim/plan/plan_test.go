@@ -147,3 +147,19 @@ func TestShrink(t *testing.T) {
 		t.Fatalf("%d events and %d knobs after %d runs:\n%s", len(small.Events), len(small.Knobs), runs, small)
 	}
 }
+
+// Goal: a plan takes sizes and times as the broker does, beside its own.
+func TestUnitsOfTheBroker(t *testing.T) {
+	for _, c := range []struct {
+		unit Unit
+		text string
+		want int64
+	}{{Bytes, "4M", 4 << 20}, {Bytes, "10GB", 10e9}, {Bytes, "1.5GiB", 3 << 29}, {Time, "1d12h", 36 * hour}, {Time, "1w", 168 * hour}} {
+		if got, err := parseValue(c.unit, c.text); got != c.want || err != nil {
+			t.Errorf("%s is %d, %v", c.text, got, err)
+		}
+	}
+	if _, err := parseValue(Count, "10GB"); err == nil {
+		t.Error("a size is taken for a count")
+	}
+}
