@@ -19,7 +19,7 @@ func TestScenariosSeeEnumerated(t *testing.T) {
 	}{
 		{"short_life", "rewrite_header_before_sync", 8},
 		{"short_failed_syncs", "torn_tail_taken_as_good", 16},
-		{"short_failed_syncs", "other_slot_first", 16},
+		{"short_failed_superblock", "other_slot_first", 16},
 		{"short_life", "checkpoint_named_before_sync", 2},
 		{"short_life", "segment_flush_without_sync", 2},
 		{"short_shared", "tail_carried_over_unsynced", 2},
