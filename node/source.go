@@ -54,6 +54,7 @@ func (s source) Broker() inspect.BrokerInfo {
 		LastOp:       uint64(n.appliedHeader.Number),
 		FreeBytes:    n.space.free,
 		TotalBytes:   n.space.total,
+		ReserveBytes: n.space.reserve,
 		LowSpace:     n.space.low,
 		JournalStall: n.stalled,
 		Disk:         n.disk.Describe(n.now.Mono),

@@ -16,6 +16,7 @@ type BrokerInfo struct {
 	LastOp       uint64
 	FreeBytes    int64
 	TotalBytes   int64
+	ReserveBytes int64 // publishes leave so many bytes free
 	LowSpace     bool
 	JournalStall bool
 	Disk         DiskInfo
