@@ -1,0 +1,169 @@
+# Alert rules for Prometheus; see docs/monitoring.md. They apply to every job
+# with "mortarmq" in its name. The nodes of one cluster share a job, and in
+# Kubernetes a namespace.
+groups:
+  - name: mortarmq
+    rules:
+      # No node answers, or Prometheus has no target left.
+      - alert: MortarMQDown
+        expr: |
+          max by (job, namespace) (up{job=~".*mortarmq.*"}) == 0
+          or absent(up{job=~".*mortarmq.*"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No MortarMQ node answers Prometheus."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+
+      - alert: MortarMQNodeDown
+        expr: |
+          up{job=~".*mortarmq.*"} == 0
+          and on (job, namespace) max by (job, namespace) (up{job=~".*mortarmq.*"}) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+
+      # A node that is cut off reports 2 while the others serve. Hence min.
+      - alert: MortarMQQuorumLost
+        expr: |
+          min by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) == 2
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no majority and refuses publishes."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+
+      - alert: MortarMQQuorumDegraded
+        expr: |
+          max by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) > 0
+          and min by (job, namespace) (mortarmq_quorum_state{job=~".*mortarmq.*"}) < 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The next failure of a node stops {{ $labels.job }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+
+      # A rolling restart changes the leader up to three times.
+      - alert: MortarMQLeaderChangesOften
+        expr: |
+          max by (job, namespace) (changes(mortarmq_leader_epoch{job=~".*mortarmq.*"}[15m])) > 6
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader of {{ $labels.job }} changed {{ $value }} times in 15 minutes."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+
+      # Publishes stop at the reserve, not at 0. The first line sees a slow
+      # fill. The rest sees a fast one, once half of the disk is used.
+      - alert: MortarMQDiskFilling
+        expr: |
+          mortarmq_disk_free_bytes{job=~".*mortarmq.*"} < 2 * mortarmq_disk_reserve_bytes{job=~".*mortarmq.*"}
+          or (
+            mortarmq_disk_free_bytes{job=~".*mortarmq.*"} < mortarmq_disk_total_bytes{job=~".*mortarmq.*"} / 2
+            and predict_linear(mortarmq_disk_free_bytes{job=~".*mortarmq.*"}[1h], 6 * 3600) < mortarmq_disk_reserve_bytes{job=~".*mortarmq.*"}
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} fills up: {{ $value | humanize1024 }}B are free."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+
+      - alert: MortarMQDiskFull
+        expr: |
+          mortarmq_disk_low{job=~".*mortarmq.*"} == 1
+          or mortarmq_journal_stalled{job=~".*mortarmq.*"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no room for publishes."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+
+      - alert: MortarMQDiskSlow
+        expr: |
+          mortarmq_disk_state{job=~".*mortarmq.*"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow or hangs."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+
+      - alert: MortarMQPartitionDamaged
+        expr: |
+          mortarmq_partitions_damaged{job=~".*mortarmq.*"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has damaged partitions: {{ $value }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+
+      # Only the leader exports groups. Leaving the instance out keeps an
+      # alert going when the leader changes.
+      - alert: MortarMQBacklogOld
+        expr: |
+          max by (job, namespace, topic, group) (mortarmq_group_oldest_unsettled_seconds{job=~".*mortarmq.*"}) > 600
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} of {{ $labels.topic }} has a message that is {{ $value | humanizeDuration }} old."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+
+      # The total is durable and moves with the leader, so increase() would
+      # miss or double it. The second part is for a group that already has dead
+      # letters at its first scrape.
+      - alert: MortarMQDeadLetters
+        expr: |
+          max by (job, namespace, topic, group) (max_over_time(mortarmq_topic_messages_dlq_total{job=~".*mortarmq.*"}[15m]))
+            - min by (job, namespace, topic, group) (min_over_time(mortarmq_topic_messages_dlq_total{job=~".*mortarmq.*"}[15m])) > 0
+          or (
+            max by (job, namespace, topic, group) (mortarmq_topic_messages_dlq_total{job=~".*mortarmq.*"}) > 0
+            unless on (job, namespace, topic, group) last_over_time(mortarmq_topic_messages_dlq_total{job=~".*mortarmq.*"}[1h] offset 15m)
+            and on (job, namespace) mortarmq_quorum_state{job=~".*mortarmq.*"} offset 15m < 2
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} of {{ $labels.topic }} has new dead letters: {{ $value }}."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+
+      - alert: MortarMQLimitReached
+        expr: |
+          increase(mortarmq_connections_refused_total{job=~".*mortarmq.*"}[10m]) > 0
+          or increase(mortarmq_producers_refused_total{job=~".*mortarmq.*"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections or producers."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+
+      - alert: MortarMQCertificateExpires
+        expr: |
+          mortarmq_tls_expiry_timestamp_seconds{job=~".*mortarmq.*"} - time() < 7 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.file }} of {{ $labels.instance }} expires within a week."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
+
+      # For daily backups. A node forgets the time when it restarts, hence the
+      # range. The alert is silent until the first backup.
+      - alert: MortarMQBackupOld
+        expr: |
+          time() - max by (job, namespace) (max_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[14d]) > 0) > 26 * 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-12-old-backup

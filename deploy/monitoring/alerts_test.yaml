@@ -1,0 +1,247 @@
+# promtool test rules deploy/monitoring/alerts_test.yaml
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: a restart is silent, a lost node is not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="mortarmq",instance="a"}', values: 1x20}
+      - {series: 'up{job="mortarmq",instance="b"}', values: 1 0 1 1 1 0x15}
+      - {series: 'up{job="other",instance="c"}', values: 0x20}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MortarMQNodeDown, exp_alerts: []}
+      - eval_time: 8m
+        alertname: MortarMQNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "b does not answer Prometheus."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+      - {eval_time: 8m, alertname: MortarMQDown, exp_alerts: []}
+
+  - name: all nodes are down, which is one alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="mortarmq",instance="a"}', values: 0x5}
+      - {series: 'up{job="mortarmq",instance="b"}', values: 0x5}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MortarMQDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mortarmq}
+            exp_annotations:
+              summary: "No MortarMQ node answers Prometheus."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+      - {eval_time: 3m, alertname: MortarMQNodeDown, exp_alerts: []}
+
+  - name: all targets are gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="mortarmq",instance="a"}', values: 1 stale}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MortarMQDown
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No MortarMQ node answers Prometheus."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+
+  - name: one node is cut off, then the majority is lost
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 1x9 2x10}
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="b"}', values: 2x20}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
+      - eval_time: 6m
+        alertname: MortarMQQuorumDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The next failure of a node stops mortarmq."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+      - {eval_time: 6m, alertname: MortarMQQuorumLost, exp_alerts: []}
+      - eval_time: 12m
+        alertname: MortarMQQuorumLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mortarmq}
+            exp_annotations:
+              summary: "mortarmq has no majority and refuses publishes."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+      - {eval_time: 12m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
+
+  - name: a rolling restart, then a leader that does not last
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_leader_epoch{job="mortarmq",instance="a"}', values: 1 2 3 4x20 5+1x10}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MortarMQLeaderChangesOften, exp_alerts: []}
+      - eval_time: 31m
+        alertname: MortarMQLeaderChangesOften
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The leader of mortarmq changed 8 times in 15 minutes."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+
+  - name: a is near its reserve, b falls fast, c is half empty, d is steady
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_disk_free_bytes{job="mortarmq",instance="a"}', values: 150x30}
+      - {series: 'mortarmq_disk_reserve_bytes{job="mortarmq",instance="a"}', values: 100x30}
+      - {series: 'mortarmq_disk_total_bytes{job="mortarmq",instance="a"}', values: 1000x30}
+      - {series: 'mortarmq_disk_free_bytes{job="mortarmq",instance="b"}', values: 500-2x30}
+      - {series: 'mortarmq_disk_reserve_bytes{job="mortarmq",instance="b"}', values: 100x30}
+      - {series: 'mortarmq_disk_total_bytes{job="mortarmq",instance="b"}', values: 1000x30}
+      - {series: 'mortarmq_disk_free_bytes{job="mortarmq",instance="c"}', values: 990-5x30}
+      - {series: 'mortarmq_disk_reserve_bytes{job="mortarmq",instance="c"}', values: 100x30}
+      - {series: 'mortarmq_disk_total_bytes{job="mortarmq",instance="c"}', values: 1000x30}
+      - {series: 'mortarmq_disk_free_bytes{job="mortarmq",instance="d"}', values: 300x30}
+      - {series: 'mortarmq_disk_reserve_bytes{job="mortarmq",instance="d"}', values: 100x30}
+      - {series: 'mortarmq_disk_total_bytes{job="mortarmq",instance="d"}', values: 1000x30}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MortarMQDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a}
+            exp_annotations:
+              summary: "The disk of a fills up: 150B are free."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+          - exp_labels: {severity: warning, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "The disk of b fills up: 440B are free."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+
+  - name: disks are full, slow and damaged
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_disk_low{job="mortarmq",instance="a"}', values: 0 1x10}
+      - {series: 'mortarmq_journal_stalled{job="mortarmq",instance="a"}', values: 0x10}
+      - {series: 'mortarmq_disk_low{job="mortarmq",instance="b"}', values: 0x10}
+      - {series: 'mortarmq_journal_stalled{job="mortarmq",instance="b"}', values: 0 1x10}
+      - {series: 'mortarmq_disk_state{job="mortarmq",instance="a"}', values: 0 1 0x10}
+      - {series: 'mortarmq_disk_state{job="mortarmq",instance="b"}', values: 1x10}
+      - {series: 'mortarmq_partitions_damaged{job="mortarmq",instance="a"}', values: 0x10}
+      - {series: 'mortarmq_partitions_damaged{job="mortarmq",instance="b"}', values: 2x10}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MortarMQDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mortarmq, instance: a}
+            exp_annotations:
+              summary: "a has no room for publishes."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+          - exp_labels: {severity: critical, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "b has no room for publishes."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+      - eval_time: 6m
+        alertname: MortarMQDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "The disk of b is slow or hangs."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+      - eval_time: 3m
+        alertname: MortarMQPartitionDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "b has damaged partitions: 2."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+
+  - name: a backlog ages through a change of leader
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="a",topic="orders",group="billing"}', values: 0+60x12 stale}
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="b",topic="orders",group="billing"}', values: _x13 780+60x5}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: MortarMQBacklogOld, exp_alerts: []}
+      - eval_time: 13m
+        alertname: MortarMQBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
+            exp_annotations:
+              summary: "Group billing of orders has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+
+  - name: old dead letters move with the leader, and new ones come in a failover
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0x70}
+      - {series: 'mortarmq_topic_messages_dlq_total{job="mortarmq",instance="a",topic="orders",group="billing"}', values: 7x20 stale _x18 9x30}
+      - {series: 'mortarmq_topic_messages_dlq_total{job="mortarmq",instance="b",topic="orders",group="billing"}', values: _x21 7x18 stale}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: MortarMQDeadLetters, exp_alerts: []}
+      - {eval_time: 25m, alertname: MortarMQDeadLetters, exp_alerts: []}
+      - eval_time: 41m
+        alertname: MortarMQDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
+            exp_annotations:
+              summary: "Group billing of orders has new dead letters: 2."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+      - {eval_time: 60m, alertname: MortarMQDeadLetters, exp_alerts: []}
+
+  - name: a new group has dead letters at its first scrape
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_quorum_state{job="mortarmq",instance="a"}', values: 0x50}
+      - {series: 'mortarmq_topic_messages_dlq_total{job="mortarmq",instance="a",topic="orders",group="billing"}', values: _x20 3x30}
+    alert_rule_test:
+      - eval_time: 21m
+        alertname: MortarMQDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
+            exp_annotations:
+              summary: "Group billing of orders has new dead letters: 3."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+      - {eval_time: 40m, alertname: MortarMQDeadLetters, exp_alerts: []}
+
+  - name: limits refuse clients
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_connections_refused_total{job="mortarmq",instance="a"}', values: 0 0 5x20}
+      - {series: 'mortarmq_producers_refused_total{job="mortarmq",instance="b"}', values: 0 0 1x20}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MortarMQLimitReached
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a}
+            exp_annotations:
+              summary: "a refuses connections or producers."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+          - exp_labels: {severity: warning, job: mortarmq, instance: b}
+            exp_annotations:
+              summary: "b refuses connections or producers."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+      - {eval_time: 15m, alertname: MortarMQLimitReached, exp_alerts: []}
+
+  - name: one certificate has 6 days left, another 8
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_tls_expiry_timestamp_seconds{job="mortarmq",instance="a",file="a.crt"}', values: 518400x20}
+      - {series: 'mortarmq_tls_expiry_timestamp_seconds{job="mortarmq",instance="a",file="ca.crt"}', values: 691200x20}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: MortarMQCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: a, file: a.crt}
+            exp_annotations:
+              summary: "a.crt of a expires within a week."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
+
+  - name: the node that gave the last backup restarts
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="a"}', values: _x60 3600x5 stale}
+    alert_rule_test:
+      - {eval_time: 26h, alertname: MortarMQBackupOld, exp_alerts: []}
+      - eval_time: 28h
+        alertname: MortarMQBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq}
+            exp_annotations:
+              summary: "The last backup of mortarmq is 1d 3h 0m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-12-old-backup
