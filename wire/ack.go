@@ -9,11 +9,20 @@ const (
 	// vanishes"). A client sets both bits. A broker that does not know this one
 	// then treats the frame as progress, not as an ACK.
 	FlagAckWorking uint16 = 1 << 1
+	// FlagAckReceipt means that the ACK is that of a Receipt: subscription_id
+	// is the id of a shared group, and ownership_epoch the ClusterTag.
+	FlagAckReceipt uint16 = 1 << 2
+	// FlagAckLease means that lease_ms follows. It is for a receipt with
+	// FlagAckProgress, which otherwise gets the group's lease.
+	FlagAckLease uint16 = 1 << 3
 )
 
-const ackFlags = FlagAckProgress | FlagAckWorking
+const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease
 
-const ackSize = 32
+const (
+	ackSize      = 32
+	ackLeaseSize = 4
+)
 
 var (
 	errAckShort = malformed("ACK ends before its last field")
@@ -29,7 +38,8 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE
+//	32      4     with LEASE: lease_ms
 type Ack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -38,6 +48,7 @@ type Ack struct {
 	DeliveryID     uint64
 	OwnershipEpoch uint64
 	Flags          uint16
+	LeaseMillis    uint32 // with FlagAckLease only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -52,20 +63,38 @@ func (m *Ack) Decode(p []byte) error {
 	m.DeliveryID = be.Uint64(p[14:])
 	m.OwnershipEpoch = be.Uint64(p[22:])
 	m.Flags = be.Uint16(p[30:])
-	if len(p) > ackSize && m.Flags&^ackFlags == 0 {
+	m.LeaseMillis = 0
+	if len(p) < m.size() {
+		return errAckShort
+	}
+	if m.Flags&FlagAckLease != 0 {
+		m.LeaseMillis = be.Uint32(p[ackSize:])
+	}
+	if len(p) > m.size() && m.Flags&^ackFlags == 0 {
 		return errAckTail
 	}
 	return nil
 }
 
+func (m *Ack) size() int {
+	if m.Flags&FlagAckLease != 0 {
+		return ackSize + ackLeaseSize
+	}
+	return ackSize
+}
+
 // Append appends the whole frame.
 func (m *Ack) Append(b []byte) []byte {
-	b = appendHead(b, OpAck, ackSize)
+	b = appendHead(b, OpAck, m.size())
 	b = be.AppendUint16(b, m.SubscriptionID)
 	b = be.AppendUint16(b, m.TopicID)
 	b = be.AppendUint16(b, m.Partition)
 	b = be.AppendUint64(b, m.Seq)
 	b = be.AppendUint64(b, m.DeliveryID)
 	b = be.AppendUint64(b, m.OwnershipEpoch)
-	return be.AppendUint16(b, m.Flags)
+	b = be.AppendUint16(b, m.Flags)
+	if m.Flags&FlagAckLease != 0 {
+		b = be.AppendUint32(b, m.LeaseMillis)
+	}
+	return b
 }

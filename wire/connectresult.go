@@ -11,9 +11,11 @@ const (
 // Features say which tails of requests a broker knows. It would ignore or
 // reject the others, so a client does not send them.
 const (
-	FeatureHeaders  uint32 = 1 << 0 // headers in PUB, a text in NACK
-	FeatureDelay    uint32 = 1 << 1 // a delay in PUB
-	FeatureSettings uint32 = 1 << 2 // the group's settings in SUB's OK
+	FeatureHeaders   uint32 = 1 << 0 // headers in PUB, a text in NACK
+	FeatureDelay     uint32 = 1 << 1 // a delay in PUB
+	FeatureSettings  uint32 = 1 << 2 // the group's settings in SUB's OK
+	FeatureQueues    uint32 = 1 << 3 // shared groups: Receive, Receipt, and QUEUE in DECLARE
+	FeatureMessageID uint32 = 1 << 4 // an id in PUB
 )
 
 var (

@@ -9,9 +9,15 @@ const (
 	// DeclareIdempotent or UNKNOWN_TOPIC. Clients send it only to a broker that
 	// answered with SERVER_INFO.
 	FlagDeclareLookup uint16 = 1 << 1
+	// FlagDeclareQueue makes the topic a queue: it gets its default group. A
+	// topic that this makes has retention_settled, and one partition unless
+	// partition_count says otherwise. DELETE and LOOKUP ignore the flag.
+	FlagDeclareQueue uint16 = 1 << 2
+	// FlagDeclareByKey, with FlagDeclareQueue, asks for order=key.
+	FlagDeclareByKey uint16 = 1 << 3
 )
 
-const declareFlags = FlagDeclareDelete | FlagDeclareLookup
+const declareFlags = FlagDeclareDelete | FlagDeclareLookup | FlagDeclareQueue | FlagDeclareByKey
 
 // DeclareOutcome is the field "created" in DECLARE's OK.
 type DeclareOutcome uint8
@@ -52,7 +58,7 @@ var (
 //	0       2     topic_len
 //	2       T     topic
 //	2+T     2     partition_count, 0 for the configured default
-//	4+T     2     flags: bit0 DELETE, bit1 LOOKUP; not both
+//	4+T     2     flags: bit0 DELETE, bit1 LOOKUP, not both; bit2 QUEUE, bit3 BY_KEY
 //
 // Decode checks only the length of the topic. IsDLQName and CheckTopicName
 // check the name, because an invalid name is answered with INVALID_TOPIC and
@@ -81,7 +87,7 @@ func (m *Declare) Decode(p []byte) error {
 	if len(p) > declareFixed+n && m.Flags&^declareFlags == 0 {
 		return errDeclareTail
 	}
-	if m.Flags&declareFlags == declareFlags {
+	if m.Flags&FlagDeclareDelete != 0 && m.Flags&FlagDeclareLookup != 0 {
 		return errDeclareBoth
 	}
 	return nil

@@ -84,6 +84,20 @@ const (
 	MaxUnsettled = 65_536
 )
 
+// Limits of shared groups (queues.md, "Limits").
+const (
+	// MaxLeaseMillis bounds the lease of one receive or extend: 12 hours.
+	MaxLeaseMillis uint32 = 12 * 60 * 60 * 1000
+	// MaxReceiveMsgs bounds the messages of one receive. One that asks for more
+	// gets no more.
+	MaxReceiveMsgs = 1024
+	// MaxReceivesPerConn bounds the receives of a connection that have not
+	// ended.
+	MaxReceivesPerConn = 16_384
+	// MaxMessageIDLen bounds the id of a PUB, in bytes.
+	MaxMessageIDLen = 256
+)
+
 // Limits of a connection (wire-protocol.md, "Pipelining"; errors.md, 0025).
 const (
 	// MaxSubscriptionsPerConn bounds the subscriptions of one connection.
@@ -124,7 +138,7 @@ const (
 // fit an unsigned one, so a broken relation does not compile.
 const (
 	// The largest PUB and the largest MSG fit a frame.
-	_ uint = MaxFrameLen - (1 + pubFixedSize + MaxKeyLen + MaxValueLen)
+	_ uint = MaxFrameLen - (1 + pubFixedSize + MaxKeyLen + MaxValueLen + headersLenSize + pubDelaySize + pubIDLenSize + MaxMessageIDLen)
 	_ uint = MaxFrameLen - (MaxMsgOverhead + MaxKeyLen + MaxCreditSize)
 	// The largest OK fills a frame exactly.
 	_ uint = MaxFrameLen - (1 + okHeaderSize + MaxOKResultLen)

@@ -15,9 +15,13 @@ const (
 	// that it may be what makes its consumers fail (broker.md, "A member that
 	// vanishes"). It is set if the client announced FlagConnectMarksWork.
 	FlagMsgSuspect uint16 = 1 << 4
+	// FlagMsgShared means that the MSG belongs to a Receive: subscription_id is
+	// the id of its group, and ownership_epoch its receive_id. Such a MSG always
+	// has LEASE and ATTEMPTS, where 0 stands for attempts without end.
+	FlagMsgShared uint16 = 1 << 7
 )
 
-const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts
+const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared
 
 const msgTimeSize = 8
 
@@ -49,7 +53,7 @@ var (
 //	24      8     ownership_epoch, opaque: echoed in ACK and NACK
 //	32      8     producer_id
 //	40      8     producer_seq
-//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS
+//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len

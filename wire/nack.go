@@ -6,7 +6,14 @@ const FlagNackDelay uint16 = 1 << 0
 // FlagNackText means that a text follows, for the dead letter to keep.
 const FlagNackText uint16 = 1 << 1
 
-const nackFlags = FlagNackDelay | FlagNackText
+// FlagNackReceipt means that the NACK is that of a Receipt, as FlagAckReceipt.
+const FlagNackReceipt uint16 = 1 << 2
+
+// FlagNackUnseen, with a receipt and NackRelease, says that no handler has seen
+// the delivery. So the next one has the same attempt.
+const FlagNackUnseen uint16 = 1 << 3
+
+const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen
 
 // NackReason is why a delivery is returned (wire-protocol.md, "NACK reason").
 type NackReason uint8
@@ -43,7 +50,7 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN
 //	33      4     delay_ms, only with DELAY
 //	        1+T   text_len, text, only with TEXT
 type Nack struct {

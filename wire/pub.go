@@ -9,9 +9,20 @@ const FlagPubHeaders uint16 = 1 << 1
 // FlagPubDelay means that delay_ms follows the value and the headers.
 const FlagPubDelay uint16 = 1 << 2
 
-const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay
+// FlagPubID means that an id follows all else. A later PUB with that id is not
+// stored within the topic's dedup_window_ms (queues.md, "Deduplication by id").
+const FlagPubID uint16 = 1 << 3
 
-const pubDelaySize = 4
+// FlagPubRetryID, with FlagPubID, says that the id only guards against retries.
+// It is kept briefly, and forgotten early if the budget for ids is used up.
+const FlagPubRetryID uint16 = 1 << 4
+
+const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID
+
+const (
+	pubDelaySize = 4
+	pubIDLenSize = 2
+)
 
 // ResultDeduplicated in result_flags means that the record existed already. The
 // OK then describes the existing one.
@@ -36,6 +47,7 @@ var (
 	errPubValueLong  = malformed("PUB value is longer than 16776192 bytes")
 	errPubValue      = malformed("PUB value_len reaches beyond the payload")
 	errPubDelayLong  = malformed("PUB delay_ms is more than 30 days")
+	errPubID         = malformed("PUB id must have 1 to 256 bytes, within the payload")
 	errPubTail       = malformed("PUB has bytes after its last field that no flag announces")
 	errPubResult     = malformed("OK of PUB ends before its last field")
 	errPubDurability = malformed("OK of PUB has a durability that is neither 0 nor 1")
@@ -49,13 +61,14 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
 //	28+K    V     value
 //	28+K+V  2+H   with HEADERS: headers_len, headers
-//	last    4     with DELAY: delay_ms
+//	        4     with DELAY: delay_ms
+//	        2+I   with ID: id_len, id
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
@@ -66,6 +79,7 @@ type Pub struct {
 	Value       []byte  // borrowed from the payload
 	Headers     Headers // with FlagPubHeaders only; borrowed from the payload
 	DelayMillis uint32  // with FlagPubDelay only
+	ID          []byte  // with FlagPubID only; borrowed from the payload
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -100,7 +114,7 @@ func (m *Pub) Decode(p []byte) error {
 
 // decodeTail reads what follows the value.
 func (m *Pub) decodeTail(rest []byte) (err error) {
-	m.Headers, m.DelayMillis = nil, 0
+	m.Headers, m.DelayMillis, m.ID = nil, 0, nil
 	if m.Flags&FlagPubHeaders != 0 {
 		if rest, err = m.Headers.decodeTail(rest); err != nil {
 			return err
@@ -116,6 +130,17 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 		if m.DelayMillis, rest = be.Uint32(rest), rest[pubDelaySize:]; m.DelayMillis > MaxPubDelayMillis {
 			return errPubDelayLong
 		}
+	}
+	if m.Flags&FlagPubID != 0 {
+		if len(rest) < pubIDLenSize {
+			return errPubID
+		}
+		n := int(be.Uint16(rest))
+		rest = rest[pubIDLenSize:]
+		if n == 0 || n > MaxMessageIDLen || n > len(rest) {
+			return errPubID
+		}
+		m.ID, rest = rest[:n:n], rest[n:]
 	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
@@ -155,6 +180,9 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&FlagPubDelay != 0 {
 		n += pubDelaySize
 	}
+	if m.Flags&FlagPubID != 0 {
+		n += pubIDLenSize + len(m.ID)
+	}
 	return n
 }
 
@@ -165,6 +193,9 @@ func (m *Pub) AppendTail(b []byte) []byte {
 	}
 	if m.Flags&FlagPubDelay != 0 {
 		b = be.AppendUint32(b, m.DelayMillis)
+	}
+	if m.Flags&FlagPubID != 0 {
+		b = append(be.AppendUint16(b, uint16(len(m.ID))), m.ID...)
 	}
 	return b
 }

@@ -1,0 +1,125 @@
+package wire
+
+// Flags of a SUB that is a receive of a shared group (queues.md, "The wire").
+// Clients send it only to a broker that has FeatureQueues.
+const (
+	// FlagSubReceive makes the SUB a Receive. FlagSubMustExist applies to it.
+	FlagSubReceive uint16 = 1 << 4
+	// FlagReceiveWait lets the receive wait until a message is ready or it is
+	// cancelled.
+	FlagReceiveWait uint16 = 1 << 5
+	// FlagReceiveCancel ends the wait of this connection's receive with that
+	// topic, group and id. Without such a receive it does nothing.
+	FlagReceiveCancel uint16 = 1 << 6
+	// FlagReceiveByKey asks for a group with order=key.
+	FlagReceiveByKey uint16 = 1 << 7
+	// FlagReceiveKeyRuns accepts several messages of one key, in their order.
+	FlagReceiveKeyRuns uint16 = 1 << 8
+)
+
+const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns
+
+// LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
+const LeaseOfGroup uint32 = 1<<32 - 1
+
+const receiveTailFixed = 8 + 4 + 1
+
+var (
+	errReceiveShort = malformed("SUB with RECEIVE ends before its last field")
+	errReceiveTail  = malformed("SUB with RECEIVE has bytes after its last field that no flag announces")
+	errReceiveFixed = malformed("SUB with RECEIVE must have topic_id 0 and partition 0xFFFF")
+	errReceiveID    = malformed("SUB with RECEIVE has receive_id 0")
+)
+
+// Receive is the payload of a SUB with RECEIVE. It asks a shared group for
+// messages, once. Its OK is empty and says that the broker has accepted it.
+// Then its MSGs and exactly one ReceiveEnd follow as pushes, perhaps before
+// that OK.
+//
+//	offset  size  field
+//	0       2     group_len, 0 for the topic's default group
+//	2       G     group
+//	2+G     2     0
+//	4+G     2     PartitionAny
+//	6+G     1     start_policy, of a group that this makes
+//	7+G     2     max_msgs; 0 asks only for what this receive_id already has
+//	9+G     4     max_bytes, 0 for the broker's credit_bytes
+//	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS
+//	15+G    8     receive_id, not 0
+//	23+G    4     lease_ms, or LeaseOfGroup
+//	27+G    1+T   topic_len, topic
+type Receive struct {
+	Group       []byte // borrowed from the payload
+	Topic       []byte // borrowed from the payload
+	StartPolicy StartPolicy
+	MaxMsgs     uint16
+	MaxBytes    uint32
+	Flags       uint16
+	ID          uint64
+	LeaseMillis uint32
+}
+
+// IsReceive reports whether the payload of a SUB is that of a Receive.
+func IsReceive(p []byte) bool {
+	if len(p) < subFixed {
+		return false
+	}
+	n := int(be.Uint16(p))
+	return n <= len(p)-subFixed && be.Uint16(p[13+n:])&FlagSubReceive != 0
+}
+
+// Decode reads a payload. After an error m is undefined. Like Declare.Decode,
+// it does not check the topic's name.
+func (m *Receive) Decode(p []byte) error {
+	if !IsReceive(p) {
+		return errReceiveShort
+	}
+	n := int(be.Uint16(p))
+	m.Group = p[2 : 2+n : 2+n]
+	q := p[2+n:]
+	m.StartPolicy = StartPolicy(q[4])
+	m.MaxMsgs = be.Uint16(q[5:])
+	m.MaxBytes = be.Uint32(q[7:])
+	m.Flags = be.Uint16(q[11:])
+
+	tail := p[subFixed+n:]
+	if len(tail) < receiveTailFixed || int(tail[12]) > len(tail)-receiveTailFixed {
+		return errReceiveShort
+	}
+	end := receiveTailFixed + int(tail[12])
+	m.ID = be.Uint64(tail)
+	m.LeaseMillis = be.Uint32(tail[8:])
+	m.Topic = tail[receiveTailFixed:end:end]
+
+	switch {
+	case be.Uint16(q) != 0 || be.Uint16(q[2:]) != PartitionAny:
+		return errReceiveFixed
+	case m.StartPolicy > StartLatest:
+		return errSubPolicy
+	case m.ID == 0:
+		return errReceiveID
+	case len(tail) > end && m.Flags&^receiveFlags == 0:
+		return errReceiveTail
+	case n > 0:
+		return CheckGroupName(m.Group)
+	}
+	return nil
+}
+
+// Append appends the whole frame. It sets FlagSubReceive.
+func (m *Receive) Append(b []byte) []byte {
+	assert(len(m.Group) <= MaxGroupLen && len(m.Topic) <= MaxTopicLen, "a name of a receive is too long")
+	b = appendHead(b, OpSub, subFixed+len(m.Group)+receiveTailFixed+len(m.Topic))
+	b = be.AppendUint16(b, uint16(len(m.Group)))
+	b = append(b, m.Group...)
+	b = be.AppendUint16(b, 0)
+	b = be.AppendUint16(b, PartitionAny)
+	b = append(b, byte(m.StartPolicy))
+	b = be.AppendUint16(b, m.MaxMsgs)
+	b = be.AppendUint32(b, m.MaxBytes)
+	b = be.AppendUint16(b, m.Flags|FlagSubReceive)
+	b = be.AppendUint64(b, m.ID)
+	b = be.AppendUint32(b, m.LeaseMillis)
+	b = append(b, byte(len(m.Topic)))
+	return append(b, m.Topic...)
+}
