@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
+
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/server"
@@ -52,7 +54,15 @@ func (m Main) Run() int {
 		}
 		return 0
 	}
-	if err := m.serve(c); err != nil {
+	switch {
+	case c.HealthCheck != "":
+		err = m.healthCheck(c)
+	case c.LocalCluster:
+		err = m.runLocalCluster(c)
+	default:
+		err = m.serve(c)
+	}
+	if err != nil {
 		return m.fail(err)
 	}
 	return 0
@@ -69,6 +79,9 @@ func (m Main) serve(c *config.Config) error {
 	stderr := &logWriter{to: m.Stderr}
 	defer stderr.flush(closeMax)
 	log := newLogger(c, stderr)
+	if c.LocalNode {
+		log = log.With("local_node", c.NodeID)
+	}
 	stderr.onDropped = func(lines int) { log.Warn("standard error was blocked, and log lines were dropped", "lines", lines) }
 	limit, err := raiseLimit()
 	if err != nil {
@@ -102,6 +115,10 @@ func (m Main) serve(c *config.Config) error {
 	ended := make(chan struct{})
 	defer close(ended)
 	go m.stopOnSignals(d, ended)
+	if c.LocalNode {
+		go stopWithInput(d)
+	}
+	defer notifySystemd(d, log)()
 	if err := d.Run(context.Background()); err != nil {
 		return err
 	}
@@ -115,6 +132,7 @@ func (m Main) stopOnSignals(d *server.Server, ended <-chan struct{}) {
 	for {
 		select {
 		case <-m.Signals:
+			tellSystemd(daemon.SdNotifyStopping)
 			d.Stop()
 		case <-ended:
 			return

@@ -30,7 +30,7 @@ var (
 // asConsumer makes the test binary a consumer of topic "work" in group "crew".
 // Its arguments are the address and a file, in which it notes each message
 // before it acknowledges it.
-const asConsumer = "MORTARMQD_TEST_RUNS_CONSUMER"
+const asConsumer = "TEST_MORTARMQD_RUNS_CONSUMER"
 
 func runConsumer(addr, file string) error {
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

@@ -22,11 +22,11 @@ import (
 
 // asDaemon makes the test binary run the program itself, so that a test can
 // kill a real process without building another binary.
-const asDaemon = "MORTARMQD_TEST_RUNS_DAEMON"
+const asDaemon = "TEST_MORTARMQD_RUNS_DAEMON"
 
 // tethered makes the test binary end when its standard input does, and so with
 // the test that started it, however that ends.
-const tethered = "MORTARMQD_TEST_ENDS_WITH_INPUT"
+const tethered = "TEST_MORTARMQD_ENDS_WITH_INPUT"
 
 // tether ties cmd to this process.
 func tether(cmd *exec.Cmd) error {

@@ -78,16 +78,21 @@ func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool)
 	if !ok {
 		return
 	}
-	body := brokerBody(&a.Broker)
-	status := http.StatusOK
-	unwell := len(a.Broker.Damaged) > 0
-	if readiness {
-		unwell = a.Broker.CatchingUp
+	body, well := Readiness(&a.Broker)
+	if !readiness {
+		well = body.Serving && len(a.Broker.Damaged) == 0
 	}
-	if !body.Serving || unwell {
+	status := http.StatusOK
+	if !well {
 		status = http.StatusServiceUnavailable
 	}
 	reply(w, status, brokerFor(r, body))
+}
+
+// Readiness returns the body of /readyz, and whether its status is 200.
+func Readiness(b *inspect.BrokerInfo) (body Broker, ready bool) {
+	body = brokerBody(b)
+	return body, body.Serving && !b.CatchingUp
 }
 
 // live replies with 200 as long as the node runs turns, whatever its state is.

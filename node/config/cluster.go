@@ -25,7 +25,7 @@ const clusterNodes = 3
 const secretMin = 16
 
 // resolveCluster reads the keys of a cluster. Without peers it has one node.
-func (c *Config) resolveCluster() error {
+func (c *Config) resolveCluster(env environment) error {
 	if err := unmarshalStrict(c.values["peers"].text, &c.Peers); err != nil {
 		return fmt.Errorf(`peers: %w: each node is {"id": 1, "addr": "HOST:PORT", "client_addr": "HOST:PORT"}`, err)
 	}
@@ -33,6 +33,8 @@ func (c *Config) resolveCluster() error {
 		return fmt.Errorf("leader_priority: %w: it is a list of node ids", err)
 	}
 	switch {
+	case c.LocalCluster: // each node checks the rest
+		return c.resolveLocal()
 	case c.Grow && len(c.Peers) == 0:
 		return errors.New("--grow-to-cluster is for a node of a cluster: set peers")
 	case c.Shrink && len(c.Peers) > 0:
@@ -61,9 +63,13 @@ func (c *Config) resolveCluster() error {
 			}
 		}
 	}
-	switch {
-	case len(ids) != clusterNodes:
+	if len(ids) != clusterNodes {
 		return fmt.Errorf("peers: has %d nodes: a cluster has three, and a single node has no peers", len(ids))
+	}
+	if err := c.resolveNodeID(env); err != nil {
+		return err
+	}
+	switch {
 	case !slices.Contains(ids, c.NodeID):
 		return fmt.Errorf("peers: lacks this node, node_id %d", c.NodeID)
 	case path == unset || path == "":

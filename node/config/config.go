@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
@@ -28,6 +26,7 @@ type Config struct {
 	RestartWaitMs           int64
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
+	AllowAnonymous          bool
 	DataDir                 string
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   uint16
@@ -63,6 +62,12 @@ type Config struct {
 	Grow, Shrink bool
 	// CheckOnly is set by --check-config.
 	CheckOnly bool
+	// HealthCheck is set by --health-check: ready, live or healthy. Then only
+	// ListenAdmin and the fields for TLS are set beside it.
+	HealthCheck string
+	// LocalCluster is set by --local-cluster, and LocalNode in the processes
+	// that it starts.
+	LocalCluster, LocalNode bool
 	// VersionOnly is set by --version. Then nothing else is set or checked.
 	VersionOnly bool
 
@@ -74,82 +79,8 @@ type Config struct {
 type value struct {
 	text   string
 	number int64
-	source string // default, file, flag or program
-	where  string // for the source file: the end of an error, which names the line
-}
-
-// ErrHelp is what Load returns for --help.
-var ErrHelp = pflag.ErrHelp
-
-// Load reads the command line and the file that it names. For --help it writes
-// the usage.
-func Load(args []string, usage io.Writer) (*Config, error) {
-	c := &Config{values: map[string]value{}}
-	for _, k := range keys {
-		c.values[k.name] = value{text: k.fallback, source: "default"}
-	}
-	flags := pflag.NewFlagSet("mortarmqd", pflag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	flags.SortFlags = false
-	file := flags.String("config", "", "JSON file with these settings, named with underscores; flags override it")
-	check := flags.Bool("check-config", false, "check the configuration, print every setting with its source, and exit")
-	grow := flags.Bool("grow-to-cluster", false, "take a copy of a single node's data directory as this node's; all three nodes need the same copy")
-	shrink := flags.Bool("shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the other two have is lost")
-	version := flags.Bool("version", false, "print the version and exit")
-	texts := map[string]*string{}
-	for _, k := range keys {
-		if k.kind == kindList {
-			continue
-		}
-		texts[k.name] = flags.String(flagName(k.name), k.fallback, k.usage)
-	}
-	if err := flags.Parse(args); err != nil {
-		if errors.Is(err, pflag.ErrHelp) {
-			fmt.Fprintf(usage, "mortarmqd: the MortarMQ broker\n\n%s\nExit codes: 0 after a normal stop, 1 if the broker could not start or had to give up.\n", flags.FlagUsages())
-			return nil, ErrHelp
-		}
-		return nil, flagError(err)
-	}
-	if *version {
-		c.VersionOnly = true
-		return c, nil
-	}
-	if flags.NArg() > 0 {
-		return nil, fmt.Errorf("unexpected argument %q: settings are flags; see mortarmqd --help", flags.Arg(0))
-	}
-	if *file != "" {
-		if err := c.readFile(*file); err != nil {
-			return nil, err
-		}
-	}
-	for _, k := range keys {
-		if k.kind != kindList && flags.Changed(flagName(k.name)) {
-			c.values[k.name] = value{text: *texts[k.name], source: "flag"}
-		}
-	}
-	c.CheckOnly, c.Grow, c.Shrink = *check, *grow, *shrink
-	return c, c.resolve()
-}
-
-func flagName(key string) string { return strings.ReplaceAll(key, "_", "-") }
-
-// flagError improves the flag library's message with what was probably meant.
-func flagError(err error) error {
-	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) {
-		name := strings.ReplaceAll(unknown.GetSpecifiedName(), "-", "_")
-		if k, ok := keyByName(name); ok {
-			return fmt.Errorf("%s: can only be set in the file (--config)", k.name)
-		}
-		if l, ok := laterByName(name); ok {
-			return fmt.Errorf("--%s: %s", unknown.GetSpecifiedName(), l.why)
-		}
-		if near := nearestKey(name); near != "" {
-			return fmt.Errorf("unknown flag --%s: did you mean --%s?", unknown.GetSpecifiedName(), flagName(near))
-		}
-		return fmt.Errorf("unknown flag --%s; see mortarmqd --help", unknown.GetSpecifiedName())
-	}
-	return err
+	source string // default, file, environment, flag, hostname or program
+	where  string // the end of an error, which names the line or the variable
 }
 
 // checkValues checks each value by itself.
@@ -168,8 +99,11 @@ func (c *Config) checkValues() (err error) {
 }
 
 // resolve checks every value and sets the fields.
-func (c *Config) resolve() error {
+func (c *Config) resolve(env environment) error {
 	if err := c.checkValues(); err != nil {
+		return err
+	}
+	if err := c.listsToJSON(); err != nil {
 		return err
 	}
 	num := func(name string) int64 { return c.values[name].number }
@@ -196,6 +130,7 @@ func (c *Config) resolve() error {
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))
 	c.MaxConnections = int(num("max_connections"))
 	c.AdminMaxConnections = int(num("admin_max_connections"))
+	c.AllowAnonymous = text("allow_anonymous") == "true"
 	c.MetricsEnabled = text("metrics_enabled") == "true"
 	c.LogLevel, c.LogFormat = text("log_level"), text("log_format")
 	c.FormatVersion = uint8(num("format_version"))
@@ -208,7 +143,8 @@ func (c *Config) resolve() error {
 			return err
 		}
 	}
-	for _, resolve := range []func() error{c.resolveUsers, c.resolveTLS, c.resolveCluster} {
+	resolveCluster := func() error { return c.resolveCluster(env) }
+	for _, resolve := range []func() error{c.resolveUsers, c.resolveTLS, resolveCluster} {
 		if err := resolve(); err != nil {
 			return err
 		}
@@ -223,16 +159,24 @@ func (c *Config) crossCheck() error {
 	if c.DataDir == "" {
 		return errors.New("data_dir: must not be empty")
 	}
+	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
+	if hasTokens && c.AllowAnonymous {
+		c.warnf("allow_anonymous: has no effect, because token_digest_file or users_file is set: every client needs a token")
+	}
 	for _, a := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}} {
 		if err := checkAddr(a.key, a.addr); err != nil {
 			return err
 		}
 		host, _, _ := stdnet.SplitHostPort(a.addr)
-		if len(c.TokenDigests) > 0 || c.Users != nil || loopback(host) {
+		if hasTokens || loopback(host) {
 			continue
 		}
 		if a.key == "listen_client" {
-			return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1", a.addr)
+			if !c.AllowAnonymous {
+				return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", a.addr)
+			}
+			c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", a.addr)
+			continue
 		}
 		if c.AdminTLS == nil || c.AdminTLS().ClientAuth != tls.RequireAndVerifyClientCert {
 			c.warnf("listen_admin: %s is reachable from other machines without a token, so anybody there can read messages and reset groups; set users_file, or listen on 127.0.0.1", a.addr)

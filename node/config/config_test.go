@@ -191,14 +191,14 @@ func TestDigests(t *testing.T) {
 	}
 }
 
-// Goal: --help prints every key as a flag, except lists.
+// Goal: --help prints every key as a flag.
 func TestHelp(t *testing.T) {
 	var b strings.Builder
 	if _, err := Load([]string{"--help"}, &b); !errors.Is(err, ErrHelp) {
 		t.Fatal(err)
 	}
 	for _, k := range keys {
-		if k.kind != kindList && !strings.Contains(b.String(), "--"+flagName(k.name)+" ") {
+		if !strings.Contains(b.String(), "--"+flagName(k.name)+" ") {
 			t.Errorf("no --%s", flagName(k.name))
 		}
 	}

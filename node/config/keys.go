@@ -20,7 +20,7 @@ const (
 	kindBytes             // a whole number of bytes, or a string such as "64MiB"
 	kindText              // a string
 	kindBool              // true or false
-	kindList              // a JSON list, in the file only
+	kindList              // a JSON list; outside the file also items with commas between
 )
 
 // key is one row of the configuration table.
@@ -31,6 +31,7 @@ type key struct {
 	min, max   int64 // for kindInt and kindBytes
 	canBeOff   bool  // 0 and "off" switch it off
 	canBeNever bool  // "never" stands for neverMillis
+	isSwitch   bool  // its flag alone means true
 	usage      string
 	choices    []string // for kindText and kindBool: the only values
 }
@@ -47,9 +48,9 @@ var epochDefaults = op.Settings{}.WithDefaults()
 // keys is the table, in the order of the docs. The keys of settings come from
 // the table in package op.
 var keys = slices.Concat([]key{
-	{name: "node_id", kind: kindInt, fallback: "1", min: 1, max: 65534, usage: "number of this node"},
+	{name: "node_id", kind: kindInt, fallback: "1", min: 1, max: 65534, usage: "number of this node; in a cluster it may follow from the host name"},
 	{name: "listen_client", kind: kindText, fallback: "127.0.0.1:7188", usage: "address of the client port; an address that other machines can reach requires token_digest_file or users_file"},
-	{name: "peers", kind: kindList, fallback: "[]", usage: "the three nodes of a cluster, this one too, the same on every node; empty: a single node"},
+	{name: "peers", kind: kindList, fallback: "[]", usage: "the three nodes of a cluster, this one too, the same on every node, such as mq1,mq2,mq3; empty: a single node"},
 	{name: "leader_priority", kind: kindList, fallback: "[]", usage: "ids of the nodes, in the order in which they should lead; empty: the order of peers"},
 	{name: "election_timeout_ms", kind: kindInt, fallback: "700", min: 100, max: 60000, usage: "time after which the followers replace a silent leader; raise it for distant or overloaded machines"},
 	{name: "disk_timeout_ms", kind: kindInt, fallback: "3000", min: 100, max: 600000, usage: "time after which a leader whose disk hangs gives way to a faster node; a sync is slow from a twelfth of it on"},
@@ -62,6 +63,7 @@ var keys = slices.Concat([]key{
 	{name: "listen_admin", kind: kindText, fallback: "127.0.0.1:7190", usage: "address of the admin port"},
 	{name: "token_digest_file", kind: kindText, fallback: unset, usage: "file with the SHA-256 digests of the client tokens, one per line; create them with mortarmq hash-token"},
 	{name: "users_file", kind: kindText, fallback: unset, usage: "JSON file with users, their digests, rights and quotas, in place of token_digest_file; read again on SIGHUP and every 10 s"},
+	{name: "allow_anonymous", kind: kindBool, fallback: "false", choices: []string{"true", "false"}, isSwitch: true, usage: "for development: let other machines reach listen_client although there are no tokens"},
 	{name: "tls_cert_file", kind: kindText, fallback: unset, usage: "file with the certificate chain in PEM; with it the client port and the admin port speak only TLS; read again like users_file"},
 	{name: "tls_key_file", kind: kindText, fallback: unset, usage: "file with the private key of that certificate"},
 	{name: "tls_client_ca_file", kind: kindText, fallback: unset, usage: "file with the certificates that may sign those of clients"},

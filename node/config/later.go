@@ -40,3 +40,12 @@ func (l laterKey) check(v any) error {
 	}
 	return nil
 }
+
+// checkText is check for the value of a variable.
+func (l laterKey) checkText(text string) error {
+	var v any
+	if json.Unmarshal([]byte(text), &v) != nil {
+		v = text
+	}
+	return l.check(v)
+}

@@ -7,20 +7,17 @@ import (
 )
 
 // FromValues returns the configuration in which the given keys have the given
-// values, and all others their defaults. A value is written as for its flag,
-// and a list as JSON.
+// values, and all others their defaults. A value is written as for its flag. No
+// variable is read.
 func FromValues(values map[string]string) (*Config, error) {
-	c := &Config{values: map[string]value{}}
-	for _, k := range keys {
-		c.values[k.name] = value{text: k.fallback, source: "default"}
-	}
+	c := withDefaults()
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if _, ok := keyByName(name); !ok {
 			return nil, unknownKey(name)
 		}
 		c.values[name] = value{text: values[name], source: "program"}
 	}
-	return c, c.resolve()
+	return c, c.resolve(environment{})
 }
 
 func unknownKey(name string) error {

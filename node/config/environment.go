@@ -1,0 +1,91 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// variablePrefix begins the broker's variables. MORTARMQ_ is the prefix of the
+// command line's.
+const variablePrefix = "MORTARMQD_"
+
+// configVariable stands for --config.
+const configVariable = variablePrefix + "CONFIG"
+
+// typoEditsMax is how far from a key a variable's name is taken for a typo.
+const typoEditsMax = 2
+
+// environment is what the process is told beside its command line.
+type environment struct {
+	variables map[string]string
+	hostName  string // empty if it is not known
+}
+
+func processEnvironment() environment {
+	env := environment{variables: map[string]string{}}
+	for _, entry := range os.Environ() {
+		name, text, _ := strings.Cut(entry, "=")
+		env.variables[name] = text
+	}
+	env.hostName, _ = os.Hostname()
+	return env
+}
+
+func variableName(key string) string { return variablePrefix + strings.ToUpper(key) }
+
+// readVariables takes the keys that have a variable. An empty one counts as not
+// set, because templates and compose files make them of missing values.
+func (c *Config) readVariables(env environment) {
+	for _, k := range keys {
+		name := variableName(k.name)
+		if text := env.variables[name]; text != "" {
+			c.values[k.name] = value{text: text, source: "environment", where: " (" + name + ")"}
+		}
+	}
+}
+
+// serviceLink matches the variables that Kubernetes sets for a Service whose
+// name begins with mortarmqd.
+var serviceLink = regexp.MustCompile(`_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP|SCTP)\w*=|_PORT=(tcp|udp|sctp)://`)
+
+// checkOtherVariables names each variable with the prefix that is no key.
+func (c *Config) checkOtherVariables(env environment) error {
+	for _, name := range slices.Sorted(maps.Keys(env.variables)) {
+		text := env.variables[name]
+		ours := strings.HasPrefix(strings.ToUpper(name), variablePrefix)
+		if !ours || text == "" || name == configVariable || serviceLink.MatchString(name+"="+text) {
+			continue
+		}
+		if err := c.checkVariable(name, text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkVariable refuses a typo that leaves a key at its default. Of other names
+// it only warns: scripts have variables of their own, such as MORTARMQD_OPTS.
+func (c *Config) checkVariable(name, text string) error {
+	meant := strings.ReplaceAll(strings.ToLower(name[len(variablePrefix):]), "-", "_")
+	if l, ok := laterByName(meant); ok {
+		if err := l.checkText(text); err != nil {
+			return fmt.Errorf("%w (%s)", err, name)
+		}
+		return nil
+	}
+	near := nearestKey(meant)
+	switch {
+	case name == variableName(near):
+	case near == "":
+		c.warnf("the variable %q is no setting and is ignored; see mortarmqd --help", name)
+	case distance(meant, near) <= typoEditsMax && c.values[near].source == "default":
+		return fmt.Errorf("unknown variable %q: did you mean %s?", name, variableName(near))
+	default:
+		c.warnf("the variable %q is no setting and is ignored: did you mean %s?", name, variableName(near))
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// ErrHelp is what Load returns for --help.
+var ErrHelp = pflag.ErrHelp
+
+const help = `mortarmqd: the MortarMQ broker
+
+%s
+Each setting is also a variable: --data-dir is MORTARMQD_DATA_DIR, and --config
+is MORTARMQD_CONFIG. Variables override the file, and flags override both.
+
+Exit codes: 0 after a normal stop, 1 if the broker could not start or had to give up.
+`
+
+// Load reads the command line, the variables MORTARMQD_*, and the file that
+// they name. For --help it writes the usage.
+func Load(args []string, usage io.Writer) (*Config, error) {
+	return load(args, processEnvironment(), usage)
+}
+
+func load(args []string, env environment, usage io.Writer) (*Config, error) {
+	c := withDefaults()
+	flags := c.flagSet()
+	if err := flags.Parse(args); err != nil {
+		if errors.Is(err, pflag.ErrHelp) {
+			fmt.Fprintf(usage, help, flags.FlagUsages())
+			return nil, ErrHelp
+		}
+		return nil, flagError(err)
+	}
+	if c.VersionOnly {
+		return c, nil
+	}
+	if flags.NArg() > 0 {
+		return nil, argumentError(flags)
+	}
+
+	if file := cmp.Or(flags.Lookup("config").Value.String(), env.variables[configVariable]); file != "" {
+		if err := c.readFile(file); err != nil {
+			return nil, err
+		}
+	}
+	c.readVariables(env)
+	for _, k := range keys {
+		if f := flags.Lookup(flagName(k.name)); f.Changed {
+			c.values[k.name] = value{text: f.Value.String(), source: "flag"}
+		}
+	}
+	if flags.Changed("health-check") {
+		return c, c.resolveHealthCheck()
+	}
+	if err := c.checkOtherVariables(env); err != nil {
+		return nil, err
+	}
+	return c, c.resolve(env)
+}
+
+func withDefaults() *Config {
+	c := &Config{values: map[string]value{}}
+	for _, k := range keys {
+		c.values[k.name] = value{text: k.fallback, source: "default"}
+	}
+	return c
+}
+
+// flagSet returns all flags. Those that are no keys set their fields of c.
+func (c *Config) flagSet() *pflag.FlagSet {
+	flags := pflag.NewFlagSet("mortarmqd", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.SortFlags = false
+	flags.String("config", "", "JSON file with these settings, named with underscores; variables and flags override it")
+	flags.BoolVar(&c.CheckOnly, "check-config", false, "check the configuration, print every setting with its source, and exit")
+	flags.StringVar(&c.HealthCheck, "health-check", "", "ask the broker that runs with this configuration whether it is ready, live or healthy, and exit with 0 or 1")
+	flags.Lookup("health-check").NoOptDefVal = "ready"
+	flags.BoolVar(&c.LocalCluster, "local-cluster", false, "start a cluster of three on this machine, to try one")
+	flags.BoolVar(&c.LocalNode, "local-node", false, "")
+	flags.Lookup("local-node").Hidden = true
+	flags.BoolVar(&c.Grow, "grow-to-cluster", false, "take a copy of a single node's data directory as this node's; all three nodes need the same copy")
+	flags.BoolVar(&c.Shrink, "shrink-and-accept-data-loss", false, "run one node of a cluster alone, for good: what only the other two have is lost")
+	flags.BoolVar(&c.VersionOnly, "version", false, "print the version and exit")
+	for _, k := range keys {
+		flags.String(flagName(k.name), k.fallback, k.usage)
+		if k.isSwitch {
+			flags.Lookup(flagName(k.name)).NoOptDefVal = "true"
+		}
+	}
+	return flags
+}
+
+// resolveHealthCheck resolves only the way to the admin port. The broker may
+// have flags that the check lacks, so the rest need not be valid.
+func (c *Config) resolveHealthCheck() error {
+	if !slices.Contains([]string{"ready", "live", "healthy"}, c.HealthCheck) {
+		return fmt.Errorf("--health-check: %q is not one of ready, live, healthy", c.HealthCheck)
+	}
+	if err := c.checkValues(); err != nil {
+		return err
+	}
+	c.ListenAdmin = c.values["listen_admin"].text
+	if err := checkAddr("listen_admin", c.ListenAdmin); err != nil {
+		return err
+	}
+	return c.resolveTLS()
+}
+
+func flagName(key string) string { return strings.ReplaceAll(key, "_", "-") }
+
+// argumentError refuses the first word that is no flag.
+func argumentError(flags *pflag.FlagSet) error {
+	advice := "settings are flags; see mortarmqd --help"
+	flags.Visit(func(f *pflag.Flag) {
+		if f.NoOptDefVal != "" && f.Value.Type() == "string" {
+			advice = fmt.Sprintf("if it is the value of --%s, write --%[1]s=VALUE", f.Name)
+		}
+	})
+	return fmt.Errorf("unexpected argument %q: %s", flags.Arg(0), advice)
+}
+
+// flagError improves the flag library's message with what was probably meant.
+func flagError(err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) {
+		name := strings.ReplaceAll(unknown.GetSpecifiedName(), "-", "_")
+		if l, ok := laterByName(name); ok {
+			return fmt.Errorf("--%s: %s", unknown.GetSpecifiedName(), l.why)
+		}
+		if near := nearestKey(name); near != "" {
+			return fmt.Errorf("unknown flag --%s: did you mean --%s?", unknown.GetSpecifiedName(), flagName(near))
+		}
+		return fmt.Errorf("unknown flag --%s; see mortarmqd --help", unknown.GetSpecifiedName())
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package config
+
+import (
+	"encoding/json"
+	"fmt"
+	stdnet "net"
+	"strconv"
+	"strings"
+)
+
+// listsToJSON rewrites the lists that have the short form of flags and
+// variables. From then on all sources are alike, also for Print.
+func (c *Config) listsToJSON() error {
+	for _, list := range []struct {
+		key   string
+		parse func(items []string) (any, error)
+	}{{"peers", c.parsePeers}, {"leader_priority", parseIDs}} {
+		v := c.values[list.key]
+		if isJSONList(v.text) {
+			// Print has one line for each key.
+			v.text = strings.Join(strings.Fields(v.text), " ")
+			c.values[list.key] = v
+			continue
+		}
+		parsed, err := list.parse(strings.Fields(strings.ReplaceAll(v.text, ",", " ")))
+		if err != nil {
+			return fmt.Errorf("%s: %w%s", list.key, err, v.where)
+		}
+		text, err := json.Marshal(parsed)
+		if err != nil {
+			return err
+		}
+		v.text = string(text)
+		c.values[list.key] = v
+	}
+	return nil
+}
+
+// isJSONList tells JSON from a short form that begins with an IPv6 address.
+func isJSONList(text string) bool {
+	inside, ok := strings.CutPrefix(text, "[")
+	address, _, _ := strings.Cut(inside, "]")
+	return text == "null" || ok && stdnet.ParseIP(address) == nil
+}
+
+// parsePeers parses nodes of the form [ID=]HOST[:PORT][/HOST[:PORT]]: addr, and
+// behind the slash client_addr. Ids count from 1, and a missing port is the one
+// on which this node listens.
+func (c *Config) parsePeers(items []string) (any, error) {
+	_, peerPort, _ := stdnet.SplitHostPort(c.values["listen_peer"].text)
+	_, clientPort, _ := stdnet.SplitHostPort(c.values["listen_client"].text)
+	peers := make([]Peer, len(items))
+	for i, item := range items {
+		idText, addrs, hasID := strings.Cut(item, "=")
+		if !hasID {
+			idText = strconv.Itoa(i + 1)
+			addrs = item
+		}
+		id, err := strconv.ParseUint(idText, 10, 16)
+		addr, clientAddr, hasClientAddr := strings.Cut(addrs, "/")
+		host, addr := withPort(addr, peerPort)
+		if !hasClientAddr {
+			clientAddr = host
+		}
+		clientHost, clientAddr := withPort(clientAddr, clientPort)
+		if err != nil || !isHost(host) || !isHost(clientHost) {
+			return nil, fmt.Errorf("%q is not HOST, or ID=HOST:PEER_PORT/HOST:CLIENT_PORT", item)
+		}
+		peers[i] = Peer{ID: uint16(id), Addr: addr, ClientAddr: clientAddr}
+	}
+	return peers, nil
+}
+
+// withPort returns the host of HOST or HOST:PORT, and the address with a port.
+func withPort(addr, port string) (host, complete string) {
+	if host, _, err := stdnet.SplitHostPort(addr); err == nil {
+		return host, addr
+	}
+	host = strings.Trim(addr, "[]")
+	return host, stdnet.JoinHostPort(host, port)
+}
+
+// isHost reports whether text may be a name or an IP address.
+func isHost(text string) bool {
+	return stdnet.ParseIP(text) != nil || text != "" && !strings.ContainsAny(text, `:/=@"'{}[]`)
+}
+
+func parseIDs(items []string) (any, error) {
+	ids := make([]uint16, len(items))
+	for i, item := range items {
+		id, err := strconv.ParseUint(item, 10, 16)
+		if err != nil {
+			return nil, fmt.Errorf("%q is no node id: write a list such as 2,1,3", item)
+		}
+		ids[i] = uint16(id)
+	}
+	return ids, nil
+}
