@@ -3,7 +3,7 @@
 // address of any node is enough: a follower relays to the leader. Of several it
 // finds the leader's.
 //
-// Topics are created and deleted with package client.
+// Topics are deleted with package client.
 //
 // The errors are those of package client. A refusal is a [*client.Error]. If no
 // admin port answers, the error is [client.ErrNoBroker]. If a change may have
@@ -58,6 +58,9 @@ type Options struct {
 	// RetryTimeout is how long a request is repeated while the broker starts or
 	// the cluster elects a leader. Default 5 s.
 	RetryTimeout time.Duration
+	// Transport, if set, carries the requests in place of a connection for
+	// each.
+	Transport http.RoundTripper
 }
 
 // Validate returns an error if New would refuse the options.
@@ -103,10 +106,15 @@ func get[T any](ctx context.Context, c *Client, path string, query url.Values) (
 }
 
 // change sends a request that changes something and may be repeated.
-func change[T any](ctx context.Context, c *Client, method, path string, query url.Values) (body T, err error) {
+func change[T any](ctx context.Context, c *Client, method, path string, query url.Values) (T, error) {
+	return changeWith[T](ctx, c, request{method: method, path: path, query: query})
+}
+
+// changeWith is change for a request that may have a body.
+func changeWith[T any](ctx context.Context, c *Client, r request) (body T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	err = c.do(ctx, request{method: method, path: path, query: query}, &body)
+	err = c.do(ctx, r, &body)
 	return body, err
 }
 

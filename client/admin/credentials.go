@@ -13,8 +13,12 @@ func (o Options) token() string {
 	return o.Token
 }
 
-// transport returns base, with the TLS of TLSFunc if that is set.
+// transport returns Transport, or else base, with the TLS of TLSFunc if that is
+// set.
 func (o Options) transport(base *http.Transport) http.RoundTripper {
+	if o.Transport != nil {
+		return o.Transport
+	}
 	if o.TLSFunc == nil {
 		return base
 	}

@@ -46,7 +46,8 @@ const selected = "/selected"
 
 func (s Selection) request(topic, verb, to string) request {
 	r := request{method: http.MethodPost, path: "/v1/dlq/" + escapeSegment(topic) + "/" + verb}
-	r.query = params("to", to, "group", s.Group, "partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
+	group, queue := splitGroup(s.Group)
+	r.query = params("to", to, "group", group, "queue", queue, "partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
 	if len(r.query) > 0 {
 		r.path += selected
 	}

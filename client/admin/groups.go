@@ -4,11 +4,30 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-func groupPath(name string) string { return "/v1/groups/" + escapeSegment(name) }
+// DefaultGroup stands for the default group of a queue wherever this package
+// takes the name of a group. In answers that group has an empty name.
+func DefaultGroup(queue string) string { return wire.DefaultGroupName(queue) }
+
+// splitGroup returns either the name of a group or that of its queue.
+func splitGroup(name string) (group, queue string) {
+	if queue, ok := strings.CutPrefix(name, DefaultGroup("")); ok {
+		return "", queue
+	}
+	return name, ""
+}
+
+func groupPath(name string) string {
+	if _, queue := splitGroup(name); queue != "" {
+		return queuePath(queue) + "/group"
+	}
+	return "/v1/groups/" + escapeSegment(name)
+}
 
 // Groups lists the groups of a topic, or for "" all groups.
 func (c *Client) Groups(ctx context.Context, topic string) ([]api.Group, error) {
@@ -48,8 +67,15 @@ func (c *Client) DeleteGroup(ctx context.Context, name string) error {
 	return err
 }
 
+// PurgeGroup drops all that a group has not settled, also what is in flight or
+// delayed. Its consumers may run meanwhile.
+func (c *Client) PurgeGroup(ctx context.Context, name string) (api.Purged, error) {
+	return change[api.Purged](ctx, c, http.MethodPost, groupPath(name)+"/purge", nil)
+}
+
 // Explain says what holds up a partition for a group, or for "" for each group.
 func (c *Client) Explain(ctx context.Context, topic string, partition uint16, group string) ([]api.Explanation, error) {
-	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", params("topic", topic, "partition", fmt.Sprint(partition), "group", group))
+	group, queue := splitGroup(group)
+	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", params("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue))
 	return list.Items, err
 }

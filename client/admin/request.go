@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,10 +31,23 @@ const answerBytesMax = 64 << 20
 type request struct {
 	method, path string
 	query        url.Values
+	body         any // is sent as JSON, unless it is nil
 	// relay is the value of api.RelayHeader. Without one, the node that is
 	// asked answers itself.
 	relay    string
 	answerer *answerer // if it is set, it gets who answered
+}
+
+// content returns the body as JSON, or nil.
+func (r request) content() io.Reader {
+	if r.body == nil {
+		return nil
+	}
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	_ = enc.Encode(r.body) // the types of package api always encode
+	return &b
 }
 
 // answerer is how to reach the node that answered a request.
@@ -106,8 +120,9 @@ func (c *Client) send(ctx context.Context, addr string, r request) (*http.Respon
 		address += "?" + r.query.Encode()
 	}
 	var connected atomic.Bool
+	connected.Store(c.options.Transport != nil) // it need not report connections
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	req, err := http.NewRequestWithContext(ctx, r.method, address, nil)
+	req, err := http.NewRequestWithContext(ctx, r.method, address, r.content())
 	if err != nil {
 		return nil, &client.Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}

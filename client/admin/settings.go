@@ -16,7 +16,7 @@ type Changes map[string]string
 // SetTopic makes all of the changes to a topic, or none. It returns the topic's
 // settings.
 func (c *Client) SetTopic(ctx context.Context, name string, changes Changes) ([]api.Setting, error) {
-	return c.set(ctx, "/v1/topics/"+escapeSegment(name), changes)
+	return c.set(ctx, topicPath(name), changes)
 }
 
 // SetGroup is SetTopic for a group, which may have members.

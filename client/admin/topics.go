@@ -6,6 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+func topicPath(name string) string { return "/v1/topics/" + escapeSegment(name) }
+
 // Topics lists the topics.
 func (c *Client) Topics(ctx context.Context) ([]api.Topic, error) {
 	list, err := get[api.List[api.Topic]](ctx, c, "/v1/topics", nil)
@@ -14,7 +16,7 @@ func (c *Client) Topics(ctx context.Context) ([]api.Topic, error) {
 
 // Topic describes one topic.
 func (c *Client) Topic(ctx context.Context, name string) (api.Topic, error) {
-	return get[api.Topic](ctx, c, "/v1/topics/"+escapeSegment(name), nil)
+	return get[api.Topic](ctx, c, topicPath(name), nil)
 }
 
 // TailOptions say which messages Tail reads.

@@ -1,0 +1,101 @@
+package api
+
+// The kinds of topics and of groups. A topic is a queue if it has a default
+// group, and otherwise a log. A default group has the kind KindQueue and an
+// empty name: its topic identifies it.
+const (
+	KindLog         = "log"
+	KindQueue       = "queue"
+	KindShared      = "shared"
+	KindPartitioned = "partitioned"
+)
+
+// OrderKey is the order of a shared group that handles the messages of a key
+// one after the other.
+const OrderKey = "key"
+
+// TopicSpec is the body of PUT /v1/topics/{name}.
+type TopicSpec struct {
+	// Queue gives the topic a default group. Order is "" or OrderKey, and needs
+	// Queue.
+	Queue bool   `json:"queue,omitempty"`
+	Order string `json:"order,omitempty"`
+	// Partitions is by default 1 for a queue, and otherwise the broker's.
+	Partitions uint16 `json:"partitions,omitempty"`
+	// Settings are written as on the command line, such as
+	// {"delivery_lease_ms": "5s"}.
+	Settings   map[string]string `json:"settings,omitempty"`
+	Attributes map[string]string `json:"attributes,omitempty"`
+	// DeadLetterTopic gets the dead letters in place of the twin.
+	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+}
+
+// TopicChange is the body of PATCH /v1/topics/{name}. What it leaves out stays.
+type TopicChange struct {
+	// Settings are as in TopicSpec. The value "default" removes one.
+	Settings map[string]string `json:"settings,omitempty"`
+	// An attribute whose value is null is removed.
+	Attributes map[string]*string `json:"attributes,omitempty"`
+	// With an empty DeadLetterTopic, dead letters go to the twin again.
+	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`
+}
+
+// Backlog splits the unsettled messages of a group by what they wait for.
+type Backlog struct {
+	Ready    uint64 `json:"ready"`
+	InFlight uint64 `json:"in_flight"`
+	// Delayed messages wait for their delay, and in a shared group also for
+	// their backoff.
+	Delayed uint64 `json:"delayed"`
+	// Blocked messages are known to wait behind another one of their key.
+	Blocked uint64 `json:"blocked"`
+	// Dead messages are out of attempts, and their dead letters are not written
+	// yet.
+	Dead uint64 `json:"dead"`
+}
+
+// Queue is the body of /v1/queues/{name}: a topic with its default group. A
+// topic without one has the kind KindLog, and no counts.
+type Queue struct {
+	Name            string `json:"name"`
+	TopicID         uint16 `json:"topic_id"`
+	Kind            string `json:"kind"`
+	Order           string `json:"order,omitempty"`
+	Partitions      uint16 `json:"partitions"`
+	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+	Backlog
+	// Receives is how many receives wait for a message.
+	Receives int `json:"receives"`
+
+	// These are not in a list of queues. Settings are all of the topic's, with
+	// those of the default group in their place.
+	Settings   []Setting         `json:"settings,omitempty"`
+	Attributes map[string]string `json:"attributes,omitempty"`
+}
+
+// Declared is the body of the answer to PUT /v1/topics/{name}. Unless Created
+// is set, the topic existed and has kept its configuration.
+type Declared struct {
+	Created bool `json:"created"`
+	Queue
+}
+
+// Queues is the body of /v1/queues, in the order of their names. Unless Next is
+// empty, it goes into the next request's after.
+type Queues struct {
+	Items []Queue `json:"items"`
+	Next  string  `json:"next,omitempty"`
+}
+
+// Moved is the body of the answer to a redrive from a named dead-letter topic.
+type Moved struct {
+	Moved uint64 `json:"moved"`
+	// Skipped messages stay where they are: they do not say where they came
+	// from, or that topic is gone or closed to the caller.
+	Skipped uint64 `json:"skipped"`
+	// Done is false if the limit has ended the request. Then Next and Until go
+	// into the next request's from and until.
+	Done  bool     `json:"done"`
+	Next  []Uint64 `json:"next"`
+	Until []Uint64 `json:"until"`
+}
