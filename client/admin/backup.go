@@ -67,6 +67,12 @@ func (b *Backup) End(ctx context.Context) error {
 	return b.client.exchange(ctx, b.node.addr, request{method: http.MethodDelete, path: b.path, relay: b.node.relay}, &struct{}{})
 }
 
+// Completed tells the node that began the backup that it is whole and synced.
+// The node has the time in its metrics.
+func (b *Backup) Completed(ctx context.Context) error {
+	return b.client.exchange(ctx, b.node.addr, request{method: http.MethodPost, path: "/v1/backups/completed", relay: b.node.relay}, &struct{}{})
+}
+
 // filePart is the body of an answer that is no JSON.
 type filePart struct {
 	data []byte

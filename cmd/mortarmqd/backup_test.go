@@ -9,7 +9,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,6 +43,7 @@ func TestBackup(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Run("UnderLoad", func(t *testing.T) { backupTest{t, tool}.underLoad() })
+	t.Run("Metric", func(t *testing.T) { backupTest{t, tool}.metric() })
 	t.Run("Cluster", func(t *testing.T) { backupTest{t, tool}.cluster() })
 }
 
@@ -259,4 +262,43 @@ func (t backupTest) cluster() {
 	}
 	t.fill(1, c.addrs()...)
 	c.end(syscall.SIGKILL, 0, 1, 2)
+}
+
+// metric: only a backup that is complete sets the time of the last one, and a
+// restart keeps it.
+func (t backupTest) metric() {
+	last := func(p *process) float64 {
+		p.serving()
+		resp, err := http.Get("http://" + p.admin + "/metrics")
+		t.check(err)
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		t.check(err)
+		_, value, _ := strings.Cut(string(text), "\nmortarmq_backup_last_success_timestamp_seconds ")
+		var at float64
+		_, err = fmt.Sscan(value, &at)
+		t.check(err)
+		return at
+	}
+	data, backup := t.TempDir(), t.TempDir()
+	p, other := start(t.T, withPorts(data)...), start(t.T, withPorts(t.TempDir())...)
+	p.serving()
+	began := float64(time.Now().Unix())
+	t.mortarmq("backup", backup, "--admin", p.admin)
+	at := last(p)
+	if at < began || at > float64(time.Now().Unix()) {
+		t.Errorf("the backup began at %f, and the metric is %f", began, at)
+	}
+
+	// This one begins and ends, and is refused in between.
+	other.serving()
+	out, _ := exec.Command(t.tool, "backup", backup, "--admin", other.admin).CombinedOutput()
+	if got := last(other); got != 0 || !bytes.Contains(out, []byte("is of the cluster")) {
+		t.Errorf("the metric is %f after: %s", got, out)
+	}
+
+	p.kill()
+	if got := last(start(t.T, withPorts(data)...)); got != at {
+		t.Errorf("the metric was %f, and is %f after a restart", at, got)
+	}
 }

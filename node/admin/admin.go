@@ -48,6 +48,8 @@ type Options struct {
 	Expiries func() map[string]time.Time
 	// Log, if set, gets a line for each change, and some for wrong tokens.
 	Log *slog.Logger
+	// LastBackupFile, if set, keeps the time of the last backup over a restart.
+	LastBackupFile string
 	// NoMetrics switches /metrics off.
 	NoMetrics bool
 	// MaxConnections bounds the connections. Default ConnectionsMax.
@@ -79,6 +81,8 @@ type handler struct {
 	past     *history
 	reasons  *reasons
 	hostName string // the host in the address that the port listens on
+
+	lastBackup *lastBackup
 }
 
 // Addr returns the address that the port listens on.

@@ -27,6 +27,7 @@ func TestBackupRequests(t *testing.T) {
 		status, bytes  int
 	}{
 		{"POST ", "", 401, 0},
+		{"POST /completed", "", 401, 0},
 		{"DELETE /1", "", 401, 0},
 		{"GET /1?offset=0&max=1", "", 401, 0},
 		{"GET /1?offset=0&max=4194304", "secret", 200, 4 << 20},

@@ -114,7 +114,7 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	one := prometheus.NewRegistry()
-	one.MustRegister(scrape{a.Stats, h.options.Relay})
+	one.MustRegister(scrape{a.Stats, h.options.Relay}, h.lastBackup)
 	if h.options.Expiries != nil {
 		one.MustRegister(expiries(h.options.Expiries()))
 	}

@@ -73,7 +73,7 @@ func TestMetricsDocs(t *testing.T) {
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
 	}, relay.New(relay.Options{})})
-	one.MustRegister(expiries{"tls_cert_file": {}})
+	one.MustRegister(expiries{"tls_cert_file": {}}, &lastBackup{})
 	families, err := one.Gather()
 	if err != nil {
 		t.Fatal(err)

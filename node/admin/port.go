@@ -68,6 +68,7 @@ func newHandler(q Querier, o Options) handler {
 		node: q, options: o, process: processMetrics(), limits: newLimits(),
 		census: &censusTaker{node: q, turn: budget{free: 1}, latest: &census{}},
 		past:   &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
+		lastBackup: loadLastBackup(o.LastBackupFile),
 	}
 }
 
@@ -113,6 +114,7 @@ func (h *handler) routes() []route {
 		{"POST /v1/backups", "begin a backup: keep a checkpoint with all that is acknowledged", h.requireToken(h.backupBegin)},
 		{"GET /v1/backups/{id}", "?path=P&offset=N&max=N: bytes of one of its files", h.requireToken(h.backupRead)},
 		{"DELETE /v1/backups/{id}", "end the backup", h.requireToken(h.backupEnd)},
+		{"POST /v1/backups/completed", "note for the metrics that a backup is complete", h.requireToken(h.backupCompleted)},
 		{"GET /v1/explain", "?topic=T&partition=P&group=G: what blocks a partition", h.explain},
 	}
 	if !h.options.NoMetrics {

@@ -76,7 +76,7 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/search?topic=a.b&text=v", "consume operate mover"}, {"GET /v1/search?topic=a", ""},
 	{"GET /v1/dlq/search?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/search?topic=a", ""},
 	{"GET /v1/dlq/errors?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/errors?topic=a", ""},
-	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""},
+	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone
 }

@@ -67,6 +67,7 @@ func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r
 	if err := syncDir(dir); err != nil {
 		return r, err
 	}
+	reportCompleted(ctx, from)
 	return t.result, newTree(dir).remove(list...)
 }
 

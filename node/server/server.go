@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	stdnet "net"
 	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/disk"
@@ -77,6 +78,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{
 			Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 			TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
+			LastBackupFile: lastBackupFile(c, &o),
 		})
 	}
 	stopped := make(chan struct{})
@@ -94,6 +96,14 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	}
 	o.Log.Info("listening", where...)
 	return s, nil
+}
+
+// lastBackupFile returns "" for a broker whose disk is not the machine's.
+func lastBackupFile(c *config.Config, o *Options) string {
+	if o.Disk != nil {
+		return ""
+	}
+	return filepath.Join(c.DataDir, backup.LastName)
 }
 
 // AdminAddr returns the address of the admin port, or "" if there is none.
