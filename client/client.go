@@ -51,6 +51,9 @@ type Client struct {
 	declares    map[uint64]chan core.Event // by Ref: where the answer goes
 	producers   map[core.Handle]*Producer
 	consumers   map[core.Handle]*Consumer
+	workers     map[core.Handle]*Worker
+	receives    map[uint64]chan core.Received // by Ref
+	settles     map[uint64]*settleCall        // by Ref
 }
 
 // clientCount counts the Clients of the process, so that their ConnIDs differ.
@@ -76,6 +79,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		opt: opt, clock: osclock.New(), done: make(chan struct{}), connected: make(chan struct{}), failed: make(chan struct{}),
 		connectionCallbacks: callbackQueue{limit: connectionCallbacksMax},
 		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, consumers: map[core.Handle]*Consumer{},
+		workers: map[core.Handle]*Worker{}, receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{},
 	}
 	c.hasToken = opt.Token != ""
 	c.inbox.wake = make(chan struct{}, 1)
@@ -132,9 +136,9 @@ func (c *Client) awaitConnection(ctx context.Context) error {
 }
 
 // Close ends the Client at once. Publishes that were sent and not answered fail
-// with ErrOutcomeUnknown, others with ErrClosed. Every Consumer.Run returns
-// ErrClosed, and the consumers' unfinished messages are delivered again. For an
-// orderly end, close the producers and stop the consumers first.
+// with ErrOutcomeUnknown, others with ErrClosed. Every Run returns ErrClosed,
+// and unfinished messages are delivered again: jobs when their leases end. For
+// an orderly end, close the producers and stop consumers and workers first.
 //
 // Close does not wait for callbacks and handlers. It may be called from them,
 // and more than once.
@@ -196,10 +200,16 @@ type Topic struct {
 // the broker's default number. Otherwise it fails if the topic exists with
 // another number.
 func (c *Client) Declare(ctx context.Context, topic string, partitions int) (Topic, error) {
+	return c.declareTopic(ctx, core.Input{Topic: topic}, partitions)
+}
+
+// declareTopic completes an InputDeclare and executes it.
+func (c *Client) declareTopic(ctx context.Context, in core.Input, partitions int) (Topic, error) {
 	if partitions < 0 || partitions > 1<<16-1 {
 		return Topic{}, &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpDeclare, Message: "a topic has at most 1024 partitions"}
 	}
-	e, err := c.declare(ctx, core.Input{Kind: core.InputDeclare, Topic: topic, Count: uint16(partitions)})
+	in.Kind, in.Count = core.InputDeclare, uint16(partitions)
+	e, err := c.declare(ctx, in)
 	if err != nil {
 		return Topic{}, err
 	}

@@ -27,17 +27,29 @@ type Delivery struct {
 	Key         []byte
 	Value       []byte
 
+	// Only a delivery of a shared group has these.
+	Receipt     Receipt       // for Client.Ack, Nack and Extend; a Worker does that itself
+	Lease       time.Duration // that the broker has granted
+	MaxAttempts int           // failures that make a dead letter; 0 for attempts without end
+	Suspect     bool          // it may be what kills its workers, so it should run alone
+
 	headers  wire.Headers
-	consumer *Consumer
-	id       uint64 // delivery_id
+	consumer *Consumer // nil for a shared group
+	job      *job      // nil for a partitioned group
+	id       uint64    // delivery_id
 	ctx      context.Context
 	started  clock.Instant // when its handler was called: the loop's last turn then
 }
 
 // Progress tells the broker that the handler is still working, which begins a
 // new lease. It does not wait. The Client does this by itself, except with
-// ConsumerOptions.NoRenew, or when a handler runs for longer than HandlerMax.
+// ConsumerOptions.NoRenew, or when a handler runs for longer than HandlerMax,
+// or for a message from Client.Receive.
 func (d *Delivery) Progress() {
+	if d.job != nil {
+		d.job.progress()
+		return
+	}
 	d.consumer.c.inbox.post(&core.Input{Kind: core.InputProgress, Handle: d.consumer.handle, Partition: d.Partition, Delivery: d.id})
 }
 

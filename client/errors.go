@@ -25,7 +25,7 @@ var (
 	ErrClosed = errors.New("mortarmq: closed")
 	// ErrNoBroker means that Dial reached no broker that leads.
 	ErrNoBroker = errors.New("mortarmq: no broker reached")
-	// ErrRunning means that Consumer.Run was called before.
+	// ErrRunning means that Consumer.Run or Worker.Run was called before.
 	ErrRunning = errors.New("mortarmq: the consumer has been run already")
 
 	// ErrUnauthorized means that the token is missing or wrong (AUTH_FAILED,
@@ -37,6 +37,9 @@ var (
 	// ErrNotFound means that the topic, partition or group does not exist
 	// (UNKNOWN_TOPIC, UNKNOWN_PARTITION or UNKNOWN_GROUP).
 	ErrNotFound = errors.New("mortarmq: not found")
+	// ErrReceiptGone means that the message of a receipt is settled or was
+	// delivered again (UNKNOWN_DELIVERY or STALE_OWNER).
+	ErrReceiptGone = errors.New("mortarmq: the message is settled or was delivered again")
 )
 
 // Every refusal by the broker is one of these, according to the first digit of
@@ -140,6 +143,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == wire.CodeAuthFailed || e.Code == wire.CodeAuthTimeout || e.Code == wire.CodeNotAuthenticated
 	case ErrNotPermitted:
 		return e.Code == wire.CodeNotPermitted
+	case ErrReceiptGone:
+		return e.Code == wire.CodeUnknownDelivery || e.Code == wire.CodeStaleOwner
 	case ErrNotFound:
 		return e.Code == wire.CodeUnknownTopic || e.Code == wire.CodeUnknownPartition || e.Code == wire.CodeUnknownGroup
 	}

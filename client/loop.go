@@ -154,6 +154,7 @@ func (c *Client) deliver(out *core.Effects) {
 	if len(out.Published) > 0 {
 		c.deliverOutcomes(out.Published)
 	}
+	c.deliverSettled(out.Settled)
 	for i := range out.Events {
 		if e := &out.Events[i]; e.Kind != core.EventProducerMoved {
 			c.deliverEvent(e)
@@ -162,6 +163,7 @@ func (c *Client) deliver(out *core.Effects) {
 	if len(out.Deliveries) > 0 {
 		c.deliverMessages(out.Deliveries)
 	}
+	c.deliverShared(out)
 }
 
 // deliverEvent passes an event to what it is about.
@@ -192,10 +194,13 @@ func (c *Client) deliverEvent(e *core.Event) {
 		c.ended = true
 	default:
 		c.mu.Lock()
-		s := c.consumers[e.Handle]
+		s, w := c.consumers[e.Handle], c.workers[e.Handle]
 		c.mu.Unlock()
 		if s != nil {
 			s.onEvent(e)
+		}
+		if w != nil {
+			w.onEvent(e)
 		}
 	}
 }

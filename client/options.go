@@ -137,6 +137,9 @@ type ProducerOptions struct {
 	// not exist. By default the topic is created, with the broker's default
 	// number of partitions.
 	MustExist bool
+	// Queue makes the topic a queue, as Client.DeclareQueue does. It excludes
+	// MustExist.
+	Queue bool
 	// Plain publishes without deduplication. If the connection is lost before
 	// the answer, the publish fails with ErrOutcomeUnknown. By default it is
 	// repeated, and the broker stores it once.
@@ -166,6 +169,9 @@ type ProducerOptions struct {
 func (o ProducerOptions) Validate() error {
 	if o.Plain && o.ID != 0 {
 		return errors.New("mortarmq: Plain excludes ID")
+	}
+	if o.Queue && o.MustExist {
+		return errors.New("mortarmq: Queue excludes MustExist")
 	}
 	if o.MaxBufferedMessages < 0 || o.MaxBufferedBytes < 0 {
 		return errors.New("mortarmq: a bound of the producer's buffer is negative")

@@ -32,6 +32,13 @@ type Message struct {
 	// key. Time in which no broker serves does not count. A negative Delay is
 	// none, so time.Until may be used.
 	Delay time.Duration
+	// ID names the message, in at most 256 bytes. If the topic has stored one
+	// with that ID within its dedup_window_ms (5 minutes by default), this one
+	// is not stored, and its Result is that of the first.
+	ID string
+	// RetryID says that ID only guards against the caller's own retries. The
+	// broker then keeps it briefly, and forgets it early if it lacks room.
+	RetryID bool
 }
 
 // MaxDelay is the longest Delay of a Message: 30 days.
@@ -44,7 +51,7 @@ type Result struct {
 	CommitSeq    uint64 // the last stored sequence of the partition at that time
 	LeaderEpoch  uint64 // rises with each new leader
 	Durability   wire.Durability
-	Deduplicated bool // an earlier attempt had stored the message
+	Deduplicated bool // an earlier attempt had stored the message, or one with its ID
 }
 
 // Producer publishes to one topic. Its methods may be called from any
@@ -86,7 +93,7 @@ func (c *Client) Producer(ctx context.Context, topic string, opt ProducerOptions
 	c.producers[p.handle] = p
 	c.mu.Unlock()
 	in := core.Input{Kind: core.InputProducer, Handle: p.handle, Topic: topic,
-		Producer: &core.ProducerOptions{Plain: opt.Plain, MustExist: opt.MustExist, ID: opt.ID, KeepID: opt.ID != 0}}
+		Producer: &core.ProducerOptions{Plain: opt.Plain, MustExist: opt.MustExist, ID: opt.ID, KeepID: opt.ID != 0, Queue: opt.Queue}}
 	if !c.inbox.post(&in) {
 		p.removeIfFinished()
 		return nil, &Error{Op: wire.OpDeclare, cause: ErrClosed}

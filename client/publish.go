@@ -88,6 +88,12 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	if len(m.Key) > wire.MaxKeyLen || len(m.Value) > wire.MaxValueLen {
 		return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a key has at most 255 bytes and a value at most 16776192"}
 	}
+	if m.ID != "" {
+		in.ID, in.RetryID = []byte(m.ID), m.RetryID
+	}
+	if len(in.ID) > wire.MaxMessageIDLen {
+		return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message's id has at most 256 bytes"}
+	}
 	if propagator := p.c.opt.Propagator; propagator != nil {
 		m.Headers = m.Headers.withTrace(ctx, propagator)
 	}

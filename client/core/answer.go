@@ -27,8 +27,14 @@ func (c *Core) onFrame(f wire.Frame) error {
 		}
 		return c.onErr(&m)
 	case wire.OpMsg:
+		if wire.IsSharedMsg(f.Payload) {
+			return c.shared.receiver.onMsg(f)
+		}
 		return c.subscriber.onMsg(f)
 	case wire.OpNotice:
+		if wire.IsReceiveEnd(f.Payload) {
+			return c.onReceiveEnd(f.Payload)
+		}
 		var m wire.Notice
 		if err := m.Decode(f.Payload); err != nil {
 			return err
@@ -39,9 +45,28 @@ func (c *Core) onFrame(f wire.Frame) error {
 	return errOp
 }
 
+// onReceiveEnd handles the end of a receive. Its code may ask for another
+// leader, like that of an ERR.
+func (c *Core) onReceiveEnd(payload []byte) error {
+	var m wire.ReceiveEnd
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	c.shared.receiver.onEnd(&m)
+	c.lookout.onRefusal(m.Code)
+	if info, known := m.Code.Info(); known && info.Retry == wire.RetryLeader {
+		c.conn.seekLeader(&wire.Err{Code: m.Code, Message: m.Message})
+	}
+	return nil
+}
+
 func (c *Core) onOK(r *request, result []byte) error {
 	if r.op != wire.OpConnect {
 		c.conn.failures = 0
+	}
+	if r.shared {
+		c.shared.onOK(r)
+		return nil
 	}
 	switch r.op {
 	case wire.OpConnect:
@@ -64,7 +89,7 @@ func (c *Core) onOK(r *request, result []byte) error {
 		return nil
 	case wire.OpPub:
 		var res wire.PubResult
-		if err := res.Decode(result, false); err != nil {
+		if err := res.Decode(result, len(c.publisher.messages.at(r.index).id) > 0); err != nil {
 			c.answerLost(r)
 			return err
 		}
@@ -129,7 +154,11 @@ func (c *Core) onErr(m *wire.Err) error {
 		}
 	case wire.OpPing:
 	default:
-		c.subscriber.onErr(&r, err, info)
+		if r.shared {
+			c.shared.onErr(&r, err)
+		} else {
+			c.subscriber.onErr(&r, err, info)
+		}
 	}
 	c.lookout.onRefusal(m.Code)
 	if info.Retry == wire.RetryLeader {
@@ -160,10 +189,15 @@ func (c *Core) connectionLost() {
 	}
 	c.publisher.connectionLost()
 	c.subscriber.connectionLost()
+	c.shared.connectionLost()
 }
 
 // answerLost handles a request whose answer will not come, or cannot be read.
 func (c *Core) answerLost(r *request) {
+	if r.settlement != nil {
+		c.shared.settler.lost(r.settlement)
+		return
+	}
 	switch r.op {
 	case wire.OpPub:
 		c.publisher.publishLost(r.index)

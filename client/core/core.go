@@ -17,6 +17,7 @@ type Core struct {
 	directory  directory  // topic names and ids
 	publisher  publisher  // producers and their messages
 	subscriber subscriber // consumers and their deliveries
+	shared     shared     // receives, receipts and workers
 
 	closed bool
 }
@@ -33,6 +34,7 @@ func New(opt Options) *Core {
 	c.directory = directory{env: &c.env, conn: &c.conn, publisher: &c.publisher, subscriber: &c.subscriber}
 	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
+	c.shared.init(c)
 	return c
 }
 
@@ -55,6 +57,7 @@ func (c *Core) Turn(now clock.Instant, in []Input, out *Effects) {
 		c.lookout.timers()
 		c.publisher.timers()
 		c.subscriber.timers()
+		c.shared.timers()
 	}
 	c.subscriber.handOut() // before send, because it may queue a WORKING
 	if !c.closed {
@@ -85,10 +88,24 @@ func (c *Core) execute(in *Input) {
 		c.publisher.closeProducer(in)
 	case InputConsumer:
 		c.subscriber.newConsumer(in)
+	case InputReceive:
+		c.shared.receiver.execute(in)
+	case InputCancelReceive:
+		c.shared.receiver.cancel(in.Ref)
+	case InputReceipt, InputExtend:
+		c.shared.settler.execute(in)
+	case InputCancelReceipt:
+		c.shared.settler.cancel(in.Ref)
+	case InputWorker:
+		c.shared.newWorker(in, &c.directory)
 	case InputClose:
 		c.close()
 	default:
-		c.subscriber.execute(in)
+		if w := c.shared.worker(in.Handle); w != nil {
+			w.execute(in)
+		} else {
+			c.subscriber.execute(in)
+		}
 	}
 }
 
@@ -103,7 +120,13 @@ func (c *Core) refuse(in *Input) {
 		c.event(Event{Kind: EventProducerFailed, Handle: in.Handle, Err: err})
 	case InputPublish:
 		c.publisher.refuse(in, err)
-	case InputConsumer:
+	case InputReceive:
+		c.out.Received = append(c.out.Received, Received{Ref: in.Ref, Err: err})
+	case InputReceipt, InputExtend:
+		if in.Ref != 0 {
+			c.out.Answers = append(c.out.Answers, Answer{Ref: in.Ref, Err: err})
+		}
+	case InputConsumer, InputWorker:
 		c.event(Event{Kind: EventConsumerFailed, Handle: in.Handle, Err: err})
 	case InputStopConsumer:
 		c.event(Event{Kind: EventStopped, Handle: in.Handle})
@@ -111,9 +134,9 @@ func (c *Core) refuse(in *Input) {
 }
 
 // send lets the parts send, in this order: changes of state, settlements,
-// credit, publishes, PULLs. PULLs are last because any request behind a PULL
-// ends its wait at the broker. HEARTBEAT and PING follow only if nothing else
-// was sent for a while.
+// credit, receives, publishes, PULLs. PULLs are last because any request behind
+// a PULL ends its wait at the broker. HEARTBEAT, probe and PING follow only if
+// nothing else was sent for a while.
 func (c *Core) send() {
 	if c.conn.phase != phaseOpen {
 		return
@@ -122,9 +145,11 @@ func (c *Core) send() {
 	c.subscriber.sendMemberships()
 	c.subscriber.sendReplies()
 	c.subscriber.sendCredits()
+	c.shared.send()
 	c.publisher.send()
 	c.subscriber.sendPulls()
 	c.subscriber.sendHeartbeats()
+	c.shared.sendProbe()
 	c.conn.sendPing()
 }
 
@@ -133,7 +158,7 @@ func (c *Core) deadline() clock.Instant {
 	if c.closed {
 		return clock.Never
 	}
-	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline())
+	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline(), c.shared.deadline())
 	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
 	}
@@ -164,6 +189,7 @@ func (c *Core) endAll(err Err) {
 	c.directory.end(err)
 	c.publisher.end(err)
 	c.subscriber.end(err)
+	c.shared.end(err)
 	c.directory.topics = nil
 	c.conn.unanswered = ring[request]{}
 }

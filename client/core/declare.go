@@ -13,12 +13,15 @@ type declareCall struct {
 	ref      uint64
 	producer *producer
 	consumer *consumer
+	worker   *worker
 	topic    *topic
 
 	name       string
 	partitions uint16 // 0 for the broker's default
 	remove     bool
 	mustExist  bool   // the topic is found and never created
+	queue      bool   // the topic is made a queue, unless mustExist is set
+	byKey      bool   // with order=key
 	viaTwin    bool   // the last request named the topic's twin, see sendCall
 	joined     *topic // what the producer or consumer gets
 
@@ -32,7 +35,8 @@ type declareCall struct {
 
 // declare executes InputDeclare and InputDelete.
 func (d *directory) declare(in *Input) {
-	d.start(&declareCall{ref: in.Ref, name: in.Topic, partitions: in.Count, remove: in.Kind == InputDelete})
+	d.start(&declareCall{ref: in.Ref, name: in.Topic, partitions: in.Count, remove: in.Kind == InputDelete,
+		queue: in.Queue, byKey: in.ByKey})
 }
 
 // start queues a call. It fails at once if the broker would refuse the name.
@@ -98,6 +102,16 @@ func (d *directory) sendCall(k *declareCall) {
 			return
 		}
 		m.Topic, k.viaTwin = twin, true
+	case k.queue && !k.mustExist:
+		if !d.conn.server.hasQueues() { // it would make an ordinary topic
+			d.remove(k)
+			d.finish(k, wire.DeclareResult{}, errNoQueues(wire.OpDeclare))
+			return
+		}
+		m.Flags = wire.FlagDeclareQueue
+		if k.byKey {
+			m.Flags |= wire.FlagDeclareByKey
+		}
 	}
 	d.conn.buf = m.Append(d.conn.buf)
 	k.inFlight = true
@@ -129,7 +143,7 @@ func (d *directory) callRefused(k *declareCall, err Err, info wire.CodeInfo) {
 	}
 	repeat := info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader
 	repeat = repeat || k.topic != nil && err.Code != wire.CodeUnknownTopic && err.Code != wire.CodeNotPermitted // the users of the topic need an answer
-	if !k.abandoned && repeat {
+	if !k.abandoned && repeat && !formatStaysOld(&err, k.failures) {
 		k.failures++
 		k.due = d.now.Add(d.backoff(k.failures))
 		return
@@ -167,6 +181,8 @@ func (d *directory) finish(k *declareCall, res wire.DeclareResult, err Err) {
 		k.producer.resolved(k.joined, err)
 	case k.consumer != nil:
 		k.consumer.resolved(k.joined, err)
+	case k.worker != nil:
+		k.worker.declared(err)
 	default:
 		d.event(Event{Kind: EventDeclared, Ref: k.ref, TopicID: res.TopicID, Partitions: res.PartitionCount,
 			Declared: res.Created, Err: err})
@@ -176,7 +192,7 @@ func (d *directory) finish(k *declareCall, res wire.DeclareResult, err Err) {
 // cancel executes InputCancelDeclare. The call fails now and is not sent again.
 func (d *directory) cancel(ref uint64) {
 	for _, k := range d.calls {
-		if k.ref != ref || k.producer != nil || k.consumer != nil || k.topic != nil || k.abandoned {
+		if k.ref != ref || k.producer != nil || k.consumer != nil || k.worker != nil || k.topic != nil || k.abandoned {
 			continue
 		}
 		d.finish(k, wire.DeclareResult{}, Err{Reason: ReasonCanceled, Unknown: k.inFlight || k.uncertain, Op: wire.OpDeclare,

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
@@ -160,6 +162,7 @@ func (d *directory) lookUpAgain(t *topic) bool {
 		// The broker has other data than before. The users of the name start
 		// over there, and that includes creating the topic.
 		k.mustExist, k.due = false, d.now
+		k.queue = slices.ContainsFunc(d.publisher.producers, func(p *producer) bool { return p.topic == t && p.queue })
 	case k.due < t.goneUntil: // an answer that was slow tells of an earlier time
 		k.failures++
 		k.due = min(d.now.Add(d.backoff(k.failures)), t.goneUntil)

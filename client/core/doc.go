@@ -24,6 +24,9 @@
 //	consumerPartition  the ownership of one partition, and its deliveries
 //	replyQueue         ACK, NACK and CONTROL_ACK, and their repeats
 //	credit, puller     how much the broker may send, and the requests for it
+//	receiver, receive  demands for messages of shared groups, and their repeats
+//	settler            ack, nack and extend of receipts, and their repeats
+//	worker, heldJob    slots, renewals and suspects of a worker
 //
 // # The life of a publish
 //
@@ -105,6 +108,25 @@
 // what was handed out is not reported to the broker any more, and the messages
 // come again.
 //
+// # The life of a job
+//
+// A shared group has no membership, so nothing of it ends with a connection. A
+// receive stands at the broker until a message is ready, or until this side
+// cancels it at the end of its wait. After a lost connection or a passing
+// refusal it is repeated under the same id, and gets the same receipts. One
+// that is given up while its outcome is unknown is repeated for no messages,
+// and what comes is released unseen.
+//
+// Settlements of receipts are pipelined, and repeated over connections in their
+// order. UNKNOWN_DELIVERY for an ack or reject is success if an earlier sending
+// may have had its effect.
+//
+// A worker asks for as many jobs as it has free slots, and renews each lease
+// when a third is over. Only a refusal of that ends a job early (EventJobLost).
+// A stop releases what has not begun, and waits for the handlers and then for
+// the broker's answers. While receives stand or jobs are held, a probe every
+// 2 s shows a leader that is silent or deposed.
+//
 // # Invariants
 //
 //	C1  Every accepted publish has exactly one outcome.
@@ -134,6 +156,15 @@
 //	    handed out after the OK of its WORKING. A suspect is handed out while
 //	    nothing else of its consumer is with the application or unanswered,
 //	    except what is being repeated or with a handler that is stuck.
+//	C14 Every receive has one outcome. Its jobs are those of one sending that
+//	    has ended, and no job of a receive that was given up is handed out.
+//	C15 Settlements of one receipt take effect in their order.
+//	C16 A worker runs at most Slots jobs, and holds or asks for at most
+//	    Slots + Prefetch that have no result yet.
+//	C17 A worker hands out no message that its handler works on, or whose ack
+//	    or reject is unanswered.
+//	C18 A suspect is handed out while its worker holds nothing else and has no
+//	    receive, except handlers that are stuck.
 //
 // # What it does not do
 //

@@ -20,6 +20,13 @@ type Effects struct {
 	Deliveries []Delivery
 	// Settled reports what became of settlements.
 	Settled []Settled
+	// Jobs are for the handlers of workers, after Events. Each takes a slot
+	// until its InputSettle.
+	Jobs []Job
+	// Received are the outcomes of InputReceive.
+	Received []Received
+	// Answers are the outcomes of InputReceipt and InputExtend.
+	Answers []Answer
 	// Deadline is when Turn is to be called again if nothing happens before.
 	Deadline clock.Instant
 }
@@ -29,6 +36,9 @@ func (e *Effects) reset() {
 	clear(e.Deliveries)
 	e.Requests, e.Published, e.Deliveries = e.Requests[:0], e.Published[:0], e.Deliveries[:0]
 	e.Settled, e.Events = e.Settled[:0], e.Events[:0]
+	clear(e.Jobs)
+	clear(e.Received)
+	e.Jobs, e.Received, e.Answers = e.Jobs[:0], e.Received[:0], e.Answers[:0]
 	e.Deadline = clock.Never
 }
 
@@ -40,8 +50,8 @@ const (
 	ReasonNone Reason = iota
 	// ReasonRefused: the broker refused it with Code, and it is not repeated.
 	ReasonRefused
-	// ReasonCanceled: InputCancel or InputCancelDeclare ended it. Code is that
-	// of the last refusal, if there was one. A declaration has its text, too.
+	// ReasonCanceled: InputCancel or one of its kin ended it. Code is that of
+	// the last refusal, if there was one. All but a publish have its text, too.
 	ReasonCanceled
 	// ReasonClosed: the end of its producer, of its consumer or of the Core
 	// ended it.

@@ -63,6 +63,14 @@ const (
 	EventStopped
 	// EventClosed ends InputClose. Nothing follows it.
 	EventClosed
+	// EventJobLost: the receipt of a job that a worker has handed out is dead.
+	// Its handler should give up. The slot stays taken until InputSettle. Ref
+	// is the job's DeliveryID. Fields: Handle, Partition, Ref, Err.
+	EventJobLost
+	// EventIdle: a worker with ReportIdle holds no job, and the broker has just
+	// had none that is ready. It comes again after the next job. Fields:
+	// Handle.
+	EventIdle
 )
 
 // Event is something for the application to know. Kind says which fields are

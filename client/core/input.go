@@ -3,10 +3,11 @@ package core
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Handle names a producer or a consumer of one Core. The driver chooses it, and
-// never uses it again.
+// Handle names a producer, consumer or worker of one Core. The driver chooses
+// it, and never uses it again.
 type Handle uint32
 
 // InputKind is the kind of an Input.
@@ -19,7 +20,8 @@ const (
 	// InputNet is what happened to a connection. Fields: Net.
 	InputNet
 	// InputDeclare creates a topic, or finds it. Count 0 is the broker's
-	// default. Fields: Ref, Topic, Count. Answer: EventDeclared.
+	// default. Queue makes it a queue, and ByKey one with order=key. Fields:
+	// Ref, Topic, Count, Queue, ByKey. Answer: EventDeclared.
 	InputDeclare
 	// InputDelete removes a topic. Fields: Ref, Topic. Answer: EventDeclared.
 	InputDelete
@@ -31,7 +33,7 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers, Delay. Answer: Effects.Published.
+	// Key, Value, Headers, Delay, ID, RetryID. Answer: Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
 	// Fields: Handle, Ref. Answer: Effects.Published.
@@ -63,6 +65,32 @@ const (
 	// InputClose ends everything at once. Publishes that were sent and not
 	// answered are Unknown. Answer: EventClosed.
 	InputClose
+	// InputReceive asks a shared group for messages, once. The Group "" is the
+	// topic's default group. Fields: Ref, Topic, Group, Receive. Answer:
+	// Effects.Received.
+	InputReceive
+	// InputCancelReceive ends an InputReceive in the same turn, if it has not
+	// ended yet. What it gets later is released unseen. Fields: Ref. Answer:
+	// Effects.Received.
+	InputCancelReceive
+	// InputReceipt settles the delivery of a receipt, as InputSettle does.
+	// SettleDrop releases it unseen. Fields: Ref, Receipt, Settle, HasDelay,
+	// Delay, Value. Answer: Effects.Answers, unless Ref is 0.
+	InputReceipt
+	// InputExtend sets the deadline of a receipt to now plus Delay, which is a
+	// lease as in ReceiveOptions. Fields: Ref, Receipt, Delay. Answer:
+	// Effects.Answers, unless Ref is 0.
+	InputExtend
+	// InputCancelReceipt ends an InputReceipt or InputExtend in the same turn,
+	// if it has not ended yet. Fields: Ref. Answer: Effects.Answers.
+	InputCancelReceipt
+	// InputWorker creates a worker of a shared group. Its jobs come in
+	// Effects.Jobs. It takes InputSettle, InputProgress, InputPause,
+	// InputResume and InputStopConsumer, and reports as a consumer does:
+	// Effects.Settled, EventConsumerTrouble, and at its end EventStopped or
+	// EventConsumerFailed. Fields: Handle, Topic, Group, Worker. Answer:
+	// EventJoined or EventConsumerFailed.
+	InputWorker
 )
 
 // AnyPartition as the Partition of an InputPublish leaves the choice to the
@@ -104,6 +132,9 @@ type Input struct {
 	Kind      InputKind
 	Settle    Settle
 	HasDelay  bool
+	Queue     bool
+	ByKey     bool
+	RetryID   bool // ID only guards against retries
 	Partition uint16
 	Count     uint16 // partitions of a topic
 	Handle    Handle
@@ -113,9 +144,13 @@ type Input struct {
 	Key       []byte
 	Value     []byte
 	Headers   []byte // as wire.Headers; borrowed like Value
+	ID        []byte // of a message; borrowed like Value
 	Topic     string
 	Group     string
 	Producer  *ProducerOptions // nil for the defaults; read during the turn only
 	Consumer  *ConsumerOptions // nil for the defaults; read during the turn only
+	Worker    *WorkerOptions   // nil for the defaults; read during the turn only
+	Receive   *ReceiveOptions  // nil for the defaults; read during the turn only
+	Receipt   *wire.Receipt    // read during the turn only
 	Net       net.Event
 }

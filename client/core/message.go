@@ -12,6 +12,7 @@ type message struct {
 	key         []byte // borrowed until the outcome
 	value       []byte // borrowed until the outcome
 	headers     []byte // borrowed until the outcome
+	id          []byte // borrowed until the outcome
 	producerID  uint64
 	producerSeq uint64
 	partition   *producerPartition
@@ -20,6 +21,7 @@ type message struct {
 	delayMillis uint32
 	lastCode    wire.Code // of the last refusal
 	flags       messageFlags
+	retryID     bool
 }
 
 type messageFlags uint8
@@ -70,6 +72,14 @@ func (m *message) frame() wire.Pub {
 	if m.delayMillis > 0 {
 		f.Flags, f.DelayMillis = f.Flags|wire.FlagPubDelay, m.delayMillis
 	}
+	if len(m.id) > 0 {
+		// The first message with the id may be in another partition.
+		f.Flags |= wire.FlagPubID | wire.FlagPubWantPartition
+		f.ID = m.id
+		if m.retryID {
+			f.Flags |= wire.FlagPubRetryID
+		}
+	}
 	return f
 }
 
@@ -81,6 +91,9 @@ func (m *message) unsupported(features uint32) string {
 	}
 	if m.delayMillis > 0 && features&wire.FeatureDelay == 0 {
 		return "the broker does not know delays: upgrade it"
+	}
+	if len(m.id) > 0 && features&wire.FeatureMessageID == 0 {
+		return "the broker does not know message ids: upgrade it"
 	}
 	return ""
 }

@@ -129,6 +129,8 @@ type ProducerOptions struct {
 	// whatever becomes of those before it. Behind one that is not committed,
 	// all fail.
 	KeepID bool
+	// Queue makes the topic a queue, unless MustExist is set.
+	Queue bool
 }
 
 // ConsumerOptions configure a consumer. A zero field stands for its default.

@@ -14,6 +14,7 @@ type producer struct {
 	mustExist  bool   // it does not create its topic
 	id         uint64 // the first producer_id in every partition
 	keepID     bool   // see ProducerOptions
+	queue      bool   // it creates its topic as a queue
 	ready      bool
 	topic      *topic               // nil while it is not ready
 	partitions []*producerPartition // by number; nil before the first message
@@ -85,6 +86,9 @@ func (p *producer) publish(in *Input) {
 	case in.Delay > clock.Duration(wire.MaxPubDelayMillis)*clock.Millisecond:
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a delay is at most 30 days"})
 		return
+	case len(in.ID) > wire.MaxMessageIDLen:
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a message's id has at most 256 bytes"})
+		return
 	case partition == AnyPartition:
 		partition = p.choosePartition(in.Key)
 	case int(partition) >= len(p.partitions):
@@ -95,6 +99,7 @@ func (p *producer) publish(in *Input) {
 	i := pub.messages.add()
 	m := pub.messages.at(i)
 	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
+	m.id, m.retryID = in.ID, in.RetryID
 	if in.Delay > 0 {
 		m.delayMillis = uint32((in.Delay + clock.Millisecond - 1).Millis())
 	}
@@ -168,6 +173,7 @@ func (p *producer) cancel(ref uint64) {
 				m.flags |= abandoned
 				m.key, m.value = append([]byte(nil), m.key...), append([]byte(nil), m.value...) // no longer borrowed
 				m.headers = append([]byte(nil), m.headers...)
+				m.id = append([]byte(nil), m.id...)
 				return
 			}
 			pp.reportFailure(m, err)

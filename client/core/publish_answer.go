@@ -23,8 +23,12 @@ func (pub *publisher) publishOK(i int32, res *wire.PubResult) {
 	pp, m := pub.takeAnswered(i)
 	pp.failures, pp.waitsFor = 0, wire.CodeOK
 	pp.inFlightLimit = min(2*pp.inFlightLimit, inFlightMax)
+	partition := pp.number
+	if res.HasPartition {
+		partition = res.Partition
+	}
 	if !m.has(abandoned) {
-		pub.out.Published = append(pub.out.Published, Published{Ref: m.ref, Producer: pp.producer.handle, Partition: pp.number,
+		pub.out.Published = append(pub.out.Published, Published{Ref: m.ref, Producer: pp.producer.handle, Partition: partition,
 			Durability: res.Durability, Deduplicated: res.ResultFlags&wire.ResultDeduplicated != 0, Sequence: res.Sequence,
 			LeaderEpoch: res.LeaderEpoch, CommitSeq: res.CommitSeq, ProducerID: m.producerID, ProducerSeq: m.producerSeq})
 	}
@@ -40,6 +44,9 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 	pp, m := pub.takeAnswered(i)
 	info, known := err.Code.Info()
 	repeat := known && (info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader)
+	if len(m.id) > 0 && formatStaysOld(&err, pp.failures) {
+		repeat = false
+	}
 	unclear := !known || info.Outcome == wire.OutcomeUnknown
 	m.lastCode = err.Code
 	switch {

@@ -29,7 +29,8 @@ func (pub *publisher) newProducer(in *Input) {
 	if opt == nil {
 		opt = &ProducerOptions{}
 	}
-	p := &producer{publisher: pub, handle: in.Handle, plain: opt.Plain, mustExist: opt.MustExist, id: opt.ID, keepID: opt.KeepID}
+	p := &producer{publisher: pub, handle: in.Handle, plain: opt.Plain, mustExist: opt.MustExist, id: opt.ID, keepID: opt.KeepID,
+		queue: opt.Queue}
 	if p.id == 0 {
 		p.id = pub.rng.producerID()
 	}
@@ -39,7 +40,7 @@ func (pub *publisher) newProducer(in *Input) {
 		p.resolved(nil, declareRefused(wire.CodeInvalidTopic, "a dead-letter topic takes no publishes: publish to the topic itself"))
 		return
 	}
-	pub.directory.start(&declareCall{producer: p, name: in.Topic, mustExist: opt.MustExist})
+	pub.directory.start(&declareCall{producer: p, name: in.Topic, mustExist: opt.MustExist, queue: opt.Queue})
 }
 
 // producer returns a producer by its handle, or nil.

@@ -16,6 +16,12 @@ type request struct {
 	index int32        // PUB: the message; ACK, NACK and CONTROL_ACK: the reply
 	call  *declareCall // DECLARE
 
+	// Set for the requests of shared groups. Of a receive, generation names the
+	// sending, and leave says that it is the CANCEL. A probe has only shared.
+	shared     bool
+	receive    *receive
+	settlement *settlement
+
 	// Set for the requests of consumers.
 	consumer   *consumer
 	generation uint32 // of the membership that it belongs to

@@ -35,6 +35,8 @@ func newServerInfo(info *wire.ServerInfo) serverInfo {
 	}
 }
 
+func (s *serverInfo) hasQueues() bool { return s.features&wire.FeatureQueues != 0 }
+
 // brokerIdentity identifies the data that this client's ids belong to.
 type brokerIdentity struct {
 	known   bool

@@ -1,0 +1,267 @@
+package core
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// ReceiveOptions say what an InputReceive asks for. The zero value asks for one
+// message that is ready now.
+type ReceiveOptions struct {
+	// Max bounds the messages. Default 1. More than wire.MaxReceiveMsgs count
+	// as so many.
+	Max int
+	// MaxBytes bounds their values and headers. The first message always comes.
+	// Default: the broker's credit_bytes.
+	MaxBytes uint32
+	// Wait is how long to wait for the first message. Default 0: not at all.
+	Wait clock.Duration
+	// Lease is that of the messages, up to MaxLease, or NoLease. Default: the
+	// group's.
+	Lease clock.Duration
+	// ID is the receive_id. A receive with the id of an earlier one gets what
+	// is still in flight of that, and ends its wait. Default: a new id.
+	ID uint64
+	// KeyRuns accepts several messages of one key, in their order.
+	KeyRuns bool
+	// OrderByKey asks for a group with order=key.
+	OrderByKey bool
+	// MustExist fails with UNKNOWN_GROUP where the group does not exist. The
+	// default creates it. A receive never creates its topic.
+	MustExist bool
+	// Latest makes a group that this receive creates begin after the newest
+	// message.
+	Latest bool
+}
+
+// receiveState is where a receive is in its life.
+type receiveState uint8
+
+const (
+	receiveBehind     receiveState = iota // until an earlier receive with its id is done
+	receiveDue                            // in the outbox
+	receiveSent                           // until its end, its ERR or the end of the connection
+	receiveBackingOff                     // until its alarm
+	receiveReleasing                      // until the releases of its jobs are answered
+	receiveDone
+)
+
+// receive is one demand for messages of a shared group. It is repeated under
+// the same id until one sending ends without a code. Only then do its jobs go
+// to the caller, all together (C14).
+//
+// Its alarm is the end of its backoff or, while it is sent, of its wait.
+type receive struct {
+	alarm
+	receiver *receiver
+	number   uint64 // counts receives
+	ref      uint64
+	worker   *worker      // gets the outcome, if it is set
+	frame    wire.Receive // without the flags for waiting
+	ownID    bool         // the core has drawn the id
+
+	provesIdle bool // its worker had no job when it began, and it does not wait
+
+	state     receiveState
+	waitUntil clock.Instant
+	sendings  uint32
+	waits     bool // the last sending has WAIT, and no CANCEL has followed it
+	inOutbox  bool
+	jobs      []Job // of the last sending
+	uncertain bool  // the broker may have deliveries under the id that have not arrived
+	abandoned bool  // its outcome is reported already, or is not wanted
+	releases  int   // unanswered
+	failures  int
+	refusal   Err      // the last one
+	successor *receive // with the same id
+}
+
+// newFrame returns the SUB for a receive, or why the broker would refuse it. A
+// malformed one would end the connection of all others.
+func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
+	m := wire.Receive{Topic: []byte(topic), Group: []byte(group), ID: opt.ID, MaxBytes: opt.MaxBytes,
+		MaxMsgs: uint16(min(max(opt.Max, 1), wire.MaxReceiveMsgs))}
+	if err := wire.CheckTopicName(m.Topic); err != nil && !wire.IsDLQName(m.Topic) {
+		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeInvalidTopic, Message: err.(*wire.DecodeError).Message}
+	}
+	if err := wire.CheckGroupName(m.Group); err != nil && group != "" {
+		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.Error()}
+	}
+	lease, inRange := leaseMillis(opt.Lease)
+	if !inRange {
+		return m, errLease(wire.OpSub)
+	}
+	m.LeaseMillis = lease
+	if opt.Latest {
+		m.StartPolicy = wire.StartLatest
+	}
+	if opt.KeyRuns {
+		m.Flags |= wire.FlagReceiveKeyRuns
+	}
+	if opt.OrderByKey {
+		m.Flags |= wire.FlagReceiveByKey
+	}
+	if opt.MustExist {
+		m.Flags |= wire.FlagSubMustExist
+	}
+	return m, Err{}
+}
+
+// makeDue queues the receive for its next sending.
+func (r *receive) makeDue() {
+	r.receiver.alarms.unset(r)
+	r.state, r.waits, r.jobs = receiveDue, false, nil
+	if r.abandoned && !r.uncertain {
+		r.done()
+		return
+	}
+	r.enqueue()
+}
+
+func (r *receive) enqueue() {
+	if !r.inOutbox {
+		r.inOutbox = true
+		r.receiver.outbox.push(r)
+	}
+}
+
+// send sends the receive, or the CANCEL that ends its wait.
+func (r *receive) send() {
+	rc := r.receiver
+	m := r.frame
+	switch {
+	case r.state == receiveSent && r.waits:
+		r.waits = false
+		m.Flags |= wire.FlagReceiveCancel
+	case r.state != receiveDue:
+		return // it has ended while its CANCEL was queued
+	case !rc.conn.server.hasQueues():
+		r.finish(errNoQueues(wire.OpSub))
+		return
+	case r.abandoned:
+		// It asks only for what its id has, to give that back.
+		m.MaxMsgs = 0
+		m.Flags |= wire.FlagSubMustExist
+	case rc.now < r.waitUntil:
+		m.Flags |= wire.FlagReceiveWait
+		r.waits = true
+		if r.waitUntil != clock.Never {
+			rc.alarms.set(r, r.waitUntil)
+		}
+	}
+	cancel := r.state == receiveSent
+	if !cancel {
+		r.state = receiveSent
+		r.sendings++
+	}
+	rc.lastTopic = m.Topic
+	rc.conn.buf = m.Append(rc.conn.buf)
+	rc.conn.request(request{op: wire.OpSub, shared: true, receive: r, generation: r.sendings, leave: cancel})
+}
+
+// endWait makes the receive end as soon as the broker has answered it.
+func (r *receive) endWait() {
+	r.waitUntil = 0
+	if r.waits {
+		r.receiver.alarms.unset(r)
+		r.enqueue()
+	}
+}
+
+// abandon gives the receive up. What it has got, or still gets, is released.
+func (r *receive) abandon() {
+	r.abandoned = true
+	r.endWait()
+	if !r.uncertain && (r.state == receiveDue || r.state == receiveBackingOff) {
+		r.done()
+	}
+}
+
+// ended handles the end of a sending that has not failed.
+func (r *receive) ended() {
+	r.uncertain = false
+	if len(r.jobs) == 0 && r.waits && r.ownID && r.receiver.now < r.waitUntil {
+		// A late copy from an earlier connection has taken its place at the
+		// broker. The repeat takes the place back, with all that was dealt.
+		r.uncertain = true
+		r.backOff()
+		return
+	}
+	r.finish(Err{})
+}
+
+// failed handles the ERR of a sending, or an end with a code.
+func (r *receive) failed(err Err) {
+	r.refusal = err
+	switch {
+	case passes(err.Code) && !formatStaysOld(&err, r.failures):
+		r.backOff()
+	case len(r.jobs) > 0:
+		r.finish(Err{}) // if the cause lasts, the next receive meets it
+	default:
+		r.finish(err)
+	}
+}
+
+func (r *receive) backOff() {
+	rc := r.receiver
+	r.state, r.waits, r.jobs = receiveBackingOff, false, nil
+	r.failures++
+	rc.alarms.set(r, rc.now.Add(rc.backoff(r.failures)))
+}
+
+// finish passes the jobs on, or gives them back if nobody wants them.
+func (r *receive) finish(err Err) {
+	rc := r.receiver
+	jobs := r.jobs
+	r.jobs, r.waits = nil, false
+	switch {
+	case !r.abandoned:
+		r.done()
+		r.report(jobs, err)
+	case len(jobs) == 0:
+		r.done()
+	case r.successor != nil:
+		r.uncertain = true // the successor gets them
+		r.done()
+	default:
+		// The id stays taken. A receive that overtook the releases would get
+		// receipts that are about to be void.
+		rc.alarms.unset(r)
+		r.state, r.releases = receiveReleasing, len(jobs)
+		for i := range jobs {
+			rc.settler.add(&settlement{receipt: jobs[i].Receipt, settle: SettleDrop, receive: r})
+		}
+	}
+}
+
+func (r *receive) report(jobs []Job, err Err) {
+	if r.worker != nil {
+		r.worker.received(r, jobs, err)
+		return
+	}
+	rc := r.receiver
+	delete(rc.byRef, r.ref)
+	rc.out.Received = append(rc.out.Received, Received{Ref: r.ref, Jobs: jobs, Err: err})
+}
+
+// released handles the last answer to the release of one of its jobs.
+func (r *receive) released() {
+	r.releases--
+	if r.releases == 0 {
+		r.done()
+	}
+}
+
+// done frees the id, or passes it to the successor.
+func (r *receive) done() {
+	rc := r.receiver
+	r.state = receiveDone
+	rc.alarms.unset(r)
+	delete(rc.byID, r.frame.ID)
+	if next := r.successor; next != nil {
+		next.uncertain = r.uncertain
+		rc.byID[r.frame.ID] = next
+		next.makeDue()
+	}
+}

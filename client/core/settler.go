@@ -1,0 +1,263 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// settlement is an ack, nack or extend of a receipt. It exists until its last
+// answer, over any number of connections.
+type settlement struct {
+	number  uint64 // counts settlements
+	receipt wire.Receipt
+	extend  bool
+	settle  Settle // unless it is an extend
+	millis  uint32 // the lease of an extend, or the delay of a nack
+	delayed bool   // it is a nack with a delay
+	text    []byte
+
+	// At most one of these is set. It gets the outcome.
+	ref     uint64
+	job     *heldJob
+	receive *receive
+
+	next      *settlement // of the same delivery; it is sent after this one's last answer
+	inFlight  bool
+	uncertain bool // an earlier sending may have had its effect
+	withdrawn bool // it is not sent again, and has no outcome to report
+	failures  int
+	refusal   Err // the last one
+}
+
+func (s *settlement) op() wire.Op {
+	if s.extend || s.settle == SettleAck {
+		return wire.OpAck
+	}
+	return wire.OpNack
+}
+
+// how takes from an InputSettle or InputReceipt how a delivery ends.
+func (s *settlement) how(in *Input) {
+	s.settle = in.Settle
+	s.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
+	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
+		s.delayed = true
+		s.millis = uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))
+	}
+}
+
+// appendFrame appends the ACK or NACK.
+func (s *settlement) appendFrame(b []byte) []byte {
+	if s.op() == wire.OpAck {
+		m := s.receipt.Ack()
+		if s.extend {
+			m = s.receipt.Extend(s.millis)
+		}
+		return m.Append(b)
+	}
+	m := s.receipt.Nack(nackReason(s.settle))
+	if s.settle == SettleDrop {
+		m.Reason = wire.NackRelease
+		m.Flags |= wire.FlagNackUnseen
+	}
+	if s.delayed {
+		m.Flags |= wire.FlagNackDelay
+		m.DelayMs = s.millis
+	}
+	if len(s.text) > 0 {
+		m.Flags |= wire.FlagNackText
+		m.Text = s.text
+	}
+	return m.Append(b)
+}
+
+// settler sends settlements in their order without waiting for answers, and
+// repeats them. One that the broker keeps refusing holds up only the later ones
+// of its delivery (C15).
+type settler struct {
+	*env
+	conn      *connection
+	directory *directory
+
+	count    uint64
+	last     map[uint64]*settlement // by delivery id: the newest
+	byRef    map[uint64]*settlement
+	outbox   ring[*settlement]
+	repeats  []*settlement // they go to the outbox at repeatAt
+	repeatAt clock.Instant
+}
+
+// execute executes InputReceipt and InputExtend.
+func (st *settler) execute(in *Input) {
+	s := &settlement{receipt: *in.Receipt, ref: in.Ref, extend: in.Kind == InputExtend}
+	inRange := true
+	if s.extend {
+		s.millis, inRange = leaseMillis(in.Delay)
+	} else {
+		s.how(in)
+	}
+	switch {
+	case !inRange:
+		st.report(s, errLease(s.op()))
+	case st.fatal.Failed():
+		st.report(s, st.fatal)
+	default:
+		st.add(s)
+	}
+}
+
+func (st *settler) add(s *settlement) {
+	st.count++
+	s.number = st.count
+	if s.ref != 0 {
+		st.byRef[s.ref] = s
+	}
+	if before := st.last[s.receipt.DeliveryID]; before != nil {
+		before.next = s
+	} else {
+		st.outbox.push(s)
+	}
+	st.last[s.receipt.DeliveryID] = s
+}
+
+// cancel executes InputCancelReceipt.
+func (st *settler) cancel(ref uint64) {
+	s := st.byRef[ref]
+	if s == nil {
+		return
+	}
+	st.report(s, Err{Reason: ReasonCanceled, Op: s.op(), Unknown: s.inFlight || s.uncertain, Code: s.refusal.Code, Message: s.refusal.Message})
+	s.withdrawn = true
+	if st.conn.phase != phaseOpen {
+		st.dropWithdrawn()
+	}
+}
+
+// dropWithdrawn removes withdrawn settlements from the head of the outbox.
+// Otherwise callers that give up would fill it during a long outage.
+func (st *settler) dropWithdrawn() {
+	for st.outbox.len() > 0 && (*st.outbox.at(0)).withdrawn {
+		st.finish(st.outbox.pop(), Err{})
+	}
+}
+
+func (st *settler) send() {
+	for st.outbox.len() > 0 && st.conn.hasRoom() {
+		s := st.outbox.pop()
+		if s.withdrawn || !st.conn.server.hasQueues() {
+			err := errNoQueues(s.op())
+			err.Unknown = s.uncertain
+			st.finish(s, err)
+			continue
+		}
+		s.inFlight = true
+		st.conn.buf = s.appendFrame(st.conn.buf)
+		st.conn.request(request{op: s.op(), shared: true, settlement: s})
+	}
+}
+
+// refused handles the ERR of a settlement: it is repeated, or finished.
+func (st *settler) refused(s *settlement, err Err) {
+	s.inFlight, s.refusal = false, err
+	final := !s.extend && (s.settle == SettleAck || s.settle == SettleReject)
+	ours := s.receipt.Cluster == wire.ClusterTag(st.directory.identity.cluster)
+	if err.Code == wire.CodeUnknownDelivery && s.uncertain && final && ours {
+		st.finish(s, Err{}) // the earlier sending has settled the message
+		return
+	}
+	s.uncertain = s.uncertain || mayHaveWorked(err.Code)
+	if passes(err.Code) && !formatStaysOld(&err, s.failures) && !s.withdrawn {
+		s.failures++
+		st.repeat(s, st.now.Add(st.backoff(s.failures)))
+		return
+	}
+	err.Unknown = s.uncertain
+	st.finish(s, err)
+}
+
+// lost handles a settlement whose connection ended before the answer.
+func (st *settler) lost(s *settlement) {
+	s.inFlight, s.uncertain = false, true
+	st.repeat(s, st.now)
+}
+
+// repeat sends a settlement again at due, or earlier together with others.
+func (st *settler) repeat(s *settlement, due clock.Instant) {
+	if len(st.repeats) == 0 || due < st.repeatAt {
+		st.repeatAt = due
+	}
+	st.repeats = append(st.repeats, s)
+}
+
+// connectionLost ends the backoffs: the next broker has refused nothing yet.
+func (st *settler) connectionLost() { st.repeatAt = st.now }
+
+func (st *settler) deadline() clock.Instant {
+	if len(st.repeats) == 0 {
+		return clock.Never
+	}
+	return st.repeatAt
+}
+
+// timers merges the repeats into the outbox, in their first order.
+func (st *settler) timers() {
+	if st.now < st.deadline() {
+		return
+	}
+	all := st.repeats
+	st.repeats = nil
+	for st.outbox.len() > 0 {
+		all = append(all, st.outbox.pop())
+	}
+	sortSettlements(all)
+	for _, s := range all {
+		st.outbox.push(s)
+	}
+}
+
+func sortSettlements(all []*settlement) {
+	slices.SortFunc(all, func(a, b *settlement) int { return cmp.Compare(a.number, b.number) })
+}
+
+// finish ends a settlement, and lets the next one of its delivery go.
+func (st *settler) finish(s *settlement, err Err) {
+	if s.next != nil {
+		st.outbox.push(s.next)
+	} else {
+		delete(st.last, s.receipt.DeliveryID)
+	}
+	st.report(s, err)
+}
+
+// report passes the outcome of a settlement to where it came from.
+func (st *settler) report(s *settlement, err Err) {
+	switch {
+	case s.withdrawn:
+	case s.job != nil:
+		s.job.answered(s, err)
+	case s.receive != nil:
+		s.receive.released()
+	case s.ref != 0:
+		delete(st.byRef, s.ref)
+		st.out.Answers = append(st.out.Answers, Answer{Ref: s.ref, Err: err})
+	}
+}
+
+// end fails what the application waits for, because the Core ends.
+func (st *settler) end(err Err) {
+	var all []*settlement
+	for _, s := range st.byRef { // order-free: sorted below
+		all = append(all, s)
+	}
+	sortSettlements(all)
+	for _, s := range all {
+		e := err
+		e.Op, e.Unknown = s.op(), s.inFlight || s.uncertain
+		st.report(s, e)
+	}
+	clear(st.last)
+	st.outbox, st.repeats = ring[*settlement]{}, nil
+}

@@ -1,0 +1,206 @@
+package core
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Leases of shared groups. A lease of 0 stands for that of the group.
+const (
+	// NoLease is a lease of no length: the message is ready again at once.
+	NoLease clock.Duration = -1
+	// MaxLease is the longest lease of one receive or extend.
+	MaxLease = clock.Duration(wire.MaxLeaseMillis) * clock.Millisecond
+)
+
+// Job is a delivery of a shared group. Its Consumer is the worker that it is
+// for, or 0 if an InputReceive asked for it.
+type Job struct {
+	Delivery
+	Receipt     wire.Receipt
+	Lease       clock.Duration // that the broker has granted
+	MaxAttempts uint16         // of the group; 0 for attempts without end
+}
+
+// Received is the outcome of an InputReceive. It has jobs, an error, or neither
+// if no message was ready in time. The application may keep Jobs.
+type Received struct {
+	Ref  uint64
+	Jobs []Job
+	Err  Err
+}
+
+// Answer is the outcome of an InputReceipt or InputExtend.
+type Answer struct {
+	Ref uint64
+	Err Err
+}
+
+// shared holds the parts of a Core that serve shared groups. These have no
+// membership, so nothing of theirs ends with a connection.
+type shared struct {
+	*env
+	conn     *connection
+	receiver receiver
+	settler  settler
+	workers  []*worker // in order of creation
+}
+
+func (sh *shared) init(c *Core) {
+	sh.env, sh.conn = &c.env, &c.conn
+	sh.settler = settler{env: sh.env, conn: sh.conn, directory: &c.directory, last: map[uint64]*settlement{}, byRef: map[uint64]*settlement{}}
+	sh.receiver = receiver{env: sh.env, conn: sh.conn, directory: &c.directory, subscriber: &c.subscriber, settler: &sh.settler,
+		byID: map[uint64]*receive{}, byRef: map[uint64]*receive{}}
+}
+
+// worker returns a worker by its handle, or nil.
+func (sh *shared) worker(h Handle) *worker {
+	for _, w := range sh.workers {
+		if w.handle == h {
+			return w
+		}
+	}
+	return nil
+}
+
+// timers does what is due, and lets the workers act on all that the turn has
+// brought.
+func (sh *shared) timers() {
+	sh.settler.timers()
+	sh.receiver.timers()
+	kept := sh.workers[:0]
+	for _, w := range sh.workers {
+		w.step()
+		if !w.ended {
+			kept = append(kept, w)
+		}
+	}
+	clear(sh.workers[len(kept):])
+	sh.workers = kept
+}
+
+// send sends settlements before receives. So after a reconnect a finished job
+// is settled before it could come again.
+func (sh *shared) send() {
+	sh.settler.send()
+	sh.receiver.send()
+}
+
+// probeInterval is how long a client with standing receives or jobs sends
+// nothing before it checks that its broker still runs and leads.
+const probeInterval = 2 * clock.Second
+
+// probeAt returns when a probe is due, and a topic for it to name.
+func (sh *shared) probeAt() (clock.Instant, []byte) {
+	if sh.conn.phase != phaseOpen || sh.conn.unanswered.len() > 0 || !sh.conn.server.hasQueues() {
+		return clock.Never, nil
+	}
+	due := sh.conn.lastSent.Add(probeInterval)
+	if len(sh.receiver.byID) > 0 {
+		return due, sh.receiver.lastTopic
+	}
+	for _, w := range sh.workers {
+		if len(w.jobs) > 0 {
+			return due, w.topic
+		}
+	}
+	return clock.Never, nil
+}
+
+// sendProbe cancels a receive that does not exist. That has no effect. Unlike a
+// PING, a node that no longer leads refuses it.
+func (sh *shared) sendProbe() {
+	if due, topic := sh.probeAt(); sh.now >= due {
+		m := wire.Receive{Topic: topic, ID: sh.rng.producerID(), Flags: wire.FlagReceiveCancel}
+		sh.conn.buf = m.Append(sh.conn.buf)
+		sh.conn.request(request{op: wire.OpSub, shared: true})
+	}
+}
+
+func (sh *shared) deadline() clock.Instant {
+	d, _ := sh.probeAt()
+	d = min(d, sh.receiver.alarms.deadline(), sh.settler.deadline())
+	for _, w := range sh.workers {
+		d = min(d, w.deadline())
+	}
+	return d
+}
+
+// onOK handles the OK of a request. That of a receive says nothing that its end
+// does not.
+func (sh *shared) onOK(r *request) {
+	if r.settlement != nil {
+		sh.conn.leaderRefusals = 0
+		sh.settler.finish(r.settlement, Err{})
+	}
+}
+
+func (sh *shared) onErr(r *request, err Err) {
+	switch {
+	case r.settlement != nil:
+		sh.settler.refused(r.settlement, err)
+	case r.receive != nil:
+		sh.receiver.onErr(r, err)
+	}
+}
+
+func (sh *shared) connectionLost() {
+	sh.settler.connectionLost()
+	sh.receiver.connectionLost()
+}
+
+// end reports an outcome for everything, because the Core ends.
+func (sh *shared) end(err Err) {
+	for _, w := range sh.workers {
+		w.end(err)
+	}
+	sh.workers = nil
+	sh.receiver.end(err)
+	sh.settler.end(err)
+}
+
+// leaseMillis returns a lease as the wire has it. It reports false if the lease
+// is out of range.
+func leaseMillis(lease clock.Duration) (uint32, bool) {
+	switch {
+	case lease == 0:
+		return wire.LeaseOfGroup, true
+	case lease == NoLease:
+		return 0, true
+	case lease < 0 || lease > MaxLease:
+		return 0, false
+	}
+	return uint32((lease + clock.Millisecond - 1).Millis()), true
+}
+
+func errLease(op wire.Op) Err {
+	return Err{Reason: ReasonRefused, Op: op, Code: wire.CodeMutationNotPackable, Message: "a lease is from 0 to 12 hours: extend it for a longer job"}
+}
+
+func errNoQueues(op wire.Op) Err {
+	return Err{Reason: ReasonRefused, Op: op, Code: wire.CodeUnsupportedVersion, Message: "the broker does not know queues and shared groups: upgrade it"}
+}
+
+// passes reports whether a request that was refused with a code is to be
+// repeated.
+func passes(code wire.Code) bool {
+	info, known := code.Info()
+	return known && (info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader)
+}
+
+// mayHaveWorked reports whether a request that was refused with a code may have
+// its effect all the same.
+func mayHaveWorked(code wire.Code) bool {
+	info, known := code.Info()
+	return !known || info.Outcome == wire.OutcomeUnknown
+}
+
+// formatStaysOld reports whether a request is to be given up because the log's
+// format version is too old for it. The broker's code says to repeat it, but a
+// pinned version lasts until an operator acts. A few repeats cover the moment
+// in which a new cluster raises its version.
+func formatStaysOld(err *Err, failures int) bool {
+	return failures >= quietFailures && err.Code == wire.CodeMetadataReadOnly && strings.Contains(err.Message, "format version")
+}

@@ -1,0 +1,391 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// WorkerOptions configure a worker. A zero field stands for its default.
+type WorkerOptions struct {
+	// Slots is how many jobs are with the application at a time. Default 1.
+	Slots int
+	// Prefetch is how many more jobs the worker holds, which wait for a slot.
+	Prefetch int
+	// Lease is that of a job, and of each renewal. Default: the group's.
+	Lease clock.Duration
+	// HandlerMax is how long a handler may work before its lease is no longer
+	// renewed. Default 0: without end.
+	HandlerMax clock.Duration
+	// OrderByKey asks for a group with order=key.
+	OrderByKey bool
+	// MustExist fails with UNKNOWN_TOPIC where the topic does not exist. The
+	// default creates it, as a queue if the group is the default one.
+	MustExist bool
+	// GroupMustExist fails with UNKNOWN_GROUP where the group does not exist.
+	// The default creates it.
+	GroupMustExist bool
+	// Latest makes a group that this worker creates begin after the newest
+	// message.
+	Latest bool
+	// Paused begins with a pause, which InputResume ends.
+	Paused bool
+	// ReportIdle asks for EventIdle.
+	ReportIdle bool
+}
+
+// workerState says whether a worker's topic and group are known to exist.
+type workerState uint8
+
+const (
+	workerChecking  workerState = iota // a receive for no message checks them, and makes the group
+	workerDeclaring                    // the topic is being made
+	workerReady
+)
+
+// worker keeps the slots of an application filled with jobs of a shared group,
+// and renews their leases. It acts once a turn, in step.
+//
+// Invariant C16: running jobs are at most Slots. Together with those that wait
+// and those that its receives ask for, they are at most Slots + Prefetch.
+type worker struct {
+	*env
+	shared    *shared
+	directory *directory
+	handle    Handle
+	topic     []byte
+	opt       WorkerOptions
+	frame     wire.Receive // what its receives have in common
+
+	state     workerState
+	joined    bool          // EventJoined was reported
+	changes   uint32        // brokerIdentity.changes when it was last ready
+	goneUntil clock.Instant // until when a topic that is gone is looked for
+	failures  int           // receives in a row that failed
+	resumeAt  clock.Instant // the end of the backoff after them
+	trouble   string        // of the last EventConsumerTrouble since a job came
+
+	receives []*receive
+	jobs     map[messageName]*heldJob // from their arrival to the last answer
+	waiting  ring[*heldJob]
+	running  map[uint64]*heldJob // by the delivery id that the application has
+	renewals schedule[*heldJob]
+	suspect  *heldJob      // the job that runs alone, or is about to
+	stuckAt  clock.Instant // when what the suspect waits for counts as stuck; 0 if it does not wait
+	idleTold bool          // EventIdle was reported, and no job has come since
+
+	paused   bool
+	stopping bool
+	idleAt   clock.Instant // when a stop found no handler running; 0 before
+	failure  Err           // why it stops, unless it was told to
+	ended    bool
+}
+
+// newWorker executes InputWorker.
+func (sh *shared) newWorker(in *Input, d *directory) {
+	assert(sh.worker(in.Handle) == nil, "a worker handle is used twice")
+	w := &worker{env: sh.env, shared: sh, directory: d, handle: in.Handle, jobs: map[messageName]*heldJob{}, running: map[uint64]*heldJob{}}
+	if in.Worker != nil {
+		w.opt = *in.Worker
+	}
+	w.opt.Slots = max(w.opt.Slots, 1)
+	w.opt.Prefetch = max(w.opt.Prefetch, 0)
+	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest})
+	if w.opt.Lease == NoLease {
+		err = errLease(wire.OpSub)
+	}
+	if sh.fatal.Failed() {
+		err = sh.fatal
+	}
+	if err.Failed() {
+		w.end(err)
+		return
+	}
+	w.frame, w.topic, w.paused = frame, frame.Topic, w.opt.Paused
+	sh.workers = append(sh.workers, w)
+}
+
+func (w *worker) execute(in *Input) {
+	switch in.Kind {
+	case InputSettle:
+		if j := w.running[in.Delivery]; j != nil {
+			j.handlerEnded(in)
+		}
+	case InputProgress:
+		if j := w.running[in.Delivery]; j != nil {
+			j.renew()
+		}
+	case InputPause:
+		w.paused = true
+	case InputResume:
+		w.paused = false
+	case InputStopConsumer:
+		w.stopping = true
+	default:
+		assert(false, "an input that a worker does not take")
+	}
+}
+
+// step acts on what the turn has brought.
+func (w *worker) step() {
+	for w.renewals.deadline() <= w.now {
+		w.renewals.pop().renewalDue()
+	}
+	if w.stopping || w.paused {
+		w.giveBack(nil)
+	} else {
+		w.startJobs()
+	}
+	w.receives = slices.DeleteFunc(w.receives, func(r *receive) bool { return r.state == receiveDone })
+	if w.now >= w.resumeAt {
+		w.resumeAt = 0
+	}
+
+	switch {
+	case w.stopping:
+		w.checkStop()
+	case w.resumeAt != 0 || w.state == workerDeclaring:
+	case w.state == workerChecking:
+		if len(w.receives) == 0 {
+			w.ask(0, 0)
+		}
+	case !w.paused && w.suspect == nil:
+		w.demand()
+	}
+}
+
+// startJobs hands out waiting jobs while slots are free.
+func (w *worker) startJobs() {
+	if w.suspect != nil && w.serveSuspect() {
+		return
+	}
+	for w.waiting.len() > 0 && len(w.running) < w.opt.Slots {
+		if j := w.waiting.pop(); j.state == jobWaiting {
+			j.start()
+		}
+	}
+}
+
+// giveBack gives up the receives, and releases every job that has not begun,
+// except keep.
+func (w *worker) giveBack(keep *heldJob) {
+	for _, r := range w.receives {
+		// A check brings no job, and Client.Worker waits for it in a pause.
+		if !r.abandoned && r.state != receiveDone && (r.frame.MaxMsgs > 0 || w.stopping) {
+			r.abandon()
+		}
+	}
+	for range w.waiting.len() {
+		switch j := w.waiting.pop(); {
+		case j.state != jobWaiting:
+		case j == keep:
+			w.waiting.push(j)
+		default:
+			j.settle(&settlement{settle: SettleDrop})
+		}
+	}
+	if keep == nil {
+		w.stuckAt = 0
+	}
+}
+
+// demand asks for jobs for the free slots. A slot is free as soon as its
+// settlement is queued, so the ack and the next receive share a commit.
+func (w *worker) demand() {
+	free := w.opt.Slots + w.opt.Prefetch - len(w.running) - w.waiting.len()
+	asked := 0
+	for _, r := range w.receives {
+		if !r.abandoned {
+			asked += int(r.frame.MaxMsgs)
+		}
+	}
+	free -= asked
+
+	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 {
+		// Only a receive that does not wait proves that nothing is ready.
+		for _, r := range w.receives {
+			r.endWait()
+		}
+		if len(w.receives) == 0 {
+			w.ask(free, 0).provesIdle = true
+		}
+		return
+	}
+
+	// Slots become free one by one. A further receive has to be worth half of
+	// those under way, so that their number grows with the logarithm of Slots.
+	for free > 0 && (2*free >= asked || free >= wire.MaxReceiveMsgs) {
+		n := int(w.ask(free, clock.Never).frame.MaxMsgs)
+		free -= n
+		asked += n
+	}
+}
+
+// ask begins a receive for up to n jobs.
+func (w *worker) ask(n int, waitUntil clock.Instant) *receive {
+	r := &receive{worker: w, frame: w.frame, waitUntil: waitUntil}
+	r.frame.MaxMsgs = uint16(min(n, wire.MaxReceiveMsgs))
+	if n > 0 || w.opt.GroupMustExist {
+		// Only a check makes the group. Otherwise one that an operator deletes
+		// would come back, and begin with the first message again.
+		r.frame.Flags |= wire.FlagSubMustExist
+	}
+	w.receives = append(w.receives, r)
+	w.shared.receiver.add(r)
+	return r
+}
+
+// received handles the outcome of a receive.
+func (w *worker) received(r *receive, jobs []Job, err Err) {
+	if err.Failed() {
+		w.receiveFailed(err)
+		return
+	}
+	w.failures = 0
+	if r.frame.MaxMsgs == 0 {
+		w.state, w.goneUntil, w.changes = workerReady, 0, w.directory.identity.changes
+		if !w.joined {
+			w.joined = true
+			w.event(Event{Kind: EventJoined, Handle: w.handle})
+		}
+	}
+	if len(jobs) == 0 {
+		if r.provesIdle {
+			w.idleTold = true
+			w.event(Event{Kind: EventIdle, Handle: w.handle})
+		}
+		return
+	}
+
+	w.idleTold, w.trouble = false, ""
+	held := make([]heldJob, len(jobs))
+	for i := range jobs {
+		held[i] = heldJob{Job: jobs[i], worker: w}
+		held[i].arrive()
+	}
+}
+
+// receiveFailed handles a refusal that a receive does not repeat by itself.
+func (w *worker) receiveFailed(err Err) {
+	// With other data than before, a worker begins as a new one would.
+	fresh := !w.joined || w.changes != w.directory.identity.changes
+	isDefault := len(w.frame.Group) == 0
+	topicGone := err.Code == wire.CodeUnknownTopic
+	groupGone := err.Code == wire.CodeUnknownGroup
+	if topicGone && w.goneUntil == 0 {
+		w.goneUntil = w.now.Add(goneTime)
+	}
+
+	switch {
+	case w.state == workerDeclaring || w.stopping:
+		return
+	case topicGone && fresh && !w.opt.MustExist && !wire.IsDLQName(w.topic) && w.failures < quietFailures:
+		w.failures++
+		w.state = workerDeclaring
+		// Nobody would read the default group of a queue beside a named group,
+		// and it would keep every message.
+		w.directory.start(&declareCall{worker: w, name: string(w.topic), queue: isDefault, byKey: w.opt.OrderByKey})
+		return
+	case topicGone && w.joined && w.now < w.goneUntil:
+		w.state = workerChecking // it may be about to be created again
+	case groupGone && w.joined && !w.opt.GroupMustExist && (fresh || isDefault || w.goneUntil != 0):
+		w.state = workerChecking
+	case err.Code == wire.CodeInternal && w.joined:
+		if w.trouble != err.Message {
+			w.trouble = err.Message
+			w.event(Event{Kind: EventConsumerTrouble, Handle: w.handle, Err: err})
+		}
+	default:
+		w.fail(err)
+		return
+	}
+	w.failures++
+	w.resumeAt = w.now.Add(w.backoff(w.failures))
+}
+
+// declared handles the answer to the DECLARE of the worker's topic.
+func (w *worker) declared(err Err) {
+	w.state = workerChecking
+	if err.Failed() {
+		w.fail(err)
+	}
+}
+
+// fail stops the worker. Its running jobs go on while their receipts are valid.
+func (w *worker) fail(err Err) {
+	if !w.stopping {
+		w.stopping, w.failure = true, err
+	}
+}
+
+// How long a stop waits for the broker once no handler runs.
+const (
+	// resultWait applies while results are unanswered. It outlasts a failover,
+	// because their jobs would run again.
+	resultWait = 30 * clock.Second
+	// releaseWait applies otherwise. Then a job loses one lease at worst.
+	releaseWait = 2 * clock.Second
+)
+
+// checkStop ends a worker that stops, when everything is answered.
+func (w *worker) checkStop() {
+	if len(w.running) > 0 {
+		return
+	}
+	if w.idleAt == 0 {
+		w.idleAt = max(w.now, 1)
+	}
+	if (len(w.jobs) > 0 || len(w.receives) > 0) && w.now < w.stopDeadline() {
+		return
+	}
+	err := w.failure
+	if !err.Failed() && w.owesResult() {
+		err = Err{Reason: ReasonDisconnected, Op: wire.OpAck, Unknown: true}
+	}
+	w.end(err)
+}
+
+func (w *worker) stopDeadline() clock.Instant {
+	if w.owesResult() {
+		return w.idleAt.Add(resultWait)
+	}
+	return w.idleAt.Add(releaseWait)
+}
+
+// owesResult reports whether the broker has not answered a handler's result.
+func (w *worker) owesResult() bool {
+	for _, j := range w.jobs { // order-free: any one
+		if j.state == jobSettling && j.result.settle != SettleDrop {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *worker) deadline() clock.Instant {
+	if w.stopping && len(w.running) == 0 && w.idleAt == 0 {
+		return w.now // it has failed after its step
+	}
+	d := w.renewals.deadline()
+	if w.resumeAt != 0 {
+		d = min(d, w.resumeAt)
+	}
+	if w.stuckAt != 0 {
+		d = min(d, w.stuckAt)
+	}
+	if w.idleAt != 0 {
+		d = min(d, w.stopDeadline())
+	}
+	return d
+}
+
+// end ends the worker. Settlements that are unanswered are still repeated.
+func (w *worker) end(err Err) {
+	w.ended = true
+	if err.Failed() {
+		w.event(Event{Kind: EventConsumerFailed, Handle: w.handle, Err: err})
+	} else {
+		w.event(Event{Kind: EventStopped, Handle: w.handle})
+	}
+}

@@ -1,0 +1,193 @@
+package core
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// jobState is where a job is in its life at a worker.
+type jobState uint8
+
+const (
+	jobWaiting  jobState = iota // for a slot
+	jobRunning                  // with the application
+	jobSettling                 // until the last answer to its result
+	jobDone
+)
+
+// messageName is a receipt without its delivery id.
+type messageName wire.Receipt
+
+// heldJob is a message that a worker holds. Its Receipt is that of the newest
+// delivery. Its DeliveryID is the one that the application knows.
+//
+// Its alarm is the next renewal.
+type heldJob struct {
+	alarm
+	Job
+	worker *worker
+
+	state     jobState
+	startedAt clock.Instant
+	renewal   *settlement // the unanswered extend
+	renewedAt clock.Instant
+	result    *settlement // from jobSettling on
+	lost      bool        // EventJobLost was reported
+}
+
+func (j *heldJob) name() messageName {
+	n := messageName(j.Receipt)
+	n.DeliveryID = 0
+	return n
+}
+
+// arrive makes a new delivery wait for a slot. If the worker still has the
+// message, because its lease ran out, no second handler starts (C17).
+func (j *heldJob) arrive() {
+	w := j.worker
+	j.Consumer = w.handle
+	old := w.jobs[j.name()]
+	switch {
+	case old == nil:
+	case old.state == jobRunning:
+		old.adopt(j)
+		return
+	case old.state == jobSettling && (old.result.settle == SettleAck || old.result.settle == SettleReject):
+		first := old.result
+		old.adopt(j)
+		old.settle(&settlement{settle: first.settle, text: first.text})
+		return
+	default:
+		old.done()
+	}
+
+	w.jobs[j.name()] = j
+	w.waiting.push(j)
+	j.leaseBegan(w.now)
+	if j.Suspect && w.suspect == nil {
+		w.suspect = j
+	}
+}
+
+// adopt continues the job under the receipt of a later delivery.
+func (j *heldJob) adopt(later *heldJob) {
+	j.stopRenewing()
+	j.Receipt, j.Lease = later.Receipt, later.Lease
+	j.leaseBegan(j.worker.now)
+}
+
+// renewalPauseMin keeps a very short lease from flooding the broker.
+const renewalPauseMin = 10 * clock.Millisecond
+
+func (j *heldJob) leaseBegan(at clock.Instant) {
+	j.worker.renewals.set(j, at.Add(max(j.Lease/renewalsPerLease, renewalPauseMin)))
+}
+
+// start hands the job to the application.
+func (j *heldJob) start() {
+	w := j.worker
+	j.state, j.startedAt = jobRunning, w.now
+	w.running[j.DeliveryID] = j
+	assert(len(w.running) <= w.opt.Slots, "C16: more jobs run than the worker has slots")
+	w.out.Jobs = append(w.out.Jobs, j.Job)
+}
+
+func (j *heldJob) renewalDue() {
+	w := j.worker
+	if j.state == jobWaiting || w.opt.HandlerMax == 0 || w.now.Sub(j.startedAt) < w.opt.HandlerMax {
+		j.renew()
+	}
+}
+
+// renew extends the lease, unless that is under way. It names the length: the
+// group's may have been shortened, and the next renewal would be too late.
+func (j *heldJob) renew() {
+	if j.renewal != nil {
+		return
+	}
+	w := j.worker
+	w.renewals.unset(j)
+	j.renewal = &settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis()), job: j}
+	j.renewedAt = w.now
+	w.shared.settler.add(j.renewal)
+}
+
+func (j *heldJob) stopRenewing() {
+	j.worker.renewals.unset(j)
+	if j.renewal != nil {
+		j.renewal.withdrawn = true
+		j.renewal = nil
+	}
+}
+
+// handlerEnded executes InputSettle.
+func (j *heldJob) handlerEnded(in *Input) {
+	delete(j.worker.running, j.DeliveryID)
+	s := &settlement{}
+	s.how(in)
+	if j.lost && j.Receipt.DeliveryID != j.DeliveryID && s.settle == SettleRetry {
+		// The handler was told to give up, and then the message came again.
+		// That delivery has not failed.
+		*s = settlement{settle: SettleDrop}
+	}
+	j.settle(s)
+}
+
+// settle sends the job's result.
+func (j *heldJob) settle(s *settlement) {
+	j.stopRenewing()
+	s.receipt, s.job = j.Receipt, j
+	j.state, j.result = jobSettling, s
+	j.worker.shared.settler.add(s)
+}
+
+// answered handles the last answer to a renewal or a result.
+func (j *heldJob) answered(s *settlement, err Err) {
+	w := j.worker
+	switch {
+	case w.ended:
+	case s == j.renewal:
+		j.renewal = nil
+		j.renewalAnswered(err)
+	case s == j.result:
+		w.out.Settled = append(w.out.Settled, Settled{Consumer: w.handle, Partition: j.Partition, Settle: s.settle,
+			Lost: err.Unknown, Code: err.Code, Sequence: j.Sequence, DeliveryID: s.receipt.DeliveryID, Given: j.given()})
+		j.done()
+	}
+}
+
+// given returns the delivery id that the application has seen, or 0.
+func (j *heldJob) given() uint64 {
+	if j.startedAt == 0 {
+		return 0
+	}
+	return j.DeliveryID
+}
+
+func (j *heldJob) renewalAnswered(err Err) {
+	w := j.worker
+	switch err.Code {
+	case wire.CodeStaleOwner, wire.CodeUnknownDelivery, wire.CodeUnknownTopic, wire.CodeUnknownGroup:
+	default:
+		// After any other refusal the receipt may still be valid.
+		j.leaseBegan(j.renewedAt)
+		return
+	}
+	switch {
+	case j.state == jobWaiting:
+		j.done()
+	case !j.lost:
+		j.lost = true
+		w.event(Event{Kind: EventJobLost, Handle: w.handle, Partition: j.Partition, Ref: j.DeliveryID, Err: err})
+	}
+}
+
+// done forgets the job.
+func (j *heldJob) done() {
+	if j.state == jobDone {
+		return
+	}
+	j.stopRenewing()
+	j.state = jobDone
+	delete(j.worker.jobs, j.name())
+}

@@ -1,0 +1,149 @@
+package client
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"math"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Leases of shared groups. A lease of 0 stands for that of the group, which is
+// 30 s unless it was configured.
+const (
+	// NoLease is a lease of no length: the message is ready again at once.
+	NoLease = time.Duration(core.NoLease)
+	// MaxLease is the longest lease of one Receive or Extend: 12 hours.
+	MaxLease = time.Duration(core.MaxLease)
+)
+
+// QueueOptions configure a queue. The zero value works.
+type QueueOptions struct {
+	// OrderByKey handles the jobs of one key one after the other, in the order
+	// in which they were stored. It is fixed when the queue is made.
+	OrderByKey bool
+	// Partitions is as for Client.Declare, but a new queue gets 1 by default.
+	// Any number of workers share one partition.
+	Partitions int
+}
+
+// DeclareQueue creates a queue, or finds it. A topic that exists becomes a
+// queue and keeps its settings.
+func (c *Client) DeclareQueue(ctx context.Context, topic string, opt QueueOptions) (Topic, error) {
+	return c.declareTopic(ctx, core.Input{Topic: topic, Queue: true, ByKey: opt.OrderByKey}, opt.Partitions)
+}
+
+// ReceiveOptions say what Client.Receive asks for. The zero value asks the
+// topic's default group for one message that is ready now.
+type ReceiveOptions struct {
+	// Group is a shared group. Default "": the default group of the topic.
+	Group string
+	// Max is how many messages may come. Default 1. At most 1024 do.
+	Max int
+	// MaxBytes bounds their values and headers. A larger message comes alone.
+	// Default 0: the broker's default, which is 2 MiB.
+	MaxBytes int
+	// Wait is how long to wait for the first message. Default 0: not at all.
+	Wait time.Duration
+	// Lease is how long the messages go to nobody else, up to MaxLease, or
+	// NoLease. Default 0: the group's.
+	Lease time.Duration
+	// ID lets a caller repeat a Receive whose result it has lost, with any
+	// Client. The repeat gets the messages of that ID that are still in flight,
+	// with the same receipts and a new lease. A Receive that still waits under
+	// the ID returns. Default "": each call is a new one.
+	ID string
+	// KeyRuns accepts several messages of one key from a group with order=key.
+	// They are in their order. If one fails, those behind it come again.
+	KeyRuns bool
+	// OrderByKey makes a new group one with order=key, and fails for a group
+	// without it.
+	OrderByKey bool
+	// MustExist fails with ErrNotFound if the group does not exist. By default
+	// it is created, and begins with the oldest message.
+	MustExist bool
+}
+
+// Receive leases messages of a shared group, and returns as soon as it has one.
+// It returns none if none is ready within opt.Wait. The caller settles each
+// with Ack or Nack before its lease ends, or calls Extend. Client.Worker does
+// all that for a handler.
+//
+// Receive never creates the topic. While no broker serves, it goes on trying,
+// also after Wait. If ctx ends, it returns an error, and messages that were on
+// their way go back to the queue without an attempt being counted.
+//
+// A waiting Receive costs little. Up to 16 384 of a Client wait at the broker.
+func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) ([]*Delivery, error) {
+	if opt.Max < 0 || opt.MaxBytes < 0 {
+		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpSub, Message: "Max or MaxBytes is negative"}
+	}
+	if ctx.Err() != nil {
+		return nil, &Error{Op: wire.OpSub, cause: context.Cause(ctx)}
+	}
+	answer := make(chan core.Received, 1)
+	c.mu.Lock()
+	c.lastRef++
+	ref := c.lastRef
+	c.receives[ref] = answer
+	c.mu.Unlock()
+	if !c.inbox.post(&core.Input{Kind: core.InputReceive, Ref: ref, Topic: topic, Group: opt.Group, Receive: opt.core(topic)}) {
+		c.deliverReceived([]core.Received{{Ref: ref, Err: core.Err{Reason: core.ReasonClosed, Op: wire.OpSub}}})
+	}
+
+	select {
+	case r := <-answer:
+		if ctx.Err() == nil {
+			return c.deliveries(r.Jobs), fromCore(&r.Err)
+		}
+		answer <- r
+	case <-ctx.Done():
+		c.inbox.post(&core.Input{Kind: core.InputCancelReceive, Ref: ref})
+	}
+	r := <-answer // caused by the cancel, or by the end of the loop
+	for i := range r.Jobs {
+		c.inbox.post(&core.Input{Kind: core.InputReceipt, Receipt: &r.Jobs[i].Receipt, Settle: core.SettleDrop})
+	}
+	if !r.Err.Failed() {
+		r.Err = core.Err{Reason: core.ReasonCanceled, Op: wire.OpSub}
+	}
+	return nil, withContext(ctx, fromCore(&r.Err))
+}
+
+func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
+	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
+		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist}
+	if o.ID != "" {
+		// One connection serves all groups, so their ids must differ.
+		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))
+		opt.ID = max(binary.BigEndian.Uint64(sum[:]), 1)
+	}
+	return opt
+}
+
+// deliverReceived passes outcomes to the callers of Receive.
+func (c *Client) deliverReceived(all []core.Received) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range all {
+		c.receives[all[i].Ref] <- all[i]
+		delete(c.receives, all[i].Ref)
+	}
+}
+
+func (c *Client) deliveries(jobs []core.Job) []*Delivery {
+	if len(jobs) == 0 {
+		return nil
+	}
+	all := make([]*Delivery, len(jobs))
+	for i := range jobs {
+		j := &job{c: c}
+		j.init(&jobs[i])
+		all[i] = &j.Delivery
+	}
+	return all
+}

@@ -1,0 +1,101 @@
+package client
+
+import (
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+)
+
+// WorkerOptions configure a Worker. The zero value works: a zero field stands
+// for its default.
+type WorkerOptions struct {
+	// Group is a shared group. Default "": the default group of the topic,
+	// which all workers of a queue share.
+	Group string
+	// Slots is how many handlers may run at the same time. Default 1, at most
+	// 65 536.
+	Slots int
+	// Prefetch is how many more jobs the worker takes, to begin without a round
+	// trip when a slot is free. They wait even if other workers are idle.
+	// Default 0, at most 65 536.
+	Prefetch int
+	// Lease is how long the jobs of this worker stay with it if it dies. It
+	// does not limit a handler: the worker renews it. From 100 ms to MaxLease.
+	// Default 0: the group's, which is 30 s unless it was configured.
+	Lease time.Duration
+	// HandlerMax is how long a handler may run before its lease is no longer
+	// renewed. The job then fails when the lease ends, and goes to any worker.
+	// The handler keeps its slot until it returns. Default 0, no limit.
+	HandlerMax time.Duration
+	// StopGrace is how long a stop waits for running handlers before it ends
+	// their contexts. An error after that counts as no failed attempt. Default
+	// 10 s.
+	StopGrace time.Duration
+
+	// OrderByKey makes a new queue or group one with order=key, and fails for
+	// one without it. A worker keeps the order of such a group in any case.
+	OrderByKey bool
+	// MustExist makes Client.Worker fail with ErrNotFound if the topic does not
+	// exist. By default it is created: as a queue, unless Group is set.
+	MustExist bool
+	// GroupMustExist makes Client.Worker fail with ErrNotFound if the group
+	// does not exist. By default the group is created.
+	GroupMustExist bool
+	// Latest makes a Group that this worker creates begin with messages that
+	// are published later. A default group begins with the oldest message.
+	Latest bool
+
+	// OnError, if set, is called with each error that a handler returns, before
+	// the job goes back to the broker. A panic is a *PanicError. OnError is
+	// called in the handler's goroutine.
+	OnError func(d *Delivery, err error)
+	// OnTrouble, if set, is called when the broker cannot read jobs because its
+	// data are damaged, or refuses a handler's result. The worker continues.
+	//
+	// OnTrouble and OnIdle are called one after the other, in a goroutine of
+	// their own. If more than 64 calls wait, the oldest are dropped.
+	OnTrouble func(err error)
+	// OnIdle, if set, is called when the worker has no job and the group has
+	// none that is ready: once, and again after the next job. Jobs that are
+	// delayed, wait for a retry or are with other workers may still come.
+	OnIdle func()
+}
+
+const (
+	// slotsMax bounds Slots and Prefetch.
+	slotsMax = 1 << 16
+	// workerLeaseMin is the shortest lease that renewals can keep up with.
+	workerLeaseMin = 100 * time.Millisecond
+)
+
+// Validate returns an error if Client.Worker would refuse the options.
+func (o WorkerOptions) Validate() error {
+	switch {
+	case o.Slots < 0 || o.Slots > slotsMax || o.Prefetch < 0 || o.Prefetch > slotsMax:
+		return errors.New("mortarmq: Slots and Prefetch are from 0 to 65536")
+	case o.Lease != 0 && (o.Lease < workerLeaseMin || o.Lease > MaxLease):
+		return errors.New("mortarmq: a worker's lease is from 100 ms to 12 hours; a handler may run longer")
+	case o.StopGrace < 0 || o.HandlerMax < 0:
+		return errors.New("mortarmq: a duration is negative")
+	case o.Latest && o.Group == "":
+		return errors.New("mortarmq: Latest needs a Group: a default group begins with the oldest message")
+	}
+	return nil
+}
+
+func (o WorkerOptions) withDefaults() WorkerOptions {
+	if o.StopGrace == 0 {
+		o.StopGrace = 10 * time.Second
+	}
+	return o
+}
+
+func (o WorkerOptions) core() *core.WorkerOptions {
+	return &core.WorkerOptions{
+		Slots: o.Slots, Prefetch: o.Prefetch, Lease: clock.Duration(o.Lease), HandlerMax: clock.Duration(o.HandlerMax),
+		OrderByKey: o.OrderByKey, MustExist: o.MustExist, GroupMustExist: o.GroupMustExist, Latest: o.Latest,
+		Paused: true, ReportIdle: o.OnIdle != nil,
+	}
+}
