@@ -1,5 +1,7 @@
 package wire
 
+import "strconv"
+
 // Client flags announce what a client understands (wire-protocol.md,
 // "client_flags"). They add fields to later frames of the connection, in both
 // directions.
@@ -28,8 +30,6 @@ const (
 const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders | FlagConnectRelay
 
 var (
-	errConnectVersion = &DecodeError{Code: CodeUnsupportedVersion, Message: "only protocol version 1 is supported"}
-
 	errConnectShort    = malformed("CONNECT ends before its last field")
 	errConnectToken    = malformed("CONNECT token_len reaches beyond the payload")
 	errConnectReserved = malformed("CONNECT reserved is not 0")
@@ -57,7 +57,8 @@ type Connect struct {
 // Decode reads a payload. After an error m is undefined.
 func (m *Connect) Decode(p []byte) error {
 	if len(p) > 0 && p[0] != Version {
-		return errConnectVersion
+		text := "the client speaks protocol version " + strconv.Itoa(int(p[0])) + ", and only protocol version 1 is supported"
+		return &DecodeError{Code: CodeUnsupportedVersion, Message: text}
 	}
 	if len(p) < connectFixed {
 		return errConnectShort

@@ -48,7 +48,7 @@ func TestTopicNames(t *testing.T) {
 func TestTopicMessages(t *testing.T) {
 	// Goal: the text of every error fits an ERR.
 	for _, e := range []*DecodeError{errTopicEmpty, errTopicLong, errTopicUTF8, errTopicToken, errTopicWildcard, errTopicDollar,
-		errTopicControl, errTopicSpace, errTopicDLQ, errFrameEarly, errFrameLong, errConnectVersion} {
+		errTopicControl, errTopicSpace, errTopicDLQ, errFrameEarly, errFrameLong} {
 		if len(e.Message) > MaxErrMessage || e.Message == "" {
 			t.Errorf("%q", e.Message)
 		}

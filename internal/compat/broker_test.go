@@ -29,6 +29,12 @@ type broker struct {
 // start starts a broker on dir, and waits until it listens.
 func (p programs) start(t *testing.T, dir string, args ...string) *broker {
 	t.Helper()
+	return p.startWith(t, nil, dir, args...)
+}
+
+// startWith is start with more variables.
+func (p programs) startWith(t *testing.T, env []string, dir string, args ...string) *broker {
+	t.Helper()
 	b := &broker{t: t, ended: make(chan struct{}), log: filepath.Join(t.TempDir(), "log")}
 	log, err := os.Create(b.log)
 	if err != nil {
@@ -39,6 +45,7 @@ func (p programs) start(t *testing.T, dir string, args ...string) *broker {
 		"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--log-format", "json",
 		"--metadata-snapshot-records", "16", "--segment-max-bytes", "1MiB", "--storage-reserve", "0%",
 	}, args...)...)
+	b.cmd.Env = append(os.Environ(), env...)
 	b.cmd.Stderr = log
 	if err := b.cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -163,10 +170,14 @@ func freeAddr(t *testing.T, band int) (addr string) {
 
 func (c *cluster) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("node", i+1)) }
 
+// flags returns what makes a broker the node at i.
+func (c *cluster) flags(i int) []string {
+	return []string{"--config", filepath.Join(c.dir, "config.json"), "--node-id", fmt.Sprint(i + 1), "--listen-peer", c.peers[i], "--listen-client", c.clients[i]}
+}
+
 func (c *cluster) start(i int, p programs, args ...string) {
 	c.t.Helper()
-	c.nodes[i] = p.start(c.t, c.dataDir(i), append(args, "--config", filepath.Join(c.dir, "config.json"),
-		"--node-id", fmt.Sprint(i+1), "--listen-peer", c.peers[i], "--listen-client", c.clients[i])...)
+	c.nodes[i] = p.start(c.t, c.dataDir(i), append(args, c.flags(i)...)...)
 }
 
 // lead waits until all nodes keep up, and the one at i leads.

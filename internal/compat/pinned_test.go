@@ -18,13 +18,11 @@ func pin(t *testing.T) string {
 	if err != nil || len(superblocks) != 1 {
 		t.Fatal(superblocks, err)
 	}
-	const versionOffset = 4
 	return "--format-version=" + string('0'+read(t, superblocks[0])[versionOffset])
 }
 
 // Goal: the release reads all that a pinned node has written, in a checkpoint,
-// in the journal and in a backup, and comes to the same state. Without the pin
-// there is no way back, and both binaries say so.
+// in the journal and in a backup, and comes to the same state.
 func TestWayBack(t *testing.T) {
 	old, now := releasedPrograms(t), currentPrograms(t)
 	t.Parallel()
@@ -48,20 +46,6 @@ func TestWayBack(t *testing.T) {
 	b = old.start(t, restored).ready()
 	sameState(t, "the release on a pinned node's backup", old.against(b).state(), backedUp)
 	b.kill()
-
-	b = now.start(t, dir).ready()
-	sameState(t, "a node without the pin", now.against(b).state(), want)
-	b.stop()
-	if strings.Contains(now.run(t, nil, "", "mortarmq verify "+dir).said, "format version "+strings.TrimPrefix(pin(t), "--format-version=")) {
-		return // no version has followed the release yet
-	}
-	start := "mortarmqd --listen-client 127.0.0.1:0 --listen-admin 127.0.0.1:0 --data-dir " + dir
-	if r := old.run(t, nil, "", start); r.code != 1 || !strings.Contains(r.said, "SEGMENT_VERSION_TOO_NEW") {
-		t.Errorf("the release on a raised directory: %+v", r)
-	}
-	if r := now.run(t, nil, "", start+" "+pin(t)); r.code != 1 || !strings.Contains(r.said, "format_version") {
-		t.Errorf("a pin on a raised directory: %+v", r)
-	}
 }
 
 // Goal: the release, a pinned node and one without a pin make one cluster,

@@ -32,5 +32,6 @@ func (s *Store) copiedVersion() uint8 {
 // pinned to a lower one.
 func (o *Options) abovePin(version uint8) string {
 	return "the directory was raised before, and format_version " + utoa(uint64(o.FormatVersion)) +
-		" cannot lower it: remove that key, or set it to " + utoa(uint64(version))
+		" cannot lower it: remove that key, or set it to " + utoa(uint64(version)) +
+		"; only a backup from before leads back"
 }
