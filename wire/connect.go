@@ -36,6 +36,16 @@ var (
 	errConnectTail     = malformed("CONNECT has bytes after its last field that no flag announces")
 )
 
+// errConnectVersions has the refusal of each protocol version, because Decode
+// must not allocate.
+var errConnectVersions = func() (errs [256]DecodeError) {
+	for v := range errs {
+		text := "the client speaks protocol version " + strconv.Itoa(v) + ", and only protocol version 1 is supported"
+		errs[v] = DecodeError{Code: CodeUnsupportedVersion, Message: text}
+	}
+	return errs
+}()
+
 // Connect is the payload of CONNECT, a client's first request
 // (wire-protocol.md, "Connection").
 //
@@ -57,8 +67,7 @@ type Connect struct {
 // Decode reads a payload. After an error m is undefined.
 func (m *Connect) Decode(p []byte) error {
 	if len(p) > 0 && p[0] != Version {
-		text := "the client speaks protocol version " + strconv.Itoa(int(p[0])) + ", and only protocol version 1 is supported"
-		return &DecodeError{Code: CodeUnsupportedVersion, Message: text}
+		return &errConnectVersions[p[0]]
 	}
 	if len(p) < connectFixed {
 		return errConnectShort
