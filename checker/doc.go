@@ -35,6 +35,17 @@
 //	ownership.go    settles follow the rules of a fenced lock, per partition of a
 //	                group
 //
+// Shared groups have a history of their own, JobHistory, which CheckJobs
+// judges:
+//
+//	jobleases.go    no job comes again while a lease on it runs, or before its
+//	                delay is over
+//	jobreceipts.go  deliveries, acks, nacks and extends are linearizable against
+//	                the life of a job; no forged receipt counts
+//	joborder.go     the jobs of a key are delivered one after the other
+//	jobrecords.go   an id has one record; every job is acknowledged, purged or
+//	                dead; no innocent job dies beside poison
+//
 // Invariants:
 //
 //  1. A verdict depends only on the history and the budget. It does not depend

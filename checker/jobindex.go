@@ -1,0 +1,211 @@
+package checker
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// jobIndex is a JobHistory with the lookup tables of the checks. Its maps are
+// never iterated.
+type jobIndex struct {
+	h        *JobHistory
+	lives    []*jobLife // in the order of their first lease
+	byJob    map[Job]*jobLife
+	receipts map[wire.Receipt]*grant
+	records  []*jobRecord // by topic, partition and sequence
+	byPlace  map[Job]*jobRecord
+	first    map[topicPayload]*Enqueue
+	dead     map[Job]bool
+}
+
+// topicPayload identifies a message by its content within a topic.
+type topicPayload struct {
+	topic   string
+	payload uint64
+}
+
+// jobRecord is a record of a topic that an answer has shown.
+type jobRecord struct {
+	place  Job      // without a group
+	origin *Enqueue // the first publish of its content; nil if that is not known
+	seenAt Time     // it was stored by then
+}
+
+// jobLife is all that clients saw of a job.
+type jobLife struct {
+	Job
+	group  JobGroup
+	grants []*grant // by delivery id
+}
+
+// grant is one delivery. It has several leases if its receive was repeated.
+type grant struct {
+	life    *jobLife
+	leases  []*Lease
+	calls   []*ReceiptCall
+	repeats []*Receive // all with the id of its receive
+	behind  bool       // its receive has brought an earlier job of its key
+}
+
+func (g *grant) id() uint64 { return g.leases[0].Receipt.DeliveryID }
+
+// receiveName is what a receive has in common with its repeats.
+type receiveName struct {
+	topic, group string
+	id           uint64
+	index        int // of one without an id
+}
+
+func (h *JobHistory) receiveName(i int) receiveName {
+	r := &h.Receives[i]
+	if r.ID == 0 {
+		return receiveName{index: i}
+	}
+	return receiveName{topic: r.Topic, group: r.Group, id: r.ID}
+}
+
+func newJobIndex(h *JobHistory) *jobIndex {
+	x := &jobIndex{
+		h: h, byJob: map[Job]*jobLife{}, receipts: map[wire.Receipt]*grant{},
+		byPlace: map[Job]*jobRecord{}, first: map[topicPayload]*Enqueue{}, dead: map[Job]bool{},
+	}
+	for _, j := range h.Dead {
+		x.dead[j] = true
+	}
+	x.addEnqueues()
+	x.addLeases()
+	for i := range h.Calls {
+		if g := x.receipts[h.Calls[i].Receipt]; g != nil {
+			g.calls = append(g.calls, &h.Calls[i])
+		}
+	}
+	for _, life := range x.lives {
+		slices.SortFunc(life.grants, func(a, b *grant) int { return cmp.Compare(a.id(), b.id()) })
+	}
+	slices.SortFunc(x.records, func(a, b *jobRecord) int {
+		p, q := a.place, b.place
+		return cmp.Or(cmp.Compare(p.Topic, q.Topic), cmp.Compare(p.Partition, q.Partition), cmp.Compare(p.Sequence, q.Sequence))
+	})
+	return x
+}
+
+func (x *jobIndex) addEnqueues() {
+	for i := range x.h.Enqueues {
+		e := &x.h.Enqueues[i]
+		content := topicPayload{e.Topic, e.Payload}
+		if x.first[content] == nil && e.Outcome != Refused {
+			x.first[content] = e
+		}
+		if e.Outcome != OK {
+			continue
+		}
+		if r := x.see(e.place(), e.Return); r.origin == nil && !e.Deduplicated {
+			r.origin = x.first[content]
+		}
+	}
+}
+
+func (e *Enqueue) place() Job {
+	return Job{Topic: e.Topic, Partition: e.Partition, Sequence: e.Sequence}
+}
+
+// see notes that a record was stored by some time.
+func (x *jobIndex) see(place Job, at Time) *jobRecord {
+	place.Group = ""
+	r := x.byPlace[place]
+	if r == nil {
+		r = &jobRecord{place: place, seenAt: at}
+		x.byPlace[place] = r
+		x.records = append(x.records, r)
+	}
+	r.seenAt = min(r.seenAt, at)
+	return r
+}
+
+func (x *jobIndex) addLeases() {
+	repeats := map[receiveName][]*Receive{}
+	for i := range x.h.Receives {
+		name := x.h.receiveName(i)
+		repeats[name] = append(repeats[name], &x.h.Receives[i])
+	}
+	type run struct {
+		receiveName
+		key string
+	}
+	runs := map[run]bool{}
+	for i := range x.h.Leases {
+		l := &x.h.Leases[i]
+		job, name := x.jobOf(l), x.h.receiveName(l.Receive)
+		if r := x.see(job, l.At); r.origin == nil {
+			r.origin = x.first[topicPayload{job.Topic, l.Payload}]
+		}
+		g := x.receipts[l.Receipt]
+		if g == nil {
+			life := x.life(job)
+			g = &grant{life: life, repeats: repeats[name], behind: life.group.ByKey && l.Key != "" && runs[run{name, l.Key}]}
+			runs[run{name, l.Key}] = true
+			x.receipts[l.Receipt] = g
+			life.grants = append(life.grants, g)
+		}
+		g.leases = append(g.leases, l)
+	}
+}
+
+func (x *jobIndex) jobOf(l *Lease) Job {
+	r := &x.h.Receives[l.Receive]
+	return Job{r.Topic, r.Group, l.Receipt.Partition, l.Receipt.Sequence}
+}
+
+// life returns the life of a job, and begins it if it has none.
+func (x *jobIndex) life(job Job) *jobLife {
+	if x.byJob[job] == nil {
+		life := &jobLife{Job: job}
+		if i := slices.IndexFunc(x.h.Groups, func(g JobGroup) bool { return g.Topic == job.Topic && g.Name == job.Group }); i >= 0 {
+			life.group = x.h.Groups[i]
+		}
+		x.byJob[job] = life
+		x.lives = append(x.lives, life)
+	}
+	return x.byJob[job]
+}
+
+// grantsOf returns the deliveries of a job that clients saw.
+func (x *jobIndex) grantsOf(job Job) []*grant {
+	if life := x.byJob[job]; life != nil {
+		return life.grants
+	}
+	return nil
+}
+
+// ackedBy reports whether an ack may have settled a job by some time.
+func (x *jobIndex) ackedBy(job Job, at Time) bool {
+	return slices.ContainsFunc(x.grantsOf(job), func(g *grant) bool {
+		return slices.ContainsFunc(g.calls, func(c *ReceiptCall) bool { return c.Kind == ReceiptAck && c.Outcome != Refused && c.Call <= at })
+	})
+}
+
+// purgedBy reports whether a purge may have taken a job by some time.
+func (x *jobIndex) purgedBy(job Job, at Time) bool {
+	var published Time
+	if r := x.byPlace[Job{Topic: job.Topic, Partition: job.Partition, Sequence: job.Sequence}]; r != nil && r.origin != nil {
+		published = r.origin.Call
+	}
+	return slices.ContainsFunc(x.h.Purges, func(p JobPurge) bool {
+		return p.Topic == job.Topic && p.Group == job.Group && p.Call <= at && p.Return >= published
+	})
+}
+
+// mayBeDead reports whether a job may have become a dead letter.
+func (x *jobIndex) mayBeDead(job Job) bool { return x.dead[job] || !x.h.Drained }
+
+// jobRounding is the most that a span can lose because the broker counts it in
+// milliseconds.
+const jobRounding Time = 2_000_000
+
+// atLeast returns how long a span of the broker takes at least, on the clock of
+// the history.
+func (x *jobIndex) atLeast(span Time) Time {
+	return max(span-jobRounding, 0) / Time(cmp.Or(x.h.ClockPermille, 1000)) * 1000
+}

@@ -1,0 +1,56 @@
+package checker
+
+import "slices"
+
+// keyOrder finds jobs of a group with order=key that were delivered while an
+// earlier one of their key was not settled, and not with the same receive. A
+// job with a delay holds nobody up before it is due, so it is left out.
+func keyOrder(x *jobIndex) (found []Finding) {
+	type topicKey struct {
+		topic     string
+		partition uint16
+		key       string
+	}
+	sequences := map[topicKey][]uint64{}
+	for _, r := range x.records {
+		if e := r.origin; e != nil && e.Key != "" && e.Delay == 0 {
+			k := topicKey{e.Topic, r.place.Partition, e.Key}
+			sequences[k] = append(sequences[k], r.place.Sequence)
+		}
+	}
+	for _, life := range x.lives {
+		if !life.group.ByKey {
+			continue
+		}
+		key := life.grants[0].leases[0].Key
+		all := sequences[topicKey{life.Topic, life.Partition, key}]
+		before, _ := slices.BinarySearch(all, life.Sequence)
+		for _, g := range life.grants {
+			for _, sequence := range all[max(0, before-keyOrderBack):before] {
+				earlier := life.Job
+				earlier.Sequence = sequence
+				if !x.letsPass(earlier, g) {
+					found = append(found, finding(PropertyKeyOrder, g.leases[0].At, "%v came as delivery %x while job %d of its key %q was not settled", life.Job, g.id(), sequence, key))
+					break
+				}
+			}
+		}
+	}
+	return found
+}
+
+// keyOrderBack is how many earlier jobs of its key a delivery is compared with.
+// It keeps the check linear.
+const keyOrderBack = 16
+
+// letsPass reports whether a job may have been out of the way of a delivery.
+func (x *jobIndex) letsPass(job Job, g *grant) bool {
+	at, grants := g.leases[0].At, x.grantsOf(job)
+	if slices.ContainsFunc(grants, func(o *grant) bool { return o.id() < g.id() && o.repeats[0] == g.repeats[0] }) {
+		return true // a run of the key
+	}
+	if len(grants) > 0 && grants[len(grants)-1].id() > g.id() {
+		return false
+	}
+	return x.ackedBy(job, at) || x.purgedBy(job, at) || x.mayBeDead(job)
+}

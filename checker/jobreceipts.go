@@ -1,0 +1,146 @@
+package checker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// forgedReceipts finds receipts that were accepted though no receive has
+// brought them.
+func forgedReceipts(x *jobIndex) (found []Finding) {
+	for i := range x.h.Calls {
+		if c := &x.h.Calls[i]; c.Outcome == OK && x.receipts[c.Receipt] == nil {
+			found = append(found, finding(PropertyReceipts, c.Return, "%v was answered with OK for the receipt %+v, which nobody was given", c.Kind, c.Receipt))
+		}
+	}
+	return found
+}
+
+// The model of a job is the table in queues.md, "Receipts". Clients do not see
+// all that happens to a job: a lease expires, a delivery is lost on its way, or
+// the job becomes a dead letter. So the model takes such a step when an answer
+// shows it, if the job can have taken it.
+
+// jobState is the state of the model.
+type jobState struct {
+	delivery uint64 // the last one that a client saw
+	phase    jobPhase
+}
+
+type jobPhase uint8
+
+const (
+	jobHeld     jobPhase = iota // under the delivery, in flight or expired
+	jobReturned                 // by a nack, or out of attempts
+	jobRejected                 // it waits to become a dead letter
+	jobReplaced                 // by a delivery that nobody saw
+	jobSettled
+)
+
+// jobOp is one operation of the model: a delivery, or a call with its receipt.
+type jobOp struct {
+	delivery  uint64
+	call      *ReceiptCall // nil for a delivery
+	from, to  Time
+	mayVanish bool // the job may be settled without an ack by the end of this
+	mayEnd    bool // the broker may have taken the delivery back for good
+}
+
+func (o *jobOp) span() (call, ret int64) { return searchInterval(o.from, o.to, 0) }
+
+// receiptOrders lets porcupine search, for each job, an order of its deliveries
+// and of the calls with their receipts that explains all answers.
+func receiptOrders(x *jobIndex, steps int) (found []Finding, undecided []Job) {
+	for _, life := range x.lives {
+		ops := x.jobOps(life)
+		switch ok, conclusive := findOrder(ops, jobState{}, steps, func(s jobState, o *jobOp) (bool, jobState) { return o.step(s) }); {
+		case !conclusive:
+			undecided = append(undecided, life.Job)
+		case !ok:
+			found = append(found, finding(PropertyReceipts, ops[len(ops)-1].from, "%v: no order explains these answers: %s", life.Job, describeJobOps(ops)))
+		}
+	}
+	return found, undecided
+}
+
+func (x *jobIndex) jobOps(life *jobLife) (ops []jobOp) {
+	for _, g := range life.grants {
+		for _, l := range g.leases {
+			ops = append(ops, jobOp{delivery: g.id(), from: x.h.Receives[l.Receive].Call, to: l.At})
+		}
+		lastAttempt := life.group.Attempts > 0 && g.leases[0].Attempt >= life.group.Attempts
+		var unknown [ReceiptExtend + 1]bool
+		for _, c := range g.calls {
+			o := jobOp{delivery: g.id(), call: c, from: c.Call, to: c.Return}
+			o.mayVanish = x.mayBeDead(life.Job) || x.purgedBy(life.Job, c.Return)
+			o.mayEnd = o.mayVanish || lastAttempt || g.behind
+
+			// Each call that never returns doubles the search. The first one of
+			// its kind can do all that later ones can.
+			if c.Outcome == Unknown {
+				if c.renews() || unknown[c.Kind] {
+					continue
+				}
+				unknown[c.Kind], o.to = true, Forever
+			}
+			if c.Outcome != Refused || c.Code == wire.CodeStaleOwner || c.Code == wire.CodeUnknownDelivery {
+				ops = append(ops, o)
+			}
+		}
+	}
+	slices.SortStableFunc(ops, func(a, b jobOp) int { return cmp.Compare(a.from, b.from) })
+	return ops
+}
+
+func (c *ReceiptCall) renews() bool { return c.Kind == ReceiptExtend && c.Length > 0 }
+
+func (o *jobOp) step(s jobState) (bool, jobState) {
+	c := o.call
+	if c == nil {
+		repeated := o.delivery == s.delivery && s.phase == jobHeld
+		next := o.delivery > s.delivery && s.phase != jobSettled && s.phase != jobRejected
+		return repeated || next, jobState{o.delivery, jobHeld}
+	}
+
+	current := o.delivery == s.delivery && s.phase <= jobRejected
+	switch {
+	case c.Outcome == Unknown && !current:
+		return true, s
+	case c.Outcome != Refused && c.renews():
+		return current && s.phase == jobHeld, s
+	case c.Outcome != Refused:
+		after := [...]jobPhase{ReceiptAck: jobSettled, ReceiptNack: jobReturned, ReceiptReject: jobRejected, ReceiptExtend: jobReturned}[c.Kind]
+		return current, jobState{s.delivery, max(s.phase, after)}
+	case c.Code == wire.CodeStaleOwner && current:
+		return s.phase != jobRejected, jobState{s.delivery, jobReplaced}
+	case c.Code == wire.CodeStaleOwner:
+		return s.phase != jobSettled, s
+
+	// What is left is UNKNOWN_DELIVERY.
+	case s.phase == jobSettled:
+		return true, s
+	case current && c.renews():
+		return s.phase != jobHeld || o.mayEnd, jobState{s.delivery, max(s.phase, jobReturned)}
+	}
+	return o.mayVanish, jobState{s.delivery, jobSettled}
+}
+
+func describeJobOps(ops []jobOp) string {
+	var lines []string
+	for _, o := range ops {
+		what := "delivery"
+		switch c := o.call; {
+		case c == nil:
+		case c.Outcome == Refused:
+			what = fmt.Sprintf("%v (%v) of", c.Kind, c.Code)
+		default:
+			what = fmt.Sprintf("%v (%v) of", c.Kind, c.Outcome)
+		}
+		lines = append(lines, fmt.Sprintf("%s %x called at %d us", what, o.delivery, o.from/1000))
+	}
+	return strings.Join(lines, "; ")
+}

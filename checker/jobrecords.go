@@ -1,0 +1,93 @@
+package checker
+
+import "slices"
+
+// jobContents finds places of a topic at which two answers show different
+// messages, and jobs that nobody has published.
+func jobContents(x *jobIndex) (found []Finding) {
+	for i := range x.h.Enqueues {
+		e := &x.h.Enqueues[i]
+		if e.Outcome != OK {
+			continue
+		}
+		origin := x.byPlace[e.place()].origin
+		if origin != nil && origin.Payload != e.Payload && !(e.Deduplicated && e.ID != "" && e.ID == origin.ID) {
+			found = append(found, finding(PropertyInconsistent, e.Return, "%s: message %x with the id %q got sequence %d of partition %d, which has message %x with the id %q",
+				e.Topic, e.Payload, e.ID, e.Sequence, e.Partition, origin.Payload, origin.ID))
+		}
+	}
+	for i := range x.h.Leases {
+		l := &x.h.Leases[i]
+		job := x.jobOf(l)
+		switch origin := x.see(job, l.At).origin; {
+		case origin == nil:
+			found = append(found, finding(PropertyAborted, l.At, "%v is message %x, which was refused or never published", job, l.Payload))
+		case origin.Payload != l.Payload:
+			found = append(found, finding(PropertyInconsistent, l.At, "%v is message %x, and was published as %x", job, l.Payload, origin.Payload))
+		}
+	}
+	return found
+}
+
+// oneRecordPerID finds two records of a topic that have the same id, and were
+// stored within its window.
+func oneRecordPerID(x *jobIndex) (found []Finding) {
+	type topicID struct{ topic, id string }
+	records := map[topicID][]*jobRecord{}
+	for _, r := range x.records {
+		e := r.origin
+		if e == nil || e.ID == "" {
+			continue
+		}
+		k := topicID{e.Topic, e.ID}
+		for _, o := range records[k] {
+			apart := max(r.seenAt-o.origin.Call, o.seenAt-e.Call)
+			if apart < x.atLeast(min(e.Window, o.origin.Window)-x.h.ClockSteps) {
+				found = append(found, finding(PropertyOneRecord, max(r.seenAt, o.seenAt), "%s has the id %q at sequence %d of partition %d and at %d of %d, stored within %d ms",
+					e.Topic, e.ID, o.place.Sequence, o.place.Partition, r.place.Sequence, r.place.Partition, apart/1_000_000))
+			}
+		}
+		records[k] = append(records[k], r)
+	}
+	return found
+}
+
+// jobsEnd finds jobs of a drained group that were not acknowledged, purged or
+// made a dead letter, and dead letters that should not be.
+func jobsEnd(x *jobIndex) (found []Finding) {
+	if !x.h.Drained {
+		return nil
+	}
+	for _, g := range x.h.Groups {
+		for _, r := range x.records {
+			job := r.place
+			job.Group = g.Name
+			switch {
+			case job.Topic != g.Topic:
+			case !x.dead[job] && !x.ackedBy(job, Forever) && !x.purgedBy(job, Forever):
+				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v is gone, and was neither acknowledged nor made a dead letter", job))
+			case !x.dead[job]:
+			case x.hasCall(job, func(c *ReceiptCall) bool { return c.Kind == ReceiptAck && c.Outcome == OK }):
+				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v was acknowledged, and is a dead letter", job))
+			case g.Attempts == 0 && !x.hasCall(job, func(c *ReceiptCall) bool { return c.Kind == ReceiptReject && c.Outcome != Refused }):
+				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v has attempts without end, and is a dead letter without a reject", job))
+			}
+		}
+	}
+	return found
+}
+
+func (x *jobIndex) hasCall(job Job, is func(*ReceiptCall) bool) bool {
+	return slices.ContainsFunc(x.grantsOf(job), func(g *grant) bool { return slices.ContainsFunc(g.calls, is) })
+}
+
+// innocentJobsLive finds jobs that became dead letters beside poison.
+func innocentJobsLive(x *jobIndex) (found []Finding) {
+	for _, life := range x.lives {
+		l := life.grants[len(life.grants)-1].leases[0]
+		if life.group.OnlyPoisonDies && x.dead[life.Job] && !slices.Contains(x.h.Poisons, l.Payload) {
+			found = append(found, finding(PropertyInnocent, l.At, "%v is no poison, and is a dead letter after attempt %d", life.Job, l.Attempt))
+		}
+	}
+	return found
+}
