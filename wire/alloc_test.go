@@ -30,6 +30,8 @@ func TestDecodeDoesNotAllocate(t *testing.T) {
 		"declare":        func(p []byte, _ bool) error { var m Declare; return m.Decode(p) },
 		"pub":            func(p []byte, _ bool) error { var m Pub; return m.Decode(p) },
 		"sub":            func(p []byte, _ bool) error { var m Sub; return m.Decode(p) },
+		"receive":        func(p []byte, _ bool) error { var m Receive; return m.Decode(p) },
+		"receive_end":    func(p []byte, _ bool) error { var m ReceiveEnd; return m.Decode(p) },
 		"ack":            func(p []byte, _ bool) error { var m Ack; return m.Decode(p) },
 		"nack":           func(p []byte, _ bool) error { var m Nack; return m.Decode(p) },
 		"ping":           func(p []byte, _ bool) error { var m Ping; return m.Decode(p) },

@@ -61,6 +61,8 @@ var codecs = []codec{
 	op1[Declare]("declare", OpDeclare, func(m any) bool { return m.(*Declare).Flags&^declareFlags != 0 }),
 	op1[Pub]("pub", OpPub, func(m any) bool { return m.(*Pub).Flags&^pubFlags != 0 }),
 	op1[Sub]("sub", OpSub, func(m any) bool { return m.(*Sub).Flags&^subFlags != 0 }),
+	op1[Receive]("receive", OpSub, func(m any) bool { return m.(*Receive).Flags&^receiveFlags != 0 }),
+	op1[ReceiveEnd]("receive_end", OpNotice, never),
 	op1[Ack]("ack", OpAck, func(m any) bool { return m.(*Ack).Flags&^ackFlags != 0 }),
 	op1[Nack]("nack", OpNack, func(m any) bool { return m.(*Nack).Flags&^nackFlags != 0 }),
 	op1[Ping]("ping", OpPing, never),

@@ -303,6 +303,8 @@ func TestDocsNumbers(t *testing.T) {
 		{"subscriptions of a connection", MaxSubscriptionsPerConn}, {"PULLs of a connection without an answer", MaxWaitingPulls},
 		{"unanswered requests of a connection", MaxUnansweredRequests}, {"bytes of unanswered requests", MaxUnansweredBytes},
 		{"remembered producer_seqs of a producer and partition", DedupWindow},
+		{"id of a message in bytes", MaxMessageIDLen}, {"lease of a receive or extend in ms", int(MaxLeaseMillis)},
+		{"messages of one receive", MaxReceiveMsgs}, {"receives of a connection", MaxReceivesPerConn},
 		{"unsettled messages of a group and partition", MaxUnsettled},
 	} {
 		if row := "| " + l.what + " | " + grouped(l.n) + " |"; !strings.Contains(page, row) {

@@ -47,6 +47,8 @@ func FuzzConnect(f *testing.F)       { fuzzCodec(f, "connect") }
 func FuzzDeclare(f *testing.F)       { fuzzCodec(f, "declare") }
 func FuzzPub(f *testing.F)           { fuzzCodec(f, "pub") }
 func FuzzSub(f *testing.F)           { fuzzCodec(f, "sub") }
+func FuzzReceive(f *testing.F)       { fuzzCodec(f, "receive") }
+func FuzzReceiveEnd(f *testing.F)    { fuzzCodec(f, "receive_end") }
 func FuzzAck(f *testing.F)           { fuzzCodec(f, "ack") }
 func FuzzNack(f *testing.F)          { fuzzCodec(f, "nack") }
 func FuzzPing(f *testing.F)          { fuzzCodec(f, "ping") }

@@ -16,8 +16,8 @@ const (
 	// vanishes"). It is set if the client announced FlagConnectMarksWork.
 	FlagMsgSuspect uint16 = 1 << 4
 	// FlagMsgShared means that the MSG belongs to a Receive: subscription_id is
-	// the id of its group, and ownership_epoch its receive_id. Such a MSG always
-	// has LEASE and ATTEMPTS, where 0 stands for attempts without end.
+	// the id of its group, and ownership_epoch its receive_id. Such a MSG
+	// always has LEASE and ATTEMPTS, where 0 stands for attempts without end.
 	FlagMsgShared uint16 = 1 << 7
 )
 

@@ -19,6 +19,17 @@ func within(t *rapid.T, m any) {
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é語🙂")), 1, 60, MaxGroupLen).Draw(t, "group"))
 		m.Partition = PartitionAny
 		m.StartPolicy %= 2
+	case *Receive:
+		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é")), 0, 60, MaxGroupLen).Draw(t, "group"))
+		m.Flags |= FlagSubReceive
+		m.StartPolicy %= 2
+		m.ID = max(m.ID, 1)
+	case *ReceiveEnd:
+		m.Message = bytes.ToValidUTF8(m.Message, nil)
+	case *Ack:
+		if m.Flags&FlagAckLease == 0 {
+			m.LeaseMillis = 0
+		}
 	case *Nack:
 		m.Reason %= 3
 		if m.Flags&FlagNackDelay == 0 {
@@ -32,6 +43,10 @@ func within(t *rapid.T, m any) {
 			m.DelayMillis = 0
 		}
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
+		m.ID = append(m.ID, 'x')
+		if m.Flags&FlagPubID == 0 {
+			m.ID = nil
+		}
 	case *SubResult:
 		if !m.HasSettings {
 			m.LeaseMillis, m.Attempts = 0, 0
@@ -59,7 +74,7 @@ func within(t *rapid.T, m any) {
 	case *Err:
 		m.Tail = nil // only two codes may have one: see TestErrTails
 	case *Declare:
-		if m.Flags&declareFlags == declareFlags {
+		if m.Flags&FlagDeclareDelete != 0 {
 			m.Flags &^= FlagDeclareLookup
 		}
 	case *DeclareResult:
