@@ -43,8 +43,9 @@ type Consumer struct {
 // backoff. Reject, Release, ReleaseAfter and RetryAfter return errors that say
 // otherwise.
 //
-// ctx ends when the message will be delivered elsewhere, because the connection
-// was lost, or when a stop has waited for ConsumerOptions.StopGrace.
+// ctx ends when the message will be delivered elsewhere, because the partition
+// was lost, or when a stop has waited for ConsumerOptions.StopGrace. A new
+// leader does not end it: see ConsumerOptions.ResumeWithin.
 type Handler func(ctx context.Context, d *Delivery) error
 
 // Consumer joins a group that reads a topic. Topic and group are created if
@@ -290,7 +291,7 @@ func (s *Consumer) onEvent(e *core.Event) {
 		s.setJoined()
 	case core.EventAssigned:
 		s.partition(e.Partition).assigned()
-	case core.EventRevoking:
+	case core.EventRevoking, core.EventSuspended:
 		s.partition(e.Partition).dropWaiting()
 	case core.EventRevoked:
 		s.partition(e.Partition).revoked(e.Epoch)

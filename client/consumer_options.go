@@ -36,6 +36,17 @@ type ConsumerOptions struct {
 	// StopGrace is how long a stop waits for running handlers before it ends
 	// their contexts. Default 10 s.
 	StopGrace time.Duration
+	// FinishBeforeMove makes a partition that is to move to another member wait
+	// for its running handlers, up to the group's revoke_max_ms (1 hour by
+	// default). Nothing else of the partition is handled meanwhile. By default
+	// it waits for 10 s, and then their messages are delivered again.
+	FinishBeforeMove bool
+	// ResumeWithin is how long handlers go on without a connection. After a
+	// handover, a failover or a restart of the broker, the consumer resumes
+	// their deliveries. If it cannot, or not within this time, their partitions
+	// are lost. Default 1 minute. With a negative value they are lost with the
+	// connection.
+	ResumeWithin time.Duration
 
 	// OnAssigned, if set, is called when this member gets a partition, before
 	// the first message of it is handled.
@@ -45,13 +56,14 @@ type ConsumerOptions struct {
 	OnAssigned func(partition uint16)
 	// OnRevoked, if set, is called when a partition moves to another member,
 	// after the last handler of it has returned. The other member gets the
-	// partition when OnRevoked returns, or 10 s after the move began. A stop
-	// calls OnRevoked for every partition, before Run returns.
+	// partition when OnRevoked returns, or 10 s after the move began; with
+	// FinishBeforeMove, 10 s after the last handler. A stop calls OnRevoked for
+	// every partition, before Run returns.
 	OnRevoked func(partition uint16)
 	// OnLost, if set, is called when this member does not own a partition any
 	// more, and there was no time to revoke it: the connection was lost, or the
 	// broker had given the member up. Handlers of the partition may still be
-	// running.
+	// running; then OnLost waits until resuming has failed (ResumeWithin).
 	OnLost func(partition uint16)
 	// OnTrouble, if set, is called when the broker cannot read what this member
 	// owns, because its data are damaged. The error names the place, and an
@@ -119,6 +131,9 @@ func (o ConsumerOptions) withDefaults() ConsumerOptions {
 	if o.StopGrace == 0 {
 		o.StopGrace = 10 * time.Second
 	}
+	if o.ResumeWithin == 0 {
+		o.ResumeWithin = time.Minute
+	}
 	return o
 }
 
@@ -132,6 +147,7 @@ func (o ConsumerOptions) core() *core.ConsumerOptions {
 		CreditCount: o.CreditCount, CreditBytes: o.CreditBytes,
 		HandOut: waitingMax + o.PartitionHandlers, Handlers: o.PartitionHandlers, StrictOrder: o.StrictOrder,
 		NoRenew: o.NoRenew, HandlerMax: clock.Duration(o.HandlerMax), ConfirmRevoke: o.OnRevoked != nil, Paused: true,
+		FinishBeforeMove: o.FinishBeforeMove, ResumeWithin: clock.Duration(max(o.ResumeWithin, 0)),
 		Lease: clock.Duration(o.Lease), MaxAttempts: o.MaxAttempts, RetryBackoffMax: clock.Duration(o.RetryBackoffMax),
 	}
 }

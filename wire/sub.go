@@ -18,7 +18,16 @@ const FlagSubShareCredit uint16 = 1 << 2
 // of its partition wait for it (protocol.md, "Sharing the credit").
 const FlagSubOrdered uint16 = 1 << 3
 
-const subFlags = FlagSubMustExist | FlagSubSettings | FlagSubShareCredit | FlagSubOrdered
+// FlagSubFinish makes a partition that is to move wait while the member has a
+// lease in it (broker.md, "Rebalance").
+const FlagSubFinish uint16 = 1 << 9
+
+// FlagSubResume asks the broker to keep the member's partitions over a change
+// of the leader. member_id follows: the member that this SUB resumes, or 0
+// (broker.md, "Members that resume").
+const FlagSubResume uint16 = 1 << 10
+
+const subFlags = FlagSubMustExist | FlagSubSettings | FlagSubShareCredit | FlagSubOrdered | FlagSubFinish | FlagSubResume
 
 // StartPolicy is where a new group starts. Later SUBs of the group do not
 // change it.
@@ -35,6 +44,7 @@ const (
 	subFixed        = 15
 	subResultSize   = 18
 	subSettingsSize = 6
+	subResumeSize   = 8
 )
 
 var (
@@ -61,7 +71,8 @@ var (
 //	6+G     1     start_policy
 //	7+G     2     credit_count
 //	9+G     4     credit_bytes
-//	13+G    2     flags: bit0 MUST_EXIST, bit1 SETTINGS, bit2 SHARE_CREDIT, bit3 ORDERED
+//	13+G    2     flags: bit0 MUST_EXIST, bit1 SETTINGS, bit2 SHARE_CREDIT, bit3 ORDERED, bit9 FINISH, bit10 RESUME
+//	15+G    8     with RESUME: member_id
 type Sub struct {
 	Group       []byte // borrowed from the payload
 	TopicID     uint16
@@ -70,6 +81,14 @@ type Sub struct {
 	CreditCount uint16
 	CreditBytes uint32
 	Flags       uint16
+	MemberID    uint64 // with FlagSubResume only
+}
+
+func (m *Sub) size() int {
+	if m.Flags&FlagSubResume != 0 {
+		return subFixed + len(m.Group) + subResumeSize
+	}
+	return subFixed + len(m.Group)
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -100,8 +119,14 @@ func (m *Sub) Decode(p []byte) error {
 		return errSubPartition
 	case m.StartPolicy > StartLatest:
 		return errSubPolicy
-	case len(p) > subFixed+n && m.Flags&^subFlags == 0:
+	case len(p) < m.size():
+		return errSubShort
+	case len(p) > m.size() && m.Flags&^subFlags == 0:
 		return errSubTail
+	}
+	m.MemberID = 0
+	if m.Flags&FlagSubResume != 0 {
+		m.MemberID = be.Uint64(q[13:])
 	}
 	return nil
 }
@@ -109,7 +134,7 @@ func (m *Sub) Decode(p []byte) error {
 // Append appends the whole frame.
 func (m *Sub) Append(b []byte) []byte {
 	assert(len(m.Group) <= MaxGroupLen, "SUB group is longer than MaxGroupLen")
-	b = appendHead(b, OpSub, subFixed+len(m.Group))
+	b = appendHead(b, OpSub, m.size())
 	b = be.AppendUint16(b, uint16(len(m.Group)))
 	b = append(b, m.Group...)
 	b = be.AppendUint16(b, m.TopicID)
@@ -117,7 +142,11 @@ func (m *Sub) Append(b []byte) []byte {
 	b = append(b, byte(m.StartPolicy))
 	b = be.AppendUint16(b, m.CreditCount)
 	b = be.AppendUint32(b, m.CreditBytes)
-	return be.AppendUint16(b, m.Flags)
+	b = be.AppendUint16(b, m.Flags)
+	if m.Flags&FlagSubResume != 0 {
+		b = be.AppendUint64(b, m.MemberID)
+	}
+	return b
 }
 
 // CheckGroupName returns nil for 1 to 255 bytes of UTF-8 without control
@@ -155,6 +184,7 @@ func CheckGroupName(name []byte) error {
 //	14      4     assignment_epoch
 //	18      4     with SETTINGS: lease_ms
 //	22      2     with SETTINGS: attempts
+//	last    1     with RESUME, if the broker grants it: 1
 type SubResult struct {
 	SubscriptionID  uint16
 	MemberID        uint64
@@ -163,11 +193,17 @@ type SubResult struct {
 	HasSettings     bool
 	LeaseMillis     uint32
 	Attempts        uint16
+	Resumable       bool
 }
 
-// DecodeTailed is Decode for a SUB that may have had FlagSubSettings. An older
-// broker ignores that flag.
+// DecodeTailed is Decode for a SUB that may have had FlagSubSettings or
+// FlagSubResume. An older broker ignores these flags.
 func (m *SubResult) DecodeTailed(p []byte) error {
+	if n := len(p) - 1; (n == subResultSize || n == subResultSize+subSettingsSize) && p[n] == 1 {
+		err := m.DecodeTailed(p[:n])
+		m.Resumable = true
+		return err
+	}
 	if len(p) != subResultSize+subSettingsSize {
 		return m.Decode(p)
 	}
@@ -198,6 +234,9 @@ func (m *SubResult) AppendOK(b []byte) []byte {
 	if m.HasSettings {
 		size += subSettingsSize
 	}
+	if m.Resumable {
+		size++
+	}
 	b = appendOKHead(b, OpSub, size)
 	b = be.AppendUint16(b, m.SubscriptionID)
 	b = be.AppendUint64(b, m.MemberID)
@@ -205,6 +244,9 @@ func (m *SubResult) AppendOK(b []byte) []byte {
 	b = be.AppendUint32(b, m.AssignmentEpoch)
 	if m.HasSettings {
 		b = be.AppendUint16(be.AppendUint32(b, m.LeaseMillis), m.Attempts)
+	}
+	if m.Resumable {
+		b = append(b, 1)
 	}
 	return b
 }

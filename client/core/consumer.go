@@ -57,6 +57,7 @@ type consumer struct {
 	credit  credit
 	pulls   puller
 	suspect reservedSuspect
+	resume  resumption
 }
 
 // resolved handles the answer to the look-up of the consumer's topic.
@@ -114,7 +115,7 @@ func (s *consumer) checkStop() {
 		return
 	}
 	for _, p := range s.partitions {
-		if len(p.unsettled) > 0 {
+		if len(p.unsettled) > 0 || len(p.carried) > 0 {
 			return
 		}
 	}
@@ -160,6 +161,7 @@ func (s *consumer) end(err Err) {
 	s.subscriber.directory.abandon(nil, s)
 	s.subscriber.directory.leave(s.topic)
 	s.topic = nil
+	s.forgetMember()
 	s.endMembership()
 	s.state = stateEnded
 	if err.Failed() {
@@ -167,7 +169,9 @@ func (s *consumer) end(err Err) {
 	}
 }
 
+// timers does what is due. It may end the consumer.
 func (s *consumer) timers() {
+	s.checkSuspended()
 	if s.state != stateMember {
 		return
 	}

@@ -42,6 +42,7 @@ func (sub *subscriber) onOK(r *request) {
 	case wire.OpHeartbeat:
 		if r.consumer.hasMembership(r.generation) {
 			r.consumer.staleRefusals = 0
+			r.consumer.heartbeatAnswered()
 			if r.leave {
 				r.consumer.left()
 			}
@@ -70,6 +71,8 @@ func (sub *subscriber) onErr(r *request, err Err, info wire.CodeInfo) {
 		s.credit.refused(r)
 	case wire.OpPull:
 		s.pulls.refused(r, err.Code)
+	case wire.OpHeartbeat:
+		s.heartbeatAnswered()
 	}
 	switch {
 	case r.leave:

@@ -11,12 +11,13 @@ import (
 // ownership.
 //
 // An ownership begins with assign. It ends in one of two ways: by revoke, which
-// waits for the handlers, or at once, when the membership is lost.
+// waits for the handlers, or at once, when the membership is lost. In the
+// second case it may be suspended instead (resume.go).
 //
-// Invariants: while the partition is not owned, queue is empty and every
-// delivery in unsettled is lost. unanswered counts the replies of the current
-// ownership that are not finished. revoking and revoked imply owned. Lost
-// deliveries are before all others in unsettled.
+// Invariants: while the partition is not owned, queue is empty and, unless it
+// is suspended, every delivery in unsettled is lost. unanswered counts the
+// replies of the current ownership that are not finished. revoking and revoked
+// imply owned. Lost deliveries are before all others in unsettled.
 type consumerPartition struct {
 	consumer *consumer
 	number   uint16
@@ -27,6 +28,10 @@ type consumerPartition struct {
 	notice    wire.Notice // that REVOKE
 	revoked   bool        // EventRevoked is reported
 	confirmed bool        // the application has confirmed it, while a reply was unanswered
+
+	suspended bool    // it is not owned, but the ownership may be resumed
+	carried   []reply // settlements to send then
+	resumedTo uint64  // the highest sequence that was here when it was resumed
 
 	queue       deliveryQueue // deliveries that wait for a handler
 	unsettled   []unsettled   // deliveries that are with the application, oldest first
@@ -58,6 +63,10 @@ type unsettled struct {
 // assign begins an ownership. If the consumer owns the partition already, a
 // revoke has timed out at the broker, and the old ownership ends here.
 func (p *consumerPartition) assign(m *wire.Notice) {
+	if p.resumes(m.OwnershipEpoch) {
+		p.consumer.replyControl(m, wire.ControlOK)
+		return
+	}
 	if p.owned {
 		p.reportLost()
 		for p.queue.len() > 0 { // the broker delivers these again, and charges nothing
@@ -73,6 +82,9 @@ func (p *consumerPartition) assign(m *wire.Notice) {
 
 func (p *consumerPartition) endOwnership() {
 	p.owned, p.revoking, p.revoked, p.confirmed = false, false, false, false
+	p.suspended = false
+	p.resumedTo = 0
+	p.dropCarried()
 	p.unanswered = 0
 	p.queue = deliveryQueue{}
 	p.awaited = awaitedRedelivery{}

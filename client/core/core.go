@@ -158,7 +158,7 @@ func (c *Core) deadline() clock.Instant {
 	if c.closed {
 		return clock.Never
 	}
-	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline(), c.shared.deadline())
+	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline())
 	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
 	}

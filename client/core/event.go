@@ -71,6 +71,11 @@ const (
 	// had none that is ready. It comes again after the next job. Fields:
 	// Handle.
 	EventIdle
+	// EventSuspended: the membership is lost, and the consumer tries to resume
+	// its ownership of a partition. The application finishes the deliveries
+	// that it works on, and settles the others with SettleDrop. EventLost
+	// follows if the attempt fails. Fields: Handle, Partition, Epoch.
+	EventSuspended
 )
 
 // Event is something for the application to know. Kind says which fields are

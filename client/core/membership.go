@@ -16,8 +16,11 @@ func (s *consumer) hasMembership(generation uint32) bool {
 	return s.state != stateEnded && s.generation == generation
 }
 
-// mayJoin reports whether SUB may be sent when it is due.
-func (s *consumer) mayJoin() bool { return !s.stopping && s.subscriber.directory.usable(s.topic) }
+// mayJoin reports whether SUB may be sent when it is due. A consumer that stops
+// joins only to settle what its last handlers work on.
+func (s *consumer) mayJoin() bool {
+	return (!s.stopping || s.resume.until != 0) && s.subscriber.directory.usable(s.topic)
+}
 
 // sendMemberships sends the requests that begin and end memberships.
 func (sub *subscriber) sendMemberships() {
@@ -62,6 +65,13 @@ func (s *consumer) sendSub() {
 	if s.opt.GroupMustExist {
 		m.Flags |= wire.FlagSubMustExist
 	}
+	if s.opt.FinishBeforeMove {
+		m.Flags |= wire.FlagSubFinish
+	}
+	if s.opt.ResumeWithin > 0 && s.subscriber.conn.server.known {
+		m.Flags |= wire.FlagSubResume
+		m.MemberID = s.resume.member
+	}
 	s.subscriber.conn.buf = m.Append(s.subscriber.conn.buf)
 	s.state = stateSubscribing
 	s.request(request{op: wire.OpSub})
@@ -100,6 +110,7 @@ func (s *consumer) joined(res *wire.SubResult) {
 	s.credit.reset(s.settings.credit)
 	s.pulls.reset()
 	s.renewAt = s.now.Add(s.settings.lease / checksPerLease)
+	s.resumeJoined(res)
 	s.event(Event{Kind: EventJoined, Handle: s.handle, Member: s.memberID})
 	s.checkStop()
 }
@@ -189,6 +200,7 @@ func (s *consumer) reportTrouble(err Err) {
 // left ends the membership after the broker has answered LEAVE, with OK or ERR.
 func (s *consumer) left() {
 	if s.state == stateLeaving {
+		s.forgetMember()
 		s.endMembership()
 		s.state = stateJoining
 		s.checkStop()
@@ -208,6 +220,7 @@ func (s *consumer) rejoin() {
 func (s *consumer) membershipLost() {
 	switch s.state {
 	case stateSubscribing, stateMember, stateLeaving:
+		s.suspend()
 		s.endMembership()
 		s.state, s.joinAt = stateJoining, s.now
 		s.checkStop()
@@ -222,15 +235,22 @@ func (s *consumer) leaveDeletedTopic() {
 	if s.state == stateMember {
 		s.sendLeave()
 	}
+	s.forgetMember()
 	s.membershipLost()
+	if s.state == stateJoining {
+		s.checkStop() // it may have waited to resume
+	}
 }
 
 // endMembership forgets everything that belongs to the membership. Deliveries
-// that the application still has are not settled at the broker any more.
+// that the application still has are not settled at the broker any more,
+// unless their partition is suspended.
 func (s *consumer) endMembership() {
 	for _, p := range s.partitions {
-		p.reportLost()
-		p.endOwnership()
+		if !p.suspended {
+			p.reportLost()
+			p.endOwnership()
+		}
 	}
 	s.replies.dropAll()
 	s.generation++

@@ -172,6 +172,12 @@ type ConsumerOptions struct {
 	ConfirmRevoke bool
 	// Paused begins with a pause, which InputResume ends.
 	Paused bool
+	// FinishBeforeMove makes a partition that is to move wait while a lease in
+	// it is renewed, up to the group's revoke_max_ms. The default is 10 s.
+	FinishBeforeMove bool
+	// ResumeWithin is how long the consumer tries to resume a membership that
+	// it has lost, while its handlers go on. Default 0: it does not try.
+	ResumeWithin clock.Duration
 
 	// NoRenew does not renew the lease of a delivery that a handler works on.
 	// The application may do so with InputProgress. Each lease that runs out is

@@ -12,7 +12,9 @@ import "github.com/mortarmq/mortarmq/wire"
 // needs one.
 func (p *consumerPartition) absorbRedelivery(m *wire.Msg) bool {
 	s := p.consumer
-	redelivered := m.Flags&wire.FlagMsgRedelivered != 0
+
+	// A new leader may not know the last deliveries of the old one.
+	redelivered := m.Flags&wire.FlagMsgRedelivered != 0 || m.Sequence <= p.resumedTo
 	if redelivered {
 		for i := range p.unsettled {
 			u := &p.unsettled[i]

@@ -185,7 +185,10 @@ func (q *replyQueue) refused(i int32, err Err, info wire.CodeInfo) {
 		return
 	}
 	last, current := q.take(i)
-	q.report(&last, err.Code, last.unknown)
+	membershipEnds := err.Code == wire.CodeUnknownMember || repeat && !current
+	if !membershipEnds || !q.consumer.carry(&last) {
+		q.report(&last, err.Code, last.unknown)
+	}
 	if !current {
 		return
 	}
@@ -215,7 +218,10 @@ func (q *replyQueue) afterAnswer(r *reply) {
 // lost handles a reply whose connection ended before the answer.
 func (q *replyQueue) lost(i int32) {
 	r, _ := q.take(i)
-	q.report(&r, wire.CodeOK, true)
+	r.unknown = true
+	if !q.consumer.carry(&r) {
+		q.report(&r, wire.CodeOK, true)
+	}
 }
 
 // timers queues refused replies again when their backoff is over.
@@ -247,6 +253,8 @@ func (q *replyQueue) dropAll() {
 }
 
 func (q *replyQueue) drop(i int32) {
-	q.report(q.at(i), wire.CodeOK, true)
+	if r := q.at(i); !q.consumer.carry(r) {
+		q.report(r, wire.CodeOK, true)
+	}
 	q.consumer.subscriber.replies.remove(i)
 }

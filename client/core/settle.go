@@ -56,7 +56,13 @@ func (p *consumerPartition) replySettled(u *unsettled, in *Input) {
 	if how == SettleDrop {
 		how = SettleRelease
 	}
-	r := p.queueSettle(how, u.seq, u.newestID)
+	var r *reply
+	if s := p.consumer; p.suspended {
+		p.carried = append(p.carried, reply{consumer: s, partition: p, epoch: p.epoch, settle: how, topicID: s.topicID, seq: u.seq, deliveryID: u.newestID})
+		r = &p.carried[len(p.carried)-1]
+	} else {
+		r = p.queueSettle(how, u.seq, u.newestID)
+	}
 	r.givenID, r.bytes = u.deliveryID, u.bytes
 	r.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
 	if in.HasDelay && (how == SettleRetry || how == SettleRelease && !fault.On("release_forgets_delay")) {
@@ -135,7 +141,7 @@ func (s *consumer) progress(in *Input) {
 	}
 	p := s.partitions[in.Partition]
 	for i := range p.unsettled {
-		if u := &p.unsettled[i]; u.deliveryID == in.Delivery && !u.lost {
+		if u := &p.unsettled[i]; u.deliveryID == in.Delivery && !u.lost && p.owned {
 			u.renewed = s.now
 			p.queueReply(replyProgress, u.seq, u.newestID)
 			return

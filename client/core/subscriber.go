@@ -164,9 +164,7 @@ func (sub *subscriber) topicGone(t *topic, err Err) {
 }
 
 func (sub *subscriber) timers() {
-	for _, s := range sub.consumers {
-		s.timers()
-	}
+	sub.each((*consumer).timers)
 }
 
 func (sub *subscriber) deadline() clock.Instant {

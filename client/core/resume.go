@@ -1,0 +1,226 @@
+package core
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// resumption lets a consumer keep its running handlers over a change of the
+// leader (broker.md, "Members that resume").
+//
+// When the membership is lost, each partition with work under way is suspended:
+// its handlers go on, and their results are carried. The next SUB names the
+// lost member. An ASSIGN with the old ownership epoch then resumes a partition:
+// its results are sent and its leases renewed, before any PULL. The other
+// suspended partitions are lost.
+type resumption struct {
+	member        uint64        // that the next SUB names; 0 if the broker keeps nothing for it
+	brokerChanges uint32        // brokerIdentity.changes when it joined
+	until         clock.Instant // when suspended partitions are lost; 0 if there is none
+}
+
+// stopResumeMax is how long a stop waits for a broker only to send it carried
+// results.
+const stopResumeMax = 2 * clock.Second
+
+// isCurrent reports whether the broker still has the data that the member and
+// its deliveries belong to.
+func (r *resumption) isCurrent(s *consumer) bool {
+	return r.brokerChanges == s.subscriber.directory.identity.changes
+}
+
+// suspend suspends the partitions with work under way, because the membership
+// is lost.
+func (s *consumer) suspend() {
+	if s.resume.member == 0 || s.state != stateMember {
+		return
+	}
+	for _, p := range s.partitions {
+		if !p.owned || p.revoked || !p.hasWork() {
+			continue
+		}
+
+		// The broker sends the REVOKE again if the partition is still to move,
+		// and the queued messages, since nobody renews them.
+		p.owned = false
+		p.revoking = false
+		p.suspended = true
+		p.unanswered = 0
+		p.queue = deliveryQueue{}
+		if s.resume.until == 0 {
+			s.resume.until = s.now.Add(s.opt.ResumeWithin)
+		}
+		s.event(Event{Kind: EventSuspended, Handle: s.handle, Partition: p.number, Epoch: p.epoch})
+	}
+}
+
+// hasWork reports whether the end of the ownership would cancel a handler,
+// lose what one has decided, or break a strict order.
+func (p *consumerPartition) hasWork() bool {
+	last := len(p.unsettled) - 1 // the lost ones are the oldest
+	handling := last >= 0 && !p.unsettled[last].lost
+	return handling || p.unanswered > 0 || len(p.carried) > 0 || p.awaited.seq != 0
+}
+
+// carry keeps a settlement that the broker may not have, if its ownership may
+// be resumed. It reports whether it has kept it.
+func (s *consumer) carry(r *reply) bool {
+	if r.kind != replySettle || s.resume.member == 0 {
+		return false
+	}
+	p := r.partition
+	if p.epoch != r.epoch || !p.owned && !p.suspended {
+		return false
+	}
+	p.carried = append(p.carried, *r)
+	return true
+}
+
+// resumeJoined handles the OK of SUB.
+func (s *consumer) resumeJoined(res *wire.SubResult) {
+	if res.MemberID != s.resume.member {
+		s.loseSuspended()
+	}
+	s.resume.member = 0
+	s.resume.brokerChanges = s.subscriber.directory.identity.changes
+	if res.Resumable {
+		s.resume.member = res.MemberID
+	}
+
+	// The ASSIGNs of what was kept follow the OK at once. So the answer to any
+	// further request says that there are no more.
+	if s.resume.until != 0 {
+		s.sendHeartbeat(wire.HeartbeatActive)
+	}
+}
+
+// heartbeatAnswered ends the wait for ASSIGNs: what is still suspended is lost.
+func (s *consumer) heartbeatAnswered() {
+	if s.resume.until != 0 {
+		s.loseSuspended()
+		s.checkStop()
+	}
+}
+
+// resumes handles an ASSIGN of a partition that may be suspended. It reports
+// whether that ownership goes on.
+func (p *consumerPartition) resumes(epoch uint64) bool {
+	p.eachOfGroup(func(o *consumerPartition) bool {
+		if o.suspended && (o != p || o.epoch != epoch) {
+			o.loseSuspended()
+		}
+		return false
+	})
+	if !p.suspended {
+		return false
+	}
+	p.suspended = false
+	p.owned = true
+	p.sendCarried()
+	s := p.consumer
+	for i := range p.unsettled {
+		u := &p.unsettled[i]
+		if u.lost || fault.On("resumed_without_renewal") {
+			continue
+		}
+		u.renewed = s.now
+		u.lease = s.settings.lease
+		p.resumedTo = max(p.resumedTo, u.seq)
+		if i < s.opt.Handlers {
+			p.queueReply(replyWorking, u.seq, u.newestID)
+		} else {
+			p.queueReply(replyProgress, u.seq, u.newestID)
+		}
+	}
+	return true
+}
+
+// sendCarried queues the carried settlements under the new membership.
+func (p *consumerPartition) sendCarried() {
+	s := p.consumer
+	for i := range p.carried {
+		old := &p.carried[i]
+		if old.settle == SettleRelease && !old.hasDelay {
+			// It comes again anyway. A release would put it behind the later
+			// messages that were dropped with the queue.
+			s.replies.report(old, wire.CodeOK, true)
+			continue
+		}
+		r := p.queueReply(replySettle, old.seq, old.deliveryID)
+		*r = *old
+		r.generation = s.generation
+		r.renewed = s.now
+		r.bytes = 0 // it takes no credit of this membership
+		p.resumedTo = max(p.resumedTo, r.seq)
+	}
+	p.carried = nil
+}
+
+// dropCarried reports that the carried settlements are not sent.
+func (p *consumerPartition) dropCarried() {
+	s := p.consumer
+	for i := range p.carried {
+		if !s.resume.isCurrent(s) {
+			p.carried[i].topicID = 0 // its sequence names another message now, which is not handled
+		}
+		s.replies.report(&p.carried[i], wire.CodeOK, true)
+	}
+	p.carried = nil
+}
+
+// loseSuspended ends the ownerships that are suspended.
+func (s *consumer) loseSuspended() {
+	if s.resume.until == 0 {
+		return
+	}
+	s.resume.until = 0
+	for _, p := range s.partitions {
+		if p.suspended {
+			p.loseSuspended()
+		}
+	}
+}
+
+func (p *consumerPartition) loseSuspended() {
+	p.consumer.event(Event{Kind: EventLost, Handle: p.consumer.handle, Partition: p.number, Epoch: p.epoch})
+	p.endOwnership()
+}
+
+// forgetMember ends all hope to resume the membership.
+func (s *consumer) forgetMember() {
+	s.loseSuspended()
+	s.resume.member = 0
+}
+
+// checkSuspended gives the suspended partitions up when their time is over. It
+// may end the consumer.
+func (s *consumer) checkSuspended() {
+	r := &s.resume
+	if r.until == 0 {
+		return
+	}
+	suspended, working := false, false
+	for _, p := range s.partitions {
+		suspended = suspended || p.suspended
+		working = working || len(p.unsettled) > 0
+	}
+	if s.stopping && !working {
+		r.until = min(r.until, s.now.Add(stopResumeMax))
+	}
+	if !suspended || s.now >= r.until {
+		s.loseSuspended()
+		s.checkStop()
+	}
+}
+
+// resumeDeadline returns when a consumer gives its suspended partitions up.
+func (sub *subscriber) resumeDeadline() clock.Instant {
+	d := clock.Never
+	for _, s := range sub.consumers {
+		if s.resume.until != 0 {
+			d = min(d, s.resume.until)
+		}
+	}
+	return d
+}
