@@ -22,7 +22,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		return code
 	}
 	switch o.Kind {
-	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindTick:
+	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindMove, op.KindTick:
 		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.cluster.HasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}
@@ -55,6 +55,10 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 func (b broker) checkDamage(o *op.Op) wire.Code {
 	n := b.n
 	switch {
+	case o.Flags&op.FlagTarget != 0:
+		if n.repairs.Damaged(o.Target, o.TargetPartition) {
+			return wire.CodeDLQUnavailable
+		}
 	case o.Kind == op.KindDeadLetter && !o.Topic.IsTwin() && n.repairs.Damaged(o.Topic.Twin(), o.Partition):
 		return wire.CodeDLQUnavailable
 	case o.Kind == op.KindRedrive && n.repairs.Damaged(o.Destination()),

@@ -6,7 +6,7 @@ const (
 	HeaderTopic     = "dlq-topic" // left out if the frame has no room for it
 	HeaderPartition = "dlq-partition"
 	HeaderSequence  = "dlq-sequence"
-	HeaderGroup     = "dlq-group"
+	HeaderGroup     = "dlq-group" // empty for a default group
 	HeaderAttempts  = "dlq-attempts"
 	HeaderReason    = "dlq-reason" // "attempts" or "rejected"
 	HeaderText      = "dlq-text"   // of the last NACK that had one
@@ -75,6 +75,19 @@ func (h Headers) All(yield func(name, value []byte) bool) {
 		}
 		h = rest
 	}
+}
+
+// AppendWithoutOrigin appends the headers to b, except those that say where a
+// dead letter came from.
+func (h Headers) AppendWithoutOrigin(b []byte) []byte {
+	for name, value := range h.All {
+		switch string(name) {
+		case HeaderTopic, HeaderPartition, HeaderSequence, HeaderGroup, HeaderAttempts, HeaderReason, HeaderText:
+		default:
+			b = AppendHeader(b, string(name), value)
+		}
+	}
+	return b
 }
 
 // Get returns the value of the first header with that name, or nil.

@@ -93,7 +93,7 @@ const (
 	MaxReceiveMsgs = 1024
 	// MaxReceivesPerConn bounds the receives of a connection that have not
 	// ended.
-	MaxReceivesPerConn = 16_384
+	MaxReceivesPerConn = 8192
 	// MaxMessageIDLen bounds the id of a PUB, in bytes.
 	MaxMessageIDLen = 256
 )

@@ -49,7 +49,7 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	if !ok {
 		return 0, fmt.Errorf("%s: %q is neither %s nor default%s", info.Name, text, what, units.Advice(err))
 	}
-	if n < 0 || uint64(n) < info.Min || uint64(n) > info.Max {
+	if n < 0 || !info.Allows(uint64(n)) {
 		return 0, fmt.Errorf("%s: %s is out of range (%d to %d)", info.Name, text, info.Min, info.Max)
 	}
 	return uint64(n), nil

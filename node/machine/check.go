@@ -52,7 +52,13 @@ func (m *Machine) Check() error {
 	if err := m.ledger.checkTexts(m.groups.byID); err != nil {
 		return err
 	}
-	return m.checkDelays()
+	if err := m.checkDelays(); err != nil {
+		return err
+	}
+	if err := m.checkShared(); err != nil {
+		return err
+	}
+	return m.ids.check()
 }
 
 // unfreed returns how many entries were removed and are not freed yet.
@@ -247,7 +253,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 		if e.prev != prev || e.seq <= seq || e.seq >= c.next || e.group != g.id || e.partition != p || m.ledger.find(c, e.seq) != n {
 			return fail(6, fmt.Sprintf("entry %+v", *e))
 		}
-		if e.ownership > g.owners.at(p).epoch || e.attempts == 0 {
+		if g.shared == nil && (e.ownership > g.owners.at(p).epoch || e.attempts == 0) {
 			return fail(7, fmt.Sprintf("entry %+v", *e))
 		}
 		if e.state == DeliveryDead {

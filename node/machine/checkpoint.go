@@ -33,6 +33,7 @@ type checkpoint struct {
 	counts     [pieceKinds][2]uint64
 	frozen     [pieceKinds][]frozenSchedule
 	delays     *delayTable
+	ids        []idBlock // that are not encoded yet
 
 	header [64]byte // log header record, as of Begin
 	begun  bool     // the header was handed out
@@ -66,6 +67,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.generation++
 	c.ledger = &m.ledger
 	c.delays = &m.delays
+	c.ids = m.ids.freeze()
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
@@ -98,6 +100,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 	b = c.takeEarly(kind, b, limit)
 	if kind == PieceLog {
 		b, done = c.walkLog(m, b, limit)
+		b = c.walkIDs(b, limit)
+		done = done && len(c.ids) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
 	}
@@ -248,12 +252,12 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 			begin := g.newCursor(*at)
 			cur = &begin
 		}
-		b = c.encodeCursor(b, g.id, *at, cur)
+		b = c.encodeCursor(b, g, *at, cur)
 	}
 }
 
 // encodeCursor encodes a cursor unless that was done.
-func (c *checkpoint) encodeCursor(b []byte, g op.GroupID, p op.PartitionID, cur *cursor) []byte {
+func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b
 	}
@@ -262,10 +266,13 @@ func (c *checkpoint) encodeCursor(b []byte, g op.GroupID, p op.PartitionID, cur 
 		return b
 	}
 	if cur.deferred != nil {
-		c.freeze(PieceCursor, uint16(g), p, &cur.deferred.schedule)
+		c.freeze(PieceCursor, tagDeferred, uint16(g.id), p, &cur.deferred.schedule)
+	}
+	if l := g.shared.lane(p); l != nil {
+		c.freeze(PieceCursor, tagKeys, uint16(g.id), p, &l.keys)
 	}
 	c.counts[PieceCursor][0]++
-	return appendCursor(b, g, p, cur)
+	return appendCursor(b, g.id, p, cur)
 }
 
 // markOf returns what saved is in the cursor of p, which gets a page now: the
@@ -317,7 +324,7 @@ func (c *checkpoint) saveWindow(t *dedupTable, w uint32) {
 // saveCursor must be called before the numbers of a cursor change.
 func (c *checkpoint) saveCursor(g *group, p op.PartitionID, cur *cursor) {
 	if c.active[PieceCursor] && cur.saved != c.generation {
-		c.early[PieceCursor] = c.encodeCursor(c.early[PieceCursor], g.id, p, cur)
+		c.early[PieceCursor] = c.encodeCursor(c.early[PieceCursor], g, p, cur)
 	}
 }
 

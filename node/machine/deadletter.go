@@ -6,9 +6,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// TextNoDeadLetterTopic is the text of a DLQ_UNAVAILABLE whose cause is a
+// missing topic.
+const TextNoDeadLetterTopic = "the topic's dead-letter topic does not exist: create it, or name another; the message stays where it is"
+
 // deadLetter settles a message as dropped and, unless it is a dead letter
-// already, appends it to the twin. It is one op, so that both happen or neither
-// does (M10).
+// already, appends it to the twin or to the topic's dead-letter topic. It is one
+// op, so that both happen or neither does (M10).
 func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	t, twin := m.topics.find(o.Topic)
 	g := m.groups.find(o.Group)
@@ -24,21 +28,28 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
+	to, target := partitionKey{o.Topic.Twin(), o.Partition}, t
+	if o.Flags&op.FlagTarget != 0 {
+		to = partitionKey{o.Target, o.TargetPartition}
+		if target = m.topics.findDestination(to, res); target == nil || target.name != t.deadLetterTopic {
+			res.refuse(wire.CodeDLQUnavailable, TextNoDeadLetterTopic)
+			return
+		}
+	}
 	c := m.changeCursor(g, o.Partition)
 	if fault.On("dead_letter_forgotten") && twin == 0 && o.Cause == op.CauseReject {
 		c.dropped++
-		m.ledger.remove(c, n)
+		m.removeEntry(g, c, n)
 		return
 	}
 	if twin != 0 {
 		c.dropped++
 		c.quarantined++
-		m.ledger.remove(c, n)
+		m.removeEntry(g, c, n)
 		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
 		return
 	}
-	to := partitionKey{o.Topic + 1, o.Partition}
-	m.appendRecord(m.partitionForAppend(t, 1, to), o, to, res)
+	m.appendRecord(m.partitionForAppend(target, int(1-to.topic%2), to), o, to, res)
 	res.LeaderEpoch = m.epoch
 	if e := m.ledger.at(n); fault.On("dead_letter_twice") && e.state == DeliveryDead && e.due == 0 {
 		e.due = 1
@@ -46,7 +57,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	}
 	c.dropped++
 	c.dlq++
-	m.ledger.remove(c, n)
+	m.removeEntry(g, c, n)
 }
 
 // findDead returns the number of the entry that a DeadLetter is about, 0 if it

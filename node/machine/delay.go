@@ -33,6 +33,14 @@ func (s *schedule) remove(d Delayed) {
 	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
 }
 
+// reschedule gives a message of the schedule another due time.
+func (s *schedule) reschedule(seq op.Sequence, due op.LogMillis) {
+	if before := s.dueTime(seq); before != due {
+		s.remove(Delayed{seq, before})
+		s.add(Delayed{seq, due})
+	}
+}
+
 // dueTime returns when a message is due, 0 if s is nil or does not have it.
 func (s *schedule) dueTime(seq op.Sequence) op.LogMillis {
 	if s == nil {
@@ -58,8 +66,7 @@ func (s *schedule) lowest() Delayed {
 
 // after returns the message that follows d by due time, and then by sequence.
 func (s *schedule) after(d Delayed) (Delayed, bool) {
-	p, ok := s.byDue.ceiling(keyValue{uint64(d.Due), uint64(d.Sequence) + 1})
-	return Delayed{op.Sequence(p.value), op.LogMillis(p.key)}, ok
+	return following(&s.byDue, d)
 }
 
 // atOrAbove returns the first message from a sequence on. If there is none, or
@@ -171,7 +178,8 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 }
 
 // deferred is the messages that a cursor has gone past because they were not
-// due, until their first delivery. It is never empty.
+// due, or because of their keys (lane.go), until their first delivery. It is
+// never empty.
 type deferred struct {
 	schedule
 	// entries has sequence and number of the cursor's entries, at least of

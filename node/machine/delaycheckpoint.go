@@ -10,36 +10,34 @@ import (
 // frozenSchedule is what a checkpoint has yet to encode of a schedule. It is
 // frozen when its partition or cursor is encoded.
 type frozenSchedule struct {
+	tag       byte
 	id        uint16 // of the topic or the group
 	partition op.PartitionID
 	blocks    []pairBlock
 }
 
-// scheduleTags are the tags of a schedule's records in each kind of piece.
-var scheduleTags = [pieceKinds]byte{PieceLog: tagDelayed, PieceCursor: tagDeferred}
-
 // pairsPerVisit is how many pairs in a row count as an entry.
 const pairsPerVisit = 3
 
 // freeze adds a schedule, which may be nil, to the checkpoint.
-func (c *checkpoint) freeze(kind PieceKind, id uint16, p op.PartitionID, s *schedule) {
-	if s != nil {
-		c.frozen[kind] = append(c.frozen[kind], frozenSchedule{id, p, s.bySeq.freeze()})
+func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionID, s *schedule) {
+	if s != nil && s.bySeq.count > 0 {
+		c.frozen[kind] = append(c.frozen[kind], frozenSchedule{tag, id, p, s.bySeq.freeze()})
 	}
 }
 
 // freezeDueTimes adds the due times of a partition, also those that have
 // passed.
 func (c *checkpoint) freezeDueTimes(key partitionKey) {
-	c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.schedules[key])
-	c.freeze(PieceLog, uint16(key.topic), key.partition, c.delays.history.of(key))
+	c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, c.delays.schedules[key])
+	c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, c.delays.history.of(key))
 }
 
 // walkFrozen encodes frozen schedules, a record for each block.
 func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
 	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
 		f := &c.frozen[kind][0]
-		b = appendSchedule(b, scheduleTags[kind], f.id, f.partition, f.blocks[0].pairs)
+		b = appendSchedule(b, f.tag, f.id, f.partition, f.blocks[0].pairs)
 		c.left -= len(f.blocks[0].pairs) / pairsPerVisit
 		c.counts[kind][1]++
 		if f.blocks = f.blocks[1:]; len(f.blocks) == 0 {

@@ -51,6 +51,9 @@ func (m *Machine) Digest() (d [16]byte) {
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}
+			if l := g.shared.lane(p); l != nil {
+				b = l.keys.digest(b, 0)
+			}
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
 				b = m.ledger.appendEntry(b, m.ledger.at(n))
@@ -59,6 +62,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		}
 	}
 	flush(0)
+	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
 	copy(d[:], h.Sum(nil))
 	return d
 }

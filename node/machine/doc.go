@@ -51,6 +51,13 @@
 // Deliver moves it to the ledger. Nothing happens at the moment when a message
 // becomes due. Its due time is kept for retention and resets (duehistory.go).
 //
+// # Shared groups
+//
+// A shared group has the same cursors and entries, and no owners. Deal takes the
+// place of Deliver and Defer, and an entry that is Out has a deadline. A lane
+// orders a cursor's entries by deadline, due time, receive and key (lane.go), so
+// the leader needs no copy of them. docs/design/queues.md has the rules.
+//
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
@@ -95,14 +102,19 @@
 //	    applying every op, or from a checkpoint and the ops behind it.
 //	M12 A deferred message lies between Floor and NextFirst, and has no entry.
 //	M13 No group's floor is below the last record that a Trim has taken.
+//	M14 A delivery of a shared group ends before its deadline only by its
+//	    receipt, a Drop, a reset, or the failure of one before it in its key.
+//	M15 The messages of a key that are in flight are its first ones, and belong
+//	    to one receive.
 //
 // # What it does not do
 //
 // It reads no record, clock or configuration. Log time is in the header,
 // settings come with EpochStart and Set, a dead letter's content is in its op.
-// It knows no connection, lease, credit limit or waiting PULL: when a lease
-// runs out the leader proposes an Expire. It does not decide what to answer
-// before an op is committed; View shows the leader what is settled for good.
+// It knows no connection, credit limit or waiting PULL, and no lease of a
+// partitioned group. When any lease runs out the leader proposes an Expire. It
+// does not decide what to answer before an op is committed; View shows the
+// leader what is settled for good.
 //
 // Three things are left out on purpose: a list of settled ranges (see above), a
 // timer wheel of due times (the leader has one, and the others need only the

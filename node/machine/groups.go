@@ -12,6 +12,8 @@ const (
 	MaxGroups = 65_535
 )
 
+const textGroupsMax = "there are 65535 groups: delete one first"
+
 // Start policies of a group, as in SUB.
 const (
 	startEarliest uint8 = 0
@@ -32,6 +34,7 @@ type group struct {
 	startPolicy     uint8
 	name            string
 	overrides       op.Overrides
+	shared          *sharedGroup // nil: the group is partitioned
 	membershipEpoch uint32
 	assignmentEpoch uint32
 	holdUntil       op.LogMillis // 0: partitions are assigned as members come
@@ -150,6 +153,9 @@ func (m *Machine) removeGroup(g *group) {
 	t.live--
 	t.memory -= g.memory
 	m.delays.deferred -= g.deferred
+	if g.shared != nil {
+		m.shared.tally.add(g.shared.tally, -1)
+	}
 }
 
 // deleteGroup removes a group without members.
@@ -185,6 +191,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	}
 	c := m.changeCursor(g, o.Partition)
 	m.delays.clearDeferred(g, c)
+	m.shared.dropLane(g, o.Partition)
 	if !fault.On("reset_keeps_entries") {
 		m.ledger.clear(c)
 	}

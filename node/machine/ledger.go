@@ -7,6 +7,9 @@ import (
 // ledgerEntry is one message that was delivered to a group and is not settled.
 // state is as the last op left it. An entry that is Out under an ownership
 // epoch that is over counts as due: see stateUnder.
+//
+// A shared group has no ownership epochs. There ownership is the id of the
+// receive, and due the deadline in lease time while the entry is Out.
 type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
@@ -21,6 +24,35 @@ type ledgerEntry struct {
 	attempts   uint16
 	charges    uint16
 	state      DeliveryState
+	marks      uint8 // in a shared group
+}
+
+// Marks of an entry. A checkpoint has them beside its state.
+const (
+	markExpired uint8 = 1 << 4 // the last delivery was charged because its deadline passed
+	markSuspect uint8 = 1 << 5 // the last charge was one of those
+	marksAll          = markExpired | markSuspect
+)
+
+func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.ownership) }
+
+func (e *ledgerEntry) isOutTo(id op.ReceiveID) bool {
+	return e.state == DeliveryOut && e.receive() == id
+}
+
+// hasExpired reports whether the entry waits because its deadline has passed,
+// and its worker has not answered since.
+func (e *ledgerEntry) hasExpired() bool {
+	return e.state == DeliveryWaiting && e.marks&markExpired != 0
+}
+
+// refund takes back the charge for a deadline that has passed: the worker has
+// answered after all.
+func (e *ledgerEntry) refund() {
+	if e.marks&markExpired != 0 {
+		e.charges--
+		e.marks = 0
+	}
 }
 
 // stateUnder returns the entry's state and due time if the partition's

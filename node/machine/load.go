@@ -30,6 +30,7 @@ type loader struct {
 	ended     [pieceKinds]bool
 	entries   map[*cursor]uint32 // by the cursor records; cursors without entries are left out
 	windows   []uint32
+	ids       []idBlock
 }
 
 // startLoading returns the loader. There is one from the first piece to
@@ -47,11 +48,14 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 	l := m.startLoading()
 	return eachRecord(data, func(tag byte, r *reader) error {
 		switch tag {
-		case tagLogHeader, tagLogHeaderDowntime:
+		case tagLogHeader, tagLogHeaderDowntime, tagLogHeaderPaused:
 			m.number, m.epoch = op.Number(r.u64()), op.Epoch(r.u32())
 			m.logTime, m.dedup.accepts = op.LogMillis(r.u64()), r.u64()
-			if tag == tagLogHeaderDowntime {
+			if tag != tagLogHeader {
 				m.delays.downtime = op.LogMillis(r.u64())
+			}
+			if tag == tagLogHeaderPaused {
+				m.shared.paused = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
 		case tagPartition:
@@ -70,6 +74,9 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 		case tagDelayed:
 			l.got[PieceLog][1]++
 			return l.delayed(r)
+		case tagMessageIDs:
+			l.got[PieceLog][1]++
+			l.messageIDs(r)
 		case tagLogEnd:
 			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -93,6 +100,9 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagDeferred:
 			l.got[PieceCursor][1]++
 			return l.deferred(r)
+		case tagKeys:
+			l.got[PieceCursor][1]++
+			return l.keys(r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -237,8 +247,9 @@ func (l *loader) entry(r *reader, hasText bool) error {
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
 	e.ownership, e.due = op.OwnershipEpoch(r.u64()), op.LogMillis(r.u64())
 	e.attempts, e.charges = r.u16(), r.u16()
-	e.state = DeliveryState(r.u8())
-	if e.state > DeliveryDead {
+	bits := r.u8()
+	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll
+	if e.state > DeliveryDead || e.marks != 0 && g.shared == nil {
 		return damaged("entry %d of partition %d of group %d", e.seq, p, id)
 	}
 	if hasText {
@@ -279,6 +290,7 @@ func (l *loader) finish() error {
 	for _, w := range l.windows {
 		table.linkOrder(w)
 	}
+	l.finishIDs()
 	for _, g := range l.m.groups.byID {
 		if g == nil {
 			continue
@@ -287,6 +299,7 @@ func (l *loader) finish() error {
 			if err := l.finishCursor(g, g.cursors.find(p)); err != nil {
 				return err
 			}
+			l.finishLane(g, p)
 		}
 	}
 	return nil

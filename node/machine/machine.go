@@ -31,6 +31,8 @@ type Machine struct {
 	dedup      dedupTable
 	ledger     ledger
 	delays     delayTable
+	shared     sharedTable
+	ids        idTable
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -94,6 +96,14 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.nack(o, res)
 	case op.KindExpire:
 		m.expire(o, res)
+	case op.KindDeal:
+		m.deal(o, res)
+	case op.KindExtend:
+		m.extend(o, res)
+	case op.KindPause:
+		m.shared.paused += op.LogMillis(o.DelayMillis)
+	case op.KindMove:
+		m.move(o, res)
 	case op.KindDeadLetter:
 		m.deadLetter(o, res)
 	case op.KindRedrive:
@@ -148,6 +158,10 @@ func (m *Machine) applyMetadata(o *op.Op, res *Result) {
 		m.resetGroup(o, res)
 	case op.KindSet:
 		m.set(o, res)
+	case op.KindConfigure:
+		m.configure(o, res)
+	case op.KindShare:
+		m.share(o, res)
 	default:
 		panic("machine: cannot apply " + o.Kind.String())
 	}

@@ -24,10 +24,13 @@ func (m *Machine) join(o *op.Op, res *Result) {
 		res.refuse(wire.CodeUnknownGroup, "no such group: subscribe without MUST_EXIST to create it")
 		return
 	case g == nil && m.groups.live >= MaxGroups:
-		res.refuse(wire.CodeQuotaExceeded, "there are 65535 groups: delete one first")
+		res.refuse(wire.CodeQuotaExceeded, textGroupsMax)
 		return
 	case g != nil && g.topic != o.Topic:
 		res.refuse(wire.CodeGroupExistsMismatch, m.View().ReadsAnother(g.topic))
+		return
+	case g != nil && g.shared != nil:
+		res.refuse(wire.CodeGroupExistsMismatch, textIsShared)
 		return
 	case g != nil && g.memberCount == maxMembers:
 		res.refuse(wire.CodeGroupMemberLimit, "the group already has 10 members")

@@ -69,6 +69,23 @@ func (s *pairSet) ceiling(p keyValue) (keyValue, bool) {
 	return s.blocks[block].pairs[at], true
 }
 
+// below returns the last pair that is less than p.
+func (s *pairSet) below(p keyValue) (keyValue, bool) {
+	switch block, at := s.search(p); {
+	case at > 0:
+		return s.blocks[block].pairs[at-1], true
+	case block > 0:
+		return s.blocks[block-1].last(), true
+	}
+	return keyValue{}, false
+}
+
+// has reports whether a pair is in the set.
+func (s *pairSet) has(p keyValue) bool {
+	found, ok := s.ceiling(p)
+	return ok && found == p
+}
+
 // from returns the pairs from a key on. The set must not change meanwhile.
 func (s *pairSet) from(key uint64) iter.Seq[keyValue] {
 	return func(yield func(keyValue) bool) {

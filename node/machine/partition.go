@@ -37,18 +37,22 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		res.refuse(wire.CodeProducerSeqInvalid, "producer_id and producer_seq must both be 0, or neither")
 		return
 	}
-	w := uint32(0)
+	res.Partition = o.Partition
+	w, isNew := uint32(0), true
 	if o.ProducerID != 0 {
-		var isNew bool
-		if w, isNew = m.checkProducerSeq(o, res); !isNew {
-			if res.Code == wire.CodeOK {
-				res.CommitSeq = m.topics.lastSeq(o.Topic, o.Partition)
-			}
+		if w, isNew = m.checkProducerSeq(o, res); res.Code != wire.CodeOK {
 			return
 		}
 	}
+	if o.Flags&op.FlagID != 0 && m.repeatsID(t, o, w, isNew, res) || !isNew {
+		res.CommitSeq = m.topics.lastSeq(o.Topic, res.Partition)
+		return
+	}
 	p := m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition})
 	m.appendRecord(p, o, partitionKey{o.Topic, o.Partition}, res)
+	if o.Flags&op.FlagID != 0 {
+		m.ids.remember(o, &res.Append, m.logTime)
+	}
 	if o.DelayMillis > 0 {
 		m.delay(o, res)
 	}
@@ -61,6 +65,26 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	if fault.On("commit_one_ahead") {
 		res.CommitSeq++
 	}
+}
+
+// repeatsID reports whether the op's message id is known. Then res is the answer
+// to the first publish with it, and a new producer sequence is used up in the
+// dedup window w.
+func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
+	first, ok := m.ids.find(o.ID, m.logTime)
+	if !ok {
+		return false
+	}
+	if isNew && o.ProducerID != 0 {
+		r := run{first.sequence, first.epoch, 1}
+		if first.partition != o.Partition { // a window names records of its own partition alone
+			r.first = 0
+		}
+		m.dedup.accept(m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition}), w, o, r, m.logTime)
+	}
+	res.Partition, res.Sequence, res.LeaderEpoch = first.partition, first.sequence, first.epoch
+	res.Deduplicated = true
+	return true
 }
 
 // checkProducerSeq looks the op's producer sequence up. isNew means that the
@@ -114,7 +138,7 @@ func (m *Machine) appendRecord(p *partition, o *op.Op, key partitionKey, res *Re
 	p.bytes += uint64(o.ContentSize())
 	kind := RecordLocal
 	switch {
-	case o.Kind == op.KindDeadLetter:
+	case key.topic.IsTwin():
 		kind = RecordDeadLetter
 	case o.Flags&op.FlagQuorum != 0:
 		kind = RecordQuorum

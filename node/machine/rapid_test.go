@@ -241,7 +241,7 @@ func (w *world) checkPart(g *mGroup, p op.PartitionID, gp *mGroupPartition) {
 	for _, s := range seqs {
 		msg := gp.msgs[s]
 		d, ok := w.v.NextDelivery(g.id, p, after)
-		want := DeliveryView{s, msg.delivery, msg.own, uint16(msg.attempts), uint16(msg.charges), msg.state, msg.due}
+		want := DeliveryView{Sequence: s, Delivery: msg.delivery, Ownership: msg.own, Attempts: uint16(msg.attempts), Charges: uint16(msg.charges), State: msg.state, Due: msg.due}
 		if byseq, _ := w.v.Delivery(g.id, p, s); !ok || d != want || byseq != want || w.v.Settled(g.id, p, s) {
 			w.Fatalf("%s/%d: %+v, want %+v", g.name, p, d, want)
 		}

@@ -11,6 +11,7 @@ import (
 //
 //	log header    number 8, epoch 4, log time 8, accepts 8
 //	with downtime as a log header, then downtime 8
+//	with pauses   as with downtime, then the sum of all Pause ops 8
 //	partition     topic 2, partition 2, last 8, timestamp 8, bytes 8, plain 8,
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
 //	              (purged ones follow them, see purgedAheadBit)
@@ -22,12 +23,15 @@ import (
 //	cursor        group 2, partition 2, next 8, start 8, delivered 8, dropped 8,
 //	              dlq 8, quarantined 8, retries 8, entries 4
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
-//	              due 8, attempts 2, charges 2, state 1
+//	              due 8, attempts 2, charges 2, state and marks 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
 //	cursor end    cursors 8, entries 8
 //	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
 //	              the log end counts it as a dedup window
 //	deferred      the same with a group; the cursor end counts it as an entry
+//	keys          as deferred, with the hash and parkedBit in place of due
+//	message ids   window 4, place 4, then id 16, expires 8, sequence 8, epoch 4,
+//	              partition 2, user 4 for each; counted as a dedup window
 //
 // The end records count the records before them in their file. A partition that
 // never had a message has no record, and neither has a cursor at the first
@@ -47,6 +51,9 @@ const (
 	tagTrimmed
 	tagLogHeaderDowntime
 	tagDedupWindowUser
+	tagLogHeaderPaused
+	tagKeys
+	tagMessageIDs
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -77,9 +84,13 @@ func (m *Machine) appendHeader(b []byte) []byte {
 	b, at := beginRecord(b, tagLogHeader)
 	b = putU32(putU64(b, uint64(m.number)), uint32(m.epoch))
 	b = putU64(putU64(b, uint64(m.logTime)), m.dedup.accepts)
-	if m.delays.downtime > 0 {
+	if m.delays.downtime > 0 || m.shared.paused > 0 {
 		b[at] = tagLogHeaderDowntime
 		b = putU64(b, uint64(m.delays.downtime))
+	}
+	if m.shared.paused > 0 {
+		b[at] = tagLogHeaderPaused
+		b = putU64(b, uint64(m.shared.paused))
 	}
 	return endRecord(b, at)
 }
@@ -144,7 +155,7 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
 	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
-	b = append(putU16(putU16(b, e.attempts), e.charges), byte(e.state))
+	b = append(putU16(putU16(b, e.attempts), e.charges), byte(e.state)|e.marks)
 	if text := l.texts.of(e); text != nil {
 		b[at] = tagLedgerEntryText
 		b = append(append(b, byte(len(text))), text...)

@@ -8,7 +8,8 @@ import (
 // Result is the outcome of applying one op. Apply overwrites all of it. Nothing
 // in it is borrowed. Which fields are set depends on the kind:
 //
-//	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append Due
+//	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append Due;
+//	              Partition, which is that of the first if its id is known
 //	TopicCreate   TopicID Partitions Created (0 created, 1 it existed)
 //	TopicDelete   Created (2 deleted, 3 not found); TopicID of what was deleted:
 //	              it, its twin and the groups of both are gone
@@ -27,11 +28,17 @@ import (
 //	ShrinkWindow  Count: how many sequences it dropped
 //	Trim          Sequence: the last record that is gone; Cut
 //	Drop          Sequence: how far it came; Count: how many expired
+//	Configure     as TopicCreate; Group, if it asks for a queue
+//	Share         Group
+//	Deal          Count: how many steps took effect
+//	Extend        Due: the deadline
+//	Move          Append Sequence
 //	GroupReset    Sequence: what is delivered next
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before
 	Message string    // static text that goes with a refusal
 
+	Partition    op.PartitionID
 	Sequence     op.Sequence
 	LeaderEpoch  op.Epoch
 	CommitSeq    op.Sequence

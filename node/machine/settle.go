@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"math"
+
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -21,19 +23,23 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c.delivered++
 	e := m.ledger.at(n)
 	next, before := e.next, e.prev
-	m.ledger.remove(c, n)
+	m.removeEntry(g, c, n)
 	if fault.On("floor_over_unsettled") && before != 0 && c.head == before {
 		c.delivered++
-		m.ledger.remove(c, before)
+		m.removeEntry(g, c, before)
 	}
 	if fault.On("ack_floor_off_by_one") && next != 0 && c.head == next && m.ledger.at(next).seq == o.Sequence+1 {
-		m.ledger.remove(c, next)
+		m.removeEntry(g, c, next)
 	}
 }
 
 // nack returns a message to the group: charged, with a backoff, or released for
 // free.
 func (m *Machine) nack(o *op.Op, res *Result) {
+	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
+		m.nackShared(g, o, res)
+		return
+	}
 	g, n := m.findOut(o, res)
 	if n == 0 {
 		return
@@ -63,6 +69,10 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 
 // expire charges a message whose lease ran out.
 func (m *Machine) expire(o *op.Op, res *Result) {
+	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
+		m.expireShared(g, o, res)
+		return
+	}
 	g, n := m.findOut(o, res)
 	if n == 0 {
 		return
@@ -81,6 +91,9 @@ const textSettled = "the message was settled or delivered again"
 // refuses. The op must name the message's last delivery, which must have been
 // under the current ownership epoch.
 func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
+	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
+		return g, m.findReceipt(g, o, res)
+	}
 	g := m.checkOwnership(o, res)
 	if g == nil {
 		return nil, 0
@@ -102,10 +115,11 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 	return g, n
 }
 
-// findOut is findDelivery for ops that need the message to be out.
+// findOut is findDelivery for ops that need the message to be out. A receipt
+// counts in every state.
 func (m *Machine) findOut(o *op.Op, res *Result) (*group, uint32) {
 	g, n := m.findDelivery(o, res)
-	if n != 0 && m.ledger.at(n).state != DeliveryOut {
+	if n != 0 && g.shared == nil && m.ledger.at(n).state != DeliveryOut {
 		res.refuse(wire.CodeUnknownDelivery, "the delivery was given back, or its lease expired")
 		return nil, 0
 	}
@@ -117,12 +131,14 @@ func (m *Machine) findOut(o *op.Op, res *Result) (*group, uint32) {
 func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 	e := m.ledger.at(n)
 	m.checkpoint.saveEntry(e)
-	e.charges++
+	if e.charges < math.MaxUint16 {
+		e.charges++
+	}
 	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
 	if fault.On("charge_by_broker_attempts") {
 		attempts = uint64(m.settings.DeliveryMaxAttempts)
 	}
-	if uint64(e.charges) >= attempts {
+	if attempts > 0 && uint64(e.charges) >= attempts {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
@@ -136,6 +152,12 @@ func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
+	if d == 0 && g.shared != nil {
+		return 0
+	}
+	if d == 0 { // its owner would get it again at once, and before all others
+		d = op.SettingBackoffBase.Info().Min
+	}
 	for range e.charges {
 		if d >= 2*limit {
 			break

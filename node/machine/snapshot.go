@@ -18,6 +18,9 @@ const noMember = 0xFF
 const (
 	topicPresent  = 1
 	ownerRevoking = 1
+	hasMore       = 0x40 // in the first byte of a topic
+	isByKey       = 0x10 // in the start policy of a group
+	isShared      = 0x20 // likewise
 	isIdle        = 0x40 // in the start policy of a group
 	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
 )
@@ -37,7 +40,9 @@ const (
 //	as index of the member or 255, revoking 1
 //
 // A topic or group with hasOverrides has behind its name: length 2,
-// op.Overrides. Then a group with isIdle has the log time since when, 8.
+// op.Overrides. Then a group with isIdle has the log time since when, 8. A
+// topic with hasMore has: serial 8, length 1 and name of its dead-letter topic,
+// length 2 and op.Attributes. A default group has no name.
 func (m *Machine) EncodeMetadata(b []byte) []byte {
 	b = m.appendMetadataHeader(b)
 	for _, t := range m.topics.pairs {
@@ -70,17 +75,37 @@ func (t *topic) encode(b []byte) []byte {
 	if t == nil {
 		return append(b, 0)
 	}
-	b = putU16(append(b, topicPresent|overridesBit(t.overrides)), t.partitionCount)
+	bits := topicPresent | overridesBit(t.overrides)
+	if t.serial != 0 || t.deadLetterTopic != "" || t.attributes != "" {
+		bits |= hasMore
+	}
+	b = putU16(append(b, bits), t.partitionCount)
 	b = append(putU32(b, uint32(t.createdEpoch)), byte(len(t.name)))
-	return appendOverrides(append(b, t.name...), t.overrides)
+	b = appendOverrides(append(b, t.name...), t.overrides)
+	if bits&hasMore == 0 {
+		return b
+	}
+	b = append(putU64(b, t.serial), byte(len(t.deadLetterTopic)))
+	b = putU16(append(b, t.deadLetterTopic...), uint16(len(t.attributes)))
+	return append(b, t.attributes...)
 }
 
 // encode appends the group's part of a snapshot.
 func (g *group) encode(b []byte) []byte {
-	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), g.startPolicy|overridesBit(g.overrides)|byte(min(g.idleSince, 1))*isIdle)
+	bits, name := g.startPolicy|overridesBit(g.overrides)|byte(min(g.idleSince, 1))*isIdle, g.name
+	if g.shared != nil {
+		bits |= isShared
+		if g.shared.byKey {
+			bits |= isByKey
+		}
+		if wire.IsDefaultGroup(name) {
+			name = ""
+		}
+	}
+	b = append(putU16(putU16(b, uint16(g.id)), uint16(g.topic)), bits)
 	b = putU32(putU32(b, g.membershipEpoch), g.assignmentEpoch)
-	b = append(putU64(b, uint64(g.holdUntil)), byte(len(g.name)))
-	b = appendOverrides(append(b, g.name...), g.overrides)
+	b = append(putU64(b, uint64(g.holdUntil)), byte(len(name)))
+	b = appendOverrides(append(b, name...), g.overrides)
 	if g.idleSince != 0 {
 		b = putU64(b, uint64(g.idleSince))
 	}
@@ -132,13 +157,19 @@ func (m *Machine) LoadMetadata(data []byte) error {
 			break
 		}
 		bits := r.u8()
-		if bits&^hasOverrides != topicPresent {
+		if bits&^(hasOverrides|hasMore) != topicPresent {
 			m.topics.set(pair, nil)
 			continue
 		}
 		t := &topic{partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
 		t.name = string(r.take(int(r.u8())))
 		t.overrides = r.overrides(bits)
+		if bits&hasMore != 0 {
+			t.serial = r.u64()
+			t.deadLetterTopic = string(r.take(int(r.u8())))
+			t.attributes = op.Attributes(r.take(int(r.u16())))
+			r.bad = r.bad || !t.attributes.Valid()
+		}
 		_, twice := m.topics.byName[t.name]
 		if r.bad || t.partitionCount == 0 || t.partitionCount > wire.MaxPartitions || t.name == "" || twice {
 			return damaged("topic %d", sourceID(pair))
@@ -164,7 +195,13 @@ func (m *Machine) loadGroup(r *reader) error {
 	if g.startPolicy&isIdle != 0 {
 		g.idleSince = op.LogMillis(r.u64())
 	}
-	g.startPolicy &^= hasOverrides | isIdle
+	if g.startPolicy&isShared != 0 {
+		g.shared = &sharedGroup{byKey: g.startPolicy&isByKey != 0}
+		if t, ok := m.View().Topic(g.topic); ok && g.name == "" {
+			g.name = wire.DefaultGroupName(t.Name)
+		}
+	}
+	g.startPolicy &^= hasOverrides | isIdle | isShared | isByKey
 	members := int(r.u8())
 	t, _ := m.topics.find(g.topic)
 	_, twice := m.groups.byName[g.name]

@@ -54,6 +54,7 @@ func (m *Machine) Sweep() (more bool) {
 	left := m.turnMax()
 	more = !m.checkpoint.active[PieceCursor] && m.sweepEntries(&left) || !m.checkpoint.active[PieceLog] && m.sweepWindows(&left)
 	more = more || !m.checkpoint.active[PieceLog] && m.delays.sweep(&m.topics, m.delayTime(), &left)
+	more = more || m.ids.sweep(m.logTime, &left)
 	m.work.Visit(m.turnMax() - left)
 	return more
 }

@@ -10,25 +10,29 @@ const dlqSuffix = ".dlq"
 
 // topic is a source topic with its twin.
 type topic struct {
-	name           string
-	twinName       string // it may be longer than wire.MaxTopicLen: then it can be shown, but not declared
-	partitionCount uint16
-	createdEpoch   op.Epoch
-	overrides      op.Overrides        // of the source
-	partitions     [2]paged[partition] // of source and twin
-	fronts         [2]paged[front]     // likewise
-	readers        [2][]op.GroupID     // likewise
+	name            string
+	twinName        string // it may be longer than wire.MaxTopicLen: then it can be shown, but not declared
+	partitionCount  uint16
+	createdEpoch    op.Epoch
+	serial          uint64 // the mutation that made it; 0 before version 4
+	deadLetterTopic string // "": the twin
+	attributes      op.Attributes
+	overrides       op.Overrides        // of the source
+	partitions      [2]paged[partition] // of source and twin
+	fronts          [2]paged[front]     // likewise
+	readers         [2][]op.GroupID     // likewise
 }
 
 // topicTable holds all topics. A source and its twin are a pair, with the ids
 // 2i+1 and 2i+2 for pair i.
 type topicTable struct {
-	trimmed    bool     // some partition has lost a record
-	pairs      []*topic // nil for deleted ones
-	byName     map[string]uint16
-	live       int
-	partitions int                            // of all topics, without those of twins
-	redriven   map[partitionKey]*letterRanges // of twins' partitions
+	trimmed        bool     // some partition has lost a record
+	pairs          []*topic // nil for deleted ones
+	byName         map[string]uint16
+	live           int
+	attributeBytes int                            // of all topics
+	partitions     int                            // of all topics, without those of twins
+	redriven       map[partitionKey]*letterRanges // of twins' partitions
 
 	// purgedAhead are the purged dead letters above partition.purged.
 	purgedAhead map[partitionKey]*letterRanges
@@ -88,6 +92,7 @@ func (t *topicTable) add(at int, pair *topic) {
 	t.set(at, pair)
 	t.byName[pair.name] = uint16(at)
 	t.live++
+	t.attributeBytes += len(pair.attributes)
 	t.partitions += int(pair.partitionCount)
 }
 
@@ -123,8 +128,12 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 		n = m.settings.PartitionDefaultCount
 	}
 	at := len(t.pairs)
-	t.add(at, &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch})
 	m.mutation++
+	pair := &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch}
+	if m.settings.Version >= op.VersionFourth {
+		pair.serial = m.mutation
+	}
+	t.add(at, pair)
 	res.TopicID, res.Partitions, res.Created = sourceID(at), n, CreatedNew
 }
 
@@ -174,6 +183,7 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	delete(t.byName, pair.name)
 	t.set(int(at), nil)
 	t.live--
+	t.attributeBytes -= len(pair.attributes)
 	t.partitions -= int(pair.partitionCount)
 	m.mutation++
 	res.TopicID, res.Created = id, CreatedDeleted

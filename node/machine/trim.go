@@ -119,11 +119,11 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 			res.Count += uint64(to - floor)
 			c.next = to + 1
 		case c.deferred.has(floor + 1):
-			m.delays.removeDeferred(g, c, floor+1)
+			m.removeDeferred(g, o.Partition, floor+1)
 			res.Count++
 		default:
 			m.dropped = append(m.dropped, floor+1)
-			m.ledger.remove(c, c.head)
+			m.removeEntry(g, c, c.head)
 			res.Count++
 		}
 	}
@@ -131,9 +131,10 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	res.Sequence = min(to, m.ledger.floor(c))
 }
 
-// noteIdle notes whether a group has members, in a log of a format version.
+// noteIdle notes whether a group has members, in a log of a format version. A
+// shared group never has any, and is never idle.
 func (m *Machine) noteIdle(g *group, version uint8) {
-	if idle := g.memberCount == 0; version >= versionIdle && idle != (g.idleSince != 0) {
+	if idle := g.memberCount == 0 && g.shared == nil; version >= versionIdle && idle != (g.idleSince != 0) {
 		m.snapshot.saveGroup(g)
 		if g.idleSince = 0; idle {
 			g.idleSince = max(m.logTime, 1)

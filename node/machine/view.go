@@ -48,9 +48,12 @@ func (v View) Topic(id op.TopicID) (TopicView, bool) {
 	if t == nil {
 		return TopicView{}, false
 	}
-	tv := TopicView{ID: id, Name: t.name, Partitions: t.partitionCount, CreatedEpoch: t.createdEpoch, IsTwin: twin != 0}
+	tv := TopicView{ID: id, Name: t.name, Partitions: t.partitionCount, CreatedEpoch: t.createdEpoch, IsTwin: twin != 0, Serial: t.serial}
 	if tv.IsTwin {
 		tv.Name = t.twinName
+	} else {
+		tv.DeadLetterTopic = t.deadLetterTopic
+		tv.Attributes = t.attributes
 	}
 	return tv, true
 }

@@ -3,8 +3,10 @@ package machine
 import "github.com/mortarmq/mortarmq/node/op"
 
 // Delays returns how many due times the partitions keep, and how many messages
-// the groups have deferred.
-func (v View) Delays() (delayed, deferred int) { return v.m.delays.count, v.m.delays.deferred }
+// the groups have deferred for their delays.
+func (v View) Delays() (delayed, deferred int) {
+	return v.m.delays.count, v.m.delays.deferred - v.Parked()
+}
 
 // HasDueTimes reports whether any due time is kept, also one that has passed.
 func (v View) HasDueTimes() bool {

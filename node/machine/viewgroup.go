@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // GroupByName returns a group by its name.
 func (v View) GroupByName(name []byte) (GroupView, bool) {
@@ -13,11 +16,22 @@ func (v View) Group(id op.GroupID) (GroupView, bool) {
 	if g == nil {
 		return GroupView{}, false
 	}
-	return GroupView{
+	gv := GroupView{
 		ID: g.id, Name: g.name, Topic: g.topic, Partitions: g.partitions,
 		MembershipEpoch: g.membershipEpoch, AssignmentEpoch: g.assignmentEpoch,
 		HoldUntil: g.holdUntil, IdleSince: g.idleSince, State: g.state(), StartPolicy: g.startPolicy, Members: g.members(),
-	}, true
+	}
+	if s := g.shared; s != nil {
+		gv.Shared = true
+		gv.ByKey = s.byKey
+		gv.Leases = s.tally.leases
+	}
+	return gv, true
+}
+
+// DefaultGroup returns the default group of a topic, if it is a queue.
+func (v View) DefaultGroup(topic string) (GroupView, bool) {
+	return v.Group(v.m.groups.byName[wire.DefaultGroupName(topic)])
 }
 
 func (g *group) state() GroupState {
@@ -50,7 +64,7 @@ func (v View) Groups() int { return v.m.groups.live }
 // is not freed yet.
 func (v View) GroupBytes() uint64 {
 	l := &v.m.ledger
-	return v.m.groups.memory + uint64(l.count)*ledgerEntrySize + l.slots*indexSlotSize
+	return v.m.groups.memory + uint64(l.count)*ledgerEntrySize + l.slots*indexSlotSize + v.m.shared.tally.bytes()
 }
 
 // ResetBytes returns by how much a reset of all partitions of a group makes
@@ -114,7 +128,7 @@ func (v View) Delivery(id op.GroupID, p op.PartitionID, s op.Sequence) (Delivery
 	if n == 0 {
 		return DeliveryView{}, false
 	}
-	return v.m.ledger.at(n).view(g.owners.at(p).epoch), true
+	return v.m.viewEntry(g, n), true
 }
 
 // NextDelivery returns the entry with the lowest sequence above after. It takes
@@ -139,7 +153,7 @@ func (v View) NextDelivery(id op.GroupID, p op.PartitionID, after op.Sequence) (
 	if n == 0 {
 		return DeliveryView{}, false
 	}
-	return l.at(n).view(g.owners.at(p).epoch), true
+	return v.m.viewEntry(g, n), true
 }
 
 // NextDead returns the message whose attempts were used up after those of
@@ -157,7 +171,7 @@ func (v View) NextDead(id op.GroupID, p op.PartitionID, after op.Sequence) (Deli
 	if n == 0 {
 		return DeliveryView{}, false
 	}
-	return v.m.ledger.at(n).view(g.owners.at(p).epoch), true
+	return v.m.viewEntry(g, n), true
 }
 
 // Settled reports whether the group has settled s.
@@ -168,6 +182,14 @@ func (v View) Settled(id op.GroupID, p op.PartitionID, s op.Sequence) bool {
 	}
 	c := g.cursor(p)
 	return s > 0 && s < c.next && v.m.ledger.find(&c, s) == 0 && !c.deferred.has(s)
+}
+
+func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
+	e := m.ledger.at(n)
+	if g.shared != nil {
+		return m.viewShared(e)
+	}
+	return e.view(g.owners.at(e.partition).epoch)
 }
 
 func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {

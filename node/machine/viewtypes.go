@@ -9,6 +9,11 @@ type TopicView struct {
 	Partitions   uint16
 	CreatedEpoch op.Epoch
 	IsTwin       bool
+
+	Serial uint64 // with ID, it tells the topic from all that there ever were
+	// Of a source:
+	DeadLetterTopic string // "": the twin
+	Attributes      op.Attributes
 }
 
 // Verdict is the result of looking a producer sequence up.
@@ -55,6 +60,9 @@ type GroupView struct {
 	IdleSince       op.LogMillis // when its last member left; 0: it has one
 	State           GroupState
 	StartPolicy     uint8
+	Shared          bool
+	ByKey           bool // a shared group with order=key
+	Leases          int  // deliveries of a shared group that are in flight
 	Members         []op.MemberID
 }
 
@@ -100,7 +108,8 @@ const (
 )
 
 // DeliveryView is the ledger's entry of one message that was delivered and is
-// not settled. Due is 0 if the message is due at once.
+// not settled. Due is 0 if the message is due at once. In a shared group it is
+// the deadline while the message is out.
 type DeliveryView struct {
 	Sequence  op.Sequence
 	Delivery  op.DeliveryID
@@ -109,6 +118,10 @@ type DeliveryView struct {
 	Charges   uint16
 	State     DeliveryState
 	Due       op.LogMillis
+
+	// In a shared group:
+	Receive op.ReceiveID
+	Suspect bool // its last charge was for a deadline that passed
 }
 
 // DeadLetterState is what became of a record of a twin.

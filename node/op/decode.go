@@ -19,13 +19,17 @@ func (o *Op) decodeLayout(b []byte) ([]byte, error) {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return o.decodeUser(o.decodeDelay(o.decodePublish(b)))
-	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime:
+		return o.decodeID(o.decodeUser(o.decodeDelay(o.decodePublish(b))))
+	case KindDeliver, KindDefer, KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
 		return o.decodeDelivery(b)
-	case KindDeadLetter, KindRedrive:
+	case KindDeadLetter, KindRedrive, KindMove:
 		return o.decodeRecord(b)
 	case KindSkip:
 		return o.decodeSkip(b)
+	case KindDeal:
+		return o.decodeDeal(b)
+	case KindConfigure:
+		return o.decodeConfigure(b)
 	case KindEpochStart:
 		return o.decodeSettings(b)
 	default:
@@ -92,9 +96,11 @@ func (o *Op) decodeRecord(b []byte) ([]byte, error) {
 	o.Partition = PartitionID(be.Uint16(b[6:]))
 	o.Group = GroupID(be.Uint16(b[8:]))
 	keyLen, envLen, valueLen := int(be.Uint16(b[10:])), int(be.Uint16(b[12:])), int(be.Uint32(b[16:]))
-	if b[3] != 0 || be.Uint16(b[14:]) != 0 || be.Uint32(b[20:]) != 0 {
+	if b[3] != 0 || be.Uint16(b[14:]) != 0 || o.Flags&FlagTarget == 0 && be.Uint32(b[20:]) != 0 {
 		return nil, errOp
 	}
+	o.Target = TopicID(be.Uint16(b[20:]))
+	o.TargetPartition = PartitionID(be.Uint16(b[22:]))
 	o.Sequence = Sequence(be.Uint64(b[24:]))
 	o.Delivery = DeliveryID(be.Uint64(b[32:]))
 	o.Ownership = OwnershipEpoch(be.Uint64(b[40:]))

@@ -31,15 +31,19 @@ func (o *Op) layoutSize() int {
 	}
 	switch o.Kind {
 	case KindPublish:
-		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize() + o.userSize()
+		return publishFixed + len(o.Key) + len(o.Value) + o.delaySize() + o.userSize() + o.idSize()
 	case KindDeliver, KindDefer:
 		return deliverFixed
-	case KindAck, KindNack, KindExpire, KindDowntime:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
 		return settleFixed
-	case KindDeadLetter, KindRedrive:
+	case KindDeadLetter, KindRedrive, KindMove:
 		return recordFixed + len(o.Key) + len(o.Envelope) + len(o.Value)
 	case KindSkip:
 		return skipFixed + len(o.Name)
+	case KindDeal:
+		return dealFixed + len(o.Name)
+	case KindConfigure:
+		return configureFixed + len(o.Name) + len(o.Key) + len(o.Envelope) + len(o.Value)
 	case KindEpochStart:
 		if o.Settings.Version > 0 {
 			return versionFixed
@@ -58,15 +62,19 @@ func (o *Op) appendLayout(b []byte) []byte {
 	b = append(b, byte(o.Kind), o.Flags)
 	switch o.Kind {
 	case KindPublish:
-		return o.appendUser(o.appendDelay(o.appendPublish(b)))
+		return o.appendID(o.appendUser(o.appendDelay(o.appendPublish(b))))
 	case KindDeliver, KindDefer:
 		return o.appendDeliver(b)
-	case KindAck, KindNack, KindExpire, KindDowntime:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
 		return o.appendSettle(b)
-	case KindDeadLetter, KindRedrive:
+	case KindDeadLetter, KindRedrive, KindMove:
 		return o.appendRecord(b)
 	case KindSkip:
 		return o.appendSkip(b)
+	case KindDeal:
+		return o.appendDeal(b)
+	case KindConfigure:
+		return o.appendConfigure(b)
 	case KindEpochStart:
 		return o.appendSettings(b)
 	default:
@@ -96,8 +104,8 @@ func (o *Op) appendDeliver(b []byte) []byte {
 	return o.appendDelivery(b)
 }
 
-// appendSettle encodes what ends a delivery: Ack, Nack, Expire. Downtime has
-// the same layout.
+// appendSettle encodes what ends a delivery: Ack, Nack, Expire. Extend,
+// Downtime and Pause have the same layout.
 func (o *Op) appendSettle(b []byte) []byte {
 	be := binary.BigEndian
 	b = append(b, o.Reason, 0)
@@ -108,15 +116,17 @@ func (o *Op) appendSettle(b []byte) []byte {
 }
 
 // appendDelivery encodes the end that Deliver and the ops that settle share.
+// Only ops that copy a record have a target.
 func (o *Op) appendDelivery(b []byte) []byte {
 	be := binary.BigEndian
-	b = be.AppendUint32(b, 0)
+	b = be.AppendUint16(b, uint16(o.Target))
+	b = be.AppendUint16(b, uint16(o.TargetPartition))
 	b = be.AppendUint64(b, uint64(o.Sequence))
 	b = be.AppendUint64(b, uint64(o.Delivery))
 	return be.AppendUint64(b, uint64(o.Ownership))
 }
 
-// appendRecord encodes the kinds that copy a record: DeadLetter, Redrive.
+// appendRecord encodes the kinds that copy a record: DeadLetter, Redrive, Move.
 func (o *Op) appendRecord(b []byte) []byte {
 	be := binary.BigEndian
 	b = append(b, o.Cause, 0)

@@ -51,6 +51,7 @@ const (
 	// KindDeadLetter moves Sequence to the twin and settles it. Key, Value,
 	// Envelope, producer and Timestamp are those of the source record. In a
 	// group on a twin it settles Sequence as quarantined and writes nothing.
+	// With FlagTarget it goes to Target as an ordinary record, without Envelope.
 	KindDeadLetter
 	// KindForgetProducer drops the dedup window of ProducerID in Partition of
 	// Topic, so that all windows together stay within their budget.
@@ -96,10 +97,30 @@ const (
 	// Since version 4.
 	KindShrinkWindow
 
+	// The kinds of queues (queues.md). Since version 4.
+
+	// KindConfigure makes or changes the topic Name: see Configuration.
+	KindConfigure
+	// KindShare makes the shared group Name on Topic, with StartPolicy, unless
+	// it exists. An empty Name is the default group. With FlagKey the group must
+	// have order=key.
+	KindShare
+	// KindDeal is one round of the shared Group: see Step.
+	KindDeal
+	// KindExtend sets the deadline of Delivery, in a shared Group, to
+	// DelayMillis from now.
+	KindExtend
+	// KindPause moves the deadlines of all shared groups by DelayMillis.
+	KindPause
+	// KindMove settles the message at Sequence in Partition of the shared Group,
+	// which reads Topic, and appends its content to Target. The message must not
+	// be in flight, and the group must have come to all before it.
+	KindMove
+
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window"}
+var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window", "configure", "share", "deal", "extend", "pause", "move"}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
@@ -111,7 +132,7 @@ func (k Kind) String() string {
 // Metadata reports whether ops of the kind go into the metadata log (MMML).
 func (k Kind) Metadata() bool {
 	switch k {
-	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign, KindGroupDelete, KindGroupReset, KindSet:
+	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign, KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare:
 		return true
 	}
 	return false

@@ -42,6 +42,9 @@ type MemberID uint64
 // DeliveryID names one delivery of one message to one group. It never repeats.
 type DeliveryID uint64
 
+// ReceiveID is what a client calls one receive of a shared group.
+type ReceiveID uint64
+
 // OwnershipEpoch fences the owners of one partition within a group.
 type OwnershipEpoch uint64
 

@@ -7,6 +7,8 @@ const (
 	FlagKey                         // Publish, DeadLetter, Redrive: a key is present
 	FlagQuorum                      // Publish: committed by a majority of several
 	FlagUser                        // Publish: it has User; since version 4
+	FlagID                          // Publish: it has ID, WindowMillis and IDUser; since version 4
+	FlagTarget                      // DeadLetter, Move: it has Target; since version 4
 	flagsEnd
 )
 
@@ -30,6 +32,9 @@ const (
 const (
 	NackRetry   uint8 = 0
 	NackRelease uint8 = 2
+	// NackUnseen is a release that no handler has seen, in a shared group. It
+	// does not count as a delivery.
+	NackUnseen uint8 = 3
 )
 
 // Op is one op of any kind. One struct serves all kinds so that ops can be
@@ -37,33 +42,38 @@ const (
 // uses; the others are zero. Byte slices are borrowed: by Builder.Add until it
 // returns, from Decode until the entry's bytes are reused.
 type Op struct {
-	Kind        Kind
-	Flags       uint8
-	Cause       uint8
-	Reason      uint8
-	StartPolicy uint8
-	Older       bool // for Append: what format.IsOlder says of the log
-	Topic       TopicID
-	Partition   PartitionID
-	Partitions  uint16
-	Group       GroupID
-	Count       uint32
-	DelayMillis uint32
-	User        uint32 // Publish: whose share a new dedup window takes
-	Member      MemberID
-	Sequence    Sequence
-	Cut         Sequence // Trim: the last record of a segment, or 0; Skip: the last message
-	Mutation    uint64   // metadata kinds: the mutation id that the op follows, 0: any
-	Delivery    DeliveryID
-	Ownership   OwnershipEpoch
-	ProducerID  uint64
-	ProducerSeq uint64
-	Timestamp   uint64 // Unix ms; raised by Apply to its predecessor's
-	Name        []byte // topic or group; Leave: suspects; Set: Overrides; Skip: kept sequences
-	Key         []byte
-	Value       []byte
-	Envelope    []byte // DeadLetter
-	Headers     []byte // Publish, DeadLetter, Redrive: as wire.Headers
-	Text        []byte // Nack
-	Settings    Settings
+	Kind            Kind
+	Flags           uint8
+	Cause           uint8
+	Reason          uint8
+	StartPolicy     uint8
+	Older           bool // for Append: what format.IsOlder says of the log
+	Topic           TopicID
+	Partition       PartitionID
+	Partitions      uint16
+	Group           GroupID
+	Count           uint32
+	DelayMillis     uint32
+	User            uint32  // Publish: whose share a new dedup window takes
+	Target          TopicID // DeadLetter, Move: where the record goes
+	TargetPartition PartitionID
+	WindowMillis    uint32 // Publish: for how long ID is kept; 0 makes it a retry id
+	IDUser          uint32 // Publish: whose share ID takes
+	Member          MemberID
+	Sequence        Sequence
+	Cut             Sequence // Trim: the last record of a segment, or 0; Skip: the last message
+	Mutation        uint64   // metadata kinds: the mutation id that the op follows, 0: any
+	Delivery        DeliveryID
+	Ownership       OwnershipEpoch
+	ProducerID      uint64
+	ProducerSeq     uint64
+	Timestamp       uint64 // Unix ms; raised by Apply to its predecessor's
+	Name            []byte // topic or group; Leave: suspects; Set: Overrides; Skip: kept sequences; Deal: steps
+	Key             []byte
+	Value           []byte
+	Envelope        []byte    // DeadLetter
+	Headers         []byte    // Publish, DeadLetter, Redrive: as wire.Headers
+	Text            []byte    // Nack
+	ID              MessageID // Publish
+	Settings        Settings
 }

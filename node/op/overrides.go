@@ -55,11 +55,20 @@ func (o Overrides) Value(s Setting) uint64 { return o.Get(s, settingInfos[s].Def
 // must not name, if there is one.
 func (o Overrides) NewerThan(version uint8) (s Setting, ok bool) {
 	for i := range o.Len() {
-		if s, _ := o.At(i); s.Info().Since > version {
+		if s, _ := o.At(i); o.Since(s) > version {
 			return s, true
 		}
 	}
 	return 0, false
+}
+
+// Since returns the first format version that knows the value of s in o.
+func (o Overrides) Since(s Setting) uint8 {
+	info := s.Info()
+	if info.ZeroMeans != "" && o.Get(s, Unset) == 0 {
+		return max(info.Since, VersionFourth)
+	}
+	return info.Since
 }
 
 // With returns o with a value for s.

@@ -23,6 +23,8 @@ const (
 	SettingRetentionForce
 	SettingDeadLetterRetention
 	SettingGroupIdle
+	SettingMaxBlocked
+	SettingDedupWindow
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -56,6 +58,14 @@ type SettingInfo struct {
 	// Since is the first format version whose log may name the setting. An
 	// older binary cannot decode a Set with it, not even one that removes it.
 	Since uint8
+	// ZeroMeans, if it is not empty, says what the value 0 stands for, though
+	// Min is higher. A topic or group may have it from format version 4 on.
+	ZeroMeans string
+}
+
+// Allows reports whether a topic or group may have a value.
+func (i SettingInfo) Allows(value uint64) bool {
+	return i.Min <= value && value <= i.Max || value == 0 && i.ZeroMeans != ""
 }
 
 const (
@@ -71,12 +81,12 @@ var settingInfos = [SettingEnd]SettingInfo{
 	},
 	SettingAttempts: {
 		Name: "delivery_max_attempts", Since: versionOperable, OfGroups: true, HasKey: true,
-		Default: 5, Min: 1, Max: 1000,
+		Default: 5, Min: 1, Max: 1000, ZeroMeans: "attempts without end",
 		Usage: "failed deliveries after which a message becomes a dead letter",
 	},
 	SettingBackoffBase: {
 		Name: "retry_backoff_base_ms", Since: versionOperable, OfGroups: true, HasKey: true,
-		Unit: UnitMillis, Default: 1000, Min: 100, Max: dayMillis,
+		Unit: UnitMillis, Default: 1000, Min: 100, Max: dayMillis, ZeroMeans: "no backoff in a shared group, and 100 in a partitioned one",
 		Usage: "delay before a message's first redelivery; it doubles with each further one",
 	},
 	SettingBackoffMax: {
@@ -133,6 +143,16 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "group_idle_ms", Since: versionOperable, OfGroups: true, HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
 		Usage: "time without members after which a group is deleted; 0 means never",
+	},
+	SettingMaxBlocked: {
+		Name: "max_blocked", Since: VersionFourth, OfGroups: true,
+		Default: 1_000_000, Min: 1, Max: 10_000_000,
+		Usage: "messages of one partition that wait behind their keys in a group with order=key, before the other keys wait too",
+	},
+	SettingDedupWindow: {
+		Name: "dedup_window_ms", Since: VersionFourth, HasKey: true,
+		Unit: UnitMillis, Default: 300_000, Min: 1, Max: 7 * dayMillis,
+		Usage: "time in which a second publish with the same message id is not stored",
 	},
 }
 

@@ -13,7 +13,7 @@ const (
 // tail returns the field that is the tail of o, or nil if its kind has none.
 func (o *Op) tail() *[]byte {
 	switch o.Kind {
-	case KindPublish, KindDeadLetter, KindRedrive:
+	case KindPublish, KindDeadLetter, KindRedrive, KindMove:
 		return &o.Headers
 	case KindNack:
 		return &o.Text

@@ -85,7 +85,7 @@ func (p *Planner) count(k op.Kind, n int) {
 	switch k {
 	case op.KindTrim, op.KindDrop, op.KindGroupDelete:
 		p.pending += n
-	case op.KindSet:
+	case op.KindSet, op.KindConfigure:
 		p.changes += n
 	default:
 	}
@@ -95,7 +95,7 @@ func (p *Planner) count(k op.Kind, n int) {
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
 	switch o.Kind {
-	case op.KindSet, op.KindTopicCreate:
+	case op.KindSet, op.KindTopicCreate, op.KindConfigure:
 		if id := max(o.Topic, res.TopicID); o.Kind == op.KindSet || p.view.TopicOverrides(id) != "" {
 			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
 		}

@@ -15,6 +15,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.leaseClock.recordOutcome()
 	if res.Append.Present {
 		s.topics.onAppended(o, res)
+		s.queues.stir(res.Append.Topic)
 	}
 	s.onQuotaOutcome(o)
 	switch o.Kind {
@@ -44,6 +45,15 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.deliveries.onDropped(o, res)
 	case op.KindTopicCreate:
 		s.conns.audits.onOutcome(ref, "create", o, res)
+	case op.KindConfigure:
+		s.conns.audits.onOutcome(ref, "create", o, res)
+		if res.Code == wire.CodeOK && len(o.Envelope) > 0 {
+			s.groups.onSet(&op.Op{Topic: res.TopicID})
+		}
+	case op.KindShare:
+		if r, ok := s.conns.waiting(ref); ok {
+			s.queues.onShared(r, o, res)
+		}
 	case op.KindTopicDelete:
 		s.conns.audits.onOutcome(ref, "delete", o, res)
 		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
@@ -62,6 +72,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.groups.onAssigned(o, res)
 	default:
 	}
+	s.queues.onOutcome(o, res)
 	switch {
 	case res.GroupChanged == 0:
 	case o.Kind == op.KindRevoked: // of one partition alone
@@ -80,6 +91,9 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
 		s.topics.onWindowOutcome(o, res)
 	}
+	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // another outcome follows that one
+		s.topics.idsProposed = max(0, s.topics.idsProposed-1)
+	}
 	if o.DelayMillis > 0 {
 		s.delays.onOutcome(1, res)
 	}
@@ -95,6 +109,7 @@ func (r request) answerPublished(res *machine.Result) {
 		r.refuse(res.Code, res.Message)
 		return
 	}
+	r.answer().ID = uint16(res.Partition)
 	r.answer().setPublished(res.Sequence, res.LeaderEpoch, res.CommitSeq, res.Deduplicated)
 	r.decided()
 }
@@ -111,7 +126,7 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 		return
 	}
 	switch a := r.answer(); o.Kind {
-	case op.KindTopicCreate:
+	case op.KindTopicCreate, op.KindConfigure:
 		a.setDeclared(res.TopicID, res.Partitions, wire.DeclareOutcome(res.Created))
 	case op.KindTopicDelete:
 		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))

@@ -24,7 +24,8 @@ type clientConn struct {
 
 	subs         []*member
 	pulls        *pullQueue
-	lastNoticeID uint64 // notice ids count from 1
+	receiver     *receiver // nil until its first receive
+	lastNoticeID uint64    // notice ids count from 1
 
 	gen        uint32 // counts the connections that had this slot
 	epochs     uint32 // connections.epochs, unless subs and pulls are of an epoch that is over
@@ -57,6 +58,7 @@ func (c *clientConn) update() {
 	if c.epochs != cs.epochs {
 		c.epochs = cs.epochs
 		c.endEpoch()
+		c.endReceivesOfEpoch()
 	}
 	if c.user != nil && c.user.Of != cs.users.current && c.State() == conn.Ready {
 		c.updateUser()
@@ -66,8 +68,10 @@ func (c *clientConn) update() {
 	}
 }
 
-// FinishWaiting answers all PULLs without messages: the connection ends.
+// FinishWaiting answers all PULLs without messages, and ends all receives: the
+// connection ends.
 func (c *clientConn) FinishWaiting() {
+	c.conns.queues.endAll(c)
 	for c.hasPulls() {
 		r := request{c, c.pulls.first().n}
 		c.removePull(0)
@@ -75,17 +79,24 @@ func (c *clientConn) FinishWaiting() {
 	}
 }
 
-// Deadline returns when the first PULL has to be served again.
+// Deadline returns when the first PULL has to be served again, or the outbox.
 func (c *clientConn) Deadline() clock.Instant {
-	if c.pulls == nil {
-		return clock.Never
+	at := clock.Never
+	if c.receiver != nil {
+		at = c.receiver.retryAt
 	}
-	return c.pulls.nextTimeout()
+	if c.pulls != nil {
+		at = min(at, c.pulls.nextTimeout())
+	}
+	return at
 }
 
-// OnTimer wakes the first PULL when its wait is over or something may have
-// become due.
+// OnTimer wakes the outbox, and the first PULL when its wait is over or something
+// may have become due.
 func (c *clientConn) OnTimer(idle bool) {
+	if c.receiver != nil && c.conns.now >= c.receiver.retryAt {
+		c.retryOutbox()
+	}
 	if !c.hasPulls() {
 		if idle {
 			c.pulls = nil
@@ -105,5 +116,8 @@ func (c *clientConn) OnTimer(idle bool) {
 	c.pullLater()
 }
 
-// OnOutputRoom wakes the PULL that the full output may have kept waiting.
-func (c *clientConn) OnOutputRoom() { c.wakePull() }
+// OnOutputRoom wakes what the full output may have kept waiting.
+func (c *clientConn) OnOutputRoom() {
+	c.wakePull()
+	c.retryOutbox()
+}

@@ -96,7 +96,7 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 
 // features are the tails of requests that this broker knows. It may still
 // refuse one while the log has an older format version.
-const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings
+const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings | wire.FeatureQueues | wire.FeatureMessageID
 
 // appendConnected appends CONNECT's OK with the fields that the client asked
 // for.

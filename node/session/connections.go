@@ -25,6 +25,7 @@ type connections struct {
 	pool   *conn.Pool
 	users  users
 	audits audits
+	queues *queues
 
 	slots  slab[clientConn]
 	byID   map[net.ConnID]*clientConn

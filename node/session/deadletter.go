@@ -301,9 +301,12 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags = op.FlagKey
 	}
+	if t.DeadLetterTopic != "" && !dl.sendElsewhere(o, t.DeadLetterTopic, &env) {
+		return wire.CodeDLQUnavailable, false
+	}
 	if code = dl.propose(d.ref); code == wire.CodeOK {
 		dl.work.Copy(rec.ContentSize())
-		dl.lastBytes = rec.ContentSize()
+		dl.lastBytes = o.ContentSize()
 		dl.bytes += dl.lastBytes
 	}
 	return code, false
@@ -342,6 +345,8 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 	switch code {
 	case wire.CodeStorageHighWatermark, wire.CodeQuotaExceeded:
 		r.refuse(wire.CodeDLQUnavailable, "the dead-letter topic cannot be written now: try again later; the message stays in its topic")
+	case wire.CodeDLQUnavailable:
+		r.refuse(code, dl.whyUnavailable(d.group))
 	case wire.CodeInternal:
 		g, _ := dl.view.Group(d.group)
 		r.refuse(code, dl.broker.Unreadable(g.Topic, d.part, d.seq))

@@ -75,13 +75,21 @@ func (gs *groups) onDeferred(o *op.Op, res *machine.Result) {
 // before it is not taken for downtime.
 const tickMillis = 1000
 
+// leaseTickMillis is the same while leases of shared groups run. The next leader
+// goes on from the last entry, so they last longer by as much.
+const leaseTickMillis = 10_000
+
 // nextTick returns when a Tick is due, or clock.Never.
 func (e *env) nextTick() clock.Instant {
-	if delayed, deferred := e.view.Delays(); delayed == 0 || e.stopping || deferred == 0 && fault.On("tick_only_for_deferred") {
+	period := op.LogMillis(tickMillis)
+	if delayed, deferred := e.view.Delays(); delayed == 0 || deferred == 0 && fault.On("tick_only_for_deferred") {
+		period = leaseTickMillis
+	}
+	if e.stopping || period == leaseTickMillis && e.view.Leases() == 0 {
 		return clock.Never
 	}
 	_, _, applied := e.view.Applied()
-	return e.instantOf(max(applied, e.delays.tickedAt) + tickMillis)
+	return e.instantOf(max(applied, e.delays.tickedAt) + period)
 }
 
 // keepTime proposes a Tick if one is due.

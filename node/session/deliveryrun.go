@@ -89,8 +89,8 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 	m := wire.Msg{
 		SubscriptionID: gp.owner.subID, TopicID: uint16(gp.group.topic), Partition: uint16(gp.part), Sequence: uint64(msg.seq),
 		DeliveryID: uint64(msg.delivery), Attempt: msg.attempts, OwnershipEpoch: uint64(gp.epoch),
-		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value,
 	}
+	ps.setContent(&m, gp.owner.conn, rec)
 	gp.owner.tellSettings(&m)
 	if msg.attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
@@ -104,20 +104,6 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 		if ps.isSuspect(gp, msg.seq) {
 			m.Flags |= wire.FlagMsgSuspect
 		}
-	}
-	if rec.Kind == format.RecordDeadLetter {
-		m.Flags |= wire.FlagMsgFromDLQ
-	}
-	if gp.owner.conn.asksFor(wire.FlagConnectMsgTime) {
-		m.Flags |= wire.FlagMsgTime
-		m.Timestamp = rec.Timestamp
-		if fault.On("msg_time_of_delivery") {
-			m.Timestamp = uint64(ps.wall)
-		}
-	}
-	m.Headers = ps.headersFor(gp.owner.conn, rec)
-	if len(m.Headers) > 0 {
-		m.Flags |= wire.FlagMsgHeaders
 	}
 	return m.Append(b)
 }

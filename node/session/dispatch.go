@@ -83,9 +83,9 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	case wire.OpPub:
 		s.topics.publish(r, f.Payload)
 	case wire.OpAck:
-		s.deliveries.ack(r, f.Payload)
+		s.ack(r, f.Payload)
 	case wire.OpNack:
-		s.deliveries.nack(r, f.Payload)
+		s.nack(r, f.Payload)
 	case wire.OpPull:
 		s.pulls.pull(r, f.Payload)
 	case wire.OpCredit:
@@ -97,9 +97,39 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	case wire.OpDeclare:
 		s.topics.declare(r, f.Payload)
 	case wire.OpSub:
-		s.members.subscribe(r, f.Payload)
+		if wire.IsReceive(f.Payload) {
+			s.queues.receive(r, f.Payload)
+		} else {
+			s.members.subscribe(r, f.Payload)
+		}
 	default:
 		panic("session: a frame op that the reader lets through has no handler")
+	}
+}
+
+// ack executes ACK, of a subscription or of a receipt.
+func (s *Sessions) ack(r request, payload []byte) {
+	var m wire.Ack
+	switch err := m.Decode(payload); {
+	case err != nil:
+		r.refuseMalformed(err)
+	case m.Flags&wire.FlagAckReceipt != 0:
+		s.receipts.ack(r, &m)
+	default:
+		s.deliveries.ack(r, &m)
+	}
+}
+
+// nack executes NACK, of a subscription or of a receipt.
+func (s *Sessions) nack(r request, payload []byte) {
+	var m wire.Nack
+	switch err := m.Decode(payload); {
+	case err != nil:
+		r.refuseMalformed(err)
+	case m.Flags&wire.FlagNackReceipt != 0:
+		s.receipts.nack(r, &m)
+	default:
+		s.deliveries.nack(r, &m)
 	}
 }
 

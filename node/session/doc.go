@@ -16,6 +16,8 @@
 //	members      subscriptions, which are members of groups; SUB and HEARTBEAT
 //	deliveries   messages that were handed out and are not settled; ACK and NACK
 //	pulls        PULL and MSG; CREDIT
+//	queues       shared groups: their receives, rounds and the ends of leases
+//	receipts     ACK and NACK of shared groups
 //	deadLetters  messages whose attempts are used up
 //	quota        what all clients together may create; refuses DECLARE and SUB
 //	users        who is connected, with which rights (rights.go) and quotas
@@ -64,6 +66,14 @@
 // What may change that wakes it, once a turn. A member whose PULL waits is
 // alive.
 //
+// # The life of a receive
+//
+// A receive is answered at once, and then waits in its group's queue. A round
+// deals ready messages to it and proposes one Deal. When that is applied, its
+// MSGs and the NOTICE that ends it are sent. Nothing is kept of a delivery: its
+// deadline is in the machine, and its receipt is valid on every connection
+// (queues.go).
+//
 // # Invariants
 //
 // The structs have invariants of their own. These hold between them:
@@ -71,7 +81,7 @@
 //  1. Answers leave a connection in the order of its requests, one each.
 //  2. A request can name nothing of another connection: subscriptions are
 //     looked up in the connection's own list, deliveries in the partitions of
-//     that subscription.
+//     that subscription. A receipt belongs to no connection.
 //  3. The unsettled messages of a partition belong to its current ownership
 //     epoch. Each one under a lease is in the partition's queue of leases, in
 //     the order in which they end.

@@ -34,6 +34,7 @@ type env struct {
 	// proposal is the op that propose sends. It is a field so that proposing
 	// allocates nothing.
 	proposal op.Op
+	headers  []byte // scratch, for those of a dead letter
 	stats    Stats
 	work     *work.Meter
 

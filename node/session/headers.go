@@ -16,53 +16,68 @@ func (e *env) takesHeaders() bool { return e.view.Settings().Version >= format.V
 
 // headersFor returns the headers that the MSG of a record has on a connection.
 // They are valid until the next call.
-func (ps *pulls) headersFor(c *clientConn, rec *format.Record) wire.Headers {
-	switch {
-	case !c.asksFor(wire.FlagConnectHeaders):
+func (e *env) headersFor(c *clientConn, rec *format.Record) wire.Headers {
+	if !c.asksFor(wire.FlagConnectHeaders) {
 		return nil
-	case rec.Kind == format.RecordDeadLetter:
-		ps.headers = appendOwnHeaders(ps.appendOrigin(ps.headers[:0], rec), rec.Headers)
-		return ps.headers
 	}
-	return rec.Headers
+	if rec.Kind != format.RecordDeadLetter {
+		return rec.Headers
+	}
+	e.headers = e.headers[:0]
+	if origin, err := format.DecodeEnvelope(rec.Envelope); err == nil {
+		e.headers = e.appendOrigin(e.headers, &origin, len(rec.Headers)+len(rec.Value))
+	}
+	// Otherwise a message that is published again with all that it came with
+	// would gain seven headers in each round.
+	e.headers = wire.Headers(rec.Headers).AppendWithoutOrigin(e.headers)
+	return e.headers
 }
 
-// appendOwnHeaders appends the headers that a dead letter was published with,
-// except an earlier origin. Otherwise a message that is published again with
-// all that it came with would gain seven headers in each round.
-func appendOwnHeaders(h []byte, own wire.Headers) []byte {
-	for name, value := range own.All {
-		switch string(name) {
-		case wire.HeaderTopic, wire.HeaderPartition, wire.HeaderSequence, wire.HeaderGroup, wire.HeaderAttempts, wire.HeaderReason, wire.HeaderText:
-		default:
-			h = wire.AppendHeader(h, string(name), value)
-		}
-	}
-	return h
-}
-
-// appendOrigin appends what the envelope of a dead letter says, as headers.
-func (ps *pulls) appendOrigin(h []byte, rec *format.Record) []byte {
-	e, err := format.DecodeEnvelope(rec.Envelope)
-	if err != nil {
-		return h
-	}
+// appendOrigin appends what the envelope of a dead letter says, as headers. size
+// is that of the message's own headers and value.
+func (e *env) appendOrigin(h []byte, origin *format.Envelope, size int) []byte {
 	var digits [20]byte
-	h = wire.AppendHeader(h, wire.HeaderPartition, strconv.AppendUint(digits[:0], uint64(e.Partition), 10))
-	h = wire.AppendHeader(h, wire.HeaderSequence, strconv.AppendUint(digits[:0], uint64(e.Sequence), 10))
-	h = wire.AppendHeader(h, wire.HeaderGroup, e.GroupName)
-	h = wire.AppendHeader(h, wire.HeaderAttempts, strconv.AppendUint(digits[:0], uint64(e.Attempts), 10))
+	group := origin.GroupName
+	if wire.IsDefaultGroup(string(group)) {
+		group = nil
+	}
+	h = wire.AppendHeader(h, wire.HeaderPartition, strconv.AppendUint(digits[:0], uint64(origin.Partition), 10))
+	h = wire.AppendHeader(h, wire.HeaderSequence, strconv.AppendUint(digits[:0], uint64(origin.Sequence), 10))
+	h = wire.AppendHeader(h, wire.HeaderGroup, group)
+	h = wire.AppendHeader(h, wire.HeaderAttempts, strconv.AppendUint(digits[:0], uint64(origin.Attempts), 10))
 	reason := "attempts"
-	if e.Reason == op.CauseReject {
+	if origin.Reason == op.CauseReject {
 		reason = "rejected"
 	}
 	h = wire.AppendHeader(h, wire.HeaderReason, reason)
-	h = wire.AppendHeader(h, wire.HeaderText, e.Text)
-	t, _ := ps.view.Topic(e.Topic)
-	if all := wire.AppendHeader(h, wire.HeaderTopic, t.Name); len(all)+len(rec.Headers)+len(rec.Value) <= wire.MaxCreditSize {
+	h = wire.AppendHeader(h, wire.HeaderText, origin.Text)
+	t, _ := e.view.Topic(origin.Topic)
+	if all := wire.AppendHeader(h, wire.HeaderTopic, t.Name); len(all)+size <= wire.MaxCreditSize {
 		return all
 	}
 	return h
+}
+
+// setContent puts a record into its MSG, as far as the connection asks for it.
+func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
+	m.ProducerID = rec.ProducerID
+	m.ProducerSeq = rec.ProducerSeq
+	m.Key = rec.Key
+	m.Value = rec.Value
+	if rec.Kind == format.RecordDeadLetter {
+		m.Flags |= wire.FlagMsgFromDLQ
+	}
+	if c.asksFor(wire.FlagConnectMsgTime) {
+		m.Flags |= wire.FlagMsgTime
+		m.Timestamp = rec.Timestamp
+		if fault.On("msg_time_of_delivery") {
+			m.Timestamp = uint64(e.wall)
+		}
+	}
+	m.Headers = e.headersFor(c, rec)
+	if len(m.Headers) > 0 {
+		m.Flags |= wire.FlagMsgHeaders
+	}
 }
 
 // creditSize returns the bytes of credit that a record takes on a connection.

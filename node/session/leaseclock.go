@@ -43,7 +43,25 @@ type leaseClock struct {
 	outcomeAt clock.Instant // of the last outcome, or when the first op began to wait
 	unableAt  clock.Instant // when the node was last seen unable to answer
 	wasUnable bool          // it ever was
+
+	outage outage // since takeOutage
 }
+
+// outage is time in which the node could not answer.
+type outage struct {
+	refused clock.Duration // it refused changes, or did not run
+	stalled clock.Duration // its ops waited, beyond gapMax
+}
+
+// takeOutage returns the outage since the last call.
+func (l *leaseClock) takeOutage() outage {
+	o := l.outage
+	l.outage = outage{}
+	return o
+}
+
+// stalls reports whether ops have waited for more than gapMax without an outcome.
+func (l *leaseClock) stalls() bool { return l.pending && l.last.Sub(l.outcomeAt) > gapMax }
 
 // advance begins a turn.
 func (l *leaseClock) advance(now clock.Reading) {
@@ -60,7 +78,13 @@ func (l *leaseClock) advance(now clock.Reading) {
 		l.wall = now.Wall
 	}
 	l.last = now.Mono
-	if gap > gapMax && l.ticking || l.frozen || l.pending && now.Mono.Sub(l.outcomeAt) > gapMax {
+	refused := gap > gapMax && l.ticking || l.frozen
+	if refused {
+		l.outage.refused += max(gap, 0)
+	} else if l.stalls() {
+		l.outage.stalled += max(0, min(gap, l.last.Sub(l.outcomeAt)-gapMax))
+	}
+	if refused || l.stalls() {
 		l.unableAt = now.Mono
 		l.wasUnable = true
 	}

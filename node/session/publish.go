@@ -121,6 +121,13 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 		if fault.On("duplicate_has_new_epoch") {
 			_, d.Epoch, _ = ts.view.Applied()
 		}
+		// The producer sequence may have been used up by a repeat of a message id.
+		if len(m.ID) > 0 {
+			if first, ok := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); ok {
+				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
+				r.answer().ID = uint16(part)
+			}
+		}
 		r.answer().setPublished(d.Sequence, d.Epoch, ts.view.LastSeq(id, part), true)
 		r.decided()
 		return true
@@ -144,7 +151,7 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 			return false
 		}
 	}
-	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
+	if m.DelayMillis > 0 && !ts.admitsDelay(r) || len(m.ID) > 0 && !ts.admitsID(r, m) {
 		return false
 	}
 
@@ -263,6 +270,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 		o.Flags |= op.FlagUser
 		o.User = id
 	}
+	if len(m.ID) > 0 {
+		ts.addID(o, r, m)
+	}
 
 	if code := ts.propose(r.ref()); code != wire.CodeOK {
 		text := ""
@@ -281,6 +291,9 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	}
 	if m.DelayMillis > 0 {
 		ts.delays.proposed++
+	}
+	if o.WindowMillis > 0 {
+		ts.idsProposed++
 	}
 	if o.User != 0 {
 		ts.shares.proposed++

@@ -17,7 +17,6 @@ type pulls struct {
 	deliveries *deliveries
 	serving    serving // the PULL that is being served
 	skipped    int     // turns since PULLs last had theirs, see yield
-	headers    []byte  // scratch, for those of a dead letter
 }
 
 // pull executes PULL: it joins the queue of its connection.

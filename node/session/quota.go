@@ -70,20 +70,29 @@ type need struct {
 	refusal string
 }
 
-// needOf returns what a proposed Join or TopicCreate will take, nothing if it
-// makes nothing new.
+func (x need) exceeds() bool { return x.n > 0 && x.used+x.of.sum+x.n > x.limit }
+
+// needOf returns what a proposed op will take that may make a topic or a group,
+// nothing if it makes nothing new.
 func (e *env) needOf(o *op.Op) (x need) {
 	switch o.Kind {
-	case op.KindTopicCreate:
+	case op.KindTopicCreate, op.KindConfigure:
+		isQueue := o.Reason&op.ConfigureQueue != 0
+		if _, ok := e.view.DefaultGroup(string(o.Name)); isQueue && !ok && e.groupBytes()+newGroupBytes > e.cfg.GroupsMaxBytes {
+			return need{&e.quota.joining, newGroupBytes, e.groupBytes(), e.cfg.GroupsMaxBytes, textGroupsMax}
+		}
 		if _, ok := e.view.TopicByName(o.Name); ok {
 			return need{}
 		}
 		n := o.Partitions
+		if n == 0 && isQueue {
+			n = 1
+		}
 		if n == 0 {
 			n = e.view.Settings().PartitionDefaultCount
 		}
 		x = need{&e.quota.declaring, uint64(n), uint64(e.view.Partitions()), uint64(e.cfg.MaxPartitions), textPartitionsMax}
-	case op.KindJoin:
+	case op.KindJoin, op.KindShare:
 		t, _ := e.view.Topic(o.Topic)
 		g, exists := e.view.GroupByName(o.Name)
 		if exists && e.quota.groups.find(g.ID) != nil || !exists && o.Flags&op.FlagMustExist != 0 {
@@ -117,13 +126,22 @@ const (
 func (r request) proposeWithin() {
 	e := r.c.conns.env
 	x := e.needOf(&e.proposal)
-	if x.n > 0 && x.used+x.of.sum+x.n > x.limit {
+	if x.exceeds() {
 		r.refuse(wire.CodeQuotaExceeded, x.refusal)
 		return
 	}
 	if r.proposeBarrier() && x.n > 0 {
 		x.of.add(e.proposal.Name, x.n)
 	}
+}
+
+// AdmitConfigure returns why an operator's Configure may not be proposed, or
+// CodeOK.
+func (s *Sessions) AdmitConfigure(o *op.Op) (wire.Code, string) {
+	if x := s.needOf(o); x.exceeds() {
+		return wire.CodeQuotaExceeded, x.refusal
+	}
+	return wire.CodeOK, ""
 }
 
 // AdmitReset returns why a group may not be reset, or CodeOK. A reset gives it
@@ -138,9 +156,9 @@ func (s *Sessions) AdmitReset(group op.GroupID) (wire.Code, string) {
 // onQuotaOutcome is called with the outcome of an op.
 func (e *env) onQuotaOutcome(o *op.Op) {
 	switch o.Kind {
-	case op.KindTopicCreate:
+	case op.KindTopicCreate, op.KindConfigure:
 		e.quota.declaring.end(o.Name)
-	case op.KindJoin:
+	case op.KindJoin, op.KindShare:
 		e.quota.joining.end(o.Name)
 	default:
 	}

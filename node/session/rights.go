@@ -9,8 +9,8 @@ import (
 
 // A user learns nothing about a topic on which it has no right. Its name is
 // NOT_PERMITTED whether or not it exists, and its id is like that of a deleted
-// topic. Only DECLARE, PUB and SUB are checked: every other request can name
-// only a subscription of its own connection (doc.go, invariant 2).
+// topic. Only DECLARE, PUB, SUB and receipts are checked: every other request
+// can name only a subscription of its own connection (doc.go, invariant 2).
 
 const (
 	textNoRight   = "this user has no right on a topic of this name: ask the operator"

@@ -26,6 +26,10 @@ type Sessions struct {
 	deliveries  deliveries  // unsettled messages and their leases: ACK and NACK
 	pulls       pulls       // PULL and CREDIT
 	deadLetters deadLetters
+	queues      queues   // shared groups: SUB with RECEIVE
+	receipts    receipts // ACK and NACK with RECEIPT
+
+	queuesFirst bool // see serve
 }
 
 // New returns sessions over m that lead no epoch yet. It panics on a
@@ -46,6 +50,9 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.deliveries = deliveries{env: e, groups: &s.groups, deadLetters: &s.deadLetters}
 	s.pulls = pulls{env: e, conns: &s.conns, deliveries: &s.deliveries}
 	s.deadLetters = deadLetters{env: e, conns: &s.conns, groups: &s.groups, deliveries: &s.deliveries}
+	s.queues.env = e
+	s.conns.queues = &s.queues
+	s.receipts = receipts{env: e, conns: &s.conns, deadLetters: &s.deadLetters}
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)
 	if s.cfg.Quorum {
@@ -86,6 +93,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 		for _, m := range c.subs {
 			s.members.abandon(m)
 		}
+		s.queues.abandon(c)
 		s.conns.remove(c)
 	case net.EventInvalid, net.EventOpened:
 	}
@@ -107,6 +115,7 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	if leading {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
+		s.queues.beginEpoch()
 		if left := s.cfg.FirstEpochIDs; left > 0 && first {
 			s.ids.members = idsMax - left
 			s.ids.deliveries = idsMax - left
@@ -122,11 +131,13 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.conns.endEpoch()
 	s.topics.forgetting = 0
 	s.topics.shares.proposed = 0
+	s.topics.idsProposed = 0
 	s.delays = delays{}
 	s.deadLetters.reset()
 	s.deliveries.reset()
 	s.members.reset()
 	s.groups.reset()
+	s.queues.reset()
 	s.retryAt = clock.Never
 }
 
@@ -146,6 +157,7 @@ func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionI
 	s.begin(now)
 	s.deadLetters.reading = false
 	s.topics.wake(t, part, news{read: true})
+	s.queues.onRecords(t)
 }
 
 // OnGroupRemoved is called when a group is removed before the rest of its topic

@@ -46,12 +46,7 @@ func (ds *deliveries) named(r request, n *wire.Nack) uint32 {
 }
 
 // ack executes ACK, and PROGRESS and WORKING, which are flags of it.
-func (ds *deliveries) ack(r request, payload []byte) {
-	var m wire.Ack
-	if err := m.Decode(payload); err != nil {
-		r.refuseMalformed(err)
-		return
-	}
+func (ds *deliveries) ack(r request, m *wire.Ack) {
 	i := ds.named(r, &wire.Nack{
 		SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Seq: m.Seq,
 		DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
@@ -84,13 +79,8 @@ func (ds *deliveries) renew(r request, i uint32, working bool) {
 }
 
 // nack executes NACK.
-func (ds *deliveries) nack(r request, payload []byte) {
-	var m wire.Nack
-	if err := m.Decode(payload); err != nil {
-		r.refuseMalformed(err)
-		return
-	}
-	i := ds.named(r, &m)
+func (ds *deliveries) nack(r request, m *wire.Nack) {
+	i := ds.named(r, m)
 	if i == none {
 		return
 	}

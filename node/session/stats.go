@@ -12,6 +12,7 @@ type Stats struct {
 	Unanswered    int // requests without an answer
 	WaitingPulls  int
 	Subscriptions int
+	Receives      int    // of shared groups, that have not ended
 	Deliveries    int    // messages that were handed out and are not settled
 	GroupBytes    uint64 // memory of all groups
 	DueTimes      int    // used of MaxDelayed
@@ -39,6 +40,7 @@ func (s *Sessions) Stats() Stats {
 	out.Rejected = pool.Rejected
 	out.Connections = s.conns.slots.inUse()
 	out.Subscriptions = s.members.slots.inUse()
+	out.Receives = s.queues.receives
 	out.Deliveries = s.deliveries.messages.inUse()
 	out.GroupBytes = s.groupBytes()
 	out.DueTimes = s.dueTimes()

@@ -13,10 +13,11 @@ import (
 // that read it.
 type topics struct {
 	*env
-	list       []topic // by topic id
-	forgetting int     // producers that ops in the log's queue forget, or shrink
-	wakes      wakes
-	shares     shares
+	list        []topic // by topic id
+	forgetting  int     // producers that ops in the log's queue forget, or shrink
+	wakes       wakes
+	shares      shares
+	idsProposed int // message ids that ops in the log's queue may add
 
 	shrinkPlace uint32        // where the round over the dedup windows goes on
 	shrinkAt    clock.Instant // when the next one may begin

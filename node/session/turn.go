@@ -13,6 +13,7 @@ func (s *Sessions) Tick(now clock.Reading) {
 	s.begin(now)
 	s.conns.pool.Tick()
 	if s.leader.leading {
+		s.queues.pauses.settle()
 		s.deliveries.expireLeases()
 		s.members.expire()
 		s.groups.expireRevokes()
@@ -38,7 +39,7 @@ func (s *Sessions) hasWork() bool {
 	if s.conns.pool.HasToResume() || !s.conns.toPull.Empty() || s.conns.updating() {
 		return true
 	}
-	return s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
+	return s.queues.hasWork() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -48,7 +49,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	}
 	at := s.conns.pool.NextDeadline()
 	if s.leader.leading {
-		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.nextTick(), s.retryAt)
+		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.nextTick(), s.retryAt, s.queues.timers.Earliest())
 		if s.now < s.deliveries.pausedUntil {
 			at = min(at, s.deliveries.pausedUntil)
 		}
@@ -62,6 +63,11 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 	if s.now >= s.deliveries.pausedUntil {
 		at = min(at, s.deliveries.leases.Earliest())
 	}
+	// The leases of shared groups are in log time. Turns go on while they run, so
+	// that a pause of the process shows.
+	if s.leader.leading && s.view.Leases() > 0 {
+		at = min(at, s.leaseClock.now.Add(tickPeriod))
+	}
 	return min(at, s.groups.revokes.Earliest())
 }
 
@@ -72,6 +78,8 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.conns.continueUpdates()
 	if s.leader.leading {
 		s.proposeAgain()
+		s.queues.pauses.settle()
+		s.queues.wakeDue()
 		s.topics.continueWakes()
 		s.topics.forgetProducers()
 		s.topics.shrinkWindows()
@@ -82,9 +90,9 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	// Each of these can make work for the others: a resumed frame may be a
 	// PULL, and an answer may free the frames behind it.
 	s.conns.pool.GrantRoom()
-	for s.mayResume() || s.pulls.mayServe() {
+	for s.mayResume() || s.pulls.mayServe() || s.queues.mayServe() {
 		s.resumeAll()
-		s.pulls.serveWoken()
+		s.serve()
 		s.conns.pool.GrantRoom()
 	}
 	s.pulls.endTurn()
@@ -95,6 +103,17 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
 	s.deliveries.changeover.left = s.work.Budget(work.Changeover)
 	return s.conns.pool.Flush(out)
+}
+
+// serve serves PULLs and receives. They have one budget, so they take turns in
+// being first.
+func (s *Sessions) serve() {
+	s.queuesFirst = !s.queuesFirst && s.queues.mayServe()
+	if s.queuesFirst {
+		s.queues.serve()
+	}
+	s.pulls.serveWoken()
+	s.queues.serve()
 }
 
 // Stop begins the end of the node: nothing new is read, what is committed is

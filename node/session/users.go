@@ -124,6 +124,7 @@ func (c *clientConn) updateUser() {
 			us.members.dismiss(m)
 		}
 	}
+	c.conns.queues.dismiss(c)
 	if login == nil {
 		c.Fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
 	}

@@ -35,7 +35,7 @@ func (c *change) proposeSet(q *inspect.Query) {
 		c.end(wire.CodeMetadataReadOnly, "settings need format version 3: upgrade all nodes of the cluster first")
 	case hasNewer:
 		// An older binary would halt at this op, and at every replay.
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), newer.Info().Since))
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), q.Changes.Since(newer)))
 	case base != op.Unset && base > limit:
 		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
 	default:

@@ -124,6 +124,14 @@ func (c *Conn) SendNotice(m *wire.Notice) {
 	c.limitNotices(len(c.output.buf) - before)
 }
 
+// SendReceiveEnd appends the NOTICE that ends a receive. A request has asked for
+// it, so the limit of requests bounds these.
+func (c *Conn) SendReceiveEnd(m *wire.ReceiveEnd) {
+	if c.state != Closing {
+		c.output.buf = m.Append(c.Output())
+	}
+}
+
 // limitNotices counts n bytes of NOTICEs, which are sent unasked. A member that
 // keeps itself alive, reads nothing, and has other members come and go would
 // make them grow. Beyond noticeBytesMax its connection counts as one that has

@@ -1,0 +1,132 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file has the ops that name a delivery of a shared group. The table in
+// queues.md, "Receipts", says what each does in each state.
+
+// Refusals of a receipt.
+const (
+	textReceiptSettled = "the message of this receipt is settled, or was dropped: there is nothing left to do"
+	textReceiptStale   = "the message was delivered again, and has a newer receipt: drop this delivery"
+	textReceiptEnded   = "the delivery of this receipt has ended, and its lease cannot be extended: stop working on it"
+)
+
+// findReceipt returns the number of the entry whose last delivery the op names,
+// 0 if it refuses.
+func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
+	n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence)
+	switch {
+	case n == 0 || o.Delivery > m.ledger.at(n).delivery:
+		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
+	case o.Delivery < m.ledger.at(n).delivery:
+		res.refuse(wire.CodeStaleOwner, textReceiptStale)
+	default:
+		return n
+	}
+	return 0
+}
+
+// nackShared gives a delivery back. A second NACK changes nothing, because a
+// client repeats one whose answer was lost.
+func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
+	n := m.findReceipt(g, o, res)
+	if n == 0 {
+		return
+	}
+	e := m.ledger.at(n)
+	if e.state != DeliveryOut && !e.hasExpired() {
+		return
+	}
+	q := m.changeQueue(g, o.Partition)
+	key, _ := q.keyOf(e.seq)
+	q.unlist(e, key)
+	e.refund()
+
+	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
+	if o.Reason == op.NackRetry {
+		if o.Flags&op.FlagDelay == 0 {
+			delay = m.backoff(g, e)
+		}
+		m.charge(g, n, delay)
+		e.marks &^= markSuspect // its worker has survived it
+	} else {
+		e.state = DeliveryWaiting
+		e.due = m.logTime + delay
+	}
+	if o.Reason == op.NackUnseen && e.attempts > e.charges {
+		e.attempts--
+	}
+	m.ledger.texts.offer(g, e, o.Text)
+	q.endRun(e, key)
+	res.Due, res.Dead = e.due, e.state == DeliveryDead
+}
+
+// expireShared charges a delivery whose deadline has passed. An Extend or a
+// Pause may have come before it.
+func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
+	n := m.findReceipt(g, o, res)
+	if n == 0 {
+		return
+	}
+	e := m.ledger.at(n)
+	if e.state != DeliveryOut || e.due > m.leaseTime() {
+		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
+		return
+	}
+	q := m.changeQueue(g, o.Partition)
+	key, _ := q.keyOf(e.seq)
+	q.unlist(e, key)
+	m.charge(g, n, m.backoff(g, e))
+	e.marks |= markExpired | markSuspect
+	q.endRun(e, key)
+	res.Due, res.Dead = e.due, e.state == DeliveryDead
+}
+
+// endRun lists an entry that has failed, after it has given back those of its
+// key that are in flight behind it. They are not charged: their worker has not
+// come to them.
+func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
+	for x := (member{seq: e.seq}); key != 0; {
+		var ok bool
+		if x, ok = q.after(key, x); !ok || x.parked || q.entry(x.seq).state != DeliveryOut {
+			break
+		}
+		behind := q.entry(x.seq)
+		q.m.work.Visit(1)
+		q.m.checkpoint.saveEntry(behind)
+		q.index(behind, key, (*pairSet).remove, -1)
+		behind.state = DeliveryWaiting
+		behind.due = q.m.logTime
+	}
+	q.list(e, key)
+}
+
+// extend sets the deadline of a delivery. Result.Due is the new one.
+func (m *Machine) extend(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	if g == nil || g.shared == nil {
+		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
+		return
+	}
+	n := m.findReceipt(g, o, res)
+	if n == 0 {
+		return
+	}
+	e := m.ledger.at(n)
+	if e.state != DeliveryOut && !e.hasExpired() {
+		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+		return
+	}
+	q := m.changeQueue(g, o.Partition)
+	if key, _ := q.keyOf(e.seq); !q.mayLease(key, member{seq: e.seq}, e.seq, e.receive()) {
+		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
+		return
+	}
+	q.setDeadline(e, o.DelayMillis)
+	e.refund()
+	res.Due = m.logTimeOfDeadline(e.due)
+}

@@ -1,0 +1,114 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// sharedGroup is what a shared group has beside the fields of every group.
+type sharedGroup struct {
+	byKey bool
+	lanes map[op.PartitionID]*lane // where something was dealt
+	tally tally
+}
+
+// sharedTable is what all shared groups have together.
+type sharedTable struct {
+	tally  tally
+	paused op.LogMillis // the sum of all Pause ops
+}
+
+// leaseBias keeps lease time above 0, however long the pauses were.
+const leaseBias op.LogMillis = 1 << 48
+
+// leaseTime returns the lease time of the entry that was applied last.
+func (m *Machine) leaseTime() op.LogMillis { return m.logTime + leaseBias - m.shared.paused }
+
+// logTimeOfDeadline returns the log time at which a lease ends, unless another
+// Pause comes.
+func (m *Machine) logTimeOfDeadline(deadline op.LogMillis) op.LogMillis {
+	return deadline + m.shared.paused - leaseBias
+}
+
+// lane returns the lane of a partition, or nil. s may be nil.
+func (s *sharedGroup) lane(p op.PartitionID) *lane {
+	if s == nil {
+		return nil
+	}
+	return s.lanes[p]
+}
+
+// count records that a group's lanes hold more, or with times -1 less.
+func (t *sharedTable) count(g *group, x tally, times int) {
+	g.shared.tally.add(x, times)
+	t.tally.add(x, times)
+}
+
+// dropLane forgets the lane of a cursor whose entries are removed.
+func (t *sharedTable) dropLane(g *group, p op.PartitionID) {
+	if l := g.shared.lane(p); l != nil {
+		t.count(g, l.tally(), -1)
+		delete(g.shared.lanes, p)
+	}
+}
+
+// Refusals of a request for a group that exists otherwise.
+const (
+	textIsShared      = "the group is shared, not partitioned: receive from it (mortarmq work), or use another group name"
+	TextIsPartitioned = "the group is partitioned, not shared: subscribe to it (mortarmq sub), or use another group name"
+	TextNotByKey      = "the group exists without order=key, and its order is fixed: use another group or topic"
+)
+
+// share makes a shared group, unless it exists.
+func (m *Machine) share(o *op.Op, res *Result) {
+	t, ok := m.View().Topic(o.Topic)
+	switch {
+	case !ok:
+		res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
+		return
+	case o.StartPolicy > startLatest || len(o.Name) > 0 && wire.CheckGroupName(o.Name) != nil:
+		res.refuse(wire.CodeMalformedPayload, "the group's name or start policy is not valid")
+		return
+	}
+	name, policy := string(o.Name), o.StartPolicy
+	if name == "" {
+		name = wire.DefaultGroupName(t.Name)
+		policy = startEarliest
+	}
+	byKey := o.Flags&op.FlagKey != 0
+	if m.admitsShared(o.Topic, name, byKey, res) {
+		res.Group = m.ensureShared(o.Topic, name, policy, byKey).id
+		m.mutation++
+	}
+}
+
+// admitsShared reports whether a shared group exists as asked, or can be made.
+// Otherwise it refuses.
+func (m *Machine) admitsShared(topic op.TopicID, name string, byKey bool, res *Result) bool {
+	switch g := m.groups.find(m.groups.byName[name]); {
+	case g == nil && m.groups.live >= MaxGroups:
+		res.refuse(wire.CodeQuotaExceeded, textGroupsMax)
+	case g == nil:
+		return true
+	case g.topic != topic:
+		res.refuse(wire.CodeGroupExistsMismatch, m.View().ReadsAnother(g.topic))
+	case g.shared == nil:
+		res.refuse(wire.CodeGroupExistsMismatch, TextIsPartitioned)
+	case byKey && !g.shared.byKey:
+		res.refuse(wire.CodeGroupExistsMismatch, TextNotByKey)
+	default:
+		return true
+	}
+	return false
+}
+
+// ensureShared returns a group that admitsShared has admitted.
+func (m *Machine) ensureShared(topic op.TopicID, name string, policy uint8, byKey bool) *group {
+	if g := m.groups.find(m.groups.byName[name]); g != nil {
+		return g
+	}
+	t, _ := m.topics.find(topic)
+	g := m.makeGroup(&op.Op{Topic: topic, Name: []byte(name), StartPolicy: policy}, t)
+	g.shared = &sharedGroup{byKey: byKey}
+	return g
+}

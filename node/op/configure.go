@@ -1,0 +1,97 @@
+package op
+
+import "encoding/binary"
+
+// Bits of Op.Reason in a Configure.
+const (
+	ConfigureCreate uint8 = 1 << iota
+	ConfigureQueue
+	ConfigureByKey
+	ConfigureDeadLetterTopic
+	configureEnd
+)
+
+// configureFixed is the size of a Configure without its strings:
+//
+//	offset size field
+//	     2    1 bits
+//	     3    1 length of the topic's name
+//	     4    1 length of the dead-letter topic's name
+//	     5    2 partitions
+//	     7    2 length of the Overrides
+//	     9    2 length of the Attributes
+//	    11      these four, in that order
+const configureFixed = 11
+
+// Configuration is what a Configure does to a topic.
+type Configuration struct {
+	Topic string
+	// Create makes the topic with all that follows. If it exists, it keeps its
+	// settings, attributes and dead-letter topic.
+	Create     bool
+	Partitions uint16 // with Create; 0 is 1 for a queue, and otherwise the default
+	// Queue gives the topic its default group, unless it has one. ByKey is that
+	// group's order.
+	Queue, ByKey bool
+	Settings     Overrides  // changes
+	Attributes   Attributes // changes; they must be Valid
+	// DeadLetterTopic counts with SetDeadLetterTopic. Empty stands for the twin.
+	DeadLetterTopic    string
+	SetDeadLetterTopic bool
+}
+
+// Op returns the Configure. Both names have at most 255 bytes.
+func (c *Configuration) Op() Op {
+	o := Op{
+		Kind: KindConfigure, Name: []byte(c.Topic), Partitions: c.Partitions,
+		Key: []byte(c.DeadLetterTopic), Envelope: []byte(c.Settings), Value: []byte(c.Attributes),
+	}
+	for i, set := range [...]bool{c.Create, c.Queue, c.ByKey, c.SetDeadLetterTopic} {
+		if set {
+			o.Reason |= 1 << i
+		}
+	}
+	return o
+}
+
+// Configuration returns a copy of what a Configure says.
+func (o *Op) Configuration() Configuration {
+	return Configuration{
+		Topic: string(o.Name), Create: o.Reason&ConfigureCreate != 0, Partitions: o.Partitions,
+		Queue: o.Reason&ConfigureQueue != 0, ByKey: o.Reason&ConfigureByKey != 0,
+		Settings: Overrides(o.Envelope), Attributes: Attributes(o.Value),
+		DeadLetterTopic: string(o.Key), SetDeadLetterTopic: o.Reason&ConfigureDeadLetterTopic != 0,
+	}
+}
+
+func (o *Op) appendConfigure(b []byte) []byte {
+	be := binary.BigEndian
+	b = append(b, o.Reason, byte(len(o.Name)), byte(len(o.Key)))
+	b = be.AppendUint16(b, o.Partitions)
+	b = be.AppendUint16(b, uint16(len(o.Envelope)))
+	b = be.AppendUint16(b, uint16(len(o.Value)))
+	b = append(append(b, o.Name...), o.Key...)
+	return append(append(b, o.Envelope...), o.Value...)
+}
+
+func (o *Op) decodeConfigure(b []byte) ([]byte, error) {
+	if len(b) < configureFixed {
+		return nil, errOp
+	}
+	be := binary.BigEndian
+	o.Reason = b[2]
+	o.Partitions = be.Uint16(b[5:])
+	sizes := [...]int{int(b[3]), int(b[4]), int(be.Uint16(b[7:])), int(be.Uint16(b[9:]))}
+	b = b[configureFixed:]
+	for i, field := range [...]*[]byte{&o.Name, &o.Key, &o.Envelope, &o.Value} {
+		n := sizes[i]
+		if n > len(b) {
+			return nil, errOp
+		}
+		*field, b = b[:n:n], b[n:]
+	}
+	if o.Reason >= configureEnd || !ValidOverrides(o.Envelope) || !Attributes(o.Value).Valid() {
+		return nil, errOp
+	}
+	return b, nil
+}

@@ -1,0 +1,93 @@
+package op
+
+import "encoding/binary"
+
+// DealMax bounds the steps of one Deal.
+const DealMax = 1024
+
+// Sizes in bytes of a Deal without its steps, and of one step.
+const (
+	dealFixed = 14
+	stepSize  = 31
+)
+
+// Action is what a Deal does with one message.
+type Action uint8
+
+// The actions. Their numbers are on disk.
+const (
+	ActionLease Action = iota // a receive gets the message
+	ActionRenew               // a repeated receive gets it again
+	ActionBlock               // it waits behind its key
+	ActionDefer               // it waits for its delay
+	ActionSkip                // it is meant for another group
+	actionEnd
+)
+
+// Step is one message of a Deal. The steps are in its Name:
+//
+//	offset size field
+//	     0    1 action
+//	     1    2 partition
+//	     3    4 lease, ms
+//	     7    8 sequence
+//	    15    8 receive id
+//	    23    8 hash of the key
+type Step struct {
+	Action      Action
+	Partition   PartitionID
+	LeaseMillis uint32
+	Sequence    Sequence
+	Receive     ReceiveID
+	Key         KeyHash
+}
+
+// AppendStep adds a step to a Deal. Step i leases under the delivery id
+// o.Delivery + i.
+func (o *Op) AppendStep(s Step) {
+	be := binary.BigEndian
+	b := be.AppendUint16(append(o.Name, byte(s.Action)), uint16(s.Partition))
+	b = be.AppendUint64(be.AppendUint32(b, s.LeaseMillis), uint64(s.Sequence))
+	o.Name = be.AppendUint64(be.AppendUint64(b, uint64(s.Receive)), uint64(s.Key))
+}
+
+// Steps returns the number of steps of a Deal.
+func (o *Op) Steps() int { return len(o.Name) / stepSize }
+
+// Step returns step i, below o.Steps().
+func (o *Op) Step(i int) Step {
+	be, b := binary.BigEndian, o.Name[i*stepSize:][:stepSize]
+	return Step{
+		Action: Action(b[0]), Partition: PartitionID(be.Uint16(b[1:])), LeaseMillis: be.Uint32(b[3:]),
+		Sequence: Sequence(be.Uint64(b[7:])), Receive: ReceiveID(be.Uint64(b[15:])), Key: KeyHash(be.Uint64(b[23:])),
+	}
+}
+
+func (o *Op) appendDeal(b []byte) []byte {
+	be := binary.BigEndian
+	b = be.AppendUint16(b, uint16(o.Group))
+	b = be.AppendUint16(b, uint16(o.Steps()))
+	b = be.AppendUint64(b, uint64(o.Delivery))
+	return append(b, o.Name...)
+}
+
+func (o *Op) decodeDeal(b []byte) ([]byte, error) {
+	if len(b) < dealFixed {
+		return nil, errOp
+	}
+	be := binary.BigEndian
+	o.Group = GroupID(be.Uint16(b[2:]))
+	size := int(be.Uint16(b[4:])) * stepSize
+	o.Delivery = DeliveryID(be.Uint64(b[6:]))
+	b = b[dealFixed:]
+	if size > DealMax*stepSize || size > len(b) {
+		return nil, errOp
+	}
+	o.Name = b[:size:size]
+	for i := range o.Steps() {
+		if s := o.Step(i); s.Action >= actionEnd || s.Key&1 != 0 {
+			return nil, errOp
+		}
+	}
+	return b[size:], nil
+}
