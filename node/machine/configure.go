@@ -39,7 +39,6 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 	create := op.Op{Name: o.Name, Partitions: c.Partitions}
 	if !exists && c.Queue {
 		create.Partitions = cmp.Or(c.Partitions, 1)
-		c.Settings = op.Overrides("").With(op.SettingRetentionSettled, 1).Changed(c.Settings)
 	}
 	if m.createTopic(&create, res); res.Code != wire.CodeOK {
 		return

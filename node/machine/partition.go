@@ -37,15 +37,17 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		res.refuse(wire.CodeProducerSeqInvalid, "producer_id and producer_seq must both be 0, or neither")
 		return
 	}
-	res.Partition = o.Partition
 	w, isNew := uint32(0), true
 	if o.ProducerID != 0 {
 		if w, isNew = m.checkProducerSeq(o, res); res.Code != wire.CodeOK {
 			return
 		}
 	}
-	if o.Flags&op.FlagID != 0 && m.repeatsID(t, o, w, isNew, res) || !isNew {
-		res.CommitSeq = m.topics.lastSeq(o.Topic, res.Partition)
+	if o.Flags&op.FlagID != 0 && m.repeatsID(t, o, w, isNew, res) {
+		return
+	}
+	if !isNew {
+		res.CommitSeq = m.topics.lastSeq(o.Topic, o.Partition)
 		return
 	}
 	p := m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition})
@@ -73,6 +75,7 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
 	first, ok := m.ids.find(o.ID, m.logTime)
 	if !ok {
+		res.Partition = o.Partition
 		return false
 	}
 	if isNew && o.ProducerID != 0 {
@@ -83,6 +86,7 @@ func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Resul
 		m.dedup.accept(m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition}), w, o, r, m.logTime)
 	}
 	res.Partition, res.Sequence, res.LeaderEpoch = first.partition, first.sequence, first.epoch
+	res.CommitSeq = m.topics.lastSeq(o.Topic, first.partition)
 	res.Deduplicated = true
 	return true
 }

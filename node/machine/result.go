@@ -9,7 +9,7 @@ import (
 // in it is borrowed. Which fields are set depends on the kind:
 //
 //	Publish       Sequence LeaderEpoch CommitSeq Deduplicated Append Due;
-//	              Partition, which is that of the first if its id is known
+//	              with an id Partition, which is the first one's if that is known
 //	TopicCreate   TopicID Partitions Created (0 created, 1 it existed)
 //	TopicDelete   Created (2 deleted, 3 not found); TopicID of what was deleted:
 //	              it, its twin and the groups of both are gone

@@ -40,11 +40,16 @@ type Configuration struct {
 	SetDeadLetterTopic bool
 }
 
-// Op returns the Configure. Both names have at most 255 bytes.
+// Op returns the Configure. Both names have at most 255 bytes. A new queue gets
+// retention_settled, unless Settings says otherwise.
 func (c *Configuration) Op() Op {
+	settings := c.Settings
+	if c.Create && c.Queue {
+		settings = Overrides("").With(SettingRetentionSettled, 1).Changed(settings)
+	}
 	o := Op{
 		Kind: KindConfigure, Name: []byte(c.Topic), Partitions: c.Partitions,
-		Key: []byte(c.DeadLetterTopic), Envelope: []byte(c.Settings), Value: []byte(c.Attributes),
+		Key: []byte(c.DeadLetterTopic), Envelope: []byte(settings), Value: []byte(c.Attributes),
 	}
 	for i, set := range [...]bool{c.Create, c.Queue, c.ByKey, c.SetDeadLetterTopic} {
 		if set {

@@ -98,6 +98,9 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 		s.delays.onOutcome(1, res)
 	}
 	if r, ok := s.conns.waiting(ref); ok {
+		if o.Flags&op.FlagID != 0 {
+			r.answer().ID = uint16(res.Partition)
+		}
 		r.answerPublished(res)
 	}
 }
@@ -109,7 +112,6 @@ func (r request) answerPublished(res *machine.Result) {
 		r.refuse(res.Code, res.Message)
 		return
 	}
-	r.answer().ID = uint16(res.Partition)
 	r.answer().setPublished(res.Sequence, res.LeaderEpoch, res.CommitSeq, res.Deduplicated)
 	r.decided()
 }
