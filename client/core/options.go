@@ -50,6 +50,9 @@ type Options struct {
 	// MaxInFlightBytes bounds their bytes. One message may always be in flight.
 	// Default 24 MiB, at most 32 MiB.
 	MaxInFlightBytes int
+	// MaxRequests bounds unanswered requests of all kinds. Default 1000, which is
+	// also the most. The simulator lowers it, so that short runs reach it.
+	MaxRequests int
 }
 
 const (
@@ -85,6 +88,8 @@ func (o *Options) Validate() error {
 		return errors.New("the option MaxInFlight must be from 1 to 960")
 	case o.MaxInFlightBytes < 0 || o.MaxInFlightBytes > wire.MaxUnansweredBytes:
 		return errors.New("the option MaxInFlightBytes must be from 1 to 32 MiB")
+	case o.MaxRequests < 0 || o.MaxRequests > requestsMax:
+		return errors.New("the option MaxRequests must be from 1 to 1000")
 	case o.ConnectTimeout < 0 || o.ResponseTimeout < 0 || o.LookoutAfter < 0 || o.Keepalive < 0 || o.BackoffBase < 0 || o.BackoffMax < 0:
 		return errors.New("a duration is negative")
 	case o.Keepalive >= clock.Duration(wire.KeepaliveTimeoutMillis)*clock.Millisecond:
@@ -101,6 +106,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.BackoffBase, 20*clock.Millisecond)
 	setDefault(&o.BackoffMax, 2*clock.Second)
 	o.BackoffMax = max(o.BackoffMax, o.BackoffBase)
+	setDefault(&o.MaxRequests, requestsMax)
 	setDefault(&o.MaxInFlight, 896)
 	setDefault(&o.MaxInFlightBytes, 24<<20)
 	return o

@@ -46,7 +46,7 @@ func (cn *connection) beginTurn() {
 const bufKeepMax = 256 << 10
 
 // hasRoom reports whether another request may be sent (C6).
-func (cn *connection) hasRoom() bool { return cn.unanswered.len() < requestsMax }
+func (cn *connection) hasRoom() bool { return cn.unanswered.len() < cn.options.MaxRequests }
 
 // request records that a frame, which was just appended to buf, waits for an
 // answer.

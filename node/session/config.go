@@ -55,6 +55,9 @@ type Config struct {
 	// MaxMessageIDs bounds the message ids that are kept (messageids.go). Default
 	// 2 000 000.
 	MaxMessageIDs int
+	// MaxReceives is how many receives all connections may have before each gets
+	// only 16. Default 262 144. The simulator lowers it.
+	MaxReceives int
 	// PublishRateLimit bounds the PUBs of a connection per second. 0: no bound.
 	PublishRateLimit int
 	// PollMaxWait bounds wait_ms of a PULL. Default 5 s; below 0 no PULL waits.
@@ -117,6 +120,8 @@ func (c *Config) Validate() error {
 		return errors.New("session: max_delayed is below 0: use 0 for the default of 5000000")
 	case c.MaxMessageIDs < 0:
 		return errors.New("session: max_message_ids is below 0: use 0 for the default of 2000000")
+	case c.MaxReceives < 0:
+		return errors.New("session: MaxReceives is below 0: use 0 for the default of 262144")
 	case c.PublishRateLimit < 0 || c.PublishRateLimit > 1_000_000_000:
 		return errors.New("session: publish_rate_limit is not between 0 (off) and 1000000000")
 	case c.DeliveryLease < 0:
@@ -159,6 +164,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MaxDelayed == 0 {
 		c.MaxDelayed = 5_000_000
+	}
+	if c.MaxReceives == 0 {
+		c.MaxReceives = 1 << 18
 	}
 	if c.MaxMessageIDs == 0 {
 		c.MaxMessageIDs = 2_000_000

@@ -12,11 +12,8 @@ import (
 )
 
 // Every connection may have receivesMin receives. More are accepted while all
-// connections together have fewer than receivesMax.
-const (
-	receivesMin = 16
-	receivesMax = 1 << 18
-)
+// connections together have fewer than Config.MaxReceives.
+const receivesMin = 16
 
 const textLeaseMax = "a lease is at most 12 hours: ask for a shorter one, and extend it while the job runs"
 
@@ -115,8 +112,8 @@ func (qs *queues) admit(r request, m *wire.Receive) bool {
 	case rr.all.Len() >= wire.MaxReceivesPerConn:
 		r.refuse(wire.CodeMaxWaitingPulls, "this connection has 8192 receives: wait until one ends, or open another connection")
 		return false
-	case qs.receives >= receivesMax:
-		r.refuse(wire.CodeMaxWaitingPulls, "the broker has 262144 receives, so a connection may have only 16: wait until one ends")
+	case qs.receives >= qs.cfg.MaxReceives:
+		r.refuse(wire.CodeMaxWaitingPulls, "the broker has as many receives as it takes, so a connection may have only 16: wait until one ends")
 		return false
 	}
 	return true
