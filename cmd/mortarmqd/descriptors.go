@@ -49,6 +49,7 @@ type descriptors struct {
 	files     int // all files, segments included
 	admin     int // connections of the admin port, with those that are new or are being closed
 	clients   int // connections of clients
+	http      int // connections of the HTTP port
 	strangers int // connections before CONNECT, beside those of clients
 }
 
@@ -90,15 +91,25 @@ func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and its other ports; raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
 			limit, kept, kept+c.MaxConnections, c.MaxConnections)
 	}
-	more := min(limit-kept-d.clients, segmentsPlenty-d.segments)
+	if c.HTTP.Listen != "" {
+		// It gets what clients leave over, and a quarter in any case.
+		free := limit - kept
+		d.http = max(1, min(c.HTTP.MaxConnections, max(free-d.clients, free/4)))
+		d.clients = max(1, min(d.clients, free-d.http))
+	}
+	more := min(max(0, limit-kept-d.clients-d.http), segmentsPlenty-d.segments)
 	d.segments, d.files = d.segments+more, d.files+more
 	return d, nil
 }
 
-// warnIfShort logs a warning when fewer clients fit than max_connections.
+// warnIfShort logs a warning when fewer clients fit than are configured.
 func (d *descriptors) warnIfShort(log *slog.Logger, c *config.Config) {
 	if d.clients < c.MaxConnections {
 		log.Warn("the limit of open files is too low for max_connections: raise the limit (ulimit -n, LimitNOFILE)",
 			"max_connections", c.MaxConnections, "connections", d.clients, "limit", d.limit, "kept_for_files", d.files, "kept_for_admin", d.admin)
+	}
+	if c.HTTP.Listen != "" && d.http < c.HTTP.MaxConnections {
+		log.Warn("the limit of open files is too low for http_max_connections: raise the limit (ulimit -n, LimitNOFILE)",
+			"http_max_connections", c.HTTP.MaxConnections, "connections", d.http, "limit", d.limit)
 	}
 }

@@ -29,7 +29,7 @@ func (n *Network) dial(id net.ConnID, addr string) {
 // connect dials, then starts the reader in a new goroutine, whose stack is
 // small: dialing grows the stack, and the reader may live for days.
 func (c *conn) connect(ctx context.Context, addr string) {
-	socket, err := c.network.openSocket(ctx, addr)
+	s, err := c.network.openStream(ctx, addr)
 	if err != nil {
 		c.finishFor(net.CauseRefused, dialReason(err))
 		c.network.tasks.Done()
@@ -38,8 +38,18 @@ func (c *conn) connect(ctx context.Context, addr string) {
 	c.mu.Lock()
 	c.cancelDial()
 	c.cancelDial = nil
+	c.layer = s.Layer
 	c.mu.Unlock()
-	go c.run(socket.(*stdnet.TCPConn))
+	go c.run(s.Conn.(*stdnet.TCPConn))
+}
+
+// openStream connects to addr. Only Options.Dial returns a layer.
+func (n *Network) openStream(ctx context.Context, addr string) (Stream, error) {
+	if n.options.Dial != nil {
+		return n.options.Dial(ctx, addr)
+	}
+	socket, err := n.openSocket(ctx, addr)
+	return Stream{Conn: socket}, err
 }
 
 // openSocket connects to HOST:PORT.

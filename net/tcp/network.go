@@ -49,6 +49,9 @@ type Options struct {
 	// brings. It must not block or keep first. If it returns a Diversion, that
 	// gets the connection before the program gets any bytes.
 	Divert func(plane net.Plane, first []byte) Diversion
+	// Dial, if set, makes the connections of RequestDial in place of TCP to the
+	// address, and of PeerLayer.
+	Dial func(ctx context.Context, addr string) (Stream, error)
 	// DialTimeout bounds a dial, with its wait for the name server. The default
 	// is 5 s.
 	DialTimeout time.Duration

@@ -19,6 +19,7 @@ type Config struct {
 	ListenClient            string
 	ListenPeer              string // empty for a single node
 	ListenAdmin             string
+	HTTP                    HTTP
 	Peers                   []Peer
 	LeaderPriority          []uint16
 	ElectionTimeoutMs       int64
@@ -149,7 +150,10 @@ func (c *Config) resolve(env environment) error {
 			return err
 		}
 	}
-	return c.crossCheck()
+	if err := c.crossCheck(); err != nil {
+		return err
+	}
+	return c.resolveHTTP()
 }
 
 func (c *Config) crossCheck() error {

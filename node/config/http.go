@@ -1,0 +1,69 @@
+package config
+
+import (
+	"fmt"
+	stdnet "net"
+	"net/url"
+	"strings"
+)
+
+// HTTP configures the HTTP port.
+type HTTP struct {
+	// Listen is the address, or empty if the port is off.
+	Listen         string
+	MaxConnections int
+	// Origins are in the form of the header Origin. "*" stands for all.
+	Origins []string
+}
+
+// HTTPByDefault reports whether nobody has set listen_http. Then the broker
+// starts without the port if its address is taken.
+func (c *Config) HTTPByDefault() bool { return c.values["listen_http"].source == "default" }
+
+// resolveHTTP sets c.HTTP. The tokens must be resolved.
+func (c *Config) resolveHTTP() error {
+	listen := c.values["listen_http"]
+	c.HTTP = HTTP{MaxConnections: int(c.values["http_max_connections"].number)}
+
+	// Whoever moves the client port may run several brokers on one machine.
+	if client, _ := keyByName("listen_client"); c.HTTPByDefault() && c.ListenClient != client.fallback {
+		listen.text = "off"
+		c.values["listen_http"] = listen
+	}
+	if listen.text == "off" {
+		return nil
+	}
+	if err := checkAddr("listen_http", listen.text); err != nil {
+		return fmt.Errorf("%w; off switches the port off", err)
+	}
+	c.HTTP.Listen = listen.text
+
+	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
+	if host, _, _ := stdnet.SplitHostPort(listen.text); !hasTokens && !loopback(host) {
+		if !c.AllowAnonymous {
+			return fmt.Errorf("listen_http: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", listen.text)
+		}
+		c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", listen.text)
+	}
+	return c.resolveOrigins(hasTokens)
+}
+
+func (c *Config) resolveOrigins(hasTokens bool) error {
+	list := c.values["http_allowed_origins"].text
+	if list == unset {
+		return nil
+	}
+	for _, origin := range strings.Fields(strings.ReplaceAll(list, ",", " ")) {
+		origin = strings.ToLower(strings.TrimSuffix(origin, "/"))
+		u, err := url.Parse(origin)
+		switch {
+		case origin == "*" && !hasTokens:
+			return fmt.Errorf("http_allowed_origins: with * and no tokens, any web page could read and delete everything: name the origins, or set users_file")
+		case origin == "*":
+		case err != nil || u.Host == "" || strings.Contains(u.Host, "*") || origin != u.Scheme+"://"+u.Host:
+			return fmt.Errorf("http_allowed_origins: %q is not an origin such as https://app.example.com or http://localhost:3000", origin)
+		}
+		c.HTTP.Origins = append(c.HTTP.Origins, origin)
+	}
+	return nil
+}
