@@ -1,0 +1,177 @@
+package core
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// newWorkerScript returns a script whose worker has checked its queue, with the
+// receive a.
+func newWorkerScript(t *testing.T, opt WorkerOptions) *script {
+	s := newScript(t, allFeatures)
+	s.turn(Input{Kind: InputWorker, Handle: 1, Topic: "jobs", Worker: &opt})
+	s.expect("receive a 0")
+	s.serve('a')
+	return s
+}
+
+func (s *script) finish(delivery uint64, how Settle) {
+	s.turn(Input{Kind: InputSettle, Handle: 1, Delivery: delivery, Settle: how})
+}
+
+// Goal: a worker asks for what its free slots hold, in few receives, and an ack
+// leaves together with the next one (C16).
+func TestWorkerDemand(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 8})
+	s.expect("wait b 8; joined")
+	s.serve('b', 1, 2, 3, 4)
+	s.expect("wait c 4; run 1; run 2; run 3; run 4")
+	s.finish(1, SettleAck)
+	s.expect("ack 1")
+	s.finish(2, SettleRetry)
+	s.expect("retry 2; wait d 2")
+	s.serve('c', 5, 6, 7, 8)
+	s.serve('d', 9, 10)
+	s.expect("run 5; run 6; run 7; run 8; run 9; run 10")
+}
+
+// Goal: a handler goes on over lost connections, and its result follows the
+// reconnect before any receive. Only a dead receipt ends a job.
+func TestWorkerKeepsItsJobs(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 2})
+	s.serve('b', 1, 2)
+	s.log = nil
+	s.pass(scriptLease/3 - 1)
+	s.expect("")
+	s.pass(1)
+	s.expect("extend 1 30000; extend 2 30000")
+	s.cut()
+	s.finish(1, SettleAck)
+	s.connect()
+	s.expect("extend 2 30000; ack 1; wait c 1")
+
+	s.refuse(wire.CodeInternal, "")
+	s.ok()
+	s.pass(scriptLease / 3)
+	s.expect("extend 2 30000")
+	s.refuse(wire.CodeStaleOwner, "")
+	s.pass(scriptLease)
+	s.expect("lost STALE_OWNER")
+}
+
+// Goal: a message that comes again while the worker has it starts no second
+// handler, and is settled under its new receipt (C17).
+func TestWorkerAdoptsARedelivery(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 2})
+	s.serve('b', 1)
+	s.serve('c', 101)
+	s.expect("wait b 2; joined; wait c 1; run 1; wait d 1")
+	s.finish(1, SettleAck)
+	s.msgs('d', 201)
+	s.end('d', wire.CodeOK)
+	s.expect("ack 101; wait e 1; ack 201; wait f 1")
+}
+
+// Goal: a suspect starts when all else is given back or finished and answered,
+// and nothing starts beside it (C18). A stuck handler holds nobody up for ever.
+func TestWorkerRunsASuspectAlone(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{Slots: 5})
+	s.serve('b', 1)
+	s.log = nil
+	s.serve('c', 2, 903, 904)
+	s.expect("unseen 2; unseen 904")
+	s.finish(1, SettleAck)
+	s.expect("ack 1")
+	s.ok()
+	s.expect("run 903")
+	s.finish(903, SettleAck)
+	s.expect("ack 903")
+	s.ok()
+	s.expect("wait d 5")
+
+	s.serve('d', 5)
+	s.serve('e', 906)
+	s.expect("wait e 4; run 5")
+	for _, want := range []string{"run 906", "wait f 3"} {
+		for range 3 * stuckLeases {
+			s.log = nil
+			s.pass(scriptLease / 3)
+			s.ok()
+		}
+		if got := s.log[len(s.log)-1]; got != want {
+			t.Fatalf("after %d leases: %v, want %s", stuckLeases, s.log, want)
+		}
+	}
+}
+
+// Goal: a stop gives back what has not begun, and ends when the handlers'
+// results are stored. Without a broker it ends too, and says so.
+func TestWorkerStops(t *testing.T) {
+	for _, reachable := range []bool{true, false} {
+		s := newWorkerScript(t, WorkerOptions{Prefetch: 2})
+		s.serve('b', 1, 2)
+		s.expect("wait b 3; joined; wait c 1; run 1")
+		s.turn(Input{Kind: InputStopConsumer, Handle: 1})
+		s.serve('c', 3)
+		s.ok()
+		s.finish(1, SettleAck)
+		s.expect("unseen 2; cancel c; unseen 3; ack 1")
+		if reachable {
+			s.ok()
+			s.expect("stopped")
+			continue
+		}
+		s.cut()
+		s.pass(resultWait - 1)
+		s.expect("")
+		s.pass(1)
+		s.expect("failed unknown")
+	}
+}
+
+// Goal: a worker makes a queue that is missing at its start, but not one that
+// was deleted.
+func TestWorkerMakesItsQueue(t *testing.T) {
+	s := newScript(t, allFeatures)
+	s.turn(Input{Kind: InputWorker, Handle: 1, Topic: "jobs"})
+	s.refuse(wire.CodeUnknownTopic, "")
+	s.ok()
+	s.serve('b')
+	s.ok()
+	s.expect("receive a 0; declare flags=4; receive b 0; wait c 1; joined")
+	s.end('c', wire.CodeUnknownTopic)
+	for s.pass(clock.Second); s.core.shared.worker(1) != nil; s.pass(2 * clock.Second) {
+		if s.unanswered[0] != wire.OpSub {
+			t.Fatal(s.log)
+		}
+		s.refuse(wire.CodeUnknownTopic, "")
+	}
+	if got := s.log[len(s.log)-1]; got != "failed UNKNOWN_TOPIC" || s.now < clock.Instant(goneTime) {
+		t.Fatalf("at %v: %v", s.now, s.log)
+	}
+}
+
+// Goal: a worker is idle only when a receive that began after its last answer
+// has found nothing.
+func TestWorkerIsIdle(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{ReportIdle: true})
+	s.serve('b', 1)
+	s.finish(1, SettleRelease)
+	s.ok()
+	s.serve('c')
+	s.expect("receive b 1; joined; run 1; release 1; wait c 1; cancel c; receive d 1")
+	s.serve('d')
+	s.expect("wait e 1; idle")
+}
+
+// Goal: a lease is not renewed beyond HandlerMax.
+func TestWorkerHandlerMax(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{HandlerMax: scriptLease / 2})
+	s.serve('b', 1)
+	s.pass(scriptLease / 3)
+	s.ok()
+	s.pass(scriptLease)
+	s.expect("wait b 1; joined; run 1; extend 1 30000")
+}
