@@ -29,6 +29,7 @@ type benchOptions struct {
 	partitions  uint16
 	deviceDir   string
 	consume     string
+	queue       string
 }
 
 func benchFlags(f *pflag.FlagSet, c *call) {
@@ -44,21 +45,31 @@ func benchFlags(f *pflag.FlagSet, c *call) {
 	f.Uint16Var(&o.partitions, "partitions", 4, "partitions of the topic")
 	f.StringVar(&o.deviceDir, "device-dir", "", "directory on the broker's file system in which to measure the device's limit with each load")
 	f.StringVar(&o.consume, "consume", "", "measure consuming instead, with these numbers of members, such as 1,4")
+	f.StringVar(&o.queue, "queue", "", "measure workers of a queue instead, each load as WORKERSxSLOTS, such as 16x256")
 }
 
 // load is a number of connections and the number of requests in flight on each.
 type load struct{ connections, inFlight int }
 
-func (o *benchOptions) parse() ([]load, error) {
+// parseLoads reads the value of a flag. form names the two numbers of a load.
+func parseLoads(flag, form, value string) ([]load, error) {
 	var loads []load
-	for _, s := range strings.Split(o.loads, ",") {
+	for _, s := range strings.Split(value, ",") {
 		a, b, ok := strings.Cut(strings.TrimSpace(s), "x")
 		conns, err1 := strconv.Atoi(a)
 		flight, err2 := strconv.Atoi(b)
 		if !ok || err1 != nil || err2 != nil || conns < 1 || conns > 10000 || flight < 1 || flight > wire.MaxUnansweredRequests {
-			return nil, usagef("--loads: %q is not a load such as 64x16 (CONNECTIONSxINFLIGHT)", s)
+			return nil, usagef("%s: %q is not a load such as 64x16 (%s)", flag, s, form)
 		}
 		loads = append(loads, load{conns, flight})
+	}
+	return loads, nil
+}
+
+func (o *benchOptions) parse() ([]load, error) {
+	loads, err := parseLoads("--loads", "CONNECTIONSxINFLIGHT", o.loads)
+	if err != nil {
+		return nil, err
 	}
 	switch {
 	case o.size < 0 || o.size > wire.MaxValueLen:
@@ -94,6 +105,9 @@ func bench(ctx context.Context, c *call) error {
 		return err
 	}
 	defer cl.Close()
+	if o.queue != "" {
+		return benchQueue(ctx, c, o, cl)
+	}
 	if o.consume != "" {
 		return benchConsume(ctx, c, o, cl)
 	}

@@ -65,6 +65,9 @@ func commands() []command {
 			details: "With --peers: " + strings.Join(peerColumns, ", ") + ".", run: withAdmin(brokerStatus), flags: brokerStatusFlags},
 		{name: "pub", args: "TOPIC", summary: "publish each line of standard input", columns: []string{"sent", "acknowledged", "deduplicated", "failed", "seconds"},
 			details: "A topic that does not exist is created with the first message.", run: pub, flags: pubFlags},
+		{name: "work", args: "TOPIC -- CMD ARG...", summary: "run a command for each job of a queue",
+			details: "A queue that does not exist is created. CMD runs without a shell. It gets the job on its\n" +
+				"standard input, and the environment of sub --exec. Exit status 0 settles the job, and\nany other has it retried.", run: work, flags: workFlags},
 		{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
 				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\nMORTARMQ_ATTEMPT and MORTARMQ_HEADER_NAME for each header in its environment.", run: sub, flags: subFlags},
@@ -82,7 +85,7 @@ func commands() []command {
 		{name: "hash-token", summary: "print the digest line of a token read from standard input", offline: true, run: hashToken},
 		{name: "bench", summary: "measure durable publishing and compare it with the device's limit",
 			columns: []string{"connections", "in_flight", "per_second", "per_second_min", "per_second_max", "p50_us", "p99_us", "p999_us", "ratio", "ratio_min", "ratio_max"},
-			details: "With --consume: " + strings.Join(consumeColumns, ", ") + ".", run: bench, flags: benchFlags},
+			details: "With --consume: " + strings.Join(consumeColumns, ", ") + ".\nWith --queue: " + strings.Join(queueColumns, ", ") + ".", run: bench, flags: benchFlags},
 	}
 }
 

@@ -17,7 +17,7 @@ var validUses = map[string]string{
 	"topics create": "t", "topics delete": "t", "topics list": "", "groups list": "", "groups describe": "g", "groups reset": "g --to latest",
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
 	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy", "restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
-	"bench": "--runs 1 --loads 1x1",
+	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 
 // Goal: every command has the exit codes of docs/commands.md: 2 for wrong
@@ -34,7 +34,11 @@ func TestExitCodes(t *testing.T) {
 			continue
 		}
 		right := c.name + " " + use
-		for _, wrong := range []string{right + " --frobnicate", right + " one too many", c.name + " --json=perhaps"} {
+		wrongs := []string{right + " --frobnicate", right + " one too many", c.name + " --json=perhaps"}
+		if c.name == "work" { // what follows belongs to its command
+			wrongs = wrongs[2:]
+		}
+		for _, wrong := range wrongs {
 			if out, code := noBroker.run(wrong); code != exitUsage || !strings.HasPrefix(out, "mortarmq: ") {
 				t.Errorf("%s: exit %d: %s", wrong, code, out)
 			}

@@ -25,6 +25,8 @@ type pubOptions struct {
 	text      bool
 	rate      float64
 
+	queue      bool
+	id         string
 	producerID string
 	delay      time.Duration
 	at         time.Time
@@ -35,6 +37,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	o := &pubOptions{}
 	c.values = o
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
+	f.BoolVar(&o.queue, "queue", false, "make the topic a queue, for mortarmq work")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
@@ -44,6 +47,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
+	f.Func("id", "the `id` of the one message; it is not stored if the topic has got that id within dedup_window_ms", setName(&o.id))
 	o.json.flags(f)
 }
 
@@ -72,6 +76,10 @@ func (o *pubOptions) validate() error {
 		return usagef("--ndjson has fixed names of fields: leave it out to name your own")
 	case o.delay != 0 && !o.at.IsZero():
 		return usagef("--at and --delay cannot be combined")
+	case o.id != "" && o.json.id != "":
+		return usagef("--id and --id-field cannot be combined")
+	case len(o.id) > wire.MaxMessageIDLen:
+		return usagef("--id must have at most %d bytes", wire.MaxMessageIDLen)
 	case o.rate < 0:
 		return usagef("--rate must not be negative")
 	case len(o.key) > wire.MaxKeyLen:
@@ -145,11 +153,15 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	if !input.scan() { // without a message no topic is created
 		return input.err()
 	}
-	if err := c.declareTopic(ctx, cl); err != nil {
+	declare := c.declareTopic
+	if o.queue {
+		declare = c.declareQueue
+	}
+	if err := declare(ctx, cl); err != nil {
 		return err
 	}
 	id := producerIDOf(o.producerID)
-	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{ID: id, OnWait: c.reportWaits(ctx)})
+	p, err := cl.Producer(ctx, c.args[0], client.ProducerOptions{ID: id, Queue: o.queue, OnWait: c.reportWaits(ctx)})
 	if err != nil {
 		return err
 	}

@@ -29,21 +29,25 @@ const jsonLineMax = 2*wire.MaxValueLen + 64<<10
 type jsonInput struct {
 	describes           bool
 	key, headers, delay string  // names of fields, or ""
+	id                  string  // likewise; every line must have it
 	seen                [3]bool // some line had key, headers, delay
 }
 
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
-var messageFields = strings.Fields("key key_encoding value value_encoding headers delay_ms partition sequence attempt time producer_id producer_seq")
+var messageFields = strings.Fields("key key_encoding value value_encoding headers delay_ms id partition sequence attempt time producer_id producer_seq")
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
-	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers and delay_ms")
+	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, delay_ms and id")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
 	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
 	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
+	f.StringVar(&j.id, "id-field", "", "likewise: this field is its id; a line is not stored if the topic has got that id within dedup_window_ms")
 }
 
-func (j *jsonInput) namesFields() bool { return j.key != "" || j.headers != "" || j.delay != "" }
+func (j *jsonInput) namesFields() bool {
+	return j.key != "" || j.headers != "" || j.delay != "" || j.id != ""
+}
 
 func (j *jsonInput) used() bool { return j.describes || j.namesFields() }
 
@@ -76,10 +80,11 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 	for i, name := range [...]string{j.key, j.headers, j.delay} {
 		j.seen[i] = j.seen[i] || line[name] != nil
 	}
-	headers, delay := j.headers, j.delay
+	headers, delay, id := j.headers, j.delay, j.id
 	switch {
 	case j.describes:
-		headers, delay, err = "headers", "delay_ms", line.content(m)
+		headers, delay, id = "headers", "delay_ms", "id"
+		err = line.content(m)
 	case line.has(j.key):
 		m.Key = []byte(line.text(j.key))
 	case j.key != "" && len(m.Key) == 0:
@@ -87,6 +92,12 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 	}
 	if err != nil {
 		return err
+	}
+	if line.has(id) {
+		m.ID = line.text(id)
+	}
+	if j.id != "" && m.ID == "" {
+		return fmt.Errorf("it has no id in the field %q", j.id)
 	}
 	if line.has(delay) {
 		ms, err := strconv.ParseInt(line.text(delay), 10, 64)

@@ -25,6 +25,7 @@ type pubLines struct {
 	number  uint64 // of line, from 1
 
 	warned, warnedOfKey bool
+	idUsed              bool // a message has had --id
 }
 
 func newPubLines(o *pubOptions, in io.Reader, stderr io.Writer) *pubLines {
@@ -101,7 +102,11 @@ func (l *pubLines) warnOfQuirk() {
 // message returns the message of the line.
 func (l *pubLines) message() (client.Message, error) {
 	o := l.o
-	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delayAt(time.Now()), Headers: o.headers}
+	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delayAt(time.Now()), Headers: o.headers, ID: o.id}
+	if l.idUsed { // it would be dropped as a duplicate of the first
+		return m, usagef("line %d: --id is for one message; --id-field gives each line its own", l.number)
+	}
+	l.idUsed = o.id != ""
 	if (o.text || o.json.used()) && !utf8.Valid(l.line) {
 		return m, usagef("line %d %s: convert the input with iconv", l.number, textfile.NotUTF8)
 	}
@@ -120,6 +125,8 @@ func (l *pubLines) message() (client.Message, error) {
 	switch {
 	case len(m.Key) > wire.MaxKeyLen:
 		return m, usagef("line %d: its key has %d bytes, at most %d are allowed", l.number, len(m.Key), wire.MaxKeyLen)
+	case len(m.ID) > wire.MaxMessageIDLen:
+		return m, usagef("line %d: its id has %d bytes, at most %d are allowed", l.number, len(m.ID), wire.MaxMessageIDLen)
 	case len(m.Value) > wire.MaxValueLen:
 		return m, tooLongError(l.number)
 	}

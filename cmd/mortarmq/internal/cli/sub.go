@@ -264,12 +264,7 @@ func (s *subscriber) execute(ctx context.Context, d *client.Delivery) error {
 	cmd := shell(ctx, s.o.exec)
 	cmd.Stdin = bytes.NewReader(d.Value)
 	cmd.Stdout = s.c.Stdout
-	cmd.Env = append(cmd.Environ(),
-		"MORTARMQ_KEY="+string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
-		"MORTARMQ_PARTITION="+strconv.Itoa(int(d.Partition)),
-		"MORTARMQ_SEQUENCE="+strconv.FormatUint(d.Sequence, 10),
-		"MORTARMQ_ATTEMPT="+strconv.Itoa(d.Attempt))
-	cmd.Env = append(cmd.Env, headersEnv(d.Headers())...)
+	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
 	last, err := runKeepingLastLine(cmd, s.c.Stderr)
 	if err == nil {
 		return nil
@@ -279,4 +274,14 @@ func (s *subscriber) execute(ctx context.Context, d *client.Delivery) error {
 		return fmt.Errorf("%w: %s", err, last)
 	}
 	return err
+}
+
+// deliveryEnv returns the variables that tell a command about its message.
+func deliveryEnv(d *client.Delivery) []string {
+	return append([]string{
+		"MORTARMQ_KEY=" + string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
+		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
+		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
+		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
+	}, headersEnv(d.Headers())...)
 }

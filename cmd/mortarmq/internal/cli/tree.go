@@ -96,9 +96,14 @@ func (c *call) leaf(row *command) *cobra.Command {
 		c.command, c.columns, c.values, c.args = row, row.columns, values, args
 		return nil
 	}
-	if row.offline { // it accepts the common flags, but they have no effect
+	if row.offline || row.columns == nil { // it accepts all common flags, but some have no effect
 		cmd.SetHelpFunc(func(_ *cobra.Command, args []string) {
-			cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "json" || row.columns == nil })
+			cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
+				f.Hidden = row.offline
+				if f.Name == "json" {
+					f.Hidden = row.columns == nil
+				}
+			})
 			cmd.Root().HelpFunc()(cmd, args)
 		})
 	}

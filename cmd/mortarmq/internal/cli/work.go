@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os/exec"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+type workOptions struct {
+	group    string
+	parallel int
+	timeout  time.Duration
+	lease    time.Duration
+	untilEnd bool
+}
+
+func workFlags(f *pflag.FlagSet, c *call) {
+	o := &workOptions{}
+	c.values = o
+	f.StringVar(&o.group, "group", "", "a shared group that gets all jobs for itself, in place of the queue's own; created if it does not exist")
+	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands at once")
+	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "end a command and its process group after this long, such as 10m, and retry its job; 0 means no limit")
+	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
+	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
+}
+
+// workParallelMax bounds --parallel. Each command takes a thread and files.
+const workParallelMax = 4096
+
+func (o *workOptions) validate(command []string) error {
+	switch {
+	case len(command) == 0:
+		return usagef("the command is missing: mortarmq work TOPIC -- CMD ARG...")
+	case o.parallel < 1 || o.parallel > workParallelMax:
+		return usagef("--parallel must be 1 to %d", workParallelMax)
+	case o.timeout < 0:
+		return usagef("--timeout must not be negative")
+	case client.WorkerOptions{Lease: o.lease}.Validate() != nil:
+		return usagef("--lease must be 100ms to 12h; a command may run longer")
+	case o.group != "" && wire.CheckGroupName([]byte(o.group)) != nil:
+		return usagef("--group must have at most %d bytes of UTF-8, without control characters", wire.MaxGroupLen)
+	}
+	// A mistyped command would fail every job of the queue.
+	if _, err := exec.LookPath(command[0]); err != nil {
+		return usagef("%v; the command runs without a shell: for one, write -- sh -c 'COMMAND'", err)
+	}
+	return nil
+}
+
+// jobRunner runs the jobs of one work.
+type jobRunner struct {
+	c    *call
+	o    *workOptions
+	idle atomic.Bool // the last thing that the worker did was to find no job
+}
+
+// work runs a command for each job until it is interrupted, or with --until-end
+// until the queue is empty. Either way it waits for the commands that run.
+func work(ctx context.Context, c *call) error {
+	o := c.values.(*workOptions)
+	if err := o.validate(c.args[1:]); err != nil {
+		return err
+	}
+	cl, err := c.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r := &jobRunner{c: c, o: o}
+	w, err := r.join(ctx, cl)
+	if err != nil {
+		return err
+	}
+
+	run, stop := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { r.watch(run, stop) })
+	untell := context.AfterFunc(ctx, func() {
+		if n := w.Stats().Running; n > 0 {
+			fmt.Fprintf(c.Stderr, "mortarmq: waiting for %s; a second signal ends this at once\n", plural(n, "running job"))
+		}
+	})
+	err = w.Run(run, r.handle)
+	untell()
+	stop()
+	watcher.Wait()
+
+	switch {
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return noBrokerError{errors.New("no broker has stored the last results, so their jobs may run again")}
+	case err != context.Cause(run):
+		return err
+	case ctx.Err() != nil && o.untilEnd:
+		return fmt.Errorf("%w before the end", errInterrupted)
+	}
+	return nil
+}
+
+// join makes the queue if it is missing, and returns a worker for it.
+func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker, error) {
+	c, topic := r.c, r.c.args[0]
+	declare := c.declareQueue
+	if r.o.group != "" || wire.IsDLQName([]byte(topic)) {
+		declare = c.declareTopic
+	}
+	if err := declare(ctx, cl); err != nil {
+		return nil, err
+	}
+	opt := client.WorkerOptions{Group: r.o.group, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
+		OnTrouble: func(err error) { fmt.Fprintf(c.Stderr, "mortarmq: %s\n", errorText(err)) }}
+	if r.o.untilEnd {
+		opt.OnIdle = func() { r.idle.Store(true) }
+	}
+	return cl.Worker(ctx, topic, opt)
+}
+
+// declareQueue makes the command's topic a queue. Like declareTopic, it reports
+// a new one.
+func (c *call) declareQueue(ctx context.Context, cl *client.Client) error {
+	topic, err := cl.DeclareQueue(ctx, c.args[0], client.QueueOptions{})
+	if err == nil && topic.Created {
+		fmt.Fprintf(c.Stderr, "mortarmq: created queue %s\n", c.args[0])
+	}
+	return err
+}
+
+const (
+	// killGrace is the time between asking a command to end and killing it.
+	killGrace = 5 * time.Second
+	// startPause is the pause after a command could not be started.
+	startPause = time.Second
+)
+
+// handle runs the command for a job.
+func (r *jobRunner) handle(ctx context.Context, d *client.Delivery) error {
+	c := r.c
+	r.idle.Store(false)
+	if r.o.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, r.o.timeout, fmt.Errorf("timeout after %v", r.o.timeout))
+		defer cancel()
+	}
+	cmd := exec.CommandContext(ctx, c.args[1], c.args[2:]...)
+	cmd.Stdin = bytes.NewReader(d.Value)
+	cmd.Stdout = c.Stdout
+	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
+	cmd.WaitDelay = killGrace
+	endGroup := inOwnGroup(cmd)
+
+	// Linux ends the command with the thread that has started it.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	last, err := runKeepingLastLine(cmd, c.Stderr)
+	endGroup()
+
+	switch {
+	case err == nil || errors.Is(err, exec.ErrWaitDelay): // it has left a process behind
+		return nil
+	case ctx.Err() != nil:
+		err, last = context.Cause(ctx), ""
+	case cmd.Process == nil:
+		// This machine is at fault, so the job keeps its attempts.
+		fmt.Fprintf(c.Stderr, "mortarmq: job %s goes back to the queue: %v\n", jobName(d), err)
+		time.Sleep(startPause)
+		return client.Release(err)
+	}
+	fmt.Fprintf(c.Stderr, "mortarmq: job %s, attempt %d: %s\n", jobName(d), d.Attempt, errorText(err))
+	if last != "" {
+		return errors.New(last)
+	}
+	return err
+}
+
+// jobName names a job in a message. Most queues have one partition.
+func jobName(d *client.Delivery) string {
+	if d.Partition == 0 {
+		return fmt.Sprint(d.Sequence)
+	}
+	return fmt.Sprintf("%d of partition %d", d.Sequence, d.Partition)
+}

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// watch does what work needs the admin port for: the hint on retention, and the
+// end of --until-end, at which it calls stop. A worker may lack that port.
+func (r *jobRunner) watch(ctx context.Context, stop func()) {
+	c := r.c
+	a, queue, err := r.describe(ctx)
+	if err == nil && keepsForEver(queue.Settings) && !wire.IsDLQName([]byte(c.args[0])) {
+		fmt.Fprintf(c.Stderr, "mortarmq: topic %s keeps finished jobs for ever; to remove them: mortarmq topics set %[1]s retention_settled=true\n", c.args[0])
+	}
+	if !r.o.untilEnd || ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		fmt.Fprintf(c.Stderr, "mortarmq: --until-end will not wait for retries, delays or other workers, because the admin port cannot be asked: %s\n", errorText(err))
+	}
+	for told := false; sleepUntil(ctx, time.Now().Add(endPollInterval)) == nil; {
+		if !r.idle.Load() {
+			continue
+		}
+		var left uint64
+		var pollErr error
+		if err == nil {
+			left, pollErr = r.jobsLeft(ctx, a)
+		}
+		if pollErr == nil && left == 0 {
+			stop()
+		}
+		if pollErr != nil && !told && ctx.Err() == nil {
+			fmt.Fprintf(c.Stderr, "mortarmq: --until-end: %s, trying again\n", errorText(pollErr))
+		}
+		told = pollErr != nil
+	}
+}
+
+// describe asks the admin port about the topic.
+func (r *jobRunner) describe(ctx context.Context) (*admin.Client, api.Queue, error) {
+	c := r.c
+	if c.admin == admin.DefaultAddr && c.addrs != client.DefaultAddr {
+		// The default may be the port of another broker.
+		return nil, api.Queue{}, errors.New("--addr is set, and --admin is not")
+	}
+	a, err := c.adminClient(ctx)
+	if err != nil {
+		return nil, api.Queue{}, err
+	}
+	queue, err := a.Queue(ctx, c.args[0])
+	return a, queue, err
+}
+
+// keepsForEver reports whether a topic with these settings removes nothing.
+func keepsForEver(settings []api.Setting) bool {
+	return len(settings) > 0 && !slices.ContainsFunc(settings, func(s api.Setting) bool {
+		return s.Value != 0 && (s.Name == "retention_settled" || s.Name == "retention_ms" || s.Name == "retention_bytes")
+	})
+}
+
+// jobsLeft returns how many jobs the worker's group has not settled.
+func (r *jobRunner) jobsLeft(ctx context.Context, a *admin.Client) (uint64, error) {
+	if r.o.group != "" {
+		g, err := a.Group(ctx, r.o.group)
+		return g.Lag, err
+	}
+	q, err := a.Queue(ctx, r.c.args[0])
+	return q.Ready + q.InFlight + q.Delayed + q.Blocked, err
+}
