@@ -1,19 +1,26 @@
-# Archives of all programs for the platforms that the README names.
+# Archives, deb, rpm and the chart; see docs/deploy.md. To build them without a release:
+#
+#   goreleaser release --snapshot --clean --config .github/goreleaser.yaml
 version: 2
 project_name: mortarmq
+before:
+  hooks:
+    - deploy/linux/generate.sh bin/share
+    - sh -c 'rm -f bin/share/*.tgz'
+    - helm package deploy/helm/mortarmq --destination bin/share --version {{ .Version }} --app-version {{ .Version }}
 builds:
   - id: mortarmqd
     main: ./cmd/mortarmqd
     binary: mortarmqd
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    targets: [linux_amd64, linux_arm64]
+    targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64]
   - id: mortarmq
     main: ./cmd/mortarmq
     binary: mortarmq
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    targets: [linux_amd64, linux_arm64]
+    targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64]
   - id: sim
     main: ./cmd/sim
     binary: mortarmq-sim
@@ -22,8 +29,52 @@ builds:
     targets: [linux_amd64, linux_arm64]
 archives:
   - name_template: "mortarmq_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
-    files: [LICENSE, README.md, CHANGELOG.md, docs/**/*]
+    allow_different_binary_count: true
+    format_overrides:
+      - {goos: windows, formats: [zip]}
+    files:
+      - LICENSE
+      - "*.md"
+      - docs
+      - deploy/*/**
+      - {src: bin/share/man/*, dst: man}
+      - {src: bin/share/completions/*, dst: completions}
+nfpms:
+  - ids: [mortarmqd, mortarmq]
+    formats: [deb, rpm]
+    file_name_template: "{{ .ConventionalFileName }}"
+    description: |-
+      Message broker for job queues and event logs
+      It acknowledges a message only when a majority of its nodes has synced it.
+    homepage: https://github.com/mortarmq/mortarmq
+    maintainer: MortarMQ maintainers
+    license: Apache-2.0
+    section: net
+    priority: optional
+    contents:
+      - {src: deploy/linux/mortarmq.json, dst: /etc/mortarmq/mortarmq.json, type: "config|noreplace"}
+      - {src: deploy/linux/mortarmq.service, dst: /usr/lib/systemd/system/mortarmq.service}
+      - {src: bin/share/man/*.1.gz, dst: /usr/share/man/man1/}
+      - {src: bin/share/man/*.8.gz, dst: /usr/share/man/man8/}
+      - {src: bin/share/completions/mortarmq.bash, dst: /usr/share/bash-completion/completions/mortarmq}
+      - {src: bin/share/completions/mortarmq.fish, dst: /usr/share/fish/vendor_completions.d/mortarmq.fish}
+      - {src: bin/share/completions/mortarmq.zsh, dst: /usr/share/zsh/vendor-completions/_mortarmq, packager: deb}
+      - {src: bin/share/completions/mortarmq.zsh, dst: /usr/share/zsh/site-functions/_mortarmq, packager: rpm}
+      - {src: LICENSE, dst: /usr/share/doc/mortarmq/copyright}
+      - {src: "*.md", dst: /usr/share/doc/mortarmq/}
+      - {src: docs, dst: /usr/share/doc/mortarmq/docs, type: tree}
+      - {src: deploy/monitoring, dst: /usr/share/doc/mortarmq/deploy/monitoring, type: tree}
+    scripts:
+      postinstall: deploy/linux/postinstall.sh
+      preremove: deploy/linux/preremove.sh
+      postremove: deploy/linux/postremove.sh
+    overrides:
+      deb: {dependencies: [passwd]}
+      rpm: {dependencies: [/usr/sbin/useradd]}
 checksum:
   name_template: "mortarmq_{{ .Version }}_checksums.txt"
+  extra_files: [{glob: bin/share/*.tgz}]
+release:
+  extra_files: [{glob: bin/share/*.tgz}]
 changelog:
   disable: true # CHANGELOG.md is written by hand

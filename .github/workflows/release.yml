@@ -1,4 +1,4 @@
-# A tag vX.Y.Z makes archives and checksums, after everything has held.
+# A tag vX.Y.Z makes archives, deb, rpm, the chart and checksums, after everything has held.
 name: release
 on:
   push:
@@ -17,6 +17,7 @@ jobs:
         with:
           go-version-file: go.mod
       - run: bash .ci/run
+      - uses: azure/setup-helm@v4
       - uses: goreleaser/goreleaser-action@v6
         with:
           version: "~> v2"

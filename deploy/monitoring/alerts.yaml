@@ -156,11 +156,11 @@ groups:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires within a week."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
 
-      # For daily backups. A node forgets the time when it restarts, hence the
-      # range. The alert is silent until the first backup.
+      # For daily backups, from the first one on. Only the node that gave a
+      # backup knows of it, and that node may be down. Hence the range.
       - alert: MortarMQBackupOld
         expr: |
-          time() - max by (job, namespace) (max_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[14d]) > 0) > 26 * 3600
+          time() - max by (job, namespace) (max_over_time(mortarmq_backup_last_success_timestamp_seconds{job=~".*mortarmq.*"}[2d]) > 0) > 26 * 3600
         for: 15m
         labels:
           severity: warning

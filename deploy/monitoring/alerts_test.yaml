@@ -232,10 +232,11 @@ tests:
               summary: "a.crt of a expires within a week."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
 
-  - name: the node that gave the last backup restarts
+  - name: the node that gave the last backup goes down
     interval: 1m
     input_series:
-      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="a"}', values: _x60 3600x5 stale}
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq",instance="a"}', values: 0x60 3600x5 stale}
+      - {series: 'mortarmq_backup_last_success_timestamp_seconds{job="mortarmq-without-backups",instance="b"}', values: 0x1700}
     alert_rule_test:
       - {eval_time: 26h, alertname: MortarMQBackupOld, exp_alerts: []}
       - eval_time: 28h

@@ -1,0 +1,83 @@
+package deploy
+
+import (
+	"encoding/json"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// Goal: each alert is in the manual, has a test in which it fires, and links to
+// a runbook that exists.
+func TestAlertsAreDocumented(t *testing.T) {
+	rules := read(t, "monitoring/alerts.yaml")
+	tests := read(t, "monitoring/alerts_test.yaml")
+	page := read(t, "../docs/monitoring.md")
+	runbooks := strings.NewReplacer(":", "", " ", "-").Replace(strings.ToLower(read(t, "../docs/runbooks.md")))
+	alerts := regexp.MustCompile(`(?s)alert: MortarMQ(\w+).*?severity: (\w+).*?runbook_url: \S+/docs/runbooks\.md#(\S+)`).FindAllStringSubmatch(rules, -1)
+	if len(alerts) == 0 || len(alerts) != strings.Count(rules, "- alert:") {
+		t.Fatalf("only %d alerts have a severity and a runbook", len(alerts))
+	}
+	for _, a := range alerts {
+		name, severity, anchor := a[1], a[2], a[3]
+		if !strings.Contains(runbooks, "\n##-"+anchor+"\n") {
+			t.Errorf("%s: there is no runbook %s", name, anchor)
+		}
+		if !regexp.MustCompile("(?m)^. `" + name + "` . " + severity + " .*#" + anchor + `\)`).MatchString(page) {
+			t.Errorf("%s: the manual has no row with %s and %s", name, severity, anchor)
+		}
+		if !strings.Contains(tests, "alertname: MortarMQ"+name+"\n") {
+			t.Errorf("%s fires in no test", name)
+		}
+	}
+}
+
+// Goal: alerts and dashboard use only metrics that the broker has. A test in
+// node/admin holds the page of metrics to the code.
+func TestMetricsExist(t *testing.T) {
+	page := read(t, "../docs/metrics.md")
+	used := read(t, "monitoring/alerts.yaml") + strings.Join(dashboardQueries(t), " ")
+	for _, name := range regexp.MustCompile(`mortarmq_\w+`).FindAllString(used, -1) {
+		if !strings.Contains(page, "`"+strings.TrimSuffix(name, "_bucket")+"`") {
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+}
+
+// dashboardQueries returns the queries of all panels and variables.
+func dashboardQueries(t *testing.T) (queries []string) {
+	var dashboard struct {
+		Panels     []struct{ Targets []struct{ Expr string } }
+		Templating struct {
+			List []struct{ Type, Query string }
+		}
+	}
+	if err := json.Unmarshal([]byte(read(t, "monitoring/dashboard.json")), &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			queries = append(queries, target.Expr)
+		}
+	}
+	labelValues := regexp.MustCompile(`label_values\((.*), (\w+)\)`) // Grafana's own function
+	for _, v := range dashboard.Templating.List {
+		if v.Type == "query" {
+			queries = append(queries, labelValues.ReplaceAllString(v.Query, "count by ($2) ($1)"))
+		}
+	}
+	if len(queries) < 20 {
+		t.Fatalf("only %d queries were found", len(queries))
+	}
+	return queries
+}

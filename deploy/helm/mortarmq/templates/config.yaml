@@ -1,0 +1,9 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "mortarmq.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "mortarmq.labels" . | nindent 4 }}
+data:
+  mortarmq.json: |
+    {{- include "mortarmq.config" . | nindent 4 }}

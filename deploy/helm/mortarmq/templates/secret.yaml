@@ -1,0 +1,25 @@
+{{- if and .Values.auth.existingSecret .Values.auth.users }}
+  {{- fail "auth.users has no effect with auth.existingSecret: put the users into its users.json" }}
+{{- end }}
+{{- if not .Values.auth.existingSecret }}
+{{- /* An upgrade keeps what the installation has drawn. */}}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace (include "mortarmq.name" .)).data | default dict }}
+{{- $data := dict }}
+{{- range $key := list "admin-token" "monitor-token" "cluster-secret" }}
+  {{- $_ := set $data $key (get $old $key | b64dec | trim | default (randAlphaNum 43)) }}
+{{- end }}
+{{- $all := list ">" }}
+{{- $admin := dict "name" "admin" "digests" (list (get $data "admin-token" | sha256sum)) "publish" $all "consume" $all "create" $all "delete" $all "operate" $all }}
+{{- $monitor := dict "name" "monitor" "digests" (list (get $data "monitor-token" | sha256sum)) "monitor" true }}
+{{- $_ := set $data "users.json" (dict "users" (concat (list $admin $monitor) .Values.auth.users) | toRawJson) }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "mortarmq.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "mortarmq.labels" . | nindent 4 }}
+data:
+  {{- range $key, $value := $data }}
+  {{ $key }}: {{ b64enc $value }}
+  {{- end }}
+{{- end }}

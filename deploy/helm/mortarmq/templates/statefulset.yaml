@@ -1,0 +1,130 @@
+{{- $name := include "mortarmq.name" . }}
+{{- $cluster := gt (int .Values.replicas) 1 }}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "mortarmq/nodes" "" }}
+{{- if and $installed (ne (int $installed) (int .Values.replicas)) }}
+  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. Restore a backup into a new release: see docs/kubernetes.md" $installed) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "mortarmq.labels" . | nindent 4 }}
+  annotations:
+    mortarmq/nodes: {{ quote .Values.replicas }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-nodes
+  # No node is ready alone. Updates still take one pod at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "mortarmq.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "mortarmq.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations:
+        checksum/config: {{ include "mortarmq.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      {{- include "mortarmq.pod" . | nindent 6 }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- if $cluster }}
+      {{- $nodes := dict "labelSelector" (dict "matchLabels" (include "mortarmq.selector" . | fromYaml)) }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              {{- toYaml $nodes | nindent 14 }}
+          {{- end }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ . }}
+                {{- toYaml $nodes | nindent 16 }}
+            {{- end }}
+      {{- end }}
+      {{- if .Values.restore.claimName }}
+      initContainers:
+        - name: restore
+          {{- include "mortarmq.container" . | nindent 10 }}
+          command: [mortarmq, restore, {{ printf "/backup/%s" .Values.restore.directory | quote }}, /data/mortarmq]
+          {{- /* The three copies must be equal, so they cannot each draw a new cluster_id. */}}
+          args: {{ concat (ternary (list "--same-cluster") list $cluster) .Values.restore.extraArgs | toJson }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: backup, mountPath: /backup, readOnly: true}
+      {{- end }}
+      containers:
+        - name: mortarmq
+          {{- include "mortarmq.container" . | nindent 10 }}
+          {{- if and $cluster .Values.restore.claimName }}
+          args: [--grow-to-cluster]
+          {{- end }}
+          env:
+            - {name: MORTARMQD_CONFIG, value: /etc/mortarmq/config/mortarmq.json}
+            # The rest is for "kubectl exec POD -- mortarmq ...".
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: MORTARMQ_ADDR, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}:7188"}
+            - {name: MORTARMQ_ADMIN, value: "$(POD_NAME).{{ include "mortarmq.domain" . }}:7190"}
+            {{- include "mortarmq.credentials" . | nindent 12 }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          ports:
+            - {name: client, containerPort: 7188}
+            - {name: peer, containerPort: 7189}
+            - {name: admin, containerPort: 7190}
+          # /livez is 200 during a recovery, and without a majority.
+          startupProbe:
+            httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 6
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 6
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 6
+            failureThreshold: 3
+          {{- if semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version }}
+          lifecycle:
+            # The Service drops the pod before its ports close.
+            preStop: {sleep: {seconds: 3}}
+          {{- end }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/mortarmq/config, readOnly: true}
+            - {name: auth, mountPath: /etc/mortarmq/auth, readOnly: true}
+            {{- if .Values.tls.secretName }}
+            - {name: tls, mountPath: /etc/mortarmq/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        - {name: auth, secret: {secretName: {{ include "mortarmq.secret" . | quote }}}}
+        {{- with .Values.tls.secretName }}
+        - {name: tls, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+        {{- with .Values.restore.claimName }}
+        - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}, readOnly: true}}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.storage.size }}}

@@ -1,0 +1,78 @@
+# See docs/kubernetes.md.
+
+# 1 or 3. It cannot change after the installation.
+replicas: 3
+
+image:
+  repository: mortarmq
+  tag: "" # empty: the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: [] # names
+
+# Keys of docs/configuration.md, such as retention_settled: true. A change
+# restarts the nodes one by one.
+config: {}
+# Further variables of the broker, as in a container's env.
+extraEnv: []
+
+auth:
+  # Users as in docs/access.md, beside "admin" and "monitor". A change takes
+  # effect without a restart.
+  users: []
+  # A Secret of your own, with the keys users.json, admin-token, monitor-token
+  # and cluster-secret. Set it if your tool only renders the chart, as Argo CD
+  # does: each rendering would make new tokens.
+  existingSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt, for all ports. Empty: no TLS.
+  secretName: ""
+
+storage:
+  size: 10Gi # of each node
+  className: "" # empty: the cluster's default
+
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 2Gi}
+
+service:
+  type: ClusterIP
+  annotations: {}
+clusterDomain: cluster.local
+
+# required: no two nodes on one machine. preferred: for a cluster with fewer
+# than three machines, where one failure can stop the broker.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+monitoring:
+  serviceMonitor: false # needs the Prometheus Operator
+  rules: false # the same
+  disabledAlerts: [] # such as MortarMQBacklogOld, to write your own
+  labels: {} # by which your Prometheus selects both
+  dashboard: false # a ConfigMap with the label grafana_dashboard
+
+backup:
+  # A PersistentVolumeClaim of your own. Empty: no backups.
+  claimName: ""
+  directory: mortarmq # in that volume
+  schedule: "17 3 * * *"
+  extraArgs: [] # of mortarmq backup
+
+# Fills empty volumes from a backup. Unset it once the nodes are ready.
+restore:
+  claimName: ""
+  directory: mortarmq
+  extraArgs: [] # of mortarmq restore

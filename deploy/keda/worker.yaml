@@ -1,0 +1,53 @@
+# Scales the workers of the queue "jobs" with its backlog, from 0 to 20. KEDA's
+# scaler for Amazon SQS asks the broker's HTTP port. It needs KEDA 2.14 or
+# later, and a release "mortarmq" in the namespace "default"; see
+# docs/kubernetes.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: worker
+spec:
+  selector:
+    matchLabels: {app: worker}
+  template:
+    metadata:
+      labels: {app: worker}
+    spec:
+      containers:
+        - name: worker
+          image: your-worker # any program with an AWS SDK
+          env:
+            - {name: AWS_ENDPOINT_URL_SQS, value: "http://mortarmq.default.svc:7180"}
+            - {name: AWS_REGION, value: us-east-1}
+            - {name: AWS_EC2_METADATA_DISABLED, value: "true"}
+            - {name: AWS_ACCESS_KEY_ID, valueFrom: {secretKeyRef: {name: worker, key: token}}}
+            - {name: AWS_SECRET_ACCESS_KEY, value: unused}
+---
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: worker
+spec:
+  secretTargetRef:
+    # The access key id is the token. The broker checks no signature, but KEDA
+    # needs some secret key.
+    - {parameter: awsAccessKeyID, name: worker, key: token}
+    - {parameter: awsSecretAccessKey, name: worker, key: token}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: worker
+spec:
+  scaleTargetRef: {name: worker}
+  minReplicaCount: 0
+  maxReplicaCount: 20
+  triggers:
+    - type: aws-sqs-queue
+      authenticationRef: {name: worker}
+      metadata:
+        # KEDA runs in a namespace of its own, so the host names ours.
+        awsEndpoint: http://mortarmq.default.svc:7180
+        queueURL: http://mortarmq.default.svc:7180/000000000000/jobs
+        awsRegion: us-east-1
+        queueLength: "10" # messages for each worker, ready or in flight
