@@ -1,0 +1,129 @@
+package deploy
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+)
+
+const (
+	upgrade   = "helm upgrade mortarmq deploy/helm/mortarmq --reuse-values "
+	saveToken = "kubectl get secret mortarmq -o jsonpath='{.data.admin-token}' | base64 -d > admin.token\n"
+	healthy   = "mortarmq leader get | grep healthy"
+)
+
+// newCluster returns a machine with Kubernetes, whose command line reaches the
+// Service of the release mortarmq from outside.
+func newCluster(t *testing.T) (*machine, *kubelet) {
+	m := newMachine(t)
+	m.withImage()
+	m.env = append(m.env, "MORTARMQ_TOKEN_FILE=admin.token")
+	k := m.withKubernetes()
+	m.forwardService("client", 7188)
+	m.forwardService("admin", 7190)
+	return m, k
+}
+
+// Goal: three nodes of the chart elect a leader, and fail no publish in a
+// rolling restart. They survive a wrong value, a drain and a lost volume, and
+// come back from a backup.
+func TestChart(t *testing.T) {
+	m, k := newCluster(t)
+	m.prints(m.manual("kubernetes.md", "Install", 1), "\tleader\t")
+	m.await(healthy)
+	m.prints("kubectl get pods -o jsonpath='{.items[*].spec.nodeName}' | xargs -n1 | sort | xargs", "m0 m1 m2")
+	m.refuses("mortarmq topics list --token-file ''", "AUTH")
+	m.run("kubectl get secret mortarmq -o jsonpath='{.data.monitor-token}' | base64 -d > monitor.token")
+	m.prints(`curl -sf -H "Authorization: Bearer $(cat monitor.token)" http://127.0.0.1:7190/metrics`, "mortarmq_quorum_state 0")
+	m.run(publish)
+
+	m.underLoad(k, false, m.manual("kubernetes.md", "Change it", 1))
+	m.await("echo paid | mortarmq pub jobs --token-file worker.token")
+
+	t.Log("wrong values")
+	m.refuses(upgrade+"--set replicas=1", "this release has 3")
+	m.run(upgrade + "--set config.retention_setled=true")
+	m.await("podman logs mortarmq-2 2>&1 | grep retention_setled")
+	m.run("echo paid | mortarmq pub jobs")
+
+	t.Log("a drain while one node is down")
+	m.await("kubectl get pdb mortarmq -o jsonpath='{.status.disruptionsAllowed}' | grep 0")
+	const eviction = `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "mortarmq-0"}}`
+	if err := api(http.MethodPost, "pods/mortarmq-0/eviction", eviction, nil); err == nil || !strings.Contains(err.Error(), "disruption budget") {
+		t.Fatal("the eviction of a second node:", err)
+	}
+	m.run("helm rollback mortarmq --wait")
+	m.await(healthy)
+
+	t.Log("a lost volume")
+	m.run(m.manual("kubernetes.md", "Restore", 2))
+	m.await("kubectl wait pod/mortarmq-1 --for condition=ready && " + healthy)
+
+	t.Log("backup and restore")
+	m.run(m.manual("kubernetes.md", "Backup", 1))
+	m.run("echo too late | mortarmq pub numbers")
+	m.run(m.manual("kubernetes.md", "Restore", 1) + saveToken)
+	m.await(healthy)
+	m.run(consume)
+}
+
+// Goal: the same restart works with TLS on all ports, and so does a backup.
+func TestChartWithTLS(t *testing.T) {
+	m, k := newCluster(t)
+	m.run(m.manual("kubernetes.md", "TLS", 1) + saveToken)
+	m.run("export MORTARMQ_TLS_CA_FILE=tls.crt MORTARMQ_TLS_SERVER_NAME=mortarmq; mortarmq leader get")
+	m.underLoad(k, true, "kubectl rollout restart statefulset/mortarmq; kubectl rollout status statefulset/mortarmq")
+	m.run(m.manual("kubernetes.md", "Backup", 1))
+}
+
+// Goal: a single node works, and comes back from a backup.
+func TestChartOfOne(t *testing.T) {
+	m, _ := newCluster(t)
+	ofOne := strings.NewReplacer("helm install ", "helm install --set replicas=1 ").Replace
+	m.run(ofOne(m.manual("kubernetes.md", "Install", 1)))
+	m.run(publish)
+	m.run(m.manual("kubernetes.md", "Backup", 1))
+	m.run(ofOne(m.manual("kubernetes.md", "Restore", 1)) + saveToken)
+	m.run(consume)
+}
+
+// underLoad runs a script that must restart all three nodes, while two clients
+// publish. One is a container, which can reach the leader. The other has only
+// the Service. Each message must be acknowledged, and stored once.
+func (m *machine) underLoad(k *kubelet, withTLS bool, script string) {
+	m.Helper()
+	clients := map[string]string{
+		"outside": "mortarmq",
+		"inside": "podman run --rm -i --network pods -v $PWD:/here:ro -w /here --user 0 -e MORTARMQ_TOKEN_FILE --entrypoint mortarmq mortarmq" +
+			" --addr $(echo mortarmq-{0,1,2}.mortarmq-nodes.default.svc.cluster.local:7188 | tr ' ' ,)",
+	}
+	if withTLS {
+		clients["outside"] += " --tls-ca-file tls.crt --tls-server-name mortarmq"
+		clients["inside"] += " --tls-ca-file tls.crt"
+	}
+	outside := clients["outside"]
+	for topic, client := range clients {
+		m.start(fmt.Sprintf(`for ((n = 0; ; n += 50)); do
+			[ -e stop ] && echo $n > %[1]s.sent && break
+			seq $((n + 1)) $((n + 50)); sleep 0.1
+		done | %s pub %[1]s > %[1]s.result; echo $? > %[1]s.exit`, topic, client))
+		m.await(outside + " tail " + topic + " --from earliest --count 1")
+	}
+	before := k.started.Load()
+	m.run(script)
+	if n := k.started.Load() - before; n != 3 {
+		m.Fatalf("%d pods were started", n)
+	}
+	m.run("ls *.exit && exit 1; touch stop")
+	for topic := range clients {
+		m.await("test -s " + topic + ".exit")
+		sent := m.run("cat " + topic + ".sent")
+		result := m.run("cat " + topic + ".result " + topic + ".exit")
+		if f := strings.Fields(result); len(f) != 6 || f[1] != sent || f[3] != "0" || f[5] != "0" {
+			m.Fatalf("%s: %s were sent: %s", topic, sent, result)
+		}
+		m.run(outside + " tail " + topic + " --from earliest --follow=false | sort -n | cmp - <(seq " + sent + ")")
+		m.Logf("%s: %s messages, none failed", topic, sent)
+	}
+}

@@ -1,0 +1,51 @@
+package deploy
+
+import "testing"
+
+// Goal: the image keeps its data in the volume, runs without root, has a health
+// check that works, and admits nobody without a token unless it is told to.
+func TestImage(t *testing.T) {
+	m := newMachine(t)
+	m.withImage()
+	m.refuses("docker run --rm mortarmq", "allow_anonymous")
+
+	m.run(m.manual("containers.md", "One node", 1))
+	m.await("podman healthcheck run mortarmq")
+	m.prints("stat -c %u /proc/$(podman inspect --type container -f '{{.State.Pid}}' mortarmq)", "65532")
+	m.run(publish)
+	m.prints("docker stop mortarmq; docker wait mortarmq", "mortarmq\n0")
+	m.run("docker rm mortarmq")
+
+	m.run(m.manual("containers.md", "With users", 1))
+	m.await("podman healthcheck run mortarmq")
+	m.refuses(consume, "AUTH")
+	m.run("export MORTARMQ_TOKEN_FILE=root.token\n" + consume)
+
+	// The first node of a cluster runs, and is not ready.
+	m.run("docker run -d --name alone -v $PWD/root.token:/secret:U -e MORTARMQD_PEERS=127.0.0.1:7189,127.0.0.1:7172/127.0.0.1:7182,127.0.0.1:7173/127.0.0.1:7183 mortarmq --allow-anonymous --node-id 1 --cluster-secret-file /secret")
+	m.await("docker exec alone mortarmqd --health-check=live --node-id 1 --cluster-secret-file /secret")
+	m.refuses("podman healthcheck run alone", "unhealthy")
+}
+
+// Goal: both compose files work, for clients on the machine and in containers.
+func TestCompose(t *testing.T) {
+	m := newMachine(t)
+	m.withImage()
+	m.start("exec podman system service --time 0 $DOCKER_HOST")
+	// Podman leaves the timer of health checks to systemd.
+	m.start("while sleep 3; do podman ps -q | xargs -rn1 podman healthcheck run; done")
+	m.await("docker compose ls")
+
+	const one = "docker compose -f deploy/compose/one/compose.yaml "
+	m.run(m.manual("containers.md", "Compose", 1) + publish + one + "down")
+	m.run(m.manual("containers.md", "Compose", 1) + consume + one + "down --volumes")
+
+	m.prints(m.manual("containers.md", "Compose", 2), "leader")
+	m.env = append(m.env, "MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183", "MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193")
+	for _, node := range []string{"node1", "node2", "node3"} {
+		m.run("echo paid | docker run --rm -i --network mortarmq-cluster_default --entrypoint mortarmq mortarmq pub orders --addr " + node + ":7188")
+	}
+	m.run(publish)
+	m.run("docker stop mortarmq-cluster-node$(mortarmq leader get | cut -f1)-1")
+	m.run(consume)
+}
