@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"unicode/utf8"
 
@@ -29,6 +30,7 @@ type room struct {
 var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/rarelog"},
+	{path: "internal/testtime"},
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/console"},
 	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},
@@ -134,11 +136,15 @@ func (r room) allows(path string) bool {
 	return slices.ContainsFunc(r.may, func(p string) bool { return matches(p, path) })
 }
 
-func load(t *testing.T) []*packages.Package {
-	t.Helper()
-	pkgs, err := packages.Load(&packages.Config{
+var loadOnce = sync.OnceValues(func() ([]*packages.Package, error) {
+	return packages.Load(&packages.Config{
 		Mode: packages.NeedName | packages.NeedFiles | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedImports,
 	}, "./...")
+})
+
+func load(t *testing.T) []*packages.Package {
+	t.Helper()
+	pkgs, err := loadOnce()
 	if err != nil {
 		t.Fatal(err)
 	}

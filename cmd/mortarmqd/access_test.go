@@ -116,6 +116,7 @@ func trusting(cert []byte) *tls.Config {
 // Goal: a certificate and a token are replaced while the broker runs. Only the
 // connection of the old token ends. Broken files change nothing.
 func TestRotation(t *testing.T) {
+	t.Parallel()
 	g, first := startGuarded(t, &trio{t: t, dir: t.TempDir()})
 	var lost, expected atomic.Int32
 	other := g.publisher("root", trusting(first), &lost) // it could not connect again
@@ -155,6 +156,7 @@ func TestRotation(t *testing.T) {
 // Goal: both ports take TLS 1.2 and 1.3 and nothing else, and ask for client
 // certificates as each is configured.
 func TestClientCertificates(t *testing.T) {
+	t.Parallel()
 	files := &trio{t: t, dir: t.TempDir()}
 	known, _ := files.certificate("known", "127.0.0.1")
 	foreign, _ := files.certificate("foreign", "127.0.0.1")

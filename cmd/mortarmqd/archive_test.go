@@ -122,6 +122,7 @@ func checkBatches(t *testing.T, p *process, batches int) {
 // Goal: this binary opens a data directory of every format version that there
 // was, has all that is in it, and goes on with it.
 func TestOldDirectories(t *testing.T) {
+	t.Parallel()
 	for version := format.Oldest; version <= lastArchive; version++ {
 		dir := t.TempDir()
 		extract(t, archive(version), dir)

@@ -35,11 +35,12 @@ var (
 
 // Goal: mortarmq backs up real brokers, and what it restores serves.
 func TestBackup(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("builds a program")
 	}
 	tool := filepath.Join(t.TempDir(), "mortarmq")
-	if out, err := exec.Command("go", "build", "-o", tool, "../mortarmq").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", tool, "../mortarmq").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Run("UnderLoad", func(t *testing.T) { backupTest{t, tool}.underLoad() })

@@ -206,7 +206,11 @@ func TestUnreadAnswersTogether(t *testing.T) {
 		}()
 		go func() { // just enough that no timeout ends the connection
 			for err := error(nil); err == nil; _, err = io.CopyN(io.Discard, c, 128<<10) {
-				time.Sleep(10 * time.Second)
+				select {
+				case <-time.After(10 * time.Second):
+				case <-t.Context().Done(): // later tests look for goroutines that are left
+					return
+				}
 			}
 		}()
 	}

@@ -15,6 +15,7 @@ import (
 // --check-config prints, and the defaults that the docs list for keys of later
 // versions.
 func TestStartsFromDefaultsWrittenOut(t *testing.T) {
+	t.Parallel()
 	code, printed, stderr := runMain("--check-config")
 	if code != 0 {
 		t.Fatal(stderr)

@@ -25,6 +25,7 @@ var (
 // stream of publishes. Afterwards it has every acknowledged message, each once,
 // and each key's in order.
 func TestKill(t *testing.T) {
+	t.Parallel()
 	const keys = 16
 	dir := t.TempDir()
 	p := start(t, "--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")

@@ -17,6 +17,7 @@ var delayedMessages = flag.Int("delayed.messages", 16_000, "how many messages Te
 // TestUnsettled allows. They survive a SIGKILL, none is delivered early, and
 // new messages are delivered meanwhile.
 func TestDelayed(t *testing.T) {
+	t.Parallel()
 	const partitions = 16
 	args := []string{"--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}
 	p := start(t, args...)

@@ -77,6 +77,7 @@ type load struct {
 // application sees an error, and the history has every property of package
 // checker.
 func TestFailover(t *testing.T) {
+	t.Parallel()
 	l := &load{recorder: recorder{begin: time.Now()}}
 	c := newTrio(t, l.observe)
 	l.c = c

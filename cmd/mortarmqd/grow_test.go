@@ -17,6 +17,7 @@ import (
 // nodes a single node again, with every message. Neither happens without its
 // flag, which is needed once.
 func TestGrowAndShrink(t *testing.T) {
+	t.Parallel()
 	c := newTrio(t, nil)
 	var want []string
 	publish := func(value string, addrs ...string) {

@@ -47,6 +47,7 @@ func (c *trio) useTLS(others []byte) {
 // knows the secret and has no fitting certificate. With one, large messages are
 // replicated.
 func TestPeerTLS(t *testing.T) {
+	t.Parallel()
 	c := newTrio(t, nil)
 	foreign, _ := c.certificate("foreign", "127.0.0.1")
 	elsewhere, text := c.certificate("elsewhere", "192.0.2.1")
@@ -86,6 +87,7 @@ func TestPeerTLS(t *testing.T) {
 // Goal: a node that runs takes a new certificate and a new authority, for
 // connections that it dials and those that it accepts.
 func TestPeerTLSReload(t *testing.T) {
+	t.Parallel()
 	c := newTrio(t, nil)
 	c.useTLS(nil)
 	c.start(1)

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
 
@@ -36,6 +37,7 @@ func tether(cmd *exec.Cmd) error {
 }
 
 func TestMain(m *testing.M) {
+	testtime.Overlap()
 	if os.Getenv(tethered) == "1" {
 		go func() {
 			io.Copy(io.Discard, os.Stdin)

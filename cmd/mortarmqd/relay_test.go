@@ -103,6 +103,7 @@ func (c *hiddenTrio) roles() (leader, follower, other int) {
 // Goal: with the address of one follower a client and an operator do what their
 // own rights allow, in clear and over TLS, and go on when the leader changes.
 func TestRelay(t *testing.T) {
+	t.Parallel()
 	t.Run("clear", func(t *testing.T) { testRelay(t, false) })
 	t.Run("TLS", func(t *testing.T) { testRelay(t, true) })
 }
@@ -208,6 +209,7 @@ func hasCode(err error, want wire.Code) bool {
 // Goal: a follower that may not relay refuses and says why. A client with the
 // addresses of all nodes still finds the leader.
 func TestRelayRefused(t *testing.T) {
+	t.Parallel()
 	for why, prepare := range map[string]func(*hiddenTrio){
 		"only over TLS":    (*hiddenTrio).useClientTLS,
 		"format version 4": func(c *hiddenTrio) { c.start(0, "--format-version", "3") },

@@ -59,6 +59,7 @@ func (p *process) contents(topic string) (values []string) {
 // have each other's ids. An old producer's publishes go to the topic of their
 // name, and an old consumer gets that topic's messages.
 func TestTopicsSwapped(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	dirs := [2]string{t.TempDir(), t.TempDir()}
@@ -112,6 +113,7 @@ func TestTopicsSwapped(t *testing.T) {
 // to the new one, which can be consumed. Between the two a publish fails and
 // does not make the topic.
 func TestTopicMadeAnew(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
@@ -156,6 +158,7 @@ func TestTopicMadeAnew(t *testing.T) {
 // Goal: a message of 16 MiB, and those before and after it, reach a consumer
 // that has default options.
 func TestLargestMessage(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")

@@ -102,6 +102,7 @@ func (r *retentionRun) size(dir string) (sum int64) {
 // every message to two groups, of which one stands still for a third of each
 // minute. The bytes on its disk stay flat, and in the end the topic is empty.
 func TestRetention(t *testing.T) {
+	t.Parallel()
 	r, ctx := &retentionRun{T: t, dir: t.TempDir()}, t.Context()
 	r.start("127.0.0.1:0", "127.0.0.1:0")
 	cl, err := client.Dial(ctx, client.Options{Addrs: []string{r.p.client}})

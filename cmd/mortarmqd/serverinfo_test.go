@@ -45,6 +45,7 @@ func serverInfo(t *testing.T, addr string) wire.ConnectResult {
 // Goal: SERVER_INFO has the configured values, also 0 for no wait. The cluster
 // id stays with the directory, and another directory has another one.
 func TestServerInfo(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	args := []string{"--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}
 	p := start(t, append(args, "--data-dir", dir, "--delivery-lease-ms", "1500", "--poll-max-wait-ms", "0", "--delivery-max-attempts", "9",

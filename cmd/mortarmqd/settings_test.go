@@ -20,6 +20,7 @@ import (
 // at once, after a failover, and after a restart of all nodes. With the
 // broker's own values no message here would ever become a dead letter.
 func TestSettingsSurvive(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("three processes")
 	}

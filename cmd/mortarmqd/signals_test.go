@@ -41,6 +41,7 @@ func TestSignalsFirst(t *testing.T) {
 // Goal: the main thread, to which the system delivers signals, does none of the
 // broker's work. So a stalled disk does not delay a SIGTERM.
 func TestMainThreadWaits(t *testing.T) {
+	t.Parallel()
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	p.serving()
 	c := connected(t, p, 1)[0]

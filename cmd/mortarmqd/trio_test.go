@@ -71,6 +71,7 @@ func (c *trio) args(i int) []string {
 	text, err := json.Marshal(map[string]any{
 		"node_id": i + 1, "peers": peers, "data_dir": c.dataDir(i), "cluster_secret_file": c.write("secret", []byte(c.dir)),
 		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "listen_peer": "127.0.0.1:0", "delivery_max_attempts": 1000, "storage_reserve": "0%",
+		"disk_timeout_ms": 60_000, // other tests use the disk too
 	})
 	if err != nil {
 		c.t.Fatal(err)
@@ -176,8 +177,14 @@ func (c *trio) ask(i int, method, path string, body any) bool {
 func (c *trio) healthy() (leader int) {
 	c.t.Helper()
 	var goal admin.Uint64
+	var b [3]admin.Broker
+	defer func() {
+		if c.t.Failed() {
+			c.t.Logf("the last answers: %+v", b)
+		}
+	}()
 	c.until("a healthy cluster", func() bool {
-		var b [3]admin.Broker
+		b = [3]admin.Broker{}
 		leader = -1
 		for i := range b {
 			if !c.ask(i, http.MethodGet, "/readyz", &b[i]) || b[i].Level != "healthy" || b[i].LeaderEpoch != b[0].LeaderEpoch {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -59,9 +60,8 @@ func digests(t *testing.T, dir string) map[string]string {
 // when it was killed, has all of it, and goes on with it. From then on this
 // binary refuses the directory and changes nothing in it.
 func TestUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds two programs")
-	}
+	t.Parallel()
+	testtime.Long(t, "it compiles the broker and the command line with another tag")
 	daemon, tool := build(t, "mortarmqd.test", "test", "-c"), build(t, "mortarmq", "build")
 	dir := t.TempDir()
 	startNext := func() *process {

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 const releaseRecord = "testdata/release.txt"
@@ -29,6 +31,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	testtime.Overlap()
 	var err error
 	if scratch, err = os.MkdirTemp("", "compat"); err != nil {
 		panic(err)
@@ -37,9 +40,10 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func build(t *testing.T, tree, dir string) programs {
+// build builds programs of a tree. args are flags and packages.
+func build(t *testing.T, tree, dir string, args ...string) programs {
 	t.Helper()
-	cmd := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s", "-o", dir+"/", "./cmd/...")
+	cmd := exec.Command("go", append([]string{"build", "-buildvcs=false", "-ldflags=-s", "-o", dir + "/"}, args...)...)
 	cmd.Dir = tree
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", cmd.Args, err, out)
@@ -59,7 +63,7 @@ func currentPrograms(t *testing.T) programs {
 		if err := filepath.Walk(root, skipHidden); err != nil {
 			t.Fatal(err)
 		}
-		built = build(t, root, filepath.Join(scratch, "current"))
+		built = build(t, root, filepath.Join(scratch, "current"), "./cmd/...")
 	}
 	return built
 }
@@ -71,8 +75,8 @@ func skipHidden(path string, info os.FileInfo, err error) error {
 	return nil // other tests make and remove files meanwhile
 }
 
-// releasedPrograms returns the programs of the last release. It builds them
-// once for each machine.
+// releasedPrograms returns mortarmq and mortarmqd of the last release. It
+// builds them once for each machine.
 func releasedPrograms(t *testing.T) programs {
 	t.Helper()
 	if testing.Short() {
@@ -91,7 +95,8 @@ func releasedPrograms(t *testing.T) programs {
 	tree, partial := t.TempDir(), dir+"."+filepath.Base(scratch)
 	checkOut(t, commit, tree)
 	defer os.RemoveAll(partial)
-	build(t, tree, partial)
+	// Without optimization they compile much faster, and behave the same.
+	build(t, tree, partial, "-gcflags="+module+"/...=-N -l -dwarf=false", "./cmd/mortarmq", "./cmd/mortarmqd")
 	if err := os.Rename(partial, dir); err != nil && !errors.Is(err, os.ErrExist) { // another run was faster
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestRenew(t *testing.T) {
 	tree := t.TempDir()
 	checkOut(t, strings.TrimSpace(string(commit)), tree)
 	write(t, releaseRecord, commit)
-	p := releasedPrograms(t)
+	p := build(t, tree, t.TempDir(), "./cmd/...")
 
 	write(t, apiRecord, recordAPI(t, tree))
 	writeLines(t, interfaceRecord, interfaceOf(t, tree, p).lines())

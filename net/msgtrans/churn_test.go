@@ -7,15 +7,17 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
-// Goal: no goroutine is left after 1 000 connections on each transport that
+// Goal: no goroutine is left after many connections on each transport that
 // ended in four ways: with Shutdown, with Close, by the server, and during the
 // handshake.
 func TestNothingIsLeftOfConnections(t *testing.T) {
 	for _, tr := range allTransports {
 		t.Run(string(tr), func(t *testing.T) {
-			total := 1000
+			total := testtime.Size(200, 1000)
 			if poison || tr == TCPS || tr == WSS {
 				total = 100 // the race detector and RSA are slow
 			}

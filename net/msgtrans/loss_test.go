@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: Shutdown reports packets that were accepted for sending and lost: after
@@ -118,7 +120,7 @@ func TestSimultaneousShutdown(t *testing.T) {
 		t.Run(string(tr), func(t *testing.T) {
 			noLeaks(t)
 			const messages = 60
-			for round := range 10 {
+			for round := range testtime.Size(4, 10) {
 				var fromClient, fromServer atomic.Int64
 				opened := make(chan *Conn, 1)
 				s, addr := serve(t, tr, ServerOptions{Options: Options{

@@ -8,12 +8,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
-// Goal: of 100 000 requests, 256 at a time, each gets its own Response, on
+// Goal: of many requests, 256 at a time, each gets its own Response, on
 // every transport.
 func TestEveryResponseIsMatched(t *testing.T) {
-	total := uint64(100_000)
+	total := uint64(testtime.Size(20_000, 100_000))
 	if poison {
 		total = 10_000 // the race detector is slow
 	}

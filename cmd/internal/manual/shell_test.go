@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 const root = "../../.."
@@ -26,6 +28,7 @@ const root = "../../.."
 var programs string
 
 func TestMain(m *testing.M) {
+	testtime.Overlap()
 	var err error
 	if programs, err = os.MkdirTemp("", "mortarmq-manual"); err != nil {
 		panic(err)
@@ -36,7 +39,7 @@ func TestMain(m *testing.M) {
 }
 
 var build = sync.OnceValues(func() ([]byte, error) {
-	cmd := exec.Command("go", "build", "-o", programs+"/", "./cmd/...")
+	cmd := exec.Command("go", "build", "-ldflags=-s", "-o", programs+"/", "./cmd/...")
 	cmd.Dir = root
 	return cmd.CombinedOutput()
 })

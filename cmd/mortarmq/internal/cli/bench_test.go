@@ -12,6 +12,7 @@ import (
 // Goal: bench removes the topic that it created, also after an interrupt. It
 // does not remove a topic that existed before.
 func TestBenchRemovesItsTopic(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	if out, code := b.run("topics create mine"); code != exitOK {
 		t.Fatal(out)

@@ -19,6 +19,7 @@ import (
 // Goal: bench also removes its topic if the answer to the DECLARE that created
 // it was lost.
 func TestBenchRemovesItsTopicAfterALostAnswer(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	l := newLossyProxy(t, b.addr)
 	var errs safeBuffer

@@ -64,6 +64,7 @@ func startCluster(t *testing.T) (all *broker, nodes [3]*broker) {
 // Goal: commands that know all three nodes find the leader, also when the first
 // of their addresses is a follower's or is dead. A follower names the leader.
 func TestClusterCommands(t *testing.T) {
+	t.Parallel()
 	all, nodes := startCluster(t)
 	// A command is repeated, because a busy machine may cause an election.
 	// So are the commands before it, which put the lead where it must be.

@@ -74,6 +74,7 @@ func checkDelayOver(t *testing.T, b *broker, interrupt func()) {
 
 // Goal: delays outlast a restart.
 func TestDelayOverRestart(t *testing.T) {
+	t.Parallel()
 	b, restart := startRestartable(t)
 	if out, code := b.run("pub t --delay 213504d"); code != exitUsage { // 2^64 ns and 25 minutes
 		t.Fatal(code, out)
@@ -86,6 +87,7 @@ func TestDelayOverRestart(t *testing.T) {
 
 // Goal: delays outlast the leader that took them.
 func TestDelayOverFailover(t *testing.T) {
+	t.Parallel()
 	all, nodes := startCluster(t)
 	all.eventually("leader get", "healthy")
 	all.eventually("leader transfer --to 3", "3\t")

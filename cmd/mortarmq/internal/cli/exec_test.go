@@ -16,6 +16,7 @@ import (
 // and so do short commands that wait behind it. With --no-renew its lease runs
 // out.
 func TestSubExecRenews(t *testing.T) {
+	t.Parallel()
 	b := newShortLeaseBroker(t)
 	exec := func(more string, command string) (string, int) {
 		errs, err := os.CreateTemp(t.TempDir(), "stderr") // a file, because commands that run at the same time share it, as they share a terminal

@@ -82,6 +82,7 @@ func checkHeadersOver(t *testing.T, b *broker, interrupt func()) {
 
 // Goal: headers and texts outlast a restart.
 func TestHeadersOverRestart(t *testing.T) {
+	t.Parallel()
 	b, restart := startRestartable(t)
 	checkHeadersOver(t, b, restart)
 }
@@ -111,6 +112,7 @@ func startRestartable(t *testing.T) (*broker, func()) {
 
 // Goal: headers and texts outlast the leader that took them.
 func TestHeadersOverFailover(t *testing.T) {
+	t.Parallel()
 	all, nodes := startCluster(t)
 	all.eventually("leader get", "healthy")
 	all.eventually("leader transfer --to 3", "3\t")

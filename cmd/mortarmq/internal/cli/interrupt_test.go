@@ -101,6 +101,7 @@ func forwardUntil(op wire.Op, to io.Writer, from io.Reader) {
 // A message without an acknowledgement counts as failed. An incomplete line is
 // not published.
 func TestPubInterrupted(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	for _, c := range []struct {
 		line   string
@@ -144,6 +145,7 @@ func TestPipesInterrupted(t *testing.T) {
 // code is 130 and the text says how many messages there were, even if the
 // broker does not answer the ACKs. Without a count the exit code is 0.
 func TestCountCutShort(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	b.makeDeadLetters("orders", "g", "one")
 	for _, c := range []struct {
@@ -182,6 +184,7 @@ func (b *blockedBuffer) Write(p []byte) (int, error) {
 
 // Goal: an interrupted command ends with 130 also if nobody reads its output.
 func TestBlockedOutput(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	b.makeDeadLetters("orders", "g", "one")
 	for _, line := range []string{"sub orders --group h", "tail orders --from earliest", "topics list", "topics list --json"} {

@@ -108,6 +108,7 @@ func TestOddNames(t *testing.T) {
 
 // Goal: on a broker with tokens, changes require a token and reads do not.
 func TestOperatorToken(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, [][32]byte{sha256.Sum256([]byte("secret"))})
 	file := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {

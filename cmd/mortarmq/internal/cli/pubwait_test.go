@@ -15,6 +15,7 @@ import (
 
 // Goal: pub says why it waits while the broker keeps refusing its messages.
 func TestPubSaysWhyItWaits(t *testing.T) {
+	t.Parallel()
 	b := startBroker(t, session.Config{}, op.Settings{ProducerWindowBytes: 1})
 	b.run("topics create t")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

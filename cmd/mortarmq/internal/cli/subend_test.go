@@ -33,6 +33,7 @@ func (b *broker) expect(code int, start, input, line string, more ...string) out
 // Goal: --until-end waits for a message that failed, and ends at once if
 // nothing is left. --max-wait ends a sub that gets nothing.
 func TestSubEnds(t *testing.T) {
+	t.Parallel()
 	b := newBroker(t, nil)
 	b.expect(exitOK, "1\t", "a", "pub t")
 	b.expect(exitNoBroker, "", "", "sub t --group other --until-end --admin 127.0.0.1:1")
