@@ -27,6 +27,16 @@ func TestImage(t *testing.T) {
 	m.refuses("podman healthcheck run alone", "unhealthy")
 }
 
+// Goal: the image can be built in a checkout, too.
+func TestImageFromCheckout(t *testing.T) {
+	m := newMachine(t)
+	m.withPodman()
+	m.run("git clone -q " + ask(t, "git", "rev-parse", "--show-toplevel") + " checkout")
+	m.env = append(m.env, "GOCACHE="+ask(t, "go", "env", "GOCACHE"), "GOMODCACHE="+ask(t, "go", "env", "GOMODCACHE"))
+	m.run("cd checkout\n" + m.manual("containers.md", "Containers", 1))
+	m.prints("docker run --rm mortarmq --version", "mortarmqd v")
+}
+
 // Goal: both compose files work, for clients on the machine and in containers.
 func TestCompose(t *testing.T) {
 	m := newMachine(t)

@@ -4,7 +4,6 @@
 # Without a shell, only WORKDIR makes a directory, and only COPY sets its owner.
 FROM scratch AS empty
 WORKDIR /data
-COPY mortarmq /
 
 FROM scratch
 LABEL org.opencontainers.image.title="MortarMQ" \

@@ -38,9 +38,7 @@ var sessions = []session{
 	{name: "three nodes", page: "docs/cluster/README.md", needs: []string{"openssl"}, script: `
 		{Try it on one machine 1}
 		{Try it on one machine 2}
-		{TLS between nodes 1}
-		{With docker compose 1}
-		test -s secrets/digests`,
+		{TLS between nodes 1}`,
 		prints: []string{"created\t1\n", "\tleader\t", "all there, once\n", "created\t1\n"}},
 	{name: "grow and shrink", page: "docs/cluster/README.md", script: `
 		mortarmqd & serving
@@ -65,6 +63,15 @@ var sessions = []session{
 		echo lead goes back
 		{RB-3: leader killed 2}`,
 		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
+	{name: "RB-7 and RB-8", page: "docs/runbooks.md", script: `
+		mortarmqd --delivery-max-attempts 1 & serving
+		echo poison | mortarmq pub orders
+		mortarmq sub orders --group billing --from earliest --until-end --exec 'exit 1'
+		{RB-7: old backlog 1}
+		await 'mortarmq dlq list orders' '*billing*'
+		{RB-8: dead letters 1}
+		{RB-8: dead letters 2}`,
+		prints: []string{"poison", "\n1\t0\n"}},
 	{name: "RB-2 and RB-4", page: "docs/runbooks.md", script: `
 		mortarmqd & serving
 		echo before the backup | mortarmq pub orders --key anna
@@ -106,8 +113,6 @@ var edits = []struct {
 	// A command gives up after 10 s. A loaded machine may need more to start.
 	{regexp.MustCompile(`(?m)^\s*docs/cluster/cluster\.sh start.*$`), "$0; healthy"},
 	{regexp.MustCompile(`(?m)^mortarmqd .*& BROKER=\$!$`), "$0; serving"},
-	// It needs the network, and ports that the test cannot choose.
-	{regexp.MustCompile(`(?m)^docker compose up .*$`), ""},
 }
 
 var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)
