@@ -151,7 +151,7 @@ func (n *Node) reportResult(h *op.Header) {
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
 	}
-	if n.op.Kind == op.KindTopicCreate && n.result.Created == machine.CreatedNew {
+	if (n.op.Kind == op.KindTopicCreate || n.op.Kind == op.KindConfigure) && n.result.Created == machine.CreatedNew {
 		n.logTopicIDs(n.result.TopicID)
 	}
 }

@@ -44,8 +44,12 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	}
 	n.refs.Push(ref)
 	n.retention.OnProposed(o.Kind)
-	if o.Kind == op.KindDeliver {
+	switch o.Kind {
+	case op.KindDeliver:
 		n.meters.observeDeliver(n, o)
+	case op.KindDeal:
+		n.meters.observeDeal(n, o)
+	default:
 	}
 	return wire.CodeOK
 }

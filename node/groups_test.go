@@ -27,7 +27,7 @@ func TestGroupQueries(t *testing.T) {
 		}
 	}
 	a := h.mustAsk(inspect.Query{Kind: inspect.QueryGroups})
-	want := inspect.GroupInfo{ID: 1, Name: "billing", Topic: "orders", State: "stable", Members: 1, MembershipEpoch: 1, AssignmentEpoch: 1, Lag: 2}
+	want := inspect.GroupInfo{ID: 1, Name: "billing", Topic: "orders", State: "stable", Members: 1, MembershipEpoch: 1, AssignmentEpoch: 1, Lag: 2, Counts: inspect.Counts{InFlight: 2}}
 	if len(a.Groups) != 1 || fmt.Sprint(a.Groups[0]) != fmt.Sprint(want) {
 		t.Fatalf("%+v", a.Groups)
 	}

@@ -76,6 +76,41 @@ func (m *meters) observeDeliver(n *Node, o *op.Op) {
 	m.observeLatency(n, g.Topic, o.Partition, end-1, count/2)
 }
 
+// observeDeal measures the first deliveries of a round, as observeDeliver does.
+// Its MSGs leave one sync later, which is not counted.
+func (m *meters) observeDeal(n *Node, o *op.Op) {
+	g, ok := n.view.Group(o.Group)
+	if !ok || g.Topic.IsTwin() {
+		return
+	}
+	var first, last op.Step
+	var nextFirst op.Sequence // of partition
+	partition, count := -1, uint32(0)
+	for i := range o.Steps() {
+		s := o.Step(i)
+		if s.Action != op.ActionLease {
+			continue
+		}
+		if int(s.Partition) != partition {
+			c, _ := n.view.Cursor(o.Group, s.Partition)
+			partition = int(s.Partition)
+			nextFirst = c.NextFirst
+		}
+		if s.Sequence < nextFirst {
+			continue
+		}
+		if count == 0 {
+			first = s
+		}
+		last = s
+		count++
+	}
+	if count > 0 {
+		m.observeLatency(n, g.Topic, first.Partition, first.Sequence, (count+1)/2)
+		m.observeLatency(n, g.Topic, last.Partition, last.Sequence, count/2)
+	}
+}
+
 // observeLatency counts the latency of one message for as many as given. A
 // record that is not in memory is left out.
 func (m *meters) observeLatency(n *Node, t op.TopicID, p op.PartitionID, seq op.Sequence, messages uint32) {

@@ -17,12 +17,19 @@ type DeadLetterOptions struct {
 	From []api.Uint64
 	// Max limits the dead letters of the page. Default 100.
 	Max int
+	// Named lists the messages of the topic itself, which others name as their
+	// dead-letter topic. Those that its default group has not settled are live.
+	Named bool
 }
 
 // DeadLetters reads one page of a topic's dead letters. A page may be empty
 // although it is not the last.
 func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOptions) (api.DeadLetters, error) {
 	query := params("topic", topic, "state", o.State, "values", unlessZero(o.Values), "from", commaList(o.From), "max", unlessZero(o.Max))
+	if o.Named {
+		query.Del("topic")
+		return get[api.DeadLetters](ctx, c, queuePath(topic)+"/letters", query)
+	}
 	return get[api.DeadLetters](ctx, c, "/v1/dlq", query)
 }
 

@@ -31,7 +31,7 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 		} else {
 			next(answer, r)
 		}
-		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri, "result", http.StatusText(answer.status)}
+		line := []any{"user", user, "from", r.RemoteAddr, "action", r.Method + " " + uri + answer.body, "result", http.StatusText(answer.status)}
 		if answer.status == http.StatusBadRequest || answer.status == http.StatusForbidden {
 			skipped, ok := h.limits.refusals.admit(user, time.Now())
 			if !ok {
@@ -44,6 +44,13 @@ func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 		if h.options.Log != nil {
 			h.options.Log.Info("audit", line...)
 		}
+	}
+}
+
+// auditBody adds to the line of a change what its body asks for.
+func auditBody(w http.ResponseWriter, text string) {
+	if s, ok := w.(*statusWriter); ok {
+		s.body = text
 	}
 }
 
@@ -84,6 +91,7 @@ func (rs *refusalRates) admit(user string, now time.Time) (skipped int, ok bool)
 type statusWriter struct {
 	http.ResponseWriter
 	status int
+	body   string // what the request's body asks for
 }
 
 func (s *statusWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }

@@ -156,7 +156,7 @@ func (c *census) addTopics(last *census, topics []inspect.TopicStats) {
 		in := last.published[t.ID].read(t.Produced, c.at)
 		c.published[t.ID] = in
 		item := api.TopicOverview{
-			Topic: t.Name, Partitions: len(t.Partitions), Published: t.Produced, Items: []api.GroupOverview{},
+			Topic: t.Name, Kind: topicKind(t.Queue), Partitions: len(t.Partitions), Published: t.Produced, Items: []api.GroupOverview{},
 			Damaged: slices.ContainsFunc(t.Partitions, func(p inspect.PartitionStats) bool { return p.Damaged }),
 			Counts:  api.Counts{Dead: dead[t.ID], InPerSecond: in.rate},
 		}
@@ -176,14 +176,21 @@ func (c *census) addGroup(last *census, t *api.TopicOverview, g *inspect.GroupSt
 	}
 	c.settled[g.Name] = out
 
-	item := api.GroupOverview{Group: g.Name, State: g.State, Members: g.Members, OldestMs: g.OldestMillis}
+	item := api.GroupOverview{Group: shownGroup(g.Name), Kind: groupKind(g.Name, g.Shared), State: g.State, Members: g.Members, Receives: g.Receives, OldestMs: g.OldestMillis}
 	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}
+	item.Blocked = g.Blocked
+	item.Ready -= min(item.Ready, g.Blocked)
 	stalled := c.at.Sub(out.changedAt) >= stillAfter
 	// A slow consumer holds messages long, too. But it needs no longer for one
 	// than for all that it holds.
 	heldFor := time.Duration(g.OldestDelivery)
 	held := heldFor >= heldAfter && heldFor.Seconds()*float64(out.rate) > 3*float64(g.InFlight)
 	item.Still = work > 0 && (g.Members == 0 || stalled || held)
+	if g.Shared {
+		// It has no members, and a job may run for hours. It stands still only
+		// if it has work and no worker has any of it.
+		item.Still = stalled && g.InFlight == 0 && work > 0
+	}
 
 	addCounts(&t.Counts, &item.Counts)
 	t.OldestMs = max(t.OldestMs, item.OldestMs)
@@ -205,6 +212,7 @@ func addCounts(sum, c *api.Counts) {
 	sum.Ready += c.Ready
 	sum.InFlight += c.InFlight
 	sum.Delayed += c.Delayed
+	sum.Blocked += c.Blocked
 	sum.Dead += c.Dead
 	sum.InPerSecond += c.InPerSecond
 	sum.OutPerSecond += c.OutPerSecond

@@ -17,11 +17,27 @@ const redriveStep = 500
 // deadLetters has the parameters topic, state (live, redriven, purged or all;
 // default live), values=true, from and max.
 func (h *handler) deadLetters(w http.ResponseWriter, r *http.Request) {
-	q, f := deadLettersQuery(r.URL.Query())
+	h.listLetters(w, r, r.URL.Query(), false)
+}
+
+// namedLetters is deadLetters for the named dead-letter topic in the path.
+func (h *handler) namedLetters(w http.ResponseWriter, r *http.Request) {
+	v := r.URL.Query()
+	v.Set("topic", pathName(r))
+	if state := v.Get("state"); state == "redriven" || state == "purged" {
+		badRequest("state must be live or all: a named dead-letter topic does not remember how a message was settled").reply(w)
+		return
+	}
+	h.listLetters(w, r, v, true)
+}
+
+func (h *handler) listLetters(w http.ResponseWriter, r *http.Request, v url.Values, named bool) {
+	q, f := deadLettersQuery(v)
 	if f != nil {
 		f.reply(w)
 		return
 	}
+	q.Named = named
 	a, ok := h.queryOrReply(w, r, q)
 	if !ok {
 		return
@@ -76,7 +92,8 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		return b
 	}
 	e := &d.Envelope
-	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), Uint64(e.Sequence), string(e.GroupName), e.Attempts
+	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), Uint64(e.Sequence), shownGroup(string(e.GroupName)), e.Attempts
+	b.SourceTopic = d.SourceTopic
 	b.Time, b.Text = timeOf(e.Time), string(e.Text)
 	switch e.Reason {
 	case op.CauseAttempts:

@@ -6,17 +6,20 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 func groupBody(g *inspect.GroupInfo) Group {
 	b := Group{
-		Group: g.Name, Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
+		Group: shownGroup(g.Name), Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
+		Kind: groupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: api.Backlog(g.Counts), GivenUp: g.GivenUp, Receives: g.Receives,
 	}
 	for _, p := range g.Partitions {
 		b.Items = append(b.Items, GroupPartition{
 			Partition: p.Partition, Member: Uint64(p.Member), AssignmentEpoch: g.AssignmentEpoch, OwnershipEpoch: Uint64(p.OwnershipEpoch),
 			Lag: p.Cursor.Unsettled, Floor: Uint64(p.Cursor.Floor), LastSeq: Uint64(p.Cursor.LastSeq), OldestDeliveryMs: p.OldestDelivery.Millis(),
+			Backlog: api.Backlog(p.Counts),
 		})
 	}
 	return b
@@ -56,7 +59,7 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 		f.reply(w)
 		return
 	}
-	body := GroupReset{Group: pathName(r), Items: []PartitionSeq{}}
+	body := GroupReset{Group: shownGroup(pathName(r)), Items: []PartitionSeq{}}
 	for p, seq := range a.Sequences {
 		if !to.Partitions.Has(uint16(p)) {
 			continue
@@ -111,4 +114,19 @@ func (h *handler) groupDelete(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply(w, http.StatusOK, Result{Result: "deleted"})
+}
+
+func (h *handler) groupPurge(w http.ResponseWriter, r *http.Request) {
+	// A parameter would look as if it narrowed the purge.
+	if r.URL.RawQuery != "" {
+		badRequest("a purge of a group takes no parameters").reply(w)
+		return
+	}
+	a, f := h.query(r.Context(), inspect.Query{Kind: inspect.QueryGroupPurge, Group: pathName(r)}, changeTimeout)
+	if f != nil {
+		f.Partial = a.Purged > 0
+		f.reply(w)
+		return
+	}
+	reply(w, http.StatusOK, Purged{Purged: a.Purged})
 }

@@ -27,7 +27,7 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 
 	list := List[api.MessageState]{Items: []api.MessageState{}}
 	for _, m := range a.Messages {
-		item := api.MessageState{Group: m.Group, State: m.State, Attempts: m.Attempts, Member: Uint64(m.Member)}
+		item := api.MessageState{Group: shownGroup(m.Group), State: m.State, Attempts: m.Attempts, Member: Uint64(m.Member)}
 		if m.Deadline != 0 {
 			item.Deadline = timeOf(uint64(m.Deadline))
 		}

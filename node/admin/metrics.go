@@ -52,15 +52,25 @@ var (
 	latency   = gauge("e2e_latency_ms", "Time from publish to first delivery over the last minute, in milliseconds. Absent while nothing is delivered.", "quantile")
 
 	topicDelayed = gauge("topic_delayed", "Messages of a topic that were published with a delay and are not due yet. Absent if there are none.", "topic")
-	groupDelayed = gauge("group_delayed", "The part of a group's lag that is not due yet. Absent if there is none.", "topic", "group")
+	groupDelayed = gauge("group_delayed", "The part of a group's lag that is not due yet, in a shared group also after a failure. Absent if a partitioned group has none.", "topic", "group")
 	delayedUsed  = gauge("delayed_used", "How much of max_delayed is used.")
 
 	oldestDelivery = gauge("group_oldest_delivery_seconds", "How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
 	oldest         = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")
 	members        = gauge("group_members", "Members of a group.", "topic", "group")
 	waitingDead    = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
-	groupExpired   = counter("group_expired_total", "Messages that retention_force removed before the group had settled them.", "topic", "group")
+	groupExpired   = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
 	quarantined    = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
+
+	ready         = gauge("group_ready", "The part of a group's lag that waits only for a consumer.", "topic", "group")
+	blocked       = gauge("group_blocked", "Messages that are known to wait behind their key. Only for groups with order=key.", "topic", "group")
+	groupReceives = gauge("group_waiting_receives", "Receives that wait for a message. Only for shared groups.", "topic", "group")
+	oldestReady   = gauge("group_oldest_ready_seconds", "Age of the oldest ready message of a shared group. Absent if there is none.", "topic", "group")
+
+	waitingReceives = gauge("waiting_receives", "Receives that wait for a message, of all shared groups.")
+	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
+	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
+	attributeBytes  = gauge("attributes_used_bytes", "How much of the 64 MiB for the attributes of all topics is used.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
 
@@ -188,6 +198,7 @@ func (c scrape) node(e emitter) {
 	e.flag(diskLow, b.LowSpace)
 	e.put(subscriptions, float64(s.Subscriptions))
 	e.put(waitingPulls, float64(s.WaitingPulls))
+	e.put(waitingReceives, float64(s.Receives))
 	e.put(unanswered, float64(s.Unanswered))
 	e.put(refused, float64(s.Refused))
 	e.put(sent, float64(s.Messages))
@@ -223,6 +234,9 @@ func (c scrape) journal(e emitter) {
 	e.put(partitions, float64(j.Partitions))
 	e.put(groupsBytes, float64(c.s.Sessions.GroupBytes))
 	e.put(delayedUsed, float64(c.s.Sessions.DueTimes))
+	e.put(blockedUsed, float64(c.s.Blocked))
+	e.put(messageIDs, float64(c.s.MessageIDs))
+	e.put(attributeBytes, float64(c.s.AttributeBytes))
 	e.put(producers, float64(j.Producers))
 	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
 	e.put(producerBytes, float64(j.WindowBytes))
@@ -250,7 +264,7 @@ func topicMetrics(e emitter, t *topicSeries) {
 }
 
 func groupMetrics(e emitter, g *inspect.GroupStats) {
-	put := func(f family, v float64) { e.put(f, v, g.Topic, g.Name) }
+	put := func(f family, v float64) { e.put(f, v, g.Topic, shownGroup(g.Name)) }
 	put(delivered, float64(g.Delivered))
 	put(dropped, float64(g.Dropped))
 	put(dead, float64(g.DLQ))
@@ -262,10 +276,20 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(waitingDead, float64(g.Dead))
 	put(groupExpired, float64(g.Expired))
 	put(quarantined, float64(g.Quarantined))
-	if g.Delayed > 0 {
+	put(ready, float64(g.Ready))
+	if g.Shared {
+		put(groupReceives, float64(g.Receives))
+	}
+	if g.ByKey {
+		put(blocked, float64(g.Blocked))
+	}
+	if g.HasOldestReady {
+		put(oldestReady, float64(g.OldestReadyMillis)/1000)
+	}
+	if g.Delayed > 0 || g.Shared {
 		put(groupDelayed, float64(g.Delayed))
 	}
-	if g.InFlight > 0 {
+	if g.InFlight > 0 && (!g.Shared || g.OldestDelivery > 0) {
 		put(oldestDelivery, float64(g.OldestDelivery.Millis())/1000)
 	}
 	if g.HasOldest {

@@ -171,10 +171,11 @@ func (rs *reasons) put(group string, r reason) {
 
 // addReason says why a group stands still, if that is found before ctx ends.
 func (h *handler) addReason(ctx context.Context, topic string, g *api.GroupOverview) {
-	r, ok := h.reasons.get(g.Group)
+	group := innerGroup(topic, g.Group)
+	r, ok := h.reasons.get(group)
 	if !ok {
-		if r, ok = h.findReason(ctx, topic, g.Group); ok {
-			h.reasons.put(g.Group, r)
+		if r, ok = h.findReason(ctx, topic, group); ok {
+			h.reasons.put(group, r)
 		}
 	}
 	g.Partition, g.Holds, g.Why = r.partition, string(r.holds), r.why

@@ -93,6 +93,8 @@ func (h *handler) routes() []route {
 		{"GET /v1/history", "?topic=T&after=UNIX_MS: this node's numbers of the last hour", h.history},
 		{"GET /v1/topics", "all topics", h.topics},
 		{"GET /v1/topics/{name...}", "one topic", h.topic},
+		{"PUT /v1/topics/{name}", "make a topic or queue as the body says, unless it exists", h.requireToken(h.topicCreate)},
+		{"PATCH /v1/topics/{name}", "change settings, attributes and dead-letter topic as the body says", h.requireToken(h.topicChange)},
 		{"POST /v1/topics/{name}/settings", "?KEY=VALUE&KEY=default: change settings of a topic", h.requireToken(h.topicSet)},
 		{"GET /v1/tail", "?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group", h.tail},
 		{"GET /v1/search", "?topic=T&time=TIME&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find messages", h.search},
@@ -104,6 +106,17 @@ func (h *handler) routes() []route {
 		{"POST /v1/groups/{name}/reset", "?to=earliest|latest|SEQ|TIME: set the position of a group that has no members", h.requireToken(h.groupReset)},
 		{"POST /v1/groups/{name}/reset/selected", "?to=TO&partition=0,1&dry_run=true: reset some partitions, or say where to", h.requireToken(h.groupReset)},
 		{"DELETE /v1/groups/{name}", "delete a group that has no members", h.requireToken(h.groupDelete)},
+		{"POST /v1/groups/{name}/purge", "drop all that a group has not settled", h.requireToken(h.groupPurge)},
+		{"GET /v1/queues", "?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name", h.queues},
+		{"GET /v1/queues/{name}", "one queue: its counts, settings and attributes", h.queue},
+		{"GET /v1/queues/{name}/group", "a queue's default group, as /v1/groups/{name}", ofQueue(h.group)},
+		{"POST /v1/queues/{name}/group/settings", "as for a group", h.requireToken(ofQueue(h.groupSet))},
+		{"POST /v1/queues/{name}/group/reset", "as for a group", h.requireToken(ofQueue(h.groupReset))},
+		{"POST /v1/queues/{name}/group/reset/selected", "as for a group", h.requireToken(ofQueue(h.groupReset))},
+		{"POST /v1/queues/{name}/group/purge", "as for a group", h.requireToken(ofQueue(h.groupPurge))},
+		{"DELETE /v1/queues/{name}/group", "as for a group; the topic stays", h.requireToken(ofQueue(h.groupDelete))},
+		{"GET /v1/queues/{name}/letters", "?state=live: the messages of a named dead-letter topic, as /v1/dlq", h.namedLetters},
+		{"POST /v1/queues/{name}/redrive", "?to=TOPIC&limit=N: move the messages of a named dead-letter topic back", h.requireToken(h.queueRedrive)},
 		{"GET /v1/dlq", "?topic=T&state=live: dead letters", h.deadLetters},
 		{"GET /v1/dlq/search", "?topic=T&error=E&key=K&header=NAME=VALUE&text=TEXT&from=1,1: find dead letters", h.deadLetterSearch},
 		{"GET /v1/dlq/errors", "?topic=T&from=1,1: count dead letters by their error", h.deadLetterErrors},
@@ -129,7 +142,7 @@ func (h *handler) mux() http.Handler {
 	index.WriteString("The admin port of MortarMQ\n\n")
 	for _, r := range h.routes() {
 		mux.HandleFunc(r.pattern, h.guard(r))
-		fmt.Fprintf(&index, "%-38s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
+		fmt.Fprintf(&index, "%-44s %s\n", strings.ReplaceAll(r.pattern, "...", ""), r.about)
 	}
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")

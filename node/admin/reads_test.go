@@ -27,11 +27,11 @@ func TestReads(t *testing.T) {
 		return client.Release(errBad)
 	})
 	for path, keys := range map[string]string{
-		"/v1/groups":                                 "assignment_epoch group lag members membership_epoch state topic",
-		"/v1/groups?topic=orders":                    "assignment_epoch group lag members membership_epoch state topic",
+		"/v1/groups":                                 "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives state topic",
+		"/v1/groups?topic=orders":                    "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives state topic",
 		"/v1/dlq?topic=orders":                       "attempts group partition producer_id producer_seq reason sequence source_partition source_sequence state text time",
 		"/v1/dlq?topic=orders&values=true&state=all": "attempts group key partition producer_id producer_seq reason sequence source_partition source_sequence state text time value",
-		"/v1/groups/team%2Fa%20b":                    "assignment_epoch floor lag last_seq member oldest_delivery_ms ownership_epoch partition",
+		"/v1/groups/team%2Fa%20b":                    "assignment_epoch blocked dead delayed floor in_flight lag last_seq member oldest_delivery_ms ownership_epoch partition ready",
 	} {
 		var body List[map[string]any]
 		b.get(path, &body)

@@ -31,12 +31,12 @@ var openings = map[string]opening{
 	"GET /v1/broker":                        {monitor: true, rights: access.Any},
 	"GET /v1/leader":                        {monitor: true, rights: access.Any},
 	"GET /metrics":                          {monitor: true},
-	"GET /stats":                            {monitor: true, params: "topic group section"},
+	"GET /stats":                            {monitor: true, params: "topic group queue section"},
 	"GET /v1/topics":                        {monitor: true, rights: access.Any},
 	"GET /v1/topics/{name...}":              {monitor: true, rights: access.Any},
 	"GET /v1/groups":                        {monitor: true, rights: access.Any, params: "topic"},
 	"GET /v1/groups/{name}":                 {monitor: true, rights: reading},
-	"GET /v1/explain":                       {monitor: true, rights: reading, params: "topic partition group"},
+	"GET /v1/explain":                       {monitor: true, rights: reading, params: "topic partition group queue"},
 	"GET /v1/tail":                          {rights: reading, params: "topic from back max"},
 	"GET /v1/whoami":                        {monitor: true, rights: access.Any, params: "topic"},
 	"GET /v1/overview":                      {monitor: true, rights: reading, params: "topic search sort reverse skip max"},
@@ -53,9 +53,23 @@ var openings = map[string]opening{
 	"POST /v1/groups/{name}/settings":       {rights: access.Operate, params: settingNames},
 	"DELETE /v1/groups/{name}":              {rights: access.Operate},
 	"POST /v1/dlq/{name}/redrive":           {rights: access.Operate},
-	"POST /v1/dlq/{name}/redrive/selected":  {rights: access.Operate, params: "group partition first last limit to only_failed_group"},
-	"POST /v1/dlq/{name}/purge/selected":    {rights: access.Operate, params: "group partition first last limit"},
+	"POST /v1/dlq/{name}/redrive/selected":  {rights: access.Operate, params: "group queue partition first last limit to only_failed_group"},
+	"POST /v1/dlq/{name}/purge/selected":    {rights: access.Operate, params: "group queue partition first last limit"},
 	"POST /v1/dlq/{name}/purge":             {rights: access.Operate},
+
+	"PUT /v1/topics/{name}":                       {rights: access.Create, body: true},
+	"PATCH /v1/topics/{name}":                     {rights: access.Operate, body: true},
+	"POST /v1/groups/{name}/purge":                {rights: access.Operate},
+	"GET /v1/queues":                              {monitor: true, rights: access.Any, params: "prefix dead_letter_topic after max"},
+	"GET /v1/queues/{name}":                       {monitor: true, rights: access.Any},
+	"GET /v1/queues/{name}/group":                 {monitor: true, rights: reading},
+	"POST /v1/queues/{name}/group/settings":       {rights: access.Operate, params: settingNames},
+	"POST /v1/queues/{name}/group/reset":          {rights: access.Operate, params: "to"},
+	"POST /v1/queues/{name}/group/reset/selected": {rights: access.Operate, params: "to partition dry_run"},
+	"POST /v1/queues/{name}/group/purge":          {rights: access.Operate},
+	"DELETE /v1/queues/{name}/group":              {rights: access.Operate},
+	"GET /v1/queues/{name}/letters":               {rights: reading, params: "state from max values"},
+	"POST /v1/queues/{name}/redrive":              {rights: access.Operate, params: "to limit from until"},
 }
 
 const reading = access.Consume | access.Operate
@@ -110,6 +124,17 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 func scopeOf(ctx context.Context) *access.Scope {
 	s, _ := ctx.Value(scopeKey{}).(*access.Scope)
 	return s
+}
+
+// mayRead reports whether the caller may see keys and values of a topic. A
+// monitor may not.
+func (h *handler) mayRead(r *http.Request, topic string) bool {
+	if h.options.Users == nil {
+		return true
+	}
+	token, _ := bearer(r)
+	login := h.options.Users().Find(sha256.Sum256([]byte(token)))
+	return login != nil && login.May(reading, topic)
 }
 
 // hideOthers removes from the lists of an answer what is outside the scope.

@@ -76,6 +76,12 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/search?topic=a.b&text=v", "consume operate mover"}, {"GET /v1/search?topic=a", ""},
 	{"GET /v1/dlq/search?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/search?topic=a", ""},
 	{"GET /v1/dlq/errors?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/errors?topic=a", ""},
+	{"GET /v1/queues", everybody}, {"GET /v1/queues/a.b", everybody}, {"GET /v1/queues/a", "monitor"},
+	{"GET /v1/queues/a.b/group", "consume operate mover monitor"}, {"GET /v1/queues/a/group", "monitor"},
+	{"GET /v1/queues/a.b/letters", "consume operate mover"}, {"GET /v1/queues/a/letters", ""}, {"GET /v1/queues/a.dlq/letters", ""},
+	{"POST /v1/queues/a.b/group/purge", "operate mover"}, {"POST /v1/queues/a/group/purge", ""}, {"DELETE /v1/queues/a/group", ""},
+	{"POST /v1/queues/a.b/redrive?to=a.c", "mover"}, {"POST /v1/queues/a/redrive", ""},
+	{"POST /v1/groups/ours/purge", "operate mover"}, {"POST /v1/groups/theirs/purge", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

@@ -50,11 +50,14 @@ func partitionList(v url.Values) (list inspect.Partitions, f *failure) {
 
 // selection parses the parameters that select dead letters, and those of more.
 func selection(r *http.Request, more ...string) (l inspect.Letters, limit uint64, f *failure) {
-	v, f := strictQuery(r, append(more, "group", "partition", "first", "last", "limit")...)
+	v, f := strictQuery(r, append(more, "group", "queue", "partition", "first", "last", "limit")...)
 	if f != nil {
 		return l, 0, f
 	}
-	l, limit = inspect.Letters{Some: len(v) > 0, Group: v.Get("group"), To: v.Get("to")}, math.MaxUint64
+	l, limit = inspect.Letters{Some: len(v) > 0, To: v.Get("to")}, math.MaxUint64
+	if l.Group, f = groupParam(v); f != nil {
+		return l, 0, f
+	}
 	l.OnlyFailedGroup = v.Has("only_failed_group")
 	if l.OnlyFailedGroup && (v.Get("only_failed_group") != "true" || l.To != "") {
 		return l, 0, badRequest("only_failed_group must be true or left out, and cannot be combined with to")

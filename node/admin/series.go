@@ -68,6 +68,13 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 	other := inspect.GroupStats{Name: otherLabel, Topic: otherLabel}
 	for _, g := range all[groupSeriesMax:] {
 		other.Members += g.Members
+		other.Shared = other.Shared || g.Shared
+		other.ByKey = other.ByKey || g.ByKey
+		other.Ready += g.Ready
+		other.Blocked += g.Blocked
+		other.Receives += g.Receives
+		other.OldestReadyMillis = max(other.OldestReadyMillis, g.OldestReadyMillis)
+		other.HasOldestReady = other.HasOldestReady || g.HasOldestReady
 		other.Start += g.Start
 		other.Lag += g.Lag
 		other.Delayed += g.Delayed

@@ -60,7 +60,12 @@ type GroupStats struct {
 	OldestMs    *uint64 `json:"oldest_unsettled_ms,omitempty"`
 	// OldestDeliveryMs is how long a consumer has had the unsettled message
 	// that was delivered first.
-	OldestDeliveryMs int64 `json:"oldest_delivery_ms"`
+	OldestDeliveryMs int64   `json:"oldest_delivery_ms"`
+	Kind             string  `json:"kind"`
+	Ready            uint64  `json:"ready"`
+	Blocked          uint64  `json:"blocked"`
+	Receives         int     `json:"receives"`
+	OldestReadyMs    *uint64 `json:"oldest_ready_ms,omitempty"` // of a shared group
 	// Items has one item per partition.
 	Items []GroupPartitionStats `json:"items"`
 }
@@ -109,11 +114,16 @@ type JournalStats struct {
 	WindowBytes     uint64 `json:"producer_window_bytes"`
 }
 
-// stats has the parameters topic, group and section, and needs exactly one of
-// them: everything at once would be too large.
+// stats has the parameters topic, group, queue and section, and needs exactly
+// one: everything at once would be too large.
 func (h *handler) stats(w http.ResponseWriter, r *http.Request) {
 	v := r.URL.Query()
-	topic, group, section := v.Get("topic"), v.Get("group"), v.Get("section")
+	topic, section := v.Get("topic"), v.Get("section")
+	group, f := groupParam(v)
+	if f != nil {
+		f.reply(w)
+		return
+	}
 	filters := 0
 	for _, f := range []string{topic, group, section} {
 		if f != "" {
@@ -121,7 +131,7 @@ func (h *handler) stats(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if filters != 1 {
-		badRequest("exactly one filter is required: topic=NAME, group=NAME, or section=broker, connections, delivery, journal or rejected").reply(w)
+		badRequest("exactly one filter is required: topic=NAME, group=NAME, queue=NAME, or section=broker, connections, delivery, journal or rejected").reply(w)
 		return
 	}
 	a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryStats, Topic: topic, Group: group, NoTopics: section != ""})
@@ -183,11 +193,15 @@ func topicStatsBody(t *inspect.TopicStats) TopicStats {
 
 func groupStatsBody(g *inspect.GroupStats) GroupStats {
 	b := GroupStats{
-		Group: g.Name, Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
+		Group: shownGroup(g.Name), Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
 		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries, OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
+		Kind: groupKind(g.Name, g.Shared), Ready: g.Ready, Blocked: g.Blocked, Receives: g.Receives,
 	}
 	for p, lag := range g.Lags {
 		b.Items = append(b.Items, GroupPartitionStats{p, lag})
+	}
+	if g.HasOldestReady {
+		b.OldestReadyMs = &g.OldestReadyMillis
 	}
 	if g.HasOldest {
 		b.OldestMs = &g.OldestMillis

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"maps"
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -16,6 +17,16 @@ const (
 
 func topicBody(t *inspect.TopicInfo) Topic {
 	body := Topic{Name: t.Name, Partitions: t.Partitions, State: topicActive, CreatedEpoch: t.CreatedEpoch, TopicID: t.ID, LastSeqs: uint64s(t.LastSeqs)}
+	body.Kind = topicKind(t.Queue)
+	body.Order = orderName(t.ByKey)
+	body.DeadLetterTopic = t.DeadLetterTopic
+	body.DeadLetters = t.DeadLetters
+	if t.Queue {
+		body.Backlog = new(api.Backlog(t.Counts))
+	}
+	if t.Attributes != "" {
+		body.Attributes = maps.Collect(t.Attributes.All())
+	}
 	switch {
 	case len(t.Damaged) > 0:
 		body.State = topicDamaged

@@ -35,7 +35,15 @@ type ageKey struct {
 	start     int64
 	topic     op.TopicID
 	group     op.GroupID
-	partition uint32 // leaves no padding, which is slow to hash
+	partition uint16
+	ready     uint16 // 1 for the oldest ready message; a bool would leave padding, which is slow to hash
+}
+
+// agedMessage is a message whose age is wanted. Its sequence is 0 if there is
+// none.
+type agedMessage struct {
+	key ageKey
+	seq op.Sequence
 }
 
 type oldestMessage struct {
@@ -45,9 +53,9 @@ type oldestMessage struct {
 
 func keyOf(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) ageKey {
 	if int64(c.Floor) == c.Start && c.Deferred == 0 {
-		return ageKey{start: c.Start, topic: g.Topic, partition: uint32(p)}
+		return ageKey{start: c.Start, topic: g.Topic, partition: uint16(p)}
 	}
-	return ageKey{topic: g.Topic, group: g.ID, partition: uint32(p)}
+	return ageKey{topic: g.Topic, group: g.ID, partition: uint16(p)}
 }
 
 func (a *ages) find(key ageKey) (m oldestMessage, ok bool) {
@@ -73,8 +81,11 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 			continue
 		}
 		i.view.Work().Visit(int(g.Partitions))
-		for p := range g.Partitions {
-			w.ages = i.updateAge(&g, op.PartitionID(p), w) && w.ages
+		for p := range op.PartitionID(g.Partitions) {
+			c, _ := i.view.Cursor(g.ID, p)
+			unsettled, ready := i.oldest(&g, p, &c)
+			w.ages = i.updateAge(unsettled, w) && w.ages
+			w.ages = i.updateAge(ready, w) && w.ages
 		}
 	}
 	if f == (statsFilter{}) && w.walks == i.ages.walks {
@@ -83,11 +94,21 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 	return true
 }
 
+// oldest returns the oldest unsettled message of a partition that is not
+// delayed, and in a shared group the oldest ready one.
+func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) (unsettled, ready agedMessage) {
+	unsettled = agedMessage{keyOf(g, p, c), i.backlog(g, p, c).Oldest}
+	if g.Shared && c.Unsettled > 0 {
+		key := ageKey{topic: g.Topic, group: g.ID, partition: uint16(p), ready: 1}
+		ready = agedMessage{key, i.view.Counts(g.ID, p, i.source.LogTime()).OldestReady}
+	}
+	return unsettled, ready
+}
+
 // updateAge brings one age up to date. It returns false when there is none yet
 // because the message is being read.
-func (i *Inspector) updateAge(g *machine.GroupView, p op.PartitionID, w *Wait) bool {
-	c, _ := i.view.Cursor(g.ID, p)
-	key, seq := keyOf(g, p, &c), i.backlog(g, p, &c).Oldest
+func (i *Inspector) updateAge(m agedMessage, w *Wait) bool {
+	key, seq := m.key, m.seq
 	if seq == 0 {
 		return true
 	}
@@ -100,7 +121,7 @@ func (i *Inspector) updateAge(g *machine.GroupView, p op.PartitionID, w *Wait) b
 	if ok && known.seq == seq || w.reads >= ageReadsMax {
 		return true
 	}
-	rec, found := i.source.Record(g.Topic, p, seq)
+	rec, found := i.source.Record(key.topic, op.PartitionID(key.partition), seq)
 	switch found {
 	case session.LookupHit:
 		i.ages.known[key] = oldestMessage{seq, rec.Timestamp}
@@ -122,10 +143,12 @@ func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.C
 	return i.view.Backlog(g.ID, p, i.source.LogTime())
 }
 
-// oldestAge returns how old the oldest unsettled message of a partition is, in
-// ms, if that is known.
-func (i *Inspector) oldestAge(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) (ageMillis uint64, known bool) {
-	m, ok := i.ages.find(keyOf(g, p, c))
+// age returns how old a message is, in ms, if that is known.
+func (i *Inspector) age(wanted agedMessage) (ageMillis uint64, known bool) {
+	if wanted.seq == 0 {
+		return 0, false
+	}
+	m, ok := i.ages.find(wanted.key)
 	if now := uint64(i.source.Now().Wall); ok && now > m.timestamp {
 		return now - m.timestamp, true
 	}

@@ -23,10 +23,10 @@ const (
 const (
 	recordSize      = 256
 	deadLetterSize  = 512
-	topicSize       = 192
+	topicSize       = 320
 	partitionSize   = 64
-	groupSize       = 256
-	ownershipSize   = 160
+	groupSize       = 320
+	ownershipSize   = 208
 	explanationSize = 1024
 	damageSize      = 512
 )
@@ -77,6 +77,17 @@ type Answer struct {
 	// Done means that QueryDeadLetters or QueryRedrive reached the end of every
 	// partition.
 	Done bool
+
+	Created  bool   // QueryConfigure has made the topic
+	NextName string // QueryQueues: the next QueueFilter.After, or "" at the end
+}
+
+// NoGroup returns the message for a group that does not exist.
+func NoGroup(name string) string {
+	if wire.IsDefaultGroup(name) {
+		return "no such queue: mortarmq topics list shows which topics are queues"
+	}
+	return TextNoGroup
 }
 
 // Refuse makes a refusal of the answer.

@@ -57,6 +57,9 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	}
 	s.Sessions.Rejected = nil
 	slices.SortFunc(s.Rejected, func(a, b CodeCount) int { return cmp.Compare(a.Code, b.Code) })
+	s.Blocked = i.view.Parked()
+	s.MessageIDs, _ = i.view.MessageIDs(0)
+	s.AttributeBytes = i.view.AttributeBytes()
 	i.source.Measure(s)
 	return true
 }
@@ -130,7 +133,7 @@ func (i *Inspector) findStatsFilter(q *Query, a *Answer) (statsFilter, bool) {
 	if q.Group != "" {
 		g, ok := i.view.GroupByName([]byte(q.Group))
 		if !ok {
-			a.Refuse(wire.CodeUnknownGroup, TextNoGroup)
+			a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
 		}
 		return statsFilter{g.Topic, g.ID}, ok
 	}
@@ -150,7 +153,8 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 		if !f.hasTopic(t.ID) {
 			continue
 		}
-		ts := TopicStats{ID: uint16(t.ID), Name: t.Name, Twin: t.IsTwin, Partitions: make([]PartitionStats, t.Partitions)}
+		_, isQueue := i.view.DefaultGroup(t.Name)
+		ts := TopicStats{ID: uint16(t.ID), Name: t.Name, Twin: t.IsTwin, Queue: isQueue, Partitions: make([]PartitionStats, t.Partitions)}
 		damage := i.source.Damage(t.ID)
 		i.view.Work().Visit(int(t.Partitions))
 		for p := range t.Partitions {
@@ -197,7 +201,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		if t.floors == nil {
 			t.floors = slices.Repeat([]uint64{math.MaxUint64}, int(g.Partitions))
 		}
-		gs := GroupStats{Name: g.Name, Topic: t.Name, State: groupStateName(i.groupState(g)), Members: len(g.Members)}
+		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey, Receives: i.receives(&g)}
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
 		}
@@ -236,14 +240,23 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.Quarantined += c.Quarantined
 	gs.Expired += c.Expired()
 	gs.Retries += c.Retries
-	x := i.sessions.Explain(g.ID, p)
-	gs.InFlight += uint64(x.Out)
-	gs.OldestDelivery = max(gs.OldestDelivery, x.OldestDelivery)
-	backlog := i.backlog(g, p, c)
-	if gs.Delayed += backlog.Delayed; backlog.Oldest == 0 {
+	if c.Unsettled == 0 {
 		return
 	}
-	if age, ok := i.oldestAge(g, p, c); ok {
-		gs.OldestMillis, gs.HasOldest = max(gs.OldestMillis, age), true
+
+	n := i.counts(g, p, c)
+	gs.Ready += n.Ready
+	gs.InFlight += n.InFlight
+	gs.Delayed += n.Delayed
+	gs.Blocked += n.Blocked
+	gs.OldestDelivery = max(gs.OldestDelivery, i.sessions.Explain(g.ID, p).OldestDelivery)
+	unsettled, ready := i.oldest(g, p, c)
+	if age, ok := i.age(unsettled); ok {
+		gs.OldestMillis = max(gs.OldestMillis, age)
+		gs.HasOldest = true
+	}
+	if age, ok := i.age(ready); ok {
+		gs.OldestReadyMillis = max(gs.OldestReadyMillis, age)
+		gs.HasOldestReady = true
 	}
 }

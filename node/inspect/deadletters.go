@@ -22,11 +22,12 @@ const (
 // DeadLetter is a record of a twin with what became of it. Envelope is zero,
 // and Unreadable set, where the record has none that this version can read.
 type DeadLetter struct {
-	Partition  uint16
-	State      string // live, redriven, purged
-	Unreadable bool
-	Envelope   format.Envelope
-	Record     format.Record // Key and Value only if the query asked for them
+	Partition   uint16
+	State       string // live, redriven, purged; in a named topic live, settled
+	SourceTopic string // in a named topic
+	Unreadable  bool
+	Envelope    format.Envelope
+	Record      format.Record // Key and Value only if the query asked for them
 }
 
 // has reports whether the query asked for dead letters in state s.
@@ -75,20 +76,24 @@ const deadLettersVisitedMax = work.EntriesMax / 2
 // leaves no gap.
 func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	t, ok := TwinOf(i.view, q.Topic)
+	if q.Named {
+		t, ok = i.view.TopicByName([]byte(q.Topic))
+	}
 	if !ok {
 		a.Refuse(wire.CodeUnknownTopic, TextNoTopic)
 		return true
 	}
+	queue, _ := i.view.DefaultGroup(t.Name)
 	limit := min(max(q.Max, 1), recordsMax)
 	valueBytes, visited := 0, 0
 	full, reading := false, false
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := i.view.LastSeq(t.ID, part)
-		next := max(i.firstDeadLetter(q, t.ID, p), i.view.FirstSeq(t.ID, part))
+		next := max(i.firstDeadLetter(q, t.ID, queue.ID, p), i.view.FirstSeq(t.ID, part))
 		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next++ {
 			visited++
-			state := i.view.DeadLetter(t.ID, part, next)
+			state := i.letterState(t.ID, queue.ID, part, next)
 			if !q.States.has(state) {
 				continue
 			}
@@ -102,14 +107,18 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 				return true
 			}
 			size := deadLetterSize + len(rec.Envelope)
-			if q.Values {
+			if q.Values || q.Named {
 				size += contentSize(&rec)
 			}
 			if full = !a.reserve(q, size); full {
 				break
 			}
 			valueBytes += contentSize(&rec)
-			a.DeadLetters = append(a.DeadLetters, makeDeadLetter(p, state, &rec, q.Values))
+			d := makeDeadLetter(p, state, &rec, q.Values)
+			if !t.IsTwin {
+				d.readOrigin(&rec)
+			}
+			a.DeadLetters = append(a.DeadLetters, d)
 		}
 		a.Next = append(a.Next, uint64(next))
 		a.Until = append(a.Until, uint64(last))
@@ -128,14 +137,30 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	return true
 }
 
-// firstDeadLetter returns where the query begins in a partition of a twin: at
-// From, or else for live dead letters behind the last purge.
-func (i *Inspector) firstDeadLetter(q *Query, t op.TopicID, p uint16) op.Sequence {
+// letterState returns the state of a dead letter. In a named dead-letter topic,
+// whose default group is queue, it is live or, once settled, purged.
+func (i *Inspector) letterState(t op.TopicID, queue op.GroupID, p op.PartitionID, seq op.Sequence) machine.DeadLetterState {
+	switch {
+	case t.IsTwin():
+		return i.view.DeadLetter(t, p, seq)
+	case i.view.Settled(queue, p, seq):
+		return machine.DeadLetterPurged
+	}
+	return machine.DeadLetterLive
+}
+
+// firstDeadLetter returns where the query begins in a partition: at From, or
+// else for live dead letters behind the last purge.
+func (i *Inspector) firstDeadLetter(q *Query, t op.TopicID, queue op.GroupID, p uint16) op.Sequence {
 	if from := q.FromOf(p); from > 0 {
 		return from
 	}
 	if q.States != DeadLettersLive {
 		return 1
+	}
+	if !t.IsTwin() {
+		c, _ := i.view.Cursor(queue, op.PartitionID(p))
+		return c.Floor + 1
 	}
 	v, _ := i.view.Partition(t, op.PartitionID(p))
 	return v.PurgedTo + 1
@@ -150,4 +175,20 @@ func makeDeadLetter(p uint16, state machine.DeadLetterState, rec *format.Record,
 		d.Record.Key, d.Record.Value, d.Record.Headers = copyOf(rec.Key), copyOf(rec.Value), copyOf(rec.Headers)
 	}
 	return d
+}
+
+// readOrigin completes a dead letter in a named topic, whose record has headers
+// in place of an envelope.
+func (d *DeadLetter) readOrigin(rec *format.Record) {
+	origin, own := SplitOrigin(rec.Headers)
+	d.SourceTopic = origin.Topic
+	d.Envelope = origin.Envelope
+	d.Envelope.Time = rec.Timestamp
+	d.Unreadable = origin.Sequence == 0
+	if len(d.Record.Headers) > 0 {
+		d.Record.Headers = own
+	}
+	if d.State != "live" {
+		d.State = "settled"
+	}
 }

@@ -59,6 +59,12 @@ type Explanation struct {
 	Session   session.Explain
 	NextDue   clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
 	Damage    *DamageInfo      // of the partition, nil for none
+
+	Shared   bool
+	Counts   Counts
+	Receives int    // that wait in the group
+	Key      string // the beginning of the key that blocks; Why never has it
+	reading  bool   // the key is being read
 }
 
 // answerExplain answers for the group that the query names, or else for all
@@ -77,11 +83,15 @@ func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
 		g, ok := i.view.GroupByName([]byte(q.Group))
 		switch {
 		case !ok:
-			a.Refuse(wire.CodeUnknownGroup, TextNoGroup)
+			a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
 		case g.Topic != t.ID:
 			a.Refuse(wire.CodeGroupExistsMismatch, i.view.ReadsAnother(g.Topic))
 		default:
-			a.Explained = append(a.Explained, i.explain(t, g, q.Partition))
+			x := i.explain(t, g, q.Partition)
+			if x.reading && i.awaitRead(w, a) {
+				return false
+			}
+			a.Explained = append(a.Explained, x)
 		}
 		return true
 	}
@@ -90,15 +100,20 @@ func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
 		if i.goOn(w, a) {
 			return false
 		}
-		w.after = uint16(g.ID)
 		if g.Topic != t.ID {
+			w.after = uint16(g.ID)
 			continue
 		}
+		x := i.explain(t, g, q.Partition)
+		if x.reading && i.awaitRead(w, a) {
+			return false
+		}
+		w.after = uint16(g.ID)
 		if !a.reserve(q, explanationSize+len(g.Name)) {
 			a.refuseTooLarge()
 			return true
 		}
-		a.Explained = append(a.Explained, i.explain(t, g, q.Partition))
+		a.Explained = append(a.Explained, x)
 	}
 	if len(a.Explained) == 0 {
 		hold, why := i.holdIdle(HoldNoGroup, "no group reads the topic")
@@ -130,8 +145,9 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 	c, _ := i.view.Cursor(g.ID, part)
 	o, _ := i.view.Owner(g.ID, part)
 	x := Explanation{
-		Topic: t.Name, Partition: p, Group: g.Name, State: groupStateName(i.groupState(g)), LastSeq: uint64(c.LastSeq),
+		Topic: t.Name, Partition: p, Group: g.Name, State: i.stateName(g), LastSeq: uint64(c.LastSeq),
 		Cursor: c, Owner: o, Session: i.sessions.Explain(g.ID, part), Damage: damageOf(i.source.Damage(t.ID), p),
+		Shared: g.Shared, Counts: i.counts(&g, part, &c), Receives: i.receives(&g),
 	}
 	x.Backlog = i.view.Backlog(g.ID, part, i.source.LogTime())
 	if again, first := x.Session.NextDue, x.Backlog.Next.Due; again != 0 || first != 0 {
@@ -141,7 +157,11 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 	if fault.On("explain_names_newest") && c.Handed > 0 {
 		x.Sequence = uint64(c.NextFirst - 1)
 	}
-	x.Holds, x.Why = i.hold(g, &x)
+	if g.Shared {
+		x.Holds, x.Why = i.holdShared(t, g, &x)
+	} else {
+		x.Holds, x.Why = i.hold(g, &x)
+	}
 	return x
 }
 
@@ -195,11 +215,8 @@ func (i *Inspector) holdDelivered(g machine.GroupView, d *machine.DeliveryView, 
 	}
 	switch state {
 	case machine.DeliveryDead:
-		why := message + " has used up its attempts, and its dead letter is not written yet"
-		if i.source.LowSpace() {
-			why += ": free disk space, because it is below storage_reserve"
-		}
-		return HoldDeadLetter, why
+		t, _ := i.view.Topic(g.Topic)
+		return i.holdDead(t, message)
 	case machine.DeliveryOut:
 		ago, lease := "", ""
 		if sent, ends, ok := i.sessions.Lease(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence)); ok {
@@ -213,6 +230,23 @@ func (i *Inspector) holdDelivered(g machine.GroupView, d *machine.DeliveryView, 
 		}
 	}
 	return "", ""
+}
+
+// holdDead finds what a message of a topic waits for that is out of attempts.
+func (i *Inspector) holdDead(t machine.TopicView, message string) (Hold, string) {
+	if i.lacksDeadLetterTopic(t) {
+		return HoldNoDeadLetterTopic, message + " has used up its attempts, and the dead-letter topic " + t.DeadLetterTopic + " does not exist: create it, or change dead_letter_topic"
+	}
+	why := message + " has used up its attempts, and its dead letter is not written yet"
+	if i.source.LowSpace() {
+		why += ": free disk space, because it is below storage_reserve"
+	}
+	return HoldDeadLetter, why
+}
+
+func (i *Inspector) lacksDeadLetterTopic(t machine.TopicView) bool {
+	_, exists := i.view.TopicByName([]byte(t.DeadLetterTopic))
+	return t.DeadLetterTopic != "" && !exists
 }
 
 // holdDue finds what keeps a message that is due from its owner.

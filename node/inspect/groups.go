@@ -20,6 +20,11 @@ type GroupInfo struct {
 	AssignmentEpoch uint32
 	Lag             uint64
 	Partitions      []GroupPartition
+
+	Shared, ByKey bool
+	Counts        Counts
+	GivenUp       uint64 // messages that it has made dead letters of
+	Receives      int    // that wait
 }
 
 // GroupPartition is one partition of a group. Member is 0 where it has no
@@ -32,6 +37,7 @@ type GroupPartition struct {
 	Revoking       bool
 	Cursor         machine.CursorView
 	OldestDelivery clock.Duration
+	Counts         Counts
 }
 
 // groupState returns a group's state. After a restart a group is held for its
@@ -59,10 +65,33 @@ func groupStateName(s machine.GroupState) string {
 	return "empty"
 }
 
+// stateName returns the name of a group's state. A shared group has no members,
+// so its state only says whether a worker is known to be there.
+func (i *Inspector) stateName(g machine.GroupView) string {
+	switch {
+	case !g.Shared:
+		return groupStateName(i.groupState(g))
+	case i.InUse(g):
+		return "active"
+	}
+	return "idle"
+}
+
+// InUse reports whether a shared group has messages in flight, or receives that
+// wait.
+func (i *Inspector) InUse(g machine.GroupView) bool {
+	return g.Leases > 0 || i.receives(&g) > 0
+}
+
+// receives returns how many receives wait in a group.
+func (i *Inspector) receives(g *machine.GroupView) int {
+	return i.explainShared(g).Receives
+}
+
 func (i *Inspector) answerGroup(q *Query, a *Answer) {
 	g, ok := i.view.GroupByName([]byte(q.Group))
 	if !ok {
-		a.Refuse(wire.CodeUnknownGroup, TextNoGroup)
+		a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
 		return
 	}
 	if !a.reserve(q, groupSize+ownershipSize*int(g.Partitions)) {
@@ -76,7 +105,7 @@ func (i *Inspector) answerGroup(q *Query, a *Answer) {
 		o, _ := i.view.Owner(g.ID, op.PartitionID(p))
 		info.Partitions = append(info.Partitions, GroupPartition{
 			Partition: p, Member: uint64(o.Member), OwnershipEpoch: uint64(o.Epoch), Revoking: o.Revoking, Cursor: c,
-			OldestDelivery: i.sessions.Explain(g.ID, op.PartitionID(p)).OldestDelivery,
+			OldestDelivery: i.sessions.Explain(g.ID, op.PartitionID(p)).OldestDelivery, Counts: i.counts(&g, op.PartitionID(p), &c),
 		})
 	}
 	a.Groups = append(a.Groups, info)
@@ -114,8 +143,9 @@ func (i *Inspector) answerGroups(q *Query, w *Wait, a *Answer) bool {
 // groupInfo returns a group in short, without its partitions.
 func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 	info := GroupInfo{
-		ID: uint16(g.ID), Name: g.Name, State: groupStateName(i.groupState(g)), Members: len(g.Members),
+		ID: uint16(g.ID), Name: g.Name, State: i.stateName(g), Members: len(g.Members),
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
+		Shared: g.Shared, ByKey: g.ByKey, Receives: i.receives(&g),
 	}
 	if t, ok := i.view.Topic(g.Topic); ok {
 		info.Topic = t.Name
@@ -124,6 +154,8 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 	for p := range g.Partitions {
 		c, _ := i.view.Cursor(g.ID, op.PartitionID(p))
 		info.Lag += c.Unsettled
+		info.GivenUp += c.DLQ
+		info.Counts.add(i.counts(&g, op.PartitionID(p), &c))
 		if fault.On("lag_without_handed") {
 			info.Lag -= uint64(c.Handed)
 		}

@@ -60,17 +60,25 @@ type Sessions interface {
 	Lease(op.GroupID, op.PartitionID, op.Sequence) (sent, ends clock.Duration, ok bool)
 }
 
+// sharedSessions is what answers read of session.Sessions about shared groups.
+// It is no part of Sessions, which was released without it.
+type sharedSessions interface {
+	ExplainShared(op.GroupID) session.SharedExplain
+}
+
 // Inspector answers the queries to one node.
 type Inspector struct {
 	view     machine.View
 	sessions Sessions
 	source   Source
+	shared   sharedSessions // nil if sessions knows no shared groups
 	ages     ages
 }
 
 // New returns an Inspector that reads from view, sessions and source.
 func New(view machine.View, sessions Sessions, source Source) *Inspector {
-	return &Inspector{view: view, sessions: sessions, source: source, ages: ages{known: map[ageKey]oldestMessage{}}}
+	shared, _ := sessions.(sharedSessions)
+	return &Inspector{view: view, sessions: sessions, shared: shared, source: source, ages: ages{known: map[ageKey]oldestMessage{}}}
 }
 
 // readWait is how long a query waits for reads before it answers with what it
@@ -97,6 +105,9 @@ type Wait struct {
 	ages  bool   // updateAges has found all ages
 	reads int    // that updateAges has begun
 	walks uint64 // of ages, when updateAges began
+
+	names []string // of the queues that are still to be added, in rising order
+	named bool     // all of them are found
 }
 
 // begin returns a as the turn before left it.
@@ -114,6 +125,17 @@ func (i *Inspector) goOn(w *Wait, a *Answer) bool {
 	}
 	part := *a
 	w.part, w.Next = &part, i.source.Now().Mono
+	return true
+}
+
+// awaitRead makes the query go on with a when a read has ended, unless it has
+// waited for long enough. It reports whether it did.
+func (i *Inspector) awaitRead(w *Wait, a *Answer) bool {
+	if w.expired(i.source.Now().Mono) {
+		return false
+	}
+	w.part = new(*a)
+	w.Next = w.Since.Add(readWait)
 	return true
 }
 
@@ -140,6 +162,10 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerTopics(q, w, a)
 	case QueryTopic:
 		i.answerTopic(q, a)
+	case QueryQueue:
+		i.DescribeQueue(q.Topic, a)
+	case QueryQueues:
+		return i.answerQueues(q, w, a)
 	case QueryTail:
 		return i.answerTail(q, w, a)
 	case QueryGroups:
@@ -156,4 +182,12 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		a.Refuse(wire.CodeInternal, "")
 	}
 	return true
+}
+
+// explainShared returns what the sessions know of a shared group.
+func (i *Inspector) explainShared(g *machine.GroupView) session.SharedExplain {
+	if !g.Shared || i.shared == nil {
+		return session.SharedExplain{}
+	}
+	return i.shared.ExplainShared(g.ID)
 }

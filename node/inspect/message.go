@@ -10,9 +10,9 @@ import (
 // MessageState is what one message is doing in one group.
 type MessageState struct {
 	Group string
-	// State is ready, delayed, in_flight, backoff, dying (its dead letter is
-	// not written yet) or settled. A group does not remember how it settled a
-	// message, nor after how many attempts.
+	// State is ready, delayed, in_flight, backoff, blocked (behind its key),
+	// dying (its dead letter is not written yet) or settled. A group does not
+	// remember how it settled a message, nor after how many attempts.
 	State    string
 	Attempts uint16
 	Member   uint64 // who has it in flight
@@ -69,6 +69,8 @@ func (i *Inspector) messageState(g *machine.GroupView, part op.PartitionID, seq 
 	switch {
 	case i.view.Settled(g.ID, part, seq):
 		m.State = "settled"
+	case g.ByKey && i.view.Blocked(g.ID, part, seq):
+		m.State = "blocked"
 	case !delivered:
 		if n, due := i.view.NotDue(g.Topic, part, seq, now, 1); n > 0 {
 			m.State = "delayed"
@@ -76,6 +78,9 @@ func (i *Inspector) messageState(g *machine.GroupView, part op.PartitionID, seq 
 		}
 	case d.State == machine.DeliveryDead:
 		m.State = "dying"
+	case d.State == machine.DeliveryOut && g.Shared:
+		m.State = "in_flight"
+		m.Deadline = i.wallAt(d.Due)
 	case d.State == machine.DeliveryOut: // its ACK or NACK is not applied yet
 		m.State = "in_flight"
 	case d.Due > now:

@@ -40,11 +40,22 @@ const (
 
 	QueryMessage // a question: Topic, Partition, Sequence -> Messages: one for each group of the topic
 	QueryPublish // a change: Topic, Publish -> Partitions, Sequences: one of each
+
+	QueryQueue      // Topic -> Topics: that topic; Settings: with those of its default group
+	QueryQueues     // Queues, Max -> Topics, NextName
+	QueryConfigure  // Topic, Configuration -> Created, and as QueryQueue
+	QueryGroupPurge // Group -> Purged
+	QueryMove       // Topic, Letters.To, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 )
 
 // IsChange reports whether package node executes queries of the kind.
 func (k QueryKind) IsChange() bool {
-	return k >= QueryGroupReset && k <= QueryTransfer || k == QueryPublish
+	switch k {
+	case QueryPublish, QueryConfigure, QueryGroupPurge, QueryMove:
+		return true
+	default:
+		return k >= QueryGroupReset && k <= QueryTransfer
+	}
 }
 
 // Query is one question, or one change that an operator asks for.
@@ -86,6 +97,13 @@ type Query struct {
 	Letters  Letters
 	Sequence uint64
 	Publish  *Publish
+	// Named makes QueryDeadLetters read Topic itself, a named dead-letter
+	// topic, in place of its twin.
+	Named  bool
+	Queues *QueueFilter
+	// Configuration is of Topic. Its names and attributes are valid, and its
+	// settings within their ranges.
+	Configuration *op.Configuration
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

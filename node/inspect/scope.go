@@ -1,8 +1,11 @@
 package inspect
 
 import (
+	"strings"
+
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Permitted reports whether all that the query names is in its Scope. A group
@@ -12,15 +15,32 @@ func (q *Query) Permitted(v machine.View) bool {
 	case q.Scope == nil:
 		return true
 	case q.Topic == "" && q.Group == "": // the caller filters these answers
-		return q.Kind == QueryBroker || q.Kind == QueryTopics || q.Kind == QueryGroups
+		return q.Kind == QueryBroker || q.Kind == QueryTopics || q.Kind == QueryGroups || q.Kind == QueryQueues
 	case q.Topic != "" && !q.Scope.Has(q.Topic):
 		return false
-	case q.Letters.To != "" && !q.Scope.User.May(access.Publish, q.Letters.To):
+	case q.Letters.To != "" && !q.MayPublish(q.Letters.To):
+		return false
+	case q.deadLetterTopic() != "" && !q.MayPublish(q.deadLetterTopic()):
 		return false
 	case q.Group == "":
 		return true
+	case wire.IsDefaultGroup(q.Group):
+		return q.Scope.Has(strings.TrimPrefix(q.Group, wire.DefaultGroupName("")))
 	}
 	g, _ := v.GroupByName([]byte(q.Group))
 	t, ok := v.Topic(g.Topic)
 	return ok && q.Scope.Has(t.Name)
+}
+
+// MayPublish reports whether the caller may send messages to a topic.
+func (q *Query) MayPublish(topic string) bool {
+	return q.Scope == nil || q.Scope.User.May(access.Publish, topic)
+}
+
+// deadLetterTopic returns the dead-letter topic that the query sets, or "".
+func (q *Query) deadLetterTopic() string {
+	if q.Configuration == nil {
+		return ""
+	}
+	return q.Configuration.DeadLetterTopic
 }

@@ -30,14 +30,19 @@ func (i *Inspector) Settings(topic op.TopicID, group op.GroupID) (list []Setting
 		if group != 0 && !s.Info().OfGroups {
 			continue
 		}
-		v := SettingValue{s, i.view.GroupOverrides(group).Get(s, op.Unset), "group"}
-		if v.Value == op.Unset {
-			v = SettingValue{s, i.view.TopicOverrides(topic).Get(s, op.Unset), "topic"}
-		}
-		if v.Value == op.Unset {
-			v = SettingValue{s, i.Default(s), "default"}
-		}
-		list = append(list, v)
+		list = append(list, i.setting(s, topic, group))
 	}
 	return list
+}
+
+// setting returns the value in force for a group, or for its topic if group is
+// 0.
+func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) SettingValue {
+	if v := i.view.GroupOverrides(group).Get(s, op.Unset); v != op.Unset {
+		return SettingValue{s, v, "group"}
+	}
+	if v := i.view.TopicOverrides(topic).Get(s, op.Unset); v != op.Unset {
+		return SettingValue{s, v, "topic"}
+	}
+	return SettingValue{s, i.Default(s), "default"}
 }

@@ -33,6 +33,9 @@ type Stats struct {
 	BatchBytes  Histogram // of one journal batch
 	EntryOps    Histogram // ops of one journal entry
 
+	// What is used of the budgets of queues.
+	Blocked, MessageIDs, AttributeBytes int
+
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
 
@@ -63,6 +66,7 @@ type TopicStats struct {
 	ID         uint16
 	Name       string
 	Twin       bool
+	Queue      bool
 	Produced   uint64 // records committed
 	Bytes      uint64 // of their keys and values
 	Plain      uint64 // publishes without a producer id
@@ -109,4 +113,12 @@ type GroupStats struct {
 	// Lags is Lag by partition. It is set only where Query names a topic or a
 	// group.
 	Lags []uint64
+
+	Shared, ByKey  bool
+	Ready, Blocked uint64 // as in Counts
+	Receives       int    // that wait
+	// OldestReadyMillis is the age of the oldest ready message of a shared
+	// group, if HasOldestReady is set.
+	OldestReadyMillis uint64
+	HasOldestReady    bool
 }

@@ -17,6 +17,15 @@ type TopicInfo struct {
 	Damaged, DeadLettersDamaged []DamageInfo
 	// Held has one element per partition, in the answer to QueryTopic.
 	Held []Held
+
+	DeadLetterTopic string
+	DeadLetters     uint64        // that are live in its twin
+	Attributes      op.Attributes // in an answer about one topic
+	// Queue says that it has a default group. The rest is of that group.
+	Queue    bool
+	ByKey    bool
+	Counts   Counts
+	Receives int
 }
 
 // Held is what a partition holds.
@@ -32,6 +41,7 @@ func (i *Inspector) answerTopic(q *Query, a *Answer) {
 		return
 	}
 	info := i.topicInfo(t)
+	info.Attributes = t.Attributes
 	for p := range op.PartitionID(t.Partitions) {
 		info.Held = append(info.Held, Held{FirstSeq: i.view.FirstSeq(t.ID, p), Bytes: uint64(i.source.StoredBytes(t.ID, p))})
 	}
@@ -52,7 +62,7 @@ func (i *Inspector) answerTopics(q *Query, w *Wait, a *Answer) bool {
 			continue
 		}
 		damaged := len(i.source.Damage(t.ID)) + len(i.source.Damage(t.ID+1))
-		if !a.reserve(q, topicSize+len(t.Name)+8*int(t.Partitions)+damageSize*damaged) {
+		if !a.reserve(q, topicSize+len(t.Name)+len(t.DeadLetterTopic)+8*int(t.Partitions)+damageSize*damaged) {
 			a.refuseTooLarge()
 			return true
 		}
@@ -62,11 +72,9 @@ func (i *Inspector) answerTopics(q *Query, w *Wait, a *Answer) bool {
 }
 
 func (i *Inspector) topicInfo(t machine.TopicView) TopicInfo {
-	info := TopicInfo{
-		ID: uint16(t.ID), Name: t.Name, Partitions: t.Partitions, CreatedEpoch: uint32(t.CreatedEpoch),
-		Damaged: i.source.Damage(t.ID), DeadLettersDamaged: i.source.Damage(t.ID + 1),
-	}
-	i.view.Work().Visit(int(t.Partitions))
+	info := i.queueInfo(t) // it counts the visits of the partitions
+	info.Damaged = i.source.Damage(t.ID)
+	info.DeadLettersDamaged = i.source.Damage(t.ID + 1)
 	for p := range t.Partitions {
 		info.LastSeqs = append(info.LastSeqs, uint64(i.view.LastSeq(t.ID, op.PartitionID(p))))
 	}

@@ -80,6 +80,17 @@ func (a Attributes) All() iter.Seq2[string, string] {
 	}
 }
 
+// Removed returns the names that the changes a remove, in rising order.
+func (a Attributes) Removed() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for first, rest, ok := a.cut(); ok; first, rest, ok = rest.cut() {
+			if first.removed && !yield(first.name) {
+				return
+			}
+		}
+	}
+}
+
 // With returns the changes a, and one that sets a name. The caller checks the
 // result with Valid: an empty name or a long value makes it invalid.
 func (a Attributes) With(name, value string) Attributes {

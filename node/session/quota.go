@@ -144,6 +144,14 @@ func (s *Sessions) AdmitConfigure(o *op.Op) (wire.Code, string) {
 	return wire.CodeOK, ""
 }
 
+// ReserveConfigure is called when an operator's Configure was proposed. What it
+// will take counts against the quota until it is applied.
+func (s *Sessions) ReserveConfigure(o *op.Op) {
+	if x := s.needOf(o); x.n > 0 {
+		x.of.add(o.Name, x.n)
+	}
+}
+
 // AdmitReset returns why a group may not be reset, or CodeOK. A reset gives it
 // a cursor for each partition, and has the quota of a group that exists.
 func (s *Sessions) AdmitReset(group op.GroupID) (wire.Code, string) {

@@ -16,6 +16,8 @@ type DeadLetter struct {
 	Time            string `json:"time"`
 	ProducerID      Uint64 `json:"producer_id"`
 	ProducerSeq     Uint64 `json:"producer_seq"`
+	// SourceTopic is set for a message in a named dead-letter topic.
+	SourceTopic string `json:"source_topic,omitempty"`
 	*Content
 }
 

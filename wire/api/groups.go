@@ -34,6 +34,12 @@ type Explanation struct {
 	// Damage says where the partition is damaged. It is empty if the partition
 	// is not.
 	Damage string `json:"damage"`
+
+	// These are as in Group. Leases are the messages in flight.
+	Kind     string `json:"kind,omitempty"`
+	Ready    uint64 `json:"ready"`
+	Blocked  uint64 `json:"blocked"`
+	Receives int    `json:"receives"`
 }
 
 // Group is an item of /v1/groups. The body of /v1/groups/{name} is one with
@@ -47,6 +53,15 @@ type Group struct {
 	MembershipEpoch uint32           `json:"membership_epoch"`
 	AssignmentEpoch uint32           `json:"assignment_epoch"`
 	Items           []GroupPartition `json:"items,omitempty"`
+
+	Kind  string `json:"kind,omitempty"`
+	Order string `json:"order,omitempty"`
+	Backlog
+	// GivenUp counts the messages that it has made dead letters of, also if
+	// they are redriven or purged by now.
+	GivenUp uint64 `json:"given_up"`
+	// Receives is how many receives of a shared group wait for a message.
+	Receives int `json:"receives"`
 
 	Settings []Setting `json:"settings,omitempty"` // not in a list of groups
 }
@@ -63,6 +78,7 @@ type GroupPartition struct {
 	Floor            Uint64 `json:"floor"`
 	LastSeq          Uint64 `json:"last_seq"`
 	OldestDeliveryMs int64  `json:"oldest_delivery_ms"`
+	Backlog
 }
 
 // GroupReset is the body of the answer to a reset: per partition the sequence

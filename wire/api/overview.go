@@ -3,10 +3,12 @@ package api
 // Counts are the numbers of a group, or their sums for a topic or a broker. A
 // message counts once for each group that has not settled it.
 type Counts struct {
-	// Ready messages wait for a consumer, or for the end of their backoff.
+	// Ready messages wait for a consumer. Those that wait for a backoff are
+	// Ready in a partitioned group, and Delayed in a shared one.
 	Ready    uint64 `json:"ready"`
 	InFlight uint64 `json:"in_flight"`
 	Delayed  uint64 `json:"delayed"`
+	Blocked  uint64 `json:"blocked"` // behind their key
 	// Dead counts the live dead letters of a topic. It is 0 for a group.
 	Dead uint64 `json:"dead"`
 	// The rates are of published and of settled messages, over some seconds.
@@ -28,6 +30,7 @@ type Overview struct {
 // TopicOverview is a topic in /v1/overview.
 type TopicOverview struct {
 	Topic      string `json:"topic"`
+	Kind       string `json:"kind"`
 	Partitions int    `json:"partitions"`
 	Published  uint64 `json:"published"` // since it was created
 	Damaged    bool   `json:"damaged"`
@@ -41,9 +44,11 @@ type TopicOverview struct {
 
 // GroupOverview is a group in /v1/overview.
 type GroupOverview struct {
-	Group   string `json:"group"`
-	State   string `json:"state"`
-	Members int    `json:"members"`
+	Group    string `json:"group"`
+	State    string `json:"state"`
+	Members  int    `json:"members"`
+	Kind     string `json:"kind"`
+	Receives int    `json:"receives"` // that wait, of a shared group
 	Counts
 	OldestMs uint64 `json:"oldest_ms"`
 	// Still is set if the group has work and does not get on with it. Then

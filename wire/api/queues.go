@@ -63,6 +63,8 @@ type Queue struct {
 	Order           string `json:"order,omitempty"`
 	Partitions      uint16 `json:"partitions"`
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
+	// DeadLetters counts the live dead letters in the twin.
+	DeadLetters uint64 `json:"dead_letters"`
 	Backlog
 	// Receives is how many receives wait for a message.
 	Receives int `json:"receives"`

@@ -32,9 +32,17 @@ type Topic struct {
 	LastSeqs     []Uint64 `json:"last_seqs"`
 	Damaged      []Damage `json:"damaged,omitempty"`
 
+	// These are as in Queue. Only a queue has a Backlog.
+	Kind            string   `json:"kind,omitempty"`
+	Order           string   `json:"order,omitempty"`
+	DeadLetterTopic string   `json:"dead_letter_topic,omitempty"`
+	DeadLetters     uint64   `json:"dead_letters"`
+	Backlog         *Backlog `json:"backlog,omitempty"`
+
 	// These are not in a list of topics.
-	Settings []Setting        `json:"settings,omitempty"`
-	Items    []TopicPartition `json:"items,omitempty"`
+	Attributes map[string]string `json:"attributes,omitempty"`
+	Settings   []Setting         `json:"settings,omitempty"`
+	Items      []TopicPartition  `json:"items,omitempty"`
 }
 
 // TopicPartition is what a partition holds. FirstSeq is above LastSeq if that

@@ -176,7 +176,7 @@ func (d *dumper) envelope(b []byte) string {
 	if err != nil {
 		return "envelope=" + strconv.Quote(err.Error())
 	}
-	s := fmt.Sprintf("source=%d/%d/%d group=%d(%q) attempts=%d reason=%s died=%d", e.Topic, e.Partition, e.Sequence, e.Group, e.GroupName, e.Attempts, causeText(e.Reason), e.Time)
+	s := fmt.Sprintf("source=%d/%d/%d group=%d(%s) attempts=%d reason=%s died=%d", e.Topic, e.Partition, e.Sequence, e.Group, groupText(e.GroupName), e.Attempts, causeText(e.Reason), e.Time)
 	if len(e.Text) > 0 {
 		s += " text=" + d.text(e.Text)
 	}

@@ -96,6 +96,9 @@ func (d *dumper) metadata() {
 
 // op prints an op: its kind, and the fields that are not zero.
 func (d *dumper) op(o *op.Op) string {
+	if o.Kind == op.KindConfigure {
+		return d.configuration(o)
+	}
 	s := o.Kind.String()
 	for _, f := range [...]struct {
 		name  string
@@ -110,7 +113,10 @@ func (d *dumper) op(o *op.Op) string {
 			s += " " + f.name + "=" + strconv.FormatUint(f.value, 10)
 		}
 	}
+	s += queueFields(o)
 	switch o.Kind {
+	case op.KindDeal:
+		return s + stepsText(o)
 	case op.KindEpochStart:
 		c := &o.Settings
 		if c.Version > 0 {
@@ -132,7 +138,7 @@ func (d *dumper) op(o *op.Op) string {
 		} else if len(o.Envelope) > 0 {
 			s += " " + d.envelope(o.Envelope)
 		}
-	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindShrinkWindow, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop:
+	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindShrinkWindow, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop, op.KindExtend, op.KindMove:
 		s += " partition=" + strconv.Itoa(int(o.Partition))
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)
@@ -147,7 +153,7 @@ func (d *dumper) op(o *op.Op) string {
 	if len(o.Key) > 0 {
 		s += " key=" + d.text(o.Key)
 	}
-	if o.Kind == op.KindPublish || o.Kind == op.KindDeadLetter || o.Kind == op.KindRedrive {
+	if o.Kind == op.KindPublish || o.Kind == op.KindDeadLetter || o.Kind == op.KindRedrive || o.Kind == op.KindMove {
 		s += d.headers(o.Headers) + " value=" + d.text(o.Value)
 	}
 	if len(o.Text) > 0 {

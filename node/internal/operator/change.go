@@ -36,7 +36,7 @@ type change struct {
 	code     wire.Code
 	message  string // of the refusal that is kept
 
-	group     op.GroupID // reset, delete
+	group     op.GroupID // reset, delete, purge of a group, move
 	searches  []search   // reset to a time
 	sequences []uint64   // reset: the result of each partition's op
 	reset     resetPlan
@@ -47,6 +47,9 @@ type change struct {
 
 	redrive redrive
 	purged  uint64
+
+	groupPurge groupPurge
+	configured inspect.Answer // configure: the topic as its op has left it
 }
 
 // changePause is how long a change waits after its op was refused with
@@ -64,6 +67,10 @@ func (c *change) advance(q *waitingQuery) bool {
 		c.end(wire.CodeMetadataReadOnly, textStopping)
 	case q.Kind == inspect.QueryRedrive, q.Kind == inspect.QueryPurge:
 		c.continueRedrive(q)
+	case q.Kind == inspect.QueryMove:
+		c.continueMove(q)
+	case q.Kind == inspect.QueryGroupPurge:
+		c.continueGroupPurge(q)
 	default:
 		c.continueReset(q)
 	}
@@ -79,6 +86,11 @@ func (c *change) report(a *inspect.Answer) {
 	a.Purged = c.purged
 	c.redrive.report(a)
 	c.reportReset(a)
+	if len(c.configured.Topics) > 0 {
+		a.Topics = c.configured.Topics
+		a.Settings = c.configured.Settings
+		a.Created = c.configured.Created
+	}
 }
 
 // end makes the change propose nothing more. Of several refusals it keeps the
@@ -118,6 +130,10 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposeSet(&q.Query)
 	case inspect.QueryPublish:
 		c.proposePublish(&q.Query)
+	case inspect.QueryConfigure:
+		c.proposeConfigure(&q.Query)
+	case inspect.QueryMove:
+		c.beginMove(q)
 	case inspect.QueryBarrier:
 		c.proposeOrEnd(host.Barrier())
 		c.ended = true
@@ -134,15 +150,18 @@ func (c *change) begin(q *waitingQuery) {
 		c.beginRedrive(q, t)
 	default:
 		g, ok := c.view.GroupByName([]byte(q.Group))
-		switch {
-		case !ok:
-			c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
-			return
-		case len(g.Members) > 0 && !q.Reset.DryRun:
-			c.end(wire.CodeGroupMemberLimit, "the group has members: stop its consumers first")
+		if !ok {
+			c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
 			return
 		}
 		c.group = g.ID
+		if q.Kind == inspect.QueryGroupPurge {
+			c.beginGroupPurge(g)
+			return
+		}
+		if !q.Reset.DryRun && !c.checkUnused(g) {
+			return
+		}
 		if q.Kind == inspect.QueryGroupDelete {
 			c.proposeOrEnd(&op.Op{Kind: op.KindGroupDelete, Group: g.ID})
 			c.ended = true
@@ -150,6 +169,17 @@ func (c *change) begin(q *waitingQuery) {
 		}
 		c.beginReset(q, g)
 	}
+}
+
+// checkUnused ends the change if a group has members or workers.
+func (c *change) checkUnused(g machine.GroupView) bool {
+	switch {
+	case len(g.Members) > 0:
+		c.end(wire.CodeGroupMemberLimit, "the group has members: stop its consumers first")
+	case g.Shared && c.node.Inspector().InUse(g):
+		c.end(wire.CodeGroupMemberLimit, "the group has jobs in flight or workers that wait: stop its workers, and wait for the leases to end or purge the group")
+	}
+	return !c.ended
 }
 
 // purge marks every dead letter that a twin has now as purged.
@@ -174,6 +204,13 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if host.BarrierCommitted(o, res) {
 		return
 	}
+	if o.Kind == op.KindConfigure && c.onConfigured(o, res.Code, res.Created == machine.CreatedNew) {
+		return
+	}
+	if o.Kind == op.KindMove && res.Code == wire.CodeUnknownDelivery { // a worker was faster
+		c.redrive.skipped++
+		return
+	}
 	if res.Code != wire.CodeOK {
 		c.end(res.Code, res.Message)
 		return
@@ -188,9 +225,9 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		c.sequences[o.Partition] = max(c.sequences[o.Partition], uint64(res.Sequence))
 	case op.KindSet:
 		c.settings = c.node.Inspector().Settings(o.Topic, o.Group)
-	case op.KindPurge:
+	case op.KindPurge, op.KindDrop:
 		c.purged += res.Count
-	case op.KindRedrive:
+	case op.KindRedrive, op.KindMove:
 		if res.Deduplicated {
 			c.redrive.skipped++
 		} else {

@@ -177,7 +177,15 @@ func (c *change) proposeRedrive(q *waitingQuery, part op.PartitionID, seq op.Seq
 		o.Cause = op.CauseFailedGroup
 		o.Envelope = rec.Envelope
 	}
-	switch code := c.propose(&o); code {
+	to, toPart := o.Destination()
+	return c.proposeCopy(q, &o, rec, to, toPart)
+}
+
+// proposeCopy proposes an op that appends a record to a partition. It returns
+// what redriveOne does.
+func (c *change) proposeCopy(q *waitingQuery, o *op.Op, rec *format.Record, to op.TopicID, toPart op.PartitionID) bool {
+	r := &c.redrive
+	switch code := c.propose(o); code {
 	case wire.CodeOK:
 		c.work.Copy(rec.ContentSize())
 		r.left--
@@ -186,7 +194,6 @@ func (c *change) proposeRedrive(q *waitingQuery, part op.PartitionID, seq op.Seq
 	case wire.CodeBackpressure:
 		q.Wait.Next = c.node.Now().Add(changePause)
 	case wire.CodeInternal: // the destination is damaged
-		to, toPart := o.Destination()
 		c.end(code, c.node.Unreadable(to, toPart, 0))
 	default:
 		c.end(code, "")

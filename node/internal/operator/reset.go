@@ -76,7 +76,7 @@ func (c *change) continueReset(q *waitingQuery) {
 	g, ok := c.view.Group(c.group)
 	switch {
 	case !ok || g.Name != q.Group:
-		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
+		c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
 	case c.reset.begun:
 		if c.inFlight == 0 {
 			c.proposeSkips()
@@ -92,6 +92,10 @@ func (c *change) continueReset(q *waitingQuery) {
 // first, all of them are refused, not some.
 func (c *change) proposeReset(q *waitingQuery, g machine.GroupView) {
 	c.work.Visit(int(g.Partitions))
+	// Apply refuses the reset of a group with members, but knows no workers.
+	if g.Shared && !q.Reset.DryRun && !c.checkUnused(g) {
+		return
+	}
 	if !c.admitReset(q) {
 		return
 	}

@@ -111,7 +111,8 @@ func (r *resetPlan) countLost(v machine.View, g op.GroupID, part op.PartitionID)
 	}
 	p.nextFirst = c.NextFirst
 	p.lost += int64(v.DeferredBelow(g, part, p.target))
-	r.freed += int(c.Deferred)
+	queue := v.Queue(g, part)
+	r.freed += int(c.Deferred) - queue.Parked()
 	return true
 }
 

@@ -21,14 +21,12 @@ func (c *change) proposeSet(q *inspect.Query) {
 		own = c.view.GroupOverrides(g.ID)
 		limit = c.view.TopicOverrides(g.Topic).Get(op.SettingBackoffMax, limit)
 	}
-	base := q.Changes.Get(op.SettingBackoffBase, op.Unset)
-	limit = own.Changed(q.Changes).Get(op.SettingBackoffMax, limit)
 	version := c.view.Settings().Version
 	newer, hasNewer := q.Changes.NewerThan(version)
 
 	switch {
 	case q.Group != "" && !hasGroup:
-		c.end(wire.CodeUnknownGroup, inspect.TextNoGroup)
+		c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
 	case q.Group == "" && !hasTopic:
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
 	case version < format.VersionOperable:
@@ -36,10 +34,19 @@ func (c *change) proposeSet(q *inspect.Query) {
 	case hasNewer:
 		// An older binary would halt at this op, and at every replay.
 		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), q.Changes.Since(newer)))
-	case base != op.Unset && base > limit:
-		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
-	default:
+	case c.checkBackoff(own, q.Changes, limit):
 		c.proposeOrEnd(&o)
 		c.ended = true
 	}
+}
+
+// checkBackoff ends the change if it sets a backoff above the longest one. That
+// is inherited, unless own or changes have one.
+func (c *change) checkBackoff(own, changes op.Overrides, inherited uint64) bool {
+	base := changes.Get(op.SettingBackoffBase, 0)
+	limit := own.Changed(changes).Get(op.SettingBackoffMax, inherited)
+	if base != op.Unset && base > limit {
+		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
+	}
+	return !c.ended
 }

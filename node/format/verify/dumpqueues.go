@@ -1,0 +1,73 @@
+package verify
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// configuration prints what a Configure does.
+func (d *dumper) configuration(o *op.Op) string {
+	c := o.Configuration()
+	s := "configure name=" + d.text(o.Name)
+	if c.Create {
+		s += fmt.Sprintf(" create partitions=%d", c.Partitions)
+	}
+	if c.Queue {
+		s += " queue"
+	}
+	if c.ByKey {
+		s += " order=key"
+	}
+	if c.SetDeadLetterTopic {
+		s += " dead_letter_topic=" + d.text(o.Key)
+	}
+	s += changesText(c.Settings)
+	for name, value := range c.Attributes.All() {
+		s += " attribute=" + d.text([]byte(name)) + ":" + d.text([]byte(value))
+	}
+	for name := range c.Attributes.Removed() {
+		s += " attribute=" + d.text([]byte(name)) + ":removed"
+	}
+	return s
+}
+
+// stepsText prints the steps of a Deal, each on a line of its own.
+func stepsText(o *op.Op) string {
+	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip"}
+	b := fmt.Appendf(nil, " steps=%d", o.Steps())
+	for i := range o.Steps() {
+		s := o.Step(i)
+		b = fmt.Appendf(b, "\n      %s partition=%d sequence=%d", actions[s.Action], s.Partition, s.Sequence)
+		if s.Action == op.ActionLease {
+			b = fmt.Appendf(b, " delivery=%d", o.Delivery+op.DeliveryID(i))
+		}
+		if s.Action == op.ActionLease || s.Action == op.ActionRenew {
+			b = fmt.Appendf(b, " lease_ms=%d receive=%x", s.LeaseMillis, s.Receive)
+		}
+		if s.Key != 0 {
+			b = fmt.Appendf(b, " key_hash=%x", s.Key)
+		}
+	}
+	return string(b)
+}
+
+// queueFields prints what older kinds of op, and a Move, have for queues.
+func queueFields(o *op.Op) (s string) {
+	if o.Flags&op.FlagTarget != 0 {
+		s += fmt.Sprintf(" to_topic=%d to_partition=%d", o.Target, o.TargetPartition)
+	}
+	if o.Flags&op.FlagID != 0 {
+		s += fmt.Sprintf(" id_hash=%x window_ms=%d id_user=%d", o.ID, o.WindowMillis, o.IDUser)
+	}
+	return s
+}
+
+// groupText prints the name of a group. A default group has none.
+func groupText(name []byte) string {
+	if wire.IsDefaultGroup(string(name)) {
+		return "default"
+	}
+	return fmt.Sprintf("%q", name)
+}

@@ -1,0 +1,39 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Counts split the unsettled messages of a group by what they wait for.
+type Counts struct {
+	Ready    uint64 // in a partitioned group also those that wait for a backoff
+	InFlight uint64
+	Delayed  uint64 // in a shared group also those that wait for a backoff
+	Blocked  uint64 // known to wait behind their key
+	Dead     uint64 // waiting for their dead letter
+}
+
+func (c *Counts) add(other Counts) {
+	c.Ready += other.Ready
+	c.InFlight += other.InFlight
+	c.Delayed += other.Delayed
+	c.Blocked += other.Blocked
+	c.Dead += other.Dead
+}
+
+// counts returns the counts of one partition of a group, whose cursor is c.
+func (i *Inspector) counts(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) Counts {
+	if c.Unsettled == 0 {
+		return Counts{}
+	}
+	if g.Shared {
+		n := i.view.Counts(g.ID, p, i.source.LogTime())
+		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead}
+	}
+	n := Counts{InFlight: uint64(i.sessions.Explain(g.ID, p).Out), Delayed: i.backlog(g, p, c).Delayed, Dead: uint64(c.Dead)}
+	// The sessions still count a message that a Drop took from its consumer.
+	n.InFlight = min(n.InFlight, c.Unsettled)
+	n.Ready = c.Unsettled - min(c.Unsettled, n.InFlight+n.Delayed+n.Dead)
+	return n
+}

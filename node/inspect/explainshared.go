@@ -1,0 +1,145 @@
+package inspect
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+)
+
+// The holds that only a shared group has.
+const (
+	HoldNoWorker    Hold = "no_worker"    // messages are ready, and nobody receives
+	HoldWorkersBusy Hold = "workers_busy" // messages are ready, and the workers ask for no more
+	HoldBlocked     Hold = "blocked"      // messages wait behind their key
+	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
+	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
+
+	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
+)
+
+// keyBytesShown is how much of a key an explanation has.
+const keyBytesShown = 256
+
+// sharedHold finds what one partition of a shared group waits for. Its methods
+// set x.Sequence to the message that they speak of.
+type sharedHold struct {
+	*Inspector
+	x      *Explanation
+	group  machine.GroupView
+	part   op.PartitionID
+	queue  machine.QueueView
+	counts machine.Counts
+}
+
+func (i *Inspector) holdShared(t machine.TopicView, g machine.GroupView, x *Explanation) (Hold, string) {
+	part := op.PartitionID(x.Partition)
+	s := sharedHold{i, x, g, part, i.view.Queue(g.ID, part), i.view.Counts(g.ID, part, i.source.LogTime())}
+	if d, ok := s.queue.NextRetry(machine.Delayed{Due: i.source.LogTime() + 1}); ok {
+		due := i.wallAt(d.Due)
+		x.NextDue = min(due, cmp.Or(x.NextDue, due))
+	}
+
+	switch n := &s.counts; {
+	case i.source.JournalStalled():
+		return HoldDiskFull, TextJournalStalled
+	case x.Cursor.Unsettled == 0:
+		return i.holdIdle(HoldNothing, "everything is settled")
+	case n.Dead > 0 && i.lacksDeadLetterTopic(t):
+		// The others go on, but this one needs an operator.
+		return s.dead(t)
+	case n.Ready > 0:
+		return s.ready()
+	case n.OldestBlocked != 0:
+		s.findKey()
+		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled, which is in flight or waits for its retry; the first is " + s.message(n.OldestBlocked)
+	case n.InFlight > 0:
+		return s.inFlight()
+	case n.Dead > 0:
+		return s.dead(t)
+	}
+	return s.notDue()
+}
+
+// message makes seq the subject of the explanation, and returns it in words.
+func (s *sharedHold) message(seq op.Sequence) string {
+	s.x.Sequence = uint64(seq)
+	return "message " + utoa(uint64(seq))
+}
+
+// ready finds what keeps the ready messages from a worker.
+func (s *sharedHold) ready() (Hold, string) {
+	n := &s.counts
+	message := s.message(n.OldestReady)
+	_, isRetry := s.queue.Delivery(n.OldestReady)
+	maxUnsettled := s.setting(op.SettingMaxUnsettled, s.group.Topic, s.group.ID).Value
+	maxBlocked := s.setting(op.SettingMaxBlocked, s.group.Topic, s.group.ID).Value
+
+	switch {
+	case !isRetry && uint64(s.queue.Handed()) >= maxUnsettled:
+		return HoldInFlightFull, "max_unsettled is " + utoa(maxUnsettled) + ", and so many messages are in flight or wait for their retry: settle some of them, or add partitions"
+	case n.OldestReady >= s.queue.NextFirst() && n.OldestBlocked != 0 && uint64(s.queue.Parked()) >= maxBlocked:
+		s.findKey()
+		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
+	case s.x.Receives == 0 && s.group.Leases == 0:
+		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
+	case s.x.Receives == 0:
+		return HoldWorkersBusy, message + " is ready, and the workers have " + counted(uint64(s.group.Leases), "message") + " in flight and ask for no more: add workers"
+	}
+	if _, found := s.source.Record(s.group.Topic, s.part, n.OldestReady); found == session.LookupDamaged || found == session.LookupMissing {
+		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"
+	}
+	switch leader := s.explainShared(&s.group); {
+	case leader.Dealing:
+	case leader.Waiting == 0:
+		return HoldBehind, message + " is ready, and the workers do not read the messages that were sent to them: their connections are full"
+	case leader.LacksMemory:
+		return HoldGroupsFull, message + " waits because groups_max_bytes is used up: settle messages, delete groups that nobody needs, or raise groups_max_bytes"
+	case leader.CannotDefer:
+		return HoldDelayedFull, "the group cannot go past a delayed message to " + message + " because twice max_delayed is used: delete groups that nobody needs, or raise max_delayed"
+	}
+	return HoldReading, message + " is being read from disk, or handed to a worker"
+}
+
+// findKey reads the key of the oldest blocked message.
+func (s *sharedHold) findKey() {
+	rec, found := s.source.Record(s.group.Topic, s.part, s.counts.OldestBlocked)
+	s.x.reading = found == session.LookupPending
+	if found == session.LookupHit {
+		s.x.Key = string(rec.Key[:min(len(rec.Key), keyBytesShown)])
+	}
+}
+
+func (s *sharedHold) inFlight() (Hold, string) {
+	var first machine.DeliveryView
+	for d := range s.queue.Leases {
+		first = d
+		break
+	}
+	left := s.until(first.Due)
+	s.x.Session.LeaseEnds = left
+	return HoldLease, "nothing is ready, and workers have " + counted(s.counts.InFlight, "message") + " in flight: the lease of " +
+		s.message(first.Sequence) + " (attempt " + utoa(uint64(first.Attempts)) + ") ends first, in " + seconds(left)
+}
+
+func (s *sharedHold) dead(t machine.TopicView) (Hold, string) {
+	d, _ := s.view.NextDead(s.group.ID, s.part, 0)
+	return s.holdDead(t, s.message(d.Sequence))
+}
+
+// notDue explains a partition whose messages all wait for a backoff or a delay.
+func (s *sharedHold) notDue() (Hold, string) {
+	delayed := s.x.Backlog.Next
+	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
+		d, _ := s.queue.Delivery(retry.Sequence)
+		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " charged); its next delivery is due in " + seconds(s.until(retry.Due))
+	}
+	return s.holdIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
+}
+
+// until returns the time from now to a log time, or 0 if that has passed.
+func (i *Inspector) until(t op.LogMillis) clock.Duration {
+	return clock.Duration(t-min(t, i.source.LogTime())) * clock.Millisecond
+}

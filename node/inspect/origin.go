@@ -1,0 +1,52 @@
+package inspect
+
+import (
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Origin is what the headers of a message in a named dead-letter topic say of
+// where it came from. Topic is empty if they say nothing.
+type Origin struct {
+	Topic string
+	format.Envelope
+}
+
+// SplitOrigin returns the origin in a message's headers, and the other headers.
+// Both own their memory. A number that cannot be read counts as 0.
+func SplitOrigin(headers wire.Headers) (o Origin, own wire.Headers) {
+	number := func(text []byte, bits int) uint64 {
+		n, err := strconv.ParseUint(string(text), 10, bits)
+		if err != nil {
+			return 0
+		}
+		return n
+	}
+	for name, value := range headers.All {
+		switch string(name) {
+		case wire.HeaderTopic:
+			o.Topic = string(value)
+		case wire.HeaderPartition:
+			o.Partition = op.PartitionID(number(value, 16))
+		case wire.HeaderSequence:
+			o.Sequence = op.Sequence(number(value, 64))
+		case wire.HeaderGroup:
+			o.GroupName = copyOf(value)
+		case wire.HeaderAttempts:
+			o.Attempts = uint32(number(value, 32))
+		case wire.HeaderReason:
+			o.Reason = op.CauseAttempts
+			if string(value) == "rejected" {
+				o.Reason = op.CauseReject
+			}
+		case wire.HeaderText:
+			o.Text = copyOf(value)
+		default:
+			own = wire.AppendHeader(own, string(name), value)
+		}
+	}
+	return o, own
+}

@@ -1,0 +1,126 @@
+package inspect
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// QueuesMax bounds the queues of one answer.
+const QueuesMax = 1000
+
+// QueueFilter selects the queues of a QueryQueues. The zero value selects all.
+type QueueFilter struct {
+	Prefix          string // of their names
+	After           string // their names are above it
+	DeadLetterTopic string
+}
+
+func (f *QueueFilter) matches(t *machine.TopicView) bool {
+	if t.Name <= f.After || !strings.HasPrefix(t.Name, f.Prefix) {
+		return false
+	}
+	return f.DeadLetterTopic == "" || f.DeadLetterTopic == t.DeadLetterTopic
+}
+
+// DescribeQueue answers a QueryQueue for the topic with a name.
+func (i *Inspector) DescribeQueue(name string, a *Answer) {
+	t, ok := i.view.TopicByName([]byte(name))
+	if !ok {
+		a.Refuse(wire.CodeUnknownTopic, TextNoTopic)
+		return
+	}
+	info := i.queueInfo(t)
+	info.Attributes = t.Attributes
+	a.Topics = append(a.Topics, info)
+	if t.IsTwin {
+		return
+	}
+	g, _ := i.view.DefaultGroup(name)
+	for s := op.Setting(1); s < op.SettingEnd; s++ {
+		a.Settings = append(a.Settings, i.setting(s, t.ID, g.ID))
+	}
+}
+
+// answerQueues first finds the lowest names, in one walk over all topics, and
+// then counts the messages of these queues.
+func (i *Inspector) answerQueues(q *Query, w *Wait, a *Answer) bool {
+	w.begin(a)
+	most := min(max(q.Max, 1), QueuesMax)
+	if !w.named {
+		if !i.findQueues(q, most+1, w, a) {
+			return false
+		}
+		w.named = true
+		if len(w.names) > most {
+			w.names = w.names[:most]
+			a.NextName = w.names[most-1]
+		}
+	}
+
+	for ; len(w.names) > 0; w.names = w.names[1:] {
+		if i.goOn(w, a) {
+			return false
+		}
+		t, ok := i.view.TopicByName([]byte(w.names[0]))
+		if !ok || !i.isListed(q, &t) { // it has changed since the walk
+			continue
+		}
+		if !a.reserve(q, topicSize+len(t.Name)+len(t.DeadLetterTopic)) {
+			a.refuseTooLarge()
+			return true
+		}
+		a.Topics = append(a.Topics, i.queueInfo(t))
+	}
+	return true
+}
+
+// findQueues leaves the n lowest names of the selected queues in w.names. It
+// returns false when it has to go on in a later turn.
+func (i *Inspector) findQueues(q *Query, n int, w *Wait, a *Answer) bool {
+	for t, ok := i.view.NextTopic(op.TopicID(w.after)); ok; t, ok = i.view.NextTopic(t.ID) {
+		if i.goOn(w, a) {
+			return false
+		}
+		w.after = uint16(t.ID)
+		if !i.isListed(q, &t) {
+			continue
+		}
+		// A queue that was deleted and made again during the walk comes twice.
+		if at, known := slices.BinarySearch(w.names, t.Name); at < n && !known {
+			w.names = slices.Insert(w.names[:min(len(w.names), n-1)], at, t.Name)
+			i.view.Work().Visit(1)
+		}
+	}
+	return true
+}
+
+// isListed reports whether a topic is a queue that a QueryQueues asks for, and
+// may see.
+func (i *Inspector) isListed(q *Query, t *machine.TopicView) bool {
+	_, isQueue := i.view.DefaultGroup(t.Name)
+	return isQueue && q.Queues.matches(t) && (q.Scope == nil || q.Scope.Has(t.Name))
+}
+
+// queueInfo returns a topic with the counts of its default group, and nothing
+// about its partitions.
+func (i *Inspector) queueInfo(t machine.TopicView) TopicInfo {
+	info := TopicInfo{ID: uint16(t.ID), Name: t.Name, Partitions: t.Partitions, CreatedEpoch: uint32(t.CreatedEpoch), DeadLetterTopic: t.DeadLetterTopic}
+	i.view.Work().Visit(int(t.Partitions))
+	for p := range op.PartitionID(t.Partitions) {
+		if v, _ := i.view.Partition(t.ID.Twin(), p); !t.IsTwin {
+			info.DeadLetters += uint64(v.LastSeq) - v.Purged - v.Redriven
+		}
+	}
+	if g, ok := i.view.DefaultGroup(t.Name); ok {
+		group := i.groupInfo(g)
+		info.Queue = true
+		info.ByKey = g.ByKey
+		info.Counts = group.Counts
+		info.Receives = group.Receives
+	}
+	return info
+}

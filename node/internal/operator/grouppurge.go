@@ -1,0 +1,68 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// dropsPerLot bounds the Drops of a purge that are in the log's queue.
+const dropsPerLot = 64
+
+// groupPurge is the progress of a QueryGroupPurge. It drops each partition up
+// to the message that was its last at the beginning. One Drop settles a bounded
+// number of messages that the group has come to, so it may take several.
+type groupPurge struct {
+	topic op.TopicID
+	until []op.Sequence // by partition
+	next  int           // the partitions below it are done
+}
+
+func (c *change) beginGroupPurge(g machine.GroupView) {
+	if c.view.Settings().Version < format.VersionOperable {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", format.VersionOperable))
+		return
+	}
+	c.groupPurge.topic = g.Topic
+	c.work.Visit(int(g.Partitions))
+	for p := range op.PartitionID(g.Partitions) {
+		c.groupPurge.until = append(c.groupPurge.until, c.view.LastSeq(g.Topic, p))
+	}
+}
+
+// continueGroupPurge proposes the next lot of Drops when the last one is
+// applied, and ends the change when none is needed.
+func (c *change) continueGroupPurge(q *waitingQuery) {
+	if c.inFlight > 0 {
+		return
+	}
+	x := &c.groupPurge
+	if g, ok := c.view.Group(c.group); !ok || g.Name != q.Group || g.Topic != x.topic {
+		c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
+		return
+	}
+	for p := x.next; p < len(x.until) && c.inFlight < dropsPerLot; p++ {
+		if c.work.Full(work.Queries) {
+			q.Wait.Next = c.node.Now()
+			return
+		}
+		c.work.Visit(1)
+		cursor, _ := c.view.Cursor(c.group, op.PartitionID(p))
+		if cursor.Floor >= x.until[p] {
+			if p == x.next {
+				x.next++
+			}
+			continue
+		}
+		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred))/machine.DropMax
+		for range min(drops, dropsPerLot-c.inFlight) {
+			if !c.proposeOrEnd(&op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}) {
+				return
+			}
+		}
+	}
+	c.ended = c.inFlight == 0
+}
