@@ -8,7 +8,7 @@ import { counted, number, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
 import { change, matching, purge, ranges, redrive } from "./redrive.js";
 import { only, Search } from "./search.js";
-import { action, card, filterInput, link, note, table } from "./widgets.js";
+import { action, card, filterInput, groupName, link, note, table } from "./widgets.js";
 
 const pageSize = 50;
 
@@ -178,7 +178,7 @@ class Letters {
     const columns = [
       { title: "Message and error", kind: "grow", cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
         d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"), h("small", { class: "alarm" }, d.text || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
-      { title: "Group", kind: "clip wide", cell: (d) => d.group },
+      { title: "Group", kind: "clip wide", cell: (d) => groupName(d.group) },
       { title: "Failed", kind: "wide faint", cell: (d) => d.time && time(d.time) },
     ];
     if (this.mayOperate) {
@@ -206,7 +206,7 @@ class Letters {
     return h("div", { class: "detail" },
       h("div", {}, facts(d, [
         ["Error", d.text || "(no text)"],
-        ["Group", d.group],
+        ["Group", groupName(d.group)],
         ["Given up", `${d.time ? time(d.time) : ""}, ${d.reason === "rejected" ? "rejected at attempt" : "after attempt"} ${d.attempts}`],
         ["Was", link("message", origin, `message ${d.source_sequence} of partition ${d.source_partition}`)],
       ]), this.mayOperate && h("button", { class: "small risky", onclick: this.act(purge, async () => ranges([d])) }, "Purge")),

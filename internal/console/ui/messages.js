@@ -6,7 +6,7 @@ import { h, update } from "./dom.js";
 import { bytes, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
 import { only, Search } from "./search.js";
-import { action, badge, card, field, figure, form, link, note, table } from "./widgets.js";
+import { action, badge, card, field, figure, form, groupLink, link, note, table } from "./widgets.js";
 
 const pageSize = 50;
 const rowsMax = 500;
@@ -160,6 +160,7 @@ const states = {
   delayed: ["info", "delayed", "due at"],
   in_flight: ["info", "in flight", "lease ends at"],
   backoff: ["warn", "failed", "next attempt at"],
+  blocked: ["info", "behind its key"],
   dying: ["bad", "becoming a dead letter"],
   settled: ["good", "settled"],
 };
@@ -181,7 +182,7 @@ export function messagePage({ root, topic, params }) {
       update(content, card("", m ? h("div", { class: "detail" }, facts(m, [["Published", time(m.time)]]), h("div", {}, value(m))) : note("Retention has removed this message.")));
     }
     update(groups, card("In each group", items.length === 0 ? note("No group reads this topic.") : table([
-      { title: "Group", kind: "name", cell: (s) => link("group", { topic, group: s.group }, s.group) },
+      { title: "Group", kind: "name", cell: (s) => groupLink(topic, s.group) },
       { title: "State", cell: (s) => badge(states[s.state]?.[0] ?? "plain", states[s.state]?.[1] ?? s.state) },
       { title: "Attempts", kind: "number", cell: (s) => figure(s.attempts) },
       { title: "Deadline", kind: "prose", cell: (s) => (s.deadline ? `${states[s.state]?.[2] ?? ""} ${time(s.deadline)}` : figure(0)) },

@@ -5,7 +5,7 @@ import { get } from "./api.js";
 import { Charts } from "./chart.js";
 import { h, update } from "./dom.js";
 import { bytes, counted, duration, number, sentence } from "./format.js";
-import { badge, card, figure, link, note, table, tiles, whyStill } from "./widgets.js";
+import { badge, card, figure, groupLink, link, note, table, tiles, whyStill } from "./widgets.js";
 
 /** @type {Record<string, string[]>} tone and words, by the broker's level */
 const levels = {
@@ -92,7 +92,7 @@ function standstills(overview) {
   const rows = overview.items.flatMap((t) => t.items.filter((g) => g.still).map((g) => ({ topic: t.topic, g }))).slice(0, 5);
   return card("Why nothing moves",
     h("ul", { class: "standstills" }, rows.map(({ topic, g }) => h("li", {},
-      h("div", {}, link("group", { topic, group: g.group }, g.group), h("small", {}, "on ", link("topic", { topic }, topic), ` · ${number(g.ready + g.in_flight)} waiting`)),
+      h("div", {}, groupLink(topic, g.group), h("small", {}, "on ", link("topic", { topic }, topic), ` · ${number(g.ready + g.in_flight)} waiting`)),
       whyStill(g)))),
     overview.still > rows.length && note(link("topics", { sort: "still" }, `All ${number(overview.still)} groups that stand still`)));
 }

@@ -8,7 +8,7 @@ import { ask, badge, card, form, note, toast } from "./widgets.js";
 /** @type {Record<string, string>} */
 const meanings = {
   delivery_lease_ms: "Time after which an unanswered delivery is repeated.",
-  delivery_max_attempts: "Failed deliveries after which a message becomes a dead letter.",
+  delivery_max_attempts: "Failed deliveries after which a message becomes a dead letter. 0 is never.",
   retry_backoff_base_ms: "Delay before the first retry. It doubles with each one.",
   retry_backoff_max_ms: "Longest delay before a retry.",
   max_unsettled: "Messages of a partition that may be delivered and not settled.",
@@ -21,6 +21,8 @@ const meanings = {
   retention_force: "Age and size also remove messages that a group has not settled.",
   dlq_retention_ms: "Age at which dead letters are removed. 0 is never.",
   group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
+  max_blocked: "Messages of a partition that may wait behind their keys, before other keys wait too.",
+  dedup_window_ms: "Time in which a second publish with the same id is not stored.",
 };
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */

@@ -5,13 +5,13 @@ import { get, segment } from "./api.js";
 import { Charts } from "./chart.js";
 import { h, update } from "./dom.js";
 import { bytes, counted, duration, number, rate } from "./format.js";
-import { badge, card, figure, link, note, table, tiles, whyStill } from "./widgets.js";
+import { badge, card, figure, groupLink, link, note, table, tiles, whyStill } from "./widgets.js";
 
 /** @type {Page} */
 export function topicPage({ root, topic, me }) {
-  const [numbers, groups, partitions] = [h("div"), h("div"), h("div")];
+  const [numbers, groups, partitions, more] = [h("div"), h("div"), h("div"), h("div")];
   const charts = new Charts(topic);
-  root.append(numbers, groups, charts.element, partitions);
+  root.append(numbers, groups, charts.element, partitions, more);
   return async () => {
     /** @type {[Overview, Topic, Broker]} */
     const [overview, stored, broker] = await Promise.all([get("v1/overview", { topic }), get(`v1/topics/${segment(topic)}`), get("v1/broker")]);
@@ -27,12 +27,29 @@ export function topicPage({ root, topic, me }) {
       { title: "Last", kind: "number", cell: (p) => p.last_seq },
       { title: "Size", kind: "number", cell: (p) => figure(p.bytes, bytes) },
     ], stored.items)));
+    update(more, configuration(stored));
   };
+}
+
+/**
+ * Returns what a topic has beside its settings, if anything.
+ * @param {Topic} t
+ */
+function configuration(t) {
+  const attributes = Object.entries(t.attributes ?? {});
+  if (!t.dead_letter_topic && attributes.length === 0) return undefined;
+  return card("Configuration",
+    t.dead_letter_topic && note("Dead letters go to the topic ", link("topic", { topic: t.dead_letter_topic }, t.dead_letter_topic), "."),
+    attributes.length > 0 && table([
+      { title: "Attribute", kind: "name", cell: ([name]) => name },
+      { title: "Value", kind: "prose", cell: ([, value]) => value },
+    ], attributes));
 }
 
 /** @param {GroupOverview} g */
 function state(g) {
   if (g.still) return badge("warn", "stands still");
+  if (g.kind !== "partitioned") return g.state === "active" ? badge("good", "running") : badge("plain", "idle");
   if (g.members === 0) return badge("plain", "no members");
   return g.state === "stable" ? badge("good", "running") : badge("info", g.state);
 }
@@ -41,8 +58,8 @@ function state(g) {
 function groupTable(t) {
   return [
     table([
-      { title: "Group", kind: "name", cell: (g) => [link("group", { topic: t.topic, group: g.group }, g.group), state(g)] },
-      { title: "Members", kind: "number wide", cell: (g) => number(g.members) },
+      { title: "Group", kind: "name", cell: (g) => [groupLink(t.topic, g.group), state(g)] },
+      { title: "Members", kind: "number wide", cell: (g) => (g.kind === "partitioned" ? number(g.members) : "shared") },
       { title: "Ready", kind: "number", cell: (g) => figure(g.ready) },
       { title: "In flight", kind: "number wide", cell: (g) => figure(g.in_flight) },
       { title: "Delayed", kind: "number wide", cell: (g) => figure(g.delayed) },

@@ -5,7 +5,7 @@ import { pick, remember } from "./address.js";
 import { get } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, duration, number, rate } from "./format.js";
-import { action, badge, card, figure, filterInput, link, note, table, whyStill } from "./widgets.js";
+import { action, badge, card, figure, filterInput, groupLink, link, note, table, whyStill } from "./widgets.js";
 
 const pageSize = 50;
 
@@ -19,7 +19,7 @@ const deadPage = (me) => (me.may.includes("watch") && !me.may.includes("read") ?
 
 /** @type {(me: Identity) => SortColumn[]} */
 const columns = (me) => [
-  { sort: "name", title: "Topic", kind: "name", cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.damaged && badge("bad", "damaged")] },
+  { sort: "name", title: "Topic", kind: "name", cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.kind === "queue" && badge("info", "queue"), t.damaged && badge("bad", "damaged")] },
   { sort: "ready", title: "Ready", kind: "number", cell: (t) => figure(t.ready) },
   { sort: "in_flight", title: "In flight", kind: "number wide", cell: (t) => figure(t.in_flight) },
   { sort: "delayed", title: "Delayed", kind: "number wide", cell: (t) => figure(t.delayed) },
@@ -32,7 +32,7 @@ const columns = (me) => [
 
 /** @param {TopicOverview} t */
 function standstills(t) {
-  return t.still > 0 && t.items.filter((g) => g.still).slice(0, 3).map((g) => whyStill(g, link("group", { topic: t.topic, group: g.group }, g.group)));
+  return t.still > 0 && t.items.filter((g) => g.still).slice(0, 3).map((g) => whyStill(g, groupLink(t.topic, g.group)));
 }
 
 /** @type {Page} */

@@ -28,6 +28,18 @@ export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, text)
 export const link = (page, params, text) => h("a", { href: address(page, params) }, text);
 
 /**
+ * Returns the name of a group. The default group of a queue has none.
+ * @param {string} group
+ */
+export const groupName = (group) => group || h("i", {}, "default group");
+
+/**
+ * @param {string} topic
+ * @param {string} group
+ */
+export const groupLink = (topic, group) => link("group", { topic, group }, groupName(group));
+
+/**
  * Returns a number of a table, in which zeros recede.
  * @param {number} n
  * @param {(n: number) => string} format

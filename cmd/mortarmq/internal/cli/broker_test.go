@@ -37,7 +37,17 @@ func newShortLeaseBroker(t *testing.T) *broker {
 // startBroker starts a broker in this process and waits until it serves.
 func startBroker(t *testing.T, sessions session.Config, settings op.Settings) *broker {
 	t.Helper()
-	dir := t.TempDir()
+	return startBrokerIn(t, t.TempDir(), sessions, settings)
+}
+
+// reopenBroker starts a broker on a data directory that exists.
+func reopenBroker(t *testing.T, dir string) *broker {
+	t.Helper()
+	return startBrokerIn(t, dir, session.Config{}, op.Settings{})
+}
+
+func startBrokerIn(t *testing.T, dir string, sessions session.Config, settings op.Settings) *broker {
+	t.Helper()
 	d, err := driver.Open(driver.Options{
 		DataDir: dir, ListenClient: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
 		Node: node.Config{

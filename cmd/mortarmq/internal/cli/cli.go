@@ -55,6 +55,9 @@ type call struct {
 	json      bool
 	values    any // the values of the command's own flags
 
+	ofQueue      bool // --queue stands for a default group
+	namedLetters bool // --named of a dlq command
+
 	credentials credentials // of tokenFile and tlsFlags
 
 	lost    atomic.Bool // the client of dial has no connection

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -32,30 +33,34 @@ var messageColumns = []string{"partition", "sequence", "attempt", "time", "produ
 // new command is a row here; tree.go hands the rows to cobra.
 func commands() []command {
 	return []command{
-		{name: "topics create", args: "NAME", summary: "declare a topic", columns: []string{"result", "topic_id"},
+		{name: "topics create", args: "NAME", summary: "declare a topic or a queue", columns: []string{"result", "topic_id"},
 			details: "result is created or existed.", run: topicsCreate, flags: topicsCreateFlags},
 		{name: "topics describe", args: "NAME", summary: "show a topic's settings, partitions and groups", columns: []string{"kind", "name", "details"},
-			details: "kind is topic, setting, partition or group. --json prints one object.", run: withAdmin(topicsDescribe)},
+			details: "kind is topic, queue, setting, attribute, partition or group. --json prints one object.", run: withAdmin(topicsDescribe)},
 		{name: "topics set", args: "NAME KEY=VALUE...", summary: "change settings of a topic", columns: settingColumns,
-			details: settingsHelp(false), run: withAdmin(topicsSet)},
+			details: settingsHelp(false) + topicKeysHelp, run: withAdmin(topicsSet)},
 		{name: "topics delete", args: "NAME", summary: "delete a topic, its dead letters and its groups", columns: []string{"result"},
 			details: "result is deleted or not_found.", destructive: true, run: topicsDelete},
-		{name: "topics list", summary: "list topics", columns: []string{"name", "partitions", "state", "created_epoch"},
-			details: "state is active, damaged or dlq_damaged.", run: withAdmin(topicsList)},
-		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", columns: []string{"group", "topic", "lag", "state"},
-			details: "state is stable, rebalancing, empty or held.", run: withAdmin(groupsList), flags: groupsListFlags},
-		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag", columns: []string{"member", "assignment_epoch", "ownership_epoch", "lag", "partition", "oldest_delivery_ms"},
+		{name: "topics purge", args: "NAME", summary: "drop all jobs of a queue, while its workers run", columns: []string{"purged"},
+			details: "Jobs in flight and delayed ones are dropped too. Other groups of the topic keep theirs.", destructive: true, run: withAdmin(topicsPurge)},
+		{name: "topics list", summary: "list topics", columns: []string{"name", "partitions", "state", "created_epoch", "kind", "ready", "in_flight", "delayed", "dead"},
+			details: "state is active, damaged or dlq_damaged. kind is log or queue.\nready, in_flight and delayed are those of a queue's default group. dead counts the live dead letters.", run: withAdmin(topicsList)},
+		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", columns: []string{"group", "topic", "lag", "state", "kind", "ready", "in_flight", "delayed", "dead", "blocked"},
+			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\nstate is stable, rebalancing, empty or held, and for the other two kinds active or idle.\ndead counts all messages that the group has given up, also those that were redriven.", run: withAdmin(groupsList), flags: groupsListFlags},
+		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag", columns: []string{"member", "assignment_epoch", "ownership_epoch", "lag", "partition", "oldest_delivery_ms", "ready", "in_flight", "delayed", "blocked"},
 			details: "One line per partition. member is 0 if the partition has no owner.", run: withAdmin(groupsDescribe), flags: groupsDescribeFlags},
 		{name: "groups set", args: "G KEY=VALUE...", summary: "change settings of a group", columns: settingColumns,
-			details: settingsHelp(true), run: withAdmin(groupsSet)},
+			details: settingsHelp(true), run: withAdmin(groupsSet), flags: queueFlag},
 		{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME", summary: "set the position of a group that has no members", columns: []string{"partition", "sequence", "skipped"},
 			details: "sequence is the next one to be delivered, and skipped how many unsettled messages the group will not get.\nA reset to a time also keeps older messages that were not due then.", destructive: true, run: withAdmin(groupsReset), flags: groupsResetFlags},
-		{name: "groups delete", args: "G", summary: "delete a group that has no members", columns: []string{"result"}, destructive: true, run: withAdmin(groupsDelete)},
+		{name: "groups delete", args: "G", summary: "delete a group that has no members", columns: []string{"result"}, destructive: true, run: withAdmin(groupsDelete), flags: queueFlag},
+		{name: "groups purge", args: "G", summary: "drop all that a group has not settled, while its consumers run", columns: []string{"purged"},
+			details: "Messages in flight and delayed ones are dropped too.", destructive: true, run: withAdmin(groupsPurge), flags: queueFlag},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", columns: []string{"key", "value"},
 			run: withAdmin(explain), flags: explainFlags},
-		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", columns: deadLetterColumns, run: withAdmin(dlqList), flags: dlqListFlags},
+		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", columns: append(slices.Clip(deadLetterColumns), "source_topic"), run: withAdmin(dlqList), flags: dlqListFlags},
 		{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value",
-			columns: append(deadLetterColumns[:len(deadLetterColumns):len(deadLetterColumns)], "producer_id", "producer_seq", "key", "value", "headers"),
+			columns: append(deadLetterColumns[:len(deadLetterColumns):len(deadLetterColumns)], "producer_id", "producer_seq", "key", "value", "headers", "source_topic"),
 			run:     withAdmin(dlqShow), flags: dlqShowFlags},
 		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once", columns: []string{"redriven", "skipped"}, run: withAdmin(dlqRedrive), flags: dlqRedriveFlags},
 		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", columns: []string{"purged"}, destructive: true, run: withAdmin(dlqPurge), flags: selectFlags},

@@ -77,7 +77,9 @@ func topicNames(ctx context.Context, a *admin.Client) (names []string) {
 func groupNames(ctx context.Context, a *admin.Client) (names []string) {
 	list, _ := a.Groups(ctx, "")
 	for _, g := range list {
-		names = append(names, g.Group)
+		if g.Group != "" {
+			names = append(names, g.Group)
+		}
 	}
 	return names
 }

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -30,14 +33,31 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 		bytes += p.Bytes
 	}
 	t.row("topic", topic.Name, fmt.Sprintf("state=%s partitions=%d bytes=%d", topic.State, topic.Partitions, bytes))
+	if b := topic.Backlog; b != nil {
+		t.row("queue", topic.Name, fmt.Sprintf("order=%s %s dead_letters=%d", cmp.Or(topic.Order, "none"), backlogText(b), topic.DeadLetters))
+	}
+	if topic.DeadLetterTopic != "" {
+		t.row("setting", keyDeadLetterTopic, fmt.Sprintf("value=%s source=topic", topic.DeadLetterTopic))
+	}
 	for _, s := range topic.Settings {
 		t.row("setting", s.Name, fmt.Sprintf("value=%d source=%s", s.Value, s.Source))
+	}
+	for _, name := range slices.Sorted(maps.Keys(topic.Attributes)) {
+		t.row("attribute", name, topic.Attributes[name])
 	}
 	for _, p := range topic.Items {
 		t.row("partition", p.Partition, fmt.Sprintf("first_sequence=%d last_sequence=%d bytes=%d", p.FirstSeq, p.LastSeq, p.Bytes))
 	}
 	for _, g := range groups {
-		t.row("group", g.Group, fmt.Sprintf("state=%s members=%d lag=%d", g.State, g.Members, g.Lag))
+		details := fmt.Sprintf("state=%s members=%d lag=%d", g.State, g.Members, g.Lag)
+		if g.Kind == api.KindShared || g.Kind == api.KindQueue {
+			details += fmt.Sprintf(" kind=%s order=%s %s receives=%d", g.Kind, cmp.Or(g.Order, "none"), backlogText(&g.Backlog), g.Receives)
+		}
+		t.row("group", groupCell(g.Group), details)
 	}
 	return t.print()
+}
+
+func backlogText(b *api.Backlog) string {
+	return fmt.Sprintf("ready=%d in_flight=%d delayed=%d blocked=%d", b.Ready, b.InFlight, b.Delayed, b.Blocked)
 }

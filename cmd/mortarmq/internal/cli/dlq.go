@@ -25,12 +25,14 @@ func dlqListFlags(f *pflag.FlagSet, c *call) {
 	o := &dlqOptions{partition: -1}
 	c.values = o
 	o.stateFlag(f, "live")
+	namedFlag(f, c)
 }
 
 func dlqShowFlags(f *pflag.FlagSet, c *call) {
 	o := &dlqOptions{}
 	c.values = o
 	o.stateFlag(f, "all")
+	namedFlag(f, c)
 	f.IntVar(&o.partition, "partition", -1, "with --sequence: only this dead letter")
 	f.Uint64Var(&o.sequence, "sequence", 0, "with --partition: only this dead letter")
 }
@@ -61,15 +63,27 @@ func deadLetterCells(d *api.DeadLetter) []any {
 	if d.Text != "" {
 		text = d.Text
 	}
-	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, d.Group, d.Attempts, d.Reason, d.Time, d.State, text}
+	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, groupCell(d.Group), d.Attempts, d.Reason, d.Time, d.State, text}
+}
+
+// sourceCell returns the topic in which a message became a dead letter.
+func (c *call) sourceCell(d *api.DeadLetter) any {
+	switch {
+	case !c.namedLetters:
+		return c.topicOfLetters()
+	case d.SourceTopic == "":
+		return emptyCell{}
+	}
+	return d.SourceTopic
 }
 
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
 	t := c.table()
-	query := admin.DeadLetterOptions{Max: 1000, State: o.state}
+	c.noteNamedLetters(ctx, a)
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Named: c.namedLetters}
 	row := func(d *api.DeadLetter) error {
-		t.row(deadLetterCells(d)...)
+		t.row(append(deadLetterCells(d), c.sourceCell(d))...)
 		return nil
 	}
 	if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
@@ -94,10 +108,11 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 		if err != nil {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
-		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers))...)
+		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers), c.sourceCell(d))...)
 		return nil
 	}
-	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true}
+	c.noteNamedLetters(ctx, a)
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true, Named: c.namedLetters}
 	if !one {
 		if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
 			return err

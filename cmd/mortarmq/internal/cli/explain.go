@@ -16,6 +16,7 @@ func explainFlags(f *pflag.FlagSet, c *call) {
 	o := &explainOptions{}
 	c.values = o
 	f.StringVar(&o.group, "group", "", "explain only this group; the default is every group of the topic")
+	f.BoolVar(&c.ofQueue, "queue", false, "explain only the default group")
 }
 
 // explain prints one key and its value per line. The lines of each group begin
@@ -25,7 +26,11 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return usagef("PARTITION is a number from 0, not %q", c.args[1])
 	}
-	list, err := a.Explain(ctx, c.args[0], uint16(partition), c.values.(*explainOptions).group)
+	group, err := c.groupOfTopic(c.values.(*explainOptions).group)
+	if err != nil {
+		return err
+	}
+	list, err := a.Explain(ctx, c.args[0], uint16(partition), group)
 	if err != nil {
 		return err
 	}
@@ -34,7 +39,11 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, x := range list {
-		t.row("group", x.Group)
+		var group any = x.Group // empty also where no group reads the topic
+		if x.Kind == api.KindQueue {
+			group = emptyCell{}
+		}
+		t.row("group", group)
 		t.row("holds", x.Holds)
 		t.row("why", x.Why)
 		t.row("sequence", x.Sequence)
@@ -58,6 +67,10 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		t.row("window_count", x.WindowCount)
 		t.row("window_bytes", x.WindowBytes)
 		t.row("damage", x.Damage)
+		t.row("kind", x.Kind)
+		t.row("ready", x.Ready)
+		t.row("blocked", x.Blocked)
+		t.row("receives", x.Receives)
 	}
 	return t.print()
 }

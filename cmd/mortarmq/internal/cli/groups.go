@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 type groupsListOptions struct{ topic string }
@@ -23,28 +25,29 @@ func groupsList(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, g := range list {
-		t.row(g.Group, g.Topic, g.Lag, g.State)
+		t.row(groupCell(g.Group), g.Topic, g.Lag, g.State, cmp.Or(g.Kind, api.KindPartitioned), g.Ready, g.InFlight, g.Delayed, g.GivenUp+g.Dead, g.Blocked)
 	}
 	return t.print()
 }
 
 func groupsDescribeFlags(f *pflag.FlagSet, c *call) {
 	c.values = f.Bool("settings", false, "show the group's settings instead")
+	queueFlag(f, c)
 }
 
 // groupsDescribe prints one line per partition. member is 0 for a partition
 // without an owner.
 func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
-	g, err := a.Group(ctx, c.args[0])
+	g, err := a.Group(ctx, c.group())
 	if err != nil {
 		return err
 	}
 	if *c.values.(*bool) {
-		return c.printSettings(g.Settings)
+		return c.settingsTable(g.Settings).print()
 	}
 	t := c.table()
 	for _, p := range g.Items {
-		t.row(p.Member, p.AssignmentEpoch, p.OwnershipEpoch, p.Lag, p.Partition, p.OldestDeliveryMs)
+		t.row(p.Member, p.AssignmentEpoch, p.OwnershipEpoch, p.Lag, p.Partition, p.OldestDeliveryMs, p.Ready, p.InFlight, p.Delayed, p.Blocked)
 	}
 	return t.print()
 }
@@ -55,6 +58,7 @@ func groupsResetFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31, 2026-01-31T12:00:00Z, -15m or -7d, which means the first message that is not older")
 	partitionsFlag(f, &o.Partitions)
 	f.BoolVar(&o.DryRun, "dry-run", false, "print where the group would go, and change nothing")
+	queueFlag(f, c)
 }
 
 // groupsReset prints for each partition the sequence that is delivered next.
@@ -65,11 +69,11 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	c.resolveResetTo(ctx, a, o)
 	if !o.DryRun {
-		if err := c.confirm(ctx, "Move group %q at %s to %s in %s?", c.args[0], c.admin, o.To, partitionsText(o.Partitions)); err != nil {
+		if err := c.confirm(ctx, "Move %s at %s to %s in %s?", c.groupText(), c.admin, o.To, partitionsText(o.Partitions)); err != nil {
 			return err
 		}
 	}
-	r, err := a.ResetGroup(ctx, c.args[0], *o)
+	r, err := a.ResetGroup(ctx, c.group(), *o)
 	if err != nil {
 		return err
 	}
@@ -81,13 +85,32 @@ func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
 }
 
 func groupsDelete(ctx context.Context, c *call, a *admin.Client) error {
-	if err := c.confirm(ctx, "Delete group %q at %s and its position?", c.args[0], c.admin); err != nil {
+	if err := c.confirm(ctx, "Delete %s at %s and its position?", c.groupText(), c.admin); err != nil {
 		return err
 	}
-	if err := a.DeleteGroup(ctx, c.args[0]); err != nil {
+	if err := a.DeleteGroup(ctx, c.group()); err != nil {
 		return err
 	}
 	t := c.table()
 	t.row("deleted")
 	return t.print()
+}
+
+func groupsPurge(ctx context.Context, c *call, a *admin.Client) error {
+	if err := c.confirm(ctx, "Drop all messages that %s at %s has not settled, also those in flight and delayed?", c.groupText(), c.admin); err != nil {
+		return err
+	}
+	p, err := a.PurgeGroup(ctx, c.group())
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	t.row(p.Purged)
+	return t.print()
+}
+
+// topicsPurge is groups purge --queue.
+func topicsPurge(ctx context.Context, c *call, a *admin.Client) error {
+	c.ofQueue = true
+	return groupsPurge(ctx, c, a)
 }

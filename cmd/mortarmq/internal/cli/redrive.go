@@ -28,6 +28,7 @@ func selectFlags(f *pflag.FlagSet, c *call) {
 	o := &selectOptions{}
 	c.values = o
 	f.Func("group", "only those that this `group` gave up", setName(&o.Group))
+	f.BoolVar(&c.ofQueue, "queue", false, "only those that the default group gave up")
 	partitionsFlag(f, &o.Partitions)
 	f.Func("sequence", "with --partition: only this `sequence` of dlq list, or FIRST-LAST", func(text string) error {
 		first, last, isRange := strings.Cut(text, "-")
@@ -41,6 +42,7 @@ func selectFlags(f *pflag.FlagSet, c *call) {
 		return cmp.Or(setPositive(&o.First)(first), setPositive(&o.Last)(last))
 	})
 	f.Func("limit", "at most this `number`, in the order of dlq list", setPositive(&o.Limit))
+	namedFlag(f, c)
 }
 
 func dlqRedriveFlags(f *pflag.FlagSet, c *call) {
@@ -87,14 +89,29 @@ func partitionsText(list []uint16) string {
 	return "partition " + strings.ReplaceAll(strings.Trim(fmt.Sprint(list), "[]"), " ", ", ")
 }
 
+// narrowed reports whether a group, partition or sequence is selected.
+func (o *selectOptions) narrowed() bool {
+	return o.Group != "" || len(o.Partitions) > 0 || o.sequences != ""
+}
+
+// selection returns the selection of the flags.
+func (c *call) selection(o *selectOptions) (s admin.Selection, err error) {
+	s = o.Selection
+	s.Group, err = c.groupOfTopic(o.Group)
+	return s, err
+}
+
 // describe names the selected dead letters in a question.
-func (o *selectOptions) describe() string {
+func (o *selectOptions) describe(ofQueue bool) string {
 	text := "all live dead letters"
 	if o.Limit > 0 {
 		text = "up to " + plural(o.Limit, "live dead letter")
 	}
 	if o.Group != "" {
 		text += fmt.Sprintf(" of group %q", o.Group)
+	}
+	if ofQueue {
+		text += " of the default group"
 	}
 	if o.sequences != "" {
 		text += " with sequence " + o.sequences
@@ -104,15 +121,22 @@ func (o *selectOptions) describe() string {
 
 func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
+	if c.namedLetters {
+		return c.redriveNamed(ctx, a, o)
+	}
+	selected, err := c.selection(o)
+	if err != nil {
+		return err
+	}
+	c.noteNamedLetters(ctx, a)
 	var r api.Redriven
-	var err error
 	switch {
 	case o.onlyFailedGroup && o.to != "":
 		return usagef("--only-failed-group and --to cannot be combined: a group reads one topic")
 	case o.onlyFailedGroup:
-		r, err = a.RedriveToFailedGroup(ctx, c.args[0], o.Selection)
+		r, err = a.RedriveToFailedGroup(ctx, c.args[0], selected)
 	default:
-		r, err = a.RedriveTo(ctx, c.args[0], o.to, o.Selection)
+		r, err = a.RedriveTo(ctx, c.args[0], o.to, selected)
 	}
 	if err != nil {
 		return err
@@ -128,7 +152,7 @@ func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 // warnOfOtherGroups warns if groups get redriven messages that they may have
 // handled already. failed is the selected group, or "".
 func (c *call) warnOfOtherGroups(ctx context.Context, a *admin.Client, failed string) {
-	topic := strings.TrimSuffix(c.args[0], ".dlq")
+	topic := c.topicOfLetters()
 	groups, _ := a.Groups(ctx, topic) // the redrive is done, with or without a warning
 	if len(groups) > 1 || len(groups) == 1 && failed != "" && groups[0].Group != failed {
 		fmt.Fprintf(c.Stderr, "mortarmq: warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; --only-failed-group has the others skip them\n", topic, plural(uint64(len(groups)), "group"))
@@ -137,10 +161,18 @@ func (c *call) warnOfOtherGroups(ctx context.Context, a *admin.Client, failed st
 
 func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
-	if err := c.confirm(ctx, "Discard %s of topic %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
+	if c.namedLetters {
+		return c.purgeNamed(ctx, a, o)
+	}
+	selected, err := c.selection(o)
+	if err != nil {
 		return err
 	}
-	p, err := a.Purge(ctx, c.args[0], o.Selection)
+	c.noteNamedLetters(ctx, a)
+	if err := c.confirm(ctx, "Discard %s of topic %q at %s?", o.describe(c.ofQueue), c.args[0], c.admin); err != nil {
+		return err
+	}
+	p, err := a.Purge(ctx, c.args[0], selected)
 	if err != nil {
 		return err
 	}

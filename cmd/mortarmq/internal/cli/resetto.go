@@ -40,7 +40,7 @@ func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.Res
 // warnIfBeyondEnd warns of a sequence that no chosen partition has reached. It
 // is more likely a date, or seconds since 1970.
 func (c *call) warnIfBeyondEnd(ctx context.Context, a *admin.Client, o *admin.ResetOptions, sequence uint64) {
-	g, err := a.Group(ctx, c.args[0])
+	g, err := a.Group(ctx, c.group())
 	if err != nil { // the reset will report it
 		return
 	}

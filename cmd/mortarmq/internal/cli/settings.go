@@ -19,6 +19,9 @@ func settingsHelp(ofGroups bool) string {
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
 		if info := s.Info(); info.OfGroups || !ofGroups {
 			text += fmt.Sprintf("\n  %-22s %s", info.Name, info.Usage)
+			if info.ZeroMeans != "" {
+				text += "; 0 means " + info.ZeroMeans
+			}
 		}
 	}
 	return text
@@ -40,38 +43,30 @@ func parseChanges(args []string, ofGroup bool) (admin.Changes, error) {
 	return changes, nil
 }
 
-func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
-	return c.set(ctx, a.SetTopic, false)
-}
-
 func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
-	return c.set(ctx, a.SetGroup, true)
-}
-
-func (c *call) set(ctx context.Context, set func(context.Context, string, admin.Changes) ([]api.Setting, error), ofGroup bool) error {
-	changes, err := parseChanges(c.args[1:], ofGroup)
+	changes, err := parseChanges(c.args[1:], true)
 	if err != nil {
 		return err
 	}
-	list, err := set(ctx, c.args[0], changes)
+	list, err := a.SetGroup(ctx, c.group(), changes)
 	if err != nil {
 		return err
 	}
-	return c.printSettings(list)
+	return c.settingsTable(list).print()
 }
 
-func (c *call) printSettings(list []api.Setting) error {
+func (c *call) settingsTable(list []api.Setting) *table {
 	t := c.tableOf(settingColumns)
 	for _, s := range list {
 		t.row(s.Name, s.Value, s.Source)
 	}
-	return t.print()
+	return t
 }
 
 // setDeclared makes the changes of topics create --set. The admin port has an
 // address of its own, which may be that of another broker by mistake.
-func (c *call) setDeclared(ctx context.Context, id uint16, changes admin.Changes) error {
-	if len(changes) == 0 {
+func (c *call) setDeclared(ctx context.Context, id uint16, change *api.TopicChange) error {
+	if len(change.Settings) == 0 && onlySettings(change) {
 		return nil
 	}
 	err := withAdmin(func(ctx context.Context, c *call, a *admin.Client) error {
@@ -82,7 +77,7 @@ func (c *call) setDeclared(ctx context.Context, id uint16, changes admin.Changes
 		if t.TopicID != id {
 			return usagef("the broker at --admin has another topic of this name")
 		}
-		_, err = a.SetTopic(ctx, c.args[0], changes)
+		_, err = c.changeTopic(ctx, a, change)
 		return err
 	})(ctx, c)
 	if err != nil {

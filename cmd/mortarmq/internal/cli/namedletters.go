@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+)
+
+// namedFlag defines --named for a dlq command.
+func namedFlag(f *pflag.FlagSet, c *call) {
+	f.BoolVar(&c.namedLetters, "named", false, "TOPIC is the dead_letter_topic of other topics: use its own messages, not those of its twin")
+}
+
+// topicOfLetters returns the topic of a dlq command, which may name its twin.
+func (c *call) topicOfLetters() string { return strings.TrimSuffix(c.args[0], ".dlq") }
+
+// noteNamedLetters says where the dead letters of a topic are, if they do not
+// go to the twin that a dlq command is about to use.
+func (c *call) noteNamedLetters(ctx context.Context, a *admin.Client) {
+	if c.namedLetters {
+		return
+	}
+	// The command itself reports an error, and an older broker has no queues.
+	if q, _ := a.Queue(ctx, c.topicOfLetters()); q.DeadLetterTopic != "" {
+		fmt.Fprintf(c.Stderr, "mortarmq: the dead letters of %q go to topic %q now: use that name and --named for them\n", q.Name, q.DeadLetterTopic)
+	}
+}
+
+// redriveNamed is dlq redrive --named.
+func (c *call) redriveNamed(ctx context.Context, a *admin.Client, o *selectOptions) error {
+	if o.narrowed() || c.ofQueue || o.onlyFailedGroup {
+		return usagef("--named can be combined only with --to and --limit")
+	}
+	m, err := a.RedriveQueue(ctx, c.args[0], admin.MoveOptions{To: o.to, Limit: o.Limit})
+	if err != nil {
+		return err
+	}
+	if m.Skipped > 0 {
+		fmt.Fprintf(c.Stderr, "mortarmq: warning: %s stayed: in flight, or without a source topic that exists and that you may publish to; --to names another\n", plural(m.Skipped, "message"))
+	}
+	t := c.table()
+	t.row(m.Moved, m.Skipped)
+	return t.print()
+}
+
+// purgeNamed is dlq purge --named.
+func (c *call) purgeNamed(ctx context.Context, a *admin.Client, o *selectOptions) error {
+	if o.narrowed() || c.ofQueue || o.Limit > 0 {
+		return usagef("--named purges all messages, and cannot be combined with a selection")
+	}
+	c.ofQueue = true
+	defer func() { c.ofQueue = false }() // withAdmin may try again
+	return groupsPurge(ctx, c, a)
+}

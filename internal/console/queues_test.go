@@ -1,0 +1,34 @@
+//go:build linux || darwin
+
+package console_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Goal: a queue is shown with its default group and what its jobs wait for. It
+// does not stand still for its lack of members, and it can be purged.
+func TestQueue(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	must(n.admin.CreateTopic(t.Context(), "jobs", api.TopicSpec{Queue: true, Order: api.OrderKey, DeadLetterTopic: "failed", Attributes: map[string]string{"team": "<b>a"}}))
+	n.publish("jobs", 9, order)
+	must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 9, Lease: time.Hour}))
+	p.visit(n.url)
+	p.open("topics")
+	p.see("jobs", "queue")
+	p.click("a", "jobs")
+	p.see("In flight 7", "running", "Dead letters go to the topic failed", "<b>a")
+	p.lacks("stands still", "no members")
+
+	p.click("a", "default group")
+	p.see("Default group", "Blocked", `the key is "customer-0"`, "max_blocked")
+	p.click("button", "Purge…")
+	p.see("It has 9 unsettled messages now.")
+	p.click("dialog button", "Purge")
+	p.see("Purged: 9 messages.", "Nothing: all is settled.")
+}
