@@ -84,7 +84,7 @@ const (
 	MaxUnsettled = 65_536
 )
 
-// Limits of shared groups (queues.md, "Limits").
+// Limits of shared groups (queues.md, "The wire").
 const (
 	// MaxLeaseMillis bounds the lease of one receive or extend: 12 hours.
 	MaxLeaseMillis uint32 = 12 * 60 * 60 * 1000

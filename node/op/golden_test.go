@@ -25,7 +25,16 @@ func samples() []Op {
 	letter, redrive := record, record
 	letter.Kind, letter.Cause = KindDeadLetter, CauseAttempts
 	redrive.Kind = KindRedrive
+	move := record
+	move.Kind, move.Flags, move.Target, move.TargetPartition = KindMove, FlagTarget, 10, 11
+	deal := Op{Kind: KindDeal, Group: 3, Delivery: 5}
+	deal.AppendStep(Step{ActionBlock, 2, 30_000, 4, 6, HashKey([]byte("key"))})
+	queue := Configuration{Topic: "jobs", Create: true, Partitions: 4, Queue: true, Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
 	return []Op{
+		move, deal, queue.Op(),
+		{Kind: KindShare, Flags: FlagKey, StartPolicy: 1, Topic: 1, Name: []byte("billing")},
+		{Kind: KindExtend, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5},
+		{Kind: KindPause, DelayMillis: 10_000},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 0, 0}},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},
 		{Kind: KindTopicCreate, Partitions: 4, Mutation: 9, Name: []byte("orders")},

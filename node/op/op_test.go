@@ -16,6 +16,34 @@ func drawOptional(t *rapid.T, o *Op) {
 	if o.Flags&FlagUser != 0 {
 		o.User = rapid.Uint32().Draw(t, "user")
 	}
+	if o.Flags&FlagID != 0 {
+		o.ID = HashMessageID(1, 2, false, rapid.SliceOf(rapid.Byte()).Draw(t, "id"))
+		o.WindowMillis, o.IDUser = rapid.Uint32().Draw(t, "window"), rapid.Uint32().Draw(t, "id user")
+	}
+}
+
+func drawDeal(t *rapid.T, o *Op) {
+	u64 := rapid.Uint64()
+	o.Delivery = DeliveryID(u64.Draw(t, "d"))
+	for range rapid.IntRange(0, 3).Draw(t, "steps") {
+		s := Step{
+			Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), PartitionID(rapid.Uint16().Draw(t, "p")), rapid.Uint32().Draw(t, "lease"),
+			Sequence(u64.Draw(t, "s")), ReceiveID(u64.Draw(t, "r")), HashKey([]byte(rapid.String().Draw(t, "key"))),
+		}
+		if o.AppendStep(s); o.Step(o.Steps()-1) != s {
+			t.Fatalf("step %+v reads as %+v", s, o.Step(o.Steps()-1))
+		}
+	}
+}
+
+func drawConfigure(t *rapid.T) Op {
+	name, yes := rapid.StringN(1, 20, 255), rapid.Bool()
+	c := Configuration{
+		Topic: name.Draw(t, "topic"), Create: yes.Draw(t, "create"), Partitions: rapid.Uint16().Draw(t, "n"), Queue: yes.Draw(t, "queue"), ByKey: yes.Draw(t, "by key"),
+		Settings: Overrides("").With(drawSetting(t), 1), Attributes: Attributes("").With(name.Draw(t, "a"), "x").Without(name.Draw(t, "b")),
+		DeadLetterTopic: name.Draw(t, "dead"), SetDeadLetterTopic: yes.Draw(t, "set"),
+	}
+	return c.Op()
 }
 
 func drawSkip(t *rapid.T, o *Op) {
@@ -44,11 +72,19 @@ func drawOp(t *rapid.T) Op {
 		_, o.Partition, o.Group = id()
 		o.Count = rapid.Uint32().Draw(t, "count")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
-	case KindAck, KindNack, KindExpire, KindDowntime:
+	case KindAck, KindNack, KindExpire, KindDowntime, KindExtend, KindPause:
 		_, o.Partition, o.Group = id()
 		o.Reason, o.DelayMillis = rapid.Byte().Draw(t, "reason"), rapid.Uint32().Draw(t, "delay")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
-	case KindDeadLetter, KindRedrive:
+	case KindDeal:
+		_, _, o.Group = id()
+		drawDeal(t, &o)
+	case KindConfigure:
+		o = drawConfigure(t)
+	case KindDeadLetter, KindRedrive, KindMove:
+		if o.Flags&FlagTarget != 0 {
+			o.Target, o.TargetPartition, _ = id()
+		}
 		o.Topic, o.Partition, o.Group = id()
 		o.Cause = rapid.Byte().Draw(t, "cause")
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))

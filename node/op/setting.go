@@ -150,7 +150,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "messages of one partition that wait behind their keys in a group with order=key, before the other keys wait too",
 	},
 	SettingDedupWindow: {
-		Name: "dedup_window_ms", Since: VersionFourth, HasKey: true,
+		Name: "dedup_window_ms", Since: VersionFourth,
 		Unit: UnitMillis, Default: 300_000, Min: 1, Max: 7 * dayMillis,
 		Usage: "time in which a second publish with the same message id is not stored",
 	},

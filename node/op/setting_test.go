@@ -54,6 +54,7 @@ func TestSettingDefaultsNeverChange(t *testing.T) {
 	frozen := map[Setting]uint64{
 		SettingLease: 30_000, SettingAttempts: 5, SettingBackoffBase: 1000, SettingBackoffMax: 30_000,
 		SettingMaxUnsettled: 65_536, SettingMessageBytes: 16_776_192, SettingRetentionGrace: 60_000,
+		SettingMaxBlocked: 1_000_000, SettingDedupWindow: 300_000,
 	}
 	for s := Setting(1); s < SettingEnd; s++ {
 		if got := s.Info().Default; got != frozen[s] {
@@ -118,7 +119,11 @@ func docsRow(info SettingInfo) string {
 	if info.HasKey {
 		fallback = "the broker's (" + fallback + ")"
 	}
-	return fmt.Sprintf("| `%s` | %s | %s | %d to %d | %d | %s |\n", info.Name, of, fallback, info.Min, info.Max, info.Since, info.Usage)
+	meaning := info.Usage
+	if info.ZeroMeans != "" {
+		meaning += "; since format 4 a topic or group may have 0: " + info.ZeroMeans
+	}
+	return fmt.Sprintf("| `%s` | %s | %s | %d to %d | %d | %s |\n", info.Name, of, fallback, info.Min, info.Max, info.Since, meaning)
 }
 
 // Goal: the broker reads each setting, and falls back on the default that
