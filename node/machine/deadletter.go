@@ -11,8 +11,8 @@ import (
 const TextNoDeadLetterTopic = "the topic's dead-letter topic does not exist: create it, or name another; the message stays where it is"
 
 // deadLetter settles a message as dropped and, unless it is a dead letter
-// already, appends it to the twin or to the topic's dead-letter topic. It is one
-// op, so that both happen or neither does (M10).
+// already, appends it to the twin or to the topic's dead-letter topic. It is
+// one op, so that both happen or neither does (M10).
 func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	t, twin := m.topics.find(o.Topic)
 	g := m.groups.find(o.Group)

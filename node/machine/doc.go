@@ -53,10 +53,11 @@
 //
 // # Shared groups
 //
-// A shared group has the same cursors and entries, and no owners. Deal takes the
-// place of Deliver and Defer, and an entry that is Out has a deadline. A lane
-// orders a cursor's entries by deadline, due time, receive and key (lane.go), so
-// the leader needs no copy of them. docs/design/queues.md has the rules.
+// A shared group has the same cursors and entries, and no owners. Deal takes
+// the place of Deliver and Defer, and an entry that is Out has a deadline. A
+// lane orders a cursor's entries by deadline, due time, receive and key
+// (lane.go), so the leader needs no copy of them. docs/design/queues.md has the
+// rules.
 //
 // # Memory
 //

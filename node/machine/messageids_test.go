@@ -14,8 +14,8 @@ func withID(o op.Op, n uint64, window uint32) op.Op {
 	return o
 }
 
-// Goal: an id is stored once within its window, in whatever partition, also after
-// a checkpoint. The repeat uses up its producer sequence.
+// Goal: an id is stored once within its window, in whatever partition, also
+// after a checkpoint. The repeat uses up its producer sequence.
 func TestMessageID(t *testing.T) {
 	l := newLog(t, op.Settings{Version: op.VersionFourth})
 	topic := l.topic("jobs", 2)

@@ -69,9 +69,9 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	}
 }
 
-// repeatsID reports whether the op's message id is known. Then res is the answer
-// to the first publish with it, and a new producer sequence is used up in the
-// dedup window w.
+// repeatsID reports whether the op's message id is known. Then res is the
+// answer to the first publish with it, and a new producer sequence is used up
+// in the dedup window w.
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
 	first, ok := m.ids.find(o.ID, m.logTime)
 	if !ok {

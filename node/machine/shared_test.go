@@ -228,8 +228,9 @@ func (q *naiveQueue) compare(t *rapid.T) {
 	}
 }
 
-// Goal: a shared group does what a naive queue does, whatever steps and receipts
-// come, and goes on the same from a checkpoint that was written meanwhile.
+// Goal: a shared group does what a naive queue does, whatever steps and
+// receipts come, and goes on the same from a checkpoint that was written
+// meanwhile.
 func TestSharedAgainstModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		q := newNaiveQueue(t)

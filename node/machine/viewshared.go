@@ -86,15 +86,15 @@ func (q *QueueView) HasJoinedKey(seq op.Sequence) bool {
 	return key != 0
 }
 
-// KeyTaken reports whether the group has come to a message of a key, and has not
-// settled it.
+// KeyTaken reports whether the group has come to a message of a key, and has
+// not settled it.
 func (q *QueueView) KeyTaken(key op.KeyHash) bool {
 	_, ok := q.l.firstOf(key)
 	return ok
 }
 
-// NextOfKey returns the message that follows one of its key, or 0 if that is the
-// last. ready reports whether one receive may have both at now.
+// NextOfKey returns the message that follows one of its key, or 0 if that is
+// the last. ready reports whether one receive may have both at now.
 func (q *QueueView) NextOfKey(seq op.Sequence, now op.LogMillis) (next op.Sequence, ready bool) {
 	key, parked := q.l.keyOf(seq)
 	if key == 0 {
@@ -139,8 +139,8 @@ type Counts struct {
 	Dead     uint64 // wait for their dead letters
 
 	// OldestReady is the lowest of the ready messages that would be delivered
-	// next, 0 if none is ready. OldestBlocked is the lowest blocked message that
-	// was never delivered, or 0.
+	// next, 0 if none is ready. OldestBlocked is the lowest blocked message
+	// that was never delivered, or 0.
 	OldestReady, OldestBlocked op.Sequence
 }
 

@@ -35,7 +35,8 @@ type Configuration struct {
 	Queue, ByKey bool
 	Settings     Overrides  // changes
 	Attributes   Attributes // changes; they must be Valid
-	// DeadLetterTopic counts with SetDeadLetterTopic. Empty stands for the twin.
+	// DeadLetterTopic counts with SetDeadLetterTopic. Empty stands for the
+	// twin.
 	DeadLetterTopic    string
 	SetDeadLetterTopic bool
 }

@@ -91,8 +91,8 @@ func (c *clientConn) Deadline() clock.Instant {
 	return at
 }
 
-// OnTimer wakes the outbox, and the first PULL when its wait is over or something
-// may have become due.
+// OnTimer wakes the outbox, and the first PULL when its wait is over or
+// something may have become due.
 func (c *clientConn) OnTimer(idle bool) {
 	if c.receiver != nil && c.conns.now >= c.receiver.retryAt {
 		c.retryOutbox()

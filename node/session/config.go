@@ -52,11 +52,11 @@ type Config struct {
 	// MaxDelayed bounds the due times of delayed messages (delay.go). Default
 	// 5 000 000.
 	MaxDelayed int
-	// MaxMessageIDs bounds the message ids that are kept (messageids.go). Default
-	// 2 000 000.
+	// MaxMessageIDs bounds the message ids that are kept (messageids.go).
+	// Default 2 000 000.
 	MaxMessageIDs int
-	// MaxReceives is how many receives all connections may have before each gets
-	// only 16. Default 262 144. The simulator lowers it.
+	// MaxReceives is how many receives all connections may have before each
+	// gets only 16. Default 262 144. The simulator lowers it.
 	MaxReceives int
 	// PublishRateLimit bounds the PUBs of a connection per second. 0: no bound.
 	PublishRateLimit int

@@ -34,8 +34,8 @@ func (dl *deadLetters) sendElsewhere(o *op.Op, name string, origin *format.Envel
 	return true
 }
 
-// whyUnavailable returns the text of a DLQ_UNAVAILABLE for a group, or "" for the
-// usual one.
+// whyUnavailable returns the text of a DLQ_UNAVAILABLE for a group, or "" for
+// the usual one.
 func (dl *deadLetters) whyUnavailable(group op.GroupID) string {
 	g, _ := dl.view.Group(group)
 	t, _ := dl.view.Topic(g.Topic)

@@ -75,8 +75,8 @@ func (gs *groups) onDeferred(o *op.Op, res *machine.Result) {
 // before it is not taken for downtime.
 const tickMillis = 1000
 
-// leaseTickMillis is the same while leases of shared groups run. The next leader
-// goes on from the last entry, so they last longer by as much.
+// leaseTickMillis is the same while leases of shared groups run. The next
+// leader goes on from the last entry, so they last longer by as much.
 const leaseTickMillis = 10_000
 
 // nextTick returns when a Tick is due, or clock.Never.

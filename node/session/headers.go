@@ -33,8 +33,8 @@ func (e *env) headersFor(c *clientConn, rec *format.Record) wire.Headers {
 	return e.headers
 }
 
-// appendOrigin appends what the envelope of a dead letter says, as headers. size
-// is that of the message's own headers and value.
+// appendOrigin appends what the envelope of a dead letter says, as headers.
+// size is that of the message's own headers and value.
 func (e *env) appendOrigin(h []byte, origin *format.Envelope, size int) []byte {
 	var digits [20]byte
 	group := origin.GroupName

@@ -60,7 +60,8 @@ func (l *leaseClock) takeOutage() outage {
 	return o
 }
 
-// stalls reports whether ops have waited for more than gapMax without an outcome.
+// stalls reports whether ops have waited for more than gapMax without an
+// outcome.
 func (l *leaseClock) stalls() bool { return l.pending && l.last.Sub(l.outcomeAt) > gapMax }
 
 // advance begins a turn.

@@ -48,8 +48,8 @@ func (qs *queues) onDealt(q *queue, o *op.Op, res *machine.Result) {
 	}
 }
 
-// endDealt ends the receives of a Deal that was refused, or whose outcome is not
-// known.
+// endDealt ends the receives of a Deal that was refused, or whose outcome is
+// not known.
 func (qs *queues) endDealt(q *queue, code wire.Code, text string) {
 	for q.dealt.Len() > 0 {
 		qs.end(q.dealt.Front(), code, text)
@@ -92,8 +92,9 @@ func (qs *queues) continueOutbox(c *clientConn) {
 	}
 }
 
-// stall lets an outbox wait for room in the output. What fills it may leave with
-// this turn, and the network does not report that. So the first wait is short.
+// stall lets an outbox wait for room in the output. What fills it may leave
+// with this turn, and the network does not report that. So the first wait is
+// short.
 func (qs *queues) stall(c *clientConn) {
 	rr := c.receiver
 	rr.retryAt = qs.now.Add(clock.Millisecond)
@@ -111,8 +112,8 @@ func (qs *queues) send(r *receive) {
 	for sent := 0; len(r.got) > 0; r.got = r.got[1:] {
 		m := r.got[0]
 		qs.work.Visit(1)
-		// A slow connection may have outlasted the lease. Without one, the message
-		// is sent all the same: it was never this receive's alone.
+		// A slow connection may have outlasted the lease. Without one, the
+		// message is sent all the same: it was never this receive's alone.
 		d, ok := qs.view.Delivery(group, m.part, m.seq)
 		if !ok || d.Delivery != m.delivery || d.State != machine.DeliveryOut && r.lease != 0 {
 			continue

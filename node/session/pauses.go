@@ -11,16 +11,16 @@ import (
 // reconnectGrace is how long workers get to connect again after an outage.
 const reconnectGrace = 10 * clock.Second
 
-// stallGraceFrom is the stall of a disk or quorum from which on clients may have
-// given up their connections. A disk that is always a little slow earns no grace,
-// or no lease would ever end.
+// stallGraceFrom is the stall of a disk or quorum from which on clients may
+// have given up their connections. A disk that is always a little slow earns no
+// grace, or no lease would ever end.
 const stallGraceFrom = 3 * clock.Second
 
 // pauses moves the deadlines of shared groups by the time in which no worker
 // could extend them (queues.md, "The clock of leases").
 //
-// Invariant 1: no Expire is proposed while time is owed. Behind the Pause it may
-// be, because Apply checks the deadline.
+// Invariant 1: no Expire is proposed while time is owed. Behind the Pause it
+// may be, because Apply checks the deadline.
 type pauses struct {
 	*env
 	owed  outage
@@ -49,7 +49,8 @@ func (p *pauses) settle() {
 		return
 	}
 
-	// A client's backoff grows with the outage, so a short one needs little grace.
+	// A client's backoff grows with the outage, so a short one needs little
+	// grace.
 	grace := p.owed.refused
 	if p.owed.stalled >= stallGraceFrom {
 		grace += p.owed.stalled

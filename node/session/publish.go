@@ -121,7 +121,8 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 		if fault.On("duplicate_has_new_epoch") {
 			_, d.Epoch, _ = ts.view.Applied()
 		}
-		// The producer sequence may have been used up by a repeat of a message id.
+		// The producer sequence may have been used up by a repeat of a message
+		// id.
 		if len(m.ID) > 0 {
 			if first, ok := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); ok {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch

@@ -229,8 +229,8 @@ func (qs *queues) mayServe() bool {
 	return (!qs.runnable.Empty() || !qs.toSend.Empty()) && !qs.work.Full(work.Pulls)
 }
 
-// serve plans the rounds of runnable queues and sends what was dealt, as much as
-// this turn may. Rounds come first, so that they join the next write.
+// serve plans the rounds of runnable queues and sends what was dealt, as much
+// as this turn may. Rounds come first, so that they join the next write.
 func (qs *queues) serve() {
 	for !qs.runnable.Empty() && !qs.work.Full(work.Pulls) {
 		q := qs.runnable.Pop()

@@ -140,7 +140,8 @@ func (qs *queues) onShared(r request, o *op.Op, res *machine.Result) {
 // accept answers the SUB of a receive, and lists it for the group's next round.
 func (qs *queues) accept(r request, demand *receive, group op.GroupID) {
 	q := qs.ensure(group)
-	// The client has repeated it, so nobody reads what the earlier one would get.
+	// The client has repeated it, so nobody reads what the earlier one would
+	// get.
 	if earlier := q.byID[demand.id]; earlier != nil {
 		earlier.replaced = true
 		if earlier.state != receiveDealt && earlier.state != receiveSending {
@@ -166,7 +167,8 @@ func (qs *queues) cancel(r request, m *wire.Receive) {
 	g, _ := qs.groupOf(m)
 	if q := qs.find(g.ID); q != nil {
 		if demand := q.byID[op.ReceiveID(m.ID)]; demand != nil && demand.conn == r.c {
-			// One that has just arrived may be a repeat, and has to be looked up.
+			// One that has just arrived may be a repeat, and has to be looked
+			// up.
 			demand.maxMsgs = 0
 			if demand.state == receiveWaiting || demand.state == receiveHeld {
 				qs.end(demand, wire.CodeOK, "")

@@ -9,9 +9,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// round is one turn of a shared group: it ends the leases that have run out, and
-// deals ready messages to waiting receives. None of the group's earlier rounds
-// is in the log's queue, so the applied state is all that it has to know.
+// round is one turn of a shared group: it ends the leases that have run out,
+// and deals ready messages to waiting receives. None of the group's earlier
+// rounds is in the log's queue, so the applied state is all that it has to
+// know.
 type round struct {
 	qs  *queues
 	q   *queue
@@ -134,8 +135,8 @@ func (r *round) expire() {
 	}
 }
 
-// admitArrivals gives a repeated receive what its id has in flight, and lets the
-// others wait.
+// admitArrivals gives a repeated receive what its id has in flight, and lets
+// the others wait.
 func (r *round) admitArrivals() {
 	for x := r.q.arrived.Front(); x != nil && r.look(); x = r.q.arrived.Front() {
 		r.findRepeat(x)
@@ -185,8 +186,8 @@ func (r *round) leaseFor(x *receive) uint32 {
 	return x.lease
 }
 
-// dealReady deals what is ready, source by source. The partitions take turns. It
-// reports whether there was nothing more to deal.
+// dealReady deals what is ready, source by source. The partitions take turns.
+// It reports whether there was nothing more to deal.
 func (r *round) dealReady() (dry bool) {
 	for _, source := range [...]func(*round, *scan) bool{(*round).dealRetry, (*round).dealDeferred, (*round).dealNew} {
 		r.live = r.live[:0]
@@ -209,8 +210,8 @@ func (r *round) dealReady() (dry bool) {
 	return !r.unfinished && !r.reading
 }
 
-// hasTaker reports whether some receive may have room. It first sets those aside
-// whose connections would not take a message now.
+// hasTaker reports whether some receive may have room. It first sets those
+// aside whose connections would not take a message now.
 func (r *round) hasTaker() bool {
 	for x := r.q.waiting.Front(); x != nil; x = r.q.waiting.Front() {
 		c := x.conn
@@ -256,8 +257,8 @@ func (r *round) give(x *receive, s *scan, seq op.Sequence, key op.KeyHash, size 
 	r.q.nextPart = s.part + 1
 }
 
-// propose proposes the Deal, if it has steps. If it is refused, its receives are
-// ended: their clients repeat them.
+// propose proposes the Deal, if it has steps. If it is refused, its receives
+// are ended: their clients repeat them.
 func (r *round) propose() wire.Code {
 	qs, steps := r.qs, uint64(r.deal.Steps())
 	if steps == 0 {

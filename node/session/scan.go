@@ -7,9 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// scan is how far a round is in one partition. It has three sources of messages:
-// retries, deferred messages, and those that the group has not come to. Each of
-// the deal... methods takes one step in one, and reports whether more may follow.
+// scan is how far a round is in one partition. It has three sources of
+// messages: retries, deferred messages, and those that the group has not come
+// to. Each of the deal... methods takes one step in one, and reports whether
+// more may follow.
 type scan struct {
 	view machine.QueueView
 	part op.PartitionID
@@ -74,8 +75,8 @@ func (r *round) dealDeferred(s *scan) bool {
 	return s.unreadable < 2*unreadableMax
 }
 
-// offerPassed offers a message below NextFirst. If it cannot be read, the others
-// go on without it.
+// offerPassed offers a message below NextFirst. If it cannot be read, the
+// others go on without it.
 func (r *round) offerPassed(s *scan, d machine.Delayed, next func(machine.Delayed) (machine.Delayed, bool), first bool) {
 	if !r.look() {
 		return

@@ -124,8 +124,8 @@ func (c *Conn) SendNotice(m *wire.Notice) {
 	c.limitNotices(len(c.output.buf) - before)
 }
 
-// SendReceiveEnd appends the NOTICE that ends a receive. A request has asked for
-// it, so the limit of requests bounds these.
+// SendReceiveEnd appends the NOTICE that ends a receive. A request has asked
+// for it, so the limit of requests bounds these.
 func (c *Conn) SendReceiveEnd(m *wire.ReceiveEnd) {
 	if c.state != Closing {
 		c.output.buf = m.Append(c.Output())
