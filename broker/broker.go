@@ -84,7 +84,7 @@ func (b *Broker) Dial(ctx context.Context, o client.Options) (*client.Client, er
 		return nil, ErrClosed
 	}
 	o.Addrs, o.Network = b.nodes, nil
-	if pipes := b.server.Pipes(); pipes != nil {
+	if pipes := b.server.Pipes(); len(b.nodes) == 0 {
 		o.Addrs = []string{pipe.Addr}
 		o.TLS, o.TLSFunc = nil, nil
 		o.Network = func(wake func()) client.Network { return pipes.NewClient(wake) }
@@ -97,6 +97,9 @@ func (b *Broker) ClientAddr() string { return b.server.ClientAddr() }
 
 // AdminAddr returns the address of the admin port, or "" if there is none.
 func (b *Broker) AdminAddr() string { return b.server.AdminAddr() }
+
+// HTTPAddr returns the address of the HTTP port, or "" if there is none.
+func (b *Broker) HTTPAddr() string { return b.server.HTTPAddr() }
 
 // Done is closed when the broker has ended: by Close, or by itself where
 // mortarmqd would exit, as after a failed fsync. Close then returns the reason.

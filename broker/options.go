@@ -24,8 +24,8 @@ type Options struct {
 	InMemory bool
 	// Config has keys of mortarmqd (configuration.md, "Keys"), with
 	// values as for their flags, and lists as JSON. The defaults are the same,
-	// except that listen_client and listen_admin have none: no port is opened.
-	// Dir and Log replace data_dir, log_level and log_format.
+	// except that listen_client, listen_admin and listen_http have none: no
+	// port is opened. Dir and Log replace data_dir, log_level and log_format.
 	Config map[string]string
 	// Log gets the broker's log. Default slog.Default().
 	Log *slog.Logger
@@ -53,6 +53,12 @@ func (o Options) config() (*config.Config, error) {
 	c.DataDir, c.ListenClient, c.ListenAdmin = o.Dir, o.Config["listen_client"], o.Config["listen_admin"]
 	if len(c.Peers) > 0 && (o.InMemory || c.ListenClient == "") {
 		return nil, errors.New("peers: a node of a cluster needs Options.Dir and listen_client")
+	}
+	if c.HTTPByDefault() {
+		c.HTTP.Listen = ""
+	}
+	if len(c.Peers) > 0 && c.HTTP.Listen != "" && c.ListenAdmin == "" {
+		return nil, errors.New("listen_http: in a cluster all nodes need listen_admin, because followers ask the leader there")
 	}
 	return c, nil
 }

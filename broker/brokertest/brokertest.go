@@ -14,7 +14,8 @@ import (
 // Broker is the broker of one test.
 type Broker struct {
 	*broker.Broker
-	t testing.TB
+	t      testing.TB
+	scheme string
 }
 
 // Start starts a broker that ends with the test. Its warnings go to the test's
@@ -40,7 +41,26 @@ func Start(t testing.TB, config ...string) *Broker {
 			t.Error(err)
 		}
 	})
-	return &Broker{Broker: b, t: t}
+	if o.Config["tls_cert_file"] != "" {
+		return &Broker{Broker: b, t: t, scheme: "https"}
+	}
+	return &Broker{Broker: b, t: t, scheme: "http"}
+}
+
+// StartHTTP is Start with an HTTP port on loopback. Its URL is the endpoint for
+// an SDK of Amazon SQS, and the base of the HTTP API.
+func StartHTTP(t testing.TB, config ...string) *Broker {
+	t.Helper()
+	return Start(t, append([]string{"listen_http=127.0.0.1:0"}, config...)...)
+}
+
+// URL returns the address of the HTTP port, such as http://127.0.0.1:40123.
+func (b *Broker) URL() string {
+	b.t.Helper()
+	if b.HTTPAddr() == "" {
+		b.t.Fatal("brokertest: the broker has no HTTP port: use StartHTTP")
+	}
+	return b.scheme + "://" + b.HTTPAddr()
 }
 
 // Client returns a new client that ends with the test, unless it is closed

@@ -7,6 +7,10 @@
 //		...
 //	}
 //
+// For code that uses HTTP, or an SDK of Amazon SQS:
+//
+//	endpoint := brokertest.StartHTTP(t).URL()
+//
 // Time is real. To see a redelivery soon, shorten its wait:
 //
 //	brokertest.Start(t, "retry_backoff_base_ms=100")

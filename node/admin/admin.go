@@ -50,6 +50,9 @@ type Options struct {
 	Log *slog.Logger
 	// LastBackupFile, if set, keeps the time of the last backup over a restart.
 	LastBackupFile string
+	// HTTPAddr and HTTPMetrics are those of the HTTP port, if there is one.
+	HTTPAddr    string
+	HTTPMetrics prometheus.Gatherer
 	// NoMetrics switches /metrics off.
 	NoMetrics bool
 	// MaxConnections bounds the connections. Default ConnectionsMax.

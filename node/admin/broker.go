@@ -65,7 +65,9 @@ func damagedReason(list []inspect.DamageInfo) string {
 
 func (h *handler) broker(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker}); ok {
-		reply(w, http.StatusOK, brokerFor(r, brokerBody(&a.Broker)))
+		body := brokerBody(&a.Broker)
+		body.HTTPAddr = h.options.HTTPAddr
+		reply(w, http.StatusOK, brokerFor(r, body))
 	}
 }
 

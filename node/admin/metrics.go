@@ -129,7 +129,11 @@ func (h *handler) metrics(w http.ResponseWriter, r *http.Request) {
 		one.MustRegister(expiries(h.options.Expiries()))
 	}
 	o := promhttp.HandlerOpts{ErrorHandling: promhttp.HTTPErrorOnError}
-	promhttp.HandlerFor(prometheus.Gatherers{one, h.process}, o).ServeHTTP(w, r)
+	all := prometheus.Gatherers{one, h.process}
+	if h.options.HTTPMetrics != nil {
+		all = append(all, h.options.HTTPMetrics)
+	}
+	promhttp.HandlerFor(all, o).ServeHTTP(w, r)
 }
 
 // scrape is a prometheus.Collector over one answer of the node.

@@ -1,6 +1,7 @@
 // Package server assembles a broker from its configuration: the node, its
-// driver and the admin port. The program mortarmqd and package broker both run
-// what it assembles, so a key of the configuration has the same effect in both.
+// driver, the admin port and the HTTP port. The program mortarmqd and package
+// broker both run what it assembles, so a key of the configuration has the same
+// effect in both.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -9,8 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/gateway"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/node/backup"
 	"github.com/mortarmq/mortarmq/node/config"
@@ -27,6 +30,8 @@ type Options struct {
 	// Pipes and Disk are those of driver.Options.
 	Pipes bool
 	Disk  disk.Disk
+	// HTTPHold and HTTPTimeout are those of gateway.Options, for tests.
+	HTTPHold, HTTPTimeout time.Duration
 }
 
 // Limits are the broker's shares of the limit of open files, and its memory.
@@ -35,6 +40,7 @@ type Limits struct {
 	Clients   int // connections of clients
 	Strangers int // connections before CONNECT, beside those of clients
 	Accepted  int // both, and those that are being closed
+	HTTP      int // connections of the HTTP port; 0: http_max_connections
 
 	// MemoryBytes is what the process may use, or 0. Below 2 GiB the budgets of
 	// buffers and caches shrink with it.
@@ -44,7 +50,9 @@ type Limits struct {
 // Server is a broker whose ports are open. Run, of its driver, starts it.
 type Server struct {
 	*driver.Driver
-	admin *admin.Server // nil without listen_admin
+	admin    *admin.Server   // nil without listen_admin
+	gateway  *gateway.Server // nil without listen_http
+	stopping atomic.Bool
 
 	reloading     sync.WaitGroup
 	stopReloading func()
@@ -67,19 +75,32 @@ func Open(c *config.Config, o Options) (*Server, error) {
 			return nil, err
 		}
 	}
+	httpPort, err := bindHTTP(c, o.Log)
 	s := &Server{}
-	if s.Driver, err = driver.Open(driverOptions(c, &o)); err != nil {
+	if err == nil {
+		o.Pipes = o.Pipes || httpPort != nil
+		s.Driver, err = driver.Open(driverOptions(c, &o))
+	}
+	if err != nil {
 		if port != nil {
 			port.Close()
 		}
+		if httpPort != nil {
+			httpPort.Close()
+		}
 		return nil, err
 	}
+	adminOptions := admin.Options{
+		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
+		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
+		LastBackupFile: lastBackupFile(c, &o),
+	}
+	if httpPort != nil {
+		s.gateway = s.serveHTTP(httpPort, c, &o, adminOptions)
+		adminOptions.HTTPAddr, adminOptions.HTTPMetrics = s.gateway.Addr(), s.gateway.Metrics()
+	}
 	if port != nil {
-		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, admin.Options{
-			Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
-			TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
-			LastBackupFile: lastBackupFile(c, &o),
-		})
+		s.admin = admin.Serve(port, c.ListenAdmin, s.Driver, adminOptions)
 	}
 	stopped := make(chan struct{})
 	s.stopReloading = sync.OnceFunc(func() { close(stopped) })
@@ -88,6 +109,9 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	}
 	logMemory(o.Log, o.Limits.MemoryBytes)
 	where := []any{"client", s.ClientAddr(), "admin", s.AdminAddr(), "data_dir", c.DataDir}
+	if s.gateway != nil {
+		where = append(where, "http", s.HTTPAddr())
+	}
 	if c.ListenPeer != "" {
 		where = append(where, "peer", s.PeerAddr())
 	}
@@ -118,6 +142,9 @@ func (s *Server) AdminAddr() string {
 func (s *Server) Close() {
 	s.stopReloading()
 	defer s.reloading.Wait()
+	if s.gateway != nil {
+		s.gateway.Close()
+	}
 	if s.admin != nil {
 		s.admin.Close()
 		defer s.admin.Wait() // a request that waits for the node ends with the driver

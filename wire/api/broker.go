@@ -17,6 +17,8 @@ type Broker struct {
 	Level   string   `json:"level"`
 	Reason  string   `json:"reason,omitempty"`
 	Damaged []Damage `json:"damaged,omitempty"`
+	// HTTPAddr is where the node's HTTP port listens, if it has one.
+	HTTPAddr string `json:"http_addr,omitempty"`
 	// A single node has neither of these.
 	Role  string `json:"role,omitempty"`
 	Peers []Peer `json:"peers,omitempty"`

@@ -1,0 +1,23 @@
+// Package gateway is the HTTP port: MortarMQ's own API (docs/http.md) and that
+// of Amazon SQS (docs/sqs.md).
+//
+// Applications should not import it: it is machinery of MortarMQ. Package
+// broker opens the port with the key listen_http.
+//
+// The life of a request: its headers choose the API. It is refused if a web
+// page of another origin has made it, or if its token is wrong (guard.go). The
+// API's codec (internal/rest, internal/sqs) reads it within the bounds of
+// internal/httpio, and calls internal/service. That is a client of the broker
+// with the caller's token. So rights, quotas and the audit log are those of the
+// other ports.
+//
+// Invariants:
+//
+//  1. It keeps nothing that matters. Receipts, deadlines, ids and attributes
+//     are in the log, so any node may get the next request.
+//  2. A request without a right token causes no work of the node.
+//  3. A token is never logged, and never part of an answer.
+//
+// It does not check the signatures of SQS: the broker has only digests of
+// tokens.
+package gateway

@@ -1,0 +1,191 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/rest"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
+	"github.com/mortarmq/mortarmq/internal/rarelog"
+)
+
+const (
+	// BytesMax is the default of Options.BytesMax.
+	BytesMax = 256 << 20
+	// BytesMin holds the largest body.
+	BytesMin = 48 << 20
+
+	headerBytesMax = 32 << 10
+	// idleTimeout is longer than those of common load balancers, so that they
+	// do not send a request into a connection that is being closed.
+	idleTimeout = 2 * time.Minute
+	// drainTimeout is how long requests under way may delay a stop.
+	drainTimeout = 2 * time.Second
+)
+
+// Options configure a Server. Network, Admin, MaxConnections and Log must be
+// set.
+type Options struct {
+	// Network returns a network whose dials reach the client port of the
+	// leader, whatever their address is.
+	Network func(wake func()) client.Network
+	// Admin is a handler of the node's admin port.
+	Admin http.Handler
+	// Accepts reports whether a token is right. Default nil: none is needed.
+	Accepts func(token string) bool
+	// TLS, if set, returns the TLS of a new connection.
+	TLS func() *tls.Config
+	// Host is the host in listen_http.
+	Host string
+	// Origins are those of the web pages that may use the port, or "*".
+	Origins []string
+	// MaxConnections bounds the connections, and the requests under way.
+	MaxConnections int
+	// BytesMax bounds the memory of large bodies and answers.
+	BytesMax int64
+	// Hold is how long a request waits for a leader. Default 15 s.
+	Hold time.Duration
+	// Timeout is the time for a header, and for a small body or answer. Default
+	// 10 s.
+	Timeout time.Duration
+	Log     *slog.Logger
+}
+
+// Server is the HTTP port.
+type Server struct {
+	options  Options
+	service  *service.Service
+	limits   httpio.Limits
+	own      rest.API
+	sqs      sqs.API
+	http     *http.Server
+	listener *listener
+	metrics  *metrics
+
+	requests    atomic.Int64 // under way
+	handlers    sync.RWMutex // each request holds it for reading
+	serving     sync.WaitGroup
+	wrongTokens rarelog.Warning
+}
+
+// api is one of the two codecs.
+type api interface {
+	Name() string
+	Token(*http.Request) string
+	Serve(*httpio.Request)
+	Refuse(*httpio.Request, *service.Failure)
+}
+
+// Serve serves on l until Drain or Close.
+func Serve(l *net.TCPListener, o Options) *Server {
+	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Hold: o.Hold})}
+	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
+	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
+	s.listener = newListener(l, o.MaxConnections, o.TLS == nil)
+	s.metrics = newMetrics(s)
+	s.http = &http.Server{
+		Handler: http.HandlerFunc(s.serve), ConnState: noteState, ErrorLog: log.New(&rareWriter{log: o.Log}, "", 0),
+		ReadTimeout: s.limits.Timeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
+		// Its default buffers 1 MiB of bodies that nobody has asked for.
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: 256 << 10, MaxReadFrameSize: 16 << 10, WriteByteTimeout: s.limits.Timeout},
+	}
+
+	var accepted net.Listener = s.listener
+	if o.TLS != nil {
+		accepted = tls.NewListener(accepted, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			c := o.TLS().Clone()
+			c.NextProtos = []string{"h2", "http/1.1"}
+			return c, nil
+		}})
+	}
+	s.serving.Go(func() { _ = s.http.Serve(accepted) }) // it ends with Close
+	return s
+}
+
+// Addr returns the address that the port listens on.
+func (s *Server) Addr() string { return s.listener.Addr().String() }
+
+// Drain closes the port, ends long polls with an empty answer, and gives other
+// requests a moment to finish. The node must still run.
+func (s *Server) Drain() {
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	s.service.Drain()
+	// Shutdown would wait for connections that have not sent a request yet.
+	s.http.SetKeepAlivesEnabled(false)
+	s.listener.Close()
+	for s.listener.anyBusy() && service.Sleep(ctx, 5*time.Millisecond) {
+	}
+}
+
+// Close ends all requests and connections, and waits for them.
+func (s *Server) Close() {
+	s.http.Close() // its error is that of closing the listener, which is of no use
+	s.serving.Wait()
+	s.http.Close() // a connection may have been accepted meanwhile
+	s.service.Drain()
+	s.handlers.Lock() // for good
+	s.service.Close()
+}
+
+func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
+	if !s.handlers.TryRLock() {
+		panic(http.ErrAbortHandler) // the port is closed
+	}
+	defer s.handlers.RUnlock()
+
+	var a api = &s.own
+	if sqs.Matches(in) {
+		a = &s.sqs
+	}
+	r := &httpio.Request{Request: in, W: w, Limits: &s.limits}
+	defer s.metrics.count(a, r)
+	defer r.End()
+
+	defer s.requests.Add(-1)
+	if s.requests.Add(1) > int64(s.options.MaxConnections) {
+		a.Refuse(r, service.Busy("%d requests are under way: raise http_max_connections", s.options.MaxConnections))
+		return
+	}
+	if f := s.checkBrowser(r); f != nil {
+		a.Refuse(r, f)
+		return
+	}
+	if answerPreflight(r) {
+		return
+	}
+	token, f := s.checkToken(r, a)
+	if f != nil {
+		a.Refuse(r, f)
+		return
+	}
+	r.Caller = service.Caller{Service: s.service, Token: token, Addr: in.RemoteAddr}
+	a.Serve(r)
+}
+
+// rareWriter logs the complaints of net/http, which strangers can cause.
+type rareWriter struct {
+	log     *slog.Logger
+	warning rarelog.Warning
+}
+
+func (w *rareWriter) Write(line []byte) (int, error) {
+	if text := strings.TrimSpace(string(line)); strings.Contains(text, "panic serving") {
+		w.log.Error("a request to the HTTP port failed", "error", text)
+	} else {
+		w.warning.Log(w.log, "a connection to the HTTP port failed", "error", text)
+	}
+	return len(line), nil
+}

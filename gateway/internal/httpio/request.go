@@ -1,0 +1,215 @@
+// Package httpio reads the bodies of requests and writes answers, within the
+// bounds of memory and time that both APIs of the HTTP port have.
+package httpio
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+)
+
+const (
+	// smallBytes is the size up to which a body or an answer is not charged to
+	// the budget. The number of requests bounds these.
+	smallBytes = 16 << 10
+	// bytesPerSecondMin is the slowest that a larger one may travel.
+	bytesPerSecondMin = 64 << 10
+)
+
+// Limits are what the requests of a port share.
+type Limits struct {
+	// BytesMax bounds the larger bodies and answers together.
+	BytesMax int64
+	// Timeout is the time for a small body or answer.
+	Timeout time.Duration
+
+	used atomic.Int64
+}
+
+// Used returns how much of BytesMax is in use.
+func (l *Limits) Used() int64 { return l.used.Load() }
+
+func (l *Limits) deadline(size int) time.Time {
+	return time.Now().Add(l.Timeout + time.Duration(size)*(time.Second/bytesPerSecondMin))
+}
+
+// Request is a request with its answer.
+type Request struct {
+	*http.Request
+	W      http.ResponseWriter
+	Caller service.Caller
+	Limits *Limits
+
+	// Action and Status are for the metrics.
+	Action string
+	Status int
+
+	charged int64
+	buffers [2]*bytes.Buffer // of the body and of the answer
+}
+
+var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+func (r *Request) buffer(i int) *bytes.Buffer {
+	if r.buffers[i] == nil {
+		r.buffers[i] = buffers.Get().(*bytes.Buffer)
+	}
+	r.buffers[i].Reset()
+	return r.buffers[i]
+}
+
+// End gives the request's memory back.
+func (r *Request) End() {
+	if r.charged > 0 {
+		r.Limits.used.Add(-r.charged)
+	}
+	for _, b := range r.buffers {
+		if b != nil && b.Cap() <= 2*smallBytes {
+			buffers.Put(b)
+		}
+	}
+}
+
+var errNoMemory = service.Busy("large requests and answers take up the memory of the HTTP port: try again")
+
+// charge adds n bytes to the request's share. It reports whether they fit.
+func (r *Request) charge(n int) bool {
+	r.charged += int64(n)
+	return r.Limits.used.Add(int64(n)) <= r.Limits.BytesMax
+}
+
+// RoomForAnswer refuses a request whose answer may be large, while earlier ones
+// take up the budget.
+func (r *Request) RoomForAnswer() error {
+	if r.Limits.Used() >= r.Limits.BytesMax {
+		return errNoMemory
+	}
+	return nil
+}
+
+// ReadBody reads a body of at most limit bytes. It is valid until End.
+func (r *Request) ReadBody(limit int) ([]byte, error) {
+	if r.ContentLength > int64(limit) {
+		return nil, tooLarge(limit)
+	}
+	expected := limit
+	if r.ContentLength >= 0 {
+		expected = int(r.ContentLength)
+	}
+
+	// One byte more than expected lets a read see the end.
+	first := r.buffer(0)
+	first.Grow(min(expected, smallBytes) + 1)
+	body := first.AvailableBuffer()
+	for {
+		n, err := r.Body.Read(body[len(body):cap(body)])
+		body = body[:len(body)+n]
+		switch {
+		case len(body) > limit:
+			return nil, tooLarge(limit)
+		case err == io.EOF:
+			return body, nil
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return nil, service.Invalid("the body came too slowly").WithStatus(http.StatusRequestTimeout)
+		case err != nil:
+			return nil, service.Invalid("the body is not whole: %v", err)
+		case len(body) < cap(body):
+			continue
+		}
+
+		// Memory and time grow with what has arrived, not with what was
+		// announced.
+		more := min(3*len(body), max(expected+1-len(body), 1))
+		if !r.charge(more) {
+			return nil, errNoMemory
+		}
+		body = append(make([]byte, 0, len(body)+more), body...)
+		_ = http.NewResponseController(r.W).SetReadDeadline(r.Limits.deadline(more)) // if the connection is closed, Read says so
+	}
+}
+
+func tooLarge(limit int) error {
+	return service.Invalid("the body is larger than %d bytes", limit).WithStatus(http.StatusRequestEntityTooLarge)
+}
+
+// ContentType is the value of the header, which answers share.
+type ContentType []string
+
+var noSniff = []string{"nosniff"} // or a browser might run HTML in a value
+
+// Reply answers with a body.
+func (r *Request) Reply(status int, kind ContentType, body []byte) error {
+	h := r.W.Header()
+	h["Content-Type"] = kind
+	h["X-Content-Type-Options"] = noSniff
+	if len(body) > 1<<10 { // net/http does it for a short one
+		h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	}
+	r.Status = status
+	r.W.WriteHeader(status)
+	return r.Send(body)
+}
+
+// Send writes a part of the answer.
+func (r *Request) Send(part []byte) error {
+	// If the connection is closed, Write says so.
+	_ = http.NewResponseController(r.W).SetWriteDeadline(r.Limits.deadline(len(part)))
+	if len(part) > smallBytes {
+		r.Limits.used.Add(int64(len(part)))
+		defer r.Limits.used.Add(-int64(len(part)))
+	}
+	_, err := r.W.Write(part)
+	return err
+}
+
+// Flush sends what is buffered. It returns an error if the caller has gone.
+func (r *Request) Flush() error { return http.NewResponseController(r.W).Flush() }
+
+// Encode returns the JSON of body, and a newline. It is valid until the next
+// call.
+func (r *Request) Encode(body any) []byte {
+	b := r.buffer(1)
+	enc := json.NewEncoder(b)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(body); err != nil {
+		panic(err) // all types of answers can be encoded
+	}
+	return b.Bytes()
+}
+
+// Deliver answers a receive. It reports false if the caller has certainly not
+// got the whole answer.
+func (r *Request) Deliver(kind ContentType, body any) bool {
+	if r.Context().Err() != nil {
+		return false
+	}
+	data := r.Encode(body)
+	r.W.Header()["Content-Length"] = []string{strconv.Itoa(len(data))}
+	return r.Reply(http.StatusOK, kind, data) == nil && r.Flush() == nil
+}
+
+// Sent ends the time limit of Send, for an answer that goes on after a pause.
+// With HTTP/2 the limit would end the stream. It reports whether that worked.
+func (r *Request) Sent() bool {
+	return http.NewResponseController(r.W).SetWriteDeadline(time.Time{}) == nil
+}
+
+// Bearer returns the bearer token of a request, or "".
+func Bearer(r *http.Request) string {
+	// The scheme is not case-sensitive (RFC 9110, 11.1).
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimLeft(token, " ")
+}

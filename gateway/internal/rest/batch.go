@@ -1,0 +1,188 @@
+package rest
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/textfile"
+	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	batchBytesMax    = 32 << 20
+	batchMessagesMax = 10_000
+	// batchKeyMax leaves room in an id for the number of the message.
+	batchKeyMax = wire.MaxMessageIDLen - len("/9999")
+	// headersJSONMax holds the largest headers, however they are escaped.
+	headersJSONMax = 8 * wire.MaxHeadersLen
+)
+
+// line describes a message, as for mortarmq pub --ndjson.
+type line struct {
+	Key           text   `json:"key"`
+	KeyEncoding   string `json:"key_encoding"`
+	Value         text   `json:"value"`
+	ValueEncoding string `json:"value_encoding"`
+	ID            text   `json:"id"`
+	Delay         text   `json:"delay_ms"`
+
+	Headers json.RawMessage `json:"headers"`
+
+	// These are ignored, so that what was received can be published.
+	Receipt     ignored `json:"receipt"`
+	Partition   ignored `json:"partition"`
+	Sequence    ignored `json:"sequence"`
+	Attempt     ignored `json:"attempt"`
+	Time        ignored `json:"time"`
+	ProducerID  ignored `json:"producer_id"`
+	ProducerSeq ignored `json:"producer_seq"`
+}
+
+// text is the content of a string, or any other value as it is written.
+type text struct {
+	content string
+	given   bool // it is there, and not null
+}
+
+func (t *text) UnmarshalJSON(b []byte) error {
+	if *t = (text{given: string(b) != "null"}); !t.given {
+		return nil
+	}
+	if b[0] != '"' {
+		t.content = string(b)
+		return nil
+	}
+	return json.Unmarshal(b, &t.content)
+}
+
+type ignored struct{}
+
+func (*ignored) UnmarshalJSON([]byte) error { return nil }
+
+// itemsStart matches the start of a list under "items".
+var itemsStart = regexp.MustCompile(`^\{\s*"items"\s*:\s*\[`)
+
+// parseBatch reads NDJSON, a list, or a list under "items". If one message is
+// malformed it refuses all, so the caller can correct it and send all again.
+func parseBatch(body []byte) ([]client.Message, error) {
+	body = bytes.TrimSpace(textfile.Decode(body))
+	if err := httpio.CheckText(body); err != nil {
+		return nil, service.Invalid("%v", err)
+	}
+	opening, closing := 0, 0 // tokens around the messages
+	switch {
+	case bytes.HasPrefix(body, []byte("[")):
+		opening, closing = 1, 1
+	case itemsStart.Match(body):
+		opening, closing = 3, 2
+	}
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields()
+	for range opening {
+		_, _ = dec.Token() // they were matched above
+	}
+
+	var messages []client.Message
+	for dec.More() {
+		if len(messages) == batchMessagesMax {
+			return nil, service.Invalid("a batch has at most %d messages", batchMessagesMax)
+		}
+		m, err := nextMessage(dec)
+		if err != nil {
+			return nil, service.Invalid("message %d: %s; none was published", len(messages)+1, reason(err))
+		}
+		messages = append(messages, m)
+	}
+
+	for range closing {
+		if t, _ := dec.Token(); t != json.Delim(']') && t != json.Delim('}') {
+			return nil, service.Invalid("malformed JSON: the list does not end after message %d", len(messages))
+		}
+	}
+	if _, err := dec.Token(); err != io.EOF {
+		return nil, service.Invalid("malformed JSON after message %d", len(messages))
+	}
+	return messages, nil
+}
+
+// reason returns the text of an error without the name of its code.
+func reason(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return e.Message
+	}
+	return err.Error()
+}
+
+func nextMessage(dec *json.Decoder) (m client.Message, err error) {
+	var l line
+	if err := dec.Decode(&l); err != nil {
+		return m, httpio.Explain(err)
+	}
+	if !l.Value.given {
+		return m, errors.New("it has no value")
+	}
+	c := api.Content{Key: l.Key.content, KeyEncoding: l.KeyEncoding, Value: l.Value.content, ValueEncoding: l.ValueEncoding}
+	if m.Key, m.Value, err = c.Bytes(); err != nil {
+		return m, fmt.Errorf("%.200s", err.Error())
+	}
+	m.ID = l.ID.content
+	if l.Delay.given {
+		if m.Delay, err = parseDelay(l.Delay.content); err != nil {
+			return m, err
+		}
+	}
+	if m.Headers, err = parseHeaders(l.Headers); err != nil {
+		return m, err
+	}
+	return m, checkMessage(&m)
+}
+
+func parseDelay(text string) (time.Duration, error) {
+	ms, err := strconv.ParseInt(text, 10, 64)
+	if err != nil && len(text) <= durationBytesMax {
+		ms, err = units.Millis(text)
+	}
+	if longest := client.MaxDelay.Milliseconds(); err != nil || ms < 0 || ms > longest {
+		return 0, fmt.Errorf("delay_ms must be whole milliseconds from 0 to %d, or a time such as 90s", longest)
+	}
+	return time.Duration(ms) * time.Millisecond, nil
+}
+
+// parseHeaders reads an object, or a list as receive returns it.
+func parseHeaders(field json.RawMessage) (h client.Headers, err error) {
+	if len(field) == 0 {
+		return nil, nil
+	}
+	if len(field) > headersJSONMax {
+		return nil, fmt.Errorf("the headers are larger than %d bytes", wire.MaxHeadersLen)
+	}
+	var object map[string]text
+	var list []api.Header
+	if json.Unmarshal(field, &object) != nil && httpio.DecodeJSON(field, &list) != nil {
+		return nil, errors.New("headers must be an object, or a list of objects with name and value")
+	}
+	for _, name := range slices.Sorted(maps.Keys(object)) {
+		h = append(h, client.Header{Name: name, Value: object[name].content})
+	}
+	for _, x := range list {
+		value, err := x.Bytes()
+		if err != nil {
+			return nil, fmt.Errorf("header %.100q: %.200s", x.Name, err.Error())
+		}
+		h = append(h, client.Header{Name: x.Name, Value: string(value)})
+	}
+	return h, nil
+}

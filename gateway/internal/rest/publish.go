@@ -1,0 +1,140 @@
+package rest
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	idHeader     = "Idempotency-Key"
+	headerPrefix = "Mq-Header-" // as net/http spells it
+)
+
+// stored is where a message is.
+type stored struct {
+	Partition    uint16     `json:"partition"`
+	Sequence     api.Uint64 `json:"sequence"`
+	Deduplicated bool       `json:"deduplicated"`
+}
+
+func storedAt(r client.Result) *stored {
+	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated}
+}
+
+func (r request) publish() (err error) {
+	m := client.Message{Key: []byte(r.query.Get("key")), ID: r.Header.Get(idHeader), Headers: messageHeaders(r.Header)}
+	if m.Delay, err = duration("delay", r.query.Get("delay"), client.MaxDelay); err != nil {
+		return err
+	}
+	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
+		return err
+	}
+	if err := checkMessage(&m); err != nil {
+		return err
+	}
+	result, err := r.Caller.Publish(r.Context(), r.topic, m)
+	if err != nil {
+		return err
+	}
+	return r.reply(http.StatusOK, storedAt(result))
+}
+
+// messageHeaders returns the headers that travel with the message. HTTP keeps
+// neither the case of names nor their order, so they are lowered and sorted.
+func messageHeaders(h http.Header) (headers client.Headers) {
+	for name, values := range h {
+		switch own, ok := strings.CutPrefix(name, headerPrefix); {
+		case ok:
+			name = strings.ToLower(own)
+		case name == "Content-Type" && values[0] == "application/x-www-form-urlencoded":
+			continue // curl -d says that of every body
+		case name == "Content-Type":
+			name = "content-type"
+		case name == "Traceparent", name == "Tracestate":
+			name = strings.ToLower(name)
+		default:
+			continue
+		}
+		for _, v := range values {
+			headers = append(headers, client.Header{Name: name, Value: v})
+		}
+	}
+	slices.SortStableFunc(headers, func(a, b client.Header) int { return strings.Compare(a.Name, b.Name) })
+	return headers
+}
+
+// checkMessage names what no topic accepts.
+func checkMessage(m *client.Message) error {
+	size := len(m.Value)
+	for _, h := range m.Headers {
+		size += wire.HeaderOverhead + len(h.Name) + len(h.Value)
+	}
+	switch {
+	case len(m.Key) > wire.MaxKeyLen:
+		return service.Invalid("the key is longer than %d bytes", wire.MaxKeyLen)
+	case len(m.ID) > wire.MaxMessageIDLen:
+		return service.Invalid("the id is longer than %d bytes", wire.MaxMessageIDLen)
+	case size > wire.MaxValueLen:
+		return service.Invalid("value and headers are larger than %d bytes", wire.MaxValueLen).WithStatus(http.StatusRequestEntityTooLarge)
+	}
+	return m.Headers.Validate()
+}
+
+// outcome is the result for one entry of a request.
+type outcome struct {
+	*stored
+	Error *api.Error `json:"error,omitempty"`
+}
+
+// outcomes are in the order of the entries.
+type outcomes struct {
+	Items  []outcome `json:"items"`
+	Failed int       `json:"failed"`
+}
+
+func (o *outcomes) add(s *stored, err error) {
+	if err != nil {
+		o.Items = append(o.Items, outcome{Error: errorOf(service.FailureOf(err))})
+		o.Failed++
+		return
+	}
+	o.Items = append(o.Items, outcome{stored: s})
+}
+
+func (r request) batch() error {
+	body, err := r.ReadBody(batchBytesMax)
+	if err != nil {
+		return err
+	}
+	messages, err := parseBatch(body)
+	if err != nil {
+		return err
+	}
+	if key := r.Header.Get(idHeader); key != "" {
+		if len(key) > batchKeyMax {
+			return service.Invalid("the %s of a batch is longer than %d bytes", idHeader, batchKeyMax)
+		}
+		for i := range messages {
+			if messages[i].ID == "" {
+				messages[i].ID = key + "/" + strconv.Itoa(i)
+			}
+		}
+	}
+
+	results, err := r.Caller.PublishAll(r.Context(), r.topic, messages)
+	if err != nil {
+		return err
+	}
+	answer := outcomes{Items: make([]outcome, 0, len(results))}
+	for _, o := range results {
+		answer.add(storedAt(o.Result), o.Err)
+	}
+	return r.reply(http.StatusOK, answer)
+}

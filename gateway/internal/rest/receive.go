@@ -1,0 +1,167 @@
+package rest
+
+import (
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	waitMax      = time.Minute
+	nackDelayMax = 24 * time.Hour
+	receiptsMax  = wire.MaxReceiveMsgs
+)
+
+// delivery is an item of the answer to a receive.
+type delivery struct {
+	Receipt   client.Receipt `json:"receipt"`
+	Partition uint16         `json:"partition"`
+	Sequence  api.Uint64     `json:"sequence"`
+	Attempt   int            `json:"attempt"`
+	Time      string         `json:"time"`
+	api.Content
+}
+
+func (r request) receive() error {
+	o, err := r.receiveOptions()
+	if err != nil {
+		return err
+	}
+	// Until the body is read, net/http does not notice that the caller has
+	// gone.
+	if err := r.decode(&struct{}{}); err != nil {
+		return service.Invalid("receive takes its options in the query, and no body: %v", err)
+	}
+	if err := r.RoomForAnswer(); err != nil {
+		return err
+	}
+	ds, err := r.Caller.Receive(r.Context(), r.topic, o)
+	if err != nil {
+		return err
+	}
+
+	answer := api.List[delivery]{Items: make([]delivery, len(ds))}
+	for i, d := range ds {
+		content := api.MakeContent(d.Key, d.Value)
+		for _, h := range d.Headers() {
+			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
+		}
+		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), content}
+	}
+	if !r.Deliver(jsonType, answer) {
+		r.Caller.GiveBack(ds)
+	}
+	return nil
+}
+
+func (r request) receiveOptions() (o client.ReceiveOptions, err error) {
+	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader)}
+	if o.Group != "" {
+		if err := wire.CheckGroupName([]byte(o.Group)); err != nil {
+			return o, service.Invalid("group: %v", err)
+		}
+	}
+	if text := r.query.Get("max"); text != "" {
+		if o.Max, err = strconv.Atoi(text); err != nil || o.Max < 1 || o.Max > wire.MaxReceiveMsgs {
+			return o, service.Invalid("max must be a number from 1 to %d", wire.MaxReceiveMsgs)
+		}
+	}
+	if o.Wait, err = duration("wait", r.query.Get("wait"), waitMax); err != nil {
+		return o, err
+	}
+	o.Lease, err = parseLease(r.query.Get("lease"))
+	return o, err
+}
+
+// parseLease returns a lease for package client. "" is that of the group.
+func parseLease(text string) (time.Duration, error) {
+	if text == "" {
+		return 0, nil
+	}
+	d, err := duration("lease", text, client.MaxLease)
+	return service.Lease(d), err
+}
+
+// receipts is what the bodies of ack, nack and extend have in common.
+type receipts struct {
+	Receipts []client.Receipt `json:"receipts"`
+}
+
+// decodeReceipts decodes a body that embeds list.
+func (r request) decodeReceipts(body any, list *receipts) error {
+	if err := r.decode(body); err != nil {
+		return err
+	}
+	if list.Receipts == nil || len(list.Receipts) > receiptsMax {
+		return service.Invalid(`the body must be {"receipts": [...]}, with at most %d`, receiptsMax)
+	}
+	return nil
+}
+
+func (r request) ack() error {
+	var body receipts
+	if err := r.decodeReceipts(&body, &body); err != nil {
+		return err
+	}
+	return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
+}
+
+func (r request) nack() (err error) {
+	var body struct {
+		receipts
+		Delay   string `json:"delay"`
+		Reject  bool   `json:"reject"`
+		Release bool   `json:"release"`
+		Text    string `json:"text"`
+	}
+	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
+		return err
+	}
+	o := client.NackOptions{HasDelay: body.Delay != "", Reject: body.Reject, Release: body.Release, Text: body.Text}
+	if o.Reject && (o.Release || o.HasDelay) {
+		return service.Invalid("reject makes a dead letter at once: leave release and delay out")
+	}
+	if o.Delay, err = duration("delay", body.Delay, nackDelayMax); err != nil {
+		return err
+	}
+	nacks := make([]client.Nack, len(body.Receipts))
+	for i, receipt := range body.Receipts {
+		nacks[i] = client.Nack{Receipt: receipt, NackOptions: o}
+	}
+	return r.replySettled(r.Caller.Nack(r.Context(), r.topic, nacks))
+}
+
+func (r request) extend() error {
+	var body struct {
+		receipts
+		Lease string `json:"lease"`
+	}
+	if err := r.decodeReceipts(&body, &body.receipts); err != nil {
+		return err
+	}
+	lease, err := parseLease(body.Lease)
+	if err != nil {
+		return err
+	}
+	extensions := make([]client.Extension, len(body.Receipts))
+	for i, receipt := range body.Receipts {
+		extensions[i] = client.Extension{Receipt: receipt, Lease: lease}
+	}
+	return r.replySettled(r.Caller.Extend(r.Context(), r.topic, extensions))
+}
+
+func (r request) replySettled(errs []error, err error) error {
+	if err != nil {
+		return err
+	}
+	answer := outcomes{Items: make([]outcome, 0, len(errs))}
+	for _, err := range errs {
+		answer.add(nil, err)
+	}
+	return r.reply(http.StatusOK, answer)
+}

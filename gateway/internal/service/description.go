@@ -1,0 +1,87 @@
+package service
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	// A description of this age is renewed beside the request that uses it. So
+	// requests to a busy queue never wait for one.
+	descriptionRenewAfter = time.Second
+	// descriptionAgeMax is how long a change through another node may go
+	// unnoticed.
+	descriptionAgeMax = 5 * time.Second
+)
+
+// description is the last answer to Describe.
+type description struct {
+	last     atomic.Pointer[described]
+	renewing atomic.Bool
+}
+
+type described struct {
+	api.Queue
+	at time.Time
+}
+
+func (s *Service) openDescription(k key) (*description, error) {
+	d := &description{}
+	return d, d.renew(s, k)
+}
+
+func (d *description) renew(s *Service, k key) error {
+	ctx, cancel := context.WithTimeout(s.closing, s.openTimeout())
+	defer cancel()
+	q, err := Caller{Service: s, Token: k.token}.Describe(ctx, k.name)
+	if err == nil {
+		d.last.Store(&described{q, time.Now()})
+	}
+	return err
+}
+
+// Cached is Describe for the path of messages. Its answer may be some seconds
+// old, and must not be changed.
+func (c Caller) Cached(ctx context.Context, topic string) (*api.Queue, error) {
+	for {
+		e, err := c.descriptions.acquire(ctx, key{c.Token, topic})
+		if err != nil {
+			return nil, err
+		}
+		last := e.value.last.Load()
+		age := time.Since(last.at)
+		switch {
+		case age > descriptionAgeMax:
+			c.descriptions.drop(e)
+			c.descriptions.release(e)
+			continue
+		case age > descriptionRenewAfter && e.value.renewing.CompareAndSwap(false, true):
+			c.renewBeside(e)
+		}
+		c.descriptions.release(e)
+		return &last.Queue, nil
+	}
+}
+
+// Renewed is Cached for a caller who has reason to doubt its answer.
+func (c Caller) Renewed(ctx context.Context, topic string) (*api.Queue, error) {
+	c.descriptions.dropIf(func(e *entry[*description]) bool { return e.key == key{c.Token, topic} })
+	return c.Cached(ctx, topic)
+}
+
+func (s *Service) renewBeside(e *entry[*description]) {
+	s.tasks.Go(func() {
+		if e.value.renew(s, e.key) != nil {
+			s.descriptions.drop(e) // the next request finds out why
+		}
+		e.value.renewing.Store(false)
+	})
+}
+
+// forget drops the descriptions of a topic, for all tokens.
+func (s *Service) forget(topic string) {
+	s.descriptions.dropIf(func(e *entry[*description]) bool { return e.key.name == topic })
+}

@@ -1,0 +1,102 @@
+package service
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Failure is why a request has failed. Each API writes it in its own shape.
+type Failure struct {
+	Status  int // of HTTP
+	Code    wire.Code
+	Message string
+	Unknown bool // the request may have had its effect
+}
+
+func (f *Failure) Error() string { return f.Message }
+
+// Invalid returns the failure of a malformed request.
+func Invalid(format string, args ...any) *Failure {
+	return &Failure{Status: http.StatusBadRequest, Code: wire.CodeMalformedPayload, Message: fmt.Sprintf(format, args...)}
+}
+
+// Busy returns the failure of a request for which the port has no room.
+func Busy(format string, args ...any) *Failure {
+	return &Failure{Status: http.StatusServiceUnavailable, Code: wire.CodeBackpressure, Message: fmt.Sprintf(format, args...)}
+}
+
+// WithStatus returns a copy of f with another status.
+func (f Failure) WithStatus(status int) *Failure {
+	f.Status = status
+	return &f
+}
+
+// FailureOf explains an error of a Caller.
+func FailureOf(err error) *Failure {
+	if f, ok := errors.AsType[*Failure](err); ok {
+		return f
+	}
+	f := &Failure{Unknown: errors.Is(err, client.ErrOutcomeUnknown)}
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code != wire.CodeOK {
+		info, _ := e.Code.Info()
+		f.Status = statusOf(e.Code)
+		f.Code = e.Code
+		f.Message = cmp.Or(e.Message, info.Advice)
+	} else {
+		f.Status = http.StatusServiceUnavailable
+		f.Code = wire.CodeQuorumLost
+		f.Message = "no leader has served the request in time: " + strings.TrimPrefix(err.Error(), "mortarmq: ")
+	}
+	if f.Unknown && !strings.Contains(f.Message, "outcome is unknown") {
+		f.Message += " (the outcome is unknown)"
+	}
+	return f
+}
+
+func statusOf(code wire.Code) int {
+	switch code {
+	case wire.CodeMalformedPayload, wire.CodeInvalidTopic, wire.CodeMutationNotPackable:
+		return http.StatusBadRequest
+	case wire.CodeAuthFailed:
+		return http.StatusUnauthorized
+	case wire.CodeNotPermitted:
+		return http.StatusForbidden
+	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
+		return http.StatusNotFound
+	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery:
+		return http.StatusConflict
+	case wire.CodeRateLimited:
+		return http.StatusTooManyRequests
+	}
+	return http.StatusServiceUnavailable
+}
+
+// commonError returns the first of n errors if all have failed, and that one is
+// about the caller, the topic or the broker. Callers retry a request that has
+// failed, but few look into the results of a batch.
+func commonError(n int, errAt func(int) error) error {
+	for i := range n {
+		if errAt(i) == nil {
+			return nil
+		}
+		if status := FailureOf(errAt(i)).Status; status == http.StatusBadRequest || status == http.StatusConflict {
+			return nil
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	// If any message may be stored, the caller has to hear that.
+	for i := range n {
+		if errors.Is(errAt(i), client.ErrOutcomeUnknown) {
+			return errAt(i)
+		}
+	}
+	return errAt(0)
+}

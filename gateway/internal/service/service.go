@@ -1,0 +1,182 @@
+// Package service does what a request to the HTTP port asks for, as a client of
+// the broker with the caller's token. It knows nothing of the two APIs.
+//
+// Requests with one token share two clients, one to publish and one for all
+// else, and a producer for each topic. While there is no leader a request is
+// held. Everything here can be made again, so it expires when it is not used.
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+const (
+	// DefaultHold is how long a request waits for a broker that cannot serve
+	// it yet. SDKs give up on a 503 sooner than an election ends.
+	DefaultHold = 15 * time.Second
+
+	// So many are kept while no request uses them.
+	clientsMax      = 256
+	producersMax    = 1024
+	descriptionsMax = 1024
+
+	idleMax     = 10 * time.Minute
+	expireEvery = time.Minute
+
+	// backoffMax is short, because a caller waits for each retry.
+	backoffMax = 200 * time.Millisecond
+)
+
+// The names of a token's clients. Acks must not queue behind large publishes.
+const (
+	forPublishing = "publish"
+	forReceiving  = "receive"
+)
+
+// Options say how a Service reaches the broker.
+type Options struct {
+	// Network returns a network whose dials reach the leader, whatever their
+	// address is.
+	Network func(wake func()) client.Network
+	// Admin is the handler of the node's admin port.
+	Admin http.Handler
+	// Hold replaces DefaultHold, unless it is 0.
+	Hold time.Duration
+}
+
+// Service is shared by all requests of a port.
+type Service struct {
+	options Options
+
+	clients      cache[*client.Client]
+	producers    cache[producer]
+	descriptions cache[*description]
+	adminCalls   chan struct{} // holds one for each call under way
+
+	draining, closing context.Context
+	drain, close      context.CancelFunc
+	tasks             sync.WaitGroup
+}
+
+// New returns a Service. It connects when a request needs that.
+func New(o Options) *Service {
+	o.Hold = cmp.Or(o.Hold, DefaultHold)
+	s := &Service{options: o, adminCalls: make(chan struct{}, adminCallsMax)}
+	s.closing, s.close = context.WithCancel(context.Background())
+	s.draining, s.drain = context.WithCancel(s.closing)
+
+	s.clients = cache[*client.Client]{
+		max: clientsMax, tasks: &s.tasks, entries: map[key]*entry[*client.Client]{},
+		open: s.dial, close: func(c *client.Client) { c.Close() },
+	}
+	s.producers = cache[producer]{
+		max: producersMax, tasks: &s.tasks, entries: map[key]*entry[producer]{},
+		open: s.openProducer, close: s.closeProducer,
+	}
+	s.descriptions = cache[*description]{
+		max: descriptionsMax, tasks: &s.tasks, entries: map[key]*entry[*description]{},
+		open: s.openDescription,
+	}
+	s.tasks.Go(s.expireUntilClosed)
+	return s
+}
+
+func (s *Service) dial(k key) (*client.Client, error) {
+	return client.Dial(s.closing, client.Options{
+		Addrs: []string{"leader:0"}, Network: s.options.Network, Token: k.token,
+		DialTimeout: s.openTimeout(), BackoffMax: backoffMax,
+	})
+}
+
+// openTimeout bounds the making of a cached value. It ends just before the hold
+// of the request that asked, which so learns the reason.
+func (s *Service) openTimeout() time.Duration { return s.options.Hold * 9 / 10 }
+
+func (s *Service) expireUntilClosed() {
+	for Sleep(s.closing, expireEvery) {
+		since := time.Now().Add(-idleMax)
+		s.producers.expire(since)
+		s.clients.expire(since)
+		s.descriptions.expire(since)
+	}
+}
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Go runs work that outlasts its request. Its context ends with Drain, and
+// Close waits for it.
+func (s *Service) Go(work func(context.Context)) {
+	s.tasks.Go(func() { work(s.draining) })
+}
+
+// Draining returns a context that ends when the port begins to close.
+func (s *Service) Draining() context.Context { return s.draining }
+
+// Drain ends long polls with an empty answer. Other requests go on.
+func (s *Service) Drain() { s.drain() }
+
+// Close closes all clients. No request may be under way.
+func (s *Service) Close() {
+	s.close()
+	// An entry that is still being made is closed by its last user.
+	s.producers.dropIf(func(*entry[producer]) bool { return true })
+	s.tasks.Wait()
+	s.clients.dropIf(func(*entry[*client.Client]) bool { return true })
+	s.tasks.Wait()
+}
+
+// Caller is the sender of a request. The port has checked its token.
+type Caller struct {
+	*Service
+	Token string
+	Addr  string // for the audit log
+}
+
+// hold bounds the time for which a request waits for the broker.
+func (s *Service) hold(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, s.options.Hold)
+}
+
+// withClient calls use with one of the token's clients.
+func (s *Service) withClient(ctx context.Context, k key, use func(*client.Client) error) error {
+	for again := true; ; again = false {
+		e, err := s.clients.acquire(ctx, k)
+		if err != nil {
+			return err
+		}
+		err = use(e.value)
+		refused := s.dropIfRefused(e, err)
+		s.clients.release(e)
+		if !refused || !again {
+			return err
+		}
+	}
+}
+
+// dropIfRefused drops a client that has ended because its token was removed
+// from the users. The token may be back. It reports whether a new client may
+// repeat the request.
+func (s *Service) dropIfRefused(e *entry[*client.Client], err error) bool {
+	if err == nil || !errors.Is(err, client.ErrUnauthorized) {
+		return false
+	}
+	s.clients.drop(e)
+	return !errors.Is(err, client.ErrOutcomeUnknown)
+}

@@ -1,0 +1,79 @@
+package service
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Create makes a topic or queue, or finds it.
+func (c Caller) Create(ctx context.Context, topic string, spec api.TopicSpec) (api.Declared, error) {
+	defer c.forget(topic)
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Declared, error) {
+		return a.CreateTopic(ctx, topic, spec)
+	})
+}
+
+// Change changes settings, attributes and the dead-letter topic.
+func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange) (api.Queue, error) {
+	defer c.forget(topic)
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
+		return a.ChangeTopic(ctx, topic, change)
+	})
+}
+
+// Delete deletes a topic. It reports whether there was one.
+func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err error) {
+	defer c.forget(topic)
+	ctx, cancel := c.hold(ctx)
+	defer cancel()
+	err = c.withClient(ctx, key{c.Token, forReceiving}, func(cl *client.Client) (err error) {
+		deleted, err = cl.DeleteTopic(ctx, topic)
+		return err
+	})
+	return deleted, err
+}
+
+// Describe returns a topic as it is now, with the counts of its default group.
+func (c Caller) Describe(ctx context.Context, topic string) (api.Queue, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
+		return a.Queue(ctx, topic)
+	})
+}
+
+// List returns a page of the queues on which the caller has a right.
+func (c Caller) List(ctx context.Context, o admin.QueuesOptions) (api.Queues, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queues, error) {
+		return a.Queues(ctx, o)
+	})
+}
+
+// Purge drops all that the default group has not settled.
+func (c Caller) Purge(ctx context.Context, topic string) (api.Purged, error) {
+	return ask(ctx, c, onlyOnce, func(ctx context.Context, a *admin.Client) (api.Purged, error) {
+		return a.PurgeGroup(ctx, admin.DefaultGroup(topic))
+	})
+}
+
+// Redrive moves messages out of a dead-letter queue, each exactly once.
+func (c Caller) Redrive(ctx context.Context, topic string, o admin.MoveOptions) (api.Moved, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Moved, error) {
+		return a.RedriveQueue(ctx, topic, o)
+	})
+}
+
+// Positions returns a topic with the last sequence of each partition.
+func (c Caller) Positions(ctx context.Context, topic string) (api.Topic, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Topic, error) {
+		return a.Topic(ctx, topic)
+	})
+}
+
+// Tail reads a page of a topic without a group.
+func (c Caller) Tail(ctx context.Context, topic string, o admin.TailOptions) (api.Tail, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Tail, error) {
+		return a.Tail(ctx, topic, o)
+	})
+}

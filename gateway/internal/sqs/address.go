@@ -1,0 +1,106 @@
+package sqs
+
+import (
+	"net/url"
+	"regexp"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// account stands in every URL and ARN. In those of a request only the queue's
+// name counts.
+const account = "000000000000"
+
+var regionForm = regexp.MustCompile(`^[a-zA-Z0-9-]{1,64}$`)
+
+// queueURL returns the URL of a queue, at the address that the caller has used.
+func (r request) queueURL(name string) string {
+	scheme := "http://"
+	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
+		scheme = "https://"
+	}
+	return scheme + r.Host + "/" + account + "/" + url.PathEscape(name)
+}
+
+// arnPrefix returns what precedes a name in an ARN, with the caller's region.
+func (r request) arnPrefix() string {
+	_, region := credential(r.Request.Request)
+	if !regionForm.MatchString(region) {
+		region = "us-east-1"
+	}
+	return "arn:aws:sqs:" + region + ":" + account + ":"
+}
+
+// nameInARN returns the name in the ARN of a queue.
+func nameInARN(arn string) (string, bool) {
+	parts := strings.SplitN(arn, ":", 6)
+	if len(parts) < 6 || parts[0] != "arn" || parts[2] != "sqs" {
+		return "", false
+	}
+	return parts[5], true
+}
+
+// addressed is the part of an input that names a queue.
+type addressed struct {
+	QueueURL string `json:"QueueUrl"`
+}
+
+func (a addressed) name() (string, error) {
+	if a.QueueURL == "" {
+		return "", missingParameter("QueueUrl")
+	}
+	path := strings.TrimSuffix(a.QueueURL, "/")
+	name, err := url.PathUnescape(path[strings.LastIndexByte(path, '/')+1:])
+	if err != nil {
+		return "", errNoQueue
+	}
+	return name, nil
+}
+
+func mayExist(name string) bool {
+	return wire.CheckTopicName([]byte(name)) == nil || wire.IsDLQName([]byte(name))
+}
+
+var errLog = noQueue.with("The specified queue does not exist. A topic has that name, and CreateQueue makes it a queue.")
+
+// describe returns a queue as it is now.
+func (r request) describe(name string) (queue, error) {
+	if !mayExist(name) {
+		return queue{}, errNoQueue
+	}
+	q, err := r.Caller.Describe(r.ctx, name)
+	if err == nil && q.Kind != api.KindQueue {
+		err = errLog
+	}
+	return queue{&q}, err
+}
+
+// current returns the queue of an input as it is now.
+func (r request) current(a addressed) (queue, error) {
+	name, err := a.name()
+	if err != nil {
+		return queue{}, err
+	}
+	return r.describe(name)
+}
+
+// cached is current for the actions on messages. It may be some seconds old.
+func (r request) cached(a addressed) (queue, error) {
+	name, err := a.name()
+	if err != nil {
+		return queue{}, err
+	}
+	if !mayExist(name) {
+		return queue{}, errNoQueue
+	}
+	q, err := r.Caller.Cached(r.ctx, name)
+	if err == nil && q.Kind != api.KindQueue {
+		q, err = r.Caller.Renewed(r.ctx, name)
+	}
+	if err == nil && q.Kind != api.KindQueue {
+		err = errLog
+	}
+	return queue{q}, err
+}

@@ -1,0 +1,129 @@
+package sqs
+
+import (
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// kind is a kind of error. SDKs choose the type of their exception by the
+// shape, and most programs compare the code of the older query protocol.
+type kind struct {
+	shape, code string
+	status      int
+}
+
+const legacy = "AWS.SimpleQueueService."
+
+var (
+	noQueue          = kind{"QueueDoesNotExist", legacy + "NonExistentQueue", 400}
+	nameExists       = kind{"QueueNameExists", "QueueAlreadyExists", 400}
+	emptyBatch       = kind{"EmptyBatchRequest", legacy + "EmptyBatchRequest", 400}
+	tooManyEntries   = kind{"TooManyEntriesInBatchRequest", legacy + "TooManyEntriesInBatchRequest", 400}
+	idsNotDistinct   = kind{"BatchEntryIdsNotDistinct", legacy + "BatchEntryIdsNotDistinct", 400}
+	invalidEntryID   = kind{"InvalidBatchEntryId", legacy + "InvalidBatchEntryId", 400}
+	batchTooLong     = kind{"BatchRequestTooLong", legacy + "BatchRequestTooLong", 400}
+	notInFlight      = kind{"MessageNotInflight", legacy + "MessageNotInflight", 400}
+	unsupported      = kind{"UnsupportedOperation", legacy + "UnsupportedOperation", 400}
+	invalidReceipt   = kind{"ReceiptHandleIsInvalid", "ReceiptHandleIsInvalid", 404}
+	invalidContents  = kind{"InvalidMessageContents", "InvalidMessageContents", 400}
+	invalidAttribute = kind{"InvalidAttributeName", "InvalidAttributeName", 400}
+	invalidSetting   = kind{"InvalidAttributeValue", "InvalidAttributeValue", 400}
+	notFound         = kind{"ResourceNotFoundException", "ResourceNotFoundException", 404}
+	overLimit        = kind{"OverLimit", "OverLimit", 403}
+	throttled        = kind{"RequestThrottled", "RequestThrottled", 403}
+
+	// These are common to the services of AWS.
+	invalidValue  = kind{"InvalidParameterValueException", "InvalidParameterValue", 400}
+	missing       = kind{"MissingRequiredParameterException", "MissingParameter", 400}
+	invalidAction = kind{"InvalidAction", "InvalidAction", 400}
+	serialization = kind{"SerializationException", "MalformedInput", 400}
+	timedOut      = kind{"RequestTimeoutException", "RequestTimeout", 408}
+	accessDenied  = kind{"AccessDeniedException", "AccessDenied", 403}
+	invalidToken  = kind{"UnrecognizedClientException", "InvalidClientTokenId", 403}
+	unavailable   = kind{"ServiceUnavailable", "ServiceUnavailable", 503}
+)
+
+// fault is an error as SQS reports it.
+type fault struct {
+	kind
+	message string
+}
+
+func (f *fault) Error() string { return f.message }
+
+func (k kind) with(format string, args ...any) *fault {
+	return &fault{k, fmt.Sprintf(format, args...)}
+}
+
+func missingParameter(name string) *fault {
+	return missing.with("The request must contain the parameter %s.", name)
+}
+
+// Some clients look for these words.
+var errNoQueue = noQueue.with("The specified queue does not exist.")
+
+func faultOf(err error) *fault {
+	if f, ok := errors.AsType[*fault](err); ok {
+		return f
+	}
+	f := service.FailureOf(err)
+	switch {
+	case f == service.ErrReceipt:
+		return invalidReceipt.with("The input receipt handle is invalid: pass the one that came with the message from this queue, unchanged.")
+	case f.Code == wire.CodeUnknownTopic, f.Code == wire.CodeUnknownGroup:
+		return errNoQueue
+	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery:
+		return notInFlight.with("Message does not exist or is not available for visibility timeout change.")
+	case f.Code == wire.CodeQuotaExceeded:
+		return &fault{overLimit, f.Message}
+	}
+	switch f.Status {
+	case http.StatusUnauthorized:
+		return invalidToken.with("%s: give the SDK the token as its access key id or its session token", f.Message)
+	case http.StatusForbidden:
+		return &fault{accessDenied, f.Message}
+	case http.StatusTooManyRequests:
+		return &fault{throttled, f.Message}
+	case http.StatusRequestTimeout:
+		return &fault{timedOut, f.Message}
+	case http.StatusServiceUnavailable:
+		return &fault{unavailable, f.Message}
+	}
+	return &fault{invalidValue, f.Message}
+}
+
+// party returns who is at fault.
+func (k kind) party() string {
+	if k.status >= http.StatusInternalServerError {
+		return "Receiver"
+	}
+	return "Sender"
+}
+
+func (f *fault) reply(r *httpio.Request) {
+	r.W.Header().Set("X-Amzn-Query-Error", f.code+";"+f.party())
+	if r.Header[targetHeader] == nil {
+		f.replyXML(r)
+		return
+	}
+	body := struct {
+		Type    string `json:"__type"`
+		Message string `json:"message"`
+	}{"com.amazonaws.sqs#" + f.shape, f.message}
+	_ = r.Reply(f.status, jsonType, r.Encode(body)) // the caller has gone
+}
+
+// replyXML answers so that an SDK of the query protocol can show the message.
+func (f *fault) replyXML(r *httpio.Request) {
+	var message strings.Builder
+	_ = xml.EscapeText(&message, []byte(f.message)) // a Builder takes all
+	body := fmt.Appendf(nil, "<ErrorResponse><Error><Type>%s</Type><Code>%s</Code><Message>%s</Message></Error></ErrorResponse>\n", f.party(), f.code, &message)
+	_ = r.Reply(f.status, httpio.ContentType{"text/xml"}, body) // the caller has gone
+}

@@ -1,0 +1,125 @@
+package sqs
+
+import (
+	"cmp"
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// These begin the names of a topic's attributes.
+const (
+	attributePrefix = "sqs."
+	tagPrefix       = "tag."
+)
+
+// The settings of a topic that stand for attributes.
+const (
+	settingLease          = "delivery_lease_ms"
+	settingAttempts       = "delivery_max_attempts"
+	settingBackoff        = "retry_backoff_base_ms"
+	settingRetention      = "retention_ms"
+	settingRetentionForce = "retention_force"
+)
+
+const (
+	fifoSuffix = ".fifo"
+	// retentionOfAWS is reported, in seconds, for a queue that drops nothing.
+	// Clients expect a number within AWS's range.
+	retentionOfAWS = 4 * 24 * 60 * 60
+)
+
+// queue is a topic with a default group, as SQS sees it.
+type queue struct{ *api.Queue }
+
+func (q queue) fifo() bool { return q.Order == api.OrderKey && strings.HasSuffix(q.Name, fifoSuffix) }
+
+func (q queue) setting(name string) uint64 {
+	for _, s := range q.Settings {
+		if s.Name == name {
+			return s.Value
+		}
+	}
+	return 0
+}
+
+// stored returns an attribute that no setting stands for, or "".
+func (q queue) stored(name string) string { return q.Attributes[attributePrefix+name] }
+
+// number returns a stored attribute that is one of numbers.
+func (q queue) number(name string) int {
+	// Whoever may operate the topic can store any text.
+	if n, ok := numbers[name].parse(q.stored(name)); ok {
+		return n
+	}
+	return numbers[name].fallback
+}
+
+// hidesNothing reports whether the visibility timeout is 0. A group's lease
+// cannot be, so that is stored.
+func (q queue) hidesNothing() bool { return q.stored("VisibilityTimeout") == "0" }
+
+// redrivePolicy is the value of the attribute RedrivePolicy.
+type redrivePolicy struct {
+	Target   string      `json:"deadLetterTargetArn"`
+	Receives json.Number `json:"maxReceiveCount"` // it may come as a string
+}
+
+func (p redrivePolicy) String() string {
+	b, _ := json.Marshal(p) // Receives is a number
+	return string(b)
+}
+
+// attributes returns all attributes that the queue has.
+func (q queue) attributes(arnPrefix string) map[string]string {
+	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
+	created := cmp.Or(q.stored("CreatedTimestamp"), "0")
+	all := map[string]string{
+		"QueueArn":                              arnPrefix + q.Name,
+		"ApproximateNumberOfMessages":           count(q.Ready + q.Blocked),
+		"ApproximateNumberOfMessagesNotVisible": count(q.InFlight),
+		"ApproximateNumberOfMessagesDelayed":    count(q.Delayed),
+		"CreatedTimestamp":                      created,
+		"LastModifiedTimestamp":                 cmp.Or(q.stored("LastModifiedTimestamp"), created),
+		"VisibilityTimeout":                     count((q.setting(settingLease) + 999) / 1000),
+		"MessageRetentionPeriod":                count(retentionOfAWS),
+		"SqsManagedSseEnabled":                  "false",
+	}
+	for _, name := range []string{"DelaySeconds", "MaximumMessageSize", "ReceiveMessageWaitTimeSeconds"} {
+		all[name] = strconv.Itoa(q.number(name))
+	}
+	for _, name := range []string{"RedriveAllowPolicy", "KmsDataKeyReusePeriodSeconds"} {
+		if value := q.stored(name); value != "" {
+			all[name] = value
+		}
+	}
+
+	if q.hidesNothing() {
+		all["VisibilityTimeout"] = "0"
+	}
+	if ms := q.setting(settingRetention); ms > 0 && q.setting(settingRetentionForce) == 1 {
+		all["MessageRetentionPeriod"] = count(ms / 1000)
+	}
+	if attempts := q.setting(settingAttempts); q.DeadLetterTopic != "" && attempts > 0 {
+		all["RedrivePolicy"] = redrivePolicy{arnPrefix + q.DeadLetterTopic, json.Number(count(attempts))}.String()
+	}
+	if q.fifo() {
+		all["FifoQueue"] = "true"
+		for name, choices := range fifoChoices {
+			all[name] = cmp.Or(q.stored(name), choices[0])
+		}
+	}
+	return all
+}
+
+func (q queue) tags() map[string]string {
+	tags := map[string]string{}
+	for name, value := range q.Attributes {
+		if key, ok := strings.CutPrefix(name, tagPrefix); ok {
+			tags[key] = value
+		}
+	}
+	return tags
+}

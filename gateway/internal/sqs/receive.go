@@ -1,0 +1,143 @@
+package sqs
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+type receiveInput struct {
+	addressed
+	AttributeNames              []string // the older name of the next
+	MessageSystemAttributeNames []string
+	MessageAttributeNames       []string
+	MaxNumberOfMessages         *int
+	VisibilityTimeout           *int
+	WaitTimeSeconds             *int
+	ReceiveRequestAttemptID     string `json:"ReceiveRequestAttemptId"`
+}
+
+// incoming is a message in the answer to ReceiveMessage.
+type incoming struct {
+	MessageID              string `json:"MessageId"`
+	ReceiptHandle          client.Receipt
+	MD5OfBody              string
+	Body                   string
+	Attributes             map[string]string `json:",omitempty"`
+	MD5OfMessageAttributes string            `json:",omitempty"`
+	MessageAttributes      attributes        `json:",omitempty"`
+}
+
+func (in *receiveInput) options(q queue, invocation string) (client.ReceiveOptions, error) {
+	o := client.ReceiveOptions{
+		Max:  valueOr(in.MaxNumberOfMessages, 1),
+		Wait: time.Duration(valueOr(in.WaitTimeSeconds, q.number("ReceiveMessageWaitTimeSeconds"))) * time.Second,
+		ID:   invocation, MustExist: true,
+	}
+	if in.VisibilityTimeout != nil || q.hidesNothing() {
+		o.Lease = leaseOf(in.VisibilityTimeout)
+	}
+	if q.fifo() {
+		o.KeyRuns = true
+		o.ID = cmp.Or(in.ReceiveRequestAttemptID, invocation)
+	}
+	return o, cmp.Or(
+		inRange("MaxNumberOfMessages", in.MaxNumberOfMessages, 1, entriesMax), inRange("WaitTimeSeconds", in.WaitTimeSeconds, 0, waitMax),
+		inRange("VisibilityTimeout", in.VisibilityTimeout, 0, visibilityMax), checkToken("ReceiveRequestAttemptId", in.ReceiveRequestAttemptID),
+	)
+}
+
+func leaseOf(seconds *int) time.Duration {
+	return service.Lease(time.Duration(valueOr(seconds, 0)) * time.Second)
+}
+
+func (r request) receiveMessage(in *receiveInput) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err != nil {
+		return nil, err
+	}
+	o, err := in.options(q, r.Header.Get(invocationHeader))
+	if err = cmp.Or(err, r.RoomForAnswer()); err != nil {
+		return nil, err
+	}
+	ds, err := r.Caller.Receive(r.ctx, q.Name, o)
+	if err != nil {
+		return nil, err
+	}
+
+	var answer struct {
+		Messages []incoming `json:",omitempty"`
+	}
+	asked := slices.Concat(in.AttributeNames, in.MessageSystemAttributeNames)
+	for _, d := range ds {
+		headers := d.Headers()
+		m := incoming{MessageID: deliveryID(q.Name, d, headers), ReceiptHandle: d.Receipt}
+		m.setContent(d.Value, headers, in.MessageAttributeNames)
+		if len(asked) > 0 {
+			m.Attributes = r.systemAttributes(q, d, headers)
+			maps.DeleteFunc(m.Attributes, func(name, value string) bool {
+				return value == "" || !asksForAll(asked) && !slices.Contains(asked, name)
+			})
+		}
+		answer.Messages = append(answer.Messages, m)
+	}
+	if !r.Deliver(jsonType, &answer) {
+		r.Caller.GiveBack(ds)
+	}
+	return nil, nil
+}
+
+func (m *incoming) setContent(value []byte, headers client.Headers, patterns []string) {
+	body, a := splitMessage(value, headers)
+	a.keep(patterns)
+	text, encoded := textOf(body)
+	if encoded { // the caller has to know, whatever it has asked for
+		body = []byte(text)
+		if a == nil {
+			a = attributes{}
+		}
+		a[encodingAttribute] = makeValue(typeString, "base64")
+	}
+	m.Body, m.MD5OfBody = text, md5Hex(body)
+	m.MessageAttributes, m.MD5OfMessageAttributes = a, a.md5()
+}
+
+// systemAttributes returns all of them. Those that the message lacks are "".
+func (r request) systemAttributes(q queue, d *client.Delivery, headers client.Headers) map[string]string {
+	sentAt := strconv.FormatInt(d.Time.UnixMilli(), 10)
+	all := map[string]string{
+		"SenderId":               account,
+		"MessageGroupId":         string(d.Key),
+		"MessageDeduplicationId": headers.Get(headerDedupID),
+		traceAttribute:           headers.Get(headerTrace),
+	}
+	if q.fifo() {
+		all["SequenceNumber"] = sequenceNumber(d.Sequence)
+	}
+
+	receives := d.Attempt
+	if source := headers.Get(wire.HeaderTopic); source != "" {
+		all["DeadLetterQueueSourceArn"] = r.arnPrefix() + source
+		before, _ := strconv.ParseUint(headers.Get(wire.HeaderAttempts), 10, 16) // or 0
+		receives += int(before)
+		// On AWS only a FIFO queue gives a dead letter a new time.
+		if _, err := strconv.ParseUint(headers.Get(headerSent), 10, 63); err == nil && !q.fifo() {
+			sentAt = headers.Get(headerSent)
+		}
+	}
+	all["SentTimestamp"] = sentAt
+	all["ApproximateReceiveCount"] = strconv.Itoa(receives)
+
+	// It is not stored. Later deliveries give the earliest that it can be.
+	all["ApproximateFirstReceiveTimestamp"] = sentAt
+	if receives == 1 {
+		all["ApproximateFirstReceiveTimestamp"] = strconv.FormatInt(max(time.Now().UnixMilli(), d.Time.UnixMilli()), 10)
+	}
+	return all
+}

@@ -1,0 +1,220 @@
+package sqs
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+const (
+	tokenMax       = 128 // bytes of a group's id or a deduplication id
+	traceAttribute = "AWSTraceHeader"
+	traceBytesMax  = 4096
+)
+
+// outgoing is a message in SendMessage or SendMessageBatch.
+type outgoing struct {
+	MessageBody             string
+	DelaySeconds            *int
+	MessageAttributes       attributes
+	MessageSystemAttributes attributes
+	MessageDeduplicationID  string `json:"MessageDeduplicationId"`
+	MessageGroupID          string `json:"MessageGroupId"`
+}
+
+// sent is the result for one.
+type sent struct {
+	ID                           string `json:"Id,omitempty"`
+	MessageID                    string `json:"MessageId"`
+	MD5OfMessageBody             string
+	MD5OfMessageAttributes       string `json:",omitempty"`
+	MD5OfMessageSystemAttributes string `json:",omitempty"`
+	SequenceNumber               string `json:",omitempty"`
+}
+
+func (o *outgoing) size() int { return len(o.MessageBody) + o.MessageAttributes.size() }
+
+func (o *outgoing) check(q queue) error {
+	switch limit := q.number("MaximumMessageSize"); {
+	case o.MessageBody == "":
+		return missingParameter("MessageBody")
+	case o.size() > limit:
+		return invalidValue.with("One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", limit)
+	case !validText(o.MessageBody):
+		return invalidContents.with("The message has characters that SQS does not allow. Allowed are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.")
+	}
+	for name, v := range o.MessageSystemAttributes {
+		if name != traceAttribute || v.DataType != typeString || len(v.StringValue) > traceBytesMax {
+			return invalidValue.with("The only message system attribute is %s, a String of at most %d bytes.", traceAttribute, traceBytesMax)
+		}
+		if err := v.check(name); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(
+		inRange("DelaySeconds", o.DelaySeconds, 0, delayMax), o.MessageAttributes.check(), o.checkKind(q),
+		checkToken("MessageGroupId", o.MessageGroupID), checkToken("MessageDeduplicationId", o.MessageDeduplicationID),
+	)
+}
+
+// checkKind checks what differs between standard and FIFO queues.
+func (o *outgoing) checkKind(q queue) error {
+	switch fifo := q.fifo(); {
+	case !fifo && o.MessageDeduplicationID != "":
+		return invalidValue.with("The request includes the parameter MessageDeduplicationId, which is not valid for this queue type.")
+	case !fifo:
+	case o.MessageGroupID == "":
+		return missingParameter("MessageGroupId")
+	case valueOr(o.DelaySeconds, 0) != 0:
+		return invalidValue.with("Value %d for parameter DelaySeconds is invalid. Reason: The request include parameter that is not valid for this queue type.", *o.DelaySeconds)
+	case o.MessageDeduplicationID == "" && q.stored("ContentBasedDeduplication") != "true":
+		return invalidValue.with("The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly")
+	}
+	return nil
+}
+
+func checkToken(name, value string) error {
+	if len(value) > tokenMax || strings.ContainsFunc(value, func(c rune) bool { return c <= ' ' || c > '~' }) {
+		return invalidValue.with("Value for parameter %s is invalid. Reason: it can only include alphanumeric and punctuation characters, 1 to %d in length.", name, tokenMax)
+	}
+	return nil
+}
+
+// message returns what is published for o, which is checked, and the result as
+// far as it is known. invocation names the call of an SDK, or is "".
+func (o *outgoing) message(q queue, invocation, entryID string) (client.Message, sent) {
+	m := client.Message{Key: []byte(o.MessageGroupID), Value: []byte(o.MessageBody), Headers: make(client.Headers, 0, 3)}
+	m.Delay = time.Duration(valueOr(o.DelaySeconds, q.number("DelaySeconds"))) * time.Second
+	s := sent{
+		ID: entryID, MD5OfMessageBody: md5Hex(m.Value),
+		MD5OfMessageAttributes: o.MessageAttributes.md5(), MD5OfMessageSystemAttributes: o.MessageSystemAttributes.md5(),
+	}
+
+	var seed, dedupID string
+	switch {
+	case q.fifo():
+		// A message's own delay, which can only be 0, would break the order.
+		m.Delay = time.Duration(q.number("DelaySeconds")) * time.Second
+		if dedupID = o.MessageDeduplicationID; dedupID == "" {
+			sum := sha256.Sum256(m.Value)
+			dedupID = hex.EncodeToString(sum[:])
+		}
+		if m.ID = dedupID; q.stored("DeduplicationScope") == "messageGroup" {
+			m.ID = digest(o.MessageGroupID, dedupID) // together they may be too long
+		}
+		seed = digest(strconv.Itoa(int(q.TopicID)), q.stored("CreatedTimestamp"), m.ID)
+	case invocation != "":
+		// With the digests, a caller that uses one id for different messages
+		// loses none.
+		seed = digest(invocation, entryID, s.MD5OfMessageBody, s.MD5OfMessageAttributes)
+		m.ID, m.RetryID = seed, true
+	default:
+		seed = strconv.FormatUint(rand.Uint64(), 16)
+	}
+
+	add := func(name, value string) {
+		if value != "" {
+			m.Headers = append(m.Headers, client.Header{Name: name, Value: value})
+		}
+	}
+	add(headerSeed, seed)
+	add(headerSent, strconv.FormatInt(time.Now().UnixMilli(), 10))
+	add(headerDedupID, dedupID)
+	add(headerTrace, o.MessageSystemAttributes[traceAttribute].StringValue)
+	addAttributes(&m, o.MessageAttributes)
+	return m, s
+}
+
+// digest returns 128 bits, in hex, that stand for some texts.
+func digest(texts ...string) string {
+	b := make([]byte, 0, 256)
+	for _, text := range texts {
+		b = append(append(b, text...), 0)
+	}
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:16])
+}
+
+// storedAt completes the result for m.
+func (s *sent) storedAt(q queue, m *client.Message, at client.Result) {
+	s.MessageID = messageID(m.Headers.Get(headerSeed), at.Partition, at.Sequence)
+	if q.fifo() {
+		s.SequenceNumber = sequenceNumber(at.Sequence)
+	}
+}
+
+func (r request) sendMessage(in *struct {
+	addressed
+	outgoing
+}) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err != nil {
+		return nil, err
+	}
+	if err := in.check(q); err != nil {
+		return nil, err
+	}
+	m, s := in.message(q, r.Header.Get(invocationHeader), "")
+	at, err := r.Caller.Publish(r.ctx, q.Name, m)
+	if err != nil {
+		return nil, err
+	}
+	s.storedAt(q, &m, at)
+	return &s, nil
+}
+
+type sendEntry struct {
+	entry
+	outgoing
+}
+
+func (r request) sendMessageBatch(in *batch[sendEntry]) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err != nil {
+		return nil, err
+	}
+	if err := in.check(); err != nil {
+		return nil, err
+	}
+	size := 0
+	for i := range in.Entries {
+		size += in.Entries[i].size()
+	}
+	if size > messageBytesMax {
+		return nil, batchTooLong.with("Batch requests cannot be longer than %d bytes. You have sent %d bytes.", messageBytesMax, size)
+	}
+
+	answer := newResults[sent]()
+	messages := make([]client.Message, 0, len(in.Entries))
+	results := make([]sent, 0, len(in.Entries))
+	for i := range in.Entries {
+		e := &in.Entries[i]
+		// AWS refuses the whole batch for these.
+		if err := e.checkKind(q); err != nil {
+			return nil, err
+		}
+		if err := e.check(q); err != nil {
+			answer.fail(e.ID, err)
+			continue
+		}
+		m, s := e.message(q, r.Header.Get(invocationHeader), e.ID)
+		messages = append(messages, m)
+		results = append(results, s)
+	}
+
+	outcomes, err := r.Caller.PublishAll(r.ctx, q.Name, messages)
+	if err != nil {
+		return nil, err
+	}
+	for i, o := range outcomes {
+		results[i].storedAt(q, &messages[i], o.Result)
+		answer.add(results[i].ID, results[i], o.Err)
+	}
+	return answer, nil
+}

@@ -1,0 +1,128 @@
+package sqs
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// handled is the part of an input that names a delivery.
+type handled struct{ ReceiptHandle client.Receipt }
+
+func (h handled) check() error {
+	if h.ReceiptHandle == "" {
+		return missingParameter("ReceiptHandle")
+	}
+	return nil
+}
+
+// deleteAll deletes messages. As on AWS it succeeds for a message that is gone
+// or was delivered again. The newer delivery stays as it is.
+func (r request) deleteAll(q queue, receipts []client.Receipt) ([]error, error) {
+	errs, err := r.Caller.Ack(r.ctx, q.Name, receipts)
+	for i := range errs {
+		if errs[i] != nil && faultOf(errs[i]).kind == notInFlight {
+			errs[i] = nil
+		}
+	}
+	return errs, err
+}
+
+// only returns the error of a call for one receipt.
+func only(errs []error, err error) error {
+	if err != nil {
+		return err
+	}
+	return errs[0]
+}
+
+func (r request) deleteMessage(in *struct {
+	addressed
+	handled
+}) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err = cmp.Or(err, in.check()); err != nil {
+		return nil, err
+	}
+	return empty{}, only(r.deleteAll(q, []client.Receipt{in.ReceiptHandle}))
+}
+
+type deleteEntry struct {
+	entry
+	handled
+}
+
+func (r request) deleteMessageBatch(in *batch[deleteEntry]) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err = cmp.Or(err, in.check()); err != nil {
+		return nil, err
+	}
+	receipts := make([]client.Receipt, len(in.Entries))
+	for i, e := range in.Entries {
+		receipts[i] = e.ReceiptHandle
+	}
+	errs, err := r.deleteAll(q, receipts)
+	answer := newResults[entry]()
+	for i := range errs {
+		answer.add(in.Entries[i].ID, in.Entries[i].entry, errs[i])
+	}
+	return answer, err
+}
+
+// visibility asks for a new deadline of a delivery.
+type visibility struct {
+	handled
+	VisibilityTimeout *int
+}
+
+func (v visibility) check() error {
+	if v.VisibilityTimeout == nil {
+		return missingParameter("VisibilityTimeout")
+	}
+	return cmp.Or(v.handled.check(), inRange("VisibilityTimeout", v.VisibilityTimeout, 0, visibilityMax))
+}
+
+func (v visibility) extension() client.Extension {
+	return client.Extension{Receipt: v.ReceiptHandle, Lease: leaseOf(v.VisibilityTimeout)}
+}
+
+func (r request) changeVisibility(in *struct {
+	addressed
+	visibility
+}) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err = cmp.Or(err, in.check()); err != nil {
+		return nil, err
+	}
+	return empty{}, only(r.Caller.Extend(r.ctx, q.Name, []client.Extension{in.extension()}))
+}
+
+type visibilityEntry struct {
+	entry
+	visibility
+}
+
+func (r request) changeVisibilityBatch(in *batch[visibilityEntry]) (any, error) {
+	q, err := r.cached(in.addressed)
+	if err = cmp.Or(err, in.check()); err != nil {
+		return nil, err
+	}
+	answer := newResults[entry]()
+	var valid []entry
+	var extensions []client.Extension
+	for _, e := range in.Entries {
+		// Here the model lets it be missing, and SDKs for Go leave a 0 out.
+		e.VisibilityTimeout = new(valueOr(e.VisibilityTimeout, 0))
+		if err := e.check(); err != nil {
+			answer.fail(e.ID, err)
+			continue
+		}
+		valid = append(valid, e.entry)
+		extensions = append(extensions, e.extension())
+	}
+	errs, err := r.Caller.Extend(r.ctx, q.Name, extensions)
+	for i := range errs {
+		answer.add(valid[i].ID, valid[i], errs[i])
+	}
+	return answer, err
+}

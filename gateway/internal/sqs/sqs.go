@@ -1,0 +1,217 @@
+// Package sqs is the API of Amazon SQS on the HTTP port, in its JSON protocol
+// (docs/sqs.md). It turns requests into calls of package service.
+//
+// A queue is a topic with a default group. Its attributes are settings and
+// attributes of the topic (attributes.go), and those of a message are headers
+// (message.go). A receipt handle is the broker's receipt.
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+)
+
+const (
+	targetHeader = "X-Amz-Target"
+	targetPrefix = "AmazonSQS."
+	// invocationHeader is the same for all attempts of an SDK's call.
+	invocationHeader = "Amz-Sdk-Invocation-Id"
+
+	// bodyBytesMax holds the largest message, even if each byte is escaped.
+	bodyBytesMax = 6*messageBytesMax + 256<<10
+	// smallBodyBytesMax is for actions without a message.
+	smallBodyBytesMax = 256 << 10
+)
+
+var jsonType = httpio.ContentType{"application/x-amz-json-1.0"}
+
+// API serves the requests. The zero value works.
+type API struct {
+	tasks atomic.Int32 // the move tasks that this node runs
+}
+
+// request is a request for an action.
+type request struct {
+	*httpio.Request
+	api *API
+	ctx context.Context
+}
+
+// actions return the body of the answer. nil stands for an answer that is sent.
+var actions = map[string]func(request) (any, error){
+	"CreateQueue":                  action(request.createQueue),
+	"DeleteQueue":                  action(request.deleteQueue),
+	"PurgeQueue":                   action(request.purgeQueue),
+	"GetQueueUrl":                  action(request.getQueueURL),
+	"ListQueues":                   action(request.listQueues),
+	"ListDeadLetterSourceQueues":   action(request.listSourceQueues),
+	"GetQueueAttributes":           action(request.getQueueAttributes),
+	"SetQueueAttributes":           action(request.setQueueAttributes),
+	"TagQueue":                     action(request.tagQueue),
+	"UntagQueue":                   action(request.untagQueue),
+	"ListQueueTags":                action(request.listQueueTags),
+	"SendMessage":                  action(request.sendMessage),
+	"SendMessageBatch":             action(request.sendMessageBatch),
+	"ReceiveMessage":               action(request.receiveMessage),
+	"DeleteMessage":                action(request.deleteMessage),
+	"DeleteMessageBatch":           action(request.deleteMessageBatch),
+	"ChangeMessageVisibility":      action(request.changeVisibility),
+	"ChangeMessageVisibilityBatch": action(request.changeVisibilityBatch),
+	"StartMessageMoveTask":         action(request.startMoveTask),
+	"CancelMessageMoveTask":        action(request.cancelMoveTask),
+	"ListMessageMoveTasks":         action(request.listMoveTasks),
+	"AddPermission":                refusePermission,
+	"RemovePermission":             refusePermission,
+}
+
+// empty is the answer of an action without a result.
+type empty struct{}
+
+// action returns a function that decodes the input of serve, and calls it.
+func action[In any](serve func(request, *In) (any, error)) func(request) (any, error) {
+	return func(r request) (any, error) {
+		limit := smallBodyBytesMax
+		if strings.HasPrefix(r.Action, "Send") {
+			limit = bodyBytesMax
+		}
+		body, err := r.ReadBody(limit)
+		if err != nil {
+			return nil, err
+		}
+		in := new(In)
+		if err := decode(body, in); err != nil {
+			return nil, err
+		}
+		return serve(r, in)
+	}
+}
+
+func decode(body []byte, in any) error {
+	if len(body) == 0 {
+		return nil
+	}
+	err := httpio.DecodeJSON(body, in)
+	if unknown, ok := errors.AsType[httpio.UnknownFieldError](err); ok && isQueryLeftover(unknown.Name) {
+		err = httpio.Explain(json.Unmarshal(body, in))
+	}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, httpio.ErrNotText):
+		return invalidContents.with("%v", err)
+	}
+	return serialization.with("%v", err)
+}
+
+// isQueryLeftover reports whether a field is one of the query protocol. Some
+// versions of Celery, which builds ReceiveMessage by hand, still send those.
+func isQueryLeftover(field string) bool {
+	return field == "Action" || field == "Version" || strings.HasPrefix(field, "AttributeName.") || strings.HasPrefix(field, "MessageAttributeName.")
+}
+
+func refusePermission(request) (any, error) {
+	return nil, unsupported.with("MortarMQ has no policies: give rights in the broker's users_file")
+}
+
+// Matches reports whether a request is meant for SQS, in either protocol.
+func Matches(r *http.Request) bool {
+	switch path := r.URL.Path; {
+	case r.Header[targetHeader] != nil:
+		return true
+	case strings.HasPrefix(path, "/v1/"):
+		return false
+	default:
+		return path == "/" && r.Method == http.MethodPost || strings.HasPrefix(path, "/"+account+"/") || r.URL.Query().Has("Action")
+	}
+}
+
+// Name returns the API's name in the metrics.
+func (*API) Name() string { return "sqs" }
+
+// Token returns the session token of a request, or else its access key id.
+func (*API) Token(r *http.Request) string {
+	if token := r.Header.Get("X-Amz-Security-Token"); token != "" {
+		return token
+	}
+	keyID, _ := credential(r)
+	return cmp.Or(keyID, httpio.Bearer(r))
+}
+
+// credential returns the parts of Credential=KEY/DATE/REGION/sqs/aws4_request.
+// The key may have slashes of its own.
+func credential(r *http.Request) (keyID, region string) {
+	_, scope, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+	scope, _, whole := strings.Cut(scope, "/aws4_request")
+	parts := strings.Split(scope, "/")
+	if !whole || len(parts) < 4 {
+		return "", ""
+	}
+	return strings.Join(parts[:len(parts)-3], "/"), parts[len(parts)-2]
+}
+
+// Serve answers a request whose caller is known.
+func (a *API) Serve(r *httpio.Request) {
+	setRequestID(r)
+	answer, err := a.dispatch(r)
+	switch {
+	case err != nil:
+		faultOf(err).reply(r)
+	case answer != nil:
+		_ = r.Reply(http.StatusOK, jsonType, r.Encode(answer)) // the caller has gone
+	}
+}
+
+func (a *API) dispatch(r *httpio.Request) (any, error) {
+	target := r.Header.Get(targetHeader)
+	name, ours := strings.CutPrefix(target, targetPrefix)
+	serve := actions[name]
+	switch {
+	case target == "":
+		return nil, invalidAction.with("MortarMQ speaks the JSON protocol of SQS, and not the query protocol: use an SDK of 2024 or later, or send the header %s", targetHeader)
+	case !ours || serve == nil:
+		return nil, invalidAction.with("%.100q is no action of SQS", target)
+	case r.Method != http.MethodPost:
+		return nil, invalidAction.with("an action needs the method POST")
+	}
+	r.Action = name
+	return serve(request{r, a, r.Context()})
+}
+
+// Refuse answers with an error.
+func (*API) Refuse(r *httpio.Request, f *service.Failure) {
+	setRequestID(r)
+	faultOf(f).reply(r)
+}
+
+func setRequestID(r *httpio.Request) {
+	r.W.Header()["X-Amzn-Requestid"] = []string{uuid(rand.Uint64(), rand.Uint64())}
+}
+
+// inRange checks a number that may be missing.
+func inRange(name string, n *int, least, most int) error {
+	if n != nil && (*n < least || *n > most) {
+		return invalidValue.with("Value %d for parameter %s is invalid. Reason: Must be between %d and %d.", *n, name, least, most)
+	}
+	return nil
+}
+
+// valueOr returns a number that may be missing.
+func valueOr(n *int, fallback int) int {
+	if n == nil {
+		return fallback
+	}
+	return *n
+}
+
+// asksForAll reports whether a list of names has the one that stands for all.
+func asksForAll(names []string) bool { return slices.Contains(names, "All") }

@@ -1,0 +1,53 @@
+package gateway
+
+import (
+	"cmp"
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+)
+
+// statusGone is counted for a request whose caller left before the answer, as
+// nginx does.
+const statusGone = 499
+
+// metrics are those of metrics.md, "The HTTP port".
+type metrics struct {
+	registry *prometheus.Registry
+	requests *prometheus.CounterVec
+}
+
+func newMetrics(s *Server) *metrics {
+	m := &metrics{registry: prometheus.NewRegistry()}
+	m.requests = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "mortarmq_http_requests_total", Help: "Requests to the HTTP port that have ended.",
+	}, []string{"api", "action", "status"})
+	gauge := func(name, help string, value func() int64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(value()) })
+	}
+	m.registry.MustRegister(
+		m.requests,
+		gauge("mortarmq_http_requests_in_progress", "Requests to the HTTP port that are under way, with long polls and streams.", s.requests.Load),
+		gauge("mortarmq_http_connections", "Open connections of the HTTP port.", func() int64 { return int64(s.listener.count()) }),
+		gauge("mortarmq_http_buffered_bytes", "Memory of large bodies and answers of the HTTP port.", s.limits.Used),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "mortarmq_http_connections_refused_total", Help: "Connections refused because of http_max_connections.",
+		}, func() float64 { return float64(s.listener.refused.Load()) }),
+	)
+	return m
+}
+
+// Metrics returns the metrics of the port, for the admin port.
+func (s *Server) Metrics() prometheus.Gatherer { return s.metrics.registry }
+
+// count counts a request. Its labels are from fixed sets, never from the
+// caller.
+func (m *metrics) count(a api, r *httpio.Request) {
+	status := r.Status
+	if status == 0 || status >= 500 && r.Context().Err() != nil {
+		status = statusGone
+	}
+	m.requests.WithLabelValues(a.Name(), cmp.Or(r.Action, "none"), strconv.Itoa(status)).Inc()
+}

@@ -1,0 +1,91 @@
+//go:build linux || darwin
+
+package server
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	stdnet "net"
+	"syscall"
+
+	"github.com/mortarmq/mortarmq/gateway"
+	"github.com/mortarmq/mortarmq/node/admin"
+	"github.com/mortarmq/mortarmq/node/config"
+)
+
+// bindHTTP takes the address of the HTTP port. It returns nil if the broker
+// goes without one.
+func bindHTTP(c *config.Config, log *slog.Logger) (*stdnet.TCPListener, error) {
+	if c.HTTP.Listen == "" {
+		return nil, nil
+	}
+	l, err := stdnet.Listen("tcp", c.HTTP.Listen)
+	switch {
+	case err == nil:
+		return l.(*stdnet.TCPListener), nil
+	case c.HTTPByDefault():
+		log.Warn("the broker goes without its HTTP port: set listen_http to another address, or to off", "error", err)
+		return nil, nil
+	case errors.Is(err, syscall.EADDRINUSE):
+		return nil, fmt.Errorf("listen_http: address in use: another program listens on %s: stop it, or choose another address", c.HTTP.Listen)
+	}
+	return nil, fmt.Errorf("listen_http: cannot listen on %s: %w", c.HTTP.Listen, err)
+}
+
+// serveHTTP starts the HTTP port. It gets a handler of the admin port for
+// itself, so that it leaves operators their budgets.
+func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, ao admin.Options) *gateway.Server {
+	if rl := s.Relay(); rl != nil && c.ClientTLS != nil && c.PeerTLS == nil {
+		o.Log.Warn("the HTTP port serves only while this node leads: " + rl.Hindrance().Error())
+	}
+	host, _, _ := stdnet.SplitHostPort(c.HTTP.Listen)
+	return gateway.Serve(l, gateway.Options{
+		Network: s.newLeaderNetwork, Admin: admin.Handler(s.Driver, ao), Accepts: accepts(c), TLS: c.ClientTLS,
+		Host: host, Origins: c.HTTP.Origins, MaxConnections: cmp.Or(o.Limits.HTTP, c.HTTP.MaxConnections),
+		BytesMax: max(gateway.BytesMax*budgetPercent(o.Limits.MemoryBytes)/100, gateway.BytesMin), Log: o.Log,
+		Hold: o.HTTPHold, Timeout: o.HTTPTimeout,
+	})
+}
+
+// accepts returns the check of a token, or nil if none is needed. Its time
+// depends on the digest alone, from which no token follows.
+func accepts(c *config.Config) func(token string) bool {
+	if c.Users != nil {
+		return func(token string) bool { return c.Users().Find(sha256.Sum256([]byte(token))) != nil }
+	}
+	if len(c.TokenDigests) == 0 {
+		return nil
+	}
+	known := map[[sha256.Size]byte]bool{}
+	for _, digest := range c.TokenDigests {
+		known[digest] = true
+	}
+	return func(token string) bool { return known[sha256.Sum256([]byte(token))] }
+}
+
+// HTTPAddr returns the address of the HTTP port, or "" if there is none.
+func (s *Server) HTTPAddr() string {
+	if s.gateway == nil {
+		return ""
+	}
+	return s.gateway.Addr()
+}
+
+// Stop asks the broker to drain and exit. A second call ends Run at once.
+func (s *Server) Stop() {
+	if s.gateway == nil || s.stopping.Swap(true) {
+		s.Driver.Stop()
+		if s.gateway != nil {
+			s.Driver.Stop() // the first call may not have come so far
+		}
+		return
+	}
+	// Requests to the HTTP port need the node until they have ended.
+	go func() {
+		s.gateway.Drain()
+		s.Driver.Stop()
+	}()
+}
