@@ -29,7 +29,7 @@ func leaseOverlaps(x *jobIndex) (found []Finding) {
 // deadlineChange is a request that may have set the deadline of a delivery.
 type deadlineChange struct {
 	call, ret Time
-	length    Time
+	until     Time // the earliest deadline that it can have set
 	certain   bool // it has
 	final     bool // nothing can move the deadline after it
 }
@@ -43,7 +43,7 @@ func (x *jobIndex) heldUntil(g *grant) Time {
 	for _, c := range changes {
 		replaced := slices.ContainsFunc(changes, func(o deadlineChange) bool { return o.certain && o.call > c.ret })
 		if c.final || !replaced {
-			until = min(until, c.call+x.atLeast(c.length))
+			until = min(until, c.until)
 		}
 	}
 	return until
@@ -56,16 +56,21 @@ func (x *jobIndex) deadlineChanges(g *grant) (changes []deadlineChange) {
 		published = e.Call
 	}
 	for _, r := range g.repeats {
-		c := deadlineChange{call: max(r.Call, published), ret: r.Return, length: r.Lease}
+		c := deadlineChange{call: max(r.Call, published), ret: r.Return}
+		c.until = c.call + x.atLeast(r.Lease)
 		if i := slices.IndexFunc(g.leases, func(l *Lease) bool { return &x.h.Receives[l.Receive] == r }); i >= 0 {
-			c.ret, c.certain = g.leases[i].At, true
+			l := g.leases[i]
+			c.ret, c.certain = l.At, true
+			if l.Left > 0 {
+				c.until = max(c.until, l.At+x.atLeast(l.Left))
+			}
 		}
 		changes = append(changes, c)
 	}
 	for _, c := range g.calls {
 		if c.Kind != ReceiptAck && c.Outcome != Refused {
 			givesBack := c.Kind != ReceiptExtend || c.Length == 0
-			changes = append(changes, deadlineChange{call: c.Call, ret: c.Return, length: c.Length, certain: c.Outcome == OK, final: givesBack})
+			changes = append(changes, deadlineChange{call: c.Call, ret: c.Return, until: c.Call + x.atLeast(c.Length), certain: c.Outcome == OK, final: givesBack})
 		}
 	}
 	return changes

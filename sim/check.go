@@ -68,6 +68,9 @@ func checksOf(n *simNode) []check {
 		checks = append(checks, w.retained)
 	}
 	checks = append(checks, &n.shadow, &w.delays, &w.leases, &n.late)
+	if len(w.Queues) > 0 {
+		checks = append(checks, &w.queues, &receiveWatch{})
+	}
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
 	}

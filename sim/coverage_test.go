@@ -24,6 +24,7 @@ var statesWanted = []string{
 	"node.pending_full", "node.journal_full", "node.ids_used_up", "sim.windows_full", "sim.two_subscriptions", "sim.sub_behind_requests",
 	"sim.canceled", "sim.canceled_after_loss", "sim.paused", "sim.settled_at_lease_end", "sim.repeat_far_back", "sim.repeat_beyond_window", "sim.delay_of_hours", "sim.audited",
 	"checkpoint.publish", "checkpoint.deliver", "checkpoint.ack", "checkpoint.nack", "checkpoint.dead_letter", "checkpoint.defer", "checkpoint.join", "checkpoint.leave",
+	"sim.receives_full", "sim.receive_canceled", "code.GROUP_EXISTS_MISMATCH", "code.MUTATION_NOT_PACKABLE",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
 	"code.STORAGE_HIGH_WATERMARK", "code.RATE_LIMITED", "code.NOT_PERMITTED", "sim.user_removed",

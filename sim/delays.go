@@ -107,7 +107,7 @@ func (d *delays) OnAcknowledged(h *checker.Publish) {
 // due yet. Retention, a lost write or another reset may take one.
 func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	if !w.leader.serving() || w.Excused(checker.PropertyResetToTime, "a reset skips nothing that is not due",
-		w.model.IfLoss(), excuse.When(w.retained != nil, "the plan has retention"), excuse.When(!alone, "another change is under way"),
+		w.model.IfLoss(), w.retained.ifRuns(), excuse.When(!alone, "another change is under way"),
 	) {
 		return
 	}

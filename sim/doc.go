@@ -37,6 +37,10 @@
 // The others run on the complete history: leases and backoffs that end too
 // early (leasewatch.go), and everything in package checker.
 //
+// A plan's queues are topics of their own, with checks of their own. A model
+// follows their ops (queuewatch.go, jobmodel.go), and their history is written
+// from the frames at the nodes (receivewatch.go).
+//
 // The fault model (faultmodel.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
 // Whatever silences a check is an excuse, and is counted (internal/excuse).

@@ -43,6 +43,11 @@ func (w *world) finish() {
 	w.completeHistory()
 	w.leases.check(&w.Rec.History)
 	v := checker.Check(&w.Rec.History, checker.Options{})
+	if len(w.Queues) > 0 {
+		jobs := w.queues.judge()
+		v.Findings = append(v.Findings, jobs.Findings...)
+		v.Inconclusive = append(v.Inconclusive, jobs.Inconclusive...)
+	}
 	w.judge.inconclusive = v.Inconclusive
 	if w.model.beyond != nil {
 		v.Findings = w.model.unexcused(v.Findings)
@@ -104,12 +109,15 @@ func (w *world) unfinished() string {
 	hanging := w.cast.HangingGroups()
 	v := w.leader.process.Machine().View()
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
+		if t, _ := v.Topic(g.Topic); g.Shared && !w.cast.Reads(t.Name, g.Name) {
+			continue
+		}
 		for p := range g.Partitions {
 			if p == 0 && slices.Contains(hanging, g.Name) {
 				continue
 			}
 			if c, ok := v.Cursor(g.ID, op.PartitionID(p)); ok && c.Unsettled > 0 {
-				return fmt.Sprintf("group %s has %d unsettled messages in partition %d (floor %d, next %d, last %d, %d dead)", g.Name, c.Unsettled, p, c.Floor, c.NextFirst, c.LastSeq, c.Dead)
+				return fmt.Sprintf("group %q has %d unsettled messages in partition %d (floor %d, next %d, last %d, %d dead)", g.Name, c.Unsettled, p, c.Floor, c.NextFirst, c.LastSeq, c.Dead)
 			}
 		}
 	}

@@ -210,7 +210,7 @@ func (l *lateWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 		}
 	case wire.OpMsg:
 		var m wire.Msg
-		if m.Decode(f.Payload) == nil {
+		if m.Decode(f.Payload) == nil && m.Flags&wire.FlagMsgShared == 0 {
 			l.onMsg(c, &m)
 		}
 	case wire.OpNotice:

@@ -38,7 +38,7 @@ func (l *lateWatch) checkIdle() {
 	}
 	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
 	if !delayed || l.w.Excused(PropertyIdle, "log time goes on for a delayed message",
-		excuse.When(l.w.retained != nil, "the plan has retention"), // it may remove the message
+		l.w.retained.ifRuns(), // it may remove the message
 		excuse.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
 		excuse.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
 		excuse.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),

@@ -388,7 +388,7 @@ func (l *lateWatch) mayBeDeferring(s *lateSub) bool {
 // ownsDelayed reports whether a partition of the member has a message with a
 // delay above its floor.
 func (l *lateWatch) ownsDelayed(s *lateSub) bool {
-	if !l.w.delays.used {
+	if len(l.w.delays.lastDelayed) == 0 {
 		return false
 	}
 	v := l.node.process.Machine().View()

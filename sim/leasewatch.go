@@ -87,12 +87,11 @@ func newLeaseWatch(w *world) leaseWatch {
 
 // frameSent reads deliveries and notices.
 func (l *leaseWatch) frameSent(n *simNode, conn net.ConnID, f wire.Frame) {
-	switch f.Op {
-	case wire.OpMsg:
+	switch { // receiveWatch reads those of shared groups
+	case f.Op == wire.OpMsg && !wire.IsSharedMsg(f.Payload):
 		l.observeMsg(n, conn, f.Payload)
-	case wire.OpNotice:
+	case f.Op == wire.OpNotice && !wire.IsReceiveEnd(f.Payload):
 		l.observeNotice(n, f.Payload)
-	default:
 	}
 }
 
@@ -101,6 +100,9 @@ func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 	if err := m.Decode(payload); err != nil {
 		l.w.Fail(PropertyProtocol, "the node sends a MSG that does not decode: %v", err)
 		return
+	}
+	if l.w.queues.topics[op.TopicID(m.TopicID)] != nil {
+		return // applications judge their consumers
 	}
 	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.Now, lease: l.w.settings.shortestLease()}
 	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}

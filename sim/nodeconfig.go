@@ -45,6 +45,8 @@ func (n *simNode) config() node.Config {
 			DeadLetterBytes:  int(p.Knob("dead_letter_bytes")),
 			GroupsMaxBytes:   uint64(p.Knob("groups_bytes")),
 			MaxDelayed:       int(p.Knob("max_delayed")),
+			MaxMessageIDs:    int(p.Knob("max_message_ids")),
+			MaxReceives:      int(p.Knob("max_receives")),
 			FirstEpochIDs:    uint64(p.Knob("epoch_ids")),
 			DeliveryLease:    p.Span("lease"),
 			PollMaxWait:      pollMaxWait(p.Span("poll_wait_max")),

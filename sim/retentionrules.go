@@ -34,8 +34,10 @@ func newRetentionRules(w *world) retentionRules {
 }
 
 // onApplied is called for each op that succeeds.
-func (r *retentionRules) onApplied(v machine.View, o *op.Op) {
+func (r *retentionRules) onApplied(v machine.View, o *op.Op, res *machine.Result) {
 	switch {
+	case o.Kind == op.KindConfigure:
+		r.onConfigured(o.Configuration(), res)
 	case o.Kind == op.KindSet:
 		of := scope{o.Topic, o.Group}
 		if g, ok := v.Group(o.Group); ok {
@@ -50,6 +52,19 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op) {
 			}
 		}
 	}
+}
+
+// onConfigured follows a Configure. One that may create its topic changes no
+// topic that exists.
+func (r *retentionRules) onConfigured(c op.Configuration, res *machine.Result) {
+	of, made := scope{topic: res.TopicID}, res.Created == machine.CreatedNew
+	if made && c.Queue {
+		r.own[of] = op.Overrides("").With(op.SettingRetentionSettled, 1)
+	}
+	if made || !c.Create {
+		r.own[of] = r.own[of].Changed(c.Settings)
+	}
+	r.longestGrace = max(r.longestGrace, r.grace(of.topic))
 }
 
 // in returns a setting of a group, or of a topic that is no twin.

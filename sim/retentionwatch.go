@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
@@ -22,25 +23,12 @@ import (
 // each record, so that the history has whole logs in the end.
 type retentionWatch struct {
 	blindCheck
-	w      *world
-	rules  retentionRules
-	seen   opPlace                    // the last op that any node has applied
-	places [twinSlot + 1]appliedPlace // by slot
-	logs   map[checker.Partition]*copiedLog
-	groups map[op.GroupID]*watchedGroup
-}
-
-// opPlace is the place of an op in the log.
-type opPlace struct {
-	epoch op.Epoch
-	entry op.Number
-	index int
-}
-
-// appliedPlace is the last op that one process has applied.
-type appliedPlace struct {
-	opPlace
-	reloads int
+	w       *world
+	rules   retentionRules
+	planned bool // for the plan's topics, and not only for its queues
+	ops     firstApplied
+	logs    map[checker.Partition]*copiedLog
+	groups  map[op.GroupID]*watchedGroup
 }
 
 type copiedLog struct {
@@ -61,29 +49,24 @@ type watchedGroup struct {
 	idleSince op.LogMillis
 }
 
-// newRetentionWatch returns nil if the plan has no retention.
+// newRetentionWatch returns nil if the plan has no retention and no queue.
 func newRetentionWatch(w *world) *retentionWatch {
-	if !stage.EverSets(w.Plan, retentionArgs...) {
+	if !stage.EverSets(w.Plan, retentionArgs...) && len(w.Queues) == 0 {
 		return nil
 	}
-	return &retentionWatch{w: w, rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
+	return &retentionWatch{w: w, planned: stage.EverSets(w.Plan, retentionArgs...), rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
 }
 
-func (r *retentionWatch) started(n *simNode) { r.places[n.slot] = appliedPlace{} }
+// ifRuns is the excuse that retention may take messages of the plan's topics.
+func (r *retentionWatch) ifRuns() excuse.Reason {
+	return excuse.When(r != nil && r.planned, "the plan has retention")
+}
+
+func (r *retentionWatch) started(n *simNode) { r.ops.restarted(n) }
 
 // opApplied follows an op when the first node applies it.
 func (r *retentionWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
-	at := &r.places[n.slot]
-	at.index++
-	if at.entry != h.Number || at.reloads != n.process.Reloads() {
-		*at = appliedPlace{opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
-	}
-
-	// A single node whose disk has lost entries goes on with lower numbers.
-	alone := !r.w.clustered() && n.serving()
-	laterInEntry := at.entry == r.seen.entry && at.index > r.seen.index
-	if at.epoch > r.seen.epoch || at.entry > r.seen.entry || laterInEntry || alone {
-		r.seen = at.opPlace
+	if r.ops.isNew(n, h) {
 		r.onApplied(n.process.Machine().View(), o, res)
 	}
 }
@@ -120,7 +103,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	case o.Kind == op.KindGroupDelete && o.Sequence != 0:
 		r.checkIdle(v, r.groups[o.Group])
 	default:
-		r.rules.onApplied(v, o)
+		r.rules.onApplied(v, o, res)
 	}
 	if o.Kind.Metadata() {
 		r.noteGroups(v)
@@ -276,6 +259,9 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 
 func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result) {
 	g, _ := v.Group(o.Group)
+	if r.w.cast.IsPurging(g.Name) {
+		return
+	}
 	if force := r.rules.forced(o.Topic); !force || !r.mayTake(r.log(o.Topic, o.Partition), res.Sequence) {
 		r.fail("group %s loses %d messages of partition %d, up to %d; retention_force is %t", g.Name, res.Count, o.Partition, res.Sequence, force)
 	}

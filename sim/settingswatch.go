@@ -26,6 +26,9 @@ type sentMessage struct {
 // longest.
 func (l *lateWatch) checkSettings(s *lateSub, p *latePartition, msg *wire.Msg) clock.Duration {
 	m, of := &l.w.settings, scope{op.TopicID(msg.TopicID), p.group}
+	if q := l.w.queues.topics[of.topic]; q != nil { // its settings never change
+		return q.Lease
+	}
 	lease, attempts := m.since(of, op.SettingLease, l.knowsAt()), m.since(of, op.SettingAttempts, l.knowsAt())
 	if s.told.HasSettings {
 		millis, most := int64(cmp.Or(msg.LeaseMillis, s.told.LeaseMillis)), int64(cmp.Or(msg.MaxAttempts, s.told.Attempts))

@@ -60,6 +60,7 @@ type world struct {
 	slow     slowWatch
 	retained *retentionWatch // nil without retention
 	delays   delays
+	queues   queueWatch
 	backups  backups
 	audit    audit
 
@@ -85,6 +86,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.slow = newSlowWatch(w)
 	w.retained = newRetentionWatch(w)
 	w.delays = newDelays(p)
+	w.queues = newQueueWatch(w)
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.cast = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

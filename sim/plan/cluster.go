@@ -71,7 +71,7 @@ func DrawCluster(seed uint64) *Plan {
 	}
 	p := draw(seed)
 	p.setKnob("election_timeout", timeout*millisecond)
-	return p
+	return addQueues(p)
 }
 
 // drawMixed makes a plan for three nodes with every kind of event.

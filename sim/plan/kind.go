@@ -51,7 +51,7 @@ func (k *Kind) startsClient() bool { return k.param("id") != nil }
 // Kinds returns every kind of event, by subject.
 func Kinds() []*Kind { return kinds }
 
-var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, operatorKinds, scenarioKinds)
+var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, queueKinds, operatorKinds, scenarioKinds)
 
 func kindNamed(list []*Kind, name string) *Kind {
 	if i := slices.IndexFunc(list, func(k *Kind) bool { return k.Name == name }); i >= 0 {

@@ -151,6 +151,13 @@ var knobs = []*Knob{
 	{Param{Name: "headers", Unit: Permille, Max: 1000, Default: 0, What: "messages that have headers, and NACKs that have a text"},
 		sometimes(200, 500, 1000)},
 
+	// Budgets that queues and applications use (drawqueues.go).
+	{Param{Name: "max_message_ids", Unit: Count, Max: 1 << 30, What: "message ids beyond which publishes with a new one are refused; 0: the broker's default"}, nil},
+	{Param{Name: "max_receives", Unit: Count, Max: 1 << 30, What: "receives of all connections beyond which each may have only 16; 0: the broker's default"}, nil},
+	{Param{Name: "client_requests", Unit: Count, Max: 1000, What: "requests that the library of an application has unanswered at most; 0: its default"}, nil},
+	{Param{Name: "client_publishes", Unit: Count, Max: 960, What: "the same for publishes"}, nil},
+	{Param{Name: "client_publish_bytes", Unit: Bytes, Max: 32 << 20, What: "the same for their bytes"}, nil},
+
 	// The simulated machine and network.
 	{Param{Name: "disk_bytes", Unit: Bytes, Min: 1 << 20, Max: 1 << 40, Default: 1 << 30, What: "size of the disk during the fault phase, at least four journal files and 2 MiB"},
 		sometimes(150, 2<<20, 3<<20, 5<<20)},

@@ -1,6 +1,8 @@
 package actor
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -9,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Cast is all actors of a run. It is their way to everything else, too.
@@ -28,6 +31,14 @@ type Cast struct {
 	operator operator
 	queries  adminQueries
 	headers  headerWatch
+
+	// The plan's queues.
+	keeper      keeper
+	readers     []*groupReaders
+	lives       []*life // of all applications
+	publishes   publishWatch
+	handlers    handlerWatch
+	lastReceipt wire.Receipt // that any caller has got
 
 	hostileCount int
 	discardCount int
@@ -50,6 +61,9 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.knobs = castKnobs{lease: p.Span("lease"), whims: int(p.Knob("whims")), attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight")}
 	w.operator.w = w
 	w.queries.w = w
+	w.keeper.w = w
+	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
+	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
 	w.beginUsers()
 	return w
@@ -125,6 +139,7 @@ func (w *Cast) Hosts() (hosts []*simnet.Host) {
 func (w *Cast) TakeAnswer(a *inspect.Answer) {
 	w.operator.takeAnswer(a)
 	w.queries.takeAnswer(a)
+	w.keeper.takeAnswer(a)
 }
 
 // CheckRecord compares a record of a final log with what the actors have sent.
@@ -137,6 +152,7 @@ func (w *Cast) Quiesce() {
 	for _, a := range w.clients {
 		a.quiesce()
 	}
+	w.keeper.quiesce()
 }
 
 // Unfinished describes what an actor still waits for, "" for nothing.
@@ -148,7 +164,7 @@ func (w *Cast) Unfinished() string {
 			}
 		}
 	}
-	return w.operator.unfinished()
+	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished())
 }
 
 // Disconnect lets every actor leave.

@@ -19,5 +19,8 @@ const (
 	PropertyBackoff        = "backoff"
 	PropertyHandledOnce    = "handled-once"
 	PropertyTopicReplaced  = "topic-replaced"
+	PropertyPublishes      = "library-publishes"
+	PropertyHandlers       = "library-handlers"
+	PropertyJobKept        = "job-kept"
 	PropertySuspectAlone   = "suspect-alone"
 )

@@ -12,7 +12,8 @@ import (
 // index of an entry that they complete later.
 type recorder struct {
 	History  checker.History
-	messages uint64 // so many have a number
+	Jobs     checker.JobHistory // of the plan's queues
+	messages uint64             // so many have a number
 	Polls    uint64
 	Requests uint64 // of clients without a library
 
@@ -80,7 +81,7 @@ func (r *recorder) OnSubscribed(i int, now clock.Instant) {
 
 // Operations returns how many requests clients have sent.
 func (r *recorder) Operations() uint64 {
-	return uint64(len(r.History.Publishes)+len(r.History.Settles)) + r.Polls + r.Requests
+	return uint64(len(r.History.Publishes)+len(r.History.Settles)+len(r.Jobs.Enqueues)+len(r.Jobs.Receives)+len(r.Jobs.Calls)) + r.Polls + r.Requests
 }
 
 // Arrival returns when a delivery arrived at its client, 0 if it never did.

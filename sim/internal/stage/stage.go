@@ -37,12 +37,16 @@ type Stage struct {
 	// What clients and nodes agree on.
 	ClusterID [16]byte
 	TopicIDs  []uint16      // of the plan's topics, 0 until they are declared
+	Queues    []*Queue      // of the plan
 	Users     *access.Users // the current users file, nil in plans without guests
 
 	// How far the run is.
 	Ready    bool // the plan's topics are declared
 	Quiesced bool // the fault phase is over
 	Stopped  bool // the run has ended
+	// QueuesLost is set once the disk of a single node is spoiled. Its log may go
+	// back then, so Queues no longer follow it.
+	QueuesLost bool
 
 	Findings []checker.Finding
 	Noted    []checker.Finding // see Note
@@ -54,7 +58,7 @@ type Stage struct {
 
 // New returns the stage at the first instant of a run. The caller sets Net.
 func New(p *plan.Plan, o Options) *Stage {
-	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), options: o}
+	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), Queues: queuesOf(p), options: o}
 	s.hash.keep = o.KeepHashes
 	s.Rec.Poisons = map[uint64]bool{}
 	s.Rec.exposed = map[string]bool{}

@@ -1,0 +1,250 @@
+package actor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+)
+
+// application is a process with any number of producers, consumers and workers
+// on one core of the client library. It uses the plan's queues. Its checks see
+// only what a program sees: calls, their outcomes, and handlers
+// (publishwatch.go, handlerwatch.go).
+type application struct {
+	steadyClient
+	id   int
+	rand *prng.Rand
+	spec *plan.Event
+
+	life         *life // the present or last one
+	lives        uint64
+	lastHandle   core.Handle
+	stalledUntil clock.Instant
+	gone         bool // for good
+
+	producers []*jobProducer
+	readers   []*reader
+	receivers []*receiver
+}
+
+// life is one life of an application's process.
+type life struct {
+	client int
+	losses []clock.Instant // of its connection
+	diedAt clock.Instant   // Never while it lives
+}
+
+func newApplication(w *Cast, id int, e *plan.Event) actor {
+	a := &application{steadyClient: newSteadyClient(w, "application", fmt.Sprintf("client%d", id)), id: id, rand: prng.New(e.Seed), spec: e}
+	a.start()
+	return a
+}
+
+// start begins a life of the process.
+func (a *application) start() {
+	if a.gone {
+		return
+	}
+	a.lives++
+	a.life = &life{client: a.id, diedAt: clock.Never}
+	a.w.lives = append(a.w.lives, a.life)
+	p := a.w.Plan
+	a.core = core.New(core.Options{
+		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives), FirstConn: net.ConnID(a.lives << 32), Token: a.w.clientToken(),
+		MaxInFlight: int(p.Knob("client_publishes")), MaxInFlightBytes: int(p.Knob("client_publish_bytes")), MaxRequests: int(p.Knob("client_requests")),
+	})
+	a.net.Restart()
+	a.deadline = a.w.Now
+}
+
+func (a *application) newHandle() core.Handle {
+	a.lastHandle++
+	return a.lastHandle
+}
+
+// after calls f when a span has passed, if this life of the process lasts.
+func (a *application) after(span clock.Duration, f func()) {
+	life := a.life
+	a.w.After(span, func() {
+		if life.diedAt == clock.Never && !a.gone {
+			f()
+		}
+	})
+}
+
+func (a *application) assign(e *plan.Event) {
+	q := a.w.QueueOf(e)
+	switch {
+	case q == nil:
+		return
+	case e.Kind.Name == "jobs":
+		a.producers = append(a.producers, &jobProducer{app: a, spec: e, queue: q, rand: prng.New(e.Seed), left: e.Int("n")})
+	case e.Kind.Name == "work" || e.Kind.Name == "consume":
+		a.readers = append(a.readers, newReader(a, e, q))
+	case e.Kind.Name == "receive":
+		a.receivers = append(a.receivers, newReceiver(a, e, q))
+	}
+	a.wake()
+}
+
+// wake asks for a turn.
+func (a *application) wake() { a.deadline = min(a.deadline, a.w.Now) }
+
+func (a *application) due() clock.Instant {
+	if a.core == nil {
+		return clock.Never
+	}
+	return max(a.steadyClient.due(), a.stalledUntil)
+}
+
+func (a *application) turn() {
+	a.runCore()
+	for i := range a.out.Published {
+		a.w.publishes.onOutcome(&a.out.Published[i])
+	}
+	for i := range a.out.Events {
+		a.onEvent(&a.out.Events[i])
+	}
+	if a.core == nil {
+		return
+	}
+	for i := range a.out.Deliveries {
+		a.handle(&a.out.Deliveries[i])
+	}
+	for i := range a.out.Jobs {
+		a.handle(&a.out.Jobs[i].Delivery)
+	}
+	a.onOutcomes()
+	a.producers = slices.DeleteFunc(a.producers, (*jobProducer).act)
+	for _, r := range a.readers {
+		r.act()
+	}
+	for _, r := range a.receivers {
+		r.act()
+	}
+}
+
+// onOutcomes passes those of receives and receipts to their callers.
+func (a *application) onOutcomes() {
+	for i := range a.out.Received {
+		if !slices.ContainsFunc(a.receivers, func(r *receiver) bool { return r.onReceived(&a.out.Received[i]) }) {
+			a.w.Fail(PropertyHandlers, "client %d gets a second outcome of a receive", a.id)
+		}
+	}
+	for i := range a.out.Answers {
+		if !slices.ContainsFunc(a.receivers, func(r *receiver) bool { return r.onAnswer(&a.out.Answers[i]) }) {
+			a.w.Fail(PropertyHandlers, "client %d gets a second outcome of a call with a receipt", a.id)
+		}
+	}
+}
+
+func (a *application) reader(h core.Handle) *reader {
+	if i := slices.IndexFunc(a.readers, func(r *reader) bool { return r.handle == h && h != 0 }); i >= 0 {
+		return a.readers[i]
+	}
+	return nil
+}
+
+func (a *application) handle(d *core.Delivery) {
+	if r := a.reader(d.Consumer); r != nil {
+		r.run(*d)
+		return
+	}
+	a.w.Fail(PropertyHandlers, "client %d is handed a message for %d, which is no consumer or worker that runs", a.id, d.Consumer)
+}
+
+func (a *application) onEvent(e *core.Event) {
+	a.w.Trace("client %d: event %d of %d %s %s", a.id, e.Kind, e.Handle, e.Text, e.Err.Message)
+	switch e.Kind {
+	case core.EventFailed:
+		a.w.Fail(PropertyProtocol, "client %d was refused for good: %s", a.id, e.Err.Message)
+	case core.EventDisconnected:
+		if strings.HasPrefix(e.Err.Message, "the broker sent") {
+			a.w.Fail(PropertyProtocol, "client %d: %s", a.id, e.Err.Message)
+		}
+		a.life.losses = append(a.life.losses, a.w.Now)
+	case core.EventClosed:
+		a.core = nil
+	default:
+	}
+	if r := a.reader(e.Handle); r != nil {
+		r.onEvent(e)
+	}
+	for _, p := range a.producers {
+		if p.handle == e.Handle {
+			p.onEvent(e)
+		}
+	}
+}
+
+// failed reports that the library has ended a producer, consumer or worker.
+func (a *application) failed(what string, err *core.Err) {
+	if !a.gone && !a.w.Excused(PropertyAvailability, "an application keeps its producers and readers", a.w.faults.IfLoss(), a.w.faults.IfDamage()) {
+		a.w.Fail(PropertyAvailability, "client %d has lost a %s: %v %s", a.id, what, err.Code, err.Message)
+	}
+}
+
+func (a *application) crash(after clock.Duration) {
+	if a.core == nil {
+		return
+	}
+	a.w.Record("client crash", uint64(a.id))
+	a.core, a.in, a.stalledUntil, a.life.diedAt = nil, nil, 0, a.w.Now
+	a.net.Crash(simnet.Kill)
+	for _, p := range a.producers {
+		p.forget()
+	}
+	for _, r := range a.readers {
+		r.forget()
+	}
+	for _, r := range a.receivers {
+		r.forget()
+	}
+	a.w.After(after, a.start)
+}
+
+// leaveGroup stops one consumer or worker, and starts another in its place.
+func (a *application) leaveGroup(span clock.Duration) {
+	if a.core != nil && len(a.readers) > 0 {
+		a.readers[a.rand.Intn(len(a.readers))].stop(span)
+	}
+}
+
+func (a *application) stall(until clock.Instant) { a.stalledUntil = until }
+
+func (a *application) quiesce() {
+	a.stalledUntil = 0
+	a.wake()
+}
+
+func (a *application) unfinished() string {
+	var what string
+	for _, p := range a.producers {
+		what = fmt.Sprintf("has %d jobs to publish to %s, and waits for the outcome of %d", p.left, p.queue.Name, p.unanswered)
+	}
+	for _, r := range a.readers {
+		what = cmp.Or(what, r.unfinished())
+	}
+	for _, r := range a.receivers {
+		what = cmp.Or(what, r.unfinished())
+	}
+	if what == "" || a.w.keeper.refused {
+		return ""
+	}
+	return fmt.Sprintf("client %d %s", a.id, what)
+}
+
+func (a *application) disconnect() {
+	if !a.gone && a.core != nil {
+		a.queueInput(core.Input{Kind: core.InputClose})
+	}
+	a.gone = true
+}

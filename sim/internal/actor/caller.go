@@ -1,0 +1,275 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/sim/queue"
+	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// caller uses a shared group without a library, as the clients of a gateway do:
+// its receipts outlive connections, and it is often late. It only asks. Package
+// sim reads the answers at the node, and judges them.
+type caller struct {
+	absentClient
+	w     *Cast
+	id    int
+	rand  *prng.Rand
+	net   *simnet.Host
+	spec  *plan.Event
+	queue *stage.Queue
+
+	down, gone   bool // for a while, and for good
+	stalledUntil clock.Instant
+	nextAt       clock.Instant // of the next dial or receive
+
+	conn       net.ConnID // 0 without one
+	dials      uint64
+	open       bool // CONNECT has its OK
+	reader     wire.FrameReader
+	sendBuf    []byte
+	unanswered queue.FIFO[callerRequest]
+	progressAt clock.Instant
+	events     []net.Event
+
+	receives []*callerReceive
+	later    queue.Timed[[]byte] // frames with receipts
+}
+
+// callerRequest is a request without an answer.
+type callerRequest struct {
+	receive *callerReceive
+	frame   []byte    // with a receipt: it is repeated if its outcome is unknown
+	refusal wire.Code // of bad input: it must not be accepted
+}
+
+// callerReceive is a receive that has not ended.
+type callerReceive struct {
+	wire.Receive
+	sent     bool // on this connection
+	cancelAt clock.Instant
+}
+
+// callerPatience is how long a caller waits for an answer.
+const callerPatience = 8 * clock.Second
+
+func newCaller(w *Cast, id int, e *plan.Event) actor {
+	c := &caller{w: w, id: id, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprintf("client%d", id)), spec: e, queue: w.QueueOf(e), nextAt: w.Now}
+	c.gone = c.queue == nil
+	w.addReader(e, stage.SharedGroupOf(e))
+	return c
+}
+
+func (c *caller) host() *simnet.Host        { return c.net }
+func (c *caller) stall(until clock.Instant) { c.stalledUntil = until }
+func (c *caller) quiesce()                  { c.stalledUntil = 0 }
+
+func (c *caller) due() clock.Instant {
+	if c.down || c.gone {
+		return clock.Never
+	}
+	at := c.nextAt
+	if c.open {
+		at = min(at, c.later.Due())
+	}
+	if c.net.Pending() {
+		at = min(at, c.w.Now)
+	}
+	return max(at, c.stalledUntil)
+}
+
+func (c *caller) turn() {
+	c.events = c.net.Poll(c.events[:0], 64<<10)
+	for i := range c.events {
+		if e := &c.events[i]; e.Conn == c.conn {
+			c.onEvent(e)
+		}
+	}
+	if c.nextAt <= c.w.Now {
+		c.nextAt = c.w.Now.Add(c.within(clock.Second))
+		c.act()
+	}
+	for c.open && c.later.Due() <= c.w.Now {
+		frame := c.later.Pop()
+		c.send(frame, callerRequest{frame: frame})
+	}
+	if len(c.sendBuf) > 0 {
+		c.w.Record("caller send", uint64(c.id), stage.Sum(c.sendBuf))
+		c.net.Submit([]net.Request{{Kind: net.RequestSend, Conn: c.conn, Data: c.sendBuf}})
+		c.sendBuf = c.sendBuf[:0]
+	}
+}
+
+func (c *caller) within(span clock.Duration) clock.Duration {
+	return clock.Duration(c.rand.Range(1, int64(span)))
+}
+
+// soon lets the caller act within a span.
+func (c *caller) soon(span clock.Duration) { c.nextAt = min(c.nextAt, c.w.Now.Add(c.within(span))) }
+
+func (c *caller) act() {
+	waits := !c.open || c.unanswered.Len() > 0
+	switch {
+	case c.conn == 0 && c.queue.Ready:
+		c.dials++
+		c.conn, c.progressAt = net.ConnID(c.dials), c.w.Now
+		c.net.Submit([]net.Request{{Kind: net.RequestDial, Conn: c.conn, Addr: c.w.drawAddr(c.rand)}})
+	case c.conn == 0:
+	case waits && c.w.Now.Sub(c.progressAt) > callerPatience:
+		c.abort()
+	case c.open:
+		c.sendReceives()
+	}
+}
+
+func (c *caller) send(frame []byte, q callerRequest) {
+	if c.unanswered.Len() == 0 {
+		c.progressAt = c.w.Now
+	}
+	c.unanswered.Push(q)
+	c.sendBuf = append(c.sendBuf, frame...)
+}
+
+// sendReceives adds receives, repeats those of a lost connection, and cancels
+// those that have waited for long.
+func (c *caller) sendReceives() {
+	for room := int(c.spec.Int("receives")) - len(c.receives); room > 0; room -= 1 + c.rand.Intn(2) {
+		c.receives = append(c.receives, c.drawReceive())
+	}
+	for _, r := range c.receives {
+		switch {
+		case !r.sent:
+			r.sent, r.cancelAt = true, c.w.Now.Add(c.within(20*clock.Second))
+			c.send(r.Append(nil), callerRequest{receive: r})
+		case r.cancelAt <= c.w.Now:
+			// Its answer also shows that the connection is alive.
+			r.cancelAt = c.w.Now.Add(callerPatience)
+			cancel := r.Receive
+			cancel.Flags |= wire.FlagReceiveCancel
+			c.send(cancel.Append(nil), callerRequest{})
+		}
+	}
+}
+
+func (c *caller) abort() {
+	c.net.Submit([]net.Request{{Kind: net.RequestAbort, Conn: c.conn}})
+	c.onClosed()
+}
+
+func (c *caller) onEvent(e *net.Event) {
+	switch e.Kind {
+	case net.EventOpened:
+		m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo, Token: c.w.clientToken()}
+		c.send(m.Append(nil), callerRequest{})
+	case net.EventBytes:
+		c.reader.Feed(e.Data)
+		for c.conn == e.Conn {
+			f, ok, err := c.reader.Next()
+			if err != nil || !ok {
+				return
+			}
+			c.onFrame(f)
+		}
+	case net.EventClosed:
+		c.onClosed()
+	default:
+	}
+}
+
+func (c *caller) onFrame(f wire.Frame) {
+	var (
+		msg     wire.Msg
+		end     wire.ReceiveEnd
+		refusal wire.Err
+	)
+	switch {
+	case f.Op == wire.OpOK:
+		c.onAnswer(wire.CodeOK)
+	case f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil:
+		if refusal.RequestOp != wire.OpNone {
+			c.onAnswer(refusal.Code)
+		}
+	case f.Op == wire.OpMsg && msg.Decode(f.Payload) == nil:
+		c.onJob(&msg)
+	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
+		if end.Code != wire.CodeOK {
+			c.abort() // the receive is repeated, with the others
+			return
+		}
+		c.receives = slices.DeleteFunc(c.receives, func(r *callerReceive) bool { return r.ID == end.ID })
+	default:
+		c.w.Fail(PropertyProtocol, "caller %d was sent a %v that it cannot read", c.id, f.Op)
+	}
+}
+
+func (c *caller) onAnswer(code wire.Code) {
+	if c.unanswered.Len() == 0 {
+		c.w.Fail(PropertyProtocol, "caller %d was sent %v, and has asked nothing", c.id, code)
+		return
+	}
+	c.progressAt = c.w.Now
+	q := *c.unanswered.First()
+	final := code == wire.CodeOK || code == q.refusal || code == wire.CodeStaleOwner || code == wire.CodeUnknownDelivery
+	if q.refusal != wire.CodeOK && code == wire.CodeOK {
+		c.w.Fail(PropertyProtocol, "caller %d got OK for a request that must be refused with %v", c.id, q.refusal)
+	}
+	if code != wire.CodeOK {
+		c.w.Coverage.Reach("code." + code.String())
+	}
+	switch {
+	case code == wire.CodeMaxWaitingPulls:
+		c.w.Coverage.Reach("sim.receives_full")
+		c.receives = slices.DeleteFunc(c.receives, func(r *callerReceive) bool { return r == q.receive })
+	case !final && q.refusal == wire.CodeOK:
+		c.abort() // perhaps another node leads
+		return
+	case !c.open:
+		c.open = true
+		c.soon(clock.Millisecond)
+	}
+	c.unanswered.Pop()
+}
+
+// onClosed runs when the connection is gone. Most of what has no answer is
+// repeated.
+func (c *caller) onClosed() {
+	for _, q := range c.unanswered.All() {
+		if q.frame != nil && c.rand.Bool(900) {
+			c.later.Push(c.w.Now, q.frame)
+		}
+	}
+	for _, r := range c.receives {
+		r.sent = false
+	}
+	c.conn, c.open, c.reader, c.sendBuf = 0, false, wire.FrameReader{}, c.sendBuf[:0]
+	c.unanswered.Keep(0)
+	c.nextAt = c.w.Now.Add(c.within(500 * clock.Millisecond))
+}
+
+// crash forgets receives and receipts.
+func (c *caller) crash(after clock.Duration) {
+	if c.down || c.gone {
+		return
+	}
+	c.onClosed()
+	c.down, c.stalledUntil, c.receives, c.later = true, 0, nil, queue.Timed[[]byte]{}
+	c.net.Crash(simnet.Kill)
+	c.w.After(after, func() {
+		c.down = false
+		c.net.Restart()
+	})
+}
+
+func (c *caller) disconnect() {
+	if c.conn != 0 && !c.gone {
+		c.net.Submit([]net.Request{{Kind: net.RequestClose, Conn: c.conn}})
+	}
+	c.gone = true
+}

@@ -1,0 +1,224 @@
+package actor
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+)
+
+// handlerWatch checks the guarantees of client/doc.go for consumers and
+// workers, from the handlers that all applications run. A client may learn late
+// that it has lost its connection, so most of it is judged in the end.
+type handlerWatch struct {
+	w     *Cast
+	runs  []*run // in the order of their starts
+	byJob map[checker.Job][]*run
+}
+
+// run is one run of a handler.
+type run struct {
+	reader     *reader
+	life       *life
+	job        checker.Job
+	payload    uint64
+	suspect    bool
+	start, end clock.Instant // end is Never unless it has returned
+	result     core.Settle
+}
+
+// until returns when the handler returned or its process died.
+func (x *run) until() clock.Instant { return min(x.end, x.life.diedAt) }
+
+// onStart checks a handler that starts against those that its reader runs.
+func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
+	x := &run{
+		reader: r, life: r.app.life, job: checker.Job{Topic: r.queue.Name, Group: r.group, Partition: d.Partition, Sequence: d.Sequence},
+		payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
+	}
+	beside, most := 0, "handlers"
+	if r.shared {
+		most = "slots"
+	}
+	for _, o := range r.running {
+		if r.shared || o.job.Partition == d.Partition {
+			beside++
+		}
+		if o.job == x.job {
+			h.w.Fail(PropertyHandledOnce, "client %d runs %v twice at once", r.app.id, x.job)
+		}
+		if (x.suspect || o.suspect) && !h.w.Excused(PropertySuspectAlone, "an application runs a suspect alone",
+			excuse.When(h.w.Now.Sub(o.start) >= stuckLeases*r.queue.Lease, "a handler is stuck"),
+		) {
+			h.w.Fail(PropertySuspectAlone, "client %d runs %v (suspect %v) beside sequence %d (suspect %v)", r.app.id, x.job, x.suspect, o.job.Sequence, o.suspect)
+		}
+	}
+	if beside >= int(r.spec.Int(most)) {
+		h.w.Fail(PropertyHandlers, "client %d runs %v beside %d others, and has %d %s", r.app.id, x.job, beside, r.spec.Int(most), most)
+	}
+	h.runs = append(h.runs, x)
+	h.byJob[x.job] = append(h.byJob[x.job], x)
+	return x
+}
+
+// onStopped checks that a stop has waited for the handlers.
+func (h *handlerWatch) onStopped(r *reader) {
+	if len(r.running) > 0 {
+		h.w.Fail(PropertyHandlers, "client %d is told that its reader has stopped, and it still runs %v", r.app.id, r.running[0].job)
+	}
+}
+
+// check runs at the end of the run.
+func (h *handlerWatch) check() {
+	for i, x := range h.runs {
+		h.checkContent(x)
+		runs := h.byJob[x.job]
+		if k := slices.Index(runs, x); k > 0 {
+			h.checkRepeat(runs[k-1], x)
+		}
+		if !x.reader.shared {
+			h.checkOwner(h.runs[:i], x)
+		}
+	}
+	for _, g := range h.w.readers {
+		if !g.hasCaller {
+			h.checkGroup(g)
+		}
+	}
+}
+
+// checkContent checks that a handler got the message that its topic has there,
+// and not before its delay was over.
+func (h *handlerWatch) checkContent(x *run) {
+	records := x.reader.queue.Records[x.job.Partition]
+	if x.job.Sequence > uint64(len(records)) || records[x.job.Sequence-1].Payload != x.payload {
+		h.w.Note(PropertyHandlers, "client %d ran %v with message %x, which the topic does not have there", x.life.client, x.job, x.payload)
+		return
+	}
+	history := &h.w.Rec.Jobs
+	if c := h.w.publishes.callOf(x.payload); c != nil && c.delay > 0 {
+		least := (c.delay - stage.Rounding - clock.Duration(history.ClockSteps)) / clock.Duration(history.ClockPermille) * 1000
+		if took := x.start.Sub(c.at); took < least {
+			h.w.Note(checker.PropertyEarly, "client %d ran %v after %d ms, and its delay is %d ms", x.life.client, x.job, took.Millis(), c.delay.Millis())
+		}
+	}
+}
+
+// checkRepeat checks that a message runs again only for a reason that the
+// documentation gives.
+func (h *handlerWatch) checkRepeat(before, x *run) {
+	returned := before.end <= x.start
+	if returned && (before.result == core.SettleRetry || before.result == core.SettleRelease) {
+		return
+	}
+	if x.reader.shared {
+		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start)) {
+			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
+				before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
+		}
+		return
+	}
+	remembered := before.life == x.life && returned && before.result == core.SettleAck
+	if remembered || !h.w.Excused(PropertyHandledOnce, "a handler runs twice only for a reason", h.ifLostPartition(before, x.start)...) {
+		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s; client %d ran it again at %s",
+			before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
+	}
+}
+
+// checkOwner checks that no other member still handles the partition.
+func (h *handlerWatch) checkOwner(earlier []*run, x *run) {
+	for _, o := range earlier {
+		same := o.job.Topic == x.job.Topic && o.job.Group == x.job.Group && o.job.Partition == x.job.Partition
+		if same && o.reader != x.reader && o.until() > x.start && !h.w.Excused(PropertyHandlers, "a partition has one member", h.ifLostPartition(o, x.start)...) {
+			h.w.Note(PropertyHandlers, "client %d starts %v at %s, while client %d runs sequence %d", x.life.client, x.job, stage.FormatInstant(x.start), o.life.client, o.job.Sequence)
+		}
+	}
+}
+
+// checkGroup checks that a handler has succeeded with every message, unless the
+// broker gave it up.
+func (h *handlerWatch) checkGroup(g *groupReaders) {
+	for p, records := range g.queue.Records {
+		var last *run // the latest first run of the messages so far
+		for i, r := range records {
+			job := checker.Job{Topic: g.queue.Name, Group: g.name, Partition: uint16(p), Sequence: uint64(i + 1)}
+			runs := h.byJob[job]
+			if !g.queue.GivenUp[job] && !slices.ContainsFunc(runs, func(x *run) bool { return x.end != clock.Never && x.result == core.SettleAck }) {
+				h.w.Note(PropertyHandlers, "%v is settled, and no handler has succeeded with it", job)
+			}
+			c := h.w.publishes.callOf(r.Payload)
+			if len(runs) == 0 || runs[0].reader.shared || c == nil || c.delay > 0 {
+				continue
+			}
+			if last != nil && runs[0].start < last.start {
+				h.checkOvertaken(last, runs[0])
+				continue
+			}
+			last = runs[0]
+		}
+	}
+}
+
+// checkOvertaken judges a message whose first handler started after that of a
+// later message. It must have failed on its way to a member.
+func (h *handlerWatch) checkOvertaken(x, by *run) {
+	published := h.w.publishes.callOf(x.payload).at
+	lost := false
+	for _, l := range h.w.lives {
+		lost = lost || ifLost(l, published, x.start) != "" || l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start || h.ifCutOff(l, published, x.start) != ""
+	}
+	if !h.w.Excused(PropertyHandlers, "a partition is handled in order", excuse.When(lost, "a member may have lost it")) {
+		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)
+	}
+}
+
+// Limits of time that the library and the protocol have.
+const (
+	noticeMax = 45 * clock.Second // until either side notices that a connection is silent
+	revokeMax = 10 * clock.Second // for which a partition that moves waits for its handler
+)
+
+// ifLostPartition returns the reasons for which a member may have lost the
+// partition of a run by some instant.
+func (h *handlerWatch) ifLostPartition(x *run, at clock.Instant) []excuse.Reason {
+	revoke := revokeMax * 1000 / clock.Duration(h.w.Rec.Jobs.ClockPermille)
+	return []excuse.Reason{
+		ifDied(x.life, at), ifLost(x.life, x.start, at), h.ifCutOff(x.life, x.start, at),
+		excuse.When(min(x.end, at).Sub(x.start) >= revoke-clock.Second, "the handler took too long for a partition that moves"),
+	}
+}
+
+func ifDied(l *life, at clock.Instant) excuse.Reason {
+	return excuse.When(l.diedAt <= at, "the process has died")
+}
+
+func ifLost(l *life, from, to clock.Instant) excuse.Reason {
+	lost := slices.ContainsFunc(l.losses, func(at clock.Instant) bool { return at >= from && at <= to.Add(noticeMax) })
+	return excuse.When(lost, "the connection was lost")
+}
+
+// ifCutOff is the excuse that a fault kept a client from the broker between two
+// instants, and the broker cannot have known.
+func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) excuse.Reason {
+	return excuse.When(mayBeCutOff(h.w.Plan, l.client, from, to), "the client was cut off")
+}
+
+func mayBeCutOff(p *plan.Plan, client int, from, to clock.Instant) bool {
+	return slices.ContainsFunc(p.Events, func(e plan.Event) bool {
+		switch e.Kind.Name {
+		case "half_open", "partition", "slow_link", "client_stall":
+			if e.Int("client") != int64(client) {
+				return false
+			}
+		case "silent_node", "old_conns":
+		default:
+			return false
+		}
+		begins := clock.Instant(e.At)
+		return begins <= to && from <= begins.Add(e.Lasts()+noticeMax)
+	})
+}

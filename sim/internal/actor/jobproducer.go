@@ -1,0 +1,89 @@
+package actor
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// jobProducer is a producer of an application. It publishes what one event
+// asks for, and is then closed.
+type jobProducer struct {
+	app   *application
+	spec  *plan.Event
+	queue *stage.Queue
+	rand  *prng.Rand
+
+	handle     core.Handle // 0 without one
+	ready      bool
+	left       int64
+	unanswered int
+	resumeAt   clock.Instant
+}
+
+// act publishes what is due. It reports whether the producer is done.
+func (p *jobProducer) act() (done bool) {
+	a := p.app
+	if p.handle == 0 && p.queue.Ready && p.left > 0 {
+		p.handle = a.newHandle()
+		a.queueInput(core.Input{Kind: core.InputProducer, Handle: p.handle, Topic: p.queue.Name, Producer: &core.ProducerOptions{Plain: p.spec.On("plain"), Queue: p.rand.Bool(500)}})
+	}
+	for p.ready && p.left > 0 && (p.resumeAt <= a.w.Now || a.w.Quiesced) {
+		p.publish()
+		p.resumeAt = a.w.Now.Add(p.spec.Span("gap"))
+	}
+	if p.ready && p.left > 0 {
+		a.deadline = min(a.deadline, p.resumeAt)
+	}
+
+	// Sometimes it is closed while publishes are on their way.
+	done = p.left == 0 && (p.unanswered == 0 || a.w.whim(p.rand))
+	if done && p.handle != 0 {
+		a.queueInput(core.Input{Kind: core.InputCloseProducer, Handle: p.handle})
+	}
+	return done
+}
+
+func (p *jobProducer) publish() {
+	a, e, r := p.app, p.spec, p.rand
+	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Value: stage.Content(a.w.Rec.NextMessage(), int(e.Int("size")))}
+	if keys := int(e.Int("keys")); keys > 0 {
+		in.Key = fmt.Appendf(nil, "k%d", r.Intn(keys))
+	}
+	if ids := int(e.Int("ids")); ids > 0 {
+		in.ID = fmt.Appendf(nil, "id%d", r.Intn(ids))
+	}
+	if r.Bool(int(e.Int("delayed"))) {
+		in.Delay = clock.Duration(r.Range(1, max(e.Span("delay").Millis(), 1))) * clock.Millisecond
+	}
+	if r.Bool(int(e.Int("poison"))) {
+		a.w.Rec.Jobs.Poisons = append(a.w.Rec.Jobs.Poisons, stage.Identity(in.Key, in.Value))
+	}
+	p.left--
+	p.unanswered++
+	in.Ref = a.w.publishes.onCall(p, &in)
+	a.queueInput(in)
+
+	if a.w.whim(r) {
+		cancel := core.Input{Kind: core.InputCancel, Handle: p.handle, Ref: in.Ref}
+		a.after([...]clock.Duration{0, clock.Millisecond, clock.Second}[r.Intn(3)], func() { a.queueInput(cancel) })
+	}
+}
+
+func (p *jobProducer) onEvent(e *core.Event) {
+	switch e.Kind {
+	case core.EventProducerReady:
+		p.ready = true
+	case core.EventProducerFailed:
+		p.app.failed("producer", &e.Err)
+		p.left = 0
+	default:
+	}
+}
+
+// forget runs when the process dies: the outcomes stay unknown.
+func (p *jobProducer) forget() { p.handle, p.ready, p.unanswered = 0, false, 0 }

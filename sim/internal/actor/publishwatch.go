@@ -1,0 +1,131 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+)
+
+// publishWatch checks the guarantees for publishing of client/doc.go. It
+// compares what applications were told with what the queues have in the end.
+type publishWatch struct {
+	w     *Cast
+	calls []publishCall
+	index map[uint64]int // in calls, by payload
+}
+
+// publishCall is one publish of an application.
+type publishCall struct {
+	producer *jobProducer
+	handle   core.Handle
+	payload  uint64
+	key      string
+	hasID    bool
+	delay    clock.Duration
+	at       clock.Instant
+	outcome  *core.Published // nil without one
+}
+
+// onCall returns the Ref of a publish.
+func (p *publishWatch) onCall(producer *jobProducer, in *core.Input) uint64 {
+	payload := stage.Identity(in.Key, in.Value)
+	p.index[payload] = len(p.calls)
+	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload, key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now})
+	return uint64(len(p.calls) - 1)
+}
+
+// callOf returns the publish of a payload, nil if there was none.
+func (p *publishWatch) callOf(payload uint64) *publishCall {
+	if i, ok := p.index[payload]; ok {
+		return &p.calls[i]
+	}
+	return nil
+}
+
+func (p *publishWatch) onOutcome(o *core.Published) {
+	c := &p.calls[o.Ref]
+	if c.outcome != nil || o.Producer != c.handle {
+		p.w.Fail(PropertyPublishes, "message %x gets a second outcome, or one of another producer", c.payload)
+	}
+	outcome := *o
+	c.outcome = &outcome
+	c.producer.unanswered--
+	if !o.Err.Failed() && !(o.Deduplicated && c.hasID) {
+		p.w.CheckAcknowledged(&checker.Publish{Partition: stage.Partition(c.producer.queue.TopicID, o.Partition), Payload: c.payload})
+	}
+}
+
+// place is where a queue has a message.
+type place struct {
+	queue     *stage.Queue
+	partition uint16
+	sequence  uint64
+}
+
+// check runs at the end of the run.
+func (p *publishWatch) check() {
+	places := p.places()
+	type producerPartition struct {
+		producer  *jobProducer
+		handle    core.Handle
+		partition uint16
+	}
+	type queueKey struct {
+		queue *stage.Queue
+		key   string
+	}
+	last, partitions := map[producerPartition]uint64{}, map[queueKey]uint16{}
+	for i := range p.calls {
+		c := &p.calls[i]
+		at, stored := places[c.payload]
+		if p.checkOutcome(c, at); !stored {
+			continue
+		}
+		from, key := producerPartition{c.producer, c.handle, at.partition}, queueKey{at.queue, c.key}
+		if last[from] > at.sequence {
+			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, last[from])
+		}
+		if other, ok := partitions[key]; ok && other != at.partition && c.key != "" {
+			p.w.Note(PropertyPublishes, "%s has the key %s in the partitions %d and %d", at.queue.Name, c.key, other, at.partition)
+		}
+		last[from], partitions[key] = at.sequence, at.partition
+	}
+}
+
+// places finds all messages. Each must be stored once, in its producer's topic.
+func (p *publishWatch) places() map[uint64]place {
+	places := map[uint64]place{}
+	for _, q := range p.w.Queues {
+		for partition, records := range q.Records {
+			for i, r := range records {
+				c := p.callOf(r.Payload)
+				_, twice := places[r.Payload]
+				switch {
+				case r.Moved:
+					continue
+				case c == nil || c.producer.queue != q:
+					p.w.Note(PropertyPublishes, "%s has message %x, which was not published to it", q.Name, r.Payload)
+				case twice:
+					p.w.Note(PropertyPublishes, "%s has message %x twice", q.Name, r.Payload)
+				}
+				places[r.Payload] = place{q, uint16(partition), uint64(i + 1)}
+			}
+		}
+	}
+	return places
+}
+
+// checkOutcome compares the outcome of a publish with the place of its message,
+// which is zero if it is not stored.
+func (p *publishWatch) checkOutcome(c *publishCall, at place) {
+	switch o := c.outcome; {
+	case o == nil || o.Err.Unknown:
+	case o.Err.Failed() && at.queue != nil:
+		p.w.Note(PropertyPublishes, "the publish of message %x has failed for certain (%v %s), and %s has it", c.payload, o.Err.Code, o.Err.Message, at.queue.Name)
+	case o.Err.Failed():
+	case o.Deduplicated && c.hasID && at.queue == nil: // package checker judges that
+	case at != place{c.producer.queue, o.Partition, o.Sequence}:
+		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there", c.payload, o.Sequence, o.Partition, c.producer.queue.Name)
+	}
+}

@@ -1,0 +1,138 @@
+package actor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// reader is a consumer or a worker of an application, with its handlers.
+type reader struct {
+	app    *application
+	spec   *plan.Event
+	queue  *stage.Queue
+	rand   *prng.Rand
+	group  string
+	shared bool // it is a worker
+
+	handle   core.Handle // 0 without one
+	joined   bool
+	stopping bool
+	resumeAt clock.Instant // the end of its pause after a stop
+	running  []*run
+}
+
+func newReader(a *application, e *plan.Event, q *stage.Queue) *reader {
+	r := &reader{app: a, spec: e, queue: q, rand: prng.New(e.Seed), shared: e.Kind.Name == "work"}
+	r.group = fmt.Sprintf("p%d-%d", e.Int("group"), e.Int("queue"))
+	if r.shared {
+		r.group = stage.SharedGroupOf(e)
+	}
+	a.w.addReader(e, r.group)
+	return r
+}
+
+// act asks the library for the consumer or worker, if it is time.
+func (r *reader) act() {
+	a, e := r.app, r.spec
+	if r.handle != 0 || !r.queue.Ready || a.gone {
+		return
+	}
+	if r.resumeAt > a.w.Now {
+		a.deadline = min(a.deadline, r.resumeAt)
+		return
+	}
+	r.handle = a.newHandle()
+	in := core.Input{Kind: core.InputWorker, Handle: r.handle, Topic: r.queue.Name, Group: r.group}
+	if r.shared {
+		in.Worker = &core.WorkerOptions{MustExist: true, OrderByKey: r.queue.On("by_key"), Slots: int(e.Int("slots")), Prefetch: int(e.Int("prefetch")), Lease: e.Span("lease")}
+	} else {
+		in.Kind = core.InputConsumer
+		in.Consumer = &core.ConsumerOptions{MustExist: true, Handlers: int(e.Int("handlers")), CreditCount: uint16(a.w.Plan.Knob("credit_count")), CreditBytes: uint32(a.w.Plan.Knob("credit_bytes"))}
+	}
+	a.queueInput(in)
+}
+
+func (r *reader) onEvent(e *core.Event) {
+	switch e.Kind {
+	case core.EventJoined:
+		r.joined = true
+	case core.EventConsumerFailed:
+		// A stop that cannot reach the broker says so.
+		if !r.stopping || !e.Err.Unknown {
+			r.app.failed("consumer or worker", &e.Err)
+		}
+		r.resumeAt = r.app.w.Now.Add(clock.Second)
+		r.forget()
+	case core.EventStopped:
+		r.app.w.handlers.onStopped(r)
+		r.forget()
+	default:
+	}
+}
+
+// run runs the handler of a delivery.
+func (r *reader) run(d core.Delivery) {
+	a, w, e := r.app, r.app.w, r.spec
+	w.Record("handler", uint64(a.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
+	x := w.handlers.onStart(r, &d)
+	r.running = append(r.running, x)
+
+	think := clock.Duration(r.rand.Range(e.Int("think")/2, e.Int("think")))
+	if r.shared && e.On("mortal") && slices.Contains(w.Rec.Jobs.Poisons, x.payload) && (r.queue.Int("attempts") > 0 || !w.Quiesced) {
+		a.after(think, func() {
+			w.Coverage.Reach("sim.worker_poisoned")
+			a.crash(clock.Duration(r.rand.Range(0, a.spec.Int("down"))))
+		})
+		return
+	}
+	result := core.SettleAck
+	if w.Quiesced {
+		think = 0
+	} else if result = r.drawResult(); r.rand.Bool(int(e.Int("slow"))) {
+		think = 3 * r.queue.Lease
+	}
+	a.after(think, func() {
+		x.end, x.result = w.Now, result
+		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
+		a.queueInput(core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result})
+	})
+}
+
+func (r *reader) drawResult() core.Settle {
+	draw := int64(r.rand.Intn(1000))
+	for _, result := range [...]core.Settle{core.SettleRetry, core.SettleReject, core.SettleRelease} {
+		if draw -= r.spec.Int(result.String()); draw < 0 {
+			return result
+		}
+	}
+	return core.SettleAck
+}
+
+// stop stops the consumer or worker. Another one starts after the span.
+func (r *reader) stop(span clock.Duration) {
+	if r.joined && !r.stopping {
+		r.stopping, r.resumeAt = true, r.app.w.Now.Add(span)
+		r.app.queueInput(core.Input{Kind: core.InputStopConsumer, Handle: r.handle})
+	}
+}
+
+// forget runs when the consumer or worker has ended, or its process.
+func (r *reader) forget() { r.handle, r.joined, r.stopping, r.running = 0, false, false, nil }
+
+func (r *reader) unfinished() string {
+	switch {
+	case r.stopping:
+		return fmt.Sprintf("waits for the stop of its reader of %s, group %q", r.queue.Name, r.group)
+	case !r.joined:
+		return fmt.Sprintf("has not joined %s, group %q", r.queue.Name, r.group)
+	case len(r.running) > 0:
+		return fmt.Sprintf("runs %v", r.running[0].job)
+	}
+	return ""
+}

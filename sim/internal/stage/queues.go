@@ -1,0 +1,75 @@
+package stage
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/plan"
+)
+
+// Queue is a queue of a plan. Its topic is none of Plan.Topics.
+type Queue struct {
+	*plan.Event // that makes it
+	Name        string
+	Lease       clock.Duration
+	Ready       bool   // it is made and has its settings
+	TopicID     uint16 // from then on
+
+	// What the ops in the log have done.
+	Records [][]QueueRecord // by partition; Records[p][i] has sequence i+1
+	Acked   map[checker.Job]bool
+	// GivenUp has the messages that a group settled without an ACK,
+	// or that were gone before it began.
+	GivenUp map[checker.Job]bool
+}
+
+// QueueBackoffMaxMillis is the longest backoff of every queue.
+const QueueBackoffMaxMillis = 1000
+
+// QueueRecord is a record of a queue's topic.
+type QueueRecord struct {
+	Payload uint64
+	Moved   bool // it is a dead letter of another queue
+}
+
+// QueueName returns the topic of the queue with a number.
+func QueueName(number int64) string { return fmt.Sprintf("q%d", number) }
+
+// SharedGroupOf returns the shared group that an event names, "" for the default
+// group.
+func SharedGroupOf(e *plan.Event) string {
+	if e.Int("group") == 0 {
+		return ""
+	}
+	return fmt.Sprintf("s%d-%d", e.Int("group"), e.Int("queue"))
+}
+
+// queuesOf returns the queues that a plan makes. The first event for a number
+// counts.
+func queuesOf(p *plan.Plan) (queues []*Queue) {
+	made := map[int64]bool{}
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.Name == "queue" && !made[e.Int("queue")] {
+			made[e.Int("queue")] = true
+			queues = append(queues, &Queue{
+				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"),
+				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]bool{}, GivenUp: map[checker.Job]bool{},
+			})
+		}
+	}
+	return queues
+}
+
+// Queue returns the queue with a topic, nil if the plan has none.
+func (s *Stage) Queue(topic string) *Queue {
+	for _, q := range s.Queues {
+		if q.Name == topic {
+			return q
+		}
+	}
+	return nil
+}
+
+// QueueOf returns the queue that an event names, nil if the plan has none.
+func (s *Stage) QueueOf(e *plan.Event) *Queue { return s.Queue(QueueName(e.Int("queue"))) }

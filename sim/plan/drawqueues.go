@@ -1,0 +1,172 @@
+package plan
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// queuesPermille of the plans have queues. In some of them an old format
+// version refuses these, so about half of all plans run jobs.
+const queuesPermille = 620
+
+// queueKnobs are budgets. They are so small that a short run uses them up, or
+// shows a leak.
+var queueKnobs = []struct {
+	name string
+	draw func(*prng.Rand) (int64, bool)
+}{
+	{"max_message_ids", sometimes(300, 3, 12)},
+	{"max_receives", sometimes(500, 17, 24)},
+	{"client_requests", sometimes(400, 12, 40)},
+	{"client_publishes", sometimes(500, 1, 4)},
+	{"client_publish_bytes", sometimes(500, 200, 4<<10)},
+}
+
+// queueGenerator adds queues to a plan that is complete.
+type queueGenerator struct {
+	generator
+	applications []int // ids of those that no poison kills
+}
+
+// addQueues adds queues with their clients, and faults that are aimed at these.
+// It has randomness of its own, and changes nothing else of the plan.
+func addQueues(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("queues")
+	if !r.Bool(queuesPermille) {
+		return p
+	}
+	g := queueGenerator{generator: generator{plan: p, rand: r, kinds: kinds}}
+	for i := range p.Events {
+		if e := &p.Events[i]; e.Kind.startsClient() {
+			g.nextClient = max(g.nextClient, int(e.Int("id"))+1)
+		}
+	}
+	for _, k := range queueKnobs {
+		if v, ok := k.draw(r.Fork(k.name)); ok {
+			p.setKnob(k.name, v)
+		}
+	}
+
+	for range 1 + r.Intn(3) {
+		id := g.addClient(r, 0, "application")
+		g.applications = append(g.applications, id)
+		g.targets = append(g.targets, id)
+	}
+	g.mixedQueue(r.Fork("first"), 0, r.Bool(350))
+	if r.Bool(250) {
+		g.mixedQueue(r.Fork("second"), 2, false)
+	}
+	if r.Bool(200) {
+		g.poisonedQueue(r.Fork("poisoned"), 3)
+	}
+	g.clientFaults(r.Fork("faults"))
+	p.sort()
+	return p
+}
+
+func (g *queueGenerator) application(r *prng.Rand) Arg {
+	return num("client", g.applications[r.Intn(len(g.applications))])
+}
+
+// mixedQueue adds a queue with all kinds of readers. With a target its dead
+// letters go to the next queue, which may be made late or never.
+func (g *queueGenerator) mixedQueue(r *prng.Rand, number int, target bool) {
+	queue, byKey := num("queue", number), r.Bool(400)
+	window := pick(r, second, 5*minute)
+	if g.plan.Knob("max_message_ids") > 0 { // publishes wait until ids expire
+		window = second
+	}
+	args := []Arg{queue, num("partitions", pick(r, 1, 1, 2, 4)), num("by_key", bit(byKey)),
+		num("lease", pick(r, 1, 3, 3, 6)*second), num("attempts", pick(r, 0, 1, 2, 3, 5)), num("backoff", pick(r, 0, 100, 500)*millisecond),
+		num("dedup_window", window)}
+	if byKey && r.Bool(400) {
+		args = append(args, num("max_blocked", pick(r, 1, 5)))
+	}
+	if target {
+		args = append(args, num("dead_letters", number+1))
+		if r.Bool(700) {
+			next := num("queue", number+1)
+			g.add(r, clock.Duration(pick(r, 0, int64(g.anytime(r)))), "queue", next)
+			g.add(r, early(r), "work", g.application(r), next, num("retry", 100))
+		}
+	}
+	g.add(r, 0, "queue", args...)
+
+	for group := range 1 + r.Weighted(4, 1) {
+		g.readers(r, queue, num("group", group))
+		if r.Bool(150) {
+			g.add(r, g.anytime(r), "purge_jobs", queue, num("group", group))
+		}
+	}
+	for range r.Weighted(5, 2, 2) {
+		args := append(g.handlers(r), g.application(r), queue, num("group", r.Weighted(3, 1)), num("handlers", pick(r, 1, 1, 3)))
+		g.add(r, g.mostlyEarly(r), "consume", args...)
+	}
+
+	keys := pick(r, 0, 20)
+	if byKey {
+		keys = pick(r, 1, 3, 10)
+	}
+	ids, delayed := pick(r, 0, 0, 30), pick(r, 0, 0, 200)
+	for range 2 + r.Intn(4) {
+		g.add(r, g.burstAt(r), "jobs", g.application(r), queue, num("n", r.Range(3, 30)), num("size", pick(r, 16, 16, 300, 3000)),
+			num("keys", keys*pick(r, 0, 1, 1, 1)), num("ids", ids), num("delayed", delayed), num("delay", pick(r, 20, 3000)*millisecond),
+			num("gap", pick(r, 0, 0, 5, 200)*millisecond), num("plain", bit(r.Bool(150))))
+	}
+}
+
+// burstAt draws when jobs are published: mostly just before the faults of a
+// peak, so that these find leases running.
+func (g *queueGenerator) burstAt(r *prng.Rand) clock.Duration {
+	return max(g.anytime(r)-clock.Duration(pick(r, 0, 5, 300)*millisecond), 0)
+}
+
+func (g *queueGenerator) mostlyEarly(r *prng.Rand) clock.Duration {
+	if r.Bool(200) {
+		return g.anytime(r)
+	}
+	return early(r)
+}
+
+// readers adds the workers and callers of a shared group.
+func (g *queueGenerator) readers(r *prng.Rand, queue, group Arg) {
+	for range 1 + r.Intn(3) {
+		if r.Bool(150) {
+			g.add(r, g.mostlyEarly(r), "receive", g.application(r), queue, group, num("odd", pick(r, 100, 500)))
+			continue
+		}
+		if r.Bool(400) {
+			id := g.addClient(r, g.mostlyEarly(r), "caller", queue, group, num("receives", pick(r, 1, 2, 20)), num("odd", pick(r, 200, 700)))
+			g.targets = append(g.targets, id)
+			continue
+		}
+		args := append(g.handlers(r), g.application(r), queue, group,
+			num("slots", pick(r, 1, 4, 16)), num("prefetch", pick(r, 0, 0, 5)), num("lease", pick(r, 0, 0, 4)*second))
+		g.add(r, g.mostlyEarly(r), "work", args...)
+	}
+}
+
+func (g *queueGenerator) handlers(r *prng.Rand) []Arg {
+	return []Arg{num("think", pick(r, 0, 5, 300)*millisecond), num("slow", pick(r, 0, 30, 150)),
+		num("retry", pick(r, 0, 100, 400)), num("reject", pick(r, 0, 50)), num("release", pick(r, 0, 100))}
+}
+
+// poisonedQueue adds a queue some of whose jobs kill their worker. Only these
+// may become dead letters, so no fault is aimed at its workers.
+func (g *queueGenerator) poisonedQueue(r *prng.Rand, number int) {
+	queue := num("queue", number)
+	g.add(r, 0, "queue", queue, num("partitions", pick(r, 1, 2)), num("attempts", pick(r, 3, 3, 4)), num("backoff", pick(r, 0, 100)*millisecond))
+	for range 1 + r.Intn(2) {
+		worker := num("client", g.addClient(r, 0, "application", num("down", pick(r, 1, 500)*millisecond)))
+		g.add(r, early(r), "work", worker, queue, num("mortal", 1), num("slots", pick(r, 2, 8)), num("prefetch", pick(r, 0, 4)), num("think", pick(r, 2, 200)*millisecond))
+	}
+	g.add(r, g.anytime(r)/3, "jobs", g.application(r), queue, num("n", r.Range(4, 16)), num("poison", 150))
+}
+
+// clientFaults aims faults at the clients of queues.
+func (g *queueGenerator) clientFaults(r *prng.Rand) {
+	faults := []func(*prng.Rand){g.cut, g.cut, g.halfOpen, g.partition, g.slowLink, g.clientCrash, g.clientCrash, g.clientLeave, g.clientStall}
+	for range pick(r, 0, 2, 6) {
+		faults[r.Intn(len(faults))](prng.New(r.Uint64()))
+	}
+}

@@ -1,0 +1,68 @@
+package plan
+
+// Arguments that several kinds about queues have.
+var (
+	queue       = Param{Name: "queue", Unit: Index, Max: 99, What: "the number of the queue; nothing happens until it is made"}
+	sharedGroup = Param{Name: "group", Unit: Index, Max: 99, What: "which of the queue's shared groups; 0: its default group"}
+	odd         = permille("odd", "choices at which it does something else than to wait, and to ack at once")
+	ownLease    = Param{Name: "lease", Unit: Time, Max: 12 * hour, What: "that it asks for; 0: the group's"}
+)
+
+// handlerArgs say what the handlers of an application do.
+func handlerArgs(more ...Param) []Param {
+	return append(more,
+		Param{Name: "think", Unit: Time, Max: 24 * hour, What: "how long a handler takes at most, and at least half of it"},
+		permille("slow", "handlers that take three leases of the queue"),
+		permille("retry", "messages that fail and are to come again"),
+		permille("reject", "messages that become dead letters"),
+		permille("release", "messages that are given back uncharged"),
+	)
+}
+
+// queueKinds are drawn together, by addQueues.
+var queueKinds = []*Kind{
+	{Name: "queue", About: Load,
+		What: "A queue is made, beside the plan's topics.",
+		Args: []Param{queue,
+			{Name: "partitions", Unit: Count, Min: 1, Max: 64, Default: 1, What: "of its topic"},
+			flag("by_key", 0, "1: its shared groups have order=key"),
+			{Name: "lease", Unit: Time, Min: 100 * millisecond, Max: 12 * hour, Default: 3 * second, What: "delivery_lease_ms"},
+			{Name: "attempts", Unit: Count, Max: 1000, Default: 5, What: "delivery_max_attempts; 0: without end"},
+			{Name: "backoff", Unit: Time, Max: second, Default: 100 * millisecond, What: "retry_backoff_base_ms; the longest backoff is 1 s"},
+			{Name: "max_blocked", Unit: Count, Min: 1, Max: 1_000_000, Default: 1_000_000, What: "max_blocked"},
+			{Name: "dedup_window", Unit: Time, Min: millisecond, Max: 24 * hour, Default: 5 * minute, What: "dedup_window_ms"},
+			{Name: "dead_letters", Unit: Index, Min: -1, Max: 99, Default: -1, What: "the queue that gets its dead letters; -1: the twin. If that is missing in the end, it is made then"}}},
+	{Name: "application", About: Load, Args: []Param{id, restart},
+		What: "A client starts that has several producers, consumers and workers on one connection."},
+	{Name: "jobs", About: Load,
+		What: "An application publishes to a queue, with a producer of its own.",
+		Args: []Param{client, queue, messages(1),
+			{Name: "size", Unit: Bytes, Max: 4 << 20, Default: 100, What: "of a message's value"},
+			{Name: "keys", Unit: Count, Max: 1_000_000, What: "how many keys they have; 0: none has a key"},
+			{Name: "ids", Unit: Count, Max: 1_000_000, What: "how many ids they have; 0: none has an id"},
+			permille("poison", "messages that kill a worker that is mortal"),
+			permille("delayed", "messages that have a delay"),
+			{Name: "delay", Unit: Time, Max: 720 * hour, Default: second, What: "the longest such delay"},
+			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"},
+			flag("plain", 0, "1: without a producer id")}},
+	{Name: "work", About: Load,
+		What: "An application runs the library's worker on a shared group.",
+		Args: handlerArgs(client, queue, sharedGroup, ownLease,
+			Param{Name: "slots", Unit: Count, Min: 1, Max: 1024, Default: 1, What: "jobs that it runs at once"},
+			Param{Name: "prefetch", Unit: Count, Max: 1024, What: "jobs that may wait for a slot"},
+			flag("mortal", 0, "1: a poison message kills the application"))},
+	{Name: "consume", About: Load,
+		What: "An application reads a queue's topic in a partitioned group.",
+		Args: handlerArgs(client, queue,
+			Param{Name: "group", Unit: Index, Max: 99, What: "which of the topic's partitioned groups"},
+			Param{Name: "handlers", Unit: Count, Min: 1, Max: 1024, Default: 1, What: "messages of a partition that are handled at once"})},
+	{Name: "receive", About: Load, Args: []Param{client, queue, sharedGroup, odd},
+		What: "An application calls the library's receive, ack, nack and extend, and cancels some of them."},
+	{Name: "caller", About: Load,
+		What: "A client starts that receives, acks, nacks and extends without a library, also with late, repeated, forged and foreign receipts.",
+		Args: []Param{id, queue, sharedGroup,
+			{Name: "receives", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "that it has open at most"},
+			odd}},
+	{Name: "purge_jobs", About: Operator, Args: []Param{queue, sharedGroup},
+		What: "All jobs of a shared group are dropped while its workers run."},
+}

@@ -1,0 +1,204 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// queueWatch follows the ops about the plan's queues, from the first op of the
+// log to the last. It keeps a model of each shared group (jobmodel.go), and
+// writes down what the queues have and what their groups have given up.
+type queueWatch struct {
+	blindCheck
+	w      *world
+	log    firstApplied
+	topics map[op.TopicID]*queueTopic
+	groups map[op.GroupID]*queueGroup
+	lanes  []*jobModel // of all shared groups
+}
+
+// queueTopic is the topic of a queue.
+type queueTopic struct {
+	*stage.Queue
+	messages [][]queueMessage // by partition, beside Queue.Records
+}
+
+// queueMessage is what order and readiness depend on.
+type queueMessage struct {
+	key string
+	due op.LogMillis // plus downtime; 0 without a delay
+}
+
+// queueGroup is a group of either kind that reads a queue's topic.
+type queueGroup struct {
+	topic   *queueTopic
+	id      op.GroupID
+	name    string      // "" for the default group
+	lanes   []*jobModel // by partition; nil in a partitioned group
+	changes int         // counts the ops that were about it
+}
+
+func newQueueWatch(w *world) queueWatch {
+	return queueWatch{w: w, topics: map[op.TopicID]*queueTopic{}, groups: map[op.GroupID]*queueGroup{}}
+}
+
+func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
+
+func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	if !q.log.isNew(n, h) || res.Code != wire.CodeOK {
+		return
+	}
+	if o.Kind == op.KindConfigure {
+		q.addTopic(string(o.Name), res.TopicID)
+	}
+	if q.w.Excused(PropertyJobCounts, "the model follows the log", q.w.model.ifBeyondAlone()) {
+		q.w.QueuesLost = true
+		return
+	}
+	v := n.process.Machine().View()
+	meter := *v.Work()
+	if a := &res.Append; a.Present && q.topics[a.Topic] != nil {
+		q.addRecord(v, o, res)
+	}
+	switch o.Kind {
+	case op.KindConfigure, op.KindShare, op.KindJoin:
+		q.addGroup(v, res.Group)
+	case op.KindPause:
+		for _, l := range q.lanes {
+			l.pause(op.LogMillis(o.DelayMillis))
+		}
+	default:
+		if g := q.groups[o.Group]; g != nil {
+			q.follow(v, g, o, res)
+		}
+	}
+	*v.Work() = meter // this is not the node's work
+}
+
+func (q *queueWatch) addTopic(name string, id op.TopicID) {
+	if queue := q.w.Queue(name); queue != nil && q.topics[id] == nil {
+		q.topics[id] = &queueTopic{Queue: queue, messages: make([][]queueMessage, len(queue.Records))}
+	}
+}
+
+// addGroup begins to follow a group, unless it is known. What retention has
+// taken before is lost to it.
+func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
+	view, _ := v.Group(id)
+	t := q.topics[view.Topic]
+	if t == nil || q.groups[id] != nil {
+		return
+	}
+	g := &queueGroup{topic: t, id: id, name: view.Name}
+	if wire.IsDefaultGroup(g.name) {
+		g.name = ""
+	}
+	q.groups[id] = g
+	for p := range op.PartitionID(view.Partitions) {
+		if view.Shared {
+			g.lanes = append(g.lanes, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p]))})
+		}
+		q.drop(g, p, v.FirstSeq(view.Topic, p)-1)
+	}
+	q.lanes = append(q.lanes, g.lanes...)
+}
+
+func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
+	t, p := q.topics[res.Append.Topic], res.Append.Partition
+	record, message := stage.QueueRecord{Payload: stage.Identity(o.Key, o.Value), Moved: o.Kind != op.KindPublish}, queueMessage{key: string(o.Key)}
+	if res.Due != 0 {
+		message.due = res.Due + v.Downtime()
+	}
+	t.Records[p], t.messages[p] = append(t.Records[p], record), append(t.messages[p], message)
+	for _, l := range q.lanes {
+		if l.group.topic == t && l.partition == p {
+			l.jobs = append(l.jobs, modelJob{})
+			l.group.changes++
+			l.compare(v, o)
+		}
+	}
+	if record.Moved {
+		// For the history the broker is the client that has published it.
+		q.w.Coverage.Reach("sim.dead_letter_in_queue")
+		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
+			Topic: t.Name, Payload: record.Payload, Key: message.key, Return: checker.Time(q.w.Now),
+			Outcome: checker.OK, Partition: uint16(p), Sequence: uint64(res.Append.Sequence),
+		})
+	}
+}
+
+// follow follows an op about a group.
+func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machine.Result) {
+	g.changes++
+	switch o.Kind {
+	case op.KindAck:
+		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true
+	case op.KindDrop:
+		q.drop(g, o.Partition, res.Sequence)
+	case op.KindDeadLetter:
+		if !res.Append.Present {
+			break // it is lost, and the history shows that
+		}
+		job := g.job(o.Partition, o.Sequence)
+		g.topic.GivenUp[job] = true
+		q.w.Rec.Jobs.Dead = append(q.w.Rec.Jobs.Dead, job)
+	default:
+	}
+	for _, l := range g.lanes {
+		if o.Kind == op.KindDeal || l.partition == o.Partition {
+			l.apply(v, o, res)
+			l.compare(v, o)
+		}
+	}
+}
+
+// drop settles the messages of a partition up to a sequence.
+func (q *queueWatch) drop(g *queueGroup, p op.PartitionID, to op.Sequence) {
+	for i := range to {
+		if g.lanes != nil && g.lanes[p].jobs[i].state == jobSettled {
+			continue
+		}
+		g.topic.GivenUp[g.job(p, i+1)] = true
+		if g.lanes != nil {
+			g.lanes[p].jobs[i].state = jobSettled
+		}
+	}
+	if now := checker.Time(q.w.Now); to > 0 {
+		q.w.Rec.Jobs.Purges = append(q.w.Rec.Jobs.Purges, checker.JobPurge{Topic: g.topic.Name, Group: g.name, Call: now, Return: now})
+	}
+}
+
+func (g *queueGroup) job(p op.PartitionID, seq op.Sequence) checker.Job {
+	return checker.Job{Topic: g.topic.Name, Group: g.name, Partition: uint16(p), Sequence: uint64(seq)}
+}
+
+// sharedGroup returns the shared group that a receive names, if its model has
+// the state that a node has applied. Otherwise it returns nil.
+func (q *queueWatch) sharedGroup(n *simNode, topic, name string) *queueGroup {
+	if q.w.QueuesLost || n.process.Applied() != q.log.seen.entry {
+		return nil
+	}
+	for _, l := range q.lanes {
+		if l.group.topic.Name == topic && l.group.name == name {
+			return l.group
+		}
+	}
+	return nil
+}
+
+// judge checks the history of the queues, at the end of the run.
+func (q *queueWatch) judge() checker.Verdict {
+	w, h := q.w, &q.w.Rec.Jobs
+	h.Drained, h.ClockPermille = !q.w.QueuesLost, w.delays.fastest
+	for _, step := range w.Rec.History.FalseDowntimes {
+		h.ClockSteps += step.Length
+	}
+	h.Groups = w.cast.SharedGroups()
+	if !q.w.QueuesLost {
+		w.cast.CheckApplications()
+	}
+	return checker.CheckJobs(h, checker.Options{})
+}

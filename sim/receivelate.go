@@ -1,0 +1,104 @@
+package sim
+
+import (
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+)
+
+// searchEvery is how often a node that applies nothing is searched for what is
+// late.
+const searchEvery = 200 * clock.Millisecond
+
+// afterTurn looks at a leader that has nothing under way. Then no receive may
+// wait beside a ready job, and no lease may be over for long.
+func (r *receiveWatch) afterTurn(n *simNode) {
+	l := &n.late
+	if n != r.w.leader || !l.served || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
+		return
+	}
+	if n.process.Applied() == r.checked && r.w.Now < r.checkAt {
+		return
+	}
+	r.checked, r.checkAt = n.process.Applied(), r.w.Now.Add(searchEvery)
+	r.checkDeadlines()
+	for _, c := range r.conns {
+		for _, x := range c.receives {
+			if x.accepted && !x.ending {
+				r.checkWait(c, x)
+			}
+		}
+	}
+}
+
+// readyFor returns a job that a receive could have, and the count of its
+// group's changes. Without such a job its sequence is 0. One that has become
+// due since the last op counts after lateMax.
+func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
+	asked := &r.w.Rec.Jobs.Receives[x.index]
+	g := r.w.queues.sharedGroup(r.n, asked.Topic, asked.Group)
+	if g == nil || x.max == 0 || !r.n.serving() {
+		return checker.Job{}, 0
+	}
+	v := r.n.process.Machine().View()
+	_, _, at := v.Applied()
+	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
+	for _, lane := range g.lanes {
+		if seq := lane.ready(at, v.Downtime()); seq != 0 {
+			return g.job(lane.partition, seq), g.changes
+		}
+	}
+	return checker.Job{}, g.changes
+}
+
+// ifHeldBack returns the reasons for which a job may be ready and not be dealt.
+func (r *receiveWatch) ifHeldBack() []excuse.Reason {
+	l := &r.n.late
+	return []excuse.Reason{
+		r.w.model.ifSpoiled(r.n), r.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
+		l.ifLacksOutput(), l.ifLacksMemory(),
+		excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+	}
+}
+
+func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
+	job, _ := r.readyFor(x)
+	if job.Sequence == 0 {
+		return
+	}
+	l := &r.n.late
+	conn := l.conn(c.id)
+	full := excuse.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
+	if !r.w.Excused(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full)...) {
+		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
+	}
+}
+
+// checkEmptyEnd checks a receive that did not wait and got nothing, though a
+// job was ready when it was read.
+func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
+	_, changes := r.readyFor(x)
+	taken := excuse.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
+	if !r.w.Excused(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken)...) {
+		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
+	}
+}
+
+// checkDeadlines looks for leases that should have expired.
+func (r *receiveWatch) checkDeadlines() {
+	l, q := &r.n.late, &r.w.queues
+	if r.w.QueuesLost || r.n.process.Applied() != q.log.seen.entry {
+		return
+	}
+	now := l.logTime(r.n.process.Machine().View())
+	for _, lane := range q.lanes {
+		for i, j := range lane.jobs {
+			if j.state == jobInFlight && j.until+op.LogMillis(lateMax.Millis()) < now && !r.w.Excused(PropertyLate, "a lease of a shared group expires in time",
+				l.ifScarce(), excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+			) {
+				lane.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
+			}
+		}
+	}
+}

@@ -1,0 +1,299 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/queue"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// receiveWatch writes the history of the plan's queues, from the frames that a
+// node reads and sends. That is the view of a client without a network between
+// them: it covers every kind of client, and its intervals are the shortest.
+//
+// It also checks what the protocol says of a receive, and that none waits for
+// too long (receivelate.go).
+type receiveWatch struct {
+	blindCheck
+	w     *world
+	n     *simNode
+	conns []*jobConn // in the order in which they were opened
+
+	checkAt clock.Instant // the next search for what is late, unless an op comes
+	checked op.Number     // the last op at the search before
+}
+
+// jobConn is a connection of a client.
+type jobConn struct {
+	id       net.ConnID
+	reader   wire.FrameReader
+	broken   bool // it has sent what is no frame
+	requests queue.FIFO[jobRequest]
+	receives []*openReceive // oldest first
+}
+
+// jobRequest is a request without an answer. At most one field is set: the
+// indices are in the history, and count from 1.
+type jobRequest struct {
+	enqueue, call int
+	receive       *openReceive
+}
+
+// openReceive is a receive that has not ended.
+type openReceive struct {
+	index    int // in the history
+	id       uint64
+	max      int
+	flags    uint16
+	accepted bool // it has its OK
+	ending   bool // a cancel or a repeat was read
+	brought  int  // MSGs
+
+	// If a job was ready when it was read: the job, and the count of its
+	// group's changes.
+	ready   checker.Job
+	changes int
+}
+
+func (r *receiveWatch) started(n *simNode) { *r = receiveWatch{w: n.w, n: n} }
+
+func (r *receiveWatch) conn(id net.ConnID) *jobConn {
+	for _, c := range r.conns {
+		if c.id == id {
+			return c
+		}
+	}
+	return nil
+}
+
+func (r *receiveWatch) forget(id net.ConnID) {
+	r.conns = slices.DeleteFunc(r.conns, func(c *jobConn) bool { return c.id == id })
+}
+
+func (r *receiveWatch) beforeTurn(n *simNode, _ clock.Reading) {
+	for i := range n.inputs {
+		switch e := &n.inputs[i].Net; {
+		case n.inputs[i].Kind != node.InputNet:
+		case e.Kind == net.EventOpened && e.Plane == net.PlaneClient:
+			r.conns = append(r.conns, &jobConn{id: e.Conn, reader: wire.FrameReader{FromClient: true}})
+		case e.Kind == net.EventClosed:
+			r.forget(e.Conn)
+		case e.Kind == net.EventBytes:
+			if c := r.conn(e.Conn); c != nil && !c.broken {
+				r.read(c, e.Data)
+			}
+		}
+	}
+}
+
+func (r *receiveWatch) afterEffects(_ *simNode, reqs []net.Request, _ []disk.Request) {
+	for i := range reqs {
+		if kind := reqs[i].Kind; kind == net.RequestClose || kind == net.RequestAbort {
+			r.forget(reqs[i].Conn)
+		}
+	}
+}
+
+func (r *receiveWatch) read(c *jobConn, data []byte) {
+	c.reader.Feed(data)
+	for {
+		f, ok, err := c.reader.Next()
+		if c.broken = err != nil; c.broken || !ok {
+			return
+		}
+		if f.Op != wire.OpOK && f.Op != wire.OpErr {
+			c.requests.Push(r.onRequest(c, f))
+		}
+	}
+}
+
+func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
+	var (
+		pub     wire.Pub
+		receive wire.Receive
+		ack     wire.Ack
+		nack    wire.Nack
+	)
+	switch {
+	case f.Op == wire.OpPub && pub.Decode(f.Payload) == nil:
+		return jobRequest{enqueue: r.onPub(&pub)}
+	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil:
+		return jobRequest{receive: r.onReceive(c, &receive)}
+	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:
+		if ack.Flags&wire.FlagAckProgress == 0 {
+			return r.addCall(checker.ReceiptAck, ack.Receipt(), 0)
+		}
+		var lease checker.Time
+		if t := r.w.queues.topics[op.TopicID(ack.TopicID)]; t != nil {
+			lease = leaseOf(t.Queue, ack.LeaseMillis)
+		}
+		return r.addCall(checker.ReceiptExtend, ack.Receipt(), lease)
+	case f.Op == wire.OpNack && nack.Decode(f.Payload) == nil && nack.Flags&wire.FlagNackReceipt != 0:
+		if nack.Reason == wire.NackReject {
+			return r.addCall(checker.ReceiptReject, nack.Receipt(), 0)
+		}
+		return r.addCall(checker.ReceiptNack, nack.Receipt(), millis(nack.DelayMs))
+	}
+	return jobRequest{}
+}
+
+func millis(n uint32) checker.Time { return checker.Time(n) * checker.Time(clock.Millisecond) }
+
+func leaseOf(q *stage.Queue, asked uint32) checker.Time {
+	if asked == wire.LeaseOfGroup {
+		return checker.Time(q.Lease)
+	}
+	return millis(asked)
+}
+
+func (r *receiveWatch) onPub(m *wire.Pub) int {
+	i := slices.IndexFunc(r.w.Queues, func(q *stage.Queue) bool { return q.Ready && q.TopicID == m.TopicID })
+	if i < 0 {
+		return 0
+	}
+	q, h := r.w.Queues[i], &r.w.Rec.Jobs
+	h.Enqueues = append(h.Enqueues, checker.Enqueue{
+		Topic: q.Name, Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Delay: millis(m.DelayMillis), Partition: m.Partition,
+		ID: string(m.ID), Window: checker.Time(q.Span("dedup_window")), Call: checker.Time(r.w.Now), Return: checker.Forever,
+	})
+	return len(h.Enqueues)
+}
+
+func (r *receiveWatch) addCall(kind checker.ReceiptKind, receipt wire.Receipt, length checker.Time) jobRequest {
+	h := &r.w.Rec.Jobs
+	h.Calls = append(h.Calls, checker.ReceiptCall{Kind: kind, Receipt: receipt, Length: length, Call: checker.Time(r.w.Now), Return: checker.Forever})
+	return jobRequest{call: len(h.Calls)}
+}
+
+func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
+	q, h := r.w.Queue(string(m.Topic)), &r.w.Rec.Jobs
+	if q == nil {
+		return nil
+	}
+	for _, other := range r.conns {
+		for _, o := range other.receives {
+			o.ending = o.ending || o.id == m.ID
+		}
+	}
+	if m.Flags&wire.FlagReceiveCancel != 0 {
+		return nil
+	}
+	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags}
+	h.Receives = append(h.Receives, checker.Receive{
+		Topic: q.Name, Group: string(m.Group), ID: m.ID, Lease: leaseOf(q, m.LeaseMillis), Call: checker.Time(r.w.Now), Return: checker.Forever,
+	})
+	if x.flags&wire.FlagReceiveWait == 0 {
+		x.ready, x.changes = r.readyFor(x)
+	}
+	c.receives = append(c.receives, x)
+	return x
+}
+
+func (r *receiveWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
+	var (
+		ok      wire.OK
+		refusal wire.Err
+		msg     wire.Msg
+		end     wire.ReceiveEnd
+	)
+	switch c := r.conn(id); {
+	case c == nil:
+	case f.Op == wire.OpOK && ok.Decode(f.Payload) == nil:
+		r.onAnswer(c, wire.CodeOK, ok.Result)
+	case f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil && refusal.RequestOp != wire.OpNone:
+		r.onAnswer(c, refusal.Code, nil)
+	case f.Op == wire.OpMsg && wire.IsSharedMsg(f.Payload) && msg.Decode(f.Payload) == nil:
+		r.onMsg(c, &msg)
+	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
+		r.onEnd(c, &end)
+	}
+}
+
+func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte) {
+	if c.requests.Len() == 0 {
+		return
+	}
+	h, outcome, returned := &r.w.Rec.Jobs, checker.OK, checker.Time(r.w.Now)
+	if info, _ := code.Info(); code != wire.CodeOK {
+		outcome = checker.Refused
+		if info.Outcome == wire.OutcomeUnknown {
+			outcome, returned = checker.Unknown, checker.Forever
+		}
+	}
+	switch q := c.requests.Pop(); {
+	case q.call > 0:
+		call := &h.Calls[q.call-1]
+		call.Outcome, call.Code, call.Return = outcome, code, returned
+	case q.enqueue > 0:
+		e := &h.Enqueues[q.enqueue-1]
+		e.Outcome, e.Return = outcome, returned
+		r.addResult(e, result)
+	case q.receive != nil && code == wire.CodeOK:
+		q.receive.accepted = true
+	case q.receive != nil:
+		c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == q.receive })
+	}
+}
+
+func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
+	var res wire.PubResult
+	if res.Decode(result, true) != nil {
+		return
+	}
+	e.Sequence, e.Deduplicated = res.Sequence, res.ResultFlags&wire.ResultDeduplicated != 0
+	if res.HasPartition {
+		e.Partition = res.Partition
+	}
+	if e.Deduplicated && e.ID != "" {
+		r.w.Coverage.Reach("sim.id_deduplicated")
+	}
+}
+
+// find returns the receive that a MSG or an end is for.
+func (r *receiveWatch) find(c *jobConn, id uint64) *openReceive {
+	if i := slices.IndexFunc(c.receives, func(o *openReceive) bool { return o.id == id }); i >= 0 {
+		return c.receives[i]
+	}
+	r.w.Fail(PropertyProtocol, "the node sends a MSG or an end for the receive %x, which is not open", id)
+	return nil
+}
+
+func (r *receiveWatch) onMsg(c *jobConn, m *wire.Msg) {
+	x, h := r.find(c, m.OwnershipEpoch), &r.w.Rec.Jobs
+	if x == nil {
+		return
+	}
+	l := checker.Lease{
+		Receive: x.index, Receipt: m.Receipt(wire.ClusterTag(r.w.ClusterID)),
+		Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Attempt: m.Attempt, At: checker.Time(r.w.Now), Left: millis(m.LeaseMillis),
+	}
+	earlier := h.Leases[len(h.Leases)-min(x.brought, len(h.Leases)):]
+	asked := &h.Receives[x.index]
+	inRun := l.Key != "" && r.w.Queue(asked.Topic).On("by_key") && slices.ContainsFunc(earlier, func(o checker.Lease) bool { return o.Receive == x.index && o.Key == l.Key })
+	if x.brought++; x.brought > x.max && x.max > 0 || inRun && x.flags&wire.FlagReceiveKeyRuns == 0 {
+		r.w.Note(PropertyPullLimits, "the receive %x for %d jobs gets %d; in a run of a key: %t", x.id, x.max, x.brought, inRun)
+	}
+	h.Leases = append(h.Leases, l)
+}
+
+func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
+	x := r.find(c, m.ID)
+	if x == nil {
+		return
+	}
+	c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == x })
+	if m.Code != wire.CodeOK {
+		return // its round may still be committed
+	}
+	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
+	if x.brought == 0 && !x.ending && x.ready.Sequence != 0 {
+		r.checkEmptyEnd(x)
+	}
+}
