@@ -27,7 +27,6 @@ type Config struct {
 	RestartWaitMs           int64
 	ClusterSecret           []byte
 	TokenDigests            [][32]byte
-	AllowAnonymous          bool
 	DataDir                 string
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   uint16
@@ -71,6 +70,8 @@ type Config struct {
 	LocalCluster, LocalNode bool
 	// VersionOnly is set by --version. Then nothing else is set or checked.
 	VersionOnly bool
+
+	allowAnonymous bool
 
 	values       map[string]value
 	warnings     []string      // until TakeWarnings
@@ -131,7 +132,7 @@ func (c *Config) resolve(env environment) error {
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))
 	c.MaxConnections = int(num("max_connections"))
 	c.AdminMaxConnections = int(num("admin_max_connections"))
-	c.AllowAnonymous = text("allow_anonymous") == "true"
+	c.allowAnonymous = text("allow_anonymous") == "true"
 	c.MetricsEnabled = text("metrics_enabled") == "true"
 	c.LogLevel, c.LogFormat = text("log_level"), text("log_format")
 	c.FormatVersion = uint8(num("format_version"))
@@ -164,7 +165,7 @@ func (c *Config) crossCheck() error {
 		return errors.New("data_dir: must not be empty")
 	}
 	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
-	if hasTokens && c.AllowAnonymous {
+	if hasTokens && c.allowAnonymous {
 		c.warnf("allow_anonymous: has no effect, because token_digest_file or users_file is set: every client needs a token")
 	}
 	for _, a := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}} {
@@ -176,7 +177,7 @@ func (c *Config) crossCheck() error {
 			continue
 		}
 		if a.key == "listen_client" {
-			if !c.AllowAnonymous {
+			if !c.allowAnonymous {
 				return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", a.addr)
 			}
 			c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", a.addr)

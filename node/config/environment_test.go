@@ -145,8 +145,20 @@ func TestLocalNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	taken := map[string]bool{}
+	for _, n := range nodes {
+		for i, flag := range n.Flags {
+			if !strings.HasPrefix(flag, "--listen-") {
+				continue
+			}
+			if taken[n.Flags[i+1]] {
+				t.Errorf("node %d: %s %s is taken", n.ID, flag, n.Flags[i+1])
+			}
+			taken[n.Flags[i+1]] = true
+		}
+	}
 	contains(t, "node 3", outcome(t, "", "", append([]string{"--local-cluster"}, nodes[2].Flags...)...),
-		"node_id\t3", "listen_client\t127.0.0.1:7208", "listen_peer\t127.0.0.1:7209", "listen_admin\t127.0.0.1:7210", "data_dir\tcluster-data/node3",
+		"node_id\t3", "listen_client\t127.0.0.1:7388", "listen_peer\t127.0.0.1:7389", "listen_admin\t127.0.0.1:7390", "data_dir\tcluster-data/node3",
 		`{"id":1,"addr":"127.0.0.1:7189","client_addr":"127.0.0.1:7188"}`)
 	contains(t, "peers", outcome(t, "", "", "--local-cluster", "--peers", "a,b,c"), "error: --local-cluster makes a new cluster")
 }

@@ -40,7 +40,7 @@ func (c *Config) resolveHTTP() error {
 
 	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
 	if host, _, _ := stdnet.SplitHostPort(listen.text); !hasTokens && !loopback(host) {
-		if !c.AllowAnonymous {
+		if !c.allowAnonymous {
 			return fmt.Errorf("listen_http: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", listen.text)
 		}
 		c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", listen.text)

@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// localPortStep is the distance between the ports of two local nodes.
-const localPortStep = 10
+// localPortStep is the distance between the ports of two local nodes. The
+// default ports of one node lie within it.
+const localPortStep = 100
 
 // LocalNode is one of the three processes of --local-cluster.
 type LocalNode struct {

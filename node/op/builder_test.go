@@ -6,11 +6,14 @@ import (
 	"unsafe"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: what is collected comes back op by op, in entries within the bound,
 // chained, in page-aligned memory.
 func TestBuilder(t *testing.T) {
+	sizes := []int{0, 10, BatchBytesMax / 2, testtime.Size(BatchBytesMax+1, 3<<20)}
 	rapid.Check(t, func(t *rapid.T) {
 		var b Builder
 		prev, next := Hash{9}, Number(5)
@@ -18,7 +21,7 @@ func TestBuilder(t *testing.T) {
 			n := rapid.IntRange(1, 30).Draw(t, "ops")
 			var want []Op
 			for i := range n {
-				o := Op{Kind: KindPublish, ProducerSeq: uint64(i), Value: bytes.Repeat([]byte{byte(i)}, rapid.SampledFrom([]int{0, 10, 1 << 19, 3 << 20}).Draw(t, "len"))}
+				o := Op{Kind: KindPublish, ProducerSeq: uint64(i), Value: bytes.Repeat([]byte{byte(i)}, rapid.SampledFrom(sizes).Draw(t, "len"))}
 				b.Add(&o)
 				want = append(want, o)
 			}
