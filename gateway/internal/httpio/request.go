@@ -24,6 +24,8 @@ const (
 	smallBytes = 16 << 10
 	// bytesPerSecondMin is the slowest that a larger one may travel.
 	bytesPerSecondMin = 64 << 10
+	// discardMax is how much of a body beyond its limit is read.
+	discardMax = 64 << 20
 )
 
 // Limits are what the requests of a port share.
@@ -100,6 +102,9 @@ func (r *Request) RoomForAnswer() error {
 // ReadBody reads a body of at most limit bytes. It is valid until End.
 func (r *Request) ReadBody(limit int) ([]byte, error) {
 	if r.ContentLength > int64(limit) {
+		if r.ContentLength <= discardMax && r.Header.Get("Expect") == "" {
+			r.discardBody()
+		}
 		return nil, tooLarge(limit)
 	}
 	expected := limit
@@ -116,6 +121,7 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		body = body[:len(body)+n]
 		switch {
 		case len(body) > limit:
+			r.discardBody()
 			return nil, tooLarge(limit)
 		case err == io.EOF:
 			return body, nil
@@ -136,6 +142,12 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		body = append(make([]byte, 0, len(body)+more), body...)
 		_ = http.NewResponseController(r.W).SetReadDeadline(r.Limits.deadline(more)) // if the connection is closed, Read says so
 	}
+}
+
+// discardBody reads a body that is refused. Most clients read the answer only
+// when they have sent all, and would see nothing but a broken connection.
+func (r *Request) discardBody() {
+	_, _ = io.CopyN(io.Discard, r.Body, discardMax) // the refusal follows in any case
 }
 
 func tooLarge(limit int) error {

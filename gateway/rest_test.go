@@ -1,0 +1,233 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"bufio"
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+func receipts(a answer, more string) string {
+	return `{"receipts": ["` + a.get("items.0.receipt") + `"]` + more + `}`
+}
+
+// Goal: a job goes from its publish over a failed attempt to its ack, with its
+// key and headers.
+func TestJob(t *testing.T) {
+	c := start(t)
+	c.do("POST", "/v1/topics/a%2Fb/messages", "x").refused(404, "UNKNOWN_TOPIC", "PUT /v1/topics/a%2Fb")
+	if a := c.do("PUT", "/v1/topics/a%2Fb", `{"queue": true}`).has("name", "a/b", "kind", "queue"); a.status != 201 {
+		t.Errorf("status %d", a.status)
+	}
+	c.post("a%2Fb/messages?key=k", "\xff\x00", "Content-Type", "image/png", "MQ-Header-Trace-Id", "7").has("sequence", "1", "deduplicated", "false")
+
+	first := c.post("a%2Fb/receive", "").has(
+		"items.#", "1", "items.0.key", "k", "items.0.value", "/wA=", "items.0.value_encoding", "base64", "items.0.attempt", "1",
+		"items.0.headers.0.name", "content-type", "items.0.headers.1.name", "trace-id", "items.0.headers.1.value", "7")
+	c.post("a%2Fb/receive", "").has("items", "[]")
+	c.post("a%2Fb/extend", receipts(first, `, "lease": "1h"`)).has("failed", "0")
+	c.post("a%2Fb/nack", receipts(first, `, "delay": "0s"`)).has("failed", "0")
+
+	second := c.post("a%2Fb/receive?wait=30s&max=5", "").has("items.0.attempt", "2")
+	c.post("a%2Fb/ack", receipts(first, "")).has("failed", "1", "items.0.error.name", "STALE_OWNER")
+	c.makeQueue("other")
+	c.post("other/ack", receipts(second, "")).has("failed", "1", "items.0.error.name", "MALFORMED_PAYLOAD")
+	c.do("GET", "/v1/topics/a%2Fb", "").has("in_flight", "1")
+	c.post("a%2Fb/ack", receipts(second, "")).has("failed", "0", "items.#", "1")
+	c.do("GET", "/v1/topics/a%2Fb", "").has("in_flight", "0", "ready", "0")
+
+	// A topic that is made anew is found by the same producer.
+	c.do("DELETE", "/v1/topics/a%2Fb", "").has("deleted", "true")
+	c.do("POST", "/v1/topics/a%2Fb/messages", "x").refused(404, "UNKNOWN_TOPIC", "")
+	c.makeQueue("a%2Fb")
+	c.post("a%2Fb/messages?delay=1h", "x").has("sequence", "1")
+	c.post("a%2Fb/receive", "").has("items.#", "0")
+}
+
+// Goal: a plain topic gets its default group from the first receive, other
+// groups get every message too, and a reject makes a dead letter.
+func TestGroups(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/log", "").ok().has("kind", "log")
+	c.post("log/messages", "x", "Content-Type", "application/x-www-form-urlencoded")
+	c.post("log/receive?wait=30s", "").has("items.0.value", "x", "items.0.headers", "")
+	got := c.post("log/receive?wait=30s&group=audit", "").has("items.0.value", "x")
+	c.post("log/nack", receipts(got, `, "reject": true, "text": "no"`)).has("failed", "0")
+	if dead := c.post("log.dlq/receive?wait=30s&group=repair", ""); !strings.Contains(dead.body, `{"name":"dlq-text","value":"no"}`) {
+		t.Error(dead.body)
+	}
+}
+
+// Goal: a repeat with the same Idempotency-Key has no second effect.
+func TestIdempotencyKey(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, repeated := range []string{"false", "true"} {
+		c.post("q/messages", "a", "Idempotency-Key", "1").has("sequence", "1", "deduplicated", repeated)
+		c.post("q/batch", `{"value":"b"} {"value":"c"}`, "Idempotency-Key", "2").has("items.1.sequence", "3", "items.1.deduplicated", repeated)
+	}
+	first := c.post("q/receive", "", "Idempotency-Key", "3")
+	c.post("q/receive", "", "Idempotency-Key", "3").has("items.0.receipt", first.get("items.0.receipt"))
+}
+
+// Goal: each form of a batch, also as an editor on Windows saves it, gives the
+// same messages. One that the topic refuses does not fail the others.
+func TestBatch(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"message_max_bytes": "100"}}`).ok()
+	const one, two = `{"value": {"n": 1}, "headers": {"h": "v"}}`, `{"key": "k", "value": "/w==", "value_encoding": "base64"}`
+	var got answer
+	for _, body := range []string{one + "\n\n" + two + "\n", "\uFEFF" + one + "\r\n" + two, "[" + one + "," + two + "]", `{"items": [` + one + "," + two + "]}", ""} {
+		if body == "" { // what was received can be published
+			body = got.body
+		}
+		c.post("q/batch", body).has("failed", "0", "items.#", "2")
+		got = c.post("q/receive?max=10", "").has(
+			"items.#", "2", "items.0.value", `{"n": 1}`, "items.0.headers.0.value", "v", "items.1.key", "k", "items.1.value", "/w==")
+	}
+	c.post("q/batch", toJSON([]object{{"value": "a"}, {"value": strings.Repeat("b", 101)}, {"value": "c"}})).has("failed", "1", "items.1.sequence", "")
+	c.post("q/receive?max=10", "").has("items.#", "2", "items.1.value", "c")
+}
+
+// Goal: bad input gets an error that names its cause, and stores nothing.
+func TestBadInput(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	for _, bad := range []struct {
+		request, body string
+		status        int
+		words         string
+	}{
+		{"POST q/ack", `{"receipts": [`, 400, "ends too early"},
+		{"POST q/ack", `{"receipts": x}`, 400, "malformed JSON at byte"},
+		{"POST q/ack", `{"receipts": "r"}`, 400, "receipts: expected a list, got string"},
+		{"POST q/ack", `{"receipt": []}`, 400, `unknown field "receipt"`},
+		{"POST q/ack", `{"receipts": []} {}`, 400, "more follows"},
+		{"POST q/ack", ``, 400, `{"receipts": [...]}`},
+		{"POST q/ack", toJSON(object{"receipts": make([]string, 1025)}), 400, "at most 1024"},
+		{"POST q/ack", strings.Repeat(" ", 256<<10+1), 413, "larger than"},
+		{"POST q/nack", `{"receipts": [], "delay": 5}`, 400, "delay: expected a string"},
+		{"POST q/nack", `{"receipts": [], "delay": "1s", "reject": true}`, 400, "leave release and delay out"},
+		{"POST q/extend", `{"receipts": [], "lease": "13h"}`, 400, "lease: 13h is out of range"},
+		{"POST q/receive?max=0", ``, 400, "max must be"},
+		{"POST q/receive?wait=5", ``, 400, "wait: "},
+		{"POST q/receive?wait=2m", ``, 400, "out of range"},
+		{"POST q/receive?group=%00", ``, 400, "group: "},
+		{"POST q/receive?timeout=1s", ``, 400, "takes group, max, wait, lease"},
+		{"POST q/receive", `{"max": 2}`, 400, "in the query"},
+		{"POST q/messages?key=a&key=b", `x`, 400, "twice"},
+		{"POST q/messages?key=%zz", `x`, 400, "the query"},
+		{"POST q/messages?key=" + strings.Repeat("k", 256), `x`, 400, "key is longer"},
+		{"POST q/messages?delay=31d", `x`, 400, "out of range"},
+		{"POST q/batch", `{"value": "a"}` + "\n" + `{"valeu": "b"}`, 400, `message 2: unknown field "valeu"; none was published`},
+		{"POST q/batch", `[{"value": "a"}, {"key": "b"}]`, 400, "message 2: it has no value"},
+		{"POST q/batch", `[{"value": "a"}`, 400, "does not end"},
+		{"POST q/batch", `{"value": "a"}]`, 400, "malformed JSON after message 1"},
+		{"POST q/batch", "{\"value\": \"caf\xe9\"}", 400, "not UTF-8"},
+		{"POST q/batch", `{"value": "\ud83d"}`, 400, "surrogate"},
+		{"POST q/batch", `{"value": "!", "value_encoding": "base64"}`, 400, "value: illegal base64"},
+		{"POST q/batch", `{"value": "a", "headers": {"a b": ""}}`, 400, "header name"},
+		{"POST q/batch", strings.Repeat(`{"value":1}`, 10_001), 400, "at most 10000"},
+		{"PUT q2", `{"queue": "yes"}`, 400, "expected true or false"},
+		{"PUT q2", `{"settings": {"colour": "red"}}`, 400, "colour"},
+		{"GET q/events?from=1,1", ``, 400, "1 sequences"},
+		{"GET q/events?from=9", ``, 400, "made anew"},
+		{"GET q/messages", ``, 405, "takes POST"},
+		{"POST q/publish", ``, 404, "unknown path"},
+	} {
+		method, path, _ := strings.Cut(bad.request, " ")
+		c.do(method, "/v1/topics/"+path, bad.body).refused(bad.status, "MALFORMED_PAYLOAD", bad.words)
+	}
+	c.do("PUT", "/v1/topics/a%0Ab", "").refused(400, "INVALID_TOPIC", "white space")
+	c.do("POST", "/v1/topics/q/messages", "x", "Idempotency-Key", strings.Repeat("i", 257)).refused(400, "MALFORMED_PAYLOAD", "id is longer")
+	if a := c.do("POST", "/v1/topics/q/messages", "x", "MQ-Header-A", strings.Repeat("h", 64<<10)); a.status != 431 {
+		t.Errorf("a header of 64 KiB: %d", a.status)
+	}
+	c.do("GET", "/v1/topics/q", "").has("ready", "0", "delayed", "0")
+}
+
+// Goal: the largest value passes in both directions.
+func TestLargestValue(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	value := strings.Repeat("v", wire.MaxValueLen)
+	c.post("q/messages", value)
+	c.do("POST", "/v1/topics/q/messages", value+"v").refused(413, "MALFORMED_PAYLOAD", "larger than")
+	if a := c.post("q/receive?wait=30s", ""); !strings.Contains(a.body, `"`+value+`"`) {
+		t.Errorf("%d bytes came back", len(a.body))
+	}
+}
+
+// Goal: a long poll whose caller has gone takes no message, and no attempt.
+func TestVanishedReceiver(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	ctx, vanish := context.WithCancel(t.Context())
+	gone := make(chan error)
+	go func() {
+		_, err := c.try(ctx, "POST", "/v1/topics/q/receive?wait=60s&lease=1h", "")
+		gone <- err
+	}()
+	c.awaitReceives("q", 1)
+	vanish()
+	if <-gone == nil {
+		t.Fatal("the poll was answered")
+	}
+	c.awaitReceives("q", 0)
+	c.post("q/messages", "x")
+	c.post("q/receive?wait=30s", "").has("items.0.attempt", "1")
+}
+
+// events returns a function that reads the next event of a stream.
+func (c caller) events(path, lastID string) (next func() string) {
+	r, _ := http.NewRequestWithContext(c.t.Context(), "GET", c.url+"/v1/topics/"+path, nil)
+	r.Header.Set("Last-Event-ID", lastID)
+	resp, err := c.http.Do(r)
+	if err != nil || resp.StatusCode != 200 {
+		c.t.Fatal(resp, err)
+	}
+	c.t.Cleanup(func() { resp.Body.Close() })
+	lines := bufio.NewScanner(resp.Body)
+	return func() (event string) {
+		for lines.Scan() && lines.Text() != "" {
+			event += lines.Text() + "\n"
+		}
+		return event
+	}
+}
+
+// Goal: a stream begins where it is told to, goes on behind Last-Event-ID, and
+// ends with its topic. A value cannot forge an event.
+func TestEvents(t *testing.T) {
+	c := start(t)
+	c.do("PUT", "/v1/topics/log", `{"partitions": 2}`).ok()
+	c.post("log/messages?key=a", "old")
+	expect := func(event string, id, value string) {
+		t.Helper()
+		if !strings.HasPrefix(event, "id: "+id+"\n") || !strings.Contains(event, value) || strings.Count(event, "\n") > 2 {
+			t.Errorf("want %s and %s, got %q", id, value, event)
+		}
+	}
+
+	latest := c.events("log/events", "")
+	expect(latest(), "2,1", "")
+	c.post("log/messages?key=b", "new\n\nevent: failure\rdata: x")
+	expect(latest(), "2,2", `"value":"new\n\nevent: failure\rdata: x"`)
+
+	earliest := c.events("log/events?from=earliest", "")
+	expect(earliest(), "1,1", "")
+	expect(earliest(), "2,1", `"old"`)
+	resumed := c.events("log/events?from=earliest", "2,1")
+	expect(resumed(), "2,1", "")
+	expect(resumed(), "2,2", `"new`)
+
+	c.do("DELETE", "/v1/topics/log", "").ok()
+	if event := latest(); !strings.HasPrefix(event, "event: failure\n") || !strings.Contains(event, "UNKNOWN_TOPIC") || latest() != "" {
+		t.Errorf("%q", event)
+	}
+}
