@@ -31,7 +31,7 @@ const publishedCodes = `
 0021 | NOT_OWNER | no | no | r | stop working on that partition
 0022 | STALE_OWNER | no | no | r | drop the delivery: another member has it now
 0023 | UNKNOWN_DELIVERY | no | no | c | nothing: the delivery was already settled or given back
-0024 | GROUP_MEMBER_LIMIT | no | no | - | use fewer consumers: a group has at most 10 members
+0024 | GROUP_MEMBER_LIMIT | no | no | - | use fewer consumers: a group has at most 1024 members
 0025 | GROUP_ASSIGNMENT_LIMIT | no | no | - | open another connection: one has at most 64 subscriptions
 0026 | UNKNOWN_MEMBER | no | no | r | join again
 0027 | MAX_WAITING_PULLS | no | no | b | wait for the answers to earlier PULLs

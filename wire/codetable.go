@@ -46,7 +46,7 @@ var codeTable = [...]CodeInfo{
 	{CodeUnknownDelivery, "UNKNOWN_DELIVERY", false, OutcomeNo, RetryContinue,
 		"nothing: the delivery was already settled or given back"},
 	{CodeGroupMemberLimit, "GROUP_MEMBER_LIMIT", false, OutcomeNo, RetryNever,
-		"use fewer consumers: a group has at most 10 members"},
+		"use fewer consumers: a group has at most 1024 members"},
 	{CodeGroupAssignmentLimit, "GROUP_ASSIGNMENT_LIMIT", false, OutcomeNo, RetryNever,
 		"open another connection: one has at most 64 subscriptions"},
 	{CodeUnknownMember, "UNKNOWN_MEMBER", false, OutcomeNo, RetryRejoin,

@@ -74,8 +74,9 @@ const (
 	PartitionAny = 0xFFFF
 	// NoLeader is the leader_id if the leader is unknown.
 	NoLeader = 0xFFFF
-	// MaxGroupMembers bounds the members of a group.
-	MaxGroupMembers = 10
+	// MaxGroupMembers bounds the members of a partitioned group. A log below
+	// format version 4 allows 10.
+	MaxGroupMembers = 1024
 	// DedupWindow is how many producer_seqs of a producer are remembered per
 	// partition.
 	DedupWindow = 1024

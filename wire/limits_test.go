@@ -17,7 +17,7 @@ func TestLimitsArePublished(t *testing.T) {
 		{"HalfFrameTimeoutMillis", HalfFrameTimeoutMillis, 10_000}, {"AuthTimeoutMillis", AuthTimeoutMillis, 10_000},
 		{"AuthFailDelayMillis", AuthFailDelayMillis, 100}, {"MaxFrameLenBeforeConnect", MaxFrameLenBeforeConnect, 67_584},
 		{"MaxPartitions", MaxPartitions, 1024}, {"MaxTopicPairs", MaxTopicPairs, 32_767}, {"PartitionAny", PartitionAny, 0xFFFF},
-		{"MaxGroupMembers", MaxGroupMembers, 10}, {"MaxSubscriptionsPerConn", MaxSubscriptionsPerConn, 64},
+		{"MaxGroupMembers", MaxGroupMembers, 1024}, {"MaxSubscriptionsPerConn", MaxSubscriptionsPerConn, 64},
 		{"MaxWaitingPulls", MaxWaitingPulls, 8}, {"MaxUnansweredRequests", MaxUnansweredRequests, 1024},
 		{"MaxUnansweredBytes", MaxUnansweredBytes, 33_554_432}, {"DefaultCreditCount", DefaultCreditCount, 256},
 		{"DefaultCreditBytes", DefaultCreditBytes, 2_097_152}, {"DedupWindow", DedupWindow, 1024},

@@ -19,6 +19,9 @@ func within(t *rapid.T, m any) {
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é語🙂")), 1, 60, MaxGroupLen).Draw(t, "group"))
 		m.Partition = PartitionAny
 		m.StartPolicy %= 2
+		if m.Flags&FlagSubResume == 0 {
+			m.MemberID = 0
+		}
 	case *Receive:
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é")), 0, 60, MaxGroupLen).Draw(t, "group"))
 		m.Flags |= FlagSubReceive
@@ -49,7 +52,7 @@ func within(t *rapid.T, m any) {
 		}
 	case *SubResult:
 		if !m.HasSettings {
-			m.LeaseMillis, m.Attempts = 0, 0
+			m.LeaseMillis, m.Attempts, m.Resumable = 0, 0, false
 		}
 	case *Msg:
 		onlyAnnouncedSettings(m)
@@ -228,6 +231,9 @@ func TestTails(t *testing.T) {
 				m := reflect.New(kind).Interface()
 				fill(t, m)
 				tail := rapid.SliceOfN(rapid.Byte(), 1, 40).Draw(t, "tail")
+				if r, ok := m.(*SubResult); ok && r.HasSettings {
+					r.Resumable = true // else the tail could be that field
+				}
 				body := append(bytes.Clone(c.body(c.encode(m))), tail...)
 				got, err := c.decode(body, announced(m))
 				if c.unknown(m) {

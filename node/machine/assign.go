@@ -28,21 +28,21 @@ import (
 // members own q+1 partitions and the others q. A member that had c keeps at
 // most min(c, share), and below it does keep that many. The sum is greatest if
 // the members with c > q are among the r, as far as there are places. That is
-// 3. It takes O(n k) steps.
+// 3. It takes O(k + n log k) steps.
 func assign(members []op.MemberID, owners []op.MemberID) {
 	k, n := len(members), len(owners)
 	if k == 0 {
 		clear(owners)
 		return
 	}
-	var buf [2 * maxMembers]int
+	var buf [2 * maxMembers]int16
 	held, share := buf[:k], buf[maxMembers:maxMembers+k]
 	for _, o := range owners {
-		if i := slices.Index(members, o); i >= 0 {
+		if i, ok := slices.BinarySearch(members, o); ok {
 			held[i]++
 		}
 	}
-	q, r := n/k, n%k
+	q, r := int16(n/k), n%k
 	for i := range share {
 		share[i] = q
 		if held[i] > q && r > 0 {
@@ -57,8 +57,8 @@ func assign(members []op.MemberID, owners []op.MemberID) {
 		}
 	}
 	for p, o := range owners {
-		i := slices.Index(members, o)
-		if i < 0 || share[i] == 0 {
+		i, ok := slices.BinarySearch(members, o)
+		if !ok || share[i] == 0 {
 			owners[p] = 0
 			continue
 		}

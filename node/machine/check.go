@@ -191,37 +191,50 @@ func (g *group) checkOwners() error {
 			return fmt.Errorf("machine: members of group %d are out of order", g.id)
 		}
 	}
-	var share [maxMembers]int
-	revokes := 0
+	share := make([]int, len(members))
+	revokes, away := 0, 0
 	for p := range op.PartitionID(g.partitions) {
 		w := g.owners.at(p)
-		target := slices.Index(members, w.target)
-		switch {
-		case len(members) == 0 || g.holdUntil != 0:
-			if w.owner != 0 || w.target != 0 || w.revoking {
-				return fmt.Errorf("machine: M8: partition %d of group %d: %+v without members", p, g.id, *w)
-			}
-			continue
-		case target < 0 || slices.Index(members, w.owner) < 0 || !w.revoking && w.owner != w.target || w.epoch == 0:
-			return fmt.Errorf("machine: M8: partition %d of group %d: %+v", p, g.id, *w)
+		target, hasTarget := slices.BinarySearch(members, w.target)
+		if !g.isSound(w) {
+			return fmt.Errorf("machine: M8: partition %d of group %d with %d members: %+v", p, g.id, len(members), *w)
 		}
-		share[target]++
+		if hasTarget {
+			share[target]++
+		}
 		if w.revoking {
 			revokes++
 		}
+		if w.away {
+			away++
+		}
 	}
-	if revokes != g.revokes {
-		return fmt.Errorf("machine: group %d has %d revokes, counts %d", g.id, revokes, g.revokes)
+	if revokes != g.revokes || away != g.away {
+		return fmt.Errorf("machine: group %d has %d revokes and %d owners away, counts %d and %d", g.id, revokes, away, g.revokes, g.away)
 	}
 	if len(members) > 0 && g.holdUntil == 0 {
 		q := int(g.partitions) / len(members)
-		for _, n := range share[:len(members)] {
+		for _, n := range share {
 			if n < q || n > q+1 {
-				return fmt.Errorf("machine: M8: group %d shares %v", g.id, share[:len(members)])
+				return fmt.Errorf("machine: M8: group %d shares %v", g.id, share)
 			}
 		}
 	}
 	return nil
+}
+
+// isSound reports whether an ownership keeps its invariants.
+func (g *group) isSound(w *ownership) bool {
+	assigned := len(g.members()) > 0 && g.holdUntil == 0
+	switch {
+	case (assigned || w.target != 0) && !g.roster.has(w.target):
+		return false
+	case w.away:
+		return w.owner != 0 && !g.roster.has(w.owner) && !w.revoking
+	case w.revoking:
+		return assigned && g.roster.has(w.owner) && w.epoch != 0
+	}
+	return w.owner == w.target && (w.owner == 0 || w.epoch != 0)
 }
 
 func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // Three ops visit any number of groups: EpochStart, TopicDelete and Trim. The
 // node may apply them group by group, over several turns. Apply does what is
@@ -53,16 +56,23 @@ func (m *Machine) finishGroups(o *op.Op) {
 }
 
 // dropMembers drops the members of earlier epochs. What they held is due at
-// once without further work: their ownership epochs are over.
+// once without further work: their ownership epochs are over. Resumable ones
+// stay owners (away.go).
 func (m *Machine) dropMembers(g *group) {
-	if g.memberCount == 0 && g.holdUntil == 0 {
+	if len(g.members()) == 0 && g.holdUntil == 0 && g.away == 0 {
 		return
 	}
 	m.snapshot.saveGroup(g)
-	if g.memberCount > 0 {
-		g.memberCount = 0
-		g.membershipEpoch++
-		m.rebalance(g)
-	}
 	g.holdUntil = m.logTime + HoldMillis
+	if len(g.members()) > 0 {
+		var owners [wire.MaxPartitions]ownership
+		list := g.owners.unpack(owners[:0])
+		g.markAway(list)
+		g.roster = roster{}
+		g.membershipEpoch++
+		m.rebalanceFrom(g, list)
+	}
+	if g.away > 0 {
+		m.groups.awayIn = m.epoch
+	}
 }

@@ -7,7 +7,6 @@ import (
 )
 
 const (
-	maxMembers = wire.MaxGroupMembers
 	// MaxGroups bounds the groups of a cluster: ids have 16 bits and 0 is none.
 	MaxGroups = 65_535
 )
@@ -39,9 +38,9 @@ type group struct {
 	assignmentEpoch uint32
 	holdUntil       op.LogMillis // 0: partitions are assigned as members come
 	idleSince       op.LogMillis // when its last member left; 0: it has one
-	memberCount     int
-	revokes         int                     // partitions that are being revoked
-	member          [maxMembers]op.MemberID // in rising order
+	revokes         int          // partitions that are being revoked
+	away            int          // partitions whose owner is away
+	roster          roster
 	partitions      uint16
 	owners          owners
 	cursors         paged[cursor]
@@ -52,7 +51,7 @@ type group struct {
 	snapshot        uint32        // the snapshot that needs nothing more of it
 }
 
-func (g *group) members() []op.MemberID { return g.member[:g.memberCount] }
+func (g *group) members() []op.MemberID { return g.roster.ids }
 
 // groupTable holds all groups.
 type groupTable struct {
@@ -62,6 +61,7 @@ type groupTable struct {
 	memory uint64     // of all groups
 	lastID op.GroupID // the id that was given last
 	floor  epochs     // of groups that were deleted, see M9
+	awayIn op.Epoch   // the last whose EpochStart left an owner away; not replicated
 }
 
 // find returns a group, nil if there is none.
@@ -186,6 +186,9 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 		return
 	}
 	m.mutation++
+	if g.away > 0 {
+		m.releaseAway(g, nil) // their deliveries are void
+	}
 	if m.metadataOnly {
 		return
 	}
@@ -212,7 +215,7 @@ func (t *groupTable) findIdle(id op.GroupID, res *Result) *group {
 	case g == nil:
 		res.refuse(wire.CodeUnknownGroup, "no such group")
 		return nil
-	case g.memberCount > 0:
+	case len(g.members()) > 0:
 		res.refuse(wire.CodeGroupMemberLimit, "the group has members: stop its consumers first")
 		return nil
 	}

@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -32,10 +30,16 @@ func (m *Machine) join(o *op.Op, res *Result) {
 	case g != nil && g.shared != nil:
 		res.refuse(wire.CodeGroupExistsMismatch, textIsShared)
 		return
-	case g != nil && g.memberCount == maxMembers:
+	case g != nil && len(g.members()) >= olderMaxMembers && m.settings.Version < op.VersionFourth:
 		res.refuse(wire.CodeGroupMemberLimit, "the group already has 10 members")
 		return
-	case g != nil && slices.Index(g.members(), o.Member) >= 0:
+	case g != nil && len(g.members()) == maxMembers:
+		res.refuse(wire.CodeGroupMemberLimit, "the group already has 1024 members: a queue takes any number of workers")
+		return
+	case g != nil && g.roster.has(o.Member) && o.Cause == op.CauseResumable:
+		res.refuse(wire.CodeUnknownMember, "another SUB has resumed the member: join again")
+		return
+	case g != nil && g.roster.has(o.Member):
 		res.refuse(wire.CodeMalformedPayload, "the member id is taken")
 		return
 	}
@@ -43,10 +47,7 @@ func (m *Machine) join(o *op.Op, res *Result) {
 		g = m.makeGroup(o, t)
 	}
 	m.snapshot.saveGroup(g)
-	at, _ := slices.BinarySearch(g.members(), o.Member)
-	copy(g.member[at+1:g.memberCount+1], g.member[at:g.memberCount])
-	g.member[at] = o.Member
-	g.memberCount++
+	g.roster.add(o.Member, o.Cause == op.CauseResumable)
 	m.membersChanged(g, o.Member, res)
 }
 
@@ -60,8 +61,7 @@ func (m *Machine) leave(o *op.Op, res *Result) {
 		res.Group, res.Member = o.Group, o.Member
 		return
 	}
-	at := slices.Index(g.members(), o.Member)
-	if at < 0 {
+	if !g.roster.has(o.Member) {
 		res.refuse(wire.CodeUnknownMember, "the member has already left")
 		return
 	}
@@ -72,9 +72,7 @@ func (m *Machine) leave(o *op.Op, res *Result) {
 		res.Dead = m.chargeSuspects(g, o)
 	}
 	m.snapshot.saveGroup(g)
-	copy(g.member[at:], g.member[at+1:g.memberCount])
-	g.memberCount--
-	g.member[g.memberCount] = 0
+	g.roster.remove(o.Member)
 	m.membersChanged(g, o.Member, res)
 }
 
@@ -82,7 +80,9 @@ func (m *Machine) leave(o *op.Op, res *Result) {
 func (m *Machine) membersChanged(g *group, member op.MemberID, res *Result) {
 	g.membershipEpoch++
 	m.noteIdle(g, m.settings.Version)
-	if g.holdUntil == 0 {
+
+	// While the group is held, only members that resume have partitions.
+	if g.holdUntil == 0 || g.away > 0 || !g.roster.has(member) {
 		m.rebalance(g)
 	}
 	m.mutation++

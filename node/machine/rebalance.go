@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -12,8 +10,8 @@ import (
 //
 // Invariants (M7, M8):
 //
-//  1. owner is 0 or a member; so is target.
-//  2. Unless revoking, owner == target.
+//  1. owner is 0, a member, or away (away.go). target is 0 or a member.
+//  2. Unless revoking or away, owner == target.
 //  3. While revoking, owner is a member. It was asked to give the partition up,
 //     and loses it by Revoked or Leave even if target is owner again.
 //  4. No other member was ever owner under epoch; if owner is 0, none was.
@@ -22,26 +20,40 @@ type ownership struct {
 	target   op.MemberID
 	epoch    op.OwnershipEpoch
 	revoking bool
+	away     bool
 }
 
 // rebalance computes the group's target assignment from its members, and makes
 // those changes of owner at once that need no confirmation. It moves as few
 // partitions as possible from their previous targets, so a move under way goes
-// on unless its target left.
+// on unless its target left. A held group gives no partition to anybody.
 func (m *Machine) rebalance(g *group) {
 	var owners [wire.MaxPartitions]ownership
+	m.rebalanceFrom(g, g.owners.unpack(owners[:0]))
+}
+
+// rebalanceFrom is rebalance with the ownership of each partition in list.
+func (m *Machine) rebalanceFrom(g *group, list []ownership) {
 	var targets [wire.MaxPartitions]op.MemberID
-	list := g.owners.unpack(owners[:0])
 	m.work.Visit(len(list))
 	for p := range list {
-		targets[p] = list[p].target
+		w := &list[p]
+		switch {
+		case w.away && g.roster.has(w.owner):
+			// It has resumed. Its partitions move only if the shares need that.
+			w.away = false
+			targets[p] = w.owner
+		case g.holdUntil == 0 || g.roster.has(w.target):
+			targets[p] = w.target
+		}
 	}
-	if fault.On("assign_from_scratch") {
-		clear(targets[:])
+	if g.holdUntil == 0 {
+		if fault.On("assign_from_scratch") {
+			clear(targets[:])
+		}
+		assign(g.members(), targets[:len(list)])
 	}
-	assign(g.members(), targets[:len(list)])
 	changed := false
-	g.revokes = 0
 	for p := range list {
 		w := &list[p]
 		changed = changed && !fault.On("last_partition_decides")
@@ -49,21 +61,34 @@ func (m *Machine) rebalance(g *group) {
 			w.target, changed = targets[p], true
 		}
 		switch {
+		case w.away:
 		case w.owner == 0:
 			w.owner = w.target
-		case slices.Index(g.members(), w.owner) < 0:
+		case !g.roster.has(w.owner):
 			w.changeOwner()
 		case w.owner != w.target:
 			w.revoking = true
-		}
-		if w.revoking {
-			g.revokes++
 		}
 	}
 	if changed {
 		g.assignmentEpoch++
 	}
+	g.count(list)
 	m.setOwners(g, list)
+}
+
+// count counts the partitions that are being revoked, or whose owner is away.
+func (g *group) count(list []ownership) {
+	g.revokes = 0
+	g.away = 0
+	for p := range list {
+		if list[p].revoking {
+			g.revokes++
+		}
+		if list[p].away {
+			g.away++
+		}
+	}
 }
 
 // setOwners sets the ownership of each partition of a group.
@@ -111,20 +136,21 @@ func (m *Machine) endRevoke(o *op.Op, res *Result) {
 	g.answer(o.Member, res)
 }
 
-// assignHeld ends a group's wait for its members after EpochStart.
+// assignHeld ends a group's wait for its members after EpochStart. Owners that
+// are away keep only the partitions that the op names.
 func (m *Machine) assignHeld(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
 	switch {
 	case g == nil:
 		res.refuse(wire.CodeUnknownTopic, "the group's topic was deleted")
 		return
-	case g.holdUntil == 0 || m.logTime < g.holdUntil:
+	case g.holdUntil == 0 && g.away == 0 || m.logTime < g.holdUntil:
 		res.refuse(wire.CodeStaleGeneration, "the group is not held, or not long enough yet")
 		return
 	}
 	m.snapshot.saveGroup(g)
 	g.holdUntil = 0
-	m.rebalance(g)
+	m.releaseAway(g, o.Name)
 	m.mutation++
 	g.answer(0, res)
 }

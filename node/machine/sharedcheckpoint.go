@@ -59,8 +59,8 @@ func (m *Machine) checkShared() error {
 				sum.add(q.l.tally(), 1)
 			}
 		}
-		if sum != g.shared.tally || g.memberCount > 0 {
-			return fmt.Errorf("machine: M14: shared group %d has %d members and %+v, %+v counted", g.id, g.memberCount, sum, g.shared.tally)
+		if sum != g.shared.tally || len(g.members()) > 0 {
+			return fmt.Errorf("machine: M14: shared group %d has %d members and %+v, %+v counted", g.id, len(g.members()), sum, g.shared.tally)
 		}
 		all.add(sum, 1)
 	}

@@ -48,7 +48,7 @@ func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
 	switch g := m.groups.find(o.Group); {
 	case g == nil || uint16(o.Partition) >= g.partitions:
 		res.refuse(wire.CodeUnknownGroup, "no such group")
-	case g.memberCount > 0 || o.Sequence > g.cursor(o.Partition).next:
+	case len(g.members()) > 0 || o.Sequence > g.cursor(o.Partition).next:
 		res.refuse(wire.CodeGroupMemberLimit, textResetCutShort)
 	default:
 		return g

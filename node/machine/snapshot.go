@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -11,18 +9,14 @@ import (
 // number, and LoadMetadata reads all of them.
 const snapshotVersion = 2
 
-// noMember is the index of a member in a snapshot where there is none.
-const noMember = 0xFF
-
-// Bits of a topic and of an ownership in a snapshot.
+// Bits of a topic and of a group in a snapshot.
 const (
-	topicPresent  = 1
-	ownerRevoking = 1
-	hasMore       = 0x40 // in the first byte of a topic
-	isByKey       = 0x10 // in the start policy of a group
-	isShared      = 0x20 // likewise
-	isIdle        = 0x40 // in the start policy of a group
-	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
+	topicPresent = 1
+	hasMore      = 0x40 // in the first byte of a topic
+	isByKey      = 0x10 // in the start policy of a group
+	isShared     = 0x20 // likewise
+	isIdle       = 0x40 // in the start policy of a group
+	hasOverrides = 0x80 // in the first byte of a topic, and the start policy of a group
 )
 
 // EncodeMetadata appends a snapshot of the state that metadata ops change:
@@ -36,8 +30,7 @@ const (
 //	1, name
 //	groups 2, for each in rising order of id: id 2, topic 2, start policy 1,
 //	membership epoch 4, assignment epoch 4, hold until 8, name length 1, name,
-//	members 1, then 8 each; for each partition: epoch 8, owner 1 and target 1
-//	as index of the member or 255, revoking 1
+//	members and owners (snapshotmembers.go)
 //
 // A topic or group with hasOverrides has behind its name: length 2,
 // op.Overrides. Then a group with isIdle has the log time since when, 8. A
@@ -109,25 +102,7 @@ func (g *group) encode(b []byte) []byte {
 	if g.idleSince != 0 {
 		b = putU64(b, uint64(g.idleSince))
 	}
-	b = append(b, byte(g.memberCount))
-	for _, id := range g.members() {
-		b = putU64(b, uint64(id))
-	}
-	index := func(id op.MemberID) byte {
-		if id == 0 {
-			return noMember
-		}
-		return byte(slices.Index(g.members(), id))
-	}
-	for p := range op.PartitionID(g.partitions) {
-		w := g.owners.at(p)
-		flags := byte(0)
-		if w.revoking {
-			flags = ownerRevoking
-		}
-		b = append(putU64(b, uint64(w.epoch)), index(w.owner), index(w.target), flags)
-	}
-	return b
+	return g.appendMembers(b)
 }
 
 // LoadMetadata loads a snapshot into a new Machine.
@@ -202,40 +177,15 @@ func (m *Machine) loadGroup(r *reader) error {
 		}
 	}
 	g.startPolicy &^= hasOverrides | isIdle | isShared | isByKey
-	members := int(r.u8())
 	t, _ := m.topics.find(g.topic)
 	_, twice := m.groups.byName[g.name]
-	if r.bad || g.id == 0 || t == nil || g.name == "" || twice || m.groups.find(g.id) != nil || members > maxMembers {
+	if r.bad || g.id == 0 || t == nil || g.name == "" || twice || m.groups.find(g.id) != nil {
 		return damaged("group %d", g.id)
 	}
-	for i := range members {
-		g.member[i] = op.MemberID(r.u64())
-		if g.member[i] == 0 || i > 0 && g.member[i] <= g.member[i-1] {
-			return damaged("members of group %d", g.id)
-		}
+	g.partitions = t.partitionCount
+	if err := g.loadMembers(r); err != nil {
+		return err
 	}
-	g.memberCount, g.partitions = members, t.partitionCount
-	member := func() op.MemberID {
-		i := int(r.u8())
-		if i < members {
-			return g.member[i]
-		}
-		r.bad = r.bad || i != noMember
-		return 0
-	}
-	var buf [wire.MaxPartitions]ownership
-	list := buf[:g.partitions]
-	for p := range list {
-		w := &list[p]
-		w.epoch, w.owner, w.target = op.OwnershipEpoch(r.u64()), member(), member()
-		if w.revoking = r.u8() == ownerRevoking; w.revoking {
-			g.revokes++
-		}
-	}
-	if r.bad {
-		return damaged("owners of group %d", g.id)
-	}
-	g.owners = g.owners.pack(list)
 	m.groups.add(g)
 	m.topics.addReader(g)
 	return nil

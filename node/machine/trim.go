@@ -134,7 +134,7 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 // noteIdle notes whether a group has members, in a log of a format version. A
 // shared group never has any, and is never idle.
 func (m *Machine) noteIdle(g *group, version uint8) {
-	if idle := g.memberCount == 0 && g.shared == nil; version >= versionIdle && idle != (g.idleSince != 0) {
+	if idle := len(g.members()) == 0 && g.shared == nil; version >= versionIdle && idle != (g.idleSince != 0) {
 		m.snapshot.saveGroup(g)
 		if g.idleSince = 0; idle {
 			g.idleSince = max(m.logTime, 1)

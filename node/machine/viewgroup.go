@@ -19,7 +19,7 @@ func (v View) Group(id op.GroupID) (GroupView, bool) {
 	gv := GroupView{
 		ID: g.id, Name: g.name, Topic: g.topic, Partitions: g.partitions,
 		MembershipEpoch: g.membershipEpoch, AssignmentEpoch: g.assignmentEpoch,
-		HoldUntil: g.holdUntil, IdleSince: g.idleSince, State: g.state(), StartPolicy: g.startPolicy, Members: g.members(),
+		HoldUntil: g.holdUntil, IdleSince: g.idleSince, State: g.state(), StartPolicy: g.startPolicy, Members: g.members(), Away: g.away,
 	}
 	if s := g.shared; s != nil {
 		gv.Shared = true
@@ -38,7 +38,7 @@ func (g *group) state() GroupState {
 	switch {
 	case g.holdUntil != 0:
 		return GroupHeld
-	case g.memberCount == 0:
+	case len(g.members()) == 0:
 		return GroupEmpty
 	case g.revokes > 0:
 		return GroupRebalancing
@@ -89,7 +89,7 @@ func (v View) Owner(id op.GroupID, p op.PartitionID) (OwnerView, bool) {
 		return OwnerView{}, false
 	}
 	w := g.owners.at(p)
-	return OwnerView{Member: w.owner, Target: w.target, Epoch: w.epoch, Revoking: w.revoking}, true
+	return OwnerView{Member: w.owner, Target: w.target, Epoch: w.epoch, Revoking: w.revoking, Away: w.away}, true
 }
 
 // cursor returns a cursor and its group. There is no cursor where nothing has

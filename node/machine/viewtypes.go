@@ -64,6 +64,7 @@ type GroupView struct {
 	ByKey           bool // a shared group with order=key
 	Leases          int  // deliveries of a shared group that are in flight
 	Members         []op.MemberID
+	Away            int // partitions whose owner is away
 }
 
 // OwnerView is the owner of a partition within a group. Member is 0 if there is
@@ -74,6 +75,7 @@ type OwnerView struct {
 	Target   op.MemberID
 	Epoch    op.OwnershipEpoch
 	Revoking bool
+	Away     bool // Member is of an earlier leader epoch, and may resume
 }
 
 // CursorView is how far a group is with a partition. All sequences up to Floor

@@ -26,7 +26,8 @@ const (
 	// the message is due after DelayMillis.
 	KindPublish
 	// KindJoin adds Member to the group Name on Topic. It creates the group
-	// with StartPolicy unless FlagMustExist is set.
+	// with StartPolicy unless FlagMustExist is set. Cause is 0 or
+	// CauseResumable.
 	KindJoin
 	// KindLeave removes Member from Group for the reason Cause. With
 	// CauseSuspects Name holds the suspects (AppendSuspect).
@@ -35,7 +36,8 @@ const (
 	// CauseConfirmed or CauseTimeout).
 	KindRevoked
 	// KindAssign computes the assignment of a group that was waiting for its
-	// members after EpochStart.
+	// members after EpochStart. Owners that are away keep the partitions in
+	// Name, a PartitionSet, and lose the others.
 	KindAssign
 	// KindDeliver records that Count messages of Partition, from Sequence on,
 	// were delivered to the partition's owner in Group, under the delivery ids

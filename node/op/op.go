@@ -26,6 +26,7 @@ const (
 	CauseElsewhere                // Redrive: selected, and Envelope holds its Destination
 	CauseSeal                     // Trim: the active segment ends
 	CauseFailedGroup              // Redrive: selected, and only for the group that its Envelope names; since version 4
+	CauseResumable                // Join: EpochStart leaves the member its partitions; since version 4
 )
 
 // Reasons of Nack, as on the wire.

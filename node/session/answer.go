@@ -27,6 +27,8 @@ const (
 	flagShareCredit                     // the SUB asks for that
 	flagSettings                        // the SUB asks for them
 	flagOrdered                         // the SUB asks for that
+	flagFinish                          // the SUB asks for that
+	flagResumable                       // the SUB asks for that, and gets it
 )
 
 // answer is an answer in a connection's ring, with the meaning of its result.
@@ -107,6 +109,7 @@ func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
 		m := wire.SubResult{
 			SubscriptionID: a.ID, MemberID: a.A, MembershipEpoch: uint32(a.B), AssignmentEpoch: uint32(a.C),
 			HasSettings: a.Flags&flagSettings != 0, LeaseMillis: uint32(a.B >> 32), Attempts: uint16(a.C >> 32),
+			Resumable: a.Flags&flagResumable != 0,
 		}
 		return m.AppendOK(b)
 	case answerCredit:

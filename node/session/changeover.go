@@ -76,7 +76,10 @@ func (ds *deliveries) load(gp *groupPartition) bool {
 			gp.loading = false
 			break
 		}
-		ds.loadOne(gp, &d)
+		if !gp.owner.resumed || ds.find(gp, d.Sequence) == none { // else it is adopted
+			ds.loadOne(gp, &d)
+		}
+		gp.loadedTo = d.Sequence
 		ds.work.Visit(1)
 		k.left--
 	}
@@ -99,5 +102,4 @@ func (ds *deliveries) loadOne(gp *groupPartition, d *machine.DeliveryView) {
 		}
 	}
 	gp.due.push(i, &ds.messages)
-	gp.loadedTo = d.Sequence
 }

@@ -190,6 +190,13 @@ func subscribeFrame(a command) []byte {
 	if a.has("share_credit") {
 		m.Flags |= wire.FlagSubShareCredit
 	}
+	if a.has("finish") {
+		m.Flags |= wire.FlagSubFinish
+	}
+	if _, ok := a.values["resume"]; ok {
+		m.Flags |= wire.FlagSubResume
+		m.MemberID = a.num("resume", 0)
+	}
 	return m.Append(nil)
 }
 

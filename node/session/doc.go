@@ -46,7 +46,8 @@
 // group, sync compares every partition with what its members were told, and
 // NOTICEs tell them the difference. A member that is lost is charged for what
 // it was most likely working on (suspects.go); its client can mark that with
-// WORKING.
+// WORKING. A member of an earlier leader epoch may resume its partitions and
+// deliveries (resume.go), and a revoke may wait for handlers (finish.go).
 //
 // # The life of a delivery
 //

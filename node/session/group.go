@@ -1,6 +1,9 @@
 package session
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -24,12 +27,14 @@ type groups struct {
 	byID       []*group // by group id
 	partitions slab[groupPartition]
 
-	revokes container.Deadlines // when they end without the owner: by groupPartition.index, on the lease clock
+	revokes   container.Deadlines  // when they end without the owner: by groupPartition.index, on the lease clock
+	finishing map[uint32]finishing // those that wait for handlers, by the same index
 
 	assignDelayed   container.FIFO[op.GroupID] // groups whose first assignment of the epoch waits
 	isAssignDelayed map[op.GroupID]bool
 	assignAt        clock.Instant // when the first of them may be due
 	rush            rush
+	grace           grace
 }
 
 // group is a consumer group with members here.
@@ -37,10 +42,10 @@ type group struct {
 	id         op.GroupID
 	topic      op.TopicID
 	inTopic    container.Link[group] // among the groups that read the same topic
-	members    []*member
-	partitions []*groupPartition // by partition id
-	membership uint32            // membership epoch
-	assignment uint32            // assignment epoch
+	members    []*member             // in rising order of id
+	partitions []*groupPartition     // by partition id
+	membership uint32                // membership epoch
+	assignment uint32                // assignment epoch
 
 	env    *env
 	cached groupSettings // see settings
@@ -50,6 +55,7 @@ type group struct {
 func (gs *groups) reset() {
 	gs.topics.forgetReaders()
 	*gs = groups{env: gs.env, topics: gs.topics, deliveries: gs.deliveries, deadLetters: gs.deadLetters, assignAt: clock.Never}
+	gs.beginGrace()
 }
 
 // find returns a group that has members here, or nil.
@@ -149,7 +155,8 @@ func (gs *groups) syncPartition(gp *groupPartition) {
 	if !ok {
 		return
 	}
-	if o.Epoch != gp.epoch || o.Member != gp.ownerID {
+	resumed := gp.owner == nil && g.member(o.Member) != nil
+	if o.Epoch != gp.epoch || o.Member != gp.ownerID || resumed {
 		gp = gs.endOwnership(gp)
 		gp.epoch = o.Epoch
 		gp.ownerID = o.Member
@@ -161,20 +168,25 @@ func (gs *groups) syncPartition(gp *groupPartition) {
 	if o.Revoking && !gp.revoking && gp.owner != nil {
 		gs.beginRevoke(gp)
 	}
-	if gp.owner != nil && !gp.assigned && !gp.revoking {
+	if gp.owner != nil {
 		gp.assign()
 	}
 }
 
 // member returns the member with an id, or nil.
 func (g *group) member(id op.MemberID) *member {
-	if id == 0 {
-		return nil
-	}
-	for _, m := range g.members {
-		if m.id == id {
-			return m
-		}
+	if at, ok := g.placeOf(id); ok {
+		return g.members[at]
 	}
 	return nil
+}
+
+// addMember adds a member whose id the group does not have.
+func (g *group) addMember(m *member) {
+	at, _ := g.placeOf(m.id)
+	g.members = slices.Insert(g.members, at, m)
+}
+
+func (g *group) placeOf(id op.MemberID) (at int, found bool) {
+	return slices.BinarySearchFunc(g.members, id, func(m *member, id op.MemberID) int { return cmp.Compare(m.id, id) })
 }

@@ -63,6 +63,8 @@ type member struct {
 	mayNotify bool // SUB's OK is written
 	leaving   bool // a Leave is proposed, or will be
 	marksWork bool // its client says WORKING, and is told SUSPECT
+	finishes  bool // SUB had FINISH
+	resumed   bool // it was a member in an earlier leader epoch
 
 	ordered      bool          // SUB had ORDERED
 	sharesCredit bool          // among its partitions: see mayHold
@@ -127,9 +129,7 @@ func (m *member) beginNotices() {
 	assert(!m.mayNotify && m.conn != nil, "a SUB is answered twice")
 	m.mayNotify = true
 	for _, gp := range m.partitions {
-		if !gp.assigned && !gp.revoking {
-			gp.assign()
-		}
+		gp.assign()
 	}
 }
 

@@ -5,15 +5,24 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// assign sends ASSIGN to the partition's owner, unless SUB's OK is still to
-// come: then beginNotices does.
+// assign sends ASSIGN to the partition's owner if that is due, unless SUB's OK
+// is still to come: then beginNotices does.
 func (gp *groupPartition) assign() {
 	m := gp.owner
-	if !m.mayNotify || m.leaving || m.conn == nil {
+	if gp.assigned || !m.mayNotify || m.leaving || m.conn == nil {
+		return
+	}
+
+	// An owner need not know of a partition that it is losing, unless it may
+	// have deliveries of an earlier leader there.
+	if gp.revoking && (!m.resumed || gp.revokeProposed) {
 		return
 	}
 	gp.assigned = true
 	gp.notify(wire.NoticeAssign)
+	if gp.revoking {
+		gp.notify(wire.NoticeRevoke)
+	}
 	m.wakePull()
 }
 

@@ -120,6 +120,7 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 	gp.owner = nil
 	gp.loading = false
 	gs.revokes.Remove(gp.index)
+	delete(gs.finishing, gp.index)
 	ds.removeAll(gp)
 	if gp.unsettled > 0 {
 		ds.leases.Remove(gp.index)

@@ -11,7 +11,7 @@ import (
 )
 
 // beginRevoke asks a partition's owner to give it up. An owner that was never
-// sent the ASSIGN need not be asked.
+// sent the ASSIGN need not be asked, unless it has resumed.
 func (gs *groups) beginRevoke(gp *groupPartition) {
 	assert(gp.owner != nil && !gp.revoking, "a partition is revoked twice, or has no owner")
 	gp.revoking = true
@@ -21,8 +21,12 @@ func (gs *groups) beginRevoke(gp *groupPartition) {
 	case m.leaving || m.conn == nil: // its Leave gives it up, or, when the node stops, the next epoch
 	case gp.assigned:
 		gp.notify(wire.NoticeRevoke)
+	case m.resumed: // assign sends both NOTICEs
 	case gs.proposeRevoked(gp, op.CauseConfirmed) != wire.CodeOK:
 		deadline = gs.leaseClock.now
+	}
+	if m.finishes && (gp.assigned || m.resumed) {
+		deadline = gs.beginFinishing(gp)
 	}
 	gs.addRevoke(gp, deadline)
 }
@@ -51,7 +55,11 @@ func (gs *groups) expireRevokes() {
 		}
 		gs.work.Step(work.Timers, "end of a revoke")
 		gs.work.Visit(1)
-		if gp := gs.partitions.at(i); !gp.revokeProposed && gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK {
+		switch gp := gs.partitions.at(i); {
+		case gp.revokeProposed:
+		case gs.goesOnFinishing(gp):
+			gs.revokes.Lower(i, now.Add(finishCheckPeriod))
+		case gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK:
 			gs.revokes.Lower(i, now.Add(retryPause))
 		}
 	}
@@ -116,6 +124,7 @@ func (r *rush) add(now clock.Instant) {
 // assignDue proposes Assign for the groups whose members have had their time
 // to come back, as many as this turn may.
 func (gs *groups) assignDue() {
+	gs.endGrace()
 	if gs.now < gs.assignAt {
 		return
 	}
@@ -135,7 +144,7 @@ func (gs *groups) assignDue() {
 			}
 			gs.work.Step(work.Timers, "end of a hold")
 			gs.work.Visit(1)
-			gs.proposal = op.Op{Kind: op.KindAssign, Group: id}
+			gs.proposal = op.Op{Kind: op.KindAssign, Group: id, Name: gs.busyAway(&v)}
 			if gs.propose(Ref{}) != wire.CodeOK {
 				gs.assignAt = gs.now.Add(retryPause)
 				return
@@ -155,7 +164,11 @@ func (gs *groups) onAssigned(o *op.Op, res *machine.Result) {
 	if res.Code == wire.CodeOK {
 		return
 	}
-	if v, ok := gs.view.Group(o.Group); ok && v.HoldUntil != 0 {
+	v, _ := gs.view.Group(o.Group)
+	if v.HoldUntil != 0 {
 		gs.delayAssignment(o.Group, v.HoldUntil)
+	}
+	if v.Away > 0 && (gs.grace.endsAt == clock.Never || o.Group <= gs.grace.after) {
+		gs.grace = grace{endsAt: gs.now.Add(retryPause)} // the walk has passed the group
 	}
 }

@@ -37,6 +37,9 @@ func (ds *deliveries) named(r request, n *wire.Nack) uint32 {
 		r.refuse(wire.CodeStaleOwner, textStaleOwner)
 		return none
 	}
+	if m.resumed && gp.owner == m {
+		ds.adopt(gp, op.Sequence(n.Seq), op.DeliveryID(n.DeliveryID))
+	}
 	i := ds.find(gp, op.Sequence(n.Seq))
 	if i == none || ds.messages.at(i).delivery != op.DeliveryID(n.DeliveryID) {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)

@@ -110,6 +110,9 @@ func showResult(b *strings.Builder, m wire.OK) {
 		must(r.DecodeTailed(m.Result))
 		fmt.Fprintf(b, " sub=%d member=%s epochs=%d/%d", r.SubscriptionID, showID(r.MemberID), r.MembershipEpoch, r.AssignmentEpoch)
 		b.WriteString(showSettings(r.LeaseMillis, r.Attempts))
+		if r.Resumable {
+			b.WriteString(" resumable")
+		}
 	case wire.OpCredit:
 		var r wire.CreditResult
 		must(r.Decode(m.Result))

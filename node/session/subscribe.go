@@ -48,12 +48,18 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if m.Flags&wire.FlagSubSettings != 0 {
 		a.Flags |= flagSettings
 	}
+	if m.Flags&wire.FlagSubFinish != 0 {
+		a.Flags |= flagFinish
+	}
 	ms.proposal = op.Op{
 		Kind: op.KindJoin, Topic: op.TopicID(m.TopicID), Name: m.Group, StartPolicy: uint8(m.StartPolicy),
 		Member: ms.ids.nextMember(),
 	}
 	if m.Flags&wire.FlagSubMustExist != 0 {
 		ms.proposal.Flags = op.FlagMustExist
+	}
+	if m.Flags&wire.FlagSubResume != 0 {
+		ms.askToResume(op.MemberID(m.MemberID))
 	}
 	r.proposeWithin()
 }
@@ -100,12 +106,17 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 		marksWork:    c.asksFor(wire.FlagConnectMarksWork),
 		sharesCredit: a.Flags&flagShareCredit != 0,
 		ordered:      a.Flags&flagOrdered != 0,
+		finishes:     a.Flags&flagFinish != 0,
+		resumed:      op.Epoch(o.Member>>op.IDCounterBits) != ms.ids.epoch,
 		creditWindow: credit{a.A, a.B},
+	}
+	if o.Cause == op.CauseResumable {
+		a.Flags |= flagResumable
 	}
 	if a.Flags&flagSettings != 0 {
 		m.told = g.toTell()
 	}
-	g.members = append(g.members, m)
+	g.addMember(m)
 	c.subs = append(c.subs, m)
 	ms.timeouts.Lower(i, ms.leaseClock.now.Add(memberTimeout))
 	if !c.mayByID(access.Consume, g.topic) { // the right went while the Join was in the log

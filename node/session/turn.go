@@ -49,7 +49,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	}
 	at := s.conns.pool.NextDeadline()
 	if s.leader.leading {
-		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.nextTick(), s.retryAt, s.queues.timers.Earliest())
+		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.queues.timers.Earliest())
 		if s.now < s.deliveries.pausedUntil {
 			at = min(at, s.deliveries.pausedUntil)
 		}

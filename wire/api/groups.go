@@ -64,6 +64,8 @@ type Group struct {
 	Receives int `json:"receives"`
 
 	Settings []Setting `json:"settings,omitempty"` // not in a list of groups
+	// SpareMembers own no partition. A list of groups does not have them.
+	SpareMembers []Uint64 `json:"spare_members,omitempty"`
 }
 
 // GroupPartition is one partition of a group. Member is 0 where it has no

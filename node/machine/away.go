@@ -1,0 +1,55 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// EpochStart drops all members. One that joined as resumable stays the owner of
+// its partitions, though, and is away. Its ownership epochs go on, so its
+// deliveries stay valid. It comes back by a Join with its old id. An Assign
+// takes partitions from owners that are away (broker.md, "Members that
+// resume").
+
+// markAway marks the owners that EpochStart keeps.
+func (g *group) markAway(list []ownership) {
+	for p := range list {
+		w := &list[p]
+		if g.roster.isResumable(w.owner) && !fault.On("epoch_start_keeps_nobody") {
+			w.away = true
+			w.revoking = false // nobody could confirm it
+		}
+	}
+}
+
+// releaseAway takes partitions from owners that are away, except those in kept.
+func (m *Machine) releaseAway(g *group, kept op.PartitionSet) {
+	m.snapshot.saveGroup(g)
+	var owners [wire.MaxPartitions]ownership
+	list := g.owners.unpack(owners[:0])
+	for p := range list {
+		list[p].away = list[p].away && kept.Has(op.PartitionID(p))
+	}
+	m.rebalanceFrom(g, list)
+}
+
+// IsAway reports whether a member of an earlier epoch still owns a partition of
+// the group.
+func (v View) IsAway(id op.GroupID, member op.MemberID) bool {
+	g := v.m.groups.find(id)
+	if g == nil || g.away == 0 {
+		return false
+	}
+	v.m.work.Visit(len(g.owners))
+	for i := range g.owners {
+		if w := &g.owners[i]; w.away && w.owner == member {
+			return true
+		}
+	}
+	return false
+}
+
+// KeptOwners reports whether the EpochStart that was just applied has left an
+// owner away.
+func (v View) KeptOwners() bool { return v.m.groups.awayIn != 0 && v.m.groups.awayIn == v.m.epoch }

@@ -1,0 +1,17 @@
+package op
+
+// PartitionSet is the Name of an Assign. Partition p is bit p%8 of byte p/8.
+// Bytes beyond the end count as 0.
+type PartitionSet []byte
+
+// Has reports whether the set has a partition.
+func (s PartitionSet) Has(p PartitionID) bool { return int(p/8) < len(s) && s[p/8]&(1<<(p%8)) != 0 }
+
+// Add returns the set with a partition. Like append, it may change s.
+func (s PartitionSet) Add(p PartitionID) PartitionSet {
+	for int(p/8) >= len(s) {
+		s = append(s, 0)
+	}
+	s[p/8] |= 1 << (p % 8)
+	return s
+}
