@@ -131,20 +131,23 @@ func abortedReads(x *index) (found []Finding) {
 
 // pollOrder finds owners of a partition that got first deliveries out of the
 // log's order, or with gaps. A message with a delay may be passed, but only by
-// those with a shorter one.
+// those with a shorter one. A member that resumes begins anew with each leader:
+// MSGs may have ended with its connection, and their DELIVERs with the leader.
 func pollOrder(x *index) (found []Finding) {
 	type reader struct {
 		groupPartition
-		ownership uint64
-		member    uint64
+		ownership   uint64
+		member      uint64
+		leaderEpoch uint64
 	}
+	const counterBits = 40 // of a delivery id, below its leader epoch
 	got, delays := map[reader]firstDeliveries{}, x.delays()
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
 		if d.Attempt != 1 {
 			continue
 		}
-		k := reader{groupPartition{d.Group, d.Partition}, d.Ownership, d.Member}
+		k := reader{groupPartition{d.Group, d.Partition}, d.Ownership, d.Member, d.DeliveryID >> counterBits}
 		if got[k] == nil {
 			got[k] = firstDeliveries{}
 		}

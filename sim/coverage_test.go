@@ -13,7 +13,7 @@ var statesWanted = []string{
 	"node.segment_or_checkpoint_stalled", "node.journal_without_descriptor", "node.segment_or_checkpoint_without_descriptor",
 	"sim.replay_compared", "sim.crash_in_turn", "sim.crash_in_recovery", "sim.exit_after_io_fault", "sim.refused",
 	"sim.headers_delivered", "sim.text_kept",
-	"sim.dedup_over_restart", "sim.dead_letter", "sim.quarantined", "sim.revoked", "sim.left_group", "sim.redelivered",
+	"sim.dedup_over_restart", "sim.dead_letter", "sim.quarantined", "sim.revoked", "sim.move_waited", "sim.resumed", "sim.resumed_too_late", "sim.left_group", "sim.redelivered",
 	"sim.backoff_over_restart", "sim.redriven", "sim.redrive_cut_off", "sim.purge", "sim.reset_group", "sim.reset_to_time", "sim.delete_group", "sim.answer_too_large",
 	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",

@@ -42,8 +42,10 @@ type lateRequest struct {
 	slow    bool // more than one op must be applied for the answer, or a record be read
 	shares  bool // a SUB with SHARE_CREDIT
 	ordered bool // a SUB with ORDERED
+	finish  bool // a SUB with FINISH
 
-	sub       uint16        // of a HEARTBEAT
+	sub       uint16 // of a HEARTBEAT or PROGRESS
+	renews    renewal
 	readAt    clock.Instant // by the node's own clock
 	exists    op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
 	rejects   uint64        // the delivery that a NACK makes a dead letter
@@ -125,6 +127,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		var m wire.Sub
 		q.holds, q.shares = true, m.Decode(f.Payload) == nil && m.Flags&wire.FlagSubShareCredit != 0
 		q.ordered = m.Flags&wire.FlagSubOrdered != 0
+		q.finish = m.Flags&wire.FlagSubFinish != 0
 		if c.requests.Len() > 0 && len(c.subs) > 0 {
 			l.w.Coverage.Reach("sim.sub_behind_requests")
 		}
@@ -138,11 +141,15 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		if q.slow {
 			q.rejects = m.DeliveryID
 		}
+		c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 	case wire.OpAck:
 		var m wire.Ack
 		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
 			l.renewed[m.DeliveryID] = l.patient
+			q.sub = m.SubscriptionID
+			q.renews = renewal{m.DeliveryID, op.PartitionID(m.Partition)}
 		} else {
+			c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 			l.markLeaseEnd(m.DeliveryID)
 		}
 	case wire.OpCredit:
@@ -197,6 +204,9 @@ func (l *lateWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 			if m.RequestOp == wire.OpHeartbeat && c.requests.Len() > 0 {
 				l.onHeartbeat(c, c.requests.First())
 			}
+			if m.RequestOp == wire.OpAck && c.requests.Len() > 0 {
+				l.onFinishOK(c, c.requests.First())
+			}
 			l.onAnswer(c, m.RequestOp, m.Result)
 		}
 	case wire.OpErr:
@@ -235,6 +245,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
 		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
+		if q.finish {
+			c.subs[len(c.subs)-1].finish = newFinishWatch(&sub)
+		}
 		if len(c.subs) > 1 && len(c.subs[0].owned) > 0 {
 			l.w.Coverage.Reach("sim.two_subscriptions")
 		}

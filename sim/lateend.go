@@ -73,6 +73,11 @@ func (l *lateWatch) checkEndings() {
 	for l.revokes.Len() > 0 && l.isOver(l.revokes.Due(), &l.revokes.First().turn) {
 		limit, e := l.revokes.Due(), l.revokes.Pop()
 		if o, ok := v.Owner(e.partition.group, e.partition.partition); ok && o.Epoch == e.partition.epoch {
+			if at := l.revokeLimit(o, e.partition.partition, limit); at > limit {
+				e.turn = 0
+				l.revokes.Push(at, e)
+				continue
+			}
 			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.patient.Sub(limit).Millis())
 		}
 	}

@@ -21,6 +21,7 @@ type lateSub struct {
 	ordered bool // ORDERED: first deliveries may wait for a message that was delivered
 	owned   []latePartition
 	told    wire.SubResult
+	finish  *finishWatch // nil without FINISH
 
 	aliveAt       clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
 	mayBeSilent   bool           // two of those were once so far apart that it may be removed
@@ -104,7 +105,9 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
 		p.sent = max(p.sent, op.Sequence(m.Sequence))
-		l.addLease(p, m, l.checkSettings(s, p, m))
+		lease := l.checkSettings(s, p, m)
+		l.addLease(p, m, lease)
+		l.onFinishMsg(s.finish, m, lease)
 	}
 }
 

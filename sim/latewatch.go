@@ -70,6 +70,7 @@ type lateWatch struct {
 	leases  queue.Timed[ending]
 	revokes queue.Timed[ending]
 	held    []heldGroup
+	grace   graceEnd
 	limited []limitedPub
 	stop    stopWatch
 }
@@ -219,6 +220,7 @@ func (l *lateWatch) sample() {
 	v := l.node.process.Machine().View()
 	l.checkRetries(v)
 	l.checkHeld(v)
+	l.checkGrace(v)
 	l.checkIdle()
 }
 

@@ -39,6 +39,7 @@ type leaseWatch struct {
 	// true for those that the client said it works on, whatever the answer was.
 	working map[uint64]bool
 	revokes []openRevoke
+	resumes resumeWatch
 }
 
 // ownedMessage is a message with the subscription that it is delivered to.
@@ -82,6 +83,7 @@ func newLeaseWatch(w *world) leaseWatch {
 	return leaseWatch{
 		w: w, last: map[ownedMessage]uint64{}, sent: map[uint64]sending{}, released: map[uint64]clock.Instant{},
 		givenBack: map[uint64]giveBack{}, renewed: map[uint64]clock.Instant{}, working: map[uint64]bool{},
+		resumes: newResumeWatch(),
 	}
 }
 

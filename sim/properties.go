@@ -40,6 +40,8 @@ const (
 	PropertyRoundRobin      = "round-robin"                // a partition waited while PULL after PULL brought only another one
 	PropertyRenewal         = actor.PropertyRenewal        // the client library did not renew the lease of a running handler
 	PropertyRevokeWaits     = actor.PropertyRevokeWaits    // the client library confirmed a REVOKE beside a running handler
+	PropertyMoveWaits       = "move-waits"                 // a partition was taken from a member with FINISH that renewed a lease in it
+	PropertyResumed         = actor.PropertyResumed        // a member that resumed in time lost a delivery, or others waited needlessly
 	PropertyAssignmentEpoch = "assignment-epoch"           // the owners of a group changed under the same epoch
 	PropertyDueTime         = "due-time"                   // a charge or a release made a message due at another time than its backoff says
 	PropertyLeftover        = "leftover"                   // the directory of a deleted topic stays

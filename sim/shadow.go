@@ -168,7 +168,7 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	case o.Kind == op.KindJoin:
 		g = s.groups[res.Group]
 		g.members = append(g.members, o.Member)
-		s.checkMoves(v, res.Group)
+		s.checkMoves(v, res.Group, o.Member)
 	case g != nil:
 		s.applyToGroup(v, g, o)
 	}
@@ -190,7 +190,7 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 		s.checkCharges(v, o, o.Partition, o.Sequence)
 	case op.KindLeave:
 		g.members = slices.DeleteFunc(g.members, func(m op.MemberID) bool { return m == o.Member })
-		s.checkMoves(v, o.Group)
+		s.checkMoves(v, o.Group, 0)
 		if o.Cause == op.CauseSuspects {
 			s.n.late.checkRemoval(o.Member)
 		}
@@ -200,7 +200,10 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 			}
 		}
 	case op.KindAssign, op.KindRevoked:
-		s.checkMoves(v, o.Group)
+		s.checkMoves(v, o.Group, 0)
+		if o.Cause == op.CauseTimeout {
+			s.n.late.checkTakenAway(v, o)
+		}
 	case op.KindSkip:
 		if o.Ownership != 0 {
 			s.n.w.Coverage.Reach("sim.skipped_for_another")
@@ -238,13 +241,17 @@ func (s *shadow) checkCharges(v machine.View, o *op.Op, p op.PartitionID, seq op
 	}
 }
 
-// checkMoves compares the assignment of a group with the one before.
-func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
+// checkMoves compares the assignment of a group with the one before. A member
+// that has joined, and has resumed, counts as having had what it owns.
+func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 	g := s.groups[id]
 	before := slices.Clone(g.targets)
 	had, has, kept := map[op.MemberID]int{}, map[op.MemberID]int{}, 0
 	for p, was := range before {
 		owner, _ := v.Owner(id, op.PartitionID(p))
+		if joined != 0 && owner.Member == joined && len(g.members) > 1 {
+			was = joined
+		}
 		had[was]++
 		has[owner.Target]++
 		if g.targets[p] = owner.Target; was == owner.Target {
@@ -252,7 +259,7 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID) {
 		}
 	}
 	now, _ := v.Group(id)
-	if kept < len(before) && now.AssignmentEpoch <= g.assignment {
+	if !slices.Equal(before, g.targets) && now.AssignmentEpoch <= g.assignment {
 		s.n.w.Note(PropertyAssignmentEpoch, "group %s: the owners %x became %x, and assignment_epoch is still %d", g.name, before, g.targets, now.AssignmentEpoch)
 	}
 	if g.assignment = now.AssignmentEpoch; now.HoldUntil != 0 || len(g.members) == 0 {

@@ -74,6 +74,7 @@ func (g *generator) startConsumer(r *prng.Rand, at clock.Duration, args ...Arg) 
 			args = append(args, num(name, 1))
 		}
 	}
+	args = append(args, keeps(r.ForkN("keeps", uint64(g.nextClient)))...)
 	g.targets = append(g.targets, g.addClient(r, at, "consumer", args...))
 }
 

@@ -27,6 +27,7 @@ func (g *generator) startPoisoned(r *prng.Rand) {
 	workers := r.Bool(600)
 	for range 1 + r.Weighted(5, 2, 1) {
 		kind, args := "consumer", []Arg{topic, num("group", 0), num("mortal", 1), num("hand_out", pick(r, 1, 2, 4))}
+		args = append(args, keeps(r.ForkN("keeps", uint64(g.nextClient)))...)
 		if workers {
 			kind, args = "worker", []Arg{topic, num("group", 0), num("credit", pick(r, 4, 16, 64)), num("handlers", pick(r, 1, 2, 4))}
 		}

@@ -18,7 +18,7 @@ func drawElections(seed uint64) *Plan {
 	g.plan.setKnob("nodes", 3)
 	g.plan.setKnob("in_flight", 16)
 	g.plan.setKnob("link_delay_max", pick(r, 1, 10, 40)*500*microsecond)
-	g.addClient(r, 0, "consumer", num("topic", 0), num("group", 0))
+	g.addClient(r, 0, "consumer", append(keeps(r.Fork("keeps")), num("topic", 0), num("group", 0))...)
 	for plain := range 2 { // a plain producer repeats only what was refused for certain
 		id := g.addClient(r, 0, "producer", num("topic", 0), num("plain", plain))
 		g.add(r, early(r), "publish", num("client", id), num("n", 250), num("size", pick(r, 16, 1000)), num("gap", 120*clock.Millisecond))

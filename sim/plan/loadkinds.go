@@ -61,6 +61,8 @@ var loadKinds = []*Kind{
 			flag("renew", 1, "0: the library does not renew leases"),
 			{Name: "hand_out", Unit: Count, Min: 1, Max: 10_000, Default: 1, What: "messages that are handled at once"},
 			flag("strict_order", 0, "1: nothing overtakes a message that is not settled"),
+			flag("resume", 0, "1: handlers go on over a change of the leader"),
+			flag("finish", 0, "1: a partition that is to move waits for its handlers"),
 			flag("latest", 0, "1: a new group begins behind the newest message"),
 			flag("mortal", 0, "1: a poison message kills the client"),
 			flag("hang", 0, "1: handlers of the topic's first partition end only when all other work is done"),

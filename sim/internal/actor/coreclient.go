@@ -111,6 +111,7 @@ func (c *coreClient) consumerOptions() *core.ConsumerOptions {
 		CreditCount: uint16(p.Knob("credit_count")), CreditBytes: uint32(p.Knob("credit_bytes")),
 		HandOut: int(e.Int("hand_out")), Handlers: int(e.Int("hand_out")), NoRenew: !e.On("renew"), StrictOrder: e.On("strict_order"),
 		Lease: p.Span("lease"), MaxAttempts: int(p.Knob("attempts")), RetryBackoffMax: p.Span("backoff_max"),
+		FinishBeforeMove: e.On("finish"), ResumeWithin: clock.Duration(e.Int("resume")) * resumeWithin,
 	}
 }
 
@@ -203,6 +204,8 @@ func (c *coreClient) onEvent(e *core.Event) {
 			c.w.Fail(PropertyProtocol, "client %d: %s", c.id, e.Err.Message)
 		}
 		c.maybeCancelAll()
+	case core.EventLost:
+		c.consumer.handed.onLost(e.Partition, e.Epoch)
 	case core.EventRevoked:
 		c.w.Coverage.Reach("sim.revoked")
 	case core.EventStopped:

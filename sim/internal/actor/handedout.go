@@ -27,6 +27,7 @@ type handedOut struct {
 type handling struct {
 	core.Delivery
 	since clock.Instant
+	lost  bool // the library has given its partition up
 }
 
 // stuckLeases is after how many leases the library waits for a handler no more.
@@ -73,7 +74,7 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 		c.w.Coverage.Reach("sim.suspect")
 	}
 	h.strict.onHandedOut(c, d)
-	h.current = append(h.current, handling{*d, c.w.Now})
+	h.current = append(h.current, handling{Delivery: *d, since: c.w.Now})
 }
 
 // remove ends the application's work on a delivery.

@@ -59,6 +59,7 @@ type Leases interface {
 	OnGivenBack(delivery uint64, delay clock.Duration)
 	OnReleased(delivery uint64)
 	WasReleased(delivery uint64) bool
+	WasResumed(delivery uint64, epoch op.Epoch) bool
 	LeaseOf(delivery uint64) (sentAt clock.Instant, lease clock.Duration)
 }
 

@@ -12,6 +12,7 @@ const (
 	PropertyCreditReturned = "credit-returned"
 	PropertyRenewal        = "lease-renewed"
 	PropertyRevokeWaits    = "revoke-waits"
+	PropertyResumed        = "resumed"
 	PropertyProtocol       = "protocol"
 	PropertyRights         = "rights"
 	PropertyCredit         = "credit"

@@ -2,6 +2,7 @@ package actor
 
 import (
 	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
@@ -11,11 +12,12 @@ import (
 // history has every MSG as it arrived: the library queues, replaces and drops
 // some.
 type tap struct {
-	conn   net.ConnID
-	reader wire.FrameReader
-	member uint64 // of the library's one subscription
-	credit coreCredit
-	duties libraryWatch
+	conn     net.ConnID
+	reader   wire.FrameReader
+	member   uint64 // of the library's one subscription
+	joinedAt clock.Instant
+	credit   coreCredit
+	duties   libraryWatch
 }
 
 // observe reads what an event of the network brings.
@@ -61,6 +63,7 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 		var sub wire.SubResult
 		if ok.Decode(f.Payload) == nil && ok.RequestOp == wire.OpSub && sub.DecodeTailed(ok.Result) == nil {
 			t.member = sub.MemberID
+			t.joinedAt = c.w.Now
 			c.w.Rec.OnSubscribed(t.credit.sub, c.w.Now)
 		}
 	case wire.OpNotice:
@@ -89,5 +92,6 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 	}
 	c.consumer.handed.strict.onMsg(m)
 	t.duties.onMsg(c, m)
+	t.checkResumed(c, m)
 	c.w.Rec.AddDelivery(c.id, c.group(), t.member, m, stage.Identity(m.Key, m.Value), c.w.Now)
 }
