@@ -60,7 +60,10 @@
 //   - A message with a [Message].Delay is handled when it is due. Those behind
 //     it do not wait for it.
 //   - A partition belongs to one member of the group. When it moves to another
-//     one, its handler finishes first, for at most 10 s.
+//     one, its handler finishes first: for at most 10 s, or with
+//     [ConsumerOptions].FinishBeforeMove for up to an hour.
+//   - A handler goes on when another broker becomes the leader, or the broker
+//     restarts, if the Client reaches it within 10 s. No attempt is counted.
 //   - A message that kills its process becomes a dead letter, too. The Client
 //     keeps other messages from being counted as failed with it.
 //
@@ -74,10 +77,10 @@
 //     Client remembers what it has handled for 10 minutes, and does not handle
 //     it again.
 //   - The broker delivered the message to another member while the handler was
-//     still running: because the connection was lost, because the process stood
-//     still for longer than a lease (30 s by default), because the partition
-//     moved and the handler took longer than 10 s, or because of
-//     [ConsumerOptions].HandlerMax or NoRenew.
+//     still running: because the connection was lost and could not be resumed,
+//     because the process stood still for longer than a lease (30 s by
+//     default), because the partition moved and did not wait long enough, or
+//     because of [ConsumerOptions].HandlerMax or NoRenew.
 //   - An operator reset the group, or put a dead letter back into its topic.
 //
 // So a handler should recognise what it has done before: by something in the

@@ -106,7 +106,8 @@
 // brings. It is confirmed when everything that was handed out is settled and
 // answered. The end of the connection or of the membership drops everything:
 // what was handed out is not reported to the broker any more, and the messages
-// come again.
+// come again. With ConsumerOptions.ResumeWithin, partitions with work under way
+// are suspended instead, and go on under the next leader (resume.go).
 //
 // # The life of a job
 //

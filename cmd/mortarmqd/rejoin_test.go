@@ -17,7 +17,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/node/work"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 var (
@@ -25,9 +24,12 @@ var (
 	rejoinRounds = flag.Int("rejoin.rounds", 3, "how often TestRejoin kills the leader")
 )
 
-const rejoinPartitions = 100
+const (
+	rejoinMembers    = 10
+	rejoinPartitions = 100
+)
 
-// crowd is full groups on one topic. Each member has a connection of its own.
+// crowd is groups on one topic. Each member has a connection of its own.
 type crowd struct {
 	load
 	round atomic.Int64 // the value of the newest messages
@@ -46,7 +48,7 @@ func TestRejoin(t *testing.T) {
 	}
 	c, k := newTrio(t, nil), new(crowd)
 	k.c = c
-	members, partitions := int64(*rejoinGroups*wire.MaxGroupMembers), int64(*rejoinGroups*rejoinPartitions)
+	members, partitions := int64(*rejoinGroups*rejoinMembers), int64(*rejoinGroups*rejoinPartitions)
 	// The nodes take the ports of their proxies, which the crowd would starve.
 	c.links[1], c.links[2] = c.links[0], c.links[0]
 	start := func(i int) {
@@ -63,7 +65,7 @@ func TestRejoin(t *testing.T) {
 	var wg sync.WaitGroup
 	for g := range *rejoinGroups {
 		handled := make([]atomic.Int64, rejoinPartitions)
-		for range wire.MaxGroupMembers {
+		for range rejoinMembers {
 			cl := k.dial()
 			wg.Go(func() { k.join(cl, fmt.Sprint("group", g), handled) })
 		}

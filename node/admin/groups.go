@@ -15,6 +15,9 @@ func groupBody(g *inspect.GroupInfo) Group {
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Kind: groupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: api.Backlog(g.Counts), GivenUp: g.GivenUp, Receives: g.Receives,
 	}
+	for _, id := range g.Spare {
+		b.SpareMembers = append(b.SpareMembers, Uint64(id))
+	}
 	for _, p := range g.Partitions {
 		b.Items = append(b.Items, GroupPartition{
 			Partition: p.Partition, Member: Uint64(p.Member), AssignmentEpoch: g.AssignmentEpoch, OwnershipEpoch: Uint64(p.OwnershipEpoch),

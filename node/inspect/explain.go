@@ -177,14 +177,16 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 	case x.Backlog.Oldest == 0:
 		left := clock.Duration(x.NextDue-i.source.Now().Wall) * clock.Millisecond
 		return i.holdIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: message "+utoa(x.Sequence)+" is due in "+seconds(left))
-	case i.groupState(g) == machine.GroupHeld:
+	case x.Owner.Away && len(g.Members) > 0 && g.HoldUntil == 0:
+		return HoldReturning, "member " + utoa(uint64(x.Owner.Member)) + " had messages of the partition under the last leader, and has 10 s to come back: wait"
+	case i.groupState(g) == machine.GroupHeld && !s.Owned:
 		return HoldReturning, "the broker has just started and gives the group's members one second to come back: wait"
 	case len(g.Members) == 0:
 		return HoldNoMembers, "the group has no members: start a consumer"
 	case s.Leaving:
 		return HoldLeaving, "the partition's owner was silent or lost its connection, and is being removed from the group: wait"
 	case x.Owner.Revoking:
-		return HoldRevoking, "the partition is moving from member " + utoa(uint64(x.Owner.Member)) + " to member " + utoa(uint64(x.Owner.Target)) + ": the broker waits for the old owner's CONTROL_ACK, at most 10 s"
+		return HoldRevoking, "the partition is moving from member " + utoa(uint64(x.Owner.Member)) + " to member " + utoa(uint64(x.Owner.Target)) + ": the broker waits for the old owner's CONTROL_ACK, at most 10 s, or up to revoke_max_ms while its handlers finish"
 	case !s.Owned || !s.Told:
 		return HoldUntold, "member " + utoa(uint64(x.Owner.Member)) + " owns the partition but has not been notified yet: its SUB is being answered"
 	case s.CannotDefer:

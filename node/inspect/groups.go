@@ -20,6 +20,7 @@ type GroupInfo struct {
 	AssignmentEpoch uint32
 	Lag             uint64
 	Partitions      []GroupPartition
+	Spare           []uint64 // members without a partition; set with Partitions
 
 	Shared, ByKey bool
 	Counts        Counts
@@ -94,7 +95,7 @@ func (i *Inspector) answerGroup(q *Query, a *Answer) {
 		a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
 		return
 	}
-	if !a.reserve(q, groupSize+ownershipSize*int(g.Partitions)) {
+	if !a.reserve(q, groupSize+ownershipSize*int(g.Partitions)+spareSize*len(g.Members)) {
 		a.refuseTooLarge()
 		return
 	}
@@ -108,8 +109,27 @@ func (i *Inspector) answerGroup(q *Query, a *Answer) {
 			OldestDelivery: i.sessions.Explain(g.ID, op.PartitionID(p)).OldestDelivery, Counts: i.counts(&g, op.PartitionID(p), &c),
 		})
 	}
+	info.Spare = i.spareMembers(g.Members, info.Partitions)
 	a.Groups = append(a.Groups, info)
 	a.Settings = i.Settings(g.Topic, g.ID)
+}
+
+// spareSize is what a member without a partition takes of an answer, in bytes.
+const spareSize = 32
+
+// spareMembers returns the members that own none of the partitions.
+func (i *Inspector) spareMembers(members []op.MemberID, partitions []GroupPartition) (spare []uint64) {
+	i.view.Work().Visit(len(members))
+	owns := map[uint64]bool{}
+	for p := range partitions {
+		owns[partitions[p].Member] = true
+	}
+	for _, id := range members {
+		if !owns[uint64(id)] {
+			spare = append(spare, uint64(id))
+		}
+	}
+	return spare
 }
 
 func (i *Inspector) answerGroups(q *Query, w *Wait, a *Answer) bool {

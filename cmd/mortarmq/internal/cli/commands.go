@@ -48,7 +48,7 @@ func commands() []command {
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", columns: []string{"group", "topic", "lag", "state", "kind", "ready", "in_flight", "delayed", "dead", "blocked"},
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\nstate is stable, rebalancing, empty or held, and for the other two kinds active or idle.\ndead counts all messages that the group has given up, also those that were redriven.", run: withAdmin(groupsList), flags: groupsListFlags},
 		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag", columns: []string{"member", "assignment_epoch", "ownership_epoch", "lag", "partition", "oldest_delivery_ms", "ready", "in_flight", "delayed", "blocked"},
-			details: "One line per partition. member is 0 if the partition has no owner.", run: withAdmin(groupsDescribe), flags: groupsDescribeFlags},
+			details: "One line per partition. member is 0 if the partition has no owner.\nThen one line, with partition -1, for each member that has none.", run: withAdmin(groupsDescribe), flags: groupsDescribeFlags},
 		{name: "groups set", args: "G KEY=VALUE...", summary: "change settings of a group", columns: settingColumns,
 			details: settingsHelp(true), run: withAdmin(groupsSet), flags: queueFlag},
 		{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME", summary: "set the position of a group that has no members", columns: []string{"partition", "sequence", "skipped"},

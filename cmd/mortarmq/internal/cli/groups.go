@@ -36,7 +36,8 @@ func groupsDescribeFlags(f *pflag.FlagSet, c *call) {
 }
 
 // groupsDescribe prints one line per partition. member is 0 for a partition
-// without an owner.
+// without an owner. Then it prints one for each member without a partition.
+// That has partition -1, so that each column keeps its type in JSON.
 func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	g, err := a.Group(ctx, c.group())
 	if err != nil {
@@ -48,6 +49,9 @@ func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	for _, p := range g.Items {
 		t.row(p.Member, p.AssignmentEpoch, p.OwnershipEpoch, p.Lag, p.Partition, p.OldestDeliveryMs, p.Ready, p.InFlight, p.Delayed, p.Blocked)
+	}
+	for _, member := range g.SpareMembers {
+		t.row(member, g.AssignmentEpoch, api.Uint64(0), 0, -1, 0, 0, 0, 0, 0)
 	}
 	return t.print()
 }

@@ -165,9 +165,9 @@ func interruptedAfter(n, of uint64) error {
 
 // consumerOptions returns the options that both calls in joinGroup share.
 // Unless --no-renew is set, the lease of a message is renewed while its command
-// runs, so the command runs only once.
+// runs, and its partition does not move. So the command runs only once.
 func (c *call) consumerOptions(o *subOptions) client.ConsumerOptions {
-	return client.ConsumerOptions{NoRenew: o.noRenew, PartitionHandlers: o.parallel, OnTrouble: func(err error) {
+	return client.ConsumerOptions{NoRenew: o.noRenew, PartitionHandlers: o.parallel, FinishBeforeMove: o.exec != "", OnTrouble: func(err error) {
 		fmt.Fprintf(c.Stderr, "mortarmq: %s; waiting until it can be read again\n", errorText(err))
 	}}
 }

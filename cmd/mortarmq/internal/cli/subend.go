@@ -88,6 +88,7 @@ func (s *subscriber) consume(ctx context.Context, consumer *client.Consumer) err
 	if s.lastHandled = time.Now(); s.o.maxWait > 0 {
 		watchers.Go(func() { s.watchIdle(ctx) })
 	}
+	watchers.Go(func() { s.watchSpare(ctx, consumer) })
 	if s.o.parallel == 0 {
 		return consumer.Run(ctx, s.handle)
 	}
