@@ -43,6 +43,7 @@ type Config struct {
 	MaxPartitions           int
 	GroupsMaxBytes          uint64
 	MaxDelayed              int
+	MaxMessageIDs           int
 	PublishRateLimit        uint32
 	MaxConnections          int
 	AdminMaxConnections     int
@@ -128,6 +129,7 @@ func (c *Config) resolve(env environment) error {
 	c.MaxTopics = uint16(num("max_topics"))
 	c.MaxPartitions = int(num("max_partitions"))
 	c.MaxDelayed = int(num("max_delayed"))
+	c.MaxMessageIDs = int(num("max_message_ids"))
 	c.GroupsMaxBytes = uint64(num("groups_max_bytes"))
 	c.PublishRateLimit = uint32(num("publish_rate_limit"))
 	c.MaxConnections = int(num("max_connections"))

@@ -88,6 +88,7 @@ var keys = slices.Concat([]key{
 	{name: "max_partitions", kind: kindInt, fallback: "200000", min: 1, max: 33553408, usage: "maximum number of partitions of all topics together"},
 	{name: "groups_max_bytes", kind: kindBytes, fallback: "1GiB", min: 1 << 20, max: 1 << 40, usage: "memory for all consumer groups together; beyond it new groups are refused, and messages are delivered one by one"},
 	{name: "max_delayed", kind: kindInt, fallback: "5000000", min: 1, max: 20_000_000, usage: "delayed messages that may wait; each counts once, and once more for each group that has gone past it"},
+	{name: "max_message_ids", kind: kindInt, fallback: "2000000", min: 1, max: 100_000_000, usage: "message ids that are kept for deduplication, of all topics; each takes about 130 bytes of memory"},
 	{name: "publish_rate_limit", kind: kindInt, fallback: "0", min: 0, max: math.MaxUint32, canBeOff: true, usage: "messages that one connection may publish per second; 0 means no limit"},
 	{name: "max_connections", kind: kindInt, fallback: "10000", min: 1, max: 1000000, usage: "maximum number of client connections; further ones are refused with BACKPRESSURE"},
 	{name: "admin_max_connections", kind: kindInt, fallback: "64", min: 4, max: 10000, usage: "maximum number of connections to the admin port; further ones wait or get 503"},

@@ -76,6 +76,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			MaxPartitions:    c.MaxPartitions,
 			GroupsMaxBytes:   c.GroupsMaxBytes,
 			MaxDelayed:       c.MaxDelayed,
+			MaxMessageIDs:    c.MaxMessageIDs,
 			PublishRateLimit: int(c.PublishRateLimit),
 			PollMaxWait:      pollMaxWait(c.PollMaxWaitMs),
 			DeliveryLease:    clock.Duration(c.DeliveryLeaseMs) * clock.Millisecond,
