@@ -3,6 +3,7 @@ package deploy
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -20,6 +21,7 @@ func newCluster(t *testing.T) (*machine, *kubelet) {
 	m.withImage()
 	m.env = append(m.env, "MORTARMQ_TOKEN_FILE=admin.token")
 	k := m.withKubernetes()
+	m.forwardService("http", 7180)
 	m.forwardService("client", 7188)
 	m.forwardService("admin", 7190)
 	return m, k
@@ -39,7 +41,7 @@ func TestChart(t *testing.T) {
 	m.run(publish)
 
 	m.underLoad(k, false, m.manual("kubernetes.md", "Change it", 1))
-	m.await("echo paid | mortarmq pub jobs --token-file worker.token")
+	m.askAsKEDA()
 
 	t.Log("wrong values")
 	m.refuses(upgrade+"--set replicas=1", "this release has 3")
@@ -86,6 +88,25 @@ func TestChartOfOne(t *testing.T) {
 	m.run(m.manual("kubernetes.md", "Backup", 1))
 	m.run(ofOne(m.manual("kubernetes.md", "Restore", 1)) + saveToken)
 	m.run(consume)
+}
+
+// askAsKEDA sends the request of KEDA's scaler, with the endpoint, the queue
+// and the token of the example.
+func (m *machine) askAsKEDA() {
+	example := read(m.T, "keda/worker.yaml")
+	field := func(name string) string { return regexp.MustCompile(name + `: (\S+)`).FindStringSubmatch(example)[1] }
+	m.run(m.manual("kubernetes.md", "Scale workers with KEDA", 1))
+	call := func(action, body string) string {
+		return fmt.Sprintf(`curl -sS --fail-with-body --noproxy '*' --resolve mortarmq.default.svc:7180:127.0.0.1 %s -d '%s' \
+			--aws-sigv4 aws:amz:%s:sqs --user "$(kubectl get secret worker -o jsonpath='{.data.token}' | base64 -d):unused" \
+			-H 'Content-Type: application/x-amz-json-1.0' -H 'X-Amz-Target: AmazonSQS.%s'`, field("awsEndpoint"), body, field("awsRegion"), action)
+	}
+	queue := `"QueueUrl": "` + field("queueURL") + `"`
+	m.await("mortarmq topics list --token-file worker.token")
+	m.prints(call("CreateQueue", `{"QueueName": "jobs"}`), field("queueURL"))
+	m.run(call("SendMessage", `{`+queue+`, "MessageBody": "paid"}`))
+	m.prints(call("GetQueueAttributes", `{`+queue+`, "AttributeNames": ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]}`),
+		`"ApproximateNumberOfMessages":"1"`)
 }
 
 // underLoad runs a script that must restart all three nodes, while two clients

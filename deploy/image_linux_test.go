@@ -12,7 +12,7 @@ func TestImage(t *testing.T) {
 	m.run(m.manual("containers.md", "One node", 1))
 	m.await("podman healthcheck run mortarmq")
 	m.prints("stat -c %u /proc/$(podman inspect --type container -f '{{.State.Pid}}' mortarmq)", "65532")
-	m.run(publish)
+	m.run(publish + "curl -sf -d paid http://127.0.0.1:7180/v1/topics/orders/messages")
 	m.prints("docker stop mortarmq; docker wait mortarmq", "mortarmq\n0")
 	m.run("docker rm mortarmq")
 
@@ -47,7 +47,7 @@ func TestCompose(t *testing.T) {
 	m.await("docker compose ls")
 
 	const one = "docker compose -f deploy/compose/one/compose.yaml "
-	m.run(m.manual("containers.md", "Compose", 1) + publish + one + "down")
+	m.run(m.manual("containers.md", "Compose", 1) + publish + "curl -sf -X PUT http://127.0.0.1:7180/v1/topics/jobs\n" + one + "down")
 	m.run(m.manual("containers.md", "Compose", 1) + consume + one + "down --volumes")
 
 	m.prints(m.manual("containers.md", "Compose", 2), "leader")
@@ -55,7 +55,7 @@ func TestCompose(t *testing.T) {
 	for _, node := range []string{"node1", "node2", "node3"} {
 		m.run("echo paid | docker run --rm -i --network mortarmq-cluster_default --entrypoint mortarmq mortarmq pub orders --addr " + node + ":7188")
 	}
-	m.run(publish)
+	m.run(publish + "for n in 1 2 3; do curl -sf -d paid http://127.0.0.1:717$n/v1/topics/orders/messages; done")
 	m.run("docker stop mortarmq-cluster-node$(mortarmq leader get | cut -f1)-1")
 	m.run(consume)
 }

@@ -23,7 +23,7 @@ func TestPrometheus(t *testing.T) {
 	t.Cleanup(func() { m.run("umount disk?") })
 	var kill [4]func()
 	for n := 1; n <= 3; n++ {
-		kill[n] = m.start(fmt.Sprintf("n=%d; exec mortarmqd --node-id $n --data-dir disk$n/data --listen-peer 127.0.0.1:717$n --listen-client 127.0.0.1:718$n --listen-admin 127.0.0.1:719$n", n))
+		kill[n] = m.start(fmt.Sprintf("n=%d; exec mortarmqd --node-id $n --data-dir disk$n/data --listen-peer 127.0.0.1:717$n --listen-http 127.0.0.1:716$n --listen-client 127.0.0.1:718$n --listen-admin 127.0.0.1:719$n", n))
 	}
 	m.await("mortarmq leader get | grep healthy")
 	m.start("exec prometheus --config.file deploy/monitoring/prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")
@@ -31,6 +31,7 @@ func TestPrometheus(t *testing.T) {
 	// One group keeps up, and one has lost its consumer.
 	m.run("mortarmq topics create clicks; mortarmq topics create orders --partitions 1 --set delivery_max_attempts=1")
 	m.start("yes | mortarmq pub clicks --rate 5")
+	m.start("while sleep 1; do curl -s -d y http://127.0.0.1:7161/v1/topics/clicks/messages; done")
 	m.start("exec mortarmq sub clicks --group stats")
 	m.run("seq 5 | mortarmq pub orders; mortarmq sub orders --group billing --from earliest --count 1")
 	m.refuses("mortarmq topics create orders --partitions 2", "TOPIC_EXISTS_MISMATCH")

@@ -16,8 +16,9 @@ USER 65532:65532
 WORKDIR /
 ENV PATH=/bin \
     MORTARMQD_LISTEN_CLIENT=0.0.0.0:7188 \
+    MORTARMQD_LISTEN_HTTP=0.0.0.0:7180 \
     MORTARMQD_LISTEN_ADMIN=0.0.0.0:7190
 VOLUME /data
-EXPOSE 7188 7189 7190
+EXPOSE 7180 7188 7189 7190
 HEALTHCHECK --interval=5s --timeout=8s --start-period=5m CMD ["/bin/mortarmqd", "--health-check"]
 ENTRYPOINT ["/bin/mortarmqd"]

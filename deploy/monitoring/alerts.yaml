@@ -139,6 +139,7 @@ groups:
       - alert: MortarMQLimitReached
         expr: |
           increase(mortarmq_connections_refused_total{job=~".*mortarmq.*"}[10m]) > 0
+          or increase(mortarmq_http_connections_refused_total{job=~".*mortarmq.*"}[10m]) > 0
           or increase(mortarmq_producers_refused_total{job=~".*mortarmq.*"}[10m]) > 0
         labels:
           severity: warning

@@ -204,6 +204,7 @@ tests:
     input_series:
       - {series: 'mortarmq_connections_refused_total{job="mortarmq",instance="a"}', values: 0 0 5x20}
       - {series: 'mortarmq_producers_refused_total{job="mortarmq",instance="b"}', values: 0 0 1x20}
+      - {series: 'mortarmq_http_connections_refused_total{job="mortarmq",instance="c"}', values: 0x10 1x20}
     alert_rule_test:
       - eval_time: 3m
         alertname: MortarMQLimitReached
@@ -216,7 +217,14 @@ tests:
             exp_annotations:
               summary: "b refuses connections or producers."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
-      - {eval_time: 15m, alertname: MortarMQLimitReached, exp_alerts: []}
+      - eval_time: 15m
+        alertname: MortarMQLimitReached
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, instance: c}
+            exp_annotations:
+              summary: "c refuses connections or producers."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+      - {eval_time: 25m, alertname: MortarMQLimitReached, exp_alerts: []}
 
   - name: one certificate has 6 days left, another 8
     interval: 1m

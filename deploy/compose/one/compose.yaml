@@ -8,6 +8,7 @@ services:
     environment:
       MORTARMQD_ALLOW_ANONYMOUS: "true"
     ports:
+      - 127.0.0.1:7180:7180 # HTTP and SQS
       - 127.0.0.1:7188:7188 # clients
       - 127.0.0.1:7190:7190 # admin port and console
     volumes: ["data:/data"]

@@ -36,7 +36,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- define "mortarmq.config" -}}
 {{- /* The root of a volume has lost+found, and restore needs an empty directory. */ -}}
 {{- $own := dict "data_dir" "/data/mortarmq" "users_file" "/etc/mortarmq/auth/users.json" -}}
-{{- $own = merge $own (dict "listen_client" "0.0.0.0:7188" "listen_admin" "0.0.0.0:7190") -}}
+{{- $own = merge $own (dict "listen_client" "0.0.0.0:7188" "listen_http" "0.0.0.0:7180" "listen_admin" "0.0.0.0:7190") -}}
 {{- $cluster := gt (int .Values.replicas) 1 -}}
 {{- if $cluster -}}
   {{- $peers := list -}}

@@ -12,6 +12,7 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "mortarmq.selector" . | nindent 4 }}
   ports:
+    - {name: http, port: 7180, targetPort: http}
     - {name: client, port: 7188, targetPort: client}
     - {name: admin, port: 7190, targetPort: admin}
 ---

@@ -76,6 +76,7 @@ spec:
             {{- include "mortarmq.credentials" . | nindent 12 }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
+            - {name: http, containerPort: 7180}
             - {name: client, containerPort: 7188}
             - {name: peer, containerPort: 7189}
             - {name: admin, containerPort: 7190}
