@@ -28,12 +28,13 @@ func TestPrometheus(t *testing.T) {
 	m.await("mortarmq leader get | grep healthy")
 	m.start("exec prometheus --config.file deploy/monitoring/prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")
 
-	// One group keeps up, and one has lost its consumer.
+	// One group keeps up, one has lost its consumer, and a queue has no worker.
 	m.run("mortarmq topics create clicks; mortarmq topics create orders --partitions 1 --set delivery_max_attempts=1")
 	m.start("yes | mortarmq pub clicks --rate 5")
 	m.start("while sleep 1; do curl -s -d y http://127.0.0.1:7161/v1/topics/clicks/messages; done")
 	m.start("exec mortarmq sub clicks --group stats")
 	m.run("seq 5 | mortarmq pub orders; mortarmq sub orders --group billing --from earliest --count 1")
+	m.run("echo resize | mortarmq pub jobs --queue")
 	m.refuses("mortarmq topics create orders --partitions 2", "TOPIC_EXISTS_MISMATCH")
 
 	variables := strings.NewReplacer("$job", "mortarmq", "$namespace", ".*", "$topic", ".*", "$__rate_interval", "1m")
@@ -76,6 +77,7 @@ func TestPrometheus(t *testing.T) {
 	kill[2]()
 	fires("NodeDown", `instance="127.0.0.1:7192"`)
 	fires("BacklogOld", `topic="orders", group="billing"`)
+	fires("BacklogOld", `topic="jobs", group=""`)
 	fires("QuorumDegraded", "")
 	noOthers()
 	kill[3]()

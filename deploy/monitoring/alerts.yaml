@@ -107,7 +107,7 @@ groups:
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
 
       # Only the leader exports groups. Leaving the instance out keeps an
-      # alert going when the leader changes.
+      # alert going when the leader changes. A queue's group has no name.
       - alert: MortarMQBacklogOld
         expr: |
           max by (job, namespace, topic, group) (mortarmq_group_oldest_unsettled_seconds{job=~".*mortarmq.*"}) > 600
@@ -115,7 +115,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Group {{ $labels.group }} of {{ $labels.topic }} has a message that is {{ $value | humanizeDuration }} old."
+          summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has a message that is {{ $value | humanizeDuration }} old."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
 
       # The total is durable and moves with the leader, so increase() would
@@ -133,7 +133,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Group {{ $labels.group }} of {{ $labels.topic }} has new dead letters: {{ $value }}."
+          summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has new dead letters: {{ $value }}."
           runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
 
       - alert: MortarMQLimitReached

@@ -163,7 +163,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
-              summary: "Group billing of orders has a message that is 13m 0s old."
+              summary: "orders (group billing) has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+
+  - name: a queue has no group label
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",instance="a",topic="jobs"}', values: 0+60x15}
+    alert_rule_test:
+      - eval_time: 13m
+        alertname: MortarMQBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: jobs}
+            exp_annotations:
+              summary: "jobs has a message that is 13m 0s old."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
 
   - name: old dead letters move with the leader, and new ones come in a failover
@@ -180,7 +193,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
-              summary: "Group billing of orders has new dead letters: 2."
+              summary: "orders (group billing) has new dead letters: 2."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
       - {eval_time: 60m, alertname: MortarMQDeadLetters, exp_alerts: []}
 
@@ -195,7 +208,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
-              summary: "Group billing of orders has new dead letters: 3."
+              summary: "orders (group billing) has new dead letters: 3."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
       - {eval_time: 40m, alertname: MortarMQDeadLetters, exp_alerts: []}
 
