@@ -4,6 +4,8 @@
 # Without a shell, only WORKDIR makes a directory, and only COPY sets its owner.
 FROM scratch AS empty
 WORKDIR /data
+# Podman makes the directory only when a file is copied.
+COPY mortarmq /
 
 FROM scratch
 LABEL org.opencontainers.image.title="MortarMQ" \
