@@ -3,6 +3,7 @@ package deploy
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -42,14 +43,23 @@ func TestAlertsAreDocumented(t *testing.T) {
 	}
 }
 
-// Goal: alerts and dashboard use only metrics that the broker has. A test in
-// node/admin holds the page of metrics to the code.
+// Goal: alerts and dashboard use only metrics that the code names. So a rename
+// is noticed before the nightly run with a real Prometheus.
 func TestMetricsExist(t *testing.T) {
-	page := read(t, "../docs/metrics.md")
+	files, err := filepath.Glob("../node/admin/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var code string
+	for _, file := range append(files, "../gateway/metrics.go") {
+		if !strings.HasSuffix(file, "_test.go") {
+			code += strings.ReplaceAll(read(t, file), `"mortarmq_`, `"`)
+		}
+	}
 	used := read(t, "monitoring/alerts.yaml") + strings.Join(dashboardQueries(t), " ")
-	for _, name := range regexp.MustCompile(`mortarmq_\w+`).FindAllString(used, -1) {
-		if !strings.Contains(page, "`"+strings.TrimSuffix(name, "_bucket")+"`") {
-			t.Errorf("there is no metric %s", name)
+	for _, m := range regexp.MustCompile(`mortarmq_(\w+)`).FindAllStringSubmatch(used, -1) {
+		if !strings.Contains(code, `"`+strings.TrimSuffix(m[1], "_bucket")+`"`) {
+			t.Errorf("there is no metric %s", m[0])
 		}
 	}
 }
