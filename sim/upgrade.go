@@ -31,7 +31,8 @@ func checkVersion(w *world, e *op.Entry) {
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
-		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup || o.User != 0 {
+		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.Name) > 0
+		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup || o.User != 0 || keepsOwners {
 			version = max(version, format.VersionFourth)
 		}
 		if o.Kind == op.KindSet {

@@ -76,6 +76,7 @@
 // and the previous targets (assign.go). rebalance.go brings it about. A
 // partition without an owner goes to its target at once. One whose owner is not
 // its target is being revoked until Revoked, or the owner's Leave, is applied.
+// An owner of an earlier leader epoch may be away, and come back (away.go).
 //
 // # Invariants
 //
@@ -93,8 +94,8 @@
 //	M7  An ownership epoch has at most one owner, ever. The epoch rises when
 //	    the owner loses the partition, whether or not there is a new owner.
 //	M8  While a group has members and is not held, each partition has one
-//	    owner or is about to get one by a Revoked. The numbers of targets of
-//	    two members differ by at most one.
+//	    owner or is about to get one by a Revoked or an Assign. The numbers of
+//	    targets of two members differ by at most one.
 //	M9  Epochs of a group only rise. A group that is made again, under the old
 //	    name or another, starts above all groups that were deleted before.
 //	M10 A message gets at most one dead letter for each group, and a dead

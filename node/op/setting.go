@@ -25,6 +25,7 @@ const (
 	SettingGroupIdle
 	SettingMaxBlocked
 	SettingDedupWindow
+	SettingRevokeMax
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -153,6 +154,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "dedup_window_ms", Since: VersionFourth,
 		Unit: UnitMillis, Default: 300_000, Min: 1, Max: 7 * dayMillis,
 		Usage: "time in which a second publish with the same message id is not stored",
+	},
+	SettingRevokeMax: {
+		Name: "revoke_max_ms", Since: VersionFourth, OfGroups: true,
+		Unit: UnitMillis, Default: 3_600_000, Min: 10_000, Max: 7 * dayMillis,
+		Usage: "longest time that a partition waits for running handlers before it moves, if their consumer asks for that",
 	},
 }
 

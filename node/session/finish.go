@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // finishing is a revoke that waits for the handlers of an owner whose SUB had
@@ -39,7 +40,7 @@ func (gs *groups) goesOnFinishing(gp *groupPartition) bool {
 		f.busyAt = now
 		gs.finishing[gp.index] = f
 	}
-	most := clock.Hour
+	most := clock.Duration(gp.group.setting(op.SettingRevokeMax)) * clock.Millisecond
 	return now < min(f.busyAt.Add(revokeTimeout), f.began.Add(most))
 }
 

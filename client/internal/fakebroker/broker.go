@@ -27,6 +27,8 @@ type Broker struct {
 	// Info is the answer to SERVER_INFO; nil for a broker that knows no client
 	// flag but LEADER_HINT. New sets the defaults.
 	Info *wire.ServerInfo
+	// GrantsResume grants RESUME. Members still end with their connections.
+	GrantsResume bool
 	// Epoch is the leader_epoch. Default 1.
 	Epoch uint64
 	// NodeID, LeaderID and LeaderAddr are in CONNECT's OK. A node that does not

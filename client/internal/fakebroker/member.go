@@ -119,7 +119,8 @@ func (s *Session) subscribe(m *wire.Sub) {
 		o.toldLease = g.Lease
 	}
 	s.Out = (&wire.SubResult{SubscriptionID: o.subscriptionID, MemberID: o.id, MembershipEpoch: o.epochs[0], AssignmentEpoch: o.epochs[1],
-		HasSettings: o.toldLease != 0, LeaseMillis: uint32(o.toldLease.Millis()), Attempts: attemptsMax}).AppendOK(s.Out)
+		HasSettings: o.toldLease != 0, LeaseMillis: uint32(o.toldLease.Millis()), Attempts: attemptsMax,
+		Resumable: s.b.GrantsResume && m.Flags&wire.FlagSubResume != 0}).AppendOK(s.Out)
 	g.rebalance()
 }
 
