@@ -77,7 +77,7 @@ type ReceiveOptions struct {
 // also after Wait. If ctx ends, it returns an error, and messages that were on
 // their way go back to the queue without an attempt being counted.
 //
-// A waiting Receive costs little. Up to 16 384 of a Client wait at the broker.
+// A waiting Receive costs little. Up to 8192 of a Client wait at the broker.
 func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) ([]*Delivery, error) {
 	if opt.Max < 0 || opt.MaxBytes < 0 {
 		return nil, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpSub, Message: "Max or MaxBytes is negative"}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,14 +27,17 @@ type Worker struct {
 
 	mu       sync.Mutex
 	handler  Handler
-	running  map[uint64]*job // by delivery id
-	stats    WorkerStats     // only its counters
-	started  bool            // Run was called
+	running  []*job
+	stats    WorkerStats // only its counters
+	started  bool        // Run was called
 	paused   bool
 	stopping bool
 	grace    *time.Timer // of the stop
 	isEnded  bool
 	endErr   error // why it has ended; nil after a stop
+
+	queue       []*job // those of running whose handlers are about to be called
+	runnerComes bool   // a goroutine was started for them, and has not taken one yet
 }
 
 // Worker returns a worker for a queue. The queue is created if the topic does
@@ -43,7 +47,7 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 		return nil, err
 	}
 	w := &Worker{c: c, opt: opt.withDefaults(), handle: c.newHandle(), callbacks: callbackQueue{limit: connectionCallbacksMax},
-		ready: make(chan struct{}), ended: make(chan struct{}), running: map[uint64]*job{}}
+		ready: make(chan struct{}), ended: make(chan struct{})}
 	c.mu.Lock()
 	c.workers[w.handle] = w
 	c.mu.Unlock()
@@ -61,7 +65,7 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 	}
 }
 
-// Run calls handler for each job, in a goroutine of its own. It returns when
+// Run calls handler for each job, up to Slots at the same time. It returns when
 // the worker has ended:
 //
 //   - after Stop, with nil;
@@ -134,7 +138,7 @@ func (w *Worker) beginStop() {
 func (w *Worker) cancelHandlers(cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, j := range w.running { // order-free: they do not depend on each other
+	for _, j := range w.running {
 		j.cancel(cause)
 	}
 }
@@ -188,7 +192,7 @@ func (w *Worker) Stats() WorkerStats {
 	st := w.stats
 	st.Running = len(w.running)
 	var oldest *job
-	for _, j := range w.running { // order-free: the oldest
+	for _, j := range w.running {
 		if oldest == nil || j.started < oldest.started {
 			oldest = j
 		}
@@ -216,36 +220,76 @@ func (c *Client) deliverShared(out *core.Effects) {
 	for i := range out.Answers {
 		c.answer(out.Answers[i].Ref, fromCore(&out.Answers[i].Err))
 	}
-	var w *Worker
-	for i := range out.Jobs {
-		if h := out.Jobs[i].Consumer; w == nil || w.handle != h {
-			w = c.worker(h)
+	for all := out.Jobs; len(all) > 0; {
+		n := 1
+		for n < len(all) && all[n].Consumer == all[0].Consumer {
+			n++
 		}
-		w.start(&out.Jobs[i])
+		c.worker(all[0].Consumer).start(all[:n])
+		all = all[n:]
 	}
 }
 
-// start runs the handler for a job.
-func (w *Worker) start(in *core.Job) {
-	j := &job{c: w.c, worker: w}
-	j.init(in)
-	j.started = clock.Instant(w.c.turnAt.Load())
+// start has handlers run for jobs.
+func (w *Worker) start(in []core.Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.paused || w.stopping { // the core has yet to hear of it
-		w.c.inbox.post(&core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id, Settle: core.SettleDrop})
-		return
+	for i := range in {
+		if w.paused || w.stopping { // the core has yet to hear of it
+			w.c.inbox.post(&core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: in[i].DeliveryID, Settle: core.SettleDrop})
+			continue
+		}
+		j := &job{c: w.c, worker: w}
+		j.init(&in[i])
+		j.started = clock.Instant(w.c.turnAt.Load())
+		j.ctx, j.cancel = context.WithCancelCause(context.Background())
+		j.place = len(w.running)
+		w.running = append(w.running, j)
+		w.queue = append(w.queue, j)
 	}
-	j.ctx, j.cancel = context.WithCancelCause(context.Background())
-	w.running[j.id] = j
-	go j.run(w.handler)
+	w.callRunner()
+}
+
+// callRunner sees to it that a goroutine is on its way to the queue, if that
+// has a job. So no job waits for a handler. And quick jobs share a goroutine,
+// which lets their results leave in one write.
+func (w *Worker) callRunner() {
+	if len(w.queue) > 0 && !w.runnerComes {
+		w.runnerComes = true
+		go func() {
+			for j := w.next(true); j != nil; j = w.next(false) {
+				j.run(w.handler)
+			}
+		}()
+	}
+}
+
+// next takes a job from the queue, or returns nil. first says that the caller
+// has just come.
+func (w *Worker) next(first bool) *job {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if first {
+		w.runnerComes = false
+	}
+	if len(w.queue) == 0 {
+		return nil
+	}
+	j := w.queue[0]
+	w.queue[0] = nil
+	w.queue = w.queue[1:]
+	w.callRunner()
+	return j
 }
 
 // settle frees the slot of a job whose handler has ended.
 func (w *Worker) settle(j *job, in *core.Input) {
 	j.cancel(nil)
 	w.mu.Lock()
-	delete(w.running, j.id)
+	last := len(w.running) - 1
+	w.running[last].place = j.place
+	w.running[j.place] = w.running[last]
+	w.running = slices.Delete(w.running, last, last+1)
 	w.mu.Unlock()
 	w.c.inbox.post(in)
 }
@@ -304,8 +348,8 @@ func (w *Worker) onEvent(e *core.Event) {
 	case core.EventJobLost:
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if j := w.running[e.Ref]; j != nil {
-			j.cancel(ErrReceiptGone)
+		if i := slices.IndexFunc(w.running, func(j *job) bool { return j.id == e.Ref }); i >= 0 {
+			w.running[i].cancel(ErrReceiptGone)
 		}
 	}
 }

@@ -86,7 +86,8 @@ func (r Receipt) String() string {
 	b = be.AppendUint64(b, r.Sequence)
 	b = be.AppendUint64(b, r.DeliveryID)
 	b = be.AppendUint32(b, crc32.ChecksumIEEE(b))
-	return receiptPrefix + receiptEncoding.EncodeToString(b)
+	text := append(make([]byte, 0, 2*receiptSize), receiptPrefix...) // on the stack
+	return string(receiptEncoding.AppendEncode(text, b))
 }
 
 // ParseReceipt reads what Receipt.String returns.

@@ -90,6 +90,8 @@ func (j *heldJob) start() {
 	w.running[j.DeliveryID] = j
 	assert(len(w.running) <= w.opt.Slots, "C16: more jobs run than the worker has slots")
 	w.out.Jobs = append(w.out.Jobs, j.Job)
+	// The jobs of a receive share an allocation, which a long one keeps alive.
+	j.Key, j.Value, j.Headers = nil, nil, nil
 }
 
 func (j *heldJob) renewalDue() {
