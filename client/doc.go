@@ -26,10 +26,20 @@
 //		return bill(ctx, d.Key, d.Value) // an error: deliver it again
 //	})
 //
+// For jobs, take a queue. Its next job goes to any free worker:
+//
+//	w, err := c.Worker(ctx, "mails", client.WorkerOptions{Slots: 8})
+//	if err != nil {
+//		return err
+//	}
+//	return w.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+//		return send(ctx, d.Value) // an error: try again later
+//	})
+//
 // The zero value of every options struct works. A [Client] has one connection,
 // to the broker that leads. When it is lost, the Client connects again by
-// itself, and producers and consumers continue. A program that publishes and
-// consumes much should use one Client for each.
+// itself, and producers, consumers and workers continue. A program that
+// publishes and consumes much should use one Client for each.
 //
 // # Guarantees for publishing
 //
@@ -41,6 +51,8 @@
 //     switches that off.
 //   - Messages that one goroutine publishes to one partition are stored in that
 //     order. Messages with the same key are in the same partition.
+//   - Of messages with the same [Message].ID, a topic stores only the first
+//     within its dedup_window_ms, whoever publishes them.
 //   - When publishing fails, the error says whether the message may be stored:
 //     see [ErrOutcomeUnknown].
 //   - A message is never stored in another topic than the one with the
@@ -91,6 +103,35 @@
 // if a handler never returns, its message is not delivered again, and nothing
 // else of its partition is handled. [Consumer.Stats] shows such a handler.
 //
+// # Guarantees for workers
+//
+//   - Every job is delivered until a handler returns nil for it, or it becomes
+//     a dead letter.
+//   - A [Worker] runs at most [WorkerOptions].Slots handlers. Without Prefetch
+//     it takes a job only when a slot is free, so no job waits for a busy
+//     worker.
+//   - A job goes to nobody else while its handler runs. The Worker renews its
+//     lease, and that outlasts lost connections, new workers, changes of the
+//     leader and restarts of all brokers. None of these ends the handler's
+//     context.
+//   - A handler's result is repeated over reconnects until it is stored. A
+//     Worker never runs two handlers for one job at a time.
+//   - In a queue with [QueueOptions].OrderByKey, the jobs of one key are
+//     handled one after the other and in order, over all workers and retries.
+//   - A job that may be what kills its process is handled alone, so that other
+//     jobs are not counted as failed with it. It does not wait for a handler
+//     that has run for 10 leases, nor do others wait longer for it.
+//   - A stop gives back the jobs that have not begun, without an attempt, and
+//     waits for the others and their results.
+//
+// A job that has not failed runs again only if its worker's process ended
+// before the result was stored, or if its lease ran out: because the worker
+// stood still or could not reach a serving broker for that long, or because of
+// HandlerMax. So a handler should recognise what it has done before here, too.
+//
+// [Client.Receive], [Client.Ack], [Client.Nack] and [Client.Extend] are the
+// steps of a worker, for programs that take them themselves.
+//
 // # Errors
 //
 // Test for these with [errors.Is]. One error may be several of them.
@@ -105,6 +146,7 @@
 //   - [ErrUnauthorized]: the token is missing or wrong.
 //   - [ErrNotPermitted]: its user lacks the right.
 //   - [ErrNotFound]: the topic, partition or group does not exist.
+//   - [ErrReceiptGone]: the job is settled, or was delivered again.
 //   - [ErrSession], [ErrMetadata], [ErrQuota], [ErrReplication]: why the broker
 //     refused the request, in four groups.
 //   - [context.Canceled], [context.DeadlineExceeded]: the context ended. If a
@@ -113,7 +155,8 @@
 // An [*Error] has the code and the text of a refusal, and [CodeOf] returns the
 // code. Refusals that may pass, such as a full disk or a missing majority, are
 // not reported: the Client repeats the request until its context ends, or the
-// Producer is closed.
+// Producer is closed. A broker that is too old for queues or ids, or is pinned
+// to an older format version, is reported.
 //
 // # What the package does not do
 //
@@ -129,7 +172,8 @@
 //  1. Every publish that was accepted ends exactly once.
 //  2. No goroutine of the package outlives Close, except those of callbacks and
 //     handlers that have not returned.
-//  3. At most PartitionHandlers handlers of a Consumer run for one partition.
+//  3. At most PartitionHandlers handlers of a Consumer run for one partition,
+//     and at most Slots of a Worker.
 //  4. A callback or handler may call Close, end its goroutine or take its time.
 //     None of it stops the Client.
 //  5. Package client/core makes all decisions. This package moves bytes, wakes
