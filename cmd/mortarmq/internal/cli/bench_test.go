@@ -26,6 +26,7 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 		{"bench" + small, "run 1 of 1: 1 connection, 1 in flight on each\nmortarmq: interrupted\n", true},
 		{"bench --topic mine --partitions 2" + small, "topic mine already exists: it is not removed, and keeps the messages of this benchmark\nrun 1 of 1: 1 conn", false},
 		{"bench --consume 1" + small, "run 1 of 1: 1 member\n", false},
+		{"bench --queue 2x8" + small, "run 1 of 1: 2 workers with 8 slots each\n", false},
 		{"bench --consume 2" + small, "run 1 of 1: 2 members\nmortarmq: interrupted\n", true},
 	} {
 		ctx, cancel := context.WithCancel(context.Background())

@@ -27,6 +27,8 @@ func inOwnGroup(cmd *exec.Cmd) (endGroup func()) {
 				return
 			}
 			time.Sleep(20 * time.Millisecond)
+			// As process 1 of a container, this one inherits the orphans.
+			_, _ = syscall.Wait4(-cmd.Process.Pid, nil, syscall.WNOHANG, nil)
 		}
 	}
 }

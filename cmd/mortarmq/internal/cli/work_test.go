@@ -1,0 +1,133 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// work runs `work` with flags and a script for sh.
+func (b *broker) work(ctx context.Context, flags, script string) outcome {
+	var out, errs safeBuffer
+	e := Env{Args: append(strings.Fields("work "+flags), "--", "sh", "-c", script), Stdout: &out, Stderr: &errs,
+		Getenv: func(k string) string { return b.env[k] }}
+	code := e.Run(ctx)
+	return outcome{out.String(), errs.String(), code}
+}
+
+func (b *broker) pubText(line, input string) outcome {
+	return b.runWith(context.Background(), line, strings.NewReader(input), &safeBuffer{})
+}
+
+// Goal: work gives each job to the command, retries a failure and a timeout,
+// keeps their texts, and with --until-end waits for the retries.
+func TestWork(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	if o := b.pubText("pub jobs --queue --key k --header a=b", "good\nflaky\nbad\nslow\n"); o.errs != "mortarmq: created queue jobs\n" {
+		t.Fatalf("%+v", o)
+	}
+	o := b.work(t.Context(), "jobs --parallel 4 --timeout 1s --until-end", `job=$(cat)
+		case $job$MORTARMQ_ATTEMPT in
+		flaky1) exit 1;;
+		bad*) printf 'first\nno such customer\n' >&2; exit 3;;
+		slow*) (trap 'echo child ended; exit' TERM; sleep 600 & wait) & wait;;
+		esac
+		echo $job $MORTARMQ_ATTEMPT $MORTARMQ_KEY $MORTARMQ_HEADER_A`)
+	lines := strings.Split(strings.TrimSpace(o.out), "\n")
+	slices.Sort(lines)
+	if want := []string{"child ended", "child ended", "flaky 2 k b", "good 1 k b"}; o.code != exitOK || !slices.Equal(lines, want) || strings.Contains(o.errs, "for ever") {
+		t.Errorf("%+v", o)
+	}
+	if o := b.runWith(t.Context(), "sub jobs.dlq --group d --count 2 --format tsv", nil, &safeBuffer{}); !strings.Contains(o.out, `"no such customer"`) || !strings.Contains(o.out, `"timeout after 1s"`) {
+		t.Errorf("dead letters: %+v", o)
+	}
+}
+
+// Goal: after a signal work finishes the running job and takes no other. It
+// says once that a topic keeps its jobs.
+func TestWorkStops(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.pubText("pub jobs --key k", "one\ntwo\n")
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	proceed := filepath.Join(t.TempDir(), "proceed")
+	out := &cancelingBuffer{cancel: interrupt}
+	errs := &watchingBuffer{text: "waiting for 1 running job", seen: func() { _ = os.WriteFile(proceed, nil, 0o600) }}
+	e := Env{Args: []string{"work", "jobs", "--", "sh", "-c", `echo begun; until [ -e "$0" ]; do sleep 0.02; done; cat`, proceed},
+		Stdout: out, Stderr: errs, Getenv: func(k string) string { return b.env[k] }}
+	if code := e.Run(ctx); code != exitOK || out.String() != "begun\none" {
+		t.Fatalf("exit %d: %q, %q", code, out.String(), errs.String())
+	}
+	o := b.work(t.Context(), "jobs --until-end", `echo $(cat) $MORTARMQ_ATTEMPT`)
+	if o.out != "two 1\n" || strings.Count(o.errs, "topics set jobs retention_settled=true") != 1 {
+		t.Errorf("%+v", o)
+	}
+}
+
+// watchingBuffer calls seen for each write that has a text.
+type watchingBuffer struct {
+	safeBuffer
+	text string
+	seen func()
+}
+
+func (b *watchingBuffer) Write(p []byte) (int, error) {
+	if strings.Contains(string(p), b.text) {
+		b.seen()
+	}
+	return b.safeBuffer.Write(p)
+}
+
+// Goal: wrong usage of work costs no job an attempt, and the other kind of
+// group is named.
+func TestWorkRefused(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.pubText("pub jobs", "one\n")
+	b.run("sub jobs --group log --count 1")
+	for _, c := range []struct {
+		line, text string
+		code       int
+	}{
+		{"work jobs", "the command is missing", exitUsage},
+		{"work jobs -- no-such-command-here", "without a shell", exitUsage},
+		{"work jobs --parallel 0 -- cat", "--parallel", exitUsage},
+		{"work jobs --lease 13h -- cat", "--lease", exitUsage},
+		{"work jobs --group log -- cat", "partitioned", exitRefused},
+	} {
+		if out, code := b.run(c.line); code != c.code || !strings.Contains(out, c.text) {
+			t.Errorf("%s: exit %d: %s", c.line, code, out)
+		}
+	}
+	b.env["MORTARMQ_ADMIN"] = b.addr // which is no admin port
+	if o := b.work(t.Context(), "jobs --until-end", `echo $(cat) $MORTARMQ_ATTEMPT`); o.out != "one 1\n" || !strings.Contains(o.errs, "will not wait for retries") {
+		t.Errorf("%+v", o)
+	}
+}
+
+// Goal: messages with one id are stored once, and no line is dropped for an id
+// that it was not meant to have.
+func TestPubIDs(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	for _, c := range []struct{ flags, input, counts, errs string }{
+		{"--id-field n", `{"n":1}` + "\n" + `{"n":2}` + "\n" + `{"n":"1"}`, "3\t3\t1\t0", ""},
+		{"--id 2", "again", "1\t1\t1\t0", ""},
+		{"--ndjson", `{"value":"v","id":"2"}` + "\n" + `{"value":"v"}`, "2\t2\t1\t0", ""},
+		{"--id 3", "first\nsecond", "1\t1\t0\t0", "line 2: --id is for one message"},
+		{"--id-field n", `{"m":1}`, "0\t0\t0\t0", `line 1: it has no id in the field "n"`},
+		{"--id-field n", `{"n":"` + strings.Repeat("x", 257) + `"}`, "0\t0\t0\t0", "at most 256"},
+	} {
+		o := b.pubText("pub jobs "+c.flags, c.input)
+		if !strings.HasPrefix(o.out, c.counts) || !strings.Contains(o.errs, c.errs) || (o.code == exitOK) != (c.errs == "") {
+			t.Errorf("%s: %+v", c.flags, o)
+		}
+	}
+}
