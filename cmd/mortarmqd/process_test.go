@@ -55,6 +55,10 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	if os.Getenv(asWorker) == "1" {
+		fmt.Fprintln(os.Stderr, runWorker(os.Args[1], os.Args[2], os.Args[3], os.Args[4]))
+		os.Exit(1)
+	}
 	os.Exit(m.Run())
 }
 
