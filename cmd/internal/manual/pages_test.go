@@ -25,11 +25,21 @@ var sessions = []session{
 		{Try it 1} &
 		serving
 		{Try it 2}
+		{Try it 4}
 		{Install and test 1}
 		{Install and test 3}
 		{What else it does 1}
 		mortarmq verify ~/mortarmq-backup`,
-		prints: []string{"created\t1\n", "3\t3\t0\t0\t", "paid\n", "left\n", "held: seed 1", "retention_settled\t"}},
+		prints: []string{"6\t6\t0\t0\t", " did job 6\n", "created\t3\n", "3\t3\t0\t0\t", "paid\n", "left\n", "held: seed 1", "retention_settled\t"}},
+	{name: "job queues", page: "docs/queues.md", script: `
+		mortarmqd & serving
+		{Job queues 1}
+		{Retries 1}
+		{Order 1}
+		{Publishing a job once 1}
+		{Watching a queue 1}`,
+		prints: []string{"job 6 is done\n", "\tlive\tno such user: nobody", "anna opens\n", "anna pays\n", "anna leaves\n",
+			"1\t1\t0\t0\t", "1\t1\t1\t0\t", "\tqueue\t1\t0\t0\t0\n"}},
 	{name: "kill it", page: "README.md", script: `
 		fails 'wait $BROKER'
 		{Kill it 1}`,
@@ -97,6 +107,7 @@ const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0
 // notRun says why a block is in no session.
 var notRun = map[string]string{
 	"README.md: Try it 3":                             "it is output",
+	"README.md: Try it 5":                             "it is output",
 	"README.md: Install and test 2":                   "it runs this test",
 	"README.md: Use it from Go 1":                     "it may need the network",
 	"README.md: Use it from Go 2":                     "it is Go: client/example_test.go",
