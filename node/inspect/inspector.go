@@ -106,8 +106,7 @@ type Wait struct {
 	reads int    // that updateAges has begun
 	walks uint64 // of ages, when updateAges began
 
-	names []string // of the queues that are still to be added, in rising order
-	named bool     // all of them are found
+	queues *queueList // of a QueryQueues
 }
 
 // begin returns a as the turn before left it.

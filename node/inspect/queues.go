@@ -45,27 +45,38 @@ func (i *Inspector) DescribeQueue(name string, a *Answer) {
 	}
 }
 
+// queueList has the names of the queues that an answer is still to get, in
+// rising order.
+type queueList struct {
+	names    []string
+	complete bool // the walk over all topics has ended
+}
+
 // answerQueues first finds the lowest names, in one walk over all topics, and
 // then counts the messages of these queues.
 func (i *Inspector) answerQueues(q *Query, w *Wait, a *Answer) bool {
 	w.begin(a)
+	if w.queues == nil {
+		w.queues = &queueList{}
+	}
+	list := w.queues
 	most := min(max(q.Max, 1), QueuesMax)
-	if !w.named {
+	if !list.complete {
 		if !i.findQueues(q, most+1, w, a) {
 			return false
 		}
-		w.named = true
-		if len(w.names) > most {
-			w.names = w.names[:most]
-			a.NextName = w.names[most-1]
+		list.complete = true
+		if len(list.names) > most {
+			list.names = list.names[:most]
+			a.NextName = list.names[most-1]
 		}
 	}
 
-	for ; len(w.names) > 0; w.names = w.names[1:] {
+	for ; len(list.names) > 0; list.names = list.names[1:] {
 		if i.goOn(w, a) {
 			return false
 		}
-		t, ok := i.view.TopicByName([]byte(w.names[0]))
+		t, ok := i.view.TopicByName([]byte(list.names[0]))
 		if !ok || !i.isListed(q, &t) { // it has changed since the walk
 			continue
 		}
@@ -78,9 +89,10 @@ func (i *Inspector) answerQueues(q *Query, w *Wait, a *Answer) bool {
 	return true
 }
 
-// findQueues leaves the n lowest names of the selected queues in w.names. It
+// findQueues leaves the n lowest names of the selected queues in w.queues. It
 // returns false when it has to go on in a later turn.
 func (i *Inspector) findQueues(q *Query, n int, w *Wait, a *Answer) bool {
+	list := w.queues
 	for t, ok := i.view.NextTopic(op.TopicID(w.after)); ok; t, ok = i.view.NextTopic(t.ID) {
 		if i.goOn(w, a) {
 			return false
@@ -90,8 +102,8 @@ func (i *Inspector) findQueues(q *Query, n int, w *Wait, a *Answer) bool {
 			continue
 		}
 		// A queue that was deleted and made again during the walk comes twice.
-		if at, known := slices.BinarySearch(w.names, t.Name); at < n && !known {
-			w.names = slices.Insert(w.names[:min(len(w.names), n-1)], at, t.Name)
+		if at, known := slices.BinarySearch(list.names, t.Name); at < n && !known {
+			list.names = slices.Insert(list.names[:min(len(list.names), n-1)], at, t.Name)
 			i.view.Work().Visit(1)
 		}
 	}
