@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"pgregory.net/rapid"
@@ -59,7 +60,7 @@ func TestQuickRestarts(t *testing.T) {
 		m.startAndAppend(t, w, epoch, 1)
 		w.until("a prepared file", func() bool { return w.s.journal.Prepared() > 0 })
 		w.crash(simdisk.PowerLoss)
-		for range rapid.SampledFrom([]int{10, 30, 200}).Draw(t, "lives") {
+		for range rapid.SampledFrom([]int{10, 30, testtime.Size(50, 200)}).Draw(t, "lives") {
 			m.startWithoutApp(w)
 			if rapid.Bool().Draw(t, "full") {
 				w.disk.SetCapacity(w.disk.Used() + int64(rapid.IntRange(0, 3).Draw(t, "room"))*200<<10)
