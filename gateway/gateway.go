@@ -76,6 +76,7 @@ type Server struct {
 
 	requests    atomic.Int64 // under way
 	handlers    sync.RWMutex // each request holds it for reading
+	closing     sync.Once
 	serving     sync.WaitGroup
 	wrongTokens rarelog.Warning
 }
@@ -131,7 +132,9 @@ func (s *Server) Drain() {
 }
 
 // Close ends all requests and connections, and waits for them.
-func (s *Server) Close() {
+func (s *Server) Close() { s.closing.Do(s.close) }
+
+func (s *Server) close() {
 	s.http.Close() // its error is that of closing the listener, which is of no use
 	s.serving.Wait()
 	s.http.Close() // a connection may have been accepted meanwhile

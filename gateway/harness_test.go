@@ -241,11 +241,11 @@ func writeFile(t testing.TB, content string) string {
 }
 
 // user returns an entry of users_file whose token is its name. It has the
-// rights on all topics.
+// rights on "*": whoever operates ">" may do more than that.
 func user(name string, rights ...string) object {
 	u := object{"name": name, "digests": []string{fmt.Sprintf("%x", sha256.Sum256([]byte(name)))}}
 	for _, right := range rights {
-		u[right] = []string{">"}
+		u[right] = []string{"*"}
 	}
 	return u
 }
@@ -275,6 +275,8 @@ func (l *logBuffer) Write(b []byte) (int, error) {
 	return l.b.Write(b)
 }
 
+func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+
 func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -295,7 +297,7 @@ func startNode(t *testing.T, o server.Options, values map[string]string) *node {
 		t.Fatal(err)
 	}
 	n := &node{}
-	o.Log = slog.New(slog.NewTextHandler(&n.log, nil))
+	o.Log = n.log.logger()
 	o.Limits.Segments, o.Limits.Clients, o.Limits.Strangers = 64, 100, 16
 	if n.Server, err = server.Open(c, o); err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 // nginx does.
 const statusGone = 499
 
-// metrics are those of metrics.md, "The HTTP port".
+// metrics are those of http.md, "Metrics".
 type metrics struct {
 	registry *prometheus.Registry
 	requests *prometheus.CounterVec

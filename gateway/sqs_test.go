@@ -206,7 +206,9 @@ func (c caller) deadLetters(n int) (lastID string) {
 			c.sqs("ChangeMessageVisibility", "q", visibleIn(c.sqs("ReceiveMessage", "q", everything), 0)).ok()
 		}
 	}
-	eventually(c.t, "dead letters", func() bool { return c.attributes("dead").get("Attributes.ApproximateNumberOfMessages") == fmt.Sprint(n) })
+	eventually(c.t, "dead letters", func() bool {
+		return c.attributes("dead").get("Attributes.ApproximateNumberOfMessages") == fmt.Sprint(n)
+	})
 	return lastID
 }
 

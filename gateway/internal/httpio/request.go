@@ -84,10 +84,15 @@ func (r *Request) End() {
 
 var errNoMemory = service.Busy("large requests and answers take up the memory of the HTTP port: try again")
 
-// charge adds n bytes to the request's share. It reports whether they fit.
+// charge adds n bytes to the request's share. It returns false if they do not
+// fit.
 func (r *Request) charge(n int) bool {
+	if r.Limits.used.Add(int64(n)) > r.Limits.BytesMax {
+		r.Limits.used.Add(-int64(n))
+		return false
+	}
 	r.charged += int64(n)
-	return r.Limits.used.Add(int64(n)) <= r.Limits.BytesMax
+	return true
 }
 
 // RoomForAnswer refuses a request whose answer may be large, while earlier ones
@@ -137,6 +142,7 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		// announced.
 		more := min(3*len(body), max(expected+1-len(body), 1))
 		if !r.charge(more) {
+			r.discardBody()
 			return nil, errNoMemory
 		}
 		body = append(make([]byte, 0, len(body)+more), body...)

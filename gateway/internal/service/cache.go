@@ -15,6 +15,7 @@ import (
 //  3. A value that could not be made is not kept.
 type cache[V any] struct {
 	max   int
+	hold  time.Duration // how long acquire may wait
 	open  func(key) (V, error)
 	close func(V) // may be nil, and may block
 	tasks *sync.WaitGroup
@@ -39,15 +40,21 @@ type entry[V any] struct {
 
 // acquire returns the entry of k, which the caller must release.
 func (c *cache[V]) acquire(ctx context.Context, k key) (*entry[V], error) {
-	for again := true; ; again = false {
-		e, began := c.join(k)
-		select {
-		case <-e.ready:
-		default:
-			if !wait(ctx, e.ready) {
-				c.release(e)
-				return nil, context.Cause(ctx)
-			}
+	e, began := c.join(k)
+	select {
+	case <-e.ready:
+		if e.err == nil {
+			return e, nil
+		}
+	default:
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, c.hold)
+	defer cancel()
+	for mayBeStale := !began; ; mayBeStale = false {
+		if !wait(ctx, e.ready) {
+			c.release(e)
+			return nil, context.Cause(ctx)
 		}
 		if e.err == nil {
 			return e, nil
@@ -55,9 +62,10 @@ func (c *cache[V]) acquire(ctx context.Context, k key) (*entry[V], error) {
 		c.release(e)
 		// The failure of an attempt that began before this request may be out
 		// of date: the topic may have been made since.
-		if began || !again {
+		if !mayBeStale {
 			return nil, e.err
 		}
+		e, _ = c.join(k)
 	}
 }
 

@@ -4,27 +4,42 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // producer is a client.Producer, and a user of its client's entry.
 type producer struct {
 	*client.Producer
 	client *entry[*client.Client]
+	// refusal is the last one that held its messages back for long, or nil.
+	refusal *atomic.Pointer[refusal]
+}
+
+type refusal struct {
+	code wire.Code
+	at   time.Time
 }
 
 func (s *Service) openProducer(k key) (producer, error) {
 	ctx, cancel := context.WithTimeout(s.closing, s.openTimeout())
 	defer cancel()
+	last := new(atomic.Pointer[refusal])
+	options := client.ProducerOptions{MustExist: true, OnWait: func(reason error) {
+		code, _ := client.CodeOf(reason)
+		last.Store(&refusal{code, time.Now()})
+	}}
 	for again := true; ; again = false {
 		c, err := s.clients.acquire(ctx, key{k.token, forPublishing})
 		if err != nil {
 			return producer{}, err
 		}
-		p, err := c.value.Producer(ctx, k.name, client.ProducerOptions{MustExist: true})
+		p, err := c.value.Producer(ctx, k.name, options)
 		if err == nil {
-			return producer{p, c}, nil
+			return producer{p, c, last}, nil
 		}
 		refused := s.dropIfRefused(c, err)
 		s.clients.release(c)
@@ -91,10 +106,25 @@ func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.
 		var answered bool
 		if outcomes, answered = publishAll(ctx, e.value.Producer, messages); !answered {
 			c.producers.drop(e) // or it would go on trying for ever
+			c.explainSilence(e.value, outcomes)
 		}
 		return commonError(len(outcomes), func(i int) error { return outcomes[i].Err })
 	})
 	return outcomes, err
+}
+
+// explainSilence gives the messages without an answer the code of a recent
+// refusal, such as a quota or a full disk.
+func (s *Service) explainSilence(p producer, outcomes []Outcome) {
+	last := p.refusal.Load()
+	if last == nil || time.Since(last.at) > 2*s.options.Hold {
+		return
+	}
+	for i := range outcomes {
+		if outcomes[i].Err == error(errUnanswered) {
+			outcomes[i].Err = &client.Error{Code: last.code, Unknown: true}
+		}
+	}
 }
 
 func publishAll(ctx context.Context, p *client.Producer, messages []client.Message) (_ []Outcome, answered bool) {

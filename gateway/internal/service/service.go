@@ -73,15 +73,15 @@ func New(o Options) *Service {
 	s.draining, s.drain = context.WithCancel(s.closing)
 
 	s.clients = cache[*client.Client]{
-		max: clientsMax, tasks: &s.tasks, entries: map[key]*entry[*client.Client]{},
+		max: clientsMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[*client.Client]{},
 		open: s.dial, close: func(c *client.Client) { c.Close() },
 	}
 	s.producers = cache[producer]{
-		max: producersMax, tasks: &s.tasks, entries: map[key]*entry[producer]{},
+		max: producersMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[producer]{},
 		open: s.openProducer, close: s.closeProducer,
 	}
 	s.descriptions = cache[*description]{
-		max: descriptionsMax, tasks: &s.tasks, entries: map[key]*entry[*description]{},
+		max: descriptionsMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[*description]{},
 		open: s.openDescription,
 	}
 	s.tasks.Go(s.expireUntilClosed)

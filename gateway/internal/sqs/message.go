@@ -74,7 +74,7 @@ func addAttributes(m *client.Message, a attributes) {
 func splitMessage(value []byte, headers client.Headers) (body []byte, a attributes) {
 	if text := headers.Get(headerPacked); text != "" {
 		if n, err := strconv.Atoi(text); err == nil && n >= 0 && n <= len(value) {
-			if a, ok := unpack(value[:n]); ok {
+			if a, ok := unpack(value[:n]); ok && a.check() == nil {
 				return value[n:], a
 			}
 		}
@@ -84,7 +84,7 @@ func splitMessage(value []byte, headers client.Headers) (body []byte, a attribut
 			continue
 		}
 		v := makeValue(cmp.Or(headers.Get(headerTypePrefix+h.Name), typeString), h.Value)
-		if !utf8.ValidString(v.StringValue) || !utf8.ValidString(v.DataType) || v.check(h.Name) != nil {
+		if v.check(h.Name) != nil {
 			v = makeValue(typeBinary, h.Value)
 		}
 		if a == nil {

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 const (
@@ -72,7 +73,7 @@ func (v attributeValue) check(name string) error {
 	return nil
 }
 
-// validText reports whether valid UTF-8 has only characters of XML.
+// validText reports whether text has only characters of XML.
 func validText(text string) bool {
 	for i := range len(text) {
 		switch c := text[i]; {
@@ -82,7 +83,7 @@ func validText(text string) bool {
 			return false
 		}
 	}
-	return true
+	return utf8.ValidString(text)
 }
 
 func validAttributeName(name string) bool {

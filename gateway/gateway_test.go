@@ -1,0 +1,281 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"bufio"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/node/config"
+	"github.com/mortarmq/mortarmq/node/server"
+)
+
+// connect opens a connection to the port, and sends some bytes.
+func (n *node) connect(t *testing.T, first string) net.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.HTTPAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	if _, err := io.WriteString(conn, first); err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+func readAnswer(t *testing.T, conn net.Conn) answer {
+	t.Helper()
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(resp.Body) // the caller checks it
+	return answer{t, resp.StatusCode, resp.Header, string(body)}
+}
+
+func head(path string, length int) string {
+	return fmt.Sprintf("POST /v1/topics/%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", path, length)
+}
+
+func (n *node) metrics() string {
+	admin := n.caller
+	admin.url = "http://" + n.AdminAddr()
+	return admin.do("GET", "/metrics", "").ok().body
+}
+
+func (n *node) awaitMetric(line string) {
+	n.t.Helper()
+	eventually(n.t, line, func() bool { return strings.Contains(n.metrics(), "\nmortarmq_http_"+line+"\n") })
+}
+
+// Goal: a client that is slow or vanishes within its request stores nothing,
+// and keeps neither its connection nor memory.
+func TestSlowAndVanishedSenders(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{HTTPTimeout: time.Second}, nil)
+	n.makeQueue("q")
+	slowHead := n.connect(t, "POST /v1/topics/q/messages HTTP/1.1\r\nHo")
+	slowBody := n.connect(t, head("q/messages", 10)+"half")
+	slowSQS := n.connect(t, "POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-Target: AmazonSQS.SendMessage\r\nContent-Length: 10\r\n\r\n{")
+	n.connect(t, head("q/messages", 1<<20)+strings.Repeat("x", 1<<19)).Close()
+
+	readAnswer(t, slowBody).refused(408, "MALFORMED_PAYLOAD", "too slowly")
+	readAnswer(t, slowSQS).fault("RequestTimeout", "too slowly")
+	_, _ = io.ReadAll(slowHead) // it ends, in one way or another
+	n.awaitMetric("requests_in_progress 0")
+	n.awaitMetric("buffered_bytes 0")
+	n.do("GET", "/v1/topics/q", "").has("ready", "0")
+}
+
+// Goal: a message whose answer breaks off goes back without an attempt.
+func TestVanishedWithinAnswer(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, nil)
+	n.makeQueue("q")
+	n.post("q/messages", strings.Repeat("x", 15<<20)) // more than sockets buffer
+	conn := n.connect(t, head("q/receive?lease=1h", 0))
+	if _, err := conn.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+	if a := n.post("q/receive?wait=30s", ""); !strings.Contains(a.body[:min(200, len(a.body))], `"attempt":1,`) {
+		t.Errorf("%.200s", a.body)
+	}
+}
+
+// Goal: large bodies share a budget. Beyond it they are refused at once, and
+// small ones pass.
+func TestMemoryBudget(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{Limits: server.Limits{MemoryBytes: 256 << 20}, HTTPTimeout: time.Minute}, nil)
+	n.makeQueue("q")
+	// Each of these holds 16 MB of the 48 MiB.
+	var holders []net.Conn
+	for range 3 {
+		holders = append(holders, n.connect(t, head("q/messages", 16_700_000)+strings.Repeat("x", 8<<20)))
+	}
+	eventually(t, "memory is held", func() bool { return regexp.MustCompile(`buffered_bytes 5\.0\d*e\+07`).MatchString(n.metrics()) })
+	large := strings.Repeat("x", 1<<20)
+	n.do("POST", "/v1/topics/q/messages", large).refused(503, "BACKPRESSURE", "memory")
+	n.post("q/messages", "small")
+	holders[0].Close()
+	eventually(t, "room again", func() bool { return n.do("POST", "/v1/topics/q/messages", large).status == 200 })
+}
+
+// Goal: at http_max_connections a silent connection makes room, and one with a
+// request does not.
+func TestMaxConnections(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{HTTPTimeout: time.Minute}, map[string]string{"http_max_connections": "2"})
+	n.makeQueue("q")
+	n.http.CloseIdleConnections()
+	n.awaitMetric("connections 0")
+
+	first := n.connect(t, head("q/receive?wait=60s", 0))
+	silent := n.connect(t, "")
+	n.awaitMetric("connections 2")
+	eventually(t, "a place", func() bool { return n.do("GET", "/", "", "Connection", "close").status == 200 })
+	if _, err := silent.Read(make([]byte, 1)); err == nil {
+		t.Error("the silent connection has stayed")
+	}
+
+	n.awaitMetric("connections 1")
+	second := n.connect(t, head("q/receive?wait=60s", 0))
+	n.awaitMetric("requests_in_progress 2")
+	n.do("POST", "/v1/topics/q/messages", "x").refused(503, "BACKPRESSURE", "http_max_connections")
+
+	// A stop ends long polls with an empty answer.
+	n.stop()
+	readAnswer(t, first).ok().has("items", "[]")
+	readAnswer(t, second).ok().has("items", "[]")
+}
+
+// Goal: a user's quota holds here too, and SDKs know the error.
+func TestQuota(t *testing.T) {
+	t.Parallel()
+	slow := user("slow", allRights...)
+	slow["bytes_per_second"] = 1
+	n := startNode(t, server.Options{HTTPHold: 1500 * time.Millisecond}, map[string]string{"users_file": usersFile(t, slow)})
+	c := n.as("slow")
+	eventually(t, "a first message", func() bool {
+		return c.do("PUT", "/v1/topics/q", `{"queue": true}`).status/100 == 2 && c.do("POST", "/v1/topics/q/messages", strings.Repeat("x", 1000)).status == 200
+	})
+	var held sync.WaitGroup
+	held.Go(func() { c.sqs("SendMessage", "q", object{"MessageBody": "x"}).fault("RequestThrottled", "") })
+	c.makeQueue("other")
+	c.do("POST", "/v1/topics/other/batch", `{"value": 1}`).refused(429, "RATE_LIMITED", "")
+	held.Wait()
+}
+
+// Goal: a token that is removed stops working, and works again when it is back.
+func TestReloadedUsers(t *testing.T) {
+	t.Parallel()
+	file := usersFile(t, user("a", allRights...))
+	hangUp := make(chan os.Signal)
+	n := startNode(t, server.Options{Reload: hangUp}, map[string]string{"users_file": file})
+	c := n.as("a")
+	c.makeQueue("q")
+	for i, name := range []string{"a", "b", "a"} {
+		if err := os.WriteFile(file, []byte(toJSON(object{"users": []object{user(name, allRights...)}})), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		hangUp <- syscall.SIGHUP
+		hangUp <- syscall.SIGHUP // taken when the first is done
+		n.as(name).post("q/messages", "x").has("sequence", fmt.Sprint(i+1))
+		n.as(name).post("q/receive", "").has("items.#", "1")
+		if name != "a" {
+			c.do("POST", "/v1/topics/q/messages", "x").refused(401, "AUTH_FAILED", "wrong")
+		}
+	}
+}
+
+// certificate returns the files of a certificate for 127.0.0.1, and a client
+// that trusts it.
+func certificate(t *testing.T) (certFile, keyFile string, c *http.Client) {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
+	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cert)
+	c = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
+	return writeFile(t, string(cert)), writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))), c
+}
+
+// Goal: with a certificate the port speaks HTTP/2, and a stream or long poll
+// outlasts the time limits of a request.
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	cert, key, secure := certificate(t)
+	n := startNode(t, server.Options{HTTPTimeout: time.Second}, map[string]string{"tls_cert_file": cert, "tls_key_file": key})
+	if a := n.do("GET", "/", ""); a.status != 400 || !strings.Contains(a.body, "HTTPS") {
+		t.Errorf("plain HTTP gets %d %s", a.status, a.body)
+	}
+	c := caller{t: t, url: "https://" + n.HTTPAddr(), http: secure}
+	c.sqs("CreateQueue", "", object{"QueueName": "q"}).has("QueueUrl", c.url+"/000000000000/q")
+	resp, err := secure.Get(c.url)
+	if err != nil || resp.ProtoMajor != 2 {
+		t.Fatal(resp, err)
+	}
+	resp.Body.Close()
+
+	next := c.events("q/events", "")
+	next()
+	c.post("q/receive?wait=1200ms", "").has("items", "[]")
+	c.post("q/messages", "x")
+	if event := next(); !strings.Contains(event, `"value":"x"`) {
+		t.Errorf("%q", event)
+	}
+}
+
+// Goal: requests are counted under labels that no caller chooses, the manual
+// has every metric, and the status names the port.
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, nil)
+	n.createQueue("q", nil)
+	n.sqs("Invented", "", nil)
+	n.post("q/messages", "x")
+	n.awaitMetric(`requests_total{action="CreateQueue",api="sqs",status="200"} 1`)
+	n.awaitMetric(`requests_total{action="none",api="sqs",status="400"} 1`)
+	n.awaitMetric(`requests_total{action="publish",api="mortarmq",status="200"} 1`)
+
+	page, err := os.ReadFile("../docs/http.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range regexp.MustCompile(`mortarmq_http_\w+`).FindAllString(n.metrics(), -1) {
+		if !strings.Contains(string(page), "`"+name+"`") {
+			t.Errorf("docs/http.md lacks %s", name)
+		}
+	}
+	newCaller(t, "http://"+n.AdminAddr()).do("GET", "/v1/broker", "").has("http_addr", n.HTTPAddr())
+}
+
+// Goal: an address that was asked for and is taken ends the start. The default
+// address only gets a warning.
+func TestAddressInUse(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, nil)
+	for _, asked := range []bool{true, false} {
+		values := map[string]string{"data_dir": t.TempDir(), "listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0"}
+		if asked {
+			values["listen_http"] = n.HTTPAddr()
+		}
+		c, err := config.FromValues(values)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.HTTP.Listen = n.HTTPAddr()
+		var log logBuffer
+		s, err := server.Open(c, server.Options{Log: log.logger()})
+		if err == nil {
+			s.Close()
+		}
+		if asked != strings.Contains(fmt.Sprint(err), "listen_http: address in use") || asked == strings.Contains(log.String(), "without its HTTP port") {
+			t.Errorf("asked %v: %v, and the log %s", asked, err, log.String())
+		}
+	}
+}

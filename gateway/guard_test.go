@@ -1,0 +1,194 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/server"
+)
+
+// use is a request of either API. Its rights are all needed; none stands for
+// any one right.
+type use struct {
+	request string // an action, or method and path
+	rights  string
+	queue   string
+	in      object
+	body    string
+}
+
+// uses returns every request that is about a topic, in an order in which each
+// succeeds. receipt is of a message in the queue q.
+func uses(receipt string) []use {
+	one := object{"ReceiptHandle": receipt, "VisibilityTimeout": 60}
+	list := `{"receipts": ["` + receipt + `"]}`
+	return []use{
+		{request: "PUT new", rights: "create"},
+		{request: "GET q"},
+		{request: "POST q/messages", rights: "publish"},
+		{request: "POST q/batch", rights: "publish", body: `{"value": 1}`},
+		{request: "POST q/receive", rights: "consume"},
+		{request: "POST q/extend", rights: "consume", body: list},
+		{request: "GET q/events", rights: "consume|operate"},
+		{request: "DELETE new", rights: "delete"},
+
+		{request: "CreateQueue", rights: "create", in: object{"QueueName": "new", "tags": object{"a": "b"}}},
+		{request: "CreateQueue", rights: "create publish", in: object{"QueueName": "new2", "Attributes": redriveTo("dead", 1)}},
+		{request: "GetQueueUrl", in: object{"QueueName": "q"}},
+		{request: "GetQueueAttributes", queue: "q"},
+		{request: "ListQueueTags", queue: "q"},
+		{request: "ListDeadLetterSourceQueues", queue: "dead"},
+		{request: "ListMessageMoveTasks", in: object{"SourceArn": arn("dead")}},
+		{request: "SetQueueAttributes", rights: "operate", queue: "q", in: object{"Attributes": object{"DelaySeconds": "0"}}},
+		{request: "SetQueueAttributes", rights: "operate publish", queue: "new", in: object{"Attributes": redriveTo("dead", 1)}},
+		{request: "TagQueue", rights: "operate", queue: "q", in: object{"Tags": object{"a": "b"}}},
+		{request: "UntagQueue", rights: "operate", queue: "q", in: object{"TagKeys": []string{"a"}}},
+		{request: "SendMessage", rights: "publish", queue: "q", in: object{"MessageBody": "x"}},
+		{request: "SendMessageBatch", rights: "publish", queue: "q", in: object{"Entries": []object{{"Id": "a", "MessageBody": "x"}}}},
+		{request: "ReceiveMessage", rights: "consume", queue: "q"},
+		{request: "ChangeMessageVisibility", rights: "consume", queue: "q", in: one},
+		{request: "ChangeMessageVisibilityBatch", rights: "consume", queue: "q", in: object{"Entries": []object{{"Id": "a", "ReceiptHandle": receipt, "VisibilityTimeout": 60}}}},
+		{request: "POST q/nack", rights: "consume", body: list},
+		{request: "POST q/ack", rights: "consume", body: list},
+		{request: "DeleteMessage", rights: "consume", queue: "q", in: object{"ReceiptHandle": receipt}},
+		{request: "DeleteMessageBatch", rights: "consume", queue: "q", in: object{"Entries": []object{{"Id": "a", "ReceiptHandle": receipt}}}},
+		{request: "StartMessageMoveTask", rights: "operate publish", in: object{"SourceArn": arn("new"), "DestinationArn": arn("q")}},
+		{request: "PurgeQueue", rights: "operate", queue: "q"},
+		{request: "DeleteQueue", rights: "delete", queue: "new"},
+	}
+}
+
+func (u use) isSQS() bool { return !strings.Contains(u.request, " ") }
+
+func (u use) send(c caller, headers ...string) answer {
+	c.t.Helper()
+	if u.isSQS() {
+		return c.sqs(u.request, u.queue, u.in, headers...)
+	}
+	method, path, _ := strings.Cut(u.request, " ")
+	return c.do(method, "/v1/topics/"+path, u.body, headers...)
+}
+
+func (u use) checkRefused(a answer, status int, name, code string) {
+	a.t.Helper()
+	if u.isSQS() {
+		a.fault(code, "")
+	} else {
+		a.refused(status, name, "")
+	}
+}
+
+func without(rights ...string) []string {
+	return slices.DeleteFunc(slices.Clone(allRights), func(r string) bool { return slices.Contains(rights, r) })
+}
+
+// Goal: each request succeeds with just its rights, and is refused to a user
+// who has all rights but one of these, or all rights on other topics.
+func TestRights(t *testing.T) {
+	stranger := user("stranger")
+	users := []object{user("root", allRights...), stranger, user("create publish", "create", "publish"),
+		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...)}
+	for _, right := range allRights {
+		stranger[right] = []string{"elsewhere"}
+		users = append(users, user(right, right), user("no "+right, without(right)...))
+	}
+	c := start(t, "users_file="+usersFile(t, users...))
+	root := c.as("root")
+	root.deadLetters(20)
+	root.post("q/messages", "x")
+
+	task := root.sqs("StartMessageMoveTask", "", object{"SourceArn": arn("dead"), "DestinationArn": arn("q"), "MaxNumberOfMessagesPerSecond": 1}).ok()
+	cancel := use{request: "CancelMessageMoveTask", rights: "operate", in: object{"TaskHandle": task.get("TaskHandle")}}
+	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"))...) {
+		t.Log(u.request, u.rights)
+		u.checkRefused(u.send(c.as("stranger")), 403, "NOT_PERMITTED", "AccessDenied")
+		for right := range strings.FieldsSeq(u.rights) {
+			u.checkRefused(u.send(c.as("no "+right)), 403, "NOT_PERMITTED", "AccessDenied")
+		}
+		allowed := strings.Split(u.rights, "|")
+		if u.rights == "" {
+			allowed = allRights
+		}
+		for _, name := range allowed {
+			if a := u.send(c.as(name)).ok(); strings.Contains(a.body, `"error"`) || strings.Contains(a.body, "SenderFault") {
+				t.Error(a.body)
+			}
+		}
+	}
+	c.as("stranger").sqs("ListQueues", "", nil).ok().has("QueueUrls", "")
+	c.as("consume").sqs("ListQueues", "", nil).has("QueueUrls.#", "3")
+}
+
+// Goal: without a right token no request has an effect, with users and with
+// plain tokens. The log has no token.
+func TestTokens(t *testing.T) {
+	const secret = "s3cr/et"
+	for key, file := range map[string]string{
+		"users_file":        usersFile(t, user(secret, allRights...)),
+		"token_digest_file": writeFile(t, fmt.Sprintf("%x\n", sha256.Sum256([]byte(secret)))),
+	} {
+		t.Run(key, func(t *testing.T) {
+			t.Parallel()
+			n := startNode(t, server.Options{}, map[string]string{key: file})
+			right := n.as(secret)
+			right.createQueue("q", nil)
+			n.as("any").sqs("SendMessage", "q", object{"MessageBody": "x"}, "X-Amz-Security-Token", secret).ok()
+			all := append(uses(right.post("q/receive?lease=1h", "").get("items.0.receipt")), use{request: "ListQueues"})
+			before := right.attributes("q").body
+
+			var refusals sync.WaitGroup // each takes a pause
+			for _, u := range all {
+				for _, token := range []string{"", "wr0ng"} {
+					refusals.Go(func() { u.checkRefused(u.send(n.as(token)), 401, "AUTH_FAILED", "InvalidClientTokenId") })
+				}
+			}
+			refusals.Wait()
+			n.do("GET", "/openapi.json", "").refused(401, "AUTH_FAILED", "Authorization: Bearer")
+			right.attributes("q").has("Attributes", answer{t: t, body: before}.get("Attributes"))
+			right.sqs("ListQueues", "", nil).has("QueueUrls.#", "1")
+			if log := n.log.String(); strings.Contains(log, "wr0ng") || !strings.Contains(log, "port=http") {
+				t.Error(log)
+			}
+		})
+	}
+}
+
+// Goal: a page of another origin cannot use a broker without tokens: not with a
+// form, not with fetch, and not under a name that leads to 127.0.0.1. One of
+// http_allowed_origins can.
+func TestBrowsers(t *testing.T) {
+	const friend = "https://app.example.com"
+	c := start(t, "http_allowed_origins="+friend)
+	c.makeQueue("q")
+	for _, page := range [][]string{
+		{"Origin", "https://other.example.com", "Sec-Fetch-Site", "cross-site"},
+		{"Origin", "http://localhost:3000", "Sec-Fetch-Site", "same-site"},
+		{"Origin", "https://other.example.com"},
+		{"Origin", "null"},
+		{"Sec-Fetch-Site", "cross-site"},
+		{"Host", "other.example.com:7180", "Origin", "http://other.example.com:7180", "Sec-Fetch-Site", "same-origin"},
+	} {
+		for _, u := range append(uses("r"), use{request: "OPTIONS q/messages"}) {
+			a := u.send(c, page...)
+			u.checkRefused(a, 403, "NOT_PERMITTED", "AccessDenied")
+			if a.header.Get("Access-Control-Allow-Origin") != "" {
+				t.Errorf("%v may read the answer", page)
+			}
+		}
+	}
+	c.do("GET", "/v1/topics/q", "").has("ready", "0")
+
+	page := []string{"Origin", friend, "Sec-Fetch-Site", "cross-site", "Access-Control-Request-Headers", "idempotency-key"}
+	if h := c.do("OPTIONS", "/v1/topics/q/messages", "", page...).ok().header; h.Get("Access-Control-Allow-Headers") != "idempotency-key" {
+		t.Error(h)
+	}
+	if h := c.post("q/messages", "x", page...).header; h.Get("Access-Control-Allow-Origin") != friend {
+		t.Error(h)
+	}
+}
