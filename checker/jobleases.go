@@ -59,11 +59,7 @@ func (x *jobIndex) deadlineChanges(g *grant) (changes []deadlineChange) {
 		c := deadlineChange{call: max(r.Call, published), ret: r.Return}
 		c.until = c.call + x.atLeast(r.Lease)
 		if i := slices.IndexFunc(g.leases, func(l *Lease) bool { return &x.h.Receives[l.Receive] == r }); i >= 0 {
-			l := g.leases[i]
-			c.ret, c.certain = l.At, true
-			if l.Left > 0 {
-				c.until = max(c.until, l.At+x.atLeast(l.Left))
-			}
+			c.ret, c.certain = g.leases[i].At, true
 		}
 		changes = append(changes, c)
 	}

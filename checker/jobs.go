@@ -106,7 +106,6 @@ type Lease struct {
 	Key     string
 	Attempt uint16
 	At      Time
-	Left    Time // of the lease at At, at least; 0 if that is not known
 }
 
 // ReceiptKind is what a client does with a receipt.

@@ -18,7 +18,7 @@ type Bug struct {
 }
 
 // Planted returns the planted bugs.
-func Planted() []Bug { return slices.Concat(bugs, clusterBugs) }
+func Planted() []Bug { return slices.Concat(bugs, queueBugs, clusterBugs) }
 
 // NeedsCluster reports whether only three nodes can show the bug.
 func (b Bug) NeedsCluster() bool {

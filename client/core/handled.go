@@ -67,6 +67,9 @@ func (h *handledMessages) has(now clock.Instant, m handledMessage) bool {
 }
 
 func (p *consumerPartition) handledMessage(seq uint64) handledMessage {
+	if fault.On("handled_for_all_groups") {
+		return handledMessage{"", p.consumer.topicID, p.number, seq}
+	}
 	return handledMessage{p.consumer.group, p.consumer.topicID, p.number, seq}
 }
 

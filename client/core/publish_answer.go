@@ -116,6 +116,9 @@ func (pp *producerPartition) refusedForEarlier(m *message, code wire.Code) bool 
 // publishLost handles a PUB whose connection ended before the answer.
 func (pub *publisher) publishLost(i int32) {
 	pp, m := pub.takeAnswered(i)
+	if fault.On("lost_publish_keeps_budget") {
+		pub.inFlight++
+	}
 	switch {
 	case pp.closed:
 		pp.remove(i)

@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -172,7 +173,9 @@ func (j *heldJob) renewalAnswered(err Err) {
 	case wire.CodeStaleOwner, wire.CodeUnknownDelivery, wire.CodeUnknownTopic, wire.CodeUnknownGroup:
 	default:
 		// After any other refusal the receipt may still be valid.
-		j.leaseBegan(j.renewedAt)
+		if !fault.On("job_renewed_once") {
+			j.leaseBegan(j.renewedAt)
+		}
 		return
 	}
 	switch {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -22,7 +23,7 @@ func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
 	switch {
 	case n == 0 || o.Delivery > m.ledger.at(n).delivery:
 		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
-	case o.Delivery < m.ledger.at(n).delivery:
+	case o.Delivery < m.ledger.at(n).delivery && !fault.On("old_receipt_counts"):
 		res.refuse(wire.CodeStaleOwner, textReceiptStale)
 	default:
 		return n
@@ -73,7 +74,8 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	e := m.ledger.at(n)
-	if e.state != DeliveryOut || e.due > m.leaseTime() {
+	early := e.due > m.leaseTime() && !fault.On("expire_ignores_deadline")
+	if e.state != DeliveryOut || early {
 		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
 		return
 	}

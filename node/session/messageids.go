@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -13,6 +14,9 @@ const (
 // messageID returns what the log calls the id of a PUB that has one.
 func (ts *topics) messageID(m *wire.Pub) op.MessageID {
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
+	if fault.On("id_per_partition") {
+		t.Serial += uint64(m.Partition)
+	}
 	return op.HashMessageID(t.ID, t.Serial, m.Flags&wire.FlagPubRetryID != 0, m.ID)
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -150,14 +151,13 @@ func (qs *queues) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 		DeliveryID: uint64(d.Delivery), Attempt: max(1, d.Attempts), OwnershipEpoch: uint64(r.id),
 		Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, MaxAttempts: attempts,
 	}
-	if now := qs.broker.LogTime(); d.State == machine.DeliveryOut && d.Due > now {
-		m.LeaseMillis = uint32(min(d.Due-now-1, op.LogMillis(wire.MaxLeaseMillis)))
-	}
+	// Not what is left of it: a worker renews by this length.
+	m.LeaseMillis = qs.leaseOf(r.queue.id, r.lease)
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}
 	// With attempts without end, 0 - 1 is the largest number.
-	if d.Suspect && d.Charges >= suspectCharges(attempts) {
+	if d.Suspect && d.Charges >= suspectCharges(attempts) && !fault.On("job_never_suspect") {
 		m.Flags |= wire.FlagMsgSuspect
 	}
 	qs.setContent(&m, r.conn, rec)

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -43,6 +44,9 @@ func (p *pauses) holds() bool { return p.owed != outage{} || p.grace > 0 }
 // Pause once the outage is over.
 func (p *pauses) settle() {
 	last := p.leaseClock.takeOutage()
+	if fault.On("outage_is_no_pause") {
+		last = outage{}
+	}
 	p.owed.refused += last.refused
 	p.owed.stalled += last.stalled
 	if !p.holds() || p.leaseClock.stalls() || p.stopping || p.broker.Refusing() != wire.CodeOK {

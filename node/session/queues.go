@@ -1,6 +1,7 @@
 package session
 
 import (
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -122,7 +123,7 @@ func (qs *queues) sleep(q *queue, topic op.TopicID) {
 // stir has the queues of a topic woken. Every publish takes this path, so it
 // visits none of them.
 func (qs *queues) stir(topic op.TopicID) {
-	if len(qs.byTopic) == 0 {
+	if len(qs.byTopic) == 0 || fault.On("publish_wakes_no_receive") {
 		return
 	}
 	if s := qs.byTopic[topic]; s != nil {
@@ -154,7 +155,7 @@ func (qs *queues) onOutcome(o *op.Op, res *machine.Result) {
 			qs.stir(topic.Twin())
 		}
 	case op.KindExtend:
-		if res.Code == wire.CodeOK {
+		if res.Code == wire.CodeOK && !fault.On("extend_sets_no_timer") {
 			qs.ensure(o.Group)
 			qs.timers.Lower(uint32(o.Group), qs.instantOf(res.Due))
 		}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -164,6 +165,9 @@ func (r *round) offer(s *scan, rec *format.Record, first bool) bool {
 	key, size := op.KeyHash(0), rec.ContentSize()
 	if r.g.ByKey {
 		key = op.HashKey(rec.Key)
+	}
+	if fault.On("keys_of_first_partition") && s.part > 0 {
+		key = 0
 	}
 	// One that has joined its key is offered only as the first of it.
 	if key != 0 && !s.view.HasJoinedKey(rec.Sequence) {

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -76,7 +77,7 @@ func Table() string {
 	var b strings.Builder
 	b.WriteString("| about | event | what happens | fault model |\n|---|---|---|---|\n")
 	for _, k := range kinds {
-		if k.draw == nil {
+		if k.draw == nil && !slices.Contains(queueKinds, k) {
 			continue
 		}
 		model := ""

@@ -99,7 +99,7 @@ func (g *queueGenerator) mixedQueue(r *prng.Rand, number int, target bool) {
 		}
 	}
 	for range r.Weighted(5, 2, 2) {
-		args := append(g.handlers(r), g.application(r), queue, num("group", r.Weighted(3, 1)), num("handlers", pick(r, 1, 1, 3)))
+		args := append(g.handlers(r), g.application(r), queue, num("group", r.Weighted(3, 1)), num("handlers", pick(r, 1, 1, 3)), num("finish", r.Intn(2)))
 		g.add(r, g.mostlyEarly(r), "consume", args...)
 	}
 

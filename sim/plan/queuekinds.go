@@ -55,6 +55,7 @@ var queueKinds = []*Kind{
 		What: "An application reads a queue's topic in a partitioned group.",
 		Args: handlerArgs(client, queue,
 			Param{Name: "group", Unit: Index, Max: 99, What: "which of the topic's partitioned groups"},
+			flag("finish", 0, "1: a partition that is to move waits for its handlers"),
 			Param{Name: "handlers", Unit: Count, Min: 1, Max: 1024, Default: 1, What: "messages of a partition that are handled at once"})},
 	{Name: "receive", About: Load, Args: []Param{client, queue, sharedGroup, odd},
 		What: "An application calls the library's receive, ack, nack and extend, and cancels some of them."},

@@ -34,7 +34,7 @@ func (w *Cast) addReader(e *plan.Event, group string) {
 	}
 	g.hasCaller = g.hasCaller || e.Kind.Name == "caller" || e.Kind.Name == "receive"
 	g.onlyPoisonFails = g.onlyPoisonFails && e.Kind.Name == "work" && e.On("mortal") && e.Int("retry")+e.Int("reject") == 0 &&
-		!mayBeCutOff(w.Plan, int(e.Int("client")), 0, clock.Instant(w.Plan.End))
+		!w.mayBeCutOff(int(e.Int("client")), 0, clock.Instant(w.Plan.End))
 }
 
 func (w *Cast) readersOf(topic, group string) *groupReaders {

@@ -25,6 +25,7 @@ type run struct {
 	reader     *reader
 	life       *life
 	job        checker.Job
+	delivery   uint64
 	payload    uint64
 	suspect    bool
 	start, end clock.Instant // end is Never unless it has returned
@@ -38,7 +39,7 @@ func (x *run) until() clock.Instant { return min(x.end, x.life.diedAt) }
 func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
 		reader: r, life: r.app.life, job: checker.Job{Topic: r.queue.Name, Group: r.group, Partition: d.Partition, Sequence: d.Sequence},
-		payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
+		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
 	}
 	beside, most := 0, "handlers"
 	if r.shared {
@@ -69,6 +70,16 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 func (h *handlerWatch) onStopped(r *reader) {
 	if len(r.running) > 0 {
 		h.w.Fail(PropertyHandlers, "client %d is told that its reader has stopped, and it still runs %v", r.app.id, r.running[0].job)
+	}
+}
+
+// onJobLost checks that a worker loses a job only for a reason.
+func (h *handlerWatch) onJobLost(x *run) {
+	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job)
+	if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now),
+		excuse.When(purged, "the job was dropped"), excuse.When(h.w.QueuesLost, "the log may have gone back"),
+	) {
+		h.w.Note(PropertyJobKept, "client %d runs %v since %s and could reach the broker, and has lost it", x.life.client, x.job, stage.FormatInstant(x.start))
 	}
 }
 
@@ -188,7 +199,7 @@ func (h *handlerWatch) ifLostPartition(x *run, at clock.Instant) []excuse.Reason
 	revoke := revokeMax * 1000 / clock.Duration(h.w.Rec.Jobs.ClockPermille)
 	return []excuse.Reason{
 		ifDied(x.life, at), ifLost(x.life, x.start, at), h.ifCutOff(x.life, x.start, at),
-		excuse.When(min(x.end, at).Sub(x.start) >= revoke-clock.Second, "the handler took too long for a partition that moves"),
+		excuse.When(!x.reader.spec.On("finish") && min(x.end, at).Sub(x.start) >= revoke-clock.Second, "the handler took too long for a partition that moves"),
 	}
 }
 
@@ -204,11 +215,19 @@ func ifLost(l *life, from, to clock.Instant) excuse.Reason {
 // ifCutOff is the excuse that a fault kept a client from the broker between two
 // instants, and the broker cannot have known.
 func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) excuse.Reason {
-	return excuse.When(mayBeCutOff(h.w.Plan, l.client, from, to), "the client was cut off")
+	return excuse.When(h.w.mayBeCutOff(l.client, from, to), "the client was cut off")
 }
 
-func mayBeCutOff(p *plan.Plan, client int, from, to clock.Instant) bool {
-	return slices.ContainsFunc(p.Events, func(e plan.Event) bool {
+func (w *Cast) mayBeCutOff(client int, from, to clock.Instant) bool {
+	// A short stall fits between two renewals, even on a fast clock.
+	harmless := 500 * clock.Millisecond
+	for _, q := range w.Queues {
+		harmless = min(harmless, q.Lease/6)
+	}
+	return slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool {
+		if e.Kind.Name == "client_stall" && e.Lasts() < harmless {
+			return false
+		}
 		switch e.Kind.Name {
 		case "half_open", "partition", "slow_link", "client_stall":
 			if e.Int("client") != int64(client) {

@@ -53,7 +53,10 @@ func (r *reader) act() {
 		in.Worker = &core.WorkerOptions{MustExist: true, OrderByKey: r.queue.On("by_key"), Slots: int(e.Int("slots")), Prefetch: int(e.Int("prefetch")), Lease: e.Span("lease")}
 	} else {
 		in.Kind = core.InputConsumer
-		in.Consumer = &core.ConsumerOptions{MustExist: true, Handlers: int(e.Int("handlers")), CreditCount: uint16(a.w.Plan.Knob("credit_count")), CreditBytes: uint32(a.w.Plan.Knob("credit_bytes"))}
+		in.Consumer = &core.ConsumerOptions{
+			MustExist: true, Handlers: int(e.Int("handlers")), FinishBeforeMove: e.On("finish"), ResumeWithin: resumeWithin,
+			CreditCount: uint16(a.w.Plan.Knob("credit_count")), CreditBytes: uint32(a.w.Plan.Knob("credit_bytes")),
+		}
 	}
 	a.queueInput(in)
 }
@@ -69,6 +72,12 @@ func (r *reader) onEvent(e *core.Event) {
 		}
 		r.resumeAt = r.app.w.Now.Add(clock.Second)
 		r.forget()
+	case core.EventJobLost:
+		for _, x := range r.running {
+			if x.delivery == e.Ref {
+				r.app.w.handlers.onJobLost(x)
+			}
+		}
 	case core.EventStopped:
 		r.app.w.handlers.onStopped(r)
 		r.forget()
