@@ -30,7 +30,6 @@ var (
 // group's counters add up, and no durable total ever falls. In the end every
 // message is settled once, the rejected ones as dead letters.
 func TestAccountingScrapes(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	args := []string{"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%", "--retry-backoff-base-ms", "100"}
 	p := start(t, args...)

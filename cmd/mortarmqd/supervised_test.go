@@ -46,7 +46,7 @@ func TestHealthCheck(t *testing.T) {
 		{secure, nil},
 		{mutual, mutual},
 	} {
-		p := start(t, slices.Concat(freePorts, tc.broker, []string{"--data-dir", t.TempDir(), "--storage-reserve", "0%"})...)
+		p := start(t, slices.Concat(freePorts, tc.broker, []string{"--data-dir", t.TempDir(), "--storage-reserve", "0%", "--disk-timeout-ms", "60000"})...)
 		args := slices.Concat(tc.check, []string{"--health-check"})
 		c.until("ready", func() bool {
 			code, stdout, _ := runMain(append(args, "--listen-admin", p.admin)...)
@@ -82,7 +82,7 @@ func TestSystemd(t *testing.T) {
 	}
 	p := startAs(t, exec.Command("env", "NOTIFY_SOCKET="+socket.LocalAddr().String(), "WATCHDOG_USEC=150000",
 		"MORTARMQD_DATA_DIR="+filepath.Join(dir, "data"), "MORTARMQD_LOG_FORMAT=json", "MORTARMQD_STORAGE_RESERVE=0%",
-		"MORTARMQD_LISTEN_CLIENT=127.0.0.1:0", "MORTARMQD_LISTEN_ADMIN=127.0.0.1:0", os.Args[0]))
+		"MORTARMQD_DISK_TIMEOUT_MS=60000", "MORTARMQD_LISTEN_CLIENT=127.0.0.1:0", "MORTARMQD_LISTEN_ADMIN=127.0.0.1:0", os.Args[0]))
 	if got := await("READY=1"); !strings.Contains(got, "STATUS=healthy") {
 		t.Errorf("%q", got)
 	}
