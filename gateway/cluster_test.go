@@ -5,7 +5,7 @@ package gateway_test
 import (
 	"fmt"
 	"maps"
-	"net"
+	stdnet "net"
 	"os"
 	"strings"
 	"sync"
@@ -22,7 +22,7 @@ var lastPort atomic.Int32
 
 func freeAddr() string {
 	for {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 15000+os.Getpid()%200*20+int(lastPort.Add(1)))); err == nil {
+		if l, err := stdnet.Listen("tcp", fmt.Sprint("127.0.0.1:", 15000+os.Getpid()%200*20+int(lastPort.Add(1)))); err == nil {
 			l.Close()
 			return l.Addr().String()
 		}

@@ -6,7 +6,7 @@ import (
 	"crypto/tls"
 	"log"
 	"log/slog"
-	"net"
+	stdnet "net"
 	"net/http"
 	"strings"
 	"sync"
@@ -90,7 +90,7 @@ type api interface {
 }
 
 // Serve serves on l until Drain or Close.
-func Serve(l *net.TCPListener, o Options) *Server {
+func Serve(l *stdnet.TCPListener, o Options) *Server {
 	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Hold: o.Hold})}
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
@@ -103,7 +103,7 @@ func Serve(l *net.TCPListener, o Options) *Server {
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerConnection: 256 << 10, MaxReadFrameSize: 16 << 10, WriteByteTimeout: s.limits.Timeout},
 	}
 
-	var accepted net.Listener = s.listener
+	var accepted stdnet.Listener = s.listener
 	if o.TLS != nil {
 		accepted = tls.NewListener(accepted, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			c := o.TLS().Clone()

@@ -12,7 +12,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
-	"net"
+	stdnet "net"
 	"net/http"
 	"os"
 	"regexp"
@@ -27,9 +27,9 @@ import (
 )
 
 // connect opens a connection to the port, and sends some bytes.
-func (n *node) connect(t *testing.T, first string) net.Conn {
+func (n *node) connect(t *testing.T, first string) stdnet.Conn {
 	t.Helper()
-	conn, err := net.Dial("tcp", n.HTTPAddr())
+	conn, err := stdnet.Dial("tcp", n.HTTPAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func (n *node) connect(t *testing.T, first string) net.Conn {
 	return conn
 }
 
-func readAnswer(t *testing.T, conn net.Conn) answer {
+func readAnswer(t *testing.T, conn stdnet.Conn) answer {
 	t.Helper()
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
@@ -108,7 +108,7 @@ func TestMemoryBudget(t *testing.T) {
 	n := startNode(t, server.Options{Limits: server.Limits{MemoryBytes: 256 << 20}, HTTPTimeout: time.Minute}, nil)
 	n.makeQueue("q")
 	// Each of these holds 16 MB of the 48 MiB.
-	var holders []net.Conn
+	var holders []stdnet.Conn
 	for range 3 {
 		holders = append(holders, n.connect(t, head("q/messages", 16_700_000)+strings.Repeat("x", 8<<20)))
 	}
@@ -191,7 +191,7 @@ func TestReloadedUsers(t *testing.T) {
 // that trusts it.
 func certificate(t *testing.T) (certFile, keyFile string, c *http.Client) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []stdnet.IP{stdnet.IPv4(127, 0, 0, 1)}}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)

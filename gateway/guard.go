@@ -1,7 +1,7 @@
 package gateway
 
 import (
-	"net"
+	stdnet "net"
 	"net/http"
 	"slices"
 	"strings"
@@ -57,7 +57,7 @@ func (s *Server) mayBeRebound(r *http.Request) bool {
 	if s.options.Accepts != nil || s.options.TLS != nil {
 		return false
 	}
-	name, _, err := net.SplitHostPort(r.Host)
+	name, _, err := stdnet.SplitHostPort(r.Host)
 	if err != nil {
 		name = strings.Trim(r.Host, "[]")
 	}
@@ -65,10 +65,10 @@ func (s *Server) mayBeRebound(r *http.Request) bool {
 	switch {
 	case name == "127.0.0.1", name == "", name == "localhost", strings.HasSuffix(name, ".localhost"):
 		return false
-	case strings.EqualFold(name, s.options.Host), net.ParseIP(name) != nil:
+	case strings.EqualFold(name, s.options.Host), stdnet.ParseIP(name) != nil:
 		return false
 	}
-	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr)
 	return local == nil || local.IP.IsLoopback()
 }
 

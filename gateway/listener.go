@@ -4,7 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"net"
+	stdnet "net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -28,7 +28,7 @@ const (
 // has waited longest for a request makes room. So clients that send nothing
 // keep nobody out.
 type listener struct {
-	*net.TCPListener
+	*stdnet.TCPListener
 	max      int
 	plain    bool // the port does not speak TLS
 	refusals chan struct{}
@@ -38,13 +38,13 @@ type listener struct {
 	conns map[*conn]struct{}
 }
 
-func newListener(l *net.TCPListener, most int, plain bool) *listener {
+func newListener(l *stdnet.TCPListener, most int, plain bool) *listener {
 	return &listener{TCPListener: l, max: most, plain: plain, refusals: make(chan struct{}, refusalsMax), conns: map[*conn]struct{}{}}
 }
 
 // conn is a connection of the port.
 type conn struct {
-	*net.TCPConn
+	*stdnet.TCPConn
 	listener  *listener
 	idleSince atomic.Int64 // since epoch; 0 while it has a request
 }
@@ -53,7 +53,7 @@ type conn struct {
 var epoch = time.Now().Add(-time.Hour)
 
 // Accept returns the next connection that is admitted.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *listener) Accept() (stdnet.Conn, error) {
 	for {
 		socket, err := l.AcceptTCP()
 		if err != nil {
@@ -67,7 +67,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *listener) admit(socket *net.TCPConn) *conn {
+func (l *listener) admit(socket *stdnet.TCPConn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Since(epoch)
@@ -115,7 +115,7 @@ func (l *listener) count() int {
 }
 
 // refuse answers with a 503 that clients of both APIs understand.
-func (l *listener) refuse(socket *net.TCPConn) {
+func (l *listener) refuse(socket *stdnet.TCPConn) {
 	if !l.plain || len(l.refusals) == cap(l.refusals) {
 		socket.Close()
 		return
@@ -148,7 +148,7 @@ func (c *conn) Close() error {
 }
 
 // noteState is the ConnState of the http.Server.
-func noteState(accepted net.Conn, state http.ConnState) {
+func noteState(accepted stdnet.Conn, state http.ConnState) {
 	if secured, ok := accepted.(*tls.Conn); ok {
 		accepted = secured.NetConn()
 	}
