@@ -21,7 +21,8 @@ const (
 // revoked. When lateMax has passed, the op that ends it must be proposed, so it
 // ends when all that was proposed by then is applied.
 type ending struct {
-	turn      int // the first turn more than lateMax behind its limit, 0: that is still to come
+	turn      int      // the first turn more than lateMax behind its limit, 0: that is still to come
+	epoch     op.Epoch // of the leader; its leases and revokes end with it, even if their owner resumes
 	partition latePartition
 	sequence  op.Sequence    // of a lease
 	delivery  op.DeliveryID  // likewise
@@ -42,12 +43,17 @@ func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
 
 func (l *lateWatch) addLease(p *latePartition, m *wire.Msg, lease clock.Duration) {
 	l.leases.Push(l.patient.Add(lease), ending{
-		lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
+		epoch: l.leaderEpoch(), lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
 	})
 }
 
 func (l *lateWatch) addRevoke(p *latePartition) {
-	l.revokes.Push(l.patient.Add(revokeMax), ending{partition: *p})
+	l.revokes.Push(l.patient.Add(revokeMax), ending{epoch: l.leaderEpoch(), partition: *p})
+}
+
+func (l *lateWatch) leaderEpoch() op.Epoch {
+	_, epoch, _ := l.node.process.Machine().View().Applied()
+	return epoch
 }
 
 // checkEndings looks for leases, revokes and members that should have ended.
@@ -64,7 +70,7 @@ func (l *lateWatch) checkEndings() {
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
 		isOut := ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch
-		if isOut && !l.w.Excused(PropertyLate, "a lease ends in time",
+		if isOut && e.epoch == l.leaderEpoch() && !l.w.Excused(PropertyLate, "a lease ends in time",
 			excuse.When(o.Revoking, "the partition is being revoked"), excuse.When(l.isRejected(e.delivery), "a reject is under way"),
 		) {
 			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(limit).Millis())
@@ -72,7 +78,7 @@ func (l *lateWatch) checkEndings() {
 	}
 	for l.revokes.Len() > 0 && l.isOver(l.revokes.Due(), &l.revokes.First().turn) {
 		limit, e := l.revokes.Due(), l.revokes.Pop()
-		if o, ok := v.Owner(e.partition.group, e.partition.partition); ok && o.Epoch == e.partition.epoch {
+		if o, ok := v.Owner(e.partition.group, e.partition.partition); ok && o.Epoch == e.partition.epoch && e.epoch == l.leaderEpoch() {
 			if at := l.revokeLimit(o, e.partition.partition, limit); at > limit {
 				e.turn = 0
 				l.revokes.Push(at, e)
