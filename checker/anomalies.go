@@ -155,7 +155,10 @@ func pollOrder(x *index) (found []Finding) {
 		before, plain := got[k].highest(delay), got[k][0]
 		got[k][delay] = max(got[k][delay], d.Sequence)
 		next := max(plain, min(x.expiredTo[k.groupPartition], d.Sequence-1)) + 1 // without a delay, and not expired
-		for delay == 0 && (delays[position{d.Partition, next}] > 0 || x.isForAnother(k.groupPartition, next)) {
+		isPassed := func(s uint64) bool {
+			return delays[position{d.Partition, s}] > 0 || x.isForAnother(k.groupPartition, s) || s < d.Sequence && x.mayBeGone(k.groupPartition, s)
+		}
+		for delay == 0 && isPassed(next) {
 			next++
 		}
 		switch {
@@ -198,7 +201,7 @@ func unseenMessages(x *index) (found []Finding) {
 			continue
 		}
 		for s := max(from, x.expiredTo[gp]+1); s <= b.LastSeq; s++ {
-			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] || x.isForAnother(gp, s) {
+			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] || x.isForAnother(gp, s) || x.mayBeGone(gp, s) {
 				continue
 			}
 			if excused > 0 {

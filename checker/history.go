@@ -134,6 +134,7 @@ type Record struct {
 	MaxAttempts uint32 // of its group when it died; 0: History.MaxAttempts
 	Rejected    bool   // a consumer rejected it; otherwise its attempts were used up
 	OnlyGroup   string // it was redriven for this group alone; "": every group gets it
+	InGap       bool   // retention has taken it above one that it kept
 }
 
 // Log is the final content of a partition. Records[i] has sequence i+1.
@@ -240,6 +241,7 @@ type History struct {
 	Redrives   []Redrive
 	Purges     []Purge
 	Expiries   []Expiry
+	Skips      []Skips
 
 	FalseDowntimes []FalseDowntime
 	Shrinks        []Shrink

@@ -27,7 +27,7 @@ func atLeastOnce(x *index) (found []Finding) {
 				acked++
 			case e != nil && e.maybeAcked:
 				maybe++
-			case !x.isForAnother(gp, s):
+			case !x.isForAnother(gp, s) && !x.wasGone(gp, s):
 				never++
 			}
 		}

@@ -9,9 +9,9 @@ func (x *index) isForAnother(gp groupPartition, sequence uint64) bool {
 // began returns the sequence behind which a group began that was never reset.
 // Its start has risen by one for each record that it has skipped since.
 func (x *index) began(gp groupPartition, c *Counters) uint64 {
-	start := uint64(max(c.Start, 0))
+	start := uint64(max(c.Start-int64(len(x.skipsOf(gp))), 0))
 	for s := c.NextFirst - 1; c.NextFirst > 0 && s > 0 && s >= start && start > 0; s-- {
-		if x.isForAnother(gp, s) {
+		if x.isForAnother(gp, s) && !x.wasGone(gp, s) {
 			start--
 		}
 	}

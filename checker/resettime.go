@@ -12,7 +12,11 @@ func resetsToTime(x *index) (found []Finding) {
 		}
 		stamp := func(s uint64) uint64 { return l.Records[s-1].Timestamp }
 		last := uint64(len(l.Records))
-		if before := b.Next - 1; before > l.Trimmed && before <= last && stamp(before) >= b.Since {
+		before := b.Next - 1
+		for before > 0 && before <= last && l.Records[before-1].InGap {
+			before-- // it may have been gone then
+		}
+		if before > l.Trimmed && before <= last && stamp(before) >= b.Since {
 			found = append(found, finding(PropertyResetToTime, b.To, "group %s, %v: reset to time %d, it continues with sequence %d, although %d already has time %d",
 				b.Group, b.Partition, b.Since, b.Next, before, stamp(before)))
 		}

@@ -225,6 +225,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	if n.result.Cut > 0 {
 		n.store.Cut(n.op.Topic, n.op.Partition, n.result.Cut)
 	}
+	if n.result.Gap.Last > 0 {
+		n.store.AddGap(n.op.Topic, n.op.Partition, n.result.Gap)
+	}
 	if n.op.Kind == op.KindEpochStart {
 		n.store.SetLogVersion(n.view.Settings().Version)
 	}

@@ -102,7 +102,7 @@ func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any) *ha
 	view := h.node.view
 	for topic, ok := view.NextTopic(0); ok; topic, ok = view.NextTopic(topic.ID) {
 		for p := range op.PartitionID(topic.Partitions) {
-			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq++ {
+			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq = view.NextKept(topic.ID, p, seq+1) {
 				h.until("a record", func() bool {
 					_, found := broker{h.node}.Record(topic.ID, p, seq)
 					return found == session.LookupHit

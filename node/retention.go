@@ -42,3 +42,9 @@ func (h retentionHost) Propose(o *op.Op) bool {
 	}
 	return broker(h).Propose(o, noRef) == wire.CodeOK
 }
+
+// Holder tells package inspect what holds retention back in a partition.
+func (s source) Holder(t op.TopicID, p op.PartitionID) (op.Sequence, op.GroupID) {
+	h := s.n.retention.Holder(t, p)
+	return h.Sequence, h.Group
+}

@@ -90,7 +90,8 @@ func (a *audit) checkTopic(s *shadow, g *shadowGroup, t *inspect.TopicStats) {
 				floor = min(floor, o.cursors[p].floor)
 			}
 		}
-		a.compare(g, "stats: the depth of a partition", got.Depth, l.last-max(floor, l.trimmed))
+		kept := l.last - l.trimmed - l.gaps.Count(op.Sequence(l.trimmed)+1, op.Sequence(l.last))
+		a.compare(g, "stats: the depth of a partition", got.Depth, min(kept, l.last-floor))
 		produced += l.last
 	}
 	a.compare(g, "stats: produced", t.Produced, produced)

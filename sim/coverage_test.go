@@ -17,7 +17,7 @@ var statesWanted = []string{
 	"sim.backoff_over_restart", "sim.redriven", "sim.redrive_cut_off", "sim.purge", "sim.reset_group", "sim.reset_to_time", "sim.delete_group", "sim.answer_too_large",
 	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
-	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed",
+	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed", "sim.gap", "sim.group_before_gap",
 	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",
 	"read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
 	"sim.deleted_with_members", "sim.deleted_with_dead_letters", "sim.deleted_dirs_checked",

@@ -70,6 +70,10 @@ var bugs = []Bug{
 	{"retention_always_forced", PropertyRetention, nil, "age and size take what is not settled, without retention_force"},
 	{"retention_without_grace", PropertyRetention, nil, "settled messages are removed before their grace is over"},
 	{"segment_removed_before_checkpoint", PropertyAvailability, []string{PropertyOffline}, "retention removes a segment that the checkpoint still names"},
+	{"gap_removed_before_checkpoint", PropertyAvailability, []string{PropertyOffline}, "a segment in a gap is removed while the checkpoint still names it"},
+	{"gap_takes_delivered", PropertyRetention, []string{PropertyInvariant}, "a gap takes a message that is in flight or waits for a retry"},
+	{"gap_without_grace", PropertyRetention, nil, "settled messages become a gap before their grace is over"},
+	{"cursor_stops_in_gap", PropertyInvariant, []string{PropertyLiveness, PropertyNumbers}, "a new or reset group does not skip a gap"},
 	{"last_segment_kept", PropertySpace, nil, "a quiet partition keeps its last segment for ever"},
 
 	// Backups.

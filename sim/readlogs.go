@@ -59,9 +59,13 @@ func (w *world) readTopic(name string, id uint16, partitions int, twin bool) boo
 			if code = a.Code; code != wire.CodeOK {
 				return
 			}
-			w.retained.restore(w.Rec.History.Logs[first:], a)
+			logs := w.Rec.History.Logs[first:]
 			for j := range a.Records {
-				w.addRecord(&w.Rec.History.Logs[first+int(a.Partitions[j])], &a.Records[j])
+				w.retained.restore(&logs[a.Partitions[j]], uint64(a.Records[j].Sequence))
+				w.addRecord(&logs[a.Partitions[j]], &a.Records[j])
+			}
+			for p := range logs {
+				w.retained.restore(&logs[p], a.Next[p])
 			}
 			left -= min(left, uint64(len(a.Records))+a.Removed)
 			copy(from, a.Next)

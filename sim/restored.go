@@ -137,7 +137,7 @@ func (r *restored) acknowledged() (map[logPlace]uint64, error) {
 		switch {
 		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.IsPlanned(t):
 		case w.Excused(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
-		case seq > v.LastSeq(t, part), seq < v.FirstSeq(t, part) && (w.retained == nil || seq > w.retained.log(t, part).trimmed):
+		case seq > v.LastSeq(t, part), seq < v.NextKept(t, part, seq) && (w.retained == nil || !w.retained.log(t, part).isGone(seq)):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:
 			wanted[logPlace{partition: p.Partition, sequence: p.Sequence}] = p.Payload

@@ -9,7 +9,6 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/excuse"
@@ -39,6 +38,7 @@ type copiedLog struct {
 	settledAt []clock.Instant // by uptime: when all groups had first settled each
 	trimmed   op.Sequence
 	due       map[op.Sequence]op.LogMillis
+	gaps      copiedGaps
 }
 
 type watchedGroup struct {
@@ -96,6 +96,8 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 	switch {
 	case res.Code != wire.CodeOK:
+	case res.Gap.Last > 0:
+		r.checkGap(v, o, res.Gap)
 	case o.Kind == op.KindTrim:
 		r.checkTrim(v, o, res.Sequence)
 	case o.Kind == op.KindDrop && res.Count > 0:
@@ -107,6 +109,11 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 	if o.Kind.Metadata() {
 		r.noteGroups(v)
+	} else if o.Kind == op.KindDeal { // it may skip messages of any partition
+		g, _ := v.Group(o.Group)
+		for p := range op.PartitionID(g.Partitions) {
+			r.noteSettled(v, g.Topic, p)
+		}
 	} else if g, ok := v.Group(o.Group); ok {
 		r.noteSettled(v, g.Topic, o.Partition)
 	}
@@ -139,6 +146,7 @@ func (r *retentionWatch) noteGroups(v machine.View) {
 		if x == nil || len(x.expired) != int(g.Partitions) {
 			x = &watchedGroup{expired: make([]uint64, g.Partitions)}
 			r.groups[g.ID] = x
+			r.noteStart(v, &g)
 		}
 		if x.members > 0 {
 			_, _, x.idleSince = v.Applied()
@@ -167,6 +175,7 @@ func (r *retentionWatch) noteSettled(v machine.View, t op.TopicID, p op.Partitio
 	for l, floor := r.log(t, p), int(lowestFloor(v, t, p)); len(l.settledAt) < floor; {
 		l.settledAt = append(l.settledAt, r.w.uptime())
 	}
+	r.noteSettledAlone(v, t, p)
 }
 
 // isOld reports whether a record is too old at a time, or whether size takes it
@@ -182,6 +191,9 @@ func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMil
 	}
 	age, limit := r.rules.limits(l.topic)
 	after := l.ends[len(l.ends)-1] - l.ends[seq-1]
+	if percent < 100 && limit > 0 { // a gap may have come after the leader has looked
+		after -= l.bytesInGaps(seq)
+	}
 	return age > 0 && since+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
 }
 
@@ -221,7 +233,7 @@ func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.Lo
 func (r *retentionWatch) checkDueAge(v machine.View, l *copiedLog, to op.Sequence) {
 	_, _, now := v.Applied()
 	for seq := l.trimmed + 1; seq <= to; seq++ {
-		if r.isYoungByDelay(l, seq, now+v.Downtime()) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
+		if !l.isGone(seq) && r.isYoungByDelay(l, seq, now+v.Downtime()) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
 			r.fail("topic %d loses sequence %d at log time %d, and it is due at %d", l.topic, seq, now, l.due[seq])
 		}
 	}
@@ -246,6 +258,9 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 	}
 	if to == v.LastSeq(o.Topic, o.Partition) {
 		r.w.Coverage.Reach("sim.emptied")
+	}
+	for l.gaps.taken[to] { // it was checked when it became a gap
+		to--
 	}
 	settled := r.goesAsSettled(l, to)
 	r.rules.seeTrim(o.Topic, settled)
@@ -305,8 +320,8 @@ func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
 	t, _ := r.w.leader.process.Machine().View().TopicByName([]byte(topic))
 	for p := range op.PartitionID(t.Partitions) {
 		l := r.log(t.ID, p)
-		for i := range min(int(l.trimmed), len(l.records)) {
-			if stage.Number(l.records[i].Value) == message {
+		for i := range l.records {
+			if l.isGone(op.Sequence(i+1)) && stage.Number(l.records[i].Value) == message {
 				return r.mayTake(l, op.Sequence(i+1))
 			}
 		}
@@ -314,23 +329,18 @@ func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
 	return false
 }
 
-// restore adds to the final logs of a topic what the answer to a tail skips, as
-// far as Trims have taken it.
-func (r *retentionWatch) restore(logs []checker.Log, a *inspect.Answer) {
+// restore adds to a final log what the answer to a tail skips before a
+// sequence, as far as Trims have taken it.
+func (r *retentionWatch) restore(l *checker.Log, before uint64) {
 	if r == nil {
 		return
 	}
-	first := append([]uint64(nil), a.Next...)
-	for _, p := range a.Partitions {
-		first[p]--
-	}
-	for p := range logs {
-		l := &logs[p]
-		copied := r.log(op.TopicID(l.Partition.Topic), op.PartitionID(p))
-		l.Trimmed = min(uint64(copied.trimmed), uint64(len(copied.records)))
-		for i := uint64(len(l.Records)); i < min(first[p]-1, l.Trimmed); i++ {
-			r.w.addRecord(l, &copied.records[i])
-		}
+	copied := r.log(op.TopicID(l.Partition.Topic), op.PartitionID(l.Partition.Partition))
+	l.Trimmed = min(uint64(copied.trimmed), uint64(len(copied.records)))
+	end := min(before-1, uint64(len(copied.records)))
+	for i := uint64(len(l.Records)); i < end && copied.isGone(op.Sequence(i+1)); i++ {
+		r.w.addRecord(l, &copied.records[i])
+		l.Records[len(l.Records)-1].InGap = copied.gaps.taken[op.Sequence(i+1)]
 	}
 }
 
@@ -380,6 +390,9 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 			if file := r.keptFile(format.PartitionDir(t.ID, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {
 				return fmt.Sprintf("%s, though the partition begins at %d", file, first)
 			}
+			if file := r.fileInGap(format.PartitionDir(t.ID, p)+"/", r.log(t.ID, p)); file != "" {
+				return file
+			}
 		}
 	}
 	return ""
@@ -410,7 +423,7 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 	return ""
 }
 
-// isTrimmedBefore reports whether retention has taken all records before the
+// isTrimmedBefore reports whether retention has taken the record before the
 // segment at path.
 func (r *retentionWatch) isTrimmedBefore(path string) bool {
 	if r == nil {
@@ -418,7 +431,7 @@ func (r *retentionWatch) isTrimmedBefore(path string) bool {
 	}
 	for p, log := range r.logs { // order-free: any of them
 		if name, ok := strings.CutPrefix(path, format.PartitionDir(log.topic, op.PartitionID(p.Partition))+"/"); ok {
-			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 {
+			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 || log.gaps.taken[base-1] {
 				return true
 			}
 		}

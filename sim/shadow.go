@@ -30,6 +30,7 @@ type shadow struct {
 
 type shadowLog struct {
 	trimmed, last uint64
+	gaps          op.Gaps
 	gone          map[op.Sequence]machine.DeadLetterState // of a twin: the dead letters that are not live
 }
 
@@ -92,7 +93,7 @@ func (s *shadow) copyAll(v machine.View) {
 	s.logs, s.groups = map[checker.Partition]*shadowLog{}, map[op.GroupID]*shadowGroup{}
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
 		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.IsPlanned(t.ID); p++ {
-			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p))}
+			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p)), gaps: v.Gaps(t.ID, p)}
 			if s.logs[stage.Partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.TopicIDs, uint16(t.ID)) {
 				l.copyDeadLetters(v, t.ID, p)
 			}
@@ -131,6 +132,11 @@ func (c *shadowCursor) copy(v machine.View, g op.GroupID, p op.PartitionID) {
 			c.settle(seq)
 		}
 	}
+	for seq := from.NextFirst; seq <= c.log.gaps.End(); seq++ {
+		if c.log.gaps.Has(seq) { // the group will skip it
+			c.settle(seq)
+		}
+	}
 }
 
 func (c *shadowCursor) settle(seq op.Sequence) {
@@ -161,6 +167,9 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	switch g := s.groups[o.Group]; {
 	case o.Kind == op.KindTopicDelete && res.Created == machine.CreatedDeleted:
 		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.n.w.Coverage.Count("node.checkpoint")})
+	case res.Gap.Last > 0 && s.log(o.Topic, o.Partition) != nil:
+		l := s.log(o.Topic, o.Partition)
+		l.gaps = l.gaps.With(res.Gap)
 	case o.Kind == op.KindTrim && s.log(o.Topic, o.Partition) != nil:
 		s.log(o.Topic, o.Partition).trimmed = uint64(res.Sequence)
 	case o.Kind == op.KindJoin && s.groups[res.Group] == nil:

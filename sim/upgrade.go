@@ -32,7 +32,7 @@ func checkVersion(w *world, e *op.Entry) {
 			version = max(version, format.VersionOperable)
 		}
 		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.Name) > 0
-		if o.Kind > op.KindDrop || o.Cause == op.CauseFailedGroup || o.User != 0 || keepsOwners {
+		if o.Kind > op.KindDrop || o.Cause >= op.CauseFailedGroup || o.User != 0 || keepsOwners {
 			version = max(version, format.VersionFourth)
 		}
 		if o.Kind == op.KindSet {

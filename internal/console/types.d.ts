@@ -32,7 +32,7 @@ interface Overview extends Counts { topics: number; groups: number; still: numbe
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
 interface Setting { name: string; value: number; source: string }
-interface Topic { partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>; settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; bytes: number }[] }
+interface Topic { partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>; settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[] }
 interface Backlog { ready: number; in_flight: number; delayed: number; blocked: number }
 interface GroupPartition extends Backlog { partition: number; member: string; lag: number; floor: string; oldest_delivery_ms: number }
 interface Group extends Backlog { topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; items: GroupPartition[]; settings: Setting[] }

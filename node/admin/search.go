@@ -138,12 +138,12 @@ func (s *search) seek(ctx context.Context, ms uint64) *failure {
 			switch {
 			case f != nil:
 				return f
-			case a.Removed > 0: // by retention, just now
-				s.next[p] = middle + a.Removed
+			case len(a.Records) == 0 && a.Next[p] > s.last[p]: // retention has removed the rest
+				high = middle
 			case len(a.Records) == 0:
 				return newFailure(wire.CodeBackpressure, "the disk is too slow to find that time: try again")
 			case a.Records[0].Timestamp < ms:
-				s.next[p] = middle + 1
+				s.next[p] = a.Next[p] // the record may be a later one, behind a gap
 			default:
 				high = middle
 			}

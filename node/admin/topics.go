@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -35,9 +36,25 @@ func topicBody(t *inspect.TopicInfo) Topic {
 	}
 	body.Damaged = append(damageBodies(t.Damaged), damageBodies(t.DeadLettersDamaged)...)
 	for p, h := range t.Held {
-		body.Items = append(body.Items, api.TopicPartition{Partition: uint16(p), FirstSeq: Uint64(h.FirstSeq), LastSeq: body.LastSeqs[p], Bytes: h.Bytes})
+		body.Items = append(body.Items, api.TopicPartition{
+			Partition: uint16(p), FirstSeq: Uint64(h.FirstSeq), LastSeq: body.LastSeqs[p], Bytes: h.Bytes,
+			Messages: Uint64(h.Messages), HeldBy: holderBody(h),
+		})
 	}
 	return body
+}
+
+func holderBody(h inspect.Held) *api.Holder {
+	switch at := Uint64(h.HeldAt); {
+	case at == 0:
+		return nil
+	case h.HeldBy == "":
+		return &api.Holder{Sequence: at, Reason: "delayed"}
+	case wire.IsDefaultGroup(h.HeldBy):
+		return &api.Holder{Sequence: at, Reason: "queue"}
+	default:
+		return &api.Holder{Sequence: at, Reason: "group", Group: h.HeldBy}
+	}
 }
 
 func (h *handler) topics(w http.ResponseWriter, r *http.Request) {

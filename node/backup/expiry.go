@@ -19,7 +19,8 @@ import (
 type Expiry struct {
 	// Messages is how many messages and dead letters the directory has.
 	Messages uint64
-	// Removed of them go by the settings of Topics.
+	// Removed of them go by the settings of Topics. Old segments above an
+	// unsettled message may go beside these.
 	Removed uint64
 	Topics  []string
 	// ByBroker of them depend on the broker's configuration, which no backup
@@ -56,11 +57,14 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 		setting = op.SettingDeadLetterRetention
 	}
 	gone, to := v.FirstSeq(t.ID, p)-1, v.LastSeq(t.ID, p)
-	e.Messages += uint64(to - gone)
+	between := func(after, last op.Sequence) uint64 {
+		return uint64(last-after) - v.Gaps(t.ID, p).Count(after+1, last)
+	}
+	e.Messages += between(gone, to)
 	age := own.Get(setting, op.Unset)
 	switch age {
 	case op.Unset:
-		e.ByBroker += uint64(to - gone)
+		e.ByBroker += between(gone, to)
 		return nil
 	case 0:
 		return nil
@@ -73,7 +77,7 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 		}
 	}
 	if force == op.Unset {
-		e.ByBroker += uint64(v.LastSeq(t.ID, p) - to)
+		e.ByBroker += between(to, v.LastSeq(t.ID, p))
 	}
 	_, _, logTime := v.Applied()
 	for next, found := gone+1, false; next <= to; {
@@ -85,7 +89,7 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 		return nil
 	}
 	old, err := s.lastBefore(ctx, t.ID, p, now.UnixMilli()-int64(age))
-	e.Removed += uint64(max(min(old, to), gone) - gone)
+	e.Removed += between(gone, max(min(old, to), gone))
 	return err
 }
 

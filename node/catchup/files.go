@@ -78,7 +78,7 @@ func (f *Fetcher) copySegments(end format.Position, first uint64) {
 	then := func() {
 		steps := []disk.Request{create(segment.segmentPath(format.IndexSuffix)), write(0, f.scan.index), syncFile(), closeFile()}
 		if !f.scan.last {
-			f.do(func() { f.copySegments(end, f.scan.next) }, steps...)
+			f.do(func() { f.copySegments(end, f.scan.following()) }, steps...)
 			return
 		}
 		dir := format.Incoming(format.PartitionDir(end.Topic, end.Partition))

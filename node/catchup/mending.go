@@ -51,6 +51,10 @@ func (m *Mender) advance() {
 			m.write(false)
 			return
 		}
+		if gap, ok := m.store.Gaps(g.Topic, g.Partition).Find(g.next); ok && g.Shared {
+			g.next, g.given = gap.Last+1, nil // no node may have these
+			continue
+		}
 		rec, ok := m.record()
 		if !ok {
 			return

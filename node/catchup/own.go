@@ -44,7 +44,7 @@ func (f *Fetcher) checkOwn(at int64, buf []byte) {
 		done, err := s.feed(buf[:f.last.N], f.ownSize(s.file.first))
 		// The store still runs. It appends to a segment until it has begun the
 		// next one, and recovery cuts only the last one back.
-		fixed := s.last && s.version == format.NewestSegment || !s.last && f.ownSize(s.next) > 0
+		fixed := s.last && s.version == format.NewestSegment || !s.last && max(f.ownSize(s.next), f.ownSize(s.following())) > 0
 		switch {
 		case err != nil, done && !fixed:
 			f.download()

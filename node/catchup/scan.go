@@ -59,6 +59,9 @@ func (s *scan) isActive() bool {
 	return s.file.kind == fileSegment && s.file.first == uint64(s.end.Base)
 }
 
+// following returns what the next file begins with, when this one is done.
+func (s *scan) following() uint64 { return uint64(s.end.NextSegment(op.Sequence(s.next))) }
+
 // feed takes the next bytes of a file of size bytes. It reports whether the
 // file is done: then it ends at offset.
 func (s *scan) feed(b []byte, size int64) (done bool, err error) {

@@ -18,7 +18,7 @@ func Walk(sb *format.Superblock, metadataFirst uint64, visit func(*File) error) 
 	ends := positions{at: map[file]int{}}
 	var f File
 	chain := func(first file, end format.Position) error {
-		for next := first; ; next.first = f.scan.next {
+		for next := first; ; next.first = f.scan.following() {
 			f.scan = scan{file: next, sb: sb, positions: &ends, end: end, rest: f.scan.rest[:0]}
 			if err := visit(&f); err != nil || f.scan.last {
 				return err

@@ -195,6 +195,16 @@ type Position struct {
 	// segments. The one after it begins a segment. If it is Last or more, the
 	// partition has no segment.
 	Removed op.Sequence
+	// Gaps are the records above Removed that retention has taken. The segments
+	// in them do not count, but for the one that begins with Base. They may lie
+	// above Last. Since version 4.
+	Gaps op.Gaps
+}
+
+// NextSegment returns the base of the segment that counts next, if the one
+// before it ends before next.
+func (p *Position) NextSegment(next op.Sequence) op.Sequence {
+	return max(next, min(p.Gaps.Skip(next), p.Base))
 }
 
 // Append appends the encoding of p to b.

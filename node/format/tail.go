@@ -26,8 +26,9 @@ const TailHeaderSize = PositionSize + 12
 //	    40    1 1 if the segment has an older format version
 //	    41    1 number of shared tails
 //	    42    1 1 if Removed is not 0 (since version 3)
-//	    43    1 zero
+//	    43    1 1 if there are gaps (since version 4)
 //	    44    8 Removed, unless it is 0
+//	          2 number of gaps, unless it is 0; op.GapSize bytes for each
 //	            shared tails, SharedTailSize bytes each
 //	            records
 type Tail struct {
@@ -116,6 +117,10 @@ func (t *Tail) Append(b []byte) []byte {
 		b[start+42] = 1
 		b = binary.BigEndian.AppendUint64(b, uint64(t.Removed))
 	}
+	if t.Gaps != "" {
+		b[start+43] = 1
+		b = append(binary.BigEndian.AppendUint16(b, uint16(t.Gaps.Len())), t.Gaps...)
+	}
 	for i := range t.Shared {
 		b = t.Shared[i].append(b)
 	}
@@ -126,7 +131,29 @@ func (t *Tail) Append(b []byte) []byte {
 
 // PutTailLength puts the length of the records into the tail that is all of b.
 func PutTailLength(b []byte) {
-	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-TailHeaderSize-int(b[42])*removedSize-int(b[41])*SharedTailSize))
+	at := TailHeaderSize + int(b[42])*removedSize
+	if b[43] == 1 {
+		at += 2 + int(binary.BigEndian.Uint16(b[at:]))*op.GapSize
+	}
+	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-at-int(b[41])*SharedTailSize))
+}
+
+// decodeGaps reads the gaps at the front of b. It returns their size, or 0 if
+// they are not valid.
+func (t *Tail) decodeGaps(b []byte) int {
+	if len(b) < 2 {
+		return 0
+	}
+	size := 2 + int(binary.BigEndian.Uint16(b))*op.GapSize
+	if size == 2 || size > len(b) {
+		return 0
+	}
+	gaps, ok := op.DecodeGaps(b[2:size])
+	if !ok || gaps.At(0).First-1 <= t.Removed || t.Gone() {
+		return 0
+	}
+	t.Gaps = gaps
+	return size
 }
 
 // DecodeTail reads the tail at the front of b and returns its size.
@@ -142,8 +169,11 @@ func DecodeTail(b []byte) (t Tail, size int, err error) {
 	if b[42] == 1 && len(b) >= sharedAt+removedSize {
 		t.Removed, sharedAt = op.Sequence(binary.BigEndian.Uint64(b[sharedAt:])), sharedAt+removedSize
 	}
+	if b[43] == 1 {
+		sharedAt += t.decodeGaps(b[sharedAt:])
+	}
 	at := sharedAt + shared*SharedTailSize
-	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || b[43] != 0 || int64(t.Indexed) > t.Offset {
+	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || (b[43] == 0) != (t.Gaps == "") || int64(t.Indexed) > t.Offset {
 		return t, 0, ErrCheckpoint
 	}
 	if !t.decodeShared(b[sharedAt:], shared) {

@@ -8,9 +8,9 @@ import (
 )
 
 // answerTail reads records of all partitions of a topic, in each from one
-// sequence on without a gap. Where a record has to be read from disk, the
-// partition ends for this answer. The query waits only while there is no record
-// at all to answer with.
+// sequence on. It skips only what retention has removed. Where a record has to
+// be read from disk, the partition ends for this answer. The query waits only
+// while there is no record at all to answer with.
 func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 	t, ok := i.view.TopicByName([]byte(q.Topic))
 	if !ok {
@@ -26,7 +26,12 @@ func (i *Inspector) answerTail(q *Query, w *Wait, a *Answer) bool {
 		if from := q.FromOf(p); from > 0 {
 			a.Removed += uint64(next - from)
 		}
+		gaps := i.view.Gaps(t.ID, part)
 		for next <= last && len(a.Records) < limit && a.Bytes < pageBytesMax && !full {
+			if gap, ok := gaps.Find(next); ok {
+				a.Removed += uint64(gap.Last + 1 - next)
+				next = gap.Last + 1
+			}
 			rec, found := i.source.Record(t.ID, part, next)
 			if found == session.LookupPending {
 				reading = true

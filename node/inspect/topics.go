@@ -32,6 +32,28 @@ type TopicInfo struct {
 type Held struct {
 	FirstSeq op.Sequence
 	Bytes    uint64
+	Messages uint64 // from FirstSeq on, less those in gaps
+
+	// HeldAt is the first message that retention may not take, or 0. The group
+	// HeldBy has not settled it. Without a group, it is not due.
+	HeldAt op.Sequence
+	HeldBy string
+}
+
+// holderSource is a Source that knows what holds retention back.
+type holderSource interface {
+	Holder(op.TopicID, op.PartitionID) (op.Sequence, op.GroupID)
+}
+
+func (i *Inspector) held(t op.TopicID, p op.PartitionID) Held {
+	h := Held{FirstSeq: i.view.FirstSeq(t, p), Bytes: uint64(i.source.StoredBytes(t, p)), Messages: i.view.Kept(t, p)}
+	if source, ok := i.source.(holderSource); ok {
+		seq, id := source.Holder(t, p)
+		g, _ := i.view.Group(id)
+		h.HeldAt = seq
+		h.HeldBy = g.Name
+	}
+	return h
 }
 
 func (i *Inspector) answerTopic(q *Query, a *Answer) {
@@ -43,7 +65,7 @@ func (i *Inspector) answerTopic(q *Query, a *Answer) {
 	info := i.topicInfo(t)
 	info.Attributes = t.Attributes
 	for p := range op.PartitionID(t.Partitions) {
-		info.Held = append(info.Held, Held{FirstSeq: i.view.FirstSeq(t.ID, p), Bytes: uint64(i.source.StoredBytes(t.ID, p))})
+		info.Held = append(info.Held, i.held(t.ID, p))
 	}
 	a.Topics = append(a.Topics, info)
 	if !t.IsTwin {

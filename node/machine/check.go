@@ -253,6 +253,9 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if m.ledger.floor(c) < m.topics.front(partitionKey{g.topic, p}).trimmed {
 		return fail(13, "the floor")
 	}
+	if !m.settledGaps(g, p, c) {
+		return fail(16, "a gap")
+	}
 	if c.dlq+c.quarantined > c.dropped {
 		return fail(5, "dead letters")
 	}

@@ -12,7 +12,8 @@ import (
 //
 // Invariants (M5, M6), with last the partition's last sequence:
 //
-//  1. 1 <= next <= last+1; every entry's sequence is below next.
+//  1. 1 <= next <= last+1, and in no gap; every entry's sequence is below
+//     next.
 //  2. next-1 - start == delivered + dropped + count + deferred. The
 //     last+1-next messages from next on, added on both sides, make this M5.
 //  3. dlq + quarantined <= dropped; count <= wire.MaxUnsettled.
@@ -142,7 +143,7 @@ func (m *Machine) deliver(o *op.Op, res *Result) {
 			}
 			e = m.ledger.add(c, g.id, o.Partition, seq)
 			if seq == c.next {
-				c.next++
+				m.moveTo(g, o.Partition, c, seq+1)
 			} else {
 				m.delays.removeDeferred(g, c, seq)
 			}

@@ -63,7 +63,7 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		} else {
 			c.start++ // skipped: neither delivered nor dropped (M5)
 		}
-		c.next++
+		q.m.moveTo(q.g, q.part, c, seq+1)
 		return true
 	}
 }
@@ -88,7 +88,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	q.hold(key)
 	e := q.m.ledger.add(c, q.g.id, q.part, seq)
 	if seq == c.next {
-		c.next++
+		q.m.moveTo(q.g, q.part, c, seq+1)
 	} else {
 		q.m.delays.removeDeferred(q.g, c, seq)
 	}
@@ -178,7 +178,7 @@ func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
 	q.hold(key)
 	if seq == c.next {
 		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
-		c.next++
+		q.m.moveTo(q.g, q.part, c, seq+1)
 	} else {
 		c.deferred.reschedule(seq, dueBlocked)
 	}

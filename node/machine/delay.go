@@ -209,7 +209,7 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
-	for ; o.Sequence <= c.next && c.next < end; c.next++ {
+	for ; o.Sequence <= c.next && c.next < end; m.moveTo(g, o.Partition, c, c.next+1) {
 		due := max(s.dueTime(c.next), m.delayTime(), 1)
 		if fault.On("delay_ends_late") {
 			due += 3000

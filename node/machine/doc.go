@@ -108,6 +108,7 @@
 //	    receipt, a Drop, a reset, or the failure of one before it in its key.
 //	M15 The messages of a key that are in flight are its first ones, and belong
 //	    to one receive.
+//	M16 No group has an unsettled message in a gap, and no NextFirst is in one.
 //
 // # What it does not do
 //

@@ -205,7 +205,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 
 // ResetSequence returns the sequence that is delivered next after a reset to s.
 func (v View) ResetSequence(t op.TopicID, p op.PartitionID, s op.Sequence) op.Sequence {
-	return min(max(s, v.FirstSeq(t, p)), v.LastSeq(t, p)+1)
+	return min(v.NextKept(t, p, s), v.LastSeq(t, p)+1)
 }
 
 // findIdle returns a group without members, or refuses.

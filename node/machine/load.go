@@ -60,10 +60,15 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 			l.hasHeader = true
 		case tagPartition:
 			l.got[PieceLog][0]++
-			return l.partition(r, front{})
+			return l.partition(r, front{}, "")
 		case tagTrimmed:
 			l.got[PieceLog][0]++
-			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1})
+			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, "")
+		case tagGaps:
+			l.got[PieceLog][0]++
+			gaps, ok := op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
+			r.bad = r.bad || !ok
+			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, gaps)
 		case tagDedupWindow, tagDedupWindowUser:
 			l.got[PieceLog][1]++
 			if fault.On("dedup_lost_at_restart") {
@@ -130,7 +135,7 @@ func eachRecord(data []byte, f func(tag byte, r *reader) error) error {
 	return nil
 }
 
-func (l *loader) partition(r *reader, f front) error {
+func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 	topics := &l.m.topics
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
@@ -148,6 +153,9 @@ func (l *loader) partition(r *reader, f front) error {
 	n := r.u32()
 	if part.last == 0 || part.purged > part.last || f.trimmed > part.last || uint64(n)*16 != uint64(len(r.b)) {
 		return damaged("position of partition %d of topic %d", p, id)
+	}
+	if !topics.loadGaps(key, gaps, f, part.last) {
+		return damaged("gaps of partition %d of topic %d", p, id)
 	}
 	if f != (front{}) {
 		topics.setFront(key, f)

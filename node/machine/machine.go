@@ -56,6 +56,7 @@ func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
 	m.topics.redriven = make(map[partitionKey]*letterRanges)
+	m.topics.gaps = make(map[partitionKey]op.Gaps)
 	m.topics.purgedAhead = make(map[partitionKey]*letterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)

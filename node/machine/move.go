@@ -29,7 +29,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	switch {
 	case isNext:
-		c.next++
+		m.moveTo(g, o.Partition, c, c.next+1)
 	case n != 0:
 		m.removeEntry(g, c, n)
 	default:

@@ -165,6 +165,7 @@ func (m *Machine) removePartition(key partitionKey, p *partition) {
 	m.checkpoint.savePartition(&m.topics, key, p)
 	m.dedup.removeAll(p)
 	m.delays.removeAll(key)
+	delete(m.topics.gaps, key)
 	delete(m.topics.redriven, key)
 	delete(m.topics.purgedAhead, key)
 }

@@ -16,6 +16,7 @@ import (
 //	              purged 8, redriven ranges 4, then from 8, to 8 for each
 //	              (purged ones follow them, see purgedAheadBit)
 //	trimmed       trimmed 8, sealed 1, and then as a partition
+//	with gaps     gaps 2, then first 8, last 8 for each, and then as trimmed
 //	dedup window  producer 8, topic 2, partition 2, last 8, order 8, active 8,
 //	              runs 2, then first 8, epoch 4, count 4 for each, oldest first
 //	with user     user 4, and then as a dedup window
@@ -54,6 +55,7 @@ const (
 	tagLogHeaderPaused
 	tagKeys
 	tagMessageIDs
+	tagGaps
 )
 
 // recordHeaderSize is the size of tag and length in bytes.
@@ -97,8 +99,12 @@ func (m *Machine) appendHeader(b []byte) []byte {
 
 func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
 	b, at := beginRecord(b, tagPartition)
-	if f := t.front(key); f != (front{}) {
+	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
 		b[at] = tagTrimmed
+		if gaps != "" {
+			b[at] = tagGaps
+			b = append(putU16(b, uint16(gaps.Len())), gaps...)
+		}
 		if b = append(putU64(b, uint64(f.trimmed)), 0); f.sealed {
 			b[len(b)-1] = 1
 		}

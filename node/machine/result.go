@@ -26,7 +26,7 @@ import (
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before
 //	Purge         Count: how many became purged
 //	ShrinkWindow  Count: how many sequences it dropped
-//	Trim          Sequence: the last record that is gone; Cut
+//	Trim          Sequence: the last record that is gone; Cut or Gap
 //	Drop          Sequence: how far it came; Count: how many expired
 //	Configure     as TopicCreate; Group, if it asks for a queue
 //	Share         Group
@@ -63,6 +63,7 @@ type Result struct {
 
 	Append Append
 	Cut    op.Sequence // the store gives up the segments up to here
+	Gap    op.Gap      // and these, unless it is the zero value
 
 	// GroupChanged names the group whose targets or owners changed, 0 for none.
 	// The session compares what its members know with the View.

@@ -19,19 +19,22 @@ func (m *Machine) skip(o *op.Op, res *Result) {
 	if o.Sequence > c.next { // like a Deliver, it leaves no sequence out
 		return
 	}
+	gaps := m.topics.gapsOf(partitionKey{g.topic, o.Partition})
 	skipTo := func(next op.Sequence) {
-		res.Count += uint64(next - c.next)
-		c.start += int64(next - c.next)
-		c.next = next
+		n := uint64(next-c.next) - gaps.Count(c.next, next-1)
+		res.Count += n
+		c.start += int64(n)
+		m.moveTo(g, o.Partition, c, next)
 	}
 	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
 	last := min(o.Cut, m.topics.lastSeq(g.topic, o.Partition))
 	for i := range o.Kept() {
-		// A Drop may have moved the cursor past the first ones.
-		if seq := o.KeptAt(i); c.next <= seq && seq <= last {
+		// A Drop may have moved the cursor past the first ones, and retention
+		// may have taken any.
+		if seq := o.KeptAt(i); c.next <= seq && seq <= last && !gaps.Has(seq) {
 			skipTo(seq)
 			m.delays.addDeferred(g, c, Delayed{seq, max(s.dueTime(seq), m.delayTime(), 1)})
-			c.next++
+			m.moveTo(g, o.Partition, c, seq+1)
 		}
 	}
 	skipTo(max(c.next, last+1))

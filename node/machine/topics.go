@@ -34,6 +34,8 @@ type topicTable struct {
 	partitions     int                            // of all topics, without those of twins
 	redriven       map[partitionKey]*letterRanges // of twins' partitions
 
+	gaps map[partitionKey]op.Gaps // of the partitions that have any
+
 	// purgedAhead are the purged dead letters above partition.purged.
 	purgedAhead map[partitionKey]*letterRanges
 }

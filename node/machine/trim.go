@@ -71,6 +71,10 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 	g := m.groups.find(m.topics.readers(o.Topic)[place])
 	if uint16(o.Partition) < g.partitions {
 		c := g.cursor(o.Partition)
+		if o.Cause == op.CauseGap {
+			m.holdGap(o, &c)
+			return
+		}
 		if fault.On("trim_heeds_last_group") {
 			m.trimHeld = 0
 		}
@@ -81,8 +85,13 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 // trim moves the front of a partition, but past no group's floor.
 func (m *Machine) trim(o *op.Op, res *Result) {
 	m.finishGroups(o)
-	key, to := partitionKey{o.Topic, o.Partition}, o.Sequence-m.trimHeld
+	held := m.trimHeld
 	m.trimHeld = 0
+	if o.Cause == op.CauseGap {
+		m.addGap(o, held != 0, res)
+		return
+	}
+	key, to := partitionKey{o.Topic, o.Partition}, o.Sequence-held
 	p, f := m.topics.partition(key), m.topics.front(key)
 	if p == nil || p.last == 0 {
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
@@ -90,6 +99,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	}
 	m.checkpoint.savePartition(&m.topics, key, p)
 	f.trimmed = max(f.trimmed, min(to, p.last))
+	gapsEnd := m.topics.passGaps(key, &f)
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
 	m.delays.history.onTrim(key)
@@ -102,6 +112,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	case o.Cut <= f.trimmed:
 		res.Cut = o.Cut
 	}
+	res.Cut = max(res.Cut, gapsEnd)
 }
 
 // drop settles the lowest messages of a cursor as expired.
@@ -116,8 +127,8 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	for floor := m.ledger.floor(c); floor < to && res.Count < DropMax; floor = m.ledger.floor(c) {
 		switch m.work.Visit(1); {
 		case floor+1 == c.next:
-			res.Count += uint64(to - floor)
-			c.next = to + 1
+			res.Count += uint64(to-floor) - m.topics.gapsOf(partitionKey{g.topic, o.Partition}).Count(c.next, to)
+			m.moveTo(g, o.Partition, c, to+1)
 		case c.deferred.has(floor + 1):
 			m.removeDeferred(g, o.Partition, floor+1)
 			res.Count++

@@ -88,7 +88,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		x, _ := s.bySeq.ceiling(keyValue{key: uint64(c.next)})
 		b.Delayed, b.Next = uint64(s.bySeq.countFrom(uint64(c.next))), Delayed{op.Sequence(x.key), op.LogMillis(x.value)}
-		b.Oldest = op.Sequence(s.bySeq.gap(uint64(c.next)))
+		b.Oldest = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
 	}
 	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
 		b.Oldest = 0

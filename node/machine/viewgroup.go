@@ -110,9 +110,11 @@ func (v View) Cursor(id op.GroupID, p op.PartitionID) (CursorView, bool) {
 	}
 	c := g.cursor(p)
 	last := v.m.topics.lastSeq(g.topic, p)
+	// The group will skip these, so they count as skipped already.
+	gone := v.m.gapsAhead(g, p, &c)
 	return CursorView{
-		Floor: v.m.ledger.floor(&c), NextFirst: c.next, LastSeq: last, Start: c.start,
-		Unsettled: uint64(last+1-c.next) + uint64(c.count) + uint64(c.deferred.len()), Handed: c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
+		Floor: v.m.ledger.floor(&c), NextFirst: c.next, LastSeq: last, Start: c.start + int64(gone),
+		Unsettled: uint64(last+1-c.next) - gone + uint64(c.count) + uint64(c.deferred.len()), Handed: c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
 		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries,
 	}, true
 }
@@ -174,7 +176,7 @@ func (v View) NextDead(id op.GroupID, p op.PartitionID, after op.Sequence) (Deli
 	return v.m.viewEntry(g, n), true
 }
 
-// Settled reports whether the group has settled s.
+// Settled reports whether the group has settled s, or has passed it in a gap.
 func (v View) Settled(id op.GroupID, p op.PartitionID, s op.Sequence) bool {
 	g := v.m.groups.find(id)
 	if g == nil || uint16(p) >= g.partitions {

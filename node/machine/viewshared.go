@@ -198,7 +198,7 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)
 		n.Delayed += uint64(s.bySeq.countFrom(uint64(c.next)))
-		ahead = op.Sequence(s.bySeq.gap(uint64(c.next)))
+		ahead = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
 		visits := 0
 		for x := range s.byDue.from(0) {
 			if visits++; x.key > uint64(now) || visits > lagMax {
@@ -214,7 +214,7 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 	if ahead <= q.Last {
 		oldest(ahead)
 	}
-	unsettled := uint64(q.Last+1-c.next) + uint64(c.count) + uint64(c.deferred.len())
+	unsettled := uint64(q.Last+1-c.next) - v.m.gapsAhead(g, p, c) + uint64(c.count) + uint64(c.deferred.len())
 	n.Ready = unsettled - n.InFlight - n.Dead - n.Delayed - n.Blocked
 	return n
 }

@@ -81,7 +81,8 @@ const (
 	KindTick
 	// KindTrim gives up the records of Partition of Topic up to Sequence, as
 	// far as every group has settled them. If that reaches Cut, the segments up
-	// to Cut go. With CauseSeal the next record begins a segment.
+	// to Cut go. With CauseSeal the next record begins a segment. With CauseGap
+	// it gives up the segments from Sequence to Cut instead, or none of them.
 	KindTrim
 	// KindDrop settles the messages of Group's Partition up to Sequence as
 	// expired, or the first ones of them. Group reads Topic.

@@ -27,6 +27,7 @@ const (
 	CauseSeal                     // Trim: the active segment ends
 	CauseFailedGroup              // Redrive: selected, and only for the group that its Envelope names; since version 4
 	CauseResumable                // Join: EpochStart leaves the member its partitions; since version 4
+	CauseGap                      // Trim: the records from Sequence to Cut become a gap; since version 4
 )
 
 // Reasons of Nack, as on the wire.

@@ -4,7 +4,7 @@
 // Applications should not import it: it is machinery of MortarMQ.
 //
 // A [Planner] works in rounds. A round visits each partition whose topic has a
-// rule, and then each group. A visit of a partition has three parts:
+// rule, and then each group. A visit of a partition has four parts:
 //
 //  1. A binary search finds the last record that is too old, or beyond the
 //     size. It is left out while its last result still holds. Age stops at the
@@ -12,6 +12,9 @@
 //  2. A walk over the topic's groups finds their lowest floor. With force it
 //     proposes a Drop for each group that is in the way.
 //  3. A Trim is proposed, if there is something to take.
+//  4. A walk goes over the segments above the first message that stays, as far
+//     as all groups have come. Each that is settled, and that a rule takes as a
+//     whole, becomes a gap (gap.go).
 //
 // # Invariants
 //
@@ -24,6 +27,6 @@
 //
 // # What it does not do
 //
-// It does not guard what is unsettled: Apply takes nothing above a floor,
-// whatever a Trim says. It removes no file.
+// It does not guard what is unsettled: Apply takes nothing that a group
+// needs, whatever a Trim says. It removes no file.
 package retention

@@ -42,6 +42,10 @@ type partition struct {
 
 	settled   op.Sequence // every group had settled up to here
 	settledAt clock.Instant
+
+	held    bool       // the rule would take more: see Holder
+	slowest op.GroupID // the one with the lowest floor
+	gaps    gapMemory
 }
 
 // visit is the work on one partition.
@@ -54,6 +58,10 @@ type visit struct {
 	high  op.Sequence // the search: nothing above is old
 	group op.GroupID  // the walk: the last one, 0 for none
 	floor op.Sequence // the lowest so far
+
+	reached op.Sequence // the lowest that a group has not come to, so far
+	trimmed bool        // the Trim was proposed, if there is one
+	walk    gapWalk
 }
 
 func (p *Planner) ruleOf(id op.TopicID) rule {
@@ -87,8 +95,15 @@ func (p *Planner) continueTopic() {
 		p.passDueTimes(t)
 	case v.old < v.high:
 		p.search(t)
-	case !p.nextReader(t):
-		p.trim(t)
+	case !v.trimmed:
+		if !p.nextReader(t) {
+			p.trim(t)
+			p.beginGaps()
+		}
+	default:
+		p.continueGaps(t)
+	}
+	if v.trimmed && v.walk.step == gapNone {
 		t.partitions[v.part] = v.partition
 		r.left, *v = r.left-1, visit{}
 	}
@@ -105,7 +120,8 @@ func (p *Planner) beginVisit(t *topic) {
 		r.left--
 		return
 	}
-	*v = visit{partition: t.partitions[part], begun: true, part: part, floor: log.LastSeq}
+	*v = visit{partition: t.partitions[part], begun: true, part: part, floor: log.LastSeq, reached: log.LastSeq + 1}
+	v.slowest = 0
 	if v.old = max(v.old, trimmed); v.old > trimmed && !t.force {
 		return // a group holds what the last search has found
 	}
@@ -143,6 +159,13 @@ func (p *Planner) passDueTimes(t *topic) {
 func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	middle := v.high - (v.high-v.old)/2
+	if gap, ok := p.view.Gaps(r.topic, v.part).Find(middle); ok {
+		if gap.Last >= v.high {
+			v.high = gap.First - 1
+			return
+		}
+		middle = gap.Last + 1
+	}
 	rec, status := store.ReadFor(segment.ForChange, r.topic, v.part, middle)
 	after := int64(0)
 	if status == segment.Hit && t.bytes > 0 {
@@ -181,27 +204,40 @@ func timeOf(rec *format.Record) uint64 {
 	return max(e.Time, rec.Timestamp)
 }
 
-// nextReader visits the next group of the topic, if there is one.
-func (p *Planner) nextReader(t *topic) bool {
-	r, v := &p.round, &p.round.visit
-	readers := p.view.Readers(r.topic)
-	at, found := slices.BinarySearch(readers, v.group)
+// readerAfter returns the group of the round's topic that follows another one.
+func (p *Planner) readerAfter(group op.GroupID) (op.GroupID, bool) {
+	readers := p.view.Readers(p.round.topic)
+	at, found := slices.BinarySearch(readers, group)
 	if found {
 		at++
 	}
 	if at == len(readers) {
+		return 0, false
+	}
+	return readers[at], true
+}
+
+// nextReader visits the next group of the topic, if there is one.
+func (p *Planner) nextReader(t *topic) bool {
+	r, v := &p.round, &p.round.visit
+	group, ok := p.readerAfter(v.group)
+	if !ok {
 		return false
 	}
-	v.group = readers[at]
+	v.group = group
 	c, _ := p.view.Cursor(v.group, v.part)
 	if t.force && c.Floor < v.old && p.propose(op.Op{Kind: op.KindDrop, Topic: r.topic, Partition: v.part, Group: v.group, Sequence: v.old}) {
 		c.Floor = v.old
 	}
-	v.floor = min(v.floor, c.Floor)
+	if c.Floor < v.floor {
+		v.floor = c.Floor
+		v.slowest = group
+	}
+	v.reached = min(v.reached, c.NextFirst)
 	return true
 }
 
-// trim ends a visit.
+// trim proposes to remove the first records, if the rule takes any.
 func (p *Planner) trim(t *topic) {
 	r, v := &p.round, &p.round.visit
 	trimmed := p.view.FirstSeq(r.topic, v.part) - 1
@@ -210,6 +246,9 @@ func (p *Planner) trim(t *topic) {
 		due = max(due, v.old)
 	}
 	v.floor = min(v.floor, due)
+	v.trimmed = true
+	// Age does not look past a message that is not due.
+	v.held = t.settled && v.group != 0 || v.old > v.floor || t.millis > 0 && v.old == due
 	to := max(trimmed, min(v.old, v.floor))
 	if !t.settled || v.group == 0 {
 		v.settled = 0

@@ -212,7 +212,7 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 	budget.left -= cost
 	v.deferring += cost
 	ps.delays.proposed += n
-	gp.nextFirst += op.Sequence(n)
+	ps.passFirst(gp, n)
 	k := gp.changeDeferrals()
 	k.ops++
 	if k.ops == 1 || earliest < k.earliest {

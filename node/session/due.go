@@ -100,7 +100,8 @@ func (c *dueCounter) countNew(gp *groupPartition) bool {
 			return true
 		}
 	}
-	for seq := gp.nextFirst; seq <= last && !c.pending; seq++ {
+	gaps := c.ps.view.Gaps(gp.group.topic, gp.part)
+	for seq := gp.nextFirst; seq <= last && !c.pending; seq = gaps.Skip(seq + 1) {
 		if due := !delays || !c.skips(gp, seq); due && c.add(gp, seq) || c.seen >= countMax {
 			return true
 		}

@@ -123,14 +123,17 @@ func (r *round) dealNew(s *scan) bool {
 	if !r.offer(s, &rec, true) {
 		return false
 	}
-	s.next++
+	r.passNext(s)
 	return true
 }
 
 func (r *round) pass(s *scan, action op.Action) {
 	r.deal.AppendStep(op.Step{Action: action, Partition: s.part, Sequence: s.next})
-	s.next++
+	r.passNext(s)
 }
+
+// passNext moves a scan past its next message, and past a gap that follows it.
+func (r *round) passNext(s *scan) { s.next = r.qs.view.Gaps(r.g.Topic, s.part).Skip(s.next + 1) }
 
 // firstWaits is env.firstWaits for a shared group.
 func (r *round) firstWaits(s *scan) bool {

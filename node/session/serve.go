@@ -281,7 +281,7 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		if d.Due != 0 {
 			gp.changeDeferrals().sent = d
 		} else {
-			gp.nextFirst++
+			ps.passFirst(gp, 1)
 		}
 		ps.send(gp, i, &rec)
 	}

@@ -17,6 +17,12 @@ func (e *env) isForAnother(gp *groupPartition, rec *format.Record) bool {
 	return g.Name != string(only)
 }
 
+// passFirst raises nextFirst by n messages, and past a gap that follows them.
+// Apply moves the cursor in the same way.
+func (e *env) passFirst(gp *groupPartition, n int) {
+	gp.nextFirst = e.view.Gaps(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
+}
+
 // skipFirst moves a group past the message at nextFirst. That takes no credit,
 // so the budget of Defers bounds it.
 func (ps *pulls) skipFirst(gp *groupPartition) verdict {
@@ -37,6 +43,6 @@ func (ps *pulls) skipFirst(gp *groupPartition) verdict {
 	ps.work.Visit(1)
 	budget.left--
 	v.deferring++
-	gp.nextFirst++
+	ps.passFirst(gp, 1)
 	return proceed
 }

@@ -39,6 +39,28 @@ func (s *Store) Cut(topic op.TopicID, partition op.PartitionID, last op.Sequence
 	s.WipeJournal()
 }
 
+// AddGap gives up whole segments of a partition above one that stays. Their
+// files are removed like those of a Cut.
+func (s *Store) AddGap(topic op.TopicID, partition op.PartitionID, gap op.Gap) {
+	s.segments.AddGap(topic, partition, gap)
+	s.WipeJournal()
+}
+
+// Gaps returns the gaps of a partition.
+func (s *Store) Gaps(topic op.TopicID, partition op.PartitionID) op.Gaps {
+	return s.segments.Gaps(topic, partition)
+}
+
+// SegmentAbove finds what could become a gap, see segment.Set.SegmentAbove.
+func (s *Store) SegmentAbove(topic op.TopicID, partition op.PartitionID, seq op.Sequence) (op.Gap, bool) {
+	return s.segments.SegmentAbove(topic, partition, seq)
+}
+
+// BytesAbove returns how much of a partition comes after the segment with seq.
+func (s *Store) BytesAbove(topic op.TopicID, partition op.PartitionID, seq op.Sequence) int64 {
+	return s.segments.BytesAbove(topic, partition, seq)
+}
+
 // ActiveBytes returns the size of a partition's last segment, written or not.
 func (s *Store) ActiveBytes(topic op.TopicID, partition op.PartitionID) int64 {
 	return s.segments.ActiveBytes(topic, partition)

@@ -190,6 +190,7 @@ var counters = []Param{
 	counter("quarantined", "dead letters that died again"),
 	counter("expired", "messages that retention took before they were settled"),
 	counter("first", "the first message that the partition still has"),
+	counter("in_gaps", "messages above the first that retention has taken"),
 	counter("retries", "deliveries that came again"),
 	counter("charges", "deliveries that were charged, of messages that are not settled"),
 	counter("charged_most", "the same for the message that was charged most"),

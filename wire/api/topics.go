@@ -51,7 +51,19 @@ type TopicPartition struct {
 	Partition uint16 `json:"partition"`
 	FirstSeq  Uint64 `json:"first_seq"`
 	LastSeq   Uint64 `json:"last_seq"`
-	Bytes     uint64 `json:"bytes"` // as stored
+	Bytes     uint64 `json:"bytes"`    // as stored
+	Messages  Uint64 `json:"messages"` // from FirstSeq on, less those that retention has removed
+	// HeldBy is nil unless retention would remove more.
+	HeldBy *Holder `json:"held_by,omitempty"`
+}
+
+// Holder is the first message of a partition that retention may not remove.
+type Holder struct {
+	Sequence Uint64 `json:"sequence"`
+	// Reason is "delayed" if the message is not due, "queue" if the topic's
+	// default group has not settled it, and "group" for another one.
+	Reason string `json:"reason"`
+	Group  string `json:"group,omitempty"`
 }
 
 // Record is an item of /v1/tail.

@@ -22,7 +22,7 @@ export function topicPage({ root, topic, me }) {
       h("code", {}, "mortarmq sub TOPIC --group NAME --from earliest"))));
     update(partitions, card(["Partitions", t?.damaged && badge("bad", "damaged")], table([
       { title: "Partition", cell: (p) => String(p.partition) },
-      { title: "Stored", kind: "number", cell: (p) => figure(Number(p.last_seq) + 1 - Number(p.first_seq)) },
+      { title: "Stored", kind: "number", cell: (p) => figure(Number(p.messages)) },
       { title: "First", kind: "number wide", cell: (p) => p.first_seq },
       { title: "Last", kind: "number", cell: (p) => p.last_seq },
       { title: "Size", kind: "number", cell: (p) => figure(p.bytes, bytes) },

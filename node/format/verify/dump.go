@@ -270,6 +270,9 @@ func (d *dumper) block(at int64, k *format.Block) {
 				return
 			}
 			d.line("  topic=%d partition=%d last=%d base=%d offset=%d entries=%d indexed=%d outdated=%t shared=%d records=%d", t.Topic, t.Partition, t.Last, t.Base, t.Offset, t.Entries, t.Indexed, t.Outdated, len(t.Shared), len(t.Records))
+			for i := range t.Gaps.Len() {
+				d.line("    gap first=%d last=%d", t.Gaps.At(i).First, t.Gaps.At(i).Last)
+			}
 			for _, h := range t.Shared {
 				d.line("    segment=%d sequence=%d offset=%d length=%d last=%d", h.Segment, h.Sequence, h.Offset, h.Length, h.Last)
 			}

@@ -143,6 +143,9 @@ func (d *dumper) op(o *op.Op) string {
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)
 		}
+		if o.Cause == op.CauseGap {
+			s += fmt.Sprintf(" cause=%s last=%d", causeText(o.Cause), o.Cut)
+		}
 	}
 	switch n := o.Suspects(); {
 	case n > 0:
@@ -176,7 +179,7 @@ func changesText(changes op.Overrides) (text string) {
 
 // causeText returns the name of a cause of node/op.
 func causeText(c uint8) string {
-	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere", "seal", "failed_group"}
+	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere", "seal", "failed_group", "gap"}
 	if int(c) < len(names) {
 		return names[c]
 	}

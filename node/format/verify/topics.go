@@ -109,7 +109,7 @@ func (v *verifier) checkPartition(pos format.Position) {
 		f := &all[i]
 		covered := f.base <= pos.Base
 		switch {
-		case f.base <= pos.Removed:
+		case f.base <= pos.Removed, pos.NextSegment(f.base) > f.base:
 			v.addNote(f.name, 0, uint64(f.base), "was given up by retention: the next start removes it")
 			continue
 		case !covered && f.irregular:
@@ -119,13 +119,16 @@ func (v *verifier) checkPartition(pos format.Position) {
 			v.checkLaterSegment(pos, f)
 			continue
 		case f.base != next:
-			v.addMissingSegments(dir, next, f.base)
+			v.addMissingSegments(&pos, next, f.base)
 		}
 		end := pos.Last // of this segment
 		if f.base < pos.Base {
 			end = pos.Base - 1
 			if i+1 < len(all) {
 				end = all[i+1].base - 1
+			}
+			if gaps := pos.Gaps.Above(f.base); gaps != "" {
+				end = min(end, gaps.At(0).First-1)
 			}
 		}
 		switch {
@@ -140,16 +143,23 @@ func (v *verifier) checkPartition(pos format.Position) {
 		default:
 			next = v.checkSegment(pos, f, f.size, end)
 		}
+		next = pos.NextSegment(next)
 	}
 	if next <= pos.Last && !pos.Gone() {
-		v.addMissingSegments(dir, next, pos.Last+1)
+		v.addMissingSegments(&pos, next, pos.Last+1)
 	}
 }
 
 // addMissingSegments adds Damage if there are sequences from next to before
-// end: no segment holds them.
-func (v *verifier) addMissingSegments(dir string, next, end op.Sequence) {
-	if next < end {
-		v.addDamage(dir+"/"+format.SegmentName(next, format.SegmentSuffix), 0, uint64(next), "the segment is missing, with the sequences up to "+strconv.FormatUint(uint64(end-1), 10))
+// end: no segment holds them. Each run between two gaps is a finding.
+func (v *verifier) addMissingSegments(pos *format.Position, next, end op.Sequence) {
+	for next < end {
+		runEnd := end
+		if gaps := pos.Gaps.Above(next); gaps != "" && gaps.At(0).First > next {
+			runEnd = min(end, gaps.At(0).First)
+		}
+		path := format.PartitionDir(pos.Topic, pos.Partition) + "/" + format.SegmentName(next, format.SegmentSuffix)
+		v.addDamage(path, 0, uint64(next), "the segment is missing, with the sequences up to "+strconv.FormatUint(uint64(runEnd-1), 10))
+		next = pos.NextSegment(runEnd)
 	}
 }

@@ -65,7 +65,8 @@ func (c *change) continueMove(q *waitingQuery) {
 		return
 	}
 	for p := range r.next {
-		for ; r.next[p] <= r.until[p]; r.next[p]++ {
+		kept := func(seq uint64) uint64 { return uint64(c.view.NextKept(r.twin, op.PartitionID(p), op.Sequence(seq))) }
+		for r.next[p] = kept(r.next[p]); r.next[p] <= r.until[p]; r.next[p] = kept(r.next[p] + 1) {
 			if r.left == 0 || r.bytes >= RedriveBytesMax || r.reads >= redriveReadsMax {
 				c.ended = true
 				return

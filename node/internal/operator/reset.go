@@ -45,19 +45,21 @@ func (c *change) continueSearches(q *waitingQuery, g machine.GroupView) bool {
 	for p := range c.searches {
 		s := &c.searches[p]
 		s.low = max(s.low, c.view.FirstSeq(g.Topic, op.PartitionID(p)))
+		gaps := c.view.Gaps(g.Topic, op.PartitionID(p))
 		for s.low < s.high {
 			if c.work.Full(work.Queries) {
 				q.Wait.Next = c.node.Now()
 				return false
 			}
 			middle := s.low + (s.high-s.low)/2
-			rec, found := c.node.Record(g.Topic, op.PartitionID(p), middle)
+			kept := gaps.Skip(middle) // it stands for the gap before it
+			rec, found := c.node.Record(g.Topic, op.PartitionID(p), kept)
 			if found == session.LookupPending {
 				done = false
 				break
 			}
 			if found != session.LookupHit {
-				c.end(wire.CodeInternal, c.node.Unreadable(g.Topic, op.PartitionID(p), middle)+"; reset to a sequence instead")
+				c.end(wire.CodeInternal, c.node.Unreadable(g.Topic, op.PartitionID(p), kept)+"; reset to a sequence instead")
 				return false
 			}
 			c.work.Visit(1)

@@ -32,6 +32,7 @@ type partitionPlan struct {
 	target    op.Sequence // is delivered next, beside the kept ones
 	kept      []op.Sequence
 	nextFirst op.Sequence // of the group before the reset
+	gaps      op.Gaps     // of the partition then
 	// lost is the unsettled messages below both, less the kept ones that were
 	// unsettled.
 	lost int64
@@ -42,7 +43,9 @@ type partitionPlan struct {
 // skipped returns how many unsettled messages the group will not get, if next
 // is what the reset has made of the target.
 func (p *partitionPlan) skipped(next op.Sequence) uint64 {
-	return uint64(max(0, p.lost+int64(max(next, p.nextFirst)-p.nextFirst)))
+	next = max(next, p.nextFirst)
+	ahead := uint64(next-p.nextFirst) - p.gaps.Count(p.nextFirst, next-1)
+	return uint64(max(0, p.lost+int64(ahead)))
 }
 
 // targetOf returns the sequence that a reset asks for in a partition.
@@ -76,6 +79,7 @@ func (c *change) planReset(q *waitingQuery, g machine.GroupView) bool {
 		case keeps && p.searched+1 < p.target:
 			r.findKept(c.view, g, part)
 		case r.countLost(c.view, g.ID, part):
+			p.gaps = c.view.Gaps(g.Topic, part)
 			r.planned++
 		}
 	}
@@ -91,6 +95,9 @@ func (r *resetPlan) findKept(v machine.View, g machine.GroupView, part op.Partit
 		return
 	}
 	p.searched = seq
+	if v.Gaps(g.Topic, part).Has(seq) {
+		return
+	}
 	p.kept = append(p.kept, seq)
 	if !v.Settled(g.ID, part, seq) {
 		p.lost--

@@ -164,12 +164,15 @@ func (k *checkpoint) saveBeforeChange(p *partition) {
 // save saves the tail of p, or has p flushed.
 func (k *checkpoint) save(p *partition) {
 	p.checkpoint.saved = k.generation
+	if !p.endsBeforeGap() {
+		p.gap.passedBy(k.generation)
+	}
 	if p.isFrozen() && k.keep {
 		k.kept = append(k.kept, p.key())
 		return
 	}
 	if p.isFrozen() {
-		h := frozenTail{p: p, end: p.frozen.at.Without(p.trim.cut), last: p.last, shared: slices.Clone(p.shared.tails), left: p.frozenBytes(), c: p.tail.chunks.Front()}
+		h := frozenTail{p: p, end: p.withRemovals(p.frozen.at), last: p.last, shared: slices.Clone(p.shared.tails), left: p.frozenBytes(), c: p.tail.chunks.Front()}
 		if h.c != nil {
 			h.at = h.c.head
 		}
@@ -186,8 +189,8 @@ func (k *checkpoint) save(p *partition) {
 	p.checkpoint.flushTo = p.last
 	k.pending++
 	k.set.writes.enqueue(p)
-	t := format.Tail{Position: p.positionAfter(p.last, p.active)}
-	t.Position = t.Without(p.trim.cut)
+	p.gap.passedBy(k.generation)
+	t := format.Tail{Position: p.withRemovals(p.positionAfter(p.last, p.active))}
 	k.saved = t.Append(k.saved)
 }
 
@@ -201,7 +204,7 @@ func (p *partition) canCarry(carryBytes int64) bool {
 	if p.check.pending || p.hasShared() {
 		return true
 	}
-	if p.write.writer != nil {
+	if p.write.writer != nil || p.endsBeforeGap() {
 		return false
 	}
 	synced := !p.files.unsynced || fault.On("tail_carried_over_unsynced")

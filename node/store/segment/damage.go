@@ -101,6 +101,7 @@ func (p *partition) forgetDamage(s *Set) {
 	}
 
 	wasDamaged := p.isDamaged()
+	p.forgetGapDamage()
 	// If shared tails come first, the damage may be theirs, and has to stay.
 	if hasSegments || !p.hasShared() {
 		p.damage.places = slices.DeleteFunc(p.damage.places, func(d Damage) bool { return d.Sequence <= removed })

@@ -53,13 +53,15 @@
 //	partitionrecovery.go  recovers one; partitionfiles.go sorts its files
 //	scrub.go              verifies segments, past the page cache
 //	trim.go               removes the segments that retention has given up
+//	gap.go                gives up segments above one that stays
 //	removal.go            removes the files of dropped topics, and what
 //	                      recovery has moved out of the way
 //
 // Invariants:
 //
 //  1. The sequences of a partition are appended from 1 without a gap, and its
-//     segments have the records in that order.
+//     segments have the records in that order. Retention removes whole
+//     segments: the first ones, or those in a gap.
 //  2. A segment's file is named after its first record. A record begins a new
 //     segment if it would end beyond its SegmentMax and is not the first one,
 //     or if the active one has an older format version than the record, or if

@@ -287,7 +287,7 @@ func (s *Set) check() {
 		var last op.Sequence
 		for c := p.tail.chunks.Front(); c != nil; c = c.link.Next() {
 			seen = seen || c == p.tail.dirty
-			assert(last == 0 || c.first == last+1, "check: a gap between chunks")
+			assert(last == 0 || c.first == last+1 || p.isRemoved(c.first-1), "check: a gap between chunks")
 			last = c.last
 			if c.evictable() {
 				assert(c.written == len(c.buf), "check: a clean chunk that is not written")
@@ -302,7 +302,7 @@ func (s *Set) check() {
 		if n := len(p.shared.tails); n > 0 {
 			end = p.shared.tails[n-1].Last
 		}
-		assert(end == p.last || p.tail.chunks.Front() != nil && end+1 >= p.tail.chunks.Front().first, "check: a record is nowhere")
+		assert(end == p.last || p.tail.chunks.Front() != nil && p.gaps().Skip(end+1) >= p.tail.chunks.Front().first, "check: a record is nowhere")
 		for c := p.reads.cached.Front(); c != nil; c = c.link.Next() {
 			cached += int64(cap(c.buf))
 		}

@@ -16,6 +16,7 @@ type segment struct {
 	entries  uint32 // of the index; 0: it must be rebuilt before it is used
 	indexed  uint32 // offset of the last record with an entry, if it is not sealed
 	outdated bool   // it has an older format version, if it is not sealed
+	gap      bool   // it has no files, and stands for a gap (gap.go)
 }
 
 // partition is the state of one partition that has a record. Without records in
@@ -51,6 +52,7 @@ type partition struct {
 	reads      readState       // read.go
 	check      checkState      // recovery.go
 	damage     damageState     // damage.go
+	gap        *gapState       // gap.go; nil unless it has had one
 	frozen     *frozenState    // tail.go; nil unless it is frozen
 }
 
@@ -115,8 +117,14 @@ func (p *partition) position() Position {
 	if i := p.segmentOf(p.written); i >= 0 {
 		seg = p.segments[i]
 	}
-	at := p.positionAfter(p.written, seg)
-	return at.Without(p.trim.cut)
+	return p.withRemovals(p.positionAfter(p.written, seg))
+}
+
+// withRemovals returns a position of p with what retention has given up so far.
+func (p *partition) withRemovals(at Position) Position {
+	at = at.Without(p.trim.cut)
+	at.Gaps = p.gaps().Above(p.trim.cut)
+	return at
 }
 
 // positionAfter returns the position at the end of seg, whose last record is

@@ -28,6 +28,9 @@ func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	}
 	r.sortNames(s)
 	p.segments = append(r.sealed, p.segments...)
+	if p.gap != nil {
+		s.gaps.forgetBelow(p, pos.Base)
+	}
 	if first := p.segments[0].base; first > p.trim.removed+1 {
 		p.addMissingLogStart(s)
 	}
@@ -79,7 +82,7 @@ func (r *partitionRecovery) sortNames(s *Set) {
 		base, index, ok := format.ParseSegmentName(e.Name)
 		switch {
 		case !ok || e.Dir:
-		case base <= p.trim.removed:
+		case base <= p.trim.removed, r.wasInGap(base):
 			s.trims.garbage.Push(garbage{p: p, segments: []segment{{base: base}}})
 		case base > r.pos.Base:
 			r.later = append(r.later, p.dir()+"/"+e.Name)

@@ -83,7 +83,7 @@ func (s *Set) Read(topic op.TopicID, part op.PartitionID, seq op.Sequence) (form
 // ReadFor is Read, but begins a read only if the purpose allows it.
 func (s *Set) ReadFor(purpose Purpose, topic op.TopicID, part op.PartitionID, seq op.Sequence) (format.Record, Status) {
 	p := s.topics.find(topic, part)
-	if p == nil || seq <= p.trim.removed || seq > p.last {
+	if p == nil || p.isRemoved(seq) || seq > p.last {
 		return format.Record{}, Missing
 	}
 	if c := p.tail.chunkOf(seq); c != nil {

@@ -63,7 +63,7 @@ func (r *reader) onCompletion(_ *Set, c *disk.Completion) {
 func (r *reader) advance(s *Set) {
 	for r.waiting == 0 && r.p != nil {
 		err := r.takeErr()
-		if r.p.dropped || r.seq <= r.p.trim.removed || r.moved() {
+		if r.p.dropped || r.p.isRemoved(r.seq) || r.moved() {
 			r.finish(s)
 			return
 		}

@@ -57,7 +57,7 @@ func (s *Set) Recover(positions []Position) {
 	r := &recovery{until: s.now.Add(s.options.RecoverWait)}
 	for i, pos := range positions {
 		assert(i == 0 || key(positions[i-1].Topic, positions[i-1].Partition) < key(pos.Topic, pos.Partition), "positions out of order")
-		if pos.Last == 0 && pos.Removed == 0 {
+		if pos.Last == 0 && pos.Removed == 0 && pos.Gaps == "" {
 			continue // it has no segment
 		}
 		p := s.topics.add(pos.Topic, pos.Partition)
@@ -68,6 +68,7 @@ func (s *Set) Recover(positions []Position) {
 			continue
 		}
 		p.trim.cut, p.trim.removed = pos.Removed, min(pos.Removed, pos.Last)
+		s.gaps.restore(p, pos.Gaps)
 		if pos.Base == 0 {
 			s.trims.enqueue(p)
 			continue

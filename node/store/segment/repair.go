@@ -66,6 +66,8 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 		case p.check.pending:
 		case p.trim.queued: // the other nodes may no longer have the records
 			w.Stuck = w.Stuck || p.waitsForStart()
+		case p.waitsForStart() && p.gaps().Has(p.written): // likewise
+			w.Stuck = true
 		case p.topic != format.SharedTopic:
 			if r := p.nextRepair(s, w.after); r.Last > w.after {
 				w.after = r.Last
@@ -139,12 +141,12 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 		bases = append(bases, p.frozen.at.Base)
 	}
 	slices.Sort(bases)
-	return slices.DeleteFunc(bases, func(base op.Sequence) bool { return base <= p.trim.removed })
+	return slices.DeleteFunc(bases, p.isRemoved)
 }
 
 // MendShared has a partition take its shared tails back, from records, which
-// are all those of r. The status is Hit if it did, Pending if it may in a later
-// turn, and Missing if r is out of date.
+// are all those of r but for gaps. The status is Hit if it did, Pending if it
+// may in a later turn, and Missing if r is out of date.
 func (s *Set) MendShared(r *Repair, records []byte) Status {
 	p := s.topics.find(r.Topic, r.Partition)
 	if p == nil {
@@ -162,7 +164,7 @@ func (s *Set) MendShared(r *Repair, records []byte) Status {
 			owner.addDamage(s, p.damage.places[i], 1, 0)
 		}
 	}
-	s.shared.takeBack(p, 0, records)
+	s.shared.takeBackKept(p, records)
 	p.damage = damageState{}
 	p.reportRepaired(s)
 	return Hit
@@ -170,7 +172,7 @@ func (s *Set) MendShared(r *Repair, records []byte) Status {
 
 // Suspect records damage that was found while a segment was copied.
 func (s *Set) Suspect(topic op.TopicID, part op.PartitionID, base op.Sequence, offset int64) {
-	if p := s.topics.find(topic, part); p != nil && base > p.trim.removed && base <= p.written {
+	if p := s.topics.find(topic, part); p != nil && !p.isRemoved(base) && base <= p.written {
 		p.addDamage(s, Damage{Path: p.path(base, format.SegmentSuffix), Offset: offset, Sequence: base, What: "another node could not copy the segment"}, 1, 0)
 	}
 }

@@ -27,7 +27,11 @@ func (c *segmentScan) start(p *partition, seg segment, limit int64) {
 }
 
 // obsolete reports whether nobody needs the segment any more.
-func (c *segmentScan) obsolete() bool { return c.p.dropped || c.segment.base <= c.p.trim.removed }
+func (c *segmentScan) obsolete() bool {
+	p, base := c.p, c.segment.base
+	// Recovery needs the last segment in a gap too.
+	return p.dropped || base <= p.trim.removed || p.gaps().Has(base) && !p.check.pending
+}
 
 // next submits the next read, as a request of w. It reports false at the end.
 func (c *segmentScan) next(s *Set, w worker, h disk.Handle) bool {

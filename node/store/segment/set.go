@@ -57,6 +57,7 @@ type Set struct {
 	recovery   *recovery // nil when there is none in progress
 	removals   removals
 	trims      trims
+	gaps       gapQueue
 	scrub      scrubber
 }
 
@@ -84,6 +85,7 @@ func New(o Options) *Set {
 	s.rebuilds.set = s
 	s.removals.set = s
 	s.trims.set = s
+	s.gaps.set = s
 
 	s.scrub.schedule(s)
 	return s
@@ -213,6 +215,7 @@ func (s *Set) retry() {
 	s.retryAt = clock.Never
 	s.writes.retry()
 	s.trims.retry()
+	s.gaps.retry()
 	s.workers.retry()
 }
 

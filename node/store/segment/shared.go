@@ -119,7 +119,7 @@ func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sh
 // isLong reports whether what is not in the segments of p is worth a write
 // there.
 func (h *sharedSegments) isLong(p *partition) bool {
-	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes
+	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes || p.endsBeforeGap()
 }
 
 // isFull reports whether shared segments have enough to write.
@@ -262,6 +262,31 @@ func (h *sharedSegments) firstToTakeBack(p *partition) int {
 // takeBack returns the tail of p to what it would be if records, which are all
 // that its shared tails have from the index first on, had never left memory.
 func (h *sharedSegments) takeBack(p *partition, first int, records []byte) {
+	for records = h.rewind(p, first, records); len(records) > 0; {
+		rec, n := format.ViewRecord(records)
+		if rec.Sequence > p.trim.removed {
+			h.set.Append(p.topic, p.part, &rec)
+		}
+		records = records[n:]
+	}
+}
+
+// takeBackKept is takeBack of all shared tails, for a damaged partition. It
+// leaves out what is in gaps: records need not have it.
+func (h *sharedSegments) takeBackKept(p *partition, records []byte) {
+	for records = h.rewind(p, 0, records); len(records) > 0; {
+		rec, n := format.ViewRecord(records)
+		if !p.isRemoved(rec.Sequence) {
+			h.set.gaps.leaveOut(p)
+			h.set.Append(p.topic, p.part, &rec)
+		}
+		records = records[n:]
+	}
+}
+
+// rewind has p end before its shared tail with the index first. It returns
+// records with those that were in memory after them.
+func (h *sharedSegments) rewind(p *partition, first int, records []byte) []byte {
 	s := h.set
 	s.checkpoint.saveBeforeChange(p)
 	h.takenBack += int64(len(records))
@@ -294,14 +319,7 @@ func (h *sharedSegments) takeBack(p *partition, first int, records []byte) {
 	} else if i >= 0 {
 		p.active = p.segments[i]
 	}
-
-	for len(records) > 0 {
-		rec, n := format.ViewRecord(records)
-		if rec.Sequence > p.trim.removed {
-			s.Append(p.topic, p.part, &rec)
-		}
-		records = records[n:]
-	}
+	return records
 }
 
 // inMemory returns the records of t if they are in memory, or nil.

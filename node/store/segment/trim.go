@@ -103,6 +103,8 @@ func (t *trims) proceed() {
 		}
 	}
 
+	s.gaps.proceed()
+
 	for t.waiting < removeBatch && t.mayRemove() && s.work.begin(work.Writes, "removal of a segment") {
 		t.removeNext()
 	}
@@ -136,7 +138,7 @@ func (t *trims) followCut(p *partition) bool {
 		t.forget(p, p.written)
 	case p.hasShared() || p.isFrozen():
 		// Its tail is not laid out in segments yet.
-		s.shared.takeBack(p, 0, nil)
+		s.shared.takeBackKept(p, nil)
 	default:
 		s.writes.remove(p)
 		s.tails.dropTo(p, cut)
@@ -161,6 +163,9 @@ func (t *trims) forget(p *partition, last op.Sequence) {
 
 	p.segments = p.segments[p.segmentOf(last)+1:]
 	p.trim.removed = last
+	if p.gap != nil {
+		p.gap.all = p.gap.all.Above(last)
+	}
 	p.written = max(p.written, last)
 
 	// A segment that is removed needs no sync.

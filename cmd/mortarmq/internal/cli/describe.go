@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -47,6 +48,11 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	for _, p := range topic.Items {
 		t.row("partition", p.Partition, fmt.Sprintf("first_sequence=%d last_sequence=%d bytes=%d", p.FirstSeq, p.LastSeq, p.Bytes))
+	}
+	for _, p := range topic.Items {
+		if h := p.HeldBy; h != nil {
+			t.row("retention", p.Partition, strings.TrimSuffix(fmt.Sprintf("held_at=%d held_by=%s:%s", h.Sequence, h.Reason, h.Group), ":"))
+		}
 	}
 	for _, g := range groups {
 		details := fmt.Sprintf("state=%s members=%d lag=%d", g.State, g.Members, g.Lag)

@@ -1,0 +1,38 @@
+package checker
+
+import "slices"
+
+// Skips are the records ahead of a new group that retention had taken, above
+// one that it kept. The group passes them without a delivery. If a group is
+// made again, its last Skips count.
+type Skips struct {
+	Group string
+	Partition
+	Sequences []uint64 // in rising order
+}
+
+// skipsOf returns the sequences that a group skipped because they were gone.
+func (x *index) skipsOf(gp groupPartition) []uint64 {
+	for _, s := range slices.Backward(x.h.Skips) {
+		if s.Group == gp.group && s.Partition == gp.Partition {
+			return s.Sequences
+		}
+	}
+	return nil
+}
+
+// wasGone reports whether a record is one of these.
+func (x *index) wasGone(gp groupPartition, sequence uint64) bool {
+	_, found := slices.BinarySearch(x.skipsOf(gp), sequence)
+	return found
+}
+
+// mayBeGone is wasGone for any group. One that was reset or deleted may have
+// come to each gap after it was made.
+func (x *index) mayBeGone(gp groupPartition, sequence uint64) bool {
+	if len(x.breaks[gp]) == 0 {
+		return x.wasGone(gp, sequence)
+	}
+	r := x.record(position{gp.Partition, sequence})
+	return r != nil && r.InGap
+}

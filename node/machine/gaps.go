@@ -1,0 +1,210 @@
+package machine
+
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// A Trim with CauseGap removes settled records above an unsettled one. A group
+// that is made or reset later comes to such a gap, and skips it. That takes no
+// op: whatever raises a cursor's next calls moveTo (M16).
+//
+// A gap ahead of a cursor never changes, because that group has not settled
+// what is around it. So the leader can plan deliveries past it.
+
+// entriesPerVisit is how many entries in a row count as one that is looked up.
+const entriesPerVisit = 32
+
+// gapOf returns what a Trim with CauseGap asks for.
+func gapOf(o *op.Op) op.Gap { return op.Gap{First: o.Sequence, Last: o.Cut} }
+
+// gapsOf returns the gaps of a partition.
+func (t *topicTable) gapsOf(key partitionKey) op.Gaps {
+	if len(t.gaps) == 0 { // the path of nearly every message
+		return ""
+	}
+	return t.gaps[key]
+}
+
+func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
+	if gaps == "" {
+		delete(t.gaps, key)
+		return
+	}
+	t.gaps[key] = gaps
+	t.trimmed = true
+}
+
+// moveTo raises the next of a cursor, and past a gap if it lands in one. The
+// caller counts the records up to next that exist. Those in gaps are neither
+// delivered nor dropped, so start moves (M5).
+func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
+	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
+	if !fault.On("cursor_stops_in_gap") {
+		next = gaps.Skip(next)
+	}
+	c.start += int64(gaps.Count(c.next, next-1))
+	c.next = next
+}
+
+// gapsAhead returns how many sequences in gaps a cursor has yet to skip.
+func (m *Machine) gapsAhead(g *group, p op.PartitionID, c *cursor) uint64 {
+	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
+	return gaps.Count(c.next, gaps.End())
+}
+
+// unsettledIn returns a message of x that a cursor has not settled, or 0.
+func (m *Machine) unsettledIn(c *cursor, x op.Gap) op.Sequence {
+	if c.next <= x.Last {
+		return max(c.next, x.First)
+	}
+	if c.deferred != nil {
+		if d := c.deferred.atOrAbove(x.First); d.Sequence <= x.Last {
+			return d.Sequence
+		}
+	}
+	return m.entryIn(c, x)
+}
+
+// entryIn returns a message of x that has an entry, or 0. It searches from both
+// ends of the list at once: most entries are new, or few are.
+func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
+	l, steps := &m.ledger, 0
+	for low, high := c.head, c.tail; low != 0; steps++ {
+		if seq = l.at(low).seq; seq >= x.First {
+			break
+		}
+		if seq = l.at(high).seq; seq <= x.Last {
+			break
+		}
+		low, high = l.at(low).next, l.at(high).prev
+	}
+	m.work.Visit(steps / entriesPerVisit)
+	if seq < x.First || seq > x.Last || fault.On("gap_takes_delivered") {
+		return 0
+	}
+	return seq
+}
+
+// holdGap notes if a group has not settled all that a Trim with CauseGap names.
+// It may have been made or reset since the leader looked.
+func (m *Machine) holdGap(o *op.Op, c *cursor) {
+	if m.unsettledIn(c, gapOf(o)) != 0 {
+		m.trimHeld = 1
+	}
+}
+
+// hasDelayed reports whether a message of x is not due. Whether Sweep has come
+// to those that are makes no difference.
+func (m *Machine) hasDelayed(key partitionKey, x op.Gap) (found bool) {
+	s, steps := m.delays.schedules[key], 0
+	if s == nil {
+		return false
+	}
+	for d := range s.bySeq.from(uint64(x.First)) {
+		if op.Sequence(d.key) > x.Last {
+			break
+		}
+		if found = op.LogMillis(d.value) > m.delayTime(); found {
+			break
+		}
+		steps++
+	}
+	m.work.Visit(steps / entriesPerVisit)
+	return found
+}
+
+// addGap is a Trim with CauseGap, after the groups were asked. It takes all of
+// the records or none.
+func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
+	key, x := partitionKey{o.Topic, o.Partition}, gapOf(o)
+	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
+	switch {
+	case p == nil || p.last == 0:
+		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
+	case o.Topic.IsTwin() || x.First <= trimmed+1 || x.Last < x.First || x.Last >= p.last || !gaps.Takes(x):
+		res.refuse(wire.CodeMutationFenced, "these records cannot be a gap")
+	case held || m.hasDelayed(key, x):
+		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
+	default:
+		m.checkpoint.savePartition(&m.topics, key, p)
+		m.topics.setGaps(key, gaps.With(x))
+		m.work.Copy(len(gaps))
+		res.Sequence = trimmed
+		res.Gap = x
+	}
+}
+
+// passGaps moves a front past the gap that it has reached, and forgets the gaps
+// below it. It returns the end of the last of these, or 0.
+func (t *topicTable) passGaps(key partitionKey, f *front) (end op.Sequence) {
+	gaps := t.gapsOf(key)
+	f.trimmed = gaps.Skip(f.trimmed+1) - 1
+	above := gaps.Above(f.trimmed)
+	t.setGaps(key, above)
+	return gaps[:len(gaps)-len(above)].End()
+}
+
+// loadGaps sets the gaps of a partition, and reports whether they can be there.
+func (t *topicTable) loadGaps(key partitionKey, gaps op.Gaps, f front, last op.Sequence) bool {
+	t.setGaps(key, gaps)
+	return gaps == "" || gaps.At(0).First > f.trimmed+1 && gaps.End() < last
+}
+
+// settledGaps reports whether M16 holds for a cursor.
+func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
+	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
+	for n := c.head; n != 0 && gaps != ""; n = m.ledger.at(n).next {
+		if gaps.Has(m.ledger.at(n).seq) {
+			return false
+		}
+	}
+	for i := 0; i < gaps.Len() && c.deferred != nil; i++ {
+		if x := gaps.At(i); c.deferred.atOrAbove(x.First).Sequence <= x.Last {
+			return false
+		}
+	}
+	return !gaps.Has(c.next)
+}
+
+// firstUndelayed returns the first record from seq on that has no due time, in
+// a partition that has a schedule.
+func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
+	s, gaps := v.m.delays.schedules[key], v.m.topics.gapsOf(key)
+	for {
+		seq = op.Sequence(s.bySeq.gap(uint64(seq)))
+		if !gaps.Has(seq) {
+			return seq
+		}
+		seq = gaps.Skip(seq)
+	}
+}
+
+// Gaps returns what retention has removed of a partition above FirstSeq.
+func (v View) Gaps(t op.TopicID, p op.PartitionID) op.Gaps {
+	return v.m.topics.gapsOf(partitionKey{t, p})
+}
+
+// NextKept returns the first sequence from seq on that retention has not taken.
+func (v View) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
+	return v.Gaps(t, p).Skip(max(seq, v.FirstSeq(t, p)))
+}
+
+// Kept returns how many records a partition has.
+func (v View) Kept(t op.TopicID, p op.PartitionID) uint64 {
+	first, last := v.FirstSeq(t, p), v.LastSeq(t, p)
+	return uint64(last+1-first) - v.Gaps(t, p).Count(first, last)
+}
+
+// HasDelayed reports whether a message of x is not due.
+func (v View) HasDelayed(t op.TopicID, p op.PartitionID, x op.Gap) bool {
+	return v.m.hasDelayed(partitionKey{t, p}, x)
+}
+
+// UnsettledIn returns a message of x that a group has not settled, or 0. The
+// group and its partition exist.
+func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence {
+	c := v.m.groups.find(id).cursor(p)
+	return v.m.unsettledIn(&c, x)
+}

@@ -1,0 +1,207 @@
+package retention
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store/segment"
+)
+
+// gapStore is what a Planner needs of store.Store for gaps. With a Store that
+// lacks it, it plans none.
+type gapStore interface {
+	SegmentAbove(op.TopicID, op.PartitionID, op.Sequence) (op.Gap, bool)
+	BytesAbove(op.TopicID, op.PartitionID, op.Sequence) int64
+}
+
+// gapMemory is what earlier rounds have found out about the segments above a
+// partition's first unsettled message.
+type gapMemory struct {
+	segments  map[op.Sequence]segmentMemory // by their first sequence
+	oldTo     op.Sequence                   // up to here the timestamps are old
+	youngTime uint64                        // of a later record; Unix ms
+}
+
+// segmentMemory says why a segment was not taken.
+type segmentMemory struct {
+	// A group had not settled a message of it. The search for another one waits
+	// until it has.
+	group     op.GroupID
+	unsettled op.Sequence
+
+	settledAt clock.Instant // otherwise: since when all groups have settled it
+}
+
+// gapWalk is the part of a visit that goes over these segments, as far as all
+// groups have come.
+type gapWalk struct {
+	store   gapStore
+	step    gapStep
+	segment op.Gap
+	group   op.GroupID  // the last one that has settled the segment
+	aged    op.Sequence // no message of it up to here was due too late to be old
+	before  map[op.Sequence]segmentMemory
+}
+
+// gapStep is what a gapWalk does next, in order for each segment.
+type gapStep uint8
+
+const (
+	gapNone     gapStep = iota // no walk is under way
+	gapNext                    // find the next segment
+	gapGroups                  // ask one group whether it has settled that
+	gapRules                   // try the grace, the size and the timestamps
+	gapDueTimes                // pass some of its due times
+)
+
+// beginGaps begins the walk, if the partition can have gaps.
+func (p *Planner) beginGaps() {
+	r, v := &p.round, &p.round.visit
+	store, ok := p.host.Store().(gapStore)
+	// The states of dead letters are kept by ranges, so a twin has no gaps.
+	if !ok || r.topic.IsTwin() || p.view.Settings().Version < op.VersionFourth {
+		return
+	}
+	// A Trim takes the segments up to the first message that stays.
+	stays := max(v.floor+1, p.view.FirstSeq(r.topic, v.part))
+	v.walk = gapWalk{store: store, step: gapNext, segment: op.Gap{Last: stays}, before: v.gaps.segments}
+	v.gaps.segments = nil
+}
+
+// continueGaps takes one step of the walk.
+func (p *Planner) continueGaps(t *topic) {
+	switch p.round.visit.walk.step {
+	case gapNext:
+		p.nextSegment()
+	case gapGroups:
+		p.askNextGroup()
+	case gapRules:
+		p.tryRules(t)
+	case gapDueTimes:
+		p.passDueTimesOfSegment(t)
+	case gapNone:
+	}
+}
+
+func (p *Planner) nextSegment() {
+	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
+	next, ok := w.store.SegmentAbove(r.topic, v.part, w.segment.Last)
+	if !ok || next.Last >= v.reached {
+		w.step = gapNone
+		return
+	}
+
+	w.segment = next
+	w.group = 0
+	if was := w.before[next.First]; was.unsettled != 0 && p.isUnsettled(was.group, was.unsettled) {
+		p.remember(was)
+		return
+	}
+	if !p.view.HasDelayed(r.topic, v.part, next) {
+		w.step = gapGroups
+	}
+}
+
+// isUnsettled reports whether a group of the round's topic has yet to settle a
+// message. The group may be gone.
+func (p *Planner) isUnsettled(id op.GroupID, seq op.Sequence) bool {
+	g, ok := p.view.Group(id)
+	return ok && g.Topic == p.round.topic && !p.view.Settled(id, p.round.visit.part, seq)
+}
+
+func (p *Planner) remember(m segmentMemory) {
+	v := &p.round.visit
+	if v.gaps.segments == nil {
+		v.gaps.segments = map[op.Sequence]segmentMemory{}
+	}
+	v.gaps.segments[v.walk.segment.First] = m
+}
+
+func (p *Planner) askNextGroup() {
+	v, w := &p.round.visit, &p.round.visit.walk
+	group, ok := p.readerAfter(w.group)
+	if !ok {
+		w.step = gapRules
+		return
+	}
+	w.group = group
+	if seq := p.view.UnsettledIn(group, v.part, w.segment); seq != 0 {
+		p.remember(segmentMemory{group: group, unsettled: seq})
+		w.step = gapNext
+	}
+}
+
+// tryRules decides about a segment that all groups have settled.
+func (p *Planner) tryRules(t *topic) {
+	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
+	bySettled := t.settled && w.group != 0
+	was, known := w.before[w.segment.First]
+	if !known || was.unsettled != 0 {
+		was = segmentMemory{settledAt: p.now.Mono}
+	}
+	if bySettled {
+		p.remember(was)
+	}
+
+	graceIsOver := p.now.Mono.Sub(was.settledAt) >= t.grace || fault.On("gap_without_grace")
+	beyondSize := t.bytes > 0 && uint64(w.store.BytesAbove(r.topic, v.part, w.segment.Last)) >= t.bytes
+	if bySettled && graceIsOver || beyondSize {
+		p.proposeGap()
+		return
+	}
+
+	status := p.readTimeOfSegment(t)
+	switch {
+	case status == segment.Pending:
+		r.reading = true
+	case w.segment.Last <= v.gaps.oldTo:
+		w.aged = w.segment.First - 1
+		w.step = gapDueTimes
+	case bySettled || status != segment.Hit:
+		w.step = gapNext
+	default:
+		w.step = gapNone // later ones are neither old nor beyond the size
+	}
+}
+
+// readTimeOfSegment raises oldTo if the last record of the segment is old. It
+// reads that only if it may be. Hit stands for no read, too.
+func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
+	r, v := &p.round, &p.round.visit
+	last, wall := v.walk.segment.Last, uint64(p.now.Wall)
+	if t.millis == 0 || last <= v.gaps.oldTo || v.gaps.youngTime+t.millis > wall {
+		return segment.Hit
+	}
+	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, last)
+	switch {
+	case status != segment.Hit:
+	case timeOf(&rec)+t.millis <= wall:
+		v.gaps.oldTo = last
+	default:
+		v.gaps.youngTime = timeOf(&rec)
+	}
+	return status
+}
+
+// passDueTimesOfSegment takes one step towards a message of the segment that
+// its due time keeps young.
+func (p *Planner) passDueTimesOfSegment(t *topic) {
+	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
+	since := int64(p.host.LogTime()) - int64(t.millis)
+	next, found := p.view.NextDueAfter(r.topic, v.part, w.aged+1, w.segment.Last, since)
+	w.aged = next - 1
+	switch {
+	case found:
+		w.step = gapNext
+	case w.aged >= w.segment.Last:
+		p.proposeGap()
+	}
+}
+
+func (p *Planner) proposeGap() {
+	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
+	w.step = gapNext
+	if p.view.Gaps(r.topic, v.part).Takes(w.segment) {
+		p.propose(op.Op{Kind: op.KindTrim, Cause: op.CauseGap, Topic: r.topic, Partition: v.part, Sequence: w.segment.First, Cut: w.segment.Last})
+	}
+}

@@ -1,0 +1,136 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/stage"
+)
+
+// This file has the part of retentionWatch that is about gaps: records that
+// retention takes above one that stays.
+
+// copiedGaps is what a copiedLog knows of gaps.
+type copiedGaps struct {
+	taken     map[op.Sequence]bool
+	settledAt map[op.Sequence]clock.Instant // by uptime: when all groups had first settled each
+	open      []op.Sequence                 // up to seen, those that are not in settledAt
+	seen      op.Sequence
+}
+
+// isGone reports whether retention has taken a record.
+func (l *copiedLog) isGone(seq op.Sequence) bool { return seq <= l.trimmed || l.gaps.taken[seq] }
+
+// bytesInGaps returns the size of the records above seq that are in gaps.
+func (l *copiedLog) bytesInGaps(seq op.Sequence) (n int64) {
+	for i := int(seq); i < len(l.records); i++ {
+		if l.gaps.taken[op.Sequence(i+1)] {
+			n += l.ends[i] - l.ends[i-1]
+		}
+	}
+	return n
+}
+
+// settledByAll reports whether no group needs a record.
+func settledByAll(v machine.View, t op.TopicID, p op.PartitionID, seq op.Sequence) bool {
+	return !slices.ContainsFunc(v.Readers(t), func(g op.GroupID) bool { return !v.Settled(g, p, seq) })
+}
+
+// noteSettledAlone notes the records that all groups have settled by now,
+// whatever lies before them.
+func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.PartitionID) {
+	x, reached := &r.log(t, p).gaps, v.LastSeq(t, p)
+	for _, g := range v.Readers(t) {
+		c, _ := v.Cursor(g, p)
+		reached = min(reached, c.NextFirst-1)
+	}
+	for x.seen < reached {
+		x.seen++
+		x.open = append(x.open, x.seen)
+	}
+	if x.settledAt == nil {
+		x.settledAt = map[op.Sequence]clock.Instant{}
+	}
+	x.open = slices.DeleteFunc(x.open, func(seq op.Sequence) bool {
+		settled := settledByAll(v, t, p, seq)
+		if settled {
+			x.settledAt[seq] = r.w.uptime()
+		}
+		return settled
+	})
+}
+
+// checkGap checks that each record of a new gap is settled and due, and that a
+// rule takes it.
+func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
+	l := r.log(o.Topic, o.Partition)
+	if l.gaps.taken == nil {
+		l.gaps.taken = map[op.Sequence]bool{}
+	}
+	_, _, now := v.Applied()
+	now += v.Downtime()
+	isOld := r.mayTake(l, gap.Last)
+	r.w.Coverage.Reach("sim.gap")
+
+	for seq := gap.First; seq <= gap.Last; seq++ {
+		at, seen := l.gaps.settledAt[seq]
+		graceIsOver := seen && r.w.uptime().Sub(at) >= r.rules.grace(o.Topic)-stage.Rounding
+		young := r.isYoungByDelay(l, seq, now) && !r.isOld(l, seq, 0, 110)
+		switch {
+		case l.isGone(seq):
+		case !settledByAll(v, o.Topic, o.Partition, seq):
+			r.fail("topic %d partition %d loses sequence %d in a gap, which a group has not settled", o.Topic, o.Partition, seq)
+		case l.due[seq] > now:
+			r.fail("topic %d partition %d loses sequence %d in a gap before it is due", o.Topic, o.Partition, seq)
+		case r.rules.takesSettled(o.Topic) && graceIsOver:
+		case !isOld || young:
+			r.fail("topic %d partition %d loses sequence %d in a gap too early", o.Topic, o.Partition, seq)
+		}
+		l.gaps.taken[seq] = true
+	}
+}
+
+// noteStart tells the checker which gaps a new group will skip.
+func (r *retentionWatch) noteStart(v machine.View, g *machine.GroupView) {
+	for p := range op.PartitionID(g.Partitions) {
+		l := r.log(g.Topic, p)
+		c, _ := v.Cursor(g.ID, p)
+		skips := checker.Skips{Group: g.Name, Partition: stage.Partition(uint16(g.Topic), uint16(p))}
+		for _, seq := range sortedKeys(l.gaps.taken) {
+			if seq >= c.NextFirst {
+				skips.Sequences = append(skips.Sequences, uint64(seq))
+			}
+		}
+		if len(skips.Sequences) > 0 {
+			r.w.Coverage.Reach("sim.group_before_gap")
+		}
+		if len(l.gaps.taken) > 0 {
+			r.w.Rec.History.Skips = append(r.w.Rec.History.Skips, skips)
+		}
+	}
+}
+
+// fileInGap describes a segment in dir that is in a gap. A node's last one may
+// stay: its checkpoint ends there.
+func (r *retentionWatch) fileInGap(dir string, l *copiedLog) string {
+	for _, n := range r.w.nodes {
+		var bases []op.Sequence
+		for _, path := range n.files(dir) {
+			base, _, _ := format.ParseSegmentName(strings.TrimPrefix(path, dir))
+			bases = append(bases, base)
+		}
+		for _, base := range bases {
+			stays := l.gaps.taken[base] && base < slices.Max(bases)
+			if stays && !r.w.Excused(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+				return fmt.Sprintf("%s keeps segment %s%d, which is in a gap", n.net.Name(), dir, base)
+			}
+		}
+	}
+	return ""
+}
