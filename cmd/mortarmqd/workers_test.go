@@ -268,7 +268,6 @@ func (p *plant) judge() {
 // Goal: over a rolling restart, transfers and a kill of the leader no job is
 // lost, and none starts twice.
 func TestWorkersOutlastBrokers(t *testing.T) {
-	testtime.Long(t, "TestWorkersKilled has the same faults")
 	p := newPlant(t, 0)
 	p.suffer(p.brokerFaults()...)
 	p.judge()
@@ -276,6 +275,7 @@ func TestWorkersOutlastBrokers(t *testing.T) {
 
 // Goal: if workers are killed as well, only their jobs run again.
 func TestWorkersKilled(t *testing.T) {
+	testtime.Long(t, "each new leader lengthens the leases of killed workers")
 	p := newPlant(t, 0)
 	var faults []func()
 	for _, fault := range p.brokerFaults() {
@@ -285,11 +285,14 @@ func TestWorkersKilled(t *testing.T) {
 	p.judge()
 }
 
-// Goal: the jobs of a key run one after the other, while workers and the leader
-// are killed.
+// Goal: the jobs of a key run one after the other, while workers are killed.
+// The long form kills the leader, too.
 func TestWorkersKeepKeysInOrder(t *testing.T) {
-	testtime.Long(t, "keys wait for the leases of killed workers")
 	p := newPlant(t, *workersKeys)
-	p.suffer(p.killWorkers, p.killWorkers, p.killLeader, p.killWorkers, p.transfer, p.killWorkers)
+	faults := []func(){p.killWorkers}
+	if testtime.IsLong() {
+		faults = append(faults, p.killWorkers, p.killLeader, p.killWorkers, p.transfer, p.killWorkers)
+	}
+	p.suffer(faults...)
 	p.judge()
 }
