@@ -50,8 +50,8 @@ type Options struct {
 	// MaxInFlightBytes bounds their bytes. One message may always be in flight.
 	// Default 24 MiB, at most 32 MiB.
 	MaxInFlightBytes int
-	// MaxRequests bounds unanswered requests of all kinds. Default 1000, which is
-	// also the most. The simulator lowers it, so that short runs reach it.
+	// MaxRequests bounds unanswered requests of all kinds. Default 1000, which
+	// is also the most. The simulator lowers it, so that short runs reach it.
 	MaxRequests int
 }
 
