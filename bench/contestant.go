@@ -1,0 +1,115 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"slices"
+	"strings"
+)
+
+// errLeftOut is in the error of a contestant that cannot take part.
+var errLeftOut = errors.New("left out")
+
+// server is a contestant that runs.
+type server interface {
+	io.Closer
+	// makeQueue makes an empty queue, and returns what removes it.
+	makeQueue(ctx context.Context, name string) (remove func(), err error)
+	dial(ctx context.Context, queue string) (connection, error)
+}
+
+// connection is one client of one queue.
+type connection interface {
+	io.Closer
+	// send publishes without waiting, and calls done with the server's answer.
+	send(ctx context.Context, value []byte, done func(error))
+}
+
+// worker is a connection that can also consume.
+type worker interface {
+	// work receives and acknowledges until ctx ends, up to slots at a time.
+	work(ctx context.Context, slots int, got func(value []byte)) error
+}
+
+// contestant is a broker in one configuration. Its name says when it syncs.
+type contestant struct {
+	name  string
+	start func(r *run, ctx context.Context, p *processes, nodes int) (server, error)
+}
+
+// entrant is a contestant with its servers.
+type entrant struct {
+	name string
+	server
+}
+
+// startAll starts the contestants that can take part. stop ends them.
+func (r *run) startAll(ctx context.Context, nodes int, all []contestant) (started []entrant, stop func(), err error) {
+	stop = func() {
+		for _, e := range started {
+			e.Close()
+		}
+	}
+	for _, c := range all {
+		if r.only != nil && !slices.ContainsFunc(r.only, func(s string) bool { return strings.HasPrefix(c.name, s) }) {
+			continue
+		}
+		p, err := r.newProcesses()
+		if err != nil {
+			return started, stop, err
+		}
+		s, err := c.start(r, ctx, p, nodes)
+		if err != nil {
+			p.Close()
+		}
+		switch {
+		case errors.Is(err, errLeftOut):
+			log.Printf("%s: %v", c.name, err)
+		case err != nil:
+			return started, stop, fmt.Errorf("%s: %w", c.name, err)
+		default:
+			started = append(started, entrant{c.name, s})
+		}
+	}
+	return started, stop, nil
+}
+
+// queues counts the queues of the run, for their names.
+var queues int
+
+// withQueue makes a queue with connections to it, and removes both after use.
+func withQueue(ctx context.Context, s server, connections int, use func([]connection) error) error {
+	queues++
+	name := fmt.Sprintf("q%d", queues)
+	remove, err := s.makeQueue(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	all, err := dialAll(ctx, s, name, connections)
+	defer closeAll(all)
+	if err != nil {
+		return err
+	}
+	return use(all)
+}
+
+func dialAll(ctx context.Context, s server, queue string, n int) (all []connection, err error) {
+	for range n {
+		c, err := s.dial(ctx, queue)
+		if err != nil {
+			return all, err
+		}
+		all = append(all, c)
+	}
+	return all, nil
+}
+
+func closeAll(all []connection) {
+	for _, c := range all {
+		c.Close()
+	}
+}

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// failure keeps the first error of many goroutines.
+type failure struct{ first atomic.Pointer[error] }
+
+func (f *failure) note(err error) {
+	if err != nil {
+		f.first.CompareAndSwap(nil, &err)
+	}
+}
+
+func (f *failure) err() error {
+	if err := f.first.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// publish keeps window messages under way on each connection, until the time is
+// over or most were sent. It returns how many were acknowledged, and how many
+// that is a second.
+func publish(ctx context.Context, all []connection, window, size int, d time.Duration, most int64) (n int64, rate float64, err error) {
+	var sent, acked atomic.Int64
+	var failed failure
+	var wg sync.WaitGroup
+	var over atomic.Bool
+	value, began := bytes.Repeat([]byte("x"), size), time.Now()
+	defer time.AfterFunc(d, func() { over.Store(true) }).Stop()
+	for _, c := range all {
+		wg.Go(func() {
+			slots := make(chan struct{}, window)
+			done := func(err error) {
+				failed.note(err)
+				acked.Add(1)
+				<-slots
+			}
+			for !over.Load() && ctx.Err() == nil && failed.err() == nil && sent.Add(1) <= most {
+				slots <- struct{}{}
+				c.send(ctx, value, done)
+			}
+			for range window { // all answers are in
+				slots <- struct{}{}
+			}
+		})
+	}
+	wg.Wait()
+	return acked.Load(), float64(acked.Load()) / time.Since(began).Seconds(), errors.Join(failed.err(), ctx.Err())
+}
+
+// startWork lets every connection consume. stop ends that, and returns the
+// first error.
+func startWork(ctx context.Context, all []connection, slots int, got func([]byte)) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var failed failure
+	var wg sync.WaitGroup
+	for _, c := range all {
+		wg.Go(func() {
+			if err := c.(worker).work(ctx, slots, got); ctx.Err() == nil {
+				failed.note(err)
+			}
+		})
+	}
+	return func() error {
+		cancel()
+		wg.Wait()
+		return failed.err()
+	}
+}
+
+// drain consumes n messages, or as many as the time allows, and returns how
+// many that is a second. The clock starts when a tenth has come, so that
+// joining a group is not measured.
+func drain(ctx context.Context, all []connection, slots int, n int64, d time.Duration) (float64, error) {
+	var count atomic.Int64
+	warm, from := make(chan time.Time, 1), min(n/10+1, 10_000)
+	done := make(chan struct{})
+	stop := startWork(ctx, all, slots, func([]byte) {
+		switch count.Add(1) {
+		case from:
+			warm <- time.Now()
+		case n:
+			close(done)
+		}
+	})
+	var began time.Time
+	select {
+	case began = <-warm:
+	case <-time.After(time.Minute):
+		return 0, errors.Join(errors.New("no messages came"), stop())
+	}
+	select {
+	case <-done:
+	case <-time.After(d):
+	}
+	rate := float64(count.Load()-from) / time.Since(began).Seconds()
+	return rate, stop()
+}
+
+// latencies collects the time from a publish to its handler.
+type latencies struct {
+	mu    sync.Mutex
+	began time.Time
+	all   []time.Duration
+}
+
+const stampedSize = 256
+
+// stamp returns a message that carries the time.
+func (l *latencies) stamp() []byte {
+	return binary.BigEndian.AppendUint64(make([]byte, stampedSize-8, stampedSize), uint64(time.Since(l.began)))
+}
+
+func (l *latencies) got(value []byte) {
+	took := time.Since(l.began) - time.Duration(binary.BigEndian.Uint64(value[stampedSize-8:]))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, took)
+}
+
+// pace publishes 1000 messages a second without waiting for answers, and
+// returns the median and the 99th percentile in milliseconds.
+func (l *latencies) pace(ctx context.Context, c connection, d time.Duration) (p50, p99 float64, err error) {
+	var failed failure
+	n, began := int(d/time.Millisecond), time.Now()
+	for i := range n {
+		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Millisecond)))
+		c.send(ctx, l.stamp(), failed.note)
+	}
+	for end := time.Now().Add(time.Minute); failed.err() == nil && ctx.Err() == nil && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		l.mu.Lock()
+		all := slices.Sorted(slices.Values(l.all))
+		l.mu.Unlock()
+		if len(all) >= n {
+			return all[n/2].Seconds() * 1000, all[n*99/100].Seconds() * 1000, nil
+		}
+	}
+	return 0, 0, errors.Join(errors.New("not all messages came"), failed.err())
+}

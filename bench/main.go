@@ -1,0 +1,113 @@
+// Command bench makes the figures of docs/performance.md, in one run on one
+// Linux machine. It starts every server itself, on loopback, and lets the
+// contestants take turns. One that is not installed is left out.
+//
+// It is a module of its own, so that the clients of other brokers are no
+// dependencies of MortarMQ.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// run is the options of a run, and what it has measured for the chart.
+type run struct {
+	dir      string // for programs and data; removed at the end
+	broker   string // mortarmqd
+	before   string // another mortarmqd to compare with, or ""
+	peers    string // what install-peers has filled
+	only     []string
+	nodes    []int
+	rounds   int
+	duration time.Duration
+	scales   []int
+
+	charted []*table
+}
+
+// measurements are what a run can do, in its order.
+var measurements = []struct {
+	name string
+	run  func(*run, context.Context) error
+}{
+	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
+	{"keys", (*run).keys}, {"backlog", (*run).backlog}, {"sizing", (*run).sizing},
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) > 1 && roles[os.Args[1]] != nil {
+		log.Fatal(roles[os.Args[1]](os.Args[2:]))
+	}
+	if err := measure(); err != nil {
+		log.Fatal("bench: ", err)
+	}
+}
+
+// roles are the servers that this program starts itself as.
+var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty}
+
+func measure() error {
+	var r run
+	var names []string
+	for _, m := range measurements {
+		names = append(names, m.name)
+	}
+	parent := pflag.String("dir", os.TempDir(), "where the data goes; it must be on a real disk")
+	chart := pflag.String("chart", "", "file for an SVG chart of compare")
+	pflag.StringVar(&r.peers, "peers", "peers", "directory that install-peers has filled")
+	pflag.StringVar(&r.before, "before", "", "mortarmqd of another version, to compare with")
+	pflag.StringSliceVar(&r.only, "only", nil, "contestants whose names begin so")
+	pflag.IntSliceVar(&r.nodes, "nodes", []int{1, 3}, "sizes of clusters")
+	pflag.IntVar(&r.rounds, "rounds", 3, "turns of each contestant")
+	pflag.DurationVar(&r.duration, "duration", 1500*time.Millisecond, "of one turn")
+	pflag.IntSliceVar(&r.scales, "scales", []int{1, 10}, "multiples for backlog and sizing")
+	pflag.Usage = func() {
+		fmt.Fprintf(os.Stderr, "usage: go run . [FLAG...] [%s]...\n%s", strings.Join(names, "|"), pflag.CommandLine.FlagUsages())
+	}
+	pflag.Parse()
+	for _, name := range pflag.Args() {
+		if !slices.Contains(names, name) {
+			return fmt.Errorf("%q is no measurement: use %s", name, strings.Join(names, ", "))
+		}
+	}
+	if r.rounds < 1 || slices.ContainsFunc(r.nodes, func(n int) bool { return n != 1 && n != 3 }) {
+		return fmt.Errorf("--rounds is at least 1, and --nodes 1 or 3")
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	var err error
+	if r.dir, err = os.MkdirTemp(*parent, "bench"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(r.dir)
+	r.broker = filepath.Join(r.dir, "mortarmqd")
+	if out, err := exec.CommandContext(ctx, "go", "build", "-C", "..", "-o", r.broker, "./cmd/mortarmqd").CombinedOutput(); err != nil {
+		return fmt.Errorf("building mortarmqd (run this in the directory bench): %w\n%s", err, out)
+	}
+	for _, m := range measurements {
+		if pflag.NArg() > 0 && !slices.Contains(pflag.Args(), m.name) {
+			continue
+		}
+		if err := m.run(&r, ctx); err != nil {
+			return fmt.Errorf("%s: %w", m.name, err)
+		}
+	}
+	if *chart == "" {
+		return nil
+	}
+	return os.WriteFile(*chart, drawChart(r.charted), 0o644)
+}

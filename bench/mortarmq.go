@@ -1,0 +1,167 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// use is how a benchmark uses MortarMQ.
+type use int
+
+const (
+	asQueue  use = iota
+	asLog        // 16 partitions, and a partitioned group
+	asBefore     // the same, with the program of --before
+)
+
+// mortar is a MortarMQ cluster.
+type mortar struct {
+	*processes
+	use     use
+	program string
+	args    [][]string // of each node
+	addrs   []string
+	http    []string
+	admin   *client.Client
+}
+
+func mortarWith(u use) func(*run, context.Context, *processes, int) (server, error) {
+	return func(r *run, ctx context.Context, p *processes, nodes int) (server, error) {
+		return r.startMortar(ctx, p, nodes, u)
+	}
+}
+
+func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, flags ...string) (*mortar, error) {
+	m := &mortar{processes: p, use: u, program: r.broker, addrs: freeAddrs(nodes), http: freeAddrs(nodes)}
+	if u == asBefore {
+		if m.program = r.before; r.before == "" {
+			return nil, fmt.Errorf("%w: there is no --before", errLeftOut)
+		}
+	}
+	peers, admins := freeAddrs(nodes), freeAddrs(nodes)
+	var list []string
+	for i, addr := range peers {
+		list = append(list, fmt.Sprintf(`{"id": %d, "addr": %q, "client_addr": %q}`, i+1, addr, m.addrs[i]))
+	}
+	for i := range nodes {
+		args := append([]string{"--data-dir", p.path(i, "data"), "--listen-client", m.addrs[i], "--listen-admin", admins[i]}, flags...)
+		if u != asBefore {
+			args = append(args, "--listen-http", m.http[i])
+		}
+		if nodes > 1 {
+			config := fmt.Sprintf(`{"listen_peer": %q, "peers": [%s], "cluster_secret_file": %q}`, peers[i], strings.Join(list, ","), p.path(i, "secret"))
+			if err := os.WriteFile(p.path(i, "config.json"), []byte(config), 0o600); err != nil {
+				return nil, err
+			}
+			if err := os.WriteFile(p.path(i, "secret"), []byte(strings.Repeat("benchmark", 8)), 0o600); err != nil {
+				return nil, err
+			}
+			args = append(args, "--config", p.path(i, "config.json"), "--node-id", strconv.Itoa(i+1))
+		}
+		m.args = append(m.args, args)
+	}
+	return m, m.launch(ctx)
+}
+
+// launch starts all nodes, and waits until they take a change.
+func (m *mortar) launch(ctx context.Context) error {
+	for _, args := range m.args {
+		if err := m.start(nil, m.program, args...); err != nil {
+			return err
+		}
+	}
+	if err := m.awaitPort(ctx, m.addrs[0]); err != nil {
+		return err
+	}
+	return m.await(ctx, func() (err error) {
+		if m.admin == nil {
+			m.admin, err = m.connect(ctx)
+		}
+		if err == nil {
+			_, err = m.admin.Declare(ctx, "ready", 1)
+		}
+		return err
+	})
+}
+
+// restart kills all nodes, and starts them again.
+func (m *mortar) restart(ctx context.Context) error {
+	m.admin.Close()
+	m.admin = nil
+	m.kill()
+	return m.launch(ctx)
+}
+
+func (m *mortar) Close() error {
+	if m.admin != nil {
+		m.admin.Close()
+	}
+	return m.processes.Close()
+}
+
+func (m *mortar) connect(ctx context.Context) (*client.Client, error) {
+	return client.Dial(ctx, client.Options{Addrs: m.addrs})
+}
+
+func (m *mortar) makeQueue(ctx context.Context, name string) (remove func(), err error) {
+	if m.use == asQueue {
+		_, err = m.admin.DeclareQueue(ctx, name, client.QueueOptions{})
+	} else {
+		_, err = m.admin.Declare(ctx, name, 16)
+	}
+	return func() { _, _ = m.admin.DeleteTopic(ctx, name) }, err
+}
+
+func (m *mortar) dial(ctx context.Context, queue string) (connection, error) {
+	c, err := m.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p, err := c.Producer(ctx, queue, client.ProducerOptions{})
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return &mortarConn{c, p, m.use}, nil
+}
+
+type mortarConn struct {
+	*client.Client
+	producer *client.Producer
+	use      use
+}
+
+func (c *mortarConn) send(ctx context.Context, value []byte, done func(error)) {
+	if err := c.producer.PublishAsync(ctx, client.Message{Value: value}, func(_ client.Result, err error) { done(err) }); err != nil {
+		done(err)
+	}
+}
+
+func (c *mortarConn) work(ctx context.Context, slots int, got func([]byte)) error {
+	topic := c.producer.Topic()
+	handle := func(_ context.Context, d *client.Delivery) error {
+		got(d.Value)
+		return nil
+	}
+	if c.use == asQueue {
+		w, err := c.Worker(ctx, topic, client.WorkerOptions{Slots: slots})
+		if err != nil {
+			return err
+		}
+		return w.Run(ctx, handle)
+	}
+	member, err := c.Consumer(ctx, topic, topic, client.ConsumerOptions{})
+	if code, _ := client.CodeOf(err); c.use == asBefore && code == wire.CodeGroupMemberLimit {
+		return nil // the first ten members of a released broker do the work
+	}
+	if err != nil {
+		return err
+	}
+	return member.Run(ctx, handle)
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"net"
+)
+
+// pipeline is a connection to a server that answers in order. Like the clients
+// of the other brokers, it sends together what is published while it is busy.
+type pipeline struct {
+	net.Conn
+	requests chan request
+}
+
+type request struct {
+	value []byte
+	done  func(error)
+}
+
+// pipelineMax is more than any load keeps under way.
+const pipelineMax = 1 << 14
+
+func dialPipeline(addr string, write func(*bufio.Writer, []byte), read func(*bufio.Reader) error) (*pipeline, error) {
+	c, err := net.Dial("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	p, sent := &pipeline{c, make(chan request, pipelineMax)}, make(chan func(error), pipelineMax)
+	go func() {
+		defer close(sent)
+		w := bufio.NewWriterSize(c, 64<<10)
+		for r := range p.requests {
+			write(w, r.value)
+			sent <- r.done
+			if len(p.requests) == 0 && w.Flush() != nil {
+				c.Close() // so that the answers fail
+			}
+		}
+	}()
+	go func() {
+		r := bufio.NewReader(c)
+		for done := range sent {
+			done(read(r))
+		}
+	}()
+	return p, nil
+}
+
+func (p *pipeline) send(_ context.Context, value []byte, done func(error)) {
+	p.requests <- request{value, done}
+}
+
+func (p *pipeline) Close() error {
+	close(p.requests)
+	return p.Conn.Close()
+}

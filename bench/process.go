@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// processes are the servers of one contestant.
+type processes struct {
+	dir  string
+	cmds []*exec.Cmd
+}
+
+func (r *run) newProcesses() (*processes, error) {
+	dir, err := os.MkdirTemp(r.dir, "data")
+	return &processes{dir: dir}, err
+}
+
+// path returns a name in the directory of node i.
+func (p *processes) path(i int, name string) string {
+	return filepath.Join(p.dir, strconv.Itoa(i)+"-"+name)
+}
+
+// start starts a server in a process group of its own, with its output in a
+// file.
+func (p *processes) start(env []string, program string, args ...string) error {
+	out, err := os.Create(p.path(len(p.cmds), "output"))
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	cmd := exec.Command(program, args...)
+	cmd.Dir = p.dir
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	p.cmds = append(p.cmds, cmd)
+	return nil
+}
+
+// kill kills all servers, and keeps their data.
+func (p *processes) kill() {
+	for _, cmd := range p.cmds {
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have ended
+		_ = cmd.Wait()
+	}
+	p.cmds = nil
+}
+
+// Close kills all servers, and removes their data.
+func (p *processes) Close() error {
+	p.kill()
+	return os.RemoveAll(p.dir)
+}
+
+// await calls try until it succeeds, for up to two minutes.
+func (p *processes) await(ctx context.Context, try func() error) error {
+	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil || time.Now().After(end) {
+			out, _ := os.ReadFile(p.path(0, "output"))
+			return fmt.Errorf("%w; the server's output ends:\n%s", err, out[max(0, len(out)-2000):])
+		}
+	}
+}
+
+// awaitPort waits until a server accepts connections.
+func (p *processes) awaitPort(ctx context.Context, addr string) error {
+	return p.await(ctx, func() error {
+		c, err := net.Dial("tcp", addr)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
+}
+
+// residentBytes returns the memory of the first server.
+func (p *processes) residentBytes() int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.cmds[0].Process.Pid))
+	var size, resident int64
+	_, _ = fmt.Sscan(string(text), &size, &resident) // 0 if it has ended
+	return resident * int64(os.Getpagesize())
+}
+
+// diskBytes returns what the files of all servers take.
+func (p *processes) diskBytes() (sum int64) {
+	_ = filepath.Walk(p.dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil { // a server may remove a file meanwhile
+			sum += info.Sys().(*syscall.Stat_t).Blocks * 512
+		}
+		return nil
+	})
+	return sum
+}
+
+// nextPort is below the range that outgoing connections use, so none of them
+// takes a port between its choice and the start of its server.
+var nextPort = 21000
+
+// freeAddrs returns addresses on loopback where nothing listens.
+func freeAddrs(n int) (addrs []string) {
+	for len(addrs) < n {
+		nextPort++
+		if l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(nextPort)); err == nil {
+			addrs = append(addrs, l.Addr().String())
+			l.Close()
+		}
+	}
+	return addrs
+}
+
+func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
+
+// findProgram looks for a program among the peers, and then in PATH.
+func (r *run) findProgram(name string) (string, error) {
+	path, err := exec.LookPath(filepath.Join(r.peers, "bin", name))
+	if err != nil {
+		if path, err = exec.LookPath(name); err != nil {
+			return "", fmt.Errorf("%w: %s is not installed", errLeftOut, name)
+		}
+	}
+	return filepath.Abs(path)
+}

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// rabbit is a RabbitMQ cluster with quorum queues. They sync before they
+// confirm.
+type rabbit struct {
+	*processes
+	url   string // of the first node, which leads all queues
+	nodes int
+}
+
+func startRabbit(r *run, ctx context.Context, p *processes, nodes int) (server, error) {
+	program, err := r.findProgram("rabbitmq-server")
+	if err != nil {
+		return nil, err
+	}
+	epmd, err := r.findProgram("epmd")
+	if err != nil {
+		return nil, err
+	}
+	// A port mapper of its own ends with the run, and listens on loopback
+	// alone.
+	mapper, addrs, links := freeAddrs(1)[0], freeAddrs(nodes), freeAddrs(nodes)
+	env := []string{
+		"HOME=" + p.dir, "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + portOf(mapper), "PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH"),
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+	}
+	if err := p.start(env, epmd); err != nil {
+		return nil, err
+	}
+	for i, addr := range addrs {
+		config := fmt.Sprintf("listeners.tcp.1 = %s\ncluster_formation.peer_discovery_backend = classic_config\n", addr)
+		for k := range nodes {
+			config += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = n%d@localhost\n", k+1, k)
+		}
+		if err := os.WriteFile(p.path(i, "rabbitmq.conf"), []byte(config), 0o600); err != nil {
+			return nil, err
+		}
+		err := p.start(append(env,
+			fmt.Sprintf("RABBITMQ_NODENAME=n%d@localhost", i), "RABBITMQ_DIST_PORT="+portOf(links[i]), "RABBITMQ_CONFIG_FILE="+p.path(i, "rabbitmq.conf"),
+			"RABBITMQ_MNESIA_BASE="+p.path(i, "data"), "RABBITMQ_LOG_BASE="+p.path(i, "log"), "RABBITMQ_ENABLED_PLUGINS_FILE="+p.path(i, "plugins"),
+		), program)
+		if err != nil {
+			return nil, err
+		}
+		// One after the other, or each may form a cluster of its own.
+		if err := p.awaitPort(ctx, addr); err != nil {
+			return nil, err
+		}
+	}
+	return &rabbit{p, "amqp://guest:guest@" + addrs[0], nodes}, nil
+}
+
+func (s *rabbit) makeQueue(ctx context.Context, name string) (func(), error) {
+	c, err := s.dial(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	channel := c.(*rabbitConn).channel
+	_, err = channel.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": s.nodes})
+	return func() {
+		_, _ = channel.QueueDelete(name, false, false, false)
+		c.Close()
+	}, err
+}
+
+type rabbitConn struct {
+	*amqp.Connection
+	channel *amqp.Channel
+	queue   string
+	sent    chan func(error)
+}
+
+func (s *rabbit) dial(_ context.Context, queue string) (connection, error) {
+	conn, err := amqp.Dial(s.url)
+	if err != nil {
+		return nil, err
+	}
+	channel, err := conn.Channel()
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	c := &rabbitConn{conn, channel, queue, make(chan func(error), pipelineMax)}
+	confirms := channel.NotifyPublish(make(chan amqp.Confirmation, pipelineMax))
+	go func() {
+		for confirm := range confirms { // in the order of the publishes
+			if done := <-c.sent; confirm.Ack {
+				done(nil)
+			} else {
+				done(errors.New("a publish was refused"))
+			}
+		}
+	}()
+	return c, channel.Confirm(false)
+}
+
+func (c *rabbitConn) send(ctx context.Context, value []byte, done func(error)) {
+	if err := c.channel.PublishWithContext(ctx, "", c.queue, false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: value}); err != nil {
+		done(err)
+		return
+	}
+	c.sent <- done
+}
+
+// work acknowledges without a confirmation: AMQP has none for that.
+func (c *rabbitConn) work(ctx context.Context, slots int, got func([]byte)) error {
+	if err := c.channel.Qos(slots, 0, false); err != nil {
+		return err
+	}
+	deliveries, err := c.channel.ConsumeWithContext(ctx, c.queue, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	for d := range deliveries {
+		got(d.Body)
+		if err := d.Ack(false); err != nil {
+			return err
+		}
+	}
+	return nil
+}

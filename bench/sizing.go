@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+const mebibyte = 1 << 20
+
+// noteSize notes what a node takes while clients are connected. Then it closes
+// them, and notes how long the node needs after a kill until it takes a change.
+func noteSize(ctx context.Context, m *mortar, clients []connection, t *table, row string) error {
+	t.add(row, "memory MiB", float64(m.residentBytes())/mebibyte)
+	closeAll(clients)
+	t.add(row, "disk MiB", float64(m.diskBytes())/mebibyte)
+	began := time.Now()
+	err := m.restart(ctx)
+	t.add(row, "restart s", time.Since(began).Seconds())
+	return err
+}
+
+// backlog measures a queue with millions of ready jobs of 100 bytes.
+func (r *run) backlog(ctx context.Context) error {
+	t := &table{title: "one node, ready jobs"}
+	for _, scale := range r.scales {
+		row := fmt.Sprintf("%d million", scale)
+		err := r.alone(ctx, func(m *mortar) error {
+			return withQueue(ctx, m, 16, func(all []connection) error {
+				n, _, err := publish(ctx, all, 1024, 100, time.Hour, int64(scale)*1_000_000)
+				if err == nil {
+					err = noteSize(ctx, m, nil, t, row)
+				}
+				if err != nil {
+					return err
+				}
+				began := time.Now()
+				if _, err := m.admin.Receive(ctx, all[0].(*mortarConn).producer.Topic(), client.ReceiveOptions{}); err != nil {
+					return err
+				}
+				t.add(row, "first receive ms", time.Since(began).Seconds()*1000)
+				rate, err := drain(ctx, all, 256, n-1, r.duration)
+				t.add(row, "thousand jobs a second", rate/1000)
+				return err
+			})
+		})
+		if err != nil {
+			return err
+		}
+	}
+	t.print()
+	return nil
+}
+
+// sizing measures multiples of 1 GiB of messages of 1 KiB in 1000 queues, with
+// a connection and a producer for each.
+func (r *run) sizing(ctx context.Context) error {
+	t := &table{title: "one node, sizing"}
+	for _, scale := range r.scales {
+		err := r.alone(ctx, func(m *mortar) error {
+			all, err := queuesWithConnections(ctx, m, 1000*scale)
+			if err == nil {
+				_, _, err = publish(ctx, all, 16, 1024, time.Hour, int64(scale)<<20)
+			}
+			if err != nil {
+				closeAll(all)
+				return err
+			}
+			return noteSize(ctx, m, all, t, fmt.Sprintf("%d GiB, %d queues and connections", scale, 1000*scale))
+		}, "--max-connections", strconv.Itoa(1000*scale+100))
+		if err != nil {
+			return err
+		}
+	}
+	t.print()
+	return nil
+}
+
+func queuesWithConnections(ctx context.Context, m *mortar, n int) ([]connection, error) {
+	const parallel = 50
+	var failed failure
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	var all []connection
+	for first := range parallel {
+		wg.Go(func() {
+			for i := first; i < n && failed.err() == nil; i += parallel {
+				name := fmt.Sprintf("sized%d", i)
+				_, err := m.makeQueue(ctx, name)
+				failed.note(err)
+				c, err := dialAll(ctx, m, name, 1)
+				failed.note(err)
+				mu.Lock()
+				all = append(all, c...)
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	return all, failed.err()
+}

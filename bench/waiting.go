@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// alone runs a measurement on a new node of MortarMQ.
+func (r *run) alone(ctx context.Context, measure func(*mortar) error, flags ...string) error {
+	p, err := r.newProcesses()
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	m, err := r.startMortar(ctx, p, 1, asQueue, flags...)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	return measure(m)
+}
+
+// waiting measures many receivers on one queue, each on a connection of its
+// own: workers, and long polls of SQS.
+func (r *run) waiting(ctx context.Context) error {
+	t := &table{title: "one node, waiting receivers, 1000 messages a second"}
+	measure := func(m *mortar, row string, n int, wait func(queue string, got func([]byte)) (stop func() error, err error)) error {
+		return withQueue(ctx, m, 1, func(own []connection) error {
+			l, before := &latencies{began: time.Now()}, m.residentBytes()
+			stop, err := wait(own[0].(*mortarConn).producer.Topic(), l.got)
+			if err != nil {
+				return err
+			}
+			time.Sleep(2 * time.Second) // all of them wait
+			t.add(row, "KiB each", float64(m.residentBytes()-before)/float64(n)/1024)
+			p50, p99, err := l.pace(ctx, own[0], 2*r.duration)
+			t.add(row, "p50 ms", p50)
+			t.add(row, "p99 ms", p99)
+			return errors.Join(err, stop())
+		})
+	}
+	for range r.rounds {
+		err := r.alone(ctx, func(m *mortar) error {
+			return measure(m, "2000 workers", 2000, func(queue string, got func([]byte)) (func() error, error) {
+				all, err := dialAll(ctx, m, queue, 2000)
+				stop := startWork(ctx, all, 1, got)
+				return func() error {
+					defer closeAll(all)
+					return stop()
+				}, err
+			})
+		})
+		if err == nil {
+			err = r.alone(ctx, func(m *mortar) error {
+				return measure(m, "5000 long polls", 5000, func(queue string, got func([]byte)) (func() error, error) {
+					return longPolls(ctx, &httpServer{addrs: m.http, isSQS: true}, queue, 5000, got), nil
+				})
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	t.print()
+	return nil
+}
+
+// longPolls keeps n calls of ReceiveMessage open.
+func longPolls(ctx context.Context, s *httpServer, queue string, n int, got func([]byte)) (stop func() error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var failed failure
+	var wg sync.WaitGroup
+	for range n {
+		c := s.newConn(queue)
+		time.Sleep(100 * time.Microsecond) // within the backlog of the listener
+		wg.Go(func() {
+			defer c.Close()
+			for ctx.Err() == nil {
+				var answer struct{ Messages []struct{ Body []byte } } // a binary value comes in base64
+				if err := c.call(ctx, "ReceiveMessage", object{"WaitTimeSeconds": 20}, &answer); err != nil && ctx.Err() == nil {
+					failed.note(err)
+					return
+				}
+				for _, m := range answer.Messages {
+					got(m.Body)
+				}
+			}
+		})
+	}
+	return func() error {
+		cancel()
+		wg.Wait()
+		return failed.err()
+	}
+}
