@@ -167,9 +167,9 @@ func (qs *queues) cancel(r request, m *wire.Receive) {
 	g, _ := qs.groupOf(m)
 	if q := qs.find(g.ID); q != nil {
 		if demand := q.byID[op.ReceiveID(m.ID)]; demand != nil && demand.conn == r.c {
-			// One that has just arrived may be a repeat, and has to be looked
-			// up.
-			demand.maxMsgs = 0
+			// One that has just arrived still gets what is ready, or a very short
+			// wait would find less than none.
+			demand.waits = false
 			if demand.state == receiveWaiting || demand.state == receiveHeld {
 				qs.end(demand, wire.CodeOK, "")
 			}
