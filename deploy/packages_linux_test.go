@@ -43,7 +43,8 @@ func TestGoInstall(t *testing.T) {
 	m := newMachine(t)
 	m.run("git init -q --bare -b main repo && git -C repo fetch -q " + ask(t, "git", "rev-parse", "--show-toplevel") + " HEAD:main")
 	m.run(`git config --global url."file://$PWD/repo".insteadOf https://github.com/mortarmq/mortarmq`)
-	m.env = append(m.env, "GOPATH="+m.dir, "GOMODCACHE="+m.dir+"/modules", "GOBIN=", "GOFLAGS=-modcacherw", "GOSUMDB=off", "CGO_ENABLED=0",
+	// With -trimpath it finds in the build cache what goreleaser has compiled.
+	m.env = append(m.env, "GOPATH="+m.dir, "GOMODCACHE="+m.dir+"/modules", "GOBIN=", "GOFLAGS=-modcacherw -trimpath", "GOSUMDB=off", "CGO_ENABLED=0",
 		"GONOPROXY=github.com/mortarmq", "GOPROXY=file://"+ask(t, "go", "env", "GOMODCACHE")+"/cache/download",
 		"GOCACHE="+ask(t, "go", "env", "GOCACHE"), "PATH="+m.run("echo $PWD/bin:$PATH"))
 	m.run(m.manual("deploy.md", "With Go", 1))
