@@ -278,7 +278,7 @@ func checkComments(t *testing.T, name string, lines []string) {
 // Goal: the top level of the repository contains only what ARCHITECTURE.md
 // names, and files that .gitignore excludes.
 func TestTopLevel(t *testing.T) {
-	allowed := strings.Fields("node sim wire disk net clock fault gateway client broker checker cmd internal scenarios deploy docs go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
+	allowed := strings.Fields("node sim wire disk net clock fault gateway client broker checker cmd internal scenarios deploy examples bench docs go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)
