@@ -21,6 +21,10 @@ type session struct {
 }
 
 var sessions = []session{
+	{name: "first screen", page: "README.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{MortarMQ 1}`,
+		prints: []string{"1\t1\t0\t0\t", `"deduplicated":false`, "resized photo 1", "resized photo 1"}},
 	{name: "try it", page: "README.md", script: `
 		{Try it 1} &
 		serving

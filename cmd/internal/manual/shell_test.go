@@ -49,7 +49,7 @@ var wrappers = map[string]string{
 	// Load must not cause elections that the manual does not expect.
 	"mortarmqd": `case "$*" in
 *--config*) exec "$PROGRAMS/mortarmqd" --election-timeout-ms 3000 --disk-timeout-ms 60000 "$@" ;;
-*) exec "$PROGRAMS/mortarmqd" --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 "$@" ;;
+*) exec "$PROGRAMS/mortarmqd" --listen-client 127.0.0.1:7188 --listen-admin 127.0.0.1:7190 --listen-http 127.0.0.1:7180 "$@" ;;
 esac`,
 	"go": `case "$*" in
 "build -o bin/ ./cmd/...") ln -s "$WRAPPERS" bin ;;
