@@ -101,7 +101,10 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		m.giveBack(i, o, res, now)
 		j.expired = true
 	case op.KindNack:
-		if held {
+		if o.Reason == op.NackReject {
+			j.state = jobDying
+			m.endRun(i, now)
+		} else if held {
 			j.refund()
 			m.giveBack(i, o, res, now)
 		}
@@ -150,7 +153,11 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
 		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.charges, int64(res.Due-now), least, most)
 	}
+	m.endRun(i, now)
+}
 
+// endRun gives back the jobs that are in flight behind one of their key.
+func (m *jobModel) endRun(i int, now op.LogMillis) {
 	for k := i + 1; k < len(m.jobs) && m.key(i) != ""; k++ {
 		if behind := &m.jobs[k]; behind.state == jobInFlight && m.key(k) == m.key(i) {
 			m.w.Coverage.Reach("sim.key_run_ended")

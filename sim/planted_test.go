@@ -232,6 +232,9 @@ var byScenario = map[string]string{
 	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
 	"full_journal_stays_full":      "journal_full_and_idle",
 	"credit_not_shared":            "handler_never_ends",
+	"outage_is_no_pause":           "jobs_over_long_downtime",
+	"extend_sets_no_timer":         "lease_shortened_by_extend",
+	"job_never_suspect":            "poison_job_among_others",
 	"journal_files_not_counted":    "publishes_fill_the_disk",
 }
 

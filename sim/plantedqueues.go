@@ -7,7 +7,7 @@ var queueBugs = []Bug{
 	// Shared groups.
 	{"extend_only_answered", checker.PropertyLeaseOverlap, nil, "an extend is answered with OK and not written"},
 	{"expire_ignores_deadline", PropertyDeadline, nil, "an Expire counts though an extend or a pause came before it"},
-	{"outage_is_no_pause", PropertyJobKept, nil, "leases run on while the broker cannot extend them"},
+	{"outage_is_no_pause", PropertyJobKept, nil, "leases run on while the broker cannot extend them, and a new leader gives no time to find it"},
 	{"old_receipt_counts", checker.PropertyReceipts, nil, "the receipt of an earlier delivery settles the job"},
 	{"receipt_of_any_cluster", checker.PropertyReceipts, nil, "a receipt of another cluster counts"},
 	{"publish_wakes_no_receive", PropertyReceiverWaits, nil, "a receive that waits is not told of a new job"},
@@ -20,7 +20,7 @@ var queueBugs = []Bug{
 
 	// The library, as applications see it.
 	{"job_renewed_once", PropertyJobKept, nil, "a worker renews the lease of a job only once"},
-	{"producers_share_an_id", PropertyPublishes, nil, "a second producer of a client takes the id of the first"},
-	{"handled_for_all_groups", PropertyHandlers, nil, "what a client has handled for one group, it skips for its other groups"},
+	{"producers_share_an_id", PropertyPublishes, []string{PropertyDurable}, "a second producer of a client takes the id of the first"},
+	{"handled_for_all_groups", PropertyHandlers, []string{PropertyHandledOnce}, "what a client has handled for one group, it skips for its other groups"},
 	{"lost_publish_keeps_budget", PropertyLiveness, nil, "a publish whose connection was lost counts as in flight for ever"},
 }

@@ -39,6 +39,11 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	e := m.ledger.at(n)
+	if o.Reason == op.NackReject {
+		m.changeQueue(g, o.Partition).reject(n, o.Text)
+		res.Dead = true
+		return
+	}
 	if e.state != DeliveryOut && !e.hasExpired() {
 		return
 	}
@@ -64,6 +69,21 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	m.ledger.texts.offer(g, e, o.Text)
 	q.endRun(e, key)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
+}
+
+// reject makes an entry wait for its dead letter, with any attempts left.
+func (q queue) reject(n uint32, text []byte) {
+	e := q.m.ledger.at(n)
+	if e.state == DeliveryDead {
+		return
+	}
+	key, _ := q.keyOf(e.seq)
+	q.unlist(e, key)
+	e.state = DeliveryDead
+	e.due = 0
+	q.m.ledger.linkDead(q.c, n)
+	q.m.ledger.texts.offer(q.g, e, text)
+	q.endRun(e, key)
 }
 
 // expireShared charges a delivery whose deadline has passed. An Extend or a

@@ -32,7 +32,9 @@ const (
 
 // Reasons of Nack, as on the wire.
 const (
-	NackRetry   uint8 = 0
+	NackRetry uint8 = 0
+	// NackReject makes a job of a shared group wait for its dead letter.
+	NackReject  uint8 = 1
 	NackRelease uint8 = 2
 	// NackUnseen is a release that no handler has seen, in a shared group. It
 	// does not count as a delivery.

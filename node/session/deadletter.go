@@ -334,7 +334,7 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 		dl.rejects.Push(*d)
 		return
 	}
-	if code == wire.CodeOK {
+	if code == wire.CodeOK || dl.deferReject(r, d, code) {
 		return
 	}
 	if gp := dl.groups.partition(d.group, d.part); gp != nil {
@@ -353,6 +353,18 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 	default:
 		r.refuse(code, "")
 	}
+}
+
+// deferReject lets a job of a shared group wait for its dead letter, if that
+// has no place now. After a refusal its lease would run out, and it would run
+// again. deferReject reports whether it has proposed that.
+func (dl *deadLetters) deferReject(r request, d *deadLetter, refusal wire.Code) bool {
+	noPlace := refusal == wire.CodeDLQUnavailable || refusal == wire.CodeStorageHighWatermark || refusal == wire.CodeQuotaExceeded
+	if g, _ := dl.view.Group(d.group); !g.Shared || !noPlace {
+		return false
+	}
+	dl.proposal = op.Op{Kind: op.KindNack, Reason: op.NackReject, Group: d.group, Partition: d.part, Sequence: d.seq, Delivery: d.id, Text: d.text}
+	return dl.propose(r.ref()) == wire.CodeOK
 }
 
 // onDeadLetter is called with the outcome of a DeadLetter. DLQ_PATH_OVERFLOW

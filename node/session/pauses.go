@@ -38,15 +38,14 @@ func (p *pauses) beginEpoch() {
 }
 
 // holds reports whether leases must not end now.
-func (p *pauses) holds() bool { return p.owed != outage{} || p.grace > 0 }
+func (p *pauses) holds() bool {
+	return (p.owed != outage{} || p.grace > 0) && !fault.On("outage_is_no_pause")
+}
 
 // settle adds the outage since the last call to what is owed, and proposes a
 // Pause once the outage is over.
 func (p *pauses) settle() {
 	last := p.leaseClock.takeOutage()
-	if fault.On("outage_is_no_pause") {
-		last = outage{}
-	}
 	p.owed.refused += last.refused
 	p.owed.stalled += last.stalled
 	if !p.holds() || p.leaseClock.stalls() || p.stopping || p.broker.Refusing() != wire.CodeOK {

@@ -134,7 +134,9 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
-	if remembered || !h.w.Excused(PropertyHandledOnce, "a handler runs twice only for a reason", h.ifLostPartition(before, x.start)...) {
+	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
+	reasons := append(h.ifLostPartition(before, x.start), excuse.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+	if remembered || !h.w.Excused(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s; client %d ran it again at %s",
 			before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
 	}

@@ -93,7 +93,8 @@ func (r *reader) run(d core.Delivery) {
 	r.running = append(r.running, x)
 
 	think := clock.Duration(r.rand.Range(e.Int("think")/2, e.Int("think")))
-	if r.shared && e.On("mortal") && slices.Contains(w.Rec.Jobs.Poisons, x.payload) && (r.queue.Int("attempts") > 0 || !w.Quiesced) {
+	mortal := r.shared && e.On("mortal")
+	if mortal && slices.Contains(w.Rec.Jobs.Poisons, x.payload) && (r.queue.Int("attempts") > 0 || !w.Quiesced) {
 		a.after(think, func() {
 			w.Coverage.Reach("sim.worker_poisoned")
 			a.crash(clock.Duration(r.rand.Range(0, a.spec.Int("down"))))
@@ -101,10 +102,14 @@ func (r *reader) run(d core.Delivery) {
 		return
 	}
 	result := core.SettleAck
-	if w.Quiesced {
+	switch {
+	case !w.Quiesced:
+		result = r.drawResult()
+		if r.rand.Bool(int(e.Int("slow"))) {
+			think = 3 * r.queue.Lease
+		}
+	case !mortal: // beside poison, a job must stay in danger
 		think = 0
-	} else if result = r.drawResult(); r.rand.Bool(int(e.Int("slow"))) {
-		think = 3 * r.queue.Lease
 	}
 	a.after(think, func() {
 		x.end, x.result = w.Now, result

@@ -93,7 +93,7 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 	in.Receipt, in.Ref = &receipt, uint64(a.newHandle())
 	r.calls[in.Ref] = receiptCall{
 		job:     checker.Job{Topic: r.queue.Name, Group: stage.SharedGroupOf(r.spec), Partition: receipt.Partition, Sequence: receipt.Sequence},
-		settles: in.Kind == core.InputReceipt && (in.Settle == core.SettleAck || in.Settle == core.SettleReject),
+		settles: in.Kind == core.InputReceipt && in.Settle == core.SettleAck,
 	}
 	a.queueInput(in)
 	if r.isOdd() && r.isOdd() {
