@@ -3,13 +3,14 @@ package relay
 import (
 	"context"
 	"errors"
+	stdnet "net"
 
 	"github.com/mortarmq/mortarmq/net/tcp"
 )
 
 // DialLeader opens a relay to the leader's client port, for a client in this
-// process. The stream is closed when another node leads. The caller calls
-// release when it is done with the stream.
+// process. The stream ends when another node leads. The caller closes it, and
+// calls release when it is done with it.
 func (r *Relay) DialLeader(ctx context.Context, caller string) (s tcp.Stream, release func(), err error) {
 	to := r.routes.toLeader()
 	if to == nil {
@@ -18,6 +19,13 @@ func (r *Relay) DialLeader(ctx context.Context, caller string) (s tcp.Stream, re
 	if s, _, err = r.dial(ctx, to, portClient, caller); err != nil {
 		return s, nil, r.fail(to.node, err)
 	}
-	stop := to.afterEnd(func() { s.Close() })
+
+	// The socket is shut down, not closed. A tcp.Network takes a closed socket
+	// for its own doing, and would not tell its client.
+	socket := s.Conn.(*stdnet.TCPConn)
+	stop := to.afterEnd(func() {
+		_ = socket.CloseRead() // they fail if the stream has ended already
+		_ = socket.CloseWrite()
+	})
 	return s, func() { stop() }, nil
 }

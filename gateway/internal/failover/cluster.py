@@ -129,7 +129,7 @@ class Cluster:
         """Sends a signal, and waits for the end of the node if it means one."""
         process = self.processes[f"node{node}"]
         if process.poll() is not None:
-            raise RuntimeError(f"node {node} has ended by itself")
+            raise RuntimeError(f"node {node} has ended with {process.returncode}")
         process.send_signal(sig)
         if sig in (signal.SIGKILL, signal.SIGTERM):
             process.wait(120)
