@@ -31,6 +31,9 @@ type NackOptions struct {
 	// Unseen is like Release, for a message that no handler has seen. Its next
 	// delivery has the same Attempt.
 	Unseen bool
+	// UnlessRepeated, with Unseen, leaves the message alone if its Receive was
+	// repeated. Whoever repeated it has the same receipt.
+	UnlessRepeated bool
 	// Text is the reason. A dead letter keeps 255 bytes of it.
 	Text string
 }
@@ -98,6 +101,7 @@ func (o *NackOptions) input() core.Input {
 		in.Settle = core.SettleReject
 	case o.Unseen:
 		in.Settle = core.SettleDrop
+		in.UnlessRepeated = o.UnlessRepeated
 	case o.Release:
 		in.Settle = core.SettleRelease
 	}

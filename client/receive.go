@@ -55,7 +55,9 @@ type ReceiveOptions struct {
 	// ID lets a caller repeat a Receive whose result it has lost, with any
 	// Client. The repeat gets the messages of that ID that are still in flight,
 	// with the same receipts and a new lease. A Receive that still waits under
-	// the ID returns. Default "": each call is a new one.
+	// the ID returns. If a call with an ID is given up while no broker answers,
+	// its messages wait for a repeat until their lease ends. Default "": each
+	// call is a new one.
 	ID string
 	// KeyRuns accepts several messages of one key from a group with order=key.
 	// They are in their order. If one fails, those behind it come again.
@@ -106,7 +108,7 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 	}
 	r := <-answer // caused by the cancel, or by the end of the loop
 	for i := range r.Jobs {
-		c.inbox.post(&core.Input{Kind: core.InputReceipt, Receipt: &r.Jobs[i].Receipt, Settle: core.SettleDrop})
+		c.inbox.post(&core.Input{Kind: core.InputReceipt, Receipt: &r.Jobs[i].Receipt, Settle: core.SettleDrop, UnlessRepeated: opt.ID != ""})
 	}
 	if !r.Err.Failed() {
 		r.Err = core.Err{Reason: core.ReasonCanceled, Op: wire.OpSub}

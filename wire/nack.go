@@ -13,7 +13,11 @@ const FlagNackReceipt uint16 = 1 << 2
 // the delivery. So the next one has the same attempt.
 const FlagNackUnseen uint16 = 1 << 3
 
-const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen
+// FlagNackUnlessRepeated, with FlagNackUnseen, leaves the delivery alone if its
+// receive was repeated. Whoever repeated it may be working on it.
+const FlagNackUnlessRepeated uint16 = 1 << 4
+
+const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated
 
 // NackReason is why a delivery is returned (wire-protocol.md, "NACK reason").
 type NackReason uint8
@@ -50,7 +54,7 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED
 //	33      4     delay_ms, only with DELAY
 //	        1+T   text_len, text, only with TEXT
 type Nack struct {

@@ -75,7 +75,7 @@ const (
 	InputCancelReceive
 	// InputReceipt settles the delivery of a receipt, as InputSettle does.
 	// SettleDrop releases it unseen. Fields: Ref, Receipt, Settle, HasDelay,
-	// Delay, Value. Answer: Effects.Answers, unless Ref is 0.
+	// Delay, Value, UnlessRepeated. Answer: Effects.Answers, unless Ref is 0.
 	InputReceipt
 	// InputExtend sets the deadline of a receipt to now plus Delay, which is a
 	// lease as in ReceiveOptions. Fields: Ref, Receipt, Delay. Answer:
@@ -129,28 +129,29 @@ func (s Settle) String() string {
 // Input is one thing that has happened, or that the application wants. Kind
 // says which fields count.
 type Input struct {
-	Kind      InputKind
-	Settle    Settle
-	HasDelay  bool
-	Queue     bool
-	ByKey     bool
-	RetryID   bool // ID only guards against retries
-	Partition uint16
-	Count     uint16 // partitions of a topic
-	Handle    Handle
-	Ref       uint64 // the driver's name for a request; it comes back with the outcome
-	Delivery  uint64 // Delivery.DeliveryID
-	Delay     clock.Duration
-	Key       []byte
-	Value     []byte
-	Headers   []byte // as wire.Headers; borrowed like Value
-	ID        []byte // of a message; borrowed like Value
-	Topic     string
-	Group     string
-	Producer  *ProducerOptions // nil for the defaults; read during the turn only
-	Consumer  *ConsumerOptions // nil for the defaults; read during the turn only
-	Worker    *WorkerOptions   // nil for the defaults; read during the turn only
-	Receive   *ReceiveOptions  // nil for the defaults; read during the turn only
-	Receipt   *wire.Receipt    // read during the turn only
-	Net       net.Event
+	Kind           InputKind
+	Settle         Settle
+	HasDelay       bool
+	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
+	Queue          bool
+	ByKey          bool
+	RetryID        bool // ID only guards against retries
+	Partition      uint16
+	Count          uint16 // partitions of a topic
+	Handle         Handle
+	Ref            uint64 // the driver's name for a request; it comes back with the outcome
+	Delivery       uint64 // Delivery.DeliveryID
+	Delay          clock.Duration
+	Key            []byte
+	Value          []byte
+	Headers        []byte // as wire.Headers; borrowed like Value
+	ID             []byte // of a message; borrowed like Value
+	Topic          string
+	Group          string
+	Producer       *ProducerOptions // nil for the defaults; read during the turn only
+	Consumer       *ConsumerOptions // nil for the defaults; read during the turn only
+	Worker         *WorkerOptions   // nil for the defaults; read during the turn only
+	Receive        *ReceiveOptions  // nil for the defaults; read during the turn only
+	Receipt        *wire.Receipt    // read during the turn only
+	Net            net.Event
 }

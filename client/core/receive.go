@@ -111,12 +111,17 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 func (r *receive) makeDue() {
 	r.receiver.alarms.unset(r)
 	r.state, r.waits, r.jobs = receiveDue, false, nil
-	if r.abandoned && !r.uncertain {
+	if r.abandoned && !r.asksAgain() {
 		r.done()
 		return
 	}
 	r.enqueue()
 }
+
+// asksAgain reports whether a receive that is given up has to be repeated, to
+// give back what its id may have. An id that the caller chose may by now be in
+// use with another client, whose jobs those would be.
+func (r *receive) asksAgain() bool { return r.uncertain && r.ownID }
 
 func (r *receive) enqueue() {
 	if !r.inOutbox {
@@ -172,7 +177,7 @@ func (r *receive) endWait() {
 func (r *receive) abandon() {
 	r.abandoned = true
 	r.endWait()
-	if !r.uncertain && (r.state == receiveDue || r.state == receiveBackingOff) {
+	if !r.asksAgain() && (r.state == receiveDue || r.state == receiveBackingOff) {
 		r.done()
 	}
 }
@@ -230,7 +235,7 @@ func (r *receive) finish(err Err) {
 		rc.alarms.unset(r)
 		r.state, r.releases = receiveReleasing, len(jobs)
 		for i := range jobs {
-			rc.settler.add(&settlement{receipt: jobs[i].Receipt, settle: SettleDrop, receive: r})
+			rc.settler.add(&settlement{receipt: jobs[i].Receipt, settle: SettleDrop, unlessRepeated: !r.ownID, receive: r})
 		}
 	}
 }

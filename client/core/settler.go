@@ -19,6 +19,8 @@ type settlement struct {
 	delayed bool   // it is a nack with a delay
 	text    []byte
 
+	unlessRepeated bool // of SettleDrop
+
 	// At most one of these is set. It gets the outcome.
 	ref     uint64
 	job     *heldJob
@@ -42,6 +44,7 @@ func (s *settlement) op() wire.Op {
 // how takes from an InputSettle or InputReceipt how a delivery ends.
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
+	s.unlessRepeated = in.UnlessRepeated
 	s.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
 		s.delayed = true
@@ -62,6 +65,9 @@ func (s *settlement) appendFrame(b []byte) []byte {
 	if s.settle == SettleDrop {
 		m.Reason = wire.NackRelease
 		m.Flags |= wire.FlagNackUnseen
+		if s.unlessRepeated {
+			m.Flags |= wire.FlagNackUnlessRepeated
+		}
 	}
 	if s.delayed {
 		m.Flags |= wire.FlagNackDelay

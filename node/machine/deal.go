@@ -49,7 +49,9 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		if n == 0 || !q.m.ledger.at(n).isOutTo(s.Receive) {
 			return false
 		}
-		q.setDeadline(q.m.ledger.at(n), s.LeaseMillis)
+		e := q.m.ledger.at(n)
+		q.setDeadline(e, s.LeaseMillis)
+		e.marks |= markRepeated
 		return true
 	case op.ActionBlock:
 		return q.park(seq, s.Key)
@@ -147,7 +149,7 @@ func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	e.ownership = op.OwnershipEpoch(s.Receive)
 	e.state = DeliveryOut
 	e.due = q.m.deadline(s.LeaseMillis)
-	e.marks &^= markExpired
+	e.marks &^= markExpired | markRepeated
 }
 
 // deadline returns the end of a lease that begins now. Log time is rounded

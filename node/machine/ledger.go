@@ -29,9 +29,10 @@ type ledgerEntry struct {
 
 // Marks of an entry. A checkpoint has them beside its state.
 const (
-	markExpired uint8 = 1 << 4 // the last delivery was charged because its deadline passed
-	markSuspect uint8 = 1 << 5 // the last charge was one of those
-	marksAll          = markExpired | markSuspect
+	markExpired  uint8 = 1 << 4 // the last delivery was charged because its deadline passed
+	markSuspect  uint8 = 1 << 5 // the last charge was one of those
+	markRepeated uint8 = 1 << 6 // the last delivery went to a repeat of its receive, too
+	marksAll           = markExpired | markSuspect | markRepeated
 )
 
 func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.ownership) }
@@ -51,7 +52,7 @@ func (e *ledgerEntry) hasExpired() bool {
 func (e *ledgerEntry) refund() {
 	if e.marks&markExpired != 0 {
 		e.charges--
-		e.marks = 0
+		e.marks &^= markExpired | markSuspect
 	}
 }
 

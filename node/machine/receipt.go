@@ -47,6 +47,12 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if e.state != DeliveryOut && !e.hasExpired() {
 		return
 	}
+	// Two gateways have the same receipt if a caller has repeated its request
+	// at the second. The first one finds its caller gone, and knows nothing of
+	// that.
+	if o.Reason == op.NackUnseenUnlessRepeated && e.marks&markRepeated != 0 {
+		return
+	}
 	q := m.changeQueue(g, o.Partition)
 	key, _ := q.keyOf(e.seq)
 	q.unlist(e, key)
@@ -63,7 +69,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		e.state = DeliveryWaiting
 		e.due = m.logTime + delay
 	}
-	if o.Reason == op.NackUnseen && e.attempts > e.charges {
+	if o.Reason >= op.NackUnseen && e.attempts > e.charges {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)

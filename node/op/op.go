@@ -39,6 +39,9 @@ const (
 	// NackUnseen is a release that no handler has seen, in a shared group. It
 	// does not count as a delivery.
 	NackUnseen uint8 = 3
+	// NackUnseenUnlessRepeated is that, unless the delivery's receive was
+	// repeated. Then it has no effect.
+	NackUnseenUnlessRepeated uint8 = 4
 )
 
 // Op is one op of any kind. One struct serves all kinds so that ops can be

@@ -97,6 +97,9 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 		o.Reason = op.NackRelease
 		if m.Flags&wire.FlagNackUnseen != 0 {
 			o.Reason = op.NackUnseen
+			if m.Flags&wire.FlagNackUnlessRepeated != 0 {
+				o.Reason = op.NackUnseenUnlessRepeated
+			}
 		}
 	}
 	o.Text = m.Text

@@ -54,8 +54,7 @@ func (r *round) dealRetry(s *scan) bool {
 		return false
 	}
 	s.retry = d
-	r.offerPassed(s, d, s.view.NextRetry, false)
-	return s.unreadable < unreadableMax
+	return r.offerPassed(s, d, s.view.NextRetry, false) && s.unreadable < unreadableMax
 }
 
 // dealDeferred deals a message whose delay is over, or whose key has come free.
@@ -72,26 +71,25 @@ func (r *round) dealDeferred(s *scan) bool {
 	if r.firstWaits(s) {
 		return false
 	}
-	r.offerPassed(s, d, s.view.NextDeferred, true)
-	return s.unreadable < 2*unreadableMax
+	return r.offerPassed(s, d, s.view.NextDeferred, true) && s.unreadable < 2*unreadableMax
 }
 
-// offerPassed offers a message below NextFirst. If it cannot be read, the
-// others go on without it.
-func (r *round) offerPassed(s *scan, d machine.Delayed, next func(machine.Delayed) (machine.Delayed, bool), first bool) {
+// offerPassed offers a message below NextFirst, and reports whether its source
+// may go on. If it cannot be read, the others go on without it.
+func (r *round) offerPassed(s *scan, d machine.Delayed, next func(machine.Delayed) (machine.Delayed, bool), first bool) bool {
 	if !r.look() {
-		return
+		return false
 	}
 	if rec, ok := r.read(s, d.Sequence); ok {
-		r.offer(s, &rec, first)
-		return
+		return r.offer(s, &rec, first)
 	}
 	for n, ok := 0, true; s.reading && n < readAhead; n++ {
 		if d, ok = next(d); !ok || !r.look() {
-			return
+			break
 		}
 		r.qs.broker.Record(r.g.Topic, s.part, d.Sequence)
 	}
+	return true
 }
 
 // dealNew deals the next message of the log, or moves past it.

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 )
 
@@ -99,6 +100,20 @@ func (r *Request) charge(n int) bool {
 // take up the budget.
 func (r *Request) RoomForAnswer() error {
 	if r.Limits.Used() >= r.Limits.BytesMax {
+		return errNoMemory
+	}
+	return nil
+}
+
+// ChargeDeliveries charges what a receive has brought. RoomForAnswer is not
+// enough, because all long polls pass it while their queue is empty.
+func (r *Request) ChargeDeliveries(ds []*client.Delivery) error {
+	size := 0
+	for _, d := range ds {
+		size += len(d.Value)
+	}
+	// One answer always fits an unused budget, or its messages would never go.
+	if size > smallBytes && !r.charge(min(size, int(r.Limits.BytesMax/2))) {
 		return errNoMemory
 	}
 	return nil

@@ -44,6 +44,10 @@ func (r request) receive() error {
 	if err != nil {
 		return err
 	}
+	if err := r.ChargeDeliveries(ds); err != nil {
+		r.Caller.GiveBack(o, ds)
+		return err
+	}
 
 	answer := api.List[delivery]{Items: make([]delivery, len(ds))}
 	for i, d := range ds {
@@ -54,7 +58,7 @@ func (r request) receive() error {
 		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), content}
 	}
 	if !r.Deliver(jsonType, answer) {
-		r.Caller.GiveBack(ds)
+		r.Caller.GiveBack(o, ds)
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package service
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,7 +39,7 @@ func (s *Service) openProducer(k key) (producer, error) {
 		if err != nil {
 			return producer{}, err
 		}
-		p, err := c.value.Producer(ctx, k.name, options)
+		p, err := c.value.Producer(ctx, strings.TrimSuffix(k.name, budgeted), options)
 		if err == nil {
 			return producer{p, c, last}, nil
 		}
@@ -57,8 +59,22 @@ func (s *Service) closeProducer(p producer) {
 	s.clients.release(p.client)
 }
 
-// withProducer calls use with the caller's producer for a topic.
-func (c Caller) withProducer(ctx context.Context, topic string, use func(*entry[producer]) error) error {
+// budgeted ends the name of a topic's second producer, for messages that take
+// of max_delayed or max_message_ids. A producer keeps the order, so a message
+// that such a budget refuses would hold up all others. No topic has this
+// character.
+const budgeted = "\x00"
+
+func takesBudget(m client.Message) bool { return m.Delay > 0 || m.ID != "" && !m.RetryID }
+
+// withProducer calls use with one of the caller's producers for a topic.
+func (c Caller) withProducer(ctx context.Context, topic string, isBudgeted bool, use func(*entry[producer]) error) error {
+	if strings.HasSuffix(topic, budgeted) {
+		return Invalid("the name of the topic has a control character")
+	}
+	if isBudgeted {
+		topic += budgeted
+	}
 	for again := true; ; again = false {
 		e, err := c.producers.acquire(ctx, key{c.Token, topic})
 		if err != nil {
@@ -80,7 +96,7 @@ func (c Caller) withProducer(ctx context.Context, topic string, use func(*entry[
 func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (r client.Result, err error) {
 	ctx, cancel := c.hold(ctx)
 	defer cancel()
-	err = c.withProducer(ctx, topic, func(e *entry[producer]) (err error) {
+	err = c.withProducer(ctx, topic, takesBudget(m), func(e *entry[producer]) (err error) {
 		r, err = e.value.Publish(ctx, m)
 		return err
 	})
@@ -102,7 +118,7 @@ var errUnanswered = &client.Error{Message: "the broker has not answered in time"
 func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.Message) (outcomes []Outcome, err error) {
 	ctx, cancel := c.hold(ctx)
 	defer cancel()
-	err = c.withProducer(ctx, topic, func(e *entry[producer]) error {
+	err = c.withProducer(ctx, topic, slices.ContainsFunc(messages, takesBudget), func(e *entry[producer]) error {
 		var answered bool
 		if outcomes, answered = publishAll(ctx, e.value.Producer, messages); !answered {
 			c.producers.drop(e) // or it would go on trying for ever

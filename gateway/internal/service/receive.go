@@ -27,8 +27,9 @@ func (c Caller) Receive(ctx context.Context, topic string, o client.ReceiveOptio
 }
 
 // GiveBack releases messages that their receiver has not got. No attempt is
-// counted. If that fails, their leases expire.
-func (c Caller) GiveBack(ds []*client.Delivery) {
+// counted. If that fails, their leases expire. o is what the receive has asked
+// for: with an id, the caller may have got the messages from another node.
+func (c Caller) GiveBack(o client.ReceiveOptions, ds []*client.Delivery) {
 	if len(ds) == 0 {
 		return
 	}
@@ -36,7 +37,7 @@ func (c Caller) GiveBack(ds []*client.Delivery) {
 	defer cancel()
 	nacks := make([]client.Nack, len(ds))
 	for i, d := range ds {
-		nacks[i] = client.Nack{Receipt: d.Receipt, NackOptions: client.NackOptions{Unseen: true}}
+		nacks[i] = client.Nack{Receipt: d.Receipt, NackOptions: client.NackOptions{Unseen: true, UnlessRepeated: o.ID != ""}}
 	}
 	_ = c.withClient(ctx, key{c.Token, forReceiving}, func(cl *client.Client) error {
 		cl.NackAll(ctx, nacks)

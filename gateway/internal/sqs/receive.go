@@ -70,6 +70,10 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.ChargeDeliveries(ds); err != nil {
+		r.Caller.GiveBack(o, ds)
+		return nil, err
+	}
 
 	var answer struct {
 		Messages []incoming `json:",omitempty"`
@@ -88,7 +92,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 		answer.Messages = append(answer.Messages, m)
 	}
 	if !r.Deliver(jsonType, &answer) {
-		r.Caller.GiveBack(ds)
+		r.Caller.GiveBack(o, ds)
 	}
 	return nil, nil
 }
