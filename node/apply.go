@@ -156,14 +156,6 @@ func (n *Node) reportResult(h *op.Header) {
 	}
 }
 
-// logTopicIDs warns after every 256th new topic, when less than a tenth of the
-// cluster's topic ids is left. id was given last.
-func (n *Node) logTopicIDs(id op.TopicID) {
-	if left := wire.MaxTopicPairs - (int(id)+1)/2; left < wire.MaxTopicPairs/10 && left%256 == 0 {
-		n.logf(LevelWarn, "only %d more topics can be created in the life of this cluster, because the ids of deleted ones are not given again", left)
-	}
-}
-
 // reportOutcome tells the proposer of n.op, the oldest one that waits, what
 // became of it.
 func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
@@ -205,6 +197,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		if format.RecordKind(a.Kind) != format.RecordDeadLetter && n.op.Cause != op.CauseFailedGroup {
 			envelope = nil // a redriven message comes back as it was published
 		}
+		if a.Generation != 0 && !fault.On("files_without_generation") {
+			n.store.SetGeneration(a.Topic, a.Generation)
+		}
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
@@ -234,6 +229,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	if n.op.Kind.Metadata() && n.result.Code == wire.CodeOK {
 		n.store.AppendMetadata(*h, encoded)
 		n.dropStoredTopic()
+		n.onTopicMade(&n.result)
 	}
 }
 

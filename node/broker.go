@@ -38,6 +38,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 			return wire.CodeBackpressure
 		}
 	}
+	n.allowReuse(o)
 	o.Older = format.IsOlder(n.view.Settings().Version)
 	if !n.replica.Propose(o) {
 		return wire.CodeMetadataReadOnly

@@ -17,7 +17,7 @@ func (n *Node) Check() error {
 	stored := 0
 	// Shared segments are the store's own.
 	for t, p, last := n.store.NextPartition(format.SharedTopic, math.MaxUint16); last != 0; t, p, last = n.store.NextPartition(t, p) {
-		if n.store.Doomed().Has(t) {
+		if n.store.IsDoomed(t) {
 			continue
 		}
 		if stored++; n.view.LastSeq(t, p) != last {
@@ -26,7 +26,7 @@ func (n *Node) Check() error {
 	}
 	for t, ok := n.view.NextTopic(0); ok; t, ok = n.view.NextTopic(t.ID) {
 		for p := range t.Partitions {
-			if n.view.LastSeq(t.ID, op.PartitionID(p)) != 0 && !n.store.Doomed().Has(t.ID) {
+			if n.view.LastSeq(t.ID, op.PartitionID(p)) != 0 && !n.store.IsDoomed(t.ID) {
 				stored--
 			}
 		}

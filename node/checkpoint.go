@@ -70,7 +70,7 @@ func (c *checkpointing) advance(n *Node) (more bool) {
 		return false
 	}
 	if n.store.Doomed() != "" && n.applying.left == 0 {
-		n.store.EndDoom(n.appliedHeader.Number, n.view.Deleted)
+		n.store.EndDoom(n.appliedHeader.Number, n.isDeleted)
 	}
 	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && !n.repairs.Frozen() {
 		h := &n.appliedHeader

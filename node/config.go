@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Config is the configuration of a node. Only NewClusterID and Store.NodeID
@@ -44,6 +45,9 @@ type Config struct {
 	// TurnEntries replaces the bound of the entries that a turn visits, for
 	// tests. 0 stands for work.EntriesMax.
 	TurnEntries int
+	// TopicIDs is how many topics get fresh ids before those of deleted ones
+	// are given again. It is for tests. Default wire.MaxTopicPairs.
+	TopicIDs int
 	// PendingBytesMax replaces replica.PendingBytesMax.
 	PendingBytesMax int
 	// Coverage counts the states that a simulator run reaches. It is nil in
@@ -67,6 +71,7 @@ func (c *Config) setDefaults() {
 	c.Store.FormatVersion = max(s.Version, format.OldestPinned)
 	s.SegmentMaxBytes = uint32(cmp.Or(c.Store.SegmentMaxBytes, 64<<20)) &^ (format.SegmentMaxUnit - 1)
 	c.PendingBytesMax, c.Store.Coverage = cmp.Or(c.PendingBytesMax, replica.PendingBytesMax), c.Coverage
+	c.TopicIDs = cmp.Or(c.TopicIDs, wire.MaxTopicPairs)
 	c.Timeouts.setDefaults()
 	if c.DrainMax == 0 {
 		c.DrainMax = 8 * clock.Second

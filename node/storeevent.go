@@ -42,6 +42,9 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 	case store.EventSpaceChanged:
 		n.space.onChanged(n, ev)
 	case store.EventDamage:
+		if !ev.Fatal && n.isOfEarlierTopic(ev.Topic, ev.Partition) {
+			return
+		}
 		if !ev.Fatal {
 			n.repairs.AddDamage(repair.Damage{Topic: ev.Topic, Partition: ev.Partition, Path: ev.Path, Offset: ev.Offset, Sequence: ev.Sequence, What: ev.What})
 		} else if !n.repairs.Rebuild(ev) {

@@ -99,6 +99,7 @@ func TestScenariosSee(t *testing.T) {
 		{"poisons_and_slow_handlers", "vanished_charged_for_all"},
 		{"publish_while_journal_stalls", "apply_before_commit"},
 		{"publishes_fill_the_disk", "journal_files_not_counted"},
+		{"topic_ids_come_back", "files_without_generation"},
 		{"redrive_cut_off", "redrive_twice"},
 		{"restart_amid_backoffs", "backoff_lost_on_new_owner"},
 		{"retention_waits_for_slowest_group", "retention_always_forced"},

@@ -15,7 +15,7 @@ var statesWanted = []string{
 	"sim.headers_delivered", "sim.text_kept",
 	"sim.dedup_over_restart", "sim.dead_letter", "sim.quarantined", "sim.revoked", "sim.move_waited", "sim.resumed", "sim.resumed_too_late", "sim.left_group", "sim.redelivered",
 	"sim.backoff_over_restart", "sim.redriven", "sim.redrive_cut_off", "sim.purge", "sim.reset_group", "sim.reset_to_time", "sim.delete_group", "sim.answer_too_large",
-	"sim.looked_up", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
+	"sim.looked_up", "node.topic_id_reused", "sim.topic_replaced", "sim.credit_widened", "code.MESSAGE_EXCEEDS_CREDIT",
 	"sim.deferred", "sim.poisoned", "sim.suspect", "sim.suspect_alone", "sim.spared_unmarked",
 	"sim.core_credit_too_small", "sim.trimmed", "sim.emptied", "sim.expired", "sim.dead_letters_trimmed", "sim.gap", "sim.group_before_gap",
 	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",

@@ -325,8 +325,8 @@ func topicOfLookup(w *world, payload []byte) op.TopicID {
 }
 
 // checkDenial checks an ERR to a LOOKUP. A leader that is deposed, and does not
-// know it, must not deny a topic that its successor has made. Ids are not used
-// again, so a topic that is still there was there all the time.
+// know it, must not deny a topic that its successor has made. A topic that has
+// its first id and is still there was there all the time.
 func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	w := l.w
 	if m.RequestOp != wire.OpDeclare || c.ignored || c.requests.Len() == 0 || c.requests.First().exists == 0 || !w.leader.serving() {
@@ -337,7 +337,7 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 		w.Coverage.Reach("sim.lookup_at_deposed_leader")
 	}
 	// A guest gets the same code for a topic that it may not see.
-	if exists && m.Code == wire.CodeUnknownTopic && !w.Excused(PropertyStaleDenial, "no topic is denied", excuse.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
+	if exists && t.Generation == 0 && m.Code == wire.CodeUnknownTopic && !w.Excused(PropertyStaleDenial, "no topic is denied", excuse.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
 		w.Note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }

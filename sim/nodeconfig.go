@@ -28,6 +28,7 @@ func (n *simNode) config() node.Config {
 		Coverage:    w.Coverage,
 		OnApplied:   n.onApplied,
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
+		TopicIDs:    int(p.Knob("topic_ids")),
 		TurnEntries: int(p.Knob("turn_entries")),
 		Settings: op.Settings{
 			Version:             n.binaryVersion(),

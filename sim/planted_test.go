@@ -236,6 +236,7 @@ var byScenario = map[string]string{
 	"extend_sets_no_timer":         "lease_shortened_by_extend",
 	"job_never_suspect":            "poison_job_among_others",
 	"journal_files_not_counted":    "publishes_fill_the_disk",
+	"files_without_generation":     "topic_ids_come_back",
 }
 
 // Goal: random plans catch every planted bug within a thousand seeds, from each

@@ -79,5 +79,6 @@ const (
 	PropertySettings      = "settings"                  // the node went by another setting than an operator has made
 	PropertyHandledOnce   = actor.PropertyHandledOnce   // the client library handed out a message again that was done
 	PropertyTopicReplaced = actor.PropertyTopicReplaced // a client did not survive that its topic was deleted and created again
+	PropertyStaleTopicID  = actor.PropertyStaleTopicID  // a message for a deleted topic was stored in the next one with its id
 	PropertySuspectAlone  = actor.PropertySuspectAlone  // the client library handed out a suspect beside another message
 )

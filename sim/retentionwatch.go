@@ -31,14 +31,15 @@ type retentionWatch struct {
 }
 
 type copiedLog struct {
-	topic     op.TopicID
-	records   []format.Record
-	ends      []int64         // the bytes up to the end of each
-	appliedAt []clock.Instant // when the first node applied each
-	settledAt []clock.Instant // by uptime: when all groups had first settled each
-	trimmed   op.Sequence
-	due       map[op.Sequence]op.LogMillis
-	gaps      copiedGaps
+	topic      op.TopicID
+	generation op.Generation
+	records    []format.Record
+	ends       []int64         // the bytes up to the end of each
+	appliedAt  []clock.Instant // when the first node applied each
+	settledAt  []clock.Instant // by uptime: when all groups had first settled each
+	trimmed    op.Sequence
+	due        map[op.Sequence]op.LogMillis
+	gaps       copiedGaps
 }
 
 type watchedGroup struct {
@@ -86,8 +87,12 @@ func (r *retentionWatch) fail(format string, args ...any) {
 }
 
 func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result) {
+	if id, ok := reusedID(v, o, res); ok {
+		r.forgetTopic(id)
+	}
 	if a := &res.Append; a.Present {
 		r.log(a.Topic, a.Partition).add(o, a, r.w.Now)
+		r.log(a.Topic, a.Partition).generation = v.Generation(a.Topic)
 		due := res.Due
 		if due != 0 {
 			due += v.Downtime()
@@ -117,6 +122,22 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	} else if g, ok := v.Group(o.Group); ok {
 		r.noteSettled(v, g.Topic, o.Partition)
 	}
+}
+
+// reusedID returns the id of a deleted topic, if o has given it to a new one.
+func reusedID(v machine.View, o *op.Op, res *machine.Result) (op.TopicID, bool) {
+	makes := o.Kind == op.KindTopicCreate || o.Kind == op.KindConfigure
+	return res.TopicID, makes && res.Code == wire.CodeOK && res.Created == machine.CreatedNew && v.Generation(res.TopicID) != 0
+}
+
+// forgetTopic forgets the last topic that had an id.
+func (r *retentionWatch) forgetTopic(id op.TopicID) {
+	for key, l := range r.logs { // order-free: each on its own
+		if l.topic.Source() == id {
+			delete(r.logs, key)
+		}
+	}
+	delete(r.rules.own, scope{topic: id})
 }
 
 func (l *copiedLog) add(o *op.Op, a *machine.Append, now clock.Instant) {
@@ -387,10 +408,10 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
 				return fmt.Sprintf("%s partition %d still has sequence %d", t.Name, p, first)
 			}
-			if file := r.keptFile(format.PartitionDir(t.ID, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {
+			if file := r.keptFile(format.PartitionDirOf(t.ID, t.Generation, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {
 				return fmt.Sprintf("%s, though the partition begins at %d", file, first)
 			}
-			if file := r.fileInGap(format.PartitionDir(t.ID, p)+"/", r.log(t.ID, p)); file != "" {
+			if file := r.fileInGap(format.PartitionDirOf(t.ID, t.Generation, p)+"/", r.log(t.ID, p)); file != "" {
 				return file
 			}
 		}
@@ -430,7 +451,7 @@ func (r *retentionWatch) isTrimmedBefore(path string) bool {
 		return false
 	}
 	for p, log := range r.logs { // order-free: any of them
-		if name, ok := strings.CutPrefix(path, format.PartitionDir(log.topic, op.PartitionID(p.Partition))+"/"); ok {
+		if name, ok := strings.CutPrefix(path, format.PartitionDirOf(log.topic, log.generation, op.PartitionID(p.Partition))+"/"); ok {
 			if base, _, _ := format.ParseSegmentName(name); base <= log.trimmed+1 || log.gaps.taken[base-1] {
 				return true
 			}

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
@@ -26,6 +25,8 @@ type shadow struct {
 	logs    map[checker.Partition]*shadowLog
 	groups  map[op.GroupID]*shadowGroup // nil while there is no copy
 	deleted []deletedTopic
+
+	generations map[op.TopicID]op.Generation // of the last topic with each id
 }
 
 type shadowLog struct {
@@ -59,6 +60,7 @@ type shadowCharges struct {
 // deletedTopic is a topic whose directory has to go.
 type deletedTopic struct {
 	id          op.TopicID
+	generation  op.Generation
 	checkpoints uint64 // that were done before
 }
 
@@ -91,7 +93,9 @@ func (s *shadow) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Resu
 
 func (s *shadow) copyAll(v machine.View) {
 	s.logs, s.groups = map[checker.Partition]*shadowLog{}, map[op.GroupID]*shadowGroup{}
+	s.generations = map[op.TopicID]op.Generation{}
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
+		s.generations[t.ID] = t.Generation
 		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.IsPlanned(t.ID); p++ {
 			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p)), gaps: v.Gaps(t.ID, p)}
 			if s.logs[stage.Partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.TopicIDs, uint16(t.ID)) {
@@ -165,8 +169,10 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 		return
 	}
 	switch g := s.groups[o.Group]; {
+	case v.Generation(res.TopicID) != 0:
+		s.generations[res.TopicID] = v.Generation(res.TopicID)
 	case o.Kind == op.KindTopicDelete && res.Created == machine.CreatedDeleted:
-		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.n.w.Coverage.Count("node.checkpoint")})
+		s.deleted = append(s.deleted, deletedTopic{res.TopicID, s.generations[res.TopicID], s.n.w.Coverage.Count("node.checkpoint")})
 	case res.Gap.Last > 0 && s.log(o.Topic, o.Partition) != nil:
 		l := s.log(o.Topic, o.Partition)
 		l.gaps = l.gaps.With(res.Gap)
@@ -306,7 +312,7 @@ func (s *shadow) checkDirs() {
 		}
 		w.Coverage.Reach("sim.deleted_dirs_checked")
 		for twin := range op.TopicID(2) {
-			dir := fmt.Sprintf("%s/%d", format.TopicsDir, s.deleted[0].id+twin)
+			dir := format.TopicDir(s.deleted[0].id+twin, s.deleted[0].generation)
 			if _, err := s.n.disk.Offline().ReadDir(dir); err == nil {
 				w.Note(PropertyLeftover, "%s is there three checkpoints after its topic was deleted", dir)
 			}

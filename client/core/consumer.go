@@ -27,6 +27,7 @@ type consumer struct {
 	handle     Handle
 	opt        ConsumerOptions
 	group      string
+	topicName  string
 	topic      *topic               // nil until it is resolved
 	partitions []*consumerPartition // by number; also those of an earlier topic that had more
 

@@ -18,6 +18,7 @@ const (
 // handledMessage names a message and the group that handled it.
 type handledMessage struct {
 	group     string
+	topic     string // a later topic may get the id
 	topicID   uint16
 	partition uint16
 	seq       uint64
@@ -68,9 +69,9 @@ func (h *handledMessages) has(now clock.Instant, m handledMessage) bool {
 
 func (p *consumerPartition) handledMessage(seq uint64) handledMessage {
 	if fault.On("handled_for_all_groups") {
-		return handledMessage{"", p.consumer.topicID, p.number, seq}
+		return handledMessage{"", p.consumer.topicName, p.consumer.topicID, p.number, seq}
 	}
-	return handledMessage{p.consumer.group, p.consumer.topicID, p.number, seq}
+	return handledMessage{p.consumer.group, p.consumer.topicName, p.consumer.topicID, p.number, seq}
 }
 
 // recordHandled records the end of an ACK. If it was answered OK, its message

@@ -65,3 +65,17 @@ func TestRefusalAfterUnknownOutcome(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 }
+
+// Goal: a message of a deleted topic is not taken for one of a topic that has
+// got its id.
+func TestHandledUnderAnotherName(t *testing.T) {
+	first := func(topic string) handledMessage {
+		p := consumerPartition{consumer: &consumer{group: "g", topicName: topic, topicID: 1}}
+		return p.handledMessage(1)
+	}
+	var h handledMessages
+	h.add(1, first("old"))
+	if !h.has(2, first("old")) || h.has(2, first("new")) {
+		t.Fatal(h.at)
+	}
+}

@@ -39,7 +39,7 @@ func (sub *subscriber) newConsumer(in *Input) {
 			Code: wire.CodeMalformedPayload, Message: err.Error()}})
 		return
 	}
-	s := &consumer{env: sub.env, subscriber: sub, handle: in.Handle, opt: opt.withDefaults(), group: in.Group, paused: opt.Paused}
+	s := &consumer{env: sub.env, subscriber: sub, handle: in.Handle, opt: opt.withDefaults(), group: in.Group, topicName: in.Topic, paused: opt.Paused}
 	s.replies.consumer, s.pulls.consumer, s.credit.consumer = s, s, s
 	sub.consumers = append(sub.consumers, s)
 	sub.directory.start(&declareCall{consumer: s, name: in.Topic, mustExist: opt.MustExist})

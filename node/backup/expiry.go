@@ -101,7 +101,7 @@ func (s *state) lastBefore(ctx context.Context, t op.TopicID, p op.PartitionID, 
 	}
 	tail := s.tails[partitionOf{t, p}]
 	var parts []part
-	dir := filepath.Join(s.root, format.PartitionDir(t, p))
+	dir := filepath.Join(s.root, format.PartitionDirOf(t, tail.Generation, p))
 	list, _ := names(dir) // a partition with a short tail has no directory
 	for _, name := range list {
 		if _, index, ok := format.ParseSegmentName(name); ok && !index {

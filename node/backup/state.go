@@ -117,6 +117,7 @@ func (s *state) addTails(b []byte) error {
 		}
 		key := partitionOf{t.Topic, t.Partition}
 		all := s.tails[key]
+		all.Generation = t.Generation
 		all.Shared = append(all.Shared, t.Shared...)
 		all.Records = append(all.Records, t.Records...)
 		s.tails[key] = all

@@ -30,7 +30,7 @@ func (h *host) Send(_ int, header, data []byte) {
 	h.sent = append(h.sent, m)
 }
 
-var aRead = Message{kind: kindRead, file: file{fileSegment, 1, 2, 3}, attempt: 4, stream: 5, offset: 6, size: 7}
+var aRead = Message{kind: kindRead, file: file{fileSegment, 1, 2, 3, 0}, attempt: 4, stream: 5, offset: 6, size: 7}
 
 // Goal: the bytes are those of peers.md.
 func TestMessageBytes(t *testing.T) {

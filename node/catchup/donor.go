@@ -29,7 +29,9 @@ func (d *Donor) Tick(from *store.Store) {
 		return
 	}
 	m := d.want
-	for seq := m.file.first; from != nil && m.file.topic != format.SharedTopic && seq <= uint64(m.offset); seq++ {
+	// One of the two nodes may lag so far that the id is another topic's there.
+	has := from != nil && m.file.topic != format.SharedTopic && m.file.isIn(from)
+	for seq := m.file.first; has && seq <= uint64(m.offset); seq++ {
 		rec, status := from.Read(m.file.topic, m.file.partition, op.Sequence(seq))
 		if status == segment.Pending && len(m.data) == 0 {
 			return

@@ -63,7 +63,7 @@ func (f *Fetcher) copyPartitions() {
 		f.do(f.copyPartitions, closeFile()) // in another turn
 		return
 	}
-	dir := format.PartitionDir(end.Topic, end.Partition)
+	dir := end.Dir()
 	f.do(func() {
 		f.own = f.last.Entries
 		f.copySegments(end, uint64(end.Removed)+1)
@@ -73,7 +73,7 @@ func (f *Fetcher) copyPartitions() {
 // copySegments copies the segments of a partition from the sequence first on,
 // and makes their indexes.
 func (f *Fetcher) copySegments(end format.Position, first uint64) {
-	segment := file{fileSegment, end.Topic, end.Partition, first}
+	segment := segmentAt(&end, first)
 	f.scan = scan{file: segment, sb: &f.offer, end: end, rest: f.scan.rest[:0]}
 	then := func() {
 		steps := []disk.Request{create(segment.segmentPath(format.IndexSuffix)), write(0, f.scan.index), syncFile(), closeFile()}
@@ -81,7 +81,7 @@ func (f *Fetcher) copySegments(end format.Position, first uint64) {
 			f.do(func() { f.copySegments(end, f.scan.following()) }, steps...)
 			return
 		}
-		dir := format.Incoming(format.PartitionDir(end.Topic, end.Partition))
+		dir := format.Incoming(end.Dir())
 		f.do(f.copyPartitions, append(steps, syncDir(dir), syncDir(disk.Parent(dir)))...)
 	}
 	f.fetch(then)

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
@@ -157,9 +159,11 @@ func (k *loan) readAsked() {
 }
 
 func isSegment(path string) bool {
-	f := file{kind: fileSegment}
-	_, err := fmt.Sscanf(path, "topics/%d/%d/%d", &f.topic, &f.partition, &f.first)
-	return err == nil && f.path(nil) == path
+	dir, rest, _ := strings.Cut(strings.TrimPrefix(path, format.TopicsDir+"/"), "/")
+	topic, generation, ok := format.ParseTopicDir(dir)
+	f := file{kind: fileSegment, topic: topic, generation: generation}
+	_, err := fmt.Sscanf(rest, "%d/%d", &f.partition, &f.first)
+	return ok && err == nil && f.path(nil) == path
 }
 
 // Return ends a loan, if it has not ended.

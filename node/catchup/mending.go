@@ -37,9 +37,18 @@ type mending struct {
 	indexed uint32
 }
 
+// segment returns the segment of the repair's partition that begins with first.
+func (g *mending) segment(first op.Sequence) file {
+	return file{fileSegment, g.Topic, g.Partition, uint64(first), g.Generation}
+}
+
 // advance continues the repair.
 func (m *Mender) advance() {
 	g := &m.mending
+	if !g.segment(g.First).isIn(m.store) {
+		m.leave() // the topic is deleted, and another one may have its id
+		return
+	}
 	if len(g.donors) > 0 {
 		if m.Host.Now() >= g.giveUpAt {
 			m.ask(g.donors[1:])
@@ -99,7 +108,7 @@ func (m *Mender) ask(donors []int) {
 	}
 	m.asked++
 	g.donors, g.giveUpAt = donors, m.Host.Now().Add(answerMax)
-	m.send(donors[0], Message{kind: kindWant, file: file{fileSegment, g.Topic, g.Partition, uint64(g.next)}, stream: m.asked, offset: int64(g.Last), size: int64(m.chunk)})
+	m.send(donors[0], Message{kind: kindWant, file: g.segment(g.next), stream: m.asked, offset: int64(g.Last), size: int64(m.chunk)})
 }
 
 // OnPeer is called when a node is connected, or no longer.
@@ -115,6 +124,7 @@ func (m *Mender) add(rec *format.Record) {
 	if !g.Shared && g.index == nil {
 		id, _, _ := m.store.Known()
 		g.header, g.sized = rec.SegmentHeader(id.ClusterID, g.Topic, g.Partition), rec.SegmentMax > 0
+		g.header.Generation = g.Generation
 		g.buf, g.index = make([]byte, format.SegmentHeaderSize), make([]byte, format.SegmentHeaderSize)
 		g.header.PutSegment(g.buf)
 		g.header.PutIndex(g.index)
@@ -133,7 +143,7 @@ func (m *Mender) write(whole bool) {
 	g := &m.mending
 	var steps []disk.Request
 	if g.written == 0 {
-		steps = append(steps, mkdir(format.Incoming(format.PartitionDir(g.Topic, g.Partition))),
+		steps = append(steps, mkdir(format.Incoming(g.segment(g.First).dir())),
 			remove(format.Incoming(segmentTemp)), remove(format.Incoming(indexTemp)), create(segmentTemp))
 	}
 	end := g.written + int64(len(g.buf))
@@ -147,7 +157,7 @@ func (m *Mender) write(whole bool) {
 		m.do(func() { g.written, g.buf = end, g.buf[:0] }, steps...)
 		return
 	}
-	f := file{fileSegment, g.Topic, g.Partition, uint64(g.header.Base)}
+	f := g.segment(g.header.Base)
 	m.do(func() {
 		if g.written, g.buf, g.index, g.indexed = 0, nil, nil, 0; g.next > g.Last {
 			m.mending, m.reload = mending{}, true

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/store"
 )
 
 // kind is the kind of a Message. Those of node/replica are lower.
@@ -49,7 +50,26 @@ type file struct {
 	topic     op.TopicID
 	partition op.PartitionID
 	first     uint64 // record of the metadata log, or sequence of the segment
+
+	generation op.Generation // of the topic
 }
+
+// segmentAt returns the segment that begins with first, in the partition of a
+// position.
+func segmentAt(end *format.Position, first uint64) file {
+	return file{fileSegment, end.Topic, end.Partition, first, end.Generation}
+}
+
+// dir returns the directory of a segment.
+func (f file) dir() string { return format.PartitionDirOf(f.topic, f.generation, f.partition) }
+
+// hasHeader reports whether h is the header of the segment f.
+func (f file) hasHeader(h *format.SegmentHeader) bool {
+	return f == file{fileSegment, h.Topic, h.Partition, uint64(h.Base), h.Generation}
+}
+
+// isIn reports whether a store has the topic of f, and not another with its id.
+func (f file) isIn(s *store.Store) bool { return s.Generation(f.topic) == f.generation }
 
 func (f file) path(sb *format.Superblock) string {
 	switch f.kind {
@@ -67,7 +87,7 @@ func (f file) path(sb *format.Superblock) string {
 }
 
 func (f file) segmentPath(suffix string) string {
-	return format.PartitionDir(f.topic, f.partition) + "/" + format.SegmentName(op.Sequence(f.first), suffix)
+	return f.dir() + "/" + format.SegmentName(op.Sequence(f.first), suffix)
 }
 
 // Message is what a Fetcher and a Source say to each other, or a Mender and a
@@ -82,6 +102,13 @@ type Message struct {
 }
 
 const headerSize = 48
+
+// With hasGeneration in its third byte, a header goes on with the generation of
+// its topic. Since version 4.
+const (
+	hasGeneration  = 1
+	generationSize = 8
+)
 
 // ErrMessage is the error for a message that breaks the protocol.
 var ErrMessage = errors.New("catchup: malformed message")
@@ -105,18 +132,29 @@ func (m *Message) header() []byte {
 	for _, n := range [...]uint64{m.file.first, m.attempt, m.stream, uint64(m.offset), uint64(m.size)} {
 		b = be.AppendUint64(b, n)
 	}
+	if m.file.generation != 0 {
+		b[2] = hasGeneration
+		b = be.AppendUint64(b, uint64(m.file.generation))
+	}
 	return b
 }
 
 // Decode reads a message. It borrows b.
 func Decode(b []byte) (Message, error) {
 	be := binary.BigEndian
-	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRecords || fileKind(b[1]) > fileSegment || b[2]|b[3] != 0 {
+	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRecords || fileKind(b[1]) > fileSegment || b[2] > hasGeneration || b[3] != 0 {
 		return Message{}, ErrMessage
 	}
 	m := Message{
-		kind: kind(b[0]), file: file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:])},
+		kind: kind(b[0]), file: file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:]), 0},
 		attempt: be.Uint64(b[16:]), stream: be.Uint64(b[24:]), offset: int64(be.Uint64(b[32:])), size: int64(be.Uint64(b[40:])), data: b[headerSize:],
+	}
+	if b[2] == hasGeneration {
+		if len(m.data) < generationSize || be.Uint64(m.data) == 0 {
+			return Message{}, ErrMessage
+		}
+		m.file.generation = op.Generation(be.Uint64(m.data))
+		m.data = m.data[generationSize:]
 	}
 	if m.offset < 0 || m.size < 0 || len(m.data) > chunkBytesMax && m.kind != kindRecords || m.kind == kindRefuse && len(m.data) > reasonMax ||
 		(m.ForSource() || m.ForDonor()) && (len(m.data) > 0 || m.size > chunkBytesMax) {

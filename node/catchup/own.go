@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// A segment holds only committed records, and topic ids are not given again. So
-// this node's segment is the source's if it has the same name and size, is
-// whole, and ends with the same record.
+// A segment holds only committed records, and no two topics have the same
+// directory. So this node's segment is the source's if it has the same name and
+// size, is whole, and ends with the same record.
 
 // ownSize returns the size of this node's segment that begins with a sequence,
 // 0 if there is none.

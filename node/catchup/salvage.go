@@ -18,7 +18,7 @@ func (m *Mender) salvage(bytes int) {
 		m.notFound()
 		return
 	}
-	f, at := file{fileSegment, g.Topic, g.Partition, uint64(g.next)}, int64(format.SegmentHeaderSize)
+	f, at := g.segment(g.next), int64(format.SegmentHeaderSize)
 	if g.index != nil {
 		f.first, at = uint64(g.header.Base), g.written+int64(len(g.buf))
 	}
@@ -39,7 +39,7 @@ func (m *Mender) isForeign(header []byte, f file) bool {
 		return errors.As(err, new(*format.VersionError))
 	}
 	id, _, _ := m.store.Known()
-	return h.ClusterID != id.ClusterID || f != file{fileSegment, h.Topic, h.Partition, uint64(h.Base)}
+	return h.ClusterID != id.ClusterID || !f.hasHeader(&h)
 }
 
 // takeSalvaged takes the whole records at the front of b, which a read of so

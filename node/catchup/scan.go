@@ -160,7 +160,7 @@ func (s *scan) header(b []byte) error {
 		h, err := format.DecodeSegmentHeader(b)
 		s.version, s.index = h.FormatVersion, make([]byte, format.SegmentHeaderSize)
 		h.PutIndex(s.index)
-		return fitting(err, h.ClusterID == sb.ClusterID && h.Topic == f.topic && h.Partition == f.partition && uint64(h.Base) == f.first)
+		return fitting(err, h.ClusterID == sb.ClusterID && f.hasHeader(&h))
 	default:
 		h, err := format.DecodeCheckpointHeader(b, [...]string{fileLog: format.LogCheckpointMagic, fileCursor: format.CursorCheckpointMagic}[f.kind])
 		s.sum = h.Seed()

@@ -97,7 +97,7 @@ func (s *Source) offer(attempt uint64, from *store.Store) {
 // suspect has this node mend a segment that cannot be copied. It may never read
 // that segment itself.
 func (s *Source) suspect(f file, offset int64) {
-	if f.kind == fileSegment && s.pin != nil && !s.pin.Lost() {
+	if f.kind == fileSegment && s.pin != nil && !s.pin.Lost() && f.isIn(s.store) {
 		s.store.Suspect(f.topic, f.partition, op.Sequence(f.first), offset)
 	}
 }

@@ -39,7 +39,7 @@ func Walk(sb *format.Superblock, metadataFirst uint64, visit func(*File) error) 
 		if end.Base == 0 {
 			continue // retention has left it no segment
 		}
-		if err := chain(file{fileSegment, end.Topic, end.Partition, uint64(end.Removed) + 1}, end); err != nil {
+		if err := chain(segmentAt(&end, uint64(end.Removed)+1), end); err != nil {
 			return err
 		}
 	}

@@ -199,6 +199,8 @@ type Position struct {
 	// in them do not count, but for the one that begins with Base. They may lie
 	// above Last. Since version 4.
 	Gaps op.Gaps
+
+	Generation op.Generation // of the topic
 }
 
 // NextSegment returns the base of the segment that counts next, if the one
@@ -250,7 +252,7 @@ func (p *Position) Gone() bool { return p.Base == 0 && p.Last > p.Removed }
 // Without returns p without the segments up to the sequence removed.
 func (p *Position) Without(removed op.Sequence) Position {
 	if removed >= p.Last {
-		return Position{Topic: p.Topic, Partition: p.Partition, Last: p.Last, Removed: removed}
+		return Position{Topic: p.Topic, Partition: p.Partition, Last: p.Last, Removed: removed, Generation: p.Generation}
 	}
 	rest := *p
 	rest.Removed = removed

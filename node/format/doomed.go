@@ -46,6 +46,10 @@ func (d Doomed) Has(id op.TopicID) bool {
 	return i < len(d)/2 && d.at(i) <= id
 }
 
+// Covers reports whether a position is of a topic of the set. A topic that has
+// got its id from a doomed one is not.
+func (d Doomed) Covers(p *Position) bool { return p.Generation == 0 && d.Has(p.Topic) }
+
 // decodeDoomed reads the set from its place in a slot.
 func decodeDoomed(b []byte) (d Doomed, ok bool) {
 	n := 0

@@ -60,7 +60,7 @@ type unit struct {
 }
 
 // unitSince has the first version of the units that are newer than version 1.
-var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails, "record_headers": VersionOperable, "tail_gaps": VersionFourth}
+var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails, "record_headers": VersionOperable, "tail_gaps": VersionFourth, "tail_generation": VersionFourth}
 
 // put encodes a header of size bytes.
 func put(size int, f func(b []byte)) []byte {
@@ -205,8 +205,11 @@ func unsummed() []unit {
 	}
 	gaps := op.Gaps("").With(op.Gap{First: 20, Last: 29}).With(op.Gap{First: 40, Last: 49})
 	withGaps := Tail{Position: Position{Topic: 3, Partition: 2, Last: 45, Base: 40, Offset: 999, Removed: 9, Gaps: gaps}, Records: []byte{7}}
+	reused := withGaps
+	reused.Generation = 0x0102030405
 	return []unit{
 		{"tail_gaps", withGaps, withGaps.Append(nil), tail, false},
+		{"tail_generation", reused, reused.Append(nil), tail, false},
 		{"index_entry", goldenIndexEntry, goldenIndexEntry.Append(nil), func(b []byte) (any, uint8, error) {
 			e, err := DecodeIndexEntry(b)
 			return e, 0, err

@@ -33,7 +33,8 @@ const segmentHeaderVersion = 1
 //	    12    8 base sequence: that of the first record
 //	    20   16 cluster id
 //	    36    8 created, Unix ms: the timestamp of the first record
-//	    44   16 zero
+//	    44    8 generation of the topic
+//	    52    8 zero
 //	    60    4 CRC-32C of everything before
 const SegmentHeaderSize = 64
 
@@ -47,6 +48,7 @@ type SegmentHeader struct {
 	Base          op.Sequence
 	ClusterID     [16]byte
 	Created       uint64 // Unix ms
+	Generation    op.Generation
 }
 
 // ErrSegmentHeader is the error of the header decoders for bytes that are no
@@ -69,6 +71,7 @@ func (h *SegmentHeader) put(b []byte, magic string) {
 	be.PutUint64(b[12:], uint64(h.Base))
 	copy(b[20:36], h.ClusterID[:])
 	be.PutUint64(b[36:], h.Created)
+	be.PutUint64(b[44:], uint64(h.Generation))
 	endHeader(b)
 }
 
@@ -88,7 +91,8 @@ func decodeHeader(b []byte, magic string) (h SegmentHeader, err error) {
 	h.Base = op.Sequence(be.Uint64(b[12:]))
 	copy(h.ClusterID[:], b[20:36])
 	h.Created = be.Uint64(b[36:])
-	if b[5] != segmentHeaderVersion || h.Base == 0 || !isZero(b[10:12]) || !isZero(b[44:60]) {
+	h.Generation = op.Generation(be.Uint64(b[44:]))
+	if b[5] != segmentHeaderVersion || h.Base == 0 || !isZero(b[10:12]) || !isZero(b[52:60]) {
 		return h, ErrSegmentHeader
 	}
 	return h, nil
@@ -101,9 +105,10 @@ const (
 	IndexSuffix   = ".mqi"
 )
 
-// PartitionDir returns the directory of a partition's segments.
+// PartitionDir returns the directory of a partition's segments, in a topic of
+// generation 0.
 func PartitionDir(topic op.TopicID, part op.PartitionID) string {
-	return TopicsDir + "/" + strconv.Itoa(int(topic)) + "/" + strconv.Itoa(int(part))
+	return PartitionDirOf(topic, 0, part)
 }
 
 // SegmentName returns the file name of the segment that begins with base, or of

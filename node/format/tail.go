@@ -26,8 +26,9 @@ const TailHeaderSize = PositionSize + 12
 //	    40    1 1 if the segment has an older format version
 //	    41    1 number of shared tails
 //	    42    1 1 if Removed is not 0 (since version 3)
-//	    43    1 1 if there are gaps (since version 4)
+//	    43    1 bit 0: there are gaps; bit 1: a generation (since version 4)
 //	    44    8 Removed, unless it is 0
+//	          8 Generation, unless it is 0
 //	          2 number of gaps, unless it is 0; op.GapSize bytes for each
 //	            shared tails, SharedTailSize bytes each
 //	            records
@@ -39,6 +40,25 @@ type Tail struct {
 
 // removedSize is the size of Removed in a tail that has it.
 const removedSize = 8
+
+// Bits of a tail at offset 43.
+const (
+	tailGaps = 1 << iota
+	tailGeneration
+)
+
+const generationSize = 8
+
+// bits returns the byte at offset 43.
+func (t *Tail) bits() (bits byte) {
+	if t.Gaps != "" {
+		bits |= tailGaps
+	}
+	if t.Generation != 0 {
+		bits |= tailGeneration
+	}
+	return bits
+}
 
 // SharedTopic is the topic id that has the shared segments: each is a partition
 // of it, with one segment. They hold short tails of many partitions, one in the
@@ -117,8 +137,11 @@ func (t *Tail) Append(b []byte) []byte {
 		b[start+42] = 1
 		b = binary.BigEndian.AppendUint64(b, uint64(t.Removed))
 	}
+	b[start+43] = t.bits()
+	if t.Generation != 0 {
+		b = binary.BigEndian.AppendUint64(b, uint64(t.Generation))
+	}
 	if t.Gaps != "" {
-		b[start+43] = 1
 		b = append(binary.BigEndian.AppendUint16(b, uint16(t.Gaps.Len())), t.Gaps...)
 	}
 	for i := range t.Shared {
@@ -132,7 +155,10 @@ func (t *Tail) Append(b []byte) []byte {
 // PutTailLength puts the length of the records into the tail that is all of b.
 func PutTailLength(b []byte) {
 	at := TailHeaderSize + int(b[42])*removedSize
-	if b[43] == 1 {
+	if b[43]&tailGeneration != 0 {
+		at += generationSize
+	}
+	if b[43]&tailGaps != 0 {
 		at += 2 + int(binary.BigEndian.Uint16(b[at:]))*op.GapSize
 	}
 	binary.BigEndian.PutUint32(b[4:], uint32(len(b)-at-int(b[41])*SharedTailSize))
@@ -169,11 +195,15 @@ func DecodeTail(b []byte) (t Tail, size int, err error) {
 	if b[42] == 1 && len(b) >= sharedAt+removedSize {
 		t.Removed, sharedAt = op.Sequence(binary.BigEndian.Uint64(b[sharedAt:])), sharedAt+removedSize
 	}
-	if b[43] == 1 {
+	if b[43]&tailGeneration != 0 && len(b) >= sharedAt+generationSize {
+		t.Generation = op.Generation(binary.BigEndian.Uint64(b[sharedAt:]))
+		sharedAt += generationSize
+	}
+	if b[43]&tailGaps != 0 {
 		sharedAt += t.decodeGaps(b[sharedAt:])
 	}
 	at := sharedAt + shared*SharedTailSize
-	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || (b[43] == 0) != (t.Gaps == "") || int64(t.Indexed) > t.Offset {
+	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || b[43] != t.bits() || int64(t.Indexed) > t.Offset {
 		return t, 0, ErrCheckpoint
 	}
 	if !t.decodeShared(b[sharedAt:], shared) {

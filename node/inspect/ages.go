@@ -32,11 +32,12 @@ const (
 // they began share a key, with topic and start in place of the group. So ages
 // take memory where something happened, as cursors do.
 type ageKey struct {
-	start     int64
-	topic     op.TopicID
-	group     op.GroupID
-	partition uint16
-	ready     uint16 // 1 for the oldest ready message; a bool would leave padding, which is slow to hash
+	start      int64
+	generation op.Generation
+	topic      op.TopicID
+	group      op.GroupID
+	partition  uint16
+	ready      uint16 // 1 for the oldest ready message; a bool would leave padding, which is slow to hash
 }
 
 // agedMessage is a message whose age is wanted. Its sequence is 0 if there is
@@ -51,11 +52,12 @@ type oldestMessage struct {
 	timestamp uint64
 }
 
-func keyOf(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) ageKey {
+func (i *Inspector) keyOf(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) ageKey {
+	generation := i.view.Generation(g.Topic)
 	if int64(c.Floor) == c.Start && c.Deferred == 0 {
-		return ageKey{start: c.Start, topic: g.Topic, partition: uint16(p)}
+		return ageKey{start: c.Start, generation: generation, topic: g.Topic, partition: uint16(p)}
 	}
-	return ageKey{topic: g.Topic, group: g.ID, partition: uint16(p)}
+	return ageKey{generation: generation, topic: g.Topic, group: g.ID, partition: uint16(p)}
 }
 
 func (a *ages) find(key ageKey) (m oldestMessage, ok bool) {
@@ -97,9 +99,9 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 // oldest returns the oldest unsettled message of a partition that is not
 // delayed, and in a shared group the oldest ready one.
 func (i *Inspector) oldest(g *machine.GroupView, p op.PartitionID, c *machine.CursorView) (unsettled, ready agedMessage) {
-	unsettled = agedMessage{keyOf(g, p, c), i.backlog(g, p, c).Oldest}
+	unsettled = agedMessage{i.keyOf(g, p, c), i.backlog(g, p, c).Oldest}
 	if g.Shared && c.Unsettled > 0 {
-		key := ageKey{topic: g.Topic, group: g.ID, partition: uint16(p), ready: 1}
+		key := ageKey{generation: i.view.Generation(g.Topic), topic: g.Topic, group: g.ID, partition: uint16(p), ready: 1}
 		ready = agedMessage{key, i.view.Counts(g.ID, p, i.source.LogTime()).OldestReady}
 	}
 	return unsettled, ready

@@ -94,7 +94,7 @@ func (t *topicTable) check() error {
 			}
 		}
 	}
-	if live != t.live || live != len(t.byName) || count != t.partitions {
+	if live != t.live || live+t.free.byAge.count != len(t.pairs) || live != len(t.byName) || count != t.partitions {
 		return fmt.Errorf("machine: M2: %d topics with %d partitions, %d with %d counted, %d names", live, count, t.live, t.partitions, len(t.byName))
 	}
 	return nil
@@ -107,7 +107,7 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 	n, runs, chunks, order, removed := 0, uint64(0), 0, uint64(0), 0
 	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
 		win := t.windows.at(w)
-		if pair, _ := topics.find(win.topic); pair == nil {
+		if !topics.hasWindow(win) {
 			removed++
 			for c := win.head; c != 0; c = t.chunks.at(c).next {
 				chunks++

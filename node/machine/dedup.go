@@ -24,6 +24,7 @@ type producerKey struct {
 	producer  uint64
 	topic     op.TopicID
 	partition op.PartitionID
+	life      uint32 // of the topic: 0, or made from its generation
 }
 
 // dedupWindow holds the last sequences of one producer in one partition, and
@@ -51,7 +52,7 @@ type dedupWindow struct {
 // dedupTable holds the dedup windows of all partitions. One list has them in
 // the order of their last accept, so the producer that is idle longest is known
 // at once. Windows of deleted topics are there until they are freed, but do not
-// count: no op finds them, because a topic id is never used again.
+// count: no op finds them, because a later topic has another life.
 type dedupTable struct {
 	index   map[producerKey]uint32
 	windows slab[dedupWindow]
@@ -65,6 +66,7 @@ type dedupTable struct {
 	newest  uint32
 
 	checkpoint *checkpoint
+	topics     *topicTable
 }
 
 // cost returns how much the windows use of ProducerWindowBytes.
@@ -138,7 +140,7 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 	if w == 0 {
 		var win *dedupWindow
 		w, win = t.windows.get()
-		*win = dedupWindow{producerKey: producerKey{o.ProducerID, o.Topic, o.Partition}, user: o.User, saved: t.checkpoint.generation}
+		*win = dedupWindow{producerKey: t.topics.producerKey(o.ProducerID, o.Topic, o.Partition), user: o.User, saved: t.checkpoint.generation}
 		t.index[win.producerKey] = w
 		t.charge(win.user, dedupWindowCost)
 		t.link(p, w)
@@ -264,7 +266,7 @@ func (m *Machine) forgetCandidates(now op.LogMillis, yield func(ProducerView) bo
 		if now < w.active+ForgetIdleMillis {
 			return
 		}
-		if pair, _ := m.topics.find(w.topic); pair == nil { // it is being freed
+		if !m.topics.hasWindow(w) { // it is being freed
 			return
 		}
 		if !yield(ProducerView{w.topic, w.partition, w.producer}) {
@@ -276,7 +278,7 @@ func (m *Machine) forgetCandidates(now op.LogMillis, yield func(ProducerView) bo
 // forgetProducer drops a producer's window, unless the producer became active
 // again.
 func (m *Machine) forgetProducer(o *op.Op, res *Result) {
-	w := m.dedup.index[producerKey{o.ProducerID, o.Topic, o.Partition}]
+	w := m.dedup.index[m.topics.producerKey(o.ProducerID, o.Topic, o.Partition)]
 	if t, _ := m.topics.find(o.Topic); t == nil || w == 0 || m.logTime < m.dedup.windows.at(w).active+ForgetIdleMillis {
 		res.refuse(wire.CodeSeqExpired, "the producer was already forgotten, or is active")
 		return

@@ -55,7 +55,7 @@ func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (
 		v.m.work.Visit(1)
 		young := win.young.at(win.active, now)
 		keeps := max(young.this+young.before, shrinkKeeps)
-		if pair, _ := v.m.topics.find(win.topic); pair != nil && win.head != 0 && win.covered >= keeps+shrinkMin {
+		if v.m.topics.hasWindow(win) && win.head != 0 && win.covered >= keeps+shrinkMin {
 			*o = op.Op{Kind: op.KindShrinkWindow, Topic: win.topic, Partition: win.partition, ProducerID: win.producer, Sequence: op.Sequence(win.last - uint64(keeps))}
 			return place, true
 		}
@@ -67,7 +67,7 @@ func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (
 // repeat of a dropped one is refused, and never taken for new.
 func (m *Machine) shrinkWindow(o *op.Op, res *Result) {
 	t := &m.dedup
-	w := t.index[producerKey{o.ProducerID, o.Topic, o.Partition}]
+	w := t.index[m.topics.producerKey(o.ProducerID, o.Topic, o.Partition)]
 	if pair, _ := m.topics.find(o.Topic); pair == nil || w == 0 {
 		res.refuse(wire.CodeSeqExpired, "the producer was already forgotten")
 		return

@@ -35,7 +35,7 @@ func (m *Machine) Digest() (d [16]byte) {
 	}
 	for w := m.dedup.oldest; w != 0; w = m.dedup.windows.at(w).newer {
 		win := m.dedup.windows.at(w)
-		if t, _ := m.topics.find(win.topic); t == nil { // it is being freed
+		if !m.topics.hasWindow(win) { // it is being freed
 			continue
 		}
 		b = m.dedup.appendWindow(b, win)

@@ -83,7 +83,8 @@
 //	M1  A refusal (Result.Code not OK) leaves the state as it was, except that
 //	    DLQ_PATH_OVERFLOW settles the dead letter that it is about. Deliver,
 //	    Expire and the like that come too late are refused, too.
-//	M2  Topic ids are given in pairs, rise, and are never reused.
+//	M2  Topic ids are given in pairs. A pair is given again only by an op
+//	    that was proposed after its topic's deletion was applied.
 //	M3  A partition's sequences are 1, 2, 3 ... and its timestamps never fall.
 //	M4  A dedup window covers the last min(accepted, 1024) sequences of its
 //	    producer, without a hole. ShrinkWindow leaves fewer, but one at least.

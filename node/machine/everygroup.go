@@ -12,10 +12,26 @@ import (
 // GroupsLeft reports whether o, the next op to be applied, has groups left for
 // ApplyToGroup.
 func (m *Machine) GroupsLeft(o *op.Op) bool {
-	if o.Kind == op.KindTrim {
+	switch o.Kind {
+	case op.KindTrim:
 		return m.groupAt < len(m.topics.readers(o.Topic))
+	case op.KindTopicDelete:
+		return !m.fenced(o) && m.firstGroupOf(o.Name) != nil
+	default:
+		return o.Kind == op.KindEpochStart && !m.fenced(o) && m.groupAt+1 < len(m.groups.byID)
 	}
-	return (o.Kind == op.KindEpochStart || o.Kind == op.KindTopicDelete) && !m.fenced(o) && m.groupAt+1 < len(m.groups.byID)
+}
+
+// firstGroupOf returns a group of the topic with a name or of its twin, or nil.
+func (m *Machine) firstGroupOf(name []byte) *group {
+	if at, ok := m.topics.byName[string(name)]; ok {
+		for _, readers := range m.topics.pairs[at].readers {
+			if len(readers) > 0 {
+				return m.groups.find(readers[0])
+			}
+		}
+	}
+	return nil
 }
 
 // ApplyToGroup applies o to the next group. It returns the group if that was
@@ -29,19 +45,17 @@ func (m *Machine) ApplyToGroup(h *op.Header, o *op.Op) (removed op.GroupID) {
 func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
 	m.work.Visit(1)
 	m.groupAt++
-	if o.Kind == op.KindTrim {
+	switch o.Kind {
+	case op.KindTrim:
 		m.holdTrim(o, m.groupAt-1)
-		return 0
-	}
-	switch g := m.groups.byID[m.groupAt]; {
-	case g == nil:
-	case o.Kind == op.KindEpochStart:
-		m.dropMembers(g)
-		m.noteIdle(g, max(m.settings.Version, o.Settings.Version))
+	case op.KindTopicDelete:
+		g := m.firstGroupOf(o.Name)
+		m.removeGroup(g)
+		return g.id
 	default:
-		if t, _ := m.topics.find(g.topic); t.name == string(o.Name) {
-			m.removeGroup(g)
-			return g.id
+		if g := m.groups.byID[m.groupAt]; g != nil {
+			m.dropMembers(g)
+			m.noteIdle(g, max(m.settings.Version, o.Settings.Version))
 		}
 	}
 	return 0

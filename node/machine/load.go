@@ -179,7 +179,7 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	}
 	producer := r.u64()
 	id, p := r.ids()
-	key := producerKey{producer, op.TopicID(id), p}
+	key := l.m.topics.producerKey(producer, op.TopicID(id), p)
 	t, twin := l.m.topics.find(key.topic)
 	if t == nil || twin != 0 || uint16(p) >= t.partitionCount || producer == 0 || table.index[key] != 0 {
 		return damaged("window of producer %d in partition %d of topic %d", producer, p, id)

@@ -65,6 +65,7 @@ func (m *Machine) Reset() {
 	m.dedup.index = make(map[producerKey]uint32)
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
+	m.dedup.topics = &m.topics
 	m.settings = withDefaults(op.Settings{})
 }
 

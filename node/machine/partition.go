@@ -95,7 +95,7 @@ func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Resul
 // record is to be appended, and remembered in the dedup window w, or in a new
 // one if w is 0. Otherwise res is the answer.
 func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool) {
-	w, d := m.dedup.lookup(producerKey{o.ProducerID, o.Topic, o.Partition}, o.ProducerSeq)
+	w, d := m.dedup.lookup(m.topics.producerKey(o.ProducerID, o.Topic, o.Partition), o.ProducerSeq)
 	switch d.Verdict {
 	case VerdictNew:
 		next := run{m.topics.lastSeq(o.Topic, o.Partition) + 1, m.epoch, 1}
@@ -152,6 +152,9 @@ func (m *Machine) appendRecord(p *partition, o *op.Op, key partitionKey, res *Re
 		Present: true, Kind: kind, Topic: key.topic, Partition: key.partition,
 		Sequence: p.last, Timestamp: p.timestamp, LeaderEpoch: m.epoch,
 		ProducerID: o.ProducerID, ProducerSeq: o.ProducerSeq,
+	}
+	if p.last == 1 {
+		res.Append.Generation = m.topics.generationOf(key.topic)
 	}
 	if f := m.topics.front(key); f.sealed {
 		res.Append.First = true

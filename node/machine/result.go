@@ -84,6 +84,7 @@ type Append struct {
 	LeaderEpoch op.Epoch
 	ProducerID  uint64
 	ProducerSeq uint64
+	Generation  op.Generation // of the topic, with the first record of a partition
 }
 
 // Kinds of record, as in a segment (storage.md).

@@ -11,12 +11,14 @@ const snapshotVersion = 2
 
 // Bits of a topic and of a group in a snapshot.
 const (
-	topicPresent = 1
-	hasMore      = 0x40 // in the first byte of a topic
-	isByKey      = 0x10 // in the start policy of a group
-	isShared     = 0x20 // likewise
-	isIdle       = 0x40 // in the start policy of a group
-	hasOverrides = 0x80 // in the first byte of a topic, and the start policy of a group
+	topicPresent  = 1
+	topicFree     = 2    // it is deleted, and a freeID follows
+	hasGeneration = 0x20 // in the first byte of a topic
+	hasMore       = 0x40 // in the first byte of a topic
+	isByKey       = 0x10 // in the start policy of a group
+	isShared      = 0x20 // likewise
+	isIdle        = 0x40 // in the start policy of a group
+	hasOverrides  = 0x80 // in the first byte of a topic, and the start policy of a group
 )
 
 // EncodeMetadata appends a snapshot of the state that metadata ops change:
@@ -36,10 +38,13 @@ const (
 // op.Overrides. Then a group with isIdle has the log time since when, 8. A
 // topic with hasMore has: serial 8, length 1 and name of its dead-letter topic,
 // length 2 and op.Attributes. A default group has no name.
+//
+// A topic with hasGeneration has that behind its first byte, 8. A deleted one
+// with topicFree has the mutation that deleted it 8, and its name's checksum 4.
 func (m *Machine) EncodeMetadata(b []byte) []byte {
 	b = m.appendMetadataHeader(b)
-	for _, t := range m.topics.pairs {
-		b = t.encode(b)
+	for at := range m.topics.pairs {
+		b = m.topics.encodePlace(b, at)
 	}
 	b = putU16(b, uint16(m.groups.live))
 	for _, g := range m.groups.byID {
@@ -63,16 +68,18 @@ func (m *Machine) appendMetadataHeader(b []byte) []byte {
 	return putU16(b, uint16(len(m.topics.pairs)))
 }
 
-// encode appends the topic's part of a snapshot. t is nil for a deleted one.
+// encode appends the topic's part of a snapshot.
 func (t *topic) encode(b []byte) []byte {
-	if t == nil {
-		return append(b, 0)
-	}
 	bits := topicPresent | overridesBit(t.overrides)
 	if t.serial != 0 || t.deadLetterTopic != "" || t.attributes != "" {
 		bits |= hasMore
 	}
-	b = putU16(append(b, bits), t.partitionCount)
+	if t.generation != 0 {
+		b = putU64(append(b, bits|hasGeneration), uint64(t.generation))
+	} else {
+		b = append(b, bits)
+	}
+	b = putU16(b, t.partitionCount)
 	b = append(putU32(b, uint32(t.createdEpoch)), byte(len(t.name)))
 	b = appendOverrides(append(b, t.name...), t.overrides)
 	if bits&hasMore == 0 {
@@ -132,11 +139,20 @@ func (m *Machine) LoadMetadata(data []byte) error {
 			break
 		}
 		bits := r.u8()
-		if bits&^(hasOverrides|hasMore) != topicPresent {
+		if bits&^(hasOverrides|hasMore|hasGeneration) != topicPresent {
+			free := freeID{}
+			if bits == topicFree {
+				free = freeID{since: r.u64(), name: r.u32()}
+			}
 			m.topics.set(pair, nil)
+			m.topics.free.add(pair, free)
 			continue
 		}
-		t := &topic{partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
+		generation := op.Generation(0)
+		if bits&hasGeneration != 0 {
+			generation = op.Generation(r.u64())
+		}
+		t := &topic{generation: generation, partitionCount: r.u16(), createdEpoch: op.Epoch(r.u32())}
 		t.name = string(r.take(int(r.u8())))
 		t.overrides = r.overrides(bits)
 		if bits&hasMore != 0 {

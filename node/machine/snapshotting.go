@@ -8,7 +8,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 //
 // Invariants, while it is active:
 //
-//  1. before has the bytes of the topics that were changed or deleted since.
+//  1. before has the bytes of the places that were changed since.
 //  2. A group whose snapshot is number is encoded, or was made since. All
 //     others are as they were. Before one changes, saveGroup encodes it into
 //     changed.
@@ -52,7 +52,7 @@ func (m *Machine) NextSnapshotPiece(b []byte, limit int) (out []byte, done bool)
 		if before, ok := s.before[s.topicAt]; ok {
 			b = append(b, before...)
 		} else {
-			b = m.topics.pairs[s.topicAt].encode(b)
+			b = m.topics.encodePlace(b, s.topicAt)
 		}
 	}
 	b = append(b, s.groups...)
@@ -88,5 +88,12 @@ func (s *snapshotting) saveGroup(g *group) {
 func (s *snapshotting) saveTopic(pair int, t *topic) {
 	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
 		s.before[pair] = t.encode(nil)
+	}
+}
+
+// savePlace must be called before a topic takes the place of a deleted one.
+func (s *snapshotting) savePlace(t *topicTable, pair int) {
+	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
+		s.before[pair] = t.encodePlace(nil, pair)
 	}
 }

@@ -8,6 +8,8 @@ import (
 // dlqSuffix makes the name of a twin.
 const dlqSuffix = ".dlq"
 
+const textNoTopicID = "the topic ids of this cluster are used up: from format version 4 on they come back while 1024 are free, so delete topics"
+
 // topic is a source topic with its twin.
 type topic struct {
 	name            string
@@ -15,6 +17,7 @@ type topic struct {
 	partitionCount  uint16
 	createdEpoch    op.Epoch
 	serial          uint64 // the mutation that made it; 0 before version 4
+	generation      op.Generation
 	deadLetterTopic string // "": the twin
 	attributes      op.Attributes
 	overrides       op.Overrides        // of the source
@@ -34,6 +37,7 @@ type topicTable struct {
 	partitions     int                            // of all topics, without those of twins
 	redriven       map[partitionKey]*letterRanges // of twins' partitions
 
+	free freeIDs
 	gaps map[partitionKey]op.Gaps // of the partitions that have any
 
 	// purgedAhead are the purged dead letters above partition.purged.
@@ -88,8 +92,12 @@ func (t *topicTable) set(at int, pair *topic) {
 	t.pairs[at] = pair
 }
 
-// add puts a topic into its place, which is behind all others.
+// add puts a topic into its place, which is free or behind all others.
 func (t *topicTable) add(at int, pair *topic) {
+	if at < len(t.pairs) {
+		t.free.remove(at)
+	}
+	t.trimmed = t.trimmed || pair.generation != 0 // a topic was deleted
 	pair.twinName = pair.name + dlqSuffix
 	t.set(at, pair)
 	t.byName[pair.name] = uint16(at)
@@ -117,8 +125,9 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 		t.pairs[at].declare(sourceID(int(at)), o.Partitions, res)
 		return
 	}
-	if len(t.pairs) >= wire.MaxTopicPairs {
-		res.refuse(wire.CodeQuotaExceeded, "the topic ids of this cluster are used up")
+	at, generation := m.placeFor(o)
+	if at >= wire.MaxTopicPairs {
+		res.refuse(wire.CodeQuotaExceeded, textNoTopicID)
 		return
 	}
 	if t.live >= int(m.settings.MaxTopics) {
@@ -129,9 +138,11 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 	if n == 0 {
 		n = m.settings.PartitionDefaultCount
 	}
-	at := len(t.pairs)
+	if generation != 0 {
+		m.snapshot.savePlace(t, at)
+	}
 	m.mutation++
-	pair := &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch}
+	pair := &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch, generation: generation}
 	if m.settings.Version >= op.VersionFourth {
 		pair.serial = m.mutation
 	}
@@ -158,8 +169,8 @@ func (t *topic) declare(id op.TopicID, partitions uint16, res *Result) {
 	res.TopicID, res.Partitions, res.Created = id, t.partitionCount, CreatedExisting
 }
 
-// deleteTopic removes a topic, its twin and their groups. Their ids are not
-// used again.
+// deleteTopic removes a topic, its twin and their groups. Their ids may be
+// given again (topicids.go).
 func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	m.finishGroups(o)
 	t := &m.topics
@@ -188,5 +199,10 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	t.attributeBytes -= len(pair.attributes)
 	t.partitions -= int(pair.partitionCount)
 	m.mutation++
+	free := freeID{}
+	if m.settings.Version >= op.VersionFourth {
+		free = freeID{since: m.mutation, name: nameSum(o.Name)}
+	}
+	t.free.add(int(at), free)
 	res.TopicID, res.Created = id, CreatedDeleted
 }

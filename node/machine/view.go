@@ -49,6 +49,7 @@ func (v View) Topic(id op.TopicID) (TopicView, bool) {
 		return TopicView{}, false
 	}
 	tv := TopicView{ID: id, Name: t.name, Partitions: t.partitionCount, CreatedEpoch: t.createdEpoch, IsTwin: twin != 0, Serial: t.serial}
+	tv.Generation = t.generation
 	if tv.IsTwin {
 		tv.Name = t.twinName
 	} else {
@@ -76,7 +77,7 @@ func (v View) NextTopic(after op.TopicID) (TopicView, bool) {
 	return TopicView{}, false
 }
 
-// Deleted reports whether there was a source topic with an id, and is no more.
+// Deleted reports whether there was a source topic with an id, and is none now.
 func (v View) Deleted(source op.TopicID) bool {
 	pairs := v.m.topics.pairs
 	return int(source/2) < len(pairs) && pairs[source/2] == nil
@@ -130,7 +131,7 @@ func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 
 // Dedup looks up a producer's sequence, which is not 0, in its dedup window.
 func (v View) Dedup(t op.TopicID, p op.PartitionID, producer, seq uint64) DedupView {
-	_, d := v.m.dedup.lookup(producerKey{producer, t, p}, seq)
+	_, d := v.m.dedup.lookup(v.m.topics.producerKey(producer, t, p), seq)
 	return d
 }
 

@@ -10,7 +10,8 @@ type TopicView struct {
 	CreatedEpoch op.Epoch
 	IsTwin       bool
 
-	Serial uint64 // with ID, it tells the topic from all that there ever were
+	Serial     uint64 // with ID, it tells the topic from all that there ever were
+	Generation op.Generation
 	// Of a source:
 	DeadLetterTopic string // "": the twin
 	Attributes      op.Attributes

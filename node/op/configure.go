@@ -20,8 +20,9 @@ const (
 //	     5    2 partitions
 //	     7    2 length of the Overrides
 //	     9    2 length of the Attributes
-//	    11      these four, in that order
-const configureFixed = 11
+//	    11    8 sequence
+//	    19      these four, in that order
+const configureFixed = 19
 
 // Configuration is what a Configure does to a topic.
 type Configuration struct {
@@ -76,6 +77,7 @@ func (o *Op) appendConfigure(b []byte) []byte {
 	b = be.AppendUint16(b, o.Partitions)
 	b = be.AppendUint16(b, uint16(len(o.Envelope)))
 	b = be.AppendUint16(b, uint16(len(o.Value)))
+	b = be.AppendUint64(b, uint64(o.Sequence))
 	b = append(append(b, o.Name...), o.Key...)
 	return append(append(b, o.Envelope...), o.Value...)
 }
@@ -87,6 +89,7 @@ func (o *Op) decodeConfigure(b []byte) ([]byte, error) {
 	be := binary.BigEndian
 	o.Reason = b[2]
 	o.Partitions = be.Uint16(b[5:])
+	o.Sequence = Sequence(be.Uint64(b[11:]))
 	sizes := [...]int{int(b[3]), int(b[4]), int(be.Uint16(b[7:])), int(be.Uint16(b[9:]))}
 	b = b[configureFixed:]
 	for i, field := range [...]*[]byte{&o.Name, &o.Key, &o.Envelope, &o.Value} {

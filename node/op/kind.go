@@ -18,7 +18,9 @@ const (
 	// installs Settings for the epoch.
 	KindEpochStart
 	// KindTopicCreate declares the topic Name with Partitions (0: the default
-	// of Settings). The result tells whether it was there before.
+	// of Settings). The result tells whether it was there before. A new topic
+	// may get an id that was free at the mutation Sequence, unless that is 0;
+	// since version 4.
 	KindTopicCreate
 	// KindTopicDelete removes the topic Name, its twin and their groups.
 	KindTopicDelete
@@ -103,6 +105,7 @@ const (
 	// The kinds of queues (queues.md). Since version 4.
 
 	// KindConfigure makes or changes the topic Name: see Configuration.
+	// Sequence is as in KindTopicCreate.
 	KindConfigure
 	// KindShare makes the shared group Name on Topic, with StartPolicy, unless
 	// it exists. An empty Name is the default group. With FlagKey the group must

@@ -58,6 +58,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.conns.audits.onOutcome(ref, "delete", o, res)
 		if res.Code == wire.CodeOK && res.Created == machine.CreatedDeleted {
 			s.members.onTopicDeleted(res.TopicID)
+			s.topics.forget(res.TopicID)
 		}
 	case op.KindForgetProducer, op.KindShrinkWindow:
 		if o.Topic == 0 {
@@ -129,7 +130,8 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	}
 	switch a := r.answer(); o.Kind {
 	case op.KindTopicCreate, op.KindConfigure:
-		a.setDeclared(res.TopicID, res.Partitions, wire.DeclareOutcome(res.Created))
+		r.c.learn(res.TopicID) // which may move a
+		r.answer().setDeclared(res.TopicID, res.Partitions, wire.DeclareOutcome(res.Created))
 	case op.KindTopicDelete:
 		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))
 	case op.KindDeadLetter:

@@ -22,6 +22,7 @@ type clientConn struct {
 	user      *connUser             // nil before CONNECT, and without users
 	publishes container.TokenBucket // of publish_rate_limit
 
+	known        *knownIDs // nil until it gets an id that was given again
 	subs         []*member
 	pulls        *pullQueue
 	receiver     *receiver // nil until its first receive

@@ -122,8 +122,8 @@ func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
 	}
 }
 
-// refuseUnknownID is refuseUnknown for an id. That of a deleted topic is never
-// used again, whoever leads.
+// refuseUnknownID is refuseUnknown for an id. That of a deleted topic needs no
+// commit: if another leader has given it again, it is not for this connection.
 func (e *env) refuseUnknownID(r request, id op.TopicID) {
 	if id == 0 || e.view.Deleted(id.Source()) {
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
@@ -134,6 +134,7 @@ func (e *env) refuseUnknownID(r request, id op.TopicID) {
 
 // answerExisting answers with a topic that existed before.
 func answerExisting(r request, t *machine.TopicView) {
+	r.c.learn(t.ID)
 	r.answer().setDeclared(t.ID, t.Partitions, wire.DeclareIdempotent)
 	r.decided()
 }

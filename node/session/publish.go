@@ -63,18 +63,18 @@ func (ts *topics) publish(r request, payload []byte) {
 // the user may not publish there, it refuses the PUB and returns false.
 func (ts *topics) destination(r request, m *wire.Pub) (op.PartitionID, bool) {
 	id := op.TopicID(m.TopicID)
-	t, ok := ts.view.Topic(id)
+	t, ok := ts.topicByID(r, id)
 	if !ok {
-		ts.refuseUnknownID(r, id)
 		return 0, false
 	}
 
-	// Topic ids never repeat, so the last permission can be kept.
-	if u := r.c.user; u != nil && u.publishesTo != id {
+	// The last permission is kept.
+	if u := r.c.user; u != nil && (u.publishesTo != id || u.publishesIn != t.Generation) {
 		if !r.permit(access.Publish, id, textNoPublish) {
 			return 0, false
 		}
 		u.publishesTo = id
+		u.publishesIn = t.Generation
 	}
 	if id.IsTwin() {
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no PUB: publish to its source topic")

@@ -16,8 +16,7 @@ func (ms *members) subscribe(r request, payload []byte) {
 		r.refuseMalformed(err)
 		return
 	}
-	if _, ok := ms.view.Topic(op.TopicID(m.TopicID)); !ok {
-		ms.refuseUnknownID(r, op.TopicID(m.TopicID))
+	if _, ok := ms.topicByID(r, op.TopicID(m.TopicID)); !ok {
 		return
 	}
 	if !r.permit(access.Consume, op.TopicID(m.TopicID), textNoConsume) {

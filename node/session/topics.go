@@ -37,6 +37,14 @@ func (ts *topics) at(id op.TopicID) *topic {
 	return &ts.list[id]
 }
 
+// forget is called when a topic is deleted and has no groups left. The next one
+// with its id begins anew.
+func (ts *topics) forget(id op.TopicID) {
+	if int(id) < len(ts.list) {
+		ts.list[id] = topic{}
+	}
+}
+
 // groupsOf returns the first of the groups that read a topic, or nil.
 func (ts *topics) groupsOf(id op.TopicID) *group {
 	if int(id) >= len(ts.list) {

@@ -39,7 +39,8 @@ type connUser struct {
 	*access.Login
 	account     *account
 	shareID     uint32
-	publishesTo op.TopicID // the last topic that a PUB was permitted for
+	publishesTo op.TopicID    // the last topic that a PUB was permitted for
+	publishesIn op.Generation // and its generation
 }
 
 const (

@@ -80,6 +80,9 @@ func (ts *topics) continueWakes() {
 		ts.work.Visit(1)
 		key := w.queue.Pop()
 		w.next = ts.groupsOf(key.topic)
+		if w.next != nil && int(key.part) >= len(w.next.partitions) {
+			w.next = nil // the news are of an earlier topic with this id
+		}
 		w.part = key.part
 		w.news = w.waiting[key]
 		delete(w.waiting, key)

@@ -15,6 +15,12 @@ import (
 // Doomed returns the topics that the superblock names as doomed.
 func (s *Store) Doomed() format.Doomed { return s.superblock.durable.Doomed }
 
+// IsDoomed reports whether the store keeps no record of a topic. One that has
+// got its id from a doomed topic is not.
+func (s *Store) IsDoomed(topic op.TopicID) bool {
+	return s.Doomed().Has(topic) && s.segments.Generation(topic) == 0
+}
+
 // EndDoom removes the doomed topics from the superblock, if all of them are
 // deleted as of the entry applied. It asks for a checkpoint first if none has
 // their deletion. It must not wait for a later entry: a commit may need a

@@ -86,10 +86,19 @@ func (s *Store) loading() bool {
 	return s.state == stateRecovering && s.recoverer.stage < recoverReplay
 }
 
+// SetGeneration is called before the first record of a partition is appended,
+// if its topic has a generation.
+func (s *Store) SetGeneration(topic op.TopicID, generation op.Generation) {
+	s.segments.SetGeneration(topic, generation)
+}
+
+// Generation returns that of a topic that has a record.
+func (s *Store) Generation(topic op.TopicID) op.Generation { return s.segments.Generation(topic) }
+
 // AppendRecord copies rec to the end of its partition. rec.Sequence is the one
 // after the partition's last.
 func (s *Store) AppendRecord(topic op.TopicID, partition op.PartitionID, rec *format.Record) op.Sequence {
-	if s.superblock.durable.Doomed.Has(topic) {
+	if s.IsDoomed(topic) {
 		return rec.Sequence
 	}
 	before := s.segments.DirtyBytes()

@@ -105,7 +105,7 @@ func (l *loader) joinTails() {
 		l.damaged("the tail of a partition is missing")
 		return
 	}
-	l.tails = slices.DeleteFunc(tails, func(t format.Tail) bool { return l.store.Doomed().Has(t.Topic) })
+	l.tails = slices.DeleteFunc(tails, func(t format.Tail) bool { return l.store.Doomed().Covers(&t.Position) })
 }
 
 // positions returns where the segments of all partitions end.
@@ -127,7 +127,7 @@ func (r *recoverer) appendTails() bool {
 		}
 		if len(t.Shared) > 0 && !s.segments.AppendShared(t.Topic, t.Partition, t.Shared) {
 			at := s.superblock.durable.CheckpointOp
-			s.reportDamage(Event{Path: format.LogCheckpointName(at), Sequence: uint64(at), What: "a shared segment of " + format.PartitionDir(t.Topic, t.Partition) + " is missing", Fatal: true})
+			s.reportDamage(Event{Path: format.LogCheckpointName(at), Sequence: uint64(at), What: "a shared segment of " + t.Dir() + " is missing", Fatal: true})
 			return false
 		}
 		r.shared += len(t.Shared)
@@ -135,7 +135,7 @@ func (r *recoverer) appendTails() bool {
 			rec, n, err := format.DecodeRecord(b)
 			if next := s.segments.Last(t.Topic, t.Partition) + 1; err != nil || rec.Sequence != next {
 				at := s.superblock.durable.CheckpointOp
-				s.reportDamage(Event{Path: format.LogCheckpointName(at), Sequence: uint64(at), What: "a record of " + format.PartitionDir(t.Topic, t.Partition) + " is damaged or missing", Fatal: true})
+				s.reportDamage(Event{Path: format.LogCheckpointName(at), Sequence: uint64(at), What: "a record of " + t.Dir() + " is damaged or missing", Fatal: true})
 				return false
 			}
 			s.segments.Append(t.Topic, t.Partition, &rec)

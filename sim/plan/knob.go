@@ -123,6 +123,7 @@ var knobs = []*Knob{
 	{Param{Name: "window_bytes", Unit: Bytes, Max: 256 << 20, What: "memory for dedup windows, until a restart after the fault phase; 0: the broker's default"}, nil},
 	{Param{Name: "epoch_ids", Unit: Count, Max: 1<<40 - 1, What: "deliveries or members after which the first epoch that a process leads has no ids left; 0: 2^40 - 1"},
 		sometimes(60, 3, 30, 300)},
+	{Param{Name: "topic_ids", Unit: Count, Max: 32767, What: "topics after which the ids of deleted ones are given again; 0: all that there are"}, nil},
 	{Param{Name: "whims", Unit: Permille, Max: 1000, What: "messages at which a client cancels, pauses, settles as the lease ends, or lets the broker route a key; above 0, clients also give messages back with delays, and cancel after a lost connection"},
 		sometimes(250, 2, 10)},
 	{Param{Name: "audit", Unit: Flag, Max: 1, What: "1: depth, lag, stats and explain are asked for and compared with a model"}, nil},

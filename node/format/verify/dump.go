@@ -126,6 +126,9 @@ func (d *dumper) superblock() {
 
 func (d *dumper) segmentHeader(kind string, h *format.SegmentHeader) {
 	d.line("0: %s format_version=%d topic=%d partition=%d base=%d cluster=%x created=%d", kind, h.FormatVersion, h.Topic, h.Partition, h.Base, h.ClusterID, h.Created)
+	if h.Generation != 0 {
+		d.line("  generation=%d", h.Generation)
+	}
 }
 
 func (d *dumper) segment() {
@@ -270,6 +273,9 @@ func (d *dumper) block(at int64, k *format.Block) {
 				return
 			}
 			d.line("  topic=%d partition=%d last=%d base=%d offset=%d entries=%d indexed=%d outdated=%t shared=%d records=%d", t.Topic, t.Partition, t.Last, t.Base, t.Offset, t.Entries, t.Indexed, t.Outdated, len(t.Shared), len(t.Records))
+			if t.Generation != 0 {
+				d.line("    generation=%d", t.Generation)
+			}
 			for i := range t.Gaps.Len() {
 				d.line("    gap first=%d last=%d", t.Gaps.At(i).First, t.Gaps.At(i).Last)
 			}

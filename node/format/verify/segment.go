@@ -67,7 +67,7 @@ func (v *verifier) walkSegment(pos format.Position, f *segmentFiles, limit int64
 	case err != nil:
 		v.addError(level, f.name, 0, uint64(f.base), err)
 		return last + 1
-	case h.Topic != pos.Topic || h.Partition != pos.Partition || h.Base != f.base:
+	case h.Topic != pos.Topic || h.Generation != pos.Generation || h.Partition != pos.Partition || h.Base != f.base:
 		v.addFinding(level, f.name, 0, uint64(f.base), "the header belongs to another segment")
 		return last + 1
 	case !v.checkCluster(level, f.name, h.ClusterID):

@@ -67,7 +67,7 @@ func (v *verifier) checkSharedSegment(tails []sharedTail) {
 			next, b = next+1, b[n:]
 		}
 		if next <= t.Last || len(b) > 0 {
-			v.addDamage(path, int64(t.Offset), uint64(next), "a record of "+format.PartitionDir(t.of.Topic, t.of.Partition)+" is damaged or missing")
+			v.addDamage(path, int64(t.Offset), uint64(next), "a record of "+t.of.Dir()+" is damaged or missing")
 		}
 	}
 }

@@ -130,7 +130,7 @@ func (e *partitionEnds) take(earlier *partitionEnds) bool {
 
 // drop drops the partitions of doomed topics, when all blocks were added.
 func (e *partitionEnds) drop(doomed format.Doomed) {
-	e.all = slices.DeleteFunc(e.all, func(p partitionEnd) bool { return doomed.Has(p.Topic) })
+	e.all = slices.DeleteFunc(e.all, func(p partitionEnd) bool { return doomed.Covers(&p.Position) })
 }
 
 // positions returns where the segments of all partitions end, in order.

@@ -20,13 +20,13 @@ func (v *verifier) checkTopics() {
 			v.addNote(dir, 0, 0, "was moved out of the way by a start: the next one removes it")
 			continue
 		}
-		topic, ok := format.ParseNumber(t.Name)
-		if !ok || !t.Dir || topic > 1<<16-1 {
+		topic, generation, ok := format.ParseTopicDir(t.Name)
+		if !ok || !t.Dir {
 			v.addNote(dir, 0, 0, "is not a topic's directory")
 			notDirs = append(notDirs, dir)
 			continue
 		}
-		if !v.hasTopic(op.TopicID(topic)) {
+		if !v.hasTopic(topic, generation) {
 			v.addNote(dir, 0, 0, "belongs to no topic of the checkpoint: the next start restores it from the journal or removes it")
 		}
 		for _, p := range v.list(dir) {
@@ -36,21 +36,21 @@ func (v *verifier) checkTopics() {
 				notDirs = append(notDirs, dir+"/"+p.Name)
 				continue
 			}
-			pos := format.Position{Topic: op.TopicID(topic), Partition: op.PartitionID(part)}
+			pos := format.Position{Topic: topic, Generation: generation, Partition: op.PartitionID(part)}
 			i := sort.Search(len(v.positions), func(i int) bool {
 				return key(v.positions[i].Topic, v.positions[i].Partition) >= key(pos.Topic, pos.Partition)
 			})
-			if i < len(v.positions) && v.positions[i].Topic == pos.Topic && v.positions[i].Partition == pos.Partition {
+			if i < len(v.positions) && v.positions[i].Dir() == pos.Dir() {
 				pos, found[i] = v.positions[i], true
 			}
 			v.checkPartition(pos)
 		}
 	}
 	for i, pos := range v.positions {
-		dir := format.PartitionDir(pos.Topic, pos.Partition)
+		dir := pos.Dir()
 		switch {
 		case found[i], pos.Base == 0: // it needs no directory
-		case slices.Contains(notDirs, dir), slices.Contains(notDirs, format.TopicsDir+"/"+strconv.Itoa(int(pos.Topic))):
+		case slices.Contains(notDirs, dir), slices.Contains(notDirs, format.TopicDir(pos.Topic, pos.Generation)):
 			v.addDamage(dir, 0, 1, "is not a directory")
 		default:
 			v.addDamage(dir+"/"+format.SegmentName(pos.Removed+1, format.SegmentSuffix), 0, uint64(pos.Removed+1), "the partition's directory is missing")
@@ -59,8 +59,8 @@ func (v *verifier) checkTopics() {
 }
 
 // hasTopic reports whether the checkpoint has a position of the topic.
-func (v *verifier) hasTopic(topic op.TopicID) bool {
-	return slices.ContainsFunc(v.positions, func(p format.Position) bool { return p.Topic == topic })
+func (v *verifier) hasTopic(topic op.TopicID, generation op.Generation) bool {
+	return slices.ContainsFunc(v.positions, func(p format.Position) bool { return p.Topic == topic && p.Generation == generation })
 }
 
 // segmentFiles are a segment and its index.
@@ -102,7 +102,7 @@ func (v *verifier) listSegments(dir string) []segmentFiles {
 // checkPartition checks the files of a partition up to its position, and looks
 // at later ones.
 func (v *verifier) checkPartition(pos format.Position) {
-	dir := format.PartitionDir(pos.Topic, pos.Partition)
+	dir := pos.Dir()
 	all := v.listSegments(dir)
 	next := pos.Removed + 1 // with which the next segment must begin
 	for i := range all {
@@ -158,7 +158,7 @@ func (v *verifier) addMissingSegments(pos *format.Position, next, end op.Sequenc
 		if gaps := pos.Gaps.Above(next); gaps != "" && gaps.At(0).First > next {
 			runEnd = min(end, gaps.At(0).First)
 		}
-		path := format.PartitionDir(pos.Topic, pos.Partition) + "/" + format.SegmentName(next, format.SegmentSuffix)
+		path := pos.Dir() + "/" + format.SegmentName(next, format.SegmentSuffix)
 		v.addDamage(path, 0, uint64(next), "the segment is missing, with the sequences up to "+strconv.FormatUint(uint64(runEnd-1), 10))
 		next = pos.NextSegment(runEnd)
 	}

@@ -37,11 +37,15 @@ type redrive struct {
 	bytes    int      // of keys and values read
 	redriven uint64
 	skipped  uint64
+
+	// Either topic may be deleted between two turns, and its id given again.
+	twinGeneration, toGeneration op.Generation
 }
 
 func (c *change) beginRedrive(q *waitingQuery, t machine.TopicView) {
 	r := &c.redrive
 	r.twin = t.ID
+	r.twinGeneration = t.Generation
 	r.left = min(max(q.Max, 1), redriveMax)
 	if q.Letters.Some && !c.checkSelection(&q.Letters, t) {
 		return
@@ -71,7 +75,7 @@ func (c *change) beginRedrive(q *waitingQuery, t machine.TopicView) {
 func (c *change) continueRedrive(q *waitingQuery) {
 	r := &c.redrive
 	t, ok := c.view.Topic(r.twin)
-	if !ok {
+	if !ok || t.Generation != r.twinGeneration {
 		c.end(wire.CodeUnknownTopic, "the topic was deleted")
 		return
 	}

@@ -37,6 +37,7 @@ func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 	case to.ID != twin.ID.Source():
 		c.redrive.to = to.ID
+		c.redrive.toGeneration = to.Generation
 	}
 	return c.checkPartitions(l.Partitions, twin.Partitions)
 }
@@ -60,7 +61,7 @@ func (c *change) direct(o *op.Op) bool {
 	switch to, ok := c.view.Topic(c.redrive.to); {
 	case c.redrive.to == 0:
 		o.Cause = op.CauseSelected
-	case !ok:
+	case !ok || to.Generation != c.redrive.toGeneration:
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to was deleted")
 	case len(o.Key) > 0:
 		o.SetDestination(to.ID, op.PartitionID(wire.Partition(o.Key, to.Partitions)))

@@ -120,7 +120,8 @@ func (m *Manager) Unreadable(t op.TopicID, p op.PartitionID, seq op.Sequence) st
 		}
 	}
 	if !m.Damaged(t, p) {
-		m.AddDamage(Damage{Topic: t, Partition: p, Path: format.PartitionDir(t, p), Sequence: uint64(seq), What: "the record is missing"})
+		dir := format.PartitionDirOf(t, m.node.Store().Generation(t), p)
+		m.AddDamage(Damage{Topic: t, Partition: p, Path: dir, Sequence: uint64(seq), What: "the record is missing"})
 	}
 
 	what := "accepts no new messages"

@@ -288,7 +288,7 @@ func (k *checkpoint) drop(p *partition) {
 		return
 	}
 	if last > 0 {
-		t := format.Tail{Position: Position{Topic: p.topic, Partition: p.part, Last: last}}
+		t := format.Tail{Position: p.positionAfter(last, segment{})}
 		k.saved = t.Append(k.saved)
 	}
 }
@@ -302,7 +302,7 @@ func (k *checkpoint) endIfDone() {
 	k.syncing = true
 	for _, t := range k.newNames {
 		t.newName = false
-		k.names = append(k.names, topicDir(t.id))
+		k.names = append(k.names, t.parentDir())
 	}
 	if len(k.newNames) > 0 {
 		k.names = append(k.names, format.TopicsDir, "")

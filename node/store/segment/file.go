@@ -8,7 +8,7 @@ import (
 )
 
 type fileKey struct {
-	part   uint32
+	p      *partition // not its key: a dropped one may share that with another
 	base   op.Sequence
 	index  bool
 	direct bool // it is read past the page cache, and has one user
@@ -76,13 +76,13 @@ type fileTable struct {
 // acquire returns a file that is open or being opened. If it is being opened, w
 // waits for it. The caller releases it, also if it could not be opened.
 func (t *fileTable) acquire(w worker, p *partition, base op.Sequence, index, create bool) *file {
-	return t.acquireKey(w, p, fileKey{part: p.key(), base: base, index: index}, create)
+	return t.acquireKey(w, p, fileKey{p: p, base: base, index: index}, create)
 }
 
 // acquireDirect is acquire for aligned reads of a segment from the device. The
 // caller checks the header.
 func (t *fileTable) acquireDirect(w worker, p *partition, base op.Sequence) *file {
-	return t.acquireKey(w, p, fileKey{part: p.key(), base: base, direct: true}, false)
+	return t.acquireKey(w, p, fileKey{p: p, base: base, direct: true}, false)
 }
 
 func (t *fileTable) acquireKey(w worker, p *partition, k fileKey, create bool) *file {
@@ -261,7 +261,7 @@ func (t *fileTable) closeIdle(p *partition) {
 // closeSegment closes a segment and its index, if they are idle.
 func (t *fileTable) closeSegment(p *partition, base op.Sequence) {
 	for _, index := range [...]bool{false, true} {
-		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && f.idle.Linked() {
+		if f := t.files[fileKey{p: p, base: base, index: index}]; f != nil && f.idle.Linked() {
 			t.idle.Remove(&f.idle)
 			t.closeFile(f)
 		}
@@ -271,7 +271,7 @@ func (t *fileTable) closeSegment(p *partition, base op.Sequence) {
 // inUse reports whether a segment or its index has a user.
 func (t *fileTable) inUse(p *partition, base op.Sequence) bool {
 	for _, index := range [...]bool{false, true} {
-		if f := t.files[fileKey{part: p.key(), base: base, index: index}]; f != nil && !f.idle.Linked() {
+		if f := t.files[fileKey{p: p, base: base, index: index}]; f != nil && !f.idle.Linked() {
 			return true
 		}
 	}

@@ -131,7 +131,7 @@ func (p *partition) withRemovals(at Position) Position {
 // last.
 func (p *partition) positionAfter(last op.Sequence, seg segment) Position {
 	return Position{
-		Topic: p.topic, Partition: p.part, Last: last,
+		Topic: p.topic, Generation: p.parent.generation, Partition: p.part, Last: last,
 		Base: seg.base, Offset: seg.size, Entries: seg.entries, Indexed: seg.indexed, Outdated: seg.outdated,
 	}
 }
@@ -150,10 +150,10 @@ func (p *partition) bytesFrom(s *Set, i int) int64 {
 func (p *partition) waitsForStart() bool { return p.write.stalled && p.isDamaged() }
 
 func (p *partition) path(base op.Sequence, suffix string) string {
-	return format.PartitionDir(p.topic, p.part) + "/" + format.SegmentName(base, suffix)
+	return p.dir() + "/" + format.SegmentName(base, suffix)
 }
 
-func (p *partition) dir() string { return format.PartitionDir(p.topic, p.part) }
+func (p *partition) dir() string { return format.PartitionDirOf(p.topic, p.parent.generation, p.part) }
 
 // key orders partitions by topic and number.
 func key(topic op.TopicID, part op.PartitionID) uint32 { return uint32(topic)<<16 | uint32(part) }

@@ -223,7 +223,7 @@ func (b *rebuild) write(s *Set, err disk.Errno) {
 	}
 	entries := b.scan.walk.entries
 	var header [format.SegmentHeaderSize]byte
-	h := format.SegmentHeader{Topic: b.p.topic, Partition: b.p.part, Base: b.segment.base, ClusterID: s.options.ClusterID, Created: entries[0].Timestamp}
+	h := format.SegmentHeader{Topic: b.p.topic, Generation: b.p.parent.generation, Partition: b.p.part, Base: b.segment.base, ClusterID: s.options.ClusterID, Created: entries[0].Timestamp}
 	h.PutIndex(header[:])
 	b.image = append(b.image, header[:]...)
 	for i := range entries {

@@ -31,13 +31,13 @@ type recovery struct {
 	until      clock.Instant // the set is recovered then at the latest
 	recovered  bool          // EventRecovered was reported
 
-	listed  bool     // the topics
-	topics  []uint64 // that have segments, and whose directories are not listed yet
-	listing *topic   // whose directory is being listed, nil for that of the topics
-	unknown []string // directories to be moved
-	moving  int      // the first ones, that are being moved
-	moved   []string // directories to be removed, of this life and earlier ones
-	lastOld uint64   // the number in the name of the last one
+	listed  bool         // the topics
+	topics  []op.TopicID // that have segments, and whose directories are not listed yet
+	listing *topic       // whose directory is being listed, nil for that of the topics
+	unknown []string     // directories to be moved
+	moving  int          // the first ones, that are being moved
+	moved   []string     // directories to be removed, of this life and earlier ones
+	lastOld uint64       // the number in the name of the last one
 }
 
 // checkState says whether the files of a partition were checked after a start.
@@ -57,6 +57,9 @@ func (s *Set) Recover(positions []Position) {
 	r := &recovery{until: s.now.Add(s.options.RecoverWait)}
 	for i, pos := range positions {
 		assert(i == 0 || key(positions[i-1].Topic, positions[i-1].Partition) < key(pos.Topic, pos.Partition), "positions out of order")
+		if pos.Generation != 0 {
+			s.SetGeneration(pos.Topic, pos.Generation)
+		}
 		if pos.Last == 0 && pos.Removed == 0 && pos.Gaps == "" {
 			continue // it has no segment
 		}
@@ -103,23 +106,39 @@ func (r *recovery) onCompletion(s *Set, c *disk.Completion) {
 		r.topics = r.topics[1:]
 	}
 	for _, e := range c.Entries {
-		n, ok := format.ParseNumber(e.Name)
-		if old, isOld := format.ParseOldName(e.Name); isOld && r.listing == nil {
-			r.moved = append(r.moved, format.TopicsDir+"/"+e.Name)
-			r.lastOld = max(r.lastOld, old)
-		}
-		if !ok || n > 1<<16-1 {
-			continue
-		}
-		if r.listing != nil {
-			if p := s.topics.find(r.listing.id, op.PartitionID(n)); p == nil || p.active.base == 0 {
-				r.unknown = append(r.unknown, format.PartitionDir(r.listing.id, op.PartitionID(n)))
-			}
-		} else if t := s.topics.get(op.TopicID(n)); t != nil && t.hasFiles {
-			r.topics = append(r.topics, n)
+		if r.listing == nil {
+			r.sortTopic(s, e.Name)
 		} else {
-			r.unknown = append(r.unknown, topicDir(op.TopicID(n)))
+			r.sortPartition(s, e.Name)
 		}
+	}
+}
+
+// sortTopic takes a name in the directory of the topics.
+func (r *recovery) sortTopic(s *Set, name string) {
+	if old, isOld := format.ParseOldName(name); isOld {
+		r.moved = append(r.moved, format.TopicsDir+"/"+name)
+		r.lastOld = max(r.lastOld, old)
+	}
+	id, generation, ok := format.ParseTopicDir(name)
+	switch t := s.topics.get(id); {
+	case !ok:
+	case t != nil && t.hasFiles && t.generation == generation:
+		r.topics = append(r.topics, id)
+	default:
+		r.unknown = append(r.unknown, format.TopicDir(id, generation))
+	}
+}
+
+// sortPartition takes a name in the directory that is being listed.
+func (r *recovery) sortPartition(s *Set, name string) {
+	n, ok := format.ParseNumber(name)
+	if !ok || n > 1<<16-1 {
+		return
+	}
+	t, part := r.listing, op.PartitionID(n)
+	if p := s.topics.find(t.id, part); p == nil || p.active.base == 0 {
+		r.unknown = append(r.unknown, format.PartitionDirOf(t.id, t.generation, part))
 	}
 }
 
@@ -138,7 +157,7 @@ func (r *recovery) advance(s *Set) {
 			r.moveUnknown(s)
 		case len(r.topics) > 0:
 			r.listing = s.topics.byID[r.topics[0]]
-			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: topicDir(r.listing.id)})
+			s.workers.submit(r, disk.Request{Kind: disk.KindList, Lane: disk.LaneRead, Path: r.listing.parentDir()})
 		case r.next < len(r.partitions) && r.active < partitionRecoveriesMax:
 			if p := r.partitions[r.next]; p.check.pending && p.check.worker == nil && !p.dropped {
 				r.checkPartition(s, p)

@@ -23,7 +23,7 @@ type removals struct {
 	active  int  // that are being removed
 	pending bool // EventUnlinked is to come
 
-	gone container.FIFO[op.TopicID] // see AwaitsDrop
+	gone []op.TopicID // in order; see AwaitsDrop
 }
 
 // DropTopic stops serving all partitions of topic. Their files stay until
@@ -32,17 +32,15 @@ func (s *Set) DropTopic(id op.TopicID) {
 	if t := s.topics.remove(id); t != nil {
 		s.removals.dropTopic(t)
 	}
+	// The next topic with this id is whole.
+	if i, ok := slices.BinarySearch(s.removals.gone, id); ok {
+		s.removals.gone = slices.Delete(s.removals.gone, i, i+1)
+	}
 }
 
 // AwaitsDrop reports whether a topic is not dropped yet whose records were gone
 // in the checkpoint. No checkpoint could say where its partitions end.
-func (s *Set) AwaitsDrop() bool {
-	gone := &s.removals.gone
-	for !gone.Empty() && s.topics.get(*gone.First()) == nil {
-		gone.Pop()
-	}
-	return !gone.Empty()
-}
+func (s *Set) AwaitsDrop() bool { return len(s.removals.gone) > 0 }
 
 // Dropped returns how many topics were dropped and wait for Unlink.
 func (s *Set) Dropped() int { return s.removals.topics.Len() }
@@ -58,13 +56,13 @@ func (s *Set) Unlink(n int) {
 // addGone records that the records of a topic were gone in the checkpoint. The
 // calls come in the order of topics.
 func (r *removals) addGone(id op.TopicID) {
-	if all := r.gone.All(); len(all) == 0 || all[len(all)-1] != id {
-		r.gone.Push(id)
+	if n := len(r.gone); n == 0 || r.gone[n-1] != id {
+		r.gone = append(r.gone, id)
 	}
 }
 
 // isGone reports whether addGone was called for a topic that awaits its drop.
-func (r *removals) isGone(id op.TopicID) bool { return slices.Contains(r.gone.All(), id) }
+func (r *removals) isGone(id op.TopicID) bool { return slices.Contains(r.gone, id) }
 
 // dropTopic drops the partitions of t, which has left the topic table.
 func (r *removals) dropTopic(t *topic) {

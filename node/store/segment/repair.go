@@ -15,7 +15,8 @@ import (
 type Repair struct {
 	Topic       op.TopicID
 	Partition   op.PartitionID
-	First, Last op.Sequence // Last is 0 for no repair
+	First, Last op.Sequence   // Last is 0 for no repair
+	Generation  op.Generation // of the topic, which may be deleted meanwhile
 
 	// Shared says that they are the partition's shared tails, for MendShared.
 	// Otherwise they are a segment, and those that are missing after it.
@@ -86,7 +87,7 @@ func (s *Set) NextRepair(w *RepairWalk) Repair {
 
 // nextRepair returns the first repair of p after a sequence.
 func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
-	r := Repair{Topic: p.topic, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
+	r := Repair{Topic: p.topic, Generation: p.parent.generation, Partition: p.part, named: p.damagedSegments(), fallback: s.options.SegmentMaxBytes}
 	for _, base := range r.named {
 		if base <= after || len(p.segments) == 0 {
 			continue
@@ -149,7 +150,7 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 // may in a later turn, and Missing if r is out of date.
 func (s *Set) MendShared(r *Repair, records []byte) Status {
 	p := s.topics.find(r.Topic, r.Partition)
-	if p == nil {
+	if p == nil || p.parent.generation != r.Generation {
 		return Missing
 	}
 	if now := p.nextRepair(s, 0); !now.Shared || now.First != r.First || now.Last != r.Last {

@@ -15,7 +15,7 @@ const (
 	// Idle tails leave the checkpoint while all tails take more than one part
 	// in idleShare of TailBytesMax.
 	idleShare = 64
-	// sharedCost is what a shared tail takes beside its records.
+	// sharedCost is what a shared tail takes at least beside its records.
 	sharedCost = format.RecordHeaderSize + 4
 	// sharedMax is how many numbers there are for shared segments.
 	sharedMax = 1 << 16
@@ -135,10 +135,14 @@ func (h *sharedSegments) share(p *partition) {
 
 	// One record has all of it: the key names p, and the value is the tail.
 	h.buf = binary.BigEndian.AppendUint32(h.buf[:0], p.key())
+	if generation := p.parent.generation; generation != 0 {
+		h.buf = binary.BigEndian.AppendUint64(h.buf, uint64(generation))
+	}
+	keySize := len(h.buf)
 	for c := p.tail.dirty; c != nil; c = c.link.Next() {
 		h.buf = append(h.buf, c.buf[max(c.head, c.written):]...)
 	}
-	rec := format.Record{Flags: format.RecordFlagKey, Key: h.buf[:4], Value: h.buf[4:]}
+	rec := format.Record{Flags: format.RecordFlagKey, Key: h.buf[:keySize], Value: h.buf[keySize:]}
 	h.chooseSegment(rec.Size())
 	rec.Sequence = s.Last(format.SharedTopic, h.newest) + 1
 	s.Append(format.SharedTopic, h.newest, &rec)

@@ -92,6 +92,7 @@ func (m *tailMemory) chunkFor(p *partition, n int, rec *format.Record) *chunk {
 		c.head = format.SegmentHeaderSize
 		c.buf = c.buf[:format.SegmentHeaderSize]
 		h := rec.SegmentHeader(s.options.ClusterID, p.topic, p.part)
+		h.Generation = p.parent.generation
 		h.PutSegment(c.buf)
 	}
 

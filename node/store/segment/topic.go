@@ -8,6 +8,7 @@ import (
 // topic is the partitions of a topic that have a record.
 type topic struct {
 	id         op.TopicID
+	generation op.Generation
 	partitions []*partition // by number, nil for one without a record
 	hasFiles   bool         // there may be a directory of this topic
 	newName    bool         // it is in checkpoint.newNames
@@ -20,11 +21,27 @@ func (t *topic) dir() string {
 	if t.id == format.SharedTopic {
 		return t.partitions[0].dir()
 	}
-	return topicDir(t.id)
+	return t.parentDir()
 }
 
-// topicDir returns the directory of a topic's partitions.
-func topicDir(id op.TopicID) string { return format.TopicsDir + "/" + itoa(uint64(id)) }
+// parentDir returns the directory of the topic's partitions.
+func (t *topic) parentDir() string { return format.TopicDir(t.id, t.generation) }
+
+// SetGeneration says which generation a topic has, before the first record of a
+// partition is appended. Without that it has 0.
+func (s *Set) SetGeneration(id op.TopicID, generation op.Generation) {
+	t := s.topics.ensure(id)
+	assert(t.generation == generation || len(t.partitions) == 0, "a topic changes its generation")
+	t.generation = generation
+}
+
+// Generation returns that of a topic. It is 0 until the topic has a record.
+func (s *Set) Generation(id op.TopicID) op.Generation {
+	if t := s.topics.get(id); t != nil {
+		return t.generation
+	}
+	return 0
+}
 
 // topicTable finds the partitions that are served and have a record.
 type topicTable struct {
@@ -58,16 +75,20 @@ func (t *topicTable) sharedSegments() []*partition {
 	return nil
 }
 
-// add adds a partition that gets its first record.
-func (t *topicTable) add(id op.TopicID, part op.PartitionID) *partition {
+// ensure returns a topic. It adds one that is not there.
+func (t *topicTable) ensure(id op.TopicID) *topic {
 	if n := int(id) + 1 - len(t.byID); n > 0 {
 		t.byID = append(t.byID, make([]*topic, n)...)
 	}
-	parent := t.byID[id]
-	if parent == nil {
-		parent = &topic{id: id}
-		t.byID[id] = parent
+	if t.byID[id] == nil {
+		t.byID[id] = &topic{id: id}
 	}
+	return t.byID[id]
+}
+
+// add adds a partition that gets its first record.
+func (t *topicTable) add(id op.TopicID, part op.PartitionID) *partition {
+	parent := t.ensure(id)
 	if n := int(part) + 1 - len(parent.partitions); n > 0 {
 		parent.partitions = append(parent.partitions, make([]*partition, n)...)
 	}

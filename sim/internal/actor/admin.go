@@ -46,6 +46,10 @@ func (a *admin) request(in core.Input) {
 
 // churn makes and deletes topics that no client uses.
 func (a *admin) churn(e *plan.Event) {
+	// The plan's topics get fresh ids: raw clients do not look them up.
+	if !a.w.Ready && a.w.Plan.Knob("topic_ids") != 0 {
+		return
+	}
 	r := prng.New(e.Seed)
 	for range e.Int("n") {
 		kind := core.InputDeclare

@@ -43,6 +43,7 @@ type Cast struct {
 	hostileCount int
 	discardCount int
 	replaceCount int
+	cyclerCount  int
 	hangOver     bool // no handler hangs any more
 }
 

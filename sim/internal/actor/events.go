@@ -27,6 +27,7 @@ var Injectors = map[string]func(*Cast, *plan.Event){
 	"hostile":       (*Cast).startHostile,
 	"guest":         (*Cast).startGuest,
 	"topic_churn":   func(w *Cast, e *plan.Event) { w.admin.churn(e) },
+	"cycle_topics":  (*Cast).cycleTopics,
 	"discard_topic": (*Cast).discardTopic,
 	"replace_topic": (*Cast).replaceTopic,
 

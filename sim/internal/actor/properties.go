@@ -23,5 +23,6 @@ const (
 	PropertyPublishes      = "library-publishes"
 	PropertyHandlers       = "library-handlers"
 	PropertyJobKept        = "job-kept"
+	PropertyStaleTopicID   = "stale-topic-id"
 	PropertySuspectAlone   = "suspect-alone"
 )

@@ -247,6 +247,9 @@ func (u *topicUser) loseAnswers() {
 // OnStored checks a message that a topic outside the plan has stored. One that
 // a replaced topic had must not be stored in the new one.
 func (w *Cast) OnStored(v machine.View, o *op.Op) {
+	if w.checkCycled(v, o) {
+		return
+	}
 	for _, a := range w.others {
 		u, ok := a.(*topicUser)
 		if !ok {

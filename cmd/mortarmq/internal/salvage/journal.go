@@ -21,7 +21,7 @@ type identity struct {
 
 func identify(m *Message) identity {
 	var head []byte
-	for _, n := range [...]uint64{uint64(keyOf(m.TopicID, m.Partition)), m.ProducerID, m.ProducerSeq, uint64(len(m.Key))} {
+	for _, n := range [...]uint64{uint64(m.TopicID)<<16 | uint64(m.Partition), m.ProducerID, m.ProducerSeq, uint64(len(m.Key))} {
 		head = binary.BigEndian.AppendUint64(head, n)
 	}
 	h := sha256.New()
@@ -104,7 +104,7 @@ func (s *salvager) reportJournal() error {
 			case repeatable:
 				s.inRecords[id] = 1
 			}
-			if err := s.report(m); err != nil {
+			if err := s.report(m, s.names.generationAt(m.TopicID, e.Header.Number)); err != nil {
 				return err
 			}
 		}

@@ -18,15 +18,48 @@ type topicNames struct {
 	// last is what the metadata log has of the entry next. That may be only a
 	// part, so the journal's copy is preferred.
 	last []format.MetadataRecord
+	// After the entry unsureFrom any id may be another topic's. 0: there is
+	// none.
+	unsureFrom op.Number
 }
 
-func (n *topicNames) of(id op.TopicID) string {
-	t, _ := n.machine.View().Topic(id)
-	return t.Name
+func (n *topicNames) of(id op.TopicID, generation op.Generation) string {
+	if t, _ := n.machine.View().Topic(id); t.Generation == generation {
+		return t.Name
+	}
+	return ""
+}
+
+// noGeneration is that of no topic.
+const noGeneration = ^op.Generation(0)
+
+// generationAt returns the generation of the topic that has an id now, if the
+// ops of an entry are for that one.
+func (n *topicNames) generationAt(id op.TopicID, entry op.Number) op.Generation {
+	generation := n.machine.View().Generation(id)
+	if entry <= op.Number(generation) || n.unsureFrom != 0 && entry > n.unsureFrom {
+		return noGeneration
+	}
+	return generation
+}
+
+// noteReuse notes an entry after a gap that may give an id again.
+func (n *topicNames) noteReuse(e *op.Entry) {
+	var o op.Op
+	_ = e.Each(&o, func(int) error { // it has passed its checksum
+		makes := o.Kind == op.KindTopicCreate || o.Kind == op.KindConfigure
+		if makes && o.Sequence != 0 && n.unsureFrom == 0 {
+			n.unsureFrom = e.Header.Number
+		}
+		return nil
+	})
 }
 
 // follow applies an entry of the journal, if it is the next one.
 func (n *topicNames) follow(e *op.Entry) {
+	if e.Header.Number > n.next {
+		n.noteReuse(e)
+	}
 	if e.Header.Number != n.next {
 		return
 	}

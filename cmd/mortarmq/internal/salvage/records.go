@@ -12,11 +12,29 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// partitionKey is a topic's id in its upper half, and a partition in its lower.
-// That is also the key of a record in a shared segment.
-type partitionKey uint32
+// partitionKey names a partition of one of the topics that have had an id.
+type partitionKey struct {
+	topic      op.TopicID
+	generation op.Generation
+	partition  op.PartitionID
+}
 
-func keyOf(t op.TopicID, p op.PartitionID) partitionKey { return partitionKey(t)<<16 | partitionKey(p) }
+func (k partitionKey) compare(other partitionKey) int {
+	return cmp.Or(cmp.Compare(k.topic, other.topic), cmp.Compare(k.generation, other.generation), cmp.Compare(k.partition, other.partition))
+}
+
+// sharedKey reads the key of a record in a shared segment.
+func sharedKey(b []byte) (k partitionKey, ok bool) {
+	if len(b) != 4 && len(b) != 12 {
+		return k, false
+	}
+	k.topic = op.TopicID(binary.BigEndian.Uint16(b))
+	k.partition = op.PartitionID(binary.BigEndian.Uint16(b[2:]))
+	if len(b) == 12 {
+		k.generation = op.Generation(binary.BigEndian.Uint64(b[4:]))
+	}
+	return k, true
+}
 
 // run is records of one partition that follow each other in a file.
 type run struct {
@@ -41,7 +59,7 @@ func (s *salvager) reportRecords() error {
 	all := runs{}
 	s.findSegments(all)
 	s.findTails(all)
-	for _, key := range slices.Sorted(maps.Keys(all)) {
+	for _, key := range slices.SortedFunc(maps.Keys(all), partitionKey.compare) {
 		slices.SortFunc(all[key], func(a, b run) int { return cmp.Compare(a.first, b.first) })
 		var last op.Sequence
 		for _, r := range all[key] {
@@ -51,11 +69,11 @@ func (s *salvager) reportRecords() error {
 				}
 				last = rec.Sequence
 				m := Message{
-					TopicID: op.TopicID(key >> 16), Partition: op.PartitionID(key), Sequence: rec.Sequence, Timestamp: rec.Timestamp,
+					TopicID: key.topic, Partition: key.partition, Sequence: rec.Sequence, Timestamp: rec.Timestamp,
 					ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
 				}
 				s.countRecord(&m)
-				if err := s.report(&m); err != nil {
+				if err := s.report(&m, key.generation); err != nil {
 					return err
 				}
 			}
@@ -67,47 +85,41 @@ func (s *salvager) reportRecords() error {
 // findSegments adds the segments of all partitions, and the tails that lie in
 // shared segments.
 func (s *salvager) findSegments(all runs) {
-	for _, topic := range s.numbered(format.TopicsDir, "") {
-		for _, part := range s.numbered(format.TopicsDir, topic.name) {
-			id, partition := op.TopicID(topic.number), op.PartitionID(part.number)
-			dir := format.PartitionDir(id, partition)
-			for _, e := range s.list(dir) {
-				base, index, ok := format.ParseSegmentName(e.Name)
-				if !ok || index {
-					continue
-				}
-				segment := run{path: dir + "/" + e.Name, first: base, offset: format.SegmentHeaderSize}
-				if id != format.SharedTopic {
-					all[keyOf(id, partition)] = append(all[keyOf(id, partition)], segment)
-					continue
-				}
-				for at, rec := range s.records(segment) {
-					if len(rec.Key) == 4 {
-						all.addTail(partitionKey(binary.BigEndian.Uint32(rec.Key)), segment.path, at, rec.Value)
-					}
+	for _, key := range s.partitionDirs() {
+		dir := format.PartitionDirOf(key.topic, key.generation, key.partition)
+		for _, e := range s.list(dir) {
+			base, index, ok := format.ParseSegmentName(e.Name)
+			if !ok || index {
+				continue
+			}
+			segment := run{path: dir + "/" + e.Name, first: base, offset: format.SegmentHeaderSize}
+			if key.topic != format.SharedTopic {
+				all[key] = append(all[key], segment)
+				continue
+			}
+			for at, rec := range s.records(segment) {
+				if owner, ok := sharedKey(rec.Key); ok {
+					all.addTail(owner, segment.path, at, rec.Value)
 				}
 			}
 		}
 	}
 }
 
-// numberedDir is the directory of a topic or of a partition.
-type numberedDir struct {
-	name   string
-	number uint16
-}
-
-// numbered returns the directories in parent/name that have a number as name.
-func (s *salvager) numbered(parent, name string) (dirs []numberedDir) {
-	if name != "" {
-		parent += "/" + name
-	}
-	for _, e := range s.list(parent) {
-		if n, ok := format.ParseNumber(e.Name); ok && e.Dir && n < 1<<16 {
-			dirs = append(dirs, numberedDir{e.Name, uint16(n)})
+// partitionDirs returns the partitions that have a directory.
+func (s *salvager) partitionDirs() (keys []partitionKey) {
+	for _, t := range s.list(format.TopicsDir) {
+		id, generation, ok := format.ParseTopicDir(t.Name)
+		if !ok || !t.Dir {
+			continue
+		}
+		for _, p := range s.list(format.TopicsDir + "/" + t.Name) {
+			if n, ok := format.ParseNumber(p.Name); ok && p.Dir && n < 1<<16 {
+				keys = append(keys, partitionKey{id, generation, op.PartitionID(n)})
+			}
 		}
 	}
-	return dirs
+	return keys
 }
 
 var errMissing = errors.New("the file is missing")
@@ -169,12 +181,12 @@ func tailsOf(block format.Block) iter.Seq2[partitionKey, []byte] {
 	return func(yield func(partitionKey, []byte) bool) {
 		if block.Kind == format.BlockHeld { // format version 1
 			if h, err := format.DecodeHeld(block.Payload); err == nil {
-				yield(keyOf(h.Topic, h.Partition), h.Records)
+				yield(partitionKey{topic: h.Topic, partition: h.Partition}, h.Records)
 			}
 		}
 		for b := block.Payload; block.Kind == format.BlockTails && len(b) > 0; {
 			t, size, err := format.DecodeTail(b)
-			if err != nil || !yield(keyOf(t.Topic, t.Partition), t.Records) {
+			if err != nil || !yield(partitionKey{t.Topic, t.Generation, t.Partition}, t.Records) {
 				return
 			}
 			b = b[size:]

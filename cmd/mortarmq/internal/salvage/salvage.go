@@ -102,8 +102,8 @@ func (s *salvager) lose(path string, offset int, why error) {
 	s.skipped(path, offset, why)
 }
 
-// report hands a message to the caller.
-func (s *salvager) report(m *Message) error {
-	m.Topic = s.names.of(m.TopicID)
+// report hands a message of a topic with a generation to the caller.
+func (s *salvager) report(m *Message, generation op.Generation) error {
+	m.Topic = s.names.of(m.TopicID, generation)
 	return s.found(m)
 }

@@ -1,0 +1,118 @@
+package session
+
+import (
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	textIDNotKnown = "this topic id was given again since this connection got it, or it never did: send a LOOKUP of the name first"
+	textIDTwice    = "this connection has got one id for a deleted topic and for a new one: connect again, and look your topics up"
+)
+
+// knownIDs are the ids that a connection has got from DECLARE or LOOKUP. A
+// client may keep the id of a deleted topic for ever. So a connection can use
+// an id with a generation only if it has got it for that topic, and for no
+// other. They take 8 KiB at most.
+//
+// Invariant 1: an id in current was got for a topic that is not younger than
+// the entry asOf. A later topic with that id is younger.
+type knownIDs struct {
+	current idSet
+	spent   idSet // their topics are deleted
+	asOf    op.Number
+}
+
+// idSet has a bit for each source topic, which is also that of its twin.
+type idSet []uint64
+
+// idsPerVisit is how many known ids are checked in the time of one visit.
+const idsPerVisit = 16
+
+func bitOf(id op.TopicID) (word int, bit uint64) {
+	at := int(id-1) / 2
+	return at / 64, 1 << (at % 64)
+}
+
+func (s idSet) has(id op.TopicID) bool {
+	word, bit := bitOf(id)
+	return word < len(s) && s[word]&bit != 0
+}
+
+func (s *idSet) add(id op.TopicID) {
+	word, bit := bitOf(id)
+	if n := word + 1 - len(*s); n > 0 {
+		*s = append(*s, make([]uint64, n)...)
+	}
+	(*s)[word] |= bit
+}
+
+// knows reports whether the connection may name a topic by its id.
+func (c *clientConn) knows(t *machine.TopicView) bool {
+	if t.Generation == 0 || fault.On("stale_topic_id_accepted") {
+		return true
+	}
+	k := c.known
+	return k != nil && op.Number(t.Generation) <= k.asOf && k.current.has(t.ID)
+}
+
+// learn is called before the connection is told the id of a topic. If it has
+// got that id for an earlier topic, a PUB could mean either. So it ends behind
+// the answer, and its client looks all names up again.
+func (c *clientConn) learn(id op.TopicID) {
+	if c.known == nil {
+		c.known = &knownIDs{}
+	}
+	k, view := c.known, c.conns.view
+	if op.Number(view.Generation(id)) > k.asOf {
+		k.advance(view)
+	}
+	switch {
+	case !k.spent.has(id) || fault.On("topic_id_told_twice"):
+		k.current.add(id)
+	case c.State() < conn.Ending:
+		c.Fail(wire.CodeBackpressure, wire.OpNone, textIDTwice)
+	}
+}
+
+// advance raises asOf, and notes the topics that were deleted since. An id that
+// the rest of the present entry gives again is among these.
+func (k *knownIDs) advance(view machine.View) {
+	checked := len(k.current) / idsPerVisit
+	for word, rest := range k.current {
+		for ; rest != 0; rest &= rest - 1 {
+			at := bits.TrailingZeros64(rest)
+			id := op.TopicID(2*(64*word+at) + 1)
+			if view.Deleted(id) || op.Number(view.Generation(id)) > k.asOf {
+				k.current[word] &^= 1 << at
+				k.spent.add(id)
+			}
+			checked++
+		}
+	}
+	view.Work().Visit(checked / idsPerVisit)
+	k.asOf, _, _ = view.Applied()
+}
+
+// topicByID returns the topic that a request names. If there is none, or the
+// connection may mean an earlier one, it refuses the request.
+func (e *env) topicByID(r request, id op.TopicID) (machine.TopicView, bool) {
+	t, ok := e.view.Topic(id)
+	switch {
+	case !ok:
+		e.refuseUnknownID(r, id)
+	case r.c.knows(&t):
+		return t, true
+	case r.c.mayByID(access.Any, id):
+		r.refuse(wire.CodeUnknownTopic, textIDNotKnown)
+	default:
+		r.refuse(wire.CodeUnknownTopic, textNoSuchID)
+	}
+	return t, false
+}
