@@ -16,8 +16,8 @@ type groupReaders struct {
 	name      string // "" for the default group
 	shared    bool
 	hasCaller bool
-	// onlyPoisonFails is set while all are mortal workers that never fail a job,
-	// and can reach the broker.
+	// onlyPoisonFails is set while all are mortal workers that never fail a
+	// job, and can reach the broker.
 	onlyPoisonFails bool
 }
 

@@ -36,8 +36,8 @@ type QueueRecord struct {
 // QueueName returns the topic of the queue with a number.
 func QueueName(number int64) string { return fmt.Sprintf("q%d", number) }
 
-// SharedGroupOf returns the shared group that an event names, "" for the default
-// group.
+// SharedGroupOf returns the shared group that an event names, "" for the
+// default group.
 func SharedGroupOf(e *plan.Event) string {
 	if e.Int("group") == 0 {
 		return ""

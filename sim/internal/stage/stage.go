@@ -44,8 +44,8 @@ type Stage struct {
 	Ready    bool // the plan's topics are declared
 	Quiesced bool // the fault phase is over
 	Stopped  bool // the run has ended
-	// QueuesLost is set once the disk of a single node is spoiled. Its log may go
-	// back then, so Queues no longer follow it.
+	// QueuesLost is set once the disk of a single node is spoiled. Its log may
+	// go back then, so Queues no longer follow it.
 	QueuesLost bool
 
 	Findings []checker.Finding
