@@ -75,7 +75,8 @@ func (s *Server) HTTPAddr() string {
 }
 
 // Stop asks the broker to drain and exit. A second call ends Run at once.
-func (s *Server) Stop() {
+// Its receiver is a value, because a Server has always had its driver's Stop.
+func (s Server) Stop() {
 	if s.gateway == nil || s.stopping.Swap(true) {
 		s.Driver.Stop()
 		if s.gateway != nil {

@@ -52,9 +52,9 @@ type Server struct {
 	*driver.Driver
 	admin    *admin.Server   // nil without listen_admin
 	gateway  *gateway.Server // nil without listen_http
-	stopping atomic.Bool
+	stopping *atomic.Bool
 
-	reloading     sync.WaitGroup
+	reloading     *sync.WaitGroup
 	stopReloading func()
 }
 
@@ -76,7 +76,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		}
 	}
 	httpPort, err := bindHTTP(c, o.Log)
-	s := &Server{}
+	s := &Server{stopping: new(atomic.Bool), reloading: new(sync.WaitGroup)}
 	if err == nil {
 		o.Pipes = o.Pipes || httpPort != nil
 		s.Driver, err = driver.Open(driverOptions(c, &o))

@@ -43,7 +43,7 @@ func (c *change) proposeSet(q *inspect.Query) {
 // checkBackoff ends the change if it sets a backoff above the longest one. That
 // is inherited, unless own or changes have one.
 func (c *change) checkBackoff(own, changes op.Overrides, inherited uint64) bool {
-	base := changes.Get(op.SettingBackoffBase, 0)
+	base := changes.Get(op.SettingBackoffBase, op.Unset)
 	limit := own.Changed(changes).Get(op.SettingBackoffMax, inherited)
 	if base != op.Unset && base > limit {
 		c.end(wire.CodeMalformedPayload, fmt.Sprintf("retry_backoff_base_ms %d is above retry_backoff_max_ms %d: raise that too", base, limit))
