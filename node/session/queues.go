@@ -154,6 +154,11 @@ func (qs *queues) onOutcome(o *op.Op, res *machine.Result) {
 			qs.stir(topic)
 			qs.stir(topic.Twin())
 		}
+	case op.KindDowntime:
+		// Delayed messages are due earlier now. A receive needs no op, so it
+		// may have come before this one.
+		qs.scanning = qs.scanning || qs.receives > 0
+		qs.scanned = 0
 	case op.KindExtend:
 		if res.Code == wire.CodeOK && !fault.On("extend_sets_no_timer") {
 			qs.ensure(o.Group)
@@ -220,7 +225,7 @@ func (qs *queues) scanNext() {
 	g, ok := qs.view.NextGroup(qs.scanned)
 	qs.scanned = g.ID
 	qs.scanning = ok
-	if g.Leases > 0 {
+	if g.Leases > 0 || qs.find(g.ID) != nil {
 		qs.wake(qs.ensure(g.ID))
 	}
 }
