@@ -76,6 +76,19 @@ func (h *history) failedCalls() (found []string) {
 	return found
 }
 
+// failedTries finds errors from nodes that got no signal. The SDK's retries
+// hide them, but a node has to hold a request over an election.
+func (h *history) failedTries() (found []string) {
+	for _, c := range h.Calls {
+		for _, t := range c.Tries {
+			if t.Status >= 400 && h.hit(&c, t.Node) == "" {
+				found = append(found, fmt.Sprintf("failed-try: %s at %d got %d from node %s", c.Action, c.Call, t.Status, t.Node))
+			}
+		}
+	}
+	return found
+}
+
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -177,7 +190,7 @@ func sendOrder(jobs *checker.JobHistory) (found []string) {
 func (h *history) judge() []string {
 	jobs := h.jobs()
 	verdict := checker.CheckJobs(jobs, checker.Options{})
-	found := slices.Concat(h.failedCalls(), sendOrder(jobs), verdict.Inconclusive)
+	found := slices.Concat(h.failedCalls(), h.failedTries(), sendOrder(jobs), verdict.Inconclusive)
 	for _, f := range verdict.Findings {
 		found = append(found, f.Property+": "+f.What)
 	}
@@ -190,8 +203,12 @@ func (h *history) counts() map[string]int {
 	for _, f := range h.Faults {
 		counts[f.Signal]++
 	}
+	var stored []checker.Time
 	for _, c := range h.Calls {
 		counts[c.Action]++
+		if c.MessageID != "" {
+			stored = append(stored, c.Return)
+		}
 		if c.Error != "" {
 			counts["failed calls"]++
 		}
@@ -201,10 +218,18 @@ func (h *history) counts() map[string]int {
 			}
 		}
 		for _, t := range c.Tries {
-			if t.Status != 200 {
+			if t.Status == 0 {
+				counts["tries without an answer"]++
+			} else if t.Status != 200 {
 				counts[fmt.Sprintf("tries with %d under %s", t.Status, cmp.Or(h.hit(&c, t.Node), "no signal"))]++
 			}
 		}
+	}
+
+	const pause = "longest time without a send, in ms"
+	slices.Sort(stored)
+	for i := 1; i < len(stored); i++ {
+		counts[pause] = max(counts[pause], int((stored[i]-stored[i-1])/1e6))
 	}
 	return counts
 }
@@ -254,6 +279,7 @@ func TestPlanted(t *testing.T) {
 	for want, calls := range map[string][][]call{
 		"":                           {send(1, "1"), handle(2, "1", 1)[:1], handle(13, "1", 1), failed("1")},
 		"failed-call":                {failed("2")},
+		"failed-try":                 {{{Action: "receive_message", Tries: []try{{"2", 503}, {"3", 200}}}}},
 		"send-order":                 {send(1, "1"), send(2, "2"), handle(3, "2", 1), handle(4, "1", 2)},
 		checker.PropertyJobEnds:      {send(1, "1")},
 		checker.PropertyOneRecord:    {send(1, "1"), handle(2, "1", 1), handle(3, "1", 2)},

@@ -111,6 +111,7 @@ class Load:
             self.cluster.send(leader, signal.SIGCONT)
         else:
             self.cluster.start(leader)
+        self.cluster.healthy_leader()
         self.faults.append(fault | {"to": time.monotonic_ns()})
 
     def run(self, seconds: float) -> None:
