@@ -82,7 +82,7 @@ func (c *Config) checkVariable(name, text string) error {
 	case name == variableName(near):
 	case near == "":
 		c.warnf("the variable %q is no setting and is ignored; see mortarmqd --help", name)
-	case distance(meant, near) <= typoEditsMax && c.values[near].source == "default":
+	case distance(meant, near) <= min(typoEditsMax, len(near)/4) && c.values[near].source == "default":
 		return fmt.Errorf("unknown variable %q: did you mean %s?", name, variableName(near))
 	default:
 		c.warnf("the variable %q is no setting and is ignored: did you mean %s?", name, variableName(near))

@@ -114,6 +114,7 @@ func TestNodeIDFromHostName(t *testing.T) {
 		{"", "MORTARMQD_PEERS=a,b,c", refused},
 		{"b", "MORTARMQD_PEERS=a,b,c MORTARMQD_NODE_ID=3", "node_id\t3\tenvironment"},
 		{"c", file, "node_id\t7\thostname"},
+		{"mq-1", file + pod, "node_id\t1\tdefault"},
 		{"mq-2", file, "node_id\t1\tdefault"},
 		{"mq-2", pod, "node_id\t1\tdefault"},
 	} {
@@ -161,4 +162,16 @@ func TestLocalNodes(t *testing.T) {
 		"node_id\t3", "listen_client\t127.0.0.1:7388", "listen_peer\t127.0.0.1:7389", "listen_admin\t127.0.0.1:7390", "data_dir\tcluster-data/node3",
 		`{"id":1,"addr":"127.0.0.1:7189","client_addr":"127.0.0.1:7188"}`)
 	contains(t, "peers", outcome(t, "", "", "--local-cluster", "--peers", "a,b,c"), "error: --local-cluster makes a new cluster")
+}
+
+// Goal: what started before there were variables and an HTTP port still starts.
+func TestReleasedSetUpsStart(t *testing.T) {
+	for variables, want := range map[string]string{
+		"MORTARMQD_USERS=/etc/users.json":       "peers\t",
+		"MORTARMQD_LISTEN_ADMIN=127.0.0.1:7180": "listen_http\toff",
+	} {
+		if got := outcome(t, "", variables); !strings.Contains(got, want) {
+			t.Errorf("%s: %s", variables, got)
+		}
+	}
 }

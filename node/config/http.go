@@ -25,8 +25,12 @@ func (c *Config) resolveHTTP() error {
 	listen := c.values["listen_http"]
 	c.HTTP = HTTP{MaxConnections: int(c.values["http_max_connections"].number)}
 
-	// Whoever moves the client port may run several brokers on one machine.
-	if client, _ := keyByName("listen_client"); c.HTTPByDefault() && c.ListenClient != client.fallback {
+	// Whoever moves the client port may run several brokers on one machine. And
+	// the default must not take a port that the broker opens later.
+	client, _ := keyByName("listen_client")
+	port := listen.text[max(0, strings.LastIndexByte(listen.text, ':')):]
+	isOwn := strings.HasSuffix(c.values["listen_peer"].text, port) || strings.HasSuffix(c.values["listen_admin"].text, port)
+	if c.HTTPByDefault() && (c.ListenClient != client.fallback || isOwn) {
 		listen.text = "off"
 		c.values["listen_http"] = listen
 	}

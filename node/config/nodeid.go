@@ -13,21 +13,23 @@ func (c *Config) resolveNodeID(env environment) error {
 	if c.values["node_id"].source != "default" {
 		return nil
 	}
-	p, ok := env.findSelf(c.Peers)
-	switch source := c.values["peers"].source; {
+	// These have always meant node 1 without the key, so a guess is not enough.
+	source := c.values["peers"].source
+	meansFirst := source == "file" || source == "program"
+	p, ok := env.findSelf(c.Peers, !meansFirst)
+	switch {
 	case ok:
 		c.NodeID = p.ID
 		c.values["node_id"] = value{text: strconv.Itoa(int(p.ID)), number: int64(p.ID), source: "hostname"}
-	case source == "file", source == "program":
-		// These have always meant node 1 without the key.
-	default:
+	case !meansFirst:
 		return fmt.Errorf("node_id: the host name %q is not that of exactly one node in peers: set node_id (%s), or the host name", env.hostName, variableName("node_id"))
 	}
 	return nil
 }
 
-// findSelf returns the peer whose addr has this machine's name.
-func (env environment) findSelf(peers []Peer) (Peer, bool) {
+// findSelf returns the peer whose addr has this machine's name. With byOrdinal
+// the number of a pod counts too.
+func (env environment) findSelf(peers []Peer, byOrdinal bool) (Peer, bool) {
 	var named []Peer
 	for _, p := range peers {
 		if host, _, _ := stdnet.SplitHostPort(p.Addr); sameHost(host, env.hostName) {
@@ -39,7 +41,7 @@ func (env environment) findSelf(peers []Peer) (Peer, bool) {
 	}
 	// The pods of a StatefulSet are NAME-0, NAME-1 and NAME-2. Other machines
 	// are as often counted from 1.
-	if env.variables["KUBERNETES_SERVICE_HOST"] == "" {
+	if !byOrdinal || env.variables["KUBERNETES_SERVICE_HOST"] == "" {
 		return Peer{}, false
 	}
 	pod, _, _ := strings.Cut(env.hostName, ".")

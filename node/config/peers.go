@@ -16,6 +16,7 @@ func (c *Config) listsToJSON() error {
 		parse func(items []string) (any, error)
 	}{{"peers", c.parsePeers}, {"leader_priority", parseIDs}} {
 		v := c.values[list.key]
+		v.text = strings.TrimSpace(v.text)
 		if isJSONList(v.text) {
 			// Print has one line for each key.
 			v.text = strings.Join(strings.Fields(v.text), " ")

@@ -11,8 +11,8 @@ const (
 	AttributesBytesMax = 32 << 10
 )
 
-// Attributes are strings that a topic keeps for its users, or the changes that a
-// Configure makes to them. The zero value has none. It is their encoding, in
+// Attributes are strings that a topic keeps for its users, or the changes that
+// a Configure makes to them. The zero value has none. It is their encoding, in
 // rising order of name:
 //
 //	offset size field

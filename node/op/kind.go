@@ -55,7 +55,8 @@ const (
 	// KindDeadLetter moves Sequence to the twin and settles it. Key, Value,
 	// Envelope, producer and Timestamp are those of the source record. In a
 	// group on a twin it settles Sequence as quarantined and writes nothing.
-	// With FlagTarget it goes to Target as an ordinary record, without Envelope.
+	// With FlagTarget it goes to Target as an ordinary record, without
+	// Envelope.
 	KindDeadLetter
 	// KindForgetProducer drops the dedup window of ProducerID in Partition of
 	// Topic, so that all windows together stay within their budget.
@@ -108,8 +109,8 @@ const (
 	// Sequence is as in KindTopicCreate.
 	KindConfigure
 	// KindShare makes the shared group Name on Topic, with StartPolicy, unless
-	// it exists. An empty Name is the default group. With FlagKey the group must
-	// have order=key.
+	// it exists. An empty Name is the default group. With FlagKey the group
+	// must have order=key.
 	KindShare
 	// KindDeal is one round of the shared Group: see Step.
 	KindDeal
@@ -118,9 +119,9 @@ const (
 	KindExtend
 	// KindPause moves the deadlines of all shared groups by DelayMillis.
 	KindPause
-	// KindMove settles the message at Sequence in Partition of the shared Group,
-	// which reads Topic, and appends its content to Target. The message must not
-	// be in flight, and the group must have come to all before it.
+	// KindMove settles the message at Sequence in Partition of the shared
+	// Group, which reads Topic, and appends its content to Target. The message
+	// must not be in flight, and the group must have come to all before it.
 	KindMove
 
 	kindEnd

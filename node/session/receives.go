@@ -167,8 +167,8 @@ func (qs *queues) cancel(r request, m *wire.Receive) {
 	g, _ := qs.groupOf(m)
 	if q := qs.find(g.ID); q != nil {
 		if demand := q.byID[op.ReceiveID(m.ID)]; demand != nil && demand.conn == r.c {
-			// One that has just arrived still gets what is ready, or a very short
-			// wait would find less than none.
+			// One that has just arrived still gets what is ready, or a very
+			// short wait would find less than none.
 			demand.waits = false
 			if demand.state == receiveWaiting || demand.state == receiveHeld {
 				qs.end(demand, wire.CodeOK, "")

@@ -63,8 +63,8 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 	if s.now >= s.deliveries.pausedUntil {
 		at = min(at, s.deliveries.leases.Earliest())
 	}
-	// The leases of shared groups are in log time. Turns go on while they run, so
-	// that a pause of the process shows.
+	// The leases of shared groups are in log time. Turns go on while they run,
+	// so that a pause of the process shows.
 	if s.leader.leading && s.view.Leases() > 0 {
 		at = min(at, s.leaseClock.now.Add(tickPeriod))
 	}
