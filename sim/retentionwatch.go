@@ -47,6 +47,7 @@ type watchedGroup struct {
 	expired   []uint64        // by partition
 	breaks    []checker.Break // if it were deleted now
 	members   int
+	away      int // partitions whose owner may resume
 	idleSince op.LogMillis
 }
 
@@ -173,6 +174,7 @@ func (r *retentionWatch) noteGroups(v machine.View) {
 			_, _, x.idleSince = v.Applied()
 		}
 		x.scope, x.members, x.breaks = scope{g.Topic, g.ID}, len(g.Members), x.breaks[:0]
+		x.away = g.Away
 		for p := range op.PartitionID(g.Partitions) {
 			owner, _ := v.Owner(g.ID, p)
 			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: stage.Partition(uint16(g.Topic), uint16(p)), Ownership: uint64(owner.Epoch), Fresh: true})
@@ -315,6 +317,9 @@ func (r *retentionWatch) checkIdle(v machine.View, g *watchedGroup) {
 	_, _, now := v.Applied()
 	if idle := op.LogMillis(r.rules.in(g.scope, op.SettingGroupIdle)); idle == 0 || g.members > 0 || now < g.idleSince+idle {
 		r.fail("group %s is deleted %d ms after it had a member", g.breaks[0].Group, now-g.idleSince)
+	}
+	if g.away > 0 {
+		r.fail("group %s is deleted while a member may resume", g.breaks[0].Group)
 	}
 	r.w.Coverage.Reach("sim.idle_group_deleted")
 	r.rules.seen(g.scope, op.SettingGroupIdle)

@@ -161,7 +161,8 @@ func (p *Planner) nextGroup() {
 	}
 	idle := op.LogMillis(p.view.GroupSetting(g.ID, op.SettingGroupIdle, p.defaults.Value(op.SettingGroupIdle)))
 	r.ruled = r.ruled || idle > 0
-	if idle > 0 && g.IdleSince != 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil) {
+	// An owner that is away may still resume, with its running deliveries.
+	if idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil) {
 		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
 	}
 }
