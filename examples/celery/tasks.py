@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import os
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 from celery import Celery, Task
 
-os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+# The token stays out of the broker's URL, because Celery logs that.
+os.environ.update(
+    AWS_ACCESS_KEY_ID="unused",
+    AWS_SECRET_ACCESS_KEY="unused",
+    AWS_SESSION_TOKEN=os.environ.get("MORTARMQ_TOKEN", ""),
+    AWS_EC2_METADATA_DISABLED="true",
+)
 url = urlsplit(os.environ.get("MORTARMQ_URL", "http://127.0.0.1:7180"))
-token = quote(os.environ.get("MORTARMQ_TOKEN", "unused"), safe="")
 
-app = Celery("tasks", broker=f"sqs://{token}:unused@{url.netloc}")
+app = Celery("tasks", broker=f"sqs://{url.netloc}")
 app.conf.update(
     broker_transport_options={
         "is_secure": url.scheme == "https",
