@@ -50,7 +50,9 @@
 //     answered, and the broker recognises repeats. [ProducerOptions].Plain
 //     switches that off.
 //   - Messages that one goroutine publishes to one partition are stored in that
-//     order. Messages with the same key are in the same partition.
+//     order. With Plain, later ones may pass one that has to be repeated or
+//     whose outcome is unknown.
+//   - Messages with the same key are in the same partition.
 //   - Of messages with the same [Message].ID, a topic stores only the first
 //     within its dedup_window_ms, whoever publishes them.
 //   - When publishing fails, the error says whether the message may be stored:

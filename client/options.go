@@ -142,7 +142,9 @@ type ProducerOptions struct {
 	Queue bool
 	// Plain publishes without deduplication. If the connection is lost before
 	// the answer, the publish fails with ErrOutcomeUnknown. By default it is
-	// repeated, and the broker stores it once.
+	// repeated, and the broker stores it once. Plain also gives up the order:
+	// while a message is refused for a time, by a rate limit for example, those
+	// that were sent behind it may be stored.
 	Plain bool
 	// ID lets a program repeat a load that was cut off. A Producer with the
 	// same ID that publishes the same messages to the same partitions in the

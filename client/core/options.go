@@ -124,7 +124,8 @@ func setDefault[T comparable](field *T, value T) {
 type ProducerOptions struct {
 	// Plain publishes without a producer_id. Nothing is deduplicated then, so a
 	// publish whose connection ends before the answer is reported as Unknown
-	// and not repeated.
+	// and not repeated. The broker sees no gap behind a message that it has
+	// refused, so later ones may be stored before its repeat.
 	Plain bool
 	// MustExist fails with UNKNOWN_TOPIC where the topic does not exist. The
 	// default creates it with the broker's default number of partitions.

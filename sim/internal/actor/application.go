@@ -29,6 +29,7 @@ type application struct {
 	lastHandle   core.Handle
 	stalledUntil clock.Instant
 	gone         bool // for good
+	refusals     refusalCounter
 
 	producers []*jobProducer
 	readers   []*reader
@@ -107,6 +108,7 @@ func (a *application) due() clock.Instant {
 
 func (a *application) turn() {
 	a.runCore()
+	a.refusals.observe(a.events)
 	for i := range a.out.Published {
 		a.w.publishes.onOutcome(&a.out.Published[i])
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
@@ -25,13 +26,16 @@ type publishCall struct {
 	delay    clock.Duration
 	at       clock.Instant
 	outcome  *core.Published // nil without one
+	refusals uint64          // of its application's PUBs, at the call
+	refused  bool            // there were more of them at its outcome
 }
 
 // onCall returns the Ref of a publish.
 func (p *publishWatch) onCall(producer *jobProducer, in *core.Input) uint64 {
 	payload := stage.Identity(in.Key, in.Value)
 	p.index[payload] = len(p.calls)
-	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload, key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now})
+	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload, key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now,
+		refusals: producer.app.refusals.count})
 	return uint64(len(p.calls) - 1)
 }
 
@@ -49,7 +53,7 @@ func (p *publishWatch) onOutcome(o *core.Published) {
 		p.w.Fail(PropertyPublishes, "message %x gets a second outcome, or one of another producer", c.payload)
 	}
 	outcome := *o
-	c.outcome = &outcome
+	c.outcome, c.refused = &outcome, c.producer.app.refusals.count > c.refusals
 	c.producer.unanswered--
 	if !o.Err.Failed() && !(o.Deduplicated && c.hasID) {
 		p.w.CheckAcknowledged(&checker.Publish{Partition: stage.Partition(c.producer.queue.TopicID, o.Partition), Payload: c.payload})
@@ -75,7 +79,7 @@ func (p *publishWatch) check() {
 		queue *stage.Queue
 		key   string
 	}
-	last, partitions := map[producerPartition]uint64{}, map[queueKey]uint16{}
+	last, partitions := map[producerPartition]*publishCall{}, map[queueKey]uint16{}
 	for i := range p.calls {
 		c := &p.calls[i]
 		at, stored := places[c.payload]
@@ -83,14 +87,24 @@ func (p *publishWatch) check() {
 			continue
 		}
 		from, key := producerPartition{c.producer, c.handle, at.partition}, queueKey{at.queue, c.key}
-		if last[from] > at.sequence {
-			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, last[from])
+		if before := last[from]; before != nil && places[before.payload].sequence > at.sequence && !p.mayBePassed(before) {
+			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, places[before.payload].sequence)
 		}
 		if other, ok := partitions[key]; ok && other != at.partition && c.key != "" {
 			p.w.Note(PropertyPublishes, "%s has the key %s in the partitions %d and %d", at.queue.Name, c.key, other, at.partition)
 		}
-		last[from], partitions[key] = at.sequence, at.partition
+		last[from], partitions[key] = c, at.partition
 	}
+}
+
+// mayBePassed reports whether later messages of its producer may be stored
+// before a message. Only those without a producer id may.
+func (p *publishWatch) mayBePassed(c *publishCall) bool {
+	plain := c.producer.spec.On("plain")
+	return p.w.Excused(PropertyPublishes, "a producer's messages keep their order",
+		excuse.When(plain && c.refused, "a plain publish may have been refused and repeated"),
+		excuse.When(plain && (c.outcome == nil || c.outcome.Err.Unknown), "a plain publish has an unknown outcome"),
+	)
 }
 
 // places finds all messages. Each must be stored once, in its producer's topic.

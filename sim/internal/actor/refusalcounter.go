@@ -1,0 +1,41 @@
+package actor
+
+import (
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// refusalCounter counts the PUBs of a client library that the broker refuses.
+// The library repeats most of them without a word.
+type refusalCounter struct {
+	conn   net.ConnID
+	reader wire.FrameReader
+	count  uint64
+}
+
+// observe reads what the events of a turn have brought.
+func (r *refusalCounter) observe(events []net.Event) {
+	for i := range events {
+		switch e := &events[i]; {
+		case e.Kind == net.EventOpened && e.Conn&core.LookoutConn == 0:
+			r.conn, r.reader = e.Conn, wire.FrameReader{}
+		case e.Kind == net.EventBytes && e.Conn == r.conn:
+			r.read(e.Data)
+		}
+	}
+}
+
+func (r *refusalCounter) read(data []byte) {
+	r.reader.Feed(data)
+	for {
+		f, ok, err := r.reader.Next()
+		if err != nil || !ok {
+			return
+		}
+		var e wire.Err
+		if f.Op == wire.OpErr && e.DecodeTailed(f.Payload) == nil && e.RequestOp == wire.OpPub {
+			r.count++
+		}
+	}
+}
