@@ -98,13 +98,20 @@ func (x *jobIndex) addEnqueues() {
 		if x.first[content] == nil && e.Outcome != Refused {
 			x.first[content] = e
 		}
-		if e.Outcome != OK {
+		if !e.hasPlace() {
 			continue
 		}
 		if r := x.see(e.place(), e.Return); r.origin == nil && !e.Deduplicated {
 			r.origin = x.first[content]
 		}
 	}
+}
+
+// hasPlace reports whether the answer says where the message is. That of a
+// repeat does not if the broker has forgotten its id (queues.md, "Deduplication
+// by id").
+func (e *Enqueue) hasPlace() bool {
+	return e.Outcome == OK && !(e.Sequence == 0 && e.Deduplicated && e.ID != "")
 }
 
 func (e *Enqueue) place() Job {

@@ -7,7 +7,7 @@ import "slices"
 func jobContents(x *jobIndex) (found []Finding) {
 	for i := range x.h.Enqueues {
 		e := &x.h.Enqueues[i]
-		if e.Outcome != OK {
+		if !e.hasPlace() {
 			continue
 		}
 		origin := x.byPlace[e.place()].origin

@@ -44,7 +44,9 @@ type Message struct {
 // MaxDelay is the longest Delay of a Message: 30 days.
 const MaxDelay = time.Duration(wire.MaxPubDelayMillis) * time.Millisecond
 
-// Result is where a message was stored.
+// Result is where a message was stored. Rarely its Sequence is 0, and the place
+// is unknown: another partition had a message with the same ID, the answer was
+// lost, and the broker forgot the ID before the Client could ask again.
 type Result struct {
 	Partition    uint16
 	Sequence     uint64 // of the message in its partition, from 1
