@@ -43,6 +43,7 @@ type leaseClock struct {
 	outcomeAt clock.Instant // of the last outcome, or when the first op began to wait
 	unableAt  clock.Instant // when the node was last seen unable to answer
 	wasUnable bool          // it ever was
+	slowUntil clock.Instant // gapMax after the last outcome that took slowFrom
 
 	outage outage // since takeOutage
 }
@@ -96,7 +97,26 @@ func (l *leaseClock) advance(now clock.Reading) {
 }
 
 // recordOutcome is called when an op gets its outcome.
-func (l *leaseClock) recordOutcome() { l.outcomeAt = l.last }
+func (l *leaseClock) recordOutcome() {
+	if l.pending && l.last.Sub(l.outcomeAt) >= slowFrom {
+		l.slowUntil = l.last.Add(gapMax)
+	}
+	l.outcomeAt = l.last
+}
+
+// slowFrom is the wait for an outcome that endangers a lease of gapMax.
+const slowFrom = gapMax / 2
+
+// slack returns how long after its deadline a job's lease expires. The first
+// gapMax of a stall is no outage, so a short lease may be used up when its
+// worker learns of it. The slack lets that worker renew it. It is bounded, so
+// leases also end on a disk that is always slow.
+func (l *leaseClock) slack() clock.Duration {
+	if l.last < l.slowUntil {
+		return gapMax * 3 / 4
+	}
+	return 0
+}
 
 // endTurn stores the situation in which the node waits for the next turn.
 func (l *leaseClock) endTurn(frozen, pending, ticking bool) {

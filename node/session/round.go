@@ -116,11 +116,12 @@ func (r *round) look() bool {
 // expire proposes an Expire for the deliveries whose deadlines have passed.
 func (r *round) expire() {
 	qs := r.qs
+	slack := op.LogMillis(qs.leaseClock.slack().Millis())
 	for i := range r.scans {
 		s := &r.scans[i]
 		for d := range s.view.Leases {
-			if d.Due > r.now {
-				r.retryAtLogTime(d.Due)
+			if due := d.Due + slack; due > r.now {
+				r.retryAtLogTime(due)
 				break
 			}
 			qs.proposal = op.Op{Kind: op.KindExpire, Group: r.g.ID, Partition: s.part, Sequence: d.Sequence, Delivery: d.Delivery}
