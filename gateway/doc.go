@@ -1,8 +1,9 @@
 // Package gateway is the HTTP port: MortarMQ's own API (docs/http.md) and that
 // of Amazon SQS (docs/sqs.md).
 //
-// Applications should not import it: it is machinery of MortarMQ. Package
-// broker opens the port with the key listen_http.
+// Applications should not import it: it is machinery of MortarMQ.
+//
+// Package broker opens the port with the key listen_http.
 //
 // The life of a request: its headers choose the API. It is refused if a web
 // page of another origin has made it, or if its token is wrong (guard.go). The
