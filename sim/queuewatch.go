@@ -48,6 +48,9 @@ func newQueueWatch(w *world) queueWatch {
 func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
 
 func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	if q.w.model.ifBeyondAlone() != "" {
+		q.allowMoved(o, res)
+	}
 	if !q.log.isNew(n, h) || res.Code != wire.CodeOK {
 		return
 	}
@@ -76,6 +79,16 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		}
 	}
 	*v.Work() = meter // this is not the node's work
+}
+
+// allowMoved tells the history of a dead letter that reaches a queue when the
+// model has stopped. Its outcome is unknown, because the log may go back.
+func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
+	if t := q.topics[res.Append.Topic]; res.Append.Present && t != nil && o.Kind != op.KindPublish {
+		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
+			Topic: t.Name, Payload: stage.Identity(o.Key, o.Value), Key: string(o.Key), Return: checker.Forever, Outcome: checker.Unknown,
+		})
+	}
 }
 
 func (q *queueWatch) addTopic(name string, id op.TopicID) {
