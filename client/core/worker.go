@@ -160,7 +160,7 @@ func (w *worker) startJobs() {
 	if w.suspect != nil && w.serveSuspect() {
 		return
 	}
-	for w.waiting.len() > 0 && len(w.running) < w.opt.Slots {
+	for w.waiting.len() > 0 && len(w.running) < w.opt.Slots && !(*w.waiting.at(0)).isInDoubt() {
 		if j := w.waiting.pop(); j.state == jobWaiting {
 			j.start()
 		}

@@ -32,8 +32,9 @@ type heldJob struct {
 	startedAt clock.Instant
 	renewal   *settlement // the unanswered extend
 	renewedAt clock.Instant
-	result    *settlement // from jobSettling on
-	lost      bool        // EventJobLost was reported
+	heardAt   clock.Instant // of its arrival, or the last answer to a renewal
+	result    *settlement   // from jobSettling on
+	lost      bool          // EventJobLost was reported
 }
 
 func (j *heldJob) name() messageName {
@@ -46,7 +47,7 @@ func (j *heldJob) name() messageName {
 // message, because its lease ran out, no second handler starts (C17).
 func (j *heldJob) arrive() {
 	w := j.worker
-	j.Consumer = w.handle
+	j.Consumer, j.heardAt = w.handle, w.now
 	old := w.jobs[j.name()]
 	switch {
 	case old == nil:
@@ -82,6 +83,12 @@ const renewalPauseMin = 10 * clock.Millisecond
 
 func (j *heldJob) leaseBegan(at clock.Instant) {
 	j.worker.renewals.set(j, at.Add(max(j.Lease/renewalsPerLease, renewalPauseMin)))
+}
+
+// isInDoubt reports whether a waiting job may be with another worker by now. It
+// does not start until the answer to its renewal tells.
+func (j *heldJob) isInDoubt() bool {
+	return j.renewal != nil && j.worker.now.Sub(j.heardAt) >= j.Lease
 }
 
 // start hands the job to the application.
@@ -150,7 +157,7 @@ func (j *heldJob) answered(s *settlement, err Err) {
 	switch {
 	case w.ended:
 	case s == j.renewal:
-		j.renewal = nil
+		j.renewal, j.heardAt = nil, w.now
 		j.renewalAnswered(err)
 	case s == j.result:
 		w.out.Settled = append(w.out.Settled, Settled{Consumer: w.handle, Partition: j.Partition, Settle: s.settle,

@@ -28,7 +28,7 @@ func (w *worker) serveSuspect() bool {
 	switch {
 	case j.state == jobRunning:
 		w.stuckAt = j.stuckAt()
-	case j.state == jobWaiting && w.isAlone(j):
+	case j.state == jobWaiting && !j.isInDoubt() && w.isAlone(j):
 		w.waiting.pop()
 		j.start()
 		w.stuckAt = j.stuckAt()

@@ -38,9 +38,10 @@ type application struct {
 
 // life is one life of an application's process.
 type life struct {
-	client int
-	losses []clock.Instant // of its connection
-	diedAt clock.Instant   // Never while it lives
+	client  int
+	losses  []clock.Instant // of its connection
+	diedAt  clock.Instant   // Never while it lives
+	heardAt clock.Instant   // when bytes last came
 }
 
 func newApplication(w *Cast, id int, e *plan.Event) actor {
@@ -109,6 +110,9 @@ func (a *application) due() clock.Instant {
 func (a *application) turn() {
 	a.runCore()
 	a.refusals.observe(a.events)
+	if slices.ContainsFunc(a.events, func(e net.Event) bool { return e.Kind == net.EventBytes }) {
+		a.life.heardAt = a.w.Now
+	}
 	for i := range a.out.Published {
 		a.w.publishes.onOutcome(&a.out.Published[i])
 	}

@@ -1,6 +1,7 @@
 package actor
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
@@ -28,7 +29,8 @@ type run struct {
 	delivery   uint64
 	payload    uint64
 	suspect    bool
-	start, end clock.Instant // end is Never unless it has returned
+	silence    clock.Duration // for which its process had heard nothing at the start
+	start, end clock.Instant  // end is Never unless it has returned
 	result     core.Settle
 }
 
@@ -40,6 +42,7 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
 		reader: r, life: r.app.life, job: checker.Job{Topic: r.queue.Name, Group: r.group, Partition: d.Partition, Sequence: d.Sequence},
 		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
+		silence: h.w.Now.Sub(r.app.life.heardAt),
 	}
 	beside, most := 0, "handlers"
 	if r.shared {
@@ -127,7 +130,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	if x.reader.shared {
-		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start)) {
+		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start), h.ifCameLate(before, x)) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
 				before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
 		}
@@ -140,6 +143,15 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s; client %d ran it again at %s",
 			before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
 	}
+}
+
+// ifCameLate is the excuse that a worker which was cut off starts an earlier
+// delivery, and cannot know that its lease is over. After a silence of a whole
+// lease it can.
+func (h *handlerWatch) ifCameLate(before, x *run) excuse.Reason {
+	lease := cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
+	late := x.delivery < before.delivery && x.silence <= lease && h.w.mayBeCutOff(x.life.client, x.start, x.start)
+	return excuse.When(late, "an earlier delivery came late")
 }
 
 // checkOwner checks that no other member still handles the partition.
