@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -46,15 +47,14 @@ const coverageSeeds = 160
 // Goal: random plans reach every state worth reaching, and each plan on the way
 // holds.
 func TestCoverage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("many seeds")
-	}
+	testtime.Long(t, "up to 320 seeds")
 	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, statesWanted) })
 	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, clusterStatesWanted) })
 }
 
 // reach runs seeds until they have reached the states.
 func reach(t *testing.T, draw func(uint64) *plan.Plan, wanted []string) {
+	t.Parallel()
 	reached := map[string]uint64{}
 	missing := func() (names []string) {
 		for _, state := range wanted {

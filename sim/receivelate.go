@@ -43,6 +43,7 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	}
 	v := r.n.process.Machine().View()
 	_, _, at := v.Applied()
+	at = max(at, 1) - 1 // log time is rounded down, so a timer ends within its millisecond
 	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
 	for _, lane := range g.lanes {
 		seq := lane.ready(at, v.Downtime())

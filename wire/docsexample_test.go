@@ -299,7 +299,7 @@ func TestDocsNumbers(t *testing.T) {
 		{"length of a frame", MaxFrameLen}, {"length of a frame before CONNECT succeeded", MaxFrameLenBeforeConnect},
 		{"value in bytes", MaxValueLen}, {"key in bytes", MaxKeyLen}, {"topic name in bytes", MaxTopicLen},
 		{"group name in bytes", MaxGroupLen}, {"token in bytes", MaxTokenLen}, {"message of an ERR in bytes", MaxErrMessage},
-		{"partitions of a topic", MaxPartitions}, {"topics ever declared", MaxTopicPairs}, {"members of a group", MaxGroupMembers},
+		{"partitions of a topic", MaxPartitions}, {"topics", MaxTopicPairs}, {"members of a group", MaxGroupMembers},
 		{"subscriptions of a connection", MaxSubscriptionsPerConn}, {"PULLs of a connection without an answer", MaxWaitingPulls},
 		{"unanswered requests of a connection", MaxUnansweredRequests}, {"bytes of unanswered requests", MaxUnansweredBytes},
 		{"remembered producer_seqs of a producer and partition", DedupWindow},
