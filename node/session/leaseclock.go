@@ -43,7 +43,7 @@ type leaseClock struct {
 	outcomeAt clock.Instant // of the last outcome, or when the first op began to wait
 	unableAt  clock.Instant // when the node was last seen unable to answer
 	wasUnable bool          // it ever was
-	slowUntil clock.Instant // gapMax after the last outcome that took slowFrom
+	slowUntil clock.Instant // gapMax after the last commit that took slowFrom
 
 	outage outage // since takeOutage
 }
@@ -97,14 +97,16 @@ func (l *leaseClock) advance(now clock.Reading) {
 }
 
 // recordOutcome is called when an op gets its outcome.
-func (l *leaseClock) recordOutcome() {
-	if l.pending && l.last.Sub(l.outcomeAt) >= slowFrom {
+func (l *leaseClock) recordOutcome() { l.outcomeAt = l.last }
+
+// recordCommit is called with the time from an entry's write to its outcome.
+func (l *leaseClock) recordCommit(took clock.Duration) {
+	if took >= slowFrom {
 		l.slowUntil = l.last.Add(gapMax)
 	}
-	l.outcomeAt = l.last
 }
 
-// slowFrom is the wait for an outcome that endangers a lease of gapMax.
+// slowFrom is the time of a commit that endangers a lease of gapMax.
 const slowFrom = gapMax / 2
 
 // slack returns how long after its deadline a job's lease expires. The first

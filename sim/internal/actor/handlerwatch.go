@@ -37,6 +37,11 @@ type run struct {
 // until returns when the handler returned or its process died.
 func (x *run) until() clock.Instant { return min(x.end, x.life.diedAt) }
 
+// lease returns that of a worker's job.
+func (x *run) lease() clock.Duration {
+	return cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
+}
+
 // onStart checks a handler that starts against those that its reader runs.
 func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 	x := &run{
@@ -79,7 +84,7 @@ func (h *handlerWatch) onStopped(r *reader) {
 // onJobLost checks that a worker loses a job only for a reason.
 func (h *handlerWatch) onJobLost(x *run) {
 	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job)
-	if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now),
+	if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
 		excuse.When(purged, "the job was dropped"), excuse.When(h.w.QueuesLost, "the log may have gone back"),
 	) {
 		h.w.Note(PropertyJobKept, "client %d runs %v since %s and could reach the broker, and has lost it", x.life.client, x.job, stage.FormatInstant(x.start))
@@ -130,7 +135,9 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	if x.reader.shared {
-		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start), h.ifCameLate(before, x)) {
+		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
+			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start),
+		) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
 				before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
 		}
@@ -149,9 +156,22 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 // delivery, and cannot know that its lease is over. After a silence of a whole
 // lease it can.
 func (h *handlerWatch) ifCameLate(before, x *run) excuse.Reason {
-	lease := cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
-	late := x.delivery < before.delivery && x.silence <= lease && h.w.mayBeCutOff(x.life.client, x.start, x.start)
+	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
 	return excuse.When(late, "an earlier delivery came late")
+}
+
+// ifLeaseTooShort is the excuse that a commit, which waits for up to two syncs,
+// took far longer than a run's lease. Only a second of each sync counts against
+// a lease, so one of two seconds is never too short (queues.md).
+func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) excuse.Reason {
+	slow := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
+		if e.Kind.Name != "slow_sync" {
+			return false
+		}
+		begins, takes := clock.Instant(e.At), e.Span("takes")
+		return 2*min(takes, clock.Second) > x.lease()*4/3 && begins <= to && x.start <= begins.Add(e.Lasts()+2*takes)
+	})
+	return excuse.When(slow, "a commit took longer than the lease")
 }
 
 // checkOwner checks that no other member still handles the partition.
