@@ -114,7 +114,12 @@ func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
 		if view.Shared {
 			g.lanes = append(g.lanes, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p]))})
 		}
-		q.drop(g, p, v.FirstSeq(view.Topic, p)-1)
+		q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
+		gaps := v.Gaps(view.Topic, p)
+		for i := range gaps.Len() {
+			gap := gaps.At(i)
+			q.drop(g, p, gap.First, gap.Last)
+		}
 	}
 	q.lanes = append(q.lanes, g.lanes...)
 }
@@ -150,7 +155,7 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	case op.KindAck:
 		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true
 	case op.KindDrop:
-		q.drop(g, o.Partition, res.Sequence)
+		q.drop(g, o.Partition, 1, res.Sequence)
 	case op.KindDeadLetter:
 		if !res.Append.Present {
 			break // it is lost, and the history shows that
@@ -168,9 +173,9 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	}
 }
 
-// drop settles the messages of a partition up to a sequence.
-func (q *queueWatch) drop(g *queueGroup, p op.PartitionID, to op.Sequence) {
-	for i := range to {
+// drop settles the messages of a partition from one sequence to another.
+func (q *queueWatch) drop(g *queueGroup, p op.PartitionID, from, to op.Sequence) {
+	for i := from - 1; i < to; i++ {
 		if g.lanes != nil && g.lanes[p].jobs[i].state == jobSettled {
 			continue
 		}
