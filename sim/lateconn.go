@@ -244,7 +244,7 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
-		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
+		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, epoch: l.leaderEpoch(), shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
 		if q.finish {
 			c.subs[len(c.subs)-1].finish = newFinishWatch(&sub)
 		}

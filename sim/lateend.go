@@ -106,6 +106,9 @@ func (l *lateWatch) isRejected(id op.DeliveryID) bool {
 // given up.
 func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 	for _, s := range c.subs {
+		if s.epoch != l.leaderEpoch() {
+			continue // it is away for the grace, or has resumed elsewhere
+		}
 		for i := range s.owned {
 			p := &s.owned[i]
 			if o, ok := v.Owner(p.group, p.partition); ok && uint64(o.Member) == s.member && l.isOver(c.heardAt.Add(silentMax), &c.silentTurn) {

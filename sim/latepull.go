@@ -17,8 +17,9 @@ import (
 type lateSub struct {
 	id      uint16
 	member  uint64
-	shares  bool // SHARE_CREDIT: a partition of which the member holds something may have to wait
-	ordered bool // ORDERED: first deliveries may wait for a message that was delivered
+	epoch   op.Epoch // of the leader that answered its SUB
+	shares  bool     // SHARE_CREDIT: a partition of which the member holds something may have to wait
+	ordered bool     // ORDERED: first deliveries may wait for a message that was delivered
 	owned   []latePartition
 	told    wire.SubResult
 	finish  *finishWatch // nil without FINISH
