@@ -28,6 +28,10 @@ type heardLeader struct {
 	sentAt clock.Instant // of that Appended, by the node's clock
 	until  clock.Instant // the leader is alive for certain
 
+	// before is until without the Appendeds of the instant sentAt. A turn's
+	// messages are read link by link, so a PreVoted may be older than those.
+	before clock.Instant
+
 	// logEnd is the first entry that was not committed when the node told this
 	// leader that it is a learner, or 0.
 	logEnd op.Number
@@ -51,12 +55,19 @@ func (h *heardLeader) onSent(n *simNode, m *replica.Message) {
 	now := n.late.mono
 	switch {
 	case m.Kind == replica.KindPreVoted:
-		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < h.until {
+		until := h.until
+		if now == h.sentAt {
+			until = h.before
+		}
+		if m.Yes && m.To != h.leader && m.Epoch == h.epoch && now < until {
 			n.w.Note(PropertyPreVote, "%s would vote for node%d, but has heard its leader node%d within the election timeout", n.net.Name(), m.To+1, h.leader+1)
 		}
 	case m.Kind != replica.KindAppended:
 		*h = heardLeader{}
 	default:
+		if now != h.sentAt {
+			h.before = h.until
+		}
 		if m.To != h.leader || m.Epoch != h.epoch {
 			*h = heardLeader{leader: m.To, epoch: m.Epoch}
 		} else if h.idle {
