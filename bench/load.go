@@ -3,9 +3,10 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -116,13 +117,15 @@ type latencies struct {
 
 const stampedSize = 256
 
-// stamp returns a message that carries the time.
+// stamp returns a message that carries the time. It is text, so that SQS passes
+// it on as it is.
 func (l *latencies) stamp() []byte {
-	return binary.BigEndian.AppendUint64(make([]byte, stampedSize-8, stampedSize), uint64(time.Since(l.began)))
+	return fmt.Appendf(nil, "%0*d", stampedSize, int64(time.Since(l.began)))
 }
 
 func (l *latencies) got(value []byte) {
-	took := time.Since(l.began) - time.Duration(binary.BigEndian.Uint64(value[stampedSize-8:]))
+	sent, _ := strconv.ParseInt(string(value), 10, 64) // only stamp writes to this queue
+	took := time.Since(l.began) - time.Duration(sent)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = append(l.all, took)

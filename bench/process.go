@@ -73,8 +73,8 @@ func (p *processes) await(ctx context.Context, try func() error) error {
 			return nil
 		}
 		if ctx.Err() != nil || time.Now().After(end) {
-			out, _ := os.ReadFile(p.path(0, "output"))
-			return fmt.Errorf("%w; the server's output ends:\n%s", err, out[max(0, len(out)-2000):])
+			out, _ := os.ReadFile(p.path(len(p.cmds)-1, "output"))
+			return fmt.Errorf("%w; the last server's output ends:\n%s", err, out[max(0, len(out)-2000):])
 		}
 	}
 }

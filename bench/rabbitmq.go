@@ -39,7 +39,7 @@ func startRabbit(r *run, ctx context.Context, p *processes, nodes int) (server, 
 	}
 	for i, addr := range addrs {
 		config := fmt.Sprintf("listeners.tcp.1 = %s\ncluster_formation.peer_discovery_backend = classic_config\n", addr)
-		for k := range nodes {
+		for k := range i + 1 { // it would wait for those that start later
 			config += fmt.Sprintf("cluster_formation.classic_config.nodes.%d = n%d@localhost\n", k+1, k)
 		}
 		if err := os.WriteFile(p.path(i, "rabbitmq.conf"), []byte(config), 0o600); err != nil {
@@ -57,7 +57,30 @@ func startRabbit(r *run, ctx context.Context, p *processes, nodes int) (server, 
 			return nil, err
 		}
 	}
-	return &rabbit{p, "amqp://guest:guest@" + addrs[0], nodes}, nil
+	s := &rabbit{p, "amqp://guest:guest@" + addrs[0], nodes}
+	return s, s.checkJoined(ctx, addrs[1:])
+}
+
+// checkJoined fails if a node does not know a queue of the first one. A quorum
+// queue would then have fewer members, without a word.
+func (s *rabbit) checkJoined(ctx context.Context, others []string) error {
+	remove, err := s.makeQueue(ctx, "joined")
+	if err != nil {
+		return err
+	}
+	defer remove()
+	for _, addr := range others {
+		c, err := (&rabbit{url: "amqp://guest:guest@" + addr}).dial(ctx, "joined")
+		if err != nil {
+			return err
+		}
+		_, err = c.(*rabbitConn).channel.QueueDeclarePassive("joined", true, false, false, false, nil)
+		c.Close()
+		if err != nil {
+			return fmt.Errorf("a node has not joined the cluster: %w", err)
+		}
+	}
+	return nil
 }
 
 func (s *rabbit) makeQueue(ctx context.Context, name string) (func(), error) {

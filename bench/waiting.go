@@ -78,13 +78,13 @@ func longPolls(ctx context.Context, s *httpServer, queue string, n int, got func
 		wg.Go(func() {
 			defer c.Close()
 			for ctx.Err() == nil {
-				var answer struct{ Messages []struct{ Body []byte } } // a binary value comes in base64
+				var answer struct{ Messages []struct{ Body string } }
 				if err := c.call(ctx, "ReceiveMessage", object{"WaitTimeSeconds": 20}, &answer); err != nil && ctx.Err() == nil {
 					failed.note(err)
 					return
 				}
 				for _, m := range answer.Messages {
-					got(m.Body)
+					got([]byte(m.Body))
 				}
 			}
 		})
