@@ -86,6 +86,7 @@ func TestScenariosSee(t *testing.T) {
 		{"cluster_delay_over_failover", "delay_ends_late"},
 		{"delayed_for_hours", "nack_delay_ignored"},
 		{"delayed_for_hours", "backoff_lost_on_new_owner"},
+		{"delayed_without_a_group", "tick_only_for_deferred"},
 		{"group_changed_while_pull_waits", "reset_keeps_entries"},
 		{"group_changed_while_pull_waits", "epochs_restart_with_group"},
 		{"handler_never_ends", "credit_not_shared"},

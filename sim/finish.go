@@ -126,7 +126,7 @@ func (w *world) unfinished() string {
 
 // disconnectAll lets every client leave. The node must forget all connections.
 func (w *world) disconnectAll() bool {
-	w.judge.sample() // the last counters, with everything settled
+	w.judge.sampleDrained()
 	w.cast.Disconnect()
 	ok := w.runUntil(w.Now.Add(closeMax), func() bool {
 		return w.leader.serving() && w.connections() == 0

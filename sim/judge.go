@@ -28,6 +28,8 @@ type judge struct {
 	sampleAt, boundsAt clock.Instant // the next checks
 	turnAt             clock.Instant // of the last turn
 	turnsAtOnce        int           // at that instant
+
+	drained map[op.GroupID]bool // the groups when the clients leave; nil before
 }
 
 // beforeEffects checks that all applied ops are durable: the effects may
@@ -106,7 +108,7 @@ func (j *judge) sample() {
 	v := m.View()
 	j.w.leases.checkRevokes(v)
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
-		if !j.w.IsPlanned(g.Topic) {
+		if !j.w.IsPlanned(g.Topic) || j.drained != nil && !j.drained[g.ID] {
 			continue
 		}
 		for p := range g.Partitions {
@@ -126,6 +128,18 @@ func (j *judge) sample() {
 				Ownership: uint64(o.Epoch), Expired: j.w.retained.expiredOf(g.ID, p),
 			})
 		}
+	}
+}
+
+// sampleDrained takes the counters with everything settled, before the clients
+// leave. A consumer that was cut off while its group idled away makes the group
+// anew on its way out; that one owes nothing.
+func (j *judge) sampleDrained() {
+	j.sample()
+	j.drained = map[op.GroupID]bool{}
+	v := j.w.leader.process.Machine().View()
+	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
+		j.drained[g.ID] = true
 	}
 }
 

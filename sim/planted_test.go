@@ -219,6 +219,7 @@ func (h *hints) add(t *testing.T, bug string, seed uint64) {
 // scenario that shows it.
 var byScenario = map[string]string{
 	"rewrite_header_before_sync":   "short_life", // with --enumerate
+	"tick_only_for_deferred":       "delayed_without_a_group",
 	"lowest_suspected":             "oldest_delivery_charged",
 	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
 	"drop_without_third":           "cluster_full_follower_and_lost_disk",
