@@ -9,11 +9,11 @@ const FlagNackText uint16 = 1 << 1
 // FlagNackReceipt means that the NACK is that of a Receipt, as FlagAckReceipt.
 const FlagNackReceipt uint16 = 1 << 2
 
-// FlagNackUnseen, with a receipt and NackRelease, says that no handler has seen
+// FlagNackUnseen says, with a receipt and NackRelease, that no handler has seen
 // the delivery. So the next one has the same attempt.
 const FlagNackUnseen uint16 = 1 << 3
 
-// FlagNackUnlessRepeated, with FlagNackUnseen, leaves the delivery alone if its
+// FlagNackUnlessRepeated makes FlagNackUnseen leave the delivery alone if its
 // receive was repeated. Whoever repeated it may be working on it.
 const FlagNackUnlessRepeated uint16 = 1 << 4
 

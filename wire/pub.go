@@ -13,7 +13,7 @@ const FlagPubDelay uint16 = 1 << 2
 // stored within the topic's dedup_window_ms (queues.md, "Deduplication by id").
 const FlagPubID uint16 = 1 << 3
 
-// FlagPubRetryID, with FlagPubID, says that the id only guards against retries.
+// FlagPubRetryID says that the id of FlagPubID only guards against retries.
 // It is kept briefly, and forgotten early if the budget for ids is used up.
 const FlagPubRetryID uint16 = 1 << 4
 

@@ -265,7 +265,7 @@ func TestKindIsFixed(t *testing.T) {
 	topic := l.topic("jobs", 2)
 	l.join("parted", topic)
 	share := op.Op{Kind: op.KindShare, Topic: topic, Name: []byte("shared")}
-	if l.must(share).Group != l.must(share).Group {
+	if first, second := l.must(share), l.must(share); first.Group != second.Group {
 		t.Fatal("a second Share has made another group")
 	}
 	share.Flags = op.FlagKey

@@ -96,7 +96,7 @@ func (r *receiver) call(receipt wire.Receipt, in core.Input) {
 		settles: in.Kind == core.InputReceipt && in.Settle == core.SettleAck,
 	}
 	a.queueInput(in)
-	if r.isOdd() && r.isOdd() {
+	if odd := r.isOdd(); odd && r.isOdd() { // rarer than the other oddities
 		a.after(r.soon(), func() { a.queueInput(core.Input{Kind: core.InputCancelReceipt, Ref: in.Ref}) })
 	}
 }
