@@ -14,6 +14,10 @@ const (
 	columnWork    = "receive and ack"
 )
 
+// backlogMin is the least that a broker gets to consume, however slowly it
+// takes publishes.
+const backlogMin = 20_000
+
 var brokers = []contestant{
 	{"bare log, fdatasync", startCeiling},
 	{"MortarMQ queue", mortarWith(asQueue)},
@@ -74,10 +78,15 @@ func (r *run) turn(ctx context.Context, e entrant, rates, times *table) error {
 
 	err := withQueue(ctx, e, 16, func(all []connection) error {
 		n, _, err := publish(ctx, all, 256, 256, r.duration, 1_000_000)
+		if err == nil && n < backlogMin {
+			_, _, err = publish(ctx, all, 256, 256, time.Minute, backlogMin-n)
+			n = backlogMin
+		}
 		if err != nil {
 			return err
 		}
-		rate, err := drain(ctx, all, 256, n, r.duration)
+		// A fetch that is not filled may wait, so the last ones are not timed.
+		rate, err := drain(ctx, all, 256, n-int64(256*len(all)), r.duration)
 		rates.add(e.name, columnWork, rate/1000)
 		return err
 	})
