@@ -40,14 +40,10 @@ func TestWait(t *testing.T) {
 	if l.timerAt != clock.Never {
 		t.Error("the timer was set while something was pending")
 	}
-	go d.token.notify()
-	l.wait()
-	for _, later := range []clock.Instant{clock.Never, soon.Add(1), soon} {
+	for _, later := range []clock.Instant{soon, clock.Never, soon.Add(1), soon} {
 		l.out.Deadline = later
-		d.token.clearPending()
-		go d.token.notify()
-		if l.wait(); l.timerAt != clock.Never && l.timerAt != soon {
-			t.Errorf("the timer was set anew, for %d", later)
+		if !l.setTimer() || l.timerAt != soon {
+			t.Errorf("with the deadline %d the timer is set for %d, want %d", later, l.timerAt, soon)
 		}
 	}
 	d.token.clearPending()
