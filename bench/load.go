@@ -41,17 +41,26 @@ func publish(ctx context.Context, all []connection, window, size int, d time.Dur
 	for _, c := range all {
 		wg.Go(func() {
 			slots := make(chan struct{}, window)
+			take := func() bool {
+				select {
+				case slots <- struct{}{}:
+					return true
+				case <-ctx.Done():
+					return false
+				}
+			}
 			done := func(err error) {
 				failed.note(err)
 				acked.Add(1)
 				<-slots
 			}
 			for !over.Load() && ctx.Err() == nil && failed.err() == nil && sent.Add(1) <= most {
-				slots <- struct{}{}
-				c.send(ctx, value, done)
+				if take() {
+					c.send(ctx, value, done)
+				}
 			}
 			for range window { // all answers are in
-				slots <- struct{}{}
+				take()
 			}
 		})
 	}

@@ -37,6 +37,10 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 			n.config.Coverage.Reach("node.journal_full")
 			return wire.CodeBackpressure
 		}
+		if o.Kind != op.KindTick && n.store.Behind() { // a Tick has no record
+			n.config.Coverage.Reach("node.segments_behind")
+			return wire.CodeBackpressure
+		}
 	}
 	n.allowReuse(o)
 	o.Older = format.IsOlder(n.view.Settings().Version)

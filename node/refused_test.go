@@ -77,6 +77,26 @@ func TestJournalCap(t *testing.T) {
 	p.publish(orders, 0, value)
 }
 
+// Goal: publishes are refused while the segments lag behind the journal, so
+// that the difference does not fill the memory. That ends by itself.
+func TestSegmentsBehind(t *testing.T) {
+	h := newHarness(t, func(c *Config) { c.Store.TailBytesMax, c.Store.UnwrittenBytesMax = 256<<10, 512<<10 })
+	p := h.connect()
+	orders := p.declare("orders", 40)
+	value := strings.Repeat("x", 300<<10)
+	for part := range uint16(40) {
+		p.send((&wire.Pub{TopicID: orders, Partition: part, Value: []byte(value)}).Append(nil))
+	}
+	for range 40 {
+		p.result()
+	}
+	if e := p.refused(orders, 0, value); e.Code != wire.CodeBackpressure {
+		t.Fatalf("%v %s", e.Code, e.Message)
+	}
+	h.until("the segments", func() bool { return !h.node.store.Behind() })
+	p.publish(orders, 0, value)
+}
+
 // Goal: an acknowledged record that only the journal has, because the end of
 // its partition is damaged, survives the checkpoints that free the journal.
 // When the damage is repaired, it can be read, and so can the records before

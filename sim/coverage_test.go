@@ -22,7 +22,7 @@ var statesWanted = []string{
 	"sim.set_max_unsettled", "sim.repeat_above_size", "sim.kept_publish_max_rate",
 	"read.cold", "read.evicted", "read.record_crosses_chunk", "read.record_above_chunk",
 	"sim.deleted_with_members", "sim.deleted_with_dead_letters", "sim.deleted_dirs_checked",
-	"node.pending_full", "node.journal_full", "node.ids_used_up", "sim.windows_full", "sim.two_subscriptions", "sim.sub_behind_requests",
+	"node.pending_full", "node.journal_full", "node.segments_behind", "node.ids_used_up", "sim.windows_full", "sim.two_subscriptions", "sim.sub_behind_requests",
 	"sim.canceled", "sim.canceled_after_loss", "sim.paused", "sim.settled_at_lease_end", "sim.repeat_far_back", "sim.repeat_beyond_window", "sim.delay_of_hours", "sim.audited",
 	"checkpoint.publish", "checkpoint.deliver", "checkpoint.ack", "checkpoint.nack", "checkpoint.dead_letter", "checkpoint.defer", "checkpoint.join", "checkpoint.leave",
 	"sim.receives_full", "sim.receive_canceled", "code.GROUP_EXISTS_MISMATCH", "code.MUTATION_NOT_PACKABLE",

@@ -93,6 +93,7 @@ func (n *simNode) config() node.Config {
 // configureLimits sets the limits at which publishes are refused.
 func (n *simNode) configureLimits(c *node.Config) {
 	c.PendingBytesMax = int(n.w.Plan.Knob("pending_bytes"))
+	c.Store.UnwrittenBytesMax = n.w.Plan.Knob("unwritten_bytes")
 	if !n.w.Quiesced {
 		c.Settings.ProducerWindowBytes = uint64(n.w.Plan.Knob("window_bytes"))
 	}

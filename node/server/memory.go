@@ -35,6 +35,7 @@ func fitMemory(c *node.Config, memory int64) {
 	}
 	share := func(bytes int64) int64 { return bytes * percent / 100 }
 	c.Store.TailBytesMax = share(64 << 20)
+	c.Store.UnwrittenBytesMax = share(128 << 20)
 	c.Store.ReadCacheBytes = share(64 << 20)
 	c.Session.StrangerBytes = int(share(32 << 20))
 	c.Session.InputBytes = int(share(128 << 20))

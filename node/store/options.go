@@ -54,6 +54,10 @@ type Options struct {
 	// defaults are 64 MiB each.
 	TailBytesMax   int64
 	ReadCacheBytes int64
+	// UnwrittenBytesMax is how many bytes of records may wait for their
+	// segments, see Behind. It counts as TailBytesMax at least, because less is
+	// not always being written. The default is 128 MiB.
+	UnwrittenBytesMax int64
 	// SegmentReadBytes is how much one read of a segment asks for, unless its
 	// record is larger. The default is 256 KiB.
 	SegmentReadBytes int
@@ -109,6 +113,8 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.CheckpointBytes, 256<<20)
 	setDefault(&o.CheckpointEvery, 30*clock.Second)
 	setDefault(&o.SegmentMaxBytes, 64<<20)
+	setDefault(&o.TailBytesMax, 64<<20)
+	setDefault(&o.UnwrittenBytesMax, 128<<20)
 	setDefault(&o.MetadataSnapshotRecords, 8192)
 	setDefault(&o.MetadataSnapshotBytes, 64<<20)
 	percent, bytes := -1, int64(-1)

@@ -193,3 +193,10 @@ func (s *Store) handleSegmentEvents() {
 		}
 	}
 }
+
+// Behind reports whether too many records wait for their segments. The journal
+// is one sequential file, and can be much faster than the files of thousands of
+// partitions. Publishes have to wait then, or the difference fills the memory.
+func (s *Store) Behind() bool {
+	return s.segments.DirtyBytes() > max(s.options.UnwrittenBytesMax, s.options.TailBytesMax)
+}

@@ -29,6 +29,8 @@ func (g *generator) corners(r *prng.Rand) {
 		p.setKnob("journal_cap_bytes", 1)
 	case 2:
 		p.setKnob("window_bytes", pick(r, 500, 2000))
+	case 3:
+		p.setKnob("unwritten_bytes", 1<<10)
 	}
 	if r.Bool(500) {
 		g.loneRawClient(r)

@@ -120,6 +120,7 @@ var knobs = []*Knob{
 
 	// Rare states (corners.go).
 	{Param{Name: "pending_bytes", Unit: Bytes, Max: 256 << 20, What: "uncommitted bytes beyond which publishes are refused; 0: the broker's limit"}, nil},
+	{Param{Name: "unwritten_bytes", Unit: Bytes, Max: 128 << 20, What: "bytes that wait for their segments, beyond which publishes are refused; at least tail_bytes; 0: the broker's limit"}, nil},
 	{Param{Name: "window_bytes", Unit: Bytes, Max: 256 << 20, What: "memory for dedup windows, until a restart after the fault phase; 0: the broker's default"}, nil},
 	{Param{Name: "epoch_ids", Unit: Count, Max: 1<<40 - 1, What: "deliveries or members after which the first epoch that a process leads has no ids left; 0: 2^40 - 1"},
 		sometimes(60, 3, 30, 300)},

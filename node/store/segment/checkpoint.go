@@ -47,8 +47,7 @@ type checkpoint struct {
 
 	next    uint32       // the place from which on partitions are not visited yet
 	visited bool         // all of them were
-	saved   []byte       // tails that were saved
-	savedTo int          // up to here they were returned
+	saved   savedTails   // that are not returned yet
 	frozen  []frozenTail // that are not yet returned whole
 	keep    bool         // frozen tails are as they were at the last checkpoint
 	kept    []uint32     // frozen partitions, by key, whose tails are not returned
@@ -91,7 +90,7 @@ func (s *Set) BeginCheckpoint() {
 	k.active = true
 	k.generation++
 	k.next, k.visited = 0, false
-	k.saved, k.savedTo, k.frozen = k.saved[:0], 0, nil
+	k.saved, k.frozen = savedTails{last: k.saved.last[:0]}, nil
 	k.keep = !s.tails.frozenChanged
 	s.tails.frozenChanged = false
 	k.kept = k.kept[:0]
@@ -118,7 +117,7 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 		k.saveBeforeChange(p)
 		s.shared.leaveSparse(p)
 		s.shared.shareIdle(p)
-		if k.savedTo < len(k.saved) {
+		if !k.saved.empty() {
 			b = k.takeOne(b)
 		}
 	}
@@ -130,12 +129,12 @@ func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 // TailsLeft reports whether CheckpointTails has more to return now.
 func (s *Set) TailsLeft() bool {
 	k := &s.checkpoint
-	return k.active && !k.visited || len(k.frozen) > 0 || k.savedTo < len(k.saved)
+	return k.active && !k.visited || len(k.frozen) > 0 || !k.saved.empty()
 }
 
 // takeSaved moves saved tails to b.
 func (k *checkpoint) takeSaved(b []byte, limit int) []byte {
-	for k.savedTo < len(k.saved) && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
+	for !k.saved.empty() && len(b) < limit && k.set.work.begin(work.Tails, stepTail) {
 		b = k.takeOne(b)
 	}
 	return b
@@ -143,15 +142,9 @@ func (k *checkpoint) takeSaved(b []byte, limit int) []byte {
 
 // takeOne moves the next saved tail to b.
 func (k *checkpoint) takeOne(b []byte) []byte {
-	_, n, err := format.DecodeTail(k.saved[k.savedTo:])
-	assert(err == nil, "a tail that was saved does not decode")
-	b = append(b, k.saved[k.savedTo:k.savedTo+n]...)
-	k.savedTo += n
-	k.set.work.Copy(n)
-	if k.savedTo == len(k.saved) {
-		k.saved, k.savedTo = k.saved[:0], 0
-	}
-	return b
+	tail := k.saved.take()
+	k.set.work.Copy(len(tail))
+	return append(b, tail...)
 }
 
 // saveBeforeChange is called before p changes.
@@ -181,7 +174,7 @@ func (k *checkpoint) save(p *partition) {
 	}
 	if p.canCarry(k.set.options.CarryBytes) {
 		k.set.work.Copy(int(p.tail.dirtyBytes))
-		k.saved = p.appendCarried(k.saved)
+		k.saved.add(p.appendCarried)
 		return
 	}
 
@@ -191,7 +184,7 @@ func (k *checkpoint) save(p *partition) {
 	k.set.writes.enqueue(p)
 	p.gap.passedBy(k.generation)
 	t := format.Tail{Position: p.withRemovals(p.positionAfter(p.last, p.active))}
-	k.saved = t.Append(k.saved)
+	k.saved.add(t.Append)
 }
 
 // canCarry reports whether all that is written of p is durable, and the rest is
@@ -289,7 +282,7 @@ func (k *checkpoint) drop(p *partition) {
 	}
 	if last > 0 {
 		t := format.Tail{Position: p.positionAfter(last, segment{})}
-		k.saved = t.Append(k.saved)
+		k.saved.add(t.Append)
 	}
 }
 

@@ -37,6 +37,7 @@
 //	readcache.go          the chunks that were read from disk
 //	pool.go               chunks for reuse
 //	shared.go             the shared segments
+//	savedtails.go         tails that a checkpoint has yet to return
 //
 // What waits for the disk is a worker (worker.go). Each kind has a file of its
 // own:
@@ -77,7 +78,8 @@
 //  6. What Read returns was verified after it came from the disk, or never left
 //     memory. It is borrowed until Take.
 //  7. The options bound the memory, except that of records that wait to be
-//     written (DirtyBytes): those are never dropped.
+//     written (DirtyBytes): those are never dropped. The leader refuses
+//     publishes while they are too many.
 //  8. An index is a hint: an entry counts if the segment agrees with it. An
 //     index that is missing or wrong is rebuilt from its segment alone. If that
 //     is damaged, the scan continues at an entry that the segment confirms.
