@@ -161,3 +161,21 @@ func TestRetentionDuringBackup(t *testing.T) {
 	l.take(t, dir)
 	restored(t, dir, asNewCluster, r.node.machine.Digest())
 }
+
+// Goal: after an outage the members of an idle group have time to come back.
+func TestIdleGroupOutlivesRestart(t *testing.T) {
+	r := newRetained(t, op.Overrides("").With(op.SettingGroupIdle, 20_000))
+	r.p.join(r.id, "g", 1, 10)
+	r.p.leave()
+	r.pass(19 * clock.Second)
+	r.p = r.connect()
+	r.fill(1) // the log has that time
+	r.kill()
+	exists := func() bool { _, ok := r.node.view.NextGroup(0); return ok }
+	if r.pass(19 * clock.Second); !exists() {
+		t.Fatal("the group is deleted before its members could come back")
+	}
+	if r.pass(3 * clock.Second); exists() {
+		t.Fatal("the group stays")
+	}
+}

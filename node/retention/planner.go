@@ -17,6 +17,9 @@ const (
 	stepPause  = 20 * clock.Microsecond
 	// pendingMax bounds the ops in the log's queue.
 	pendingMax = 256
+	// returnMax is how long members get to come back after an outage, or
+	// group_idle_ms if that is less.
+	returnMax = clock.Minute
 )
 
 // Host is what a Planner needs of the node.
@@ -53,6 +56,9 @@ type Planner struct {
 	round   round
 	pending int // Trims, Drops and GroupDeletes in the log's queue
 	changes int // Sets, likewise
+
+	accepting bool          // in the last turn
+	since     clock.Instant // without a break
 }
 
 // round is where a round is.
@@ -125,6 +131,11 @@ func (p *Planner) Deadline() clock.Instant {
 
 // Tick is called in each turn. It has what operators leave of their budget.
 func (p *Planner) Tick(now clock.Reading) {
+	if !p.accepting {
+		p.since = now.Mono
+	}
+	p.accepting = p.host.Accepts()
+
 	r, meter := &p.round, p.view.Work()
 	for p.now, r.reading = now, false; p.Deadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
 		meter.Step(work.Queries, "retention")
@@ -162,7 +173,9 @@ func (p *Planner) nextGroup() {
 	idle := op.LogMillis(p.view.GroupSetting(g.ID, op.SettingGroupIdle, p.defaults.Value(op.SettingGroupIdle)))
 	r.ruled = r.ruled || idle > 0
 	// An owner that is away may still resume, with its running deliveries.
-	if idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil) {
+	abandoned := idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil)
+	// Log time also runs while a leader waits for its quorum, and nobody can join.
+	if abandoned && p.now.Mono.Sub(p.since).Millis() >= min(int64(idle), returnMax.Millis()) {
 		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
 	}
 }
