@@ -146,9 +146,12 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
 	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
 	reasons := append(h.ifLostPartition(before, x.start), excuse.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+	if returned && before.result == core.SettleReject {
+		reasons = append(reasons, h.ifNoRequestLeft(before, x.start))
+	}
 	if remembered || !h.w.Excused(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
-		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s; client %d ran it again at %s",
-			before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
+		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
+			before.life.client, x.job, stage.FormatInstant(before.start), before.result, x.life.client, stage.FormatInstant(x.start))
 	}
 }
 
@@ -164,14 +167,29 @@ func (h *handlerWatch) ifCameLate(before, x *run) excuse.Reason {
 // took far longer than a run's lease. Only a second of each sync counts against
 // a lease, so one of two seconds is never too short (queues.md).
 func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) excuse.Reason {
-	slow := slices.ContainsFunc(h.w.Plan.Events, func(e plan.Event) bool {
-		if e.Kind.Name != "slow_sync" {
-			return false
-		}
-		begins, takes := clock.Instant(e.At), e.Span("takes")
-		return 2*min(takes, clock.Second) > x.lease()*4/3 && begins <= to && x.start <= begins.Add(e.Lasts()+2*takes)
-	})
+	slow := 2*min(h.slowestSync(x.start, to), clock.Second) > x.lease()*4/3
 	return excuse.When(slow, "a commit took longer than the lease")
+}
+
+// ifNoRequestLeft is the excuse that a client with few requests could send no
+// NACK within a lease, because all of them waited for slow commits.
+func (h *handlerWatch) ifNoRequestLeft(x *run, to clock.Instant) excuse.Reason {
+	slow := 4*h.slowestSync(x.start, to) > x.reader.queue.Lease // the commit under way, and the next
+	return excuse.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
+}
+
+// slowestSync returns by how much a fault slowed a sync down between two
+// instants.
+func (h *handlerWatch) slowestSync(from, to clock.Instant) (most clock.Duration) {
+	for _, e := range h.w.Plan.Events {
+		if e.Kind.Name != "slow_sync" {
+			continue
+		}
+		if begins, takes := clock.Instant(e.At), e.Span("takes"); begins <= to && from <= begins.Add(e.Lasts()+2*takes) {
+			most = max(most, takes)
+		}
+	}
+	return most
 }
 
 // checkOwner checks that no other member still handles the partition.
