@@ -174,7 +174,7 @@ func (p *Planner) nextGroup() {
 	r.ruled = r.ruled || idle > 0
 	// An owner that is away may still resume, with its running deliveries.
 	abandoned := idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil)
-	// Log time also runs while a leader waits for its quorum, and nobody can join.
+	// Log time also runs while a leader has no quorum, and nobody can join.
 	if abandoned && p.now.Mono.Sub(p.since).Millis() >= min(int64(idle), returnMax.Millis()) {
 		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
 	}
