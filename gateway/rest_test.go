@@ -94,6 +94,19 @@ func TestBatch(t *testing.T) {
 	c.post("q/receive?max=10", "").has("items.#", "2", "items.1.value", "c")
 }
 
+// Goal: a body of JSON may come from a file as editors and shells save it.
+func TestSavedBodies(t *testing.T) {
+	c := start(t)
+	const spec = `{"queue": true}`
+	for name, body := range map[string]string{
+		"bom":   "\uFEFF" + spec + "\r\n",
+		"utf16": "\xff\xfe" + strings.Join(strings.Split(spec, ""), "\x00") + "\x00",
+	} {
+		c.do("PUT", "/v1/topics/"+name, body).has("kind", "queue")
+	}
+	c.do("POST", "/v1/topics/bom/receive", "\r\n").has("items", "[]")
+}
+
 // Goal: bad input gets an error that names its cause, and stores nothing.
 func TestBadInput(t *testing.T) {
 	c := start(t)

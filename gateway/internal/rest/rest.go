@@ -4,6 +4,7 @@
 package rest
 
 import (
+	"bytes"
 	_ "embed"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -224,8 +226,12 @@ const jsonBytesMax = 256 << 10
 // an empty object.
 func (r request) decode(into any) error {
 	body, err := r.ReadBody(jsonBytesMax)
-	if err != nil || len(body) == 0 {
+	if err != nil {
 		return err
+	}
+	// It may be a file that was saved on Windows: curl -d @topic.json.
+	if body = textfile.Decode(body); len(bytes.TrimSpace(body)) == 0 {
+		return nil
 	}
 	if err := httpio.DecodeJSON(body, into); err != nil {
 		return service.Invalid("%v", err)
