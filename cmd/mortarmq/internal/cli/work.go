@@ -89,6 +89,7 @@ func work(ctx context.Context, c *call) error {
 	var watcher sync.WaitGroup
 	watcher.Go(func() { r.watch(run, stop) })
 	untell := context.AfterFunc(ctx, func() {
+		w.Pause() // Run may see the signal later, and no job must begin after the message
 		if n := w.Stats().Running; n > 0 {
 			fmt.Fprintf(c.Stderr, "mortarmq: waiting for %s; a second signal ends this at once\n", plural(n, "running job"))
 		}

@@ -75,5 +75,11 @@ func (r *jobRunner) jobsLeft(ctx context.Context, a *admin.Client) (uint64, erro
 		return g.Lag, err
 	}
 	q, err := a.Queue(ctx, r.c.args[0])
-	return q.Ready + q.InFlight + q.Delayed + q.Blocked, err
+	if err == nil && q.Dead > 0 && q.DeadLetterTopic != "" {
+		// Without that topic their dead letters are never written.
+		if _, err := a.Queue(ctx, q.DeadLetterTopic); err != nil {
+			q.Dead = 0
+		}
+	}
+	return q.Ready + q.InFlight + q.Delayed + q.Blocked + q.Dead, err
 }
