@@ -9,7 +9,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
@@ -91,9 +90,7 @@ func (w *world) checkCuts(seed uint64, logs []cutModel) {
 	}
 	durable := w.flush()
 	w.s.AllowRemoval(w.s.checkpoint.generation)
-	for end := w.now.Add(3 * retryAfter); w.now < end; w.settle() {
-		w.pass(end)
-	}
+	w.passRetries()
 	for i, m := range logs {
 		part, after := op.PartitionID(i), int64(0)
 		for seq := op.Sequence(len(m.records)); seq > m.cut; seq-- {
@@ -115,11 +112,7 @@ func (w *world) checkCuts(seed uint64, logs []cutModel) {
 			}
 		}
 	}
-	for _, f := range w.verify(durable).Findings {
-		if f.Level == verify.Damage {
-			w.t.Fatalf("seed %d: %v", seed, f)
-		}
-	}
+	w.checkWhole(seed, durable)
 }
 
 // Goal: the files of a segment go although no write to them ever succeeded.
