@@ -112,7 +112,7 @@ func TestManyReceives(t *testing.T) {
 	var got sync.Map
 	for i := range 2 * n {
 		callers.Go(func() {
-			jobs, _ := q.Receive([]context.Context{q.ctx, impatient}[i%2], "jobs", client.ReceiveOptions{Wait: time.Hour})
+			jobs, _ := q.Receive([]context.Context{q.ctx, impatient}[i%2], "jobs", client.ReceiveOptions{Wait: time.Hour, Lease: time.Hour})
 			for _, d := range jobs {
 				if _, twice := got.LoadOrStore(d.Sequence, true); twice || d.Attempt != 1 {
 					t.Errorf("job %d, attempt %d, twice: %v", d.Sequence, d.Attempt, twice)
@@ -132,7 +132,7 @@ func TestManyReceives(t *testing.T) {
 			sequence++
 			continue
 		}
-		jobs, err := q.Receive(q.ctx, "jobs", client.ReceiveOptions{Max: n, Wait: time.Hour})
+		jobs, err := q.Receive(q.ctx, "jobs", client.ReceiveOptions{Max: n, Wait: time.Hour, Lease: time.Hour})
 		q.check(err)
 		for _, d := range jobs {
 			if _, twice := got.LoadOrStore(d.Sequence, true); twice || d.Attempt != 1 {

@@ -5,29 +5,15 @@ package gateway_test
 import (
 	"fmt"
 	"maps"
-	stdnet "net"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/server"
 )
-
-// lastPort is below the ports that the system hands out, so none is taken
-// between the look and its use.
-var lastPort atomic.Int32
-
-func freeAddr() string {
-	for {
-		if l, err := stdnet.Listen("tcp", fmt.Sprint("127.0.0.1:", 15000+os.Getpid()%200*20+int(lastPort.Add(1)))); err == nil {
-			l.Close()
-			return l.Addr().String()
-		}
-	}
-}
 
 // startCluster starts three nodes. Their client_addr lead nowhere: the HTTP
 // port must not need them.
@@ -35,8 +21,8 @@ func startCluster(t *testing.T, o server.Options, more map[string]string) []*nod
 	secret := writeFile(t, "a secret of some length")
 	var addrs, peers []string
 	for i := range 3 {
-		addrs = append(addrs, freeAddr())
-		peers = append(peers, fmt.Sprintf(`{"id":%d,"addr":%q,"client_addr":%q}`, i+1, addrs[i], freeAddr()))
+		addrs = append(addrs, testkit.FreeAddr(t))
+		peers = append(peers, fmt.Sprintf(`{"id":%d,"addr":%q,"client_addr":%q}`, i+1, addrs[i], testkit.FreeAddr(t)))
 	}
 	var nodes []*node
 	for i := range 3 {
@@ -76,7 +62,7 @@ func (n *node) kill() {
 func TestLeaderChange(t *testing.T) {
 	t.Parallel()
 	cert, key, secure := certificate(t)
-	nodes := startCluster(t, server.Options{HTTPHold: time.Minute}, map[string]string{
+	nodes := startCluster(t, server.Options{}, map[string]string{
 		"users_file": usersFile(t, user("u", allRights...)), "tls_cert_file": cert, "tls_key_file": key,
 		"tls_peer_cert_file": cert, "tls_peer_key_file": key, "tls_peer_ca_file": cert,
 	})
@@ -89,7 +75,7 @@ func TestLeaderChange(t *testing.T) {
 	leased := at(leader).sqs("ReceiveMessage", "quiet", object{"VisibilityTimeout": 3600}).has("Messages.0.Body", "leased")
 
 	var work sync.WaitGroup
-	work.Go(func() { a.post("quiet/receive?wait=60s", "").has("items.#", "1", "items.0.value", "awaited") })
+	work.Go(func() { a.post("quiet/receive?wait=60s&lease=1h", "").has("items.#", "1", "items.0.value", "awaited") })
 	b.awaitReceives("quiet", 1)
 
 	// No request has an id: the port itself must not store a repeat.
@@ -135,10 +121,10 @@ func TestLeaderChange(t *testing.T) {
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, server.Options{HTTPHold: 200 * time.Millisecond}, func() map[string]string {
-		self := freeAddr()
+		self := testkit.FreeAddr(t)
 		return map[string]string{"listen_peer": self, "cluster_secret_file": writeFile(t, "a secret of some length"), "peers": fmt.Sprintf(
 			`[{"id":1,"addr":%q,"client_addr":%q},{"id":2,"addr":%q,"client_addr":%q},{"id":3,"addr":%q,"client_addr":%q}]`,
-			self, freeAddr(), freeAddr(), freeAddr(), freeAddr(), freeAddr())}
+			self, testkit.FreeAddr(t), testkit.FreeAddr(t), testkit.FreeAddr(t), testkit.FreeAddr(t), testkit.FreeAddr(t))}
 	}())
 	n.do("POST", "/v1/topics/q/messages", "x").refused(503, "QUORUM_LOST", "no leader")
 	n.sqs("SendMessage", "q", object{"MessageBody": "x"}).fault("ServiceUnavailable", "")

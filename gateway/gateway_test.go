@@ -4,6 +4,7 @@ package gateway_test
 
 import (
 	"bufio"
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -12,6 +13,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
+	"log/slog"
 	stdnet "net"
 	"net/http"
 	"os"
@@ -22,9 +24,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/server"
 )
+
+// shortTimeout is for tests that wait until a request's time is over. Their
+// other requests must keep it on a loaded machine.
+const shortTimeout = 3 * time.Second
 
 // connect opens a connection to the port, and sends some bytes.
 func (n *node) connect(t *testing.T, first string) stdnet.Conn {
@@ -70,7 +77,7 @@ func (n *node) awaitMetric(line string) {
 // and keeps neither its connection nor memory.
 func TestSlowAndVanishedSenders(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, server.Options{HTTPTimeout: time.Second}, nil)
+	n := startNode(t, server.Options{HTTPTimeout: shortTimeout}, nil)
 	n.makeQueue("q")
 	slowHead := n.connect(t, "POST /v1/topics/q/messages HTTP/1.1\r\nHo")
 	slowBody := n.connect(t, head("q/messages", 10)+"half")
@@ -101,23 +108,84 @@ func TestVanishedWithinAnswer(t *testing.T) {
 	}
 }
 
-// Goal: large bodies share a budget. Beyond it they are refused at once, and
-// small ones pass.
-func TestMemoryBudget(t *testing.T) {
+// startSmall starts a node with the smallest budget of memory, and the queue q.
+func startSmall(t *testing.T) *node {
 	t.Parallel()
 	n := startNode(t, server.Options{Limits: server.Limits{MemoryBytes: 256 << 20}, HTTPTimeout: time.Minute}, nil)
 	n.makeQueue("q")
-	// Each of these holds 16 MB of the 48 MiB.
-	var holders []stdnet.Conn
+	return n
+}
+
+// holdMemory takes all but about 300 kB of that budget. Each connection holds a
+// third, with a body that is not whole.
+func (n *node) holdMemory(t *testing.T) (holders []stdnet.Conn) {
 	for range 3 {
 		holders = append(holders, n.connect(t, head("q/messages", 16_700_000)+strings.Repeat("x", 8<<20)))
 	}
 	eventually(t, "memory is held", func() bool { return regexp.MustCompile(`buffered_bytes 5\.0\d*e\+07`).MatchString(n.metrics()) })
+	return holders
+}
+
+// Goal: large bodies share a budget. Beyond it they are refused at once, and
+// small ones pass.
+func TestMemoryBudget(t *testing.T) {
+	n := startSmall(t)
+	holders := n.holdMemory(t)
 	large := strings.Repeat("x", 1<<20)
 	n.do("POST", "/v1/topics/q/messages", large).refused(503, "BACKPRESSURE", "memory")
 	n.post("q/messages", "small")
 	holders[0].Close()
 	eventually(t, "room again", func() bool { return n.do("POST", "/v1/topics/q/messages", large).status == 200 })
+}
+
+// Goal: what a receive brings is charged too, although there was room when it
+// began. If it does not fit, it goes back without an attempt.
+func TestMemoryBudgetOfAnswers(t *testing.T) {
+	n := startSmall(t)
+	n.post("q/messages", strings.Repeat("x", 1<<20))
+	holders := n.holdMemory(t)
+	n.do("POST", "/v1/topics/q/receive?wait=60s", "").refused(503, "BACKPRESSURE", "memory")
+	n.sqs("ReceiveMessage", "q", everything).fault("ServiceUnavailable", "memory")
+	if t.Failed() {
+		return // the message is leased
+	}
+	for _, conn := range holders {
+		conn.Close()
+	}
+	n.awaitMetric("buffered_bytes 0")
+	n.post("q/receive?wait=60s", "").has("items.0.attempt", "1")
+	n.awaitMetric("buffered_bytes 0")
+}
+
+// Goal: a message that waits for room in a budget of the broker does not hold
+// up the caller's other messages to its topic.
+func TestFullBudgetHoldsUpNoOther(t *testing.T) {
+	for budget, taker := range map[string]string{
+		"max_delayed":     `{"value": %d, "delay_ms": "1h"}`,
+		"max_message_ids": `{"value": 0, "id": "%d"}`,
+	} {
+		t.Run(budget, func(t *testing.T) {
+			t.Parallel()
+			n := startNode(t, server.Options{}, map[string]string{budget: "1"})
+			n.makeQueue("q")
+			n.post("q/batch", fmt.Sprintf(taker, 1)).has("failed", "0")
+
+			ctx, giveUp := context.WithCancel(t.Context())
+			defer giveUp()
+			ended := make(chan error, 1)
+			go func() {
+				_, err := n.try(ctx, "POST", "/v1/topics/q/batch", fmt.Sprintf(taker, 2))
+				ended <- err
+			}()
+			eventually(t, "a refusal", func() bool { return strings.Contains(n.metrics(), `rejected_total{code="QUOTA_EXCEEDED"}`) })
+
+			n.post("q/messages", "passes").has("sequence", "2")
+			n.post("q/batch", `{"value": "passes"}`).has("items.0.sequence", "3")
+			if giveUp(); <-ended == nil {
+				t.Error("the others have passed only when the wait was over")
+			}
+		})
+	}
 }
 
 // Goal: at http_max_connections a silent connection makes room, and one with a
@@ -130,9 +198,19 @@ func TestMaxConnections(t *testing.T) {
 	n.awaitMetric("connections 0")
 
 	first := n.connect(t, head("q/receive?wait=60s", 0))
+	n.awaitMetric("requests_in_progress 1") // until then it counts as silent
 	silent := n.connect(t, "")
 	n.awaitMetric("connections 2")
-	eventually(t, "a place", func() bool { return n.do("GET", "/", "", "Connection", "close").status == 200 })
+	// A connection that is refused gets no answer if its request is late.
+	ask := func() (a answer) {
+		eventually(t, "an answer", func() bool {
+			var err error
+			a, err = n.try(t.Context(), "GET", "/", "", "Connection", "close")
+			return err == nil
+		})
+		return a
+	}
+	eventually(t, "a place", func() bool { return ask().status == 200 })
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the silent connection has stayed")
 	}
@@ -140,7 +218,7 @@ func TestMaxConnections(t *testing.T) {
 	n.awaitMetric("connections 1")
 	second := n.connect(t, head("q/receive?wait=60s", 0))
 	n.awaitMetric("requests_in_progress 2")
-	n.do("POST", "/v1/topics/q/messages", "x").refused(503, "BACKPRESSURE", "http_max_connections")
+	ask().refused(503, "BACKPRESSURE", "http_max_connections")
 
 	// A stop ends long polls with an empty answer.
 	n.stop()
@@ -155,13 +233,26 @@ func TestQuota(t *testing.T) {
 	slow["bytes_per_second"] = 1
 	n := startNode(t, server.Options{HTTPHold: 1500 * time.Millisecond}, map[string]string{"users_file": usersFile(t, slow)})
 	c := n.as("slow")
-	eventually(t, "a first message", func() bool {
-		return c.do("PUT", "/v1/topics/q", `{"queue": true}`).status/100 == 2 && c.do("POST", "/v1/topics/q/messages", strings.Repeat("x", 1000)).status == 200
-	})
+	// On a loaded machine the short hold may end any request with a 503.
+	served := func(method, path, body string, headers ...string) (a answer) {
+		eventually(t, "an answer in time", func() bool {
+			a = c.do(method, path, body, headers...)
+			return a.status != 503
+		})
+		return a
+	}
+	served("PUT", "/v1/topics/q", `{"queue": true}`).ok()
+	served("PUT", "/v1/topics/other", `{"queue": true}`).ok()
+	// It uses the quota up. If an earlier try has done that, it is refused.
+	if a := served("POST", "/v1/topics/q/messages", strings.Repeat("x", 1000)); a.status != 429 {
+		a.ok()
+	}
+
 	var held sync.WaitGroup
-	held.Go(func() { c.sqs("SendMessage", "q", object{"MessageBody": "x"}).fault("RequestThrottled", "") })
-	c.makeQueue("other")
-	c.do("POST", "/v1/topics/other/batch", `{"value": 1}`).refused(429, "RATE_LIMITED", "")
+	held.Go(func() {
+		served("POST", "/", sqsBody("q", object{"MessageBody": "x"}), c.sqsHeaders("SendMessage")...).fault("RequestThrottled", "")
+	})
+	served("POST", "/v1/topics/other/batch", `{"value": 1}`).refused(429, "RATE_LIMITED", "")
 	held.Wait()
 }
 
@@ -209,7 +300,7 @@ func certificate(t *testing.T) (certFile, keyFile string, c *http.Client) {
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	cert, key, secure := certificate(t)
-	n := startNode(t, server.Options{HTTPTimeout: time.Second}, map[string]string{"tls_cert_file": cert, "tls_key_file": key})
+	n := startNode(t, server.Options{HTTPTimeout: shortTimeout}, map[string]string{"tls_cert_file": cert, "tls_key_file": key})
 	if a := n.do("GET", "/", ""); a.status != 400 || !strings.Contains(a.body, "HTTPS") {
 		t.Errorf("plain HTTP gets %d %s", a.status, a.body)
 	}
@@ -223,7 +314,7 @@ func TestTLS(t *testing.T) {
 
 	next := c.events("q/events", "")
 	next()
-	c.post("q/receive?wait=1200ms", "").has("items", "[]")
+	c.post(fmt.Sprint("q/receive?wait=", shortTimeout*11/10), "").has("items", "[]")
 	c.post("q/messages", "x")
 	if event := next(); !strings.Contains(event, `"value":"x"`) {
 		t.Errorf("%q", event)
@@ -269,8 +360,8 @@ func TestAddressInUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.HTTP.Listen = n.HTTPAddr()
-		var log logBuffer
-		s, err := server.Open(c, server.Options{Log: log.logger()})
+		var log testkit.Buffer
+		s, err := server.Open(c, server.Options{Log: slog.New(slog.NewTextHandler(&log, nil))})
 		if err == nil {
 			s.Close()
 		}

@@ -3,7 +3,7 @@
 package gateway_test
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/server"
 )
@@ -260,33 +261,14 @@ func usersFile(t testing.TB, users ...object) string {
 type node struct {
 	*server.Server
 	caller
-	log  logBuffer
+	log  testkit.Buffer
 	stop func() // drains it, and waits
-}
-
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 func startNode(t *testing.T, o server.Options, values map[string]string) *node {
 	t.Helper()
 	all := map[string]string{
-		"data_dir": t.TempDir(), "storage_reserve": "0%",
+		"data_dir": t.TempDir(), "storage_reserve": "0%", "disk_timeout_ms": "60000", // other tests use the disk too
 		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "listen_http": "127.0.0.1:0",
 	}
 	for name, value := range values {
@@ -297,7 +279,8 @@ func startNode(t *testing.T, o server.Options, values map[string]string) *node {
 		t.Fatal(err)
 	}
 	n := &node{}
-	o.Log = n.log.logger()
+	o.Log = slog.New(slog.NewTextHandler(&n.log, nil))
+	o.HTTPHold = cmp.Or(o.HTTPHold, time.Minute)
 	o.Limits.Segments, o.Limits.Clients, o.Limits.Strangers = 64, 100, 16
 	if n.Server, err = server.Open(c, o); err != nil {
 		t.Fatal(err)

@@ -121,7 +121,7 @@ func TestFullKeyEndsReceive(t *testing.T) {
 	}
 
 	// The first receive defers them all.
-	if all, err := c.Receive(ctx, "jobs", client.ReceiveOptions{Wait: time.Minute}); err != nil || len(all) != 1 {
+	if all, err := c.Receive(ctx, "jobs", client.ReceiveOptions{Wait: time.Minute, Lease: time.Hour}); err != nil || len(all) != 1 {
 		t.Fatal(len(all), err)
 	}
 	for due := false; !due; time.Sleep(10 * time.Millisecond) {

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 var (
@@ -31,7 +32,7 @@ var (
 // message is settled once, the rejected ones as dead letters.
 func TestAccountingScrapes(t *testing.T) {
 	dir := t.TempDir()
-	args := []string{"--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%", "--retry-backoff-base-ms", "100"}
+	args := []string{"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t), "--storage-reserve", "0%", "--retry-backoff-base-ms", "100"}
 	p := start(t, args...)
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
 	defer cancel()
@@ -62,7 +63,7 @@ func TestAccountingScrapes(t *testing.T) {
 			s.scrape()
 		}
 		p.kill()
-		p = start(t, append(args, "--listen-client", p.client, "--listen-admin", p.admin)...)
+		p = start(t, args...)
 	}
 	var last map[string]float64
 	for ctx.Err() == nil {

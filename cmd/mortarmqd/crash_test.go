@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
 
@@ -28,7 +29,8 @@ func TestKill(t *testing.T) {
 	t.Parallel()
 	const keys = 16
 	dir := t.TempDir()
-	p := start(t, "--data-dir", dir, "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
+	args := []string{"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t)}
+	p := start(t, args...)
 	ctx := context.Background()
 	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
 	if err != nil {
@@ -47,7 +49,6 @@ func TestKill(t *testing.T) {
 	}
 	kill := make(chan struct{}, *crashKills)
 	killed := make(chan struct{})
-	args := []string{"--data-dir", dir, "--listen-client", p.client, "--listen-admin", p.admin}
 	go func() {
 		defer close(killed)
 		for range *crashKills {

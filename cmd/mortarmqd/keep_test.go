@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -59,8 +60,7 @@ func TestRunningJobsAreKept(t *testing.T) {
 		s.begin(1)
 		s.worker() // it would get the job if the first one lost it
 		for range 3 {
-			s.run("", "leader", "transfer")
-			c.healthy()
+			c.transfer()
 		}
 		c.end(syscall.SIGKILL, c.healthy())
 		s.finish(1)
@@ -69,7 +69,7 @@ func TestRunningJobsAreKept(t *testing.T) {
 	t.Run("EleventhWorker", func(t *testing.T) {
 		s := alone(t)
 		s.begin(1)
-		var last *lockedText
+		var last *testkit.Buffer
 		for range 10 {
 			last = s.worker()
 		}
@@ -110,8 +110,8 @@ func (s *jobSite) run(input string, args ...string) string {
 }
 
 // worker starts a member, and returns its standard error.
-func (s *jobSite) worker() *lockedText {
-	var errs lockedText
+func (s *jobSite) worker() *testkit.Buffer {
+	var errs testkit.Buffer
 	cmd := s.command(s.t.Context(), "sub", "jobs", "--group", "g", "--exec", waitingJob)
 	cmd.Stderr = &errs
 	if err := cmd.Start(); err != nil {

@@ -12,11 +12,11 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
@@ -70,29 +70,11 @@ type process struct {
 	admin    string
 	startLog string // what it logged before it listened
 	peer     string
-	laterLog lockedText
+	laterLog testkit.Buffer
 	ended    chan error
 	// Of a process of a trio.
 	node    int
 	endedAt time.Time
-}
-
-// lockedText is a text that is read while it is written.
-type lockedText struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *lockedText) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *lockedText) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // start runs a broker and waits until its ports are open.

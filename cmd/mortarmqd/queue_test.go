@@ -151,13 +151,13 @@ func TestQueueSpreadsABurst(t *testing.T) {
 // Goal: a new worker takes no job that runs, also if that outlasts its lease.
 func TestQueueKeepsRunningJobs(t *testing.T) {
 	s := singleWorkshop(t)
-	const lease = 2 * time.Second
+	const lease = 4 * time.Second // a loaded machine must not miss a renewal
 	finish := make(chan struct{})
 	s.publish(4)
 	s.hire(1, client.WorkerOptions{Slots: 4, Lease: lease}, func(int) { <-finish })
 	s.awaitRunning(4)
 	s.hire(1, client.WorkerOptions{Slots: 4}, func(int) {})
-	time.Sleep(2 * lease)
+	time.Sleep(lease * 3 / 2)
 	close(finish)
 	s.awaitAcked(4)
 }

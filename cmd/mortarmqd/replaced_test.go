@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // declared makes topics on a broker, in this order.
@@ -71,7 +72,7 @@ func TestTopicsSwapped(t *testing.T) {
 	if code := other.term(); code != 0 {
 		t.Fatalf("exit %d", code)
 	}
-	p := run(dirs[0], "127.0.0.1:0")
+	p := run(dirs[0], testkit.FreeAddr(t))
 	declared(ctx, t, p, "orders", "billing")
 	cl, orders := producing(ctx, t, p)
 	publish := func(value string) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 var (
@@ -104,7 +105,7 @@ func (r *retentionRun) size(dir string) (sum int64) {
 func TestRetention(t *testing.T) {
 	t.Parallel()
 	r, ctx := &retentionRun{T: t, dir: t.TempDir()}, t.Context()
-	r.start("127.0.0.1:0", "127.0.0.1:0")
+	r.start(testkit.FreeAddr(t), testkit.FreeAddr(t))
 	cl, err := client.Dial(ctx, client.Options{Addrs: []string{r.p.client}})
 	r.must(err)
 	defer cl.Close()

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -126,9 +127,13 @@ func TestLocalCluster(t *testing.T) {
 	t.Parallel()
 	c := &trio{t: t, dir: t.TempDir()}
 	nodeLine := regexp.MustCompile(`node \d: pid (\d+), client port \S+, admin port (\S+)`)
+	args := []string{"--local-cluster", "--data-dir", c.dir, "--storage-reserve", "0%"}
+	for _, port := range []string{"client", "admin", "peer"} {
+		args = append(args, "--listen-"+port, testkit.FreeAddr(t, 100, 200)) // of nodes 2 and 3
+	}
 	for _, end := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL} {
-		var out lockedText
-		cmd := exec.Command(os.Args[0], append([]string{"--local-cluster", "--data-dir", c.dir, "--storage-reserve", "0%"}, freePorts...)...)
+		var out testkit.Buffer
+		cmd := exec.Command(os.Args[0], args...)
 		// No tether: the nodes would inherit it, and end before their drain.
 		cmd.Env = append(os.Environ(), asDaemon+"=1")
 		cmd.Stdout, cmd.Stderr = &out, &out
@@ -164,7 +169,7 @@ func TestLocalCluster(t *testing.T) {
 // Goal: if a node of a local cluster cannot start, all end, and the cause is
 // named.
 func TestLocalClusterFails(t *testing.T) {
-	t.Parallel()
+	// Not parallel: another test could get a port before its node takes it.
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "node2"), nil, 0o600); err != nil {
 		t.Fatal(err)

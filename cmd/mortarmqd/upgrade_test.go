@@ -4,16 +4,13 @@ package main
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/format"
 )
@@ -30,30 +27,6 @@ func build(t *testing.T, name string, args ...string) string {
 		t.Fatalf("%v: %v\n%s", cmd.Args, err, out)
 	}
 	return path
-}
-
-// digests returns a digest of each file in dir.
-func digests(t *testing.T, dir string) map[string]string {
-	t.Helper()
-	all := map[string]string{}
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		h := sha256.New()
-		_, err = io.Copy(h, f)
-		all[path] = fmt.Sprintf("%x", h.Sum(nil))
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
 }
 
 // Goal: a binary of the next format version opens what this one left behind
@@ -94,14 +67,14 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("verify: %v\n%s%s", err, stdout.String(), stderr.String())
 	}
 
-	before := digests(t, dir)
+	before := testkit.Checksums(t, dir)
 	code, _, said := runMain(withPorts(dir)...)
 	want := fmt.Sprintf("superblock.mmsb: format version %d", format.Newest+1)
 	if line := lastLine(said); code != 1 || !strings.Contains(line, "SEGMENT_VERSION_TOO_NEW") || !strings.Contains(line, want) {
 		t.Errorf("exit %d: %s", code, said)
 	}
-	for path, digest := range digests(t, dir) {
-		if before[path] != digest {
+	for path, sum := range testkit.Checksums(t, dir) {
+		if was, ok := before[path]; !ok || was != sum {
 			t.Errorf("%s was changed by a binary that refuses it", path)
 		}
 		delete(before, path)

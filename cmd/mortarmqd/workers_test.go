@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -83,7 +84,7 @@ type plant struct {
 	keys    int // 0 without order=key; job n has the key n % keys
 	diary   string
 	workers []*exec.Cmd
-	errors  lockedText // of the workers
+	errors  testkit.Buffer // of the workers
 	begin   time.Time
 
 	producer  *client.Producer

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	stdnet "net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -15,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // broker is the process of one node.
@@ -145,7 +145,7 @@ func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, dir: t.TempDir()}
 	var peers []string
 	for i := range c.nodes {
-		c.peers[i], c.clients[i] = freeAddr(t, 2*i), freeAddr(t, 2*i+1)
+		c.peers[i], c.clients[i] = testkit.FreeAddr(t), testkit.FreeAddr(t)
 		peers = append(peers, fmt.Sprintf(`{"id": %d, "addr": %q, "client_addr": %q}`, i+1, c.peers[i], c.clients[i]))
 	}
 	secret := filepath.Join(c.dir, "secret")
@@ -154,18 +154,6 @@ func newCluster(t *testing.T) *cluster {
 	}
 	write(t, filepath.Join(c.dir, "config.json"), fmt.Appendf(nil, `{"cluster_secret_file": %q, "peers": [%s]}`, secret, strings.Join(peers, ", ")))
 	return c
-}
-
-// freeAddr returns an address that nobody listens on. Its port is in the given
-// band, and below those that the system hands out, so it stays free while its
-// node is down.
-func freeAddr(t *testing.T, band int) (addr string) {
-	eventually(t, "a free port", func() bool {
-		addr = fmt.Sprint("127.0.0.1:", 20_000+2000*band+rand.N(2000))
-		l, err := stdnet.Listen("tcp", addr)
-		return err == nil && l.Close() == nil
-	})
-	return addr
 }
 
 func (c *cluster) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("node", i+1)) }

@@ -7,15 +7,14 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"maps"
 	stdnet "net"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -53,29 +52,6 @@ func says(t *testing.T, text string, words ...string) {
 			t.Errorf("no %q in\n%s", w, text)
 		}
 	}
-}
-
-// checksums returns a checksum of each file in dir.
-func checksums(t *testing.T, dir string) map[string]uint32 {
-	sums := map[string]uint32{}
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		h := crc32.NewIEEE()
-		_, err = io.Copy(h, f)
-		sums[path] = h.Sum32()
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return sums
 }
 
 // Goal: the steps of upgrading.md for one node. Each binary finds what the one
@@ -119,11 +95,11 @@ func TestUpgradeOneNode(t *testing.T) {
 		return // no version has followed the release yet
 	}
 
-	before := checksums(t, dir)
+	before := testkit.Checksums(t, dir)
 	tooNew := fmt.Sprintf("SEGMENT_VERSION_TOO_NEW: %s: format version %d", format.SuperblockName, format.Newest)
 	old.refuses(t, dir, "", tooNew, "start a newer one")
 	now.refuses(t, dir, pin(t), tooNew, "the directory was raised before", "cannot lower it", "only a backup from before leads back")
-	if !maps.Equal(checksums(t, dir), before) {
+	if !maps.Equal(testkit.Checksums(t, dir), before) {
 		t.Error("a start that was refused has changed the directory")
 	}
 
@@ -175,7 +151,9 @@ func TestNewerFiles(t *testing.T) {
 			const segment = "topics/9/0/1.mqs"
 			defer unchanged(raise(t, dir, segment, next))()
 			b := p.start(t, dir).ready()
-			says(t, string(read(t, b.log)), "SEGMENT_VERSION_TOO_NEW: "+segment+" has "+version)
+			b.await("it named the segment", func() bool {
+				return strings.Contains(string(read(t, b.log)), "SEGMENT_VERSION_TOO_NEW: "+segment+" has "+version)
+			})
 			o := p.against(b)
 			if r := p.run(t, o.env, "", "mortarmq tail blobs1 --from earliest --follow=false"); strings.Contains(r.out, "y") {
 				t.Errorf("the segment was read: exit code %d, %s", r.code, r.said)

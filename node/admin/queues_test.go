@@ -74,6 +74,13 @@ func (b queueBroker) nack(d *client.Delivery, o client.NackOptions) {
 	must(0, b.client.Nack(b.t.Context(), d.Receipt, o))
 }
 
+// reject rejects a job, and waits for its dead letter, which a later op makes.
+func (b queueBroker) reject(topic string, d *client.Delivery, text string) {
+	b.t.Helper()
+	b.nack(d, client.NackOptions{Reject: true, Text: text})
+	b.await(topic, func(q api.Queue) bool { return q.Dead == 0 })
+}
+
 func (b queueBroker) wantBacklog(topic string, want api.Backlog) {
 	b.t.Helper()
 	if got := must(b.admin.Queue(b.t.Context(), topic)).Backlog; got != want {
@@ -271,7 +278,7 @@ func TestDefaultGroupIsNotShownRaw(t *testing.T) {
 	b := newQueueBroker(t)
 	b.create("q", api.TopicSpec{})
 	b.send("q", jobs("", "")...)
-	b.nack(b.receive("q", 1)[0], client.NackOptions{Reject: true})
+	b.reject("q", b.receive("q", 1)[0], "")
 	must(b.client.Receive(t.Context(), "q", client.ReceiveOptions{Group: "q", Max: 2}))
 	for request := range strings.SplitSeq("GET /metrics,GET /stats?topic=q,GET /stats?queue=q,GET /v1/groups,GET /v1/queues/q/group,GET /v1/overview,GET /v1/dlq?topic=q,"+
 		"GET /v1/dlq/search?topic=q,GET /v1/explain?topic=q&partition=0,GET /v1/message?topic=q&partition=0&sequence=1,GET /v1/tail?topic=q.dlq,"+
@@ -379,7 +386,7 @@ func TestRedriveQueue(t *testing.T) {
 		b.create(name, api.TopicSpec{DeadLetterTopic: "failed"})
 		b.send(name, jobs(name, name)...)
 		for _, d := range b.receive(name, 2) {
-			b.nack(d, client.NackOptions{Reject: true, Text: "bad"})
+			b.reject(name, d, "bad")
 		}
 	}
 	letters := must(b.admin.DeadLetters(ctx, "failed", operator.DeadLetterOptions{Named: true})).Items
@@ -391,7 +398,7 @@ func TestRedriveQueue(t *testing.T) {
 	if m.Moved != 3 || m.Skipped != 2 || m.Done {
 		t.Fatalf("%+v", m)
 	}
-	b.nack(b.receive("a", 1)[0], client.NackOptions{Reject: true}) // it is beyond Until
+	b.reject("a", b.receive("a", 1)[0], "") // it is beyond Until
 	if m = must(b.admin.RedriveQueue(ctx, "failed", operator.MoveOptions{From: m.Next, Until: m.Until})); m.Moved != 1 || m.Skipped != 0 || !m.Done {
 		t.Fatalf("%+v", m)
 	}

@@ -4,21 +4,17 @@ package manual
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
@@ -156,30 +152,11 @@ func portReplacer(t *testing.T) func(string) string {
 	return func(text string) string {
 		return manualPort.ReplaceAllStringFunc(text, func(port string) string {
 			if free[port] == "" {
-				free[port] = ":" + strconv.Itoa(freePort(t))
+				free[port] = strings.TrimPrefix(testkit.FreeAddr(t), "127.0.0.1")
 			}
 			return free[port]
 		})
 	}
-}
-
-// Ports come from below the range that the system gives out for port 0. So no
-// other test is given one while its broker is down.
-var (
-	firstPort  = 10000 + rand.IntN(20000)
-	portsTried atomic.Int32
-)
-
-func freePort(t *testing.T) int {
-	for range 1000 {
-		port := firstPort + int(portsTried.Add(1))
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-			l.Close()
-			return port
-		}
-	}
-	t.Fatal("no port is free")
-	return 0
 }
 
 func read(t *testing.T, path string) string {

@@ -7,6 +7,8 @@ import (
 	"context"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // Goal: bench removes the topic that it created, also after an interrupt. It
@@ -33,7 +35,7 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 		var errs interface {
 			String() string
 			Write([]byte) (int, error)
-		} = &bytes.Buffer{}
+		} = &testkit.Buffer{}
 		want := exitOK
 		if c.interrupt {
 			errs, want = &cancelingBuffer{cancel: cancel}, exitInterrupted

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -22,7 +23,7 @@ func TestBenchRemovesItsTopicAfterALostAnswer(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
 	l := newLossyProxy(t, b.addr)
-	var errs safeBuffer
+	var errs testkit.Buffer
 	e := Env{
 		Args:   strings.Fields("bench --runs 1 --seconds 0.05 --size 16 --loads 1x1 --addr " + l.addr),
 		Stdout: &bytes.Buffer{}, Stderr: &errs, Getenv: func(k string) string { return b.env[k] },

@@ -16,7 +16,7 @@ import (
 // and so do short commands that wait behind it. With --no-renew its lease runs
 // out.
 func TestSubExecRenews(t *testing.T) {
-	t.Parallel()
+	// Not parallel: beside other tests a renewal could miss the short lease.
 	b := newShortLeaseBroker(t)
 	exec := func(more string, command string) (string, int) {
 		errs, err := os.CreateTemp(t.TempDir(), "stderr") // a file, because commands that run at the same time share it, as they share a terminal

@@ -5,8 +5,9 @@ import (
 	"context"
 	"io"
 	"strings"
-	"sync"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // broker is the broker that commands run against: one in this process, or
@@ -38,39 +39,19 @@ func (b *broker) runWith(ctx context.Context, line string, in io.Reader, out int
 	io.Writer
 	String() string
 }) outcome {
-	var errs safeBuffer
+	var errs testkit.Buffer // the client library writes too, from its own goroutine
 	e := Env{Args: strings.Fields(line), Stdin: in, Stdout: out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
 	code := e.Run(ctx)
 	return outcome{out.String(), errs.String(), code}
 }
 
-// safeBuffer is a buffer for stderr. The command writes to it, and so does the
-// client library, which reports changes of the connection in a goroutine of its
-// own.
-type safeBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *safeBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *safeBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
-}
-
 // cancelingBuffer interrupts the command at its first write.
 type cancelingBuffer struct {
-	safeBuffer
+	testkit.Buffer
 	cancel context.CancelFunc
 }
 
 func (b *cancelingBuffer) Write(p []byte) (int, error) {
 	b.cancel()
-	return b.safeBuffer.Write(p)
+	return b.Buffer.Write(p)
 }

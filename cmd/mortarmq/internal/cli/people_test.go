@@ -16,6 +16,7 @@ import (
 	"time"
 
 	embedded "github.com/mortarmq/mortarmq/broker"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 func writeText(t *testing.T, path, text string) {
@@ -28,7 +29,7 @@ func writeText(t *testing.T, path, text string) {
 // feed runs a command with input, and returns its output. It must succeed.
 func (b *broker) feed(input string, args ...string) string {
 	b.t.Helper()
-	var out, errs safeBuffer
+	var out, errs testkit.Buffer
 	e := Env{Args: args, Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
 	if code := e.Run(context.Background()); code != exitOK {
 		b.t.Fatalf("%s: exit %d: %s", args, code, errs.String())
@@ -37,13 +38,13 @@ func (b *broker) feed(input string, args ...string) string {
 }
 
 // openWithDigests starts a broker that knows those tokens, and returns its log.
-func openWithDigests(t *testing.T, addr string, tokens ...string) (*embedded.Broker, *safeBuffer) {
+func openWithDigests(t *testing.T, addr string, tokens ...string) (*embedded.Broker, *testkit.Buffer) {
 	digests, text := filepath.Join(t.TempDir(), "digests"), ""
 	for _, token := range tokens {
 		text += fmt.Sprintf("%x\n", sha256.Sum256([]byte(token)))
 	}
 	writeText(t, digests, text)
-	log := &safeBuffer{}
+	log := &testkit.Buffer{}
 	e, err := embedded.Open(embedded.Options{InMemory: true, Log: slog.New(slog.NewTextHandler(log, nil)), Config: map[string]string{
 		"listen_client": addr, "listen_admin": "127.0.0.1:0", "token_digest_file": digests,
 	}})
@@ -80,7 +81,7 @@ func TestTokenIsReadAgain(t *testing.T) {
 	first, _ := openWithDigests(t, "127.0.0.1:0", "one")
 	addr, path := first.ClientAddr(), filepath.Join(t.TempDir(), "token")
 	writeText(t, path, "one")
-	c := &call{Env: &Env{Stderr: &safeBuffer{}}, addrs: addr, tokenFile: path}
+	c := &call{Env: &Env{Stderr: &testkit.Buffer{}}, addrs: addr, tokenFile: path}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cl, err := c.dial(ctx)

@@ -3,12 +3,14 @@
 package cli
 
 import (
+	"context"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -65,8 +67,19 @@ func (w worker) take(topic string, most int) []*client.Delivery {
 	return all
 }
 
+// reject rejects a job, and waits for its dead letter, which a later op makes.
 func (w worker) reject(topic string) {
 	w.b.check(w.Nack(w.b.t.Context(), w.take(topic, 1)[0].Receipt, client.NackOptions{Reject: true, Text: "bad"}))
+	a, err := admin.New(admin.Options{Addrs: []string{w.b.admin}})
+	w.b.check(err)
+	ctx, cancel := context.WithTimeout(w.b.t.Context(), time.Minute)
+	defer cancel()
+	for ; ; time.Sleep(5 * time.Millisecond) {
+		q, err := a.Queue(ctx, topic)
+		if w.b.check(err); q.Dead == 0 {
+			return
+		}
+	}
 }
 
 // Goal: an operator makes, watches, redrives and purges a queue, and addresses

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // exec runs a command line with input, and with more arguments that may hold
@@ -14,7 +16,7 @@ import (
 func (b *broker) exec(input, line string, more ...string) outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	var out, errs safeBuffer
+	var out, errs testkit.Buffer
 	e := Env{Args: append(strings.Fields(line), more...), Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
 	code := e.Run(ctx)
 	return outcome{out.String(), errs.String(), code}

@@ -4,16 +4,27 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // work runs `work` with flags and a script for sh.
 func (b *broker) work(ctx context.Context, flags, script string) outcome {
-	var out, errs safeBuffer
+	var out, errs testkit.Buffer
 	e := Env{Args: append(strings.Fields("work "+flags), "--", "sh", "-c", script), Stdout: &out, Stderr: &errs,
 		Getenv: func(k string) string { return b.env[k] }}
 	code := e.Run(ctx)
@@ -21,32 +32,58 @@ func (b *broker) work(ctx context.Context, flags, script string) outcome {
 }
 
 func (b *broker) pubText(line, input string) outcome {
-	return b.runWith(context.Background(), line, strings.NewReader(input), &safeBuffer{})
+	return b.runWith(context.Background(), line, strings.NewReader(input), &testkit.Buffer{})
 }
 
-// Goal: work gives each job to the command, retries a failure and a timeout,
-// keeps their texts, and with --until-end waits for the retries.
+// Goal: work gives each job to the command, retries a failure, keeps its text,
+// and with --until-end waits for the retries.
 func TestWork(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
-	if o := b.pubText("pub jobs --queue --key k --header a=b", "good\nflaky\nbad\nslow\n"); o.errs != "mortarmq: created queue jobs\n" {
+	if o := b.pubText("pub jobs --queue --key k --header a=b", "good\nflaky\nbad\n"); o.errs != "mortarmq: created queue jobs\n" {
 		t.Fatalf("%+v", o)
 	}
-	o := b.work(t.Context(), "jobs --parallel 4 --timeout 1s --until-end", `job=$(cat)
+	o := b.work(t.Context(), "jobs --parallel 4 --until-end", `job=$(cat)
 		case $job$MORTARMQ_ATTEMPT in
 		flaky1) exit 1;;
 		bad*) printf 'first\nno such customer\n' >&2; exit 3;;
-		slow*) (trap 'echo child ended; exit' TERM; sleep 600 & wait) & wait;;
 		esac
 		echo $job $MORTARMQ_ATTEMPT $MORTARMQ_KEY $MORTARMQ_HEADER_A`)
 	lines := strings.Split(strings.TrimSpace(o.out), "\n")
 	slices.Sort(lines)
-	if want := []string{"child ended", "child ended", "flaky 2 k b", "good 1 k b"}; o.code != exitOK || !slices.Equal(lines, want) || strings.Contains(o.errs, "for ever") {
+	if want := []string{"flaky 2 k b", "good 1 k b"}; o.code != exitOK || !slices.Equal(lines, want) || strings.Contains(o.errs, "for ever") {
 		t.Errorf("%+v", o)
 	}
-	if o := b.runWith(t.Context(), "sub jobs.dlq --group d --count 2 --format tsv", nil, &safeBuffer{}); !strings.Contains(o.out, `"no such customer"`) || !strings.Contains(o.out, `"timeout after 1s"`) {
-		t.Errorf("dead letters: %+v", o)
+	b.expectDeadLetter("jobs", "no such customer")
+}
+
+func (b *broker) expectDeadLetter(topic, text string) {
+	b.t.Helper()
+	if o := b.exec("", "sub "+topic+".dlq --group d --count 1 --format tsv"); !strings.Contains(o.out, `"`+text+`"`) {
+		b.t.Errorf("dead letters: %+v", o)
 	}
+}
+
+// Goal: --timeout ends a command with its children, and counts as a failure.
+func TestWorkTimeout(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	// On a loaded machine the time may be over before the child is ready.
+	for timeout := time.Second; timeout < time.Minute; timeout *= 2 {
+		topic := fmt.Sprint("slow", timeout)
+		b.pubText("pub --queue "+topic, "job\n")
+		o := b.work(t.Context(), fmt.Sprint(topic, " --until-end --timeout ", timeout),
+			`(trap 'echo child ended; exit' TERM; sleep 600 & echo child ready; wait) & wait`)
+		if o.code == exitOK && strings.Count(o.out, "ready") < 2 {
+			continue
+		}
+		if o.code != exitOK || o.out != strings.Repeat("child ready\nchild ended\n", 2) {
+			t.Errorf("%+v", o)
+		}
+		b.expectDeadLetter(topic, fmt.Sprint("timeout after ", timeout))
+		return
+	}
+	t.Fatal("the child never got ready")
 }
 
 // Goal: after a signal work finishes the running job and takes no other. It
@@ -71,9 +108,39 @@ func TestWorkStops(t *testing.T) {
 	}
 }
 
+// Goal: --until-end waits for a dead letter that is being written, so the next
+// command finds it. It does not wait for one whose topic is missing.
+func TestWorkAwaitsDeadLetters(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	const slow = 4 // answers that still have the job
+	for target, waits := range map[string]bool{"": true, "failed": true, "missing": false} {
+		var answers atomic.Int32
+		port := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			q := api.Queue{DeadLetterTopic: target}
+			switch path.Base(r.URL.Path) {
+			case "missing":
+				w.WriteHeader(http.StatusNotFound)
+				_ = json.NewEncoder(w).Encode(api.Error{Code: fmt.Sprintf("%04X", uint16(wire.CodeUnknownTopic))})
+				return
+			case "jobs":
+				if answers.Add(1) <= slow {
+					q.Dead = 1
+				}
+			}
+			_ = json.NewEncoder(w).Encode(q)
+		}))
+		b.env["MORTARMQ_ADMIN"] = port.Listener.Addr().String()
+		if o := b.work(t.Context(), "jobs --until-end", "true"); o.code != exitOK || answers.Load() > slow != waits {
+			t.Errorf("dead letters go to %q: it has ended after %d answers: %+v", target, answers.Load(), o)
+		}
+		port.Close()
+	}
+}
+
 // watchingBuffer calls seen for each write that has a text.
 type watchingBuffer struct {
-	safeBuffer
+	testkit.Buffer
 	text string
 	seen func()
 }
@@ -82,7 +149,7 @@ func (b *watchingBuffer) Write(p []byte) (int, error) {
 	if strings.Contains(string(p), b.text) {
 		b.seen()
 	}
-	return b.safeBuffer.Write(p)
+	return b.Buffer.Write(p)
 }
 
 // Goal: wrong usage of work costs no job an attempt, and the other kind of
