@@ -79,7 +79,7 @@ func TestIdempotencyKey(t *testing.T) {
 // same messages. One that the topic refuses does not fail the others.
 func TestBatch(t *testing.T) {
 	c := start(t)
-	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"message_max_bytes": "100"}}`).ok()
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"message_max_bytes": 100, "retention_settled": true, "retention_ms": "1h"}}`).ok()
 	const one, two = `{"value": {"n": 1}, "headers": {"h": "v"}}`, `{"key": "k", "value": "/w==", "value_encoding": "base64"}`
 	var got answer
 	for _, body := range []string{one + "\n\n" + two + "\n", "\uFEFF" + one + "\r\n" + two, "[" + one + "," + two + "]", `{"items": [` + one + "," + two + "]}", ""} {
@@ -148,6 +148,9 @@ func TestBadInput(t *testing.T) {
 		{"POST q/batch", strings.Repeat(`{"value":1}`, 10_001), 400, "at most 10000"},
 		{"PUT q2", `{"queue": "yes"}`, 400, "expected true or false"},
 		{"PUT q2", `{"settings": {"colour": "red"}}`, 400, "colour"},
+		{"PUT q2", `{"settings": {"retention_ms": [1]}}`, 400, "retention_ms"},
+		{"PUT q2", `{"settings": {"retention_ms": null}}`, 400, "retention_ms"},
+		{"PUT q2", `{"settings": []}`, 400, "settings"},
 		{"GET q/events?from=1,1", ``, 400, "1 sequences"},
 		{"GET q/events?from=9", ``, 400, "made anew"},
 		{"GET q/messages", ``, 405, "takes POST"},

@@ -1,5 +1,7 @@
 package api
 
+import "encoding/json"
+
 // The kinds of topics and of groups. A topic is a queue if it has a default
 // group, and otherwise a log. A default group has the kind KindQueue and an
 // empty name: its topic identifies it.
@@ -14,6 +16,26 @@ const (
 // one after the other.
 const OrderKey = "key"
 
+// SettingValues are settings by name, as text. In JSON a value may also be a
+// number, true or false.
+type SettingValues map[string]string
+
+// UnmarshalJSON keeps what is not a string as it was written. So a large number
+// is not rounded, and whoever parses a value names what is wrong with it.
+func (s *SettingValues) UnmarshalJSON(b []byte) error {
+	var raw map[string]json.RawMessage
+	if err := json.Unmarshal(b, &raw); err != nil || raw == nil {
+		return err
+	}
+	*s = make(SettingValues, len(raw))
+	for name, value := range raw {
+		text := string(value)
+		_ = json.Unmarshal(value, &text) // it changes only for a string
+		(*s)[name] = text
+	}
+	return nil
+}
+
 // TopicSpec is the body of PUT /v1/topics/{name}.
 type TopicSpec struct {
 	// Queue gives the topic a default group. Order is "" or OrderKey, and needs
@@ -24,7 +46,7 @@ type TopicSpec struct {
 	Partitions uint16 `json:"partitions,omitempty"`
 	// Settings are written as on the command line, such as
 	// {"delivery_lease_ms": "5s"}.
-	Settings   map[string]string `json:"settings,omitempty"`
+	Settings   SettingValues     `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// DeadLetterTopic gets the dead letters in place of the twin.
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
@@ -33,7 +55,7 @@ type TopicSpec struct {
 // TopicChange is the body of PATCH /v1/topics/{name}. What it leaves out stays.
 type TopicChange struct {
 	// Settings are as in TopicSpec. The value "default" removes one.
-	Settings map[string]string `json:"settings,omitempty"`
+	Settings SettingValues `json:"settings,omitempty"`
 	// An attribute whose value is null is removed.
 	Attributes map[string]*string `json:"attributes,omitempty"`
 	// With an empty DeadLetterTopic, dead letters go to the twin again.

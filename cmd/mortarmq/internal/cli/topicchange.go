@@ -48,7 +48,8 @@ func parseTopicChange(args []string) (change api.TopicChange, err error) {
 			settings = append(settings, arg)
 		}
 	}
-	change.Settings, err = parseChanges(settings, false)
+	changes, err := parseChanges(settings, false)
+	change.Settings = api.SettingValues(changes)
 	return change, err
 }
 
@@ -88,7 +89,7 @@ func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
 // settings.
 func (c *call) changeTopic(ctx context.Context, a *admin.Client, change *api.TopicChange) ([]api.Setting, error) {
 	if onlySettings(change) {
-		return a.SetTopic(ctx, c.args[0], change.Settings)
+		return a.SetTopic(ctx, c.args[0], admin.Changes(change.Settings))
 	}
 	q, err := a.ChangeTopic(ctx, c.args[0], *change)
 	if err == nil && change.DeadLetterTopic != nil {
