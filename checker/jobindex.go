@@ -17,7 +17,9 @@ type jobIndex struct {
 	records  []*jobRecord // by topic, partition and sequence
 	byPlace  map[Job]*jobRecord
 	first    map[topicPayload]*Enqueue
+	copies   map[Job]*Enqueue // by place
 	dead     map[Job]bool
+	moved    map[Job]bool
 }
 
 // topicPayload identifies a message by its content within a topic.
@@ -29,7 +31,7 @@ type topicPayload struct {
 // jobRecord is a record of a topic that an answer has shown.
 type jobRecord struct {
 	place  Job      // without a group
-	origin *Enqueue // the first publish of its content; nil if that is not known
+	origin *Enqueue // see originOf; nil if it is not known
 	seenAt Time     // it was stored by then
 }
 
@@ -69,10 +71,14 @@ func (h *JobHistory) receiveName(i int) receiveName {
 func newJobIndex(h *JobHistory) *jobIndex {
 	x := &jobIndex{
 		h: h, byJob: map[Job]*jobLife{}, receipts: map[wire.Receipt]*grant{},
-		byPlace: map[Job]*jobRecord{}, first: map[topicPayload]*Enqueue{}, dead: map[Job]bool{},
+		byPlace: map[Job]*jobRecord{}, first: map[topicPayload]*Enqueue{}, copies: map[Job]*Enqueue{},
+		dead: map[Job]bool{}, moved: map[Job]bool{},
 	}
 	for _, j := range h.Dead {
 		x.dead[j] = true
+	}
+	for _, j := range h.Moved {
+		x.moved[j] = true
 	}
 	x.addEnqueues()
 	x.addLeases()
@@ -98,13 +104,24 @@ func (x *jobIndex) addEnqueues() {
 		if x.first[content] == nil && e.Outcome != Refused {
 			x.first[content] = e
 		}
+		if e.Copy {
+			x.copies[e.place()] = e
+		}
 		if !e.hasPlace() {
 			continue
 		}
 		if r := x.see(e.place(), e.Return); r.origin == nil && !e.Deduplicated {
-			r.origin = x.first[content]
+			r.origin = x.originOf(r.place, e.Payload)
 		}
 	}
+}
+
+// originOf returns what has put a payload at a place, nil if nothing has.
+func (x *jobIndex) originOf(place Job, payload uint64) *Enqueue {
+	if e := x.copies[place]; e != nil && e.Payload == payload {
+		return e
+	}
+	return x.first[topicPayload{place.Topic, payload}]
 }
 
 // hasPlace reports whether the answer says where the message is. That of a
@@ -146,7 +163,7 @@ func (x *jobIndex) addLeases() {
 		l := &x.h.Leases[i]
 		job, name := x.jobOf(l), x.h.receiveName(l.Receive)
 		if r := x.see(job, l.At); r.origin == nil {
-			r.origin = x.first[topicPayload{job.Topic, l.Payload}]
+			r.origin = x.originOf(r.place, l.Payload)
 		}
 		g := x.receipts[l.Receipt]
 		if g == nil {
@@ -204,8 +221,9 @@ func (x *jobIndex) purgedBy(job Job, at Time) bool {
 	})
 }
 
-// mayBeDead reports whether a job may have become a dead letter.
-func (x *jobIndex) mayBeDead(job Job) bool { return x.dead[job] || !x.h.Drained }
+// mayHaveLeft reports whether a job may have gone to another topic, as a dead
+// letter or in a redrive.
+func (x *jobIndex) mayHaveLeft(job Job) bool { return x.dead[job] || x.moved[job] || !x.h.Drained }
 
 // jobRounding is the most that a span can lose because the broker counts it in
 // milliseconds.

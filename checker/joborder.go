@@ -52,5 +52,5 @@ func (x *jobIndex) letsPass(job Job, g *grant) bool {
 	if len(grants) > 0 && grants[len(grants)-1].id() > g.id() {
 		return false
 	}
-	return x.ackedBy(job, at) || x.purgedBy(job, at) || x.mayBeDead(job)
+	return x.ackedBy(job, at) || x.purgedBy(job, at) || x.mayHaveLeft(job)
 }

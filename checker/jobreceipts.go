@@ -76,7 +76,7 @@ func (x *jobIndex) jobOps(life *jobLife) (ops []jobOp) {
 		var unknown [ReceiptExtend + 1]bool
 		for _, c := range g.calls {
 			o := jobOp{delivery: g.id(), call: c, from: c.Call, to: c.Return}
-			o.mayVanish = x.mayBeDead(life.Job) || x.purgedBy(life.Job, c.Return)
+			o.mayVanish = x.mayHaveLeft(life.Job) || x.purgedBy(life.Job, c.Return)
 			o.mayEnd = o.mayVanish || lastAttempt || g.behind
 
 			// Each call that never returns doubles the search. The first one of

@@ -52,8 +52,8 @@ func oneRecordPerID(x *jobIndex) (found []Finding) {
 	return found
 }
 
-// jobsEnd finds jobs of a drained group that were not acknowledged, purged or
-// made a dead letter, and dead letters that should not be.
+// jobsEnd finds jobs of a drained group that were not acknowledged, purged,
+// moved or made a dead letter, and those that have ended in two ways.
 func jobsEnd(x *jobIndex) (found []Finding) {
 	if !x.h.Drained {
 		return nil
@@ -64,10 +64,14 @@ func jobsEnd(x *jobIndex) (found []Finding) {
 			job.Group = g.Name
 			switch {
 			case job.Topic != g.Topic:
+			case x.moved[job]:
+				if x.dead[job] || x.hasCall(job, isAck) {
+					found = append(found, finding(PropertyMovedOnce, r.seenAt, "%v was moved, and is also acknowledged or a dead letter", job))
+				}
 			case !x.dead[job] && !x.ackedBy(job, Forever) && !x.purgedBy(job, Forever):
 				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v is gone, and was neither acknowledged nor made a dead letter", job))
 			case !x.dead[job]:
-			case x.hasCall(job, func(c *ReceiptCall) bool { return c.Kind == ReceiptAck && c.Outcome == OK }):
+			case x.hasCall(job, isAck):
 				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v was acknowledged, and is a dead letter", job))
 			case g.Attempts == 0 && !x.hasCall(job, func(c *ReceiptCall) bool { return c.Kind == ReceiptReject && c.Outcome != Refused }):
 				found = append(found, finding(PropertyJobEnds, r.seenAt, "%v has attempts without end, and is a dead letter without a reject", job))
@@ -76,6 +80,8 @@ func jobsEnd(x *jobIndex) (found []Finding) {
 	}
 	return found
 }
+
+func isAck(c *ReceiptCall) bool { return c.Kind == ReceiptAck && c.Outcome == OK }
 
 func (x *jobIndex) hasCall(job Job, is func(*ReceiptCall) bool) bool {
 	return slices.ContainsFunc(x.grantsOf(job), func(g *grant) bool { return slices.ContainsFunc(g.calls, is) })

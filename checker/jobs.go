@@ -16,6 +16,7 @@ const (
 	PropertyOneRecord    = "one-record-per-id"
 	PropertyJobEnds      = "job-ends"
 	PropertyInnocent     = "innocent-job-lives"
+	PropertyMovedOnce    = "moved-once"
 )
 
 // JobHistory is the input of CheckJobs: what the clients of shared groups have
@@ -35,6 +36,9 @@ type JobHistory struct {
 	// Dead are the jobs that became dead letters. It is complete if Drained is
 	// set.
 	Dead []Job
+	// Moved are the jobs that a redrive has taken out of a dead-letter queue.
+	// It is complete if Drained is set.
+	Moved []Job
 	// Poisons are the payloads that kill the worker that runs them.
 	Poisons []uint64
 	// Drained is set if faults ended and then every group was served until it
@@ -86,6 +90,10 @@ type Enqueue struct {
 	Partition    uint16
 	Sequence     uint64
 	Deduplicated bool
+	// Copy is set if the broker has appended it, as a dead letter or in a
+	// redrive. It is no repeat of an earlier one with its payload, and has
+	// Partition and Sequence even if its outcome is unknown.
+	Copy bool
 }
 
 // Receive is a request for jobs. Those without any must be in the history only

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -41,6 +42,9 @@ var clusterStatesWanted = []string{
 	"code.QUORUM_LOST", "code.STALE_LEADER_EPOCH", "code.LEASE_EXPIRED",
 }
 
+// queueStatesWanted must be reached on one node and on three.
+var queueStatesWanted = []string{"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle"}
+
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 160
 
@@ -48,8 +52,8 @@ const coverageSeeds = 160
 // holds.
 func TestCoverage(t *testing.T) {
 	testtime.Long(t, "up to 320 seeds")
-	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, statesWanted) })
-	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, clusterStatesWanted) })
+	t.Run("one node", func(t *testing.T) { reach(t, plan.Draw, slices.Concat(statesWanted, queueStatesWanted)) })
+	t.Run("cluster", func(t *testing.T) { reach(t, plan.DrawCluster, slices.Concat(clusterStatesWanted, queueStatesWanted)) })
 }
 
 // reach runs seeds until they have reached the states.

@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
@@ -14,7 +15,8 @@ type jobModel struct {
 	w         *world
 	group     *queueGroup
 	partition op.PartitionID
-	jobs      []modelJob // jobs[i] has sequence i+1
+	jobs      []modelJob  // jobs[i] has sequence i+1
+	first     op.Sequence // the job that it has in Queue.ReadySince, or 0
 }
 
 type modelJob struct {
@@ -72,6 +74,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	switch o.Kind {
 	case op.KindDeal:
 		m.deal(v, o, now)
+		return
+	case op.KindMove:
+		m.jobs[o.Sequence-1].state = jobSettled
 		return
 	case op.KindAck, op.KindNack, op.KindExtend, op.KindExpire, op.KindDeadLetter:
 	default:
@@ -279,6 +284,28 @@ func (m *jobModel) compare(v machine.View, after *op.Op) {
 	if got != want {
 		m.w.Note(PropertyJobCounts, "%s, group %q, partition %d: after the op %v the counts are %+v, and %+v in the model", m.group.topic.Name, m.group.name, m.partition, after.Kind, got, want)
 	}
+}
+
+// noteReady keeps Queue.ReadySince, after an op.
+func (m *jobModel) noteReady(v machine.View) {
+	_, _, now := v.Applied()
+	seq := m.ready(now, v.Downtime())
+	if seq != 0 && m.ifCannotDefer(v, seq, now) != "" {
+		seq = 0
+	}
+	if since := m.group.topic.ReadySince; seq != m.first {
+		delete(since, m.group.job(m.partition, m.first))
+		m.first, since[m.group.job(m.partition, seq)] = seq, m.w.Now
+	}
+}
+
+// ifCannotDefer is the excuse that a job lies behind a delayed one, which its
+// group may be unable to pass because of max_delayed (limits.md).
+func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMillis) excuse.Reason {
+	g, _ := v.Group(m.group.id)
+	c, _ := v.Cursor(g.ID, m.partition)
+	notDue, _ := v.NotDue(g.Topic, m.partition, c.NextFirst, at, 1)
+	return excuse.When(m.w.delays.LacksDueTimes() && notDue > 0 && seq > c.NextFirst, "max_delayed is small")
 }
 
 // ready returns the sequence of a job that any receive could have at a log

@@ -92,7 +92,7 @@ func TestMarks(t *testing.T) {
 }
 
 func demandedMarks(t *testing.T) []string {
-	marks := slices.Concat(statesWanted, clusterStatesWanted)
+	marks := slices.Concat(statesWanted, clusterStatesWanted, queueStatesWanted)
 	files, _ := filepath.Glob("../scenarios/*.txt")
 	for _, file := range files {
 		p, err := plan.Parse(sourceOf(t, file))

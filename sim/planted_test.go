@@ -236,6 +236,10 @@ var byScenario = map[string]string{
 	"outage_is_no_pause":           "jobs_over_long_downtime",
 	"extend_sets_no_timer":         "lease_shortened_by_extend",
 	"job_never_suspect":            "poison_job_among_others",
+	"moved_job_stays":              "jobs_redriven_over_crashes",
+	"retry_id_has_topic_window":    "retry_ids_outlast_the_window",
+	"retry_id_needs_room":          "retry_ids_outlast_the_window",
+	"idle_after_check":             "worker_idle_only_without_jobs",
 	"journal_files_not_counted":    "publishes_fill_the_disk",
 	"files_without_generation":     "topic_ids_come_back",
 }

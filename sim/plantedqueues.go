@@ -17,9 +17,13 @@ var queueBugs = []Bug{
 	{"extend_by_zero_acks", checker.PropertyJobEnds, nil, "an extend by 0 settles the job"},
 	{"extend_sets_no_timer", PropertyLate, nil, "a lease that an extend has shortened ends at its old deadline"},
 	{"job_never_suspect", checker.PropertyInnocent, nil, "a worker is not told that a job may be poison"},
+	{"moved_job_stays", checker.PropertyMovedOnce, nil, "a redrive leaves a job that has failed in the dead-letter queue there, and moves it too"},
+	{"retry_id_has_topic_window", checker.PropertyOneRecord, nil, "a retry id is kept only for its topic's dedup_window_ms"},
+	{"retry_id_needs_room", PropertyRetryID, nil, "a retry id is refused at max_message_ids"},
 
 	// The library, as applications see it.
 	{"job_renewed_once", PropertyJobKept, nil, "a worker renews the lease of a job only once"},
+	{"idle_after_check", PropertyWorkerIdle, nil, "a worker takes a receive for no job as proof that none is ready"},
 	{"producers_share_an_id", PropertyPublishes, []string{PropertyDurable}, "a second producer of a client takes the id of the first"},
 	{"handled_for_all_groups", PropertyHandlers, []string{PropertyHandledOnce}, "what a client has handled for one group, it skips for its other groups"},
 	{"lost_publish_keeps_budget", PropertyLiveness, nil, "a publish whose connection was lost counts as in flight for ever"},

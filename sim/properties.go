@@ -46,12 +46,14 @@ const (
 	PropertyDueTime         = "due-time"                   // a charge or a release made a message due at another time than its backoff says
 	PropertyLeftover        = "leftover"                   // the directory of a deleted topic stays
 
-	PropertyDeadline      = "lease-deadline"        // a lease of a shared group expired before its deadline
-	PropertyReceiverWaits = "receiver-waits"        // a receive waited, or ended empty, while a job was ready
-	PropertyJobCounts     = "job-counts"            // the counts of a shared group differ from the model
-	PropertyJobKept       = actor.PropertyJobKept   // a job ran again though its worker lived and could reach the broker
-	PropertyPublishes     = actor.PropertyPublishes // the client library broke a guarantee for publishing
-	PropertyHandlers      = actor.PropertyHandlers  // it broke one for the handlers of consumers and workers
+	PropertyDeadline      = "lease-deadline"         // a lease of a shared group expired before its deadline
+	PropertyReceiverWaits = "receiver-waits"         // a receive waited, or ended empty, while a job was ready
+	PropertyJobCounts     = "job-counts"             // the counts of a shared group differ from the model
+	PropertyJobKept       = actor.PropertyJobKept    // a job ran again though its worker lived and could reach the broker
+	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id
+	PropertyWorkerIdle    = actor.PropertyWorkerIdle // a worker was told that it is idle beside a job, or twice
+	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
+	PropertyHandlers      = actor.PropertyHandlers   // it broke one for the handlers of consumers and workers
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // what retention may remove stays

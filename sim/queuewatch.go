@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -30,6 +33,9 @@ type queueTopic struct {
 type queueMessage struct {
 	key string
 	due op.LogMillis // plus downtime; 0 without a delay
+
+	source          *queueTopic // of a dead letter, or nil
+	sourcePartition op.PartitionID
 }
 
 // queueGroup is a group of either kind that reads a queue's topic.
@@ -81,12 +87,13 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	*v.Work() = meter // this is not the node's work
 }
 
-// allowMoved tells the history of a dead letter that reaches a queue when the
+// allowMoved tells the history of a job that reaches another queue when the
 // model has stopped. Its outcome is unknown, because the log may go back.
 func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
 	if t := q.topics[res.Append.Topic]; res.Append.Present && t != nil && o.Kind != op.KindPublish {
 		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
 			Topic: t.Name, Payload: stage.Identity(o.Key, o.Value), Key: string(o.Key), Return: checker.Forever, Outcome: checker.Unknown,
+			Partition: uint16(res.Append.Partition), Sequence: uint64(res.Append.Sequence), Copy: true,
 		})
 	}
 }
@@ -121,6 +128,9 @@ func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
 			q.drop(g, p, gap.First, gap.Last)
 		}
 	}
+	for _, l := range g.lanes {
+		l.noteReady(v)
+	}
 	q.lanes = append(q.lanes, g.lanes...)
 }
 
@@ -130,20 +140,24 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	if res.Due != 0 {
 		message.due = res.Due + v.Downtime()
 	}
+	if g := q.groups[o.Group]; g != nil && o.Kind == op.KindDeadLetter {
+		q.w.Coverage.Reach("sim.dead_letter_in_queue")
+		message.source, message.sourcePartition = g.topic, o.Partition
+	}
 	t.Records[p], t.messages[p] = append(t.Records[p], record), append(t.messages[p], message)
 	for _, l := range q.lanes {
 		if l.group.topic == t && l.partition == p {
 			l.jobs = append(l.jobs, modelJob{})
 			l.group.changes++
 			l.compare(v, o)
+			l.noteReady(v)
 		}
 	}
 	if record.Moved {
 		// For the history the broker is the client that has published it.
-		q.w.Coverage.Reach("sim.dead_letter_in_queue")
 		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
 			Topic: t.Name, Payload: record.Payload, Key: message.key, Return: checker.Time(q.w.Now),
-			Outcome: checker.OK, Partition: uint16(p), Sequence: uint64(res.Append.Sequence),
+			Outcome: checker.OK, Partition: uint16(p), Sequence: uint64(res.Append.Sequence), Copy: true,
 		})
 	}
 }
@@ -163,13 +177,41 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 		job := g.job(o.Partition, o.Sequence)
 		g.topic.GivenUp[job] = true
 		q.w.Rec.Jobs.Dead = append(q.w.Rec.Jobs.Dead, job)
+	case op.KindMove:
+		q.checkMove(v, g, o, &res.Append)
+		job := g.job(o.Partition, o.Sequence)
+		g.topic.GivenUp[job] = true
+		q.w.Rec.Jobs.Moved = append(q.w.Rec.Jobs.Moved, job)
 	default:
 	}
 	for _, l := range g.lanes {
 		if o.Kind == op.KindDeal || l.partition == o.Partition {
 			l.apply(v, o, res)
 			l.compare(v, o)
+			l.noteReady(v)
 		}
+	}
+}
+
+// checkMove checks that a job leaves its queue, and arrives as it was published
+// where it came from, or where an operator has sent it.
+func (q *queueWatch) checkMove(v machine.View, g *queueGroup, o *op.Op, a *machine.Append) {
+	q.w.Coverage.Reach("sim.job_moved")
+	lane, i, to := g.lanes[o.Partition], int(o.Sequence)-1, q.topics[a.Topic]
+	sent := to != nil && slices.ContainsFunc(q.w.Plan.Events, func(e plan.Event) bool {
+		return e.Kind.Name == "redrive_jobs" && q.w.QueueOf(&e) == g.topic.Queue && e.Int("to") == to.Int("queue")
+	})
+	switch m, state := lane.message(i), lane.jobs[i].state; {
+	case state == jobInFlight || state == jobSettled:
+		lane.fail(checker.PropertyMovedOnce, i, "it is moved while it is %v", state)
+	case !v.Settled(g.id, o.Partition, o.Sequence):
+		lane.fail(checker.PropertyMovedOnce, i, "it is moved, and stays in its queue")
+	case !a.Present || to == nil:
+		lane.fail(checker.PropertyMovedOnce, i, "it is moved, and reaches no queue")
+	case to == m.source && a.Partition != m.sourcePartition || to != m.source && !sent:
+		lane.fail(checker.PropertyMovedOnce, i, "it is moved to partition %d of %s", a.Partition, to.Name)
+	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload || len(o.Headers) > 0:
+		lane.fail(checker.PropertyMovedOnce, i, "it is moved with another content, or with the headers of a dead letter")
 	}
 }
 

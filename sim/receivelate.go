@@ -47,21 +47,11 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
 	for _, lane := range g.lanes {
 		seq := lane.ready(at, v.Downtime())
-		if seq != 0 && !r.w.Excused(PropertyReceiverWaits, "a delayed job holds no other back", r.ifCannotDefer(g.id, lane.partition, seq, at)) {
+		if seq != 0 && !r.w.Excused(PropertyReceiverWaits, "a delayed job holds no other back", lane.ifCannotDefer(v, seq, at)) {
 			return g.job(lane.partition, seq), g.changes
 		}
 	}
 	return checker.Job{}, g.changes
-}
-
-// ifCannotDefer is the excuse that a job lies behind a delayed one, which its
-// group may be unable to pass because of max_delayed (limits.md).
-func (r *receiveWatch) ifCannotDefer(id op.GroupID, p op.PartitionID, seq op.Sequence, at op.LogMillis) excuse.Reason {
-	v := r.n.process.Machine().View()
-	g, _ := v.Group(id)
-	c, _ := v.Cursor(id, p)
-	notDue, _ := v.NotDue(g.Topic, p, c.NextFirst, at, 1)
-	return excuse.When(r.w.delays.LacksDueTimes() && notDue > 0 && seq > c.NextFirst, "max_delayed is small")
 }
 
 // ifHeldBack returns the reasons for which a job may be ready and not be dealt.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
@@ -153,15 +154,26 @@ func leaseOf(q *stage.Queue, asked uint32) checker.Time {
 	return millis(asked)
 }
 
+// A retry id never matches another kind of id, so the history has it behind a
+// prefix. Its window is that of queues.md.
+const (
+	retryIDPrefix = "retry "
+	retryIDWindow = 2 * clock.Minute
+)
+
 func (r *receiveWatch) onPub(m *wire.Pub) int {
 	i := slices.IndexFunc(r.w.Queues, func(q *stage.Queue) bool { return q.Ready && q.TopicID == m.TopicID })
 	if i < 0 {
 		return 0
 	}
 	q, h := r.w.Queues[i], &r.w.Rec.Jobs
+	id, window := string(m.ID), q.Span("dedup_window")
+	if m.Flags&wire.FlagPubRetryID != 0 {
+		id, window = retryIDPrefix+id, retryIDWindow
+	}
 	h.Enqueues = append(h.Enqueues, checker.Enqueue{
 		Topic: q.Name, Payload: stage.Identity(m.Key, m.Value), Key: string(m.Key), Delay: millis(m.DelayMillis), Partition: m.Partition,
-		ID: string(m.ID), Window: checker.Time(q.Span("dedup_window")), Call: checker.Time(r.w.Now), Return: checker.Forever,
+		ID: id, Window: checker.Time(window), Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})
 	return len(h.Enqueues)
 }
@@ -206,9 +218,9 @@ func (r *receiveWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 	switch c := r.conn(id); {
 	case c == nil:
 	case f.Op == wire.OpOK && ok.Decode(f.Payload) == nil:
-		r.onAnswer(c, wire.CodeOK, ok.Result)
+		r.onAnswer(c, wire.CodeOK, ok.Result, "")
 	case f.Op == wire.OpErr && refusal.DecodeTailed(f.Payload) == nil && refusal.RequestOp != wire.OpNone:
-		r.onAnswer(c, refusal.Code, nil)
+		r.onAnswer(c, refusal.Code, nil, string(refusal.Message))
 	case f.Op == wire.OpMsg && wire.IsSharedMsg(f.Payload) && msg.Decode(f.Payload) == nil:
 		r.onMsg(c, &msg)
 	case f.Op == wire.OpNotice && end.Decode(f.Payload) == nil:
@@ -216,7 +228,7 @@ func (r *receiveWatch) frameSent(_ *simNode, id net.ConnID, f wire.Frame) {
 	}
 }
 
-func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte) {
+func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text string) {
 	if c.requests.Len() == 0 {
 		return
 	}
@@ -235,6 +247,9 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte) {
 		e := &h.Enqueues[q.enqueue-1]
 		e.Outcome, e.Return = outcome, returned
 		r.addResult(e, result)
+		if strings.HasPrefix(e.ID, retryIDPrefix) {
+			r.checkRetryID(e, text)
+		}
 	case q.receive != nil && code == wire.CodeOK:
 		q.receive.accepted = true
 	case q.receive != nil:
@@ -253,6 +268,17 @@ func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
 	}
 	if e.Deduplicated && e.ID != "" {
 		r.w.Coverage.Reach("sim.id_deduplicated")
+	}
+}
+
+// checkRetryID checks that max_message_ids does not hold a retry id back. Other
+// limits refuse with the same code, so the text decides.
+func (r *receiveWatch) checkRetryID(e *checker.Enqueue, refusal string) {
+	if e.Deduplicated {
+		r.w.Coverage.Reach("sim.retry_id_deduplicated")
+	}
+	if strings.Contains(refusal, "max_message_ids") {
+		r.w.Fail(PropertyRetryID, "a publish to %s with the id %q is refused: %s", e.Topic, e.ID, refusal)
 	}
 }
 

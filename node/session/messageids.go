@@ -26,7 +26,7 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 	if !r.takesQueues("a message id") {
 		return false
 	}
-	if m.Flags&wire.FlagPubRetryID != 0 {
+	if m.Flags&wire.FlagPubRetryID != 0 && !fault.On("retry_id_needs_room") {
 		return true
 	}
 	user := r.c.shareID()
@@ -56,7 +56,7 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 func (ts *topics) addID(o *op.Op, r request, m *wire.Pub) {
 	o.Flags |= op.FlagID
 	o.ID = ts.messageID(m)
-	if m.Flags&wire.FlagPubRetryID == 0 {
+	if m.Flags&wire.FlagPubRetryID == 0 || fault.On("retry_id_has_topic_window") {
 		o.WindowMillis = uint32(ts.topicSetting(o.Topic, op.SettingDedupWindow))
 		o.IDUser = r.c.shareID()
 	}

@@ -9,6 +9,9 @@ import (
 // version refuses these, so about half of all plans run jobs.
 const queuesPermille = 620
 
+// extrasPermille of those also have redrives, retry ids and idle workers.
+const extrasPermille = 150
+
 // queueKnobs are budgets. They are so small that a short run uses them up, or
 // shows a leak.
 var queueKnobs = []struct {
@@ -60,6 +63,11 @@ func addQueues(p *Plan) *Plan {
 		g.poisonedQueue(r.Fork("poisoned"), 3)
 	}
 	g.clientFaults(r.Fork("faults"))
+	if r := r.Fork("extras"); r.Bool(extrasPermille) {
+		g.redrivenQueue(r.Fork("redrive"), 4)
+		g.retryIDs(r.Fork("retry ids"))
+		g.idleWorkers(r.Fork("idle"))
+	}
 	p.sort()
 	return p
 }
@@ -161,6 +169,49 @@ func (g *queueGenerator) poisonedQueue(r *prng.Rand, number int) {
 		g.add(r, early(r), "work", worker, queue, num("mortal", 1), num("slots", pick(r, 2, 8)), num("prefetch", pick(r, 0, 4)), num("think", pick(r, 2, 200)*millisecond))
 	}
 	g.add(r, g.anytime(r)/3, "jobs", g.application(r), queue, num("n", r.Range(4, 16)), num("poison", 150))
+}
+
+// redrivenQueue adds a queue with many dead letters. They go to the next queue,
+// from which an operator moves them, in some plans beside its readers.
+func (g *queueGenerator) redrivenQueue(r *prng.Rand, number int) {
+	source, letters := num("queue", number), num("queue", number+1)
+	jobs := func(at clock.Duration, queue Arg, n int64) {
+		g.add(r, at, "jobs", g.application(r), queue, num("n", n), num("size", pick(r, 16, 3000)), num("keys", pick(r, 0, 3)), num("gap", pick(r, 0, 200)*millisecond))
+	}
+	g.add(r, 0, "queue", source, num("partitions", pick(r, 1, 3)), num("by_key", r.Intn(2)), num("attempts", pick(r, 1, 2)), num("dead_letters", number+1))
+	g.add(r, 0, "queue", letters, num("partitions", pick(r, 1, 2)), num("by_key", bit(r.Bool(300))), num("attempts", pick(r, 0, 2)), num("backoff", second))
+	g.add(r, early(r), "work", g.application(r), source, num("slots", 4), num("retry", 300), num("reject", 500))
+	jobs(early(r), source, r.Range(10, 40))
+	if r.Bool(600) {
+		g.add(r, g.anytime(r), "work", g.application(r), letters, num("slots", pick(r, 1, 4)), num("think", 300*millisecond), num("retry", 700))
+		if r.Bool(300) {
+			g.readers(r, letters, num("group", 0))
+		}
+		if r.Bool(500) { // these have no queue to go back to
+			jobs(early(r), letters, r.Range(1, 5))
+		}
+	}
+	for range 2 + r.Intn(4) {
+		g.add(r, g.burstAt(r), "redrive_jobs", letters, num("to", pick(r, -1, -1, -1, 0)), num("step", pick(r, 1, 3, 1000)))
+	}
+}
+
+// retryIDs adds jobs with retry ids to the first queue. Its other ids have the
+// same names.
+func (g *queueGenerator) retryIDs(r *prng.Rand) {
+	for range 2 + r.Intn(2) {
+		g.add(r, g.burstAt(r), "jobs", g.application(r), num("queue", 0), num("n", r.Range(3, 20)), num("ids", 30), num("retry_ids", 1),
+			num("gap", pick(r, 0, 200)*millisecond), num("plain", r.Intn(2)))
+	}
+}
+
+// idleWorkers adds workers to the first queue that ask when they are idle.
+func (g *queueGenerator) idleWorkers(r *prng.Rand) {
+	for range 1 + r.Intn(2) {
+		args := append(g.handlers(r), g.application(r), num("queue", 0), num("group", r.Intn(2)), num("idle", 1),
+			num("slots", pick(r, 1, 4)), num("prefetch", pick(r, 0, 5)))
+		g.add(r, g.anytime(r)/clock.Duration(pick(r, 1, 10)), "work", args...)
+	}
 }
 
 // clientFaults aims faults at the clients of queues.

@@ -17,6 +17,7 @@ var Injectors = map[string]func(*Cast, *plan.Event){
 	"caller":        func(w *Cast, e *plan.Event) { w.startClient(e, newCaller) },
 	"queue":         func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
 	"purge_jobs":    func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
+	"redrive_jobs":  func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
 	"jobs":          assign,
 	"receive":       assign,
 	"work":          assign,

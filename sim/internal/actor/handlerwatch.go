@@ -81,9 +81,29 @@ func (h *handlerWatch) onStopped(r *reader) {
 	}
 }
 
+// onIdle checks a worker that is told that it is idle: it runs no job, it is
+// told once, and no job has been ready all the time since its last one.
+func (h *handlerWatch) onIdle(r *reader) {
+	h.w.Coverage.Reach("sim.worker_idle")
+	switch {
+	case len(r.running) > 0:
+		h.w.Fail(PropertyWorkerIdle, "client %d is told that its worker is idle, and it runs %v", r.app.id, r.running[0].job)
+	case r.idleTold || !r.spec.On("idle"):
+		h.w.Fail(PropertyWorkerIdle, "client %d is told that its worker of %s is idle, a second time or unasked", r.app.id, r.queue.Name)
+	}
+	for p, records := range r.queue.Records {
+		for i := range records {
+			job := checker.Job{Topic: r.queue.Name, Group: r.group, Partition: uint16(p), Sequence: uint64(i + 1)}
+			if since, ready := r.queue.ReadySince[job]; ready && since < r.busyAt && !h.w.QueuesLost {
+				h.w.Fail(PropertyWorkerIdle, "client %d is told that its worker is idle, and %v is ready since %s", r.app.id, job, stage.FormatInstant(since))
+			}
+		}
+	}
+}
+
 // onJobLost checks that a worker loses a job only for a reason.
 func (h *handlerWatch) onJobLost(x *run) {
-	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job)
+	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job) && !slices.Contains(h.w.Rec.Jobs.Moved, x.job)
 	if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
 		excuse.When(purged, "the job was dropped"), excuse.When(h.w.QueuesLost, "the log may have gone back"),
 	) {

@@ -55,7 +55,7 @@ func (p *jobProducer) publish() {
 		in.Key = fmt.Appendf(nil, "k%d", r.Intn(keys))
 	}
 	if ids := int(e.Int("ids")); ids > 0 {
-		in.ID = fmt.Appendf(nil, "id%d", r.Intn(ids))
+		in.ID, in.RetryID = fmt.Appendf(nil, "id%d", r.Intn(ids)), e.On("retry_ids")
 	}
 	if r.Bool(int(e.Int("delayed"))) {
 		in.Delay = clock.Duration(r.Range(1, max(e.Span("delay").Millis(), 1))) * clock.Millisecond

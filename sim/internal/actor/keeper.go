@@ -14,21 +14,26 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// keeper is the operator of the plan's queues: it makes them, and purges their
-// groups. It repeats each change until a leader has answered it.
+// keeper is the operator of the plan's queues: it makes them, purges their
+// groups, and redrives their jobs. It repeats each change until a leader has
+// answered it.
 type keeper struct {
 	w       *Cast
 	changes []*queueChange
 	refused bool // the format version has no queues, and the fault phase is over
+
+	moves   int  // that answers have counted
+	inDoubt bool // a redrive may have moved more than its answers say
 }
 
 // queueChange is a change that is not made yet.
 type queueChange struct {
 	inspect.Query
-	queue *stage.Queue // nil for a dead-letter topic that is no queue
-	query uint64       // that has no answer, or 0
-	term  int          // of the node that was asked
-	last  []int        // of a purge: the records of each partition when it was asked
+	queue   *stage.Queue // nil for a dead-letter topic that is no queue
+	query   uint64       // that has no answer, or 0
+	term    int          // of the node that was asked
+	last    []int        // the records of each partition when it was asked
+	skipped int          // of a redrive, since it was last asked from the start
 }
 
 const keeperPause = 50 * clock.Millisecond
@@ -39,6 +44,14 @@ func (k *keeper) begin(e *plan.Event) {
 	case e.Kind.Name == "purge_jobs":
 		group := cmp.Or(stage.SharedGroupOf(e), wire.DefaultGroupName(q.Name))
 		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryGroupPurge, Group: group}})
+	case e.Kind.Name == "redrive_jobs":
+		c := &queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryMove, Topic: q.Name, Max: int(e.Int("step"))}}
+		if to := e.Int("to"); to >= 0 {
+			c.Letters.To = stage.QueueName(to)
+		}
+		if to := k.w.Queue(c.Letters.To); c.Letters.To == "" || to != nil && to != q {
+			k.add(c)
+		}
 	case q.Event == e:
 		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryConfigure, Topic: q.Name, Configuration: configurationOf(q)}})
 	}
@@ -92,7 +105,10 @@ func (k *keeper) pursue(c *queueChange) {
 		k.refused = k.w.Quiesced && slices.ContainsFunc(k.w.nodes, func(n Node) bool { return n.BinaryVersion() < op.VersionFourth })
 		return
 	}
-	if c.Kind == inspect.QueryGroupPurge {
+	if c.Kind == inspect.QueryMove && c.query != 0 {
+		k.startOver(c)
+	}
+	if c.Kind != inspect.QueryConfigure && c.From == nil {
 		c.last = nil
 		for _, records := range c.queue.Records {
 			c.last = append(c.last, len(records))
@@ -108,7 +124,8 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	}
 	c := k.changes[i]
 	k.w.Trace("keeper: %v %s", a.Code, a.Message)
-	if c.query = 0; a.Code != wire.CodeOK && a.Code != wire.CodeUnknownGroup {
+	c.query = 0
+	if c.Kind == inspect.QueryMove && !k.onMoved(c, a) || a.Code != wire.CodeOK && a.Code != wire.CodeUnknownGroup {
 		return
 	}
 	k.changes = slices.Delete(k.changes, i, i+1)
@@ -116,6 +133,8 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	case a.Code != wire.CodeOK || c.queue == nil:
 	case c.Kind == inspect.QueryGroupPurge:
 		k.checkPurged(c)
+	case c.Kind == inspect.QueryMove:
+		k.checkRedriven(c)
 	default:
 		c.queue.Ready, c.queue.TopicID = true, uint16(a.Topics[0].ID)
 		for _, client := range k.w.clients {
@@ -139,6 +158,49 @@ func (k *keeper) checkPurged(c *queueChange) {
 		if cursor, _ := v.Cursor(g.ID, op.PartitionID(p)); int(cursor.Floor) < last {
 			k.w.Fail(checker.PropertyJobEnds, "group %q is purged, and still has sequence %d of partition %d", c.Group, cursor.Floor+1, p)
 		}
+	}
+}
+
+// onMoved follows an answer to a redrive, and reports whether that is done.
+func (k *keeper) onMoved(c *queueChange, a *inspect.Answer) bool {
+	k.moves += int(a.Redriven)
+	if a.Code != wire.CodeOK {
+		k.startOver(c)
+		return false
+	}
+	c.From, c.Until, c.skipped = slices.Clone(a.Next), slices.Clone(a.Until), c.skipped+int(a.Skipped)
+	return a.Done
+}
+
+// startOver makes a redrive begin again, as an operator repeats the command.
+func (k *keeper) startOver(c *queueChange) {
+	if c.queue.Ready {
+		k.w.Coverage.Reach("sim.job_redrive_repeated")
+		k.inDoubt = true
+	}
+	c.From, c.Until, c.skipped = nil, nil, 0
+}
+
+// checkRedriven checks that a redrive has left only what it says it has
+// skipped, and that the answers have counted the moves.
+func (k *keeper) checkRedriven(c *queueChange) {
+	if k.w.QueuesLost {
+		return
+	}
+	left := 0
+	for p, last := range c.last {
+		for i := range last {
+			if job := (checker.Job{Topic: c.Topic, Partition: uint16(p), Sequence: uint64(i + 1)}); !c.queue.Acked[job] && !c.queue.GivenUp[job] {
+				left++
+			}
+		}
+	}
+	if left > c.skipped {
+		k.w.Fail(checker.PropertyMovedOnce, "a redrive of %s has skipped %d jobs, and left %d", c.Topic, c.skipped, left)
+	}
+	exact := !k.inDoubt && !slices.ContainsFunc(k.changes, func(o *queueChange) bool { return o.Kind == inspect.QueryMove })
+	if moves := len(k.w.Rec.Jobs.Moved); k.moves > moves || exact && k.moves < moves {
+		k.w.Fail(checker.PropertyMovedOnce, "redrives have counted %d jobs, and moved %d", k.moves, moves)
 	}
 }
 

@@ -23,6 +23,7 @@ const (
 	PropertyPublishes      = "library-publishes"
 	PropertyHandlers       = "library-handlers"
 	PropertyJobKept        = "job-kept"
+	PropertyWorkerIdle     = "worker-idle"
 	PropertyStaleTopicID   = "stale-topic-id"
 	PropertySuspectAlone   = "suspect-alone"
 )

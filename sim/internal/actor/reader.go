@@ -25,6 +25,9 @@ type reader struct {
 	stopping bool
 	resumeAt clock.Instant // the end of its pause after a stop
 	running  []*run
+
+	busyAt   clock.Instant // when it began, or its last handler returned
+	idleTold bool          // and no handler has started since
 }
 
 func newReader(a *application, e *plan.Event, q *stage.Queue) *reader {
@@ -47,10 +50,11 @@ func (r *reader) act() {
 		a.deadline = min(a.deadline, r.resumeAt)
 		return
 	}
-	r.handle = a.newHandle()
+	r.handle, r.busyAt, r.idleTold = a.newHandle(), a.w.Now, false
 	in := core.Input{Kind: core.InputWorker, Handle: r.handle, Topic: r.queue.Name, Group: r.group}
 	if r.shared {
 		in.Worker = &core.WorkerOptions{MustExist: true, OrderByKey: r.queue.On("by_key"), Slots: int(e.Int("slots")), Prefetch: int(e.Int("prefetch")), Lease: e.Span("lease")}
+		in.Worker.ReportIdle = e.On("idle")
 	} else {
 		in.Kind = core.InputConsumer
 		in.Consumer = &core.ConsumerOptions{
@@ -78,6 +82,9 @@ func (r *reader) onEvent(e *core.Event) {
 				r.app.w.handlers.onJobLost(x)
 			}
 		}
+	case core.EventIdle:
+		r.app.w.handlers.onIdle(r)
+		r.idleTold = true
 	case core.EventStopped:
 		r.app.w.handlers.onStopped(r)
 		r.forget()
@@ -90,7 +97,7 @@ func (r *reader) run(d core.Delivery) {
 	a, w, e := r.app, r.app.w, r.spec
 	w.Record("handler", uint64(a.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
 	x := w.handlers.onStart(r, &d)
-	r.running = append(r.running, x)
+	r.running, r.idleTold = append(r.running, x), false
 
 	think := clock.Duration(r.rand.Range(e.Int("think")/2, e.Int("think")))
 	mortal := r.shared && e.On("mortal")
@@ -112,7 +119,7 @@ func (r *reader) run(d core.Delivery) {
 		think = 0
 	}
 	a.after(think, func() {
-		x.end, x.result = w.Now, result
+		x.end, x.result, r.busyAt = w.Now, result, w.Now
 		r.running = slices.DeleteFunc(r.running, func(o *run) bool { return o == x })
 		a.queueInput(core.Input{Kind: core.InputSettle, Handle: d.Consumer, Partition: d.Partition, Delivery: d.DeliveryID, Settle: result})
 	})
@@ -147,6 +154,8 @@ func (r *reader) unfinished() string {
 		return fmt.Sprintf("has not joined %s, group %q", r.queue.Name, r.group)
 	case len(r.running) > 0:
 		return fmt.Sprintf("runs %v", r.running[0].job)
+	case r.shared && r.spec.On("idle") && !r.idleTold:
+		return fmt.Sprintf("is not told that its worker of %s, group %q, is idle", r.queue.Name, r.group)
 	}
 	return ""
 }

@@ -22,6 +22,9 @@ type Queue struct {
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
+	// ReadySince has the first ready job of each partition of a shared group,
+	// and since when it has been that.
+	ReadySince map[checker.Job]clock.Instant
 }
 
 // QueueBackoffMaxMillis is the longest backoff of every queue.
@@ -30,7 +33,7 @@ const QueueBackoffMaxMillis = 1000
 // QueueRecord is a record of a queue's topic.
 type QueueRecord struct {
 	Payload uint64
-	Moved   bool // it is a dead letter of another queue
+	Moved   bool // it comes from another queue, as a dead letter or by a redrive
 }
 
 // QueueName returns the topic of the queue with a number.
@@ -55,6 +58,7 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 			queues = append(queues, &Queue{
 				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"),
 				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]bool{}, GivenUp: map[checker.Job]bool{},
+				ReadySince: map[checker.Job]clock.Instant{},
 			})
 		}
 	}
