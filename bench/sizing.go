@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -57,20 +58,25 @@ func (r *run) backlog(ctx context.Context) error {
 }
 
 // sizing measures multiples of 1 GiB of messages of 1 KiB in 1000 queues, with
-// a connection and a producer for each.
+// a connection and a producer for each. 1000 of them publish at a time.
 func (r *run) sizing(ctx context.Context) error {
 	t := &table{title: "one node, sizing"}
 	for _, scale := range r.scales {
 		err := r.alone(ctx, func(m *mortar) error {
 			all, err := queuesWithConnections(ctx, m, 1000*scale)
-			if err == nil {
-				_, _, err = publish(ctx, all, 16, 1024, time.Hour, int64(scale)<<20)
+			began := time.Now()
+			for some := range slices.Chunk(all, 1000) {
+				if err == nil {
+					_, _, err = publish(ctx, some, 16, 1024, time.Hour, 1<<20)
+				}
 			}
 			if err != nil {
 				closeAll(all)
 				return err
 			}
-			return noteSize(ctx, m, all, t, fmt.Sprintf("%d GiB, %d queues and connections", scale, 1000*scale))
+			row := fmt.Sprintf("%d GiB, %d queues and connections", scale, 1000*scale)
+			t.add(row, "MiB a second", float64(scale)*1024/time.Since(began).Seconds())
+			return noteSize(ctx, m, all, t, row)
 		}, "--max-connections", strconv.Itoa(1000*scale+100))
 		if err != nil {
 			return err
