@@ -57,15 +57,17 @@ func (c *chunk) record(seq op.Sequence) format.Record {
 	if c.hintSequence > s && c.hintSequence <= seq {
 		at, s = c.hintAt, c.hintSequence
 	}
-	for {
-		rec, n := format.ViewRecord(c.buf[at:])
-		assert(rec.Sequence == s, "chunk invariant 1: a gap between records")
-		if s == seq {
-			c.hintSequence, c.hintAt = s, at
-			return rec
-		}
-		at, s = at+n, s+1
+	// A queue deals its jobs in turns, so each receive's lie far apart. Those
+	// between are passed by their lengths alone.
+	for ; s < seq; s++ {
+		n, err := format.RecordSize(c.buf[at:])
+		assert(err == nil, "chunk invariant 1: a record without a length")
+		at += n
 	}
+	rec, _ := format.ViewRecord(c.buf[at:])
+	assert(rec.Sequence == seq, "chunk invariant 1: a gap between records")
+	c.hintSequence, c.hintAt = seq, at
+	return rec
 }
 
 // lastWritten returns the last sequence in c.buf[:c.written]. The records
