@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -33,6 +34,7 @@ func (p *process) get(path string) (*http.Response, error) {
 // cost a bounded amount. Operators and clients are served, and the requests
 // beyond the bound are refused in JSON.
 func TestAdminReadersThatTakeNothing(t *testing.T) {
+	testtime.Slow(t, "it waits for timeouts")
 	if testing.Short() {
 		t.Skip("waits for the write timeout")
 	}
@@ -90,6 +92,7 @@ func TestAdminReadersThatTakeNothing(t *testing.T) {
 // Goal: requests of the admin port whose peers reset the connection at once
 // cost no more than others: their answers are part of the budget too.
 func TestAbandonedAdminRequests(t *testing.T) {
+	testtime.Slow(t, "it makes requests for seconds")
 	if testing.Short() {
 		t.Skip("asks 8000 times")
 	}

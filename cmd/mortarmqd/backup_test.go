@@ -25,6 +25,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -35,6 +36,7 @@ var (
 
 // Goal: mortarmq backs up real brokers, and what it restores serves.
 func TestBackup(t *testing.T) {
+	testtime.Slow(t, "it builds the command line, and moves much data")
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("builds a program")

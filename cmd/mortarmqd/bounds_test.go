@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -129,6 +130,7 @@ func TestHalfFramesOfStrangers(t *testing.T) {
 // leave, as fast as they can. They cost no more than their bound, take no place
 // of others, and do not delay a client that has authenticated.
 func TestShortLivedStrangers(t *testing.T) {
+	testtime.Slow(t, "it opens connections for seconds")
 	if testing.Short() {
 		t.Skip("connects 20 000 times")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/wire"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/peer"
 )
@@ -28,6 +29,7 @@ func limited(files int, args ...string) *exec.Cmd {
 // journal goes on to new files, the admin port answers, and the log has both
 // numbers.
 func TestFewDescriptors(t *testing.T) {
+	testtime.Slow(t, "it waits for timeouts")
 	t.Parallel()
 	p := startAs(t, limited(1024, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%"))
 	if !strings.Contains(p.startLog, `"max_connections":10000,"connections":584,"limit":1024`) {

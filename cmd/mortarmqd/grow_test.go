@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: copies of a single node's directory become a cluster, and one of its
 // nodes a single node again, with every message. Neither happens without its
 // flag, which is needed once.
 func TestGrowAndShrink(t *testing.T) {
+	testtime.Slow(t, "it starts several clusters")
 	t.Parallel()
 	c := newTrio(t, nil)
 	var want []string

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -73,6 +74,7 @@ func connected(t *testing.T, p *process, n int) []stdnet.Conn {
 // Goal: idle connections are cheap, also those that have published: 10 000 of
 // them within 250 MiB, fewer in proportion.
 func TestIdleConnections(t *testing.T) {
+	testtime.Slow(t, "it opens thousands of connections")
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	conns := connected(t, p, *idleConns)
 	t.Logf("%d idle connections: %d KiB resident", *idleConns, p.residentKiB())

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // certificate makes a self-signed certificate for an address. It returns the
@@ -47,6 +48,7 @@ func (c *trio) useTLS(others []byte) {
 // knows the secret and has no fitting certificate. With one, large messages are
 // replicated.
 func TestPeerTLS(t *testing.T) {
+	testtime.Slow(t, "it starts several clusters")
 	t.Parallel()
 	c := newTrio(t, nil)
 	foreign, _ := c.certificate("foreign", "127.0.0.1")

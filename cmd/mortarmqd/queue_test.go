@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/admin"
 )
 
@@ -150,6 +151,7 @@ func TestQueueSpreadsABurst(t *testing.T) {
 
 // Goal: a new worker takes no job that runs, also if that outlasts its lease.
 func TestQueueKeepsRunningJobs(t *testing.T) {
+	testtime.Slow(t, "its jobs run for seconds")
 	s := singleWorkshop(t)
 	const lease = 4 * time.Second // a loaded machine must not miss a renewal
 	finish := make(chan struct{})

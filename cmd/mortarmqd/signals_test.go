@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -41,6 +42,7 @@ func TestSignalsFirst(t *testing.T) {
 // Goal: the main thread, to which the system delivers signals, does none of the
 // broker's work. So a stalled disk does not delay a SIGTERM.
 func TestMainThreadWaits(t *testing.T) {
+	testtime.Slow(t, "it watches threads for seconds")
 	t.Parallel()
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	p.serving()

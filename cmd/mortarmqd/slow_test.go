@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 var (
@@ -24,6 +25,7 @@ var (
 // than its credit, and of its two partitions a third of that each. Their
 // throughput is logged beside that of seven alone.
 func TestSlowMember(t *testing.T) {
+	testtime.Slow(t, "it waits for timeouts")
 	t.Parallel()
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)

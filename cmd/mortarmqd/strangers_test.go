@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -77,6 +78,7 @@ func (in *intruders) leave() {
 // come again as soon as they are closed, keep no client out, even if all places
 // but a few are taken by other clients. These keep their connections.
 func TestIntrudersKeepNobodyOut(t *testing.T) {
+	testtime.Slow(t, "it opens connections for seconds")
 	p := startAs(t, limited(1024, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--max-connections", "100"))
 	others := connected(t, p, 95)
 	in := intrude(p.client, 1000)

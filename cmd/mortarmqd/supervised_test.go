@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
@@ -124,6 +125,7 @@ func TestSystemdSlowStart(t *testing.T) {
 // Goal: one command starts a cluster, brings a killed node back, and leaves no
 // process behind, whether it is stopped or killed.
 func TestLocalCluster(t *testing.T) {
+	testtime.Slow(t, "it starts a cluster several times")
 	t.Parallel()
 	c := &trio{t: t, dir: t.TempDir()}
 	nodeLine := regexp.MustCompile(`node \d: pid (\d+), client port \S+, admin port (\S+)`)

@@ -269,6 +269,7 @@ func (p *plant) judge() {
 // Goal: over a rolling restart, transfers and a kill of the leader no job is
 // lost, and none starts twice.
 func TestWorkersOutlastBrokers(t *testing.T) {
+	testtime.Slow(t, "it restarts a cluster under load")
 	p := newPlant(t, 0)
 	p.suffer(p.brokerFaults()...)
 	p.judge()

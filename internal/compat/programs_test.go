@@ -79,6 +79,7 @@ func skipHidden(path string, info os.FileInfo, err error) error {
 // builds them once for each machine.
 func releasedPrograms(t *testing.T) programs {
 	t.Helper()
+	testtime.Slow(t, "it builds and runs the last release")
 	if testing.Short() {
 		t.Skip("builds programs")
 	}

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // tab is a page in the browser. Its methods wait until they can do their work,
@@ -24,6 +26,7 @@ type tab struct {
 // exception or breaks its policy.
 func newTab(t *testing.T) *tab {
 	t.Helper()
+	testtime.Slow(t, "it starts a browser")
 	c, err := browser()
 	if errors.Is(err, errNoChromium) {
 		t.Skip(err)

@@ -1,6 +1,7 @@
 // Package testtime keeps `go test ./...` within five minutes on two cores. Only
 // tests import it.
 //
-// Tests that mostly wait overlap, and work that seldom finds more runs only if
-// the variable MORTARMQ_LONG_TESTS is set, as it is every night.
+// Tests that mostly wait overlap. Those that take many seconds need the
+// variable MORTARMQ_SLOW_TESTS, which CI sets. Work that seldom finds more
+// needs MORTARMQ_LONG_TESTS, which is set every night.
 package testtime

@@ -8,17 +8,33 @@ import (
 	"testing"
 )
 
-// longVariable switches the long tests on.
-const longVariable = "MORTARMQ_LONG_TESTS"
+const (
+	// slowVariable switches the slow tests on.
+	slowVariable = "MORTARMQ_SLOW_TESTS"
+	// longVariable switches the long tests on, and the slow ones.
+	longVariable = "MORTARMQ_LONG_TESTS"
+)
 
 // overlapMin is how many parallel tests run at once, however few cores there
 // are.
 const overlapMin = 4
 
 // IsLong reports whether the long tests are switched on.
-func IsLong() bool {
-	on, _ := strconv.ParseBool(os.Getenv(longVariable))
+func IsLong() bool { return isSet(longVariable) }
+
+func isSet(variable string) bool {
+	on, _ := strconv.ParseBool(os.Getenv(variable))
 	return on
+}
+
+// Slow skips a test unless -run has chosen it, or the slow tests are switched
+// on, as they are in CI. cost says what takes the time.
+func Slow(t testing.TB, cost string) {
+	t.Helper()
+	chosen := flag.Lookup("test.run").Value.String() != ""
+	if !chosen && !isSet(slowVariable) && !IsLong() {
+		t.Skipf("%s: set %s=1", cost, slowVariable)
+	}
 }
 
 // Long skips a test unless the long tests are switched on. cost says what takes

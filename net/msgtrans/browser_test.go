@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/net/ws"
 )
 
@@ -36,6 +37,7 @@ const (
 // findChromium returns the command of the browser, or skips t.
 func findChromium(t *testing.T) string {
 	t.Helper()
+	testtime.Slow(t, "it starts a browser")
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path

@@ -14,11 +14,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // findChromium returns the command of the browser, or skips t.
 func findChromium(t *testing.T) string {
 	t.Helper()
+	testtime.Slow(t, "it starts a browser")
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // session is one sitting of a reader. In its script, {Heading 2} stands for the
@@ -134,6 +136,7 @@ var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)
 
 // Goal: the commands of the manual work as they stand.
 func TestCommands(t *testing.T) {
+	testtime.Slow(t, "it runs the commands of the manual")
 	if testing.Short() {
 		t.Skip("it builds the programs and starts clusters")
 	}

@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testkit"
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: bench removes the topic that it created, also after an interrupt. It
 // does not remove a topic that existed before.
 func TestBenchRemovesItsTopic(t *testing.T) {
+	testtime.Slow(t, "it runs benchmarks")
 	t.Parallel()
 	b := newBroker(t, nil)
 	if out, code := b.run("topics create mine"); code != exitOK {

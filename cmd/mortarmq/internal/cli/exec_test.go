@@ -10,12 +10,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 // Goal: a command that runs longer than the lease runs once for each message,
 // and so do short commands that wait behind it. With --no-renew its lease runs
 // out.
 func TestSubExecRenews(t *testing.T) {
+	testtime.Slow(t, "its command outlasts several leases")
 	// Not parallel: beside other tests a renewal could miss the short lease.
 	b := newShortLeaseBroker(t)
 	exec := func(more string, command string) (string, int) {
