@@ -27,12 +27,16 @@ func isSet(variable string) bool {
 	return on
 }
 
-// Slow skips a test unless -run has chosen it, or the slow tests are switched
-// on, as they are in CI. cost says what takes the time.
+// IsSlow reports whether the slow tests are switched on, as they are in CI, or
+// -run has chosen the tests.
+func IsSlow() bool {
+	return isSet(slowVariable) || IsLong() || flag.Lookup("test.run").Value.String() != ""
+}
+
+// Slow skips a test unless IsSlow. cost says what takes the time.
 func Slow(t testing.TB, cost string) {
 	t.Helper()
-	chosen := flag.Lookup("test.run").Value.String() != ""
-	if !chosen && !isSet(slowVariable) && !IsLong() {
+	if !IsSlow() {
 		t.Skipf("%s: set %s=1", cost, slowVariable)
 	}
 }

@@ -3,6 +3,8 @@ package simtrans
 import (
 	"flag"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testtime"
 )
 
 var oneSeed = flag.Uint64("seed", 0, "run this seed alone, and say what came of it")
@@ -32,7 +34,7 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	seeds := uint64(120)
-	if testing.Short() {
+	if testing.Short() || !testtime.IsSlow() {
 		seeds = 30
 	}
 	marks := map[string]int{}
