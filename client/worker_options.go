@@ -59,7 +59,8 @@ type WorkerOptions struct {
 	OnTrouble func(err error)
 	// OnIdle, if set, is called when the worker has no job and the group has
 	// none that is ready: once, and again after the next job. Jobs that are
-	// delayed, wait for a retry or are with other workers may still come.
+	// delayed, wait for a retry or are with other workers may still come. So
+	// may those that a limit of the broker holds back.
 	OnIdle func()
 }
 

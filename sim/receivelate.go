@@ -87,6 +87,18 @@ func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	}
 }
 
+// onHeldBack is called when checkEmptyEnd has let a receive end beside a ready
+// job. A worker cannot know better than the broker, so for it the jobs of that
+// group are ready only from now on.
+func (r *receiveWatch) onHeldBack(x *openReceive) {
+	since := r.w.Queue(x.ready.Topic).ReadySince
+	for job := range since { // order-free: each on its own
+		if job.Group == x.ready.Group {
+			since[job] = r.w.Now
+		}
+	}
+}
+
 // checkDeadlines looks for leases that should have expired.
 func (r *receiveWatch) checkDeadlines() {
 	l, q := &r.n.late, &r.w.queues

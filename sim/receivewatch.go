@@ -324,5 +324,6 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
 	if x.brought == 0 && !x.ending && x.ready.Sequence != 0 {
 		r.checkEmptyEnd(x)
+		r.onHeldBack(x)
 	}
 }
