@@ -135,13 +135,17 @@ func (c *Conn) Settle(ctx context.Context) bool {
 		s.CancelRead(0)
 		s.CancelWrite(0)
 	}
-	return err == nil || c.closed()
+	// The library fails its streams before it ends the connection's context, so
+	// closed may not know yet.
+	return err == nil || isNormalClose(err) || c.closed()
 }
 
 // closed reports whether either end has closed the connection with CodeNormal.
-func (c *Conn) closed() bool {
+func (c *Conn) closed() bool { return isNormalClose(context.Cause(c.conn.Context())) }
+
+func isNormalClose(err error) bool {
 	var app *quicgo.ApplicationError
-	return errors.As(context.Cause(c.conn.Context()), &app) && Code(app.ErrorCode) == CodeNormal
+	return errors.As(err, &app) && Code(app.ErrorCode) == CodeNormal
 }
 
 // LocalAddr returns this end's address.

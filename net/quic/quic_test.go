@@ -146,6 +146,32 @@ func TestALPN(t *testing.T) {
 	}
 }
 
+// Goal: a server's regular close settles the client, however soon it asks.
+func TestSettleAsTheServerCloses(t *testing.T) {
+	server, client := certificates()
+	l, err := Listen("127.0.0.1:0", server, ListenOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	served := serveStreams(t.Context(), l)
+	for i := range 100 {
+		c, err := Dial(t.Context(), l.Addr().String(), client, Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Write([]byte{1}); err != nil {
+			t.Fatal(err)
+		}
+		closed := make(chan error)
+		go func() { closed <- (<-served).Close() }()
+		settled := c.Settle(t.Context())
+		if err := errors.Join(<-closed, c.Close()); err != nil || !settled {
+			t.Fatalf("connection %d: settled %v, %v", i, settled, err)
+		}
+	}
+}
+
 // Goal: two ends that end their directions at the same time, settle and close
 // lose nothing.
 func TestSettle(t *testing.T) {
