@@ -31,7 +31,7 @@ var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/rarelog"},
 	{path: "internal/testtime"},
-	{path: "internal/testkit"},
+	{path: "internal/testkit", may: []string{"internal/testtime"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/console"},
 	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},

@@ -42,9 +42,9 @@ type message struct {
 type object = map[string]any
 
 var (
-	errNoChromium = errors.New("SKIPPED: no Chromium is installed, so the console is not tested (on Debian: apt-get install chromium)")
-	started       *chromium
-	browser       = sync.OnceValues(startChromium)
+	startOnce sync.Once
+	started   *chromium
+	errStart  error
 )
 
 func TestMain(m *testing.M) {
@@ -54,16 +54,13 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func startChromium() (*chromium, error) {
-	path := ""
-	for _, name := range []string{"google-chrome", "chromium-browser", "chromium"} {
-		if found, err := exec.LookPath(name); err == nil {
-			path = found
-		}
-	}
-	if path == "" {
-		return nil, errNoChromium
-	}
+// browser returns the browser that all tests share.
+func browser(path string) (*chromium, error) {
+	startOnce.Do(func() { started, errStart = startChromium(path) })
+	return started, errStart
+}
+
+func startChromium(path string) (*chromium, error) {
 	c := &chromium{profile: must(os.MkdirTemp("", "console-chromium")), waiting: map[int]chan message{}, faults: map[string][]string{}}
 	c.cmd = exec.Command(path,
 		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
@@ -81,7 +78,6 @@ func startChromium() (*chromium, error) {
 	}
 	theirIn.Close()
 	theirOut.Close()
-	started = c
 	go c.read(bufio.NewReader(out))
 	return c, nil
 }

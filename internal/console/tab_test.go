@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testtime"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
 
 // tab is a page in the browser. Its methods wait until they can do their work,
@@ -26,11 +26,8 @@ type tab struct {
 // exception or breaks its policy.
 func newTab(t *testing.T) *tab {
 	t.Helper()
-	testtime.Slow(t, "it starts a browser")
-	c, err := browser()
-	if errors.Is(err, errNoChromium) {
-		t.Skip(err)
-	} else if err != nil {
+	c, err := browser(testkit.Chromium(t))
+	if err != nil {
 		t.Fatal(err)
 	}
 	p := &tab{t: t, browser: c}

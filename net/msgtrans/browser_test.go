@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/testtime"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/net/ws"
 )
 
@@ -33,19 +33,6 @@ const (
 	browserTwice
 	browserFlood
 )
-
-// findChromium returns the command of the browser, or skips t.
-func findChromium(t *testing.T) string {
-	t.Helper()
-	testtime.Slow(t, "it starts a browser")
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	t.Skip("SKIPPED: no Chromium is installed, so the browser client is not tested (on Debian: apt-get install chromium)")
-	return ""
-}
 
 // browserRequest is the server's side of the test cases.
 func browserRequest(ctx context.Context, r Request) {
@@ -95,7 +82,7 @@ func browserMessage(ctx context.Context, c *Conn, m Message) {
 // Goal: the ES module works in a real browser against the Go server. The cases
 // are in js/testdata/test.js.
 func TestBrowser(t *testing.T) {
-	chromium := findChromium(t)
+	chromium := testkit.Chromium(t)
 	noLeaks(t)
 	s, err := Listen(ServerOptions{Options: Options{OnRequest: browserRequest, OnMessage: browserMessage, Limits: Limits{PayloadBytes: 32 << 20}}})
 	if err != nil {

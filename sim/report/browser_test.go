@@ -14,21 +14,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/checker"
-	"github.com/mortarmq/mortarmq/internal/testtime"
+	"github.com/mortarmq/mortarmq/internal/testkit"
 )
-
-// findChromium returns the command of the browser, or skips t.
-func findChromium(t *testing.T) string {
-	t.Helper()
-	testtime.Slow(t, "it starts a browser")
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
-		if path, err := exec.LookPath(name); err == nil {
-			return path
-		}
-	}
-	t.Skip("SKIPPED: no Chromium is installed, so the page of the report is not tested (on Debian: apt-get install chromium)")
-	return ""
-}
 
 // handMade returns a report with markup in its texts, too long a log, and a
 // history that is not linearizable.
@@ -64,7 +51,7 @@ func lostMessage() *Report {
 // Goal: the page works in a real browser. Each report is a frame, and the cases
 // in testdata/test.js use them when all are loaded. Nothing waits for a timer.
 func TestBrowser(t *testing.T) {
-	chromium := findChromium(t)
+	chromium := testkit.Chromium(t)
 	pages := must(json.Marshal([]string{html(t, failover()), html(t, handMade()), html(t, lostMessage()), html(t, New(0))}))
 	path := filepath.Join(t.TempDir(), "test.html")
 	text := "<meta charset=utf-8><body><script>const pages = " + string(pages) + ";\n" + string(must(os.ReadFile("testdata/test.js"))) + "</script>"
