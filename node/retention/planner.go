@@ -57,8 +57,8 @@ type Planner struct {
 	pending int // Trims, Drops and GroupDeletes in the log's queue
 	changes int // Sets, likewise
 
-	accepting bool          // in the last turn
-	since     clock.Instant // without a break
+	accepting      bool          // in the last turn
+	acceptingSince clock.Instant // without a break
 }
 
 // round is where a round is.
@@ -132,7 +132,7 @@ func (p *Planner) Deadline() clock.Instant {
 // Tick is called in each turn. It has what operators leave of their budget.
 func (p *Planner) Tick(now clock.Reading) {
 	if !p.accepting {
-		p.since = now.Mono
+		p.acceptingSince = now.Mono
 	}
 	p.accepting = p.host.Accepts()
 
@@ -175,7 +175,7 @@ func (p *Planner) nextGroup() {
 	// An owner that is away may still resume, with its running deliveries.
 	abandoned := idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil)
 	// Log time also runs while a leader has no quorum, and nobody can join.
-	if abandoned && p.now.Mono.Sub(p.since).Millis() >= min(int64(idle), returnMax.Millis()) {
+	if abandoned && p.now.Mono.Sub(p.acceptingSince).Millis() >= min(int64(idle), returnMax.Millis()) {
 		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
 	}
 }

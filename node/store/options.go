@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
@@ -113,7 +114,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.CheckpointBytes, 256<<20)
 	setDefault(&o.CheckpointEvery, 30*clock.Second)
 	setDefault(&o.SegmentMaxBytes, 64<<20)
-	setDefault(&o.TailBytesMax, 64<<20)
+	setDefault(&o.TailBytesMax, segment.DefaultTailBytesMax)
 	setDefault(&o.UnwrittenBytesMax, 128<<20)
 	setDefault(&o.MetadataSnapshotRecords, 8192)
 	setDefault(&o.MetadataSnapshotBytes, 64<<20)

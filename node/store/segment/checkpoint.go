@@ -34,7 +34,7 @@ const stepTail = "tail for a checkpoint"
 //
 // Invariants:
 //
-//  1. A partition whose saved is generation was saved, or got its first record
+//  1. A partition whose savedIn is generation was saved, or got its first record
 //     after BeginCheckpoint. All others are as they were then.
 //  2. Before a partition changes, saveBeforeChange makes 1 hold for it.
 //  3. A topic that is dropped before the flush has ended has only tails whose
@@ -61,7 +61,7 @@ type checkpoint struct {
 
 // checkpointState is the part that a partition has in checkpoints.
 type checkpointState struct {
-	saved    uint32      // the generation that has it
+	savedIn  uint32      // the generation that has it
 	idle     bool        // nothing was appended since a checkpoint visited it
 	flushing bool        // the checkpoint waits until it is written and synced
 	flushTo  op.Sequence // up to here
@@ -149,14 +149,14 @@ func (k *checkpoint) takeOne(b []byte) []byte {
 
 // saveBeforeChange is called before p changes.
 func (k *checkpoint) saveBeforeChange(p *partition) {
-	if k.active && p.checkpoint.saved != k.generation {
+	if k.active && p.checkpoint.savedIn != k.generation {
 		k.save(p)
 	}
 }
 
 // save saves the tail of p, or has p flushed.
 func (k *checkpoint) save(p *partition) {
-	p.checkpoint.saved = k.generation
+	p.checkpoint.savedIn = k.generation
 	if !p.endsBeforeGap() {
 		p.gap.passedBy(k.generation)
 	}
@@ -265,8 +265,8 @@ func (k *checkpoint) drop(p *partition) {
 	last := p.last
 	i := slices.IndexFunc(k.frozen, func(h frozenTail) bool { return h.p == p })
 	switch {
-	case p.checkpoint.saved != k.generation:
-		p.checkpoint.saved = k.generation
+	case p.checkpoint.savedIn != k.generation:
+		p.checkpoint.savedIn = k.generation
 	case p.checkpoint.flushing:
 		last = p.checkpoint.flushTo
 		p.checkpoint.flushing = false

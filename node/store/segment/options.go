@@ -8,6 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
+// DefaultTailBytesMax is the default of Options.TailBytesMax.
+const DefaultTailBytesMax = 64 << 20
+
 // Options of a Set. The zero value works.
 type Options struct {
 	// SegmentMaxBytes is the size at which a segment ends: 64 MiB by default,
@@ -62,7 +65,7 @@ func (o Options) withDefaults() Options {
 		o.SegmentMaxBytes = defaultSegmentMaxBytes
 	}
 	if o.TailBytesMax == 0 {
-		o.TailBytesMax = 64 << 20
+		o.TailBytesMax = DefaultTailBytesMax
 	}
 	if o.ReadCacheBytes == 0 {
 		o.ReadCacheBytes = 64 << 20

@@ -95,7 +95,7 @@ func (t *topicTable) add(id op.TopicID, part op.PartitionID) *partition {
 
 	p := &partition{parent: parent, topic: id, part: part}
 	// A checkpoint in progress began before p had a record, and leaves it out.
-	p.checkpoint.saved = t.set.checkpoint.generation
+	p.checkpoint.savedIn = t.set.checkpoint.generation
 	parent.partitions[part] = p
 	if id == format.SharedTopic {
 		t.set.shared.count++
