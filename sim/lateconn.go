@@ -27,7 +27,7 @@ type lateConn struct {
 	requests queue.FIFO[lateRequest]
 	subs     []*lateSub
 
-	heardAt    clock.Instant // the last frame or answer, or the last instant at which a PULL waited
+	heardAt    clock.Instant // on the lease clock: the last frame or answer, or when a PULL last waited
 	silentTurn int           // the first turn in which the members were silent for too long, 0: they are not
 
 	unwritten int           // bytes of output
@@ -76,7 +76,7 @@ func (l *lateWatch) forget(c *lateConn) {
 func (l *lateWatch) observeEvent(e *net.Event) {
 	l.noteQueue(e)
 	if e.Kind == net.EventOpened && e.Plane == net.PlaneClient {
-		c := &lateConn{id: e.Conn, openedAt: l.patient, heardAt: l.patient, fullAt: longAgo, reader: wire.FrameReader{FromClient: true}}
+		c := &lateConn{id: e.Conn, openedAt: l.patient, heardAt: l.leaseNow, fullAt: longAgo, reader: wire.FrameReader{FromClient: true}}
 		l.conns = append(l.conns, c)
 		return
 	}
@@ -116,7 +116,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	if f.Op == wire.OpOK || f.Op == wire.OpErr {
 		return
 	}
-	c.heardAt, c.silentTurn = l.patient, 0
+	c.heardAt, c.silentTurn = l.leaseNow, 0
 	q := lateRequest{op: f.Op, turn: l.turn, readAt: l.mono, oldestAt: l.patient}
 	switch f.Op {
 	case wire.OpConnect:
@@ -145,7 +145,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	case wire.OpAck:
 		var m wire.Ack
 		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
-			l.renewed[m.DeliveryID] = l.patient
+			l.renewed[m.DeliveryID] = l.leaseNow
 			q.sub = m.SubscriptionID
 			q.renews = renewal{m.DeliveryID, op.PartitionID(m.Partition)}
 		} else {
@@ -238,9 +238,9 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 		return
 	}
 	q := c.requests.Pop()
-	c.heardAt, c.silentTurn = l.patient, 0
+	c.heardAt, c.silentTurn = l.leaseNow, 0
 	if q.rejects != 0 { // its lease could not end meanwhile, and may go on now
-		l.renewed[q.rejects] = l.patient
+		l.renewed[q.rejects] = l.leaseNow
 	}
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
@@ -296,7 +296,7 @@ func (l *lateWatch) checkConn(c *lateConn) {
 	}
 	switch q := c.requests.First(); {
 	case q.op == wire.OpPull:
-		c.heardAt, c.silentTurn = l.patient, 0
+		c.heardAt, c.silentTurn = l.leaseNow, 0
 		l.checkPull(c, q)
 	case l.w.Excused(PropertyLate, "an applied op has its answer", excuse.When(q.slow, "it takes several ops or a read")):
 	case l.applied.turn >= q.turn:

@@ -29,10 +29,10 @@ type ending struct {
 	lease     clock.Duration // likewise
 }
 
-// isOver reports whether the end is so late that it must be in the applied
+// isOver reports whether an end is so late that it must be in the applied
 // state.
-func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
-	if l.patient.Sub(at) <= lateMax {
+func (l *lateWatch) isOver(late clock.Duration, turn *int) bool {
+	if late <= lateMax {
 		return false
 	}
 	if *turn == 0 {
@@ -42,13 +42,13 @@ func (l *lateWatch) isOver(at clock.Instant, turn *int) bool {
 }
 
 func (l *lateWatch) addLease(p *latePartition, m *wire.Msg, lease clock.Duration) {
-	l.leases.Push(l.patient.Add(lease), ending{
+	l.leases.Push(l.leaseNow.Add(lease), ending{
 		epoch: l.leaderEpoch(), lease: lease, partition: *p, sequence: op.Sequence(m.Sequence), delivery: op.DeliveryID(m.DeliveryID),
 	})
 }
 
 func (l *lateWatch) addRevoke(p *latePartition) {
-	l.revokes.Push(l.patient.Add(revokeMax), ending{epoch: l.leaderEpoch(), partition: *p})
+	l.revokes.Push(l.leaseNow.Add(revokeMax), ending{epoch: l.leaderEpoch(), partition: *p})
 }
 
 func (l *lateWatch) leaderEpoch() op.Epoch {
@@ -59,7 +59,7 @@ func (l *lateWatch) leaderEpoch() op.Epoch {
 // checkEndings looks for leases, revokes and members that should have ended.
 func (l *lateWatch) checkEndings() {
 	v := l.node.process.Machine().View()
-	for l.leases.Len() > 0 && l.isOver(l.leases.Due(), &l.leases.First().turn) {
+	for l.leases.Len() > 0 && l.isOver(l.leaseNow.Sub(l.leases.Due()), &l.leases.First().turn) {
 		limit, e := l.leases.Due(), l.leases.Pop()
 		if at := l.renewed[uint64(e.delivery)].Add(e.lease); at > limit {
 			e.turn = 0
@@ -73,10 +73,10 @@ func (l *lateWatch) checkEndings() {
 		if isOut && e.epoch == l.leaderEpoch() && !l.w.Excused(PropertyLate, "a lease ends in time",
 			excuse.When(o.Revoking, "the partition is being revoked"), excuse.When(l.isRejected(e.delivery), "a reject is under way"),
 		) {
-			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.patient.Sub(limit).Millis())
+			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.leaseNow.Sub(limit).Millis())
 		}
 	}
-	for l.revokes.Len() > 0 && l.isOver(l.revokes.Due(), &l.revokes.First().turn) {
+	for l.revokes.Len() > 0 && l.isOver(l.leaseNow.Sub(l.revokes.Due()), &l.revokes.First().turn) {
 		limit, e := l.revokes.Due(), l.revokes.Pop()
 		if o, ok := v.Owner(e.partition.group, e.partition.partition); ok && o.Epoch == e.partition.epoch && e.epoch == l.leaderEpoch() {
 			if at := l.revokeLimit(o, e.partition.partition, limit); at > limit {
@@ -84,11 +84,11 @@ func (l *lateWatch) checkEndings() {
 				l.revokes.Push(at, e)
 				continue
 			}
-			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.patient.Sub(limit).Millis())
+			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.leaseNow.Sub(limit).Millis())
 		}
 	}
 	for _, c := range l.conns {
-		if l.patient.Sub(c.heardAt) > silentMax {
+		if l.leaseNow.Sub(c.heardAt) > silentMax {
 			l.checkSilence(v, c)
 		}
 	}
@@ -111,8 +111,8 @@ func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 		}
 		for i := range s.owned {
 			p := &s.owned[i]
-			if o, ok := v.Owner(p.group, p.partition); ok && uint64(o.Member) == s.member && l.isOver(c.heardAt.Add(silentMax), &c.silentTurn) {
-				l.fail("member %x is silent for %d ms, and still owns partition %d", s.member, l.patient.Sub(c.heardAt).Millis(), p.partition)
+			if o, ok := v.Owner(p.group, p.partition); ok && uint64(o.Member) == s.member && l.isOver(l.leaseNow.Sub(c.heardAt)-silentMax, &c.silentTurn) {
+				l.fail("member %x is silent for %d ms, and still owns partition %d", s.member, l.leaseNow.Sub(c.heardAt).Millis(), p.partition)
 			}
 		}
 	}
@@ -139,7 +139,7 @@ func (l *lateWatch) checkHeld(v machine.View) {
 		if i := slices.IndexFunc(l.held, func(o heldGroup) bool { return o.id == h.id && o.hold == h.hold }); i >= 0 {
 			h = l.held[i]
 		}
-		if l.isOver(h.at, &h.turn) {
+		if l.isOver(l.patient.Sub(h.at), &h.turn) {
 			l.fail("the members of group %s wait for their partitions, %d ms after the node has waited for others to come back", g.Name, l.patient.Sub(h.at).Millis())
 		}
 		held = append(held, h)

@@ -17,7 +17,7 @@ type finishWatch struct {
 	// renewed in time so far.
 	unbroken map[uint64]unbrokenLease
 	// mayRunUntil is the latest end of a lease in each partition, on the
-	// patient clock.
+	// lease clock.
 	mayRunUntil map[op.PartitionID]clock.Instant
 	longest     clock.Duration // of its leases
 }
@@ -50,7 +50,7 @@ func (l *lateWatch) onFinishMsg(f *finishWatch, m *wire.Msg, longest clock.Durat
 	p, length := op.PartitionID(m.Partition), l.w.leases.sent[m.DeliveryID].lease-stage.Rounding
 	f.unbroken[m.DeliveryID] = unbrokenLease{p, op.OwnershipEpoch(m.OwnershipEpoch), length, l.mono.Add(length)}
 	f.longest = max(f.longest, longest)
-	f.mayRunUntil[p] = l.patient.Add(f.longest)
+	f.mayRunUntil[p] = l.leaseNow.Add(f.longest)
 }
 
 // onFinishSettle runs when the node reads an ACK or NACK that ends a delivery.
@@ -68,7 +68,7 @@ func (l *lateWatch) onFinishOK(c *lateConn, q *lateRequest) {
 		return
 	}
 	f := s.finish
-	f.mayRunUntil[q.renews.partition] = l.patient.Add(f.longest)
+	f.mayRunUntil[q.renews.partition] = l.leaseNow.Add(f.longest)
 	if u, ok := f.unbroken[q.renews.delivery]; ok && l.mono < u.until {
 		u.until = q.readAt.Add(u.length)
 		f.unbroken[q.renews.delivery] = u

@@ -29,10 +29,12 @@ import (
 //
 // Limits of time that involve a client run on the patient clock. It stands
 // still while the node does not serve, stops, or gets no processor time.
+// Leases, revokes and the silence of members run on the lease clock, which also
+// stands still once ops have waited for stallFrom.
 //
-// In a cluster it also stands still while the leader refuses changes. There the
-// disk does not tell when an op is applied, so the node is asked whether any is
-// pending. replicaWatch checks how long it takes until a node serves.
+// In a cluster both also stand still while the leader refuses changes. There
+// the disk does not tell when an op is applied, so the node is asked whether
+// any is pending. replicaWatch checks how long it takes until a node serves.
 type lateWatch struct {
 	blindCheck
 	w       *world
@@ -45,6 +47,10 @@ type lateWatch struct {
 	patient clock.Instant
 	served  bool // at the end of the last turn
 	paused  bool // the process got no processor time since then
+
+	leaseNow  clock.Instant // the lease clock
+	pending   bool          // ops waited for their outcome at the end of the last turn
+	pendingAt clock.Instant // when they began to, by mono
 
 	applying  bool // the last turn may have left ops to apply
 	applyTurn int  // in which that began, or this one
@@ -65,7 +71,7 @@ type lateWatch struct {
 	appliedAt   clock.Instant  // when the last op was applied, by mono
 
 	dials   map[string]lastDial      // by address
-	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that
+	renewed map[uint64]clock.Instant // by delivery: when a client last asked for that, on the lease clock
 	queued  map[net.ConnID]bool      // connections of clients with unwritten output, also closing ones
 	leases  queue.Timed[ending]
 	revokes queue.Timed[ending]
@@ -77,6 +83,10 @@ type lateWatch struct {
 
 // lateMax is how much later than its limit of time something may end.
 const lateMax = clock.Second
+
+// stallFrom is how long ops may wait without an outcome before leases stand
+// still.
+const stallFrom = clock.Second
 
 // slowReads is how long reads may go on without a break, and not excuse a late
 // PULL. The scrubber reads a little all the time.
@@ -107,6 +117,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	case l.served && l.stop.begun: // it reads nothing that a client says
 	case l.served:
 		l.patient = l.patient.Add(gap)
+		l.leaseNow = l.leaseNow.Add(l.beforeStall(gap))
 	case l.idle && !l.w.clustered() && !l.w.Excused(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
@@ -141,6 +152,14 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 		default:
 		}
 	}
+}
+
+// beforeStall returns how much of the gap since the last turn is no stall.
+func (l *lateWatch) beforeStall(gap clock.Duration) clock.Duration {
+	if !l.pending {
+		return gap
+	}
+	return min(gap, max(0, stallFrom-l.mono.Sub(max(l.pendingAt, l.appliedAt))))
 }
 
 // readWaitsFor reports whether the read of a record may wait for a request. A
@@ -179,9 +198,13 @@ const enoughSpace = 32 << 20
 func (l *lateWatch) afterTurn(n *simNode) {
 	l.idle = n.disk.Idle() && len(n.completions) == 0
 	l.served, l.unfinished = n.process.Accepts(), n.out.Deadline <= l.mono
+	if !l.pending {
+		l.pendingAt = l.mono
+	}
+	l.pending = l.served && n.process.Pending() > 0
 	if !l.w.clustered() {
 		l.applied.endTurn(l.turn, l.idle && !l.w.Excused(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
-	} else if l.served && n.process.Pending() == 0 {
+	} else if l.served && !l.pending {
 		l.applied.turn = l.turn
 	}
 	if l.readsBefore && l.patient.Sub(l.readsFrom) > slowReads {

@@ -154,7 +154,7 @@ func (l *lateWatch) checkGrace(v machine.View) {
 		*g = graceEnd{epoch: epoch, at: l.patient.Add(graceMillis * clock.Millisecond)}
 	}
 	g.at = max(g.at, l.refusedAt)
-	if !l.isOver(g.at, &g.turn) {
+	if !l.isOver(l.patient.Sub(g.at), &g.turn) {
 		return
 	}
 	for group, ok := v.NextGroup(0); ok; group, ok = v.NextGroup(group.ID) {

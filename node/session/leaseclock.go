@@ -11,16 +11,15 @@ import (
 const tickPeriod = gapMax / 2
 
 // leaseClock is the clock that leases and member timers run on (broker.md,
-// "Delivery"). It stands still while changes are refused, while the node stops
-// and reads nothing more, and over a gap of more than gapMax between two turns:
-// no ACK could have been accepted then. So every deadline on this clock is
-// extended by exactly the time in which a client could not do its part.
-//
-// It also knows when this node was last unable to answer. That is the case
-//   - while changes are refused, or the node stops,
-//   - over a gap between turns, if a turn was due in it,
+// "Delivery"). It stands still while this node is unable to answer:
+//   - while changes are refused, or the node stops and reads nothing more,
+//   - over a gap of more than gapMax between two turns,
 //   - while ops have waited for more than gapMax without an outcome of any of
-//     them, which means that a disk or a quorum stalls.
+//     them, which means that a disk or a quorum stalls. Then a MSG waits for
+//     its commit, and a renewal behind the requests that fill the log's queue.
+//
+// So every deadline on this clock is extended by the time in which a client
+// could not do its part.
 //
 // A member that is lost around such a time may only have given up waiting.
 // Nobody is charged for that (broker.md, "A member that vanishes").
@@ -80,18 +79,22 @@ func (l *leaseClock) advance(now clock.Reading) {
 		l.wall = now.Wall
 	}
 	l.last = now.Mono
+	var stalled clock.Duration // of the gap
+	if l.stalls() {
+		stalled = max(0, min(gap, l.last.Sub(l.outcomeAt)-gapMax))
+	}
 	refused := gap > gapMax && l.ticking || l.frozen
 	if refused {
 		l.outage.refused += max(gap, 0)
-	} else if l.stalls() {
-		l.outage.stalled += max(0, min(gap, l.last.Sub(l.outcomeAt)-gapMax))
+	} else {
+		l.outage.stalled += stalled
 	}
 	if refused || l.stalls() {
 		l.unableAt = now.Mono
 		l.wasUnable = true
 	}
-	if gap > 0 && gap <= gapMax && !l.frozen || fault.On("lease_on_wall_clock") {
-		l.now = l.now.Add(max(gap, 0))
+	if gap <= gapMax && !l.frozen || fault.On("lease_on_wall_clock") {
+		l.now = l.now.Add(max(gap-stalled, 0))
 	}
 	assert(l.unableAt <= l.last, "lease clock invariant 2: unable to answer in the future")
 }
@@ -146,7 +149,7 @@ func (l *leaseClock) nextTurn(deadline clock.Instant) clock.Instant {
 		return clock.Never
 	}
 	left := clock.Duration(max(0, deadline.Sub(l.now)))
-	if l.frozen {
+	if l.frozen || l.stalls() {
 		left = tickPeriod
 	}
 	return l.last.Add(min(left, tickPeriod))

@@ -77,6 +77,34 @@ func TestLeaseClock(t *testing.T) {
 	})
 }
 
+// Goal: only the first second of a stall counts, and a deadline that cannot
+// come does not keep the node busy.
+func TestLeaseClockInAStall(t *testing.T) {
+	var l leaseClock
+	now := clock.Reading{Mono: 5_000_000_000}
+	l.advance(now)
+	begin := l.now
+	pass := func(turns int) {
+		for range turns {
+			l.endTurn(false, true, true)
+			now.Mono = now.Mono.Add(300 * clock.Millisecond)
+			l.advance(now)
+		}
+	}
+	pass(20)
+	if got := l.now.Sub(begin); got != gapMax {
+		t.Fatalf("a stall of 6 s counts as %d ms", got.Millis())
+	}
+	if got := l.nextTurn(l.now + 1).Sub(now.Mono); got != tickPeriod {
+		t.Fatalf("the next turn is in %d ns", got)
+	}
+	l.recordOutcome()
+	pass(2)
+	if got := l.now.Sub(begin); got != gapMax+600*clock.Millisecond {
+		t.Fatalf("600 ms after an outcome the clock is at %d ms", got.Millis())
+	}
+}
+
 // Goal: a member is blamed for its end exactly if the node was able to answer
 // all the time since the member's last sign of life, and for more than a second
 // up to now.
