@@ -43,6 +43,12 @@ type topic struct {
 	users      int           // number of producers and consumers
 }
 
+// is reports whether res names the topic as it is known. One that was seen to
+// be gone never comes back, but its id may.
+func (t *topic) is(res wire.DeclareResult) bool {
+	return t.id == res.TopicID && t.partitions == res.PartitionCount && !t.void && t.goneUntil == 0
+}
+
 // goneTime is how long a name that is gone is looked up again. An operator or a
 // script may be between deleting the topic and creating it.
 const goneTime = 5 * clock.Second
@@ -70,7 +76,7 @@ func (d *directory) join(k *declareCall, res wire.DeclareResult) *topic {
 		if t.name != k.name {
 			continue
 		}
-		if t.id == res.TopicID && t.partitions == res.PartitionCount && !t.void {
+		if t.is(res) {
 			if t.lookUp == nil { // else the answer to the look-up decides
 				t.checkedOn, t.missing = d.conn.id, false
 			}
@@ -134,8 +140,7 @@ func (d *directory) lookedUp(t *topic, res wire.DeclareResult, err Err) {
 		d.subscriber.topicGone(t, err)
 		return
 	}
-	void := t.void
-	same := t.id == res.TopicID && t.partitions == res.PartitionCount && !void
+	void, same := t.void, t.is(res)
 	t.id, t.partitions, t.void, t.goneUntil, t.missing = res.TopicID, res.PartitionCount, false, 0, false
 	t.checkedOn = d.conn.id
 	if same {

@@ -1,6 +1,8 @@
 package core
 
 import (
+	"maps"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 )
@@ -85,5 +87,22 @@ func (q *replyQueue) recordHandled(r *reply, ok bool) {
 		delete(handled.at, r.partition.handledMessage(r.seq))
 	} else {
 		handled.add(q.consumer.now, r.partition.handledMessage(r.seq))
+	}
+}
+
+// forgetHandled forgets what was handled of a deleted topic, and what still is
+// being handled. Its name and its id may both come back, and its sequences then
+// name other messages.
+func (sub *subscriber) forgetHandled(t *topic) {
+	maps.DeleteFunc(sub.handled.at, func(m handledMessage, _ clock.Instant) bool { return m.topic == t.name })
+	for _, s := range sub.consumers {
+		if s.topicName != t.name {
+			continue
+		}
+		for _, p := range s.partitions {
+			for i := range p.unsettled {
+				p.unsettled[i].topicID = 0
+			}
+		}
 	}
 }

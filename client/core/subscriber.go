@@ -141,6 +141,7 @@ func (sub *subscriber) topicReplaced(t *topic, void bool) {
 			s.addPartitions()
 		}
 	})
+	sub.forgetHandled(t)
 }
 
 // topicDeleted handles a look-up that found no topic and is repeated. The
@@ -151,6 +152,7 @@ func (sub *subscriber) topicDeleted(t *topic) {
 			s.leaveDeletedTopic()
 		}
 	})
+	sub.forgetHandled(t)
 }
 
 // topicGone handles a look-up that found no topic and is not repeated. Its
@@ -161,6 +163,9 @@ func (sub *subscriber) topicGone(t *topic, err Err) {
 			s.fail(err)
 		}
 	})
+	if err.Code == wire.CodeUnknownTopic {
+		sub.forgetHandled(t)
+	}
 }
 
 func (sub *subscriber) timers() {

@@ -163,3 +163,57 @@ func TestTopicGoneAndOlderBroker(t *testing.T) {
 	}
 	w.checkViolations()
 }
+
+// Goal: a topic that was seen to be gone is another one when it is back, also
+// if it has got the same id again.
+func TestTopicBackUnderItsID(t *testing.T) {
+	w := newWorld(t, Options{})
+	old, _ := w.broker.Declare("orders", 1)
+	w.producer(1, "orders", nil)
+	w.publish(1, 1, 0, "", "a")
+	w.outcome(1)
+	w.broker.Delete("orders")
+	w.publish(1, 2, 0, "", "b")
+	for w.exchange() {
+	}
+	topic, _ := w.broker.Declare("orders", 1)
+	topic.ID = old.ID
+	w.publish(1, 3, 0, "", "c")
+	for ref := uint64(2); ref <= 3; ref++ {
+		if o := w.outcome(ref); o.Err.Failed() || o.Sequence != ref-1 {
+			t.Fatalf("publish %d: %+v", ref, o)
+		}
+	}
+	w.checkViolations()
+}
+
+// Goal: what was handled of a topic that was seen to be gone does not count for
+// one that has its name and its id, whenever the handler ends.
+func TestHandledOfTopicBackUnderItsID(t *testing.T) {
+	for _, endsLate := range []bool{false, true} {
+		w := newWorld(t, Options{})
+		a := newApplication(w, 1)
+		w.feed("orders", 0, 1)
+		w.producer(1, "orders", nil)
+		a.consume(2, ConsumerOptions{})
+		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
+		id := w.broker.Topic("orders").ID
+		w.broker.Delete("orders")
+		w.publish(1, 1, 0, "", "new")
+		if !endsLate {
+			a.until("the handler's end", func() bool { return len(a.unsettled) == 0 })
+		}
+		for w.exchange() {
+		}
+		topic, _ := w.broker.Declare("orders", 1)
+		topic.ID = id
+		w.replacements++
+		w.outcome(1)
+		w.until("the group", func() bool { return w.broker.Group("g") != nil })
+		a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+		if a.handled["new"] != 1 {
+			t.Errorf("ends late %v: handled %v", endsLate, a.handled)
+		}
+		w.checkViolations()
+	}
+}
