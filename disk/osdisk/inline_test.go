@@ -5,6 +5,7 @@ package osdisk
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -25,6 +26,7 @@ func TestRunInline(t *testing.T) {
 		t.Fatal("ran inline before an unpolled completion of its lane")
 	}
 	pollUntil(d, woken, 1)
+	awaitIdle(d)
 	got, ok := runInline(d, pair, make([]disk.Completion, 1, 8))
 	if !ok || len(got) != 3 || got[1].Tag.Slot != 1 || got[2].Tag.Slot != 2 || got[1].Err != disk.OK || got[2].Err != disk.OK {
 		t.Fatalf("inline: %v %+v", ok, got)
@@ -39,6 +41,15 @@ func TestRunInline(t *testing.T) {
 	if b, err := os.ReadFile(filepath.Join(d.root, "a")); err != nil || string(b) != "inline" {
 		t.Errorf("the file holds %q, %v", b, err)
 	}
+}
+
+// awaitIdle waits for the journal's worker, which unlocks the lane just after
+// it has posted its completions.
+func awaitIdle(d *Disk) {
+	for !d.journalBusy.TryLock() {
+		runtime.Gosched()
+	}
+	d.journalBusy.Unlock()
 }
 
 // runInline runs reqs inline, if the lane is idle, and keeps the completions.
@@ -99,10 +110,8 @@ func TestRunInlineNotKept(t *testing.T) {
 	if b, err := os.ReadFile(filepath.Join(d.root, "a")); err != nil || string(b) != "\x14" {
 		t.Errorf("the file holds %q, %v", b, err)
 	}
-	// The worker unlocks the lane just after it has posted its completions.
-	for idle := false; !idle; {
-		if _, idle = runInline(d, write(30), nil); !idle && t.Context().Err() != nil {
-			t.Fatal("the lane is not idle again")
-		}
+	awaitIdle(d)
+	if _, ok := runInline(d, write(30), nil); !ok {
+		t.Error("the lane is not idle again")
 	}
 }

@@ -135,18 +135,29 @@ func TestPausedStrangerPassesItsTurnOn(t *testing.T) {
 	first, _ := dialled(t, n, addr, woken, 1)
 	second, secondIDs := dialled(t, n, addr, woken, 1)
 	third, thirdIDs := dialled(t, n, addr, woken, 1)
-	// The first byte uses up the budget, so all three readers wait for room.
-	for i, s := range []stdnet.Conn{first[0], second[0], third[0]} {
-		s.Write([]byte("x"))
-		n.inbox.waitFor(func() bool { return len(n.inbox.blockedReaders) == i+1 })
-	}
-	n.Submit([]net.Request{{Kind: net.RequestPauseRead, Conn: secondIDs[0]}})
-	<-woken
-	for events := n.Poll(nil, 1<<20); len(events) != 1 || events[0].Conn != thirdIDs[0]; events = n.Poll(nil, 1<<20) {
+	// The first byte uses up the budget, so all three readers wait for room. One
+	// that starts late does so without a byte, and may get ahead of another.
+	in := &n.inbox
+	first[0].Write([]byte("x"))
+	in.waitFor(func() bool { return in.strangerBudget.used == memoryOf(1) })
+	second[0].Write([]byte("x"))
+	third[0].Write([]byte("x"))
+	var order []net.ConnID
+	in.waitFor(func() bool {
+		order = order[:0]
+		for _, c := range in.blockedReaders {
+			if c.id == secondIDs[0] || c.id == thirdIDs[0] {
+				order = append(order, c.id)
+			}
+		}
+		return len(in.blockedReaders) == 3
+	})
+	n.Submit([]net.Request{{Kind: net.RequestPauseRead, Conn: order[0]}})
+	for events := n.Poll(nil, 1<<20); len(events) != 1 || events[0].Conn != order[1]; events = n.Poll(nil, 1<<20) {
 		select {
 		case <-woken:
 		case <-time.After(10 * time.Second):
-			t.Fatal("the third stranger's byte is not read")
+			t.Fatal("the last stranger's byte is not read")
 		}
 	}
 }
