@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/sim"
@@ -18,15 +19,21 @@ func (c *config) runMany() int {
 	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}, excuses: excuseTable{}}
 	status := sim.Held
 	lastLine := start
-	sim.Many(c.draw, c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
+	var began sync.Map // of the runs under way, by seed
+	draw := func(seed uint64) *plan.Plan {
+		began.Store(seed, time.Now())
+		return c.draw(seed)
+	}
+	sim.Many(draw, c.first, c.last, c.workers, sim.Options{Panics: c.panics}, func(p *plan.Plan, r *sim.Result) bool {
 		t.add(r)
+		at, _ := began.LoadAndDelete(p.Seed)
 		if v := sim.Verdict(p, r); v == sim.Broke || v != sim.Held && status == sim.Held {
 			status = v
 		}
 		if sim.Failed(p, r) {
 			t.failed++
 			c.clearLine()
-			c.print(p, r, time.Since(start))
+			c.print(p, r, time.Since(at.(time.Time)))
 			c.reportFailure(p, r, c.seedArgs(p.Seed))
 		}
 		if time.Since(lastLine) > c.progressEvery() {
