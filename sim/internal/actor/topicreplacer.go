@@ -178,14 +178,18 @@ func (u *topicUser) onPublished(o *core.Published) {
 	// behind it then have a gap before them.
 	gap := o.Err.Code == wire.CodeSeqGap && o.Err.Unknown
 	expired := o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown
-	noRoom := excuse.When((gap || expired) && u.w.Coverage.Count("sim.windows_full") > 0, "the dedup windows were full")
+	full := u.w.Coverage.Count("sim.windows_full")+u.w.Coverage.Count("node.user_over_share") > 0
+	noRoom := excuse.When((gap || expired) && full, "the dedup windows were full")
+
+	// The producer goes on behind messages that the broker has lost.
+	loss := excuse.When(o.Err.Code == wire.CodeSeqGap || o.Err.Code == wire.CodeSeqExpired, u.w.faults.IfLoss())
 
 	// A damaged partition takes no message. A repeat then has a gap before it,
 	// where that message was given up.
 	damage := excuse.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
 	u.metDamage = u.metDamage || damage != ""
 
-	if o.Err.Reason != core.ReasonReplaced && !u.w.Excused(PropertyTopicReplaced, "no publish fails", noRoom, damage, u.replacer.ifLongAway()) {
+	if o.Err.Reason != core.ReasonReplaced && !u.w.Excused(PropertyTopicReplaced, "no publish fails", noRoom, loss, damage, u.replacer.ifLongAway()) {
 		u.w.Fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
 }
