@@ -194,8 +194,8 @@ func (c *Core) connectionLost() {
 
 // answerLost handles a request whose answer will not come, or cannot be read.
 func (c *Core) answerLost(r *request) {
-	if r.settlement != nil {
-		c.shared.settler.lost(r.settlement)
+	if r.shared {
+		c.shared.answerLost(r)
 		return
 	}
 	switch r.op {

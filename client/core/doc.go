@@ -123,10 +123,11 @@
 // may have had its effect.
 //
 // A worker asks for as many jobs as it has free slots, and renews each lease
-// when a third is over. Only a refusal of that ends a job early (EventJobLost).
-// A stop releases what has not begun, and waits for the handlers and then for
-// the broker's answers. While receives stand or jobs are held, a probe every
-// 2 s shows a leader that is silent or deposed.
+// when a third is over, whether or not the last renewal has its answer. Only a
+// refusal of that ends a job early (EventJobLost). A stop releases what has not
+// begun, and waits for the handlers and then for the broker's answers. While
+// receives stand or jobs are held, a probe every 2 s shows a leader that is
+// silent or deposed.
 //
 // # Invariants
 //

@@ -17,7 +17,8 @@ type request struct {
 	call  *declareCall // DECLARE
 
 	// Set for the requests of shared groups. Of a receive, generation names the
-	// sending, and leave says that it is the CANCEL. A probe has only shared.
+	// sending, and leave says that it is the CANCEL. A probe, and an extend
+	// that is sent again, have only shared.
 	shared     bool
 	receive    *receive
 	settlement *settlement

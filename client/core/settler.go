@@ -165,6 +165,15 @@ func (st *settler) send() {
 	}
 }
 
+// sendAgain sends an extend that waits for its answer once more. The second
+// answer is ignored. Half of the requests stay for what has an outcome.
+func (st *settler) sendAgain(s *settlement) {
+	if s.inFlight && st.conn.phase == phaseOpen && st.conn.unanswered.len() < st.conn.options.MaxRequests/2 {
+		st.conn.buf = s.appendFrame(st.conn.buf)
+		st.conn.request(request{op: s.op(), shared: true})
+	}
+}
+
 // refused handles the ERR of a settlement: it is repeated, or finished.
 func (st *settler) refused(s *settlement, err Err) {
 	s.inFlight, s.refusal = false, err

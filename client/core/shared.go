@@ -146,6 +146,12 @@ func (sh *shared) onErr(r *request, err Err) {
 	}
 }
 
+func (sh *shared) answerLost(r *request) {
+	if r.settlement != nil {
+		sh.settler.lost(r.settlement)
+	}
+}
+
 func (sh *shared) connectionLost() {
 	sh.settler.connectionLost()
 	sh.receiver.connectionLost()

@@ -104,8 +104,15 @@ func (j *heldJob) start() {
 
 func (j *heldJob) renewalDue() {
 	w := j.worker
-	if j.state == jobWaiting || w.opt.HandlerMax == 0 || w.now.Sub(j.startedAt) < w.opt.HandlerMax {
+	switch {
+	case j.state != jobWaiting && w.opt.HandlerMax > 0 && w.now.Sub(j.startedAt) >= w.opt.HandlerMax:
+	case j.renewal == nil:
 		j.renew()
+	default:
+		// The answer may wait for longer than a lease behind another one: for
+		// a slow read of the broker, or for large jobs on a narrow link.
+		w.shared.settler.sendAgain(j.renewal)
+		j.leaseBegan(w.now)
 	}
 }
 
@@ -116,7 +123,7 @@ func (j *heldJob) renew() {
 		return
 	}
 	w := j.worker
-	w.renewals.unset(j)
+	j.leaseBegan(w.now)
 	j.renewal = &settlement{receipt: j.Receipt, extend: true, millis: uint32(min(j.Lease, MaxLease).Millis()), job: j}
 	j.renewedAt = w.now
 	w.shared.settler.add(j.renewal)
@@ -176,6 +183,7 @@ func (j *heldJob) given() uint64 {
 
 func (j *heldJob) renewalAnswered(err Err) {
 	w := j.worker
+	w.renewals.unset(j)
 	switch err.Code {
 	case wire.CodeStaleOwner, wire.CodeUnknownDelivery, wire.CodeUnknownTopic, wire.CodeUnknownGroup:
 	default:

@@ -61,6 +61,26 @@ func TestWorkerKeepsItsJobs(t *testing.T) {
 	s.expect("lost STALE_OWNER")
 }
 
+// Goal: a lease is renewed in time although the answers do not come.
+func TestWorkerRenewsWithoutAnswers(t *testing.T) {
+	s := newWorkerScript(t, WorkerOptions{})
+	s.serve('b', 1)
+	s.log = nil
+	s.pass(scriptLease / 3)
+	s.expect("extend 1 30000")
+	s.pass(scriptLease / 3)
+	s.expect("extend 1 30000")
+	s.cut()
+	s.connect()
+	s.expect("extend 1 30000")
+	s.pass(scriptLease / 3)
+	s.expect("extend 1 30000")
+	s.refuse(wire.CodeStaleOwner, "")
+	s.refuse(wire.CodeStaleOwner, "")
+	s.pass(scriptLease)
+	s.expect("lost STALE_OWNER unknown")
+}
+
 // Goal: a message that comes again while the worker has it starts no second
 // handler, and is settled under its new receipt (C17).
 func TestWorkerAdoptsARedelivery(t *testing.T) {
