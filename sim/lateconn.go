@@ -27,6 +27,7 @@ type lateConn struct {
 	requests queue.FIFO[lateRequest]
 	subs     []*lateSub
 
+	readAt     clock.Instant // of the last frame, by mono
 	heardAt    clock.Instant // on the lease clock: the last frame or answer, or when a PULL last waited
 	silentTurn int           // the first turn in which the members were silent for too long, 0: they are not
 
@@ -116,7 +117,7 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 	if f.Op == wire.OpOK || f.Op == wire.OpErr {
 		return
 	}
-	c.heardAt, c.silentTurn = l.leaseNow, 0
+	c.readAt, c.heardAt, c.silentTurn = l.mono, l.leaseNow, 0
 	q := lateRequest{op: f.Op, turn: l.turn, readAt: l.mono, oldestAt: l.patient}
 	switch f.Op {
 	case wire.OpConnect:

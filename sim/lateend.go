@@ -12,9 +12,10 @@ import (
 
 // Limits of time that the protocol has (wire-protocol.md, broker.md).
 const (
-	authMax   = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond // until CONNECT succeeds
-	silentMax = 10 * clock.Second                                          // without a sign of life of a member
-	revokeMax = 10 * clock.Second                                          // until a REVOKE is confirmed
+	authMax      = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond      // until CONNECT succeeds
+	keepaliveMax = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond // without a frame
+	silentMax    = 10 * clock.Second                                               // without a sign of life of a member
+	revokeMax    = 10 * clock.Second                                               // until a REVOKE is confirmed
 )
 
 // ending is something that must end: a lease, or an ownership that is being

@@ -57,6 +57,7 @@ func (l *lateWatch) checkClose(c *lateConn) {
 	}
 	if !l.w.Excused(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
 		excuse.When(!l.stop.inTime(l.mono), "the drain has given up"), excuse.When(c.unwritten != 0, "the client had much to read"),
+		excuse.When(l.mono.Sub(c.readAt) >= keepaliveMax, "the keepalive has ended it"),
 	) {
 		l.w.Fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
 	}
