@@ -45,15 +45,16 @@ type lateRequest struct {
 	ordered bool // a SUB with ORDERED
 	finish  bool // a SUB with FINISH
 
-	sub       uint16 // of a HEARTBEAT or PROGRESS
-	renews    renewal
-	readAt    clock.Instant // by the node's own clock
-	exists    op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
-	rejects   uint64        // the delivery that a NACK makes a dead letter
-	pull      pullLimits
-	pub       readPub
-	oldestAt  clock.Instant // since when it is the oldest; until then, when it was read
-	overdueAt clock.Instant // since when a PULL misses a message that comes again, 0: it does not
+	sub         uint16 // of a HEARTBEAT or PROGRESS
+	renews      renewal
+	readAt      clock.Instant // by the node's own clock
+	exists      op.TopicID    // the topic that a LOOKUP names, if the newest leader had it then
+	rejects     uint64        // the delivery that a NACK makes a dead letter
+	pull        pullLimits
+	pub         readPub
+	oldestAt    clock.Instant // since when it is the oldest; until then, when it was read
+	overdueAt   clock.Instant // since when a PULL misses a message that comes again, 0: it does not
+	overdueTurn int           // the first turn more than lateMax behind that, 0: it is still to come
 }
 
 // manyBytes is so little output that the node never waits until the client has

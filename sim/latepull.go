@@ -276,7 +276,7 @@ func (l *lateWatch) owns(v machine.View, s *lateSub, p *latePartition) bool {
 }
 
 // checkRetries looks for PULLs that miss a message whose backoff or delay is
-// over for too long.
+// over for too long. The end of a delay may need a commit.
 func (l *lateWatch) checkRetries(v machine.View) {
 	for _, c := range l.conns {
 		if c.ignored || c.requests.Len() == 0 || c.requests.First().op != wire.OpPull {
@@ -285,13 +285,13 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		q := c.requests.First()
 		s := c.sub(q.pull.sub)
 		if s == nil || l.excusesRetry(c, q) || !l.missesRetry(v, s) {
-			q.overdueAt = 0
+			q.overdueAt, q.overdueTurn = 0, 0
 			continue
 		}
 		if q.overdueAt == 0 {
 			q.overdueAt = l.patient
 		}
-		if late := l.patient.Sub(q.overdueAt); late > lateMax {
+		if late := l.patient.Sub(q.overdueAt); l.isOver(late, &q.overdueTurn) {
 			l.fail("a PULL of member %x waits, though the backoff or delay of a message is over since %d ms", s.member, late.Millis())
 		}
 	}
