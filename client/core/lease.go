@@ -13,8 +13,9 @@ const (
 	// renewals may fail.
 	renewalsPerLease = 3
 	// Every 1/checksPerLease of a lease a consumer checks which renewals are
-	// due.
-	checksPerLease = 6
+	// due. A renewal may be that much late, and must still come within half a
+	// lease: the broker's clock may be fast.
+	checksPerLease = 12
 	// renewalInterval is the shortest mean time between two renewals for what
 	// waits at a consumer. Where leases are short it bounds the credit limit
 	// that the consumer asks for.
