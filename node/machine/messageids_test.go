@@ -46,6 +46,18 @@ func TestMessageID(t *testing.T) {
 	}
 }
 
+// Goal: a repeat is told its own record, also when a later message has its id.
+func TestRepeatOfAnExpiredID(t *testing.T) {
+	l := newLog(t, op.Settings{Version: op.VersionFourth})
+	topic := l.topic("jobs", 1)
+	l.must(withID(pub(topic, 0, 3, 1), 7, 50))
+	l.h.LogTime = 100
+	l.must(withID(pub(topic, 0, 3, 2), 7, 50))
+	if res := l.must(withID(pub(topic, 0, 3, 1), 7, 50)); !res.Deduplicated || res.Sequence != 1 {
+		t.Fatalf("%+v", res)
+	}
+}
+
 // Goal: retry ids make room for newer ones, and take nothing of the budget.
 func TestRetryIDsAreBounded(t *testing.T) {
 	l := newLog(t, op.Settings{Version: op.VersionFourth})

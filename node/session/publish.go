@@ -122,8 +122,9 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 			_, d.Epoch, _ = ts.view.Applied()
 		}
 		// The producer sequence may have been used up by a repeat of a message
-		// id.
-		if len(m.ID) > 0 {
+		// id, whose record is in another partition. Otherwise the window knows
+		// best: the id may be that of a later message by now.
+		if len(m.ID) > 0 && d.Sequence == 0 {
 			if first, ok := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); ok {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
 				r.answer().ID = uint16(part)
