@@ -13,8 +13,8 @@ import (
 func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *machine.Result, ref Ref) {
 	s.begin(now)
 	s.leaseClock.recordOutcome()
-	if _, _, written := s.view.Applied(); s.leader.leading && res.Code == wire.CodeOK {
-		s.leaseClock.recordCommit(clock.Duration(max(s.broker.LogTime(), written)-written) * clock.Millisecond)
+	if s.leader.leading && res.Code == wire.CodeOK {
+		s.leaseClock.recordCommit(s.sinceWritten())
 	}
 	if res.Append.Present {
 		s.topics.onAppended(o, res)

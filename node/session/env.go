@@ -85,3 +85,9 @@ func assert(ok bool, what string) {
 		panic("session: " + what)
 	}
 }
+
+// sinceWritten returns the log time since the last applied entry was written.
+func (e *env) sinceWritten() clock.Duration {
+	_, _, written := e.view.Applied()
+	return clock.Duration(max(e.broker.LogTime(), written)-written) * clock.Millisecond
+}

@@ -30,9 +30,12 @@ type pauses struct {
 }
 
 // beginEpoch owes the workers of an earlier leader the time to find this one.
+// Log time has run since the EpochStart was written, however long its commit
+// took, so that is owed too.
 func (p *pauses) beginEpoch() {
 	p.leaseClock.takeOutage()
 	if p.view.Leases() > 0 {
+		p.owed.stalled = p.sinceWritten()
 		p.grace = reconnectGrace
 	}
 }
