@@ -1,8 +1,6 @@
 package core
 
 import (
-	"maps"
-
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
 )
@@ -94,7 +92,11 @@ func (q *replyQueue) recordHandled(r *reply, ok bool) {
 // being handled. Its name and its id may both come back, and its sequences then
 // name other messages.
 func (sub *subscriber) forgetHandled(t *topic) {
-	maps.DeleteFunc(sub.handled.at, func(m handledMessage, _ clock.Instant) bool { return m.topic == t.name })
+	for m := range sub.handled.at { // order-free: it only deletes
+		if m.topic == t.name {
+			delete(sub.handled.at, m)
+		}
+	}
 	for _, s := range sub.consumers {
 		if s.topicName != t.name {
 			continue

@@ -135,8 +135,9 @@ func TestPausedStrangerPassesItsTurnOn(t *testing.T) {
 	first, _ := dialled(t, n, addr, woken, 1)
 	second, secondIDs := dialled(t, n, addr, woken, 1)
 	third, thirdIDs := dialled(t, n, addr, woken, 1)
-	// The first byte uses up the budget, so all three readers wait for room. One
-	// that starts late does so without a byte, and may get ahead of another.
+	// The first byte uses up the budget, so all three readers wait for room.
+	// One that starts late does so without a byte, and may get ahead of
+	// another.
 	in := &n.inbox
 	first[0].Write([]byte("x"))
 	in.waitFor(func() bool { return in.strangerBudget.used == memoryOf(1) })
