@@ -180,11 +180,12 @@ func (l *lateWatch) checkRemoval(member op.MemberID) {
 	}
 }
 
-// subOf returns the subscription that was told it is the member, or nil.
+// subOf returns the subscription that was told it is the member, or nil. One of
+// an earlier epoch is over, though its member may have resumed.
 func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 	for _, c := range l.conns {
 		for _, s := range c.subs {
-			if s.member == uint64(member) {
+			if s.member == uint64(member) && s.epoch == l.leaderEpoch() {
 				return c, s
 			}
 		}
