@@ -113,9 +113,10 @@ func (p *consumerPartition) isWorking() bool {
 }
 
 // isStuck reports whether the handler of a delivery has worked for so long that
-// it may never end.
+// it may never end. Its own lease counts: while the consumer joins again, the
+// settings are the broker's and not the group's.
 func (s *consumer) isStuck(u *unsettled) bool {
-	return u.started != 0 && s.now.Sub(u.started) >= stuckLeases*s.settings.lease
+	return u.started != 0 && s.now.Sub(u.started) >= stuckLeases*u.lease
 }
 
 // repeated counts the replies of the partition that are being repeated.
@@ -134,7 +135,7 @@ func (q *replyQueue) repeated(p *consumerPartition) int {
 func (s *consumer) hasLongHandler() bool {
 	for _, p := range s.partitions {
 		for i := range min(len(p.unsettled), s.opt.Handlers) {
-			if u := &p.unsettled[i]; u.started != 0 && s.now.Sub(u.started) > s.settings.lease && !s.isStuck(u) {
+			if u := &p.unsettled[i]; u.started != 0 && s.now.Sub(u.started) > u.lease && !s.isStuck(u) {
 				return true
 			}
 		}
