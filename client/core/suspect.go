@@ -113,8 +113,8 @@ func (p *consumerPartition) isWorking() bool {
 }
 
 // isStuck reports whether the handler of a delivery has worked for so long that
-// it may never end. Its own lease counts: while the consumer joins again, the
-// settings are the broker's and not the group's.
+// it may never end. It goes by the delivery's lease: while the consumer joins
+// again, its settings hold the broker's default and not the group's lease.
 func (s *consumer) isStuck(u *unsettled) bool {
 	return u.started != 0 && s.now.Sub(u.started) >= stuckLeases*u.lease
 }

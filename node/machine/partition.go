@@ -74,8 +74,8 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 // in the dedup window w.
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
 	first, ok := m.ids.find(o.ID, m.logTime)
-	// The window knows best where a repeat is: its id may have expired, and be
-	// that of a later message now.
+	// If the producer's dedup window names a record, that is the answer: the id
+	// may have expired, and belong to a later message now.
 	if !ok || !isNew && res.Sequence != 0 {
 		res.Partition = o.Partition
 		return false

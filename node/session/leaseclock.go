@@ -16,7 +16,7 @@ const tickPeriod = gapMax / 2
 //   - over a gap of more than gapMax between two turns,
 //   - while ops have waited for more than gapMax without an outcome of any of
 //     them, which means that a disk or a quorum stalls. Then a MSG waits for
-//     its commit, and a renewal behind the requests that fill the log's queue.
+//     its commit, and a renewal may wait behind a request that needs one.
 //
 // So every deadline on this clock is extended by the time in which a client
 // could not do its part.

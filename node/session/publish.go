@@ -121,9 +121,9 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 		if fault.On("duplicate_has_new_epoch") {
 			_, d.Epoch, _ = ts.view.Applied()
 		}
-		// The producer sequence may have been used up by a repeat of a message
-		// id, whose record is in another partition. Otherwise the window knows
-		// best: the id may be that of a later message by now.
+		// Sequence 0 means that the PUB was a duplicate by its id, of a record
+		// in another partition. Only then is the id looked up, because it may
+		// have expired and belong to a later message now.
 		if len(m.ID) > 0 && d.Sequence == 0 {
 			if first, ok := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); ok {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
