@@ -32,6 +32,7 @@ var rooms = []room{
 	{path: "internal/rarelog"},
 	{path: "internal/testtime"},
 	{path: "internal/testkit", may: []string{"internal/testtime"}},
+	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/console"},
 	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},

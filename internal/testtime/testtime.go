@@ -28,8 +28,11 @@ func isSet(variable string) bool {
 }
 
 // IsSlow reports whether the slow tests are switched on, as they are in CI, or
-// -run has chosen the tests.
+// -run has chosen the tests. -short switches them off in any case.
 func IsSlow() bool {
+	if testing.Short() {
+		return false
+	}
 	return isSet(slowVariable) || IsLong() || flag.Lookup("test.run").Value.String() != ""
 }
 
@@ -37,7 +40,7 @@ func IsSlow() bool {
 func Slow(t testing.TB, cost string) {
 	t.Helper()
 	if !IsSlow() {
-		t.Skipf("%s: set %s=1", cost, slowVariable)
+		t.Skipf("%s: set %s=1, and leave out -short", cost, slowVariable)
 	}
 }
 
