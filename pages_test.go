@@ -13,7 +13,7 @@ import (
 // files and headings.
 func TestCitations(t *testing.T) {
 	pages := map[string]string{} // text by base name; pages with the same name are joined
-	for _, dir := range []string{"docs", "docs/design", "docs/cluster", "docs/ci"} {
+	for _, dir := range []string{"docs", "docs/guide", "docs/operate", "docs/reference", "docs/design", "docs/design/ci", "docs/cluster"} {
 		names, err := filepath.Glob(dir + "/*.md")
 		if err != nil {
 			t.Fatal(err)
@@ -127,5 +127,31 @@ func TestNamedFiles(t *testing.T) {
 	}
 	if found < 50 {
 		t.Error("names of files found:", found)
+	}
+}
+
+// releasedAddresses are the pages that a release names in its alerts, packages
+// and error messages. Installed copies keep naming them, so they stay.
+var releasedAddresses = strings.Fields(`
+	access.md cluster/README.md configuration.md containers.md kubernetes.md monitoring.md upgrading.md
+	runbooks.md#rb-1-quorum-degraded runbooks.md#rb-5-node-down runbooks.md#rb-6-disk-fills-up
+	runbooks.md#rb-7-old-backlog runbooks.md#rb-8-dead-letters runbooks.md#rb-9-slow-or-damaged-disk
+	runbooks.md#rb-10-a-limit-is-reached runbooks.md#rb-11-certificate-expires runbooks.md#rb-12-old-backup`)
+
+// Goal: each released address exists and links to the page's present place.
+// TestCitations follows those links.
+func TestReleasedAddresses(t *testing.T) {
+	for _, address := range releasedAddresses {
+		page, anchor, _ := strings.Cut("docs/"+address, "#")
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !link.Match(text) {
+			t.Errorf("%s links to no page", page)
+		}
+		if anchor != "" && !(hasAnchor(t, page, anchor) && strings.Contains(string(text), "#"+anchor+")")) {
+			t.Errorf("%s does not forward #%s", page, anchor)
+		}
 	}
 }

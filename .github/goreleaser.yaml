@@ -1,4 +1,4 @@
-# Archives, deb, rpm and the chart; see docs/deploy.md. To build them without a release:
+# Archives, deb, rpm and the chart; see docs/operate/deploy.md. To build them without a release:
 #
 #   goreleaser release --snapshot --clean --config .github/goreleaser.yaml
 version: 2

@@ -1,6 +1,6 @@
-// Command bench makes the figures of docs/performance.md, in one run on one
-// Linux machine. It starts every server itself, on loopback, and lets the
-// contestants take turns. One that is not installed is left out.
+// Command bench makes the figures of docs/reference/performance.md, in one run
+// on one Linux machine. It starts every server itself, on loopback, and lets
+// the contestants take turns. One that is not installed is left out.
 //
 // It is a module of its own, so that the clients of other brokers are no
 // dependencies of MortarMQ.

@@ -42,7 +42,7 @@ func (m *machine) unpack() {
 // manual returns the nth block of commands under a heading of a page.
 func (m *machine) manual(page, heading string, n int) string {
 	m.Helper()
-	_, section, _ := strings.Cut(read(m.T, "../docs/"+page), "# "+heading+"\n")
+	_, section, _ := strings.Cut(read(m.T, "../docs/operate/"+page), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	blocks := regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(section, -1)
 	if len(blocks) < n {

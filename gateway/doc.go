@@ -1,5 +1,5 @@
-// Package gateway is the HTTP port: MortarMQ's own API (docs/http.md) and that
-// of Amazon SQS (docs/sqs.md).
+// Package gateway is the HTTP port: MortarMQ's own API (docs/reference/http.md)
+// and that of Amazon SQS (docs/reference/sqs.md).
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -333,13 +333,13 @@ func TestMetrics(t *testing.T) {
 	n.awaitMetric(`requests_total{action="none",api="sqs",status="400"} 1`)
 	n.awaitMetric(`requests_total{action="publish",api="mortarmq",status="200"} 1`)
 
-	page, err := os.ReadFile("../docs/http.md")
+	page, err := os.ReadFile("../docs/reference/http.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range regexp.MustCompile(`mortarmq_http_\w+`).FindAllString(n.metrics(), -1) {
 		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/http.md lacks %s", name)
+			t.Errorf("docs/reference/http.md lacks %s", name)
 		}
 	}
 	newCaller(t, "http://"+n.AdminAddr()).do("GET", "/v1/broker", "").has("http_addr", n.HTTPAddr())

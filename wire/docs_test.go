@@ -7,15 +7,16 @@ import (
 	"testing"
 )
 
-// Goal: the table of codes in docs/protocol.md equals the registry in code.
+// Goal: the table of codes in docs/reference/protocol.md equals the registry in
+// code.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../docs/protocol.md")
+	data, err := os.ReadFile("../docs/reference/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range Codes() {
 		if row := docRow(c); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/protocol.md lacks\n%s", row)
+			t.Errorf("docs/reference/protocol.md lacks\n%s", row)
 		}
 	}
 }

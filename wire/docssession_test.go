@@ -1,7 +1,7 @@
 package wire
 
-// docPart is a frame of the session in docs/protocol.md, as the codec writes
-// it.
+// docPart is a frame of the session in docs/reference/protocol.md, as the codec
+// writes it.
 type docPart struct {
 	title string
 	frame []byte
@@ -13,8 +13,8 @@ const (
 	docProducer = 0x5a17c0de00000001
 )
 
-// docSession returns the frames that docs/protocol.md shows in hex, in the
-// order of the page.
+// docSession returns the frames that docs/reference/protocol.md shows in hex,
+// in the order of the page.
 func docSession() []docPart {
 	parts := docCredit()
 	parts = append(parts, docConnecting()...)

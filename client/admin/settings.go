@@ -10,7 +10,7 @@ import (
 
 // Changes are new values of settings, by their names, such as
 // {"delivery_lease_ms": "5s"}. The value "default" removes a value that was
-// set. docs/settings.md lists the settings.
+// set. docs/reference/settings.md lists the settings.
 type Changes map[string]string
 
 // SetTopic makes all of the changes to a topic, or none. It returns the topic's

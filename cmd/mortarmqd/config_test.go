@@ -32,7 +32,7 @@ func TestStartsFromDefaultsWrittenOut(t *testing.T) {
 		}
 		members = append(members, strconv.Quote(f[0])+": "+value)
 	}
-	docs, err := os.ReadFile("../../docs/configuration.md")
+	docs, err := os.ReadFile("../../docs/reference/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}

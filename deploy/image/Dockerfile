@@ -1,5 +1,5 @@
 # The context is a directory with mortarmqd and mortarmq, built for Linux with
-# CGO_ENABLED=0: an unpacked archive, or bin/. See docs/containers.md.
+# CGO_ENABLED=0: an unpacked archive, or bin/. See docs/operate/containers.md.
 
 # Without a shell, only WORKDIR makes a directory, and only COPY sets its owner.
 FROM scratch AS empty

@@ -1,7 +1,7 @@
 # Scales the workers of the queue "jobs" with its backlog, from 0 to 20. KEDA's
 # scaler for Amazon SQS asks the broker's HTTP port. It needs KEDA 2.13 or
 # later, and a release "mortarmq" in the namespace "default"; see
-# docs/kubernetes.md.
+# docs/operate/kubernetes.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -14,7 +14,7 @@ getent passwd mortarmq >/dev/null ||
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || true
   if systemctl --quiet is-active mortarmq; then
-    echo "The old mortarmqd still runs. Read /usr/share/doc/mortarmq/docs/upgrading.md, then: systemctl restart mortarmq"
+    echo "The old mortarmqd still runs. Read /usr/share/doc/mortarmq/docs/operate/upgrading.md, then: systemctl restart mortarmq"
     exit 0
   fi
 fi

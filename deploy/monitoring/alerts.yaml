@@ -1,4 +1,4 @@
-# Alert rules for Prometheus; see docs/monitoring.md. They apply to every job
+# Alert rules for Prometheus; see docs/operate/monitoring.md. They apply to every job
 # with "mortarmq" in its name. The nodes of one cluster share a job, and in
 # Kubernetes a namespace.
 groups:
@@ -14,7 +14,7 @@ groups:
           severity: critical
         annotations:
           summary: "No MortarMQ node answers Prometheus."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
 
       - alert: MortarMQNodeDown
         expr: |
@@ -25,7 +25,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
 
       # A node that is cut off reports 2 while the others serve. Hence min.
       - alert: MortarMQQuorumLost
@@ -36,7 +36,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no majority and refuses publishes."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
       - alert: MortarMQQuorumDegraded
         expr: |
@@ -47,7 +47,7 @@ groups:
           severity: warning
         annotations:
           summary: "The next failure of a node stops {{ $labels.job }}."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
       # A rolling restart changes the leader up to three times.
       - alert: MortarMQLeaderChangesOften
@@ -57,7 +57,7 @@ groups:
           severity: warning
         annotations:
           summary: "The leader of {{ $labels.job }} changed {{ $value }} times in 15 minutes."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
       # Publishes stop at the reserve, not at 0. The first line sees a slow
       # fill. The rest sees a fast one, once half of the disk is used.
@@ -73,7 +73,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} fills up: {{ $value | humanize1024 }}B are free."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
 
       - alert: MortarMQDiskFull
         expr: |
@@ -84,7 +84,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has no room for publishes."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
 
       - alert: MortarMQDiskSlow
         expr: |
@@ -94,7 +94,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow or hangs."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-9-slow-or-damaged-disk
 
       - alert: MortarMQPartitionDamaged
         expr: |
@@ -104,7 +104,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has damaged partitions: {{ $value }}."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-9-slow-or-damaged-disk
 
       # Only the leader exports groups. Leaving the instance out keeps an
       # alert going when the leader changes. A queue's group has no name.
@@ -116,7 +116,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has a message that is {{ $value | humanizeDuration }} old."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
 
       # The total is durable and moves with the leader, so increase() would
       # miss or double it. The second part is for a group that already has dead
@@ -134,7 +134,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.topic }}{{ with $labels.group }} (group {{ . }}){{ end }} has new dead letters: {{ $value }}."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
 
       - alert: MortarMQLimitReached
         expr: |
@@ -145,7 +145,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses connections or producers."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
 
       - alert: MortarMQCertificateExpires
         expr: |
@@ -155,7 +155,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.instance }} expires within a week."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-11-certificate-expires
 
       # For daily backups, from the first one on. Only the node that gave a
       # backup knows of it, and that node may be down. Hence the range.
@@ -167,4 +167,4 @@ groups:
           severity: warning
         annotations:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
-          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-12-old-backup
+          runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-12-old-backup

@@ -16,7 +16,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, instance: b}
             exp_annotations:
               summary: "b does not answer Prometheus."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
       - {eval_time: 8m, alertname: MortarMQDown, exp_alerts: []}
 
   - name: all nodes are down, which is one alert
@@ -31,7 +31,7 @@ tests:
           - exp_labels: {severity: critical, job: mortarmq}
             exp_annotations:
               summary: "No MortarMQ node answers Prometheus."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
       - {eval_time: 3m, alertname: MortarMQNodeDown, exp_alerts: []}
 
   - name: all targets are gone
@@ -45,7 +45,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No MortarMQ node answers Prometheus."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-5-node-down
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-5-node-down
 
   - name: one node is cut off, then the majority is lost
     interval: 1m
@@ -60,7 +60,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq}
             exp_annotations:
               summary: "The next failure of a node stops mortarmq."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
       - {eval_time: 6m, alertname: MortarMQQuorumLost, exp_alerts: []}
       - eval_time: 12m
         alertname: MortarMQQuorumLost
@@ -68,7 +68,7 @@ tests:
           - exp_labels: {severity: critical, job: mortarmq}
             exp_annotations:
               summary: "mortarmq has no majority and refuses publishes."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
       - {eval_time: 12m, alertname: MortarMQQuorumDegraded, exp_alerts: []}
 
   - name: a rolling restart, then a leader that does not last
@@ -83,7 +83,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq}
             exp_annotations:
               summary: "The leader of mortarmq changed 8 times in 15 minutes."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-1-quorum-degraded
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-1-quorum-degraded
 
   - name: a is near its reserve, b falls fast, c is half empty, d is steady
     interval: 1m
@@ -107,11 +107,11 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, instance: a}
             exp_annotations:
               summary: "The disk of a fills up: 150B are free."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
           - exp_labels: {severity: warning, job: mortarmq, instance: b}
             exp_annotations:
               summary: "The disk of b fills up: 440B are free."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
 
   - name: disks are full, slow and damaged
     interval: 1m
@@ -131,25 +131,25 @@ tests:
           - exp_labels: {severity: critical, job: mortarmq, instance: a}
             exp_annotations:
               summary: "a has no room for publishes."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
           - exp_labels: {severity: critical, job: mortarmq, instance: b}
             exp_annotations:
               summary: "b has no room for publishes."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-6-disk-fills-up
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-6-disk-fills-up
       - eval_time: 6m
         alertname: MortarMQDiskSlow
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq, instance: b}
             exp_annotations:
               summary: "The disk of b is slow or hangs."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-9-slow-or-damaged-disk
       - eval_time: 3m
         alertname: MortarMQPartitionDamaged
         exp_alerts:
           - exp_labels: {severity: critical, job: mortarmq, instance: b}
             exp_annotations:
               summary: "b has damaged partitions: 2."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-9-slow-or-damaged-disk
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-9-slow-or-damaged-disk
 
   - name: a backlog ages through a change of leader
     interval: 1m
@@ -164,7 +164,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
               summary: "orders (group billing) has a message that is 13m 0s old."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
 
   - name: a queue has no group label
     interval: 1m
@@ -177,7 +177,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, topic: jobs}
             exp_annotations:
               summary: "jobs has a message that is 13m 0s old."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-7-old-backlog
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
 
   - name: old dead letters move with the leader, and new ones come in a failover
     interval: 1m
@@ -194,7 +194,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
               summary: "orders (group billing) has new dead letters: 2."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
       - {eval_time: 60m, alertname: MortarMQDeadLetters, exp_alerts: []}
 
   - name: a new group has dead letters at its first scrape
@@ -209,7 +209,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, topic: orders, group: billing}
             exp_annotations:
               summary: "orders (group billing) has new dead letters: 3."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-8-dead-letters
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-8-dead-letters
       - {eval_time: 40m, alertname: MortarMQDeadLetters, exp_alerts: []}
 
   - name: limits refuse clients
@@ -225,18 +225,18 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, instance: a}
             exp_annotations:
               summary: "a refuses connections or producers."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
           - exp_labels: {severity: warning, job: mortarmq, instance: b}
             exp_annotations:
               summary: "b refuses connections or producers."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
       - eval_time: 15m
         alertname: MortarMQLimitReached
         exp_alerts:
           - exp_labels: {severity: warning, job: mortarmq, instance: c}
             exp_annotations:
               summary: "c refuses connections or producers."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-10-a-limit-is-reached
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-10-a-limit-is-reached
       - {eval_time: 25m, alertname: MortarMQLimitReached, exp_alerts: []}
 
   - name: one certificate has 6 days left, another 8
@@ -251,7 +251,7 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, instance: a, file: a.crt}
             exp_annotations:
               summary: "a.crt of a expires within a week."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-11-certificate-expires
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-11-certificate-expires
 
   - name: the node that gave the last backup goes down
     interval: 1m
@@ -266,4 +266,4 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq}
             exp_annotations:
               summary: "The last backup of mortarmq is 1d 3h 0m 0s old."
-              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/runbooks.md#rb-12-old-backup
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-12-old-backup

@@ -52,9 +52,12 @@ func interfaceOf(t *testing.T, tree string, p programs) facts {
 	}
 	f.addAll("configuration", p.must(t, "mortarmqd --check-config"), `(?m)^(\w+)\t(.*)\tdefault`, "%s has the default %s")
 	// A test of the tree holds this table to the keys that ask for nothing.
-	page := filepath.Join(tree, "docs/configuration.md")
-	if _, err := os.Stat(page); err != nil {
-		page = filepath.Join(tree, "docs/operations.md") // where 431706f has it
+	var page string
+	for _, name := range []string{"reference/configuration.md", "configuration.md", "operations.md"} { // its places, newest first
+		page = filepath.Join(tree, "docs", name)
+		if _, err := os.Stat(page); err == nil {
+			break
+		}
 	}
 	f.addAll("configuration", string(read(t, page)), "(?m)^\\| `(\\w+)` \\| `([^`]*)` \\| [-`]", "%s is accepted as %s")
 	for _, line := range readLines(t, filepath.Join(tree, "node/op/testdata/ops.txt")) {

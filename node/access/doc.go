@@ -1,5 +1,5 @@
 // Package access says who may do what: users, their tokens, their rights by
-// topic pattern, and their quotas (docs/access.md).
+// topic pattern, and their quotas (docs/operate/access.md).
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

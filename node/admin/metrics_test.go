@@ -61,9 +61,9 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// Goal: docs/metrics.md names exactly the metrics that exist.
+// Goal: docs/reference/metrics.md names exactly the metrics that exist.
 func TestMetricsDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/metrics.md")
+	data, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,12 +82,12 @@ func TestMetricsDocs(t *testing.T) {
 	for _, f := range families {
 		there[f.GetName()] = true
 		if !strings.Contains(string(data), "`"+f.GetName()+"`") {
-			t.Errorf("docs/metrics.md lacks %s", f.GetName())
+			t.Errorf("docs/reference/metrics.md lacks %s", f.GetName())
 		}
 	}
 	for _, name := range regexp.MustCompile("`(mortarmq_[a-z0-9_]+)`").FindAllStringSubmatch(string(data), -1) {
 		if !there[name[1]] {
-			t.Errorf("docs/metrics.md names %s, which there is not", name[1])
+			t.Errorf("docs/reference/metrics.md names %s, which there is not", name[1])
 		}
 	}
 }

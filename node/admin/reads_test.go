@@ -42,7 +42,7 @@ func TestReads(t *testing.T) {
 			t.Errorf("%s: %s", path, got)
 		}
 	}
-	docs, err := os.ReadFile("../../docs/admin-api.md")
+	docs, err := os.ReadFile("../../docs/reference/admin-api.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestReads(t *testing.T) {
 	b.get("/v1/broker", &broker)
 	for key := range broker {
 		if row := regexp.MustCompile(`(?m)^\| ` + "`/v1/broker`" + `.*\b` + key + `\b`); !row.Match(docs) {
-			t.Errorf("docs/admin-api.md: /v1/broker lacks %s", key)
+			t.Errorf("docs/reference/admin-api.md: /v1/broker lacks %s", key)
 		}
 	}
 	resp, err := http.Get(b.server.URL + "/")

@@ -134,7 +134,7 @@ func TestDefaultsWrittenOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs, err := os.ReadFile("../../docs/configuration.md")
+	docs, err := os.ReadFile("../../docs/reference/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestDefaultsWrittenOut(t *testing.T) {
 		for _, k := range keys {
 			row := regexp.MustCompile("(?m)^\\| `" + k.name + "` \\| (\\S+) \\|").FindSubmatch(docs)
 			if row == nil {
-				t.Fatalf("docs/configuration.md lacks %s", k.name)
+				t.Fatalf("docs/reference/configuration.md lacks %s", k.name)
 			}
 			text := string(row[1])
 			switch {

@@ -7,21 +7,21 @@ import (
 	"testing"
 )
 
-// Goal: the tables of keys in docs/configuration.md have the names, defaults
-// and ranges of the code.
+// Goal: the tables of keys in docs/reference/configuration.md have the names,
+// defaults and ranges of the code.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/configuration.md")
+	data, err := os.ReadFile("../../docs/reference/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range keys {
 		if row := docRow(k); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/configuration.md lacks\n%s", row)
+			t.Errorf("docs/reference/configuration.md lacks\n%s", row)
 		}
 	}
 	for _, l := range laterKeys {
 		if row := laterRow(l); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/configuration.md lacks\n%s", row)
+			t.Errorf("docs/reference/configuration.md lacks\n%s", row)
 		}
 	}
 }

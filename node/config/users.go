@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
-// fileUser is a user as the users file has it (docs/access.md).
+// fileUser is a user as the users file has it (docs/operate/access.md).
 type fileUser struct {
 	Name               string    `json:"name"`
 	Digests            oneOrMore `json:"digests"`

@@ -43,8 +43,8 @@ const (
 )
 
 // SettingInfo is a row of the table of settings. Configuration keys, parsing,
-// help, describe and docs/settings.md follow from it. A topic can have every
-// setting.
+// help, describe and docs/reference/settings.md follow from it. A topic can
+// have every setting.
 type SettingInfo struct {
 	Name     string
 	Unit     Unit

@@ -85,9 +85,9 @@ func TestSettingNewerThan(t *testing.T) {
 	}
 }
 
-// Goal: docs/settings.md has the table. -rewrite writes it.
+// Goal: docs/reference/settings.md has the table. -rewrite writes it.
 func TestSettingDocs(t *testing.T) {
-	const page = "../../docs/settings.md"
+	const page = "../../docs/reference/settings.md"
 	docs, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestSettingDocs(t *testing.T) {
 		row := docsRow(s.Info())
 		table += row
 		if !*rewrite && !strings.Contains(string(docs), row) {
-			t.Errorf("docs/settings.md lacks the row of %v", s)
+			t.Errorf("docs/reference/settings.md lacks the row of %v", s)
 		}
 	}
 
@@ -107,7 +107,7 @@ func TestSettingDocs(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if want != string(docs) {
-		t.Error("the table in docs/settings.md is out of date: go test ./node/op -run SettingDocs -rewrite")
+		t.Error("the table in docs/reference/settings.md is out of date: go test ./node/op -run SettingDocs -rewrite")
 	}
 }
 

@@ -20,8 +20,9 @@ func golden(t *testing.T, text string) []byte {
 	return b
 }
 
-// Goal: the bytes of a Leave that names suspects are those of docs/formats.md,
-// and the causes of before keep their numbers and bytes.
+// Goal: the bytes of a Leave that names suspects are those of
+// docs/reference/formats.md, and the causes of before keep their numbers and
+// bytes.
 func TestLeaveGolden(t *testing.T) {
 	suspects := AppendSuspect(nil, Suspect{Partition: 1, Sequence: 5, Delivery: DeliveryID(MakeID(2, 7))})
 	suspects = AppendSuspect(suspects, Suspect{Partition: 3, Sequence: 260, Delivery: DeliveryID(MakeID(2, 9))})
@@ -54,9 +55,10 @@ func TestLeaveGolden(t *testing.T) {
 	}
 }
 
-// Goal: the example in docs/formats.md is the bytes that the codec makes.
+// Goal: the example in docs/reference/formats.md is the bytes that the codec
+// makes.
 func TestLeaveInDocs(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/formats.md")
+	doc, err := os.ReadFile("../../docs/reference/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,9 +57,9 @@ func (o *Options) otherMembership(sb *format.Superblock) string {
 	case o.Membership == MembershipShrink && sb.Dropped:
 		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
-		return "these files belong to a cluster of three, but peers is empty: set peers; if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/cluster/README.md"
+		return "these files belong to a cluster of three, but peers is empty: set peers; if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
 	case o.Membership == MembershipCluster && !sb.Clustered:
-		return "these files belong to a single node, but peers is set: see --grow-to-cluster in docs/cluster/README.md"
+		return "these files belong to a single node, but peers is set: see --grow-to-cluster in docs/operate/cluster.md"
 	}
 	return ""
 }

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Makes docs/report.png: finds a planted bug on three nodes, shrinks the run,
+# Makes docs/pictures/report.png: finds a planted bug on three nodes, shrinks the run,
 # and takes a picture of its report. Needs Chromium.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-picture=$PWD/docs/report.png
+picture=$PWD/docs/pictures/report.png
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 go build -tags faults -o "$dir/sim" ./cmd/sim

@@ -37,7 +37,7 @@ var sessions = []session{
 		{What else it does 1}
 		mortarmq verify ~/mortarmq-backup`,
 		prints: []string{"6\t6\t0\t0\t", " did job 6\n", "created\t3\n", "3\t3\t0\t0\t", "paid\n", "left\n", "held: seed 1", "retention_settled\t"}},
-	{name: "job queues", page: "docs/queues.md", script: `
+	{name: "job queues", page: "docs/guide/queues.md", script: `
 		mortarmqd & serving
 		{Job queues 1}
 		{Retries 1}
@@ -51,12 +51,12 @@ var sessions = []session{
 		{Kill it 1}`,
 		prints: []string{"all there, once\n"}},
 
-	{name: "three nodes", page: "docs/cluster/README.md", needs: []string{"openssl"}, script: `
+	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
 		{Try it on one machine 1}
 		{Try it on one machine 2}
 		{TLS between nodes 1}`,
 		prints: []string{"created\t1\n", "\tleader\t", "all there, once\n", "created\t1\n"}},
-	{name: "grow and shrink", page: "docs/cluster/README.md", script: `
+	{name: "grow and shrink", page: "docs/operate/cluster.md", script: `
 		mortarmqd & serving
 		echo from the single node | mortarmq pub orders
 		kill $!; wait $!
@@ -68,7 +68,7 @@ var sessions = []session{
 		mortarmq tail orders --from earliest --follow=false`,
 		prints: []string{"orders\t4\tactive", "from the single node\n"}},
 
-	{name: "RB-1 and RB-3", page: "docs/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
+	{name: "RB-1 and RB-3", page: "docs/operate/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
 		docs/cluster/cluster.sh start
 		{RB-1: quorum degraded 1}
 		{RB-1: quorum degraded 2}
@@ -79,7 +79,7 @@ var sessions = []session{
 		echo lead goes back
 		{RB-3: leader killed 2}`,
 		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
-	{name: "RB-7 and RB-8", page: "docs/runbooks.md", script: `
+	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
 		mortarmqd --delivery-max-attempts 1 & serving
 		echo poison | mortarmq pub orders
 		mortarmq sub orders --group billing --from earliest --until-end --exec 'exit 1'
@@ -88,7 +88,7 @@ var sessions = []session{
 		{RB-8: dead letters 1}
 		{RB-8: dead letters 2}`,
 		prints: []string{"poison", "\n1\t0\n"}},
-	{name: "RB-2 and RB-4", page: "docs/runbooks.md", script: `
+	{name: "RB-2 and RB-4", page: "docs/operate/runbooks.md", script: `
 		mortarmqd & serving
 		echo before the backup | mortarmq pub orders --key anna
 		mortarmq backup ~/mortarmq-backup
@@ -112,14 +112,14 @@ const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0
 
 // notRun says why a block is in no session.
 var notRun = map[string]string{
-	"README.md: Try it 3":                             "it is output",
-	"README.md: Try it 5":                             "it is output",
-	"README.md: Install and test 2":                   "it runs this test",
-	"README.md: Use it from Go 1":                     "it may need the network",
-	"README.md: Use it from Go 2":                     "it is Go: client/example_test.go",
-	"README.md: Use it from Go 3":                     "it is Go: broker/example_test.go",
-	"README.md: Use it from Go 4":                     "it is Go: broker/brokertest",
-	"docs/cluster/README.md: Try it on one machine 3": "it is a test of ten minutes",
+	"README.md: Try it 3":                              "it is output",
+	"README.md: Try it 5":                              "it is output",
+	"README.md: Install and test 2":                    "it runs this test",
+	"README.md: Use it from Go 1":                      "it may need the network",
+	"README.md: Use it from Go 2":                      "it is Go: client/example_test.go",
+	"README.md: Use it from Go 3":                      "it is Go: broker/example_test.go",
+	"README.md: Use it from Go 4":                      "it is Go: broker/brokertest",
+	"docs/operate/cluster.md: Try it on one machine 3": "it is a test of ten minutes",
 }
 
 // edits are all that the test changes in a script, besides ports.

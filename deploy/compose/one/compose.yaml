@@ -1,4 +1,4 @@
-# One node for development; see docs/containers.md. It asks for no token, so
+# One node for development; see docs/operate/containers.md. It asks for no token, so
 # its ports are for this machine only.
 name: mortarmq
 

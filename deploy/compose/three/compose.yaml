@@ -1,4 +1,4 @@
-# Three nodes on one machine, for development; see docs/containers.md. They ask
+# Three nodes on one machine, for development; see docs/operate/containers.md. They ask
 # for no token, so their ports are for this machine only.
 name: mortarmq-cluster
 

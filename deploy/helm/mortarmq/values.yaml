@@ -1,4 +1,4 @@
-# See docs/kubernetes.md.
+# See docs/operate/kubernetes.md.
 
 # 1 or 3. It cannot change after the installation.
 replicas: 3
@@ -9,14 +9,14 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: [] # names
 
-# Keys of docs/configuration.md, such as retention_settled: true. A change
+# Keys of docs/reference/configuration.md, such as retention_settled: true. A change
 # restarts the nodes one by one.
 config: {}
 # Further variables of the broker, as in a container's env.
 extraEnv: []
 
 auth:
-  # Users as in docs/access.md, beside "admin" and "monitor". A change takes
+  # Users as in docs/operate/access.md, beside "admin" and "monitor". A change takes
   # effect without a restart.
   users: []
   # A Secret of your own, with the keys users.json, admin-token, monitor-token

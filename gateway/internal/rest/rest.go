@@ -1,6 +1,6 @@
-// Package rest is MortarMQ's own API on the HTTP port (docs/http.md). It turns
-// requests into calls of package service, and their results into JSON with the
-// conventions of the admin port. openapi.json describes it.
+// Package rest is MortarMQ's own API on the HTTP port (docs/reference/http.md).
+// It turns requests into calls of package service, and their results into JSON
+// with the conventions of the admin port. openapi.json describes it.
 package rest
 
 import (

@@ -1,5 +1,5 @@
 // Package sqs is the API of Amazon SQS on the HTTP port, in its JSON protocol
-// (docs/sqs.md). It turns requests into calls of package service.
+// (docs/reference/sqs.md). It turns requests into calls of package service.
 //
 // A queue is a topic with a default group. Its attributes are settings and
 // attributes of the topic (attributes.go), and those of a message are headers

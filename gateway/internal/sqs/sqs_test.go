@@ -12,13 +12,13 @@ import (
 
 // Goal: the manual names the right of every action.
 func TestManualHasActions(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/sqs.md")
+	page, err := os.ReadFile("../../../docs/reference/sqs.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name := range actions {
 		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/sqs.md lacks %s", name)
+			t.Errorf("docs/reference/sqs.md lacks %s", name)
 		}
 	}
 }

@@ -21,8 +21,8 @@ var validUses = map[string]string{
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 
-// Goal: every command has the exit codes of docs/commands.md: 2 for wrong
-// arguments, 3 if there is no broker, and 130 after an interrupt.
+// Goal: every command has the exit codes of docs/reference/commands.md: 2 for
+// wrong arguments, 3 if there is no broker, and 130 after an interrupt.
 func TestExitCodes(t *testing.T) {
 	defer func(d time.Duration) { dialTimeout = d }(dialTimeout)
 	dialTimeout = 50 * time.Millisecond

@@ -82,19 +82,19 @@ func TestTexts(t *testing.T) {
 	}
 }
 
-// Goal: docs/commands.md lists every command with its columns.
+// Goal: docs/reference/commands.md lists every command with its columns.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../../../../docs/commands.md")
+	data, err := os.ReadFile("../../../../docs/reference/commands.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range commands() {
 		if row := docRow(&c); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/commands.md lacks\n%s", row)
+			t.Errorf("docs/reference/commands.md lacks\n%s", row)
 		}
 	}
 	if columns := strings.Join(consumeColumns, ", "); !strings.Contains(string(data), columns) {
-		t.Errorf("docs/commands.md lacks %s", columns)
+		t.Errorf("docs/reference/commands.md lacks %s", columns)
 	}
 }
 

@@ -3,7 +3,7 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "mortarmq/nodes" "" }}
 {{- if and $installed (ne (int $installed) (int .Values.replicas)) }}
-  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. Restore a backup into a new release: see docs/kubernetes.md" $installed) }}
+  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. Restore a backup into a new release: see docs/operate/kubernetes.md" $installed) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
