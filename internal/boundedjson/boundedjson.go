@@ -1,0 +1,113 @@
+// Package boundedjson decodes JSON from clients at a bounded cost.
+//
+// Package json allocates an element for every "{}," in a list, so a small body
+// can take a hundred times its size. Decode first walks the text along the type
+// of the target, without building anything, and stops at the first list or map
+// that is over its limit. Only a text that passes is decoded.
+//
+// A list or map may have DefaultMax items. A tag on its field sets another
+// limit:
+//
+//	Entries []entry `max:"10"`
+//
+// Strings are bounded by the size of the text, which the caller limits. A
+// json.RawMessage, and a struct that is a json.Unmarshaler, get their text
+// unchecked. The target must not contain an interface or a recursive type,
+// because those have no bound.
+package boundedjson
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+// DefaultMax is the limit of a list or map without a tag, and of the fields of
+// an object.
+const DefaultMax = 256
+
+// TooManyError is the error for a list or map that is over its limit.
+type TooManyError struct {
+	Field string // as JSON spells it, or "" for the outermost value
+	Max   int
+}
+
+func (e TooManyError) Error() string {
+	return fmt.Sprintf("%s has more than %d items", describe(e.Field), e.Max)
+}
+
+// UnknownFieldError is the error for a field that the target does not have.
+type UnknownFieldError struct{ Name string }
+
+func (e UnknownFieldError) Error() string { return fmt.Sprintf("unknown field %.100q", e.Name) }
+
+// Decode decodes one value, and refuses unknown fields. Its errors are written
+// for the client.
+func Decode(data []byte, into any) error { return decode(walker{rest: data}, into) }
+
+// DecodeLenient is like Decode, but skips unknown fields.
+func DecodeLenient(data []byte, into any) error {
+	return decode(walker{rest: data, lenient: true}, into)
+}
+
+func decode(w walker, into any) error {
+	data := w.rest
+	// Unmarshal checks the syntax before it allocates, and explains it better.
+	if err := w.value(reflect.TypeOf(into), "", DefaultMax); err != nil && err != errSyntax {
+		return err
+	}
+	return explain(json.Unmarshal(data, into))
+}
+
+// Cut splits data behind its first value, without copying. It is for a caller
+// that decodes a long sequence one value at a time. If the value is malformed,
+// Decode reports that.
+func Cut(data []byte) (value, rest []byte) {
+	w := walker{rest: data}
+	return w.skip(), w.rest
+}
+
+// explain rewrites an error of package json without the names of Go types.
+func explain(err error) error {
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		// The path has the names of embedded structs, too.
+		field := e.Field[strings.LastIndexByte(e.Field, '.')+1:]
+		return fmt.Errorf("%s: expected %s, got %.40s", describe(field), kindOf(e.Type), e.Value)
+	}
+	e, ok := errors.AsType[*json.SyntaxError](err)
+	switch {
+	case !ok:
+		return err
+	case strings.Contains(e.Error(), "unexpected end"):
+		return errors.New("malformed JSON: it ends too early")
+	case strings.Contains(e.Error(), "after top-level value"):
+		return fmt.Errorf("the JSON ends before byte %d, and more follows", e.Offset)
+	}
+	return fmt.Errorf("malformed JSON at byte %d: %w", e.Offset, e)
+}
+
+func describe(field string) string {
+	if field == "" {
+		return "the body"
+	}
+	return field
+}
+
+func kindOf(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.String:
+		return "a string"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Slice:
+		if t.Elem().Kind() == reflect.Uint8 {
+			return "a string in base64"
+		}
+		return "a list"
+	case reflect.Map, reflect.Struct:
+		return "an object"
+	}
+	return "a whole number in its range"
+}
