@@ -132,7 +132,7 @@ func (c *census) next(s *inspect.Stats, now time.Time) *census {
 
 	for i := range n.topics {
 		slices.SortFunc(n.topics[i].Items, func(a, b api.GroupOverview) int {
-			return cmp.Or(cmp.Compare(count(b.Still), count(a.Still)), cmp.Compare(b.Ready, a.Ready), strings.Compare(a.Group, b.Group))
+			return cmp.Or(cmp.Compare(count(b.Still), count(a.Still)), cmp.Compare(b.Ready+b.Blocked, a.Ready+a.Blocked), strings.Compare(a.Group, b.Group))
 		})
 	}
 	return n

@@ -32,6 +32,8 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"ready":     func(t *api.TopicOverview) float64 { return float64(t.Ready) },
 	"in_flight": func(t *api.TopicOverview) float64 { return float64(t.InFlight) },
 	"delayed":   func(t *api.TopicOverview) float64 { return float64(t.Delayed) },
+	"blocked":   func(t *api.TopicOverview) float64 { return float64(t.Blocked) },
+	"waiting":   func(t *api.TopicOverview) float64 { return float64(t.Ready + t.Blocked) },
 	"dead":      func(t *api.TopicOverview) float64 { return float64(t.Dead) },
 	"in":        func(t *api.TopicOverview) float64 { return float64(t.InPerSecond) },
 	"out":       func(t *api.TopicOverview) float64 { return float64(t.OutPerSecond) },

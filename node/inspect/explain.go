@@ -150,6 +150,13 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		Shared: g.Shared, Counts: i.counts(&g, part, &c), Receives: i.receives(&g),
 	}
 	x.Backlog = i.view.Backlog(g.ID, part, i.source.LogTime())
+	if g.ByKey {
+		// The machine keeps a blocked job as a delayed one that is never due.
+		x.Backlog.Delayed = x.Counts.Delayed
+		if next := x.Backlog.Next.Sequence; next != 0 && i.view.Blocked(g.ID, part, next) {
+			x.Backlog.Next = machine.Delayed{}
+		}
+	}
 	if again, first := x.Session.NextDue, x.Backlog.Next.Due; again != 0 || first != 0 {
 		x.NextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
 	}

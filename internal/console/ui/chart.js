@@ -99,7 +99,10 @@ function roundUp(n) {
 export class Charts {
   charts = [
     new Chart("Throughput", [{ key: "in_per_second", title: "In" }, { key: "out_per_second", title: "Out" }], rate),
-    new Chart("Backlog", [{ key: "ready", title: "Ready" }, { key: "in_flight", title: "In flight" }, { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" }], number),
+    new Chart("Backlog", [
+      { key: "ready", title: "Ready" }, { key: "blocked", title: "Blocked" }, { key: "in_flight", title: "In flight" },
+      { key: "delayed", title: "Delayed" }, { key: "dead", title: "Dead" },
+    ], number),
   ];
   element = h("div", { class: "pair" }, this.charts.map((c) => c.element));
   /** @type {Map<number, Sample>} by time */

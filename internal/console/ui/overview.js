@@ -46,7 +46,7 @@ export function overviewPage({ root, me }) {
     }
 
     /** @type {Overview[]} */
-    const [still, largest, oldest] = await Promise.all(["still", "ready", "oldest"].map((sort) => get("v1/overview", { sort, max: 5 })));
+    const [still, largest, oldest] = await Promise.all(["still", "waiting", "oldest"].map((sort) => get("v1/overview", { sort, max: 5 })));
     sums = still;
     update(health, healthLine(broker, sums));
     charts.element.hidden = !seesAll || sums.topics === 0;
@@ -57,7 +57,7 @@ export function overviewPage({ root, me }) {
     }
     update(numbers, tiles(sums, address("dead")), sums.still > 0 && standstills(still));
     update(backlogs,
-      ranking("Largest backlog", largest.items, (t) => t.ready, number),
+      ranking("Largest backlog", largest.items, (t) => t.ready + t.blocked, number),
       ranking("Oldest backlog", oldest.items, (t) => t.oldest_ms, duration));
   };
 }
@@ -92,7 +92,8 @@ function standstills(overview) {
   const rows = overview.items.flatMap((t) => t.items.filter((g) => g.still).map((g) => ({ topic: t.topic, g }))).slice(0, 5);
   return card("Why nothing moves",
     h("ul", { class: "standstills" }, rows.map(({ topic, g }) => h("li", {},
-      h("div", {}, groupLink(topic, g.group), h("small", {}, "on ", link("topic", { topic }, topic), ` · ${number(g.ready + g.in_flight)} waiting`)),
+      h("div", {}, groupLink(topic, g.group),
+        h("small", {}, "on ", link("topic", { topic }, topic), ` · ${number(g.ready + g.blocked + g.in_flight)} waiting`)),
       whyStill(g)))),
     overview.still > rows.length && note(link("topics", { sort: "still" }, `All ${number(overview.still)} groups that stand still`)));
 }

@@ -61,6 +61,7 @@ function groupTable(t) {
       { title: "Group", kind: "name", cell: (g) => [groupLink(t.topic, g.group), state(g)] },
       { title: "Members", kind: "number wide", cell: (g) => (g.kind === "partitioned" ? number(g.members) : "shared") },
       { title: "Ready", kind: "number", cell: (g) => figure(g.ready) },
+      ...(t.blocked > 0 ? [{ title: "Blocked", kind: "number", cell: (/** @type {GroupOverview} */ g) => figure(g.blocked) }] : []),
       { title: "In flight", kind: "number wide", cell: (g) => figure(g.in_flight) },
       { title: "Delayed", kind: "number wide", cell: (g) => figure(g.delayed) },
       { title: "Oldest", kind: "number", cell: (g) => figure(g.oldest_ms, duration) },

@@ -21,6 +21,7 @@ const deadPage = (me) => (me.may.includes("watch") && !me.may.includes("read") ?
 const columns = (me) => [
   { sort: "name", title: "Topic", kind: "name", cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.kind === "queue" && badge("info", "queue"), t.damaged && badge("bad", "damaged")] },
   { sort: "ready", title: "Ready", kind: "number", cell: (t) => figure(t.ready) },
+  { sort: "blocked", title: "Blocked", kind: "number", cell: (t) => figure(t.blocked) },
   { sort: "in_flight", title: "In flight", kind: "number wide", cell: (t) => figure(t.in_flight) },
   { sort: "delayed", title: "Delayed", kind: "number wide", cell: (t) => figure(t.delayed) },
   { sort: "dead", title: "Dead", kind: "number", cell: (t) => (t.dead ? link(deadPage(me), { topic: t.topic }, h("span", { class: "alarm" }, number(t.dead))) : figure(0)) },
@@ -44,7 +45,8 @@ export function topicsPage(view) {
     /** @type {Overview} */
     const overview = await get("v1/overview", { ...pick(view, ["search", "sort", "reverse", "skip"]), max: pageSize });
     if (mine !== asked) return; // the user has typed on
-    update(list, overview.items.length > 0 ? table(columns(view.me).map(sortable), overview.items, standstills) : note("No topic matches."), pager(overview));
+    const shown = columns(view.me).filter((c) => c.sort !== "blocked" || overview.blocked > 0);
+    update(list, overview.items.length > 0 ? table(shown.map(sortable), overview.items, standstills) : note("No topic matches."), pager(overview));
   };
 
   /** @param {Params} changes */

@@ -64,7 +64,7 @@ export function table(columns, rows, below) {
 }
 
 /**
- * Returns the four numbers of a backlog.
+ * Returns the numbers of a backlog. Only a queue with order=key has blocked jobs.
  * @param {Counts} counts
  * @param {string} [deadAddress] where the dead letters are
  */
@@ -74,6 +74,7 @@ export function tiles(counts, deadAddress) {
     h("span", { class: "key" }, title), h("strong", {}, number(n)), h("small", {}, about));
   return h("div", { class: "tiles" },
     tile("ready", "Ready", counts.ready, "waiting for a consumer"),
+    counts.blocked > 0 && tile("blocked", "Blocked", counts.blocked, "waiting behind their key"),
     tile("in_flight", "In flight", counts.in_flight, "delivered, not settled"),
     tile("delayed", "Delayed", counts.delayed, "not due yet"),
     tile("dead", "Dead", counts.dead, deadAddress && counts.dead ? "see why they failed →" : "given up by a group", deadAddress));
