@@ -72,7 +72,7 @@ func TestStrangersText(t *testing.T) {
 	p.click("button", "Purge all 1")
 	check("Purge 1 dead letter of " + topic + "?")
 	p.click("dialog button", "Purge 1")
-	p.see("This topic has no dead letters.")
+	p.see("This topic has no dead letters of its own.")
 }
 
 // Goal: the console asks for a token, offers what the user may do, and says so

@@ -38,7 +38,7 @@ interface GroupPartition extends Backlog { partition: number; member: string; la
 interface Group extends Backlog { topic: string; kind: string; order?: string; lag: number; receives: number; state: string; members: number; items: GroupPartition[]; settings: Setting[] }
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message { partition: number; sequence: string; time: string; key: string; key_encoding?: string; value: string; value_encoding?: string; headers?: Header[]; bytes: number }
-interface DeadLetter extends Message { source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string }
+interface DeadLetter extends Message { source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string; source_topic?: string; redrive_to?: string }
 interface Found<T> { items: T[]; next: string[]; scanned: number; left: number; done: boolean }
 interface LetterError { error: string; count: number; last: string }
 interface MessageState { group: string; state: string; attempts: number; member?: string; deadline?: string }

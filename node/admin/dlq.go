@@ -45,7 +45,15 @@ func (h *handler) listLetters(w http.ResponseWriter, r *http.Request, v url.Valu
 	body := DeadLetters{Items: []DeadLetter{}, Next: uint64s(a.Next), Done: a.Done}
 	var large largeValues
 	for i := range a.DeadLetters {
-		body.Items = append(body.Items, deadLetterBody(&a.DeadLetters[i], q.Values, &large))
+		d := &a.DeadLetters[i]
+		item := deadLetterBody(d, q.Values, &large)
+		switch {
+		case d.Redrivable:
+			item.RedriveTo = &d.SourceTopic
+		case named:
+			item.RedriveTo = new("")
+		}
+		body.Items = append(body.Items, item)
 	}
 	large.reply(w, body)
 }
@@ -88,12 +96,12 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		c := large.record(&d.Record)
 		b.Content = &c
 	}
+	b.SourceTopic = d.SourceTopic
 	if d.Unreadable {
 		return b
 	}
 	e := &d.Envelope
 	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), Uint64(e.Sequence), shownGroup(string(e.GroupName)), e.Attempts
-	b.SourceTopic = d.SourceTopic
 	b.Time, b.Text = timeOf(e.Time), string(e.Text)
 	switch e.Reason {
 	case op.CauseAttempts:

@@ -438,7 +438,7 @@ func TestQueueRights(t *testing.T) {
 		}
 	}
 
-	b.create("secret", api.TopicSpec{})
+	b.create("secret", api.TopicSpec{DeadLetterTopic: "a.failed"})
 	if _, body := askAs(h, "consume", "GET /v1/queues"); !strings.Contains(body, "a.q") || strings.Contains(body, "secret") {
 		t.Error(body)
 	}
@@ -456,4 +456,68 @@ func TestQueueRights(t *testing.T) {
 		t.Error(body)
 	}
 	b.wantBacklog("secret", api.Backlog{})
+}
+
+// Goal: a redrive follows the header dlq-topic only to a topic that names this
+// queue for its dead letters, also for an operator with all rights. The list
+// says beforehand where each message would go.
+func TestRedriveIgnoresForgedOrigin(t *testing.T) {
+	b, ctx := newQueueBroker(t), t.Context()
+	b.create("failed", api.TopicSpec{})
+	b.create("mail", api.TopicSpec{DeadLetterTopic: "failed"})
+	b.create("payments", api.TopicSpec{})
+	b.create("refunds", api.TopicSpec{DeadLetterTopic: "other"})
+	for _, origin := range []string{"payments", "refunds", "mail.dlq", "failed", "missing", ""} {
+		b.send("failed", client.Message{Headers: []client.Header{{Name: wire.HeaderTopic, Value: origin}}})
+	}
+	b.send("mail", jobs("")...)
+	b.reject("mail", b.receive("mail", 1)[0], "")
+
+	var listed []string
+	for _, d := range must(b.admin.DeadLetters(ctx, "failed", operator.DeadLetterOptions{Named: true})).Items {
+		listed = append(listed, d.SourceTopic+">"+*d.RedriveTo)
+	}
+	if got, want := strings.Join(listed, " "), "payments> refunds> mail.dlq> failed> missing> > mail>mail"; got != want {
+		t.Errorf("the list has %q, want %q", got, want)
+	}
+	if m := must(b.admin.RedriveQueue(ctx, "failed", operator.MoveOptions{})); m.Moved != 1 || m.Skipped != 6 {
+		t.Errorf("%+v", m)
+	}
+	b.wantBacklog("payments", api.Backlog{})
+	b.wantBacklog("refunds", api.Backlog{})
+	b.wantBacklog("mail", api.Backlog{Ready: 1})
+
+	if m := must(b.admin.RedriveQueue(ctx, "failed", operator.MoveOptions{To: "payments"})); m.Moved != 6 {
+		t.Errorf("with a destination: %+v", m)
+	}
+}
+
+// Goal: jobs that wait behind their key have no due time and are not delayed,
+// and the overview ranks a queue by them.
+func TestBlockedJobs(t *testing.T) {
+	b := newQueueBroker(t)
+	b.create("a", api.TopicSpec{})
+	b.send("a", jobs("", "")...)
+	b.create("k", api.TopicSpec{Order: api.OrderKey})
+	b.send("k", jobs("anna", "anna", "anna", "anna")...)
+	b.receive("k", 1)
+	b.block("k", 3)
+
+	explain := func() api.Explanation {
+		return must(b.admin.Explain(t.Context(), "k", 0, operator.DefaultGroup("k")))[0]
+	}
+	if x := explain(); x.NextDue != "" || x.Delayed != 0 || x.Blocked != 3 {
+		t.Errorf("%+v", x)
+	}
+	for sort, first := range map[string]string{"ready": "a", "blocked": "k", "waiting": "k"} {
+		var overview api.Overview
+		if b.get("/v1/overview?sort="+sort, &overview); overview.Items[0].Topic != first || overview.Blocked != 3 {
+			t.Errorf("by %s: %+v", sort, overview)
+		}
+	}
+
+	b.send("k", client.Message{Delay: time.Hour})
+	if due, err := time.Parse(time.RFC3339, explain().NextDue); err != nil || due.After(time.Now().Add(24*time.Hour)) {
+		t.Errorf("the delayed job is due at %v: %v", due, err)
+	}
 }

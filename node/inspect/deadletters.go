@@ -24,7 +24,8 @@ const (
 type DeadLetter struct {
 	Partition   uint16
 	State       string // live, redriven, purged; in a named topic live, settled
-	SourceTopic string // in a named topic
+	SourceTopic string // in a named topic, as the message's headers claim
+	Redrivable  bool   // in a named topic: a redrive would move it to SourceTopic
 	Unreadable  bool
 	Envelope    format.Envelope
 	Record      format.Record // Key and Value only if the query asked for them
@@ -116,7 +117,8 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 			valueBytes += contentSize(&rec)
 			d := makeDeadLetter(p, state, &rec, q.Values)
 			if !t.IsTwin {
-				d.readOrigin(&rec)
+				origin := d.readOrigin(&rec)
+				_, d.Redrivable = q.RedriveTarget(i.view, &origin)
 			}
 			a.DeadLetters = append(a.DeadLetters, d)
 		}
@@ -179,7 +181,7 @@ func makeDeadLetter(p uint16, state machine.DeadLetterState, rec *format.Record,
 
 // readOrigin completes a dead letter in a named topic, whose record has headers
 // in place of an envelope.
-func (d *DeadLetter) readOrigin(rec *format.Record) {
+func (d *DeadLetter) readOrigin(rec *format.Record) Origin {
 	origin, own := SplitOrigin(rec.Headers)
 	d.SourceTopic = origin.Topic
 	d.Envelope = origin.Envelope
@@ -191,4 +193,5 @@ func (d *DeadLetter) readOrigin(rec *format.Record) {
 	if d.State != "live" {
 		d.State = "settled"
 	}
+	return origin
 }

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -49,4 +50,16 @@ func SplitOrigin(headers wire.Headers) (o Origin, own wire.Headers) {
 		}
 	}
 	return o, own
+}
+
+// RedriveTarget returns the topic to which a redrive without Letters.To moves a
+// message of the named dead-letter topic q.Topic. ok is false if the message
+// stays where it is.
+//
+// Whoever may publish to the dead-letter topic can write any origin. So the
+// origin is trusted only if that topic sends its dead letters here. Otherwise
+// a publisher could reach any topic with the rights of the operator.
+func (q *Query) RedriveTarget(view machine.View, origin *Origin) (to machine.TopicView, ok bool) {
+	to, ok = view.TopicByName([]byte(origin.Topic))
+	return to, ok && to.DeadLetterTopic == q.Topic && q.MayPublish(to.Name)
 }

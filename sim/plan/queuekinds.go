@@ -45,6 +45,8 @@ var queueKinds = []*Kind{
 			permille("delayed", "messages that have a delay"),
 			{Name: "delay", Unit: Time, Max: 720 * hour, Default: second, What: "the longest such delay"},
 			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"},
+			{Name: "forged_origin", Unit: Index, Min: -1, Max: 99, Default: -1,
+				What: "the queue that their header dlq-topic names, which must not send its dead letters here; -1: no header"},
 			flag("plain", 0, "1: without a producer id")}},
 	{Name: "work", About: Load,
 		What: "An application runs the library's worker on a shared group.",

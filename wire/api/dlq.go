@@ -16,8 +16,13 @@ type DeadLetter struct {
 	Time            string `json:"time"`
 	ProducerID      Uint64 `json:"producer_id"`
 	ProducerSeq     Uint64 `json:"producer_seq"`
-	// SourceTopic is set for a message in a named dead-letter topic.
+	// SourceTopic is set for a message in a named dead-letter topic. It comes
+	// from a header, which any publisher to that topic can write.
 	SourceTopic string `json:"source_topic,omitempty"`
+	// RedriveTo is the topic to which the caller's redrive would move such a
+	// message, unless the redrive names one. It is empty if the message would
+	// stay, and nil outside a named dead-letter topic or from an older broker.
+	RedriveTo *string `json:"redrive_to,omitempty"`
 	*Content
 }
 

@@ -115,7 +115,8 @@ type Queues struct {
 type Moved struct {
 	Moved uint64 `json:"moved"`
 	// Skipped messages stay where they are: they do not say where they came
-	// from, or that topic is gone or closed to the caller.
+	// from, or that topic is gone, is closed to the caller, or does not name
+	// this one as its dead-letter topic.
 	Skipped uint64 `json:"skipped"`
 	// Done is false if the limit has ended the request. Then Next and Until go
 	// into the next request's from and until.

@@ -2,7 +2,7 @@
 // itself: no row moves under a pointer that is about to purge it.
 
 import { pick, remember } from "./address.js";
-import { get } from "./api.js";
+import { get, segment } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted, number, time } from "./format.js";
 import { facts, inline, previewBytes, shownBytes, value } from "./payload.js";
@@ -18,19 +18,39 @@ const idOf = (d) => `${d.partition}/${d.sequence}`;
 /** @type {Page} */
 export function deadLettersPage(view) {
   const place = h("div", { class: "letters" });
+  const others = h("div");
   /** @type {Letters | undefined} */
   let letters;
   const reload = async () => {
     letters?.cancel();
     letters = new Letters(view, place, reload);
     await letters.load();
+    update(others, await fromOtherTopics(view.topic));
   };
   const search = filterInput(view, "text", "Search in key, headers, value and error", () => action(reload)());
-  view.root.append(h("div", { class: "filters" }, search, h("button", { onclick: action(reload) }, "Refresh")), place);
+  view.root.append(h("div", { class: "filters" }, search, h("button", { onclick: action(reload) }, "Refresh")), place, others);
   return async () => {
     if (!letters || letters.failed) await reload();
     else await get("v1/leader"); // to notice a broker that is away
   };
+}
+
+/**
+ * Lists the first messages of a named dead-letter topic, and where a redrive would move each. It returns nothing for other topics.
+ * @param {string} topic
+ */
+async function fromOtherTopics(topic) {
+  /** @type {Found<DeadLetter>} */
+  const { items, done } = await get(`v1/queues/${segment(topic)}/letters`, { max: pageSize });
+  if (!items.some((d) => d.source_topic)) return undefined;
+  return card("Dead letters of other topics",
+    table([
+      { title: "Message", cell: (d) => link("message", { topic, partition: d.partition, sequence: d.sequence }, `${d.partition} · ${d.sequence}`) },
+      { title: "Claims to be from", kind: "clip", cell: (d) => inline(d.source_topic ?? "") },
+      { title: "A redrive moves it to", kind: "clip", cell: (d) => (d.redrive_to ? link("topic", { topic: d.redrive_to }, d.redrive_to) : "nowhere: it stays") },
+      { title: "Error", kind: "prose wide", cell: (d) => d.text },
+    ], items),
+    note(done ? "" : `These are the first ${number(items.length)}. `, "To move them, run ", h("code", {}, "mortarmq dlq redrive TOPIC --named"), "."));
 }
 
 /** What one search has found, and what the user has chosen of it. */
@@ -110,7 +130,7 @@ class Letters {
   draw() {
     if (this.listing.cancelled || !this.listing.next || !this.counting.next) return;
     if (this.counting.done && this.total === 0) {
-      update(this.place, h("div", { class: "all" }, card("", note(this.filter.text ? "No dead letter matches." : "This topic has no dead letters."))));
+      update(this.place, h("div", { class: "all" }, card("", note(this.filter.text ? "No dead letter matches." : "This topic has no dead letters of its own."))));
       return;
     }
     update(this.place, this.errorList(), card("", this.toolbar(), this.table(),

@@ -127,22 +127,17 @@ func (c *change) moveOne(q *waitingQuery, part op.PartitionID, seq op.Sequence) 
 
 // aim sets the target of a Move, and reports whether it has one.
 func (c *change) aim(q *waitingQuery, o *op.Op, origin *inspect.Origin) bool {
-	name := q.Letters.To
-	if name == "" {
-		name = origin.Topic
+	to, ok := c.view.TopicByName([]byte(q.Letters.To))
+	if q.Letters.To == "" {
+		to, ok = q.RedriveTarget(c.view, origin)
 	}
-	to, ok := c.view.TopicByName([]byte(name))
 	if !ok || to.IsTwin || to.ID == o.Topic {
-		return false
-	}
-	// Whoever may publish to the dead-letter topic can write any origin.
-	if !q.MayPublish(name) {
 		return false
 	}
 
 	o.Target = to.ID
 	switch {
-	case name == origin.Topic && uint16(origin.Partition) < to.Partitions:
+	case to.Name == origin.Topic && uint16(origin.Partition) < to.Partitions:
 		o.TargetPartition = origin.Partition
 	case len(o.Key) > 0:
 		o.TargetPartition = op.PartitionID(wire.Partition(o.Key, to.Partitions))

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // jobProducer is a producer of an application. It publishes what one event
@@ -56,6 +57,9 @@ func (p *jobProducer) publish() {
 	}
 	if ids := int(e.Int("ids")); ids > 0 {
 		in.ID, in.RetryID = fmt.Appendf(nil, "id%d", r.Intn(ids)), e.On("retry_ids")
+	}
+	if origin := e.Int("forged_origin"); origin >= 0 {
+		in.Headers = wire.AppendHeader(nil, wire.HeaderTopic, stage.QueueName(origin))
 	}
 	if r.Bool(int(e.Int("delayed"))) {
 		in.Delay = clock.Duration(r.Range(1, max(e.Span("delay").Millis(), 1))) * clock.Millisecond
