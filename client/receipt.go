@@ -41,8 +41,9 @@ type NackOptions struct {
 // Ack settles a message, and waits until that is stored.
 //
 // Ack, Nack and Extend are repeated over reconnects until ctx ends. They fail
-// with ErrReceiptGone if the message is settled or was delivered again. For a
-// receipt that is none, the error is wire.ErrReceipt.
+// with ErrReceiptGone if the message is settled or was delivered again. That
+// error also is ErrOutcomeUnknown if the call itself may have settled it before
+// a reconnect. For a receipt that is none, the error is wire.ErrReceipt.
 func (c *Client) Ack(ctx context.Context, r Receipt) error {
 	return c.AckAll(ctx, []Receipt{r})[0]
 }

@@ -119,8 +119,8 @@
 // and what comes is released unseen.
 //
 // Settlements of receipts are pipelined, and repeated over connections in their
-// order. UNKNOWN_DELIVERY for an ack or reject is success if an earlier sending
-// may have had its effect.
+// order. If a repeat is refused and an earlier sending may have had its effect,
+// the outcome is unknown.
 //
 // A worker asks for as many jobs as it has free slots, and renews each lease
 // when a third is over, whether or not the last renewal has its answer. Only a

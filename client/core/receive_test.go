@@ -111,8 +111,8 @@ func TestReceivesShareAnID(t *testing.T) {
 }
 
 // Goal: settlements are repeated in their order. A refusal holds up only the
-// same receipt (C15). UNKNOWN_DELIVERY is success only for a repeat that
-// settles.
+// same receipt (C15). UNKNOWN_DELIVERY for a repeat is an unknown outcome, and
+// never a success.
 func TestSettlementsAreRepeated(t *testing.T) {
 	s := newScript(t, allFeatures)
 	s.turn(Input{Kind: InputExtend, Ref: 1, Receipt: receiptOf(1), Delay: NoLease})
@@ -129,7 +129,8 @@ func TestSettlementsAreRepeated(t *testing.T) {
 	for range 5 {
 		s.refuse(wire.CodeUnknownDelivery, "")
 	}
-	s.expect("ack 1; answer #1 UNKNOWN_DELIVERY; answer #3; answer #4; answer #5 UNKNOWN_DELIVERY unknown; answer #6 UNKNOWN_DELIVERY")
+	s.expect("ack 1; answer #1 UNKNOWN_DELIVERY; answer #3 UNKNOWN_DELIVERY unknown; answer #4 UNKNOWN_DELIVERY unknown; " +
+		"answer #5 UNKNOWN_DELIVERY unknown; answer #6 UNKNOWN_DELIVERY")
 
 	s.turn(Input{Kind: InputCancelReceipt, Ref: 2})
 	s.cut()

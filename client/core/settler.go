@@ -85,8 +85,7 @@ func (s *settlement) appendFrame(b []byte) []byte {
 // of its delivery (C15).
 type settler struct {
 	*env
-	conn      *connection
-	directory *directory
+	conn *connection
 
 	count    uint64
 	last     map[uint64]*settlement // by delivery id: the newest
@@ -177,18 +176,14 @@ func (st *settler) sendAgain(s *settlement) {
 // refused handles the ERR of a settlement: it is repeated, or finished.
 func (st *settler) refused(s *settlement, err Err) {
 	s.inFlight, s.refusal = false, err
-	final := !s.extend && (s.settle == SettleAck || s.settle == SettleReject)
-	ours := s.receipt.Cluster == wire.ClusterTag(st.directory.identity.cluster)
-	if err.Code == wire.CodeUnknownDelivery && s.uncertain && final && ours {
-		st.finish(s, Err{}) // the earlier sending has settled the message
-		return
-	}
 	s.uncertain = s.uncertain || mayHaveWorked(err.Code)
 	if passes(err.Code) && !formatStaysOld(&err, s.failures) && !s.withdrawn {
 		s.failures++
 		st.repeat(s, st.now.Add(st.backoff(s.failures)))
 		return
 	}
+	// UNKNOWN_DELIVERY for a repeat does not prove that the first sending has
+	// settled the message. It may have become a dead letter meanwhile.
 	err.Unknown = s.uncertain
 	st.finish(s, err)
 }

@@ -50,7 +50,7 @@ type shared struct {
 
 func (sh *shared) init(c *Core) {
 	sh.env, sh.conn = &c.env, &c.conn
-	sh.settler = settler{env: sh.env, conn: sh.conn, directory: &c.directory, last: map[uint64]*settlement{}, byRef: map[uint64]*settlement{}}
+	sh.settler = settler{env: sh.env, conn: sh.conn, last: map[uint64]*settlement{}, byRef: map[uint64]*settlement{}}
 	sh.receiver = receiver{env: sh.env, conn: sh.conn, directory: &c.directory, subscriber: &c.subscriber, settler: &sh.settler,
 		byID: map[uint64]*receive{}, byRef: map[uint64]*receive{}}
 }
