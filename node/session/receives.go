@@ -75,7 +75,8 @@ func (qs *queues) receive(r request, payload []byte) {
 		r.c.receiver.joining = demand
 		r.proposeWithin()
 	case g.Topic != t.ID:
-		r.refuseJoin(&op.Op{Name: m.Group}, &machine.Result{Code: wire.CodeGroupExistsMismatch, Message: qs.view.ReadsAnother(g.Topic)})
+		text := "the names of groups are common to all topics, and " + qs.view.ReadsAnother(g.Topic)
+		r.refuseJoin(&op.Op{Name: m.Group}, &machine.Result{Code: wire.CodeGroupExistsMismatch, Message: text})
 	case !g.Shared:
 		r.refuse(wire.CodeGroupExistsMismatch, machine.TextIsPartitioned)
 	case m.Flags&wire.FlagReceiveByKey != 0 && !g.ByKey:
