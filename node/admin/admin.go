@@ -36,8 +36,11 @@ type Querier interface {
 // Options are what an admin port needs beside the node. The zero value works.
 type Options struct {
 	// TokenDigests are SHA-256 digests of the tokens that may make changes.
-	// Without any, everyone who reaches the port may.
+	// Without any, everyone who reaches the port may. With any, a caller on
+	// another machine also needs one to read the contents of messages.
 	TokenDigests [][32]byte
+	// AnonymousRead lets other machines read messages without such a token.
+	AnonymousRead bool
 	// Users, if set, returns the users in force. They take the place of
 	// TokenDigests, and reading needs a right, too.
 	Users func() *access.Users

@@ -3,7 +3,9 @@ package admin
 import (
 	"crypto/sha256"
 	"crypto/subtle"
+	stdnet "net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -49,6 +51,31 @@ func (h *handler) hasToken(r *http.Request) bool {
 		found |= subtle.ConstantTimeCompare(digest[:], h.options.TokenDigests[i][:])
 	}
 	return found == 1
+}
+
+// mayReadMessages reports whether a caller may see the contents of messages on
+// a broker without users.
+func (h *handler) mayReadMessages(r *http.Request) bool {
+	return h.options.AnonymousRead || fromBrokerMachine(r) || h.hasToken(r)
+}
+
+// fromBrokerMachine reports whether the caller runs on this machine, or reached
+// the node that relays the request over loopback.
+func fromBrokerMachine(r *http.Request) bool {
+	// A proxy on this machine connects from here, but its caller is elsewhere.
+	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip"} {
+		if r.Header[name] != nil {
+			return false
+		}
+	}
+	address, _, _ := strings.Cut(r.RemoteAddr, " ") // a relay appends "via node N"
+	remote, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return false
+	}
+	// A connection to one of the machine's own addresses comes from that one.
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr)
+	return remote.Addr().IsLoopback() || local != nil && local.IP.Equal(remote.Addr().AsSlice())
 }
 
 // bearer returns the token of a request, if it has one.

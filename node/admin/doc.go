@@ -11,9 +11,10 @@
 //
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are
-// configured (auth.go). Reading needs none, so bind the port where only
-// operators reach it. Where users are configured, every path but those of
-// health asks for a right (rights.go). Changes are logged (audit.go).
+// configured (auth.go), and so do the contents of messages from another
+// machine. Names and numbers need none. Where users are configured, every path
+// but those of health asks for a right (rights.go). Changes are logged
+// (audit.go).
 //
 // In a cluster a request may ask to be answered by the leader. Then it is
 // passed on before any of this (relay.go, relayport.go).

@@ -77,6 +77,10 @@ const reading = access.Consume | access.Operate
 // settingNames stands for all parameters: the handler takes only settings.
 const settingNames = "*"
 
+// showsMessages reports whether the route is one that consumers may read and
+// monitors may not.
+func (o opening) showsMessages() bool { return o.rights == reading && !o.monitor }
+
 // covers reports whether the opening lists all that a request has.
 func (o opening) covers(r *http.Request) bool {
 	for name := range r.URL.Query() {
@@ -97,6 +101,10 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 	o := openings[rt.pattern]
 	return func(w http.ResponseWriter, r *http.Request) {
 		if h.options.Users == nil {
+			if o.showsMessages() && !h.mayReadMessages(r) {
+				h.refuseToken(w, r, "reading messages from another machine requires a client token")
+				return
+			}
 			h.audited(access.Nobody, rt.serve)(w, r)
 			return
 		}
@@ -130,7 +138,7 @@ func scopeOf(ctx context.Context) *access.Scope {
 // monitor may not.
 func (h *handler) mayRead(r *http.Request, topic string) bool {
 	if h.options.Users == nil {
-		return true
+		return h.mayReadMessages(r)
 	}
 	token, _ := bearer(r)
 	login := h.options.Users().Find(sha256.Sum256([]byte(token)))

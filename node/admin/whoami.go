@@ -23,7 +23,10 @@ func (h *handler) whoami(w http.ResponseWriter, r *http.Request) {
 		me = api.Identity{Login: "users", User: login.Name, May: mayDo(login.User, r.URL.Query().Get("topic"))}
 	case len(h.options.TokenDigests) == 0:
 	case !given:
-		me = api.Identity{Login: "tokens", May: []string{"watch", "read"}}
+		me = api.Identity{Login: "tokens", May: []string{"watch"}}
+		if h.mayReadMessages(r) {
+			me.May = append(me.May, "read")
+		}
 	case !h.hasToken(r):
 		// It pauses as every refusal does, so guessing is no faster here.
 		h.refuseToken(w, r, "the token is wrong")

@@ -47,6 +47,7 @@ type Config struct {
 	PublishRateLimit        uint32
 	MaxConnections          int
 	AdminMaxConnections     int
+	AdminAnonymousRead      bool
 	MetricsEnabled          bool
 	LogLevel                string
 	LogFormat               string
@@ -135,6 +136,7 @@ func (c *Config) resolve(env environment) error {
 	c.MaxConnections = int(num("max_connections"))
 	c.AdminMaxConnections = int(num("admin_max_connections"))
 	c.allowAnonymous = text("allow_anonymous") == "true"
+	c.AdminAnonymousRead = text("admin_anonymous_read") == "true"
 	c.MetricsEnabled = text("metrics_enabled") == "true"
 	c.LogLevel, c.LogFormat = text("log_level"), text("log_format")
 	c.FormatVersion = uint8(num("format_version"))
@@ -169,6 +171,13 @@ func (c *Config) crossCheck() error {
 	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
 	if hasTokens && c.allowAnonymous {
 		c.warnf("allow_anonymous: has no effect, because token_digest_file or users_file is set: every client needs a token")
+	}
+	switch host, _, _ := stdnet.SplitHostPort(c.ListenAdmin); {
+	case !c.AdminAnonymousRead:
+	case c.Users != nil:
+		c.warnf("admin_anonymous_read: has no effect, because users_file is set: reading messages needs a user's right")
+	case hasTokens && !loopback(host):
+		c.warnf("admin_anonymous_read: anybody who reaches %s can read all messages without a token", c.ListenAdmin)
 	}
 	for _, a := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}} {
 		if err := checkAddr(a.key, a.addr); err != nil {

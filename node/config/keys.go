@@ -66,6 +66,8 @@ var keys = slices.Concat([]key{
 	{name: "token_digest_file", kind: kindText, fallback: unset, usage: "file with the SHA-256 digests of the client tokens, one per line; create them with mortarmq hash-token"},
 	{name: "users_file", kind: kindText, fallback: unset, usage: "JSON file with users, their digests, rights and quotas, in place of token_digest_file; read again on SIGHUP and every 10 s"},
 	{name: "allow_anonymous", kind: kindBool, fallback: "false", choices: []string{"true", "false"}, isSwitch: true, usage: "for development: let other machines reach listen_client although there are no tokens"},
+	{name: "admin_anonymous_read", kind: kindBool, fallback: "false", choices: []string{"true", "false"}, isSwitch: true,
+		usage: "with token_digest_file: let other machines read messages on the admin port without a token"},
 	{name: "tls_cert_file", kind: kindText, fallback: unset, usage: "file with the certificate chain in PEM; with it the client port and the admin port speak only TLS; read again like users_file"},
 	{name: "tls_key_file", kind: kindText, fallback: unset, usage: "file with the private key of that certificate"},
 	{name: "tls_client_ca_file", kind: kindText, fallback: unset, usage: "file with the certificates that may sign those of clients"},

@@ -61,7 +61,10 @@ function open() {
     me = identity;
     drawAccount();
     if (!entry) throw new ApiError(404, "", "the console has no such page");
-    if (entry.right && !identity.may.includes(entry.right)) throw new ApiError(403, "NOT_PERMITTED", "");
+    if (entry.right && !identity.may.includes(entry.right)) {
+      // Without users, any token has every right. So signing in helps.
+      throw identity.login === "tokens" ? new ApiError(401, "AUTH_FAILED", "") : new ApiError(403, "NOT_PERMITTED", "");
+    }
     const view = { root, params, topic, me: identity };
     if (topic) root.append(topicHead(view, entry.tab ?? page));
     return entry.build(view);
@@ -139,7 +142,7 @@ function drawAccount() {
   };
   update(fixed("#account"),
     me?.user && h("span", { class: "user" }, me.user),
-    me?.login === "tokens" && !hasToken() && link("login", {}, "Sign in to make changes"),
+    me?.login === "tokens" && !hasToken() && link("login", {}, me.may.includes("read") ? "Sign in to make changes" : "Sign in to read messages and make changes"),
     me && hasToken() && h("button", { class: "quiet", onclick: signOut }, "Sign out"),
     h("button", { class: "quiet", id: "theme", title: "Light or dark", "aria-label": "Switch between light and dark", onclick: switchTheme }, "◐"));
 }
