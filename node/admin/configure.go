@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
@@ -30,7 +29,7 @@ func (h *handler) topicCreate(w http.ResponseWriter, r *http.Request) {
 // topicChange takes an api.TopicChange.
 func (h *handler) topicChange(w http.ResponseWriter, r *http.Request) {
 	var change api.TopicChange
-	if f := readBody(w, r, &change, `{"settings": {"delivery_lease_ms": "5s"}}`); f != nil {
+	if f := readChange(w, r, &change, `{"settings": {"delivery_lease_ms": "5s"}}`); f != nil {
 		f.reply(w)
 		return
 	}
@@ -55,28 +54,25 @@ func (h *handler) configure(w http.ResponseWriter, r *http.Request, c *op.Config
 	return a, f == nil
 }
 
-// readBody decodes the body of a request into to. An empty one changes nothing.
-func readBody(w http.ResponseWriter, r *http.Request, to any, example string) *failure {
+// readChange decodes the body of a request that makes or changes a topic. An
+// empty one changes nothing.
+func readChange(w http.ResponseWriter, r *http.Request, into any, example string) *failure {
+	// The node checks the rights too, but only after the body is decoded.
+	if s := scopeOf(r.Context()); s != nil && !s.Has(pathName(r)) {
+		return newFailure(wire.CodeNotPermitted, "")
+	}
 	if r.URL.RawQuery != "" {
 		return badRequest("this path takes no parameters: send a body such as %s", example)
 	}
 	if r.ContentLength == 0 {
 		return nil
 	}
-	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
-	body.DisallowUnknownFields()
-	if err := body.Decode(to); err != nil {
-		return badRequest("the body must be JSON such as %s: %v", example, err)
-	}
-	if body.More() {
-		return badRequest("the body must be one object")
-	}
-	return nil
+	return readBody(w, r, into, example)
 }
 
 func readSpec(w http.ResponseWriter, r *http.Request) (*op.Configuration, *failure) {
 	var spec api.TopicSpec
-	if f := readBody(w, r, &spec, `{"queue": true, "settings": {"delivery_lease_ms": "5s"}}`); f != nil {
+	if f := readChange(w, r, &spec, `{"queue": true, "settings": {"delivery_lease_ms": "5s"}}`); f != nil {
 		return nil, f
 	}
 	switch {

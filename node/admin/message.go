@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"encoding/json"
 	"net/http"
 	"strconv"
 
@@ -59,13 +58,8 @@ func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
 
 func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *failure) {
 	var c Content
-	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, bodyBytesMax))
-	body.DisallowUnknownFields()
-	if err := body.Decode(&c); err != nil {
-		return nil, badRequest(`the body must be JSON such as {"key": "anna", "value": "paid"}: %v`, err)
-	}
-	if body.More() {
-		return nil, badRequest("the body must be one message")
+	if f := readBody(w, r, &c, `{"key": "anna", "value": "paid"}`); f != nil {
+		return nil, f
 	}
 	key, value, err := c.Bytes()
 	if err != nil {

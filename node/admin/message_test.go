@@ -49,7 +49,7 @@ func TestPublish(t *testing.T) {
 		{"orders.dlq", `{}`, "accepts no publishes"},
 		{"orders", `paid`, "must be JSON"},
 		{"orders", `{"valu":"x"}`, "valu"},
-		{"orders", `{}{}`, "one message"},
+		{"orders", `{}{}`, "more follows"},
 		{"orders", `{"value":"12345"}`, "message_max_bytes"},
 		{"orders", `{"key":"` + strings.Repeat("k", 256) + `"}`, "a key may have"},
 		{"orders", `{"headers":[{"name":"a b"}]}`, "no name of a header"},

@@ -1,11 +1,14 @@
 package admin
 
 import (
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
 )
 
 // params are the parameters of a question. They keep the first fault that is
@@ -65,4 +68,17 @@ func (p *params) sequences(name string) []uint64 {
 		p.fail("%v", err)
 	}
 	return list
+}
+
+// readBody decodes the JSON body of a request. It stops at the first list or
+// map that is over its limit.
+func readBody(w http.ResponseWriter, r *http.Request, into any, example string) *failure {
+	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyBytesMax))
+	if err == nil {
+		err = boundedjson.Decode(data, into)
+	}
+	if err != nil {
+		return badRequest("the body must be JSON such as %s: %v", example, err)
+	}
+	return nil
 }

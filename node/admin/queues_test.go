@@ -176,7 +176,7 @@ func TestCreateAndChange(t *testing.T) {
 func TestCreateRefusals(t *testing.T) {
 	b := newQueueBroker(t)
 	for _, c := range [][3]string{
-		{"PUT a", `{"queue": 1}`, "must be JSON"}, {"PUT a", `{"fifo": true}`, "unknown field"}, {"PUT a", `{} {}`, "one object"},
+		{"PUT a", `{"queue": 1}`, "must be JSON"}, {"PUT a", `{"fifo": true}`, "unknown field"}, {"PUT a", `{} {}`, "more follows"},
 		{"PUT a?queue=true", ``, "no parameters"}, {"PUT a", `{"order": "key"}`, "only a queue"}, {"PUT a", `{"queue": true, "order": "x"}`, "order must"},
 		{"PUT a", `{"partitions": 1025}`, "at most 1024"}, {"PUT a.dlq", ``, "INVALID_TOPIC"}, {"PUT a", `{"dead_letter_topic": "a"}`, "its own"},
 		{"PUT a", `{"dead_letter_topic": "b.dlq"}`, "dead_letter_topic"}, {"PUT a", `{"settings": {"x": "1"}}`, "no setting"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -58,7 +59,11 @@ func sequences(list, name string) ([]uint64, error) {
 	if list == "" {
 		return nil, nil
 	}
-	numbers := make([]uint64, 0, strings.Count(list, ",")+1)
+	count := strings.Count(list, ",") + 1
+	if count > wire.MaxPartitions {
+		return nil, fmt.Errorf("%s has more than %d numbers, and no topic has more partitions", name, wire.MaxPartitions)
+	}
+	numbers := make([]uint64, 0, count)
 	for part := range strings.SplitSeq(list, ",") {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil {
