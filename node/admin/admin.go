@@ -44,6 +44,9 @@ type Options struct {
 	// Users, if set, returns the users in force. They take the place of
 	// TokenDigests, and reading needs a right, too.
 	Users func() *access.Users
+	// Origins are those under which a browser may open the console of a port
+	// that has neither tokens nor TLS, beside addresses and private names.
+	Origins []string
 	// TLS, if set, returns the TLS of a new connection.
 	TLS func() *tls.Config
 	// Expiries, if set, returns when the certificates in force expire, by the
@@ -79,15 +82,15 @@ type Server struct {
 
 // handler serves the requests of the port.
 type handler struct {
-	node     Querier
-	options  Options
-	limits   *limits
-	process  prometheus.Gatherer
-	census   *censusTaker
-	past     *history
-	reasons  *reasons
-	hostName string // the host in the address that the port listens on
+	node    Querier
+	options Options
+	limits  *limits
+	process prometheus.Gatherer
+	census  *censusTaker
+	past    *history
+	reasons *reasons
 
+	listenAddr string // as configured
 	lastBackup *lastBackup
 }
 

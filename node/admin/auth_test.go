@@ -86,3 +86,27 @@ func TestMessagesNeedTokenFromOtherMachines(t *testing.T) {
 	}
 	all.Wait()
 }
+
+// Goal: behind a port mapping, where requests do not arrive over loopback, a
+// web page with a foreign name stays out. Programs use any name.
+func TestRebindingBehindPortMapping(t *testing.T) {
+	const browser = "Accept-Language: en"
+	tokens := [][32]byte{sha256.Sum256([]byte("right"))}
+	for _, c := range []struct {
+		options      Options
+		host, header string
+		want         int
+	}{
+		{Options{}, "evil.example:7190", browser, 403},
+		{Options{TokenDigests: tokens, AnonymousRead: true}, "evil.example:7190", browser, 403},
+		{Options{}, "localhost:7190", browser, 200},
+		{Options{}, "mortarmq:7190", browser, 200},
+		{Options{}, "mq.example.com:7190", "", 200},
+		{Options{Origins: []string{"http://mq.example.com:7190"}}, "mq.example.com:7190", browser, 200},
+		{Options{TokenDigests: tokens}, "mq.example.com:7190", browser, 200},
+	} {
+		if status, body := serveFrom(Handler(stub{}, c.options), "192.0.2.254:4000", "http://"+c.host+"/v1/broker", c.header); status != c.want {
+			t.Errorf("%+v: %d %s", c, status, body)
+		}
+	}
+}

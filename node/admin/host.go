@@ -3,23 +3,21 @@ package admin
 import (
 	stdnet "net"
 	"net/http"
-	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/rebinding"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// checkHost refuses requests over the loopback interface whose Host header
-// names another host. It is against DNS rebinding: a page from elsewhere, whose
-// name was made to lead to 127.0.0.1, could read and change everything through
-// a browser on this machine. An address, localhost and the name in listen_admin
-// are accepted. Over other interfaces every name is: the broker does not know
-// its names in the network. With TLS the browser checks the name, and of a
-// relayed request the node that took it.
+const textUnknownHost = "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin; " +
+	"to open the console under a public name, add its origin to http_allowed_origins"
+
+// checkHost refuses requests that may come from a foreign web page whose name
+// was made to resolve to this port (DNS rebinding).
 func (h *handler) checkHost(next http.Handler) http.Handler {
+	guard := rebinding.Guard{Hosts: []string{h.listenAddr}, Origins: h.options.Origins}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		checked := h.options.TLS != nil || cameOverRelay(r.Context())
-		if !checked && overLoopback(r) && !h.isOurHost(r.Host) {
-			f := newFailure(wire.CodeAuthFailed, "the Host header names an unknown host: use an IP address, localhost, or the host in listen_admin")
+		if h.needsHostCheck(r) && guard.Refuses(r) {
+			f := newFailure(wire.CodeAuthFailed, textUnknownHost)
 			f.status = http.StatusForbidden
 			f.reply(w)
 			return
@@ -28,29 +26,19 @@ func (h *handler) checkHost(next http.Handler) http.Handler {
 	})
 }
 
-// overLoopback reports whether the request came to a loopback address.
-func overLoopback(r *http.Request) bool {
-	local, ok := r.Context().Value(http.LocalAddrContextKey).(stdnet.Addr)
-	if !ok {
+// needsHostCheck reports whether a rebound page could gain something by r.
+func (h *handler) needsHostCheck(r *http.Request) bool {
+	o := &h.options
+	// With TLS the browser verifies the name. The node that relays a request
+	// has checked it already.
+	if o.TLS != nil || cameOverRelay(r.Context()) {
 		return false
 	}
-	tcp, ok := local.(*stdnet.TCPAddr)
-	return ok && tcp.IP.IsLoopback()
-}
-
-// isOurHost reports whether a Host header, with or without a port, is accepted.
-// An empty one is: browsers always send it.
-func (h *handler) isOurHost(host string) bool {
-	name := hostOf(host)
-	return name == "" || name == "localhost" || name == h.hostName || stdnet.ParseIP(name) != nil
-}
-
-// hostOf returns the host of "host" or "host:port", without brackets, in lower
-// case and without a final dot.
-func hostOf(address string) string {
-	host, _, err := stdnet.SplitHostPort(address)
-	if err != nil {
-		host = strings.TrimSuffix(strings.TrimPrefix(address, "["), "]")
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr); ok && local.IP.IsLoopback() {
+		return true
 	}
-	return strings.ToLower(strings.TrimSuffix(host, "."))
+	// A page has no token. If that keeps it from messages and changes, the
+	// console may be opened under any name.
+	tokenProtects := o.Users != nil || len(o.TokenDigests) > 0 && !o.AnonymousRead
+	return !tokenProtects
 }

@@ -28,7 +28,7 @@ func Bind(addr string) (stdnet.Listener, error) {
 // Serve serves on l, which Bind returned for addr, until Close.
 func Serve(l stdnet.Listener, addr string, q Querier, o Options) *Server {
 	h := newHandler(q, o)
-	h.hostName = hostOf(addr)
+	h.listenAddr = addr
 	if o.TLS != nil {
 		l = tlsListener{l, o.TLS}
 	}

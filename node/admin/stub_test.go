@@ -148,7 +148,7 @@ func TestBearer(t *testing.T) {
 // are accepted. A name that was made to lead here is refused for every path.
 func TestHost(t *testing.T) {
 	h := newHandler(stub{inspect.Answer{Broker: inspect.BrokerInfo{Serving: true}}}, Options{})
-	h.hostName = hostOf("Admin.internal:7190")
+	h.listenAddr = "Admin.internal:7190"
 	server := httptest.NewServer(h.mux())
 	defer server.Close()
 	for host, want := range map[string]int{

@@ -34,7 +34,13 @@ func (c *Config) resolveHTTP() error {
 		listen.text = "off"
 		c.values["listen_http"] = listen
 	}
+	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
 	if listen.text == "off" {
+		// The console needs the origins too. A wrong one must not stop a broker
+		// that has no HTTP port, because earlier releases ignored it there.
+		if err := c.resolveOrigins(hasTokens); err != nil {
+			c.warnf("%v", err)
+		}
 		return nil
 	}
 	if err := checkAddr("listen_http", listen.text); err != nil {
@@ -42,7 +48,6 @@ func (c *Config) resolveHTTP() error {
 	}
 	c.HTTP.Listen = listen.text
 
-	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
 	if host, _, _ := stdnet.SplitHostPort(listen.text); !hasTokens && !loopback(host) {
 		if !c.allowAnonymous {
 			return fmt.Errorf("listen_http: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", listen.text)

@@ -93,7 +93,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 	adminOptions := admin.Options{
 		Users: c.Users, TLS: c.AdminTLS, Expiries: c.Expiries, Log: o.Log, Relay: s.Relay(),
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
-		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead,
+		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
 	}
 	if httpPort != nil {
 		s.gateway = s.serveHTTP(httpPort, c, &o, adminOptions)
