@@ -1,9 +1,13 @@
 package config
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 // Goal: the HTTP port is open by default only beside the default client port,
@@ -38,5 +42,27 @@ func TestListenHTTP(t *testing.T) {
 	got, err := FromValues(map[string]string{"http_allowed_origins": "https://App.example.com/, http://localhost:3000"})
 	if err != nil || !slices.Equal(got.HTTP.Origins, []string{"https://app.example.com", "http://localhost:3000"}) {
 		t.Errorf("%v, %v", got.HTTP.Origins, err)
+	}
+}
+
+// Goal: a start warns when messages are open to other machines in spite of
+// tokens. The console gets its origins also without an HTTP port.
+func TestAdminAccess(t *testing.T) {
+	digests := filepath.Join(t.TempDir(), "digests")
+	if err := os.WriteFile(digests, []byte(strings.Repeat("ab", 32)+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, anonymous := range []bool{false, true} {
+		c, err := FromValues(map[string]string{
+			"token_digest_file": digests, "listen_admin": "0.0.0.0:7190", "admin_anonymous_read": strconv.FormatBool(anonymous),
+			"listen_http": "off", "http_allowed_origins": "http://mq.example.com:7190",
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		warnings := strings.Join(c.TakeWarnings(time.Now()), "\n")
+		if c.AdminAnonymousRead != anonymous || strings.Contains(warnings, "can read all messages") != anonymous || len(c.HTTP.Origins) != 1 {
+			t.Errorf("admin_anonymous_read=%t: %t, %v, %q", anonymous, c.AdminAnonymousRead, c.HTTP.Origins, warnings)
+		}
 	}
 }
