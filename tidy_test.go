@@ -30,6 +30,8 @@ type room struct {
 var rooms = []room{
 	{path: "internal/units"},
 	{path: "internal/rarelog"},
+	{path: "internal/boundedjson"},
+	{path: "internal/rebinding"},
 	{path: "internal/testtime"},
 	{path: "internal/testkit", may: []string{"internal/testtime"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},

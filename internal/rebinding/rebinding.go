@@ -9,7 +9,7 @@
 package rebinding
 
 import (
-	"net"
+	stdnet "net"
 	"net/http"
 	"slices"
 	"strings"
@@ -38,7 +38,7 @@ func (g Guard) Refuses(r *http.Request) bool {
 	if g.knows(name) {
 		return false
 	}
-	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr)
 	switch {
 	case local == nil: // a call within the process
 		return false
@@ -50,7 +50,7 @@ func (g Guard) Refuses(r *http.Request) bool {
 
 func (g Guard) knows(name string) bool {
 	// Browsers always send a name, and never ask the DNS for localhost.
-	if name == "" || name == "localhost" || strings.HasSuffix(name, ".localhost") || net.ParseIP(name) != nil {
+	if name == "" || name == "localhost" || strings.HasSuffix(name, ".localhost") || stdnet.ParseIP(name) != nil {
 		return true
 	}
 	return slices.ContainsFunc(g.Hosts, func(host string) bool { return hostOf(host) == name })
@@ -91,7 +91,7 @@ func fromPlainPage(r *http.Request) bool {
 // hostOf returns the host of "host" or "host:port", without brackets, in lower
 // case and without a final dot.
 func hostOf(address string) string {
-	host, _, err := net.SplitHostPort(address)
+	host, _, err := stdnet.SplitHostPort(address)
 	if err != nil {
 		host = strings.Trim(address, "[]")
 	}

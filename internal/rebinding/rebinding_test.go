@@ -2,7 +2,7 @@ package rebinding
 
 import (
 	"context"
-	"net"
+	stdnet "net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -40,7 +40,7 @@ func TestRefuses(t *testing.T) {
 		{mapped, "POST", "broker.example.com", "Origin=http://app.example.com", false},
 		{mapped, "GET", "app.example.com", "Accept-Language=en", false},
 	} {
-		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP(c.local)})
+		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &stdnet.TCPAddr{IP: stdnet.ParseIP(c.local)})
 		r := httptest.NewRequestWithContext(ctx, c.method, "/", nil)
 		r.Host = c.host
 		for header := range strings.FieldsSeq(c.headers) {
