@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-// Goal: the table of codes in docs/reference/protocol.md equals the registry in
+// Goal: the table of codes in docs/reference/errors.md equals the registry in
 // code.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../docs/reference/protocol.md")
+	data, err := os.ReadFile("../docs/reference/errors.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range Codes() {
 		if row := docRow(c); !strings.Contains(string(data), row+"\n") {
-			t.Errorf("docs/reference/protocol.md lacks\n%s", row)
+			t.Errorf("docs/reference/errors.md lacks\n%s", row)
 		}
 	}
 }

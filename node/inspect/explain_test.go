@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// Goal: docs/guide/consuming.md says what to do about each hold.
+// Goal: docs/reference/explain.md has a row for each stall reason.
 func TestHoldsDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/guide/consuming.md")
+	data, err := os.ReadFile("../../docs/reference/explain.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -17,7 +17,7 @@ func TestHoldsDocs(t *testing.T) {
 		HoldLease, HoldBackoff, HoldUnreadable, HoldTooLarge, HoldNoCredit, HoldShared, HoldNoPull, HoldReading, HoldBehind, HoldPullWaits,
 	} {
 		if !strings.Contains(string(data), "| `"+string(h)+"` |") {
-			t.Errorf("docs/guide/consuming.md lacks %s", h)
+			t.Errorf("docs/reference/explain.md lacks %s", h)
 		}
 	}
 }

@@ -119,11 +119,12 @@ func docsRow(info SettingInfo) string {
 	if info.HasKey {
 		fallback = "the broker's (" + fallback + ")"
 	}
-	meaning := info.Usage
+	values, meaning := fmt.Sprintf("%d to %d", info.Min, info.Max), info.Usage
 	if info.ZeroMeans != "" {
-		meaning += "; since format 4 a topic or group may have 0: " + info.ZeroMeans
+		values = "0, or " + values
+		meaning += "; 0 (since format 4) means " + info.ZeroMeans
 	}
-	return fmt.Sprintf("| `%s` | %s | %s | %d to %d | %d | %s |\n", info.Name, of, fallback, info.Min, info.Max, info.Since, meaning)
+	return fmt.Sprintf("| `%s` | %s | %s | %s | %d | %s |\n", info.Name, of, fallback, values, info.Since, meaning)
 }
 
 // Goal: the broker reads each setting, and falls back on the default that

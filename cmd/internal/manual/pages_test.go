@@ -50,76 +50,17 @@ var sessions = []session{
 		fails 'wait $BROKER'
 		{Kill it 1}`,
 		prints: []string{"all there, once\n"}},
-
-	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
-		{Try it on one machine 1}
-		{Try it on one machine 2}
-		{TLS between nodes 1}`,
-		prints: []string{"created\t1\n", "\tleader\t", "all there, once\n", "created\t1\n"}},
-	{name: "grow and shrink", page: "docs/operate/cluster.md", script: `
-		mortarmqd & serving
-		echo from the single node | mortarmq pub orders
-		kill $!; wait $!
-		` + threeAddresses + `
-		{From one node to three 1}
-		{Back to one node 1} &
-		export MORTARMQ_ADMIN=127.0.0.1:7193
-		serving
-		mortarmq tail orders --from earliest --follow=false`,
-		prints: []string{"orders\t4\tactive", "from the single node\n"}},
-
-	{name: "RB-1 and RB-3", page: "docs/operate/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
-		docs/cluster/cluster.sh start
-		{RB-1: quorum degraded 1}
-		{RB-1: quorum degraded 2}
-		await 'mortarmq leader transfer --to 2; mortarmq leader get' '*2?[0-9]*healthy'
-		docs/cluster/cluster.sh kill 2
-		await 'mortarmq leader get' '[13]*soft'
-		{RB-3: leader killed 1}
-		echo lead goes back
-		{RB-3: leader killed 2}`,
-		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
-	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
-		mortarmqd --delivery-max-attempts 1 & serving
-		echo poison | mortarmq pub orders
-		mortarmq sub orders --group billing --from earliest --until-end --exec 'exit 1'
-		{RB-7: old backlog 1}
-		await 'mortarmq dlq list orders' '*billing*'
-		{RB-8: dead letters 1}
-		{RB-8: dead letters 2}`,
-		prints: []string{"poison", "\n1\t0\n"}},
-	{name: "RB-2 and RB-4", page: "docs/operate/runbooks.md", script: `
-		mortarmqd & serving
-		echo before the backup | mortarmq pub orders --key anna
-		mortarmq backup ~/mortarmq-backup
-		echo after the backup | mortarmq pub orders --key anna
-		kill -9 $!; wait $! || true
-		for f in data/metadata/*.mmml; do printf rot | dd of=$f bs=1 seek=70 conv=notrunc; done
-		mortarmqd || true
-		fails 'mortarmq verify data'
-		{RB-2: metadata quarantine 1}
-		fails 'no command'
-		{RB-2: metadata quarantine 2}
-		cat messages.json
-		{RB-4: restore from a backup 1} &
-		serving
-		{RB-2: metadata quarantine 3}
-		mortarmq tail orders --from earliest --follow=false`,
-		prints: []string{"METADATA_QUARANTINED", `"value":"before the backup"`, `"value":"after the backup"`, "\nbefore the backup\nbefore the backup\nafter the backup\n"}},
 }
-
-const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183 MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193`
 
 // notRun says why a block is in no session.
 var notRun = map[string]string{
-	"README.md: Try it 3":                              "it is output",
-	"README.md: Try it 5":                              "it is output",
-	"README.md: Install and test 2":                    "it runs this test",
-	"README.md: Use it from Go 1":                      "it may need the network",
-	"README.md: Use it from Go 2":                      "it is Go: client/example_test.go",
-	"README.md: Use it from Go 3":                      "it is Go: broker/example_test.go",
-	"README.md: Use it from Go 4":                      "it is Go: broker/brokertest",
-	"docs/operate/cluster.md: Try it on one machine 3": "it is a test of ten minutes",
+	"README.md: Try it 3":           "it is output",
+	"README.md: Try it 5":           "it is output",
+	"README.md: Install and test 2": "it runs this test",
+	"README.md: Use it from Go 1":   "it may need the network",
+	"README.md: Use it from Go 2":   "it is Go: client/example_test.go",
+	"README.md: Use it from Go 3":   "it is Go: broker/example_test.go",
+	"README.md: Use it from Go 4":   "it is Go: broker/brokertest",
 }
 
 // edits are all that the test changes in a script, besides ports.

@@ -1,0 +1,161 @@
+//go:build linux || darwin
+
+package manual
+
+import "maps"
+
+func init() {
+	sessions = append(sessions, operateSessions...)
+	sessions = append(sessions, referenceSessions...)
+	maps.Copy(notRun, referenceNotRun)
+}
+
+const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183 MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193`
+
+// operateSessions run docs/operate. The tests of package deploy run the pages
+// that need systemd, containers or Kubernetes.
+var operateSessions = []session{
+	{name: "access", page: "docs/operate/access.md", needs: []string{"openssl"}, script: `
+		{TLS, users and rights 1}
+		{Give a team its own token 1}`,
+		prints: []string{"created\t1\n"}},
+	{name: "backup", page: "docs/operate/backup.md", script: `
+		mortarmqd & serving
+		echo paid | mortarmq pub orders
+		{Backup 1}`,
+		prints: []string{"format version"}},
+	{name: "retention", page: "docs/operate/retention.md", script: `
+		mortarmqd & serving
+		mortarmq topics create events
+		mortarmq topics create jobs --queue
+		{Retention 1}
+		{If messages do not go 1}`,
+		prints: []string{"dlq_retention_ms\t1209600000", "retention_ms\tvalue=604800000"}},
+	{name: "console", page: "docs/operate/console.md", script: `
+		mortarmqd & serving
+		printf 'anna paid twice\nbert paid\n' | mortarmq pub orders --key-separator ' '
+		{Search 1}`,
+		prints: []string{"paid twice\n"}},
+	{name: "operating queues", page: "docs/operate/operating-queues.md", script: `
+		mortarmqd & serving
+		{Make and change 1}
+		{Watch 1}
+		{Why a job waits 1}
+		{Purge 1}
+		{A named dead-letter topic 1}`,
+		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\n", "holds\tno_worker\n", "\n3\n"}},
+	{name: "upgrading", page: "docs/operate/upgrading.md", script: `
+		{One node 1} &
+		serving
+		kill $!; wait $!
+		mortarmq verify data`,
+		prints: []string{"format version 4"}},
+
+	{name: "three nodes", page: "docs/operate/cluster.md", needs: []string{"openssl"}, script: `
+		{Try it on one machine 1}
+		{Try it on one machine 2}
+		{TLS between nodes 1}`,
+		prints: []string{"created\t1\n", "\tleader\t", "all there, once\n", "created\t1\n"}},
+	{name: "grow and shrink", page: "docs/operate/cluster.md", script: `
+		mortarmqd & serving
+		echo from the single node | mortarmq pub orders
+		kill $!; wait $!
+		` + threeAddresses + `
+		{From one node to three 1}
+		{Back to one node 1} &
+		export MORTARMQ_ADMIN=127.0.0.1:7193
+		serving
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"orders\t4\tactive", "from the single node\n"}},
+
+	{name: "RB-1, RB-13 and RB-3", page: "docs/operate/runbooks.md", needs: []string{"curl"}, script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		{RB-1: quorum degraded 1}
+		{RB-13: replace a dead node 1}
+		await 'mortarmq leader transfer --to 2; mortarmq leader get' '*2?[0-9]*healthy'
+		docs/cluster/cluster.sh kill 2
+		await 'mortarmq leader get' '[13]*soft'
+		{RB-3: leader killed 1}
+		echo lead goes back
+		{RB-3: leader killed 2}`,
+		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
+	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
+		mortarmqd --delivery-max-attempts 1 & serving
+		echo poison | mortarmq pub orders
+		mortarmq sub orders --group billing --from earliest --until-end --exec 'exit 1'
+		{RB-7: old backlog 1}
+		await 'mortarmq dlq list orders' '*billing*'
+		{RB-8: dead letters 1}
+		{RB-8: dead letters 2}`,
+		prints: []string{"poison", "\n1\t0\n"}},
+	{name: "RB-2 and RB-4", page: "docs/operate/runbooks.md", script: `
+		mortarmqd & serving
+		echo before the backup | mortarmq pub orders --key anna
+		mortarmq backup ~/mortarmq-backup
+		echo after the backup | mortarmq pub orders --key anna
+		kill -9 $!; wait $! || true
+		for f in data/metadata/*.mmml; do printf rot | dd of=$f bs=1 seek=70 conv=notrunc; done
+		mortarmqd || true
+		fails 'mortarmq verify data'
+		{RB-2: metadata quarantine 1}
+		fails 'no command'
+		{RB-2: metadata quarantine 2}
+		cat messages.json
+		{RB-4: restore from a backup 1} &
+		serving
+		{RB-2: metadata quarantine 3}
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"METADATA_QUARANTINED", `"value":"before the backup"`, `"value":"after the backup"`,
+			"\nbefore the backup\nbefore the backup\nafter the backup\n"}},
+}
+
+// referenceSessions run the pages of docs/reference that have commands.
+var referenceSessions = []session{
+	{name: "admin port", page: "docs/reference/admin-api.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Queues 1}
+		{Admin port 1}
+		{Paths of the console 1}`,
+		prints: []string{`"created":true`, `"name":"jobs"`, `"jobs"`}},
+	{name: "commands", page: "docs/reference/commands.md", script: `
+		mortarmqd & serving
+		{Command line 1}
+		{Work 1}
+		echo left | mortarmq pub orders --key anna
+		{Consume 1}`,
+		prints: []string{"paid\n", "hello anna\n", "anna: left\n"}},
+	{name: "configuration", page: "docs/reference/configuration.md", needs: []string{"openssl"}, script: `
+		{Configuration 1}
+		{Peers 1}
+		{Without tokens 1}`,
+		prints: []string{"retention_ms\t604800000\tfile", "node_id\t2\tflag", "allow_anonymous\ttrue\tflag"}},
+	{name: "relay", page: "docs/reference/health.md", needs: []string{"curl"}, script: threeAddresses + `
+		docs/cluster/cluster.sh start
+		mortarmq topics create orders
+		{Which node answers 1}`,
+		prints: []string{`"name":"orders"`}},
+	{name: "HTTP API", page: "docs/reference/http.md", needs: []string{"curl", "jq"}, script: `
+		mortarmqd & serving
+		{The HTTP API 1}
+		{Publish 1}
+		{Follow a topic 1} || [[ $? == 28 ]] # curl's time is up`,
+		prints: []string{`"deduplicated":false`, `"failed":0`, `"failed":0`}},
+	{name: "input", page: "docs/reference/input.md", script: `
+		mortarmqd & serving
+		{The input of pub 1}
+		mortarmq tail orders --from earliest --follow=false`,
+		prints: []string{"anna paid\n"}},
+	{name: "health check", page: "docs/reference/mortarmqd.md", script: `
+		mortarmqd & serving
+		{Health check 1}`,
+		prints: []string{"healthy"}},
+	{name: "settings", page: "docs/reference/settings.md", script: `
+		mortarmqd & serving
+		mortarmq sub orders --group billing --max-wait 1s
+		{Settings of topics and groups 1}`,
+		prints: []string{"delivery_lease_ms\tvalue=120000 source=topic", "delivery_max_attempts\t20\t"}},
+}
+
+var referenceNotRun = map[string]string{
+	"docs/reference/mortarmqd.md: A cluster on one machine 1": "it needs ports at fixed distances: cmd/mortarmqd tests it",
+}
