@@ -5,6 +5,6 @@
 //
 // Most of them run what goreleaser has built, with the commands of the manual.
 // Those need root and many programs, and are skipped without the flag -dist.
-// ".ci/deploy nightly" installs the programs and runs them (deploy.md, "What is
-// tested").
+// ".ci/deploy nightly" installs the programs and runs them (packaging.md, "What
+// is tested").
 package deploy

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Limits of time that the protocol has (wire-protocol.md, broker.md).
+// Limits of time that the protocol has (protocol.md, broker.md).
 const (
 	authMax      = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond      // until CONNECT succeeds
 	keepaliveMax = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond // without a frame

@@ -29,7 +29,7 @@ var (
 	errAckTail  = malformed("ACK has bytes after its last field that no flag announces")
 )
 
-// Ack is the payload of ACK (wire-protocol.md, "Field rules").
+// Ack is the payload of ACK (protocol.md, "ACK").
 //
 //	offset  size  field
 //	0       2     subscription_id

@@ -2,8 +2,8 @@ package wire
 
 import "strconv"
 
-// Client flags announce what a client understands (wire-protocol.md,
-// "client_flags"). They add fields to later frames of the connection, in both
+// Client flags announce what a client understands (protocol.md,
+// "Connecting"). They add fields to later frames of the connection, in both
 // directions.
 const (
 	// FlagConnectLeaderHint asks for the node's and the leader's id and address
@@ -47,7 +47,7 @@ var errConnectVersions = func() (errs [256]DecodeError) {
 }()
 
 // Connect is the payload of CONNECT, a client's first request
-// (wire-protocol.md, "Connection").
+// (protocol.md, "Connecting").
 //
 //	offset  size  field
 //	0       1     protocol_version

@@ -28,8 +28,8 @@ var (
 	errConnectResTail = malformed("OK of CONNECT has bytes after its last field")
 )
 
-// LeaderHint names a node and the leader that it knows (wire-protocol.md,
-// "client_flags").
+// LeaderHint names a node and the leader that it knows (protocol.md,
+// "Connecting").
 //
 //	offset  size  field
 //	0       2     node_id
@@ -79,8 +79,8 @@ func (m *LeaderHint) Append(b []byte) []byte {
 	return append(b, m.Addr...)
 }
 
-// ServerInfo holds settings of the broker that clients need (wire-protocol.md,
-// "client_flags").
+// ServerInfo holds settings of the broker that clients need (protocol.md,
+// "Connecting").
 //
 //	offset  size  field
 //	0       16    cluster_id
@@ -158,8 +158,8 @@ func (m *ServerInfo) append(b []byte) []byte {
 
 // ConnectResult is the result in CONNECT's OK. It is empty, or with LEADER_HINT
 // or SERVER_INFO the hint. With SERVER_INFO the hint is followed by
-// info_len:u16 and that many bytes of ServerInfo (wire-protocol.md,
-// "client_flags").
+// info_len:u16 and that many bytes of ServerInfo (protocol.md,
+// "Connecting").
 type ConnectResult struct {
 	HasHint bool
 	Hint    LeaderHint

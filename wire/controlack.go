@@ -22,7 +22,7 @@ var (
 	errControlAckResult = malformed("CONTROL_ACK result must be 0, 1 or 2")
 )
 
-// ControlAck is the payload of CONTROL_ACK (wire-protocol.md, "Ops"). It echoes
+// ControlAck is the payload of CONTROL_ACK (protocol.md, "Requests"). It echoes
 // notice_id, so confirmations may arrive out of order.
 //
 //	offset  size  field

@@ -26,7 +26,7 @@ var (
 	errCreditResultTail = malformed("OK of CREDIT has bytes after its last field")
 )
 
-// Credit is the payload of CREDIT (wire-protocol.md, "Consuming").
+// Credit is the payload of CREDIT (protocol.md, "Consuming").
 //
 //	offset  size  field
 //	0       2     subscription_id

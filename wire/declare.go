@@ -52,7 +52,7 @@ var (
 	errDeclareResultLen = malformed("OK of DECLARE has bytes after its last field")
 )
 
-// Declare is the payload of DECLARE (wire-protocol.md, "Topics").
+// Declare is the payload of DECLARE (protocol.md, "Topics").
 //
 //	offset  size  field
 //	0       2     topic_len

@@ -12,7 +12,7 @@ var (
 	errErrNeed  = malformed("ERR of MESSAGE_EXCEEDS_CREDIT has a need that is not 4 bytes")
 )
 
-// Err is the payload of ERR (wire-protocol.md, "Ops"; errors.md).
+// Err is the payload of ERR (protocol.md, "Requests"; errors.md).
 //
 //	offset  size  field
 //	0       2     code

@@ -2,7 +2,7 @@ package wire
 
 import "encoding/binary"
 
-// be is the byte order of the protocol (wire-protocol.md, "Frames").
+// be is the byte order of the protocol (protocol.md, "Frames").
 var be = binary.BigEndian
 
 // Frame is one frame, as FrameReader returns it.

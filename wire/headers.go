@@ -27,7 +27,7 @@ var (
 )
 
 // Headers are the encoded headers of a message, one after another
-// (wire-protocol.md, "Headers"). Names may repeat.
+// (protocol.md, "Headers"). Names may repeat.
 //
 //	offset  size  field
 //	0       1     name_len

@@ -18,7 +18,7 @@ var (
 	errHeartbeatState = malformed("HEARTBEAT state is neither 0 nor 1")
 )
 
-// Heartbeat is the payload of HEARTBEAT (wire-protocol.md, "Ops").
+// Heartbeat is the payload of HEARTBEAT (protocol.md, "Requests").
 //
 //	offset  size  field
 //	0       2     subscription_id

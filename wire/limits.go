@@ -1,6 +1,6 @@
 package wire
 
-// Limits of frames and fields, in bytes (wire-protocol.md, "Frames"). They
+// Limits of frames and fields, in bytes (protocol.md, "Frames"). They
 // cannot be raised, because both sides refuse what exceeds them.
 const (
 	// MaxFrameLen bounds the length field of a frame: the op byte and the
@@ -42,7 +42,7 @@ const (
 // (wire-protocol.md, "Versions").
 const Version = 1
 
-// Times of the protocol, in milliseconds (wire-protocol.md, "Frames";
+// Times of the protocol, in milliseconds (protocol.md, "Frames";
 // AuthFailDelayMillis: errors.md, 0006).
 const (
 	// KeepaliveMillis is the longest time between two frames of a client.
@@ -62,7 +62,7 @@ const (
 	MaxPubDelayMillis uint32 = 30 * 24 * 60 * 60 * 1000
 )
 
-// Limits of topics, groups and partitions (wire-protocol.md, "Field rules").
+// Limits of topics, groups and partitions (protocol.md, "Limits").
 const (
 	// MaxPartitions bounds the partition count of a topic.
 	MaxPartitions = 1024
@@ -99,7 +99,7 @@ const (
 	MaxMessageIDLen = 256
 )
 
-// Limits of a connection (wire-protocol.md, "Pipelining"; errors.md, 0025).
+// Limits of a connection (protocol.md, "Pipelining"; errors.md, 0025).
 const (
 	// MaxSubscriptionsPerConn bounds the subscriptions of one connection.
 	MaxSubscriptionsPerConn = 64

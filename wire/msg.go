@@ -40,7 +40,7 @@ var (
 	errMsgTail      = malformed("MSG has bytes after its last field that no flag announces")
 )
 
-// Msg is the payload of MSG, a delivery (wire-protocol.md, "Consuming"). It is
+// Msg is the payload of MSG, a delivery (protocol.md, "Consuming"). It is
 // a push: it takes no request slot.
 //
 //	offset  size  field

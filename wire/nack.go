@@ -19,7 +19,7 @@ const FlagNackUnlessRepeated uint16 = 1 << 4
 
 const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated
 
-// NackReason is why a delivery is returned (wire-protocol.md, "NACK reason").
+// NackReason is why a delivery is returned (protocol.md, "ACK, NACK").
 type NackReason uint8
 
 const (

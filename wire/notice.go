@@ -18,7 +18,7 @@ var (
 	errNoticeKind  = malformed("NOTICE kind is neither 0 nor 1")
 )
 
-// Notice is the payload of NOTICE (wire-protocol.md, "Ops"). The server sends
+// Notice is the payload of NOTICE (protocol.md, "Requests"). The server sends
 // it on its own, and the client answers with CONTROL_ACK. member_id identifies
 // the subscription.
 //

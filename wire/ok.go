@@ -6,7 +6,7 @@ var (
 	errOKTail   = malformed("OK has bytes after its last field")
 )
 
-// OK is the payload of OK (wire-protocol.md, "Ops"). ConnectResult,
+// OK is the payload of OK (protocol.md, "Requests"). ConnectResult,
 // DeclareResult, PubResult, SubResult and CreditResult decode its result. The
 // results of all other requests are empty.
 //

@@ -1,6 +1,6 @@
 package wire
 
-// Op is a frame op, the byte after the length (wire-protocol.md, "Ops").
+// Op is a frame op, the byte after the length (protocol.md, "Requests").
 type Op uint8
 
 // The fifteen ops: nine of the core, 0x01 to 0x09, and six of the extension,
@@ -24,7 +24,7 @@ const (
 )
 
 // OpNone is the request_op of an ERR that answers no particular request
-// (wire-protocol.md, "ERR request_op").
+// (protocol.md, "Requests").
 const OpNone Op = 0
 
 var opNames = [...]string{

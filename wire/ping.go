@@ -2,7 +2,7 @@ package wire
 
 var errPingTail = malformed("PING has a payload")
 
-// Ping is the payload of PING, which is empty (wire-protocol.md, "Ops"). Its OK
+// Ping is the payload of PING, which is empty (protocol.md, "Requests"). Its OK
 // is empty too. It may be sent before CONNECT.
 type Ping struct{}
 

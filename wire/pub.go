@@ -54,7 +54,7 @@ var (
 	errPubResultTail = malformed("OK of PUB has bytes after its last field that no flag announces")
 )
 
-// Pub is the payload of PUB (wire-protocol.md, "Publishing").
+// Pub is the payload of PUB (protocol.md, "Publishing").
 //
 //	offset  size  field
 //	0       2     topic_id
@@ -149,9 +149,8 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 }
 
 // CheckProducer returns PRODUCER_SEQ_INVALID if producer_id, producer_seq,
-// partition and key are not a valid combination (wire-protocol.md, "Field
-// rules", rule 1, and "Publishing"), otherwise CodeOK. An invalid one does not
-// close the connection.
+// partition and key are not a valid combination (protocol.md, "Publishing"),
+// otherwise CodeOK. An invalid one does not close the connection.
 func (m *Pub) CheckProducer() Code {
 	if m.ProducerID == 0 {
 		if m.ProducerSeq != 0 {

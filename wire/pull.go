@@ -25,7 +25,7 @@ func (l EpochList) Len() int { return len(l) / 8 }
 // At returns the epoch at index i.
 func (l EpochList) At(i int) uint64 { return be.Uint64(l[8*i:]) }
 
-// Pull is the payload of PULL (wire-protocol.md, "Consuming").
+// Pull is the payload of PULL (protocol.md, "Consuming").
 //
 //	offset  size  field
 //	0       2     subscription_id

@@ -58,7 +58,7 @@ var (
 // SetMaxLen sets the limit. A server raises it to MaxFrameLen when CONNECT has
 // succeeded. It takes effect with the next call of Next. So a server does not
 // call Next before it has decided about a CONNECT: the frames after it may be
-// longer than the first limit (wire-protocol.md, "Before CONNECT").
+// longer than the first limit (protocol.md, "Connecting").
 func (r *FrameReader) SetMaxLen(n int) { r.MaxLen = n }
 
 // Feed passes received bytes to the reader. Before that, Next must have

@@ -61,7 +61,7 @@ var (
 	errSubResultTail = malformed("OK of SUB has bytes after its last field")
 )
 
-// Sub is the payload of SUB (wire-protocol.md, "Consuming").
+// Sub is the payload of SUB (protocol.md, "Consuming").
 //
 //	offset  size  field
 //	0       2     group_len, 1 to 255
@@ -151,7 +151,7 @@ func (m *Sub) Append(b []byte) []byte {
 
 // CheckGroupName returns nil for 1 to 255 bytes of UTF-8 without control
 // characters. Otherwise it returns a DecodeError with MALFORMED_PAYLOAD
-// (wire-protocol.md, "Group names").
+// (protocol.md, "SUB").
 func CheckGroupName(name []byte) error {
 	if len(name) == 0 {
 		return errSubGroupEmpty

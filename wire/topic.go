@@ -27,7 +27,7 @@ var (
 
 // CheckTopicName returns nil if a topic may have this name. Otherwise it
 // returns a DecodeError with INVALID_TOPIC, whose message names the broken rule
-// (wire-protocol.md, "Names"). It refuses the name of a twin, so callers that
+// (protocol.md, "Topics"). It refuses the name of a twin, so callers that
 // accept twins call IsDLQName first.
 func CheckTopicName(name []byte) error {
 	if err := checkTopicText(name); err != nil {
@@ -127,7 +127,7 @@ func DLQName(source []byte) ([]byte, bool) {
 // Partition returns the partition for a record with the given key if the
 // publisher leaves the choice to the broker. It is the 32-bit FNV-1a hash of
 // the key, modulo the partition count, which must not be 0. Records without a
-// key are distributed in turn (wire-protocol.md, "partition").
+// key are distributed in turn (protocol.md, "Partition").
 func Partition(key []byte, partitions uint16) uint16 {
 	h := uint32(2166136261)
 	for _, c := range key {

@@ -15,7 +15,7 @@ import (
 // lowered as soon as the unsettled deliveries fit the normal one, and nothing
 // is pulled until then. A CREDIT SET changes the limit. It is sent only while
 // every reply is answered, except those that are being repeated: then broker
-// and client agree on the balance after it (wire-protocol.md, "CREDIT").
+// and client agree on the balance after it (protocol.md, "Credit").
 //
 // They may still disagree. The broker goes on to count deliveries that this
 // side dropped when it lost an ownership, and those that the broker refused to

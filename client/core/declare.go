@@ -93,7 +93,7 @@ func (d *directory) sendCall(k *declareCall) {
 	case k.mustExist && !wire.IsDLQName(m.Topic):
 		// A broker without LOOKUP would create the topic. It never creates a
 		// twin, and the topic's id is the one before its twin's
-		// (wire-protocol.md, "The twin").
+		// (protocol.md, "Topics").
 		twin, ok := wire.DLQName(m.Topic)
 		if !ok {
 			d.remove(k)

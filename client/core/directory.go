@@ -12,10 +12,10 @@ import (
 // directory maps the topic names that producers and consumers use to the
 // broker's ids. An id is valid for the data of one broker only. So each name in
 // use is looked up again on every new connection, and whenever the broker
-// refuses its id as UNKNOWN_TOPIC (wire-protocol.md, "Names are looked up
-// again"). A name that is gone is looked up for some time, with growing pauses.
-// Until it is found nothing is published or subscribed under it (C11). A broker
-// that does not know LOOKUP cannot be asked, and its first answer counts.
+// refuses its id as UNKNOWN_TOPIC (protocol.md, "On every new connection"). A
+// name that is gone is looked up for some time, with growing pauses. Until it
+// is found nothing is published or subscribed under it (C11). A broker that
+// does not know LOOKUP cannot be asked, and its first answer counts.
 //
 // The directory also sends the DECLARE requests of the application.
 type directory struct {

@@ -25,7 +25,7 @@ const (
 )
 
 // leaderPrefix precedes the leader's address at the end of a STALE_LEADER_EPOCH
-// text (wire-protocol.md, "A follower").
+// text (protocol.md, "Which node").
 const leaderPrefix = "leader="
 
 // leaderOf returns the address at the end of a refusal's text, or "" where

@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// clientFlags are what this client understands (wire-protocol.md,
-// "client_flags").
+// clientFlags are what this client understands (protocol.md,
+// "Connecting").
 const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders
 
 // serverInfo is what the broker says about itself in CONNECT's OK. The zero

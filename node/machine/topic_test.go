@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Goal: DECLARE answers as in wire-protocol.md, in each case.
+// Goal: DECLARE answers as in protocol.md, in each case.
 func TestDeclare(t *testing.T) {
 	l := newLog(t, op.Settings{MaxTopics: 3, PartitionDefaultCount: 7})
 	create := func(name string, n uint16) op.Op {

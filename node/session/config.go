@@ -84,7 +84,7 @@ type Config struct {
 	Version string
 }
 
-// Fixed times (wire-protocol.md, broker.md).
+// Fixed times (protocol.md, broker.md).
 const (
 	memberTimeout  = 10 * clock.Second
 	revokeTimeout  = 10 * clock.Second

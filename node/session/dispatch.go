@@ -149,7 +149,7 @@ func (s *Sessions) ping(c *clientConn, f wire.Frame) {
 }
 
 // refuseNotLeading answers a request that only a leader can execute
-// (wire-protocol.md, "A follower"). A single node is no follower: it is
+// (protocol.md, "Which node"). A single node is no follower: it is
 // starting, and there is no other leader to look for.
 func (s *Sessions) refuseNotLeading(r request, f wire.Frame) {
 	if !s.cfg.Quorum {

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// nackDelayMax cuts a NACK's delay_ms (wire-protocol.md, "NACK reason").
+// nackDelayMax cuts a NACK's delay_ms (protocol.md, "ACK, NACK").
 const nackDelayMax = 24 * 60 * 60 * 1000
 
 const (

@@ -8,7 +8,7 @@ import (
 // AuthTimeout is how long a connection may take for its CONNECT.
 const AuthTimeout = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond
 
-// Other fixed times (wire-protocol.md, broker.md).
+// Other fixed times (protocol.md, broker.md).
 const (
 	authFailDelay     = clock.Duration(wire.AuthFailDelayMillis) * clock.Millisecond
 	keepaliveTimeout  = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond
