@@ -330,8 +330,8 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) (keys []K) {
 }
 
 // checkDue checks when a message that was just charged or released is due again
-// (broker.md, "Charges"). leaseWatch sees only a wait that is too short, and
-// lateWatch takes the due time from the machine.
+// (broker.md, "Failed attempts"). leaseWatch sees only a wait that is too
+// short, and lateWatch takes the due time from the machine.
 func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
 	if d.State != machine.DeliveryWaiting {
 		return
