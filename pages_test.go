@@ -2,19 +2,18 @@ package mortarmq
 
 import (
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-// Goal: if a comment cites a page, the page exists and has the heading or
-// paragraph that the comment names. The links of the pages lead to existing
-// files and headings.
-func TestCitations(t *testing.T) {
-	pages := map[string]string{} // text by base name; pages with the same name are joined
-	for _, dir := range []string{"docs", "docs/guide", "docs/operate", "docs/reference", "docs/design", "docs/design/ci", "docs/cluster"} {
-		names, err := filepath.Glob(dir + "/*.md")
+// readPages returns the text of each Markdown file in the repository, by path.
+func readPages(t *testing.T) map[string]string {
+	pages := map[string]string{}
+	for _, pattern := range []string{"*.md", ".github/*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "examples/*.md", "examples/*/*.md"} {
+		names, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,16 +22,59 @@ func TestCitations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			checkLinks(t, name, string(text))
-			pages[filepath.Base(name)] += string(text)
+			pages[filepath.ToSlash(name)] = string(text)
 		}
 	}
-	for _, name := range []string{"README.md", "ARCHITECTURE.md", "SIMULATION.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"} {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
+	return pages
+}
+
+// Goal: the links of all pages lead to existing files and headings.
+func TestLinks(t *testing.T) {
+	for name, text := range readPages(t) {
+		checkLinks(t, name, text)
+	}
+}
+
+// Goal: each page is at most two clicks from the README, because that links to
+// the index, and the index links to every page. A forwarding page is exempt.
+func TestIndexIsComplete(t *testing.T) {
+	const index = "docs/README.md"
+	pages := readPages(t)
+	if !strings.Contains(pages["README.md"], "]("+index+")") {
+		t.Error("the README does not link to the index")
+	}
+	listed := map[string]bool{index: true}
+	for _, m := range link.FindAllStringSubmatch(pages[index], -1) {
+		listed[path.Join("docs", m[1])] = true
+	}
+	for _, address := range releasedAddresses {
+		page, _, _ := strings.Cut(address, "#")
+		listed["docs/"+page] = true
+	}
+	for name := range pages {
+		if strings.HasPrefix(name, "docs/") && !listed[name] {
+			t.Errorf("add %s to %s", name, index)
 		}
-		checkLinks(t, name, string(text))
+	}
+}
+
+// Goal: the README stays short, and its first command starts the broker.
+func TestReadme(t *testing.T) {
+	readme := readPages(t)["README.md"]
+	if lines := strings.Count(readme, "\n"); lines > 160 {
+		t.Errorf("the README has %d lines: move some to the manual", lines)
+	}
+	if _, commands, _ := strings.Cut(readme, "\n    "); !strings.HasPrefix(commands, "go run ./cmd/mortarmqd\n") {
+		t.Error("the first command of the README does not start the broker")
+	}
+}
+
+// Goal: if a comment cites a page, the page exists and has the heading or
+// paragraph that the comment names.
+func TestCitations(t *testing.T) {
+	pages := map[string]string{} // text by base name; pages with the same name are joined
+	for name, text := range readPages(t) {
+		pages[path.Base(name)] += text
 	}
 	cited := 0
 	for _, p := range load(t) {
@@ -57,7 +99,7 @@ func TestCitations(t *testing.T) {
 
 var (
 	citation = regexp.MustCompile(`\b([a-z-]+\.md)\b(?:, "([^"]+)")?`)
-	link     = regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^)]+))?\)`)
+	link     = regexp.MustCompile(`(?:\]\(|src=")([^)"#: ]*)(?:#([^)]+))?[)"]`)
 	heading  = regexp.MustCompile(`(?m)^#+ (.*)`)
 	noAnchor = regexp.MustCompile(`[^a-z0-9_ -]`)
 )
@@ -113,7 +155,7 @@ func hasAnchor(t *testing.T, page, anchor string) bool {
 func TestNamedFiles(t *testing.T) {
 	named := regexp.MustCompile("(?:`|as )((?:[a-z]+/)+[a-z_]*(?:<br>)?[a-z_]+(?:\\.[a-z]+)?)[`\n]")
 	found := 0
-	for _, page := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "SIMULATION.md", "docs/README.md"} {
+	for _, page := range []string{"ARCHITECTURE.md", "CONTRIBUTING.md", "SIMULATION.md", "docs/design/reading.md"} {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -139,7 +181,7 @@ var releasedAddresses = strings.Fields(`
 	runbooks.md#rb-10-a-limit-is-reached runbooks.md#rb-11-certificate-expires runbooks.md#rb-12-old-backup`)
 
 // Goal: each released address exists and links to the page's present place.
-// TestCitations follows those links.
+// TestLinks follows those links.
 func TestReleasedAddresses(t *testing.T) {
 	for _, address := range releasedAddresses {
 		page, anchor, _ := strings.Cut("docs/"+address, "#")

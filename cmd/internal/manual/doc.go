@@ -1,5 +1,5 @@
-// Package manual has only tests. They run the commands of the README, the
-// cluster page and the runbooks in bash, against the real programs.
+// Package manual has only tests. They run the commands of the README and the
+// manual in bash, against the real programs.
 //
 // A command runs as its page has it, except for what would collide with a
 // developer's broker or take minutes:
@@ -10,5 +10,6 @@
 //   - Where a reader would wait for a broker, the test waits.
 //
 // A block of a page that no session uses fails the test, and so does a session
-// that names a block which is gone.
+// that names a block which is gone. Commands that a page only mentions are
+// checked against the programs' help.
 package manual

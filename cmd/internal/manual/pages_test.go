@@ -4,6 +4,8 @@ package manual
 
 import (
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -22,46 +24,11 @@ type session struct {
 	prints     []string // in this order
 }
 
-var sessions = []session{
-	{name: "first screen", page: "README.md", needs: []string{"curl"}, script: `
-		mortarmqd & serving
-		{MortarMQ 1}`,
-		prints: []string{"1\t1\t0\t0\t", `"deduplicated":false`, "resized photo 1", "resized photo 1"}},
-	{name: "try it", page: "README.md", script: `
-		{Try it 1} &
-		serving
-		{Try it 2}
-		{Try it 4}
-		{Install and test 1}
-		{Install and test 3}
-		{What else it does 1}
-		mortarmq verify ~/mortarmq-backup`,
-		prints: []string{"6\t6\t0\t0\t", " did job 6\n", "created\t3\n", "3\t3\t0\t0\t", "paid\n", "left\n", "held: seed 1", "retention_settled\t"}},
-	{name: "job queues", page: "docs/guide/queues.md", script: `
-		mortarmqd & serving
-		{Job queues 1}
-		{Retries 1}
-		{Order 1}
-		{Publishing a job once 1}
-		{Watching a queue 1}`,
-		prints: []string{"job 6 is done\n", "\tlive\tno such user: nobody", "anna opens\n", "anna pays\n", "anna leaves\n",
-			"1\t1\t0\t0\t", "1\t1\t1\t0\t", "\tqueue\t1\t0\t0\t0\n"}},
-	{name: "kill it", page: "README.md", script: `
-		fails 'wait $BROKER'
-		{Kill it 1}`,
-		prints: []string{"all there, once\n"}},
-}
-
-// notRun says why a block is in no session.
-var notRun = map[string]string{
-	"README.md: Try it 3":           "it is output",
-	"README.md: Try it 5":           "it is output",
-	"README.md: Install and test 2": "it runs this test",
-	"README.md: Use it from Go 1":   "it may need the network",
-	"README.md: Use it from Go 2":   "it is Go: client/example_test.go",
-	"README.md: Use it from Go 3":   "it is Go: broker/example_test.go",
-	"README.md: Use it from Go 4":   "it is Go: broker/brokertest",
-}
+// The init functions of the other files fill these.
+var (
+	sessions []session
+	notRun   = map[string]string{} // why a block is in no session
+)
 
 // edits are all that the test changes in a script, besides ports.
 var edits = []struct {
@@ -104,6 +71,9 @@ func TestCommands(t *testing.T) {
 // Goal: no block of these pages is left out without a reason.
 func TestEveryBlockRuns(t *testing.T) {
 	scripts := map[string]string{}
+	for _, page := range pagesIn(t, "docs/guide") {
+		scripts[page] = ""
+	}
 	for _, s := range sessions {
 		scripts[s.page] += s.script
 	}
@@ -122,15 +92,33 @@ func TestEveryBlockRuns(t *testing.T) {
 	}
 }
 
-var commandCell = regexp.MustCompile("^\\|.*\\| `(mortarmq [^`]*)` \\|$")
+// pagesIn returns the paths of the pages in some directories.
+func pagesIn(t *testing.T, dirs ...string) []string {
+	var pages []string
+	for _, dir := range dirs {
+		names, err := fs.Glob(os.DirFS(root), dir+"/*.md")
+		if err != nil || len(names) == 0 {
+			t.Fatalf("no pages in %s: %v", dir, err)
+		}
+		pages = append(pages, names...)
+	}
+	return pages
+}
+
+var (
+	commandCell = regexp.MustCompile("^\\|.*\\| `(mortarmq [^`]*)` \\|$")
+	fenced      = regexp.MustCompile("(?ms)^```.*?^```$")
+)
 
 // blocksOf returns the indented blocks of a page, and the commands in the
-// last column of a table, by heading and number.
+// last column of a table, by heading and number. A fenced block is output or
+// source code, and is left out.
 func blocksOf(t *testing.T, page string) map[string]string {
 	blocks := map[string]string{}
 	heading, number := "", 0
 	open := false // the last block may go on
-	for line := range strings.SplitSeq(read(t, filepath.Join(root, page)), "\n") {
+	text := fenced.ReplaceAllString(read(t, filepath.Join(root, page)), "fenced")
+	for line := range strings.SplitSeq(text, "\n") {
 		command, ok := strings.CutPrefix(line, "    ")
 		if cell := commandCell.FindStringSubmatch(line); cell != nil {
 			command, ok = cell[1], true

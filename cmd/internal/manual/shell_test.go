@@ -55,12 +55,13 @@ esac`,
 }
 
 // prelude begins each script. A command that fails ends it, unless the script
-// has announced that with `fails`.
+// has announced that with `fails`. `skip` skips the test.
 const prelude = `
 { read -r -u 3; kill -9 0; } >/dev/null 2>&1 & disown # when the test is gone
 set -E -o pipefail
 expected='no command'
 fails() { expected=$1; }
+skip() { echo "skipped: $1"; exit 0; }
 trap 'status=$?; [[ $BASH_COMMAND == "$expected" ]] || { echo "exit code $status: $BASH_COMMAND"; exit 1; }' ERR
 export MORTARMQ_ADDR=127.0.0.1:7188 MORTARMQ_ADMIN=127.0.0.1:7190
 await() { until [[ $(eval "$1" 2>/dev/null || true) == $2 ]]; do sleep 0.1; done; }
@@ -114,6 +115,9 @@ func bash(t *testing.T, script string) string {
 	err = cmd.Wait()
 	syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	printed := read(t, out.Name())
+	if _, why, ok := strings.Cut("\n"+printed, "\nskipped: "); ok {
+		t.Skip(why)
+	}
 	if err != nil {
 		logs, _ := filepath.Glob(filepath.Join(dir, "cluster-data/*.log"))
 		for _, log := range logs {

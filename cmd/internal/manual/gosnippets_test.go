@@ -1,0 +1,90 @@
+//go:build linux || darwin
+
+package manual
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/broker"
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testtime"
+)
+
+// Goal: each line of Go in the guide is a line of this file, in the same order.
+// So the tests below compile and run what the guide shows.
+func TestGoSnippetsAreHere(t *testing.T) {
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, filepath.Join(root, "docs/guide/go.md")), -1)
+	if len(blocks) == 0 {
+		t.Fatal("the guide has no Go")
+	}
+	var lines []string
+	for _, block := range blocks {
+		for line := range strings.SplitSeq(block[1], "\n") {
+			lines = append(lines, strings.TrimSpace(line))
+		}
+	}
+	printsInOrder(t, read(t, "gosnippets_test.go"), lines)
+}
+
+// Goal: the guide's worker gets the job of the guide's producer.
+func TestGoPublishAndWork(t *testing.T) {
+	addr := brokertest.Start(t, "listen_client=127.0.0.1:0").ClientAddr()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var sent string
+	send := func(to []byte) error {
+		sent = string(to)
+		cancel()
+		return nil
+	}
+
+	c, err := client.Dial(ctx, client.Options{Addrs: []string{addr}})
+	check(t, err)
+	defer c.Close()
+	p, err := c.Producer(ctx, "mails", client.ProducerOptions{Queue: true})
+	check(t, err)
+	_, err = p.Publish(ctx, client.Message{Value: []byte("anna@example.com")})
+	check(t, err)
+
+	w, err := c.Worker(ctx, "mails", client.WorkerOptions{Slots: 8})
+	check(t, err)
+	err = w.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+		return send(d.Value)
+	})
+	if !errors.Is(err, context.Canceled) || sent != "anna@example.com" {
+		t.Fatalf("sent to %q: %v", sent, err)
+	}
+}
+
+// Goal: the guide's embedded broker serves its client.
+func TestGoEmbedded(t *testing.T) {
+	testtime.Slow(t, "it writes and syncs a journal")
+	dir := t.TempDir()
+	b, err := broker.Open(broker.Options{Dir: dir})
+	check(t, err)
+	defer b.Close()
+	c, err := b.Client()
+	check(t, err)
+	_, err = c.Declare(t.Context(), "mails", 1)
+	check(t, err)
+}
+
+// Goal: the guide's broker for tests serves its client.
+func TestGoBrokerTest(t *testing.T) {
+	c := brokertest.Start(t).Client()
+	_, err := c.Declare(t.Context(), "mails", 1)
+	check(t, err)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,84 @@
+//go:build linux || darwin
+
+package manual
+
+import "maps"
+
+func init() {
+	sessions = append(sessions, guideSessions...)
+	maps.Copy(notRun, guideNotRun)
+}
+
+// guideSessions run the README and the pages of docs/guide.
+var guideSessions = []session{
+	{name: "first queue", page: "README.md", needs: []string{"curl"}, script: `
+		{Run and test 1} &
+		serving
+		{A first queue 1}`,
+		prints: []string{"2\t2\t0\t0\t", `"deduplicated":false`, "resized photo 1\nresized photo 2\nresized photo 3\n"}},
+	{name: "kill it", page: "README.md", script: `
+		fails 'wait $BROKER'
+		{Kill it 1}`,
+		prints: []string{"all there, once\n"}},
+	{name: "tutorial", page: "docs/guide/tutorial.md", script: `
+		{Start the broker 1} &
+		serving
+		{Start the broker 2}
+		{Publish two jobs 1}
+		{Write the worker 1}
+		{Read the error 1}
+		{Fix the cause and retry 1}`,
+		prints: []string{"\tqueue\t2\t0\t0\t0", "sent to anna\n", "job 2, attempt 5: exit status 1\n", "\tlive\tno such user: bert\t", "sent to bert\n"}},
+	{name: "job queues", page: "docs/guide/queues.md", script: `
+		mortarmqd & serving
+		{Job queues 1}
+		{Run the jobs of one customer in order 1}
+		{Publishing a job once 1}`,
+		prints: []string{"job 6 is done\n", "anna opens\n", "anna pays\n", "anna leaves\n", "1\t1\t0\t0\t", "1\t1\t1\t0\t"}},
+	{name: "before production", page: "docs/guide/production.md", script: `
+		mortarmqd & serving
+		{Retry for an hour or a day 1}
+		echo anna | mortarmq pub mails
+		ln -s "$(command -v cat)" send-mail
+		{Choose a lease and a timeout 1}`,
+		prints: []string{"delivery_max_attempts\t21\t", "delivery_max_attempts\t36\t", "delivery_max_attempts\t0\t", "anna"}},
+	{name: "dead letters", page: "docs/guide/dead-letters.md", script: `
+		mortarmqd --delivery-max-attempts 1 & serving
+		die() { seq "$1" | mortarmq pub mails --queue; mortarmq work mails --parallel 8 --until-end -- false 2>/dev/null; }
+		die 103
+		{See what failed 1}
+		{Retry them 1}
+		mortarmq topics purge mails; die 3
+		{Retry them 2}
+		mortarmq topics purge mails; die 7
+		{Discard them 1}`,
+		prints: []string{"\tlive\texit status 1", "\n1\t0", "\n100\t", "\n2\t", "\n3\t", "\n7\n", "dlq_retention_ms\t1209600000\t"}},
+	{name: "delays", page: "docs/guide/delays.md", script: `
+		mortarmqd & serving
+		{Run a job later 1}
+		mortarmq tail reminders --from earliest --follow=false`,
+		prints: []string{"remind anna\nremind bert\n"}},
+	{name: "event logs", page: "docs/guide/consuming.md", script: `
+		mortarmqd & serving
+		{Event logs 1}
+		{See how far a group is behind 1}
+		{Read messages again, or skip them 1}
+		{Why a partition stands still 1}
+		mortarmq groups list`,
+		prints: []string{"anna paid\n", "anna left\n", "billing\torders\t0\t", "holds\t", "billing\torders\t3\t"}},
+	{name: "over HTTP", page: "docs/guide/http.md", needs: []string{"curl", "jq"}, script: `
+		mortarmqd & serving
+		{From any language, over HTTP 1}
+		{From any language, over HTTP 2}`,
+		prints: []string{`"deduplicated":false`, "resize photo 17\n", `"failed":0`}},
+	{name: "with boto3", page: "docs/guide/sqs.md", needs: []string{"python3"}, script: `
+		python3 -c 'import boto3' || skip 'boto3 is not installed'
+		mortarmqd & serving
+		{With a client of Amazon SQS 1}`,
+		prints: []string{"resize photo 17\n"}},
+}
+
+var guideNotRun = map[string]string{
+	"README.md: Run and test 2":   "it runs this test",
+	"docs/guide/go.md: From Go 1": "it may need the network",
+}
