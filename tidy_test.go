@@ -37,6 +37,9 @@ var rooms = []room{
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/console"},
+	{path: "internal/planted", det: true},
+	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
+	{path: "internal/planted/mkoverlay", may: []string{"internal/planted/..."}},
 	{path: "internal/relay", may: []string{"internal/rarelog", "wire", "net", "net/tcp"}},
 	{path: "internal/textfile", may: []string{"github.com/tailscale/hujson", "golang.org/x/text/..."}},
 	{path: "wire", det: true},
@@ -84,7 +87,7 @@ var rooms = []room{
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
-	{path: "sim", det: true, may: []string{"internal/container", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
+	{path: "sim", det: true, may: []string{"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
 	{path: "sim/internal/excuse", det: true},
 	{path: "sim/internal/stage", det: true, may: []string{"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net", "fault", "checker"}},
 	{path: "sim/internal/actor", det: true, may: []string{"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net", "checker"}},
@@ -99,7 +102,7 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32", "crypto/sha256", "crypto/hmac", "crypto/subtle",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32", "crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }
 

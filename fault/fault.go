@@ -1,12 +1,14 @@
-// Package fault switches planted bugs on and counts the states that a run
+// Package fault switches planted bugs on, and counts the states that a run
 // reaches.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// A planted bug is a wrong variant of the broker behind On(name). In a plain
-// build On is a constant false and the compiler removes the branch; no such
-// binary links the failpoint library, which would open a control port for an
-// environment variable. Under the build tag "faults" On asks failpoint.
+// A planted bug is a deliberate mistake that the simulator must catch. The
+// source has none. Their edits are in sim/planted, and are applied when a
+// program is built for such a test. One build has all of them, so each edit
+// asks On(name) whether its bug is switched on. Under the build tag "faults" On
+// asks failpoint. No other build links that library, which would open a control
+// port if an environment variable told it to.
 //
 // Coverage counts how often a run reached each named state ("sometimes" marks
 // in simulation.md). Counting is cheap enough to stay in production code, but
@@ -14,8 +16,8 @@
 //
 // Invariants:
 //
-//  1. A plain build behaves as if every On were false: nothing that a plain run
-//     needs depends on one.
+//  1. While no bug is switched on, a build with the edits behaves like one
+//     without them.
 //  2. No decision depends on Coverage.
 package fault
 

@@ -6,7 +6,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 )
+
+func TestMain(m *testing.M) {
+	overlay.RerunTests()
+	m.Run()
+}
 
 // Goal: the tests of catch-up find the bugs that are planted in it.
 func TestPlantedInCatchUp(t *testing.T) {

@@ -57,7 +57,7 @@
 //  4. No check asks the broker for what it checks. The disk model says what is
 //     durable, clients and final logs say what the content is.
 //
-// Planted bugs (planted.go) show that the checks work. They are in the broker
-// and in the client library, behind fault.On, and only in builds with the tag
-// faults.
+// Planted bugs (planted.go) show that the checks work. Each is a file in
+// planted/ with edits of the broker or of the client library, which only builds
+// with the tag faults apply.
 package sim

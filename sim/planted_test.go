@@ -8,24 +8,22 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-var rewrite = flag.Bool("rewrite", false, "add the seeds that catch planted bugs to "+hintsFile+", and write their rows of "+pageFile)
+var rewrite = flag.Bool("rewrite", false, "note the seed that catches a planted bug in the bug's file")
 
 var shrink = flag.Bool("shrink", true, "without -short: shrink the first plan that catches each planted bug")
-
-// hintsFile has seeds that once caught each bug. With -short they run first.
-// They change only the order of the search: a stale one costs time.
-const hintsFile = "testdata/planted_seeds.json"
 
 // hintsMax is how many seeds are kept for a bug.
 const hintsMax = 8
@@ -39,6 +37,7 @@ const caughtWithin = 1000
 // TestMain lets this binary search for one bug. Each bug needs a process of its
 // own, because the state of failpoint is global.
 func TestMain(m *testing.M) {
+	overlay.RerunTests()
 	if text := os.Getenv("SIM_PLANTED"); text != "" {
 		var s search
 		var c catch
@@ -60,10 +59,10 @@ func TestMain(m *testing.M) {
 
 // search looks for a bug in caughtWithin seeds from Start on.
 type search struct {
-	Bug    sim.Bug
+	Bug    planted.Bug
 	Start  uint64
-	Hints  []uint64
-	Shrink bool // the plan that catches it
+	Hints  []uint64 // seeds to try first
+	Shrink bool     // the plan that catches it
 }
 
 // catch is the result of a search.
@@ -98,7 +97,7 @@ func (s *search) run(c *catch) error {
 		return err
 	}
 	draw := plan.Draw
-	if s.Bug.NeedsCluster() {
+	if s.Bug.Cluster {
 		draw = plan.DrawCluster
 	}
 	*c = notCaught
@@ -171,108 +170,58 @@ func (s *search) inProcess(t *testing.T) (c catch) {
 	return c
 }
 
-// hints is the content of hintsFile.
-type hints struct {
-	mu    sync.Mutex
-	seeds map[string][]uint64
-}
-
-func readHints(t *testing.T) *hints {
-	h := new(hints)
-	text, err := os.ReadFile(hintsFile)
-	if err == nil {
-		err = json.Unmarshal(text, &h.seeds)
+// noteSeed makes seed the first of the seeds in the bug's file.
+func noteSeed(t *testing.T, b planted.Bug, seed uint64) {
+	older := slices.DeleteFunc(slices.Clone(b.Seeds), func(s uint64) bool { return s == seed })
+	if len(older) == 0 && seed == starts[0] {
+		return // the search begins there anyway
 	}
+	seeds := append([]uint64{seed}, older[:min(len(older), hintsMax-1)]...)
+	data, err := os.ReadFile("../" + b.File())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return h
-}
-
-func (h *hints) of(bug string) []uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.seeds[bug]
-}
-
-// add puts a seed first, and writes the file with a line for each bug.
-func (h *hints) add(t *testing.T, bug string, seed uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	old := slices.DeleteFunc(h.seeds[bug], func(s uint64) bool { return s == seed })
-	if len(old) == 0 && seed == starts[0] {
-		delete(h.seeds, bug) // the search begins there anyway
-	} else {
-		h.seeds[bug] = append([]uint64{seed}, old[:min(len(old), hintsMax-1)]...)
-	}
-	text, err := json.Marshal(h.seeds)
-	if err == nil {
-		lines := strings.NewReplacer("{", "{\n", "],", "],\n", "}", "\n}\n").Replace(string(text))
-		err = replaceFile(hintsFile, lines)
-	}
-	if err != nil {
+	text := regexp.MustCompile(`(?m)^seeds:.*\n`).ReplaceAllString(string(data), "")
+	fields := regexp.MustCompile(`(?m)(^(property|also|nodes):.*\n)+`).FindString(text)
+	text = strings.Replace(text, fields, fields+"seeds: "+strings.Trim(fmt.Sprint(seeds), "[]")+"\n", 1)
+	if err := os.WriteFile("../"+b.File(), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// byScenario has the planted bugs that random plans do not reach, each with the
-// scenario that shows it.
-var byScenario = map[string]string{
-	"rewrite_header_before_sync":   "short_life", // with --enumerate
-	"tick_only_for_deferred":       "delayed_without_a_group",
-	"lowest_suspected":             "oldest_delivery_charged",
-	"repair_only_from_whole_nodes": "cluster_rot_on_all_nodes",
-	"drop_without_third":           "cluster_full_follower_and_lost_disk",
-	"dropped_node_votes":           "cluster_follower_full_retention",
-	"restarted_majority_elects":    "cluster_lying_leader_and_laggard",
-	"restarted_follower_counts":    "cluster_lie_and_deposed_leader",
-	"ahead_node_ignored":           "cluster_lie_and_one_link_down",
-	"only_own_write_timed":         "cluster_leader_disk_hangs_idle",
-	"only_whole_messages_heard":    "cluster_large_entry_narrow_links",
-	"catchup_over_newer_log":       "cluster_checkpoint_behind_own_log",
-	"leader_lease_on_wall_clock":   "cluster_lease_and_wall_clock",
-	"full_journal_stays_full":      "journal_full_and_idle",
-	"credit_not_shared":            "handler_never_ends",
-	"outage_is_no_pause":           "jobs_over_long_downtime",
-	"extend_sets_no_timer":         "lease_shortened_by_extend",
-	"job_never_suspect":            "poison_job_among_others",
-	"idle_after_check":             "worker_idle_only_without_jobs",
-	"journal_files_not_counted":    "publishes_fill_the_disk",
-	"files_without_generation":     "topic_ids_come_back",
 }
 
 // Goal: random plans catch every planted bug within a thousand seeds, from each
 // of five starts (from one with -short), by a property that is there for it.
 func TestPlanted(t *testing.T) {
-	known := readHints(t)
-	for _, b := range sim.Planted() {
+	bugs, err := overlay.Checkout("..").Bugs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range bugs {
+		if b.Property == "" {
+			continue
+		}
 		t.Run(b.Name, func(t *testing.T) {
-			if scenario := byScenario[b.Name]; scenario != "" {
-				if *rewrite {
-					scenarioRow(b, scenario).writeTo(t, pageFile)
-				}
-				t.Skipf("random plans do not reach it: scenarios/%s.txt shows it", scenario)
+			if b.NoSeeds {
+				t.Skip("random plans do not reach it: go test -tags faults ./scenarios -run ScenariosSee")
 			}
 			t.Parallel() // each runs in a process of its own
 			first := search{Bug: b, Start: starts[0], Shrink: *shrink}
 			if testing.Short() {
-				first.Hints, first.Shrink = known.of(b.Name), slices.Contains(shrunkAlways, b.Name)
+				first.Hints, first.Shrink = b.Seeds, slices.Contains(shrunkAlways, b.Name)
 			}
-			catches := []catch{first.inProcess(t)}
+			caught := first.inProcess(t)
 			if *rewrite && !t.Failed() {
-				known.add(t, b.Name, catches[0].Seed)
+				noteSeed(t, b, caught.Seed)
 			}
-			r := newRow(b) // a search with hints measures nothing
-			if !testing.Short() {
-				for _, start := range starts[1:] {
-					catches = append(catches, (&search{Bug: b, Start: start}).inProcess(t))
-				}
-				r = measuredRow(b, catches)
-				t.Log(strings.Join(r[:], " | "))
+			if testing.Short() {
+				return
 			}
-			if *rewrite {
-				r.writeTo(t, pageFile)
+			took := []int{caught.Took}
+			for _, start := range starts[1:] {
+				took = append(took, (&search{Bug: b, Start: start}).inProcess(t).Took)
 			}
+			slices.Sort(took)
+			t.Logf("seeds until it is caught: median %d, worst %d", took[len(took)/2], took[len(took)-1])
 		})
 	}
 }

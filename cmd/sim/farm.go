@@ -31,11 +31,11 @@ Exit codes: 0 no failure is left, 1 one is, 2 bad usage, 3 stopped by a signal.
 // runFarm runs the command "sim farm".
 func (c *config) runFarm(args []string) int {
 	o, err := c.parseFarm(args)
-	if err == nil && o.Planted != "" {
-		err = sim.Plant(o.Planted)
-	}
 	if err != nil {
 		return c.badUsage(err)
+	}
+	if code, done := c.plant(o.Planted, append([]string{"farm"}, args...)); done {
+		return code
 	}
 	signaled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -7,11 +7,14 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
@@ -45,10 +48,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	case c.convert != "":
 		return c.convertFile()
 	}
-	if c.planted != "" {
-		if err := sim.Plant(c.planted); err != nil {
-			return c.badUsage(err)
-		}
+	if code, done := c.plant(c.planted, args); done {
+		return code
 	}
 	switch {
 	case c.replay != "":
@@ -60,6 +61,27 @@ func run(args []string, stdout, stderr io.Writer) int {
 	default:
 		return c.runMany()
 	}
+}
+
+// plant switches a planted bug on, if one is named. A program with the tag
+// faults that lacks the bugs' edits builds one that has them, and leaves the
+// whole command to it. If done is set, code is the exit code.
+func (c *config) plant(name string, args []string) (code int, done bool) {
+	if name == "" {
+		return 0, false
+	}
+	var err error
+	exists := slices.ContainsFunc(sim.Planted(), func(b sim.Bug) bool { return b.Name == name })
+	if exists && fault.Enabled && overlay.Missing() {
+		code, err = overlay.Rerun("cmd/sim", args, c.stdout, c.stderr)
+		done = true
+	} else {
+		err = sim.Plant(name)
+	}
+	if err != nil {
+		return c.badUsage(err), true
+	}
+	return code, done
 }
 
 // draw makes the random plan of a seed.

@@ -5,12 +5,10 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/sim"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -164,30 +162,6 @@ func TestListEvents(t *testing.T) {
 		if len(line) > 81 {
 			t.Errorf("too wide: %s", line)
 		}
-	}
-}
-
-// Goal: the table of planted bugs in docs/planted.md names every planted bug,
-// and no other.
-func TestPlantedDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/planted.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(data), "\n| bug | nodes |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	rows := map[string]bool{}
-	for _, row := range regexp.MustCompile(`(?m)^\| ([a-z_]+) \|`).FindAllStringSubmatch(table, -1) {
-		rows[row[1]] = true
-	}
-	for _, b := range sim.Planted() {
-		if !rows[b.Name] {
-			t.Errorf("docs/planted.md lacks %s: go test -tags faults ./sim -run Planted/%s -rewrite", b.Name, b.Name)
-		}
-		delete(rows, b.Name)
-	}
-	for name := range rows {
-		t.Errorf("docs/planted.md has %s, which does not exist", name)
 	}
 }
 

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 )
 
 const plantVariable = "MACHINE_TEST_PLANT"
 
 func TestMain(m *testing.M) {
+	overlay.RerunTests()
 	if name := os.Getenv(plantVariable); name != "" {
 		if err := fault.Plant(name); err != nil {
 			panic(err)

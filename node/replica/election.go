@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -18,7 +17,7 @@ func (r *Replica) promise(e op.Epoch) {
 // saved reports whether this node's promise, and whether it is a learner, are
 // on the disk: before that nobody may count on it.
 func (r *Replica) saved() bool {
-	return r.durable == r.promised && (r.learnerSaved == r.learner || fault.On("replica_learner_unsaved"))
+	return r.durable == r.promised && r.learnerSaved == r.learner
 }
 
 // promising reports whether a promise is on its way to the disk. An election is
@@ -65,7 +64,7 @@ func (r *Replica) Tick(now clock.Instant) {
 		r.meetOthers(now)
 	case r.promising():
 		r.askAgain(now)
-	case r.role == roleCandidate && r.seen <= r.promised && !fault.On("late_vote_dropped"):
+	case r.role == roleCandidate && r.seen <= r.promised:
 		// A voter may need any time for its promise. A new epoch would only
 		// make it begin again.
 		r.askAgain(now)
@@ -123,7 +122,7 @@ func (r *Replica) sendAll(m Message) {
 // hasMajority reports whether the votes are enough: this node's own, and in a
 // cluster one more.
 func (r *Replica) hasMajority(now clock.Instant) bool {
-	if r.config.Nodes == 1 || fault.On("own_vote_counts_twice") {
+	if r.config.Nodes == 1 {
 		return true
 	}
 	for i := range r.config.Nodes {
@@ -149,17 +148,12 @@ func (r *Replica) campaign(now clock.Instant) {
 	r.role = roleCandidate
 	r.electionAt = clock.Never // until the promise is on the disk
 	r.promise(e)
-	if fault.On("replica_leads_unpromised") {
-		r.gather(now)
-	}
 }
 
 // gather asks for votes, now that this node's own is durable.
 func (r *Replica) gather(now clock.Instant) {
 	r.askAgain(now)
-	if !fault.On("replica_prevote_counts") {
-		r.votes = 1 << r.config.Self
-	}
+	r.votes = 1 << r.config.Self
 	if r.hasMajority(now) {
 		r.lead(now)
 		return
@@ -170,10 +164,10 @@ func (r *Replica) gather(now clock.Instant) {
 // notBehind reports whether the log of m's sender is not behind this node's
 // (invariant 2).
 func (r *Replica) notBehind(m *Message) bool {
-	if m.LastEpoch != r.lastHeader.Epoch && !fault.On("replica_vote_by_length") {
+	if m.LastEpoch != r.lastHeader.Epoch {
 		return m.LastEpoch > r.lastHeader.Epoch
 	}
-	return m.Last.Number >= r.last.Number || fault.On("replica_vote_for_shorter_log")
+	return m.Last.Number >= r.last.Number
 }
 
 // hearsLeader reports whether a leader is alive, as far as this node knows.
@@ -232,9 +226,6 @@ func (r *Replica) Receive(now clock.Instant, m *Message) error {
 // wouldVote answers a PreVote.
 func (r *Replica) wouldVote(now clock.Instant, m *Message) bool {
 	alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
-	if fault.On("prevote_beside_leader") && !r.Leads() {
-		alive = false
-	}
 	return !alive && !m.Learner && !r.promising() && r.mayVoteFor(now, m)
 }
 
@@ -263,9 +254,6 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 	}
 	r.becomeFollower(now)
 	r.promise(m.Epoch)
-	if fault.On("replica_vote_before_sync") {
-		r.send(m.From, Message{Kind: KindVoted, Yes: true})
-	}
 	return nil
 }
 
@@ -274,9 +262,7 @@ func (r *Replica) onVote(now clock.Instant, m *Message) error {
 func (r *Replica) becomeFollower(now clock.Instant) {
 	r.role, r.leader, r.heard = roleFollower, nobody, now
 	r.told, r.target, r.gaps = r.commit, 0, gaps{}
-	if !fault.On("replica_match_outlives_leader") {
-		r.matched = r.commit
-	}
+	r.matched = r.commit
 	r.awaitLeader(now)
 }
 

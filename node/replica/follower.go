@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -17,7 +16,7 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	if r.owner(m.Epoch) != m.From {
 		return ErrMessage
 	}
-	if m.Epoch < r.promised && !fault.On("replica_deposed_leader_appends") {
+	if m.Epoch < r.promised {
 		// A promise that is not durable yet deposes nobody: a vote follows it,
 		// or it never completes.
 		if !r.promising() {
@@ -75,7 +74,7 @@ func (r *Replica) take(m *Message) (gap bool, err error) {
 		return false, ErrDivergent // a leader has all that earlier epochs committed
 	case prev.Number > r.last.Number:
 		return true, nil
-	case prev.Number >= r.applied.Number && r.hashAt(prev.Number) != prev.Hash && !fault.On("replica_join_by_number"):
+	case prev.Number >= r.applied.Number && r.hashAt(prev.Number) != prev.Hash:
 		if prev.Number == r.applied.Number {
 			return false, ErrDivergent
 		}
@@ -112,9 +111,6 @@ func (r *Replica) take(m *Message) (gap bool, err error) {
 		r.matched = max(r.matched, prev.Number)
 	}
 	r.told = max(r.told, min(m.Commit.Number, r.matched))
-	if fault.On("replica_commit_unmatched") {
-		r.told = max(r.told, min(m.Commit.Number, r.last.Number))
-	}
 	r.commit = max(r.commit, min(r.told, r.flushed))
 	return false, nil
 }
@@ -141,9 +137,6 @@ func (r *Replica) checkEntry(data []byte, prev Position, epoch op.Epoch) (e op.E
 // follows when no write is in flight.
 func (r *Replica) cut(p Position) {
 	r.config.Coverage.Reach("replica.truncated")
-	if fault.On("cut_below_commit") {
-		p = r.applied
-	}
 	if p.Number == r.applied.Number {
 		r.lastHeader = r.appliedHeader
 	} else {
@@ -185,11 +178,11 @@ func (r *Replica) follow(now clock.Instant) {
 
 // becomeVoter ends a learner's apprenticeship (cluster.md, "Learners").
 func (r *Replica) becomeVoter(now clock.Instant) {
-	if r.leader == nobody || min(r.flushed, r.matched) < r.target && !fault.On("replica_learner_votes_early") {
+	if r.leader == nobody || min(r.flushed, r.matched) < r.target {
 		return
 	}
 	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && (!p.met || p.promised > r.promised) && !fault.On("replica_learner_misses_promises") {
+		if p := &r.peers[i]; i != r.config.Self && (!p.met || p.promised > r.promised) {
 			return
 		}
 	}
@@ -206,9 +199,6 @@ func (r *Replica) answer(gap bool) {
 		return // OnVoteDurable answers
 	}
 	n := max(min(r.flushed, r.matched, r.last.Number), r.applied.Number)
-	if fault.On("replica_flushed_before_sync") {
-		n = max(n, min(r.matched, r.last.Number))
-	}
 	r.send(r.leader, Message{Kind: KindAppended, Yes: gap, Prev: Position{n, r.hashAt(n)}, Commit: r.applied})
 	r.answered = true
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -143,7 +142,7 @@ func (r *Replica) feed(now clock.Instant) {
 			continue
 		}
 		for p.known && !p.behind && p.next.Number < r.last.Number && len(p.inFlight) < r.limits.inFlight && p.bytes < r.limits.inFlightBytes {
-			if fault.On("last_entry_not_sent") && p.next.Number+1 == r.commit && r.commit == r.last.Number || !r.feedOne(now, i) {
+			if !r.feedOne(now, i) {
 				break
 			}
 		}
@@ -153,7 +152,7 @@ func (r *Replica) feed(now clock.Instant) {
 			m := Message{Kind: KindAppend}
 			if !p.known {
 				m.Prev = r.last
-			} else if p.joined || fault.On("replica_heartbeat_vouches") {
+			} else if p.joined {
 				m.Prev = p.next
 			}
 			if p.known && p.behind {
@@ -276,16 +275,16 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) error {
 	p.learner, p.applied = m.Learner, m.Commit
 	r.noteApplied(p, m.Commit.Number)
 	if m.Learner {
-		p.lied, p.flushed = p.lied && fault.On("liar_never_counts"), 0
+		p.lied, p.flushed = false, 0
 	}
-	if !p.known && m.Last.Number < p.flushed && !fault.On("replica_lie_unnoticed") {
+	if !p.known && m.Last.Number < p.flushed {
 		r.config.Coverage.Reach("replica.follower_lied")
 		p.lied = true
 	}
 	if !p.known || m.Yes {
 		r.place(p, m)
 	}
-	if n := m.Prev.Number; (!m.Learner || fault.On("replica_learner_counts")) && n > p.flushed && n <= r.last.Number && (n <= r.commit || r.hashAt(n) == m.Prev.Hash) {
+	if n := m.Prev.Number; !m.Learner && n > p.flushed && n <= r.last.Number && (n <= r.commit || r.hashAt(n) == m.Prev.Hash) {
 		p.flushed = n
 		r.race.onFlushed(now, m.From, n)
 	}
@@ -313,19 +312,16 @@ func (r *Replica) place(p *peer, m *Message) {
 // of three that is this node and the better of the other two.
 func (r *Replica) advanceCommit() {
 	n := min(r.flushed, r.last.Number)
-	if fault.On("replica_commit_before_own_sync") {
-		n = r.last.Number
-	}
-	if r.config.Nodes > 1 && !fault.On("replica_commit_alone") && (!fault.On("stale_leader_commits") || r.Followers() > 0) {
+	if r.config.Nodes > 1 {
 		best := op.Number(0)
 		for i := range r.config.Nodes {
-			if p := &r.peers[i]; i != r.config.Self && (!p.learner && !p.lied || fault.On("replica_learner_counts")) {
+			if p := &r.peers[i]; i != r.config.Self && !p.learner && !p.lied {
 				best = max(best, p.flushed)
 			}
 		}
 		n = min(n, best)
 	}
-	if n >= r.epochStart || fault.On("replica_commit_older_epochs") {
+	if n >= r.epochStart {
 		r.commit = max(r.commit, n)
 	}
 }

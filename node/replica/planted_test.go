@@ -4,41 +4,38 @@ package replica
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
-	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 )
+
+func TestMain(m *testing.M) {
+	overlay.RerunTests()
+	m.Run()
+}
 
 // foundWithin is how many random cases a planted bug may survive.
 const foundWithin = 1000
 
-// Goal: the random cases find every bug that is planted in this package.
+// Goal: the random cases find every planted bug that is called replica_*.
 func TestPlanted(t *testing.T) {
-	paths, err := filepath.Glob("*.go")
+	bugs, err := overlay.Checkout("../..").Bugs()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var bugs []string
-	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range regexp.MustCompile(`fault\.On\("(replica_\w+)"\)`).FindAllSubmatch(text, -1) {
-			if name := string(m[1]); !slices.Contains(bugs, name) {
-				bugs = append(bugs, name)
-				t.Run(name, func(t *testing.T) { findPlanted(t, name) })
-			}
+	tried := 0
+	for _, b := range bugs {
+		if strings.HasPrefix(b.Name, "replica_") {
+			tried++
+			t.Run(b.Name, func(t *testing.T) { findPlanted(t, b.Name) })
 		}
 	}
-	if len(bugs) < 15 {
-		t.Fatalf("only %d bugs", len(bugs))
+	if tried < 15 {
+		t.Fatalf("only %d bugs", tried)
 	}
 }
 

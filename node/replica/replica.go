@@ -186,9 +186,6 @@ func (r *Replica) Start(now clock.Instant, promised op.Epoch, learner bool) {
 	r.role = roleFollower
 	r.promised, r.learner, r.restarted = promised, learner, r.config.Nodes > 1 && promised > 0
 	r.durable, r.learnerSaved = promised, learner
-	if fault.On("replica_learner_forgotten") {
-		r.learner, r.learnerSaved = false, false
-	}
 	// Whether a leader is alive is the others' knowledge: ask them soon.
 	r.electionAt = now
 	if r.config.Nodes > 1 {

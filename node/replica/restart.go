@@ -2,7 +2,6 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -72,9 +71,6 @@ func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 		return false
 	}
 	silentSince := max(r.linkedAt, third.said.at)
-	if fault.On("ahead_node_ignored") {
-		silentSince = r.linkedAt
-	}
 	if now.Sub(silentSince) < wait {
 		return true
 	}
@@ -84,13 +80,13 @@ func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 
 // vetoedElection is vetoed for a vote.
 func (r *Replica) vetoedElection(now clock.Instant, partner int, end logEnd) bool {
-	return r.vetoed(now, partner, end) && !fault.On("restarted_majority_elects")
+	return r.vetoed(now, partner, end)
 }
 
 // mayFollow reports whether this node may begin to follow the sender of an
 // Append. A learner may follow anybody: its flushes do not count.
 func (r *Replica) mayFollow(now clock.Instant, m *Message) bool {
-	if !r.restarted || r.learner || fault.On("restarted_follower_counts") {
+	if !r.restarted || r.learner {
 		return true
 	}
 	return !r.vetoed(now, m.From, m.logEnd())

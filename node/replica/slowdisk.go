@@ -2,7 +2,6 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -82,9 +81,6 @@ func (r *Replica) Outpaced() bool {
 // Log cannot take it. The followers then get it, and show whether they could do
 // better.
 func (r *Replica) sealsAhead(now clock.Instant) bool {
-	if fault.On("only_own_write_timed") {
-		return false
-	}
 	return r.config.Nodes > 1 && r.race.last == 0 && !r.cutting && now.Sub(r.queuedAt) >= r.heartbeat()
 }
 

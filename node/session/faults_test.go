@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/planted/overlay"
 )
 
 // Goal: each bug that can be planted in this package is caught by one of its
@@ -50,6 +51,7 @@ func TestPlantedBugs(t *testing.T) {
 
 // TestMain plants the bug that the environment names.
 func TestMain(m *testing.M) {
+	overlay.RerunTests()
 	if bug := os.Getenv("SESSION_PLANT"); bug != "" {
 		if err := fault.Plant(bug); err != nil {
 			panic(err)
