@@ -62,7 +62,7 @@ func (r *Replica) Tick(now clock.Instant) {
 	switch {
 	case r.learner:
 		r.meetOthers(now)
-	case r.promising():
+	case r.promising(), r.stillHung():
 		r.askAgain(now)
 	case r.role == roleCandidate && r.seen <= r.promised:
 		// A voter may need any time for its promise. A new epoch would only

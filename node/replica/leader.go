@@ -52,6 +52,7 @@ type peer struct {
 func (r *Replica) lead(now clock.Instant) {
 	r.config.Coverage.Reach("replica.epoch_started")
 	r.role, r.leader, r.restarted, r.race = roleStarting, r.config.Self, false, race{}
+	r.gaveWay = false
 	r.logBase, r.logFrom = r.lastHeader.LogTime, now
 	r.epochStart = r.last.Number + 1
 	r.dropQueue()

@@ -124,6 +124,7 @@ type Replica struct {
 	queued     int           // bytes in queue
 	queuedAt   clock.Instant // since when its oldest op waits
 	race       race
+	gaveWay    bool // it stepped down because of its disk, and has not led since
 	epochStart op.Number
 	logBase    op.LogMillis // log time at logFrom
 	logFrom    clock.Instant

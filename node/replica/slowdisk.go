@@ -117,4 +117,12 @@ func (r *Replica) endWithHungDisk(now clock.Instant) {
 	r.config.Coverage.Reach("replica.slow_disk")
 	r.send(best, Message{Kind: KindCampaign})
 	r.becomeFollower(now)
+	r.gaveWay = true
+}
+
+// stillHung reports whether this node gave up the lead because of its disk, and
+// its journal has not caught up since. It must not campaign then. It could
+// commit nothing, and might win each time: a vote is written to another file.
+func (r *Replica) stillHung() bool {
+	return r.gaveWay && (r.cutting || r.flushed < r.last.Number)
 }
