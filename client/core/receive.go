@@ -66,6 +66,7 @@ type receive struct {
 	waitUntil clock.Instant
 	sendings  uint32
 	waits     bool // the last sending has WAIT, and no CANCEL has followed it
+	polls     bool // the broker has no room for its wait, so this sending is without WAIT
 	inOutbox  bool
 	jobs      []Job // of the last sending
 	uncertain bool  // the broker may have deliveries under the id that have not arrived
@@ -147,7 +148,7 @@ func (r *receive) send() {
 		// It asks only for what its id has, to give that back.
 		m.MaxMsgs = 0
 		m.Flags |= wire.FlagSubMustExist
-	case rc.now < r.waitUntil:
+	case rc.now < r.waitUntil && !r.polls:
 		m.Flags |= wire.FlagReceiveWait
 		r.waits = true
 		if r.waitUntil != clock.Never {
@@ -192,6 +193,10 @@ func (r *receive) ended() {
 		r.backOff()
 		return
 	}
+	if len(r.jobs) == 0 && r.polls && r.receiver.now < r.waitUntil {
+		r.backOff()
+		return
+	}
 	r.finish(Err{})
 }
 
@@ -199,6 +204,10 @@ func (r *receive) ended() {
 func (r *receive) failed(err Err) {
 	r.refusal = err
 	switch {
+	case err.Code == wire.CodeMaxWaitingPulls && r.waits:
+		// It may not wait at the broker, but it can still get what is ready.
+		r.polls = true
+		r.makeDue()
 	case passes(err.Code) && !formatStaysOld(&err, r.failures):
 		r.backOff()
 	case len(r.jobs) > 0:
@@ -211,6 +220,7 @@ func (r *receive) failed(err Err) {
 func (r *receive) backOff() {
 	rc := r.receiver
 	r.state, r.waits, r.jobs = receiveBackingOff, false, nil
+	r.polls = false
 	r.failures++
 	rc.alarms.set(r, rc.now.Add(rc.backoff(r.failures)))
 }

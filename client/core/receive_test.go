@@ -64,6 +64,20 @@ func TestReceiveWaits(t *testing.T) {
 	s.expect("wait b 1; receive b 1; received #2 []")
 }
 
+// Goal: a receive that may not wait at the broker asks for what is ready, again
+// and again, until it may wait or has a job.
+func TestReceivePollsBeyondTheLimit(t *testing.T) {
+	s := newScript(t, allFeatures)
+	s.receive(1, ReceiveOptions{Wait: 60 * clock.Second})
+	s.refuse(wire.CodeMaxWaitingPulls, "")
+	s.serve('a')
+	s.expect("wait a 1; receive a 1")
+	s.pass(clock.Second)
+	s.refuse(wire.CodeMaxWaitingPulls, "")
+	s.serve('a', 1)
+	s.expect("wait a 1; receive a 1; received #1 [1]")
+}
+
 // Goal: what a receive that was given up gets is released unseen, also if its
 // outcome was unknown. One that was never sent costs nothing.
 func TestReceiveIsGivenUp(t *testing.T) {

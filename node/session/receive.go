@@ -31,6 +31,7 @@ type receive struct {
 	maxMsgs  uint16
 	state    receiveState
 	waits    bool // it has WAIT, and was not cancelled
+	isPoll   bool // it came without WAIT
 	keyRuns  bool
 	replaced bool // a later receive has its id
 	patient  bool // without WAIT, it has waited for leases that were expiring
@@ -104,6 +105,7 @@ func (r *receive) moveTo(state receiveState) {
 type receiver struct {
 	all     container.List[receive]
 	outbox  container.List[receive]
+	polls   int           // of all, those that came without WAIT
 	joining *receive      // its SUB waits for the Share that makes its group
 	retryAt clock.Instant // when to try the outbox again, or clock.Never
 	stalled bool          // the last try found no room in the output

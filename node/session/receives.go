@@ -15,6 +15,11 @@ import (
 // connections together have fewer than Config.MaxReceives.
 const receivesMin = 16
 
+// pollsMin is how many receives without WAIT a connection may have beyond those
+// limits. Otherwise receives that wait on idle queues would keep the other
+// workers of their connection from every job.
+const pollsMin = 16
+
 const textLeaseMax = "a lease is at most 12 hours: ask for a shorter one, and extend it while the job runs"
 
 // takesQueues reports whether the log may have the ops of queues, or else
@@ -60,6 +65,7 @@ func (qs *queues) receive(r request, payload []byte) {
 		topic: t.ID, serial: t.Serial, id: op.ReceiveID(m.ID), lease: m.LeaseMillis, maxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), maxBytes: cmp.Or(m.MaxBytes, qs.cfg.CreditBytes),
 		waits: m.Flags&wire.FlagReceiveWait != 0, keyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
 	}
+	demand.isPoll = !demand.waits
 	if r.c.receiver == nil {
 		r.c.receiver = &receiver{retryAt: clock.Never}
 	}
@@ -110,11 +116,12 @@ func (qs *queues) admit(r request, m *wire.Receive) bool {
 	}
 	switch rr := r.c.receiver; {
 	case rr == nil || rr.all.Len() < receivesMin:
+	case m.Flags&wire.FlagReceiveWait == 0 && rr.polls < pollsMin && rr.all.Len() < wire.MaxReceivesPerConn:
 	case rr.all.Len() >= wire.MaxReceivesPerConn:
 		r.refuse(wire.CodeMaxWaitingPulls, "this connection has 8192 receives: wait until one ends, or open another connection")
 		return false
 	case qs.receives >= qs.cfg.MaxReceives:
-		r.refuse(wire.CodeMaxWaitingPulls, "the broker has as many receives as it takes, so a connection may have only 16: wait until one ends")
+		r.refuse(wire.CodeMaxWaitingPulls, "the broker has as many receives as it takes, so a connection may have only 16 that wait: ask without waiting")
 		return false
 	}
 	return true
@@ -157,6 +164,9 @@ func (qs *queues) accept(r request, demand *receive, group op.GroupID) {
 	demand.queue = q
 	q.arrived.PushBack(&demand.inState, demand)
 	r.c.receiver.all.PushBack(&demand.inConn, demand)
+	if demand.isPoll {
+		r.c.receiver.polls++
+	}
 	q.receives++
 	qs.receives++
 	qs.wake(q)
@@ -194,6 +204,9 @@ func (qs *queues) forget(r *receive) {
 	q := r.queue
 	r.unlist()
 	r.conn.receiver.all.Remove(&r.inConn)
+	if r.isPoll {
+		r.conn.receiver.polls--
+	}
 	r.conn = nil
 	if q.byID[r.id] == r {
 		delete(q.byID, r.id)
