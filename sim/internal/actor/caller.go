@@ -27,6 +27,7 @@ type caller struct {
 	queue *stage.Queue
 
 	down, gone   bool // for a while, and for good
+	hasGroup     bool // a receive was accepted, so its group exists
 	stalledUntil clock.Instant
 	nextAt       clock.Instant // of the next dial or receive
 
@@ -70,6 +71,15 @@ func newCaller(w *Cast, id int, e *plan.Event) actor {
 func (c *caller) host() *simnet.Host        { return c.net }
 func (c *caller) stall(until clock.Instant) { c.stalledUntil = until }
 func (c *caller) quiesce()                  { c.stalledUntil = 0 }
+
+// unfinished keeps the run going until the caller has made its group. The jobs
+// of that group are expected to end, and a group that does not exist has none.
+func (c *caller) unfinished() string {
+	if c.hasGroup || c.gone {
+		return ""
+	}
+	return fmt.Sprintf("caller %d has had no receive accepted", c.id)
+}
 
 func (c *caller) due() clock.Instant {
 	if c.down || c.gone {
@@ -220,6 +230,7 @@ func (c *caller) onAnswer(code wire.Code) {
 	if q.refusal != wire.CodeOK && code == wire.CodeOK {
 		c.w.Fail(PropertyProtocol, "caller %d got OK for a request that must be refused with %v", c.id, q.refusal)
 	}
+	c.hasGroup = c.hasGroup || code == wire.CodeOK && q.receive != nil
 	if code != wire.CodeOK {
 		c.w.Coverage.Reach("code." + code.String())
 	}

@@ -23,6 +23,8 @@ type receiver struct {
 	receive uint64 // the Ref of its receive, 0 without one
 	max     int
 	calls   map[uint64]receiptCall // by Ref
+
+	hasGroup bool // a receive has succeeded, so its group exists
 }
 
 // receiptCall is an ack, nack or extend without an outcome.
@@ -71,6 +73,8 @@ func (r *receiver) onReceived(o *core.Received) bool {
 		r.app.w.Coverage.Reach("sim.receive_canceled")
 	case o.Err.Failed():
 		r.app.failed("receive", &o.Err)
+	default:
+		r.hasGroup = true
 	}
 	if len(o.Jobs) > r.max || len(o.Jobs) > 0 && o.Err.Failed() {
 		r.app.w.Fail(PropertyHandlers, "client %d gets %d jobs from a receive for %d, with the error %q", r.app.id, len(o.Jobs), r.max, o.Err.Message)
@@ -119,6 +123,9 @@ func (r *receiver) forget() {
 }
 
 func (r *receiver) unfinished() string {
+	if !r.hasGroup { // see caller.unfinished
+		return fmt.Sprintf("has had no receive from %s succeed", r.queue.Name)
+	}
 	if len(r.calls) > 0 {
 		return fmt.Sprintf("waits for the outcome of %d calls with receipts of %s", len(r.calls), r.queue.Name)
 	}
