@@ -24,6 +24,7 @@ type modelJob struct {
 	delivery op.DeliveryID
 	receive  op.ReceiveID
 	until    op.LogMillis // the deadline in flight, the due time while it waits
+	grace    op.LogMillis // until when it may stay in flight after a Pause
 	charges  int64
 	expired  bool // its last delivery has, and may be taken back
 	passed   bool // it is fresh, and the group knows that it waits for its key
@@ -59,8 +60,10 @@ func (m *jobModel) key(i int) string {
 	return ""
 }
 
-func (m *jobModel) pause(span op.LogMillis) {
+// pause follows a Pause op of an entry with the log time now.
+func (m *jobModel) pause(now, span op.LogMillis) {
 	for i := range m.jobs {
+		m.jobs[i].grace = now + graceMillis // also if a late extend revives it
 		if m.jobs[i].state == jobInFlight {
 			m.jobs[i].until += span
 			m.w.Coverage.Reach("sim.lease_paused")

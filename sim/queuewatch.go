@@ -21,6 +21,8 @@ type queueWatch struct {
 	topics map[op.TopicID]*queueTopic
 	groups map[op.GroupID]*queueGroup
 	lanes  []*jobModel // of all shared groups
+
+	pausedTo op.LogMillis // the start of the epoch plus all its pauses
 }
 
 // queueTopic is the topic of a queue.
@@ -75,16 +77,28 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	switch o.Kind {
 	case op.KindConfigure, op.KindShare, op.KindJoin:
 		q.addGroup(v, res.Group)
+	case op.KindEpochStart:
+		q.pausedTo = h.LogTime
 	case op.KindPause:
-		for _, l := range q.lanes {
-			l.pause(op.LogMillis(o.DelayMillis))
-		}
+		q.pause(h.LogTime, op.LogMillis(o.DelayMillis))
 	default:
 		if g := q.groups[o.Group]; g != nil {
 			q.follow(v, g, o, res)
 		}
 	}
 	*v.Work() = meter // this is not the node's work
+}
+
+// pause follows a Pause op. An epoch may pause leases for no longer than it has
+// lasted. Otherwise each change of the leader would keep an abandoned job back.
+func (q *queueWatch) pause(now, span op.LogMillis) {
+	q.pausedTo += span - 1 // the span is rounded up
+	if q.pausedTo > now+op.LogMillis(lateMax.Millis()) {
+		q.w.Fail(PropertyLate, "leases are paused for %d ms longer than the leader epoch has lasted", q.pausedTo-now)
+	}
+	for _, l := range q.lanes {
+		l.pause(now, span)
+	}
 }
 
 // allowMoved tells the history of a job that reaches another queue when the

@@ -108,7 +108,8 @@ func (r *receiveWatch) checkDeadlines() {
 	now := l.logTime(r.n.process.Machine().View())
 	for _, lane := range q.lanes {
 		for i, j := range lane.jobs {
-			if j.state == jobInFlight && j.until+op.LogMillis(lateMax.Millis()) < now && !r.w.Excused(PropertyLate, "a lease of a shared group expires in time",
+			overdue := j.state == jobInFlight && max(j.until, j.grace)+op.LogMillis(lateMax.Millis()) < now
+			if overdue && !r.w.Excused(PropertyLate, "a lease of a shared group expires in time",
 				l.ifScarce(), excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
 			) {
 				lane.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)

@@ -19,6 +19,7 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 		LeasesHeld: s.queues.pauses.holds(), LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 	}
 	if q := s.queues.find(id); q != nil {
+		x.LeasesHeld = x.LeasesHeld || q.inGrace > 0
 		x.Receives = q.receives
 		x.Waiting = q.arrived.Len() + q.waiting.Len()
 		x.Dealing = q.pending > 0 || q.runnable

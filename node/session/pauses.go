@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -17,36 +18,53 @@ const reconnectGrace = 10 * clock.Second
 // grace, or no lease would ever end.
 const stallGraceFrom = 3 * clock.Second
 
-// pauses moves the deadlines of shared groups by the time in which no worker
-// could extend them (queues.md, "The clock of leases").
+// pauses keeps the leases of shared groups from expiring because of an outage
+// (queues.md, "The clock of leases"). It does two things:
 //
-// Invariant 1: no Expire is proposed while time is owed. Behind the Pause it
-// may be, because Apply checks the deadline.
+//   - A Pause op moves all deadlines by the time in which no worker could
+//     extend them.
+//   - For a grace after the outage, this leader expires no lease that began
+//     before. The grace is not in the log, so several do not add up.
+//
+// Invariant 1: no Expire is proposed during an outage, or before its Pause is.
 type pauses struct {
 	*env
-	owed  outage
-	grace clock.Duration // at least this much on top of it
-	deals int            // in the log's queue
+	owed      outage       // not yet in a Pause
+	newLeader bool         // the first Pause of this epoch is still to come
+	proposed  op.LogMillis // the sum of the Pause ops in the log's queue
+	deals     int          // in the log's queue
+
+	graceEnds op.LogMillis
+	graceUpTo op.DeliveryID // the last delivery that has the grace
 }
 
-// beginEpoch owes the workers of an earlier leader the time to find this one.
-// Log time has run since the EpochStart was written, however long its commit
-// took, so that is owed too.
+// beginEpoch is called when this node begins to lead. Log time has run since
+// the EpochStart was written, and no worker could extend during that commit.
 func (p *pauses) beginEpoch() {
 	p.leaseClock.takeOutage()
 	if p.view.Leases() > 0 {
 		p.owed.stalled = p.sinceWritten()
-		p.grace = reconnectGrace
+		p.newLeader = true
 	}
 }
 
-// holds reports whether leases must not end now.
+// holds reports whether no lease may expire now.
 func (p *pauses) holds() bool {
-	return (p.owed != outage{} || p.grace > 0) && !fault.On("outage_is_no_pause")
+	return (p.owed != outage{} || p.newLeader) && !fault.On("outage_is_no_pause")
 }
 
-// settle adds the outage since the last call to what is owed, and proposes a
-// Pause once the outage is over.
+// deadlineOf returns the deadline of a lease once the proposed pauses are
+// applied. The next Expire comes behind them, and perhaps behind a stall that
+// no Pause covers yet. So the check in Apply alone would not protect the lease.
+func (p *pauses) deadlineOf(d *machine.DeliveryView) op.LogMillis { return d.Due + p.proposed }
+
+// inGrace reports whether the worker of a delivery may still be reconnecting.
+func (p *pauses) inGrace(d *machine.DeliveryView, now op.LogMillis) bool {
+	return now < p.graceEnds && d.Delivery <= p.graceUpTo
+}
+
+// settle adds the outage since the last call to what is owed. Once the outage
+// is over, it proposes the Pause and begins the grace.
 func (p *pauses) settle() {
 	last := p.leaseClock.takeOutage()
 	p.owed.refused += last.refused
@@ -55,17 +73,47 @@ func (p *pauses) settle() {
 		return
 	}
 
-	// A client's backoff grows with the outage, so a short one needs little
-	// grace.
-	grace := p.owed.refused
-	if p.owed.stalled >= stallGraceFrom {
-		grace += p.owed.stalled
-	}
-	pause := p.owed.refused + p.owed.stalled + max(p.grace, min(grace, reconnectGrace))
-	p.proposal = op.Op{Kind: op.KindPause, DelayMillis: uint32(min(pause.Millis()+1, math.MaxUint32))}
 	// A Deal in the log's queue has a deadline too, which runs since its write.
-	if p.view.Leases()+p.deals == 0 || p.propose(Ref{}) == wire.CodeOK {
-		p.owed = outage{}
-		p.grace = 0
+	if p.view.Leases()+p.deals > 0 && !p.proposePause() {
+		return
+	}
+	p.owed = outage{}
+	p.newLeader = false
+}
+
+func (p *pauses) proposePause() bool {
+	span := op.LogMillis(min((p.owed.refused+p.owed.stalled).Millis()+1, math.MaxUint32))
+	p.proposal = op.Op{Kind: op.KindPause, DelayMillis: uint32(span)}
+	if p.propose(Ref{}) != wire.CodeOK {
+		return false
+	}
+	p.proposed += span
+
+	// An earlier grace stands still during the outage, as leases do.
+	p.graceEnds += span
+	if grace := p.grace(); grace > 0 {
+		p.graceEnds = max(p.graceEnds, p.broker.LogTime()+op.LogMillis(grace.Millis()))
+		p.graceUpTo = op.DeliveryID(op.MakeID(p.ids.epoch, p.ids.deliveries))
+	}
+	return true
+}
+
+// grace returns how long workers may need to come back after the owed outage.
+// A client's backoff grows with the outage, so a short one needs little.
+func (p *pauses) grace() clock.Duration {
+	if p.newLeader {
+		return reconnectGrace
+	}
+	away := p.owed.refused
+	if p.owed.stalled >= stallGraceFrom {
+		away += p.owed.stalled
+	}
+	return min(2*away, reconnectGrace)
+}
+
+// onOutcome is called with the outcome of a Pause.
+func (p *pauses) onOutcome(o *op.Op, res *machine.Result) {
+	if res.Code != wire.CodeQuorumLost { // another outcome follows that one
+		p.proposed -= min(p.proposed, op.LogMillis(o.DelayMillis))
 	}
 }

@@ -54,6 +54,7 @@ type queue struct {
 	inTopic  container.Link[queue]
 	runnable bool
 	pending  int            // ops of its last round without an outcome
+	inGrace  int            // overdue leases that its last round passed over
 	nextPart op.PartitionID // where the next round begins
 }
 
@@ -159,6 +160,8 @@ func (qs *queues) onOutcome(o *op.Op, res *machine.Result) {
 		// may have come before this one.
 		qs.scanning = qs.scanning || qs.receives > 0
 		qs.scanned = 0
+	case op.KindPause:
+		qs.pauses.onOutcome(o, res)
 	case op.KindExtend:
 		if res.Code == wire.CodeOK && !fault.On("extend_sets_no_timer") {
 			qs.ensure(o.Group)

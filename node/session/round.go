@@ -41,7 +41,7 @@ type round struct {
 // looksMax bounds what a round looks at beside the group's partitions.
 const looksMax = 2 * op.DealMax
 
-// expiresMax bounds the leases that one round ends.
+// expiresMax bounds the overdue leases that one round ends or passes over.
 const expiresMax = 256
 
 // run runs a round. It reports whether the next one should follow at once,
@@ -117,19 +117,30 @@ func (r *round) look() bool {
 func (r *round) expire() {
 	qs := r.qs
 	slack := op.LogMillis(qs.leaseClock.slack().Millis())
+	r.q.inGrace = 0
 	for i := range r.scans {
 		s := &r.scans[i]
 		for d := range s.view.Leases {
-			if due := d.Due + slack; due > r.now {
+			if due := qs.pauses.deadlineOf(&d) + slack; due > r.now {
 				r.retryAtLogTime(due)
 				break
 			}
-			qs.proposal = op.Op{Kind: op.KindExpire, Group: r.g.ID, Partition: s.part, Sequence: d.Sequence, Delivery: d.Delivery}
-			if qs.pauses.holds() || r.q.pending == expiresMax || qs.propose(Ref{}) != wire.CodeOK {
+			if qs.pauses.holds() || r.q.pending+r.q.inGrace == expiresMax {
 				r.retryIn(retryPause)
 				return
 			}
 			qs.work.Visit(1)
+			if qs.pauses.inGrace(&d, r.now) {
+				// A lease that began after the outage may be behind this one.
+				r.q.inGrace++
+				r.retryAtLogTime(qs.pauses.graceEnds)
+				continue
+			}
+			qs.proposal = op.Op{Kind: op.KindExpire, Group: r.g.ID, Partition: s.part, Sequence: d.Sequence, Delivery: d.Delivery}
+			if qs.propose(Ref{}) != wire.CodeOK {
+				r.retryIn(retryPause)
+				return
+			}
 			qs.stats.Expired++
 			r.q.pending++
 		}
