@@ -116,7 +116,7 @@ var referenceSessions = []session{
 		{Queues 1}
 		{Admin port 1}
 		{Paths of the console 1}`,
-		prints: []string{`"created":true`, `"name":"jobs"`, `"jobs"`}},
+		prints: []string{`"created": true`, `"name": "jobs"`, `"jobs"`}},
 	{name: "commands", page: "docs/reference/commands.md", script: `
 		mortarmqd & serving
 		{Command line 1}
@@ -128,12 +128,12 @@ var referenceSessions = []session{
 		{Configuration 1}
 		{Peers 1}
 		{Without tokens 1}`,
-		prints: []string{"retention_ms\t604800000\tfile", "node_id\t2\tflag", "allow_anonymous\ttrue\tflag"}},
+		prints: []string{"retention_ms\t7d\tfile", "node_id\t2\tflag", "allow_anonymous\ttrue\tflag"}},
 	{name: "relay", page: "docs/reference/health.md", needs: []string{"curl"}, script: threeAddresses + `
 		docs/cluster/cluster.sh start
 		mortarmq topics create orders
 		{Which node answers 1}`,
-		prints: []string{`"name":"orders"`}},
+		prints: []string{`"name": "orders"`}},
 	{name: "HTTP API", page: "docs/reference/http.md", needs: []string{"curl", "jq"}, script: `
 		mortarmqd & serving
 		{The HTTP API 1}
