@@ -13,6 +13,9 @@ type Routes struct {
 	// Relays reports whether the log has the format version that relays need.
 	// RelaysSoon reports whether all nodes know that version.
 	Relays, RelaysSoon bool
+	// Addrs and ClientAddrs go with Linked. They are the addresses that those
+	// nodes have announced, or else the configured ones.
+	Addrs, ClientAddrs [replica.NodesMax]string
 }
 
 // Routes returns the routes as of the last turn.

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
@@ -21,5 +23,28 @@ func TestShortLivesTakeCheckpoints(t *testing.T) {
 	}
 	if c.level(); c.nodes[c.late].node.store.CheckpointOp() == 0 {
 		t.Error("no checkpoint after 36 s")
+	}
+}
+
+// Goal: a restarted node warns if it goes on without a silent peer, and not if
+// it has heard both.
+func TestRestartWithoutPeerWarns(t *testing.T) {
+	c := newTrio(t)
+	warned := func(i int) bool {
+		return slices.ContainsFunc(c.nodes[i].logs, func(l string) bool { return strings.Contains(l, "goes on without node 3") })
+	}
+	c.healthy()
+	c.kill(1)
+	c.start(1)
+	if c.healthy(); warned(0) || warned(1) {
+		t.Fatal("a warning, although all nodes run")
+	}
+
+	c.kill(2)
+	c.kill(1)
+	c.start(1)
+	c.until("the warning", func() bool { return warned(1) })
+	if warned(0) {
+		t.Error("a warning of the node that has not restarted")
 	}
 }

@@ -31,6 +31,8 @@ type trio struct {
 	lives   []*process
 	// hidden, if set, is the client_addr of every node.
 	hidden string
+	// moved has the client_addr of each node that only its own entry leads to.
+	moved [3]*proxy
 }
 
 // newTrio returns a cluster whose nodes are not started.
@@ -68,6 +70,9 @@ func (c *trio) args(i int) []string {
 	for k := range c.nodes {
 		peers = append(peers, config.Peer{ID: uint16(k + 1), Addr: c.links[i][k].addr(), ClientAddr: cmp.Or(c.hidden, c.clients[k].addr())})
 	}
+	if c.moved[i] != nil {
+		peers[i].ClientAddr = c.moved[i].addr()
+	}
 	text, err := json.Marshal(map[string]any{
 		"node_id": i + 1, "peers": peers, "data_dir": c.dataDir(i), "cluster_secret_file": c.write("secret", []byte(c.dir)),
 		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "listen_peer": "127.0.0.1:0", "delivery_max_attempts": 1000, "storage_reserve": "0%",
@@ -88,9 +93,17 @@ func (c *trio) start(i int, flags ...string) {
 
 // route says where the proxies of a node lead.
 func (c *trio) route(i int, client, peer *string) {
+	if c.moved[i] != nil {
+		c.moved[i].target.Store(client)
+		c.links[i][i].target.Store(peer)
+		return
+	}
 	c.clients[i].target.Store(client)
 	for k := range c.nodes {
-		c.links[k][i].target.Store(peer)
+		// The address that a node announces must not lead around a cut.
+		if k != i {
+			c.links[k][i].target.Store(peer)
+		}
 	}
 }
 

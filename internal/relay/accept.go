@@ -43,7 +43,7 @@ func (r *Relay) refusal(q *request) string {
 	case q.port < portClient || q.port > portWhere:
 		return "it does not know this kind of relay"
 	case q.port != portClient && r.admin.Load() == nil:
-		return "it has no admin port"
+		return string(errNoAdminPort)
 	case q.port != portWhere && r.options.CallersTLS && !q.tls:
 		return "its ports demand TLS, and those of this node do not"
 	}

@@ -27,7 +27,12 @@ func (r *Relay) SetAdmin(addr string, adopt func(s tcp.Stream, caller string)) {
 }
 
 // ClientAddr returns the client_addr of a node, or "" if it is not in peers.
-func (r *Relay) ClientAddr(node uint16) string { return r.peer(node).ClientAddr }
+func (r *Relay) ClientAddr(node uint16) string {
+	if to := r.routes.toNode(node); to != nil {
+		return to.ClientAddr
+	}
+	return r.peer(node).ClientAddr
+}
 
 // AdminAddr returns where the admin port of another node listens, or "" if that
 // node does not tell. It is asked once for each link.

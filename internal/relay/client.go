@@ -48,13 +48,13 @@ func (r *Relay) relayClient(first []byte, client tcp.Stream, detach func() bool)
 	case r.clients <- struct{}{}:
 		defer func() { <-r.clients }()
 	default:
-		_ = r.fail(to.node, fmt.Errorf("this node relays %d clients, which is its limit", cap(r.clients)))
+		_ = r.fail(to.ID, fmt.Errorf("this node relays %d clients, which is its limit", cap(r.clients)))
 		return
 	}
 
 	leader, _, err := r.dial(context.Background(), to, portClient, client.RemoteAddr().String())
 	if err != nil {
-		_ = r.fail(to.node, err) // the answer to CONNECT has no place for it
+		_ = r.fail(to.ID, err) // the answer to CONNECT has no place for it
 		return
 	}
 	defer leader.Close()

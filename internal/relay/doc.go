@@ -18,6 +18,8 @@
 //  3. A connection that came over a relay is never relayed.
 //  4. A relay ends with the link to its node, and that of a client also when
 //     another node leads (routes.go).
+//  5. While a node is linked, this node checks that a relay to it opens, and at
+//     which address (probe.go).
 //
 // It repeats nothing. If no relay opens, the caller gets the node's own answer.
 package relay

@@ -17,7 +17,7 @@ func (r *Relay) DialLeader(ctx context.Context, caller string) (s tcp.Stream, re
 		return s, nil, errors.New("this node knows no leader")
 	}
 	if s, _, err = r.dial(ctx, to, portClient, caller); err != nil {
-		return s, nil, r.fail(to.node, err)
+		return s, nil, r.fail(to.ID, err)
 	}
 
 	// The socket is shut down, not closed. A tcp.Network takes a closed socket

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	stdnet "net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,7 +34,12 @@ type Obstacle string
 
 func (o Obstacle) Error() string { return string(o) }
 
-const errNoPeerTLS = Obstacle("what came over TLS is relayed only over TLS: set tls_peer_cert_file on all nodes")
+// ErrNoPeerTLS keeps a node with TLS for callers, and none between the nodes,
+// from relaying.
+const ErrNoPeerTLS = Obstacle("what came over TLS is relayed only over TLS: set tls_peer_cert_file on all nodes")
+
+// errNoAdminPort is a refusal. Its text is part of the protocol.
+const errNoAdminPort = Obstacle("it has no admin port")
 
 var errNoLink = errors.New("there is no link to it")
 
@@ -70,6 +76,7 @@ type Relay struct {
 	// Each holds one element for each place that is taken.
 	clients, requests, opening chan struct{}
 
+	probing  sync.WaitGroup
 	failed   atomic.Uint64
 	failures rarelog.Warning
 }
@@ -106,7 +113,7 @@ func (r *Relay) Divert(plane net.Plane, first []byte) tcp.Diversion {
 // Hindrance returns what keeps this node from opening any relay, or nil.
 func (r *Relay) Hindrance() error {
 	if r.options.CallersTLS && r.options.PeerLayer == nil {
-		return errNoPeerTLS
+		return ErrNoPeerTLS
 	}
 	return r.routes.hindered()
 }
@@ -129,7 +136,15 @@ func (r *Relay) dial(ctx context.Context, to *route, p port, caller string) (s t
 	}
 	defer func() { <-r.opening }()
 
-	addr := r.peer(to.node).Addr
+	s, answer, err = r.connect(ctx, *to.addr.Load(), to.ID, p, caller)
+	if err != nil && !errors.As(err, new(Obstacle)) {
+		to.probeSoon()
+	}
+	return s, answer, err
+}
+
+// connect opens a relay to a port of the node at addr, unless ctx ends first.
+func (r *Relay) connect(ctx context.Context, addr string, node uint16, p port, caller string) (s tcp.Stream, answer string, err error) {
 	if s.Conn, err = new(stdnet.Dialer).DialContext(ctx, "tcp", addr); err != nil {
 		return s, "", err
 	}
@@ -138,7 +153,7 @@ func (r *Relay) dial(ctx context.Context, to *route, p port, caller string) (s t
 	}
 
 	stop := context.AfterFunc(ctx, func() { s.Close() })
-	answer, err = open(s, r.options.Secret, request{port: p, from: r.options.Self, to: to.node, tls: r.options.CallersTLS, caller: caller})
+	answer, err = open(s, r.options.Secret, request{port: p, from: r.options.Self, to: node, tls: r.options.CallersTLS, caller: caller})
 	if !stop() {
 		err = errors.New("it did not answer in time")
 	}
@@ -158,7 +173,7 @@ func take(ctx context.Context, places chan struct{}) bool {
 	}
 }
 
-// peer returns the node with an id, or the zero value.
+// peer returns the configured node with an id, or the zero value.
 func (r *Relay) peer(id uint16) Peer {
 	for _, p := range r.options.Peers {
 		if p.ID == id {

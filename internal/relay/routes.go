@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -14,14 +13,13 @@ const endGrace = 100 * time.Millisecond
 
 // route leads to another node for as long as that is of use.
 type route struct {
-	node      uint16
-	ended     context.Context
-	end       context.CancelFunc
-	adminAddr atomic.Pointer[string] // once the node has told it
+	*target
+	ended context.Context
+	end   context.CancelFunc
 }
 
-func newRoute(parent context.Context, node uint16) *route {
-	r := &route{node: node}
+func newRoute(parent context.Context, t *target) *route {
+	r := &route{target: t}
 	r.ended, r.end = context.WithCancel(parent)
 	return r
 }
@@ -35,41 +33,52 @@ type routes struct {
 	leader    uint16 // 0: none is known
 	links     map[uint16]*route
 	clients   *route // to the leader that was known last
+	closed    bool
 }
 
 // SetRoutes tells who leads, or 0, to which nodes there are links, and what
-// keeps this node from opening relays, or nil. It does not block.
-func (r *Relay) SetRoutes(leader uint16, linked []uint16, hindrance error) {
+// keeps this node from opening relays, or nil. The linked nodes have the
+// addresses that they have announced. It does not block.
+func (r *Relay) SetRoutes(leader uint16, linked []Peer, hindrance error) {
 	rs := &r.routes
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.leader = leader
 	rs.hindrance = hindrance
 
-	for _, p := range r.options.Peers {
-		link, up := rs.links[p.ID], slices.Contains(linked, p.ID)
-		switch {
-		case up && link == nil:
-			rs.links[p.ID] = newRoute(context.Background(), p.ID)
-		case !up && link != nil:
+	for id, link := range rs.links {
+		if !slices.Contains(linked, link.Peer) {
 			link.end()
-			delete(rs.links, p.ID)
+			delete(rs.links, id)
+		}
+	}
+	for _, p := range linked {
+		if rs.links[p.ID] == nil && !rs.closed {
+			link := newRoute(context.Background(), newTarget(p))
+			rs.links[p.ID] = link
+			r.probing.Go(func() { r.probeUntilEnded(link) })
 		}
 	}
 
 	// A leader that is only not heard for a while keeps its clients. To hang up
 	// on them would rebalance every group.
-	if c := rs.clients; c != nil && (c.ended.Err() != nil || leader != 0 && leader != c.node) {
+	if c := rs.clients; c != nil && (c.ended.Err() != nil || leader != 0 && leader != c.ID) {
 		c.end()
 		rs.clients = nil
 	}
 	if link := rs.links[leader]; rs.clients == nil && link != nil {
-		rs.clients = newRoute(link.ended, leader)
+		rs.clients = newRoute(link.ended, link.target)
 	}
 }
 
 // Close ends all relays of this node, within a moment.
-func (r *Relay) Close() { r.SetRoutes(0, nil, nil) }
+func (r *Relay) Close() {
+	r.routes.mu.Lock()
+	r.routes.closed = true
+	r.routes.mu.Unlock()
+	r.SetRoutes(0, nil, nil)
+	r.probing.Wait()
+}
 
 // Leader returns the id of the leader, or 0 if none is known.
 func (r *Relay) Leader() uint16 {

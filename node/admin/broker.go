@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -51,7 +52,10 @@ func brokerBody(b *inspect.BrokerInfo) Broker {
 	return body
 }
 
-const levelDamaged = "damaged"
+const (
+	levelDamaged = "damaged"
+	levelNoRelay = "no_relay"
+)
 
 func damagedReason(list []inspect.DamageInfo) string {
 	first, others := &list[0], ""
@@ -66,8 +70,28 @@ func damagedReason(list []inspect.DamageInfo) string {
 func (h *handler) broker(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryBroker}); ok {
 		body := brokerBody(&a.Broker)
+		h.checkRelay(&body)
 		body.HTTPAddr = h.options.HTTPAddr
 		reply(w, http.StatusOK, brokerFor(r, body))
+	}
+}
+
+// checkRelay corrects the body of a follower that cannot relay to its leader.
+// The node's turns do not know that, because relays run beside them.
+func (h *handler) checkRelay(body *Broker) {
+	rl := h.options.Relay
+	if rl == nil || !body.Serving {
+		return
+	}
+	if err := rl.Unreachable(); err != nil {
+		body.Level, body.Reason, body.Serving = levelNoRelay, err.Error(), false
+		return
+	}
+	// This one is the operator's choice. A 503 would stop rolling updates of a
+	// cluster whose clients find the leader by themselves.
+	httpNeedsRelay := h.options.HTTPAddr != "" && rl.Leader() != rl.Self()
+	if httpNeedsRelay && body.Level == "healthy" && rl.Hindrance() == relay.ErrNoPeerTLS {
+		body.Level, body.Reason = levelNoRelay, "the HTTP port serves only while this node leads: "+relay.ErrNoPeerTLS.Error()
 	}
 }
 
@@ -81,7 +105,10 @@ func (h *handler) health(w http.ResponseWriter, r *http.Request, readiness bool)
 		return
 	}
 	body, well := Readiness(&a.Broker)
-	if !readiness {
+	h.checkRelay(&body)
+	if readiness {
+		well = well && body.Serving
+	} else {
 		well = body.Serving && len(a.Broker.Damaged) == 0
 	}
 	status := http.StatusOK

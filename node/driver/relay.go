@@ -49,5 +49,11 @@ func (l *loop) updateRoutes() {
 	default:
 		hindrance = relay.Obstacle("relays need format version 4 on all three nodes")
 	}
-	l.relay.SetRoutes(routes.Leader, l.routes.Linked[:], hindrance)
+	var linked []relay.Peer
+	for i, id := range routes.Linked {
+		if id != 0 {
+			linked = append(linked, relay.Peer{ID: id, Addr: routes.Addrs[i], ClientAddr: routes.ClientAddrs[i]})
+		}
+	}
+	l.relay.SetRoutes(routes.Leader, linked, hindrance)
 }

@@ -117,8 +117,9 @@ func (p *Plane) fail(c *conn, why string) {
 	case c.dialed:
 		p.abort(c)
 		l.opening = nil
+		l.tryOtherAddress(c.remote)
 		l.retry(p.now)
-		p.refuse(l.id, l.addr, why)
+		p.refuse(c, why)
 	default:
 		p.abort(c)
 		p.refuseStranger(c.peer, c.remote, why)
@@ -126,13 +127,16 @@ func (p *Plane) fail(c *conn, why string) {
 }
 
 // whyClosed says why the network has closed a connection.
-func (c *conn) whyClosed(ev *net.Event) string {
+func (p *Plane) whyClosed(c *conn, ev *net.Event) string {
+	sentProof := c.dialed && c.channel == control && c.want == kindIntroduction && !c.ready
 	switch cause := ev.Cause; {
 	case cause == net.CauseRefused && ev.Reason != "":
 		return "it cannot be reached: " + ev.Reason
 	case cause == net.CauseRefused:
 		return "it cannot be reached"
-	case c.dialed && c.channel == control && c.want == kindIntroduction && !c.ready:
+	case sentProof && c.peer < p.cfg.Self:
+		return "it does not accept this node's address: if this goes on, the secrets differ, or it runs an older release and needs the address in its peers"
+	case sentProof:
 		return "it ended the connection when this node had proved itself: if this goes on, the secrets differ"
 	case cause == net.CauseEOF:
 		return "it closed the connection"
@@ -141,17 +145,23 @@ func (c *conn) whyClosed(ev *net.Event) string {
 }
 
 // refuse reports that a connection to or from a peer came to nothing.
-func (p *Plane) refuse(id uint16, addr, why string) {
-	l := p.link(id)
+func (p *Plane) refuse(c *conn, why string) {
+	l := p.link(c.peer)
 	if l == nil {
-		p.refuseStranger(id, addr, why)
+		p.refuseStranger(c.peer, c.remote, why)
 		return
 	}
-	if why == l.refusal && p.now < l.refusalAt.Add(repeatEvery) {
+	last := &l.refusals.announced
+	if !c.dialed {
+		last = &l.refusals.accepted
+	} else if c.remote == l.configured.peer {
+		last = &l.refusals.configured
+	}
+	if why == last.why && p.now < last.at.Add(repeatEvery) {
 		return
 	}
-	l.refusal, l.refusalAt = why, p.now
-	p.events = append(p.events, Event{Kind: EventRefused, Peer: id, Addr: addr, Why: why})
+	*last = refusal{why, p.now}
+	p.events = append(p.events, Event{Kind: EventRefused, Peer: c.peer, Addr: c.remote, Why: why})
 }
 
 // refuseStranger does the same for a connection that has not proved itself.

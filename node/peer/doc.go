@@ -16,7 +16,8 @@
 //
 //  1. Of two nodes the one with the lower id dials, first the control
 //     connection. It tries again after 50 ms, and after longer pauses of up to
-//     1 s.
+//     1 s. Each node announces its addresses, so that the other one finds it
+//     when it has moved (address.go).
 //  2. Each end sends a challenge. Each end answers with a proof and introduces
 //     itself (opening.go). The end that accepted decides whether the two fit.
 //  3. EventUp reports the link. From now on Send accepts messages for both

@@ -9,6 +9,8 @@ const (
 	// EventUp: Peer is connected, and Send accepts messages for it. Cluster is
 	// its cluster id, zero if it has none. Version is the highest version of
 	// the messages that it understands; both ends use the lower of the two.
+	// Addr and ClientAddr are the addresses that it has announced, or else
+	// those in Config.Peers.
 	EventUp
 	// EventDown: Peer is not connected any more, for the reason Why. What was
 	// sent last may be lost.
@@ -31,4 +33,6 @@ type Event struct {
 	Addr    string
 	Why     string
 	Data    []byte // borrowed until the next call of Next
+
+	ClientAddr string
 }

@@ -157,6 +157,9 @@ func (s *stream) step(side, n int) bool {
 	} else {
 		s.ways[side] = w[1:]
 	}
+	if e == nil {
+		return true // nobody listens at the address
+	}
 	ev := net.Event{Kind: it.kind, Cause: it.cause, Data: it.data, Plane: net.PlaneDialed, Remote: "remote"}
 	if side == 1 {
 		ev.Plane = net.PlanePeer

@@ -12,13 +12,18 @@ import (
 // Invariants:
 //
 //  1. The bulk connection is ready only while the link is up.
-//  2. opening is nil unless this node dials. It is the control connection while
-//     the link is down, and the bulk connection while it is up.
+//  2. If this node opens the link, opening is the control connection while the
+//     link is down, and the bulk connection while it is up. Otherwise it is an
+//     announcement, and nil while the link is up.
 type link struct {
-	id     uint16
-	addr   string
-	dials  bool // this node dials
-	queues [channels]queue
+	id        uint16
+	dials     bool // this node opens the link
+	announces bool // the peer opens it, and this node dials to announce itself
+	queues    [channels]queue
+
+	configured addresses
+	announced  addresses // equal to configured until the peer announces others
+	addr       string    // of the next dial
 
 	opening *conn         // was dialed and is not ready
 	dialAt  clock.Instant // the next dial, while the link is down and opening is nil
@@ -30,8 +35,22 @@ type link struct {
 	order    uint64   // of the newest control connection that was accepted
 	instance [16]byte // the process at the other end
 
-	refusal   string // the last EventRefused
-	refusalAt clock.Instant
+	// The last EventRefused of each kind of connection. Each kind may fail for
+	// a reason of its own, in turns with the others.
+	refusals refusals
+}
+
+type refusals struct{ accepted, configured, announced refusal }
+
+// refusal is an EventRefused that was reported.
+type refusal struct {
+	why string
+	at  clock.Instant
+}
+
+func newLink(peer Peer, dials bool) link {
+	a := addresses{peer.Addr, peer.ClientAddr}
+	return link{id: peer.ID, dials: dials, configured: a, announced: a, addr: a.peer, dialAt: clock.Never}
 }
 
 // link returns the link to the node with an id, or nil.
@@ -81,12 +100,22 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 		if l.up() {
 			p.end(l, "a newer connection has taken its place")
 		}
-		l.upAt, l.order, l.cluster, l.lineage, l.refusal = p.now, c.order, cluster, in.lineage, ""
+		if l.opening != nil && l.opening != c {
+			p.abort(l.opening) // an announcement, which is no longer needed
+		}
+		if c.dialed {
+			l.addr = c.remote // the bulk connection takes the same way
+		}
+		l.learn(in.addresses, c.dialed)
+		l.upAt, l.order, l.cluster, l.lineage, l.refusals = p.now, c.order, cluster, in.lineage, refusals{}
 		if cluster == [16]byte{} {
 			l.cluster = c.cluster
 		}
 		l.instance = in.instance
-		p.events = append(p.events, Event{Kind: EventUp, Peer: l.id, Cluster: cluster, Lineage: in.lineage, Version: in.version})
+		p.events = append(p.events, Event{
+			Kind: EventUp, Peer: l.id, Cluster: cluster, Lineage: in.lineage, Version: in.version,
+			Addr: l.announced.peer, ClientAddr: l.announced.client,
+		})
 	}
 	c.ready, c.heardAt = true, p.now
 	c.from = newRoute(l.cluster, l.id, p.cfg.Self)
@@ -127,6 +156,8 @@ func (l *link) retry(now clock.Instant) {
 	}
 	if l.dials {
 		l.dialAt = now.Add(l.backoff)
+	} else if l.announces {
+		l.dialAt = now.Add(announceEvery)
 	}
 }
 
@@ -154,6 +185,8 @@ func (p *Plane) Tick(now clock.Instant) {
 			p.check(l)
 		case l.opening != nil:
 			p.fail(l.opening, "it does not answer")
+		case l.announces && l.backoff == 0:
+			l.retry(now) // the process has just started: the peer gets time to dial first
 		default:
 			p.dial(l, control)
 		}

@@ -30,6 +30,7 @@ const (
 	otherPeers           // the two tables of peers have different ids
 	doubledID            // another process with this id is connected
 	otherLineage         // one cluster id, but two histories
+	dialsBack            // it has taken the announcement of a node with a higher id
 )
 
 // proofBytes is the length of a challenge and of a proof.
@@ -52,6 +53,8 @@ type introduction struct {
 	instance [16]byte // names the process
 	lineage  Lineage
 	ids      []uint16 // all nodes of the cluster, in rising order
+
+	addresses addresses
 }
 
 // append appends the payload, with zeros in the place of the proof.
@@ -64,10 +67,10 @@ func (in *introduction) append(b []byte) []byte {
 	for _, id := range in.ids {
 		b = binary.BigEndian.AppendUint16(b, id)
 	}
-	return b
+	return in.addresses.append(b)
 }
 
-// decode reads a payload. A later version may have more behind the ids.
+// decode reads a payload. A later version may have more behind the addresses.
 func (in *introduction) decode(b []byte) bool {
 	if len(b) < idsAt || len(b) < idsAt+2*int(b[countAt]) {
 		return false
@@ -80,6 +83,7 @@ func (in *introduction) decode(b []byte) bool {
 	for i := range in.ids {
 		in.ids[i] = binary.BigEndian.Uint16(b[idsAt+2*i:])
 	}
+	in.addresses = decodeAddresses(b[idsAt+2*len(in.ids):])
 	return true
 }
 
@@ -112,7 +116,7 @@ func (p *Plane) proof(c *conn, byDialer bool, r *route, payload []byte) []byte {
 
 // introduce sends the introduction of this node.
 func (p *Plane) introduce(c *conn, v verdict) {
-	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, lineage: p.lineage, ids: p.ids}
+	in := introduction{version: p.cfg.Version, verdict: v, instance: p.instance, lineage: p.lineage, ids: p.ids, addresses: p.own}
 	r := newRoute(c.cluster, p.cfg.Self, c.peer)
 	payload := in.append(nil)
 	copy(payload, p.proof(c, c.dialed, &r, payload))
@@ -176,8 +180,15 @@ func (p *Plane) onIntroduction(c *conn, r *route, payload []byte) {
 		p.fail(c, "it does not know the secret of this cluster")
 	case !c.dialed:
 		p.judge(c, r.cluster(), &in)
-	case in.verdict != accepted:
+	case in.verdict != accepted && in.verdict != dialsBack:
 		p.fail(c, p.explain(in.verdict, p.cfg.Self, r.cluster(), &in))
+	case (in.verdict == dialsBack) != p.link(c.peer).announces:
+		p.fail(c, faultHeader)
+	case in.verdict == dialsBack:
+		l := p.link(c.peer)
+		p.close(c)
+		l.opening = nil
+		l.retry(p.now)
 	default:
 		p.ready(c, r.cluster(), &in)
 	}
@@ -188,8 +199,9 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 	l := p.link(c.peer)
 	v := accepted
 	c.cluster = p.clusterFor(c)
+	announcing := c.peer > p.cfg.Self && c.channel == control && in.addresses != addresses{}
 	switch {
-	case c.peer >= p.cfg.Self:
+	case c.peer >= p.cfg.Self && !announcing:
 		p.fail(c, "the node with the higher id dialed")
 		return
 	case cluster != [16]byte{} && c.cluster != [16]byte{} && cluster != c.cluster:
@@ -198,7 +210,7 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 		v = otherLineage
 	case l == nil || !slices.Equal(in.ids, p.ids):
 		v = otherPeers
-	case l.isLate(c, in):
+	case !announcing && l.isLate(c, in):
 		p.abort(c) // its other end is gone, or will find that its link has ended
 		return
 	case c.channel == control && l.up() && in.instance != l.instance:
@@ -211,13 +223,16 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 			q.add(kindPing, &r)
 		}
 	}
-	if v == accepted {
+	switch {
+	case v != accepted:
+		p.introduce(c, v)
+		p.refuse(c, p.explain(v, c.peer, cluster, in))
+		p.close(c)
+	case announcing:
+		p.onAnnouncement(l, c, in)
+	default:
 		p.ready(c, cluster, in)
-		return
 	}
-	p.introduce(c, v)
-	p.refuse(c.peer, c.remote, p.explain(v, c.peer, cluster, in))
-	p.close(c)
 }
 
 // explain says why a node with an id was refused, at either end. The rest is

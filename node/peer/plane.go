@@ -47,12 +47,17 @@ type Config struct {
 	// Version is the highest version of the messages that this node
 	// understands.
 	Version uint16
+	// Announce has this node tell the others its own entry in Peers, so that
+	// they find it at a new address. Announcements are accepted in any case.
+	Announce bool
 }
 
 // Peer is a node of the cluster.
 type Peer struct {
 	ID   uint16
 	Addr string // HOST:PORT of its listener for peers
+
+	ClientAddr string // of its listener for clients; a Plane only passes it on
 }
 
 // Plane is the connection of a node with the other nodes of its cluster.
@@ -73,6 +78,7 @@ type Plane struct {
 	instance [16]byte // names this process
 	cluster  [16]byte // zero: not known
 	lineage  Lineage
+	own      addresses // that this node announces
 
 	links      []link // one for each other node, by id
 	conns      map[net.ConnID]*conn
@@ -100,15 +106,19 @@ func New(cfg Config) *Plane {
 	for _, peer := range cfg.Peers {
 		p.ids = append(p.ids, peer.ID)
 		if peer.ID != cfg.Self {
-			p.links = append(p.links, link{id: peer.ID, addr: peer.Addr, dials: cfg.Self < peer.ID, dialAt: clock.Never})
+			p.links = append(p.links, newLink(peer, cfg.Self < peer.ID))
+		} else if cfg.Announce {
+			p.own = announcement(peer, len(cfg.Peers))
 		}
 	}
 	slices.Sort(p.ids)
 	assert(len(slices.Compact(slices.Clone(p.ids))) == len(p.links)+1, "the table of peers lacks this node, or has an id twice")
 	slices.SortFunc(p.links, func(a, b link) int { return int(a.id) - int(b.id) })
 	for i := range p.links {
-		if p.links[i].dials {
-			p.links[i].dialAt = 0
+		l := &p.links[i]
+		l.announces = !l.dials && p.own != addresses{}
+		if l.dials || l.announces {
+			l.dialAt = 0
 		}
 	}
 	return p
@@ -167,7 +177,7 @@ func (p *Plane) OnEvent(now clock.Instant, ev *net.Event) {
 			p.forget(c) // a stranger that says nothing is not worth a line
 			return
 		}
-		p.fail(c, c.whyClosed(ev))
+		p.fail(c, p.whyClosed(c, ev))
 	}
 }
 

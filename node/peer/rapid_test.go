@@ -55,7 +55,10 @@ func newWorld(t *rapid.T, count int) *world {
 func (w *world) start(m *modelNode) {
 	self := uint16(slices.Index(w.nodes, m) + 1)
 	m.process++
-	m.plane = New(config(self, len(w.nodes), m.process))
+	c := config(self, len(w.nodes), m.process)
+	c.Peers[self-1].Addr = m.addr
+	c.Announce = m.addr != fmt.Sprintf("node%d:1", self) || rapid.Bool().Draw(w.T, "announces")
+	m.plane = New(c)
 	m.peers = map[uint16]*modelLink{}
 	for id := range w.nodes {
 		m.peers[uint16(id+1)] = &modelLink{}
@@ -154,7 +157,7 @@ func (p *Plane) checkInvariants() string {
 		}
 		if l.opening != nil {
 			want++
-			if !l.dials || l.opening.channel == bulk != l.up() {
+			if !l.dials && !l.announces || l.opening.channel == bulk != l.up() {
 				return "link invariant 2"
 			}
 		}
@@ -198,10 +201,12 @@ func (w *world) restart(m *modelNode) {
 
 // Goal: whatever the network does, the messages between two planes arrive in
 // order, none is doubled or invented, and none of an older link arrives after a
-// newer one is up. Once the network works again, all are connected.
+// newer one is up. Once the network works again, all are connected, even if one
+// has moved.
 func TestRandomNetwork(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, rapid.IntRange(2, 3).Draw(t, "nodes"))
+		mover := rapid.SampledFrom(w.nodes).Draw(t, "mover")
 		arrive := func(t *rapid.T) {
 			s := w.stream()
 			side := rapid.IntRange(0, 1).Draw(t, "side")
@@ -242,6 +247,11 @@ func TestRandomNetwork(t *testing.T) {
 				}
 			},
 			"restart": func(t *rapid.T) { w.restart(rapid.SampledFrom(w.nodes).Draw(t, "node")) },
+			"move": func(*rapid.T) {
+				// Two nodes that move with the old table cannot find each other.
+				mover.addr = fmt.Sprintf("moved%d:1", mover.process)
+				w.restart(mover)
+			},
 		})
 		w.wait(20 * clock.Second)
 		w.checkAll()

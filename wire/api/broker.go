@@ -12,8 +12,8 @@ type Broker struct {
 	FreeBytes   int64  `json:"free_bytes"`
 	LowSpace    bool   `json:"low_space"`
 	// Level is healthy, low_space, damaged, disk_full, disk_slow, disk_hung,
-	// recovering or stopping, and in a cluster also soft, learner or read_only.
-	// Reason explains it.
+	// recovering or stopping, and in a cluster also soft, learner, catching_up,
+	// no_relay or read_only. Reason explains it.
 	Level   string   `json:"level"`
 	Reason  string   `json:"reason,omitempty"`
 	Damaged []Damage `json:"damaged,omitempty"`

@@ -20,6 +20,7 @@ const levels = {
   low_space: ["bad", "The disk is nearly full"],
   disk_full: ["bad", "The disk is full"],
   damaged: ["bad", "Stored messages are damaged"],
+  no_relay: ["bad", "This node cannot pass requests to the leader"],
   read_only: ["bad", "The cluster accepts no messages"],
 };
 

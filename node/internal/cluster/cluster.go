@@ -135,6 +135,7 @@ type Routes struct {
 	Leader             uint16
 	Linked             [replica.NodesMax]uint16
 	Relays, RelaysSoon bool
+	Addrs, ClientAddrs [replica.NodesMax]string
 }
 
 // Request is an operator's query that waits for its answer.

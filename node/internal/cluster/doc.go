@@ -15,6 +15,7 @@
 //	peerwatch.go   when each peer was heard, and how far it lags
 //	caughtup.go    whether this node has reached its leader once
 //	reports.go     logs and counts the codes that are about nodes
+//	restart.go     warns when a restarted node goes on without a silent peer
 //
 // status.go describes all that to operators.
 //

@@ -147,6 +147,7 @@ func (c *trio) Routes() (r Routes) {
 	for peerIndex, p := range c.peers {
 		if c.up[peerIndex] {
 			r.Linked[peerIndex] = p.ID
+			r.Addrs[peerIndex], r.ClientAddrs[peerIndex] = p.Addr, p.ClientAddr
 		}
 	}
 	r.Relays = c.node.View().Settings().Version >= format.VersionFourth

@@ -27,7 +27,7 @@ type trio struct {
 	repairs *repair.Manager
 	disk    *diskwatch.Watch
 
-	peers []Peer // by id, this node too
+	peers []Peer // by id, this node too; with the addresses that they have announced
 	self  int    // this node's peer index
 	plane *peer.Plane
 	open  bool // the node may have links (invariant 2)
@@ -42,6 +42,7 @@ type trio struct {
 	watches   [replica.NodesMax]peerWatch
 	caughtUp  caughtUp
 	reports   reports
+	restart   restart
 
 	// Memory that is reused from message to message.
 	event peer.Event
@@ -56,8 +57,11 @@ func newTrio(node Host, config Config, repairs *repair.Manager, disk *diskwatch.
 	c.self = c.indexOf(config.Self)
 
 	plane := peer.Config{Self: config.Self, Secret: config.Secret, Random: config.Random, Version: uint16(config.Settings.Version)}
+	// An announcement needs no format version: it is never stored, and older
+	// releases ignore it.
+	plane.Announce = true
 	for _, p := range c.peers {
-		plane.Peers = append(plane.Peers, peer.Peer{ID: p.ID, Addr: p.Addr})
+		plane.Peers = append(plane.Peers, peer.Peer(p))
 	}
 	c.plane = peer.New(plane)
 	repairs.Connect(links{c})
@@ -87,6 +91,7 @@ func (c *trio) Join(ev *store.Event) {
 		c.Bootstrap(ev)
 		return
 	}
+	c.restart.pending = ev.Promised > 0 && !ev.Learner
 	c.node.StartReplica(ev.Promised, ev.Learner)
 }
 
@@ -133,6 +138,7 @@ func (c *trio) drain() {
 		case peer.EventUp:
 			c.watches[peerIndex].setRefusal("")
 			c.node.Logf(host.Info, "node %d is connected", ev.Peer)
+			c.setAddresses(peerIndex, Peer{ev.Peer, ev.Addr, ev.ClientAddr})
 			c.versions.onUp(c, peerIndex, ev.Version)
 			c.onLink(peerIndex, ev)
 		case peer.EventDown:
@@ -149,6 +155,14 @@ func (c *trio) drain() {
 		case peer.EventInvalid:
 		}
 	}
+}
+
+// setAddresses takes the addresses with which a node has connected.
+func (c *trio) setAddresses(peerIndex int, p Peer) {
+	if p != c.peers[peerIndex] && !slices.Contains(c.config.Peers, p) {
+		c.node.Logf(host.Warn, "node %d announces addr %s and client_addr %s, and this node uses them: correct its entry in peers", p.ID, p.Addr, p.ClientAddr)
+	}
+	c.peers[peerIndex] = p
 }
 
 // onLink takes EventUp or EventDown.
@@ -241,6 +255,7 @@ func (c *trio) Tick() {
 	}
 	c.caughtUp.update(c.node)
 	c.reports.tick(c)
+	c.restart.tick(c)
 	c.repairs.Tick()
 	c.fitness.limitUnwritten(c)
 	c.quorum.update(c)

@@ -1,0 +1,124 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// A link does not prove that a relay opens: the other node may have dialed the
+// link, and this node may have a wrong address for it, or a firewall in its
+// way. So each linked node is probed with a relay that carries nothing.
+
+const (
+	// probeEvery is the time between probes of a node that answers, and
+	// reprobeAfter is the shortest time between any two.
+	probeEvery   = 10 * time.Second
+	reprobeAfter = 500 * time.Millisecond
+	// failuresMax probes must fail in a row before a node counts as unreachable.
+	// One may fail because either machine is busy.
+	failuresMax = 3
+)
+
+// target is a linked node, with the addresses that it has announced.
+type target struct {
+	Peer
+	addr        atomic.Pointer[string] // that relays dial
+	adminAddr   atomic.Pointer[string] // once the node has told it
+	unreachable atomic.Pointer[error]  // nil: relays open, as far as is known
+	suspect     chan struct{}          // has an element when a relay has failed
+}
+
+func newTarget(p Peer) *target {
+	t := &target{Peer: p, suspect: make(chan struct{}, 1)}
+	t.addr.Store(&p.Addr)
+	return t
+}
+
+// probeSoon shortens the wait for the next probe.
+func (t *target) probeSoon() {
+	select {
+	case t.suspect <- struct{}{}:
+	default:
+	}
+}
+
+// Unreachable returns why this node cannot open relays to its leader, although
+// the two are linked. It is nil for the leader itself.
+func (r *Relay) Unreachable() error {
+	if to := r.routes.toLeader(); to != nil {
+		if err := to.unreachable.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
+}
+
+// probeUntilEnded probes a node for as long as it is linked.
+func (r *Relay) probeUntilEnded(to *route) {
+	for failures := 0; ; {
+		err := r.probe(to)
+		switch {
+		case to.ended.Err() != nil:
+			return
+		case err == nil:
+			failures = 0
+			if to.unreachable.Swap(nil) != nil {
+				r.options.Log.Info(fmt.Sprintf("relays to node %d open again", to.ID))
+			}
+		default:
+			failures++
+			to.probeSoon()
+			if failures >= failuresMax && to.unreachable.Swap(&err) == nil {
+				r.options.Log.Warn(err.Error())
+			}
+		}
+
+		select {
+		case <-to.ended.Done():
+			return
+		case <-time.After(reprobeAfter):
+		}
+		select {
+		case <-to.ended.Done():
+			return
+		case <-to.suspect:
+		case <-time.After(probeEvery - reprobeAfter):
+		}
+	}
+}
+
+// probe finds an address at which the node accepts relays. That may be the
+// configured one, such as a tunnel, although the node has announced another.
+func (r *Relay) probe(to *route) error {
+	if r.routes.hindered() != nil {
+		to.probeSoon()
+		return nil // the node may be too old to understand a probe
+	}
+	addr := *to.addr.Load()
+	err := r.probeAt(to, addr)
+	if err == nil {
+		return nil
+	}
+	for _, other := range []string{to.Addr, r.peer(to.ID).Addr} {
+		if other != addr && r.probeAt(to, other) == nil {
+			to.addr.Store(&other)
+			return nil
+		}
+	}
+	return fmt.Errorf("cannot relay to node %d at %s: %w: correct its addr in peers, or let this node connect to it", to.ID, addr, err)
+}
+
+func (r *Relay) probeAt(to *route, addr string) error {
+	ctx, cancel := context.WithTimeout(to.ended, openTimeout)
+	defer cancel()
+	s, _, err := r.connect(ctx, addr, to.ID, portWhere, "")
+	if err == nil {
+		s.Close()
+	} else if !errors.Is(err, errNoAdminPort) {
+		return err
+	}
+	return nil
+}

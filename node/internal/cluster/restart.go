@@ -1,0 +1,37 @@
+package cluster
+
+import (
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/replica"
+)
+
+// restart warns when a restarted node stops waiting for a silent peer, and
+// leads or follows without it. The replica makes that decision.
+type restart struct {
+	pending bool                   // this node has restarted, and has known no leader since
+	awaited [replica.NodesMax]bool // the replica has waited for this peer
+}
+
+const textWentOn = "this node has restarted, and goes on without node %d, which was silent for restart_wait_ms: " +
+	"acknowledged messages are at risk only if this node's disk lost synced data; start node %[1]d"
+
+// tick is called in each turn.
+func (r *restart) tick(c *trio) {
+	if !r.pending || c.node.Phase() < host.Following {
+		return
+	}
+	leader, known := c.node.Replica().Leader()
+	if !known {
+		if peerIndex, ok := c.node.Replica().Awaited(c.node.Now()); ok {
+			r.awaited[peerIndex] = true
+		}
+		return
+	}
+	r.pending = false
+	for peerIndex, p := range c.peers {
+		silent := !c.watches[peerIndex].met || r.awaited[peerIndex] && !c.up[peerIndex]
+		if silent && peerIndex != c.self && peerIndex != leader {
+			c.node.Logf(host.Warn, textWentOn, p.ID)
+		}
+	}
+}
