@@ -20,7 +20,7 @@ func (n *Node) allowReuse(o *op.Op) {
 	// Each op in the log's queue may take a fresh one.
 	given, free := n.view.TopicIDs()
 	if given+n.refs.Len() >= n.config.TopicIDs && free > max(1, n.config.TopicIDs/spareShare) {
-		o.Sequence = op.Sequence(n.view.Mutation())
+		o.AllowIDReuse(n.view.Mutation())
 	}
 }
 

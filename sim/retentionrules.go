@@ -43,7 +43,7 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op, res *machine.Result
 		if g, ok := v.Group(o.Group); ok {
 			of.topic = g.Topic
 		}
-		r.own[of] = r.own[of].Changed(op.Overrides(o.Name))
+		r.own[of] = r.own[of].Changed(o.Changes())
 		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
 	case o.Kind == op.KindEpochStart && r.w.Excused(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
 		for of := range r.own { // order-free: each on its own

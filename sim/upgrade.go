@@ -31,12 +31,12 @@ func checkVersion(w *world, e *op.Entry) {
 		if o.Kind == op.KindSet || o.HasTail() {
 			version = max(version, format.VersionOperable)
 		}
-		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.Name) > 0
+		keepsOwners := o.Cause == op.CauseResumable || o.Kind == op.KindAssign && len(o.KeptPartitions()) > 0
 		if o.Kind > op.KindDrop || o.Cause >= op.CauseFailedGroup || o.User != 0 || keepsOwners {
 			version = max(version, format.VersionFourth)
 		}
 		if o.Kind == op.KindSet {
-			if s, ok := op.Overrides(o.Name).NewerThan(lowest); ok {
+			if s, ok := o.Changes().NewerThan(lowest); ok {
 				version = max(version, s.Info().Since)
 			}
 		}

@@ -36,7 +36,8 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 		return
 	}
 
-	create := op.Op{Name: o.Name, Partitions: c.Partitions, Sequence: o.Sequence}
+	create := op.Op{Name: o.Name, Partitions: c.Partitions}
+	create.AllowIDReuse(o.IDReuse())
 	if !exists && c.Queue {
 		create.Partitions = cmp.Or(c.Partitions, 1)
 	}

@@ -56,7 +56,7 @@ func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (
 		young := win.young.at(win.active, now)
 		keeps := max(young.this+young.before, shrinkKeeps)
 		if v.m.topics.hasWindow(win) && win.head != 0 && win.covered >= keeps+shrinkMin {
-			*o = op.Op{Kind: op.KindShrinkWindow, Topic: win.topic, Partition: win.partition, ProducerID: win.producer, Sequence: op.Sequence(win.last - uint64(keeps))}
+			*o = op.NewShrinkWindow(win.topic, win.partition, win.producer, win.last-uint64(keeps))
 			return place, true
 		}
 	}
@@ -74,7 +74,7 @@ func (m *Machine) shrinkWindow(o *op.Op, res *Result) {
 	}
 	t.checkpoint.saveWindow(t, w)
 	p, win, runs := m.topics.partition(partitionKey{o.Topic, o.Partition}), t.windows.at(w), t.runs
-	for win.covered > 1 && win.last-uint64(win.covered) < uint64(o.Sequence) {
+	for win.covered > 1 && win.last-uint64(win.covered) < o.ShrinksUpTo() {
 		t.dropOldest(p, win)
 		res.Count++
 	}

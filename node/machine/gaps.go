@@ -16,9 +16,6 @@ import (
 // entriesPerVisit is how many entries in a row count as one that is looked up.
 const entriesPerVisit = 32
 
-// gapOf returns what a Trim with CauseGap asks for.
-func gapOf(o *op.Op) op.Gap { return op.Gap{First: o.Sequence, Last: o.Cut} }
-
 // gapsOf returns the gaps of a partition.
 func (t *topicTable) gapsOf(key partitionKey) op.Gaps {
 	if len(t.gaps) == 0 { // the path of nearly every message
@@ -90,7 +87,7 @@ func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 // holdGap notes if a group has not settled all that a Trim with CauseGap names.
 // It may have been made or reset since the leader looked.
 func (m *Machine) holdGap(o *op.Op, c *cursor) {
-	if m.unsettledIn(c, gapOf(o)) != 0 {
+	if m.unsettledIn(c, o.Gap()) != 0 {
 		m.trimHeld = 1
 	}
 }
@@ -118,7 +115,7 @@ func (m *Machine) hasDelayed(key partitionKey, x op.Gap) (found bool) {
 // addGap is a Trim with CauseGap, after the groups were asked. It takes all of
 // the records or none.
 func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
-	key, x := partitionKey{o.Topic, o.Partition}, gapOf(o)
+	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
 	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
 	switch {
 	case p == nil || p.last == 0:

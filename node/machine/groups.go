@@ -164,7 +164,7 @@ func (m *Machine) deleteGroup(o *op.Op, res *Result) {
 	if g == nil {
 		return
 	}
-	if o.Sequence != 0 && o.Sequence != op.Sequence(g.membershipEpoch) {
+	if epoch := o.MembershipEpoch(); epoch != 0 && epoch != uint64(g.membershipEpoch) {
 		res.refuse(wire.CodeMutationFenced, "the group had a member meanwhile")
 		return
 	}

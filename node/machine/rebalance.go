@@ -150,7 +150,7 @@ func (m *Machine) assignHeld(o *op.Op, res *Result) {
 	}
 	m.snapshot.saveGroup(g)
 	g.holdUntil = 0
-	m.releaseAway(g, o.Name)
+	m.releaseAway(g, o.KeptPartitions())
 	m.mutation++
 	g.answer(0, res)
 }

@@ -60,8 +60,8 @@ func (f *freeIDs) choose(name []byte, mutation uint64) (at int, ok bool) {
 
 // placeFor returns the place and the generation of the topic that o makes.
 func (m *Machine) placeFor(o *op.Op) (at int, generation op.Generation) {
-	if o.Sequence != 0 {
-		if at, ok := m.topics.free.choose(o.Name, uint64(o.Sequence)); ok {
+	if mutation := o.IDReuse(); mutation != 0 {
+		if at, ok := m.topics.free.choose(o.Name, mutation); ok {
 			return at, op.Generation(m.number)
 		}
 	}

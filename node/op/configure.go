@@ -37,7 +37,7 @@ type Configuration struct {
 	Settings     Overrides  // changes
 	Attributes   Attributes // changes; they must be Valid
 	// DeadLetterTopic counts with SetDeadLetterTopic. Empty stands for the
-	// twin.
+	// topic's own dead-letter topic, NAME.dlq.
 	DeadLetterTopic    string
 	SetDeadLetterTopic bool
 }
@@ -61,12 +61,15 @@ func (c *Configuration) Op() Op {
 	return o
 }
 
+// MakesQueue reports whether a Configure gives its topic a default group.
+func (o *Op) MakesQueue() bool { return o.Reason&ConfigureQueue != 0 }
+
 // Configuration returns a copy of what a Configure says.
 func (o *Op) Configuration() Configuration {
 	return Configuration{
 		Topic: string(o.Name), Create: o.Reason&ConfigureCreate != 0, Partitions: o.Partitions,
-		Queue: o.Reason&ConfigureQueue != 0, ByKey: o.Reason&ConfigureByKey != 0,
-		Settings: Overrides(o.Envelope), Attributes: Attributes(o.Value),
+		Queue: o.MakesQueue(), ByKey: o.Reason&ConfigureByKey != 0,
+		Settings: o.Changes(), Attributes: Attributes(o.Value),
 		DeadLetterTopic: string(o.Key), SetDeadLetterTopic: o.Reason&ConfigureDeadLetterTopic != 0,
 	}
 }

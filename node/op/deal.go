@@ -2,7 +2,7 @@ package op
 
 import "encoding/binary"
 
-// DealMax bounds the steps of one Deal.
+// DealMax bounds the steps of one Deal, the op of a dispatch batch.
 const DealMax = 1024
 
 // Sizes in bytes of a Deal without its steps, and of one step.
@@ -40,6 +40,12 @@ type Step struct {
 	Sequence    Sequence
 	Receive     ReceiveID
 	Key         KeyHash
+}
+
+// NewDeal returns a Deal without steps. It takes over the memory of an earlier
+// one, which may be the zero Op.
+func NewDeal(group GroupID, earlier *Op) Op {
+	return Op{Kind: KindDeal, Group: group, Name: earlier.Name[:0]}
 }
 
 // AppendStep adds a step to a Deal. Step i leases under the delivery id

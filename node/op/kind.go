@@ -14,15 +14,14 @@ type Kind uint8
 const (
 	KindInvalid Kind = iota
 	// KindEpochStart is the first op of each leader epoch. It drops the members
-	// of earlier epochs, makes what they held due at once without a charge, and
-	// installs Settings for the epoch.
+	// of earlier epochs, makes what they held due at once without a failed
+	// attempt, and installs Settings for the epoch.
 	KindEpochStart
 	// KindTopicCreate declares the topic Name with Partitions (0: the default
 	// of Settings). The result tells whether it was there before. A new topic
-	// may get an id that was free at the mutation Sequence, unless that is 0;
-	// since version 4.
+	// may get the id of a deleted one (AllowIDReuse); since version 4.
 	KindTopicCreate
-	// KindTopicDelete removes the topic Name, its twin and their groups.
+	// KindTopicDelete removes the topics Name and Name.dlq, and their groups.
 	KindTopicDelete
 	// KindPublish appends Key and Value to Partition of Topic. With FlagDelay
 	// the message is due after DelayMillis.
@@ -32,14 +31,14 @@ const (
 	// CauseResumable.
 	KindJoin
 	// KindLeave removes Member from Group for the reason Cause. With
-	// CauseSuspects Name holds the suspects (AppendSuspect).
+	// CauseSuspects it names suspects (NewLeave).
 	KindLeave
 	// KindRevoked ends the revocation of Group's Partition from Member (Cause:
 	// CauseConfirmed or CauseTimeout).
 	KindRevoked
 	// KindAssign computes the assignment of a group that was waiting for its
-	// members after EpochStart. Owners that are away keep the partitions in
-	// Name, a PartitionSet, and lose the others.
+	// members after EpochStart. Owners that are away lose all partitions but
+	// KeptPartitions.
 	KindAssign
 	// KindDeliver records that Count messages of Partition, from Sequence on,
 	// were delivered to the partition's owner in Group, under the delivery ids
@@ -52,30 +51,29 @@ const (
 	KindNack
 	// KindExpire records that the lease of Delivery ran out.
 	KindExpire
-	// KindDeadLetter moves Sequence to the twin and settles it. Key, Value,
-	// Envelope, producer and Timestamp are those of the source record. In a
-	// group on a twin it settles Sequence as quarantined and writes nothing.
-	// With FlagTarget it goes to Target as an ordinary record, without
-	// Envelope.
+	// KindDeadLetter moves Sequence to the dead-letter topic and settles it.
+	// Key, Value, Envelope, producer and Timestamp are those of the source
+	// record. In a group that reads a dead-letter topic it settles Sequence as
+	// quarantined and writes nothing. With FlagTarget it goes to Target as an
+	// ordinary record, without Envelope.
 	KindDeadLetter
 	// KindForgetProducer drops the dedup window of ProducerID in Partition of
 	// Topic, so that all windows together stay within their budget.
 	KindForgetProducer
-	// KindGroupDelete removes Group, which must have no members. If Sequence is
-	// not 0, it must be the membership epoch of the group.
+	// KindGroupDelete removes Group, which must have no members
+	// (NewGroupDelete).
 	KindGroupDelete
 	// KindGroupReset moves the floor of Group's Partition to Sequence - 1, so
 	// that Sequence is delivered next. The group must have no members.
 	KindGroupReset
-	// KindRedrive appends the dead letter at Sequence in Partition of Topic, a
-	// twin, to its Destination and records it as redriven, once. The
-	// content is as in KindDeadLetter.
+	// KindRedrive appends the dead letter at Sequence in Partition of Topic to
+	// its Destination, and records it as redriven, once. The content is as in
+	// KindDeadLetter.
 	KindRedrive
-	// KindPurge records the dead letters in Partition of Topic, a twin, up to
-	// Sequence as purged; with CauseSelected only the one at Sequence.
+	// KindPurge records the dead letters in Partition of Topic up to Sequence
+	// as purged; with CauseSelected only the one at Sequence.
 	KindPurge
-	// KindSet changes settings of Group, or of Topic if Group is 0. Name holds
-	// the changes as Overrides.
+	// KindSet changes settings of Group, or of Topic if Group is 0 (NewSet).
 	KindSet
 	// KindDefer moves Group past Count messages of Partition, from Sequence on,
 	// which are not due. The ownership epoch is Ownership.
@@ -85,7 +83,7 @@ const (
 	// KindTrim gives up the records of Partition of Topic up to Sequence, as
 	// far as every group has settled them. If that reaches Cut, the segments up
 	// to Cut go. With CauseSeal the next record begins a segment. With CauseGap
-	// it gives up the segments from Sequence to Cut instead, or none of them.
+	// it gives up all segments of a Gap instead, or none of them.
 	KindTrim
 	// KindDrop settles the messages of Group's Partition up to Sequence as
 	// expired, or the first ones of them. Group reads Topic.
@@ -94,25 +92,25 @@ const (
 	// this epoch. Delays count that time. Since version 4.
 	KindDowntime
 	// KindSkip moves Group past the messages of Partition from Sequence to Cut,
-	// which it will not get. It defers those that Name lists (AppendKept). The
+	// which it will not get. It defers those that it keeps (AppendKept). The
 	// ownership epoch is Ownership, or with 0 the group must have no members.
 	// Since version 4.
 	KindSkip
-	// KindShrinkWindow drops the producer sequences up to Sequence from the
+	// KindShrinkWindow drops the producer sequences up to ShrinksUpTo from the
 	// dedup window of ProducerID in Partition of Topic, but never its last one.
 	// Since version 4.
 	KindShrinkWindow
 
 	// The kinds of queues (queues.md). Since version 4.
 
-	// KindConfigure makes or changes the topic Name: see Configuration.
-	// Sequence is as in KindTopicCreate.
+	// KindConfigure makes or changes the topic Name: see Configuration and
+	// AllowIDReuse.
 	KindConfigure
 	// KindShare makes the shared group Name on Topic, with StartPolicy, unless
 	// it exists. An empty Name is the default group. With FlagKey the group
 	// must have order=key.
 	KindShare
-	// KindDeal is one round of the shared Group: see Step.
+	// KindDeal is one dispatch batch of the shared Group: see Step.
 	KindDeal
 	// KindExtend sets the deadline of Delivery, in a shared Group, to
 	// DelayMillis from now.
@@ -127,7 +125,12 @@ const (
 	kindEnd
 )
 
-var kindNames = [...]string{"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign", "deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset", "redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window", "configure", "share", "deal", "extend", "pause", "move"}
+var kindNames = [...]string{
+	"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign",
+	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
+	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
+	"configure", "share", "deal", "extend", "pause", "move",
+}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
@@ -139,7 +142,8 @@ func (k Kind) String() string {
 // Metadata reports whether ops of the kind go into the metadata log (MMML).
 func (k Kind) Metadata() bool {
 	switch k {
-	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign, KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare:
+	case KindEpochStart, KindTopicCreate, KindTopicDelete, KindJoin, KindLeave, KindRevoked, KindAssign,
+		KindGroupDelete, KindGroupReset, KindSet, KindConfigure, KindShare:
 		return true
 	}
 	return false

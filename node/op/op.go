@@ -15,13 +15,13 @@ const (
 // Causes of Leave and Revoked, and reasons of the ops about dead letters.
 const (
 	CauseLeave       uint8 = iota // the member said so
-	CauseVanished                 // its connection or session was lost: the lowest sequence of each partition is charged; no longer written
-	CauseStop                     // the broker closes: nothing is charged
+	CauseVanished                 // its connection or session was lost: the lowest sequence of each partition fails an attempt; no longer written
+	CauseStop                     // the broker closes: no attempt fails
 	CauseConfirmed                // Revoked: by CONTROL_ACK
 	CauseTimeout                  // Revoked: the owner did not answer in time
 	CauseAttempts                 // DeadLetter: attempts used up
 	CauseReject                   // DeadLetter: NACK reject
-	CauseSuspects                 // Leave: its connection or session was lost; the suspects that the op names are charged
+	CauseSuspects                 // Leave: its connection or session was lost; the suspects that the op names fail an attempt
 	CauseSelected                 // Redrive, Purge: this dead letter was selected, and those before it may stay live
 	CauseElsewhere                // Redrive: selected, and Envelope holds its Destination
 	CauseSeal                     // Trim: the active segment ends
@@ -75,7 +75,7 @@ type Op struct {
 	ProducerID      uint64
 	ProducerSeq     uint64
 	Timestamp       uint64 // Unix ms; raised by Apply to its predecessor's
-	Name            []byte // topic or group; Leave: suspects; Set: Overrides; Skip: kept sequences; Deal: steps
+	Name            []byte // of a topic or group; other kinds keep a list here, behind a view (views.go)
 	Key             []byte
 	Value           []byte
 	Envelope        []byte    // DeadLetter

@@ -30,6 +30,12 @@ func AppendSuspect(b []byte, s Suspect) []byte {
 	return be.AppendUint64(b, uint64(s.Delivery))
 }
 
+// NewLeave returns a Leave. suspects comes from AppendSuspect, and is empty
+// unless cause is CauseSuspects.
+func NewLeave(group GroupID, member MemberID, cause uint8, suspects []byte) Op {
+	return Op{Kind: KindLeave, Group: group, Member: member, Cause: cause, Name: suspects}
+}
+
 // Suspects returns the number of suspects that o names, 0 for an op of another
 // kind or cause.
 func (o *Op) Suspects() int {

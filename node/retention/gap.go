@@ -202,6 +202,6 @@ func (p *Planner) proposeGap() {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	w.step = gapNext
 	if p.view.Gaps(r.topic, v.part).Takes(w.segment) {
-		p.propose(op.Op{Kind: op.KindTrim, Cause: op.CauseGap, Topic: r.topic, Partition: v.part, Sequence: w.segment.First, Cut: w.segment.Last})
+		p.propose(op.NewGap(r.topic, v.part, op.Gap{First: w.segment.First, Last: w.segment.Last}))
 	}
 }

@@ -176,7 +176,7 @@ func (p *Planner) nextGroup() {
 	abandoned := idle > 0 && g.IdleSince != 0 && g.Away == 0 && p.host.LogTime() > max(g.IdleSince+idle, g.HoldUntil)
 	// Log time also runs while a leader has no quorum, and nobody can join.
 	if abandoned && p.now.Mono.Sub(p.acceptingSince).Millis() >= min(int64(idle), returnMax.Millis()) {
-		p.propose(op.Op{Kind: op.KindGroupDelete, Group: g.ID, Sequence: op.Sequence(g.MembershipEpoch)})
+		p.propose(op.NewGroupDelete(g.ID, uint64(g.MembershipEpoch)))
 	}
 }
 

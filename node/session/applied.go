@@ -50,7 +50,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.conns.audits.onOutcome(ref, "create", o, res)
 	case op.KindConfigure:
 		s.conns.audits.onOutcome(ref, "create", o, res)
-		if res.Code == wire.CodeOK && len(o.Envelope) > 0 {
+		if res.Code == wire.CodeOK && o.Changes().Len() > 0 {
 			s.groups.onSet(&op.Op{Topic: res.TopicID})
 		}
 	case op.KindShare:

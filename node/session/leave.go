@@ -58,7 +58,7 @@ func (ms *members) giveUp(m *member) {
 // proposeLeave proposes a Leave. If it is refused it is proposed again later,
 // and then it names no suspects: the node could not have answered in between.
 func (ms *members) proposeLeave(l pendingLeave, suspects []byte) {
-	ms.proposal = op.Op{Kind: op.KindLeave, Group: l.group, Member: l.member, Cause: l.cause, Name: suspects}
+	ms.proposal = op.NewLeave(l.group, l.member, l.cause, suspects)
 	if ms.propose(Ref{}) != wire.CodeOK {
 		ms.leaveLater(l)
 	}

@@ -144,7 +144,7 @@ func (gs *groups) assignDue() {
 			}
 			gs.work.Step(work.Timers, "end of a hold")
 			gs.work.Visit(1)
-			gs.proposal = op.Op{Kind: op.KindAssign, Group: id, Name: gs.busyAway(&v)}
+			gs.proposal = op.NewAssign(id, gs.busyAway(&v))
 			if gs.propose(Ref{}) != wire.CodeOK {
 				gs.assignAt = gs.now.Add(retryPause)
 				return

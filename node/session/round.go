@@ -79,7 +79,7 @@ func (r *round) begin(qs *queues, q *queue, g *machine.GroupView) {
 		lacksMemory: qs.groupBytes() >= qs.cfg.GroupsMaxBytes,
 		scans:       r.scans[:0], live: r.live[:0], open: r.open, runs: r.runs,
 		stepsMax: int(min(op.DealMax, idsMax-qs.ids.deliveries)),
-		deal:     op.Op{Kind: op.KindDeal, Group: g.ID, Name: r.deal.Name[:0]},
+		deal:     op.NewDeal(g.ID, &r.deal),
 	}
 	qs.work.Visit(int(g.Partitions))
 	for k := range op.PartitionID(g.Partitions) {

@@ -127,7 +127,7 @@ func (d *dumper) op(o *op.Op) string {
 	case op.KindSkip:
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
 	case op.KindSet:
-		return s + changesText(op.Overrides(o.Name))
+		return s + changesText(o.Changes())
 	case op.KindLeave, op.KindRevoked:
 		s += " partition=" + strconv.Itoa(int(o.Partition)) + " cause=" + causeText(o.Cause)
 	case op.KindDeadLetter, op.KindRedrive:

@@ -13,7 +13,7 @@ import (
 func (c *change) proposeSet(q *inspect.Query) {
 	t, hasTopic := c.view.TopicByName([]byte(q.Topic))
 	g, hasGroup := c.view.GroupByName([]byte(q.Group))
-	o := op.Op{Kind: op.KindSet, Topic: t.ID, Name: []byte(q.Changes)}
+	o := op.NewSet(t.ID, 0, q.Changes)
 	own, limit := c.view.TopicOverrides(t.ID), c.node.Inspector().Default(op.SettingBackoffMax)
 	if hasGroup {
 		o.Topic = g.Topic
