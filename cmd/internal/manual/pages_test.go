@@ -68,11 +68,25 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// Goal: no block of these pages is left out without a reason.
+// withoutSessions says why the blocks of a page are not run here.
+var withoutSessions = map[string]string{
+	"docs/operate/containers.md":    "the tests of package deploy run it",
+	"docs/operate/deploy.md":        "the tests of package deploy run it",
+	"docs/operate/kubernetes.md":    "the tests of package deploy run it",
+	"docs/operate/monitoring.md":    ".ci/deploy runs it",
+	"docs/reference/formats.md":     "its blocks are bytes",
+	"docs/reference/protocol.md":    "its blocks are bytes",
+	"docs/reference/msgtrans.md":    "the tests of cmd/msgtrans run its programs",
+	"docs/reference/performance.md": "it needs other brokers, and an idle machine",
+}
+
+// Goal: no block of the manual is left out without a reason.
 func TestEveryBlockRuns(t *testing.T) {
 	scripts := map[string]string{}
-	for _, page := range pagesIn(t, "docs/guide") {
-		scripts[page] = ""
+	for _, page := range pagesIn(t, "docs/guide", "docs/operate", "docs/reference") {
+		if withoutSessions[page] == "" {
+			scripts[page] = ""
+		}
 	}
 	for _, s := range sessions {
 		scripts[s.page] += s.script
@@ -138,4 +152,24 @@ func blocksOf(t *testing.T, page string) map[string]string {
 		}
 	}
 	return blocks
+}
+
+// Goal: the header line of each sample output has a command's present columns.
+// The tests of the command line hold commands.md to them.
+func TestSampleHeaders(t *testing.T) {
+	commands := read(t, filepath.Join(root, "docs/reference/commands.md"))
+	header := regexp.MustCompile("```text\n([A-Z_]+(?:  +[A-Z_]+)+)\n")
+	found := 0
+	for _, page := range pagesIn(t, "docs/guide", "docs/operate", "docs/reference") {
+		for _, m := range header.FindAllStringSubmatch(read(t, filepath.Join(root, page)), -1) {
+			found++
+			columns := strings.Join(strings.Fields(strings.ToLower(m[1])), ", ")
+			if !strings.Contains(commands, "| "+columns+" |") {
+				t.Errorf("%s: no command has the columns %s", page, columns)
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no sample output was found")
+	}
 }
