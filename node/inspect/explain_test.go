@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
 )
 
 // Goal: docs/reference/explain.md has a row for each stall reason.
@@ -18,6 +20,18 @@ func TestHoldsDocs(t *testing.T) {
 	} {
 		if !strings.Contains(string(data), "| `"+string(h)+"` |") {
 			t.Errorf("docs/reference/explain.md lacks %s", h)
+		}
+	}
+}
+
+// Goal: a lease that the leader spares after an outage is not said to end in
+// no time.
+func TestLeaseEnd(t *testing.T) {
+	for got, want := range map[string]string{
+		leaseEnd(0, true): "has run out", leaseEnd(0, false): "in 0.0 s", leaseEnd(clock.Second, true): "in 1.0 s",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q lacks %q", got, want)
 		}
 	}
 }

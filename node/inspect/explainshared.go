@@ -121,7 +121,16 @@ func (s *sharedHold) inFlight() (Hold, string) {
 	left := s.until(first.Due)
 	s.x.Session.LeaseEnds = left
 	return HoldLease, "nothing is ready, and workers have " + counted(s.counts.InFlight, "message") + " in flight: the lease of " +
-		s.message(first.Sequence) + " (attempt " + utoa(uint64(first.Attempts)) + ") ends first, in " + seconds(left)
+		s.message(first.Sequence) + " (attempt " + utoa(uint64(first.Attempts)) + ") " + leaseEnd(left, s.explainShared(&s.group).LeasesHeld)
+}
+
+// leaseEnd says when the earliest lease ends. held is set while the leader lets
+// no lease expire.
+func leaseEnd(left clock.Duration, held bool) string {
+	if left == 0 && held {
+		return "has run out, and its worker gets up to 10 s to come back after an outage"
+	}
+	return "ends first, in " + seconds(left)
 }
 
 func (s *sharedHold) dead(t machine.TopicView) (Hold, string) {
