@@ -62,6 +62,8 @@ func remedyOfFailure(e disk.Errno) string {
 		return "look for a file in the place of a directory on that path, or the reverse, and move it away"
 	case disk.ErrNoSpace:
 		return remedyOf(e)
+	case disk.ErrPermission:
+		return "give all of data_dir to the user that runs the broker (chown -R), and see that it is not mounted read-only"
 	default:
 		return "check the disk"
 	}

@@ -75,7 +75,11 @@ func Open(root string, wake func()) (*Disk, error) {
 	}
 	rootFD, err := unix.Open(absolute, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("%w: cannot open the directory %s (%w)", ErrUnusable, absolute, err)
+		remedy := ""
+		if err == unix.EACCES {
+			remedy = fmt.Sprintf(": give it to the user that runs the broker: chown -R %d:%d %s", os.Geteuid(), os.Getegid(), absolute)
+		}
+		return nil, fmt.Errorf("%w: cannot open the directory %s (%w)%s", ErrUnusable, absolute, err, remedy)
 	}
 	lockFD, err := lock(rootFD, absolute)
 	if err != nil {

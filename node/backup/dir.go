@@ -25,6 +25,8 @@ type directoryError struct{ error }
 
 func (directoryError) Is(target error) bool { return target == ErrDirectory }
 
+func (e directoryError) Unwrap() error { return e.error }
+
 func unsuitable(text string, args ...any) error { return directoryError{fmt.Errorf(text, args...)} }
 
 // names lists a directory, without what systems put into an empty one.
@@ -91,24 +93,25 @@ func readSuperblock(root string) (sb format.Superblock, err error) {
 }
 
 // makeRoot creates a directory and those above it, with durable names.
-func makeRoot(dir string) error {
+func makeRoot(dir string, o *owner) error {
 	dir = filepath.Clean(dir)
 	parent := filepath.Dir(dir)
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || parent == dir {
 		return err
 	}
-	if err := makeRoot(parent); err != nil {
+	if err := makeRoot(parent, o); err != nil {
 		return err
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		return err
 	}
+	o.give(dir)
 	return syncDir(parent)
 }
 
 // claim creates a directory if it is missing, locks it and lists it.
-func claim(dir string) (list []string, unlock func(), err error) {
-	if err := makeRoot(dir); err != nil {
+func claim(dir string, o *owner) (list []string, unlock func(), err error) {
+	if err := makeRoot(dir, o); err != nil {
 		return nil, nil, directoryError{err}
 	}
 	if unlock, err = lock(dir, true); err != nil {

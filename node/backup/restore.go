@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -27,7 +28,18 @@ type RestoreOptions struct {
 
 // Restore makes dataDir, which is empty or missing, the directory of a single
 // node with the backup in dir. If that fails, it leaves dataDir empty.
-func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none Result, err error) {
+//
+// If root calls it, the files go to the owner of dataDir, or to the owner of the
+// directory above it if dataDir is missing.
+func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (Result, error) {
+	r, err := restore(ctx, dir, dataDir, o)
+	if errors.Is(err, os.ErrPermission) && os.Geteuid() > 0 {
+		err = fmt.Errorf("%w: restore as root (in a container: --user 0); the files then go to the owner of %s", err, dataDir)
+	}
+	return r, err
+}
+
+func restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none Result, err error) {
 	unlockFrom, err := lock(dir, false)
 	if err != nil {
 		return none, err
@@ -41,7 +53,8 @@ func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	if err != nil {
 		return none, err
 	}
-	list, unlock, err := claim(dataDir)
+	owner := ownerFor(dataDir)
+	list, unlock, err := claim(dataDir, owner)
 	if err != nil {
 		return none, err
 	}
@@ -51,6 +64,7 @@ func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	}
 	sb := o.superblock(was)
 	r := restorer{ctx: ctx, from: newTree(from), to: newTree(dataDir), result: resultOf(&sb), buf: make([]byte, readBytesMax)}
+	r.to.owner = owner
 	err = catchup.Walk(&was, metadataFirst(from, &was), r.copyFile)
 	if err == nil && o.PauseRetention {
 		err = r.to.pauseRetention() // before the superblock lets a broker start

@@ -2,7 +2,11 @@
 
 package backup
 
-// This system can neither lock nor sync a directory.
+import "os"
+
+// This system can neither lock nor sync a directory, and has no user root.
+
+func ownerOf(os.FileInfo) *owner { return nil }
 
 func lock(string, bool) (unlock func(), err error) { return func() {}, nil }
 

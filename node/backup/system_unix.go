@@ -30,6 +30,11 @@ func lock(dir string, exclusive bool) (unlock func(), err error) {
 	}, nil
 }
 
+func ownerOf(info os.FileInfo) *owner {
+	stat := info.Sys().(*syscall.Stat_t)
+	return &owner{int(stat.Uid), int(stat.Gid)}
+}
+
 func syncDir(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -38,7 +38,7 @@ func Take(ctx context.Context, from Broker, dir string, bytesPerSecond int64) (r
 	if bytesPerSecond != 0 && bytesPerSecond < RateMin {
 		return r, fmt.Errorf("the rate is below %d bytes per second", RateMin)
 	}
-	list, unlock, err := claim(dir)
+	list, unlock, err := claim(dir, nil)
 	if err != nil {
 		return r, err
 	}

@@ -16,6 +16,7 @@ var topDirs = [...]string{format.CheckpointsDir, format.MetadataDir, format.Topi
 type tree struct {
 	root   string
 	wanted map[string]bool // the files and directories that belong to it
+	owner  *owner
 }
 
 func newTree(root string) *tree { return &tree{root: root, wanted: map[string]bool{}} }
@@ -27,7 +28,18 @@ func (t *tree) want(name string) error {
 	for p := name; p != "."; p = path.Dir(p) {
 		t.wanted[p] = true
 	}
-	return os.MkdirAll(t.at(path.Dir(name)), 0o750)
+	return t.mkdirAll(path.Dir(name))
+}
+
+// mkdirAll makes a directory of the tree, and those above it.
+func (t *tree) mkdirAll(dir string) error {
+	if err := os.MkdirAll(t.at(dir), 0o750); err != nil {
+		return err
+	}
+	for ; dir != "."; dir = path.Dir(dir) {
+		t.owner.give(t.at(dir))
+	}
+	return nil
 }
 
 // create makes a file. It gets its name when it is whole and synced.
@@ -39,6 +51,7 @@ func (t *tree) create(name string, fill func(*os.File) error) error {
 	if err != nil {
 		return err
 	}
+	t.owner.give(f.Name())
 	if err = fill(f); err == nil {
 		err = f.Sync()
 	}
@@ -69,7 +82,7 @@ func (t *tree) finish(sb format.Superblock) error {
 		return err
 	}
 	for _, dir := range topDirs {
-		if err := errors.Join(os.MkdirAll(t.at(dir), 0o750), t.settle(dir)); err != nil {
+		if err := errors.Join(t.mkdirAll(dir), t.settle(dir)); err != nil {
 			return err
 		}
 	}
