@@ -57,3 +57,21 @@ func TestStartsFromDefaultsWrittenOut(t *testing.T) {
 		t.Fatal(code)
 	}
 }
+
+// Goal: the start and --check-config warn if listen_client has switched the
+// HTTP port off, and not if the operator has decided about that port.
+func TestWarnsOfHTTPOff(t *testing.T) {
+	t.Parallel()
+	const warning = "the HTTP API and SQS are off"
+	moved := []string{"--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0"}
+	if p := start(t, moved...); !strings.Contains(p.startLog, warning) {
+		t.Errorf("the start logs: %s", p.startLog)
+	} else {
+		p.kill()
+	}
+	for flag, want := range map[string]bool{"--log-level=info": true, "--listen-http=off": false, "--listen-http=127.0.0.1:0": false} {
+		if _, _, stderr := runMain(append(moved, "--check-config", flag)...); strings.Contains(stderr, warning) != want {
+			t.Errorf("with %s: %q", flag, stderr)
+		}
+	}
+}

@@ -46,7 +46,7 @@ func (m Main) Run() int {
 		return 0
 	}
 	if c.CheckOnly {
-		for _, text := range c.TakeWarnings(time.Now()) {
+		for _, text := range append(c.TakeWarnings(time.Now()), httpWarnings(c)...) {
 			fmt.Fprintln(m.Stderr, "mortarmqd: warning:", text)
 		}
 		if err := c.Print(m.Stdout); err != nil {
@@ -66,6 +66,17 @@ func (m Main) Run() int {
 		return m.fail(err)
 	}
 	return 0
+}
+
+// httpWarnings warns if another key has switched the HTTP port off. A broker
+// inside a Go program has that port only on request, so package config is
+// silent.
+func httpWarnings(c *config.Config) []string {
+	if !c.HTTPByDefault() || c.HTTP.Listen != "" || c.LocalCluster {
+		return nil
+	}
+	return []string{"listen_http: the HTTP API and SQS are off, because listen_client is changed or another key has their port: " +
+		"set listen_http to an address such as 0.0.0.0:7180, or to off"}
 }
 
 func (m Main) fail(err error) int {
@@ -92,6 +103,9 @@ func (m Main) serve(c *config.Config) error {
 		return err
 	}
 	files.warnIfShort(log, c)
+	for _, text := range httpWarnings(c) {
+		log.Warn(text)
+	}
 	if c.Shrink {
 		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; never start those with their data again")
 	}
