@@ -8,6 +8,6 @@ updates:
       modules:
         patterns: ["*"]
   - package-ecosystem: github-actions
-    directory: /
+    directories: [/, /.github/actions/prepare]
     schedule:
       interval: weekly

@@ -11,13 +11,11 @@ concurrency:
   cancel-in-progress: true
 jobs:
   everything:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # internal/compat builds the last release
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
+      - uses: ./.github/actions/prepare
       - run: bash .ci/run

@@ -8,15 +8,13 @@ permissions:
   contents: read
 jobs:
   nightly:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # internal/compat builds the last release
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
+      - uses: ./.github/actions/prepare
       - run: bash .ci/run nightly
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -7,15 +7,13 @@ permissions:
   contents: write
 jobs:
   release:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the version that the programs tell comes from the tag
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
+      - uses: ./.github/actions/prepare
       - run: bash .ci/run
       - uses: azure/setup-helm@v4
       - uses: goreleaser/goreleaser-action@v6
