@@ -79,7 +79,8 @@ func TestChartWithTLS(t *testing.T) {
 	m.run(m.manual("kubernetes.md", "Backup", 1))
 }
 
-// Goal: a single node works, and comes back from a backup.
+// Goal: a single node works, comes back from a backup, and gets a larger
+// volume.
 func TestChartOfOne(t *testing.T) {
 	m, _ := newCluster(t)
 	ofOne := strings.NewReplacer("helm install ", "helm install --set replicas=1 ").Replace
@@ -87,6 +88,13 @@ func TestChartOfOne(t *testing.T) {
 	m.run(publish)
 	m.run(m.manual("kubernetes.md", "Backup", 1))
 	m.run(ofOne(m.manual("kubernetes.md", "Restore", 1)) + saveToken)
+
+	m.refuses(upgrade+"--set storage.size=20Gi", "Grow the volumes")
+	pod := m.run("kubectl get pod mortarmq-0 -o jsonpath='{.metadata.uid}'")
+	m.run(m.manual("kubernetes.md", "Grow the volumes", 1))
+	m.prints("kubectl get pvc data-mortarmq-0 -o jsonpath='{.spec.resources.requests.storage}'", "20Gi")
+	m.prints("kubectl get statefulset mortarmq -o jsonpath='{..requests.storage}'", "20Gi")
+	m.prints("kubectl get pod mortarmq-0 -o jsonpath='{.metadata.uid}'", pod)
 	m.run(consume)
 }
 

@@ -30,16 +30,19 @@ func (m *machine) withKubernetes() *kubelet {
 	m.start("exec kube-controller-manager --controllers statefulset,job,disruption,endpointslice,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection" + flags)
 
 	var objects strings.Builder
+	objects.WriteString(`{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": true,
+		"metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}`)
 	for i := range 3 {
 		fmt.Fprintf(&objects, `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "m%d", "labels": {"kubernetes.io/hostname": "m%[1]d"}},
 			"status": {"capacity": {"cpu": "8", "memory": "32Gi", "pods": "20"}}}`, i)
 	}
 	for i := range 12 {
 		fmt.Fprintf(&objects, `{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "v%d"},
-			"spec": {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce", "ReadWriteMany"], "hostPath": {"path": "%s/v%[1]d"}}}`, i, m.dir)
+			"spec": {"storageClassName": "local", "capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce", "ReadWriteMany"],
+			"hostPath": {"path": "%s/v%[1]d"}}}`, i, m.dir)
 	}
 	objects.WriteString(`{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"},
-		"spec": {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "10Gi"}}}}`)
+		"spec": {"storageClassName": "local", "accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "10Gi"}}}}`)
 	m.write("objects.json", objects.String(), 0o644)
 	m.run("kubectl create -f objects.json; kubectl label namespace default pod-security.kubernetes.io/enforce=restricted")
 

@@ -1,6 +1,9 @@
 package deploy
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // Goal: the image keeps its data in the volume, runs without root, has a health
 // check that works, and admits nobody without a token unless it is told to.
@@ -25,6 +28,19 @@ func TestImage(t *testing.T) {
 	m.run("docker run -d --name alone -v $PWD/root.token:/secret:U -e MORTARMQD_PEERS=127.0.0.1:7189,127.0.0.1:7172/127.0.0.1:7182,127.0.0.1:7173/127.0.0.1:7183 mortarmq --allow-anonymous --node-id 1 --cluster-secret-file /secret")
 	m.await("docker exec alone mortarmqd --health-check=live --node-id 1 --cluster-secret-file /secret")
 	m.refuses("podman healthcheck run alone", "unhealthy")
+}
+
+// Goal: the image restores a backup that only root can read, and the broker
+// starts on it.
+func TestImageRestores(t *testing.T) {
+	m := newMachine(t)
+	m.withImage()
+	m.run(m.manual("containers.md", "One node", 1))
+	m.run(publish + "mortarmq backup backup; echo too late | mortarmq pub numbers")
+	steps := m.manual("backup.md", "In the image", 1)
+	m.refuses(strings.NewReplacer("--user 0 ", "", "restored:", "refused:").Replace(steps), "--user 0")
+	m.run(steps)
+	m.run(strings.Replace(m.manual("containers.md", "One node", 1), "-v mortarmq:", "-v restored:", 1) + consume)
 }
 
 // Goal: the image can be built in a checkout, too.

@@ -91,6 +91,11 @@ func TestLinuxPackages(t *testing.T) {
 		m.await(in("mortarmqd --health-check"))
 		m.run(in(consume))
 
+		m.run(in("mortarmq backup /backups/mortarmq; echo too late | mortarmq pub numbers"))
+		m.run(in(m.manual("backup.md", "With the deb or rpm", 1)))
+		m.run(in(strings.Replace(consume, "--group check", "--group restored", 1)))
+		m.prints(in(m.manual("access.md", "With the deb or rpm", 1)), `"sequence"`)
+
 		m.run(in(p.remove))
 		m.prints(in("systemctl is-active mortarmq || journalctl -u mortarmq"), "msg=stopped")
 		m.run(in("test ! -e /usr/bin/mortarmqd; test -d /var/lib/mortarmq/journal"))

@@ -9,8 +9,8 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: [] # names
 
-# Keys of docs/reference/configuration.md, such as retention_settled: true. A change
-# restarts the nodes one by one.
+# Keys of docs/reference/configuration.md, such as dlq_retention_ms: 14d. A change
+# restarts the nodes one by one. Keys for retention apply to every topic, event logs too.
 config: {}
 # Further variables of the broker, as in a container's env.
 extraEnv: []
@@ -29,7 +29,7 @@ tls:
   secretName: ""
 
 storage:
-  size: 10Gi # of each node
+  size: 10Gi # of each node; to raise it later, see "Grow the volumes" in docs/operate/kubernetes.md
   className: "" # empty: the cluster's default
 
 resources:

@@ -1,7 +1,12 @@
 {{- $name := include "mortarmq.name" . }}
 {{- $cluster := gt (int .Values.replicas) 1 }}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "mortarmq/nodes" "" }}
+{{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $size := dig "metadata" "annotations" "mortarmq/storage" .Values.storage.size $present }}
+{{- if ne (toString $size) (toString .Values.storage.size) }}
+  {{- fail (printf "storage.size: this release has %s, and an upgrade alone cannot change it. See \"Grow the volumes\" in docs/operate/kubernetes.md" $size) }}
+{{- end }}
+{{- $installed := dig "metadata" "annotations" "mortarmq/nodes" "" $present }}
 {{- if and $installed (ne (int $installed) (int .Values.replicas)) }}
   {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. Restore a backup into a new release: see docs/operate/kubernetes.md" $installed) }}
 {{- end }}
@@ -13,6 +18,7 @@ metadata:
   labels: {{- include "mortarmq.labels" . | nindent 4 }}
   annotations:
     mortarmq/nodes: {{ quote .Values.replicas }}
+    mortarmq/storage: {{ quote .Values.storage.size }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes

@@ -1,0 +1,33 @@
+package deploy
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Goal: each workflow prepares its runner before .ci/run, and names the image
+// for which the preparation is written.
+func TestWorkflowsPrepareTheRunner(t *testing.T) {
+	paths, err := filepath.Glob("../.github/workflows/*.yml")
+	if err != nil || len(paths) == 0 {
+		t.Fatal(paths, err)
+	}
+	for _, path := range paths {
+		before, _, runs := strings.Cut(read(t, path), "bash .ci/run")
+		if runs && (!strings.Contains(before, "uses: ./.github/actions/prepare") || strings.Contains(before, "ubuntu-latest")) {
+			t.Errorf("%s runs .ci/run on a runner that is not prepared", path)
+		}
+	}
+}
+
+// Goal: nothing that users copy sets retention_settled for the whole broker. It
+// would trim their event logs, and queues have it anyway.
+func TestNoBrokerWideRetentionSettled(t *testing.T) {
+	for _, path := range []string{"linux/mortarmq.json", "helm/mortarmq/values.yaml", "../docs/operate/kubernetes.md"} {
+		text := strings.ReplaceAll(read(t, path), `"`, "")
+		if strings.Contains(text, "retention_settled: true") {
+			t.Errorf("%s advises retention_settled", path)
+		}
+	}
+}
