@@ -18,8 +18,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// lent is a node as backup.Broker. It asks what the admin port asks.
-type lent struct {
+// backupSource is a node as backup.Broker. It asks what the admin port asks.
+type backupSource struct {
 	ask    func(inspect.Query) inspect.Answer
 	onRead func(path string) error // before each read, if it is set
 	id     uint64
@@ -33,7 +33,7 @@ func refusal(a *inspect.Answer) error {
 	return errors.New(a.Code.String() + ": " + a.Message)
 }
 
-func (l *lent) Begin(context.Context) (api.Backup, error) {
+func (l *backupSource) Begin(context.Context) (api.Backup, error) {
 	a := l.ask(inspect.Query{Kind: inspect.QueryBarrier})
 	if l.begins++; a.Code == wire.CodeOK {
 		a = l.ask(inspect.Query{Kind: inspect.QueryBackupBegin})
@@ -42,7 +42,7 @@ func (l *lent) Begin(context.Context) (api.Backup, error) {
 	return api.Backup{Superblock: a.Backup.Superblock, MetadataFirst: api.Uint64(a.Backup.MetadataFirst)}, refusal(&a)
 }
 
-func (l *lent) Read(_ context.Context, path string, offset int64, into []byte) (int, int64, error) {
+func (l *backupSource) Read(_ context.Context, path string, offset int64, into []byte) (int, int64, error) {
 	if l.onRead != nil {
 		if err := l.onRead(path); err != nil {
 			return 0, 0, err
@@ -53,27 +53,18 @@ func (l *lent) Read(_ context.Context, path string, offset int64, into []byte) (
 	return a.Backup.Read, a.Backup.Size, refusal(&a)
 }
 
-func (l *lent) End(context.Context) error {
+func (l *backupSource) End(context.Context) error {
 	l.ask(inspect.Query{Kind: inspect.QueryBackupEnd, Backup: &inspect.BackupQuery{ID: l.id}})
 	return nil
 }
 
-func (l *lent) take(t *testing.T, dir string) backup.Result {
+func (l *backupSource) take(t *testing.T, dir string) backup.Result {
 	t.Helper()
 	r, err := backup.Take(t.Context(), l, dir, 0)
 	if left, _ := os.ReadDir(dir); err != nil || len(left) != 1 {
 		t.Fatal(err, left)
 	}
 	return r
-}
-
-func (c *trio) lent(i int) *lent {
-	return &lent{ask: func(q inspect.Query) inspect.Answer {
-		m := &c.nodes[i]
-		m.in, m.answers = append(m.in, Input{Kind: InputQuery, Query: q}), nil
-		c.until("an answer", func() bool { return len(m.answers) > 0 })
-		return m.answers[0]
-	}}
 }
 
 // restored runs a single node on the backup in dir. That must have the state
@@ -84,17 +75,13 @@ func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any) *ha
 	if _, err := backup.Restore(t.Context(), dir, data, o); err != nil {
 		t.Fatal(err)
 	}
-	h := &harness{t: t, disk: loadDisk(t, os.DirFS(data)), answers: map[uint64]inspect.Answer{}}
-	h.config = Config{NewClusterID: [16]byte{9}, Store: store.Options{NodeID: 1, Membership: store.MembershipSingle}}
-	h.now.Wall = 1_800_000_000_000
-	smallFiles(&h.config)
+	h := newSingle(t, smallFiles)
+	h.config.NewClusterID, h.config.Store.Membership, h.config.Settings = [16]byte{9}, store.MembershipSingle, op.Settings{}
+	h.disk, h.now.Wall = loadDisk(t, os.DirFS(data)), 1_800_000_000_000
 	if found := damageOn(h.disk); found != "" {
 		t.Fatal(found)
 	}
-	var err error
-	if h.node, err = New(h.config); err != nil {
-		t.Fatal(err)
-	}
+	h.launch()
 	if h.until("recovery", h.node.Following); h.node.machine.Digest() != digest {
 		t.Fatal("the restored state is another one")
 	}

@@ -41,7 +41,7 @@ func TestBackupOfCluster(t *testing.T) {
 	c.publish("b", 6, 15_000)
 	c.publish("c", 3, 10)
 	var digest any
-	l := c.lent(c.lead)
+	l := &backupSource{ask: c.nodes[c.lead].ask}
 	l.onRead = func(string) error {
 		digest, l.onRead = c.serving().machine.Digest(), nil
 		c.delete("b")
@@ -56,7 +56,7 @@ func TestBackupOfCluster(t *testing.T) {
 	c.until("the deleted topic is removed", func() bool { return c.filesUnder(c.lead, "topics/3/") == 0 })
 	c.kill(c.lead)
 	c.publish("a", 3, 15_000)
-	r := c.lent(int(c.serving().config.Store.NodeID-1)).take(t, dir)
+	r := (&backupSource{ask: c.nodes[c.serving().config.Store.NodeID-1].ask}).take(t, dir)
 	if r.KeptBytes < 18*15_000 || r.CopiedBytes > 4*15_000 {
 		t.Errorf("%+v", r)
 	}
@@ -66,10 +66,10 @@ func TestBackupOfCluster(t *testing.T) {
 // Goal: a node that may lack something acknowledged gives no backup.
 func TestBackupNeedsMajority(t *testing.T) {
 	c := newLagging(t, nil)
-	_, err := c.lent(c.other).Begin(t.Context())
+	_, err := (&backupSource{ask: c.nodes[c.other].ask}).Begin(t.Context())
 	wantError(t, err, "does not lead")
 	c.nodes[c.other].node, c.nodes[c.late].node = nil, nil // silent, and still connected
-	_, err = c.lent(c.lead).Begin(t.Context())
+	_, err = (&backupSource{ask: c.nodes[c.lead].ask}).Begin(t.Context())
 	wantError(t, err, "QUORUM_LOST")
 }
 
@@ -84,7 +84,7 @@ func TestBackupOfSharedTails(t *testing.T) {
 			p.publish(topic, i%64, strings.Repeat("x", 500))
 		}
 		p.ack(&p.consume(3)[1])
-		(&lent{ask: h.ask}).take(t, dir)
+		(&backupSource{ask: h.ask}).take(t, dir)
 		if shared, _ := filepath.Glob(dir + "/*/topics/0/*/*.mqs"); len(shared) == 0 {
 			t.Fatal("no shared segment")
 		}
@@ -97,7 +97,7 @@ func TestBackupOfSharedTails(t *testing.T) {
 func TestBackupCutOff(t *testing.T) {
 	h, dir := newHarness(t, smallFiles), t.TempDir()
 	h.fillFirst(6, "x")
-	l := &lent{ask: h.ask}
+	l := &backupSource{ask: h.ask}
 	l.take(t, dir)
 	earlier := h.node.machine.Digest()
 	h.fillFirst(11, "y")
@@ -128,7 +128,7 @@ func TestBackupWhileTopicIsDeleted(t *testing.T) {
 	h, dir := newHarness(t, smallFiles), t.TempDir()
 	h.fillFirst(1, "x")
 	h.pass(clock.Second)
-	l := &lent{}
+	l := &backupSource{}
 	l.ask = func(q inspect.Query) inspect.Answer {
 		if q.Kind != inspect.QueryBackupBegin || l.begins > 1 {
 			return h.ask(q)
@@ -152,12 +152,12 @@ func TestBackupWhileTopicIsDeleted(t *testing.T) {
 func TestBackupVanishes(t *testing.T) {
 	h := newHarness(t, smallFiles)
 	h.fillFirst(1, "x")
-	begin := func() (*lent, error) {
-		l := &lent{ask: h.ask}
+	begin := func() (*backupSource, error) {
+		l := &backupSource{ask: h.ask}
 		_, err := l.Begin(t.Context())
 		return l, err
 	}
-	read := func(l *lent, path string) error {
+	read := func(l *backupSource, path string) error {
 		_, _, err := l.Read(t.Context(), path, 1<<40, make([]byte, 1))
 		return err
 	}
@@ -182,7 +182,7 @@ func TestBackupVanishes(t *testing.T) {
 	}
 	alive, _ = begin()
 	wantError(t, read(alive, "topics/1/0/7.mqs"), "cannot read")
-	(&lent{ask: h.ask}).take(t, t.TempDir())
+	(&backupSource{ask: h.ask}).take(t, t.TempDir())
 }
 
 // Goal: neither another cluster nor another history replaces a backup.
@@ -194,11 +194,11 @@ func TestBackupOfAnotherHistory(t *testing.T) {
 	cold := h.disk.Clone()
 	h.start()
 	h.fillFirst(5, "y")
-	(&lent{ask: h.ask}).take(t, dir)
+	(&backupSource{ask: h.ask}).take(t, dir)
 	digest := h.node.machine.Digest()
 	refused := func(other *harness, text string) {
 		t.Helper()
-		_, err := backup.Take(t.Context(), &lent{ask: other.ask}, dir, 0)
+		_, err := backup.Take(t.Context(), &backupSource{ask: other.ask}, dir, 0)
 		if wantError(t, err, text); !errors.Is(err, backup.ErrDiverged) {
 			t.Fatal(err)
 		}
@@ -217,7 +217,7 @@ func TestBackupOfAnotherHistory(t *testing.T) {
 func TestBackupAndDamage(t *testing.T) {
 	h, dir, data := newHarness(t, smallFiles), t.TempDir(), t.TempDir()
 	h.fillFirst(6, "x")
-	l := &lent{ask: h.ask}
+	l := &backupSource{ask: h.ask}
 	l.take(t, dir)
 	root, _ := backup.Newest(dir)
 	const segment = "topics/1/0/1.mqs"
@@ -242,7 +242,7 @@ func TestBackupAndDamage(t *testing.T) {
 func TestBackupAndFullDisk(t *testing.T) {
 	h := newHarness(t, smallFiles)
 	h.fillFirst(12, "x")
-	l := &lent{ask: h.ask}
+	l := &backupSource{ask: h.ask}
 	l.onRead = func(string) error {
 		h.disk.SetCapacity(h.disk.Used() + 500<<10)
 		broker{h.node}.Propose(&op.Op{Kind: op.KindTopicDelete, Name: []byte("a")}, noRef)
@@ -262,7 +262,7 @@ func TestBackupFollowsRetention(t *testing.T) {
 		r.fill(n)
 		r.pass(clock.Duration(500+100*i) * clock.Millisecond)
 		var digest any
-		(&lent{ask: func(q inspect.Query) inspect.Answer {
+		(&backupSource{ask: func(q inspect.Query) inspect.Answer {
 			a := r.ask(q)
 			if q.Kind == inspect.QueryBarrier {
 				digest = r.node.machine.Digest()

@@ -119,7 +119,7 @@ func TestCatchUpAfterCrash(t *testing.T) {
 				}
 			}
 			victim := []int{c.late, c.lead}[way/2]
-			c.crash(victim, simdisk.CrashKind(way%2))
+			c.nodes[victim].halt(simdisk.CrashKind(way % 2))
 			c.start(victim)
 			c.caughtUp()
 			if found := damageOn(c.nodes[c.lead].disk); found != "" {

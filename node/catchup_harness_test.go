@@ -15,7 +15,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/sim/simdisk"
-	"github.com/mortarmq/mortarmq/sim/simnet"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -26,10 +25,10 @@ func smallFiles(c *Config) {
 	s.SegmentMaxBytes, s.CarryBytes, s.ReadChunkBytes, s.MetadataSnapshotRecords = 64<<10, 1<<10, 16<<10, 3
 }
 
-// lagging is a trio in which one follower misses entries.
+// lagging is a cluster in which one follower misses entries.
 type lagging struct {
-	*trio
-	lead, other, late int // places, at first
+	*testCluster
+	lead, other, late int // indexes of nodes, by their roles at first
 	published         int
 	marks             *fault.Coverage
 }
@@ -37,7 +36,7 @@ type lagging struct {
 // newLagging returns a cluster with the topics a and b. All nodes run.
 func newLagging(t *testing.T, change func(*Config)) *lagging {
 	marks := fault.NewCoverage()
-	c := &lagging{marks: marks, trio: newTrioWith(t, func(config *Config) {
+	c := &lagging{marks: marks, testCluster: newClusterWith(t, func(config *Config) {
 		config.Coverage = marks
 		if smallFiles(config); change != nil {
 			change(config)
@@ -82,18 +81,12 @@ func (c *lagging) publish(name string, n, size int) {
 	}
 }
 
-func (c *lagging) wait(d clock.Duration) {
-	for end := c.now.Mono.Add(d); c.now.Mono < end; {
-		c.step()
-	}
-}
-
 // level waits until all nodes that run have the leader's state.
 func (c *lagging) level() {
 	c.t.Helper()
 	c.until("all have applied the same", func() bool {
 		l := c.leader()
-		return l != nil && !slices.ContainsFunc(c.nodes[:], func(m member) bool {
+		return l != nil && !slices.ContainsFunc(c.nodes, func(m member) bool {
 			return m.node != nil && (!m.node.Ready() || m.node.Applied() != l.node.replica.Last())
 		})
 	})
@@ -117,7 +110,7 @@ func newBehind(t *testing.T, change func(*Config)) *lagging {
 	c.publish("old", 2, 15_000)
 	c.publish("a", 14, 15_000)
 	c.level()
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	c.kill(c.late)
 	c.delete("old")
 	c.create("c", 2)
@@ -142,7 +135,7 @@ func (c *lagging) churn() {
 	c.publish("churn", 40, 15_000)
 	c.delete("churn")
 	c.publish("c", 40, 10)
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 }
 
 // halfWay starts the late node, and waits until it has fetched a segment.
@@ -158,15 +151,6 @@ func (c *lagging) halfWay() {
 // stall makes the copy stand still for a time.
 func (c *lagging) stall(d clock.Duration) {
 	c.nodes[c.late].disk.StallUntil(disk.LaneBackground, c.now.Mono.Add(d))
-}
-
-func (c *lagging) crash(i int, kind simdisk.CrashKind) {
-	m := &c.nodes[i]
-	m.node = nil
-	m.disk.Crash(kind)
-	m.disk.Restart()
-	m.host.Crash(simnet.Kill)
-	m.host.Restart()
 }
 
 func (c *lagging) want(mark string, n uint64) {

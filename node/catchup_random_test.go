@@ -29,11 +29,11 @@ func TestCatchUpRandom(t *testing.T) {
 				for range 4 {
 					c.disturb(r)
 				}
-				c.wait(5 * clock.Second)
+				c.pass(5 * clock.Second)
 				c.caughtUp()
-				c.wait(2 * clock.Second)
+				c.pass(2 * clock.Second)
 				c.lead, c.other, c.late = c.other, c.late, c.lead
-				c.crash(c.late, simdisk.PowerLoss)
+				c.nodes[c.late].halt(simdisk.PowerLoss)
 				c.churn()
 			}
 		})
@@ -50,15 +50,15 @@ func (c *lagging) disturb(r *rand.Rand) {
 	}
 	switch i := r.IntN(3); r.IntN(5) {
 	case 0:
-		c.crash(i, simdisk.CrashKind(r.IntN(2)))
+		c.nodes[i].halt(simdisk.CrashKind(r.IntN(2)))
 		c.start(i)
 	case 1:
 		m.disk.SetCapacity(1)
-		c.wait(2 * clock.Second)
+		c.pass(2 * clock.Second)
 		m.disk.SetCapacity(1 << 40)
 	case 2:
 		c.nodes[i].disk.SetDescriptors(1)
-		c.wait(2 * clock.Second)
+		c.pass(2 * clock.Second)
 		c.nodes[i].disk.SetDescriptors(0)
 	case 3:
 		for _, id := range m.host.Conns() {

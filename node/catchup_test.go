@@ -18,7 +18,7 @@ func TestJournalIsKeptForAFollower(t *testing.T) {
 	c := newLagging(t, nil)
 	c.kill(c.late)
 	c.publish("a", 20, 15_000)
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	kept := c.nodes[c.other].node.store.Stats().JournalFiles
 	c.kill(c.lead)
 	c.start(c.late)
@@ -26,7 +26,7 @@ func TestJournalIsKeptForAFollower(t *testing.T) {
 	c.start(c.lead)
 	c.level()
 	c.publish("a", 20, 15_000)
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	for i := range c.nodes {
 		if files := c.nodes[i].node.store.Stats().JournalFiles; files >= kept || c.logged(i, "fetching") > 0 {
 			t.Errorf("node %d has %d journal files, after %d; its log: %q", i+1, files, kept, c.nodes[i].logs)
@@ -48,7 +48,7 @@ func TestCatchUp(t *testing.T) {
 		c.want("catchup.switched", 1)
 		c.want("catchup.gave_up", 0)
 		c.want("catchup.segment_kept", kept)
-		c.wait(2 * clock.Second)
+		c.pass(2 * clock.Second)
 		c.kill(c.lead)
 		c.publish("b", 8, 15_000)
 		c.caughtUp()
@@ -82,7 +82,7 @@ func (c *lagging) filesUnder(i int, prefix string) int {
 // deleted topic b, nor more journal than it may.
 func (c *lagging) released() {
 	c.t.Helper()
-	c.wait(3 * clock.Second)
+	c.pass(3 * clock.Second)
 	if m := &c.nodes[c.lead]; c.filesUnder(c.lead, "checkpoints/") != 2 || c.filesUnder(c.lead, "topics/3/") != 0 || m.node.store.Stats().JournalFiles > 11 {
 		c.t.Fatalf("the source still has %q", m.disk.Files())
 	}
@@ -98,7 +98,7 @@ func TestCatchUpUnderLoad(t *testing.T) {
 	c.churn()
 	for c.nodes[c.late].node.Reloads() == 0 && c.published < 1000 {
 		c.publish("a", 1, 2000)
-		c.wait(20 * clock.Millisecond)
+		c.pass(20 * clock.Millisecond)
 	}
 	c.churn()
 	c.caughtUp()
@@ -118,7 +118,7 @@ func TestCatchUpPinEnds(t *testing.T) {
 		c.churn()
 		d := c.nodes[c.lead].disk
 		if mark == "catchup.pin_expired" {
-			c.wait(30 * clock.Second)
+			c.pass(30 * clock.Second)
 		} else {
 			d.SetCapacity(d.Used())
 		}
@@ -139,7 +139,7 @@ func TestCatchUpLeaderChanges(t *testing.T) {
 	for _, id := range c.nodes[c.late].host.Conns() {
 		c.nodes[c.late].host.Reset(id)
 	}
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	c.nodes[c.lead].node.replica.TransferTo(c.other)
 	c.until("the next leader", c.nodes[c.other].node.Serving)
 	c.caughtUp()
@@ -162,14 +162,14 @@ func TestCatchUpShortage(t *testing.T) {
 	d.SetCapacity(d.Used() - 300_000)
 	c.delete("b")
 	c.churn()
-	c.wait(20 * clock.Second)
+	c.pass(20 * clock.Second)
 	c.released()
 	if c.marks.Count("catchup.disk_full") < 3 || c.logged(c.late, "no space left") == 0 || damageOn(d) != "" {
 		t.Fatalf("%s %q", damageOn(d), c.nodes[c.late].logs)
 	}
 	d.SetCapacity(1 << 40)
 	d.SetDescriptors(1)
-	c.wait(8 * clock.Second)
+	c.pass(8 * clock.Second)
 	c.want("catchup.switched", 0)
 	d.SetDescriptors(0)
 	c.caughtUp()
@@ -223,14 +223,14 @@ func TestCatchUpOtherLayout(t *testing.T) {
 func TestCatchUpGoneTopic(t *testing.T) {
 	c := newBehind(t, nil)
 	l := &c.nodes[c.lead]
-	c.wait(31 * clock.Second)
+	c.pass(31 * clock.Second)
 	l.disk.StallUntil(disk.LaneBackground, c.now.Mono.Add(5*clock.Second))
 	c.publish("b", 1, 5000)
 	l.node.store.WantCheckpoint(l.node.Applied())
 	c.until("a checkpoint", l.node.store.Checkpointing)
 	c.publish("b", 2, 10)
 	c.delete("b")
-	c.wait(6 * clock.Second)
+	c.pass(6 * clock.Second)
 	c.start(c.late)
 	n := c.nodes[c.late].node
 	n.config.Store.CheckpointBytes = 1
@@ -258,7 +258,7 @@ func TestCatchUpKeepsNewerLog(t *testing.T) {
 func offerOlderCheckpoint(t *testing.T) (found string) {
 	c := newLagging(t, nil)
 	c.publish("a", 8, 15_000)
-	c.wait(31 * clock.Second)
+	c.pass(31 * clock.Second)
 	c.publish("a", 1, 10)
 	c.level()
 	n := c.nodes[c.late].node

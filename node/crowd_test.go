@@ -17,14 +17,14 @@ import (
 // turn visits or answers more of them than its bound.
 func TestCrowd(t *testing.T) {
 	const crowd, bound = 600, 256
-	everybody := func(c *scene, ok func(*actor) bool) func() bool {
-		return func() bool { return !slices.ContainsFunc(c.crowd, func(a *actor) bool { return !ok(a) }) }
+	everybody := func(c *scene, ok func(*loadClient) bool) func() bool {
+		return func() bool { return !slices.ContainsFunc(c.crowd, func(a *loadClient) bool { return !ok(a) }) }
 	}
-	refused := func(a *actor) bool { return a.errs == 1 }
+	refused := func(a *loadClient) bool { return a.errs == 1 }
 	for _, a := range []act{
 		{"publish", func(c *scene) func() bool {
 			c.producer.send((&wire.Pub{TopicID: c.topic, Value: []byte("to everybody")}).Append(nil))
-			return everybody(c, func(a *actor) bool { return a.got == 1 })
+			return everybody(c, func(a *loadClient) bool { return a.got == 1 })
 		}},
 		scrape,
 		{"stats of the topic", query(inspect.Query{Kind: inspect.QueryStats, Topic: "t"})},
@@ -48,7 +48,7 @@ func TestCrowd(t *testing.T) {
 		}},
 		{"stop", func(c *scene) func() bool {
 			c.in = append(c.in, Input{Kind: InputStop})
-			return func() bool { return len(c.actors) == 0 }
+			return func() bool { return len(c.remotes) == 0 }
 		}},
 	} {
 		t.Run(a.name, func(t *testing.T) {
@@ -78,13 +78,13 @@ func TestCrowd(t *testing.T) {
 // would wait behind them.
 func TestBurstOfPulls(t *testing.T) {
 	const groups, partitions = 80, 1024
-	s := newStage(t)
-	producer := s.connect()
+	s := newLoadHarness(t)
+	producer := s.connectLoad()
 	topic := producer.declare("t", partitions)
 	producer.publish(topic, partitions, 1)
-	members := make([]*actor, groups)
+	members := make([]*loadClient, groups)
 	for i := range members {
-		members[i] = s.connect()
+		members[i] = s.connectLoad()
 		members[i].join(topic, fmt.Sprint("g", i))
 		members[i].owns(partitions)
 	}
@@ -94,7 +94,7 @@ func TestBurstOfPulls(t *testing.T) {
 	most := 0
 	s.until("all are served", func() bool {
 		most = max(most, s.node.refs.Len())
-		return !slices.ContainsFunc(members, func(a *actor) bool { return a.got < partitions })
+		return !slices.ContainsFunc(members, func(a *loadClient) bool { return a.got < partitions })
 	})
 	if most > 10_000 {
 		t.Fatalf("%d ops waited", most)

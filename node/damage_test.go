@@ -134,31 +134,11 @@ func TestDamageIsLoggedFirst(t *testing.T) {
 // exits.
 func (h *harness) exitReason() string {
 	h.t.Helper()
-	h.disk.Crash(simdisk.Kill)
-	h.disk.Restart()
-	n, err := New(h.config)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	for range 10_000 {
-		var in []Input
-		h.disk.Advance(h.now.Mono)
-		for _, c := range h.disk.Poll(nil) {
-			in = append(in, Input{Kind: InputDisk, Disk: c})
-		}
-		h.out.Reset()
-		n.Turn(h.now, in, &h.out)
-		for _, l := range h.out.Logs {
-			h.logs = append(h.logs, l.Text)
-		}
-		if h.out.Exit != nil {
-			return h.out.Exit.Reason
-		}
-		h.disk.Submit(h.out.Disk)
-		h.now.Mono = max(h.now.Mono, min(h.disk.NextDeadline(), h.out.Deadline))
-	}
-	h.t.Fatal("the node did not end")
-	return ""
+	h.mayFail = true
+	defer func() { h.mayFail = false }()
+	h.restart()
+	h.until("the exit", func() bool { return h.node == nil })
+	return h.exit
 }
 
 // Goal: when damage keeps a broker from starting, its exit reason names file,

@@ -24,53 +24,46 @@ func delayedPub(b []byte, topic uint16, millis uint32) []byte {
 func TestDueAtOnce(t *testing.T) {
 	runtime.LockOSThread() // for cpuTime
 	defer runtime.UnlockOSThread()
-	s := newStage(t)
-	a := s.connect()
+	s := newLoadHarness(t)
+	a := s.connectLoad()
 	topic := a.declare("orders", 1)
 	for n := 0; n < *delayedMessages; n += 500 {
 		var b []byte
 		for i := range uint32(500) {
 			b = delayedPub(b, topic, 20_000+i*7%500)
 		}
-		want := a.results + 500
-		a.send(b)
-		s.until("the answers", func() bool { return a.results >= want })
+		a.callAll(b, 500)
 	}
 	a.publish(topic, 1, 1)
 	a.join(topic, "g")
 	a.owns(1)
-	other := s.connect()
+	other := s.connectLoad()
 	small := other.declare("small", 1)
 	other.call(delayedPub(nil, small, 20_000))
 	other.publish(small, 1, 1)
 	other.join(small, "other")
 	other.owns(1)
-	s.turns, a.keeps = &turnLog{}, true
+	turns := s.logTurns()
+	a.keeps = true
 	want := a.results + 2
 	a.pull(1, 5000, 1)
-	if other.consume(1); len(s.turns.times) > 10 {
-		t.Fatalf("another group waits for %d turns", len(s.turns.times))
+	if other.consume(1); len(turns.times) > 10 {
+		t.Fatalf("another group waits for %d turns", len(turns.times))
 	}
 	if s.until("a message", func() bool { return a.results >= want }); a.kept[0].Sequence != uint64(*delayedMessages)+1 {
 		t.Fatalf("message %d comes first", a.kept[0].Sequence)
 	}
 	s.until("the ops", func() bool { return s.node.Pending() == 0 })
-	s.now.Mono += clock.Instant(25 * clock.Second)
+	s.advanceTo(s.now.Mono.Add(25 * clock.Second))
+	a.kept = nil
 	for left := *delayedMessages; left > 0; left -= 500 {
-		a.kept = a.kept[:0]
 		a.consume(500)
-		var b []byte
-		for _, m := range a.kept {
-			b = (&wire.Ack{SubscriptionID: m.SubscriptionID, TopicID: topic, Seq: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch}).Append(b)
-		}
-		want := a.results + 500
-		a.send(b)
-		s.until("the answers", func() bool { return a.results >= want })
+		a.ackKept(nil)
 	}
 	s.until("the due times are freed", func() bool { return s.node.sessions.Stats().DueTimes == 1 }) // of the other group
-	t.Logf("ms of a turn (median, 99.9 %%, most), turns, most entries and bytes: %v", s.turns)
-	if a.errs > 0 || s.turns.most.Entries > work.EntriesMax {
-		t.Fatalf("%d refusals, and a turn of %d entries", a.errs, s.turns.most.Entries)
+	t.Logf("ms of a turn (median, 99.9 %%, most), turns, most entries and bytes: %v", turns)
+	if a.errs > 0 || turns.most.Entries > work.EntriesMax {
+		t.Fatalf("%d refusals, and a turn of %d entries", a.errs, turns.most.Entries)
 	}
 }
 

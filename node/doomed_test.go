@@ -55,7 +55,7 @@ func doomedDisk(t *testing.T, name string) *simdisk.Disk {
 
 // newDoomed returns the cluster of the archive. No node runs.
 func newDoomed(t *testing.T) *lagging {
-	c := &lagging{trio: newTrioWith(t, smallFiles), lead: 0, other: 1, late: 2, marks: fault.NewCoverage()}
+	c := &lagging{testCluster: newClusterWith(t, smallFiles), lead: 0, other: 1, late: 2, marks: fault.NewCoverage()}
 	c.killAll()
 	for i, name := range []string{"node1", "node2", "node3"} {
 		c.nodes[i].disk = doomedDisk(t, name)
@@ -77,7 +77,7 @@ func TestDoomedFollowerOpens(t *testing.T) {
 	if s.Pin() == nil {
 		t.Fatal("it gives no copy")
 	}
-	c.crash(c.late, simdisk.PowerLoss)
+	c.nodes[c.late].halt(simdisk.PowerLoss)
 	c.start(c.late)
 	c.caughtUp()
 }

@@ -15,7 +15,7 @@ import (
 // Goal: publishes are refused when no follower has room, while other changes
 // are committed. One follower with room is enough.
 func TestFollowersWithoutRoom(t *testing.T) {
-	c := newTrio(t)
+	c := newCluster(t)
 	l, f, g := c.healthy()
 	c.declare("a")
 	leader := c.nodes[l].node
@@ -43,7 +43,7 @@ func TestFollowersWithoutRoom(t *testing.T) {
 // Goal: a leader with a damaged partition hands over to the node without one,
 // and the lead stays where it is when all are damaged.
 func TestDamagedLeaderHandsOver(t *testing.T) {
-	c := newTrio(t)
+	c := newCluster(t)
 	l, f, g := c.healthy()
 	damage := func(i int) {
 		n, end := c.nodes[i].node, c.now.Mono.Add(5*clock.Second)
@@ -61,7 +61,7 @@ func TestDamagedLeaderHandsOver(t *testing.T) {
 
 // Goal: a follower warns of settings that differ from the leader's.
 func TestOtherSettings(t *testing.T) {
-	c := newTrioWith(t, func(c *Config) { c.Settings.DeliveryMaxAttempts = c.Store.NodeID })
+	c := newClusterWith(t, func(c *Config) { c.Settings.DeliveryMaxAttempts = c.Store.NodeID })
 	_, f, _ := c.healthy()
 	c.awaitLog(f, "the leader's settings count")
 }

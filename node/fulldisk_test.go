@@ -59,7 +59,7 @@ func TestDeletionNeedsNoRoom(t *testing.T) {
 		}
 		if steps < 0 {
 			r.disk.SetCapacity(1 << 40)
-			(&lent{ask: r.ask}).take(t, dir)
+			(&backupSource{ask: r.ask}).take(t, dir)
 		}
 	}
 }

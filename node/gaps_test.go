@@ -104,7 +104,7 @@ func TestReadersPassGaps(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	(&lent{ask: r.ask}).take(t, dir)
+	(&backupSource{ask: r.ask}).take(t, dir)
 	restored(t, dir, backup.RestoreOptions{SameCluster: true}, r.node.machine.Digest())
 
 	late := r.connect()
@@ -174,12 +174,12 @@ func TestCopyWithGaps(t *testing.T) {
 	c.commit(delayed)
 	c.publish("a", 8, 15_000)
 	c.level()
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	c.kill(c.late)
 	c.publish("a", 20, 15_000)
 	c.commit(delayed)
 	c.publish("a", 30, 15_000)
-	c.wait(3 * clock.Second)
+	c.pass(3 * clock.Second)
 	c.publish("b", 6, 15_000)
 	if gaps := c.serving().view.Gaps(a.ID, 0); gaps.Len() != 2 {
 		t.Fatalf("the gaps are %x", gaps)

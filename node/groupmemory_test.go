@@ -14,18 +14,16 @@ import (
 // that takes no more memory is never refused.
 func TestResetQuota(t *testing.T) {
 	const limit, groups = 1 << 20, 30
-	s := newStage(t, func(c *Config) { c.Session.GroupsMaxBytes = limit })
-	a := s.connect()
+	s := newLoadHarness(t, func(c *Config) { c.Session.GroupsMaxBytes = limit })
+	a := s.connectLoad()
 	topic := a.declare("t", 1024)
 	for i := range groups {
 		a.join(topic, fmt.Sprint("g", i))
 		a.leave()
 	}
 	reset := func(group int) wire.Code {
-		s.in = append(s.in, Input{Kind: InputQuery, Query: inspect.Query{Kind: inspect.QueryGroupReset, Group: fmt.Sprint("g", group), Reset: inspect.ResetTo{To: inspect.ResetToLatest}}})
-		s.turn()
-		s.until("the answer", func() bool { return len(s.out.Answers) > 0 })
-		return s.out.Answers[0].Code
+		q := inspect.Query{Kind: inspect.QueryGroupReset, Group: fmt.Sprint("g", group), Reset: inspect.ResetTo{To: inspect.ResetToLatest}}
+		return s.ask(q).Code
 	}
 	var last wire.Code
 	for i := range groups {
@@ -43,7 +41,7 @@ func TestResetQuota(t *testing.T) {
 func TestMemberOfDeletedTopic(t *testing.T) {
 	c := newScene(t)
 	c.topic = c.producer.declare("t", 1024)
-	a := c.connect()
+	a := c.connectLoad()
 	a.join(c.topic, "g")
 	a.owns(1024)
 	c.until("deleted", c.deleteTopic())

@@ -15,7 +15,7 @@ import (
 
 // healthy waits until all is well, and returns the places of the leader and of
 // its followers.
-func (c *trio) healthy() (leader, one, other int) {
+func (c *testCluster) healthy() (leader, one, other int) {
 	c.t.Helper()
 	c.until("a healthy cluster", func() bool {
 		return c.leader() != nil && c.info(0).Quorum+c.info(1).Quorum+c.info(2).Quorum == inspect.QuorumHealthy
@@ -24,19 +24,10 @@ func (c *trio) healthy() (leader, one, other int) {
 	return leader, (leader + 1) % 3, (leader + 2) % 3
 }
 
-func (c *trio) info(i int) inspect.BrokerInfo { return source{c.nodes[i].node}.Broker() }
-
-// query asks a node and waits for the answer.
-func (c *trio) query(i int, q inspect.Query) inspect.Answer {
-	c.t.Helper()
-	m := &c.nodes[i]
-	m.answers, m.in = nil, append(m.in, Input{Kind: InputQuery, Query: q})
-	c.until("an answer", func() bool { return len(m.answers) > 0 })
-	return m.answers[0]
-}
+func (c *testCluster) info(i int) inspect.BrokerInfo { return source{c.nodes[i].node}.Broker() }
 
 // awaitLog waits until a node has logged a text.
-func (c *trio) awaitLog(i int, text string) {
+func (c *testCluster) awaitLog(i int, text string) {
 	c.t.Helper()
 	c.until(text, func() bool {
 		return slices.ContainsFunc(c.nodes[i].logs, func(l string) bool { return strings.Contains(l, text) })
@@ -44,7 +35,7 @@ func (c *trio) awaitLog(i int, text string) {
 }
 
 // isolate cuts a node off without a word.
-func (c *trio) isolate(i int) {
+func (c *testCluster) isolate(i int) {
 	name := func(k int) string { return c.nodes[k%3].host.Name() }
 	c.net.Partition([]string{name(i)}, []string{name(i + 1), name(i + 2)})
 }
@@ -53,7 +44,7 @@ func (c *trio) isolate(i int) {
 // follower has just become silent. If both have, it ends after a lease.
 func TestDrainHandsOver(t *testing.T) {
 	for _, silent := range [][]int{{}, {1}, {2}, {1, 2}} {
-		c := newTrio(t)
+		c := newCluster(t)
 		l, _, _ := c.healthy()
 		c.declare("a")
 		for _, k := range silent {
@@ -72,17 +63,17 @@ func TestDrainHandsOver(t *testing.T) {
 // Goal: a transfer makes the chosen node lead. One that fails leaves a leader
 // that takes changes. A follower refuses, and names the leader.
 func TestLeaderTransfer(t *testing.T) {
-	c := newTrio(t)
+	c := newCluster(t)
 	l, f, g := c.healthy()
 	transfer := func(at, to int, want wire.Code) {
 		t.Helper()
-		a := c.query(at, inspect.Query{Kind: inspect.QueryTransfer, Node: uint16(to + 1)})
+		a := c.nodes[at].ask(inspect.Query{Kind: inspect.QueryTransfer, Node: uint16(to + 1)})
 		if a.Code != want || want == wire.CodeOK && int(a.Broker.LeaderID) != to+1 {
 			t.Fatalf("from %d to %d: %v %s, leader %d", at+1, to+1, a.Code, a.Message, a.Broker.LeaderID)
 		}
 	}
 	for _, kind := range []inspect.QueryKind{inspect.QueryTransfer, inspect.QueryPurge, inspect.QueryGroupDelete, inspect.QueryTopics, inspect.QueryStats} {
-		a := c.query(f, inspect.Query{Kind: kind, Topic: "a"})
+		a := c.nodes[f].ask(inspect.Query{Kind: kind, Topic: "a"})
 		if a.Code != wire.CodeStaleLeaderEpoch || !strings.HasSuffix(a.Message, fmt.Sprintf("leader=node%d:7188", l+1)) {
 			t.Errorf("query %d: %v %s", kind, a.Code, a.Message)
 		}
@@ -102,7 +93,7 @@ func TestLeaderTransfer(t *testing.T) {
 // Goal: every node tells its role and the leader, and the leader tells how its
 // followers are: missing, behind, or back with less than they had.
 func TestClusterStatus(t *testing.T) {
-	c := newTrio(t)
+	c := newCluster(t)
 	l, f, g := c.healthy()
 	old := c.nodes[f].disk.Clone()
 	c.declare("a")

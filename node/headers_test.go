@@ -10,7 +10,7 @@ import (
 )
 
 func (p *remote) nackWith(m *wire.Msg, reason wire.NackReason, text string) {
-	p.s.t.Helper()
+	p.t.Helper()
 	p.ok((&wire.Nack{
 		SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Seq: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
 		Reason: reason, Flags: wire.FlagNackText, Text: []byte(text),

@@ -84,7 +84,7 @@ func TestGrowFromUnequalCopies(t *testing.T) {
 	c.runAlone(0, "newer")
 	c.startWith(c.nodes[0].disk, 2)
 	c.startWith(older, 0, 1)
-	if c.wait(15 * clock.Second); c.leader() != nil {
+	if c.pass(15 * clock.Second); c.leader() != nil {
 		t.Fatal("a node serves")
 	}
 	c.awaitLog(0, "not the same copy")
@@ -137,7 +137,7 @@ func TestGrowInterrupted(t *testing.T) {
 			c.step()
 		}
 		served = c.leader() != nil
-		c.crash(steps%3, simdisk.PowerLoss)
+		c.nodes[steps%3].halt(simdisk.PowerLoss)
 		c.start(steps % 3)
 		c.healthy()
 		c.wantTopic("alone", true)
@@ -153,7 +153,7 @@ func TestEmptyNodesBesideDamagedOne(t *testing.T) {
 	c.kill(c.other)
 	c.spoil(c.late, "checkpoints/")
 	c.startWith(simdisk.New(simdisk.Options{}), c.lead, c.other)
-	if c.wait(15 * clock.Second); c.leader() != nil {
+	if c.pass(15 * clock.Second); c.leader() != nil {
 		t.Error("a node serves")
 	}
 	c.want("catchup.switched", 0)

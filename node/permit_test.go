@@ -26,10 +26,10 @@ func newStuck(t *testing.T, missed int, change func(*Config)) *lagging {
 	m.disk.SetCapacity(m.disk.Used() + 700<<10)
 	for !m.node.repairs.Throttled() {
 		c.publish("big", 1, 15_000)
-		c.wait(100 * clock.Millisecond)
+		c.pass(100 * clock.Millisecond)
 	}
 	c.publish("big", missed, 15_000)
-	c.wait(2 * clock.Second)
+	c.pass(2 * clock.Second)
 	if why := c.info(c.lead).Degraded; !strings.Contains(why, "no room") || m.node.Applied() == c.serving().Applied() {
 		t.Fatalf("the follower is not stuck: %q", why)
 	}
@@ -78,7 +78,7 @@ func TestFullFollowerDrops(t *testing.T) {
 			c.kill(c.late)
 			c.start(c.late)
 		}
-		c.wait(repair.DropAfter + 5*clock.Second)
+		c.pass(repair.DropAfter + 5*clock.Second)
 		c.want("node.dropped", 0)
 		c.awaitLog(c.lead, "is too small")
 		c.free("big")
@@ -112,7 +112,7 @@ func TestDropDuringStart(t *testing.T) {
 	c.publish("b", 160, 15_000)
 	c.level()
 	m := &c.nodes[c.late]
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	sb, _ := m.node.store.Superblock()
 	c.kill(c.late)
 	for n := range sb.JournalCurrent + 5 {
@@ -124,7 +124,7 @@ func TestDropDuringStart(t *testing.T) {
 	m.disk.Restart()
 	m.disk.SetCapacity(m.disk.Used())
 	c.start(c.late)
-	if c.wait(3 * clock.Second); m.node.Ready() {
+	if c.pass(3 * clock.Second); m.node.Ready() {
 		t.Fatal("the start does not wait")
 	}
 	c.free("b")
@@ -143,7 +143,7 @@ func TestDropInterrupted(t *testing.T) {
 		for range steps {
 			c.step()
 		}
-		c.crash(c.late, simdisk.PowerLoss)
+		c.nodes[c.late].halt(simdisk.PowerLoss)
 		if found := damageOn(c.nodes[c.late].disk); found != "" {
 			t.Fatalf("after %d steps: %s", steps, found)
 		}
@@ -201,7 +201,7 @@ func TestNoPermit(t *testing.T) {
 			t.Fatal("there is no permit to hinder")
 		}
 		hinder(c)
-		if c.wait(clock.Second); r.Spared(c.late) != 0 {
+		if c.pass(clock.Second); r.Spared(c.late) != 0 {
 			t.Errorf("%s: the leader spares %d entries", name, r.Spared(c.late))
 		}
 	}
@@ -212,7 +212,7 @@ func TestNoPermit(t *testing.T) {
 func TestPinnedClusterDoesNotDrop(t *testing.T) {
 	c := newStuck(t, 2, func(c *Config) { c.Settings.Version = format.OldestPinned })
 	c.free("big")
-	c.wait(2 * repair.DropAfter)
+	c.pass(2 * repair.DropAfter)
 	if c.want("node.dropped", 0); c.logged(c.lead, "the disk of node") > 0 || slices.Contains(c.nodes[c.lead].disk.Files(), format.BallastName) {
 		t.Fatalf("%q, %q", c.nodes[c.lead].logs, c.nodes[c.lead].disk.Files())
 	}
@@ -267,7 +267,7 @@ func TestFullLeaderHandsOver(t *testing.T) {
 	for _, moves := range []bool{true, false} {
 		l := c.leader()
 		l.disk.SetCapacity(l.disk.Used())
-		c.wait(10 * clock.Second)
+		c.pass(10 * clock.Second)
 		if moves == (c.leader() == l) {
 			t.Fatalf("the lead should move: %t", moves)
 		}

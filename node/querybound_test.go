@@ -53,9 +53,9 @@ func TestScrapesOfIdleGroups(t *testing.T) {
 	c := idleGroups(t)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	for turn := 0; c.answers < 3; turn++ {
+	for turn := 0; len(c.answers) < 3; turn++ {
 		if turn == 0 || turn == 50 || turn == 250 {
-			c.ask(inspect.Query{Kind: inspect.QueryStats})
+			c.begin(inspect.Query{Kind: inspect.QueryStats})
 		}
 		c.turn()
 		for _, a := range c.out.Answers {
@@ -74,15 +74,15 @@ func TestScrapesOfIdleGroups(t *testing.T) {
 // no short one.
 func TestLongAnswerGivesWay(t *testing.T) {
 	c := idleGroups(t)
-	c.ask(inspect.Query{Kind: inspect.QueryStats})
-	c.ask(inspect.Query{Kind: inspect.QueryTopics})
+	c.begin(inspect.Query{Kind: inspect.QueryStats})
+	c.begin(inspect.Query{Kind: inspect.QueryTopics})
 	turns, full := 0, 0
-	for ; c.answers < 2; turns++ {
+	for ; len(c.answers) < 2; turns++ {
 		c.producer.send((&wire.Pub{TopicID: c.beside}).Append(nil))
 		if c.turn(); c.node.Work().Full(work.Queries) {
 			full++
 		}
-		if full > 10 && c.answers == 0 {
+		if full > 10 && len(c.answers) == 0 {
 			t.Fatal("the list of topics waits for the scrape")
 		}
 	}

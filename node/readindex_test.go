@@ -16,7 +16,7 @@ import (
 func TestDeposedLeaderRefusesReads(t *testing.T) {
 	for _, version := range []uint8{format.VersionOperable, format.VersionFourth} {
 		c := newLagging(t, func(c *Config) { c.Settings.Version = version })
-		if a := c.query(c.lead, inspect.Query{Kind: inspect.QueryStats}); len(a.Stats.Topics) != 2 {
+		if a := c.nodes[c.lead].ask(inspect.Query{Kind: inspect.QueryStats}); len(a.Stats.Topics) != 2 {
 			t.Fatalf("version %d: the leader exports %+v", version, a.Stats.Topics)
 		}
 
@@ -63,10 +63,10 @@ func TestReadIndex(t *testing.T) {
 	c := newLagging(t, nil)
 	c.kill(c.late)
 	last := c.serving().replica.Last()
-	if a := c.query(c.lead, inspect.Query{Kind: inspect.QueryTopics}); len(a.Topics) != 2 || c.serving().replica.Last() != last {
+	if a := c.nodes[c.lead].ask(inspect.Query{Kind: inspect.QueryTopics}); len(a.Topics) != 2 || c.serving().replica.Last() != last {
 		t.Fatalf("%v, %+v; the log has grown from %d to %d", a.Code, a.Topics, last, c.serving().replica.Last())
 	}
-	if a := c.query(c.other, inspect.Query{Kind: inspect.QueryStats, Topic: "missing"}); a.Code != wire.CodeStaleLeaderEpoch {
+	if a := c.nodes[c.other].ask(inspect.Query{Kind: inspect.QueryStats, Topic: "missing"}); a.Code != wire.CodeStaleLeaderEpoch {
 		t.Errorf("a follower answers %v", a.Code)
 	}
 
@@ -74,7 +74,7 @@ func TestReadIndex(t *testing.T) {
 	for _, conn := range host.Conns() {
 		host.Reset(conn)
 	}
-	if a := c.query(c.lead, inspect.Query{Kind: inspect.QueryTopics}); a.Code != wire.CodeOK {
+	if a := c.nodes[c.lead].ask(inspect.Query{Kind: inspect.QueryTopics}); a.Code != wire.CodeOK {
 		t.Errorf("after the link broke: %v %s", a.Code, a.Message)
 	}
 }

@@ -12,11 +12,11 @@ import (
 
 // refused publishes a value and returns the ERR that refuses it.
 func (p *remote) refused(topic, partition uint16, value string) wire.Err {
-	p.s.t.Helper()
+	p.t.Helper()
 	p.send((&wire.Pub{TopicID: topic, Partition: partition, Value: []byte(value)}).Append(nil))
 	var e wire.Err
 	if err := e.Decode(p.take(wire.OpErr)); err != nil {
-		p.s.t.Fatal(err)
+		p.t.Fatal(err)
 	}
 	return e
 }

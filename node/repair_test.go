@@ -25,7 +25,7 @@ func newStored(t *testing.T) *lagging {
 	c.publish("a", 15, 15_000)
 	c.publish("b", 12, 15_000)
 	c.level()
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	return c
 }
 
@@ -69,12 +69,12 @@ func (c *lagging) healed() {
 		}
 	}
 	c.until("no damage", func() bool {
-		return !slices.ContainsFunc(c.nodes[:], func(m member) bool { return !m.node.Votes() || len(m.node.Damages()) > 0 })
+		return !slices.ContainsFunc(c.nodes, func(m member) bool { return !m.node.Votes() || len(m.node.Damages()) > 0 })
 	})
 	c.publish("a", 1, 20_000)
 	c.publish("b", 10, 15_000)
 	c.level()
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	for i := range c.nodes {
 		if found := damageOn(c.nodes[i].disk); found != "" || !maps.EqualFunc(c.contents(i, "topics/1/"), c.contents(0, "topics/1/"), bytes.Equal) {
 			c.t.Fatalf("node %d differs from node 1: %s %q", i+1, found, c.nodes[i].logs)
@@ -99,7 +99,7 @@ func TestRepairLargeRecord(t *testing.T) {
 	c := newStored(t)
 	c.publish("a", 2, 300_000)
 	c.level()
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	c.nodes[c.late].disk.FailReads(segmentOfA(16), 280_000, 1)
 	c.read(c.late, 1, 0, 16, session.LookupHit)
 	c.healed()
@@ -132,13 +132,13 @@ func TestRepairBesideLoss(t *testing.T) {
 	if c.marks.Count("repair.failed") == 0 {
 		t.Fatal("no repair was given up")
 	}
-	c.wait(5 * clock.Second)
+	c.pass(5 * clock.Second)
 	l := int(c.serving().config.Store.NodeID - 1)
 	c.nodes[l].disk.Rot(segmentOfA(9), 500, []byte{1})
 	c.read(l, 1, 0, 9, session.LookupHit)
-	c.wait(20 * clock.Second)
+	c.pass(20 * clock.Second)
 	epoch := c.serving().Epoch()
-	c.wait(40 * clock.Second)
+	c.pass(40 * clock.Second)
 	if c.want("repair.switched", 1); c.serving().Epoch() != epoch {
 		t.Fatal("the lead still moves")
 	}
@@ -172,7 +172,7 @@ func TestRepairCrashes(t *testing.T) {
 				c.step()
 			}
 			done = m.node.Reloads() > 0 && m.node.Ready()
-			c.crash(c.late, kind)
+			c.nodes[c.late].halt(kind)
 			c.start(c.late)
 			c.healed()
 			if c.logged(c.late, "damage: ") != c.logged(c.late, "damage: "+segmentOfA(13)+" offset 64 ") {
@@ -205,7 +205,7 @@ func TestRepairGrowingSegment(t *testing.T) {
 		c.nodes[i].disk.StallUntil(disk.LaneRead, c.now.Mono.Add(5*clock.Second))
 	}
 	c.read(c.late, 1, 0, 13, session.LookupDamaged)
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	c.publish("a", 12, 15_000)
 	c.healed()
 	c.want("repair.switched", 1)
@@ -273,7 +273,7 @@ func TestRebuild(t *testing.T) {
 		for _, m := range c.nodes { // after an older checkpoint a second copy may follow
 			m.node.store.WantCheckpoint(m.node.Applied())
 		}
-		c.wait(2 * clock.Second)
+		c.pass(2 * clock.Second)
 		c.spoil(c.lead, prefix)
 		c.healed()
 		c.want("catchup.switched", 1)
@@ -294,9 +294,9 @@ func TestRebuildWaits(t *testing.T) {
 	c.kill(c.other)
 	c.spoil(c.late, "checkpoints/")
 	before := c.contents(c.late, "")
-	c.wait(10 * clock.Second)
+	c.pass(10 * clock.Second)
 	c.spoil(c.other, "checkpoints/")
-	c.wait(10 * clock.Second)
+	c.pass(10 * clock.Second)
 	if !maps.EqualFunc(before, c.contents(c.late, ""), bytes.Equal) {
 		t.Fatal("files were changed")
 	}
@@ -316,7 +316,7 @@ func TestRebuildNotFromLaggard(t *testing.T) {
 	l.repairs.AddDamage(repair.Damage{Topic: 1}) // it is no source
 	c.spoil(c.other, "checkpoints/")
 	c.start(c.late)
-	c.wait(10 * clock.Second)
+	c.pass(10 * clock.Second)
 	c.want("catchup.switched", 0)
 	l.repairs.ForgetTopic(1)
 	c.caughtUp()
@@ -331,7 +331,7 @@ func TestRepairSalvages(t *testing.T) {
 		c.publish("a", 1, 40_000)
 		c.publish("b", 12, 15_000)
 		c.level()
-		c.wait(clock.Second)
+		c.pass(clock.Second)
 		path, d := segmentOfA(1), c.nodes[c.late].disk
 		whole, flips := d.ReadFile(path), []byte{1}
 		if foreign {
@@ -343,7 +343,7 @@ func TestRepairSalvages(t *testing.T) {
 		c.kill(c.late)
 		d.Rot(path, 0, flips)
 		c.start(c.late)
-		c.wait(5 * clock.Second)
+		c.pass(5 * clock.Second)
 		if bytes.Equal(d.ReadFile(path), whole) == foreign || (c.logged(c.late, "repaired, with 0 bytes") == 1) == foreign {
 			t.Errorf("foreign %t: %q", foreign, c.nodes[c.late].logs)
 		}

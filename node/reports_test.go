@@ -35,7 +35,7 @@ func TestReportsOfCatchUp(t *testing.T) {
 	c.nodes[c.late].logs = nil
 	c.halfWay()
 	c.stall(5 * clock.Second)
-	c.wait(4 * clock.Second)
+	c.pass(4 * clock.Second)
 	c.wantReports(c.late, wire.CodeLogGap, 1)
 	for _, i := range []int{c.lead, c.late} {
 		c.wantReports(i, wire.CodeCatchupRequired, 1)
@@ -53,13 +53,13 @@ func TestReportsOfElections(t *testing.T) {
 	c := newLagging(t, nil)
 	c.kill(c.lead)
 	c.kill(c.late)
-	c.wait(9 * clock.Second)
+	c.pass(9 * clock.Second)
 	c.wantReports(c.other, wire.CodeElectionTimeout, 0)
-	c.wait(20 * clock.Second)
+	c.pass(20 * clock.Second)
 	c.wantReports(c.other, wire.CodeElectionTimeout, 1)
 	c.wantReason(c.other, wire.CodeElectionTimeout)
 	c.startWith(simdisk.New(simdisk.Options{}), c.late)
-	c.wait(10 * clock.Second)
+	c.pass(10 * clock.Second)
 	c.wantReports(c.other, wire.CodeUncleanElectionRejected, 1)
 	c.wantReason(c.other, wire.CodeUncleanElectionRejected)
 	c.start(c.lead)
@@ -69,12 +69,12 @@ func TestReportsOfElections(t *testing.T) {
 // Goal: a new cluster whose other nodes take long to make their directories
 // has lost no data, and does not say so.
 func TestReportsOfSlowFirstStart(t *testing.T) {
-	c := &lagging{trio: newTrio(t)}
+	c := &lagging{testCluster: newCluster(t)}
 	c.until("the first node has formed", func() bool { return c.logged(0, "the cluster is new") > 0 })
 	for _, i := range []int{1, 2} {
 		c.nodes[i].disk.StallUntil(disk.LaneBackground, c.now.Mono.Add(20*clock.Second))
 	}
-	c.wait(15 * clock.Second)
+	c.pass(15 * clock.Second)
 	if why := c.info(0).Degraded; !strings.Contains(why, "the cluster is new") {
 		t.Errorf("the reason: %q", why)
 	}

@@ -15,7 +15,7 @@ func TestShortLivesTakeCheckpoints(t *testing.T) {
 		c.Store.CheckpointBytes, c.Store.JournalCapBytes = 64<<20, 256<<20
 	})
 	for range 3 {
-		c.wait(12 * clock.Second)
+		c.pass(12 * clock.Second)
 		c.publish("a", 1, 10)
 		c.level()
 		c.kill(c.late)
@@ -29,7 +29,7 @@ func TestShortLivesTakeCheckpoints(t *testing.T) {
 // Goal: a restarted node warns if it goes on without a silent peer, and not if
 // it has heard both.
 func TestRestartWithoutPeerWarns(t *testing.T) {
-	c := newTrio(t)
+	c := newCluster(t)
 	warned := func(i int) bool {
 		return slices.ContainsFunc(c.nodes[i].logs, func(l string) bool { return strings.Contains(l, "goes on without node 3") })
 	}

@@ -149,7 +149,7 @@ func TestRetentionDuringBackup(t *testing.T) {
 	r.fill(40)
 	r.want(3*clock.Second, "t", 21)
 	var digest any
-	l := &lent{ask: r.ask}
+	l := &backupSource{ask: r.ask}
 	l.onRead = func(string) error {
 		digest, l.onRead = r.node.machine.Digest(), nil
 		r.set(op.SettingRetentionMillis, 1)

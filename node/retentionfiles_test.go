@@ -81,7 +81,7 @@ func TestExpiryOfBackup(t *testing.T) {
 	r.p.ack(&r.p.consume(1)[0])
 	broker{r.node}.Propose(&op.Op{Kind: op.KindSet, Topic: op.TopicID(held), Name: []byte(op.Overrides("").With(op.SettingRetentionMillis, 2_000_000))}, noRef)
 	r.p.ok((&wire.Pub{TopicID: r.id, Flags: wire.FlagPubDelay, DelayMillis: 1000}).Append(nil))
-	(&lent{ask: r.ask}).take(t, dir)
+	(&backupSource{ask: r.ask}).take(t, dir)
 	if _, err := backup.Restore(t.Context(), dir, data, backup.RestoreOptions{PauseRetention: true}); err != nil || !backup.RetentionPaused(data) || backup.RetentionPaused(dir) {
 		t.Fatalf("the pause is not in the restored directory alone: %v", err)
 	}

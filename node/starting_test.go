@@ -5,32 +5,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/sim/simdisk"
 	"github.com/mortarmq/mortarmq/wire"
 )
-
-// restart kills the node and starts the next one. It does not wait until that
-// serves.
-func (h *harness) restart() {
-	h.t.Helper()
-	h.disk.Crash(simdisk.Kill)
-	h.disk.Restart()
-	n, err := New(h.config)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	h.node, h.peers, h.in = n, map[net.ConnID]*remote{}, nil
-}
 
 // serverInfo sends a CONNECT that asks for SERVER_INFO, and returns the answer.
 func (h *harness) serverInfo() wire.ConnectResult {
 	h.t.Helper()
-	h.lastID++
-	p := &remote{s: h, id: net.FirstAccepted + h.lastID}
-	h.peers[p.id] = p
-	h.in = append(h.in, Input{Kind: InputNet, Net: net.Event{Kind: net.EventOpened, Conn: p.id}})
+	p := h.open()
 	var res wire.ConnectResult
 	m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: wire.FlagConnectServerInfo}
 	if err := res.Decode(p.ok(m.Append(nil)), m.ClientFlags); err != nil || !res.HasInfo {

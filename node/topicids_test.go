@@ -39,11 +39,11 @@ func (p *remote) delete(names ...string) {
 
 // refusedAsUnknown sends a request that must get UNKNOWN_TOPIC.
 func (p *remote) refusedAsUnknown(request []byte) {
-	p.s.t.Helper()
+	p.t.Helper()
 	p.send(request)
 	var e wire.Err
 	if err := e.Decode(p.take(wire.OpErr)); err != nil || e.Code != wire.CodeUnknownTopic {
-		p.s.t.Fatalf("%v, %v: %s", err, e.Code, e.Message)
+		p.t.Fatalf("%v, %v: %s", err, e.Code, e.Message)
 	}
 }
 
@@ -164,7 +164,7 @@ func TestFilesOfBothTopics(t *testing.T) {
 	}
 	publish(p.declare("old", 1), "old")
 	p.declare("spare", 1)
-	(&lent{ask: h.ask}).take(t, dir)
+	(&backupSource{ask: h.ask}).take(t, dir)
 	p.delete("old", "spare")
 	p = h.connect()
 	id := p.declare("new", 1)
@@ -182,7 +182,7 @@ func TestFilesOfBothTopics(t *testing.T) {
 		if got := h.values("new"); len(got) != 1 || got[0] != "new"+long {
 			t.Fatalf("the new topic has %d records", len(got))
 		}
-		(&lent{ask: h.ask}).take(t, dir)
+		(&backupSource{ask: h.ask}).take(t, dir)
 		restored(t, dir, backup.RestoreOptions{SameCluster: true}, h.node.machine.Digest())
 	}
 	h.pass(clock.Second)
@@ -207,7 +207,7 @@ func TestCopyAndRepairWithGeneration(t *testing.T) {
 	}
 	c.create("a", 1)
 	c.publish("new", 8, 15_000)
-	c.wait(clock.Second)
+	c.pass(clock.Second)
 	if _, err := c.nodes[c.late].disk.List(format.TopicDir(made.ID, 0)); err != nil || made.Generation == 0 {
 		t.Fatalf("%+v does not have the id of the follower's old topic: %v", made, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -23,6 +24,17 @@ type turnLog struct {
 	slowest time.Duration
 	step    string     // of the turn that took longest
 	slow    work.Count // likewise
+}
+
+// logTurns measures all turns from now on, and puts 200 µs between them.
+func (h *harness) logTurns() *turnLog {
+	log := &turnLog{}
+	h.tick = 200 * clock.Microsecond
+	h.onTurn = func() func() {
+		begun := cpuTime()
+		return func() { log.add(cpuTime()-begun, h.node) }
+	}
+	return log
 }
 
 func (l *turnLog) add(d time.Duration, n *Node) {
@@ -58,18 +70,18 @@ type act struct {
 
 // scene is what the acts of a play share.
 type scene struct {
-	*stage
-	producer   *actor // beside all this
-	beside     uint16 // its topic
+	*harness
+	producer   *loadClient // beside all this
+	beside     uint16      // its topic
 	topic      uint16
-	a, b       *actor
-	crowd      []*actor
+	a, b       *loadClient
+	crowd      []*loadClient
 	partitions int // of the topic
 }
 
 func newScene(t testing.TB) *scene {
-	c := &scene{stage: newStage(t)}
-	c.producer = c.connect()
+	c := &scene{harness: newLoadHarness(t)}
+	c.producer = c.connectLoad()
 	c.beside = c.producer.declare("beside", 1)
 	return c
 }
@@ -81,8 +93,7 @@ func (c *scene) measure(a act) *turnLog {
 	defer runtime.UnlockOSThread()
 	runtime.GC()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	log := &turnLog{}
-	c.turns = log
+	log := c.logTurns()
 	done := a.run(c)
 	for calm := 0; calm < 1000; {
 		c.producer.send((&wire.Pub{TopicID: c.beside, Value: []byte("a steady load")}).Append(nil))
@@ -94,7 +105,7 @@ func (c *scene) measure(a act) *turnLog {
 			c.t.Fatalf("%s: does not end", a.name)
 		}
 	}
-	c.turns = nil
+	c.onTurn, c.tick = nil, loadTick
 	return log
 }
 
@@ -115,13 +126,13 @@ func BenchmarkTurns(b *testing.B) {
 }
 
 func (c *scene) answered(queries int) func() bool {
-	want := c.answers + queries
-	return func() bool { return c.answers >= want }
+	want := len(c.answers) + queries
+	return func() bool { return len(c.answers) >= want }
 }
 
 func query(q inspect.Query) func(*scene) func() bool {
 	return func(c *scene) func() bool {
-		c.ask(q)
+		c.begin(q)
 		return c.answered(1)
 	}
 }
@@ -143,7 +154,7 @@ func plays() []play {
 			{"join", (*scene).join},
 			{"leave", func(c *scene) func() bool {
 				c.b.leave()
-				return func() bool { return len(c.a.epochs) == c.partitions }
+				return func() bool { return len(c.a.owned) == c.partitions }
 			}},
 			{"PULL", func(c *scene) func() bool { return c.a.pulls(65535, 1) }},
 			scrape,
@@ -154,7 +165,7 @@ func plays() []play {
 			{"join", (*scene).join},
 			{"leave", func(c *scene) func() bool {
 				c.b.leave()
-				return func() bool { return len(c.a.epochs) == c.partitions }
+				return func() bool { return len(c.a.owned) == c.partitions }
 			}},
 			{"PULL", func(c *scene) func() bool { return c.a.pulls(65535, 1) }},
 			scrape,
@@ -171,7 +182,7 @@ func plays() []play {
 			{"PUB to all", func(c *scene) func() bool {
 				c.producer.send((&wire.Pub{TopicID: c.topic, Value: []byte("to everybody")}).Append(nil))
 				return func() bool {
-					return !slices.ContainsFunc(c.crowd, func(a *actor) bool { return a.got == 0 })
+					return !slices.ContainsFunc(c.crowd, func(a *loadClient) bool { return a.got == 0 })
 				}
 			}},
 			scrape,
@@ -203,9 +214,9 @@ func plays() []play {
 }
 
 func (c *scene) join() func() bool {
-	c.b = c.connect()
+	c.b = c.connectLoad()
 	c.b.join(c.topic, "g")
-	return func() bool { return len(c.b.epochs) == c.partitions/2 }
+	return func() bool { return len(c.b.owned) == c.partitions/2 }
 }
 
 func (c *scene) loseA() func() bool {
@@ -218,29 +229,29 @@ func (c *scene) deleteTopic() func() bool {
 	return func() bool { _, ok := c.node.view.TopicByName([]byte("t")); return !ok }
 }
 
-// begin makes the topic, and a member that owns all of it.
-func (c *scene) begin(partitions uint16, messages int) {
+// setUp makes the topic, and a member that owns all of it.
+func (c *scene) setUp(partitions uint16, messages int) {
 	c.partitions = int(partitions)
 	c.topic = c.producer.declare("t", partitions)
 	c.producer.publish(c.topic, partitions, messages)
-	c.a = c.connect()
+	c.a = c.connectLoad()
 	c.a.join(c.topic, "g")
 	c.a.owns(c.partitions)
 }
 
 func (c *scene) fillWindows() {
 	partitions := loaded(64, 4)
-	c.begin(uint16(partitions), 65536+100)
+	c.setUp(uint16(partitions), 65536+100)
 	c.a.consume(partitions * 65536)
 }
 
 func (c *scene) wideGroup() {
-	c.begin(1024, loaded(1000, 100))
+	c.setUp(1024, loaded(1000, 100))
 	c.a.consume(1024 * loaded(500, 50))
 }
 
 func (c *scene) manyGroups() {
-	c.begin(uint16(loaded(1024, 64)), 1)
+	c.setUp(uint16(loaded(1024, 64)), 1)
 	for i := range loaded(4000, 400) {
 		c.a.join(c.topic, fmt.Sprint("group", i))
 		c.a.leave()
@@ -251,9 +262,9 @@ func (c *scene) manyConnections() { c.gather(loaded(10_000, 1000)) }
 
 // gather makes a crowd: each has a group of its own, and a PULL that waits.
 func (c *scene) gather(n int) {
-	c.begin(1, 1)
+	c.setUp(1, 1)
 	for i := range n {
-		a := c.connect()
+		a := c.connectLoad()
 		a.join(c.topic, fmt.Sprint("group", i))
 		a.owns(1)
 		a.consume(1)
@@ -267,12 +278,12 @@ func (c *scene) manyTopics() {
 		t := c.producer.declare(fmt.Sprint("topic", i), 16)
 		c.producer.publish(t, 16, 1)
 	}
-	c.begin(1024, 1)
+	c.setUp(1024, 1)
 }
 
 func (c *scene) die() {
 	n := loaded(60_000, 10_000)
-	c.begin(1, n)
+	c.setUp(1, n)
 	c.a.keeps = true
 	c.a.consume(n)
 }

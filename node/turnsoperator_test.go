@@ -55,7 +55,7 @@ func wideTopicActs() []act {
 func queries64(q inspect.Query) func(*scene) func() bool {
 	return func(c *scene) func() bool {
 		for range 64 {
-			c.ask(q)
+			c.begin(q)
 		}
 		return c.answered(64)
 	}
@@ -63,7 +63,7 @@ func queries64(q inspect.Query) func(*scene) func() bool {
 
 // bury makes dead letters, a multiple of 500.
 func (c *scene) bury(n int) {
-	c.begin(1, n)
+	c.setUp(1, n)
 	c.a.keeps = true
 	for dead := 500; dead <= n; dead += 500 {
 		c.a.consume(500)
@@ -74,7 +74,7 @@ func (c *scene) bury(n int) {
 
 // leftGroup makes the topic and a group without members.
 func (c *scene) leftGroup(partitions uint16, messages int) {
-	c.begin(partitions, messages)
+	c.setUp(partitions, messages)
 	c.a.leave()
 }
 
@@ -98,7 +98,7 @@ func (c *scene) passes(d clock.Duration) func() bool {
 
 // changeMetadata makes and deletes a topic until a snapshot has been due.
 func (c *scene) changeMetadata() func() bool {
-	a := c.connect()
+	a := c.connectLoad()
 	for range 4100 {
 		a.declare("t", 1)
 		a.call((&wire.Declare{Topic: []byte("t"), Flags: wire.FlagDeclareDelete}).Append(nil))

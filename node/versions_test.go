@@ -21,7 +21,7 @@ func TestVersionIsRaised(t *testing.T) {
 		c.publish("a", 3, 15_000)
 		binaries[i] = binary
 		c.start(i)
-		c.wait(5 * clock.Second)
+		c.pass(5 * clock.Second)
 		c.level()
 		if got := c.serving().view.Settings().Version; got != want {
 			t.Fatalf("the log has version %d, want %d", got, want)
@@ -59,7 +59,7 @@ func TestPinnedNode(t *testing.T) {
 		c.kill(i)
 		pins[i] = pin
 		c.start(i)
-		c.wait(5 * clock.Second)
+		c.pass(5 * clock.Second)
 	}
 	restart(c.other, 0)
 	restart(c.lead, 0)
@@ -88,7 +88,7 @@ func TestPinnedNode(t *testing.T) {
 	}
 	late.disk, late.exit = simdisk.New(simdisk.Options{Seed: 7}), ""
 	c.start(c.late)
-	c.wait(5 * clock.Second)
+	c.pass(5 * clock.Second)
 	if !strings.Contains(late.exit, "log of the cluster") || !strings.Contains(late.exit, "format_version 3 cannot") {
 		t.Fatalf("a pin below the log: %q", late.exit)
 	}
