@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -242,7 +243,7 @@ func TestTopicReplaced(t *testing.T) {
 	}
 	s.Lock()
 	defer s.Unlock()
-	if n := len(s.Broker.Topic("billing").Partitions[0].Log); n > 0 {
+	if n := len(s.Broker.Topic("billing").Logs[0]); n > 0 {
 		t.Fatalf("%d messages in another topic", n)
 	}
 }
@@ -250,11 +251,6 @@ func TestTopicReplaced(t *testing.T) {
 // Goal: a delivery has the time when the message was stored.
 func TestDeliveryTime(t *testing.T) {
 	s := serve(t)
-	await(t, "the broker's clock", func() bool {
-		s.Lock()
-		defer s.Unlock()
-		return s.Broker.Now.Sub(0).Millis() > 0
-	})
 	feed(t, s, 0, 1)
 	c := dial(t, s, Options{})
 	times := make(chan time.Time, 1)
@@ -262,7 +258,7 @@ func TestDeliveryTime(t *testing.T) {
 		times <- d.Time
 		return nil
 	})
-	if at := <-times; at.UnixMilli() <= 0 || at.UnixMilli() > 3600_000 {
+	if at := <-times; at.UnixMilli() < testnode.WallAtZero || at.UnixMilli() > testnode.WallAtZero+3600_000 {
 		t.Fatal(at)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 	"go.uber.org/goleak"
@@ -22,12 +22,12 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// serve starts a fake broker that runs until the end of the test.
-func serve(t testing.TB) *fakebroker.Server {
+// serve starts a broker that runs until the end of the test.
+func serve(t testing.TB) *testnode.Server {
 	t.Helper()
-	b := fakebroker.New()
-	b.RetryBackoff = clock.Millisecond
-	s, err := fakebroker.Serve(b, "127.0.0.1:0")
+	b := testnode.New()
+	b.SetBackoff(clock.Millisecond)
+	s, err := testnode.Serve(b, "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func serve(t testing.TB) *fakebroker.Server {
 	return s
 }
 
-func dial(t testing.TB, s *fakebroker.Server, opt Options) *Client {
+func dial(t testing.TB, s *testnode.Server, opt Options) *Client {
 	t.Helper()
 	opt.Addrs = []string{s.Addr}
 	c, err := Dial(t.Context(), opt)
@@ -92,7 +92,7 @@ func TestPublish(t *testing.T) {
 	}
 	s.Lock()
 	defer s.Unlock()
-	for i, r := range s.Broker.Topic("orders").Partitions[0].Log {
+	for i, r := range s.Broker.Topic("orders").Logs[0] {
 		if r.Value[:8] != fmt.Sprintf("%08d", i) {
 			t.Fatalf("%d: %q", i, r.Value[:8])
 		}
@@ -126,7 +126,7 @@ func TestPublishCut(t *testing.T) {
 	}
 	s.Lock()
 	defer s.Unlock()
-	log := s.Broker.Topic("orders").Partitions[0].Log
+	log := s.Broker.Topic("orders").Logs[0]
 	if len(log) != n {
 		t.Fatalf("%d in the log, want %d", len(log), n)
 	}
@@ -255,7 +255,7 @@ func TestDialFails(t *testing.T) {
 	s.Lock()
 	s.Broker.Token = "right"
 	s.Unlock()
-	gone, err := fakebroker.Serve(fakebroker.New(), "127.0.0.1:0")
+	gone, err := testnode.Serve(testnode.New(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

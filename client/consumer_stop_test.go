@@ -82,7 +82,7 @@ func TestPause(t *testing.T) {
 				await(t, "credit", func() bool {
 					s.Lock()
 					defer s.Unlock()
-					return s.Broker.Group("g").Out() == 0
+					return s.Broker.Group("g").InFlight() == 0
 				})
 				paused.Store(false)
 				cons.Resume()

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -27,18 +27,19 @@ func runConsumer(t *testing.T, c *Client, opt ConsumerOptions, h Handler) (*Cons
 	return s, done
 }
 
-func feed(t testing.TB, s *fakebroker.Server, partition, n int) {
+func feed(t testing.TB, s *testnode.Server, partition, n int) {
 	s.Lock()
 	defer s.Unlock()
-	topic, _ := s.Broker.Declare("orders", 0)
-	for i := range n {
-		s.Broker.Publish(&wire.Pub{TopicID: topic.ID, Partition: uint16(partition), Value: fmt.Appendf(nil, "%d/%d", partition, i)})
+	topic := s.Broker.Declare("orders", 0)
+	values := make([][]byte, n)
+	for i := range values {
+		values[i] = fmt.Appendf(nil, "%d/%d", partition, i)
 	}
-	s.Broker.Tick()
+	s.Broker.Publish(topic, partition, values...)
 	s.Flush()
 }
 
-func unsettled(s *fakebroker.Server) int {
+func unsettled(s *testnode.Server) int {
 	s.Lock()
 	defer s.Unlock()
 	if g := s.Broker.Group("g"); g != nil {
@@ -149,9 +150,9 @@ func TestHandlerResults(t *testing.T) {
 	defer s.Unlock()
 	g := s.Broker.Group("g")
 	for seq := uint64(1); seq <= 8; seq++ {
-		how, times := fakebroker.Acked, 2
+		how, times := testnode.Acked, 2
 		if seq == 1 {
-			how, times = wire.NackReject, 1
+			how, times = testnode.DeadLettered, 1
 		}
 		if seq == 8 {
 			times = 1

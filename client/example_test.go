@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 )
 
 // broker starts a broker for the examples, like `go run ./cmd/mortarmqd`.
 func broker() (addr string, stop func()) {
-	s, err := fakebroker.Serve(fakebroker.New(), "127.0.0.1:0")
+	s, err := testnode.Serve(testnode.New(), "127.0.0.1:0")
 	if err != nil {
 		log.Fatal(err)
 	}

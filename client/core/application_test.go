@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // application settles what consumers hand out. It checks C7, C8, C12 and C13 as
@@ -70,12 +69,12 @@ func (a *application) onDelivery(d Delivery) {
 		a.w.t.Fatalf("C12: %s is handled again", d.Value)
 	}
 	for _, o := range a.unsettled {
-		if a.w.broker.Info != nil && o.Consumer == d.Consumer && (o.Suspect || d.Suspect) && a.w.now < a.began[o.DeliveryID].Add(stuckLeases*a.w.core.subscriber.consumers[0].settings.lease) {
+		if !a.w.broker.Old && o.Consumer == d.Consumer && (o.Suspect || d.Suspect) && a.w.now < a.began[o.DeliveryID].Add(stuckLeases*a.w.core.subscriber.consumers[0].settings.lease) {
 			a.w.t.Fatalf("C13: %s (suspect %v) begins while %s (suspect %v) is handled", d.Value, d.Suspect, o.Value, o.Suspect)
 		}
 	}
-	if g := a.w.broker.Group("g"); a.w.broker.Info != nil && d.Attempt > 1 && g != nil {
-		if id, marked := g.Delivery(d.Partition, d.Sequence); id == d.DeliveryID && !marked {
+	if g := a.w.broker.Group("g"); !a.w.broker.Old && d.Attempt > 1 && g != nil {
+		if last := g.Delivery(d.Partition, d.Sequence); last.InFlight && last.ID == d.DeliveryID && !last.Working {
 			a.w.t.Fatalf("C13: attempt %d of %s begins unmarked", d.Attempt, d.Value)
 		}
 	}
@@ -169,12 +168,12 @@ func (w *world) value(partition, seq int) string {
 }
 
 func (w *world) feed(topic string, partition, n int) {
-	t, _ := w.broker.Declare(topic, 0)
-	for range n {
-		p := t.Partitions[partition]
-		w.broker.Publish(&wire.Pub{TopicID: t.ID, Partition: uint16(partition), Value: []byte(w.value(partition, len(p.Log)+1))})
+	t := w.broker.Declare(topic, 0)
+	values := make([][]byte, n)
+	for i := range values {
+		values[i] = []byte(w.value(partition, len(t.Logs[partition])+1+i))
 	}
-	w.broker.Tick()
+	w.broker.Publish(t, partition, values...)
 }
 
 // checkCredit checks C9: the balance, what is in flight, what is free and what

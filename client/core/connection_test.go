@@ -195,9 +195,7 @@ func TestHintsInACircle(t *testing.T) {
 		}
 	}
 	for w.now.Sub(start) < 10*clock.Second {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
+		w.steps(1, clock.Second)
 	}
 	if len(w.events) < 20 {
 		t.Errorf("%d events: the client has stopped looking for the leader", len(w.events))

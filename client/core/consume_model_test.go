@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 	"pgregory.net/rapid"
@@ -22,12 +22,13 @@ type consumeModel struct {
 func TestConsumeProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld(t, Options{Seed: rapid.Uint64().Draw(t, "seed"), BackoffMax: clock.Second})
-		w.broker.DefaultPartitions = 3
+		w.broker.Config.Settings.PartitionDefaultCount = 3
 		if rapid.IntRange(0, 4).Draw(t, "old") == 0 {
-			w.broker.Info = nil
+			w.broker.Old = true
 		} else {
-			w.broker.Info.DeliveryLeaseMillis = rapid.SampledFrom([]uint32{500, 1000, 30_000}).Draw(t, "lease")
-			w.broker.SuspectAfter = rapid.IntRange(1, 2).Draw(t, "suspect")
+			w.broker.Config.Session.DeliveryLease = rapid.SampledFrom([]clock.Duration{500, 1000, 30_000}).Draw(t, "lease") * clock.Millisecond
+			// With two attempts, one failure makes a message a suspect.
+			w.broker.Config.Settings.DeliveryMaxAttempts = rapid.SampledFrom([]uint16{2, 5}).Draw(t, "attempts")
 		}
 		m := &consumeModel{application: newApplication(w, rapid.IntRange(1, 3).Draw(t, "handout"))}
 		w.feed("orders", 0, 3)
@@ -49,11 +50,7 @@ func (m *consumeModel) gap(steps int) {
 			return // the client has not found the last one yet
 		}
 	}
-	for range steps {
-		if !m.w.exchange() {
-			m.w.wait(400 * clock.Millisecond)
-		}
-	}
+	m.w.steps(steps, 400*clock.Millisecond)
 }
 
 func (m *consumeModel) join(t *rapid.T) {
@@ -77,14 +74,14 @@ func (m *consumeModel) step(t *rapid.T) {
 	n := rapid.SampledFrom([]int{1, 7, 60, 1 << 20})
 	switch rapid.IntRange(0, 18).Draw(t, "step") {
 	case 18:
-		if w.broker.Info == nil || rapid.IntRange(0, 3).Draw(t, "really") > 0 {
+		if w.broker.Old || rapid.IntRange(0, 3).Draw(t, "really") > 0 {
 			return
 		}
 		if w.replacements++; rapid.Bool().Draw(t, "delete") {
 			w.broker.Delete("orders")
 			m.gap(rapid.IntRange(0, 10).Draw(t, "gap"))
 		} else {
-			w.broker.Restore(w.broker.Info.ClusterID[0]+1, 1)
+			w.broker.Restore(w.broker.Cluster+1, 1)
 			if rapid.Bool().Draw(t, "swap") {
 				w.broker.Declare("billing", 1)
 			}
@@ -153,11 +150,11 @@ func (m *consumeModel) finish(t *rapid.T) {
 	}
 	m.join(t)
 	w.feed("orders", 1, 1)
-	m.until("all settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	m.until("all settled", w.allSettled)
 	w.checkCredit()
 	for i, settled := range w.broker.Group("g").Settled {
 		for seq, how := range settled {
-			if value := w.value(i, int(seq)); how == fakebroker.Acked && m.handled[value] == 0 {
+			if value := w.value(i, int(seq)); how == testnode.Acked && m.handled[value] == 0 {
 				t.Fatalf("%s is acknowledged and was never handled", value)
 			}
 		}

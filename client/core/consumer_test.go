@@ -5,8 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	nodeop "github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,7 +19,7 @@ func TestConsume(t *testing.T) {
 	w.feed("orders", 0, 700)
 	w.feed("orders", 3, 5)
 	a.consume(1, ConsumerOptions{})
-	a.until("all settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	if len(a.received) != 705 || len(a.handled) != 705 {
 		t.Fatalf("%d deliveries of %d messages", len(a.received), len(a.handled))
 	}
@@ -47,13 +48,11 @@ func TestConsumeIdle(t *testing.T) {
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 1)
 	a.consume(1, ConsumerOptions{})
-	a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("settled", w.allSettled)
 	before := w.broker.Requests
 	start := w.now
 	for w.now.Sub(start) < clock.Minute {
-		if !w.exchange() {
-			w.wait(100 * clock.Millisecond)
-		}
+		w.steps(1, 100*clock.Millisecond)
 	}
 	pulls := w.broker.Requests[wire.OpPull] - before[wire.OpPull]
 	others := w.broker.Requests[wire.OpHeartbeat] - before[wire.OpHeartbeat]
@@ -66,16 +65,14 @@ func TestConsumeIdle(t *testing.T) {
 // PROGRESS renews the leases of its delivery and of those that wait.
 func TestSlowHandler(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.DefaultPartitions = 1 // with others the queue leaves credit to them: TestBusyPartitionLeavesCredit
+	w.broker.Config.Settings.PartitionDefaultCount = 1 // with others the queue leaves credit to them: TestBusyPartitionLeavesCredit
 	a := newApplication(w, 4)
 	w.feed("orders", 0, 20)
 	a.consume(1, ConsumerOptions{CreditCount: 20})
 	w.until("deliveries", func() bool { return len(a.unsettled) == 4 })
 	start := w.now
 	for w.now.Sub(start) < 2*clock.Minute {
-		if !w.exchange() {
-			w.wait(100 * clock.Millisecond)
-		}
+		w.steps(1, 100*clock.Millisecond)
 	}
 	g := w.broker.Group("g")
 	for seq := uint64(1); seq <= 20; seq++ {
@@ -97,7 +94,7 @@ func TestStrictOrder(t *testing.T) {
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 4)
 	a.consume(1, ConsumerOptions{StrictOrder: true})
-	g := func() *fakebroker.Group { return w.broker.Group("g") }
+	g := func() *testnode.Group { return w.broker.Group("g") }
 	for range 2 {
 		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
 		a.settle(0, SettleRetry, 0)
@@ -125,13 +122,12 @@ func TestStrictOrder(t *testing.T) {
 // has joined.
 func TestStrictOrderWithMoreAttempts(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.Features |= wire.FeatureSettings
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 2)
 	a.consume(1, ConsumerOptions{StrictOrder: true})
 	for range 8 {
 		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
-		w.broker.Group("g").Attempts = 7
+		w.broker.Group("g").Set(nodeop.SettingAttempts, 7)
 		a.settle(0, SettleRetry, clock.Second)
 	}
 	if slices.Index(a.received, "0/2") != 7 {
@@ -157,19 +153,20 @@ func TestRevoke(t *testing.T) {
 	if len(a.owned[1]) != 4 || len(a.owned[2]) != 0 {
 		t.Fatalf("moved under the handlers: %v", a.owned)
 	}
+	moved := w.findEvent(EventRevoking).Partition
 	for i := len(a.unsettled) - 1; i >= 0; i-- {
-		if a.unsettled[i].Partition == 1 {
+		if a.unsettled[i].Partition == moved {
 			a.settle(i, SettleAck, 0)
 		}
 	}
-	w.until("the end of partition 1", func() bool { return len(a.revoked) == 1 })
+	w.until("the end of that partition", func() bool { return len(a.revoked) == 1 })
 	for range 20 {
 		w.exchange()
 	}
 	if len(a.owned[2]) != 0 {
 		t.Fatal("moved before the confirmation")
 	}
-	a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	if len(a.owned[1]) != 2 || len(a.owned[2]) != 2 || len(a.handled) != 40 {
 		t.Fatalf("%v, %d handled", a.owned, len(a.handled))
 	}
@@ -181,24 +178,20 @@ func TestRevoke(t *testing.T) {
 func TestRevokeTimeout(t *testing.T) {
 	w := newWorld(t, Options{})
 	a := newApplication(w, 1)
-	w.feed("orders", 1, 10)
+	w.feed("orders", 3, 10) // a second member gets partitions 2 and 3
 	a.consume(1, ConsumerOptions{CreditCount: 20})
 	w.until("delivery", func() bool { return len(a.unsettled) == 1 })
 	a.consume(2, ConsumerOptions{})
 	w.until("revoke", func() bool { return w.sawEvent(EventRevoking) })
 	w.turn(Input{Kind: InputStopConsumer, Handle: 2})
-	w.until("the end of the revoke", func() bool { return a.owned[1][1] == 2 })
-	for range 50 {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
-	}
+	w.until("the end of the revoke", func() bool { return a.owned[1][3] == 2 })
+	w.steps(50, clock.Second)
 	w.checkCredit()
 	a.settle(0, SettleAck, 0)
 	w.checkCredit()
-	a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
-	if a.handled["1/1"] != 1 { // the first ACK came too late, and the handler was done all the same
-		t.Fatalf("handled %d times", a.handled["1/1"])
+	a.until("all settled", w.allSettled)
+	if a.handled["3/1"] != 1 { // the first ACK came too late, and the handler was done all the same
+		t.Fatalf("handled %d times", a.handled["3/1"])
 	}
 	w.checkCredit()
 	w.checkViolations()
@@ -221,7 +214,7 @@ func TestEpochsRefusedForEver(t *testing.T) {
 		return wire.CodeOK, ""
 	}
 	a.consume(1, ConsumerOptions{Heartbeat: clock.Hour})
-	a.until("all settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	if n := w.broker.Requests[wire.OpPull]; n > 40 {
 		t.Fatalf("%d PULLs", n)
 	}
@@ -232,16 +225,15 @@ func TestEpochsRefusedForEver(t *testing.T) {
 // asked without a pause.
 func TestEmptyPulls(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.NoWait = true
+	w.broker.Config.Session.PollMaxWait = -1
+	w.broker.EditInfo = func(i *wire.ServerInfo) { i.PollMaxWaitMillis = 5000 } // the client expects it to wait
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 3)
 	a.consume(1, ConsumerOptions{})
-	a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("settled", w.allSettled)
 	before, start := w.broker.Requests[wire.OpPull], w.now
 	for w.now.Sub(start) < 10*clock.Second {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
+		w.steps(1, clock.Second)
 	}
 	if n := w.broker.Requests[wire.OpPull] - before; n > 110 {
 		t.Fatalf("%d PULLs in 10 s", n)
@@ -305,9 +297,7 @@ func TestGoesOnAfterInternal(t *testing.T) {
 	}
 	minute := func() {
 		for start := w.now; w.now.Sub(start) < clock.Minute; {
-			if !w.exchange() {
-				w.wait(clock.Second)
-			}
+			w.steps(1, clock.Second)
 		}
 	}
 	text = "partition 0 cannot be read from sequence 1 on"
@@ -319,7 +309,7 @@ func TestGoesOnAfterInternal(t *testing.T) {
 	text = "partition 1 cannot be read from sequence 7 on"
 	minute()
 	text = ""
-	a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	if reported() != 2 || len(a.handled) != 5 {
 		t.Fatalf("reported %d times, %d handled", reported(), len(a.handled))
 	}
@@ -344,11 +334,7 @@ func TestPausedHoldsNothing(t *testing.T) {
 	w.until("a PULL that waits", func() bool { return w.broker.Requests[wire.OpPull] > 0 })
 	w.turn(Input{Kind: InputPause, Handle: 1})
 	w.feed("orders", 0, 10)
-	for range 200 {
-		if !w.exchange() {
-			w.wait(100 * clock.Millisecond)
-		}
-	}
+	w.steps(200, 100*clock.Millisecond)
 	for i := range w.core.subscriber.consumers[0].partitions {
 		if n := w.core.subscriber.consumers[0].partitions[i].queue.len(); n != 0 {
 			t.Fatalf("%d messages wait in a paused consumer", n)
@@ -359,7 +345,7 @@ func TestPausedHoldsNothing(t *testing.T) {
 	}
 	w.checkCredit()
 	w.turn(Input{Kind: InputResume, Handle: 1})
-	a.until("the rest", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	a.until("the rest", w.allSettled)
 	w.checkViolations()
 }
 

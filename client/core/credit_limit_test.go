@@ -9,13 +9,12 @@ import (
 
 // feedSizes publishes values of the given sizes to a partition.
 func (w *world) feedSizes(partition int, sizes ...int) {
-	t, _ := w.broker.Declare("orders", 0)
+	t := w.broker.Declare("orders", 0)
 	for _, n := range sizes {
 		v := make([]byte, n)
-		copy(v, w.value(partition, len(t.Partitions[partition].Log)+1))
-		w.broker.Publish(&wire.Pub{TopicID: t.ID, Partition: uint16(partition), Value: v})
+		copy(v, w.value(partition, len(t.Logs[partition])+1))
+		w.broker.Publish(t, partition, v)
 	}
-	w.broker.Tick()
 }
 
 // Goal: without options the credit limit is the broker's default, which
@@ -27,7 +26,7 @@ func TestCreditLimit(t *testing.T) {
 		want  amount
 	}{{0, 0, amount{2 * 77, 5000}}, {3, 0, amount{3, 5000}}, {0, 900, amount{2 * 77, 900}}, {4, 100, amount{4, 100}}} {
 		w := newWorld(t, Options{})
-		w.broker.Info.CreditCount, w.broker.Info.CreditBytes = 77, 5000
+		w.broker.Config.Session.CreditCount, w.broker.Config.Session.CreditBytes = 77, 5000
 		a := newApplication(w, 1)
 		w.feedSizes(0, 10)
 		a.consume(1, ConsumerOptions{CreditCount: c.count, CreditBytes: c.bytes})
@@ -47,7 +46,7 @@ func TestRaisedLimit(t *testing.T) {
 	const limit = 2000
 	for _, byOption := range []bool{false, true} {
 		w := newWorld(t, Options{})
-		w.broker.Info.CreditBytes = limit
+		w.broker.Config.Session.CreditBytes = limit
 		a := newApplication(w, 1)
 		n := 0
 		for p := range 4 {
@@ -99,20 +98,17 @@ func TestRaisedLimit(t *testing.T) {
 // broker counted a delivery that the client had settled.
 func TestMissingCreditReturns(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.CreditBytes, w.broker.Info.DeliveryLeaseMillis = 1000, 1000
+	w.broker.Config.Session.CreditBytes = 1000
+	w.broker.Config.Session.DeliveryLease = clock.Second
 	a := newApplication(w, 1)
 	w.feedSizes(0, 10, 3000, 20)
 	w.broker.Refuse = refuseOnce(wire.OpAck, wire.CodeUnknownDelivery) // without an effect: it stays out until its lease ends
 	a.consume(1, ConsumerOptions{})
-	a.until("all settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	s := w.core.subscriber.consumers[0]
 	w.until("all credit", func() bool { return s.credit.limit.bytes == 1000 && s.credit.balance == s.credit.limit })
 	before := w.broker.Requests[wire.OpCredit]
-	for range 200 {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
-	}
+	w.steps(200, clock.Second)
 	if n := w.broker.Requests[wire.OpCredit] - before; n > 0 {
 		t.Errorf("%d CREDITs while nothing happens", n)
 	}
@@ -123,7 +119,7 @@ func TestMissingCreditReturns(t *testing.T) {
 // Goal: a consumer ends if the broker refuses a large message without its size.
 func TestTooLargeForOldBroker(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info = nil
+	w.broker.Old = true
 	a := newApplication(w, 1)
 	w.feedSizes(0, 500)
 	a.consume(1, ConsumerOptions{CreditBytes: 100})
@@ -137,12 +133,12 @@ func TestTooLargeForOldBroker(t *testing.T) {
 // next message is large, too.
 func TestLimitRefused(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.CreditBytes = 1000
+	w.broker.Config.Session.CreditBytes = 1000
 	a := newApplication(w, 1)
 	w.feedSizes(0, 3000, 10, 4000, 4000, 2000, 10)
 	w.broker.Refuse = refuseEverySecond(wire.OpCredit, wire.CodeBackpressure, 3)
 	a.consume(1, ConsumerOptions{})
-	a.until("all settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	w.checkCredit()
 	w.checkViolations()
 }

@@ -79,11 +79,11 @@ func TestDetourPauses(t *testing.T) {
 func TestDetourOtherCluster(t *testing.T) {
 	w := newDetourWorld(t, "a:1")
 	w.onEvent = func(e Event) {
-		w.broker.Info.ClusterID[0] = 1
+		w.broker.Cluster = 1
 		if e.Err.Message == "the leader is at inside:1" {
-			w.broker.Info.ClusterID[0] = 2
+			w.broker.Cluster = 2
 		}
 	}
-	w.broker.Info.ClusterID[0] = 1
+	w.broker.Cluster = 1
 	w.wantDialed("a:1", "inside:1", "a:1", "a:1")
 }

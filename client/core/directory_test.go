@@ -6,15 +6,15 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // values returns the values of all messages of a topic.
-func values(t *fakebroker.Topic) (all []string) {
-	for _, p := range t.Partitions {
-		for _, r := range p.Log {
+func values(t *testnode.Topic) (all []string) {
+	for _, log := range t.Logs {
+		for _, r := range log {
 			all = append(all, r.Value)
 		}
 	}
@@ -219,7 +219,7 @@ func TestTopicGone(t *testing.T) {
 		w.feed("orders", 0, 1)
 		w.producer(7, "orders", &ProducerOptions{MustExist: c.mustExist})
 		a.consume(1, ConsumerOptions{MustExist: c.mustExist})
-		a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+		a.until("settled", w.allSettled)
 		if c.wiped {
 			w.broker.Restore(9, 1)
 			w.cut(w.current(), 0)
@@ -233,7 +233,7 @@ func TestTopicGone(t *testing.T) {
 			t.Fatalf("%+v: %+v", c, o)
 		}
 		if again {
-			a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+			a.until("settled", w.allSettled)
 		} else {
 			a.until("the end", func() bool { return a.ended[1].Kind != EventInvalid })
 			if e := a.ended[1]; e.Kind != EventConsumerFailed || e.Err.Code != wire.CodeUnknownTopic {
@@ -252,7 +252,7 @@ func TestLookUpComesFirst(t *testing.T) {
 	w.feed("orders", 0, 1)
 	w.producer(7, "orders", nil)
 	a.consume(1, ConsumerOptions{})
-	a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("settled", w.allSettled)
 	w.broker.Refuse = func(op wire.Op) (wire.Code, string) {
 		if op == wire.OpDeclare {
 			return wire.CodeBackpressure, "" // for as long as this test wants
@@ -262,11 +262,7 @@ func TestLookUpComesFirst(t *testing.T) {
 	before := w.broker.Requests
 	w.cut(w.current(), 0)
 	w.publish(7, 1, 0, "", "a")
-	for range 200 {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
-	}
+	w.steps(200, clock.Second)
 	for _, op := range []wire.Op{wire.OpPub, wire.OpSub, wire.OpPull} {
 		if n := w.broker.Requests[op] - before[op]; n > 0 {
 			t.Errorf("%d %v before the name was looked up", n, op)

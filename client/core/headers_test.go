@@ -10,7 +10,7 @@ import (
 // around it are published.
 func TestHeadersToOlderBroker(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.Features = 0
+	w.broker.EditInfo = func(i *wire.ServerInfo) { i.Features = 0 }
 	w.producer(1, "t", nil)
 	w.turn(
 		Input{Kind: InputPublish, Handle: 1, Ref: 1},

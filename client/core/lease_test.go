@@ -4,27 +4,28 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// charges returns how many unsettled messages of a group were charged, and how
-// many are dead letters.
-func charges(g *fakebroker.Group) (charged, dead int) {
+// failures returns how many unsettled messages of a group have a failed
+// attempt, and how many are dead letters.
+func failures(g *testnode.Group) (failed, dead int) {
 	for p := range g.Settled {
 		for seq := range g.Delivered[p] {
-			if _, n := g.State(uint16(p), seq); n > 0 {
-				charged++
+			if g.Delivery(uint16(p), seq).Failed > 0 {
+				failed++
 			}
 		}
 		for _, how := range g.Settled[p] {
-			if how != fakebroker.Acked {
+			if how != testnode.Acked {
 				dead++
 			}
 		}
 	}
-	return charged, dead
+	return failed, dead
 }
 
 // Goal: with any lease and any time that handlers take, each message is
@@ -48,7 +49,7 @@ func TestLease(t *testing.T) {
 		for _, spread := range []int{1, 4} {
 			t.Run(fmt.Sprintf("%dms/%dms/%d", c.lease.Millis(), c.takes.Millis(), spread), func(t *testing.T) {
 				w := newWorld(t, Options{})
-				w.broker.Info.DeliveryLeaseMillis = uint32(c.lease.Millis())
+				w.broker.Config.Session.DeliveryLease = c.lease
 				l := newTimedApplication(w, 1, always(c.takes))
 				l.handOut = 65
 				for p := range spread {
@@ -56,7 +57,7 @@ func TestLease(t *testing.T) {
 				}
 				l.consumeWith(1, ConsumerOptions{Handlers: 1, HandOut: 65})
 				start := w.now
-				var g *fakebroker.Group
+				var g *testnode.Group
 				l.until("all settled", 2*clock.Duration(c.n)*c.takes+clock.Minute, func() bool {
 					g = w.broker.Group("g")
 					return g != nil && g.Unsettled() == 0
@@ -66,8 +67,8 @@ func TestLease(t *testing.T) {
 						t.Errorf("%s ran %d times", value, n)
 					}
 				}
-				if charged, dead := charges(g); charged+dead > 0 || len(l.runs) != c.n/spread*spread {
-					t.Errorf("%d charged, %d dead letters, %d handled", charged, dead, len(l.runs))
+				if failed, dead := failures(g); failed+dead > 0 || len(l.runs) != c.n/spread*spread {
+					t.Errorf("%d failed, %d dead letters, %d handled", failed, dead, len(l.runs))
 				}
 				took := w.now.Sub(start)
 				if fit := c.takes * clock.Duration(c.n/spread); took > fit+fit/4+clock.Second {
@@ -109,7 +110,7 @@ func TestHandlerMax(t *testing.T) {
 	if again < 60*clock.Second || again > 85*clock.Second {
 		t.Errorf("it came again after %d ms: the lease of 30 s was renewed until 40 s", again.Millis())
 	}
-	if _, dead := charges(w.broker.Group("g")); dead > 0 || l.runs["0/1"] != 1 || l.handled["0/1"] != 1 {
+	if _, dead := failures(w.broker.Group("g")); dead > 0 || l.runs["0/1"] != 1 || l.handled["0/1"] != 1 {
 		t.Errorf("ran %d times, %d dead letters", l.runs["0/1"], dead)
 	}
 	w.checkViolations()
@@ -130,7 +131,7 @@ func TestHandledOnce(t *testing.T) {
 			w.toBroker(l, 1<<20) // it arrives, its answer does not
 		}
 		w.cut(l, []int{0, 10, 0}[keep])
-		a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+		a.until("all settled", w.allSettled)
 		for seq := 1; seq <= 3; seq++ {
 			if n := a.handled[fmt.Sprintf("0/%d", seq)]; n != 1 {
 				t.Errorf("case %d: message %d was handled %d times", keep, seq, n)
@@ -145,7 +146,7 @@ func TestHandledOnce(t *testing.T) {
 // redelivery is acknowledged without a handler.
 func TestAckCrossesRedelivery(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.DeliveryLeaseMillis = 1000
+	w.broker.Config.Session.DeliveryLease = 1 * clock.Second
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 1)
 	a.consume(1, ConsumerOptions{NoRenew: true})
@@ -153,12 +154,10 @@ func TestAckCrossesRedelivery(t *testing.T) {
 	for w.broker.Group("g").Delivered[0][1] < 2 { // nothing reaches the client meanwhile
 		w.now = w.now.Add(100 * clock.Millisecond)
 		w.turn()
-		w.broker.Now = w.now
-		w.broker.Tick()
 		w.toBroker(w.current(), 1<<20)
 	}
 	a.settle(0, SettleAck, 0)
-	w.until("settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	w.until("settled", w.allSettled)
 	if len(a.received) != 1 {
 		t.Fatalf("handled %d times", len(a.received))
 	}
@@ -170,19 +169,19 @@ func TestAckCrossesRedelivery(t *testing.T) {
 // neither WORKING nor LOOKUP is sent.
 func TestOldBroker(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info = nil
+	w.broker.Old = true
 	l := newTimedApplication(w, 1, always(100*clock.Millisecond))
 	w.feed("orders", 0, 100)
 	l.consume(1, ConsumerOptions{Lease: clock.Second})
 	w.until("a group", func() bool { return w.broker.Group("g") != nil })
 	g := w.broker.Group("g")
-	g.Lease = clock.Second
+	g.Set(op.SettingLease, 1000)
 	l.until("all settled", clock.Minute, func() bool { return g.Unsettled() == 0 })
 	w.cut(w.current(), 0)
 	w.feed("orders", 0, 10)
 	l.until("all settled again", clock.Minute, func() bool { return g.Unsettled() == 0 })
-	if charged, dead := charges(g); charged+dead > 0 || len(l.unsettled) > 0 {
-		t.Fatalf("%d charged, %d dead letters", charged, dead)
+	if failed, dead := failures(g); failed+dead > 0 || len(l.unsettled) > 0 {
+		t.Fatalf("%d failed, %d dead letters", failed, dead)
 	}
 	w.checkViolations() // LOOKUP or WORKING would be a violation
 }
@@ -193,15 +192,15 @@ func TestMsgTime(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		w := newWorld(t, Options{})
 		if old {
-			w.broker.Info = nil
+			w.broker.Old = true
 		}
-		w.broker.Now = clock.Instant(5 * clock.Second)
-		w.now = w.broker.Now
+		w.now = clock.Instant(5 * clock.Second)
+		w.turn()
 		a := newApplication(w, 1)
 		w.feed("orders", 0, 1)
 		a.consume(1, ConsumerOptions{})
 		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
-		if want := map[bool]uint64{false: 5000, true: 0}[old]; a.unsettled[0].Time != want {
+		if want := map[bool]uint64{false: testnode.WallAtZero + 5000, true: 0}[old]; a.unsettled[0].Time != want {
 			t.Fatalf("time %d, want %d", a.unsettled[0].Time, want)
 		}
 	}
@@ -211,7 +210,7 @@ func TestMsgTime(t *testing.T) {
 // SERVER_INFO.
 func TestMemberTimeout(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.MemberTimeoutMillis = 1500
+	w.broker.EditInfo = func(i *wire.ServerInfo) { i.MemberTimeoutMillis = 1500 }
 	l := newTimedApplication(w, 1, always(clock.Minute))
 	w.feed("orders", 0, 300) // more than is pulled, so no PULL waits
 	l.consume(1, ConsumerOptions{CreditCount: 1})
@@ -227,19 +226,18 @@ func TestMemberTimeout(t *testing.T) {
 // Each delivery is renewed by its own lease.
 func TestLeaseChanges(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.Features |= wire.FeatureSettings
 	l := newTimedApplication(w, 1, always(3*clock.Second))
 	l.consumeWith(1, ConsumerOptions{Handlers: 1, HandOut: 1})
 	l.until("joined", clock.Minute, func() bool { return w.broker.Group("g") != nil })
 	g := w.broker.Group("g")
 	for p, lease := range []clock.Duration{30 * clock.Second, 500 * clock.Millisecond, clock.Hour, 30 * clock.Second} {
-		g.Lease = lease
+		g.Set(op.SettingLease, uint64(lease.Millis()))
 		w.feed("orders", p, 3)
 		l.until("delivered", clock.Minute, func() bool { return len(g.Delivered[p]) == 3 })
 	}
 	l.until("all settled", clock.Minute, func() bool {
-		if charged, dead := charges(g); charged+dead > 0 {
-			t.Fatalf("%d charged, %d dead letters", charged, dead)
+		if failed, dead := failures(g); failed+dead > 0 {
+			t.Fatalf("%d failed, %d dead letters", failed, dead)
 		}
 		return g.Unsettled() == 0
 	})

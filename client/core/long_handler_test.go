@@ -29,7 +29,7 @@ func newLongHandler(w *world) *timedApplication {
 func TestRaisedLimitWithLongHandler(t *testing.T) {
 	const limit, large = 2000, 5000
 	w := newWorld(t, Options{})
-	w.broker.Info.CreditBytes = limit
+	w.broker.Config.Session.CreditBytes = limit
 	l := newLongHandler(w)
 	for range 5 {
 		w.feedSizes(1, large, 1500, 1500, large+1)
@@ -59,7 +59,7 @@ func TestSuspectWithLongHandler(t *testing.T) {
 	g, lease, start := w.broker.Group("g"), w.core.subscriber.consumers[0].settings.lease, w.now
 	w.feed("orders", 1, 1)
 	l.until("the one before", clock.Minute, func() bool { return g.Unsettled() == 1 })
-	g.Charge(1, 2, 3)
+	g.FailAttempts(1, 2, 3)
 	w.feed("orders", 1, 1)
 	l.until("the suspect waits", clock.Minute, func() bool { return w.core.subscriber.consumers[0].partitions[1].queue.len() == 1 })
 	w.feed("orders", 2, 10)
@@ -88,9 +88,9 @@ func TestSuspectThatNeverEnds(t *testing.T) {
 	})
 	w.feed("orders", 0, 1)
 	l.consume(1, ConsumerOptions{})
-	l.until("the first", clock.Minute, func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	l.until("the first", clock.Minute, w.allSettled)
 	g := w.broker.Group("g")
-	g.Charge(0, 2, 3)
+	g.FailAttempts(0, 2, 3)
 	w.feed("orders", 0, 1)
 	l.until("the suspect", clock.Minute, func() bool { return len(l.unsettled) == 1 })
 	w.feed("orders", 1, 10)
@@ -104,17 +104,17 @@ func TestSuspectThatNeverEnds(t *testing.T) {
 func TestSuspectsAmongSlowHandlers(t *testing.T) {
 	for _, strict := range []bool{false, true} {
 		w := newWorld(t, Options{})
-		w.broker.Info.DeliveryLeaseMillis = 500
+		w.broker.Config.Session.DeliveryLease = 500 * clock.Millisecond
 		l := newTimedApplication(w, 1, always(700*clock.Millisecond))
 		for p := range 4 {
 			w.feed("orders", p, 1)
 		}
 		l.consume(1, ConsumerOptions{StrictOrder: strict})
-		settled := func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 }
+		settled := w.allSettled
 		l.until("the first", clock.Minute, settled)
 		for p := range 4 {
 			for seq := range uint64(3) {
-				w.broker.Group("g").Charge(uint16(p), 2+seq, 3)
+				w.broker.Group("g").FailAttempts(uint16(p), 2+seq, 3)
 			}
 			w.feed("orders", p, 20)
 		}
@@ -130,7 +130,7 @@ func TestRepeatedSettlementHoldsUpOnlyItself(t *testing.T) {
 	for _, what := range []string{"a large message", "a suspect"} {
 		t.Run(fmt.Sprint(what), func(t *testing.T) {
 			w := newWorld(t, Options{})
-			w.broker.Info.CreditBytes = 2000
+			w.broker.Config.Session.CreditBytes = 2000
 			a := newApplication(w, 1)
 			w.feed("orders", 0, 1)
 			a.consume(1, ConsumerOptions{})
@@ -145,7 +145,7 @@ func TestRepeatedSettlementHoldsUpOnlyItself(t *testing.T) {
 			g := w.broker.Group("g")
 			if what == "a suspect" {
 				w.feed("orders", 1, 1)
-				g.Charge(1, 2, 3)
+				g.FailAttempts(1, 2, 3)
 				w.feed("orders", 1, 1)
 			} else {
 				w.feedSizes(1, 10, 5000)
@@ -168,7 +168,7 @@ func TestRepeatedSettlementHoldsUpOnlyItself(t *testing.T) {
 func TestRepeatedSettlementKeepsItsLease(t *testing.T) {
 	for _, how := range []Settle{SettleReject, SettleRetry} {
 		w := newWorld(t, Options{})
-		w.broker.Info.DeliveryLeaseMillis = 3000
+		w.broker.Config.Session.DeliveryLease = 3 * clock.Second
 		a := newApplication(w, 1)
 		w.feed("orders", 0, 1)
 		a.consume(1, ConsumerOptions{NoRenew: true})
@@ -183,8 +183,8 @@ func TestRepeatedSettlementKeepsItsLease(t *testing.T) {
 		}
 		a.settle(0, how, 0)
 		w.until("a minute", func() bool { return w.now >= end })
-		if charged, dead := charges(g); charged+dead > 0 || g.Delivered[0][1] != 1 {
-			t.Errorf("%v: %d charged, %d dead letters, %d deliveries", how, charged, dead, g.Delivered[0][1])
+		if failed, dead := failures(g); failed+dead > 0 || g.Delivered[0][1] != 1 {
+			t.Errorf("%v: %d failed, %d dead letters, %d deliveries", how, failed, dead, g.Delivered[0][1])
 		}
 		a.until("the end", func() bool { return g.Unsettled() == 0 })
 		w.checkViolations()

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 )
@@ -24,7 +24,8 @@ func TestWorkingAndSuspects(t *testing.T) {
 	var alone *Delivery
 	l.onStart = func(d *Delivery) {
 		g := w.broker.Group("g")
-		marked, charged := g.State(d.Partition, d.Sequence)
+		last := g.Delivery(d.Partition, d.Sequence)
+		marked, failed := last.Working, last.Failed
 		if (d.Attempt > 1) != marked {
 			t.Fatalf("attempt %d of %s starts, marked %v", d.Attempt, d.Value, marked)
 		}
@@ -34,14 +35,14 @@ func TestWorkingAndSuspects(t *testing.T) {
 			}
 			alone = nil
 		}
-		if d.Suspect != (charged >= 2) {
-			t.Fatalf("%s was charged %d times, suspect %v", d.Value, charged, d.Suspect)
+		if d.Suspect != (failed >= 2) {
+			t.Fatalf("%s was charged %d times, suspect %v", d.Value, failed, d.Suspect)
 		}
 		if d.Suspect {
 			suspects++
 			c := *d
 			alone = &c
-			if len(l.unsettled) != 1 || g.Out() > 1 && w.core.subscriber.consumers[0].busyWith(d) {
+			if len(l.unsettled) != 1 || g.InFlight() > 1 && w.core.subscriber.consumers[0].busyWith(d) {
 				t.Fatalf("suspect %s starts with %d others", d.Value, len(l.unsettled)-1)
 			}
 		}
@@ -51,7 +52,7 @@ func TestWorkingAndSuspects(t *testing.T) {
 	g := w.broker.Group("g")
 	for seq := uint64(3); seq <= 30; seq += 5 { // as if their consumers had died of them
 		for p := range uint16(4) {
-			g.Charge(p, seq, int(seq/5))
+			g.FailAttempts(p, seq, int(seq/5))
 		}
 	}
 	l.until("all settled", clock.Minute, func() bool { return g.Unsettled() == 0 })
@@ -95,7 +96,7 @@ func TestPoisonBecomesDeadLetter(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%dms/%dms/%d", c.takes.Millis(), c.backoff.Millis(), c.hands), func(t *testing.T) {
 			w := newWorld(t, Options{})
-			w.broker.RetryBackoff = c.backoff
+			w.broker.SetBackoff(c.backoff)
 			for p := range 4 {
 				w.feed("orders", p, c.n/4)
 			}
@@ -122,7 +123,7 @@ func TestPoisonBecomesDeadLetter(t *testing.T) {
 			var dead []string
 			for p := range g.Settled {
 				for seq, how := range g.Settled[p] {
-					if how != fakebroker.Acked {
+					if how != testnode.Acked {
 						dead = append(dead, fmt.Sprintf("%d/%d", p, seq))
 					}
 				}
@@ -153,7 +154,6 @@ func (w *world) restart(seed uint64, after clock.Duration) {
 	}
 	w.links = nil
 	w.now = w.now.Add(after)
-	w.broker.Now = w.now
 	w.core = New(Options{Addrs: []string{"a:1"}, Seed: seed, FirstConn: net.ConnID(seed << 32)})
 	w.turn()
 }

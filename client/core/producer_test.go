@@ -27,7 +27,7 @@ func TestPublish(t *testing.T) {
 		if o.Err.Failed() || ref < 3 && o.Partition != want || ref == 3 && o.Partition != 3 {
 			t.Fatalf("publish %d: %+v", ref, o)
 		}
-		if r := w.broker.Topic("orders").Partitions[o.Partition].Log[o.Sequence-1]; r.Value != value {
+		if r := w.broker.Topic("orders").Logs[o.Partition][o.Sequence-1]; r.Value != value {
 			t.Fatalf("publish %d is at %d: %q", ref, o.Sequence, r.Value)
 		}
 	}
@@ -44,7 +44,7 @@ func TestPublishLarge(t *testing.T) {
 	if o := w.outcome(2); o.Err.Failed() {
 		t.Fatal(o.Err)
 	}
-	if log := w.broker.Topic("orders").Partitions[0].Log; len(log) != 2 || log[0].Value != value || log[1].Value != "small" {
+	if log := w.broker.Topic("orders").Logs[0]; len(log) != 2 || log[0].Value != value || log[1].Value != "small" {
 		t.Fatal("the log differs")
 	}
 }
@@ -88,7 +88,7 @@ func TestPublishCodes(t *testing.T) {
 				}
 			}
 			var log []string
-			for _, r := range w.broker.Topic("orders").Partitions[0].Log {
+			for _, r := range w.broker.Topic("orders").Logs[0] {
 				log = append(log, r.Value)
 			}
 			if fmt.Sprint(log) != fmt.Sprint(kept) {
@@ -184,7 +184,7 @@ func TestKeepID(t *testing.T) {
 			w.outcome(5*run + 4)
 		}
 		got := ""
-		for _, r := range w.broker.Topic("orders").Partitions[0].Log {
+		for _, r := range w.broker.Topic("orders").Logs[0] {
 			got += r.Value
 		}
 		if got != "01234" {

@@ -2,10 +2,9 @@ package core
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 	"pgregory.net/rapid"
@@ -49,9 +48,9 @@ func TestPublishProperties(t *testing.T) {
 				m.ready = append(m.ready, e.Handle)
 			}
 		}
-		m.w.broker.DefaultPartitions = 2
+		m.w.broker.Config.Settings.PartitionDefaultCount = 2
 		if rapid.IntRange(0, 3).Draw(t, "old") == 0 {
-			m.w.broker.Info = nil
+			m.w.broker.Old = true
 		}
 		m.w.broker.Epoch = 1000
 		m.plain = rapid.IntRange(0, 5).Draw(t, "plain") == 0
@@ -78,7 +77,7 @@ func (m *publishModel) step(t *rapid.T) {
 			w.turn(Input{Kind: InputConsumer, Handle: m.producers, Topic: "orders", Group: "g"})
 		}
 	case 15:
-		if w.broker.Info != nil && rapid.IntRange(0, 2).Draw(t, "really") == 0 {
+		if !w.broker.Old && rapid.IntRange(0, 2).Draw(t, "really") == 0 {
 			m.replace(t)
 		}
 	case 12, 13, 14:
@@ -141,14 +140,12 @@ func (m *publishModel) replace(t *rapid.T) {
 			m.refs++
 			m.value[m.refs], m.owner[m.refs] = fmt.Sprint("m", m.refs), m.ready[0]
 			m.w.publish(m.ready[0], m.refs, 0, "", m.value[m.refs])
-			if !m.w.exchange() {
-				m.w.wait(clock.Second)
-			}
+			m.w.steps(1, clock.Second)
 		}
 	} else {
 		// The epoch must fall. A restored copy that was started as often as the
 		// original looks the same.
-		cluster := b.Info.ClusterID[0]
+		cluster := b.Cluster
 		if rapid.Bool().Draw(t, "wiped") {
 			cluster++
 		}
@@ -175,7 +172,7 @@ func (m *publishModel) finish(t *rapid.T, closed bool) {
 		w.until("nothing in flight", func() bool { return w.core.publisher.inFlight == 0 && w.core.publisher.inFlightBytes == 0 })
 	}
 	count := map[string]int{}
-	for _, topic := range slices.Concat(w.broker.Topics, w.broker.Replaced) {
+	for _, topic := range w.broker.Topics {
 		for _, value := range values(topic) {
 			count[value]++
 			if topic.Name != "orders" {
@@ -191,7 +188,7 @@ func (m *publishModel) finish(t *rapid.T, closed bool) {
 
 func (m *publishModel) checkOutcome(t *rapid.T, o Published, count int, last map[orderKey]uint64) {
 	value, of := m.value[o.Ref], orderKey{m.owner[o.Ref], o.Partition}
-	want := fakebroker.Record{ProducerID: o.ProducerID, ProducerSeq: o.ProducerSeq, Value: value}
+	want := testnode.Record{ProducerID: o.ProducerID, ProducerSeq: o.ProducerSeq, Value: value}
 	switch {
 	case count > 1:
 		t.Fatalf("C3: %s is in the log %d times", value, count)
@@ -209,13 +206,12 @@ func (m *publishModel) checkOutcome(t *rapid.T, o Published, count int, last map
 
 // isStored reports whether a record is where its outcome says, in the current
 // topic or in a replaced one.
-func (w *world) isStored(o *Published, want fakebroker.Record) bool {
-	for _, topic := range slices.Concat(w.broker.Topics, w.broker.Replaced) {
-		if int(o.Partition) >= len(topic.Partitions) || o.Sequence > uint64(len(topic.Partitions[o.Partition].Log)) {
+func (w *world) isStored(o *Published, want testnode.Record) bool {
+	for _, topic := range w.broker.Topics {
+		if int(o.Partition) >= len(topic.Logs) || o.Sequence > uint64(len(topic.Logs[o.Partition])) {
 			continue
 		}
-		r := topic.Partitions[o.Partition].Log[o.Sequence-1]
-		if r.Time = 0; r == want {
+		if topic.Logs[o.Partition][o.Sequence-1] == want {
 			return true
 		}
 	}

@@ -49,12 +49,8 @@ func TestRedeliveryWhileHandling(t *testing.T) {
 	w.until("redelivery", func() bool { return w.broker.Group("g").Delivered[0][1] == 2 })
 	w.exchange()
 	a.settle(0, SettleAck, 0)
-	w.until("settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
-	for range 50 {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
-	}
+	w.until("settled", w.allSettled)
+	w.steps(50, clock.Second)
 	if len(a.received) != 1 {
 		t.Fatalf("handled %d times", len(a.received))
 	}
@@ -72,11 +68,7 @@ func TestOwnershipLost(t *testing.T) {
 	a.consume(1, ConsumerOptions{CreditCount: 20})
 	w.until("delivery", func() bool { return len(a.unsettled) == 1 })
 	w.cut(w.current(), 0)
-	for range 100 {
-		if !w.exchange() {
-			w.wait(clock.Second)
-		}
-	}
+	w.steps(100, clock.Second)
 	if len(a.unsettled) != 1 || len(a.owned[1]) != 4 {
 		t.Fatalf("%d out, %v", len(a.unsettled), a.owned)
 	}
@@ -86,7 +78,7 @@ func TestOwnershipLost(t *testing.T) {
 		t.Fatalf("%+v", w.settled)
 	}
 	w.checkCredit()
-	a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	a.until("all settled", w.allSettled)
 	if a.handled["0/1"] != 1 {
 		t.Fatalf("handled %d times", a.handled["0/1"])
 	}

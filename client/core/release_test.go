@@ -21,13 +21,13 @@ func TestQueueIsReleased(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, Options{})
-			w.broker.Info.DeliveryLeaseMillis = uint32(c.lease.Millis())
+			w.broker.Config.Session.DeliveryLease = c.lease
 			l := newTimedApplication(w, 1, always(c.takes))
 			l.handOut = 65
-			w.feed("orders", 1, 100)
+			w.feed("orders", 3, 100) // a second member gets partitions 2 and 3
 			opt := ConsumerOptions{Handlers: 1, HandOut: 65, ConfirmRevoke: c.confirm}
 			l.consumeWith(1, opt)
-			waits := func() int { return w.core.subscriber.consumers[0].partitions[1].queue.len() }
+			waits := func() int { return w.core.subscriber.consumers[0].partitions[3].queue.len() }
 			l.until("a handler and a queue", clock.Minute, func() bool { return len(l.unsettled) > 0 && waits() > 0 })
 			if c.name == "revoke" {
 				l.consumeWith(2, opt)
@@ -35,22 +35,22 @@ func TestQueueIsReleased(t *testing.T) {
 			} else {
 				w.turn(Input{Kind: InputStopConsumer, Handle: 1})
 			}
-			w.feed("orders", 2, 20) // for the PULL that waits
-			w.feed("orders", 1, 20)
+			w.feed("orders", 0, 20) // for the PULL that waits
+			w.feed("orders", 3, 20)
 			end := w.now.Add(c.takes - clock.Second)
 			if c.confirm { // its handler ends, and the application takes its time to confirm
 				end = end.Add(10 * c.takes)
 			}
 			l.until("time has passed", clock.Hour, func() bool { return w.now >= end })
-			if charged, dead := charges(w.broker.Group("g")); charged+dead > 0 {
-				t.Errorf("%d charged, %d dead letters", charged, dead)
+			if failed, dead := failures(w.broker.Group("g")); failed+dead > 0 {
+				t.Errorf("%d failed, %d dead letters", failed, dead)
 			}
 			l.until("the end", clock.Hour, func() bool {
 				l.confirm()
 				return l.ended[1].Kind == EventStopped || c.name == "revoke" && w.broker.Group("g").Unsettled() == 0
 			})
-			if charged, dead := charges(w.broker.Group("g")); charged+dead > 0 {
-				t.Errorf("%d charged, %d dead letters in the end", charged, dead)
+			if failed, dead := failures(w.broker.Group("g")); failed+dead > 0 {
+				t.Errorf("%d failed, %d dead letters in the end", failed, dead)
 			}
 			w.checkCredit()
 			w.checkViolations()

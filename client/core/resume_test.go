@@ -4,13 +4,16 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // suspendedConsumer returns a consumer that has lost its connection while it
 // works on a message of partition 0, and cannot reach the broker.
 func suspendedConsumer(t *testing.T, granted bool) (*world, *application) {
 	w := newWorld(t, Options{})
-	w.broker.GrantsResume = granted
+	if !granted {
+		w.broker.Config.Settings.Version = op.VersionFourth - 1 // its log cannot record a resumable member
+	}
 	a := newApplication(w, 1)
 	w.feed("orders", 0, 1)
 	a.consume(1, ConsumerOptions{ResumeWithin: clock.Minute})
@@ -46,7 +49,7 @@ func TestCarriedAckOfLostMember(t *testing.T) {
 		t.Fatalf("the ACK is given up: %+v", w.settled)
 	}
 	clear(w.unreachable)
-	w.until("settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+	w.until("settled", w.allSettled)
 	if len(a.received) != 1 || !w.settled[0].Lost {
 		t.Errorf("handled %d times; settled: %+v", len(a.received), w.settled)
 	}

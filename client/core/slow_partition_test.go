@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 )
 
 // checkDeliveredOnce fails if a message was delivered more than once.
-func checkDeliveredOnce(t *testing.T, g *fakebroker.Group) {
+func checkDeliveredOnce(t *testing.T, g *testnode.Group) {
 	t.Helper()
 	most, again := 0, 0
 	for p := range g.Delivered {
@@ -33,7 +33,7 @@ func TestSlowPartitionLeavesCredit(t *testing.T) {
 		for busy := 1; busy <= 3; busy++ {
 			t.Run(fmt.Sprintf("%dms/%d", lease.Millis(), busy), func(t *testing.T) {
 				w := newWorld(t, Options{})
-				w.broker.Info.DeliveryLeaseMillis = uint32(lease.Millis())
+				w.broker.Config.Session.DeliveryLease = lease
 				l := newTimedApplication(w, 1, func(d *Delivery) clock.Duration {
 					if int(d.Partition) < busy {
 						return clock.Hour
@@ -76,7 +76,7 @@ func TestSlowHandlersDeliverOnce(t *testing.T) {
 		for _, millis := range [][4]clock.Duration{{100, 100, 100, 100}, {200, 200, 200, 200}, {1000, 1000, 1000, 1000}, {1000, 1, 1, 1}, {1000, 1000, 1000, 1}, {1, 50, 200, 1000}} {
 			t.Run(fmt.Sprintf("%dms/%v", lease.Millis(), millis), func(t *testing.T) {
 				w := newWorld(t, Options{})
-				w.broker.Info.DeliveryLeaseMillis = uint32(lease.Millis())
+				w.broker.Config.Session.DeliveryLease = lease
 				l := newTimedApplication(w, 1, func(d *Delivery) clock.Duration { return millis[d.Partition] * clock.Millisecond })
 				l.handOut = 65
 				last := [4]uint64{}
@@ -118,7 +118,7 @@ func TestSlowHandlersDeliverOnce(t *testing.T) {
 // other partitions, whose handlers never end, leave too little credit for it.
 func TestLargeMessageBesideSlowPartitions(t *testing.T) {
 	w := newWorld(t, Options{})
-	w.broker.Info.CreditBytes = 20_000
+	w.broker.Config.Session.CreditBytes = 20_000
 	l := newTimedApplication(w, 1, func(d *Delivery) clock.Duration {
 		if d.Partition < 3 {
 			return clock.Hour

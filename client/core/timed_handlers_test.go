@@ -64,9 +64,7 @@ func (l *timedApplication) until(what string, most clock.Duration, done func() b
 			l.w.t.Fatalf("never came: %s; phase %d, %d in hand", what, l.w.core.conn.phase, len(l.unsettled))
 		}
 		next := l.work()
-		if !l.w.exchange() {
-			l.w.wait(max(min(next.Sub(l.w.now), 100*clock.Millisecond), 1))
-		}
+		l.w.steps(1, max(min(next.Sub(l.w.now), 100*clock.Millisecond), 1))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -20,7 +21,7 @@ func TestTopicCreatedLater(t *testing.T) {
 				w.feed("orders", 0, 1)
 				w.producer(1, "orders", nil)
 				a.consume(2, ConsumerOptions{})
-				a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+				a.until("settled", w.allSettled)
 				w.broker.Delete("orders")
 				w.publish(1, 1, 0, "", "m1")
 				for w.exchange() {
@@ -37,15 +38,15 @@ func TestTopicCreatedLater(t *testing.T) {
 				if cut {
 					w.cut(w.current(), 0)
 				}
-				topic, _ := w.broker.Declare("orders", 1)
+				topic := w.broker.Declare("orders", 1)
 				w.publish(1, 3, 0, "", "m3")
 				for ref := uint64(1); ref <= 3; ref++ {
-					if o := w.outcome(ref); o.Err.Failed() || o.Sequence != ref || topic.Partitions[0].Log[ref-1].Value != fmt.Sprint("m", ref) {
+					if o := w.outcome(ref); o.Err.Failed() || o.Sequence != ref || topic.Logs[0][ref-1].Value != fmt.Sprint("m", ref) {
 						t.Fatalf("publish %d: %+v", ref, o)
 					}
 				}
-				a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
-				if len(a.ended) > 0 || a.handled["m1"] != 1 || a.handled["m3"] != 1 || len(topic.Partitions[0].Log) != 3 {
+				a.until("settled", w.allSettled)
+				if len(a.ended) > 0 || a.handled["m1"] != 1 || a.handled["m3"] != 1 || len(topic.Logs[0]) != 3 {
 					t.Errorf("%v, %v", a.ended, a.handled)
 				}
 				w.checkViolations()
@@ -62,7 +63,7 @@ func TestTopicNeverCreatedAgain(t *testing.T) {
 	w.feed("orders", 0, 1)
 	w.producer(1, "orders", nil)
 	a.consume(2, ConsumerOptions{})
-	a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+	a.until("settled", w.allSettled)
 	w.broker.Delete("orders")
 	start := w.now
 	w.publish(1, 1, 0, "", "a")
@@ -153,7 +154,7 @@ func TestTopicGoneAndOlderBroker(t *testing.T) {
 	w.publish(1, 1, 0, "", "a")
 	w.until("a look-up in vain", func() bool { return w.core.directory.topics[0].goneUntil != 0 })
 	w.cut(w.current(), 0)
-	w.broker.Info = nil
+	w.broker.Old = true
 	w.broker.Declare("orders", 2)
 	w.publish(1, 2, 0, "", "b")
 	for ref := uint64(1); ref <= 2; ref++ {
@@ -164,11 +165,29 @@ func TestTopicGoneAndOlderBroker(t *testing.T) {
 	w.checkViolations()
 }
 
+// declareAgain creates a deleted topic again, with one partition and under its
+// old id. The node must have used up its fresh ids (Config.TopicIDs).
+func (w *world) declareAgain(old *testnode.Topic) {
+	w.t.Helper()
+	// The node avoids the id that a name had last, so another name has to use
+	// it in between.
+	for range 5 {
+		w.broker.Declare("spare", 1)
+		w.broker.Delete("spare")
+		if w.broker.Declare(old.Name, 1).ID == old.ID {
+			return
+		}
+		w.broker.Delete(old.Name)
+	}
+	w.t.Fatalf("the topic does not get id %d again", old.ID)
+}
+
 // Goal: a topic that was seen to be gone is another one when it is back, also
 // if it has got the same id again.
 func TestTopicBackUnderItsID(t *testing.T) {
 	w := newWorld(t, Options{})
-	old, _ := w.broker.Declare("orders", 1)
+	w.broker.Config.TopicIDs = 1
+	old := w.broker.Declare("orders", 1)
 	w.producer(1, "orders", nil)
 	w.publish(1, 1, 0, "", "a")
 	w.outcome(1)
@@ -176,8 +195,7 @@ func TestTopicBackUnderItsID(t *testing.T) {
 	w.publish(1, 2, 0, "", "b")
 	for w.exchange() {
 	}
-	topic, _ := w.broker.Declare("orders", 1)
-	topic.ID = old.ID
+	w.declareAgain(old)
 	w.publish(1, 3, 0, "", "c")
 	for ref := uint64(2); ref <= 3; ref++ {
 		if o := w.outcome(ref); o.Err.Failed() || o.Sequence != ref-1 {
@@ -192,12 +210,13 @@ func TestTopicBackUnderItsID(t *testing.T) {
 func TestHandledOfTopicBackUnderItsID(t *testing.T) {
 	for _, endsLate := range []bool{false, true} {
 		w := newWorld(t, Options{})
+		w.broker.Config.TopicIDs = 1
 		a := newApplication(w, 1)
 		w.feed("orders", 0, 1)
 		w.producer(1, "orders", nil)
 		a.consume(2, ConsumerOptions{})
 		w.until("delivery", func() bool { return len(a.unsettled) == 1 })
-		id := w.broker.Topic("orders").ID
+		old := w.broker.Topic("orders")
 		w.broker.Delete("orders")
 		w.publish(1, 1, 0, "", "new")
 		if !endsLate {
@@ -205,12 +224,11 @@ func TestHandledOfTopicBackUnderItsID(t *testing.T) {
 		}
 		for w.exchange() {
 		}
-		topic, _ := w.broker.Declare("orders", 1)
-		topic.ID = id
+		w.declareAgain(old)
 		w.replacements++
 		w.outcome(1)
 		w.until("the group", func() bool { return w.broker.Group("g") != nil })
-		a.until("all settled", func() bool { return w.broker.Group("g").Unsettled() == 0 })
+		a.until("all settled", w.allSettled)
 		if a.handled["new"] != 1 {
 			t.Errorf("ends late %v: handled %v", endsLate, a.handled)
 		}

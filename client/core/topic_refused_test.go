@@ -17,7 +17,7 @@ func TestUnknownTopicOfLostConnection(t *testing.T) {
 		w.feed("orders", 0, 1)
 		w.producer(1, "orders", nil)
 		a.consume(2, ConsumerOptions{})
-		a.until("settled", func() bool { g := w.broker.Group("g"); return g != nil && g.Unsettled() == 0 })
+		a.until("settled", w.allSettled)
 		if op == wire.OpSub {
 			w.cut(w.current(), 0)
 		}
@@ -42,12 +42,8 @@ func TestUnknownTopicOfLostConnection(t *testing.T) {
 		if o := w.outcome(1); o.Err.Failed() {
 			t.Errorf("%v: %+v", op, o.Err)
 		}
-		a.until("settled on the next connection", func() bool { return w.broker.Group("g").Unsettled() == 0 })
-		for range 50 {
-			if !w.exchange() {
-				w.wait(clock.Second)
-			}
-		}
+		a.until("settled on the next connection", w.allSettled)
+		w.steps(50, clock.Second)
 		if len(a.ended) > 0 || len(w.core.subscriber.consumers) != 1 {
 			t.Errorf("%v: %+v", op, a.ended)
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client/internal/fakebroker"
+	"github.com/mortarmq/mortarmq/client/internal/testnode"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
@@ -17,29 +17,29 @@ type failer interface {
 	Fatalf(format string, args ...any)
 }
 
-// link is a connection between the core and the fake broker. It holds the bytes
+// link is a connection between the core and the broker. It holds the bytes
 // that are under way.
 type link struct {
 	id       net.ConnID
 	addr     string
-	session  *fakebroker.Session // nil until opened
-	toBroker []byte              // to the broker
-	toCore   []byte              // to the core
-	closing  bool                // the core has closed it; what is under way to the broker still arrives
-	dead     bool                // nothing arrives any more
-	reported bool                // the core knows that it has ended
+	session  *testnode.Session // nil until opened
+	toBroker []byte            // to the broker
+	toCore   []byte            // to the core
+	closing  bool              // the core has closed it; what is under way to the broker still arrives
+	dead     bool              // nothing arrives any more
+	reported bool              // the core knows that it has ended
 }
 
-// world connects a core with a fake broker. A test may control every byte.
+// world connects a core with a broker. A test may control every byte.
 type world struct {
 	t           failer
 	core        *Core
 	out         Effects
 	now         clock.Instant
-	broker      *fakebroker.Broker
+	broker      *testnode.Broker
 	unreachable map[string]bool   // addresses that refuse connections
 	silent      map[string]bool   // addresses at which nothing answers
-	nodes       map[string]uint16 // the node at an address, if that is not Broker.NodeID
+	nodes       map[string]uint16 // the node at an address, if that is not node 1
 	links       []*link
 	dialed      []string // the addresses of all attempts
 
@@ -55,7 +55,7 @@ func newWorld(t failer, opt Options) *world {
 	if opt.Addrs == nil {
 		opt.Addrs = []string{"a:1"}
 	}
-	w := &world{t: t, core: New(opt), broker: fakebroker.New(), unreachable: map[string]bool{}, nodes: map[string]uint16{}, outcomes: map[uint64][]Published{}, now: 1}
+	w := &world{t: t, core: New(opt), broker: testnode.New(), unreachable: map[string]bool{}, nodes: map[string]uint16{}, outcomes: map[uint64][]Published{}, now: 1}
 	w.turn()
 	return w
 }
@@ -63,7 +63,7 @@ func newWorld(t failer, opt Options) *world {
 // turn runs one turn and executes its effects.
 func (w *world) turn(in ...Input) {
 	w.t.Helper()
-	w.broker.Now = w.now
+	w.broker.Advance(w.now)
 	w.core.Turn(w.now, in, &w.out)
 	out := w.out // the application may cause further turns
 	requests, published := slices.Clone(out.Requests), slices.Clone(out.Published)
@@ -159,7 +159,6 @@ func (w *world) toBroker(l *link, n int) bool {
 	data := l.toBroker[:n]
 	l.toBroker = l.toBroker[n:]
 	if n > 0 && !l.session.Closed {
-		w.broker.Now = w.now
 		l.session.Feed(data)
 	}
 	for _, o := range w.links {
@@ -237,10 +236,21 @@ func (w *world) wait(max clock.Duration) {
 	if to > w.now {
 		w.now = to
 	}
-	w.broker.Now = w.now
-	w.broker.Tick()
 	w.turn()
 }
+
+// steps exchanges the bytes that are under way, n times. Whenever there are
+// none, it waits for at most pause.
+func (w *world) steps(n int, pause clock.Duration) {
+	for range n {
+		if !w.exchange() {
+			w.wait(pause)
+		}
+	}
+}
+
+// allSettled reports whether the group "g" has settled all its messages.
+func (w *world) allSettled() bool { return w.broker.Settled("g") }
 
 // until lets everything run undisturbed until done returns true, or fails.
 func (w *world) until(what string, done func() bool) {
@@ -249,9 +259,7 @@ func (w *world) until(what string, done func() bool) {
 		if done() {
 			return
 		}
-		if !w.exchange() {
-			w.wait(100 * clock.Millisecond)
-		}
+		w.steps(1, 100*clock.Millisecond)
 	}
 	w.t.Fatalf("never came: %s; phase %d, events %v", what, w.core.conn.phase, w.events[max(0, len(w.events)-6):])
 }

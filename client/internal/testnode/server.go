@@ -1,4 +1,4 @@
-package fakebroker
+package testnode
 
 import (
 	stdnet "net"
@@ -18,13 +18,13 @@ type Server struct {
 
 	listener stdnet.Listener
 	start    time.Time
-	conns    map[*conn]bool
+	conns    map[*socket]bool
 	wg       sync.WaitGroup
 	stop     chan struct{}
 }
 
-// conn is a TCP connection with the two goroutines that read and write it.
-type conn struct {
+// socket is a TCP connection with the two goroutines that read and write it.
+type socket struct {
 	stdnet.Conn
 	session *Session
 	wake    chan struct{} // holds one: there is something to write
@@ -37,7 +37,7 @@ func Serve(b *Broker, addr string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{Broker: b, Addr: listener.Addr().String(), listener: listener, start: time.Now(), conns: map[*conn]bool{}, stop: make(chan struct{})}
+	s := &Server{Broker: b, Addr: listener.Addr().String(), listener: listener, start: time.Now(), conns: map[*socket]bool{}, stop: make(chan struct{})}
 	s.wg.Add(2)
 	go s.accept()
 	go s.tick()
@@ -55,8 +55,7 @@ func (s *Server) tick() {
 			return
 		case <-t.C:
 			s.Lock()
-			s.Broker.Now = clock.Instant(time.Since(s.start))
-			s.Broker.Tick()
+			s.Broker.Advance(clock.Instant(time.Since(s.start)))
 			s.Flush()
 			s.Unlock()
 		}
@@ -83,7 +82,7 @@ func (s *Server) accept() {
 			return
 		}
 		s.Lock()
-		c := &conn{Conn: nc, session: s.Broker.Open(), wake: make(chan struct{}, 1), gone: make(chan struct{})}
+		c := &socket{Conn: nc, session: s.Broker.Open(), wake: make(chan struct{}, 1), gone: make(chan struct{})}
 		s.conns[c] = true
 		s.wg.Add(2)
 		s.Unlock()
@@ -92,7 +91,7 @@ func (s *Server) accept() {
 	}
 }
 
-func (s *Server) read(c *conn) {
+func (s *Server) read(c *socket) {
 	defer s.wg.Done()
 	defer close(c.gone)
 	buf := make([]byte, 256<<10)
@@ -111,7 +110,7 @@ func (s *Server) read(c *conn) {
 	}
 }
 
-func (s *Server) write(c *conn) {
+func (s *Server) write(c *socket) {
 	defer s.wg.Done()
 	defer c.Close()
 	for {
