@@ -54,7 +54,8 @@ func TestAnswersKeepToTheirBytes(t *testing.T) {
 		}
 		q.Bytes = 200
 		a := h.ask(q)
-		if !a.TooLarge || a.Code != wire.CodeBackpressure || a.Message == "" || a.Records != nil || a.Topics != nil || a.Groups != nil || a.Explained != nil || a.Stats != nil {
+		hasContent := a.Records != nil || a.Topics != nil || a.Groups != nil || a.Explained != nil || a.Stats != nil
+		if !a.TooLarge || a.Code != wire.CodeBackpressure || a.Message == "" || hasContent {
 			t.Errorf("%d: %+v", q.Kind, a)
 		}
 		q.Bytes = whole.Bytes

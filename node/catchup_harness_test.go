@@ -77,7 +77,8 @@ func (c *lagging) publish(name string, n, size int) {
 	topic, _ := c.serving().view.TopicByName([]byte(name))
 	for i := range n {
 		c.published++
-		c.commit(op.Op{Kind: op.KindPublish, Topic: topic.ID, Partition: op.PartitionID(i % int(topic.Partitions)), Value: bytes.Repeat([]byte{byte(c.published)}, size)})
+		value := bytes.Repeat([]byte{byte(c.published)}, size)
+		c.commit(op.Op{Kind: op.KindPublish, Topic: topic.ID, Partition: op.PartitionID(i % int(topic.Partitions)), Value: value})
 	}
 }
 

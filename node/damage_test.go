@@ -122,7 +122,8 @@ func TestDamageIsLoggedFirst(t *testing.T) {
 	h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "orders", From: []uint64{1}, Max: records})
 	a := h.ask(inspect.Query{Kind: inspect.QueryTail, Topic: "orders", From: []uint64{records + 1}, Max: 1})
 	id := diagnosticID(t, a.Message)
-	if i := slices.IndexFunc(h.logs, func(l string) bool { return strings.HasPrefix(l, "damage:") && strings.Contains(l, id) }); a.Code != wire.CodeInternal || i < 0 {
+	logged := slices.ContainsFunc(h.logs, func(l string) bool { return strings.HasPrefix(l, "damage:") && strings.Contains(l, id) })
+	if a.Code != wire.CodeInternal || !logged {
 		t.Fatalf("%v %s, logged: %q", a.Code, a.Message, h.logs)
 	}
 	if line := strings.Join(h.logs, "\n"); strings.Count(line, "damage:") != 1 || strings.Contains(line, "the record is missing") {

@@ -68,7 +68,9 @@ func TestDeadLetters(t *testing.T) {
 	}
 	// What was redriven stays redriven, after a restart too.
 	for range 2 {
-		for states, want := range map[inspect.DeadLetterStates]uint64{inspect.DeadLettersLive: 0, inspect.DeadLettersRedriven: 5, inspect.DeadLettersPurged: purged, 0: 5 + purged} {
+		for states, want := range map[inspect.DeadLetterStates]uint64{
+			inspect.DeadLettersLive: 0, inspect.DeadLettersRedriven: 5, inspect.DeadLettersPurged: purged, 0: 5 + purged,
+		} {
 			a := h.mustAsk(inspect.Query{Kind: inspect.QueryDeadLetters, Topic: "orders", Max: 100, States: states})
 			if uint64(len(a.DeadLetters)) != want || !a.Done {
 				t.Fatalf("states %b: %d, want %d", states, len(a.DeadLetters), want)
@@ -168,7 +170,7 @@ func TestDamagedTwin(t *testing.T) {
 	p.join(orders, "g", 1, 0)
 	m := p.consume(1)[0]
 	h.damagePartition(op.TopicID(orders)+1, 0)
-	p.send((&wire.Nack{SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Seq: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch, Reason: wire.NackReject}).Append(nil))
+	p.send(nackOf(&m, wire.NackReject).Append(nil))
 	var e wire.Err
 	if err := e.Decode(p.take(wire.OpErr)); err != nil || e.Code != wire.CodeDLQUnavailable {
 		t.Fatalf("%v %s", e.Code, e.Message)

@@ -60,7 +60,7 @@ func TestExplainMember(t *testing.T) {
 	p.ack(&msgs[2])
 	h.pass(5 * clock.Second)
 	h.expectHold(inspect.HoldNoCredit, 1, "credit left for only 0 messages")
-	p.ok((&wire.Credit{SubscriptionID: p.sub.SubscriptionID, MembershipEpoch: p.notice.MembershipEpoch, Mode: wire.CreditAdd, CreditCount: 3, CreditBytes: 3}).Append(nil))
+	p.addCredit(3, 3)
 	p.pull(10, 5000, 1000)
 	h.turn()
 	h.expectHold(inspect.HoldPullWaits, 1, "min_bytes")
@@ -161,7 +161,8 @@ func TestExplainRebalance(t *testing.T) {
 	h.turn()
 	leaving := false
 	for part := range uint16(2) {
-		leaving = leaving || h.mustAsk(inspect.Query{Kind: inspect.QueryExplain, Topic: "orders", Partition: part, Group: "g"}).Explained[0].Holds == inspect.HoldLeaving
+		q := inspect.Query{Kind: inspect.QueryExplain, Topic: "orders", Partition: part, Group: "g"}
+		leaving = leaving || h.mustAsk(q).Explained[0].Holds == inspect.HoldLeaving
 	}
 	if !leaving {
 		t.Fatal("the owner that lost its connection is not reported")
@@ -234,7 +235,7 @@ func TestExplainOwnerNotNotified(t *testing.T) {
 		from = h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "other", From: from, Max: 4}).Next
 	}
 	h.disk.StallUntil(disk.LaneRead, h.now.Mono.Add(clock.Minute))
-	reject := wire.Nack{SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Seq: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch, Reason: wire.NackReject}
+	reject := nackOf(&m, wire.NackReject)
 	p.send((&wire.Sub{Group: []byte("h"), TopicID: orders, Partition: wire.PartitionAny}).Append(reject.Append(nil)))
 	h.until("the second group", func() bool {
 		return len(h.mustAsk(inspect.Query{Kind: inspect.QueryGroups, Topic: "orders"}).Groups) == 2
@@ -263,7 +264,7 @@ func TestExplainInFlightFull(t *testing.T) {
 	}
 	p.join(orders, "g", 1, 65535)
 	p.consume(65535)
-	p.ok((&wire.Credit{SubscriptionID: p.sub.SubscriptionID, MembershipEpoch: p.notice.MembershipEpoch, Mode: wire.CreditAdd, CreditCount: 65535, CreditBytes: 1 << 20}).Append(nil))
+	p.addCredit(65535, 1<<20)
 	p.consume(1)
 	h.expectHold(inspect.HoldInFlightFull, 1, "65536")
 }

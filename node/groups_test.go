@@ -27,7 +27,10 @@ func TestGroupQueries(t *testing.T) {
 		}
 	}
 	a := h.mustAsk(inspect.Query{Kind: inspect.QueryGroups})
-	want := inspect.GroupInfo{ID: 1, Name: "billing", Topic: "orders", State: "stable", Members: 1, MembershipEpoch: 1, AssignmentEpoch: 1, Lag: 2, Counts: inspect.Counts{InFlight: 2}}
+	want := inspect.GroupInfo{
+		ID: 1, Name: "billing", Topic: "orders", State: "stable", Members: 1,
+		MembershipEpoch: 1, AssignmentEpoch: 1, Lag: 2, Counts: inspect.Counts{InFlight: 2},
+	}
 	if len(a.Groups) != 1 || fmt.Sprint(a.Groups[0]) != fmt.Sprint(want) {
 		t.Fatalf("%+v", a.Groups)
 	}
@@ -73,7 +76,8 @@ func TestGroupReset(t *testing.T) {
 	for _, m := range p.consume(10) {
 		p.ack(&m)
 	}
-	if a := h.ask(inspect.Query{Kind: inspect.QueryGroupReset, Group: "g", Reset: inspect.ResetTo{To: inspect.ResetToLatest}}); a.Code != wire.CodeGroupMemberLimit {
+	toLatest := inspect.Query{Kind: inspect.QueryGroupReset, Group: "g", Reset: inspect.ResetTo{To: inspect.ResetToLatest}}
+	if a := h.ask(toLatest); a.Code != wire.CodeGroupMemberLimit {
 		t.Fatalf("a reset of a group with members: %+v", a)
 	}
 	p.leave()
@@ -125,7 +129,8 @@ func TestGroupDelete(t *testing.T) {
 	p := h.connect()
 	orders := p.declare("orders", 1)
 	p.join(orders, "g", 1, 0)
-	if a := h.ask(inspect.Query{Kind: inspect.QueryGroupDelete, Group: "g"}); a.Code != wire.CodeGroupMemberLimit || !strings.Contains(a.Message, "stop its consumers") {
+	deleteGroup := inspect.Query{Kind: inspect.QueryGroupDelete, Group: "g"}
+	if a := h.ask(deleteGroup); a.Code != wire.CodeGroupMemberLimit || !strings.Contains(a.Message, "stop its consumers") {
 		t.Fatalf("%+v", a)
 	}
 	p.leave()

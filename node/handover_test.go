@@ -104,7 +104,10 @@ func TestClusterStatus(t *testing.T) {
 	c.declare("b")
 	c.awaitLog(l, "FOLLOWER_LAG")
 	b := c.info(l)
-	if p := b.Peers[f]; b.Quorum != inspect.QuorumSoft || p.Connected || !p.Lagging || p.Lag != 1 || p.Silence < cluster.LagTimeMax || b.Peers[g].Lagging || b.Peers[g].Flushed != b.LastOp {
+	p := b.Peers[f]
+	isLost := !p.Connected && p.Lagging && p.Lag == 1 && p.Silence >= cluster.LagTimeMax
+	keepsUp := !b.Peers[g].Lagging && b.Peers[g].Flushed == b.LastOp
+	if b.Quorum != inspect.QuorumSoft || !isLost || !keepsUp {
 		t.Errorf("one is missing: %+v", b)
 	}
 	old.Crash(simdisk.Kill)

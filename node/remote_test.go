@@ -202,6 +202,15 @@ func (p *remote) nack(m *wire.Msg, reason wire.NackReason, delayMs uint32) {
 	p.ok(n.Append(nil))
 }
 
+func (p *remote) addCredit(count uint16, bytes uint32) {
+	p.t.Helper()
+	m := wire.Credit{
+		SubscriptionID: p.sub.SubscriptionID, MembershipEpoch: p.notice.MembershipEpoch,
+		Mode: wire.CreditAdd, CreditCount: count, CreditBytes: bytes,
+	}
+	p.ok(m.Append(nil))
+}
+
 // leave ends the membership.
 func (p *remote) leave() {
 	p.t.Helper()

@@ -82,7 +82,8 @@ func TestExpiryOfBackup(t *testing.T) {
 	broker{r.node}.Propose(&op.Op{Kind: op.KindSet, Topic: op.TopicID(held), Name: []byte(op.Overrides("").With(op.SettingRetentionMillis, 2_000_000))}, noRef)
 	r.p.ok((&wire.Pub{TopicID: r.id, Flags: wire.FlagPubDelay, DelayMillis: 1000}).Append(nil))
 	(&backupSource{ask: r.ask}).take(t, dir)
-	if _, err := backup.Restore(t.Context(), dir, data, backup.RestoreOptions{PauseRetention: true}); err != nil || !backup.RetentionPaused(data) || backup.RetentionPaused(dir) {
+	paused := backup.RestoreOptions{PauseRetention: true}
+	if _, err := backup.Restore(t.Context(), dir, data, paused); err != nil || !backup.RetentionPaused(data) || backup.RetentionPaused(dir) {
 		t.Fatalf("the pause is not in the restored directory alone: %v", err)
 	}
 	for after, want := range map[time.Duration]uint64{0: 0, 3000 * time.Second: 21, 24 * time.Hour: 31} {

@@ -34,7 +34,10 @@ func TestServerInfo(t *testing.T) {
 	first := h.serverInfo()
 	got, hint := &first.Info, &first.Hint
 	if got.ClusterID != [16]byte{1} || got.DeliveryLeaseMillis != 4000 || got.MemberTimeoutMillis != 10_000 || got.PollMaxWaitMillis != 0 ||
-		got.DeliveryMaxAttempts != 7 || got.CreditCount != 8 || got.CreditBytes != 9 || string(got.Version) != "1.2.3" || hint.NodeID != 1 || hint.LeaderID != 1 || hint.LeaderEpoch != 2 || string(hint.Addr) != "here:1" {
+		got.DeliveryMaxAttempts != 7 || got.CreditCount != 8 || got.CreditBytes != 9 || string(got.Version) != "1.2.3" {
+		t.Fatalf("%+v", first)
+	}
+	if hint.NodeID != 1 || hint.LeaderID != 1 || hint.LeaderEpoch != 2 || string(hint.Addr) != "here:1" {
 		t.Fatalf("%+v", first)
 	}
 	h.config.NewClusterID = [16]byte{2} // would be the id of a new directory

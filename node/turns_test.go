@@ -50,7 +50,8 @@ func (l *turnLog) add(d time.Duration, n *Node) {
 func (l *turnLog) String() string {
 	slices.Sort(l.times)
 	at := func(permille int) time.Duration { return l.times[min(len(l.times)*permille/1000, len(l.times)-1)] }
-	return fmt.Sprintf("%9.3f %9.3f %9.3f %8d %9d %9d   %s (%d)", ms(at(500)), ms(at(999)), ms(at(1000)), len(l.times), l.most.Entries, l.most.Bytes, l.step, l.slow.Entries)
+	return fmt.Sprintf("%9.3f %9.3f %9.3f %8d %9d %9d   %s (%d)",
+		ms(at(500)), ms(at(999)), ms(at(1000)), len(l.times), l.most.Entries, l.most.Bytes, l.step, l.slow.Entries)
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

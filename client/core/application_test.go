@@ -69,7 +69,10 @@ func (a *application) onDelivery(d Delivery) {
 		a.w.t.Fatalf("C12: %s is handled again", d.Value)
 	}
 	for _, o := range a.unsettled {
-		if !a.w.broker.Old && o.Consumer == d.Consumer && (o.Suspect || d.Suspect) && a.w.now < a.began[o.DeliveryID].Add(stuckLeases*a.w.core.subscriber.consumers[0].settings.lease) {
+		if a.w.broker.Old || o.Consumer != d.Consumer || !o.Suspect && !d.Suspect {
+			continue
+		}
+		if stuckAt := a.began[o.DeliveryID].Add(stuckLeases * a.w.core.subscriber.consumers[0].settings.lease); a.w.now < stuckAt {
 			a.w.t.Fatalf("C13: %s (suspect %v) begins while %s (suspect %v) is handled", d.Value, d.Suspect, o.Value, o.Suspect)
 		}
 	}

@@ -73,7 +73,10 @@ func TestSlowPartitionLeavesCredit(t *testing.T) {
 func TestSlowHandlersDeliverOnce(t *testing.T) {
 	const n = 100 // messages in each partition
 	for _, lease := range []clock.Duration{500 * clock.Millisecond, clock.Second, 5 * clock.Second, 30 * clock.Second} {
-		for _, millis := range [][4]clock.Duration{{100, 100, 100, 100}, {200, 200, 200, 200}, {1000, 1000, 1000, 1000}, {1000, 1, 1, 1}, {1000, 1000, 1000, 1}, {1, 50, 200, 1000}} {
+		for _, millis := range [][4]clock.Duration{
+			{100, 100, 100, 100}, {200, 200, 200, 200}, {1000, 1000, 1000, 1000},
+			{1000, 1, 1, 1}, {1000, 1000, 1000, 1}, {1, 50, 200, 1000},
+		} {
 			t.Run(fmt.Sprintf("%dms/%v", lease.Millis(), millis), func(t *testing.T) {
 				w := newWorld(t, Options{})
 				w.broker.Config.Session.DeliveryLease = lease

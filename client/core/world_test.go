@@ -55,7 +55,10 @@ func newWorld(t failer, opt Options) *world {
 	if opt.Addrs == nil {
 		opt.Addrs = []string{"a:1"}
 	}
-	w := &world{t: t, core: New(opt), broker: testnode.New(), unreachable: map[string]bool{}, nodes: map[string]uint16{}, outcomes: map[uint64][]Published{}, now: 1}
+	w := &world{
+		t: t, core: New(opt), broker: testnode.New(), now: 1,
+		unreachable: map[string]bool{}, nodes: map[string]uint16{}, outcomes: map[uint64][]Published{},
+	}
 	w.turn()
 	return w
 }
