@@ -149,7 +149,12 @@ type Request struct {
 
 // IsQuestion reports whether the inspector answers the query.
 func (q *Request) IsQuestion() bool {
-	return q.Kind < inspect.QueryGroupReset || q.Kind == inspect.QueryMessage
+	switch q.Kind {
+	case inspect.QueryBackupBegin, inspect.QueryBackupRead, inspect.QueryBackupEnd:
+		return false
+	default:
+		return !q.Kind.IsChange()
+	}
 }
 
 // New returns the cluster of a node. One of three connects repairs to its
