@@ -77,7 +77,10 @@ var operateSessions = []session{
 		await 'mortarmq leader get' '[13]*soft'
 		{RB-3: leader killed 1}
 		echo lead goes back
-		{RB-3: leader killed 2}`,
+		{RB-3: leader killed 2}
+		healthy
+		{At another address 1}
+		await 'mortarmq broker status --peers' '*127.0.0.1:7184*'`,
 		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
 	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
 		mortarmqd --delivery-max-attempts 1 & serving
