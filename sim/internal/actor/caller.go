@@ -75,7 +75,7 @@ func (c *caller) quiesce()                  { c.stalledUntil = 0 }
 // unfinished keeps the run going until the caller has made its group. The jobs
 // of that group are expected to end, and a group that does not exist has none.
 func (c *caller) unfinished() string {
-	if c.hasGroup || c.gone {
+	if c.hasGroup || c.gone || !c.queue.Ready { // a log of format 3 has no queues
 		return ""
 	}
 	return fmt.Sprintf("caller %d has had no receive accepted", c.id)

@@ -123,7 +123,7 @@ func (r *receiver) forget() {
 }
 
 func (r *receiver) unfinished() string {
-	if !r.hasGroup { // see caller.unfinished
+	if !r.hasGroup && r.queue.Ready { // see caller.unfinished
 		return fmt.Sprintf("has had no receive from %s succeed", r.queue.Name)
 	}
 	if len(r.calls) > 0 {
