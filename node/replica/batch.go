@@ -40,48 +40,49 @@ func (r *Replica) Flush(now clock.Instant) {
 		r.dropQueue()
 	}
 	r.release()
-	if r.log.CanAppend() && !r.writing && !r.truncate {
-		if r.cutting {
-			r.finishCut()
+	if r.log.CanAppend() && !r.writing && !r.logTruncating {
+		if r.truncating {
+			r.finishTruncate()
 		}
 		switch {
-		case r.truncate:
+		case r.logTruncating:
 		case r.submitted < r.last.Number:
 			r.submit(now)
-		case r.maySeal() && now >= r.gathersUntil():
+		case r.maySeal() && now >= r.batchOpenUntil():
 			r.seal(now)
 			r.submit(now)
 		}
 	}
 	if r.maySeal() {
 		r.queuedAt = min(r.queuedAt, now)
-		if now >= r.gathersUntil() && r.sealsAhead(now) {
+		if now >= r.batchOpenUntil() && r.sealsAhead(now) {
 			r.config.Coverage.Reach("replica.sealed_ahead")
 			r.seal(now)
 		}
 	}
 	if r.Leads() {
-		r.feed(now)
+		r.replicate(now)
 	}
 }
 
-// maySeal reports whether ops wait for which this node may make entries.
+// maySeal reports whether this node leads and has proposals to seal.
 func (r *Replica) maySeal() bool { return r.Leads() && len(r.queue) > 0 && !r.promising() }
 
 const (
-	// gatherBytes is a batch that is worth its syncs in any case.
+	// gatherBytes is the size from which a batch is sealed without waiting.
 	gatherBytes = 256 << 10
-	// gatherWrites is for how many of its own writes a leader gathers at most.
+	// gatherWrites bounds that wait, in durations of the leader's own write.
 	// Followers that take longer are far away, and need several batches in
 	// flight.
 	gatherWrites = 3
 )
 
-// gathersUntil returns until when the next batch stays open, or 0. Each batch
-// costs three syncs. One that is sealed before the last one is committed would
-// only wait for the followers' disks, and without the ops that the answers to
-// the last one bring.
-func (r *Replica) gathersUntil() clock.Instant {
+// batchOpenUntil returns until when the next batch stays open, or 0 if it may
+// be sealed now. Each batch costs a sync on every node. Sealing one before the
+// last is committed gains nothing: it would wait for the followers' disks
+// anyway, and would miss the ops that clients send after the answers to the
+// last one.
+func (r *Replica) batchOpenUntil() clock.Instant {
 	if r.role != roleLeading || r.commit == r.last.Number || r.queued >= gatherBytes {
 		return 0
 	}

@@ -2,20 +2,18 @@ package replica
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// KeepFrom returns the lowest entry that another node may ask for. A follower
-// has it from the leader, because it may lead next. It is 1 as long as nothing
-// is known of a node.
-func (r *Replica) KeepFrom() op.Number { return r.everywhere + 1 }
+// KeepFrom returns the lowest entry that another node may still need from the
+// journal. A follower learns it from the leader, because it may lead next. It
+// is 1 while nothing is known about some node.
+func (r *Replica) KeepFrom() op.Number { return r.appliedByAll + 1 }
 
 // noteApplied records how far p has applied the log.
 func (r *Replica) noteApplied(p *peer, n op.Number) {
-	p.has = n
-	for i := range r.config.Nodes {
-		if i != r.config.Self {
-			n = min(n, r.peers[i].has)
-		}
+	p.appliedHint = n
+	for i := range r.others().All() {
+		n = min(n, r.peers[i].appliedHint)
 	}
-	r.everywhere = n
+	r.appliedByAll = n
 }
 
 // Behind reports whether m, which Receive has taken, says that the leader's
@@ -26,10 +24,10 @@ func (r *Replica) Behind(m *Message) bool {
 		(m.Commit.Hash == r.last.Hash || m.Commit.Hash == r.applied.Hash)
 }
 
-// Covers takes an entry that was committed in the promised epoch or before. It
-// reports whether this log has it. Then the log is committed up to there, and
-// must not be replaced: a leader may count on the entries after it. If not, no
-// entry of this log above p can ever be committed.
+// Covers reports whether this log has p, an entry that was committed in the
+// promised epoch or before. If so, it commits up to p, and the log must not be
+// replaced by a checkpoint: a leader may count on the entries after p. If not,
+// no entry of this log above p can ever be committed.
 func (r *Replica) Covers(p Position) bool {
 	if p.Number <= r.commit || r.Leads() {
 		return true
@@ -37,20 +35,19 @@ func (r *Replica) Covers(p Position) bool {
 	if p.Number > r.last.Number || r.hashAt(p.Number) != p.Hash {
 		return false
 	}
-	r.matched, r.told = max(r.matched, p.Number), max(r.told, p.Number)
-	r.commit = max(r.commit, min(r.told, r.flushed))
+	r.matched, r.leaderCommit = max(r.matched, p.Number), max(r.leaderCommit, p.Number)
+	r.commit = max(r.commit, min(r.leaderCommit, r.flushed))
 	return true
 }
 
 // VoteSaved reports whether the disk has this node's promise and learner state.
-func (r *Replica) VoteSaved() bool { return r.saved() }
+func (r *Replica) VoteSaved() bool { return r.voteIsDurable() }
 
 // SetEpochStart replaces Config.EpochStart, for the epochs to come.
 func (r *Replica) SetEpochStart(o op.Op) { r.config.EpochStart = o }
 
-// HoldReads says whether followers have to wait for entries that only the
-// journal has.
-func (r *Replica) HoldReads(held bool) { r.held = held }
+// HoldReads pauses or resumes reading the journal for followers that lag.
+func (r *Replica) HoldReads(held bool) { r.readsHeld = held }
 
 // Waiting reports whether entries wait for this node's disk, or a leader's for
 // their commit.

@@ -1,38 +1,68 @@
-// Package replica is the replicated log: leaders, votes, append and commit, for
-// one node or three. It knows nothing of topics, nor of files or connections:
-// it defines the Log that it needs, and its messages are values.
+// Package replica is the replicated log: elections, replication and commit, for
+// one node or three. It knows nothing of topics, files or connections. It
+// writes through the Log interface, and its messages are values that the caller
+// sends. The caller works in turns: it passes in messages, disk completions and
+// the time, and ends each turn with Flush and TakeMessages.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// The protocol is Raft's (Ongaro and Ousterhout, 2014), with a chain of hashes
-// in place of matching by term and index. An epoch is a term. The design is in
-// cluster.md.
+// # The protocol
+//
+// It is Raft (Ongaro and Ousterhout, 2014) with pre-vote. The design is in
+// cluster.md. These are its words:
+//
+//	op       one change of the broker's state; an entry holds one or more
+//	epoch    Raft's term
+//	promise  the highest epoch that a node has accepted: Raft's currentTerm
+//	flushed  written and synced to a node's disk
+//	applied  handed to the state machine by NextCommitted
+//	index    a node's position in the table of peers, the same on all nodes
+//	learner  a node that has lost data; its votes and flushes do not count
+//	lease    how long a leader takes ops after it last heard a majority
+//
+// It differs from the paper in five ways:
+//
+//   - Each epoch belongs to one node, the epoch modulo the number of nodes, and
+//     only that node campaigns in it. So votes cannot split, and the promise is
+//     the vote: there is no votedFor.
+//   - Each entry has the hash of the one before it. Logs are matched by number
+//     and hash, not by index and term.
+//   - The leader is in every majority that commits. Two followers are not
+//     enough, because a node applies only what its own disk has.
+//   - A disk may lose writes that it reported as synced. A node that is found
+//     to have lost entries becomes a learner until it has caught up.
+//   - Such a loss cannot be seen right after a restart. So a restarted node
+//     asks the third node before it forms a majority with a second one.
 //
 // # The life of an op
 //
-// On the leader Propose encodes it into the batch that is being collected.
-// Flush, at the end of a turn, seals the batch if no write is in flight: its
-// entries get their numbers, the epoch, the chain of hashes, log time and the
-// commit so far. In the same turn the batch goes to the Log and to the
-// followers. OnFlushed and the followers' answers raise commit. NextCommitted
-// returns the entries, which are then applied.
+// On the leader, Propose adds the op to the open batch. Flush seals the batch
+// if no write is in flight: its entries get their numbers, the epoch, their
+// hashes, log time and the commit point so far. In the same turn the batch goes
+// to the Log and to the followers. OnFlushed and the followers' answers advance
+// the commit point. NextCommitted returns the committed entries to be applied.
 //
-// This is group commit without a timer. While a write is in flight ops collect,
+// This is group commit without a timer. Ops collect while a write is in flight,
 // and its completion sends the next batch. So batches grow with load, and an
 // idle node writes at once. In a cluster a small batch also waits for the
 // commit of the one before, but no longer than three writes take.
 //
-// On a follower Receive takes the entries of an Append, if they continue its
+// On a follower, Receive accepts the entries of an Append if they continue its
 // log. Flush hands them to the Log, OnFlushed answers the leader, and
-// NextCommitted returns what the leader says is committed.
+// NextCommitted returns those that the leader has reported as committed.
 //
 // # The life of an epoch
 //
-// A follower that hears of no leader asks the others whether they would vote
-// for it (PreVote). If a majority would, it promises the next epoch that it may
-// use, durably, and asks for votes. With those of a majority it leads, and its
-// first op is EpochStart. It serves when that one is committed and was handed
-// out. One node is a majority by itself and takes the same way.
+//  1. A follower's election timer expires. It asks the others whether they
+//     would vote for it (PreVote). That changes no state on any node.
+//  2. If a majority would, it promises the next epoch that it owns. When the
+//     promise is on its disk, it asks for votes (Vote).
+//  3. A voter promises the same epoch, and answers when that is on its disk.
+//  4. With a majority of votes the candidate leads, and appends an EpochStart
+//     op. Committing that op also commits all entries of earlier epochs.
+//  5. When EpochStart is applied, the leader serves: it accepts proposals.
+//
+// A single node takes the same steps, and is a majority by itself.
 //
 // # Invariants
 //
@@ -44,45 +74,48 @@
 //     the process runs, and nothing up to commit is ever truncated.
 //  4. A leader commits what a majority has flushed, itself among them, once
 //     that reaches an entry of its own epoch. It never truncates its log.
-//  5. Only what is committed and flushed here is handed out, each entry once,
-//     in order.
+//  5. An entry is applied only when it is committed and flushed here, exactly
+//     once, and in order.
 //  6. Log time never falls along the log.
-//  7. What is not committed is in memory, and bounded: on the leader by
+//  7. Uncommitted entries are in memory, and bounded: on the leader by
 //     PendingBytesMax, on a follower by what the leader has in flight.
 //  8. After Halt nothing is flushed, committed, proposed or sent.
-//  9. A node votes, and says what it has flushed, only while its disk says the
-//     same of its promise and of its being a learner.
-//  10. The entry before those of an Append, also of an empty one, is in the
-//     leader's log: the follower commits up to it.
-//  11. What a read of the journal returns is sent only in the epoch in which it
-//     was asked for: this log may have been truncated since.
-//  12. A node that has restarted and not caught up makes a majority with a
-//     second one only if the third has said that its log is not ahead of the
+//  9. A node votes and reports flushes only while its promise and its learner
+//     flag are the same on disk as in memory.
+//  10. Prev of an Append, also of an empty one, is an entry of the leader's
+//     log. The follower relies on that when it commits up to Prev.
+//  11. Entries that were read from the journal are sent only in the epoch in
+//     which the read began: this log may have been truncated since.
+//  12. A node that has restarted and not caught up forms a majority with a
+//     second node only if the third has reported a log that is not ahead of the
 //     leader's, or has been silent for RestartWait.
 //
-// # Time without a leader
+// # How long a failover takes
 //
-// A broken connection, a restart or a later epoch costs less than a third of an
-// election timeout. A leader that stands still costs a little more than one,
-// and one that is heard but hears nobody three quarters of a lease more. A disk
-// that hangs costs the disk timeout. The election itself takes five syncs,
-// however long they are.
+//	the leader's connection breaks,    less than a third of an election timeout
+//	it restarts, or it is outdated
+//	the leader freezes                 a little more than one election timeout
+//	it can send but not receive        three quarters of a lease more than that
+//	its disk hangs                     the disk timeout
+//
+// The election itself then takes five syncs, however long they are.
 //
 // # Files
 //
 //	replica.go   the state, and what the node asks it
 //	window.go    the entries that are in memory
 //	batch.go     from a proposed op to an entry in the Log
-//	election.go  promises and votes
-//	timeouts.go  signs of life, and when a node campaigns
+//	commit.go    the commit rule, and the followers' answers that feed it
+//	election.go  pre-votes, promises and votes
 //	restart.go   the third node's veto after a restart
-//	slowdisk.go  a leader whose disk holds commit back
-//	leader.go    the followers' progress, and commit
-//	follower.go  what the leader sends
+//	timeouts.go  heartbeats, and when a node campaigns
+//	leader.go    the leader's lease, and what it sends to the followers
+//	follower.go  what a follower does with an Append
+//	slowdisk.go  a leader whose disk delays commits
 //	progress.go  how far the nodes are, for operators and a handover
 //	behind.go    followers that lag by more than memory holds
-//	message.go   what replicas say to each other
+//	message.go   the messages and their encoding
 //
-// The checkpoint that a follower needs when the leader's journal no longer has
-// what it lacks is not sent from here: see Behind.
+// If the leader's journal no longer has the entries that a follower lacks, the
+// follower needs a checkpoint. That is not sent from here: see Behind.
 package replica

@@ -1,76 +1,48 @@
 package replica
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// promise makes e this node's epoch. What depends on it goes on in
-// OnVoteDurable.
-func (r *Replica) promise(e op.Epoch) {
-	r.promised, r.leader = e, nobody
-	r.log.SetVote(e, r.learner)
-}
+// The candidate's side of an election, in order:
+//
+//	Tick           the election timer expires
+//	preVote        it asks who would vote for it; onPreVoted counts
+//	campaign       it writes the promise of a new epoch to its disk
+//	requestVotes   the promise is durable, so it asks for votes; onVoted counts
+//	becomeLeader   it has a majority
+//
+// The voter's side is wouldVote for a pre-vote. For a vote it is onVote, which
+// writes the promise, and then OnVoteDurable, which sends the answer.
 
-// saved reports whether this node's promise, and whether it is a learner, are
-// on the disk: before that nobody may count on it.
-func (r *Replica) saved() bool {
-	return r.durable == r.promised && r.learnerSaved == r.learner
-}
-
-// promising reports whether a promise is on its way to the disk. An election is
-// under way then, and this node neither begins nor backs another one.
-func (r *Replica) promising() bool { return r.durable != r.promised }
-
-// Votes reports whether this node is no learner, on its disk too.
-func (r *Replica) Votes() bool { return !r.learner && !r.learnerSaved }
-
-// OnVoteDurable is called when what SetVote was given is on the disk.
-func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bool) {
-	if r.role == roleHalted {
-		return
-	}
-	r.durable, r.learnerSaved = promised, learner
-	switch {
-	case !r.saved():
-	case r.role == roleCandidate:
-		r.gather(now)
-	case r.leader != nobody: // of an Append, which this node did not answer
-		r.answer(true)
-	case r.owner(promised) != r.config.Self:
-		r.send(r.owner(promised), Message{Kind: KindVoted, Yes: !learner})
-		r.awaitLeader(now) // the candidate's time begins only now
-	}
-}
-
-// owner returns the place of the only node that campaigns in epoch e.
-func (r *Replica) owner(e op.Epoch) int { return int(e) % r.config.Nodes }
-
-// Tick does what is due by now.
+// Tick handles the timers that have expired by now.
 func (r *Replica) Tick(now clock.Instant) {
 	if r.Leads() {
-		r.endWithoutMajority(now)
+		r.stepDownIfAlone(now)
 	}
 	if r.Leads() {
-		r.endWithHungDisk(now)
+		r.stepDownIfDiskHangs(now)
 	}
-	if r.role < roleFollower || r.role > roleCandidate || now < r.electionAt {
+	hasTimer := r.role == roleFollower || r.role == rolePreCandidate || r.role == roleCandidate
+	if !hasTimer || now < r.electionAt {
 		return
 	}
 	switch {
 	case r.learner:
-		r.meetOthers(now)
+		r.probePromises(now) // a learner never campaigns
 	case r.promising(), r.stillHung():
-		r.askAgain(now)
-	case r.role == roleCandidate && r.seen <= r.promised:
-		// A voter may need any time for its promise. A new epoch would only
-		// make it begin again.
-		r.askAgain(now)
-		r.sendAll(Message{Kind: KindVote})
-	case !r.oversleeps(now):
-		r.ask(now)
+		r.scheduleRetry(now) // this node waits for its own disk
+	case r.role == roleCandidate && r.highestSeen <= r.promised:
+		// No node has moved on to a later epoch, so a voter may still be
+		// syncing its promise. A new epoch would only make it start again.
+		r.scheduleRetry(now)
+		r.broadcast(Message{Kind: KindVote})
+	case r.wasJustPaused(now):
+		r.waitAfterPause(now)
+	default:
+		r.preVote(now)
 	}
 }
 
@@ -85,59 +57,40 @@ func (r *Replica) NextDeadline() clock.Instant {
 	return r.electionAt
 }
 
-// ask asks the others whether they would vote for this node. So a node that is
-// cut off uses up no epoch, and one that lags deposes nobody.
-func (r *Replica) ask(now clock.Instant) {
-	r.role, r.leader, r.votes = roleAsking, nobody, 1<<r.config.Self
-	r.askAgain(now)
-	if r.hasMajority(now) {
+// preVote asks the others whether they would vote for this node, without
+// raising the epoch. So a node that is cut off uses up no epochs, and one that
+// lags does not depose a healthy leader.
+func (r *Replica) preVote(now clock.Instant) {
+	r.role, r.leader = rolePreCandidate, nobody
+	r.votes = quorum.Only(r.config.Self)
+	r.scheduleRetry(now)
+	if r.hasMajority(now) { // a single node
 		r.campaign(now)
 		return
 	}
-	r.sendAll(Message{Kind: KindPreVote})
+	r.broadcast(Message{Kind: KindPreVote})
 }
 
-// onPreVoted takes an answer to ask.
+// onPreVoted counts the answer to a pre-vote.
 func (r *Replica) onPreVoted(now clock.Instant, m *Message) {
-	if r.role != roleAsking {
+	if r.role != rolePreCandidate {
 		return
 	}
 	if m.Yes && !m.Learner {
-		r.votes |= 1 << m.From
+		r.votes = r.votes.With(m.From)
 	}
-	// A no may also end the veto against an earlier yes.
+	// Count after a refusal too. It tells where the sender's log ends, and that
+	// may lift its veto against an earlier yes (restart.go).
 	if r.hasMajority(now) {
 		r.campaign(now)
 	}
 }
 
-func (r *Replica) sendAll(m Message) {
-	for i := range r.config.Nodes {
-		if i != r.config.Self {
-			r.send(i, m)
-		}
-	}
-}
-
-// hasMajority reports whether the votes are enough: this node's own, and in a
-// cluster one more.
-func (r *Replica) hasMajority(now clock.Instant) bool {
-	if r.config.Nodes == 1 {
-		return true
-	}
-	for i := range r.config.Nodes {
-		if i != r.config.Self && r.votes>>i&1 == 1 && !r.vetoedElection(now, i, r.logEnd()) {
-			return true
-		}
-	}
-	return false
-}
-
-// campaign promises the next epoch that this node may use. If there is none,
-// the replica has ended.
+// campaign makes this node a candidate in the next epoch that it owns.
+// OnVoteDurable continues. If the epochs are used up, the replica halts.
 func (r *Replica) campaign(now clock.Instant) {
-	e := max(r.promised, r.seen) + 1
-	for r.owner(e) != r.config.Self {
+	e := max(r.promised, r.highestSeen) + 1
+	for r.epochOwner(e) != r.config.Self {
 		e++
 	}
 	if e > op.EpochMax {
@@ -150,24 +103,109 @@ func (r *Replica) campaign(now clock.Instant) {
 	r.promise(e)
 }
 
-// gather asks for votes, now that this node's own is durable.
-func (r *Replica) gather(now clock.Instant) {
-	r.askAgain(now)
-	r.votes = 1 << r.config.Self
-	if r.hasMajority(now) {
-		r.lead(now)
-		return
-	}
-	r.sendAll(Message{Kind: KindVote})
+// epochOwner returns the index of the only node that may campaign in epoch e.
+func (r *Replica) epochOwner(e op.Epoch) int { return int(e) % r.config.Nodes }
+
+// promise raises this node's epoch to e, and starts writing that to the disk.
+// From now on the node rejects the leaders and candidates of earlier epochs.
+func (r *Replica) promise(e op.Epoch) {
+	r.promised, r.leader = e, nobody
+	r.log.SetVote(e, r.learner)
 }
 
-// notBehind reports whether the log of m's sender is not behind this node's
-// (invariant 2).
-func (r *Replica) notBehind(m *Message) bool {
-	if m.LastEpoch != r.lastHeader.Epoch {
-		return m.LastEpoch > r.lastHeader.Epoch
+// promising reports whether a promise is still being written. An election is
+// under way then, so this node neither starts nor supports another one.
+func (r *Replica) promising() bool { return r.promisedSaved != r.promised }
+
+// voteIsDurable reports whether the disk has this node's promise and learner
+// flag. Until then a crash would undo them, so the node must not vote or report
+// flushes (invariant 9).
+func (r *Replica) voteIsDurable() bool {
+	return r.promisedSaved == r.promised && r.learnerSaved == r.learner
+}
+
+// Votes reports whether this node is a voter: it is not a learner, either in
+// memory or on its disk.
+func (r *Replica) Votes() bool { return !r.learner && !r.learnerSaved }
+
+// OnVoteDurable is called when the arguments of Log.SetVote are on the disk. It
+// sends the message that had to wait for that.
+func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bool) {
+	if r.role == roleHalted {
+		return
 	}
-	return m.Last.Number >= r.last.Number
+	r.promisedSaved, r.learnerSaved = promised, learner
+	switch {
+	case !r.voteIsDurable():
+		// A later SetVote is still being written.
+	case r.role == roleCandidate:
+		r.requestVotes(now)
+	case r.leader != nobody:
+		// This node follows a leader, and dropped its Appends during the write.
+		// It asks for the entries again.
+		r.answer(true)
+	case r.epochOwner(promised) != r.config.Self:
+		// The promise is a vote for the owner of the epoch. The timer starts
+		// only now, so that a slow sync here does not use up the candidate's
+		// time to win.
+		r.send(r.epochOwner(promised), Message{Kind: KindVoted, Yes: !learner})
+		r.resetElectionTimer(now)
+	}
+}
+
+// requestVotes asks the others for their votes, now that this node's own is
+// durable.
+func (r *Replica) requestVotes(now clock.Instant) {
+	r.scheduleRetry(now)
+	// Pre-votes bind nobody, so the count starts again.
+	r.votes = quorum.Only(r.config.Self)
+	if r.hasMajority(now) { // a single node
+		r.becomeLeader(now)
+		return
+	}
+	r.broadcast(Message{Kind: KindVote})
+}
+
+// onVoted counts the answer to a request for a vote.
+func (r *Replica) onVoted(now clock.Instant, m *Message) {
+	granted := m.Yes && !m.Learner && m.Epoch == r.promised
+	if r.role != roleCandidate || !granted {
+		return
+	}
+	r.votes = r.votes.With(m.From)
+	if r.hasMajority(now) {
+		r.becomeLeader(now)
+	}
+}
+
+// hasMajority reports whether the votes, or pre-votes, elect this node. After a
+// restart a vote may not count yet: see vetoed.
+func (r *Replica) hasMajority(now clock.Instant) bool {
+	valid := quorum.Only(r.config.Self)
+	for voter := range r.votes.Without(r.config.Self).All() {
+		if !r.voters.Won(valid) && !r.vetoed(now, voter, r.logEnd()) {
+			valid = valid.With(voter)
+		}
+	}
+	return r.voters.Won(valid)
+}
+
+// onPreVote answers a pre-vote. Nodes also send one as a probe, because every
+// answer tells the sender's promise and where its log ends.
+func (r *Replica) onPreVote(now clock.Instant, m *Message) {
+	if p := &r.peers[m.From]; r.Leads() && !p.nextKnown && !m.Learner {
+		// The sender does not know that this node leads. Make its next
+		// heartbeat due at once.
+		p.sentAt = now.Add(-r.config.Lease)
+	}
+	r.send(m.From, Message{Kind: KindPreVoted, Yes: r.wouldVote(now, m)})
+}
+
+// wouldVote reports whether this node grants a pre-vote. It refuses while it
+// has a live leader, unless that leader is the one who asks.
+func (r *Replica) wouldVote(now clock.Instant, m *Message) bool {
+	hasLeader := r.hearsLeader(now) && r.leader != m.From
+	return !hasLeader && !m.Learner && !r.promising() && r.mayVoteFor(now, m)
 }
 
 // hearsLeader reports whether a leader is alive, as far as this node knows.
@@ -181,116 +219,62 @@ func (r *Replica) hearsLeader(now clock.Instant) bool {
 	return r.peers[r.leader].connected && now.Sub(r.heard) < r.timeout()
 }
 
-// Receive takes a message. An error means that the sender breaks the protocol:
-// the connection is to be closed.
-func (r *Replica) Receive(now clock.Instant, m *Message) error {
-	if r.role == roleNone || r.role == roleHalted {
-		return nil
-	}
-	p := &r.peers[m.From]
-	if !p.met {
-		r.probe(r.third(m.From)) // if it leads, this node may now follow
-	}
-	p.heard, p.promised, p.met = now, m.Epoch, true
-	p.said = reportOf(now, m)
-	r.seen = max(r.seen, m.Epoch)
-	switch m.Kind {
-	case KindPreVote:
-		if r.Leads() && !p.known && !m.Learner {
-			p.sentAt = now.Add(-r.config.Lease) // it gets a heartbeat at once
-		}
-		r.send(m.From, Message{Kind: KindPreVoted, Yes: r.wouldVote(now, m)})
-	case KindPreVoted:
-		r.onPreVoted(now, m)
-	case KindVote:
-		return r.onVote(now, m)
-	case KindVoted:
-		if r.role == roleCandidate && m.Epoch == r.promised && m.Yes && !m.Learner {
-			r.votes |= 1 << m.From
-			if r.hasMajority(now) {
-				r.lead(now)
-			}
-		}
-	case KindAppend:
-		return r.onAppend(now, m)
-	case KindAppended:
-		return r.onAppended(now, m)
-	case KindCampaign:
-		if m.Epoch == r.promised && r.leader == m.From && !r.learner {
-			r.campaign(now)
-		}
-	}
-	return nil
-}
-
-// wouldVote answers a PreVote.
-func (r *Replica) wouldVote(now clock.Instant, m *Message) bool {
-	alive := r.hearsLeader(now) && r.leader != m.From // a leader that asks leads no more
-	return !alive && !m.Learner && !r.promising() && r.mayVoteFor(now, m)
-}
-
-// mayVoteFor reports whether the sender of m may have this node's vote, as far
-// as logs decide.
+// mayVoteFor reports whether electing the sender of m is safe, as far as this
+// node can tell: it would lose no committed entry. A learner cannot tell.
 func (r *Replica) mayVoteFor(now clock.Instant, m *Message) bool {
-	return !r.learner && r.notBehind(m) && !r.vetoedElection(now, m.From, m.logEnd())
+	return !r.learner && r.notBehind(m) && !r.vetoed(now, m.From, m.logEnd())
 }
 
-// onVote votes for the candidate, or answers why not. The vote is sent when it
-// is durable.
+// notBehind reports whether the log of m's sender is at least as up to date as
+// this node's (invariant 2).
+func (r *Replica) notBehind(m *Message) bool {
+	if m.LastEpoch != r.lastHeader.Epoch {
+		return m.LastEpoch > r.lastHeader.Epoch
+	}
+	return m.Last.Number >= r.last.Number
+}
+
+// onVote handles a candidate's request for a vote. A live leader is no reason
+// to refuse here: the candidate has won a pre-vote, or the leader has handed
+// over to it.
 func (r *Replica) onVote(now clock.Instant, m *Message) error {
-	if r.owner(m.Epoch) != m.From {
+	if r.epochOwner(m.Epoch) != m.From {
 		return ErrMessage
 	}
 	repeated := m.Epoch == r.promised && r.leader == nobody
-	if outdated := m.Epoch <= r.promised && !repeated; outdated || !r.mayVoteFor(now, m) {
-		r.send(m.From, Message{Kind: KindVoted})
-		return nil
+	outdated := m.Epoch <= r.promised && !repeated
+	switch {
+	case outdated || !r.mayVoteFor(now, m):
+		r.send(m.From, Message{Kind: KindVoted, Yes: false})
+	case !repeated:
+		// OnVoteDurable sends the vote (invariant 1).
+		r.becomeFollower(now)
+		r.promise(m.Epoch)
+	case r.voteIsDurable():
+		// This node has voted for the sender already. The answer may be lost.
+		r.send(m.From, Message{Kind: KindVoted, Yes: true})
 	}
-	if repeated {
-		if r.saved() {
-			r.send(m.From, Message{Kind: KindVoted, Yes: true})
-		}
-		return nil
-	}
-	r.becomeFollower(now)
-	r.promise(m.Epoch)
 	return nil
 }
 
-// becomeFollower ends what this node was in the epoch that it had promised. If
-// it led, Flush drops what is not sealed.
+// becomeFollower makes this node a follower that knows no leader. If it led,
+// the next Flush drops the proposals that are not sealed.
 func (r *Replica) becomeFollower(now clock.Instant) {
 	r.role, r.leader, r.heard = roleFollower, nobody, now
-	r.told, r.target, r.gaps = r.commit, 0, gaps{}
+	r.leaderCommit, r.catchUpTo, r.gaps = r.commit, 0, gaps{}
+	// Only committed entries are sure to be in the next leader's log.
 	r.matched = r.commit
-	r.awaitLeader(now)
+	r.resetElectionTimer(now)
 }
 
-// OnPeer is called when a node is connected, or no longer.
-func (r *Replica) OnPeer(now clock.Instant, place int, connected bool) {
-	if connected && !slices.ContainsFunc(r.peers[:], func(p peer) bool { return p.connected }) {
-		r.linkedAt = now
-	}
-	p := &r.peers[place]
-	p.connected, p.known = connected, false
-	if connected {
-		p.heard, p.sentAt = now, now.Add(-r.config.Lease)
-		r.probe(place)
-	}
-	if connected || r.leader != place || r.role != roleFollower || r.learner {
-		return
-	}
-	// The leader's connection broke, so its process may have ended.
-	r.askSoon(now)
-}
-
-// meetOthers asks the others for their promises: a learner votes again only
-// when it has heard both (cluster.md, "Learners"). If it hears no leader, this
-// is also how a leader hears of it.
-func (r *Replica) meetOthers(now clock.Instant) {
+// probePromises is what a learner does in place of a pre-vote. It may have
+// forgotten a promise, so it votes again only when it has heard the promises of
+// all other nodes (cluster.md, "Learners"). While it hears no leader, the
+// probes also tell a leader about it.
+func (r *Replica) probePromises(now clock.Instant) {
 	r.electionAt = now.Add(r.heartbeat())
-	for i := range r.config.Nodes {
-		if i != r.config.Self && (!r.peers[i].met || !r.hearsLeader(now)) {
+	for i := range r.others().All() {
+		if !r.peers[i].met || !r.hearsLeader(now) {
 			r.send(i, Message{Kind: KindPreVote})
 		}
 	}

@@ -11,63 +11,74 @@ import (
 // below a committed entry (cluster.md, "Degradation").
 var ErrDivergent = errors.New("replica: the leader's log differs from this one in a committed entry")
 
-// onAppend takes the leader's entries, as far as they continue this log.
+// onAppend handles a leader's entries or heartbeat.
 func (r *Replica) onAppend(now clock.Instant, m *Message) error {
-	if r.owner(m.Epoch) != m.From {
+	if r.epochOwner(m.Epoch) != m.From {
 		return ErrMessage
 	}
 	if m.Epoch < r.promised {
 		// A promise that is not durable yet deposes nobody: a vote follows it,
 		// or it never completes.
 		if !r.promising() {
-			r.answer0(m.From)
+			r.rejectStaleLeader(m.From)
 		}
 		return nil
 	}
 	follows := r.leader == m.From && m.Epoch == r.promised
 	if !follows && !r.mayFollow(now, m) {
-		return nil // it goes on asking the others
+		return nil // the third node still has its veto
 	}
+	if m.Epoch == r.promised && r.Leads() {
+		return ErrMessage // an epoch has one leader
+	}
+	r.acceptLeader(now, m)
+	if !r.voteIsDurable() || r.truncating {
+		// The entries are dropped. When the disk is done, this node asks for
+		// them again.
+		r.sendKeepalive(now)
+		return nil
+	}
+	gap, err := r.appendEntries(m)
+	if err != nil {
+		return err
+	}
+	r.restarted = r.restarted && r.matched < r.catchUpTo
+	// New entries are answered when they are flushed.
+	noFlushFollows := !r.truncating && (gap || r.flushed == r.last.Number)
+	if noFlushFollows || len(m.Entries) == 0 {
+		r.answer(gap || m.Yes)
+	}
+	r.sendKeepalive(now)
+	return nil
+}
+
+// acceptLeader makes this node a follower of the sender of an Append.
+func (r *Replica) acceptLeader(now clock.Instant, m *Message) {
 	if m.Epoch > r.promised || r.role != roleFollower {
-		if m.Epoch == r.promised && r.Leads() {
-			return ErrMessage
-		}
 		r.becomeFollower(now)
 	}
 	if m.Epoch > r.promised {
 		r.promise(m.Epoch)
 	}
 	if r.leader != m.From {
-		r.leader, r.target = m.From, m.Last.Number
-		r.heard, r.answeredAt, r.followed = now, now, m.Epoch
+		r.leader, r.followed = m.From, m.Epoch
+		r.catchUpTo = m.Last.Number
+		r.heard, r.answeredAt = now, now
 	}
-	r.everywhere = m.Everywhere
+	r.appliedByAll = m.Everywhere
 	r.hearLeader(now)
-	if m.Learner && !r.learner {
+	if m.Learner && !r.learner { // the leader has found that this node lost entries
 		r.config.Coverage.Reach("replica.made_learner")
-		r.learner, r.target = true, m.Last.Number
-		r.awaitLeader(now)
+		r.learner, r.catchUpTo = true, m.Last.Number
+		r.resetElectionTimer(now)
 		r.log.SetVote(r.promised, true)
 	}
-	if !r.saved() || r.cutting {
-		r.showLife(now)
-		return nil // the leader hears when this is over
-	}
-	gap, err := r.take(m)
-	if err != nil {
-		return err
-	}
-	r.restarted = r.restarted && r.matched < r.target
-	if !r.cutting && (gap || r.flushed == r.last.Number) || len(m.Entries) == 0 {
-		r.answer(gap || m.Yes) // otherwise the flush does
-	}
-	r.showLife(now)
-	return nil
 }
 
-// take adds the entries of m that this log lacks. It reports a gap if they do
-// not continue this log, or if some of this log has to be cut off first.
-func (r *Replica) take(m *Message) (gap bool, err error) {
+// appendEntries adds the entries of m that this log lacks, and advances the
+// commit point. It reports a gap if they do not continue this log, or if the
+// log has to be truncated first.
+func (r *Replica) appendEntries(m *Message) (gap bool, err error) {
 	prev := m.Prev
 	switch {
 	case m.Last.Number < r.applied.Number && m.Epoch > r.appliedHeader.Epoch:
@@ -89,17 +100,19 @@ func (r *Replica) take(m *Message) (gap bool, err error) {
 			hash := e.Hash()
 			n := e.Header.Number
 			switch {
-			case n < r.applied.Number:
-			case n <= r.last.Number && r.hashAt(n) == hash:
+			case n < r.applied.Number, n <= r.last.Number && r.hashAt(n) == hash:
+				// This log has the entry already.
 			case n <= r.commit:
 				return false, ErrDivergent
 			case n <= r.matched: // no leader changes its own log
 				return false, ErrMessage
-			case n <= r.last.Number:
-				r.cut(prev)
+			case n <= r.last.Number: // a deposed leader wrote the one that is here
+				r.beginTruncate(prev)
 				return true, nil
-			case e.Header.Epoch < r.lastHeader.Epoch || e.Header.LogTime < r.lastHeader.LogTime || r.window.bytes > r.limits.received:
-				return false, ErrMessage
+			case e.Header.Epoch < r.lastHeader.Epoch || e.Header.LogTime < r.lastHeader.LogTime:
+				return false, ErrMessage // neither falls along a log
+			case r.window.bytes > r.limits.received:
+				return false, ErrMessage // no leader has so much in flight
 			default:
 				r.window.addRaw(&e, r.submitted, r.limits.batch)
 				r.last, r.lastHeader = Position{n, hash}, e.Header
@@ -110,8 +123,10 @@ func (r *Replica) take(m *Message) (gap bool, err error) {
 	if prev.Number >= r.applied.Number {
 		r.matched = max(r.matched, prev.Number)
 	}
-	r.told = max(r.told, min(m.Commit.Number, r.matched))
-	r.commit = max(r.commit, min(r.told, r.flushed))
+	// Entries above matched may be another leader's, so this leader's commit
+	// point says nothing about them.
+	r.leaderCommit = max(r.leaderCommit, min(m.Commit.Number, r.matched))
+	r.commit = max(r.commit, min(r.leaderCommit, r.flushed))
 	return false, nil
 }
 
@@ -133,69 +148,72 @@ func (r *Replica) checkEntry(data []byte, prev Position, epoch op.Epoch) (e op.E
 	return e, data[end:], e.Each(&r.check, func(int) error { return nil })
 }
 
-// cut makes p the last entry. What is above it was never committed. finishCut
-// follows when no write is in flight.
-func (r *Replica) cut(p Position) {
+// beginTruncate makes p the last entry. The entries above it were never
+// committed. Flush calls finishTruncate when no write is in flight.
+func (r *Replica) beginTruncate(p Position) {
 	r.config.Coverage.Reach("replica.truncated")
 	if p.Number == r.applied.Number {
 		r.lastHeader = r.appliedHeader
 	} else {
 		r.lastHeader = r.window.entry(p.Number).Header
 	}
-	r.last, r.cutting = p, true
+	r.last, r.truncating = p, true
 }
 
-// finishCut drops the entries above last from memory and from the Log.
-func (r *Replica) finishCut() {
+// finishTruncate drops the entries above last from memory and from the Log.
+func (r *Replica) finishTruncate() {
 	r.window.cut(r.last.Number)
 	if r.submitted <= r.last.Number {
-		r.cutting = false
+		r.truncating = false
 		r.answer(true)
 		return
 	}
-	r.truncate = true
+	r.logTruncating = true
 	r.log.Truncate(r.last.Number, r.last.Hash)
 }
 
 // OnTruncated is called when Truncate is durable.
 func (r *Replica) OnTruncated() {
 	r.submitted, r.flushed = r.last.Number, min(r.flushed, r.last.Number)
-	r.cutting, r.truncate = false, false
+	r.truncating, r.logTruncating = false, false
 	r.answer(true)
 }
 
-// follow goes on when entries are synced: they may be committed, and the leader
-// waits for the answer.
-func (r *Replica) follow(now clock.Instant) {
-	r.commit = max(r.commit, min(r.told, r.flushed))
+// onFollowerFlushed commits the flushed entries that the leader has committed,
+// and reports the flush to it.
+func (r *Replica) onFollowerFlushed(now clock.Instant) {
+	r.commit = max(r.commit, min(r.leaderCommit, r.flushed))
 	if r.learner {
 		r.becomeVoter(now)
 	}
-	if !r.cutting {
+	if !r.truncating {
 		r.answer(false)
 	}
 }
 
-// becomeVoter ends a learner's apprenticeship (cluster.md, "Learners").
+// becomeVoter makes a learner a voter again, once it has recovered both things
+// that it may have lost (cluster.md, "Learners").
 func (r *Replica) becomeVoter(now clock.Instant) {
-	if r.leader == nobody || min(r.flushed, r.matched) < r.target {
+	// Its entries: it needs all that the leader had when it began to follow.
+	if r.leader == nobody || min(r.flushed, r.matched) < r.catchUpTo {
 		return
 	}
-	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && (!p.met || p.promised > r.promised) {
+	// Its promise: the owner of a forgotten epoch has promised that epoch too.
+	for i := range r.others().All() {
+		if p := &r.peers[i]; !p.met || p.promised > r.promised {
 			return
 		}
 	}
 	r.config.Coverage.Reach("replica.learner_votes")
 	r.learner = false
-	r.awaitLeader(now)
+	r.resetElectionTimer(now)
 	r.log.SetVote(r.promised, false)
 }
 
-// answer tells the leader how far this log goes. gap asks for entries from
-// there on.
+// answer tells the leader how much of its log this node has flushed. gap asks
+// it to send the entries again, from the end of this log.
 func (r *Replica) answer(gap bool) {
-	if r.leader == nobody || r.leader == r.config.Self || !r.saved() {
+	if r.leader == nobody || r.leader == r.config.Self || !r.voteIsDurable() {
 		return // OnVoteDurable answers
 	}
 	n := max(min(r.flushed, r.matched, r.last.Number), r.applied.Number)
@@ -203,5 +221,6 @@ func (r *Replica) answer(gap bool) {
 	r.answered = true
 }
 
-// answer0 tells the leader of an older epoch that it is deposed.
-func (r *Replica) answer0(to int) { r.send(to, Message{Kind: KindAppended}) }
+// rejectStaleLeader tells the leader of an earlier epoch that it is deposed:
+// like every message, this one has the sender's promise.
+func (r *Replica) rejectStaleLeader(to int) { r.send(to, Message{Kind: KindAppended}) }

@@ -95,7 +95,7 @@ func drawMessage(t *rapid.T, r *Replica, l *testLog) Message {
 		}
 		return p
 	}
-	from := r.owner(r.promised)
+	from := r.epochOwner(r.promised)
 	if from == 0 || chance(t, 6, "another") {
 		from = rapid.IntRange(1, 2).Draw(t, "from")
 	}
@@ -109,7 +109,7 @@ func drawMessage(t *rapid.T, r *Replica, l *testLog) Message {
 	if m.Kind != KindAppend || m.Epoch == 0 {
 		return m
 	}
-	for r.owner(m.Epoch) != from && !chance(t, 20, "not the owner") {
+	for r.epochOwner(m.Epoch) != from && !chance(t, 20, "not the owner") {
 		m.Epoch++
 	}
 	if rapid.Bool().Draw(t, "entries") {

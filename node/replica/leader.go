@@ -1,66 +1,85 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// limits bound what is in memory and on the way, in bytes where nothing else is
-// said. Tests have smaller ones.
+// limits bound memory and what is in flight. They are in bytes, except for
+// inFlight. Tests use smaller ones.
 type limits struct {
-	batch         int // a batch with so much takes no further op
-	entries       int // of one Append, or one entry
-	inFlight      int // Appends to one follower that are not answered
-	inFlightBytes int // likewise
-	keep          int // entries for followers
+	batch         int // a batch of this size takes no further op
+	entries       int // an Append of this size takes no further entry
+	inFlight      int // unanswered Appends to one follower
+	inFlightBytes int // their entries
+	keep          int // applied entries that stay in memory for followers
 	received      int // a follower's entries that are not applied
 }
 
 var usual = limits{batch: 2 << 20, entries: 1 << 20, inFlight: 16, inFlightBytes: 8 << 20, keep: 32 << 20, received: 2 * PendingBytesMax}
 
-// sent is an Append that is not answered.
+// sent is an Append that is not answered yet.
 type sent struct {
 	last  op.Number
 	bytes int
 }
 
-// peer is what this node knows of another one.
+// peer is what this node knows about another one.
 type peer struct {
 	connected bool
-	met       bool // it was heard since this process began
+	met       bool // it has sent a message since this process began
 	promised  op.Epoch
 	heard     clock.Instant
-	said      report
+	report    report
 
-	// On the leader:
-	known    bool     // next is set
-	next     Position // the entry before the next one that it gets
-	joined   bool     // next is in this node's log
-	learner  bool
-	lied     bool      // it has lost what it had flushed
-	behind   bool      // the journal no longer has what it needs
-	unread   op.Number // the entry that it needed then
-	flushed  op.Number
-	applied  Position
-	has      op.Number // applied, or Everywhere of the leader before
-	inFlight []sent
-	bytes    int           // in flight
-	sentAt   clock.Instant // of the last Append
+	// On the leader: what to send it.
+	next        Position      // the entry before the next one to send
+	nextKnown   bool          // it has answered on this connection, in this epoch
+	nextMatches bool          // next is known to be in this node's log
+	behind      bool          // the journal no longer has the entry after next
+	missing     op.Number     // the entry that the journal lacked last
+	inFlight    []sent        // oldest first
+	bytes       int           // in flight
+	sentAt      clock.Instant // of the last Append
+
+	// On the leader: what it has reported.
+	learner     bool
+	lostEntries bool // it came back with less than it had flushed
+	flushed     op.Number
+	applied     Position
+	appliedHint op.Number // applied, or a lower bound from the leader before
 }
 
-// lead begins to lead the promised epoch.
-func (r *Replica) lead(now clock.Instant) {
+// acknowledge removes the Appends up to entry n from those in flight.
+func (p *peer) acknowledge(n op.Number) {
+	for len(p.inFlight) > 0 && p.inFlight[0].last <= n {
+		p.bytes -= p.inFlight[0].bytes
+		p.inFlight = slices.Delete(p.inFlight, 0, 1)
+	}
+}
+
+// mayLead reports whether a follower is fit to take over from this leader.
+func (p *peer) mayLead() bool { return p.connected && p.nextKnown && p.counts() }
+
+// becomeLeader begins to lead the promised epoch, and proposes its EpochStart.
+func (r *Replica) becomeLeader(now clock.Instant) {
 	r.config.Coverage.Reach("replica.epoch_started")
-	r.role, r.leader, r.restarted, r.race = roleStarting, r.config.Self, false, race{}
-	r.gaveWay = false
+	r.role, r.leader = roleStarting, r.config.Self
+	r.restarted, r.gaveWay, r.race = false, false, race{}
 	r.logBase, r.logFrom = r.lastHeader.LogTime, now
 	r.epochStart = r.last.Number + 1
 	r.dropQueue()
 	for i := range r.peers {
 		p := &r.peers[i]
-		p.known, p.learner, p.lied, p.behind, p.flushed, p.heard = false, false, false, false, 0, now
-		p.inFlight, p.bytes, p.has = p.inFlight[:0], 0, r.everywhere
-		p.sentAt = now.Add(-r.config.Lease)
+		p.nextKnown, p.behind = false, false
+		p.learner, p.lostEntries = false, false
+		p.flushed, p.appliedHint = 0, r.appliedByAll
+		p.inFlight, p.bytes = p.inFlight[:0], 0
+		p.heard = now                       // the lease begins now
+		p.sentAt = now.Add(-r.config.Lease) // a heartbeat is due at once
 	}
 	r.collect(&r.config.EpochStart)
 }
@@ -68,36 +87,37 @@ func (r *Replica) lead(now clock.Instant) {
 // Quorate reports whether this node leads and has heard from a majority within
 // the lease.
 func (r *Replica) Quorate(now clock.Instant) bool {
-	return r.Leads() && r.aliveSince(now.Add(-r.config.Lease))
+	return r.Leads() && r.heardMajoritySince(now.Add(-r.config.Lease))
 }
 
-// aliveSince reports whether a majority was heard since t.
-func (r *Replica) aliveSince(t clock.Instant) bool {
-	n := 1
-	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && !p.learner && p.heard >= t {
-			n++
+// heardMajoritySince reports whether this node and the voters that it has heard
+// since t are a majority.
+func (r *Replica) heardMajoritySince(t clock.Instant) bool {
+	heard := quorum.Only(r.config.Self)
+	for i := range r.others().All() {
+		if p := &r.peers[i]; !p.learner && p.heard >= t {
+			heard = heard.With(i)
 		}
 	}
-	return n > r.config.Nodes/2
+	return r.voters.Won(heard)
 }
 
-// Followers returns how many connected nodes count for a majority with this
-// leader.
+// Followers returns how many connected followers count towards this leader's
+// majority.
 func (r *Replica) Followers() int {
 	n := 0
-	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && p.connected && !p.learner && !p.lied {
+	for i := range r.others().All() {
+		if p := &r.peers[i]; p.connected && p.counts() {
 			n++
 		}
 	}
 	return n
 }
 
-// endWithoutMajority ends the lead of a node that has been alone for long.
-// Until then it may come back without an election, and serves reads.
-func (r *Replica) endWithoutMajority(now clock.Instant) {
-	if !r.aliveSince(now.Add(-4 * r.config.Lease)) {
+// stepDownIfAlone ends the lead of a node that has heard no majority for four
+// leases. Until then it serves reads, and can resume without an election.
+func (r *Replica) stepDownIfAlone(now clock.Instant) {
+	if !r.heardMajoritySince(now.Add(-4 * r.config.Lease)) {
 		r.config.Coverage.Reach("replica.stepped_down")
 		r.becomeFollower(now)
 	}
@@ -106,72 +126,85 @@ func (r *Replica) endWithoutMajority(now clock.Instant) {
 // StepDown ends the lead of this node, without a successor.
 func (r *Replica) StepDown(now clock.Instant) { r.becomeFollower(now) }
 
-// silent reports whether p was not heard for long: for three quarters of a
-// lease. It gets nothing then: if it hears this node but is not heard, it must
-// be free to campaign.
+// silent reports whether p has not been heard for three quarters of a lease.
+// The leader then stops sending to it. If the link works in one direction only,
+// heartbeats would keep p from ever campaigning.
 func (r *Replica) silent(now clock.Instant, p *peer) bool {
 	return now.Sub(p.heard) >= r.config.Lease*3/4
 }
 
-// leaderDeadline returns when the next heartbeat or batch is due, or the next
-// look at the majority.
+// leaderDeadline returns when the next heartbeat, batch or check of the
+// majority is due.
 func (r *Replica) leaderDeadline() clock.Instant {
 	if r.config.Nodes == 1 {
 		return clock.Never
 	}
-	// The times are fixed, because otherwise each turn would postpone them.
+	// The check is at multiples of the lease, so that turns do not postpone it.
 	lease := clock.Instant(r.config.Lease)
-	at := (r.fedAt/lease + 1) * lease
-	if until := r.gathersUntil(); len(r.queue) > 0 && !r.writing && until > r.fedAt {
+	at := (r.replicatedAt/lease + 1) * lease
+	if until := r.batchOpenUntil(); len(r.queue) > 0 && !r.writing && until > r.replicatedAt {
 		at = min(at, until)
 	}
-	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && p.connected && !r.silent(r.fedAt, p) {
+	for i := range r.others().All() {
+		if p := &r.peers[i]; p.connected && !r.silent(r.replicatedAt, p) {
 			at = min(at, p.sentAt.Add(r.heartbeat()))
 		}
 	}
 	return at
 }
 
-// feed sends each follower what it lacks, as far as it may be in flight, and
-// heartbeats.
-func (r *Replica) feed(now clock.Instant) {
-	r.fedAt = now
-	for i := range r.config.Nodes {
+// replicate sends each follower the entries that it lacks, or a heartbeat if
+// one is due.
+func (r *Replica) replicate(now clock.Instant) {
+	r.replicatedAt = now
+	for i := range r.others().All() {
 		p := &r.peers[i]
-		if i == r.config.Self || !p.connected || r.silent(now, p) {
+		if !p.connected || r.silent(now, p) {
 			continue
 		}
-		for p.known && !p.behind && p.next.Number < r.last.Number && len(p.inFlight) < r.limits.inFlight && p.bytes < r.limits.inFlightBytes {
-			if !r.feedOne(now, i) {
+		for r.canSendEntries(p) {
+			if !r.sendNextEntries(now, i) {
 				break
 			}
 		}
 		if now.Sub(p.sentAt) >= r.heartbeat() {
-			// Prev says that an entry is in this log: the follower may commit
-			// up to it.
-			m := Message{Kind: KindAppend}
-			if !p.known {
-				m.Prev = r.last
-			} else if p.joined {
-				m.Prev = p.next
-			}
-			if p.known && p.behind {
-				m.Yes, m.Commit.Hash = true, p.next.Hash
-			}
-			r.sendAppend(now, i, m)
+			r.sendHeartbeat(now, i)
 		}
 	}
 }
 
-// feedOne sends one Append with entries. It returns false if they have to be
-// read first.
-func (r *Replica) feedOne(now clock.Instant, to int) bool {
+// canSendEntries reports whether p lacks entries that this node has, and flow
+// control allows another Append.
+func (r *Replica) canSendEntries(p *peer) bool {
+	lacks := p.nextKnown && !p.behind && p.next.Number < r.last.Number
+	return lacks && len(p.inFlight) < r.limits.inFlight && p.bytes < r.limits.inFlightBytes
+}
+
+// sendHeartbeat sends an Append without entries.
+func (r *Replica) sendHeartbeat(now clock.Instant, to int) {
+	p := &r.peers[to]
+	m := Message{Kind: KindAppend}
+	// The follower may commit up to Prev, so Prev must be an entry of this log
+	// (invariant 10). It stays zero while next is only the follower's claim.
+	if !p.nextKnown {
+		m.Prev = r.last
+	} else if p.nextMatches {
+		m.Prev = p.next
+	}
+	if p.nextKnown && p.behind { // it needs a checkpoint: see Behind
+		m.Yes, m.Commit.Hash = true, p.next.Hash
+	}
+	r.sendAppend(now, to, m)
+}
+
+// sendNextEntries sends one Append with entries. It returns false if they are
+// no longer in memory: OnJournalRead then sends them.
+func (r *Replica) sendNextEntries(now clock.Instant, to int) bool {
 	p := &r.peers[to]
 	t, ok := r.window.find(p.next.Number + 1)
 	if !ok {
-		if r.reading == nobody && !r.cutting && !r.held {
-			r.reading, r.readEpoch = to, r.promised
+		if r.readingFor == nobody && !r.truncating && !r.readsHeld {
+			r.readingFor, r.readEpoch = to, r.promised
 			r.log.ReadJournal(p.next.Number+1, r.limits.entries)
 		}
 		return false
@@ -197,45 +230,48 @@ func (r *Replica) feedOne(now clock.Instant, to int) bool {
 func (r *Replica) sendEntries(now clock.Instant, to int, last Position, entries [][]byte, bytes int) {
 	p := &r.peers[to]
 	m := Message{Kind: KindAppend, Prev: p.next, Entries: entries}
-	p.next, p.joined = last, true
+	p.next, p.nextMatches = last, true
 	p.inFlight = append(p.inFlight, sent{last.Number, bytes})
 	p.bytes += bytes
 	r.sendAppend(now, to, m)
 }
 
 func (r *Replica) sendAppend(now clock.Instant, to int, m Message) {
-	m.Commit.Number, m.Everywhere = r.commit, r.everywhere
-	m.Learner = r.peers[to].lied
+	m.Commit.Number, m.Everywhere = r.commit, r.appliedByAll
+	m.Learner = r.peers[to].lostEntries // tells the receiver to become one
 	r.peers[to].sentAt = now
 	r.send(to, m)
 }
 
-// goBack makes p get everything above what it has applied: its log ends with
-// entries that are not in this one. If even the applied entry differs, p gets
-// what this log has there, hash, and reports that.
+// goBack handles a follower whose log ends with entries that are not in this
+// one: it is sent everything above its last applied entry.
+//
+// If even that entry differs, the logs have diverged. The next Append then
+// names hash, which this log has there, so that the follower notices and
+// reports it.
 func (p *peer) goBack(hash op.Hash) {
 	if p.next == p.applied {
 		p.next.Hash = hash
 		return
 	}
-	p.next, p.joined = p.applied, false
+	p.next, p.nextMatches = p.applied, false
 }
 
-// OnJournalRead takes the entries that ReadJournal returned. ok is false if the
-// journal no longer has them.
+// OnJournalRead sends a follower the entries that Log.ReadJournal returned. ok
+// is false if the journal no longer has them.
 func (r *Replica) OnJournalRead(now clock.Instant, number op.Number, data []byte, ok bool) {
-	to := r.reading
-	r.reading = nobody
+	to := r.readingFor
+	r.readingFor = nobody
 	if !r.Leads() || to == nobody || r.readEpoch != r.promised {
 		return // this log may have been truncated since
 	}
 	p := &r.peers[to]
-	if !p.connected || !p.known || p.next.Number+1 != number {
+	if !p.connected || !p.nextKnown || p.next.Number+1 != number {
 		return
 	}
 	if !ok {
 		r.config.Coverage.Reach("replica.follower_too_far_behind")
-		p.behind, p.unread = true, number
+		p.behind, p.missing = true, number
 		return
 	}
 	h, err := op.DecodeHeader(data)
@@ -261,70 +297,16 @@ func (r *Replica) OnJournalRead(now clock.Instant, number op.Number, data []byte
 	r.sendEntries(now, to, last, r.parts[len(r.parts)-1:len(r.parts):len(r.parts)], len(r.read))
 }
 
-// onAppended takes a follower's answer.
-func (r *Replica) onAppended(now clock.Instant, m *Message) error {
-	if m.Epoch > r.promised && r.Leads() {
-		// Perhaps nobody leads that epoch: then this node needs a later one.
-		r.becomeFollower(now)
-		r.askSoon(now)
-		return nil
-	}
-	if !r.Leads() || m.Epoch != r.promised {
-		return nil
-	}
-	p := &r.peers[m.From]
-	p.learner, p.applied = m.Learner, m.Commit
-	r.noteApplied(p, m.Commit.Number)
-	if m.Learner {
-		p.lied, p.flushed = false, 0
-	}
-	if !p.known && m.Last.Number < p.flushed {
-		r.config.Coverage.Reach("replica.follower_lied")
-		p.lied = true
-	}
-	if !p.known || m.Yes {
-		r.place(p, m)
-	}
-	if n := m.Prev.Number; !m.Learner && n > p.flushed && n <= r.last.Number && (n <= r.commit || r.hashAt(n) == m.Prev.Hash) {
-		p.flushed = n
-		r.race.onFlushed(now, m.From, n)
-	}
-	for len(p.inFlight) > 0 && p.inFlight[0].last <= m.Prev.Number {
-		p.bytes -= p.inFlight[0].bytes
-		copy(p.inFlight, p.inFlight[1:])
-		p.inFlight = p.inFlight[:len(p.inFlight)-1]
-	}
-	r.advanceCommit()
-	return nil
-}
-
-// place decides what p gets next. Whether its last entry is in this log shows
-// in the hash before the one that follows.
-func (r *Replica) place(p *peer, m *Message) {
-	p.known, p.behind, p.next = true, false, m.Last
+// resync restarts replication to p at the end of its log, which m names. If
+// that entry is not this node's, the hash in the following entry will show it,
+// and goBack corrects the guess.
+func (r *Replica) resync(p *peer, m *Message) {
+	p.nextKnown, p.behind, p.next = true, false, m.Last
 	p.inFlight, p.bytes = p.inFlight[:0], 0
 	if m.Last.Number > r.last.Number || m.Last.Number == r.last.Number && m.Last.Hash != r.last.Hash {
 		p.next = p.applied
 	}
-	p.joined = p.next == r.last
-}
-
-// advanceCommit commits what a majority has flushed (invariant 4). In a cluster
-// of three that is this node and the better of the other two.
-func (r *Replica) advanceCommit() {
-	n := min(r.flushed, r.last.Number)
-	if r.config.Nodes > 1 {
-		best := op.Number(0)
-		for i := range r.config.Nodes {
-			if p := &r.peers[i]; i != r.config.Self && !p.learner && !p.lied {
-				best = max(best, p.flushed)
-			}
-		}
-		n = min(n, best)
-	}
-	if n >= r.epochStart {
-		r.commit = max(r.commit, n)
-	}
+	p.nextMatches = p.next == r.last
 }
 
 // neededFrom returns the lowest entry that a connected follower may still get
@@ -334,8 +316,8 @@ func (r *Replica) neededFrom() op.Number {
 	if !r.Leads() {
 		return n
 	}
-	for i := range r.config.Nodes {
-		if p := &r.peers[i]; i != r.config.Self && p.connected && p.known && !p.behind {
+	for i := range r.others().All() {
+		if p := &r.peers[i]; p.connected && p.nextKnown && !p.behind {
 			n = min(n, p.next.Number+1)
 		}
 	}
@@ -343,9 +325,9 @@ func (r *Replica) neededFrom() op.Number {
 }
 
 // EachPending calls f with every op that this node proposed in epoch and that
-// NextCommitted has not returned: first those in entries (sealed), then those
-// that are in none yet, and will be in none if this node has ceased to lead.
-// They are known until the turn's Flush.
+// NextCommitted has not returned. Sealed ops come first: they are in entries,
+// and may still be committed. Unsealed ones follow. If this node has stopped
+// leading, the turn's Flush drops those.
 func (r *Replica) EachPending(epoch op.Epoch, o *op.Op, f func(sealed bool)) {
 	for i := range r.window.batches {
 		t := &r.window.batches[i]
@@ -368,9 +350,9 @@ func (r *Replica) dropQueue() {
 	r.queue, r.queued, r.queuedAt = r.queue[:0], 0, clock.Never
 }
 
-// EndEpoch ends the epoch that this node leads. Nothing more is proposed in it;
-// what was proposed is committed; then the node campaigns for the next epoch
-// (broker.md, "Delivery": a leader that runs out of ids).
+// EndEpoch ends the epoch that this node leads. It accepts no more proposals,
+// commits those that it has, and then campaigns for the next epoch (broker.md,
+// "Delivery": a leader that runs out of ids).
 func (r *Replica) EndEpoch() {
 	if r.role != roleLeading {
 		panic("replica: EndEpoch by a node that does not serve")

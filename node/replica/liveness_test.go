@@ -101,7 +101,7 @@ func TestBytesAfterPause(t *testing.T) {
 	l := c.leader()
 	f := c.nodes[(l+1)%3].r
 	c.link(l, (l+1)%3, false)
-	if !c.until(2*lease, func() bool { return f.role == roleAsking }) {
+	if !c.until(2*lease, func() bool { return f.role == rolePreCandidate }) {
 		t.Fatal("the follower does not ask")
 	}
 	f.OnBytes(c.now, (l+2)%3)

@@ -42,7 +42,7 @@ type Position struct {
 	Hash   op.Hash
 }
 
-// Message is what one replica says to another. From and To are places in the
+// Message is what one replica says to another. From and To are indexes in the
 // table of peers. Epoch is the sender's promise, or that of the vote.
 type Message struct {
 	Kind  Kind
@@ -54,7 +54,8 @@ type Message struct {
 	// sender's log, or it asks for entries anew. Append: the journal no longer
 	// has the entry after the one whose hash is in Commit.
 	Yes bool
-	// Learner says that the sender's votes and flushes do not count.
+	// Learner says that the sender's votes and flushes do not count. In an
+	// Append it tells the receiver to become a learner.
 	Learner bool
 	// Restarted says that the sender has not caught up with a leader since its
 	// process began: its disk may have lost the end of its log.
@@ -150,12 +151,17 @@ func readPosition(b []byte) (p Position) {
 	return p
 }
 
-// Decode reads a message that was sent from one place to another. Its entries
+// Decode reads a message that was sent from one node to another. Its entries
 // borrow b.
 func (m *Message) Decode(b []byte, from, to int) error {
 	be := binary.BigEndian
-	if len(b) < HeaderSize || b[0] == 0 || Kind(b[0]) >= kindEnd || b[1] > flagYes|flagLearner|flagRestarted|flagDamaged ||
-		b[3] != 0 || len(b) > HeaderSize && Kind(b[0]) != KindAppend {
+	if len(b) < HeaderSize {
+		return ErrMessage
+	}
+	knownKind := Kind(b[0]) != KindInvalid && Kind(b[0]) < kindEnd
+	knownFlags := b[1] <= flagYes|flagLearner|flagRestarted|flagDamaged && b[3] == 0
+	strayEntries := len(b) > HeaderSize && Kind(b[0]) != KindAppend
+	if !knownKind || !knownFlags || strayEntries {
 		return ErrMessage
 	}
 	*m = Message{

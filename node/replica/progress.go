@@ -10,23 +10,23 @@ import (
 type Progress struct {
 	Flushed op.Number // the last entry that it is known to have synced
 	Learner bool
-	Lied    bool // it came back with less than Flushed
+	Lied    bool // it has lost entries: it came back with less than Flushed
 }
 
-// Progress returns how far the node at a place is.
-func (r *Replica) Progress(place int) Progress {
-	if place == r.config.Self {
+// Progress returns how far the node with an index is.
+func (r *Replica) Progress(index int) Progress {
+	if index == r.config.Self {
 		return Progress{Flushed: r.flushed, Learner: r.learner}
 	}
-	p := &r.peers[place]
-	return Progress{Flushed: max(p.flushed, p.applied.Number), Learner: p.learner, Lied: p.lied}
+	p := &r.peers[index]
+	return Progress{Flushed: max(p.flushed, p.applied.Number), Learner: p.learner, Lied: p.lostEntries}
 }
 
 // NeedsCheckpoint reports whether this leader's journal lacked the next entry
-// of the follower at a place, when it was read last.
-func (r *Replica) NeedsCheckpoint(place int) bool {
-	p := &r.peers[place]
-	return p.connected && p.known && p.unread == p.next.Number+1
+// of the follower at a index, when it was read last.
+func (r *Replica) NeedsCheckpoint(index int) bool {
+	p := &r.peers[index]
+	return p.connected && p.nextKnown && p.missing == p.next.Number+1
 }
 
 // Lacks reports whether this log is known not to have an entry.
@@ -37,13 +37,13 @@ func (r *Replica) Lacks(p Position) bool {
 // Lease returns how long a leader takes ops after it has heard a follower.
 func (r *Replica) Lease() clock.Duration { return r.config.Lease }
 
-// TransferTo hands the lead to the follower at a place. It returns false unless
-// that one has flushed everything that was proposed.
-func (r *Replica) TransferTo(place int) bool {
-	p := &r.peers[place]
-	if !r.Leads() || len(r.queue) > 0 || !p.connected || !p.known || p.learner || p.lied || p.flushed < r.last.Number {
+// TransferTo tells a follower to campaign at once. It returns false unless that
+// follower has flushed everything that was proposed.
+func (r *Replica) TransferTo(index int) bool {
+	p := &r.peers[index]
+	if !r.Leads() || len(r.queue) > 0 || !p.mayLead() || p.flushed < r.last.Number {
 		return false
 	}
-	r.send(place, Message{Kind: KindCampaign})
+	r.send(index, Message{Kind: KindCampaign})
 	return true
 }

@@ -113,7 +113,7 @@ var moments = []moment{
 	{"begins to lead", func(n *testNode) bool { return n.r.role == roleStarting }},
 	{"leads, and a follower has all but the start of the epoch", func(n *testNode) bool {
 		return n.r.role == roleStarting && slices.ContainsFunc(n.r.peers[:], func(p peer) bool {
-			return p.known && p.flushed+1 == n.r.epochStart
+			return p.nextKnown && p.flushed+1 == n.r.epochStart
 		})
 	}},
 	{"campaigns", func(n *testNode) bool { return n.r.role == roleCandidate }},

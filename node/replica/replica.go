@@ -2,14 +2,16 @@ package replica
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Log keeps the entries. Its answers come back as calls of OnFlushed,
-// OnTruncated, OnVoteDurable and OnJournalRead.
+// Log stores the entries. It is asynchronous: its results come back as calls of
+// OnFlushed, OnTruncated, OnVoteDurable and OnJournalRead.
 type Log interface {
 	// CanAppend reports whether Append and Truncate may be called: nothing is
 	// in flight.
@@ -34,12 +36,12 @@ const PendingBytesMax = 256 << 20
 // NodesMax is the size of the largest cluster.
 const NodesMax = 3
 
-// nobody is the place of a leader that is not known.
+// nobody is the index of no node, such as a leader that is not known.
 const nobody = -1
 
 // Config is the configuration of a replica.
 type Config struct {
-	// Self is this node's place in the table of peers, and Nodes the size of
+	// Self is this node's index in the table of peers, and Nodes the size of
 	// the table: 1 or 3.
 	Self, Nodes int
 	// Lease is how long a leader takes ops after it has heard a follower.
@@ -53,8 +55,8 @@ type Config struct {
 	DiskTimeout clock.Duration
 	// RestartWait is how long a node that has restarted waits for a silent one.
 	RestartWait clock.Duration
-	// Patience is how much longer than other nodes this one waits before it
-	// campaigns.
+	// Patience is added to this node's election timer, so that other nodes
+	// campaign first.
 	Patience clock.Duration
 	// Seed is for random delays. Each node and each start has its own.
 	Seed uint64
@@ -68,13 +70,13 @@ type Config struct {
 type role uint8
 
 const (
-	roleNone      role = iota // before Start
-	roleFollower              // also a learner
-	roleAsking                // asks who would vote for it
-	roleCandidate             // has promised an epoch of its own and asks for votes
-	roleStarting              // leads; EpochStart is not applied yet
-	roleLeading
-	roleEnding // leads, takes nothing new, and campaigns again when all is committed
+	roleNone         role = iota // before Start
+	roleFollower                 // also a learner
+	rolePreCandidate             // collects pre-votes
+	roleCandidate                // has promised an epoch of its own, and collects votes
+	roleStarting                 // leads; EpochStart is not applied yet
+	roleLeading                  // leads, and accepts proposals
+	roleEnding                   // leads, accepts nothing new, and campaigns again when all is committed
 	roleHalted
 )
 
@@ -82,69 +84,70 @@ const (
 // usable; see New.
 type Replica struct {
 	config Config
+	voters quorum.Set // all nodes, learners too: a majority is more than half of them
 	limits limits
 	log    Log
 	role   role
 	random uint64
 	out    []Message
 
-	// Votes (election.go).
-	promised     op.Epoch // invariant 1
-	durable      op.Epoch // the promise that is on the disk
-	seen         op.Epoch // the highest epoch that another node named
-	learner      bool
-	learnerSaved bool          // what the disk says of it
-	restarted    bool          // see Message.Restarted
-	linkedAt     clock.Instant // since when any node is connected
-	votes        int           // bit set of places
-	leader       int           // of the promised epoch, or nobody
-	followed     op.Epoch      // the last epoch whose leader this node has followed
-	heard        clock.Instant
-	electionAt   clock.Instant
-	gaps         gaps
-	overslept    bool // see oversleeps
+	// Elections (election.go, restart.go, timeouts.go).
+	promised      op.Epoch // invariant 1
+	promisedSaved op.Epoch // the promise that is on the disk
+	highestSeen   op.Epoch // in any message of another node
+	learner       bool
+	learnerSaved  bool          // the flag that is on the disk
+	restarted     bool          // see Message.Restarted
+	linkedAt      clock.Instant // since when at least one node is connected
+	votes         quorum.Set    // granted to this node, in a pre-vote or in a vote
+	leader        int           // of the promised epoch, or nobody
+	followed      op.Epoch      // the last epoch whose leader this node has followed
+	heard         clock.Instant // when the leader was heard last
+	electionAt    clock.Instant // the election timer
+	gaps          gaps
+	wasPaused     bool // see wasJustPaused
 
-	// The log. Entries above submitted are not in the Log yet.
+	// The log: applied <= commit <= flushed <= submitted, and commit <= last.
 	window        window
 	last          Position
 	lastHeader    op.Header
-	submitted     op.Number
-	flushed       op.Number
+	submitted     op.Number // the last entry that was given to the Log
+	flushed       op.Number // the last entry that the Log has synced
 	commit        op.Number
-	everywhere    op.Number // see KeepFrom
+	appliedByAll  op.Number // see KeepFrom
 	applied       Position
 	appliedHeader op.Header
-	lent          bool // the caller works on the entry applied
+	applying      bool // the caller still borrows the entry applied
 	writing       bool
-	writeAt       clock.Instant  // when the write began
-	writeTook     clock.Duration // the last one
+	writeAt       clock.Instant  // when the last write began
+	writeTook     clock.Duration // the last one that completed
 
-	// The leader (leader.go).
-	queue      []*op.Builder // not sealed; the last one takes what is proposed
-	queued     int           // bytes in queue
-	queuedAt   clock.Instant // since when its oldest op waits
-	race       race
-	gaveWay    bool // it stepped down because of its disk, and has not led since
-	epochStart op.Number
-	logBase    op.LogMillis // log time at logFrom
-	logFrom    clock.Instant
-	peers      [NodesMax]peer
-	fedAt      clock.Instant
-	reading    int      // the peer for which the journal is read, or nobody
-	readEpoch  op.Epoch // when that was asked
-	read       []byte
-	held       bool     // see HoldReads
-	parts      [][]byte // of messages of this turn
+	// The leader (leader.go, batch.go, commit.go).
+	queue        []*op.Builder // batches that are not sealed; the last one is open
+	queued       int           // bytes in queue
+	queuedAt     clock.Instant // since when its oldest op waits
+	race         race
+	gaveWay      bool         // it stepped down because of its disk, and has not led since
+	epochStart   op.Number    // the first entry of this epoch
+	logBase      op.LogMillis // log time at logFrom
+	logFrom      clock.Instant
+	peers        [NodesMax]peer
+	replicatedAt clock.Instant
+	readingFor   int      // the follower for which the journal is being read, or nobody
+	readEpoch    op.Epoch // in which that read began
+	read         []byte
+	readsHeld    bool     // see HoldReads
+	parts        [][]byte // memory for the Entries of this turn's messages
 
 	// A follower (follower.go).
-	matched    op.Number // the highest entry that is known to be in the leader's log
-	told       op.Number // the leader's commit, as far as matched
-	cutting    bool      // what is above last is being dropped
-	truncate   bool      // the Log does it
-	target     op.Number // a learner must have so much before it votes
-	answered   bool      // see showLife
-	answeredAt clock.Instant
-	check      op.Op // memory for checkEntry
+	matched       op.Number // the highest entry that is known to be in the leader's log
+	leaderCommit  op.Number // the leader's commit point, but at most matched
+	truncating    bool      // the entries above last are being dropped
+	logTruncating bool      // Log.Truncate is in flight
+	catchUpTo     op.Number // the node has caught up when it has this entry
+	answered      bool      // since the last call of sendKeepalive
+	answeredAt    clock.Instant
+	check         op.Op // memory for checkEntry
 }
 
 // New returns a replica over log that knows no entry yet.
@@ -153,12 +156,18 @@ func New(c Config, log Log) *Replica {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.Lease)
 	c.DiskTimeout = cmp.Or(c.DiskTimeout, c.Lease)
 	c.RestartWait = cmp.Or(c.RestartWait, c.Lease)
-	return &Replica{config: c, limits: usual, log: log, random: c.Seed, leader: nobody, reading: nobody, electionAt: clock.Never, queuedAt: clock.Never}
+	return &Replica{
+		config: c, voters: quorum.Cluster(c.Nodes), limits: usual, log: log, random: c.Seed,
+		leader: nobody, readingFor: nobody, electionAt: clock.Never, queuedAt: clock.Never,
+	}
 }
 
-// SetApplied says which entry recovery applied last, and its header: it has
-// applied all that is known to be committed. Restore adds the entries after it,
-// and then comes Start.
+// others returns all nodes but this one.
+func (r *Replica) others() quorum.Set { return r.voters.Without(r.config.Self) }
+
+// SetApplied sets the last entry that recovery has applied, and its header.
+// Recovery has applied all that is known to be committed. The caller then adds
+// the later entries with Restore, and calls Start.
 func (r *Replica) SetApplied(p Position, h *op.Header) {
 	r.applied, r.appliedHeader = p, *h
 	r.last, r.lastHeader = p, *h
@@ -178,16 +187,17 @@ func (r *Replica) Restore(e *op.Entry) {
 	}
 }
 
-// Start begins to take part. promised and learner are what SetVote was given
-// last.
+// Start makes the replica take part in the protocol. promised and learner are
+// the last arguments of Log.SetVote that became durable.
 func (r *Replica) Start(now clock.Instant, promised op.Epoch, learner bool) {
 	if r.role != roleNone {
 		panic("replica: started twice")
 	}
 	r.role = roleFollower
-	r.promised, r.learner, r.restarted = promised, learner, r.config.Nodes > 1 && promised > 0
-	r.durable, r.learnerSaved = promised, learner
-	// Whether a leader is alive is the others' knowledge: ask them soon.
+	r.restarted = r.config.Nodes > 1 && promised > 0
+	r.promised, r.learner = promised, learner
+	r.promisedSaved, r.learnerSaved = promised, learner
+	// Only the others know whether a leader is alive, so the pre-vote is soon.
 	r.electionAt = now
 	if r.config.Nodes > 1 {
 		r.electionAt = now.Add(r.delay(r.config.ElectionTimeout/20, r.heartbeat()))
@@ -206,8 +216,8 @@ func (r *Replica) Ended() bool { return r.role == roleHalted }
 // Epoch returns the promised epoch. A node that leads leads in it.
 func (r *Replica) Epoch() op.Epoch { return r.promised }
 
-// Leader returns the place of the leader that this node follows, or is.
-func (r *Replica) Leader() (place int, known bool) { return r.leader, r.leader != nobody }
+// Leader returns the index of the leader that this node follows, or is.
+func (r *Replica) Leader() (index int, known bool) { return r.leader, r.leader != nobody }
 
 // Last returns the last entry.
 func (r *Replica) Last() op.Number { return r.last.Number }
@@ -236,11 +246,12 @@ func (r *Replica) LogTime(now clock.Instant) op.LogMillis {
 	return r.logBase + op.LogMillis(now.Sub(r.logFrom).Millis())
 }
 
-// release gives back the memory of entries that nobody needs: they are applied
-// and flushed, and the followers have them or will read the journal.
+// release frees the entries that are applied and flushed, and that the
+// followers have. Above limits.keep it also frees those that a follower lacks:
+// they are read from the journal when needed.
 func (r *Replica) release() {
 	n := min(r.applied.Number, r.flushed)
-	if !r.lent {
+	if !r.applying {
 		n++
 	}
 	if r.window.bytes <= r.limits.keep {
@@ -263,19 +274,19 @@ func (r *Replica) OnFlushed(now clock.Instant, n op.Number) {
 		r.endRace(now)
 		r.advanceCommit()
 	} else {
-		r.follow(now)
+		r.onFollowerFlushed(now)
 	}
 }
 
 // NextCommitted returns the next committed entry, borrowed until the next call.
 // The caller calls it until there is none, in as many turns as it needs.
 func (r *Replica) NextCommitted() (op.Entry, bool) {
-	r.lent = false
+	r.applying = false
 	if r.applied.Number >= min(r.commit, r.flushed) || r.role == roleHalted {
 		return op.Entry{}, false
 	}
 	e := r.window.entry(r.applied.Number + 1)
-	r.applied, r.appliedHeader, r.lent = Position{e.Header.Number, e.Hash()}, e.Header, true
+	r.applied, r.appliedHeader, r.applying = Position{e.Header.Number, e.Hash()}, e.Header, true
 	if r.role == roleStarting && e.Header.Number >= r.epochStart {
 		r.role = roleLeading
 	}
@@ -294,6 +305,61 @@ func (r *Replica) hashAt(n op.Number) op.Hash {
 	return e.Hash()
 }
 
+// Receive handles a message of another replica. An error means that the sender
+// breaks the protocol, and that the connection must be closed.
+func (r *Replica) Receive(now clock.Instant, m *Message) error {
+	if r.role == roleNone || r.role == roleHalted {
+		return nil
+	}
+	p := &r.peers[m.From]
+	if !p.met {
+		// The sender's first report may lift its veto. If the third node leads,
+		// this node may now follow it, and the probe fetches a heartbeat.
+		for third := range r.outside(m.From).All() {
+			r.probe(third)
+		}
+	}
+	p.heard, p.promised, p.met = now, m.Epoch, true
+	p.report = reportOf(now, m)
+	r.highestSeen = max(r.highestSeen, m.Epoch)
+	switch m.Kind {
+	case KindPreVote:
+		r.onPreVote(now, m)
+	case KindPreVoted:
+		r.onPreVoted(now, m)
+	case KindVote:
+		return r.onVote(now, m)
+	case KindVoted:
+		r.onVoted(now, m)
+	case KindAppend:
+		return r.onAppend(now, m)
+	case KindAppended:
+		r.onAppended(now, m)
+	case KindCampaign: // the leader hands over, so there is no pre-vote
+		if m.Epoch == r.promised && r.leader == m.From && !r.learner {
+			r.campaign(now)
+		}
+	}
+	return nil
+}
+
+// OnPeer is called when the connection to a node opens or closes.
+func (r *Replica) OnPeer(now clock.Instant, index int, connected bool) {
+	if connected && !slices.ContainsFunc(r.peers[:], func(p peer) bool { return p.connected }) {
+		r.linkedAt = now
+	}
+	p := &r.peers[index]
+	p.connected, p.nextKnown = connected, false
+	switch {
+	case connected:
+		p.heard, p.sentAt = now, now.Add(-r.config.Lease)
+		r.probe(index)
+	case r.leader == index && r.role == roleFollower && !r.learner:
+		// The leader's connection broke, so its process may have ended.
+		r.preVoteSoon(now)
+	}
+}
+
 // TakeMessages returns what is to be sent. The messages are borrowed until the
 // next turn.
 func (r *Replica) TakeMessages() []Message {
@@ -310,6 +376,13 @@ func (r *Replica) send(to int, m Message) {
 	m.From, m.To, m.Epoch, m.Learner = r.config.Self, to, r.promised, m.Learner || r.learner
 	m.Last, m.LastEpoch, m.Restarted = r.last, r.lastHeader.Epoch, r.restarted
 	r.out = append(r.out, m)
+}
+
+// broadcast queues m for all other nodes.
+func (r *Replica) broadcast(m Message) {
+	for i := range r.others().All() {
+		r.send(i, m)
+	}
 }
 
 // delay returns a random time between from and to.

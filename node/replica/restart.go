@@ -2,15 +2,26 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// A disk that has lied leaves no trace. So a node that has restarted may lack
+// A disk may report a sync and still lose the write in a power failure, and
+// nothing on it shows that afterwards. So a node that has restarted may lack
 // entries that were committed with its help, until it has caught up with a
-// leader. If it makes a majority with a second node, only the third one may
-// have these entries. The third node therefore has a veto (invariant 12).
+// leader.
+//
+// Say that A and B committed an entry, and B lost it. B and C are a majority,
+// and could elect a leader without that entry. Only A knows better. So the node
+// outside such a majority has a veto (invariant 12). The veto ends when that
+// node reports a log that is not ahead, or after RestartWait of silence, so
+// that a dead node does not stop the cluster for ever.
+//
+// This holds only for three nodes, where a majority is a pair and each of the
+// two can check the pair by itself. In a larger cluster a voter would not know
+// which other nodes make up the majority.
 
-// logEnd is what decides which of two logs is ahead.
+// logEnd is the last entry of a log. It decides which of two logs is ahead.
 type logEnd struct {
 	epoch  op.Epoch
 	number op.Number
@@ -26,7 +37,7 @@ func (e logEnd) aheadOf(other logEnd) bool {
 func (r *Replica) logEnd() logEnd { return logEnd{r.lastHeader.Epoch, r.last.Number} }
 func (m *Message) logEnd() logEnd { return logEnd{m.LastEpoch, m.Last.Number} }
 
-// report is what a node said of itself in its last message.
+// report is what a node said about itself in its last message.
 type report struct {
 	at        clock.Instant
 	log       logEnd
@@ -39,48 +50,47 @@ func reportOf(now clock.Instant, m *Message) report {
 	return report{at: now, log: m.logEnd(), learner: m.Learner && m.Kind != KindAppend, restarted: m.Restarted}
 }
 
-// third returns the place of the node that is neither this one nor its partner.
-func (r *Replica) third(partner int) int { return 0 + 1 + 2 - r.config.Self - partner }
+// outside returns the nodes other than this one and its partner.
+func (r *Replica) outside(partner int) quorum.Set { return r.others().Without(partner) }
 
-// awaits reports whether this node has restarted, and follows nobody yet.
-func (r *Replica) awaits() bool { return r.restarted && !r.learner && r.leader == nobody }
+// waitsAfterRestart reports whether this node has restarted, and follows nobody
+// yet.
+func (r *Replica) waitsAfterRestart() bool { return r.restarted && !r.learner && r.leader == nobody }
 
-// probe has a node that awaits the others ask one where its log ends.
-func (r *Replica) probe(place int) {
-	if r.awaits() {
-		r.send(place, Message{Kind: KindPreVote})
+// probe asks a node where its log ends, if this one waits after a restart.
+func (r *Replica) probe(index int) {
+	if r.waitsAfterRestart() {
+		r.send(index, Message{Kind: KindPreVote})
 	}
 }
 
-// vetoed reports whether this node and the one at a place must not yet make a
-// majority for a leader whose log ends at end.
+// vetoed reports whether this node and partner must not yet form a majority for
+// a leader whose log ends at end.
 func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
+	if !r.restarted && !r.peers[partner].report.restarted {
+		return false
+	}
 	wait := r.config.RestartWait
-	switch {
-	case r.restarted:
-	case r.peers[partner].said.restarted:
-		// The partner does the waiting. But only this node may hear the third.
+	if !r.restarted {
+		// The partner does the full wait itself. This node checks too, because
+		// it may be the only one that can reach the third.
 		wait = min(wait, r.config.Lease)
-	default:
-		return false
 	}
-
-	third := &r.peers[r.third(partner)]
-	// A learner cannot lead, so nothing would come of waiting for it.
-	if third.met && (third.said.learner || !third.said.log.aheadOf(end)) {
-		return false
+	for i := range r.outside(partner).All() {
+		third := &r.peers[i]
+		// A learner cannot lead, so waiting for it would not help.
+		if third.met && (third.report.learner || !third.report.log.aheadOf(end)) {
+			continue
+		}
+		// It is ahead, or has never answered. Time in which this node had no
+		// connection at all does not count as the other's silence.
+		silentSince := max(r.linkedAt, third.report.at)
+		if now.Sub(silentSince) < wait {
+			return true
+		}
+		r.config.Coverage.Reach("replica.third_not_heard")
 	}
-	silentSince := max(r.linkedAt, third.said.at)
-	if now.Sub(silentSince) < wait {
-		return true
-	}
-	r.config.Coverage.Reach("replica.third_not_heard")
 	return false
-}
-
-// vetoedElection is vetoed for a vote.
-func (r *Replica) vetoedElection(now clock.Instant, partner int, end logEnd) bool {
-	return r.vetoed(now, partner, end)
 }
 
 // mayFollow reports whether this node may begin to follow the sender of an
@@ -92,24 +102,25 @@ func (r *Replica) mayFollow(now clock.Instant, m *Message) bool {
 	return !r.vetoed(now, m.From, m.logEnd())
 }
 
-// Awaited returns the node whose answer this one waits for after its restart,
-// before it votes or follows.
-func (r *Replica) Awaited(now clock.Instant) (place int, ok bool) {
-	if !r.awaits() {
+// Awaited returns the node that this one waits for after its restart, before it
+// votes or follows. It is for status reports.
+func (r *Replica) Awaited(now clock.Instant) (index int, ok bool) {
+	if !r.waitsAfterRestart() {
 		return nobody, false
 	}
-	for i := range r.config.Nodes {
-		p := &r.peers[i]
-		if i == r.config.Self || !p.connected || !p.met || p.said.learner {
+	for partner := range r.others().All() {
+		p := &r.peers[partner]
+		if !p.connected || !p.met || p.report.learner {
 			continue
 		}
-		best := p.said.log
+		best := p.report.log
 		if r.logEnd().aheadOf(best) {
 			best = r.logEnd()
 		}
-		third := r.third(i)
-		if !r.peers[third].connected && r.vetoed(now, i, best) {
-			return third, true
+		for third := range r.outside(partner).All() {
+			if !r.peers[third].connected && r.vetoed(now, partner, best) {
+				return third, true
+			}
 		}
 	}
 	return nobody, false

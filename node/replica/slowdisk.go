@@ -2,12 +2,13 @@ package replica
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Commit needs the leader's own flush, so a leader gives way if its disk is
-// what holds commit back. It compares itself with the followers: where all
-// disks are slow, an election would only make things worse.
+// A commit needs the leader's own flush, so a leader steps down if its disk
+// delays commits. It compares itself with the followers: if all disks are slow,
+// an election would only make things worse.
 
 const (
 	// hungFactor is how many times longer than a follower the leader may take
@@ -38,10 +39,10 @@ func (c *race) begin(now clock.Instant, last op.Number) {
 	c.last, c.began, c.took = last, now, [NodesMax]clock.Duration{}
 }
 
-// onFlushed takes how far the follower at a place has flushed.
-func (c *race) onFlushed(now clock.Instant, place int, flushed op.Number) {
-	if c.last != 0 && flushed >= c.last && c.took[place] == 0 {
-		c.took[place] = max(1, now.Sub(c.began))
+// onFlushed records how far a follower has flushed.
+func (c *race) onFlushed(now clock.Instant, index int, flushed op.Number) {
+	if c.last != 0 && flushed >= c.last && c.took[index] == 0 {
+		c.took[index] = max(1, now.Sub(c.began))
 	}
 }
 
@@ -53,13 +54,14 @@ func (r *Replica) endRace(now clock.Instant) {
 	}
 	c.last = 0
 	own := now.Sub(c.began)
-	faster := 0
-	for _, took := range c.took {
+	var faster quorum.Set
+	for i, took := range c.took {
 		if took != 0 && took*slowFactor <= own {
-			faster++
+			faster = faster.With(i)
 		}
 	}
-	if faster < NodesMax-1 || own < r.config.DiskTimeout/SlowShare {
+	// Without this disk, a commit would need a majority of followers.
+	if !r.voters.Won(faster) || own < r.config.DiskTimeout/SlowShare {
 		c.lost = 0
 		return
 	}
@@ -77,20 +79,20 @@ func (r *Replica) Outpaced() bool {
 	return r.Leads() && c.lost >= slowBatches && c.lostUntil.Sub(c.lostSince) >= 2*r.config.DiskTimeout
 }
 
-// sealsAhead reports whether the oldest batch of the queue is sealed though the
-// Log cannot take it. The followers then get it, and show whether they could do
-// better.
+// sealsAhead reports whether to seal the oldest batch of the queue although the
+// Log is busy. The followers then get it, and their flushes show whether their
+// disks are faster.
 func (r *Replica) sealsAhead(now clock.Instant) bool {
-	return r.config.Nodes > 1 && r.race.last == 0 && !r.cutting && now.Sub(r.queuedAt) >= r.heartbeat()
+	return r.config.Nodes > 1 && r.race.last == 0 && !r.truncating && now.Sub(r.queuedAt) >= r.heartbeat()
 }
 
-// endWithHungDisk ends the lead of a node whose oldest op has waited for its
-// disk too long, whatever the disk is busy with. The follower that was fastest
-// campaigns.
-func (r *Replica) endWithHungDisk(now clock.Instant) {
+// stepDownIfDiskHangs ends the lead of a node whose oldest op has waited too
+// long for its disk, whatever the disk is busy with. It tells the fastest
+// follower to campaign.
+func (r *Replica) stepDownIfDiskHangs(now clock.Instant) {
 	c := &r.race
 	began := c.began
-	if r.cutting && len(r.queue) > 0 {
+	if r.truncating && len(r.queue) > 0 {
 		began = r.queuedAt // nothing can be sealed, and so there is no race
 	} else if c.last == 0 {
 		return
@@ -101,13 +103,12 @@ func (r *Replica) endWithHungDisk(now clock.Instant) {
 	}
 
 	best := nobody
-	for i := range r.config.Nodes {
-		p := &r.peers[i]
-		if i == r.config.Self || !p.connected || !p.known || p.learner || p.lied {
+	for i := range r.others().All() {
+		if !r.peers[i].mayLead() {
 			continue
 		}
 		faster := c.took[i] != 0 && c.took[i]*hungFactor <= waited
-		if (faster || r.cutting) && (best == nobody || c.took[i] < c.took[best]) {
+		if (faster || r.truncating) && (best == nobody || c.took[i] < c.took[best]) {
 			best = i
 		}
 	}
@@ -124,5 +125,5 @@ func (r *Replica) endWithHungDisk(now clock.Instant) {
 // its journal has not caught up since. It must not campaign then. It could
 // commit nothing, and might win each time: a vote is written to another file.
 func (r *Replica) stillHung() bool {
-	return r.gaveWay && (r.cutting || r.flushed < r.last.Number)
+	return r.gaveWay && (r.truncating || r.flushed < r.last.Number)
 }

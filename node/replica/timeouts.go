@@ -7,13 +7,14 @@ import "github.com/mortarmq/mortarmq/clock"
 func (r *Replica) heartbeat() clock.Duration { return r.config.ElectionTimeout / 6 }
 
 // timeout returns how long a leader counts as alive after it was heard. A
-// leader that was late before gets more time, up to a lease: its machine is
-// busy, or its heartbeats follow another setting.
+// leader whose heartbeats were late before gets more time, up to a lease: its
+// machine may be busy, or it may have another election timeout.
 func (r *Replica) timeout() clock.Duration {
 	return max(r.config.ElectionTimeout, min(2*r.gaps.longest(), r.config.Lease))
 }
 
-// gapsKept is how long a gap counts at least. It counts at most twice as long.
+// gapsKept is how long a gap is remembered at least. It is remembered at most
+// twice as long.
 const gapsKept = 10 * clock.Second
 
 // gaps remembers the longest recent silence of the leader.
@@ -31,51 +32,51 @@ func (g *gaps) add(now clock.Instant, gap clock.Duration) {
 
 func (g *gaps) longest() clock.Duration { return max(g.current, g.before) }
 
-// hearLeader takes a sign of life of the leader.
+// hearLeader records that the leader is alive.
 func (r *Replica) hearLeader(now clock.Instant) {
 	r.gaps.add(now, now.Sub(r.heard))
 	r.heard = now
-	r.awaitLeader(now)
+	r.resetElectionTimer(now)
 }
 
-// OnBytes is called when a part of an Append has come from the node at a place.
-// A long entry on a narrow link holds up all heartbeats behind it, so its bytes
-// count in their place.
-func (r *Replica) OnBytes(now clock.Instant, place int) {
+// OnBytes is called when a part of an Append has arrived from a node. A long
+// entry on a slow link delays all heartbeats behind it, so its bytes count as
+// heartbeats.
+func (r *Replica) OnBytes(now clock.Instant, index int) {
 	if r.role == roleNone || r.role == roleHalted {
 		return
 	}
-	r.peers[place].heard = now
-	// After a pause of the link this node may have begun to ask. It must not go
-	// on for as long as the entry takes.
-	if r.role == roleAsking && r.followed != 0 && r.followed == r.promised && r.owner(r.promised) == place {
-		r.role, r.leader = roleFollower, place
+	r.peers[index].heard = now
+	// This node may have begun a pre-vote while the link stalled. It returns to
+	// its leader now, and not only when the whole entry has arrived.
+	if r.role == rolePreCandidate && r.followed != 0 && r.followed == r.promised && r.epochOwner(r.promised) == index {
+		r.role, r.leader = roleFollower, index
 	}
-	if r.role == roleFollower && r.leader == place {
+	if r.role == roleFollower && r.leader == index {
 		r.hearLeader(now)
-		r.showLife(now)
+		r.sendKeepalive(now)
 	}
 }
 
-// showLife tells the leader that this node hears it, unless it was told
-// something within a heartbeat. A slow disk or link must not look like a dead
+// sendKeepalive tells the leader that this node is alive, unless it has
+// answered within a heartbeat. A slow disk or link must not look like a dead
 // node.
-func (r *Replica) showLife(now clock.Instant) {
+func (r *Replica) sendKeepalive(now clock.Instant) {
 	if r.answered {
 		r.answered, r.answeredAt = false, now
 	}
 	if now.Sub(r.answeredAt) < r.heartbeat() {
 		return
 	}
-	// Appended would vouch for a promise or a log that may not be durable. A
-	// refused pre-vote says nothing, and a leader takes it unasked.
+	// Appended would claim a promise or a log that may not be durable. A
+	// refused pre-vote claims nothing, and a leader accepts one at any time.
 	r.send(r.leader, Message{Kind: KindPreVoted})
 	r.answeredAt = now
 }
 
-// awaitLeader sets when this node loses patience with the leader.
-func (r *Replica) awaitLeader(now clock.Instant) {
-	if r.learner { // see meetOthers
+// resetElectionTimer sets when this node gives up on the leader.
+func (r *Replica) resetElectionTimer(now clock.Instant) {
+	if r.learner { // see probePromises
 		r.electionAt = min(r.electionAt, now.Add(r.heartbeat()))
 		return
 	}
@@ -86,31 +87,32 @@ func (r *Replica) awaitLeader(now clock.Instant) {
 		patience += r.config.ElectionTimeout / 2
 	}
 	r.electionAt = now.Add(patience + r.delay(timeout, timeout+r.config.ElectionTimeout/20))
-	r.overslept = false
+	r.wasPaused = false
 }
 
-// askSoon has this node ask for votes soon: the others know whether a leader is
-// alive.
-func (r *Replica) askSoon(now clock.Instant) {
+// preVoteSoon shortens the election timer, when the leader is probably gone. If
+// it is not, the others refuse the pre-vote, and no harm is done.
+func (r *Replica) preVoteSoon(now clock.Instant) {
 	t := r.config.ElectionTimeout
 	r.electionAt = min(r.electionAt, now.Add(r.config.Patience/2+r.delay(t/60, t/12)))
 }
 
-// askAgain sets when a node repeats its request for votes.
-func (r *Replica) askAgain(now clock.Instant) {
-	// Answers must come more often than a restarted node waits for them.
+// scheduleRetry sets when a node repeats its request for pre-votes or votes.
+func (r *Replica) scheduleRetry(now clock.Instant) {
+	// Retry several times within RestartWait, or a live node would seem silent.
 	t := min(r.config.ElectionTimeout, r.config.RestartWait)
 	r.electionAt = now.Add(r.delay(t/12, t/4))
 }
 
-// oversleeps reports whether this node itself stood still beyond its timeout.
-// Then the leader may have, too, on the same host, or its bytes are still to be
-// read. It gets two more heartbeats, once.
-func (r *Replica) oversleeps(now clock.Instant) bool {
-	if r.leader == nobody || r.overslept || now.Sub(r.electionAt) < r.heartbeat() {
-		return false
-	}
-	r.overslept = true
+// wasJustPaused reports whether the election timer fired late because this
+// process was paused. The leader may then have been paused too, on the same
+// host, or its messages may not have been read yet.
+func (r *Replica) wasJustPaused(now clock.Instant) bool {
+	return r.leader != nobody && !r.wasPaused && now.Sub(r.electionAt) >= r.heartbeat()
+}
+
+// waitAfterPause gives the leader two more heartbeats, once.
+func (r *Replica) waitAfterPause(now clock.Instant) {
+	r.wasPaused = true
 	r.electionAt = now.Add(2 * r.heartbeat())
-	return true
 }

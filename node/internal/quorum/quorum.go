@@ -1,0 +1,77 @@
+// Package quorum does the arithmetic of majorities, for any set of voters: who
+// has won a vote, what is committed, and who the other nodes are.
+//
+// A node is named by its replica index: its position in the table of peers,
+// which is sorted by id and is the same on all nodes.
+//
+// Everything rests on one fact: two majorities of the same voters have a node
+// in common. So a vote meets a node that has each committed entry.
+//
+// The package does not decide whose answers count. A caller leaves a learner
+// out of the votes, but not out of the voters: the majority stays as large.
+// Nothing here allocates.
+package quorum
+
+import (
+	"cmp"
+	"iter"
+	"math/bits"
+)
+
+// Set is a set of replica indexes, from 0 to 7. The zero value is empty.
+type Set uint8
+
+// Cluster returns the set of all nodes in a cluster of that size.
+func Cluster(nodes int) Set { return 1<<nodes - 1 }
+
+// Only returns the set of one node.
+func Only(index int) Set { return 1 << index }
+
+// With returns s with a node added.
+func (s Set) With(index int) Set { return s | Only(index) }
+
+// Without returns the others: s with a node removed.
+func (s Set) Without(index int) Set { return s &^ Only(index) }
+
+// Has reports whether a node is in s.
+func (s Set) Has(index int) bool { return s&Only(index) != 0 }
+
+// Len returns the number of nodes in s.
+func (s Set) Len() int { return bits.OnesCount8(uint8(s)) }
+
+// All yields the nodes of s in ascending order.
+func (s Set) All() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for rest := uint8(s); rest != 0; rest &= rest - 1 {
+			if !yield(bits.TrailingZeros8(rest)) {
+				return
+			}
+		}
+	}
+}
+
+// Majority returns how many of the voters s are more than half of them.
+func (s Set) Majority() int { return s.Len()/2 + 1 }
+
+// Won reports whether votes has a majority of the voters s. Votes of other
+// nodes are ignored.
+func (s Set) Won(votes Set) bool { return (s & votes).Len() >= s.Majority() }
+
+// Committed returns the highest value that a majority of the voters has
+// reached. reached has each node's value, by replica index, and the zero value
+// for a node that does not count.
+func Committed[T cmp.Ordered](voters Set, reached []T) T {
+	var highest T
+	for i := range voters.All() {
+		var asFar Set
+		for j := range voters.All() {
+			if reached[j] >= reached[i] {
+				asFar = asFar.With(j)
+			}
+		}
+		if voters.Won(asFar) {
+			highest = max(highest, reached[i])
+		}
+	}
+	return highest
+}

@@ -1,0 +1,92 @@
+package replica
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// advanceCommit is the commit rule (invariant 4). The leader calls it whenever
+// its own disk or a follower reports a flush.
+func (r *Replica) advanceCommit() {
+	own := min(r.flushed, r.last.Number)
+
+	// A follower that has lost data stays at 0. The majority is no smaller for
+	// that, so the leader then depends on the other follower.
+	var flushed [NodesMax]op.Number
+	flushed[r.config.Self] = own
+	for i := range r.others().All() {
+		if p := &r.peers[i]; p.counts() {
+			flushed[i] = p.flushed
+		}
+	}
+	n := quorum.Committed(r.voters, flushed[:])
+
+	// The followers may be faster than the leader. It still waits for its own
+	// disk, because it applies only entries that it has flushed.
+	n = min(n, own)
+
+	// An entry of an earlier epoch is not safe merely because a majority has
+	// it: a node whose last entry has a later epoch could still be elected and
+	// overwrite it (Raft, section 5.4.2). It becomes safe together with the
+	// first entry of this epoch.
+	if n >= r.epochStart {
+		r.commit = max(r.commit, n)
+	}
+}
+
+// counts reports whether the follower's flushes count towards a majority.
+func (p *peer) counts() bool { return !p.learner && !p.lostEntries }
+
+// onAppended handles a follower's answer to an Append. In it, Prev is the last
+// entry that the follower has flushed and knows to be the leader's, Commit the
+// last that it has applied, and Last the end of its log.
+func (r *Replica) onAppended(now clock.Instant, m *Message) {
+	if m.Epoch > r.promised && r.Leads() {
+		// The follower has promised a later epoch, so this one is over. That
+		// election may have failed, so this node soon campaigns itself.
+		r.becomeFollower(now)
+		r.preVoteSoon(now)
+		return
+	}
+	if !r.Leads() || m.Epoch != r.promised {
+		return // an answer from an earlier epoch
+	}
+	p := &r.peers[m.From]
+	p.learner, p.applied = m.Learner, m.Commit
+	r.noteApplied(p, m.Commit.Number)
+	r.checkForLoss(p, m)
+	if !p.nextKnown || m.Yes { // Yes: the entries did not continue its log
+		r.resync(p, m)
+	}
+	if !m.Learner && m.Prev.Number > p.flushed && r.hasEntry(m.Prev) {
+		p.flushed = m.Prev.Number
+		r.race.onFlushed(now, m.From, p.flushed)
+	}
+	p.acknowledge(m.Prev.Number)
+	r.advanceCommit()
+}
+
+// checkForLoss notices a follower that has reconnected with fewer entries than
+// it had reported as flushed. Its flushes no longer count, and each Append
+// tells it to become a learner until it answers as one.
+func (r *Replica) checkForLoss(p *peer, m *Message) {
+	if m.Learner {
+		// The flag is on its disk now. It will count again, from 0, when it has
+		// caught up.
+		p.lostEntries = false
+		p.flushed = 0
+	}
+	firstAnswer := !p.nextKnown // on this connection
+	if firstAnswer && m.Last.Number < p.flushed {
+		r.config.Coverage.Reach("replica.follower_lied")
+		p.lostEntries = true
+	}
+}
+
+// hasEntry reports whether an entry that a follower names is in this log. A
+// committed one is not compared: it may have left memory, and it cannot advance
+// the commit point.
+func (r *Replica) hasEntry(e Position) bool {
+	return e.Number <= r.last.Number && (e.Number <= r.commit || r.hashAt(e.Number) == e.Hash)
+}
