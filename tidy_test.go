@@ -74,7 +74,7 @@ var rooms = []room{
 	{path: "node/inspect", det: true, may: []string{"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
 	{path: "node/internal/diskwatch", det: true, may: []string{"node/internal/host", "node/inspect", "node/replica", "clock", "disk"}},
-	{path: "node/internal/repair", det: true, may: []string{"node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica", "node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault"}},
+	{path: "node/internal/repair", det: true, may: []string{"node/internal/quorum", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica", "node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault"}},
 	{path: "node/internal/cluster", det: true, may: []string{"node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect", "node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{"node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op", "node/session", "node/store", "node/work", "clock", "disk", "fault", "wire"}},
 	{path: "node", det: true, may: []string{"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},

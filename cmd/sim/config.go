@@ -39,7 +39,7 @@ type config struct {
 	out          string
 	hashes       bool
 	showReached  bool
-	showExcuses  bool
+	showWaivers  bool
 	report       string
 	reportAt     time.Duration
 	enumerate    bool
@@ -96,7 +96,7 @@ func (c *config) parse(args []string) error {
 	f.StringVar(&c.out, "out", "", "directory for plans that failed (default sim-failures, or the directory of FILE with --replay)")
 	f.BoolVar(&c.showReached, "reached", false, "print the states that a run reached")
 	f.BoolVar(&c.showReached, "marks", false, "an earlier name of --reached")
-	f.BoolVar(&c.showExcuses, "excuses", false, "with --seeds or --minutes: print how often each excuse silences its check")
+	f.BoolVar(&c.showWaivers, "excuses", false, "with --seeds or --minutes: print how often each excuse silences its check")
 	f.BoolVar(&c.hashes, "hashes", false, "write the hash after every effect to standard output, binary (--check-determinism reads it)")
 	_ = f.MarkHidden("hashes")
 	if err := c.parseFlags(f, usage, args); err != nil {
@@ -150,7 +150,7 @@ func (c *config) check(oneSeed bool) (err error) {
 	case c.seeds != "":
 		c.first, c.last, err = parseSeeds(c.seeds)
 	}
-	if err == nil && c.showExcuses && (c.first == c.last || c.determinism) {
+	if err == nil && c.showWaivers && (c.first == c.last || c.determinism) {
 		return errors.New("--excuses sums up many runs: use it with --seeds A..B or --minutes M, and without --check-determinism")
 	}
 	return errors.Join(err, c.checkReport())

@@ -44,7 +44,8 @@ func TestUsage(t *testing.T) {
 		{[]string{"--sead", "1"}, "unknown flag"},
 		{[]string{"-seed", "1", "more"}, "unexpected argument"},
 		{[]string{"--replay", "no such file"}, "no such file"},
-		{[]string{"--replay", write(t, "mortarmq-plan 2\nend 1s\ntopic t 1\nat 1s kill donw=12s")}, "plan.txt: not a plan: line 4: kill: there is no argument donw"},
+		{[]string{"--replay", write(t, "mortarmq-plan 2\nend 1s\ntopic t 1\nat 1s kill donw=12s")},
+			"plan.txt: not a plan: line 4: kill: there is no argument donw"},
 		{[]string{"-seed", "1", "--planted", "no such bug"}, "--list-planted"},
 	} {
 		if code, out := command(t, c.args...); code != 2 || !strings.Contains(out, c.want) {
@@ -194,7 +195,8 @@ func TestFarm(t *testing.T) {
 		{"--minutes 1 --guided 100", 2, "0 to 99"},
 	} {
 		var out bytes.Buffer
-		if code := run(append([]string{"farm", "--dir", dir}, strings.Fields(c.args)...), &out, &out); code != c.code || !strings.Contains(out.String(), c.want) {
+		args := append([]string{"farm", "--dir", dir}, strings.Fields(c.args)...)
+		if code := run(args, &out, &out); code != c.code || !strings.Contains(out.String(), c.want) {
 			t.Errorf("%s: exit code %d: %s", c.args, code, &out)
 		}
 	}

@@ -16,7 +16,7 @@ const failuresMax = 20
 // runMany runs a range of seeds with a progress line, and prints a summary.
 func (c *config) runMany() int {
 	start := time.Now()
-	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}, excuses: excuseTable{}}
+	t := total{reached: map[string]uint64{}, seeds: map[string]uint64{}, waivers: waiverTable{}}
 	status := sim.Held
 	lastLine := start
 	var began sync.Map // of the runs under way, by seed
@@ -56,13 +56,13 @@ type total struct {
 	reached                             map[string]uint64
 	seeds                               map[string]uint64 // that reached each state
 	operationsEach, faultsEach          []uint64
-	excuses                             excuseTable
+	waivers                             waiverTable
 	failed                              int
 }
 
 func (t *total) add(r *sim.Result) {
 	t.runs++
-	t.excuses.add(r.Excused)
+	t.waivers.add(r.Excused)
 	t.events += r.Events
 	t.operations += r.Operations
 	t.committed += r.Committed
@@ -109,14 +109,16 @@ func (c *config) clearLine() {
 }
 
 func (c *config) printSummary(t *total, took time.Duration) {
-	fmt.Fprintf(c.stdout, "%d seeds in %.0f s (%.0f a minute): %d failed, %d refused as required, %d held despite a fault outside the fault model, %d inconclusive\n",
+	fmt.Fprintf(c.stdout, "%d seeds in %.0f s (%.0f a minute): %d failed, %d refused as required, "+
+		"%d held despite a fault outside the fault model, %d inconclusive\n",
 		t.runs, took.Seconds(), float64(t.runs)/took.Minutes(), t.failed, t.refused, t.beyond, t.inconclusive)
-	fmt.Fprintf(c.stdout, "%d events, %d client operations (median %d a seed), %d committed messages, median %d faults a seed, %.0f simulated seconds per second\n",
+	fmt.Fprintf(c.stdout, "%d events, %d client operations (median %d a seed), %d committed messages, "+
+		"median %d faults a seed, %.0f simulated seconds per second\n",
 		t.events, t.operations, median(t.operationsEach), t.committed, median(t.faultsEach), t.virtual/took.Seconds())
 	fmt.Fprintf(c.stdout, "reached: %s\n", reached(t.reached))
 	fmt.Fprintf(c.stdout, "in how many seeds: %s\n", reached(t.seeds))
-	if c.showExcuses {
-		t.excuses.print(c.stdout)
+	if c.showWaivers {
+		t.waivers.print(c.stdout)
 	}
 }
 

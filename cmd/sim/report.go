@@ -19,7 +19,8 @@ func (c *config) print(p *plan.Plan, r *sim.Result, took time.Duration) {
 	if p.Title != "" {
 		fmt.Fprintln(c.stdout, p.Title)
 	}
-	fmt.Fprintf(c.stdout, "%s: seed %d: %d events, %d client operations, %d committed messages, %d deliveries, %d faults, %d restarts; %.1f simulated seconds in %.2f s (%.0f per second)\n",
+	fmt.Fprintf(c.stdout, "%s: seed %d: %d events, %d client operations, %d committed messages, %d deliveries, %d faults, %d restarts; "+
+		"%.1f simulated seconds in %.2f s (%.0f per second)\n",
 		verdict(p, r), p.Seed, r.Events, r.Operations, r.Committed, r.Deliveries, r.Faults, r.Restarts,
 		seconds(r), took.Seconds(), seconds(r)/max(took.Seconds(), 1e-9))
 	if r.Refused != "" {

@@ -12,12 +12,12 @@ const Owner = 4
 
 // Times of a copy.
 const (
-	stillMax   = 30 * clock.Second // without progress, before either end gives up
-	awayMax    = 3 * clock.Second  // without a link, before the Fetcher gives up
-	retryEvery = clock.Second      // what a shortage refused
+	stallMax        = 30 * clock.Second // without progress, before either end gives up
+	disconnectedMax = 3 * clock.Second  // without a link, before the Fetcher gives up
+	retryEvery      = clock.Second      // a request that failed for lack of space or descriptors
 )
 
-// Host is the node. Other nodes are named by their place in the table of peers.
+// Host is the node. Other nodes are named by their index in the table of peers.
 type Host interface {
 	// Now returns the time of the turn.
 	Now() clock.Instant

@@ -29,7 +29,7 @@ type fetchStage uint8
 
 const (
 	fetchIdle     fetchStage = iota
-	fetchRemoving            // what an attempt has left
+	fetchRemoving            // the files of a failed attempt
 	fetchAsking
 	fetchCopying
 	fetchReady
@@ -51,8 +51,8 @@ type Fetcher struct {
 
 	// Of the attempt:
 	begunAt, sentAt clock.Instant
-	giveUpAt        clock.Instant // unless something moves
-	awayAt          clock.Instant // likewise, unless the link is back
+	giveUpAt        clock.Instant // unless there is progress
+	reconnectBy     clock.Instant // when to give up, unless the link is back
 	offer           format.Superblock
 	positions       positions
 	own             []disk.DirEntry // this node's files of the present partition
@@ -69,7 +69,7 @@ func (e *Env) NewFetcher(follower Follower, seed uint64, chunkBytes int) *Fetche
 	return f
 }
 
-// Idle reports whether nothing is left of any attempt.
+// Idle reports whether no attempt is under way, and its files are removed.
 func (f *Fetcher) Idle() bool { return f.stage == fetchIdle }
 
 // Active reports whether an attempt is under way.
@@ -94,22 +94,25 @@ func (f *Fetcher) Begin(sources []int) (from int, begun bool) {
 		return 0, false
 	}
 	f.attempt++
-	f.stage, f.from, f.fetched, f.kept = fetchAsking, sources[f.failures%len(sources)], 0, 0
-	f.begunAt, f.giveUpAt, f.awayAt = now, now.Add(stillMax), clock.Never
-	f.tell(Message{kind: kindAsk})
+	f.stage, f.from = fetchAsking, sources[f.failures%len(sources)]
+	f.fetched, f.kept = 0, 0
+	f.begunAt, f.giveUpAt, f.reconnectBy = now, now.Add(stallMax), clock.Never
+	f.sendToSource(Message{kind: kindAsk})
 	return f.from, true
 }
 
-func (f *Fetcher) tell(m Message) {
+func (f *Fetcher) sendToSource(m Message) {
 	m.attempt, f.sentAt = f.attempt, f.Host.Now()
 	f.send(f.from, m)
 }
 
-// moved records progress, and sees that the source knows of it.
-func (f *Fetcher) moved() {
+// noteProgress postpones the timeout here, and at the source: while this node
+// checks its own files, the source would otherwise hear nothing.
+func (f *Fetcher) noteProgress() {
 	now := f.Host.Now()
-	if f.giveUpAt = now.Add(stillMax); now.Sub(f.sentAt) >= stillMax/6 {
-		f.tell(Message{kind: kindBusy})
+	f.giveUpAt = now.Add(stallMax)
+	if now.Sub(f.sentAt) >= stallMax/6 {
+		f.sendToSource(Message{kind: kindBusy})
 	}
 }
 
@@ -117,6 +120,7 @@ func (f *Fetcher) moved() {
 func (f *Fetcher) Receive(from int, m *Message) error {
 	switch {
 	case !f.Active() || f.stage == fetchReady || from != f.from || m.attempt != f.attempt:
+		// It belongs to an attempt that needs no more messages.
 	case m.kind == kindRefuse:
 		f.GiveUp("that node says " + strconv.Quote(string(m.data)))
 	case m.kind == kindData:
@@ -135,7 +139,7 @@ func (f *Fetcher) Receive(from int, m *Message) error {
 func (f *Fetcher) onOffer(m *Message) {
 	var err error
 	f.offer, err = format.DecodeSuperblock(m.data, 0)
-	if err := fitting(err, m.file.first <= f.offer.SnapshotRecords); err != nil {
+	if err := errUnless(err, m.file.first <= f.offer.SnapshotRecords); err != nil {
 		f.GiveUp("the offer: " + err.Error())
 		return
 	}
@@ -152,19 +156,19 @@ func (f *Fetcher) consider(m *Message) {
 	}
 }
 
-// OnPeer is called when a node is connected, or no longer. What was on the way
-// is asked for again.
-func (f *Fetcher) OnPeer(place int, up bool) {
+// OnPeer is called when the link to a node opens or closes. Reads that were in
+// flight are repeated.
+func (f *Fetcher) OnPeer(index int, up bool) {
 	switch {
-	case !f.Active() || place != f.from:
+	case !f.Active() || index != f.from:
 	case f.stage == fetchAsking:
 		f.GiveUp("the link broke")
 	case !up:
-		f.awayAt = f.Host.Now().Add(awayMax)
+		f.reconnectBy = f.Host.Now().Add(disconnectedMax)
 	default:
 		f.Coverage.Reach("catchup.resumed")
-		f.awayAt = clock.Never
-		f.askAnew()
+		f.reconnectBy = clock.Never
+		f.restartReads()
 	}
 }
 
@@ -180,7 +184,7 @@ func (f *Fetcher) Deadline() clock.Instant {
 	if !f.Active() {
 		return clock.Never
 	}
-	return min(f.giveUpAt, f.awayAt)
+	return min(f.giveUpAt, f.reconnectBy)
 }
 
 func (f *Fetcher) diskFailed(err disk.Errno) {
@@ -201,8 +205,10 @@ func (f *Fetcher) GiveUp(why string) {
 	f.Coverage.Reach("catchup.gave_up")
 	now := f.Host.Now()
 	f.nextAt = now.Add(min(pauseMin<<min(f.failures, 8), pauseMax))
-	if f.noRoom = f.last.Err == disk.ErrNoSpace; f.noRoom {
-		// The next attempt may be in vain, too: the source gets a rest.
+	f.noRoom = f.last.Err == disk.ErrNoSpace
+	if f.noRoom {
+		// The next attempt may fail too. Wait as long again as this one took,
+		// to spare the source.
 		f.Coverage.Reach("catchup.disk_full")
 		f.nextAt = f.nextAt.Add(now.Sub(f.begunAt))
 	}
@@ -213,8 +219,10 @@ func (f *Fetcher) GiveUp(why string) {
 }
 
 func (f *Fetcher) end(k kind, next fetchStage) {
-	f.tell(Message{kind: k})
-	f.stage, f.positions, f.own, f.scan, f.stream = next, positions{}, nil, scan{}, stream{}
+	f.sendToSource(Message{kind: k})
+	f.stage = next
+	f.positions, f.own = positions{}, nil
+	f.scan, f.stream = scan{}, stream{}
 }
 
 // Ready reports whether the copy is whole and synced.

@@ -21,7 +21,7 @@ func (f *Fetcher) copyAll(metadata file) {
 	f.do(func() { f.copyFiles(files) }, steps...)
 }
 
-// firstFiles returns the first file of each kind, but for segments.
+// firstFiles returns the first file of each kind, except segments.
 func firstFiles(sb *format.Superblock, metadata file) []file {
 	var files []file
 	if sb.CheckpointOp > 0 {
@@ -36,7 +36,7 @@ func firstFiles(sb *format.Superblock, metadata file) []file {
 	return files
 }
 
-// copyFiles copies what is no segment.
+// copyFiles copies the files that are not segments.
 func (f *Fetcher) copyFiles(files []file) {
 	if len(files) == 0 {
 		f.copyPartitions()
@@ -44,7 +44,8 @@ func (f *Fetcher) copyFiles(files []file) {
 	}
 	f.scan = scan{file: files[0]}
 	f.fetch(func() {
-		if files[0].first = f.scan.next; f.scan.last {
+		files[0].first = f.scan.next
+		if f.scan.last {
 			files = files[1:]
 		}
 		f.copyFiles(files)

@@ -27,7 +27,7 @@ const (
 	kindRecords                   // data is whole records, perhaps none
 )
 
-// Bounds of what is on the way.
+// Bounds of what is in flight.
 const (
 	chunkBytesMax = 256 << 10
 	window        = 4 // chunks
@@ -142,12 +142,22 @@ func (m *Message) header() []byte {
 // Decode reads a message. It borrows b.
 func Decode(b []byte) (Message, error) {
 	be := binary.BigEndian
-	if len(b) < headerSize || !IsMessage(b) || kind(b[0]) > kindRecords || fileKind(b[1]) > fileSegment || b[2] > hasGeneration || b[3] != 0 {
+	if len(b) < headerSize {
+		return Message{}, ErrMessage
+	}
+	knownKinds := IsMessage(b) && kind(b[0]) <= kindRecords && fileKind(b[1]) <= fileSegment
+	knownFlags := b[2] <= hasGeneration && b[3] == 0
+	if !knownKinds || !knownFlags {
 		return Message{}, ErrMessage
 	}
 	m := Message{
-		kind: kind(b[0]), file: file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:]), 0},
-		attempt: be.Uint64(b[16:]), stream: be.Uint64(b[24:]), offset: int64(be.Uint64(b[32:])), size: int64(be.Uint64(b[40:])), data: b[headerSize:],
+		kind:    kind(b[0]),
+		file:    file{fileKind(b[1]), op.TopicID(be.Uint16(b[4:])), op.PartitionID(be.Uint16(b[6:])), be.Uint64(b[8:]), 0},
+		attempt: be.Uint64(b[16:]),
+		stream:  be.Uint64(b[24:]),
+		offset:  int64(be.Uint64(b[32:])),
+		size:    int64(be.Uint64(b[40:])),
+		data:    b[headerSize:],
 	}
 	if b[2] == hasGeneration {
 		if len(m.data) < generationSize || be.Uint64(m.data) == 0 {
@@ -156,9 +166,23 @@ func Decode(b []byte) (Message, error) {
 		m.file.generation = op.Generation(be.Uint64(m.data))
 		m.data = m.data[generationSize:]
 	}
-	if m.offset < 0 || m.size < 0 || len(m.data) > chunkBytesMax && m.kind != kindRecords || m.kind == kindRefuse && len(m.data) > reasonMax ||
-		(m.ForSource() || m.ForDonor()) && (len(m.data) > 0 || m.size > chunkBytesMax) {
+	if !m.withinBounds() {
 		return Message{}, ErrMessage
 	}
 	return m, nil
+}
+
+// withinBounds reports whether the numbers and the data of m suit its kind.
+func (m *Message) withinBounds() bool {
+	switch {
+	case m.offset < 0 || m.size < 0:
+		return false
+	case m.ForSource() || m.ForDonor(): // a request
+		return len(m.data) == 0 && m.size <= chunkBytesMax
+	case m.kind == kindRefuse:
+		return len(m.data) <= reasonMax
+	case m.kind == kindRecords:
+		return true // one record may be larger than a chunk
+	}
+	return len(m.data) <= chunkBytesMax
 }

@@ -39,20 +39,23 @@ func (f *Fetcher) mayHave() bool {
 // source is asked for the header of its last record.
 func (f *Fetcher) checkOwn(at int64, buf []byte) {
 	f.do(func() {
-		f.moved()
+		f.noteProgress()
 		s := &f.scan
 		done, err := s.feed(buf[:f.last.N], f.ownSize(s.file.first))
 		// The store still runs. It appends to a segment until it has begun the
 		// next one, and recovery cuts only the last one back.
-		fixed := s.last && s.version == format.NewestSegment || !s.last && max(f.ownSize(s.next), f.ownSize(s.following())) > 0
+		final := s.version == format.NewestSegment
+		if !s.last {
+			final = max(f.ownSize(s.next), f.ownSize(s.following())) > 0 // the next one exists
+		}
 		switch {
-		case err != nil, done && !fixed:
+		case err != nil, done && !final:
 			f.download()
 		case !done:
 			f.checkOwn(at+f.last.N, buf)
 		default:
 			f.stream.waiting = true
-			f.askAnew()
+			f.restartReads()
 		}
 	}, read(at, buf))
 }
@@ -66,6 +69,7 @@ func (f *Fetcher) compareOwn(m *Message) {
 		return
 	}
 	f.Coverage.Reach("catchup.segment_kept")
-	f.kept, f.stream.local, f.stream.waiting = f.kept+s.offset, false, false
+	f.kept += s.offset
+	f.stream.local, f.stream.waiting = false, false
 	f.do(f.stream.then, syncFile(), closeFile(), create(s.file.path(s.sb)), closeFile())
 }

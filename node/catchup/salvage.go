@@ -10,11 +10,12 @@ import (
 )
 
 // salvage reads so many bytes of the damaged segment, for records that no Donor
-// has given. The store cannot tell where a record begins after a damaged one. A
-// repair can: the new file has the layout of the old one.
+// has given. The store cannot sendToSource where a record begins after a
+// damaged one. A repair can: the new file has the layout of the old one.
 func (m *Mender) salvage(bytes int) {
-	g := &m.mending
-	if g.donors, g.giveUpAt = nil, clock.Never; g.Shared {
+	g := &m.repair
+	g.sources, g.giveUpAt = nil, clock.Never
+	if g.Shared {
 		m.notFound()
 		return
 	}
@@ -24,7 +25,8 @@ func (m *Mender) salvage(bytes int) {
 	}
 	header, b := make([]byte, format.SegmentHeaderSize), make([]byte, bytes)
 	m.old.do(func() {
-		if b = b[:m.old.last.N]; m.isForeign(header, f) {
+		b = b[:m.old.last.N]
+		if m.isForeign(header, f) {
 			b = nil
 		}
 		m.old.do(func() { m.takeSalvaged(b, bytes) }, closeFile())
@@ -45,7 +47,7 @@ func (m *Mender) isForeign(header []byte, f file) bool {
 // takeSalvaged takes the whole records at the front of b, which a read of so
 // many bytes has returned.
 func (m *Mender) takeSalvaged(b []byte, bytes int) {
-	g, end := &m.mending, 0
+	g, end := &m.repair, 0
 	for next := g.next; next <= g.Last; next++ {
 		rec, n, err := format.DecodeRecord(b[end:])
 		if end == 0 && n > bytes {
@@ -67,5 +69,5 @@ func (m *Mender) takeSalvaged(b []byte, bytes int) {
 
 // notFound gives the repair up: no node has its next record.
 func (m *Mender) notFound() {
-	m.skip(fmt.Sprintf("no other node has given record %d", m.mending.next))
+	m.skip(fmt.Sprintf("no other node has given record %d", m.repair.next))
 }

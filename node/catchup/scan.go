@@ -88,7 +88,12 @@ func (s *scan) feed(b []byte, size int64) (done bool, err error) {
 	if s.last || s.offset+int64(len(b)) < size {
 		return s.last, nil
 	}
-	if len(b) > 0 || s.file.kind < fileMetadata || s.next == s.file.first || s.file.kind == fileSegment && s.next > uint64(s.end.Base) {
+	// The file has ended before the checkpoint's end. That is right only if it
+	// is one of a series, has whole units, and is not the last of the series.
+	inSeries := s.file.kind >= fileMetadata
+	wholeUnits := len(b) == 0 && s.next != s.file.first
+	lastOfSeries := s.file.kind == fileSegment && s.next > uint64(s.end.Base)
+	if !inSeries || !wholeUnits || lastOfSeries {
 		return false, errShort
 	}
 	return true, nil // the next file goes on
@@ -115,8 +120,8 @@ func (s *scan) unitSize(b []byte) (int, error) {
 	return format.BlockSize(b)
 }
 
-// fitting returns the error of a decoder, or errMisfit.
-func fitting(err error, fits bool) error {
+// errUnless returns the error of a decoder, or else errMisfit unless fits.
+func errUnless(err error, fits bool) error {
 	if err == nil && !fits {
 		return errMisfit
 	}
@@ -134,11 +139,11 @@ func (s *scan) unit(b []byte) error {
 	case fileSnapshot:
 		s.sum = crc32.Update(s.sum, op.Castagnoli, b)
 		s.last = uint64(s.offset)+uint64(len(b))-format.MetadataHeaderSize >= s.snapshot.Length
-		return fitting(nil, !s.last || s.sum == s.snapshot.CRC)
+		return errUnless(nil, !s.last || s.sum == s.snapshot.CRC)
 	case fileMetadata:
 		r, _, err := format.DecodeMetadataRecord(b)
 		s.last = s.next >= s.sb.MetadataRecords
-		return fitting(err, r.Offset == number)
+		return errUnless(err, r.Offset == number)
 	case fileSegment:
 		return s.record(b, op.Sequence(number))
 	default:
@@ -152,19 +157,19 @@ func (s *scan) header(b []byte) error {
 	case fileSnapshot:
 		h, err := format.DecodeSnapshotHeader(b)
 		s.snapshot = h
-		return fitting(err, h.ClusterID == sb.ClusterID && h.Offset == sb.SnapshotRecords && h.Epoch == sb.SnapshotEpoch)
+		return errUnless(err, h.ClusterID == sb.ClusterID && h.Offset == sb.SnapshotRecords && h.Epoch == sb.SnapshotEpoch)
 	case fileMetadata:
 		h, err := format.DecodeMetadataHeader(b)
-		return fitting(err, h.ClusterID == sb.ClusterID && h.Offset == f.first)
+		return errUnless(err, h.ClusterID == sb.ClusterID && h.Offset == f.first)
 	case fileSegment:
 		h, err := format.DecodeSegmentHeader(b)
 		s.version, s.index = h.FormatVersion, make([]byte, format.SegmentHeaderSize)
 		h.PutIndex(s.index)
-		return fitting(err, h.ClusterID == sb.ClusterID && f.hasHeader(&h))
+		return errUnless(err, h.ClusterID == sb.ClusterID && f.hasHeader(&h))
 	default:
 		h, err := format.DecodeCheckpointHeader(b, [...]string{fileLog: format.LogCheckpointMagic, fileCursor: format.CursorCheckpointMagic}[f.kind])
 		s.sum = h.Seed()
-		return fitting(err, h.ClusterID == sb.ClusterID && h.Number == sb.CheckpointOp && h.Epoch == sb.CheckpointEpoch && h.Hash == sb.CheckpointHash)
+		return errUnless(err, h.ClusterID == sb.ClusterID && h.Number == sb.CheckpointOp && h.Epoch == sb.CheckpointEpoch && h.Hash == sb.CheckpointHash)
 	}
 }
 
@@ -177,15 +182,16 @@ func (s *scan) record(b []byte, sequence op.Sequence) error {
 	copy(s.lastRecord[:], b)
 	s.last, s.lastRecordAt = sequence == s.end.Last, s.offset
 	atEnd := s.isActive() && s.offset+int64(len(b)) == s.end.Offset
-	return fitting(err, r.Sequence == sequence && s.last == atEnd)
+	return errUnless(err, r.Sequence == sequence && s.last == atEnd)
 }
 
 func (s *scan) block(b []byte, number uint32) error {
 	k, _, err := format.DecodeBlock(b, s.sum)
-	if err := fitting(err, k.Number == number); err != nil {
+	if err := errUnless(err, k.Number == number); err != nil {
 		return err
 	}
-	if s.last = k.Kind == format.BlockEnd; s.last || k.Kind == format.BlockPiece {
+	s.last = k.Kind == format.BlockEnd
+	if s.last || k.Kind == format.BlockPiece {
 		return nil
 	}
 	if k.Kind != format.BlockTails || s.file.kind != fileLog {

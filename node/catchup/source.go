@@ -28,7 +28,7 @@ type Source struct {
 	buf   []byte
 }
 
-// NewSource returns the source for the node at a place.
+// NewSource returns the source for the node with the index to.
 func (e *Env) NewSource(to int) *Source {
 	s := &Source{to: to}
 	s.worker = e.newWorker(disk.LaneRead, func(err disk.Errno) {
@@ -76,7 +76,8 @@ func (s *Source) Receive(m *Message, from *store.Store) error {
 }
 
 func (s *Source) offer(attempt uint64, from *store.Store) {
-	if s.release(); from != nil {
+	s.release()
+	if from != nil {
 		s.pin = from.Pin()
 		if sb, ok := from.Superblock(); ok && sb.CheckpointOp == 0 {
 			s.send(s.to, Message{kind: kindBlank, attempt: attempt})
@@ -94,8 +95,8 @@ func (s *Source) offer(attempt uint64, from *store.Store) {
 	s.send(s.to, Message{kind: kindOffer, attempt: attempt, file: file{kind: fileMetadata, first: s.pin.MetadataFirst}, data: slot})
 }
 
-// suspect has this node mend a segment that cannot be copied. It may never read
-// that segment itself.
+// suspect makes this node check, and if needed repair, a segment that cannot be
+// copied. Otherwise it might never read that segment itself.
 func (s *Source) suspect(f file, offset int64) {
 	if f.kind == fileSegment && s.pin != nil && !s.pin.Lost() && f.isIn(s.store) {
 		s.store.Suspect(f.topic, f.partition, op.Sequence(f.first), offset)
@@ -106,7 +107,7 @@ func (s *Source) refuse(attempt uint64, why string) {
 	s.send(s.to, Message{kind: kindRefuse, attempt: attempt, data: []byte(why[:min(len(why), reasonMax)])})
 }
 
-// Hold says whether further reads have to wait.
+// Hold pauses or resumes the reads.
 func (s *Source) Hold(held bool) {
 	s.held = held
 	s.readNext()
@@ -152,7 +153,7 @@ func (s *Source) release() {
 	}
 }
 
-// End gives up what is kept, and tells the other node why.
+// End releases the pin, and tells the other node why.
 func (s *Source) End(why string) {
 	if s.pin != nil {
 		s.refuse(s.attempt, why)
@@ -183,5 +184,5 @@ func (s *Source) Deadline() clock.Instant {
 	if s.pin == nil {
 		return clock.Never
 	}
-	return s.movedAt.Add(stillMax)
+	return s.movedAt.Add(stallMax)
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 )
 
 // syncBytes is how much of a file is written between two syncs. A long sync
@@ -39,26 +38,27 @@ func (f *Fetcher) fetch(then func()) {
 func (f *Fetcher) download() {
 	f.scan = scan{file: f.scan.file, sb: &f.offer, positions: &f.positions, end: f.scan.end, rest: f.scan.rest[:0]}
 	f.stream.waiting, f.stream.local = true, false
-	f.askAnew()
+	f.restartReads()
 	f.do(f.writeNext, closeFile(), create(f.scan.file.path(&f.offer)))
 }
 
-// askAnew asks for what has not come. Earlier reads no longer count.
-func (f *Fetcher) askAnew() {
+// restartReads asks again for all that has not arrived. Answers to earlier
+// reads are ignored from now on.
+func (f *Fetcher) restartReads() {
 	s := &f.stream
 	s.id, s.asked = s.id+1, s.received
 	if s.local && s.waiting {
-		f.tell(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: f.scan.lastRecordAt, size: int64(len(f.scan.lastRecord))})
+		f.sendToSource(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: f.scan.lastRecordAt, size: int64(len(f.scan.lastRecord))})
 		return
 	}
 	f.ask()
 }
 
-// ask asks for as much as may be on the way (invariant 5).
+// ask asks for as much as may be in flight (invariant 5).
 func (f *Fetcher) ask() {
 	s := &f.stream
 	for ; s.waiting && s.asked < max(s.size, 1) && s.asked < s.written+window*f.chunk; s.asked += f.chunk {
-		f.tell(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: s.asked, size: f.chunk})
+		f.sendToSource(Message{kind: kindRead, file: f.scan.file, stream: s.id, offset: s.asked, size: f.chunk})
 	}
 }
 
@@ -67,21 +67,24 @@ func (f *Fetcher) onData(m *Message) error {
 	if !s.waiting || m.stream != s.id {
 		return nil
 	}
-	if f.moved(); s.local {
+	f.noteProgress()
+	if s.local {
 		f.compareOwn(m)
 		return nil
 	}
 	if m.offset != s.received || m.offset >= s.asked || int64(len(m.data)) > f.chunk {
 		return ErrMessage
 	}
-	if s.size = m.size; f.scan.isActive() {
-		s.size = f.scan.end.Offset // the source has gone on
+	s.size = m.size
+	if f.scan.isActive() {
+		s.size = f.scan.end.Offset // the source may have appended since the checkpoint
 	}
 	var chunk []byte
 	if n := len(s.spare) - 1; n >= 0 {
 		chunk, s.spare = s.spare[n][:0], s.spare[:n]
 	}
-	s.chunks, s.received = append(s.chunks, append(chunk, m.data...)), s.received+f.chunk
+	s.chunks = append(s.chunks, append(chunk, m.data...))
+	s.received += f.chunk
 	f.writeNext()
 	return nil
 }
@@ -89,7 +92,8 @@ func (f *Fetcher) onData(m *Message) error {
 // writeNext checks and writes the next chunk.
 func (f *Fetcher) writeNext() {
 	s := &f.stream
-	if f.ask(); f.busy() || len(s.chunks) == 0 {
+	f.ask()
+	if f.busy() || len(s.chunks) == 0 {
 		return
 	}
 	chunk := s.chunks[0]
@@ -100,7 +104,7 @@ func (f *Fetcher) writeNext() {
 	}
 	if err != nil {
 		f.Coverage.Reach("catchup.source_damaged")
-		f.tell(Message{kind: kindSuspect, file: f.scan.file, offset: f.scan.offset})
+		f.sendToSource(Message{kind: kindSuspect, file: f.scan.file, offset: f.scan.offset})
 		f.GiveUp(fmt.Sprintf("its file %s at offset %d: %v", f.scan.file.path(&f.offer), f.scan.offset, err))
 		return
 	}
@@ -108,7 +112,7 @@ func (f *Fetcher) writeNext() {
 		s.waiting, chunk = false, chunk[:f.scan.offset-s.written]
 	}
 	steps, end := []disk.Request{write(s.written, chunk)}, s.written+int64(len(chunk))
-	if (done || end/syncBytes > s.written/syncBytes) && !fault.On("catchup_copy_not_synced") {
+	if done || end/syncBytes > s.written/syncBytes {
 		steps = append(steps, syncFile())
 	}
 	then := f.writeNext
@@ -116,7 +120,9 @@ func (f *Fetcher) writeNext() {
 		steps, then = append(steps, closeFile()), s.then
 	}
 	f.do(func() {
-		s.written, s.spare, f.fetched = end, append(s.spare, chunk), f.fetched+int64(len(chunk))
+		s.written = end
+		s.spare = append(s.spare, chunk)
+		f.fetched += int64(len(chunk))
 		then()
 	}, steps...)
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -20,26 +19,22 @@ type Switch struct {
 func (e *Env) NewSwitch(done func()) *Switch {
 	s := &Switch{done: done}
 	s.worker = e.newWorker(disk.LaneBackground, func(err disk.Errno) {
-		if s.patient || err != disk.ErrNoSpace {
+		if s.waitsForSpace || err != disk.ErrNoSpace {
 			s.Host.Fail(s.path, err)
 			return
 		}
-		s.do(s.Start, closeFile()) // the copy does not count
+		s.do(s.Start, closeFile()) // the copy is not committed, so Start removes it
 	})
 	return s
 }
 
-// Commit makes a whole copy count, and goes on with Start. offer is the
-// source's superblock, and own this node's.
+// Commit makes a complete copy the node's state, by giving it a superblock, and
+// continues with Start. offer is the source's superblock, and own this node's.
 func (s *Switch) Commit(offer, own *format.Superblock) {
 	sb := *offer
-	sb.FormatVersion, sb.NodeID, sb.Revision, sb.Promised = own.FormatVersion, own.NodeID, own.Revision+1, own.Promised
-	if !fault.On("catchup_learner_forgotten") {
-		sb.Learner = own.Learner
-	}
-	if fault.On("catchup_takes_promise") {
-		sb.Promised = offer.Promised
-	}
+	sb.FormatVersion, sb.NodeID, sb.Revision = own.FormatVersion, own.NodeID, own.Revision+1
+	sb.Promised = own.Promised // invariant 4
+	sb.Learner = own.Learner
 	// Recovery fills the empty file, as if its preparation was interrupted.
 	sb.JournalFirst, sb.JournalCurrent = max(own.JournalFirst, own.JournalCurrent)+1, 0
 	slots := make([]byte, format.SuperblockSize)
@@ -50,14 +45,14 @@ func (s *Switch) Commit(offer, own *format.Superblock) {
 	for _, dir := range dirs {
 		steps = append(steps, syncDir(format.Incoming(dir)))
 	}
-	s.patient = false
+	s.waitsForSpace = false
 	s.do(s.Start, append(steps, syncDir(format.IncomingDir), syncDir(""), rename(format.Incoming(temp), format.Incoming(format.SuperblockName)))...)
 }
 
-// Mend moves the files of a Mender to their places, and goes on with Start.
-// Each of them is right by itself, so it may be interrupted anywhere.
+// Mend moves the repaired files into the data directory, and continues with
+// Start. Each file is valid by itself, so a crash may interrupt this anywhere.
 func (s *Switch) Mend() {
-	s.patient = false
+	s.waitsForSpace = false
 	s.walk(format.Incoming(format.TopicsDir), func(dir string, files []disk.DirEntry) []disk.Request {
 		own := strings.TrimPrefix(dir, format.Incoming(""))
 		steps := []disk.Request{syncDir(format.IncomingDir), syncDir(dir), mkdir(own)}
@@ -68,18 +63,18 @@ func (s *Switch) Mend() {
 	}, s.Start)
 }
 
-// syncMended syncs the names that Mend may have changed, in this process or in
-// the last one. The store will append to these files.
-func (s *Switch) syncMended() {
+// syncRepaired syncs the names that Mend may have changed, in this process or
+// in the last one. The store will append to these files.
+func (s *Switch) syncRepaired() {
 	s.walk(format.Incoming(format.TopicsDir), func(dir string, _ []disk.DirEntry) []disk.Request {
 		return []disk.Request{syncDir(strings.TrimPrefix(dir, format.Incoming(""))), syncDir(dir)}
 	}, s.cleanUp)
 }
 
-// Start finishes a switch, or removes a copy that does not count. It first
+// Start finishes a switch, or removes a copy that is not committed. It first
 // syncs the names that it has found: the last process may not have.
 func (s *Switch) Start() {
-	s.patient = true
+	s.waitsForSpace = true
 	s.do(func() {
 		left := s.last.Entries
 		switch {
@@ -90,7 +85,7 @@ func (s *Switch) Start() {
 			s.do(func() { s.moveKept(left) }, syncDir(format.IncomingDir), remove(format.SuperblockName), syncDir(""))
 		default:
 			s.Coverage.Reach("catchup.leftover_removed")
-			s.do(s.syncMended, syncDir(""), syncDir(format.IncomingDir))
+			s.do(s.syncRepaired, syncDir(""), syncDir(format.IncomingDir))
 		}
 	}, list(format.IncomingDir))
 }
@@ -131,10 +126,10 @@ func (s *Switch) moveDirs(left []disk.DirEntry) {
 
 func (s *Switch) cleanUp() { s.removeIncoming(s.done) }
 
-// Clear removes this node's files but for the superblock and the ballast, and
+// Clear removes this node's files except the superblock and the ballast, and
 // calls done. The superblock must say that they are dropped.
 func (s *Switch) Clear(done func()) {
-	s.patient = true
+	s.waitsForSpace = true
 	s.clear(dirs[:], done)
 }
 

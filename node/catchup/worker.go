@@ -13,10 +13,10 @@ import (
 // is submitted only when those before it have succeeded.
 type worker struct {
 	*Env
-	slot    uint32
-	lane    disk.Lane
-	failed  func(err disk.Errno) // is called in place of then
-	patient bool                 // a full disk is waited for
+	slot          uint32
+	lane          disk.Lane
+	failed        func(err disk.Errno) // is called in place of then
+	waitsForSpace bool                 // a request that finds the disk full is repeated
 
 	steps     []disk.Request
 	then      func()
@@ -48,7 +48,8 @@ func (w *worker) take(out []disk.Request) []disk.Request {
 	}
 	r, owner := w.steps[0], cmp.Or(w.owner, Owner)
 	r.Lane, r.Tag, r.Handle = w.lane, disk.Tag{Owner: owner, Slot: w.slot}, disk.Handle(uint32(owner)<<24|w.slot)
-	if w.inFlight = true; r.Path != "" {
+	w.inFlight = true
+	if r.Path != "" {
 		w.path = r.Path
 	}
 	return append(out, r)
@@ -63,11 +64,12 @@ func (w *worker) complete(c *disk.Completion) {
 	case w.dropped:
 		w.dropped = false
 	case succeeded(c):
-		if w.steps = w.steps[1:]; !w.busy() {
+		w.steps = w.steps[1:]
+		if !w.busy() {
 			w.steps = nil
 			w.then()
 		}
-	case c.Err == disk.ErrTooManyFiles, c.Err == disk.ErrNoSpace && w.patient:
+	case c.Err == disk.ErrTooManyFiles, c.Err == disk.ErrNoSpace && w.waitsForSpace:
 		w.notBefore = w.Host.Now().Add(retryEvery)
 		w.Host.Stalled(w.path, c.Err)
 	default:
@@ -81,7 +83,7 @@ func succeeded(c *disk.Completion) bool {
 	switch c.Kind {
 	case disk.KindClose:
 		return true
-	case disk.KindList, disk.KindSyncDir: // of what is no directory
+	case disk.KindList, disk.KindSyncDir: // a missing directory, or a file in its place
 		return c.Err == disk.OK || c.Err == disk.ErrNotExist || c.Err == disk.ErrInvalid
 	case disk.KindRemove, disk.KindRename:
 		return c.Err == disk.OK || c.Err == disk.ErrNotExist
@@ -91,7 +93,7 @@ func succeeded(c *disk.Completion) bool {
 }
 
 // walk executes the steps that visit returns for each directory under dir, and
-// last those for dir itself. visit gets what is no directory.
+// last those for dir itself. visit gets the files of the directory.
 func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) []disk.Request, then func()) {
 	w.do(func() {
 		rest := w.last.Entries
@@ -100,7 +102,8 @@ func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) 
 		next = func() {
 			for len(rest) > 0 {
 				e := rest[0]
-				if rest = rest[1:]; e.Dir {
+				rest = rest[1:]
+				if e.Dir {
 					w.walk(dir+"/"+e.Name, visit, next)
 					return
 				}
@@ -112,7 +115,7 @@ func (w *worker) walk(dir string, visit func(dir string, files []disk.DirEntry) 
 	}, list(dir))
 }
 
-// removeIncoming removes a copy that does not count, or what a switch has left.
+// removeIncoming removes an uncommitted copy, or the leftovers of a switch.
 func (w *worker) removeIncoming(then func()) { w.removeAll(format.IncomingDir, then) }
 
 // removeAll removes a directory at the root, with all that is in it.

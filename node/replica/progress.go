@@ -23,7 +23,7 @@ func (r *Replica) Progress(index int) Progress {
 }
 
 // NeedsCheckpoint reports whether this leader's journal lacked the next entry
-// of the follower at a index, when it was read last.
+// of a follower, when it was read last.
 func (r *Replica) NeedsCheckpoint(index int) bool {
 	p := &r.peers[index]
 	return p.connected && p.nextKnown && p.missing == p.next.Number+1

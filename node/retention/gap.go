@@ -2,7 +2,6 @@ package retention
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
@@ -33,13 +32,13 @@ type segmentMemory struct {
 }
 
 // gapWalk is the part of a visit that goes over these segments, as far as all
-// groups have come.
+// groups have read.
 type gapWalk struct {
 	store   gapStore
 	step    gapStep
 	segment op.Gap
 	group   op.GroupID  // the last one that has settled the segment
-	aged    op.Sequence // no message of it up to here was due too late to be old
+	aged    op.Sequence // its due times up to here are old enough
 	before  map[op.Sequence]segmentMemory
 }
 
@@ -58,7 +57,8 @@ const (
 func (p *Planner) beginGaps() {
 	r, v := &p.round, &p.round.visit
 	store, ok := p.host.Store().(gapStore)
-	// The states of dead letters are kept by ranges, so a twin has no gaps.
+	// The states of dead letters are kept by ranges, so a dead-letter topic has
+	// no gaps.
 	if !ok || r.topic.IsTwin() || p.view.Settings().Version < op.VersionFourth {
 		return
 	}
@@ -143,7 +143,7 @@ func (p *Planner) tryRules(t *topic) {
 		p.remember(was)
 	}
 
-	graceIsOver := p.now.Mono.Sub(was.settledAt) >= t.grace || fault.On("gap_without_grace")
+	graceIsOver := p.now.Mono.Sub(was.settledAt) >= t.grace
 	beyondSize := t.bytes > 0 && uint64(w.store.BytesAbove(r.topic, v.part, w.segment.Last)) >= t.bytes
 	if bySettled && graceIsOver || beyondSize {
 		p.proposeGap()
@@ -160,12 +160,12 @@ func (p *Planner) tryRules(t *topic) {
 	case bySettled || status != segment.Hit:
 		w.step = gapNext
 	default:
-		w.step = gapNone // later ones are neither old nor beyond the size
+		w.step = gapNone // later segments are neither old nor beyond the size limit
 	}
 }
 
 // readTimeOfSegment raises oldTo if the last record of the segment is old. It
-// reads that only if it may be. Hit stands for no read, too.
+// skips the read if that record cannot be old, and then returns Hit too.
 func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 	r, v := &p.round, &p.round.visit
 	last, wall := v.walk.segment.Last, uint64(p.now.Wall)
@@ -183,8 +183,8 @@ func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 	return status
 }
 
-// passDueTimesOfSegment takes one step towards a message of the segment that
-// its due time keeps young.
+// passDueTimesOfSegment takes one step in the search for a delayed message of
+// the segment whose due time is too recent for removal by age.
 func (p *Planner) passDueTimesOfSegment(t *topic) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	since := int64(p.host.LogTime()) - int64(t.millis)

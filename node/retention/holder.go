@@ -2,15 +2,15 @@ package retention
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// Holder is the first message of a partition that retention would take, and may
-// not.
+// Holder is the first message of a partition that retention would remove, but
+// must keep.
 type Holder struct {
 	Sequence op.Sequence // 0: there is none
 	Group    op.GroupID  // that has not settled it; 0: it is not due
 }
 
-// Holder returns what holds retention back in a partition. It knows the group
-// from the last round, so only on the leader.
+// Holder returns the message that blocks retention in a partition. It knows the
+// group from the last round, so only on the leader.
 func (p *Planner) Holder(id op.TopicID, part op.PartitionID) Holder {
 	t := p.topics[id]
 	if t == nil || !t.partitions[part].held {

@@ -61,7 +61,7 @@ type Planner struct {
 	acceptingSince clock.Instant // without a break
 }
 
-// round is where a round is.
+// round is the progress of the present round.
 type round struct {
 	active   bool
 	steps    int
@@ -97,7 +97,7 @@ func (p *Planner) count(k op.Kind, n int) {
 	}
 }
 
-// OnApplied is called when such an op is applied.
+// OnApplied is called when an op that the node proposed is applied.
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
 	switch o.Kind {
@@ -121,7 +121,11 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 // Deadline returns when Tick has something to do though nothing happened.
 func (p *Planner) Deadline() clock.Instant {
 	switch r := &p.round; {
-	case !r.active && (p.nextAt == clock.Never || p.pending > 0), r.reading, p.changes > 0, p.pending >= pendingMax, !p.host.Accepts():
+	case !r.active && (p.nextAt == clock.Never || p.pending > 0):
+		return clock.Never // no round is planned, or the last one's ops are not applied
+	case r.reading || p.pending >= pendingMax: // invariant 2
+		return clock.Never
+	case p.changes > 0 || !p.host.Accepts(): // invariant 1
 		return clock.Never
 	case r.active:
 		return p.now.Mono
@@ -129,7 +133,8 @@ func (p *Planner) Deadline() clock.Instant {
 	return max(p.nextAt, p.now.Mono)
 }
 
-// Tick is called in each turn. It has what operators leave of their budget.
+// Tick is called in each turn. It shares the work budget of operators' queries,
+// which run first.
 func (p *Planner) Tick(now clock.Reading) {
 	if !p.accepting {
 		p.acceptingSince = now.Mono
@@ -137,7 +142,8 @@ func (p *Planner) Tick(now clock.Reading) {
 	p.accepting = p.host.Accepts()
 
 	r, meter := &p.round, p.view.Work()
-	for p.now, r.reading = now, false; p.Deadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
+	p.now, r.reading = now, false
+	for ; p.Deadline() <= now.Mono && !meter.Full(work.Queries); r.steps++ {
 		meter.Step(work.Queries, "retention")
 		meter.Visit(1)
 		switch {
@@ -155,16 +161,19 @@ func (p *Planner) Tick(now clock.Reading) {
 	}
 }
 
-// setting returns a setting of a topic. A twin has those of its source.
+// setting returns a setting of a topic. A dead-letter topic has the settings of
+// its source.
 func (p *Planner) setting(id op.TopicID, s op.Setting) uint64 {
 	return p.view.TopicOverrides((id-1)|1).Get(s, p.defaults.Value(s))
 }
 
-// nextGroup ends the next group if it is idle for too long, or else the round.
+// nextGroup deletes the next group if it has been idle for too long. After the
+// last group it ends the round.
 func (p *Planner) nextGroup() {
 	r := &p.round
 	g, ok := p.view.NextGroup(r.group)
-	if r.group, r.active = g.ID, ok; !ok {
+	r.group, r.active = g.ID, ok
+	if !ok {
 		if r.ruled {
 			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause+clock.Duration(r.steps)*stepPause))
 		}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -17,12 +16,15 @@ const (
 	slackMax   = 5 * clock.Minute
 )
 
-// rule is the settings of a topic or twin.
+// rule is the retention settings of a topic or dead-letter topic.
 type rule struct {
 	settled, force bool
 	grace          clock.Duration
 	millis, bytes  uint64
 }
+
+// removes reports whether the rule ever removes a message.
+func (r rule) removes() bool { return r.settled || r.millis != 0 || r.bytes != 0 }
 
 // topic is what earlier rounds have found out under one rule.
 type topic struct {
@@ -53,24 +55,25 @@ type visit struct {
 	partition
 	begun bool
 	part  op.PartitionID
-	aged  op.Sequence // no message up to here was due too late to be old
+	aged  op.Sequence // the due times up to here are old enough
 	aging bool        // aged may still rise
 	high  op.Sequence // the search: nothing above is old
 	group op.GroupID  // the walk: the last one, 0 for none
 	floor op.Sequence // the lowest so far
 
-	reached op.Sequence // the lowest that a group has not come to, so far
+	reached op.Sequence // the lowest that a group has not read, so far
 	trimmed bool        // the Trim was proposed, if there is one
 	walk    gapWalk
 }
 
 func (p *Planner) ruleOf(id op.TopicID) rule {
-	r := rule{force: p.setting(id, op.SettingRetentionForce) != 0 || fault.On("retention_always_forced")}
-	if id%2 == 0 {
+	r := rule{force: p.setting(id, op.SettingRetentionForce) != 0}
+	if id%2 == 0 { // a dead-letter topic
 		r.millis = p.setting(id, op.SettingDeadLetterRetention)
 		return r
 	}
-	r.settled, r.grace = p.setting(id, op.SettingRetentionSettled) != 0, clock.Duration(p.setting(id, op.SettingRetentionGrace))*clock.Millisecond
+	r.settled = p.setting(id, op.SettingRetentionSettled) != 0
+	r.grace = clock.Duration(p.setting(id, op.SettingRetentionGrace)) * clock.Millisecond
 	r.millis, r.bytes = p.setting(id, op.SettingRetentionMillis), p.setting(id, op.SettingRetentionBytes)
 	return r
 }
@@ -78,17 +81,18 @@ func (p *Planner) ruleOf(id op.TopicID) rule {
 // continueTopic takes one step in the round's topic.
 func (p *Planner) continueTopic() {
 	r, v := &p.round, &p.round.visit
-	t, now := p.topics[r.topic], p.ruleOf(r.topic)
-	if _, ok := p.view.Topic(r.topic); !ok || !now.settled && now.millis == 0 && now.bytes == 0 {
+	t, current := p.topics[r.topic], p.ruleOf(r.topic)
+	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() {
 		delete(p.topics, r.topic)
 		r.left, *v = 0, visit{}
 		return
 	}
-	if t == nil || t.rule != now {
-		t, *v = &topic{rule: now, partitions: map[op.PartitionID]partition{}}, visit{}
+	if t == nil || t.rule != current {
+		t, *v = &topic{rule: current, partitions: map[op.PartitionID]partition{}}, visit{}
 		p.topics[r.topic] = t
 	}
-	switch r.ruled = true; {
+	r.ruled = true
+	switch {
 	case !v.begun:
 		p.beginVisit(t)
 	case v.aging:
@@ -122,8 +126,9 @@ func (p *Planner) beginVisit(t *topic) {
 	}
 	*v = visit{partition: t.partitions[part], begun: true, part: part, floor: log.LastSeq, reached: log.LastSeq + 1}
 	v.slowest = 0
-	if v.old = max(v.old, trimmed); v.old > trimmed && !t.force {
-		return // a group holds what the last search has found
+	v.old = max(v.old, trimmed)
+	if v.old > trimmed && !t.force {
+		return // a group still needs what the last search has found
 	}
 	if v.seen <= v.old {
 		v.seen, v.seenAt = log.LastSeq, p.now
@@ -139,8 +144,9 @@ func (p *Planner) beginVisit(t *topic) {
 	v.aged, v.aging = v.old, t.millis > 0 && v.old < v.high
 }
 
-// passDueTimes takes one step towards the first message that its due time keeps
-// young. Due times are in no order, so the search cannot find it.
+// passDueTimes takes one step in the search for the first delayed message whose
+// due time is too recent for removal by age. Due times are not ordered, so the
+// binary search cannot find it.
 func (p *Planner) passDueTimes(t *topic) {
 	r, v := &p.round, &p.round.visit
 	since := int64(p.host.LogTime()) - int64(t.millis)
@@ -153,9 +159,9 @@ func (p *Planner) passDueTimes(t *topic) {
 	}
 }
 
-// search halves what is left of the search. A record that cannot be read is
-// kept, until a later one is found to be old, or until this leader has known of
-// it for long enough.
+// search takes one step of the binary search. An unreadable record is kept
+// until a later one is found to be old, or until this leader has known of it
+// for long enough.
 func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	middle := v.high - (v.high-v.old)/2
@@ -241,7 +247,7 @@ func (p *Planner) nextReader(t *topic) bool {
 func (p *Planner) trim(t *topic) {
 	r, v := &p.round, &p.round.visit
 	trimmed := p.view.FirstSeq(r.topic, v.part) - 1
-	due := p.view.DueTo(r.topic, v.part) // a group may come for the others
+	due := p.view.DueTo(r.topic, v.part) // later messages are kept for a group that may still be created
 	if t.force {
 		due = max(due, v.old)
 	}
@@ -254,7 +260,7 @@ func (p *Planner) trim(t *topic) {
 		v.settled = 0
 	} else {
 		v.settled = min(v.settled, v.floor)
-		if p.now.Mono.Sub(v.settledAt) >= t.grace || fault.On("retention_without_grace") {
+		if p.now.Mono.Sub(v.settledAt) >= t.grace {
 			to = max(to, v.settled)
 		}
 		if v.settled <= to { // the grace of the next ones begins

@@ -54,7 +54,8 @@ func TestEditsCompose(t *testing.T) {
 		edits []string
 		want  string
 	}{
-		{[]string{"in p commit\n- n > 0\n+ (n > 0 || a)", "in p commit\n- n > 0 && best > 0\n+ (n > 0 && best > 0) && b"}, "if ((n > 0 || a) && best > 0) && b {"},
+		{[]string{"in p commit\n- n > 0\n+ (n > 0 || a)", "in p commit\n- n > 0 && best > 0\n+ (n > 0 && best > 0) && b"},
+			"if ((n > 0 || a) && best > 0) && b {"},
 		{[]string{"in p\n- best > 0\n+ (best > 0 || a)", "in p\n- && best > 0 {\n+ && best > 0 && b {"}, "(best > 0 || a) && b {"},
 		{[]string{"in p\n  n = min(n, best)\n+ n++ // why", "in p\n- min(n, best)\n+ min(n, best) + a"}, "n = min(n, best) + a n++ }"},
 		{[]string{"in p commit\n- if n > 0 && best > 0 {\n+ if n > 0 && !a && best > 0 {", "in p commit\n+ n--\n  if"}, "n-- if n > 0 && !a && best > 0 {"},

@@ -1,4 +1,4 @@
-// Package diskwatch tells a disk that is slow or hangs from one that is well.
+// Package diskwatch detects a disk that is slow or hangs.
 package diskwatch
 
 import (
@@ -14,7 +14,7 @@ import (
 const (
 	// SlowSyncs is how many slow syncs in a row make a disk slow.
 	SlowSyncs = 3
-	// hungTimeouts is after how many disk timeouts a disk hangs.
+	// hungTimeouts is how many disk timeouts without progress make a disk hung.
 	hungTimeouts = 10
 )
 
@@ -22,9 +22,9 @@ const (
 // is slow or hangs (cluster.md, "Slow disks").
 type Watch struct {
 	timeout clock.Duration
-	lanes   [disk.LaneCount]watchedLane
+	queues  [disk.LaneCount]diskQueue
 
-	syncFrom clock.Instant  // since when the journal's lane works for its next sync
+	syncFrom clock.Instant  // when the writes for the journal's next sync began
 	syncTook clock.Duration // the last one, with the writes before it
 	slowRun  int            // slow syncs in a row
 
@@ -32,34 +32,34 @@ type Watch struct {
 	log    host.Throttle
 }
 
-// watchedLane is one of the disk's queues.
-type watchedLane struct {
+// diskQueue is the state of one disk.Lane.
+type diskQueue struct {
 	open    int           // requests
 	movedAt clock.Instant // when it completed one last, or was idle
 }
 
-// New returns the watch of a disk for which an op may wait so long.
+// New returns a Watch. timeout is how long an op may wait for the disk.
 func New(timeout clock.Duration) *Watch { return &Watch{timeout: timeout} }
 
 // Submit takes the requests of a turn.
 func (w *Watch) Submit(now clock.Instant, requests []disk.Request) {
 	for i := range requests {
-		lane := &w.lanes[requests[i].Lane]
-		if lane.open == 0 {
-			lane.movedAt = now
+		queue := &w.queues[requests[i].Lane]
+		if queue.open == 0 {
+			queue.movedAt = now
 			if requests[i].Lane == disk.LaneJournal {
 				w.syncFrom = now
 			}
 		}
-		lane.open++
+		queue.open++
 	}
 }
 
 // Complete takes the completion of a request.
 func (w *Watch) Complete(now clock.Instant, c *disk.Completion) {
-	lane := &w.lanes[c.Lane]
-	lane.open--
-	lane.movedAt = now
+	queue := &w.queues[c.Lane]
+	queue.open--
+	queue.movedAt = now
 	if c.Lane != disk.LaneJournal || c.Kind != disk.KindSync {
 		return
 	}
@@ -74,13 +74,13 @@ func (w *Watch) Complete(now clock.Instant, c *disk.Completion) {
 // IsSlow reports whether a sync that took so long is slow.
 func (w *Watch) IsSlow(took clock.Duration) bool { return took >= w.timeout/replica.SlowShare }
 
-// stillSince returns since when a queue with requests has completed none, or
-// Never.
+// stillSince returns the earliest time since which a queue has had requests and
+// completed none, or Never.
 func (w *Watch) stillSince() clock.Instant {
 	since := clock.Never
-	for _, lane := range w.lanes {
-		if lane.open > 0 {
-			since = min(since, lane.movedAt)
+	for _, queue := range w.queues {
+		if queue.open > 0 {
+			since = min(since, queue.movedAt)
 		}
 	}
 	return since
@@ -132,7 +132,7 @@ func (w *Watch) Report(n host.Logger) {
 	}
 }
 
-// Deadline returns when the state changes though nothing happened.
+// Deadline returns when the state changes if no request completes.
 func (w *Watch) Deadline(now clock.Instant) clock.Instant {
 	since := w.stillSince()
 	if since == clock.Never {

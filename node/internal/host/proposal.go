@@ -26,7 +26,7 @@ const (
 // In the log it is a ForgetProducer that names no topic.
 func Barrier() *op.Op { return &op.Op{Kind: op.KindForgetProducer} }
 
-// BarrierCommitted reports whether res is what Apply says to a Barrier.
+// BarrierCommitted reports whether res is the result of applying a Barrier.
 func BarrierCommitted(o *op.Op, res *machine.Result) bool {
 	return o.Kind == op.KindForgetProducer && res.Code == wire.CodeSeqExpired
 }

@@ -2,10 +2,10 @@ package host
 
 import "github.com/mortarmq/mortarmq/clock"
 
-// Throttle decides when a wait is logged that comes up again and again, such as
-// one for disk space: at once, and then after pauses of 1, 2, 4 and so on
-// minutes, at most an hour. A wait that did not come up for so long as the last
-// pause is a new one.
+// Throttle limits the log lines about a condition that recurs, such as a full
+// disk. The first is logged at once, and later ones after pauses of 1, 2, 4 and
+// so on minutes, up to an hour. If the condition stays away for a whole pause,
+// the series starts again.
 type Throttle struct {
 	pause clock.Duration
 	next  clock.Instant
@@ -17,7 +17,7 @@ const (
 	pauseMax   = clock.Hour
 )
 
-// Due reports whether the wait is logged now.
+// Due reports whether to log the condition now.
 func (l *Throttle) Due(now clock.Instant) bool {
 	switch {
 	case l.pause == 0 || now >= l.next.Add(l.pause):
@@ -31,8 +31,8 @@ func (l *Throttle) Due(now clock.Instant) bool {
 	return true
 }
 
-// Ended is called when the log has said that the wait is over. The next one is
-// logged after at most FirstPause.
+// Ended is called when the log has said that the condition is over. If it
+// returns, it is logged after at most FirstPause.
 func (l *Throttle) Ended(now clock.Instant) {
 	l.pause = FirstPause
 	l.next = now.Add(FirstPause)

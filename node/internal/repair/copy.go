@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -106,7 +105,7 @@ func (c *copier) Objection(offer *format.Superblock) string {
 	case offer.Promised > r.Epoch():
 		// This node's leader may be deposed, and not have the entry.
 		return "that node is in a later epoch"
-	case !fault.On("catchup_over_newer_log") && r.Covers(checkpoint):
+	case r.Covers(checkpoint):
 		c.m.node.Coverage().Reach("catchup.own_log_is_newer")
 		return "this node's log has all that is in it"
 	}

@@ -1,5 +1,5 @@
-// Package repair decides when a node takes data from another one, and gives
-// data to a node that asks. Package catchup moves the bytes.
+// Package repair decides when a node fetches data from another one, and serves
+// the nodes that fetch from it. Package catchup moves the bytes.
 //
 // Manager owns all of it:
 //

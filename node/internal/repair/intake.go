@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
-// intake holds a follower's next batch back while its records would take the
-// room of a checkpoint (cluster.md, "Full disks"). To the replica that is a
-// write that has not completed.
+// intake delays a follower's next batch if its records would use the disk space
+// that the next checkpoint needs (cluster.md, "Full disks"). To the replica
+// that looks like a write that has not completed.
 type intake struct {
 	throttled   *op.Builder // nil: nothing waits for room
 	throttledAt clock.Instant
@@ -29,8 +29,8 @@ type writtenBatch struct {
 }
 
 const (
-	// neededAfter is how long commit stands still before a follower gives up
-	// the room of its checkpoint.
+	// neededAfter is how long the commit point must stall before a follower
+	// uses the space that it keeps for a checkpoint.
 	neededAfter = clock.Second
 	// throttledQuietly is how long a batch waits before operators are told. The
 	// free space is an estimate, which the disk's next answer may correct.
@@ -84,7 +84,7 @@ func (i *intake) note(n Host, m *replica.Message) {
 	case commit > i.commit:
 		i.commit = commit
 		i.movedAt = n.Now()
-		// Beyond this node's log it has moved by the third node's flush.
+		// A commit beyond this node's log shows that the third node is enough.
 		i.needed = i.needed && commit <= n.Store().Flushed()
 	case commit >= m.Last.Number:
 		i.movedAt = n.Now()
@@ -94,8 +94,8 @@ func (i *intake) note(n Host, m *replica.Message) {
 	}
 }
 
-// tick appends the throttled batch, when it may. The store's questions about
-// the free space cause the turns that it needs.
+// tick appends the throttled batch as soon as it fits. It needs no timer: the
+// store polls the free space, and each answer causes a turn.
 func (i *intake) tick(n Host) {
 	switch b := i.throttled; {
 	case b == nil:

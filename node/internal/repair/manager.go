@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -50,13 +51,13 @@ type Peers interface {
 	Open() bool
 	// Up returns which nodes are connected.
 	Up() [replica.NodesMax]bool
-	// Counts reports whether a node makes a majority with this leader.
+	// Counts reports whether a follower counts towards this leader's majority.
 	Counts(peerIndex int) bool
 	// HandingOver reports whether this node is passing the lead on.
 	HandingOver() bool
 	// Send queues a message behind those of the replica.
 	Send(peerIndex int, header, data []byte)
-	// Probe has a node send a message, which arrives at Manager.Note.
+	// Probe asks a node for a message, which then arrives at Manager.Note.
 	Probe(peerIndex int)
 	// DropAll closes every link. The nodes connect again.
 	DropAll(why string)
@@ -94,7 +95,7 @@ type Manager struct {
 	permits  permits
 	pace     pace
 
-	closed  func() // goes on when the abandoned store is closed; nil without one
+	closed  func() // called when the abandoned store is closed; nil without one
 	reloads int
 }
 
@@ -134,6 +135,11 @@ func (m *Manager) prepareSwitches() {
 
 // alone reports whether no other node can help.
 func (m *Manager) alone() bool { return m.peers == nil }
+
+// others returns all nodes but this one.
+func (m *Manager) others() quorum.Set {
+	return quorum.Cluster(replica.NodesMax).Without(m.peers.Self())
+}
 
 // connected returns the peers that this node has a link to.
 func (m *Manager) connected() (peerIndexes []int) {
@@ -188,7 +194,7 @@ func (m *Manager) Receive(peerIndex int, data []byte) error {
 	case err != nil:
 		return err
 	case msg.ForDonor():
-		m.segments.donors[peerIndex].Receive(&msg)
+		m.segments.recordSources[peerIndex].Receive(&msg)
 		return nil
 	case msg.ForMender():
 		return m.segments.repairer.Receive(peerIndex, &msg)
@@ -201,14 +207,14 @@ func (m *Manager) Receive(peerIndex int, data []byte) error {
 	return m.sources[peerIndex].Receive(&msg, m.node.Store())
 }
 
-// Note takes any message of another replica.
+// Note sees every message of another replica.
 func (m *Manager) Note(msg *replica.Message) {
 	m.rebuild.note(msg)
 	m.permits.note(msg)
 	m.intake.note(m.node, msg)
 }
 
-// OnLink is called when a peer is connected, or no longer.
+// OnLink is called when the link to a peer opens or closes.
 func (m *Manager) OnLink(peerIndex int, up bool) {
 	m.copy.fetcher.OnPeer(peerIndex, up)
 	m.segments.repairer.OnPeer(peerIndex)
@@ -253,7 +259,8 @@ func (m *Manager) CatchUp(leader int) {
 // due. why is for the log.
 func (m *Manager) Fetch(sources []int, why string) { m.copy.begin(sources, why) }
 
-// Rebuild takes fatal damage. It reports false if no peer can help.
+// Rebuild handles damage with which the node cannot start. It reports false if
+// no peer can help.
 func (m *Manager) Rebuild(ev *store.Event) bool { return m.switches && m.rebuild.begin(m, ev) }
 
 // ResumeDrop takes EventDropped.
@@ -275,7 +282,7 @@ func (m *Manager) Reloads() int { return m.reloads }
 func (m *Manager) Fetcher() *catchup.Fetcher { return m.copy.fetcher }
 
 // Spared returns the entry that a permit for a peer would name, for tests.
-func (m *Manager) Spared(peerIndex int) op.Number { return m.permits.spared(peerIndex) }
+func (m *Manager) Spared(peerIndex int) op.Number { return m.permits.redundantTo(peerIndex) }
 
 // Tick does what is due, in each turn of a node with peers.
 func (m *Manager) Tick() {
@@ -283,7 +290,7 @@ func (m *Manager) Tick() {
 		return
 	}
 
-	// What this node gives.
+	// What this node serves to the others.
 	r := m.node.Replica()
 	m.node.Store().KeepJournalFrom(r.KeepFrom())
 	m.pace.advance(m.node.Now(), r.Commit(), m.node.Written())
@@ -293,7 +300,7 @@ func (m *Manager) Tick() {
 		s.Tick(r.KeepFrom(), m.node.Store().CheckpointOp())
 	}
 
-	// What it takes. The last two may abandon the store.
+	// What it fetches. The last two may abandon the store.
 	m.copy.tick()
 	m.intake.tick(m.node)
 	m.permits.tick()
@@ -302,8 +309,8 @@ func (m *Manager) Tick() {
 	m.copy.switchIfReady()
 }
 
-// abandon drops the store and all that came from it, and calls closed when its
-// files are.
+// abandon drops the store and all state that came from it. It calls closed when
+// the store's files are closed.
 func (m *Manager) abandon(closed func()) {
 	m.closed = closed
 	m.reloads++
@@ -314,8 +321,8 @@ func (m *Manager) abandon(closed func()) {
 	m.perStore = perStore{}
 }
 
-// EndTurn appends to the disk requests of a turn, which so far are the store's
-// alone. It also returns when Tick is due though nothing happened.
+// EndTurn appends its disk requests to those of the turn, which must so far be
+// only the store's. It also returns when Tick is due next.
 func (m *Manager) EndTurn(requests []disk.Request) ([]disk.Request, clock.Instant) {
 	if !m.switches {
 		return requests, clock.Never

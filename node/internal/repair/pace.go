@@ -5,9 +5,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// pace limits what a busy node reads for another one that catches up
-// (cluster.md, "The pace"): more than the log grows, so that the other one
-// arrives, and not much more.
+// pace limits how fast a busy node reads for another one that catches up
+// (cluster.md, "The pace"). It allows more than the log grows, so that the
+// other node does catch up, but not much more.
 type pace struct {
 	busy   bool  // in the last period; otherwise there is no limit
 	credit int64 // bytes; a read may begin while it is not negative
@@ -37,7 +37,8 @@ func (p *pace) advance(now clock.Instant, commit op.Number, written uint64) {
 		p.waited += now.Sub(p.at)
 	}
 	if length := now.Sub(p.since); length >= PacePeriod {
-		// If commit stands still, the node that lags is needed for it.
+		// If the commit point stalls, it needs the node that lags: no limit
+		// then.
 		p.busy = commit > p.commit && p.waited > length/4
 		p.since = now
 		p.commit = commit

@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
@@ -19,8 +18,8 @@ import (
 //
 // Invariants:
 //
-//  1. A permit names an entry that is committed, and that the leader and the
-//     third node have flushed.
+//  1. A permit names an entry that is committed, and that all other nodes have
+//     flushed: the leader and the third node.
 //  2. A node drops only a log that ends below that entry, and only if it has
 //     promised no later epoch than the permit's. It checks that in the turn in
 //     which it ceases to answer, so a late permit is as safe as a prompt one.
@@ -37,7 +36,7 @@ type permits struct {
 
 	// Of a follower.
 	end   op.Number     // of its log, when it was looked at last
-	askAt clock.Instant // unless it moves before
+	askAt clock.Instant // unless its log grows before
 
 	log host.Throttle // of a leader's refusals
 }
@@ -93,8 +92,8 @@ func (p *permits) receive(peerIndex int, b []byte) error {
 	return nil
 }
 
-// note takes any message of another replica. Only the last one counts: a node
-// that says anything else than how far it has flushed may have lost its log.
+// note sees every message of another replica. Only the last one counts: a node
+// that sends anything but a report of its flushes may have lost its log.
 func (p *permits) note(m *replica.Message) {
 	p.version = max(p.version, m.Version)
 	p.flushes[m.From] = countedFlush{}
@@ -123,8 +122,8 @@ func (p *permits) stuck() (end op.Number, stuck bool) {
 	return n.Store().Flushed(), !n.Replica().Leads() && (noWrite || noCopy)
 }
 
-// mayDrop reports whether this node is stuck, and nothing works in its
-// directory that may end that.
+// mayDrop reports whether this node is stuck, and no copy or repair is running
+// that might free space.
 func (p *permits) mayDrop() bool {
 	_, stuck := p.stuck()
 	return stuck && p.version >= format.VersionFourth && p.m.copy.fetcher.Idle() && p.m.segments.repairer.Idle()
@@ -157,30 +156,33 @@ func (p *permits) ask(s catchup.Sizes) {
 	}
 }
 
-// spared returns up to which entry this leader can do without the log of a
-// peer (invariant 1). It is 0 unless both other nodes are whole.
-func (p *permits) spared(peerIndex int) op.Number {
+// redundantTo returns up to which entry the cluster can do without the log of a
+// peer (invariant 1). It is 0 unless both other nodes are undamaged.
+func (p *permits) redundantTo(peerIndex int) op.Number {
 	n := p.m.node
 	if n.Phase() != host.Serving || p.m.HasDamage() || n.View().Settings().Version < format.VersionFourth {
 		return 0
 	}
-	if fault.On("drop_without_third") {
-		return n.Replica().Last()
+	// Of three nodes, the two that remain are just a majority, so both must
+	// have the entry. A larger cluster could ask for less than all.
+	everywhere := n.Applied()
+	for other := range p.m.others().Without(peerIndex).All() {
+		flush := p.flushes[other]
+		if !p.m.peers.Counts(other) || flush.epoch != n.Epoch() {
+			return 0
+		}
+		everywhere = min(everywhere, flush.number)
 	}
-	third := 0 + 1 + 2 - peerIndex - p.m.peers.Self()
-	flush := p.flushes[third]
-	if !p.m.peers.Counts(third) || flush.epoch != n.Epoch() {
-		return 0
-	}
-	return min(n.Applied(), flush.number)
+	return everywhere
 }
 
-// consider answers a node whose log has an end, and which has room for a copy
-// of so many bytes. Without an answer it asks again.
+// consider answers a request for a permit. The peer's log ends at end, and it
+// has room for a copy of so many bytes. A refusal is not sent: the peer asks
+// again.
 func (p *permits) consider(peerIndex int, end op.Number, room uint64) {
 	n := p.m.node
 	id := p.m.peers.ID(peerIndex)
-	if p.spared(peerIndex) <= end {
+	if p.redundantTo(peerIndex) <= end {
 		if n.Phase() == host.Serving && n.Replica().Last() > end && p.log.Due(n.Now()) {
 			n.Logf(host.Warn, "the disk of node %d is full, and it keeps its data until both other nodes are whole and ahead of it", id)
 		}
@@ -190,32 +192,34 @@ func (p *permits) consider(peerIndex int, end op.Number, room uint64) {
 		if size := uint64(s.Copy + n.Store().Stats().DirtyBytes); size > room {
 			n.Coverage().Reach("node.copy_would_not_fit")
 			if p.log.Due(n.Now()) {
-				n.Logf(host.Warn, "the disk of node %d is too small: it has room for %d bytes, and the cluster stores %d; delete a topic, or give it more space", id, room, size)
+				n.Logf(host.Warn, "the disk of node %d is too small: it has room for %d bytes, and the cluster stores %d; "+
+					"delete a topic, or give it more space", id, room, size)
 			}
 			return
 		}
 		// The survey took time, so the conditions are checked again.
-		if spared := p.spared(peerIndex); spared > end {
-			p.send(peerIndex, kindPermit, spared, uint64(n.Epoch()))
+		if entry := p.redundantTo(peerIndex); entry > end {
+			p.send(peerIndex, kindPermit, entry, uint64(n.Epoch()))
 		}
 	})
 }
 
 // use drops this node's data, if the permit covers it (invariant 2).
-func (p *permits) use(leader int, spared op.Number, epoch uint64) {
+func (p *permits) use(leader int, entry op.Number, epoch uint64) {
 	m, n := p.m, p.m.node
 	own, _ := n.Store().Superblock()
 	end, _ := p.stuck()
 	if !p.mayDrop() || end != p.end {
-		return // the node has got on since it asked
+		return // the node has made progress since it asked
 	}
 	promised := max(own.Promised, n.Replica().Epoch())
-	if end >= spared || epoch < uint64(promised) {
+	if end >= entry || epoch < uint64(promised) {
 		return
 	}
 
 	n.Coverage().Reach("node.dropped")
-	n.Logf(host.Warn, "the disk is full, and both other nodes have more than this one: with the permission of node %d it drops its data, and takes a copy", p.m.peers.ID(leader))
+	n.Logf(host.Warn, "the disk is full, and both other nodes have more than this one: "+
+		"with the permission of node %d it drops its data, and takes a copy", p.m.peers.ID(leader))
 	m.rebuild.first = leader
 	m.copy.fetcher.Forget()
 	m.abandon(m.swap.Start)

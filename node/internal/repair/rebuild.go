@@ -2,9 +2,9 @@ package repair
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -14,16 +14,16 @@ import (
 // start (cluster.md, "Damaged nodes"), or the data that it has dropped ("Full
 // disks"). No store runs meanwhile.
 type rebuild struct {
-	own    *format.Superblock // nil: there is nothing to replace
-	why    string             // for people
-	closed bool               // the old store is, and dropped files are gone
-	first  int                // the peer that is asked first
-	voters [replica.NodesMax]bool
+	own    *format.Superblock          // nil: there is nothing to replace
+	why    string                      // for people
+	closed bool                        // the old store is closed, and dropped files are gone
+	first  int                         // the peer that is asked first
+	voters quorum.Set                  // the other nodes that have said that they are no learners
 	last   [replica.NodesMax]op.Number // of their logs
 	askAt  clock.Instant
 }
 
-// begin takes fatal damage. It reports false if no peer can help: without
+// begin handles fatal damage. It reports false if no peer can help: without
 // a superblock nobody knows whose files these are.
 func (r *rebuild) begin(m *Manager, ev *store.Event) bool {
 	n := m.node
@@ -37,9 +37,10 @@ func (r *rebuild) begin(m *Manager, ev *store.Event) bool {
 	}
 
 	n.Coverage().Reach("repair.rebuild")
-	n.LogDamage("%s offset %d sequence %d: %s; this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
-	// It gives up entries that it has acknowledged.
-	own.Learner = !fault.On("rebuilt_node_votes")
+	n.LogDamage("%s offset %d sequence %d: %s; "+
+		"this node takes another node's state as soon as both others run and vote (runbook RB-1)", ev.Path, ev.Offset, ev.Sequence, ev.What)
+	// It gives up entries that it has acknowledged, so it must not vote.
+	own.Learner = true
 	*r = rebuild{own: &own, why: "this node is damaged", askAt: n.Now().Add(ProbeEvery)}
 	m.abandon(func() { r.closed = true })
 	return true
@@ -60,23 +61,21 @@ func (r *rebuild) resumeDrop(m *Manager) {
 	m.abandon(func() { m.swap.Clear(func() { r.closed = true }) })
 }
 
-// sources returns the nodes whose state may replace this one's. Both others
-// must have their logs: then each committed entry is on one of them. A source
-// must have reached this node's checkpoint, or whole segments would be lost.
+// sources returns the nodes whose state may replace this one's, in the order in
+// which to ask them.
 func (r *rebuild) sources() (peerIndexes []int) {
-	voters := 0
-	for i := range r.voters {
-		peerIndex := (r.first + i) % len(r.voters)
-		if !r.voters[peerIndex] {
-			continue
-		}
-		voters++
-		if r.last[peerIndex] >= r.own.CheckpointOp {
+	// A majority must still have its logs, so that each committed entry is on
+	// one of them. Of three nodes, those are both others.
+	if !quorum.Cluster(replica.NodesMax).Won(r.voters) {
+		return nil
+	}
+	for i := range replica.NodesMax {
+		// A source must have reached this node's checkpoint, or whole segments
+		// would be lost.
+		peerIndex := (r.first + i) % replica.NodesMax
+		if r.voters.Has(peerIndex) && r.last[peerIndex] >= r.own.CheckpointOp {
 			peerIndexes = append(peerIndexes, peerIndex)
 		}
-	}
-	if voters < replica.NodesMax-1 {
-		return nil
 	}
 	return peerIndexes
 }
@@ -89,7 +88,7 @@ func (r *rebuild) tick(m *Manager) {
 	}
 	r.askAt = n.Now().Add(ProbeEvery)
 	for peerIndex, up := range m.peers.Up() {
-		if up && (!r.voters[peerIndex] || r.last[peerIndex] < r.own.CheckpointOp) {
+		if up && (!r.voters.Has(peerIndex) || r.last[peerIndex] < r.own.CheckpointOp) {
 			m.peers.Probe(peerIndex)
 		}
 	}
@@ -98,15 +97,18 @@ func (r *rebuild) tick(m *Manager) {
 	}
 }
 
-// note takes any message of another replica. In an Append, Learner is about the
-// receiver.
+// note sees every message of another replica. In an Append, Learner is about
+// the receiver.
 func (r *rebuild) note(m *replica.Message) {
-	r.voters[m.From] = !m.Learner || m.Kind == replica.KindAppend
+	r.forget(m.From)
+	if !m.Learner || m.Kind == replica.KindAppend {
+		r.voters = r.voters.With(m.From)
+	}
 	r.last[m.From] = m.Last.Number
 }
 
 // forget drops what a peer has said.
-func (r *rebuild) forget(peerIndex int) { r.voters[peerIndex] = false }
+func (r *rebuild) forget(peerIndex int) { r.voters = r.voters.Without(peerIndex) }
 
 func (r *rebuild) deadline() clock.Instant {
 	if r.own == nil {

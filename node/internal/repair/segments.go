@@ -2,7 +2,6 @@ package repair
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -13,18 +12,18 @@ import (
 // segments is a node's part in repairing damaged partitions, its own and those
 // of the others (cluster.md, "Damaged nodes").
 type segments struct {
-	m        *Manager
-	repairer *catchup.Mender
-	donors   [replica.NodesMax]*catchup.Donor
-	log      host.Throttle
-	readyAt  clock.Instant // since when the repairer is Ready, if it is
+	m             *Manager
+	repairer      *catchup.Mender
+	recordSources [replica.NodesMax]*catchup.Donor
+	log           host.Throttle
+	readyAt       clock.Instant // since when the repairer is Ready, if it is
 }
 
 func (s *segments) init(m *Manager) {
 	s.m = m
 	s.repairer = m.env.NewMender(s, m.config.Seed, m.config.ChunkBytes)
-	for peerIndex := range s.donors {
-		s.donors[peerIndex] = m.env.NewDonor(peerIndex)
+	for peerIndex := range s.recordSources {
+		s.recordSources[peerIndex] = m.env.NewDonor(peerIndex)
 	}
 }
 
@@ -33,12 +32,13 @@ func (s *segments) tick() {
 	m, n := s.m, s.m.node
 	recovered := n.Phase() >= host.Following
 
-	// A damaged node gives too: it may have just what the other one lacks.
+	// A damaged node serves records too: it may have just what the other one
+	// lacks.
 	var from *store.Store
-	if recovered && (!m.HasDamage() || !fault.On("repair_only_from_whole_nodes")) {
+	if recovered {
 		from = n.Store()
 	}
-	for _, d := range s.donors {
+	for _, d := range s.recordSources {
 		if !m.pace.throttled() {
 			d.Tick(from)
 		}
@@ -54,7 +54,7 @@ func (s *segments) tick() {
 	s.switchIfReady()
 }
 
-// switchIfReady has a follower recover with its repaired segments.
+// switchIfReady makes a follower recover with its repaired segments.
 func (s *segments) switchIfReady() {
 	m, n := s.m, s.m.node
 	if !s.repairer.Ready() {
@@ -74,12 +74,12 @@ func (s *segments) switchIfReady() {
 	n.Logf(host.Warn, "damaged segments are repaired, with %d bytes from other nodes: recovering with them; check the disk", bytes)
 	s.log = host.Throttle{}
 	m.abandon(m.swap.Mend)
-	// To the others it is a restart: what was on the way is lost.
+	// To the others it is a restart: messages in flight are lost.
 	m.peers.DropAll("this node recovers after a repair")
 }
 
-// stepDownIfLate ends a lead that no follower has taken over for a lease. They
-// may need a copy first, which this node can only give after the switch.
+// stepDownIfLate steps down if no follower has taken over within a lease. They
+// may need a copy first, which this node can serve only after the switch.
 func (s *segments) stepDownIfLate() {
 	n := s.m.node
 	if n.Now().Sub(s.readyAt) < n.Replica().Lease() {

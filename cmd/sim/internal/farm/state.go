@@ -94,7 +94,8 @@ func load(o *Options) (*State, error) {
 		return nil, fmt.Errorf("reading %s: %w", path, err)
 	}
 	if s.First != o.First || s.Nodes != o.Nodes || s.Planted != o.Planted {
-		return nil, fmt.Errorf("%s has a campaign with first seed %d, nodes %d and planted bug %q: give the same, or another directory", o.Dir, s.First, s.Nodes, s.Planted)
+		return nil, fmt.Errorf("%s has a campaign with first seed %d, nodes %d and planted bug %q: give the same, or another directory",
+			o.Dir, s.First, s.Nodes, s.Planted)
 	}
 	return s, nil
 }

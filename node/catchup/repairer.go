@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -14,59 +13,59 @@ import (
 // Times of a repair.
 const (
 	// The pause between two rounds doubles, between these two.
-	mendPauseMin = clock.Second
-	mendPauseMax = 16 * clock.Second
+	repairPauseMin = clock.Second
+	repairPauseMax = 16 * clock.Second
 	// growingMax is how long a round begins repairs of growing segments.
 	growingMax = 10 * clock.Second
 )
 
-// Patient is the node for which a Mender works.
+// Patient is the node whose segments a Mender repairs.
 type Patient interface {
-	// Donors returns the places of the nodes that are connected.
+	// Donors returns the indexes of the nodes that are connected.
 	Donors() []int
 	// NotMended says why a repair has failed.
 	NotMended(r *segment.Repair, why string)
 }
 
-type mendStage uint8
+type repairStage uint8
 
 const (
-	mendIdle     mendStage = iota
-	mendRemoving           // what a round has left
-	mendFixed              // the first walk: all but growing segments
-	mendGrowing            // the second walk
-	mendReady
+	repairIdle     repairStage = iota
+	repairRemoving             // the files of a round
+	repairSealed               // the first walk: segments that no longer grow
+	repairGrowing              // the second walk: the last segment of each partition
+	repairReady
 )
 
-// Mender repairs damaged partitions, in rounds. A round walks over all of them.
-// mending.go has one repair.
+// Mender is the repairer of damaged partitions. It works in rounds, and each
+// round walks over all of them. repair.go has the repair of one segment.
 type Mender struct {
 	*worker
 	old   *worker // reads the damaged segment
 	node  Patient
 	chunk int    // bytes
-	asked uint64 // names the last question
+	asked uint64 // the id of the last request for records
 
-	stage  mendStage
+	stage  repairStage
 	pause  clock.Duration
 	nextAt clock.Instant
 
 	// Of the round:
-	store   *store.Store
-	place   segment.RepairWalk
-	mending mending
-	again   bool          // the next turn can go on at once
-	reload  bool          // the node has to, for the round to count
-	frozen  bool          // see Frozen
-	until   clock.Instant // the end of mendGrowing, or of mendReady
-	fetched int64         // bytes
+	store    *store.Store
+	position segment.RepairWalk
+	repair   repair
+	again    bool          // the next turn can go on at once
+	reload   bool          // the result takes effect only when the node reloads its store
+	frozen   bool          // see Frozen
+	until    clock.Instant // the end of repairGrowing, or of repairReady
+	fetched  int64         // bytes
 }
 
 // NewMender returns a Mender that is idle. See NewFetcher for the arguments.
 func (e *Env) NewMender(node Patient, seed uint64, chunkBytes int) *Mender {
 	m := &Mender{node: node, asked: seed, chunk: min(cmp.Or(chunkBytes, chunkBytesMax), chunkBytesMax)}
 	m.worker = e.newWorker(disk.LaneBackground, func(err disk.Errno) {
-		if m.stage == mendRemoving {
+		if m.stage == repairRemoving {
 			m.Host.Fail(m.path, err)
 			return
 		}
@@ -76,26 +75,27 @@ func (e *Env) NewMender(node Patient, seed uint64, chunkBytes int) *Mender {
 	return m
 }
 
-// Idle reports whether nothing is left of any round.
-func (m *Mender) Idle() bool { return m.stage == mendIdle }
+// Idle reports whether no round is under way, and its files are removed.
+func (m *Mender) Idle() bool { return m.stage == repairIdle }
 
 // Frozen reports whether no checkpoint may begin (invariant 9).
-func (m *Mender) Frozen() bool { return m.frozen && !fault.On("checkpoint_in_repair") }
+func (m *Mender) Frozen() bool { return m.frozen }
 
 // Ready reports whether new segments wait for Switch.Mend.
-func (m *Mender) Ready() bool { return m.stage == mendReady }
+func (m *Mender) Ready() bool { return m.stage == repairReady }
 
 // Begin begins a round, unless one is under way or has just ended. The Fetcher
 // must be idle: both use the directory incoming.
 func (m *Mender) Begin(s *store.Store) {
 	now := m.Host.Now()
-	if m.stage != mendIdle || now < m.nextAt {
+	if m.stage != repairIdle || now < m.nextAt {
 		return
 	}
-	if now >= m.nextAt.Add(mendPauseMax) {
+	if now >= m.nextAt.Add(repairPauseMax) {
 		m.pause = 0
 	}
-	m.stage, m.store, m.place, m.reload, m.fetched = mendFixed, s, segment.RepairWalk{}, false, 0
+	m.stage, m.store, m.position = repairSealed, s, segment.RepairWalk{}
+	m.reload, m.fetched = false, 0
 }
 
 // Tick is called in each turn, after the inputs. It handles at most one chunk
@@ -103,12 +103,12 @@ func (m *Mender) Begin(s *store.Store) {
 func (m *Mender) Tick() {
 	m.again = false
 	switch {
-	case m.stage < mendFixed || m.busy() || m.old.busy():
-	case m.stage == mendReady:
+	case m.stage < repairSealed || m.busy() || m.old.busy():
+	case m.stage == repairReady:
 		if m.Host.Now() >= m.until {
 			m.discard()
 		}
-	case m.mending.Last > 0:
+	case m.repair.Last > 0:
 		m.advance()
 	default:
 		m.nextRepair()
@@ -116,45 +116,48 @@ func (m *Mender) Tick() {
 }
 
 func (m *Mender) nextRepair() {
-	r, now := m.store.NextRepair(&m.place), m.Host.Now()
-	m.again, m.reload = true, m.reload || m.place.Stuck
+	r, now := m.store.NextRepair(&m.position), m.Host.Now()
+	m.again = true
+	m.reload = m.reload || m.position.Stuck
 	switch {
-	case m.place.Done && m.stage == mendFixed:
-		m.stage, m.place, m.until = mendGrowing, segment.RepairWalk{}, now.Add(growingMax)
-	case m.place.Done, m.stage == mendGrowing && m.reload && now >= m.until:
-		if m.stage, m.until = mendReady, now.Add(stillMax); !m.reload {
+	case m.position.Done && m.stage == repairSealed:
+		m.stage, m.position, m.until = repairGrowing, segment.RepairWalk{}, now.Add(growingMax)
+	case m.position.Done, m.stage == repairGrowing && m.reload && now >= m.until:
+		m.stage, m.until = repairReady, now.Add(stallMax)
+		if !m.reload {
 			m.discard()
 		}
-	case r.Last > 0 && r.Growing == (m.stage == mendGrowing):
-		m.mending, m.frozen = mending{Repair: r, next: r.First, giveUpAt: clock.Never}, r.Growing
+	case r.Last > 0 && r.Growing == (m.stage == repairGrowing):
+		m.repair, m.frozen = repair{Repair: r, next: r.First, giveUpAt: clock.Never}, r.Growing
 	}
 }
 
 // skip gives the present repair up. The next round tries again.
 func (m *Mender) skip(why string) {
 	m.Coverage.Reach("repair.failed")
-	m.node.NotMended(&m.mending.Repair, why)
+	m.node.NotMended(&m.repair.Repair, why)
 	m.leave()
 }
 
 // leave ends the present repair without a result.
 func (m *Mender) leave() {
-	m.mending = mending{}
+	m.repair = repair{}
 	m.do(func() {}, closeFile())
 }
 
 // discard ends a round, and removes its files.
 func (m *Mender) discard() {
 	m.Finish()
-	m.stage = mendRemoving
-	m.removeIncoming(func() { m.stage = mendIdle })
+	m.stage = repairRemoving
+	m.removeIncoming(func() { m.stage = repairIdle })
 }
 
 // Finish ends a round that is Ready. It returns how many bytes came from other
 // nodes.
 func (m *Mender) Finish() (fetched int64) {
-	m.pause = min(max(2*m.pause, mendPauseMin), mendPauseMax)
-	m.stage, m.store, m.frozen, m.nextAt = mendIdle, nil, false, m.Host.Now().Add(m.pause)
+	m.pause = min(max(2*m.pause, repairPauseMin), repairPauseMax)
+	m.stage, m.store, m.frozen = repairIdle, nil, false
+	m.nextAt = m.Host.Now().Add(m.pause)
 	return m.fetched
 }
 
@@ -163,10 +166,10 @@ func (m *Mender) Deadline() clock.Instant {
 	switch now := m.Host.Now(); {
 	case m.again:
 		return now
-	case m.stage == mendReady:
+	case m.stage == repairReady:
 		return m.until
-	case m.mending.Last > 0:
-		return m.mending.giveUpAt
+	case m.repair.Last > 0:
+		return m.repair.giveUpAt
 	case m.nextAt > now:
 		return m.nextAt
 	}
@@ -175,12 +178,12 @@ func (m *Mender) Deadline() clock.Instant {
 
 // Receive takes a message of a Donor.
 func (m *Mender) Receive(from int, answer *Message) error {
-	g := &m.mending
-	if len(g.donors) == 0 || from != g.donors[0] || answer.stream != m.asked {
+	g := &m.repair
+	if len(g.sources) == 0 || from != g.sources[0] || answer.stream != m.asked {
 		return nil
 	}
 	if len(answer.data) == 0 {
-		m.ask(g.donors[1:])
+		m.ask(g.sources[1:])
 		return nil
 	}
 	for b, next := answer.data, g.next; len(b) > 0; next++ {
@@ -192,6 +195,7 @@ func (m *Mender) Receive(from int, answer *Message) error {
 	}
 	m.Coverage.Reach("repair.records_fetched")
 	m.fetched += int64(len(answer.data))
-	g.given, g.donors, g.giveUpAt = append([]byte(nil), answer.data...), nil, clock.Never
+	g.given = append([]byte(nil), answer.data...)
+	g.sources, g.giveUpAt = nil, clock.Never
 	return nil
 }

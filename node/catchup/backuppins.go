@@ -9,16 +9,15 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
 const (
-	lenderOwner = Owner + 1
-	// loansMax is how many backups run at a time. With two, one that was killed
-	// can be started again before its loan has ended.
-	loansMax = 2
+	backupOwner = Owner + 1
+	// backupsMax is how many backups run at a time. With two, one that was
+	// killed can be started again before its pin has ended.
+	backupsMax = 2
 )
 
 // Errors of a Lender, for the operator.
@@ -29,16 +28,16 @@ var (
 	ErrPath   = errors.New("that is no file of the backup")
 )
 
-// Lender lets backups read this node's checkpoint, as a Source lets another
-// node. It keeps no journal for them, and a failed read casts no suspicion on a
-// segment: the path is the client's. Complete, Tick, Take and Deadline do
-// nothing on a nil Lender.
+// Lender keeps the pins of backups. It lets them read this node's checkpoint,
+// as a Source lets another node. It keeps no journal for them. A failed read
+// does not mark a segment as damaged, because the client chose the path.
+// Complete, Tick, Take and Deadline do nothing on a nil Lender.
 type Lender struct {
-	env   Env
-	now   turnTime
-	loans [loansMax]loan
-	last  uint64 // id
-	ended func(pin *store.Pin, why string)
+	env     Env
+	now     turnTime
+	backups [backupsMax]backup
+	last    uint64 // id
+	ended   func(pin *store.Pin, why string)
 }
 
 // turnTime is the Host of workers that only read.
@@ -52,8 +51,8 @@ func (t *turnTime) Now() clock.Instant { return t.at }
 // Stalled does nothing: the read is repeated until its caller gives up.
 func (*turnTime) Stalled(string, disk.Errno) {}
 
-// loan is what is kept for one backup.
-type loan struct {
+// backup is the pin and the open file of one backup.
+type backup struct {
 	*worker
 	id    uint64
 	pin   *store.Pin // nil: it has ended
@@ -73,13 +72,13 @@ type span struct {
 	bytes  int
 }
 
-// NewLender returns a Lender that calls ended for each loan that ends. seed is
+// NewLender returns a Lender that calls ended for each pin that ends. seed is
 // fresh for each process.
 func NewLender(seed uint64, ended func(pin *store.Pin, why string)) *Lender {
 	l := &Lender{last: seed >> 1, ended: ended}
-	l.env = Env{Host: &l.now, owner: lenderOwner}
-	for i := range l.loans {
-		k := &l.loans[i]
+	l.env = Env{Host: &l.now, owner: backupOwner}
+	for i := range l.backups {
+		k := &l.backups[i]
 		k.worker = l.env.newWorker(disk.LaneRead, func(err disk.Errno) { l.end(k, "cannot read "+k.path+": "+err.String()) })
 	}
 	return l
@@ -88,32 +87,34 @@ func NewLender(seed uint64, ended func(pin *store.Pin, why string)) *Lender {
 // Full reports whether Lend would return ErrLoans.
 func (l *Lender) Full() bool { return l.free() == nil }
 
-func (l *Lender) free() *loan {
-	for i := range l.loans {
-		if l.loans[i].pin == nil {
-			return &l.loans[i]
+func (l *Lender) free() *backup {
+	for i := range l.backups {
+		if l.backups[i].pin == nil {
+			return &l.backups[i]
 		}
 	}
 	return nil
 }
 
-// Lend pins the durable checkpoint, and returns the id of the loan.
+// Lend pins the durable checkpoint, and returns the id of the pin.
 func (l *Lender) Lend(from *store.Store) (uint64, *store.Pin, error) {
 	k := l.free()
 	if k == nil {
 		return 0, nil, ErrLoans
 	}
-	if k.pin = from.Pin(); k.pin == nil {
+	k.pin = from.Pin()
+	if k.pin == nil {
 		return 0, nil, ErrNoPin
 	}
 	l.last++
-	k.id, k.store, k.until, k.pin.JournalFrom = l.last, from, l.now.at.Add(stillMax), math.MaxUint64
+	k.id, k.store, k.until = l.last, from, l.now.at.Add(stallMax)
+	k.pin.JournalFrom = math.MaxUint64 // a backup needs no journal
 	return k.id, k.pin, nil
 }
 
-func (l *Lender) find(id uint64) (*loan, error) {
-	for i := range l.loans {
-		switch k := &l.loans[i]; {
+func (l *Lender) find(id uint64) (*backup, error) {
+	for i := range l.backups {
+		switch k := &l.backups[i]; {
 		case k.id != id || id == 0:
 		case k.pin == nil:
 			return nil, errors.New("the backup has ended: " + k.why)
@@ -125,7 +126,7 @@ func (l *Lender) find(id uint64) (*loan, error) {
 }
 
 // Read returns at most so many bytes of a file, borrowed for the turn, and the
-// file's size. It renews the loan. If ready is false, the caller asks again
+// file's size. It renews the pin. If ready is false, the caller asks again
 // after the next completion.
 func (l *Lender) Read(id uint64, path string, offset int64, bytes int) (data []byte, size int64, ready bool, err error) {
 	k, err := l.find(id)
@@ -135,13 +136,15 @@ func (l *Lender) Read(id uint64, path string, offset int64, bytes int) (data []b
 		return nil, 0, true, err
 	case k.busy():
 		return nil, 0, false, nil
-	case offset < 0 || path == "" || path != k.opened && !k.pin.Names(path) && !isSegment(path):
+	case offset < 0 || !k.mayRead(path):
 		return nil, 0, true, ErrPath
 	}
-	if k.until = l.now.at.Add(stillMax); k.asked == want {
+	k.until = l.now.at.Add(stallMax)
+	if k.asked == want {
 		return k.buf, k.size, true, nil
 	}
-	if k.asked = want; path == k.opened {
+	k.asked = want
+	if path == k.opened {
 		k.readAsked()
 	} else {
 		k.do(func() {
@@ -152,7 +155,12 @@ func (l *Lender) Read(id uint64, path string, offset int64, bytes int) (data []b
 	return nil, 0, false, nil
 }
 
-func (k *loan) readAsked() {
+// mayRead reports whether path may be a file of the pinned checkpoint.
+func (k *backup) mayRead(path string) bool {
+	return path != "" && (path == k.opened || k.pin.Names(path) || isSegment(path))
+}
+
+func (k *backup) readAsked() {
 	n := int(max(0, min(int64(k.asked.bytes), k.size-k.asked.offset)))
 	k.buf = slices.Grow(k.buf[:0], n)[:n]
 	k.do(func() { k.buf = k.buf[:k.last.N] }, read(min(k.asked.offset, k.size), k.buf))
@@ -166,19 +174,17 @@ func isSegment(path string) bool {
 	return ok && err == nil && f.path(nil) == path
 }
 
-// Return ends a loan, if it has not ended.
+// Return releases a pin, unless it has ended.
 func (l *Lender) Return(id uint64) {
 	if k, err := l.find(id); err == nil {
 		l.end(k, "its program has finished")
 	}
 }
 
-func (l *Lender) end(k *loan, why string) {
-	if l.now.at < k.until || !fault.On("backup_pin_stays") {
-		k.pin.Release()
-	}
+func (l *Lender) end(k *backup, why string) {
+	k.pin.Release()
 	l.ended(k.pin, why)
-	*k = loan{worker: k.worker, id: k.id, why: why}
+	*k = backup{worker: k.worker, id: k.id, why: why}
 	k.do(func() {}, closeFile())
 }
 
@@ -189,8 +195,8 @@ func (l *Lender) Tick(now clock.Instant, present *store.Store) {
 		return
 	}
 	l.now.at = now
-	for i := range l.loans {
-		switch k := &l.loans[i]; {
+	for i := range l.backups {
+		switch k := &l.backups[i]; {
 		case k.pin == nil:
 		case k.store != present:
 			l.end(k, "the node replaces its files")
@@ -204,7 +210,7 @@ func (l *Lender) Tick(now clock.Instant, present *store.Store) {
 
 // Complete takes a completion if it is the Lender's, and reports that.
 func (l *Lender) Complete(now clock.Instant, c *disk.Completion) bool {
-	if l == nil || c.Tag.Owner != lenderOwner {
+	if l == nil || c.Tag.Owner != backupOwner {
 		return false
 	}
 	l.now.at = now
@@ -223,8 +229,8 @@ func (l *Lender) Take(out []disk.Request) []disk.Request {
 // Deadline returns when Tick or Take have something to do in a later turn.
 func (l *Lender) Deadline() clock.Instant {
 	at := clock.Never
-	for i := 0; l != nil && i < loansMax; i++ {
-		k := &l.loans[i]
+	for i := 0; l != nil && i < backupsMax; i++ {
+		k := &l.backups[i]
 		if k.pin != nil {
 			at = min(at, k.until)
 		}

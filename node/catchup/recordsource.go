@@ -7,16 +7,16 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
-// Donor gives records to the Mender of one other node. It reads them as a
-// consumer does. So they are committed and verified, and it does not matter
-// where this node keeps them, or what else is damaged here.
+// Donor is the source of records for the repairer of one other node. It reads
+// them as a consumer does. So they are committed and verified, and it does not
+// matter where this node keeps them, or what else is damaged here.
 type Donor struct {
 	env  *Env
 	to   int
-	want Message // the last one, until it is answered
+	want Message // the last request, until it is answered
 }
 
-// NewDonor returns the donor for the node at a place.
+// NewDonor returns the record source for the node with the index to.
 func (e *Env) NewDonor(to int) *Donor { return &Donor{env: e, to: to} }
 
 // Receive takes a message of the Mender.
@@ -29,7 +29,8 @@ func (d *Donor) Tick(from *store.Store) {
 		return
 	}
 	m := d.want
-	// One of the two nodes may lag so far that the id is another topic's there.
+	// Topic ids are reused, so on a node that lags the id may be another
+	// topic's.
 	has := from != nil && m.file.topic != format.SharedTopic && m.file.isIn(from)
 	for seq := m.file.first; has && seq <= uint64(m.offset); seq++ {
 		rec, status := from.Read(m.file.topic, m.file.partition, op.Sequence(seq))

@@ -17,16 +17,16 @@ const (
 	indexTemp   = "index.tmp"
 )
 
-// mending is the repair that a Mender works on. It takes each record from this
+// repair is the repair that a Mender works on. It takes each record from this
 // node's store, and from a Donor if it cannot be read there. The last resort
 // is salvage.
-type mending struct {
+type repair struct {
 	segment.Repair
 	next op.Sequence
 	buf  []byte // what is not written yet
 
 	given    []byte // the records from next on, from a Donor or salvaged
-	donors   []int  // the first is asked, and then the others
+	sources  []int  // the first is asked, and then the others
 	giveUpAt clock.Instant
 
 	// Of the present segment:
@@ -38,20 +38,20 @@ type mending struct {
 }
 
 // segment returns the segment of the repair's partition that begins with first.
-func (g *mending) segment(first op.Sequence) file {
+func (g *repair) segment(first op.Sequence) file {
 	return file{fileSegment, g.Topic, g.Partition, uint64(first), g.Generation}
 }
 
 // advance continues the repair.
 func (m *Mender) advance() {
-	g := &m.mending
+	g := &m.repair
 	if !g.segment(g.First).isIn(m.store) {
 		m.leave() // the topic is deleted, and another one may have its id
 		return
 	}
-	if len(g.donors) > 0 {
+	if len(g.sources) > 0 {
 		if m.Host.Now() >= g.giveUpAt {
-			m.ask(g.donors[1:])
+			m.ask(g.sources[1:])
 		}
 		return
 	}
@@ -75,15 +75,15 @@ func (m *Mender) advance() {
 		m.add(&rec)
 	}
 	if g.Shared {
-		m.mendShared()
+		m.repairShared()
 	} else {
 		m.write(true)
 	}
 }
 
-// record returns the next record, or sees that it comes.
+// record returns the next record. If it is not at hand, it starts to get it.
 func (m *Mender) record() (rec format.Record, ok bool) {
-	g := &m.mending
+	g := &m.repair
 	if len(g.given) > 0 {
 		rec, _ = format.ViewRecord(g.given)
 		return rec, true
@@ -99,28 +99,28 @@ func (m *Mender) record() (rec format.Record, ok bool) {
 	return rec, status == segment.Hit
 }
 
-// ask asks the first of donors for the next records.
-func (m *Mender) ask(donors []int) {
-	g := &m.mending
-	if len(donors) == 0 {
+// ask asks the first of sources for the next records.
+func (m *Mender) ask(sources []int) {
+	g := &m.repair
+	if len(sources) == 0 {
 		m.salvage(m.chunk)
 		return
 	}
 	m.asked++
-	g.donors, g.giveUpAt = donors, m.Host.Now().Add(answerMax)
-	m.send(donors[0], Message{kind: kindWant, file: g.segment(g.next), stream: m.asked, offset: int64(g.Last), size: int64(m.chunk)})
+	g.sources, g.giveUpAt = sources, m.Host.Now().Add(answerMax)
+	m.send(sources[0], Message{kind: kindWant, file: g.segment(g.next), stream: m.asked, offset: int64(g.Last), size: int64(m.chunk)})
 }
 
 // OnPeer is called when a node is connected, or no longer.
-func (m *Mender) OnPeer(place int) {
-	if g := &m.mending; len(g.donors) > 0 && g.donors[0] == place {
-		m.ask(g.donors[1:])
+func (m *Mender) OnPeer(index int) {
+	if g := &m.repair; len(g.sources) > 0 && g.sources[0] == index {
+		m.ask(g.sources[1:])
 	}
 }
 
 // add takes the record that record has returned.
 func (m *Mender) add(rec *format.Record) {
-	g := &m.mending
+	g := &m.repair
 	if !g.Shared && g.index == nil {
 		id, _, _ := m.store.Known()
 		g.header, g.sized = rec.SegmentHeader(id.ClusterID, g.Topic, g.Partition), rec.SegmentMax > 0
@@ -137,10 +137,10 @@ func (m *Mender) add(rec *format.Record) {
 	g.next++
 }
 
-// write writes what there is of the present segment. A whole one gets its index
-// and its name.
+// write writes the buffered part of the present segment. If that completes it,
+// the segment gets its index and its final name.
 func (m *Mender) write(whole bool) {
-	g := &m.mending
+	g := &m.repair
 	var steps []disk.Request
 	if g.written == 0 {
 		steps = append(steps, mkdir(format.Incoming(g.segment(g.First).dir())),
@@ -159,21 +159,23 @@ func (m *Mender) write(whole bool) {
 	}
 	f := g.segment(g.header.Base)
 	m.do(func() {
-		if g.written, g.buf, g.index, g.indexed = 0, nil, nil, 0; g.next > g.Last {
-			m.mending, m.reload = mending{}, true
+		g.written, g.buf = 0, nil
+		g.index, g.indexed = nil, 0
+		if g.next > g.Last {
+			m.repair, m.reload = repair{}, true
 		}
 	}, append(steps, closeFile(), create(indexTemp), write(0, g.index), syncFile(), closeFile(),
 		rename(format.Incoming(segmentTemp), format.Incoming(f.segmentPath(format.SegmentSuffix))),
 		rename(format.Incoming(indexTemp), format.Incoming(f.segmentPath(format.IndexSuffix))))...)
 }
 
-// mendShared gives the records of shared tails to the store.
-func (m *Mender) mendShared() {
-	g, now := &m.mending, m.Host.Now()
+// repairShared gives the records of shared tails to the store.
+func (m *Mender) repairShared() {
+	g, now := &m.repair, m.Host.Now()
 	switch status := m.store.MendShared(&g.Repair, g.buf); {
 	case status == segment.Hit:
 		m.Coverage.Reach("repair.shared_tails")
-		m.mending, m.again = mending{}, true
+		m.repair, m.again = repair{}, true
 	case status == segment.Pending && now < g.giveUpAt:
 		g.giveUpAt = min(g.giveUpAt, now.Add(answerMax))
 	default:

@@ -9,8 +9,8 @@ import (
 
 // Goal: the table adds seeds up, and tells a check that was silenced at times
 // from one that reached no verdict in a seed.
-func TestExcuseTable(t *testing.T) {
-	table := excuseTable{}
+func TestWaiverTable(t *testing.T) {
+	table := waiverTable{}
 	for _, silenced := range []uint64{0, 1, 4} {
 		c := sim.CheckCount{Property: "late", Check: "in time", Occasions: 4, Silenced: silenced}
 		if silenced > 0 {
