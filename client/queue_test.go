@@ -106,13 +106,13 @@ func TestReceipts(t *testing.T) {
 func TestManyReceives(t *testing.T) {
 	const n = 2500
 	q := newQueue(t)
-	impatient, giveUp := context.WithCancel(q.ctx)
+	givenUp, giveUp := context.WithCancel(q.ctx)
 	defer giveUp()
 	var callers sync.WaitGroup
 	var got sync.Map
 	for i := range 2 * n {
 		callers.Go(func() {
-			jobs, _ := q.Receive([]context.Context{q.ctx, impatient}[i%2], "jobs", client.ReceiveOptions{Wait: time.Hour, Lease: time.Hour})
+			jobs, _ := q.Receive([]context.Context{q.ctx, givenUp}[i%2], "jobs", client.ReceiveOptions{Wait: time.Hour, Lease: time.Hour})
 			for _, d := range jobs {
 				if _, twice := got.LoadOrStore(d.Sequence, true); twice || d.Attempt != 1 {
 					t.Errorf("job %d, attempt %d, twice: %v", d.Sequence, d.Attempt, twice)

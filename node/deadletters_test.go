@@ -29,7 +29,7 @@ func (h *harness) makeDeadLetters(topic uint16, n int, size int) {
 }
 
 // Goal: dead letters are listed with their origin, redriven once each in the
-// order of the twin, and purged; their states tell them apart.
+// order of the dead-letter topic, and purged; their states tell them apart.
 func TestDeadLetters(t *testing.T) {
 	h := newHarness(t, nil)
 	p := h.connect()
@@ -91,30 +91,30 @@ func TestDeadLetters(t *testing.T) {
 // Goal: a redrive that is interrupted at any point, by a kill or a power loss,
 // and begun again redrives each dead letter exactly once.
 func TestRedriveKilled(t *testing.T) {
-	const letters = 60
+	const deadLetters = 60
 	halves := 0
 	for at := range 40 {
 		h := newHarness(t, nil)
 		p := h.connect()
 		orders := p.declare("orders", 1)
-		h.makeDeadLetters(orders, letters, 30_000)
+		h.makeDeadLetters(orders, deadLetters, 30_000)
 		h.restartCold()
 		h.begin(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 1000})
 		for range 3 * at {
 			h.step()
 		}
 		v, _ := h.node.Machine().View().Partition(op.TopicID(orders)+1, 0)
-		if v.Redriven > 0 && v.Redriven < letters {
+		if v.Redriven > 0 && v.Redriven < deadLetters {
 			halves++
 		}
 		h.crash([]simdisk.CrashKind{simdisk.Kill, simdisk.PowerLoss}[at%2])
 		v, _ = h.node.Machine().View().Partition(op.TopicID(orders)+1, 0)
 		r := h.mustAsk(inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 1000})
-		if r.Redriven+r.Skipped != letters || r.Skipped != v.Redriven || !r.Done {
+		if r.Redriven+r.Skipped != deadLetters || r.Skipped != v.Redriven || !r.Done {
 			t.Fatalf("killed after %d turns: %d were redriven then, %d now, %d skipped", 3*at, v.Redriven, r.Redriven, r.Skipped)
 		}
 		seen := map[string]int{}
-		from := []uint64{letters + 1}
+		from := []uint64{deadLetters + 1}
 		for {
 			a := h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "orders", Max: 1000, From: from})
 			for _, r := range a.Records {
@@ -125,7 +125,7 @@ func TestRedriveKilled(t *testing.T) {
 			}
 			from = a.Next
 		}
-		for i := range letters {
+		for i := range deadLetters {
 			if n := seen[fmt.Sprintf("%04d", i)]; n != 1 {
 				t.Fatalf("killed after %d turns: dead letter %d came back %d times", 3*at, i, n)
 			}
@@ -160,7 +160,7 @@ func TestQuarantine(t *testing.T) {
 }
 
 // Goal: damage refuses only what would append to the damaged partition: dead
-// letters that go to the twin, redriven ones that go back to the source.
+// letters that go to their topic, redriven ones that go back to the source.
 func TestDamagedTwin(t *testing.T) {
 	h := newHarness(t, nil)
 	p := h.connect()

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// healthy waits until all is well, and returns the places of the leader and of
+// healthy waits until all is well, and returns the indexes of the leader and of
 // its followers.
 func (c *testCluster) healthy() (leader, one, other int) {
 	c.t.Helper()

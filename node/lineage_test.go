@@ -43,8 +43,8 @@ func (c *lagging) killAll() {
 }
 
 // startWith starts nodes, each with a copy of d.
-func (c *lagging) startWith(d *simdisk.Disk, places ...int) {
-	for _, i := range places {
+func (c *lagging) startWith(d *simdisk.Disk, indexes ...int) {
+	for _, i := range indexes {
 		c.nodes[i].disk, c.nodes[i].logs = d.Clone(), nil
 		c.start(i)
 	}

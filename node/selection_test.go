@@ -16,16 +16,16 @@ import (
 // any point and begun again, moves each once, in order, to its key's partition.
 // It leaves those of another group, and one that was purged.
 func TestRedriveElsewhereKilled(t *testing.T) {
-	const letters = 30
+	const deadLetters = 30
 	halves := 0
 	q := inspect.Query{Kind: inspect.QueryRedrive, Topic: "orders", Max: 1000, Letters: inspect.Letters{Some: true, Group: "h", To: "repair"}}
 	for at := range 30 {
 		h := newHarness(t, nil)
 		p := h.connect()
 		orders, repair, part := p.declare("orders", 1), op.TopicID(p.declare("repair", 7)), op.PartitionID(wire.Partition([]byte("key"), 7))
-		h.makeDeadLetters(orders, letters, 20_000)
+		h.makeDeadLetters(orders, deadLetters, 20_000)
 		p.join(orders, "h", 1, 1000)
-		for _, m := range p.consume(letters) {
+		for _, m := range p.consume(deadLetters) {
 			p.nack(&m, wire.NackReject, 0)
 		}
 		p.drop()
@@ -40,15 +40,15 @@ func TestRedriveElsewhereKilled(t *testing.T) {
 		if a.Redriven > 0 && a.Skipped > 0 {
 			halves++
 		}
-		if v := h.node.view; a.Redriven+a.Skipped != letters-1 || v.LastSeq(repair, part) != letters-1 || v.LastSeq(op.TopicID(orders), 0) != letters {
+		if v := h.node.view; a.Redriven+a.Skipped != deadLetters-1 || v.LastSeq(repair, part) != deadLetters-1 || v.LastSeq(op.TopicID(orders), 0) != deadLetters {
 			t.Fatalf("killed after %d turns: %+v", 2*at, a)
 		}
-		for i, r := range h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "repair", Max: 1000, Back: letters}).Records {
+		for i, r := range h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "repair", Max: 1000, Back: deadLetters}).Records {
 			if string(r.Value[:4]) != fmt.Sprintf("%04d", i+1) || len(r.Envelope) > 0 {
 				t.Fatalf("message %d is %.4s", i+1, r.Value)
 			}
 		}
-		if a := h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders"}); a.Purged != letters {
+		if a := h.mustAsk(inspect.Query{Kind: inspect.QueryPurge, Topic: "orders"}); a.Purged != deadLetters {
 			t.Fatalf("%d were left", a.Purged)
 		}
 	}

@@ -164,7 +164,7 @@ func TestRepeatedSettlementHoldsUpOnlyItself(t *testing.T) {
 }
 
 // Goal: while a settlement is being repeated, the lease of its message is
-// renewed. So the message is not charged and does not come again.
+// renewed. So no attempt is counted, and the message does not come again.
 func TestRepeatedSettlementKeepsItsLease(t *testing.T) {
 	for _, how := range []Settle{SettleReject, SettleRetry} {
 		w := newWorld(t, Options{})

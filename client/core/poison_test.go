@@ -36,7 +36,7 @@ func TestWorkingAndSuspects(t *testing.T) {
 			alone = nil
 		}
 		if d.Suspect != (failed >= 2) {
-			t.Fatalf("%s was charged %d times, suspect %v", d.Value, failed, d.Suspect)
+			t.Fatalf("%s has failed %d times, suspect %v", d.Value, failed, d.Suspect)
 		}
 		if d.Suspect {
 			suspects++

@@ -8,7 +8,7 @@ import (
 
 // Goal: a stop or a revoke may have to wait for a long handler. Queued
 // deliveries are released meanwhile, and so are those that a PULL in flight
-// brings. None of them is charged.
+// brings. No attempt is counted for them.
 func TestQueueIsReleased(t *testing.T) {
 	for _, c := range []struct {
 		name         string

@@ -57,7 +57,7 @@ func TestCarriedAckOfLostMember(t *testing.T) {
 	w.checkViolations()
 }
 
-// Goal: a stop waits only briefly for a broker to send a carried result to.
+// Goal: a stop waits only briefly for a broker to send a kept result to.
 func TestStopWhileSuspended(t *testing.T) {
 	w, a := suspendedConsumer(t, true)
 	w.turn(Input{Kind: InputStopConsumer, Handle: 1})
