@@ -40,7 +40,8 @@ func (d Doomed) IDs() (ids []op.TopicID) {
 	return ids
 }
 
-// Has reports whether id is a topic of the set, or the twin of one.
+// Has reports whether id is a topic of the set, or the dead-letter topic
+// of one.
 func (d Doomed) Has(id op.TopicID) bool {
 	i := sort.Search(len(d)/2, func(i int) bool { return d.at(i)+1 >= id })
 	return i < len(d)/2 && d.at(i) <= id

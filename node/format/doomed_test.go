@@ -7,7 +7,7 @@ import (
 )
 
 // Goal: a superblock keeps its lineage and the largest set of doomed topics.
-// The set has twins too, and one that is out of order is damage.
+// The set has dead-letter topics too, and one that is out of order is damage.
 func TestDoomed(t *testing.T) {
 	var ids []op.TopicID
 	for i := range op.TopicID(DoomedMax) {

@@ -33,8 +33,8 @@ const EnvelopeBytesMax = 1024
 const envelopeFixed = 36
 
 // Envelope is where a dead letter came from, and why. The source topic is an id
-// because a twin is deleted with its source. The group is also a name because
-// it may be deleted before the dead letter is read.
+// because NAME.dlq is deleted with NAME. The group is also a name because it
+// may be deleted before the dead letter is read.
 type Envelope struct {
 	FormatVersion uint8 // Append takes 0 for Newest
 	Reason        uint8 // op.CauseAttempts, op.CauseReject

@@ -36,12 +36,15 @@ var (
 	goldenPosition       = Position{Topic: 513, Partition: 7, Last: 44, Base: 40, Offset: 4096}
 	goldenHeld           = Held{Topic: 3, Partition: 1, Records: []byte("records")}
 	goldenKept           = Kept{Number: 800, Partitions: []uint32{3<<16 | 1}}
-	goldenTail           = Tail{Position: Position{Topic: 513, Partition: 7, Last: 44, Base: 40, Offset: 4096, Entries: 3, Indexed: 4000, Outdated: true}, Shared: []SharedTail{{Segment: 2, Sequence: 9, Offset: 700, Length: 300, Last: 46}, {Segment: 3, Sequence: 1, Offset: 124, Length: 80, Last: 47}}, Records: []byte("records")}
+	goldenTail           = Tail{Position: Position{Topic: 513, Partition: 7, Last: 44, Base: 40, Offset: 4096, Entries: 3,
+		Indexed: 4000, Outdated: true}, Shared: []SharedTail{{Segment: 2, Sequence: 9, Offset: 700, Length: 300, Last: 46},
+		{Segment: 3, Sequence: 1, Offset: 124, Length: 80, Last: 47}}, Records: []byte("records")}
 
 	goldenSegmentHeader = SegmentHeader{FormatVersion: sampled, Topic: 513, Partition: 7, Base: 0x0102030405060708, ClusterID: clusterID, Created: 1700000000123}
 	goldenIndexEntry    = IndexEntry{Sequence: 9, Timestamp: 1700000000456, Offset: 4096, Length: 77}
-	goldenEnvelope      = Envelope{FormatVersion: sampled, Reason: op.CauseAttempts, Topic: 513, Partition: 7, Attempts: 5, Sequence: 42, Time: 1700000000789, Group: 3, GroupName: []byte("billing")}
-	goldenRecord        = Record{
+	goldenEnvelope      = Envelope{FormatVersion: sampled, Reason: op.CauseAttempts, Topic: 513, Partition: 7,
+		Attempts: 5, Sequence: 42, Time: 1700000000789, Group: 3, GroupName: []byte("billing")}
+	goldenRecord = Record{
 		Flags: RecordFlagKey, Sequence: 42, ProducerID: 0xA1A2A3A4A5A6A7A8, ProducerSeq: 99, Timestamp: 1700000000456,
 		LeaderEpoch: 6, Kind: RecordQuorum, Key: []byte("key"), Value: []byte("hello, mortar"),
 	}
@@ -60,7 +63,8 @@ type unit struct {
 }
 
 // unitSince has the first version of the units that are newer than version 1.
-var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails, "record_headers": VersionOperable, "tail_gaps": VersionFourth, "tail_generation": VersionFourth}
+var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails,
+	"record_headers": VersionOperable, "tail_gaps": VersionFourth, "tail_generation": VersionFourth}
 
 // put encodes a header of size bytes.
 func put(size int, f func(b []byte)) []byte {
@@ -124,12 +128,13 @@ func headers() []unit {
 			h.FormatVersion = sampled
 			return h, version, err
 		}, true},
-		{"checkpoint_header", goldenCheckpoint, put(CheckpointHeaderSize, func(b []byte) { goldenCheckpoint.Put(b, CursorCheckpointMagic) }), func(b []byte) (any, uint8, error) {
-			h, err := DecodeCheckpointHeader(b, CursorCheckpointMagic)
-			version := h.FormatVersion
-			h.FormatVersion = sampled
-			return h, version, err
-		}, true},
+		{"checkpoint_header", goldenCheckpoint, put(CheckpointHeaderSize, func(b []byte) { goldenCheckpoint.Put(b, CursorCheckpointMagic) }),
+			func(b []byte) (any, uint8, error) {
+				h, err := DecodeCheckpointHeader(b, CursorCheckpointMagic)
+				version := h.FormatVersion
+				h.FormatVersion = sampled
+				return h, version, err
+			}, true},
 		{"segment_header", goldenSegmentHeader, put(SegmentHeaderSize, goldenSegmentHeader.PutSegment), func(b []byte) (any, uint8, error) {
 			h, err := DecodeSegmentHeader(b)
 			version := h.FormatVersion
@@ -306,7 +311,8 @@ func TestTooNew(t *testing.T) {
 			t.Errorf("%s: a version without its checksum was believed: %v", u.name, err)
 		}
 		resum(u.bytes)
-		if _, _, err := u.decode(u.bytes); !errors.As(err, &newer) || newer.Version != Newest+1 || newer.Known != Newest || !bytes.Equal([]byte(newer.Magic), u.bytes[:4]) {
+		if _, _, err := u.decode(u.bytes); !errors.As(err, &newer) || newer.Version != Newest+1 ||
+			newer.Known != Newest || !bytes.Equal([]byte(newer.Magic), u.bytes[:4]) {
 			t.Errorf("%s: %v", u.name, err)
 		}
 		u.bytes[4] = 0

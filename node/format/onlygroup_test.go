@@ -6,7 +6,7 @@ import (
 )
 
 // Goal: a record that is for one group has bit 3 and names the group. A dead
-// letter has the same envelope, and is for every group of its twin.
+// letter has the same envelope, and is for every group of its topic.
 func TestOnlyGroup(t *testing.T) {
 	envelope := (&Envelope{GroupName: []byte("billing")}).Append(nil)
 	for kind, want := range map[RecordKind]string{RecordQuorum: "billing", RecordDeadLetter: ""} {

@@ -83,7 +83,8 @@ func TestSegmentRoundTrips(t *testing.T) {
 			t.Fatalf("header bit %d flipped: %v", bit, err)
 		}
 
-		x := IndexEntry{Sequence: r.Sequence, Timestamp: r.Timestamp, Offset: rapid.Uint32Min(SegmentHeaderSize).Draw(t, "o"), Length: rapid.Uint32Range(RecordHeaderSize, RecordBytesMax).Draw(t, "l")}
+		x := IndexEntry{Sequence: r.Sequence, Timestamp: r.Timestamp, Offset: rapid.Uint32Min(SegmentHeaderSize).Draw(t, "o"),
+			Length: rapid.Uint32Range(RecordHeaderSize, RecordBytesMax).Draw(t, "l")}
 		if back, err := DecodeIndexEntry(x.Append(nil)); err != nil || back != x {
 			t.Fatalf("%+v is not %+v: %v", back, x, err)
 		}
@@ -110,7 +111,8 @@ func TestEnvelopeTooNew(t *testing.T) {
 
 // Goal: a name is parsed only if this package could have made it.
 func TestSegmentNames(t *testing.T) {
-	for _, name := range []string{"", ".mqs", "0.mqs", "01.mqs", "+1.mqs", "-1.mqs", "1.mqx", "1.mqs.mqs", "a.mqs", "18446744073709551616.mqi", "1 .mqs", "1_0.mqs"} {
+	for _, name := range []string{"", ".mqs", "0.mqs", "01.mqs", "+1.mqs", "-1.mqs", "1.mqx",
+		"1.mqs.mqs", "a.mqs", "18446744073709551616.mqi", "1 .mqs", "1_0.mqs"} {
 		if _, _, ok := ParseSegmentName(name); ok {
 			t.Errorf("%q parses", name)
 		}

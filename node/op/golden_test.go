@@ -29,7 +29,8 @@ func samples() []Op {
 	move.Kind, move.Flags, move.Target, move.TargetPartition = KindMove, FlagTarget, 10, 11
 	deal := Op{Kind: KindDeal, Group: 3, Delivery: 5}
 	deal.AppendStep(Step{ActionBlock, 2, 30_000, 4, 6, HashKey([]byte("key"))})
-	queue := Configuration{Topic: "jobs", Create: true, Partitions: 4, Queue: true, Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
+	queue := Configuration{Topic: "jobs", Create: true, Partitions: 4, Queue: true,
+		Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
 	return []Op{
 		move, deal, queue.Op(),
 		{Kind: KindShare, Flags: FlagKey, StartPolicy: 1, Topic: 1, Name: []byte("billing")},
@@ -39,7 +40,8 @@ func samples() []Op {
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},
 		{Kind: KindTopicCreate, Partitions: 4, Mutation: 9, Name: []byte("orders")},
 		{Kind: KindTopicDelete, Mutation: 9, Name: []byte("orders")},
-		{Kind: KindPublish, Flags: FlagKey | FlagQuorum, Topic: 1, Partition: 2, ProducerID: 7, ProducerSeq: 8, Timestamp: 9, Key: []byte("key"), Value: []byte("value")},
+		{Kind: KindPublish, Flags: FlagKey | FlagQuorum, Topic: 1, Partition: 2, ProducerID: 7,
+			ProducerSeq: 8, Timestamp: 9, Key: []byte("key"), Value: []byte("value")},
 		{Kind: KindJoin, Flags: FlagMustExist, StartPolicy: 1, Topic: 1, Member: 5, Name: []byte("billing")},
 		{Kind: KindLeave, Cause: CauseSuspects, Group: 3, Member: 5, Name: suspects},
 		{Kind: KindRevoked, Cause: CauseTimeout, Group: 3, Partition: 2, Member: 5},

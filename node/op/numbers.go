@@ -17,17 +17,18 @@ type Sequence uint64
 // the leader's monotonic clock and never falls or jumps.
 type LogMillis uint64
 
-// TopicID names a topic; sources are odd, their dead-letter twins even. 0 names
-// no topic, and the methods mean nothing for it.
+// TopicID names a topic. Each topic NAME has an odd id, and its dead-letter
+// topic NAME.dlq the next one. 0 names no topic, and the methods mean nothing
+// for it.
 type TopicID uint16
 
-// IsTwin reports whether the topic holds the dead letters of another one.
+// IsTwin reports whether the topic is a dead-letter topic, NAME.dlq.
 func (id TopicID) IsTwin() bool { return id%2 == 0 }
 
-// Source returns the source of a twin. A source returns itself.
+// Source returns the id of NAME, for NAME and for NAME.dlq.
 func (id TopicID) Source() TopicID { return (id - 1) | 1 }
 
-// Twin returns the dead-letter twin of a source. A twin returns itself.
+// Twin returns the id of NAME.dlq, for NAME and for NAME.dlq.
 func (id TopicID) Twin() TopicID { return id.Source() + 1 }
 
 // PartitionID is a partition's index in its topic, from 0.

@@ -39,7 +39,8 @@ func drawDeal(t *rapid.T, o *Op) {
 func drawConfigure(t *rapid.T) Op {
 	name, yes := rapid.StringN(1, 20, 255), rapid.Bool()
 	c := Configuration{
-		Topic: name.Draw(t, "topic"), Create: yes.Draw(t, "create"), Partitions: rapid.Uint16().Draw(t, "n"), Queue: yes.Draw(t, "queue"), ByKey: yes.Draw(t, "by key"),
+		Topic: name.Draw(t, "topic"), Create: yes.Draw(t, "create"), Partitions: rapid.Uint16().Draw(t, "n"),
+		Queue: yes.Draw(t, "queue"), ByKey: yes.Draw(t, "by key"),
 		Settings: Overrides("").With(drawSetting(t), 1), Attributes: Attributes("").With(name.Draw(t, "a"), "x").Without(name.Draw(t, "b")),
 		DeadLetterTopic: name.Draw(t, "dead"), SetDeadLetterTopic: yes.Draw(t, "set"),
 	}
@@ -97,7 +98,8 @@ func drawOp(t *rapid.T) Op {
 		_, o.Partition, o.Group = id()
 		drawSkip(t, &o)
 	case KindEpochStart:
-		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"), rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
+		o.Settings = Settings{rapid.Uint16().Draw(t, "a"), rapid.Uint32().Draw(t, "b"), rapid.Uint32().Draw(t, "c"),
+			rapid.Uint16().Draw(t, "d"), rapid.Uint16().Draw(t, "e"), u64.Draw(t, "f"), rapid.Byte().Draw(t, "version"), 0}
 		if o.Settings.Version > 0 {
 			o.Settings.SegmentMaxBytes = rapid.Uint32().Draw(t, "segment")
 		}
