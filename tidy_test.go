@@ -83,7 +83,7 @@ var rooms = []room{
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
-	{path: "gateway", may: []string{"client", "client/admin", "wire", "wire/api", "internal/rarelog", "internal/textfile", "internal/units", "github.com/prometheus/client_golang/..."}},
+	{path: "gateway", may: []string{"client", "client/admin", "wire", "wire/api", "node/access", "node/config", "node/op", "internal/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},

@@ -19,6 +19,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
 	"github.com/mortarmq/mortarmq/internal/rarelog"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 const (
@@ -45,6 +46,9 @@ type Options struct {
 	Admin http.Handler
 	// Accepts reports whether a token is right. Default nil: none is needed.
 	Accepts func(token string) bool
+	// Users, if set, returns the users in force. Then a request that lacks its
+	// right is refused before its body is read.
+	Users func() *access.Users
 	// TLS, if set, returns the TLS of a new connection.
 	TLS func() *tls.Config
 	// Host is the host in listen_http.
@@ -91,7 +95,7 @@ type api interface {
 
 // Serve serves on l until Drain or Close.
 func Serve(l *stdnet.TCPListener, o Options) *Server {
-	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Hold: o.Hold})}
+	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Hold: o.Hold, Log: o.Log})}
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	s.listener = newListener(l, o.MaxConnections, o.TLS == nil)
@@ -174,7 +178,7 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 		a.Refuse(r, f)
 		return
 	}
-	r.Caller = service.Caller{Service: s.service, Token: token, Addr: in.RemoteAddr}
+	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}
 	a.Serve(r)
 }
 

@@ -138,6 +138,14 @@ func TestMemoryBudget(t *testing.T) {
 	eventually(t, "room again", func() bool { return n.do("POST", "/v1/topics/q/messages", large).status == 200 })
 }
 
+// Goal: what a body is decoded into is charged, and not only its text.
+func TestMemoryBudgetOfDecoding(t *testing.T) {
+	n := startSmall(t)
+	n.holdMemory(t)
+	n.do("POST", "/v1/topics/q/batch", strings.Repeat(`{"value":1}`, 1400)).refused(503, "BACKPRESSURE", "memory")
+	n.post("q/batch", strings.Repeat(`{"value":1}`, 100)).has("failed", "0")
+}
+
 // Goal: what a receive brings is charged too, although there was room when it
 // began. If it does not fit, it goes back without an attempt.
 func TestMemoryBudgetOfAnswers(t *testing.T) {
@@ -254,6 +262,26 @@ func TestQuota(t *testing.T) {
 	})
 	served("POST", "/v1/topics/other/batch", `{"value": 1}`).refused(429, "RATE_LIMITED", "")
 	held.Wait()
+}
+
+// Goal: publishes that time out behind a rate limit are told so, and not that
+// the leader is lost.
+func TestRateLimitIsNoLostQuorum(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{HTTPHold: 4 * time.Second}, nil)
+	eventually(t, "a queue", func() bool {
+		return n.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"publish_max_rate": 1}}`).status/100 == 2
+	})
+	eventually(t, "a producer", func() bool { return n.do("POST", "/v1/topics/q/messages", "x").status == 200 })
+	var posts sync.WaitGroup
+	for range 30 {
+		posts.Go(func() {
+			if a := n.do("POST", "/v1/topics/q/messages", "x"); a.status != 200 && a.status != 429 {
+				t.Error(a.status, a.body)
+			}
+		})
+	}
+	posts.Wait()
 }
 
 // Goal: a token that is removed stops working, and works again when it is back.

@@ -1,14 +1,15 @@
 package gateway
 
 import (
-	stdnet "net"
+	"crypto/sha256"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/rebinding"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,15 +19,11 @@ const authFailPause = wire.AuthFailDelayMillis * time.Millisecond
 
 var sameOrigin = http.NewCrossOriginProtection()
 
-func forbidden(text string) *service.Failure {
-	return &service.Failure{Status: http.StatusForbidden, Code: wire.CodeNotPermitted, Message: text}
-}
-
 // checkBrowser refuses what a browser sends for a foreign page. It sets the
 // headers of CORS for a page that may use the port.
 func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 	if s.mayBeRebound(r.Request) {
-		return forbidden("the Host header names an unknown host: use an IP address, localhost or the host in listen_http, or give the broker tokens")
+		return service.Forbidden("the Host header names an unknown host: use an IP address, localhost or the host in listen_http, or give the broker tokens")
 	}
 	origin := r.Header.Get("Origin")
 	if origin == "" && r.Header.Get("Sec-Fetch-Site") == "" {
@@ -44,32 +41,16 @@ func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 	asPost := *r.Request
 	asPost.Method = http.MethodPost
 	if sameOrigin.Check(&asPost) != nil {
-		return forbidden("web pages of another origin may not use this port: name the origin in http_allowed_origins")
+		return service.Forbidden("web pages of another origin may not use this port: name the origin in http_allowed_origins")
 	}
 	return nil
 }
 
-// mayBeRebound is against DNS rebinding: a foreign page whose name was made to
-// lead to 127.0.0.1 has the port's own origin. It has no token, and with TLS
-// the browser checks the name. Over other interfaces than loopback the broker
-// does not know its names.
+// mayBeRebound is the check against DNS rebinding. A port with tokens or TLS
+// needs none: a foreign page has no token, and the browser verifies the name.
 func (s *Server) mayBeRebound(r *http.Request) bool {
-	if s.options.Accepts != nil || s.options.TLS != nil {
-		return false
-	}
-	name, _, err := stdnet.SplitHostPort(r.Host)
-	if err != nil {
-		name = strings.Trim(r.Host, "[]")
-	}
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	switch {
-	case name == "127.0.0.1", name == "", name == "localhost", strings.HasSuffix(name, ".localhost"):
-		return false
-	case strings.EqualFold(name, s.options.Host), stdnet.ParseIP(name) != nil:
-		return false
-	}
-	local, _ := r.Context().Value(http.LocalAddrContextKey).(*stdnet.TCPAddr)
-	return local == nil || local.IP.IsLoopback()
+	o := &s.options
+	return o.Accepts == nil && o.TLS == nil && rebinding.Guard{Hosts: []string{o.Host}, Origins: o.Origins}.Refuses(r)
 }
 
 // answerPreflight answers a browser that asks before a request of a page that
@@ -82,7 +63,7 @@ func answerPreflight(r *httpio.Request) bool {
 	if h.Get("Access-Control-Allow-Origin") == "" {
 		return false
 	}
-	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE")
+	h.Set("Access-Control-Allow-Methods", "GET, POST, PUT, PATCH, DELETE")
 	h.Set("Access-Control-Allow-Headers", r.Header.Get("Access-Control-Request-Headers"))
 	h.Set("Access-Control-Max-Age", "600")
 	r.Action = "preflight"
@@ -111,4 +92,15 @@ func (s *Server) checkToken(r *httpio.Request, a api) (string, *service.Failure)
 	// Or a stranger could keep the connection busy, and so its place.
 	r.W.Header().Set("Connection", "close")
 	return "", f
+}
+
+// userOf returns the user of a token, or nil.
+func (s *Server) userOf(token string) *access.User {
+	if s.options.Users == nil {
+		return nil
+	}
+	if login := s.options.Users().Find(sha256.Sum256([]byte(token))); login != nil {
+		return login.User
+	}
+	return nil // the users were reloaded just now, and the broker refuses the token
 }

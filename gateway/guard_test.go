@@ -3,13 +3,20 @@
 package gateway_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
+	stdnet "net"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/gateway"
 	"github.com/mortarmq/mortarmq/node/server"
 )
 
@@ -30,6 +37,7 @@ func uses(receipt string) []use {
 	list := `{"receipts": ["` + receipt + `"]}`
 	return []use{
 		{request: "PUT new", rights: "create"},
+		{request: "PATCH new", rights: "operate", body: `{"attributes": {"a": "b"}}`},
 		{request: "GET q"},
 		{request: "POST q/messages", rights: "publish"},
 		{request: "POST q/batch", rights: "publish", body: `{"value": 1}`},
@@ -125,6 +133,36 @@ func TestRights(t *testing.T) {
 	c.as("consume").sqs("ListQueues", "", nil).has("QueueUrls.#", "3")
 }
 
+// Goal: a request that lacks its right is refused before its body is decoded.
+func TestRightsComeFirst(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("none", "delete")))
+	c.as("root").makeQueue("q")
+	none := c.as("none")
+	malformed := strings.Repeat("{", 1<<20)
+	for _, request := range []string{"POST q/batch", "POST q/receive", "POST q/ack", "POST q/nack", "POST q/extend", "PUT q", "PATCH q"} {
+		use{request: request, body: malformed}.send(none).refused(403, "NOT_PERMITTED", "lacks the right")
+	}
+	for _, action := range []string{"SendMessage", "SendMessageBatch"} {
+		none.do("POST", "/", malformed, none.sqsHeaders(action)...).fault("AccessDenied", "may not publish")
+	}
+}
+
+// Goal: the audit of a delete names the user and the caller's address, in both
+// APIs.
+func TestAuditOfDelete(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, server.Options{}, map[string]string{"users_file": usersFile(t, user("anna", allRights...))})
+	c := n.as("anna")
+	c.makeQueue("a")
+	c.makeQueue("b")
+	c.do("DELETE", "/v1/topics/a", "").ok()
+	c.sqs("DeleteQueue", "b", nil).ok()
+	line := regexp.MustCompile(`audit user=anna from="127.0.0.1:\d+ over HTTP" action="delete topic [ab]" result=OK`)
+	if log := n.log.String(); len(line.FindAllString(log, -1)) != 2 {
+		t.Error(log)
+	}
+}
+
 // Goal: without a right token no request has an effect, with users and with
 // plain tokens. The log has no token.
 func TestTokens(t *testing.T) {
@@ -190,5 +228,26 @@ func TestBrowsers(t *testing.T) {
 	}
 	if h := c.post("q/messages", "x", page...).header; h.Get("Access-Control-Allow-Origin") != friend {
 		t.Error(h)
+	}
+}
+
+// Goal: behind a port mapping, where requests do not arrive on loopback, a
+// rebound page is refused and a program may use any name.
+func TestReboundBehindPortMapping(t *testing.T) {
+	t.Parallel()
+	l, err := stdnet.ListenTCP("tcp", &stdnet.TCPAddr{IP: stdnet.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := gateway.Serve(l, gateway.Options{MaxConnections: 4, Log: slog.New(slog.DiscardHandler)})
+	defer s.Close()
+	inside := context.WithValue(t.Context(), http.LocalAddrContextKey, &stdnet.TCPAddr{IP: stdnet.IPv4(172, 17, 0, 2)})
+	for header, want := range map[string]int{"Accept-Language": 403, "Accept": 200} {
+		r := httptest.NewRequestWithContext(inside, "GET", "http://mq.example.com:7180/", nil)
+		r.Header.Set(header, "*")
+		w := httptest.NewRecorder()
+		if gateway.HandlerOf(s).ServeHTTP(w, r); w.Code != want {
+			t.Errorf("with %s: %d %s", header, w.Code, w.Body)
+		}
 	}
 }

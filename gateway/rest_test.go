@@ -3,9 +3,8 @@
 package gateway_test
 
 import (
-	"bufio"
 	"context"
-	"net/http"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -14,6 +13,15 @@ import (
 
 func receipts(a answer, more string) string {
 	return `{"receipts": ["` + a.get("items.0.receipt") + `"]` + more + `}`
+}
+
+// numbered returns an object with n fields.
+func numbered(n int, value any) object {
+	o := object{}
+	for i := range n {
+		o["n"+strconv.Itoa(i)] = value
+	}
+	return o
 }
 
 // Goal: a job goes from its publish over a failed attempt to its ack, with its
@@ -122,7 +130,7 @@ func TestBadInput(t *testing.T) {
 		{"POST q/ack", `{"receipt": []}`, 400, `unknown field "receipt"`},
 		{"POST q/ack", `{"receipts": []} {}`, 400, "more follows"},
 		{"POST q/ack", ``, 400, `{"receipts": [...]}`},
-		{"POST q/ack", toJSON(object{"receipts": make([]string, 1025)}), 400, "at most 1024"},
+		{"POST q/ack", toJSON(object{"receipts": make([]string, 1025)}), 400, "receipts has more than 1024 items"},
 		{"POST q/ack", strings.Repeat(" ", 256<<10+1), 413, "larger than"},
 		{"POST q/nack", `{"receipts": [], "delay": 5}`, 400, "delay: expected a string"},
 		{"POST q/nack", `{"receipts": [], "delay": "1s", "reject": true}`, 400, "leave release and delay out"},
@@ -146,6 +154,14 @@ func TestBadInput(t *testing.T) {
 		{"POST q/batch", `{"value": "!", "value_encoding": "base64"}`, 400, "value: illegal base64"},
 		{"POST q/batch", `{"value": "a", "headers": {"a b": ""}}`, 400, "header name"},
 		{"POST q/batch", strings.Repeat(`{"value":1}`, 10_001), 400, "at most 10000"},
+		{"POST q/batch", `[{"value": "a"} {"value": "b"}]`, 400, "a comma is missing after message 1"},
+		{"POST q/batch", `[{"value": "a"},]`, 400, "message 2: malformed JSON"},
+		{"POST q/batch", "\x1f\x8b\x08", 400, "gzip"},
+		{"POST q/batch", toJSON(object{"value": 1, "headers": make([]object, 257)}), 400, "more than 256 headers"},
+		{"POST q/batch", toJSON(object{"value": 1, "headers": numbered(257, "")}), 400, "more than 256 headers"},
+		{"PUT q2", toJSON(object{"settings": numbered(257, 1)}), 400, "settings has more than 256 items"},
+		{"PATCH q", toJSON(object{"attributes": numbered(257, nil)}), 400, "attributes has more than 256 items"},
+		{"PATCH q", `{"order": "key"}`, 400, `unknown field "order"`},
 		{"PUT q2", `{"queue": "yes"}`, 400, "expected true or false"},
 		{"PUT q2", `{"settings": {"colour": "red"}}`, 400, "colour"},
 		{"PUT q2", `{"settings": {"retention_ms": [1]}}`, 400, "retention_ms"},
@@ -199,51 +215,43 @@ func TestVanishedReceiver(t *testing.T) {
 	c.post("q/receive?wait=30s", "").has("items.0.attempt", "1")
 }
 
-// events returns a function that reads the next event of a stream.
-func (c caller) events(path, lastID string) (next func() string) {
-	r, _ := http.NewRequestWithContext(c.t.Context(), "GET", c.url+"/v1/topics/"+path, nil)
-	r.Header.Set("Last-Event-ID", lastID)
-	resp, err := c.http.Do(r)
-	if err != nil || resp.StatusCode != 200 {
-		c.t.Fatal(resp, err)
-	}
-	c.t.Cleanup(func() { resp.Body.Close() })
-	lines := bufio.NewScanner(resp.Body)
-	return func() (event string) {
-		for lines.Scan() && lines.Text() != "" {
-			event += lines.Text() + "\n"
-		}
-		return event
-	}
+// Goal: a compressed value keeps the header that says so.
+func TestContentEncoding(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.post("q/messages", "\x1f\x8b", "Content-Encoding", "gzip")
+	c.post("q/receive", "").has("items.0.value", "H4s=", "items.0.headers.0.name", "content-encoding", "items.0.headers.0.value", "gzip")
 }
 
-// Goal: a stream begins where it is told to, goes on behind Last-Event-ID, and
-// ends with its topic. A value cannot forge an event.
-func TestEvents(t *testing.T) {
+// Goal: a PUT on a topic that exists says what it has not done, and PATCH does
+// that.
+func TestPutAndPatch(t *testing.T) {
 	c := start(t)
-	c.do("PUT", "/v1/topics/log", `{"partitions": 2}`).ok()
-	c.post("log/messages?key=a", "old")
-	expect := func(event string, id, value string) {
-		t.Helper()
-		if !strings.HasPrefix(event, "id: "+id+"\n") || !strings.Contains(event, value) || strings.Count(event, "\n") > 2 {
-			t.Errorf("want %s and %s, got %q", id, value, event)
-		}
-	}
+	const first = `{"queue": true, "settings": {"delivery_lease_ms": "5s", "retention_ms": "default"}, "attributes": {"a": "1"}}`
+	c.do("PUT", "/v1/topics/q", first).has("created", "true", "ignored", "")
+	c.do("PUT", "/v1/topics/q", first).has("created", "false", "ignored", "")
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "order": "key"}`).refused(409, "TOPIC_EXISTS_MISMATCH", "order is fixed")
 
-	latest := c.events("log/events", "")
-	expect(latest(), "2,1", "")
-	c.post("log/messages?key=b", "new\n\nevent: failure\rdata: x")
-	expect(latest(), "2,2", `"value":"new\n\nevent: failure\rdata: x"`)
+	const changes = `"settings": {"delivery_lease_ms": 7000}, "attributes": {"a": "2"}, "dead_letter_topic": "dead"`
+	c.do("PUT", "/v1/topics/q", `{"queue": true, "partitions": 2, `+changes+`}`).ok().has(
+		"ignored", "[partitions dead_letter_topic settings.delivery_lease_ms attributes.a]", "attributes.a", "1")
+	c.do("PATCH", "/v1/topics/q", `{`+changes+`}`).ok().has("attributes.a", "2", "dead_letter_topic", "dead")
+	c.do("PUT", "/v1/topics/q", `{"queue": true, `+changes+`}`).ok().has("ignored", "")
+	c.do("PATCH", "/v1/topics/none", `{}`).refused(404, "UNKNOWN_TOPIC", "")
 
-	earliest := c.events("log/events?from=earliest", "")
-	expect(earliest(), "1,1", "")
-	expect(earliest(), "2,1", `"old"`)
-	resumed := c.events("log/events?from=earliest", "2,1")
-	expect(resumed(), "2,1", "")
-	expect(resumed(), "2,2", `"new`)
+	// A log that becomes a queue keeps its settings, too.
+	c.do("PUT", "/v1/topics/log", "").ok()
+	c.do("PUT", "/v1/topics/log", `{"queue": true, "order": "key", "settings": {"delivery_lease_ms": "5s"}}`).ok().has(
+		"order", "key", "ignored", "[settings.delivery_lease_ms]")
+}
 
-	c.do("DELETE", "/v1/topics/log", "").ok()
-	if event := latest(); !strings.HasPrefix(event, "event: failure\n") || !strings.Contains(event, "UNKNOWN_TOPIC") || latest() != "" {
-		t.Errorf("%q", event)
-	}
+// Goal: the refusal of a group's name on a second topic gives the rule, and a
+// way out.
+func TestGroupOnSecondTopic(t *testing.T) {
+	c := start(t)
+	c.makeQueue("a")
+	c.makeQueue("b")
+	c.post("a/receive?group=crm", "")
+	const want = "common to all topics, and the group reads topic a: use another group name"
+	c.do("POST", "/v1/topics/b/receive?group=crm", "").refused(409, "GROUP_EXISTS_MISMATCH", want)
 }

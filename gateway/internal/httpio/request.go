@@ -23,6 +23,8 @@ const (
 	// smallBytes is the size up to which a body or an answer is not charged to
 	// the budget. The number of requests bounds these.
 	smallBytes = 16 << 10
+	// smallDecodedBytes is the same for what a body is decoded into.
+	smallDecodedBytes = 4 * smallBytes
 	// bytesPerSecondMin is the slowest that a larger one may travel.
 	bytesPerSecondMin = 64 << 10
 	// discardMax is how much of a body beyond its limit is read.
@@ -36,7 +38,8 @@ type Limits struct {
 	// Timeout is the time for a small body or answer.
 	Timeout time.Duration
 
-	used atomic.Int64
+	used    atomic.Int64
+	streams atomic.Int64 // reserved by ReserveEvents
 }
 
 // Used returns how much of BytesMax is in use.
@@ -58,6 +61,7 @@ type Request struct {
 	Status int
 
 	charged int64
+	decoded int              // bytes that ChargeDecoded was told of
 	buffers [2]*bytes.Buffer // of the body and of the answer
 }
 
@@ -73,9 +77,7 @@ func (r *Request) buffer(i int) *bytes.Buffer {
 
 // End gives the request's memory back.
 func (r *Request) End() {
-	if r.charged > 0 {
-		r.Limits.used.Add(-r.charged)
-	}
+	r.release()
 	for _, b := range r.buffers {
 		if b != nil && b.Cap() <= 2*smallBytes {
 			buffers.Put(b)
@@ -94,6 +96,41 @@ func (r *Request) charge(n int) bool {
 	}
 	r.charged += int64(n)
 	return true
+}
+
+func (r *Request) release() {
+	if r.charged > 0 {
+		r.Limits.used.Add(-r.charged)
+		r.charged = 0
+	}
+}
+
+// ChargeDecoded charges n bytes that the request is about to make of its body.
+// One request is charged at most three quarters of the budget, so that the
+// largest one fits beside some others.
+func (r *Request) ChargeDecoded(n int) error {
+	r.decoded += n
+	due := min(n, r.decoded-smallDecodedBytes, int(r.Limits.BytesMax*3/4-r.charged))
+	if due > 0 && !r.charge(due) {
+		return errNoMemory
+	}
+	return nil
+}
+
+// ReserveEvents reserves memory for a page of n bytes of a stream, and returns
+// the function that frees it. It returns nil if there is no room. All streams
+// together get a quarter of the budget, so they cannot starve other requests.
+func (l *Limits) ReserveEvents(n int) (free func()) {
+	if n <= smallDecodedBytes {
+		return func() {}
+	}
+	share := l.BytesMax / 4
+	size := min(int64(n), share) // a larger page goes alone
+	if l.streams.Add(size) > share {
+		l.streams.Add(-size)
+		return nil
+	}
+	return func() { l.streams.Add(-size) }
 }
 
 // RoomForAnswer refuses a request whose answer may be large, while earlier ones
@@ -122,9 +159,7 @@ func (r *Request) ChargeDeliveries(ds []*client.Delivery) error {
 // ReadBody reads a body of at most limit bytes. It is valid until End.
 func (r *Request) ReadBody(limit int) ([]byte, error) {
 	if r.ContentLength > int64(limit) {
-		if r.ContentLength <= discardMax && r.Header.Get("Expect") == "" {
-			r.discardBody()
-		}
+		r.SkipBody()
 		return nil, tooLarge(limit)
 	}
 	expected := limit
@@ -165,9 +200,27 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 	}
 }
 
+// ReadJSON is ReadBody for a body that will be decoded. It also charges the
+// decoded strings, and the copy of them that goes to the broker.
+func (r *Request) ReadJSON(limit int) ([]byte, error) {
+	body, err := r.ReadBody(limit)
+	if err != nil {
+		return nil, err
+	}
+	return body, r.ChargeDecoded(2 * len(body))
+}
+
+// SkipBody is for a request that is refused before its body is read.
+func (r *Request) SkipBody() {
+	if r.ContentLength <= discardMax && r.Header.Get("Expect") == "" {
+		r.discardBody()
+	}
+}
+
 // discardBody reads a body that is refused. Most clients read the answer only
 // when they have sent all, and would see nothing but a broken connection.
 func (r *Request) discardBody() {
+	r.release()                                     // the part that was read is garbage now
 	_, _ = io.CopyN(io.Discard, r.Body, discardMax) // the refusal follows in any case
 }
 

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"regexp"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
@@ -28,6 +28,11 @@ const (
 	batchKeyMax = wire.MaxMessageIDLen - len("/9999")
 	// headersJSONMax holds the largest headers, however they are escaped.
 	headersJSONMax = 8 * wire.MaxHeadersLen
+
+	// These are the bytes of memory that a message, with its result, and a
+	// header take besides their text.
+	messageOverhead = 512
+	headerOverhead  = 64
 )
 
 // line describes a message, as for mortarmq pub --ndjson.
@@ -76,43 +81,53 @@ func (*ignored) UnmarshalJSON([]byte) error { return nil }
 var itemsStart = regexp.MustCompile(`^\{\s*"items"\s*:\s*\[`)
 
 // parseBatch reads NDJSON, a list, or a list under "items". If one message is
-// malformed it refuses all, so the caller can correct it and send all again.
-func parseBatch(body []byte) ([]client.Message, error) {
-	body = bytes.TrimSpace(textfile.Decode(body))
-	if err := httpio.CheckText(body); err != nil {
+// malformed it refuses all, so the caller can correct it and send all again. It
+// passes the memory that a message takes beyond its text to charge.
+func parseBatch(body []byte, charge func(int) error) ([]client.Message, error) {
+	rest := bytes.TrimSpace(textfile.Decode(body))
+	if err := httpio.CheckText(rest); err != nil {
 		return nil, service.Invalid("%v", err)
 	}
-	opening, closing := 0, 0 // tokens around the messages
-	switch {
-	case bytes.HasPrefix(body, []byte("[")):
-		opening, closing = 1, 1
-	case itemsStart.Match(body):
-		opening, closing = 3, 2
+	// take consumes c if that comes next.
+	take := func(c string) (ok bool) {
+		rest, ok = bytes.CutPrefix(rest, []byte(c))
+		rest = bytes.TrimSpace(rest)
+		return ok
 	}
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	for range opening {
-		_, _ = dec.Token() // they were matched above
+	closers := "" // of the list around the messages
+	if take("[") {
+		closers = "]"
+	} else if start := itemsStart.Find(rest); start != nil {
+		take(string(start))
+		closers = "]}"
 	}
 
 	var messages []client.Message
-	for dec.More() {
+	for len(rest) > 0 && rest[0] != ']' && rest[0] != '}' {
+		if closers != "" && len(messages) > 0 && !take(",") {
+			return nil, service.Invalid("malformed JSON: a comma is missing after message %d", len(messages))
+		}
 		if len(messages) == batchMessagesMax {
 			return nil, service.Invalid("a batch has at most %d messages", batchMessagesMax)
 		}
-		m, err := nextMessage(dec)
+		text, after := boundedjson.Cut(rest)
+		m, err := parseMessage(text)
 		if err != nil {
 			return nil, service.Invalid("message %d: %s; none was published", len(messages)+1, reason(err))
 		}
+		if err := charge(messageOverhead + headerOverhead*len(m.Headers)); err != nil {
+			return nil, err
+		}
 		messages = append(messages, m)
+		rest = bytes.TrimSpace(after)
 	}
 
-	for range closing {
-		if t, _ := dec.Token(); t != json.Delim(']') && t != json.Delim('}') {
+	for _, c := range closers {
+		if !take(string(c)) {
 			return nil, service.Invalid("malformed JSON: the list does not end after message %d", len(messages))
 		}
 	}
-	if _, err := dec.Token(); err != io.EOF {
+	if len(rest) > 0 {
 		return nil, service.Invalid("malformed JSON after message %d", len(messages))
 	}
 	return messages, nil
@@ -126,10 +141,10 @@ func reason(err error) string {
 	return err.Error()
 }
 
-func nextMessage(dec *json.Decoder) (m client.Message, err error) {
+func parseMessage(data []byte) (m client.Message, err error) {
 	var l line
-	if err := dec.Decode(&l); err != nil {
-		return m, httpio.Explain(err)
+	if err := boundedjson.Decode(data, &l); err != nil {
+		return m, err
 	}
 	if !l.Value.given {
 		return m, errors.New("it has no value")
@@ -171,7 +186,14 @@ func parseHeaders(field json.RawMessage) (h client.Headers, err error) {
 	}
 	var object map[string]text
 	var list []api.Header
-	if json.Unmarshal(field, &object) != nil && httpio.DecodeJSON(field, &list) != nil {
+	if field[0] == '{' {
+		err = boundedjson.Decode(field, &object)
+	} else {
+		err = boundedjson.Decode(field, &list)
+	}
+	if _, ok := errors.AsType[boundedjson.TooManyError](err); ok {
+		return nil, fmt.Errorf("it has more than %d headers", boundedjson.DefaultMax)
+	} else if err != nil {
 		return nil, errors.New("headers must be an object, or a list of objects with name and value")
 	}
 	for _, name := range slices.Sorted(maps.Keys(object)) {

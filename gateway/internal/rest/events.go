@@ -1,15 +1,16 @@
 package rest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -23,18 +24,33 @@ const (
 	pollMin, pollMax = 20 * time.Millisecond, 320 * time.Millisecond
 	// quietMax keeps proxies from closing a stream without messages.
 	quietMax = 15 * time.Second
+	// checkEvery is how often a stream without messages checks whether its
+	// topic was replaced.
+	checkEvery = 2 * time.Second
+	// idBytesMax is the size of an id for each partition.
+	idBytesMax = 21
 )
 
 var eventsType = httpio.ContentType{"text/event-stream"}
 
-// stream is the answer to a request for events. The id of an event is the
-// position behind it: the next sequence of each partition.
+// stream is the answer to a request for events.
+//
+// The id of an event is the position after it: the next sequence of each
+// partition, and then the tag of the topic, with commas between them. The tag
+// tells the topic from an earlier one of the same name. It begins with a 0,
+// which no sequence does.
 type stream struct {
 	request
-	next   []api.Uint64
-	events []byte // not sent yet
+	next      []api.Uint64
+	tag       string
+	checkedAt time.Time // when the topic last had the tag
+
+	events bytes.Buffer // not sent yet
+	free   func()       // frees the memory that is reserved for events, or is nil
 	sentAt time.Time
 }
+
+func tagOf(t *api.Topic) string { return fmt.Sprintf("0%d%05d", t.CreatedEpoch, t.TopicID) }
 
 func (r request) events() error {
 	defer r.api.streams.Add(-1)
@@ -45,12 +61,13 @@ func (r request) events() error {
 	defer cancel()
 	defer context.AfterFunc(r.Caller.Draining(), cancel)()
 
+	r.Caller.Stream = true
 	s := stream{request: r}
+	defer s.release()
 	if err := s.seek(ctx, cmp.Or(r.Header.Get("Last-Event-ID"), r.query.Get("from"), "latest")); err != nil {
 		return err
 	}
 	// The first page comes before the status, because it may be refused.
-	s.events = append(s.appendID(nil), '\n')
 	if _, err := s.readPage(ctx); err != nil {
 		return err
 	}
@@ -62,50 +79,91 @@ func (r request) events() error {
 	return nil
 }
 
-// seek sets the position at which the stream begins.
+// seek sets the position at which the stream begins, and announces it.
 func (s *stream) seek(ctx context.Context, from string) error {
 	t, err := s.Caller.Positions(ctx, s.topic)
 	if err != nil {
 		return err
 	}
-	if from == "earliest" || from == "latest" {
+	s.tag, s.checkedAt = tagOf(&t), time.Now()
+	switch from {
+	case "earliest":
+		s.next = earliest(&t)
+	case "latest":
 		for _, p := range t.Items {
-			if from == "earliest" {
-				s.next = append(s.next, p.FirstSeq)
-			} else {
-				s.next = append(s.next, p.LastSeq+1)
-			}
+			s.next = append(s.next, p.LastSeq+1)
 		}
-		return nil
+	default:
+		replaced, err := s.resume(&t, from)
+		if err != nil {
+			return err
+		}
+		if replaced {
+			s.restart(&t)
+			return nil
+		}
 	}
+	s.writeID()
+	s.events.WriteByte('\n')
+	return nil
+}
 
-	parts := strings.Split(from, ",")
+func earliest(t *api.Topic) (next []api.Uint64) {
+	for _, p := range t.Items {
+		next = append(next, p.FirstSeq)
+	}
+	return next
+}
+
+// resume sets the position to that of an id, which may lack its tag. It reports
+// whether the id is from another topic than t.
+func (s *stream) resume(t *api.Topic, id string) (replaced bool, err error) {
+	tag := ""
+	if i := strings.LastIndex(id, ",0"); i >= 0 && len(id)-i > len(",0") && !strings.Contains(id[i+1:], ",") {
+		id, tag = id[:i], id[i+1:]
+	}
+	if tag != "" && tag != s.tag {
+		return true, nil
+	}
+	parts := strings.SplitN(id, ",", len(t.Items)+1)
 	for i, part := range parts {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || len(parts) != len(t.Items) {
-			return service.Invalid("from and Last-Event-ID must be earliest, latest, or the id of an event: %d sequences with commas between them", len(t.Items))
+			const text = "from and Last-Event-ID must be earliest, latest, the id of an event, or %d sequences with commas between them"
+			return false, service.Invalid(text, len(t.Items))
 		}
 		// The stream would be silent until the partition has grown so far.
 		if last := t.Items[i].LastSeq; api.Uint64(n) > last+1 {
-			return service.Invalid("partition %d ends at sequence %d, before %d: was the topic made anew?", i, last, n)
+			if tag != "" { // the broker's data were replaced
+				return true, nil
+			}
+			return false, service.Invalid("partition %d ends at sequence %d, before %d: was the topic made anew?", i, last, n)
 		}
 		s.next = append(s.next, api.Uint64(max(n, 1)))
 	}
-	return nil
+	return false, nil
+}
+
+// restart tells the caller that t has replaced the topic of its position, and
+// goes on with the oldest message of t.
+func (s *stream) restart(t *api.Topic) {
+	s.tag, s.next = tagOf(t), earliest(t)
+	s.writeID()
+	s.write("replaced", map[string]string{"message": "the topic was deleted and made anew: the stream goes on with its oldest message"})
 }
 
 // follow sends events until the caller goes, or the topic cannot be read.
 func (s *stream) follow(ctx context.Context) {
 	for pause := time.Duration(0); s.send() && service.Sleep(ctx, pause); {
-		n, err := s.readPage(ctx)
+		more, err := s.readPage(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			s.events = fmt.Appendf(s.events, "event: failure\ndata: %s\n", s.Encode(errorOf(service.FailureOf(err))))
+			s.write("failure", errorOf(service.FailureOf(err)))
 			s.send()
 			return
-		case n > 0:
+		case more:
 			pause = 0
 		default:
 			pause = min(max(2*pause, pollMin), pollMax)
@@ -113,48 +171,106 @@ func (s *stream) follow(ctx context.Context) {
 	}
 }
 
-// readPage appends the events of the next messages, and returns their number.
-func (s *stream) readPage(ctx context.Context) (int, error) {
-	if err := s.RoomForAnswer(); err != nil {
-		return 0, err
-	}
-	page, err := s.Caller.Tail(ctx, s.topic, admin.TailOptions{From: s.next, Max: s.pageSize()})
+// readPage writes the events of the next messages. It reports whether more may
+// be ready.
+func (s *stream) readPage(ctx context.Context) (more bool, err error) {
+	page, err := s.tail(ctx)
 	if err != nil {
-		return 0, err
+		return false, err
 	}
-	if len(page.Next) != len(s.next) {
-		return 0, service.Invalid("the topic was made anew")
+	if page.Topic != nil {
+		s.checkedAt = time.Now()
+		if tagOf(page.Topic) != s.tag || len(page.Next) != len(s.next) {
+			s.restart(page.Topic)
+			return true, nil
+		}
 	}
+
 	if page.Removed > 0 {
-		s.events = fmt.Appendf(s.events, "event: removed\ndata: {\"count\":%d}\n\n", page.Removed)
+		s.write("removed", map[string]uint64{"count": page.Removed})
 	}
-	// JSON has no line break, so a message cannot end its event.
 	for _, record := range page.Items {
 		s.next[record.Partition] = record.Sequence + 1
-		s.events = fmt.Appendf(s.appendID(s.events), "data: %s\n", s.Encode(record))
+		s.writeID()
+		s.write("", record)
 	}
-	s.next = page.Next
-	return len(page.Items), nil
+	copy(s.next, page.Next)
+	return len(page.Items) > 0, nil
 }
 
-// pageSize keeps the ids of a page within about 1 MiB.
-func (s *stream) pageSize() int { return min(pageMax, (1<<20)/(20*len(s.next))) }
-
-func (s *stream) appendID(b []byte) []byte {
-	b = append(b, "id: "...)
-	for i, n := range s.next {
-		if i > 0 {
-			b = append(b, ',')
+// tail reads the next page, and reserves the memory for it and its events. If
+// there is none it drops the page, waits for the memory, and reads again.
+func (s *stream) tail(ctx context.Context) (service.Page, error) {
+	r := service.PageRequest{Topic: s.topic, Tag: s.tag, Check: time.Since(s.checkedAt) > checkEvery}
+	r.From = s.next
+	r.Max = min(pageMax, (1<<20)/(idBytesMax*len(s.next))) // the ids of a page stay within 1 MiB
+	began := time.Now()
+	for reserved := 0; ; {
+		page, err := s.Caller.ReadPage(ctx, r)
+		size := s.memoryOf(&page.Tail)
+		if err != nil || size <= reserved {
+			return page, err
 		}
-		b = strconv.AppendUint(b, uint64(n), 10)
+		s.release()
+		if s.free = s.Limits.ReserveEvents(size); s.free != nil {
+			return page, nil
+		}
+		// The topic may grow meanwhile, but the next page must not.
+		reserved, r.Max = size, len(page.Items)
+		for ; s.free == nil; s.free = s.Limits.ReserveEvents(size) {
+			if time.Since(began) > s.Caller.Hold() || !service.Sleep(ctx, pollMin) {
+				return service.Page{}, service.Overloaded(false)
+			}
+		}
 	}
-	return append(b, '\n')
+}
+
+// memoryOf estimates the bytes that a page and its events take.
+func (s *stream) memoryOf(page *api.Tail) (n int) {
+	const recordOverhead = 256
+	for i := range page.Items {
+		r := &page.Items[i]
+		n += recordOverhead + idBytesMax*len(s.next) + len(r.Key) + len(r.Value)
+		for _, h := range r.Headers {
+			n += headerOverhead + len(h.Name) + len(h.Value)
+		}
+	}
+	return 3 * n // the page, its JSON, and the buffer of events
+}
+
+func (s *stream) release() {
+	if s.free != nil {
+		s.free()
+		s.free = nil
+	}
+}
+
+func (s *stream) writeID() {
+	b := append(s.events.AvailableBuffer(), "id: "...)
+	for _, n := range s.next {
+		b = append(strconv.AppendUint(b, uint64(n), 10), ',')
+	}
+	s.events.Write(append(append(b, s.tag...), '\n'))
+}
+
+// write ends an event. That of a message has no name.
+func (s *stream) write(name string, data any) {
+	if name != "" {
+		s.events.WriteString("event: " + name + "\n")
+	}
+	s.events.WriteString("data: ")
+	// JSON has no line break, so a message cannot end its event.
+	enc := json.NewEncoder(&s.events)
+	enc.SetEscapeHTML(false)
+	_ = enc.Encode(data) // the types of events always encode
+	s.events.WriteByte('\n')
 }
 
 // send reports whether the caller is still there.
 func (s *stream) send() bool {
-	events := s.events
-	s.events = nil
+	defer s.release()
+	events := s.events.Bytes()
+	s.events = bytes.Buffer{} // a quiet stream keeps no memory
 	if len(events) == 0 {
 		if time.Since(s.sentAt) < quietMax {
 			return true

@@ -55,9 +55,7 @@ func messageHeaders(h http.Header) (headers client.Headers) {
 			name = strings.ToLower(own)
 		case name == "Content-Type" && values[0] == "application/x-www-form-urlencoded":
 			continue // curl -d says that of every body
-		case name == "Content-Type":
-			name = "content-type"
-		case name == "Traceparent", name == "Tracestate":
+		case name == "Content-Type", name == "Content-Encoding", name == "Traceparent", name == "Tracestate":
 			name = strings.ToLower(name)
 		default:
 			continue
@@ -109,11 +107,11 @@ func (o *outcomes) add(s *stored, err error) {
 }
 
 func (r request) batch() error {
-	body, err := r.ReadBody(batchBytesMax)
+	body, err := r.ReadJSON(batchBytesMax)
 	if err != nil {
 		return err
 	}
-	messages, err := parseBatch(body)
+	messages, err := parseBatch(body, r.ChargeDecoded)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 const (
 	waitMax      = time.Minute
 	nackDelayMax = 24 * time.Hour
-	receiptsMax  = wire.MaxReceiveMsgs
 )
 
 // delivery is an item of the answer to a receive.
@@ -93,7 +92,7 @@ func parseLease(text string) (time.Duration, error) {
 
 // receipts is what the bodies of ack, nack and extend have in common.
 type receipts struct {
-	Receipts []client.Receipt `json:"receipts"`
+	Receipts []client.Receipt `json:"receipts" max:"1024"` // wire.MaxReceiveMsgs
 }
 
 // decodeReceipts decodes a body that embeds list.
@@ -101,8 +100,8 @@ func (r request) decodeReceipts(body any, list *receipts) error {
 	if err := r.decode(body); err != nil {
 		return err
 	}
-	if list.Receipts == nil || len(list.Receipts) > receiptsMax {
-		return service.Invalid(`the body must be {"receipts": [...]}, with at most %d`, receiptsMax)
+	if list.Receipts == nil {
+		return service.Invalid(`the body must be {"receipts": [...]}`)
 	}
 	return nil
 }

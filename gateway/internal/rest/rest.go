@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/internal/units"
+	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -50,21 +51,27 @@ type route struct {
 	method, tail string
 	action       string // in the metrics, and the operationId in openapi.json
 	params       []string
-	serve        func(request) error
+	// right, unless it is 0, is checked before the body is read.
+	right access.Rights
+	serve func(request) error
 }
 
 var routes = []route{
-	{"POST", "/messages", "publish", []string{"key", "delay"}, request.publish},
-	{"POST", "/batch", "batch", nil, request.batch},
-	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease"}, request.receive},
-	{"POST", "/ack", "ack", nil, request.ack},
-	{"POST", "/nack", "nack", nil, request.nack},
-	{"POST", "/extend", "extend", nil, request.extend},
-	{"GET", "/events", "events", []string{"from"}, request.events},
-	{"PUT", "", "create", nil, request.create},
-	{"GET", "", "describe", nil, request.describe},
-	{"DELETE", "", "delete", nil, request.delete},
+	{"POST", "/messages", "publish", []string{"key", "delay"}, access.Publish, request.publish},
+	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
+	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease"}, access.Consume, request.receive},
+	{"POST", "/ack", "ack", nil, access.Consume, request.ack},
+	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
+	{"POST", "/extend", "extend", nil, access.Consume, request.extend},
+	{"GET", "/events", "events", []string{"from"}, 0, request.events},
+	{"PUT", "", "create", nil, access.Create, request.create},
+	{"PATCH", "", "change", nil, access.Operate, request.change},
+	{"GET", "", "describe", nil, 0, request.describe},
+	{"DELETE", "", "delete", nil, 0, request.delete},
 }
+
+// rightNames are as in users_file.
+var rightNames = map[access.Rights]string{access.Publish: "publish", access.Consume: "consume", access.Create: "create", access.Operate: "operate"}
 
 // Name returns the API's name in the metrics.
 func (*API) Name() string { return "mortarmq" }
@@ -132,6 +139,10 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName string) (err error
 	}
 	if req.query, err = parseQuery(r.URL.RawQuery, rt.params); err != nil {
 		return err
+	}
+	if rt.right != 0 && !r.Caller.May(rt.right, req.topic) {
+		r.SkipBody()
+		return service.Forbidden("this user lacks the right %s on this topic: ask the operator", rightNames[rt.right])
 	}
 	if err = rt.serve(req); err == nil {
 		return nil
@@ -225,7 +236,7 @@ const jsonBytesMax = 256 << 10
 // decode reads a body of JSON, whatever its Content-Type says. No body is like
 // an empty object.
 func (r request) decode(into any) error {
-	body, err := r.ReadBody(jsonBytesMax)
+	body, err := r.ReadJSON(jsonBytesMax)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func TestDocumentHasRoutes(t *testing.T) {
 // Goal: openapi.json has every field of the answers.
 func TestDocumentHasFields(t *testing.T) {
 	schemas := readDocument(t).Components.Schemas
-	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{}} {
+	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": declared{}, "Header": api.Header{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(body)) {
 			field, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if field != "" && schemas[name].Properties[field] == nil {
@@ -76,8 +76,9 @@ func FuzzBatch(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
+	free := func(int) error { return nil }
 	f.Fuzz(func(t *testing.T, body []byte) {
-		messages, err := parseBatch(body)
+		messages, err := parseBatch(body, free)
 		if err != nil {
 			return
 		}
@@ -87,7 +88,7 @@ func FuzzBatch(f *testing.F) {
 				content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 			}
 			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content}}})
-			again, err := parseBatch(written)
+			again, err := parseBatch(written, free)
 			m.ID, m.Delay = "", 0
 			if err != nil || !reflect.DeepEqual(again[0], m) {
 				t.Errorf("%+v is written as %s, and read as %+v (%v)", m, written, again, err)

@@ -14,10 +14,20 @@ import (
 )
 
 const (
-	// adminCallsMax leaves half of a follower's relays to operators.
-	adminCallsMax = 16
-	adminPause    = 50 * time.Millisecond
+	// The calls of streams have slots of their own, so that they never delay
+	// other requests. Together they leave half of a follower's relays to
+	// operators.
+	requestSlots = 12
+	streamSlots  = 4
+
+	adminPause = 50 * time.Millisecond
 )
+
+// slots bound the calls of the admin handler that are under way.
+type slots struct {
+	taken chan struct{}
+	progress
+}
 
 // Whether a call may be repeated when its outcome is unknown.
 const (
@@ -25,25 +35,36 @@ const (
 	onlyOnce   = false
 )
 
-// ask calls the admin handler with the caller's token, and again while that may
-// help.
+// ask calls the admin handler with the caller's token. It repeats the call
+// while that may help.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
 	ctx, cancel := c.hold(ctx)
 	defer cancel()
-	a, err := admin.New(admin.Options{Token: c.Token, Transport: inProcess{c.options.Admin, c.Addr}, RetryTimeout: time.Nanosecond})
+	slots := &c.requestSlots
+	if c.Stream {
+		slots = &c.streamSlots
+	}
+	defer func() {
+		// An attempt that the deadline has cut short may report anything.
+		if err != nil && ctx.Err() != nil && mayPass(err) && slots.isRecent(c.options.Hold) {
+			err = Overloaded(errors.Is(err, client.ErrOutcomeUnknown))
+		}
+	}()
+	a, err := admin.New(admin.Options{Token: c.Token, Transport: inProcess{c.options.Admin, c.from()}, RetryTimeout: time.Nanosecond})
 	if err != nil {
 		return body, err
 	}
 	for {
 		select {
-		case c.adminCalls <- struct{}{}:
+		case slots.taken <- struct{}{}:
 		case <-ctx.Done():
 			return body, context.Cause(ctx)
 		}
 		body, err = call(ctx, a)
-		<-c.adminCalls
+		<-slots.taken
 
 		if err == nil || !mayPass(err) {
+			slots.note()
 			return body, err
 		}
 		if !repeat && errors.Is(err, client.ErrOutcomeUnknown) {
@@ -81,7 +102,7 @@ func (p inProcess) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	}()
 	in := r.Clone(r.Context())
 	in.RequestURI = r.URL.RequestURI()
-	in.RemoteAddr = p.caller + " over HTTP"
+	in.RemoteAddr = p.caller
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}

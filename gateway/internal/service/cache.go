@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -40,7 +41,12 @@ type entry[V any] struct {
 
 // acquire returns the entry of k, which the caller must release.
 func (c *cache[V]) acquire(ctx context.Context, k key) (*entry[V], error) {
-	e, began := c.join(k)
+	return c.acquireWith(ctx, k, c.open)
+}
+
+// acquireWith is acquire for a value that cannot be made from its key alone.
+func (c *cache[V]) acquireWith(ctx context.Context, k key, open func(key) (V, error)) (*entry[V], error) {
+	e, began := c.join(k, open)
 	select {
 	case <-e.ready:
 		if e.err == nil {
@@ -51,10 +57,11 @@ func (c *cache[V]) acquire(ctx context.Context, k key) (*entry[V], error) {
 
 	ctx, cancel := context.WithTimeout(ctx, c.hold)
 	defer cancel()
+	var reason error // says more than a timeout does
 	for mayBeStale := !began; ; mayBeStale = false {
 		if !wait(ctx, e.ready) {
 			c.release(e)
-			return nil, context.Cause(ctx)
+			return nil, cmp.Or(reason, context.Cause(ctx))
 		}
 		if e.err == nil {
 			return e, nil
@@ -65,7 +72,10 @@ func (c *cache[V]) acquire(ctx context.Context, k key) (*entry[V], error) {
 		if !mayBeStale {
 			return nil, e.err
 		}
-		e, _ = c.join(k)
+		if mayPass(e.err) {
+			reason = e.err
+		}
+		e, _ = c.join(k, open)
 	}
 }
 
@@ -79,7 +89,7 @@ func wait(ctx context.Context, done <-chan struct{}) bool {
 }
 
 // join becomes a user of the entry of k. It reports whether that is new.
-func (c *cache[V]) join(k key) (e *entry[V], began bool) {
+func (c *cache[V]) join(k key, open func(key) (V, error)) (e *entry[V], began bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e = c.entries[k]; e != nil {
@@ -95,7 +105,7 @@ func (c *cache[V]) join(k key) (e *entry[V], began bool) {
 	e = &entry[V]{key: k, ready: make(chan struct{}), users: 2}
 	c.entries[k] = e
 	c.tasks.Go(func() {
-		if e.value, e.err = c.open(k); e.err != nil {
+		if e.value, e.err = open(k); e.err != nil {
 			c.drop(e)
 		}
 		close(e.ready)

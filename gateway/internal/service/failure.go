@@ -21,6 +21,11 @@ type Failure struct {
 
 func (f *Failure) Error() string { return f.Message }
 
+// Is reports whether f is client.ErrOutcomeUnknown.
+func (f *Failure) Is(target error) bool { return f.Unknown && target == client.ErrOutcomeUnknown }
+
+const textUnknown = " (the outcome is unknown)"
+
 // Invalid returns the failure of a malformed request.
 func Invalid(format string, args ...any) *Failure {
 	return &Failure{Status: http.StatusBadRequest, Code: wire.CodeMalformedPayload, Message: fmt.Sprintf(format, args...)}
@@ -29,6 +34,11 @@ func Invalid(format string, args ...any) *Failure {
 // Busy returns the failure of a request for which the port has no room.
 func Busy(format string, args ...any) *Failure {
 	return &Failure{Status: http.StatusServiceUnavailable, Code: wire.CodeBackpressure, Message: fmt.Sprintf(format, args...)}
+}
+
+// Forbidden returns the failure of a request that its sender may not make.
+func Forbidden(format string, args ...any) *Failure {
+	return &Failure{Status: http.StatusForbidden, Code: wire.CodeNotPermitted, Message: fmt.Sprintf(format, args...)}
 }
 
 // WithStatus returns a copy of f with another status.
@@ -54,7 +64,7 @@ func FailureOf(err error) *Failure {
 		f.Message = "no leader has served the request in time: " + strings.TrimPrefix(err.Error(), "mortarmq: ")
 	}
 	if f.Unknown && !strings.Contains(f.Message, "outcome is unknown") {
-		f.Message += " (the outcome is unknown)"
+		f.Message += textUnknown
 	}
 	return f
 }

@@ -97,8 +97,10 @@ func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (r 
 	ctx, cancel := c.hold(ctx)
 	defer cancel()
 	err = c.withProducer(ctx, topic, takesBudget(m), func(e *entry[producer]) (err error) {
-		r, err = e.value.Publish(ctx, m)
-		return err
+		if r, err = e.value.Publish(ctx, m); err == nil {
+			c.publishes.note()
+		}
+		return c.explain(e.value, err)
 	})
 	return r, err
 }
@@ -120,30 +122,41 @@ func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.
 	defer cancel()
 	err = c.withProducer(ctx, topic, slices.ContainsFunc(messages, takesBudget), func(e *entry[producer]) error {
 		var answered bool
-		if outcomes, answered = publishAll(ctx, e.value.Producer, messages); !answered {
+		if outcomes, answered = publishAll(ctx, e.value.Producer, messages, &c.publishes); !answered {
 			c.producers.drop(e) // or it would go on trying for ever
-			c.explainSilence(e.value, outcomes)
+		}
+		for i := range outcomes {
+			outcomes[i].Err = c.explain(e.value, outcomes[i].Err)
 		}
 		return commonError(len(outcomes), func(i int) error { return outcomes[i].Err })
 	})
 	return outcomes, err
 }
 
-// explainSilence gives the messages without an answer the code of a recent
-// refusal, such as a quota or a full disk.
-func (s *Service) explainSilence(p producer, outcomes []Outcome) {
-	last := p.refusal.Load()
-	if last == nil || time.Since(last.at) > 2*s.options.Hold {
-		return
+// explain returns the reason for a publish that has timed out, and any other
+// outcome as it is. Only the oldest message of a partition is refused with the
+// reason, such as a rate limit or a full disk. Those behind it just wait.
+func (s *Service) explain(p producer, err error) error {
+	if err != error(errUnanswered) && !errors.Is(err, context.DeadlineExceeded) {
+		return err
 	}
-	for i := range outcomes {
-		if outcomes[i].Err == error(errUnanswered) {
-			outcomes[i].Err = &client.Error{Code: last.code, Unknown: true}
-		}
+	code, refused := client.CodeOf(err)
+	// These two only say that an earlier message was refused.
+	if refused && code != wire.CodeSeqGap && code != wire.CodeSeqExpired {
+		p.refusal.Store(&refusal{code, time.Now()})
+		return err
 	}
+	unknown := errors.Is(err, client.ErrOutcomeUnknown)
+	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Hold {
+		return &client.Error{Code: last.code, Unknown: unknown}
+	}
+	if s.publishes.isRecent(s.options.Hold) {
+		return Overloaded(unknown)
+	}
+	return err
 }
 
-func publishAll(ctx context.Context, p *client.Producer, messages []client.Message) (_ []Outcome, answered bool) {
+func publishAll(ctx context.Context, p *client.Producer, messages []client.Message, served *progress) (_ []Outcome, answered bool) {
 	var mu sync.Mutex
 	outcomes := make([]Outcome, len(messages))
 	for i := range outcomes {
@@ -157,6 +170,9 @@ func publishAll(ctx context.Context, p *client.Producer, messages []client.Messa
 			mu.Lock()
 			defer mu.Unlock()
 			outcomes[i] = Outcome{r, err}
+			if err == nil {
+				served.note()
+			}
 			if open--; open == 0 {
 				close(done)
 			}

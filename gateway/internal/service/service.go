@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"sync"
 	"time"
@@ -49,6 +50,8 @@ type Options struct {
 	Admin http.Handler
 	// Hold replaces DefaultHold, unless it is 0.
 	Hold time.Duration
+	// Log gets the audit of deletes.
+	Log *slog.Logger
 }
 
 // Service is shared by all requests of a port.
@@ -58,7 +61,10 @@ type Service struct {
 	clients      cache[*client.Client]
 	producers    cache[producer]
 	descriptions cache[*description]
-	adminCalls   chan struct{} // holds one for each call under way
+	pages        cache[Page] // only while they are read
+
+	requestSlots, streamSlots slots
+	publishes                 progress
 
 	draining, closing context.Context
 	drain, close      context.CancelFunc
@@ -68,7 +74,9 @@ type Service struct {
 // New returns a Service. It connects when a request needs that.
 func New(o Options) *Service {
 	o.Hold = cmp.Or(o.Hold, DefaultHold)
-	s := &Service{options: o, adminCalls: make(chan struct{}, adminCallsMax)}
+	s := &Service{options: o}
+	s.requestSlots.taken = make(chan struct{}, requestSlots)
+	s.streamSlots.taken = make(chan struct{}, streamSlots)
 	s.closing, s.close = context.WithCancel(context.Background())
 	s.draining, s.drain = context.WithCancel(s.closing)
 
@@ -84,6 +92,7 @@ func New(o Options) *Service {
 		max: descriptionsMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[*description]{},
 		open: s.openDescription,
 	}
+	s.pages = cache[Page]{hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[Page]{}}
 	s.tasks.Go(s.expireUntilClosed)
 	return s
 }
@@ -142,12 +151,8 @@ func (s *Service) Close() {
 	s.tasks.Wait()
 }
 
-// Caller is the sender of a request. The port has checked its token.
-type Caller struct {
-	*Service
-	Token string
-	Addr  string // for the audit log
-}
+// Hold returns how long a request waits for the broker.
+func (s *Service) Hold() time.Duration { return s.options.Hold }
 
 // hold bounds the time for which a request waits for the broker.
 func (s *Service) hold(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
@@ -33,6 +34,9 @@ func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err err
 		deleted, err = cl.DeleteTopic(ctx, topic)
 		return err
 	})
+	if deleted || errors.Is(err, client.ErrOutcomeUnknown) {
+		c.audit("delete topic "+topic, err)
+	}
 	return deleted, err
 }
 
@@ -68,12 +72,5 @@ func (c Caller) Redrive(ctx context.Context, topic string, o admin.MoveOptions) 
 func (c Caller) Positions(ctx context.Context, topic string) (api.Topic, error) {
 	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Topic, error) {
 		return a.Topic(ctx, topic)
-	})
-}
-
-// Tail reads a page of a topic without a group.
-func (c Caller) Tail(ctx context.Context, topic string, o admin.TailOptions) (api.Tail, error) {
-	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Tail, error) {
-		return a.Tail(ctx, topic, o)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -109,7 +110,7 @@ func (c *change) set(name, value string) error {
 		}
 	case "RedriveAllowPolicy":
 		var policy struct{ RedrivePermission string }
-		if value != "" && (json.Unmarshal([]byte(value), &policy) != nil || policy.RedrivePermission != "allowAll") {
+		if value != "" && (boundedjson.DecodeLenient([]byte(value), &policy) != nil || policy.RedrivePermission != "allowAll") {
 			return invalidAttributeValue(name, "MortarMQ takes only allowAll. To name a dead-letter queue, a user needs the right to publish to it.")
 		}
 		c.store(name, value)

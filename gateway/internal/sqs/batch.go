@@ -20,15 +20,12 @@ func (e entry) id() string { return e.ID }
 // batch is the input of an action for several messages.
 type batch[E interface{ id() string }] struct {
 	addressed
-	Entries []E
+	Entries []E `max:"10"` // entriesMax
 }
 
 func (b *batch[E]) check() error {
 	if len(b.Entries) == 0 {
 		return emptyBatch.with("There should be at least one entry in the request.")
-	}
-	if len(b.Entries) > entriesMax {
-		return tooManyEntries.with("Maximum number of entries per request are %d. You have sent %d.", entriesMax, len(b.Entries))
 	}
 	for i, e := range b.Entries {
 		id := e.id()

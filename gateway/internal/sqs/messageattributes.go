@@ -28,8 +28,8 @@ type attributeValue struct {
 	StringValue string `json:",omitempty"`
 	BinaryValue []byte `json:",omitempty"`
 	// AWS has reserved these. Some SDKs send them empty.
-	StringListValues []string `json:",omitempty"`
-	BinaryListValues [][]byte `json:",omitempty"`
+	StringListValues []string `json:",omitempty" max:"4"`
+	BinaryListValues [][]byte `json:",omitempty" max:"4"`
 }
 
 func makeValue(dataType, content string) attributeValue {

@@ -116,7 +116,7 @@ func (m *mover) step(ctx context.Context) error {
 	m.skipped += moved.Skipped
 	switch {
 	case moved.Done && m.skipped > 0:
-		m.fail(fmt.Sprintf("CouldNotDetermineMessageSource: %d messages stay, because their source is unknown, gone, or closed to the caller", m.skipped))
+		m.fail(fmt.Sprintf("CouldNotDetermineMessageSource: %d messages stay, because their source is unknown, gone, closed to the caller, or lacks this queue in its RedrivePolicy", m.skipped))
 	case moved.Done:
 		m.Status = statusCompleted
 	}

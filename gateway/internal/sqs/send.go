@@ -20,12 +20,14 @@ const (
 
 // outgoing is a message in SendMessage or SendMessageBatch.
 type outgoing struct {
-	MessageBody             string
-	DelaySeconds            *int
-	MessageAttributes       attributes
-	MessageSystemAttributes attributes
-	MessageDeduplicationID  string `json:"MessageDeduplicationId"`
-	MessageGroupID          string `json:"MessageGroupId"`
+	MessageBody  string
+	DelaySeconds *int
+	// These limits are above those of SQS, so that an entry with a few
+	// attributes too many fails alone, and not its whole batch.
+	MessageAttributes       attributes `max:"32"`
+	MessageSystemAttributes attributes `max:"4"`
+	MessageDeduplicationID  string     `json:"MessageDeduplicationId"`
+	MessageGroupID          string     `json:"MessageGroupId"`
 }
 
 // sent is the result for one.

@@ -9,7 +9,6 @@ package sqs
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"net/http"
@@ -19,6 +18,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/node/access"
 )
 
 const (
@@ -82,9 +83,14 @@ func action[In any](serve func(request, *In) (any, error)) func(request) (any, e
 	return func(r request) (any, error) {
 		limit := smallBodyBytesMax
 		if strings.HasPrefix(r.Action, "Send") {
+			// The queue is named in the body, so no more can be checked first.
+			if !r.Caller.MaySomewhere(access.Publish) {
+				r.SkipBody()
+				return nil, accessDenied.with("this user may not publish to any queue: ask the operator")
+			}
 			limit = bodyBytesMax
 		}
-		body, err := r.ReadBody(limit)
+		body, err := r.ReadJSON(limit)
 		if err != nil {
 			return nil, err
 		}
@@ -101,8 +107,11 @@ func decode(body []byte, in any) error {
 		return nil
 	}
 	err := httpio.DecodeJSON(body, in)
-	if unknown, ok := errors.AsType[httpio.UnknownFieldError](err); ok && isQueryLeftover(unknown.Name) {
-		err = httpio.Explain(json.Unmarshal(body, in))
+	if unknown, ok := errors.AsType[boundedjson.UnknownFieldError](err); ok && isQueryLeftover(unknown.Name) {
+		err = boundedjson.DecodeLenient(body, in)
+	}
+	if tooMany, ok := errors.AsType[boundedjson.TooManyError](err); ok {
+		return tooManyFault(tooMany)
 	}
 	switch {
 	case err == nil:
@@ -111,6 +120,19 @@ func decode(body []byte, in any) error {
 		return invalidContents.with("%v", err)
 	}
 	return serialization.with("%v", err)
+}
+
+// tooManyFault returns the error of SQS for a list or map over its limit.
+func tooManyFault(e boundedjson.TooManyError) *fault {
+	switch e.Field {
+	case "Entries":
+		return tooManyEntries.with("Maximum number of entries per request are %d. You have sent more.", e.Max)
+	case "MessageAttributes":
+		return invalidValue.with("Number of message attributes exceeds the allowed maximum [%d].", messageAttributesMax)
+	case "Tags", "tags":
+		return errTooManyTags
+	}
+	return invalidValue.with("%v", e)
 }
 
 // isQueryLeftover reports whether a field is one of the query protocol. Some

@@ -12,6 +12,8 @@ const (
 	tagValueMax = 256
 )
 
+var errTooManyTags = invalidValue.with("Too many tags added for the queue: it may have %d.", tagsMax)
+
 // addTags adds tags to the changes of a topic's attributes.
 func addTags(changes map[string]*string, old, tags map[string]string) error {
 	count := len(old)
@@ -25,7 +27,7 @@ func addTags(changes map[string]*string, old, tags map[string]string) error {
 		changes[tagPrefix+key] = &value
 	}
 	if count > tagsMax {
-		return invalidValue.with("Too many tags added for the queue: it may have %d.", tagsMax)
+		return errTooManyTags
 	}
 	return nil
 }

@@ -1,0 +1,6 @@
+package gateway
+
+import "net/http"
+
+// HandlerOf returns the handler of a port.
+func HandlerOf(s *Server) http.Handler { return s.http.Handler }

@@ -1,0 +1,84 @@
+package service
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// slowTails returns a Service whose admin handler takes so long for a tail.
+func slowTails(t *testing.T, d time.Duration) *Service {
+	s := New(Options{Admin: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/tail") && !Sleep(r.Context(), d) {
+			panic(http.ErrAbortHandler)
+		}
+		_, _ = io.WriteString(w, "{}")
+	})})
+	t.Cleanup(s.Close)
+	return s
+}
+
+// Goal: streams leave other requests their slots. A stream that waits too long
+// hears of overload if others were served, and else that no leader answers.
+func TestStreamSlots(t *testing.T) {
+	for tail, want := range map[time.Duration]wire.Code{time.Second: wire.CodeBackpressure, time.Hour: wire.CodeQuorumLost} {
+		synctest.Test(t, func(t *testing.T) {
+			s := slowTails(t, tail)
+			errs := make([]error, 256)
+			var streams sync.WaitGroup
+			for i := range errs {
+				streams.Go(func() {
+					_, errs[i] = Caller{Service: s, Stream: true}.ReadPage(t.Context(), PageRequest{Topic: strconv.Itoa(i / 2)})
+				})
+			}
+			synctest.Wait()
+			began := time.Now() // in the bubble, time passes only while all wait
+			if _, err := (Caller{Service: s}).Describe(t.Context(), "q"); err != nil || time.Since(began) > 0 {
+				t.Errorf("another request took %v: %v", time.Since(began), err)
+			}
+
+			streams.Wait()
+			failed := 0
+			for _, err := range errs {
+				if err == nil {
+					continue
+				}
+				failed++
+				if f := FailureOf(err); f.Code != want || (f.Status == http.StatusTooManyRequests) != (want == wire.CodeBackpressure) {
+					t.Fatalf("with tails of %v: %+v", tail, f)
+				}
+			}
+			if failed == 0 {
+				t.Error("no stream has waited too long")
+			}
+		})
+	}
+}
+
+// Goal: streams at one position share a read, but never across tokens, and no
+// page is kept afterwards.
+func TestStreamsShareReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := slowTails(t, time.Second)
+		var streams sync.WaitGroup
+		for i := range 256 {
+			streams.Go(func() {
+				if _, err := (Caller{Service: s, Token: strconv.Itoa(i % 2), Stream: true}).ReadPage(t.Context(), PageRequest{Topic: "t"}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		synctest.Wait()
+		reads := len(s.streamSlots.taken)
+		if streams.Wait(); reads != 2 || len(s.pages.entries) > 0 {
+			t.Errorf("%d reads, and %d pages are kept", reads, len(s.pages.entries))
+		}
+	})
+}

@@ -1,0 +1,43 @@
+package service
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/access"
+)
+
+// Caller is the sender of a request. The port has checked its token.
+type Caller struct {
+	*Service
+	Token  string
+	User   *access.User // nil if the broker has no users
+	Addr   string       // for the audit log
+	Stream bool         // the request is a stream of events
+}
+
+// May reports whether the caller may have a right on a topic. It lets the port
+// refuse a request before it reads the body. The broker has the last word.
+func (c Caller) May(right access.Rights, topic string) bool {
+	return c.User == nil || c.User.May(right, topic) || right == access.Create && c.User.OperatesAll()
+}
+
+// MaySomewhere is May for a request whose topic is not known yet.
+func (c Caller) MaySomewhere(right access.Rights) bool {
+	return c.User == nil || slices.ContainsFunc(c.User.Rules, func(r access.Rule) bool { return r.Rights&right != 0 })
+}
+
+// from names the caller in the audit log.
+func (c Caller) from() string { return c.Addr + " over HTTP" }
+
+// audit logs a change that went over a client connection. The broker's own line
+// cannot name the caller, because all callers with a token share a connection.
+func (c Caller) audit(action string, err error) {
+	user, result := access.Nobody, "OK"
+	if c.User != nil {
+		user = c.User.Name
+	}
+	if err != nil {
+		result = FailureOf(err).Code.String()
+	}
+	c.options.Log.Info("audit", "user", user, "from", c.from(), "action", action, "result", result)
+}
