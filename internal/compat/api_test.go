@@ -17,10 +17,7 @@ import (
 	"golang.org/x/tools/txtar"
 )
 
-const (
-	module    = "github.com/mortarmq/mortarmq"
-	apiRecord = "testdata/api.txt"
-)
+const module = "github.com/mortarmq/mortarmq"
 
 func inModule(path string) bool { return strings.HasPrefix(path, module+"/") }
 
@@ -132,12 +129,21 @@ func (r *recordedAPI) breaks(t *testing.T, now []*types.Package) (found []string
 	return found
 }
 
-// Goal: a program that compiled against the release compiles against this tree,
+// Goal: a program that compiled against a release compiles against this tree,
 // and its constants mean the same.
 func TestGoAPI(t *testing.T) {
-	record := parseAPI(t, txtar.Parse(read(t, apiRecord)))
-	if found := record.breaks(t, load(t, root, record.foreign()...)); found != nil {
-		t.Errorf("these changes break programs of the release. Add a new name, and keep the old one as a forward marked Deprecated:\n%s", strings.Join(found, "\n"))
+	records := map[release]*recordedAPI{}
+	var foreign []string
+	for _, r := range releases(t) {
+		records[r] = parseAPI(t, txtar.Parse(read(t, r.record(apiRecord))))
+		foreign = append(foreign, records[r].foreign()...)
+	}
+	now := load(t, root, foreign...)
+	for r, record := range records {
+		if found := record.breaks(t, now); found != nil {
+			t.Errorf("these changes break programs of release %s. Add a new name, and keep the old one as a forward marked Deprecated:\n%s",
+				r.name(), strings.Join(found, "\n"))
+		}
 	}
 }
 

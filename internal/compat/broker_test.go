@@ -24,6 +24,7 @@ type broker struct {
 	ended         chan struct{}
 	log           string // its path
 	client, admin string
+	http          string // empty unless a flag opens that port
 }
 
 // start starts a broker on dir, and waits until it listens.
@@ -63,9 +64,9 @@ func (p programs) startWith(t *testing.T, env []string, dir string, args ...stri
 
 	b.await("its ports", func() bool {
 		for line := range strings.Lines(string(read(t, b.log))) {
-			var l struct{ Msg, Client, Admin string }
+			var l struct{ Msg, Client, Admin, HTTP string }
 			if json.Unmarshal([]byte(line), &l) == nil && l.Msg == "listening" {
-				b.client, b.admin = l.Client, l.Admin
+				b.client, b.admin, b.http = l.Client, l.Admin, l.HTTP
 			}
 		}
 		return b.admin != ""
@@ -98,9 +99,13 @@ func (b *broker) ready() *broker {
 
 // ask sends a request such as "GET /stats" to the admin port. The status is 0
 // if there is no answer.
-func (b *broker) ask(request string) (status int, body string) {
-	method, path, _ := strings.Cut(request, " ")
-	req, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+b.admin+path, nil)
+func (b *broker) ask(request string) (status int, body string) { return b.askAt(b.admin, request) }
+
+// askAt is ask for any port. A body may follow the request's path.
+func (b *broker) askAt(addr, request string) (status int, body string) {
+	method, rest, _ := strings.Cut(request, " ")
+	path, sent, _ := strings.Cut(rest, " ")
+	req, err := http.NewRequestWithContext(b.t.Context(), method, "http://"+addr+path, strings.NewReader(sent))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -160,7 +165,10 @@ func (c *cluster) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint
 
 // flags returns what makes a broker the node at i.
 func (c *cluster) flags(i int) []string {
-	return []string{"--config", filepath.Join(c.dir, "config.json"), "--node-id", fmt.Sprint(i + 1), "--listen-peer", c.peers[i], "--listen-client", c.clients[i]}
+	return []string{
+		"--config", filepath.Join(c.dir, "config.json"), "--node-id", fmt.Sprint(i + 1),
+		"--listen-peer", c.peers[i], "--listen-client", c.clients[i],
+	}
 }
 
 func (c *cluster) start(i int, p programs, args ...string) {
@@ -187,6 +195,7 @@ func (c *cluster) lead(i int) *broker {
 type operator struct {
 	t        *testing.T
 	programs programs
+	clients  []string
 	env      []string
 }
 
@@ -195,7 +204,7 @@ func (p programs) against(nodes ...*broker) operator {
 	for _, n := range nodes {
 		clients, admins = append(clients, n.client), append(admins, n.admin)
 	}
-	return operator{nodes[0].t, p, []string{"MORTARMQ_ADDR=" + strings.Join(clients, ","), "MORTARMQ_ADMIN=" + strings.Join(admins, ",")}}
+	return operator{nodes[0].t, p, clients, []string{"MORTARMQ_ADDR=" + strings.Join(clients, ","), "MORTARMQ_ADMIN=" + strings.Join(admins, ",")}}
 }
 
 // do runs a command that has to succeed, and returns its output.

@@ -1,21 +1,23 @@
-// Package compat holds this tree to the last release: what a program imported,
-// what a script read and what a broker stored must keep working. Additions
-// pass. It consists of tests, and of the archives that keep data directories.
+// Package compat checks this tree against every release: what a program
+// imported, what a script read and what a broker stored must keep working.
+// Additions pass. The package consists of tests, and of the code that packs
+// data directories.
 //
-// testdata has the records of that release:
+// testdata has the records:
 //
-//	release.txt    its commit
-//	api.txt        the declarations of every package that can be imported
-//	interface.txt  commands, flags, columns, JSON, keys, routes and metrics
-//	plans.txt.gz   plans of the simulator
-//	stored/        a data directory and a backup of each release
-//	frozen.txt     the hashes of stored data, wherever it is in the tree
+//	releases.txt                  the commit and format version of each release
+//	records/COMMIT/api.txt        the declarations of every importable package
+//	records/COMMIT/interface.txt  commands, flags, columns, JSON, keys, routes
+//	                              and metrics
+//	records/COMMIT/plans.txt.gz   plans of the simulator
+//	stored/COMMIT/                a data directory and a backup
+//	frozen.txt                    the hashes of all stored data in the tree
 //
-// No record is edited by hand. This command makes all of them from a commit:
+// No record is edited by hand. This command adds those of a new release:
 //
 //	go test ./internal/compat -run Renew -release COMMIT
 //
-// Some tests run the programs of the release. They build them from the history
+// Some tests run the programs of the releases. They build them from the history
 // of git, and are skipped without it, and with -short. The programs are kept in
 // the user's cache directory, under mortarmq.
 package compat

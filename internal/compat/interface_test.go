@@ -13,25 +13,24 @@ import (
 	"testing"
 )
 
-const interfaceRecord = "testdata/interface.txt"
-
-// Goal: all that a script could rely on with the release still holds.
+// Goal: all that a script could rely on with a release still holds.
 func TestInterface(t *testing.T) {
 	now := currentPrograms(t)
 	t.Parallel()
-	holds(t, readLines(t, interfaceRecord), interfaceOf(t, root, now))
+	f := interfaceOf(t, root, now)
+	forReleases(t, func(t *testing.T, r release) { holds(t, readLines(t, r.record(interfaceRecord)), f) })
 }
 
 // Goal: the command line of the release works against this broker, and this one
 // against the broker of the release. Both are made of the client packages.
-func TestAcrossReleases(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
-	want := slices.DeleteFunc(readLines(t, interfaceRecord), func(l string) bool { return !strings.HasPrefix(l, sessionPrefix) })
+func TestAcrossReleases(t *testing.T) { againstReleases(t, testAcrossReleases) }
+
+func testAcrossReleases(t *testing.T, r release, old, now programs) {
+	want := slices.DeleteFunc(readLines(t, r.record(interfaceRecord)), func(l string) bool { return !strings.HasPrefix(l, sessionPrefix) })
 	for name, c := range map[string]struct{ tool, daemon programs }{"old tool": {old, now}, "old broker": {now, old}} {
 		t.Run(name, func(t *testing.T) {
 			f := facts{}
-			f.addSession(c.tool.against(c.daemon.start(t, t.TempDir()).ready()), sessionPrefix, session)
+			f.addSessions(c.tool.against(c.daemon.start(t, t.TempDir()).ready()), r.format)
 			holds(t, want, f)
 		})
 	}

@@ -9,37 +9,26 @@ import (
 	"testing"
 )
 
-// pin returns the flag that pins a node to the format version of the release:
-// that of a directory which the release has written.
-func pin(t *testing.T) string {
-	dir := t.TempDir()
-	unpack(t, filepath.Join(storedBy(t), "backup.tar.gz"), dir)
-	superblocks, err := filepath.Glob(dir + "/*/superblock.mmsb")
-	if err != nil || len(superblocks) != 1 {
-		t.Fatal(superblocks, err)
-	}
-	return "--format-version=" + string('0'+read(t, superblocks[0])[versionOffset])
-}
+// Goal: a release reads all that a node pinned to its format has written, in a
+// checkpoint, in the journal and in a backup, and comes to the same state.
+func TestWayBack(t *testing.T) { againstReleases(t, testWayBack) }
 
-// Goal: the release reads all that a pinned node has written, in a checkpoint,
-// in the journal and in a backup, and comes to the same state.
-func TestWayBack(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
+func testWayBack(t *testing.T, r release, old, now programs) {
 	dir, backup, restored := t.TempDir(), t.TempDir(), t.TempDir()
 
-	b := now.start(t, dir, pin(t)).ready()
-	now.against(b).fill("1")
+	b := now.start(t, dir, r.pin()).ready()
+	now.against(b).fill("1", r.format)
 	backedUp := old.against(b).state()
 	old.against(b).do("", "backup %s", t.TempDir())
 	now.against(b).do("", "backup %s", backup) // a backup makes a checkpoint
-	now.against(b).fill("2")
+	now.against(b).fill("2", r.format)
 	want := now.against(b).state()
 	b.kill()
 
 	old.must(t, "mortarmq verify "+dir)
 	b = old.start(t, dir).ready()
 	sameState(t, "the release on a pinned directory", now.against(b).state(), want)
+	old.against(b).finish(r.format)
 	b.stop()
 
 	old.must(t, "mortarmq restore "+backup+" "+restored)
@@ -51,13 +40,13 @@ func TestWayBack(t *testing.T) {
 // Goal: the release, a pinned node and one without a pin make one cluster,
 // whoever leads. The release and the pinned node take the checkpoint of the
 // third, and the pinned one can still go back.
-func TestMixedCluster(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
+func TestMixedCluster(t *testing.T) { againstReleases(t, testMixedCluster) }
+
+func testMixedCluster(t *testing.T, r release, old, now programs) {
 	const free, released, pinned = 0, 1, 2
 	c := newCluster(t)
 	c.start(released, old)
-	c.start(pinned, now, pin(t))
+	c.start(pinned, now, r.pin())
 	c.start(free, now)
 	leading := func(i int) operator {
 		c.lead(i)
@@ -76,13 +65,13 @@ func TestMixedCluster(t *testing.T) {
 		})
 	}
 
-	leading(free).fill("1")
-	leading(released).fill("2")
+	leading(free).fill("1", r.format)
+	leading(released).fill("2", r.format)
 	want := leading(free).state()
 	sameState(t, "the release, which has followed", leading(released).state(), want)
 	rebuild(released, old)
 	sameState(t, "the release, from a checkpoint", leading(released).state(), want)
-	rebuild(pinned, now, pin(t))
+	rebuild(pinned, now, r.pin())
 	c.lead(free)
 
 	c.nodes[pinned].stop()

@@ -11,11 +11,11 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-const plansRecord = "testdata/plans.txt.gz"
+// Goal: the scenarios of each release, and plans that it drew, still parse.
+func TestPlans(t *testing.T) { forReleases(t, testPlans) }
 
-// Goal: the scenarios of the release, and plans that it drew, still parse.
-func TestPlans(t *testing.T) {
-	z, err := gzip.NewReader(bytes.NewReader(read(t, plansRecord)))
+func testPlans(t *testing.T, r release) {
+	z, err := gzip.NewReader(bytes.NewReader(read(t, r.record(plansRecord))))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,13 +9,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testtime"
 )
-
-const releaseRecord = "testdata/release.txt"
 
 // patience bounds every wait. It only ends a test that hangs.
 const patience = 2 * time.Minute
@@ -75,26 +74,35 @@ func skipHidden(path string, info os.FileInfo, err error) error {
 	return nil // other tests make and remove files meanwhile
 }
 
-// releasedPrograms returns mortarmq and mortarmqd of the last release. It
-// builds them once for each machine.
-func releasedPrograms(t *testing.T) programs {
+// againstReleases runs test for each release, with the programs of that release
+// and those of this tree.
+func againstReleases(t *testing.T, test func(t *testing.T, r release, old, now programs)) {
+	testtime.Slow(t, "it builds and runs the releases")
+	now := currentPrograms(t)
+	t.Parallel()
+	forReleases(t, func(t *testing.T, r release) { test(t, r, r.programs(t), now) })
+}
+
+// building lets one test at a time build a release.
+var building sync.Mutex
+
+// programs returns mortarmq and mortarmqd of the release. It builds them once
+// for each machine.
+func (r release) programs(t *testing.T) programs {
 	t.Helper()
-	testtime.Slow(t, "it builds and runs the last release")
-	if testing.Short() {
-		t.Skip("builds programs")
-	}
-	commit := strings.TrimSpace(string(read(t, releaseRecord)))
+	building.Lock()
+	defer building.Unlock()
 	cache, err := os.UserCacheDir()
 	if err != nil || os.MkdirAll(filepath.Join(cache, "mortarmq"), 0o755) != nil {
 		cache = scratch
 	}
-	dir := filepath.Join(cache, "mortarmq", commit)
+	dir := filepath.Join(cache, "mortarmq", r.commit)
 	if _, err := os.Stat(dir); err == nil {
 		return programs(dir)
 	}
 
 	tree, partial := t.TempDir(), dir+"."+filepath.Base(scratch)
-	checkOut(t, commit, tree)
+	checkOut(t, r.commit, tree)
 	defer os.RemoveAll(partial)
 	// Without optimization they compile much faster, and behave the same.
 	build(t, tree, partial, "-gcflags="+module+"/...=-N -l -dwarf=false", "./cmd/mortarmq", "./cmd/mortarmqd")

@@ -9,16 +9,20 @@ import (
 	"flag"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/tools/txtar"
 )
 
-var renew = flag.String("release", "", "with -run Renew: make the records from this commit")
+var (
+	renew   = flag.String("release", "", "with -run Renew: add the records of this commit")
+	shipped = flag.String("programs", "", "with -release: the directory with its programs; by default they are built")
+)
 
-// TestRenew is no test. It writes the records of a release, from the tree and
-// the programs of its commit.
+// TestRenew is no test. It adds the records of a release, from the tree and the
+// programs of its commit. Those of earlier releases stay.
 func TestRenew(t *testing.T) {
 	if *renew == "" {
 		t.Skip("only with -release COMMIT")
@@ -27,16 +31,22 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatalf("-release %s: git knows no such commit", *renew)
 	}
-	tree := t.TempDir()
-	checkOut(t, strings.TrimSpace(string(commit)), tree)
-	write(t, releaseRecord, commit)
-	p := build(t, tree, t.TempDir(), "./cmd/...")
+	r, tree := release{commit: strings.TrimSpace(string(commit))}, t.TempDir()
+	checkOut(t, r.commit, tree)
+	p := programs(*shipped)
+	if p == "" {
+		p = build(t, tree, t.TempDir(), "./cmd/...")
+	}
 
-	write(t, apiRecord, recordAPI(t, tree))
-	writeLines(t, interfaceRecord, interfaceOf(t, tree, p).lines())
-	write(t, plansRecord, recordPlans(t, tree, p))
-	recordStored(t, p, storedBy(t))
+	write(t, r.record(apiRecord), recordAPI(t, tree))
+	r.format = r.constant(t, "Newest uint8")
+	writeLines(t, r.record(interfaceRecord), interfaceOf(t, tree, p).lines())
+	write(t, r.record(plansRecord), recordPlans(t, tree, p))
+	recordStored(t, r, p)
 	writeLines(t, frozenRecord, recordFrozen(t, tree))
+	if !slices.Contains(releases(t), r) {
+		write(t, releasesRecord, fmt.Appendln(read(t, releasesRecord), r.commit, r.format))
+	}
 }
 
 // recordPlans returns the scenarios of a tree and some random plans.

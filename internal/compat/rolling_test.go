@@ -128,15 +128,14 @@ func (tr *traffic) checkLog(o operator) {
 // Goal: the steps of upgrading.md for three nodes, under load. A cluster of the
 // release is upgraded with the format pinned, taken back, and upgraded for
 // good. No publish fails, and no message is lost or stored twice.
-func TestRollingUpgrade(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
+func TestRollingUpgrade(t *testing.T) { againstReleases(t, testRollingUpgrade) }
+
+func testRollingUpgrade(t *testing.T, r release, old, now programs) {
 	c := newCluster(t)
 	for i := range c.nodes {
 		c.start(i, old)
 	}
 	c.lead(0)
-	released := versionOf(t, c.dataDir(0))
 	tr := c.startTraffic()
 	tr.flows()
 
@@ -151,10 +150,10 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 		}
 	}
-	roll(released, now, pin(t))
+	roll(r.format, now, r.pin())
 	now.against(c.nodes[:]...).do("", "backup %s", t.TempDir()) // a checkpoint for the release to read
-	roll(released, old)
-	roll(released, now, pin(t))
+	roll(r.format, old)
+	roll(r.format, now, r.pin())
 	roll(format.Newest, now)
 	eventually(t, "a log of the newest version", func() bool {
 		backup := t.TempDir() // it has the version of the log
@@ -172,7 +171,7 @@ func TestRollingUpgrade(t *testing.T) {
 		tr.checkLog(now.against(c.lead(i)))
 	}
 	t.Logf("%d messages through 12 restarts", len(tr.acknowledged))
-	if released == format.Newest {
+	if r.format == format.Newest {
 		return // no version has followed the release yet
 	}
 
@@ -182,5 +181,6 @@ func TestRollingUpgrade(t *testing.T) {
 	if err := os.RemoveAll(c.dataDir(2)); err != nil {
 		t.Fatal(err)
 	}
-	old.refuses(t, c.dataDir(2), strings.Join(c.flags(2), " "), fmt.Sprint("SEGMENT_VERSION_TOO_NEW: the log of the cluster has format version ", format.Newest))
+	tooNew := fmt.Sprint("SEGMENT_VERSION_TOO_NEW: the log of the cluster has format version ", format.Newest)
+	old.refuses(t, c.dataDir(2), strings.Join(c.flags(2), " "), tooNew)
 }

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/node/format"
 )
 
 // sessionPrefix begins the facts of session.
@@ -58,6 +60,23 @@ topics list --no-such-flag
 no-such-command
 `
 
+// queueSession follows session on a broker that has queues.
+const queueSession = `
+*topics create jobs --queue --order key --set delivery_max_attempts=1 --set attribute.team=billing
+topics create failed --queue
+topics set jobs dead_letter_topic=failed
+*pub jobs --key-separator :
+work jobs --until-end -- false
+*dlq list failed --named
+*dlq show failed --named
+*dlq redrive failed --named --limit 1
+*topics describe jobs
+*groups describe jobs --queue
+*groups list --topic jobs
+*topics purge jobs --yes
+work jobs -- no-such-command
+`
+
 // offline is commands that use files. They work in the directory DIR.
 const offline = `
 *backup DIR/backup
@@ -94,8 +113,18 @@ GET /v1/dlq?topic=orders&state=all&values=true
 GET /v1/explain?topic=orders&partition=0&group=audit
 POST /v1/groups/audit/reset/selected?to=latest&dry_run=true
 POST /v1/topics/orders/settings?max_unsettled=100
+GET /v1/queues
+GET /v1/queues/jobs
 GET /no-such-path
 `
+
+// addSessions runs the sessions that programs of a format version know.
+func (f facts) addSessions(o operator, version uint8) {
+	f.addSession(o, sessionPrefix, session)
+	if version >= format.VersionFourth {
+		f.addSession(o, sessionPrefix, queueSession)
+	}
+}
 
 // addSession runs commands, and adds their exit codes and output.
 func (f facts) addSession(o operator, prefix, commands string, replacements ...string) {
@@ -118,9 +147,9 @@ func (f facts) addSession(o operator, prefix, commands string, replacements ...s
 
 // addSingleNode adds what the programs do on and beside one node.
 func (f facts) addSingleNode(t *testing.T, p programs) {
-	b := p.start(t, t.TempDir()).ready()
+	b := p.start(t, t.TempDir(), "--listen-http", "127.0.0.1:0").ready()
 	o := p.against(b)
-	f.addSession(o, sessionPrefix, session)
+	f.addSessions(o, format.Newest)
 	f.addSession(o, "files $ ", offline, "DIR", t.TempDir())
 
 	_, index := b.ask("GET /")
@@ -136,13 +165,41 @@ func (f facts) addSingleNode(t *testing.T, p programs) {
 	}
 	_, metrics := b.ask("GET /metrics")
 	f.addMetrics("metrics", metrics)
+	f.addHTTP(b)
 
 	f.add("exit codes", "mortarmq when interrupted: %d", interrupted(o))
 	f.add("exit codes", "mortarmq without a broker: %d", p.run(t, []string{"MORTARMQ_ADMIN=" + noBroker(t)}, "", "mortarmq topics list").code)
-	for _, line := range []string{"mortarmqd --version", "mortarmqd --check-config --node-id 0", "sim --no-such-flag", "sim -seed 1 --plan", "msgtrans no-such-command"} {
+	for _, line := range []string{
+		"mortarmqd --version", "mortarmqd --check-config --node-id 0", "sim --no-such-flag", "sim -seed 1 --plan", "msgtrans no-such-command",
+	} {
 		f.add("exit codes", "%s: %d", line, p.run(t, nil, "", line).code)
 	}
 	b.stop()
+}
+
+// httpRequests are for the HTTP port: method, path and body.
+const httpRequests = `
+PUT /v1/topics/web {"queue": true, "settings": {"delivery_max_attempts": 3}, "attributes": {"team": "web"}}
+PUT /v1/topics/web {"queue": true}
+POST /v1/topics/web/messages?key=anna text
+POST /v1/topics/web/batch [{"value": "a", "key": "bert", "headers": {"name": "text"}, "id": "1"}]
+POST /v1/topics/web/receive?max=2&lease=1h&wait=60s
+POST /v1/topics/web/ack {"receipts": ["none"]}
+POST /v1/topics/web/nack {"receipts": ["none"], "delay": "1s", "text": "why"}
+POST /v1/topics/web/extend {"receipts": ["none"], "lease": "1m"}
+GET /v1/topics/web
+GET /v1/topics/missing
+DELETE /v1/topics/web
+`
+
+// addHTTP adds the answers of the HTTP port.
+func (f facts) addHTTP(b *broker) {
+	for line := range strings.Lines(strings.TrimSpace(httpRequests)) {
+		request := strings.TrimSpace(line)
+		status, body := b.askAt(b.http, request)
+		f.add("http "+request, "status %d", status)
+		f.addOutput("http "+request, body)
+	}
 }
 
 func (f facts) addAnswer(prefix string, b *broker, request string) {

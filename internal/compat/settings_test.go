@@ -1,8 +1,6 @@
 package compat
 
 import (
-	"regexp"
-	"strconv"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/format"
@@ -11,18 +9,10 @@ import (
 
 // Goal: the release can decode each setting that a log of its version may name,
 // and such a log still takes each setting of the release.
-func TestSettingVersions(t *testing.T) {
-	record := read(t, apiRecord)
-	released := func(constant string) uint8 {
-		m := regexp.MustCompile(`(?m)^const ` + constant + ` = (\d+)$`).FindSubmatch(record)
-		if m == nil {
-			t.Fatalf("the record lacks const %s", constant)
-		}
-		n, _ := strconv.Atoi(string(m[1]))
-		return uint8(n)
-	}
-	end, version := op.Setting(released("SettingEnd Setting")), released("Newest uint8")
+func TestSettingVersions(t *testing.T) { forReleases(t, testSettingVersions) }
 
+func testSettingVersions(t *testing.T, r release) {
+	end, version := op.Setting(r.constant(t, "SettingEnd Setting")), r.format
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
 		switch since := s.Info().Since; {
 		case s >= end && since <= version:

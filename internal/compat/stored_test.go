@@ -5,15 +5,10 @@ package compat
 import (
 	"errors"
 	"os"
-	"path/filepath"
-	"strings"
 	"testing"
-)
 
-// storedBy returns the directory with what the last release has stored.
-func storedBy(t *testing.T) string {
-	return filepath.Join("testdata/stored", string(read(t, releaseRecord)[:7]))
-}
+	"github.com/mortarmq/mortarmq/node/format"
+)
 
 func unpack(t *testing.T, path, dir string) {
 	t.Helper()
@@ -24,53 +19,59 @@ func unpack(t *testing.T, path, dir string) {
 
 // recordStored has a release write a backup, and a data directory as a kill
 // leaves it: half in a checkpoint, half in the journal alone.
-func recordStored(t *testing.T, p programs, to string) {
-	if _, err := os.Stat(to); err == nil {
+func recordStored(t *testing.T, r release, p programs) {
+	if _, err := os.Stat(r.stored("")); err == nil {
 		return // it is frozen
 	}
 	dir, backup := t.TempDir(), t.TempDir()
 	b := p.start(t, dir).ready()
 	o := p.against(b)
-	o.fill("1")
+	o.fill("1", r.format)
 	backedUp := o.state()
 	o.do("", "backup %s", backup)
-	o.fill("2")
-	writeLines(t, to+"/data.txt", o.state())
-	writeLines(t, to+"/backup.txt", backedUp)
+	o.fill("2", r.format)
+	writeLines(t, r.stored("data.txt"), o.state())
+	writeLines(t, r.stored("backup.txt"), backedUp)
 	b.kill()
-	if err := errors.Join(Pack(dir, to+"/data.tar.gz"), Pack(backup, to+"/backup.tar.gz")); err != nil {
+	if err := errors.Join(Pack(dir, r.stored("data.tar.gz")), Pack(backup, r.stored("backup.tar.gz"))); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // Goal: this tree finds in the directory and the backup of every release what
-// that release found there, also after it has written to them and was killed.
+// that release found there. It goes on where the release stopped, and still has
+// everything after a kill.
 func TestStored(t *testing.T) {
 	now := currentPrograms(t)
 	t.Parallel()
-	states, err := filepath.Glob("testdata/stored/*/*.txt")
-	if err != nil || len(states) == 0 {
-		t.Fatal(states, err)
-	}
-	for _, state := range states {
-		dir := t.TempDir()
-		unpack(t, strings.TrimSuffix(state, ".txt")+".tar.gz", dir)
+	forReleases(t, func(t *testing.T, r release) {
+		t.Parallel()
+		dir, backup, same, other := r.dataDir(t), t.TempDir(), t.TempDir(), t.TempDir()
 		now.must(t, "mortarmq verify "+dir)
-		if filepath.Base(state) == "backup.txt" {
-			backup := dir
-			dir = t.TempDir()
-			now.must(t, "mortarmq restore "+backup+" "+dir)
-		}
-		b := now.start(t, dir).ready()
-		o := now.against(b)
-		sameState(t, state, o.state(), readLines(t, state))
+		goOn(t, now, dir, r.stored("data.txt"), r.format)
 
-		o.do("more\n", "pub blobs1")
-		o.do("", "sub jobs1 --group workers1 --until-end")
-		want := o.state()
-		b.kill()
-		b = now.start(t, dir).ready()
-		sameState(t, state+" after a kill", now.against(b).state(), want)
-		b.kill()
-	}
+		unpack(t, r.stored("backup.tar.gz"), backup)
+		now.must(t, "mortarmq verify "+backup)
+		now.must(t, "mortarmq restore --same-cluster "+backup+" "+same)
+		goOn(t, now, same, r.stored("backup.txt"), r.format)
+		// A new cluster refuses the old receipts, so its queues are only read.
+		now.must(t, "mortarmq restore "+backup+" "+other)
+		goOn(t, now, other, r.stored("backup.txt"), format.VersionOperable)
+	})
+}
+
+// goOn checks that dir has the recorded state, uses the features of a format
+// version on it, and checks that a kill loses nothing.
+func goOn(t *testing.T, now programs, dir, record string, version uint8) {
+	b := now.start(t, dir).ready()
+	o := now.against(b)
+	sameState(t, record, o.state(), readLines(t, record))
+
+	o.finish(version)
+	want := o.state()
+	b.kill()
+	now.must(t, "mortarmq verify "+dir)
+	b = now.start(t, dir).ready()
+	sameState(t, record+" after a kill", now.against(b).state(), want)
+	b.kill()
 }

@@ -27,11 +27,11 @@ func versionOf(t *testing.T, dir string) uint8 {
 	return read(t, filepath.Join(dir, format.SuperblockName))[versionOffset]
 }
 
-// releasedDir returns a data directory that the release has written, with
+// dataDir returns a data directory that the release has written, with
 // segments, checkpoints and metadata.
-func releasedDir(t *testing.T) string {
+func (r release) dataDir(t *testing.T) string {
 	dir := t.TempDir()
-	unpack(t, filepath.Join(storedBy(t), "data.tar.gz"), dir)
+	unpack(t, r.stored("data.tar.gz"), dir)
 	return dir
 }
 
@@ -57,14 +57,14 @@ func says(t *testing.T, text string, words ...string) {
 // Goal: the steps of upgrading.md for one node. Each binary finds what the one
 // before has left. After the last step both refuse to go back, say why, and
 // change nothing.
-func TestUpgradeOneNode(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
-	dir, backup := releasedDir(t), t.TempDir()
-	released := versionOf(t, dir)
-	want := readLines(t, filepath.Join(storedBy(t), "data.txt"))
+func TestUpgradeOneNode(t *testing.T) { againstReleases(t, testUpgradeOneNode) }
+
+func testUpgradeOneNode(t *testing.T, r release, old, now programs) {
+	dir, backup := r.dataDir(t), t.TempDir()
+	released := r.format
+	want := readLines(t, r.stored("data.txt"))
 	var backedUp []string
-	// The release has the pin too, and must ignore it.
+	// The release gets the pin too, because an operator leaves it set.
 	pinned := []string{"MORTARMQD_FORMAT_VERSION=" + fmt.Sprint(released)}
 	for i, step := range []struct {
 		name    string
@@ -98,7 +98,7 @@ func TestUpgradeOneNode(t *testing.T) {
 	before := testkit.Checksums(t, dir)
 	tooNew := fmt.Sprintf("SEGMENT_VERSION_TOO_NEW: %s: format version %d", format.SuperblockName, format.Newest)
 	old.refuses(t, dir, "", tooNew, "start a newer one")
-	now.refuses(t, dir, pin(t), tooNew, "the directory was raised before", "cannot lower it", "only a backup from before leads back")
+	now.refuses(t, dir, r.pin(), tooNew, "the directory was raised before", "cannot lower it", "only a backup from before leads back")
 	if !maps.Equal(testkit.Checksums(t, dir), before) {
 		t.Error("a start that was refused has changed the directory")
 	}
@@ -127,12 +127,12 @@ func raise(t *testing.T, dir, pattern string, version uint8) (paths []string) {
 // Goal: neither binary reads metadata or a segment of the version after its
 // own, even below a superblock that it knows. Each names path and version, and
 // leaves the file as it is.
-func TestNewerFiles(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
+func TestNewerFiles(t *testing.T) { againstReleases(t, testNewerFiles) }
+
+func testNewerFiles(t *testing.T, r release, old, now programs) {
 	for name, p := range map[string]programs{"release": old, "this tree": now} {
 		t.Run(name, func(t *testing.T) {
-			dir := releasedDir(t)
+			dir := r.dataDir(t)
 			next := format.Newest + 1
 			if p == old {
 				next = versionOf(t, dir) + 1
@@ -162,7 +162,7 @@ func TestNewerFiles(t *testing.T) {
 			b.stop()
 
 			for _, suffix := range []string{".mmml", ".bin"} { // the log, and snapshots
-				dir := releasedDir(t)
+				dir := r.dataDir(t)
 				defer unchanged(raise(t, dir, "metadata/*"+suffix, next))()
 				p.refuses(t, dir, "", "SEGMENT_VERSION_TOO_NEW: metadata/", suffix+": "+version)
 			}
@@ -172,11 +172,15 @@ func TestNewerFiles(t *testing.T) {
 
 // Goal: both brokers refuse a client of another protocol version, and close the
 // connection. This one names both versions.
-func TestOtherWireVersion(t *testing.T) {
-	old, now := releasedPrograms(t), currentPrograms(t)
-	t.Parallel()
+func TestOtherWireVersion(t *testing.T) { againstReleases(t, testOtherWireVersion) }
+
+func testOtherWireVersion(t *testing.T, r release, old, now programs) {
 	const supported = "only protocol version 1 is supported"
-	for p, want := range map[programs]string{old: supported, now: "the client speaks protocol version 2, and " + supported} {
+	for _, p := range []programs{old, now} {
+		want := "the client speaks protocol version 2, and " + supported
+		if p == old && r.format < format.VersionFourth {
+			want = supported
+		}
 		conn, err := stdnet.Dial("tcp", p.start(t, t.TempDir()).ready().client)
 		if err != nil {
 			t.Fatal(err)

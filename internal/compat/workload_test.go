@@ -8,18 +8,25 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// fill uses every feature that leaves something in a data directory. What it
-// makes has a name that ends in tag. A later release adds its features here.
-//
-// Nothing that it leaves changes by itself, however late it is looked at.
-func (o operator) fill(tag string) {
-	o.t.Helper()
-	do := func(input, line string) string {
+// tagged returns a form of do that replaces each @ in a command by tag.
+func (o operator) tagged(tag string) func(input, line string) string {
+	return func(input, line string) string {
 		o.t.Helper()
 		return o.do(input, "%s", strings.ReplaceAll(line, "@", tag))
 	}
+}
+
+// fill uses every feature of a format version that leaves something in a data
+// directory. All names end in tag. A later release adds its features here.
+//
+// The state that it leaves does not change with time.
+func (o operator) fill(tag string, version uint8) {
+	o.t.Helper()
+	do := o.tagged(tag)
 
 	// Keys, headers, a producer's window, settings, and a group that is midway.
 	do("", "topics create orders@ --partitions 2 --set message_max_bytes=1MiB --set retention_bytes=1GiB")
@@ -58,6 +65,23 @@ func (o operator) fill(tag string) {
 	do(strings.Repeat("y", 20<<10), "pub blobs@ --size 20480")
 	do("1\n2\n", "pub gone@")
 	do("", "topics delete gone@ --yes")
+
+	if version >= format.VersionFourth {
+		o.fillQueues(tag)
+	}
+}
+
+// finish publishes to and consumes from all that fill has left.
+func (o operator) finish(version uint8) {
+	o.t.Helper()
+	o.do("more\n", "pub blobs1")
+	o.do("", "sub jobs1 --group workers1 --until-end")
+	if version < format.VersionFourth {
+		return
+	}
+	for _, m := range regexp.MustCompile(`(?m)^receipts(\d)\t`).FindAllStringSubmatch(o.do("", "topics list"), -1) {
+		o.finishQueues(m[1])
+	}
 }
 
 // orders is the input of a producer with a name.
@@ -89,16 +113,24 @@ func (o operator) state() (lines []string) {
 		if tag, ok := strings.CutPrefix(topic[0], "orders"); ok { // all are repeats
 			add(orders, "pub "+topic[0]+" --key-separator : --header origin=shop --producer-id shop"+tag, 4)
 		}
+		if strings.HasPrefix(topic[0], "mails") { // all are repeats too
+			add(mails, "pub "+topic[0]+" --ndjson", 4)
+		}
 	}
 	for _, group := range add("", "groups list", 3) {
-		lines = append(lines, ownSettings(group[0], o.do("", "groups describe %s --settings", group[0]))...)
+		name := group[0]
+		if name == "-" { // the default group of a queue
+			name = group[1] + " --queue"
+		}
+		lines = append(lines, ownSettings(name, o.do("", "groups describe %s --settings", name))...)
 	}
 	slices.Sort(lines)
 	return lines
 }
 
-// ownSetting matches a setting whose source is its topic or group.
-var ownSetting = regexp.MustCompile(`(?m)^(setting\t\w+\t.*source=topic|\w+\t\w+\t(topic|group))\b`)
+// ownSetting matches an attribute, or a setting whose source is its topic or
+// group.
+var ownSetting = regexp.MustCompile(`(?m)^(attribute\t.*|setting\t\w+\t.*source=topic|\w+\t\w+\t(topic|group))\b`)
 
 // ownSettings returns the settings in a description that were set.
 func ownSettings(name, description string) (lines []string) {
