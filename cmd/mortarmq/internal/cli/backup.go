@@ -62,14 +62,14 @@ func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
 	remedy := fmt.Sprintf("to keep them, restore with --pause-retention, or create the file %s before the start", filepath.Join(dataDir, backup.PauseName))
 	switch e, err := backup.Expires(ctx, dataDir, time.Now()); {
 	case err != nil:
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: cannot count the messages that retention will remove (%v); %s\n", err, remedy)
+		c.notef("warning: cannot count the messages that retention will remove (%v); %s", err, remedy)
 	case e.Removed > 0:
 		if len(e.Topics) > topicsNamedMax {
 			e.Topics = append(e.Topics[:topicsNamedMax], "...")
 		}
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: the first start will remove %d of %s for their age, in %s; %s\n", e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
+		c.notef("warning: the first start will remove %d of %s for their age, in %s; %s", e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
 	case e.ByBroker > 0:
-		fmt.Fprintf(c.Stderr, "mortarmq: if the broker's configuration has keys for retention, the first start may remove up to %s; %s\n", plural(e.ByBroker, "message"), remedy)
+		c.notef("if the broker's configuration has keys for retention, the first start may remove up to %s; %s", plural(e.ByBroker, "message"), remedy)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -127,7 +126,7 @@ func bench(ctx context.Context, c *call) error {
 	var deviceRates []float64
 	for run := range o.runs {
 		for i, l := range loads {
-			fmt.Fprintf(c.Stderr, "run %d of %d: %s, %d in flight on each\n", run+1, o.runs, plural(l.connections, "connection"), l.inFlight)
+			c.sayf("run %d of %d: %s, %d in flight on each", run+1, o.runs, plural(l.connections, "connection"), l.inFlight)
 			before, err := measureDevice(dev)
 			if err != nil {
 				return err
@@ -175,7 +174,7 @@ func (c *call) benchTopic(ctx context.Context, cl *client.Client, o *benchOption
 		return nil, err
 	}
 	if !missing {
-		fmt.Fprintf(c.Stderr, "topic %s already exists: it is not removed, and keeps the messages of this benchmark\n", o.topic)
+		c.sayf("topic %s already exists: it is not removed, and keeps the messages of this benchmark", o.topic)
 		return func() {}, nil
 	}
 	return func() { c.benchRemove(ctx, cl, o.topic) }, nil
@@ -185,7 +184,7 @@ func (c *call) benchRemove(ctx context.Context, cl *client.Client, topic string)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), benchRemoveTimeout)
 	defer cancel()
 	if _, err := cl.DeleteTopic(ctx, topic); err != nil {
-		fmt.Fprintf(c.Stderr, "mortarmq: topic %s could not be removed: %s\n", topic, errorText(err))
+		c.notef("topic %s could not be removed: %s", topic, errorText(err))
 	}
 }
 
@@ -256,7 +255,7 @@ func (c *call) printBench(loads []load, all []publishFigures, device []float64) 
 	}
 	if len(device) > 0 {
 		d := spread(device, 0)
-		fmt.Fprintf(c.Stderr, "device: %s overwrites of 4 KiB with fdatasync per second (%s to %s)\n", d[0], d[1], d[2])
+		c.sayf("device: %s overwrites of 4 KiB with fdatasync per second (%s to %s)", d[0], d[1], d[2])
 	}
 	return t.print()
 }

@@ -45,7 +45,7 @@ func benchConsume(ctx context.Context, c *call, o *benchOptions, cl *client.Clie
 	for run := range o.runs {
 		for i := range all {
 			f := &all[i]
-			fmt.Fprintf(c.Stderr, "run %d of %d: %s\n", run+1, o.runs, plural(f.members, "member"))
+			c.sayf("run %d of %d: %s", run+1, o.runs, plural(f.members, "member"))
 			err := c.atLeader(ctx, func() error {
 				return c.consumeOnce(ctx, o, f, cl, fmt.Sprintf("%s-consume-%d-%d-%d", o.topic, time.Now().UnixNano(), f.members, run))
 			})

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -55,7 +54,7 @@ func (c *call) atLeader(ctx context.Context, measure func() error) error {
 		if repeats == benchRepeatsMax || info.Retry != wire.RetryLeader && !(gone && len(addrs) > 1) {
 			return err
 		}
-		fmt.Fprintf(c.Stderr, "mortarmq: %s; measuring again at the leader\n", errorText(err))
+		c.notef("%s; measuring again at the leader", errorText(err))
 		if sleepUntil(ctx, time.Now().Add(benchRepeatPause)) != nil {
 			return errInterrupted
 		}

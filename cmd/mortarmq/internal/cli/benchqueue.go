@@ -43,7 +43,7 @@ func benchQueue(ctx context.Context, c *call, o *benchOptions, cl *client.Client
 	}
 	for run := range o.runs {
 		for i, l := range loads {
-			fmt.Fprintf(c.Stderr, "run %d of %d: %s with %s each\n", run+1, o.runs, plural(l.connections, "worker"), plural(l.inFlight, "slot"))
+			c.sayf("run %d of %d: %s with %s each", run+1, o.runs, plural(l.connections, "worker"), plural(l.inFlight, "slot"))
 			if err := c.atLeader(ctx, func() error { return c.queueOnce(ctx, *o, l, &all[i], cl) }); err != nil {
 				return err
 			}

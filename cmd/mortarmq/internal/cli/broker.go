@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/mortarmq/mortarmq/client/admin"
 )
@@ -15,7 +14,7 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	if b.Version == "" { // the other values are withheld too, and not 0
 		t.row(b.NodeID, emptyCell{}, emptyCell{}, emptyCell{})
-		fmt.Fprintln(c.Stderr, `mortarmq: the broker shows its state only to a monitor and to an operator of ">"`)
+		c.notef(`the broker shows its state only to a monitor and to an operator of ">"`)
 	} else {
 		t.row(b.NodeID, b.UptimeS, b.Connections, b.Version)
 	}
@@ -26,10 +25,10 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 		return err
 	}
 	if b.Reason != "" {
-		fmt.Fprintln(c.Stderr, b.Level+": "+b.Reason)
+		c.sayf("%s: %s", b.Level, b.Reason)
 	}
 	for _, d := range b.Damaged {
-		fmt.Fprintf(c.Stderr, "partition %d of %s: %s\n", d.Partition, d.Topic, d)
+		c.sayf("partition %d of %s: %s", d.Partition, d.Topic, d)
 	}
 	return nil
 }

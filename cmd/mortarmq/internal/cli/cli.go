@@ -1,8 +1,8 @@
 // Package cli implements the commands of mortarmq, each in a file of its own.
 //
 // The exit codes are 0 for done, 2 for wrong usage or input, 3 if no broker was
-// reached, 4 if the request was refused, and 130 if the command was
-// interrupted.
+// reached, 4 if the request was refused, 130 if the command was interrupted,
+// and 141 if the reader of its output has gone.
 //
 // A command prints its results to stdout: as tab-separated fields without a
 // header into a file or a pipe, aligned under a header on a terminal, and as
@@ -13,9 +13,7 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"strings"
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -28,6 +26,7 @@ const (
 	exitNoBroker    = 3
 	exitRefused     = 4
 	exitInterrupted = 130 // the code that shells report for SIGINT
+	exitReaderGone  = 141 // and for SIGPIPE
 )
 
 // Env is the environment in which a command runs.
@@ -75,6 +74,8 @@ func (e *Env) Run(ctx context.Context) int {
 	var noBroker noBrokerError
 	code := exitRefused
 	switch {
+	case errors.Is(err, errReaderGone):
+		return exitReaderGone
 	case errors.As(err, &usage):
 		code = exitUsage
 	case ctx.Err() != nil:
@@ -85,7 +86,7 @@ func (e *Env) Run(ctx context.Context) int {
 	case errors.As(err, &noBroker), errors.Is(err, client.ErrNoBroker):
 		code = exitNoBroker
 	}
-	fmt.Fprintln(e.Stderr, "mortarmq: "+strings.ReplaceAll(errorText(err), "\n", "\nmortarmq: "))
+	e.notef("%s", errorText(err))
 	return code
 }
 

@@ -50,19 +50,19 @@ func (c *call) reportConnections(ctx context.Context) func(string, error) {
 		case err == nil:
 			connected, toldNoLeader = true, false
 			if c.lost.Swap(false) {
-				fmt.Fprintf(c.Stderr, "mortarmq: connected to %s\n", addr)
+				c.notef("connected to %s", addr)
 			}
 		case !connected && strings.Contains(err.Error(), "the leader is at "): // a follower
 		case knowsNoLeader(err) && !toldNoLeader:
 			// Only the first loss of a row is told, but this one has the cause.
 			toldNoLeader = true
 			c.lost.Store(true)
-			fmt.Fprintf(c.Stderr, "mortarmq: no connection to %s (%s: %s), trying again\n", addr, errorText(err), hintNoLeader)
+			c.notef("no connection to %s (%s: %s), trying again", addr, errorText(err), hintNoLeader)
 		case c.lost.Swap(true):
 		case connected:
-			fmt.Fprintf(c.Stderr, "mortarmq: connection to %s lost (%s), trying again\n", addr, errorText(err))
+			c.notef("connection to %s lost (%s), trying again", addr, errorText(err))
 		case !errors.Is(err, client.ErrUnauthorized):
-			fmt.Fprintf(c.Stderr, "mortarmq: no connection to %s (%s), trying again\n", addr, errorText(err))
+			c.notef("no connection to %s (%s), trying again", addr, errorText(err))
 		}
 	}
 }
@@ -77,7 +77,7 @@ func knowsNoLeader(err error) bool { return strings.Contains(err.Error(), "does 
 func (c *call) declareTopic(ctx context.Context, cl *client.Client) error {
 	topic, err := cl.Declare(ctx, c.args[0], 0)
 	if err == nil && topic.Created {
-		fmt.Fprintf(c.Stderr, "mortarmq: created topic %s with %s\n", c.args[0], plural(topic.Partitions, "partition"))
+		c.notef("created topic %s with %s", c.args[0], plural(topic.Partitions, "partition"))
 	}
 	return err
 }

@@ -44,13 +44,13 @@ func dumpMessages(ctx context.Context, c *call, dir, topic string) error {
 		return p.print(salvagedMessage(m, topic == ""))
 	}
 	skipped := func(path string, offset int, why error) {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: skipped %s at offset %d: %v\n", path, offset, why)
+		c.notef("warning: skipped %s at offset %d: %v", path, offset, why)
 	}
 	if err := errors.Join(salvage.Messages(dataDir{dir}, found, skipped), p.out.Flush()); err != nil {
 		return err
 	}
 	if unnamed > 0 {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: the directory has %s of topics that are deleted or have lost their name; --topic takes their topic_id\n", plural(unnamed, "message"))
+		c.notef("warning: the directory has %s of topics that are deleted or have lost their name; --topic takes their topic_id", plural(unnamed, "message"))
 	}
 	fmt.Fprintln(c.Stderr, plural(printed, "message"))
 	return nil

@@ -16,6 +16,10 @@ func usagef(format string, args ...any) error { return usageError{fmt.Sprintf(fo
 // errInterrupted is the error of a command that was ended by a signal.
 var errInterrupted = errors.New("interrupted")
 
+// errReaderGone ends a sub whose output is a pipe that was closed, as by head.
+// Like other tools of a pipeline, it then says nothing.
+var errReaderGone = errors.New("the output is closed")
+
 // noBrokerError means that no broker was reached. The exit code is 3.
 type noBrokerError struct{ err error }
 

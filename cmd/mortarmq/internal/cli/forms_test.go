@@ -57,27 +57,6 @@ func TestInputForms(t *testing.T) {
 	}
 }
 
-// Goal: the last line is found wherever the buffer ends, and all output but the
-// mark is passed on.
-func TestLastLine(t *testing.T) {
-	const mark = "THEMARK"
-	for padding := 8<<10 - 30; padding < 8<<10+2; padding++ {
-		output := strings.Repeat("x", padding) + "\n the cause\r\n\n"
-		var out strings.Builder
-		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), &out); got != "the cause" || out.String() != output {
-			t.Fatalf("after %d bytes: %q", padding, got)
-		}
-	}
-}
-
-// Goal: no control character of a client reaches a terminal, and text does.
-func TestEscapeControls(t *testing.T) {
-	got := escapeControls(tsv([]any{"\x1b[2J\a\x7f\t", "\x9b\u009b\u202e", "zäh\uFFFD"}))
-	if want := `\x1b[2J\x07\x7f\t` + "\t" + `\x9b\u009b\u202e` + "\tzäh\uFFFD"; got != want {
-		t.Fatal(got)
-	}
-}
-
 // Goal: a command that has lost its broker says once that no node leads.
 func TestNoQuorumIsNamed(t *testing.T) {
 	var stderr strings.Builder

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -26,7 +25,7 @@ func (c *call) noteNamedLetters(ctx context.Context, a *admin.Client) {
 	}
 	// The command itself reports an error, and an older broker has no queues.
 	if q, _ := a.Queue(ctx, c.topicOfLetters()); q.DeadLetterTopic != "" {
-		fmt.Fprintf(c.Stderr, "mortarmq: the dead letters of %q go to topic %q now: use that name and --named for them\n", q.Name, q.DeadLetterTopic)
+		c.notef("the dead letters of %q go to topic %q now: use that name and --named for them", q.Name, q.DeadLetterTopic)
 	}
 }
 
@@ -40,7 +39,7 @@ func (c *call) redriveNamed(ctx context.Context, a *admin.Client, o *selectOptio
 		return err
 	}
 	if m.Skipped > 0 {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: %s stayed: in flight, or without a source topic that exists and that you may publish to; --to names another\n", plural(m.Skipped, "message"))
+		c.notef("warning: %s stayed: in flight, or without a source topic that exists and that you may publish to; --to names another", plural(m.Skipped, "message"))
 	}
 	t := c.table()
 	t.row(m.Moved, m.Skipped)

@@ -4,9 +4,23 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 )
+
+// sayf prints a line on stderr. Names and errors come from clients and brokers,
+// so their control characters are escaped.
+func (e *Env) sayf(format string, args ...any) {
+	fmt.Fprintln(e.Stderr, terminal.Escape(fmt.Sprintf(format, args...)))
+}
+
+// notef is sayf with the program's name before each line.
+func (e *Env) notef(format string, args ...any) {
+	e.sayf("mortarmq: %s", strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "\nmortarmq: "))
+}
 
 // outputTimeout limits how long an interrupted command waits for a write to its
 // output, for example to a pipe that nobody reads.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -26,8 +27,7 @@ func newPrinter(c *call, format string) (*printer, error) {
 	switch format {
 	case "plain", "tsv", "json":
 		p := &printer{out: bufio.NewWriterSize(&c.output, 256<<10), format: format, toTerminal: terminal.Is(c.Stdout)}
-		p.json = json.NewEncoder(p.out)
-		p.json.SetEscapeHTML(false)
+		p.json = c.jsonEncoder(p.out)
 		return p, nil
 	}
 	return nil, usagef("--format must be plain, tsv or json, not %q", format)
@@ -63,7 +63,7 @@ func (p *printer) print(m *message) error {
 	case "tsv":
 		line := tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers})
 		if p.toTerminal {
-			line = escapeControls(line)
+			line = terminal.Escape(line)
 		}
 		_, err := fmt.Fprintln(p.out, line)
 		return err
@@ -71,6 +71,11 @@ func (p *printer) print(m *message) error {
 		m.Content = api.MakeContent(m.key, m.value)
 		m.Headers = m.headers
 		return p.json.Encode(m)
+	}
+	if p.toTerminal {
+		text := strings.ReplaceAll(string(m.value)+"\n", "\r\n", "\n")
+		_, err := p.out.WriteString(terminal.Escape(text))
+		return err
 	}
 	p.line = append(append(p.line[:0], m.value...), '\n')
 	_, err := p.out.Write(p.line)

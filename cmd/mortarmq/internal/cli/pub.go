@@ -193,7 +193,7 @@ func (c *call) reportWaits(ctx context.Context) func(error) {
 	return func(reason error) {
 		if code, _ := client.CodeOf(reason); code != last && ctx.Err() == nil {
 			last = code
-			fmt.Fprintf(c.Stderr, "mortarmq: waiting for the broker (%s), trying again\n", errorText(reason))
+			c.notef("waiting for the broker (%s), trying again", errorText(reason))
 		}
 	}
 }

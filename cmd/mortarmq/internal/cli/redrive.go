@@ -155,7 +155,7 @@ func (c *call) warnOfOtherGroups(ctx context.Context, a *admin.Client, failed st
 	topic := c.topicOfLetters()
 	groups, _ := a.Groups(ctx, topic) // the redrive is done, with or without a warning
 	if len(groups) > 1 || len(groups) == 1 && failed != "" && groups[0].Group != failed {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; --only-failed-group has the others skip them\n", topic, plural(uint64(len(groups)), "group"))
+		c.notef("warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; --only-failed-group has the others skip them", topic, plural(uint64(len(groups)), "group"))
 	}
 }
 

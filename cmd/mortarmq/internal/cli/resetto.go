@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,7 +31,7 @@ func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.Res
 		return
 	}
 	if _, err := time.Parse(time.RFC3339, o.To); err != nil {
-		fmt.Fprintf(c.Stderr, "mortarmq: %s is read as %s\n", o.To, t.Format(time.RFC3339Nano))
+		c.notef("%s is read as %s", o.To, t.Format(time.RFC3339Nano))
 		o.To = t.Format(time.RFC3339Nano)
 	}
 }
@@ -52,7 +51,7 @@ func (c *call) warnIfBeyondEnd(ctx context.Context, a *admin.Client, o *admin.Re
 		}
 	}
 	if sequence > last+1 {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: %d is taken for a sequence, and is beyond the end of every partition (%d): that skips the whole backlog of %s. A time is written 2026-01-31, -15m or @SECONDS\n",
+		c.notef("warning: %d is taken for a sequence, and is beyond the end of every partition (%d): that skips the whole backlog of %s. A time is written 2026-01-31, -15m or @SECONDS",
 			sequence, last, plural(lag, "message"))
 	}
 }

@@ -2,12 +2,9 @@
 
 package cli
 
-import (
-	"context"
-	"os/exec"
-)
+import "os/exec"
 
 // shell returns a command that runs line in the system's shell.
-func shell(ctx context.Context, line string) *exec.Cmd {
-	return exec.CommandContext(ctx, "/bin/sh", "-c", line)
+func shell(line string) *exec.Cmd {
+	return exec.Command("/bin/sh", "-c", line)
 }

@@ -1,17 +1,18 @@
 package cli
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/process"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -72,7 +73,7 @@ func (o *subOptions) validate() error {
 
 // subscriber handles the messages of one sub.
 type subscriber struct {
-	c        *call
+	runner
 	o        *subOptions
 	stop     context.CancelFunc
 	mu       sync.Mutex // guards the fields below
@@ -104,7 +105,9 @@ func sub(ctx context.Context, c *call) error {
 	defer cl.Close()
 	run, stop := context.WithCancel(ctx)
 	defer stop()
-	s := &subscriber{c: c, o: o, stop: stop, out: out}
+	surviveClosedPipes()
+	s := &subscriber{o: o, stop: stop, out: out}
+	s.runner = runner{c: c, interrupted: ctx, name: messageName, reason: messageFailure, fail: s.abort}
 	if err := c.declareTopic(run, cl); err != nil {
 		return err
 	}
@@ -113,7 +116,12 @@ func sub(ctx context.Context, c *call) error {
 		return err
 	}
 	ended := make(chan struct{})
-	context.AfterFunc(ctx, func() { s.closeIfUnanswered(cl, ended) })
+	context.AfterFunc(ctx, func() {
+		if n := consumer.Stats().Running; n > 0 && o.exec != "" {
+			c.noteWaiting(plural(n, "running command"))
+		}
+		s.closeIfUnanswered(cl, ended)
+	})
 	err = s.consume(run, consumer)
 	close(ended)
 	switch {
@@ -168,7 +176,7 @@ func interruptedAfter(n, of uint64) error {
 // runs, and its partition does not move. So the command runs only once.
 func (c *call) consumerOptions(o *subOptions) client.ConsumerOptions {
 	return client.ConsumerOptions{NoRenew: o.noRenew, PartitionHandlers: o.parallel, FinishBeforeMove: o.exec != "", OnTrouble: func(err error) {
-		fmt.Fprintf(c.Stderr, "mortarmq: %s; waiting until it can be read again\n", errorText(err))
+		c.notef("%s; waiting until it can be read again", errorText(err))
 	}}
 }
 
@@ -181,7 +189,7 @@ func (c *call) joinGroup(ctx context.Context, cl *client.Client, o *subOptions) 
 		opt.GroupMustExist = true
 		consumer, err := cl.Consumer(ctx, c.args[0], o.group, opt)
 		if err == nil {
-			fmt.Fprintf(c.Stderr, "mortarmq: group %s already exists and continues where it was; --from is ignored\n", o.group)
+			c.notef("group %s already exists and continues where it was; --from is ignored", o.group)
 			return consumer, nil
 		}
 		if !errors.Is(err, client.ErrNotFound) {
@@ -200,7 +208,7 @@ func (s *subscriber) handle(ctx context.Context, d *client.Delivery) error {
 	}
 	var err error
 	if s.o.exec != "" {
-		err = s.execute(ctx, d)
+		err = s.run(ctx, d, shell(s.o.exec))
 	} else {
 		err = s.write(d)
 	}
@@ -252,36 +260,32 @@ func (s *subscriber) write(d *client.Delivery) error {
 		err = s.out.out.Flush()
 	}
 	if err != nil {
-		s.failed = fmt.Errorf("writing message %d of partition %d: %w", d.Sequence, d.Partition, err)
+		s.failed = fmt.Errorf("writing %s: %w", messageName(d), err)
+		if errors.Is(err, syscall.EPIPE) {
+			s.failed = errReaderGone
+		}
 		s.stop()
 		return client.Release(err)
 	}
 	return nil
 }
 
-// execute runs the command of --exec for a message.
-func (s *subscriber) execute(ctx context.Context, d *client.Delivery) error {
-	cmd := shell(ctx, s.o.exec)
-	cmd.Stdin = bytes.NewReader(d.Value)
-	cmd.Stdout = s.c.Stdout
-	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
-	last, err := runKeepingLastLine(cmd, s.c.Stderr)
-	if err == nil {
-		return nil
-	}
-	fmt.Fprintf(s.c.Stderr, "mortarmq: message %d of partition %d, attempt %d: %v\n", d.Sequence, d.Partition, d.Attempt, err)
-	if last != "" { // for the text of the dead letter
-		return fmt.Errorf("%w: %s", err, last)
-	}
-	return err
+// abort stops the sub, which then exits with the first such error.
+func (s *subscriber) abort(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed = cmp.Or(s.failed, err)
+	s.stop()
 }
 
-// deliveryEnv returns the variables that tell a command about its message.
-func deliveryEnv(d *client.Delivery) []string {
-	return append([]string{
-		"MORTARMQ_KEY=" + string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
-		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
-		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
-		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
-	}, headersEnv(d.Headers())...)
+func messageName(d *client.Delivery) string {
+	return fmt.Sprintf("message %d of partition %d", d.Sequence, d.Partition)
+}
+
+// messageFailure returns the text for the dead letter of a message.
+func messageFailure(exit *process.ExitError) string {
+	if exit.LastLine == "" {
+		return exit.Status
+	}
+	return exit.Status + ": " + exit.LastLine
 }

@@ -36,7 +36,7 @@ func (s *subscriber) watchEnd(ctx context.Context) (func(), error) {
 				return
 			}
 			if g, err = a.Group(ctx, s.o.group); err != nil && !reported && ctx.Err() == nil {
-				fmt.Fprintf(s.c.Stderr, "mortarmq: --until-end: %s, trying again\n", errorText(err))
+				s.c.notef("--until-end: %s, trying again", errorText(err))
 			}
 			reported = err != nil
 		}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -26,5 +25,5 @@ func (s *subscriber) watchSpare(ctx context.Context, consumer *client.Consumer) 
 			n = 0
 		}
 	}
-	fmt.Fprintf(s.c.Stderr, "mortarmq: this member of group %s has no partition, and waits until another member gives one up; to let any free worker take the next job, use mortarmq work\n", s.o.group)
+	s.c.notef("this member of group %s has no partition, and waits until another member gives one up; to let any free worker take the next job, use mortarmq work", s.o.group)
 }

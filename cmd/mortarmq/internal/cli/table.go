@@ -3,11 +3,10 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"text/tabwriter"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -78,7 +77,7 @@ func (t *table) print() error {
 	w := tabwriter.NewWriter(&t.c.output, 0, 8, 2, ' ', 0)
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(t.columns, "\t")))
 	for _, r := range t.rows {
-		fmt.Fprintln(w, escapeControls(tsv(r)))
+		fmt.Fprintln(w, terminal.Escape(tsv(r)))
 	}
 	return w.Flush()
 }
@@ -117,10 +116,30 @@ func (t *table) printJSON() error {
 
 // printJSON prints one value as JSON.
 func (c *call) printJSON(v any) error {
-	enc := json.NewEncoder(&c.output)
+	enc := c.jsonEncoder(&c.output)
 	enc.SetIndent("", "  ")
-	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
+}
+
+// jsonEncoder returns an encoder for out, which leads to stdout.
+func (c *call) jsonEncoder(out io.Writer) *json.Encoder {
+	if terminal.Is(c.Stdout) {
+		out = terminalJSON{out}
+	}
+	enc := json.NewEncoder(out)
+	enc.SetEscapeHTML(false)
+	return enc
+}
+
+// terminalJSON escapes the control characters that encoding/json leaves raw. An
+// encoder writes each value whole, so no write ends within a character.
+type terminalJSON struct{ out io.Writer }
+
+func (w terminalJSON) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(w.out, terminal.EscapeJSON(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 var escaper = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
@@ -132,25 +151,6 @@ func tsv(cells []any) string {
 			b.WriteByte('\t')
 		}
 		b.WriteString(escaper.Replace(fmt.Sprint(c)))
-	}
-	return b.String()
-}
-
-// escapeControls returns a line of tsv for a terminal, which would obey the
-// control characters in a client's bytes. Only the tabs between cells stay.
-func escapeControls(line string) string {
-	var b strings.Builder
-	for len(line) > 0 {
-		r, size := utf8.DecodeRuneInString(line)
-		switch {
-		case size == 1 && r != '\t' && (r == utf8.RuneError || unicode.IsControl(r)):
-			fmt.Fprintf(&b, `\x%02x`, line[0])
-		case size > 1 && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)):
-			fmt.Fprintf(&b, `\u%04x`, r)
-		default:
-			b.WriteString(line[:size])
-		}
-		line = line[size:]
 	}
 	return b.String()
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -57,7 +56,7 @@ func tail(ctx context.Context, c *call, a *admin.Client) error {
 			return err
 		}
 		if page.Removed > 0 {
-			fmt.Fprintf(c.Stderr, "mortarmq: skipped %d messages that retention has removed\n", page.Removed)
+			c.notef("skipped %d messages that retention has removed", page.Removed)
 		}
 		for i := range page.Items {
 			if err := w.record(&page.Items[i]); err != nil {

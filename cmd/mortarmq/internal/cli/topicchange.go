@@ -137,6 +137,6 @@ func (c *call) warnOfMissingTarget(ctx context.Context, a *admin.Client, target 
 	}
 	_, err := a.Queue(ctx, target)
 	if code, _ := client.CodeOf(err); code == wire.CodeUnknownTopic {
-		fmt.Fprintf(c.Stderr, "mortarmq: warning: the dead-letter topic %q does not exist, so failed messages stay where they are: create it with topics create NAME --queue\n", target)
+		c.notef("warning: the dead-letter topic %q does not exist, so failed messages stay where they are: create it with topics create NAME --queue", target)
 	}
 }

@@ -21,7 +21,7 @@ can also be set with MORTARMQ_ADDR, MORTARMQ_ADMIN and MORTARMQ_TOKEN_FILE,
 and the --tls flags likewise, such as MORTARMQ_TLS_CA_FILE.
 
 Exit codes: 0 done, 2 wrong usage or input, 3 no broker reached, 4 refused,
-130 interrupted.`
+130 interrupted, 141 the reader of the output has gone.`
 
 // run finds the command, parses its flags and runs it.
 func (e *Env) run(ctx context.Context) error {

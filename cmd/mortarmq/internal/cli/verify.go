@@ -46,7 +46,7 @@ func verifyDir(_ context.Context, c *call) error {
 	if r.FormatVersion > 0 {
 		version = fmt.Sprintf(", format version %d", r.FormatVersion)
 	}
-	fmt.Fprintf(c.Stderr, "%s, %s, %s in segments, %s in the journal%s\n",
+	c.sayf("%s, %s, %s in segments, %s in the journal%s",
 		plural(r.Files, "file"), plural(r.Bytes, "byte"), plural(r.Records, "record"), plural(r.Entries, "entry"), version)
 	if r.Damaged() {
 		return errors.New("the " + what + " is damaged")

@@ -1,13 +1,12 @@
 package cli
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"os/exec"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/process"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -62,7 +62,7 @@ func (o *workOptions) validate(command []string) error {
 
 // jobRunner runs the jobs of one work.
 type jobRunner struct {
-	c    *call
+	runner
 	o    *workOptions
 	idle atomic.Bool // the last thing that the worker did was to find no job
 }
@@ -79,19 +79,25 @@ func work(ctx context.Context, c *call) error {
 		return err
 	}
 	defer cl.Close()
-	r := &jobRunner{c: c, o: o}
+	surviveClosedPipes()
+	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure}, o: o}
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
 	}
 
-	run, stop := context.WithCancel(ctx)
+	run, stopWith := context.WithCancelCause(ctx)
+	stop := func() { stopWith(nil) }
+	r.fail = func(err error) {
+		w.Pause() // so that it does not take the released job again
+		stopWith(err)
+	}
 	var watcher sync.WaitGroup
 	watcher.Go(func() { r.watch(run, stop) })
 	untell := context.AfterFunc(ctx, func() {
 		w.Pause() // Run may see the signal later, and no job must begin after the message
 		if n := w.Stats().Running; n > 0 {
-			fmt.Fprintf(c.Stderr, "mortarmq: waiting for %s; a second signal ends this at once\n", plural(n, "running job"))
+			c.noteWaiting(plural(n, "running job"))
 		}
 	})
 	err = w.Run(run, r.handle)
@@ -102,7 +108,7 @@ func work(ctx context.Context, c *call) error {
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return noBrokerError{errors.New("no broker has stored the last results, so their jobs may run again")}
-	case err != context.Cause(run):
+	case err != context.Canceled && err != context.Cause(ctx): // neither the end nor a signal
 		return err
 	case ctx.Err() != nil && o.untilEnd:
 		return fmt.Errorf("%w before the end", errInterrupted)
@@ -121,7 +127,7 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 		return nil, err
 	}
 	opt := client.WorkerOptions{Group: r.o.group, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
-		OnTrouble: func(err error) { fmt.Fprintf(c.Stderr, "mortarmq: %s\n", errorText(err)) }}
+		OnTrouble: func(err error) { c.notef("%s", errorText(err)) }}
 	if r.o.untilEnd {
 		opt.OnIdle = func() { r.idle.Store(true) }
 	}
@@ -133,62 +139,24 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 func (c *call) declareQueue(ctx context.Context, cl *client.Client) error {
 	topic, err := cl.DeclareQueue(ctx, c.args[0], client.QueueOptions{})
 	if err == nil && topic.Created {
-		fmt.Fprintf(c.Stderr, "mortarmq: created queue %s\n", c.args[0])
+		c.notef("created queue %s", c.args[0])
 	}
 	return err
 }
-
-const (
-	// killGrace is the time between asking a command to end and killing it.
-	killGrace = 5 * time.Second
-	// startPause is the pause after a command could not be started.
-	startPause = time.Second
-)
 
 // handle runs the command for a job.
 func (r *jobRunner) handle(ctx context.Context, d *client.Delivery) error {
-	c := r.c
 	r.idle.Store(false)
-	if r.o.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.o.timeout, fmt.Errorf("timeout after %v", r.o.timeout))
-		defer cancel()
-	}
-	cmd := exec.CommandContext(ctx, c.args[1], c.args[2:]...)
-	cmd.Stdin = bytes.NewReader(d.Value)
-	cmd.Stdout = c.Stdout
-	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
-	cmd.WaitDelay = killGrace
-	endGroup := inOwnGroup(cmd)
-
-	// Linux ends the command with the thread that has started it.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	last, err := runKeepingLastLine(cmd, c.Stderr)
-	endGroup()
-
-	switch {
-	case err == nil || errors.Is(err, exec.ErrWaitDelay): // it has left a process behind
-		return nil
-	case ctx.Err() != nil:
-		err, last = context.Cause(ctx), ""
-	case cmd.Process == nil:
-		// This machine is at fault, so the job keeps its attempts.
-		fmt.Fprintf(c.Stderr, "mortarmq: job %s goes back to the queue: %v\n", jobName(d), err)
-		time.Sleep(startPause)
-		return client.Release(err)
-	}
-	fmt.Fprintf(c.Stderr, "mortarmq: job %s, attempt %d: %s\n", jobName(d), d.Attempt, errorText(err))
-	if last != "" {
-		return errors.New(last)
-	}
-	return err
+	return r.run(ctx, d, exec.Command(r.c.args[1], r.c.args[2:]...))
 }
+
+// jobFailure returns the text for the dead letter of a job.
+func jobFailure(exit *process.ExitError) string { return cmp.Or(exit.LastLine, exit.Status) }
 
 // jobName names a job in a message. Most queues have one partition.
 func jobName(d *client.Delivery) string {
 	if d.Partition == 0 {
-		return fmt.Sprint(d.Sequence)
+		return fmt.Sprint("job ", d.Sequence)
 	}
-	return fmt.Sprintf("%d of partition %d", d.Sequence, d.Partition)
+	return fmt.Sprintf("job %d of partition %d", d.Sequence, d.Partition)
 }

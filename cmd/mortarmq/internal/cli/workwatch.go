@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -19,13 +18,13 @@ func (r *jobRunner) watch(ctx context.Context, stop func()) {
 	c := r.c
 	a, queue, err := r.describe(ctx)
 	if err == nil && keepsForEver(queue.Settings) && !wire.IsDLQName([]byte(c.args[0])) {
-		fmt.Fprintf(c.Stderr, "mortarmq: topic %s keeps finished jobs for ever; to remove them: mortarmq topics set %[1]s retention_settled=true\n", c.args[0])
+		c.notef("topic %s keeps finished jobs for ever; to remove them: mortarmq topics set %[1]s retention_settled=true", c.args[0])
 	}
 	if !r.o.untilEnd || ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		fmt.Fprintf(c.Stderr, "mortarmq: --until-end will not wait for retries, delays or other workers, because the admin port cannot be asked: %s\n", errorText(err))
+		c.notef("--until-end will not wait for retries, delays or other workers, because the admin port cannot be asked: %s", errorText(err))
 	}
 	for told := false; sleepUntil(ctx, time.Now().Add(endPollInterval)) == nil; {
 		if !r.idle.Load() {
@@ -40,7 +39,7 @@ func (r *jobRunner) watch(ctx context.Context, stop func()) {
 			stop()
 		}
 		if pollErr != nil && !told && ctx.Err() == nil {
-			fmt.Fprintf(c.Stderr, "mortarmq: --until-end: %s, trying again\n", errorText(pollErr))
+			c.notef("--until-end: %s, trying again", errorText(pollErr))
 		}
 		told = pollErr != nil
 	}

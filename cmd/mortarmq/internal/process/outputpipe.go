@@ -1,58 +1,43 @@
-package cli
+package process
 
 import (
 	"bytes"
 	"crypto/rand"
-	"fmt"
 	"io"
 	"os"
-	"os/exec"
-
-	"github.com/mortarmq/mortarmq/wire"
 )
 
-// lastLine keeps the beginning of the last line that is not blank.
-type lastLine struct{ complete, current []byte }
-
-func (l *lastLine) add(p []byte) {
-	for piece := range bytes.Lines(p) {
-		room := wire.MaxNackText - len(l.current)
-		l.current = append(l.current, piece[:min(len(piece), room)]...)
-		if piece[len(piece)-1] == '\n' {
-			l.endLine()
-		}
-	}
-}
-
-func (l *lastLine) endLine() {
-	if text := bytes.TrimSpace(l.current); len(text) > 0 {
-		l.complete = append(l.complete[:0], text...)
-	}
-	l.current = l.current[:0]
-}
-
-// runKeepingLastLine runs cmd and passes its standard error on. It also returns
-// the last line of that.
+// outputPipe passes a command's output on to a writer, and keeps its last line.
 //
 // The end of the pipe does not tell when the command has ended, because a
 // process that it has left in the background may keep the pipe open. So a mark
 // is written behind the command's output.
-func runKeepingLastLine(cmd *exec.Cmd, stderr io.Writer) (string, error) {
+type outputPipe struct {
+	file     *os.File // the command's end
+	mark     []byte
+	lastLine chan string
+}
+
+func newOutputPipe(out io.Writer) (*outputPipe, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
-		return "", fmt.Errorf("no pipe for the command: %w", err)
+		return nil, err
 	}
-	mark, line := []byte(rand.Text()), make(chan string, 1)
+	p := &outputPipe{file: w, mark: []byte(rand.Text()), lastLine: make(chan string, 1)}
 	go func() {
 		defer r.Close()
-		line <- copyUntil(mark, r, stderr)
-		_, _ = io.Copy(stderr, r) // what the background writes
+		p.lastLine <- copyUntil(p.mark, r, out)
+		_, _ = io.Copy(out, r) // what background processes write
 	}()
-	cmd.Stderr = w
-	err = cmd.Run()
-	_, _ = w.Write(mark) // it is read
-	w.Close()
-	return <-line, err
+	return p, nil
+}
+
+// close waits until the output of a command that has ended is passed on, and
+// returns its last line.
+func (p *outputPipe) close() string {
+	_, _ = p.file.Write(p.mark) // the other end stays open until it has read this
+	p.file.Close()
+	return <-p.lastLine
 }
 
 // copyUntil copies r to out until it has read the mark, which it leaves out. It

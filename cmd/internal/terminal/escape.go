@@ -1,0 +1,34 @@
+package terminal
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Escape makes text safe to show on a terminal, which would obey the control
+// characters in it. It writes these, and bytes that are not UTF-8, as \x1b or
+// \u202e. Tabs and newlines stay.
+func Escape(text string) string { return escape(text, `\x%02x`) }
+
+// EscapeJSON is Escape for encoded JSON, whose value stays the same.
+func EscapeJSON(text string) string { return escape(text, `\u%04x`) }
+
+func escape(text, byteFormat string) string {
+	var b strings.Builder
+	for len(text) > 0 {
+		r, size := utf8.DecodeRuneInString(text)
+		isControl := unicode.IsControl(r) && r != '\t' && r != '\n' || unicode.Is(unicode.Bidi_Control, r)
+		switch {
+		case size == 1 && (isControl || r == utf8.RuneError):
+			fmt.Fprintf(&b, byteFormat, text[0])
+		case isControl:
+			fmt.Fprintf(&b, `\u%04x`, r)
+		default:
+			b.WriteString(text[:size])
+		}
+		text = text[size:]
+	}
+	return b.String()
+}

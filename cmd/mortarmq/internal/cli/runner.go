@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/process"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// startPause is the pause after a command could not be started.
+	startPause = time.Second
+	// A service manager signals the worker and its commands one after the
+	// other, so a command may fail before the worker has seen its own signal.
+	// The worker waits for that: long if the command looks interrupted, and
+	// otherwise briefly, because a command may handle the signal itself.
+	signalWaitLong  = time.Second
+	signalWaitShort = 20 * time.Millisecond
+)
+
+// runner runs the commands of work and of sub --exec. It decides whether a
+// failure is the job's or the worker's. Only the former counts as an attempt.
+type runner struct {
+	c           *call
+	interrupted context.Context // ends with the first signal
+	timeout     time.Duration   // of each command; 0 means none
+	// name names a delivery in a message.
+	name func(*client.Delivery) string
+	// reason returns the text for the dead letter of a failed command.
+	reason func(*process.ExitError) string
+	// fail stops the worker, which then exits with the error.
+	fail func(error)
+}
+
+var errTimeout = errors.New("timeout")
+
+// run runs cmd for a delivery, and returns the result for its handler.
+func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) error {
+	if r.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("%w after %v", errTimeout, r.timeout))
+		defer cancel()
+	}
+	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
+	command := process.Command{Cmd: cmd, Input: d.Value, Stdout: r.c.Stdout, Stderr: r.c.Stderr}
+	command.Notify = func(text string) { r.c.notef("%s: %s", r.name(d), text) }
+	err := command.Run(ctx)
+	if err == nil {
+		return nil
+	}
+
+	exit, ran := errors.AsType[*process.ExitError](err)
+	if !ran {
+		defer time.Sleep(startPause)
+		return r.release(d, err)
+	}
+	if cause := context.Cause(ctx); errors.Is(cause, errTimeout) {
+		return r.retry(d, cause, cause.Error())
+	} else if cause != nil { // the job is lost, or a stop has waited long enough
+		return r.release(d, cause)
+	}
+	if err := process.CheckOutput(r.c.Stdout); err != nil {
+		// Every later command would fail too.
+		r.fail(fmt.Errorf("cannot write to standard output: %w", err))
+		return r.release(d, exit)
+	}
+	wait := signalWaitShort
+	if exit.Interrupted {
+		wait = signalWaitLong
+	}
+	if sleepUntil(r.interrupted, time.Now().Add(wait)) != nil {
+		return r.release(d, fmt.Errorf("%w while stopping", exit))
+	}
+	return r.retry(d, exit, r.reason(exit))
+}
+
+// release gives a delivery back without a failed attempt.
+func (r *runner) release(d *client.Delivery, why error) error {
+	r.c.notef("%s goes back without a failed attempt: %s", r.name(d), errorText(why))
+	return client.Release(why)
+}
+
+// retry counts a failed attempt. text is for the dead letter.
+func (r *runner) retry(d *client.Delivery, why error, text string) error {
+	r.c.notef("%s, attempt %d: %s", r.name(d), d.Attempt, errorText(why))
+	if len(text) > wire.MaxNackText {
+		// The cause may be at either end.
+		const dots = " ... "
+		const half = (wire.MaxNackText - len(dots)) / 2
+		text = strings.ToValidUTF8(text[:half]+dots+text[len(text)-half:], "")
+	}
+	return errors.New(text)
+}
+
+// noteWaiting says why a worker does not exit at the first signal.
+func (c *call) noteWaiting(what string) {
+	c.notef("waiting for %s; a second signal ends this at once", what)
+}
+
+// deliveryEnv returns the variables that tell a command about its message.
+func deliveryEnv(d *client.Delivery) []string {
+	return append([]string{
+		"MORTARMQ_KEY=" + string(bytes.ReplaceAll(d.Key, []byte{0}, nil)),
+		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
+		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
+		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
+	}, headersEnv(d.Headers())...)
+}
+
+// surviveClosedPipes makes a write to a closed stdout or stderr return an
+// error. By default it kills the program, which would cost its deliveries an
+// attempt. The signal is caught and not ignored, because commands would inherit
+// that.
+func surviveClosedPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }

@@ -1,0 +1,50 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// runInGroup runs the command in a new job object. Windows kills the processes
+// of that when its handle is closed, which includes the death of this program.
+func (c *Command) runInGroup(ctx context.Context) error {
+	job, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return StartError{fmt.Errorf("no job object for the command: %w", err)}
+	}
+	defer windows.CloseHandle(job)
+	if c.Cmd.SysProcAttr == nil {
+		c.Cmd.SysProcAttr = &syscall.SysProcAttr{}
+	}
+	c.Cmd.SysProcAttr.CreationFlags |= syscall.CREATE_NEW_PROCESS_GROUP // which a Ctrl-C does not reach
+	if err := c.Cmd.Start(); err != nil {
+		return StartError{err}
+	}
+	setLimits(job, windows.JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE)
+	// This fails if the command has ended already.
+	_ = c.Cmd.Process.WithHandle(func(process uintptr) { _ = windows.AssignProcessToJobObject(job, windows.Handle(process)) })
+
+	cancel := context.AfterFunc(ctx, func() { _ = c.Cmd.Process.Kill() }) // closing the job kills the rest
+	defer cancel()
+	if err := c.Cmd.Wait(); err != nil {
+		return &ExitError{Status: err.Error()}
+	}
+	setLimits(job, 0) // what the command has left in the background may stay
+	return nil
+}
+
+func setLimits(job windows.Handle, flags uint32) {
+	// The call takes the address as a number, so the value must not move.
+	var pinner runtime.Pinner
+	defer pinner.Unpin()
+	limits := &windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION{}
+	pinner.Pin(limits)
+	limits.BasicLimitInformation.LimitFlags = flags
+	// If this fails the command still runs, but its children are not ended.
+	_, _ = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation, uintptr(unsafe.Pointer(limits)), uint32(unsafe.Sizeof(*limits)))
+}

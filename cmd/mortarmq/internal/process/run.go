@@ -1,0 +1,76 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+)
+
+// Command is one run of a program.
+type Command struct {
+	Cmd            *exec.Cmd // the program, its arguments and its environment
+	Input          []byte
+	Stdout, Stderr io.Writer
+	// Notify tells the user what the command waits for. It must not be nil.
+	Notify func(text string)
+}
+
+// StartError means that a command could not be started.
+type StartError struct{ error }
+
+// ExitError means that a command ran and failed.
+type ExitError struct {
+	Status string // such as "exit status 3" or "signal: killed"
+	// LastLine is the last line of the command's standard error that has text,
+	// without escape sequences.
+	LastLine string
+	// Interrupted says that SIGINT, SIGTERM or SIGHUP ended the command, or
+	// that it exited with the status by which shells report those signals.
+	Interrupted bool
+}
+
+func (e *ExitError) Error() string { return e.Status }
+
+// Run runs the command and waits for it. If ctx ends first, it ends the
+// command's group. The error is a StartError or an *ExitError.
+func (c *Command) Run(ctx context.Context) error {
+	stdin, input, err := os.Pipe()
+	if err != nil {
+		return noPipe(err)
+	}
+	// The command need not read its input. Closing the pipe ends the write.
+	defer input.Close()
+	defer stdin.Close()
+	go func() {
+		_, _ = input.Write(c.Input)
+		input.Close()
+	}()
+	c.Cmd.Stdin = stdin
+
+	// A file is passed on as it is, so that the command can see a terminal.
+	c.Cmd.Stdout = c.Stdout
+	if _, isFile := c.Stdout.(*os.File); !isFile {
+		stdout, err := newOutputPipe(c.Stdout)
+		if err != nil {
+			return noPipe(err)
+		}
+		defer stdout.close()
+		c.Cmd.Stdout = stdout.file
+	}
+	stderr, err := newOutputPipe(c.Stderr)
+	if err != nil {
+		return noPipe(err)
+	}
+	c.Cmd.Stderr = stderr.file
+
+	err = c.runInGroup(ctx)
+	lastLine := stderr.close()
+	if exit, ok := err.(*ExitError); ok {
+		exit.LastLine = lastLine
+	}
+	return err
+}
+
+func noPipe(err error) error { return StartError{fmt.Errorf("no pipe for the command: %w", err)} }

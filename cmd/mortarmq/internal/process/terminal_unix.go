@@ -1,0 +1,87 @@
+//go:build unix
+
+package process
+
+import (
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// terminalOwner is locked while a command has the terminal.
+var terminalOwner sync.Mutex
+
+// terminalUser gives the controlling terminal to one command. Only the
+// foreground group may read a terminal or change its modes. The kernel stops a
+// command that tries, as ssh does when it asks for a password.
+type terminalUser struct {
+	group  group
+	notify func(string)
+	tty    *os.File // not nil while the command has the terminal
+	told   bool     // the user knows that the command waits
+}
+
+func (u *terminalUser) owns() bool { return u.tty != nil }
+
+// acquire makes the command's group the foreground, and continues it. It
+// reports false while another command has the terminal, or this program is in
+// the background itself.
+func (u *terminalUser) acquire() bool {
+	if !terminalOwner.TryLock() {
+		return false
+	}
+	if u.tty = openIfForeground(); u.tty == nil {
+		terminalOwner.Unlock()
+		if !u.told {
+			u.told = true
+			u.notify("the command needs the terminal, and waits until mortarmq runs in the foreground")
+		}
+		return false
+	}
+	u.notify("the command needs the terminal, and has it until it ends")
+	// Otherwise the kernel would stop us when we take the terminal back.
+	signal.Ignore(syscall.SIGTTOU)
+	u.setForeground(int(u.group))
+	_ = u.group.signal(syscall.SIGCONT) // it may have been killed
+	return true
+}
+
+// release takes the terminal back, if the command has it.
+func (u *terminalUser) release() {
+	if !u.owns() {
+		return
+	}
+	u.setForeground(syscall.Getpgrp())
+	u.tty.Close()
+	u.tty = nil
+	terminalOwner.Unlock()
+}
+
+// suspend passes on a Ctrl-Z that has stopped the command alone, so that the
+// shell gets the terminal. The command asks for it again when it needs it.
+func (u *terminalUser) suspend() {
+	u.release()
+	_ = syscall.Kill(0, syscall.SIGTSTP) // to our own group
+	_ = u.group.signal(syscall.SIGCONT)
+}
+
+func (u *terminalUser) setForeground(id int) {
+	_ = unix.IoctlSetPointerInt(int(u.tty.Fd()), unix.TIOCSPGRP, id) // the group or the terminal is gone
+}
+
+// openIfForeground returns the controlling terminal, or nil unless this
+// program's group is its foreground.
+func openIfForeground() *os.File {
+	tty, err := os.Open("/dev/tty")
+	if err != nil {
+		return nil
+	}
+	if id, err := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP); err != nil || id != syscall.Getpgrp() {
+		tty.Close()
+		return nil
+	}
+	return tty
+}
