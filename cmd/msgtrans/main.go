@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/internal/units"
 	"github.com/mortarmq/mortarmq/net/msgtrans"
 	"github.com/mortarmq/mortarmq/net/ws"
@@ -66,11 +67,11 @@ func main() {
 	switch {
 	case err == nil, errors.Is(err, pflag.ErrHelp):
 	case errors.Is(err, errUsage):
-		fmt.Fprintln(os.Stderr, "msgtrans: "+explain(err)+"\nmsgtrans --help lists the commands, msgtrans COMMAND --help the options of a command")
+		fmt.Fprintln(os.Stderr, "msgtrans: "+terminal.Escape(explain(err))+"\nmsgtrans --help lists the commands, msgtrans COMMAND --help the options of a command")
 		stop()
 		os.Exit(2)
 	default:
-		fmt.Fprintln(os.Stderr, "msgtrans: "+explain(err))
+		fmt.Fprintln(os.Stderr, "msgtrans: "+terminal.Escape(explain(err)))
 		stop()
 		os.Exit(1)
 	}

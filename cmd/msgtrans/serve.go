@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/net/msgtrans"
 )
 
@@ -56,7 +57,7 @@ func serve(ctx context.Context, args []string, out io.Writer) error {
 			defer mu.Unlock()
 			fmt.Fprintf(out, "%s %v over %s", e.Kind, e.Peer.Remote, e.Peer.Transport)
 			if e.Err != nil {
-				fmt.Fprintf(out, ": %v", e.Err)
+				fmt.Fprintf(out, ": %s", terminal.Escape(e.Err.Error()))
 			}
 			fmt.Fprintln(out)
 		}
