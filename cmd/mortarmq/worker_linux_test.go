@@ -70,9 +70,11 @@ func TestClosedOutputOfSub(t *testing.T) {
 	t.Parallel()
 	w := worker{newSession(t), "mortarmq sub q --group g %s --exec '%s'"}
 	w.run("mortarmq topics create q --partitions 1 --set delivery_max_attempts=1 && head -c 2000000 /dev/zero | mortarmq pub q --size 100000")
-	p := w.start("set -o pipefail; mortarmq sub q --group g | head -c 1 >/dev/null")
-	if code := p.wait(); code != 141 || p.output.String() != "" {
-		t.Errorf("exit code %d", code)
+	for range 8 { // the broker forgives a message the first few deaths of its consumer
+		p := w.start("set -o pipefail; mortarmq sub q --group g | head -c 1 >/dev/null")
+		if code := p.wait(); code != 141 || p.output.String() != "" {
+			t.Errorf("exit code %d", code)
+		}
 	}
 	w.expectIntact()
 }
