@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/spf13/pflag"
 
@@ -59,22 +60,23 @@ func (c *call) eachDeadLetter(ctx context.Context, a *admin.Client, query admin.
 
 // deadLetterCells returns the cells of a row of dlq list.
 func deadLetterCells(d *api.DeadLetter) []any {
-	var text any = emptyCell{}
-	if d.Text != "" {
-		text = d.Text
-	}
-	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, groupCell(d.Group), d.Attempts, d.Reason, d.Time, d.State, text}
+	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, groupCell(d.Group), d.Attempts, d.Reason, d.Time, d.State, textCell(d.Text)}
 }
 
-// sourceCell returns the topic in which a message became a dead letter.
-func (c *call) sourceCell(d *api.DeadLetter) any {
-	switch {
-	case !c.namedLetters:
-		return c.topicOfLetters()
-	case d.SourceTopic == "":
-		return emptyCell{}
+const redriveToHelp = "redrive_to is where dlq redrive would publish it without --to, or - if it would stay.\n" +
+	"With --named, source_topic is only what a header of the message claims."
+
+// topicCells returns the cells source_topic and redrive_to.
+func (c *call) topicCells(d *api.DeadLetter) []any {
+	source := d.SourceTopic
+	if !c.namedLetters {
+		source = c.topicOfLetters()
 	}
-	return d.SourceTopic
+	destination := source
+	if d.RedriveTo != nil {
+		destination = *d.RedriveTo
+	}
+	return []any{textCell(source), textCell(destination)}
 }
 
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
@@ -83,7 +85,7 @@ func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	c.noteNamedLetters(ctx, a)
 	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Named: c.namedLetters}
 	row := func(d *api.DeadLetter) error {
-		t.row(append(deadLetterCells(d), c.sourceCell(d))...)
+		t.row(append(deadLetterCells(d), c.topicCells(d)...)...)
 		return nil
 	}
 	if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
@@ -108,7 +110,8 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 		if err != nil {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
-		t.row(append(deadLetterCells(d), d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers), c.sourceCell(d))...)
+		content := []any{d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers)}
+		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d))...)
 		return nil
 	}
 	c.noteNamedLetters(ctx, a)

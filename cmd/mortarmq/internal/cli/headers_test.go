@@ -63,7 +63,7 @@ func rejectAndForward(t *testing.T, b *broker) {
 		}
 		return client.Reject(errors.New(strings.Repeat("é", 200)))
 	})
-	b.eventually("dlq list in", "\tlive\t"+strings.Repeat("é", 127)+"\tin\n")
+	b.eventually("dlq list in", "\tlive\t"+strings.Repeat("é", 127)+"\tin\tin\n")
 }
 
 // checkHeadersOver has the command line and Go write headers, a trace context

@@ -39,7 +39,8 @@ func (c *call) redriveNamed(ctx context.Context, a *admin.Client, o *selectOptio
 		return err
 	}
 	if m.Skipped > 0 {
-		c.notef("warning: %s stayed: in flight, or without a source topic that exists and that you may publish to; --to names another", plural(m.Skipped, "message"))
+		c.notef("warning: %s stayed: in flight, or not from a topic that has this one as its dead_letter_topic and that you may publish to; "+
+			"see redrive_to in dlq list --named, or name a topic with --to", plural(m.Skipped, "message"))
 	}
 	t := c.table()
 	t.row(m.Moved, m.Skipped)

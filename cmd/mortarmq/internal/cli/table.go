@@ -48,6 +48,14 @@ type emptyCell struct{}
 func (emptyCell) String() string               { return "-" }
 func (emptyCell) MarshalJSON() ([]byte, error) { return []byte("null"), nil }
 
+// textCell returns a cell with a text, or an empty cell for "".
+func textCell(text string) any {
+	if text == "" {
+		return emptyCell{}
+	}
+	return text
+}
+
 // bytesCell is a cell with the bytes of a client, such as a key. In JSON it is
 // text or, if it is not UTF-8, base64 with a second field that says so.
 type bytesCell []byte
