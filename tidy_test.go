@@ -33,7 +33,7 @@ var rooms = []room{
 	{path: "internal/boundedjson"},
 	{path: "internal/rebinding"},
 	{path: "internal/testtime"},
-	{path: "internal/testkit", may: []string{"internal/testtime"}},
+	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/console"},

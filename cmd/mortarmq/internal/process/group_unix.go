@@ -86,7 +86,7 @@ func (c *Command) await(g group, changes <-chan syscall.WaitStatus) syscall.Wait
 		case status := <-changes:
 			if !status.Stopped() {
 				if tty.owns() && endingSignal(status) == syscall.SIGINT {
-					// The Ctrl-C went to the command alone, and was meant for us too.
+					// Only the command got the Ctrl-C: pass it on.
 					_ = syscall.Kill(syscall.Getpid(), syscall.SIGINT)
 				}
 				return status
