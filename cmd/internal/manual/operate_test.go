@@ -7,7 +7,7 @@ import "maps"
 func init() {
 	sessions = append(sessions, operateSessions...)
 	sessions = append(sessions, referenceSessions...)
-	maps.Copy(notRun, referenceNotRun)
+	maps.Copy(notRun, operateNotRun)
 }
 
 const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0.0.1:7183 MORTARMQ_ADMIN=127.0.0.1:7191,127.0.0.1:7192,127.0.0.1:7193`
@@ -15,10 +15,10 @@ const threeAddresses = `export MORTARMQ_ADDR=127.0.0.1:7181,127.0.0.1:7182,127.0
 // operateSessions run docs/operate. The tests of package deploy run the pages
 // that need systemd, containers or Kubernetes.
 var operateSessions = []session{
-	{name: "access", page: "docs/operate/access.md", needs: []string{"openssl"}, script: `
-		{TLS, users and rights 1}
-		{Give a team its own token 1}`,
-		prints: []string{"created\t1\n"}},
+	{name: "access", page: "docs/operate/access.md", script: `
+		{Give a team its own token 1} > digest
+		mortarmq hash-token < shop.token | cmp - digest && echo the same digest`,
+		prints: []string{"the same digest\n"}},
 	{name: "backup", page: "docs/operate/backup.md", script: `
 		mortarmqd & serving
 		echo paid | mortarmq pub orders
@@ -159,6 +159,9 @@ var referenceSessions = []session{
 		prints: []string{"delivery_lease_ms\tvalue=120000 source=topic", "delivery_max_attempts\t20\t"}},
 }
 
-var referenceNotRun = map[string]string{
+var operateNotRun = map[string]string{
+	"docs/operate/access.md: With the deb or rpm 1":           "package deploy runs it",
+	"docs/operate/backup.md: With the deb or rpm 1":           "package deploy runs it",
+	"docs/operate/backup.md: In the image 1":                  "package deploy runs it",
 	"docs/reference/mortarmqd.md: A cluster on one machine 1": "it needs ports at fixed distances: cmd/mortarmqd tests it",
 }
