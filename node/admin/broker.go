@@ -95,6 +95,9 @@ func (h *handler) checkRelay(body *Broker) {
 	}
 }
 
+func (h *handler) healthy(w http.ResponseWriter, r *http.Request) { h.health(w, r, false) }
+func (h *handler) ready(w http.ResponseWriter, r *http.Request)   { h.health(w, r, true) }
+
 // health replies with 200 if all is well, or, for readiness, if clients are
 // served. They differ for a damaged partition: all others are served, and a
 // restart would not repair it. And they differ for a node that has not caught

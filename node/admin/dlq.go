@@ -113,7 +113,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 }
 
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
-	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive, "to", "only_failed_group"); ok {
+	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive); ok {
 		reply(w, http.StatusOK, Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped})
 	}
 }
@@ -127,8 +127,8 @@ func (h *handler) purge(w http.ResponseWriter, r *http.Request) {
 // takeLetters sends queries until the limit is reached, or all selected dead
 // letters are done that there were at its beginning. If that fails it replies
 // with the error and returns false.
-func (h *handler) takeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind, more ...string) (sum inspect.Answer, ok bool) {
-	letters, left, f := selection(r, more...)
+func (h *handler) takeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind) (sum inspect.Answer, ok bool) {
+	letters, left, f := selection(r)
 	q := inspect.Query{Kind: kind, Topic: pathName(r), Letters: letters}
 	for f == nil {
 		var a inspect.Answer

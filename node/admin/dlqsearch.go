@@ -88,10 +88,8 @@ func (s *letterScan) run(ctx context.Context, h *handler, take func(*inspect.Dea
 	}
 }
 
-// deadLetterSearch has the parameters topic, partition, from, key, header,
-// text, error, max and cut.
 func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "topic", "partition", "from", "key", "header", "text", "error", "max", "cut")
+	p := readParams(r)
 	s := readLetterScan(p)
 	most, cut := int(p.number("max", 100, 1, scanPage)), int(p.number("cut", wire.MaxValueLen, 0, wire.MaxValueLen))
 	if p.failure != nil {
@@ -117,9 +115,8 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 	large.reply(w, body)
 }
 
-// deadLetterErrors has the parameters topic, from, key, header and text.
 func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "topic", "from", "key", "header", "text")
+	p := readParams(r)
 	s := readLetterScan(p)
 	if p.failure != nil {
 		p.failure.reply(w)

@@ -73,7 +73,7 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 }
 
 func resetQuery(r *http.Request) (to inspect.ResetTo, f *failure) {
-	v, f := strictQuery(r, "to", "partition", "dry_run")
+	v, f := strictQuery(r)
 	if f != nil {
 		return to, f
 	}

@@ -161,7 +161,7 @@ func (h *history) samples(topic string, afterMs int64) (list []api.Sample, syncU
 // history has the parameters topic and after (Unix ms). Every node answers for
 // itself.
 func (h *handler) history(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "topic", "after")
+	p := readParams(r)
 	topic, after := p.Get("topic"), p.number("after", 0, 0, 1<<62)
 	if p.failure != nil {
 		p.failure.reply(w)

@@ -10,7 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// message has the parameters topic, partition and sequence.
 func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 	v := r.URL.Query()
 	partition, badPartition := strconv.ParseUint(v.Get("partition"), 10, 16)

@@ -42,9 +42,8 @@ var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"still":     func(t *api.TopicOverview) float64 { return float64(t.Still) },
 }
 
-// overview has the parameters topic or search, sort, reverse, skip and max.
 func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "topic", "search", "sort", "reverse", "skip", "max")
+	p := readParams(r)
 	skip, most := int(p.number("skip", 0, 0, 1<<20)), int(p.number("max", 50, 1, overviewTopicsMax))
 	key := sortKeys[p.Get("sort")]
 	if key == nil && cmp.Or(p.Get("sort"), "name") != "name" {

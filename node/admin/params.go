@@ -18,9 +18,10 @@ type params struct {
 	failure *failure
 }
 
-// readParams refuses a parameter that is not one of names: a misspelt filter
-// would otherwise match everything.
-func readParams(r *http.Request, names ...string) *params {
+// readParams refuses a parameter that the route does not list: a misspelt
+// filter would otherwise match everything.
+func readParams(r *http.Request) *params {
+	names := paramNames(r)
 	v, err := url.ParseQuery(r.URL.RawQuery)
 	p := &params{Values: v}
 	if err != nil {

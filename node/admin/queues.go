@@ -31,9 +31,8 @@ func (h *handler) queue(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// queues has the parameters prefix, dead_letter_topic, after and max.
 func (h *handler) queues(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "prefix", "dead_letter_topic", "after", "max")
+	p := readParams(r)
 	q := inspect.Query{Kind: inspect.QueryQueues, Max: int(p.number("max", inspect.QueuesMax, 1, inspect.QueuesMax))}
 	q.Queues = &inspect.QueueFilter{Prefix: p.Get("prefix"), DeadLetterTopic: p.Get("dead_letter_topic"), After: p.Get("after")}
 	if p.failure != nil {
@@ -51,11 +50,11 @@ func (h *handler) queues(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, body)
 }
 
-// queueRedrive has the parameters to, limit, from and until. It sends queries
+// queueRedrive sends queries
 // until the limit is reached, or all messages are done that there were at its
 // beginning.
 func (h *handler) queueRedrive(w http.ResponseWriter, r *http.Request) {
-	v, f := strictQuery(r, "to", "limit", "from", "until")
+	v, f := strictQuery(r)
 	p := &params{Values: v, failure: f}
 	q := inspect.Query{Kind: inspect.QueryMove, Topic: pathName(r), Letters: inspect.Letters{To: p.Get("to")}, From: p.sequences("from"), Until: p.sequences("until")}
 	limit := p.number("limit", math.MaxUint64, 1, math.MaxUint64)

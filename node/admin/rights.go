@@ -12,83 +12,56 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// opening opens a route to users who do not operate all topics. A route without
-// one is closed to them, and so is a parameter that it does not list. So what
-// is added to the port is closed until somebody has thought about it here.
-type opening struct {
-	rights  access.Rights // one of them on the topic that a query names, and on that of its group
+// permit says who may use a route. Where users are configured, one who operates
+// all topics may use every route, and all others need what its permit asks for.
+type permit struct {
+	rights  access.Rights // one of them, on the topic that the request names or its group reads
 	monitor bool          // a monitor needs no right
 	public  bool          // it needs no token
-	params  string
-	body    bool // the request may have one
+
+	// Without users, a change needs a client token. So do the contents of
+	// messages, from another machine.
+	change, messages bool
+
+	body     bool   // the request may have one
+	reserved string // parameters that need the right to operate all topics
 }
 
-// openings are by the pattern of a route.
-var openings = map[string]opening{
-	"GET /healthz":                          {monitor: true, public: true},
-	"GET /livez":                            {monitor: true, public: true},
-	"GET /readyz":                           {monitor: true, public: true},
-	"GET /v1/broker":                        {monitor: true, rights: access.Any},
-	"GET /v1/leader":                        {monitor: true, rights: access.Any},
-	"GET /metrics":                          {monitor: true},
-	"GET /stats":                            {monitor: true, params: "topic group queue section"},
-	"GET /v1/topics":                        {monitor: true, rights: access.Any},
-	"GET /v1/topics/{name...}":              {monitor: true, rights: access.Any},
-	"GET /v1/groups":                        {monitor: true, rights: access.Any, params: "topic"},
-	"GET /v1/groups/{name}":                 {monitor: true, rights: reading},
-	"GET /v1/explain":                       {monitor: true, rights: reading, params: "topic partition group queue"},
-	"GET /v1/tail":                          {rights: reading, params: "topic from back max"},
-	"GET /v1/whoami":                        {monitor: true, rights: access.Any, params: "topic"},
-	"GET /v1/overview":                      {monitor: true, rights: reading, params: "topic search sort reverse skip max"},
-	"GET /v1/history":                       {monitor: true, rights: reading, params: "topic after"},
-	"GET /v1/search":                        {rights: reading, params: "topic partition from back time key header text max cut"},
-	"GET /v1/dlq/search":                    {rights: reading, params: "topic partition from key header text error max cut"},
-	"GET /v1/dlq/errors":                    {rights: reading, params: "topic from key header text"},
-	"GET /v1/message":                       {monitor: true, rights: reading, params: "topic partition sequence"},
-	"POST /v1/topics/{name}/messages":       {rights: access.Operate, body: true},
-	"GET /v1/dlq":                           {rights: reading, params: "topic state from max values"},
-	"POST /v1/groups/{name}/reset":          {rights: access.Operate, params: "to"},
-	"POST /v1/groups/{name}/reset/selected": {rights: access.Operate, params: "to partition dry_run"},
-	"POST /v1/topics/{name}/settings":       {rights: access.Operate, params: settingNames},
-	"POST /v1/groups/{name}/settings":       {rights: access.Operate, params: settingNames},
-	"DELETE /v1/groups/{name}":              {rights: access.Operate},
-	"POST /v1/dlq/{name}/redrive":           {rights: access.Operate},
-	"POST /v1/dlq/{name}/redrive/selected":  {rights: access.Operate, params: "group queue partition first last limit to only_failed_group"},
-	"POST /v1/dlq/{name}/purge/selected":    {rights: access.Operate, params: "group queue partition first last limit"},
-	"POST /v1/dlq/{name}/purge":             {rights: access.Operate},
-
-	"PUT /v1/topics/{name}":                       {rights: access.Create, body: true},
-	"PATCH /v1/topics/{name}":                     {rights: access.Operate, body: true},
-	"POST /v1/groups/{name}/purge":                {rights: access.Operate},
-	"GET /v1/queues":                              {monitor: true, rights: access.Any, params: "prefix dead_letter_topic after max"},
-	"GET /v1/queues/{name}":                       {monitor: true, rights: access.Any},
-	"GET /v1/queues/{name}/group":                 {monitor: true, rights: reading},
-	"POST /v1/queues/{name}/group/settings":       {rights: access.Operate, params: settingNames},
-	"POST /v1/queues/{name}/group/reset":          {rights: access.Operate, params: "to"},
-	"POST /v1/queues/{name}/group/reset/selected": {rights: access.Operate, params: "to partition dry_run"},
-	"POST /v1/queues/{name}/group/purge":          {rights: access.Operate},
-	"DELETE /v1/queues/{name}/group":              {rights: access.Operate},
-	"GET /v1/queues/{name}/letters":               {rights: reading, params: "state from max values"},
-	"POST /v1/queues/{name}/redrive":              {rights: access.Operate, params: "to limit from until"},
-}
-
+// reading is the rights to see the messages of a topic.
 const reading = access.Consume | access.Operate
 
-// settingNames stands for all parameters: the handler takes only settings.
-const settingNames = "*"
+var (
+	forProbes         = permit{monitor: true, public: true}
+	forMonitors       = permit{monitor: true}
+	forAnyUser        = permit{monitor: true, rights: access.Any}
+	forWatchers       = permit{monitor: true, rights: reading}
+	forReaders        = permit{rights: reading, messages: true}
+	forCreators       = permit{rights: access.Create, change: true}
+	forOperators      = permit{rights: access.Operate, change: true}
+	forAdministrators = permit{change: true} // those who operate all topics
+)
 
-// showsMessages reports whether the route is one that consumers may read and
-// monitors may not.
-func (o opening) showsMessages() bool { return o.rights == reading && !o.monitor }
+func (p permit) withBody() permit {
+	p.body = true
+	return p
+}
 
-// covers reports whether the opening lists all that a request has.
-func (o opening) covers(r *http.Request) bool {
+func (p permit) except(params string) permit {
+	p.reserved = params
+	return p
+}
+
+// covers reports whether the permit of a route extends to all that a request
+// has. It does not extend to a parameter that the table lacks, so a new one is
+// closed to most users until it is listed there.
+func (rt *route) covers(r *http.Request) bool {
 	for name := range r.URL.Query() {
-		if o.params != settingNames && !slices.Contains(strings.Fields(o.params), name) {
+		listed := rt.params == anySetting || slices.Contains(strings.Fields(rt.params), name)
+		if !listed || slices.Contains(strings.Fields(rt.permit.reserved), name) {
 			return false
 		}
 	}
-	return r.ContentLength == 0 || o.body
+	return r.ContentLength == 0 || rt.permit.body
 }
 
 // scopeKey finds the access.Scope of a request in its context. A request
@@ -98,10 +71,14 @@ type scopeKey struct{}
 // guard lets only those users through to a route who may use it, and logs their
 // changes.
 func (h *handler) guard(rt route) http.HandlerFunc {
-	o := openings[rt.pattern]
+	p := rt.permit
+	if p.change {
+		rt.serve = h.requireToken(rt.serve)
+	}
 	return func(w http.ResponseWriter, r *http.Request) {
+		r = withParams(r, rt.params)
 		if h.options.Users == nil {
-			if o.showsMessages() && !h.mayReadMessages(r) {
+			if p.messages && !h.mayReadMessages(r) {
 				h.refuseToken(w, r, "reading messages from another machine requires a client token")
 				return
 			}
@@ -112,15 +89,15 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 		user := &access.User{}
 		if login := h.options.Users().Find(sha256.Sum256([]byte(token))); login != nil {
 			user = login.User
-		} else if !o.public {
+		} else if !p.public {
 			h.refuseToken(w, r, "this broker requires the token of a user")
 			return
 		}
 		serve := rt.serve
 		switch {
-		case user.OperatesAll(), user.Monitor && o.monitor && o.covers(r):
-		case o.public, o.rights != 0 && o.covers(r):
-			r = r.WithContext(context.WithValue(r.Context(), scopeKey{}, &access.Scope{User: user, Rights: o.rights}))
+		case user.OperatesAll(), user.Monitor && p.monitor && rt.covers(r):
+		case p.public, p.rights != 0 && rt.covers(r):
+			r = r.WithContext(context.WithValue(r.Context(), scopeKey{}, &access.Scope{User: user, Rights: p.rights}))
 		default:
 			serve = func(w http.ResponseWriter, _ *http.Request) { newFailure(wire.CodeNotPermitted, "").reply(w) }
 		}

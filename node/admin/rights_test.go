@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -116,8 +117,8 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// Goal: every route but the probes needs a token. One without an opening is for
-// those who operate all topics. No opening outlives its route.
+// Goal: every route but the probes needs a token. One with an empty permit is
+// for those who operate all topics.
 func TestClosedByDefault(t *testing.T) {
 	h := withUsers(t, stub{})
 	var waiting sync.WaitGroup
@@ -136,9 +137,19 @@ func TestClosedByDefault(t *testing.T) {
 			t.Errorf("%s: %d", user, status)
 		}
 	}
-	for pattern := range openings {
-		if !slices.ContainsFunc(h.routes(), func(r route) bool { return r.pattern == pattern }) {
-			t.Errorf("%s is no route", pattern)
+}
+
+// Goal: GET / advertises only parameters that the route takes, and every route
+// that is not a read counts as a change.
+func TestRouteTable(t *testing.T) {
+	for _, r := range withUsers(t, stub{}).routes() {
+		for _, m := range regexp.MustCompile(`[?&]([a-z_]+)=`).FindAllStringSubmatch(r.about, -1) {
+			if !slices.Contains(strings.Fields(r.params), m[1]) {
+				t.Errorf("%s does not take %s", r.pattern, m[1])
+			}
+		}
+		if !strings.HasPrefix(r.pattern, "GET ") && !r.permit.change {
+			t.Errorf("%s needs no token", r.pattern)
 		}
 	}
 }

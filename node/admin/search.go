@@ -61,10 +61,8 @@ type match struct {
 	bytes     int // of the value before the cut
 }
 
-// search has the parameters topic, partition, from, back, time, key, header,
-// text, max and cut.
 func (h *handler) search(w http.ResponseWriter, r *http.Request) {
-	p := readParams(r, "topic", "partition", "from", "back", "time", "key", "header", "text", "max", "cut")
+	p := readParams(r)
 	s := &search{
 		handler: h, filter: readFilter(p), topic: p.required("topic"),
 		max: int(p.number("max", 100, 1, scanPage)), cut: int(p.number("cut", wire.MaxValueLen, 0, wire.MaxValueLen)),

@@ -14,12 +14,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
-// strictQuery returns the parameters of a change that they narrow. It refuses
-// any that is unknown, empty or repeated, because the change would otherwise
+// strictQuery returns the parameters that narrow a change. It refuses any
+// that is unknown, empty or repeated, because the change would otherwise
 // take more than was meant. For the same reason such a change has a second
 // path, which ends in /selected: older brokers ignore these parameters, and do
 // not know that path.
-func strictQuery(r *http.Request, names ...string) (url.Values, *failure) {
+func strictQuery(r *http.Request) (url.Values, *failure) {
+	names := paramNames(r)
 	v, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, badRequest("%v", err)
@@ -48,9 +49,9 @@ func partitionList(v url.Values) (list inspect.Partitions, f *failure) {
 	return slices.Compact(list), nil
 }
 
-// selection parses the parameters that select dead letters, and those of more.
-func selection(r *http.Request, more ...string) (l inspect.Letters, limit uint64, f *failure) {
-	v, f := strictQuery(r, append(more, "group", "queue", "partition", "first", "last", "limit")...)
+// selection parses the parameters that select dead letters.
+func selection(r *http.Request) (l inspect.Letters, limit uint64, f *failure) {
+	v, f := strictQuery(r)
 	if f != nil {
 		return l, 0, f
 	}

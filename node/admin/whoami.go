@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// whoami has the parameter topic. It answers from the rules alone, so it does
+// whoami answers from the rules alone, so it does
 // not tell whether the topic exists.
 func (h *handler) whoami(w http.ResponseWriter, r *http.Request) {
 	token, given := bearer(r)
