@@ -48,13 +48,15 @@ const (
 	QueryMove       // Topic, Letters.To, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 )
 
-// IsChange reports whether package node executes queries of the kind.
+// IsChange reports whether queries of the kind put ops into the log or hand
+// the lead over. Package node executes those, not the Inspector.
 func (k QueryKind) IsChange() bool {
 	switch k {
-	case QueryPublish, QueryConfigure, QueryGroupPurge, QueryMove:
+	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
+		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer:
 		return true
 	default:
-		return k >= QueryGroupReset && k <= QueryTransfer
+		return false
 	}
 }
 

@@ -244,7 +244,7 @@ func (qs *Queue) answer(q *waitingQuery, a *inspect.Answer) bool {
 		done := qs.cluster.Transfer(&q.Request, info.LeaderID, a)
 		a.Broker = info
 		return done
-	case q.Kind >= inspect.QueryBackupBegin && q.Kind <= inspect.QueryBackupEnd:
+	case q.Kind == inspect.QueryBackupBegin, q.Kind == inspect.QueryBackupRead, q.Kind == inspect.QueryBackupEnd:
 		return qs.backups.answer(q, a)
 	case q.Kind.IsChange():
 		return qs.executeChange(q, a)
