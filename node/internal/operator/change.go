@@ -45,8 +45,8 @@ type change struct {
 
 	settings []inspect.SettingValue // set: as its op has left them
 
-	redrive redrive
-	purged  uint64
+	walk   walk
+	purged uint64
 
 	groupPurge groupPurge
 	configured inspect.Answer // configure: the topic as its op has left it
@@ -84,7 +84,7 @@ func (c *change) report(a *inspect.Answer) {
 	a.Partitions = c.partitions
 	a.Settings = c.settings
 	a.Purged = c.purged
-	c.redrive.report(a)
+	c.walk.report(a)
 	c.reportReset(a)
 	if len(c.configured.Topics) > 0 {
 		a.Topics = c.configured.Topics
@@ -208,7 +208,7 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		return
 	}
 	if o.Kind == op.KindMove && res.Code == wire.CodeUnknownDelivery { // a worker was faster
-		c.redrive.skipped++
+		c.walk.skipped++
 		return
 	}
 	if res.Code != wire.CodeOK {
@@ -229,9 +229,9 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		c.purged += res.Count
 	case op.KindRedrive, op.KindMove:
 		if res.Deduplicated {
-			c.redrive.skipped++
+			c.walk.skipped++
 		} else {
-			c.redrive.redriven++
+			c.walk.redriven++
 		}
 	default:
 	}

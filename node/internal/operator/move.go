@@ -3,19 +3,15 @@ package operator
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/session"
-	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // A QueryMove is the redrive of a named dead-letter topic. It goes through the
 // messages that the topic's default group has not settled, and proposes a Move
-// for each, which settles it there and appends it to its destination. Its
-// progress is a redrive, whose twin is that topic.
+// for each, which settles it there and appends it to its destination.
 
 const textNoQueue = "the topic has no default group, which would record what is redriven: make it a queue (mortarmq topics create NAME --queue)"
 
@@ -39,94 +35,61 @@ func (c *change) beginMove(q *waitingQuery) {
 	}
 
 	c.group = g.ID
-	r := &c.redrive
-	r.twin = t.ID
-	r.left = min(max(q.Max, 1), redriveMax)
+	c.walk = newWalk(q, t.ID)
 	c.work.Visit(int(t.Partitions))
 	for p := range t.Partitions {
 		cursor, _ := c.view.Cursor(g.ID, op.PartitionID(p))
-		last := uint64(cursor.LastSeq)
-		if int(p) < len(q.Until) {
-			last = min(last, q.Until[p])
-		}
-		// A Move cannot pass a message that the group has not come to.
+		// A Move cannot overtake a message that the group has not reached.
 		from := min(q.FromOf(p), cursor.NextFirst)
-		r.next = append(r.next, uint64(max(from, cursor.Floor+1)))
-		r.until = append(r.until, last)
+		c.walk.addPartition(q, uint64(max(from, cursor.Floor+1)), uint64(cursor.LastSeq))
 	}
 }
 
-// continueMove continues until a limit is reached, every partition is done, a
-// record has to be read first, or the turn has done enough.
 func (c *change) continueMove(q *waitingQuery) {
-	r := &c.redrive
-	if g, ok := c.view.DefaultGroup(q.Topic); !ok || g.ID != c.group || g.Topic != r.twin {
+	w := &c.walk
+	if g, ok := c.view.DefaultGroup(q.Topic); !ok || g.ID != c.group || g.Topic != w.from {
 		c.end(wire.CodeUnknownGroup, "the queue was deleted")
 		return
 	}
-	for p := range r.next {
-		kept := func(seq uint64) uint64 { return uint64(c.view.NextKept(r.twin, op.PartitionID(p), op.Sequence(seq))) }
-		for r.next[p] = kept(r.next[p]); r.next[p] <= r.until[p]; r.next[p] = kept(r.next[p] + 1) {
-			if r.left == 0 || r.bytes >= RedriveBytesMax || r.reads >= redriveReadsMax {
-				c.ended = true
-				return
-			}
-			if c.work.Full(work.Queries) {
-				q.Wait.Next = c.node.Now()
-				return
-			}
-			c.work.Visit(1)
-			if !c.moveOne(q, op.PartitionID(p), op.Sequence(r.next[p])) {
-				return
-			}
-			r.reads++
+	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence { return c.view.NextKept(w.from, part, seq) }
+	c.continueWalk(q, seek, func(part op.PartitionID, seq op.Sequence) bool {
+		c.work.Visit(1)
+		handled := c.moveOne(q, part, seq)
+		if handled {
+			w.reads++
 		}
-	}
-	c.ended = true
+		return handled
+	})
 }
 
-// moveOne proposes one message if it can be moved. It returns what redriveOne
-// does.
+// moveOne moves one message, unless it is settled, in flight, or has no target.
 func (c *change) moveOne(q *waitingQuery, part op.PartitionID, seq op.Sequence) bool {
-	r := &c.redrive
 	if c.view.Settled(c.group, part, seq) {
 		return true
 	}
 	if d, ok := c.view.Delivery(c.group, part, seq); ok && d.State == machine.DeliveryOut {
-		r.skipped++
+		c.walk.skipped++
 		return true
 	}
-	rec, found := c.node.Record(r.twin, part, seq)
-	switch found {
-	case session.LookupHit:
-	case session.LookupPending:
-		return false
-	default:
-		c.end(wire.CodeInternal, c.node.Unreadable(r.twin, part, seq))
+	rec, ok := c.readDeadLetter(part, seq)
+	if !ok {
 		return false
 	}
 
-	o := op.Op{
-		Kind: op.KindMove, Flags: op.FlagTarget, Group: c.group, Topic: r.twin, Partition: part, Sequence: seq, Timestamp: uint64(c.node.Wall()),
-		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value,
-	}
+	o := c.copyOp(op.KindMove, part, seq, &rec)
+	o.Flags |= op.FlagTarget
+	o.Group = c.group
 	origin, own := inspect.SplitOrigin(rec.Headers)
-	if !c.aim(q, &o, &origin) {
-		r.bytes += rec.ContentSize()
+	if !c.setTarget(q, &o, &origin) {
+		c.walk.bytes += rec.ContentSize()
 		return c.leaveInPlace(part, seq)
 	}
 	o.Headers = own
-	if rec.Flags&format.RecordFlagKey != 0 {
-		o.Flags |= op.FlagKey
-	}
-	if c.node.NeedsQuorum() {
-		o.Flags |= op.FlagQuorum
-	}
 	return c.proposeCopy(q, &o, &rec, o.Target, o.TargetPartition)
 }
 
-// aim sets the target of a Move, and reports whether it has one.
-func (c *change) aim(q *waitingQuery, o *op.Op, origin *inspect.Origin) bool {
+// setTarget sets the target of a Move, and reports whether it has one.
+func (c *change) setTarget(q *waitingQuery, o *op.Op, origin *inspect.Origin) bool {
 	to, ok := c.view.TopicByName([]byte(q.Letters.To))
 	if q.Letters.To == "" {
 		to, ok = q.RedriveTarget(c.view, origin)
@@ -136,18 +99,14 @@ func (c *change) aim(q *waitingQuery, o *op.Op, origin *inspect.Origin) bool {
 	}
 
 	o.Target = to.ID
-	switch {
-	case to.Name == origin.Topic && uint16(origin.Partition) < to.Partitions:
+	o.TargetPartition = targetPartition(o, to.Partitions)
+	if to.Name == origin.Topic && uint16(origin.Partition) < to.Partitions {
 		o.TargetPartition = origin.Partition
-	case len(o.Key) > 0:
-		o.TargetPartition = op.PartitionID(wire.Partition(o.Key, to.Partitions))
-	default:
-		o.TargetPartition = o.Partition % op.PartitionID(to.Partitions)
 	}
 	return true
 }
 
-// leaveInPlace skips a message that has no target. If the group has not come to
+// leaveInPlace skips a message that has no target. If the group has not reached
 // it, a Skip defers it: it stays ready, and those behind it can be moved.
 func (c *change) leaveInPlace(part op.PartitionID, seq op.Sequence) bool {
 	if cursor, _ := c.view.Cursor(c.group, part); seq >= cursor.NextFirst {
@@ -162,6 +121,6 @@ func (c *change) leaveInPlace(part op.PartitionID, seq op.Sequence) bool {
 			return false
 		}
 	}
-	c.redrive.skipped++
+	c.walk.skipped++
 	return true
 }

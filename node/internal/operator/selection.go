@@ -36,8 +36,8 @@ func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool
 	case to.IsTwin:
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 	case to.ID != twin.ID.Source():
-		c.redrive.to = to.ID
-		c.redrive.toGeneration = to.Generation
+		c.walk.to = to.ID
+		c.walk.toGeneration = to.Generation
 	}
 	return c.checkPartitions(l.Partitions, twin.Partitions)
 }
@@ -50,23 +50,20 @@ func gaveUp(group string, rec *format.Record) bool {
 
 // purgeOne proposes to purge one dead letter, or ends the change.
 func (c *change) purgeOne(p op.PartitionID, s op.Sequence) bool {
-	c.redrive.left--
-	return c.proposeOrEnd(&op.Op{Kind: op.KindPurge, Cause: op.CauseSelected, Topic: c.redrive.twin, Partition: p, Sequence: s})
+	c.walk.left--
+	return c.proposeOrEnd(&op.Op{Kind: op.KindPurge, Cause: op.CauseSelected, Topic: c.walk.from, Partition: p, Sequence: s})
 }
 
-// direct completes the Redrive of a selected dead letter, or ends the change.
-// In another topic a key chooses the partition, as for a publish. Messages
-// without a key stay together as they were.
-func (c *change) direct(o *op.Op) bool {
-	switch to, ok := c.view.Topic(c.redrive.to); {
-	case c.redrive.to == 0:
+// setDestination completes the Redrive of a selected dead letter, or ends the
+// change.
+func (c *change) setDestination(o *op.Op) bool {
+	switch to, ok := c.view.Topic(c.walk.to); {
+	case c.walk.to == 0:
 		o.Cause = op.CauseSelected
-	case !ok || to.Generation != c.redrive.toGeneration:
+	case !ok || to.Generation != c.walk.toGeneration:
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to was deleted")
-	case len(o.Key) > 0:
-		o.SetDestination(to.ID, op.PartitionID(wire.Partition(o.Key, to.Partitions)))
 	default:
-		o.SetDestination(to.ID, o.Partition%op.PartitionID(to.Partitions))
+		o.SetDestination(to.ID, targetPartition(o, to.Partitions))
 	}
 	return !c.ended
 }
