@@ -18,7 +18,7 @@ import (
 
 // Goal: markup and control characters stay text in every field that a client
 // can write, on every page, and make none wider than a telephone.
-func TestStrangersText(t *testing.T) {
+func TestUntrustedText(t *testing.T) {
 	t.Parallel()
 	const (
 		markup  = `<img/src=x/onerror=alert(1)>"'&amp;#?%2F/`
@@ -29,13 +29,13 @@ func TestStrangersText(t *testing.T) {
 	group := "g " + markup + "\u202e" + strings.Repeat("W", 150)
 	p, n := newTab(t), openNode(t, "", nil).dial("")
 	must(n.client.Declare(t.Context(), topic, 1))
-	stranger := func(int) client.Message {
+	untrusted := func(int) client.Message {
 		header := client.Header{Name: "n" + markup, Value: "h" + markup + control}
 		return client.Message{Key: []byte("k" + markup + control), Value: []byte("v" + markup + control), Headers: client.Headers{header}}
 	}
-	n.publish(topic, 1, stranger)
+	n.publish(topic, 1, untrusted)
 	n.kill(topic, group, 1, func(*client.Delivery) string { return "e" + markup + control })
-	n.publish(topic, 1, stranger)
+	n.publish(topic, 1, untrusted)
 
 	p.visit(n.url)
 	check := func(texts ...string) {

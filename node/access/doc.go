@@ -13,7 +13,7 @@
 //  1. Users never change once they are made, so goroutines share them.
 //  2. A digest belongs to one user.
 //  3. A right follows from the name of a topic, whether or not it exists.
-//  4. No wildcard stands for the "dlq" of a twin. Otherwise "orders.*" would
+//  4. No wildcard stands for the suffix of a .dlq topic. Otherwise "orders.*" would
 //     give away the dead letters of "orders".
 //
 // # What it does not do

@@ -27,20 +27,21 @@ const (
 // Everything is the pattern that matches every topic.
 const Everything = ">"
 
-const twinSuffix = ".dlq"
+const dlqSuffix = ".dlq"
 
-// Rule gives rights on the topics that match a pattern, and on their twins.
+// Rule gives rights on the topics that match a pattern, and on their .dlq
+// topics.
 //
 // A pattern is a topic name in which "*" stands for one token, and a last ">"
-// for one or more. With ".dlq" behind it, it matches only the twins.
+// for one or more. With ".dlq" behind it, it matches only the .dlq topics.
 type Rule struct {
 	Rights  Rights
 	Pattern string
 }
 
 func (r Rule) validate() error {
-	pattern, twin := strings.CutSuffix(r.Pattern, twinSuffix)
-	if twin && r.Rights != Consume {
+	pattern, isDLQ := strings.CutSuffix(r.Pattern, dlqSuffix)
+	if isDLQ && r.Rights != Consume {
 		return errors.New("only consume can be given on a dead-letter topic alone: name its source topic")
 	}
 	tokens := strings.Split(pattern, ".")
@@ -56,15 +57,15 @@ func (r Rule) validate() error {
 }
 
 func (r Rule) matches(topic string) bool {
-	pattern, twinOnly := strings.CutSuffix(r.Pattern, twinSuffix)
-	source, twin := strings.CutSuffix(topic, twinSuffix)
+	pattern, dlqOnly := strings.CutSuffix(r.Pattern, dlqSuffix)
+	source, isDLQ := strings.CutSuffix(topic, dlqSuffix)
 	if fault.On("wildcard_matches_twin") && match(r.Pattern, topic) {
 		return true
 	}
-	if strings.HasSuffix(source, twinSuffix) { // no topic has such a name
+	if strings.HasSuffix(source, dlqSuffix) { // no topic has such a name
 		return r.Pattern == Everything
 	}
-	return (twin || !twinOnly) && match(pattern, source)
+	return (isDLQ || !dlqOnly) && match(pattern, source)
 }
 
 func match(pattern, name string) bool {
@@ -82,7 +83,7 @@ func match(pattern, name string) bool {
 	return true
 }
 
-// May reports whether the user has one of the rights on a topic or twin.
+// May reports whether the user has one of the rights on a topic or .dlq topic.
 func (u *User) May(rights Rights, topic string) bool {
 	return slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Rights&rights != 0 && r.matches(topic) })
 }
@@ -98,5 +99,5 @@ type Scope struct {
 	Rights Rights
 }
 
-// Has reports whether a topic or twin is in the scope.
+// Has reports whether a topic or .dlq topic is in the scope.
 func (s *Scope) Has(topic string) bool { return s.User.May(s.Rights, topic) }

@@ -82,13 +82,13 @@ type Server struct {
 
 // handler serves the requests of the port.
 type handler struct {
-	node    Querier
-	options Options
-	limits  *limits
-	process prometheus.Gatherer
-	census  *censusTaker
-	past    *history
-	reasons *reasons
+	node      Querier
+	options   Options
+	limits    *limits
+	process   prometheus.Gatherer
+	snapshots *snapshotCache
+	past      *history
+	reasons   *reasons
 
 	listenAddr string // as configured
 	lastBackup *lastBackup

@@ -16,8 +16,8 @@ const (
 )
 
 // audited logs each request that is no read, with who sent it, from where, and
-// the status of the answer. Those without a right token are left out: strangers
-// could fill the log.
+// the status of the answer. Requests without a valid token are left out, or
+// unauthenticated callers could fill the log.
 func (h *handler) audited(user string, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet || r.Method == http.MethodHead || !h.hasToken(r) {

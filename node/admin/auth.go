@@ -88,7 +88,7 @@ func bearer(r *http.Request) (string, bool) {
 	return strings.TrimLeft(token, " "), true
 }
 
-// refuseToken answers a request without a right token, after a pause.
+// refuseToken answers a request without a valid token, after a pause.
 func (h *handler) refuseToken(w http.ResponseWriter, r *http.Request, why string) {
 	if h.options.Log != nil {
 		h.limits.wrongTokens.Log(h.options.Log, "a wrong or missing token was refused", "port", "admin", "remote", r.RemoteAddr)

@@ -17,21 +17,21 @@ const redriveStep = 500
 // deadLetters has the parameters topic, state (live, redriven, purged or all;
 // default live), values=true, from and max.
 func (h *handler) deadLetters(w http.ResponseWriter, r *http.Request) {
-	h.listLetters(w, r, r.URL.Query(), false)
+	h.listDeadLetters(w, r, r.URL.Query(), false)
 }
 
-// namedLetters is deadLetters for the named dead-letter topic in the path.
-func (h *handler) namedLetters(w http.ResponseWriter, r *http.Request) {
+// namedDeadLetters is deadLetters for the named dead-letter topic in the path.
+func (h *handler) namedDeadLetters(w http.ResponseWriter, r *http.Request) {
 	v := r.URL.Query()
 	v.Set("topic", pathName(r))
 	if state := v.Get("state"); state == "redriven" || state == "purged" {
 		badRequest("state must be live or all: a named dead-letter topic does not remember how a message was settled").reply(w)
 		return
 	}
-	h.listLetters(w, r, v, true)
+	h.listDeadLetters(w, r, v, true)
 }
 
-func (h *handler) listLetters(w http.ResponseWriter, r *http.Request, v url.Values, named bool) {
+func (h *handler) listDeadLetters(w http.ResponseWriter, r *http.Request, v url.Values, named bool) {
 	q, f := deadLettersQuery(v)
 	if f != nil {
 		f.reply(w)
@@ -113,21 +113,21 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 }
 
 func (h *handler) redrive(w http.ResponseWriter, r *http.Request) {
-	if sum, ok := h.takeLetters(w, r, inspect.QueryRedrive); ok {
+	if sum, ok := h.changeDeadLetters(w, r, inspect.QueryRedrive); ok {
 		reply(w, http.StatusOK, Redriven{Redriven: sum.Redriven, Skipped: sum.Skipped})
 	}
 }
 
 func (h *handler) purge(w http.ResponseWriter, r *http.Request) {
-	if sum, ok := h.takeLetters(w, r, inspect.QueryPurge); ok {
+	if sum, ok := h.changeDeadLetters(w, r, inspect.QueryPurge); ok {
 		reply(w, http.StatusOK, Purged{Purged: sum.Purged})
 	}
 }
 
-// takeLetters sends queries until the limit is reached, or all selected dead
-// letters are done that there were at its beginning. If that fails it replies
-// with the error and returns false.
-func (h *handler) takeLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind) (sum inspect.Answer, ok bool) {
+// changeDeadLetters sends queries until the limit is reached, or until all
+// selected dead letters that existed at its start are handled. If that fails it
+// replies with the error and returns false.
+func (h *handler) changeDeadLetters(w http.ResponseWriter, r *http.Request, kind inspect.QueryKind) (sum inspect.Answer, ok bool) {
 	letters, left, f := selection(r)
 	q := inspect.Query{Kind: kind, Topic: pathName(r), Letters: letters}
 	for f == nil {

@@ -27,16 +27,16 @@ func errorOf(d *inspect.DeadLetter) string {
 	return identifiers.ReplaceAllLiteralString(strings.ToValidUTF8(string(d.Envelope.Text), "\uFFFD"), "#")
 }
 
-// letterScan is one request's search through the live dead letters of a topic,
-// with the bounds of a search for messages.
-type letterScan struct {
+// deadLetterScan is one request's search through the live dead letters of a
+// topic, with the bounds of a search for messages.
+type deadLetterScan struct {
 	filter
 	error *string // as errorOf returns it, or nil for all
 	page  inspect.Query
 }
 
-func readLetterScan(p *params) *letterScan {
-	s := &letterScan{filter: readFilter(p)}
+func readDeadLetterScan(p *params) *deadLetterScan {
+	s := &deadLetterScan{filter: readFilter(p)}
 	s.page = inspect.Query{Kind: inspect.QueryDeadLetters, Topic: p.required("topic"), From: p.sequences("from"), States: inspect.DeadLettersLive, Max: scanPage, Values: true}
 	only, f := partitionList(p.Values)
 	p.failure = cmp.Or(p.failure, f)
@@ -57,7 +57,7 @@ func readLetterScan(p *params) *letterScan {
 
 // run calls take with each match, until that returns false or the effort is
 // spent.
-func (s *letterScan) run(ctx context.Context, h *handler, take func(*inspect.DeadLetter) (more bool)) (api.Progress, *failure) {
+func (s *deadLetterScan) run(ctx context.Context, h *handler, take func(*inspect.DeadLetter) (more bool)) (api.Progress, *failure) {
 	spent := effort{began: time.Now()}
 	var passed uint64
 	for {
@@ -90,7 +90,7 @@ func (s *letterScan) run(ctx context.Context, h *handler, take func(*inspect.Dea
 
 func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
-	s := readLetterScan(p)
+	s := readDeadLetterScan(p)
 	most, cut := int(p.number("max", 100, 1, scanPage)), int(p.number("cut", wire.MaxValueLen, 0, wire.MaxValueLen))
 	if p.failure != nil {
 		p.failure.reply(w)
@@ -117,25 +117,25 @@ func (h *handler) deadLetterSearch(w http.ResponseWriter, r *http.Request) {
 
 func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
-	s := readLetterScan(p)
+	s := readDeadLetterScan(p)
 	if p.failure != nil {
 		p.failure.reply(w)
 		return
 	}
 
 	body := api.DeadLetterErrors{Items: []api.DeadLetterError{}}
-	places := map[string]int{}
+	indexOf := map[string]int{}
 	var f *failure
 	body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
 		text := errorOf(d)
-		at, known := places[text]
-		if !known && len(places) == errorsMax {
+		at, known := indexOf[text]
+		if !known && len(indexOf) == errorsMax {
 			body.Others++
 			return true
 		}
 		if !known {
 			at = len(body.Items)
-			places[text] = at
+			indexOf[text] = at
 			body.Items = append(body.Items, api.DeadLetterError{Error: text})
 		}
 		body.Items[at].Count++

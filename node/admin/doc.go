@@ -7,7 +7,7 @@
 // it in one turn, so everything in an answer is as of one moment. A scrape of
 // /metrics is one query too. Answers are JSON objects whose keys are the
 // command line's column names, and lists are under "items". An error has code,
-// name and message.
+// name and message. routes.go has the table of all paths.
 //
 // Changes (POST, DELETE) become ops in the log like a client's, and are
 // answered when they are applied. They need a client's token if tokens are
@@ -17,14 +17,14 @@
 // (audit.go).
 //
 // In a cluster a request may ask to be answered by the leader. Then it is
-// passed on before any of this (relay.go, relayport.go).
+// relayed before any of these checks (relay.go, relayport.go).
 //
 // The console's files are served here, too. For it and for scripts, some
-// requests are more than one query: they share a census of all topics
-// (census.go), whose last hour is kept (history.go), or they search page by
+// requests are more than one query: they share a snapshot of all topics
+// (snapshot.go), whose last hour is kept (history.go), or they search page by
 // page (search.go, dlqsearch.go).
 //
-// What a request can cost is bounded: the number of connections (listen.go),
+// The cost of a request is bounded: the number of connections (listen.go),
 // the memory of headers (header.go) and answers (limits.go, budget.go,
 // largevalues.go), and the time that a reader may take (answerwriter.go).
 package admin

@@ -16,8 +16,8 @@ const (
 	historySteps = int(time.Hour / historyStep)
 	// curvesMax bounds the topics whose past is kept, at 28 KiB each.
 	curvesMax = 400
-	// quietSteps is how long a topic must not have changed to lose its curve to
-	// another one.
+	// quietSteps is how long a topic must be idle before another one may take
+	// its curve.
 	quietSteps = int(5 * time.Minute / historyStep)
 	// syncSteps is how long the time of a sync is averaged over.
 	syncSteps = int(time.Minute / historyStep)
@@ -26,8 +26,8 @@ const (
 // history keeps the last hour of the broker's numbers, and of the topics', in
 // memory. Step n is at index n % historySteps of every array.
 //
-// Most of many topics are quiet, and their past is their present. So a topic
-// gets a curve only when its numbers change.
+// Most topics of a large broker are idle, and one value describes their whole
+// hour. So a topic gets a curve only when its numbers change.
 type history struct {
 	mu     sync.Mutex
 	taken  int // steps since the start
@@ -60,14 +60,15 @@ func (h *handler) record(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		// It runs whether or not anybody looks, so it takes an older census.
-		if c, f := h.census.get(ctx, 3); f == nil {
+		// This runs even if no console is open, so it accepts an older snapshot
+		// to save work.
+		if c, f := h.snapshots.get(ctx, 3); f == nil {
 			h.past.add(c, time.Now())
 		}
 	}
 }
 
-func (h *history) add(c *census, now time.Time) {
+func (h *history) add(c *snapshot, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// A new leader has no rates yet. Its zeros would look like an outage.
@@ -92,8 +93,8 @@ func (h *history) add(c *census, now time.Time) {
 	h.taken++
 }
 
-// forget drops the topics that were deleted, and the curves that say least.
-func (h *history) forget(c *census) {
+// forget drops the topics that were deleted, and the curves of idle topics.
+func (h *history) forget(c *snapshot) {
 	quiet := historySteps
 	if h.curves == curvesMax {
 		quiet = quietSteps

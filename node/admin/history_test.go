@@ -67,12 +67,12 @@ func TestHistory(t *testing.T) {
 
 // Goal: a group stands still once it has settled nothing for a while, and many
 // requests cost one query. The time is virtual.
-func TestCensus(t *testing.T) {
+func TestSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &busyNode{began: time.Now(), topics: 1}
 		h := newHandler(n, Options{})
 		for second := range 80 {
-			c, _ := h.census.get(t.Context(), 1)
+			c, _ := h.snapshots.get(t.Context(), 1)
 			if g := c.topic("t000").Items[0]; g.Still != (second >= 70) || second == 30 && g.OutPerSecond != 5 {
 				t.Errorf("second %d: %+v", second, g)
 			}
@@ -94,7 +94,7 @@ func TestCensus(t *testing.T) {
 // partitions move. One that is only slow does not.
 func TestHeldMessage(t *testing.T) {
 	for perSecond, still := range map[uint64]bool{2: false, 100: true} {
-		c := &census{}
+		c := &snapshot{}
 		for second := range uint64(6) {
 			g := inspect.GroupStats{Topic: "t", Members: 1, Lag: 1000, InFlight: 256, Delivered: second * perSecond, OldestDelivery: 120 * clock.Second}
 			c = c.next(&inspect.Stats{Topics: []inspect.TopicStats{{Name: "t"}}, Groups: []inspect.GroupStats{g}}, time.Unix(int64(second), 0))

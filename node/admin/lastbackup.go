@@ -17,7 +17,7 @@ var backupSuccess = gauge("backup_last_success_timestamp_seconds", "When the las
 // program that makes a backup knows that, so it reports it. It is a
 // prometheus.Collector.
 type lastBackup struct {
-	path    string // that keeps the time over a restart, or ""
+	path    string // of the file that keeps the time over a restart, or ""
 	unix    atomic.Int64
 	writing sync.Mutex // a scrape does not take it, so it waits for no disk
 }

@@ -36,8 +36,8 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 
 // publish takes one message, as a Content in the request's body.
 func (h *handler) publish(w http.ResponseWriter, r *http.Request) {
-	// No quota counts this message, so it needs the right to operate beside
-	// that to publish. A redrive to a topic does, too.
+	// This message bypasses the quotas, so it needs the right to operate as
+	// well as the right to publish. The same holds for a redrive to a topic.
 	if s := scopeOf(r.Context()); s != nil && !(s.Has(pathName(r)) && s.User.May(access.Publish, pathName(r))) {
 		newFailure(wire.CodeNotPermitted, "").reply(w)
 		return

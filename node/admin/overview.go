@@ -19,14 +19,15 @@ const (
 	overviewTopicsMax = 100
 	// An answer has overviewGroupsMax groups, in equal shares for its topics.
 	overviewGroupsMax = 300
-	// A reason is used for reasonAge. A request looks for new ones for
-	// reasonsTime, in reasonPartitions partitions of each group.
+	// The reason for a stall is cached for reasonAge. A request spends at most
+	// reasonsTime on finding new ones, in reasonPartitions partitions of each
+	// group.
 	reasonAge        = 3 * time.Second
 	reasonsTime      = time.Second
 	reasonPartitions = 4
 )
 
-// sortKeys are the values of the parameter sort, but for name. The largest
+// sortKeys are the values of the parameter sort, except name. The largest
 // comes first.
 var sortKeys = map[string]func(*api.TopicOverview) float64{
 	"ready":     func(t *api.TopicOverview) float64 { return float64(t.Ready) },
@@ -53,7 +54,7 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 		p.failure.reply(w)
 		return
 	}
-	c, f := h.censusFor(r.Context(), p.Get("topic"))
+	c, f := h.snapshotFor(r.Context(), p.Get("topic"))
 	if f != nil {
 		f.reply(w)
 		return
@@ -81,30 +82,31 @@ func (h *handler) overview(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, body)
 }
 
-// censusFor returns the leader's census. It has the topic, unless that is "".
-func (h *handler) censusFor(ctx context.Context, topic string) (*census, *failure) {
+// snapshotFor returns the leader's snapshot. It has the topic, unless that is
+// "".
+func (h *handler) snapshotFor(ctx context.Context, topic string) (*snapshot, *failure) {
 	if topic == "" {
-		return h.leadersCensus(ctx, 1)
+		return h.leaderSnapshot(ctx, 1)
 	}
 	if s := scopeOf(ctx); s != nil && !s.Has(topic) {
 		return nil, newFailure(wire.CodeNotPermitted, "")
 	}
-	c, f := h.leadersCensus(ctx, 1)
+	c, f := h.leaderSnapshot(ctx, 1)
 	if f != nil || c.topic(topic) != nil {
 		return c, f
 	}
-	// The topic may be newer than the census.
+	// The topic may be newer than the snapshot.
 	if _, f := h.query(ctx, inspect.Query{Kind: inspect.QueryTopic, Topic: topic}, queryTimeout); f != nil {
 		return nil, f
 	}
-	if _, twin := wire.DLQSource([]byte(topic)); twin {
+	if _, isDLQ := wire.DLQSource([]byte(topic)); isDLQ {
 		return c, nil // no group reads it
 	}
-	return h.leadersCensus(ctx, 0)
+	return h.leaderSnapshot(ctx, 0)
 }
 
-func (h *handler) leadersCensus(ctx context.Context, patience time.Duration) (*census, *failure) {
-	c, f := h.census.get(ctx, patience)
+func (h *handler) leaderSnapshot(ctx context.Context, ageFactor time.Duration) (*snapshot, *failure) {
+	c, f := h.snapshots.get(ctx, ageFactor)
 	if f == nil && !c.leads {
 		f = newFailure(wire.CodeStaleLeaderEpoch, h.notLeading(ctx, "this node does not lead at the moment: try again"))
 	}
@@ -114,7 +116,7 @@ func (h *handler) leadersCensus(ctx context.Context, patience time.Duration) (*c
 // search returns the sums of all topics that a request may see. Of those it
 // returns the one that is named, or else all with a text in their own name or
 // in that of a group.
-func (c *census) search(ctx context.Context, name, lowerText string) (body api.Overview, found []*api.TopicOverview) {
+func (c *snapshot) search(ctx context.Context, name, lowerText string) (body api.Overview, found []*api.TopicOverview) {
 	scope := scopeOf(ctx)
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), lowerText) }
 	groupHas := func(g api.GroupOverview) bool { return has(g.Group) }
@@ -139,8 +141,8 @@ func (c *census) search(ctx context.Context, name, lowerText string) (body api.O
 	return body, found
 }
 
-// reasons remembers why groups stand still, so that many consoles ask once. All
-// are dropped together, when the first is reasonAge old.
+// reasons caches why groups are stalled, so that many consoles cause one query.
+// The whole cache is dropped when it is reasonAge old.
 type reasons struct {
 	mu      sync.Mutex
 	since   time.Time
@@ -170,7 +172,7 @@ func (rs *reasons) put(group string, r reason) {
 	rs.byGroup[group] = r
 }
 
-// addReason says why a group stands still, if that is found before ctx ends.
+// addReason says why a group is stalled, if that is found before ctx ends.
 func (h *handler) addReason(ctx context.Context, topic string, g *api.GroupOverview) {
 	group := innerGroup(topic, g.Group)
 	r, ok := h.reasons.get(group)

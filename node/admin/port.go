@@ -66,8 +66,8 @@ func Handler(q Querier, o Options) http.Handler {
 func newHandler(q Querier, o Options) handler {
 	return handler{
 		node: q, options: o, process: processMetrics(), limits: newLimits(),
-		census: &censusTaker{node: q, turn: budget{free: 1}, latest: &census{}},
-		past:   &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
+		snapshots: &snapshotCache{node: q, lock: budget{free: 1}, latest: &snapshot{}},
+		past:      &history{topics: map[string]*topicHistory{}}, reasons: &reasons{},
 		lastBackup: loadLastBackup(o.LastBackupFile),
 	}
 }

@@ -51,8 +51,8 @@ func (h *handler) queues(w http.ResponseWriter, r *http.Request) {
 }
 
 // queueRedrive sends queries
-// until the limit is reached, or all messages are done that there were at its
-// beginning.
+// until the limit is reached, or until all messages that existed at its start
+// are handled.
 func (h *handler) queueRedrive(w http.ResponseWriter, r *http.Request) {
 	v, f := strictQuery(r)
 	p := &params{Values: v, failure: f}

@@ -128,8 +128,9 @@ func hideOthers(s *access.Scope, a *inspect.Answer) {
 	a.Groups = slices.DeleteFunc(a.Groups, func(g inspect.GroupInfo) bool { return !s.Has(g.Topic) })
 }
 
-// brokerFor returns what a request may know of the broker. With a scope that is
-// enough for a probe and to find the leader. The rest may name topics.
+// brokerFor returns the part of b that the caller may see. A caller with a
+// scope gets enough for a probe and to find the leader, because the other
+// fields may name topics.
 func brokerFor(r *http.Request, b Broker) Broker {
 	if scopeOf(r.Context()) == nil {
 		return b

@@ -124,7 +124,7 @@ func TestClosedByDefault(t *testing.T) {
 	var waiting sync.WaitGroup
 	for _, r := range h.routes() {
 		waiting.Go(func() {
-			status, _ := askAs(h.mux(), "stranger", r.pattern)
+			status, _ := askAs(h.mux(), "unknown", r.pattern)
 			if probe := r.pattern == "GET /healthz" || r.pattern == "GET /readyz" || r.pattern == "GET /livez"; probe == (status == http.StatusUnauthorized) {
 				t.Errorf("%s: %d", r.pattern, status)
 			}

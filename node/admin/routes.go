@@ -78,7 +78,7 @@ func (h *handler) routes() []route {
 		{"POST /v1/queues/{name}/group/reset/selected", ofQueue(h.groupReset), forOperators, resetParams, "as for a group"},
 		{"POST /v1/queues/{name}/group/purge", ofQueue(h.groupPurge), forOperators, "", "as for a group"},
 		{"DELETE /v1/queues/{name}/group", ofQueue(h.groupDelete), forOperators, "", "as for a group; the topic stays"},
-		{"GET /v1/queues/{name}/letters", h.namedLetters, forReaders, "state from max values",
+		{"GET /v1/queues/{name}/letters", h.namedDeadLetters, forReaders, "state from max values",
 			"?state=live: the messages of a named dead-letter topic, as /v1/dlq"},
 		{"POST /v1/queues/{name}/redrive", h.queueRedrive, forOperators, "to limit from until",
 			"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back"},

@@ -37,7 +37,7 @@ type effort struct {
 }
 
 // spent reports whether the request should answer. It reads at least one page,
-// so that a search always gets on.
+// so that a search always makes progress.
 func (e *effort) spent() bool {
 	return e.records >= scanRecordsMax || e.bytes >= scanBytesMax || e.records > 0 && time.Since(e.began) >= scanTimeMax
 }
@@ -204,7 +204,7 @@ func (s *search) take(p int, a *inspect.Answer) (more bool) {
 	}
 	slices.SortStableFunc(s.found, func(a, b match) int { return cmp.Compare(a.Timestamp, b.Timestamp) })
 
-	// The next request finds again what is too much for this one.
+	// Matches beyond the limit are dropped. The next request finds them again.
 	for len(s.found) > s.max {
 		m := s.found[len(s.found)-1]
 		s.next[m.partition] = uint64(m.Sequence)
@@ -231,7 +231,8 @@ func remaining(next, last []uint64) (n uint64) {
 	return n
 }
 
-// progress returns that of a request which began with so many sequences left.
+// progress returns how far a request has come. before is how many sequences
+// were left when it began.
 func progress(before uint64, next, last []uint64) api.Progress {
 	left := remaining(next, last)
 	return api.Progress{Next: uint64s(next), Scanned: before - min(before, left), Left: left, Done: left == 0}

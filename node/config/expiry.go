@@ -18,7 +18,7 @@ const (
 	expiryWarnEvery = 24 * time.Hour
 )
 
-// validity is the time in which a file of certificates is of use.
+// validity is the period in which a file of certificates is valid.
 type validity struct{ from, until time.Time }
 
 // validityOf returns the validity of a file in PEM. A chain needs each of its
@@ -40,7 +40,7 @@ func validityOf(file []byte, authorities bool) (v validity) {
 	return v
 }
 
-// flaw says why the file is of no use now, or returns "".
+// flaw says why the file is not valid now, or returns "".
 func (v validity) flaw(now time.Time) string {
 	switch {
 	case now.After(v.until):
@@ -63,9 +63,9 @@ type expiryWarning struct {
 	at   time.Time
 }
 
-// replace puts files into force, unless one of them would end a validity. At
-// the start it takes any: a broker with an expired certificate can still serve
-// its other ports, and takes a good one without a restart.
+// replace puts files into force, unless an invalid one would replace a valid
+// one. At the start it accepts any: a broker with an expired certificate can
+// still serve its other ports, and takes a good one without a restart.
 func (cs *certificates) replace(next map[string]validity, now time.Time) error {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

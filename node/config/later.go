@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// laterKey is a key of a later version. A file may have it with a value that
-// needs nothing new, its default among them. So a file with every key of the
-// docs written out starts every version.
+// laterKey is a key of a later version. A file may set it to its default, or to
+// another value that needs no new feature. So every version starts with a file
+// that spells out all documented keys.
 type laterKey struct {
 	name     string
 	why      string   // the reason why any other value is refused

@@ -90,7 +90,8 @@ func parseUsers(data []byte) (users *access.Users, warnings []string, err error)
 	if err := check.file(root); err != nil {
 		return nil, nil, err
 	}
-	// Of two lists the last one counts alone. Package json would merge them.
+	// If a key is repeated, only its last list counts. Package json would merge
+	// them.
 	var file []fileUser
 	members, _ := root.Members()
 	if len(members) == 0 || json.Unmarshal(members[len(members)-1].JSON(), &file) != nil || file == nil {

@@ -75,7 +75,7 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 		w.ages, w.reads, w.walks = true, 0, i.ages.walks
 	}
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(g.ID)

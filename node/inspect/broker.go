@@ -35,7 +35,7 @@ type BrokerInfo struct {
 	Reports []CodeCount
 }
 
-// QuorumState is which changes the node can take.
+// QuorumState says whether a majority is there to commit changes.
 type QuorumState uint8
 
 // The states, numbered as mortarmq_quorum_state. A single node is its own
@@ -53,10 +53,10 @@ func (q QuorumState) String() string { return [...]string{"healthy", "soft", "re
 type DamageInfo struct {
 	Topic     string
 	Partition uint16
-	// DiagnosticID stands in the log line that names the place, and in every
-	// INTERNAL answer that the damage causes.
+	// DiagnosticID appears in the log line that locates the damage, and in
+	// every INTERNAL answer that the damage causes.
 	DiagnosticID string
-	// Path, Offset and Sequence are the first place that was found.
+	// Path, Offset and Sequence locate the first damage that was found.
 	Path     string
 	Offset   int64
 	Sequence uint64

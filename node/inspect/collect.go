@@ -110,7 +110,7 @@ func (i *Inspector) collect(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 // isSmall reports whether one turn may look at the partitions of all topics and
 // groups.
 func (i *Inspector) isSmall() bool {
-	n, most := 2*i.view.Partitions(), i.view.Work().Limit() // with those of the twins
+	n, most := 2*i.view.Partitions(), i.view.Work().Limit() // with those of the .dlq topics
 	if n+i.view.Groups() > most {
 		return false
 	}
@@ -146,7 +146,7 @@ func (i *Inspector) findStatsFilter(q *Query, a *Answer) (statsFilter, bool) {
 
 func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 	for t, ok := i.view.NextTopic(op.TopicID(w.after)); ok; t, ok = i.view.NextTopic(t.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(t.ID)
@@ -184,7 +184,7 @@ func (t *TopicStats) subtractFloors() {
 func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) bool {
 	s := a.Stats
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(g.ID)

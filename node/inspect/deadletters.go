@@ -19,8 +19,9 @@ const (
 	DeadLettersPurged
 )
 
-// DeadLetter is a record of a twin with what became of it. Envelope is zero,
-// and Unreadable set, where the record has none that this version can read.
+// DeadLetter is a record of a dead-letter topic, with its state. Envelope is
+// zero, and Unreadable set, where the record has none that this version can
+// read.
 type DeadLetter struct {
 	Partition   uint16
 	State       string // live, redriven, purged; in a named topic live, settled
@@ -59,7 +60,7 @@ func deadLetterStateName(s machine.DeadLetterState) string {
 	return "live"
 }
 
-// TwinOf finds the twin of a topic, by the topic's name or by the twin's own.
+// TwinOf finds a topic's own dead-letter topic, NAME.dlq, by either name.
 func TwinOf(view machine.View, name string) (machine.TopicView, bool) {
 	t, ok := view.TopicByName([]byte(name))
 	if ok && !t.IsTwin {
@@ -72,9 +73,9 @@ func TwinOf(view machine.View, name string) (machine.TopicView, bool) {
 // those in states that the query did not ask for.
 const deadLettersVisitedMax = work.EntriesMax / 2
 
-// answerDeadLetters reads the dead letters of all partitions of a twin that are
-// in the states asked for. It waits for reads as answerTail does, and like it
-// leaves no gap.
+// answerDeadLetters reads the dead letters of all partitions of a .dlq topic
+// that are in the states asked for. It waits for reads as answerTail does, and
+// like it leaves no gap.
 func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	t, ok := TwinOf(i.view, q.Topic)
 	if q.Named {
@@ -94,7 +95,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 		next := max(i.firstDeadLetter(q, t.ID, queue.ID, p), i.view.FirstSeq(t.ID, part))
 		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !full; next++ {
 			visited++
-			state := i.letterState(t.ID, queue.ID, part, next)
+			state := i.deadLetterState(t.ID, queue.ID, part, next)
 			if !q.States.has(state) {
 				continue
 			}
@@ -139,9 +140,9 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	return true
 }
 
-// letterState returns the state of a dead letter. In a named dead-letter topic,
-// whose default group is queue, it is live or, once settled, purged.
-func (i *Inspector) letterState(t op.TopicID, queue op.GroupID, p op.PartitionID, seq op.Sequence) machine.DeadLetterState {
+// deadLetterState returns the state of a dead letter. In a named dead-letter
+// topic, whose default group is queue, it is live or, once settled, purged.
+func (i *Inspector) deadLetterState(t op.TopicID, queue op.GroupID, p op.PartitionID, seq op.Sequence) machine.DeadLetterState {
 	switch {
 	case t.IsTwin():
 		return i.view.DeadLetter(t, p, seq)

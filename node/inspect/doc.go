@@ -1,7 +1,7 @@
 // Package inspect answers an operator's questions about a node: its state,
-// topics, groups, records and dead letters, and what holds a partition up
-// (admin-api.md, "Admin port"). Package node is its only caller, the admin
-// port (node/admin) and the simulator ask.
+// topics, groups, records and dead letters, and why a partition is stalled
+// (admin-api.md, "Admin port"). Only package node calls it. The questions come
+// from the admin port (node/admin) and from the simulator.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -12,23 +12,24 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Hold is the one thing that keeps a partition of a group from moving on.
+// Hold is a stall reason: the one thing that keeps a group from making progress
+// in a partition.
 type Hold string
 
-// The holds, in the order in which they are looked for: first what stops
+// The stall reasons, in the order in which they are checked: first what stops
 // everything, then what the lowest unsettled message waits for.
 const (
-	HoldDiskFull     Hold = "disk_full"         // nothing is acknowledged, or nothing but publishes is waited for and they are refused
+	HoldDiskFull     Hold = "disk_full"         // nothing is acknowledged, or the partition is idle and publishes are refused
 	HoldNoGroup      Hold = "no_group"          // no group reads the topic
 	HoldNothing      Hold = "nothing"           // everything is settled
-	HoldDelayed      Hold = "delayed"           // all that is unsettled was published with a delay, and is not due
+	HoldDelayed      Hold = "delayed"           // every unsettled message has a delay that has not ended
 	HoldReturning    Hold = "members_return"    // after a restart the members have a second to come back
-	HoldNoMembers    Hold = "no_members"        //
+	HoldNoMembers    Hold = "no_members"        // no consumer has joined the group
 	HoldRevoking     Hold = "revoking"          // the partition moves to another member
 	HoldLeaving      Hold = "owner_leaving"     // its owner is being removed from the group
 	HoldUntold       Hold = "owner_not_told"    // its owner has just got it and was not notified yet
 	HoldDelayedFull  Hold = "delayed_full"      // max_delayed keeps the group from going past a delayed message
-	HoldInFlightFull Hold = "window_full"       // max_unsettled messages are handed out and unsettled
+	HoldInFlightFull Hold = "window_full"       // max_unsettled messages are delivered and not settled
 	HoldDeadLetter   Hold = "dead_letter"       // the message waits for its dead letter
 	HoldLease        Hold = "leased"            // its consumer has the message
 	HoldBackoff      Hold = "backoff"           // its next delivery is not due yet
@@ -97,7 +98,7 @@ func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
 	}
 	w.begin(a)
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		if g.Topic != t.ID {
@@ -116,18 +117,18 @@ func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
 		a.Explained = append(a.Explained, x)
 	}
 	if len(a.Explained) == 0 {
-		hold, why := i.holdIdle(HoldNoGroup, "no group reads the topic")
+		reason, why := i.reasonIdle(HoldNoGroup, "no group reads the topic")
 		a.Explained = append(a.Explained, Explanation{
 			Topic: t.Name, Partition: q.Partition, LastSeq: uint64(i.view.LastSeq(t.ID, op.PartitionID(q.Partition))),
-			Holds: hold, Why: why, Damage: damageOf(i.source.Damage(t.ID), q.Partition),
+			Holds: reason, Why: why, Damage: damageOf(i.source.Damage(t.ID), q.Partition),
 		})
 	}
 	return true
 }
 
-// holdIdle finds what stops a partition in which no message waits for a group:
-// a full disk, or else what the caller says.
-func (i *Inspector) holdIdle(h Hold, why string) (Hold, string) {
+// reasonIdle finds what stops a partition in which no message waits for a
+// group: a full disk, or else what the caller says.
+func (i *Inspector) reasonIdle(h Hold, why string) (Hold, string) {
 	switch {
 	case i.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
@@ -165,25 +166,25 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		x.Sequence = uint64(c.NextFirst - 1)
 	}
 	if g.Shared {
-		x.Holds, x.Why = i.holdShared(t, g, &x)
+		x.Holds, x.Why = i.reasonShared(t, g, &x)
 	} else {
-		x.Holds, x.Why = i.hold(g, &x)
+		x.Holds, x.Why = i.stallReason(g, &x)
 	}
 	return x
 }
 
-// hold finds what stops everything, or else what the lowest unsettled message
-// waits for.
-func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
+// stallReason finds what stops everything, or else what the lowest unsettled
+// message waits for.
+func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, string) {
 	s := &x.Session
 	switch {
 	case i.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
 	case x.Sequence == 0:
-		return i.holdIdle(HoldNothing, "everything is settled")
+		return i.reasonIdle(HoldNothing, "everything is settled")
 	case x.Backlog.Oldest == 0:
 		left := clock.Duration(x.NextDue-i.source.Now().Wall) * clock.Millisecond
-		return i.holdIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: message "+utoa(x.Sequence)+" is due in "+seconds(left))
+		return i.reasonIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: message "+utoa(x.Sequence)+" is due in "+seconds(left))
 	case x.Owner.Away && len(g.Members) > 0 && g.HoldUntil == 0:
 		return HoldReturning, "member " + utoa(uint64(x.Owner.Member)) + " had messages of the partition under the last leader, and has 10 s to come back: wait"
 	case i.groupState(g) == machine.GroupHeld && !s.Owned:
@@ -207,16 +208,16 @@ func (i *Inspector) hold(g machine.GroupView, x *Explanation) (Hold, string) {
 		d, ok = machine.DeliveryView{Attempts: 1, State: machine.DeliveryOut}, true
 	}
 	if ok {
-		if h, why := i.holdDelivered(g, &d, x); h != "" {
+		if h, why := i.reasonDelivered(g, &d, x); h != "" {
 			return h, why
 		}
 	}
-	return i.holdDue(g, x)
+	return i.reasonDue(g, x)
 }
 
-// holdDelivered finds what a message waits for that was delivered before, or
+// reasonDelivered finds the reason for a message that was delivered before, or
 // returns "" when its next delivery is due.
-func (i *Inspector) holdDelivered(g machine.GroupView, d *machine.DeliveryView, x *Explanation) (Hold, string) {
+func (i *Inspector) reasonDelivered(g machine.GroupView, d *machine.DeliveryView, x *Explanation) (Hold, string) {
 	message := "message " + utoa(x.Sequence)
 	state := d.State
 	if state == machine.DeliveryWaiting && x.Session.Waiting == 0 && x.Session.Out > 0 {
@@ -225,7 +226,7 @@ func (i *Inspector) holdDelivered(g machine.GroupView, d *machine.DeliveryView, 
 	switch state {
 	case machine.DeliveryDead:
 		t, _ := i.view.Topic(g.Topic)
-		return i.holdDead(t, message)
+		return i.reasonDead(t, message)
 	case machine.DeliveryOut:
 		ago, lease := "", ""
 		if sent, ends, ok := i.sessions.Lease(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence)); ok {
@@ -241,8 +242,8 @@ func (i *Inspector) holdDelivered(g machine.GroupView, d *machine.DeliveryView, 
 	return "", ""
 }
 
-// holdDead finds what a message of a topic waits for that is out of attempts.
-func (i *Inspector) holdDead(t machine.TopicView, message string) (Hold, string) {
+// reasonDead finds the reason for a message that has used up its attempts.
+func (i *Inspector) reasonDead(t machine.TopicView, message string) (Hold, string) {
 	if i.lacksDeadLetterTopic(t) {
 		return HoldNoDeadLetterTopic, message + " has used up its attempts, and the dead-letter topic " + t.DeadLetterTopic + " does not exist: create it, or change dead_letter_topic"
 	}
@@ -258,8 +259,8 @@ func (i *Inspector) lacksDeadLetterTopic(t machine.TopicView) bool {
 	return t.DeadLetterTopic != "" && !exists
 }
 
-// holdDue finds what keeps a message that is due from its owner.
-func (i *Inspector) holdDue(g machine.GroupView, x *Explanation) (Hold, string) {
+// reasonDue finds what keeps a message that is due from its owner.
+func (i *Inspector) reasonDue(g machine.GroupView, x *Explanation) (Hold, string) {
 	s := &x.Session
 	message := "message " + utoa(x.Sequence)
 	rec, found := i.source.Record(g.Topic, op.PartitionID(x.Partition), op.Sequence(x.Sequence))

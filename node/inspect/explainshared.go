@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/session"
 )
 
-// The holds that only a shared group has.
+// The stall reasons that only a shared group has.
 const (
 	HoldNoWorker    Hold = "no_worker"    // messages are ready, and nobody receives
 	HoldWorkersBusy Hold = "workers_busy" // messages are ready, and the workers ask for no more
@@ -23,9 +23,9 @@ const (
 // keyBytesShown is how much of a key an explanation has.
 const keyBytesShown = 256
 
-// sharedHold finds what one partition of a shared group waits for. Its methods
+// sharedStall finds what one partition of a shared group waits for. Its methods
 // set x.Sequence to the message that they speak of.
-type sharedHold struct {
+type sharedStall struct {
 	*Inspector
 	x      *Explanation
 	group  machine.GroupView
@@ -34,9 +34,9 @@ type sharedHold struct {
 	counts machine.Counts
 }
 
-func (i *Inspector) holdShared(t machine.TopicView, g machine.GroupView, x *Explanation) (Hold, string) {
+func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Explanation) (Hold, string) {
 	part := op.PartitionID(x.Partition)
-	s := sharedHold{i, x, g, part, i.view.Queue(g.ID, part), i.view.Counts(g.ID, part, i.source.LogTime())}
+	s := sharedStall{i, x, g, part, i.view.Queue(g.ID, part), i.view.Counts(g.ID, part, i.source.LogTime())}
 	if d, ok := s.queue.NextRetry(machine.Delayed{Due: i.source.LogTime() + 1}); ok {
 		due := i.wallAt(d.Due)
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
@@ -46,7 +46,7 @@ func (i *Inspector) holdShared(t machine.TopicView, g machine.GroupView, x *Expl
 	case i.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
 	case x.Cursor.Unsettled == 0:
-		return i.holdIdle(HoldNothing, "everything is settled")
+		return i.reasonIdle(HoldNothing, "everything is settled")
 	case n.Dead > 0 && i.lacksDeadLetterTopic(t):
 		// The others go on, but this one needs an operator.
 		return s.dead(t)
@@ -64,13 +64,13 @@ func (i *Inspector) holdShared(t machine.TopicView, g machine.GroupView, x *Expl
 }
 
 // message makes seq the subject of the explanation, and returns it in words.
-func (s *sharedHold) message(seq op.Sequence) string {
+func (s *sharedStall) message(seq op.Sequence) string {
 	s.x.Sequence = uint64(seq)
 	return "message " + utoa(uint64(seq))
 }
 
 // ready finds what keeps the ready messages from a worker.
-func (s *sharedHold) ready() (Hold, string) {
+func (s *sharedStall) ready() (Hold, string) {
 	n := &s.counts
 	message := s.message(n.OldestReady)
 	_, isRetry := s.queue.Delivery(n.OldestReady)
@@ -104,7 +104,7 @@ func (s *sharedHold) ready() (Hold, string) {
 }
 
 // findKey reads the key of the oldest blocked message.
-func (s *sharedHold) findKey() {
+func (s *sharedStall) findKey() {
 	rec, found := s.source.Record(s.group.Topic, s.part, s.counts.OldestBlocked)
 	s.x.reading = found == session.LookupPending
 	if found == session.LookupHit {
@@ -112,7 +112,7 @@ func (s *sharedHold) findKey() {
 	}
 }
 
-func (s *sharedHold) inFlight() (Hold, string) {
+func (s *sharedStall) inFlight() (Hold, string) {
 	var first machine.DeliveryView
 	for d := range s.queue.Leases {
 		first = d
@@ -133,19 +133,19 @@ func leaseEnd(left clock.Duration, held bool) string {
 	return "ends first, in " + seconds(left)
 }
 
-func (s *sharedHold) dead(t machine.TopicView) (Hold, string) {
+func (s *sharedStall) dead(t machine.TopicView) (Hold, string) {
 	d, _ := s.view.NextDead(s.group.ID, s.part, 0)
-	return s.holdDead(t, s.message(d.Sequence))
+	return s.reasonDead(t, s.message(d.Sequence))
 }
 
 // notDue explains a partition whose messages all wait for a backoff or a delay.
-func (s *sharedHold) notDue() (Hold, string) {
+func (s *sharedStall) notDue() (Hold, string) {
 	delayed := s.x.Backlog.Next
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
 		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " charged); its next delivery is due in " + seconds(s.until(retry.Due))
 	}
-	return s.holdIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
+	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
 }
 
 // until returns the time from now to a log time, or 0 if that has passed.

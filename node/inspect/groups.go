@@ -41,9 +41,9 @@ type GroupPartition struct {
 	Counts         Counts
 }
 
-// groupState returns a group's state. After a restart a group is held for its
-// members to come back. The machine leaves it held when they do not, until a
-// member comes; to an operator it is empty from the end of their time on.
+// groupState returns a group's state. After a restart a group is held, so that
+// its members can reconnect. If none does, the machine leaves it held until the
+// next join. Operators see it as empty once that grace period is over.
 func (i *Inspector) groupState(g machine.GroupView) machine.GroupState {
 	if g.State == machine.GroupHeld && len(g.Members) == 0 && i.source.LogTime() >= g.HoldUntil {
 		return machine.GroupEmpty
@@ -144,7 +144,7 @@ func (i *Inspector) answerGroups(q *Query, w *Wait, a *Answer) bool {
 	}
 	w.begin(a)
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(g.ID)

@@ -42,7 +42,7 @@ type Source interface {
 	StoredBytes(op.TopicID, op.PartitionID) int64
 	// Retention returns the broker's defaults of retention.
 	Retention() op.Overrides
-	// Damage returns the damaged partitions of a topic or twin.
+	// Damage returns the damaged partitions of a topic or .dlq topic.
 	Damage(op.TopicID) []DamageInfo
 	// Unreadable returns the message of an INTERNAL answer about a record that
 	// cannot be read. It first logs the damage if that was not done yet, so
@@ -101,7 +101,7 @@ type Wait struct {
 	part  *Answer // what is built, nil at the beginning
 	after uint16  // the topic or group that was looked at last
 	stage statsStage
-	whole bool   // it goes on in this turn, whatever that takes
+	whole bool   // it must finish in this turn, whatever the budget says
 	ages  bool   // updateAges has found all ages
 	reads int    // that updateAges has begun
 	walks uint64 // of ages, when updateAges began
@@ -109,16 +109,16 @@ type Wait struct {
 	queues *queueList // of a QueryQueues
 }
 
-// begin returns a as the turn before left it.
+// begin restores the partial answer that the previous turn saved.
 func (w *Wait) begin(a *Answer) {
 	if w.part != nil {
 		*a = *w.part
 	}
 }
 
-// goOn makes the next turn go on with a, if this one has done enough for
-// operators. It reports whether it did.
-func (i *Inspector) goOn(w *Wait, a *Answer) bool {
+// yield reports whether the turn's budget for queries is spent. If so, it saves
+// the partial answer a for the next turn.
+func (i *Inspector) yield(w *Wait, a *Answer) bool {
 	if w.whole || !i.view.Work().Full(work.Queries) {
 		return false
 	}
@@ -127,8 +127,8 @@ func (i *Inspector) goOn(w *Wait, a *Answer) bool {
 	return true
 }
 
-// awaitRead makes the query go on with a when a read has ended, unless it has
-// waited for long enough. It reports whether it did.
+// awaitRead saves the partial answer a until a disk read ends. It returns false
+// instead if the query has waited for readWait.
 func (i *Inspector) awaitRead(w *Wait, a *Answer) bool {
 	if w.expired(i.source.Now().Mono) {
 		return false

@@ -35,7 +35,7 @@ func (i *Inspector) answerMessage(q *Query, w *Wait, a *Answer) bool {
 
 	w.begin(a)
 	for g, ok := i.view.NextGroup(op.GroupID(w.after)); ok; g, ok = i.view.NextGroup(g.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(g.ID)

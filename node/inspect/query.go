@@ -12,7 +12,7 @@ type QueryKind uint8
 
 // The kinds of query (admin-api.md, "Admin port"). Each comment names the
 // fields of Query that the kind uses and, behind the arrow, those of Answer
-// that it sets. IsChange tells the changes: package node executes them and
+// that it sets. Package node executes the kinds for which IsChange is true, and
 // answers when they are done.
 const (
 	QueryInvalid     QueryKind = iota
@@ -100,7 +100,7 @@ type Query struct {
 	Sequence uint64
 	Publish  *Publish
 	// Named makes QueryDeadLetters read Topic itself, a named dead-letter
-	// topic, in place of its twin.
+	// topic, in place of its .dlq topic.
 	Named  bool
 	Queues *QueueFilter
 	// Configuration is of Topic. Its names and attributes are valid, and its
@@ -140,7 +140,7 @@ const (
 	ResetToTime               // the first message that is not older than Value, Unix ms
 )
 
-// ResetTo is the place that a group is moved to.
+// ResetTo is the position that a group is moved to.
 type ResetTo struct {
 	To    ResetKind
 	Value uint64
@@ -167,7 +167,7 @@ type Letters struct {
 	Some            bool   // must be set with any other field, and for a purge that Max limits
 	Group           string // the group that gave them up, or ""
 	Partitions      Partitions
-	First, Last     uint64 // sequences in the twin; 0 is no bound
+	First, Last     uint64 // sequences in the .dlq topic; 0 is no bound
 	To              string // redrive: the topic that gets them, or "" for their source
 	OnlyFailedGroup bool   // redrive to their source: each is only for the group that gave it up
 }

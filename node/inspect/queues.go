@@ -73,7 +73,7 @@ func (i *Inspector) answerQueues(q *Query, w *Wait, a *Answer) bool {
 	}
 
 	for ; len(list.names) > 0; list.names = list.names[1:] {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		t, ok := i.view.TopicByName([]byte(list.names[0]))
@@ -94,7 +94,7 @@ func (i *Inspector) answerQueues(q *Query, w *Wait, a *Answer) bool {
 func (i *Inspector) findQueues(q *Query, n int, w *Wait, a *Answer) bool {
 	list := w.queues
 	for t, ok := i.view.NextTopic(op.TopicID(w.after)); ok; t, ok = i.view.NextTopic(t.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(t.ID)

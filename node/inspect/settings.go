@@ -9,7 +9,8 @@ type SettingValue struct {
 	Source  string // "group", "topic" or "default"
 }
 
-// Default returns the value of a setting for those who have none of their own.
+// Default returns the value of a setting for topics and groups that do not
+// override it.
 func (i *Inspector) Default(s op.Setting) uint64 {
 	switch broker := i.view.Settings(); s {
 	case op.SettingLease:

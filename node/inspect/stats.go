@@ -61,7 +61,7 @@ type JournalStats struct {
 	WaitingQueries int
 }
 
-// TopicStats is a topic, or a twin that has a record or a group.
+// TopicStats is a topic, or a .dlq topic that has a record or a group.
 type TopicStats struct {
 	ID         uint16
 	Name       string
@@ -77,7 +77,7 @@ type TopicStats struct {
 }
 
 // PartitionStats is one partition. Depth is LastSeq minus the lowest floor of
-// its groups. Purged and Redriven are set for a twin alone.
+// its groups. Purged and Redriven are set for a .dlq topic alone.
 type PartitionStats struct {
 	LastSeq  uint64
 	Depth    uint64

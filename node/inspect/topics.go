@@ -13,13 +13,14 @@ type TopicInfo struct {
 	Partitions   uint16
 	CreatedEpoch uint32
 	LastSeqs     []uint64
-	// Damaged are its damaged partitions, DeadLettersDamaged those of its twin.
+	// Damaged are its damaged partitions, DeadLettersDamaged those of its .dlq
+	// topic.
 	Damaged, DeadLettersDamaged []DamageInfo
 	// Held has one element per partition, in the answer to QueryTopic.
 	Held []Held
 
 	DeadLetterTopic string
-	DeadLetters     uint64        // that are live in its twin
+	DeadLetters     uint64        // that are live in its .dlq topic
 	Attributes      op.Attributes // in an answer about one topic
 	// Queue says that it has a default group. The rest is of that group.
 	Queue    bool
@@ -28,7 +29,7 @@ type TopicInfo struct {
 	Receives int
 }
 
-// Held is what a partition holds.
+// Held describes the messages that a partition stores.
 type Held struct {
 	FirstSeq op.Sequence
 	Bytes    uint64
@@ -76,7 +77,7 @@ func (i *Inspector) answerTopic(q *Query, a *Answer) {
 func (i *Inspector) answerTopics(q *Query, w *Wait, a *Answer) bool {
 	w.begin(a)
 	for t, ok := i.view.NextTopic(op.TopicID(w.after)); ok; t, ok = i.view.NextTopic(t.ID) {
-		if i.goOn(w, a) {
+		if i.yield(w, a) {
 			return false
 		}
 		w.after = uint16(t.ID)

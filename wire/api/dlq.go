@@ -1,8 +1,8 @@
 package api
 
-// DeadLetter is an item of /v1/dlq. Partition and Sequence are its place in the
-// twin. The fields from SourcePartition to Time are from its envelope. Content
-// is set only for values=true.
+// DeadLetter is an item of /v1/dlq. Partition and Sequence are its position in
+// the dead-letter topic. The fields from SourcePartition to Time are from its
+// envelope. Content is set only for values=true.
 type DeadLetter struct {
 	Partition       uint16 `json:"partition"`
 	Sequence        Uint64 `json:"sequence"`

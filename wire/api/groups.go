@@ -1,7 +1,7 @@
 package api
 
 // Explanation is an item of /v1/explain: one partition of one group. Holds is
-// the one thing that holds it up, Why explains it, and Sequence is the lowest
+// the reason why it is stalled, Why explains it, and Sequence is the lowest
 // unsettled message.
 type Explanation struct {
 	Group          string `json:"group"`

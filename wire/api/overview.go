@@ -51,8 +51,8 @@ type GroupOverview struct {
 	Receives int    `json:"receives"` // that wait, of a shared group
 	Counts
 	OldestMs uint64 `json:"oldest_ms"`
-	// Still is set if the group has work and does not get on with it. Then
-	// Holds and Why are those of /v1/explain for Partition.
+	// Still is set if the group is stalled: it has work and makes no progress.
+	// Then Holds and Why are those of /v1/explain for Partition.
 	Still     bool   `json:"still"`
 	Partition uint16 `json:"partition,omitempty"`
 	Holds     string `json:"holds,omitempty"`

@@ -48,7 +48,7 @@ type TopicSpec struct {
 	// {"delivery_lease_ms": "5s"}.
 	Settings   SettingValues     `json:"settings,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// DeadLetterTopic gets the dead letters in place of the twin.
+	// DeadLetterTopic gets the dead letters in place of the .dlq topic.
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
 }
 
@@ -58,7 +58,7 @@ type TopicChange struct {
 	Settings SettingValues `json:"settings,omitempty"`
 	// An attribute whose value is null is removed.
 	Attributes map[string]*string `json:"attributes,omitempty"`
-	// With an empty DeadLetterTopic, dead letters go to the twin again.
+	// With an empty DeadLetterTopic, dead letters go to the .dlq topic again.
 	DeadLetterTopic *string `json:"dead_letter_topic,omitempty"`
 }
 
@@ -85,7 +85,7 @@ type Queue struct {
 	Order           string `json:"order,omitempty"`
 	Partitions      uint16 `json:"partitions"`
 	DeadLetterTopic string `json:"dead_letter_topic,omitempty"`
-	// DeadLetters counts the live dead letters in the twin.
+	// DeadLetters counts the live dead letters in the .dlq topic.
 	DeadLetters uint64 `json:"dead_letters"`
 	Backlog
 	// Receives is how many receives wait for a message.

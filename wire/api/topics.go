@@ -6,7 +6,7 @@ import (
 )
 
 // Damage is a damaged partition, which takes no new records. DiagnosticID
-// stands in the log line that names the place, and in the errors that the
+// appears in the log line that locates the damage, and in the errors that the
 // damage causes.
 type Damage struct {
 	Topic        string `json:"topic"`

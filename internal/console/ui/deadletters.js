@@ -19,11 +19,11 @@ const idOf = (d) => `${d.partition}/${d.sequence}`;
 export function deadLettersPage(view) {
   const place = h("div", { class: "letters" });
   const others = h("div");
-  /** @type {Letters | undefined} */
+  /** @type {DeadLetterList | undefined} */
   let letters;
   const reload = async () => {
     letters?.cancel();
-    letters = new Letters(view, place, reload);
+    letters = new DeadLetterList(view, place, reload);
     await letters.load();
     update(others, await fromOtherTopics(view.topic));
   };
@@ -54,7 +54,7 @@ async function fromOtherTopics(topic) {
 }
 
 /** What one search has found, and what the user has chosen of it. */
-class Letters {
+class DeadLetterList {
   /** @type {Map<string, LetterError>} by error */
   errors = new Map();
   others = 0;
@@ -76,7 +76,7 @@ class Letters {
     this.place = place;
     this.reload = reload;
     this.mayOperate = view.me.may.includes("operate");
-    this.error = view.params.get("error") ?? undefined; // "" is that of letters without a text
+    this.error = view.params.get("error") ?? undefined; // "" is that of dead letters without a text
     const filter = { topic: view.topic, ...pick(view, ["text"]) };
     this.filter = /** @type {Params} */ ({ ...filter, error: this.error });
     /** @type {Search<LetterError>} */

@@ -182,7 +182,7 @@ func (c *change) checkUnused(g machine.GroupView) bool {
 	return !c.ended
 }
 
-// purge marks every dead letter that a twin has now as purged.
+// purge marks every dead letter that a .dlq topic has now as purged.
 func (c *change) purge(t machine.TopicView) {
 	c.work.Visit(int(t.Partitions))
 	for p := range t.Partitions {

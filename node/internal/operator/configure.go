@@ -51,8 +51,8 @@ func (c *change) proposeConfigure(q *inspect.Query) {
 // onConfigured records the outcome of a Configure. It reports whether the
 // change has succeeded.
 func (c *change) onConfigured(o *op.Op, code wire.Code, created bool) bool {
-	// Of two requests that make one topic, the second finds it as it would have
-	// a moment later.
+	// If two requests race to create a topic, the loser succeeds as if the
+	// topic had existed before.
 	overtaken := code == wire.CodeTopicExistsMismatch || code == wire.CodeGroupExistsMismatch
 	if code != wire.CodeOK && !overtaken {
 		return false

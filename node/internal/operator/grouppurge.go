@@ -9,12 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// dropsPerLot bounds the Drops of a purge that are in the log's queue.
-const dropsPerLot = 64
+// dropsPerBatch bounds the Drops of a purge that are in the log's queue.
+const dropsPerBatch = 64
 
 // groupPurge is the progress of a QueryGroupPurge. It drops each partition up
-// to the message that was its last at the beginning. One Drop settles a bounded
-// number of messages that the group has come to, so it may take several.
+// to the last message that it had when the purge began. One Drop settles a
+// bounded number of messages that the group has reached, so it may take
+// several.
 type groupPurge struct {
 	topic op.TopicID
 	until []op.Sequence // by partition
@@ -33,7 +34,7 @@ func (c *change) beginGroupPurge(g machine.GroupView) {
 	}
 }
 
-// continueGroupPurge proposes the next lot of Drops when the last one is
+// continueGroupPurge proposes the next batch of Drops when the last one is
 // applied, and ends the change when none is needed.
 func (c *change) continueGroupPurge(q *waitingQuery) {
 	if c.inFlight > 0 {
@@ -44,7 +45,7 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 		c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
 		return
 	}
-	for p := x.next; p < len(x.until) && c.inFlight < dropsPerLot; p++ {
+	for p := x.next; p < len(x.until) && c.inFlight < dropsPerBatch; p++ {
 		if c.work.Full(work.Queries) {
 			q.Wait.Next = c.node.Now()
 			return
@@ -58,7 +59,7 @@ func (c *change) continueGroupPurge(q *waitingQuery) {
 			continue
 		}
 		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred))/machine.DropMax
-		for range min(drops, dropsPerLot-c.inFlight) {
+		for range min(drops, dropsPerBatch-c.inFlight) {
 			if !c.proposeOrEnd(&op.Op{Kind: op.KindDrop, Topic: x.topic, Group: c.group, Partition: op.PartitionID(p), Sequence: x.until[p]}) {
 				return
 			}

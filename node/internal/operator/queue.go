@@ -19,11 +19,12 @@ import (
 // QueriesMax bounds the queries that wait for an answer. One more is refused.
 const QueriesMax = 256
 
-// After a turn in which queries have used up their budget, they rest if clients
-// are busy. Otherwise each turn of a publish would have a piece of a scrape.
+// After a turn in which queries have used up their budget, they pause while
+// clients are busy. Otherwise a long scrape would slow down every turn that
+// handles a publish.
 const (
 	restPerEntry = clock.Microsecond / 2 // several times what a visit takes
-	hurryAfter   = 2 * clock.Second      // no rest then: the admin port waits 5 s
+	overdueAfter = 2 * clock.Second      // no rest then: the admin port waits 5 s
 )
 
 // BusyFor is how long clients count as busy after an event of a connection.
@@ -64,7 +65,7 @@ type Queue struct {
 	cluster cluster.Cluster
 	backups backups
 
-	waiting    []waitingQuery // those that were put off come first
+	waiting    []waitingQuery // those that were postponed come first
 	others     []waitingQuery // memory for Tick
 	reply      inspect.Answer // memory for visit: a local one would be allocated
 	lastChange uint64         // id of the change that was begun last
@@ -77,12 +78,12 @@ type Queue struct {
 // happened and the turn has the budget, and at Wait.Next at the latest.
 type waitingQuery struct {
 	cluster.Request
-	change *change   // nil for a question, and for a change that was not begun
-	putOff bool      // it may be able to go on, and was not looked at
-	goal   op.Number // QueryBackupBegin waits for a checkpoint with this entry
+	change    *change   // nil for a question, and for a change that was not begun
+	postponed bool      // it was due, but the turn had no budget for it
+	goal      op.Number // QueryBackupBegin waits for a checkpoint with this entry
 }
 
-// isFree reports whether a look at the query takes no work.
+// isFree reports whether visiting the query costs none of the budget.
 func (q *waitingQuery) isFree() bool {
 	if q.change != nil && q.change.ended {
 		return true
@@ -127,7 +128,8 @@ func (qs *Queue) Len() int { return len(qs.waiting) }
 // NoteClient is called for each event of a client's connection.
 func (qs *Queue) NoteClient(now clock.Instant) { qs.busyUntil = now.Add(BusyFor) }
 
-// Wake is called when a read or a round has ended that a query may wait for.
+// Wake is called when a disk read or a ReadIndex round ends, because a query
+// may wait for it.
 func (qs *Queue) Wake() { qs.woken = true }
 
 // OnApplied passes the result of an op to the change with an id.
@@ -163,7 +165,7 @@ func (qs *Queue) Deadline() clock.Instant {
 // any.
 func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	qs.backups.pins.Tick(now, qs.node.Store())
-	news := inputs || qs.woken
+	hasEvent := inputs || qs.woken
 	qs.woken = false
 	if len(qs.waiting) == 0 {
 		return
@@ -173,16 +175,16 @@ func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	workBefore := qs.work.Turn().Entries
 	for i := range qs.waiting {
 		q := &qs.waiting[i]
-		due := q.putOff || news || q.change != nil || q.Wait.Next <= now
+		due := q.postponed || hasEvent || q.change != nil || q.Wait.Next <= now
 		noBudget := !q.isFree() && (now < qs.restUntil || qs.work.Full(work.Queries))
 		switch {
 		case !due && (q.IsQuestion() || noBudget):
-			// A question that waits for a read is looked at only after news.
-			// Otherwise two of them that take several turns each would keep
-			// each other awake.
+			// A question that waits for a read is looked at only after an
+			// event. Otherwise two of them that take several turns each would
+			// keep each other awake.
 			others = append(others, *q)
 		case noBudget:
-			q.putOff = true
+			q.postponed = true
 			q.Wait.Next = max(now, qs.restUntil)
 			first = append(first, *q)
 		case !qs.visit(q):
@@ -195,15 +197,16 @@ func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	qs.others = others
 
 	qs.cluster.BeginRound()
-	if qs.work.Full(work.Queries) && now < qs.busyUntil && !qs.hurry(now) {
+	if qs.work.Full(work.Queries) && now < qs.busyUntil && !qs.isOverdue(now) {
 		qs.restUntil = now.Add(restPerEntry * clock.Duration(qs.work.Turn().Entries-workBefore))
 	}
 }
 
-// hurry reports whether a query has waited for too long to rest.
-func (qs *Queue) hurry(now clock.Instant) bool {
+// isOverdue reports whether a query has waited so long that there must be no
+// rest.
+func (qs *Queue) isOverdue(now clock.Instant) bool {
 	for i := range qs.waiting {
-		if now.Sub(qs.waiting[i].Wait.Since) >= hurryAfter {
+		if now.Sub(qs.waiting[i].Wait.Since) >= overdueAfter {
 			return true
 		}
 	}
@@ -214,7 +217,7 @@ func (qs *Queue) hurry(now clock.Instant) bool {
 func (qs *Queue) visit(q *waitingQuery) bool {
 	qs.work.Step(work.Queries, stepQuery)
 	q.Wait.Next = clock.Never
-	q.putOff = false
+	q.postponed = false
 
 	qs.reply = inspect.Answer{ID: q.ID}
 	done := qs.answer(q, &qs.reply)

@@ -78,7 +78,7 @@ func (c *change) redriveOne(q *waitingQuery, part op.PartitionID, seq op.Sequenc
 	if !ok {
 		return false
 	}
-	selected := anyGroup || gaveUp(q.Letters.Group, &rec)
+	selected := anyGroup || isFromGroup(q.Letters.Group, &rec)
 	if selected && !skips && !purges {
 		return c.proposeRedrive(q, part, seq, &rec)
 	}

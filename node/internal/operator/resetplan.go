@@ -13,7 +13,7 @@ import (
 // KeptPerLot bounds the kept messages whose Skips are in the log's queue.
 const KeptPerLot = 32 * op.KeptMax
 
-// resetPlan is what a reset does beside moving a group: it counts the messages
+// resetPlan is what a reset does besides moving a group: it counts the messages
 // that it skips, and a reset to a time keeps those that were not due then.
 //
 // A partition with kept messages is reset to the first of them, and Skips take
@@ -27,14 +27,14 @@ type resetPlan struct {
 	begun      bool
 }
 
-// partitionPlan is that of one partition.
+// partitionPlan is the plan for one partition.
 type partitionPlan struct {
 	target    op.Sequence // is delivered next, beside the kept ones
 	kept      []op.Sequence
 	nextFirst op.Sequence // of the group before the reset
 	gaps      op.Gaps     // of the partition then
-	// lost is the unsettled messages below both, less the kept ones that were
-	// unsettled.
+	// lost counts the unsettled messages below both target and nextFirst that
+	// are not kept.
 	lost int64
 
 	searched, counted op.Sequence // how far kept ones were looked for, and deliveries
@@ -105,7 +105,7 @@ func (r *resetPlan) findKept(v machine.View, g machine.GroupView, part op.Partit
 }
 
 // countLost takes one step through the messages below the target that the group
-// has come to and not settled. It reports whether that was all.
+// has reached and not settled. It reports whether that was all.
 func (r *resetPlan) countLost(v machine.View, g op.GroupID, part op.PartitionID) bool {
 	p := &r.partitions[part]
 	c, _ := v.Cursor(g, part)
@@ -123,13 +123,13 @@ func (r *resetPlan) countLost(v machine.View, g op.GroupID, part op.PartitionID)
 	return true
 }
 
-// proposeSkips proposes the next lot of Skips, and ends the change after the
+// proposeSkips proposes the next batch of Skips, and ends the change after the
 // last one.
 func (c *change) proposeSkips() {
-	r, lot := &c.reset, 0
+	r, batch := &c.reset, 0
 	for part := range r.partitions {
 		for p := &r.partitions[part]; len(p.kept) > 0; {
-			if lot >= KeptPerLot {
+			if batch >= KeptPerLot {
 				return // the outcome of these brings another turn
 			}
 			count := min(len(p.kept), op.KeptMax)
@@ -147,7 +147,7 @@ func (c *change) proposeSkips() {
 			c.work.Copy(o.Size())
 			p.kept = p.kept[count:]
 			r.reserved -= count
-			lot += count
+			batch += count
 		}
 	}
 	c.ended = true

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// This file holds what a change needs that is about some partitions or some
-// dead letters only (broker.md, "Selected dead letters").
+// This file has the parts of changes that select some partitions or some dead
+// letters (broker.md, "Selected dead letters").
 
 // checkPartitions ends the change unless a topic with n partitions has those of
 // the list.
@@ -22,9 +22,9 @@ func (c *change) checkPartitions(list inspect.Partitions, n uint16) bool {
 	return !c.ended
 }
 
-// checkSelection finds the topic that the dead letters of a twin go to. It ends
-// the change if the selection is not possible.
-func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool {
+// checkSelection finds the topic that the dead letters of a .dlq topic go to.
+// It ends the change if the selection is not possible.
+func (c *change) checkSelection(l *inspect.Letters, dlq machine.TopicView) bool {
 	switch to, ok := c.view.TopicByName([]byte(l.To)); {
 	case c.view.Settings().Version < format.VersionOperable:
 		c.end(wire.CodeUnsupportedVersion, "selecting dead letters needs format version 3: upgrade all nodes of the cluster first")
@@ -35,15 +35,15 @@ func (c *change) checkSelection(l *inspect.Letters, twin machine.TopicView) bool
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")
 	case to.IsTwin:
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
-	case to.ID != twin.ID.Source():
+	case to.ID != dlq.ID.Source():
 		c.walk.to = to.ID
 		c.walk.toGeneration = to.Generation
 	}
-	return c.checkPartitions(l.Partitions, twin.Partitions)
+	return c.checkPartitions(l.Partitions, dlq.Partitions)
 }
 
-// gaveUp reports whether a dead letter is one of a group.
-func gaveUp(group string, rec *format.Record) bool {
+// isFromGroup reports whether a dead letter was given up by a group.
+func isFromGroup(group string, rec *format.Record) bool {
 	e, err := format.DecodeEnvelope(rec.Envelope)
 	return err == nil && string(e.GroupName) == group
 }

@@ -13,31 +13,32 @@ import (
 )
 
 const (
-	// A census serves all requests for censusAgeMin, and longer by that for
-	// every censusSize partitions. So its cost depends neither on the number of
-	// open consoles nor, much, on that of topics.
-	censusAgeMin = time.Second
-	censusAgeMax = 20 * time.Second
-	censusSize   = 20_000
+	// A snapshot is reused for snapshotAgeMin, plus the same again for every
+	// snapshotPartitions partitions. So its cost does not grow with the number
+	// of open consoles, and hardly with the number of topics.
+	snapshotAgeMin     = time.Second
+	snapshotAgeMax     = 20 * time.Second
+	snapshotPartitions = 20_000
 	// rateSpan is the shortest time that a rate is measured over.
 	rateSpan = 4 * time.Second
-	// A group with work stands still if it has settled nothing for stillAfter,
-	// or if a consumer has had one message for heldAfter while others pass it.
+	// A group with work is stalled ("still" in JSON) if it has settled nothing
+	// for stillAfter, or if a consumer has held one message for heldAfter while
+	// later ones are settled.
 	stillAfter = 10 * time.Second
 	heldAfter  = time.Minute
 )
 
-// census has the numbers of all topics and groups at one time. It does not
-// change once it is made, so requests share it.
-type census struct {
+// snapshot has the counts of all topics and groups at one time. It is
+// immutable, so requests share it.
+type snapshot struct {
 	at     time.Time
 	maxAge time.Duration
 	leads  bool      // if not, it has no topics
-	since  time.Time // of the first census in a row that leads
+	since  time.Time // of the first snapshot in a row that leads
 	syncs  syncCount
 	topics []api.TopicOverview // by name
 
-	// What the next census compares its counters with.
+	// What the next snapshot compares its counters with.
 	published map[uint16]meter // by the id of the topic
 	settled   map[string]meter // by group
 }
@@ -45,7 +46,7 @@ type census struct {
 // syncCount counts the journal's syncs since the start.
 type syncCount struct{ count, micros uint64 }
 
-// meter makes a rate of a counter, and knows when that changed.
+// meter derives a rate from a counter, and remembers when the counter changed.
 type meter struct {
 	value     uint64
 	changedAt time.Time
@@ -72,25 +73,25 @@ func (m meter) read(value uint64, now time.Time) meter {
 	return m
 }
 
-// censusTaker keeps the latest census.
-type censusTaker struct {
+// snapshotCache keeps the latest snapshot.
+type snapshotCache struct {
 	node   Querier
-	turn   budget // one: who looks at latest
-	latest *census
+	lock   budget // a lock on latest whose wait has a timeout
+	latest *snapshot
 }
 
-// get returns a census that is at most patience times its maxAge old.
-func (t *censusTaker) get(ctx context.Context, patience time.Duration) (*census, *failure) {
+// get returns a snapshot whose age is at most ageFactor times its maxAge.
+func (t *snapshotCache) get(ctx context.Context, ageFactor time.Duration) (*snapshot, *failure) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	if !t.turn.acquire(ctx, 1) {
+	if !t.lock.acquire(ctx, 1) {
 		return nil, newFailure(wire.CodeBackpressure, "the broker is still counting its topics: try again")
 	}
-	defer t.turn.release(1)
+	defer t.lock.release(1)
 
-	// A follower's is not kept for requests, because it may lead by now.
+	// A follower's snapshot is never reused, because the node may lead by now.
 	last := t.latest
-	if last.leads && time.Since(last.at) < patience*last.maxAge {
+	if last.leads && time.Since(last.at) < ageFactor*last.maxAge {
 		return last, nil
 	}
 	a, err := t.node.Query(ctx, inspect.Query{Kind: inspect.QueryStats})
@@ -104,11 +105,11 @@ func (t *censusTaker) get(ctx context.Context, patience time.Duration) (*census,
 	return t.latest, nil
 }
 
-// next returns the census that follows c.
-func (c *census) next(s *inspect.Stats, now time.Time) *census {
+// next returns the snapshot that follows c.
+func (c *snapshot) next(s *inspect.Stats, now time.Time) *snapshot {
 	// A leader that no other node confirms leaves its topics out.
 	whole := len(s.Topics) > 0 || s.Journal.Partitions == 0
-	n := &census{
+	n := &snapshot{
 		at: now, leads: s.Broker.Serving && whole, syncs: syncCount{micros: s.FlushMicros.Sum},
 		published: make(map[uint16]meter, len(s.Topics)), settled: make(map[string]meter, len(s.Groups)),
 	}
@@ -121,14 +122,14 @@ func (c *census) next(s *inspect.Stats, now time.Time) *census {
 	}
 	n.addTopics(c, s.Topics)
 
-	size := 2 * s.Journal.Partitions // with those of the twins
+	size := 2 * s.Journal.Partitions // with those of the .dlq topics
 	for i := range s.Groups {
 		if t := n.topic(s.Groups[i].Topic); t != nil {
 			n.addGroup(c, t, &s.Groups[i])
 			size += t.Partitions
 		}
 	}
-	n.maxAge = min(censusAgeMin*time.Duration(1+size/censusSize), censusAgeMax)
+	n.maxAge = min(snapshotAgeMin*time.Duration(1+size/snapshotPartitions), snapshotAgeMax)
 
 	for i := range n.topics {
 		slices.SortFunc(n.topics[i].Items, func(a, b api.GroupOverview) int {
@@ -138,9 +139,9 @@ func (c *census) next(s *inspect.Stats, now time.Time) *census {
 	return n
 }
 
-// addTopics adds the topics, and the twins that a group reads.
-func (c *census) addTopics(last *census, topics []inspect.TopicStats) {
-	dead := map[uint16]uint64{} // by the id of the source, which is the twin's less 1
+// addTopics adds the topics, and the .dlq topics that a group reads.
+func (c *snapshot) addTopics(last *snapshot, topics []inspect.TopicStats) {
+	dead := map[uint16]uint64{} // by the id of the source, which is 1 below that of its .dlq topic
 	for _, t := range topics {
 		if !t.Twin {
 			continue
@@ -160,7 +161,7 @@ func (c *census) addTopics(last *census, topics []inspect.TopicStats) {
 			Damaged: slices.ContainsFunc(t.Partitions, func(p inspect.PartitionStats) bool { return p.Damaged }),
 			Counts:  api.Counts{Dead: dead[t.ID], InPerSecond: in.rate},
 		}
-		if t.Groups == 0 { // otherwise they count them
+		if t.Groups == 0 { // otherwise its groups count them
 			item.Delayed = t.Delayed
 		}
 		c.topics = append(c.topics, item)
@@ -168,10 +169,10 @@ func (c *census) addTopics(last *census, topics []inspect.TopicStats) {
 	slices.SortFunc(c.topics, func(a, b api.TopicOverview) int { return strings.Compare(a.Topic, b.Topic) })
 }
 
-func (c *census) addGroup(last *census, t *api.TopicOverview, g *inspect.GroupStats) {
+func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.GroupStats) {
 	out := last.settled[g.Name].read(g.Delivered+g.Dropped, c.at)
 	work := g.Lag - min(g.Lag, g.Delayed)
-	if work == 0 { // to idle is not to stand still
+	if work == 0 { // an idle group is not stalled
 		out.changedAt = c.at
 	}
 	c.settled[g.Name] = out
@@ -181,13 +182,14 @@ func (c *census) addGroup(last *census, t *api.TopicOverview, g *inspect.GroupSt
 	item.Blocked = g.Blocked
 	item.Ready -= min(item.Ready, g.Blocked)
 	stalled := c.at.Sub(out.changedAt) >= stillAfter
-	// A slow consumer holds messages long, too. But it needs no longer for one
-	// than for all that it holds.
+	// A consumer that is merely slow also holds messages for long. It counts as
+	// hung only if it could have settled all of its messages three times over
+	// in that time.
 	heldFor := time.Duration(g.OldestDelivery)
 	held := heldFor >= heldAfter && heldFor.Seconds()*float64(out.rate) > 3*float64(g.InFlight)
 	item.Still = work > 0 && (g.Members == 0 || stalled || held)
 	if g.Shared {
-		// It has no members, and a job may run for hours. It stands still only
+		// It has no members, and a job may run for hours. It is stalled only
 		// if it has work and no worker has any of it.
 		item.Still = stalled && g.InFlight == 0 && work > 0
 	}
@@ -200,7 +202,7 @@ func (c *census) addGroup(last *census, t *api.TopicOverview, g *inspect.GroupSt
 }
 
 // topic returns a topic by its name, or nil.
-func (c *census) topic(name string) *api.TopicOverview {
+func (c *snapshot) topic(name string) *api.TopicOverview {
 	i, ok := slices.BinarySearchFunc(c.topics, name, func(t api.TopicOverview, name string) int { return strings.Compare(t.Topic, name) })
 	if !ok {
 		return nil
