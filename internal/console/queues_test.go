@@ -16,7 +16,8 @@ import (
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	p, n := newTab(t), openNode(t, "", nil).dial("")
-	must(n.admin.CreateTopic(t.Context(), "jobs", api.TopicSpec{Queue: true, Order: api.OrderKey, DeadLetterTopic: "failed", Attributes: map[string]string{"team": "<b>a"}}))
+	spec := api.TopicSpec{Queue: true, Order: api.OrderKey, DeadLetterTopic: "failed", Attributes: map[string]string{"team": "<b>a"}}
+	must(n.admin.CreateTopic(t.Context(), "jobs", spec))
 	n.publish("jobs", 9, order)
 	must(n.client.Receive(t.Context(), "jobs", client.ReceiveOptions{Max: 9, Lease: time.Hour}))
 	p.visit(n.url)

@@ -120,7 +120,9 @@ func openShop(t *testing.T) *node {
 	n.consume("search.index", "indexer", acknowledge)()
 	n.consume("reminders", "notifier", working(0))
 
-	for topic, perSecond := range map[string]float64{"orders": 48, "payments": 30, "emails.outbound": 13, "invoices.pdf": 0.5, "search.index": 2, "reminders": 1, "audit.log": 6} {
+	for topic, perSecond := range map[string]float64{
+		"orders": 48, "payments": 30, "emails.outbound": 13, "invoices.pdf": 0.5, "search.index": 2, "reminders": 1, "audit.log": 6,
+	} {
 		p := must(n.client.Producer(t.Context(), topic, client.ProducerOptions{}))
 		go func() {
 			due := 0.0
@@ -140,8 +142,9 @@ func purchase(topic string, i int) client.Message {
 	name := []string{"anna", "bert", "chen", "dara", "emil", "fatima", "goran", "hana", "ines", "jun", "kofi"}[rand.N(11)]
 	city := []string{"Lisbon", "Oslo", "Kyoto", "Accra", "Lima", "Graz"}[rand.N(6)]
 	m := client.Message{
-		Key:     []byte(name),
-		Value:   fmt.Appendf(nil, `{"order":%d,"customer":%q,"total":%.2f,"currency":"EUR","ship_to":{"city":%q,"express":%t}}`, 48000+i, name, 5+200*rand.Float64(), city, rand.N(3) == 0),
+		Key: []byte(name),
+		Value: fmt.Appendf(nil, `{"order":%d,"customer":%q,"total":%.2f,"currency":"EUR","ship_to":{"city":%q,"express":%t}}`,
+			48000+i, name, 5+200*rand.Float64(), city, rand.N(3) == 0),
 		Headers: client.Headers{{Name: "content-type", Value: "application/json"}, {Name: "trace-id", Value: fmt.Sprintf("%016x", rand.Uint64())}},
 	}
 	if topic == "reminders" {

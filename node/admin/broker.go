@@ -64,7 +64,8 @@ func damagedReason(list []inspect.DamageInfo) string {
 			others = fmt.Sprintf("; %d other partitions are damaged too", n)
 		}
 	}
-	return fmt.Sprintf("partition %d of %s is damaged and accepts no new messages (diagnostic id %s)%s; the rest is served", first.Partition, first.Topic, first.DiagnosticID, others)
+	return fmt.Sprintf("partition %d of %s is damaged and accepts no new messages (diagnostic id %s)%s; the rest is served",
+		first.Partition, first.Topic, first.DiagnosticID, others)
 }
 
 func (h *handler) broker(w http.ResponseWriter, r *http.Request) {

@@ -37,7 +37,8 @@ type deadLetterScan struct {
 
 func readDeadLetterScan(p *params) *deadLetterScan {
 	s := &deadLetterScan{filter: readFilter(p)}
-	s.page = inspect.Query{Kind: inspect.QueryDeadLetters, Topic: p.required("topic"), From: p.sequences("from"), States: inspect.DeadLettersLive, Max: scanPage, Values: true}
+	s.page = inspect.Query{Kind: inspect.QueryDeadLetters, States: inspect.DeadLettersLive, Max: scanPage, Values: true}
+	s.page.Topic, s.page.From = p.required("topic"), p.sequences("from")
 	only, f := partitionList(p.Values)
 	p.failure = cmp.Or(p.failure, f)
 	if len(only) > 0 { // the others begin behind their ends

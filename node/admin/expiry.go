@@ -6,7 +6,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-var tlsExpiry = gauge("tls_expiry_timestamp_seconds", "When the certificates in force expire, in seconds since 1970, by the key of their file. Absent without TLS.", "file")
+var tlsExpiry = gauge("tls_expiry_timestamp_seconds",
+	"When the certificates in force expire, in seconds since 1970, by the key of their file. Absent without TLS.", "file")
 
 // expiries is a prometheus.Collector over the result of Options.Expiries.
 type expiries map[string]time.Time

@@ -14,7 +14,8 @@ func explanationBody(x *inspect.Explanation) Explanation {
 		Group: shownGroup(x.Group), Topic: x.Topic, Partition: x.Partition, Holds: string(x.Holds), Why: x.Why, Sequence: Uint64(x.Sequence),
 		Floor: Uint64(x.Cursor.Floor), LastSeq: Uint64(x.LastSeq), Lag: x.Cursor.Unsettled, Delayed: x.Backlog.Delayed, State: x.State,
 		Owner: Uint64(x.Owner.Member), OwnershipEpoch: Uint64(x.Owner.Epoch), LastHeardMs: s.LastHeard.Millis(), Pulling: s.Pulling,
-		Leases: s.Out, LeaseEndsMs: (s.LeaseEnds + clock.Millisecond - 1).Millis(), OldestDeliveryMs: s.OldestDelivery.Millis(), Waiting: s.Waiting, Dead: x.Cursor.Dead,
+		Leases: s.Out, LeaseEndsMs: (s.LeaseEnds + clock.Millisecond - 1).Millis(), OldestDeliveryMs: s.OldestDelivery.Millis(),
+		Waiting: s.Waiting, Dead: x.Cursor.Dead,
 		CreditCount: s.LeftCount, CreditBytes: s.LeftBytes, WindowCount: s.WindowCount, WindowBytes: s.WindowBytes,
 	}
 	b.Ready = x.Counts.Ready

@@ -11,7 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-var backupSuccess = gauge("backup_last_success_timestamp_seconds", "When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")
+var backupSuccess = gauge("backup_last_success_timestamp_seconds",
+	"When the last backup from this node was complete, in seconds since 1970. 0 if there was none.")
 
 // lastBackup is when a backup from this node was last complete. Only the
 // program that makes a backup knows that, so it reports it. It is a

@@ -135,7 +135,8 @@ func (res *reservation) makeWay(ctx context.Context) {
 // mayBeLarge reports whether an answer to q may need a reservation.
 func mayBeLarge(q *inspect.Query) bool {
 	switch q.Kind {
-	case inspect.QueryTopics, inspect.QueryQueues, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup, inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage:
+	case inspect.QueryTopics, inspect.QueryQueues, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup,
+		inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage:
 		return true
 	case inspect.QueryStats:
 		return q.Topic != "" || q.Group != ""

@@ -146,7 +146,8 @@ func TestAnswersInFlight(t *testing.T) {
 		t.Fatal(err)
 	}
 	var e Error
-	if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || resp.StatusCode != http.StatusServiceUnavailable || e.Name != "BACKPRESSURE" || !strings.Contains(e.Message, "try again") {
+	if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || resp.StatusCode != http.StatusServiceUnavailable ||
+		e.Name != "BACKPRESSURE" || !strings.Contains(e.Message, "try again") {
 		t.Fatal(resp.StatusCode, e, err)
 	}
 	resp.Body.Close()
@@ -212,7 +213,8 @@ func TestConnectionLimit(t *testing.T) {
 		t.Fatal(resp, err)
 	}
 	var e Error
-	if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || e.Code != "4001" || e.Name != "BACKPRESSURE" || !strings.Contains(e.Message, "admin_max_connections") {
+	if err := json.NewDecoder(resp.Body).Decode(&e); err != nil || e.Code != "4001" || e.Name != "BACKPRESSURE" ||
+		!strings.Contains(e.Message, "admin_max_connections") {
 		t.Fatal(e, err)
 	}
 	close(q.open)

@@ -49,18 +49,21 @@ var (
 	inFlight  = gauge("group_in_flight", "Messages that were delivered to a consumer and whose lease runs.", "topic", "group")
 	start     = gauge("group_start", "Start position of a group in messages, which a reset moves: produced - start = delivered + dropped + lag.", "topic", "group")
 	retries   = counter("group_retries_total", "Redeliveries, that is deliveries after a message's first one.", "topic", "group")
-	latency   = gauge("e2e_latency_ms", "Time from publish to first delivery over the last minute, in milliseconds. Absent while nothing is delivered.", "quantile")
+	latency   = gauge("e2e_latency_ms",
+		"Time from publish to first delivery over the last minute, in milliseconds. Absent while nothing is delivered.", "quantile")
 
 	topicDelayed = gauge("topic_delayed", "Messages of a topic that were published with a delay and are not due yet. Absent if there are none.", "topic")
-	groupDelayed = gauge("group_delayed", "The part of a group's lag that is not due yet, in a shared group also after a failure. Absent if a partitioned group has none.", "topic", "group")
-	delayedUsed  = gauge("delayed_used", "How much of max_delayed is used.")
+	groupDelayed = gauge("group_delayed",
+		"The part of a group's lag that is not due yet, in a shared group also after a failure. Absent if a partitioned group has none.", "topic", "group")
+	delayedUsed = gauge("delayed_used", "How much of max_delayed is used.")
 
-	oldestDelivery = gauge("group_oldest_delivery_seconds", "How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
-	oldest         = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")
-	members        = gauge("group_members", "Members of a group.", "topic", "group")
-	waitingDead    = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
-	groupExpired   = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
-	quarantined    = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
+	oldestDelivery = gauge("group_oldest_delivery_seconds",
+		"How long a consumer of a group has had the unsettled message that was delivered first. Absent if there is none.", "topic", "group")
+	oldest       = gauge("group_oldest_unsettled_seconds", "Age of the oldest message that a group has not settled. Absent if there is none.", "topic", "group")
+	members      = gauge("group_members", "Members of a group.", "topic", "group")
+	waitingDead  = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
+	groupExpired = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
+	quarantined  = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
 	ready         = gauge("group_ready", "The part of a group's lag that waits only for a consumer.", "topic", "group")
 	blocked       = gauge("group_blocked", "Messages that are known to wait behind their key. Only for groups with order=key.", "topic", "group")

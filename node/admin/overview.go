@@ -195,7 +195,11 @@ func (h *handler) findReason(ctx context.Context, topic, group string) (r reason
 	}
 	parts := a.Groups[0].Partitions
 	slices.SortStableFunc(parts, func(a, b inspect.GroupPartition) int {
-		return cmp.Or(cmp.Compare(b.OldestDelivery, a.OldestDelivery), cmp.Compare(b.Cursor.Handed, a.Cursor.Handed), cmp.Compare(b.Cursor.Unsettled, a.Cursor.Unsettled))
+		return cmp.Or(
+			cmp.Compare(b.OldestDelivery, a.OldestDelivery),
+			cmp.Compare(b.Cursor.Handed, a.Cursor.Handed),
+			cmp.Compare(b.Cursor.Unsettled, a.Cursor.Unsettled),
+		)
 	})
 	for _, p := range parts[:min(len(parts), reasonPartitions)] {
 		a, f := h.query(ctx, inspect.Query{Kind: inspect.QueryExplain, Topic: topic, Group: group, Partition: p.Partition}, queryTimeout)

@@ -56,7 +56,8 @@ func (h *handler) queues(w http.ResponseWriter, r *http.Request) {
 func (h *handler) queueRedrive(w http.ResponseWriter, r *http.Request) {
 	v, f := strictQuery(r)
 	p := &params{Values: v, failure: f}
-	q := inspect.Query{Kind: inspect.QueryMove, Topic: pathName(r), Letters: inspect.Letters{To: p.Get("to")}, From: p.sequences("from"), Until: p.sequences("until")}
+	q := inspect.Query{Kind: inspect.QueryMove, Topic: pathName(r), Letters: inspect.Letters{To: p.Get("to")}}
+	q.From, q.Until = p.sequences("from"), p.sequences("until")
 	limit := p.number("limit", math.MaxUint64, 1, math.MaxUint64)
 
 	var sum api.Moved

@@ -146,14 +146,16 @@ func TestCreateAndChange(t *testing.T) {
 	}
 
 	d := must(b.admin.CreateTopic(ctx, "jobs", api.TopicSpec{Queue: true, Partitions: 3, Attributes: map[string]string{"team": "b"}}))
-	if d.Created || d.Kind != api.KindQueue || d.Order != api.OrderKey || d.Partitions != 1 || d.DeadLetterTopic != "failed" || !maps.Equal(d.Attributes, spec.Attributes) {
+	if d.Created || d.Kind != api.KindQueue || d.Order != api.OrderKey || d.Partitions != 1 ||
+		d.DeadLetterTopic != "failed" || !maps.Equal(d.Attributes, spec.Attributes) {
 		t.Fatalf("%+v", d)
 	}
 	if s := settingOf(d.Queue, "delivery_max_attempts"); s.Value != 0 || s.Source != "topic" || settingOf(d.Queue, "retention_settled").Value != 1 {
 		t.Fatalf("%+v", d.Settings)
 	}
 
-	change := api.TopicChange{Settings: map[string]string{"delivery_lease_ms": "5s"}, DeadLetterTopic: new(""), Attributes: map[string]*string{"old": nil, "a": new(strings.Repeat("x", 20<<10))}}
+	change := api.TopicChange{Settings: map[string]string{"delivery_lease_ms": "5s"}, DeadLetterTopic: new("")}
+	change.Attributes = map[string]*string{"old": nil, "a": new(strings.Repeat("x", 20<<10))}
 	q := must(b.admin.ChangeTopic(ctx, "jobs", change))
 	if q.DeadLetterTopic != "" || len(q.Attributes) != 2 || q.Attributes["team"] != "a" || settingOf(q, "delivery_lease_ms").Value != 5000 {
 		t.Fatalf("%+v", q)
@@ -280,15 +282,18 @@ func TestDefaultGroupIsNotShownRaw(t *testing.T) {
 	b.send("q", jobs("", "")...)
 	b.reject("q", b.receive("q", 1)[0], "")
 	must(b.client.Receive(t.Context(), "q", client.ReceiveOptions{Group: "q", Max: 2}))
-	for request := range strings.SplitSeq("GET /metrics,GET /stats?topic=q,GET /stats?queue=q,GET /v1/groups,GET /v1/queues/q/group,GET /v1/overview,GET /v1/dlq?topic=q,"+
+	for request := range strings.SplitSeq("GET /metrics,GET /stats?topic=q,GET /stats?queue=q,GET /v1/groups,GET /v1/queues/q/group,"+
+		"GET /v1/overview,GET /v1/dlq?topic=q,"+
 		"GET /v1/dlq/search?topic=q,GET /v1/explain?topic=q&partition=0,GET /v1/message?topic=q&partition=0&sequence=1,GET /v1/tail?topic=q.dlq,"+
 		"POST /v1/queues/q/group/reset/selected?to=earliest&dry_run=true", ",") {
-		if status, body := askAs(b.server.Config.Handler, "", request); status != http.StatusOK || strings.Contains(body, "\x1f") || strings.Contains(body, `\u001f`) {
+		status, body := askAs(b.server.Config.Handler, "", request)
+		if status != http.StatusOK || strings.Contains(body, "\x1f") || strings.Contains(body, `\u001f`) {
 			t.Errorf("%s: %d %s", request, status, body)
 		}
 	}
 	groups := must(b.admin.Groups(t.Context(), "q"))
-	if own, other := groups[0], groups[1]; own.Group != "" || own.Kind != api.KindQueue || own.Ready != 1 || own.GivenUp != 1 || other.Kind != api.KindShared || other.InFlight != 2 {
+	if own, other := groups[0], groups[1]; own.Group != "" || own.Kind != api.KindQueue || own.Ready != 1 || own.GivenUp != 1 ||
+		other.Kind != api.KindShared || other.InFlight != 2 {
 		t.Fatalf("%+v", groups)
 	}
 	if r := must(b.admin.Redrive(t.Context(), "q", operator.Selection{Group: "q"})); r.Redriven != 0 {
@@ -445,7 +450,8 @@ func TestQueueRights(t *testing.T) {
 	b.send("a.q", jobs("anna", "anna")...)
 	b.receive("a.q", 2)
 	for user, sees := range map[string]bool{"consume": true, "monitor": false} {
-		if _, body := askAs(h, user, "GET /v1/explain?topic=a.q&partition=0"); strings.Contains(body, "anna") != sees || !strings.Contains(body, `"holds": "blocked"`) {
+		_, body := askAs(h, user, "GET /v1/explain?topic=a.q&partition=0")
+		if strings.Contains(body, "anna") != sees || !strings.Contains(body, `"holds": "blocked"`) {
 			t.Errorf("%s: %s", user, body)
 		}
 	}

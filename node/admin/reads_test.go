@@ -26,12 +26,15 @@ func TestReads(t *testing.T) {
 		}
 		return client.Release(errBad)
 	})
+	const (
+		groupKeys     = "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives state topic"
+		partitionKeys = "assignment_epoch blocked dead delayed floor in_flight lag last_seq member oldest_delivery_ms ownership_epoch partition ready"
+		commonKeys    = "partition producer_id producer_seq reason sequence source_partition source_sequence state text time"
+	)
 	for path, keys := range map[string]string{
-		"/v1/groups":                                 "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives state topic",
-		"/v1/groups?topic=orders":                    "assignment_epoch blocked dead delayed given_up group in_flight kind lag members membership_epoch ready receives state topic",
-		"/v1/dlq?topic=orders":                       "attempts group partition producer_id producer_seq reason sequence source_partition source_sequence state text time",
-		"/v1/dlq?topic=orders&values=true&state=all": "attempts group key partition producer_id producer_seq reason sequence source_partition source_sequence state text time value",
-		"/v1/groups/team%2Fa%20b":                    "assignment_epoch blocked dead delayed floor in_flight lag last_seq member oldest_delivery_ms ownership_epoch partition ready",
+		"/v1/groups": groupKeys, "/v1/groups?topic=orders": groupKeys, "/v1/groups/team%2Fa%20b": partitionKeys,
+		"/v1/dlq?topic=orders":                       "attempts group " + commonKeys,
+		"/v1/dlq?topic=orders&values=true&state=all": "attempts group key " + commonKeys + " value",
 	} {
 		var body List[map[string]any]
 		b.get(path, &body)
@@ -59,7 +62,8 @@ func TestReads(t *testing.T) {
 	}
 	index, err := io.ReadAll(resp.Body)
 	resp.Body.Close()
-	if err != nil || resp.StatusCode != http.StatusOK || !strings.Contains(string(index), "GET /v1/topics/{name} ") || !strings.Contains(string(index), "GET /metrics ") {
+	if err != nil || resp.StatusCode != http.StatusOK || !strings.Contains(string(index), "GET /v1/topics/{name} ") ||
+		!strings.Contains(string(index), "GET /metrics ") {
 		t.Fatalf("%v %s %s", err, resp.Status, index)
 	}
 	if status := b.call("GET", "/v2", "", nil); status != http.StatusNotFound {
@@ -101,7 +105,8 @@ func TestReadRefusals(t *testing.T) {
 		{"/stats?group=odd", 404, "UNKNOWN_GROUP"},
 	} {
 		var e Error
-		if status := b.call("GET", tc.path, "", &e); status != tc.status || e.Name != tc.name || e.Message == "" || status == 409 && !strings.Contains(e.Message, "reads topic orders: ") {
+		if status := b.call("GET", tc.path, "", &e); status != tc.status || e.Name != tc.name || e.Message == "" ||
+			status == 409 && !strings.Contains(e.Message, "reads topic orders: ") {
 			t.Errorf("%s: %d %+v", tc.path, status, e)
 		}
 	}

@@ -177,7 +177,9 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 	}
 	c.settled[g.Name] = out
 
-	item := api.GroupOverview{Group: shownGroup(g.Name), Kind: groupKind(g.Name, g.Shared), State: g.State, Members: g.Members, Receives: g.Receives, OldestMs: g.OldestMillis}
+	item := api.GroupOverview{
+		Group: shownGroup(g.Name), Kind: groupKind(g.Name, g.Shared), State: g.State, Members: g.Members, Receives: g.Receives, OldestMs: g.OldestMillis,
+	}
 	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}
 	item.Blocked = g.Blocked
 	item.Ready -= min(item.Ready, g.Blocked)

@@ -193,8 +193,10 @@ func topicStatsBody(t *inspect.TopicStats) TopicStats {
 
 func groupStatsBody(g *inspect.GroupStats) GroupStats {
 	b := GroupStats{
-		Group: shownGroup(g.Name), Topic: g.Topic, State: g.State, Members: g.Members, Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
-		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries, OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
+		Group: shownGroup(g.Name), Topic: g.Topic, State: g.State, Members: g.Members,
+		Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
+		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries,
+		OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
 		Kind: groupKind(g.Name, g.Shared), Ready: g.Ready, Blocked: g.Blocked, Receives: g.Receives,
 	}
 	for p, lag := range g.Lags {

@@ -89,7 +89,9 @@ func TestHealthLevels(t *testing.T) {
 			t.Errorf("%s", text)
 		}
 	}
-	for n, want := range map[int]string{1: "x-1); the rest", 2: "x-1); 1 other partition is damaged too; the rest", 3: "x-1); 2 other partitions are damaged too; the rest"} {
+	for n, want := range map[int]string{
+		1: "x-1); the rest", 2: "x-1); 1 other partition is damaged too; the rest", 3: "x-1); 2 other partitions are damaged too; the rest",
+	} {
 		if text := damagedReason(slices.Repeat(hit, n)); !strings.Contains(text, want) {
 			t.Error(text)
 		}
@@ -122,7 +124,8 @@ func TestUnknown(t *testing.T) {
 		var e Error
 		err = json.NewDecoder(resp.Body).Decode(&e)
 		resp.Body.Close()
-		if err != nil || resp.StatusCode != c.status || resp.Header.Get("Allow") != c.allow || e.Code != "0002" || e.Name != "UNKNOWN_OP" || !strings.Contains(e.Message, strings.TrimPrefix(c.path, "/")) {
+		if err != nil || resp.StatusCode != c.status || resp.Header.Get("Allow") != c.allow ||
+			e.Code != "0002" || e.Name != "UNKNOWN_OP" || !strings.Contains(e.Message, strings.TrimPrefix(c.path, "/")) {
 			t.Errorf("%s %s: %s, Allow %q, %+v %v", c.method, c.path, resp.Status, resp.Header.Get("Allow"), e, err)
 		}
 	}
@@ -194,14 +197,17 @@ func TestLatencyBuckets(t *testing.T) {
 func TestSeriesBounded(t *testing.T) {
 	s := &inspect.Stats{Broker: inspect.BrokerInfo{Serving: true}}
 	for i := range topicSeriesMax + 100 {
-		topic := inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%d", i), Produced: 3, Bytes: 5, Delayed: 1, Partitions: make([]inspect.PartitionStats, 16)}
+		topic := inspect.TopicStats{ID: uint16(2*i + 1), Name: fmt.Sprintf("t%d", i), Produced: 3, Bytes: 5, Delayed: 1}
+		topic.Partitions = make([]inspect.PartitionStats, 16)
 		for p := range topic.Partitions {
 			topic.Partitions[p] = inspect.PartitionStats{LastSeq: 2, Depth: 1}
 		}
 		s.Topics = append(s.Topics, topic)
 	}
 	for i := range groupSeriesMax + 100 {
-		s.Groups = append(s.Groups, inspect.GroupStats{Name: fmt.Sprintf("g%d", i), Topic: "t1", Lag: 7, Delayed: 1, Delivered: 1, HasOldest: i%2 == 0, OldestMillis: uint64(i) * 1000})
+		s.Groups = append(s.Groups, inspect.GroupStats{
+			Name: fmt.Sprintf("g%d", i), Topic: "t1", Lag: 7, Delayed: 1, Delivered: 1, HasOldest: i%2 == 0, OldestMillis: uint64(i) * 1000,
+		})
 	}
 	server := httptest.NewServer(Handler(stub{inspect.Answer{Stats: s}}, Options{}))
 	defer server.Close()

@@ -111,7 +111,8 @@ func (c *Config) warnOfClientAddrs() {
 		default:
 			continue
 		}
-		c.warnf("peers: client_addr %q of node %d %s: clients are sent there while that node leads, so set the address at which they reach it", p.ClientAddr, p.ID, why)
+		c.warnf("peers: client_addr %q of node %d %s: clients are sent there while that node leads, so set the address at which they reach it",
+			p.ClientAddr, p.ID, why)
 	}
 }
 

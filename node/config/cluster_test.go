@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-const threePeers = `"peers": [{"id": 1, "addr": "a:1", "client_addr": "a:2"}, {"id": 2, "addr": "b:1", "client_addr": "b:2"}, {"id": 7, "addr": "c:1", "client_addr": "c:2"}]`
+const threePeers = `"peers": [{"id": 1, "addr": "a:1", "client_addr": "a:2"}, {"id": 2, "addr": "b:1", "client_addr": "b:2"}, ` +
+	`{"id": 7, "addr": "c:1", "client_addr": "c:2"}]`
 
 // Goal: the keys of a cluster are checked against each other, and each mistake
 // is named.

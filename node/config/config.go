@@ -168,35 +168,46 @@ func (c *Config) crossCheck() error {
 	if c.DataDir == "" {
 		return errors.New("data_dir: must not be empty")
 	}
-	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
-	if hasTokens && c.allowAnonymous {
+	if c.hasTokens() && c.allowAnonymous {
 		c.warnf("allow_anonymous: has no effect, because token_digest_file or users_file is set: every client needs a token")
 	}
 	switch host, _, _ := stdnet.SplitHostPort(c.ListenAdmin); {
 	case !c.AdminAnonymousRead:
 	case c.Users != nil:
 		c.warnf("admin_anonymous_read: has no effect, because users_file is set: reading messages needs a user's right")
-	case hasTokens && !loopback(host):
+	case c.hasTokens() && !loopback(host):
 		c.warnf("admin_anonymous_read: anybody who reaches %s can read all messages without a token", c.ListenAdmin)
 	}
 	for _, a := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}} {
 		if err := checkAddr(a.key, a.addr); err != nil {
 			return err
 		}
-		host, _, _ := stdnet.SplitHostPort(a.addr)
-		if hasTokens || loopback(host) {
-			continue
+		if err := c.checkExposure(a.key, a.addr); err != nil {
+			return err
 		}
-		if a.key == "listen_client" {
-			if !c.allowAnonymous {
-				return fmt.Errorf("listen_client: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", a.addr)
-			}
-			c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", a.addr)
-			continue
-		}
+	}
+	return nil
+}
+
+// hasTokens reports whether clients need a token.
+func (c *Config) hasTokens() bool { return len(c.TokenDigests) > 0 || c.Users != nil }
+
+// checkExposure refuses a port that other machines reach without a token,
+// unless allow_anonymous is set. For the admin port it only warns.
+func (c *Config) checkExposure(key, addr string) error {
+	switch host, _, _ := stdnet.SplitHostPort(addr); {
+	case c.hasTokens() || loopback(host):
+	case key == "listen_admin":
 		if c.AdminTLS == nil || c.AdminTLS().ClientAuth != tls.RequireAndVerifyClientCert {
-			c.warnf("listen_admin: %s is reachable from other machines without a token, so anybody there can read messages and reset groups; set users_file, or listen on 127.0.0.1", a.addr)
+			c.warnf("listen_admin: %s is reachable from other machines without a token, so anybody there can read messages and reset groups; "+
+				"set users_file, or listen on 127.0.0.1", addr)
 		}
+	case c.allowAnonymous:
+		c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; "+
+			"outside development, set users_file", addr)
+	default:
+		return fmt.Errorf("%s: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; "+
+			"for development only, set allow_anonymous", key, addr)
 	}
 	return nil
 }

@@ -27,7 +27,8 @@ func TestDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.ListenClient != "127.0.0.1:7188" || c.SegmentMaxBytes != 64<<20 || c.CreditInitialBytes != 2<<20 || c.StorageReserve != (Reserve{10, 10 << 30}) || c.PublishRateLimit != 0 || !c.MetricsEnabled {
+	if c.ListenClient != "127.0.0.1:7188" || c.SegmentMaxBytes != 64<<20 || c.CreditInitialBytes != 2<<20 ||
+		c.StorageReserve != (Reserve{10, 10 << 30}) || c.PublishRateLimit != 0 || !c.MetricsEnabled {
 		t.Fatalf("%+v", c)
 	}
 }
@@ -35,7 +36,8 @@ func TestDefaults(t *testing.T) {
 // Goal: flags win over the file, the file wins over defaults, and Print shows
 // it.
 func TestSources(t *testing.T) {
-	f := write(t, "c.json", `{"_comment": ["any", {"thing": 1}], "node_id": 7, "segment_max_bytes": "1MiB", "publish_rate_limit": "off", "storage_reserve": "5%", "metrics_enabled": false}`)
+	f := write(t, "c.json", `{"_comment": ["any", {"thing": 1}], "node_id": 7, "segment_max_bytes": "1MiB", `+
+		`"publish_rate_limit": "off", "storage_reserve": "5%", "metrics_enabled": false}`)
 	c, err := Load([]string{"--config", f, "--node-id", "9", "--check-config"}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +46,9 @@ func TestSources(t *testing.T) {
 	if err := c.Print(&b); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"node_id\t9\tflag\n", "segment_max_bytes\t1MiB\tfile\n", "storage_reserve\t5%\tfile\n", "metrics_enabled\tfalse\tfile\n", "data_dir\t./data\tdefault\n"} {
+	for _, want := range []string{
+		"node_id\t9\tflag\n", "segment_max_bytes\t1MiB\tfile\n", "storage_reserve\t5%\tfile\n", "metrics_enabled\tfalse\tfile\n", "data_dir\t./data\tdefault\n",
+	} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("missing %q in\n%s", want, b.String())
 		}

@@ -64,7 +64,8 @@ func TestTilde(t *testing.T) {
 	if err := os.WriteFile("~/mq/"+format.SuperblockName, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if c, warnings, err := loadFile(t, "--config", `{"data_dir": "~/mq"}`); err != nil || c.DataDir != "~/mq" || !strings.Contains(warnings, "holds a broker's files") {
+	if c, warnings, err := loadFile(t, "--config", `{"data_dir": "~/mq"}`); err != nil || c.DataDir != "~/mq" ||
+		!strings.Contains(warnings, "holds a broker's files") {
 		t.Fatal(c, warnings, err)
 	}
 }
@@ -78,7 +79,8 @@ func TestUsersAndDigestForms(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
-	want := &access.User{Name: "u", Digests: []access.Digest{{0xab}}, Rules: []access.Rule{{Rights: access.Publish, Pattern: "orders"}}, Quota: access.Quota{BytesPerSecond: 1e7}}
+	want := &access.User{Name: "u", Digests: []access.Digest{{0xab}}, Rules: []access.Rule{{Rights: access.Publish, Pattern: "orders"}}}
+	want.Quota.BytesPerSecond = 1e7
 	user := `{"name": "u", "digests": "` + digest + `", "publish": "orders", "bytes_per_second": "10MB",},`
 	for text, warning := range map[string]string{
 		windows(`{"Users": [` + user + "\n]} // end"):                           "",
@@ -86,14 +88,16 @@ func TestUsersAndDigestForms(t *testing.T) {
 		`{"users": [{"name": "a", "operate": [">"]}], "users": [` + user + "]}": `"users" appears twice`,
 	} {
 		c, warnings, err := loadFile(t, "--users-file", text)
-		if err != nil || !reflect.DeepEqual(c.Users().Find(access.Digest{0xab}).User, want) || !strings.Contains(warnings, warning) || (warnings == "") != (warning == "") {
+		if err != nil || !reflect.DeepEqual(c.Users().Find(access.Digest{0xab}).User, want) ||
+			!strings.Contains(warnings, warning) || (warnings == "") != (warning == "") {
 			t.Errorf("%q: %s, %v", text, warnings, err)
 		}
 	}
 	for member, cause := range map[string]string{
 		`"publish": 1`: "a list of strings", `"monitor": "yes"`: "true or false", `"max_connections": 1.5`: "whole number", `"read": []`: "unknown field",
 	} {
-		if _, _, err := loadFile(t, "--users-file", "{\"users\": [{\n"+member+"}]}"); err == nil || !strings.Contains(err.Error(), cause) || !strings.Contains(err.Error(), "line 2") {
+		if _, _, err := loadFile(t, "--users-file", "{\"users\": [{\n"+member+"}]}"); err == nil || !strings.Contains(err.Error(), cause) ||
+			!strings.Contains(err.Error(), "line 2") {
 			t.Errorf("%s: %v", member, err)
 		}
 	}

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	stdnet "net"
 	"net/url"
 	"strings"
 )
@@ -34,11 +33,10 @@ func (c *Config) resolveHTTP() error {
 		listen.text = "off"
 		c.values["listen_http"] = listen
 	}
-	hasTokens := len(c.TokenDigests) > 0 || c.Users != nil
 	if listen.text == "off" {
 		// The console needs the origins too. A wrong one must not stop a broker
 		// that has no HTTP port, because earlier releases ignored it there.
-		if err := c.resolveOrigins(hasTokens); err != nil {
+		if err := c.resolveOrigins(); err != nil {
 			c.warnf("%v", err)
 		}
 		return nil
@@ -48,16 +46,13 @@ func (c *Config) resolveHTTP() error {
 	}
 	c.HTTP.Listen = listen.text
 
-	if host, _, _ := stdnet.SplitHostPort(listen.text); !hasTokens && !loopback(host) {
-		if !c.allowAnonymous {
-			return fmt.Errorf("listen_http: %s is reachable from other machines; set token_digest_file or users_file first, or listen on 127.0.0.1; for development only, set allow_anonymous", listen.text)
-		}
-		c.warnf("allow_anonymous: NO AUTHENTICATION: anybody who reaches %s can read, publish and delete everything; outside development, set users_file", listen.text)
+	if err := c.checkExposure("listen_http", listen.text); err != nil {
+		return err
 	}
-	return c.resolveOrigins(hasTokens)
+	return c.resolveOrigins()
 }
 
-func (c *Config) resolveOrigins(hasTokens bool) error {
+func (c *Config) resolveOrigins() error {
 	list := c.values["http_allowed_origins"].text
 	if list == unset {
 		return nil
@@ -66,7 +61,7 @@ func (c *Config) resolveOrigins(hasTokens bool) error {
 		origin = strings.ToLower(strings.TrimSuffix(origin, "/"))
 		u, err := url.Parse(origin)
 		switch {
-		case origin == "*" && !hasTokens:
+		case origin == "*" && !c.hasTokens():
 			return fmt.Errorf("http_allowed_origins: with * and no tokens, any web page could read and delete everything: name the origins, or set users_file")
 		case origin == "*":
 		case err != nil || u.Host == "" || strings.Contains(u.Host, "*") || origin != u.Scheme+"://"+u.Host:

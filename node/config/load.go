@@ -81,7 +81,8 @@ func (c *Config) flagSet() *pflag.FlagSet {
 	flags.SortFlags = false
 	flags.String("config", "", "JSON file with these settings, named with underscores; variables and flags override it")
 	flags.BoolVar(&c.CheckOnly, "check-config", false, "check the configuration, print every setting with its source, and exit")
-	flags.StringVar(&c.HealthCheck, "health-check", "", "ask the broker that runs with this configuration whether it is ready, live or healthy, and exit with 0 or 1")
+	flags.StringVar(&c.HealthCheck, "health-check", "",
+		"ask the broker that runs with this configuration whether it is ready, live or healthy, and exit with 0 or 1")
 	flags.Lookup("health-check").NoOptDefVal = "ready"
 	flags.BoolVar(&c.LocalCluster, "local-cluster", false, "start a cluster of three on this machine, to try one")
 	flags.BoolVar(&c.LocalNode, "local-node", false, "")

@@ -22,7 +22,8 @@ func (c *Config) resolveNodeID(env environment) error {
 		c.NodeID = p.ID
 		c.values["node_id"] = value{text: strconv.Itoa(int(p.ID)), number: int64(p.ID), source: "hostname"}
 	case !meansFirst:
-		return fmt.Errorf("node_id: the host name %q is not that of exactly one node in peers: set node_id (%s), or the host name", env.hostName, variableName("node_id"))
+		return fmt.Errorf("node_id: the host name %q is not that of exactly one node in peers: set node_id (%s), or the host name",
+			env.hostName, variableName("node_id"))
 	}
 	return nil
 }

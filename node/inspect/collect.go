@@ -163,7 +163,10 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 			ts.Bytes += v.Bytes
 			ts.Plain += v.Plain
 			ts.Delayed += i.view.DelayedIn(t.ID, op.PartitionID(p))
-			ts.Partitions[p] = PartitionStats{LastSeq: uint64(v.LastSeq), Depth: i.view.Kept(t.ID, op.PartitionID(p)), Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil}
+			ts.Partitions[p] = PartitionStats{
+				LastSeq: uint64(v.LastSeq), Depth: i.view.Kept(t.ID, op.PartitionID(p)),
+				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
+			}
 		}
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}

@@ -68,6 +68,9 @@ type Explanation struct {
 	reading  bool   // the key is being read
 }
 
+// owner returns the owner of the partition in words.
+func (x *Explanation) owner() string { return "member " + utoa(uint64(x.Owner.Member)) }
+
 // answerExplain answers for the group that the query names, or else for all
 // that read the topic.
 func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
@@ -184,9 +187,10 @@ func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, stri
 		return i.reasonIdle(HoldNothing, "everything is settled")
 	case x.Backlog.Oldest == 0:
 		left := clock.Duration(x.NextDue-i.source.Now().Wall) * clock.Millisecond
-		return i.reasonIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: message "+utoa(x.Sequence)+" is due in "+seconds(left))
+		return i.reasonIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: "+
+			"message "+utoa(x.Sequence)+" is due in "+seconds(left))
 	case x.Owner.Away && len(g.Members) > 0 && g.HoldUntil == 0:
-		return HoldReturning, "member " + utoa(uint64(x.Owner.Member)) + " had messages of the partition under the last leader, and has 10 s to come back: wait"
+		return HoldReturning, x.owner() + " had messages of the partition under the last leader, and has 10 s to come back: wait"
 	case i.groupState(g) == machine.GroupHeld && !s.Owned:
 		return HoldReturning, "the broker has just started and gives the group's members one second to come back: wait"
 	case len(g.Members) == 0:
@@ -194,11 +198,13 @@ func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, stri
 	case s.Leaving:
 		return HoldLeaving, "the partition's owner was silent or lost its connection, and is being removed from the group: wait"
 	case x.Owner.Revoking:
-		return HoldRevoking, "the partition is moving from member " + utoa(uint64(x.Owner.Member)) + " to member " + utoa(uint64(x.Owner.Target)) + ": the broker waits for the old owner's CONTROL_ACK, at most 10 s, or up to revoke_max_ms while its handlers finish"
+		return HoldRevoking, "the partition is moving from " + x.owner() + " to member " + utoa(uint64(x.Owner.Target)) +
+			": the broker waits for the old owner's CONTROL_ACK, at most 10 s, or up to revoke_max_ms while its handlers finish"
 	case !s.Owned || !s.Told:
-		return HoldUntold, "member " + utoa(uint64(x.Owner.Member)) + " owns the partition but has not been notified yet: its SUB is being answered"
+		return HoldUntold, x.owner() + " owns the partition but has not been notified yet: its SUB is being answered"
 	case s.CannotDefer:
-		return HoldDelayedFull, "message " + utoa(uint64(s.NextFirst)) + " is not due, and the group cannot go past it because twice max_delayed is used: delete groups that nobody needs, or raise max_delayed"
+		return HoldDelayedFull, "message " + utoa(uint64(s.NextFirst)) + " is not due, and the group cannot go past it because twice max_delayed is used: " +
+			"delete groups that nobody needs, or raise max_delayed"
 	case s.Full:
 		return HoldInFlightFull, "max_unsettled is " + utoa(uint64(s.MaxUnsettled)) + ", and so many messages are delivered and not settled: settle some of them"
 	}
@@ -232,7 +238,7 @@ func (i *Inspector) reasonDelivered(g machine.GroupView, d *machine.DeliveryView
 		if sent, ends, ok := i.sessions.Lease(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence)); ok {
 			ago, lease = " "+seconds(sent)+" ago", "; its lease ends in "+seconds(ends)
 		}
-		return HoldLease, message + " was delivered to member " + utoa(uint64(x.Owner.Member)) + ago + " (attempt " + utoa(uint64(d.Attempts)) + ") and is not acknowledged yet" + lease
+		return HoldLease, message + " was delivered to " + x.owner() + ago + " (attempt " + utoa(uint64(d.Attempts)) + ") and is not acknowledged yet" + lease
 	case machine.DeliveryWaiting:
 		if now := i.source.LogTime(); d.Due > now {
 			return HoldBackoff, message + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " charged); its next delivery is due in " +
@@ -245,7 +251,8 @@ func (i *Inspector) reasonDelivered(g machine.GroupView, d *machine.DeliveryView
 // reasonDead finds the reason for a message that has used up its attempts.
 func (i *Inspector) reasonDead(t machine.TopicView, message string) (Hold, string) {
 	if i.lacksDeadLetterTopic(t) {
-		return HoldNoDeadLetterTopic, message + " has used up its attempts, and the dead-letter topic " + t.DeadLetterTopic + " does not exist: create it, or change dead_letter_topic"
+		return HoldNoDeadLetterTopic, message + " has used up its attempts, and the dead-letter topic " + t.DeadLetterTopic + " does not exist: " +
+			"create it, or change dead_letter_topic"
 	}
 	why := message + " has used up its attempts, and its dead letter is not written yet"
 	if i.source.LowSpace() {
@@ -269,19 +276,21 @@ func (i *Inspector) reasonDue(g machine.GroupView, x *Explanation) (Hold, string
 	case s.Stuck || found == session.LookupDamaged || found == session.LookupMissing:
 		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"
 	case size > s.WindowBytes || s.Oversized:
-		return HoldTooLarge, message + " has " + counted(size, "byte") + ", but its owner accepts at most " + utoa(s.WindowBytes) + ": raise the consumer's credit_bytes"
+		return HoldTooLarge, message + " has " + counted(size, "byte") + ", but its owner accepts at most " + utoa(s.WindowBytes) +
+			": raise the consumer's credit_bytes"
 	case s.LeftCount == 0 || s.LeftBytes == 0 || size > s.LeftBytes:
-		return HoldNoCredit, "member " + utoa(uint64(x.Owner.Member)) + " has credit left for only " + counted(uint64(s.LeftCount), "message") + " and " + counted(s.LeftBytes, "byte") + ": its client gives back too little credit"
+		return HoldNoCredit, x.owner() + " has credit left for only " + counted(uint64(s.LeftCount), "message") + " and " + counted(s.LeftBytes, "byte") +
+			": its client gives back too little credit"
 	case i.sessions.HeldBack(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence), size):
-		return HoldShared, "member " + utoa(uint64(x.Owner.Member)) + " holds " + counted(uint64(s.Out), "message") + " of the partition, and the rest of its credit is for its other partitions: its handlers are slow"
+		return HoldShared, x.owner() + " holds " + counted(uint64(s.Out), "message") + " of the partition, and the rest of its credit is for its other partitions: its handlers are slow"
 	case !s.Pulling:
-		return HoldNoPull, "member " + utoa(uint64(x.Owner.Member)) + " does not request messages: it is paused, busy or hangs; the broker last heard from it " + millis(s.LastHeard) + " ago"
+		return HoldNoPull, x.owner() + " does not request messages: it is paused, busy or hangs; the broker last heard from it " + millis(s.LastHeard) + " ago"
 	case s.Behind:
-		return HoldBehind, "member " + utoa(uint64(x.Owner.Member)) + " does not read the messages that were sent to it: its connection is full"
+		return HoldBehind, x.owner() + " does not read the messages that were sent to it: its connection is full"
 	case s.Reading || found == session.LookupPending:
 		return HoldReading, message + " is being read from disk"
 	}
-	return HoldPullWaits, "a PULL of member " + utoa(uint64(x.Owner.Member)) + " waits because fewer bytes are available than its min_bytes: lower min_bytes"
+	return HoldPullWaits, "a PULL of " + x.owner() + " waits because fewer bytes are available than its min_bytes: lower min_bytes"
 }
 
 // wallAt returns wall-clock time at a log time that is still to come, as far as

@@ -79,14 +79,17 @@ func (s *sharedStall) ready() (Hold, string) {
 
 	switch {
 	case !isRetry && uint64(s.queue.Handed()) >= maxUnsettled:
-		return HoldInFlightFull, "max_unsettled is " + utoa(maxUnsettled) + ", and so many messages are in flight or wait for their retry: settle some of them, or add partitions"
+		return HoldInFlightFull, "max_unsettled is " + utoa(maxUnsettled) + ", and so many messages are in flight or wait for their retry: " +
+			"settle some of them, or add partitions"
 	case n.OldestReady >= s.queue.NextFirst() && n.OldestBlocked != 0 && uint64(s.queue.Parked()) >= maxBlocked:
 		s.findKey()
-		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
+		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: " +
+			"raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
 	case s.x.Receives == 0 && s.group.Leases == 0:
 		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
 	case s.x.Receives == 0:
-		return HoldWorkersBusy, message + " is ready, and the workers have " + counted(uint64(s.group.Leases), "message") + " in flight and ask for no more: add workers"
+		return HoldWorkersBusy, message + " is ready, and the workers have " + counted(uint64(s.group.Leases), "message") + " in flight and ask for no more: " +
+			"add workers"
 	}
 	if _, found := s.source.Record(s.group.Topic, s.part, n.OldestReady); found == session.LookupDamaged || found == session.LookupMissing {
 		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"
@@ -98,7 +101,8 @@ func (s *sharedStall) ready() (Hold, string) {
 	case leader.LacksMemory:
 		return HoldGroupsFull, message + " waits because groups_max_bytes is used up: settle messages, delete groups that nobody needs, or raise groups_max_bytes"
 	case leader.CannotDefer:
-		return HoldDelayedFull, "the group cannot go past a delayed message to " + message + " because twice max_delayed is used: delete groups that nobody needs, or raise max_delayed"
+		return HoldDelayedFull, "the group cannot go past a delayed message to " + message + " because twice max_delayed is used: " +
+			"delete groups that nobody needs, or raise max_delayed"
 	}
 	return HoldReading, message + " is being read from disk, or handed to a worker"
 }

@@ -20,7 +20,9 @@ func encode(c Content) string {
 // Goal: any key and value survive JSON byte for byte, and never become U+FFFD.
 // UTF-8 stays readable, and nothing takes more than about twice its size.
 func FuzzContent(f *testing.F) {
-	for _, s := range []string{"", "plain", "\xff\xfe", "zürich", "a\x00b", "<b>&\u2028", "\ufffd", "{\"a\":\"b\"}", strings.Repeat("\x00", 99), strings.Repeat("\"", 99), "\xe2\x80"} {
+	for _, s := range []string{
+		"", "plain", "\xff\xfe", "zürich", "a\x00b", "<b>&\u2028", "\ufffd", "{\"a\":\"b\"}", strings.Repeat("\x00", 99), strings.Repeat("\"", 99), "\xe2\x80",
+	} {
 		f.Add([]byte(s), []byte(s))
 	}
 	f.Fuzz(func(t *testing.T, key, value []byte) {

@@ -47,7 +47,8 @@ async function fromOtherTopics(topic) {
     table([
       { title: "Message", cell: (d) => link("message", { topic, partition: d.partition, sequence: d.sequence }, `${d.partition} · ${d.sequence}`) },
       { title: "Claims to be from", kind: "clip", cell: (d) => inline(d.source_topic ?? "") },
-      { title: "A redrive moves it to", kind: "clip", cell: (d) => (d.redrive_to ? link("topic", { topic: d.redrive_to }, d.redrive_to) : "nowhere: it stays") },
+      { title: "A redrive moves it to", kind: "clip",
+        cell: (d) => (d.redrive_to ? link("topic", { topic: d.redrive_to }, d.redrive_to) : "nowhere: it stays") },
       { title: "Error", kind: "prose wide", cell: (d) => d.text },
     ], items),
     note(done ? "" : `These are the first ${number(items.length)}. `, "To move them, run ", h("code", {}, "mortarmq dlq redrive TOPIC --named"), "."));
@@ -130,11 +131,13 @@ class DeadLetterList {
   draw() {
     if (this.listing.cancelled || !this.listing.next || !this.counting.next) return;
     if (this.counting.done && this.total === 0) {
-      update(this.place, h("div", { class: "all" }, card("", note(this.filter.text ? "No dead letter matches." : "This topic has no dead letters of its own."))));
+      update(this.place, h("div", { class: "all" },
+        card("", note(this.filter.text ? "No dead letter matches." : "This topic has no dead letters of its own."))));
       return;
     }
     update(this.place, this.errorList(), card("", this.toolbar(), this.table(),
-      !this.listing.done && h("div", { class: "foot" }, h("span", {}, `${number(this.rows.length)} shown.`), h("button", { onclick: action(() => this.list()) }, "Show more"))));
+      !this.listing.done && h("div", { class: "foot" }, h("span", {}, `${number(this.rows.length)} shown.`),
+        h("button", { onclick: action(() => this.list()) }, "Show more"))));
   }
 
   errorList() {
@@ -196,8 +199,10 @@ class DeadLetterList {
     };
     /** @type {Column<DeadLetter>[]} */
     const columns = [
-      { title: "Message and error", kind: "grow", cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
-        d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"), h("small", { class: "alarm" }, d.text || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
+      { title: "Message and error", kind: "grow",
+        cell: (d) => h("button", { class: "letter", "aria-expanded": String(this.opened.has(idOf(d))), onclick: action(() => this.toggle(d)) },
+        d.bytes > 0 ? inline(d.value, d.value_encoding, String(this.filter.text ?? "")) : inline("(empty)"),
+          h("small", { class: "alarm" }, d.text || (d.reason === "rejected" ? "rejected" : "no attempt was acknowledged"))) },
       { title: "Group", kind: "clip wide", cell: (d) => groupName(d.group) },
       { title: "Failed", kind: "wide faint", cell: (d) => d.time && time(d.time) },
     ];

@@ -52,7 +52,8 @@ export function groupPage({ root, topic, params, me }) {
 async function purge(path, name) {
   /** @type {Group} */
   const { lag } = await get(path);
-  const consequence = `It has ${counted(lag, "unsettled message")} now. They are dropped, also those in flight and delayed, and those that arrive until you confirm.`;
+  const consequence = `It has ${counted(lag, "unsettled message")} now. ` +
+    `They are dropped, also those in flight and delayed, and those that arrive until you confirm.`;
   if (!await ask(`Purge ${name}?`, consequence, "Purge", "danger")) return;
   const { purged } = await post(`${path}/purge`, {});
   toast(`Purged: ${counted(purged, "message")}.`);

@@ -142,7 +142,8 @@ function drawAccount() {
   };
   update(fixed("#account"),
     me?.user && h("span", { class: "user" }, me.user),
-    me?.login === "tokens" && !hasToken() && link("login", {}, me.may.includes("read") ? "Sign in to make changes" : "Sign in to read messages and make changes"),
+    me?.login === "tokens" && !hasToken() &&
+      link("login", {}, me.may.includes("read") ? "Sign in to make changes" : "Sign in to read messages and make changes"),
     me && hasToken() && h("button", { class: "quiet", onclick: signOut }, "Sign out"),
     h("button", { class: "quiet", id: "theme", title: "Light or dark", "aria-label": "Switch between light and dark", onclick: switchTheme }, "◐"));
 }

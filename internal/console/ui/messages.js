@@ -31,7 +31,8 @@ export function messagesPage(view) {
   };
 
   /** @type {(name: string, placeholder: string) => HTMLInputElement} */
-  const input = (name, placeholder) => h("input", { type: "search", name, placeholder, value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
+  const input = (name, placeholder) =>
+    h("input", { type: "search", name, placeholder, value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
   const submit = () => {
     remember(view, Object.fromEntries([...bar.querySelectorAll("input")].map((i) => [i.name, i.value || undefined])));
     return begin();
@@ -64,7 +65,8 @@ function liveList(place, topic, partitions) {
     draw();
   };
   const draw = () => update(place,
-    h("div", { class: "head" }, h("h2", {}, "Newest messages", paused ? badge("plain", "paused") : badge("good", "live")), h("button", { onclick: toggle }, paused ? "Resume" : "Pause")),
+    h("div", { class: "head" },
+      h("h2", {}, "Newest messages", paused ? badge("plain", "paused") : badge("good", "live")), h("button", { onclick: toggle }, paused ? "Resume" : "Pause")),
     rows.length > 0 ? messageTable(topic, rows) : note("The topic holds no message. New ones appear here."));
 
   return async () => {
@@ -179,7 +181,8 @@ export function messagePage({ root, topic, params }) {
       /** @type {Found<Message>} */
       const found = await get("v1/search", { topic, ...only(Number(partition), sequence), cut: shownBytes });
       const m = found.items.find((item) => item.sequence === sequence);
-      update(content, card("", m ? h("div", { class: "detail" }, facts(m, [["Published", time(m.time)]]), h("div", {}, value(m))) : note("Retention has removed this message.")));
+      update(content, card("", m ? h("div", { class: "detail" }, facts(m, [["Published", time(m.time)]]), h("div", {}, value(m)))
+        : note("Retention has removed this message.")));
     }
     update(groups, card("In each group", items.length === 0 ? note("No group reads this topic.") : table([
       { title: "Group", kind: "name", cell: (s) => groupLink(topic, s.group) },

@@ -94,5 +94,6 @@ export function facts(m, first) {
     first.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, fact)]),
     h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes)),
     m.key && [h("dt", {}, "Key"), h("dd", {}, inline(m.key, m.key_encoding))],
-    m.headers && [h("dt", {}, "Headers"), h("dd", {}, m.headers.map((x) => h("div", {}, h("code", { class: "name" }, `${x.name}: `), inline(x.value, x.value_encoding))))]);
+    m.headers && [h("dt", {}, "Headers"), h("dd", {},
+      m.headers.map((x) => h("div", {}, h("code", { class: "name" }, `${x.name}: `), inline(x.value, x.value_encoding))))]);
 }

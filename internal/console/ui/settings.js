@@ -55,7 +55,8 @@ export function settingsCard(path, owner, mayChange) {
   const draw = (settings) => {
     drawn = JSON.stringify(settings);
     rows.replaceChildren(...settings.map((s) => h("label", {},
-      h("span", {}, h("code", {}, s.name), s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name])),
+      h("span", {}, h("code", {}, s.name), s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`),
+        h("small", {}, meanings[s.name])),
       mayChange ? h("input", { name: s.name, value: spell(s), placeholder: "default", autocomplete: "off" }) : h("code", {}, spell(s)))));
   };
 

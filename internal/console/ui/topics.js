@@ -19,12 +19,14 @@ const deadPage = (me) => (me.may.includes("watch") && !me.may.includes("read") ?
 
 /** @type {(me: Identity) => SortColumn[]} */
 const columns = (me) => [
-  { sort: "name", title: "Topic", kind: "name", cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.kind === "queue" && badge("info", "queue"), t.damaged && badge("bad", "damaged")] },
+  { sort: "name", title: "Topic", kind: "name",
+    cell: (t) => [link("topic", { topic: t.topic }, t.topic), t.kind === "queue" && badge("info", "queue"), t.damaged && badge("bad", "damaged")] },
   { sort: "ready", title: "Ready", kind: "number", cell: (t) => figure(t.ready) },
   { sort: "blocked", title: "Blocked", kind: "number", cell: (t) => figure(t.blocked) },
   { sort: "in_flight", title: "In flight", kind: "number wide", cell: (t) => figure(t.in_flight) },
   { sort: "delayed", title: "Delayed", kind: "number wide", cell: (t) => figure(t.delayed) },
-  { sort: "dead", title: "Dead", kind: "number", cell: (t) => (t.dead ? link(deadPage(me), { topic: t.topic }, h("span", { class: "alarm" }, number(t.dead))) : figure(0)) },
+  { sort: "dead", title: "Dead", kind: "number",
+    cell: (t) => (t.dead ? link(deadPage(me), { topic: t.topic }, h("span", { class: "alarm" }, number(t.dead))) : figure(0)) },
   { sort: "oldest", title: "Oldest", kind: "number", cell: (t) => figure(t.oldest_ms, duration) },
   { sort: "in", title: "In", kind: "number wide", cell: (t) => figure(t.in_per_second, rate) },
   { sort: "out", title: "Out", kind: "number wide", cell: (t) => figure(t.out_per_second, rate) },

@@ -116,7 +116,8 @@ export const field = (label, control, kind = "") => h("label", { class: `field $
  */
 export function filterInput(view, name, placeholder, changed) {
   let timer = 0;
-  const input = h("input", { type: "search", name, placeholder, "aria-label": placeholder, value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
+  const input = h("input", { type: "search", name, placeholder, "aria-label": placeholder,
+    value: view.params.get(name) ?? "", autocomplete: "off", spellcheck: "false" });
   input.addEventListener("input", () => {
     clearTimeout(timer);
     timer = setTimeout(() => {

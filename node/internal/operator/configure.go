@@ -34,7 +34,8 @@ func (c *change) proposeConfigure(q *inspect.Query) {
 		return
 	}
 	if !t.Attributes.Changed(wanted.Attributes).Valid() {
-		c.end(wire.CodeMalformedPayload, fmt.Sprintf("a topic has at most %d attributes, with %d bytes together: remove some", op.AttributesMax, op.AttributesBytesMax))
+		c.end(wire.CodeMalformedPayload,
+			fmt.Sprintf("a topic has at most %d attributes, with %d bytes together: remove some", op.AttributesMax, op.AttributesBytesMax))
 		return
 	}
 	o := wanted.Op()
