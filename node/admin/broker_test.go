@@ -3,72 +3,43 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/node"
+	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/driver"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/session"
-	"github.com/mortarmq/mortarmq/node/store"
 )
 
 // broker is a real broker with its admin port on a test server.
 type broker struct {
 	t      *testing.T
 	driver *driver.Driver
-	addr   string
 	server *httptest.Server
-	token  string
 	client *client.Client
 }
 
 func newBroker(t *testing.T, o Options, token string) *broker {
 	t.Helper()
-	h, err := driver.Open(driver.Options{
-		DataDir: t.TempDir(), ListenClient: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
-		Node: node.Config{
-			NewClusterID: [16]byte{1}, Version: "test", Session: session.Config{TokenDigests: o.TokenDigests},
-			Settings: op.Settings{DeliveryMaxAttempts: 2, RetryBackoffBaseMs: 100, PartitionDefaultCount: 2},
-			Store:    store.Options{NodeID: 1, JournalFileBytes: 4 << 20, ReservePercent: -1, ReserveBytes: -1},
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- h.Run(context.Background()) }()
-	b := &broker{t: t, driver: h, addr: h.ClientAddr(), server: httptest.NewServer(Handler(h, o)), token: token}
+	options := testbroker.Options(t)
+	options.Node.Session.TokenDigests = o.TokenDigests
+	options.Node.Settings = op.Settings{DeliveryMaxAttempts: 2, RetryBackoffBaseMs: 100, PartitionDefaultCount: 2}
+	d, stop := testbroker.Start(t, options)
+	server := httptest.NewServer(Handler(d, o))
 	t.Cleanup(func() {
-		if b.client != nil {
-			b.client.Close()
-		}
-		h.Stop()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-		b.server.Close()
-		h.Close()
+		stop() // it ends the requests for which Close waits
+		server.Close()
 	})
-	b.client, err = client.Dial(context.Background(), client.Options{Addrs: []string{b.addr}, Token: token})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
+	return &broker{t: t, driver: d, server: server, client: testbroker.Dial(t, d.ClientAddr(), token)}
 }
 
 // call makes a request and decodes the answer's body. It returns the status.
@@ -113,53 +84,17 @@ func (b *broker) get(path string, body any) {
 
 func (b *broker) publish(topic string, n int) {
 	b.t.Helper()
-	ctx := context.Background()
-	p, err := b.client.Producer(ctx, topic, client.ProducerOptions{})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	var messages []client.Message
 	for i := range n {
-		if _, err := p.Publish(ctx, client.Message{Key: fmt.Append(nil, i), Value: fmt.Append(nil, "value ", i)}); err != nil {
-			b.t.Fatal(err)
-		}
+		messages = append(messages, client.Message{Key: fmt.Append(nil, i), Value: fmt.Append(nil, "value ", i)})
 	}
-	if err := p.Close(ctx); err != nil {
-		b.t.Fatal(err)
-	}
+	testbroker.Publish(b.t, b.client, topic, messages...)
 }
 
-// consume runs a consumer until it has handled n messages. Calls of handle do
-// not overlap, even for different partitions.
+// consume runs a consumer until it has handled n messages.
 func (b *broker) consume(topic, group string, n int, handle func(*client.Delivery) error) {
 	b.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	c, err := b.client.Consumer(ctx, topic, group, client.ConsumerOptions{RetryBackoffMax: time.Second})
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	var handled atomic.Int64
-	var handling sync.Mutex
-	enough := make(chan struct{})
-	go func() {
-		select {
-		case <-enough:
-			c.Stop(ctx)
-		case <-ctx.Done():
-		}
-	}()
-	err = c.Run(ctx, func(_ context.Context, d *client.Delivery) error {
-		handling.Lock()
-		defer handling.Unlock()
-		err := handle(d)
-		if handled.Add(1) == int64(n) {
-			close(enough)
-		}
-		return err
-	})
-	if err != nil {
-		b.t.Fatalf("%d of %d messages: %v", handled.Load(), n, err)
-	}
+	testbroker.Consume(b.t, b.client, topic, group, n, handle)
 }
 
 var errBad = errors.New("bad")
