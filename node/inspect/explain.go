@@ -282,7 +282,8 @@ func (i *Inspector) reasonDue(g machine.GroupView, x *Explanation) (Hold, string
 		return HoldNoCredit, x.owner() + " has credit left for only " + counted(uint64(s.LeftCount), "message") + " and " + counted(s.LeftBytes, "byte") +
 			": its client gives back too little credit"
 	case i.sessions.HeldBack(g.ID, op.PartitionID(x.Partition), op.Sequence(x.Sequence), size):
-		return HoldShared, x.owner() + " holds " + counted(uint64(s.Out), "message") + " of the partition, and the rest of its credit is for its other partitions: its handlers are slow"
+		return HoldShared, x.owner() + " holds " + counted(uint64(s.Out), "message") +
+			" of the partition, and the rest of its credit is for its other partitions: its handlers are slow"
 	case !s.Pulling:
 		return HoldNoPull, x.owner() + " does not request messages: it is paused, busy or hangs; the broker last heard from it " + millis(s.LastHeard) + " ago"
 	case s.Behind:

@@ -54,7 +54,8 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		return s.ready()
 	case n.OldestBlocked != 0:
 		s.findKey()
-		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled, which is in flight or waits for its retry; the first is " + s.message(n.OldestBlocked)
+		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled, " +
+			"which is in flight or waits for its retry; the first is " + s.message(n.OldestBlocked)
 	case n.InFlight > 0:
 		return s.inFlight()
 	case n.Dead > 0:
@@ -147,9 +148,11 @@ func (s *sharedStall) notDue() (Hold, string) {
 	delayed := s.x.Backlog.Next
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
-		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " charged); its next delivery is due in " + seconds(s.until(retry.Due))
+		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") +
+			" charged); its next delivery is due in " + seconds(s.until(retry.Due))
 	}
-	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
+	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+
+		s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))
 }
 
 // until returns the time from now to a log time, or 0 if that has passed.

@@ -65,7 +65,7 @@ type JournalStats struct {
 type TopicStats struct {
 	ID         uint16
 	Name       string
-	Twin       bool
+	Twin       bool // it is a .dlq topic
 	Queue      bool
 	Produced   uint64 // records committed
 	Bytes      uint64 // of their keys and values
