@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -59,9 +58,6 @@ func (r Rule) validate() error {
 func (r Rule) matches(topic string) bool {
 	pattern, dlqOnly := strings.CutSuffix(r.Pattern, dlqSuffix)
 	source, isDLQ := strings.CutSuffix(topic, dlqSuffix)
-	if fault.On("wildcard_matches_twin") && match(r.Pattern, topic) {
-		return true
-	}
 	if strings.HasSuffix(source, dlqSuffix) { // no topic has such a name
 		return r.Pattern == Everything
 	}

@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -96,7 +95,7 @@ func (a *Answer) Refuse(code wire.Code, message string) { a.Code, a.Message = co
 // reserve counts n more bytes of the answer to q, before they are built. It
 // returns false, and counts nothing, when they do not fit.
 func (a *Answer) reserve(q *Query, n int) bool {
-	if a.Bytes+n > q.bytesMax() && !fault.On("answer_without_bound") {
+	if a.Bytes+n > q.bytesMax() {
 		return false
 	}
 	a.Bytes += n

@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -212,9 +211,6 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		for p := range g.Partitions {
 			c, _ := i.view.Cursor(g.ID, op.PartitionID(p))
 			t.floors[p] = min(t.floors[p], uint64(c.Floor))
-			if fault.On("depth_of_last_group") {
-				t.floors[p] = uint64(c.Floor)
-			}
 			if f.hasGroup(g) {
 				i.addPartition(&gs, &g, op.PartitionID(p), &c)
 			}
@@ -235,9 +231,6 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	}
 	gs.Dead += uint64(c.Dead)
 	gs.Delivered += c.Delivered
-	if fault.On("stats_deliver_dead_letters") {
-		gs.Delivered += c.DLQ
-	}
 	gs.Dropped += c.Dropped
 	gs.DLQ += c.DLQ
 	gs.Quarantined += c.Quarantined

@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -165,9 +164,6 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		x.NextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
 	}
 	x.Sequence = uint64(cmp.Or(x.Backlog.Oldest, x.Backlog.Next.Sequence))
-	if fault.On("explain_names_newest") && c.Handed > 0 {
-		x.Sequence = uint64(c.NextFirst - 1)
-	}
 	if g.Shared {
 		x.Holds, x.Why = i.reasonShared(t, g, &x)
 	} else {

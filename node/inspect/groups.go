@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -176,9 +175,6 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 		info.Lag += c.Unsettled
 		info.GivenUp += c.DLQ
 		info.Counts.add(i.counts(&g, op.PartitionID(p), &c))
-		if fault.On("lag_without_handed") {
-			info.Lag -= uint64(c.Handed)
-		}
 	}
 	return info
 }

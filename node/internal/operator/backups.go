@@ -3,7 +3,6 @@ package operator
 import (
 	"errors"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/catchup"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -57,7 +56,7 @@ func (b *backups) begin(q *waitingQuery, a *inspect.Answer) bool {
 		a.Refuse(b.cluster.NotServing())
 	case b.node.HasDamage():
 		a.Refuse(wire.CodeReadOnlyDegraded, "a partition is damaged, so a backup would not be whole: see mortarmq broker status")
-	case b.node.Store().CheckpointOp() < q.goal && !b.openPins().Full() && !fault.On("backup_of_last_checkpoint"):
+	case b.node.Store().CheckpointOp() < q.goal && !b.openPins().Full():
 		b.node.Store().WantCheckpoint(q.goal)
 		return false
 	default:

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -99,12 +98,6 @@ func (c *change) redriveOne(q *waitingQuery, part op.PartitionID, seq op.Sequenc
 
 func (c *change) proposeRedrive(q *waitingQuery, part op.PartitionID, seq op.Sequence, rec *format.Record) bool {
 	o := c.copyOp(op.KindRedrive, part, seq, rec)
-	if fault.On("redrive_drops_headers") {
-		o.Headers = nil
-	}
-	if fault.On("redrive_drops_producer") {
-		o.ProducerID, o.ProducerSeq = 0, 0
-	}
 	if q.Letters.Some && !c.setDestination(&o) {
 		return false
 	}

@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -109,9 +108,6 @@ func (c *change) proposeReset(q *waitingQuery, g machine.GroupView) {
 		plan := &c.reset.partitions[p]
 		o.Partition = op.PartitionID(p)
 		o.Sequence = plan.target
-		if q.Reset.To == inspect.ResetToTime && fault.On("reset_to_time_one_late") {
-			o.Sequence++
-		}
 		// In these cases no op reports where the partition ends up.
 		if q.Reset.DryRun || len(plan.kept) > 0 {
 			c.sequences[p] = uint64(c.view.ResetSequence(g.Topic, o.Partition, o.Sequence))
