@@ -78,7 +78,7 @@ func TestSnapshot(t *testing.T) {
 			}
 			for range 10 {
 				w := httptest.NewRecorder()
-				if h.overview(w, httptest.NewRequest("GET", "/v1/overview?search=quiet", nil)); w.Code != http.StatusOK {
+				if h.overview(w, withParams(httptest.NewRequest("GET", "/v1/overview?search=quiet", nil), "search")); w.Code != http.StatusOK {
 					t.Fatal(w.Body)
 				}
 			}
