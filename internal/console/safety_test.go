@@ -133,6 +133,21 @@ func TestTokens(t *testing.T) {
 	p.see("Stored as")
 }
 
+// Goal: from another machine the console shows numbers without a token, and
+// asks for one where a page has messages.
+func TestTokensFromAnotherMachine(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"token_digest_file": writeFile(t, digest("secret")+"\n")}).dial("secret")
+	n.publish("orders", 1, order)
+	p.call("Network.enable", object{}, nil)
+	p.call("Network.setExtraHTTPHeaders", object{"headers": object{"X-Forwarded-For": "198.51.100.7"}}, nil)
+	p.visit(n.url)
+	p.see("1 topic", "Sign in to read messages")
+	p.open("messages?topic=orders")
+	p.signIn("secret")
+	p.see("customer-0")
+}
+
 // Goal: the console works under a proxy's prefix, says when the broker is away,
 // and recovers.
 func TestProxyAndRestart(t *testing.T) {
