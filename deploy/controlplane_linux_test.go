@@ -27,7 +27,8 @@ func (m *machine) withKubernetes() *kubelet {
 	m.await("kubectl get namespace default")
 	const flags = " --kubeconfig kubeconfig --leader-elect=false --secure-port 0"
 	m.start("exec kube-scheduler" + flags)
-	m.start("exec kube-controller-manager --controllers statefulset,job,disruption,endpointslice,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection" + flags)
+	const controllers = "statefulset,job,disruption,endpointslice,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection"
+	m.start("exec kube-controller-manager --controllers " + controllers + flags)
 
 	var objects strings.Builder
 	objects.WriteString(`{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner", "allowVolumeExpansion": true,

@@ -25,7 +25,9 @@ func TestImage(t *testing.T) {
 	m.run("export MORTARMQ_TOKEN_FILE=root.token\n" + consume)
 
 	// The first node of a cluster runs, and is not ready.
-	m.run("docker run -d --name alone -v $PWD/root.token:/secret:U -e MORTARMQD_PEERS=127.0.0.1:7189,127.0.0.1:7172/127.0.0.1:7182,127.0.0.1:7173/127.0.0.1:7183 mortarmq --allow-anonymous --node-id 1 --cluster-secret-file /secret")
+	m.run("docker run -d --name alone -v $PWD/root.token:/secret:U " +
+		"-e MORTARMQD_PEERS=127.0.0.1:7189,127.0.0.1:7172/127.0.0.1:7182,127.0.0.1:7173/127.0.0.1:7183 " +
+		"mortarmq --allow-anonymous --node-id 1 --cluster-secret-file /secret")
 	m.await("docker exec alone mortarmqd --health-check=live --node-id 1 --cluster-secret-file /secret")
 	m.refuses("podman healthcheck run alone", "unhealthy")
 }

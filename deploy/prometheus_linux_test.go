@@ -23,7 +23,8 @@ func TestPrometheus(t *testing.T) {
 	t.Cleanup(func() { m.run("umount disk?") })
 	var kill [4]func()
 	for n := 1; n <= 3; n++ {
-		kill[n] = m.start(fmt.Sprintf("n=%d; exec mortarmqd --node-id $n --data-dir disk$n/data --listen-peer 127.0.0.1:717$n --listen-http 127.0.0.1:716$n --listen-client 127.0.0.1:718$n --listen-admin 127.0.0.1:719$n", n))
+		kill[n] = m.start(fmt.Sprintf("n=%d; exec mortarmqd --node-id $n --data-dir disk$n/data --listen-peer 127.0.0.1:717$n "+
+			"--listen-http 127.0.0.1:716$n --listen-client 127.0.0.1:718$n --listen-admin 127.0.0.1:719$n", n))
 	}
 	m.await("mortarmq leader get | grep healthy")
 	m.start("exec prometheus --config.file deploy/monitoring/prometheus.yaml --storage.tsdb.path tsdb --web.listen-address 127.0.0.1:9090")

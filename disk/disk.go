@@ -99,7 +99,9 @@ const (
 	KindSyncRoot
 )
 
-var kindNames = [...]string{"invalid", "open", "close", "read", "write", "zero", "sync", "truncate", "rename", "remove", "mkdir", "syncdir", "list", "space", "syncroot"}
+var kindNames = [...]string{
+	"invalid", "open", "close", "read", "write", "zero", "sync", "truncate", "rename", "remove", "mkdir", "syncdir", "list", "space", "syncroot",
+}
 
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
@@ -131,9 +133,9 @@ const Alignment = 4096
 // Lane is a queue that requests wait in.
 type Lane uint8
 
-// The lanes. LaneJournal never waits for the others. LaneBackground is for
-// segments, checkpoints and the metadata log. LaneRead is the bounded read
-// pool.
+// A lane is one of the disk's request queues. LaneJournal never waits for the
+// others. LaneBackground is for segments, checkpoints and the metadata log.
+// LaneRead is the bounded read pool.
 const (
 	LaneJournal Lane = iota
 	LaneBackground

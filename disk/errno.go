@@ -33,7 +33,10 @@ const (
 	ErrNotRegular
 )
 
-var errnoNames = [...]string{"ok", "input/output error", "no space left on device", "no such file or directory", "file exists", "bad file handle", "permission denied", "directory not empty", "invalid request", "disk closed", "too many open files", "not a regular file"}
+var errnoNames = [...]string{
+	"ok", "input/output error", "no space left on device", "no such file or directory", "file exists", "bad file handle",
+	"permission denied", "directory not empty", "invalid request", "disk closed", "too many open files", "not a regular file",
+}
 
 func (e Errno) String() string {
 	if int(e) < len(errnoNames) {

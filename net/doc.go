@@ -56,9 +56,9 @@
 //     the bytes that the peer sent, then Closed with CauseEOF. What was still
 //     queued for the peer is dropped.
 //
-//  9. An accepted connection is a stranger until RequestAdmit. A network may
-//     delay the events of strangers behind those of other connections, and may
-//     read ahead less of what they send. RequestAdmit changes nothing else.
+//  9. An accepted connection is unauthenticated until RequestAdmit. A network
+//     may deliver the events of such connections after those of others, and may
+//     read ahead less on them. RequestAdmit changes nothing else.
 //
 // The contract has no framing, no encryption and no authentication.
 package net

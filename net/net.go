@@ -97,8 +97,7 @@ const (
 	RequestPauseRead
 	// RequestResumeRead takes PauseRead back.
 	RequestResumeRead
-	// RequestAdmit reports that the peer has authenticated: the connection is
-	// no stranger any more (invariant 9).
+	// RequestAdmit reports that the peer has authenticated (invariant 9).
 	RequestAdmit
 )
 

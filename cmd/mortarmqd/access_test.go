@@ -24,7 +24,7 @@ import (
 // guarded is a single node with TLS and the users root and app.
 type guarded struct {
 	*process
-	files *trio // for its directory
+	files *testCluster // for its directory
 }
 
 func (g *guarded) check(err error) {
@@ -34,7 +34,7 @@ func (g *guarded) check(err error) {
 	}
 }
 
-func startGuarded(t *testing.T, files *trio, args ...string) (*guarded, []byte) {
+func startGuarded(t *testing.T, files *testCluster, args ...string) (*guarded, []byte) {
 	g := &guarded{files: files}
 	flags, cert := files.certificate("broker", "127.0.0.1")
 	g.process = start(t, append(args, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%",
@@ -117,7 +117,7 @@ func trusting(cert []byte) *tls.Config {
 // connection of the old token ends. Broken files change nothing.
 func TestRotation(t *testing.T) {
 	t.Parallel()
-	g, first := startGuarded(t, &trio{t: t, dir: t.TempDir()})
+	g, first := startGuarded(t, &testCluster{t: t, dir: t.TempDir()})
 	var lost, expected atomic.Int32
 	other := g.publisher("root", trusting(first), &lost) // it could not connect again
 	_, second := g.files.certificate("broker", "127.0.0.1")
@@ -157,7 +157,7 @@ func TestRotation(t *testing.T) {
 // certificates as each is configured.
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
-	files := &trio{t: t, dir: t.TempDir()}
+	files := &testCluster{t: t, dir: t.TempDir()}
 	known, _ := files.certificate("known", "127.0.0.1")
 	foreign, _ := files.certificate("foreign", "127.0.0.1")
 	for _, auth := range [][2]string{{"auto", "optional"}, {"optional", "required"}} {
@@ -195,7 +195,7 @@ func TestClientCertificates(t *testing.T) {
 
 // Goal: neither port takes a handshake that would cost much memory.
 func TestLargeHandshakes(t *testing.T) {
-	files := &trio{t: t, dir: t.TempDir()}
+	files := &testCluster{t: t, dir: t.TempDir()}
 	known, _ := files.certificate("known", "127.0.0.1")
 	g, cert := startGuarded(t, files, "--tls-client-ca-file", known[1])
 	defer g.kill()

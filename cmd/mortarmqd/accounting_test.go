@@ -32,7 +32,10 @@ var (
 // message is settled once, the rejected ones as dead letters.
 func TestAccountingScrapes(t *testing.T) {
 	dir := t.TempDir()
-	args := []string{"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t), "--storage-reserve", "0%", "--retry-backoff-base-ms", "100"}
+	args := []string{
+		"--data-dir", dir, "--listen-client", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t),
+		"--storage-reserve", "0%", "--retry-backoff-base-ms", "100",
+	}
 	p := start(t, args...)
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
 	defer cancel()
@@ -154,8 +157,9 @@ func (s *scraper) scrape() map[string]float64 {
 	}
 	now := map[string]float64{}
 	for full, name := range map[string]string{
-		"mortarmq_topic_messages_produced_total": "produced", "mortarmq_topic_messages_delivered_total": "delivered", "mortarmq_topic_messages_dropped_total": "dropped",
-		"mortarmq_topic_messages_dlq_total": "dlq", "mortarmq_group_lag": "lag", "mortarmq_group_in_flight": "in_flight", "mortarmq_group_start": "start",
+		"mortarmq_topic_messages_produced_total": "produced", "mortarmq_topic_messages_delivered_total": "delivered",
+		"mortarmq_topic_messages_dropped_total": "dropped",
+		"mortarmq_topic_messages_dlq_total":     "dlq", "mortarmq_group_lag": "lag", "mortarmq_group_in_flight": "in_flight", "mortarmq_group_start": "start",
 		"mortarmq_group_retries_total": "retries", "mortarmq_topic_bytes_total": "bytes",
 	} {
 		for _, m := range families[full].GetMetric() {
@@ -178,7 +182,8 @@ func (s *scraper) check(now map[string]float64) {
 	}
 	s.scrapes++
 	const g = " orders billing"
-	if now["produced orders"]-now["start"+g] != now["delivered"+g]+now["dropped"+g]+now["lag"+g] || now["dlq"+g] > now["dropped"+g] || now["in_flight"+g] > now["lag"+g] {
+	balanced := now["produced orders"]-now["start"+g] == now["delivered"+g]+now["dropped"+g]+now["lag"+g]
+	if !balanced || now["dlq"+g] > now["dropped"+g] || now["in_flight"+g] > now["lag"+g] {
 		s.t.Fatalf("a scrape does not add up: %v", now)
 	}
 	for _, total := range []string{"produced orders", "bytes orders", "delivered" + g, "dropped" + g, "dlq" + g, "retries" + g} {

@@ -35,9 +35,6 @@ func (p *process) get(path string) (*http.Response, error) {
 // beyond the bound are refused in JSON.
 func TestAdminReadersThatTakeNothing(t *testing.T) {
 	testtime.Slow(t, "it waits for timeouts")
-	if testing.Short() {
-		t.Skip("waits for the write timeout")
-	}
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%")
 	c := connected(t, p, 1)[0]
 	exchange(t, c, (&wire.Declare{Topic: []byte("t"), PartitionCount: 1}).Append(nil), (&wire.DeclareResult{}).AppendOK(nil))
@@ -93,9 +90,6 @@ func TestAdminReadersThatTakeNothing(t *testing.T) {
 // cost no more than others: their answers are part of the budget too.
 func TestAbandonedAdminRequests(t *testing.T) {
 	testtime.Slow(t, "it makes requests for seconds")
-	if testing.Short() {
-		t.Skip("asks 8000 times")
-	}
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--storage-reserve", "0%")
 	c := connected(t, p, 1)[0]
 	exchange(t, c, (&wire.Declare{Topic: []byte("t"), PartitionCount: 1}).Append(nil), (&wire.DeclareResult{}).AppendOK(nil))

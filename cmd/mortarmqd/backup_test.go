@@ -38,9 +38,6 @@ var (
 func TestBackup(t *testing.T) {
 	testtime.Slow(t, "it builds the command line, and moves much data")
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("builds a program")
-	}
 	tool := filepath.Join(t.TempDir(), "mortarmq")
 	if out, err := exec.Command("go", "build", "-ldflags=-s", "-o", tool, "../mortarmq").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -242,7 +239,7 @@ func (t backupTest) publishAcross(from *process, restore func() *process) error 
 
 // cluster follows the runbook: three nodes are lost, and made from a backup.
 func (t backupTest) cluster() {
-	c, dir := newTrio(t.T, nil), t.TempDir()
+	c, dir := newTestCluster(t.T, nil), t.TempDir()
 	admins := func() []string { return []string{c.nodes[0].admin, c.nodes[1].admin, c.nodes[2].admin} }
 	c.heal()
 	t.fill(1, c.addrs()...)

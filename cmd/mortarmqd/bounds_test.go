@@ -91,7 +91,7 @@ func TestUnreadAnswers(t *testing.T) {
 
 // Goal: parts of frames on thousands of connections before CONNECT cost 64 MiB,
 // and what any connection costs. A client that sends a whole CONNECT is served.
-func TestHalfFramesOfStrangers(t *testing.T) {
+func TestHalfFramesBeforeConnect(t *testing.T) {
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	p.serves()
 	before := p.mib()
@@ -117,7 +117,8 @@ func TestHalfFramesOfStrangers(t *testing.T) {
 	}
 	told, refusal := 0, make([]byte, 7)
 	for _, c := range conns[len(conns)/2:] {
-		if _, err := io.ReadFull(c, refusal); err == nil && wire.Op(refusal[4]) == wire.OpErr && wire.Code(uint16(refusal[5])<<8|uint16(refusal[6])) == wire.CodeBackpressure {
+		if _, err := io.ReadFull(c, refusal); err == nil && wire.Op(refusal[4]) == wire.OpErr &&
+			wire.Code(uint16(refusal[5])<<8|uint16(refusal[6])) == wire.CodeBackpressure {
 			told++
 		}
 	}
@@ -126,14 +127,12 @@ func TestHalfFramesOfStrangers(t *testing.T) {
 	}
 }
 
-// Goal: strangers connect, send most of the largest frame before CONNECT and
-// leave, as fast as they can. They cost no more than their bound, take no place
-// of others, and do not delay a client that has authenticated.
-func TestShortLivedStrangers(t *testing.T) {
+// Goal: unauthenticated connections connect, send most of the largest frame
+// before CONNECT and leave, as fast as they can. They cost no more than their
+// bound, take no place of others, and do not delay a client that has
+// authenticated.
+func TestShortLivedUnauthenticated(t *testing.T) {
 	testtime.Slow(t, "it opens connections for seconds")
-	if testing.Short() {
-		t.Skip("connects 20 000 times")
-	}
 	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0")
 	client := connected(t, p, 1)[0]
 	exchange(t, client, (&wire.Declare{Topic: []byte("t"), PartitionCount: 1}).Append(nil), (&wire.DeclareResult{}).AppendOK(nil))

@@ -107,9 +107,13 @@ func (m Main) serve(c *config.Config) error {
 		log.Warn(text)
 	}
 	if c.Shrink {
-		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; never start those with their data again")
+		log.Error("this node leaves its cluster for good: acknowledged messages that only the other two nodes have are lost; " +
+			"never start those with their data again")
 	}
-	limits := server.Limits{Segments: files.segments, Clients: files.clients, Strangers: files.strangers, Accepted: files.accepted(), HTTP: files.http, MemoryBytes: memoryLimit()}
+	limits := server.Limits{
+		Segments: files.segments, Clients: files.clients, Strangers: files.unauth, Accepted: files.accepted(), HTTP: files.http,
+		MemoryBytes: memoryLimit(),
+	}
 	hangUp := make(chan os.Signal, 1)
 	if len(c.Watched) > 0 { // else the broker ends with its terminal, like any program
 		signal.Notify(hangUp, syscall.SIGHUP)

@@ -14,25 +14,26 @@ import (
 	"github.com/mortarmq/mortarmq/node/peer"
 )
 
-// The descriptors that the process keeps for other things than clients.
+// The file descriptors that are not available to clients.
 const (
 	// baseDescriptors are for standard input and outputs, listeners, the
 	// poller, the directory and its lock, and files that the runtime opens for
 	// a moment.
 	baseDescriptors = 24
-	// spareDescriptors are for connections that are new or are being closed,
-	// as many for clients as for the admin port.
+	// spareDescriptors cover connections that are new or closing. The client
+	// port and the admin port each get this many.
 	spareDescriptors = 32
-	// A sixteenth of the limit, within these bounds, is for connections before
-	// CONNECT while clients take all others.
-	strangersMin, strangersMax = 16, 1024
+	// A sixteenth of the limit, within these bounds, is reserved for
+	// connections that have not sent CONNECT yet.
+	unauthMin, unauthMax = 16, 1024
 	// An eighth of the limit, within these bounds, is for segments that are
 	// kept open. Those that are being read or written may be more, up to
 	// segmentsInUse.
 	segmentsMin, segmentsMax = 32, 512
 	segmentsInUse            = 160
-	// Segments also get what clients leave over, up to this many in all. One
-	// that cannot stay open until the checkpoint is synced after each write.
+	// Segments also get the descriptors that clients do not need, up to this
+	// total. A segment that cannot stay open until the checkpoint is synced
+	// after each write.
 	segmentsPlenty = 8192
 	// otherFiles are for journal, checkpoint, snapshot, metadata and
 	// superblock, and for what each worker of the disk opens for a moment.
@@ -44,17 +45,17 @@ const (
 
 // descriptors is how the process divides its limit of open files.
 type descriptors struct {
-	limit     int // of the process
-	segments  int // segment files that are kept open
-	files     int // all files, segments included
-	admin     int // connections of the admin port, with those that are new or are being closed
-	clients   int // connections of clients
-	http      int // connections of the HTTP port
-	strangers int // connections before CONNECT, beside those of clients
+	limit    int // of the process
+	segments int // segment files that are kept open
+	files    int // all files, segments included
+	admin    int // connections of the admin port, with those that are new or are being closed
+	clients  int // connections of clients
+	http     int // connections of the HTTP port
+	unauth   int // connections before CONNECT, beside those of clients
 }
 
 // accepted returns how many connections of clients there may be in all.
-func (d *descriptors) accepted() int { return d.clients + d.strangers + spareDescriptors }
+func (d *descriptors) accepted() int { return d.clients + d.unauth + spareDescriptors }
 
 // raiseLimit raises the soft limit of open files to the hard one, and returns
 // the limit in force. The runtime has done the same before, if the system
@@ -79,20 +80,22 @@ func raiseLimit() (int, error) {
 func shareDescriptors(limit int, c *config.Config) (descriptors, error) {
 	d := descriptors{
 		limit: limit, segments: min(max(limit/8, segmentsMin), segmentsMax), admin: c.AdminMaxConnections + spareDescriptors,
-		strangers: min(max(limit/16, strangersMin), strangersMax),
+		unauth: min(max(limit/16, unauthMin), unauthMax),
 	}
 	d.files = max(d.segments, segmentsInUse) + otherFiles
-	kept := d.files + d.admin + baseDescriptors + spareDescriptors + d.strangers
+	kept := d.files + d.admin + baseDescriptors + spareDescriptors + d.unauth
 	if len(c.Peers) > 0 {
 		kept += clusterDescriptors
 	}
 	d.clients = min(limit-kept, c.MaxConnections)
 	if d.clients < 1 {
-		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and its other ports; raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
+		return d, fmt.Errorf("the limit of open files (%d) is too low: the broker needs %d for its files and its other ports; "+
+			"raise the limit to %d to serve %d clients (ulimit -n, LimitNOFILE)",
 			limit, kept, kept+c.MaxConnections, c.MaxConnections)
 	}
 	if c.HTTP.Listen != "" {
-		// It gets what clients leave over, and a quarter in any case.
+		// The HTTP port gets the descriptors that clients do not need, and at
+		// least a quarter.
 		free := limit - kept
 		d.http = max(1, min(c.HTTP.MaxConnections, max(free-d.clients, free/4)))
 		d.clients = max(1, min(d.clients, free-d.http))

@@ -76,7 +76,8 @@ func TestDescriptorLimit(t *testing.T) {
 	if err == nil || !strings.Contains(string(out), "the limit of open files (300) is too low") {
 		t.Errorf("%v: %s", err, out)
 	}
-	soft := exec.Command("/bin/sh", append([]string{"-c", `ulimit -S -n 100 && exec "$0" "$@"`, os.Args[0], "--log-format", "json", "--max-connections", "100"}, args...)...)
+	const lowered = `ulimit -S -n 100 && exec "$0" "$@"`
+	soft := exec.Command("/bin/sh", append([]string{"-c", lowered, os.Args[0], "--log-format", "json", "--max-connections", "100"}, args...)...)
 	p := startAs(t, soft)
 	p.serves()
 	limits, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", p.cmd.Process.Pid))

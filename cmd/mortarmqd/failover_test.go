@@ -34,20 +34,24 @@ var (
 // are part of every run.
 var clusterFaults = []struct {
 	name   string
-	inject func(c *trio, l, f, g int)
+	inject func(c *testCluster, l, f, g int)
 }{
-	{"SIGKILL leader", func(c *trio, l, _, _ int) { c.end(syscall.SIGKILL, l) }},
-	{"SIGTERM leader", func(c *trio, l, _, _ int) { c.end(syscall.SIGTERM, l) }},
-	{"SIGSTOP leader", func(c *trio, l, _, _ int) { c.signal(l, syscall.SIGSTOP) }},
-	{"cut off leader", func(c *trio, l, f, g int) { c.cut(l, f, g) }},
-	{"SIGKILL all", func(c *trio, l, f, g int) { c.end(syscall.SIGKILL, l, f, g); c.heal() }},
-	{"leader transfer", func(c *trio, l, _, _ int) { c.ask(l, http.MethodPost, "/v1/leader/transfer", new(admin.Leader)) }},
-	{"SIGKILL follower", func(c *trio, _, f, _ int) { c.end(syscall.SIGKILL, f) }},
-	{"SIGTERM follower", func(c *trio, _, f, _ int) { c.end(syscall.SIGTERM, f) }},
-	{"SIGSTOP follower", func(c *trio, _, f, _ int) { c.signal(f, syscall.SIGSTOP) }},
-	{"cut one link", func(c *trio, l, f, _ int) { c.cut(l, f) }},
-	{"wipe leader", func(c *trio, l, _, _ int) { c.wipe(l) }},
-	{"SIGKILL followers", func(c *trio, _, f, g int) { c.end(syscall.SIGKILL, f, g); time.Sleep(2 * time.Second); c.start(f) }},
+	{"SIGKILL leader", func(c *testCluster, l, _, _ int) { c.end(syscall.SIGKILL, l) }},
+	{"SIGTERM leader", func(c *testCluster, l, _, _ int) { c.end(syscall.SIGTERM, l) }},
+	{"SIGSTOP leader", func(c *testCluster, l, _, _ int) { c.signal(l, syscall.SIGSTOP) }},
+	{"cut off leader", func(c *testCluster, l, f, g int) { c.cut(l, f, g) }},
+	{"SIGKILL all", func(c *testCluster, l, f, g int) { c.end(syscall.SIGKILL, l, f, g); c.heal() }},
+	{"leader transfer", func(c *testCluster, l, _, _ int) { c.ask(l, http.MethodPost, "/v1/leader/transfer", new(admin.Leader)) }},
+	{"SIGKILL follower", func(c *testCluster, _, f, _ int) { c.end(syscall.SIGKILL, f) }},
+	{"SIGTERM follower", func(c *testCluster, _, f, _ int) { c.end(syscall.SIGTERM, f) }},
+	{"SIGSTOP follower", func(c *testCluster, _, f, _ int) { c.signal(f, syscall.SIGSTOP) }},
+	{"cut one link", func(c *testCluster, l, f, _ int) { c.cut(l, f) }},
+	{"wipe leader", func(c *testCluster, l, _, _ int) { c.wipe(l) }},
+	{"SIGKILL followers", func(c *testCluster, _, f, g int) {
+		c.end(syscall.SIGKILL, f, g)
+		time.Sleep(2 * time.Second)
+		c.start(f)
+	}},
 }
 
 const (
@@ -62,7 +66,7 @@ var loadGroups = []string{"billing", "audit"}
 // load is producers and groups that go on through all faults.
 type load struct {
 	recorder
-	c     *trio
+	c     *testCluster
 	topic uint16
 	// Of each producer: the call and the return of its last publish.
 	called, returned [loadProducers]checker.Time
@@ -79,7 +83,7 @@ type load struct {
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	l := &load{recorder: recorder{begin: time.Now()}}
-	c := newTrio(t, l.observe)
+	c := newTestCluster(t, l.observe)
 	l.c = c
 	defer l.writeReport()
 	if *failoverTLS {

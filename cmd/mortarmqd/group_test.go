@@ -87,7 +87,8 @@ type place struct {
 // message ends acknowledged or as a listed dead letter, and the counters agree.
 func TestGroupKilled(t *testing.T) {
 	t.Parallel()
-	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0", "--retry-backoff-base-ms", "100", "--retry-backoff-max-ms", "200")
+	p := start(t, "--data-dir", t.TempDir(), "--listen-client", "127.0.0.1:0", "--listen-admin", "127.0.0.1:0",
+		"--retry-backoff-base-ms", "100", "--retry-backoff-max-ms", "200")
 	ctx := context.Background()
 	cl, err := client.Dial(ctx, client.Options{Addrs: []string{p.client}})
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 func TestGrowAndShrink(t *testing.T) {
 	testtime.Slow(t, "it starts several clusters")
 	t.Parallel()
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	var want []string
 	publish := func(value string, addrs ...string) {
 		cl, err := client.Dial(t.Context(), client.Options{Addrs: addrs, DialTimeout: time.Minute})

@@ -52,7 +52,8 @@ func probe(c *config.Config, addr, path string) (state string, err error) {
 	client := &http.Client{Timeout: probeTimeout, Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}
 	resp, err := client.Get(scheme + addr + path)
 	if err == nil && resp.StatusCode == http.StatusBadRequest && c.AdminTLS == nil {
-		// The broker has TLS by flags, which the check does not see.
+		// The broker may have got TLS from flags, which this process does not
+		// see.
 		resp.Body.Close()
 		resp, err = client.Get("https://" + addr + path)
 	}

@@ -48,7 +48,7 @@ func TestRunningJobsAreKept(t *testing.T) {
 
 	t.Run("NewLeaders", func(t *testing.T) {
 		t.Parallel()
-		c := newTrio(t, nil)
+		c := newTestCluster(t, nil)
 		s := &jobSite{t: t, tool: tool, dir: t.TempDir(), addr: strings.Join(c.addrs(), ",")}
 		var admins []string
 		for i := range c.nodes {
@@ -157,5 +157,5 @@ func (s *jobSite) notes(name string) []string {
 
 func (s *jobSite) until(what string, done func() bool) {
 	s.t.Helper()
-	(&trio{t: s.t}).until(what, done)
+	(&testCluster{t: s.t}).until(what, done)
 }

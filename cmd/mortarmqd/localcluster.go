@@ -26,7 +26,7 @@ import (
 // restartAfter is how long a local node that was killed stays away.
 const restartAfter = 5 * time.Second
 
-// localNode is a process of --local-cluster, through all its lives.
+// localNode is one node of --local-cluster, across its restarts.
 type localNode struct {
 	config.LocalNode
 	process atomic.Pointer[os.Process] // the latest
@@ -123,8 +123,8 @@ func (n *localNode) start(ctx context.Context, m Main) (*exec.Cmd, error) {
 	}
 	cmd := exec.CommandContext(ctx, program, slices.Concat(m.Args, n.Flags)...)
 	cmd.Stderr = m.Stderr
-	// Ctrl-C must not reach the node beside our own request to stop, because a
-	// second one ends its drain.
+	// The node gets its own process group. Otherwise Ctrl-C would reach it
+	// twice, and the second signal cuts its drain short.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	input, err := cmd.StdinPipe()
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 const (
 	// logBacklogMax bounds the lines that wait for standard error, in bytes.
 	logBacklogMax = 4 << 20
-	// logWaitMax is how long a caller waits until its line is written. So a
-	// line is normally out before what it announces happens.
+	// logWaitMax is how long a caller waits for its line to be written. A line
+	// therefore normally appears before the event that it announces.
 	logWaitMax = 20 * time.Millisecond
 )
 

@@ -15,14 +15,14 @@ import (
 
 // replace replaces a node by an empty one at other addresses, which only the
 // new node knows.
-func (c *trio) replace(i int, flags ...string) {
+func (c *testCluster) replace(i int, flags ...string) {
 	c.wipe(i)
 	c.moved[i] = newProxy(c.t, nil)
 	c.start(i, flags...)
 }
 
 // lead moves the lead to a node.
-func (c *hiddenTrio) lead(i int) {
+func (c *hiddenCluster) lead(i int) {
 	leader, _, _ := c.roles()
 	if leader != i {
 		_, err := c.adminAt(leader, "").TransferLeader(c.t.Context(), uint16(i+1))
@@ -39,7 +39,7 @@ func TestNodeMoves(t *testing.T) {
 	for _, moved := range []int{0, 2} {
 		t.Run(fmt.Sprint("node", moved+1), func(t *testing.T) {
 			t.Parallel()
-			c := &hiddenTrio{trio: newTrio(t, nil)}
+			c := &hiddenCluster{testCluster: newTestCluster(t, nil)}
 			c.roles()
 			c.replace(moved)
 			for _, other := range []int{(moved + 1) % 3, (moved + 2) % 3} {
@@ -57,7 +57,7 @@ func TestNodeMoves(t *testing.T) {
 	}
 }
 
-func (c *hiddenTrio) usesMovedNode(a *admin.Client, moved int) {
+func (c *hiddenCluster) usesMovedNode(a *admin.Client, moved int) {
 	_, err := a.Topics(c.t.Context())
 	c.check(err)
 	b, err := a.Broker(c.t.Context())
@@ -71,7 +71,7 @@ func (c *hiddenTrio) usesMovedNode(a *admin.Client, moved int) {
 func TestFollowerCannotRelay(t *testing.T) {
 	testtime.Slow(t, "it waits for probes")
 	t.Parallel()
-	c := &hiddenTrio{trio: newTrio(t, nil)}
+	c := &hiddenCluster{testCluster: newTestCluster(t, nil)}
 	c.lead(0)
 	c.links[2][0].target.Store(nil) // node 1 has dialed the link, which stays
 	for _, path := range []string{"/readyz", "/healthz"} {
@@ -89,7 +89,7 @@ func TestFollowerCannotRelay(t *testing.T) {
 // nodes says so, and stays ready.
 func TestFollowerWithoutPeerTLS(t *testing.T) {
 	t.Parallel()
-	c := newHiddenTrio(t)
+	c := newHiddenCluster(t)
 	c.useClientTLS()
 	c.flags = append(c.flags, "--listen-http", "127.0.0.1:0")
 	c.heal()

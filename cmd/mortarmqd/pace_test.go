@@ -27,7 +27,7 @@ func TestCatchUpPace(t *testing.T) {
 	if *paceMiB == 0 {
 		t.Skip("a measurement: set -pace.mib")
 	}
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	c.heal()
 	leader := c.healthy()
 	late := (leader + 1) % 3

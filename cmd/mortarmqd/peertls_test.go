@@ -20,7 +20,7 @@ import (
 
 // certificate makes a self-signed certificate for an address. It returns the
 // flags that use it, and its text.
-func (c *trio) certificate(name, ip string) (flags []string, text []byte) {
+func (c *testCluster) certificate(name, ip string) (flags []string, text []byte) {
 	public, private, _ := ed25519.GenerateKey(nil) // the system's randomness does not fail
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: name}, IPAddresses: []stdnet.IP{stdnet.ParseIP(ip)}, NotAfter: time.Now().AddDate(1, 0, 0)}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
@@ -39,7 +39,7 @@ func (c *trio) certificate(name, ip string) (flags []string, text []byte) {
 }
 
 // useTLS gives all nodes a certificate. They trust it, and others.
-func (c *trio) useTLS(others []byte) {
+func (c *testCluster) useTLS(others []byte) {
 	flags, text := c.certificate("good", "127.0.0.1")
 	c.flags = append(flags, "--tls-peer-ca-file", c.write("ca.crt", append(text, others...)))
 }
@@ -50,7 +50,7 @@ func (c *trio) useTLS(others []byte) {
 func TestPeerTLS(t *testing.T) {
 	testtime.Slow(t, "it starts several clusters")
 	t.Parallel()
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	foreign, _ := c.certificate("foreign", "127.0.0.1")
 	elsewhere, text := c.certificate("elsewhere", "192.0.2.1")
 	if code, _, stderr := runMain(append(c.args(0), foreign...)...); code != 1 || !strings.Contains(stderr, "set all three") {
@@ -90,7 +90,7 @@ func TestPeerTLS(t *testing.T) {
 // connections that it dials and those that it accepts.
 func TestPeerTLSReload(t *testing.T) {
 	t.Parallel()
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	c.useTLS(nil)
 	c.start(1)
 	c.useTLS(nil)

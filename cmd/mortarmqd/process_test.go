@@ -72,7 +72,7 @@ type process struct {
 	peer     string
 	laterLog testkit.Buffer
 	ended    chan error
-	// Of a process of a trio.
+	// Of a process of a cluster.
 	node    int
 	endedAt time.Time
 }

@@ -167,7 +167,7 @@ func TestQueueKeepsRunningJobs(t *testing.T) {
 // Goal: a job runs on while the lead changes hands three times.
 func TestQueueJobOutlastsTransfers(t *testing.T) {
 	t.Parallel()
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	c.heal()
 	c.healthy()
 	s := newWorkshop(t, c.addrs()...)
@@ -183,7 +183,7 @@ func TestQueueJobOutlastsTransfers(t *testing.T) {
 }
 
 // transfer has the leader hand over, and waits until another node leads.
-func (c *trio) transfer() {
+func (c *testCluster) transfer() {
 	old := c.healthy()
 	c.until("another leader", func() bool {
 		c.ask(old, http.MethodPost, "/v1/leader/transfer", new(admin.Leader))

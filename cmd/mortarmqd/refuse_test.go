@@ -47,8 +47,10 @@ func TestRefusesToStart(t *testing.T) {
 		want string
 	}{
 		{"unknown flag", []string{"--data-dri", dir}, "unknown flag --data-dri: did you mean --data-dir?"},
-		{"port in use", []string{"--data-dir", fresh, "--listen-client", p.client, "--listen-admin", "127.0.0.1:0"}, "listen_client: address in use: another program listens on " + p.client + ": stop it"},
-		{"admin port in use", []string{"--data-dir", fresh, "--listen-client", "127.0.0.1:0", "--listen-admin", p.admin}, "listen_admin: address in use: another program listens on " + p.admin + ": stop it"},
+		{"port in use", []string{"--data-dir", fresh, "--listen-client", p.client, "--listen-admin", "127.0.0.1:0"},
+			"listen_client: address in use: another program listens on " + p.client + ": stop it"},
+		{"admin port in use", []string{"--data-dir", fresh, "--listen-client", "127.0.0.1:0", "--listen-admin", p.admin},
+			"listen_admin: address in use: another program listens on " + p.admin + ": stop it"},
 		{"directory in use", append([]string{"--data-dir", dir}, free...), "in use"},
 		{"not a directory", append([]string{"--data-dir", file}, free...), file},
 	} {

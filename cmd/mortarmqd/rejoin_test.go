@@ -46,7 +46,7 @@ func TestRejoin(t *testing.T) {
 	if *rejoinGroups == 0 {
 		t.Skip("needs -rejoin.groups")
 	}
-	c, k := newTrio(t, nil), new(crowd)
+	c, k := newTestCluster(t, nil), new(crowd)
 	k.c = c
 	members, partitions := int64(*rejoinGroups*rejoinMembers), int64(*rejoinGroups*rejoinPartitions)
 	// The nodes take the ports of their proxies, which the crowd would starve.
@@ -88,8 +88,10 @@ func TestRejoin(t *testing.T) {
 		}
 		c.end(syscall.SIGKILL, leader)
 		publish()
-		t.Logf("after SIGKILL: published %.2f s, first member consumes %.2f s, partitions assigned %.2f s, half %.2f s, all messages handled %.2f s; %d members took part, %d assignments",
-			time.Since(begin).Seconds(), reach(&k.consuming, 1), reach(&k.assigned, partitions), reach(&k.handled, partitions/2), reach(&k.handled, partitions), k.consuming.Load(), k.assigned.Load())
+		t.Logf("after SIGKILL: published %.2f s, first member consumes %.2f s, partitions assigned %.2f s, "+
+			"half %.2f s, all messages handled %.2f s; %d members took part, %d assignments",
+			time.Since(begin).Seconds(), reach(&k.consuming, 1), reach(&k.assigned, partitions),
+			reach(&k.handled, partitions/2), reach(&k.handled, partitions), k.consuming.Load(), k.assigned.Load())
 		k.checkTurns()
 		start(leader)
 	}

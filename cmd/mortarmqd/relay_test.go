@@ -21,42 +21,42 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// hiddenTrio is a cluster with users, whose client_addr leads nowhere.
-type hiddenTrio struct {
-	*trio
+// hiddenCluster is a cluster with users, whose client_addr leads nowhere.
+type hiddenCluster struct {
+	*testCluster
 	tls *tls.Config // of its clients, or nil
 }
 
-func newHiddenTrio(t *testing.T) *hiddenTrio {
-	c := newTrio(t, nil)
+func newHiddenCluster(t *testing.T) *hiddenCluster {
+	c := newTestCluster(t, nil)
 	c.hidden = newProxy(t, nil).addr() // it closes every connection
-	return &hiddenTrio{trio: c}
+	return &hiddenCluster{testCluster: c}
 }
 
-func (c *hiddenTrio) check(err error) {
+func (c *hiddenCluster) check(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *hiddenTrio) useUsers() {
-	c.flags = append(c.flags, "--users-file", (&guarded{files: c.trio}).writeUsers("app"))
+func (c *hiddenCluster) useUsers() {
+	c.flags = append(c.flags, "--users-file", (&guarded{files: c.testCluster}).writeUsers("app"))
 }
 
-func (c *hiddenTrio) useClientTLS() {
+func (c *hiddenCluster) useClientTLS() {
 	flags, cert := c.certificate("clients", "127.0.0.1")
 	c.flags = append(c.flags, "--tls-cert-file", flags[1], "--tls-key-file", flags[3])
 	c.tls = trusting(cert)
 }
 
-func (c *hiddenTrio) adminAt(i int, token string) *admin.Client {
+func (c *hiddenCluster) adminAt(i int, token string) *admin.Client {
 	a, err := admin.New(admin.Options{Addrs: []string{c.nodes[i].admin}, Token: token, TLS: c.tls, RetryTimeout: time.Minute})
 	c.check(err)
 	return a
 }
 
-func (c *hiddenTrio) dialAt(token string, addrs ...string) (*client.Client, error) {
+func (c *hiddenCluster) dialAt(token string, addrs ...string) (*client.Client, error) {
 	cl, err := client.Dial(c.t.Context(), client.Options{Addrs: addrs, Token: token, TLS: c.tls, DialTimeout: time.Minute})
 	if err == nil {
 		c.t.Cleanup(func() { cl.Close() })
@@ -65,7 +65,7 @@ func (c *hiddenTrio) dialAt(token string, addrs ...string) (*client.Client, erro
 }
 
 // get asks a node without a relay.
-func (c *hiddenTrio) get(i int, path string) (status int, body string) {
+func (c *hiddenCluster) get(i int, path string) (status int, body string) {
 	scheme := "http://"
 	if c.tls != nil {
 		scheme = "https://"
@@ -82,7 +82,7 @@ func (c *hiddenTrio) get(i int, path string) (status int, body string) {
 }
 
 // roles starts what does not run, and waits until all nodes are ready.
-func (c *hiddenTrio) roles() (leader, follower, other int) {
+func (c *hiddenCluster) roles() (leader, follower, other int) {
 	c.heal()
 	c.until("three ready nodes", func() bool {
 		leader = -1
@@ -110,7 +110,7 @@ func TestRelay(t *testing.T) {
 
 func testRelay(t *testing.T, secure bool) {
 	t.Parallel()
-	c := newHiddenTrio(t)
+	c := newHiddenCluster(t)
 	if secure {
 		c.useTLS(nil)
 		c.useClientTLS()
@@ -137,7 +137,7 @@ func testRelay(t *testing.T, secure bool) {
 }
 
 // relayClient publishes through a follower.
-func (c *hiddenTrio) relayClient(follower int) *client.Producer {
+func (c *hiddenCluster) relayClient(follower int) *client.Producer {
 	t, ctx, addr := c.t, c.t.Context(), c.nodes[follower].client
 	root, err := c.dialAt("root", addr)
 	c.check(err)
@@ -157,14 +157,15 @@ func (c *hiddenTrio) relayClient(follower int) *client.Producer {
 	c.check(err)
 	_, err = p.Publish(ctx, client.Message{Value: value})
 	c.check(err)
-	if _, metrics := c.get(follower, "/metrics"); !strings.Contains(metrics, "mortarmq_relayed_connections") || strings.Contains(metrics, "mortarmq_topic_bytes_total") {
+	_, metrics := c.get(follower, "/metrics")
+	if !strings.Contains(metrics, "mortarmq_relayed_connections") || strings.Contains(metrics, "mortarmq_topic_bytes_total") {
 		t.Errorf("the follower's metrics: %s", metrics)
 	}
 	return p
 }
 
 // relayOperator reads, changes and takes a backup through a follower.
-func (c *hiddenTrio) relayOperator(leader, follower, other int) {
+func (c *hiddenCluster) relayOperator(leader, follower, other int) {
 	t, ctx, root := c.t, c.t.Context(), c.adminAt(follower, "root")
 	topic, err := root.Topic(ctx, "t")
 	if c.check(err); topic.Name != "t" {
@@ -210,13 +211,13 @@ func hasCode(err error, want wire.Code) bool {
 // addresses of all nodes still finds the leader.
 func TestRelayRefused(t *testing.T) {
 	t.Parallel()
-	for why, prepare := range map[string]func(*hiddenTrio){
-		"only over TLS":    (*hiddenTrio).useClientTLS,
-		"format version 4": func(c *hiddenTrio) { c.start(0, "--format-version", "3") },
+	for why, prepare := range map[string]func(*hiddenCluster){
+		"only over TLS":    (*hiddenCluster).useClientTLS,
+		"format version 4": func(c *hiddenCluster) { c.start(0, "--format-version", "3") },
 	} {
 		t.Run(why, func(t *testing.T) {
 			t.Parallel()
-			c := newHiddenTrio(t)
+			c := newHiddenCluster(t)
 			prepare(c)
 			leader, follower, other := c.roles()
 			if _, err := c.adminAt(follower, "").Topics(t.Context()); !hasCode(err, wire.CodeStaleLeaderEpoch) || !strings.Contains(err.Error(), why) {

@@ -167,7 +167,8 @@ func (r *retentionRun) judgeSizes() {
 		means[i/n] += size / int64(n)
 	}
 	third := int64(retentionFor.Seconds()) / 3 * int64(*retentionRate) << 10
-	r.Logf("each third published %d MiB; on disk were %d, %d and %d MiB on average, and %d MiB at most", third>>20, means[0]>>20, means[1]>>20, means[2]>>20, slices.Max(r.sizes)>>20)
+	r.Logf("each third published %d MiB; on disk were %d, %d and %d MiB on average, and %d MiB at most",
+		third>>20, means[0]>>20, means[1]>>20, means[2]>>20, slices.Max(r.sizes)>>20)
 	if means[2]-means[1] > third/10 {
 		r.Error("the bytes on disk grow")
 	}

@@ -32,8 +32,9 @@ const gcPercent = 50
 // world twice, as briefly as a collection does.
 const limitsEvery = 10 * time.Second
 
-// followLimits fits the runtime to the container, now and from now on. The
-// runtime itself ceases to follow the CPU limit once GOMAXPROCS is set.
+// followLimits fits the runtime to the container's limits, now and
+// periodically. The runtime stops following the CPU limit once GOMAXPROCS is
+// set.
 func followLimits() {
 	fitProcessors(os.Getenv("GOMAXPROCS"))
 	fitCollector(os.Getenv("GOMEMLIMIT"), memlimit.FromCgroup)
@@ -52,9 +53,8 @@ func fitProcessors(set string) {
 	}
 }
 
-// fitCollector has garbage collected before the cgroup's limit is reached. A
-// tenth is left for what the kernel counts besides, such as sockets. set is the
-// operator's value.
+// fitCollector sets GOMEMLIMIT to nine tenths of the cgroup's limit. The rest
+// is for kernel memory, such as sockets. set is the operator's value.
 func fitCollector(set string, cgroupLimit func() (uint64, error)) {
 	if set != "" {
 		return

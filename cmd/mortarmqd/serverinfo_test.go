@@ -58,7 +58,9 @@ func TestServerInfo(t *testing.T) {
 	p.kill()
 	p = start(t, append(args, "--data-dir", dir)...)
 	again := serverInfo(t, p.client)
-	if i := &again.Info; i.ClusterID != first.Info.ClusterID || i.PollMaxWaitMillis != 5000 || i.DeliveryLeaseMillis != 30_000 || again.Hint.LeaderEpoch < first.Hint.LeaderEpoch {
+	i := &again.Info
+	hasDefaults := i.PollMaxWaitMillis == 5000 && i.DeliveryLeaseMillis == 30_000
+	if i.ClusterID != first.Info.ClusterID || !hasDefaults || again.Hint.LeaderEpoch < first.Hint.LeaderEpoch {
 		t.Errorf("%+v after %+v", again, first)
 	}
 	other := serverInfo(t, start(t, append(args, "--data-dir", t.TempDir())...).client)

@@ -30,7 +30,7 @@ func TestSettingsSurvive(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	c.flags = []string{"--delivery-lease-ms=3600000", "--retry-backoff-base-ms=3600000", "--retry-backoff-max-ms=3600000"}
 	c.heal()
 	c.healthy()

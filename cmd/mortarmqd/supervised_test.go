@@ -33,7 +33,7 @@ func TestHealthCheck(t *testing.T) {
 			t.Errorf("%v: exit code %d: %s%s", args, code, stdout, stderr)
 		}
 	}
-	c := newTrio(t, nil)
+	c := newTestCluster(t, nil)
 	c.start(0)
 	check(c.nodes[0], 0, "live\n", "--health-check=live")
 	check(c.nodes[0], 1, "not ready: recovering", "--health-check")
@@ -127,7 +127,7 @@ func TestSystemdSlowStart(t *testing.T) {
 func TestLocalCluster(t *testing.T) {
 	testtime.Slow(t, "it starts a cluster several times")
 	t.Parallel()
-	c := &trio{t: t, dir: t.TempDir()}
+	c := &testCluster{t: t, dir: t.TempDir()}
 	nodeLine := regexp.MustCompile(`node \d: pid (\d+), client port \S+, admin port (\S+)`)
 	args := []string{"--local-cluster", "--data-dir", c.dir, "--storage-reserve", "0%"}
 	for _, port := range []string{"client", "admin", "peer"} {
@@ -179,7 +179,8 @@ func TestLocalClusterFails(t *testing.T) {
 	cmd := exec.Command(os.Args[0], append([]string{"--local-cluster", "--data-dir", dir}, freePorts...)...)
 	cmd.Env = append(os.Environ(), asDaemon+"=1")
 	out, _ := cmd.CombinedOutput()
-	if cmd.ProcessState.ExitCode() != 1 || !strings.Contains(lastLine(string(out)), "node 2 could not start") || !strings.Contains(string(out), "data directory not usable") {
+	explained := strings.Contains(lastLine(string(out)), "node 2 could not start") && strings.Contains(string(out), "data directory not usable")
+	if cmd.ProcessState.ExitCode() != 1 || !explained {
 		t.Fatalf("%v\n%s", cmd.ProcessState, out)
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// The node is asked this often until it has started, and after that.
+	// How often the node's state is polled: during the start, and afterwards.
 	startingEvery = 50 * time.Millisecond
 	runningEvery  = time.Second
 	// unreadyMax is how long a node that has recovered may take to be ready.
@@ -40,7 +40,8 @@ func notifySystemd(node admin.Querier, log *slog.Logger) (stop func()) {
 	go func() {
 		unit := unitState{watchdog: watchdog}
 		for ctx.Err() == nil {
-			// A node that hangs does not answer, so the watchdog starves.
+			// A hung node does not answer. Then systemd gets no keep-alive, and
+			// restarts it.
 			if a, err := node.Query(ctx, inspect.Query{Kind: inspect.QueryBroker}); err == nil {
 				if _, err := daemon.SdNotify(false, unit.report(&a, time.Now())); err != nil && !unit.warned {
 					unit.warned = true

@@ -79,7 +79,7 @@ func runWorker(addrs, diary, slots, lease string) error {
 
 // plant is a cluster with a queue, and with workers in processes of their own.
 type plant struct {
-	*trio
+	*testCluster
 	rng     *rand.Rand
 	keys    int // 0 without order=key; job n has the key n % keys
 	diary   string
@@ -93,7 +93,7 @@ type plant struct {
 
 func newPlant(t *testing.T, keys int) *plant {
 	t.Parallel()
-	p := &plant{trio: newTrio(t, nil), rng: rand.New(rand.NewPCG(1, 2)), keys: keys}
+	p := &plant{testCluster: newTestCluster(t, nil), rng: rand.New(rand.NewPCG(1, 2)), keys: keys}
 	p.diary = filepath.Join(p.dir, "diary")
 	p.write("diary", nil)
 	p.heal()

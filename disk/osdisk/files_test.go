@@ -41,7 +41,8 @@ func TestIrregular(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "file"), []byte("x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(unix.Mkfifo(filepath.Join(dir, "pipe"), 0o644), os.Symlink("file", filepath.Join(dir, "link")), os.Symlink("none", filepath.Join(dir, "dangling"))); err != nil {
+	at := func(name string) string { return filepath.Join(dir, name) }
+	if err := errors.Join(unix.Mkfifo(at("pipe"), 0o644), os.Symlink("file", at("link")), os.Symlink("none", at("dangling"))); err != nil {
 		t.Fatal(err)
 	}
 	l, err := net.Listen("unix", filepath.Join(dir, "socket"))

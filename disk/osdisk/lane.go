@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 )
 
-// lane is a queue of requests. Its workers wait while it is empty.
+// lane is the request queue of one disk.Lane. Its workers wait while it is
+// empty.
 type lane struct {
 	mu       sync.Mutex
 	notEmpty sync.Cond

@@ -205,13 +205,14 @@ func (d *Disk) space() (free, total int64, err disk.Errno) {
 	return free, total, disk.OK
 }
 
-// inodeWeight is how many times its share of the bytes a free inode stands for.
-// So inodes matter only when less than a quarter of them is left.
+// inodeWeight scales the share of free inodes before it is compared with the
+// share of free bytes. Inodes therefore matter only when less than a quarter of
+// them is left.
 const inodeWeight = 4
 
-// spaceOf returns the free space and the size of a file system. Without inodes
-// its bytes are of no use. So the free space falls with the last ones, and a
-// reserve of bytes keeps inodes in reserve too.
+// spaceOf returns the free space and the size of a file system. Free bytes are
+// useless without free inodes, so the reported space falls as the inodes run
+// out. A reserve of bytes then protects inodes too.
 func (d *Disk) spaceOf(stat *unix.Statfs_t) (free, total int64) {
 	unit := blockSize(stat)
 	free, total = int64(stat.Bavail)*unit, int64(stat.Blocks)*unit

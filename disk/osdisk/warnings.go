@@ -28,7 +28,8 @@ func (w *warnings) say(text string) {
 // noDirect is called when the file system has refused O_DIRECT.
 func (w *warnings) noDirect() {
 	w.directOnce.Do(func() {
-		w.say("the file system of data_dir refuses direct I/O: the journal is still synced, but through the page cache, which is slower, and the scrubber may miss damage")
+		w.say("the file system of data_dir refuses direct I/O: " +
+			"the journal is still synced, but through the page cache, which is slower, and the scrubber may miss damage")
 	})
 }
 
@@ -37,7 +38,8 @@ func (w *warnings) noDirect() {
 func (w *warnings) inodes(free, total uint64, limiting bool) {
 	switch {
 	case limiting && !w.inodesLow.Swap(true):
-		w.say(fmt.Sprintf("the file system of data_dir runs out of inodes: %d of %d are free (df -i), so less space counts as free than df shows; remove files", free, total))
+		w.say(fmt.Sprintf("the file system of data_dir runs out of inodes: %d of %d are free (df -i), "+
+			"so less space counts as free than df shows; remove files", free, total))
 	case free >= total/2: // far from the edge, so that the warning does not flap
 		w.inodesLow.Store(false)
 	}

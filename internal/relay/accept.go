@@ -8,10 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/net/tcp"
 )
 
-// accept takes a relay on the peer port. Until its proof it is a stranger of
-// that port, whose limits of number and time end the reads here.
+// accept serves a relay that arrives on the peer port. Until it has
+// authenticated, the peer port's limits on the number and the time of
+// handshakes apply, and they end the reads here.
 func (r *Relay) accept(first []byte, s tcp.Stream, detach func() bool) {
-	o := opening{in: io.MultiReader(bytes.NewReader(first), s), out: s, secret: r.options.Secret}
+	o := handshake{in: io.MultiReader(bytes.NewReader(first), s), out: s, secret: r.options.Secret}
 	q, err := o.awaitRequest()
 	if err != nil || !detach() {
 		return // the peer port refuses it, and logs that

@@ -15,8 +15,8 @@ type adminPort struct {
 	adopt func(s tcp.Stream, caller string)
 }
 
-// SetAdmin tells where this node's admin port listens, and how it takes a
-// connection that another node relays.
+// SetAdmin sets the address of this node's admin port, and the function that
+// hands it a relayed connection.
 func (r *Relay) SetAdmin(addr string, adopt func(s tcp.Stream, caller string)) {
 	// A port on all interfaces is best reached where clients reach the node.
 	host, port, _ := stdnet.SplitHostPort(addr)
@@ -34,8 +34,8 @@ func (r *Relay) ClientAddr(node uint16) string {
 	return r.peer(node).ClientAddr
 }
 
-// AdminAddr returns where the admin port of another node listens, or "" if that
-// node does not tell. It is asked once for each link.
+// AdminAddr returns the address of another node's admin port, or "" if that
+// node does not answer. The result is cached for the life of the link.
 func (r *Relay) AdminAddr(ctx context.Context, node uint16) string {
 	to := r.routes.toNode(node)
 	if to == nil {
@@ -78,7 +78,7 @@ func (r *Relay) DialAdmin(ctx context.Context, node uint16, caller string) (stdn
 	})}, nil
 }
 
-// adminConn has one of the places for requests until it is closed.
+// adminConn holds one of the AdminMax slots until it is closed.
 type adminConn struct {
 	tcp.Stream
 	release func()

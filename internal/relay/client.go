@@ -23,7 +23,7 @@ const (
 
 // asksForRelay reports whether first begins with a CONNECT that has the flag
 // RELAY. The frame must be whole: then the leader decides about its token at
-// once, and a stranger cannot keep a place by sending slowly.
+// once, and a client without a token cannot hold a slot by sending slowly.
 func asksForRelay(first []byte) bool {
 	const head = 4 + 1 // frame_len, op
 	if len(first) < head || wire.Op(first[4]) != wire.OpConnect {

@@ -17,8 +17,8 @@ const (
 	// reprobeAfter is the shortest time between any two.
 	probeEvery   = 10 * time.Second
 	reprobeAfter = 500 * time.Millisecond
-	// failuresMax probes must fail in a row before a node counts as unreachable.
-	// One may fail because either machine is busy.
+	// failuresMax probes must fail in a row before a node counts as
+	// unreachable. One may fail because either machine is busy.
 	failuresMax = 3
 )
 

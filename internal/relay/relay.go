@@ -21,15 +21,15 @@ const (
 	ClientsMax = 1024
 	// AdminMax bounds the requests to its admin port that it relays.
 	AdminMax = 32
-	// openingMax bounds the relays that are being opened. They are strangers on
-	// the other node's peer port, which has room for 256.
-	openingMax = 32
-	// openTimeout bounds an opening, with the wait for its turn. A client waits
-	// 5 s for the answer to its CONNECT.
+	// handshakesMax bounds the concurrent handshakes. The other node's peer
+	// port has room for 256 unauthenticated connections.
+	handshakesMax = 32
+	// openTimeout bounds a handshake, including the wait for a slot. A client
+	// waits 5 s for the answer to its CONNECT.
 	openTimeout = 2 * time.Second
 )
 
-// Obstacle is why there is no relay, if trying again will not help.
+// Obstacle is a permanent error: retrying will not open the relay.
 type Obstacle string
 
 func (o Obstacle) Error() string { return string(o) }
@@ -73,8 +73,8 @@ type Relay struct {
 	routes  routes
 	admin   atomic.Pointer[adminPort] // nil: this node has none
 
-	// Each holds one element for each place that is taken.
-	clients, requests, opening chan struct{}
+	// Semaphores: each holds one element for each slot in use.
+	clients, requests, handshakes chan struct{}
 
 	probing  sync.WaitGroup
 	failed   atomic.Uint64
@@ -88,7 +88,7 @@ func New(o Options) *Relay {
 	}
 	return &Relay{
 		options: o, routes: routes{links: map[uint16]*route{}},
-		clients: make(chan struct{}, o.ClientsMax), requests: make(chan struct{}, AdminMax), opening: make(chan struct{}, openingMax),
+		clients: make(chan struct{}, o.ClientsMax), requests: make(chan struct{}, AdminMax), handshakes: make(chan struct{}, handshakesMax),
 	}
 }
 
@@ -131,10 +131,10 @@ func (r *Relay) dial(ctx context.Context, to *route, p port, caller string) (s t
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	defer context.AfterFunc(to.ended, cancel)()
-	if !take(ctx, r.opening) {
+	if !take(ctx, r.handshakes) {
 		return s, "", errors.New("too many relays are being opened")
 	}
-	defer func() { <-r.opening }()
+	defer func() { <-r.handshakes }()
 
 	s, answer, err = r.connect(ctx, *to.addr.Load(), to.ID, p, caller)
 	if err != nil && !errors.As(err, new(Obstacle)) {
@@ -163,10 +163,10 @@ func (r *Relay) connect(ctx context.Context, addr string, node uint16, p port, c
 	return s, answer, err
 }
 
-// take takes a place. It returns false if ctx ends first.
-func take(ctx context.Context, places chan struct{}) bool {
+// take acquires a slot. It returns false if ctx ends first.
+func take(ctx context.Context, slots chan struct{}) bool {
 	select {
-	case places <- struct{}{}:
+	case slots <- struct{}{}:
 		return true
 	case <-ctx.Done():
 		return false

@@ -132,8 +132,8 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// Goal: a client that hangs up gives its place back.
-func TestPlaceIsFreed(t *testing.T) {
+// Goal: a client that hangs up gives its slot back.
+func TestSlotIsFreed(t *testing.T) {
 	follower, _ := newPair(t, func(o *Options) { o.ClientsMax = 1 })
 	follower.connect(t, wire.FlagConnectRelay, 2).Close()
 	follower.clients <- struct{}{}
@@ -170,7 +170,7 @@ func TestRefusals(t *testing.T) {
 func TestImpostor(t *testing.T) {
 	answer := &bytes.Buffer{}
 	answer.Write(make([]byte, challengeBytes))
-	impostor := opening{out: answer, secret: []byte("guess")}
+	impostor := handshake{out: answer, secret: []byte("guess")}
 	if err := impostor.answer(answerAccepted, ""); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 // answers of a leader that stops may still be on their way.
 const endGrace = 100 * time.Millisecond
 
-// route leads to another node for as long as that is of use.
+// route is the way to another node. Its relays are closed when it ends.
 type route struct {
 	*target
 	ended context.Context
@@ -36,9 +36,9 @@ type routes struct {
 	closed    bool
 }
 
-// SetRoutes tells who leads, or 0, to which nodes there are links, and what
-// keeps this node from opening relays, or nil. The linked nodes have the
-// addresses that they have announced. It does not block.
+// SetRoutes sets the leader's id (0: unknown), the linked nodes with their
+// announced addresses, and the reason why no relay may be opened (nil: none).
+// It does not block.
 func (r *Relay) SetRoutes(leader uint16, linked []Peer, hindrance error) {
 	rs := &r.routes
 	rs.mu.Lock()
@@ -60,8 +60,8 @@ func (r *Relay) SetRoutes(leader uint16, linked []Peer, hindrance error) {
 		}
 	}
 
-	// A leader that is only not heard for a while keeps its clients. To hang up
-	// on them would rebalance every group.
+	// Keep the relayed clients while the leader is merely unknown.
+	// Disconnecting them would rebalance every group.
 	if c := rs.clients; c != nil && (c.ended.Err() != nil || leader != 0 && leader != c.ID) {
 		c.end()
 		rs.clients = nil

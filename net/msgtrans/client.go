@@ -68,7 +68,10 @@ func Dial(ctx context.Context, addr string, o ClientOptions) (*Client, error) {
 
 // newClient makes the first connection with connect and starts run.
 func newClient(ctx context.Context, set *settings, b Backoff, connect func(context.Context) (link, Peer, error)) (*Client, error) {
-	c := &Client{set: set, reconnect: b.withDefaults(), connect: connect, ended: make(chan struct{}), changed: make(chan struct{}), live: make(map[*Conn]struct{})}
+	c := &Client{
+		set: set, reconnect: b.withDefaults(), connect: connect,
+		ended: make(chan struct{}), changed: make(chan struct{}), live: make(map[*Conn]struct{}),
+	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	conn, err := c.dialFirst(ctx)
 	if err != nil {

@@ -59,7 +59,8 @@ func TestShutdownReportsLoss(t *testing.T) {
 				t.Fatalf("15 messages were accepted and lost: %v", err)
 			}
 			var e *Error
-			if !errors.As(err, &e) || e.Unwritten < 1 || e.Unwritten > 15 || e.Op != "shutdown" || !strings.Contains(err.Error(), fmt.Sprintf(" %d packets", e.Unwritten)) {
+			if !errors.As(err, &e) || e.Unwritten < 1 || e.Unwritten > 15 || e.Op != "shutdown" ||
+				!strings.Contains(err.Error(), fmt.Sprintf(" %d packets", e.Unwritten)) {
 				t.Errorf("%v; unwritten %d", err, e.Unwritten)
 			}
 			_ = peer.Close()
@@ -131,7 +132,8 @@ func TestSimultaneousShutdown(t *testing.T) {
 						}
 					},
 				}})
-				c := dial(t, addr, ClientOptions{Reconnect: Backoff{Disabled: true}, Options: Options{OnMessage: func(context.Context, *Conn, Message) { fromServer.Add(1) }}})
+				count := func(context.Context, *Conn, Message) { fromServer.Add(1) }
+				c := dial(t, addr, ClientOptions{Reconnect: Backoff{Disabled: true}, Options: Options{OnMessage: count}})
 				ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 				if err := c.Send(ctx, Message{}); err != nil {
 					t.Fatal(err)
@@ -182,7 +184,8 @@ func TestIdsGoOnAfterHalfClose(t *testing.T) {
 			const messages, size = 12, 2 << 20
 			opened := make(chan *Conn, 1)
 			draining := make(chan struct{})
-			s, addr := serve(t, tr, ServerOptions{Options: Options{SendPackets: 2, DrainTimeout: testTimeout, Limits: Limits{PacketBytes: size + 100}, OnEvent: func(e Event) {
+			limits := Limits{PacketBytes: size + 100}
+			s, addr := serve(t, tr, ServerOptions{Options: Options{SendPackets: 2, DrainTimeout: testTimeout, Limits: limits, OnEvent: func(e Event) {
 				switch e.Kind {
 				case EventOpened:
 					opened <- e.Conn

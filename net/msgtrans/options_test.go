@@ -38,7 +38,9 @@ func TestOptionsAreChecked(t *testing.T) {
 			t.Errorf("%+v was taken by a server", o)
 		}
 	}
-	for _, addr := range []string{"", "tcp://", "tcp://host", "tcp://127.0.0.1:1/path", "udp://127.0.0.1:1", "ws://", "127.0.0.1:1", "wss://127.0.0.1:0/", "quic://127.0.0.1:0"} {
+	for _, addr := range []string{
+		"", "tcp://", "tcp://host", "tcp://127.0.0.1:1/path", "udp://127.0.0.1:1", "ws://", "127.0.0.1:1", "wss://127.0.0.1:0/", "quic://127.0.0.1:0",
+	} {
 		s, err := Listen(ServerOptions{}, addr)
 		if err == nil {
 			t.Errorf("listens on %q: %v", addr, s.Addrs())

@@ -36,16 +36,25 @@ func TestFirstConnectionIsRetried(t *testing.T) {
 		dialed      int
 		want        error // nil for success
 	}{
-		"not asked for":            {b: Backoff{}, fails: 1, err: refused, dialed: 1, want: ErrUnreachable},
-		"until it succeeds":        {b: Backoff{First: time.Hour}, fails: 5, err: refused, dialed: 6},
-		"at once":                  {b: Backoff{First: time.Hour}, dialed: 1},
-		"attempts used up":         {b: Backoff{First: time.Hour, Attempts: 3}, fails: 9, err: refused, dialed: 4, want: ErrUnreachable},
-		"with the last attempt":    {b: Backoff{First: time.Hour, Attempts: 3}, fails: 3, err: refused, dialed: 4},
-		"first alone":              {b: Backoff{First: time.Hour, Disabled: true}, fails: 2, err: refused, dialed: 3},
-		"of no use, not trusted":   {b: Backoff{First: time.Hour}, fails: 9, err: &Error{Op: "dial", Kind: ErrUntrusted}, dialed: 1, want: ErrUntrusted},
-		"for so long":              {b: Backoff{First: 400 * time.Millisecond, Min: time.Second, Max: time.Second}, fails: 99, err: refused, dialed: 1, want: ErrUnreachable},
-		"context ends, and why":    {b: Backoff{First: time.Hour, Min: time.Second, Max: time.Second}, fails: 99, err: refused, testTimeout: 400 * time.Millisecond, dialed: 1, want: ErrTimeout},
-		"context ends, with cause": {b: Backoff{First: time.Hour, Min: time.Second, Max: time.Second}, fails: 99, err: refused, testTimeout: 400 * time.Millisecond, dialed: 1, want: ErrUnreachable},
+		"not asked for":          {b: Backoff{}, fails: 1, err: refused, dialed: 1, want: ErrUnreachable},
+		"until it succeeds":      {b: Backoff{First: time.Hour}, fails: 5, err: refused, dialed: 6},
+		"at once":                {b: Backoff{First: time.Hour}, dialed: 1},
+		"attempts used up":       {b: Backoff{First: time.Hour, Attempts: 3}, fails: 9, err: refused, dialed: 4, want: ErrUnreachable},
+		"with the last attempt":  {b: Backoff{First: time.Hour, Attempts: 3}, fails: 3, err: refused, dialed: 4},
+		"first alone":            {b: Backoff{First: time.Hour, Disabled: true}, fails: 2, err: refused, dialed: 3},
+		"of no use, not trusted": {b: Backoff{First: time.Hour}, fails: 9, err: &Error{Op: "dial", Kind: ErrUntrusted}, dialed: 1, want: ErrUntrusted},
+		"for so long": {
+			b:     Backoff{First: 400 * time.Millisecond, Min: time.Second, Max: time.Second},
+			fails: 99, err: refused, dialed: 1, want: ErrUnreachable,
+		},
+		"context ends, and why": {
+			b:     Backoff{First: time.Hour, Min: time.Second, Max: time.Second},
+			fails: 99, err: refused, testTimeout: 400 * time.Millisecond, dialed: 1, want: ErrTimeout,
+		},
+		"context ends, with cause": {
+			b:     Backoff{First: time.Hour, Min: time.Second, Max: time.Second},
+			fails: 99, err: refused, testTimeout: 400 * time.Millisecond, dialed: 1, want: ErrUnreachable,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -122,7 +122,9 @@ func (l *wsListener) stop()         { _ = l.http.Close() }
 func (l *wsListener) close()        { l.sockets.Wait() }
 
 func (l *wsListener) serve() {
-	var sock stdnet.Listener = &slotListener{Listener: l.sock, server: l.server, transport: l.address.transport, upgradeTimeout: l.set.HandshakeTimeout, sockets: &l.sockets}
+	var sock stdnet.Listener = &slotListener{
+		Listener: l.sock, server: l.server, transport: l.address.transport, upgradeTimeout: l.set.HandshakeTimeout, sockets: &l.sockets,
+	}
 	if l.address.transport == WSS {
 		conf := streamTLS(l.set.TLS)
 		conf.NextProtos = []string{"http/1.1"}

@@ -61,7 +61,11 @@ func testBytes(s *suite) {
 		s.Error("the bytes that arrived differ from those sent")
 	}
 	// Sends before and after requests of other kinds keep their order too.
-	s.Client.Submit([]net.Request{send(c, []byte("a")), request(net.RequestPauseRead, c), send(c, []byte("b")), request(net.RequestResumeRead, c), send(c, nil), send(c, []byte("c"))})
+	s.Client.Submit([]net.Request{
+		send(c, []byte("a")), request(net.RequestPauseRead, c),
+		send(c, []byte("b")), request(net.RequestResumeRead, c),
+		send(c, nil), send(c, []byte("c")),
+	})
 	s.until(func() bool { return len(server.data) >= len(up)+3 })
 	if got := string(server.data[len(up):]); got != "abc" {
 		s.Errorf("%q arrived", got)

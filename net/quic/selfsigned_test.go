@@ -36,7 +36,10 @@ func TestSelfSignedIsNoAuthority(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	signed := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "another"}, DNSNames: []string{"another"}, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter}
+	signed := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "another"}, DNSNames: []string{"another"},
+		NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+	}
 	der, err := x509.CreateCertificate(rand.Reader, signed, leaf, &key.PublicKey, cert.PrivateKey)
 	if err != nil {
 		t.Fatal(err)

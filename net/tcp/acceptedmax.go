@@ -7,24 +7,24 @@ import (
 )
 
 // At Options.AcceptedMax an accept loop waits until a connection has ended. It
-// closes no connection that the program still uses: which ones there may be is
-// the program's decision, and it closes those that are too many. Only the drain
-// of one that the program has closed is cut short, that of the oldest first.
-// Connections that are not accepted wait in the system's backlog.
+// never closes a connection that the program still uses, because the program
+// decides which ones are too many. It only cuts short the drain of connections
+// that the program has closed, oldest first. Connections that are not accepted
+// wait in the system's backlog.
 
-// places counts the connections of one plane. Each plane has its own bound, so
+// slots counts the connections of one plane. Each plane has its own bound, so
 // clients cannot keep other brokers out. Network.mu guards it.
-type places struct {
+type slots struct {
 	used, max int      // max is 0 for no bound
 	draining  connList // closed by the program, and waiting for the peer's end
 }
 
-// awaitPlace blocks an accept loop, which has accepted one connection more,
-// until the process may have it. It returns false if the network is closed.
-func (n *Network) awaitPlace(plane net.Plane) bool {
+// awaitSlot blocks an accept loop until its newly accepted connection fits
+// under the limit. It returns false if the network is closed.
+func (n *Network) awaitSlot(plane net.Plane) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for p := &n.places[plane]; !n.closed && p.max > 0 && p.used >= p.max; {
+	for p := &n.slots[plane]; !n.closed && p.max > 0 && p.used >= p.max; {
 		if c := p.draining.oldest; c != nil {
 			p.draining.remove(c)
 			n.mu.Unlock()
@@ -39,13 +39,13 @@ func (n *Network) awaitPlace(plane net.Plane) bool {
 	return !n.closed
 }
 
-// drainBegins records that all is written to c, which the program has closed,
-// and that only the peer's end is waited for.
+// drainBegins records that c is closed and fully written, and only waits for
+// the peer to end its stream.
 func (n *Network) drainBegins(c *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns[c.id] == c { // else it has ended since
-		n.places[c.plane].draining.push(c)
+		n.slots[c.plane].draining.push(c)
 		n.mayAccept.Broadcast()
 	}
 }

@@ -2,14 +2,14 @@ package tcp
 
 import "github.com/mortarmq/mortarmq/net"
 
-// Readers stop while their connection has more than ReadAheadBytes unpolled, or
-// while the unpolled bytes of their plane (for strangers: of all strangers) use
-// up their budget. Only giving memory back lets them go on, and each place that
-// does so calls wakeReaders: poll, a read that brought nothing (cancelRead),
-// and a read whose bytes are dropped (postBytes). So a reader that waits is
-// always behind one that holds memory, and is woken by it. Of strangers only as
-// many are woken as there is memory for; one that then does not read passes its
-// turn on.
+// A reader stops while its connection has more than ReadAheadBytes unpolled, or
+// while the unpolled bytes of its plane exceed their budget. All
+// unauthenticated connections share a separate budget. Only freeing memory lets
+// a reader continue, and everything that frees memory calls wakeReaders: poll,
+// an empty read (cancelRead), and a read whose bytes are dropped (postBytes).
+// So whoever holds the memory always wakes the waiting readers. Readers of
+// unauthenticated connections are woken only as far as memory allows. If one of
+// them then does not read, it wakes the next.
 
 // budget bounds the memory of unpolled bytes. One read may exceed it.
 type budget struct{ limit, used int }
@@ -17,9 +17,8 @@ type budget struct{ limit, used int }
 // eventBytes is the memory that an event takes beside its Data, rounded up.
 const eventBytes = 128
 
-// memoryOf returns the memory that a read of n bytes holds while it is
-// unpolled: its own size if it shares a block, otherwise a whole block,
-// compared to which its event is little.
+// memoryOf returns the memory that an unpolled read of n bytes holds: its own
+// size if it shares a block, otherwise a whole block.
 func memoryOf(n int) int {
 	if n <= shareBytes {
 		return n + eventBytes
@@ -29,16 +28,16 @@ func memoryOf(n int) int {
 
 // budgetOf returns the budget that c's bytes count against. in.mu is held.
 func (in *inbox) budgetOf(c *conn) *budget {
-	if c.flow.stranger {
-		return &in.strangerBudget
+	if c.flow.unauth {
+		return &in.unauthBudget
 	}
 	return &in.planeBudgets[c.plane]
 }
 
 // reserveRead reports whether c's reader must stop because of a budget. If it
-// may read and c is a stranger, memory for a block is reserved until postBytes
-// or cancelRead. There can be very many strangers, and without the reservation
-// each of their readers could take a block at the same time.
+// may read and c is unauthenticated, memory for a block is reserved until
+// postBytes or cancelRead. Such connections can be very many, and without the
+// reservation all their readers could take a block at once.
 func (in *inbox) reserveRead(c *conn) (stop, reserved bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -46,9 +45,9 @@ func (in *inbox) reserveRead(c *conn) (stop, reserved bool) {
 	if in.overBudget(c) {
 		return true, false
 	}
-	if c.flow.stranger {
+	if c.flow.unauth {
 		c.flow.reserved = true
-		in.strangerBudget.used += blockBytes
+		in.unauthBudget.used += blockBytes
 	}
 	return false, c.flow.reserved
 }
@@ -67,7 +66,7 @@ func (in *inbox) cancelRead(c *conn) {
 func (in *inbox) releaseReservation(c *conn) {
 	if c.flow.reserved {
 		c.flow.reserved = false
-		in.strangerBudget.used -= blockBytes
+		in.unauthBudget.used -= blockBytes
 	}
 }
 
@@ -95,7 +94,7 @@ func (in *inbox) awaitRoom(c *conn) {
 	}
 	for !in.mayResume(c) {
 		in.blockedReaders = append(in.blockedReaders, c) // wakeReaders has removed it
-		if stranger := c.flow.stranger; stranger {
+		if unauth := c.flow.unauth; unauth {
 			in.gate.blocked++
 			c.flow.mayRead.Wait()
 			in.gate.blocked--
@@ -107,14 +106,14 @@ func (in *inbox) awaitRoom(c *conn) {
 }
 
 // wakeReaders wakes the blocked readers that may resume, oldest first, and
-// removes them from the list. Of strangers it wakes only as many as there is
-// memory for, but at least one: the others would find the budget used up and
-// wait again. in.mu is held.
+// removes them from the list. It wakes only as many unauthenticated ones as
+// there is memory for, but at least one. The others would find the budget used
+// up and wait again. in.mu is held.
 func (in *inbox) wakeReaders() {
 	left := in.blockedReaders[:0]
-	blocks := max(1, (in.strangerBudget.limit-in.strangerBudget.used)/blockBytes)
+	blocks := max(1, (in.unauthBudget.limit-in.unauthBudget.used)/blockBytes)
 	for _, c := range in.blockedReaders {
-		needsBlock := c.flow.stranger && !c.flow.ended && !c.flow.dropBytes
+		needsBlock := c.flow.unauth && !c.flow.ended && !c.flow.dropBytes
 		if !in.mayResume(c) || needsBlock && blocks == 0 {
 			left = append(left, c)
 			continue

@@ -31,7 +31,7 @@ type conn struct {
 	cancelDial context.CancelFunc // cancels the dial
 	drainTimer *time.Timer        // ends Close's drain after DrainMillis
 
-	older, newer *conn // neighbours in places.draining, guarded by Network.mu
+	older, newer *conn // neighbours in slots.draining, guarded by Network.mu
 
 	paused      bool // PauseRead is in force
 	closing     bool // Close was requested

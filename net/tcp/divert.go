@@ -42,8 +42,8 @@ func (s Stream) CloseWrite() error {
 	return s.Conn.(*stdnet.TCPConn).CloseWrite()
 }
 
-// Diversion decides about a connection whose first bytes are first. It may use
-// the stream, and block.
+// Diversion may take over a connection, of which first holds the first bytes.
+// It may use the stream, and block.
 //
 // If it calls detach, and that returns true, the stream is its own to close,
 // and the program gets Closed. Otherwise the program gets first, and then what
@@ -53,8 +53,9 @@ func (s Stream) CloseWrite() error {
 // it is expected to have a second socket.
 type Diversion func(first []byte, s Stream, detach func() bool)
 
-// divertedPlaces is what a detached client counts for AcceptedMax.
-const divertedPlaces = 2
+// divertedSlots is how many connections a detached client counts as, for
+// AcceptedMax.
+const divertedSlots = 2
 
 // diverts reports whether data, which was just read, is for a Diversion and
 // must not be posted.
@@ -81,7 +82,7 @@ func (r *reader) divert() (detached bool) {
 	diversion, first := r.diversion, r.first
 	r.diversion, r.first = nil, nil
 
-	n.inbox.pauseReader(c) // other strangers need not wait for this one
+	n.inbox.pauseReader(c) // other unauthenticated connections need not wait for this one
 	diversion(first, Stream{c.socket, c.layer}, func() bool {
 		detached = detached || c.detach()
 		return detached
@@ -89,7 +90,7 @@ func (r *reader) divert() (detached bool) {
 	if !detached {
 		r.postCopy(first)
 	} else if c.plane == net.PlaneClient {
-		n.holdPlaces(-divertedPlaces)
+		n.holdSlots(-divertedSlots)
 	}
 	return detached
 }
@@ -105,16 +106,16 @@ func (c *conn) detach() bool {
 		return false
 	}
 	if c.plane == net.PlaneClient {
-		c.network.holdPlaces(divertedPlaces)
+		c.network.holdSlots(divertedSlots)
 	}
 	c.finish(net.CauseEOF)
 	return true
 }
 
-func (n *Network) holdPlaces(count int) {
+func (n *Network) holdSlots(count int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.places[net.PlaneClient].used += count
+	n.slots[net.PlaneClient].used += count
 	n.mayAccept.Broadcast()
 }
 
@@ -126,7 +127,7 @@ func (n *Network) Adopt(s Stream, remote string) {
 	c.offered = true
 	c.layer = s.Layer
 	c.adoptedFrom = remote
-	if !n.awaitPlace(net.PlaneClient) || !n.register(c) {
+	if !n.awaitSlot(net.PlaneClient) || !n.register(c) {
 		s.Close()
 		return
 	}

@@ -33,18 +33,19 @@
 //     end.
 //   - A reader waits while too much is unpolled (budget.go), until Poll has
 //     handed out enough.
-//   - An accept loop waits while too many strangers wait for the polling
-//     goroutine (stranger.go), until Poll has handed out their events. It also
-//     waits while there are AcceptedMax connections (acceptedmax.go), until one
-//     has ended or Submit has closed one, and for a second at most while too
-//     many strangers have a Layer (layerstrangers.go).
+//   - An accept loop waits while too many unauthenticated connections wait for
+//     the polling goroutine (unauth.go), until Poll has returned their events.
+//     It also waits while there are AcceptedMax connections (acceptedmax.go),
+//     until one has ended or Submit has closed one. And it waits for a second
+//     at most while too many unauthenticated connections have a Layer
+//     (unauthlayers.go).
 //   - A writer waits until the peer takes bytes. Close gives up after
 //     FlushMillis.
 //
-// As the polling goroutine waits for none of these, there is no circle. It must
-// be woken, though: the goroutine that posts an event to an empty inbox calls
-// Options.Wake (a reader calls Options.Arrived), and Poll calls Wake when it
-// leaves events behind.
+// As the polling goroutine waits for none of these, there is no deadlock. It
+// must be woken, though: the goroutine that posts an event to an empty inbox
+// calls Options.Wake (a reader calls Options.Arrived), and Poll calls Wake when
+// it leaves events behind.
 //
 // # Invariants
 //

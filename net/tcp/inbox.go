@@ -9,18 +9,18 @@ import (
 // inbox holds the events of all connections until they are polled. Readers,
 // writers and dials post to it from their own goroutines.
 //
-// The events of strangers have a queue of their own, from which a poll takes
-// only a share (stranger.go). The memory of unpolled bytes has budgets, and
-// readers stop while theirs is used up (budget.go).
+// Unauthenticated connections have an event queue of their own, from which a
+// poll takes only a share (unauth.go). Unpolled bytes have memory budgets, and
+// a reader stops while its budget is used up (budget.go).
 type inbox struct {
 	blocks *blockPool
 	wake   func()
 
 	mu             sync.Mutex
-	admitted       eventQueue // of connections that are no strangers
-	strangers      eventQueue
+	admitted       eventQueue // of connections that have authenticated
+	unauth         eventQueue
 	planeBudgets   [net.PlaneDialed + 1]budget
-	strangerBudget budget  // of the strangers of all planes
+	unauthBudget   budget  // of the unauthenticated connections of all planes
 	shared         *block  // the block that small reads are copied to, or nil
 	blockedReaders []*conn // connections whose readers wait in awaitRoom, oldest first
 	gate           acceptGate
@@ -37,11 +37,11 @@ type flow struct {
 	unpolled  int       // bytes that are posted and not polled
 	mayRead   sync.Cond // a reader that waits in awaitRoom
 
-	stranger       bool // RequestAdmit has not come
-	openedUnpolled bool // a stranger's Opened is not polled yet
-	woken          bool // a stranger's reader was woken to read and has not tried yet
-	reserved       bool // a stranger's reader has reserved memory for a block
-	strangerEvents int  // events of this connection in inbox.strangers
+	unauth         bool // RequestAdmit has not come
+	openedUnpolled bool // unauthenticated only: its Opened is not polled yet
+	woken          bool // unauthenticated only: its reader was woken to read and has not tried yet
+	reserved       bool // unauthenticated only: its reader has reserved memory for a block
+	unauthEvents   int  // events of this connection in inbox.unauth
 }
 
 func (in *inbox) init(options Options, blocks *blockPool) {
@@ -49,7 +49,7 @@ func (in *inbox) init(options Options, blocks *blockPool) {
 	for k := range in.planeBudgets {
 		in.planeBudgets[k].limit = options.BudgetBytes
 	}
-	in.strangerBudget.limit = options.StrangerBytes
+	in.unauthBudget.limit = options.StrangerBytes
 	in.gate.opened.L = &in.mu
 }
 
@@ -90,10 +90,10 @@ func (in *inbox) endUnannounced(c *conn) {
 // appendAndUnlock queues an event, then unlocks in.mu. It reports whether the
 // inbox was empty before, so that the polling goroutine must be woken.
 func (in *inbox) appendAndUnlock(p postedEvent) (first bool) {
-	first = len(in.admitted.posted) == 0 && len(in.strangers.posted) == 0
-	if f := &p.conn.flow; f.stranger || f.strangerEvents > 0 {
-		f.strangerEvents++
-		in.strangers.posted = append(in.strangers.posted, p)
+	first = len(in.admitted.posted) == 0 && len(in.unauth.posted) == 0
+	if f := &p.conn.flow; f.unauth || f.unauthEvents > 0 {
+		f.unauthEvents++
+		in.unauth.posted = append(in.unauth.posted, p)
 	} else {
 		in.admitted.posted = append(in.admitted.posted, p)
 	}
@@ -105,9 +105,9 @@ func (in *inbox) appendAndUnlock(p postedEvent) (first bool) {
 // the read that reserveRead allowed.
 //
 // It reports whether the caller must call Options.Arrived or Options.Wake. For
-// a stranger it calls Wake itself: Arrived runs the poller's work on the
-// reader's stack, which grows with it, and a flood of strangers would grow one
-// stack each.
+// an unauthenticated connection it calls Wake itself. Arrived would run the
+// poller's work on the reader's stack, and a flood of such connections would
+// grow one stack each.
 func (in *inbox) postBytes(c *conn, b *block, n int) (mustReport bool) {
 	in.mu.Lock()
 	in.releaseReservation(c)
@@ -128,7 +128,7 @@ func (in *inbox) postBytes(c *conn, b *block, n int) (mustReport bool) {
 	}
 	e := net.Event{Kind: net.EventBytes, Conn: c.id, Plane: c.plane, Data: data}
 	first := in.appendAndUnlock(postedEvent{Event: e, conn: c, block: b, budget: budget})
-	if first && budget == &in.strangerBudget {
+	if first && budget == &in.unauthBudget {
 		in.wake()
 		return false
 	}
@@ -176,19 +176,19 @@ func (in *inbox) poll(into []net.Event, bytesMax int) []net.Event {
 		in.shared = nil
 	}
 	share := 0
-	if in.strangers.len() > 0 {
-		share = bytesMax / strangerShare
+	if in.unauth.len() > 0 {
+		share = bytesMax / unauthShare
 	}
 	into, bytes := in.take(&in.admitted, into, bytesMax-share, len(into)+net.PollEventsMax)
-	if in.strangers.len() > 0 {
+	if in.unauth.len() > 0 {
 		if bytes > 0 {
 			bytesMax = min(share, bytesMax-bytes)
 		}
-		into, _ = in.take(&in.strangers, into, min(bytesMax, in.strangerBudget.limit/strangerPolls), len(into)+strangerEventsMax)
+		into, _ = in.take(&in.unauth, into, min(bytesMax, in.unauthBudget.limit/unauthPolls), len(into)+unauthEventsMax)
 	}
 	in.wakeReaders()
 	in.gate.signal()
-	left := in.strangers.len() > 0 || in.admitted.len() > 0
+	left := in.unauth.len() > 0 || in.admitted.len() > 0
 	in.mu.Unlock()
 	if left {
 		in.wake()
@@ -206,8 +206,8 @@ func (in *inbox) take(q *eventQueue, into []net.Event, bytesMax, eventsMax int) 
 		}
 		q.next++
 		f := &p.conn.flow
-		if q == &in.strangers {
-			f.strangerEvents--
+		if q == &in.unauth {
+			f.unauthEvents--
 		}
 		if p.block == nil {
 			if p.Kind == net.EventOpened {

@@ -11,7 +11,8 @@ import (
 // Layer returns what is read and written in place of a socket, such as TLS over
 // it. dialed is the address that was dialed, and empty for an accepted socket.
 // Layer must not block: a handshake belongs into the first Read or Write.
-// Opened is posted before it, so the program's limits for strangers apply.
+// Opened is posted before it, so the program's limits for unauthenticated
+// connections apply.
 //
 // Read and Write may block. So the reader keeps a buffer, a read that is under
 // way is not paused, and all sends go through the queue.
@@ -26,8 +27,9 @@ func (r *reader) nextOfLayer() {
 	if r.buf == nil {
 		r.buf = make([]byte, min(layerBytes, blockBytes))
 	}
-	// The read may wait for ever, so it holds neither a stranger's turn nor
-	// memory of a budget. Its bytes wait for that in buf.
+	// The read may block for ever, so it must hold neither a wake-up that
+	// another reader needs nor memory of a budget. Its bytes wait in buf until
+	// the budget has room.
 	n.inbox.pauseReader(c)
 	var k int
 	k, r.err = c.layer.Read(r.buf)

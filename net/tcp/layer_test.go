@@ -49,8 +49,9 @@ func TestConformanceTLS(t *testing.T) {
 	})
 }
 
-// Goal: it does so for strangers too, with a budget below any read.
-func TestConformanceTLSStrangers(t *testing.T) {
+// Goal: it does so for unauthenticated connections too, with a budget below any
+// read.
+func TestConformanceTLSUnauthenticated(t *testing.T) {
 	nettest.Run(t, func(t *testing.T) nettest.Harness {
 		n, addr, woken := opened(t, Options{PeerLayer: tlsLayer(t), ClientLayer: tlsLayer(t), StrangerBytes: 1})
 		return nettest.Harness{Server: n, Client: n, Addr: addr, Queues: true, Nowhere: nowhere(t), Step: func() { <-woken }}
@@ -59,8 +60,8 @@ func TestConformanceTLSStrangers(t *testing.T) {
 
 func plainLayer(socket stdnet.Conn, _ string) io.ReadWriter { return socket }
 
-// Goal: a stranger with a layer that is woken and has nothing to read lets the
-// next one read.
+// Goal: an unauthenticated connection with a layer that is woken and has
+// nothing to read lets the next one read.
 func TestSilentLayerPassesItsTurnOn(t *testing.T) {
 	n, addr, woken := opened(t, Options{ClientLayer: plainLayer, StrangerBytes: 1})
 	sockets, _ := dialled(t, n, addr, woken, 2)
@@ -85,8 +86,9 @@ func TestSilentLayerPassesItsTurnOn(t *testing.T) {
 	}
 }
 
-// Goal: the oldest stranger with a layer makes room, and no admitted one does.
-func TestLayerStrangersAreBounded(t *testing.T) {
+// Goal: the oldest unauthenticated connection with a layer makes room, and no
+// admitted one does.
+func TestUnauthenticatedLayersAreBounded(t *testing.T) {
 	n, addr, woken := opened(t, Options{ClientLayer: plainLayer, StrangerBytes: 1 << 20})
 	n.layered.mu.Lock()
 	n.layered.max = 2

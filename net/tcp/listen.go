@@ -97,7 +97,7 @@ func (n *Network) accept(l acceptor, plane net.Plane) {
 		n.inbox.awaitAcceptGate()
 		socket, err := l.AcceptTCP()
 		switch {
-		case err == nil && !n.awaitPlace(plane):
+		case err == nil && !n.awaitSlot(plane):
 			socket.Close()
 			return
 		case err == nil:
@@ -122,7 +122,7 @@ func (n *Network) accept(l acceptor, plane net.Plane) {
 
 func (n *Network) serve(socket *stdnet.TCPConn, plane net.Plane) {
 	c := newConn(n, n.options.NextID(), plane)
-	if plane == net.PlaneClient && n.options.hasLayerStrangers() {
+	if plane == net.PlaneClient && n.options.hasUnauthLayers() {
 		n.layered.add(c)
 	}
 	if !n.register(c) {

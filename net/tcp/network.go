@@ -25,9 +25,10 @@ type Options struct {
 	// BudgetBytes is how much memory the unpolled bytes of each plane may take
 	// before its readers stop. The default is 16 MiB.
 	BudgetBytes int
-	// StrangerBytes is how much memory the unpolled bytes of all strangers
-	// (package net, invariant 9) may take before their readers stop. 0 means
-	// that accepted connections are not treated as strangers. See stranger.go.
+	// StrangerBytes is how much memory the unpolled bytes of all
+	// unauthenticated connections (package net, invariant 9) may take before
+	// their readers stop. With 0 they are treated like any other connection.
+	// See unauth.go.
 	StrangerBytes int
 	// AcceptedMax bounds the connections of clients that are not closed yet,
 	// including those whose Close is draining. 0 means no bound. One more waits
@@ -78,15 +79,15 @@ type Network struct {
 	blocks  blockPool
 	inbox   inbox
 	sends   sendBatch
-	layered layerStrangers
+	layered unauthLayers
 	names   names
 
 	mu             sync.RWMutex
 	conns          map[net.ConnID]*conn
 	listeners      []*stdnet.TCPListener
-	places         [net.PlaneDialed + 1]places
-	mayAccept      sync.Cond // awaitPlace may find a place
-	waitingAccepts int       // accept loops in awaitPlace
+	slots          [net.PlaneDialed + 1]slots
+	mayAccept      sync.Cond // awaitSlot may find a slot
+	waitingAccepts int       // accept loops in awaitSlot
 	closed         bool
 
 	acceptErrors atomic.Uint64
@@ -116,9 +117,9 @@ func New(options Options) *Network {
 		options.NextID = NextID
 	}
 	n := &Network{options: options, conns: make(map[net.ConnID]*conn), now: time.Now}
-	n.layered.max = layerStrangersMax
+	n.layered.max = unauthLayersMax
 	n.mayAccept.L = &n.mu
-	n.places[net.PlaneClient].max, n.places[net.PlanePeer].max = options.AcceptedMax, options.PeersAcceptedMax
+	n.slots[net.PlaneClient].max, n.slots[net.PlanePeer].max = options.AcceptedMax, options.PeersAcceptedMax
 	n.closing, n.stop = context.WithCancel(context.Background())
 	n.names.init(n)
 	n.inbox.init(options, &n.blocks)
@@ -177,7 +178,7 @@ func (n *Network) ConnCount() int {
 func (n *Network) AcceptErrors() uint64 { return n.acceptErrors.Load() }
 
 // TurnedAway returns how many connections were closed for want of a descriptor,
-// or to make room for a stranger with a Layer.
+// or to make room for an unauthenticated connection with a Layer.
 func (n *Network) TurnedAway() uint64 { return n.turnedAway.Load() }
 
 func (n *Network) lookup(id net.ConnID) *conn {
@@ -195,9 +196,9 @@ func (n *Network) register(c *conn) bool {
 		return false
 	}
 	n.conns[c.id] = c
-	n.places[c.plane].used++
+	n.slots[c.plane].used++
 	if c.plane == net.PlaneClient && n.options.StrangerBytes > 0 {
-		n.inbox.addStranger(c)
+		n.inbox.addUnauth(c)
 	}
 	n.tasks.Add(1)
 	return true
@@ -208,10 +209,10 @@ func (n *Network) unregister(c *conn) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns[c.id] == c {
-		n.places[c.plane].used--
+		n.slots[c.plane].used--
 		n.mayAccept.Broadcast()
 	}
-	n.places[c.plane].draining.remove(c)
+	n.slots[c.plane].draining.remove(c)
 	delete(n.conns, c.id)
 }
 

@@ -28,8 +28,8 @@ func resultOf(sb *format.Superblock) Result {
 // reader returns bytes of a file from an offset on, and the file's size.
 type reader func(offset int64) (data []byte, size int64, err error)
 
-// copyRest checks what is left of f, and appends it to out. owner is who has
-// the file, for an error.
+// copyRest verifies the rest of f, and appends it to out. owner names the
+// source in an error.
 func copyRest(out *syncedFile, f *catchup.File, owner string, read reader) error {
 	for at, done := f.Checked(), false; !done; {
 		b, size, err := read(at)

@@ -29,7 +29,7 @@ func (e directoryError) Unwrap() error { return e.error }
 
 func unsuitable(text string, args ...any) error { return directoryError{fmt.Errorf(text, args...)} }
 
-// names lists a directory, without what systems put into an empty one.
+// names lists a directory, without lost+found and hidden files.
 func names(dir string) (list []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
@@ -49,8 +49,8 @@ func opOf(name string) uint64 {
 	return 0
 }
 
-// Newest returns the path of the backup that counts in dir. It is laid out as a
-// data directory. Newest returns "" if dir has nothing of a backup, and an
+// Newest returns the path of the newest whole backup in dir. It is laid out as
+// a data directory. Newest returns "" if dir has nothing of a backup, and an
 // error if it has only an unfinished one.
 func Newest(dir string) (string, error) {
 	list, err := names(dir)

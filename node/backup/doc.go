@@ -11,8 +11,9 @@
 //
 // Invariants:
 //
-//  1. A file is never changed once it has its name: it may be a link into the
-//     earlier backup. So that one is whole until the new one is.
+//  1. A file is never changed once it has its name, because it may be a hard
+//     link into the earlier backup. That backup therefore stays intact until
+//     the new one is complete.
 //  2. Every byte of a backup or a restored directory was checked against the
 //     checksums of its format in the run that made it, fetched or not.
 //  3. A segment of DIR is used only if the broker has the same last record at

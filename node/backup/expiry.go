@@ -14,17 +14,19 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Expiry is what age takes from a restored directory at its first start. Size
-// and retention_settled do not depend on how old the backup is.
+// Expiry counts the messages that retention by age will remove from a restored
+// directory at its first start. Retention by size and retention_settled do not
+// depend on the backup's age, and are not counted.
 type Expiry struct {
 	// Messages is how many messages and dead letters the directory has.
 	Messages uint64
-	// Removed of them go by the settings of Topics. Old segments above an
-	// unsettled message may go beside these.
+	// Removed is how many of them the settings of Topics will remove. Old
+	// segments above an unsettled message may be removed in addition.
 	Removed uint64
 	Topics  []string
-	// ByBroker of them depend on the broker's configuration, which no backup
-	// has: their topic leaves the age to it, or the force.
+	// ByBroker is how many depend on the broker's configuration, which no
+	// backup has: their topics do not set retention_ms or retention_force
+	// themselves.
 	ByBroker uint64
 }
 
@@ -93,8 +95,8 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 	return err
 }
 
-// lastBefore returns the last record of a partition that came into it at a time
-// in Unix ms or before, 0 for none.
+// lastBefore returns the last record that was appended to a partition at or
+// before a time in Unix ms, or 0 if there is none.
 func (s *state) lastBefore(ctx context.Context, t op.TopicID, p op.PartitionID, at int64) (last op.Sequence, err error) {
 	if log, _ := s.view.Partition(t, p); t%2 == 1 && int64(log.LastTimestamp) <= at {
 		return log.LastSeq, nil // as in most old backups

@@ -12,16 +12,16 @@ import (
 
 var errDiffers = errors.New("the broker has other records")
 
-// ownFile is a segment in the directory that begins as the broker's does. The
-// zero value is none.
+// ownFile is a local segment that starts with the same records as the broker's.
+// The zero value means that there is none.
 type ownFile struct {
 	path   string
 	size   int64
 	enough bool // nothing has to be fetched
 }
 
-// findOwn feeds f with as much as the directory has of it: from an attempt that
-// was cut off, or from the earlier backup.
+// findOwn feeds f with the local copy of its file, from an interrupted attempt
+// or from the earlier backup.
 func (t *taker) findOwn(f *catchup.File) (ownFile, error) {
 	for _, root := range [...]string{t.tree.root, t.earlier} {
 		if root == "" || !f.AppendOnly() {

@@ -11,7 +11,8 @@ import (
 // looks for it when it starts.
 const PauseName = "retention-paused"
 
-const pauseText = "A broker that starts with this file here removes no message and no idle group.\nTo resume retention, remove the file and restart the broker.\n"
+const pauseText = "A broker that starts with this file here removes no message and no idle group.\n" +
+	"To resume retention, remove the file and restart the broker.\n"
 
 // RetentionPaused reports whether dataDir has that file. If that is not known
 // it says yes: a pause loses nothing.

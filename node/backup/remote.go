@@ -33,7 +33,7 @@ func newRemote(ctx context.Context, broker Broker, rate int64) *remote {
 	return &remote{ctx: ctx, broker: broker, rate: rate, buf: make([]byte, size)}
 }
 
-// read reads at most n bytes into buf. A time without reads earns no burst.
+// read reads at most n bytes into buf. Idle time does not allow a later burst.
 func (r *remote) read(path string, offset int64, n int) ([]byte, int64, error) {
 	time.Sleep(r.pause - time.Since(r.lastAt))
 	if err := r.ctx.Err(); err != nil {
@@ -47,8 +47,7 @@ func (r *remote) read(path string, offset int64, n int) ([]byte, int64, error) {
 	return r.buf[:n], size, err
 }
 
-// renew tells the broker that the backup goes on, while that works on its own
-// files.
+// renew keeps the backup alive at the broker while only local files are read.
 func (r *remote) renew(path string) error {
 	if time.Since(r.lastAt) < renewAfter {
 		return r.ctx.Err()

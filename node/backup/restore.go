@@ -78,8 +78,8 @@ func restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (none R
 	return r.result, nil
 }
 
-// superblock returns that of the restored directory. It begins a new history,
-// so either its cluster id or its lineage is new.
+// superblock returns the superblock of the restored directory. A restore begins
+// a new history, so either its cluster id or its lineage is new.
 func (o RestoreOptions) superblock(sb format.Superblock) format.Superblock {
 	sb.NodeID, sb.Clustered, sb.Learner, sb.Lineage = cmp.Or(o.NodeID, 1), false, false, format.Lineage{}
 	if o.SameCluster {

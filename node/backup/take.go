@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// attemptsMax is how many checkpoints are tried, while topics are deleted.
+	// attemptsMax is how many checkpoints are tried. Deleting a topic ends an
+	// attempt.
 	attemptsMax = 10
 	endTimeout  = 2 * time.Second
 )
@@ -23,8 +24,8 @@ const (
 // backup in the directory. That backup stays as it is.
 var ErrDiverged = errors.New("keep it, and back up into a new directory")
 
-// Broker gives the files of a checkpoint. Backup of package client/admin is
-// one, and explains the methods.
+// Broker serves the files of a checkpoint. The type Backup of package
+// client/admin implements it, and documents the methods.
 type Broker interface {
 	Begin(ctx context.Context) (api.Backup, error)
 	Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error)
@@ -82,7 +83,7 @@ type taker struct {
 
 // attempt copies the files of one checkpoint.
 func (t *taker) attempt() error {
-	// Of an attempt that was cut off, only segments can be of use.
+	// Only the segments of an interrupted attempt can be reused.
 	if err := t.tree.remove(format.SuperblockName, format.CheckpointsDir, format.MetadataDir); err != nil {
 		return err
 	}

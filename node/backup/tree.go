@@ -68,7 +68,8 @@ func (t *tree) write(name string, data []byte) error {
 	})
 }
 
-// link takes a synced file as it is. It reports whether the file system can.
+// link adds a hard link to a synced file. It returns false if the file system
+// cannot.
 func (t *tree) link(name, from string) bool {
 	return t.want(name) == nil && (from == t.at(name) || os.RemoveAll(t.at(name)) == nil && os.Link(from, t.at(name)) == nil)
 }

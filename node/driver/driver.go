@@ -29,16 +29,16 @@ const (
 	turnBytesMax = 4 << 20
 	// pipeBytesMax bounds those that it gets from pipes in addition.
 	pipeBytesMax = 1 << 20
-	// strangerBytesMax bounds the bytes of connections before CONNECT that are
+	// unauthBytesMax bounds the bytes of connections before CONNECT that are
 	// read and not polled.
-	strangerBytesMax = 2 << 20
-	// dialTimeout is less than package peer waits for a link, so that a dial
-	// fails by itself and tells its reason.
+	unauthBytesMax = 2 << 20
+	// dialTimeout is shorter than package peer's own timeout, so that a dial
+	// fails first and reports its reason.
 	dialTimeout = 2500 * time.Millisecond
 )
 
-// storage is what the driver uses of osdisk.Disk. Tests wrap it in one that
-// stalls.
+// storage is the part of osdisk.Disk that the driver uses. Tests wrap it to
+// make it stall.
 type storage interface {
 	disk.Disk
 	// ClaimInline reserves the journal's lane for a RunInline of reqs, which
@@ -105,7 +105,7 @@ func Open(o Options) (*Driver, error) {
 	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{})}
 	d.net = tcp.New(tcp.Options{
 		Divert: d.newRelay(&o),
-		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: strangerBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
+		Wake:   d.token.notify, Arrived: d.runFromReader, StrangerBytes: unauthBytesMax, AcceptedMax: o.AcceptedMax, PeersAcceptedMax: peer.AcceptedMax,
 		Refusal: wire.AppendErr(nil, wire.CodeBackpressure, wire.OpNone, session.TextTooMany), PeerLayer: peerLayer(o.PeerTLS, o.Log),
 		ClientLayer: clientLayer(o.ClientTLS, o.Log), DialTimeout: dialTimeout,
 	})
@@ -167,8 +167,7 @@ func (d *Driver) refuseClients() {
 // PeerAddr returns the address that the other nodes of a cluster connect to.
 func (d *Driver) PeerAddr() string { return d.peers.Addr() }
 
-// SetUsers replaces the users that the node was configured with. They count for
-// all that clients send from now on.
+// SetUsers replaces the node's users. They apply to all later requests.
 func (d *Driver) SetUsers(users *access.Users) {
 	d.users.Store(users)
 	d.token.notify()

@@ -13,8 +13,8 @@ import (
 // gains.
 const inlineBytesMax = 64 << 10
 
-// After several slow inline writes the disk's worker gets the next journal
-// batches.
+// After several slow inline writes, the next journal batches go to the disk's
+// worker.
 const (
 	slowWrite   = 2 * time.Millisecond // an inline write that takes this long is slow
 	slowBatches = 64                   // the most batches that the worker gets then
@@ -29,8 +29,8 @@ type inlineWrites struct {
 	penalty     int               // how many it gets after the next slow write
 }
 
-// inlineWrite is the memory of one write after the other. A goroutine that is
-// blocked in a write keeps it, and the next write gets new memory.
+// inlineWrite holds the buffers that inline writes reuse. A goroutine that is
+// blocked in a write keeps them, and the next write allocates new ones.
 type inlineWrite struct {
 	reqs        []disk.Request
 	completions []disk.Completion
@@ -57,9 +57,9 @@ func (i *inlineWrites) abandon() {
 	i.skip = max(i.skip, 1) // the stall may go on
 }
 
-// ended takes note of a write. One slow write says nothing about the next:
-// every disk has some. But the more of the recent ones were slow, the more
-// batches go to the worker, so that a slow disk rarely holds up a turn.
+// ended records how long a write took. A single slow write predicts nothing,
+// because every disk has some. But the more of the recent writes were slow, the
+// more batches go to the worker, so a slow disk rarely delays a turn.
 func (i *inlineWrites) ended(slow bool) {
 	if !slow {
 		i.penalty /= 2
@@ -110,8 +110,8 @@ func (l *loop) runInline(reqs []disk.Request) bool {
 		w.keep = func() bool { return l.watch.end(w.seq) }
 		l.inline.write = w
 	}
-	// A copy: if another goroutine takes over, its next turn uses the memory of
-	// reqs.
+	// Copy reqs: if another goroutine takes over, its next turn reuses their
+	// memory.
 	w.reqs = append(w.reqs[:0], reqs...)
 	began := time.Now()
 	w.seq = l.watch.begin()

@@ -91,11 +91,10 @@ func (l *loop) run() {
 	}
 }
 
-// takeOver runs in a new goroutine. It continues the work of one that the disk
-// blocks, and holds the token in its place. If that was the loop goroutine,
-// this is the loop goroutine from now on. If it was a reader, the loop
-// goroutine still waits: takeOver frees the token and goes on reading the
-// connection.
+// takeOver runs in a new goroutine, and inherits the token from one that is
+// blocked on the disk. If that was the loop goroutine, this one replaces it. If
+// it was a reader, the loop goroutine is still waiting: takeOver then frees the
+// token and continues to read the connection.
 func (l *loop) takeOver() {
 	l.inline.abandon()
 	if read := l.readerRest; read != nil {
@@ -115,9 +114,9 @@ func (l *loop) wait() {
 }
 
 // setTimer sets the timer for the node's deadline, and returns false if that
-// has passed. A timer that fires earlier stays as it is: the wake-up in vain is
-// cheaper than to set the timer in each turn, for a deadline that moves away
-// with each turn as that of an idle connection does.
+// has passed. A timer that fires too early is left alone. Many deadlines, such
+// as an idle timeout, move with each turn, and one needless wake-up is cheaper
+// than resetting the timer every time.
 func (l *loop) setTimer() bool {
 	if l.out.Deadline >= l.timerAt {
 		return true

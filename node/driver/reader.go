@@ -7,9 +7,8 @@ package driver
 // inline: that is the one that answers. The loop goroutine does the rest. When
 // it holds the token, runFromReader only notifies it.
 //
-// Rest is the rest of the reader's own work. It is for the case that the disk
-// blocks this goroutine: then another one calls rest, and runFromReader
-// returns false, late.
+// rest continues the reader's own work. If the disk blocks this goroutine,
+// another one calls rest, and runFromReader returns false once it is unblocked.
 func (d *Driver) runFromReader(rest func()) bool {
 	if !d.token.tryAcquire() {
 		d.token.notify()

@@ -30,7 +30,7 @@ type addresses struct{ peer, client string }
 func announcement(self Peer, nodes int) addresses {
 	a := addresses{self.Addr, self.ClientAddr}
 	size := packetBytes + idsAt + 2*nodes + len(a.append(nil))
-	if size > strangerPacketBytes || max(len(a.peer), len(a.client)) > 255 {
+	if size > unauthPacketBytes || max(len(a.peer), len(a.client)) > 255 {
 		return addresses{}
 	}
 	return a

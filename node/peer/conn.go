@@ -17,8 +17,8 @@ const (
 	channels
 )
 
-// openingPackets is how many packets each end sends before its first message.
-const openingPackets = 2
+// handshakePackets is how many packets each end sends before its first message.
+const handshakePackets = 2
 
 // conn is one connection.
 type conn struct {
@@ -43,16 +43,16 @@ type conn struct {
 	cluster    [16]byte // that this node introduces itself with
 }
 
-// accept takes a new stranger, in the place of the oldest if there are too
-// many.
+// accept adds an unauthenticated connection. If there are too many, it evicts
+// the oldest.
 func (p *Plane) accept(ev *net.Event) {
-	if len(p.strangers) == strangersMax {
-		p.fail(p.strangers[0], "too many connections have not proved themselves")
+	if len(p.unauth) == unauthMax {
+		p.fail(p.unauth[0], "too many connections have not proved themselves")
 	}
 	p.accepts++
 	c := &conn{id: ev.Conn, remote: ev.Remote, order: p.accepts, openedAt: p.now, want: kindOpen}
-	c.reader.payloadMax = strangerPacketBytes - packetBytes
-	p.strangers = append(p.strangers, c)
+	c.reader.payloadMax = unauthPacketBytes - packetBytes
+	p.unauth = append(p.unauth, c)
 	p.conns[c.id] = c
 }
 
@@ -60,8 +60,8 @@ func (p *Plane) accept(ev *net.Event) {
 func (p *Plane) dial(l *link, ch channel) {
 	p.dials++
 	c := &conn{id: p.dials, remote: l.addr, dialed: true, channel: ch, peer: l.id, openedAt: p.now}
-	c.reader.payloadMax = strangerPacketBytes - packetBytes
-	l.opening = c
+	c.reader.payloadMax = unauthPacketBytes - packetBytes
+	l.dialing = c
 	p.conns[c.id] = c
 	p.requests = append(p.requests, net.Request{Kind: net.RequestDial, Conn: c.id, Addr: l.addr})
 }
@@ -71,11 +71,11 @@ func (p *Plane) open(c *conn) {
 	c.want = kindChallenge
 	c.challenges[0] = p.challenge()
 	r := newRoute([16]byte{}, p.cfg.Self, c.peer)
-	p.sendOpening(c, kindOpen, &r, append(c.challenges[0][:], byte(c.channel)))
+	p.sendHandshake(c, kindOpen, &r, append(c.challenges[0][:], byte(c.channel)))
 }
 
-// sendOpening sends a packet of the opening.
-func (p *Plane) sendOpening(c *conn, kind uint8, r *route, payload []byte) {
+// sendHandshake sends a packet of the handshake.
+func (p *Plane) sendHandshake(c *conn, kind uint8, r *route, payload []byte) {
 	c.sent++
 	p.requests = append(p.requests, net.Request{Kind: net.RequestSend, Conn: c.id, Data: appendPacket(nil, kind, c.sent, r, payload)})
 }
@@ -86,7 +86,7 @@ func (p *Plane) abort(c *conn) {
 	p.requests = append(p.requests, net.Request{Kind: net.RequestAbort, Conn: c.id})
 }
 
-// close closes a connection behind what was sent, and forgets it.
+// close flushes and closes a connection, and forgets it.
 func (p *Plane) close(c *conn) {
 	p.forget(c)
 	p.requests = append(p.requests, net.Request{Kind: net.RequestClose, Conn: c.id})
@@ -101,10 +101,10 @@ func (p *Plane) forget(c *conn) {
 	}
 }
 
-// admit takes a connection off the strangers, if it is one.
+// admit removes a connection from the unauthenticated list, if it is there.
 func (p *Plane) admit(c *conn) {
-	if i := slices.Index(p.strangers, c); i >= 0 {
-		p.strangers = slices.Delete(p.strangers, i, i+1)
+	if i := slices.Index(p.unauth, c); i >= 0 {
+		p.unauth = slices.Delete(p.unauth, i, i+1)
 	}
 }
 
@@ -116,13 +116,13 @@ func (p *Plane) fail(c *conn, why string) {
 		p.end(l, why)
 	case c.dialed:
 		p.abort(c)
-		l.opening = nil
+		l.dialing = nil
 		l.tryOtherAddress(c.remote)
 		l.retry(p.now)
 		p.refuse(c, why)
 	default:
 		p.abort(c)
-		p.refuseStranger(c.peer, c.remote, why)
+		p.refuseUnauth(c.peer, c.remote, why)
 	}
 }
 
@@ -144,11 +144,12 @@ func (p *Plane) whyClosed(c *conn, ev *net.Event) string {
 	return "the connection broke"
 }
 
-// refuse reports that a connection to or from a peer came to nothing.
+// refuse reports a failed connection to or from a peer, unless it has just
+// reported the same.
 func (p *Plane) refuse(c *conn, why string) {
 	l := p.link(c.peer)
 	if l == nil {
-		p.refuseStranger(c.peer, c.remote, why)
+		p.refuseUnauth(c.peer, c.remote, why)
 		return
 	}
 	last := &l.refusals.announced
@@ -164,8 +165,8 @@ func (p *Plane) refuse(c *conn, why string) {
 	p.events = append(p.events, Event{Kind: EventRefused, Peer: c.peer, Addr: c.remote, Why: why})
 }
 
-// refuseStranger does the same for a connection that has not proved itself.
-func (p *Plane) refuseStranger(id uint16, addr, why string) {
+// refuseUnauth does the same for a connection that has not authenticated.
+func (p *Plane) refuseUnauth(id uint16, addr, why string) {
 	if p.now >= p.refusalAt {
 		p.refusalAt = p.now.Add(refusalEvery)
 		p.events = append(p.events, Event{Kind: EventRefused, Peer: id, Addr: addr, Why: why})

@@ -19,30 +19,30 @@
 //     1 s. Each node announces its addresses, so that the other one finds it
 //     when it has moved (address.go).
 //  2. Each end sends a challenge. Each end answers with a proof and introduces
-//     itself (opening.go). The end that accepted decides whether the two fit.
+//     itself (handshake.go). The acceptor decides whether the two belong to one
+//     cluster.
 //  3. EventUp reports the link. From now on Send accepts messages for both
 //     connections. The end that dialed opens the bulk connection, in the same
 //     way. What is sent on it meanwhile waits.
 //  4. EventMessage brings what the other node sent.
 //  5. The link ends if one of its connections ends, if nothing comes from the
-//     other node for 5 s, or if it takes nothing for 5 s of what is queued for
-//     it. It also ends when a newer connection of the same process has proved
-//     itself. Another process with that id is refused while the link is up.
-//     EventDown reports the end.
+//     other node for 5 s, or if it reads none of its queued bytes for 5 s. It
+//     also ends when a newer connection of the same process has proved itself.
+//     Another process with that id is refused while the link is up. EventDown
+//     reports the end.
 //
-// # The life of a stranger
+// # The life of an unauthenticated connection
 //
-// An accepted connection is a stranger until it has proved itself. Anyone who
-// reaches the port can open many. A stranger stays for 3 s at most, and its
-// packets have 512 bytes at most. There are at most 256 strangers. Each further
-// one takes the place of the oldest, so strangers cannot keep a peer out that
-// answers soon. Strangers
-// cause one EventRefused in 10 s.
+// Anyone who reaches the port can open many connections. So until a connection
+// has authenticated, it lives for 3 s at most, and its packets have 512 bytes
+// at most. There are at most 256 such connections. A new one evicts the oldest,
+// so they cannot lock out a peer that answers promptly. Together they cause one
+// EventRefused in 10 s.
 //
 // # Invariants
 //
-//  1. The events of a peer are Up, Messages, Down, and so on from the start.
-//     Between Up and Down all messages come over the same two connections.
+//  1. The events of a peer repeat in the order Up, any Messages, Down. Between
+//     Up and Down all messages come over the same two connections.
 //  2. The messages of one connection arrive in the order in which they were
 //     sent, none doubled, none invented. Those that are missing are the last
 //     ones before Down.
@@ -50,16 +50,16 @@
 //     same link. So what arrives was sent after this process began.
 //  4. The secret is never sent. A proof is of use only for the connection and
 //     the role for which it was made.
-//  5. Before a packet has fully arrived it costs at most twice what has
-//     arrived, and never more than the longest packet that is allowed.
+//  5. A partly received packet takes at most twice the received bytes in
+//     memory, and never more than the longest allowed packet.
 //  6. Each of the two queues to a peer holds less than QueueBytes and one
 //     message.
 //  7. In steady state neither Send nor Next allocates memory.
 //
 // # What it does not do
 //
-// It does not repeat messages after a link has ended: its user does. It does
-// not encrypt, and the checksums of packets are no proof: who can change bytes
-// on the way can change messages. It does not know which process is right if
-// two nodes have one id. It reports this only if both reach the same node.
+// It does not retransmit after a link has ended: its user does. It does not
+// encrypt or sign, so whoever can change bytes in transit can change messages.
+// If two processes have one id, it cannot tell which is right, and notices it
+// only if both reach the same node.
 package peer

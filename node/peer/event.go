@@ -17,9 +17,9 @@ const (
 	EventDown
 	// EventMessage: Peer sent Data.
 	EventMessage
-	// EventRefused is for the log: a connection came to nothing, for the reason
-	// Why. Addr is its other end. Peer is the id that this has, says that it
-	// has, or should have; 0 if it said nothing. Repetitions are left out.
+	// EventRefused is for the log: a connection failed, for the reason Why.
+	// Addr is its remote address. Peer is the id that the other end has, claims
+	// or should have, or 0 if it said nothing. Repetitions are left out.
 	EventRefused
 )
 

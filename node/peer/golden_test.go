@@ -29,7 +29,8 @@ var layouts = map[uint8][]field{
 // describe returns a packet as text, one field in a line.
 func describe(b []byte) string {
 	fields := append([]field{
-		{"header: msgtrans version", 1}, {"compression", 1}, {"OneWay", 1}, {"kind", 1}, {"message id", 4}, {"ext header length", 2}, {"payload length", 4}, {"flags", 2},
+		{"header: msgtrans version", 1}, {"compression", 1}, {"OneWay", 1}, {"kind", 1}, {"message id", 4},
+		{"ext header length", 2}, {"payload length", 4}, {"flags", 2},
 		{"ext header: cluster id", 16}, {"sender", 2}, {"receiver", 2}, {"CRC-32C of the payload", 4},
 	}, layouts[b[3]]...)
 	var text strings.Builder

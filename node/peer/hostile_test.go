@@ -10,17 +10,18 @@ import (
 	"github.com/mortarmq/mortarmq/wire/msgtrans"
 )
 
-// stranger opens a connection to a host from outside, and sends bytes.
-func (n *fakeNet) stranger(to *host, data []byte) *stream {
+// outsider opens a connection to a host from outside, and sends bytes.
+func (n *fakeNet) outsider(to *host, data []byte) *stream {
 	s := (&host{net: n, addr: "stranger"}).dial(1, to.addr)
 	s.push(1, item{kind: net.EventBytes, data: data})
 	return s
 }
 
-// received returns what a stranger has got.
+// received returns what an unauthenticated connection has got.
 func (s *stream) received() []byte { return s.ends[0].host.raw }
 
-// closed reports whether the node has closed a stranger's connection.
+// closed reports whether the node has closed an unauthenticated connection's
+// connection.
 func (s *stream) closed() bool { return !s.ends[1].open && s.ends[1].id != 0 }
 
 func payload(kind uint8, id int, from, to uint16, parts ...[]byte) []byte {
@@ -41,7 +42,7 @@ func TestReplay(t *testing.T) {
 		}
 	}
 	n.hosts[1].told()
-	s := n.stranger(n.hosts[1], said)
+	s := n.outsider(n.hosts[1], said)
 	n.settle()
 	expect(t, n.hosts[1].told(), "refused 1: it does not know the secret of this cluster\n")
 	if !s.closed() || len(s.received()) != packetBytes+proofBytes {
@@ -65,10 +66,10 @@ func TestReflection(t *testing.T) {
 	expect(t, n.hosts[0].told(), "refused 2: it does not know the secret of this cluster\n")
 }
 
-// Goal: garbage costs a stranger its connection, at every step.
+// Goal: garbage closes an unauthenticated connection, at every step.
 func TestGarbage(t *testing.T) {
 	open := payload(kindOpen, 1, 1, 2, make([]byte, proofBytes+1))
-	long := payload(kindOpen, 1, 1, 2, make([]byte, strangerPacketBytes))
+	long := payload(kindOpen, 1, 1, 2, make([]byte, unauthPacketBytes))
 	damaged := append([]byte(nil), open...)
 	damaged[packetBytes]++
 	for name, c := range map[string]struct {
@@ -81,17 +82,17 @@ func TestGarbage(t *testing.T) {
 		"short":        {payload(kindOpen, 1, 1, 2, make([]byte, proofBytes)), faultHeader},
 		"channel":      {payload(kindOpen, 1, 1, 2, make([]byte, proofBytes), []byte{2}), faultHeader},
 		"message":      {payload(kindMessage, 1, 1, 2, []byte("hello")), faultHeader},
-		"twice":        {append(append([]byte(nil), open...), open...), "a packet is missing or came twice"},
-		"short proof":  {append(append([]byte(nil), open...), payload(kindIntroduction, 2, 1, 2, make([]byte, idsAt-1))...), faultHeader},
-		"missing ids":  {append(append([]byte(nil), open...), payload(kindIntroduction, 2, 1, 2, make([]byte, countAt), []byte{1}, make([]byte, 17))...), faultHeader},
-		"other sender": {append(append([]byte(nil), open...), payload(kindIntroduction, 2, 3, 2, make([]byte, idsAt))...), faultHeader},
-		"no proof":     {append(append([]byte(nil), open...), payload(kindIntroduction, 2, 1, 2, make([]byte, idsAt))...), "it does not know the secret of this cluster"},
+		"twice":        {slices.Concat(open, open), "a packet is missing or came twice"},
+		"short proof":  {slices.Concat(open, payload(kindIntroduction, 2, 1, 2, make([]byte, idsAt-1))), faultHeader},
+		"missing ids":  {slices.Concat(open, payload(kindIntroduction, 2, 1, 2, make([]byte, countAt), []byte{1}, make([]byte, 17))), faultHeader},
+		"other sender": {slices.Concat(open, payload(kindIntroduction, 2, 3, 2, make([]byte, idsAt))), faultHeader},
+		"no proof":     {slices.Concat(open, payload(kindIntroduction, 2, 1, 2, make([]byte, idsAt))), "it does not know the secret of this cluster"},
 		"silence":      {nil, "it did not introduce itself in time"},
 		"half":         {open[:30], "it did not introduce itself in time"},
 	} {
 		n := &fakeNet{now: 1}
 		h := n.host("node2:1", New(config(2, 2, 0)))
-		s := n.stranger(h, c.data)
+		s := n.outsider(h, c.data)
 		n.wait(openTimeout)
 		if got := h.told(); !s.closed() || !strings.HasSuffix(got, ": "+c.why+"\n") || strings.Count(got, "\n") != 1 {
 			t.Errorf("%s: closed: %v, %s", name, s.closed(), got)
@@ -102,24 +103,24 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// Goal: a thousand strangers at a time, and a thousand more each second, take
-// at most 256 places and one line of the log in 10 s. A peer comes in all the
-// same, and stays.
-func TestThousandStrangers(t *testing.T) {
+// Goal: a thousand unauthenticated connections at a time, and a thousand more
+// each second, take at most 256 places and one line of the log in 10 s. A peer
+// comes in all the same, and stays.
+func TestThousandUnauthenticated(t *testing.T) {
 	n := cluster(2)
 	h := n.hosts[1]
 	flood := func(count int) {
 		for i := range count {
-			n.stranger(h, payload(kindOpen, 1, 1, 2, make([]byte, proofBytes+1))[:i%packetBytes])
+			n.outsider(h, payload(kindOpen, 1, 1, 2, make([]byte, proofBytes+1))[:i%packetBytes])
 		}
 	}
 	flood(1000)
 	n.settle()
-	if got := len(h.plane.strangers); got != strangersMax {
+	if got := len(h.plane.unauth); got != unauthMax {
 		t.Fatalf("%d strangers", got)
 	}
 	n.hosts[0].turn(nil)
-	for range 100 { // 10 of them arrive in each step of the peer's opening
+	for range 100 { // 10 of them arrive in each step of the peer's handshake
 		flood(10)
 		for _, s := range n.streams {
 			s.step(1, 1<<30)
@@ -140,16 +141,16 @@ func TestThousandStrangers(t *testing.T) {
 	}
 }
 
-// Goal: whatever a stranger sends, the plane keeps its invariants and connects
-// with nobody.
-func FuzzStranger(f *testing.F) {
+// Goal: whatever an unauthenticated connection sends, the plane keeps its
+// invariants and connects with nobody.
+func FuzzUnauthenticated(f *testing.F) {
 	open := payload(kindOpen, 1, 1, 2, make([]byte, proofBytes+1))
 	f.Add(open, 10)
 	f.Add(append(open, payload(kindIntroduction, 2, 1, 2, make([]byte, idsAt+4))...), 100)
 	f.Fuzz(func(t *testing.T, data []byte, cut int) {
 		n := &fakeNet{now: 1}
 		h := n.host("node2:1", New(config(2, 2, 0)))
-		s := n.stranger(h, data)
+		s := n.outsider(h, data)
 		s.arrive(1)
 		for s.step(1, max(cut, 1)) {
 		}

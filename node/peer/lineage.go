@@ -19,8 +19,8 @@ func (l Lineage) fits(other Lineage) bool {
 	return l == other || l.Origin == other.Origin && (l.growing() || other.growing())
 }
 
-// SetLineage tells which history the files of this node have. Links to nodes
-// that have named another one end, and are opened again.
+// SetLineage sets the history of this node's files. Links to nodes that have
+// named another history end, and are opened again.
 func (p *Plane) SetLineage(lineage Lineage) {
 	if p.lineage != lineage {
 		p.lineage = lineage
@@ -30,14 +30,17 @@ func (p *Plane) SetLineage(lineage Lineage) {
 
 // explainLineage says what to do about a node whose lineage does not fit.
 func (p *Plane) explainLineage(other Lineage) string {
-	const stranger = "the directory of %s has run alone, and has another history than the cluster: stop %[1]s, move its directory away, and start it with an empty one (runbook RB-1)"
+	const ranAlone = "the directory of %s has run alone, and has another history than the cluster: " +
+		"stop %[1]s, move its directory away, and start it with an empty one (runbook RB-1)"
 	switch own := p.lineage; {
 	case own.growing() && other.growing():
-		return "the two directories are not the same copy of a single node's: stop all three nodes, copy the newest directory to the other two, and start them with --grow-to-cluster"
+		return "the two directories are not the same copy of a single node's: " +
+			"stop all three nodes, copy the newest directory to the other two, and start them with --grow-to-cluster"
 	case own.growing():
-		return fmt.Sprintf(stranger, "this node")
+		return fmt.Sprintf(ranAlone, "this node")
 	case other.growing():
-		return fmt.Sprintf(stranger, "that node")
+		return fmt.Sprintf(ranAlone, "that node")
 	}
-	return "it has another history than this node, of an earlier or later --grow-to-cluster: stop the node whose directory does not belong here, move that away, and start it with an empty one (runbook RB-1)"
+	return "it has another history than this node, of an earlier or later --grow-to-cluster: " +
+		"stop the node whose directory does not belong here, move that away, and start it with an empty one (runbook RB-1)"
 }

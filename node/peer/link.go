@@ -12,7 +12,7 @@ import (
 // Invariants:
 //
 //  1. The bulk connection is ready only while the link is up.
-//  2. If this node opens the link, opening is the control connection while the
+//  2. If this node opens the link, dialing is the control connection while the
 //     link is down, and the bulk connection while it is up. Otherwise it is an
 //     announcement, and nil while the link is up.
 type link struct {
@@ -25,8 +25,8 @@ type link struct {
 	announced  addresses // equal to configured until the peer announces others
 	addr       string    // of the next dial
 
-	opening *conn         // was dialed and is not ready
-	dialAt  clock.Instant // the next dial, while the link is down and opening is nil
+	dialing *conn         // was dialed and is not ready
+	dialAt  clock.Instant // the next dial, while the link is down and dialing is nil
 	backoff clock.Duration
 	upAt    clock.Instant
 
@@ -74,7 +74,8 @@ func (p *Plane) clusterFor(c *conn) [16]byte {
 	return p.cluster
 }
 
-// isLate reports whether the link has gone on without an accepted connection.
+// isLate reports whether an accepted connection is stale, because the link has
+// a newer one.
 //
 // The other end answered the challenge of this connection, so it had not given
 // it up when this node accepted it. It has one connection of each kind at a
@@ -87,8 +88,8 @@ func (l *link) isLate(c *conn, in *introduction) bool {
 	return !l.up() || l.queues[bulk].conn != nil || c.order < l.order || in.instance != l.instance
 }
 
-// ready is called when both ends of a connection have proved themselves and
-// fit.
+// ready is called when both ends of a connection have authenticated, and belong
+// to one cluster.
 func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 	l := p.link(c.peer)
 	if !c.dialed {
@@ -100,8 +101,8 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 		if l.up() {
 			p.end(l, "a newer connection has taken its place")
 		}
-		if l.opening != nil && l.opening != c {
-			p.abort(l.opening) // an announcement, which is no longer needed
+		if l.dialing != nil && l.dialing != c {
+			p.abort(l.dialing) // an announcement, which is no longer needed
 		}
 		if c.dialed {
 			l.addr = c.remote // the bulk connection takes the same way
@@ -122,7 +123,7 @@ func (p *Plane) ready(c *conn, cluster [16]byte, in *introduction) {
 	c.reader.payloadMax = MessageBytes
 	l.queues[c.channel].conn = c
 	l.queues[c.channel].sentAt = p.now
-	l.opening = nil
+	l.dialing = nil
 	if c.dialed && c.channel == control {
 		p.dial(l, bulk)
 	}
@@ -138,9 +139,9 @@ func (p *Plane) end(l *link, why string) {
 		}
 		*q = queue{}
 	}
-	if l.opening != nil {
-		p.abort(l.opening)
-		l.opening = nil
+	if l.dialing != nil {
+		p.abort(l.dialing)
+		l.dialing = nil
 	}
 	if p.now >= l.upAt.Add(backoffMax) {
 		l.backoff = 0
@@ -161,8 +162,8 @@ func (l *link) retry(now clock.Instant) {
 	}
 }
 
-// Drop ends the link with a node that breaks the rules of its user. It is
-// opened again later.
+// Drop ends the link with a node that has broken the caller's protocol. The
+// link is opened again later.
 func (p *Plane) Drop(id uint16, why string) {
 	if l := p.link(id); l != nil && l.up() {
 		p.end(l, why)
@@ -172,8 +173,8 @@ func (p *Plane) Drop(id uint16, why string) {
 // Tick does what is due: it dials, sends pings, and ends what takes too long.
 func (p *Plane) Tick(now clock.Instant) {
 	p.now = now
-	for len(p.strangers) > 0 && now >= p.strangers[0].openedAt.Add(openTimeout) {
-		p.fail(p.strangers[0], "it did not introduce itself in time")
+	for len(p.unauth) > 0 && now >= p.unauth[0].openedAt.Add(openTimeout) {
+		p.fail(p.unauth[0], "it did not introduce itself in time")
 	}
 	for i := range p.links {
 		l := &p.links[i]
@@ -183,8 +184,8 @@ func (p *Plane) Tick(now clock.Instant) {
 		switch {
 		case l.up():
 			p.check(l)
-		case l.opening != nil:
-			p.fail(l.opening, "it does not answer")
+		case l.dialing != nil:
+			p.fail(l.dialing, "it does not answer")
 		case l.announces && l.backoff == 0:
 			l.retry(now) // the process has just started: the peer gets time to dial first
 		default:
@@ -207,12 +208,11 @@ func (p *Plane) check(l *link) {
 	}
 }
 
-// NextDeadline returns when Tick has something to do. It is right after
-// EndTurn.
+// NextDeadline returns when Tick is next due. It is valid after EndTurn.
 func (p *Plane) NextDeadline() clock.Instant {
 	at := clock.Never
-	if len(p.strangers) > 0 {
-		at = p.strangers[0].openedAt.Add(openTimeout)
+	if len(p.unauth) > 0 {
+		at = p.unauth[0].openedAt.Add(openTimeout)
 	}
 	for i := range p.links {
 		at = min(at, p.links[i].deadline())
@@ -222,8 +222,8 @@ func (p *Plane) NextDeadline() clock.Instant {
 
 func (l *link) deadline() clock.Instant {
 	switch {
-	case !l.up() && l.opening != nil:
-		return l.opening.openedAt.Add(openTimeout)
+	case !l.up() && l.dialing != nil:
+		return l.dialing.openedAt.Add(openTimeout)
 	case !l.up():
 		return l.dialAt
 	}

@@ -23,8 +23,8 @@ const (
 	packetBytes = msgtrans.HeaderBytes + extBytes // without payload
 )
 
-// route is what the ext headers of one direction of a connection have in
-// common: cluster id, sender, receiver.
+// route is the constant part of the ext header in one direction of a
+// connection: cluster id, sender, receiver.
 type route [routeBytes]byte
 
 func newRoute(cluster [16]byte, from, to uint16) (r route) {
@@ -40,8 +40,7 @@ func (r *route) to() uint16        { return binary.BigEndian.Uint16(r[18:]) }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// appendPacket appends a packet whose payload is the parts, one behind the
-// other.
+// appendPacket appends a packet whose payload is the concatenation of parts.
 func appendPacket(dst []byte, kind uint8, id msgtrans.MessageID, r *route, parts ...[]byte) []byte {
 	size := 0
 	for _, part := range parts {

@@ -12,28 +12,29 @@ import (
 
 // Limits.
 const (
-	// MessageBytes is the longest message: an entry of the log with the longest
-	// op, and what belongs to it.
+	// MessageBytes is the longest message: a log entry with the longest op, and
+	// its headers.
 	MessageBytes = 16<<20 + 64<<10
 	// QueueBytes is how much may be queued for one connection of a peer before
 	// Send accepts no further message.
 	QueueBytes = 8 << 20
 	// PeersMax is the largest number of nodes in a cluster.
 	PeersMax = 16
-	// AcceptedMax is how many accepted sockets a plane needs: for strangers,
-	// for the links, and some that are new or are being closed.
-	AcceptedMax = strangersMax + 2*PeersMax + 8
+	// AcceptedMax is how many accepted sockets a plane needs: for
+	// unauthenticated connections, for the links, and some that are new or are
+	// being closed.
+	AcceptedMax = unauthMax + 2*PeersMax + 8
 
-	strangersMax        = 256
-	strangerPacketBytes = 512
-	keptBytes           = 2 << 20 // larger buffers are not kept
+	unauthMax         = 256
+	unauthPacketBytes = 512
+	keptBytes         = 2 << 20 // larger buffers are not kept
 
 	openTimeout  = 3 * clock.Second // from the dial to Up, and from Up to the bulk connection
 	pingInterval = clock.Second     // of a connection on which nothing else is sent
 	silenceMax   = 5 * clock.Second // without a byte from the peer, or without one that it takes
 	backoffMin   = 50 * clock.Millisecond
 	backoffMax   = clock.Second
-	refusalEvery = 10 * clock.Second // EventRefused because of strangers
+	refusalEvery = 10 * clock.Second // EventRefused because of unauthenticated connections
 	repeatEvery  = clock.Minute      // EventRefused of one peer for the same reason
 )
 
@@ -42,7 +43,7 @@ type Config struct {
 	Self   uint16 // the id of this node
 	Peers  []Peer // all nodes of the cluster, this one too
 	Secret []byte // the same on every node
-	// Random is fresh for each process. What nobody may foresee comes from it.
+	// Random seeds the challenges. It must be fresh for each process.
 	Random [32]byte
 	// Version is the highest version of the messages that this node
 	// understands.
@@ -60,7 +61,7 @@ type Peer struct {
 	ClientAddr string // of its listener for clients; a Plane only passes it on
 }
 
-// Plane is the connection of a node with the other nodes of its cluster.
+// Plane holds a node's links to the other nodes of its cluster.
 //
 // In each turn its owner passes all events of PlanePeer and PlaneDialed to
 // OnEvent, then calls Tick. After each of them it calls Next until that returns
@@ -69,9 +70,9 @@ type Peer struct {
 //
 // Invariants:
 //
-//  1. conns has the strangers, the connections of the links, and those that are
-//     being dialed; no others.
-//  2. strangers is in the order in which the connections were accepted.
+//  1. conns has the unauthenticated connections, the connections of the links,
+//     and those that are being dialed; no others.
+//  2. unauth is in the order in which the connections were accepted.
 type Plane struct {
 	cfg      Config
 	ids      []uint16 // of Peers, in rising order
@@ -82,7 +83,7 @@ type Plane struct {
 
 	links      []link // one for each other node, by id
 	conns      map[net.ConnID]*conn
-	strangers  []*conn
+	unauth     []*conn
 	accepts    uint64     // connections that were accepted
 	dials      net.ConnID // the last one that was dialed
 	challenges uint64     // that were made
@@ -91,11 +92,11 @@ type Plane struct {
 	reading   *conn         // has input that Next has not read
 	events    []Event       // that Next has not returned
 	requests  []net.Request // of this turn, without messages
-	refusalAt clock.Instant // before it no stranger causes an EventRefused
+	refusalAt clock.Instant // before it no unauthenticated connection causes an EventRefused
 }
 
-// New returns a Plane that has not dialed yet. Until SetIdentity, this node
-// takes any cluster for its own.
+// New returns a Plane that has not dialed yet. Until SetIdentity, it accepts
+// peers of any cluster.
 func New(cfg Config) *Plane {
 	assert(len(cfg.Secret) > 0, "there is no secret")
 	assert(len(cfg.Peers) <= PeersMax, "there are too many peers")
@@ -124,9 +125,9 @@ func New(cfg Config) *Plane {
 	return p
 }
 
-// SetIdentity tells whose files this node has. Zero means that it has none, and
-// takes the cluster id from its peers. Links that were made for another id end,
-// and are opened again.
+// SetIdentity sets the cluster id of this node's files. Zero means that it has
+// no files, and adopts the id of its peers. Links that were made for another id
+// end, and are opened again.
 func (p *Plane) SetIdentity(cluster [16]byte) {
 	if p.cluster == cluster {
 		return
@@ -142,9 +143,9 @@ func (p *Plane) reopen(why string, outdated func(*link) bool) {
 		switch {
 		case l.up() && outdated(l):
 			p.end(l, why)
-		case l.opening != nil && !l.up():
-			p.abort(l.opening) // it may have told the old one
-			l.opening, l.dialAt = nil, p.now
+		case l.dialing != nil && !l.up():
+			p.abort(l.dialing) // it may have told the old one
+			l.dialing, l.dialAt = nil, p.now
 		}
 	}
 }
@@ -174,7 +175,7 @@ func (p *Plane) OnEvent(now clock.Instant, ev *net.Event) {
 		}
 	case net.EventClosed:
 		if !c.dialed && !c.ready {
-			p.forget(c) // a stranger that says nothing is not worth a line
+			p.forget(c) // an unauthenticated connection that says nothing is not worth a line
 			return
 		}
 		p.fail(c, p.whyClosed(c, ev))
@@ -216,7 +217,7 @@ func (p *Plane) onPacket(c *conn, packet *msgtrans.Packet) bool {
 	c.received = packet.ID
 	switch {
 	case !c.ready:
-		p.onOpening(c, packet)
+		p.onHandshake(c, packet)
 	case route(packet.Ext[:routeBytes]) != c.from:
 		p.fail(c, "a packet is of another cluster, sender or receiver")
 	case packet.Biz == kindMessage:
@@ -227,8 +228,8 @@ func (p *Plane) onPacket(c *conn, packet *msgtrans.Packet) bool {
 	return false
 }
 
-// EndTurn appends to out what the network is to do. Their Data is valid until
-// the next turn.
+// EndTurn appends this turn's network requests to out. Their Data is valid
+// until the next turn.
 func (p *Plane) EndTurn(now clock.Instant, out []net.Request) []net.Request {
 	assert(p.reading == nil, "Next was not called until it returned false")
 	out = append(out, p.requests...)

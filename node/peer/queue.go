@@ -11,15 +11,15 @@ import (
 type queue struct {
 	conn      *conn              // nil: not ready
 	out       []byte             // packets of this turn
-	packets   msgtrans.MessageID // the last packet's, without those of the opening
+	packets   msgtrans.MessageID // the last packet's, without those of the handshake
 	unwritten int                // what the network has not written yet
 	sentAt    clock.Instant
 	movedAt   clock.Instant // the peer took something, or began to let it wait
 }
 
-// Send sends a message, which is the parts one behind the other, on one of the
-// two connections to a peer. It returns false if the peer is not connected, or
-// if QueueBytes or more are queued. It keeps no part.
+// Send sends the concatenation of parts as one message, on one of the two
+// connections to a peer. It returns false if the peer is not connected, or if
+// QueueBytes or more are queued. It does not retain parts.
 func (p *Plane) Send(to uint16, onBulk bool, parts ...[]byte) bool {
 	l, ch := p.link(to), control
 	if onBulk {
@@ -64,9 +64,9 @@ func (p *Plane) Heard(from uint16) (clock.Instant, bool) {
 	return at, true
 }
 
-// Receiving returns the beginning of a message on a peer's control connection,
-// if a part of it has come at now, and the rest is still to come. It is
-// borrowed until the next event.
+// Receiving returns the beginning of an incomplete message on a peer's control
+// connection, if bytes of it arrived at now. The result is borrowed until the
+// next event.
 func (p *Plane) Receiving(from uint16, now clock.Instant) []byte {
 	l := p.link(from)
 	if l == nil || !l.up() {
@@ -79,8 +79,8 @@ func (p *Plane) Receiving(from uint16, now clock.Instant) []byte {
 	return c.reader.held[packetBytes:]
 }
 
-// Sending returns when a peer last took a part of what waits for its control
-// connection, or false if nothing waits.
+// Sending returns when a peer last read some of the bytes queued for its
+// control connection, or false if none are queued.
 func (p *Plane) Sending(to uint16) (clock.Instant, bool) {
 	l := p.link(to)
 	if l == nil {
@@ -94,7 +94,7 @@ func (q *queue) queued() int { return len(q.out) + q.unwritten }
 
 func (q *queue) add(kind uint8, r *route, parts ...[]byte) {
 	if q.packets == 0 {
-		q.packets = openingPackets
+		q.packets = handshakePackets
 	}
 	q.packets = after(q.packets)
 	q.out = appendPacket(q.out, kind, q.packets, r, parts...)
@@ -121,8 +121,8 @@ func (q *queue) progress(now clock.Instant, unwritten int) {
 	q.unwritten = unwritten
 }
 
-// check returns why the peer is given up, or "". It sends a ping if nothing was
-// sent for a while.
+// check returns the reason to give up on the peer, or "". It sends a ping on an
+// idle connection.
 func (q *queue) check(now clock.Instant, r route) string {
 	switch {
 	case q.conn == nil:

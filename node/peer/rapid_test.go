@@ -144,7 +144,7 @@ func (w *world) checkAll() {
 
 // checkInvariants returns what is wrong with the plane between two turns.
 func (p *Plane) checkInvariants() string {
-	want := len(p.strangers)
+	want := len(p.unauth)
 	for i := range p.links {
 		l := &p.links[i]
 		for _, q := range l.queues {
@@ -155,9 +155,9 @@ func (p *Plane) checkInvariants() string {
 				}
 			}
 		}
-		if l.opening != nil {
+		if l.dialing != nil {
 			want++
-			if !l.dials && !l.announces || l.opening.channel == bulk != l.up() {
+			if !l.dials && !l.announces || l.dialing.channel == bulk != l.up() {
 				return "link invariant 2"
 			}
 		}
@@ -165,10 +165,10 @@ func (p *Plane) checkInvariants() string {
 			return "link invariant 1"
 		}
 	}
-	if want != len(p.conns) || len(p.strangers) > strangersMax {
+	if want != len(p.conns) || len(p.unauth) > unauthMax {
 		return fmt.Sprintf("plane invariant 1: %d connections instead of %d", len(p.conns), want)
 	}
-	if !slices.IsSortedFunc(p.strangers, func(a, b *conn) int { return int(a.order) - int(b.order) }) {
+	if !slices.IsSortedFunc(p.unauth, func(a, b *conn) int { return int(a.order) - int(b.order) }) {
 		return "plane invariant 2"
 	}
 	return ""
@@ -248,7 +248,8 @@ func TestRandomNetwork(t *testing.T) {
 			},
 			"restart": func(t *rapid.T) { w.restart(rapid.SampledFrom(w.nodes).Draw(t, "node")) },
 			"move": func(*rapid.T) {
-				// Two nodes that move with the old table cannot find each other.
+				// Two nodes that move with the old table cannot find each
+				// other.
 				mover.addr = fmt.Sprintf("moved%d:1", mover.process)
 				w.restart(mover)
 			},

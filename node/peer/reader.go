@@ -17,7 +17,8 @@ const (
 )
 
 // next sets p to the next packet, which is valid until the next call. It
-// returns false if the input is used up, or with what is wrong with the header.
+// returns false if the input is used up, or with a fault if the header is
+// malformed.
 func (r *reader) next(p *msgtrans.Packet) (ok bool, fault string) {
 	if r.lent {
 		r.lent = false

@@ -35,8 +35,8 @@ func bindHTTP(c *config.Config, log *slog.Logger) (*stdnet.TCPListener, error) {
 	return nil, fmt.Errorf("listen_http: cannot listen on %s: %w", c.HTTP.Listen, err)
 }
 
-// serveHTTP starts the HTTP port. It gets a handler of the admin port for
-// itself, so that it leaves operators their budgets.
+// serveHTTP starts the HTTP port. It gets an admin handler of its own, so that
+// it cannot use up the operators' limits.
 func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, ao admin.Options) *gateway.Server {
 	if rl := s.Relay(); rl != nil && c.ClientTLS != nil && c.PeerTLS == nil {
 		o.Log.Warn("the HTTP port serves only while this node leads: " + rl.Hindrance().Error())
@@ -50,8 +50,8 @@ func (s *Server) serveHTTP(l *stdnet.TCPListener, c *config.Config, o *Options, 
 	})
 }
 
-// accepts returns the check of a token, or nil if none is needed. Its time
-// depends on the digest alone, from which no token follows.
+// accepts returns a function that checks a token, or nil if no token is needed.
+// Its timing depends only on the digest, which reveals nothing about a token.
 func accepts(c *config.Config) func(token string) bool {
 	if c.Users != nil {
 		return func(token string) bool { return c.Users().Find(sha256.Sum256([]byte(token))) != nil }
@@ -74,8 +74,9 @@ func (s *Server) HTTPAddr() string {
 	return s.gateway.Addr()
 }
 
-// Stop asks the broker to drain and exit. A second call ends Run at once.
-// Its receiver is a value, because a Server has always had its driver's Stop.
+// Stop asks the broker to drain and exit. A second call ends Run at once. The
+// receiver is a value for compatibility: the method set of Server includes
+// Stop.
 func (s Server) Stop() {
 	if s.gateway == nil || s.stopping.Swap(true) {
 		s.Driver.Stop()

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// memoryAmple holds the default budgets, with their copies and garbage.
+	// memoryAmple is enough memory for the default budgets, including copies
+	// and garbage.
 	memoryAmple = 2 << 30
 	// The budgets shrink no further than for memoryMin. Smaller ones would
 	// disconnect clients that behave well.

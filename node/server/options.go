@@ -16,9 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
-// storeReserve returns the reserve as the store takes it. There 0 means the
-// default, and -1 no reserve. A part that is 0 is always the smaller one, so it
-// means no reserve.
+// storeReserve converts a reserve to the store's convention, in which 0 means
+// the default and -1 no reserve. The smaller of percent and bytes applies, so a
+// 0 in either means no reserve.
 func storeReserve(r config.Reserve) config.Reserve {
 	if r.Percent == 0 || r.Bytes == 0 {
 		return config.Reserve{Percent: -1, Bytes: -1}
@@ -26,8 +26,8 @@ func storeReserve(r config.Reserve) config.Reserve {
 	return r
 }
 
-// pollMaxWait returns the longest wait as sessions take it. There 0 means the
-// default, and -1 no wait.
+// pollMaxWait converts a wait to the sessions' convention, in which 0 means the
+// default and -1 no wait.
 func pollMaxWait(millis int64) clock.Duration {
 	if millis == 0 {
 		return -1
@@ -50,8 +50,10 @@ func membership(c *config.Config) store.Membership {
 
 func driverOptions(c *config.Config, s *Options) driver.Options {
 	reserve := storeReserve(c.StorageReserve)
-	o := driver.Options{DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, ClientTLS: c.ClientTLS, Log: s.Log, AcceptedMax: s.Limits.Accepted}
-	o.Pipes, o.Disk = s.Pipes, s.Disk
+	o := driver.Options{
+		DataDir: c.DataDir, ListenClient: c.ListenClient, ListenPeer: c.ListenPeer, PeerTLS: c.PeerTLS, ClientTLS: c.ClientTLS,
+		Log: s.Log, AcceptedMax: s.Limits.Accepted, Pipes: s.Pipes, Disk: s.Disk,
+	}
 	o.Node = node.Config{
 		Version:   s.Version,
 		Retention: c.Retention(),

@@ -20,7 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/driver"
 )
 
-// Options are what the program decides, beside the configuration.
+// Options are set by the program, not by the configuration.
 type Options struct {
 	Version string
 	Log     *slog.Logger
@@ -47,7 +47,7 @@ type Limits struct {
 	MemoryBytes int64
 }
 
-// Server is a broker whose ports are open. Run, of its driver, starts it.
+// Server is a broker whose ports are open. The embedded driver's Run starts it.
 type Server struct {
 	*driver.Driver
 	admin    *admin.Server   // nil without listen_admin
@@ -58,7 +58,8 @@ type Server struct {
 	stopReloading func()
 }
 
-// Open takes the ports whose addresses are not empty, and the data directory.
+// Open binds the ports whose addresses are not empty, and locks the data
+// directory.
 func Open(c *config.Config, o Options) (*Server, error) {
 	// The broker would start empty beside the backup, or write into files that
 	// several backups share.
@@ -138,7 +139,8 @@ func (s *Server) AdminAddr() string {
 	return s.admin.Addr()
 }
 
-// Close gives ports, goroutines and the directory back. It waits for the disk.
+// Close releases the ports, the goroutines and the directory. It waits for the
+// disk.
 func (s *Server) Close() {
 	s.stopReloading()
 	defer s.reloading.Wait()

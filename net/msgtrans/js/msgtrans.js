@@ -336,7 +336,8 @@ export class Client {
     let copy;
     try {
       // Copied at once, because the caller may change its bytes.
-      copy = { ...message, compression: message.compression ?? Compression.None, type, ext: bytesOf(message.ext).slice(), payload: bytesOf(message.payload).slice() };
+      const compression = message.compression ?? Compression.None;
+      copy = { ...message, compression, type, ext: bytesOf(message.ext).slice(), payload: bytesOf(message.payload).slice() };
     } catch (error) {
       this.#reject(deferred, error);
       return;

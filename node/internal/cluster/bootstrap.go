@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/store"
 )
 
-// peerState is what a bootstrap knows of another node.
+// peerState is what a bootstrap has learned about another node.
 type peerState uint8
 
 const (
@@ -23,10 +23,10 @@ const (
 	peerInUse
 )
 
-// bootstrap decides what a data directory means that is empty, or a copy of a
-// single node's (cluster.md, "First start"). If no other node was ever in use,
-// the cluster is new. If one was, this node may have lost its data, and becomes
-// a learner.
+// bootstrap decides how a node starts whose data directory is empty, or is a
+// copy of a single node's (cluster.md, "First start"). If no other node was
+// ever in use, the cluster is new. Otherwise this node may have lost its data,
+// and becomes a learner.
 type bootstrap struct {
 	active bool
 	states [replica.NodesMax]peerState
@@ -40,9 +40,9 @@ type bootstrap struct {
 	last     op.Number
 }
 
-// begin begins to ask the other nodes. ev is EventEmptyDir, or
-// EventRecovered of a directory that grows.
-func (b *bootstrap) begin(c *trio, ev *store.Event) {
+// begin starts to ask the other nodes for their state. ev is EventEmptyDir, or
+// EventRecovered of a single node's directory that joins a cluster.
+func (b *bootstrap) begin(c *replicated, ev *store.Event) {
 	*b = bootstrap{active: true, askAt: c.node.Now(), growing: ev.Kind == store.EventRecovered, promised: ev.Promised, last: ev.Number}
 	if b.growing {
 		b.waits = "the data directory was a single node's: this node waits until both other nodes have the same copy"
@@ -54,7 +54,7 @@ func (b *bootstrap) begin(c *trio, ev *store.Event) {
 }
 
 // onLink takes EventUp or EventDown of a peer.
-func (b *bootstrap) onLink(c *trio, peerIndex int, ev *peer.Event) {
+func (b *bootstrap) onLink(c *replicated, peerIndex int, ev *peer.Event) {
 	b.ids[peerIndex] = store.Identity{ClusterID: ev.Cluster, Lineage: format.Lineage(ev.Lineage)}
 	switch {
 	case ev.Kind == peer.EventDown:
@@ -70,9 +70,10 @@ func (b *bootstrap) onLink(c *trio, peerIndex int, ev *peer.Event) {
 	b.decide(c)
 }
 
-// onMessage takes any message of a node that belongs to a cluster: it names an
-// epoch of the cluster if there ever was one. A learner may have forgotten it.
-func (b *bootstrap) onMessage(c *trio, peerIndex int, m *replica.Message) {
+// onMessage learns from any message whether its sender's cluster was ever in
+// use, because the message then names an epoch. A learner counts as in use: it
+// may have forgotten the epoch.
+func (b *bootstrap) onMessage(c *replicated, peerIndex int, m *replica.Message) {
 	if b.states[peerIndex] < peerAsked {
 		return
 	}
@@ -84,7 +85,7 @@ func (b *bootstrap) onMessage(c *trio, peerIndex int, m *replica.Message) {
 }
 
 // tick asks the nodes whose state is not known.
-func (b *bootstrap) tick(c *trio) {
+func (b *bootstrap) tick(c *replicated) {
 	if !b.active || b.askAt > c.node.Now() {
 		return
 	}
@@ -105,8 +106,9 @@ func (b *bootstrap) deadline() clock.Instant {
 
 const textTwoHistories = "the other two nodes have different histories, and this node joins neither: their logs say what to do"
 
-// decide makes the directory this node's, as soon as it is known what it means.
-func (b *bootstrap) decide(c *trio) {
+// decide initializes the data directory once the state of both other nodes is
+// known.
+func (b *bootstrap) decide(c *replicated) {
 	ahead, behind := (c.self+1)%replica.NodesMax, (c.self+2)%replica.NodesMax
 	if b.states[ahead] < b.states[behind] {
 		ahead, behind = behind, ahead
@@ -128,8 +130,8 @@ func (b *bootstrap) decide(c *trio) {
 	case most >= peerUnused:
 		// The cluster has its identity, and this node takes it.
 	case c.self != 0 || !alike:
-		// The first node chooses when all three are alike, and then opens its
-		// links again.
+		// Only the first node chooses the identity, and only when all three are
+		// in the same state. It then reopens its links, which tells the others.
 		return
 	case b.growing:
 		id.Lineage.Draw = [8]byte(c.config.NewClusterID[:])
@@ -156,7 +158,7 @@ func (b *bootstrap) decide(c *trio) {
 
 // finishGrowing takes the EventSuperblockDurable that follows Store.Grow. It
 // reports false for any other.
-func (b *bootstrap) finishGrowing(c *trio, ev *store.Event) bool {
+func (b *bootstrap) finishGrowing(c *replicated, ev *store.Event) bool {
 	if !b.growing {
 		return false
 	}

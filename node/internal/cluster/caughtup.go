@@ -6,12 +6,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/replica"
 )
 
-// caughtUp is whether a node of a cluster has reached its leader once since the
-// process began. Until then a rolling update must not take the next node down.
+// caughtUp records whether this node has caught up with its leader once since
+// the process began. Until then a rolling update must not stop the next node.
 //
-// Under load a follower is always a little behind, and a goal that is taken at
-// the start may be far behind when it is reached. So the goal is the commit of
-// the first Append that leaves nothing committed to be sent.
+// Under load a follower is always a little behind, so it needs a fixed goal. A
+// goal chosen at the start could be far out of date when it is reached. So the
+// goal is the commit point of the first Append after which this node has every
+// committed entry.
 type caughtUp struct {
 	done    bool
 	hasGoal bool

@@ -15,16 +15,17 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Cluster is what a node asks of its cluster, be that one node or three.
+// Cluster is the interface between a node and its cluster of one or three
+// nodes.
 type Cluster interface {
 	// Identify takes the identity of the node's files, as soon as it is known.
 	Identify(id store.Identity)
-	// Bootstrap takes EventEmptyDir, and has the directory made.
+	// Bootstrap handles EventEmptyDir, and initializes the directory.
 	Bootstrap(ev *store.Event)
-	// Join takes EventRecovered, and has the replica started.
+	// Join handles EventRecovered, and starts the replica.
 	Join(ev *store.Event)
-	// FinishGrowing takes EventSuperblockDurable if a single node's directory
-	// has become one of a cluster with it. It reports whether that was so.
+	// FinishGrowing handles the EventSuperblockDurable that turns a single
+	// node's directory into that of a cluster. It returns false for any other.
 	FinishGrowing(ev *store.Event) bool
 	// OnReplicaStarted tells a new replica which peers are connected.
 	OnReplicaStarted()
@@ -36,14 +37,15 @@ type Cluster interface {
 	OnEvent(ev *net.Event) bool
 	// Tick does what is due, in each turn.
 	Tick()
-	// SendMessages sends what the replica has to say.
+	// SendMessages sends the replica's outgoing messages.
 	SendMessages()
 	// EndTurn appends the requests of the links.
 	EndTurn(out []net.Request) []net.Request
-	// Deadline returns when Tick is due though nothing happened.
+	// Deadline returns when Tick is next due, even without an event.
 	Deadline() clock.Instant
 
-	// Refusing returns why the cluster takes no ops of this leader, or CodeOK.
+	// Refusing returns the code with which this leader must refuse ops, or
+	// CodeOK.
 	Refusing() wire.Code
 	// HasRoom reports whether the followers allow publishes of so many bytes.
 	HasRoom(bytes int64) bool
@@ -59,19 +61,21 @@ type Cluster interface {
 	// ShowLeader tells the sessions of a follower where the leader is.
 	ShowLeader()
 
-	// Admit reports whether q may go on. If not, it waits, or a has its
+	// Admit reports whether q may run now. If not, q waits, or a holds its
 	// refusal.
 	Admit(q *Request, a *inspect.Answer) bool
-	// BeginRound asks for the confirmation that the queries of a turn wait for.
+	// BeginRound asks the followers to confirm this leader, for the queries of
+	// this turn (ReadIndex).
 	BeginRound()
 	// ConfirmRound is called when the barrier of a round is committed.
 	ConfirmRound(round uint64)
 	// Transfer executes QueryTransfer. leader is the id of the present one, or
 	// 0. It returns false while the handover is under way.
 	Transfer(q *Request, leader uint16, a *inspect.Answer) bool
-	// NotServing returns the refusal of what only a leader that serves can do.
+	// NotServing returns the error for a request that needs a serving leader.
 	NotServing() (wire.Code, string)
-	// Describe sets what info says of the other nodes and the quorum.
+	// Describe fills in the fields of info about the other nodes and the
+	// quorum.
 	Describe(info *inspect.BrokerInfo)
 	// Routes returns the routes as of the last turn.
 	Routes() Routes
@@ -97,7 +101,8 @@ type Host interface {
 	FollowRole()
 	// ApplyCommitted applies what is committed, as much as this turn may.
 	ApplyCommitted()
-	// ForgetPending answers what waits for a commit with QUORUM_LOST.
+	// ForgetPending answers all requests that wait for a commit with
+	// QUORUM_LOST.
 	ForgetPending()
 
 	// Abort closes a connection between nodes at once.
@@ -157,13 +162,13 @@ func (q *Request) IsQuestion() bool {
 	}
 }
 
-// New returns the cluster of a node. One of three connects repairs to its
-// peers.
+// New returns the cluster of a node. With peers, it also connects repairs to
+// them.
 func New(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) Cluster {
 	if len(config.Peers) == 0 {
 		return &single{node: node, config: config}
 	}
-	return newTrio(node, config, repairs, disk)
+	return newReplicated(node, config, repairs, disk)
 }
 
 // epochStart returns the first op of an epoch whose nodes all know a version.

@@ -1,10 +1,11 @@
-// Package cluster is a node's part in its cluster: the links to the other
-// nodes, and what the node concludes from their messages. Elections and
-// replication are package replica's, and copies are package repair's.
+// Package cluster manages a node's links to the other nodes, and tracks their
+// state from their messages. Package replica does elections and replication,
+// and package repair copies data between nodes.
 //
-// Cluster has two implementations. single.go is a node without peers. trio.go
-// is one of three, and passes each message to the parts that need it. Each part
-// has a file and a struct, and only its own methods write that struct:
+// Cluster has two implementations: single.go for a node without peers, and
+// replicated.go for one of three. The latter passes each message to the parts
+// that need it. Each part has a file and a struct, and only its own methods
+// write that struct:
 //
 //	bootstrap.go   what an empty directory means
 //	quorum.go      whether a majority follows this leader
@@ -23,6 +24,6 @@
 //
 //  1. A peer index is a position in the table of peers, which is sorted by id.
 //     All nodes agree on it.
-//  2. A node has no links until it knows whose files it has, or that it has
-//     none. A peer would take it for an empty node.
+//  2. A node opens no link until it has read its identity from disk, or found
+//     the directory empty. Otherwise a peer would mistake it for an empty node.
 package cluster

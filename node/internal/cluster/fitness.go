@@ -39,7 +39,7 @@ func (f *fitness) onMessage(m *replica.Message) {
 
 // followerHasRoom reports whether a follower that counts can take publishes of
 // so many bytes. If none counts, that is for the quorum to refuse.
-func (f *fitness) followerHasRoom(c *trio, bytes int64) bool {
+func (f *fitness) followerHasRoom(c *replicated, bytes int64) bool {
 	full := uint16(0)
 	for peerIndex, p := range c.peers {
 		if !c.counts(peerIndex) {
@@ -58,7 +58,7 @@ func (f *fitness) followerHasRoom(c *trio, bytes int64) bool {
 }
 
 // followerRoom implements Cluster.FollowerRoom.
-func (f *fitness) followerRoom(c *trio) int64 {
+func (f *fitness) followerRoom(c *replicated) int64 {
 	most := int64(-1)
 	for peerIndex := range c.peers {
 		if c.counts(peerIndex) {
@@ -73,7 +73,7 @@ func (f *fitness) followerRoom(c *trio) int64 {
 
 // onlyLeaderFull reports whether this leader has had no room for a while, and
 // the other two nodes could take publishes without it.
-func (f *fitness) onlyLeaderFull(c *trio) bool {
+func (f *fitness) onlyLeaderFull(c *replicated) bool {
 	if c.node.Phase() != host.Serving || !c.node.LowSpace() {
 		f.roomAt = c.node.Now()
 		return false
@@ -89,7 +89,7 @@ func (f *fitness) onlyLeaderFull(c *trio) bool {
 
 // unfit returns why this leader should hand over, or "". state names that for
 // the simulator.
-func (f *fitness) unfit(c *trio) (why, state string) {
+func (f *fitness) unfit(c *replicated) (why, state string) {
 	switch {
 	case f.onlyLeaderFull(c):
 		return "only this node has no room for publishes", "node.full_leader_hands_over"
@@ -106,7 +106,7 @@ func (f *fitness) unfit(c *trio) (why, state string) {
 
 // handOverIfUnfit passes the lead to a node that can serve every partition, if
 // this one is damaged, full or slow.
-func (f *fitness) handOverIfUnfit(c *trio) {
+func (f *fitness) handOverIfUnfit(c *replicated) {
 	if c.node.Phase() != host.Serving {
 		f.handoverAt = 0
 	}
@@ -135,7 +135,7 @@ func (f *fitness) handOverIfUnfit(c *trio) {
 // limitUnwritten has a follower take no entries while its damaged partitions
 // keep too much in memory. It cannot write their records, and cannot refuse
 // them as a leader does.
-func (f *fitness) limitUnwritten(c *trio) {
+func (f *fitness) limitUnwritten(c *replicated) {
 	unwritten := int64(0)
 	if c.node.Phase() == host.Following {
 		unwritten = c.node.Store().HeldBytes()

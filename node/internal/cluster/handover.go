@@ -29,7 +29,7 @@ const handoverAskEvery = 600 * clock.Millisecond
 
 // begin begins a handover to a node, or to any for 0. It returns false
 // if no such follower counts.
-func (h *handover) begin(c *trio, to uint16) bool {
+func (h *handover) begin(c *replicated, to uint16) bool {
 	if c.node.Phase() != host.Serving {
 		return false
 	}
@@ -48,7 +48,7 @@ func (h *handover) begin(c *trio, to uint16) bool {
 }
 
 // advance continues a handover.
-func (h *handover) advance(c *trio) {
+func (h *handover) advance(c *replicated) {
 	if !h.active {
 		return
 	}
@@ -69,7 +69,7 @@ func (h *handover) advance(c *trio) {
 
 // successor returns the follower that is to lead. If two have every entry, it
 // is the one that was heard last.
-func (h *handover) successor(c *trio) (best int, ok bool) {
+func (h *handover) successor(c *replicated) (best int, ok bool) {
 	for peerIndex, p := range c.peers {
 		switch {
 		case peerIndex == c.self, h.to != 0 && h.to != p.ID:
@@ -94,7 +94,7 @@ func (h *handover) deadline(now clock.Instant) clock.Instant {
 
 // transfer executes QueryTransfer. It returns false while the handover is
 // under way.
-func (h *handover) transfer(c *trio, q *Request, leader uint16, a *inspect.Answer) bool {
+func (h *handover) transfer(c *replicated, q *Request, leader uint16, a *inspect.Answer) bool {
 	switch {
 	case q.handingOver && h.active:
 		return false

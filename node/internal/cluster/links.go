@@ -3,7 +3,7 @@ package cluster
 import "github.com/mortarmq/mortarmq/node/replica"
 
 // links is the cluster as repair.Peers.
-type links struct{ c *trio }
+type links struct{ c *replicated }
 
 func (l links) Self() int                  { return l.c.self }
 func (l links) ID(peerIndex int) uint16    { return l.c.peers[peerIndex].ID }

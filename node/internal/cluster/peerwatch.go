@@ -8,15 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// A follower lags if it lacks an entry for so long, or while the leader writes
-// so much (cluster.md, "Degradation").
+// A follower lags if it lacks an entry for LagTimeMax, or while the leader
+// writes lagBytesMax (cluster.md, "Degradation").
 const (
 	LagTimeMax  = 10 * clock.Second
 	lagBytesMax = 64 << 20
 )
 
-// peerWatch is what operators are told about a node. Neither votes nor commit
-// depend on it.
+// peerWatch tracks a node for status reports and logs. Neither votes nor
+// commits depend on it.
 type peerWatch struct {
 	// Of its last message.
 	met   bool
@@ -50,7 +50,7 @@ func (w *peerWatch) setRefusal(why string) { w.refusal = why }
 func (w *peerWatch) onBytes(now clock.Instant) { w.heard = now }
 
 // onMessage notes a message that the replica has received.
-func (w *peerWatch) onMessage(c *trio, m *replica.Message) {
+func (w *peerWatch) onMessage(c *replicated, m *replica.Message) {
 	w.met = true
 	w.heard = c.node.Now()
 	w.epoch = m.Epoch
@@ -59,15 +59,16 @@ func (w *peerWatch) onMessage(c *trio, m *replica.Message) {
 	p := c.node.Replica().Progress(m.From)
 	if p.Lied && !w.lied {
 		w.lies++
-		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d: its disk loses synced data, or its directory is an older copy; it does not count until it has caught up",
+		c.node.Logf(host.Error, "node %d had synced op %d, and came back with op %d: "+
+			"its disk loses synced data, or its directory is an older copy; it does not count until it has caught up",
 			c.peers[m.From].ID, p.Flushed, m.Last.Number)
 	}
 	w.lied = p.Lied
 }
 
-// watchLag logs when a follower begins to lag, and when it has caught up: when
-// it reaches a goal in time. Heartbeats cause the turns that it needs.
-func (w *peerWatch) watchLag(c *trio, peerIndex int) {
+// watchLag logs when a follower begins to lag, and when it reaches a goal in
+// time again. It needs no timer, because heartbeats cause enough turns.
+func (w *peerWatch) watchLag(c *replicated, peerIndex int) {
 	now, written := c.node.Now(), c.node.Written()
 	epoch := c.node.Replica().Epoch()
 	flushed, last, known := c.progress(peerIndex)
@@ -102,7 +103,7 @@ func (w *peerWatch) watchLag(c *trio, peerIndex int) {
 }
 
 // timeGoal notes how long the node took for the goal that it has reached.
-func (w *peerWatch) timeGoal(c *trio) {
+func (w *peerWatch) timeGoal(c *replicated) {
 	w.took = c.node.Now().Sub(w.goalAt)
 	w.slowRun++
 	if !c.disk.IsSlow(w.took) {
@@ -110,21 +111,22 @@ func (w *peerWatch) timeGoal(c *trio) {
 	}
 }
 
-// leaderIndex returns the leader, if it is this node or is heard.
-func (c *trio) leaderIndex() (peerIndex int, ok bool) {
+// leaderIndex returns the leader's peer index, if this node leads or has heard
+// the leader recently.
+func (c *replicated) leaderIndex() (peerIndex int, ok bool) {
 	peerIndex, ok = c.node.Replica().Leader()
 	return peerIndex, ok && (c.node.Replica().Leads() || c.up[peerIndex] && c.hears(peerIndex))
 }
 
 // hears reports whether a node was heard within the lease.
-func (c *trio) hears(peerIndex int) bool {
+func (c *replicated) hears(peerIndex int) bool {
 	w := &c.watches[peerIndex]
 	return w.met && c.node.Now().Sub(w.heard) < c.node.Replica().Lease()
 }
 
 // progress returns what a node has flushed, and the leader's last entry. A
 // follower knows that only of itself.
-func (c *trio) progress(peerIndex int) (flushed, last op.Number, ok bool) {
+func (c *replicated) progress(peerIndex int) (flushed, last op.Number, ok bool) {
 	flushed = c.node.Replica().Progress(peerIndex).Flushed
 	if c.node.Replica().Leads() {
 		return flushed, c.node.Replica().Last(), true
@@ -137,7 +139,7 @@ func (c *trio) progress(peerIndex int) (flushed, last op.Number, ok bool) {
 
 // absence says why a node does not count for a majority, as far as this one
 // knows. It is empty if the node counts.
-func (c *trio) absence(peerIndex int) string {
+func (c *replicated) absence(peerIndex int) string {
 	self := peerIndex == c.self
 	switch p := c.node.Replica().Progress(peerIndex); {
 	case !self && !c.up[peerIndex]:
@@ -153,13 +155,13 @@ func (c *trio) absence(peerIndex int) string {
 
 // counts reports whether a peer is a follower that makes a
 // majority with this leader.
-func (c *trio) counts(peerIndex int) bool {
+func (c *replicated) counts(peerIndex int) bool {
 	return peerIndex != c.self && c.absence(peerIndex) == ""
 }
 
 // syncTime returns how long the last sync took on the majority that commits:
 // this node, and the faster follower.
-func (c *trio) syncTime() clock.Duration {
+func (c *replicated) syncTime() clock.Duration {
 	follower := clock.Duration(-1)
 	for peerIndex := range c.peers {
 		if took := c.watches[peerIndex].took; c.counts(peerIndex) && (follower < 0 || took < follower) {
@@ -169,9 +171,9 @@ func (c *trio) syncTime() clock.Duration {
 	return max(c.disk.Info(c.node.Now()).SyncTook, follower)
 }
 
-// syncsWaitMax bounds allowSyncs: one sync after a long stall says little of
-// the next one.
+// syncsWaitMax bounds allowSyncs, because one sync after a long stall does not
+// predict the next.
 const syncsWaitMax = clock.Minute
 
 // allowSyncs returns the time for something that takes up to eight syncs.
-func (c *trio) allowSyncs() clock.Duration { return min(8*c.syncTime(), syncsWaitMax) }
+func (c *replicated) allowSyncs() clock.Duration { return min(8*c.syncTime(), syncsWaitMax) }

@@ -27,7 +27,7 @@ type quorum struct {
 // update decides whether changes are refused. When that begins, the
 // requests that wait for a commit are answered: nobody knows whether their ops
 // will be committed.
-func (q *quorum) update(c *trio) {
+func (q *quorum) update(c *replicated) {
 	now := c.node.Now()
 	if c.node.Phase() != host.Serving {
 		*q = quorum{withPeer: now, movedAt: now, heardWall: c.node.Wall()}
@@ -64,7 +64,7 @@ func (q *quorum) update(c *trio) {
 }
 
 // verdict returns why changes should be refused now, or CodeOK.
-func (q *quorum) verdict(c *trio) wire.Code {
+func (q *quorum) verdict(c *replicated) wire.Code {
 	now, r := c.node.Now(), c.node.Replica()
 	quorate := r.Quorate(now)
 	if fault.On("leader_lease_on_wall_clock") {
@@ -85,7 +85,7 @@ func (q *quorum) verdict(c *trio) wire.Code {
 }
 
 // onMessage is called for each message that the replica has received.
-func (q *quorum) onMessage(c *trio) {
+func (q *quorum) onMessage(c *replicated) {
 	if fault.On("leader_lease_on_wall_clock") {
 		q.heardWall = c.node.Wall()
 	}
@@ -93,11 +93,11 @@ func (q *quorum) onMessage(c *trio) {
 
 // stuckAfter returns how long commit may stand still. Slow disks get their
 // time: otherwise every publish would be refused just before it is committed.
-func (q *quorum) stuckAfter(c *trio) clock.Duration { return max(stuckAfterMin, c.allowSyncs()) }
+func (q *quorum) stuckAfter(c *replicated) clock.Duration { return max(stuckAfterMin, c.allowSyncs()) }
 
 // sentForCommit returns when a follower last took bytes of the entries that
 // commit waits for, or 0. A long entry on a narrow link is not stuck.
-func (q *quorum) sentForCommit(c *trio) (at clock.Instant) {
+func (q *quorum) sentForCommit(c *replicated) (at clock.Instant) {
 	commit := c.node.Replica().Commit()
 	for peerIndex, p := range c.peers {
 		movedAt, sending := c.plane.Sending(p.ID)
@@ -110,7 +110,7 @@ func (q *quorum) sentForCommit(c *trio) (at clock.Instant) {
 
 // deadline returns when update may decide otherwise though nothing
 // happened.
-func (q *quorum) deadline(c *trio) clock.Instant {
+func (q *quorum) deadline(c *replicated) clock.Instant {
 	if c.node.Phase() != host.Serving {
 		return clock.Never
 	}

@@ -65,7 +65,7 @@ func (q *Request) readsState() bool {
 }
 
 // admit reports whether q may go on. If not, it waits, or a has its refusal.
-func (x *readIndex) admit(c *trio, q *Request, a *inspect.Answer) bool {
+func (x *readIndex) admit(c *replicated, q *Request, a *inspect.Answer) bool {
 	if !q.readsState() {
 		return true
 	}
@@ -97,7 +97,7 @@ func (x *readIndex) admit(c *trio, q *Request, a *inspect.Answer) bool {
 }
 
 // refusal returns why q should not wait for a round, or CodeOK.
-func (x *readIndex) refusal(c *trio, q *Request) (wire.Code, string) {
+func (x *readIndex) refusal(c *replicated, q *Request) (wire.Code, string) {
 	refusing := c.quorum.refusing
 	// A majority whose disks stand still answers messages all the same.
 	answers := refusing == wire.CodeOK || (refusing == wire.CodeReadOnlyDegraded && knowsRounds(c.node))
@@ -113,7 +113,7 @@ func (x *readIndex) refusal(c *trio, q *Request) (wire.Code, string) {
 }
 
 // ask begins one round for all queries that want one in this turn.
-func (x *readIndex) ask(c *trio) {
+func (x *readIndex) ask(c *replicated) {
 	if !x.wanted {
 		return
 	}
@@ -141,7 +141,7 @@ func roundMessage(kind byte, epoch op.Epoch, round uint64) []byte {
 }
 
 // receive takes a message of a round from a peer.
-func (x *readIndex) receive(c *trio, peerIndex int, data []byte) error {
+func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 	if len(data) != roundBytes {
 		return replica.ErrMessage
 	}

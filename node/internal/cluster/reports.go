@@ -16,8 +16,9 @@ const electionTimeout = 10 * clock.Second
 
 var reportedCodes = [...]wire.Code{wire.CodeCatchupRequired, wire.CodeLogGap, wire.CodeUncleanElectionRejected, wire.CodeElectionTimeout}
 
-// reports logs and counts the codes that are about nodes, and answer no request
-// (cluster.md, "Codes for operators"). Nothing else depends on it.
+// reports logs and counts the error codes that describe nodes and are never
+// sent to clients (cluster.md, "Codes for operators"). Nothing else depends on
+// it.
 type reports struct {
 	counts [len(reportedCodes)]uint64
 	logs   [len(reportedCodes)]host.Throttle
@@ -38,7 +39,7 @@ func (r *reports) count(code wire.Code) (at int) {
 }
 
 // report counts a code, and logs it unless that was done lately.
-func (r *reports) report(c *trio, level host.Level, code wire.Code, text string) {
+func (r *reports) report(c *replicated, level host.Level, code wire.Code, text string) {
 	if r.logs[r.count(code)].Due(c.node.Now()) {
 		c.node.Logf(level, "%s: %s", code, text)
 	}
@@ -53,7 +54,7 @@ func (r *reports) totals() (all []inspect.CodeCount) {
 }
 
 // onMessage takes a message that the replica has received.
-func (r *reports) onMessage(c *trio, m *replica.Message) {
+func (r *reports) onMessage(c *replicated, m *replica.Message) {
 	r.learner[m.From] = m.Learner && m.Kind != replica.KindAppend
 	if m.Kind != replica.KindAppend || m.Epoch != c.node.Replica().Epoch() {
 		return
@@ -61,7 +62,8 @@ func (r *reports) onMessage(c *trio, m *replica.Message) {
 	// A new leader's first heartbeat names EpochStart, which nobody has yet.
 	gap := c.node.Replica().Lacks(m.Prev) && (len(m.Entries) > 0 || m.Prev.Number != c.node.Replica().Last()+1)
 	if gap && !r.gap {
-		r.report(c, host.Info, wire.CodeLogGap, fmt.Sprintf("this log ends at op %d, and lacks the leader's op %d: asking for what is missing", c.node.Replica().Last(), m.Prev.Number))
+		r.report(c, host.Info, wire.CodeLogGap,
+			fmt.Sprintf("this log ends at op %d, and lacks the leader's op %d: asking for what is missing", c.node.Replica().Last(), m.Prev.Number))
 	}
 	r.gap = gap
 	if c.node.Replica().Behind(m) {
@@ -71,7 +73,7 @@ func (r *reports) onMessage(c *trio, m *replica.Message) {
 	}
 }
 
-func (r *reports) setBehind(c *trio, peerIndex int, behind bool) {
+func (r *reports) setBehind(c *replicated, peerIndex int, behind bool) {
 	if behind && !r.behind[peerIndex] {
 		r.report(c, host.Warn, wire.CodeCatchupRequired, textBehind(c.peers[peerIndex].ID))
 	}
@@ -83,7 +85,7 @@ func textBehind(id uint16) string {
 }
 
 // tick is called in each turn. Heartbeats and pre-votes cause enough of them.
-func (r *reports) tick(c *trio) {
+func (r *reports) tick(c *replicated) {
 	for peerIndex, p := range c.peers {
 		if leads := c.node.Replica().Leads(); leads || p.ID != c.config.Self {
 			r.setBehind(c, peerIndex, leads && c.node.Replica().NeedsCheckpoint(peerIndex))
@@ -110,9 +112,9 @@ func (r *reports) tick(c *trio) {
 	}
 }
 
-// unclean reports whether the connected nodes are a majority only with those
-// that have lost their data.
-func (r *reports) unclean(c *trio) bool {
+// unclean reports whether the connected nodes form a majority only if those
+// without data are counted. Its numbers hold for three nodes.
+func (r *reports) unclean(c *replicated) bool {
 	if c.bootstrap.clusterIsNew(c.node.Replica()) {
 		return false // the others look like learners until their directories are made
 	}
@@ -132,7 +134,7 @@ func (r *reports) unclean(c *trio) bool {
 	return nodes >= 2 && voters < 2
 }
 
-func (r *reports) whyLeaderless(c *trio) string {
+func (r *reports) whyLeaderless(c *replicated) string {
 	if c.bootstrap.clusterIsNew(c.node.Replica()) {
 		return "no leader is known: the cluster is new, and its first election needs a second node that has made its data directory"
 	}
@@ -143,7 +145,7 @@ func (r *reports) whyLeaderless(c *trio) string {
 }
 
 // leaderlessReason is the reason in the status of a node that knows no leader.
-func (r *reports) leaderlessReason(c *trio) string {
+func (r *reports) leaderlessReason(c *replicated) string {
 	if r.election == wire.CodeOK {
 		return r.whyLeaderless(c)
 	}

@@ -16,7 +16,7 @@ const textWentOn = "this node has restarted, and goes on without node %d, which 
 	"acknowledged messages are at risk only if this node's disk lost synced data; start node %[1]d"
 
 // tick is called in each turn.
-func (r *restart) tick(c *trio) {
+func (r *restart) tick(c *replicated) {
 	if !r.pending || c.node.Phase() < host.Following {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // peerInfo returns what this node knows of a peer.
-func (c *trio) peerInfo(peerIndex int) inspect.PeerInfo {
+func (c *replicated) peerInfo(peerIndex int) inspect.PeerInfo {
 	w := &c.watches[peerIndex]
 	info := inspect.PeerInfo{
 		ID: c.peers[peerIndex].ID, ClientAddr: c.peers[peerIndex].ClientAddr, Connected: c.up[peerIndex],
@@ -47,7 +47,7 @@ func (c *trio) peerInfo(peerIndex int) inspect.PeerInfo {
 	return info
 }
 
-func (c *trio) Describe(info *inspect.BrokerInfo) {
+func (c *replicated) Describe(info *inspect.BrokerInfo) {
 	for peerIndex := range c.peers {
 		info.Peers = append(info.Peers, c.peerInfo(peerIndex))
 	}
@@ -83,8 +83,9 @@ func (c *trio) Describe(info *inspect.BrokerInfo) {
 	}
 }
 
-// weakness says what is wrong with a node of a cluster that works, or "".
-func (c *trio) weakness(peerIndex int, p *inspect.PeerInfo) string {
+// weakness describes what is wrong with one node of a working cluster, or
+// returns "".
+func (c *replicated) weakness(peerIndex int, p *inspect.PeerInfo) string {
 	if why := c.absence(peerIndex); why != "" {
 		return fmt.Sprintf("node %d %s", p.ID, why)
 	}
@@ -104,9 +105,9 @@ func (c *trio) weakness(peerIndex int, p *inspect.PeerInfo) string {
 	return ""
 }
 
-// awaited says for which node this one waits after its restart, as the end of a
-// sentence.
-func (c *trio) awaited() string {
+// awaited names the node that this one waits for after its restart. The text is
+// appended to a reason.
+func (c *replicated) awaited() string {
 	peerIndex, ok := c.node.Replica().Awaited(c.node.Now())
 	if !ok {
 		return ""
@@ -114,8 +115,9 @@ func (c *trio) awaited() string {
 	return fmt.Sprintf("; this node has restarted, and waits for node %d before it takes part (restart_wait_ms)", c.peers[peerIndex].ID)
 }
 
-// refusals says why nodes are not connected, as the end of a sentence.
-func (c *trio) refusals() (text string) {
+// refusals explains why nodes are not connected. The text is appended to a
+// reason.
+func (c *replicated) refusals() (text string) {
 	for peerIndex, p := range c.peers {
 		if why := c.watches[peerIndex].refusal; why != "" {
 			text += fmt.Sprintf("; node %d: %s", p.ID, why)
@@ -126,7 +128,7 @@ func (c *trio) refusals() (text string) {
 
 const textLeaderChanges = "the next leader epoch is starting: try again in a moment"
 
-func (c *trio) NotServing() (wire.Code, string) {
+func (c *replicated) NotServing() (wire.Code, string) {
 	leader, known := c.leaderIndex()
 	switch {
 	case c.node.Phase() < host.Following:
@@ -140,7 +142,7 @@ func (c *trio) NotServing() (wire.Code, string) {
 	return wire.CodeStaleLeaderEpoch, fmt.Sprintf("this node does not lead: ask the admin port of node %d; for clients, leader=%s", p.ID, p.ClientAddr)
 }
 
-func (c *trio) Routes() (r Routes) {
+func (c *replicated) Routes() (r Routes) {
 	if leader, known := c.leaderIndex(); known && c.node.Phase() >= host.Following {
 		r.Leader = c.peers[leader].ID
 	}

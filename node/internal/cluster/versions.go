@@ -19,16 +19,18 @@ type versions struct {
 const raiseEvery = 30 * clock.Second
 
 // onUp takes the version of a node that is connected.
-func (v *versions) onUp(c *trio, peerIndex int, version uint16) {
+func (v *versions) onUp(c *replicated, peerIndex int, version uint16) {
 	if own := uint16(c.config.Settings.Version); version != own && version != v.known[peerIndex] {
-		c.node.Logf(host.Warn, "node %d uses format versions up to %d, and this node up to %d: upgrade the older one, or remove its key format_version, when you need no way back", c.peers[peerIndex].ID, version, own)
+		c.node.Logf(host.Warn, "node %d uses format versions up to %d, and this node up to %d: "+
+			"upgrade the older one, or remove its key format_version, when you need no way back",
+			c.peers[peerIndex].ID, version, own)
 	}
 	v.known[peerIndex] = version
 	c.node.Replica().SetEpochStart(c.EpochStart())
 }
 
-// common returns the highest version that all nodes are known to know.
-func (v *versions) common(c *trio) uint8 {
+// common returns the highest version that all nodes have said they support.
+func (v *versions) common(c *replicated) uint8 {
 	version := uint16(c.config.Settings.Version)
 	for peerIndex, p := range c.peers {
 		if v.known[peerIndex] == 0 && fault.On("version_without_third") {
@@ -41,9 +43,9 @@ func (v *versions) common(c *trio) uint8 {
 	return max(uint8(version), format.OldestInCluster)
 }
 
-// raise has a new epoch begun when all nodes know a higher version than the
-// log's, and keep up.
-func (v *versions) raise(c *trio) {
+// raise starts a new epoch, which raises the log's version, once all nodes
+// support a higher one and are caught up.
+func (v *versions) raise(c *replicated) {
 	if !c.node.Accepts() || v.common(c) <= c.node.View().Settings().Version || c.node.Now() < v.raiseAt {
 		return
 	}

@@ -9,7 +9,8 @@
   {{- $_ := set $data $key (get $old $key | b64dec | trim | default (randAlphaNum 43)) }}
 {{- end }}
 {{- $all := list ">" }}
-{{- $admin := dict "name" "admin" "digests" (list (get $data "admin-token" | sha256sum)) "publish" $all "consume" $all "create" $all "delete" $all "operate" $all }}
+{{- $admin := dict "name" "admin" "digests" (list (get $data "admin-token" | sha256sum)) }}
+{{- $admin = merge $admin (dict "publish" $all "consume" $all "create" $all "delete" $all "operate" $all) }}
 {{- $monitor := dict "name" "monitor" "digests" (list (get $data "monitor-token" | sha256sum)) "monitor" true }}
 {{- $_ := set $data "users.json" (dict "users" (concat (list $admin $monitor) .Values.auth.users) | toRawJson) }}
 apiVersion: v1

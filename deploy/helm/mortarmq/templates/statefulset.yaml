@@ -8,7 +8,8 @@
 {{- end }}
 {{- $installed := dig "metadata" "annotations" "mortarmq/nodes" "" $present }}
 {{- if and $installed (ne (int $installed) (int .Values.replicas)) }}
-  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. Restore a backup into a new release: see docs/operate/kubernetes.md" $installed) }}
+  {{- $remedy := "Restore a backup into a new release: see docs/operate/kubernetes.md" }}
+  {{- fail (printf "replicas: this release has %s, and its volumes fit no other number. %s" $installed $remedy) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet

@@ -18,10 +18,10 @@ import (
 //	Introduction, with proof         ->     is the proof right? do the two fit?
 //	is the proof right? accepted?    <-     Introduction, with proof and verdict
 //
-// The end that dialed proves itself first. So a stranger never gets anything
-// that was made with the secret.
+// The dialer proves itself first. So an unauthenticated caller never gets
+// anything that is derived from the secret.
 
-// verdict is what the end that accepted says of the other's introduction.
+// verdict is the acceptor's answer to the dialer's introduction.
 type verdict uint8
 
 const (
@@ -120,11 +120,11 @@ func (p *Plane) introduce(c *conn, v verdict) {
 	r := newRoute(c.cluster, p.cfg.Self, c.peer)
 	payload := in.append(nil)
 	copy(payload, p.proof(c, c.dialed, &r, payload))
-	p.sendOpening(c, kindIntroduction, &r, payload)
+	p.sendHandshake(c, kindIntroduction, &r, payload)
 }
 
-// onOpening handles a packet of a connection that is not ready.
-func (p *Plane) onOpening(c *conn, packet *msgtrans.Packet) {
+// onHandshake handles a packet of a connection that is not ready.
+func (p *Plane) onHandshake(c *conn, packet *msgtrans.Packet) {
 	r := route(packet.Ext[:routeBytes])
 	switch {
 	case packet.Biz != c.want:
@@ -138,9 +138,9 @@ func (p *Plane) onOpening(c *conn, packet *msgtrans.Packet) {
 	}
 }
 
-// onOpen answers the challenge of a stranger with one of this node. Whoever
-// calls itself what gets the answer: without a proof nothing is refused that
-// the other end could not explain better.
+// onOpen answers the dialer's challenge with one of this node. It does not
+// check the claimed id yet: a dialer that has reached the wrong node can report
+// that better, from the id in the answer.
 func (p *Plane) onOpen(c *conn, r *route, payload []byte) {
 	if len(payload) <= proofBytes || channel(payload[proofBytes]) >= channels {
 		p.fail(c, faultHeader)
@@ -150,7 +150,7 @@ func (p *Plane) onOpen(c *conn, r *route, payload []byte) {
 	c.challenges = [2][proofBytes]byte{[proofBytes]byte(payload), p.challenge()}
 	c.want = kindIntroduction
 	own := newRoute([16]byte{}, p.cfg.Self, c.peer)
-	p.sendOpening(c, kindChallenge, &own, c.challenges[1][:])
+	p.sendHandshake(c, kindChallenge, &own, c.challenges[1][:])
 }
 
 // onChallenge proves this node to the one that it has dialed.
@@ -187,14 +187,14 @@ func (p *Plane) onIntroduction(c *conn, r *route, payload []byte) {
 	case in.verdict == dialsBack:
 		l := p.link(c.peer)
 		p.close(c)
-		l.opening = nil
+		l.dialing = nil
 		l.retry(p.now)
 	default:
 		p.ready(c, r.cluster(), &in)
 	}
 }
 
-// judge decides about a peer that has proved itself.
+// judge accepts or refuses a peer that has authenticated.
 func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 	l := p.link(c.peer)
 	v := accepted
@@ -214,9 +214,10 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 		p.abort(c) // its other end is gone, or will find that its link has ended
 		return
 	case c.channel == control && l.up() && in.instance != l.instance:
-		// The process that has the link keeps it: with a link each, the two
-		// would be in two majorities. If its machine has restarted, the ping is
-		// answered with a reset, and the next dial succeeds.
+		// The process that has the link keeps it. With a link each, two
+		// processes with one id could be in two different majorities. The ping
+		// tests whether the first one is alive: if its machine has restarted, a
+		// reset ends the link, and the next dial succeeds.
 		v = doubledID
 		if q := &l.queues[control]; q.queued() == 0 {
 			r := newRoute(l.cluster, p.cfg.Self, l.id)
@@ -235,8 +236,8 @@ func (p *Plane) judge(c *conn, cluster [16]byte, in *introduction) {
 	}
 }
 
-// explain says why a node with an id was refused, at either end. The rest is
-// what the other end said.
+// explain returns the reason why the node with an id was refused. Both ends
+// call it, with the cluster and the introduction of the other end.
 func (p *Plane) explain(v verdict, id uint16, cluster [16]byte, in *introduction) string {
 	switch v {
 	case otherCluster:

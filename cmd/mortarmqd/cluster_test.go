@@ -19,9 +19,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/config"
 )
 
-// trio is a cluster of three processes. Clients and peers reach them through
-// proxies.
-type trio struct {
+// testCluster is a cluster of three processes. Clients and peers reach them
+// through proxies.
+type testCluster struct {
 	t       *testing.T
 	dir     string
 	nodes   [3]*process // nil: it does not run
@@ -35,9 +35,9 @@ type trio struct {
 	moved [3]*proxy
 }
 
-// newTrio returns a cluster whose nodes are not started.
-func newTrio(t *testing.T, observe func() (toBroker, toClient func([]byte))) *trio {
-	c := &trio{t: t, dir: t.TempDir()}
+// newTestCluster returns a cluster whose nodes are not started.
+func newTestCluster(t *testing.T, observe func() (toBroker, toClient func([]byte))) *testCluster {
+	c := &testCluster{t: t, dir: t.TempDir()}
 	for i := range c.nodes {
 		c.clients[i] = newProxy(t, observe)
 		for k := range c.nodes {
@@ -54,7 +54,7 @@ func newTrio(t *testing.T, observe func() (toBroker, toClient func([]byte))) *tr
 	return c
 }
 
-func (c *trio) write(name string, data []byte) string {
+func (c *testCluster) write(name string, data []byte) string {
 	path := filepath.Join(c.dir, name)
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		c.t.Fatal(err)
@@ -62,10 +62,10 @@ func (c *trio) write(name string, data []byte) string {
 	return path
 }
 
-func (c *trio) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("node", i+1)) }
+func (c *testCluster) dataDir(i int) string { return filepath.Join(c.dir, fmt.Sprint("node", i+1)) }
 
 // args returns the command line of a node.
-func (c *trio) args(i int) []string {
+func (c *testCluster) args(i int) []string {
 	var peers []config.Peer
 	for k := range c.nodes {
 		peers = append(peers, config.Peer{ID: uint16(k + 1), Addr: c.links[i][k].addr(), ClientAddr: cmp.Or(c.hidden, c.clients[k].addr())})
@@ -84,7 +84,7 @@ func (c *trio) args(i int) []string {
 	return []string{"--config", c.write(fmt.Sprint("node", i+1, ".json"), text)}
 }
 
-func (c *trio) start(i int, flags ...string) {
+func (c *testCluster) start(i int, flags ...string) {
 	p := start(c.t, slices.Concat(c.args(i), c.flags, flags)...)
 	p.node = i
 	c.nodes[i], c.lives = p, append(c.lives, p)
@@ -92,7 +92,7 @@ func (c *trio) start(i int, flags ...string) {
 }
 
 // route says where the proxies of a node lead.
-func (c *trio) route(i int, client, peer *string) {
+func (c *testCluster) route(i int, client, peer *string) {
 	if c.moved[i] != nil {
 		c.moved[i].target.Store(client)
 		c.links[i][i].target.Store(peer)
@@ -107,14 +107,14 @@ func (c *trio) route(i int, client, peer *string) {
 	}
 }
 
-func (c *trio) signal(i int, s syscall.Signal) {
+func (c *testCluster) signal(i int, s syscall.Signal) {
 	if err := c.nodes[i].cmd.Process.Signal(s); err != nil {
 		c.t.Fatalf("node %d: %v", i+1, err)
 	}
 }
 
 // end sends nodes a signal, and waits until they have ended.
-func (c *trio) end(s syscall.Signal, nodes ...int) {
+func (c *testCluster) end(s syscall.Signal, nodes ...int) {
 	for _, i := range nodes {
 		c.signal(i, s)
 	}
@@ -129,7 +129,7 @@ func (c *trio) end(s syscall.Signal, nodes ...int) {
 }
 
 // wipe kills a node and removes its data.
-func (c *trio) wipe(i int) {
+func (c *testCluster) wipe(i int) {
 	c.end(syscall.SIGKILL, i)
 	if err := os.RemoveAll(c.dataDir(i)); err != nil {
 		c.t.Fatal(err)
@@ -137,7 +137,7 @@ func (c *trio) wipe(i int) {
 }
 
 // cut cuts the links of a node to others. Clients still reach it.
-func (c *trio) cut(i int, others ...int) {
+func (c *testCluster) cut(i int, others ...int) {
 	for _, k := range others {
 		c.links[i][k].cut.Store(true)
 		c.links[k][i].cut.Store(true)
@@ -145,7 +145,7 @@ func (c *trio) cut(i int, others ...int) {
 }
 
 // heal ends every fault, and starts the nodes that do not run.
-func (c *trio) heal() {
+func (c *testCluster) heal() {
 	for i := range c.nodes {
 		for _, l := range c.links[i] {
 			l.cut.Store(false)
@@ -157,12 +157,12 @@ func (c *trio) heal() {
 	}
 }
 
-func (c *trio) addrs() []string {
+func (c *testCluster) addrs() []string {
 	return []string{c.clients[0].addr(), c.clients[1].addr(), c.clients[2].addr()}
 }
 
 // until waits for a state. The limit only ends a test that hangs.
-func (c *trio) until(what string, done func() bool) {
+func (c *testCluster) until(what string, done func() bool) {
 	c.t.Helper()
 	for begin := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
 		if time.Since(begin) > 2*time.Minute {
@@ -172,7 +172,7 @@ func (c *trio) until(what string, done func() bool) {
 }
 
 // ask reports whether the admin port of a node answers with 200.
-func (c *trio) ask(i int, method, path string, body any) bool {
+func (c *testCluster) ask(i int, method, path string, body any) bool {
 	req, err := http.NewRequest(method, "http://"+c.nodes[i].admin+path, nil)
 	if err != nil {
 		c.t.Fatal(err)
@@ -187,7 +187,7 @@ func (c *trio) ask(i int, method, path string, body any) bool {
 
 // healthy waits until all nodes are healthy and have what one of them had at
 // first. It returns the leader.
-func (c *trio) healthy() (leader int) {
+func (c *testCluster) healthy() (leader int) {
 	c.t.Helper()
 	var goal admin.Uint64
 	var b [3]admin.Broker
@@ -216,7 +216,7 @@ func (c *trio) healthy() (leader int) {
 }
 
 // logged counts a text in the logs of all processes so far.
-func (c *trio) logged(text string) (n int) {
+func (c *testCluster) logged(text string) (n int) {
 	for _, p := range c.lives {
 		n += strings.Count(p.laterLog.String(), text)
 	}

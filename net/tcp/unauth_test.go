@@ -12,22 +12,23 @@ import (
 	"github.com/mortarmq/mortarmq/net/nettest"
 )
 
-// Goal: TCP keeps the contract also when accepted connections are strangers,
-// even with a budget that is smaller than any read.
-func TestConformanceStrangers(t *testing.T) {
-	for _, strangers := range []int{1, 1 << 20} {
+// Goal: TCP keeps the contract also when accepted connections are
+// unauthenticated connections, even with a budget that is smaller than any
+// read.
+func TestConformanceUnauthenticated(t *testing.T) {
+	for _, unauth := range []int{1, 1 << 20} {
 		nettest.Run(t, func(t *testing.T) nettest.Harness {
-			n, addr, woken := opened(t, Options{StrangerBytes: strangers})
+			n, addr, woken := opened(t, Options{StrangerBytes: unauth})
 			return nettest.Harness{Server: n, Client: n, Addr: addr, Nowhere: nowhere(t), Step: func() { <-woken }}
 		})
 	}
 }
 
-// Goal: strangers' bytes use no more than their budget, including the blocks
-// that readers hold. Meanwhile an admitted connection is read, and its bytes
-// come first in a poll, followed by the strangers' share. In the end everything
-// arrives.
-func TestStrangersDelayNoOthers(t *testing.T) {
+// Goal: unauthenticated connections' bytes use no more than their budget,
+// including the blocks that readers hold. Meanwhile an admitted connection is
+// read, and its bytes come first in a poll, followed by the unauthenticated
+// connections' share. In the end everything arrives.
+func TestUnauthenticatedDelayNoOthers(t *testing.T) {
 	const k, each, budget = 40, 100 << 10, 512 << 10
 	n, addr, woken := opened(t, Options{StrangerBytes: budget})
 	sockets, ids := dialled(t, n, addr, woken, k+1)
@@ -45,11 +46,11 @@ func TestStrangersDelayNoOthers(t *testing.T) {
 		go s.Write(make([]byte, each))
 	}
 	in := &n.inbox
-	in.waitFor(func() bool { return in.strangerBudget.used > budget })
+	in.waitFor(func() bool { return in.unauthBudget.used > budget })
 	sockets[k].Write([]byte("here"))
 	in.waitFor(func() bool { return len(in.admitted.posted) > 0 })
 	in.mu.Lock()
-	taken := in.strangerBudget.used
+	taken := in.unauthBudget.used
 	in.mu.Unlock()
 	if got, most := taken, budget+blockBytes; got > most {
 		t.Errorf("strangers' bytes take %d, at most %d", got, most)
@@ -65,7 +66,7 @@ func TestStrangersDelayNoOthers(t *testing.T) {
 	for _, e := range events[1:] {
 		total += len(e.Data)
 	}
-	if most := max(budget/strangerPolls, blockBytes); total > most {
+	if most := max(budget/unauthPolls, blockBytes); total > most {
 		t.Errorf("one poll brought %d bytes of strangers, at most %d", total, most)
 	}
 	for total < k*each {
@@ -77,12 +78,12 @@ func TestStrangersDelayNoOthers(t *testing.T) {
 	if total != k*each || len(ids) != k+1 {
 		t.Errorf("%d bytes came", total)
 	}
-	in.waitFor(func() bool { return in.strangerBudget.used == 0 })
+	in.waitFor(func() bool { return in.unauthBudget.used == 0 })
 }
 
-// Goal: a stranger that is closed stops waiting for room: its reader finds the
-// end of the peer's stream although no poll happens.
-func TestClosedStrangerStopsWaiting(t *testing.T) {
+// Goal: an unauthenticated connection that is closed stops waiting for room:
+// its reader finds the end of the peer's stream although no poll happens.
+func TestClosedUnauthenticatedStopsWaiting(t *testing.T) {
 	n, addr, woken := opened(t, Options{StrangerBytes: 1})
 	sockets, ids := dialled(t, n, addr, woken, 1)
 	in := &n.inbox
@@ -96,9 +97,9 @@ func TestClosedStrangerStopsWaiting(t *testing.T) {
 	}
 }
 
-// Goal: not more than about acceptGateMax strangers are accepted before their
-// Opened is polled. The others are accepted afterwards.
-func TestStrangersAreAcceptedAsTheyArePolled(t *testing.T) {
+// Goal: not more than about acceptGateMax unauthenticated connections are
+// accepted before their Opened is polled. The others are accepted afterwards.
+func TestUnauthenticatedAreAcceptedAsTheyArePolled(t *testing.T) {
 	n, addr, woken := opened(t, Options{StrangerBytes: 1 << 20})
 	const k = 2 * acceptGateMax
 	for range k {
@@ -128,9 +129,10 @@ func (in *inbox) waitFor(done func() bool) {
 	}
 }
 
-// Goal: a stranger that was woken to read, and is paused, lets the next one
-// read. Otherwise the next one's bytes would stay unread until another event.
-func TestPausedStrangerPassesItsTurnOn(t *testing.T) {
+// Goal: an unauthenticated connection that was woken to read, and is paused,
+// lets the next one read. Otherwise the next one's bytes would stay unread
+// until another event.
+func TestPausedUnauthenticatedWakesTheNext(t *testing.T) {
 	n, addr, woken := opened(t, Options{StrangerBytes: 1})
 	first, _ := dialled(t, n, addr, woken, 1)
 	second, secondIDs := dialled(t, n, addr, woken, 1)
@@ -140,7 +142,7 @@ func TestPausedStrangerPassesItsTurnOn(t *testing.T) {
 	// another.
 	in := &n.inbox
 	first[0].Write([]byte("x"))
-	in.waitFor(func() bool { return in.strangerBudget.used == memoryOf(1) })
+	in.waitFor(func() bool { return in.unauthBudget.used == memoryOf(1) })
 	second[0].Write([]byte("x"))
 	third[0].Write([]byte("x"))
 	var order []net.ConnID

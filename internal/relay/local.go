@@ -20,8 +20,8 @@ func (r *Relay) DialLeader(ctx context.Context, caller string) (s tcp.Stream, re
 		return s, nil, r.fail(to.ID, err)
 	}
 
-	// The socket is shut down, not closed. A tcp.Network takes a closed socket
-	// for its own doing, and would not tell its client.
+	// Shut the socket down, but do not close it. A tcp.Network assumes that it
+	// has closed a closed socket itself, and would not notify its client.
 	socket := s.Conn.(*stdnet.TCPConn)
 	stop := to.afterEnd(func() {
 		_ = socket.CloseRead() // they fail if the stream has ended already

@@ -20,8 +20,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// trio is the cluster of one node of three.
-type trio struct {
+// replicated is the cluster of one node of three.
+type replicated struct {
 	node    Host
 	config  Config
 	repairs *repair.Manager
@@ -51,8 +51,8 @@ type trio struct {
 	parts [][]byte
 }
 
-func newTrio(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) *trio {
-	c := &trio{node: node, config: config, repairs: repairs, disk: disk, peers: slices.Clone(config.Peers)}
+func newReplicated(node Host, config Config, repairs *repair.Manager, disk *diskwatch.Watch) *replicated {
+	c := &replicated{node: node, config: config, repairs: repairs, disk: disk, peers: slices.Clone(config.Peers)}
 	slices.SortFunc(c.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 	c.self = c.indexOf(config.Self)
 
@@ -69,24 +69,25 @@ func newTrio(node Host, config Config, repairs *repair.Manager, disk *diskwatch.
 }
 
 // indexOf returns the peer index of a node, or -1.
-func (c *trio) indexOf(id uint16) int {
+func (c *replicated) indexOf(id uint16) int {
 	return slices.IndexFunc(c.peers, func(p Peer) bool { return p.ID == id })
 }
 
-func (c *trio) Identify(id store.Identity) {
+func (c *replicated) Identify(id store.Identity) {
 	c.plane.SetIdentity(id.ClusterID)
 	c.plane.SetLineage(peer.Lineage(id.Lineage))
-	// A directory that grows gets its links when its bootstrap begins.
+	// A single node's directory that joins a cluster gets its links in
+	// Bootstrap.
 	c.open = !id.Lineage.Growing()
 }
 
-func (c *trio) Bootstrap(ev *store.Event) {
+func (c *replicated) Bootstrap(ev *store.Event) {
 	c.node.Identify()
 	c.open = true
 	c.bootstrap.begin(c, ev)
 }
 
-func (c *trio) Join(ev *store.Event) {
+func (c *replicated) Join(ev *store.Event) {
 	if ev.Identity.Lineage.Growing() {
 		c.Bootstrap(ev)
 		return
@@ -95,7 +96,7 @@ func (c *trio) Join(ev *store.Event) {
 	c.node.StartReplica(ev.Promised, ev.Learner)
 }
 
-func (c *trio) OnReplicaStarted() {
+func (c *replicated) OnReplicaStarted() {
 	for peerIndex, up := range c.up {
 		if up {
 			c.node.Replica().OnPeer(c.node.Now(), peerIndex, true)
@@ -103,7 +104,7 @@ func (c *trio) OnReplicaStarted() {
 	}
 }
 
-func (c *trio) OnEvent(ev *net.Event) bool {
+func (c *replicated) OnEvent(ev *net.Event) bool {
 	if c.open {
 		c.plane.OnEvent(c.node.Now(), ev)
 		c.drain()
@@ -115,9 +116,10 @@ func (c *trio) OnEvent(ev *net.Event) bool {
 	return true
 }
 
-// hearPartialMessages takes the first bytes of a long Append as a sign of
-// life. Those of other messages are none: they may come from a former leader.
-func (c *trio) hearPartialMessages() {
+// hearPartialMessages treats the first bytes of a long Append as a heartbeat.
+// Other partial messages do not count, because they may come from a former
+// leader.
+func (c *replicated) hearPartialMessages() {
 	now := c.node.Now()
 	for peerIndex := range c.peers {
 		part := c.plane.Receiving(c.peers[peerIndex].ID, now)
@@ -130,7 +132,7 @@ func (c *trio) hearPartialMessages() {
 }
 
 // drain handles what the other nodes did.
-func (c *trio) drain() {
+func (c *replicated) drain() {
 	for c.node.Phase() != host.Ended && c.plane.Next(&c.event) {
 		ev := &c.event
 		peerIndex := c.indexOf(ev.Peer)
@@ -158,15 +160,16 @@ func (c *trio) drain() {
 }
 
 // setAddresses takes the addresses with which a node has connected.
-func (c *trio) setAddresses(peerIndex int, p Peer) {
+func (c *replicated) setAddresses(peerIndex int, p Peer) {
 	if p != c.peers[peerIndex] && !slices.Contains(c.config.Peers, p) {
-		c.node.Logf(host.Warn, "node %d announces addr %s and client_addr %s, and this node uses them: correct its entry in peers", p.ID, p.Addr, p.ClientAddr)
+		c.node.Logf(host.Warn, "node %d announces addr %s and client_addr %s, and this node uses them: correct its entry in peers",
+			p.ID, p.Addr, p.ClientAddr)
 	}
 	c.peers[peerIndex] = p
 }
 
 // onLink takes EventUp or EventDown.
-func (c *trio) onLink(peerIndex int, ev *peer.Event) {
+func (c *replicated) onLink(peerIndex int, ev *peer.Event) {
 	up := ev.Kind == peer.EventUp
 	c.up[peerIndex] = up
 	c.repairs.OnLink(peerIndex, up)
@@ -181,7 +184,7 @@ func (c *trio) onLink(peerIndex int, ev *peer.Event) {
 }
 
 // onMessage passes a message to the part that its first byte names.
-func (c *trio) onMessage(peerIndex int, data []byte) {
+func (c *replicated) onMessage(peerIndex int, data []byte) {
 	var err error
 	switch {
 	case repair.IsMessage(data):
@@ -196,14 +199,15 @@ func (c *trio) onMessage(peerIndex int, data []byte) {
 	switch {
 	case err == nil:
 	case err == replica.ErrDivergent:
-		c.node.ExitDivergent(fmt.Sprintf("%s: this node and the leader, node %d, have committed different entries; one of the two directories does not belong here, perhaps the leader's: keep both, and see runbook RB-1", wire.CodeDivergentCommitted, id))
+		c.node.ExitDivergent(fmt.Sprintf("%s: this node and the leader, node %d, have committed different entries; "+
+			"one of the two directories does not belong here, perhaps the leader's: keep both, and see runbook RB-1", wire.CodeDivergentCommitted, id))
 	default:
 		c.node.LogBreach(fmt.Sprintf("node %d broke the protocol between nodes: %v", id, err))
 		c.plane.Drop(id, err.Error())
 	}
 }
 
-func (c *trio) onReplicaMessage(peerIndex int, data []byte) error {
+func (c *replicated) onReplicaMessage(peerIndex int, data []byte) error {
 	m := &c.in
 	if err := m.Decode(data, peerIndex, c.self); err != nil {
 		return err
@@ -212,7 +216,7 @@ func (c *trio) onReplicaMessage(peerIndex int, data []byte) error {
 		return nil
 	}
 
-	// These two need the messages while no replica runs.
+	// The bootstrap and the repairs need messages even while no replica runs.
 	if c.bootstrap.active {
 		c.bootstrap.onMessage(c, peerIndex, m)
 	}
@@ -238,7 +242,7 @@ func (c *trio) onReplicaMessage(peerIndex int, data []byte) error {
 	return err
 }
 
-func (c *trio) Tick() {
+func (c *replicated) Tick() {
 	if c.open {
 		c.plane.Tick(c.node.Now())
 	}
@@ -261,15 +265,15 @@ func (c *trio) Tick() {
 	c.quorum.update(c)
 }
 
-func (c *trio) SendMessages() {
+func (c *replicated) SendMessages() {
 	for _, m := range c.node.Replica().TakeMessages() {
 		c.send(&m)
 	}
 }
 
-// send sends m. One that does not fit into the queue is lost: the replica
-// notices.
-func (c *trio) send(m *replica.Message) {
+// send sends m. If the queue is full, m is dropped, and the replica
+// retransmits.
+func (c *replicated) send(m *replica.Message) {
 	m.Damaged = c.repairs.HasDamage()
 	m.RoomKiB = uint32(min(c.node.Store().Room()>>10, math.MaxUint32))
 	m.Version = c.node.View().Settings().Version
@@ -281,15 +285,17 @@ func (c *trio) send(m *replica.Message) {
 // probeEvery is the time between two probes of a peer.
 const probeEvery = repair.ProbeEvery
 
-// probe has a peer say how far it is. No node is bound by its answer to a
-// learner's pre-vote.
-func (c *trio) probe(peerIndex int) {
+// probe asks a peer where its log ends. It sends a learner's pre-vote, because
+// the answer to that binds nobody.
+func (c *replicated) probe(peerIndex int) {
 	c.send(&replica.Message{Kind: replica.KindPreVote, To: peerIndex, Learner: true})
 }
 
-func (c *trio) EndTurn(out []net.Request) []net.Request { return c.plane.EndTurn(c.node.Now(), out) }
+func (c *replicated) EndTurn(out []net.Request) []net.Request {
+	return c.plane.EndTurn(c.node.Now(), out)
+}
 
-func (c *trio) Deadline() clock.Instant {
+func (c *replicated) Deadline() clock.Instant {
 	at := c.quorum.deadline(c)
 	if !c.open {
 		return at
@@ -297,14 +303,14 @@ func (c *trio) Deadline() clock.Instant {
 	return min(at, c.plane.NextDeadline(), c.handover.deadline(c.node.Now()), c.bootstrap.deadline())
 }
 
-func (c *trio) Refusing() wire.Code {
+func (c *replicated) Refusing() wire.Code {
 	if c.handover.active {
 		return wire.CodeMetadataReadOnly
 	}
 	return c.quorum.refusing
 }
 
-func (c *trio) ShowLeader() {
+func (c *replicated) ShowLeader() {
 	if c.node.Phase() == host.Serving {
 		return
 	}
@@ -321,17 +327,17 @@ func (c *trio) ShowLeader() {
 
 // The rest of Cluster is up to one part each.
 
-func (c *trio) FinishGrowing(ev *store.Event) bool { return c.bootstrap.finishGrowing(c, ev) }
-func (c *trio) EpochStart() op.Op                  { return c.config.epochStart(c.versions.common(c)) }
-func (c *trio) HasRoom(bytes int64) bool           { return c.fitness.followerHasRoom(c, bytes) }
-func (c *trio) FollowerRoom() int64                { return c.fitness.followerRoom(c) }
-func (c *trio) HandOver()                          { c.handover.begin(c, 0) }
-func (c *trio) Handover() (active, begun bool)     { return c.handover.active, c.handover.epoch != 0 }
-func (c *trio) BeginRound()                        { c.readIndex.ask(c) }
-func (c *trio) ConfirmRound(round uint64)          { c.readIndex.confirm(round) }
+func (c *replicated) FinishGrowing(ev *store.Event) bool { return c.bootstrap.finishGrowing(c, ev) }
+func (c *replicated) EpochStart() op.Op                  { return c.config.epochStart(c.versions.common(c)) }
+func (c *replicated) HasRoom(bytes int64) bool           { return c.fitness.followerHasRoom(c, bytes) }
+func (c *replicated) FollowerRoom() int64                { return c.fitness.followerRoom(c) }
+func (c *replicated) HandOver()                          { c.handover.begin(c, 0) }
+func (c *replicated) Handover() (active, begun bool)     { return c.handover.active, c.handover.epoch != 0 }
+func (c *replicated) BeginRound()                        { c.readIndex.ask(c) }
+func (c *replicated) ConfirmRound(round uint64)          { c.readIndex.confirm(round) }
 
-func (c *trio) Admit(q *Request, a *inspect.Answer) bool { return c.readIndex.admit(c, q, a) }
+func (c *replicated) Admit(q *Request, a *inspect.Answer) bool { return c.readIndex.admit(c, q, a) }
 
-func (c *trio) Transfer(q *Request, leader uint16, a *inspect.Answer) bool {
+func (c *replicated) Transfer(q *Request, leader uint16, a *inspect.Answer) bool {
 	return c.handover.transfer(c, q, leader, a)
 }

@@ -17,8 +17,9 @@ import (
 //	request, with proof    ->
 //	                       <-     answer, with proof
 //
-// The end that dialed proves itself first. So a stranger gets nothing that was
-// made with the secret, and a caller's token goes only to a node that knows it.
+// The dialer proves itself first. So an unauthenticated caller gets nothing
+// that is derived from the secret, and a client's token goes only to a node
+// that knows the secret.
 
 // greeting begins a relay. The first byte of a link is 1.
 const greeting = "MQRELAY1"
@@ -29,7 +30,7 @@ const (
 	bodyBytesMax   = 512
 )
 
-// The roles, which keep a proof from being sent back to its maker.
+// Each proof covers the role of its sender, so it cannot be reflected back.
 const (
 	roleDialed   = "MortarMQ relay dialed"
 	roleAccepted = "MortarMQ relay accepted"
@@ -83,17 +84,18 @@ func decodeRequest(b []byte) (request, error) {
 	}, nil
 }
 
-// opening is one end of a relay that is being opened.
-type opening struct {
+// handshake is one end's state while a relay opens.
+type handshake struct {
 	in         io.Reader
 	out        io.Writer
 	secret     []byte
 	challenges [2][challengeBytes]byte // of the end that dialed, and of the other
 }
 
-// open is the part of the end that dialed. It returns the text of the answer.
+// open runs the dialer's side of the handshake. It returns the text of the
+// answer.
 func open(s io.ReadWriter, secret []byte, q request) (string, error) {
-	o := opening{in: s, out: s, secret: secret}
+	o := handshake{in: s, out: s, secret: secret}
 	rand.Read(o.challenges[0][:]) // it never fails
 	if _, err := s.Write(append([]byte(greeting), o.challenges[0][:]...)); err != nil {
 		return "", err
@@ -117,8 +119,8 @@ func open(s io.ReadWriter, secret []byte, q request) (string, error) {
 	return string(answer[1:]), nil
 }
 
-// awaitRequest is the part of the end that accepted, up to its answer.
-func (o *opening) awaitRequest() (request, error) {
+// awaitRequest runs the acceptor's side of the handshake, up to its answer.
+func (o *handshake) awaitRequest() (request, error) {
 	var hello [len(greeting)]byte
 	if _, err := io.ReadFull(o.in, hello[:]); err != nil || string(hello[:]) != greeting {
 		return request{}, errMalformed
@@ -137,12 +139,12 @@ func (o *opening) awaitRequest() (request, error) {
 	return decodeRequest(body)
 }
 
-func (o *opening) answer(verdict byte, text string) error {
+func (o *handshake) answer(verdict byte, text string) error {
 	return o.send(roleAccepted, append([]byte{verdict}, text...))
 }
 
 // send sends a body between its length and its proof.
-func (o *opening) send(role string, body []byte) error {
+func (o *handshake) send(role string, body []byte) error {
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(body)))
 	b = append(b, body...)
 	_, err := o.out.Write(append(b, o.proof(role, body)...))
@@ -150,7 +152,7 @@ func (o *opening) send(role string, body []byte) error {
 }
 
 // receive reads what send has sent, and not a byte more.
-func (o *opening) receive(role string) ([]byte, error) {
+func (o *handshake) receive(role string) ([]byte, error) {
 	var length [2]byte
 	if _, err := io.ReadFull(o.in, length[:]); err != nil {
 		return nil, err
@@ -169,7 +171,7 @@ func (o *opening) receive(role string) ([]byte, error) {
 	return b[:n], nil
 }
 
-func (o *opening) proof(role string, body []byte) []byte {
+func (o *handshake) proof(role string, body []byte) []byte {
 	mac := hmac.New(sha256.New, o.secret)
 	mac.Write([]byte(role))
 	mac.Write(o.challenges[0][:])
