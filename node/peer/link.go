@@ -2,7 +2,6 @@ package peer
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 )
 
@@ -151,10 +150,7 @@ func (p *Plane) end(l *link, why string) {
 
 // retry chooses the time of the next dial.
 func (l *link) retry(now clock.Instant) {
-	l.backoff = max(2*l.backoff, backoffMin)
-	if !fault.On("redial_without_bound") {
-		l.backoff = min(l.backoff, backoffMax)
-	}
+	l.backoff = min(max(2*l.backoff, backoffMin), backoffMax)
 	if l.dials {
 		l.dialAt = now.Add(l.backoff)
 	} else if l.announces {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -142,7 +141,7 @@ func (b *bootstrap) decide(c *replicated) {
 	id.NodeID = c.config.Self
 	b.active = false
 
-	learner := most == peerInUse && !fault.On("empty_node_votes")
+	learner := most == peerInUse
 	if learner {
 		c.node.Coverage().Reach("node.joined_as_learner")
 		c.node.Logf(host.Warn, "the cluster is in use, and this node lacks its data: it takes a copy, and its vote does not count until it has one")

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
@@ -124,7 +123,7 @@ func (c *replicated) hearPartialMessages() {
 	for peerIndex := range c.peers {
 		part := c.plane.Receiving(c.peers[peerIndex].ID, now)
 		isAppend := len(part) > 0 && replica.Kind(part[0]) == replica.KindAppend
-		if isAppend && !c.fitness.overfull && !fault.On("only_whole_messages_heard") {
+		if isAppend && !c.fitness.overfull {
 			c.watches[peerIndex].onBytes(now)
 			c.node.Replica().OnBytes(now, peerIndex)
 		}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -33,9 +32,6 @@ func (v *versions) onUp(c *replicated, peerIndex int, version uint16) {
 func (v *versions) common(c *replicated) uint8 {
 	version := uint16(c.config.Settings.Version)
 	for peerIndex, p := range c.peers {
-		if v.known[peerIndex] == 0 && fault.On("version_without_third") {
-			continue
-		}
 		if p.ID != c.config.Self {
 			version = min(version, v.known[peerIndex])
 		}
