@@ -67,32 +67,60 @@ var rooms = []room{
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
 	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
-	{path: "node/session", det: true, may: []string{"internal/container", "node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault"}},
+	{path: "node/session", det: true, may: []string{
+		"internal/container", "node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
+	}},
 	{path: "node/peer", det: true, may: []string{"wire/msgtrans", "clock", "net", "fault"}},
 	{path: "node/catchup", det: true, may: []string{"node/op", "node/format", "node/store/...", "disk", "clock", "fault"}},
 	{path: "node/retention", det: true, may: []string{"node/op", "node/work", "node/format", "node/machine", "node/store/segment", "wire", "clock", "fault"}},
-	{path: "node/inspect", det: true, may: []string{"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault"}},
+	{path: "node/inspect", det: true, may: []string{
+		"node/access", "node/op", "node/work", "node/format", "node/machine", "node/session", "wire", "clock", "fault",
+	}},
 	{path: "node/internal/host", det: true, may: []string{"node/machine", "node/op", "node/replica", "node/session", "node/store", "clock", "fault", "wire"}},
 	{path: "node/internal/diskwatch", det: true, may: []string{"node/internal/host", "node/inspect", "node/replica", "clock", "disk"}},
-	{path: "node/internal/repair", det: true, may: []string{"node/internal/quorum", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica", "node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault"}},
-	{path: "node/internal/cluster", det: true, may: []string{"node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect", "node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire"}},
-	{path: "node/internal/operator", det: true, may: []string{"node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op", "node/session", "node/store", "node/work", "clock", "disk", "fault", "wire"}},
-	{path: "node", det: true, may: []string{"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session", "wire", "clock", "disk", "net", "fault"}},
+	{path: "node/internal/repair", det: true, may: []string{
+		"node/internal/quorum", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/op", "node/replica",
+		"node/store", "node/store/inflight", "node/store/segment", "clock", "disk", "fault",
+	}},
+	{path: "node/internal/cluster", det: true, may: []string{
+		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
+		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
+	}},
+	{path: "node/internal/operator", det: true, may: []string{
+		"node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
+		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire",
+	}},
+	{path: "node", det: true, may: []string{
+		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
+		"wire", "clock", "disk", "net", "fault",
+	}},
 	{path: "node/config", may: []string{"internal/...", "wire", "node/...", "github.com/spf13/pflag"}},
 	{path: "node/admin", may: []string{"internal/...", "wire", "wire/api", "clock", "net/tcp", "node/...", "github.com/prometheus/client_golang/..."}},
 	{path: "node/driver", may: []string{"internal/...", "wire", "clock/...", "disk/...", "net/...", "node/..."}},
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
-	{path: "gateway", may: []string{"client", "client/admin", "wire", "wire/api", "node/access", "node/config", "node/op", "internal/...", "github.com/prometheus/client_golang/..."}},
+	{path: "gateway", may: []string{
+		"client", "client/admin", "wire", "wire/api", "node/access", "node/config", "node/op", "internal/...",
+		"github.com/prometheus/client_golang/...",
+	}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
 	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
-	{path: "sim", det: true, may: []string{"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk", "net", "fault", "checker"}},
+	{path: "sim", det: true, may: []string{
+		"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
+		"net", "fault", "checker",
+	}},
 	{path: "sim/internal/excuse", det: true},
-	{path: "sim/internal/stage", det: true, may: []string{"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net", "fault", "checker"}},
-	{path: "sim/internal/actor", det: true, may: []string{"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net", "checker"}},
+	{path: "sim/internal/stage", det: true, may: []string{
+		"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net",
+		"fault", "checker",
+	}},
+	{path: "sim/internal/actor", det: true, may: []string{
+		"sim/internal/...", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/...", "client/core", "wire", "clock", "net",
+		"checker",
+	}},
 	{path: "sim/simtrans", det: true, may: []string{"wire/msgtrans", "clock", "net", "sim/simnet", "sim/prng"}},
 	{path: "sim/report", may: []string{"sim/...", "checker", "node/op", "node/format", "node/replica", "wire", "clock", "disk"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
@@ -104,7 +132,8 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "embed", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32", "crypto/sha256", "crypto/hmac", "crypto/subtle",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
+	"crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }
 
@@ -252,8 +281,10 @@ func checkDeterminism(t *testing.T, p *packages.Package, f *ast.File, name strin
 	})
 }
 
-// Goal: comments fit a page, those of tests too.
-func TestCommentWidth(t *testing.T) {
+// eachGoFile visits every Go file of the tree, whatever its module and its
+// build tags.
+func eachGoFile(t *testing.T, visit func(name, text string)) {
+	t.Helper()
 	files := 0
 	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || filepath.Ext(name) != ".go" {
@@ -261,15 +292,19 @@ func TestCommentWidth(t *testing.T) {
 		}
 		files++
 		text, err := os.ReadFile(name)
-		if err != nil {
-			return err
+		if err == nil {
+			visit(filepath.ToSlash(name), string(text))
 		}
-		checkComments(t, name, strings.Split(string(text), "\n"))
-		return nil
+		return err
 	})
 	if err != nil || files < 500 {
 		t.Fatal(files, err)
 	}
+}
+
+// Goal: comments fit a page, those of tests too.
+func TestCommentWidth(t *testing.T) {
+	eachGoFile(t, func(name, text string) { checkComments(t, name, strings.Split(text, "\n")) })
 }
 
 func checkComments(t *testing.T, name string, lines []string) {
@@ -285,10 +320,36 @@ func checkComments(t *testing.T, name string, lines []string) {
 	}
 }
 
+// importable lists the packages that another module can import. What they
+// export is promised for ever, so a new one must be meant for applications.
+var importable = strings.Fields(`
+	broker broker/brokertest checker client client/admin client/core clock clock/osclock deploy disk disk/disktest
+	disk/osdisk fault gateway net net/acked net/msgtrans net/nettest net/pipe net/quic net/tcp net/ws node node/access
+	node/admin node/backup node/catchup node/config node/driver node/format node/format/verify node/inspect node/machine
+	node/op node/peer node/replica node/retention node/server node/session node/store node/store/inflight node/store/journal
+	node/store/segment node/work scenarios sim sim/plan sim/prng sim/queue sim/report sim/simclock sim/simdisk sim/simnet
+	sim/simtrans wire wire/api wire/msgtrans
+`)
+
+// Goal: new machinery goes under an internal/ directory.
+func TestNoNewMachinery(t *testing.T) {
+	for _, p := range load(t) {
+		name := strings.TrimPrefix(p.PkgPath, module+"/")
+		hidden := len(p.GoFiles) == 0 || p.Name == "main" || slices.Contains(strings.Split(name, "/"), "internal")
+		if !hidden && !slices.Contains(importable, name) {
+			t.Errorf("%s is new, and others could import it: move it under an internal/ directory, unless it is for applications", name)
+		}
+	}
+}
+
 // Goal: the top level of the repository contains only what ARCHITECTURE.md
 // names, and files that .gitignore excludes.
 func TestTopLevel(t *testing.T) {
-	allowed := strings.Fields("node sim wire disk net clock fault gateway client broker checker cmd internal scenarios deploy examples bench docs go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf")
+	allowed := strings.Fields(`
+		node sim wire disk net clock fault gateway client broker checker cmd internal scenarios deploy examples bench docs
+		go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE
+		SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf
+	`)
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)

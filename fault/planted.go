@@ -3,6 +3,7 @@
 package fault
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,7 @@ const Enabled = true
 
 const prefix = "github.com/mortarmq/mortarmq/fault/"
 
-// planted has the names of the planted bugs. Most names that On is asked for
+// planted has the bugs that are switched on. Most names that On is asked for
 // are not among them. Looking for those takes a few comparisons and allocates
 // nothing, so the allocation tests hold in this build too.
 var (
@@ -53,6 +54,10 @@ func Plant(name string) error {
 		return err
 	}
 	planted.Store(new(append(without(name), b)))
+	// If planting did not work, every run with a planted bug would hold.
+	if !On(name) {
+		return fmt.Errorf("the bug %s was planted, and its failpoint does not fire", name)
+	}
 	return nil
 }
 

@@ -57,8 +57,8 @@ func (b Bug) NeedsCluster() bool {
 	return file.Cluster
 }
 
-// Plant switches a planted bug on for the rest of the process. It first proves
-// that planting works at all.
+// Plant switches a planted bug on for the rest of the process. It fails if the
+// switch does not work.
 //
 // The program must hold the bug's edits. Build it in a checkout, with
 //
