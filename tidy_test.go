@@ -32,6 +32,7 @@ var rooms = []room{
 	{path: "internal/rarelog"},
 	{path: "internal/boundedjson"},
 	{path: "internal/rebinding"},
+	{path: "internal/connlimit"},
 	{path: "internal/testtime"},
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},

@@ -75,10 +75,12 @@ func newLimits() *limits {
 func (l *limits) acquire(ctx context.Context, b *budget, n int, wait time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	if k, ok := ctx.Value(connKey{}).(*trackedConn); ok {
-		defer k.setWaiting(k.setWaiting(time.Now()))
+	k, ok := ctx.Value(connKey{}).(*trackedConn)
+	if !ok {
+		return b.acquire(ctx, n)
 	}
-	return b.acquire(ctx, n)
+	k.WhileIdle(func() { ok = b.acquire(ctx, n) })
+	return ok
 }
 
 // reservation is one request's part of a budget for memory.
@@ -124,7 +126,7 @@ func (res *reservation) makeWay(ctx context.Context) {
 			case <-time.After(pause):
 			}
 			if b.wanted() {
-				k.dropUnsent()
+				dropUnsent(k.accepted())
 				k.Close()
 				return
 			}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 )
@@ -41,13 +42,13 @@ func (shelf) Query(_ context.Context, q inspect.Query) (inspect.Answer, error) {
 // they lose their connection keep nobody out. Small answers are sent whatever
 // they hold, and of records at least some.
 func TestReadersOfNothingMakeRoom(t *testing.T) {
-	const places = 4
-	s, addr := patientPort(t, shelf{}, Options{MaxConnections: places}, 0, time.Minute)
+	const connections = 4
+	s, addr := patientPort(t, shelf{}, Options{MaxConnections: connections}, 0, time.Minute)
 	var tasks sync.WaitGroup
 	end, stop := context.WithCancel(t.Context())
 	t.Cleanup(tasks.Wait)
 	t.Cleanup(stop)
-	for range places + 2 {
+	for range connections + 2 {
 		tasks.Go(func() {
 			for end.Err() == nil {
 				c := ask(t, addr, "/v1/tail?topic=t")
@@ -95,7 +96,7 @@ func TestNewConnectionWaitsForWork(t *testing.T) {
 	}
 	until(func() bool { return q.asked.Load() == 3 })
 	next := ask(t, addr, "/healthz")
-	time.Sleep(10 * placePoll) // the new one has to find all of them at work
+	time.Sleep(10 * connlimit.Poll) // the new one has to find all of them at work
 	close(q.open)
 	if resp, err := http.ReadResponse(bufio.NewReader(next), nil); err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp, err)

@@ -52,7 +52,7 @@ func (h *handler) serve(l stdnet.Listener) *Server {
 	if rl := h.options.Relay; rl != nil {
 		relayed := newRelayPort(l.Addr())
 		rl.SetAdmin(p.addr, relayed.adopt)
-		p.serving.Go(func() { _ = p.http.Serve(&listener{relayed, p.listener.places}) })
+		p.serving.Go(func() { _ = p.http.Serve(&listener{relayed, p.listener.pool}) })
 	}
 	return p
 }

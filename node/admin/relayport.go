@@ -64,7 +64,7 @@ func (a callerAddr) String() string  { return string(a) }
 func cameOverRelay(ctx context.Context) bool {
 	k, ok := ctx.Value(connKey{}).(*trackedConn)
 	if ok {
-		_, ok = k.Conn.(relayedConn)
+		_, ok = k.accepted().(relayedConn)
 	}
 	return ok
 }
