@@ -26,7 +26,8 @@ func startCluster(t *testing.T, o server.Options, more map[string]string) []*nod
 	}
 	var nodes []*node
 	for i := range 3 {
-		values := map[string]string{"node_id": fmt.Sprint(i + 1), "listen_peer": addrs[i], "peers": "[" + strings.Join(peers, ",") + "]", "cluster_secret_file": secret}
+		values := map[string]string{"node_id": fmt.Sprint(i + 1), "listen_peer": addrs[i], "cluster_secret_file": secret}
+		values["peers"] = "[" + strings.Join(peers, ",") + "]"
 		maps.Copy(values, more)
 		nodes = append(nodes, startNode(t, o, values))
 	}
@@ -117,7 +118,7 @@ func TestLeaderChange(t *testing.T) {
 	}
 }
 
-// Goal: a node without a majority says so in each API's shape, after the hold.
+// Goal: a node without a majority says so in each API's shape, after a wait.
 func TestNoLeader(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, server.Options{HTTPHold: 200 * time.Millisecond}, func() map[string]string {

@@ -14,9 +14,9 @@
 //
 // Invariants:
 //
-//  1. It keeps nothing that matters. Receipts, deadlines, ids and attributes
-//     are in the log, so any node may get the next request.
-//  2. A request without a right token causes no work of the node.
+//  1. It keeps only caches. Receipts, deadlines, ids and attributes are in the
+//     log, so any node may get the next request.
+//  2. A request without a valid token never reaches the node.
 //  3. A token is never logged, and never part of an answer.
 //
 // It does not check the signatures of SQS: the broker has only digests of

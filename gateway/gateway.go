@@ -95,7 +95,7 @@ type api interface {
 
 // Serve serves on l until Drain or Close.
 func Serve(l *stdnet.TCPListener, o Options) *Server {
-	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Hold: o.Hold, Log: o.Log})}
+	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, Log: o.Log})}
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	s.listener = newListener(l, o.MaxConnections, o.TLS == nil)
@@ -182,7 +182,7 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	a.Serve(r)
 }
 
-// rareWriter logs the complaints of net/http, which strangers can cause.
+// rareWriter logs the complaints of net/http, which anyone can cause.
 type rareWriter struct {
 	log     *slog.Logger
 	warning rarelog.Warning

@@ -138,7 +138,7 @@ func TestMemoryBudget(t *testing.T) {
 	eventually(t, "room again", func() bool { return n.do("POST", "/v1/topics/q/messages", large).status == 200 })
 }
 
-// Goal: what a body is decoded into is charged, and not only its text.
+// Goal: the budget counts what a body is decoded into, and not only its text.
 func TestMemoryBudgetOfDecoding(t *testing.T) {
 	n := startSmall(t)
 	n.holdMemory(t)
@@ -146,7 +146,7 @@ func TestMemoryBudgetOfDecoding(t *testing.T) {
 	n.post("q/batch", strings.Repeat(`{"value":1}`, 100)).has("failed", "0")
 }
 
-// Goal: what a receive brings is charged too, although there was room when it
+// Goal: the budget counts received messages, although it had room when the poll
 // began. If it does not fit, it goes back without an attempt.
 func TestMemoryBudgetOfAnswers(t *testing.T) {
 	n := startSmall(t)
@@ -218,7 +218,7 @@ func TestMaxConnections(t *testing.T) {
 		})
 		return a
 	}
-	eventually(t, "a place", func() bool { return ask().status == 200 })
+	eventually(t, "room", func() bool { return ask().status == 200 })
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the silent connection has stayed")
 	}
@@ -241,7 +241,7 @@ func TestQuota(t *testing.T) {
 	slow["bytes_per_second"] = 1
 	n := startNode(t, server.Options{HTTPHold: 1500 * time.Millisecond}, map[string]string{"users_file": usersFile(t, slow)})
 	c := n.as("slow")
-	// On a loaded machine the short hold may end any request with a 503.
+	// On a loaded machine the short timeout may end any request with a 503.
 	served := func(method, path, body string, headers ...string) (a answer) {
 		eventually(t, "an answer in time", func() bool {
 			a = c.do(method, path, body, headers...)

@@ -37,7 +37,7 @@ func (s *Server) checkBrowser(r *httpio.Request) *service.Failure {
 		return nil
 	}
 
-	// The check lets every GET pass, but one for events would take a place.
+	// The check allows every GET, but one for events would use up a stream.
 	asPost := *r.Request
 	asPost.Method = http.MethodPost
 	if sameOrigin.Check(&asPost) != nil {
@@ -53,8 +53,8 @@ func (s *Server) mayBeRebound(r *http.Request) bool {
 	return o.Accepts == nil && o.TLS == nil && rebinding.Guard{Hosts: []string{o.Host}, Origins: o.Origins}.Refuses(r)
 }
 
-// answerPreflight answers a browser that asks before a request of a page that
-// may use the port. Such a question has no token.
+// answerPreflight answers the CORS preflight of an allowed origin, and reports
+// whether r was one. A preflight has no token.
 func answerPreflight(r *httpio.Request) bool {
 	if r.Method != http.MethodOptions {
 		return false
@@ -89,7 +89,8 @@ func (s *Server) checkToken(r *httpio.Request, a api) (string, *service.Failure)
 	if token == "" {
 		f.Message = "this broker requires a token"
 	}
-	// Or a stranger could keep the connection busy, and so its place.
+	// A busy connection cannot be evicted, so a client without a token must not
+	// be able to keep it.
 	r.W.Header().Set("Connection", "close")
 	return "", f
 }

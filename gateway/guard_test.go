@@ -34,6 +34,7 @@ type use struct {
 // succeeds. receipt is of a message in the queue q.
 func uses(receipt string) []use {
 	one := object{"ReceiptHandle": receipt, "VisibilityTimeout": 60}
+	entry := object{"Id": "a", "ReceiptHandle": receipt, "VisibilityTimeout": 60}
 	list := `{"receipts": ["` + receipt + `"]}`
 	return []use{
 		{request: "PUT new", rights: "create"},
@@ -61,7 +62,7 @@ func uses(receipt string) []use {
 		{request: "SendMessageBatch", rights: "publish", queue: "q", in: object{"Entries": []object{{"Id": "a", "MessageBody": "x"}}}},
 		{request: "ReceiveMessage", rights: "consume", queue: "q"},
 		{request: "ChangeMessageVisibility", rights: "consume", queue: "q", in: one},
-		{request: "ChangeMessageVisibilityBatch", rights: "consume", queue: "q", in: object{"Entries": []object{{"Id": "a", "ReceiptHandle": receipt, "VisibilityTimeout": 60}}}},
+		{request: "ChangeMessageVisibilityBatch", rights: "consume", queue: "q", in: object{"Entries": []object{entry}}},
 		{request: "POST q/nack", rights: "consume", body: list},
 		{request: "POST q/ack", rights: "consume", body: list},
 		{request: "DeleteMessage", rights: "consume", queue: "q", in: object{"ReceiptHandle": receipt}},
@@ -99,11 +100,11 @@ func without(rights ...string) []string {
 // Goal: each request succeeds with just its rights, and is refused to a user
 // who has all rights but one of these, or all rights on other topics.
 func TestRights(t *testing.T) {
-	stranger := user("stranger")
-	users := []object{user("root", allRights...), stranger, user("create publish", "create", "publish"),
+	outsider := user("outsider")
+	users := []object{user("root", allRights...), outsider, user("create publish", "create", "publish"),
 		user("operate publish", "operate", "publish"), user("no consume|operate", without("consume", "operate")...)}
 	for _, right := range allRights {
-		stranger[right] = []string{"elsewhere"}
+		outsider[right] = []string{"elsewhere"}
 		users = append(users, user(right, right), user("no "+right, without(right)...))
 	}
 	c := start(t, "users_file="+usersFile(t, users...))
@@ -115,7 +116,7 @@ func TestRights(t *testing.T) {
 	cancel := use{request: "CancelMessageMoveTask", rights: "operate", in: object{"TaskHandle": task.get("TaskHandle")}}
 	for _, u := range append([]use{cancel}, uses(root.post("q/receive?lease=1h", "").get("items.0.receipt"))...) {
 		t.Log(u.request, u.rights)
-		u.checkRefused(u.send(c.as("stranger")), 403, "NOT_PERMITTED", "AccessDenied")
+		u.checkRefused(u.send(c.as("outsider")), 403, "NOT_PERMITTED", "AccessDenied")
 		for right := range strings.FieldsSeq(u.rights) {
 			u.checkRefused(u.send(c.as("no "+right)), 403, "NOT_PERMITTED", "AccessDenied")
 		}
@@ -129,7 +130,7 @@ func TestRights(t *testing.T) {
 			}
 		}
 	}
-	c.as("stranger").sqs("ListQueues", "", nil).ok().has("QueueUrls", "")
+	c.as("outsider").sqs("ListQueues", "", nil).ok().has("QueueUrls", "")
 	c.as("consume").sqs("ListQueues", "", nil).has("QueueUrls.#", "3")
 }
 

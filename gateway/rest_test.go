@@ -89,8 +89,9 @@ func TestBatch(t *testing.T) {
 	c := start(t)
 	c.do("PUT", "/v1/topics/q", `{"queue": true, "settings": {"message_max_bytes": 100, "retention_settled": true, "retention_ms": "1h"}}`).ok()
 	const one, two = `{"value": {"n": 1}, "headers": {"h": "v"}}`, `{"key": "k", "value": "/w==", "value_encoding": "base64"}`
+	const list = "[" + one + "," + two + "]"
 	var got answer
-	for _, body := range []string{one + "\n\n" + two + "\n", "\uFEFF" + one + "\r\n" + two, "[" + one + "," + two + "]", `{"items": [` + one + "," + two + "]}", ""} {
+	for _, body := range []string{one + "\n\n" + two + "\n", "\uFEFF" + one + "\r\n" + two, list, `{"items": ` + list + "}", ""} {
 		if body == "" { // what was received can be published
 			body = got.body
 		}

@@ -9,7 +9,9 @@ import (
 	"testing"
 )
 
-var everything = object{"MaxNumberOfMessages": 10, "WaitTimeSeconds": 20, "MessageSystemAttributeNames": []string{"All"}, "MessageAttributeNames": []string{"All"}}
+var everything = object{
+	"MaxNumberOfMessages": 10, "WaitTimeSeconds": 20, "MessageSystemAttributeNames": []string{"All"}, "MessageAttributeNames": []string{"All"},
+}
 
 func handle(a answer) object { return object{"ReceiptHandle": a.get("Messages.0.ReceiptHandle")} }
 
@@ -79,7 +81,8 @@ func TestSQSMessageAttributes(t *testing.T) {
 		{strings.Repeat("n", 256): text("x")},
 		{"dlq-topic": text("other"), "sqs-packed": text("1")},
 	} {
-		sent := c.sqs("SendMessage", "q", object{"MessageBody": "b", "MessageAttributes": attributes, "MessageSystemAttributes": object{"AWSTraceHeader": text("Root=1")}}).ok()
+		trace := object{"AWSTraceHeader": text("Root=1")}
+		sent := c.sqs("SendMessage", "q", object{"MessageBody": "b", "MessageAttributes": attributes, "MessageSystemAttributes": trace}).ok()
 		c.sqs("ReceiveMessage", "q", everything).has("Messages.0.Body", "b", "Messages.0.MessageAttributes", fmt.Sprint(attributes),
 			"Messages.0.MD5OfMessageAttributes", sent.get("MD5OfMessageAttributes"), "Messages.0.Attributes.AWSTraceHeader", "Root=1",
 			"Messages.0.Attributes.DeadLetterQueueSourceArn", "")
@@ -92,8 +95,9 @@ func TestSQSMessageAttributes(t *testing.T) {
 	}
 
 	c.post("q/messages", "\xff", "MQ-Header-h", "v")
-	if a := c.sqs("ReceiveMessage", "q", everything).has("Messages.0.Body", "/w==", "Messages.0.MessageAttributes.h.StringValue", "v"); !strings.Contains(a.body, "mortarmq.encoding") {
-		t.Error(a.body)
+	binary := c.sqs("ReceiveMessage", "q", everything).has("Messages.0.Body", "/w==", "Messages.0.MessageAttributes.h.StringValue", "v")
+	if !strings.Contains(binary.body, "mortarmq.encoding") {
+		t.Error(binary.body)
 	}
 }
 
@@ -120,7 +124,8 @@ func TestSQSRetry(t *testing.T) {
 func TestSQSBatches(t *testing.T) {
 	c := start(t)
 	c.createQueue("q", nil)
-	c.sqs("SendMessageBatch", "q", object{"Entries": []object{{"Id": "a", "MessageBody": "1"}, {"Id": "b", "MessageBody": "\x00"}, {"Id": "c", "MessageBody": "3"}}}).ok().
+	secondIsBad := []object{{"Id": "a", "MessageBody": "1"}, {"Id": "b", "MessageBody": "\x00"}, {"Id": "c", "MessageBody": "3"}}
+	c.sqs("SendMessageBatch", "q", object{"Entries": secondIsBad}).ok().
 		has("Successful.#", "2", "Successful.1.Id", "c", "Failed.0.Id", "b", "Failed.0.Code", "InvalidMessageContents", "Failed.0.SenderFault", "true")
 	got := c.sqs("ReceiveMessage", "q", everything).has("Messages.#", "2")
 	first, second := got.get("Messages.0.ReceiptHandle"), got.get("Messages.1.ReceiptHandle")
@@ -167,7 +172,8 @@ func TestSQSQueues(t *testing.T) {
 	}
 	c.sqs("CreateQueue", "", object{"QueueName": "q1", "Attributes": object{"VisibilityTimeout": "46"}}).fault("QueueAlreadyExists", "VisibilityTimeout")
 	c.sqs("GetQueueUrl", "", object{"QueueName": "q1"}, "Host", "localhost:1").has("QueueUrl", "http://localhost:1/000000000000/q1")
-	c.attributes("q1").has("Attributes.QueueArn", arn("q1"), "Attributes.VisibilityTimeout", "45", "Attributes.MessageRetentionPeriod", "60", "Attributes.FifoQueue", "")
+	c.attributes("q1").has(
+		"Attributes.QueueArn", arn("q1"), "Attributes.VisibilityTimeout", "45", "Attributes.MessageRetentionPeriod", "60", "Attributes.FifoQueue", "")
 
 	c.sqs("SetQueueAttributes", "q1", object{"Attributes": object{"VisibilityTimeout": "0", "DelaySeconds": "900", "MaximumMessageSize": "1024"}}).ok()
 	c.sqs("SendMessage", "q1", object{"MessageBody": strings.Repeat("x", 1025)}).fault("InvalidParameterValue", "1024 bytes")
@@ -231,11 +237,12 @@ func TestSQSDeadLetters(t *testing.T) {
 // one moves the rest.
 func TestSQSMoveTasks(t *testing.T) {
 	c := start(t)
-	const letters = 20
-	c.deadLetters(letters)
+	const deadLetters = 20
+	c.deadLetters(deadLetters)
 	source := object{"SourceArn": arn("dead")}
 	slow := c.sqs("StartMessageMoveTask", "", object{"SourceArn": arn("dead"), "MaxNumberOfMessagesPerSecond": 1}).ok().get("TaskHandle")
-	c.sqs("ListMessageMoveTasks", "", source).has("Results.0.Status", "RUNNING", "Results.0.TaskHandle", slow, "Results.0.ApproximateNumberOfMessagesToMove", fmt.Sprint(letters))
+	c.sqs("ListMessageMoveTasks", "", source).has(
+		"Results.0.Status", "RUNNING", "Results.0.TaskHandle", slow, "Results.0.ApproximateNumberOfMessagesToMove", fmt.Sprint(deadLetters))
 	c.sqs("StartMessageMoveTask", "", source).fault("InvalidParameterValue", "already a task")
 	c.sqs("CancelMessageMoveTask", "", object{"TaskHandle": slow}).ok()
 	eventually(t, "cancelled", func() bool { return c.sqs("ListMessageMoveTasks", "", source).get("Results.0.Status") == "CANCELLED" })
@@ -249,7 +256,8 @@ func TestSQSMoveTasks(t *testing.T) {
 	c.counts("dead", "0", "0", "0")
 	c.counts("other", left, "0", "0")
 	c.counts("q", tasks.get("Results.1.ApproximateNumberOfMessagesMoved"), "0", "0")
-	c.sqs("ReceiveMessage", "q", everything).has("Messages.0.Body", "poison", "Messages.0.MessageAttributes.#", "1", "Messages.0.Attributes.ApproximateReceiveCount", "1")
+	c.sqs("ReceiveMessage", "q", everything).has(
+		"Messages.0.Body", "poison", "Messages.0.MessageAttributes.#", "1", "Messages.0.Attributes.ApproximateReceiveCount", "1")
 }
 
 // Goal: bad input gets the error that AWS gives, and changes nothing.
@@ -309,7 +317,8 @@ func TestSQSBadInput(t *testing.T) {
 	c.sqs("ReceiveMessage", "a%0Ab", nil).fault("NonExistentQueue", "")
 	c.do("POST", "/", `{"QueueUrl": "q"`, c.sqsHeaders("SendMessage")...).fault("MalformedInput", "ends too early")
 	c.do("POST", "/", `{"QueueUrl": "q", "MessageBody": "\udc00"}`, c.sqsHeaders("SendMessage")...).fault("InvalidMessageContents", "surrogate")
-	if a := c.do("POST", "/000000000000/q", "Action=SendMessage&MessageBody=x"); a.status != 400 || !strings.Contains(a.body, "<Code>InvalidAction</Code><Message>MortarMQ speaks the JSON") {
+	a := c.do("POST", "/000000000000/q", "Action=SendMessage&MessageBody=x")
+	if a.status != 400 || !strings.Contains(a.body, "<Code>InvalidAction</Code><Message>MortarMQ speaks the JSON") {
 		t.Errorf("the query protocol gets %d %s", a.status, a.body)
 	}
 	c.counts("q", "0", "0", "0")

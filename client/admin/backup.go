@@ -28,8 +28,8 @@ type Backup struct {
 // Backup returns a Backup that has not begun.
 func (c *Client) Backup() *Backup { return &Backup{client: c} }
 
-// Begin has the leader keep a checkpoint with all that is acknowledged. It does
-// so until End, or until nothing was read for 30 s.
+// Begin asks the leader to pin a checkpoint with everything acknowledged so
+// far. The pin lasts until End, or until nothing was read for 30 s.
 func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
@@ -40,9 +40,10 @@ func (b *Backup) Begin(ctx context.Context) (body api.Backup, err error) {
 
 // Read reads a file from offset on, and returns its size, too. into has at most
 // api.BackupReadBytesMax bytes. Read asks the node that began the backup, even
-// if that leads no more. It tries again for Options.RetryTimeout.
+// if that no longer leads. It retries for Options.RetryTimeout.
 func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byte) (n int, size int64, err error) {
-	r := request{method: http.MethodGet, path: b.path, relay: b.node.relay, query: params("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))}
+	r := request{method: http.MethodGet, path: b.path, relay: b.node.relay}
+	r.query = params("path", path, "offset", fmt.Sprint(offset), "max", fmt.Sprint(len(into)))
 	for until := (time.Time{}); ; time.Sleep(retryPause) {
 		part := filePart{data: into}
 		limited, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -55,14 +56,14 @@ func (b *Backup) Read(ctx context.Context, path string, offset int64, into []byt
 			until = time.Now().Add(b.client.options.RetryTimeout)
 		}
 		code, _ := client.CodeOf(err)
-		mayPass := errors.Is(err, client.ErrNoBroker) || code == wire.CodeBackpressure || code == wire.CodeStaleLeaderEpoch
-		if !mayPass || ctx.Err() != nil || time.Now().After(until) {
+		mayRetry := errors.Is(err, client.ErrNoBroker) || code == wire.CodeBackpressure || code == wire.CodeStaleLeaderEpoch
+		if !mayRetry || ctx.Err() != nil || time.Now().After(until) {
 			return 0, 0, err
 		}
 	}
 }
 
-// End lets the broker give the files up.
+// End releases the pin, so the broker may remove the files.
 func (b *Backup) End(ctx context.Context) error {
 	return b.client.exchange(ctx, b.node.addr, request{method: http.MethodDelete, path: b.path, relay: b.node.relay}, &struct{}{})
 }
@@ -73,7 +74,7 @@ func (b *Backup) Completed(ctx context.Context) error {
 	return b.client.exchange(ctx, b.node.addr, request{method: http.MethodPost, path: "/v1/backups/completed", relay: b.node.relay}, &struct{}{})
 }
 
-// filePart is the body of an answer that is no JSON.
+// filePart is the body of an answer that is not JSON.
 type filePart struct {
 	data []byte
 	size int64

@@ -10,12 +10,12 @@ import (
 const brokerPath = "/v1/broker"
 
 // Broker returns the state of the broker and of its peers. With one address it
-// is that of the node there, also if that follows.
+// asks the node at that address, even if that is a follower.
 func (c *Client) Broker(ctx context.Context) (api.Broker, error) {
 	return get[api.Broker](ctx, c, brokerPath, nil)
 }
 
-// Leader returns who leads.
+// Leader returns the current leader.
 func (c *Client) Leader(ctx context.Context) (api.Leader, error) {
 	return get[api.Leader](ctx, c, "/v1/leader", nil)
 }

@@ -38,7 +38,7 @@ const (
 	changeTimeout = 40 * time.Second // longer than the broker takes before it gives up
 	retryPause    = 100 * time.Millisecond
 	// leaderWait is how long the search for the leader waits for the other
-	// nodes after one has answered. A node may stand still.
+	// nodes after one has answered. A node may be hung.
 	leaderWait = time.Second
 )
 
@@ -133,7 +133,7 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 			return nil
 		}
 		c.leader.Store(nil)
-		if !c.mayPass(err) || ctx.Err() != nil || time.Now().After(until) {
+		if !c.mayRetry(err) || ctx.Err() != nil || time.Now().After(until) {
 			return err
 		}
 		select {
@@ -144,10 +144,10 @@ func (c *Client) do(ctx context.Context, r request, body any) error {
 	}
 }
 
-// mayPass reports whether a request that failed has changed nothing and may
-// succeed in a moment. A single broker that stops refuses with the same code as
-// one that starts, but there waiting does not help.
-func (c *Client) mayPass(err error) bool {
+// mayRetry reports whether a request that failed has changed nothing and may
+// succeed in a moment. A single broker refuses with the same code while it
+// starts and while it stops, but waiting helps only while it starts.
+func (c *Client) mayRetry(err error) bool {
 	code, _ := client.CodeOf(err)
 	switch {
 	case errors.Is(err, client.ErrOutcomeUnknown):

@@ -38,23 +38,24 @@ func (c *Client) DeadLetters(ctx context.Context, topic string, o DeadLetterOpti
 type Selection struct {
 	// Group is the group that gave them up.
 	Group string
-	// Partitions are where they are.
+	// Partitions are those of the dead-letter topic.
 	Partitions []uint16
 	// First and Last bound their sequences in the dead-letter topic, and are
 	// included. They need Partitions.
 	First, Last uint64
-	// Limit takes so many at most, by partition and then by sequence.
+	// Limit is the largest number to take, by partition and then by sequence.
 	Limit uint64
 }
 
-// selected ends the path of a change that parameters narrow. A broker that
-// would ignore them does not know the path.
+// selected ends the path of a change to some dead letters only. An older broker
+// does not know this path, so it cannot ignore the selection and change all.
 const selected = "/selected"
 
 func (s Selection) request(topic, verb, to string) request {
 	r := request{method: http.MethodPost, path: "/v1/dlq/" + escapeSegment(topic) + "/" + verb}
 	group, queue := splitGroup(s.Group)
-	r.query = params("to", to, "group", group, "queue", queue, "partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
+	r.query = params("to", to, "group", group, "queue", queue,
+		"partition", commaList(s.Partitions), "first", unlessZero(s.First), "last", unlessZero(s.Last), "limit", unlessZero(s.Limit))
 	if len(r.query) > 0 {
 		r.path += selected
 	}

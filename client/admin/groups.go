@@ -73,9 +73,11 @@ func (c *Client) PurgeGroup(ctx context.Context, name string) (api.Purged, error
 	return change[api.Purged](ctx, c, http.MethodPost, groupPath(name)+"/purge", nil)
 }
 
-// Explain says what holds up a partition for a group, or for "" for each group.
+// Explain says why a group is stalled on a partition. With the group "" it
+// answers for every group.
 func (c *Client) Explain(ctx context.Context, topic string, partition uint16, group string) ([]api.Explanation, error) {
 	group, queue := splitGroup(group)
-	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", params("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue))
+	query := params("topic", topic, "partition", fmt.Sprint(partition), "group", group, "queue", queue)
+	list, err := get[api.List[api.Explanation]](ctx, c, "/v1/explain", query)
 	return list.Items, err
 }

@@ -96,7 +96,8 @@ func (c *Client) exchange(ctx context.Context, addr string, r request, body any)
 	}
 	if resp.StatusCode == http.StatusOK {
 		if err := json.Unmarshal(data, body); err != nil {
-			return unanswered{error: fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", addr, ErrNotAdminPort, err), unknown: changes}
+			err = fmt.Errorf("the server at %s is %w, or its version differs from this program's (%w)", addr, ErrNotAdminPort, err)
+			return unanswered{error: err, unknown: changes}
 		}
 		return nil
 	}

@@ -112,12 +112,12 @@ func (h *history) jobs() *checker.JobHistory {
 		}
 	}
 
-	places := map[string]wire.Receipt{}    // by MessageId
+	positions := map[string]wire.Receipt{} // by MessageId
 	heldUntil := map[string]checker.Time{} // at least, by receipt
 	for _, c := range h.Calls {
 		for _, m := range c.Messages {
 			receipt := must(wire.ParseReceipt(m.ReceiptHandle))
-			places[m.MessageID] = receipt
+			positions[m.MessageID] = receipt
 			heldUntil[m.ReceiptHandle] = max(c.Call, sentAt[m.Body]) + c.Lease
 			jobs.Leases = append(jobs.Leases, checker.Lease{
 				Receive: len(jobs.Receives), Receipt: receipt, Payload: number(m.Body), At: c.Return,
@@ -133,7 +133,7 @@ func (h *history) jobs() *checker.JobHistory {
 	for _, c := range h.Calls {
 		switch c.Action {
 		case "send_message":
-			jobs.Enqueues = append(jobs.Enqueues, c.enqueue(places))
+			jobs.Enqueues = append(jobs.Enqueues, c.enqueue(positions))
 		case "delete_message":
 			ack := checker.ReceiptCall{Kind: checker.ReceiptAck, Receipt: must(wire.ParseReceipt(c.Receipt)), Call: c.Call, Return: checker.Forever}
 			// SQS also says OK to a receipt that is out of date. So an OK
@@ -150,7 +150,7 @@ func (h *history) jobs() *checker.JobHistory {
 
 // enqueue translates a send. SQS does not say where it stored a message, but a
 // receipt with the same MessageId does.
-func (c *call) enqueue(places map[string]wire.Receipt) checker.Enqueue {
+func (c *call) enqueue(positions map[string]wire.Receipt) checker.Enqueue {
 	e := checker.Enqueue{
 		Topic: c.Queue, Payload: number(c.Body), Key: c.Key, Call: c.Call, Return: checker.Forever,
 		ID: c.Body, Window: checker.Time(24 * time.Hour), // no body may ever be stored twice
@@ -158,15 +158,15 @@ func (c *call) enqueue(places map[string]wire.Receipt) checker.Enqueue {
 	if c.Error != "" {
 		return e
 	}
-	place, ok := places[c.MessageID]
+	position, ok := positions[c.MessageID]
 	if !ok {
-		// Nobody received it. At a place of its own, the checker finds it lost.
-		place = wire.Receipt{Partition: math.MaxUint16, Sequence: e.Payload}
+		// Nobody received it. A made-up position lets the checker find it lost.
+		position = wire.Receipt{Partition: math.MaxUint16, Sequence: e.Payload}
 	}
 	e.Outcome = checker.OK
 	e.Return = c.Return
-	e.Partition = place.Partition
-	e.Sequence = place.Sequence
+	e.Partition = position.Partition
+	e.Sequence = position.Sequence
 	return e
 }
 

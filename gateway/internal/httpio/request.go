@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// smallBytes is the size up to which a body or an answer is not charged to
-	// the budget. The number of requests bounds these.
+	// smallBytes is the size up to which a body or an answer needs no
+	// reservation. The number of requests bounds these.
 	smallBytes = 16 << 10
 	// smallDecodedBytes is the same for what a body is decoded into.
 	smallDecodedBytes = 4 * smallBytes
@@ -60,9 +60,9 @@ type Request struct {
 	Action string
 	Status int
 
-	charged int64
-	decoded int              // bytes that ChargeDecoded was told of
-	buffers [2]*bytes.Buffer // of the body and of the answer
+	reserved int64
+	decoded  int              // bytes that ReserveDecoded was told of
+	buffers  [2]*bytes.Buffer // of the body and of the answer
 }
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
@@ -87,31 +87,31 @@ func (r *Request) End() {
 
 var errNoMemory = service.Busy("large requests and answers take up the memory of the HTTP port: try again")
 
-// charge adds n bytes to the request's share. It returns false if they do not
-// fit.
-func (r *Request) charge(n int) bool {
+// reserve takes n bytes of the budget until End. It returns false if they do
+// not fit.
+func (r *Request) reserve(n int) bool {
 	if r.Limits.used.Add(int64(n)) > r.Limits.BytesMax {
 		r.Limits.used.Add(-int64(n))
 		return false
 	}
-	r.charged += int64(n)
+	r.reserved += int64(n)
 	return true
 }
 
 func (r *Request) release() {
-	if r.charged > 0 {
-		r.Limits.used.Add(-r.charged)
-		r.charged = 0
+	if r.reserved > 0 {
+		r.Limits.used.Add(-r.reserved)
+		r.reserved = 0
 	}
 }
 
-// ChargeDecoded charges n bytes that the request is about to make of its body.
-// One request is charged at most three quarters of the budget, so that the
-// largest one fits beside some others.
-func (r *Request) ChargeDecoded(n int) error {
+// ReserveDecoded reserves n bytes for what the body is decoded into. One
+// request reserves at most three quarters of the budget, so that the largest
+// one fits beside some others.
+func (r *Request) ReserveDecoded(n int) error {
 	r.decoded += n
-	due := min(n, r.decoded-smallDecodedBytes, int(r.Limits.BytesMax*3/4-r.charged))
-	if due > 0 && !r.charge(due) {
+	due := min(n, r.decoded-smallDecodedBytes, int(r.Limits.BytesMax*3/4-r.reserved))
+	if due > 0 && !r.reserve(due) {
 		return errNoMemory
 	}
 	return nil
@@ -142,15 +142,15 @@ func (r *Request) RoomForAnswer() error {
 	return nil
 }
 
-// ChargeDeliveries charges what a receive has brought. RoomForAnswer is not
-// enough, because all long polls pass it while their queue is empty.
-func (r *Request) ChargeDeliveries(ds []*client.Delivery) error {
+// ReserveDeliveries reserves memory for received messages. RoomForAnswer is not
+// enough, because all long polls pass that check while their queue is empty.
+func (r *Request) ReserveDeliveries(ds []*client.Delivery) error {
 	size := 0
 	for _, d := range ds {
 		size += len(d.Value)
 	}
 	// One answer always fits an unused budget, or its messages would never go.
-	if size > smallBytes && !r.charge(min(size, int(r.Limits.BytesMax/2))) {
+	if size > smallBytes && !r.reserve(min(size, int(r.Limits.BytesMax/2))) {
 		return errNoMemory
 	}
 	return nil
@@ -191,7 +191,7 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		// Memory and time grow with what has arrived, not with what was
 		// announced.
 		more := min(3*len(body), max(expected+1-len(body), 1))
-		if !r.charge(more) {
+		if !r.reserve(more) {
 			r.discardBody()
 			return nil, errNoMemory
 		}
@@ -200,14 +200,14 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 	}
 }
 
-// ReadJSON is ReadBody for a body that will be decoded. It also charges the
-// decoded strings, and the copy of them that goes to the broker.
+// ReadJSON is ReadBody for a body that will be decoded. It also reserves memory
+// for the decoded strings, and for their copy that goes to the broker.
 func (r *Request) ReadJSON(limit int) ([]byte, error) {
 	body, err := r.ReadBody(limit)
 	if err != nil {
 		return nil, err
 	}
-	return body, r.ChargeDecoded(2 * len(body))
+	return body, r.ReserveDecoded(2 * len(body))
 }
 
 // SkipBody is for a request that is refused before its body is read.
@@ -284,8 +284,8 @@ func (r *Request) Deliver(kind ContentType, body any) bool {
 	return r.Reply(http.StatusOK, kind, data) == nil && r.Flush() == nil
 }
 
-// Sent ends the time limit of Send, for an answer that goes on after a pause.
-// With HTTP/2 the limit would end the stream. It reports whether that worked.
+// Sent clears the write deadline of Send, and reports whether that worked. With
+// HTTP/2 the deadline would end a stream that pauses.
 func (r *Request) Sent() bool {
 	return http.NewResponseController(r.W).SetWriteDeadline(time.Time{}) == nil
 }

@@ -82,8 +82,8 @@ var itemsStart = regexp.MustCompile(`^\{\s*"items"\s*:\s*\[`)
 
 // parseBatch reads NDJSON, a list, or a list under "items". If one message is
 // malformed it refuses all, so the caller can correct it and send all again. It
-// passes the memory that a message takes beyond its text to charge.
-func parseBatch(body []byte, charge func(int) error) ([]client.Message, error) {
+// passes the memory that a message takes beyond its text to reserve.
+func parseBatch(body []byte, reserve func(int) error) ([]client.Message, error) {
 	rest := bytes.TrimSpace(textfile.Decode(body))
 	if err := httpio.CheckText(rest); err != nil {
 		return nil, service.Invalid("%v", err)
@@ -115,7 +115,7 @@ func parseBatch(body []byte, charge func(int) error) ([]client.Message, error) {
 		if err != nil {
 			return nil, service.Invalid("message %d: %s; none was published", len(messages)+1, reason(err))
 		}
-		if err := charge(messageOverhead + headerOverhead*len(m.Headers)); err != nil {
+		if err := reserve(messageOverhead + headerOverhead*len(m.Headers)); err != nil {
 			return nil, err
 		}
 		messages = append(messages, m)

@@ -218,7 +218,7 @@ func (s *stream) tail(ctx context.Context) (service.Page, error) {
 		// The topic may grow meanwhile, but the next page must not.
 		reserved, r.Max = size, len(page.Items)
 		for ; s.free == nil; s.free = s.Limits.ReserveEvents(size) {
-			if time.Since(began) > s.Caller.Hold() || !service.Sleep(ctx, pollMin) {
+			if time.Since(began) > s.Caller.Timeout() || !service.Sleep(ctx, pollMin) {
 				return service.Page{}, service.Overloaded(false)
 			}
 		}

@@ -111,7 +111,7 @@ func (r request) batch() error {
 	if err != nil {
 		return err
 	}
-	messages, err := parseBatch(body, r.ChargeDecoded)
+	messages, err := parseBatch(body, r.ReserveDecoded)
 	if err != nil {
 		return err
 	}

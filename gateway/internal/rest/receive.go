@@ -43,7 +43,7 @@ func (r request) receive() error {
 	if err != nil {
 		return err
 	}
-	if err := r.ChargeDeliveries(ds); err != nil {
+	if err := r.ReserveDeliveries(ds); err != nil {
 		r.Caller.GiveBack(o, ds)
 		return err
 	}

@@ -151,7 +151,8 @@ func (a *API) serve(r *httpio.Request, rt *route, escapedName string) (err error
 	f := service.FailureOf(err)
 	if f.Code == wire.CodeUnknownTopic && !f.Unknown {
 		f = f.WithStatus(f.Status)
-		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s%s, and the body {"queue": true} for a queue`, req.topic, topicsPath, url.PathEscape(req.topic))
+		path := topicsPath + url.PathEscape(req.topic)
+		f.Message = fmt.Sprintf(`there is no topic %q: make it with PUT %s, and the body {"queue": true} for a queue`, req.topic, path)
 	}
 	return f
 }
@@ -165,7 +166,8 @@ func topicName(escaped string) (string, error) {
 		return name, nil
 	}
 	if err := wire.CheckTopicName([]byte(name)); err != nil {
-		return "", &service.Failure{Status: http.StatusBadRequest, Code: wire.CodeInvalidTopic, Message: strings.TrimPrefix(err.Error(), wire.CodeInvalidTopic.String()+": ")}
+		message := strings.TrimPrefix(err.Error(), wire.CodeInvalidTopic.String()+": ")
+		return "", &service.Failure{Status: http.StatusBadRequest, Code: wire.CodeInvalidTopic, Message: message}
 	}
 	return name, nil
 }

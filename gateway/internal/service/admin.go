@@ -38,7 +38,7 @@ const (
 // ask calls the admin handler with the caller's token. It repeats the call
 // while that may help.
 func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Context, *admin.Client) (T, error)) (body T, err error) {
-	ctx, cancel := c.hold(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	slots := &c.requestSlots
 	if c.Stream {
@@ -46,7 +46,7 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	}
 	defer func() {
 		// An attempt that the deadline has cut short may report anything.
-		if err != nil && ctx.Err() != nil && mayPass(err) && slots.isRecent(c.options.Hold) {
+		if err != nil && ctx.Err() != nil && isTransient(err) && slots.isRecent(c.options.Timeout) {
 			err = Overloaded(errors.Is(err, client.ErrOutcomeUnknown))
 		}
 	}()
@@ -63,7 +63,7 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 		body, err = call(ctx, a)
 		<-slots.taken
 
-		if err == nil || !mayPass(err) {
+		if err == nil || !isTransient(err) {
 			slots.note()
 			return body, err
 		}
@@ -76,8 +76,8 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 	}
 }
 
-// mayPass reports whether a request that failed may succeed in a moment.
-func mayPass(err error) bool {
+// isTransient reports whether a request that failed may succeed in a moment.
+func isTransient(err error) bool {
 	code, refused := client.CodeOf(err)
 	if !refused {
 		return true

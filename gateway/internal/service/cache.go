@@ -15,11 +15,11 @@ import (
 //  2. The map has more than max entries only while so many are in use.
 //  3. A value that could not be made is not kept.
 type cache[V any] struct {
-	max   int
-	hold  time.Duration // how long acquire may wait
-	open  func(key) (V, error)
-	close func(V) // may be nil, and may block
-	tasks *sync.WaitGroup
+	max     int
+	timeout time.Duration // how long acquire may wait
+	open    func(key) (V, error)
+	close   func(V) // may be nil, and may block
+	tasks   *sync.WaitGroup
 
 	mu      sync.Mutex
 	entries map[key]*entry[V]
@@ -55,7 +55,7 @@ func (c *cache[V]) acquireWith(ctx context.Context, k key, open func(key) (V, er
 	default:
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.hold)
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	var reason error // says more than a timeout does
 	for mayBeStale := !began; ; mayBeStale = false {
@@ -72,7 +72,7 @@ func (c *cache[V]) acquireWith(ctx context.Context, k key, open func(key) (V, er
 		if !mayBeStale {
 			return nil, e.err
 		}
-		if mayPass(e.err) {
+		if isTransient(e.err) {
 			reason = e.err
 		}
 		e, _ = c.join(k, open)
@@ -88,7 +88,7 @@ func wait(ctx context.Context, done <-chan struct{}) bool {
 	}
 }
 
-// join becomes a user of the entry of k. It reports whether that is new.
+// join adds a user to the entry of k. It reports whether it has made the entry.
 func (c *cache[V]) join(k key, open func(key) (V, error)) (e *entry[V], began bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

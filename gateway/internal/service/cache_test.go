@@ -14,7 +14,7 @@ func TestCache(t *testing.T) {
 	var tasks sync.WaitGroup
 	var opened []string
 	closed := make(chan string, 10)
-	c := cache[string]{max: 3, hold: time.Minute, tasks: &tasks, entries: map[key]*entry[string]{}, close: func(v string) { closed <- v }}
+	c := cache[string]{max: 3, timeout: time.Minute, tasks: &tasks, entries: map[key]*entry[string]{}, close: func(v string) { closed <- v }}
 	c.open = func(k key) (string, error) {
 		if opened = append(opened, k.name); k.name == "bad" {
 			return "", errors.New("refused")

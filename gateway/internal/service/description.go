@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// A description of this age is renewed beside the request that uses it. So
-	// requests to a busy queue never wait for one.
+	// A description of this age is renewed in the background when it is used.
+	// So requests to a busy queue never wait for one.
 	descriptionRenewAfter = time.Second
 	// descriptionAgeMax is how long a change through another node may go
 	// unnoticed.
@@ -59,7 +59,7 @@ func (c Caller) Cached(ctx context.Context, topic string) (*api.Queue, error) {
 			c.descriptions.release(e)
 			continue
 		case age > descriptionRenewAfter && e.value.renewing.CompareAndSwap(false, true):
-			c.renewBeside(e)
+			c.renewInBackground(e)
 		}
 		c.descriptions.release(e)
 		return &last.Queue, nil
@@ -72,7 +72,7 @@ func (c Caller) Renewed(ctx context.Context, topic string) (*api.Queue, error) {
 	return c.Cached(ctx, topic)
 }
 
-func (s *Service) renewBeside(e *entry[*description]) {
+func (s *Service) renewInBackground(e *entry[*description]) {
 	s.tasks.Go(func() {
 		if e.value.renew(s, e.key) != nil {
 			s.descriptions.drop(e) // the next request finds out why

@@ -87,9 +87,9 @@ func statusOf(code wire.Code) int {
 	return http.StatusServiceUnavailable
 }
 
-// commonError returns the first of n errors if all have failed, and that one is
-// about the caller, the topic or the broker. Callers retry a request that has
-// failed, but few look into the results of a batch.
+// commonError returns one error for a whole batch of n entries, if all have
+// failed and none by its own fault. Callers retry a request that has failed,
+// but few look into the results of a batch.
 func commonError(n int, errAt func(int) error) error {
 	for i := range n {
 		if errAt(i) == nil {

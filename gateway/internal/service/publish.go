@@ -17,7 +17,7 @@ import (
 type producer struct {
 	*client.Producer
 	client *entry[*client.Client]
-	// refusal is the last one that held its messages back for long, or nil.
+	// refusal is the last lasting refusal by the broker, or nil.
 	refusal *atomic.Pointer[refusal]
 }
 
@@ -39,7 +39,7 @@ func (s *Service) openProducer(k key) (producer, error) {
 		if err != nil {
 			return producer{}, err
 		}
-		p, err := c.value.Producer(ctx, strings.TrimSuffix(k.name, budgeted), options)
+		p, err := c.value.Producer(ctx, strings.TrimSuffix(k.name, quotaSuffix), options)
 		if err == nil {
 			return producer{p, c, last}, nil
 		}
@@ -59,21 +59,21 @@ func (s *Service) closeProducer(p producer) {
 	s.clients.release(p.client)
 }
 
-// budgeted ends the name of a topic's second producer, for messages that take
-// of max_delayed or max_message_ids. A producer keeps the order, so a message
-// that such a budget refuses would hold up all others. No topic has this
-// character.
-const budgeted = "\x00"
+// quotaSuffix ends the cache key of a topic's second producer. That one sends
+// the messages that count towards max_delayed or max_message_ids. A producer
+// keeps the order, so a message that waits for such a quota would block all
+// others. No topic's name has this character.
+const quotaSuffix = "\x00"
 
-func takesBudget(m client.Message) bool { return m.Delay > 0 || m.ID != "" && !m.RetryID }
+func usesQuota(m client.Message) bool { return m.Delay > 0 || m.ID != "" && !m.RetryID }
 
 // withProducer calls use with one of the caller's producers for a topic.
-func (c Caller) withProducer(ctx context.Context, topic string, isBudgeted bool, use func(*entry[producer]) error) error {
-	if strings.HasSuffix(topic, budgeted) {
+func (c Caller) withProducer(ctx context.Context, topic string, needsQuota bool, use func(*entry[producer]) error) error {
+	if strings.HasSuffix(topic, quotaSuffix) {
 		return Invalid("the name of the topic has a control character")
 	}
-	if isBudgeted {
-		topic += budgeted
+	if needsQuota {
+		topic += quotaSuffix
 	}
 	for again := true; ; again = false {
 		e, err := c.producers.acquire(ctx, key{c.Token, topic})
@@ -94,9 +94,9 @@ func (c Caller) withProducer(ctx context.Context, topic string, isBudgeted bool,
 
 // Publish stores a message in a topic that exists.
 func (c Caller) Publish(ctx context.Context, topic string, m client.Message) (r client.Result, err error) {
-	ctx, cancel := c.hold(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	err = c.withProducer(ctx, topic, takesBudget(m), func(e *entry[producer]) (err error) {
+	err = c.withProducer(ctx, topic, usesQuota(m), func(e *entry[producer]) (err error) {
 		if r, err = e.value.Publish(ctx, m); err == nil {
 			c.publishes.note()
 		}
@@ -118,9 +118,9 @@ var errUnanswered = &client.Error{Message: "the broker has not answered in time"
 // It returns an error instead if all have failed for one reason that is not
 // their own.
 func (c Caller) PublishAll(ctx context.Context, topic string, messages []client.Message) (outcomes []Outcome, err error) {
-	ctx, cancel := c.hold(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
-	err = c.withProducer(ctx, topic, slices.ContainsFunc(messages, takesBudget), func(e *entry[producer]) error {
+	err = c.withProducer(ctx, topic, slices.ContainsFunc(messages, usesQuota), func(e *entry[producer]) error {
 		var answered bool
 		if outcomes, answered = publishAll(ctx, e.value.Producer, messages, &c.publishes); !answered {
 			c.producers.drop(e) // or it would go on trying for ever
@@ -147,10 +147,10 @@ func (s *Service) explain(p producer, err error) error {
 		return err
 	}
 	unknown := errors.Is(err, client.ErrOutcomeUnknown)
-	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Hold {
+	if last := p.refusal.Load(); last != nil && time.Since(last.at) < 2*s.options.Timeout {
 		return &client.Error{Code: last.code, Unknown: unknown}
 	}
-	if s.publishes.isRecent(s.options.Hold) {
+	if s.publishes.isRecent(s.options.Timeout) {
 		return Overloaded(unknown)
 	}
 	return err

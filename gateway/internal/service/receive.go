@@ -11,7 +11,7 @@ import (
 // Receive leases messages of a shared group. If ctx ends, messages that still
 // arrive are given back without an attempt.
 func (c Caller) Receive(ctx context.Context, topic string, o client.ReceiveOptions) (ds []*client.Delivery, err error) {
-	ctx, cancel := context.WithTimeout(ctx, o.Wait+c.options.Hold)
+	ctx, cancel := context.WithTimeout(ctx, o.Wait+c.options.Timeout)
 	defer cancel()
 	if o.Wait > 0 {
 		defer context.AfterFunc(c.draining, cancel)()
@@ -33,7 +33,7 @@ func (c Caller) GiveBack(o client.ReceiveOptions, ds []*client.Delivery) {
 	if len(ds) == 0 {
 		return
 	}
-	ctx, cancel := c.hold(c.closing)
+	ctx, cancel := c.withTimeout(c.closing)
 	defer cancel()
 	nacks := make([]client.Nack, len(ds))
 	for i, d := range ds {
@@ -77,7 +77,7 @@ func Lease(d time.Duration) time.Duration {
 func settle[E any](ctx context.Context, c Caller, topic string, entries []E, receipt func(E) client.Receipt,
 	send func(*client.Client, context.Context, []E) []error,
 ) ([]error, error) {
-	ctx, cancel := c.hold(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	q, err := c.Cached(ctx, topic)
 	if err != nil {

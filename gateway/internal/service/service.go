@@ -2,8 +2,8 @@
 // the broker with the caller's token. It knows nothing of the two APIs.
 //
 // Requests with one token share two clients, one to publish and one for all
-// else, and a producer for each topic. While there is no leader a request is
-// held. Everything here can be made again, so it expires when it is not used.
+// else, and a producer for each topic. While there is no leader a request
+// waits. All of these are cached, and expire when they are not used.
 package service
 
 import (
@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// DefaultHold is how long a request waits for a broker that cannot serve
-	// it yet. SDKs give up on a 503 sooner than an election ends.
-	DefaultHold = 15 * time.Second
+	// DefaultTimeout is how long a request waits for a broker that cannot serve
+	// it yet. SDKs stop retrying a 503 before an election has ended.
+	DefaultTimeout = 15 * time.Second
 
-	// So many are kept while no request uses them.
+	// These limit the cached values that no request uses.
 	clientsMax      = 256
 	producersMax    = 1024
 	descriptionsMax = 1024
@@ -48,8 +48,8 @@ type Options struct {
 	Network func(wake func()) client.Network
 	// Admin is the handler of the node's admin port.
 	Admin http.Handler
-	// Hold replaces DefaultHold, unless it is 0.
-	Hold time.Duration
+	// Timeout replaces DefaultTimeout, unless it is 0.
+	Timeout time.Duration
 	// Log gets the audit of deletes.
 	Log *slog.Logger
 }
@@ -73,7 +73,7 @@ type Service struct {
 
 // New returns a Service. It connects when a request needs that.
 func New(o Options) *Service {
-	o.Hold = cmp.Or(o.Hold, DefaultHold)
+	o.Timeout = cmp.Or(o.Timeout, DefaultTimeout)
 	s := &Service{options: o}
 	s.requestSlots.taken = make(chan struct{}, requestSlots)
 	s.streamSlots.taken = make(chan struct{}, streamSlots)
@@ -81,18 +81,18 @@ func New(o Options) *Service {
 	s.draining, s.drain = context.WithCancel(s.closing)
 
 	s.clients = cache[*client.Client]{
-		max: clientsMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[*client.Client]{},
+		max: clientsMax, timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[*client.Client]{},
 		open: s.dial, close: func(c *client.Client) { c.Close() },
 	}
 	s.producers = cache[producer]{
-		max: producersMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[producer]{},
+		max: producersMax, timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[producer]{},
 		open: s.openProducer, close: s.closeProducer,
 	}
 	s.descriptions = cache[*description]{
-		max: descriptionsMax, hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[*description]{},
+		max: descriptionsMax, timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[*description]{},
 		open: s.openDescription,
 	}
-	s.pages = cache[Page]{hold: o.Hold, tasks: &s.tasks, entries: map[key]*entry[Page]{}}
+	s.pages = cache[Page]{timeout: o.Timeout, tasks: &s.tasks, entries: map[key]*entry[Page]{}}
 	s.tasks.Go(s.expireUntilClosed)
 	return s
 }
@@ -104,9 +104,9 @@ func (s *Service) dial(k key) (*client.Client, error) {
 	})
 }
 
-// openTimeout bounds the making of a cached value. It ends just before the hold
-// of the request that asked, which so learns the reason.
-func (s *Service) openTimeout() time.Duration { return s.options.Hold * 9 / 10 }
+// openTimeout bounds the making of a cached value. It is a little shorter than
+// the timeout of the waiting request, so that the request learns the reason.
+func (s *Service) openTimeout() time.Duration { return s.options.Timeout * 9 / 10 }
 
 func (s *Service) expireUntilClosed() {
 	for Sleep(s.closing, expireEvery) {
@@ -151,12 +151,11 @@ func (s *Service) Close() {
 	s.tasks.Wait()
 }
 
-// Hold returns how long a request waits for the broker.
-func (s *Service) Hold() time.Duration { return s.options.Hold }
+// Timeout returns how long a request waits for the broker.
+func (s *Service) Timeout() time.Duration { return s.options.Timeout }
 
-// hold bounds the time for which a request waits for the broker.
-func (s *Service) hold(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, s.options.Hold)
+func (s *Service) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, s.options.Timeout)
 }
 
 // withClient calls use with one of the token's clients.

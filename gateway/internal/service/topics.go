@@ -28,7 +28,7 @@ func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange
 // Delete deletes a topic. It reports whether there was one.
 func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err error) {
 	defer c.forget(topic)
-	ctx, cancel := c.hold(ctx)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	err = c.withClient(ctx, key{c.Token, forReceiving}, func(cl *client.Client) (err error) {
 		deleted, err = cl.DeleteTopic(ctx, topic)

@@ -30,7 +30,8 @@ func (b *batch[E]) check() error {
 	for i, e := range b.Entries {
 		id := e.id()
 		if id == "" || len(id) > entryIDMax || strings.ContainsFunc(id, func(c rune) bool { return !isWordCharacter(c) }) {
-			return invalidEntryID.with("A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at most %d letters long.", entryIDMax)
+			return invalidEntryID.with("A batch entry id can only contain alphanumeric characters, hyphens and underscores. "+
+				"It can be at most %d letters long.", entryIDMax)
 		}
 		if slices.ContainsFunc(b.Entries[:i], func(earlier E) bool { return earlier.id() == id }) {
 			return idsNotDistinct.with("Id %s repeated.", id)

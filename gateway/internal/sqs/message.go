@@ -24,8 +24,8 @@ const (
 	// message. So a repeated send gets the same id, and a later message with
 	// the same deduplication id another.
 	headerSeed = "sqs-seed"
-	// headerSent outlasts the move to a dead-letter queue, unlike the time of
-	// the record.
+	// headerSent is the time of the send. Unlike the record's time, it survives
+	// the move to a dead-letter queue.
 	headerSent    = "sqs-sent"
 	headerDedupID = "sqs-deduplication-id"
 	headerTrace   = "sqs-trace"

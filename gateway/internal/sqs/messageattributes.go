@@ -58,7 +58,8 @@ func (v attributeValue) content() string {
 func (v attributeValue) check(name string) error {
 	switch base := v.baseType(); {
 	case base != typeString && base != typeNumber && base != typeBinary, len(v.DataType) > attributeNameMax:
-		return invalidValue.with("The message attribute '%s' has an invalid message attribute type, the set of supported type prefixes is Binary, Number, and String.", name)
+		return invalidValue.with("The message attribute '%s' has an invalid message attribute type, "+
+			"the set of supported type prefixes is Binary, Number, and String.", name)
 	case len(v.StringListValues) > 0 || len(v.BinaryListValues) > 0:
 		return unsupported.with("The message attribute '%s' has a list of values, which SQS does not support.", name)
 	case v.content() == "":
@@ -117,7 +118,8 @@ func (a attributes) check() error {
 	}
 	for _, name := range a.names() {
 		if !validAttributeName(name) {
-			return invalidValue.with("The message attribute name '%.300s' is invalid. It can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and single periods (.) inside, and must not start with AWS. or Amazon.", name)
+			return invalidValue.with("The message attribute name '%.300s' is invalid. "+
+				"It can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and single periods (.) inside, and must not start with AWS. or Amazon.", name)
 		}
 		if err := a[name].check(name); err != nil {
 			return err

@@ -21,7 +21,7 @@ import (
 // attribute of the dead-letter queue, so every node can list and cancel it.
 const (
 	taskPrefix = attributePrefix + "task."
-	// cancelPrefix is apart from the state, which only the runner writes.
+	// A cancel has its own attribute, because only the runner writes the state.
 	cancelPrefix = attributePrefix + "cancel."
 
 	tasksKept     = 10
@@ -116,7 +116,8 @@ func (m *mover) step(ctx context.Context) error {
 	m.skipped += moved.Skipped
 	switch {
 	case moved.Done && m.skipped > 0:
-		m.fail(fmt.Sprintf("CouldNotDetermineMessageSource: %d messages stay, because their source is unknown, gone, closed to the caller, or lacks this queue in its RedrivePolicy", m.skipped))
+		m.fail(fmt.Sprintf("CouldNotDetermineMessageSource: %d messages stay, "+
+			"because their source is unknown, gone, closed to the caller, or lacks this queue in its RedrivePolicy", m.skipped))
 	case moved.Done:
 		m.Status = statusCompleted
 	}
@@ -157,7 +158,7 @@ func (m *mover) giveUp(ctx context.Context, err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastWordsTime)
 	defer cancel()
-	_, _ = m.save(ctx, map[string]*string{}) // otherwise its silence will tell
+	_, _ = m.save(ctx, map[string]*string{}) // if this fails, the task counts as lost after silenceMax
 }
 
 // queueOfARN describes the queue that a parameter names.

@@ -28,7 +28,8 @@ func (r request) createQueue(in *struct {
 	case in.QueueName == "":
 		return nil, missingParameter("QueueName")
 	case len(in.QueueName) > nameMax || !nameForm.MatchString(in.QueueName):
-		return nil, invalidValue.with("The name of a queue can only include alphanumeric characters, hyphens, or underscores, and must be 1 to %d in length.", nameMax)
+		return nil, invalidValue.with("The name of a queue can only include alphanumeric characters, hyphens, or underscores, "+
+			"and must be 1 to %d in length.", nameMax)
 	case fifo != strings.HasSuffix(in.QueueName, fifoSuffix):
 		return nil, invalidValue.with("The name of a FIFO queue must end with %s, and a queue with such a name needs the attribute FifoQueue=true.", fifoSuffix)
 	}

@@ -70,7 +70,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.ChargeDeliveries(ds); err != nil {
+	if err := r.ReserveDeliveries(ds); err != nil {
 		r.Caller.GiveBack(o, ds)
 		return nil, err
 	}

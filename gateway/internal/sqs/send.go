@@ -49,7 +49,8 @@ func (o *outgoing) check(q queue) error {
 	case o.size() > limit:
 		return invalidValue.with("One or more parameters are invalid. Reason: Message must be shorter than %d bytes.", limit)
 	case !validText(o.MessageBody):
-		return invalidContents.with("The message has characters that SQS does not allow. Allowed are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.")
+		return invalidContents.with("The message has characters that SQS does not allow. " +
+			"Allowed are #x9 | #xA | #xD | #x20 to #xD7FF | #xE000 to #xFFFD | #x10000 to #x10FFFF.")
 	}
 	for name, v := range o.MessageSystemAttributes {
 		if name != traceAttribute || v.DataType != typeString || len(v.StringValue) > traceBytesMax {
@@ -74,7 +75,8 @@ func (o *outgoing) checkKind(q queue) error {
 	case o.MessageGroupID == "":
 		return missingParameter("MessageGroupId")
 	case valueOr(o.DelaySeconds, 0) != 0:
-		return invalidValue.with("Value %d for parameter DelaySeconds is invalid. Reason: The request include parameter that is not valid for this queue type.", *o.DelaySeconds)
+		return invalidValue.with("Value %d for parameter DelaySeconds is invalid. "+
+			"Reason: The request include parameter that is not valid for this queue type.", *o.DelaySeconds)
 	case o.MessageDeduplicationID == "" && q.stored("ContentBasedDeduplication") != "true":
 		return invalidValue.with("The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided explicitly")
 	}
@@ -83,7 +85,8 @@ func (o *outgoing) checkKind(q queue) error {
 
 func checkToken(name, value string) error {
 	if len(value) > tokenMax || strings.ContainsFunc(value, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return invalidValue.with("Value for parameter %s is invalid. Reason: it can only include alphanumeric and punctuation characters, 1 to %d in length.", name, tokenMax)
+		return invalidValue.with("Value for parameter %s is invalid. "+
+			"Reason: it can only include alphanumeric and punctuation characters, 1 to %d in length.", name, tokenMax)
 	}
 	return nil
 }

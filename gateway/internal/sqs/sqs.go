@@ -199,7 +199,8 @@ func (a *API) dispatch(r *httpio.Request) (any, error) {
 	serve := actions[name]
 	switch {
 	case target == "":
-		return nil, invalidAction.with("MortarMQ speaks the JSON protocol of SQS, and not the query protocol: use an SDK of 2024 or later, or send the header %s", targetHeader)
+		return nil, invalidAction.with("MortarMQ speaks the JSON protocol of SQS, and not the query protocol: "+
+			"use an SDK of 2024 or later, or send the header %s", targetHeader)
 	case !ours || serve == nil:
 		return nil, invalidAction.with("%.100q is no action of SQS", target)
 	case r.Method != http.MethodPost:
