@@ -53,7 +53,8 @@ func TestStarting(t *testing.T) {
 		{"stops", answers{refuses(http.StatusServiceUnavailable, wire.CodeMetadataReadOnly, "the broker is stopping")}, time.Hour, exitRefused, "stopping"},
 		{"busy", answers{refuses(http.StatusServiceUnavailable, wire.CodeBackpressure, "try again")}, time.Hour, exitRefused, "BACKPRESSURE: try again"},
 		{"elsewhere", answers{responds("<html>hello</html>")}, time.Hour, exitNoBroker, "is not a broker's admin port"},
-		{"nowhere", answers{func(w http.ResponseWriter) { http.Error(w, "not found", http.StatusNotFound) }}, time.Hour, exitNoBroker, "is not a broker's admin port (404 Not Found)"},
+		{"nowhere", answers{func(w http.ResponseWriter) { http.Error(w, "not found", http.StatusNotFound) }},
+			time.Hour, exitNoBroker, "is not a broker's admin port (404 Not Found)"},
 	} {
 		startingTimeout = c.max
 		server := httptest.NewServer(&c.answers)

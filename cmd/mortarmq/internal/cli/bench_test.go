@@ -28,7 +28,8 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 	}{
 		{"bench" + small, "run 1 of 1: 1 connection, 1 in flight on each\nrun 1 of 1: 2 connections, 2 in flight on each\n", false},
 		{"bench" + small, "run 1 of 1: 1 connection, 1 in flight on each\nmortarmq: interrupted\n", true},
-		{"bench --topic mine --partitions 2" + small, "topic mine already exists: it is not removed, and keeps the messages of this benchmark\nrun 1 of 1: 1 conn", false},
+		{"bench --topic mine --partitions 2" + small,
+			"topic mine already exists: it is not removed, and keeps the messages of this benchmark\nrun 1 of 1: 1 conn", false},
 		{"bench --consume 1" + small, "run 1 of 1: 1 member\n", false},
 		{"bench --queue 2x8" + small, "run 1 of 1: 2 workers with 8 slots each\n", false},
 		{"bench --consume 2" + small, "run 1 of 1: 2 members\nmortarmq: interrupted\n", true},
@@ -42,7 +43,7 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 		if c.interrupt {
 			errs, want = &cancelingBuffer{cancel: cancel}, exitInterrupted
 		}
-		e := Env{Args: strings.Fields(c.line), Stdout: &bytes.Buffer{}, Stderr: errs, Getenv: func(k string) string { return b.env[k] }}
+		e := Env{Args: strings.Fields(c.line), Stdout: &bytes.Buffer{}, Stderr: errs, Getenv: b.getenv}
 		if code := e.Run(ctx); code != want || !strings.HasPrefix(errs.String(), c.errs) {
 			t.Errorf("%s: exit %d: %s", c.line, code, errs.String())
 		}

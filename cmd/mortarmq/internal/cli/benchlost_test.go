@@ -26,7 +26,7 @@ func TestBenchRemovesItsTopicAfterALostAnswer(t *testing.T) {
 	var errs testkit.Buffer
 	e := Env{
 		Args:   strings.Fields("bench --runs 1 --seconds 0.05 --size 16 --loads 1x1 --addr " + l.addr),
-		Stdout: &bytes.Buffer{}, Stderr: &errs, Getenv: func(k string) string { return b.env[k] },
+		Stdout: &bytes.Buffer{}, Stderr: &errs, Getenv: b.getenv,
 	}
 	if code := e.Run(context.Background()); code != exitOK || strings.Contains(errs.String(), "was there") {
 		t.Errorf("exit %d: %s", code, errs.String())

@@ -3,19 +3,13 @@
 package cli
 
 import (
-	"context"
-	"log/slog"
-	stdnet "net"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node"
-	"github.com/mortarmq/mortarmq/node/admin"
-	"github.com/mortarmq/mortarmq/node/driver"
-	"github.com/mortarmq/mortarmq/node/session"
-	"github.com/mortarmq/mortarmq/node/store"
 )
 
 // startCluster starts three nodes in this process, and returns them and a
@@ -24,39 +18,20 @@ import (
 // find the leader by trying.
 func startCluster(t *testing.T) (all *broker, nodes [3]*broker) {
 	const nowhere = "127.0.0.1:1"
-	peers := []node.Peer{{ID: 1, Addr: nowhere, ClientAddr: nowhere}, {ID: 2, Addr: nowhere, ClientAddr: nowhere}, {ID: 3, Addr: nowhere, ClientAddr: nowhere}}
+	peers := []node.Peer{{ID: 1}, {ID: 2}, {ID: 3}}
+	for i := range peers {
+		peers[i].Addr, peers[i].ClientAddr = nowhere, nowhere
+	}
 	all = &broker{t: t, env: map[string]string{}}
 	for i := 2; i >= 0; i-- {
-		id := peers[i].ID
-		d, err := driver.Open(driver.Options{
-			DataDir: t.TempDir(), ListenClient: "127.0.0.1:0", ListenPeer: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler),
-			Node: node.Config{
-				Peers: append([]node.Peer(nil), peers...), NewClusterID: [16]byte{byte(id)}, Version: "test", Secret: []byte("secret"), Random: [32]byte{byte(id)}, Session: session.Config{NodeID: id},
-				Store: store.Options{NodeID: id, JournalFileBytes: 4 << 20, ReservePercent: -1, ReserveBytes: -1},
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		peers[i].Addr = d.PeerAddr()
-		port, err := stdnet.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		a := admin.Serve(port, "127.0.0.1:0", d, admin.Options{})
-		ended := make(chan error, 1)
-		go func() { ended <- d.Run(context.Background()) }()
-		nodes[i] = &broker{t: t, env: map[string]string{"MORTARMQ_ADMIN": a.Addr()}, stop: sync.OnceFunc(func() {
-			d.Stop()
-			if err := <-ended; err != nil {
-				t.Error(err)
-			}
-			a.Close()
-			d.Close()
-		})}
-		t.Cleanup(nodes[i].stop)
-		all.env["MORTARMQ_ADDR"] += d.ClientAddr() + ","
-		all.env["MORTARMQ_ADMIN"] += a.Addr() + ","
+		id, o := peers[i].ID, testbroker.Options(t)
+		o.ListenPeer, o.Node.Peers, o.Node.Secret = "127.0.0.1:0", slices.Clone(peers), []byte("secret")
+		o.Node.NewClusterID, o.Node.Random = [16]byte{byte(id)}, [32]byte{byte(id)}
+		o.Node.Session.NodeID, o.Node.Store.NodeID = id, id
+		b, d := startNode(t, o)
+		nodes[i], peers[i].Addr = b, d.PeerAddr()
+		all.env["MORTARMQ_ADDR"] += b.addr + ","
+		all.env["MORTARMQ_ADMIN"] += b.admin + ","
 	}
 	return all, nodes
 }

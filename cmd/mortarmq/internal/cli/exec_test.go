@@ -28,7 +28,7 @@ func TestSubExecRenews(t *testing.T) {
 		}
 		defer errs.Close()
 		e := Env{Args: append(strings.Fields("sub orders --group g --count 12 "+more), "--exec", command), Stdin: strings.NewReader(""),
-			Stdout: io.Discard, Stderr: errs, Getenv: func(k string) string { return b.env[k] }}
+			Stdout: io.Discard, Stderr: errs, Getenv: b.getenv}
 		code := e.Run(context.Background())
 		out, err := os.ReadFile(errs.Name())
 		if err != nil {

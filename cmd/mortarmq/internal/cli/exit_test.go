@@ -16,7 +16,8 @@ var validUses = map[string]string{
 	"topics describe": "t", "topics set": "t max_unsettled=1", "groups set": "g max_unsettled=1",
 	"topics create": "t", "topics delete": "t", "topics list": "", "groups list": "", "groups describe": "g", "groups reset": "g --to latest",
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
-	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy", "restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
+	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy",
+	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
 	"topics purge": "t", "groups purge": "g",
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
@@ -61,7 +62,8 @@ func TestExitCodes(t *testing.T) {
 		if c.name == "tail" { // an interrupt is its regular end
 			want = exitOK
 		}
-		if e := noBroker.runWith(ctx, right, strings.NewReader(""), &bytes.Buffer{}); e.code != want || strings.HasSuffix(e.errs, "mortarmq: interrupted\n") != (want == exitInterrupted) {
+		e := noBroker.runWith(ctx, right, strings.NewReader(""), &bytes.Buffer{})
+		if e.code != want || strings.HasSuffix(e.errs, "mortarmq: interrupted\n") != (want == exitInterrupted) {
 			t.Errorf("%s, interrupted: exit %d: %q %q", right, e.code, e.out, e.errs)
 		}
 	}
@@ -86,7 +88,8 @@ func TestRefused(t *testing.T) {
 		"groups describe g": "UNKNOWN_GROUP", "groups reset g --to latest": "UNKNOWN_GROUP", "groups delete g": "UNKNOWN_GROUP",
 		"explain t 2": "UNKNOWN_PARTITION: the topic has 2 partitions", "explain none 0": "UNKNOWN_TOPIC", "dlq list none": "UNKNOWN_TOPIC",
 		"dlq show none": "UNKNOWN_TOPIC", "dlq redrive none": "UNKNOWN_TOPIC", "dlq purge none": "UNKNOWN_TOPIC", "tail none": "UNKNOWN_TOPIC",
-		"pub a..b --file /dev/null": "", "sub a..b --group g": "INVALID_TOPIC", "bench --topic a..b": "INVALID_TOPIC", "bench --topic t --partitions 9": "TOPIC_EXISTS_MISMATCH",
+		"pub a..b --file /dev/null": "", "sub a..b --group g": "INVALID_TOPIC",
+		"bench --topic a..b": "INVALID_TOPIC", "bench --topic t --partitions 9": "TOPIC_EXISTS_MISMATCH",
 	} {
 		code := exitRefused
 		if want == "" {

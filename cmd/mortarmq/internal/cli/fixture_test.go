@@ -21,6 +21,8 @@ type broker struct {
 	stop  func() // may be called several times
 }
 
+func (b *broker) getenv(name string) string { return b.env[name] }
+
 // run runs a command without input. It returns what the command wrote to
 // stdout, followed by what it wrote to stderr, and its exit code.
 func (b *broker) run(line string) (string, int) {
@@ -34,13 +36,21 @@ type outcome struct {
 	code      int
 }
 
-// runWith runs a command with the given input and output.
-func (b *broker) runWith(ctx context.Context, line string, in io.Reader, out interface {
+// buffer is the output of a command.
+type buffer interface {
 	io.Writer
 	String() string
-}) outcome {
+}
+
+// runWith runs a command with the given input and output.
+func (b *broker) runWith(ctx context.Context, line string, in io.Reader, out buffer) outcome {
+	return b.runArgs(ctx, strings.Fields(line), in, out)
+}
+
+// runArgs is runWith for arguments that may contain spaces.
+func (b *broker) runArgs(ctx context.Context, args []string, in io.Reader, out buffer) outcome {
 	var errs testkit.Buffer // the client library writes too, from its own goroutine
-	e := Env{Args: strings.Fields(line), Stdin: in, Stdout: out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
+	e := Env{Args: args, Stdin: in, Stdout: out, Stderr: &errs, Getenv: b.getenv}
 	code := e.Run(ctx)
 	return outcome{out.String(), errs.String(), code}
 }

@@ -112,7 +112,8 @@ func TestPubInterrupted(t *testing.T) {
 		{"pub silent", func(io.Writer) {}, "0\t0\t0\t0\t", "mortarmq: interrupted\n"},
 		{"pub open", func(w io.Writer) { _, _ = io.WriteString(w, "a\nb\nc\nhal"); b.awaitStored("open", 3) }, "3\t3\t0\t0\t", "mortarmq: interrupted\n"},
 		{"pub none --addr 127.0.0.1:1", func(io.Writer) {}, "0\t0\t0\t0\t", "mortarmq: interrupted\n"},
-		{"pub deaf --addr " + b.silentAfter(wire.OpPub), func(w io.Writer) { _, _ = io.WriteString(w, "a\nb\nc\n"); b.awaitStored("deaf", 3) }, "3\t0\t0\t3\t", "mortarmq: interrupted: 3 messages were not acknowledged; the broker may have stored some of them\n"},
+		{"pub deaf --addr " + b.silentAfter(wire.OpPub), func(w io.Writer) { _, _ = io.WriteString(w, "a\nb\nc\n"); b.awaitStored("deaf", 3) },
+			"3\t0\t0\t3\t", "mortarmq: interrupted: 3 messages were not acknowledged; the broker may have stored some of them\n"},
 	} {
 		e := b.runInterrupted(c.line, c.feed)
 		if e.code != exitInterrupted || !strings.HasPrefix(e.out, c.counts) || !strings.HasSuffix(e.errs, c.text) {
@@ -155,7 +156,8 @@ func TestCountCutShort(t *testing.T) {
 		{"sub orders --group h --count 2", "mortarmq: interrupted after 1 of 2 messages\n", exitInterrupted},
 		{"sub orders --group i", "", exitOK},
 		{"sub orders --group j --count 1", "", exitOK},
-		{"sub orders --group k --count 2 --addr " + b.silentAfter(wire.OpAck), "mortarmq: interrupted: the broker does not answer, so the last acknowledged messages may be delivered again\n", exitInterrupted},
+		{"sub orders --group k --count 2 --addr " + b.silentAfter(wire.OpAck),
+			"mortarmq: interrupted: the broker does not answer, so the last acknowledged messages may be delivered again\n", exitInterrupted},
 		{"tail orders --from earliest --count 2", "mortarmq: interrupted after 1 of 2 messages\n", exitInterrupted},
 		{"tail orders --from earliest", "", exitOK},
 		{"tail orders --from earliest --count 1", "", exitOK},

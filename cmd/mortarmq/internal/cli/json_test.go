@@ -44,7 +44,8 @@ func TestBinaryValues(t *testing.T) {
 			}
 		}
 	}
-	for _, line := range []string{"sub orders --group j --count 1", "tail orders --from earliest --count 1", "tail orders --from earliest --count 1 --format tsv"} {
+	const tail = "tail orders --from earliest --count 1"
+	for _, line := range []string{"sub orders --group j --count 1", tail, tail + " --format tsv"} {
 		end := value + "\n"
 		if strings.HasSuffix(line, "tsv") {
 			end = value + "\t-\n" // no headers

@@ -118,7 +118,7 @@ func TestOperatorToken(t *testing.T) {
 	b.makeDeadLetters("orders", "g", "a")
 	b.env["MORTARMQ_TOKEN_FILE"] = ""
 	for _, line := range []string{"topics create other", "dlq purge orders", "pub other --file " + file} {
-		if out, code := b.run(line); code != exitRefused || out != "mortarmq: AUTH_FAILED: the broker requires a token: set --token-file or MORTARMQ_TOKEN_FILE\n" {
+		if out, code := b.run(line); code != exitRefused || out != "mortarmq: "+errNoToken.Error()+"\n" {
 			t.Errorf("%s without a token: %d %s", line, code, out)
 		}
 	}

@@ -29,12 +29,11 @@ func writeText(t *testing.T, path, text string) {
 // feed runs a command with input, and returns its output. It must succeed.
 func (b *broker) feed(input string, args ...string) string {
 	b.t.Helper()
-	var out, errs testkit.Buffer
-	e := Env{Args: args, Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
-	if code := e.Run(context.Background()); code != exitOK {
-		b.t.Fatalf("%s: exit %d: %s", args, code, errs.String())
+	o := b.exec(input, "", args...)
+	if o.code != exitOK {
+		b.t.Fatalf("%s: exit %d: %s", args, o.code, o.errs)
 	}
-	return out.String()
+	return o.out
 }
 
 // openWithDigests starts a broker that knows those tokens, and returns its log.
@@ -131,7 +130,10 @@ func TestResetTo(t *testing.T) {
 	b := newBroker(t, nil)
 	b.feed("a\nb\nc\n", "pub", "t", "--key", "k")
 	b.feed("", "sub", "t", "--group", "g", "--count", "1")
-	for to, want := range map[string]string{"20261226": "whole backlog of 2 messages", "5": "beyond the end", "4": "", "Earliest": "", "-1w": "", "2001-12-26": "is read as 2001-12-26T00:00:00"} {
+	for to, want := range map[string]string{
+		"20261226": "whole backlog of 2 messages", "5": "beyond the end",
+		"4": "", "Earliest": "", "-1w": "", "2001-12-26": "is read as 2001-12-26T00:00:00",
+	} {
 		o := b.runWith(context.Background(), "groups reset g --dry-run --to "+to, nil, &bytes.Buffer{})
 		if o.code != exitOK || !strings.Contains(o.errs, want) || strings.Contains(o.errs, "warning") != (to == "5" || to == "20261226") {
 			t.Errorf("%s: %+v", to, o)

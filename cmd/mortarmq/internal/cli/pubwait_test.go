@@ -21,8 +21,7 @@ func TestPubSaysWhyItWaits(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	errs := &cancelingBuffer{cancel: cancel}
-	e := Env{Args: []string{"pub", "t"}, Stdin: strings.NewReader("a\nb\n"), Stdout: io.Discard, Stderr: errs,
-		Getenv: func(k string) string { return b.env[k] }}
+	e := Env{Args: []string{"pub", "t"}, Stdin: strings.NewReader("a\nb\n"), Stdout: io.Discard, Stderr: errs, Getenv: b.getenv}
 	if code := e.Run(ctx); code != exitInterrupted || strings.Count(errs.String(), "too many producers are active") != 1 {
 		t.Fatalf("exit %d: %q", code, errs.String())
 	}

@@ -109,7 +109,8 @@ func TestQueueCommands(t *testing.T) {
 	b.prints("dlq redrive jobs --queue", exitOK, "1\t0\n")
 	b.prints("topics purge jobs", exitOK, "4\n")
 
-	b.prints("topics set jobs dead_letter_topic=failed attribute.team=", exitOK, "dead_letter_topic\tfailed\ttopic\nattribute.team\t-\tdefault\n", "does not exist")
+	b.prints("topics set jobs dead_letter_topic=failed attribute.team=", exitOK,
+		"dead_letter_topic\tfailed\ttopic\nattribute.team\t-\tdefault\n", "does not exist")
 	b.prints("topics create failed", exitOK)
 	b.feed("5\n6\n", "pub", "jobs")
 	w.reject("jobs")
@@ -131,7 +132,8 @@ func TestQueueCommands(t *testing.T) {
 	b.stopAndVerify()
 	journals, err := filepath.Glob(b.dir + "/journal/*")
 	b.check(err)
-	b.prints("dump "+journals[0], exitOK, `configure name="jobs" create partitions=0 queue order=key delivery_max_attempts=0 retention_settled=1 attribute="team":"a"`,
+	b.prints("dump "+journals[0], exitOK,
+		`configure name="jobs" create partitions=0 queue order=key delivery_max_attempts=0 retention_settled=1 attribute="team":"a"`,
 		`attribute="team":removed`, "lease partition=0 sequence=1 delivery=", "block partition=0 sequence=3 key_hash=", "(default)", "move ", "to_topic=1")
 }
 

@@ -16,10 +16,7 @@ import (
 func (b *broker) exec(input, line string, more ...string) outcome {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	var out, errs testkit.Buffer
-	e := Env{Args: append(strings.Fields(line), more...), Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Getenv: func(k string) string { return b.env[k] }}
-	code := e.Run(ctx)
-	return outcome{out.String(), errs.String(), code}
+	return b.runArgs(ctx, append(strings.Fields(line), more...), strings.NewReader(input), &testkit.Buffer{})
 }
 
 // expect is exec for a command with a known exit code and start of its output.

@@ -163,7 +163,7 @@ func TestPubSub(t *testing.T) {
 			t.Errorf("%s: reports the created topic: %v", c.line, made)
 		}
 	}
-	e := Env{Args: strings.Fields("sub ordrs --group h --count 1 --exec"), Stderr: &testkit.Buffer{}, Getenv: func(k string) string { return b.env[k] }}
+	e := Env{Args: strings.Fields("sub ordrs --group h --count 1 --exec"), Stderr: &testkit.Buffer{}, Getenv: b.getenv}
 	e.Args = append(e.Args, "echo $MORTARMQ_PARTITION/$MORTARMQ_SEQUENCE/$MORTARMQ_ATTEMPT/$MORTARMQ_KEY/ $(cat)")
 	var out bytes.Buffer
 	e.Stdout = &out

@@ -38,9 +38,11 @@ func TestTLSAndUsers(t *testing.T) {
 	if info, err := os.Stat(token); err != nil || info.Mode().Perm() != 0o600 {
 		t.Fatal(info, err)
 	}
-	users := write("users", []byte(`{"users": [{"name": "u", "digests": ["`+strings.TrimSpace(digest)+`"], "publish": ["t"], "consume": ["t"], "create": ["t"], "delete": ["t"]}]}`))
+	users := write("users", []byte(`{"users": [{"name": "u", "digests": ["`+strings.TrimSpace(digest)+`"],
+		"publish": ["t"], "consume": ["t"], "create": ["t"], "delete": ["t"]}]}`))
 	e, err := embedded.Open(embedded.Options{InMemory: true, Log: slog.New(slog.DiscardHandler), Config: map[string]string{
-		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "users_file": users, "tls_cert_file": cert, "tls_key_file": key, "tls_client_ca_file": cert,
+		"listen_client": "127.0.0.1:0", "listen_admin": "127.0.0.1:0", "users_file": users,
+		"tls_cert_file": cert, "tls_key_file": key, "tls_client_ca_file": cert,
 	}})
 	if err != nil {
 		t.Fatal(err)

@@ -76,7 +76,8 @@ func TestVerifyOddName(t *testing.T) {
 	}
 	b := &broker{t: t}
 	out, code := b.run("verify --json " + dir) // the missing superblock is damage
-	if code != exitRefused || strings.Contains(out, "\ufffd") || !strings.Contains(out, `"path": "dG9waWNzL/8="`) || !strings.Contains(out, `"path_encoding": "base64"`) {
+	isBase64 := strings.Contains(out, `"path": "dG9waWNzL/8="`) && strings.Contains(out, `"path_encoding": "base64"`)
+	if code != exitRefused || strings.Contains(out, "\ufffd") || !isBase64 {
 		t.Errorf("%d %s", code, out)
 	}
 }
@@ -84,7 +85,8 @@ func TestVerifyOddName(t *testing.T) {
 // Goal: plural uses the singular only for 1, and knows nouns that end in "y".
 func TestPlural(t *testing.T) {
 	for want, got := range map[string]string{
-		"1 partition": plural(1, "partition"), "2 partitions": plural(2, "partition"), "0 entries": plural(uint64(0), "entry"), "1 entry": plural(int64(1), "entry"),
+		"1 partition": plural(1, "partition"), "2 partitions": plural(2, "partition"),
+		"0 entries": plural(uint64(0), "entry"), "1 entry": plural(int64(1), "entry"),
 	} {
 		if got != want {
 			t.Errorf("%q", got)

@@ -24,15 +24,7 @@ import (
 
 // work runs `work` with flags and a script for sh.
 func (b *broker) work(ctx context.Context, flags, script string) outcome {
-	var out, errs testkit.Buffer
-	e := Env{Args: append(strings.Fields("work "+flags), "--", "sh", "-c", script), Stdout: &out, Stderr: &errs,
-		Getenv: func(k string) string { return b.env[k] }}
-	code := e.Run(ctx)
-	return outcome{out.String(), errs.String(), code}
-}
-
-func (b *broker) pubText(line, input string) outcome {
-	return b.runWith(context.Background(), line, strings.NewReader(input), &testkit.Buffer{})
+	return b.runArgs(ctx, append(strings.Fields("work "+flags), "--", "sh", "-c", script), nil, &testkit.Buffer{})
 }
 
 // Goal: work gives each job to the command, retries a failure, keeps its text,
@@ -40,7 +32,7 @@ func (b *broker) pubText(line, input string) outcome {
 func TestWork(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
-	if o := b.pubText("pub jobs --queue --key k --header a=b", "good\nflaky\nbad\n"); o.errs != "mortarmq: created queue jobs\n" {
+	if o := b.exec("good\nflaky\nbad\n", "pub jobs --queue --key k --header a=b"); o.errs != "mortarmq: created queue jobs\n" {
 		t.Fatalf("%+v", o)
 	}
 	o := b.work(t.Context(), "jobs --parallel 4 --until-end", `job=$(cat)
@@ -71,7 +63,7 @@ func TestWorkTimeout(t *testing.T) {
 	// On a loaded machine the time may be over before the child is ready.
 	for timeout := time.Second; timeout < time.Minute; timeout *= 2 {
 		topic := fmt.Sprint("slow", timeout)
-		b.pubText("pub --queue "+topic, "job\n")
+		b.exec("job\n", "pub --queue "+topic)
 		o := b.work(t.Context(), fmt.Sprint(topic, " --until-end --timeout ", timeout),
 			`(trap 'echo child ended; exit' TERM; sleep 600 & echo child ready; wait) & wait`)
 		if o.code == exitOK && strings.Count(o.out, "ready") < 2 {
@@ -91,14 +83,14 @@ func TestWorkTimeout(t *testing.T) {
 func TestWorkStops(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
-	b.pubText("pub jobs --key k", "one\ntwo\n")
+	b.exec("one\ntwo\n", "pub jobs --key k")
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	proceed := filepath.Join(t.TempDir(), "proceed")
 	out := &cancelingBuffer{cancel: interrupt}
 	errs := &watchingBuffer{text: "waiting for 1 running job", seen: func() { _ = os.WriteFile(proceed, nil, 0o600) }}
 	e := Env{Args: []string{"work", "jobs", "--", "sh", "-c", `echo begun; until [ -e "$0" ]; do sleep 0.02; done; cat`, proceed},
-		Stdout: out, Stderr: errs, Getenv: func(k string) string { return b.env[k] }}
+		Stdout: out, Stderr: errs, Getenv: b.getenv}
 	if code := e.Run(ctx); code != exitOK || out.String() != "begun\none" {
 		t.Fatalf("exit %d: %q, %q", code, out.String(), errs.String())
 	}
@@ -157,7 +149,7 @@ func (b *watchingBuffer) Write(p []byte) (int, error) {
 func TestWorkRefused(t *testing.T) {
 	t.Parallel()
 	b := newBroker(t, nil)
-	b.pubText("pub jobs", "one\n")
+	b.exec("one\n", "pub jobs")
 	b.run("sub jobs --group log --count 1")
 	for _, c := range []struct {
 		line, text string
@@ -174,7 +166,8 @@ func TestWorkRefused(t *testing.T) {
 		}
 	}
 	b.env["MORTARMQ_ADMIN"] = b.addr // which is no admin port
-	if o := b.work(t.Context(), "jobs --until-end", `echo $(cat) $MORTARMQ_ATTEMPT`); o.out != "one 1\n" || !strings.Contains(o.errs, "will not wait for retries") {
+	o := b.work(t.Context(), "jobs --until-end", `echo $(cat) $MORTARMQ_ATTEMPT`)
+	if o.out != "one 1\n" || !strings.Contains(o.errs, "will not wait for retries") {
 		t.Errorf("%+v", o)
 	}
 }
@@ -192,7 +185,7 @@ func TestPubIDs(t *testing.T) {
 		{"--id-field n", `{"m":1}`, "0\t0\t0\t0", `line 1: it has no id in the field "n"`},
 		{"--id-field n", `{"n":"` + strings.Repeat("x", 257) + `"}`, "0\t0\t0\t0", "at most 256"},
 	} {
-		o := b.pubText("pub jobs "+c.flags, c.input)
+		o := b.exec(c.input, "pub jobs "+c.flags)
 		if !strings.HasPrefix(o.out, c.counts) || !strings.Contains(o.errs, c.errs) || (o.code == exitOK) != (c.errs == "") {
 			t.Errorf("%s: %+v", c.flags, o)
 		}
