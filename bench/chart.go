@@ -34,7 +34,8 @@ func drawChart(tables []*table) []byte {
 				if strings.HasPrefix(row, "MortarMQ") {
 					colour = "#b5482a"
 				}
-				body = fmt.Appendf(body, `<text x="%d" y="%d">%s</text><rect x="%d" y="%d" width="%d" height="14" fill="%s"/><text x="%d" y="%d">%s</text>`+"\n",
+				body = fmt.Appendf(body, `<text x="%d" y="%d">%s</text>`+
+					`<rect x="%d" y="%d" width="%d" height="14" fill="%s"/><text x="%d" y="%d">%s</text>`+"\n",
 					x, y, html.EscapeString(row), x+labels, y-12, length, colour, x+labels+length+5, y, figure(value))
 			}
 			bottom = max(bottom, y)

@@ -14,8 +14,8 @@ const (
 	columnWork    = "receive and ack"
 )
 
-// backlogMin is the least that a broker gets to consume, however slowly it
-// takes publishes.
+// backlogMin is the smallest backlog that a broker has to consume, however
+// slowly it accepts publishes.
 const backlogMin = 20_000
 
 var brokers = []contestant{

@@ -13,10 +13,10 @@ import (
 // errLeftOut is in the error of a contestant that cannot take part.
 var errLeftOut = errors.New("left out")
 
-// server is a contestant that runs.
+// server is a running broker.
 type server interface {
 	io.Closer
-	// makeQueue makes an empty queue, and returns what removes it.
+	// makeQueue makes an empty queue, and returns a function that removes it.
 	makeQueue(ctx context.Context, name string) (remove func(), err error)
 	dial(ctx context.Context, queue string) (connection, error)
 }
@@ -40,7 +40,7 @@ type contestant struct {
 	start func(r *run, ctx context.Context, p *processes, nodes int) (server, error)
 }
 
-// entrant is a contestant with its servers.
+// entrant is a contestant whose servers are running.
 type entrant struct {
 	name string
 	server

@@ -37,7 +37,7 @@ type run struct {
 	charted []*table
 }
 
-// measurements are what a run can do, in its order.
+// measurements lists the benchmarks in the order in which they run.
 var measurements = []struct {
 	name string
 	run  func(*run, context.Context) error
@@ -56,7 +56,7 @@ func main() {
 	}
 }
 
-// roles are the servers that this program starts itself as.
+// roles are the helper servers for which this program re-executes itself.
 var roles = map[string]func(args []string) error{"serve-ceiling": serveCeiling, "serve-empty": serveEmpty}
 
 func measure() error {

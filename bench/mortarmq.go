@@ -69,7 +69,7 @@ func (r *run) startMortar(ctx context.Context, p *processes, nodes int, u use, f
 	return m, m.launch(ctx)
 }
 
-// launch starts all nodes, and waits until they take a change.
+// launch starts all nodes, and waits until they accept a write.
 func (m *mortar) launch(ctx context.Context) error {
 	for _, args := range m.args {
 		if err := m.start(nil, m.program, args...); err != nil {

@@ -18,7 +18,7 @@ type request struct {
 	done  func(error)
 }
 
-// pipelineMax is more than any load keeps under way.
+// pipelineMax exceeds the number of requests that any load has in flight.
 const pipelineMax = 1 << 14
 
 func dialPipeline(addr string, write func(*bufio.Writer, []byte), read func(*bufio.Reader) error) (*pipeline, error) {

@@ -98,7 +98,7 @@ func (p *processes) residentBytes() int64 {
 	return resident * int64(os.Getpagesize())
 }
 
-// diskBytes returns what the files of all servers take.
+// diskBytes returns the disk space that all servers use.
 func (p *processes) diskBytes() (sum int64) {
 	_ = filepath.Walk(p.dir, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil { // a server may remove a file meanwhile

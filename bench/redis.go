@@ -61,7 +61,10 @@ func (s *redisServer) dial(_ context.Context, queue string) (connection, error) 
 }
 
 func (c *redisConn) work(ctx context.Context, slots int, got func([]byte)) error {
-	read := &redis.XReadGroupArgs{Group: c.queue, Consumer: c.LocalAddr().String(), Streams: []string{c.queue, ">"}, Count: int64(slots), Block: 100 * time.Millisecond}
+	read := &redis.XReadGroupArgs{
+		Group: c.queue, Consumer: c.LocalAddr().String(), Streams: []string{c.queue, ">"},
+		Count: int64(slots), Block: 100 * time.Millisecond,
+	}
 	for {
 		streams, err := c.client.XReadGroup(ctx, read).Result()
 		if errors.Is(err, redis.Nil) {

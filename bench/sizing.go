@@ -13,8 +13,8 @@ import (
 
 const mebibyte = 1 << 20
 
-// noteSize notes what a node takes while clients are connected. Then it closes
-// them, and notes how long the node needs after a kill until it takes a change.
+// noteSize records a node's resource use while clients are connected. Then it
+// closes them, and times how soon after a kill the node accepts a write.
 func noteSize(ctx context.Context, m *mortar, clients []connection, t *table, row string) error {
 	t.add(row, "memory MiB", float64(m.residentBytes())/mebibyte)
 	closeAll(clients)

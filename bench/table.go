@@ -51,7 +51,7 @@ func (t *table) print() {
 	}
 }
 
-// figure prints a number with no more digits than a run can tell.
+// figure formats a number with only the digits that a run can measure.
 func figure(x float64) string {
 	switch {
 	case x < 1:

@@ -42,7 +42,8 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
-	fmt.Fprintf(out, "%s, %d cores, client and server in one process, %d rounds of %v: median (range)\n", runtime.Version(), runtime.GOMAXPROCS(0), *rounds, *each)
+	fmt.Fprintf(out, "%s, %d cores, client and server in one process, %d rounds of %v: median (range)\n",
+		runtime.Version(), runtime.GOMAXPROCS(0), *rounds, *each)
 	fmt.Fprintf(out, benchRow, "transport", "in flight", "bytes", "of", "requests/s", "range", "p99", "cpu", "of bare")
 	for _, t := range *transports {
 		for _, size := range *sizes {

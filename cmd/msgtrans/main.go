@@ -67,7 +67,8 @@ func main() {
 	switch {
 	case err == nil, errors.Is(err, pflag.ErrHelp):
 	case errors.Is(err, errUsage):
-		fmt.Fprintln(os.Stderr, "msgtrans: "+terminal.Escape(explain(err))+"\nmsgtrans --help lists the commands, msgtrans COMMAND --help the options of a command")
+		fmt.Fprintln(os.Stderr, "msgtrans: "+terminal.Escape(explain(err)))
+		fmt.Fprintln(os.Stderr, "msgtrans --help lists the commands, msgtrans COMMAND --help the options of a command")
 		stop()
 		os.Exit(2)
 	default:

@@ -31,7 +31,7 @@ func (c *call) adminClient(ctx context.Context) (*admin.Client, error) {
 	return admin.New(admin.Options{Addrs: addrs, TokenFunc: c.credentials.token, TLSFunc: c.credentials.tlsFunc(), RetryTimeout: startingTimeout})
 }
 
-// withAdmin makes a command of a function that uses the admin port.
+// withAdmin turns a function that uses the admin port into a command.
 func withAdmin(run func(context.Context, *call, *admin.Client) error) func(context.Context, *call) error {
 	return func(ctx context.Context, c *call) error {
 		a, err := c.adminClient(ctx)
@@ -51,7 +51,7 @@ func fitsHTTP(token string) bool {
 	return !strings.ContainsFunc(token, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f })
 }
 
-// adminError adds to an error of the admin port which flag may help. A request
+// adminError adds a hint about flags to an error of the admin port. A request
 // that the port calls malformed is wrong usage.
 func (c *call) adminError(err error) error {
 	var refused *client.Error

@@ -56,8 +56,8 @@ func restoreBackup(ctx context.Context, c *call) error {
 // topicsNamedMax bounds the topics that a warning names.
 const topicsNamedMax = 5
 
-// warnOfExpiry says what retention will take from a restored directory. That is
-// whole by now, so an error here does not fail the command.
+// warnOfExpiry says what retention will remove from a restored directory. The
+// restore is complete by now, so an error here does not fail the command.
 func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
 	remedy := fmt.Sprintf("to keep them, restore with --pause-retention, or create the file %s before the start", filepath.Join(dataDir, backup.PauseName))
 	switch e, err := backup.Expires(ctx, dataDir, time.Now()); {
@@ -67,7 +67,8 @@ func (c *call) warnOfExpiry(ctx context.Context, dataDir string) {
 		if len(e.Topics) > topicsNamedMax {
 			e.Topics = append(e.Topics[:topicsNamedMax], "...")
 		}
-		c.notef("warning: the first start will remove %d of %s for their age, in %s; %s", e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
+		c.notef("warning: the first start will remove %d of %s for their age, in %s; %s",
+			e.Removed, plural(e.Messages, "message"), strings.Join(e.Topics, ", "), remedy)
 	case e.ByBroker > 0:
 		c.notef("if the broker's configuration has keys for retention, the first start may remove up to %s; %s", plural(e.ByBroker, "message"), remedy)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // consumeColumns are the columns of bench --consume.
-var consumeColumns = []string{"members", "publish_per_second", "consume_per_second", "consume_min", "consume_max", "ratio", "ratio_min", "ratio_max", "e2e_p50_us", "e2e_p99_us"}
+var consumeColumns = columnList("members publish_per_second consume_per_second consume_min consume_max ratio ratio_min ratio_max e2e_p50_us e2e_p99_us")
 
 // consumeFigures are the results of all runs with one number of members.
 type consumeFigures struct {

@@ -68,11 +68,13 @@ func (c *call) leaderAddr(ctx context.Context, addrs []string) (string, error) {
 		return "", err
 	}
 	found := make(chan string, 1)
-	cl, err := client.Dial(ctx, client.Options{Addrs: addrs, Token: token, TLS: c.credentials.tlsConfig(), DialTimeout: dialTimeout, OnConnection: func(addr string, err error) {
+	o := client.Options{Addrs: addrs, Token: token, TLS: c.credentials.tlsConfig(), DialTimeout: dialTimeout}
+	o.OnConnection = func(addr string, err error) {
 		if err == nil && len(found) == 0 {
 			found <- addr
 		}
-	}})
+	}
+	cl, err := client.Dial(ctx, o)
 	if err != nil {
 		return "", err
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // queueColumns are the columns of bench --queue.
-var queueColumns = []string{"workers", "slots", "jobs_per_second", "jobs_min", "jobs_max", "group_per_second", "ratio", "ratio_min", "ratio_max", "e2e_p50_us", "e2e_p99_us"}
+var queueColumns = columnList("workers slots jobs_per_second jobs_min jobs_max group_per_second ratio ratio_min ratio_max e2e_p50_us e2e_p99_us")
 
 // queueLatencyRate is how many jobs a second are published while their latency
 // is measured.

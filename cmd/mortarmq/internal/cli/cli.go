@@ -54,8 +54,8 @@ type call struct {
 	json      bool
 	values    any // the values of the command's own flags
 
-	ofQueue      bool // --queue stands for a default group
-	namedLetters bool // --named of a dlq command
+	ofQueue  bool // --queue stands for a default group
+	namedDLQ bool // --named of a dlq command
 
 	credentials credentials // of tokenFile and tlsFlags
 

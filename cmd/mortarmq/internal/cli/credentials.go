@@ -31,8 +31,8 @@ type credentials struct {
 	verbatim string
 }
 
-// token returns the token of --token-file. It also loads TLS, so nothing gets
-// the token without what protects it.
+// token returns the token of --token-file. It also loads TLS, so that no caller
+// sends the token unencrypted by mistake.
 func (c *call) token(ctx context.Context) (string, error) {
 	if c.tokenFile == "" && c.tlsFlags == (tlsFlags{}) {
 		return "", nil
@@ -145,7 +145,7 @@ func (cr *credentials) tryVerbatim(err error, sendable func(string) bool) bool {
 	return true
 }
 
-// explain adds to the refusal of a token what is odd about its file.
+// explain adds any oddity of the token file to the error of a refused token.
 func (cr *credentials) explain(err error) error {
 	if !errors.Is(err, client.ErrUnauthorized) {
 		return err

@@ -41,7 +41,7 @@ func (c *call) groupOfTopic(group string) (string, error) {
 	case group != "":
 		return "", usagef("--group and --queue cannot be combined: each names one group")
 	}
-	return admin.DefaultGroup(c.topicOfLetters()), nil
+	return admin.DefaultGroup(c.dlqTopic()), nil
 }
 
 // groupCell is a cell with the name of a group. In JSON it stays as it is.

@@ -54,7 +54,7 @@ func (c *call) reportConnections(ctx context.Context) func(string, error) {
 			}
 		case !connected && strings.Contains(err.Error(), "the leader is at "): // a follower
 		case knowsNoLeader(err) && !toldNoLeader:
-			// Only the first loss of a row is told, but this one has the cause.
+			// Repeated failures are not printed, but this one names the cause.
 			toldNoLeader = true
 			c.lost.Store(true)
 			c.notef("no connection to %s (%s: %s), trying again", addr, errorText(err), hintNoLeader)

@@ -69,8 +69,8 @@ const redriveToHelp = "redrive_to is where dlq redrive would publish it without 
 // topicCells returns the cells source_topic and redrive_to.
 func (c *call) topicCells(d *api.DeadLetter) []any {
 	source := d.SourceTopic
-	if !c.namedLetters {
-		source = c.topicOfLetters()
+	if !c.namedDLQ {
+		source = c.dlqTopic()
 	}
 	destination := source
 	if d.RedriveTo != nil {
@@ -82,8 +82,8 @@ func (c *call) topicCells(d *api.DeadLetter) []any {
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
 	t := c.table()
-	c.noteNamedLetters(ctx, a)
-	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Named: c.namedLetters}
+	c.noteDeadLetterTopic(ctx, a)
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Named: c.namedDLQ}
 	row := func(d *api.DeadLetter) error {
 		t.row(append(deadLetterCells(d), c.topicCells(d)...)...)
 		return nil
@@ -114,8 +114,8 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d))...)
 		return nil
 	}
-	c.noteNamedLetters(ctx, a)
-	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true, Named: c.namedLetters}
+	c.noteDeadLetterTopic(ctx, a)
+	query := admin.DeadLetterOptions{Max: 1000, State: o.state, Values: true, Named: c.namedDLQ}
 	if !one {
 		if err := c.eachDeadLetter(ctx, a, query, row, t.stream); err != nil {
 			return err

@@ -11,20 +11,20 @@ import (
 
 // namedFlag defines --named for a dlq command.
 func namedFlag(f *pflag.FlagSet, c *call) {
-	f.BoolVar(&c.namedLetters, "named", false, "TOPIC is the dead_letter_topic of other topics: use its own messages, not those of its twin")
+	f.BoolVar(&c.namedDLQ, "named", false, "TOPIC is the dead_letter_topic of other topics: use its own messages, not those of TOPIC.dlq")
 }
 
-// topicOfLetters returns the topic of a dlq command, which may name its twin.
-func (c *call) topicOfLetters() string { return strings.TrimSuffix(c.args[0], ".dlq") }
+// dlqTopic returns the topic of a dlq command, without a suffix .dlq.
+func (c *call) dlqTopic() string { return strings.TrimSuffix(c.args[0], ".dlq") }
 
-// noteNamedLetters says where the dead letters of a topic are, if they do not
-// go to the twin that a dlq command is about to use.
-func (c *call) noteNamedLetters(ctx context.Context, a *admin.Client) {
-	if c.namedLetters {
+// noteDeadLetterTopic warns if a topic's dead letters go to a named topic,
+// because the dlq command is about to use TOPIC.dlq.
+func (c *call) noteDeadLetterTopic(ctx context.Context, a *admin.Client) {
+	if c.namedDLQ {
 		return
 	}
 	// The command itself reports an error, and an older broker has no queues.
-	if q, _ := a.Queue(ctx, c.topicOfLetters()); q.DeadLetterTopic != "" {
+	if q, _ := a.Queue(ctx, c.dlqTopic()); q.DeadLetterTopic != "" {
 		c.notef("the dead letters of %q go to topic %q now: use that name and --named for them", q.Name, q.DeadLetterTopic)
 	}
 }

@@ -59,7 +59,8 @@ func groupsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 func groupsResetFlags(f *pflag.FlagSet, c *call) {
 	o := &admin.ResetOptions{}
 	c.values = o
-	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31, 2026-01-31T12:00:00Z, -15m or -7d, which means the first message that is not older")
+	f.StringVar(&o.To, "to", "", "earliest, latest, a sequence, or a time such as 2026-01-31, 2026-01-31T12:00:00Z, -15m or -7d, "+
+		"which means the first message that is not older")
 	partitionsFlag(f, &o.Partitions)
 	f.BoolVar(&o.DryRun, "dry-run", false, "print where the group would go, and change nothing")
 	queueFlag(f, c)

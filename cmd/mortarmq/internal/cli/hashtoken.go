@@ -29,7 +29,8 @@ func hashToken(_ context.Context, c *call) error {
 		return usagef("the token is longer than 65535 bytes")
 	}
 	if verbatim := verbatimToken(data); verbatim != token {
-		c.notef("warning: white space around the token and a byte order mark are left out, and UTF-16 is decoded; for a client that sends the bytes as they are, the digest is %x", sha256.Sum256([]byte(verbatim)))
+		c.notef("warning: white space around the token and a byte order mark are left out, and UTF-16 is decoded; "+
+			"for a client that sends the bytes as they are, the digest is %x", sha256.Sum256([]byte(verbatim)))
 	}
 	sum := sha256.Sum256([]byte(token))
 	_, err = fmt.Fprintln(c.Stdout, hex.EncodeToString(sum[:]))

@@ -26,7 +26,7 @@ func (e *Env) notef(format string, args ...any) {
 // output, for example to a pipe that nobody reads.
 const outputTimeout = time.Second
 
-// watchedWriter knows whether a write to it is under way. A write to a pipe
+// watchedWriter tracks whether a write is in progress. A write to a pipe
 // cannot be interrupted, so the command is left running when its write blocks.
 type watchedWriter struct {
 	io.Writer

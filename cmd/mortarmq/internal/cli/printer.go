@@ -54,7 +54,8 @@ func (p *printer) record(r *api.Record) error {
 		return fmt.Errorf("message %d of partition %d: %w", r.Sequence, r.Partition, err)
 	}
 	return p.print(&message{
-		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, key: key, value: value, headers: r.Headers,
+		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq,
+		key: key, value: value, headers: r.Headers,
 	})
 }
 

@@ -67,7 +67,7 @@ func (l jsonLine) text(name string) (text string) {
 	return text
 }
 
-// parse takes m.Value for a line, and sets in m what the line gives.
+// parse reads m.Value as a line of JSON, and fills in m from its fields.
 func (j *jsonInput) parse(m *client.Message) (err error) {
 	var line jsonLine
 	err = json.Unmarshal(m.Value, &line)

@@ -56,8 +56,8 @@ func (l *pubLines) scan() bool {
 	for l.scanner.Scan() && l.scanner.Err() == nil {
 		l.number++
 		l.line = l.scanner.Bytes()
-		// A mark is no part of a key or of JSON. Files that were joined have
-		// one in the middle.
+		// A byte order mark is not part of a key or of JSON. Concatenated files
+		// have one in the middle.
 		if l.o.text || l.o.separator != "" || l.o.json.used() {
 			l.line = bytes.TrimPrefix(l.line, []byte(textfile.BOM))
 		}
@@ -69,8 +69,8 @@ func (l *pubLines) scan() bool {
 	return false
 }
 
-// isFiller reports whether the line is blank and cannot be a message. A plain
-// line can be: it is an empty one.
+// isFiller reports whether the line is blank and is skipped. Without JSON or a
+// key separator, a blank line is a message like any other.
 func (l *pubLines) isFiller() bool {
 	if len(bytes.TrimSpace(l.line)) > 0 {
 		return false
@@ -79,7 +79,7 @@ func (l *pubLines) isFiller() bool {
 }
 
 func (l *pubLines) warnOfQuirk() {
-	// With any other separator an empty key is plain to see, and is meant.
+	// With any other separator an empty key is visible, so it is deliberate.
 	if !l.warnedOfKey && l.o.separator == " " && l.line[0] == ' ' {
 		l.warnedOfKey = true
 		fmt.Fprintf(l.stderr, "mortarmq: warning: line %d begins with a space, which is the key separator, so it has no key\n", l.number)

@@ -31,9 +31,9 @@ const keylessRun = 32
 //
 // The broker answers SEQ_EXPIRED for a message that it stored long ago, and
 // also if it has forgotten the producer. It stores sequences without holes, so
-// a later OK in the partition proves the first. Until then such a message is in
-// doubt. Nothing is in doubt at the end of a complete repeat, because the last
-// message of each partition is new, or within the deduplication window.
+// a later OK in the partition proves that the message is stored. Until then the
+// message is in doubt. None is at the end of a complete repeat, because each
+// partition's last message is new or within the deduplication window.
 type repeatableLoad struct {
 	producer *client.Producer
 	counts   *pubCounts
@@ -74,5 +74,6 @@ func (l *repeatableLoad) end() error {
 	if l.counts.failed.Add(n) > n || n == 0 { // another failure is the cause
 		return nil
 	}
-	return fmt.Errorf("SEQ_EXPIRED: the broker cannot tell whether it has %s: this --producer-id was used for a longer input, or was forgotten meanwhile", plural(n, "message"))
+	return fmt.Errorf("SEQ_EXPIRED: the broker cannot tell whether it has %s: "+
+		"this --producer-id was used for a longer input, or was forgotten meanwhile", plural(n, "message"))
 }

@@ -48,7 +48,8 @@ func selectFlags(f *pflag.FlagSet, c *call) {
 func dlqRedriveFlags(f *pflag.FlagSet, c *call) {
 	selectFlags(f, c)
 	f.Func("to", "publish them to this `topic`, which must exist", setName(&c.values.(*selectOptions).to))
-	f.BoolVar(&c.values.(*selectOptions).onlyFailedGroup, "only-failed-group", false, "deliver each only to the group that gave it up; the other groups skip it")
+	f.BoolVar(&c.values.(*selectOptions).onlyFailedGroup, "only-failed-group", false,
+		"deliver each only to the group that gave it up; the other groups skip it")
 }
 
 func setName(name *string) func(string) error {
@@ -101,7 +102,7 @@ func (c *call) selection(o *selectOptions) (s admin.Selection, err error) {
 	return s, err
 }
 
-// describe names the selected dead letters in a question.
+// describe names the selected dead letters, for the confirmation prompt.
 func (o *selectOptions) describe(ofQueue bool) string {
 	text := "all live dead letters"
 	if o.Limit > 0 {
@@ -121,14 +122,14 @@ func (o *selectOptions) describe(ofQueue bool) string {
 
 func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
-	if c.namedLetters {
+	if c.namedDLQ {
 		return c.redriveNamed(ctx, a, o)
 	}
 	selected, err := c.selection(o)
 	if err != nil {
 		return err
 	}
-	c.noteNamedLetters(ctx, a)
+	c.noteDeadLetterTopic(ctx, a)
 	var r api.Redriven
 	switch {
 	case o.onlyFailedGroup && o.to != "":
@@ -152,23 +153,24 @@ func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 // warnOfOtherGroups warns if groups get redriven messages that they may have
 // handled already. failed is the selected group, or "".
 func (c *call) warnOfOtherGroups(ctx context.Context, a *admin.Client, failed string) {
-	topic := c.topicOfLetters()
+	topic := c.dlqTopic()
 	groups, _ := a.Groups(ctx, topic) // the redrive is done, with or without a warning
 	if len(groups) > 1 || len(groups) == 1 && failed != "" && groups[0].Group != failed {
-		c.notef("warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; --only-failed-group has the others skip them", topic, plural(uint64(len(groups)), "group"))
+		c.notef("warning: topic %q has %s, and each gets the redriven messages, also if it has handled them; "+
+			"--only-failed-group has the others skip them", topic, plural(uint64(len(groups)), "group"))
 	}
 }
 
 func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
-	if c.namedLetters {
+	if c.namedDLQ {
 		return c.purgeNamed(ctx, a, o)
 	}
 	selected, err := c.selection(o)
 	if err != nil {
 		return err
 	}
-	c.noteNamedLetters(ctx, a)
+	c.noteDeadLetterTopic(ctx, a)
 	if err := c.confirm(ctx, "Discard %s of topic %q at %s?", o.describe(c.ofQueue), c.args[0], c.admin); err != nil {
 		return err
 	}

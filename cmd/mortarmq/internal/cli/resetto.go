@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/units"
 )
 
-// resolveResetTo rewrites o.To as every broker reads it, and warns if it is
-// probably not what was meant. The broker refuses what is malformed.
+// resolveResetTo rewrites o.To in a form that brokers of every release accept,
+// and warns if it is probably a mistake. The broker refuses a malformed value.
 func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.ResetOptions) {
 	o.To = strings.TrimSpace(o.To)
 	if word := strings.ToLower(o.To); word == "earliest" || word == "latest" {
@@ -23,8 +23,8 @@ func (c *call) resolveResetTo(ctx context.Context, a *admin.Client, o *admin.Res
 		c.warnIfBeyondEnd(ctx, a, o, sequence)
 		return
 	}
-	// A relative time counts on the broker's clock, which has stamped the
-	// messages. A time without a zone is in the operator's.
+	// A relative time uses the broker's clock, which has stamped the
+	// messages. A time without a zone is local time.
 	now := time.Now()
 	t, err := units.Time(o.To, now)
 	if err != nil || units.IsRelative(o.To) {
@@ -51,7 +51,7 @@ func (c *call) warnIfBeyondEnd(ctx context.Context, a *admin.Client, o *admin.Re
 		}
 	}
 	if sequence > last+1 {
-		c.notef("warning: %d is taken for a sequence, and is beyond the end of every partition (%d): that skips the whole backlog of %s. A time is written 2026-01-31, -15m or @SECONDS",
-			sequence, last, plural(lag, "message"))
+		c.notef("warning: %d is taken for a sequence, and is beyond the end of every partition (%d): that skips the whole backlog of %s. "+
+			"A time is written 2026-01-31, -15m or @SECONDS", sequence, last, plural(lag, "message"))
 	}
 }

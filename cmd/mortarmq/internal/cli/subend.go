@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// endPollInterval is the pause between two looks at whether a sub is over.
+// endPollInterval is the pause between two checks of --until-end.
 const endPollInterval = 100 * time.Millisecond
 
 // watchEnd returns a function that stops the sub when its group has settled all
@@ -44,7 +44,8 @@ func (s *subscriber) watchEnd(ctx context.Context) (func(), error) {
 	}, nil
 }
 
-// reached reports whether a group has settled what its partitions had at start.
+// reached reports whether a group has settled every message that its partitions
+// had at the start.
 func reached(now, start []api.GroupPartition) bool {
 	for i, p := range now {
 		if p.Lag > 0 && i < len(start) && p.Floor < start[i].LastSeq {
@@ -54,8 +55,8 @@ func reached(now, start []api.GroupPartition) bool {
 	return len(now) > 0
 }
 
-// watchIdle stops the sub when it has had nothing to do for --max-wait. Without
-// a connection that says nothing about the topic, and is an error.
+// watchIdle stops the sub when it has been idle for --max-wait. If there is no
+// connection then, the topic may still have messages, so that is an error.
 func (s *subscriber) watchIdle(ctx context.Context) {
 	for wait := s.o.maxWait; sleepUntil(ctx, time.Now().Add(wait)) == nil; {
 		s.mu.Lock()

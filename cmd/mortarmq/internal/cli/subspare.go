@@ -8,7 +8,7 @@ import (
 )
 
 // A sub reports that it has no partition after spareChecks checks in a row.
-// That is longer than a usual rebalance, or a group's hold after a restart.
+// That is longer than a usual rebalance, or a group's wait after a restart.
 const (
 	spareChecks        = 6
 	spareCheckInterval = 500 * time.Millisecond
@@ -25,5 +25,6 @@ func (s *subscriber) watchSpare(ctx context.Context, consumer *client.Consumer) 
 			n = 0
 		}
 	}
-	s.c.notef("this member of group %s has no partition, and waits until another member gives one up; to let any free worker take the next job, use mortarmq work", s.o.group)
+	s.c.notef("this member of group %s has no partition, and waits until another member gives one up; "+
+		"to let any free worker take the next job, use mortarmq work", s.o.group)
 }

@@ -104,8 +104,8 @@ func (o *tailOptions) query() (admin.SearchOptions, error) {
 	return q, nil
 }
 
-// tailPage reads a page, and moves q behind it. It reports whether the next one
-// should be read at once.
+// tailPage reads a page, and advances q past it. It reports whether the next
+// one should be read at once.
 func tailPage(ctx context.Context, a *admin.Client, topic string, q *admin.SearchOptions) (page api.Tail, more bool, err error) {
 	// Older brokers have no search, so it is used only where it is needed.
 	if q.Key == "" && q.Text == "" && len(q.Headers) == 0 && q.Since.IsZero() {

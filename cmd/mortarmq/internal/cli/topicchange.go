@@ -14,14 +14,14 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// The keys of topics set that are no settings.
+// The keys of topics set that are not in the table of settings.
 const (
 	keyDeadLetterTopic = "dead_letter_topic"
 	keyAttribute       = "attribute."
 )
 
 const topicKeysHelp = `
-  dead_letter_topic      topic that gets the dead letters in place of the twin
+  dead_letter_topic      topic that gets the dead letters in place of NAME.dlq
   attribute.NAME         text that the topic keeps for its users; an empty VALUE removes it`
 
 // parseTopicChange reads and checks the KEY=VALUE arguments of a topic.
@@ -58,7 +58,7 @@ func onlySettings(change *api.TopicChange) bool {
 	return change.DeadLetterTopic == nil && change.Attributes == nil
 }
 
-// topicsSet prints all settings, and behind them what else it has changed.
+// topicsSet prints all settings, and then the other keys that it has changed.
 func topicsSet(ctx context.Context, c *call, a *admin.Client) error {
 	change, err := parseTopicChange(c.args[1:])
 	if err != nil {

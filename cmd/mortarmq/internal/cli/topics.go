@@ -117,7 +117,8 @@ func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 		if b := topic.Backlog; b != nil {
 			ready, inFlight, delayed, blocked = b.Ready, b.InFlight, b.Delayed, b.Blocked
 		}
-		t.row(topic.Name, topic.Partitions, topic.State, topic.CreatedEpoch, cmp.Or(topic.Kind, api.KindLog), ready, inFlight, delayed, topic.DeadLetters, blocked)
+		t.row(topic.Name, topic.Partitions, topic.State, topic.CreatedEpoch, cmp.Or(topic.Kind, api.KindLog),
+			ready, inFlight, delayed, topic.DeadLetters, blocked)
 	}
 	return t.print()
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
-// watch does what work needs the admin port for: the hint on retention, and the
-// end of --until-end, at which it calls stop. A worker may lack that port.
+// watch prints the hint on retention, and with --until-end calls stop when no
+// job is left. Both use the admin port, which a worker may be unable to reach.
 func (r *jobRunner) watch(ctx context.Context, stop func()) {
 	c := r.c
 	a, queue, err := r.describe(ctx)

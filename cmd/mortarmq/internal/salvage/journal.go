@@ -12,9 +12,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// identity is what a request in the journal has in common with its record.
+// identity matches a request in the journal with its stored record.
 type identity struct {
-	digest [16]byte // of place, producer and content
+	digest [16]byte // of partition, producer and content
 	// timestamp is 0 for the publish of a producer, which may repeat it later.
 	timestamp uint64
 }
@@ -35,7 +35,7 @@ func identify(m *Message) identity {
 func requests(e *op.Entry) iter.Seq2[identity, *Message] {
 	return func(yield func(identity, *Message) bool) {
 		var o op.Op
-		// The entry has passed its checksum, so an error is that of yield.
+		// The entry has passed its checksum, so the only error is errStop.
 		_ = e.Each(&o, func(int) error {
 			m := Message{
 				TopicID: o.Topic, Partition: o.Partition, Timestamp: o.Timestamp,
@@ -86,7 +86,7 @@ func (s *salvager) countRecord(m *Message) {
 	}
 }
 
-// reportJournal reports the messages that no record had.
+// reportJournal reports the messages that only the journal has.
 func (s *salvager) reportJournal() error {
 	reported := func(string, int, error) {} // by surveyJournal
 	for e := range s.entries(reported) {
@@ -99,7 +99,7 @@ func (s *salvager) reportJournal() error {
 				s.inRecords[id]--
 				continue
 			case e.Header.Number <= s.super.CheckpointOp && !s.recordsLost:
-				// It would have a record, had it not been refused or removed.
+				// The checkpoint covers it, so it was refused or removed.
 				continue
 			case repeatable:
 				s.inRecords[id] = 1

@@ -11,15 +11,14 @@ import (
 )
 
 // topicNames knows the names of topics. A topic's id follows from the order of
-// creation, so no op counts after a gap: it could name the wrong topic.
+// creation, so ops after a gap are ignored: they could name the wrong topic.
 type topicNames struct {
 	machine *machine.Machine
 	next    op.Number // the entry of the journal that may follow; 0 for none
-	// last is what the metadata log has of the entry next. That may be only a
-	// part, so the journal's copy is preferred.
+	// last holds the metadata log's records of entry number next. They may be
+	// incomplete, so the journal's copy is preferred.
 	last []format.MetadataRecord
-	// After the entry unsureFrom any id may be another topic's. 0: there is
-	// none.
+	// After entry unsureFrom, any topic id may have been reused. 0 means never.
 	unsureFrom op.Number
 }
 
@@ -30,11 +29,11 @@ func (n *topicNames) of(id op.TopicID, generation op.Generation) string {
 	return ""
 }
 
-// noGeneration is that of no topic.
+// noGeneration matches no topic.
 const noGeneration = ^op.Generation(0)
 
-// generationAt returns the generation of the topic that has an id now, if the
-// ops of an entry are for that one.
+// generationAt returns the generation of the topic that now has id. It returns
+// noGeneration if the entry may refer to another topic with the same id.
 func (n *topicNames) generationAt(id op.TopicID, entry op.Number) op.Generation {
 	generation := n.machine.View().Generation(id)
 	if entry <= op.Number(generation) || n.unsureFrom != 0 && entry > n.unsureFrom {
@@ -43,7 +42,7 @@ func (n *topicNames) generationAt(id op.TopicID, entry op.Number) op.Generation 
 	return generation
 }
 
-// noteReuse notes an entry after a gap that may give an id again.
+// noteReuse records the first entry after a gap that may reuse a topic id.
 func (n *topicNames) noteReuse(e *op.Entry) {
 	var o op.Op
 	_ = e.Each(&o, func(int) error { // it has passed its checksum

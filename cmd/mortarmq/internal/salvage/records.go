@@ -12,7 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// partitionKey names a partition of one of the topics that have had an id.
+// partitionKey names a partition. The generation tells apart the topics that
+// have had the same id.
 type partitionKey struct {
 	topic      op.TopicID
 	generation op.Generation
@@ -36,7 +37,7 @@ func sharedKey(b []byte) (k partitionKey, ok bool) {
 	return k, true
 }
 
-// run is records of one partition that follow each other in a file.
+// run is a series of consecutive records of one partition in one file.
 type run struct {
 	path   string
 	first  op.Sequence

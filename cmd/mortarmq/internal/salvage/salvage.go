@@ -34,8 +34,8 @@ type salvager struct {
 	journal []journalFile
 	// inRecords has each message of the journal, and how many records equal it.
 	inRecords map[identity]int
-	// recordsLost is set if a record may have been unreadable. Then the journal
-	// counts from its start, and not only from the checkpoint on.
+	// recordsLost is set if a record may have been unreadable. Then the whole
+	// journal is reported, and not only the part after the checkpoint.
 	recordsLost bool
 }
 
@@ -76,8 +76,8 @@ func (s *salvager) list(dir string) []verify.DirEntry {
 // wholeFile is a limit for read that no file of a broker reaches.
 const wholeFile = 1<<31 - 1
 
-// read returns the first bytes of a file, up to limit. What the disk does not
-// give back is zeros, which fail every checksum.
+// read returns the first bytes of a file, up to limit. Unreadable bytes
+// become zeros, which fail every checksum.
 func (s *salvager) read(path string, limit int64) []byte {
 	f, err := s.fs.Open(path)
 	if err != nil {
@@ -96,13 +96,13 @@ func (s *salvager) read(path string, limit int64) []byte {
 	return b
 }
 
-// lose reports a place that may have held records.
+// lose reports damage that may have destroyed records.
 func (s *salvager) lose(path string, offset int, why error) {
 	s.recordsLost = true
 	s.skipped(path, offset, why)
 }
 
-// report hands a message of a topic with a generation to the caller.
+// report passes a message to the caller. generation identifies its topic.
 func (s *salvager) report(m *Message, generation op.Generation) error {
 	m.Topic = s.names.of(m.TopicID, generation)
 	return s.found(m)
