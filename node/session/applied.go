@@ -18,7 +18,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	}
 	if res.Append.Present {
 		s.topics.onAppended(o, res)
-		s.queues.stir(res.Append.Topic)
+		s.shared.Notify(res.Append.Topic)
 	}
 	s.onQuotaOutcome(o)
 	switch o.Kind {
@@ -55,7 +55,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		}
 	case op.KindShare:
 		if r, ok := s.conns.waiting(ref); ok {
-			s.queues.onShared(r, o, res)
+			s.receives.onShared(r, o, res)
 		}
 	case op.KindTopicDelete:
 		s.conns.audits.onOutcome(ref, "delete", o, res)
@@ -76,7 +76,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.groups.onAssigned(o, res)
 	default:
 	}
-	s.queues.onOutcome(o, res)
+	s.shared.OnOutcome(o, res)
 	switch {
 	case res.GroupChanged == 0:
 	case o.Kind == op.KindRevoked: // of one partition alone

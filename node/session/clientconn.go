@@ -3,12 +3,17 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
 // clientConn is a connection with what its requests have made of it: a user,
-// subscriptions and waiting PULLs. It is the conn.Owner of its Conn.
+// subscriptions and waiting PULLs. It is the conn.Owner of its Conn, and a
+// shared.Client.
 //
 // Invariant 1: subs is in rising order of subID.
 //
@@ -25,8 +30,8 @@ type clientConn struct {
 	known        *knownIDs // nil until it gets an id that was given again
 	subs         []*member
 	pulls        *pullQueue
-	receiver     *receiver // nil until its first receive
-	lastNoticeID uint64    // notice ids count from 1
+	receiver     *shared.Receiver // nil until its first receive
+	lastNoticeID uint64           // notice ids count from 1
 
 	gen        uint32 // counts the connections that had this slot
 	epochs     uint32 // connections.epochs, unless subs and pulls are of an epoch that is over
@@ -52,9 +57,9 @@ func (c *clientConn) asksFor(flag uint16) bool { return c.flags&flag != 0 }
 // push makes a frame a request.
 func (c *clientConn) push(f wire.Frame) request { return request{c, c.Push(f)} }
 
-// update applies the end of an epoch, new users and the stop, if the connection
+// Update applies the end of an epoch, new users and the stop, if the connection
 // has missed them so far.
-func (c *clientConn) update() {
+func (c *clientConn) Update() {
 	cs := c.conns
 	if c.epochs != cs.epochs {
 		c.epochs = cs.epochs
@@ -72,7 +77,11 @@ func (c *clientConn) update() {
 // FinishWaiting answers all PULLs without messages, and ends all receives: the
 // connection ends.
 func (c *clientConn) FinishWaiting() {
-	c.conns.queues.endAll(c)
+	if c.epochs != c.conns.epochs {
+		c.endReceivesOfEpoch()
+	} else if c.receiver != nil {
+		c.receiver.EndAll()
+	}
 	for c.hasPulls() {
 		r := request{c, c.pulls.first().n}
 		c.removePull(0)
@@ -84,7 +93,7 @@ func (c *clientConn) FinishWaiting() {
 func (c *clientConn) Deadline() clock.Instant {
 	at := clock.Never
 	if c.receiver != nil {
-		at = c.receiver.retryAt
+		at = c.receiver.Deadline()
 	}
 	if c.pulls != nil {
 		at = min(at, c.pulls.nextTimeout())
@@ -95,8 +104,8 @@ func (c *clientConn) Deadline() clock.Instant {
 // OnTimer wakes the outbox, and the first PULL when its wait is over or
 // something may have become due.
 func (c *clientConn) OnTimer(idle bool) {
-	if c.receiver != nil && c.conns.now >= c.receiver.retryAt {
-		c.retryOutbox()
+	if c.receiver != nil && c.conns.now >= c.receiver.Deadline() {
+		c.receiver.Retry()
 	}
 	if !c.hasPulls() {
 		if idle {
@@ -120,5 +129,32 @@ func (c *clientConn) OnTimer(idle bool) {
 // OnOutputRoom wakes what the full output may have kept waiting.
 func (c *clientConn) OnOutputRoom() {
 	c.wakePull()
-	c.retryOutbox()
+	if c.receiver != nil {
+		c.receiver.Retry()
+	}
+}
+
+// Receiver returns the receives of this leader epoch, or nil.
+func (c *clientConn) Receiver() *shared.Receiver { return c.receiver }
+
+// SetContent puts a record into a MSG for this client.
+func (c *clientConn) SetContent(m *wire.Msg, rec *format.Record) { c.conns.setContent(m, c, rec) }
+
+// endReceivesOfEpoch ends the receives of a leader epoch that is over.
+func (c *clientConn) endReceivesOfEpoch() {
+	if rr := c.receiver; rr != nil {
+		c.receiver = nil
+		rr.EndEpoch()
+	}
+}
+
+// endForbiddenReceives ends the receives for which the user has lost its right.
+func (c *clientConn) endForbiddenReceives() {
+	if c.receiver == nil {
+		return
+	}
+	c.receiver.EndIf(func(topic op.TopicID) bool {
+		_, exists := c.conns.view.Topic(topic)
+		return exists && !c.mayByID(access.Consume, topic)
+	}, wire.CodeNotPermitted, textNoConsume)
 }

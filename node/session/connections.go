@@ -25,7 +25,6 @@ type connections struct {
 	pool   *conn.Pool
 	users  users
 	audits audits
-	queues *queues
 
 	slots  slab[clientConn]
 	byID   map[net.ConnID]*clientConn
@@ -128,7 +127,7 @@ func (cs *connections) continueUpdates() {
 		cs.work.Step(work.Wakes, "news for a connection")
 		cs.work.Visit(1)
 		if c := cs.slots.at(cs.updateAt); c.State() != conn.Free {
-			c.update()
+			c.Update()
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (s *Sessions) resumeAll() {
 			continue
 		}
 		c := s.conns.slots.at(slot)
-		c.update()
+		c.Update()
 		if !c.Resume() {
 			continue
 		}
@@ -98,7 +98,7 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 		s.topics.declare(r, f.Payload)
 	case wire.OpSub:
 		if wire.IsReceive(f.Payload) {
-			s.queues.receive(r, f.Payload)
+			s.receives.receive(r, f.Payload)
 		} else {
 			s.members.subscribe(r, f.Payload)
 		}

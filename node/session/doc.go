@@ -16,7 +16,7 @@
 //	members      subscriptions, which are members of groups; SUB and HEARTBEAT
 //	deliveries   messages that were handed out and are not settled; ACK and NACK
 //	pulls        PULL and MSG; CREDIT
-//	queues       shared groups: their receives, rounds and the ends of leases
+//	receives     requests for the jobs of shared groups
 //	receipts     ACK and NACK of shared groups
 //	deadLetters  messages whose attempts are used up
 //	quota        what all clients together may create; refuses DECLARE and SUB
@@ -25,6 +25,7 @@
 //
 // Below them, package internal/conn has the transport of a connection: framing,
 // the order of answers, backpressure, timeouts, and the limits before CONNECT.
+// Package internal/shared dispatches the jobs of shared groups.
 //
 // # The life of a request
 //
@@ -66,14 +67,6 @@
 // ownership, whichever is first in the log. A PULL that finds too little waits.
 // What may change that wakes it, once a turn. A member whose PULL waits is
 // alive.
-//
-// # The life of a receive
-//
-// A receive is answered at once, and then waits in its group's queue. A round
-// deals ready messages to it and proposes one Deal. When that is applied, its
-// MSGs and the NOTICE that ends it are sent. Nothing is kept of a delivery: its
-// deadline is in the machine, and its receipt is valid on every connection
-// (queues.go).
 //
 // # Invariants
 //

@@ -131,7 +131,7 @@ func (ps *pulls) serveWoken() {
 		c.inPull = false
 		ps.work.Step(work.Pulls, "waiting PULL")
 		ps.work.Visit(pullVisits)
-		c.update()
+		c.Update()
 		if c.State() == conn.Ready && ps.leader.leading {
 			ps.serveAll(c)
 		}

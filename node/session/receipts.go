@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -11,6 +12,7 @@ import (
 // Apply decides what they do, so a deposed leader cannot answer one wrongly.
 type receipts struct {
 	*env
+	shared      *shared.Groups
 	conns       *connections
 	deadLetters *deadLetters
 }
@@ -70,7 +72,7 @@ func (rs *receipts) ack(r request, m *wire.Ack) {
 	case lease == 0: // the deadline passes now
 		rs.prepare(op.KindNack, x).Flags = op.FlagDelay
 	default:
-		rs.prepare(op.KindExtend, x).DelayMillis = rs.leaseOf(op.GroupID(x.GroupID), lease)
+		rs.prepare(op.KindExtend, x).DelayMillis = rs.shared.LeaseOf(op.GroupID(x.GroupID), lease)
 	}
 	rs.proposeFor(r)
 }

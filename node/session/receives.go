@@ -3,13 +3,20 @@ package session
 import (
 	"cmp"
 
-	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/wire"
 )
+
+// receives checks the requests for jobs of shared groups, and passes them to
+// package shared.
+type receives struct {
+	*env
+	shared *shared.Groups
+}
 
 // Every connection may have receivesMin receives. More are accepted while all
 // connections together have fewer than Config.MaxReceives.
@@ -42,67 +49,68 @@ func (r request) takesLease(millis uint32) bool {
 }
 
 // receive executes a SUB with RECEIVE.
-func (qs *queues) receive(r request, payload []byte) {
+func (rs *receives) receive(r request, payload []byte) {
 	var m wire.Receive
 	if err := m.Decode(payload); err != nil {
 		r.refuseMalformed(err)
 		return
 	}
 	if m.Flags&wire.FlagReceiveCancel != 0 {
-		qs.cancel(r, &m)
+		rs.cancel(r, &m)
 		return
 	}
-	if !qs.admit(r, &m) {
+	if !rs.admit(r, &m) {
 		return
 	}
-	t, ok := qs.view.TopicByName(m.Topic)
+	t, ok := rs.view.TopicByName(m.Topic)
 	if !ok {
-		qs.refuseUnknown(r, "no topic has this name: create it first (mortarmq topics create NAME --queue)")
+		rs.refuseUnknown(r, "no topic has this name: create it first (mortarmq topics create NAME --queue)")
 		return
 	}
 
-	demand := &receive{
-		topic: t.ID, serial: t.Serial, id: op.ReceiveID(m.ID), lease: m.LeaseMillis, maxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), maxBytes: cmp.Or(m.MaxBytes, qs.cfg.CreditBytes),
-		waits: m.Flags&wire.FlagReceiveWait != 0, keyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
+	req := shared.Request{
+		Topic: t.ID, Serial: t.Serial, ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
+		MaxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), MaxBytes: cmp.Or(m.MaxBytes, rs.cfg.CreditBytes),
+		Wait: m.Flags&wire.FlagReceiveWait != 0, KeyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
 	}
-	demand.isPoll = !demand.waits
 	if r.c.receiver == nil {
-		r.c.receiver = &receiver{retryAt: clock.Never}
+		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
 	}
-	g, ok := qs.groupOf(&m)
+	g, ok := rs.groupOf(&m)
 	switch {
 	case !ok && m.Flags&wire.FlagSubMustExist != 0:
-		qs.refuseUnknownAs(r, wire.CodeUnknownGroup, "the topic has no such shared group: make it first (mortarmq topics create NAME --queue)")
+		rs.refuseUnknownAs(r, wire.CodeUnknownGroup, "the topic has no such shared group: make it first (mortarmq topics create NAME --queue)")
 	case !ok:
-		qs.proposal = op.Op{Kind: op.KindShare, Topic: t.ID, Name: m.Group, StartPolicy: uint8(m.StartPolicy)}
+		rs.proposal = op.Op{Kind: op.KindShare, Topic: t.ID, Name: m.Group, StartPolicy: uint8(m.StartPolicy)}
 		if m.Flags&wire.FlagReceiveByKey != 0 {
-			qs.proposal.Flags = op.FlagKey
+			rs.proposal.Flags = op.FlagKey
 		}
-		r.c.receiver.joining = demand
+		r.c.receiver.Joining = req
 		r.proposeWithin()
 	case g.Topic != t.ID:
-		text := "the names of groups are common to all topics, and " + qs.view.ReadsAnother(g.Topic)
+		text := "the names of groups are common to all topics, and " + rs.view.ReadsAnother(g.Topic)
 		r.refuseJoin(&op.Op{Name: m.Group}, &machine.Result{Code: wire.CodeGroupExistsMismatch, Message: text})
 	case !g.Shared:
 		r.refuse(wire.CodeGroupExistsMismatch, machine.TextIsPartitioned)
 	case m.Flags&wire.FlagReceiveByKey != 0 && !g.ByKey:
 		r.refuse(wire.CodeGroupExistsMismatch, machine.TextNotByKey)
 	default:
-		qs.accept(r, demand, g.ID)
+		r.c.receiver.Accept(g.ID, &req)
+		r.ok()
 	}
 }
 
 // groupOf returns the group that a receive names.
-func (qs *queues) groupOf(m *wire.Receive) (machine.GroupView, bool) {
+func (rs *receives) groupOf(m *wire.Receive) (machine.GroupView, bool) {
 	if len(m.Group) == 0 {
-		return qs.view.DefaultGroup(string(m.Topic))
+		return rs.view.DefaultGroup(string(m.Topic))
 	}
-	return qs.view.GroupByName(m.Group)
+	return rs.view.GroupByName(m.Group)
 }
 
 // admit reports whether a connection may have one more receive, or else refuses
 // it.
-func (qs *queues) admit(r request, m *wire.Receive) bool {
+func (rs *receives) admit(r request, m *wire.Receive) bool {
 	if !r.c.may(access.Consume, m.Topic) {
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 		return false
@@ -110,17 +118,20 @@ func (qs *queues) admit(r request, m *wire.Receive) bool {
 	if !r.takesQueues("a shared group") || !r.takesLease(m.LeaseMillis) {
 		return false
 	}
-	if code := qs.broker.Refusing(); code != wire.CodeOK {
+	if code := rs.broker.Refusing(); code != wire.CodeOK {
 		r.refuse(code, "")
 		return false
 	}
-	switch rr := r.c.receiver; {
-	case rr == nil || rr.all.Len() < receivesMin:
-	case m.Flags&wire.FlagReceiveWait == 0 && rr.polls < pollsMin && rr.all.Len() < wire.MaxReceivesPerConn:
-	case rr.all.Len() >= wire.MaxReceivesPerConn:
+	if r.c.receiver == nil {
+		return true
+	}
+	switch all, polls := r.c.receiver.Len(); {
+	case all < receivesMin:
+	case m.Flags&wire.FlagReceiveWait == 0 && polls < pollsMin && all < wire.MaxReceivesPerConn:
+	case all >= wire.MaxReceivesPerConn:
 		r.refuse(wire.CodeMaxWaitingPulls, "this connection has 8192 receives: wait until one ends, or open another connection")
 		return false
-	case qs.receives >= qs.cfg.MaxReceives:
+	case rs.shared.Receives() >= rs.cfg.MaxReceives:
 		r.refuse(wire.CodeMaxWaitingPulls, "the broker has as many receives as it takes, so a connection may have only 16 that wait: ask without waiting")
 		return false
 	}
@@ -128,134 +139,36 @@ func (qs *queues) admit(r request, m *wire.Receive) bool {
 }
 
 // onShared is called with the outcome of a Share, if its SUB still waits.
-func (qs *queues) onShared(r request, o *op.Op, res *machine.Result) {
-	r.c.update()
+func (rs *receives) onShared(r request, o *op.Op, res *machine.Result) {
+	r.c.Update()
 	rr := r.c.receiver
 	switch {
 	case res.Code != wire.CodeOK:
 		r.refuseJoin(o, res)
-	case rr == nil || qs.stopping:
-		r.refuse(qs.notServing())
+	case rr == nil || rs.stopping:
+		r.refuse(rs.notServing())
 	case !r.c.mayByID(access.Consume, o.Topic): // the right went while the op was in the log
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 	default:
-		demand := rr.joining
-		rr.joining = nil
-		qs.accept(r, demand, res.Group)
+		rr.Accept(res.Group, &rr.Joining)
+		r.ok()
 	}
 }
 
-// accept answers the SUB of a receive, and lists it for the group's next round.
-func (qs *queues) accept(r request, demand *receive, group op.GroupID) {
-	q := qs.ensure(group)
-	// The client has repeated it, so nobody reads what the earlier one would
-	// get.
-	if earlier := q.byID[demand.id]; earlier != nil {
-		earlier.replaced = true
-		if earlier.state != receiveDealt && earlier.state != receiveSending {
-			qs.end(earlier, wire.CodeOK, "")
-		}
-	}
-	if q.byID == nil {
-		q.byID = map[op.ReceiveID]*receive{}
-	}
-	q.byID[demand.id] = demand
-	demand.conn = r.c
-	demand.queue = q
-	q.arrived.PushBack(&demand.inState, demand)
-	r.c.receiver.all.PushBack(&demand.inConn, demand)
-	if demand.isPoll {
-		r.c.receiver.polls++
-	}
-	q.receives++
-	qs.receives++
-	qs.wake(q)
-	r.ok()
-}
-
-// cancel executes a SUB with CANCEL. What a round has dealt is still sent.
-func (qs *queues) cancel(r request, m *wire.Receive) {
-	g, _ := qs.groupOf(m)
-	if q := qs.find(g.ID); q != nil {
-		if demand := q.byID[op.ReceiveID(m.ID)]; demand != nil && demand.conn == r.c {
-			// One that has just arrived still gets what is ready, or a very
-			// short wait would find less than none.
-			demand.waits = false
-			if demand.state == receiveWaiting || demand.state == receiveHeld {
-				qs.end(demand, wire.CodeOK, "")
-			}
-		}
+// cancel executes a SUB with CANCEL.
+func (rs *receives) cancel(r request, m *wire.Receive) {
+	if rr := r.c.receiver; rr != nil {
+		g, _ := rs.groupOf(m)
+		rr.Cancel(g.ID, op.ReceiveID(m.ID))
 	}
 	r.ok()
 }
 
-// end ends a receive, in any state. What it was dealt and not sent stays in
-// flight, for a repeat. An empty text stands for the usual one of the code.
-func (qs *queues) end(r *receive, code wire.Code, text string) {
-	c := r.conn
-	if text == "" && code != wire.CodeOK {
-		text = c.conns.refusalText(code)
+// notServing returns what a client is told that has to repeat a receive with
+// the next leader.
+func (e *env) notServing() (wire.Code, string) {
+	if e.cfg.Quorum {
+		return wire.CodeStaleLeaderEpoch, notLeading
 	}
-	c.SendReceiveEnd(&wire.ReceiveEnd{ID: uint64(r.id), Code: code, Message: []byte(text)})
-	qs.forget(r)
-}
-
-func (qs *queues) forget(r *receive) {
-	q := r.queue
-	r.unlist()
-	r.conn.receiver.all.Remove(&r.inConn)
-	if r.isPoll {
-		r.conn.receiver.polls--
-	}
-	r.conn = nil
-	if q.byID[r.id] == r {
-		delete(q.byID, r.id)
-	}
-	q.receives--
-	qs.receives--
-	if q.receives == 0 {
-		qs.wake(q) // to be removed
-	}
-}
-
-// abandon forgets the receives of a connection that has ended.
-func (qs *queues) abandon(c *clientConn) {
-	if rr := c.receiver; rr != nil {
-		qs.work.Visit(rr.all.Len() / receivesPerVisit)
-		for rr.all.Len() > 0 {
-			qs.forget(rr.all.Front())
-		}
-	}
-}
-
-// endAll ends the receives of a connection that ends.
-func (qs *queues) endAll(c *clientConn) {
-	if c.receiver == nil {
-		return
-	}
-	if c.epochs != c.conns.epochs {
-		c.endReceivesOfEpoch()
-		return
-	}
-	all := &c.receiver.all
-	qs.work.Visit(all.Len() / receivesPerVisit)
-	code, text := qs.notServing()
-	for all.Len() > 0 {
-		qs.end(all.Front(), code, text)
-	}
-}
-
-// dismiss ends the receives of a connection whose right is gone.
-func (qs *queues) dismiss(c *clientConn) {
-	if c.receiver == nil {
-		return
-	}
-	qs.work.Visit(c.receiver.all.Len() / receivesPerVisit)
-	for r := c.receiver.all.Front(); r != nil; {
-		next := r.inConn.Next()
-		if _, ok := qs.view.Topic(r.topic); ok && !c.mayByID(access.Consume, r.topic) {
-			qs.end(r, wire.CodeNotPermitted, textNoConsume)
-		}
-		r = next
-	}
+	return wire.CodeMetadataReadOnly, "the broker stops or begins its next leader epoch: try again in a moment"
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/node/session/internal/shared"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -26,10 +27,11 @@ type Sessions struct {
 	deliveries  deliveries  // unsettled messages and their leases: ACK and NACK
 	pulls       pulls       // PULL and CREDIT
 	deadLetters deadLetters
-	queues      queues   // shared groups: SUB with RECEIVE
+	shared      *shared.Groups
+	receives    receives // SUB with RECEIVE
 	receipts    receipts // ACK and NACK with RECEIPT
 
-	queuesFirst bool // see serve
+	sharedFirst bool // see serve
 }
 
 // New returns sessions over m that lead no epoch yet. It panics on a
@@ -50,9 +52,9 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	s.deliveries = deliveries{env: e, groups: &s.groups, deadLetters: &s.deadLetters}
 	s.pulls = pulls{env: e, conns: &s.conns, deliveries: &s.deliveries}
 	s.deadLetters = deadLetters{env: e, conns: &s.conns, groups: &s.groups, deliveries: &s.deliveries}
-	s.queues.env = e
-	s.conns.queues = &s.queues
-	s.receipts = receipts{env: e, conns: &s.conns, deadLetters: &s.deadLetters}
+	s.shared = shared.New(sharedHost{e, &s.conns}, shared.Config{LeaseMillis: millis(s.cfg.DeliveryLease), Defaults: s.cfg.Defaults}, m)
+	s.receives = receives{env: e, shared: s.shared}
+	s.receipts = receipts{env: e, shared: s.shared, conns: &s.conns, deadLetters: &s.deadLetters}
 	s.leader.refusal = notLeading
 	s.beginEpoch(0)
 	if s.cfg.Quorum {
@@ -83,7 +85,7 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 		return
 	}
 	s.work.Step(work.Inputs, "connection")
-	c.update()
+	c.Update()
 	switch ev.Kind {
 	case net.EventBytes:
 		s.receive(c, ev.Data)
@@ -93,7 +95,9 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 		for _, m := range c.subs {
 			s.members.abandon(m)
 		}
-		s.queues.abandon(c)
+		if c.receiver != nil {
+			c.receiver.Abandon()
+		}
 		s.conns.remove(c)
 	case net.EventInvalid, net.EventOpened:
 	}
@@ -115,7 +119,7 @@ func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	if leading {
 		s.SetLeader(s.cfg.NodeID, epoch, s.cfg.AdvertisedAddr)
 		s.deadLetters.scanning = true
-		s.queues.beginEpoch()
+		s.shared.BeginEpoch()
 		if left := s.cfg.FirstEpochIDs; left > 0 && first {
 			s.ids.members = idsMax - left
 			s.ids.deliveries = idsMax - left
@@ -137,7 +141,7 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 	s.deliveries.reset()
 	s.members.reset()
 	s.groups.reset()
-	s.queues.reset()
+	s.shared.Reset()
 	s.retryAt = clock.Never
 }
 
@@ -157,7 +161,7 @@ func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionI
 	s.begin(now)
 	s.deadLetters.reading = false
 	s.topics.wake(t, part, news{read: true})
-	s.queues.onRecords(t)
+	s.shared.OnRecords(t)
 }
 
 // OnGroupRemoved is called when a group is removed before the rest of its topic

@@ -40,7 +40,10 @@ func (s *Sessions) Stats() Stats {
 	out.Rejected = pool.Rejected
 	out.Connections = s.conns.slots.inUse()
 	out.Subscriptions = s.members.slots.inUse()
-	out.Receives = s.queues.receives
+	out.Receives = s.shared.Receives()
+	out.Messages += s.shared.Stats.Messages
+	out.Expired += s.shared.Stats.Expired
+	out.Unreadable += s.shared.Stats.Unreadable
 	out.Deliveries = s.deliveries.messages.inUse()
 	out.GroupBytes = s.groupBytes()
 	out.DueTimes = s.dueTimes()

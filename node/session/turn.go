@@ -13,7 +13,7 @@ func (s *Sessions) Tick(now clock.Reading) {
 	s.begin(now)
 	s.conns.pool.Tick()
 	if s.leader.leading {
-		s.queues.pauses.settle()
+		s.shared.CoverOutage()
 		s.deliveries.expireLeases()
 		s.members.expire()
 		s.groups.expireRevokes()
@@ -39,7 +39,7 @@ func (s *Sessions) hasWork() bool {
 	if s.conns.pool.HasToResume() || !s.conns.toPull.Empty() || s.conns.updating() {
 		return true
 	}
-	return s.queues.hasWork() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
+	return s.shared.HasWork() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -49,7 +49,7 @@ func (s *Sessions) NextDeadline() clock.Instant {
 	}
 	at := s.conns.pool.NextDeadline()
 	if s.leader.leading {
-		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.queues.timers.Earliest())
+		at = min(at, s.leaseClock.nextTurn(s.nextLeaseDeadline()), s.groups.assignAt, s.groups.grace.endsAt, s.nextTick(), s.retryAt, s.shared.Deadline())
 		if s.now < s.deliveries.pausedUntil {
 			at = min(at, s.deliveries.pausedUntil)
 		}
@@ -78,8 +78,8 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.conns.continueUpdates()
 	if s.leader.leading {
 		s.proposeAgain()
-		s.queues.pauses.settle()
-		s.queues.wakeDue()
+		s.shared.CoverOutage()
+		s.shared.WakeDue()
 		s.topics.continueWakes()
 		s.topics.forgetProducers()
 		s.topics.shrinkWindows()
@@ -90,7 +90,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	// Each of these can make work for the others: a resumed frame may be a
 	// PULL, and an answer may free the frames behind it.
 	s.conns.pool.GrantRoom()
-	for s.mayResume() || s.pulls.mayServe() || s.queues.mayServe() {
+	for s.mayResume() || s.pulls.mayServe() || s.shared.MayServe() {
 		s.resumeAll()
 		s.serve()
 		s.conns.pool.GrantRoom()
@@ -108,12 +108,12 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 // serve serves PULLs and receives. They have one budget, so they take turns in
 // being first.
 func (s *Sessions) serve() {
-	s.queuesFirst = !s.queuesFirst && s.queues.mayServe()
-	if s.queuesFirst {
-		s.queues.serve()
+	s.sharedFirst = !s.sharedFirst && s.shared.MayServe()
+	if s.sharedFirst {
+		s.shared.Serve()
 	}
 	s.pulls.serveWoken()
-	s.queues.serve()
+	s.shared.Serve()
 }
 
 // Stop begins the end of the node: nothing new is read, what is committed is

@@ -17,7 +17,7 @@ import (
 // Invariants:
 //
 //  1. A connection executes no frame and is sent no MSG under users that were
-//     replaced: clientConn.update comes first.
+//     replaced: clientConn.Update comes first.
 //  2. Only current users have accounts. An account outlives its connections,
 //     so to connect again fills no bucket.
 type users struct {
@@ -125,7 +125,7 @@ func (c *clientConn) updateUser() {
 			us.members.dismiss(m)
 		}
 	}
-	c.conns.queues.dismiss(c)
+	c.endForbiddenReceives()
 	if login == nil {
 		c.Fail(wire.CodeAuthFailed, wire.OpNone, textTokenRemoved)
 	}

@@ -1,4 +1,4 @@
-package session
+package shared
 
 import (
 	"math"
@@ -29,10 +29,11 @@ const stallGraceFrom = 3 * clock.Second
 // Invariant 1: no Expire is proposed during an outage, or before its Pause is.
 type pauses struct {
 	*env
-	owed      outage       // not yet in a Pause
-	newLeader bool         // the first Pause of this epoch is still to come
-	proposed  op.LogMillis // the sum of the Pause ops in the log's queue
-	deals     int          // in the log's queue
+	refused    clock.Duration // owed: the node refused changes, or did not run
+	stalled    clock.Duration // owed: its commits stalled
+	newLeader  bool           // the first Pause of this epoch is still to come
+	proposed   op.LogMillis   // the sum of the Pause ops in the log's queue
+	dispatches int            // Deals in the log's queue
 
 	graceEnds op.LogMillis
 	graceUpTo op.DeliveryID // the last delivery that has the grace
@@ -41,16 +42,16 @@ type pauses struct {
 // beginEpoch is called when this node begins to lead. Log time has run since
 // the EpochStart was written, and no worker could extend during that commit.
 func (p *pauses) beginEpoch() {
-	p.leaseClock.takeOutage()
+	p.host.TakeOutage()
 	if p.view.Leases() > 0 {
-		p.owed.stalled = p.sinceWritten()
+		p.stalled = p.host.SinceWritten()
 		p.newLeader = true
 	}
 }
 
 // holds reports whether no lease may expire now.
 func (p *pauses) holds() bool {
-	return (p.owed != outage{} || p.newLeader) && !fault.On("outage_is_no_pause")
+	return (p.refused != 0 || p.stalled != 0 || p.newLeader) && !fault.On("outage_is_no_pause")
 }
 
 // deadlineOf returns the deadline of a lease once the proposed pauses are
@@ -63,28 +64,28 @@ func (p *pauses) inGrace(d *machine.DeliveryView, now op.LogMillis) bool {
 	return now < p.graceEnds && d.Delivery <= p.graceUpTo
 }
 
-// settle adds the outage since the last call to what is owed. Once the outage
+// cover adds the outage since the last call to what is owed. Once the outage
 // is over, it proposes the Pause and begins the grace.
-func (p *pauses) settle() {
-	last := p.leaseClock.takeOutage()
-	p.owed.refused += last.refused
-	p.owed.stalled += last.stalled
-	if !p.holds() || p.leaseClock.stalls() || p.stopping || p.broker.Refusing() != wire.CodeOK {
+func (p *pauses) cover() {
+	refused, stalled := p.host.TakeOutage()
+	p.refused += refused
+	p.stalled += stalled
+	if !p.holds() || p.host.Stalls() || p.host.Stopping() || p.host.Refusing() != wire.CodeOK {
 		return
 	}
 
 	// A Deal in the log's queue has a deadline too, which runs since its write.
-	if p.view.Leases()+p.deals > 0 && !p.proposePause() {
+	if p.view.Leases()+p.dispatches > 0 && !p.proposePause() {
 		return
 	}
-	p.owed = outage{}
+	p.refused, p.stalled = 0, 0
 	p.newLeader = false
 }
 
 func (p *pauses) proposePause() bool {
-	span := op.LogMillis(min((p.owed.refused+p.owed.stalled).Millis()+1, math.MaxUint32))
+	span := op.LogMillis(min((p.refused+p.stalled).Millis()+1, math.MaxUint32))
 	p.proposal = op.Op{Kind: op.KindPause, DelayMillis: uint32(span)}
-	if p.propose(Ref{}) != wire.CodeOK {
+	if p.host.Propose(&p.proposal) != wire.CodeOK {
 		return false
 	}
 	p.proposed += span
@@ -92,8 +93,8 @@ func (p *pauses) proposePause() bool {
 	// An earlier grace stands still during the outage, as leases do.
 	p.graceEnds += span
 	if grace := p.grace(); grace > 0 {
-		p.graceEnds = max(p.graceEnds, p.broker.LogTime()+op.LogMillis(grace.Millis()))
-		p.graceUpTo = op.DeliveryID(op.MakeID(p.ids.epoch, p.ids.deliveries))
+		p.graceEnds = max(p.graceEnds, p.host.LogTime()+op.LogMillis(grace.Millis()))
+		p.graceUpTo, _ = p.host.DeliveryIDs()
 	}
 	return true
 }
@@ -104,16 +105,16 @@ func (p *pauses) grace() clock.Duration {
 	if p.newLeader {
 		return reconnectGrace
 	}
-	away := p.owed.refused
-	if p.owed.stalled >= stallGraceFrom {
-		away += p.owed.stalled
+	away := p.refused
+	if p.stalled >= stallGraceFrom {
+		away += p.stalled
 	}
 	return min(2*away, reconnectGrace)
 }
 
 // onOutcome is called with the outcome of a Pause.
 func (p *pauses) onOutcome(o *op.Op, res *machine.Result) {
-	if res.Code != wire.CodeQuorumLost { // another outcome follows that one
+	if isFinal(res) {
 		p.proposed -= min(p.proposed, op.LogMillis(o.DelayMillis))
 	}
 }

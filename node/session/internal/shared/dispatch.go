@@ -1,0 +1,321 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// dispatch is one run of a group. It ends the leases that have run out, and
+// assigns ready jobs to waiting receives. No op of the group's last dispatch is
+// pending, so the applied state is all that it has to know.
+type dispatch struct {
+	gs    *Groups
+	group *group
+	state *machine.GroupView // the group's replicated state
+	now   op.LogMillis
+
+	lease        uint32 // the group's, in ms
+	maxUnsettled int
+	maxBlocked   int
+	lacksMemory  bool
+
+	scans    []scan                   // one for each partition
+	live     []*scan                  // scratch: those that may have more
+	withRoom container.FIFO[*receive] // have a job from this dispatch, and may take more
+	runs     map[partitionAndKey]keyRun
+	batch    op.Op // the Deal, with a step for each job
+
+	stepsMax   int
+	looks      int  // at jobs and receives
+	defers     int  // steps that move past a delayed job
+	unfinished bool // it has stopped at looksMax or stepsMax
+	reading    bool // a record that it needs is being read
+	retryAt    clock.Instant
+}
+
+// Bounds of one dispatch, so that no turn is long.
+const (
+	looksMax   = 2 * op.DealMax // jobs and receives that it looks at
+	expiresMax = 256            // overdue leases that it ends or spares
+)
+
+// How long a group waits before it tries again.
+const (
+	retryPause      = 100 * clock.Millisecond // after a refused op
+	memoryPause     = clock.Second            // for memory, or for room in max_delayed
+	unreadablePause = clock.Second            // for the repair of a record
+)
+
+// run runs a dispatch. It reports whether it has stopped at one of its bounds,
+// so that the next one should follow at once.
+func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bool) {
+	d.begin(gs, g, state)
+	code := gs.host.Refusing()
+	if code == wire.CodeOK && !gs.host.Stopping() {
+		d.expire()
+		expiring := g.pending > 0
+		d.admitArrivals()
+		exhausted := d.assignReady()
+		code = d.propose()
+		if code == wire.CodeOK && exhausted {
+			d.endNonBlocking(wire.CodeOK, expiring)
+		}
+	}
+	if code != wire.CodeOK {
+		d.endNonBlocking(code, false)
+		d.retryIn(retryPause)
+		d.unfinished = false
+	}
+	if d.retryAt != clock.Never {
+		gs.timers.Lower(uint32(g.id), d.retryAt)
+	}
+	return d.unfinished
+}
+
+// begin clears d, and keeps its memory.
+func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
+	setting := func(s op.Setting) int { return int(gs.view.GroupSetting(g.id, s, gs.cfg.Defaults.Value(s))) }
+	_, idsLeft := gs.host.DeliveryIDs()
+	d.withRoom.Keep(0)
+	clear(d.runs)
+	*d = dispatch{
+		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
+		lease:        gs.LeaseOf(g.id, wire.LeaseOfGroup),
+		maxUnsettled: setting(op.SettingMaxUnsettled),
+		maxBlocked:   setting(op.SettingMaxBlocked),
+		lacksMemory:  gs.host.LacksMemory(),
+		stepsMax:     int(min(op.DealMax, idsLeft)),
+		batch:        op.NewDeal(g.id, &d.batch),
+		scans:        d.scans[:0], live: d.live[:0], withRoom: d.withRoom, runs: d.runs,
+	}
+	gs.work.Visit(int(state.Partitions))
+	for k := range op.PartitionID(state.Partitions) {
+		p := (g.nextPart + k) % op.PartitionID(state.Partitions)
+		view := gs.view.Queue(g.id, p)
+		d.scans = append(d.scans, scan{view: view, part: p, next: view.NextFirst()})
+	}
+}
+
+func (d *dispatch) retryIn(wait clock.Duration) {
+	d.retryAt = min(d.retryAt, d.gs.host.Now().Add(wait))
+}
+
+func (d *dispatch) retryAtLogTime(t op.LogMillis) { d.retryAt = min(d.retryAt, d.gs.host.InstantOf(t)) }
+
+// look counts one more job or receive that the dispatch looks at. It returns
+// false if the dispatch has reached a bound.
+func (d *dispatch) look() bool {
+	if d.looks >= looksMax || d.batch.Steps() >= d.stepsMax {
+		// Without delivery ids, only the next leader epoch can go on.
+		d.unfinished = d.stepsMax > 0
+		return false
+	}
+	d.looks++
+	d.gs.work.Visit(1)
+	return true
+}
+
+// expire proposes an Expire for each delivery whose deadline has passed.
+func (d *dispatch) expire() {
+	gs, g := d.gs, d.group
+	slack := op.LogMillis(gs.host.ExpirySlack().Millis())
+	g.inGrace = 0
+	for i := range d.scans {
+		s := &d.scans[i]
+		for lease := range s.view.Leases { // by deadline
+			if due := gs.pauses.deadlineOf(&lease) + slack; due > d.now {
+				d.retryAtLogTime(due)
+				break
+			}
+			if gs.pauses.holds() || g.pending+g.inGrace == expiresMax {
+				d.retryIn(retryPause)
+				return
+			}
+			gs.work.Visit(1)
+			if gs.pauses.inGrace(&lease, d.now) {
+				// A lease that began after the outage may be behind this one.
+				g.inGrace++
+				d.retryAtLogTime(gs.pauses.graceEnds)
+				continue
+			}
+			gs.proposal = op.Op{Kind: op.KindExpire, Group: g.id, Partition: s.part, Sequence: lease.Sequence, Delivery: lease.Delivery}
+			if gs.host.Propose(&gs.proposal) != wire.CodeOK {
+				d.retryIn(retryPause)
+				return
+			}
+			gs.Stats.Expired++
+			g.pending++
+		}
+	}
+}
+
+// admitArrivals handles the receives that have come since the last dispatch. A
+// repeated one gets again what its id has in flight. The others begin to wait.
+func (d *dispatch) admitArrivals() {
+	for r := d.group.arrived.Front(); r != nil && d.look(); r = d.group.arrived.Front() {
+		d.findRepeat(r)
+		switch steps := d.batch.Steps(); {
+		case steps > 0 && len(r.jobs) > d.stepsMax-steps: // the next batch has room
+			r.jobs = r.jobs[:0]
+			return
+		case len(r.jobs) > 0:
+			r.jobs = r.jobs[:min(len(r.jobs), op.DealMax)]
+			for _, j := range r.jobs {
+				d.batch.AppendStep(op.Step{Action: op.ActionRenew, Partition: j.part, Sequence: j.seq, Receive: r.ID, LeaseMillis: d.leaseFor(r)})
+			}
+			r.moveTo(receiveAssigned)
+		case r.MaxMsgs == 0: // it asked only for a repeat
+			d.gs.end(r, wire.CodeOK, "")
+		default:
+			r.moveTo(receiveWaiting)
+		}
+	}
+}
+
+// partitionsPerLook is in how many partitions the id of a receive can be looked
+// up in the time of one look.
+const partitionsPerLook = 8
+
+// findRepeat puts into r.jobs what is in flight under the id of r.
+func (d *dispatch) findRepeat(r *receive) {
+	if d.state.Leases == 0 {
+		return
+	}
+	for i := range d.scans {
+		s := &d.scans[i]
+		for seq, ok := s.view.NextOfReceive(r.ID, 0); ok; seq, ok = s.view.NextOfReceive(r.ID, seq) {
+			delivery, _ := s.view.Delivery(seq)
+			r.jobs = append(r.jobs, assignedJob{s.part, seq, delivery.Delivery})
+		}
+	}
+	looks := len(d.scans)/partitionsPerLook + len(r.jobs)
+	d.looks += looks
+	d.gs.work.Visit(looks)
+}
+
+func (d *dispatch) leaseFor(r *receive) uint32 {
+	if r.Lease == wire.LeaseOfGroup {
+		return d.lease
+	}
+	return r.Lease
+}
+
+// assignReady assigns ready jobs: first retries, then jobs that have waited for
+// a delay or a key, then new ones. Within each source the partitions take
+// turns. It reports whether it has run out of ready jobs, rather than out of
+// receives or bounds.
+func (d *dispatch) assignReady() (exhausted bool) {
+	for _, source := range [...]func(*dispatch, *scan) bool{(*dispatch).nextRetry, (*dispatch).nextDeferred, (*dispatch).nextNew} {
+		d.live = d.live[:0]
+		for i := range d.scans {
+			d.live = append(d.live, &d.scans[i])
+		}
+		for len(d.live) > 0 {
+			kept := d.live[:0]
+			for _, s := range d.live {
+				if !d.hasTaker() || d.unfinished || d.stepsMax == 0 {
+					return false
+				}
+				if !s.reading && source(d, s) {
+					kept = append(kept, s)
+				}
+			}
+			d.live = kept
+		}
+	}
+	return !d.unfinished && !d.reading
+}
+
+// hasTaker reports whether some receive may take a job. It first sets aside
+// those at the front whose connections could not send one now: the job's lease
+// would run while it waits in the outbox.
+func (d *dispatch) hasTaker() bool {
+	for r := d.group.waiting.Front(); r != nil; r = d.group.waiting.Front() {
+		rr := r.owner
+		rr.client.Update()
+		if r.owner == nil { // its right is gone, or the node stops
+			continue
+		}
+		if rr.conn.State() == conn.Ready && !rr.conn.OutputFull() && rr.retryAt == clock.Never {
+			return true
+		}
+		if !d.look() {
+			return false
+		}
+		r.moveTo(receiveHeld)
+		rr.sendLater()
+	}
+	return !d.withRoom.Empty()
+}
+
+// nextTaker returns the receive whose turn it is, or nil. Each one that waits
+// gets a job before any gets its second.
+func (d *dispatch) nextTaker(size int) *receive {
+	if r := d.group.waiting.Front(); r != nil {
+		return r
+	}
+	for !d.withRoom.Empty() {
+		if r := d.withRoom.Pop(); r.owner != nil && r.hasRoomFor(size) {
+			return r
+		}
+	}
+	return nil
+}
+
+// assign adds the step that leases a job to a receive.
+func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, size int) {
+	if r.state == receiveWaiting {
+		r.bytes = 0
+		r.moveTo(receiveAssigned)
+	}
+	// Step i of a batch has the i-th of the next delivery ids.
+	last, _ := d.gs.host.DeliveryIDs()
+	r.jobs = append(r.jobs, assignedJob{s.part, seq, last + 1 + op.DeliveryID(d.batch.Steps())})
+	r.bytes += size
+	d.batch.AppendStep(op.Step{Action: op.ActionLease, Partition: s.part, Sequence: seq, Receive: r.ID, LeaseMillis: d.leaseFor(r), Key: key})
+	d.group.nextPart = s.part + 1
+}
+
+// propose proposes the batch, unless it is empty.
+func (d *dispatch) propose() wire.Code {
+	gs, steps := d.gs, uint64(d.batch.Steps())
+	if steps == 0 {
+		return wire.CodeOK
+	}
+	last, _ := gs.host.DeliveryIDs()
+	d.batch.Delivery = last + 1
+	if code := gs.host.Propose(&d.batch); code != wire.CodeOK {
+		gs.endAssigned(d.group, code, "")
+		return code
+	}
+	gs.host.UseDeliveryIDs(steps)
+	gs.host.ReserveDefers(d.defers)
+	gs.pauses.dispatches++
+	d.group.pending++
+	return wire.CodeOK
+}
+
+// endNonBlocking ends the receives that have got nothing and may not wait. If
+// leases are expiring, each waits for one more dispatch, because those jobs may
+// be ready then.
+func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
+	for r := d.group.nonBlocking.Front(); r != nil; {
+		next := r.inNonBlocking.Next()
+		d.looks++
+		if d.looks > 2*looksMax {
+			d.unfinished = true
+			return
+		}
+		d.gs.work.Visit(1)
+		if expiring && !r.awaitedExpiry {
+			r.awaitedExpiry = true
+		} else {
+			d.gs.end(r, code, "")
+		}
+		r = next
+	}
+}

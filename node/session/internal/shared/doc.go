@@ -1,0 +1,41 @@
+// Package shared is the leader's side of shared groups, the groups behind job
+// queues (queues.md). It decides which waiting receive gets which job, sends
+// those jobs, and ends the leases that have run out.
+//
+// A receive is one request of a worker for jobs. A delivery is one job that a
+// receive has got, under a lease. Deliveries and their deadlines are in the
+// replicated state machine alone. This package reads them there, and changes
+// them only by proposing ops. So a new leader has nothing to load.
+//
+// # The life of a receive
+//
+//  1. Package session checks the request and calls Groups.Accept. The receive
+//     now waits in its group, and the group is runnable (groups.go).
+//  2. At the end of the turn the group runs a dispatch (dispatch.go). That
+//     looks for ready jobs in each partition (scan.go), and assigns them to the
+//     waiting receives, one job to each in turn.
+//  3. The dispatch proposes one op, a Deal, with a step for each job: lease it
+//     to a receive, or move past it. Nothing is sent yet.
+//  4. When the Deal is committed and applied, the leases exist. The receive
+//     goes to the outbox of its connection, which sends a MSG for each job and
+//     then the NOTICE that ends the receive (outbox.go).
+//
+// A worker whose connection broke repeats its receive under the same id. It
+// then gets the deliveries of that id again, with new leases.
+//
+// An outage of the broker must not cost a worker its lease. pauses.go sees to
+// that.
+//
+// # Invariants
+//
+//  1. A group runs no dispatch while ops of its last one have no outcome. So a
+//     dispatch plans from the applied state alone, and has nothing to undo.
+//  2. A job is sent only after its lease is committed.
+//  3. With order=key, a job is leased only if it is the first unsettled one of
+//     its key, or if the same receive gets all before it.
+//
+// # What it does not do
+//
+// It decodes no request and checks no right. Acks, nacks and extends do not
+// pass through it: session proposes them, and Apply decides.
+package shared

@@ -1,0 +1,408 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Groups schedules the dispatches of all shared groups.
+//
+// Invariants:
+//
+//  1. byID has each group that has receives, leases, or ops of a dispatch in
+//     the log's queue. While scanning is set, groups above scanned may lack.
+//  2. A group is runnable, or waits for the outcomes of its last dispatch, or
+//     sleeps. A sleeping one is woken by an op of its own or by its timer. If
+//     it has receives, an event of its topic wakes it too.
+type Groups struct {
+	env
+	Stats  Stats
+	pauses pauses
+
+	byID     []*group
+	byTopic  map[op.TopicID]*topicWaiters
+	notified container.FIFO[*topicWaiters]
+	runnable container.FIFO[*group]
+	timers   container.Deadlines // by group id
+	receives int
+
+	toSend  container.FIFO[Client] // their outboxes can send
+	reading container.FIFO[Client] // their outboxes wait for a record
+
+	scanning bool       // a new leader is looking for the groups that have leases
+	scanned  op.GroupID // the last one that it has looked at
+
+	dispatch dispatch
+}
+
+// env is what outlasts a leader epoch.
+type env struct {
+	host Host
+	cfg  Config
+	view machine.View
+	work *work.Meter
+
+	// These are passed to interfaces. As local variables they would be
+	// allocated each time.
+	proposal op.Op
+	message  wire.Msg
+	record   format.Record
+}
+
+// Stats counts since the start of the process.
+type Stats struct {
+	Messages   uint64 // MSGs sent
+	Expired    uint64 // Expires proposed
+	Unreadable uint64 // records that could not be read
+}
+
+// group is the leader's volatile state of one shared group.
+type group struct {
+	id   op.GroupID
+	byID map[op.ReceiveID]*receive
+
+	arrived, waiting, assigned container.List[receive] // see receiveState
+	nonBlocking                container.List[receive] // those of waiting that end if no job is ready
+	receives                   int
+
+	sleepsIn *topicWaiters // nil unless an event of its topic wakes it
+	inTopic  container.Link[group]
+	runnable bool
+	pending  int            // ops of its last dispatch that have no outcome
+	inGrace  int            // overdue leases that its last dispatch spared
+	nextPart op.PartitionID // where the next dispatch begins
+}
+
+// topicWaiters are the groups that sleep until something happens in a topic.
+type topicWaiters struct {
+	topic  op.TopicID
+	list   container.List[group]
+	toWake int  // so many at the front of list have missed an event
+	listed bool // it is in Groups.notified
+}
+
+// New returns Groups that lead no epoch yet.
+func New(host Host, cfg Config, m *machine.Machine) *Groups {
+	gs := &Groups{env: env{host: host, cfg: cfg, view: m.View(), work: m.Work()}}
+	gs.Reset()
+	return gs
+}
+
+// Reset forgets all groups and receives, because their leader epoch is over.
+func (gs *Groups) Reset() {
+	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
+	gs.pauses.env = &gs.env
+}
+
+// BeginEpoch is called when this node begins to lead.
+func (gs *Groups) BeginEpoch() {
+	gs.scanning = gs.view.Leases() > 0
+	gs.pauses.beginEpoch()
+}
+
+// Receives returns how many receives of all connections have not ended.
+func (gs *Groups) Receives() int { return gs.receives }
+
+// LeaseOf returns the lease in milliseconds that a request asks for.
+func (gs *Groups) LeaseOf(id op.GroupID, asked uint32) uint32 {
+	if asked != wire.LeaseOfGroup {
+		return asked
+	}
+	return min(uint32(gs.view.GroupSetting(id, op.SettingLease, uint64(gs.cfg.LeaseMillis))), wire.MaxLeaseMillis)
+}
+
+// Status is what the leader alone knows of a group.
+type Status struct {
+	Receives    int  // that have not ended
+	Waiting     int  // of them, those that would take a job now
+	Dispatching bool // a dispatch is in the log's queue, or is about to run
+	LeasesHeld  bool // overdue leases are spared because of an outage
+}
+
+// Status returns the status of a group.
+func (gs *Groups) Status(id op.GroupID) Status {
+	g := gs.find(id)
+	if g == nil {
+		return Status{LeasesHeld: gs.pauses.holds()}
+	}
+	return Status{
+		Receives:    g.receives,
+		Waiting:     g.arrived.Len() + g.waiting.Len(),
+		Dispatching: g.pending > 0 || g.runnable,
+		LeasesHeld:  gs.pauses.holds() || g.inGrace > 0,
+	}
+}
+
+func (gs *Groups) find(id op.GroupID) *group {
+	if int(id) >= len(gs.byID) {
+		return nil
+	}
+	return gs.byID[id]
+}
+
+func (gs *Groups) ensure(id op.GroupID) *group {
+	if g := gs.find(id); g != nil {
+		return g
+	}
+	if int(id) >= len(gs.byID) {
+		gs.byID = append(gs.byID, make([]*group, int(id)+1-len(gs.byID))...)
+	}
+	gs.byID[id] = &group{id: id}
+	return gs.byID[id]
+}
+
+// wake makes a group runnable. If ops of its last dispatch are still pending,
+// their last outcome does that instead.
+func (gs *Groups) wake(g *group) {
+	if w := g.sleepsIn; w != nil {
+		w.list.Remove(&g.inTopic)
+		g.sleepsIn = nil
+		if w.list.Len() == 0 {
+			delete(gs.byTopic, w.topic)
+		}
+	}
+	if !g.runnable && g.pending == 0 {
+		g.runnable = true
+		gs.runnable.Push(g)
+	}
+}
+
+// sleep lets a group wait for an event of its topic.
+func (gs *Groups) sleep(g *group, topic op.TopicID) {
+	w := gs.byTopic[topic]
+	if w == nil {
+		w = &topicWaiters{topic: topic}
+		gs.byTopic[topic] = w
+	}
+	w.list.PushBack(&g.inTopic, g)
+	g.sleepsIn = w
+}
+
+// Notify says that a topic may have a new job. It runs for every publish, so it
+// only marks the topic. WakeDue then wakes the topic's groups.
+func (gs *Groups) Notify(topic op.TopicID) {
+	if len(gs.byTopic) == 0 || fault.On("publish_wakes_no_receive") {
+		return
+	}
+	if w := gs.byTopic[topic]; w != nil {
+		w.toWake = w.list.Len()
+		if !w.listed {
+			w.listed = true
+			gs.notified.Push(w)
+		}
+	}
+}
+
+// OnRecords is called when a read of a topic has ended.
+func (gs *Groups) OnRecords(topic op.TopicID) {
+	gs.Notify(topic)
+	if gs.toSend.Empty() {
+		gs.toSend, gs.reading = gs.reading, gs.toSend
+	}
+	for !gs.reading.Empty() {
+		gs.toSend.Push(gs.reading.Pop())
+	}
+}
+
+// isFinal reports whether an outcome is the last of its op. After QUORUM_LOST
+// the op may still be committed, and another outcome follows.
+func isFinal(res *machine.Result) bool { return res.Code != wire.CodeQuorumLost }
+
+// OnOutcome is called with the outcome of every op but a Publish.
+func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
+	switch o.Kind {
+	case op.KindSet, op.KindConfigure, op.KindTopicDelete:
+		if topic := max(o.Topic, res.TopicID); topic != 0 {
+			gs.Notify(topic)
+			gs.Notify(topic.Twin())
+		}
+	case op.KindDowntime:
+		// Delayed jobs are due earlier now. A receive needs no op, so one may
+		// already wait for such a job.
+		gs.scanning = gs.scanning || gs.receives > 0
+		gs.scanned = 0
+	case op.KindPause:
+		gs.pauses.onOutcome(o, res)
+	case op.KindExtend:
+		if res.Code == wire.CodeOK && !fault.On("extend_sets_no_timer") {
+			// The new deadline may be earlier than the old one.
+			gs.ensure(o.Group)
+			gs.timers.Lower(uint32(o.Group), gs.host.InstantOf(res.Due))
+		}
+		return
+	default:
+	}
+	g := gs.find(o.Group)
+	if g == nil {
+		return
+	}
+	if o.Kind == op.KindDeal {
+		gs.onDispatched(g, o, res)
+	}
+	ofDispatch := o.Kind == op.KindDeal || o.Kind == op.KindExpire
+	if ofDispatch && isFinal(res) {
+		g.pending = max(0, g.pending-1)
+	}
+	// Any op may have made a job ready for a receive. A group without receives
+	// and leases runs once more, to be removed.
+	if state, _ := gs.view.Group(g.id); ofDispatch || g.receives > 0 || state.Leases == 0 {
+		gs.wake(g)
+	}
+}
+
+// CoverOutage proposes a Pause for an outage that has ended. A leader calls it
+// in every turn, before WakeDue.
+func (gs *Groups) CoverOutage() { gs.pauses.cover() }
+
+// HasWork reports whether the next turn has something to do at once.
+func (gs *Groups) HasWork() bool {
+	return gs.scanning || !gs.notified.Empty() || !gs.runnable.Empty() || !gs.toSend.Empty()
+}
+
+// Deadline returns when the next timer of a group is due, or clock.Never.
+func (gs *Groups) Deadline() clock.Instant { return gs.timers.Earliest() }
+
+// WakeDue wakes the groups whose timers are due or whose topics were notified,
+// as many as this turn may.
+func (gs *Groups) WakeDue() {
+	for !gs.work.Full(work.Wakes) {
+		gs.work.Step(work.Wakes, "wake of a shared group")
+		if id, ok := gs.timers.Due(gs.host.Now()); ok {
+			gs.wake(gs.byID[id])
+		} else if !gs.notified.Empty() {
+			gs.wakeOne(gs.notified.Pop())
+		} else if gs.scanning {
+			gs.scanNext()
+		} else {
+			return
+		}
+		gs.work.Visit(1)
+	}
+}
+
+// wakeOne wakes one group of a notified topic. The topic then goes to the back,
+// so one with many groups does not keep the others waiting.
+func (gs *Groups) wakeOne(w *topicWaiters) {
+	if g := w.list.Front(); g != nil && w.toWake > 0 {
+		w.toWake--
+		gs.wake(g)
+	}
+	w.listed = w.toWake > 0 && w.list.Len() > 0
+	if w.listed {
+		gs.notified.Push(w)
+	}
+}
+
+func (gs *Groups) scanNext() {
+	state, ok := gs.view.NextGroup(gs.scanned)
+	gs.scanned = state.ID
+	gs.scanning = ok
+	if state.Leases > 0 || gs.find(state.ID) != nil {
+		gs.wake(gs.ensure(state.ID))
+	}
+}
+
+// MayServe reports whether Serve has something to do in this turn.
+func (gs *Groups) MayServe() bool {
+	return (!gs.runnable.Empty() || !gs.toSend.Empty()) && !gs.work.Full(work.Pulls)
+}
+
+// dispatchVisits is the fixed cost of a dispatch, in visits.
+const dispatchVisits = 4
+
+// Serve runs dispatches and sends jobs, as much as this turn may. Dispatches
+// come first, so that their ops join the next write of the journal.
+func (gs *Groups) Serve() {
+	for !gs.runnable.Empty() && !gs.work.Full(work.Pulls) {
+		g := gs.runnable.Pop()
+		gs.work.Step(work.Pulls, "dispatch of a shared group")
+		gs.work.Visit(dispatchVisits)
+		gs.run(g)
+	}
+	for !gs.toSend.Empty() && !gs.work.Full(work.Pulls) {
+		gs.work.Step(work.Pulls, "messages of a receive")
+		gs.work.Visit(1)
+		continueOutbox(gs.toSend.Pop())
+	}
+}
+
+// run runs a group's dispatch, and decides what the group waits for next. It
+// stays marked as runnable meanwhile, so that nothing queues it a second time.
+func (gs *Groups) run(g *group) {
+	state, exists := gs.view.Group(g.id)
+	var again bool
+	if exists && state.Shared {
+		again = gs.dispatch.run(gs, g, &state)
+	} else {
+		again = gs.endOrphans(g)
+	}
+	g.runnable = false
+	switch {
+	case g.pending > 0: // the last outcome wakes it
+	case again:
+		gs.wake(g)
+	case g.waiting.Len()+g.arrived.Len() > 0:
+		gs.sleep(g, state.Topic)
+	case g.receives == 0 && state.Leases == 0:
+		gs.timers.Remove(uint32(g.id))
+		gs.byID[g.id] = nil
+	}
+}
+
+const textTopicGone = "the topic of this subscription was deleted: declare it and subscribe again"
+
+// endOrphans ends receives of a group that was deleted. It reports whether more
+// are left.
+func (gs *Groups) endOrphans(g *group) (more bool) {
+	for range op.DealMax {
+		r := g.arrived.Front()
+		if r == nil {
+			r = g.waiting.Front()
+		}
+		if r == nil {
+			return false
+		}
+		gs.work.Visit(1)
+		if t, ok := gs.view.Topic(r.Topic); ok && t.Serial == r.Serial {
+			gs.end(r, wire.CodeUnknownGroup, "the group was deleted")
+		} else {
+			gs.end(r, wire.CodeUnknownTopic, textTopicGone)
+		}
+	}
+	return true
+}
+
+// end ends a receive, in any state. Jobs that it has got and not sent stay in
+// flight, for a repeat. An empty text stands for the usual one of the code.
+func (gs *Groups) end(r *receive, code wire.Code, text string) {
+	if text == "" && code != wire.CodeOK {
+		text = gs.host.RefusalText(code)
+	}
+	r.owner.conn.SendReceiveEnd(&wire.ReceiveEnd{ID: uint64(r.ID), Code: code, Message: []byte(text)})
+	gs.forget(r)
+}
+
+// forget removes a receive without telling its client.
+func (gs *Groups) forget(r *receive) {
+	g := r.group
+	r.unlist()
+	r.owner.all.Remove(&r.inOwner)
+	if !r.Wait {
+		r.owner.polls--
+	}
+	r.owner = nil
+	if g.byID[r.ID] == r {
+		delete(g.byID, r.ID)
+	}
+	g.receives--
+	gs.receives--
+	if g.receives == 0 {
+		gs.wake(g) // to be removed
+	}
+}

@@ -1,0 +1,171 @@
+package shared
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session/internal/conn"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// onDispatched is called with the outcome of a Deal. Each of its receives goes
+// to the outbox of its connection, or waits on if it has got nothing.
+func (gs *Groups) onDispatched(g *group, o *op.Op, res *machine.Result) {
+	if isFinal(res) {
+		gs.host.ReserveDefers(-countDefers(o))
+		gs.pauses.dispatches = max(0, gs.pauses.dispatches-1)
+	}
+	if res.Code != wire.CodeOK && res.Code != wire.CodeUnknownGroup {
+		gs.endAssigned(g, res.Code, res.Message)
+		return
+	}
+
+	// From the back, so that those which wait on keep their order.
+	for r := g.assigned.Back(); r != nil; r = g.assigned.Back() {
+		// A step has no effect if another op came first, such as a purge.
+		if res.Count < uint64(o.Steps()) {
+			r.jobs = slices.DeleteFunc(r.jobs, func(j assignedJob) bool {
+				d, ok := gs.view.Delivery(g.id, j.part, j.seq)
+				return !ok || d.Delivery != j.delivery || d.State != machine.DeliveryOut
+			})
+		}
+		switch {
+		case len(r.jobs) > 0:
+			r.moveTo(receiveSending)
+			r.owner.sendLater()
+		case r.MaxMsgs == 0 || r.replaced:
+			gs.end(r, wire.CodeOK, "")
+		default:
+			r.moveTo(receiveWaiting)
+		}
+	}
+}
+
+func countDefers(o *op.Op) (n int) {
+	for i := range o.Steps() {
+		if o.Step(i).Action == op.ActionDefer {
+			n++
+		}
+	}
+	return n
+}
+
+// endAssigned ends the receives of a Deal that was refused, or whose outcome is
+// not known. Their clients repeat them.
+func (gs *Groups) endAssigned(g *group, code wire.Code, text string) {
+	for g.assigned.Len() > 0 {
+		gs.end(g.assigned.Front(), code, text)
+	}
+}
+
+// sendLater makes Serve go on with the outbox.
+func (rr *Receiver) sendLater() {
+	if !rr.listed && rr.outbox.Len() > 0 {
+		rr.listed = true
+		rr.groups.toSend.Push(rr.client)
+	}
+}
+
+// continueOutbox handles the first receive in the outbox of a connection. The
+// connections take turns.
+func continueOutbox(c Client) {
+	if c.Receiver() == nil { // it has closed since
+		return
+	}
+	c.Update()
+	rr := c.Receiver()
+	if rr == nil {
+		return
+	}
+	rr.listed = false
+	rr.retryAt = clock.Never
+	switch r := rr.outbox.Front(); {
+	case r == nil:
+	case rr.conn.State() != conn.Ready:
+		rr.EndAll()
+	case rr.conn.OutputFull():
+		rr.stall()
+	case r.state == receiveHeld:
+		r.moveTo(receiveWaiting)
+		rr.groups.wake(r.group)
+		rr.sendLater()
+	default:
+		rr.send(r)
+	}
+}
+
+// stall lets the outbox wait for room in the output. The output may drain
+// within this turn, and the network does not report that. So the first wait is
+// short.
+func (rr *Receiver) stall() {
+	wait := clock.Millisecond
+	if rr.stalled {
+		wait = retryPause
+	}
+	rr.retryAt = rr.groups.host.Now().Add(wait)
+	rr.stalled = true
+	rr.conn.CheckBy(rr.retryAt)
+}
+
+// send sends a MSG for each job of a receive, and then ends it.
+func (rr *Receiver) send(r *receive) {
+	gs, id := rr.groups, r.group.id
+	attempts := uint16(gs.view.GroupSetting(id, op.SettingAttempts, uint64(gs.view.Settings().DeliveryMaxAttempts)))
+	for sent := 0; len(r.jobs) > 0; r.jobs = r.jobs[1:] {
+		j := r.jobs[0]
+		gs.work.Visit(1)
+		// A slow connection may have outlasted the lease. A receive that asked
+		// for no lease gets the job all the same: it was never its alone.
+		d, ok := gs.view.Delivery(id, j.part, j.seq)
+		if !ok || d.Delivery != j.delivery || d.State != machine.DeliveryOut && r.Lease != 0 {
+			continue
+		}
+		rec, ok, pending := gs.host.Record(r.Topic, j.part, j.seq)
+		if pending {
+			rr.listed = true
+			gs.reading.Push(rr.client)
+			return
+		}
+		if !ok { // it comes again when its lease expires
+			gs.Stats.Unreadable++
+			continue
+		}
+		if !rr.conn.MaySend(rec.ContentSize()) || sent+rec.ContentSize() > conn.PullBytesMax {
+			rr.stall()
+			return
+		}
+		m := &gs.message
+		*m = gs.messageOf(r, j.part, &d, attempts)
+		gs.record = rec
+		rr.client.SetContent(m, &gs.record)
+		size := len(m.Key) + m.CreditSize()
+		sent += rr.conn.SendMessage(m.Append(rr.conn.Reserve(wire.MaxMsgOverhead + size)))
+		gs.work.Copy(size)
+		gs.Stats.Messages++
+		rr.stalled = false
+	}
+	gs.end(r, wire.CodeOK, "")
+	rr.sendLater()
+}
+
+// messageOf returns the MSG of a delivery, without its content.
+func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.DeliveryView, attempts uint16) wire.Msg {
+	m := wire.Msg{
+		SubscriptionID: uint16(r.group.id), TopicID: uint16(r.Topic), Partition: uint16(part), Sequence: uint64(d.Sequence),
+		DeliveryID: uint64(d.Delivery), Attempt: max(1, d.Attempts), OwnershipEpoch: uint64(r.ID),
+		Flags: wire.FlagMsgShared | wire.FlagMsgLease | wire.FlagMsgAttempts, MaxAttempts: attempts,
+	}
+	// The whole lease, and not what is left of it: a worker renews by this
+	// length.
+	m.LeaseMillis = gs.LeaseOf(r.group.id, r.Lease)
+	if d.Attempts > 1 {
+		m.Flags |= wire.FlagMsgRedelivered
+	}
+	if d.Suspect && d.Charges >= gs.host.SuspectAfter(attempts) && !fault.On("job_never_suspect") {
+		m.Flags |= wire.FlagMsgSuspect
+	}
+	return m
+}

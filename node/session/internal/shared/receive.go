@@ -1,0 +1,104 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Request is what a client asks for with a receive.
+type Request struct {
+	Topic    op.TopicID
+	Serial   uint64 // tells the topic from a later one with its id
+	ID       op.ReceiveID
+	Lease    uint32 // in ms, or wire.LeaseOfGroup
+	MaxBytes uint32
+	MaxMsgs  uint16
+	Wait     bool // if no job is ready, it waits for one
+	KeyRuns  bool // it accepts several jobs of one key
+}
+
+// receive is a Request from its acceptance to the NOTICE that ends it:
+//
+//	arrived -> waiting -> assigned -> sending -> ended
+//	   |        |   ^        |
+//	   |        v   +--------+ none of its steps had an effect
+//	   |        held           while its connection takes no output
+//	   +------> assigned       it repeats one that has deliveries
+type receive struct {
+	Request
+	owner *Receiver // nil once it has ended
+	group *group
+
+	inState       container.Link[receive] // in the list that its state names
+	inOwner       container.Link[receive]
+	inNonBlocking container.Link[receive]
+
+	state         receiveState
+	canceled      bool // its client has ended the wait
+	replaced      bool // a later receive has its id
+	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
+
+	jobs  []assignedJob // by the dispatch under way, or not sent yet
+	bytes int           // of jobs, while the dispatch plans
+}
+
+type receiveState uint8
+
+const (
+	receiveArrived  receiveState = iota // in group.arrived: it may be a repeat
+	receiveWaiting                      // in group.waiting
+	receiveAssigned                     // in group.assigned: its Deal is in the log's queue
+	receiveHeld                         // in Receiver.outbox, without jobs
+	receiveSending                      // in Receiver.outbox
+)
+
+// assignedJob is a delivery that a dispatch has planned for a receive.
+type assignedJob struct {
+	part     op.PartitionID
+	seq      op.Sequence
+	delivery op.DeliveryID
+}
+
+// hasRoomFor reports whether the receive may get one more job. The first one
+// always fits. Otherwise a large one would stay in its queue for ever.
+func (r *receive) hasRoomFor(size int) bool {
+	return len(r.jobs) == 0 || len(r.jobs) < int(r.MaxMsgs) && r.bytes+size <= int(r.MaxBytes)
+}
+
+// unlist takes the receive out of the list of its state.
+func (r *receive) unlist() {
+	switch r.state {
+	case receiveArrived:
+		r.group.arrived.Remove(&r.inState)
+	case receiveWaiting:
+		r.group.waiting.Remove(&r.inState)
+		if r.inNonBlocking.Linked() {
+			r.group.nonBlocking.Remove(&r.inNonBlocking)
+		}
+	case receiveAssigned:
+		r.group.assigned.Remove(&r.inState)
+	case receiveHeld, receiveSending:
+		r.owner.outbox.Remove(&r.inState)
+	}
+}
+
+// moveTo gives the receive another state, as the last of that state's list.
+func (r *receive) moveTo(state receiveState) {
+	before := r.state
+	r.unlist()
+	r.state = state
+	switch {
+	case state == receiveWaiting && before == receiveAssigned:
+		// It has got nothing after all, so it keeps its turn.
+		r.group.waiting.PushFront(&r.inState, r)
+	case state == receiveWaiting:
+		r.group.waiting.PushBack(&r.inState, r)
+	case state == receiveAssigned:
+		r.group.assigned.PushBack(&r.inState, r)
+	default:
+		r.owner.outbox.PushBack(&r.inState, r)
+	}
+	if state == receiveWaiting && (!r.Wait || r.canceled) {
+		r.group.nonBlocking.PushBack(&r.inNonBlocking, r)
+	}
+}

@@ -1,0 +1,265 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/fault"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// scan is how far a dispatch has come in one partition. A partition has three
+// sources of jobs:
+//
+//   - retries: jobs that have failed, by the end of their backoffs;
+//   - deferred jobs: the group has moved past them without a delivery, because
+//     they were delayed, or blocked behind an earlier job of their key;
+//   - new jobs: those that the group has not reached yet, in log order.
+//
+// nextRetry, nextDeferred and nextNew each handle one job of their source, and
+// report whether the source may have more.
+type scan struct {
+	view machine.QueueView
+	part op.PartitionID
+
+	retry, deferred machine.Delayed // the last job of each source that was looked at
+	next            op.Sequence     // the next new job
+
+	firsts     int  // steps that deliver a job for the first time
+	blocks     int  // steps that block a job behind its key
+	unreadable int  // records that could not be read
+	reading    bool // it waits for a record, and no job may overtake that one
+}
+
+// partitionAndKey names a key in a dispatch.
+type partitionAndKey struct {
+	part op.PartitionID
+	key  op.KeyHash
+}
+
+// keyRun is what a dispatch has done with the jobs of a key.
+type keyRun struct {
+	to   *receive // has all of them so far, and may take more; otherwise nil
+	last op.Sequence
+}
+
+// readAhead is how many records a scan asks for behind one that is being read.
+// Retries lie anywhere in the log, and each would otherwise cost a dispatch.
+const readAhead = 8
+
+// unreadableMax is how many unreadable records a source skips in one dispatch.
+const unreadableMax = 64
+
+func (d *dispatch) nextRetry(s *scan) bool {
+	job, ok := s.view.NextRetry(s.retry)
+	if !ok {
+		return false
+	}
+	if job.Due > d.now {
+		d.retryAtLogTime(job.Due)
+		return false
+	}
+	s.retry = job
+	return d.offerOld(s, job, s.view.NextRetry, false) && s.unreadable < unreadableMax
+}
+
+func (d *dispatch) nextDeferred(s *scan) bool {
+	job, ok := s.view.NextDeferred(s.deferred)
+	if !ok {
+		return false
+	}
+	// Delays also count the time in which the broker was down.
+	if downtime := d.gs.view.Downtime(); job.Due > d.now+downtime {
+		d.retryAtLogTime(job.Due - downtime)
+		return false
+	}
+	s.deferred = job
+	if d.atUnackedLimit(s) {
+		return false
+	}
+	return d.offerOld(s, job, s.view.NextDeferred, true) && s.unreadable < 2*unreadableMax
+}
+
+// offerOld offers a retry or a deferred job, and reports whether its source may
+// go on. If the job cannot be read, the others go on without it.
+func (d *dispatch) offerOld(s *scan, job machine.Delayed, next func(machine.Delayed) (machine.Delayed, bool), first bool) bool {
+	if !d.look() {
+		return false
+	}
+	if rec, ok := d.read(s, job.Sequence); ok {
+		return d.offer(s, &rec, first)
+	}
+	for n := 0; s.reading && n < readAhead; n++ {
+		following, ok := next(job)
+		if !ok || !d.look() {
+			break
+		}
+		job = following
+		d.gs.host.Record(d.state.Topic, s.part, job.Sequence)
+	}
+	return true
+}
+
+func (d *dispatch) nextNew(s *scan) bool {
+	if s.next > s.view.Last || !d.look() {
+		return false
+	}
+	if delayed, due := d.gs.view.NotDue(d.state.Topic, s.part, s.next, d.now, 1); delayed > 0 {
+		if d.gs.host.DeferRoom() <= d.defers {
+			d.retryAtLogTime(due)
+			d.retryIn(memoryPause)
+			return false
+		}
+		d.defers++
+		d.pass(s, op.ActionDefer)
+		return true
+	}
+	if d.atUnackedLimit(s) {
+		return false
+	}
+	rec, ok := d.read(s, s.next)
+	if !ok {
+		return false
+	}
+	// A redrive can put a dead letter back for one group alone.
+	if only := rec.OnlyGroup(); only != nil && string(only) != d.state.Name {
+		d.pass(s, op.ActionSkip)
+		return true
+	}
+	if !d.offer(s, &rec, true) {
+		return false
+	}
+	d.advance(s)
+	return true
+}
+
+// pass adds a step that moves the group past the next new job.
+func (d *dispatch) pass(s *scan, action op.Action) {
+	d.batch.AppendStep(op.Step{Action: action, Partition: s.part, Sequence: s.next})
+	d.advance(s)
+}
+
+// advance moves a scan to the next record that retention has not removed.
+func (d *dispatch) advance(s *scan) { s.next = d.gs.view.Gaps(d.state.Topic, s.part).Skip(s.next + 1) }
+
+// atUnackedLimit reports whether no job of a partition may have its first
+// delivery until another one is settled. If memory is short, a partition may
+// still have one unacked job, so that none stands still.
+func (d *dispatch) atUnackedLimit(s *scan) bool {
+	unacked := s.view.Handed() + s.firsts
+	if d.lacksMemory && unacked > 0 {
+		d.retryIn(memoryPause)
+		return true
+	}
+	return unacked >= d.maxUnsettled
+}
+
+// read returns a record that is in memory. Otherwise it notes what to wait for.
+func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
+	rec, ok, pending := d.gs.host.Record(d.state.Topic, s.part, seq)
+	switch {
+	case ok:
+	case pending:
+		s.reading = true
+		d.reading = true
+	default: // it may be repaired
+		s.unreadable++
+		d.gs.Stats.Unreadable++
+		d.retryIn(unreadablePause)
+	}
+	return rec, ok
+}
+
+// offer assigns a ready job to the receive whose turn it is, or blocks it
+// behind its key. It reports whether it did either. first says that the job was
+// never delivered.
+func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
+	key, size := op.KeyHash(0), rec.ContentSize()
+	if d.state.ByKey {
+		key = op.HashKey(rec.Key)
+	}
+	if fault.On("keys_of_first_partition") && s.part > 0 {
+		key = 0
+	}
+	// If the machine already lists the job under its key, it is ready only as
+	// the first of that key. Any other job may have an earlier one to wait for.
+	if key != 0 && !s.view.HasJoinedKey(rec.Sequence) {
+		run, inBatch := d.runs[partitionAndKey{s.part, key}]
+		if inBatch || s.view.KeyTaken(key) {
+			return d.offerBehind(s, rec, key, run)
+		}
+	}
+	r := d.nextTaker(size)
+	if r == nil {
+		return false
+	}
+	d.assign(r, s, rec.Sequence, key, size)
+	if first {
+		s.firsts++
+	}
+	if key != 0 {
+		d.noteRun(s, key, d.extendRun(r, s, rec.Sequence, key))
+	}
+	if len(r.jobs) < int(r.MaxMsgs) {
+		d.withRoom.Push(r)
+	}
+	return true
+}
+
+// offerBehind handles a job whose key has an earlier unsettled job. If one
+// receive gets all of those in this batch, it gets this one too. Otherwise the
+// job is blocked, so that the scan can go on to other keys.
+func (d *dispatch) offerBehind(s *scan, rec *format.Record, key op.KeyHash, run keyRun) bool {
+	seq, size := rec.Sequence, rec.ContentSize()
+	if r := run.to; r != nil && r.owner != nil && seq > run.last && r.hasRoomFor(size) {
+		d.assign(r, s, seq, key, size)
+		s.firsts++
+		d.noteRun(s, key, keyRun{r, seq})
+		return true
+	}
+	d.noteRun(s, key, keyRun{})
+	if d.lacksMemory {
+		d.retryIn(memoryPause)
+		return false
+	}
+	if s.view.Parked()+s.blocks >= d.maxBlocked {
+		return false
+	}
+	d.batch.AppendStep(op.Step{Action: op.ActionBlock, Partition: s.part, Sequence: seq, Key: key})
+	s.blocks++
+	return true
+}
+
+// extendRun assigns the jobs that wait behind seq in its key, if r accepts
+// several of one key. It returns the zero keyRun unless r has them all.
+func (d *dispatch) extendRun(r *receive, s *scan, seq op.Sequence, key op.KeyHash) keyRun {
+	for r.KeyRuns {
+		next, ready := s.view.NextOfKey(seq, d.now)
+		if next == 0 {
+			return keyRun{r, seq}
+		}
+		_, isRetry := s.view.Delivery(next)
+		if !ready || !r.hasRoomFor(0) {
+			break
+		}
+		if !isRetry && d.atUnackedLimit(s) || !d.look() {
+			break
+		}
+		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, next)
+		if !ok || !r.hasRoomFor(rec.ContentSize()) {
+			break
+		}
+		d.assign(r, s, next, key, rec.ContentSize())
+		if !isRetry {
+			s.firsts++
+		}
+		seq = next
+	}
+	return keyRun{}
+}
+
+func (d *dispatch) noteRun(s *scan, key op.KeyHash, run keyRun) {
+	if d.runs == nil {
+		d.runs = map[partitionAndKey]keyRun{}
+	}
+	d.runs[partitionAndKey{s.part, key}] = run
+}

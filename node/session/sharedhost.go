@@ -1,0 +1,74 @@
+package session
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// sharedHost is the session as package shared sees it: a shared.Host.
+type sharedHost struct {
+	*env
+	conns *connections
+}
+
+func (h sharedHost) Stopping() bool                      { return h.stopping }
+func (h sharedHost) NotServing() (wire.Code, string)     { return h.notServing() }
+func (h sharedHost) RefusalText(code wire.Code) string   { return h.conns.refusalText(code) }
+func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectCharges(attempts) }
+
+func (h sharedHost) Propose(o *op.Op) wire.Code {
+	assert(h.leader.leading, "env invariant 2: an op is proposed by a node that does not lead")
+	return h.broker.Propose(o, Ref{})
+}
+
+func (h sharedHost) Refusing() wire.Code { return h.broker.Refusing() }
+
+func (h sharedHost) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (rec format.Record, ok, pending bool) {
+	rec, found := h.broker.Record(t, p, seq)
+	return rec, found == LookupHit, found == LookupPending
+}
+
+func (h sharedHost) Now() clock.Instant                     { return h.now }
+func (h sharedHost) LogTime() op.LogMillis                  { return h.broker.LogTime() }
+func (h sharedHost) InstantOf(t op.LogMillis) clock.Instant { return h.instantOf(t) }
+func (h sharedHost) SinceWritten() clock.Duration           { return h.sinceWritten() }
+func (h sharedHost) Stalls() bool                           { return h.leaseClock.stalls() }
+func (h sharedHost) ExpirySlack() clock.Duration            { return h.leaseClock.slack() }
+
+func (h sharedHost) TakeOutage() (refused, stalled clock.Duration) {
+	o := h.leaseClock.takeOutage()
+	return o.refused, o.stalled
+}
+
+func (h sharedHost) LacksMemory() bool   { return h.groupBytes() >= h.cfg.GroupsMaxBytes }
+func (h sharedHost) DeferRoom() int      { return h.deferRoom() }
+func (h sharedHost) ReserveDefers(n int) { h.delays.proposed = max(0, h.delays.proposed+n) }
+
+func (h sharedHost) DeliveryIDs() (last op.DeliveryID, left uint64) {
+	return op.DeliveryID(op.MakeID(h.ids.epoch, h.ids.deliveries)), idsMax - h.ids.deliveries
+}
+
+func (h sharedHost) UseDeliveryIDs(n uint64) { h.ids.deliveries = min(h.ids.deliveries+n, idsMax) }
+
+// SharedExplain is what the leader alone knows of a shared group.
+type SharedExplain struct {
+	Receives int // that have not ended
+	Waiting  int // of them, those that would take a message now
+	// Dealing is set while a dispatch is in the log's queue, or is about to
+	// run.
+	Dealing     bool
+	LeasesHeld  bool // overdue leases are spared because of an outage
+	LacksMemory bool // groups_max_bytes is used up
+	CannotDefer bool // max_delayed keeps the group from going past a delayed message
+}
+
+// ExplainShared explains a shared group.
+func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
+	status := s.shared.Status(id)
+	return SharedExplain{
+		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
+		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
+	}
+}
