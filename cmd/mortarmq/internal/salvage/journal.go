@@ -43,8 +43,11 @@ func requests(e *op.Entry) iter.Seq2[identity, *Message] {
 			}
 			switch o.Kind {
 			case op.KindPublish:
-			case op.KindDeadLetter:
-				m.TopicID++ // the topic of its dead letters
+			case op.KindDeadLetter, op.KindMove:
+				m.TopicID++ // TOPIC.dlq, unless the op names a target
+				if o.Flags&op.FlagTarget != 0 {
+					m.TopicID, m.Partition = o.Target, o.TargetPartition
+				}
 			case op.KindRedrive:
 				m.TopicID, m.Partition = o.Destination()
 			default:
