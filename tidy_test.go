@@ -113,9 +113,9 @@ var rooms = []room{
 		"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"net", "fault", "checker",
 	}},
-	{path: "sim/internal/excuse", det: true},
+	{path: "sim/internal/waiver", det: true},
 	{path: "sim/internal/stage", det: true, may: []string{
-		"sim/internal/excuse", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net",
+		"sim/internal/waiver", "sim/plan", "sim/prng", "sim/queue", "sim/simnet", "node/access", "node/op", "wire", "clock", "net",
 		"fault", "checker",
 	}},
 	{path: "sim/internal/actor", det: true, may: []string{

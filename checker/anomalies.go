@@ -195,7 +195,7 @@ func unseenMessages(x *index) (found []Finding) {
 	}
 	for _, gp := range x.partitions {
 		b := &x.h.Counters[x.lastCounters[gp]]
-		excused := b.Quarantined // their messages may have become dead letters after every MSG was lost
+		waived := b.Quarantined // their messages may have become dead letters after every MSG was lost
 		from, known := x.firstOwed(gp, b)
 		if !known {
 			continue
@@ -204,8 +204,8 @@ func unseenMessages(x *index) (found []Finding) {
 			if seen[groupMessage{gp.group, position{gp.Partition, s}, len(x.breaks[gp])}] || x.isForAnother(gp, s) || x.mayBeGone(gp, s) {
 				continue
 			}
-			if excused > 0 {
-				excused--
+			if waived > 0 {
+				waived--
 			} else {
 				found = append(found, finding(PropertyUnseen, b.At, "group %s, %v: sequence %d was never delivered", gp.group, gp.Partition, s))
 			}

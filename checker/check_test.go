@@ -108,13 +108,13 @@ func TestDeletedGroup(t *testing.T) {
 // letters, and two redrives published them back. The first redrive got no
 // answer.
 func redrivenHistory() *History {
-	twin := Partition{Topic: 2}
+	dlq := Partition{Topic: 2}
 	dead := func(s uint64) Record {
 		return Record{Payload: s, DeadLetter: true, Rejected: true, Source: Source{Partition: testPartition, Sequence: s, Group: "g"}}
 	}
 	return &History{
 		Publishes: []Publish{published(1, 1, 10, 20), published(2, 2, 15, 30), published(3, 3, 31, 40)},
-		Logs:      []Log{logOf(1, 2, 3, 1, 3), {Partition: twin, Twin: true, Records: []Record{dead(1), dead(3)}}},
+		Logs:      []Log{logOf(1, 2, 3, 1, 3), {Partition: dlq, Twin: true, Records: []Record{dead(1), dead(3)}}},
 		Redrives: []Redrive{
 			{Topic: 2, Call: 50, Return: Forever, Redriven: 1},
 			{Topic: 2, Call: 60, Return: 70, Done: true, Until: []uint64{2}, Redriven: 1},

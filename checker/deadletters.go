@@ -54,10 +54,10 @@ func (x *index) countersRestarted(gp groupPartition) bool {
 	return slices.ContainsFunc(x.breaks[gp], func(b *Break) bool { return b.Fresh })
 }
 
-// charges finds messages that became dead letters with too few deliveries. A
+// failedAttempts finds messages that became dead letters with too few deliveries. A
 // delivery does not count if it was released, or if its member vanished and was
 // charged for another one.
-func charges(x *index) (found []Finding) {
+func failedAttempts(x *index) (found []Finding) {
 	if x.h.MaxAttempts == 0 {
 		return nil
 	}

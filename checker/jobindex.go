@@ -10,16 +10,16 @@ import (
 // jobIndex is a JobHistory with the lookup tables of the checks. Its maps are
 // never iterated.
 type jobIndex struct {
-	h        *JobHistory
-	lives    []*jobLife // in the order of their first lease
-	byJob    map[Job]*jobLife
-	receipts map[wire.Receipt]*grant
-	records  []*jobRecord // by topic, partition and sequence
-	byPlace  map[Job]*jobRecord
-	first    map[topicPayload]*Enqueue
-	copies   map[Job]*Enqueue // by place
-	dead     map[Job]bool
-	moved    map[Job]bool
+	h          *JobHistory
+	lives      []*jobLife // in the order of their first lease
+	byJob      map[Job]*jobLife
+	receipts   map[wire.Receipt]*grant
+	records    []*jobRecord // by topic, partition and sequence
+	byPosition map[Job]*jobRecord
+	first      map[topicPayload]*Enqueue
+	copies     map[Job]*Enqueue // by place
+	dead       map[Job]bool
+	moved      map[Job]bool
 }
 
 // topicPayload identifies a message by its content within a topic.
@@ -30,9 +30,9 @@ type topicPayload struct {
 
 // jobRecord is a record of a topic that an answer has shown.
 type jobRecord struct {
-	place  Job      // without a group
-	origin *Enqueue // see originOf; nil if it is not known
-	seenAt Time     // it was stored by then
+	position Job      // without a group
+	origin   *Enqueue // see originOf; nil if it is not known
+	seenAt   Time     // it was stored by then
 }
 
 // jobLife is all that clients saw of a job.
@@ -71,7 +71,7 @@ func (h *JobHistory) receiveName(i int) receiveName {
 func newJobIndex(h *JobHistory) *jobIndex {
 	x := &jobIndex{
 		h: h, byJob: map[Job]*jobLife{}, receipts: map[wire.Receipt]*grant{},
-		byPlace: map[Job]*jobRecord{}, first: map[topicPayload]*Enqueue{}, copies: map[Job]*Enqueue{},
+		byPosition: map[Job]*jobRecord{}, first: map[topicPayload]*Enqueue{}, copies: map[Job]*Enqueue{},
 		dead: map[Job]bool{}, moved: map[Job]bool{},
 	}
 	for _, j := range h.Dead {
@@ -91,7 +91,7 @@ func newJobIndex(h *JobHistory) *jobIndex {
 		slices.SortFunc(life.grants, func(a, b *grant) int { return cmp.Compare(a.id(), b.id()) })
 	}
 	slices.SortFunc(x.records, func(a, b *jobRecord) int {
-		p, q := a.place, b.place
+		p, q := a.position, b.position
 		return cmp.Or(cmp.Compare(p.Topic, q.Topic), cmp.Compare(p.Partition, q.Partition), cmp.Compare(p.Sequence, q.Sequence))
 	})
 	return x
@@ -105,43 +105,43 @@ func (x *jobIndex) addEnqueues() {
 			x.first[content] = e
 		}
 		if e.Copy {
-			x.copies[e.place()] = e
+			x.copies[e.position()] = e
 		}
-		if !e.hasPlace() {
+		if !e.hasPosition() {
 			continue
 		}
-		if r := x.see(e.place(), e.Return); r.origin == nil && !e.Deduplicated {
-			r.origin = x.originOf(r.place, e.Payload)
+		if r := x.see(e.position(), e.Return); r.origin == nil && !e.Deduplicated {
+			r.origin = x.originOf(r.position, e.Payload)
 		}
 	}
 }
 
 // originOf returns what has put a payload at a place, nil if nothing has.
-func (x *jobIndex) originOf(place Job, payload uint64) *Enqueue {
-	if e := x.copies[place]; e != nil && e.Payload == payload {
+func (x *jobIndex) originOf(position Job, payload uint64) *Enqueue {
+	if e := x.copies[position]; e != nil && e.Payload == payload {
 		return e
 	}
-	return x.first[topicPayload{place.Topic, payload}]
+	return x.first[topicPayload{position.Topic, payload}]
 }
 
-// hasPlace reports whether the answer says where the message is. That of a
+// hasPosition reports whether the answer says where the message is. That of a
 // repeat does not if the broker has forgotten its id (queues.md, "Deduplication
 // by id").
-func (e *Enqueue) hasPlace() bool {
+func (e *Enqueue) hasPosition() bool {
 	return e.Outcome == OK && !(e.Sequence == 0 && e.Deduplicated && e.ID != "")
 }
 
-func (e *Enqueue) place() Job {
+func (e *Enqueue) position() Job {
 	return Job{Topic: e.Topic, Partition: e.Partition, Sequence: e.Sequence}
 }
 
 // see notes that a record was stored by some time.
-func (x *jobIndex) see(place Job, at Time) *jobRecord {
-	place.Group = ""
-	r := x.byPlace[place]
+func (x *jobIndex) see(position Job, at Time) *jobRecord {
+	position.Group = ""
+	r := x.byPosition[position]
 	if r == nil {
-		r = &jobRecord{place: place, seenAt: at}
-		x.byPlace[place] = r
+		r = &jobRecord{position: position, seenAt: at}
+		x.byPosition[position] = r
 		x.records = append(x.records, r)
 	}
 	r.seenAt = min(r.seenAt, at)
@@ -163,7 +163,7 @@ func (x *jobIndex) addLeases() {
 		l := &x.h.Leases[i]
 		job, name := x.jobOf(l), x.h.receiveName(l.Receive)
 		if r := x.see(job, l.At); r.origin == nil {
-			r.origin = x.originOf(r.place, l.Payload)
+			r.origin = x.originOf(r.position, l.Payload)
 		}
 		g := x.receipts[l.Receipt]
 		if g == nil {
@@ -213,7 +213,7 @@ func (x *jobIndex) ackedBy(job Job, at Time) bool {
 // purgedBy reports whether a purge may have taken a job by some time.
 func (x *jobIndex) purgedBy(job Job, at Time) bool {
 	var published Time
-	if r := x.byPlace[Job{Topic: job.Topic, Partition: job.Partition, Sequence: job.Sequence}]; r != nil && r.origin != nil {
+	if r := x.byPosition[Job{Topic: job.Topic, Partition: job.Partition, Sequence: job.Sequence}]; r != nil && r.origin != nil {
 		published = r.origin.Call
 	}
 	return slices.ContainsFunc(x.h.Purges, func(p JobPurge) bool {

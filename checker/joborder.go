@@ -14,8 +14,8 @@ func keyOrder(x *jobIndex) (found []Finding) {
 	sequences := map[topicKey][]uint64{}
 	for _, r := range x.records {
 		if e := r.origin; e != nil && e.Key != "" && e.Delay == 0 {
-			k := topicKey{e.Topic, r.place.Partition, e.Key}
-			sequences[k] = append(sequences[k], r.place.Sequence)
+			k := topicKey{e.Topic, r.position.Partition, e.Key}
+			sequences[k] = append(sequences[k], r.position.Sequence)
 		}
 	}
 	for _, life := range x.lives {

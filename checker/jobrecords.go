@@ -7,10 +7,10 @@ import "slices"
 func jobContents(x *jobIndex) (found []Finding) {
 	for i := range x.h.Enqueues {
 		e := &x.h.Enqueues[i]
-		if !e.hasPlace() {
+		if !e.hasPosition() {
 			continue
 		}
-		origin := x.byPlace[e.place()].origin
+		origin := x.byPosition[e.position()].origin
 		if origin != nil && origin.Payload != e.Payload && !(e.Deduplicated && e.ID != "" && e.ID == origin.ID) {
 			found = append(found, finding(PropertyInconsistent, e.Return, "%s: message %x with the id %q got sequence %d of partition %d, which has message %x with the id %q",
 				e.Topic, e.Payload, e.ID, e.Sequence, e.Partition, origin.Payload, origin.ID))
@@ -44,7 +44,7 @@ func oneRecordPerID(x *jobIndex) (found []Finding) {
 			apart := max(r.seenAt-o.origin.Call, o.seenAt-e.Call)
 			if apart < x.atLeast(min(e.Window, o.origin.Window)-x.h.ClockSteps) {
 				found = append(found, finding(PropertyOneRecord, max(r.seenAt, o.seenAt), "%s has the id %q at sequence %d of partition %d and at %d of %d, stored within %d ms",
-					e.Topic, e.ID, o.place.Sequence, o.place.Partition, r.place.Sequence, r.place.Partition, apart/1_000_000))
+					e.Topic, e.ID, o.position.Sequence, o.position.Partition, r.position.Sequence, r.position.Partition, apart/1_000_000))
 			}
 		}
 		records[k] = append(records[k], r)
@@ -60,7 +60,7 @@ func jobsEnd(x *jobIndex) (found []Finding) {
 	}
 	for _, g := range x.h.Groups {
 		for _, r := range x.records {
-			job := r.place
+			job := r.position
 			job.Group = g.Name
 			switch {
 			case job.Topic != g.Topic:

@@ -13,7 +13,7 @@ func atLeastOnce(x *index) (found []Finding) {
 			found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: %d messages are unsettled at the end", gp.group, gp.Partition, b.Unsettled))
 			continue
 		}
-		if b.Dropped != b.DLQ+b.Quarantined+b.Expired && !x.isTwin(gp.Partition) {
+		if b.Dropped != b.DLQ+b.Quarantined+b.Expired && !x.isDLQ(gp.Partition) {
 			found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: %d were dropped, but only %d of them are dead letters", gp.group, gp.Partition, b.Dropped, b.DLQ))
 		}
 		if len(x.breaks[gp]) > 0 {
@@ -79,8 +79,8 @@ func (x *index) deliveredAfterBreaks(gp groupPartition, b *Counters, all map[gro
 	return found
 }
 
-// isTwin reports whether a partition belongs to a dead-letter topic.
-func (x *index) isTwin(p Partition) bool {
+// isDLQ reports whether a partition belongs to a dead-letter topic.
+func (x *index) isDLQ(p Partition) bool {
 	l := x.logs[p]
 	return l != nil && l.Twin
 }

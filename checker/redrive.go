@@ -21,9 +21,9 @@ func (x *index) mayBeRedriven(p Partition) bool {
 // is redriven. So the records and dead letters are counted by message.
 func redrives(x *index) (found []Finding) {
 	for i := range x.h.Logs {
-		twin := &x.h.Logs[i]
-		if source := x.logs[Partition{twin.Partition.Topic - 1, twin.Partition.Partition}]; twin.Twin && source != nil && x.mayBeRedriven(source.Partition) {
-			found = append(found, x.redrivenCopies(source, twin)...)
+		dlq := &x.h.Logs[i]
+		if source := x.logs[Partition{dlq.Partition.Topic - 1, dlq.Partition.Partition}]; dlq.Twin && source != nil && x.mayBeRedriven(source.Partition) {
+			found = append(found, x.redrivenCopies(source, dlq)...)
 		}
 	}
 	return slices.Concat(found, x.redriveAnswers(), deliveredToAnother(x))
@@ -31,21 +31,21 @@ func redrives(x *index) (found []Finding) {
 
 // redrivenCopies compares how often the partition source holds each message
 // with the dead letters in its twin. Copies in other topics count too.
-func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
+func (x *index) redrivenCopies(source, dlq *Log) (found []Finding) {
 	type count struct{ dead, must, records int }
 	counts := map[uint64]*count{}
-	moved := x.moved(twin)
-	for j := range twin.Records {
-		c := counts[twin.Records[j].Payload]
+	moved := x.moved(dlq)
+	for j := range dlq.Records {
+		c := counts[dlq.Records[j].Payload]
 		if c == nil {
-			c = &count{records: len(moved[twin.Records[j].Payload])}
-			counts[twin.Records[j].Payload] = c
+			c = &count{records: len(moved[dlq.Records[j].Payload])}
+			counts[dlq.Records[j].Payload] = c
 		}
-		may, must := x.redriven(twin.Partition, uint64(j+1), twin.Records[j].Source.Group)
+		may, must := x.redriven(dlq.Partition, uint64(j+1), dlq.Records[j].Source.Group)
 		if may {
 			c.dead++
 		}
-		if must && uint64(j+1) > twin.Trimmed {
+		if must && uint64(j+1) > dlq.Trimmed {
 			c.must++
 		}
 	}
@@ -61,8 +61,8 @@ func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
 				source.Partition, r.Payload, c.records, j+1, c.dead))
 		}
 	}
-	for j := range twin.Records {
-		r := &twin.Records[j]
+	for j := range dlq.Records {
+		r := &dlq.Records[j]
 		if c := counts[r.Payload]; c.records < 1+c.must {
 			found = append(found, finding(PropertyRedrive, 0, "%v holds message %x %d times; %d dead letters of it were redriven, among them the one at %d in the twin",
 				source.Partition, r.Payload, c.records, c.must, j+1))
@@ -75,18 +75,18 @@ func (x *index) redrivenCopies(source, twin *Log) (found []Finding) {
 // redriven reports whether a redrive has selected the dead letter at a sequence
 // of a twin's partition, and whether it was certainly redriven: that redrive
 // was completed before any purge was requested.
-func (x *index) redriven(twin Partition, s uint64, group string) (may, must bool) {
+func (x *index) redriven(dlq Partition, s uint64, group string) (may, must bool) {
 	first := Forever
 	for i := range x.h.Purges {
-		if p := &x.h.Purges[i]; p.Topic == twin.Topic {
+		if p := &x.h.Purges[i]; p.Topic == dlq.Topic {
 			first = min(first, p.Call)
 		}
 	}
 	for i := range x.h.Redrives {
 		r := &x.h.Redrives[i]
-		if r.Topic == twin.Topic && (r.Group == "" || r.Group == group) && s >= r.First && (r.Last == 0 || s <= r.Last) {
+		if r.Topic == dlq.Topic && (r.Group == "" || r.Group == group) && s >= r.First && (r.Last == 0 || s <= r.Last) {
 			may = true
-			must = must || r.Done && r.Return <= first && int(twin.Partition) < len(r.Until) && s <= r.Until[twin.Partition]
+			must = must || r.Done && r.Return <= first && int(dlq.Partition) < len(r.Until) && s <= r.Until[dlq.Partition]
 		}
 	}
 	return may, must
@@ -94,15 +94,15 @@ func (x *index) redriven(twin Partition, s uint64, group string) (may, must bool
 
 // moved returns, for each message of a twin's partition, the partitions of
 // other topics that a redrive has put it into: one for each copy.
-func (x *index) moved(twin *Log) map[uint64][]Partition {
+func (x *index) moved(dlq *Log) map[uint64][]Partition {
 	copies := map[uint64][]Partition{}
 	for i := range x.h.Logs {
 		l := &x.h.Logs[i]
-		if !slices.ContainsFunc(x.h.Redrives, func(r Redrive) bool { return r.Topic == twin.Partition.Topic && r.To != 0 && r.To == l.Partition.Topic }) {
+		if !slices.ContainsFunc(x.h.Redrives, func(r Redrive) bool { return r.Topic == dlq.Partition.Topic && r.To != 0 && r.To == l.Partition.Topic }) {
 			continue
 		}
 		for j := range l.Records {
-			if p := l.Records[j].Payload; slices.ContainsFunc(twin.Records, func(r Record) bool { return r.Payload == p }) {
+			if p := l.Records[j].Payload; slices.ContainsFunc(dlq.Records, func(r Record) bool { return r.Payload == p }) {
 				copies[p] = append(copies[p], l.Partition)
 			}
 		}
@@ -114,7 +114,7 @@ func (x *index) moved(twin *Log) map[uint64][]Partition {
 // another topic.
 func (x *index) wasMoved(p Partition, payload uint64) bool {
 	for i := range x.h.Logs {
-		if twin := &x.h.Logs[i]; twin.Twin && slices.Contains(x.moved(twin)[payload], p) {
+		if dlq := &x.h.Logs[i]; dlq.Twin && slices.Contains(x.moved(dlq)[payload], p) {
 			return true
 		}
 	}

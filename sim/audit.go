@@ -3,7 +3,7 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -41,9 +41,9 @@ func (a *audit) ask(n *simNode) {
 func (a *audit) answered(n *simNode, answer *inspect.Answer) {
 	q, ok := a.open[answer.ID]
 	delete(a.open, answer.ID)
-	if !ok || a.w.Excused(PropertyNumbers, "an answer equals the model",
-		excuse.When(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
-		excuse.When(q.ops != n.shadow.ops, "an op was applied meanwhile"),
+	if !ok || a.w.Waived(PropertyNumbers, "an answer equals the model",
+		waiver.When(answer.Code != wire.CodeOK || !n.process.Accepts(), "the node refuses"),
+		waiver.When(q.ops != n.shadow.ops, "an op was applied meanwhile"),
 	) {
 		return
 	}

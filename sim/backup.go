@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -55,7 +55,7 @@ type backupRun struct {
 	answer       inspect.Answer
 	done         bool
 
-	loan      uint64
+	pin       uint64
 	offer     format.Superblock
 	reads     int64
 	pinEndsAt clock.Instant // by the node's uptime; 0 unless the backup has vanished
@@ -97,7 +97,7 @@ func (bs *backups) afterTurn(n *simNode) {
 		if b.node == n && !b.over() {
 			n.shadow.onPinned()
 		}
-		if b.node != n || b.done || b.loan != 0 || len(b.digests) == backupDigests || !b.nodeLives() || !n.serving() {
+		if b.node != n || b.done || b.pin != 0 || len(b.digests) == backupDigests || !b.nodeLives() || !n.serving() {
 			continue
 		}
 		if m := n.process.Machine(); n.applied == n.process.Applied() && b.digests[n.applied] == nil {
@@ -150,7 +150,7 @@ func (b *backupRun) run(yield func(struct{}) bool) {
 	for i := 0; i < backupAttempts && err == catchup.ErrNeedsJournal; i++ {
 		err = b.attempt()
 		b.w.Trace("backup as of op %d ends after %d reads: %v", b.offer.CheckpointOp, b.reads, err)
-		if err == errVanished || b.loan != 0 && b.ask(inspect.QueryBackupEnd, &inspect.BackupQuery{ID: b.loan}) != nil {
+		if err == errVanished || b.pin != 0 && b.ask(inspect.QueryBackupEnd, &inspect.BackupQuery{ID: b.pin}) != nil {
 			b.pinEndsAt = b.node.uptime().Add(pinLasts)
 		}
 	}
@@ -159,13 +159,13 @@ func (b *backupRun) run(yield func(struct{}) bool) {
 
 // attempt copies the files of one checkpoint, and judges them.
 func (b *backupRun) attempt() (err error) {
-	b.loan = 0
+	b.pin = 0
 	for _, kind := range [...]inspect.QueryKind{inspect.QueryBarrier, inspect.QueryBackupBegin} {
 		if err := b.ask(kind, nil); err != nil {
 			return err
 		}
 	}
-	b.loan = b.answer.Backup.ID
+	b.pin = b.answer.Backup.ID
 	to, chunk := newRestored(b), make([]byte, b.event.Int("chunk"))
 	if b.offer, err = format.DecodeSuperblock(b.answer.Backup.Superblock, 0); err == nil {
 		err = catchup.Walk(&b.offer, b.answer.Backup.MetadataFirst, func(f *catchup.File) error { return b.copyFile(to, f, chunk) })
@@ -179,7 +179,7 @@ func (b *backupRun) attempt() (err error) {
 	case err == errVanished, err == catchup.ErrNeedsJournal, errors.Is(err, errCutOff), b.mayLoseFiles():
 		return err
 	}
-	if err != nil && !b.w.Excused(PropertyBackup, "no backup is wrong", b.w.model.IfLoss()) {
+	if err != nil && !b.w.Waived(PropertyBackup, "no backup is wrong", b.w.model.IfLoss()) {
 		b.w.Fail(PropertyBackup, "the backup of %s as of op %d: %v", b.node.net.Name(), b.offer.CheckpointOp, err)
 	}
 	return err
@@ -191,7 +191,7 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 		if !b.w.Quiesced && !b.sleep(b.event.Span("gap")) {
 			return errCutOff
 		}
-		if err := b.ask(inspect.QueryBackupRead, &inspect.BackupQuery{ID: b.loan, Path: f.Path(), Offset: int64(len(data)), Into: chunk}); err != nil {
+		if err := b.ask(inspect.QueryBackupRead, &inspect.BackupQuery{ID: b.pin, Path: f.Path(), Offset: int64(len(data)), Into: chunk}); err != nil {
 			return err
 		}
 		if b.reads++; b.reads == b.event.Int("vanish") {
@@ -216,10 +216,10 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 func (b *backupRun) mayLoseFiles() bool {
 	w, n := b.w, b.node
 	rotted := slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.Now })
-	return w.Excused(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
-		excuse.When(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
-		excuse.When(!n.serving() || n.term != b.term, "the node leads no more"),
-		excuse.When(rotted, "a bit of a segment has flipped"),
+	return w.Waived(PropertyBackup, "a backup misses no file", w.model.ifSpoiled(n),
+		waiver.When(w.model.diskFilled || w.diskBytes() < largeDisk, "the disk may be full"),
+		waiver.When(!n.serving() || n.term != b.term, "the node leads no more"),
+		waiver.When(rotted, "a bit of a segment has flipped"),
 	)
 }
 
@@ -246,7 +246,7 @@ func awaitBackups(w *world) bool {
 	end := w.Now.Add(clock.Minute) // a copy to another node may have the same pin
 	for _, b := range w.backups.runs {
 		for !w.Stopped && b.nodeLives() && b.node.process.Reloads() == b.reloads && b.overtaken() {
-			if w.Excused(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
+			if w.Waived(PropertyBackup, "the pin of a backup ends", w.model.ifSpoiled(b.node)) {
 				break
 			}
 			if w.Now > end {

@@ -35,7 +35,7 @@ func (w *world) clustered() bool { return len(w.nodes) > 1 }
 func (w *world) onMajority(has func(*journalTracker) bool) bool {
 	count := 0
 	for _, n := range w.nodes {
-		if has(&n.journal) || w.Excused(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
+		if has(&n.journal) || w.Waived(PropertyDurable, "a node without the write does not count", w.model.ifLiesTo(n)) {
 			count++
 		}
 	}
@@ -122,7 +122,7 @@ func injectWipe(n *simNode, e *plan.Event)      { n.wipe(e.Span("down")) }
 
 func injectSilentNode(n *simNode, _ *plan.Event) {
 	silenceConns(n.net)
-	n.w.cast.ExcuseHostile()
+	n.w.actors.WaiveHostile()
 }
 
 // injectOldConns holds back what the present connections carry, at most until
@@ -133,7 +133,7 @@ func injectOldConns(n *simNode, e *plan.Event) {
 	for _, id := range conns {
 		n.net.Delay(id, until)
 	}
-	w.cast.ExcuseHostile()
+	w.actors.WaiveHostile()
 	w.At(until, func() {
 		for _, id := range conns {
 			switch {

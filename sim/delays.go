@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simclock"
@@ -106,8 +106,8 @@ func (d *delays) OnAcknowledged(h *checker.Publish) {
 // checkKept checks that a reset to a time has skipped no message that is not
 // due yet. Retention, a lost write or another reset may take one.
 func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
-	if !w.leader.serving() || w.Excused(checker.PropertyResetToTime, "a reset skips nothing that is not due",
-		w.model.IfLoss(), w.retained.ifRuns(), excuse.When(!alone, "another change is under way"),
+	if !w.leader.serving() || w.Waived(checker.PropertyResetToTime, "a reset skips nothing that is not due",
+		w.model.IfLoss(), w.retained.ifRuns(), waiver.When(!alone, "another change is under way"),
 	) {
 		return
 	}

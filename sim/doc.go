@@ -43,7 +43,7 @@
 //
 // The fault model (faultmodel.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
-// Whatever silences a check is an excuse, and is counted (internal/excuse).
+// Whatever silences a check is an excuse, and is counted (internal/waiver).
 //
 // Invariants:
 //

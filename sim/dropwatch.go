@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // dropWatch checks a node of a cluster that drops its data to make room: both
@@ -58,8 +58,8 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 		w.Fail(PropertyAgreement, "%s drops its data beside a node that knows no permits", n.net.Name())
 	}
 	for _, other := range w.nodes {
-		if other == n || w.Excused(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
-			excuse.When(other.swapped, "the disks are swapped"), excuse.When(wipedUnnoticed(other, n), "a disk was just wiped"),
+		if other == n || w.Waived(PropertyPromise, "the others have what a node drops", w.model.ifSpoiled(other),
+			waiver.When(other.swapped, "the disks are swapped"), waiver.When(wipedUnnoticed(other, n), "a disk was just wiped"),
 		) {
 			continue
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -51,7 +51,7 @@ type faultModel struct {
 	// What the node made of it.
 	damageNamed bool
 	refused     string // why the node refused to go on for good
-	lossExcused bool   // something was lost that the node cannot have noticed
+	lossWaived  bool   // something was lost that the node cannot have noticed
 }
 
 // onFailedRequest counts a write or sync that will fail.
@@ -97,56 +97,56 @@ func (m *faultModel) spoiled(n *simNode) bool {
 func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
 // IfLoss is the excuse that acknowledged data may be missing.
-func (m *faultModel) IfLoss() excuse.Reason {
-	return excuse.When(m.lieExposed || m.lossExcused, "acknowledged data may be lost")
+func (m *faultModel) IfLoss() waiver.Reason {
+	return waiver.When(m.lieExposed || m.lossWaived, "acknowledged data may be lost")
 }
 
 // ifBeyond is the excuse of any fault beyond the model.
-func (m *faultModel) ifBeyond() excuse.Reason {
-	return excuse.When(m.beyond != nil, "a fault beyond the model")
+func (m *faultModel) ifBeyond() waiver.Reason {
+	return waiver.When(m.beyond != nil, "a fault beyond the model")
 }
 
 // ifBeyondAlone is ifBeyond for a single node, which has nobody to repair it.
-func (m *faultModel) ifBeyondAlone() excuse.Reason {
-	return excuse.When(!m.w.clustered(), m.ifBeyond())
+func (m *faultModel) ifBeyondAlone() waiver.Reason {
+	return waiver.When(!m.w.clustered(), m.ifBeyond())
 }
 
 // IfDamage is the excuse that a node has found damage.
-func (m *faultModel) IfDamage() excuse.Reason {
-	return excuse.When(m.damageNamed, "a node has named damage")
+func (m *faultModel) IfDamage() waiver.Reason {
+	return waiver.When(m.damageNamed, "a node has named damage")
 }
 
 // ifSpoiled is the excuse that a fault beyond the model has hit a node's disk.
-func (m *faultModel) ifSpoiled(n *simNode) excuse.Reason {
-	return excuse.When(m.spoiled(n), "the disk is spoiled")
+func (m *faultModel) ifSpoiled(n *simNode) waiver.Reason {
+	return waiver.When(m.spoiled(n), "the disk is spoiled")
 }
 
 // IfUntrue is the excuse that a disk may have lied.
-func (m *faultModel) IfUntrue() excuse.Reason {
-	return excuse.When(m.diskUntrue(), "the disk may have lied")
+func (m *faultModel) IfUntrue() waiver.Reason {
+	return waiver.When(m.diskUntrue(), "the disk may have lied")
 }
 
 // ifLiesTo is ifUntrue for one node.
-func (m *faultModel) ifLiesTo(n *simNode) excuse.Reason {
-	return excuse.When(m.spoiled(n), m.IfUntrue())
+func (m *faultModel) ifLiesTo(n *simNode) waiver.Reason {
+	return waiver.When(m.spoiled(n), m.IfUntrue())
 }
 
 // IfUnsynced is the excuse that the promise of an epoch may be in the page
 // cache alone.
-func (m *faultModel) IfUnsynced(e op.Epoch) excuse.Reason {
-	return excuse.When(m.requestFailed && e > m.w.leader.servedEpoch, "the sync of the promise may have failed")
+func (m *faultModel) IfUnsynced(e op.Epoch) waiver.Reason {
+	return waiver.When(m.requestFailed && e > m.w.leader.servedEpoch, "the sync of the promise may have failed")
 }
 
-// excusesRollback reports whether a restarted node may have come back to less
+// waivesRollback reports whether a restarted node may have come back to less
 // than had been applied. One spoiled place can hide what no durable point
 // covers. Two places, or a lying disk, can hide anything.
-func (m *faultModel) excusesRollback(s *stateAtCrash) bool {
-	if m.w.Excused(PropertyReplay, "a restart loses no op",
-		excuse.When(m.lieExposed, "the power went after a sync had lied"),
-		excuse.When(m.places > 1, "several places are spoiled"),
-		excuse.When(m.places == 1 && s.recovered >= s.vouched, "the damage looks like a torn end"),
+func (m *faultModel) waivesRollback(s *stateAtCrash) bool {
+	if m.w.Waived(PropertyReplay, "a restart loses no op",
+		waiver.When(m.lieExposed, "the power went after a sync had lied"),
+		waiver.When(m.places > 1, "several places are spoiled"),
+		waiver.When(m.places == 1 && s.recovered >= s.vouched, "the damage looks like a torn end"),
 	) {
-		m.lossExcused = true
+		m.lossWaived = true
 		m.w.Coverage.Reach("sim.loss_excused")
 		return true
 	}
@@ -163,7 +163,7 @@ func (m *faultModel) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request
 // onLog checks that the node names damage only where a fault did some, and
 // blames a peer only if a disk has lost what it had promised.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
-	if r.Breach && !m.w.Excused(PropertyPromise, "no node blames a peer", excuse.When(m.victim != nil, "a disk may have lost data")) {
+	if r.Breach && !m.w.Waived(PropertyPromise, "no node blames a peer", waiver.When(m.victim != nil, "a disk may have lost data")) {
 		m.w.Note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
 	}
 	if !r.Damage {
@@ -174,7 +174,7 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	if m.w.clustered() && n.serving() {
 		m.w.Coverage.Reach("sim.leader_names_damage")
 	}
-	if !m.w.Excused(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), excuse.When(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
+	if !m.w.Waived(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), waiver.When(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
 		m.w.Fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
 	}
 }
@@ -183,9 +183,9 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 // run is over: the exit was wrong, or the node will not start again.
 func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
-	case e.Divergent && m.w.replicas.excuseLoss():
+	case e.Divergent && m.w.replicas.waiveLoss():
 		return false
-	case !m.w.Excused(PropertyAvailability, "the node does not end by itself", excuse.When(m.excusesExit(n, e), "a fault can cause that exit")):
+	case !m.w.Waived(PropertyAvailability, "the node does not end by itself", waiver.When(m.waivesExit(n, e), "a fault can cause that exit")):
 	case e.Err == disk.ErrNoSpace:
 		return true // it starts again when there is space
 	case m.w.clustered() && m.spoiled(n):
@@ -209,10 +209,10 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	return false
 }
 
-// excusesExit reports whether a fault that has happened can cause an exit. A
+// waivesExit reports whether a fault that has happened can cause an exit. A
 // full disk and missing file descriptors must not end the node. But it refuses
 // an empty directory on a full disk, and it ends over a sync without space.
-func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
+func (m *faultModel) waivesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:
 		return n.syncLackedSpace || m.diskFilled && n.disk.Size("superblock.mmsb") < 0
@@ -228,9 +228,9 @@ func (m *faultModel) excusesExit(n *simNode, e *node.Exit) bool {
 }
 
 // unexcused drops the findings that an excused loss can bring with it.
-func (m *faultModel) unexcused(found []checker.Finding) []checker.Finding {
+func (m *faultModel) unwaived(found []checker.Finding) []checker.Finding {
 	return slices.DeleteFunc(found, func(f checker.Finding) bool {
-		return f.Property != checker.PropertyCounters && m.w.Excused(f.Property, "a finding counts", m.IfLoss())
+		return f.Property != checker.PropertyCounters && m.w.Waived(f.Property, "a finding counts", m.IfLoss())
 	})
 }
 
@@ -262,7 +262,7 @@ func (m *faultModel) checkSpace(n *simNode, c *disk.Completion) {
 		m.w.Coverage.Reach("sim.disk_filled_by_peers")
 		m.diskFilled = true
 	}
-	if !m.w.Excused(PropertyAvailability, "no request lacks space", excuse.When(m.diskFilled, "somebody else has filled the disk")) {
+	if !m.w.Waived(PropertyAvailability, "no request lacks space", waiver.When(m.diskFilled, "somebody else has filled the disk")) {
 		m.w.Fail(PropertyAvailability, "the node has filled its disk: a %s has no space, %d bytes are used", c.Kind, n.disk.Used())
 	}
 }

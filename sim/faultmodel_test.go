@@ -10,7 +10,7 @@ import (
 
 // Goal: an exit is excused by what ended the node, and only where a fault that
 // has happened can do that.
-func TestExitExcused(t *testing.T) {
+func TestExitWaived(t *testing.T) {
 	exits := map[string]node.Exit{
 		"failed request": {Failed: true, Err: disk.ErrIO},
 		"no descriptor":  {Failed: true, Err: disk.ErrTooManyFiles},
@@ -21,9 +21,9 @@ func TestExitExcused(t *testing.T) {
 	}
 	rot := &plan.Kind{Name: "bit_rot", Beyond: true}
 	for _, c := range []struct {
-		name    string
-		model   faultModel
-		excused []string
+		name   string
+		model  faultModel
+		waived []string
 	}{
 		{"no fault", faultModel{}, nil},
 		{"a sync that fails", faultModel{requestFailed: true}, []string{"failed request"}},
@@ -33,12 +33,12 @@ func TestExitExcused(t *testing.T) {
 		{"a lost file", faultModel{beyond: rot, fileGone: true}, []string{"failed request", "damage", "missing file"}},
 	} {
 		want := map[string]bool{}
-		for _, exit := range c.excused {
+		for _, exit := range c.waived {
 			want[exit] = true
 		}
 		n := &simNode{syncLackedSpace: want["no space"]}
 		for name, exit := range exits {
-			if got := c.model.excusesExit(n, &exit); got != want[name] {
+			if got := c.model.waivesExit(n, &exit); got != want[name] {
 				t.Errorf("after %s: an exit over %s is excused: %v", c.name, name, got)
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // Limits of what follows the fault phase, in virtual time.
@@ -50,7 +50,7 @@ func (w *world) finish() {
 	}
 	w.judge.inconclusive = v.Inconclusive
 	if w.model.beyond != nil {
-		v.Findings = w.model.unexcused(v.Findings)
+		v.Findings = w.model.unwaived(v.Findings)
 	}
 	w.Findings = append(w.Findings, v.Findings...)
 }
@@ -74,7 +74,7 @@ func (w *world) drain() bool {
 		}
 		checkAt = w.Now.Add(10 * clock.Millisecond)
 		reason = w.unfinished()
-		return reason == "" && !w.cast.EndHanging()
+		return reason == "" && !w.actors.EndHanging()
 	})
 	if !ok && !w.Stopped {
 		w.failStuck(reason)
@@ -86,13 +86,13 @@ func (w *world) drain() bool {
 // property, unless a fault beyond the fault model excuses it.
 func (w *world) failStuck(reason string) {
 	m := &w.model
-	lost := excuse.When(m.lossExcused, "clients wait for messages that are lost")
-	refused := excuse.When(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
-	if !w.Excused(PropertyLiveness, "nothing stays stuck", lost, refused) {
+	lost := waiver.When(m.lossWaived, "clients wait for messages that are lost")
+	refused := waiver.When(m.ifBeyondAlone() != "" && m.damageNamed, "a damaged partition is refused")
+	if !w.Waived(PropertyLiveness, "nothing stays stuck", lost, refused) {
 		w.Fail(PropertyLiveness, "at %s, %s after the fault phase: %s", stage.FormatInstant(w.Now), stage.FormatInstant(w.Now-clock.Instant(w.Plan.End)), reason)
 		return
 	}
-	if !m.lossExcused {
+	if !m.lossWaived {
 		m.refused = "a partition is damaged and was refused: " + reason
 	}
 	w.Stopped = true
@@ -103,13 +103,13 @@ func (w *world) unfinished() string {
 	if !w.leader.serving() {
 		return "the node does not serve: " + w.leader.lastDown
 	}
-	if s := w.cast.Unfinished(); s != "" {
+	if s := w.actors.Unfinished(); s != "" {
 		return s
 	}
-	hanging := w.cast.HangingGroups()
+	hanging := w.actors.HangingGroups()
 	v := w.leader.process.Machine().View()
 	for g, ok := v.NextGroup(0); ok; g, ok = v.NextGroup(g.ID) {
-		if t, _ := v.Topic(g.Topic); g.Shared && !w.cast.Reads(t.Name, g.Name) {
+		if t, _ := v.Topic(g.Topic); g.Shared && !w.actors.Reads(t.Name, g.Name) {
 			continue
 		}
 		for p := range g.Partitions {
@@ -127,7 +127,7 @@ func (w *world) unfinished() string {
 // disconnectAll lets every client leave. The node must forget all connections.
 func (w *world) disconnectAll() bool {
 	w.judge.sampleDrained()
-	w.cast.Disconnect()
+	w.actors.Disconnect()
 	ok := w.runUntil(w.Now.Add(closeMax), func() bool {
 		return w.leader.serving() && w.connections() == 0
 	})

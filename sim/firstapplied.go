@@ -5,38 +5,38 @@ import "github.com/mortarmq/mortarmq/node/op"
 // firstApplied lets a check follow the log itself, over all restarts and
 // failovers. It tells for each op whether no node has applied it before.
 type firstApplied struct {
-	seen   opPlace                    // the last op that any node has applied
-	places [twinSlot + 1]appliedPlace // by slot
+	seen      opPosition                    // the last op that any node has applied
+	positions [twinSlot + 1]appliedPosition // by slot
 }
 
-// opPlace is the place of an op in the log.
-type opPlace struct {
+// opPosition is the place of an op in the log.
+type opPosition struct {
 	epoch op.Epoch
 	entry op.Number
 	index int
 }
 
-// appliedPlace is the last op that one process has applied.
-type appliedPlace struct {
-	opPlace
+// appliedPosition is the last op that one process has applied.
+type appliedPosition struct {
+	opPosition
 	reloads int
 }
 
-func (f *firstApplied) restarted(n *simNode) { f.places[n.slot] = appliedPlace{} }
+func (f *firstApplied) restarted(n *simNode) { f.positions[n.slot] = appliedPosition{} }
 
 // isNew must be called for every op that a node applies.
 func (f *firstApplied) isNew(n *simNode, h *op.Header) bool {
-	at := &f.places[n.slot]
+	at := &f.positions[n.slot]
 	at.index++
 	if at.entry != h.Number || at.reloads != n.process.Reloads() {
-		*at = appliedPlace{opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
+		*at = appliedPosition{opPosition{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
 	}
 
 	// A single node whose disk has lost entries goes on with lower numbers.
 	alone := !n.w.clustered() && n.serving()
 	laterInEntry := at.entry == f.seen.entry && at.index > f.seen.index
 	if at.epoch > f.seen.epoch || at.entry > f.seen.entry || laterInEntry || alone {
-		f.seen = at.opPlace
+		f.seen = at.opPosition
 		return true
 	}
 	return false

@@ -64,7 +64,7 @@ type actorChecks struct {
 }
 
 func (c actorChecks) answered(_ *simNode, a *inspect.Answer) {
-	c.w.cast.TakeAnswer(a)
+	c.w.actors.TakeAnswer(a)
 	if c.w.onAnswer != nil {
 		c.w.onAnswer(a)
 	}

@@ -127,7 +127,7 @@ func (r *retentionWatch) fileInGap(dir string, l *copiedLog) string {
 		}
 		for _, base := range bases {
 			stays := l.gaps.taken[base] && base < slices.Max(bases)
-			if stays && !r.w.Excused(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+			if stays && !r.w.Waived(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
 				return fmt.Sprintf("%s keeps segment %s%d, which is in a gap", n.net.Name(), dir, base)
 			}
 		}

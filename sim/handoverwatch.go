@@ -3,7 +3,7 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -38,8 +38,8 @@ func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {
 		return
 	}
-	if w.Excused(PropertyHandover, "a handover is not given up early",
-		excuse.When(h.mayJoin, "it may have joined another one"), excuse.When(h.won != w.promises.won, "a node has won"),
+	if w.Waived(PropertyHandover, "a handover is not given up early",
+		waiver.When(h.mayJoin, "it may have joined another one"), waiver.When(h.won != w.promises.won, "a node has won"),
 	) {
 		return
 	}

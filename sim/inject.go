@@ -14,7 +14,7 @@ type injector func(w *world, e *plan.Event)
 
 // injectors has one injector for each kind of event in package plan, by its
 // name.
-var injectors = withCast(map[string]injector{
+var injectors = withActorEvents(map[string]injector{
 	"kill":       onNodes(injectCrash),
 	"power_loss": onNodes(injectCrash),
 	"crash_at":   onNodes(injectCrashAt),
@@ -62,10 +62,10 @@ var injectors = withCast(map[string]injector{
 	"expect_counters": expectCounters,
 })
 
-// withCast adds the events that concern actors alone.
-func withCast(all map[string]injector) map[string]injector {
+// withActorEvents adds the events that concern actors alone.
+func withActorEvents(all map[string]injector) map[string]injector {
 	for name, inject := range actor.Injectors { // order-free: a copy
-		all[name] = func(w *world, e *plan.Event) { inject(w.cast, e) }
+		all[name] = func(w *world, e *plan.Event) { inject(w.actors, e) }
 	}
 	return all
 }
@@ -112,7 +112,7 @@ func (w *world) inject(e *plan.Event) {
 // the plan has no such client.
 func onHost(f func(*world, *simnet.Host, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
-		if h := w.cast.HostOf(e); h != nil {
+		if h := w.actors.HostOf(e); h != nil {
 			f(w, h, e)
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // jobModel is a plain model of one partition of a shared group: a list of its
@@ -25,7 +25,7 @@ type modelJob struct {
 	receive  op.ReceiveID
 	until    op.LogMillis // the deadline in flight, the due time while it waits
 	grace    op.LogMillis // until when it may stay in flight after a Pause
-	charges  int64
+	failures int64
 	expired  bool // its last delivery has, and may be taken back
 	passed   bool // it is fresh, and the group knows that it waits for its key
 }
@@ -45,7 +45,7 @@ func (s jobState) String() string {
 }
 
 func (m *jobModel) fail(property string, i int, format string, args ...any) {
-	if !m.w.Excused(property, "an op keeps the rules of a shared group", m.w.model.IfLoss()) {
+	if !m.w.Waived(property, "an op keeps the rules of a shared group", m.w.model.IfLoss()) {
 		m.w.Fail(property, "%v: "+format, append([]any{m.group.job(m.partition, op.Sequence(i+1))}, args...)...)
 	}
 }
@@ -76,7 +76,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	_, _, now := v.Applied()
 	switch o.Kind {
 	case op.KindDeal:
-		m.deal(v, o, now)
+		m.dispatch(v, o, now)
 		return
 	case op.KindMove:
 		m.jobs[o.Sequence-1].state = jobSettled
@@ -96,7 +96,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	switch o.Kind {
 	case op.KindDeadLetter:
 		if j.state != jobDying && o.Cause != op.CauseReject {
-			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.charges)
+			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
 		}
 		j.state = jobSettled
 	case op.KindAck:
@@ -113,7 +113,7 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 			j.state = jobDying
 			m.endRun(i, now)
 		} else if held {
-			j.refund()
+			j.uncountAttempt()
 			m.giveBack(i, o, res, now)
 		}
 	default:
@@ -130,14 +130,14 @@ func (m *jobModel) extend(i int, held bool, until op.LogMillis) {
 		m.w.Coverage.Reach("sim.expired_lease_extended")
 		m.checkOrder(i, j.receive)
 	}
-	j.refund()
+	j.uncountAttempt()
 	j.state, j.until = jobInFlight, until
 }
 
-// refund returns the charge of a lease that has expired.
-func (j *modelJob) refund() {
+// uncountAttempt returns the charge of a lease that has expired.
+func (j *modelJob) uncountAttempt() {
 	if j.expired {
-		j.charges--
+		j.failures--
 		j.expired = false
 	}
 }
@@ -149,17 +149,17 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	least := op.LogMillis(o.DelayMillis)
 	most := least
 	if o.Kind == op.KindExpire || o.Reason == op.NackRetry {
-		j.charges++
+		j.failures++
 		if o.Flags&op.FlagDelay == 0 {
-			backoff := op.LogMillis(doubled(spec.Span("backoff").Millis(), stage.QueueBackoffMaxMillis, int(j.charges)))
+			backoff := op.LogMillis(doubled(spec.Span("backoff").Millis(), stage.QueueBackoffMaxMillis, int(j.failures)))
 			least, most = min(backoff*9/10, stage.QueueBackoffMaxMillis), min(backoff*11/10, stage.QueueBackoffMaxMillis)
 		}
 	}
 	j.state, j.until = jobWaiting, res.Due
-	if attempts := spec.Int("attempts"); attempts > 0 && j.charges >= attempts {
+	if attempts := spec.Int("attempts"); attempts > 0 && j.failures >= attempts {
 		j.state = jobDying
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
-		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.charges, int64(res.Due-now), least, most)
+		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)
 	}
 	m.endRun(i, now)
 }
@@ -174,10 +174,10 @@ func (m *jobModel) endRun(i int, now op.LogMillis) {
 	}
 }
 
-// deal follows a round. A step may have no effect, so the machine says which
+// dispatch follows a round. A step may have no effect, so the machine says which
 // ones had. The model says whether they were allowed to.
-func (m *jobModel) deal(v machine.View, o *op.Op, now op.LogMillis) {
-	lane := v.Queue(m.group.id, m.partition)
+func (m *jobModel) dispatch(v machine.View, o *op.Op, now op.LogMillis) {
+	actual := v.Queue(m.group.id, m.partition)
 	for n := range o.Steps() {
 		s, id := o.Step(n), o.Delivery+op.DeliveryID(n)
 		if s.Partition != m.partition {
@@ -185,15 +185,15 @@ func (m *jobModel) deal(v machine.View, o *op.Op, now op.LogMillis) {
 		}
 		i, until := int(s.Sequence)-1, now+op.LogMillis(s.LeaseMillis)
 		j := &m.jobs[i]
-		switch d, _ := lane.Delivery(s.Sequence); {
+		switch d, _ := actual.Delivery(s.Sequence); {
 		case s.Action == op.ActionLease && d.Delivery == id:
 			m.checkLease(i, now, now+v.Downtime())
 			m.checkOrder(i, s.Receive)
-			*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, charges: j.charges}
+			*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures}
 		case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
 			m.w.Coverage.Reach("sim.receive_repeated")
 			j.until = until
-		case j.state == jobFresh && lane.HasJoinedKey(s.Sequence):
+		case j.state == jobFresh && actual.HasJoinedKey(s.Sequence):
 			m.w.Coverage.Reach("sim.job_blocked")
 			j.passed = true
 		}
@@ -304,11 +304,11 @@ func (m *jobModel) noteReady(v machine.View) {
 
 // ifCannotDefer is the excuse that a job lies behind a delayed one, which its
 // group may be unable to pass because of max_delayed (limits.md).
-func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMillis) excuse.Reason {
+func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMillis) waiver.Reason {
 	g, _ := v.Group(m.group.id)
 	c, _ := v.Cursor(g.ID, m.partition)
 	notDue, _ := v.NotDue(g.Topic, m.partition, c.NextFirst, at, 1)
-	return excuse.When(m.w.delays.LacksDueTimes() && notDue > 0 && seq > c.NextFirst, "max_delayed is small")
+	return waiver.When(m.w.delays.LacksDueTimes() && notDue > 0 && seq > c.NextFirst, "max_delayed is small")
 }
 
 // ready returns the sequence of a job that any receive could have at a log

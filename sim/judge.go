@@ -45,7 +45,7 @@ func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 	n.applied = applied
 	j.checks++
 	w := n.journal.firstNotDurable(applied)
-	if !j.w.Excused(PropertyDurable, "an applied op is durable", j.w.model.ifLiesTo(n)) && w != nil {
+	if !j.w.Waived(PropertyDurable, "an applied op is durable", j.w.model.ifLiesTo(n)) && w != nil {
 		j.w.Fail(PropertyDurable, "op %d was applied and answered; a power loss now may take the write of ops up to %d: %s offset %d, %d bytes",
 			applied, w.last, w.path, w.offset, w.bytes)
 	}
@@ -101,7 +101,7 @@ func (j *judge) sample() {
 		return
 	}
 	err := j.w.leader.process.Check()
-	if !j.w.Excused(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
+	if !j.w.Waived(PropertyInvariant, "the node is consistent", j.w.model.ifBeyond()) && err != nil {
 		j.w.Fail(PropertyInvariant, "%v", err)
 		return
 	}
@@ -167,11 +167,11 @@ func (j *judge) compareRecovered(n *simNode) {
 	d := &n.died
 	switch {
 	case n.serving():
-		if d.recovered < d.applied && !j.w.model.excusesRollback(d) {
+		if d.recovered < d.applied && !j.w.model.waivesRollback(d) {
 			j.w.Fail(PropertyReplay, "op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves", d.applied, d.vouched, d.recovered)
 		}
 		d.known = false
-		n.late.checkCharges(n)
+		n.late.checkFailedAttempts(n)
 		n.failures = 0
 	case n.process.Following():
 		if d.recovered = min(d.recovered, applied); applied != d.applied || d.recovered < d.applied {
@@ -179,7 +179,7 @@ func (j *judge) compareRecovered(n *simNode) {
 		}
 		j.w.Coverage.Reach("sim.replay_compared")
 		digest := n.process.Machine().Digest()
-		if !j.w.Excused(PropertyReplay, "a restart has the state that died", j.w.model.IfLoss()) && digest != d.digest {
+		if !j.w.Waived(PropertyReplay, "a restart has the state that died", j.w.model.IfLoss()) && digest != d.digest {
 			j.w.Fail(PropertyReplay, "at op %d the state was %x before the crash and is %x after it", applied, d.digest, digest)
 		}
 		d.digest = digest

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -264,13 +264,13 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 }
 
 // ifIgnored is the excuse of a connection whose requests are not known.
-func (c *lateConn) ifIgnored() excuse.Reason {
-	return excuse.When(c.ignored, "the requests are not known")
+func (c *lateConn) ifIgnored() waiver.Reason {
+	return waiver.When(c.ignored, "the requests are not known")
 }
 
 // ifRefused is the excuse of a connection that the node is closing.
-func (c *lateConn) ifRefused() excuse.Reason {
-	return excuse.When(c.refused, "the connection is refused")
+func (c *lateConn) ifRefused() waiver.Reason {
+	return waiver.When(c.refused, "the connection is refused")
 }
 
 // beginLater notes that requests may have waited for a turn.
@@ -293,14 +293,14 @@ func (l *lateWatch) checkConn(c *lateConn) {
 		c.beginLater(l.turn)
 		c.goesOn = false
 	}
-	if c.requests.Len() == 0 || l.w.Excused(PropertyLate, "the oldest request is looked at", c.ifIgnored()) {
+	if c.requests.Len() == 0 || l.w.Waived(PropertyLate, "the oldest request is looked at", c.ifIgnored()) {
 		return
 	}
 	switch q := c.requests.First(); {
 	case q.op == wire.OpPull:
 		c.heardAt, c.silentTurn = l.leaseNow, 0
 		l.checkPull(c, q)
-	case l.w.Excused(PropertyLate, "an applied op has its answer", excuse.When(q.slow, "it takes several ops or a read")):
+	case l.w.Waived(PropertyLate, "an applied op has its answer", waiver.When(q.slow, "it takes several ops or a read")):
 	case l.applied.turn >= q.turn:
 		l.fail("the op of a %v is applied, and it has no answer: it was executed %d turns ago", q.op, l.turn-q.turn)
 	}
@@ -339,7 +339,7 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 		w.Coverage.Reach("sim.lookup_at_deposed_leader")
 	}
 	// A guest gets the same code for a topic that it may not see.
-	if exists && t.Generation == 0 && m.Code == wire.CodeUnknownTopic && !w.Excused(PropertyStaleDenial, "no topic is denied", excuse.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
+	if exists && t.Generation == 0 && m.Code == wire.CodeUnknownTopic && !w.Waived(PropertyStaleDenial, "no topic is denied", waiver.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
 		w.Note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -71,8 +71,8 @@ func (l *lateWatch) checkEndings() {
 		o, _ := v.Owner(e.partition.group, e.partition.partition)
 		d, ok := v.Delivery(e.partition.group, e.partition.partition, e.sequence)
 		isOut := ok && d.Delivery == e.delivery && d.State == machine.DeliveryOut && o.Epoch == e.partition.epoch
-		if isOut && e.epoch == l.leaderEpoch() && !l.w.Excused(PropertyLate, "a lease ends in time",
-			excuse.When(o.Revoking, "the partition is being revoked"), excuse.When(l.isRejected(e.delivery), "a reject is under way"),
+		if isOut && e.epoch == l.leaderEpoch() && !l.w.Waived(PropertyLate, "a lease ends in time",
+			waiver.When(o.Revoking, "the partition is being revoked"), waiver.When(l.isRejected(e.delivery), "a reject is under way"),
 		) {
 			l.fail("the lease of delivery %x ended %d ms ago, and its owner still has it", e.delivery, l.leaseNow.Sub(limit).Millis())
 		}
@@ -170,8 +170,8 @@ func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
 // a guest.
 func (l *lateWatch) checkRemoval(member op.MemberID) {
 	c, s := l.subOf(member)
-	if s == nil || l.w.Excused(PropertyMemberKept, "a live member stays",
-		c.ifIgnored(), c.ifRefused(), excuse.When(s.mayBeSilent, "it was silent once"),
+	if s == nil || l.w.Waived(PropertyMemberKept, "a live member stays",
+		c.ifIgnored(), c.ifRefused(), waiver.When(s.mayBeSilent, "it was silent once"),
 	) {
 		return
 	}

@@ -4,8 +4,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -102,7 +102,7 @@ func (l *lateWatch) checkTakenAway(v machine.View, o *op.Op) {
 		if u.partition != o.Partition || u.epoch+1 != now.Epoch || l.mono >= u.until {
 			continue
 		}
-		if !l.w.Excused(PropertyMoveWaits, "a partition waits for a handler", excuse.When(c.ignored, "the requests are not known")) {
+		if !l.w.Waived(PropertyMoveWaits, "a partition waits for a handler", waiver.When(c.ignored, "the requests are not known")) {
 			l.w.Note(PropertyMoveWaits, "partition %d is taken from member %x, whose lease of delivery %x runs for %d ms more", o.Partition, o.Member, id, u.until.Sub(l.mono).Millis())
 		}
 		return

@@ -5,7 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // Limits of time for what a node does though nobody asks for it.
@@ -23,7 +23,7 @@ func (l *lateWatch) checkIdle() {
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
 		return
 	}
-	if l.w.Excused(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
+	if l.w.Waived(PropertyIdle, "an idle node does what it owes", l.ifScarce(), l.w.model.ifBeyond()) {
 		return
 	}
 	idle := l.mono.Sub(l.appliedAt)
@@ -33,15 +33,15 @@ func (l *lateWatch) checkIdle() {
 	if idle > lateMax && n.process.JournalFull() { // it would refuse a publish
 		l.w.Note(PropertyIdle, "the journal is full, and the node is idle for %d ms: it makes no checkpoint", idle.Millis())
 	}
-	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.Excused(PropertyIdle, "a checkpoint goes on", l.w.model.IfDamage()) {
+	if _, checkpoint := n.process.Storing(); checkpoint && idle > lateMax && !l.w.Waived(PropertyIdle, "a checkpoint goes on", l.w.model.IfDamage()) {
 		l.w.Note(PropertyIdle, "a checkpoint is under way, and node and disk have nothing to do, %d ms after the last op", idle.Millis())
 	}
 	delayed := l.w.delays.notDueBefore > l.delayTime(n.process.Machine().View())
-	if !delayed || l.w.Excused(PropertyIdle, "log time goes on for a delayed message",
+	if !delayed || l.w.Waived(PropertyIdle, "log time goes on for a delayed message",
 		l.w.retained.ifRuns(), // it may remove the message
-		excuse.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
-		excuse.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
-		excuse.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),
+		waiver.When(l.w.knobs.journalCapBytes <= 1<<20, "the journal may be full"),
+		waiver.When(l.patient.Sub(l.refusedAt) <= tickMax+lateMax, "the node refused changes"),
+		waiver.When(slices.ContainsFunc(l.w.nodes, mayLackSpace), "a node may lack space"),
 	) {
 		return
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -101,7 +101,7 @@ func (l *lateWatch) onMsg(c *lateConn, m *wire.Msg) {
 	}
 	if ok, first := c.countMsg(m); ok {
 		l.checkRoundRobin(s, op.PartitionID(m.Partition), first)
-	} else if !l.w.Excused(PropertyPullLimits, "no MSG is beyond its PULL", c.ifIgnored()) {
+	} else if !l.w.Waived(PropertyPullLimits, "no MSG is beyond its PULL", c.ifIgnored()) {
 		l.w.Note(PropertyPullLimits, "delivery %x is within max_msgs and max_bytes of no PULL that waits for its answer", m.DeliveryID)
 	}
 	if p := s.find(op.PartitionID(m.Partition)); p != nil {
@@ -140,13 +140,13 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 // checkPullServed checks that a PULL does not wait beside a first delivery.
 func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	s := c.sub(q.pull.sub)
-	if s == nil || l.w.Excused(PropertyLate, "no PULL waits beside a message",
+	if s == nil || l.w.Waived(PropertyLate, "no PULL waits beside a message",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
 		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
-		excuse.When(l.unfinished, "the node wants another turn"),
-		excuse.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
-		excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
-		excuse.When(l.mayBeDeferring(s), "it may wait for a Defer or a Skip"),
+		waiver.When(l.unfinished, "the node wants another turn"),
+		waiver.When(l.patient.Sub(c.fullAt) <= resumeMax, "the client had much to read"),
+		waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+		waiver.When(l.mayBeDeferring(s), "it may wait for a Defer or a Skip"),
 	) {
 		return
 	}
@@ -160,10 +160,10 @@ const resumeMax = 200 * clock.Millisecond
 
 // checkPullEnds checks that a PULL is answered when its wait is over.
 func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
-	if l.w.Excused(PropertyLate, "a PULL ends with its wait",
+	if l.w.Waived(PropertyLate, "a PULL ends with its wait",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
-		excuse.When(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
-		excuse.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
+		waiver.When(l.patient.Sub(c.fullAt) <= lateMax, "the client had much to read"),
+		waiver.When(l.patient.Sub(l.slowReadAt) <= lateMax, "reads were slow"),
 	) {
 		return
 	}
@@ -177,12 +177,12 @@ func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
 }
 
 // ifMinBytes is the excuse of a PULL that may wait for more than one message.
-func (p *pullLimits) ifMinBytes() excuse.Reason {
-	return excuse.When(p.minBytes > 1, "min_bytes is above 1")
+func (p *pullLimits) ifMinBytes() waiver.Reason {
+	return waiver.When(p.minBytes > 1, "min_bytes is above 1")
 }
 
 // ifReading is the excuse that a message may be on its way from the disk.
-func (l *lateWatch) ifReading() excuse.Reason { return excuse.When(l.reads > 0, "a read is under way") }
+func (l *lateWatch) ifReading() waiver.Reason { return waiver.When(l.reads > 0, "a read is under way") }
 
 // waitingPartition returns a partition of which the member can be sent a
 // message that was never delivered, or nil. It leaves out except, if given.
@@ -195,11 +195,11 @@ func (l *lateWatch) waitingPartition(s *lateSub, except *latePartition) *latePar
 			continue
 		}
 		next := max(c.NextFirst, p.sent+1)
-		handed := uint64(c.Handed) + uint64(next-c.NextFirst)
-		if next > c.LastSeq || handed >= l.maxUnsettled(v, p.group) {
+		unacked := uint64(c.Handed) + uint64(next-c.NextFirst)
+		if next > c.LastSeq || unacked >= l.maxUnsettled(v, p.group) {
 			continue
 		}
-		if handed == 0 || !l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", excuse.When(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
+		if unacked == 0 || !l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", waiver.When(s.shares, "SHARE_CREDIT"), l.ifLacksMemory()) {
 			return p
 		}
 	}
@@ -230,14 +230,14 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 
 // ifLacksMemory is the excuse that the groups may have so little memory that
 // first deliveries come one by one.
-func (l *lateWatch) ifLacksMemory() excuse.Reason {
-	return excuse.When(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
+func (l *lateWatch) ifLacksMemory() waiver.Reason {
+	return waiver.When(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
 }
 
 // ifLacksOutput is the excuse that a message may have to wait for the output of
 // other connections.
-func (l *lateWatch) ifLacksOutput() excuse.Reason {
-	return excuse.When(l.patient.Sub(l.outputAt) <= resumeMax, "output may have used up its memory")
+func (l *lateWatch) ifLacksOutput() waiver.Reason {
+	return waiver.When(l.patient.Sub(l.outputAt) <= resumeMax, "output may have used up its memory")
 }
 
 // noteQueue follows which connections of clients have unwritten output.
@@ -284,7 +284,7 @@ func (l *lateWatch) checkRetries(v machine.View) {
 		}
 		q := c.requests.First()
 		s := c.sub(q.pull.sub)
-		if s == nil || l.excusesRetry(c, q) || !l.missesRetry(v, s) {
+		if s == nil || l.waivesRetry(c, q) || !l.missesRetry(v, s) {
 			q.overdueAt, q.overdueTurn = 0, 0
 			continue
 		}
@@ -297,13 +297,13 @@ func (l *lateWatch) checkRetries(v machine.View) {
 	}
 }
 
-// excusesRetry reports whether a PULL may miss a message that is due.
-func (l *lateWatch) excusesRetry(c *lateConn, q *lateRequest) bool {
-	return l.w.Excused(PropertyLate, "no PULL misses a retry or a delayed message",
+// waivesRetry reports whether a PULL may miss a message that is due.
+func (l *lateWatch) waivesRetry(c *lateConn, q *lateRequest) bool {
+	return l.w.Waived(PropertyLate, "no PULL misses a retry or a delayed message",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
 		q.pull.ifMinBytes(), l.ifReading(), l.ifLacksOutput(),
-		excuse.When(l.applied.turn < q.turn, "ops before it are not applied"),
-		excuse.When(l.patient == c.fullAt, "the client had much to read"),
+		waiver.When(l.applied.turn < q.turn, "ops before it are not applied"),
+		waiver.When(l.patient == c.fullAt, "the client had much to read"),
 	)
 }
 
@@ -322,7 +322,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 			due = due || d.State == machine.DeliveryWaiting && d.Due <= now
 			holds = holds || d.State == machine.DeliveryOut
 		}
-		if due && !l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", excuse.When(s.shares && holds, "SHARE_CREDIT")) {
+		if due && !l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", waiver.When(s.shares && holds, "SHARE_CREDIT")) {
 			return true
 		}
 	}
@@ -352,15 +352,15 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	if !first || s.passedAt == l.patient { // a read that it needs begins only when the turn ends
 		return
 	}
-	excused := l.w.Excused(PropertyRoundRobin, "no partition is passed over",
+	waived := l.w.Waived(PropertyRoundRobin, "no partition is passed over",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(), l.ifLacksOutput(),
-		excuse.When(s.narrowed, "a CREDIT has set the window"),
-		excuse.When(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
-		excuse.When(l.ownsDelayed(s), "a delayed message may be unsettled"),
-		excuse.When(l.diskReadAt >= s.passedAt, "a read was under way"),
+		waiver.When(s.narrowed, "a CREDIT has set the window"),
+		waiver.When(s.shares && l.w.largeMessages, "SHARE_CREDIT with large messages"),
+		waiver.When(l.ownsDelayed(s), "a delayed message may be unsettled"),
+		waiver.When(l.diskReadAt >= s.passedAt, "a read was under way"),
 	)
 	s.passedAt = l.patient
-	if excused {
+	if waived {
 		s.passedOver = 0
 	} else if waiting := l.waitingPartition(s, s.find(p)); waiting == nil || l.mayBeLoading(waiting) {
 		s.passedOver = 0
@@ -414,7 +414,7 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 	if c.Deferred > 0 {
 		l.w.Coverage.Reach("sim.deferred")
 	}
-	if c.Handed > 0 && l.w.Excused(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
+	if c.Handed > 0 && l.w.Waived(PropertyLate, "a message does not wait for unsettled ones", l.ifLacksMemory()) {
 		return false
 	}
 	if uint64(c.Handed) >= v.GroupSetting(p.group, op.SettingMaxUnsettled, wire.MaxUnsettled) {
@@ -424,7 +424,7 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.w.delays.LacksDueTimes() {
 			continue
 		}
-		if _, handed := v.Delivery(p.group, p.partition, m.Sequence); !handed && !v.Settled(p.group, p.partition, m.Sequence) {
+		if _, unacked := v.Delivery(p.group, p.partition, m.Sequence); !unacked && !v.Settled(p.group, p.partition, m.Sequence) {
 			return true
 		}
 	}

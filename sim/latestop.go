@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // stopWatch checks how a node stops that was asked to.
@@ -22,7 +22,7 @@ type stopWatch struct {
 type stoppedDelivery struct {
 	group     op.GroupID
 	partition op.PartitionID
-	chargedDelivery
+	countedDelivery
 }
 
 // beginStop runs when the node is asked to stop. It answers what it has
@@ -55,9 +55,9 @@ func (l *lateWatch) checkClose(c *lateConn) {
 	if !l.stop.begun || c.requests.Len() == 0 || !c.admitted {
 		return
 	}
-	if !l.w.Excused(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
-		excuse.When(!l.stop.inTime(l.mono), "the drain has given up"), excuse.When(c.unwritten != 0, "the client had much to read"),
-		excuse.When(l.mono.Sub(c.readAt) >= keepaliveMax, "the keepalive has ended it"),
+	if !l.w.Waived(PropertyStop, "a stop answers what it has accepted", c.ifIgnored(), c.ifRefused(),
+		waiver.When(!l.stop.inTime(l.mono), "the drain has given up"), waiver.When(c.unwritten != 0, "the client had much to read"),
+		waiver.When(l.mono.Sub(c.readAt) >= keepaliveMax, "the keepalive has ended it"),
 	) {
 		l.w.Fail(PropertyStop, "the node stops, and closes a connection that waits for the answer to a %v", c.requests.First().op)
 	}
@@ -95,17 +95,17 @@ func (l *lateWatch) noteAllOut() {
 func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 	for d, ok := v.NextDelivery(p.group, p.partition, 0); ok; d, ok = v.NextDelivery(p.group, p.partition, d.Sequence) {
 		if d.State == machine.DeliveryOut {
-			l.stop.out = append(l.stop.out, stoppedDelivery{p.group, p.partition, chargedDelivery{d.Sequence, d.Delivery, d.Charges}})
+			l.stop.out = append(l.stop.out, stoppedDelivery{p.group, p.partition, countedDelivery{d.Sequence, d.Delivery, d.Charges}})
 		}
 	}
 }
 
-// checkCharges runs when next begins the next term. A stop charges nobody:
+// checkFailedAttempts runs when next begins the next term. A stop charges nobody:
 // only a NACK, or the end of a lease, can have charged what was out.
-func (l *lateWatch) checkCharges(next *simNode) {
+func (l *lateWatch) checkFailedAttempts(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil
-	if len(out) == 0 || l.w.Excused(PropertyStop, "a stop charges nobody", l.w.model.IfLoss(), l.w.model.IfUntrue()) {
+	if len(out) == 0 || l.w.Waived(PropertyStop, "a stop charges nobody", l.w.model.IfLoss(), l.w.model.IfUntrue()) {
 		return
 	}
 	if next != l.node {
@@ -117,7 +117,7 @@ func (l *lateWatch) checkCharges(next *simNode) {
 		sent, ok := leases.sent[uint64(o.delivery)]
 		ended := !ok || uptime.Sub(sent.uptime) > sent.lease-stage.Rounding
 		d, open := v.Delivery(o.group, o.partition, o.sequence)
-		if open && !givenBack && !ended && d.Charges > o.charges {
+		if open && !givenBack && !ended && d.Charges > o.failures {
 			l.w.Fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped", o.group, o.partition, o.delivery, o.sequence)
 			return
 		}

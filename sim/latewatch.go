@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
@@ -118,7 +118,7 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	case l.served:
 		l.patient = l.patient.Add(gap)
 		l.leaseNow = l.leaseNow.Add(l.beforeStall(gap))
-	case l.idle && !l.w.clustered() && !l.w.Excused(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
+	case l.idle && !l.w.clustered() && !l.w.Waived(PropertyLate, "a start waits for the disk alone", l.ifScarce()):
 		if l.waited += gap; l.waited > lateMax {
 			l.fail("the node does not serve, and waited %d ms for nothing that its disk does", l.waited.Millis())
 		}
@@ -186,8 +186,8 @@ func (l *lateWatch) holdsUp(err disk.Errno) bool {
 func (l *lateWatch) lacksResources() bool { return l.mono.Sub(l.scarceAt) < 5*clock.Second }
 
 // ifScarce is the excuse of lacksResources.
-func (l *lateWatch) ifScarce() excuse.Reason {
-	return excuse.When(l.lacksResources(), "space or descriptors may be scarce")
+func (l *lateWatch) ifScarce() waiver.Reason {
+	return waiver.When(l.lacksResources(), "space or descriptors may be scarce")
 }
 
 // enoughSpace is more than the node keeps free for checkpoints and its journal.
@@ -203,7 +203,7 @@ func (l *lateWatch) afterTurn(n *simNode) {
 	}
 	l.pending = l.served && n.process.Pending() > 0
 	if !l.w.clustered() {
-		l.applied.endTurn(l.turn, l.idle && !l.w.Excused(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
+		l.applied.endTurn(l.turn, l.idle && !l.w.Waived(PropertyLate, "no op waits for an idle disk", l.ifScarce()))
 	} else if l.served && !l.pending {
 		l.applied.turn = l.turn
 	}

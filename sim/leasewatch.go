@@ -156,14 +156,14 @@ type openRevoke struct {
 	group      op.GroupID
 	partition  op.PartitionID
 	epoch      op.OwnershipEpoch
-	deliveries []chargedDelivery
+	deliveries []countedDelivery
 }
 
-// chargedDelivery is a delivery, with how often its message was charged.
-type chargedDelivery struct {
+// countedDelivery is a delivery, with how often its message was charged.
+type countedDelivery struct {
 	sequence op.Sequence
 	delivery op.DeliveryID
-	charges  uint16
+	failures uint16
 }
 
 func (l *leaseWatch) observeNotice(n *simNode, payload []byte) {
@@ -179,7 +179,7 @@ func (l *leaseWatch) observeNotice(n *simNode, payload []byte) {
 	v := l.w.leader.process.Machine().View()
 	for d, ok := v.NextDelivery(r.group, r.partition, 0); ok; d, ok = v.NextDelivery(r.group, r.partition, d.Sequence) {
 		if d.State == machine.DeliveryOut && d.Ownership == r.epoch && l.leased(uint64(d.Delivery)) {
-			r.deliveries = append(r.deliveries, chargedDelivery{d.Sequence, d.Delivery, d.Charges})
+			r.deliveries = append(r.deliveries, countedDelivery{d.Sequence, d.Delivery, d.Charges})
 		}
 	}
 	l.revokes = append(l.revokes, r)
@@ -201,7 +201,7 @@ func (l *leaseWatch) checkRevokes(v machine.View) {
 	for _, r := range l.revokes {
 		for _, c := range r.deliveries {
 			d, ok := v.Delivery(r.group, r.partition, c.sequence)
-			if _, givenBack := l.givenBack[uint64(c.delivery)]; ok && !givenBack && d.Delivery == c.delivery && d.Charges > c.charges {
+			if _, givenBack := l.givenBack[uint64(c.delivery)]; ok && !givenBack && d.Delivery == c.delivery && d.Charges > c.failures {
 				l.w.Fail(checker.PropertyCharges, "group %d, partition %d is being revoked: delivery %x of sequence %d is charged, and was not given back",
 					r.group, r.partition, c.delivery, c.sequence)
 				return
@@ -213,7 +213,7 @@ func (l *leaseWatch) checkRevokes(v machine.View) {
 // check runs on the complete history. It looks for messages that were delivered
 // again too early, and marks the deliveries that must not have cost an attempt.
 func (l *leaseWatch) check(h *checker.History) {
-	if l.w.Excused(PropertyLease, "nothing comes again early", l.w.model.IfLoss()) {
+	if l.w.Waived(PropertyLease, "nothing comes again early", l.w.model.IfLoss()) {
 		return
 	}
 	settled := firstSettles(h)

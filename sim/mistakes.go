@@ -84,7 +84,7 @@ func injectTwin(n *simNode, e *plan.Event) {
 	t.journal.durable, t.journal.entries = n.journal.durable, n.journal.entries
 	t.start()
 	a := &twin{node: t}
-	w.cast.Add(a.due, a.turn)
+	w.actors.Add(a.due, a.turn)
 	w.After(e.Lasts(), a.quiesce)
 }
 

@@ -21,7 +21,7 @@ func verifyOffline(n *simNode) {
 		switch {
 		case f.Level != verify.Damage:
 			continue
-		case !w.Excused(PropertyOffline, "the files have no damage", w.model.ifSpoiled(n)):
+		case !w.Waived(PropertyOffline, "the files have no damage", w.model.ifSpoiled(n)):
 			w.Fail(PropertyOffline, "the directory of the stopped %s does not verify: %s", n.net.Name(), f.String())
 		case w.clustered():
 			n.wipe(0)
@@ -93,7 +93,7 @@ func compareSegments(w *world) {
 				if other == n || other.disk.Size(path) < int64(len(own)) {
 					continue
 				}
-				if w.Excused(PropertySameFiles, "segments are equal", cmp.Or(w.model.ifSpoiled(n), w.model.ifSpoiled(other))) {
+				if w.Waived(PropertySameFiles, "segments are equal", cmp.Or(w.model.ifSpoiled(n), w.model.ifSpoiled(other))) {
 					continue
 				}
 				w.Coverage.Reach("sim.segments_compared")

@@ -150,7 +150,7 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 		if m.Prev.Number > 0 && !p.w.replicas.leadsTo(m.Prev, m.Last) {
 			p.fail(n, m, "the entry that it vouches for is not in its log")
 		}
-	case e.lost[m.To] && m.Prev.Number < e.everywhere && !m.Learner && !e.learner[m.To] && !p.excused(n, "a follower that has lost entries is made a learner"):
+	case e.lost[m.To] && m.Prev.Number < e.everywhere && !m.Learner && !e.learner[m.To] && !p.waived(n, "a follower that has lost entries is made a learner"):
 		p.fail(n, m, "the follower had flushed these entries, has lost them, and is not made a learner")
 	}
 	if !e.led && int(n.process.Applied()) < len(p.w.replicas.log)-1 {
@@ -187,7 +187,7 @@ func (p *promiseWatch) checkVoter(n *simNode, m *replica.Message) {
 	p.checkSaved(n, m)
 	v := &p.nodes[n.slot]
 	switch {
-	case p.excused(n, "a voter has what it has promised"):
+	case p.waived(n, "a voter has what it has promised"):
 	case m.Epoch < v.epoch:
 		p.fail(n, m, "it has taken part in a later epoch")
 	case m.Last.Number < v.owes:
@@ -206,7 +206,7 @@ func (p *promiseWatch) checkVoter(n *simNode, m *replica.Message) {
 func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 	s := &p.nodes[n.slot].durable
 	saved := func() bool { return s.Promised >= m.Epoch && s.Learner == m.Learner }
-	if p.excused(n, "a promise is durable") || saved() {
+	if p.waived(n, "a promise is durable") || saved() {
 		return
 	}
 	if *s = n.durableSuperblock(); !saved() {
@@ -218,7 +218,7 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 // this turn. It must not fall, though the files may be those of another node.
 func (p *promiseWatch) checkRecovered(n *simNode) {
 	v, ready := &p.nodes[n.slot], n.process.Ready()
-	if ready != v.running && n.slot != twinSlot && !p.excused(n, "a recovery keeps the promise") {
+	if ready != v.running && n.slot != twinSlot && !p.waived(n, "a recovery keeps the promise") {
 		before := v.durable.Promised
 		if v.durable = n.durableSuperblock(); v.durable.Promised < before {
 			p.w.Fail(PropertyPromise, "%s had promised epoch %d, and recovers with a promise of epoch %d", n.net.Name(), before, v.durable.Promised)
@@ -241,9 +241,9 @@ func (p *promiseWatch) onWiped(n *simNode) {
 	v.durable, v.flushed, v.owes = format.Superblock{}, 0, op.Number(len(p.w.replicas.log)-1)
 }
 
-// excused reports whether a node cannot keep a rule, because of its disk.
-func (p *promiseWatch) excused(n *simNode, rule string) bool {
-	return p.w.Excused(PropertyPromise, rule, p.w.model.ifSpoiled(n))
+// waived reports whether a node cannot keep a rule, because of its disk.
+func (p *promiseWatch) waived(n *simNode, rule string) bool {
+	return p.w.Waived(PropertyPromise, rule, p.w.model.ifSpoiled(n))
 }
 
 func (p *promiseWatch) fail(n *simNode, m *replica.Message, why string) {

@@ -20,7 +20,7 @@ type queueWatch struct {
 	log    firstApplied
 	topics map[op.TopicID]*queueTopic
 	groups map[op.GroupID]*queueGroup
-	lanes  []*jobModel // of all shared groups
+	models []*jobModel // of all shared groups
 
 	pausedTo op.LogMillis // the start of the epoch plus all its pauses
 }
@@ -45,7 +45,7 @@ type queueGroup struct {
 	topic   *queueTopic
 	id      op.GroupID
 	name    string      // "" for the default group
-	lanes   []*jobModel // by partition; nil in a partitioned group
+	models  []*jobModel // by partition; nil in a partitioned group
 	changes int         // counts the ops that were about it
 }
 
@@ -65,7 +65,7 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 	if o.Kind == op.KindConfigure {
 		q.addTopic(string(o.Name), res.TopicID)
 	}
-	if q.w.Excused(PropertyJobCounts, "the model follows the log", q.w.model.ifBeyondAlone()) {
+	if q.w.Waived(PropertyJobCounts, "the model follows the log", q.w.model.ifBeyondAlone()) {
 		q.w.QueuesLost = true
 		return
 	}
@@ -96,7 +96,7 @@ func (q *queueWatch) pause(now, span op.LogMillis) {
 	if q.pausedTo > now+op.LogMillis(lateMax.Millis()) {
 		q.w.Fail(PropertyLate, "leases are paused for %d ms longer than the leader epoch has lasted", q.pausedTo-now)
 	}
-	for _, l := range q.lanes {
+	for _, l := range q.models {
 		l.pause(now, span)
 	}
 }
@@ -133,7 +133,7 @@ func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
 	q.groups[id] = g
 	for p := range op.PartitionID(view.Partitions) {
 		if view.Shared {
-			g.lanes = append(g.lanes, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p]))})
+			g.models = append(g.models, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p]))})
 		}
 		q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
 		gaps := v.Gaps(view.Topic, p)
@@ -142,10 +142,10 @@ func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
 			q.drop(g, p, gap.First, gap.Last)
 		}
 	}
-	for _, l := range g.lanes {
+	for _, l := range g.models {
 		l.noteReady(v)
 	}
-	q.lanes = append(q.lanes, g.lanes...)
+	q.models = append(q.models, g.models...)
 }
 
 func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
@@ -159,7 +159,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 		message.source, message.sourcePartition = g.topic, o.Partition
 	}
 	t.Records[p], t.messages[p] = append(t.Records[p], record), append(t.messages[p], message)
-	for _, l := range q.lanes {
+	for _, l := range q.models {
 		if l.group.topic == t && l.partition == p {
 			l.jobs = append(l.jobs, modelJob{})
 			l.group.changes++
@@ -198,7 +198,7 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 		q.w.Rec.Jobs.Moved = append(q.w.Rec.Jobs.Moved, job)
 	default:
 	}
-	for _, l := range g.lanes {
+	for _, l := range g.models {
 		if o.Kind == op.KindDeal || l.partition == o.Partition {
 			l.apply(v, o, res)
 			l.compare(v, o)
@@ -211,33 +211,33 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 // where it came from, or where an operator has sent it.
 func (q *queueWatch) checkMove(v machine.View, g *queueGroup, o *op.Op, a *machine.Append) {
 	q.w.Coverage.Reach("sim.job_moved")
-	lane, i, to := g.lanes[o.Partition], int(o.Sequence)-1, q.topics[a.Topic]
+	model, i, to := g.models[o.Partition], int(o.Sequence)-1, q.topics[a.Topic]
 	sent := to != nil && slices.ContainsFunc(q.w.Plan.Events, func(e plan.Event) bool {
 		return e.Kind.Name == "redrive_jobs" && q.w.QueueOf(&e) == g.topic.Queue && e.Int("to") == to.Int("queue")
 	})
-	switch m, state := lane.message(i), lane.jobs[i].state; {
+	switch m, state := model.message(i), model.jobs[i].state; {
 	case state == jobInFlight || state == jobSettled:
-		lane.fail(checker.PropertyMovedOnce, i, "it is moved while it is %v", state)
+		model.fail(checker.PropertyMovedOnce, i, "it is moved while it is %v", state)
 	case !v.Settled(g.id, o.Partition, o.Sequence):
-		lane.fail(checker.PropertyMovedOnce, i, "it is moved, and stays in its queue")
+		model.fail(checker.PropertyMovedOnce, i, "it is moved, and stays in its queue")
 	case !a.Present || to == nil:
-		lane.fail(checker.PropertyMovedOnce, i, "it is moved, and reaches no queue")
+		model.fail(checker.PropertyMovedOnce, i, "it is moved, and reaches no queue")
 	case to == m.source && a.Partition != m.sourcePartition || to != m.source && !sent:
-		lane.fail(checker.PropertyMovedOnce, i, "it is moved to partition %d of %s", a.Partition, to.Name)
+		model.fail(checker.PropertyMovedOnce, i, "it is moved to partition %d of %s", a.Partition, to.Name)
 	case stage.Identity(o.Key, o.Value) != g.topic.Records[o.Partition][i].Payload || len(o.Headers) > 0:
-		lane.fail(checker.PropertyMovedOnce, i, "it is moved with another content, or with the headers of a dead letter")
+		model.fail(checker.PropertyMovedOnce, i, "it is moved with another content, or with the headers of a dead letter")
 	}
 }
 
 // drop settles the messages of a partition from one sequence to another.
 func (q *queueWatch) drop(g *queueGroup, p op.PartitionID, from, to op.Sequence) {
 	for i := from - 1; i < to; i++ {
-		if g.lanes != nil && g.lanes[p].jobs[i].state == jobSettled {
+		if g.models != nil && g.models[p].jobs[i].state == jobSettled {
 			continue
 		}
 		g.topic.GivenUp[g.job(p, i+1)] = true
-		if g.lanes != nil {
-			g.lanes[p].jobs[i].state = jobSettled
+		if g.models != nil {
+			g.models[p].jobs[i].state = jobSettled
 		}
 	}
 	if now := checker.Time(q.w.Now); to > 0 {
@@ -255,7 +255,7 @@ func (q *queueWatch) sharedGroup(n *simNode, topic, name string) *queueGroup {
 	if q.w.QueuesLost || n.process.Applied() != q.log.seen.entry {
 		return nil
 	}
-	for _, l := range q.lanes {
+	for _, l := range q.models {
 		if l.group.topic.Name == topic && l.group.name == name {
 			return l.group
 		}
@@ -270,9 +270,9 @@ func (q *queueWatch) judge() checker.Verdict {
 	for _, step := range w.Rec.History.FalseDowntimes {
 		h.ClockSteps += step.Length
 	}
-	h.Groups = w.cast.SharedGroups()
+	h.Groups = w.actors.SharedGroups()
 	if !q.w.QueuesLost {
-		w.cast.CheckApplications()
+		w.actors.CheckApplications()
 	}
 	return checker.CheckJobs(h, checker.Options{})
 }

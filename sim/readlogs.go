@@ -38,13 +38,13 @@ func (w *world) readLogs() bool {
 
 // readTopic reads the partitions of a topic, or of the twin that has its dead
 // letters.
-func (w *world) readTopic(name string, id uint16, partitions int, twin bool) bool {
+func (w *world) readTopic(name string, id uint16, partitions int, isDLQ bool) bool {
 	first := len(w.Rec.History.Logs)
 	v := w.leader.process.Machine().View()
 	from := make([]uint64, partitions)
 	left := uint64(0)
 	for p := range uint16(partitions) {
-		w.Rec.History.Logs = append(w.Rec.History.Logs, checker.Log{Partition: stage.Partition(id, p), Twin: twin})
+		w.Rec.History.Logs = append(w.Rec.History.Logs, checker.Log{Partition: stage.Partition(id, p), Twin: isDLQ})
 		from[p] = 1
 		left += uint64(v.LastSeq(op.TopicID(id), op.PartitionID(p)))
 	}
@@ -96,7 +96,7 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 	}
 	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: stage.Identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
 	rec.OnlyGroup = string(r.OnlyGroup())
-	w.cast.CheckRecord(l.Partition, r)
+	w.actors.CheckRecord(l.Partition, r)
 	if r.Kind == format.RecordDeadLetter {
 		e, err := format.DecodeEnvelope(r.Envelope)
 		if err != nil {

@@ -4,7 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // searchEvery is how often a node that applies nothing is searched for what is
@@ -45,22 +45,22 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	_, _, at := v.Applied()
 	at = max(at, 1) - 1 // log time is rounded down, so a timer ends within its millisecond
 	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
-	for _, lane := range g.lanes {
-		seq := lane.ready(at, v.Downtime())
-		if seq != 0 && !r.w.Excused(PropertyReceiverWaits, "a delayed job holds no other back", lane.ifCannotDefer(v, seq, at)) {
-			return g.job(lane.partition, seq), g.changes
+	for _, model := range g.models {
+		seq := model.ready(at, v.Downtime())
+		if seq != 0 && !r.w.Waived(PropertyReceiverWaits, "a delayed job holds no other back", model.ifCannotDefer(v, seq, at)) {
+			return g.job(model.partition, seq), g.changes
 		}
 	}
 	return checker.Job{}, g.changes
 }
 
 // ifHeldBack returns the reasons for which a job may be ready and not be dealt.
-func (r *receiveWatch) ifHeldBack() []excuse.Reason {
+func (r *receiveWatch) ifHeldBack() []waiver.Reason {
 	l := &r.n.late
-	return []excuse.Reason{
+	return []waiver.Reason{
 		r.w.model.ifSpoiled(r.n), r.w.model.IfDamage(), l.ifScarce(), // records may be unreadable
 		l.ifLacksOutput(), l.ifLacksMemory(),
-		excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+		waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
 	}
 }
 
@@ -71,8 +71,8 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 	}
 	l := &r.n.late
 	conn := l.conn(c.id)
-	full := excuse.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
-	if !r.w.Excused(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full)...) {
+	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
+	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full)...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
 	}
 }
@@ -81,8 +81,8 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 // job was ready when it was read.
 func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	_, changes := r.readyFor(x)
-	taken := excuse.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
-	if !r.w.Excused(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken)...) {
+	taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
+	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken)...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
 	}
 }
@@ -106,13 +106,13 @@ func (r *receiveWatch) checkDeadlines() {
 		return
 	}
 	now := l.logTime(r.n.process.Machine().View())
-	for _, lane := range q.lanes {
-		for i, j := range lane.jobs {
+	for _, model := range q.models {
+		for i, j := range model.jobs {
 			overdue := j.state == jobInFlight && max(j.until, j.grace)+op.LogMillis(lateMax.Millis()) < now
-			if overdue && !r.w.Excused(PropertyLate, "a lease of a shared group expires in time",
-				l.ifScarce(), excuse.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
+			if overdue && !r.w.Waived(PropertyLate, "a lease of a shared group expires in time",
+				l.ifScarce(), waiver.When(l.patient.Sub(l.refusedAt) <= resumeMax, "the node refused changes"),
 			) {
-				lane.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
+				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
 			}
 		}
 	}

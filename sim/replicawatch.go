@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -142,7 +142,7 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 			r.w.Fail(PropertyDurable, "%s has applied entry %d, which is not durable on a majority of the nodes", n.net.Name(), number)
 		}
 	}
-	if number > 0 && r.log[number] != hash && !r.excuseLoss() {
+	if number > 0 && r.log[number] != hash && !r.waiveLoss() {
 		r.w.Fail(PropertyAgreement, "%s has applied %x as entry %d, where %x was applied before", n.net.Name(), hash, number, r.log[number])
 	}
 	for _, hash := range slices.Backward(added) {
@@ -150,20 +150,20 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 	}
 }
 
-// excuseLoss ends the run as held if committed entries may be lost: the disk of
+// waiveLoss ends the run as held if committed entries may be lost: the disk of
 // one node has lost data without a trace, and the other node that has them was
 // out of reach for as long as a restarted node waits.
-func (r *replicaWatch) excuseLoss() bool {
+func (r *replicaWatch) waiveLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
 	away := slices.ContainsFunc(w.nodes, func(n *simNode) bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	})
-	if !w.Excused(PropertyAgreement, "nothing that is committed is lost", excuse.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
+	if !w.Waived(PropertyAgreement, "nothing that is committed is lost", waiver.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
 		return false
 	}
 	w.Coverage.Reach("sim.loss_excused")
-	w.model.lossExcused, w.Stopped = true, true
+	w.model.lossWaived, w.Stopped = true, true
 	return true
 }
 
@@ -214,7 +214,7 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	if w.Now.Sub(r.ledAt) <= bound {
 		return
 	}
-	if !w.Excused(PropertyFailover, "no failover is late", excuse.When(w.Now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
+	if !w.Waived(PropertyFailover, "no failover is late", waiver.When(w.Now.Sub(r.majorityWellSince()) <= bound, "two nodes were in trouble or lacked room")) {
 		w.Fail(PropertyFailover, "no node has served since %s, and two are well since %s", stage.FormatInstant(r.ledAt), stage.FormatInstant(r.majorityWellSince()))
 	}
 }
@@ -231,7 +231,7 @@ func (r *replicaWatch) checkLease(n *simNode) {
 	if silence <= unheardMax || !n.process.Accepts() {
 		return
 	}
-	if !r.w.Excused(PropertyLate, "a leader that hears nobody refuses changes", excuse.When(r.w.Now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
+	if !r.w.Waived(PropertyLate, "a leader that hears nobody refuses changes", waiver.When(r.w.Now <= n.pausedUntil.Add(clock.Second), "it was paused")) {
 		r.w.Fail(PropertyLate, "%s takes changes, but has heard no other node for %d ms", n.net.Name(), silence.Millis())
 	}
 }
@@ -244,7 +244,7 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 	}
 	epoch, self := n.process.Epoch(), incarnationOf{n.id, n.incarnation}
 	if first, ok := r.leaders[epoch]; ok {
-		if first != self && !r.excuseLoss() {
+		if first != self && !r.waiveLoss() {
 			w.Fail(PropertyOneLeader, "%s serves epoch %d, which node%d has served", n.net.Name(), epoch, first.id)
 		}
 		return
@@ -253,7 +253,7 @@ func (r *replicaWatch) checkLeader(n *simNode) {
 	if r.written[n.process.AppliedHash()].epoch != epoch {
 		w.Fail(PropertyPromise, "%s serves epoch %d before it has applied an entry of it", n.net.Name(), epoch)
 	}
-	w.leader.late.checkCharges(n)
+	w.leader.late.checkFailedAttempts(n)
 	if n != w.leader && len(r.leaders) > 1 {
 		w.Coverage.Reach("sim.failover")
 	}
@@ -304,7 +304,7 @@ func (r *replicaWatch) converge() bool {
 	for _, n := range w.nodes {
 		r.checkState(n)
 		err := n.process.Check()
-		if !w.Excused(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
+		if !w.Waived(PropertyInvariant, "the node is consistent", w.model.ifSpoiled(n)) && err != nil {
 			w.Fail(PropertyInvariant, "%s: %v", n.net.Name(), err)
 		}
 	}

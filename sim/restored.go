@@ -29,8 +29,8 @@ type restored struct {
 	out     node.Effects
 }
 
-// logPlace is the place of a message in a log.
-type logPlace struct {
+// logPosition is the place of a message in a log.
+type logPosition struct {
 	partition checker.Partition
 	sequence  uint64
 }
@@ -129,18 +129,18 @@ func (r *restored) check() error {
 
 // acknowledged returns the payloads that the backup must have, and
 // checks that its partitions span them.
-func (r *restored) acknowledged() (map[logPlace]uint64, error) {
-	w, v, wanted := r.of.w, r.process.Machine().View(), map[logPlace]uint64{}
+func (r *restored) acknowledged() (map[logPosition]uint64, error) {
+	w, v, wanted := r.of.w, r.process.Machine().View(), map[logPosition]uint64{}
 	for i := range w.Rec.History.Publishes {
 		p := &w.Rec.History.Publishes[i]
 		t, part, seq := op.TopicID(p.Partition.Topic), op.PartitionID(p.Partition.Partition), op.Sequence(p.Sequence)
 		switch {
 		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.IsPlanned(t):
-		case w.Excused(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
+		case w.Waived(PropertyBackup, "a backup has what was acknowledged", w.model.ifBeyondAlone()): // the node may have lost it
 		case seq > v.LastSeq(t, part), seq < v.NextKept(t, part, seq) && (w.retained == nil || !w.retained.log(t, part).isGone(seq)):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:
-			wanted[logPlace{partition: p.Partition, sequence: p.Sequence}] = p.Payload
+			wanted[logPosition{partition: p.Partition, sequence: p.Sequence}] = p.Payload
 		}
 	}
 	return wanted, nil
@@ -148,7 +148,7 @@ func (r *restored) acknowledged() (map[logPlace]uint64, error) {
 
 // compare reads a topic of the plan to its end. Its own retention goes on
 // meanwhile.
-func (r *restored) compare(topic int, wanted map[logPlace]uint64) error {
+func (r *restored) compare(topic int, wanted map[logPosition]uint64) error {
 	w := r.of.w
 	t, id := w.Plan.Topics[topic], w.TopicIDs[topic]
 	from := slices.Repeat([]uint64{1}, t.Partitions)
@@ -164,7 +164,7 @@ func (r *restored) compare(topic int, wanted map[logPlace]uint64) error {
 			}
 			for i := range a.Records {
 				rec := &a.Records[i]
-				key := logPlace{partition: stage.Partition(id, uint16(a.Partitions[i])), sequence: uint64(rec.Sequence)}
+				key := logPosition{partition: stage.Partition(id, uint16(a.Partitions[i])), sequence: uint64(rec.Sequence)}
 				if payload, ok := wanted[key]; ok && payload != stage.Identity(rec.Key, rec.Value) {
 					return fmt.Errorf("it has another message as sequence %d of %v", key.sequence, key.partition)
 				} else if ok {

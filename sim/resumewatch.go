@@ -4,8 +4,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -19,9 +19,9 @@ import (
 // The client library's watch checks that a resumed delivery does not come
 // again, and lateWatch that the grace ends.
 type resumeWatch struct {
-	seen      opPlace                    // the last op that any node has applied
-	places    [twinSlot + 1]appliedPlace // by slot
-	startedAt op.LogMillis               // of the last EpochStart
+	seen      opPosition                    // the last op that any node has applied
+	positions [twinSlot + 1]appliedPosition // by slot
+	startedAt op.LogMillis                  // of the last EpochStart
 
 	resumable map[op.MemberID]bool
 	owners    map[op.GroupID][]machine.OwnerView
@@ -35,15 +35,15 @@ const graceMillis = 10_000
 
 // isNew reports whether no node has applied the op before that n has applied.
 func (r *resumeWatch) isNew(n *simNode, h *op.Header) bool {
-	at := &r.places[n.slot]
+	at := &r.positions[n.slot]
 	at.index++
 	if at.entry != h.Number || at.reloads != n.process.Reloads() {
-		*at = appliedPlace{opPlace{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
+		*at = appliedPosition{opPosition{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
 	}
 	if at.entry < r.seen.entry || at.entry == r.seen.entry && at.index <= r.seen.index {
 		return false
 	}
-	r.seen = at.opPlace
+	r.seen = at.opPosition
 	return true
 }
 
@@ -55,7 +55,7 @@ func newResumeWatch() resumeWatch {
 }
 
 // started begins the node's count of ops anew: it may replay some.
-func (l *leaseWatch) started(n *simNode) { l.resumes.places[n.slot] = appliedPlace{} }
+func (l *leaseWatch) started(n *simNode) { l.resumes.positions[n.slot] = appliedPosition{} }
 
 // opApplied follows the ops that change owners.
 func (l *leaseWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
@@ -100,8 +100,8 @@ type ownerChange struct {
 }
 
 func (r *resumeWatch) judge(w *world, v machine.View, h *op.Header, o *op.Op, c ownerChange) {
-	fail := func(what string, excuses ...excuse.Reason) {
-		if !w.Excused(PropertyResumed, "a member resumes its partitions", append(excuses, w.model.IfLoss())...) {
+	fail := func(what string, waivers ...waiver.Reason) {
+		if !w.Waived(PropertyResumed, "a member resumes its partitions", append(waivers, w.model.IfLoss())...) {
 			w.Note(PropertyResumed, "group %d, partition %d of member %x: the op %v %s", c.group, c.partition, c.before.Member, o.Kind, what)
 		}
 	}
@@ -124,7 +124,7 @@ func (r *resumeWatch) judge(w *world, v machine.View, h *op.Header, o *op.Op, c 
 		w.Coverage.Reach("sim.resumed_too_late")
 	case stays && o.Kind == op.KindAssign && o.Group == c.group:
 		if cursor, _ := v.Cursor(c.group, c.partition); cursor.Handed == 0 {
-			fail("lets the group wait for an idle partition", excuse.When(cursor.Dropped > 0, "its messages may just have been dropped"))
+			fail("lets the group wait for an idle partition", waiver.When(cursor.Dropped > 0, "its messages may just have been dropped"))
 		}
 	}
 }
@@ -158,7 +158,7 @@ func (l *lateWatch) checkGrace(v machine.View) {
 		return
 	}
 	for group, ok := v.NextGroup(0); ok; group, ok = v.NextGroup(group.ID) {
-		if group.Away > 0 && !l.w.Excused(PropertyLate, "the grace ends", l.ifScarce()) {
+		if group.Away > 0 && !l.w.Waived(PropertyLate, "the grace ends", l.ifScarce()) {
 			l.fail("group %s waits for an owner that is away, %d ms after the grace", group.Name, l.patient.Sub(g.at).Millis())
 		}
 	}

@@ -45,7 +45,7 @@ func (r *retentionRules) onApplied(v machine.View, o *op.Op, res *machine.Result
 		}
 		r.own[of] = r.own[of].Changed(o.Changes())
 		r.longestGrace = max(r.longestGrace, r.grace(of.topic))
-	case o.Kind == op.KindEpochStart && r.w.Excused(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
+	case o.Kind == op.KindEpochStart && r.w.Waived(PropertyRetention, "a Set outlasts a restart", r.w.model.ifBeyondAlone()):
 		for of := range r.own { // order-free: each on its own
 			if r.own[of] = v.TopicOverrides(of.topic); of.group != 0 {
 				r.own[of] = v.GroupOverrides(of.group)

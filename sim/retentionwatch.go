@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -60,8 +60,8 @@ func newRetentionWatch(w *world) *retentionWatch {
 }
 
 // ifRuns is the excuse that retention may take messages of the plan's topics.
-func (r *retentionWatch) ifRuns() excuse.Reason {
-	return excuse.When(r != nil && r.planned, "the plan has retention")
+func (r *retentionWatch) ifRuns() waiver.Reason {
+	return waiver.When(r != nil && r.planned, "the plan has retention")
 }
 
 func (r *retentionWatch) started(n *simNode) { r.ops.restarted(n) }
@@ -82,7 +82,7 @@ func (r *retentionWatch) log(t op.TopicID, p op.PartitionID) *copiedLog {
 }
 
 func (r *retentionWatch) fail(format string, args ...any) {
-	if !r.w.Excused(PropertyRetention, "nothing goes early", r.w.model.IfLoss()) {
+	if !r.w.Waived(PropertyRetention, "nothing goes early", r.w.model.IfLoss()) {
 		r.w.Fail(PropertyRetention, format, args...)
 	}
 }
@@ -237,7 +237,7 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
 	known := l.topic%2 == 0 && age > 0 && uint64(2*r.w.Now.Sub(l.appliedAt[seq-1]).Millis()) >= age
-	return known && r.w.Excused(PropertyRetention, "a dead letter goes by its own age", r.w.model.IfDamage())
+	return known && r.w.Waived(PropertyRetention, "a dead letter goes by its own age", r.w.model.IfDamage())
 }
 
 // goesAsSettled reports whether retention_settled allows to take a record.
@@ -297,7 +297,7 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 
 func (r *retentionWatch) checkDrop(v machine.View, o *op.Op, res *machine.Result) {
 	g, _ := v.Group(o.Group)
-	if r.w.cast.IsPurging(g.Name) {
+	if r.w.actors.IsPurging(g.Name) {
 		return
 	}
 	if force := r.rules.forced(o.Topic); !force || !r.mayTake(r.log(o.Topic, o.Partition), res.Sequence) {
@@ -373,7 +373,7 @@ func (r *retentionWatch) restore(l *checker.Log, before uint64) {
 // awaitSpace waits until retention has taken all that it may take now, and all
 // nodes have removed the files. It reports false when the run has ended.
 func (r *retentionWatch) awaitSpace() bool {
-	if r == nil || r.w.Excused(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
+	if r == nil || r.w.Waived(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
 		return true
 	}
 	w := r.w
@@ -442,7 +442,7 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 		}
 	}
 	for _, n := range r.w.nodes {
-		if own := bases(n); len(own) > 0 && slices.Min(own) < needed && !r.w.Excused(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
+		if own := bases(n); len(own) > 0 && slices.Min(own) < needed && !r.w.Waived(PropertySpace, "no trimmed segment stays", r.w.model.ifSpoiled(n)) {
 			return fmt.Sprintf("%s keeps segment %s%d", n.net.Name(), dir, slices.Min(own))
 		}
 	}

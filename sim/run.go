@@ -92,7 +92,7 @@ func (w *world) result() *Result {
 	h := &w.Rec.History
 	events, hash, hashes := w.Hashes()
 	r := &Result{
-		All: append(w.Findings, w.model.unexcused(w.Noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
+		All: append(w.Findings, w.model.unwaived(w.Noted)...), Refused: w.model.refused, Beyond: w.model.beyondName(),
 		Events: events, Operations: w.Rec.Operations(), Committed: committed(h), Faults: w.faultCount, Deliveries: len(h.Deliveries),
 		Checks:  w.judge.checks,
 		Virtual: clock.Duration(w.Now), Hash: hash, Hashes: hashes, Reached: map[string]uint64{},
@@ -102,7 +102,7 @@ func (w *world) result() *Result {
 	}
 	for _, c := range w.Counts() {
 		count := CheckCount{Property: c.Property, Check: c.Check, Occasions: c.Occasions, Silenced: c.Silenced}
-		for _, e := range c.Excuses {
+		for _, e := range c.Waivers {
 			count.Excuses = append(count.Excuses, ExcuseCount(e))
 		}
 		r.Excused = append(r.Excused, count)

@@ -178,7 +178,7 @@ func (m *settingsModel) during(of scope, s op.Setting, from, to clock.Instant) e
 		if v := int64(value) * planUnit(s); value != op.Unset {
 			next = extremes{v, v, c.term}
 		}
-		if c.done >= from || m.w.Excused(PropertySettings, "a change of settings lasts", m.w.model.ifBeyond()) {
+		if c.done >= from || m.w.Waived(PropertySettings, "a change of settings lasts", m.w.model.ifBeyond()) {
 			next = extremes{low: min(b.low, next.low), high: max(b.high, next.high)}
 		}
 		b = next

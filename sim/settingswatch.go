@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -18,7 +18,7 @@ type sentMessage struct {
 	scope
 	at       clock.Instant // of the world
 	delivery uint64
-	charges  uint16 // before it
+	failures uint16 // before it
 }
 
 // checkSettings compares a MSG with the settings of its group. It tells
@@ -90,7 +90,7 @@ func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
 	k := groupMessage{group: g.Name, partition: stage.Partition(msg.TopicID, msg.Partition), sequence: msg.Sequence}
 	before := m.lastSent[k]
 	m.lastSent[k] = sentMessage{of, m.w.Now, msg.DeliveryID, d.Charges}
-	if before.scope != of || d.Charges <= before.charges {
+	if before.scope != of || d.Charges <= before.failures {
 		return
 	}
 	attempts := m.since(of, op.SettingAttempts, before.at)
@@ -114,9 +114,9 @@ func (m *settingsModel) seeWait(before sentMessage) {
 		if waited < m.ofBroker(op.SettingLease) {
 			m.seen(op.SettingLease, m.since(before.scope, op.SettingLease, before.at))
 		}
-	case before.charges == 0 && waited > 2*m.ofBroker(op.SettingBackoffBase):
+	case before.failures == 0 && waited > 2*m.ofBroker(op.SettingBackoffBase):
 		m.seen(op.SettingBackoffBase, base)
-	case before.charges > 0 && waited < min(base.low*3/2, m.ofBroker(op.SettingBackoffMax)):
+	case before.failures > 0 && waited < min(base.low*3/2, m.ofBroker(op.SettingBackoffMax)):
 		m.seen(op.SettingBackoffMax, m.since(before.scope, op.SettingBackoffMax, before.at))
 	}
 }
@@ -161,9 +161,9 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 		if m.seen(op.SettingMessageBytes, size); p.size <= size.low {
 			l.w.Fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
 		}
-	case code == wire.CodeRateLimited && l.w.Excused(PropertySettings, "only a topic with a rate refuses for it",
-		excuse.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // it judges its own
-		excuse.When(l.w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
+	case code == wire.CodeRateLimited && l.w.Waived(PropertySettings, "only a topic with a rate refuses for it",
+		waiver.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // it judges its own
+		waiver.When(l.w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
 	):
 	case code == wire.CodeRateLimited:
 		if m.seen(op.SettingPublishRate, rate); rate.low == noRate {

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -48,11 +48,11 @@ type shadowCursor struct {
 	floor              uint64
 	settled            map[uint64]bool // above floor
 	delivered, dropped uint64
-	charges            map[op.Sequence]shadowCharges
+	failures           map[op.Sequence]shadowFailures
 }
 
-// shadowCharges are the charges of a message, and the delivery of the last one.
-type shadowCharges struct {
+// shadowFailures are the charges of a message, and the delivery of the last one.
+type shadowFailures struct {
 	count int
 	last  op.DeliveryID
 }
@@ -128,10 +128,10 @@ func (s *shadow) copyGroup(v machine.View, id op.GroupID) {
 
 func (c *shadowCursor) copy(v machine.View, g op.GroupID, p op.PartitionID) {
 	from, _ := v.Cursor(g, p)
-	*c = shadowCursor{c.log, uint64(from.Floor), map[uint64]bool{}, from.Delivered, from.Dropped, map[op.Sequence]shadowCharges{}}
+	*c = shadowCursor{c.log, uint64(from.Floor), map[uint64]bool{}, from.Delivered, from.Dropped, map[op.Sequence]shadowFailures{}}
 	for seq := from.Floor + 1; seq < from.NextFirst; seq++ {
 		if d, ok := v.Delivery(g, p, seq); ok {
-			c.charges[seq] = shadowCharges{count: int(d.Charges)}
+			c.failures[seq] = shadowFailures{count: int(d.Charges)}
 		} else if v.Settled(g, p, seq) {
 			c.settle(seq)
 		}
@@ -144,7 +144,7 @@ func (c *shadowCursor) copy(v machine.View, g op.GroupID, p op.PartitionID) {
 }
 
 func (c *shadowCursor) settle(seq op.Sequence) {
-	delete(c.charges, seq)
+	delete(c.failures, seq)
 	for c.settled[uint64(seq)] = true; c.settled[c.floor+1]; c.floor++ {
 		delete(c.settled, c.floor+1)
 	}
@@ -157,7 +157,7 @@ func (s *shadow) apply(v machine.View, o *op.Op, res *machine.Result) {
 	if l := s.log(res.Append.Topic, res.Append.Partition); l != nil {
 		l.last++
 	} else if o.Kind == op.KindPublish && res.Append.Topic != 0 {
-		s.n.w.cast.OnStored(v, o)
+		s.n.w.actors.OnStored(v, o)
 	}
 	if o.Kind == op.KindPublish && res.Code == wire.CodeQuotaExceeded {
 		s.n.w.Coverage.Reach("sim.windows_full")
@@ -199,10 +199,10 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 		c.settle(o.Sequence)
 	case op.KindDeliver:
 		for i := range op.Sequence(o.Count) {
-			s.checkCharges(v, o, o.Partition, o.Sequence+i)
+			s.checkFailedAttempts(v, o, o.Partition, o.Sequence+i)
 		}
 	case op.KindNack, op.KindExpire:
-		s.checkCharges(v, o, o.Partition, o.Sequence)
+		s.checkFailedAttempts(v, o, o.Partition, o.Sequence)
 	case op.KindLeave:
 		g.members = slices.DeleteFunc(g.members, func(m op.MemberID) bool { return m == o.Member })
 		s.checkMoves(v, o.Group, 0)
@@ -210,8 +210,8 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 			s.n.late.checkRemoval(o.Member)
 		}
 		for p := range g.cursors {
-			for _, seq := range sortedKeys(g.cursors[p].charges) {
-				s.checkCharges(v, o, op.PartitionID(p), seq)
+			for _, seq := range sortedKeys(g.cursors[p].failures) {
+				s.checkFailedAttempts(v, o, op.PartitionID(p), seq)
 			}
 		}
 	case op.KindAssign, op.KindRevoked:
@@ -234,24 +234,24 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 	}
 }
 
-// checkCharges reads the charges of a message after an op. A retry and the end
+// checkFailedAttempts reads the charges of a message after an op. A retry and the end
 // of a lease cost one, a member that vanishes may, and no delivery costs two.
-func (s *shadow) checkCharges(v machine.View, o *op.Op, p op.PartitionID, seq op.Sequence) {
+func (s *shadow) checkFailedAttempts(v machine.View, o *op.Op, p op.PartitionID, seq op.Sequence) {
 	d, ok := v.Delivery(o.Group, p, seq)
 	if !ok {
 		return
 	}
 	g := s.groups[o.Group]
-	c := g.cursors[p].charges[seq]
+	c := g.cursors[p].failures[seq]
 	must := o.Kind == op.KindExpire || o.Kind == op.KindNack && o.Reason == op.NackRetry
 	may := o.Kind == op.KindLeave && o.Cause == op.CauseSuspects
 	if c.last != d.Delivery && (must || may && int(d.Charges) > c.count) {
-		c = shadowCharges{c.count + 1, d.Delivery}
+		c = shadowFailures{c.count + 1, d.Delivery}
 		s.checkDue(v, o, &d)
 	} else if o.Kind == op.KindNack && o.Reason == op.NackRelease {
 		s.checkDue(v, o, &d)
 	}
-	if g.cursors[p].charges[seq] = c; int(d.Charges) != c.count {
+	if g.cursors[p].failures[seq] = c; int(d.Charges) != c.count {
 		s.n.w.Note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
 	}
 }
@@ -307,12 +307,12 @@ func (s *shadow) onPinned() {
 func (s *shadow) checkDirs() {
 	w := s.n.w
 	for len(s.deleted) > 0 && w.Coverage.Count("node.checkpoint") >= s.deleted[0].checkpoints+3 {
-		if w.Excused(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), excuse.When(w.clustered(), "a copy may pin it")) {
+		if w.Waived(PropertyLeftover, "the directory of a deleted topic goes", w.model.ifBeyond(), waiver.When(w.clustered(), "a copy may pin it")) {
 			return
 		}
 		w.Coverage.Reach("sim.deleted_dirs_checked")
-		for twin := range op.TopicID(2) {
-			dir := format.TopicDir(s.deleted[0].id+twin, s.deleted[0].generation)
+		for dlq := range op.TopicID(2) {
+			dir := format.TopicDir(s.deleted[0].id+dlq, s.deleted[0].generation)
 			if _, err := s.n.disk.Offline().ReadDir(dir); err == nil {
 				w.Note(PropertyLeftover, "%s is there three checkpoints after its topic was deleted", dir)
 			}
@@ -356,17 +356,17 @@ func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
 
 // doubled returns the backoff after a number of charges, without its jitter.
 // Far above the limit it grows no more.
-func doubled(base, limit int64, charges int) clock.Duration {
-	for i := 1; i < charges && base < 2*limit; i++ {
+func doubled(base, limit int64, failures int) clock.Duration {
+	for i := 1; i < failures && base < 2*limit; i++ {
 		base *= 2
 	}
 	return clock.Duration(base)
 }
 
-func (l *shadowLog) copyDeadLetters(v machine.View, twin op.TopicID, p op.PartitionID) {
+func (l *shadowLog) copyDeadLetters(v machine.View, dlq op.TopicID, p op.PartitionID) {
 	l.gone = map[op.Sequence]machine.DeadLetterState{}
 	for seq := op.Sequence(l.trimmed) + 1; seq <= op.Sequence(l.last); seq++ {
-		if state := v.DeadLetter(twin, p, seq); state != machine.DeadLetterLive {
+		if state := v.DeadLetter(dlq, p, seq); state != machine.DeadLetterLive {
 			l.gone[seq] = state
 		}
 	}

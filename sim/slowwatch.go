@@ -3,8 +3,8 @@ package sim
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/replica"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
@@ -111,8 +111,8 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 		return
 	}
 	takes := n.disk.SyncDelay()
-	alone := n.serving() && takes >= slowSync && !w.Excused(PropertySlowLeader, "a slow leader goes",
-		excuse.When(w.Now <= s.narrowEnd, "links are narrow"), excuse.When(!s.allWellFor(calmAfter), "a node was in trouble"))
+	alone := n.serving() && takes >= slowSync && !w.Waived(PropertySlowLeader, "a slow leader goes",
+		waiver.When(w.Now <= s.narrowEnd, "links are narrow"), waiver.When(!s.allWellFor(calmAfter), "a node was in trouble"))
 	for _, other := range w.nodes {
 		alone = alone && (other == n || other.disk.SyncDelay() == 0)
 	}
@@ -135,8 +135,8 @@ func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
 	case m.Kind == replica.KindCampaign, !w.leader.serving():
 		s.changeAt = w.Now
 	case m.Kind != replica.KindVote || m.Epoch <= w.leader.process.Epoch():
-	case !w.Excused(PropertyStableLeader, "nobody campaigns against a leader",
-		excuse.When(w.Now.Sub(s.changeAt) <= calm, "an epoch was ending"), excuse.When(!s.allWellFor(calm), "a node was in trouble"),
+	case !w.Waived(PropertyStableLeader, "nobody campaigns against a leader",
+		waiver.When(w.Now.Sub(s.changeAt) <= calm, "an epoch was ending"), waiver.When(!s.allWellFor(calm), "a node was in trouble"),
 	):
 		w.Fail(PropertyStableLeader, "%s campaigns against %s, though all nodes are well", n.net.Name(), w.leader.net.Name())
 	}

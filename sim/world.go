@@ -32,7 +32,7 @@ type Options struct {
 // virtual time.
 type world struct {
 	*stage.Stage
-	cast    *actor.Cast
+	actors  *actor.Actors
 	knobs   knobs
 	options Options
 	rand    *prng.Rand
@@ -89,9 +89,9 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.queues = newQueueWatch(w)
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
-	w.cast = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)
+	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)
 	w.startNodes()
-	w.cast.Start(actorNodes(w.nodes), w.rand.SubSeed("admin"))
+	w.actors.Start(actorNodes(w.nodes), w.rand.SubSeed("admin"))
 
 	for i := range p.Events {
 		e := &p.Events[i]
@@ -107,7 +107,7 @@ func (w *world) onNetEffect(e simnet.Effect) {
 
 // nextDue is the next instant at which anything is due.
 func (w *world) nextDue() clock.Instant {
-	at := min(w.NextTimer(), w.Net.NextDeadline(), w.cast.Due())
+	at := min(w.NextTimer(), w.Net.NextDeadline(), w.actors.Due())
 	for _, n := range w.nodes {
 		at = min(at, n.due())
 	}
@@ -128,7 +128,7 @@ func (w *world) step(end clock.Instant) bool {
 	for _, n := range w.nodes {
 		n.advance()
 	}
-	w.cast.Advance()
+	w.actors.Advance()
 	return true
 }
 
@@ -153,7 +153,7 @@ func (w *world) quiesce() {
 	w.Quiesced = true
 	w.Record("quiesce")
 	w.Net.HealAll()
-	for _, h := range w.cast.Hosts() {
+	for _, h := range w.actors.Hosts() {
 		w.resetLink(h)
 	}
 	for _, n := range w.nodes {
@@ -161,5 +161,5 @@ func (w *world) quiesce() {
 		n.clearFaults()
 		n.widenWindows()
 	}
-	w.cast.Quiesce()
+	w.actors.Quiesce()
 }

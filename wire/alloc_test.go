@@ -109,12 +109,12 @@ func TestEncodeDoesNotAllocate(t *testing.T) {
 func TestNamesDoNotAllocate(t *testing.T) {
 	// Goal: checking names, keys and codes allocates nothing, whatever the
 	// result.
-	good, twin, bad := []byte("orders.eu.заказы"), []byte("orders.dlq"), []byte("a..b")
+	good, dlq, bad := []byte("orders.eu.заказы"), []byte("orders.dlq"), []byte("a..b")
 	noAllocs(t, "names", func() {
 		_ = CheckTopicName(good)
 		_ = CheckTopicName(bad)
 		_ = CheckGroupName(good)
-		_ = IsDLQName(twin)
+		_ = IsDLQName(dlq)
 		_ = Partition(good, 16)
 		_, _ = CodeNotOwner.Info()
 		_ = CodeNotOwner.String()

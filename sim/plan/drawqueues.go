@@ -174,25 +174,25 @@ func (g *queueGenerator) poisonedQueue(r *prng.Rand, number int) {
 // redrivenQueue adds a queue with many dead letters. They go to the next queue,
 // from which an operator moves them, in some plans beside its readers.
 func (g *queueGenerator) redrivenQueue(r *prng.Rand, number int) {
-	source, letters := num("queue", number), num("queue", number+1)
+	source, deadLetters := num("queue", number), num("queue", number+1)
 	jobs := func(at clock.Duration, queue Arg, n int64) {
 		g.add(r, at, "jobs", g.application(r), queue, num("n", n), num("size", pick(r, 16, 3000)), num("keys", pick(r, 0, 3)), num("gap", pick(r, 0, 200)*millisecond))
 	}
 	g.add(r, 0, "queue", source, num("partitions", pick(r, 1, 3)), num("by_key", r.Intn(2)), num("attempts", pick(r, 1, 2)), num("dead_letters", number+1))
-	g.add(r, 0, "queue", letters, num("partitions", pick(r, 1, 2)), num("by_key", bit(r.Bool(300))), num("attempts", pick(r, 0, 2)), num("backoff", second))
+	g.add(r, 0, "queue", deadLetters, num("partitions", pick(r, 1, 2)), num("by_key", bit(r.Bool(300))), num("attempts", pick(r, 0, 2)), num("backoff", second))
 	g.add(r, early(r), "work", g.application(r), source, num("slots", 4), num("retry", 300), num("reject", 500))
 	jobs(early(r), source, r.Range(10, 40))
 	if r.Bool(600) {
-		g.add(r, g.anytime(r), "work", g.application(r), letters, num("slots", pick(r, 1, 4)), num("think", 300*millisecond), num("retry", 700))
+		g.add(r, g.anytime(r), "work", g.application(r), deadLetters, num("slots", pick(r, 1, 4)), num("think", 300*millisecond), num("retry", 700))
 		if r.Bool(300) {
-			g.readers(r, letters, num("group", 0))
+			g.readers(r, deadLetters, num("group", 0))
 		}
 		if r.Bool(500) { // these have no queue to go back to
-			jobs(early(r), letters, r.Range(1, 5))
+			jobs(early(r), deadLetters, r.Range(1, 5))
 		}
 	}
 	for range 2 + r.Intn(4) {
-		g.add(r, g.burstAt(r), "redrive_jobs", letters, num("to", pick(r, -1, -1, -1, 0)), num("step", pick(r, 1, 3, 1000)))
+		g.add(r, g.burstAt(r), "redrive_jobs", deadLetters, num("to", pick(r, -1, -1, -1, 0)), num("step", pick(r, 1, 3, 1000)))
 	}
 }
 

@@ -24,7 +24,7 @@ func drawElections(seed uint64) *Plan {
 		g.add(r, early(r), "publish", num("client", id), num("n", 250), num("size", pick(r, 16, 1000)), num("gap", 120*clock.Millisecond))
 	}
 	losesData := r.Weighted(2, 1, 1)
-	for at := g.opening(r.Fork("opening")); at < g.plan.End; {
+	for at := g.scriptedStart(r.Fork("opening")); at < g.plan.End; {
 		at += g.election(prng.New(r.Uint64()), at, losesData)
 	}
 	g.plan.sort()

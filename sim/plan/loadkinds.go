@@ -16,7 +16,7 @@ var (
 	client = Param{Name: "client", Unit: Index, Max: 999, What: "the id of the client; nothing happens if there is none"}
 	topic  = Param{Name: "topic", Unit: Index, Max: math.MaxUint16, What: "the topic's place in the plan, from 0"}
 	group  = Param{Name: "group", Unit: Index, Max: math.MaxUint16, What: "which of the topic's groups"}
-	twin   = Param{Name: "twin", Unit: Flag, Max: 1, What: "1: of the topic's dead letters"}
+	ofDLQ  = Param{Name: "twin", Unit: Flag, Max: 1, What: "1: of the topic's dead letters"}
 	want   = Param{Name: "want", Unit: Word, Words: wantWords, Default: none, What: "the only answer that is right"}
 
 	restart = Param{Name: "down", Unit: Time, Max: 24 * hour, Default: 10 * millisecond, What: "it starts again within that time when a message has killed it"}
@@ -52,7 +52,7 @@ var loadKinds = []*Kind{
 		Args: []Param{id, topic, flag("plain", 0, "1: without a producer id, so that repeats are not recognized")}},
 	{Name: "consumer", About: Load, draw: (*generator).startConsumers,
 		What: "A client starts that consumes with the client library.",
-		Args: []Param{id, topic, group, twin,
+		Args: []Param{id, topic, group, ofDLQ,
 			{Name: "think", Unit: Time, Max: 24 * hour, What: "how long the handler of a message takes on average"},
 			permille("retry", "messages that fail and are to come again"),
 			permille("reject", "messages that become dead letters"),
@@ -67,11 +67,11 @@ var loadKinds = []*Kind{
 			flag("mortal", 0, "1: a poison message kills the client"),
 			flag("hang", 0, "1: handlers of the topic's first partition end only when all other work is done"),
 			restart}},
-	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, twin, unconfirmed, marksWork, lookups}, draw: (*generator).startRawClients,
+	{Name: "raw_client", About: Load, Args: []Param{id, topic, group, ofDLQ, unconfirmed, marksWork, lookups}, draw: (*generator).startRawClients,
 		What: "A client starts that speaks the protocol without a library, consumes, and does what raw_requests asks of it."},
 	{Name: "worker", About: Load, draw: (*generator).startPoisoned,
 		What: "A consumer starts that speaks the protocol without a library and dies of poison messages.",
-		Args: []Param{id, topic, group, twin, credit, unconfirmed, restart,
+		Args: []Param{id, topic, group, ofDLQ, credit, unconfirmed, restart,
 			{Name: "think", Unit: Time, Max: 24 * hour, What: "how long the handler of a message takes at most, and at least half of it"},
 			{Name: "handlers", Unit: Count, Min: 1, Max: 10_000, Default: 1, What: "messages that are handled at once"}}},
 	{Name: "publish", About: Load, draw: (*generator).publishes,
@@ -118,7 +118,7 @@ var loadKinds = []*Kind{
 // groupChangeArgs are the arguments of a change that a group with members
 // refuses.
 func groupChangeArgs(more ...Param) []Param {
-	return append([]Param{topic, group, twin,
+	return append([]Param{topic, group, ofDLQ,
 		flag("crash_clients", 0, "1: the group's clients crash for that long, so that it has no members"),
 		{Name: "for", Unit: Time, Max: 24 * hour, Default: second, What: "how long to try"}, want}, more...)
 }
@@ -156,7 +156,7 @@ var operatorKinds = []*Kind{
 var scenarioKinds = []*Kind{
 	{Name: "member", About: Scenario,
 		What: "A consumer starts that does what steps say, and nothing else.",
-		Args: []Param{id, topic, group, twin, credit, unconfirmed, marksWork,
+		Args: []Param{id, topic, group, ofDLQ, credit, unconfirmed, marksWork,
 			flag("pull", 0, "1: it always has a PULL waiting")}},
 	{Name: "step", About: Scenario,
 		What: "A member does this as soon as its step before is done and the messages are there.",
@@ -172,7 +172,7 @@ var scenarioKinds = []*Kind{
 			want}},
 	{Name: "expect_counters", About: Scenario,
 		What: "The counters of a group must have these values now, summed over its partitions.",
-		Args: append([]Param{topic, group, twin,
+		Args: append([]Param{topic, group, ofDLQ,
 			{Name: "partition", Unit: Index, Min: -1, Max: math.MaxUint16, Default: -1, What: "of this partition alone; -1: of all"},
 			flag("absent", 0, "1: there must be no such group")},
 			counters...)},

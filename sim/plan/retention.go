@@ -18,9 +18,9 @@ func (g *generator) retention() {
 	}
 }
 
-// lateTwinGroup lets a group begin on dead letters of which some are removed,
+// lateDLQGroup lets a group begin on dead letters of which some are removed,
 // in some plans that remove nothing else.
-func (g *generator) lateTwinGroup() {
+func (g *generator) lateDLQGroup() {
 	r := g.rand.Fork("late twin group")
 	if !r.Bool(50) {
 		return

@@ -9,7 +9,7 @@ import (
 
 var setKind = &Kind{Name: "set", About: Operator, draw: (*generator).sets,
 	What: "The settings that are named change, of a topic or of a group. 0 is the way back to the default.",
-	Args: []Param{topic, {Name: "group", Unit: Index, Min: -1, Max: math.MaxUint16, Default: -1, What: "which of the topic's groups; -1: the topic itself"}, twin,
+	Args: []Param{topic, {Name: "group", Unit: Index, Min: -1, Max: math.MaxUint16, Default: -1, What: "which of the topic's groups; -1: the topic itself"}, ofDLQ,
 		{Name: "lease", Unit: Time, Max: 24 * hour, What: "delivery_lease_ms"},
 		{Name: "attempts", Unit: Count, Max: 1000, What: "delivery_max_attempts"},
 		{Name: "backoff", Unit: Time, Max: 24 * hour, What: "retry_backoff_base_ms"},
@@ -30,7 +30,7 @@ var setKind = &Kind{Name: "set", About: Operator, draw: (*generator).sets,
 // with poison messages.
 func (g *generator) sets(r *prng.Rand) {
 	g.retentionSets()
-	g.lateTwinGroup()
+	g.lateDLQGroup()
 	if !r.Bool(200) {
 		return
 	}

@@ -15,7 +15,7 @@ type Chooser func(n int) int
 // LosePowerAs is Crash with a PowerLoss in which nothing is random. No request
 // under way is executed, and choose decides about all that is not durable.
 func (d *Disk) LosePowerAs(choose Chooser) {
-	d.lanes = [disk.LaneRead]orderedLane{}
+	d.queues = [disk.LaneRead]orderedQueue{}
 	d.endProcess()
 	if t := d.tree; !t.rootDurable && choose(2) == 1 {
 		d.loseRoot()

@@ -21,8 +21,8 @@ func (d *Disk) Clone() *Disk {
 	// before they change it.
 	d.pages.owner, d.pages.free = new(owner), nil
 	c.pages.owner, c.pages.free = new(owner), nil
-	for i := range c.lanes {
-		c.lanes[i] = d.lanes[i].Clone(pendingRequest.ownBuffer)
+	for i := range c.queues {
+		c.queues[i] = d.queues[i].Clone(pendingRequest.ownBuffer)
 	}
 	c.reads = d.reads.Clone(pendingRequest.ownBuffer)
 	c.done = slices.Clone(d.done)

@@ -20,8 +20,8 @@ const (
 // the requests under way must still be unchanged.
 func (d *Disk) Crash(kind CrashKind) {
 	for lane := range disk.LaneRead {
-		d.crashOrdered(d.lanes[lane].All())
-		d.lanes[lane] = orderedLane{}
+		d.crashOrdered(d.queues[lane].All())
+		d.queues[lane] = orderedQueue{}
 	}
 	for o := range d.reads.Unordered() {
 		if d.rand.Bool(500) {

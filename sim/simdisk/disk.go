@@ -14,7 +14,7 @@ type Disk struct {
 	now     clock.Instant
 	down    bool // after Crash and before Restart
 
-	lanes        [disk.LaneRead]orderedLane
+	queues       [disk.LaneRead]orderedQueue
 	reads        queue.Timed[pendingRequest]
 	stalled      [disk.LaneCount]clock.Instant
 	slowPermille int64          // factor of all latencies
@@ -76,7 +76,7 @@ func (d *Disk) Submit(reqs []disk.Request) {
 			o.due = d.now.Add(d.latency(&o.req))
 			d.reads.Push(o.due, o)
 		case disk.LaneJournal, disk.LaneBackground:
-			l := &d.lanes[lane]
+			l := &d.queues[lane]
 			if l.Len() == 0 {
 				d.start(&o)
 			}
@@ -144,8 +144,8 @@ func (d *Disk) head(lane disk.Lane) *pendingRequest {
 	switch {
 	case lane == disk.LaneRead && d.reads.Len() > 0:
 		return d.reads.First()
-	case lane != disk.LaneRead && d.lanes[lane].Len() > 0:
-		return d.lanes[lane].First()
+	case lane != disk.LaneRead && d.queues[lane].Len() > 0:
+		return d.queues[lane].First()
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (d *Disk) complete(lane disk.Lane) {
 		d.finish(&o.req, d.execute(&o))
 		return
 	}
-	l := &d.lanes[lane]
+	l := &d.queues[lane]
 	o := l.Pop()
 	d.finish(&o.req, d.execute(&o))
 	if next := d.head(lane); next != nil {

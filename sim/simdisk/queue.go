@@ -16,9 +16,9 @@ type pendingRequest struct {
 	due     clock.Instant
 }
 
-// orderedLane is a lane whose requests are executed one after another. Only the
+// orderedQueue is a lane whose requests are executed one after another. Only the
 // first of them has a due time.
-type orderedLane = queue.FIFO[pendingRequest]
+type orderedQueue = queue.FIFO[pendingRequest]
 
 // ownBuffer gives a read memory of its own.
 func (o pendingRequest) ownBuffer() pendingRequest {

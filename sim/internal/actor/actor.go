@@ -37,7 +37,7 @@ type actor interface {
 	host() *simnet.Host
 }
 
-// absentClient does nothing. It fills the places of Cast.clients for which the
+// absentClient does nothing. It fills the places of Actors.clients for which the
 // plan has no client. Actors embed it for the methods that they have no use
 // for.
 type absentClient struct{}

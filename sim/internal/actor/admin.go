@@ -21,7 +21,7 @@ type admin struct {
 // churnRef marks requests that are not about a topic of the plan.
 const churnRef = 1 << 32
 
-func newAdmin(w *Cast, seed uint64) *admin {
+func newAdmin(w *Actors, seed uint64) *admin {
 	a := &admin{steadyClient: newSteadyClient(w, "admin", "admin")}
 	a.connect(seed)
 	a.declareNext()

@@ -12,7 +12,7 @@ import (
 // adminQueries asks the node's admin side for more than an answer may hold, and
 // checks that each answer keeps to its limit.
 type adminQueries struct {
-	w    *Cast
+	w    *Actors
 	open []openQuery
 }
 

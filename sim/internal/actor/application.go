@@ -44,7 +44,7 @@ type life struct {
 	heardAt clock.Instant   // when bytes last came
 }
 
-func newApplication(w *Cast, id int, e *plan.Event) actor {
+func newApplication(w *Actors, id int, e *plan.Event) actor {
 	a := &application{steadyClient: newSteadyClient(w, "application", fmt.Sprintf("client%d", id)), id: id, rand: prng.New(e.Seed), spec: e}
 	a.start()
 	return a
@@ -193,7 +193,7 @@ func (a *application) onEvent(e *core.Event) {
 
 // failed reports that the library has ended a producer, consumer or worker.
 func (a *application) failed(what string, err *core.Err) {
-	if !a.gone && !a.w.Excused(PropertyAvailability, "an application keeps its producers and readers", a.w.faults.IfLoss(), a.w.faults.IfDamage()) {
+	if !a.gone && !a.w.Waived(PropertyAvailability, "an application keeps its producers and readers", a.w.faults.IfLoss(), a.w.faults.IfDamage()) {
 		a.w.Fail(PropertyAvailability, "client %d has lost a %s: %v %s", a.id, what, err.Code, err.Message)
 	}
 }

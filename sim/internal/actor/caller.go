@@ -19,7 +19,7 @@ import (
 // sim reads the answers at the node, and judges them.
 type caller struct {
 	absentClient
-	w     *Cast
+	w     *Actors
 	id    int
 	rand  *prng.Rand
 	net   *simnet.Host
@@ -61,7 +61,7 @@ type callerReceive struct {
 // callerPatience is how long a caller waits for an answer.
 const callerPatience = 8 * clock.Second
 
-func newCaller(w *Cast, id int, e *plan.Event) actor {
+func newCaller(w *Actors, id int, e *plan.Event) actor {
 	c := &caller{w: w, id: id, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprintf("client%d", id)), spec: e, queue: w.QueueOf(e), nextAt: w.Now}
 	c.gone = c.queue == nil
 	w.addReader(e, stage.SharedGroupOf(e))

@@ -21,7 +21,7 @@ import (
 // The process crashes and starts again: each of its lives has a core of its
 // own.
 type coreClient struct {
-	w         *Cast
+	w         *Actors
 	id        int
 	rand      *prng.Rand
 	net       *simnet.Host
@@ -51,7 +51,7 @@ type coreClient struct {
 // handle names the only producer or consumer of a core.
 const handle core.Handle = 1
 
-func newCoreClient(w *Cast, id int, e *plan.Event) actor {
+func newCoreClient(w *Actors, id int, e *plan.Event) actor {
 	c := &coreClient{w: w, id: id, rand: prng.New(e.Seed), spec: e, produces: e.Kind.Name == "producer", deadline: clock.Never, turnAt: clock.Never}
 	if !c.produces {
 		c.groupName = GroupOf(e)
@@ -72,7 +72,7 @@ func (c *coreClient) start() {
 	c.life++
 	c.ready, c.joined, c.awayFor = false, false, 0
 	if !c.produces {
-		c.consumer.handed.reset(c)
+		c.consumer.deliveries.reset(c)
 	}
 	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
 	c.net.Restart()
@@ -205,7 +205,7 @@ func (c *coreClient) onEvent(e *core.Event) {
 		}
 		c.maybeCancelAll()
 	case core.EventLost:
-		c.consumer.handed.onLost(e.Partition, e.Epoch)
+		c.consumer.deliveries.onLost(e.Partition, e.Epoch)
 	case core.EventRevoked:
 		c.w.Coverage.Reach("sim.revoked")
 	case core.EventStopped:

@@ -15,7 +15,7 @@ import (
 // what becomes of each message.
 type coreConsumer struct {
 	unanswered []unansweredSettle
-	handed     handedOut
+	deliveries deliveryWatch
 	hanging    []core.Delivery // with handlers that hang
 }
 
@@ -37,9 +37,9 @@ func (u unansweredSettle) isAnsweredBy(o *core.Settled) bool {
 // decision follows from the message and the attempt alone.
 func (s *coreConsumer) onDelivery(c *coreClient, d *core.Delivery) {
 	c.w.Record("delivery", uint64(c.id), uint64(d.Partition), d.Sequence, d.DeliveryID)
-	s.handed.add(c, d)
+	s.deliveries.add(c, d)
 	c.maybePause()
-	c.w.headers.onDelivered(s.handed.key(c, d), d.Headers, d.FromDLQ)
+	c.w.headers.onDelivered(s.deliveries.key(c, d), d.Headers, d.FromDLQ)
 	if s.hangs(c, d) {
 		return
 	}
@@ -110,7 +110,7 @@ func (s *coreConsumer) settleAfter(c *coreClient, d core.Delivery, settle core.S
 }
 
 func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settle) {
-	s.handed.remove(c, d, settle)
+	s.deliveries.remove(c, d, settle)
 	kind := settleKinds[settle]
 	i := c.w.Rec.AddSettle(checker.Settle{Client: c.id, Group: c.group(), Kind: kind, Partition: stage.Partition(c.topicID(), d.Partition),
 		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: d.OwnershipEpoch, Call: checker.Time(c.w.Now)})

@@ -3,21 +3,21 @@ package actor
 import "github.com/mortarmq/mortarmq/sim/plan"
 
 // Injectors make the events happen that concern actors alone, by name.
-var Injectors = map[string]func(*Cast, *plan.Event){
-	"client_crash": onClient(func(_ *Cast, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
-	"client_leave": onClient(func(_ *Cast, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
-	"client_stall": onClient(func(w *Cast, a actor, e *plan.Event) { a.stall(w.Now.Add(e.Span("for"))) }),
+var Injectors = map[string]func(*Actors, *plan.Event){
+	"client_crash": onClient(func(_ *Actors, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
+	"client_leave": onClient(func(_ *Actors, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),
+	"client_stall": onClient(func(w *Actors, a actor, e *plan.Event) { a.stall(w.Now.Add(e.Span("for"))) }),
 
-	"producer":      func(w *Cast, e *plan.Event) { w.startClient(e, newCoreClient) },
-	"consumer":      func(w *Cast, e *plan.Event) { w.startClient(e, newCoreClient) },
-	"raw_client":    func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
-	"member":        func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
-	"worker":        func(w *Cast, e *plan.Event) { w.startClient(e, newRawClient) },
-	"application":   func(w *Cast, e *plan.Event) { w.startClient(e, newApplication) },
-	"caller":        func(w *Cast, e *plan.Event) { w.startClient(e, newCaller) },
-	"queue":         func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
-	"purge_jobs":    func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
-	"redrive_jobs":  func(w *Cast, e *plan.Event) { w.keeper.begin(e) },
+	"producer":      func(w *Actors, e *plan.Event) { w.startClient(e, newCoreClient) },
+	"consumer":      func(w *Actors, e *plan.Event) { w.startClient(e, newCoreClient) },
+	"raw_client":    func(w *Actors, e *plan.Event) { w.startClient(e, newRawClient) },
+	"member":        func(w *Actors, e *plan.Event) { w.startClient(e, newRawClient) },
+	"worker":        func(w *Actors, e *plan.Event) { w.startClient(e, newRawClient) },
+	"application":   func(w *Actors, e *plan.Event) { w.startClient(e, newApplication) },
+	"caller":        func(w *Actors, e *plan.Event) { w.startClient(e, newCaller) },
+	"queue":         func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"jobs":          assign,
 	"receive":       assign,
 	"work":          assign,
@@ -25,41 +25,41 @@ var Injectors = map[string]func(*Cast, *plan.Event){
 	"publish":       assign,
 	"raw_requests":  assign,
 	"step":          assign,
-	"hostile":       (*Cast).startHostile,
-	"guest":         (*Cast).startGuest,
-	"topic_churn":   func(w *Cast, e *plan.Event) { w.admin.churn(e) },
-	"cycle_topics":  (*Cast).cycleTopics,
-	"discard_topic": (*Cast).discardTopic,
-	"replace_topic": (*Cast).replaceTopic,
+	"hostile":       (*Actors).startHostile,
+	"guest":         (*Actors).startGuest,
+	"topic_churn":   func(w *Actors, e *plan.Event) { w.admin.churn(e) },
+	"cycle_topics":  (*Actors).cycleTopics,
+	"discard_topic": (*Actors).discardTopic,
+	"replace_topic": (*Actors).replaceTopic,
 
 	"redrive":       beginJob,
 	"purge":         beginJob,
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
-	"admin_queries": func(w *Cast, e *plan.Event) { w.queries.begin(e) },
+	"admin_queries": func(w *Actors, e *plan.Event) { w.queries.begin(e) },
 }
 
 // onClient makes an injector that does nothing when the plan has no such
 // client.
-func onClient(f func(w *Cast, a actor, e *plan.Event)) func(*Cast, *plan.Event) {
-	return func(w *Cast, e *plan.Event) {
+func onClient(f func(w *Actors, a actor, e *plan.Event)) func(*Actors, *plan.Event) {
+	return func(w *Actors, e *plan.Event) {
 		if a := w.client(e); a != nil && a.host() != nil {
 			f(w, a, e)
 		}
 	}
 }
 
-func assign(w *Cast, e *plan.Event) {
+func assign(w *Actors, e *plan.Event) {
 	if a := w.client(e); a != nil {
 		a.assign(e)
 	}
 }
 
-func beginJob(w *Cast, e *plan.Event) { w.operator.begin(e) }
+func beginJob(w *Actors, e *plan.Event) { w.operator.begin(e) }
 
 // startClient starts a client under the id that the event gives it, unless the
 // id is taken.
-func (w *Cast) startClient(e *plan.Event, start func(w *Cast, id int, e *plan.Event) actor) {
+func (w *Actors) startClient(e *plan.Event, start func(w *Actors, id int, e *plan.Event) actor) {
 	id := int(e.Int("id"))
 	for id >= len(w.clients) {
 		w.clients = append(w.clients, absentClient{})
@@ -70,7 +70,7 @@ func (w *Cast) startClient(e *plan.Event, start func(w *Cast, id int, e *plan.Ev
 }
 
 // client returns the client that an event names, nil if it has not started.
-func (w *Cast) client(e *plan.Event) actor {
+func (w *Actors) client(e *plan.Event) actor {
 	if id := e.Int("client"); id < int64(len(w.clients)) {
 		return w.clients[id]
 	}

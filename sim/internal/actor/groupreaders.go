@@ -22,7 +22,7 @@ type groupReaders struct {
 }
 
 // addReader notes the consumer, worker or caller of an event.
-func (w *Cast) addReader(e *plan.Event, group string) {
+func (w *Actors) addReader(e *plan.Event, group string) {
 	q := w.QueueOf(e)
 	if q == nil {
 		return
@@ -37,7 +37,7 @@ func (w *Cast) addReader(e *plan.Event, group string) {
 		!w.mayBeCutOff(int(e.Int("client")), 0, clock.Instant(w.Plan.End))
 }
 
-func (w *Cast) readersOf(topic, group string) *groupReaders {
+func (w *Actors) readersOf(topic, group string) *groupReaders {
 	if i := slices.IndexFunc(w.readers, func(g *groupReaders) bool { return g.queue.Name == topic && g.name == group }); i >= 0 {
 		return w.readers[i]
 	}
@@ -46,7 +46,7 @@ func (w *Cast) readersOf(topic, group string) *groupReaders {
 
 // Reads reports whether a client reads a group of a queue, which has the name
 // that it has inside the broker.
-func (w *Cast) Reads(topic, group string) bool {
+func (w *Actors) Reads(topic, group string) bool {
 	if wire.IsDefaultGroup(group) {
 		group = ""
 	}
@@ -54,7 +54,7 @@ func (w *Cast) Reads(topic, group string) bool {
 }
 
 // SharedGroups describes the shared groups that clients read.
-func (w *Cast) SharedGroups() (groups []checker.JobGroup) {
+func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"), Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails})
@@ -64,7 +64,7 @@ func (w *Cast) SharedGroups() (groups []checker.JobGroup) {
 }
 
 // CheckApplications judges what applications have seen, at the end of the run.
-func (w *Cast) CheckApplications() {
+func (w *Actors) CheckApplications() {
 	w.publishes.check()
 	w.handlers.check()
 }

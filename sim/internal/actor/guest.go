@@ -18,7 +18,7 @@ import (
 // were in force while the request was under way.
 type guest struct {
 	absentClient
-	w      *Cast
+	w      *Actors
 	rand   *prng.Rand
 	net    *simnet.Host
 	grants []grant
@@ -49,7 +49,7 @@ type guestRequest struct {
 // guestPatience is how long a guest waits for an answer.
 const guestPatience = clock.Second
 
-func (w *Cast) startGuest(e *plan.Event) {
+func (w *Actors) startGuest(e *plan.Event) {
 	g := &guest{w: w, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprintf("guest%d", len(w.guests))), nextAt: w.Now, until: w.Now.Add(e.Span("for"))}
 	g.quota, g.buckets = access.Quota{PublishesPerSecond: e.Int("rate"), BytesPerSecond: e.Int("bytes")}, map[Node]*guestBucket{}
 	w.guests, w.others = append(w.guests, g), append(w.others, g)

@@ -5,8 +5,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/access"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -67,12 +67,12 @@ func (b *guestBucket) onAnswer(g *guest, code wire.Code) {
 	case wire.CodeRateLimited:
 		if used := max(0, b.latest.Sub(b.sentAt)) + b.unanswered; used >= clock.Second-stage.Rounding {
 			w.Coverage.Reach("sim.user_over_quota")
-		} else if !w.Excused(PropertyRights, "no refusal within the quota", excuse.When(w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too")) {
+		} else if !w.Waived(PropertyRights, "no refusal within the quota", waiver.When(w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too")) {
 			w.Fail(PropertyRights, "%s is refused for its rate, and has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
 		}
 		return
 	case wire.CodeOK:
-		refilled := w.Excused(PropertyRights, "no publish beyond the quota", excuse.When(b.mayBeRefilled(g), "the bucket may be refilled"))
+		refilled := w.Waived(PropertyRights, "no publish beyond the quota", waiver.When(b.mayBeRefilled(g), "the bucket may be refilled"))
 		if used := b.earliest.Sub(now); used > clock.Second+stage.Rounding && !refilled {
 			w.Fail(PropertyRights, "%s may publish, though it has used %d ms of its quota %+v", g.net.Name(), used.Millis(), g.quota)
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
@@ -16,7 +16,7 @@ import (
 // workers, from the handlers that all applications run. A client may learn late
 // that it has lost its connection, so most of it is judged in the end.
 type handlerWatch struct {
-	w     *Cast
+	w     *Actors
 	runs  []*run // in the order of their starts
 	byJob map[checker.Job][]*run
 }
@@ -60,8 +60,8 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 		if o.job == x.job {
 			h.w.Fail(PropertyHandledOnce, "client %d runs %v twice at once", r.app.id, x.job)
 		}
-		if (x.suspect || o.suspect) && !h.w.Excused(PropertySuspectAlone, "an application runs a suspect alone",
-			excuse.When(h.w.Now.Sub(o.start) >= stuckLeases*r.queue.Lease, "a handler is stuck"),
+		if (x.suspect || o.suspect) && !h.w.Waived(PropertySuspectAlone, "an application runs a suspect alone",
+			waiver.When(h.w.Now.Sub(o.start) >= stuckLeases*r.queue.Lease, "a handler is stuck"),
 		) {
 			h.w.Fail(PropertySuspectAlone, "client %d runs %v (suspect %v) beside sequence %d (suspect %v)", r.app.id, x.job, x.suspect, o.job.Sequence, o.suspect)
 		}
@@ -104,8 +104,8 @@ func (h *handlerWatch) onIdle(r *reader) {
 // onJobLost checks that a worker loses a job only for a reason.
 func (h *handlerWatch) onJobLost(x *run) {
 	purged := x.reader.queue.GivenUp[x.job] && !slices.Contains(h.w.Rec.Jobs.Dead, x.job) && !slices.Contains(h.w.Rec.Jobs.Moved, x.job)
-	if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
-		excuse.When(purged, "the job was dropped"), excuse.When(h.w.QueuesLost, "the log may have gone back"),
+	if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its lease", h.ifCutOff(x.life, x.start, h.w.Now), h.ifLeaseTooShort(x, h.w.Now),
+		waiver.When(purged, "the job was dropped"), waiver.When(h.w.QueuesLost, "the log may have gone back"),
 	) {
 		h.w.Note(PropertyJobKept, "client %d runs %v since %s and could reach the broker, and has lost it", x.life.client, x.job, stage.FormatInstant(x.start))
 	}
@@ -155,7 +155,7 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 		return
 	}
 	if x.reader.shared {
-		if !h.w.Excused(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
+		if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
 			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start),
 		) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
@@ -165,11 +165,11 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 	remembered := before.life == x.life && returned && before.result == core.SettleAck
 	mayLackPlace := x.reader.queue.Int("dead_letters") >= 0 || h.w.Coverage.Count("node.low_space") > 0
-	reasons := append(h.ifLostPartition(before, x.start), excuse.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
+	reasons := append(h.ifLostPartition(before, x.start), waiver.When(before.result == core.SettleReject && mayLackPlace, "its dead letter may have had no place"))
 	if returned && before.result == core.SettleReject {
 		reasons = append(reasons, h.ifNoRequestLeft(before, x.start))
 	}
-	if remembered || !h.w.Excused(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
+	if remembered || !h.w.Waived(PropertyHandledOnce, "a handler runs twice only for a reason", reasons...) {
 		h.w.Note(PropertyHandledOnce, "client %d ran %v at %s, with the outcome %v; client %d ran it again at %s",
 			before.life.client, x.job, stage.FormatInstant(before.start), before.result, x.life.client, stage.FormatInstant(x.start))
 	}
@@ -178,24 +178,24 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 // ifCameLate is the excuse that a worker which was cut off starts an earlier
 // delivery, and cannot know that its lease is over. After a silence of a whole
 // lease it can.
-func (h *handlerWatch) ifCameLate(before, x *run) excuse.Reason {
+func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
-	return excuse.When(late, "an earlier delivery came late")
+	return waiver.When(late, "an earlier delivery came late")
 }
 
 // ifLeaseTooShort is the excuse that a commit, which waits for up to two syncs,
 // took far longer than a run's lease. Only a second of each sync counts against
 // a lease, so one of two seconds is never too short (queues.md).
-func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) excuse.Reason {
+func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 	slow := 2*min(h.slowestSync(x.start, to), clock.Second) > x.lease()*4/3
-	return excuse.When(slow, "a commit took longer than the lease")
+	return waiver.When(slow, "a commit took longer than the lease")
 }
 
 // ifNoRequestLeft is the excuse that a client with few requests could send no
 // NACK within a lease, because all of them waited for slow commits.
-func (h *handlerWatch) ifNoRequestLeft(x *run, to clock.Instant) excuse.Reason {
+func (h *handlerWatch) ifNoRequestLeft(x *run, to clock.Instant) waiver.Reason {
 	slow := 4*h.slowestSync(x.start, to) > x.reader.queue.Lease // the commit under way, and the next
-	return excuse.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
+	return waiver.When(slow && h.w.Plan.Knob("client_requests") != 0, "all requests of the client waited for slow commits")
 }
 
 // slowestSync returns by how much a fault slowed a sync down between two
@@ -216,7 +216,7 @@ func (h *handlerWatch) slowestSync(from, to clock.Instant) (most clock.Duration)
 func (h *handlerWatch) checkOwner(earlier []*run, x *run) {
 	for _, o := range earlier {
 		same := o.job.Topic == x.job.Topic && o.job.Group == x.job.Group && o.job.Partition == x.job.Partition
-		if same && o.reader != x.reader && o.until() > x.start && !h.w.Excused(PropertyHandlers, "a partition has one member", h.ifLostPartition(o, x.start)...) {
+		if same && o.reader != x.reader && o.until() > x.start && !h.w.Waived(PropertyHandlers, "a partition has one member", h.ifLostPartition(o, x.start)...) {
 			h.w.Note(PropertyHandlers, "client %d starts %v at %s, while client %d runs sequence %d", x.life.client, x.job, stage.FormatInstant(x.start), o.life.client, o.job.Sequence)
 		}
 	}
@@ -254,7 +254,7 @@ func (h *handlerWatch) checkOvertaken(x, by *run) {
 	for _, l := range h.w.lives {
 		lost = lost || ifLost(l, published, x.start) != "" || l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start || h.ifCutOff(l, published, x.start) != ""
 	}
-	if !h.w.Excused(PropertyHandlers, "a partition is handled in order", excuse.When(lost, "a member may have lost it")) {
+	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it")) {
 		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)
 	}
 }
@@ -267,30 +267,30 @@ const (
 
 // ifLostPartition returns the reasons for which a member may have lost the
 // partition of a run by some instant.
-func (h *handlerWatch) ifLostPartition(x *run, at clock.Instant) []excuse.Reason {
+func (h *handlerWatch) ifLostPartition(x *run, at clock.Instant) []waiver.Reason {
 	revoke := revokeMax * 1000 / clock.Duration(h.w.Rec.Jobs.ClockPermille)
-	return []excuse.Reason{
+	return []waiver.Reason{
 		ifDied(x.life, at), ifLost(x.life, x.start, at), h.ifCutOff(x.life, x.start, at),
-		excuse.When(!x.reader.spec.On("finish") && min(x.end, at).Sub(x.start) >= revoke-clock.Second, "the handler took too long for a partition that moves"),
+		waiver.When(!x.reader.spec.On("finish") && min(x.end, at).Sub(x.start) >= revoke-clock.Second, "the handler took too long for a partition that moves"),
 	}
 }
 
-func ifDied(l *life, at clock.Instant) excuse.Reason {
-	return excuse.When(l.diedAt <= at, "the process has died")
+func ifDied(l *life, at clock.Instant) waiver.Reason {
+	return waiver.When(l.diedAt <= at, "the process has died")
 }
 
-func ifLost(l *life, from, to clock.Instant) excuse.Reason {
+func ifLost(l *life, from, to clock.Instant) waiver.Reason {
 	lost := slices.ContainsFunc(l.losses, func(at clock.Instant) bool { return at >= from && at <= to.Add(noticeMax) })
-	return excuse.When(lost, "the connection was lost")
+	return waiver.When(lost, "the connection was lost")
 }
 
 // ifCutOff is the excuse that a fault kept a client from the broker between two
 // instants, and the broker cannot have known.
-func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) excuse.Reason {
-	return excuse.When(h.w.mayBeCutOff(l.client, from, to), "the client was cut off")
+func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) waiver.Reason {
+	return waiver.When(h.w.mayBeCutOff(l.client, from, to), "the client was cut off")
 }
 
-func (w *Cast) mayBeCutOff(client int, from, to clock.Instant) bool {
+func (w *Actors) mayBeCutOff(client int, from, to clock.Instant) bool {
 	// A short stall fits between two renewals, even on a fast clock.
 	harmless := 500 * clock.Millisecond
 	for _, q := range w.Queues {

@@ -27,7 +27,7 @@ func (s *coreConsumer) endHanging(c *coreClient) {
 }
 
 // HangingGroups returns the groups with handlers that hang.
-func (w *Cast) HangingGroups() (names []string) {
+func (w *Actors) HangingGroups() (names []string) {
 	for _, a := range w.clients {
 		if c, ok := a.(*coreClient); ok && len(c.consumer.hanging) > 0 {
 			names = append(names, c.group())
@@ -37,7 +37,7 @@ func (w *Cast) HangingGroups() (names []string) {
 }
 
 // EndHanging lets all handlers end. It reports whether any hung.
-func (w *Cast) EndHanging() bool {
+func (w *Actors) EndHanging() bool {
 	found := len(w.HangingGroups()) > 0
 	w.hangOver = true
 	for _, a := range w.clients {

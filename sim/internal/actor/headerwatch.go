@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -17,7 +17,7 @@ import (
 // headerWatch makes the headers of messages and the texts of NACKs, as the knob
 // headers says, and checks that they arrive as they were sent.
 type headerWatch struct {
-	w         *Cast
+	w         *Actors
 	permille  int
 	published map[uint64]wire.Headers       // by payload
 	texts     map[checker.Source][]sentText // oldest first
@@ -31,7 +31,7 @@ type sentText struct {
 	counts bool // the log had a version with texts
 }
 
-func newHeaderWatch(w *Cast) headerWatch {
+func newHeaderWatch(w *Actors) headerWatch {
 	return headerWatch{
 		w: w, permille: int(w.Plan.Knob("headers")),
 		published: map[uint64]wire.Headers{}, texts: map[checker.Source][]sentText{}, origins: map[contentKey]wire.Headers{},
@@ -101,7 +101,7 @@ func (hw *headerWatch) checkRecord(key contentKey, r *format.Record) {
 		hw.w.Fail(PropertyHeaders, "%v: sequence %d has the headers %.80q, and was published with %.80q", key.partition, key.sequence, r.Headers, want)
 	}
 	e, err := format.DecodeEnvelope(r.Envelope)
-	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.Excused(PropertyHeaders, "a dead letter has its origin", hw.w.faults.IfLoss()) {
+	if err != nil || r.Kind != format.RecordDeadLetter || hw.w.Waived(PropertyHeaders, "a dead letter has its origin", hw.w.faults.IfLoss()) {
 		return
 	}
 	hw.checkText(&e)
@@ -132,7 +132,7 @@ func (hw *headerWatch) checkText(e *format.Envelope) {
 	}
 	for _, t := range sent[at+1:] {
 		taken := t.counts && hw.w.Rec.History.Settles[t.settle].Outcome == checker.OK
-		if taken && !hw.w.Excused(PropertyHeaders, "no later text is left out", excuse.When(mayBeginAnew(hw.w.Plan, source.Group), "the group may begin anew")) {
+		if taken && !hw.w.Waived(PropertyHeaders, "no later text is left out", waiver.When(mayBeginAnew(hw.w.Plan, source.Group), "the group may begin anew")) {
 			hw.w.Fail(PropertyHeaders, "the dead letter of %+v has the text %.8q, and not the later %.8q", source, e.Text, t.text)
 		}
 	}

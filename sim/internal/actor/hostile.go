@@ -6,8 +6,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/net"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/simnet"
@@ -19,7 +19,7 @@ import (
 // survive, and must close the connection where the protocol says so.
 type hostile struct {
 	absentClient
-	w      *Cast
+	w      *Actors
 	id     int
 	rand   *prng.Rand
 	net    *simnet.Host
@@ -44,7 +44,7 @@ const (
 	hostileAttacked
 )
 
-func (w *Cast) startHostile(e *plan.Event) {
+func (w *Actors) startHostile(e *plan.Event) {
 	r := prng.New(e.Seed)
 	for range e.Int("n") {
 		w.hostileCount++
@@ -272,12 +272,12 @@ func (h *hostile) disconnect() {
 	}
 }
 
-// ExcuseHostile runs when a fault may keep the close of a connection from its
+// WaiveHostile runs when a fault may keep the close of a connection from its
 // client.
-func (w *Cast) ExcuseHostile() {
+func (w *Actors) WaiveHostile() {
 	for _, a := range w.others {
 		if h, ok := a.(*hostile); ok && h.mustClose {
-			h.mustClose = !w.Excused(PropertyLiveness, "a hostile connection is closed", excuse.When(!h.gone, "it may never hear of the close"))
+			h.mustClose = !w.Waived(PropertyLiveness, "a hostile connection is closed", waiver.When(!h.gone, "it may never hear of the close"))
 		}
 	}
 }

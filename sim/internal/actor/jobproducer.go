@@ -42,7 +42,7 @@ func (p *jobProducer) act() (done bool) {
 	}
 
 	// Sometimes it is closed while publishes are on their way.
-	done = p.left == 0 && (p.unanswered == 0 || a.w.whim(p.rand))
+	done = p.left == 0 && (p.unanswered == 0 || a.w.actsAtRandom(p.rand))
 	if done && p.handle != 0 {
 		a.queueInput(core.Input{Kind: core.InputCloseProducer, Handle: p.handle})
 	}
@@ -72,7 +72,7 @@ func (p *jobProducer) publish() {
 	in.Ref = a.w.publishes.onCall(p, &in)
 	a.queueInput(in)
 
-	if a.w.whim(r) {
+	if a.w.actsAtRandom(r) {
 		cancel := core.Input{Kind: core.InputCancel, Handle: p.handle, Ref: in.Ref}
 		a.after([...]clock.Duration{0, clock.Millisecond, clock.Second}[r.Intn(3)], func() { a.queueInput(cancel) })
 	}

@@ -18,7 +18,7 @@ import (
 // groups, and redrives their jobs. It repeats each change until a leader has
 // answered it.
 type keeper struct {
-	w       *Cast
+	w       *Actors
 	changes []*queueChange
 	refused bool // the format version has no queues, and the fault phase is over
 
@@ -149,7 +149,7 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 func (k *keeper) checkPurged(c *queueChange) {
 	k.w.Coverage.Reach("sim.jobs_purged")
 	n := k.w.Leader()
-	if !n.Serving() || k.w.Excused(checker.PropertyJobEnds, "a purge takes all jobs", k.w.faults.IfLoss()) {
+	if !n.Serving() || k.w.Waived(checker.PropertyJobEnds, "a purge takes all jobs", k.w.faults.IfLoss()) {
 		return
 	}
 	v := n.Process().Machine().View()
@@ -206,7 +206,7 @@ func (k *keeper) checkRedriven(c *queueChange) {
 
 // IsPurging reports whether an operator is purging a group, which has the name
 // that it has inside the broker.
-func (w *Cast) IsPurging(group string) bool {
+func (w *Actors) IsPurging(group string) bool {
 	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group })
 }
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -38,7 +38,7 @@ func (l *libraryWatch) onNotice(c *coreClient, m *wire.Notice) {
 // onConfirmed checks a CONTROL_ACK that the library sends.
 func (l *libraryWatch) onConfirmed(c *coreClient, m *wire.ControlAck) {
 	p, ok := l.revoked[m.NoticeID]
-	if ok && slices.ContainsFunc(c.consumer.handed.current, func(h handling) bool { return p == ownedPartition{h.Partition, h.OwnershipEpoch} }) {
+	if ok && slices.ContainsFunc(c.consumer.deliveries.current, func(h handling) bool { return p == ownedPartition{h.Partition, h.OwnershipEpoch} }) {
 		c.w.Note(PropertyRevokeWaits, "client %d confirms the REVOKE of partition %d while a handler works on it", c.id, p.partition)
 	}
 }
@@ -67,14 +67,14 @@ func (l *libraryWatch) checkAtLeaseEnd(c *coreClient, id uint64) {
 	_, lease := c.w.leases.LeaseOf(id)
 	c.w.At(began.Add(lease), func() {
 		last, ok := l.leasedAt[id]
-		works := slices.ContainsFunc(c.consumer.handed.current, func(h handling) bool { return h.DeliveryID == id })
+		works := slices.ContainsFunc(c.consumer.deliveries.current, func(h handling) bool { return h.DeliveryID == id })
 		switch {
 		case !ok || !works || c.core == nil || c.life != life || c.w.Quiesced:
 		case last > began:
 			l.checkAtLeaseEnd(c, id)
 			return
-		case !c.w.Excused(PropertyRenewal, "the library renews a lease",
-			excuse.When(l.disturbedAt >= began, "the connection was disturbed"), excuse.When(c.stalledUntil >= began, "the client has stalled"),
+		case !c.w.Waived(PropertyRenewal, "the library renews a lease",
+			waiver.When(l.disturbedAt >= began, "the connection was disturbed"), waiver.When(c.stalledUntil >= began, "the client has stalled"),
 		):
 			c.w.Note(PropertyRenewal, "client %d has worked on delivery %x for a whole lease of %d ms, and has not renewed it", c.id, id, lease.Millis())
 		}

@@ -23,7 +23,7 @@ import (
 // person would repeat a command. end removes the job: its change was made, or
 // it was given up.
 type operator struct {
-	w    *Cast
+	w    *Actors
 	jobs []*job
 }
 
@@ -136,16 +136,16 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 	case "redrive":
 		r := &j.redrive
 		q.Kind, q.Max, q.From, q.Until = inspect.QueryRedrive, int(j.event.Int("n")), r.from, r.until
-		to := o.selectLetters(j, &q)
+		to := o.selectDeadLetters(j, &q)
 		if !r.running {
 			r.running, r.index = true, len(h.Redrives)
-			h.Redrives = append(h.Redrives, checker.Redrive{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever,
+			h.Redrives = append(h.Redrives, checker.Redrive{Topic: o.dlqID(j), Call: j.asked, Return: checker.Forever,
 				Group: q.Letters.Group, First: q.Letters.First, Last: q.Letters.Last, To: to})
 		}
 	case "purge":
 		q.Kind, q.Max, q.From, q.Until = inspect.QueryPurge, purgeStep, j.redrive.from, j.redrive.until
-		o.selectLetters(j, &q)
-		h.Purges = append(h.Purges, checker.Purge{Topic: o.twinID(j), Call: j.asked, Return: checker.Forever})
+		o.selectDeadLetters(j, &q)
+		h.Purges = append(h.Purges, checker.Purge{Topic: o.dlqID(j), Call: j.asked, Return: checker.Forever})
 	default:
 		q.Kind, q.Group = groupQueries[j.kind], GroupOf(j.event)
 		j.change.since = 0
@@ -157,9 +157,9 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 	return q
 }
 
-// selectLetters sets the selection of a redrive or a purge. It returns the id
+// selectDeadLetters sets the selection of a redrive or a purge. It returns the id
 // of the topic that gets the dead letters, or 0 for their source.
-func (o *operator) selectLetters(j *job, q *inspect.Query) (to uint16) {
+func (o *operator) selectDeadLetters(j *job, q *inspect.Query) (to uint16) {
 	e, l := j.event, &q.Letters
 	l.First, l.Last = uint64(e.Int("first")), uint64(e.Int("last"))
 	if e.On("by_group") {
@@ -185,8 +185,8 @@ func (o *operator) resetTo(j *job) inspect.ResetTo {
 	return r
 }
 
-// twinID returns the id of the topic that holds the dead letters.
-func (o *operator) twinID(j *job) uint16 { return o.w.TopicIDs[j.event.Int("topic")] + 1 }
+// dlqID returns the id of the topic that holds the dead letters.
+func (o *operator) dlqID(j *job) uint16 { return o.w.TopicIDs[j.event.Int("topic")] + 1 }
 
 // prepareBreaks keeps the ownership epochs at which a reset or delete will
 // divide the history of the group. They are known when the query is sent: ops

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // World is what actors can ask of the rest of a run.
@@ -72,8 +72,8 @@ type Delays interface {
 
 // Faults has the excuses that follow from the faults that have happened.
 type Faults interface {
-	IfLoss() excuse.Reason
-	IfDamage() excuse.Reason
-	IfUntrue() excuse.Reason
-	IfUnsynced(op.Epoch) excuse.Reason
+	IfLoss() waiver.Reason
+	IfDamage() waiver.Reason
+	IfUntrue() waiver.Reason
+	IfUnsynced(op.Epoch) waiver.Reason
 }

@@ -4,14 +4,14 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
 // publishWatch checks the guarantees for publishing of client/doc.go. It
 // compares what applications were told with what the queues have in the end.
 type publishWatch struct {
-	w     *Cast
+	w     *Actors
 	calls []publishCall
 	index map[uint64]int // in calls, by payload
 }
@@ -61,7 +61,7 @@ func (p *publishWatch) onOutcome(o *core.Published) {
 }
 
 // place is where a queue has a message.
-type place struct {
+type position struct {
 	queue     *stage.Queue
 	partition uint16
 	sequence  uint64
@@ -69,7 +69,7 @@ type place struct {
 
 // check runs at the end of the run.
 func (p *publishWatch) check() {
-	places := p.places()
+	positions := p.positions()
 	type producerPartition struct {
 		producer  *jobProducer
 		handle    core.Handle
@@ -82,13 +82,13 @@ func (p *publishWatch) check() {
 	last, partitions := map[producerPartition]*publishCall{}, map[queueKey]uint16{}
 	for i := range p.calls {
 		c := &p.calls[i]
-		at, stored := places[c.payload]
+		at, stored := positions[c.payload]
 		if p.checkOutcome(c, at); !stored {
 			continue
 		}
 		from, key := producerPartition{c.producer, c.handle, at.partition}, queueKey{at.queue, c.key}
-		if before := last[from]; before != nil && places[before.payload].sequence > at.sequence && !p.mayBePassed(before) {
-			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, places[before.payload].sequence)
+		if before := last[from]; before != nil && positions[before.payload].sequence > at.sequence && !p.mayBePassed(before) {
+			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, positions[before.payload].sequence)
 		}
 		if other, ok := partitions[key]; ok && other != at.partition && c.key != "" {
 			p.w.Note(PropertyPublishes, "%s has the key %s in the partitions %d and %d", at.queue.Name, c.key, other, at.partition)
@@ -101,20 +101,20 @@ func (p *publishWatch) check() {
 // before a message. Only those without a producer id may.
 func (p *publishWatch) mayBePassed(c *publishCall) bool {
 	plain := c.producer.spec.On("plain")
-	return p.w.Excused(PropertyPublishes, "a producer's messages keep their order",
-		excuse.When(plain && c.refused, "a plain publish may have been refused and repeated"),
-		excuse.When(plain && (c.outcome == nil || c.outcome.Err.Unknown), "a plain publish has an unknown outcome"),
+	return p.w.Waived(PropertyPublishes, "a producer's messages keep their order",
+		waiver.When(plain && c.refused, "a plain publish may have been refused and repeated"),
+		waiver.When(plain && (c.outcome == nil || c.outcome.Err.Unknown), "a plain publish has an unknown outcome"),
 	)
 }
 
 // places finds all messages. Each must be stored once, in its producer's topic.
-func (p *publishWatch) places() map[uint64]place {
-	places := map[uint64]place{}
+func (p *publishWatch) positions() map[uint64]position {
+	positions := map[uint64]position{}
 	for _, q := range p.w.Queues {
 		for partition, records := range q.Records {
 			for i, r := range records {
 				c := p.callOf(r.Payload)
-				_, twice := places[r.Payload]
+				_, twice := positions[r.Payload]
 				switch {
 				case r.Moved:
 					continue
@@ -123,23 +123,23 @@ func (p *publishWatch) places() map[uint64]place {
 				case twice:
 					p.w.Note(PropertyPublishes, "%s has message %x twice", q.Name, r.Payload)
 				}
-				places[r.Payload] = place{q, uint16(partition), uint64(i + 1)}
+				positions[r.Payload] = position{q, uint16(partition), uint64(i + 1)}
 			}
 		}
 	}
-	return places
+	return positions
 }
 
 // checkOutcome compares the outcome of a publish with the place of its message,
 // which is zero if it is not stored.
-func (p *publishWatch) checkOutcome(c *publishCall, at place) {
+func (p *publishWatch) checkOutcome(c *publishCall, at position) {
 	switch o := c.outcome; {
 	case o == nil || o.Err.Unknown:
 	case o.Err.Failed() && at.queue != nil:
 		p.w.Note(PropertyPublishes, "the publish of message %x has failed for certain (%v %s), and %s has it", c.payload, o.Err.Code, o.Err.Message, at.queue.Name)
 	case o.Err.Failed():
 	case o.Deduplicated && c.hasID && at.queue == nil: // package checker judges that
-	case at != place{c.producer.queue, o.Partition, o.Sequence}:
+	case at != position{c.producer.queue, o.Partition, o.Sequence}:
 		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there", c.payload, o.Sequence, o.Partition, c.producer.queue.Name)
 	}
 }

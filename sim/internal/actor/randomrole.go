@@ -83,7 +83,7 @@ func (m *randomRole) act(r *rawClient) {
 		switch {
 		case w.far:
 			m.publishFar(r, w.rand)
-		case r.w.whim(w.rand):
+		case r.w.actsAtRandom(w.rand):
 			m.publishByKey(r, w.rand)
 		case w.rand.Bool(w.misuse):
 			m.misuse(r, w.rand)

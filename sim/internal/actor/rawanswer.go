@@ -3,7 +3,7 @@ package actor
 import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -69,7 +69,7 @@ func (r *rawClient) onAnswer(op wire.Op, result []byte, code wire.Code) {
 		return
 	}
 	q := r.unanswered.Pop()
-	if q.step == nil && !q.allows(code) && !r.w.Excused(PropertyProtocol, "no code is unexpected", excuse.When(code == wire.CodeInternal, r.w.faults.IfDamage())) {
+	if q.step == nil && !q.allows(code) && !r.w.Waived(PropertyProtocol, "no code is unexpected", waiver.When(code == wire.CodeInternal, r.w.faults.IfDamage())) {
 		r.w.Fail(PropertyProtocol, "raw client %d: %v was answered with %v, wanted %v or %v", r.id, op, code, q.wantCode, q.alsoCode)
 		return
 	}

@@ -20,7 +20,7 @@ import (
 // broker or the client closes it. The client then dials again. The process
 // crashes and starts again, too.
 type rawClient struct {
-	w         *Cast
+	w         *Actors
 	id        int
 	rand      *prng.Rand
 	net       *simnet.Host
@@ -91,7 +91,7 @@ type rawRole interface {
 	unfinished(r *rawClient) string
 }
 
-func newRawClient(w *Cast, id int, e *plan.Event) actor {
+func newRawClient(w *Actors, id int, e *plan.Event) actor {
 	r := &rawClient{w: w, id: id, rand: prng.New(e.Seed), net: w.Net.Host(fmt.Sprintf("client%d", id)), spec: e, groupName: GroupOf(e), alive: true, nextAt: w.Now}
 	switch e.Kind.Name {
 	case "member":

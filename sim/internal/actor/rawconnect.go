@@ -72,7 +72,7 @@ func (r *rawClient) checkConnectResult(result []byte) error {
 		i.DeliveryMaxAttempts != uint16(p.Knob("attempts")) || i.CreditCount != wire.DefaultCreditCount || i.CreditBytes != wire.DefaultCreditBytes || string(i.Version) != "sim" {
 		return fmt.Errorf("the plan has another broker than %+v", *i)
 	}
-	judged := !r.w.clustered() && !r.w.Excused(PropertyProtocol, "the leader epoch does not fall",
+	judged := !r.w.clustered() && !r.w.Waived(PropertyProtocol, "the leader epoch does not fall",
 		r.w.faults.IfLoss(), r.w.faults.IfUntrue(), r.w.faults.IfUnsynced(op.Epoch(r.epoch)))
 	if judged && h.LeaderEpoch < r.epoch {
 		return fmt.Errorf("the leader epoch fell from %d to %d", r.epoch, h.LeaderEpoch)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -143,7 +143,7 @@ func (r *rawClient) onCredit(q *rawRequest, result []byte) error {
 // refused must not have made the window smaller.
 func (r *rawClient) checkExceeds(m *wire.Err) {
 	setOnItsWay := slices.ContainsFunc(r.unanswered.All(), func(q rawRequest) bool { return q.op == wire.OpCredit })
-	if m.RequestOp != wire.OpPull || r.w.Excused(PropertyCreditKept, "the window stays", excuse.When(setOnItsWay, "a CREDIT is under way")) {
+	if m.RequestOp != wire.OpPull || r.w.Waived(PropertyCreditKept, "the window stays", waiver.When(setOnItsWay, "a CREDIT is under way")) {
 		return
 	}
 	if need, window := int64(m.Need()), r.member.credit.window; need > 0 && need <= window {

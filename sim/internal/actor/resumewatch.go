@@ -16,19 +16,19 @@ func (t *tap) checkResumed(c *coreClient, m *wire.Msg) {
 	if c.w.Now.Sub(t.joinedAt) >= c.w.ShortestLease()/2 { // the node's clock may run fast
 		return
 	}
-	for _, h := range c.consumer.handed.current {
+	for _, h := range c.consumer.deliveries.current {
 		same := h.Partition == m.Partition && h.Sequence == m.Sequence && h.OwnershipEpoch == m.OwnershipEpoch
 		if !same || h.lost || !c.w.leases.WasResumed(h.DeliveryID, op.Epoch(m.DeliveryID>>op.IDCounterBits)) {
 			continue
 		}
-		if !c.w.Excused(PropertyResumed, "a resumed delivery does not come again", c.w.faults.IfLoss()) {
+		if !c.w.Waived(PropertyResumed, "a resumed delivery does not come again", c.w.faults.IfLoss()) {
 			c.w.Note(PropertyResumed, "client %d has resumed while it works on delivery %x, and gets sequence %d again, as attempt %d", c.id, h.DeliveryID, m.Sequence, m.Attempt)
 		}
 	}
 }
 
 // onLost runs when the library has given a partition up.
-func (h *handedOut) onLost(partition uint16, epoch uint64) {
+func (h *deliveryWatch) onLost(partition uint16, epoch uint64) {
 	for i := range h.current {
 		if d := &h.current[i]; d.Partition == partition && d.OwnershipEpoch == epoch {
 			d.lost = true

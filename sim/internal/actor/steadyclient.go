@@ -12,7 +12,7 @@ import (
 // does not crash. Actors embed it.
 type steadyClient struct {
 	absentClient
-	w        *Cast
+	w        *Actors
 	name     string // in the trace
 	net      *simnet.Host
 	core     *core.Core // nil until it begins
@@ -22,7 +22,7 @@ type steadyClient struct {
 	deadline clock.Instant
 }
 
-func newSteadyClient(w *Cast, name, host string) steadyClient {
+func newSteadyClient(w *Actors, name, host string) steadyClient {
 	return steadyClient{w: w, name: name, net: w.Net.Host(host), deadline: clock.Never}
 }
 

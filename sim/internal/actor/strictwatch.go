@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -44,7 +44,7 @@ func (s *strictWatch) onMsg(m *wire.Msg) {
 	}
 }
 
-func (s *strictWatch) onHandedOut(c *coreClient, d *core.Delivery) {
+func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
 	if s == nil {
 		return
 	}
@@ -70,11 +70,11 @@ func (s *strictWatch) onSettled(c *coreClient, d *core.Delivery, how core.Settle
 	if s == nil {
 		return
 	}
-	key, attempts := c.consumer.handed.key(c, d), c.w.knobs.attempts
+	key, attempts := c.consumer.deliveries.key(c, d), c.w.knobs.attempts
 	if how == core.SettleRetry {
 		s.retries[key]++
 	}
-	if how != core.SettleAck && c.w.Excused(PropertyStrictOrder, "a retry comes next", excuse.When(c.w.SettingsChanged(), "settings have changed")) {
+	if how != core.SettleAck && c.w.Waived(PropertyStrictOrder, "a retry comes next", waiver.When(c.w.SettingsChanged(), "settings have changed")) {
 		attempts = 1
 	}
 	l := strictStep{sequence: d.Sequence, delivery: d.DeliveryID, settle: len(c.w.Rec.History.Settles)}

@@ -90,7 +90,7 @@ func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 	if m.Attempt > 1 {
 		c.w.Coverage.Reach("sim.redelivered")
 	}
-	c.consumer.handed.strict.onMsg(m)
+	c.consumer.deliveries.strict.onMsg(m)
 	t.duties.onMsg(c, m)
 	t.checkResumed(c, m)
 	c.w.Rec.AddDelivery(c.id, c.group(), t.member, m, stage.Identity(m.Key, m.Value), c.w.Now)

@@ -21,7 +21,7 @@ import (
 // meant for, so OnStored sees one that has reached a later topic with that id.
 type topicCycler struct {
 	absentClient
-	w      *Cast
+	w      *Actors
 	rand   *prng.Rand
 	net    *simnet.Host
 	size   int
@@ -53,7 +53,7 @@ const (
 
 // cycleTopics starts two cyclers, so that each has ids that the other one gets
 // again.
-func (w *Cast) cycleTopics(e *plan.Event) {
+func (w *Actors) cycleTopics(e *plan.Event) {
 	r := prng.New(e.Seed)
 	for range 2 {
 		w.cyclerCount++
@@ -178,7 +178,7 @@ func (c *topicCycler) host() *simnet.Host { return c.net }
 
 // checkCycled reports whether a stored message is a cycler's, and checks that
 // it is in its own topic.
-func (w *Cast) checkCycled(v machine.View, o *op.Op) bool {
+func (w *Actors) checkCycled(v machine.View, o *op.Op) bool {
 	if !bytes.HasPrefix(o.Value, []byte(cyclerPrefix)) {
 		return false
 	}

@@ -30,7 +30,7 @@ const (
 	refDeleteTopic
 )
 
-func (w *Cast) discardTopic(e *plan.Event) {
+func (w *Actors) discardTopic(e *plan.Event) {
 	w.discardCount++
 	name := fmt.Sprintf("discard%d", w.discardCount)
 	d := &topicDiscarder{steadyClient: newSteadyClient(w, "discard", name), event: e, topic: name, rand: prng.New(e.Seed)}

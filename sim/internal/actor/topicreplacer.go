@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
@@ -33,7 +33,7 @@ type topicReplacer struct {
 // library looks a name up for that long.
 const topicAwayMax = 5 * clock.Second
 
-func (w *Cast) replaceTopic(e *plan.Event) {
+func (w *Actors) replaceTopic(e *plan.Event) {
 	w.replaceCount++
 	name := fmt.Sprintf("replaced%d", w.replaceCount)
 	r := &topicReplacer{steadyClient: newSteadyClient(w, "replacer", "replacer of "+name), event: e, topic: name, rand: prng.New(e.Seed)}
@@ -99,8 +99,8 @@ func (r *topicReplacer) mayEndUsers() bool {
 }
 
 // ifLongAway is the excuse of mayEndUsers.
-func (r *topicReplacer) ifLongAway() excuse.Reason {
-	return excuse.When(r.mayEndUsers(), "the topic was long away")
+func (r *topicReplacer) ifLongAway() waiver.Reason {
+	return waiver.When(r.mayEndUsers(), "the topic was long away")
 }
 
 func (r *topicReplacer) unfinished() string {
@@ -179,17 +179,17 @@ func (u *topicUser) onPublished(o *core.Published) {
 	gap := o.Err.Code == wire.CodeSeqGap && o.Err.Unknown
 	expired := o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown
 	full := u.w.Coverage.Count("sim.windows_full")+u.w.Coverage.Count("node.user_over_share") > 0
-	noRoom := excuse.When((gap || expired) && full, "the dedup windows were full")
+	noRoom := waiver.When((gap || expired) && full, "the dedup windows were full")
 
 	// The producer goes on behind messages that the broker has lost.
-	loss := excuse.When(o.Err.Code == wire.CodeSeqGap || o.Err.Code == wire.CodeSeqExpired, u.w.faults.IfLoss())
+	loss := waiver.When(o.Err.Code == wire.CodeSeqGap || o.Err.Code == wire.CodeSeqExpired, u.w.faults.IfLoss())
 
 	// A damaged partition takes no message. A repeat then has a gap before it,
 	// where that message was given up.
-	damage := excuse.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
+	damage := waiver.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
 	u.metDamage = u.metDamage || damage != ""
 
-	if o.Err.Reason != core.ReasonReplaced && !u.w.Excused(PropertyTopicReplaced, "no publish fails", noRoom, loss, damage, u.replacer.ifLongAway()) {
+	if o.Err.Reason != core.ReasonReplaced && !u.w.Waived(PropertyTopicReplaced, "no publish fails", noRoom, loss, damage, u.replacer.ifLongAway()) {
 		u.w.Fail(PropertyTopicReplaced, "message %d to %s, which was replaced, failed: %s %s", o.Ref, u.replacer.topic, o.Err.Code, o.Err.Message)
 	}
 }
@@ -206,7 +206,7 @@ func (u *topicUser) onEvent(e *core.Event) {
 	case core.EventProducerMoved:
 		u.moved = true
 	case core.EventProducerFailed, core.EventConsumerFailed:
-		if !u.w.Excused(PropertyTopicReplaced, "no client ends", u.replacer.ifLongAway()) {
+		if !u.w.Waived(PropertyTopicReplaced, "no client ends", u.replacer.ifLongAway()) {
 			u.w.Fail(PropertyTopicReplaced, "a client of %s, which was replaced, has ended: %s %s", u.replacer.topic, e.Err.Code, e.Err.Message)
 		}
 	case core.EventStopped:
@@ -250,7 +250,7 @@ func (u *topicUser) loseAnswers() {
 
 // OnStored checks a message that a topic outside the plan has stored. One that
 // a replaced topic had must not be stored in the new one.
-func (w *Cast) OnStored(v machine.View, o *op.Op) {
+func (w *Actors) OnStored(v machine.View, o *op.Op) {
 	if w.checkCycled(v, o) {
 		return
 	}
@@ -295,9 +295,9 @@ func (u *topicUser) deadLetters() (n int) {
 		return 0
 	}
 	v := u.w.Leader().Process().Machine().View()
-	twin, _ := v.TopicByName([]byte(u.replacer.topic + ".dlq"))
-	for p := range op.PartitionID(twin.Partitions) {
-		n += int(v.LastSeq(twin.ID, p))
+	dlq, _ := v.TopicByName([]byte(u.replacer.topic + ".dlq"))
+	for p := range op.PartitionID(dlq.Partitions) {
+		n += int(v.LastSeq(dlq.ID, p))
 	}
 	return n
 }

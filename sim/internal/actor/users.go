@@ -12,14 +12,14 @@ import (
 
 // beginUsers makes the users file of a plan that has guests. All other clients
 // are one user who may do everything.
-func (w *Cast) beginUsers() {
+func (w *Actors) beginUsers() {
 	if slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "guest" }) {
 		w.writeUsers()
 	}
 }
 
 // writeUsers makes the next version, with the last grant of each guest.
-func (w *Cast) writeUsers() {
+func (w *Actors) writeUsers() {
 	list := []access.User{{Name: "all", Digests: []access.Digest{TokenDigest}, Rules: []access.Rule{{Rights: access.Any, Pattern: access.Everything}}}}
 	for _, g := range w.guests {
 		if last := g.grants[len(g.grants)-1]; last.tokens != [2]bool{} {
@@ -94,7 +94,7 @@ var TokenDigest = sha256.Sum256([]byte(token))
 
 // clientToken returns the token that clients send, nil when the plan asks for
 // none.
-func (w *Cast) clientToken() []byte {
+func (w *Actors) clientToken() []byte {
 	if w.Plan.Knob("authenticate") == 0 && w.Users == nil {
 		return nil
 	}

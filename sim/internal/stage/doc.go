@@ -7,6 +7,6 @@
 // Invariants:
 //
 //  1. All that is in the hash went through Record or RecordOf. Trace and
-//     Excused leave the hash alone.
+//     Waived leave the hash alone.
 //  2. The first Fail stops the run. Later ones are dropped.
 package stage

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/queue"
@@ -26,7 +26,7 @@ type Options struct {
 
 // Stage is what nodes, clients and checks of one run share.
 type Stage struct {
-	excuse.Ledger
+	waiver.Ledger
 
 	Plan     *plan.Plan
 	Now      clock.Instant

@@ -8,7 +8,7 @@ import (
 // An opening is a few faults that must meet in a certain order, which chance
 // hardly ever brings about. It begins at an instant at which the cluster is
 // well, and returns how long no other fault may come.
-var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Duration{
+var scriptedStarts = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Duration{
 	(*generator).forkAndSlowReads,
 	(*generator).learnerAlone,
 	(*generator).followerLies,
@@ -21,12 +21,12 @@ var openings = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Durat
 	(*generator).electionInCopy,
 }
 
-// opening draws an opening or none, and returns when it is over.
-func (g *generator) opening(r *prng.Rand) clock.Duration {
+// scriptedStart draws an opening or none, and returns when it is over.
+func (g *generator) scriptedStart(r *prng.Rand) clock.Duration {
 	rare, at := r.Bool(300), between(r, 2500, 3500)
 	switch {
 	case !rare:
-		return at + openings[r.Intn(len(openings))](g, r, at)
+		return at + scriptedStarts[r.Intn(len(scriptedStarts))](g, r, at)
 	case r.Bool(350):
 		return at + g.longFork(r, at)
 	case r.Bool(400):

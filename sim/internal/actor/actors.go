@@ -14,15 +14,15 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Cast is all actors of a run. It is their way to everything else, too.
-type Cast struct {
+// Actors is all actors of a run. It is their way to everything else, too.
+type Actors struct {
 	*stage.Stage
 	World
 	leases Leases
 	delays Delays
 	faults Faults
 	nodes  []Node
-	knobs  castKnobs
+	knobs  actorKnobs
 
 	clients  []actor // by the ids that the plan gives them
 	others   []actor // the admin client, and those that the plan does not number
@@ -47,19 +47,19 @@ type Cast struct {
 	hangOver     bool // no handler hangs any more
 }
 
-// castKnobs are the knobs that actors need for every message. A plan finds a
+// actorKnobs are the knobs that actors need for every message. A plan finds a
 // knob by its name, which is too slow for that.
-type castKnobs struct {
+type actorKnobs struct {
 	lease              clock.Duration
-	whims              int // permille
+	randomPermille     int // permille
 	attempts, inFlight int64
 }
 
 // New returns a cast without actors. It makes the users file, so it comes
 // before the nodes start.
-func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Cast {
-	w, p := &Cast{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
-	w.knobs = castKnobs{lease: p.Span("lease"), whims: int(p.Knob("whims")), attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight")}
+func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Actors {
+	w, p := &Actors{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
+	w.knobs = actorKnobs{lease: p.Span("lease"), randomPermille: int(p.Knob("whims")), attempts: p.Knob("attempts"), inFlight: p.Knob("in_flight")}
 	w.operator.w = w
 	w.queries.w = w
 	w.keeper.w = w
@@ -71,17 +71,17 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 }
 
 // Start starts the client that declares the plan's topics.
-func (w *Cast) Start(nodes []Node, seed uint64) {
+func (w *Actors) Start(nodes []Node, seed uint64) {
 	w.nodes = nodes
 	w.admin = newAdmin(w, seed)
 	w.others = append(w.others, w.admin)
 }
 
 // all returns the actors in the order of their turns.
-func (w *Cast) all() [2][]actor { return [2][]actor{w.clients, w.others} }
+func (w *Actors) all() [2][]actor { return [2][]actor{w.clients, w.others} }
 
 // Due is the next instant at which an actor wants a turn.
-func (w *Cast) Due() clock.Instant {
+func (w *Actors) Due() clock.Instant {
 	at := clock.Never
 	for _, list := range w.all() {
 		for _, a := range list {
@@ -92,7 +92,7 @@ func (w *Cast) Due() clock.Instant {
 }
 
 // Advance gives each actor the turn that is due.
-func (w *Cast) Advance() {
+func (w *Actors) Advance() {
 	for _, list := range w.all() {
 		for _, a := range list {
 			if !w.Stopped && a.due() <= w.Now {
@@ -103,7 +103,7 @@ func (w *Cast) Advance() {
 }
 
 // Add lets a process that is no client take its turns among the actors.
-func (w *Cast) Add(due func() clock.Instant, turn func()) {
+func (w *Actors) Add(due func() clock.Instant, turn func()) {
 	w.others = append(w.others, process{dueAt: due, takeTurn: turn})
 }
 
@@ -118,7 +118,7 @@ func (p process) due() clock.Instant { return p.dueAt() }
 func (p process) turn()              { p.takeTurn() }
 
 // HostOf returns the host of the client that an event names, nil without one.
-func (w *Cast) HostOf(e *plan.Event) *simnet.Host {
+func (w *Actors) HostOf(e *plan.Event) *simnet.Host {
 	if a := w.client(e); a != nil {
 		return a.host()
 	}
@@ -126,7 +126,7 @@ func (w *Cast) HostOf(e *plan.Event) *simnet.Host {
 }
 
 // Hosts returns the hosts that HostOf can return.
-func (w *Cast) Hosts() (hosts []*simnet.Host) {
+func (w *Actors) Hosts() (hosts []*simnet.Host) {
 	for _, a := range w.clients {
 		if h := a.host(); h != nil {
 			hosts = append(hosts, h)
@@ -137,19 +137,19 @@ func (w *Cast) Hosts() (hosts []*simnet.Host) {
 
 // TakeAnswer gives an answer of a node's admin side to the actor that waits for
 // it, if any.
-func (w *Cast) TakeAnswer(a *inspect.Answer) {
+func (w *Actors) TakeAnswer(a *inspect.Answer) {
 	w.operator.takeAnswer(a)
 	w.queries.takeAnswer(a)
 	w.keeper.takeAnswer(a)
 }
 
 // CheckRecord compares a record of a final log with what the actors have sent.
-func (w *Cast) CheckRecord(p checker.Partition, r *format.Record) {
+func (w *Actors) CheckRecord(p checker.Partition, r *format.Record) {
 	w.headers.checkRecord(contentKey{p, uint64(r.Sequence), stage.Identity(r.Key, r.Value)}, r)
 }
 
 // Quiesce tells the clients to finish their work.
-func (w *Cast) Quiesce() {
+func (w *Actors) Quiesce() {
 	for _, a := range w.clients {
 		a.quiesce()
 	}
@@ -157,7 +157,7 @@ func (w *Cast) Quiesce() {
 }
 
 // Unfinished describes what an actor still waits for, "" for nothing.
-func (w *Cast) Unfinished() string {
+func (w *Actors) Unfinished() string {
 	for _, list := range w.all() {
 		for _, a := range list {
 			if s := a.unfinished(); s != "" {
@@ -169,7 +169,7 @@ func (w *Cast) Unfinished() string {
 }
 
 // Disconnect lets every actor leave.
-func (w *Cast) Disconnect() {
+func (w *Actors) Disconnect() {
 	for _, list := range w.all() {
 		for _, a := range list {
 			a.disconnect()
@@ -178,7 +178,7 @@ func (w *Cast) Disconnect() {
 }
 
 // addrs returns where clients reach the nodes.
-func (w *Cast) addrs() (addrs []string) {
+func (w *Actors) addrs() (addrs []string) {
 	for _, n := range w.nodes {
 		addrs = append(addrs, n.Addr())
 	}
@@ -187,7 +187,7 @@ func (w *Cast) addrs() (addrs []string) {
 
 // drawAddr draws the node that a client without a library dials: mostly the
 // leader.
-func (w *Cast) drawAddr(r *prng.Rand) string {
+func (w *Actors) drawAddr(r *prng.Rand) string {
 	if w.clustered() && r.Bool(300) {
 		return w.nodes[r.Intn(len(w.nodes))].Addr()
 	}
@@ -195,4 +195,4 @@ func (w *Cast) drawAddr(r *prng.Rand) string {
 }
 
 // clustered reports whether the plan has three nodes.
-func (w *Cast) clustered() bool { return len(w.nodes) > 1 }
+func (w *Actors) clustered() bool { return len(w.nodes) > 1 }

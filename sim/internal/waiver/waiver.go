@@ -1,6 +1,6 @@
 // Package excuse counts the reasons for which a check of the simulator reaches
 // no verdict. It does not decide which reasons apply: the checks do.
-package excuse
+package waiver
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ type Count struct {
 	Check     string        // what it demands
 	Occasions uint64        // on which it asked for its excuses
 	Silenced  uint64        // occasions on which one of them applied at least
-	Excuses   []ReasonCount // those that have applied
+	Waivers   []ReasonCount // those that have applied
 }
 
 // ReasonCount says on how many occasions an excuse has applied.
@@ -41,13 +41,13 @@ type Ledger struct {
 // checkName names a check by its property and by what it demands.
 type checkName struct{ property, check string }
 
-// Excused reports whether any of the excuses silences a check, and counts all
+// Waived reports whether any of the excuses silences a check, and counts all
 // that apply. Every excuse goes through it: one that nobody counts can grow
 // until its check sees nothing.
 //
 // A check asks before it looks where it can, so that the counts say how much of
 // a run it has judged. The counts are no part of the hash.
-func (l *Ledger) Excused(property, check string, excuses ...Reason) bool {
+func (l *Ledger) Waived(property, check string, waivers ...Reason) bool {
 	name := checkName{property, check}
 	count := l.counts[name]
 	if count == nil {
@@ -60,7 +60,7 @@ func (l *Ledger) Excused(property, check string, excuses ...Reason) bool {
 	count.Occasions++
 
 	silenced := false
-	for _, e := range excuses {
+	for _, e := range waivers {
 		if e != "" {
 			count.add(string(e))
 			silenced = true
@@ -73,13 +73,13 @@ func (l *Ledger) Excused(property, check string, excuses ...Reason) bool {
 }
 
 func (c *Count) add(reason string) {
-	for i := range c.Excuses {
-		if c.Excuses[i].Reason == reason {
-			c.Excuses[i].Applied++
+	for i := range c.Waivers {
+		if c.Waivers[i].Reason == reason {
+			c.Waivers[i].Applied++
 			return
 		}
 	}
-	c.Excuses = append(c.Excuses, ReasonCount{Reason: reason, Applied: 1})
+	c.Waivers = append(c.Waivers, ReasonCount{Reason: reason, Applied: 1})
 }
 
 // Counts returns the counts of all checks that have asked for excuses, by

@@ -6,15 +6,15 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// handedOut checks what the client library hands to its application in one life
+// deliveryWatch checks what the client library hands to its application in one life
 // of the process. It must not hand out a message again that the application was
 // done with or is at work on, whatever became of the ACK, and nothing beside a
 // suspect.
-type handedOut struct {
+type deliveryWatch struct {
 	current []handling // of the application
 	done    map[contentKey]bool
 	// repeats allows messages that are done: the plan resets or deletes the
@@ -42,20 +42,20 @@ type contentKey struct {
 }
 
 // reset begins with another life of the process.
-func (h *handedOut) reset(c *coreClient) {
-	*h = handedOut{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.Plan, c.group())}
+func (h *deliveryWatch) reset(c *coreClient) {
+	*h = deliveryWatch{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.Plan, c.group())}
 	if c.spec.On("strict_order") {
 		h.strict = &strictWatch{last: map[ownedPartition]strictStep{}, retries: map[contentKey]int64{}, arrived: map[ownedPartition]map[uint64]uint64{}}
 	}
 }
 
-func (h *handedOut) key(c *coreClient, d *core.Delivery) contentKey {
+func (h *deliveryWatch) key(c *coreClient, d *core.Delivery) contentKey {
 	return contentKey{stage.Partition(c.topicID(), d.Partition), d.Sequence, stage.Identity(d.Key, d.Value)}
 }
 
 // add checks a delivery that the library hands out.
-func (h *handedOut) add(c *coreClient, d *core.Delivery) {
-	if !c.w.Excused(PropertyHandledOnce, "nothing that is done comes again", c.w.faults.IfLoss(), excuse.When(h.repeats, "the group may begin anew")) && h.done[h.key(c, d)] {
+func (h *deliveryWatch) add(c *coreClient, d *core.Delivery) {
+	if !c.w.Waived(PropertyHandledOnce, "nothing that is done comes again", c.w.faults.IfLoss(), waiver.When(h.repeats, "the group may begin anew")) && h.done[h.key(c, d)] {
 		c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it", c.id, d.Sequence, d.Partition, d.DeliveryID)
 	}
 	for i := range h.current {
@@ -63,8 +63,8 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 		if h.key(c, &o.Delivery) == h.key(c, d) {
 			c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x", c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
 		}
-		if (d.Suspect || o.Suspect) && !c.w.Excused(PropertySuspectAlone, "a suspect is alone",
-			excuse.When(c.w.Now.Sub(o.since) >= stuckLeases*c.w.ShortestLease(), "a handler is stuck"),
+		if (d.Suspect || o.Suspect) && !c.w.Waived(PropertySuspectAlone, "a suspect is alone",
+			waiver.When(c.w.Now.Sub(o.since) >= stuckLeases*c.w.ShortestLease(), "a handler is stuck"),
 		) {
 			c.w.Fail(PropertySuspectAlone, "client %d is handed sequence %d of partition %d (suspect %v) beside sequence %d of %d (suspect %v)",
 				c.id, d.Sequence, d.Partition, d.Suspect, o.Sequence, o.Partition, o.Suspect)
@@ -73,12 +73,12 @@ func (h *handedOut) add(c *coreClient, d *core.Delivery) {
 	if d.Suspect {
 		c.w.Coverage.Reach("sim.suspect")
 	}
-	h.strict.onHandedOut(c, d)
+	h.strict.onDelivered(c, d)
 	h.current = append(h.current, handling{Delivery: *d, since: c.w.Now})
 }
 
 // remove ends the application's work on a delivery.
-func (h *handedOut) remove(c *coreClient, d *core.Delivery, how core.Settle) {
+func (h *deliveryWatch) remove(c *coreClient, d *core.Delivery, how core.Settle) {
 	if i := slices.IndexFunc(h.current, func(o handling) bool { return o.DeliveryID == d.DeliveryID }); i >= 0 {
 		h.current = slices.Delete(h.current, i, i+1)
 	}

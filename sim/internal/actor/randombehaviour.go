@@ -6,16 +6,16 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/sim/internal/excuse"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// whim decides whether a client does something now that is right but rare.
+// actsAtRandom decides whether a client does something now that is right but rare.
 // Without the knob whims it draws nothing.
-func (w *Cast) whim(r *prng.Rand) bool {
-	return w.knobs.whims > 0 && !w.Quiesced && r.Bool(w.knobs.whims)
+func (w *Actors) actsAtRandom(r *prng.Rand) bool {
+	return w.knobs.randomPermille > 0 && !w.Quiesced && r.Bool(w.knobs.randomPermille)
 }
 
 // queueSoon gives the core an input within a span, if it still lives then.
@@ -31,7 +31,7 @@ func (c *coreClient) queueSoon(span clock.Duration, in core.Input) {
 // maybeCancel cancels a publish of the history: before it is sent, on its way,
 // or while it waits for another try.
 func (c *coreClient) maybeCancel(i int) {
-	if c.w.whim(c.rand) {
+	if c.w.actsAtRandom(c.rand) {
 		span := [...]clock.Duration{0, clock.Millisecond, clock.Second}[c.rand.Intn(3)]
 		c.queueSoon(span, core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
 	}
@@ -40,7 +40,7 @@ func (c *coreClient) maybeCancel(i int) {
 // maybeCancelAll gives up all publishes after a connection was lost. The
 // library must not call those refused that may be stored.
 func (c *coreClient) maybeCancelAll() {
-	if c.w.knobs.whims > 0 && !c.w.Quiesced && len(c.producer.unanswered) > 0 && c.rand.Bool(500) {
+	if c.w.knobs.randomPermille > 0 && !c.w.Quiesced && len(c.producer.unanswered) > 0 && c.rand.Bool(500) {
 		c.w.Coverage.Reach("sim.canceled_after_loss")
 		for _, i := range c.producer.unanswered {
 			c.queueInput(core.Input{Kind: core.InputCancel, Handle: handle, Ref: uint64(i)})
@@ -51,7 +51,7 @@ func (c *coreClient) maybeCancelAll() {
 // maybeDelay returns the delay with which a consumer gives a message back, or 0
 // for none.
 func (c *coreClient) maybeDelay() clock.Duration {
-	if c.w.knobs.whims == 0 || !c.rand.Bool(200) {
+	if c.w.knobs.randomPermille == 0 || !c.rand.Bool(200) {
 		return 0
 	}
 	return clock.Duration(c.rand.Range(1, 1500)) * clock.Millisecond
@@ -59,7 +59,7 @@ func (c *coreClient) maybeDelay() clock.Duration {
 
 // maybePause pauses a consumer for a while.
 func (c *coreClient) maybePause() {
-	if c.w.whim(c.rand) && !c.spec.On("mortal") {
+	if c.w.actsAtRandom(c.rand) && !c.spec.On("mortal") {
 		c.w.Coverage.Reach("sim.paused")
 		c.queueInput(core.Input{Kind: core.InputPause, Handle: handle})
 		c.queueSoon([...]clock.Duration{clock.Millisecond, clock.Second}[c.rand.Intn(2)], core.Input{Kind: core.InputResume, Handle: handle})
@@ -69,7 +69,7 @@ func (c *coreClient) maybePause() {
 // holdToEnd decides whether to settle or to renew a delivery just as its lease
 // ends.
 func (m *randomRole) holdToEnd(r *rawClient, d *rawDelivery) bool {
-	if !r.w.whim(r.rand) {
+	if !r.w.actsAtRandom(r.rand) {
 		return false
 	}
 	sentAt, lease := r.w.leases.LeaseOf(d.DeliveryID)
@@ -110,16 +110,16 @@ func (m *randomRole) publishFar(r *rawClient, rand *prng.Rand) {
 }
 
 // checkRepeat judges the answer to a publish that is known to be in the log.
-func (p *partitionProducer) checkRepeat(w *Cast, h *checker.Publish, code wire.Code) {
+func (p *partitionProducer) checkRepeat(w *Actors, h *checker.Publish, code wire.Code) {
 	switch behind := uint64(len(p.sent)) - h.ProducerSeq; {
 	case code == wire.CodeOK && behind >= 1000:
 		w.Coverage.Reach("sim.repeat_far_back")
 	case code != wire.CodeSeqExpired:
 	case behind >= wire.DedupWindow:
 		w.Coverage.Reach("sim.repeat_beyond_window")
-	case !w.Excused(PropertyWindow, "no repeat expires within the window",
-		excuse.When(w.Rec.History.Shrunk(h), "the window has shrunk"),
-		excuse.When(behind <= randomUnansweredMax, "it may have been sent before the first one was stored"),
+	case !w.Waived(PropertyWindow, "no repeat expires within the window",
+		waiver.When(w.Rec.History.Shrunk(h), "the window has shrunk"),
+		waiver.When(behind <= randomUnansweredMax, "it may have been sent before the first one was stored"),
 	):
 		w.Note(PropertyWindow, "sequence %d of producer %x has expired, though only %d follow it", h.ProducerSeq, p.id, behind)
 	}
