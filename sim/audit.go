@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// audit asks the admin side about a group at each sample, and compares the
-// answer with the node's shadow. An answer counts if no op was applied between
-// it and its question: then there is only one right number.
+// audit queries the admin side about a group at each sample, and compares the
+// answer with the node's shadow. It checks an answer only if no op was applied
+// since the query: only then is there a single right number.
 type audit struct {
 	blindCheck
 	w    *world
@@ -37,7 +37,7 @@ func (a *audit) ask(n *simNode) {
 	n.wantTurn()
 }
 
-// answered judges an answer that is for the audit.
+// answered checks the answer to one of the audit's queries.
 func (a *audit) answered(n *simNode, answer *inspect.Answer) {
 	q, ok := a.open[answer.ID]
 	delete(a.open, answer.ID)

@@ -31,15 +31,15 @@ var (
 	errCutOff   = errors.New("it is cut off")
 )
 
-// backups are all that a run has begun.
+// backups holds every backup that a run has started.
 type backups struct {
 	blindCheck
 	runs []*backupRun
 }
 
-// backupRun asks a node what `mortarmq backup` asks through the admin port.
-// catchup.Walk blocks, so it is a coroutine: it runs inside a timer of the
-// world, and never beside it.
+// backupRun sends a node the queries that `mortarmq backup` sends through the
+// admin port. catchup.Walk blocks, so it runs as a coroutine: inside a timer of
+// the world, never concurrently with it.
 type backupRun struct {
 	w                          *world
 	event                      *plan.Event
@@ -51,7 +51,7 @@ type backupRun struct {
 
 	resume, stop func()
 	yield        func(struct{}) bool
-	query        uint64 // 0: it is answered
+	query        uint64 // the pending query; 0 once it is answered
 	answer       inspect.Answer
 	done         bool
 
@@ -90,8 +90,8 @@ func (bs *backups) answered(_ *simNode, a *inspect.Answer) {
 	}
 }
 
-// afterTurn notes the states of which a backup's checkpoint may be, and
-// that its pin may keep files.
+// afterTurn records the digests of the states that a backup's checkpoint may
+// hold, and notes that its pin may keep files.
 func (bs *backups) afterTurn(n *simNode) {
 	for _, b := range bs.runs {
 		if b.node == n && !b.over() {
@@ -110,19 +110,19 @@ func (b *backupRun) nodeLives() bool {
 	return b.node.process != nil && b.node.incarnation == b.incarnation
 }
 
-// over reports whether the backup has ended, and its pin must have.
+// over reports whether the backup has ended, and its pin must have expired.
 func (b *backupRun) over() bool {
 	return b.done && (!b.nodeLives() || b.node.uptime() >= b.pinEndsAt)
 }
 
-// sleep reports whether the backup can go on after a span.
+// sleep waits for d, and reports whether the backup can continue.
 func (b *backupRun) sleep(d clock.Duration) bool {
 	b.w.After(d, b.resume)
 	return b.yield(struct{}{}) && b.nodeLives()
 }
 
-// ask waits for the answer to a query. Every refusal may cut a backup off, but
-// not one which says that a file of it is missing.
+// ask sends a query and waits for the answer. A refusal may abort the backup,
+// but must not say that one of the backup's files is missing.
 func (b *backupRun) ask(kind inspect.QueryKind, q *inspect.BackupQuery) error {
 	if !b.sleep(0) {
 		return errCutOff
@@ -210,9 +210,9 @@ func (b *backupRun) copyFile(to *restored, f *catchup.File, chunk []byte) (err e
 	return nil
 }
 
-// mayLoseFiles reports whether something has happened that a pin is no guard
-// against: damage, a full disk, or a leader's end, after which its files may be
-// replaced.
+// mayLoseFiles reports whether something has happened that a pin does not
+// protect against: damage, a full disk, or the end of a leadership, after which
+// the node's files may be replaced.
 func (b *backupRun) mayLoseFiles() bool {
 	w, n := b.w, b.node
 	rotted := slices.ContainsFunc(w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "segment_rot" && clock.Instant(e.At) < w.Now })
@@ -223,8 +223,7 @@ func (b *backupRun) mayLoseFiles() bool {
 	)
 }
 
-// overtaken reports whether the node has a later checkpoint beside the
-// backup's.
+// overtaken reports whether the node has a later checkpoint than the backup's.
 func (b *backupRun) overtaken() bool {
 	own := b.offer.CheckpointOp
 	return b.node.disk.Size(format.CursorCheckpointName(own)) >= 0 && slices.ContainsFunc(b.node.files(format.CheckpointsDir), func(path string) bool {

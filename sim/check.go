@@ -11,14 +11,14 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// check watches nodes while the world runs. A node calls each of its checks at
-// the moments below, and knows none of them by name. A check embeds blindCheck,
-// and has the methods for the moments that it cares about.
+// check watches nodes while the world runs. A node calls the hooks below on
+// each of its checks, and knows none of them by name. A check embeds
+// blindCheck, and overrides the hooks that it needs.
 //
-// The moments of a turn come in this order: beforeTurn, opApplied,
-// entryWritten, beforeEffects, frameSent, afterEffects, answered, afterTurn. A
-// process that ends in its turn does not come to the last ones. All arguments
-// are borrowed.
+// The hooks of a turn run in this order: beforeTurn, opApplied, entryWritten,
+// beforeEffects, frameSent, afterEffects, answered, afterTurn. If the process
+// ends during the turn, the remaining hooks do not run. All arguments are
+// borrowed.
 type check interface {
 	// started runs when a process begins, before its first turn.
 	started(n *simNode)
@@ -40,12 +40,12 @@ type check interface {
 	answered(n *simNode, a *inspect.Answer)
 	// afterTurn runs when the process has survived a turn.
 	afterTurn(n *simNode)
-	// ending runs while a process that ends is still there. exit is nil unless
-	// it ends by itself.
+	// ending runs just before a process ends, while its state can still be
+	// read. exit is nil unless the process exits by itself.
 	ending(n *simNode, exit *node.Exit)
 }
 
-// blindCheck sees nothing.
+// blindCheck implements every hook of check as a no-op.
 type blindCheck struct{}
 
 func (blindCheck) started(*simNode)                                        {}
@@ -60,7 +60,8 @@ func (blindCheck) afterTurn(*simNode)                                      {}
 func (blindCheck) ending(*simNode, *node.Exit)                             {}
 
 // checksOf returns the checks of a node: its own, and those that all nodes
-// share. They run in this order, so a check stands behind those that it reads.
+// share. They run in this order, so a check must come after the checks whose
+// state it reads.
 func checksOf(n *simNode) []check {
 	w := n.w
 	checks := []check{&w.model, &n.wallSteps, &failedSyncs{}}

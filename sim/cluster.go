@@ -30,8 +30,8 @@ func (w *world) startNodes() {
 // clustered reports whether the plan has three nodes.
 func (w *world) clustered() bool { return len(w.nodes) > 1 }
 
-// onMajority reports whether the journals of most nodes have something. A node
-// whose disk lies counts: it cannot know better.
+// onMajority reports whether has is true for the journals of a majority. A node
+// whose disk lies about syncs is counted in: it cannot know better.
 func (w *world) onMajority(has func(*journalTracker) bool) bool {
 	count := 0
 	for _, n := range w.nodes {
@@ -66,9 +66,9 @@ func (w *world) nodesNamed(word string) []*simNode {
 	return w.nodes[id-1 : id]
 }
 
-// onNodes makes an injector that hits the nodes that the event names. All
-// faults that destroy data hit the same node of a cluster, and only while the
-// others can do without it.
+// onNodes makes an injector that applies f to the nodes that the event names.
+// In a cluster, all faults that destroy data hit the same node, and only while
+// the others can do without its data.
 func onNodes(f func(*simNode, *plan.Event)) injector {
 	return func(w *world, e *plan.Event) {
 		nodes := w.nodesNamed(e.Word("node"))
@@ -125,8 +125,8 @@ func injectSilentNode(n *simNode, _ *plan.Event) {
 	n.w.actors.WaiveHostile()
 }
 
-// injectOldConns holds back what the present connections carry, at most until
-// the fault phase ends.
+// injectOldConns holds back the traffic of the connections that are open now,
+// at most until the fault phase ends.
 func injectOldConns(n *simNode, e *plan.Event) {
 	w, conns := n.w, n.net.Conns()
 	until := min(w.Now.Add(e.Lasts()), clock.Instant(w.Plan.End))
@@ -161,7 +161,7 @@ func (n *simNode) wipe(down clock.Duration) {
 	}
 }
 
-// wipeSoon is an operator who replaces a damaged disk.
+// wipeSoon plays an operator who replaces a damaged disk.
 func (n *simNode) wipeSoon() {
 	damaged := n.disk
 	n.w.After(200*clock.Millisecond, func() {
@@ -192,7 +192,7 @@ func (n *simNode) setClockRate(rate int64) {
 	n.clock.SetRate(rate)
 }
 
-// uptime reads a clock that never runs slower than log time.
+// uptime reads a clock that never runs slower than the broker's log time.
 func (w *world) uptime() clock.Instant {
 	if w.clustered() {
 		return w.fastest.read(w.Now)

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// expectCounters compares the counters of a group with what an event says that
-// they are now.
+// expectCounters compares the current counters of a group with the values that
+// an event expects.
 func expectCounters(w *world, e *plan.Event) {
 	name := actor.GroupOf(e)
 	if !w.leader.serving() {

@@ -12,19 +12,19 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simclock"
 )
 
-// delays gives messages their delays, and knows by when each message is due
-// without asking the broker. lateWatch checks with it that a delayed message is
-// not late, and that those behind it do not wait for it. Package checker finds
-// one that is early.
+// delays assigns delays to messages, and tracks by when each message is due
+// without asking the broker. lateWatch uses it to check that a delayed message
+// is not late, and does not hold up later ones. Package checker finds messages
+// that are early.
 type delays struct {
 	blindCheck
 	used         bool                              // by the plan
-	skips        bool                              // it redrives for one group, and the others skip that
-	permille     int                               // of the messages get a random delay
-	left         int64                             // random delays: a small max_delayed lets few through in the time of a run
+	skips        bool                              // the plan redrives for one group, and the other groups skip those copies
+	permille     int                               // share of the messages that get a random delay
+	left         int64                             // random delays still to assign: a small max_delayed lets only few through in one run
 	fastest      int64                             // rate of a clock, in permille
 	maxDelayed   int64                             // the knob
-	logTime      op.LogMillis                      // plus downtime, as all times here
+	logTime      op.LogMillis                      // plus downtime, like all times here
 	asked        map[uint64]askedDelay             // by payload
 	notDueBefore op.LogMillis                      // until this log time, some acknowledged message is not due
 	lastDelayed  map[checker.Partition]op.Sequence // the highest that a node has stored with a delay
@@ -35,7 +35,7 @@ type delays struct {
 // askedDelay is the delay of a message, and the log time before its publish.
 type askedDelay struct{ delay, at op.LogMillis }
 
-// randomDelays are shorter than a commit, longer than a restart, and between.
+// randomDelays range from shorter than a commit to longer than a restart.
 var randomDelays = [...]clock.Duration{clock.Millisecond, 20 * clock.Millisecond, 300 * clock.Millisecond, 2 * clock.Second, 8 * clock.Second}
 
 func newDelays(p *plan.Plan) delays {
@@ -63,7 +63,7 @@ func newDelays(p *plan.Plan) delays {
 }
 
 // Choose returns the delay of a publish: the plan's, or else perhaps a random
-// one. The history gets how long that is on the fastest clock.
+// one. The history records how long it lasts on the fastest clock.
 func (d *delays) Choose(h *checker.Publish, delay clock.Duration) clock.Duration {
 	if !d.used {
 		return 0
@@ -104,7 +104,7 @@ func (d *delays) OnAcknowledged(h *checker.Publish) {
 }
 
 // checkKept checks that a reset to a time has skipped no message that is not
-// due yet. Retention, a lost write or another reset may take one.
+// due yet. Retention, a lost write or another reset may remove such a message.
 func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 	if !w.leader.serving() || w.Waived(checker.PropertyResetToTime, "a reset skips nothing that is not due",
 		w.model.IfLoss(), w.retained.ifRuns(), waiver.When(!alone, "another change is under way"),

@@ -4,7 +4,7 @@
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// Time, disk, network and chance are simulated, and one goroutine runs
+// Time, disk, network and randomness are simulated, and one goroutine runs
 // everything. So a run follows from its plan, and a failure can be repeated.
 //
 // The life of a run:
@@ -13,15 +13,15 @@
 //     events, each at its time.
 //   - Run plays it. In the fault phase events start clients, give them work and
 //     inject faults (inject.go).
-//   - At plan.End the world quiesces: faults end, producers publish as much
-//     more as the plan says, and groups finish their work (finish.go). The
-//     clients leave, the node stops, its files are verified (offline.go), it
-//     starts once more, and its logs are read (readlogs.go).
+//   - At plan.End the world quiesces: faults end, producers publish the
+//     additional messages that the plan asks for, and groups finish their work
+//     (finish.go). The clients leave, the node stops, its files are verified
+//     (offline.go), it starts once more, and its logs are read (readlogs.go).
 //   - The history of what clients saw is judged, and Result tells the verdict.
 //
-// The life of a moment: the world goes to the next instant at which anything is
-// due (world.go). Timers fire, the network and the disk move, the node gets a
-// turn (simnode.go), and so does every client that wants one.
+// One step: the world advances to the next instant at which anything is due
+// (world.go). Timers fire, the network and the disk move, the node gets a turn
+// (simnode.go), and so does every client that wants one.
 //
 // A plan has one node or three (cluster.go). The nodes of a cluster are checked
 // against each other (replicawatch.go, promisewatch.go).
@@ -32,10 +32,9 @@
 //
 // Some checks run while the world runs (check.go): what the broker acknowledges
 // is durable, its state is consistent and within its limits, a restarted node
-// has the state that died (judge.go), and nothing comes too late
-// (latewatch.go).
-// The others run on the complete history: leases and backoffs that end too
-// early (leasewatch.go), and everything in package checker.
+// has the state that it had at the crash (judge.go), and nothing comes too late
+// (latewatch.go). The others run on the complete history: leases and backoffs
+// that end too early (leasewatch.go), and everything in package checker.
 //
 // A plan's queues are topics of their own, with checks of their own. A model
 // follows their ops (queuewatch.go, jobmodel.go), and their history is written
@@ -43,7 +42,8 @@
 //
 // The fault model (faultmodel.go) says which faults the node must survive.
 // After a fault beyond it the node may refuse to go on, if it names the damage.
-// Whatever silences a check is an excuse, and is counted (internal/waiver).
+// A reason to skip a check is a waiver, and every waiver is counted
+// (internal/waiver). Flags and output call it an excuse.
 //
 // Invariants:
 //
@@ -52,8 +52,8 @@
 //     (internal/stage).
 //  2. An event that is taken out of a plan leaves the random choices of the
 //     others as they were.
-//  3. A run ends early as held only after a refusal, or a loss, that a fault
-//     beyond the fault model excuses.
+//  3. A run passes without reaching its end only if a fault beyond the fault
+//     model explains the node's refusal, or the loss of data.
 //  4. No check asks the broker for what it checks. The disk model says what is
 //     durable, clients and final logs say what the content is.
 //

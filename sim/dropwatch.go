@@ -11,14 +11,15 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// dropWatch checks a node of a cluster that drops its data to make room: both
-// other nodes must vote, and have every committed entry that it gives up.
+// dropWatch checks a node of a cluster that drops its data to free disk space.
+// Both other nodes must be voters, and must have every committed entry that it
+// drops.
 type dropWatch struct {
 	blindCheck
-	applied op.Number     // the most since its disk was empty
-	flushed op.Number     // likewise, that it has reported as a voter
+	applied op.Number     // the highest since its disk was last empty
+	flushed op.Number     // the highest that it has reported as a voter since then
 	wipedAt clock.Instant // 0: never
-	dropped bool          // and it does not vote again yet
+	dropped bool          // it has dropped its data, and is not a voter again yet
 }
 
 // beforeEffects looks for the write with which the node drops its data.
@@ -69,9 +70,9 @@ func (d *dropWatch) checkDrop(n *simNode, s *format.Superblock) {
 	}
 }
 
-// wipedUnnoticed reports whether the permit of a node may be older than the
-// loss of the disk of n. It was lost a moment ago, or a fault may have held
-// the leader or the permit up.
+// wipedUnnoticed reports whether permitted may have got its permit before n
+// lost its disk. That is possible if the disk was lost a moment ago, or if a
+// fault may have delayed the leader or the permit.
 func wipedUnnoticed(n, permitted *simNode) bool {
 	at := n.drop.wipedAt
 	return at != 0 && (n.w.Now.Sub(at) < troubleEchoes || slices.ContainsFunc(n.w.nodes, func(other *simNode) bool {

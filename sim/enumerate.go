@@ -39,8 +39,9 @@ type Enumeration struct {
 	Effects int          // of all nodes in the fault phase
 	Points  []CrashPoint // those that were tried
 	States  int
-	// The run that did not hold, nil without one. It belongs to the last of
-	// Points. If there are none, the plan fails without a further power loss.
+	// The plan of the run that failed, or nil. It belongs to the last of
+	// Points. If Points is empty, the plan fails even without an added power
+	// loss.
 	Plan   *plan.Plan
 	Result *Result
 }
@@ -70,8 +71,8 @@ func Enumerate(p *plan.Plan, b Bounds) *Enumeration {
 	return e
 }
 
-// survey finds the crash points of each node, with a power loss that never
-// comes.
+// survey lists the crash points of each node. It runs the plan with a countdown
+// to a power loss that never expires.
 func (e *Enumeration) survey(p *plan.Plan, limit int) (points []CrashPoint) {
 	for id := 1; id <= int(p.Knob("nodes")); id++ {
 		count := 0

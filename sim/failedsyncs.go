@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// failedSyncs are the open files whose sync a process has seen fail. The kernel
-// has forgotten what that was to write, so another sync would succeed without
-// it. The loss would show only if the power failed before the next start.
+// failedSyncs tracks the open files on which a sync has failed. The kernel has
+// dropped the dirty pages, so a second sync would succeed without writing them.
+// The loss would show only if the power failed before the next start.
 type failedSyncs struct {
 	blindCheck
 	files []disk.Handle

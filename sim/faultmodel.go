@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// faultModel says what the faults that have happened excuse.
+// faultModel records the faults so far, and says which checks they waive.
 //
 // The node must survive a fault within the model: it loses nothing and does not
 // refuse to go on. These are crashes, stops and pauses; unsynced bytes and
@@ -26,13 +26,13 @@ import (
 // A single node cannot survive a fault beyond the model: plan.Kind.Beyond. It
 // may refuse to go on, if it names the damage. It must not lose data and serve
 // on as if nothing had happened, where storage.md says that it can notice. It
-// cannot notice in two cases, in which losses are excused: after a power loss
-// while a lying disk held acknowledged bytes back, and where damage hits what
-// looks like the unsynced end of the journal.
+// cannot notice in two cases, in which losses are waived: after a power loss
+// while a disk had falsely reported acknowledged bytes as synced, and where
+// damage hits what looks like the unsynced end of the journal.
 //
 // A cluster must survive these faults on one node, the victim. It has to repair
-// the damage that it names. Only if it ends does it get an empty disk. A loss
-// is excused only if another node was in trouble at the same time.
+// the damage that it names. Only if it exits does it get an empty disk. A loss
+// is waived only if another node was in trouble at the same time.
 type faultModel struct {
 	blindCheck
 	w *world
@@ -41,14 +41,14 @@ type faultModel struct {
 	requestFailed bool       // a write or sync within the model
 	beyond        *plan.Kind // the first fault beyond the model, nil without one
 	victim        *simNode   // of a cluster: the only node whose disk may lose data
-	places        int        // that faults beyond the model have spoiled
+	places        int        // number of locations that faults beyond the model have damaged
 	syncLied      bool       // a sync reported success and did nothing
-	lieExposed    bool       // the power went after that
+	lieExposed    bool       // the power failed after such a sync
 	fileGone      bool       // a file was lost, or a write went to another place
 	onlySegments  bool       // faults beyond the model have hit nothing but the files of partitions
-	diskFilled    bool       // by somebody else than the node
+	diskFilled    bool       // by something other than the node
 
-	// What the node made of it.
+	// How the node has reacted.
 	damageNamed bool
 	refused     string // why the node refused to go on for good
 	lossWaived  bool   // something was lost that the node cannot have noticed
@@ -57,7 +57,7 @@ type faultModel struct {
 // onFailedRequest counts a write or sync that will fail.
 func (m *faultModel) onFailedRequest() { m.requestFailed = true }
 
-// onBeyond counts a fault beyond the model, and the places that it spoils.
+// onBeyond records a fault beyond the model, and how many locations it damages.
 func (m *faultModel) onBeyond(e *plan.Event, places int) {
 	if !e.Kind.Beyond {
 		panic("sim: " + e.Kind.Name + " is declared to be within the fault model")
@@ -72,7 +72,8 @@ func (m *faultModel) onBeyond(e *plan.Event, places int) {
 	m.fileGone = m.fileGone || e.Kind.Name == "lose_file" || e.Kind.Name == "misdirect_write"
 }
 
-// onPowerLoss counts a power loss, which takes away what a lying sync promised.
+// onPowerLoss records a power loss, which loses the data of syncs that falsely
+// reported success.
 func (m *faultModel) onPowerLoss() { m.lieExposed = m.lieExposed || m.syncLied && !m.w.clustered() }
 
 // beyondName returns the name of the first fault beyond the model, "" without
@@ -84,8 +85,7 @@ func (m *faultModel) beyondName() string {
 	return m.beyond.Name
 }
 
-// diskUntrue reports whether the disk may have told the node something else
-// than what it did.
+// diskUntrue reports whether the disk may have misreported what it did.
 func (m *faultModel) diskUntrue() bool { return m.syncLied || m.fileGone }
 
 // spoiled reports whether a fault beyond the model has hit the node's disk.
@@ -96,12 +96,12 @@ func (m *faultModel) spoiled(n *simNode) bool {
 // liesTo is diskUntrue for one node.
 func (m *faultModel) liesTo(n *simNode) bool { return m.diskUntrue() && m.spoiled(n) }
 
-// IfLoss is the excuse that acknowledged data may be missing.
+// IfLoss waives a check if acknowledged data may be missing.
 func (m *faultModel) IfLoss() waiver.Reason {
 	return waiver.When(m.lieExposed || m.lossWaived, "acknowledged data may be lost")
 }
 
-// ifBeyond is the excuse of any fault beyond the model.
+// ifBeyond waives a check after any fault beyond the model.
 func (m *faultModel) ifBeyond() waiver.Reason {
 	return waiver.When(m.beyond != nil, "a fault beyond the model")
 }
@@ -111,35 +111,35 @@ func (m *faultModel) ifBeyondAlone() waiver.Reason {
 	return waiver.When(!m.w.clustered(), m.ifBeyond())
 }
 
-// IfDamage is the excuse that a node has found damage.
+// IfDamage waives a check if a node has found damage.
 func (m *faultModel) IfDamage() waiver.Reason {
 	return waiver.When(m.damageNamed, "a node has named damage")
 }
 
-// ifSpoiled is the excuse that a fault beyond the model has hit a node's disk.
+// ifSpoiled waives a check if a fault beyond the model has hit the node's disk.
 func (m *faultModel) ifSpoiled(n *simNode) waiver.Reason {
 	return waiver.When(m.spoiled(n), "the disk is spoiled")
 }
 
-// IfUntrue is the excuse that a disk may have lied.
+// IfUntrue waives a check if a disk may have misreported what it did.
 func (m *faultModel) IfUntrue() waiver.Reason {
 	return waiver.When(m.diskUntrue(), "the disk may have lied")
 }
 
-// ifLiesTo is ifUntrue for one node.
+// ifLiesTo is IfUntrue for one node.
 func (m *faultModel) ifLiesTo(n *simNode) waiver.Reason {
 	return waiver.When(m.spoiled(n), m.IfUntrue())
 }
 
-// IfUnsynced is the excuse that the promise of an epoch may be in the page
-// cache alone.
+// IfUnsynced waives a check if the promise of an epoch may only be in the page
+// cache.
 func (m *faultModel) IfUnsynced(e op.Epoch) waiver.Reason {
 	return waiver.When(m.requestFailed && e > m.w.leader.servedEpoch, "the sync of the promise may have failed")
 }
 
-// waivesRollback reports whether a restarted node may have come back to less
-// than had been applied. One spoiled place can hide what no durable point
-// covers. Two places, or a lying disk, can hide anything.
+// waivesRollback reports whether a restarted node may recover fewer ops than it
+// had applied. Damage in one location can hide the ops that no later write
+// declares durable. Damage in two, or a lying disk, can hide any op.
 func (m *faultModel) waivesRollback(s *stateAtCrash) bool {
 	if m.w.Waived(PropertyReplay, "a restart loses no op",
 		waiver.When(m.lieExposed, "the power went after a sync had lied"),
@@ -160,8 +160,8 @@ func (m *faultModel) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request
 	}
 }
 
-// onLog checks that the node names damage only where a fault did some, and
-// blames a peer only if a disk has lost what it had promised.
+// onLog checks that the node reports damage only if a fault caused some, and
+// blames a peer only if a disk has lost promised data.
 func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	if r.Breach && !m.w.Waived(PropertyPromise, "no node blames a peer", waiver.When(m.victim != nil, "a disk may have lost data")) {
 		m.w.Note(PropertyPromise, "%s says: %s", n.net.Name(), r.Text)
@@ -179,8 +179,8 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	}
 }
 
-// allowsExit judges a node that ended over a failure. It reports false when the
-// run is over: the exit was wrong, or the node will not start again.
+// allowsExit checks a node that exited because of a failure. It reports false
+// when the run is over: the exit was wrong, or the node will not start again.
 func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Divergent && m.w.replicas.waiveLoss():
@@ -196,8 +196,8 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 		return true
 	case !m.spoiled(n): // it fails for ever
 	case m.damageNamed || n.failures > 2 || !n.served:
-		// The node refuses, as it must. One that ended over a failed request
-		// may start again, but one that refuses at its start will always do so.
+		// The node refuses to run, as it must. After a failed request it may
+		// start again, but a node that refuses at startup will always do so.
 		m.refused = e.Reason
 		m.w.Coverage.Reach("sim.refused")
 		m.w.Stopped = true
@@ -209,9 +209,10 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 	return false
 }
 
-// waivesExit reports whether a fault that has happened can cause an exit. A
-// full disk and missing file descriptors must not end the node. But it refuses
-// an empty directory on a full disk, and it ends over a sync without space.
+// waivesExit reports whether one of the faults so far can explain an exit. A
+// full disk or a lack of file descriptors must not end the node, with two
+// exceptions: it refuses to initialize an empty directory on a full disk, and
+// it exits if a sync fails for lack of space.
 func (m *faultModel) waivesExit(n *simNode, e *node.Exit) bool {
 	switch {
 	case e.Err == disk.ErrNoSpace:
@@ -227,7 +228,7 @@ func (m *faultModel) waivesExit(n *simNode, e *node.Exit) bool {
 	}
 }
 
-// unexcused drops the findings that an excused loss can bring with it.
+// unwaived drops the findings that a waived loss can cause.
 func (m *faultModel) unwaived(found []checker.Finding) []checker.Finding {
 	return slices.DeleteFunc(found, func(f checker.Finding) bool {
 		return f.Property != checker.PropertyCounters && m.w.Waived(f.Property, "a finding counts", m.IfLoss())

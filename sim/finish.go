@@ -83,7 +83,7 @@ func (w *world) drain() bool {
 }
 
 // failStuck ends the run because something never finished. That is a broken
-// property, unless a fault beyond the fault model excuses it.
+// property, unless a fault beyond the fault model waives it.
 func (w *world) failStuck(reason string) {
 	m := &w.model
 	lost := waiver.When(m.lossWaived, "clients wait for messages that are lost")

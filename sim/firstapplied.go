@@ -2,14 +2,14 @@ package sim
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// firstApplied lets a check follow the log itself, over all restarts and
-// failovers. It tells for each op whether no node has applied it before.
+// firstApplied lets a check see each op of the log once, across restarts and
+// failovers. It tells whether a node is the first to apply an op.
 type firstApplied struct {
 	seen      opPosition                    // the last op that any node has applied
 	positions [twinSlot + 1]appliedPosition // by slot
 }
 
-// opPosition is the place of an op in the log.
+// opPosition is the position of an op in the log.
 type opPosition struct {
 	epoch op.Epoch
 	entry op.Number
@@ -32,7 +32,8 @@ func (f *firstApplied) isNew(n *simNode, h *op.Header) bool {
 		*at = appliedPosition{opPosition{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
 	}
 
-	// A single node whose disk has lost entries goes on with lower numbers.
+	// A single node whose disk has lost entries continues with lower op
+	// numbers.
 	alone := !n.w.clustered() && n.serving()
 	laterInEntry := at.entry == f.seen.entry && at.index > f.seen.index
 	if at.epoch > f.seen.epoch || at.entry > f.seen.entry || laterInEntry || alone {

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/actor"
 )
 
-// This file has all that actors can reach of the world and its nodes.
+// This file defines everything that actors can see of the world and its nodes.
 
 // actorWorld implements actor.World.
 type actorWorld struct{ w *world }
@@ -57,7 +57,7 @@ func (a actorNode) WantTurn()                    { a.n.wantTurn() }
 
 func (a actorNode) FillDisk(free int64, span clock.Duration) { a.n.fillDisk(free, span) }
 
-// actorChecks gives the answers of a node to those outside that have asked.
+// actorChecks passes a node's admin answers to the actors that asked.
 type actorChecks struct {
 	blindCheck
 	w *world

@@ -13,8 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 )
 
-// This file has the part of retentionWatch that is about gaps: records that
-// retention takes above one that stays.
+// This file has the part of retentionWatch that checks gaps: records that
+// retention removes while an earlier record stays.
 
 // copiedGaps is what a copiedLog knows of gaps.
 type copiedGaps struct {
@@ -24,7 +24,7 @@ type copiedGaps struct {
 	seen      op.Sequence
 }
 
-// isGone reports whether retention has taken a record.
+// isGone reports whether retention has removed a record.
 func (l *copiedLog) isGone(seq op.Sequence) bool { return seq <= l.trimmed || l.gaps.taken[seq] }
 
 // bytesInGaps returns the size of the records above seq that are in gaps.
@@ -42,8 +42,8 @@ func settledByAll(v machine.View, t op.TopicID, p op.PartitionID, seq op.Sequenc
 	return !slices.ContainsFunc(v.Readers(t), func(g op.GroupID) bool { return !v.Settled(g, p, seq) })
 }
 
-// noteSettledAlone notes the records that all groups have settled by now,
-// whatever lies before them.
+// noteSettledAlone notes the records that all groups have settled by now, even
+// if earlier records are unsettled.
 func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.PartitionID) {
 	x, reached := &r.log(t, p).gaps, v.LastSeq(t, p)
 	for _, g := range v.Readers(t) {
@@ -67,7 +67,7 @@ func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.Par
 }
 
 // checkGap checks that each record of a new gap is settled and due, and that a
-// rule takes it.
+// retention rule removes it.
 func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
 	l := r.log(o.Topic, o.Partition)
 	if l.gaps.taken == nil {

@@ -27,12 +27,12 @@ type handoverWatch struct {
 	blindCheck
 	query   uint64
 	at      clock.Instant
-	won     int  // elections, until then
+	won     int  // elections that had been won before the request
 	mayJoin bool // it may join a handover that is about to end
 }
 
-// answered checks the answer to it. A handover has a lease for its
-// election. It fails earlier only if the wrong node wins.
+// answered checks the answer to the handover. Its election may take one leader
+// lease. The handover may fail sooner only if the wrong node wins.
 func (h *handoverWatch) answered(n *simNode, a *inspect.Answer) {
 	w := n.w
 	if a.ID != h.query || a.Code != wire.CodeElectionTimeout {

@@ -13,23 +13,25 @@ import (
 // (cluster.md).
 const leaderLease = 3 * clock.Second
 
-// heardLeader is what a follower and its leader must have heard of each other,
-// since the follower's links last changed. It checks that the follower refuses
-// a PreVote while it hears its leader. Otherwise one node with a bad link
-// deposes a leader that is well.
+// heardLeader tracks what a follower and its leader must have heard from each
+// other since the follower's links last changed. It checks that the follower
+// refuses a PreVote while it hears its leader. Otherwise one node with a bad
+// link could depose a healthy leader.
 //
-// It reads only what the follower sends. An Appended may follow a sync, and
-// says nothing about when the leader was heard. But if the Appended before it
-// left nothing to sync or to apply, an Append has come between the two.
+// It reads only what the follower sends. An Appended may merely report a
+// finished sync, so it does not prove that the leader was heard just then. But
+// if the previous Appended left nothing to sync or apply, an Append must have
+// arrived between the two.
 type heardLeader struct {
 	leader int
 	epoch  op.Epoch      // a follower that promises a later one has no leader
 	idle   bool          // the last Appended left nothing to do
 	sentAt clock.Instant // of that Appended, by the node's clock
-	until  clock.Instant // the leader is alive for certain
+	until  clock.Instant // until then the follower must consider its leader alive
 
-	// before is until without the Appendeds of the instant sentAt. A turn's
-	// messages are read link by link, so a PreVoted may be older than those.
+	// before is the value of until without the Appendeds that were sent at
+	// sentAt. A turn's messages are read link by link, so a PreVoted may be
+	// older than those.
 	before clock.Instant
 
 	// logEnd is the first entry that was not committed when the node told this

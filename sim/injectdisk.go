@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
-// areaPrefixes are the beginnings of the paths that the areas of a fault have.
+// areaPrefixes maps each area that a fault can name to the prefix of its paths.
 var areaPrefixes = map[string]string{
 	"journal": "journal/", "superblock": "superblock", "metadata": "metadata/", "topics": "topics/", "checkpoints": "checkpoints/",
 }
@@ -66,8 +66,9 @@ func injectSyncLie(n *simNode, e *plan.Event) {
 	n.disk.LieSyncs(int(e.Int("n")))
 }
 
-// damagedFile draws the file that a fault beyond the fault model hits, which
-// spoils so many places. It reports false when there is no file.
+// damagedFile draws the file that a fault beyond the fault model hits, and
+// records that the fault damages the given number of places. It reports false
+// when there is no file.
 func damagedFile(n *simNode, e *plan.Event, r *prng.Rand, places int) (path string, size int64, ok bool) {
 	paths := n.files(areaPrefix(e))
 	if len(paths) == 0 {
@@ -118,8 +119,8 @@ func injectBitRot(n *simNode, e *plan.Event) {
 	for range e.Int("n") {
 		path := paths[r.Intn(len(paths))]
 		size, from := d.Size(path), int64(0)
-		// Most of a journal file is old: four times of five a recent write is
-		// hit.
+		// Most of a journal file is old, so aim at a recent write four times in
+		// five.
 		if strings.HasPrefix(path, "journal/") && len(recent) > 0 && r.Bool(800) {
 			c := &recent[len(recent)-1-r.Intn(min(len(recent), 40))]
 			path, from, size = c.path, c.offset, min(c.offset+c.bytes, d.Size(c.path))

@@ -9,8 +9,8 @@ import (
 )
 
 // jobModel is a plain model of one partition of a shared group: a list of its
-// jobs, without an index. It follows the ops that the machine has accepted by
-// the rules of queues.md, and says which of them it should not have accepted.
+// jobs, without an index. It replays the ops that the machine has accepted, and
+// reports those that the rules of queues.md forbid.
 type jobModel struct {
 	w         *world
 	group     *queueGroup
@@ -26,7 +26,7 @@ type modelJob struct {
 	until    op.LogMillis // the deadline in flight, the due time while it waits
 	grace    op.LogMillis // until when it may stay in flight after a Pause
 	failures int64
-	expired  bool // its last delivery has, and may be taken back
+	expired  bool // its last lease has expired, and that attempt may still be uncounted
 	passed   bool // it is fresh, and the group knows that it waits for its key
 }
 
@@ -134,7 +134,8 @@ func (m *jobModel) extend(i int, held bool, until op.LogMillis) {
 	j.state, j.until = jobInFlight, until
 }
 
-// uncountAttempt returns the charge of a lease that has expired.
+// uncountAttempt takes back the failed attempt that an expired lease has
+// counted.
 func (j *modelJob) uncountAttempt() {
 	if j.expired {
 		j.failures--
@@ -142,8 +143,8 @@ func (j *modelJob) uncountAttempt() {
 	}
 }
 
-// giveBack ends a lease by a nack or by its deadline. The jitter of a backoff
-// is the machine's to draw.
+// giveBack ends a lease, by a nack or at its deadline. The machine chooses the
+// jitter of the backoff.
 func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMillis) {
 	j, spec := &m.jobs[i], m.group.topic
 	least := op.LogMillis(o.DelayMillis)
@@ -164,7 +165,8 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	m.endRun(i, now)
 }
 
-// endRun gives back the jobs that are in flight behind one of their key.
+// endRun returns to the queue the in-flight jobs that follow job i and have the
+// same key.
 func (m *jobModel) endRun(i int, now op.LogMillis) {
 	for k := i + 1; k < len(m.jobs) && m.key(i) != ""; k++ {
 		if behind := &m.jobs[k]; behind.state == jobInFlight && m.key(k) == m.key(i) {
@@ -174,8 +176,8 @@ func (m *jobModel) endRun(i int, now op.LogMillis) {
 	}
 }
 
-// dispatch follows a round. A step may have no effect, so the machine says which
-// ones had. The model says whether they were allowed to.
+// dispatch follows a dispatch batch. A step may have no effect, so the machine
+// says which ones had. The model says whether they were allowed to.
 func (m *jobModel) dispatch(v machine.View, o *op.Op, now op.LogMillis) {
 	actual := v.Queue(m.group.id, m.partition)
 	for n := range o.Steps() {
@@ -213,7 +215,7 @@ func (m *jobModel) checkLease(i int, now, delayTime op.LogMillis) {
 	}
 }
 
-// checkOrder checks that a receive may have a job beside the others of its key.
+// checkOrder checks that key order allows a receive to get job i.
 func (m *jobModel) checkOrder(i int, receive op.ReceiveID) {
 	for k := 0; k < len(m.jobs) && m.key(i) != ""; k++ {
 		o := &m.jobs[k]
@@ -235,8 +237,8 @@ func (m *jobModel) checkOrder(i int, receive op.ReceiveID) {
 	}
 }
 
-// firstOfKeys returns the job that each key has to wait for: its first one that
-// was delivered, or else its first one that was passed over.
+// firstOfKeys returns the job that blocks each key: the key's first delivered
+// job, or else its first job that was passed over.
 func (m *jobModel) firstOfKeys() map[string]int {
 	if !m.group.topic.On("by_key") {
 		return nil
@@ -289,7 +291,7 @@ func (m *jobModel) compare(v machine.View, after *op.Op) {
 	}
 }
 
-// noteReady keeps Queue.ReadySince, after an op.
+// noteReady updates Queue.ReadySince after an op.
 func (m *jobModel) noteReady(v machine.View) {
 	_, _, now := v.Applied()
 	seq := m.ready(now, v.Downtime())
@@ -302,8 +304,8 @@ func (m *jobModel) noteReady(v machine.View) {
 	}
 }
 
-// ifCannotDefer is the excuse that a job lies behind a delayed one, which its
-// group may be unable to pass because of max_delayed (limits.md).
+// ifCannotDefer waives a check if the job comes after a delayed one, which its
+// group may be unable to skip because of max_delayed (limits.md).
 func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMillis) waiver.Reason {
 	g, _ := v.Group(m.group.id)
 	c, _ := v.Cursor(g.ID, m.partition)
@@ -324,7 +326,8 @@ func (m *jobModel) ready(now, downtime op.LogMillis) op.Sequence {
 		k, taken := first[key]
 		free := key == "" || taken && k == i || !taken && !seen[key]
 
-		// The group looks only so far past jobs that wait for their keys.
+		// The group looks ahead past only a limited number of jobs that wait
+		// for their keys.
 		reached := j.state != jobFresh || j.passed || blocked+m.passed(i) < m.group.topic.Int("max_blocked")
 		if j.state <= jobWaiting && j.state != jobInFlight && free && reached && m.isDue(i, now, downtime) {
 			return op.Sequence(i + 1)
@@ -337,7 +340,8 @@ func (m *jobModel) ready(now, downtime op.LogMillis) op.Sequence {
 	return 0
 }
 
-// passed returns how many jobs behind one were passed over for their keys.
+// passed returns how many jobs after the given one were passed over because
+// their keys were busy.
 func (m *jobModel) passed(after int) (n int64) {
 	for _, j := range m.jobs[after+1:] {
 		if j.state == jobFresh && j.passed {

@@ -13,17 +13,17 @@ import (
 	"github.com/mortarmq/mortarmq/sim/queue"
 )
 
-// journalTracker reads every write to the journal as the node submits it, and
-// keeps which ops and messages it holds. What the node acknowledges is then
-// checked: the disk model says whether the submitted bytes are durable. Bytes
-// that are durable at the write's place are not enough: while the write is
-// queued, they are those of before.
+// journalTracker reads every journal write as the node submits it, and records
+// which ops and messages it holds. When the node acknowledges something, the
+// disk model says whether the submitted bytes are durable. It is not enough
+// that the bytes at the write's offset are durable: while the write is queued,
+// those are still the old bytes.
 type journalTracker struct {
 	node  *simNode
 	files []openFile
 	// writes are the writes that were not seen to be durable yet, in order.
 	writes queue.FIFO[journalWrite]
-	// submitted are those of the last turn.
+	// submitted are the writes of the last turn.
 	submitted []journalWrite
 	// claims are recent writes: each says up to which op the journal is
 	// durable.
@@ -81,7 +81,7 @@ type messageKey struct {
 	identity  uint64
 }
 
-// reset begins with another incarnation.
+// reset prepares for the node's next incarnation.
 func (t *journalTracker) reset() {
 	if t.durable == nil {
 		t.durable, t.entries = map[messageKey]bool{}, map[op.Hash]bool{}
@@ -158,8 +158,9 @@ func (t *journalTracker) observe(reqs []disk.Request) {
 	}
 }
 
-// beforeFileGoes looks at a file's writes for the last time. A checkpoint may
-// replace what recovery has written before the node applies another op.
+// beforeFileGoes checks a file's writes one last time, before the file is
+// removed or replaced. A checkpoint may replace what recovery has written
+// before the node applies another op.
 func (t *journalTracker) beforeFileGoes(path string) {
 	writes := t.writes.All()
 	for i := range writes {
@@ -229,8 +230,8 @@ func (t *journalTracker) readEntries(jw *journalWrite, b []byte, seed uint32) {
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, op.Castagnoli) }
 
-// survives reports whether a write has reached its place, and the disk model
-// promises that no power loss takes it away.
+// survives reports whether a write has reached the file, and the disk model
+// guarantees that it survives any power loss.
 func (t *journalTracker) survives(w *writtenBytes) bool {
 	if w.durable || !t.node.disk.Certain(w.path, w.offset, w.bytes) {
 		return w.durable

@@ -17,8 +17,8 @@ const (
 	sampleEvery    = 97 * clock.Millisecond
 )
 
-// judge checks the node while the world runs. What it checks it does not ask
-// the node: whether bytes are durable is the answer of the disk model.
+// judge checks the node while the world runs. It does not take the node's word:
+// the disk model says whether bytes are durable.
 type judge struct {
 	blindCheck
 	w            *world
@@ -131,9 +131,9 @@ func (j *judge) sample() {
 	}
 }
 
-// sampleDrained takes the counters with everything settled, before the clients
-// leave. A consumer that was cut off while its group idled away makes the group
-// anew on its way out; that one owes nothing.
+// sampleDrained samples the counters when everything is settled, before the
+// clients leave. A consumer that was cut off while its idle group expired
+// recreates the group as it leaves. That new group need not be drained.
 func (j *judge) sampleDrained() {
 	j.sample()
 	j.drained = map[op.GroupID]bool{}
@@ -143,9 +143,9 @@ func (j *judge) sampleDrained() {
 	}
 }
 
-// ending keeps the state that the next serving incarnation must come back to.
-// An incarnation that never served leaves the one that is kept. In a cluster
-// replicaWatch compares states.
+// ending saves the state that the next serving incarnation must recover. An
+// incarnation that never served leaves the saved state unchanged. In a cluster,
+// replicaWatch compares states instead.
 func (j *judge) ending(n *simNode, _ *node.Exit) {
 	if n.process == nil || !n.served || j.w.clustered() {
 		return
@@ -159,8 +159,8 @@ func (j *judge) ending(n *simNode, _ *node.Exit) {
 	n.died = stateAtCrash{known: true, applied: applied, digest: n.process.Machine().Digest(), vouched: n.journal.vouched(), recovered: math.MaxUint64}
 }
 
-// compareRecovered compares the state of a restarted node with the one that
-// died. The journal may hold more: ops that were synced and not applied yet.
+// compareRecovered compares the state of a restarted node with its state at the
+// crash. The journal may hold more: ops that were synced and not applied yet.
 // The states are comparable only when it does not.
 func (j *judge) compareRecovered(n *simNode) {
 	applied, _, _ := n.process.Machine().View().Applied()

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// knobs is what a run needs from its plan in every turn, or for every message.
-// A plan finds a knob by its name, which is too slow for that.
+// knobs caches the plan's knobs that a run reads in every turn or for every
+// message. Looking them up by name would be too slow.
 type knobs struct {
 	lease, pollWaitMax           clock.Duration
 	turnDelayMin, turnDelayMax   int64

@@ -18,7 +18,7 @@ type lateConn struct {
 	id       net.ConnID
 	openedAt clock.Instant
 	admitted bool // CONNECT has succeeded
-	ignored  bool // it sent what is no frame, or it is not known which requests were executed
+	ignored  bool // it sent a malformed frame, or it is unknown which requests were executed
 	refused  bool // the node has sent an ERR that closes
 	paused   bool // the node reads nothing, and may hold back what it has read
 	goesOn   bool // requests that were held back may have been executed in this turn
@@ -29,7 +29,7 @@ type lateConn struct {
 
 	readAt     clock.Instant // of the last frame, by mono
 	heardAt    clock.Instant // on the lease clock: the last frame or answer, or when a PULL last waited
-	silentTurn int           // the first turn in which the members were silent for too long, 0: they are not
+	silentTurn int           // the first turn in which its members had been silent for too long, or 0
 
 	unwritten int           // bytes of output
 	fullAt    clock.Instant // when the client last had much to read
@@ -39,7 +39,7 @@ type lateConn struct {
 type lateRequest struct {
 	op      wire.Op
 	turn    int  // in which it was executed, at the latest
-	holds   bool // the requests behind it are executed after its answer
+	holds   bool // later requests are executed only after its answer
 	slow    bool // more than one op must be applied for the answer, or a record be read
 	shares  bool // a SUB with SHARE_CREDIT
 	ordered bool // a SUB with ORDERED
@@ -53,12 +53,12 @@ type lateRequest struct {
 	pull        pullLimits
 	pub         readPub
 	oldestAt    clock.Instant // since when it is the oldest; until then, when it was read
-	overdueAt   clock.Instant // since when a PULL misses a message that comes again, 0: it does not
-	overdueTurn int           // the first turn more than lateMax behind that, 0: it is still to come
+	overdueAt   clock.Instant // since when a PULL has been owed a redelivery, or 0
+	overdueTurn int           // the first turn more than lateMax after that, or 0
 }
 
-// manyBytes is so little output that the node never waits until the client has
-// read it.
+// manyBytes is an amount of unread output below which the node never waits for
+// the client to read.
 const manyBytes = 256 << 10
 
 func (l *lateWatch) conn(id net.ConnID) *lateConn {
@@ -263,12 +263,12 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 }
 
-// ifIgnored is the excuse of a connection whose requests are not known.
+// ifIgnored waives a check for a connection whose requests are unknown.
 func (c *lateConn) ifIgnored() waiver.Reason {
 	return waiver.When(c.ignored, "the requests are not known")
 }
 
-// ifRefused is the excuse of a connection that the node is closing.
+// ifRefused waives a check for a connection that the node is closing.
 func (c *lateConn) ifRefused() waiver.Reason {
 	return waiver.When(c.refused, "the connection is refused")
 }
@@ -326,9 +326,9 @@ func topicOfLookup(w *world, payload []byte) op.TopicID {
 	return t.ID
 }
 
-// checkDenial checks an ERR to a LOOKUP. A leader that is deposed, and does not
-// know it, must not deny a topic that its successor has made. A topic that has
-// its first id and is still there was there all the time.
+// checkDenial checks an ERR in answer to a LOOKUP. A leader that is deposed
+// without knowing it must not deny a topic that its successor has created. A
+// topic that still exists in its first generation has existed all along.
 func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	w := l.w
 	if m.RequestOp != wire.OpDeclare || c.ignored || c.requests.Len() == 0 || c.requests.First().exists == 0 || !w.leader.serving() {

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Limits of time that the protocol has (protocol.md, broker.md).
+// Time limits of the protocol (protocol.md, broker.md).
 const (
 	authMax      = clock.Duration(wire.AuthTimeoutMillis) * clock.Millisecond      // until CONNECT succeeds
 	keepaliveMax = clock.Duration(wire.KeepaliveTimeoutMillis) * clock.Millisecond // without a frame
@@ -18,11 +18,11 @@ const (
 	revokeMax    = 10 * clock.Second                                               // until a REVOKE is confirmed
 )
 
-// ending is something that must end: a lease, or an ownership that is being
-// revoked. When lateMax has passed, the op that ends it must be proposed, so it
-// ends when all that was proposed by then is applied.
+// ending is something with a deadline: a lease, or an ownership that is being
+// revoked. By lateMax after the deadline the node must have proposed the op
+// that ends it. So it must be over once all ops proposed by then are applied.
 type ending struct {
-	turn      int      // the first turn more than lateMax behind its limit, 0: that is still to come
+	turn      int      // the first turn more than lateMax after its deadline, or 0
 	epoch     op.Epoch // of the leader; its leases and revokes end with it, even if their owner resumes
 	partition latePartition
 	sequence  op.Sequence    // of a lease
@@ -30,8 +30,8 @@ type ending struct {
 	lease     clock.Duration // likewise
 }
 
-// isOver reports whether an end is so late that it must be in the applied
-// state.
+// isOver reports whether a deadline has passed so long ago that the applied
+// state must reflect it.
 func (l *lateWatch) isOver(late clock.Duration, turn *int) bool {
 	if late <= lateMax {
 		return false
@@ -104,7 +104,7 @@ func (l *lateWatch) isRejected(id op.DeliveryID) bool {
 }
 
 // checkSilence looks for members of a silent connection that should have been
-// given up.
+// removed.
 func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 	for _, s := range c.subs {
 		if s.epoch != l.leaderEpoch() {
@@ -122,13 +122,13 @@ func (l *lateWatch) checkSilence(v machine.View, c *lateConn) {
 // heldGroup is a group whose first assignment of the epoch is due.
 type heldGroup struct {
 	id   op.GroupID
-	hold op.LogMillis  // its end, which tells the holds of two epochs apart
+	hold op.LogMillis  // when the hold ends; it tells the holds of two epochs apart
 	at   clock.Instant // since when, on the patient clock
-	turn int           // the first turn more than lateMax behind it, 0: that is still to come
+	turn int           // the first turn more than lateMax after that, or 0
 }
 
-// checkHeld looks for groups whose members wait for their partitions for too
-// long since the node started.
+// checkHeld looks for groups whose members have waited too long for their
+// partitions since the node started.
 func (l *lateWatch) checkHeld(v machine.View) {
 	now := l.logTime(v)
 	var held []heldGroup
@@ -164,10 +164,10 @@ func (l *lateWatch) onHeartbeat(c *lateConn, q *lateRequest) {
 	}
 }
 
-// checkRemoval checks the Leave of a member that has vanished. One whose
-// connection is open and whose HEARTBEATs came in time has not. The same op
-// removes a member that has lost its right, but the shadow follows no topic of
-// a guest.
+// checkRemoval checks a Leave that removes a member as vanished. That is wrong
+// if its connection is open and its HEARTBEATs came in time. The same op also
+// removes a member that has lost its right, but only guests lose rights, and
+// the shadow does not follow their topics.
 func (l *lateWatch) checkRemoval(member op.MemberID) {
 	c, s := l.subOf(member)
 	if s == nil || l.w.Waived(PropertyMemberKept, "a live member stays",
@@ -180,8 +180,9 @@ func (l *lateWatch) checkRemoval(member op.MemberID) {
 	}
 }
 
-// subOf returns the subscription that was told it is the member, or nil. One of
-// an earlier epoch is over, though its member may have resumed.
+// subOf returns the subscription that was given the member id, or nil.
+// Subscriptions of earlier epochs have ended, though their members may have
+// resumed.
 func (l *lateWatch) subOf(member op.MemberID) (*lateConn, *lateSub) {
 	for _, c := range l.conns {
 		for _, s := range c.subs {

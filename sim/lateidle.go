@@ -8,16 +8,17 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// Limits of time for what a node does though nobody asks for it.
+// Time limits for a node's background work.
 const (
 	idleWriteMax = clock.Second // until the journal records what is durable; its default is 50 ms
 	tickMax      = clock.Second // between two entries while a message is not due (broker.md)
 	redialMax    = clock.Second // between two dials of a peer (cluster.md)
 )
 
-// checkIdle checks a node that has nothing to do. What it leaves undone shows
-// only later: rot in the last write passes for a torn end, a publish is
-// refused, a checkpoint never ends, and a restart makes delayed messages late.
+// checkIdle checks that an idle node does its background work. Otherwise the
+// harm shows only later: rot in the last write looks like a torn end, a publish
+// is refused, a checkpoint never ends, or a restart makes delayed messages
+// late.
 func (l *lateWatch) checkIdle() {
 	n := l.node
 	if !l.idle || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
@@ -50,8 +51,8 @@ func (l *lateWatch) checkIdle() {
 	}
 }
 
-// mayLackSpace reports whether the leader may take no publishes, and no TICK,
-// for the sake of this node's disk.
+// mayLackSpace reports whether the leader may be refusing publishes and TICKs
+// because this node's disk is nearly full.
 func mayLackSpace(n *simNode) bool {
 	return n.late.lacksResources() || n.disk.Free() < enoughSpace || n.w.Now.Sub(n.troubledUntil) < troubleEchoes
 }
@@ -74,7 +75,7 @@ func (l *lateWatch) onDial(r *net.Request) {
 	l.dials[r.Addr] = lastDial{conn: r.Conn}
 }
 
-// onPeerClosed begins that pause.
+// onPeerClosed starts the pause that onDial checks.
 func (l *lateWatch) onPeerClosed(conn net.ConnID) {
 	for addr, d := range l.dials { // order-free: one of them at most
 		if d.conn == conn {

@@ -25,7 +25,7 @@ type lateSub struct {
 	finish  *finishWatch // nil without FINISH
 
 	aliveAt       clock.Instant  // when its SUB, or its last HEARTBEAT with an OK, was read; by mono
-	mayBeSilent   bool           // two of those were once so far apart that it may be removed
+	mayBeSilent   bool           // two of those were once so far apart that the member may be removed
 	passedAt      clock.Instant  // when passedOver was counted last
 	narrowed      bool           // a CREDIT has set its window
 	lastPartition op.PartitionID // of the last MSG
@@ -40,7 +40,7 @@ type latePartition struct {
 	unsettled []op.Sequence // that were sent under a max_unsettled, and some that are settled
 }
 
-// pullLimits is what a PULL says about how long it waits and how much it takes.
+// pullLimits holds a PULL's limits on waiting and on size.
 type pullLimits struct {
 	sub             uint16
 	wait            clock.Duration
@@ -56,10 +56,10 @@ func (p *pullLimits) decode(payload []byte) {
 	}
 }
 
-// countMsg counts a message for the oldest PULL within whose limits it is, and
+// countMsg counts a message against the oldest PULL that has room for it, and
 // reports whether there is one. max_bytes never holds back the first message.
-// The wire does not say which PULL a MSG is for, so an excess shows only behind
-// the last of several.
+// The wire does not say which PULL a MSG answers, so an excess shows only when
+// all pending PULLs are full.
 func (c *lateConn) countMsg(m *wire.Msg) (ok, first bool) {
 	requests := c.requests.All()
 	for i := range requests {
@@ -137,7 +137,8 @@ func (l *lateWatch) checkPull(c *lateConn, q *lateRequest) {
 	l.checkPullEnds(c, q)
 }
 
-// checkPullServed checks that a PULL does not wait beside a first delivery.
+// checkPullServed checks that a PULL does not wait while a first delivery is
+// available.
 func (l *lateWatch) checkPullServed(c *lateConn, q *lateRequest) {
 	s := c.sub(q.pull.sub)
 	if s == nil || l.w.Waived(PropertyLate, "no PULL waits beside a message",
@@ -176,12 +177,12 @@ func (l *lateWatch) checkPullEnds(c *lateConn, q *lateRequest) {
 	}
 }
 
-// ifMinBytes is the excuse of a PULL that may wait for more than one message.
+// ifMinBytes waives a check for a PULL that may wait for more than one message.
 func (p *pullLimits) ifMinBytes() waiver.Reason {
 	return waiver.When(p.minBytes > 1, "min_bytes is above 1")
 }
 
-// ifReading is the excuse that a message may be on its way from the disk.
+// ifReading waives a check while a message may be on its way from the disk.
 func (l *lateWatch) ifReading() waiver.Reason { return waiver.When(l.reads > 0, "a read is under way") }
 
 // waitingPartition returns a partition of which the member can be sent a
@@ -212,14 +213,16 @@ func (l *lateWatch) maxUnsettled(v machine.View, id op.GroupID) uint64 {
 	return uint64(l.w.settings.since(scope{g.Topic, id}, op.SettingMaxUnsettled, l.knowsAt()).low)
 }
 
-// mayHoldExpired returns how many expired messages the owner has at most. They
-// count for its limits until their deliveries end (broker.md, "Retention").
+// mayHoldExpired returns the most expired messages that the owner can hold.
+// They count against its limits until their deliveries end (broker.md,
+// "Retention").
 func (l *lateWatch) mayHoldExpired(v machine.View, p *latePartition) uint32 {
 	c, _ := v.Cursor(p.group, p.partition)
 	return uint32(min(c.Expired(), uint64(l.node.process.Sessions().Explain(p.group, p.partition).Out)))
 }
 
-// cursor returns the cursor of a partition, with those messages in Handed.
+// cursor returns the cursor of a partition, with the result of mayHoldExpired
+// added to its unacked messages (Handed).
 func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView, bool) {
 	c, ok := v.Cursor(p.group, p.partition)
 	if c.Expired() > 0 {
@@ -228,14 +231,14 @@ func (l *lateWatch) cursor(v machine.View, p *latePartition) (machine.CursorView
 	return c, ok
 }
 
-// ifLacksMemory is the excuse that the groups may have so little memory that
+// ifLacksMemory waives a check if the groups may be so short of memory that
 // first deliveries come one by one.
 func (l *lateWatch) ifLacksMemory() waiver.Reason {
 	return waiver.When(l.w.knobs.groupsBytes < 1<<20, "groups have little memory")
 }
 
-// ifLacksOutput is the excuse that a message may have to wait for the output of
-// other connections.
+// ifLacksOutput waives a check if a message may have to wait until other
+// connections have written their output.
 func (l *lateWatch) ifLacksOutput() waiver.Reason {
 	return waiver.When(l.patient.Sub(l.outputAt) <= resumeMax, "output may have used up its memory")
 }
@@ -250,8 +253,8 @@ func (l *lateWatch) noteQueue(e *net.Event) {
 	}
 }
 
-// noteOutput notes a turn in which output may have used up its memory. Only
-// what is unwritten takes some, and what the turn itself sends.
+// noteOutput notes a turn in which the memory for output may have run out. Only
+// unwritten output and what the turn itself sends use that memory.
 func (l *lateWatch) noteOutput(reqs []net.Request) {
 	limit := l.w.knobs.outputBytes
 	if limit >= 16<<20 { // more than the clients of a plan leave unread
@@ -275,8 +278,8 @@ func (l *lateWatch) owns(v machine.View, s *lateSub, p *latePartition) bool {
 	return ok && o.Epoch == p.epoch && uint64(o.Member) == s.member && !o.Revoking
 }
 
-// checkRetries looks for PULLs that miss a message whose backoff or delay is
-// over for too long. The end of a delay may need a commit.
+// checkRetries looks for PULLs that still wait long after a message's backoff
+// or delay has ended. The end of a delay may need a commit.
 func (l *lateWatch) checkRetries(v machine.View) {
 	for _, c := range l.conns {
 		if c.ignored || c.requests.Len() == 0 || c.requests.First().op != wire.OpPull {
@@ -297,7 +300,8 @@ func (l *lateWatch) checkRetries(v machine.View) {
 	}
 }
 
-// waivesRetry reports whether a PULL may miss a message that is due.
+// waivesRetry reports whether a PULL is allowed to wait although a message is
+// due.
 func (l *lateWatch) waivesRetry(c *lateConn, q *lateRequest) bool {
 	return l.w.Waived(PropertyLate, "no PULL misses a retry or a delayed message",
 		l.w.model.ifBeyond(), l.w.model.IfDamage(), l.ifScarce(),
@@ -329,7 +333,7 @@ func (l *lateWatch) missesRetry(v machine.View, s *lateSub) bool {
 	return false
 }
 
-// logTime returns log time, or a little less.
+// logTime returns a close lower bound on log time.
 func (l *lateWatch) logTime(v machine.View) op.LogMillis {
 	_, _, at := v.Applied()
 	return at + op.LogMillis(l.mono.Sub(l.appliedAt).Millis())
@@ -369,14 +373,15 @@ func (l *lateWatch) checkRoundRobin(s *lateSub, p op.PartitionID, first bool) {
 	}
 }
 
-// mayBeLoading reports whether a partition may still load what its earlier
-// owners were handed. That can take several turns.
+// mayBeLoading reports whether a partition may still be loading the unacked
+// messages of its earlier owners. That can take several turns.
 func (l *lateWatch) mayBeLoading(p *latePartition) bool {
 	c, _ := l.node.process.Machine().View().Cursor(p.group, p.partition)
 	return c.Handed > 0 && p.sent+1 < c.NextFirst
 }
 
-// delayTime returns the time in which delays run, or a little less.
+// delayTime returns a close lower bound on the clock that delays use: log time
+// plus downtime.
 func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
 
 // mayBeDeferring reports whether first deliveries may wait for a Defer, or the

@@ -9,16 +9,17 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// stopWatch checks how a node stops that was asked to.
+// stopWatch checks the graceful stop of a node.
 type stopWatch struct {
 	begun  bool
 	at     clock.Instant // when it was asked to, by its own clock
 	uptime clock.Instant // the same moment in the node's uptime
-	taken  bool          // out has what was out then
+	taken  bool          // out holds the deliveries that were in flight then
 	out    []stoppedDelivery
 }
 
-// stoppedDelivery is a delivery that was out when the node was asked to stop.
+// stoppedDelivery is a delivery that was in flight when the node was asked to
+// stop.
 type stoppedDelivery struct {
 	group     op.GroupID
 	partition op.PartitionID
@@ -33,7 +34,7 @@ func (l *lateWatch) beginStop() {
 	}
 	l.stop = stopWatch{begun: true, at: l.mono, uptime: l.w.uptime()}
 	if n := l.node; n == l.w.leader && l.served && n.process.Pending() == 0 && n.deadline > l.w.Now {
-		l.noteAllOut() // nothing but the stop can charge, and this turn may close connections
+		l.noteAllOut() // only the stop could count a failed attempt, and this turn may close connections
 	}
 	l.stop.taken = l.stop.taken || l.w.clustered()
 	for _, c := range l.conns {
@@ -47,7 +48,7 @@ func (l *lateWatch) beginStop() {
 	}
 }
 
-// inTime reports whether a drain must not have given up yet.
+// inTime reports whether a stop has begun and its drain has not timed out yet.
 func (s *stopWatch) inTime(now clock.Instant) bool { return s.begun && now.Sub(s.at) < drainMax }
 
 // checkClose runs when the node closes a connection.
@@ -73,8 +74,8 @@ func (l *lateWatch) ending(_ *simNode, exit *node.Exit) {
 	}
 }
 
-// noteAllOut notes what is out, before or after the turn in which the node is
-// asked to stop.
+// noteAllOut records the deliveries in flight, before or after the turn in
+// which the node is asked to stop.
 func (l *lateWatch) noteAllOut() {
 	if !l.stop.begun || l.stop.taken {
 		return
@@ -100,8 +101,9 @@ func (l *lateWatch) noteOut(v machine.View, p *latePartition) {
 	}
 }
 
-// checkFailedAttempts runs when next begins the next term. A stop charges nobody:
-// only a NACK, or the end of a lease, can have charged what was out.
+// checkFailedAttempts runs when next begins the next term. A stop must not
+// count a failed attempt for the deliveries in flight. Only a NACK or an
+// expired lease may.
 func (l *lateWatch) checkFailedAttempts(next *simNode) {
 	out, uptime, leases := l.stop.out, l.stop.uptime, &l.w.leases
 	l.stop.out = nil

@@ -19,20 +19,22 @@ import (
 //
 //   - A request whose op is applied has its answer (lateconn.go).
 //   - No PULL waits while there is a message for it (latepull.go).
-//   - What has a limit of time ends at most lateMax behind it (lateend.go).
-//   - An idle node does what it owes without being asked (lateidle.go).
+//   - Every deadline takes effect at most lateMax late (lateend.go).
+//   - An idle node does its background work (lateidle.go).
 //   - A start waits for the disk, and for nobody else.
-//   - A stop answers what it accepted, and charges nobody (latestop.go).
+//   - A stop answers what it accepted, and counts no failed attempt
+//     (latestop.go).
 //
-// With what it knows of requests it also checks the limits of a PULL, members
-// that must stay (lateend.go) and denials of topics (lateconn.go).
+// Since it knows the requests, it also checks that a PULL's limits are kept,
+// that no live member is removed (lateend.go), and that no existing topic is
+// denied (lateconn.go).
 //
-// Limits of time that involve a client run on the patient clock. It stands
-// still while the node does not serve, stops, or gets no processor time.
-// Leases, revokes and the silence of members run on the lease clock, which also
-// stands still once ops have waited for stallFrom.
+// Time limits that involve a client use the "patient clock", which pauses while
+// the node does not serve, stops, or gets no processor time. Leases, revokes
+// and the silence of members run on the lease clock, which also pauses once ops
+// have waited for stallFrom.
 //
-// In a cluster both also stand still while the leader refuses changes. There
+// In a cluster both clocks also pause while the leader refuses changes. There
 // the disk does not tell when an op is applied, so the node is asked whether
 // any is pending. replicaWatch checks how long it takes until a node serves.
 type lateWatch struct {
@@ -62,7 +64,7 @@ type lateWatch struct {
 	slowReadAt  clock.Instant  // likewise: when they had last lasted longer than slowReads
 	outputAt    clock.Instant  // likewise: when output may last have used up its memory
 	refusedAt   clock.Instant  // likewise: when the node last served and refused changes
-	waited      clock.Duration // of the start, for nothing that the disk does
+	waited      clock.Duration // time in which the start has waited while the disk was idle
 	full        bool           // it had more frames to execute than a turn may
 	unfinished  bool           // the node asks for another turn at once: it has not done all that is due
 	idle        bool           // the disk had nothing to do at the end of the last turn
@@ -81,21 +83,21 @@ type lateWatch struct {
 	stop    stopWatch
 }
 
-// lateMax is how much later than its limit of time something may end.
+// lateMax is how long after its deadline something may end.
 const lateMax = clock.Second
 
-// stallFrom is how long ops may wait without an outcome before leases stand
-// still.
+// stallFrom is how long ops may wait without an outcome before leases pause.
 const stallFrom = clock.Second
 
-// slowReads is how long reads may go on without a break, and not excuse a late
-// PULL. The scrubber reads a little all the time.
+// slowReads is how long reads must last without a break before they waive a
+// late PULL. Shorter ones do not, because the scrubber reads a little all the
+// time.
 const slowReads = 100 * clock.Millisecond
 
 // longAgo is before every instant that matters.
 const longAgo = -clock.Instant(clock.Hour)
 
-// started begins with another incarnation.
+// started prepares for a new incarnation of the node.
 func (l *lateWatch) started(*simNode) {
 	*l = lateWatch{
 		w: l.w, node: l.node, stop: stopWatch{uptime: l.stop.uptime, out: l.stop.out},
@@ -154,7 +156,8 @@ func (l *lateWatch) beforeTurn(n *simNode, now clock.Reading) {
 	}
 }
 
-// beforeStall returns how much of the gap since the last turn is no stall.
+// beforeStall returns how much of the gap since the last turn passed before ops
+// stalled.
 func (l *lateWatch) beforeStall(gap clock.Duration) clock.Duration {
 	if !l.pending {
 		return gap
@@ -169,7 +172,8 @@ func readWaitsFor(lane disk.Lane, kind disk.Kind) bool {
 }
 
 // holdsUp reports whether the node may have to wait after an error of its disk.
-// Every start asks for names that are there or not, and goes on at once.
+// Every start probes for files that may or may not exist, and those errors
+// cause no wait.
 func (l *lateWatch) holdsUp(err disk.Errno) bool {
 	switch err {
 	case disk.OK:
@@ -185,7 +189,7 @@ func (l *lateWatch) holdsUp(err disk.Errno) bool {
 // space again, or the process a file descriptor.
 func (l *lateWatch) lacksResources() bool { return l.mono.Sub(l.scarceAt) < 5*clock.Second }
 
-// ifScarce is the excuse of lacksResources.
+// ifScarce waives a check while lacksResources is true.
 func (l *lateWatch) ifScarce() waiver.Reason {
 	return waiver.When(l.lacksResources(), "space or descriptors may be scarce")
 }
@@ -247,10 +251,9 @@ func (l *lateWatch) sample() {
 	l.checkIdle()
 }
 
-// appliedTurns says up to which turn every op that the node proposed is
-// applied. It follows from what the node writes: a batch holds all that was
-// proposed until it was closed, and the next one is closed when it is applied,
-// or later.
+// appliedTurns tracks the last turn whose proposed ops are all applied. It
+// infers that from the node's writes: a batch holds every op proposed before it
+// was closed, and the next batch is closed no sooner than this one is applied.
 type appliedTurns struct {
 	turn   int       // every op that was proposed up to this turn is applied
 	number op.Number // the last op that was applied
@@ -320,7 +323,7 @@ func (l *lateWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Reque
 }
 
 // afterEffects reads what a turn asks of the disk and of the network. A close
-// counts only now, behind the answers of the same turn.
+// is processed only here, after the answers of the same turn.
 func (l *lateWatch) afterEffects(_ *simNode, reqs []net.Request, disks []disk.Request) {
 	for i := range disks {
 		if readWaitsFor(disks[i].Lane, disks[i].Kind) {

@@ -16,12 +16,12 @@ import (
 
 // leaseWatch reads what the node sends, and checks when it delivers a message
 // again: not before the lease of the last delivery is over, or the backoff or
-// delay with which a client gave the message back. In the end check compares
-// them.
+// delay with which a client gave the message back. The method check compares
+// these times at the end of the run.
 //
-// Its instants are of the nodes' uptime (world.uptime). Log time, on which
-// the broker's due times are based, runs with it and stands still while the
-// node is down.
+// Its instants are of the nodes' uptime (world.uptime). Log time, on which the
+// broker's due times are based, advances with it and pauses while the node is
+// down.
 type leaseWatch struct {
 	blindCheck
 	w *world
@@ -32,11 +32,13 @@ type leaseWatch struct {
 
 	givenBack map[uint64]giveBack // retries and releases, by delivery
 	renewed   map[uint64]clock.Instant
-	// released says when a library sent a release, in world time. The history
-	// has one of its own accord only from the answer on.
+	// released says when a library sent a release, in world time. If the
+	// library released a delivery on its own, the history records only the time
+	// of the answer.
 	released map[uint64]clock.Instant
-	// working has the deliveries to clients that announce MARKS_WORK. It is
-	// true for those that the client said it works on, whatever the answer was.
+	// working has the deliveries to clients that announce MARKS_WORK. The value
+	// is true once the client has said that it works on the delivery, whatever
+	// the broker answered.
 	working map[uint64]bool
 	revokes []openRevoke
 	resumes resumeWatch
@@ -104,7 +106,7 @@ func (l *leaseWatch) observeMsg(n *simNode, conn net.ConnID, payload []byte) {
 		return
 	}
 	if l.w.queues.topics[op.TopicID(m.TopicID)] != nil {
-		return // applications judge their consumers
+		return // applications check their own consumers
 	}
 	l.sent[m.DeliveryID] = sending{uptime: l.w.uptime(), term: n.term, at: l.w.Now, lease: l.w.settings.shortestLease()}
 	k := ownedMessage{m.TopicID, m.Partition, m.OwnershipEpoch, m.Sequence, n.term, conn, m.SubscriptionID}
@@ -149,9 +151,9 @@ func (l *leaseWatch) LeaseOf(delivery uint64) (sentAt clock.Instant, lease clock
 }
 
 // openRevoke is a partition that its owner was asked to give up and still owns,
-// with the deliveries that were under their lease then. None of them may be
-// charged until the partition has gone, unless the owner gives it back as
-// failed (broker.md, "Delivery").
+// with the deliveries whose leases were running then. Until the partition has
+// moved, none of them may count as a failed attempt, unless the owner nacks it
+// as failed (broker.md, "Delivery").
 type openRevoke struct {
 	group      op.GroupID
 	partition  op.PartitionID
@@ -159,7 +161,7 @@ type openRevoke struct {
 	deliveries []countedDelivery
 }
 
-// countedDelivery is a delivery, with how often its message was charged.
+// countedDelivery is a delivery, with its message's count of failed attempts.
 type countedDelivery struct {
 	sequence op.Sequence
 	delivery op.DeliveryID
@@ -191,8 +193,8 @@ func (l *leaseWatch) leased(delivery uint64) bool {
 	return ok && s.term == l.w.leader.term && l.w.uptime().Sub(s.uptime) < s.lease-stage.Rounding
 }
 
-// checkRevokes looks for deliveries that were charged while their partition is
-// being revoked.
+// checkRevokes looks for deliveries that were counted as failed while their
+// partition is being revoked.
 func (l *leaseWatch) checkRevokes(v machine.View) {
 	l.revokes = slices.DeleteFunc(l.revokes, func(r openRevoke) bool {
 		o, ok := v.Owner(r.group, r.partition)
@@ -249,8 +251,8 @@ func (l *leaseWatch) fail(property string, at clock.Instant, format string, args
 	l.w.Findings = append(l.w.Findings, checker.Finding{Property: property, At: checker.Time(at), What: fmt.Sprintf(format, args...)})
 }
 
-// backoff is the shortest wait of a message that was charged n times, the last
-// time for a delivery and before an instant.
+// backoff returns the shortest wait of a message after n failed attempts, of
+// which the last was the given delivery and failed before the given instant.
 func (l *leaseWatch) backoff(n int, delivery uint64, before clock.Instant) clock.Duration {
 	s := l.sent[delivery]
 	limit := l.w.settings.during(s.scope, op.SettingBackoffMax, s.at, before).low
@@ -352,13 +354,13 @@ type ownership struct {
 	epoch     uint64
 }
 
-// markUncharged marks the deliveries that cost no attempt, because their owner
-// vanished while they were out. A vanished owner is charged for the deliveries
-// that it said it works on. One that does not say so is charged for its oldest
-// delivery (broker.md, "A member that vanishes").
+// markUncharged marks the deliveries that count as no failed attempt, because
+// their owner vanished while they were in flight. Of a vanished owner's
+// deliveries, those fail that it said it works on. If it does not mark its
+// work, its oldest delivery fails (broker.md, "A member that vanishes").
 func (l *leaseWatch) markUncharged(h *checker.History, settled map[uint64]checker.Time) {
 	out := l.outWhenOwnerVanished(h, settled)
-	oldest := map[ownership]uint64{} // the delivery that an owner may be charged for without a mark
+	oldest := map[ownership]uint64{} // the delivery that may fail if the owner marks no work
 	for _, i := range out {
 		d := &h.Deliveries[i]
 		if _, marks := l.working[d.DeliveryID]; marks && d.Attempt > 1 {
@@ -380,9 +382,9 @@ func (l *leaseWatch) markUncharged(h *checker.History, settled map[uint64]checke
 	}
 }
 
-// outWhenOwnerVanished returns the deliveries that were out when their owner
-// vanished, by their index in the history: no client had asked to settle them,
-// and the next owner got the message before the lease can have ended.
+// outWhenOwnerVanished returns the deliveries that were in flight when their
+// owner vanished, by their index in the history: no client had asked to settle
+// them, and the next owner got the message before the lease can have ended.
 func (l *leaseWatch) outWhenOwnerVanished(h *checker.History, settled map[uint64]checker.Time) (out []int) {
 	byID := make([]int, len(h.Deliveries))
 	for i := range byID {
@@ -401,9 +403,9 @@ func (l *leaseWatch) outWhenOwnerVanished(h *checker.History, settled map[uint64
 	return out
 }
 
-// wasOut reports whether delivery d was out when its owner vanished; next is
-// the next delivery of the message. After a crash of the node between them the
-// node's counters may not know of d.
+// wasOut reports whether delivery d was in flight when its owner vanished; next
+// is the next delivery of the message. After a crash of the node between them
+// the node's counters may not know of d.
 func (l *leaseWatch) wasOut(d, next *checker.Delivery, settled map[uint64]checker.Time) bool {
 	_, asked := settled[d.DeliveryID]
 	before, after := l.sent[d.DeliveryID], l.sent[next.DeliveryID]

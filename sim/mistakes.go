@@ -14,7 +14,7 @@ import (
 
 // injectSwapDirs starts the node and the next one with each other's disks for a
 // while. Both must refuse them. It does nothing unless both disks are intact
-// and say whose they are.
+// and record their node's id.
 func injectSwapDirs(n *simNode, e *plan.Event) {
 	w := n.w
 	other := w.nodes[int(n.id)%len(w.nodes)]
@@ -37,7 +37,7 @@ func injectSwapDirs(n *simNode, e *plan.Event) {
 	w.After(e.Lasts(), swap)
 }
 
-// twinSlot is the slot of the twin, behind those of the nodes.
+// twinSlot is the slot of the twin machine, after those of the nodes.
 const twinSlot = replica.NodesMax
 
 // twin is a fourth machine that runs with the id of one of the nodes. Nobody
@@ -47,8 +47,8 @@ type twin struct {
 	node *simNode
 }
 
-// injectOldCopy copies the node's disk. When the event has lasted, the node
-// dies and starts from that copy.
+// injectOldCopy copies the node's disk. When the event's duration is over, the
+// node is killed and restarts from that copy.
 func injectOldCopy(n *simNode, e *plan.Event) {
 	w, original, old := n.w, n.disk, n.disk.Clone()
 	old.Crash(simdisk.Kill)

@@ -78,7 +78,7 @@ func (n *simNode) config() node.Config {
 	}
 	n.configureLimits(&c)
 	c.NewClusterID = w.ClusterID
-	c.NewClusterID[0] += byte(n.id - 1) // that of the first node counts
+	c.NewClusterID[0] += byte(n.id - 1) // the cluster adopts the first node's id
 	if w.clustered() {
 		c.Secret = []byte("between nodes")
 		n.rand.Fill(c.Random[:])
@@ -100,7 +100,8 @@ func (n *simNode) configureLimits(c *node.Config) {
 }
 
 // widenWindows restarts a node that has little memory for dedup windows, as an
-// operator would who raises it. Otherwise producers could never finish.
+// operator would after raising the limit. Otherwise producers could never
+// finish.
 func (n *simNode) widenWindows() {
 	if n.w.Plan.Knob("window_bytes") != 0 && n.process != nil {
 		n.trouble(drainMax)
@@ -117,8 +118,8 @@ func pollMaxWait(d clock.Duration) clock.Duration {
 	return d
 }
 
-// segmentBytes returns the node's segment_max_bytes. In a cluster each has
-// another one.
+// segmentBytes returns the node's segment_max_bytes. It differs between the
+// nodes of a cluster.
 func (n *simNode) segmentBytes() int64 {
 	return n.w.Plan.Knob("segment_bytes") + int64(n.id-1)*3000
 }

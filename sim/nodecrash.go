@@ -23,7 +23,7 @@ type crash struct {
 	why     string
 }
 
-// crashPlan has the crashes that wait for something.
+// crashPlan holds the crashes that wait for a trigger.
 type crashPlan struct {
 	midTurn *crash // after a part of the next turn's effects
 
@@ -31,8 +31,8 @@ type crashPlan struct {
 	triggered bool         // it has done it: the crash follows in the same instant
 	onTrigger crash
 
-	// afterFailure becomes the trigger of a power loss when the node has ended
-	// over a failed request.
+	// afterFailure becomes the trigger of a power loss once the node has exited
+	// because of a failed request.
 	afterFailure *diskTrigger
 
 	countdowns []countdown
@@ -41,8 +41,8 @@ type crashPlan struct {
 	last       crash // they are like this one
 }
 
-// diskTrigger is something that the node does to the disk, by the word that
-// plans have for it.
+// diskTrigger is a disk operation of the node that triggers a crash. Plans name
+// it by a word.
 type diskTrigger struct{ word, what, prefix string }
 
 var diskTriggers = []diskTrigger{
@@ -80,7 +80,7 @@ type stateAtCrash struct {
 	applied   op.Number
 	digest    [16]byte
 	vouched   op.Number // up to here the journal cannot be mistaken for torn
-	recovered op.Number // the least that later incarnations recovered, until one serves
+	recovered op.Number // the fewest ops that later incarnations recovered, until one serves
 }
 
 func injectCrash(n *simNode, e *plan.Event) {
@@ -239,18 +239,17 @@ func (n *simNode) stop(down clock.Duration) {
 	n.queries = append(n.queries, node.Input{Kind: node.InputStop})
 }
 
-// onForeignDirRefused is a supervisor that starts the node again and again.
+// onForeignDirRefused plays a supervisor that keeps restarting the node.
 func (n *simNode) onForeignDirRefused(e *node.Exit) {
 	n.w.Coverage.Reach("sim.foreign_dir_refused")
 	n.endIncarnation(crash{kind: simdisk.Kill, down: 500 * clock.Millisecond, why: "exit: " + e.Reason})
 }
 
-// countdown is a crash that waits for a number of effects on the disk. It comes
-// just before the last of them. By then the node has made all promises that
-// rest on the effects before.
+// countdown is a crash that happens just before the nth effect on the disk. By
+// then the node has made every promise that depends on the earlier effects.
 type countdown struct {
 	crash
-	window      string // in which effects count
+	window      string // only effects in this window are counted
 	left, again int64
 	second      bool
 }

@@ -78,8 +78,9 @@ func (f offlineFile) ReadAt(b []byte, offset int64) (int, error) {
 
 // compareSegments checks that the stopped nodes have the same segments, byte
 // for byte. Only the last one of a partition may be shorter than another
-// node's: the rest is in the checkpoint or in the journal. So may one that was
-// cut before it was written to its end, and waits for its removal.
+// node's: the rest is in the checkpoint or in the journal. So may a segment
+// that retention trimmed before it was fully written, and that waits to be
+// removed.
 func compareSegments(w *world) {
 	if !w.clustered() || w.Stopped {
 		return

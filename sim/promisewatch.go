@@ -15,7 +15,8 @@ import (
 
 // promiseWatch reads what the nodes of a cluster send to each other, and checks
 // the rules of cluster.md that keep acknowledged data. A broken rule loses data
-// only when several faults meet. Here it shows at once.
+// only when several faults meet. This check reports the broken rule at once,
+// without waiting for a loss.
 type promiseWatch struct {
 	blindCheck
 	w      *world
@@ -34,22 +35,23 @@ type watchedEpoch struct {
 	last       op.Number
 	voted, led bool
 	everywhere op.Number // the most that the leader has said both followers have
-	// By place: the node has said that it has less, or that it is a learner.
+	// By replica index: the node has said that it has fewer entries, or that it
+	// is a learner.
 	lost, learner [replica.NodesMax]bool
 }
 
 // promiser is what one node has promised.
 type promiser struct {
 	durable format.Superblock // as it was read last
-	epoch   op.Epoch          // the highest in which another node may count on it
+	epoch   op.Epoch          // the highest epoch in which another node may rely on it
 	flushed op.Number         // what it has reported in that epoch
-	owes    op.Number         // what it knew to be committed, or what was when its disk was wiped
+	owes    op.Number         // the last entry that it knew to be committed, or that was when its disk was wiped
 
 	// Since its process began:
 	learns  bool // it was a learner after its last turn
 	ready   bool // it has recovered once
 	running bool // it had recovered after its last turn
-	met     uint // bit set of the places that have sent it a message
+	met     uint // bit set of the replica indexes that have sent it a message
 	hears   heardLeader
 }
 
@@ -160,7 +162,7 @@ func (p *promiseWatch) checkAppend(n *simNode, m *replica.Message, e *watchedEpo
 		e.led = true
 		p.won++
 	}
-	if m.Everywhere > e.last { // or it is the word of an earlier leader
+	if m.Everywhere > e.last { // otherwise an earlier leader may have said so
 		e.everywhere = max(e.everywhere, m.Everywhere)
 	}
 	if m.Learner && p.nodes[m.To].hears.hasToldLearner(m) {
@@ -182,7 +184,7 @@ func (p *promiseWatch) checkLearner(n *simNode) {
 	v.learns, v.ready = n.process.Ready() && !votes, v.ready || n.process.Ready()
 }
 
-// checkVoter checks a vote or a flush that counts.
+// checkVoter checks a vote, or a reported flush, that counts towards a quorum.
 func (p *promiseWatch) checkVoter(n *simNode, m *replica.Message) {
 	p.checkSaved(n, m)
 	v := &p.nodes[n.slot]
@@ -201,8 +203,8 @@ func (p *promiseWatch) checkVoter(n *simNode, m *replica.Message) {
 	v.flushed, v.owes = max(v.flushed, m.Prev.Number), max(v.owes, m.Commit.Number)
 }
 
-// checkSaved checks that no power loss can take back what a message says of its
-// sender.
+// checkSaved checks that what a message claims about its sender would survive a
+// power loss.
 func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 	s := &p.nodes[n.slot].durable
 	saved := func() bool { return s.Promised >= m.Epoch && s.Learner == m.Learner }
@@ -215,7 +217,8 @@ func (p *promiseWatch) checkSaved(n *simNode, m *replica.Message) {
 }
 
 // checkRecovered reads the promise of a node that begins or ends a recovery in
-// this turn. It must not fall, though the files may be those of another node.
+// this turn. The promised epoch must not decrease, even if the files may be
+// those of another node.
 func (p *promiseWatch) checkRecovered(n *simNode) {
 	v, ready := &p.nodes[n.slot], n.process.Ready()
 	if ready != v.running && n.slot != twinSlot && !p.waived(n, "a recovery keeps the promise") {
@@ -229,7 +232,7 @@ func (p *promiseWatch) checkRecovered(n *simNode) {
 	}
 }
 
-// started forgets what held for the process before.
+// started forgets the state of the previous process.
 func (p *promiseWatch) started(n *simNode) {
 	v := &p.nodes[n.slot]
 	v.learns, v.ready, v.running, v.met, v.hears = false, false, false, 0, heardLeader{}

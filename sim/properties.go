@@ -19,13 +19,13 @@ const (
 	PropertyDurable      = "durable"                  // something was acknowledged before it was durable
 	PropertyReplay       = "replay"                   // a restarted node came back to another state
 	PropertyOffline      = "offline"                  // the files of the stopped node do not verify
-	PropertyAvailability = actor.PropertyAvailability // the node ended or refused without a fault that excuses it
+	PropertyAvailability = actor.PropertyAvailability // the node exited or refused to run, and no fault explains it
 	PropertyLiveness     = actor.PropertyLiveness     // clients or groups did not finish in time after the fault phase
 	PropertyLate         = "late"                     // the node answered, delivered or ended something too late
-	PropertyStop         = "stop"                     // a stop left something unanswered, or charged a delivery
+	PropertyStop         = "stop"                     // a stop left something unanswered, or counted a failed attempt
 	PropertyLeak         = "leak"                     // connections are left after their clients have gone
 
-	PropertyLeaseCharge     = "charge-per-lease"           // a delivery was charged twice, without a cause, or not at all
+	PropertyLeaseCharge     = "charge-per-lease"           // a failed attempt was counted twice, without cause, or not at all
 	PropertyMoves           = "fewest-moves"               // a change of members moved too many partitions, or left unequal shares
 	PropertyNumbers         = "admin-numbers"              // depth, lag, stats or explain differ from the model
 	PropertyStrictOrder     = actor.PropertyStrictOrder    // the client library let a message overtake under StrictOrder
@@ -35,7 +35,7 @@ const (
 	PropertyCreditKept      = actor.PropertyCreditKept     // a balance fell without a MSG, or a window by a refused CREDIT
 	PropertyCreditReturned  = actor.PropertyCreditReturned // the client library kept the credit of a message that it had settled
 	PropertyStaleDenial     = "stale-denial"               // a node denied a topic that existed from the question to the answer
-	PropertyIdle            = "idle-work"                  // a node did not record what is durable, go on with a checkpoint, keep log time, or dial a peer again
+	PropertyIdle            = "idle-work"                  // a node did not record what is durable, continue a checkpoint, keep log time, or redial a peer
 	PropertyMemberKept      = "member-kept"                // a member was removed though its HEARTBEATs came in time
 	PropertyRoundRobin      = "round-robin"                // a partition waited while PULL after PULL brought only another one
 	PropertyRenewal         = actor.PropertyRenewal        // the client library did not renew the lease of a running handler
@@ -43,7 +43,7 @@ const (
 	PropertyMoveWaits       = "move-waits"                 // a partition was taken from a member with FINISH that renewed a lease in it
 	PropertyResumed         = actor.PropertyResumed        // a member that resumed in time lost a delivery, or others waited needlessly
 	PropertyAssignmentEpoch = "assignment-epoch"           // the owners of a group changed under the same epoch
-	PropertyDueTime         = "due-time"                   // a charge or a release made a message due at another time than its backoff says
+	PropertyDueTime         = "due-time"                   // a failed attempt or a release set a due time that does not match the backoff
 	PropertyLeftover        = "leftover"                   // the directory of a deleted topic stays
 
 	PropertyDeadline      = "lease-deadline"         // a lease of a shared group expired before its deadline
@@ -53,24 +53,24 @@ const (
 	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id
 	PropertyWorkerIdle    = actor.PropertyWorkerIdle // a worker was told that it is idle beside a job, or twice
 	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
-	PropertyHandlers      = actor.PropertyHandlers   // it broke one for the handlers of consumers and workers
+	PropertyHandlers      = actor.PropertyHandlers   // the client library broke a guarantee for handlers
 
 	PropertyRetention = "retention" // something was removed that had to stay
-	PropertySpace     = "space"     // what retention may remove stays
+	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays
 
-	PropertyAgreement  = "agreement"   // two nodes applied different entries, or made different states of the same
+	PropertyAgreement  = "agreement"   // two nodes applied different entries, or derived different states from the same ones
 	PropertyPromise    = "promise"     // a node voted, led or committed against a rule of replication
 	PropertySameFiles  = "same-files"  // the segments of two nodes differ
-	PropertyRepair     = "repair"      // a node keeps damage that another one could mend
+	PropertyRepair     = "repair"      // a node keeps damage that another one could repair
 	PropertyOneLeader  = "one-leader"  // an epoch was served twice
 	PropertyLeaderHint = "leader-hint" // a node that does not lead told a client that it does
 	PropertyPreVote    = "pre-vote"    // a follower that hears its leader would vote for another node
 	PropertyHandover   = "handover"    // a handover was given up before its time
-	PropertyFailover   = "failover"    // a majority was well for long, and no node of it served
+	PropertyFailover   = "failover"    // a majority was healthy for long, and none of its nodes served
 
 	PropertySlowLeader   = "slow-leader"   // a leader stayed though its disk was much slower than those of both followers
-	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were well
+	PropertyStableLeader = "stable-leader" // a node campaigned against a leader while all nodes were healthy
 
 	PropertyProtocol      = actor.PropertyProtocol      // a client was sent something that the protocol does not allow
 	PropertyRights        = actor.PropertyRights        // a user got an answer that its rights, tokens and quota do not explain
@@ -78,7 +78,7 @@ const (
 	PropertyHeaders       = actor.PropertyHeaders       // headers or the text of a NACK did not arrive as they were sent
 	PropertyLease         = "lease"                     // a message was delivered again before its lease was over
 	PropertyBackoff       = actor.PropertyBackoff       // a message was delivered again before its backoff or delay was over
-	PropertySettings      = "settings"                  // the node went by another setting than an operator has made
+	PropertySettings      = "settings"                  // the node used another setting than the operator had set
 	PropertyHandledOnce   = actor.PropertyHandledOnce   // the client library handed out a message again that was done
 	PropertyTopicReplaced = actor.PropertyTopicReplaced // a client did not survive that its topic was deleted and created again
 	PropertyStaleTopicID  = actor.PropertyStaleTopicID  // a message for a deleted topic was stored in the next one with its id

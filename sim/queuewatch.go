@@ -13,7 +13,7 @@ import (
 
 // queueWatch follows the ops about the plan's queues, from the first op of the
 // log to the last. It keeps a model of each shared group (jobmodel.go), and
-// writes down what the queues have and what their groups have given up.
+// records the queues' contents and the jobs that their groups have dropped.
 type queueWatch struct {
 	blindCheck
 	w      *world
@@ -31,7 +31,8 @@ type queueTopic struct {
 	messages [][]queueMessage // by partition, beside Queue.Records
 }
 
-// queueMessage is what order and readiness depend on.
+// queueMessage holds the fields of a message that decide its order and
+// readiness.
 type queueMessage struct {
 	key string
 	due op.LogMillis // plus downtime; 0 without a delay
@@ -90,7 +91,8 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 }
 
 // pause follows a Pause op. An epoch may pause leases for no longer than it has
-// lasted. Otherwise each change of the leader would keep an abandoned job back.
+// lasted. Otherwise every leader change would delay the redelivery of an
+// abandoned job.
 func (q *queueWatch) pause(now, span op.LogMillis) {
 	q.pausedTo += span - 1 // the span is rounded up
 	if q.pausedTo > now+op.LogMillis(lateMax.Millis()) {
@@ -101,8 +103,9 @@ func (q *queueWatch) pause(now, span op.LogMillis) {
 	}
 }
 
-// allowMoved tells the history of a job that reaches another queue when the
-// model has stopped. Its outcome is unknown, because the log may go back.
+// allowMoved records in the history a job that moves to another queue after the
+// model has stopped. Its outcome is unknown, because the log may be rolled
+// back.
 func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
 	if t := q.topics[res.Append.Topic]; res.Append.Present && t != nil && o.Kind != op.KindPublish {
 		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
@@ -118,8 +121,8 @@ func (q *queueWatch) addTopic(name string, id op.TopicID) {
 	}
 }
 
-// addGroup begins to follow a group, unless it is known. What retention has
-// taken before is lost to it.
+// addGroup begins to follow a group, unless it is known. The group never gets
+// what retention has already removed.
 func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
 	view, _ := v.Group(id)
 	t := q.topics[view.Topic]
@@ -168,7 +171,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 		}
 	}
 	if record.Moved {
-		// For the history the broker is the client that has published it.
+		// The history records the move as a publish by the broker.
 		q.w.Rec.Jobs.Enqueues = append(q.w.Rec.Jobs.Enqueues, checker.Enqueue{
 			Topic: t.Name, Payload: record.Payload, Key: message.key, Return: checker.Time(q.w.Now),
 			Outcome: checker.OK, Partition: uint16(p), Sequence: uint64(res.Append.Sequence), Copy: true,
@@ -207,8 +210,8 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	}
 }
 
-// checkMove checks that a job leaves its queue, and arrives as it was published
-// where it came from, or where an operator has sent it.
+// checkMove checks that a job leaves its queue and arrives unchanged, in the
+// queue that it came from or in the one that an operator chose.
 func (q *queueWatch) checkMove(v machine.View, g *queueGroup, o *op.Op, a *machine.Append) {
 	q.w.Coverage.Reach("sim.job_moved")
 	model, i, to := g.models[o.Partition], int(o.Sequence)-1, q.topics[a.Topic]

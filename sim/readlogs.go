@@ -36,8 +36,7 @@ func (w *world) readLogs() bool {
 	return true
 }
 
-// readTopic reads the partitions of a topic, or of the twin that has its dead
-// letters.
+// readTopic reads the partitions of a topic, or of its dead-letter topic.
 func (w *world) readTopic(name string, id uint16, partitions int, isDLQ bool) bool {
 	first := len(w.Rec.History.Logs)
 	v := w.leader.process.Machine().View()

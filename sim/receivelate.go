@@ -7,12 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// searchEvery is how often a node that applies nothing is searched for what is
-// late.
+// searchEvery is how often the search for late work runs while a node applies
+// no ops.
 const searchEvery = 200 * clock.Millisecond
 
-// afterTurn looks at a leader that has nothing under way. Then no receive may
-// wait beside a ready job, and no lease may be over for long.
+// afterTurn checks a leader that has no work in progress. Then no receive may
+// wait while a job is ready, and no lease may be long overdue.
 func (r *receiveWatch) afterTurn(n *simNode) {
 	l := &n.late
 	if n != r.w.leader || !l.served || l.unfinished || l.stop.begun || n.process.Pending() > 0 {
@@ -32,9 +32,9 @@ func (r *receiveWatch) afterTurn(n *simNode) {
 	}
 }
 
-// readyFor returns a job that a receive could have, and the count of its
-// group's changes. Without such a job its sequence is 0. One that has become
-// due since the last op counts after lateMax.
+// readyFor returns a job that a receive could get, and the count of its group's
+// changes. The job's sequence is 0 if there is none. A job that became due
+// after the last op is only returned once lateMax has passed.
 func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	asked := &r.w.Rec.Jobs.Receives[x.index]
 	g := r.w.queues.sharedGroup(r.n, asked.Topic, asked.Group)
@@ -54,7 +54,7 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	return checker.Job{}, g.changes
 }
 
-// ifHeldBack returns the reasons for which a job may be ready and not be dealt.
+// ifHeldBack returns the reasons why a ready job may not be dispatched.
 func (r *receiveWatch) ifHeldBack() []waiver.Reason {
 	l := &r.n.late
 	return []waiver.Reason{
@@ -87,9 +87,9 @@ func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	}
 }
 
-// onHeldBack is called when checkEmptyEnd has let a receive end beside a ready
-// job. A worker cannot know better than the broker, so for it the jobs of that
-// group are ready only from now on.
+// onHeldBack runs when checkEmptyEnd has allowed a receive to end empty
+// although a job was ready. A worker cannot know better than the broker, so the
+// checks of workers treat that group's jobs as ready only from now on.
 func (r *receiveWatch) onHeldBack(x *openReceive) {
 	since := r.w.Queue(x.ready.Topic).ReadySince
 	for job := range since { // order-free: each on its own

@@ -16,8 +16,8 @@ import (
 )
 
 // receiveWatch writes the history of the plan's queues, from the frames that a
-// node reads and sends. That is the view of a client without a network between
-// them: it covers every kind of client, and its intervals are the shortest.
+// node reads and sends. That is what a client would see without network delay.
+// It covers every kind of client, and gives the tightest intervals.
 //
 // It also checks what the protocol says of a receive, and that none waits for
 // too long (receivelate.go).
@@ -35,7 +35,7 @@ type receiveWatch struct {
 type jobConn struct {
 	id       net.ConnID
 	reader   wire.FrameReader
-	broken   bool // it has sent what is no frame
+	broken   bool // it has sent a malformed frame
 	requests queue.FIFO[jobRequest]
 	receives []*openReceive // oldest first
 }
@@ -154,7 +154,7 @@ func leaseOf(q *stage.Queue, asked uint32) checker.Time {
 	return millis(asked)
 }
 
-// A retry id never matches another kind of id, so the history has it behind a
+// A retry id never matches another kind of id, so the history stores it with a
 // prefix. Its window is that of queues.md.
 const (
 	retryIDPrefix = "retry "
@@ -271,8 +271,8 @@ func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
 	}
 }
 
-// checkRetryID checks that max_message_ids does not hold a retry id back. Other
-// limits refuse with the same code, so the text decides.
+// checkRetryID checks that max_message_ids does not refuse a publish with a
+// retry id. Other limits refuse with the same code, so the text decides.
 func (r *receiveWatch) checkRetryID(e *checker.Enqueue, refusal string) {
 	if e.Deduplicated {
 		r.w.Coverage.Reach("sim.retry_id_deduplicated")
@@ -319,7 +319,7 @@ func (r *receiveWatch) onEnd(c *jobConn, m *wire.ReceiveEnd) {
 	}
 	c.receives = slices.DeleteFunc(c.receives, func(o *openReceive) bool { return o == x })
 	if m.Code != wire.CodeOK {
-		return // its round may still be committed
+		return // its dispatch batch may still be committed
 	}
 	r.w.Rec.Jobs.Receives[x.index].Return = checker.Time(r.w.Now)
 	if x.brought == 0 && !x.ending && x.ready.Sequence != 0 {

@@ -16,11 +16,11 @@ import (
 
 // replicaWatch checks the nodes of a cluster against each other:
 //
-//   - All nodes apply the same entries, and make the same state of them.
+//   - All nodes apply the same entries, and derive the same state from them.
 //   - An entry is durable on a majority of the disks before any node applies it.
 //   - No epoch is served twice, and only a node that leads says so.
-//   - While a majority is well, the cluster is not long without a leader that
-//     commits. How long follows from the speed of disks and links.
+//   - While a majority is healthy, the cluster soon has a leader that commits.
+//     The time limit follows from the speed of disks and links.
 //   - A leader that hears no other node for a lease refuses changes.
 //   - In the end every node votes, has applied everything and makes checkpoints.
 //
@@ -64,13 +64,13 @@ const (
 	// digestEvery is the distance between the entries at which states are
 	// compared.
 	digestEvery = 256
-	// failoverMax is how long a majority that is well may be without a leader:
-	// three leases on the slowest clock of random plans.
+	// failoverMax is how long a healthy majority may be without a leader: three
+	// leases on the slowest clock of random plans.
 	failoverMax = 18 * clock.Second
-	// unheardMax is a leader's lease, and a second for being late.
+	// unheardMax is a leader's lease, plus a second of slack.
 	unheardMax = leaderLease + clock.Second
 	// troubleEchoes is how long a node may be out of reach after a fault: the
-	// network sends again with growing pauses.
+	// network retransmits with a growing backoff.
 	troubleEchoes = 6 * clock.Second
 	convergeMax   = 2 * clock.Minute
 )
@@ -150,9 +150,9 @@ func (r *replicaWatch) checkApplied(n *simNode, number op.Number, hash op.Hash) 
 	}
 }
 
-// waiveLoss ends the run as held if committed entries may be lost: the disk of
-// one node has lost data without a trace, and the other node that has them was
-// out of reach for as long as a restarted node waits.
+// waiveLoss ends the run as passed if committed entries may be lost: one node's
+// disk has lost data without a trace, and the other node that has the entries
+// was unreachable for as long as a restarted node waits.
 func (r *replicaWatch) waiveLoss() bool {
 	w, last := r.w, r.log[len(r.log)-1]
 	away := slices.ContainsFunc(w.nodes, func(n *simNode) bool {
@@ -167,8 +167,8 @@ func (r *replicaWatch) waiveLoss() bool {
 	return true
 }
 
-// noteReach notes which nodes cannot be heard. A node that has one link left
-// can: every majority without it has a node that it answers.
+// noteReach notes which nodes are unreachable. A node with one working link is
+// reachable: every majority without it includes a node that it answers.
 func (r *replicaWatch) noteReach() {
 	w := r.w
 	for _, n := range w.nodes {
@@ -191,7 +191,7 @@ func (r *replicaWatch) checkState(n *simNode) {
 	m := n.process.Machine()
 	applied, _, _ := m.View().Applied()
 	if applied != n.process.Applied() || !n.process.Ready() {
-		return // it is between two ops of an entry, or loads its state
+		return // it is between two ops of an entry, or is loading its state
 	}
 	digest := m.Digest()
 	if first, ok := r.digests[applied]; ok && first != digest {
@@ -219,8 +219,9 @@ func (r *replicaWatch) checkFailover(n *simNode) {
 	}
 }
 
-// checkLease notices a leader that takes changes though no byte of a peer has
-// come for long. After a pause it may need a few turns to see that.
+// checkLease reports a leader that accepts changes although it has heard
+// nothing from its peers for long. After a pause it may need a few turns to
+// notice that.
 func (r *replicaWatch) checkLease(n *simNode) {
 	seen, now := &r.nodes[n.slot], n.clock.Read().Mono
 	heard := slices.ContainsFunc(n.events, func(e net.Event) bool { return e.Plane != net.PlaneClient && len(e.Data) > 0 })

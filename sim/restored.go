@@ -19,8 +19,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// restored is a disk without faults that gets the files of a backup, and a
-// single node on it. They have a time of their own: the world stands still.
+// restored is a fault-free disk that receives the files of a backup, and a
+// single node that runs on it. They have their own clock, and the world is
+// paused meanwhile.
 type restored struct {
 	of      *backupRun
 	disk    *simdisk.Disk
@@ -29,7 +30,7 @@ type restored struct {
 	out     node.Effects
 }
 
-// logPosition is the place of a message in a log.
+// logPosition is the position of a message in a log.
 type logPosition struct {
 	partition checker.Partition
 	sequence  uint64
@@ -81,7 +82,8 @@ func (r *restored) start() (err error) {
 	return r.until(r.process.Following)
 }
 
-// until gives the node turns, the first one with inputs.
+// until runs turns of the node until done reports true. The first turn gets the
+// inputs.
 func (r *restored) until(done func() bool, in ...node.Input) error {
 	for end := r.now.Mono.Add(readMax); r.now.Mono < end; in = in[:0] {
 		r.disk.Advance(r.now.Mono)

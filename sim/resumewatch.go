@@ -12,9 +12,11 @@ import (
 // resumeWatch follows the owners of groups that have had a resumable member,
 // through the committed log (broker.md, "Members that resume"):
 //
-//   - EpochStart leaves its partitions to a resumable member, and to no other.
-//   - A partition with a delivery out stays with it for the whole grace.
-//   - A partition without unsettled deliveries does not outlast the hold.
+//   - At EpochStart a resumable member keeps its partitions, and no other
+//     member does.
+//   - It keeps a partition with a delivery in flight for the whole grace
+//     period.
+//   - It loses a partition without unsettled deliveries when the hold ends.
 //
 // The client library's watch checks that a resumed delivery does not come
 // again, and lateWatch that the grace ends.
@@ -26,14 +28,14 @@ type resumeWatch struct {
 	resumable map[op.MemberID]bool
 	owners    map[op.GroupID][]machine.OwnerView
 	// resumed says for a delivery in which leader epoch its owner last resumed
-	// while it was out.
+	// while it was in flight.
 	resumed map[uint64]op.Epoch
 }
 
 // graceMillis is how long a member may resume.
 const graceMillis = 10_000
 
-// isNew reports whether no node has applied the op before that n has applied.
+// isNew reports whether n is the first node to apply the op.
 func (r *resumeWatch) isNew(n *simNode, h *op.Header) bool {
 	at := &r.positions[n.slot]
 	at.index++
@@ -54,7 +56,7 @@ func newResumeWatch() resumeWatch {
 	}
 }
 
-// started begins the node's count of ops anew: it may replay some.
+// started resets the node's count of ops, because it may replay some.
 func (l *leaseWatch) started(n *simNode) { l.resumes.positions[n.slot] = appliedPosition{} }
 
 // opApplied follows the ops that change owners.
@@ -129,8 +131,8 @@ func (r *resumeWatch) judge(w *world, v machine.View, h *op.Header, o *op.Op, c 
 	}
 }
 
-// deliveriesOut returns the deliveries that were out before the op. Under a new
-// ownership epoch these are due without a time.
+// deliveriesOut returns the deliveries that were in flight before the op. Under
+// a new ownership epoch these are due at once, and have no due time.
 func (c *ownerChange) deliveriesOut(v machine.View) (ids []uint64) {
 	for d, ok := v.NextDelivery(c.group, c.partition, 0); ok; d, ok = v.NextDelivery(c.group, c.partition, d.Sequence) {
 		isOut := d.State == machine.DeliveryOut || d.State == machine.DeliveryWaiting && d.Due == 0
@@ -141,8 +143,8 @@ func (c *ownerChange) deliveriesOut(v machine.View) (ids []uint64) {
 	return ids
 }
 
-// WasResumed reports whether a delivery was out when its owner resumed in a
-// leader epoch.
+// WasResumed reports whether a delivery was in flight when its owner resumed in
+// a leader epoch.
 func (l *leaseWatch) WasResumed(delivery uint64, epoch op.Epoch) bool {
 	return l.resumes.resumed[delivery] == epoch
 }
@@ -168,5 +170,5 @@ func (l *lateWatch) checkGrace(v machine.View) {
 type graceEnd struct {
 	epoch op.Epoch
 	at    clock.Instant
-	turn  int // the first turn more than lateMax behind it, 0: that is still to come
+	turn  int // the first turn more than lateMax after that, or 0
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// retentionArgs name the settings of retention, as knobs and in a set.
+// retentionArgs are the plan's names for the retention settings, as knobs and
+// as arguments of a set event.
 var retentionArgs = []string{"retention_settled", "retention_grace", "retention_age", "retention_bytes", "retention_force", "dlq_retention", "group_idle"}
 
 // retentionRules are the settings of retention at the last op that was applied.
-// They follow the Sets in the log, not a node's state. So no op may go by a
-// value that a Set before it has replaced.
+// They follow the Sets in the log, not a node's state. So no op may use a value
+// that a Set before it has replaced.
 type retentionRules struct {
 	w            *world
 	broker       op.Overrides
@@ -21,7 +22,8 @@ type retentionRules struct {
 	longestGrace clock.Duration
 }
 
-// newRetentionRules leaves a broker without any of the knobs its defaults.
+// newRetentionRules uses the broker's defaults if the plan sets none of the
+// knobs.
 func newRetentionRules(w *world) retentionRules {
 	r := retentionRules{w: w, own: map[scope]op.Overrides{}, longestGrace: w.Plan.Span("retention_grace")}
 	if slices.ContainsFunc(retentionArgs, func(name string) bool { return w.Plan.Knob(name) != 0 }) {
@@ -67,12 +69,14 @@ func (r *retentionRules) onConfigured(c op.Configuration, res *machine.Result) {
 	r.longestGrace = max(r.longestGrace, r.grace(of.topic))
 }
 
-// in returns a setting of a group, or of a topic that is no twin.
+// in returns the setting in force for a group, or for a topic that is not a
+// dead-letter topic.
 func (r *retentionRules) in(of scope, s op.Setting) uint64 {
 	return r.own[of].Get(s, r.own[scope{topic: of.topic}].Get(s, r.broker.Get(s, s.Info().Default)))
 }
 
-// sourceScope returns whose settings count for the records of a topic or twin.
+// sourceScope returns the scope whose settings apply to a topic's records. A
+// dead-letter topic uses those of its source.
 func sourceScope(t op.TopicID) scope { return scope{topic: (t - 1) | 1} }
 
 func (r *retentionRules) takesSettled(t op.TopicID) bool {
@@ -87,7 +91,8 @@ func (r *retentionRules) forced(t op.TopicID) bool {
 	return r.in(sourceScope(t), op.SettingRetentionForce) != 0
 }
 
-// limits returns the age in ms and the size beyond which records go. 0 is none.
+// limits returns the age in ms and the size beyond which records are removed. 0
+// means no limit.
 func (r *retentionRules) limits(t op.TopicID) (age uint64, size int64) {
 	of := sourceScope(t)
 	if t%2 == 0 {
@@ -96,12 +101,13 @@ func (r *retentionRules) limits(t op.TopicID) (age uint64, size int64) {
 	return r.in(of, op.SettingRetentionMillis), int64(r.in(of, op.SettingRetentionBytes))
 }
 
-// seen counts that a setting had its effect, if an operator has made it.
+// seen records for coverage that a setting took effect, if an operator set it.
 func (r *retentionRules) seen(of scope, s op.Setting) {
 	r.w.settings.seen(s, r.w.settings.since(of, s, r.w.Now))
 }
 
-// seeTrim counts the settings that alone explain a Trim.
+// seeTrim records for coverage the settings that are the only possible cause of
+// a Trim.
 func (r *retentionRules) seeTrim(t op.TopicID, settled bool) {
 	of := sourceScope(t)
 	switch age, size := r.limits(t); {

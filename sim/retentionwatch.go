@@ -18,7 +18,7 @@ import (
 )
 
 // retentionWatch sees the ops that the nodes apply, and checks that retention
-// takes nothing that the settings in force do not allow. It keeps a copy of
+// removes nothing that the settings in force do not allow. It keeps a copy of
 // each record, so that the history has whole logs in the end.
 type retentionWatch struct {
 	blindCheck
@@ -59,7 +59,7 @@ func newRetentionWatch(w *world) *retentionWatch {
 	return &retentionWatch{w: w, planned: stage.EverSets(w.Plan, retentionArgs...), rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
 }
 
-// ifRuns is the excuse that retention may take messages of the plan's topics.
+// ifRuns waives a check if retention may remove messages of the plan's topics.
 func (r *retentionWatch) ifRuns() waiver.Reason {
 	return waiver.When(r != nil && r.planned, "the plan has retention")
 }
@@ -201,8 +201,8 @@ func (r *retentionWatch) noteSettled(v machine.View, t op.TopicID, p op.Partitio
 	r.noteSettledAlone(v, t, p)
 }
 
-// isOld reports whether a record is too old at a time, or whether size takes it
-// if what follows it counts with so many percent.
+// isOld reports whether a record is too old at the time wall, or is beyond the
+// size limit when later records count with the given percentage of their size.
 func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMillis, percent int64) bool {
 	if int(seq) > len(l.records) {
 		return false
@@ -220,8 +220,9 @@ func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMil
 	return age > 0 && since+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
 }
 
-// mayTake reports whether age or size allow to take a record. The headers of
-// segments count, too, and a clock that goes back makes later records older.
+// mayTake reports whether age or size allow a record to be removed. Segment
+// headers count towards the size, and a clock that steps back makes later
+// records look older.
 func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 	for ; int(seq) <= len(l.records); seq++ {
 		if r.isOld(l, seq, r.w.wallMax, 110) || r.mayBeKnownLongEnough(l, seq) {
@@ -231,28 +232,31 @@ func (r *retentionWatch) mayTake(l *copiedLog, seq op.Sequence) bool {
 	return false
 }
 
-// mayBeKnownLongEnough reports whether retention may take a dead letter that it
-// cannot read. It does so when the leader has known the letter for the whole
-// age. The leader's clock may run twice as fast as the world's.
+// mayBeKnownLongEnough reports whether retention may remove a dead letter that
+// it cannot read. It does so once the leader has known of the dead letter for
+// the whole retention age. The leader's clock may run twice as fast as the
+// world's.
 func (r *retentionWatch) mayBeKnownLongEnough(l *copiedLog, seq op.Sequence) bool {
 	age, _ := r.rules.limits(l.topic)
 	known := l.topic%2 == 0 && age > 0 && uint64(2*r.w.Now.Sub(l.appliedAt[seq-1]).Millis()) >= age
 	return known && r.w.Waived(PropertyRetention, "a dead letter goes by its own age", r.w.model.IfDamage())
 }
 
-// goesAsSettled reports whether retention_settled allows to take a record.
+// goesAsSettled reports whether retention_settled allows a record to be
+// removed.
 func (r *retentionWatch) goesAsSettled(l *copiedLog, seq op.Sequence) bool {
 	return r.rules.takesSettled(l.topic) && int(seq) <= len(l.settledAt) && r.w.uptime().Sub(l.settledAt[seq-1]) >= r.rules.grace(l.topic)-stage.Rounding
 }
 
-// isYoungByDelay reports whether only its size may take a record at a delay
-// time, because its age counts from when it is due.
+// isYoungByDelay reports whether a delayed record is too young to be removed by
+// age, which counts from its due time. Only the size limit may remove it.
 func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.LogMillis) bool {
 	age, _ := r.rules.limits(l.topic)
 	return l.due[seq] != 0 && l.due[seq]+op.LogMillis(age) > now
 }
 
-// checkDueAge checks that age takes no delayed message early, up to a sequence.
+// checkDueAge checks that no delayed message up to a sequence is removed by age
+// too early.
 func (r *retentionWatch) checkDueAge(v machine.View, l *copiedLog, to op.Sequence) {
 	_, _, now := v.Applied()
 	for seq := l.trimmed + 1; seq <= to; seq++ {
@@ -337,8 +341,9 @@ func (r *retentionWatch) expiredOf(g op.GroupID, p uint16) uint64 {
 	return r.groups[g].expired[p]
 }
 
-// tookAsOld reports whether age or size have taken the message of a topic whose
-// content has a number. A group that comes later does not get it.
+// tookAsOld reports whether age or size have removed a message, given by its
+// topic and the number in its content. A group that is created later does not
+// get it.
 func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
 	if r == nil {
 		return false
@@ -355,8 +360,8 @@ func (r *retentionWatch) tookAsOld(topic string, message uint64) bool {
 	return false
 }
 
-// restore adds to a final log what the answer to a tail skips before a
-// sequence, as far as Trims have taken it.
+// restore adds to a final log the records before a sequence that a tail query
+// skipped because Trims had removed them.
 func (r *retentionWatch) restore(l *checker.Log, before uint64) {
 	if r == nil {
 		return
@@ -370,8 +375,8 @@ func (r *retentionWatch) restore(l *checker.Log, before uint64) {
 	}
 }
 
-// awaitSpace waits until retention has taken all that it may take now, and all
-// nodes have removed the files. It reports false when the run has ended.
+// awaitSpace waits until retention has removed all that it may remove now, and
+// all nodes have removed the files. It reports false when the run has ended.
 func (r *retentionWatch) awaitSpace() bool {
 	if r == nil || r.w.Waived(PropertySpace, "retention takes what it may", r.w.model.ifBeyondAlone()) {
 		return true
@@ -433,7 +438,7 @@ func (r *retentionWatch) keptFile(dir string, first, last op.Sequence) string {
 		}
 		return list
 	}
-	// Segments of an older version go together.
+	// Segments of an older format version are removed together.
 	upgraded := slices.ContainsFunc(r.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "upgrade" })
 	needed := op.Sequence(0)
 	for _, base := range append(bases(r.w.leader), last+1) {

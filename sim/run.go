@@ -14,7 +14,7 @@ type Status int
 
 // The statuses.
 const (
-	Held         Status = 0 // every property held
+	Held         Status = 0 // Held means that the run passed.
 	Broke        Status = 1 // a property broke
 	BadPlan      Status = 2 // the plan cannot be run
 	Inconclusive Status = 3 // a checker ran out of its budget
@@ -49,19 +49,20 @@ type Result struct {
 	Hash       [2]uint64
 	Hashes     []uint64          // after every effect, with Options.KeepHashes
 	Reached    map[string]uint64 // see fault.Coverage
-	Excused    []CheckCount      // how often excuses have silenced each check
+	Excused    []CheckCount      // how often waivers have silenced each check
 }
 
-// CheckCount says how often excuses have silenced one check in a run.
+// CheckCount says how often waivers have silenced one check in a run. A waiver,
+// or "excuse", is a reason why a check reaches no verdict.
 type CheckCount struct {
 	Property  string
 	Check     string        // what it demands
-	Occasions uint64        // on which it asked for its excuses
-	Silenced  uint64        // occasions on which one of them applied at least
-	Excuses   []ExcuseCount // those that have applied
+	Occasions uint64        // how often it consulted its waivers
+	Silenced  uint64        // how often at least one of them applied
+	Excuses   []ExcuseCount // the waivers that applied
 }
 
-// ExcuseCount says on how many occasions an excuse has applied.
+// ExcuseCount says how often one waiver has applied.
 type ExcuseCount struct {
 	Reason  string
 	Applied uint64
@@ -83,8 +84,9 @@ func Run(p *plan.Plan, o Options) *Result {
 	return w.result()
 }
 
-// statesOfEnding are reached by the stop and the start with which every run
-// ends. That does not count, or a scenario would reach them without its faults.
+// statesOfEnding are reached by the stop and restart that end every run. Those
+// do not count for coverage: otherwise a scenario would reach these states
+// without its faults.
 var statesOfEnding = []string{"node.drain", "node.deposed", "node.quorum_lost", "sim.failover", "sim.leads_before_replay", "sim.laggard_asks"}
 
 // result summarizes the run.

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simdisk"
 )
 
-// segmentRot is the bits that have flipped in segments of a cluster. Each
-// segment is hit on one node at most, so the others can mend it.
+// segmentRot records the bits that faults have flipped in a cluster's segments.
+// Each segment is hit on at most one node, so the others can repair it.
 type segmentRot []flippedBit
 
 type flippedBit struct {
@@ -40,7 +40,8 @@ func injectSegmentRot(n *simNode, e *plan.Event) {
 }
 
 // explains reports whether a line of a node's log names a segment that was hit.
-// The place must not lie behind the bit: the node would have made that one.
+// The reported offset must not be after the flipped bit, or the node itself has
+// caused the damage.
 func (s segmentRot) explains(n *simNode, line string) bool {
 	return slices.ContainsFunc(s, func(f flippedBit) bool {
 		_, rest, _ := strings.Cut(line, f.path+" offset ")
@@ -50,8 +51,8 @@ func (s segmentRot) explains(n *simNode, line string) bool {
 	})
 }
 
-// undoUnnoticed flips the bits back that are left when the nodes have stopped
-// without known damage. Then all files must verify, and be equal.
+// undoUnnoticed restores the flipped bits that remain after the nodes have
+// stopped without known damage. Then all files must verify, and be equal.
 func (s segmentRot) undoUnnoticed(nodes []*simNode) {
 	for _, f := range s {
 		if !slices.ContainsFunc(nodes, f.isRightOn) {
@@ -60,8 +61,8 @@ func (s segmentRot) undoUnnoticed(nodes []*simNode) {
 	}
 }
 
-// isRightOn reports whether another node has the flipped byte. Then it was torn
-// when it flipped, and a recovery has written it again.
+// isRightOn reports whether another node has the same byte as the flip left.
+// Then the byte was part of a torn write, and recovery has since rewritten it.
 func (f flippedBit) isRightOn(n *simNode) bool {
 	var b [1]byte
 	return n.disk != f.disk && n.disk.ReadAt(f.path, f.offset, b[:]) == 1 && b[0] == f.whole^1

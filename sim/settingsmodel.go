@@ -13,12 +13,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// settingsModel changes settings, and tells the judges which ones can have been
-// in force. It knows that from what was asked and answered, not from the node's
-// state.
+// settingsModel changes settings, and tells the checks which values may have
+// been in force. It infers that from its queries and their answers, not from
+// the node's state.
 //
-// It asks for one change at a time, until that is answered. Between question
-// and answer the old value and the new one are both right.
+// It has one change pending at a time. Between the query and the answer both
+// the old and the new value are correct.
 type settingsModel struct {
 	blindCheck
 	w        *world
@@ -59,7 +59,7 @@ func planUnit(s op.Setting) int64 {
 	return 1
 }
 
-// askPause is how often the model looks whether it can ask for a change.
+// askPause is how often the model checks whether it can send the next change.
 const askPause = 100 * clock.Millisecond
 
 func (m *settingsModel) begin(e *plan.Event) {
@@ -67,7 +67,8 @@ func (m *settingsModel) begin(e *plan.Event) {
 	m.pursue(e)
 }
 
-// pursue asks for a change when it is its turn, and again after a failover.
+// pursue sends a change once the earlier ones are done, and again after a
+// failover.
 func (m *settingsModel) pursue(e *plan.Event) {
 	if m.w.Quiesced || !slices.Contains(m.waiting, e) {
 		return
@@ -119,7 +120,7 @@ func (m *settingsModel) answered(_ *simNode, a *inspect.Answer) {
 	switch last := len(m.changes) - 1; a.Code {
 	case wire.CodeOK:
 		if c := m.changes[last]; m.w.leader.process != nil && m.scopeOf(m.waiting[0]) != c.scope {
-			c.scope = m.scopeOf(m.waiting[0]) // the group was made anew: either may have changed
+			c.scope = m.scopeOf(m.waiting[0]) // the group was recreated: either scope may have changed
 			m.changes = append(m.changes, c)
 			break
 		}
@@ -199,8 +200,8 @@ func (m *settingsModel) shortestLease() clock.Duration {
 	return clock.Duration(lease)
 }
 
-// seen counts that a setting had its effect: in the term in which it was set,
-// or after a restart or a failover.
+// seen records for coverage that a setting took effect: in the term in which it
+// was set, or after a restart or a failover.
 func (m *settingsModel) seen(s op.Setting, b extremes) {
 	switch {
 	case b.term == 0:

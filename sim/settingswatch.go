@@ -82,8 +82,8 @@ func (m *settingsModel) checkUnsettled(v machine.View, of scope, p *latePartitio
 	}
 }
 
-// checkAttempts checks that a message does not come again after the charge that
-// had to be its last.
+// checkAttempts checks that a message is not redelivered after its last allowed
+// attempt has failed.
 func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
 	g, _ := v.Group(of.group)
 	d, _ := v.Delivery(of.group, op.PartitionID(msg.Partition), op.Sequence(msg.Sequence))
@@ -103,8 +103,8 @@ func (m *settingsModel) checkAttempts(v machine.View, of scope, msg *wire.Msg) {
 	m.seeWait(before)
 }
 
-// seeWait counts the waits of charged messages that the broker's settings do
-// not explain.
+// seeWait records for coverage the backoffs that the broker's default settings
+// do not explain.
 func (m *settingsModel) seeWait(before sentMessage) {
 	waited := int64(m.w.Now - before.at)
 	base := m.since(before.scope, op.SettingBackoffBase, before.at)
@@ -121,7 +121,8 @@ func (m *settingsModel) seeWait(before sentMessage) {
 	}
 }
 
-// fewestAttempts returns how many charges a dead letter has had at least.
+// fewestAttempts returns the least number of failed attempts that a dead letter
+// must have had.
 func (m *settingsModel) fewestAttempts(s checker.Source, group op.GroupID) uint32 {
 	last := m.lastSent[groupMessage{group: s.Group, partition: s.Partition, sequence: s.Sequence}]
 	return uint32(m.since(scope{op.TopicID(s.Partition.Topic), group}, op.SettingAttempts, last.at).low)
@@ -162,7 +163,7 @@ func (l *lateWatch) checkPub(c *lateConn, to wire.Op, code wire.Code, result []b
 			l.w.Fail(PropertySettings, "topic %d refuses a message of %d bytes; message_max_bytes is %d", p.topic, p.size, size.low)
 		}
 	case code == wire.CodeRateLimited && l.w.Waived(PropertySettings, "only a topic with a rate refuses for it",
-		waiver.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // it judges its own
+		waiver.When(l.w.Users != nil && !l.w.IsPlanned(p.topic), "a guest may have asked"), // a guest checks its own answers
 		waiver.When(l.w.Plan.Knob("rate_limit") != 0, "the broker has a rate, too"),
 	):
 	case code == wire.CodeRateLimited:
@@ -183,8 +184,9 @@ type limitedPub struct {
 	rate int64
 }
 
-// checkRate checks that the last PUBs of a topic, however many, have used no
-// more than the time since the first was read, and the second of the bucket.
+// checkRate checks the token bucket. For every n, the last n PUBs of a topic
+// must fit into the time since the first of them was read, plus the bucket's
+// one second of burst.
 func (l *lateWatch) checkRate(p readPub, rate int64) {
 	l.limited = append(l.limited[max(0, len(l.limited)-1000):], limitedPub{p, rate})
 	first, used := l.mono, clock.Duration(0)

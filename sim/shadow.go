@@ -14,14 +14,15 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// shadow is a plain model of the plan's topics and their groups, beside the
-// machine of a node that serves. It begins as a copy in each epoch, and then
-// follows the ops by rules of its own. So no failover or lost answer makes it
-// uncertain. It judges charges and assignments; audit compares answers with it.
+// shadow is a simple model of the plan's topics and groups that runs alongside
+// the machine of a serving node. It starts each epoch as a copy of the
+// machine's state, and then applies ops by its own rules. So failovers and lost
+// answers cannot make it uncertain. It checks failed attempts and assignments,
+// and audit compares admin answers with it.
 type shadow struct {
 	blindCheck
 	n       *simNode
-	ops     uint64 // counts ops and starts: while it stands still, so does the state
+	ops     uint64 // counts ops and starts: the state changes only when this does
 	logs    map[checker.Partition]*shadowLog
 	groups  map[op.GroupID]*shadowGroup // nil while there is no copy
 	deleted []deletedTopic
@@ -32,7 +33,7 @@ type shadow struct {
 type shadowLog struct {
 	trimmed, last uint64
 	gaps          op.Gaps
-	gone          map[op.Sequence]machine.DeadLetterState // of a twin: the dead letters that are not live
+	gone          map[op.Sequence]machine.DeadLetterState // of a dead-letter topic: the dead letters that are not live
 }
 
 type shadowGroup struct {
@@ -51,7 +52,8 @@ type shadowCursor struct {
 	failures           map[op.Sequence]shadowFailures
 }
 
-// shadowFailures are the charges of a message, and the delivery of the last one.
+// shadowFailures is a message's count of failed attempts, and the delivery that
+// failed last.
 type shadowFailures struct {
 	count int
 	last  op.DeliveryID
@@ -64,10 +66,10 @@ type deletedTopic struct {
 	checkpoints uint64 // that were done before
 }
 
-// started begins with another incarnation.
+// started prepares for a new incarnation of the node.
 func (s *shadow) started(n *simNode) { *s = shadow{n: n, ops: s.ops + 1} }
 
-// opApplied follows an op. The first one of a time of service makes the copy.
+// opApplied follows an op. The first op of a term copies the machine's state.
 func (s *shadow) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
 	s.ops++
 	if o.Kind == op.KindForgetProducer && res.Code == wire.CodeOK {
@@ -226,7 +228,7 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 			break
 		}
 		fallthrough // it is part of a reset
-	case op.KindGroupReset, op.KindDrop: // these have judges of their own
+	case op.KindGroupReset, op.KindDrop: // these have checks of their own
 		c.copy(v, o.Group, o.Partition)
 	case op.KindGroupDelete:
 		delete(s.groups, o.Group)
@@ -234,8 +236,9 @@ func (s *shadow) applyToGroup(v machine.View, g *shadowGroup, o *op.Op) {
 	}
 }
 
-// checkFailedAttempts reads the charges of a message after an op. A retry and the end
-// of a lease cost one, a member that vanishes may, and no delivery costs two.
+// checkFailedAttempts checks a message's count of failed attempts after an op.
+// A retry or an expired lease adds one, a vanished member may add one, and no
+// delivery is counted twice.
 func (s *shadow) checkFailedAttempts(v machine.View, o *op.Op, p op.PartitionID, seq op.Sequence) {
 	d, ok := v.Delivery(o.Group, p, seq)
 	if !ok {
@@ -257,7 +260,7 @@ func (s *shadow) checkFailedAttempts(v machine.View, o *op.Op, p op.PartitionID,
 }
 
 // checkMoves compares the assignment of a group with the one before. A member
-// that has joined, and has resumed, counts as having had what it owns.
+// that joined by resuming is treated as the previous owner of its partitions.
 func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 	g := s.groups[id]
 	before := slices.Clone(g.targets)
@@ -293,7 +296,7 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 	}
 }
 
-// onPinned begins the count of checkpoints anew: the pin of a backup keeps the
+// onPinned restarts the count of checkpoints: the pin of a backup keeps the
 // segments of deleted topics (storage.md, "Backup").
 func (s *shadow) onPinned() {
 	for i := range s.deleted {
@@ -329,9 +332,10 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) (keys []K) {
 	return keys
 }
 
-// checkDue checks when a message that was just charged or released is due again
-// (broker.md, "Failed attempts"). leaseWatch sees only a wait that is too
-// short, and lateWatch takes the due time from the machine.
+// checkDue checks the due time of a message that has just failed or been
+// released (broker.md, "Failed attempts"). No other check does: leaseWatch sees
+// only waits that are too short, and lateWatch takes the due time from the
+// machine.
 func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
 	if d.State != machine.DeliveryWaiting {
 		return
@@ -354,8 +358,8 @@ func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
 	}
 }
 
-// doubled returns the backoff after a number of charges, without its jitter.
-// Far above the limit it grows no more.
+// doubled returns the backoff after a number of failed attempts, without
+// jitter. It stops doubling once it is far above the limit.
 func doubled(base, limit int64, failures int) clock.Duration {
 	for i := 1; i < failures && base < 2*limit; i++ {
 		base *= 2
@@ -372,7 +376,7 @@ func (l *shadowLog) copyDeadLetters(v machine.View, dlq op.TopicID, p op.Partiti
 	}
 }
 
-// deadLetter returns what has become of a record of a twin.
+// deadLetter returns the state of a record of a dead-letter topic.
 func (l *shadowLog) deadLetter(seq op.Sequence) machine.DeadLetterState {
 	if uint64(seq) <= l.trimmed || uint64(seq) > l.last {
 		return machine.DeadLetterNone
@@ -380,8 +384,8 @@ func (l *shadowLog) deadLetter(seq op.Sequence) machine.DeadLetterState {
 	return cmp.Or(l.gone[seq], machine.DeadLetterLive)
 }
 
-// followDeadLetters follows a redrive or a purge. Each takes the live dead
-// letters that it names, counts them, and leaves their neighbours alone.
+// followDeadLetters follows a redrive or a purge. Each must take the live dead
+// letters that it names, count them, and leave their neighbours alone.
 func (s *shadow) followDeadLetters(v machine.View, o *op.Op, res *machine.Result) {
 	l := s.log(o.Topic, o.Partition)
 	if l == nil || l.gone == nil || res.Code != wire.CodeOK {
@@ -413,13 +417,13 @@ func (s *shadow) followDeadLetters(v machine.View, o *op.Op, res *machine.Result
 	}
 }
 
-// shrinkAge is how old a publish is at least when it leaves a dedup window that
-// shrinks (broker.md, "Producers"), on a clock that runs twice as fast.
+// shrinkAge is the least age of a publish that a shrinking dedup window drops
+// (broker.md, "Producers"), if the node's clock runs twice as fast.
 const shrinkAge = 15 * clock.Second
 
 // onShrunk is called when a node has applied a ShrinkWindow. It checks that
-// memory may be short and no young publish goes, and tells the checker which
-// repeats may get SEQ_EXPIRED.
+// memory may be short and that no recent publish is dropped, and tells the
+// checker which repeats may get SEQ_EXPIRED.
 func onShrunk(w *world, o *op.Op) {
 	w.Coverage.Reach("sim.window_shrunk")
 	h := &w.Rec.History

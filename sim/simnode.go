@@ -57,7 +57,7 @@ type simNode struct {
 
 	// The incarnation.
 	incarnation     int
-	term            int           // tells times of service apart: a count, in a cluster the epoch
+	term            int           // numbers the periods in which it serves: a count, or the epoch in a cluster
 	served          bool          // it has served clients
 	epoch           op.Epoch      // the last that it has led
 	wasLeading      bool          // before this turn
@@ -156,7 +156,7 @@ func (n *simNode) listen(addr string, plane net.Plane) {
 	}
 }
 
-// beginTerm begins a time of service.
+// beginTerm begins a term: a period in which the node serves.
 func (n *simNode) beginTerm(term int) {
 	if term >= n.w.leader.term {
 		n.w.leader, n.w.leases.revokes = n, nil

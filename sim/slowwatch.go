@@ -9,15 +9,15 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
 
-// slowWatch knows how slow the disks and links of a cluster are. A slow node is
-// well: it is not in trouble, and only widens the bounds. It checks that
+// slowWatch knows how slow the disks and links of a cluster are. A slow node
+// counts as healthy, and only widens the time limits. It checks that
 //
 //   - a leader that is much slower than both followers does not stay, and
-//   - no node campaigns against a leader while all three are well.
+//   - no node campaigns against a leader while all three are healthy.
 type slowWatch struct {
 	w *world
 
-	// The slowest that things were since the cluster committed last.
+	// The slowest values since the cluster's last commit.
 	syncTakes clock.Duration
 	rate      int64 // of a link in bytes a second, or 0
 
@@ -34,12 +34,13 @@ type slowWatch struct {
 }
 
 const (
-	// failoverSyncs is how many syncs a failover may take. Most of them go by
-	// until a leader knows that its disk is worse than those of the others.
+	// failoverSyncs is how many syncs a failover may take. Most of them pass
+	// before a leader notices that its disk is worse than those of the others.
 	failoverSyncs = 30
 	// slowSync is a sync that is slow by any measure.
 	slowSync = 300 * clock.Millisecond
-	// calmAfter is how long all nodes are well before they must keep a leader.
+	// calmAfter is how long all nodes must have been healthy before they must
+	// keep their leader.
 	calmAfter = 2 * troubleEchoes
 )
 
@@ -68,7 +69,7 @@ func injectNarrowPeers(n *simNode, e *plan.Event) {
 	})
 }
 
-// isSlowness reports whether an event slows a node, and leaves it well.
+// isSlowness reports whether an event only slows a node down.
 func isSlowness(e *plan.Event) bool {
 	return e.Kind.Name == "slow_sync" || e.Kind.Name == "narrow_peers"
 }
@@ -129,7 +130,8 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 // onSent checks a message that a node sends.
 func (s *slowWatch) onSent(n *simNode, m *replica.Message) {
 	w := s.w
-	// A campaign shows when its promise is durable, some syncs after its cause.
+	// A campaign becomes visible only when its promise is durable, a few syncs
+	// after its cause.
 	calm := calmAfter + failoverSyncs*s.syncTakes
 	switch {
 	case m.Kind == replica.KindCampaign, !w.leader.serving():

@@ -18,8 +18,8 @@ func (w *world) diskBytes() int64 {
 	return max(w.Plan.Knob("disk_bytes"), 2<<20+4*w.Plan.Knob("journal_file_bytes"))
 }
 
-// fillDisk is another program that takes all the space of the node's disk but
-// free bytes, and gives it back after span.
+// fillDisk plays another program that fills the node's disk until only free
+// bytes are left, and releases the space after span.
 func (n *simNode) fillDisk(free int64, span clock.Duration) {
 	w, d := n.w, n.disk
 	w.model.diskFilled = true
@@ -33,9 +33,10 @@ func (n *simNode) fillDisk(free int64, span clock.Duration) {
 	})
 }
 
-// roomWatch decides how long a small disk excuses a node of a cluster: until it
-// has been large enough for the cluster's data for healMax, beside two nodes
-// that were well. By then the node must have made room by itself.
+// roomWatch decides how long a small disk waives the checks of a cluster node.
+// The waiver ends when, for healMax, the disk has been large enough for the
+// cluster's data and both other nodes have been healthy. By then the node must
+// have freed space by itself.
 type roomWatch struct {
 	lookedAt clock.Instant
 	fitsFor  clock.Duration
@@ -82,6 +83,6 @@ func (n *simNode) fitsData() bool {
 	return true
 }
 
-// lacksRoom reports whether its disk excuses a node of a cluster from making a
-// majority.
+// lacksRoom reports whether a cluster node is so short of disk space that it
+// need not help to form a majority.
 func (n *simNode) lacksRoom() bool { return n.disk.Free() < enoughSpace && n.room.fitsFor < healMax }

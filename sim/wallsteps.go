@@ -11,9 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// wallSteps are the steps ahead that a node's wall clock has made since the
-// node last recorded it with an entry. A start cannot tell them from downtime.
-// All other steps must move no delay.
+// wallSteps are the forward steps of a node's wall clock since the node last
+// recorded the clock in an entry. After a restart they look like downtime. No
+// other step may shift a delay.
 type wallSteps struct {
 	blindCheck
 	ahead clock.Duration

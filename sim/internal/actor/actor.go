@@ -37,9 +37,8 @@ type actor interface {
 	host() *simnet.Host
 }
 
-// absentClient does nothing. It fills the places of Actors.clients for which the
-// plan has no client. Actors embed it for the methods that they have no use
-// for.
+// absentClient does nothing. It fills the slots of Actors.clients for which the
+// plan has no client. An actor embeds it for the methods that it does not need.
 type absentClient struct{}
 
 func (absentClient) due() clock.Instant        { return clock.Never }

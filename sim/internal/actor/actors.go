@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Actors is all actors of a run. It is their way to everything else, too.
+// Actors holds all actors of a run, and is their only access to the rest of it.
 type Actors struct {
 	*stage.Stage
 	World
@@ -47,15 +47,15 @@ type Actors struct {
 	hangOver     bool // no handler hangs any more
 }
 
-// actorKnobs are the knobs that actors need for every message. A plan finds a
-// knob by its name, which is too slow for that.
+// actorKnobs caches the knobs that actors read for every message. Looking them
+// up by name would be too slow.
 type actorKnobs struct {
 	lease              clock.Duration
 	randomPermille     int // permille
 	attempts, inFlight int64
 }
 
-// New returns a cast without actors. It makes the users file, so it comes
+// New returns an empty set of actors. It creates the users file, so call it
 // before the nodes start.
 func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Faults) *Actors {
 	w, p := &Actors{Stage: s, World: outside, leases: leases, delays: delays, faults: faults}, s.Plan
@@ -102,7 +102,7 @@ func (w *Actors) Advance() {
 	}
 }
 
-// Add lets a process that is no client take its turns among the actors.
+// Add gives turns to a process that is not a client.
 func (w *Actors) Add(due func() clock.Instant, turn func()) {
 	w.others = append(w.others, process{dueAt: due, takeTurn: turn})
 }

@@ -13,7 +13,7 @@ import (
 // Later it makes and deletes topics that no client uses.
 type admin struct {
 	steadyClient
-	declared     int // so many of the plan's topics are
+	declared     int // how many of the plan's topics are declared
 	unanswered   int // requests
 	disconnected bool
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // caller uses a shared group without a library, as the clients of a gateway do:
-// its receipts outlive connections, and it is often late. It only asks. Package
-// sim reads the answers at the node, and judges them.
+// its receipts outlive connections, and it is often late. It checks nothing
+// itself: package sim checks the answers at the node.
 type caller struct {
 	absentClient
 	w     *Actors
@@ -248,8 +248,8 @@ func (c *caller) onAnswer(code wire.Code) {
 	c.unanswered.Pop()
 }
 
-// onClosed runs when the connection is gone. Most of what has no answer is
-// repeated.
+// onClosed runs when the connection is gone. Most unanswered requests are sent
+// again.
 func (c *caller) onClosed() {
 	for _, q := range c.unanswered.All() {
 		if q.frame != nil && c.rand.Bool(900) {

@@ -290,7 +290,7 @@ func (c *coreClient) disconnect() {
 func (c *coreClient) topicID() uint16 {
 	id := c.w.TopicIDs[c.spec.Int("topic")]
 	if !c.produces && c.spec.On("twin") {
-		id++ // a topic's twin has the next id
+		id++ // a topic's dead-letter topic has the next id
 	}
 	return id
 }

@@ -124,8 +124,9 @@ func (s *coreConsumer) settle(c *coreClient, d *core.Delivery, settle core.Settl
 	c.queueInput(in)
 }
 
-// onAckSent adds an ACK to the history that the core sends by itself, for the
-// redelivery of a message that is done. The process may die before its answer.
+// onAckSent records in the history an ACK that the core sends on its own, for a
+// redelivery of a message that is already done. The process may die before the
+// answer arrives.
 func (s *coreConsumer) onAckSent(c *coreClient, m *wire.Ack) {
 	p := stage.Partition(m.TopicID, m.Partition)
 	if slices.ContainsFunc(s.unanswered, func(u unansweredSettle) bool {

@@ -110,7 +110,7 @@ func (a *coreCredit) checkReturned(c *coreClient, m *wire.Credit) {
 }
 
 // onCredit writes into q what a CREDIT changes. The library sends SET only
-// while no delivery is out, so the balance is all of the credit then.
+// while no delivery is in flight, so the balance is all of the credit then.
 func (a *coreCredit) onCredit(m *wire.Credit, q *creditRequest) {
 	q.count, q.bytes = int64(m.CreditCount), int64(m.CreditBytes)
 	if m.Mode == wire.CreditSet {

@@ -95,8 +95,8 @@ func (s *coreProducer) onPublished(c *coreClient, p *core.Published) {
 	}
 }
 
-// quiesce ends the pauses, and gives up all messages but the next ones. Work
-// without faults costs as much as work with them, and finds little.
+// quiesce ends the pauses, and drops all but the next few messages. A run
+// without faults costs as much CPU as one with them, and finds little.
 func (s *coreProducer) quiesce(most int64) {
 	s.resumeAt = 0
 	for i := range s.bursts {

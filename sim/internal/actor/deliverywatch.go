@@ -10,15 +10,15 @@ import (
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 )
 
-// deliveryWatch checks what the client library hands to its application in one life
-// of the process. It must not hand out a message again that the application was
-// done with or is at work on, whatever became of the ACK, and nothing beside a
-// suspect.
+// deliveryWatch checks what the client library delivers to its application in
+// one life of the process. The library must not deliver a message again that
+// the application has finished or is working on, whatever happened to the ACK.
+// And it must deliver a suspect alone.
 type deliveryWatch struct {
 	current []handling // of the application
 	done    map[contentKey]bool
-	// repeats allows messages that are done: the plan resets or deletes the
-	// group.
+	// repeats allows finished messages to come again, because the plan resets
+	// or deletes the group.
 	repeats bool
 	strict  *strictWatch // nil without StrictOrder
 }
@@ -30,7 +30,8 @@ type handling struct {
 	lost  bool // the library has given its partition up
 }
 
-// stuckLeases is after how many leases the library waits for a handler no more.
+// stuckLeases is the number of leases after which the library stops waiting for
+// a handler.
 const stuckLeases = 10
 
 // contentKey names a message with its content. A topic that lost its end may
@@ -41,7 +42,7 @@ type contentKey struct {
 	payload   uint64
 }
 
-// reset begins with another life of the process.
+// reset prepares for a new life of the process.
 func (h *deliveryWatch) reset(c *coreClient) {
 	*h = deliveryWatch{done: map[contentKey]bool{}, repeats: mayBeginAnew(c.w.Plan, c.group())}
 	if c.spec.On("strict_order") {

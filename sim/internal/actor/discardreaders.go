@@ -15,11 +15,12 @@ import (
 )
 
 // discardReaders are two consumers of a topicDiscarder, in two groups, on its
-// one connection. They make dead letters, and put messages off for hours. Only
-// a topic that is deleted can have those: a run ends when all is settled.
+// one connection. They reject messages, and delay others for hours. Only a
+// topic that gets deleted can have such delays, because a run ends only when
+// everything is settled.
 type discardReaders struct {
 	count  int
-	putOff map[readMessage]uint64 // the delivery whose NACK was taken
+	putOff map[readMessage]uint64 // the delivery whose NACK was accepted
 }
 
 type readMessage struct {

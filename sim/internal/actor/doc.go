@@ -9,13 +9,13 @@
 //   - admin declares topics. topicDiscarder and topicReplacer delete one in use.
 //   - operator and adminQueries use a node's admin side.
 //
-// An event of the plan starts an actor or gives it work (events.go). The Actors
-// gives it its turns until the run ends. An actor writes what it sees into the
-// history, and checks at once what a client can check alone.
+// An event of the plan starts an actor or gives it work (events.go). Type
+// Actors gives it turns until the run ends. An actor writes what it sees into
+// the history, and checks at once what a client can check alone.
 //
 // Invariants:
 //
-//  1. Package sim sees the Actors, and no single actor.
+//  1. Package sim sees only type Actors, never a single actor.
 //  2. An actor reaches nodes, faults and their checks only through the
 //     interfaces of outside.go.
 package actor

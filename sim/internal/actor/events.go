@@ -2,7 +2,7 @@ package actor
 
 import "github.com/mortarmq/mortarmq/sim/plan"
 
-// Injectors make the events happen that concern actors alone, by name.
+// Injectors carry out the events that concern only actors, by event name.
 var Injectors = map[string]func(*Actors, *plan.Event){
 	"client_crash": onClient(func(_ *Actors, a actor, e *plan.Event) { a.crash(e.Span("for")) }),
 	"client_leave": onClient(func(_ *Actors, a actor, e *plan.Event) { a.leaveGroup(e.Span("for")) }),

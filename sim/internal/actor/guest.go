@@ -14,8 +14,8 @@ import (
 )
 
 // guest is a user whose rights and tokens keep changing. It sends one request
-// at a time, whether or not it may. The answer must fit one of the grants that
-// were in force while the request was under way.
+// at a time, whether or not it has the right to. The answer must fit one of the
+// grants that were in force while the request was under way.
 type guest struct {
 	absentClient
 	w      *Actors
@@ -169,7 +169,7 @@ func (g *guest) onFrame(f wire.Frame) {
 		}
 		g.disconnect()
 	case refusal.RequestOp == wire.OpNone, refusal.Code == wire.CodeStaleLeaderEpoch, refusal.Code == wire.CodeMetadataReadOnly:
-		g.disconnect() // a node that does not lead looks at no right
+		g.disconnect() // a node that does not lead checks no rights
 	default:
 		g.onAnswer(refusal.Code, nil)
 	}

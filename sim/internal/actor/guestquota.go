@@ -10,13 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// guestBucket is what a guest can know of its rates on one node. Times are the
-// node's uptime. A PUB is charged between question and answer, so the bucket is
-// full again between earliest and latest.
+// guestBucket bounds the state of a guest's token bucket on one node. Times are
+// the node's uptime. The node debits a PUB at some time between request and
+// answer, so the bucket is full again between earliest and latest.
 type guestBucket struct {
 	node             Node
 	earliest, latest clock.Instant
-	unanswered       clock.Duration // the cost of PUBs that may be charged at any time
+	unanswered       clock.Duration // the cost of PUBs that may be debited at any time
 
 	// Of the last PUB.
 	cost               clock.Duration

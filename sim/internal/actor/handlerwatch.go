@@ -14,7 +14,7 @@ import (
 
 // handlerWatch checks the guarantees of client/doc.go for consumers and
 // workers, from the handlers that all applications run. A client may learn late
-// that it has lost its connection, so most of it is judged in the end.
+// that it has lost its connection, so most checks run at the end of the run.
 type handlerWatch struct {
 	w     *Actors
 	runs  []*run // in the order of their starts
@@ -37,7 +37,7 @@ type run struct {
 // until returns when the handler returned or its process died.
 func (x *run) until() clock.Instant { return min(x.end, x.life.diedAt) }
 
-// lease returns that of a worker's job.
+// lease returns the lease of a worker's job.
 func (x *run) lease() clock.Duration {
 	return cmp.Or(x.reader.spec.Span("lease"), x.reader.queue.Lease)
 }
@@ -81,8 +81,9 @@ func (h *handlerWatch) onStopped(r *reader) {
 	}
 }
 
-// onIdle checks a worker that is told that it is idle: it runs no job, it is
-// told once, and no job has been ready all the time since its last one.
+// onIdle checks a worker's idle event. The worker must run no job, must get the
+// event only once, and no job may have been ready the whole time since its last
+// job.
 func (h *handlerWatch) onIdle(r *reader) {
 	h.w.Coverage.Reach("sim.worker_idle")
 	switch {
@@ -175,15 +176,15 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 }
 
-// ifCameLate is the excuse that a worker which was cut off starts an earlier
-// delivery, and cannot know that its lease is over. After a silence of a whole
-// lease it can.
+// ifCameLate waives a check if a worker that was cut off starts an older
+// delivery, and cannot know that its lease has expired. After a silence of a
+// whole lease it can know.
 func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
 	return waiver.When(late, "an earlier delivery came late")
 }
 
-// ifLeaseTooShort is the excuse that a commit, which waits for up to two syncs,
+// ifLeaseTooShort waives a check if a commit, which waits for up to two syncs,
 // took far longer than a run's lease. Only a second of each sync counts against
 // a lease, so one of two seconds is never too short (queues.md).
 func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
@@ -191,7 +192,7 @@ func (h *handlerWatch) ifLeaseTooShort(x *run, to clock.Instant) waiver.Reason {
 	return waiver.When(slow, "a commit took longer than the lease")
 }
 
-// ifNoRequestLeft is the excuse that a client with few requests could send no
+// ifNoRequestLeft waives a check if a client with few requests could send no
 // NACK within a lease, because all of them waited for slow commits.
 func (h *handlerWatch) ifNoRequestLeft(x *run, to clock.Instant) waiver.Reason {
 	slow := 4*h.slowestSync(x.start, to) > x.reader.queue.Lease // the commit under way, and the next
@@ -284,7 +285,7 @@ func ifLost(l *life, from, to clock.Instant) waiver.Reason {
 	return waiver.When(lost, "the connection was lost")
 }
 
-// ifCutOff is the excuse that a fault kept a client from the broker between two
+// ifCutOff waives a check if a fault kept a client from the broker between two
 // instants, and the broker cannot have known.
 func (h *handlerWatch) ifCutOff(l *life, from, to clock.Instant) waiver.Reason {
 	return waiver.When(h.w.mayBeCutOff(l.client, from, to), "the client was cut off")

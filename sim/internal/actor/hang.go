@@ -2,9 +2,9 @@ package actor
 
 import "github.com/mortarmq/mortarmq/client/core"
 
-// Handlers that hang: those of a topic's first partition, in consumers that a
-// plan starts with hang=1. They end only when everything else is finished. So a
-// run is stuck if one partition takes from the others what they need.
+// This file has handlers that hang: those of a topic's first partition, in
+// consumers that a plan starts with hang=1. They return only when everything
+// else is finished. So the run gets stuck if one partition starves the others.
 
 // hangs reports whether the handler of a delivery hangs, and keeps the
 // delivery.

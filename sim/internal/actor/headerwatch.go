@@ -120,7 +120,7 @@ func (hw *headerWatch) checkRecord(key contentKey, r *format.Record) {
 }
 
 // checkText checks that a dead letter has the text of a NACK of its message,
-// and that no later one was taken. After a reset a message may die again.
+// and that no later NACK was accepted. After a reset a message may die again.
 func (hw *headerWatch) checkText(e *format.Envelope) {
 	source := checker.Source{Partition: stage.Partition(uint16(e.Topic), uint16(e.Partition)), Sequence: uint64(e.Sequence), Group: string(e.GroupName)}
 	sent := hw.texts[source]

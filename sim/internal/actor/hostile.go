@@ -164,7 +164,7 @@ func (h *hostile) drawAttack() []byte {
 	return h.excessive(n, connect)
 }
 
-// malformed returns frames that the protocol does not allow, mostly behind a
+// malformed returns frames that the protocol does not allow, mostly after a
 // good CONNECT.
 func (h *hostile) malformed(n int, connect []byte) []byte {
 	h.mustClose = true
@@ -227,7 +227,7 @@ func (h *hostile) excessive(n int, connect []byte) []byte {
 	}
 }
 
-// hoard returns what keeps memory of the broker behind a good CONNECT.
+// hoard returns bytes that tie up the broker's memory after a good CONNECT.
 func (h *hostile) hoard(connect []byte) []byte {
 	switch h.rand.Intn(4) {
 	case 0: // the start of a frame of 320 KiB

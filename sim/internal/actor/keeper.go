@@ -20,13 +20,13 @@ import (
 type keeper struct {
 	w       *Actors
 	changes []*queueChange
-	refused bool // the format version has no queues, and the fault phase is over
+	refused bool // the fault phase is over, and the format version has no queues
 
 	moves   int  // that answers have counted
 	inDoubt bool // a redrive may have moved more than its answers say
 }
 
-// queueChange is a change that is not made yet.
+// queueChange is a pending change.
 type queueChange struct {
 	inspect.Query
 	queue   *stage.Queue // nil for a dead-letter topic that is no queue
@@ -91,7 +91,7 @@ func (k *keeper) add(c *queueChange) {
 	k.pursue(c)
 }
 
-// pursue asks for a change when a node serves, and again after a failover.
+// pursue sends a change when a node serves, and again after a failover.
 func (k *keeper) pursue(c *queueChange) {
 	if !slices.Contains(k.changes, c) || k.refused {
 		return

@@ -14,7 +14,7 @@ import (
 //   - It renews the lease of a delivery that a handler works on.
 //   - It confirms a REVOKE only when no handler works on that partition.
 //
-// The broker cannot tell a library that fails in these from a slow one.
+// The broker cannot tell a library that breaks these rules from a slow one.
 type libraryWatch struct {
 	revoked     map[uint64]ownedPartition // by the id of the NOTICE
 	leasedAt    map[uint64]clock.Instant  // by delivery: when it came, or was renewed last

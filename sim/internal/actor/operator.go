@@ -18,8 +18,8 @@ import (
 // node dies: it redrives and purges dead letters, and resets and deletes
 // groups.
 //
-// The life of a job: begin makes it from an event. ask puts its query to the
-// node. When the node dies before it answers, ask puts the query again, as a
+// The life of a job: begin makes it from an event. ask sends its query to the
+// node. When the node dies before it answers, ask sends the query again, as a
 // person would repeat a command. end removes the job: its change was made, or
 // it was given up.
 type operator struct {
@@ -100,7 +100,7 @@ func (o *operator) askLater(j *job) {
 	o.w.After(clock.Duration(j.rand.Range(int64(clock.Millisecond), int64(jobPauseMax))), func() { o.ask(j) })
 }
 
-// ask puts the job's next query to the node, once the node serves.
+// ask sends the job's next query to the node, once the node serves.
 func (o *operator) ask(j *job) {
 	n := o.w.Leader()
 	switch {
@@ -174,8 +174,8 @@ func (o *operator) selectDeadLetters(j *job, q *inspect.Query) (to uint16) {
 	return to
 }
 
-// resetTo returns where a group is to go on. A plan says how long ago a time
-// was.
+// resetTo returns the position to which a group is reset. A plan gives a time
+// as how long ago it was.
 func (o *operator) resetTo(j *job) inspect.ResetTo {
 	r := inspect.ResetTo{To: inspect.ResetKind(j.event.Int("to")), Value: uint64(j.event.Int("value"))}
 	if r.To == inspect.ResetToTime {

@@ -19,8 +19,8 @@ type World interface {
 	ShortestLease() clock.Duration
 	// SettingsChanged reports whether any setting may have been changed.
 	SettingsChanged() bool
-	// TookAsOld reports whether retention has taken the message of a topic
-	// whose content has a number.
+	// TookAsOld reports whether retention has removed a message, given by its
+	// topic and the number in its content.
 	TookAsOld(topic string, message uint64) bool
 	// CheckAcknowledged checks that a publish with an OK is durable.
 	CheckAcknowledged(*checker.Publish)
@@ -38,7 +38,7 @@ type Node interface {
 	Serving() bool
 	Stopping() bool // for the end of the run
 	Incarnation() int
-	Term() int // tells times of service apart
+	Term() int // numbers the periods in which it serves
 	BinaryVersion() uint8
 	Uptime() clock.Instant
 	Wall() clock.WallMillis
@@ -70,7 +70,7 @@ type Delays interface {
 	LacksDueTimes() bool
 }
 
-// Faults has the excuses that follow from the faults that have happened.
+// Faults has the waivers that follow from the faults so far.
 type Faults interface {
 	IfLoss() waiver.Reason
 	IfDamage() waiver.Reason

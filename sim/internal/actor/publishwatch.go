@@ -60,7 +60,7 @@ func (p *publishWatch) onOutcome(o *core.Published) {
 	}
 }
 
-// place is where a queue has a message.
+// position is where a queue stores a message.
 type position struct {
 	queue     *stage.Queue
 	partition uint16
@@ -130,15 +130,15 @@ func (p *publishWatch) positions() map[uint64]position {
 	return positions
 }
 
-// checkOutcome compares the outcome of a publish with the place of its message,
-// which is zero if it is not stored.
+// checkOutcome compares the outcome of a publish with the position of its
+// message, which is zero if it is not stored.
 func (p *publishWatch) checkOutcome(c *publishCall, at position) {
 	switch o := c.outcome; {
 	case o == nil || o.Err.Unknown:
 	case o.Err.Failed() && at.queue != nil:
 		p.w.Note(PropertyPublishes, "the publish of message %x has failed for certain (%v %s), and %s has it", c.payload, o.Err.Code, o.Err.Message, at.queue.Name)
 	case o.Err.Failed():
-	case o.Deduplicated && c.hasID && at.queue == nil: // package checker judges that
+	case o.Deduplicated && c.hasID && at.queue == nil: // package checker checks that
 	case at != position{c.producer.queue, o.Partition, o.Sequence}:
 		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there", c.payload, o.Sequence, o.Partition, c.producer.queue.Name)
 	}

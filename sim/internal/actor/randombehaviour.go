@@ -12,8 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// actsAtRandom decides whether a client does something now that is right but rare.
-// Without the knob whims it draws nothing.
+// actsAtRandom decides whether a client now does something that is legal but
+// rare. The knob whims sets how often. If that is 0, no random number is drawn.
 func (w *Actors) actsAtRandom(r *prng.Rand) bool {
 	return w.knobs.randomPermille > 0 && !w.Quiesced && r.Bool(w.knobs.randomPermille)
 }
@@ -38,7 +38,7 @@ func (c *coreClient) maybeCancel(i int) {
 }
 
 // maybeCancelAll gives up all publishes after a connection was lost. The
-// library must not call those refused that may be stored.
+// library must not report a publish as refused if it may have been stored.
 func (c *coreClient) maybeCancelAll() {
 	if c.w.knobs.randomPermille > 0 && !c.w.Quiesced && len(c.producer.unanswered) > 0 && c.rand.Bool(500) {
 		c.w.Coverage.Reach("sim.canceled_after_loss")

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// This file has what a caller asks for, and what it does with a job.
+// This file has a caller's random requests, and what it does with a job.
 
 func (c *caller) drawReceive() *callerReceive {
 	r := wire.Receive{
@@ -79,7 +79,7 @@ func (c *caller) drawCall(r wire.Receipt) []byte {
 }
 
 // forge returns a receipt that differs from a real one in one field. The other
-// value is that of any caller's last receipt, or one that nothing has.
+// value is that of any caller's last receipt, or an unused one.
 func (c *caller) forge(r wire.Receipt) wire.Receipt {
 	other := c.w.lastReceipt
 	switch c.rand.Intn(8) {

@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// misuse sends a request that no good client sends, with the error that is
-// right.
+// misuse sends a request that no good client sends, and expects the right
+// error.
 func (m *randomRole) misuse(r *rawClient, rand *prng.Rand) {
 	i := rand.Intn(len(m.producers))
 	p := &m.producers[i]
@@ -22,7 +22,7 @@ func (m *randomRole) misuse(r *rawClient, rand *prng.Rand) {
 				m.publishSequence(r, i, sequence)
 			}
 		}
-	case 3: // a gap in the sequences, behind all that may be in the log
+	case 3: // a gap in the sequences, after all that may be in the log
 		sequence := uint64(len(p.sent)) + 3 + uint64(rand.Intn(2000))
 		m.publish(r, i, sequence, nil, stage.Content(r.w.Rec.NextMessage(), 20), rawRequest{wantCode: wire.CodeSeqGap, alsoCode: wire.CodeSeqExpired})
 	case 4: // a new producer that does not begin at 1
@@ -91,8 +91,8 @@ func (m *randomRole) misuseMembership(r *rawClient, rand *prng.Rand) {
 	}
 }
 
-// lookUp asks for the id of a topic: its own, the twin of that, or one that
-// does not exist.
+// lookUp asks for the id of a topic: its own, its dead-letter topic, or one
+// that does not exist.
 func (m *randomRole) lookUp(r *rawClient, rand *prng.Rand) {
 	t := r.spec.Int("topic")
 	name, id := r.w.Plan.Topics[t].Name, r.w.TopicIDs[t]

@@ -22,7 +22,7 @@ type randomRole struct {
 	unsettled []rawDelivery // not answered yet
 	marking   []rawDelivery // whose WORKING has no answer yet
 	longHeld  []longHeldDelivery
-	// Some deliveries of before, for late repeats: those that were settled, and
+	// Some earlier deliveries, for late repeats: those that were settled, and
 	// those whose partition was revoked before they were settled.
 	settledBefore []rawDelivery
 	revokedBefore []rawDelivery
@@ -45,7 +45,7 @@ type longHeldDelivery struct {
 
 const (
 	randomUnansweredMax = 24 // requests
-	rememberedMax       = 20 // deliveries of before
+	rememberedMax       = 20 // earlier deliveries
 )
 
 func (m *randomRole) assign(r *rawClient, e *plan.Event) {

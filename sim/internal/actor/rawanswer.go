@@ -8,7 +8,7 @@ import (
 )
 
 // rawRequest is a request that waits for its answer, with the answers that are
-// right.
+// acceptable.
 type rawRequest struct {
 	op       wire.Op
 	index    int       // in the history's Publishes or Settles, -1 if it has none
@@ -146,8 +146,7 @@ func (r *rawClient) onErr(q *rawRequest, code wire.Code) {
 	case wire.OpConnect:
 		r.w.Fail(PropertyProtocol, "raw client %d: CONNECT was refused: %v", r.id, code)
 	case wire.OpSub:
-		// A group that is full stays so, any other refusal is worth another
-		// try.
+		// A full group stays full. Any other refusal is worth a retry.
 		m.subscribed = code == wire.CodeGroupMemberLimit
 	case wire.OpPull:
 		m.pulls--

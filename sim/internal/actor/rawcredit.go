@@ -13,7 +13,7 @@ import (
 // credit back for what it is done with: by ADD, or by SET with the whole credit
 // again.
 //
-// What a CREDIT adds counts from when it is sent. So count and bytes are the
+// Added credit takes effect when the CREDIT is sent. So count and bytes are the
 // most that the broker may know of, and must not become negative.
 type rawCredit struct {
 	count, bytes int64
@@ -56,9 +56,9 @@ func (c *rawCredit) onSent(m *wire.Credit) {
 	c.bytes += int64(m.CreditBytes)
 }
 
-// onRefused takes a CREDIT back that changed nothing, and has it sent again.
-// After a SET the balance stays as it is: what was left before the SET is not
-// known.
+// onRefused undoes a CREDIT that the broker refused, and schedules it again.
+// After a SET the balance is left as it is, because the balance before the SET
+// is unknown.
 func (c *rawCredit) onRefused(m *wire.Credit) {
 	c.due = true
 	if m.Mode == wire.CreditAdd {

@@ -23,7 +23,7 @@ type rawMember struct {
 }
 
 // A member pauses between its PULLs once a few have brought nothing. A broker
-// that lets none wait would else be asked thousands of times a second.
+// that lets none wait would otherwise be asked thousands of times a second.
 const (
 	idlePullsMax = 4
 	idlePause    = 25 * clock.Millisecond
@@ -137,7 +137,7 @@ func (r *rawClient) sendRenewal(d *rawDelivery, flags uint16, q rawRequest) {
 	r.expectAnswer(q)
 }
 
-// oweCredit has the credit of a delivery given back, once.
+// oweCredit schedules the return of a delivery's credit, once.
 func (r *rawClient) oweCredit(d *rawDelivery) {
 	if !d.credited {
 		d.credited = true

@@ -7,7 +7,7 @@ import (
 )
 
 // refusalCounter counts the PUBs of a client library that the broker refuses.
-// The library repeats most of them without a word.
+// The library silently retries most of them.
 type refusalCounter struct {
 	conn   net.ConnID
 	reader wire.FrameReader

@@ -10,8 +10,8 @@ import (
 const resumeWithin = 30 * clock.Second
 
 // checkResumed checks a MSG that arrives. A delivery that a handler works on,
-// and that was out when its member resumed, has a new lease. So its message
-// must not come again for a while.
+// and that was in flight when its member resumed, has a new lease. So its
+// message must not come again for a while.
 func (t *tap) checkResumed(c *coreClient, m *wire.Msg) {
 	if c.w.Now.Sub(t.joinedAt) >= c.w.ShortestLease()/2 { // the node's clock may run fast
 		return

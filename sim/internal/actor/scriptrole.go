@@ -21,7 +21,7 @@ type scriptRole struct {
 	steps       []*step
 	deliveries  []rawDelivery             // all, in the order in which they came
 	byMessage   map[messageSequence][]int // the unsettled ones, as indices into deliveries
-	cleared     int                       // so many of deliveries were looked at after the fault phase
+	cleared     int                       // how many of deliveries were looked at after the fault phase
 	heartbeatAt clock.Instant
 	left        bool // a step left the group, and none has joined since
 }

@@ -12,15 +12,15 @@ import (
 
 // strictWatch judges a consumer with StrictOrder. Within one ownership of a
 // partition it gets one message at a time. After it has given one back, that
-// one comes next, unless it may have become a dead letter. Nothing passes a
-// message that the library has released of its own accord.
+// one comes next, unless it may have become a dead letter. No message overtakes
+// one that the library has released on its own.
 type strictWatch struct {
 	last    map[ownedPartition]strictStep
 	retries map[contentKey]int64
-	arrived map[ownedPartition]map[uint64]uint64 // first deliveries that were not handed out, by sequence
+	arrived map[ownedPartition]map[uint64]uint64 // first deliveries that the application has not got yet, by sequence
 }
 
-// strictStep is the message that a partition has handed out last.
+// strictStep is the last message of a partition that the application got.
 type strictStep struct {
 	sequence, delivery uint64
 	working            bool
@@ -59,7 +59,7 @@ func (s *strictWatch) onDelivered(c *coreClient, d *core.Delivery) {
 	s.last[p] = strictStep{sequence: d.Sequence, delivery: d.DeliveryID, working: true}
 }
 
-// wasTaken reports whether the NACK has its OK, perhaps since this very turn.
+// wasTaken reports whether the NACK has its OK, possibly from this turn.
 func (l *strictStep) wasTaken(c *coreClient) bool {
 	return c.w.Rec.History.Settles[l.settle].Outcome == checker.OK ||
 		slices.ContainsFunc(c.out.Settled, func(o core.Settled) bool { return o.Given == l.delivery && !o.Lost && o.Code == wire.CodeOK })

@@ -16,8 +16,8 @@ import (
 )
 
 // topicCycler makes topics, publishes to them and deletes them, one request at
-// a time. It keeps every id that it was told, over deletions and connections,
-// and goes on publishing to it. Each message begins with the name that it is
+// a time. It remembers every topic id, across deletions and connections, and
+// keeps publishing to stale ones. Each message begins with the name that it is
 // meant for, so OnStored sees one that has reached a later topic with that id.
 type topicCycler struct {
 	absentClient
