@@ -130,9 +130,10 @@ func abortedReads(x *index) (found []Finding) {
 }
 
 // pollOrder finds owners of a partition that got first deliveries out of the
-// log's order, or with gaps. A message with a delay may be passed, but only by
-// those with a shorter one. A member that resumes begins anew with each leader:
-// MSGs may have ended with its connection, and their DELIVERs with the leader.
+// log's order, or with gaps. A delayed message may be overtaken, but only by
+// messages with a shorter delay. A member that resumes is checked afresh under
+// each leader: MSGs may have been lost with its connection, and their DELIVER
+// ops with the leader.
 func pollOrder(x *index) (found []Finding) {
 	type reader struct {
 		groupPartition

@@ -54,9 +54,9 @@ func (x *index) countersRestarted(gp groupPartition) bool {
 	return slices.ContainsFunc(x.breaks[gp], func(b *Break) bool { return b.Fresh })
 }
 
-// failedAttempts finds messages that became dead letters with too few deliveries. A
-// delivery does not count if it was released, or if its member vanished and was
-// charged for another one.
+// failedAttempts finds messages that became dead letters with too few
+// deliveries. A delivery does not count if it was released, or if its member
+// vanished and another of its deliveries counted as the failed attempt.
 func failedAttempts(x *index) (found []Finding) {
 	if x.h.MaxAttempts == 0 {
 		return nil

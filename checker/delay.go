@@ -35,7 +35,7 @@ func neverEarly(x *index) (found []Finding) {
 	return found
 }
 
-// falseDowntime returns how much of it began between two instants.
+// falseDowntime sums the FalseDowntime that began between two instants.
 func (x *index) falseDowntime(from, to Time) (sum Time) {
 	for _, f := range x.h.FalseDowntimes {
 		if from <= f.At && f.At <= to {
@@ -49,8 +49,8 @@ func (x *index) falseDowntime(from, to Time) (sum Time) {
 // time, for each delay.
 type firstDeliveries map[Time]uint64
 
-// highest returns the highest of those with at least that delay. A message with
-// this delay and a lower sequence was due no later.
+// highest returns the highest sequence delivered with at least the given delay.
+// A message with this delay and a lower sequence was due no later.
 func (f firstDeliveries) highest(delay Time) (sequence uint64) {
 	for d, s := range f {
 		if d >= delay {

@@ -69,8 +69,8 @@ type Delivery struct {
 	// had none.
 	Timestamp uint64
 	// Spared is set if the delivery is known to have cost no attempt although
-	// it was not released: its member vanished and was charged for another
-	// delivery.
+	// it was not released: its member vanished and another of its deliveries
+	// counted as the failed attempt.
 	Spared bool
 	// As in the MSG (History.Detailed).
 	ProducerID, ProducerSeq uint64
@@ -134,7 +134,7 @@ type Record struct {
 	MaxAttempts uint32 // of its group when it died; 0: History.MaxAttempts
 	Rejected    bool   // a consumer rejected it; otherwise its attempts were used up
 	OnlyGroup   string // it was redriven for this group alone; "": every group gets it
-	InGap       bool   // retention has taken it above one that it kept
+	InGap       bool   // retention has removed it, but kept an earlier record
 }
 
 // Log is the final content of a partition. Records[i] has sequence i+1.
@@ -142,7 +142,8 @@ type Log struct {
 	Partition Partition
 	Twin      bool
 	Records   []Record
-	// Trimmed is how many of them retention has taken. The driver kept copies.
+	// Trimmed is how many of the records retention has removed. The driver kept
+	// copies.
 	Trimmed uint64
 }
 
@@ -182,8 +183,8 @@ type Break struct {
 	Since, Last uint64
 }
 
-// Redrive is one request to publish the dead letters of a twin back to their
-// topic.
+// Redrive is one request to publish the dead letters of a dead-letter topic
+// back to their source.
 type Redrive struct {
 	Topic  uint16 // the twin
 	Call   Time
@@ -196,20 +197,19 @@ type Redrive struct {
 
 	// The selection, where it is not zero.
 	Group       string
-	First, Last uint64 // sequences in the twin
+	First, Last uint64 // sequences in the dead-letter topic
 	To          uint16 // the topic that gets them instead of their source
 }
 
-// Purge is a request to give up the dead letters of a twin, so that they are
-// not redriven.
+// Purge is a request to discard dead letters, so that they are not redriven.
 type Purge struct {
 	Topic  uint16 // the twin
 	Call   Time
 	Return Time
 }
 
-// Expiry says that forced retention has taken from a group what it had not
-// settled, up to a sequence.
+// Expiry says that forced retention has removed a group's unsettled messages,
+// up to a sequence.
 type Expiry struct {
 	Group     string
 	Partition Partition
@@ -250,8 +250,8 @@ type History struct {
 	// does, and nothing but poison costs attempts.
 	Poisons      []uint64
 	PoisonGroups []string
-	// MaxAttempts is the number of charges at which a message becomes a dead
-	// letter, or 0 if it is not known.
+	// MaxAttempts is the number of failed attempts at which a message becomes a
+	// dead letter, or 0 if it is not known.
 	MaxAttempts uint32
 	// Drained is set if faults ended and then every group was served until it
 	// had no message left. Counters then ends with one sample of each.

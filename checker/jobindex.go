@@ -48,7 +48,7 @@ type grant struct {
 	leases  []*Lease
 	calls   []*ReceiptCall
 	repeats []*Receive // all with the id of its receive
-	behind  bool       // its receive has brought an earlier job of its key
+	behind  bool       // its receive also returned an earlier job of its key
 }
 
 func (g *grant) id() uint64 { return g.leases[0].Receipt.DeliveryID }
@@ -116,7 +116,7 @@ func (x *jobIndex) addEnqueues() {
 	}
 }
 
-// originOf returns what has put a payload at a place, nil if nothing has.
+// originOf returns the enqueue that stored a payload at a position, or nil.
 func (x *jobIndex) originOf(position Job, payload uint64) *Enqueue {
 	if e := x.copies[position]; e != nil && e.Payload == payload {
 		return e
@@ -124,9 +124,9 @@ func (x *jobIndex) originOf(position Job, payload uint64) *Enqueue {
 	return x.first[topicPayload{position.Topic, payload}]
 }
 
-// hasPosition reports whether the answer says where the message is. That of a
-// repeat does not if the broker has forgotten its id (queues.md, "Deduplication
-// by id").
+// hasPosition reports whether the answer says where the message is. The answer
+// to a repeat does not if the broker has forgotten its id (queues.md,
+// "Deduplication by id").
 func (e *Enqueue) hasPosition() bool {
 	return e.Outcome == OK && !(e.Sequence == 0 && e.Deduplicated && e.ID != "")
 }

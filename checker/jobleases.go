@@ -12,7 +12,8 @@ func leaseOverlaps(x *jobIndex) (found []Finding) {
 					found = append(found, finding(PropertyLeaseOverlap, l.At, "%v: two receives got delivery %x", life.Job, g.id()))
 				}
 			}
-			// The failure of an earlier job of a key ends the leases behind it.
+			// When a job fails, the leases of the later jobs of its key end
+			// too.
 			if i == 0 || life.grants[i-1].behind {
 				continue
 			}

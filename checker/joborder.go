@@ -4,7 +4,7 @@ import "slices"
 
 // keyOrder finds jobs of a group with order=key that were delivered while an
 // earlier one of their key was not settled, and not with the same receive. A
-// job with a delay holds nobody up before it is due, so it is left out.
+// job with a delay blocks no other job before it is due, so it is left out.
 func keyOrder(x *jobIndex) (found []Finding) {
 	type topicKey struct {
 		topic     string
@@ -43,7 +43,8 @@ func keyOrder(x *jobIndex) (found []Finding) {
 // It keeps the check linear.
 const keyOrderBack = 16
 
-// letsPass reports whether a job may have been out of the way of a delivery.
+// letsPass reports whether a job may have stopped blocking its key by the time
+// of a delivery.
 func (x *jobIndex) letsPass(job Job, g *grant) bool {
 	at, grants := g.leases[0].At, x.grantsOf(job)
 	if slices.ContainsFunc(grants, func(o *grant) bool { return o.id() < g.id() && o.repeats[0] == g.repeats[0] }) {

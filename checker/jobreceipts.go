@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// forgedReceipts finds receipts that were accepted though no receive has
-// brought them.
+// forgedReceipts finds receipts that were accepted although no receive returned
+// them.
 func forgedReceipts(x *jobIndex) (found []Finding) {
 	for i := range x.h.Calls {
 		if c := &x.h.Calls[i]; c.Outcome == OK && x.receipts[c.Receipt] == nil {
@@ -120,7 +120,7 @@ func (o *jobOp) step(s jobState) (bool, jobState) {
 	case c.Code == wire.CodeStaleOwner:
 		return s.phase != jobSettled, s
 
-	// What is left is UNKNOWN_DELIVERY.
+	// The remaining cases are for the answer UNKNOWN_DELIVERY.
 	case s.phase == jobSettled:
 		return true, s
 	case current && c.renews():

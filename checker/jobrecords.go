@@ -2,7 +2,7 @@ package checker
 
 import "slices"
 
-// jobContents finds places of a topic at which two answers show different
+// jobContents finds positions of a topic at which two answers show different
 // messages, and jobs that nobody has published.
 func jobContents(x *jobIndex) (found []Finding) {
 	for i := range x.h.Enqueues {
@@ -87,7 +87,8 @@ func (x *jobIndex) hasCall(job Job, is func(*ReceiptCall) bool) bool {
 	return slices.ContainsFunc(x.grantsOf(job), func(g *grant) bool { return slices.ContainsFunc(g.calls, is) })
 }
 
-// innocentJobsLive finds jobs that became dead letters beside poison.
+// innocentJobsLive finds jobs that became dead letters only because they ran at
+// the same time as a poison job.
 func innocentJobsLive(x *jobIndex) (found []Finding) {
 	for _, life := range x.lives {
 		l := life.grants[len(life.grants)-1].leases[0]

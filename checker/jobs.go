@@ -96,8 +96,8 @@ type Enqueue struct {
 	Copy bool
 }
 
-// Receive is a request for jobs. Those without any must be in the history only
-// if another one has the same ID.
+// Receive is a request for jobs. A receive that returned no job may be left out
+// of the history, unless another one has the same ID.
 type Receive struct {
 	Topic, Group string
 	ID           uint64 // the same for a receive and its repeats; 0: it has none
@@ -106,7 +106,7 @@ type Receive struct {
 	Return       Time // Forever if it never ended
 }
 
-// Lease is a job that a receive has brought.
+// Lease is a job that a receive has returned.
 type Lease struct {
 	Receive int          // index in Receives
 	Receipt wire.Receipt // see wire.ParseReceipt
@@ -130,7 +130,7 @@ const (
 func (k ReceiptKind) String() string { return [...]string{"ack", "nack", "reject", "extend"}[k] }
 
 // ReceiptCall is an ack, nack or extend with its answer. The receipt may be one
-// that no receive has brought.
+// that no receive has returned.
 type ReceiptCall struct {
 	Kind    ReceiptKind
 	Receipt wire.Receipt

@@ -6,8 +6,9 @@ func (x *index) isForAnother(gp groupPartition, sequence uint64) bool {
 	return r != nil && r.OnlyGroup != "" && r.OnlyGroup != gp.group
 }
 
-// began returns the sequence behind which a group began that was never reset.
-// Its start has risen by one for each record that it has skipped since.
+// began returns the sequence after which a group started, if it was never
+// reset. Its Start counter has since risen by one for each record that it has
+// skipped.
 func (x *index) began(gp groupPartition, c *Counters) uint64 {
 	start := uint64(max(c.Start-int64(len(x.skipsOf(gp))), 0))
 	for s := c.NextFirst - 1; c.NextFirst > 0 && s > 0 && s >= start && start > 0; s-- {

@@ -115,11 +115,11 @@ func checkLockIntervals(x *index, gp groupPartition, ops []lockOp) (found []Find
 }
 
 // shrinkLockOps makes the search smaller without excluding an order. It moves
-// the call of each take behind the calls of everything that needs an earlier
-// epoch, and the calls of settles behind the take that they need. Settles do
-// not change the state, so of those of one epoch it keeps two: the one that
-// ended first and the one that began last. Of consecutive epochs without
-// settles it keeps the take that was seen first.
+// the call of each take after the calls of everything that needs an earlier
+// epoch, and the calls of settles after the take that they need. Settles do not
+// change the state, so of those of one epoch it keeps two: the one that ended
+// first and the one that began last. Of consecutive epochs without settles it
+// keeps the take that was seen first.
 func shrinkLockOps(ops []lockOp) (tight []lockOp) {
 	var latest Time
 	bare := -1 // index in tight of the last take, if its epoch has no other operation

@@ -30,7 +30,8 @@ func redrives(x *index) (found []Finding) {
 }
 
 // redrivenCopies compares how often the partition source holds each message
-// with the dead letters in its twin. Copies in other topics count too.
+// with the dead letters in its dead-letter topic. Copies in other topics count
+// too.
 func (x *index) redrivenCopies(source, dlq *Log) (found []Finding) {
 	type count struct{ dead, must, records int }
 	counts := map[uint64]*count{}
@@ -73,8 +74,8 @@ func (x *index) redrivenCopies(source, dlq *Log) (found []Finding) {
 }
 
 // redriven reports whether a redrive has selected the dead letter at a sequence
-// of a twin's partition, and whether it was certainly redriven: that redrive
-// was completed before any purge was requested.
+// of the partition dlq, and whether it was certainly redriven: that redrive was
+// completed before any purge was requested.
 func (x *index) redriven(dlq Partition, s uint64, group string) (may, must bool) {
 	first := Forever
 	for i := range x.h.Purges {
@@ -92,8 +93,8 @@ func (x *index) redriven(dlq Partition, s uint64, group string) (may, must bool)
 	return may, must
 }
 
-// moved returns, for each message of a twin's partition, the partitions of
-// other topics that a redrive has put it into: one for each copy.
+// moved returns, for each message of the dead-letter partition dlq, the
+// partitions of other topics that a redrive has put it into: one for each copy.
 func (x *index) moved(dlq *Log) map[uint64][]Partition {
 	copies := map[uint64][]Partition{}
 	for i := range x.h.Logs {

@@ -2,9 +2,9 @@ package checker
 
 import "slices"
 
-// Skips are the records ahead of a new group that retention had taken, above
-// one that it kept. The group passes them without a delivery. If a group is
-// made again, its last Skips count.
+// Skips are the records ahead of a new group that retention had removed while
+// keeping an earlier one. The group skips them without a delivery. If a group
+// is recreated, its last Skips apply.
 type Skips struct {
 	Group string
 	Partition
@@ -27,8 +27,8 @@ func (x *index) wasGone(gp groupPartition, sequence uint64) bool {
 	return found
 }
 
-// mayBeGone is wasGone for any group. One that was reset or deleted may have
-// come to each gap after it was made.
+// mayBeGone is wasGone for any group. A group that was reset or deleted may
+// have skipped any gap.
 func (x *index) mayBeGone(gp groupPartition, sequence uint64) bool {
 	if len(x.breaks[gp]) == 0 {
 		return x.wasGone(gp, sequence)

@@ -3,8 +3,8 @@ package checker
 import "slices"
 
 // groupStarts finds groups whose start no SUB explains. The checks of delivery
-// take the start from the broker; this one makes that safe. With the policy
-// latest it is the end of the log at an instant between call and return.
+// trust the broker's start, so it is checked here. With the policy latest, the
+// start is the end of the log at an instant between call and return.
 func groupStarts(x *index) (found []Finding) {
 	for _, gp := range x.partitions {
 		c, l := &x.h.Counters[x.lastCounters[gp]], x.logs[gp.Partition]
@@ -26,8 +26,9 @@ func groupStarts(x *index) (found []Finding) {
 	return found
 }
 
-// founders returns the SUBs that may have made a group as it is in the end, and
-// by when one did. There are none if a reset may have moved its start.
+// founders returns the SUBs that may have created the group's final
+// incarnation, and by when one of them did. There are none if a reset may have
+// moved its start.
 func (x *index) founders(gp groupPartition) (subs []Subscribe, madeBy Time) {
 	deletedBy := Time(-1)
 	for _, b := range x.breaks[gp] {

@@ -49,7 +49,7 @@ var clusterKinds = hittingNodes([]*Kind{
 		What: "A node and the next one die, and start with each other's data directories for a while."},
 	{Name: "old_copy", About: Cluster, Beyond: true, Args: []Param{lasting(5 * second)}, // for scenarios
 		What: "A node's directory is copied. Later the node dies, and starts from that copy."},
-	{Name: "twin", About: Cluster, // an opening draws it
+	{Name: "twin", About: Cluster, // a scripted start draws it
 		What: "A fourth machine runs with the id of a node.",
 		Args: []Param{{Name: "copy", Unit: Flag, Max: 1, What: "1: with a copy of the node's directory; 0: with an empty one"}, lasting(5 * second)}},
 })
@@ -83,7 +83,7 @@ func drawMixed(seed uint64) *Plan {
 		if e.Kind.param("node") != nil && e.Kind.Name != "upgrade" {
 			e.Args = append(e.Args, num("node", prng.New(e.Seed).Fork("node").Weighted(9, 3, 3, 2, 2, 1)))
 		}
-		if e.Kind.Beyond { // a start makes it matter
+		if e.Kind.Beyond { // such damage shows only after a restart
 			g, r := generator{plan: p, kinds: kinds}, prng.New(e.Seed)
 			g.add(r, e.At+clock.Duration(r.Range(0, 300*millisecond)), "power_loss", word("node", nodeWords, "victim"))
 		}
@@ -129,7 +129,7 @@ func (g *generator) silentNode(r *prng.Rand) {
 	}
 }
 
-// oldConns does so, too.
+// oldConns also leaves plans with poison messages alone.
 func (g *generator) oldConns(r *prng.Rand) {
 	if !g.poisoned {
 		g.add(r, g.anytime(r), "old_conns", forMillis(r, 1000, pick(r, 6000, 30_000)))

@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
-// cornersPermille of the plans aim at states that chance hardly reaches.
+// cornersPermille of the plans aim at states that random plans rarely reach.
 const cornersPermille = 200
 
 // corners adds small limits and rare requests to a plan that is complete.
@@ -46,8 +46,9 @@ func (g *generator) corners(r *prng.Rand) {
 	}
 }
 
-// damagedPartition takes a file of a partition away early. So the broker has
-// many checkpoints and starts while it keeps that partition's records aside.
+// damagedPartition deletes a file of a partition early in the run. So the
+// broker has many checkpoints and starts while it keeps that partition's
+// records aside.
 func (g *generator) damagedPartition(r *prng.Rand) {
 	g.plan.setKnob("segment_bytes", 4<<10)
 	g.plan.setKnob("checkpoint_every", 300*millisecond)
@@ -77,9 +78,9 @@ func (g *generator) loneRawClient(r *prng.Rand) {
 	}
 }
 
-// longCheckpoint holds a checkpoint up between two small pieces, while an
-// operator changes what it has still to write. A crash often follows, so that
-// the checkpoint is read.
+// longCheckpoint stalls a checkpoint between two small pieces, while an
+// operator changes state that it has yet to write. A crash often follows, so
+// that the checkpoint is read.
 func (g *generator) longCheckpoint(r *prng.Rand, at clock.Duration) {
 	g.plan.setKnob("piece_bytes", 512)
 	g.plan.setKnob("journal_file_bytes", 1<<20) // the stall holds the next file up, too

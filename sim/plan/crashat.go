@@ -37,7 +37,8 @@ func (g *generator) crashesAt(r *prng.Rand) {
 }
 
 // WithPowerLoss returns a copy of the plan in which the node with an id loses
-// its power before an effect, counted from the start. That leaves the state.
+// its power before an effect, counted from the start. state selects what the
+// power loss leaves on the disk.
 func (p *Plan) WithPowerLoss(node, effect int, state int64) *Plan {
 	e := Event{Kind: kindNamed(kinds, "crash_at"), Args: []Arg{num("effect", effect), word("how", howWords, "state"), num("state", state)}}
 	if p.Knob("nodes") > 1 {

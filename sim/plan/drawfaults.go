@@ -22,8 +22,8 @@ func repeated(one func(*generator, *prng.Rand), most int) func(*generator, *prng
 }
 
 // sometimesBeyond draws one fault beyond the fault model in permille of 1000
-// plans. It falls into the second half, and a power loss after it makes it
-// matter.
+// plans. It happens in the second half of the fault phase, and a power loss
+// follows so that the damage shows.
 func sometimesBeyond(permille int, one func(g *generator, r *prng.Rand, at clock.Duration)) func(*generator, *prng.Rand) {
 	return func(g *generator, r *prng.Rand) {
 		if !r.Bool(permille) {
@@ -34,7 +34,7 @@ func sometimesBeyond(permille int, one func(g *generator, r *prng.Rand, at clock
 		one(g, r, at)
 		g.add(r, at+clock.Duration(r.Range(0, int64(500*clock.Millisecond))), "power_loss", num("down", clock.Millisecond))
 		again := at + clock.Duration(r.Range(0, int64(g.plan.End-at)))
-		for range r.Intn(3) { // starts that follow each other, with what the first one made of the damage
+		for range r.Intn(3) { // restarts in a row, each on what the one before made of the damage
 			g.add(r, min(again, g.plan.End), "kill")
 			again += clock.Duration(r.Range(50, 300)) * clock.Millisecond
 		}

@@ -124,7 +124,7 @@ func (g *queueGenerator) mixedQueue(r *prng.Rand, number int, target bool) {
 }
 
 // burstAt draws when jobs are published: mostly just before the faults of a
-// peak, so that these find leases running.
+// peak, so that leases are running when the faults hit.
 func (g *queueGenerator) burstAt(r *prng.Rand) clock.Duration {
 	return max(g.anytime(r)-clock.Duration(pick(r, 0, 5, 300)*millisecond), 0)
 }

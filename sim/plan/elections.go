@@ -33,7 +33,8 @@ func drawElections(seed uint64) *Plan {
 }
 
 // election draws one change of the leader, and returns how long until the next.
-// If losesData is 1 a disk may be wiped, and if it is 2 one may lie.
+// If losesData is 1 a disk may be wiped, and if it is 2 one may lie about its
+// syncs.
 func (g *generator) election(r *prng.Rand, at clock.Duration, losesData int) clock.Duration {
 	millis := func(most ...int64) clock.Duration {
 		return clock.Duration(r.Range(0, pick(r, most...))) * clock.Millisecond

@@ -15,7 +15,7 @@ type Kind struct {
 	What  string // what happens, for people
 	Args  []Param
 	// Beyond says that the fault is beyond the fault model: a single node
-	// cannot survive it, and must name the damage and refuse instead.
+	// cannot survive it, and must report the damage and refuse to run instead.
 	Beyond bool
 	// draw adds events to a random plan, from randomness of its own. It is nil
 	// for a kind that only scenarios use.
@@ -40,8 +40,8 @@ const (
 
 var subjects = []Subject{Process, Disk, Clock, Network, Cluster, Client, Load, Operator, Scenario}
 
-// Fault reports whether an event of this kind is a fault, and not something
-// that a broker is there for.
+// Fault reports whether an event of this kind is a fault, and not ordinary
+// load.
 func (k *Kind) Fault() bool { return slices.Index(subjects, k.About) <= slices.Index(subjects, Client) }
 
 // startsClient reports whether an event of this kind starts a client, which

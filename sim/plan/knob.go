@@ -138,8 +138,8 @@ var knobs = []*Knob{
 	{Param{Name: "dlq_retention", Unit: Time, Max: 1000 * hour, What: "age at which dead letters are removed; 0: never"}, nil},
 	{Param{Name: "group_idle", Unit: Time, Max: 1000 * hour, What: "time without members after which a group is deleted; 0: never"}, nil},
 
-	// The clients. The smallest credit takes the largest message that plans
-	// publish, but not two of them, or must be widened for it.
+	// The clients. The smallest credits either fit only one of the largest
+	// messages that plans publish, or must be widened for it.
 	{Param{Name: "credit_count", Unit: Count, Min: 1, Max: math.MaxUint16, Default: 64, What: "messages that a consumer lets the broker send ahead"},
 		oneOf(4, 64, 256)},
 	{Param{Name: "credit_bytes", Unit: Bytes, Min: 1, Max: math.MaxUint32, Default: 256 << 10, What: "the same in bytes"},

@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 )
 
-// Plan is everything that a run follows from. As text it has one statement a
+// Plan is everything that determines a run. As text it has one statement a
 // line:
 //
 //	mortarmq-plan 2

@@ -18,8 +18,8 @@ func (g *generator) retention() {
 	}
 }
 
-// lateDLQGroup lets a group begin on dead letters of which some are removed,
-// in some plans that remove nothing else.
+// lateDLQGroup starts a group on a dead-letter topic from which retention has
+// removed records, in some plans that remove nothing else.
 func (g *generator) lateDLQGroup() {
 	r := g.rand.Fork("late twin group")
 	if !r.Bool(50) {

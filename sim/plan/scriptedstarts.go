@@ -5,9 +5,10 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
-// An opening is a few faults that must meet in a certain order, which chance
-// hardly ever brings about. It begins at an instant at which the cluster is
-// well, and returns how long no other fault may come.
+// A scripted start is a few faults that must happen in a certain order, which
+// random plans hardly ever produce. Each function begins one at an instant at
+// which the cluster is healthy, and returns for how long no other fault may
+// happen.
 var scriptedStarts = []func(g *generator, r *prng.Rand, at clock.Duration) clock.Duration{
 	(*generator).forkAndSlowReads,
 	(*generator).learnerAlone,
@@ -21,7 +22,7 @@ var scriptedStarts = []func(g *generator, r *prng.Rand, at clock.Duration) clock
 	(*generator).electionInCopy,
 }
 
-// scriptedStart draws an opening or none, and returns when it is over.
+// scriptedStart draws one of scriptedStarts, or none, and returns when it ends.
 func (g *generator) scriptedStart(r *prng.Rand) clock.Duration {
 	rare, at := r.Bool(300), between(r, 2500, 3500)
 	switch {
@@ -45,7 +46,7 @@ func between(r *prng.Rand, low, high int64) clock.Duration {
 func hits(nodes string) Arg { return word("node", nodeWords, nodes) }
 
 // longFork brings a leader back just after it is replaced. Its log is longer
-// than that of its successor, whose clients stand still. Their link breaks
+// than that of its successor, whose clients are stalled. Their link breaks
 // before the fork is found, so a heartbeat names an entry that differs.
 func (g *generator) longFork(r *prng.Rand, at clock.Duration) clock.Duration {
 	away := between(r, 5100, 5600) // the links end, and its entries with them
@@ -78,7 +79,8 @@ func (g *generator) learnerAlone(r *prng.Rand, at clock.Duration) clock.Duration
 	return 4 * clock.Second
 }
 
-// fewCheckpoints keeps checkpoints and new journal files out of an opening.
+// fewCheckpoints keeps checkpoints and new journal files out of a scripted
+// start.
 func (g *generator) fewCheckpoints() {
 	g.plan.setKnob("checkpoint_every", 5*second)
 	g.plan.setKnob("checkpoint_bytes", 1<<20)
@@ -99,22 +101,22 @@ func (g *generator) followerLies(r *prng.Rand, at clock.Duration) clock.Duration
 // follower asks for a checkpoint, which may be older than its log.
 func (g *generator) journalUnreadable(r *prng.Rand, at clock.Duration) clock.Duration {
 	g.fewCheckpoints()
-	at += 3 * clock.Second // behind the first one
+	at += 3 * clock.Second // after the first one
 	away := between(r, 500, 1500)
 	g.add(r, at, "kill", hits("follower"), num("down", away))
 	g.add(r, at+away-200*clock.Millisecond, "bit_rot", num("n", 3))
 	return away + 6*clock.Second
 }
 
-// crashInCopy takes the power from a node that copies a checkpoint.
+// crashInCopy cuts the power of a node that copies a checkpoint.
 func (g *generator) crashInCopy(r *prng.Rand, at clock.Duration) clock.Duration {
 	g.add(r, at, "wipe", hits("follower"))
 	g.add(r, at+clock.Millisecond, "power_loss", hits("victim"), num("on", onCopy+r.Intn(3)))
 	return 2 * clock.Second
 }
 
-// twin runs a node twice. That is safe only while the links of the node hold
-// (cluster.md, "Peer plane").
+// twin runs two machines with the same node id. That is safe only while the
+// links of the first stay up (cluster.md, "Peer plane").
 func (g *generator) twin(r *prng.Rand, at clock.Duration) clock.Duration {
 	lasts := between(r, 500, 5000)
 	g.add(r, at+clock.Second, "twin", hits([]string{"n1", "n2"}[r.Intn(2)]), num("copy", r.Intn(2)), num("for", lasts))
@@ -144,7 +146,7 @@ func (g *generator) followerAhead(r *prng.Rand, at clock.Duration) clock.Duratio
 }
 
 // leaderAlone lets a leader refuse changes and then go on in the same epoch. A
-// raw client has a backlog then, so deliveries are refused and taken back.
+// raw client has a backlog then, so deliveries are refused and undone.
 func (g *generator) leaderAlone(r *prng.Rand, at clock.Duration) clock.Duration {
 	away := between(r, 1500, 2500)
 	id := g.addClient(r, 0, "raw_client", num("topic", 0), num("group", 1))

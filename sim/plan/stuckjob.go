@@ -6,7 +6,8 @@ import "github.com/mortarmq/mortarmq/clock"
 const stuckJobPermille = 80
 
 // stuckJob delays a few messages while many segments of others are settled. So
-// retention makes gaps. A new group and a reset come to them later.
+// retention makes gaps. Later a new group, and a group that is reset, run into
+// these gaps.
 func (g *generator) stuckJob() {
 	r := g.rand.Fork("stuck job")
 	if !r.Bool(stuckJobPermille) {

@@ -29,8 +29,8 @@ type topicReplacer struct {
 	ended     bool
 }
 
-// topicAwayMax is how long a topic may be away before its users end. The client
-// library looks a name up for that long.
+// topicAwayMax is how long a topic may be missing before its producers and
+// consumers end. The client library retries a lookup for that long.
 const topicAwayMax = 5 * clock.Second
 
 func (w *Actors) replaceTopic(e *plan.Event) {
@@ -92,13 +92,14 @@ func (r *topicReplacer) onReplaced() {
 	}
 }
 
-// mayEndUsers reports whether the topic is, or was, away for so long that its
-// users may end. That is so if the broker was down when it was to be created.
+// mayEndUsers reports whether the topic is, or was, missing for so long that
+// its users may end. That is so if the broker was down when it was to be
+// created.
 func (r *topicReplacer) mayEndUsers() bool {
 	return r.ended || r.deleting && !r.replaced && r.w.Now >= r.deletedAt.Add(topicAwayMax)
 }
 
-// ifLongAway is the excuse of mayEndUsers.
+// ifLongAway waives a check while mayEndUsers is true.
 func (r *topicReplacer) ifLongAway() waiver.Reason {
 	return waiver.When(r.mayEndUsers(), "the topic was long away")
 }
@@ -118,17 +119,17 @@ func (r *topicReplacer) disconnect() {
 
 // topicUser publishes to the topic of a topicReplacer and consumes it.
 //
-// It checks that neither its producer nor its consumer ends, that each message
-// is stored unless it was on its way when the topic was deleted or a
-// partition is damaged, and that every message comes that the new topic has
-// acknowledged, or is a dead letter.
+// It checks three things. Neither its producer nor its consumer ends. Each
+// message is stored, unless it was in flight when the topic was deleted or a
+// partition is damaged. And every message that the new topic has acknowledged
+// is delivered, or becomes a dead letter.
 type topicUser struct {
 	steadyClient
 	replacer  *topicReplacer
 	metDamage bool
 	messages  []replacedMessage
-	published int  // so many are given to the core
-	outcomes  int  // so many have an outcome
+	published int  // how many were given to the core
+	outcomes  int  // how many have an outcome
 	joined    bool // at least once
 	moved     bool // the producer has found the new topic, in an earlier turn
 }
@@ -174,18 +175,18 @@ func (u *topicUser) onPublished(o *core.Published) {
 	}
 
 	// A repeat may meet a broker without room for its producer. The library
-	// cannot tell that from one that has forgotten the producer. The repeats
-	// behind it then have a gap before them.
+	// cannot tell that from one that has forgotten the producer. Later repeats
+	// then get a sequence gap.
 	gap := o.Err.Code == wire.CodeSeqGap && o.Err.Unknown
 	expired := o.Err.Code == wire.CodeSeqExpired && o.Err.Unknown
 	full := u.w.Coverage.Count("sim.windows_full")+u.w.Coverage.Count("node.user_over_share") > 0
 	noRoom := waiver.When((gap || expired) && full, "the dedup windows were full")
 
-	// The producer goes on behind messages that the broker has lost.
+	// The producer continues after messages that the broker has lost.
 	loss := waiver.When(o.Err.Code == wire.CodeSeqGap || o.Err.Code == wire.CodeSeqExpired, u.w.faults.IfLoss())
 
-	// A damaged partition takes no message. A repeat then has a gap before it,
-	// where that message was given up.
+	// A damaged partition accepts no message. A later repeat then gets a
+	// sequence gap where that message was given up.
 	damage := waiver.When(o.Err.Code == wire.CodeInternal || gap && u.metDamage, u.w.faults.IfDamage())
 	u.metDamage = u.metDamage || damage != ""
 
@@ -288,8 +289,8 @@ func (u *topicUser) unfinished() string {
 	return ""
 }
 
-// deadLetters counts those of the new topic. A message becomes one without
-// having come if the network swallows each of its deliveries.
+// deadLetters counts the dead letters of the new topic. A message becomes one
+// without ever arriving if the network loses all its deliveries.
 func (u *topicUser) deadLetters() (n int) {
 	if !u.w.Leader().Serving() {
 		return 0

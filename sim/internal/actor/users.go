@@ -36,7 +36,8 @@ func (w *Actors) writeUsers() {
 // never subscribe to it, so their groups leave nothing unsettled.
 var GuestTopics = []string{"inn.door", "inn", "inn.dlq", "inn.door.dlq"}
 
-// guestPatterns say by hand which of them a pattern matches.
+// guestPatterns list which of GuestTopics each pattern matches, independently
+// of the broker's matching.
 var guestPatterns = [...]struct {
 	pattern string
 	matches []string

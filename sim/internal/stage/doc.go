@@ -1,6 +1,6 @@
 // Package stage has what the nodes, clients and checks of one simulated run
 // share: the plan, virtual time with its timers, the network, the hash and the
-// trace, the history, the findings, and the counts of excuses.
+// trace, the history, the findings, and the counts of waivers.
 //
 // It knows no node, no client and no check. Package sim moves its time.
 //

@@ -33,8 +33,9 @@ func (h *rollingHash) mix(w uint64) {
 	h.a, h.b = a^a>>32, b^b>>29
 }
 
-// Sum is a fast hash of bytes that are part of an effect. It is not the CRC
-// that entries and packets carry: that one would cancel what it covers.
+// Sum is a fast hash of bytes that are part of an effect. It uses another CRC
+// than entries and packets do: over bytes that end in their own CRC, that one
+// would be constant.
 func Sum(b []byte) uint64 { return uint64(crc32.ChecksumIEEE(b))<<32 | uint64(len(b)) }
 
 // SumText is a fast hash of a name.

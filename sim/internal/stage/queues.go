@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// Queue is a queue of a plan. Its topic is none of Plan.Topics.
+// Queue is a queue of a plan. Its topic is not in Plan.Topics.
 type Queue struct {
 	*plan.Event // that makes it
 	Name        string
@@ -23,7 +23,7 @@ type Queue struct {
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
 	// ReadySince has the first ready job of each partition of a shared group,
-	// and since when it has been that.
+	// and since when it has been first.
 	ReadySince map[checker.Job]clock.Instant
 }
 

@@ -13,7 +13,7 @@ import (
 type recorder struct {
 	History  checker.History
 	Jobs     checker.JobHistory // of the plan's queues
-	messages uint64             // so many have a number
+	messages uint64             // how many have a number
 	Polls    uint64
 	Requests uint64 // of clients without a library
 

@@ -45,7 +45,7 @@ type Stage struct {
 	Quiesced bool // the fault phase is over
 	Stopped  bool // the run has ended
 	// QueuesLost is set once the disk of a single node is spoiled. Its log may
-	// go back then, so Queues no longer follow it.
+	// be rolled back then, so Queues no longer follow it.
 	QueuesLost bool
 
 	Findings []checker.Finding
@@ -130,8 +130,9 @@ func (s *Stage) Fail(property, format string, args ...any) {
 	s.Stopped = true
 }
 
-// Note reports a broken property in the end, behind all other findings. The run
-// goes on, and so shows what else sees the same mistake.
+// Note records a broken property without ending the run. It is reported last,
+// after all other findings, so the run shows which other checks see the same
+// mistake.
 func (s *Stage) Note(property, format string, args ...any) {
 	if len(s.Noted) == 0 {
 		what := fmt.Sprintf(format, args...)
@@ -160,7 +161,8 @@ func (s *Stage) Guard(name string, f func()) (ok bool) {
 	return true
 }
 
-// IsPlanned reports whether a topic or twin is one of the plan's topics.
+// IsPlanned reports whether id is one of the plan's topics, or the dead-letter
+// topic of one.
 func (s *Stage) IsPlanned(id op.TopicID) bool {
 	return slices.Contains(s.TopicIDs, uint16(id)) || slices.Contains(s.TopicIDs, uint16(id)-1)
 }

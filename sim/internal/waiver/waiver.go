@@ -1,5 +1,6 @@
-// Package excuse counts the reasons for which a check of the simulator reaches
-// no verdict. It does not decide which reasons apply: the checks do.
+// Package waiver counts waivers: the reasons why a check of the simulator
+// reaches no verdict. The checks decide which reasons apply. Flags and output
+// call a waiver an excuse.
 package waiver
 
 import (
@@ -10,7 +11,7 @@ import (
 // Reason says why a check reaches no verdict. It is "" while it does not apply.
 type Reason string
 
-// When returns an excuse that applies under a condition.
+// When returns reason if it applies, and "" otherwise.
 func When(applies bool, reason Reason) Reason {
 	if applies {
 		return reason
@@ -18,16 +19,16 @@ func When(applies bool, reason Reason) Reason {
 	return ""
 }
 
-// Count says how often excuses have silenced one check in a run.
+// Count says how often waivers have silenced one check in a run.
 type Count struct {
 	Property  string
 	Check     string        // what it demands
-	Occasions uint64        // on which it asked for its excuses
-	Silenced  uint64        // occasions on which one of them applied at least
+	Occasions uint64        // how often it consulted its waivers
+	Silenced  uint64        // how often at least one of them applied
 	Waivers   []ReasonCount // those that have applied
 }
 
-// ReasonCount says on how many occasions an excuse has applied.
+// ReasonCount says how often one waiver has applied.
 type ReasonCount struct {
 	Reason  string
 	Applied uint64
@@ -41,12 +42,13 @@ type Ledger struct {
 // checkName names a check by its property and by what it demands.
 type checkName struct{ property, check string }
 
-// Waived reports whether any of the excuses silences a check, and counts all
-// that apply. Every excuse goes through it: one that nobody counts can grow
-// until its check sees nothing.
+// Waived reports whether any of the waivers silences a check, and counts all
+// that apply. Every waiver must go through it: an uncounted one could widen
+// unnoticed until its check sees nothing.
 //
-// A check asks before it looks where it can, so that the counts say how much of
-// a run it has judged. The counts are no part of the hash.
+// Where possible, a check calls Waived before it tests its condition, so that
+// the counts show how much of a run it has covered. The counts are not part of
+// the hash.
 func (l *Ledger) Waived(property, check string, waivers ...Reason) bool {
 	name := checkName{property, check}
 	count := l.counts[name]
@@ -82,7 +84,7 @@ func (c *Count) add(reason string) {
 	c.Waivers = append(c.Waivers, ReasonCount{Reason: reason, Applied: 1})
 }
 
-// Counts returns the counts of all checks that have asked for excuses, by
+// Counts returns the counts of all checks that have consulted waivers, by
 // property and check.
 func (l *Ledger) Counts() (counts []Count) {
 	for _, c := range l.counts { // order-free: sorted below
