@@ -29,8 +29,8 @@ type RestoreOptions struct {
 // Restore makes dataDir, which is empty or missing, the directory of a single
 // node with the backup in dir. If that fails, it leaves dataDir empty.
 //
-// If root calls it, the files go to the owner of dataDir, or to the owner of the
-// directory above it if dataDir is missing.
+// If root calls it, the files go to the owner of dataDir, or to the owner of
+// the directory above it if dataDir is missing.
 func Restore(ctx context.Context, dir, dataDir string, o RestoreOptions) (Result, error) {
 	r, err := restore(ctx, dir, dataDir, o)
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() > 0 {
