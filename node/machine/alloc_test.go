@@ -24,7 +24,8 @@ func newPublishes(t testing.TB) *publishes {
 func (p *publishes) next(o *op.Op, res *Result) {
 	pid, part := p.n/7%1000, p.n%4
 	p.seq[pid][part]++
-	*o = op.Op{Kind: op.KindPublish, Topic: p.id, Partition: op.PartitionID(part), ProducerID: uint64(pid + 1), ProducerSeq: p.seq[pid][part], Timestamp: uint64(p.n)}
+	*o = op.Op{Kind: op.KindPublish, Topic: p.id, Partition: op.PartitionID(part),
+		ProducerID: uint64(pid + 1), ProducerSeq: p.seq[pid][part], Timestamp: uint64(p.n)}
 	p.l.h.Number++
 	p.l.m.Apply(&p.l.h, o, res)
 	p.n++

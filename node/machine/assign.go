@@ -7,9 +7,9 @@ import (
 )
 
 // assign chooses an owner among members for each partition. On entry owners
-// holds the previous assignment, one place for each partition. An owner that is
-// 0 or no longer a member does not count. assign overwrites owners with the new
-// assignment.
+// holds the previous assignment, one element for each partition. An owner that
+// is 0 or no longer a member does not count. assign overwrites owners with the
+// new assignment.
 //
 // members are distinct and in rising order. Without members no partition has an
 // owner.
@@ -27,8 +27,8 @@ import (
 // With n partitions and k members, let q = n/k and r = n%k. By 2, exactly r
 // members own q+1 partitions and the others q. A member that had c keeps at
 // most min(c, share), and below it does keep that many. The sum is greatest if
-// the members with c > q are among the r, as far as there are places. That is
-// 3. It takes O(k + n log k) steps.
+// the members with c > q are among the r, up to r of them. That is 3. It takes
+// O(k + n log k) steps.
 func assign(members []op.MemberID, owners []op.MemberID) {
 	k, n := len(members), len(owners)
 	if k == 0 {

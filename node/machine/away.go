@@ -6,11 +6,11 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// EpochStart drops all members. One that joined as resumable stays the owner of
-// its partitions, though, and is away. Its ownership epochs go on, so its
-// deliveries stay valid. It comes back by a Join with its old id. An Assign
-// takes partitions from owners that are away (broker.md, "Members that
-// resume").
+// EpochStart drops all members. A member that joined as resumable keeps its
+// partitions, though, and is marked as away. Its ownership epochs continue, so
+// its deliveries stay valid. It resumes with a Join that has its old id. An
+// Assign takes the partitions from owners that are still away (broker.md,
+// "Members that resume").
 
 // markAway marks the owners that EpochStart keeps.
 func (g *group) markAway(list []ownership) {

@@ -8,8 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Check verifies every invariant that can be checked in a state by itself. It
-// takes as long as the state is large: it is for loading, tests and the
+// Check verifies every invariant that needs no knowledge of earlier states. Its
+// time is linear in the size of the state: it is for loading, tests and the
 // simulator.
 func (m *Machine) Check() error {
 	if err := m.topics.check(); err != nil {
@@ -25,7 +25,9 @@ func (m *Machine) Check() error {
 		}
 		live++
 		t, _ := m.topics.find(g.topic)
-		if int(g.id) != id || m.groups.byName[g.name] != g.id || t == nil || t.partitionCount != g.partitions {
+		registered := int(g.id) == id && m.groups.byName[g.name] == g.id
+		fitsTopic := t != nil && t.partitionCount == g.partitions
+		if !registered || !fitsTopic {
 			return fmt.Errorf("machine: group %d does not fit its topic or its name", id)
 		}
 		if err := g.checkOwners(); err != nil {
@@ -84,17 +86,21 @@ func (t *topicTable) check() error {
 		if at, ok := t.byName[pair.name]; !ok || int(at) != i {
 			return fmt.Errorf("machine: M2: topic %d is not found by its name", sourceID(i))
 		}
-		for twin := range pair.partitions {
-			partitions := &pair.partitions[twin]
+		for dlq := range pair.partitions {
+			partitions := &pair.partitions[dlq]
 			for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
 				x := partitions.find(p)
-				if x.purged > x.last || twin == 1 && (x.firstDedup != 0 || x.plain != 0) || x.plain > uint64(x.last) {
-					return fmt.Errorf("machine: M3: partition %d of topic %d: %+v", p, int(sourceID(i))+twin, *x)
+				countersFit := x.purged <= x.last && x.plain <= uint64(x.last)
+				publishedToDLQ := dlq == 1 && (x.firstDedup != 0 || x.plain != 0)
+				if !countersFit || publishedToDLQ {
+					return fmt.Errorf("machine: M3: partition %d of topic %d: %+v", p, int(sourceID(i))+dlq, *x)
 				}
 			}
 		}
 	}
-	if live != t.live || live+t.free.byAge.count != len(t.pairs) || live != len(t.byName) || count != t.partitions {
+	topicsCounted := live == t.live && live == len(t.byName)
+	slotsCounted := live+t.free.byAge.count == len(t.pairs)
+	if !topicsCounted || !slotsCounted || count != t.partitions {
 		return fmt.Errorf("machine: M2: %d topics with %d partitions, %d with %d counted, %d names", live, count, t.live, t.partitions, len(t.byName))
 	}
 	return nil
@@ -116,7 +122,9 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 		}
 		n++
 		p := topics.partition(partitionKey{win.topic, win.partition})
-		if p == nil || t.index[win.producerKey] != w || win.order <= order || win.order > t.accepts || win.active > now {
+		reachable := p != nil && t.index[win.producerKey] == w
+		inOrder := order < win.order && win.order <= t.accepts
+		if !reachable || !inOrder || win.active > now {
 			return fmt.Errorf("machine: M4: window of %+v is out of place", win.producerKey)
 		}
 		order = win.order
@@ -132,17 +140,23 @@ func (t *dedupTable) check(topics *topicTable, now op.LogMillis, version uint8) 
 				}
 			}
 		}
-		if covered != uint64(win.covered) || !win.mayCover(covered, version) || win.newest.at(uint64(win.newest.count)) > p.last+1 {
+		sizeFits := covered == uint64(win.covered) && win.mayCover(covered, version)
+		recordsExist := win.newest.at(uint64(win.newest.count)) <= p.last+1
+		if !sizeFits || !recordsExist {
 			return fmt.Errorf("machine: M4: window of %+v covers %d of %d", win.producerKey, covered, win.last)
 		}
 	}
-	if n != t.count || n+removed != len(t.index) || n+removed != t.windows.count || runs != t.runs || chunks != t.chunks.count {
-		return fmt.Errorf("machine: M4: %d windows of %d, %d removed, %d found, %d runs of %d, %d chunks of %d", n, t.count, removed, len(t.index), runs, t.runs, chunks, t.chunks.count)
+	windowsCounted := n == t.count && n+removed == len(t.index) && n+removed == t.windows.count
+	runsCounted := runs == t.runs && chunks == t.chunks.count
+	if !windowsCounted || !runsCounted {
+		return fmt.Errorf("machine: M4: %d windows of %d, %d removed, %d found, %d runs of %d, %d chunks of %d",
+			n, t.count, removed, len(t.index), runs, t.runs, chunks, t.chunks.count)
 	}
 	return nil
 }
 
-// checkShares checks what the windows of each user are counted to cost.
+// checkShares recomputes the cost of each user's windows and compares it with
+// the running count.
 func (t *dedupTable) checkShares() error {
 	want := map[uint32]uint64{}
 	for w := t.oldest; w != 0; w = t.windows.at(w).newer {
@@ -165,7 +179,8 @@ func (t *dedupTable) checkShares() error {
 	return nil
 }
 
-// checkMemory checks what the group is counted to take.
+// checkMemory recomputes the group's memory and compares it with the running
+// count.
 func (g *group) checkMemory() error {
 	want := groupSize + uint64(cap(g.owners))*ownerRunSize + uint64(len(g.starts))*startSize + uint64(len(g.cursors.pages))*pointerSize
 	for _, page := range g.cursors.pages {
@@ -266,7 +281,9 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	prev, seq := uint32(0), op.Sequence(0)
 	for n := c.head; n != 0; n = m.ledger.at(n).next {
 		e := m.ledger.at(n)
-		if e.prev != prev || e.seq <= seq || e.seq >= c.next || e.group != g.id || e.partition != p || m.ledger.find(c, e.seq) != n {
+		inOrder := e.prev == prev && seq < e.seq && e.seq < c.next
+		belongsHere := e.group == g.id && e.partition == p
+		if !inOrder || !belongsHere || m.ledger.find(c, e.seq) != n {
 			return fail(6, fmt.Sprintf("entry %+v", *e))
 		}
 		if g.shared == nil && (e.ownership > g.owners.at(p).epoch || e.attempts == 0) {

@@ -2,65 +2,81 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// PieceKind is which of a checkpoint's two files a piece belongs to.
+// PieceKind says which of a checkpoint's two files a piece belongs to. A piece
+// is a run of whole records (record.go), encoded in one turn.
 type PieceKind uint8
 
 // The kinds of piece.
 const (
-	PieceLog    PieceKind = iota // positions, dedup windows, redriven dead letters
-	PieceCursor                  // cursors and ledgers
+	PieceLog    PieceKind = iota // the log file: partitions, dedup windows, due times, message ids
+	PieceCursor                  // the cursor file: cursors, ledger entries, deferred messages, keys
 	pieceKinds
 )
 
-// checkpoint encodes the state as it was at BeginCheckpoint while Apply goes
-// on. It copies on write. Its units are a partition's position, a dedup window,
-// a cursor and a ledger entry, so no turn encodes more units than it changes.
+// checkpoint encodes the state as it was at BeginCheckpoint, a piece per turn,
+// while Apply keeps changing that state. Package store writes the pieces to
+// disk. A start loads them (load.go) and replays only the later ops. Topics and
+// groups themselves are metadata, and are saved separately (snapshot.go).
 //
-// Each checkpoint has a generation. Invariants for a kind that is active:
+// It works by copy-on-write. The state consists of units: a partition's
+// position, a dedup window, a cursor, a ledger entry. A walk visits the units
+// and encodes each. If Apply is about to change a unit that the walk has not
+// reached, it first calls a save method, which encodes the old value at once.
+// So the extra work of an op is proportional to the units that it changes.
 //
-//  1. A unit whose saved is generation was encoded, or was made since Begin.
-//     All others are as they were at Begin.
-//  2. Before a unit changes or is freed, save... makes 1 hold for it: it
-//     encodes the unit into early. The order of records does not matter, since
-//     they name what they are about.
-//  3. The walk over the state encodes the units that are left, each once.
+// Each checkpoint has a new generation number, and each unit has a field saved.
+// Raising the generation thus marks all units as not yet encoded. Invariants,
+// while a kind of piece is active:
+//
+//  1. A unit with saved == generation needs no encoding: it was already
+//     encoded, or was created after BeginCheckpoint. Every other unit is
+//     unchanged since BeginCheckpoint.
+//  2. Before a unit is changed or freed, a save method encodes it into early
+//     and sets saved. Each record names its unit, so their order is free.
+//  3. The walk encodes each remaining unit once.
+//
+// Schedules and message ids are too large to be units. They consist of blocks
+// that do not change once frozen, so the checkpoint copies only the list of
+// blocks and encodes them later (delaycheckpoint.go, messageids.go).
 type checkpoint struct {
 	generation uint32
 	ledger     *ledger
-	active     [pieceKinds]bool
-	early      [pieceKinds][]byte // records that were encoded before their turn
-	earlyAt    [pieceKinds]int    // up to here they were handed out
-	counts     [pieceKinds][2]uint64
-	frozen     [pieceKinds][]frozenSchedule
+	active     [pieceKinds]bool             // the last piece of this kind is still to come
+	early      [pieceKinds][]byte           // records that save methods encoded ahead of the walk
+	earlyAt    [pieceKinds]int              // bytes of early that are already in pieces
+	counts     [pieceKinds][2]uint64        // for the end record: [0] partitions or cursors, [1] the other data records
+	frozen     [pieceKinds][]frozenSchedule // schedules that are not encoded yet
 	delays     *delayTable
-	ids        []idBlock // that are not encoded yet
+	ids        []idBlock // message ids that are not encoded yet
 
-	header [64]byte // log header record, as of Begin
-	begun  bool     // the header was handed out
+	header [64]byte // the log header record, encoded at BeginCheckpoint
+	begun  bool     // the header is in a piece
 
-	// Where the walks are: partitions, then items of the slabs that existed at
-	// Begin.
+	// The positions of the two walks. The log walk visits partitions and then
+	// dedup windows, the cursor walk cursors and then ledger entries. windowEnd
+	// and entryEnd are the sizes of the slabs at BeginCheckpoint.
 	topicAt             int // topic id - 1
 	partitionAt         op.PartitionID
 	windowAt, windowEnd uint32
 	groupAt             int
 	cursorAt            op.PartitionID
 	entryAt, entryEnd   uint32
-	left                int // what this call may still visit
+	left                int // visits left in this call of NextCheckpointPiece
 
-	deleted []deletedGroup // since Begin, as far as they are not encoded
+	deleted []deletedGroup // groups deleted since BeginCheckpoint whose cursors are not all encoded
 }
 
-// deletedGroup is a group whose cursors from a partition on are to be encoded.
+// deletedGroup is a deleted group whose cursors still have to be encoded,
+// starting at the partition from.
 type deletedGroup struct {
 	*group
 	from op.PartitionID
 }
 
-// BeginCheckpoint begins to encode the state as of now; NextCheckpointPiece
-// returns it. Apply may go on in between. EncodeMetadata belongs to the same
-// moment if it is called before the next Apply. A checkpoint that is under way
-// is abandoned.
+// BeginCheckpoint starts a checkpoint of the current state, and abandons any
+// that is under way. The caller then fetches it with NextCheckpointPiece, and
+// may call Apply in between. To get the matching metadata, call EncodeMetadata
+// before the next Apply.
 func (m *Machine) BeginCheckpoint() {
 	m.AbortCheckpoint()
 	c := &m.checkpoint
@@ -71,6 +87,8 @@ func (m *Machine) BeginCheckpoint() {
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
+	// The walks scan whole slabs, which still hold items of topics and groups
+	// that were deleted earlier. Those must be freed first (sweep.go).
 	m.dedup.removed.older = len(m.dedup.removed.queue)
 	m.ledger.removed.older = len(m.ledger.removed.queue)
 	m.appendHeader(c.header[:0])
@@ -87,10 +105,11 @@ func (m *Machine) Checkpointing() bool {
 	return m.checkpoint.active[PieceLog] || m.checkpoint.active[PieceCursor]
 }
 
-// NextCheckpointPiece appends the next piece of a kind to b, until b has limit
-// bytes or a little more, or enough was visited for one turn. So a piece may be
-// empty. Each piece goes to LoadLogPiece or LoadCursorPiece
-// whole, in any order. done is set with the last one of its kind.
+// NextCheckpointPiece appends the next piece of a kind to b. It stops when b
+// has limit bytes or a little more, or when the work budget of one turn is used
+// up, so a piece may be empty. done is set with the last piece of the kind. To
+// load a checkpoint, pass each piece whole to LoadLogPiece or LoadCursorPiece,
+// in any order.
 func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out []byte, done bool) {
 	c := &m.checkpoint
 	if !c.active[kind] {
@@ -111,6 +130,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 	if !done || c.earlyAt[kind] < len(c.early[kind]) || len(c.frozen[kind]) > 0 {
 		return b, false
 	}
+	// The end record has the numbers of records, so that loading notices a
+	// missing piece.
 	tag := tagLogEnd
 	if kind == PieceCursor {
 		tag = tagCursorEnd
@@ -122,7 +143,7 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 	return endRecord(b, at), true
 }
 
-// takeEarly moves records that were encoded before their turn to b.
+// takeEarly moves the records that save methods have encoded to b.
 func (c *checkpoint) takeEarly(kind PieceKind, b []byte, limit int) []byte {
 	for c.earlyAt[kind] < len(c.early[kind]) && len(b) < limit {
 		rest := c.early[kind][c.earlyAt[kind]:]
@@ -136,8 +157,8 @@ func (c *checkpoint) takeEarly(kind PieceKind, b []byte, limit int) []byte {
 	return b
 }
 
-// walkLog encodes partitions and dedup windows. It reports whether that was
-// all.
+// walkLog continues the walk over partitions and dedup windows. It reports
+// whether the walk is finished.
 func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 	if !c.begun {
 		b = append(b, c.header[:recordSize(c.header[:])]...)
@@ -145,11 +166,11 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 	}
 	for ; c.topicAt < 2*len(m.topics.pairs); c.topicAt, c.partitionAt = c.topicAt+1, 0 {
 		id := op.TopicID(c.topicAt + 1)
-		t, twin := m.topics.find(id)
+		t, dlq := m.topics.find(id)
 		if t == nil {
 			continue
 		}
-		partitions := &t.partitions[twin]
+		partitions := &t.partitions[dlq]
 		for c.partitionAt = partitions.next(c.partitionAt); c.partitionAt != noPartition; c.partitionAt = partitions.next(c.partitionAt + 1) {
 			if !c.visit(b, limit) {
 				return b, false
@@ -166,6 +187,8 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 			}
 		}
 	}
+	// Windows that were removed before BeginCheckpoint must not be encoded. The
+	// scan below cannot tell them from others, so free them first.
 	if m.dedup.removed.older > 0 {
 		m.sweepWindows(&c.left)
 		return b, false
@@ -186,8 +209,8 @@ func (c *checkpoint) walkLog(m *Machine, b []byte, limit int) ([]byte, bool) {
 	}
 }
 
-// walkCursors encodes cursors and ledger entries. It reports whether that was
-// all.
+// walkCursors continues the walk over cursors and ledger entries. It reports
+// whether the walk is finished.
 func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool) {
 	done := false
 	for ; c.groupAt < len(m.groups.byID); c.groupAt, c.cursorAt = c.groupAt+1, 0 {
@@ -208,6 +231,7 @@ func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool)
 		}
 		c.deleted = c.deleted[1:]
 	}
+	// As in walkLog: first free what was removed before BeginCheckpoint.
 	if m.ledger.removed.older > 0 {
 		m.sweepEntries(&c.left)
 		return b, false
@@ -228,17 +252,18 @@ func (c *checkpoint) walkCursors(m *Machine, b []byte, limit int) ([]byte, bool)
 	}
 }
 
-// visit reports whether one more part of the state may be visited now.
+// visit counts one visit, and reports whether both the piece and this turn's
+// budget have room for it.
 func (c *checkpoint) visit(b []byte, limit int) bool {
 	c.left--
 	return len(b) < limit && c.left >= 0
 }
 
-// walkGroup encodes the cursors of a group from a partition on. It reports
-// whether that was all.
+// walkGroup encodes the cursors of a group from the partition *at on, and
+// advances *at. It reports whether the group is finished.
 func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int) ([]byte, bool) {
 	for ; ; *at++ {
-		if g.starts == nil { // where there is no page, there is nothing to encode
+		if g.starts == nil { // a cursor without a page is then at the first message, and has no record
 			*at = g.cursors.next(*at)
 		}
 		if uint16(*at) >= g.partitions {
@@ -256,7 +281,8 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 	}
 }
 
-// encodeCursor encodes a cursor unless that was done.
+// encodeCursor encodes a cursor with its deferred messages and keys, unless it
+// is already encoded. Its ledger entries are units of their own.
 func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b
@@ -268,24 +294,27 @@ func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cur
 	if cur.deferred != nil {
 		c.freeze(PieceCursor, tagDeferred, uint16(g.id), p, &cur.deferred.schedule)
 	}
-	if l := g.shared.lane(p); l != nil {
+	if l := g.shared.queueIndex(p); l != nil {
 		c.freeze(PieceCursor, tagKeys, uint16(g.id), p, &l.keys)
 	}
 	c.counts[PieceCursor][0]++
 	return appendCursor(b, g.id, p, cur)
 }
 
-// markOf returns what saved is in the cursor of p, which gets a page now: the
-// walk has encoded what newCursor returns for it, or will.
-func (c *checkpoint) markOf(g *group, p op.PartitionID) uint32 {
+// initialSaved returns the value of saved for the cursor of p, whose page is
+// being allocated. Until now the cursor was implicit (newCursor). It counts as
+// encoded if the group is newer than the checkpoint, or if the walk has passed
+// p.
+func (c *checkpoint) initialSaved(g *group, p op.PartitionID) uint32 {
 	if g.made == c.generation || c.groupAt > int(g.id) || c.groupAt == int(g.id) && c.cursorAt > p {
 		return c.generation
 	}
 	return c.generation - 1
 }
 
-// keepGroup must be called before a group is deleted. The walk goes on to its
-// cursors, which do not change any more.
+// keepGroup must be called before a group is deleted. The group still belongs
+// to the checkpoint, so the walk keeps it and encodes its remaining cursors
+// later. They no longer change.
 func (c *checkpoint) keepGroup(g *group) {
 	if !c.active[PieceCursor] || g.made == c.generation || c.groupAt > int(g.id) {
 		return
@@ -321,7 +350,7 @@ func (c *checkpoint) saveWindow(t *dedupTable, w uint32) {
 	c.counts[PieceLog][1]++
 }
 
-// saveCursor must be called before the numbers of a cursor change.
+// saveCursor must be called before the position or counters of a cursor change.
 func (c *checkpoint) saveCursor(g *group, p op.PartitionID, cur *cursor) {
 	if c.active[PieceCursor] && cur.saved != c.generation {
 		c.early[PieceCursor] = c.encodeCursor(c.early[PieceCursor], g, p, cur)

@@ -10,8 +10,8 @@ import (
 // AllAttributesBytesMax bounds the attributes of all topics together.
 const AllAttributesBytesMax = 64 << 20
 
-// configure makes a topic with all that belongs to it, or changes one. It
-// checks everything first, so nobody sees a queue half made (M1).
+// configure creates a topic with its settings, attributes and queue, or changes
+// one. It checks everything first, so nobody sees a half-created queue (M1).
 func (m *Machine) configure(o *op.Op, res *Result) {
 	c := o.Configuration()
 	if wire.CheckTopicName(o.Name) != nil {
@@ -62,8 +62,8 @@ func (m *Machine) configure(o *op.Op, res *Result) {
 	}
 }
 
-// admitsAttributes reports whether a topic's attributes may change so, or
-// refuses.
+// admitsAttributes reports whether a topic's attributes may change from before
+// to after. If not, it refuses the op.
 func (t *topicTable) admitsAttributes(before, after op.Attributes, res *Result) bool {
 	switch {
 	case !after.Valid():

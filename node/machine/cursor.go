@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// cursor is how far a group is with one partition. A group has a cursor of its
-// own where something happened. Elsewhere newCursor says what it is.
+// cursor is a group's progress in one partition. It is allocated at its first
+// change. Until then it is implicit, and newCursor returns its value.
 //
 // Invariants (M5, M6), with last the partition's last sequence:
 //
@@ -21,28 +21,29 @@ import (
 //     index finds exactly them.
 //  5. The dead entries are a list of their own.
 type cursor struct {
-	next        op.Sequence // the lowest that was neither delivered nor deferred
+	next        op.Sequence // the lowest sequence that was neither delivered nor deferred
 	start       int64
 	delivered   uint64
 	dropped     uint64
 	dlq         uint64
 	quarantined uint64
 	retries     uint64
-	index       *entryIndex // nil without entries, mostly
+	index       *entryIndex // usually nil if there are no entries
 	deferred    *deferred   // nil: none
 	count       uint32      // entries
 	dead        deadList    // entries that wait for DeadLetter
 	texts       int32       // entries with the text of a NACK
 	head, tail  uint32
-	saved       uint32 // the checkpoint that needs nothing more of it but its entries
+	saved       uint32 // see checkpoint, invariant 1
 }
 
-// deadList links the dead entries of a cursor, the oldest first: in the order
-// in which they died, or of their sequences after a start. So the order is not
+// deadList links the dead entries of a cursor in the order in which they died.
+// Loading a checkpoint orders them by sequence instead, so the order is not
 // part of the replicated state.
 type deadList struct{ head, tail, count uint32 }
 
-// Bytes that groups take, a little more than in memory.
+// The bytes that are counted for the parts of a group: a little more than their
+// real size.
 const (
 	groupSize       = 512 // with its name and maps
 	ownerRunSize    = 40
@@ -53,7 +54,7 @@ const (
 	pointerSize     = 8
 )
 
-// start returns the sequence behind which a group began.
+// start returns the last sequence before the group's first message in p.
 func (g *group) start(p op.PartitionID) op.Sequence {
 	if g.starts == nil {
 		return 0
@@ -105,21 +106,21 @@ func (m *Machine) addCursors(g *group, p op.PartitionID) *cursor {
 		at := first + op.PartitionID(i)
 		if uint16(at) < g.partitions {
 			page[i] = g.newCursor(at)
-			page[i].saved = m.checkpoint.markOf(g, at)
+			page[i].saved = m.checkpoint.initialSaved(g, at)
 		}
 	}
 	m.groups.grow(g, cursorPageSize)
 	return &page[p-first]
 }
 
-// untouched reports whether a cursor is what that of a new group is, which
-// begins at the first message.
+// untouched reports whether c equals the cursor of a new group that begins at
+// the first message.
 func (c *cursor) untouched() bool { return c.next == 1 && c.start == 0 && c.retries == 0 }
 
 // deliver records that messages were delivered to the partition's owner. A
-// message that is settled stays settled. What would leave a sequence out, comes
-// under another ownership epoch, or goes beyond the bound of unsettled messages
-// has no effect.
+// settled message stays settled. A delivery has no effect if it would skip a
+// sequence, has another ownership epoch, or exceeds the limit of unsettled
+// messages.
 func (m *Machine) deliver(o *op.Op, res *Result) {
 	g := m.checkOwnership(o, res)
 	if g == nil {

@@ -11,10 +11,10 @@ import (
 const TextNoDeadLetterTopic = "the topic's dead-letter topic does not exist: create it, or name another; the message stays where it is"
 
 // deadLetter settles a message as dropped and, unless it is a dead letter
-// already, appends it to the twin or to the topic's dead-letter topic. It is
-// one op, so that both happen or neither does (M10).
+// already, appends it to the built-in dead-letter topic or to the one that its
+// topic names. It is one op, so that both happen or neither does (M10).
 func (m *Machine) deadLetter(o *op.Op, res *Result) {
-	t, twin := m.topics.find(o.Topic)
+	t, dlq := m.topics.find(o.Topic)
 	g := m.groups.find(o.Group)
 	switch {
 	case t == nil, g == nil, g.topic != o.Topic:
@@ -37,12 +37,12 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		}
 	}
 	c := m.changeCursor(g, o.Partition)
-	if fault.On("dead_letter_forgotten") && twin == 0 && o.Cause == op.CauseReject {
+	if fault.On("dead_letter_forgotten") && dlq == 0 && o.Cause == op.CauseReject {
 		c.dropped++
 		m.removeEntry(g, c, n)
 		return
 	}
-	if twin != 0 {
+	if dlq != 0 {
 		c.dropped++
 		c.quarantined++
 		m.removeEntry(g, c, n)
@@ -65,7 +65,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 // then it does not matter who owns the partition now.
 func (m *Machine) findDead(c *cursor, o *op.Op, res *Result) uint32 {
 	if o.Cause == op.CauseReject {
-		_, n := m.findOut(o, res)
+		_, n := m.findInFlight(o, res)
 		return n
 	}
 	n := m.ledger.find(c, o.Sequence)
@@ -78,7 +78,7 @@ func (m *Machine) findDead(c *cursor, o *op.Op, res *Result) uint32 {
 
 // redrive appends a dead letter to its source or to another topic, once.
 func (m *Machine) redrive(o *op.Op, res *Result) {
-	if m.topics.findTwin(o, res) == nil {
+	if m.topics.findDLQ(o, res) == nil {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
@@ -109,7 +109,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 
 // purge records the live dead letters up to a sequence as purged.
 func (m *Machine) purge(o *op.Op, res *Result) {
-	if m.topics.findTwin(o, res) == nil {
+	if m.topics.findDLQ(o, res) == nil {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
@@ -129,14 +129,15 @@ func (m *Machine) purge(o *op.Op, res *Result) {
 	res.Count = m.raisePurged(key, p, to)
 }
 
-// findTwin returns the pair of an op about dead letters, or refuses.
-func (t *topicTable) findTwin(o *op.Op, res *Result) *topic {
-	pair, twin := t.find(o.Topic)
+// findDLQ returns the topic pair that an op about dead letters names. It
+// refuses unless the op names a partition of a built-in dead-letter topic.
+func (t *topicTable) findDLQ(o *op.Op, res *Result) *topic {
+	pair, dlq := t.find(o.Topic)
 	switch {
 	case pair == nil:
 		res.refuse(wire.CodeUnknownTopic, "no such topic")
 		return nil
-	case twin == 0:
+	case dlq == 0:
 		res.refuse(wire.CodeInvalidTopic, "only a dead-letter topic has dead letters")
 		return nil
 	case uint16(o.Partition) >= pair.partitionCount:
@@ -146,7 +147,7 @@ func (t *topicTable) findTwin(o *op.Op, res *Result) *topic {
 	return pair
 }
 
-// deadLetterState returns what became of record s of a twin's partition.
+// deadLetterState returns the state of record s in a dead-letter partition.
 func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetterState {
 	p := t.partition(key)
 	switch {

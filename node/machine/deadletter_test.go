@@ -9,8 +9,8 @@ import (
 )
 
 // Goal: a message whose attempts are used up stays unsettled until DeadLetter,
-// which writes the twin and settles the message, once. An ACK before it settles
-// the message.
+// which writes the dead-letter topic and settles the message, once. An ACK
+// before it settles the message.
 func TestDeadLetterAttempts(t *testing.T) {
 	l, o, _ := delivered(t, op.Settings{DeliveryMaxAttempts: 1}, 2)
 	bury := o
@@ -135,10 +135,10 @@ func TestRedrivePurge(t *testing.T) {
 	}
 }
 
-// Goal: letterRanges are a set, held as ranges with gaps between them.
+// Goal: deadLetterRanges are a set, held as ranges with gaps between them.
 func TestRedrivenRanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		k := &letterRanges{}
+		k := &deadLetterRanges{}
 		set := map[op.Sequence]bool{}
 		for range rapid.IntRange(1, 60).Draw(t, "n") {
 			s := op.Sequence(rapid.IntRange(1, 40).Draw(t, "s"))

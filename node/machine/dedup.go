@@ -6,10 +6,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// What a dedup window, and each run behind its newest, cost of
-// ProducerWindowBytes: a little more than the memory that they take, with map
-// and links. The cost counts runs, not chunks, because how runs lie in chunks
-// is not replicated state.
+// The bytes that a dedup window, and each of its runs but the newest, count
+// against ProducerWindowBytes: a little more than their memory, map and links
+// included. The cost counts runs, not chunks, because the layout of runs in
+// chunks is not replicated state.
 const (
 	dedupWindowCost = 160
 	runCost         = 20
@@ -24,7 +24,7 @@ type producerKey struct {
 	producer  uint64
 	topic     op.TopicID
 	partition op.PartitionID
-	life      uint32 // of the topic: 0, or made from its generation
+	life      uint32 // tells apart topics that had the same id: 0, or derived from the generation
 }
 
 // dedupWindow holds the last sequences of one producer in one partition, and
@@ -43,16 +43,17 @@ type dedupWindow struct {
 	head, tail   uint32       // chunks, oldest first
 	covered      uint16
 	young        youngCounts
-	user         uint32 // whose share it takes; 0: nobody's
+	user         uint32 // the user whose share it counts against; 0: none
 	older, newer uint32 // neighbours by order, among all windows
 	prev, next   uint32 // neighbours in the partition
-	saved        uint32 // the checkpoint that needs nothing more of it
+	saved        uint32 // see checkpoint, invariant 1
 }
 
 // dedupTable holds the dedup windows of all partitions. One list has them in
-// the order of their last accept, so the producer that is idle longest is known
-// at once. Windows of deleted topics are there until they are freed, but do not
-// count: no op finds them, because a later topic has another life.
+// the order of their last accept, so the longest idle producer is its first.
+// Windows of deleted topics stay until they are freed, but are not counted. No
+// op finds them, because a later topic with the same id has another
+// producerKey.life.
 type dedupTable struct {
 	index   map[producerKey]uint32
 	windows slab[dedupWindow]
@@ -103,8 +104,8 @@ func (t *dedupTable) find(win *dedupWindow, back uint64) (op.Sequence, op.Epoch)
 	if n := uint64(win.newest.count); back < n {
 		return win.newest.at(n - 1 - back), win.newest.epoch
 	}
-	// The chunks are in order from the oldest: forward is how many of the
-	// covered sequences are older than the one that is looked for.
+	// The chunks are ordered oldest first. forward is the number of covered
+	// sequences before the wanted one.
 	forward := uint64(win.covered) - 1 - back
 	for c := win.head; c != 0; c = t.chunks.at(c).next {
 		ch := t.chunks.at(c)
@@ -142,7 +143,7 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 		w, win = t.windows.get()
 		*win = dedupWindow{producerKey: t.topics.producerKey(o.ProducerID, o.Topic, o.Partition), user: o.User, saved: t.checkpoint.generation}
 		t.index[win.producerKey] = w
-		t.charge(win.user, dedupWindowCost)
+		t.addToShare(win.user, dedupWindowCost)
 		t.link(p, w)
 	} else {
 		t.checkpoint.saveWindow(t, w)
@@ -161,7 +162,7 @@ func (t *dedupTable) accept(p *partition, w uint32, o *op.Op, r run, now op.LogM
 	if win.covered > wire.DedupWindow {
 		t.dropOldest(p, win)
 	}
-	t.charge(win.user, int64(t.runs-runs)*runCost)
+	t.addToShare(win.user, int64(t.runs-runs)*runCost)
 	win.young.add(win.active, now)
 	win.last = o.ProducerSeq
 	t.accepts++
@@ -208,7 +209,7 @@ func (t *dedupTable) free(w uint32) (chunks int, runs uint32) {
 		t.chunks.put(c)
 		c = next
 	}
-	t.charge(win.user, -dedupWindowCost-int64(runs)*runCost)
+	t.addToShare(win.user, -dedupWindowCost-int64(runs)*runCost)
 	t.unlinkOrder(w)
 	delete(t.index, win.producerKey)
 	t.windows.put(w)

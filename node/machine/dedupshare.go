@@ -1,11 +1,12 @@
 package machine
 
-// tightShare: the memory of dedup windows is tight when less than one part in
-// so many of the budget is left.
+// Memory for dedup windows is tight when less than 1/tightShare of the budget
+// is left.
 const tightShare = 8
 
-// scarceShare: with less than one part in so many left, shares count. That is
-// less than tight, so idle producers are forgotten before anybody is refused.
+// When less than 1/scarceShare is left, each user is limited to a share. Memory
+// is tight before that, so idle producers are forgotten before anybody is
+// refused.
 const scarceShare = 16
 
 // dedupIsTight reports whether windows should be forgotten, or shrink.
@@ -14,17 +15,17 @@ func (m *Machine) dedupIsTight() bool {
 	return m.dedup.cost() > budget-budget/tightShare
 }
 
-// room returns what is left for new windows in a log of version 4. They may
-// take the budget without their runs, and half as much again with them. So a
-// few busy producers lock no new one out while their windows are too young to
-// shrink.
+// room returns the bytes left for new windows in a log of version 4. The
+// windows without their runs may use the whole budget (forIDs), and with their
+// runs 1.5 times the budget (forAll). So a few busy producers cannot lock out
+// new ones while their windows are too young to shrink.
 func (t *dedupTable) room(budget uint64) (forIDs, forAll uint64) {
 	all := budget + budget/2
 	return budget - min(budget, uint64(t.count)*dedupWindowCost), all - min(all, t.cost())
 }
 
-// charge adds bytes, which may be negative, to the share of a user.
-func (t *dedupTable) charge(user uint32, bytes int64) {
+// addToShare adds bytes, which may be negative, to the share of a user.
+func (t *dedupTable) addToShare(user uint32, bytes int64) {
 	if user == 0 || bytes == 0 {
 		return
 	}
@@ -36,10 +37,11 @@ func (t *dedupTable) charge(user uint32, bytes int64) {
 
 // OverShare reports whether a user must leave the rest of the windows' memory
 // to others: it is scarce, and the user has more than is left. isNew says that
-// the publish needs a window, and proposed how many more are in the log's
-// queue.
+// the publish needs a window, and proposed is the number of new windows that
+// are proposed but not yet applied.
 //
-// The answer depends on how far Sweep is, so it is for the leader alone.
+// The answer depends on Sweep's progress, so only the leader may use it, and
+// never Apply.
 func (v View) OverShare(user uint32, isNew bool, proposed int) bool {
 	budget := v.m.settings.ProducerWindowBytes
 	forIDs, left := v.m.dedup.room(budget)

@@ -10,7 +10,7 @@ import (
 const (
 	shrinkPeriod = op.LogMillis(30_000)
 	shrinkKeeps  = 32
-	// shrinkMin is how many sequences must go for an op to be worth it.
+	// shrinkMin is the fewest dropped sequences that justify an op.
 	shrinkMin = 16
 )
 
@@ -36,9 +36,9 @@ func (y *youngCounts) add(active, now op.LogMillis) {
 	y.this = min(y.this+1, wire.DedupWindow)
 }
 
-// NextToShrink looks at up to most dedup windows, from a place on, for one that
-// has old sequences in runs of their own. If it finds one, it fills in the op
-// that drops them. It returns where to go on: 0 after the last window, and
+// NextToShrink scans up to most dedup windows, starting at the index place, for
+// one whose older runs can be dropped. If it finds one, it fills in the op that
+// drops them. It returns the index to continue at: 0 after the last window, and
 // while memory is not tight. now is not below the applied log time.
 func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (next uint32, found bool) {
 	t := &v.m.dedup
@@ -78,7 +78,7 @@ func (m *Machine) shrinkWindow(o *op.Op, res *Result) {
 		t.dropOldest(p, win)
 		res.Count++
 	}
-	t.charge(win.user, -int64(runs-t.runs)*runCost)
+	t.addToShare(win.user, -int64(runs-t.runs)*runCost)
 	m.work.Visit(int(res.Count) / runsPerChunk)
 }
 

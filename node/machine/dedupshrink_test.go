@@ -11,7 +11,7 @@ func publishOf(t op.TopicID, user uint32, producer, seq uint64) op.Op {
 	return op.Op{Kind: op.KindPublish, Topic: t, User: user, ProducerID: producer, ProducerSeq: seq}
 }
 
-// shrinkAll applies the ops of one round, and returns how many they were.
+// shrinkAll applies the ops of one pass, and returns how many they were.
 func (l *log) shrinkAll() (n int) {
 	var o op.Op
 	for place, found := l.v.NextToShrink(0, 1, l.h.LogTime, &o); place != 0; place, found = l.v.NextToShrink(place, 1, l.h.LogTime, &o) {

@@ -86,8 +86,8 @@ func (s *schedule) atOrAbove(seq op.Sequence) Delayed {
 //
 // Invariants:
 //
-//  1. A message whose due time delay time has reached means nothing here. Sweep
-//     moves it to the history, and neither Apply nor the digest depend on when.
+//  1. A message that is already due is ignored here. Sweep moves it to the
+//     history, and neither Apply nor the digest depend on when.
 //  2. No schedule is empty. fronts has the earliest due time of each.
 type delayTable struct {
 	schedules map[partitionKey]*schedule
@@ -101,7 +101,7 @@ type delayTable struct {
 // delayTime returns the delay time of the entry that was applied last.
 func (m *Machine) delayTime() op.LogMillis { return m.logTime + m.delays.downtime }
 
-// front returns the pair that stands for a schedule in fronts.
+// front returns the element of fronts for this schedule.
 func (s *schedule) front(key partitionKey) keyValue {
 	return key.pair(uint64(s.earliest().Due))
 }
@@ -137,10 +137,11 @@ func (t *delayTable) removeAll(key partitionKey) {
 	}
 }
 
-// sweep moves messages that are due to the history, and counts its visits down
-// from what is left for this turn. It reports whether there are more.
+// sweep moves due messages to the history. It subtracts its visits from *left,
+// and reports whether more work remains.
 func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
-	// The history comes first, so it exceeds its limit by one turn's at most.
+	// The history is swept first, so it exceeds its limit by at most what one
+	// turn adds.
 	if t.history.sweep(topics, now, left) {
 		return true
 	}
@@ -177,9 +178,9 @@ func (m *Machine) delay(o *op.Op, res *Result) {
 	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due + m.delays.downtime})
 }
 
-// deferred is the messages that a cursor has gone past because they were not
-// due, or because of their keys (lane.go), until their first delivery. It is
-// never empty.
+// deferred holds the messages that a cursor has passed over, because they were
+// not due or their keys were busy (queueindex.go). They stay until their first
+// delivery. It is never empty.
 type deferred struct {
 	schedule
 	// entries has sequence and number of the cursor's entries, at least of
@@ -199,8 +200,8 @@ func (d *deferred) len() int {
 // has reports whether a message is deferred. d may be nil.
 func (d *deferred) has(seq op.Sequence) bool { return d != nil && d.dueTime(seq) != 0 }
 
-// deferRun moves a cursor past messages that were not due when the leader came
-// to them. One that has become due since is deferred as due now.
+// deferRun moves a cursor past messages that were not due when the leader
+// reached them. One that has become due since is deferred as due now.
 func (m *Machine) deferRun(o *op.Op, res *Result) {
 	g := m.checkOwnership(o, res)
 	if g == nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// frozenSchedule is what a checkpoint has yet to encode of a schedule. It is
-// frozen when its partition or cursor is encoded.
+// frozenSchedule holds the blocks of a schedule that a checkpoint still has to
+// encode. The schedule is frozen when its partition or cursor is encoded.
 type frozenSchedule struct {
 	tag       byte
 	id        uint16 // of the topic or the group
@@ -16,7 +16,7 @@ type frozenSchedule struct {
 	blocks    []pairBlock
 }
 
-// pairsPerVisit is how many pairs in a row count as an entry.
+// pairsPerVisit is how many consecutive pairs count as one visit of the meter.
 const pairsPerVisit = 3
 
 // freeze adds a schedule, which may be nil, to the checkpoint.

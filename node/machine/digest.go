@@ -20,11 +20,11 @@ func (m *Machine) Digest() (d [16]byte) {
 	}
 	for i := range 2 * len(m.topics.pairs) {
 		id := op.TopicID(i + 1)
-		t, twin := m.topics.find(id)
+		t, dlq := m.topics.find(id)
 		if t == nil {
 			continue
 		}
-		partitions := &t.partitions[twin]
+		partitions := &t.partitions[dlq]
 		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
@@ -51,7 +51,7 @@ func (m *Machine) Digest() (d [16]byte) {
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}
-			if l := g.shared.lane(p); l != nil {
+			if l := g.shared.queueIndex(p); l != nil {
 				b = l.keys.digest(b, 0)
 			}
 			flush(1 << 16)

@@ -6,9 +6,8 @@
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// Machine has its parts in fields: topicTable (topics.go), dedupTable
-// (dedup.go), groupTable (groups.go), ledger (ledger.go) and checkpoint
-// (checkpoint.go).
+// The main parts of Machine are topicTable (topics.go), dedupTable (dedup.go),
+// groupTable (groups.go), ledger (ledger.go) and checkpoint (checkpoint.go).
 //
 // # The life of a message
 //
@@ -19,8 +18,9 @@
 //
 // For a group, a message is at first only a number at or above its cursor's
 // NextFirst. Deliver raises NextFirst above it and makes an entry in the
-// ledger: delivery id, ownership epoch, attempts, charges. The entry stays
-// until the message is settled:
+// ledger: delivery id, ownership epoch, the number of deliveries (attempts) and
+// of failed ones (Charges in views). The entry stays until the message is
+// settled. Out means in flight:
 //
 //	never delivered --Deliver--> Out --Ack--> settled (delivered)
 //	                              |  ^
@@ -28,36 +28,40 @@
 //	                owner         v  |
 //	                            Waiting --Ack before Deliver--> settled
 //	                              |
-//	        charges used up       v
+//	        too many failures     v
 //	                            Dead --DeadLetter--> settled (dropped)
 //
-// A dropped message is in the twin, unless it came from there, or has expired:
-// a Drop settles messages in any state (trim.go).
+// Every topic is created in a pair with its built-in dead-letter topic,
+// NAME.dlq, which exported names call its twin. A dropped message goes there,
+// or to the dead-letter topic that its topic names. There are two exceptions: a
+// message that fails again in NAME.dlq stays there, and retention expires
+// messages in any state with a Drop (trim.go).
 //
-// The floor is one below the lowest entry, or NextFirst - 1 without entries.
-// What is settled above the floor needs no memory: it is below NextFirst and
+// The floor is one below the lowest entry, or NextFirst - 1 without entries. A
+// settled message above the floor needs no memory: it is below NextFirst and
 // has no entry.
 //
-// An entry that is Out under an ownership epoch that is over counts as Waiting
-// and due. So moving a partition, losing a member and starting an epoch change
-// no entries.
+// An entry that is Out under an older ownership epoch counts as Waiting and
+// due. So moving a partition, losing a member and starting an epoch change no
+// entries.
 //
 // # Delayed messages
 //
 // A Publish with a delay puts a due time into its partition's schedule, until
-// delay time reaches it: log time plus downtime (delay.go). If a group comes to
+// delay time reaches it: log time plus downtime (delay.go). If a group reaches
 // the message before that, Defer raises NextFirst above it and puts it into the
-// cursor's own schedule. It is unsettled there, and holds the floor. Its first
-// Deliver moves it to the ledger. Nothing happens at the moment when a message
-// becomes due. Its due time is kept for retention and resets (duehistory.go).
+// cursor's own schedule. It is unsettled there, and keeps the floor from
+// rising. Its first Deliver moves it to the ledger. Nothing happens at the
+// moment when a message becomes due. Its due time is kept for retention and
+// resets (duehistory.go).
 //
 // # Shared groups
 //
-// A shared group has the same cursors and entries, and no owners. Deal takes
-// the place of Deliver and Defer, and an entry that is Out has a deadline. A
-// lane orders a cursor's entries by deadline, due time, receive and key
-// (lane.go), so the leader needs no copy of them. docs/design/queues.md has the
-// rules.
+// A shared group has the same cursors and entries, and no owners. One Deal op,
+// a dispatch batch, replaces Deliver and Defer (dispatch.go), and an entry that
+// is Out has a deadline. A queueIndex orders a cursor's entries by deadline,
+// due time, receive and key (queueindex.go), so the leader needs no copy of
+// them. docs/design/queues.md has the rules.
 //
 // # Memory
 //
@@ -66,17 +70,19 @@
 // partitions (owners.go). So neither a topic without messages nor an idle group
 // costs more if it has more partitions.
 //
-// Deleting a topic or a group, or resetting one, only puts aside what it
-// removes: the entries of the ledger and the dedup windows. Sweep frees them in
-// later turns, a bounded number in each (sweep.go).
+// Deleting a topic or a group, or resetting one, only detaches its ledger
+// entries and dedup windows. Sweep frees them in later turns, a bounded number
+// in each (sweep.go).
 //
 // # Owners
 //
 // A group's target assignment depends only on its members, the partition count
-// and the previous targets (assign.go). rebalance.go brings it about. A
-// partition without an owner goes to its target at once. One whose owner is not
-// its target is being revoked until Revoked, or the owner's Leave, is applied.
-// An owner of an earlier leader epoch may be away, and come back (away.go).
+// and the previous targets (assign.go). rebalance.go moves the partitions to
+// their targets. A partition without an owner goes to its target at once. One
+// whose owner is not its target is being revoked until Revoked, or the owner's
+// Leave, is applied. An owner of an earlier leader epoch may be away, and
+// resume later (away.go). After EpochStart a group is held: it waits HoldMillis
+// for its members before partitions are assigned.
 //
 // # Invariants
 //
@@ -118,7 +124,7 @@
 // It knows no connection, credit limit or waiting PULL, and no lease of a
 // partitioned group. When any lease runs out the leader proposes an Expire. It
 // does not decide what to answer before an op is committed; View shows the
-// leader what is settled for good.
+// leader only committed state.
 //
 // Three things are left out on purpose: a list of settled ranges (see above), a
 // timer wheel of due times (the leader has one, and the others need only the

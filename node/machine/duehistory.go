@@ -5,10 +5,11 @@ import "github.com/mortarmq/mortarmq/node/op"
 const (
 	// dueHistoryMax bounds the due times that are kept after they have passed.
 	dueHistoryMax = 1 << 18
-	// thinShare bounds the error of thinning: a message seems younger by one
-	// part in thinShare at most.
+	// thinShare bounds the error of thinning: a message seems at most
+	// 1/thinShare younger than it is.
 	thinShare = 16
-	// thinMin is more due times than thinning leaves of a hundred years.
+	// thinMin is more than the due times that remain after thinning a history
+	// of a hundred years.
 	thinMin = 1024
 	// dueWalkMax bounds the due times that one NextDueAfter looks at.
 	dueWalkMax = 32
@@ -37,7 +38,7 @@ type pastSchedule struct {
 	thinnedTo Delayed // where thinning continues
 }
 
-// pair returns the pair that stands for a partition in a set, under a key.
+// pair returns a set element that has the given key, and k as its value.
 func (k partitionKey) pair(key uint64) keyValue {
 	return keyValue{key, uint64(k.topic)<<16 | uint64(k.partition)}
 }
@@ -50,7 +51,8 @@ func (h *dueHistory) of(key partitionKey) *schedule {
 	return nil
 }
 
-// take removes the history of a partition, and returns it for a change.
+// take removes the history of a partition and returns it. The caller changes it
+// and calls put.
 func (h *dueHistory) take(key partitionKey) *pastSchedule {
 	s := h.schedules[key]
 	if s == nil {
@@ -71,7 +73,8 @@ func (h *dueHistory) put(key partitionKey, s *pastSchedule) {
 	}
 }
 
-// onTrim has sweep look for due times of records that are gone.
+// onTrim marks a partition, so that sweep drops the due times of its trimmed
+// records.
 func (h *dueHistory) onTrim(key partitionKey) {
 	if h.schedules[key] != nil {
 		h.trimmed.remove(key.pair(0))
@@ -79,9 +82,9 @@ func (h *dueHistory) onTrim(key partitionKey) {
 	}
 }
 
-// sweep removes the due times of trimmed records, and then keeps the limit at
-// the cost of the largest history. It counts its visits down from what is left
-// for this turn, and reports whether there is more to do.
+// sweep removes the due times of trimmed records, and then thins the largest
+// history until the total is within the limit. It subtracts its visits from
+// *left, and reports whether more work remains.
 func (h *dueHistory) sweep(topics *topicTable, now op.LogMillis, left *int) (more bool) {
 	for ; h.trimmed.count > 0; *left-- {
 		if *left <= 0 {

@@ -10,8 +10,8 @@ import (
 // table of entry numbers: open addressing, linear probing, deletion by shifting
 // back, at most half full.
 //
-// It grows without a pause. Entries stay in the table of before until they are
-// moved, a few with each one that is added.
+// It grows incrementally: entries stay in the older table, and each insertion
+// moves a few of them.
 //
 // Invariants:
 //
@@ -27,7 +27,7 @@ type entryIndex struct {
 const (
 	indexMin  = 8
 	indexKeep = 4096 // slots that an empty index keeps
-	// indexSlots is how many slots an entryIndex takes as much memory as.
+	// indexSlots is the size of the entryIndex struct itself, counted in slots.
 	indexSlots = 14
 	// moveMax is how many slots are moved with each entry that is added. Three
 	// would do to end before the index grows again.
@@ -104,8 +104,8 @@ func (l *ledger) freeSlot(slots []uint32, s uint32) {
 	}
 }
 
-// growIndex makes room for one more entry in the index, and moves some of the
-// entries that are still in the table of before.
+// growIndex makes room for one more entry in the index, and moves some entries
+// out of the older table.
 func (l *ledger) growIndex(c *cursor) {
 	if c.index == nil {
 		c.index = &entryIndex{}
@@ -124,8 +124,8 @@ func (l *ledger) growIndex(c *cursor) {
 	l.slots += uint64(len(x.slots))
 }
 
-// moveEntries makes steps on the way through the table of before: each moves an
-// entry or passes a free slot.
+// moveEntries takes steps through the older table. Each step moves an entry or
+// passes a free slot.
 func (l *ledger) moveEntries(x *entryIndex, steps int) {
 	for ; steps > 0 && int(x.moved) < len(x.older); steps-- {
 		n := x.older[x.moved]

@@ -5,9 +5,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// Three ops visit any number of groups: EpochStart, TopicDelete and Trim. The
-// node may apply them group by group, over several turns. Apply does what is
-// left, so its result and the state after it do not depend on that.
+// Three ops visit any number of groups: EpochStart, TopicDelete and Trim. To
+// keep turns short, the node may first apply them group by group, over several
+// turns. Apply handles the remaining groups, so its result and the state after
+// it are the same either way.
 
 // GroupsLeft reports whether o, the next op to be applied, has groups left for
 // ApplyToGroup.
@@ -22,7 +23,8 @@ func (m *Machine) GroupsLeft(o *op.Op) bool {
 	}
 }
 
-// firstGroupOf returns a group of the topic with a name or of its twin, or nil.
+// firstGroupOf returns a group of the topic with a name or of its dead-letter
+// topic, or nil.
 func (m *Machine) firstGroupOf(name []byte) *group {
 	if at, ok := m.topics.byName[string(name)]; ok {
 		for _, readers := range m.topics.pairs[at].readers {
@@ -69,9 +71,9 @@ func (m *Machine) finishGroups(o *op.Op) {
 	m.groupAt = 0
 }
 
-// dropMembers drops the members of earlier epochs. What they held is due at
-// once without further work: their ownership epochs are over. Resumable ones
-// stay owners (away.go).
+// dropMembers drops the members of earlier epochs. Their unacked messages are
+// due at once, with no further work, because their ownership epochs end.
+// Resumable members stay owners (away.go).
 func (m *Machine) dropMembers(g *group) {
 	if len(g.members()) == 0 && g.holdUntil == 0 && g.away == 0 {
 		return

@@ -6,14 +6,15 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// A Trim with CauseGap removes settled records above an unsettled one. A group
-// that is made or reset later comes to such a gap, and skips it. That takes no
-// op: whatever raises a cursor's next calls moveTo (M16).
+// A Trim with CauseGap removes settled records above an unsettled one, which
+// leaves a gap in the partition. A group that is created or reset later skips
+// the gap when it reaches it. That needs no op: all code that raises a cursor's
+// next calls moveTo (M16).
 //
-// A gap ahead of a cursor never changes, because that group has not settled
-// what is around it. So the leader can plan deliveries past it.
+// A gap ahead of a cursor never changes, because that group has not settled the
+// records around it. So the leader can plan deliveries past it.
 
-// entriesPerVisit is how many entries in a row count as one that is looked up.
+// entriesPerVisit is how many consecutive entries count as one visit.
 const entriesPerVisit = 32
 
 // gapsOf returns the gaps of a partition.
@@ -84,16 +85,17 @@ func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 	return seq
 }
 
-// holdGap notes if a group has not settled all that a Trim with CauseGap names.
-// It may have been made or reset since the leader looked.
+// holdGap blocks a Trim with CauseGap if the cursor has not settled all records
+// that it names. The group may have been created or reset since the leader
+// planned the op.
 func (m *Machine) holdGap(o *op.Op, c *cursor) {
 	if m.unsettledIn(c, o.Gap()) != 0 {
 		m.trimHeld = 1
 	}
 }
 
-// hasDelayed reports whether a message of x is not due. Whether Sweep has come
-// to those that are makes no difference.
+// hasDelayed reports whether a message of x is not due. The answer does not
+// depend on Sweep's progress.
 func (m *Machine) hasDelayed(key partitionKey, x op.Gap) (found bool) {
 	s, steps := m.delays.schedules[key], 0
 	if s == nil {
@@ -112,15 +114,16 @@ func (m *Machine) hasDelayed(key partitionKey, x op.Gap) (found bool) {
 	return found
 }
 
-// addGap is a Trim with CauseGap, after the groups were asked. It takes all of
-// the records or none.
+// addGap applies a Trim with CauseGap. held says that a group has blocked it.
+// It removes all of the records or none.
 func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 	key, x := partitionKey{o.Topic, o.Partition}, o.Gap()
 	p, trimmed, gaps := m.topics.partition(key), m.topics.front(key).trimmed, m.topics.gapsOf(key)
+	isInterior := !o.Topic.IsTwin() && trimmed+1 < x.First && x.First <= x.Last && p != nil && x.Last < p.last
 	switch {
 	case p == nil || p.last == 0:
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
-	case o.Topic.IsTwin() || x.First <= trimmed+1 || x.Last < x.First || x.Last >= p.last || !gaps.Takes(x):
+	case !isInterior || !gaps.Takes(x):
 		res.refuse(wire.CodeMutationFenced, "these records cannot be a gap")
 	case held || m.hasDelayed(key, x):
 		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
@@ -143,7 +146,8 @@ func (t *topicTable) passGaps(key partitionKey, f *front) (end op.Sequence) {
 	return gaps[:len(gaps)-len(above)].End()
 }
 
-// loadGaps sets the gaps of a partition, and reports whether they can be there.
+// loadGaps sets the gaps of a partition, and reports whether they lie strictly
+// between its first and last record.
 func (t *topicTable) loadGaps(key partitionKey, gaps op.Gaps, f front, last op.Sequence) bool {
 	t.setGaps(key, gaps)
 	return gaps == "" || gaps.At(0).First > f.trimmed+1 && gaps.End() < last

@@ -90,7 +90,7 @@ func TestRebalance(t *testing.T) {
 	l.refused(wire.CodeUnknownMember, op.Op{Kind: op.KindLeave, Group: g, Member: m1})
 }
 
-// Goal: EpochStart drops the members, charges nothing, makes everything due,
+// Goal: EpochStart drops the members, counts no failure, makes everything due,
 // and the group waits a second for its members.
 func TestEpochStart(t *testing.T) {
 	l := newLog(t, op.Settings{})

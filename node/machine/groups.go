@@ -26,7 +26,7 @@ type epochs struct {
 	ownership  op.OwnershipEpoch
 }
 
-// group is a consumer group on one topic or twin.
+// group is a consumer group on one source or dead-letter topic.
 type group struct {
 	id              op.GroupID
 	topic           op.TopicID
@@ -36,7 +36,7 @@ type group struct {
 	shared          *sharedGroup // nil: the group is partitioned
 	membershipEpoch uint32
 	assignmentEpoch uint32
-	holdUntil       op.LogMillis // 0: partitions are assigned as members come
+	holdUntil       op.LogMillis // 0: the group is not held, and members get partitions as they join
 	idleSince       op.LogMillis // when its last member left; 0: it has one
 	revokes         int          // partitions that are being revoked
 	away            int          // partitions whose owner is away
@@ -47,8 +47,8 @@ type group struct {
 	starts          []op.Sequence // by partition, where the group began; nil: at the first message of each
 	memory          uint64        // in bytes, without entries and indexes
 	deferred        int           // messages, of all cursors
-	made            uint32        // the checkpoint that does not have it: it was made since that began
-	snapshot        uint32        // the snapshot that needs nothing more of it
+	made            uint32        // the checkpoint generation at its creation: that checkpoint omits it
+	snapshot        uint32        // see snapshotting, invariant 2
 }
 
 func (g *group) members() []op.MemberID { return g.roster.ids }
@@ -84,7 +84,7 @@ func (t *groupTable) nextID() op.GroupID {
 	}
 }
 
-// add puts g into its place.
+// add registers g under its id and name.
 func (t *groupTable) add(g *group) {
 	for len(t.byID) <= int(g.id) {
 		t.byID = append(t.byID, nil)
@@ -95,7 +95,8 @@ func (t *groupTable) add(g *group) {
 	t.grow(g, groupSize+uint64(cap(g.owners))*ownerRunSize)
 }
 
-// grow counts memory that a group takes, or the complement of what it frees.
+// grow adds bytes to the memory of a group. To subtract, pass the two's
+// complement.
 func (t *groupTable) grow(g *group, bytes uint64) {
 	g.memory += bytes
 	t.memory += bytes
@@ -173,9 +174,9 @@ func (m *Machine) deleteGroup(o *op.Op, res *Result) {
 	res.Group = o.Group
 }
 
-// resetGroup moves floor and start of a partition so that o.Sequence, cut to
-// what exists, is delivered next. The counters stay as they are, so start
-// changes instead.
+// resetGroup moves floor and start of a partition so that o.Sequence, clamped
+// to the existing records, is delivered next. The counters stay as they are, so
+// start changes to keep M5.
 func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	g := m.groups.findIdle(o.Group, res)
 	if g == nil {
@@ -194,7 +195,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	}
 	c := m.changeCursor(g, o.Partition)
 	m.delays.clearDeferred(g, c)
-	m.shared.dropLane(g, o.Partition)
+	m.shared.dropQueueIndex(g, o.Partition)
 	if !fault.On("reset_keeps_entries") {
 		m.ledger.clear(c)
 	}

@@ -5,11 +5,12 @@ import (
 )
 
 // ledgerEntry is one message that was delivered to a group and is not settled.
-// state is as the last op left it. An entry that is Out under an ownership
-// epoch that is over counts as due: see stateUnder.
+// state is as the last op left it. An entry that is Out under an older
+// ownership epoch counts as due: see stateUnder.
 //
-// A shared group has no ownership epochs. There ownership is the id of the
-// receive, and due the deadline in lease time while the entry is Out.
+// A shared group reuses two fields. It has no ownership epochs, so ownership
+// holds the id of the receive. While the entry is Out, due holds its deadline
+// in lease time.
 type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
@@ -18,26 +19,26 @@ type ledgerEntry struct {
 	prev, next uint32       // neighbours in the cursor, by sequence
 	prevDead   uint32       // neighbours among the cursor's dead entries
 	nextDead   uint32
-	saved      uint32 // the checkpoint that needs nothing more of it
+	saved      uint32 // see checkpoint, invariant 1
 	group      op.GroupID
 	partition  op.PartitionID
-	attempts   uint16
-	charges    uint16
+	attempts   uint16 // deliveries
+	failures   uint16 // failed attempts
 	state      DeliveryState
 	marks      uint8 // in a shared group
 }
 
 // Marks of an entry. A checkpoint has them beside its state.
 const (
-	markExpired  uint8 = 1 << 4 // the last delivery was charged because its deadline passed
-	markSuspect  uint8 = 1 << 5 // the last charge was one of those
-	markRepeated uint8 = 1 << 6 // the last delivery went to a repeat of its receive, too
+	markExpired  uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
+	markSuspect  uint8 = 1 << 5 // the last failure was such an expiry
+	markRepeated uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
 	marksAll           = markExpired | markSuspect | markRepeated
 )
 
 func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.ownership) }
 
-func (e *ledgerEntry) isOutTo(id op.ReceiveID) bool {
+func (e *ledgerEntry) isLeasedTo(id op.ReceiveID) bool {
 	return e.state == DeliveryOut && e.receive() == id
 }
 
@@ -47,11 +48,11 @@ func (e *ledgerEntry) hasExpired() bool {
 	return e.state == DeliveryWaiting && e.marks&markExpired != 0
 }
 
-// refund takes back the charge for a deadline that has passed: the worker has
-// answered after all.
-func (e *ledgerEntry) refund() {
+// uncountFailure undoes the failure that an expired deadline counted: the
+// worker has answered after all.
+func (e *ledgerEntry) uncountFailure() {
 	if e.marks&markExpired != 0 {
-		e.charges--
+		e.failures--
 		e.marks &^= markExpired | markSuspect
 	}
 }

@@ -20,15 +20,15 @@ func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrCheckpoint, fmt.Sprintf(format, args...))
 }
 
-// loader loads the pieces of a checkpoint, which come in any order. The entries
-// of a cursor and the order of dedup windows are put right by finish.
+// loader loads the pieces of a checkpoint, which come in any order. finish then
+// sorts the entries of each cursor and the dedup windows.
 type loader struct {
 	m         *Machine
 	hasHeader bool
-	want      [pieceKinds][2]uint64 // records, by the end records
+	want      [pieceKinds][2]uint64 // the record counts that the end records state
 	got       [pieceKinds][2]uint64
 	ended     [pieceKinds]bool
-	entries   map[*cursor]uint32 // by the cursor records; cursors without entries are left out
+	entries   map[*cursor]uint32 // the entry counts that the cursor records state, unless 0
 	windows   []uint32
 	ids       []idBlock
 }
@@ -139,11 +139,11 @@ func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 	topics := &l.m.topics
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
-	t, twin := topics.find(key.topic)
+	t, dlq := topics.find(key.topic)
 	if t == nil || uint16(p) >= t.partitionCount {
 		return damaged("position of partition %d of topic %d, which is not in the metadata", p, id)
 	}
-	part := l.m.partitionForAppend(t, twin, key)
+	part := l.m.partitionForAppend(t, dlq, key)
 	if part.last != 0 {
 		return damaged("two positions of partition %d of topic %d", p, id)
 	}
@@ -151,7 +151,9 @@ func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 	part.bytes, part.plain = r.u64(), r.u64()
 	part.purged = op.Sequence(r.u64())
 	n := r.u32()
-	if part.last == 0 || part.purged > part.last || f.trimmed > part.last || uint64(n)*16 != uint64(len(r.b)) {
+	inRange := part.last != 0 && part.purged <= part.last && f.trimmed <= part.last
+	rangesFillRecord := uint64(n)*16 == uint64(len(r.b))
+	if !inRange || !rangesFillRecord {
 		return damaged("position of partition %d of topic %d", p, id)
 	}
 	if !topics.loadGaps(key, gaps, f, part.last) {
@@ -180,8 +182,10 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	producer := r.u64()
 	id, p := r.ids()
 	key := l.m.topics.producerKey(producer, op.TopicID(id), p)
-	t, twin := l.m.topics.find(key.topic)
-	if t == nil || twin != 0 || uint16(p) >= t.partitionCount || producer == 0 || table.index[key] != 0 {
+	t, dlq := l.m.topics.find(key.topic)
+	takesPublishes := t != nil && dlq == 0 && uint16(p) < t.partitionCount
+	isNewProducer := producer != 0 && table.index[key] == 0
+	if !takesPublishes || !isNewProducer {
 		return damaged("window of producer %d in partition %d of topic %d", producer, p, id)
 	}
 	part := l.m.partitionForAppend(t, 0, partitionKey{key.topic, p})
@@ -205,7 +209,7 @@ func (l *loader) dedupWindow(r *reader, hasUser bool) error {
 	}
 	w.covered = uint16(covered)
 	w.young.this = w.covered
-	table.charge(user, dedupWindowCost+int64(table.runs-runs)*runCost)
+	table.addToShare(user, dedupWindowCost+int64(table.runs-runs)*runCost)
 	table.index[key] = n
 	table.link(part, n)
 	l.windows = append(l.windows, n)
@@ -225,8 +229,9 @@ func (l *loader) cursor(r *reader) error {
 	entries := r.u32()
 	c := g.cursors.find(p)
 	counted := v.delivered | v.dropped | v.dlq | v.quarantined | v.retries | uint64(entries)
-	if c == nil && counted == 0 && v.start >= 0 && v.next == op.Sequence(v.start)+1 {
-		l.m.setStart(g, p, op.Sequence(v.start)) // nothing has happened
+	onlyStarted := counted == 0 && v.start >= 0 && v.next == op.Sequence(v.start)+1
+	if c == nil && onlyStarted {
+		l.m.setStart(g, p, op.Sequence(v.start)) // the cursor stays implicit
 		return nil
 	}
 	if c == nil {
@@ -254,7 +259,7 @@ func (l *loader) entry(r *reader, hasText bool) error {
 	*e = ledgerEntry{group: g.id, partition: p}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
 	e.ownership, e.due = op.OwnershipEpoch(r.u64()), op.LogMillis(r.u64())
-	e.attempts, e.charges = r.u16(), r.u16()
+	e.attempts, e.failures = r.u16(), r.u16()
 	bits := r.u8()
 	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll
 	if e.state > DeliveryDead || e.marks != 0 && g.shared == nil {
@@ -288,7 +293,8 @@ func (m *Machine) FinishLoad() error {
 }
 
 func (l *loader) finish() error {
-	if !l.hasHeader || !l.ended[PieceLog] || !l.ended[PieceCursor] || l.want != l.got {
+	hasEnds := l.hasHeader && l.ended[PieceLog] && l.ended[PieceCursor]
+	if !hasEnds || l.want != l.got {
 		return damaged("pieces are missing: want %v, got %v", l.want, l.got)
 	}
 	table := &l.m.dedup
@@ -307,7 +313,7 @@ func (l *loader) finish() error {
 			if err := l.finishCursor(g, g.cursors.find(p)); err != nil {
 				return err
 			}
-			l.finishLane(g, p)
+			l.finishQueueIndex(g, p)
 		}
 	}
 	return nil

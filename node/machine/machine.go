@@ -23,7 +23,7 @@ type Machine struct {
 	settings op.Settings
 	mutation uint64        // metadata ops that took effect
 	groupAt  int           // the last group that the op under way was applied to
-	trimHeld op.Sequence   // by how much these groups lower a Trim
+	trimHeld op.Sequence   // how far the floors of those groups lower a Trim
 	dropped  []op.Sequence // see View.Dropped
 
 	topics     topicTable
@@ -55,9 +55,9 @@ func New() *Machine {
 func (m *Machine) Reset() {
 	*m = Machine{work: m.work}
 	m.topics.byName = make(map[string]uint16)
-	m.topics.redriven = make(map[partitionKey]*letterRanges)
+	m.topics.redriven = make(map[partitionKey]*deadLetterRanges)
 	m.topics.gaps = make(map[partitionKey]op.Gaps)
-	m.topics.purgedAhead = make(map[partitionKey]*letterRanges)
+	m.topics.purgedAhead = make(map[partitionKey]*deadLetterRanges)
 	m.groups.byID = make([]*group, 1)
 	m.groups.byName = make(map[string]op.GroupID)
 	m.delays.schedules = make(map[partitionKey]*schedule)
@@ -99,7 +99,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindExpire:
 		m.expire(o, res)
 	case op.KindDeal:
-		m.deal(o, res)
+		m.dispatch(o, res)
 	case op.KindExtend:
 		m.extend(o, res)
 	case op.KindPause:
@@ -125,7 +125,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 }
 
-// enter takes over the header of the entry whose op is applied.
+// enter adopts the number, epoch and log time of the entry being applied.
 func (m *Machine) enter(h *op.Header) {
 	m.number, m.epoch, m.logTime = h.Number, h.Epoch, max(m.logTime, h.LogTime)
 }

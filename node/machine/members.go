@@ -51,9 +51,9 @@ func (m *Machine) join(o *op.Op, res *Result) {
 	m.membersChanged(g, o.Member, res)
 }
 
-// leave removes a member. If the member vanished, the messages that it was most
-// likely working on are charged. The others that it had are due when its
-// partitions change their owner.
+// leave removes a member. If the member vanished, a failed attempt is counted
+// for the messages that it was most likely working on. Its other messages are
+// due when its partitions change their owner.
 func (m *Machine) leave(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
 	if g == nil {
@@ -67,9 +67,9 @@ func (m *Machine) leave(o *op.Op, res *Result) {
 	}
 	switch o.Cause {
 	case op.CauseVanished:
-		res.Dead = m.chargeLowest(g, o.Member)
+		res.Dead = m.failLowest(g, o.Member)
 	case op.CauseSuspects:
-		res.Dead = m.chargeSuspects(g, o)
+		res.Dead = m.failSuspects(g, o)
 	}
 	m.snapshot.saveGroup(g)
 	g.roster.remove(o.Member)

@@ -18,7 +18,7 @@ const (
 // idBlockMax is the most ids of a block.
 const idBlockMax = 256
 
-// stored is where the publish with an id has put its record.
+// stored locates the record of the first publish with an id.
 type stored struct {
 	expires   op.LogMillis
 	sequence  op.Sequence
@@ -30,7 +30,7 @@ type stored struct {
 type keptID struct {
 	id op.MessageID
 	stored
-	user uint32 // whose share it takes; 0: nobody's
+	user uint32 // the user whose share it counts against; 0: none
 }
 
 // idLog has the ids that are kept for one length of time. So they expire in the
@@ -47,8 +47,8 @@ func (l *idLog) first() *keptID { return &l.blocks[0][0] }
 //
 // Invariants:
 //
-//  1. An id that has expired means nothing. Sweep frees it, and neither Apply
-//     nor the digest depend on when.
+//  1. An expired id is ignored. Sweep frees it, and neither Apply nor the
+//     digest depend on when.
 //  2. byID has the newest of each id in the logs. fronts has the first expiry
 //     of each log, and its window.
 type idTable struct {
@@ -69,8 +69,8 @@ func (t *idTable) find(id op.MessageID, now op.LogMillis) (stored, bool) {
 func (t *idTable) remember(o *op.Op, a *Append, now op.LogMillis) {
 	expires := now + op.LogMillis(cmp.Or(o.WindowMillis, RetryIDMillis)) + 1
 	t.add(o.WindowMillis, keptID{o.ID, stored{expires, a.Sequence, a.LeaderEpoch, a.Partition}, o.IDUser})
-	// Expired ones are at the front, so this takes one that still counts only
-	// if all do (invariant 1).
+	// Expired ids are at the front, so this evicts a live id only if all are
+	// live. The outcome thus does not depend on Sweep (invariant 1).
 	if o.WindowMillis == 0 && t.logs[0].count > RetryIDsMax {
 		t.removeFirst(0)
 	}
@@ -95,10 +95,10 @@ func (t *idTable) add(window uint32, k keptID) {
 	if k.expires > t.byID[k.id].expires {
 		t.byID[k.id] = k.stored
 	}
-	t.charge(window, k.user, 1)
+	t.addToShare(window, k.user, 1)
 }
 
-func (t *idTable) charge(window, user uint32, n int) {
+func (t *idTable) addToShare(window, user uint32, n int) {
 	if window == 0 {
 		return
 	}
@@ -115,7 +115,7 @@ func (t *idTable) removeFirst(window uint32) {
 	if t.byID[k.id] == k.stored {
 		delete(t.byID, k.id)
 	}
-	t.charge(window, k.user, -1)
+	t.addToShare(window, k.user, -1)
 	l.count--
 	l.blocks[0] = l.blocks[0][1:]
 	if len(l.blocks[0]) == 0 {
@@ -136,8 +136,8 @@ func (t *idTable) removeFirst(window uint32) {
 	}
 }
 
-// sweep frees ids that have expired, and counts its visits down from what is
-// left for this turn. It reports whether there are more.
+// sweep frees expired ids. It subtracts its visits from *left, and reports
+// whether more work remains.
 func (t *idTable) sweep(now op.LogMillis, left *int) (more bool) {
 	for ; t.fronts.count > 0 && t.fronts.first().key <= uint64(now); *left-- {
 		if *left <= 0 {
@@ -256,7 +256,7 @@ func (t *idTable) check() error {
 
 // MessageIDs returns how many ids are kept, without retry ids, and how many of
 // them are a user's. One that has expired counts until the next op is applied
-// and Sweep has come to it.
+// and Sweep has freed it.
 func (v View) MessageIDs(user uint32) (all, own int) { return v.m.ids.count, v.m.ids.shares[user] }
 
 // MessageIDExpiry returns when the first id expires, 0 if none is kept.
@@ -278,4 +278,21 @@ type StoredView struct {
 func (v View) Stored(id op.MessageID, now op.LogMillis) (StoredView, bool) {
 	s, ok := v.m.ids.find(id, now)
 	return StoredView{s.partition, s.sequence, s.epoch}, ok
+}
+
+// FirstPublish returns the record that answers a repeated publish with a
+// message id. window is the record that the producer's dedup window names, with
+// Sequence 0 if it names none. byID reports that the id supplied the record.
+//
+// The window wins, because the id may have expired and belong to a later
+// message now. The window names no record for a new producer sequence, or for
+// one that was itself a duplicate, by id, of a record in another partition.
+func (v View) FirstPublish(window StoredView, id op.MessageID, now op.LogMillis) (first StoredView, byID bool) {
+	if window.Sequence != 0 {
+		return window, false
+	}
+	if first, ok := v.Stored(id, now); ok {
+		return first, true
+	}
+	return window, false
 }

@@ -17,7 +17,7 @@ func (m *model) groupByName(name string) *mGroup {
 }
 
 func (m *model) join(o *op.Op, newID op.GroupID, base OwnerView, mem, asg uint32) wire.Code {
-	t, twin := m.topic(o.Topic)
+	t, dlqTopic := m.topic(o.Topic)
 	if t == nil {
 		return wire.CodeUnknownTopic
 	}
@@ -32,7 +32,7 @@ func (m *model) join(o *op.Op, newID op.GroupID, base OwnerView, mem, asg uint32
 		for p := range t.n {
 			gp := &mGroupPartition{epoch: base.Epoch, next: 1, msgs: map[op.Sequence]*mMessage{}}
 			if o.StartPolicy == 1 {
-				gp.start = int64(len(t.parts[twin][p].stamps))
+				gp.start = int64(len(t.parts[dlqTopic][p].stamps))
 				gp.next = op.Sequence(gp.start + 1)
 			}
 			g.parts = append(g.parts, gp)
@@ -63,8 +63,9 @@ func (m *model) lose(gp *mGroupPartition) {
 }
 
 // leave removes a member. Of what the member has out in a partition, suspects
-// returns what is charged.
-func (m *model) leave(g *mGroup, id op.MemberID, suspects func(op.PartitionID, []op.Sequence) []op.Sequence, due func(op.PartitionID, op.Sequence) op.LogMillis) {
+// returns the messages that count a failure.
+func (m *model) leave(g *mGroup, id op.MemberID, suspects func(op.PartitionID, []op.Sequence) []op.Sequence,
+	due func(op.PartitionID, op.Sequence) op.LogMillis) {
 	for p, gp := range g.parts {
 		if gp.owner != id {
 			continue
@@ -76,7 +77,7 @@ func (m *model) leave(g *mGroup, id op.MemberID, suspects func(op.PartitionID, [
 			}
 		}
 		for _, s := range suspects(op.PartitionID(p), out) {
-			m.charge(gp.msgs[s], due(op.PartitionID(p), s))
+			m.countFailure(gp.msgs[s], due(op.PartitionID(p), s))
 		}
 		m.lose(gp)
 	}
@@ -84,9 +85,9 @@ func (m *model) leave(g *mGroup, id op.MemberID, suspects func(op.PartitionID, [
 	g.mem++
 }
 
-func (m *model) charge(msg *mMessage, due op.LogMillis) {
-	msg.charges++
-	if msg.charges >= int(m.set.DeliveryMaxAttempts) {
+func (m *model) countFailure(msg *mMessage, due op.LogMillis) {
+	msg.failures++
+	if msg.failures >= int(m.set.DeliveryMaxAttempts) {
 		msg.state, msg.due = DeliveryDead, 0
 		return
 	}

@@ -62,7 +62,7 @@ type mMessage struct {
 	delivery op.DeliveryID
 	own      op.OwnershipEpoch
 	attempts int
-	charges  int
+	failures int
 	due      op.LogMillis
 }
 
@@ -115,8 +115,8 @@ func (m *model) byName(name string) *mTopic {
 }
 
 func (m *model) part(id op.TopicID, p op.PartitionID) *mPartition {
-	t, twin := m.topic(id)
-	return t.parts[twin][p]
+	t, dlqTopic := m.topic(id)
+	return t.parts[dlqTopic][p]
 }
 
 func (m *model) cost() (c uint64) {
@@ -141,11 +141,11 @@ func (m *model) cost() (c uint64) {
 
 // publish returns the code, and for a duplicate its first accept.
 func (m *model) publish(o *op.Op) (wire.Code, *mAccept) {
-	t, twin := m.topic(o.Topic)
+	t, dlqTopic := m.topic(o.Topic)
 	if t == nil {
 		return wire.CodeUnknownTopic, nil
 	}
-	if twin == 1 {
+	if dlqTopic == 1 {
 		return wire.CodeInvalidTopic, nil
 	}
 	if uint16(o.Partition) >= t.n {
@@ -206,11 +206,11 @@ func (m *model) create(o *op.Op) (wire.Code, *mTopic, int) {
 		if o.Partitions != 0 && o.Partitions != t.n {
 			return wire.CodeTopicExistsMismatch, nil, 0
 		}
-		twin := 0
+		dlqTopic := 0
 		if isTwin {
-			twin = 1
+			dlqTopic = 1
 		}
-		return wire.CodeOK, t, 1 + twin
+		return wire.CodeOK, t, 1 + dlqTopic
 	}
 	if isTwin {
 		return wire.CodeUnknownTopic, nil, 0
@@ -228,9 +228,9 @@ func (m *model) create(o *op.Op) (wire.Code, *mTopic, int) {
 	if t.n == 0 {
 		t.n = m.set.PartitionDefaultCount
 	}
-	for twin := range t.parts {
+	for dlqTopic := range t.parts {
 		for range t.n {
-			t.parts[twin] = append(t.parts[twin], &mPartition{producers: map[uint64]*mProducer{}, redriven: map[op.Sequence]bool{}})
+			t.parts[dlqTopic] = append(t.parts[dlqTopic], &mPartition{producers: map[uint64]*mProducer{}, redriven: map[op.Sequence]bool{}})
 		}
 	}
 	m.topics = append(m.topics, t)

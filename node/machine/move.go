@@ -22,7 +22,9 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	was := g.cursor(o.Partition)
 	n := m.ledger.find(&was, o.Sequence)
 	isNext := o.Sequence == was.next && was.next <= m.topics.lastSeq(g.topic, o.Partition)
-	if n != 0 && m.ledger.at(n).state == DeliveryOut || n == 0 && !isNext && !was.deferred.has(o.Sequence) {
+	inFlight := n != 0 && m.ledger.at(n).state == DeliveryOut
+	unavailable := n == 0 && !isNext && !was.deferred.has(o.Sequence)
+	if inFlight || unavailable {
 		res.refuse(wire.CodeUnknownDelivery, "the message is settled, in flight, or behind one that was not moved")
 		return
 	}

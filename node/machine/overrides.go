@@ -6,10 +6,10 @@ import (
 )
 
 // set changes settings of a group or a topic. The leader has checked the ranges
-// of the values, so that they are no part of the format.
+// of the values, so the ranges can change without a new format version.
 func (m *Machine) set(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
-	t, twin := m.topics.find(o.Topic)
+	t, dlq := m.topics.find(o.Topic)
 	switch {
 	case g != nil:
 		m.snapshot.saveGroup(g)
@@ -20,7 +20,7 @@ func (m *Machine) set(o *op.Op, res *Result) {
 	case t == nil:
 		res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
 		return
-	case twin != 0:
+	case dlq != 0:
 		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic has no settings: change those of its source topic, or of a group")
 		return
 	default:
@@ -30,9 +30,10 @@ func (m *Machine) set(o *op.Op, res *Result) {
 	m.mutation++
 }
 
-// overrides returns those of a topic. A twin has none.
+// overrides returns a topic's own settings. A built-in dead-letter topic has
+// none.
 func (t *topicTable) overrides(id op.TopicID) op.Overrides {
-	if pair, twin := t.find(id); pair != nil && twin == 0 {
+	if pair, dlq := t.find(id); pair != nil && dlq == 0 {
 		return pair.overrides
 	}
 	return ""
@@ -44,8 +45,8 @@ func (m *Machine) setting(g *group, s op.Setting, fallback uint64) uint64 {
 	return g.overrides.Get(s, m.topics.overrides(g.topic).Get(s, fallback))
 }
 
-// TopicOverrides returns the settings that a topic has of its own. A twin has
-// none.
+// TopicOverrides returns the settings that a topic has of its own. A
+// dead-letter topic has none.
 func (v View) TopicOverrides(id op.TopicID) op.Overrides { return v.m.topics.overrides(id) }
 
 // GroupOverrides returns the settings that a group has of its own.

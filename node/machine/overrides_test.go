@@ -13,7 +13,8 @@ func setOp(t op.TopicID, g op.GroupID, s op.Setting, value uint64) op.Op {
 }
 
 // Goal: a group has its own value, or its topic's, or the broker's, also after
-// a snapshot was loaded. Groups of the twin do not have the topic's.
+// a snapshot was loaded. Groups of the dead-letter topic do not have the
+// topic's.
 func TestOverrides(t *testing.T) {
 	l := newLog(t, op.Settings{})
 	id := l.topic("t", 1)
@@ -39,8 +40,8 @@ func TestOverrides(t *testing.T) {
 	l.refused(wire.CodeInvalidTopic, setOp(id+1, 0, op.SettingLease, 700))
 }
 
-// Goal: a charge follows the settings of its moment. Attempts that fall below a
-// message's charges end it at its next failure.
+// Goal: a failure follows the settings of its moment. Attempts that fall below
+// a message's failures end it at its next failure.
 func TestChargeByOverrides(t *testing.T) {
 	l := newLog(t, op.Settings{})
 	id := l.topic("t", 1)

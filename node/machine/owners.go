@@ -11,8 +11,8 @@ import "github.com/mortarmq/mortarmq/node/op"
 // has the same ownership as the next.
 type owners []ownerRun
 
-// ownerRun is the ownership of the partitions from the end of the run before it
-// up to its own end, which does not belong to it.
+// ownerRun is the ownership of the partitions from the previous run's end up
+// to, but not including, its own end.
 type ownerRun struct {
 	ownership
 	end uint16

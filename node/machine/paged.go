@@ -35,8 +35,7 @@ func (l *paged[T]) add(p op.PartitionID, n uint16) (made *page[T], first op.Part
 // pagesOf returns how many pages n partitions have.
 func pagesOf(n uint16) int { return (int(n) + pageSize - 1) / pageSize }
 
-// next returns the first partition from p on that has a page, or one that no
-// topic has.
+// next returns the first partition from p on that has a page, or noPartition.
 func (l *paged[T]) next(p op.PartitionID) op.PartitionID {
 	for int(p/pageSize) < len(l.pages) {
 		if l.pages[p/pageSize] != nil {

@@ -17,17 +17,17 @@ type partition struct {
 	firstDedup uint32 // the first of the partition's dedup windows
 	windows    uint32 // how many those are
 	runs       uint32 // in their chunks
-	saved      uint32 // the checkpoint that needs nothing more of it
+	saved      uint32 // see checkpoint, invariant 1
 }
 
 // publish appends a record, or refuses it.
 func (m *Machine) publish(o *op.Op, res *Result) {
-	t, twin := m.topics.find(o.Topic)
+	t, dlq := m.topics.find(o.Topic)
 	switch {
 	case t == nil:
 		res.refuse(wire.CodeUnknownTopic, "no such topic: declare it first")
 		return
-	case twin != 0:
+	case dlq != 0:
 		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 		return
 	case uint16(o.Partition) >= t.partitionCount:
@@ -69,26 +69,25 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	}
 }
 
-// repeatsID reports whether the op's message id is known. Then res is the
-// answer to the first publish with it, and a new producer sequence is used up
-// in the dedup window w.
+// repeatsID reports whether the op is a duplicate by its message id. If so, res
+// gets the answer to the first publish with that id, and a new producer
+// sequence is still consumed in the dedup window w.
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
-	first, ok := m.ids.find(o.ID, m.logTime)
-	// If the producer's dedup window names a record, that is the answer: the id
-	// may have expired, and belong to a later message now.
-	if !ok || !isNew && res.Sequence != 0 {
+	window := StoredView{o.Partition, res.Sequence, res.LeaderEpoch} // Sequence is 0 if isNew
+	first, byID := m.View().FirstPublish(window, o.ID, m.logTime)
+	if !byID {
 		res.Partition = o.Partition
 		return false
 	}
 	if isNew && o.ProducerID != 0 {
-		r := run{first.sequence, first.epoch, 1}
-		if first.partition != o.Partition { // a window names records of its own partition alone
+		r := run{first.Sequence, first.Epoch, 1}
+		if first.Partition != o.Partition { // a window can only name records of its own partition
 			r.first = 0
 		}
 		m.dedup.accept(m.partitionForAppend(t, 0, partitionKey{o.Topic, o.Partition}), w, o, r, m.logTime)
 	}
-	res.Partition, res.Sequence, res.LeaderEpoch = first.partition, first.sequence, first.epoch
-	res.CommitSeq = m.topics.lastSeq(o.Topic, first.partition)
+	res.Partition, res.Sequence, res.LeaderEpoch = first.Partition, first.Sequence, first.Epoch
+	res.CommitSeq = m.topics.lastSeq(o.Topic, first.Partition)
 	res.Deduplicated = true
 	return true
 }
@@ -123,20 +122,20 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 }
 
 // partitionForAppend returns a partition that is about to get a record.
-func (m *Machine) partitionForAppend(t *topic, twin int, key partitionKey) *partition {
-	if p := t.partitions[twin].find(key.partition); p != nil {
+func (m *Machine) partitionForAppend(t *topic, dlq int, key partitionKey) *partition {
+	if p := t.partitions[dlq].find(key.partition); p != nil {
 		m.checkpoint.savePartition(&m.topics, key, p)
 		return p
 	}
-	page, _ := t.partitions[twin].add(key.partition, t.partitionCount)
+	page, _ := t.partitions[dlq].add(key.partition, t.partitionCount)
 	for i := range page {
-		page[i].saved = m.checkpoint.generation // it was empty then
+		page[i].saved = m.checkpoint.generation // it was empty at BeginCheckpoint
 	}
 	return &page[key.partition%pageSize]
 }
 
-// appendRecord gives the op's record the next place in p, the partition with
-// the key. res.Append tells the node to store it.
+// appendRecord gives the op's record the next sequence of p, the partition that
+// key names. res.Append tells the node to store it.
 func (m *Machine) appendRecord(p *partition, o *op.Op, key partitionKey, res *Result) {
 	p.last++
 	assert(p.last != 0, 3)

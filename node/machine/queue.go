@@ -3,9 +3,9 @@ package machine
 import "github.com/mortarmq/mortarmq/node/op"
 
 // queue is one partition of a shared group while an op changes it. Its methods
-// keep the invariants of the lane.
+// keep the invariants of the queueIndex.
 type queue struct {
-	*lane
+	*queueIndex
 	m    *Machine
 	g    *group
 	part op.PartitionID
@@ -15,13 +15,13 @@ type queue struct {
 // changeQueue returns a partition of a shared group, which is about to change.
 func (m *Machine) changeQueue(g *group, p op.PartitionID) queue {
 	c := m.changeCursor(g, p)
-	l := g.shared.lanes[p]
+	l := g.shared.indexes[p]
 	if l == nil {
-		if g.shared.lanes == nil {
-			g.shared.lanes = map[op.PartitionID]*lane{}
+		if g.shared.indexes == nil {
+			g.shared.indexes = map[op.PartitionID]*queueIndex{}
 		}
-		l = &lane{}
-		g.shared.lanes[p] = l
+		l = &queueIndex{}
+		g.shared.indexes[p] = l
 		m.shared.count(g, l.tally(), 1)
 	}
 	return queue{l, m, g, p, c}
@@ -30,25 +30,26 @@ func (m *Machine) changeQueue(g *group, p op.PartitionID) queue {
 // entry returns the entry of a message that has one.
 func (q queue) entry(seq op.Sequence) *ledgerEntry { return q.m.ledger.at(q.m.ledger.find(q.c, seq)) }
 
-// unlist must be called before an entry changes, and list afterwards. In
-// between, nothing of its key is ready.
+// unlist takes an entry out of the index before it changes, and list puts it
+// back afterwards. In between, no job of its key is ready.
 func (q queue) unlist(e *ledgerEntry, key op.KeyHash) {
 	q.m.checkpoint.saveEntry(e)
-	q.hold(key)
+	q.blockKey(key)
 	q.index(e, key, (*pairSet).remove, -1)
 }
 
 func (q queue) list(e *ledgerEntry, key op.KeyHash) {
 	q.index(e, key, (*pairSet).add, 1)
-	q.free(key)
+	q.unblockKey(key)
 }
 
-// index adds an entry to the sets that its own state names, or removes it.
+// index applies change, which is add or remove, to the sets that the entry's
+// state belongs in. times is 1 or -1 accordingly.
 func (q queue) index(e *ledgerEntry, key op.KeyHash, change func(*pairSet, keyValue), times int) {
 	byTime := keyValue{uint64(e.due), uint64(e.seq)}
 	switch {
 	case e.state == DeliveryOut:
-		change(&q.out, byTime)
+		change(&q.inFlight, byTime)
 		change(&q.byReceive, keyValue{uint64(e.receive()), uint64(e.seq)})
 		q.m.shared.count(q.g, tally{leases: 1}, times)
 	case e.state == DeliveryWaiting && key == 0:
@@ -56,11 +57,11 @@ func (q queue) index(e *ledgerEntry, key op.KeyHash, change func(*pairSet, keyVa
 	}
 }
 
-// hold makes the first message of a key not ready, and free makes it ready.
-// Between the two, the key's messages may change. 0 stands for no key.
-func (q queue) hold(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBlocked) }
+// blockKey makes the first job of a key not ready, and unblockKey makes it
+// ready. Between the two, the key's jobs may change. 0 stands for no key.
+func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBlocked) }
 
-func (q queue) free(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
+func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
 
 func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogMillis) {
 	if key == 0 {
@@ -77,19 +78,20 @@ func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogM
 	}
 }
 
-// join adds a message to its key, which is held.
-func (q queue) join(key op.KeyHash, x member) {
+// join adds a job to its key, which the caller has blocked. The schedule holds
+// the key hash in the field of the due time.
+func (q queue) join(key op.KeyHash, x job) {
 	q.keys.add(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
-	q.countMember(x, 1)
+	q.countJob(x, 1)
 }
 
-// leave removes a message from its key, which is held.
-func (q queue) leave(key op.KeyHash, x member) {
+// leave removes a job from its key, which the caller has blocked.
+func (q queue) leave(key op.KeyHash, x job) {
 	q.keys.remove(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
-	q.countMember(x, -1)
+	q.countJob(x, -1)
 }
 
-func (q queue) countMember(x member, times int) {
+func (q queue) countJob(x job, times int) {
 	t := tally{keyed: 1}
 	if x.parked {
 		t.parked = 1
@@ -110,10 +112,10 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 	key, _ := q.keyOf(e.seq)
 	q.unlist(e, key)
 	if key != 0 {
-		q.leave(key, member{seq: e.seq})
+		q.leave(key, job{seq: e.seq})
 	}
 	m.ledger.remove(c, n)
-	q.free(key)
+	q.unblockKey(key)
 }
 
 // removeDeferred removes a deferred message of any group: it is settled without
@@ -125,10 +127,10 @@ func (m *Machine) removeDeferred(g *group, p op.PartitionID, seq op.Sequence) {
 	}
 	q := m.changeQueue(g, p)
 	key, _ := q.keyOf(seq)
-	q.hold(key)
+	q.blockKey(key)
 	if key != 0 {
-		q.leave(key, member{seq, true})
+		q.leave(key, job{seq, true})
 	}
 	m.delays.removeDeferred(g, q.c, seq)
-	q.free(key)
+	q.unblockKey(key)
 }

@@ -77,9 +77,9 @@ func (w *world) Leave(*rapid.T) {
 	}
 	w.md.leave(g, o.Member, suspects, func(p op.PartitionID, s op.Sequence) op.LogMillis {
 		d, _ := w.v.Delivery(g.id, p, s)
-		charges := w.md.groups[g.id].parts[p].msgs[s].charges + 1
-		w.backoff(d.Due, charges)
-		died = died || charges >= int(w.md.set.DeliveryMaxAttempts)
+		failures := w.md.groups[g.id].parts[p].msgs[s].failures + 1
+		w.backoff(d.Due, failures)
+		died = died || failures >= int(w.md.set.DeliveryMaxAttempts)
 		return d.Due
 	})
 	if res.Dead != died {
@@ -115,7 +115,7 @@ func (w *world) drawSuspects(g *mGroup) (named []op.Suspect) {
 	return named
 }
 
-// backoff checks a due time after the nth charge, unless it is the last.
+// backoff checks a due time after the nth failure, unless it is the last.
 func (w *world) backoff(due op.LogMillis, n int) {
 	if n >= int(w.md.set.DeliveryMaxAttempts) {
 		return

@@ -57,7 +57,7 @@ func (w *world) Publish(*rapid.T) {
 		fallthrough
 	default:
 		o.ProducerID = uint64(1 + w.pick("pid", 3))
-		if t, twin := w.md.topic(o.Topic); t != nil && twin == 0 && uint16(o.Partition) < t.n {
+		if t, dlqTopic := w.md.topic(o.Topic); t != nil && dlqTopic == 0 && uint16(o.Partition) < t.n {
 			if pr := t.parts[0][o.Partition].producers[o.ProducerID]; pr != nil {
 				o.ProducerSeq = uint64(len(pr.accepted))
 			}
@@ -162,12 +162,12 @@ func (w *world) Redrive(*rapid.T) {
 	if w.pick("elsewhere", 3) == 1 {
 		to.Topic, to.Partition = w.anyTopic(), op.PartitionID(w.pick("to", 3))
 		o.SetDestination(to.Topic, to.Partition)
-		var twin int
-		switch t, twin = w.md.topic(to.Topic); {
+		var dlqTopic int
+		switch t, dlqTopic = w.md.topic(to.Topic); {
 		case code != wire.CodeOK || done:
 		case t == nil:
 			code = wire.CodeUnknownTopic
-		case twin != 0:
+		case dlqTopic != 0:
 			code = wire.CodeInvalidTopic
 		case uint16(to.Partition) >= t.n:
 			code = wire.CodeUnknownPartition
@@ -197,11 +197,11 @@ func (w *world) anyTwin() op.TopicID {
 }
 
 func (w *world) deadLetters(o *op.Op) (*mTopic, *mPartition, wire.Code) {
-	t, twin := w.md.topic(o.Topic)
+	t, dlqTopic := w.md.topic(o.Topic)
 	switch {
 	case t == nil:
 		return nil, nil, wire.CodeUnknownTopic
-	case twin == 0:
+	case dlqTopic == 0:
 		return nil, nil, wire.CodeInvalidTopic
 	case uint16(o.Partition) >= t.n:
 		return nil, nil, wire.CodeUnknownPartition

@@ -93,9 +93,9 @@ func (w *world) Nack(*rapid.T) {
 	} else {
 		if o.Flags == 0 {
 			due = res.Due
-			w.backoff(due, msg.charges+1)
+			w.backoff(due, msg.failures+1)
 		}
-		w.md.charge(msg, due)
+		w.md.countFailure(msg, due)
 	}
 	if res.Due != msg.due || res.Dead != (msg.state == DeliveryDead) {
 		w.Fatalf("%+v, want %+v", res, *msg)
@@ -109,8 +109,8 @@ func (w *world) Expire(*rapid.T) {
 	if !w.want(o, res, code) {
 		return
 	}
-	w.backoff(res.Due, msg.charges+1)
-	w.md.charge(msg, res.Due)
+	w.backoff(res.Due, msg.failures+1)
+	w.md.countFailure(msg, res.Due)
 	if res.Due != msg.due || res.Dead != (msg.state == DeliveryDead) {
 		w.Fatalf("%+v, want %+v", res, *msg)
 	}
@@ -131,8 +131,8 @@ func (w *world) DeadLetter(*rapid.T) {
 			code = wire.CodeUnknownDelivery
 		}
 	}
-	t, twin := w.md.topic(g.topic)
-	if code == wire.CodeOK && twin == 1 {
+	t, dlqTopic := w.md.topic(g.topic)
+	if code == wire.CodeOK && dlqTopic == 1 {
 		code = wire.CodeDLQPathOverflow
 	}
 	if code == wire.CodeUnknownPartition && o.Cause == op.CauseReject && uint16(o.Partition) < t.n {
@@ -145,7 +145,7 @@ func (w *world) DeadLetter(*rapid.T) {
 	}
 	delete(gp.msgs, o.Sequence)
 	gp.dropped++
-	if twin == 1 {
+	if dlqTopic == 1 {
 		gp.quarantined++
 		if res.Append.Present {
 			w.Fatal("a dead letter that dies again is written")

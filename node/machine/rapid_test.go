@@ -175,7 +175,8 @@ func (w *world) check() {
 	}
 	for id, g := range w.md.groups {
 		gv, _ := w.v.Group(id)
-		if gv.Name != g.name || gv.Topic != g.topic || gv.MembershipEpoch != g.mem || gv.AssignmentEpoch != g.asg || gv.HoldUntil != g.hold || !slices.Equal(gv.Members, g.members) {
+		if gv.Name != g.name || gv.Topic != g.topic || gv.MembershipEpoch != g.mem || gv.AssignmentEpoch != g.asg ||
+			gv.HoldUntil != g.hold || !slices.Equal(gv.Members, g.members) {
 			w.Fatalf("%+v, want %+v", gv, *g)
 		}
 		high := epochs{g.mem, g.asg, 0}
@@ -196,16 +197,16 @@ func (w *world) check() {
 }
 
 func (w *world) checkTopic(t *mTopic) {
-	for twin := range t.parts {
-		id := t.id + op.TopicID(twin)
+	for dlqTopic := range t.parts {
+		id := t.id + op.TopicID(dlqTopic)
 		tv, _ := w.v.Topic(id)
-		if tv.Partitions != t.n || tv.IsTwin != (twin == 1) || tv.CreatedEpoch != t.epoch {
+		if tv.Partitions != t.n || tv.IsTwin != (dlqTopic == 1) || tv.CreatedEpoch != t.epoch {
 			w.Fatalf("%+v, want %+v", tv, *t)
 		}
 		if byName, ok := w.v.TopicByName([]byte(tv.Name)); !ok || byName != tv {
 			w.Fatalf("%+v is not found by its name", tv)
 		}
-		for p, mp := range t.parts[twin] {
+		for p, mp := range t.parts[dlqTopic] {
 			pv, _ := w.v.Partition(id, op.PartitionID(p))
 			if int(pv.LastSeq) != len(mp.stamps) || pv.PurgedTo != mp.purged || int(pv.Redriven) != len(mp.redriven) || pv.Purged != mp.purgedLive() {
 				w.Fatalf("topic %d partition %d: %+v, want %d", id, p, pv, len(mp.stamps))
@@ -241,7 +242,8 @@ func (w *world) checkPart(g *mGroup, p op.PartitionID, gp *mGroupPartition) {
 	for _, s := range seqs {
 		msg := gp.msgs[s]
 		d, ok := w.v.NextDelivery(g.id, p, after)
-		want := DeliveryView{Sequence: s, Delivery: msg.delivery, Ownership: msg.own, Attempts: uint16(msg.attempts), Charges: uint16(msg.charges), State: msg.state, Due: msg.due}
+		want := DeliveryView{Sequence: s, Delivery: msg.delivery, Ownership: msg.own, Attempts: uint16(msg.attempts),
+			Charges: uint16(msg.failures), State: msg.state, Due: msg.due}
 		if byseq, _ := w.v.Delivery(g.id, p, s); !ok || d != want || byseq != want || w.v.Settled(g.id, p, s) {
 			w.Fatalf("%s/%d: %+v, want %+v", g.name, p, d, want)
 		}
@@ -284,11 +286,13 @@ func TestMachineAgainstModel(t *testing.T) {
 			"epoch": w.on(w.EpochStart), "create": w.on(w.Create), "delete": w.on(w.Delete),
 			"publish": w.on(w.Publish), "publish2": w.on(w.Publish), "forget": w.on(w.Forget),
 			"join": w.on(w.Join), "join2": w.on(w.Join), "leave": w.on(w.Leave), "revoked": w.on(w.Revoked), "assign": w.on(w.Assign),
-			"deliver": w.on(w.Deliver), "deliver4": w.on(w.Deliver), "expire3": w.on(w.Expire), "nack2": w.on(w.Nack), "deliver2": w.on(w.Deliver), "deliver3": w.on(w.Deliver),
+			"deliver": w.on(w.Deliver), "deliver4": w.on(w.Deliver), "expire3": w.on(w.Expire),
+			"nack2": w.on(w.Nack), "deliver2": w.on(w.Deliver), "deliver3": w.on(w.Deliver),
 			"ack": w.on(w.Ack), "nack": w.on(w.Nack), "expire": w.on(w.Expire), "expire2": w.on(w.Expire),
 			"dead letter": w.on(w.DeadLetter), "dead letter2": w.on(w.DeadLetter), "redrive": w.on(w.Redrive), "redrive2": w.on(w.Redrive), "purge": w.on(w.Purge),
 			"reset": w.on(w.ResetGroup), "delete group": w.on(w.DeleteGroup), "time": w.on(w.Time), "sweep": w.on(w.Sweep),
-			"snapshot": w.on(w.Snapshot), "snapshot2": w.on(w.Snapshot), "snapshot3": w.on(w.Snapshot), "checkpoint": w.on(w.Checkpoint), "checkpoint2": w.on(w.Checkpoint), "checkpoint3": w.on(w.Checkpoint),
+			"snapshot": w.on(w.Snapshot), "snapshot2": w.on(w.Snapshot), "snapshot3": w.on(w.Snapshot),
+			"checkpoint": w.on(w.Checkpoint), "checkpoint2": w.on(w.Checkpoint), "checkpoint3": w.on(w.Checkpoint),
 		})
 	})
 }

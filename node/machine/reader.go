@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// reader reads fields from the front of bytes that may be anything. When too
-// few are left, it sets bad and returns zeros from then on.
+// reader reads fields from the front of untrusted bytes. When too few are left,
+// it sets bad and returns zeros from then on.
 type reader struct {
 	b   []byte
 	bad bool

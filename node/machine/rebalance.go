@@ -25,8 +25,8 @@ type ownership struct {
 
 // rebalance computes the group's target assignment from its members, and makes
 // those changes of owner at once that need no confirmation. It moves as few
-// partitions as possible from their previous targets, so a move under way goes
-// on unless its target left. A held group gives no partition to anybody.
+// partitions as possible from their previous targets, so a move under way
+// continues unless its target left. A held group gives no partition to anybody.
 func (m *Machine) rebalance(g *group) {
 	var owners [wire.MaxPartitions]ownership
 	m.rebalanceFrom(g, g.owners.unpack(owners[:0]))

@@ -47,29 +47,29 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	if e.state != DeliveryOut && !e.hasExpired() {
 		return
 	}
-	// Two gateways have the same receipt if a caller has repeated its request
-	// at the second. The first one finds its caller gone, and knows nothing of
-	// that.
+	// Two gateways hold the same receipt if a caller has retried its request at
+	// the second. The first sees only that its caller is gone, and must not
+	// release the message that the second has delivered.
 	if o.Reason == op.NackUnseenUnlessRepeated && e.marks&markRepeated != 0 {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
 	key, _ := q.keyOf(e.seq)
 	q.unlist(e, key)
-	e.refund()
+	e.uncountFailure()
 
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	if o.Reason == op.NackRetry {
 		if o.Flags&op.FlagDelay == 0 {
 			delay = m.backoff(g, e)
 		}
-		m.charge(g, n, delay)
-		e.marks &^= markSuspect // its worker has survived it
+		m.countFailure(g, n, delay)
+		e.marks &^= markSuspect // the worker survived this message
 	} else {
 		e.state = DeliveryWaiting
 		e.due = m.logTime + delay
 	}
-	if o.Reason >= op.NackUnseen && e.attempts > e.charges {
+	if o.Reason >= op.NackUnseen && e.attempts > e.failures {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
@@ -77,7 +77,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
-// reject makes an entry wait for its dead letter, with any attempts left.
+// reject makes an entry wait for its dead letter, even if attempts are left.
 func (q queue) reject(n uint32, text []byte) {
 	e := q.m.ledger.at(n)
 	if e.state == DeliveryDead {
@@ -92,8 +92,9 @@ func (q queue) reject(n uint32, text []byte) {
 	q.endRun(e, key)
 }
 
-// expireShared charges a delivery whose deadline has passed. An Extend or a
-// Pause may have come before it.
+// expireShared counts a failed attempt for a delivery whose deadline has
+// passed. It checks the deadline again, because an Extend or a Pause may have
+// been applied since the leader proposed the op.
 func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	n := m.findReceipt(g, o, res)
 	if n == 0 {
@@ -108,17 +109,17 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 	q := m.changeQueue(g, o.Partition)
 	key, _ := q.keyOf(e.seq)
 	q.unlist(e, key)
-	m.charge(g, n, m.backoff(g, e))
+	m.countFailure(g, n, m.backoff(g, e))
 	e.marks |= markExpired | markSuspect
 	q.endRun(e, key)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
-// endRun lists an entry that has failed, after it has given back those of its
-// key that are in flight behind it. They are not charged: their worker has not
-// come to them.
+// endRun puts a failed entry back into the index. First it releases the later
+// jobs of its key that are in flight. They count no failure, because their
+// worker has not started them.
 func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
-	for x := (member{seq: e.seq}); key != 0; {
+	for x := (job{seq: e.seq}); key != 0; {
 		var ok bool
 		if x, ok = q.after(key, x); !ok || x.parked || q.entry(x.seq).state != DeliveryOut {
 			break
@@ -150,11 +151,11 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
-	if key, _ := q.keyOf(e.seq); !q.mayLease(key, member{seq: e.seq}, e.seq, e.receive()) {
+	if key, _ := q.keyOf(e.seq); !q.mayLease(key, job{seq: e.seq}, e.seq, e.receive()) {
 		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
 		return
 	}
 	q.setDeadline(e, o.DelayMillis)
-	e.refund()
+	e.uncountFailure()
 	res.Due = m.logTimeOfDeadline(e.due)
 }

@@ -24,7 +24,7 @@ import (
 //	cursor        group 2, partition 2, next 8, start 8, delivered 8, dropped 8,
 //	              dlq 8, quarantined 8, retries 8, entries 4
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
-//	              due 8, attempts 2, charges 2, state and marks 1
+//	              due 8, attempts 2, failures 2, state and marks 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
 //	cursor end    cursors 8, entries 8
 //	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
@@ -161,7 +161,7 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
 	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
-	b = append(putU16(putU16(b, e.attempts), e.charges), byte(e.state)|e.marks)
+	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
 	if text := l.texts.of(e); text != nil {
 		b[at] = tagLedgerEntryText
 		b = append(append(b, byte(len(text))), text...)

@@ -12,7 +12,7 @@ import (
 //	              with an id Partition, which is the first one's if that is known
 //	TopicCreate   TopicID Partitions Created (0 created, 1 it existed)
 //	TopicDelete   Created (2 deleted, 3 not found); TopicID of what was deleted:
-//	              it, its twin and the groups of both are gone
+//	              it, its .dlq topic and the groups of both are gone
 //	Join, Leave   Group Member MembershipEpoch AssignmentEpoch GroupChanged
 //	Revoked       Group Member MembershipEpoch AssignmentEpoch GroupChanged
 //	Assign        Group MembershipEpoch AssignmentEpoch GroupChanged

@@ -2,10 +2,10 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// run is a row of accepted producer sequences whose records are neighbours,
-// too, and were written in one epoch. The producer sequence of its first is not
-// stored: the runs of a window join without a hole and end at the window's
-// last.
+// run is a series of consecutive producer sequences whose records are
+// consecutive too, and were written in one epoch. Its first producer sequence
+// is not stored: the runs of a window join without a hole and end at the
+// window's last.
 type run struct {
 	first op.Sequence // the record of the run's first
 	epoch op.Epoch

@@ -9,8 +9,8 @@ import (
 
 // selectedRangesMax bounds the ranges of redriven dead letters, and those of
 // purged ones, that selections make in one partition. Each takes 16 bytes of
-// the partition's record in a checkpoint. An op without a selection is never
-// refused for it: it goes in order, and begins a range only behind purged ones.
+// the partition's record in a checkpoint. An op without a selection is exempt:
+// it works in order, and begins a new range only after purged dead letters.
 const selectedRangesMax = 1 << 14
 
 const textScattered = "the selected dead letters of this partition lie in too many separate ranges: redrive or purge the others without a selection"
@@ -19,13 +19,13 @@ const textScattered = "the selected dead letters of this partition lie in too ma
 // dead letters were purged and not redriven.
 const purgedAheadBit = 1 << 63
 
-// mark adds the live dead letter of an op to the ranges of its partition in
+// mark adds the live dead letter that an op names to its partition's ranges in
 // marks, or refuses.
-func (m *Machine) mark(marks map[partitionKey]*letterRanges, o *op.Op, res *Result) bool {
+func (m *Machine) mark(marks map[partitionKey]*deadLetterRanges, o *op.Op, res *Result) bool {
 	key, s := partitionKey{o.Topic, o.Partition}, o.Sequence
 	r := marks[key]
 	if r == nil {
-		r = &letterRanges{}
+		r = &deadLetterRanges{}
 	}
 	selected := o.Cause == op.CauseSelected || o.Cause == op.CauseElsewhere || o.Cause == op.CauseFailedGroup
 	if selected && len(r.ranges) >= selectedRangesMax && !r.has(s-1) && !r.has(s+1) {
@@ -80,11 +80,11 @@ func (m *Machine) passPurgedAhead(key partitionKey, s op.Sequence) uint64 {
 
 // findDestination returns the topic that a Redrive appends to, or refuses.
 func (t *topicTable) findDestination(key partitionKey, res *Result) *topic {
-	pair, twin := t.find(key.topic)
+	pair, dlq := t.find(key.topic)
 	switch {
 	case pair == nil:
 		res.refuse(wire.CodeUnknownTopic, "the topic to redrive to was deleted")
-	case twin != 0:
+	case dlq != 0:
 		res.refuse(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 	case uint16(key.partition) >= pair.partitionCount:
 		res.refuse(wire.CodeUnknownPartition, "the topic to redrive to has fewer partitions")
@@ -123,11 +123,13 @@ func (t *topicTable) loadMark(key partitionKey, p *partition, x seqRange) bool {
 	}
 	r := marks[key]
 	if r == nil {
-		r = &letterRanges{}
+		r = &deadLetterRanges{}
 	} else {
 		floor = r.ranges[len(r.ranges)-1].to + 1
 	}
-	if x.from <= floor || x.to < x.from || x.to > p.last || other != nil && (other.has(x.to) || other.find(x.from) != other.find(x.to)) {
+	inOrder := floor < x.from && x.from <= x.to && x.to <= p.last
+	overlaps := other != nil && (other.has(x.to) || other.find(x.from) != other.find(x.to))
+	if !inOrder || overlaps {
 		return false
 	}
 	r.ranges = append(r.ranges, x)

@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// withLetters returns a log whose topic 1 has n dead letters in its twin.
+// withLetters returns a log whose topic 1 has n dead letters in its dead-letter
+// topic.
 func withLetters(t *testing.T, n op.Sequence) *log {
 	l := newLog(t, op.Settings{})
 	pair, _ := l.m.topics.find(l.topic("t", 1))

@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// withDefaults returns s with defaults for what is 0, cut to what is possible.
+// withDefaults returns s with defaults for zero fields, clamped to the limits.
 func withDefaults(s op.Settings) op.Settings {
 	s = s.WithDefaults()
 	s.PartitionDefaultCount = min(s.PartitionDefaultCount, wire.MaxPartitions)

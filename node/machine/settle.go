@@ -11,8 +11,8 @@ import (
 // DelayMillisMax bounds the delay of a NACK: 24 hours.
 const DelayMillisMax = 24 * 60 * 60 * 1000
 
-// ack settles a message as delivered. An ACK counts until the next Deliver of
-// the message, also after the lease has run out.
+// ack settles a message as delivered. An ACK is valid until the next Deliver of
+// the message, even after the lease has run out.
 func (m *Machine) ack(o *op.Op, res *Result) {
 	g, n := m.findDelivery(o, res)
 	if n == 0 {
@@ -33,14 +33,14 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	}
 }
 
-// nack returns a message to the group: charged, with a backoff, or released for
-// free.
+// nack returns a message to the group: as a failed attempt with a backoff, or
+// released without counting one.
 func (m *Machine) nack(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.nackShared(g, o, res)
 		return
 	}
-	g, n := m.findOut(o, res)
+	g, n := m.findInFlight(o, res)
 	if n == 0 {
 		return
 	}
@@ -49,7 +49,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	if o.Reason == op.NackRelease {
 		m.checkpoint.saveEntry(e)
 		if fault.On("release_charges") {
-			e.charges++
+			e.failures++
 		}
 		e.state, e.due = DeliveryWaiting, m.logTime
 		if o.Flags&op.FlagDelay != 0 {
@@ -62,25 +62,25 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	if o.Flags&op.FlagDelay == 0 || fault.On("nack_delay_ignored") {
 		delay = m.backoff(g, e)
 	}
-	m.charge(g, n, delay)
+	m.countFailure(g, n, delay)
 	m.ledger.texts.offer(g, e, o.Text)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
-// expire charges a message whose lease ran out.
+// expire counts a failed attempt for a message whose lease ran out.
 func (m *Machine) expire(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.expireShared(g, o, res)
 		return
 	}
-	g, n := m.findOut(o, res)
+	g, n := m.findInFlight(o, res)
 	if n == 0 {
 		return
 	}
 	e := m.ledger.at(n)
-	m.charge(g, n, m.backoff(g, e))
+	m.countFailure(g, n, m.backoff(g, e))
 	if fault.On("expiry_is_free") && e.state != DeliveryDead {
-		e.charges--
+		e.failures--
 	}
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
@@ -115,9 +115,9 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 	return g, n
 }
 
-// findOut is findDelivery for ops that need the message to be out. A receipt
-// counts in every state.
-func (m *Machine) findOut(o *op.Op, res *Result) (*group, uint32) {
+// findInFlight is findDelivery for ops that need the message to be in flight. A
+// receipt of a shared group is valid in every state.
+func (m *Machine) findInFlight(o *op.Op, res *Result) (*group, uint32) {
 	g, n := m.findDelivery(o, res)
 	if n != 0 && g.shared == nil && m.ledger.at(n).state != DeliveryOut {
 		res.refuse(wire.CodeUnknownDelivery, "the delivery was given back, or its lease expired")
@@ -126,19 +126,19 @@ func (m *Machine) findOut(o *op.Op, res *Result) (*group, uint32) {
 	return g, n
 }
 
-// charge uses an attempt of entry n up. After the last one the message is
-// dead; before, it waits for the delay.
-func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
+// countFailure counts a failed attempt of entry n. After the last allowed one
+// the message is dead. Otherwise it waits for the delay.
+func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 	e := m.ledger.at(n)
 	m.checkpoint.saveEntry(e)
-	if e.charges < math.MaxUint16 {
-		e.charges++
+	if e.failures < math.MaxUint16 {
+		e.failures++
 	}
 	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
 	if fault.On("charge_by_broker_attempts") {
 		attempts = uint64(m.settings.DeliveryMaxAttempts)
 	}
-	if attempts > 0 && uint64(e.charges) >= attempts {
+	if attempts > 0 && uint64(e.failures) >= attempts {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
@@ -146,9 +146,9 @@ func (m *Machine) charge(g *group, n uint32, delay op.LogMillis) {
 	e.state, e.due = DeliveryWaiting, m.logTime+delay
 }
 
-// backoff returns how long the entry waits if it is charged now: base x 2^(n-1)
-// with n charges, up to the maximum. It varies by up to a tenth, by the
-// delivery id.
+// backoff returns how long the entry waits if it fails now: base x 2^(n-1)
+// after n failures, up to the maximum. The delivery id adds a jitter of up to a
+// tenth.
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
@@ -158,7 +158,7 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	if d == 0 { // its owner would get it again at once, and before all others
 		d = op.SettingBackoffBase.Info().Min
 	}
-	for range e.charges {
+	for range e.failures {
 		if d >= 2*limit {
 			break
 		}

@@ -54,17 +54,17 @@ func delivered(t *testing.T, s op.Settings, n int) (l *log, o op.Op, member op.M
 	return l, op.Op{Group: g, Sequence: 1, Delivery: d, Ownership: own}, member
 }
 
-// Goal: NACK's reasons and delays: retry charges and backs off, release does
-// neither, a delay replaces the backoff and is cut at 24 hours.
+// Goal: NACK's reasons and delays: retry counts a failure and backs off,
+// release does neither, a delay replaces the backoff and is cut at 24 hours.
 func TestNack(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		reason  uint8
-		flags   uint8
-		delay   uint32
-		from    op.LogMillis
-		to      op.LogMillis
-		charges uint16
+		name     string
+		reason   uint8
+		flags    uint8
+		delay    uint32
+		from     op.LogMillis
+		to       op.LogMillis
+		failures uint16
 	}{
 		{"retry", op.NackRetry, 0, 0, 900, 1100, 1},
 		{"retry with delay", op.NackRetry, op.FlagDelay, 7, 7, 7, 1},
@@ -78,7 +78,7 @@ func TestNack(t *testing.T) {
 		o.Kind, o.Reason, o.Flags, o.DelayMillis = op.KindNack, c.reason, c.flags, c.delay
 		r := l.must(o)
 		v, _ := l.v.Delivery(o.Group, 0, 1)
-		if r.Due < 100+c.from || r.Due > 100+c.to || v.Due != r.Due || v.Charges != c.charges || v.State != DeliveryWaiting {
+		if r.Due < 100+c.from || r.Due > 100+c.to || v.Due != r.Due || v.Charges != c.failures || v.State != DeliveryWaiting {
 			t.Errorf("%s: %+v %+v", c.name, r, v)
 		}
 		l.refused(wire.CodeUnknownDelivery, o)
@@ -86,17 +86,17 @@ func TestNack(t *testing.T) {
 }
 
 // Goal: the backoff doubles from base to the maximum, give or take a tenth, and
-// depends on nothing but charges and delivery id.
+// depends on nothing but failures and delivery id.
 func TestBackoff(t *testing.T) {
 	m := New()
 	low, high := uint64(1<<62), uint64(0)
-	for charges, want := range []uint64{1000, 2000, 4000, 8000, 16_000, 30_000, 30_000} {
+	for failures, want := range []uint64{1000, 2000, 4000, 8000, 16_000, 30_000, 30_000} {
 		for id := range op.DeliveryID(500) {
-			d := uint64(m.backoff(&group{}, &ledgerEntry{charges: uint16(charges), delivery: id}))
+			d := uint64(m.backoff(&group{}, &ledgerEntry{failures: uint16(failures), delivery: id}))
 			if d < want*9/10 || d > min(want*11/10, 30_000) {
-				t.Fatalf("%d ms after charge %d", d, charges+1)
+				t.Fatalf("%d ms after charge %d", d, failures+1)
 			}
-			if charges == 0 {
+			if failures == 0 {
 				low, high = min(low, d), max(high, d)
 			}
 		}
@@ -105,13 +105,13 @@ func TestBackoff(t *testing.T) {
 		t.Fatalf("jitter from %d to %d", low, high)
 	}
 	m.settings.RetryBackoffBaseMs, m.settings.RetryBackoffMaxMs = 1<<32-1, 1<<32-1
-	if d := m.backoff(&group{}, &ledgerEntry{charges: 65_535}); d != 1<<32-1 {
+	if d := m.backoff(&group{}, &ledgerEntry{failures: 65_535}); d != 1<<32-1 {
 		t.Fatal(d)
 	}
 }
 
-// Goal: by the rule of older journals a member that vanishes is charged for its
-// lowest message and for no other; LEAVE and a stop charge nothing.
+// Goal: by the rule of older journals a member that vanishes counts a failure
+// for its lowest message and for no other; LEAVE and a stop count none.
 func TestLeaveCauses(t *testing.T) {
 	for _, cause := range []uint8{op.CauseLeave, op.CauseVanished, op.CauseStop} {
 		l, o, member := delivered(t, op.Settings{}, 4)
@@ -123,12 +123,12 @@ func TestLeaveCauses(t *testing.T) {
 		l.must(nack)
 		l.h.LogTime = 10
 		l.must(op.Op{Kind: op.KindLeave, Group: o.Group, Member: member, Cause: cause})
-		for seq, charges := range map[op.Sequence]uint16{2: 1, 3: 0, 4: 0} {
+		for seq, failures := range map[op.Sequence]uint16{2: 1, 3: 0, 4: 0} {
 			if cause == op.CauseVanished && seq == 3 {
-				charges = 1
+				failures = 1
 			}
 			v, _ := l.v.Delivery(o.Group, 0, seq)
-			if due := v.Due != 0; v.Charges != charges || v.State != DeliveryWaiting || due != (charges == 1) {
+			if due := v.Due != 0; v.Charges != failures || v.State != DeliveryWaiting || due != (failures == 1) {
 				t.Errorf("cause %d: %+v", cause, v)
 			}
 		}

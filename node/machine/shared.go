@@ -7,9 +7,9 @@ import (
 
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
-	byKey bool
-	lanes map[op.PartitionID]*lane // where something was dealt
-	tally tally
+	byKey   bool
+	indexes map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
+	tally   tally
 }
 
 // sharedTable is what all shared groups have together.
@@ -21,7 +21,9 @@ type sharedTable struct {
 // leaseBias keeps lease time above 0, however long the pauses were.
 const leaseBias op.LogMillis = 1 << 48
 
-// leaseTime returns the lease time of the entry that was applied last.
+// leaseTime returns the lease time of the entry that was applied last. Lease
+// time is log time without the pauses: deadlines use it, so one Pause op
+// extends all leases.
 func (m *Machine) leaseTime() op.LogMillis { return m.logTime + leaseBias - m.shared.paused }
 
 // logTimeOfDeadline returns the log time at which a lease ends, unless another
@@ -30,29 +32,29 @@ func (m *Machine) logTimeOfDeadline(deadline op.LogMillis) op.LogMillis {
 	return deadline + m.shared.paused - leaseBias
 }
 
-// lane returns the lane of a partition, or nil. s may be nil.
-func (s *sharedGroup) lane(p op.PartitionID) *lane {
+// queueIndex returns the queueIndex of a partition, or nil. s may be nil.
+func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {
 		return nil
 	}
-	return s.lanes[p]
+	return s.indexes[p]
 }
 
-// count records that a group's lanes hold more, or with times -1 less.
+// count records that a group's queue indexes hold more, or with times -1 less.
 func (t *sharedTable) count(g *group, x tally, times int) {
 	g.shared.tally.add(x, times)
 	t.tally.add(x, times)
 }
 
-// dropLane forgets the lane of a cursor whose entries are removed.
-func (t *sharedTable) dropLane(g *group, p op.PartitionID) {
-	if l := g.shared.lane(p); l != nil {
+// dropQueueIndex forgets the queueIndex of a cursor whose entries are removed.
+func (t *sharedTable) dropQueueIndex(g *group, p op.PartitionID) {
+	if l := g.shared.queueIndex(p); l != nil {
 		t.count(g, l.tally(), -1)
-		delete(g.shared.lanes, p)
+		delete(g.shared.indexes, p)
 	}
 }
 
-// Refusals of a request for a group that exists otherwise.
+// Refusals of a request for a group that exists with another kind or order.
 const (
 	textIsShared      = "the group is shared, not partitioned: receive from it (mortarmq work), or use another group name"
 	TextIsPartitioned = "the group is partitioned, not shared: subscribe to it (mortarmq sub), or use another group name"

@@ -19,7 +19,7 @@ type job struct {
 	receive  op.ReceiveID
 	state    DeliveryState
 	due      op.LogMillis // the deadline while it is out
-	charges  uint16
+	failures uint16
 	expired  bool
 }
 
@@ -71,7 +71,7 @@ func (q *naiveQueue) drawSequence(t *rapid.T) op.Sequence {
 	return rapid.SampledFrom(open).Draw(t, "sequence")
 }
 
-func (q *naiveQueue) deal(t *rapid.T) {
+func (q *naiveQueue) dispatch(t *rapid.T) {
 	o := op.Op{Kind: op.KindDeal, Group: q.group, Delivery: op.DeliveryID(q.id + 1)}
 	q.drawSequence(t) // it may skip, which must come before any change
 	for range rapid.IntRange(1, 4).Draw(t, "steps") {
@@ -97,11 +97,11 @@ func (q *naiveQueue) deal(t *rapid.T) {
 }
 
 // fail ends a delivery, and those of its key behind it.
-func (q *naiveQueue) fail(seq op.Sequence, charge uint16, delay op.LogMillis) {
+func (q *naiveQueue) fail(seq op.Sequence, countFailure uint16, delay op.LogMillis) {
 	j := q.jobs[seq-1]
-	j.charges += charge
+	j.failures += countFailure
 	j.state, j.due = DeliveryWaiting, q.h.LogTime+delay
-	if j.charges >= 3 {
+	if j.failures >= 3 {
 		j.state, j.due = DeliveryDead, 0
 	}
 	for _, behind := range q.jobs[seq:] {
@@ -130,9 +130,9 @@ func (q *naiveQueue) useReceipt(t *rapid.T) {
 		return
 	}
 	open := j.isOut() || j.expired && j.state == DeliveryWaiting
-	refund := func() {
+	uncountFailure := func() {
 		if j.expired {
-			j.charges--
+			j.failures--
 			j.expired = false
 		}
 	}
@@ -141,7 +141,7 @@ func (q *naiveQueue) useReceipt(t *rapid.T) {
 		o.Flags, o.DelayMillis = op.FlagDelay, 5
 		o.Reason = rapid.SampledFrom([]uint8{op.NackRetry, op.NackRelease, op.NackUnseen}).Draw(t, "reason")
 		if open {
-			refund()
+			uncountFailure()
 			q.fail(seq, 1-min(uint16(o.Reason), 1), 5)
 		}
 	case op.KindExpire:
@@ -157,7 +157,7 @@ func (q *naiveQueue) useReceipt(t *rapid.T) {
 			q.refused(wire.CodeUnknownDelivery, o)
 			return
 		}
-		refund()
+		uncountFailure()
 		j.state, j.due = DeliveryOut, q.h.LogTime+21
 	default:
 		j.settled = true
@@ -173,7 +173,7 @@ func (q *naiveQueue) changes() map[string]func(*rapid.T) {
 				q.jobs = append(q.jobs, &job{key: op.KeyHash(2 * rapid.IntRange(0, 2).Draw(t, "key"))})
 			}
 		},
-		"deal": q.deal, "deal2": q.deal, "receipt": q.useReceipt, "receipt2": q.useReceipt, "receipt3": q.useReceipt,
+		"deal": q.dispatch, "deal2": q.dispatch, "receipt": q.useReceipt, "receipt2": q.useReceipt, "receipt3": q.useReceipt,
 		"time": func(*rapid.T) {
 			q.h.LogTime += 8
 			q.must(op.Op{Kind: op.KindTick})
@@ -202,7 +202,7 @@ func (q *naiveQueue) compare(t *rapid.T) {
 	for i, j := range q.jobs {
 		seq := op.Sequence(i + 1)
 		d, ok := q.v.Delivery(q.group, 0, seq)
-		if ok != (!j.settled && j.delivery != 0) || ok && (d.Delivery != j.delivery || d.State != j.state || d.Due != j.due || d.Charges != j.charges) {
+		if ok != (!j.settled && j.delivery != 0) || ok && (d.Delivery != j.delivery || d.State != j.state || d.Due != j.due || d.Charges != j.failures) {
 			t.Fatalf("job %d is %+v, want %+v", seq, d, *j)
 		}
 		switch {
@@ -246,7 +246,7 @@ func TestSharedAgainstModel(t *testing.T) {
 			}
 			loaded := q.checkpoint(q.m.EncodeMetadata(nil), func() {
 				if len(q.jobs) > 0 {
-					q.deal(rt)
+					q.dispatch(rt)
 					q.useReceipt(rt)
 				}
 			})

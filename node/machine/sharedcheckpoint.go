@@ -10,7 +10,8 @@ import (
 func (l *loader) keys(r *reader) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
-	if g == nil || g.shared == nil || !g.shared.byKey || uint16(p) >= g.partitions {
+	ordersByKey := g != nil && g.shared != nil && g.shared.byKey
+	if !ordersByKey || uint16(p) >= g.partitions {
 		return damaged("keys of partition %d of group %d, which has no order by key", p, id)
 	}
 	q := l.m.changeQueue(g, p)
@@ -20,13 +21,14 @@ func (l *loader) keys(r *reader) error {
 		if known, _ := q.keyOf(seq); key == 0 || known != 0 {
 			return damaged("key of message %d of partition %d of group %d", seq, p, id)
 		}
-		q.join(key, member{seq, tag&parkedBit != 0})
+		q.join(key, job{seq, tag&parkedBit != 0})
 	}
 	return nil
 }
 
-// finishLane builds what follows from the entries of a shared group's cursor.
-func (l *loader) finishLane(g *group, p op.PartitionID) {
+// finishQueueIndex rebuilds the queueIndex of a shared group's cursor from its
+// entries.
+func (l *loader) finishQueueIndex(g *group, p op.PartitionID) {
 	c := g.cursors.find(p)
 	if g.shared == nil || c.count == 0 {
 		return
@@ -35,14 +37,14 @@ func (l *loader) finishLane(g *group, p op.PartitionID) {
 	for n := c.head; n != 0; n = l.m.ledger.at(n).next {
 		e := l.m.ledger.at(n)
 		key, _ := q.keyOf(e.seq)
-		if first, _ := q.firstOf(key); key != 0 && first == (member{seq: e.seq}) {
+		if first, _ := q.firstOf(key); key != 0 && first == (job{seq: e.seq}) {
 			key = 0 // nothing holds it back
 		}
 		q.index(e, key, (*pairSet).add, 1)
 	}
 }
 
-// checkShared verifies the invariants of all lanes, and their tallies.
+// checkShared verifies the invariants of all queue indexes, and their tallies.
 func (m *Machine) checkShared() error {
 	var all tally
 	for _, g := range m.groups.byID {
@@ -55,7 +57,7 @@ func (m *Machine) checkShared() error {
 			if what := q.check(); what != "" {
 				return fmt.Errorf("machine: M14: group %d partition %d: %s", g.id, p, what)
 			}
-			if q.l != &noLane {
+			if q.l != &emptyQueueIndex {
 				sum.add(q.l.tally(), 1)
 			}
 		}
@@ -70,7 +72,7 @@ func (m *Machine) checkShared() error {
 	return nil
 }
 
-// check returns what is wrong with a lane, or "".
+// check returns what is wrong with a queueIndex, or "".
 func (q *QueueView) check() string {
 	l, ledger := q.l, &q.m.ledger
 	out, waiting, keyed := 0, 0, 0
@@ -78,7 +80,7 @@ func (q *QueueView) check() string {
 		e := ledger.at(n)
 		byTime := keyValue{uint64(e.due), uint64(e.seq)}
 		key, parked := l.keyOf(e.seq)
-		before, behind := l.before(key, member{seq: e.seq})
+		before, behind := l.before(key, job{seq: e.seq})
 		if key != 0 {
 			keyed++
 		}
@@ -87,10 +89,10 @@ func (q *QueueView) check() string {
 			return fmt.Sprintf("entry %d is parked", e.seq)
 		case e.state == DeliveryOut:
 			out++
-			if !l.out.has(byTime) || !l.byReceive.has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
+			if !l.inFlight.has(byTime) || !l.byReceive.has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
 				return fmt.Sprintf("entry %d is not listed as in flight", e.seq)
 			}
-			if at := ledger.find(&q.c, before.seq); behind && (at == 0 || !ledger.at(at).isOutTo(e.receive())) {
+			if at := ledger.find(&q.c, before.seq); behind && (at == 0 || !ledger.at(at).isLeasedTo(e.receive())) {
 				return fmt.Sprintf("M15: entry %d is in flight behind %d of its key", e.seq, before.seq)
 			}
 		case e.state == DeliveryWaiting && !behind:
@@ -100,7 +102,9 @@ func (q *QueueView) check() string {
 			}
 		}
 	}
-	if out != l.out.count || out != l.byReceive.count || waiting != l.waiting.count || keyed+l.parked != l.keys.bySeq.count {
+	leasesCounted := out == l.inFlight.count && out == l.byReceive.count
+	keysCounted := keyed+l.parked == l.keys.bySeq.count
+	if !leasesCounted || !keysCounted || waiting != l.waiting.count {
 		return "the sets have more than the entries"
 	}
 	return q.checkParked()
@@ -115,7 +119,7 @@ func (q *QueueView) checkParked() string {
 			continue
 		}
 		want := dueUnblocked
-		if _, behind := q.l.before(key, member{seq, true}); behind {
+		if _, behind := q.l.before(key, job{seq, true}); behind {
 			want = dueBlocked
 			blocked++
 		}

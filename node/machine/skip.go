@@ -5,7 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-const textResetCutShort = "a consumer joined or another reset came before this one was complete, so the group may get older messages: stop its consumers, and repeat the reset"
+const textResetCutShort = "a consumer joined or another reset came before this one was complete, so the group may get older messages: " +
+	"stop its consumers, and repeat the reset"
 
 // skip moves a cursor past messages that its group will not get, and defers the
 // kept ones among them. Skipped messages are neither delivered nor dropped, so
@@ -42,8 +43,8 @@ func (m *Machine) skip(o *op.Op, res *Result) {
 }
 
 // findSkipping returns the group of a Skip, or refuses. The owner of a
-// partition keeps its own count of what comes next, so only its own Skip may
-// move that.
+// partition tracks the next sequence itself, so only a Skip under its ownership
+// epoch may move the cursor.
 func (m *Machine) findSkipping(o *op.Op, res *Result) *group {
 	if o.Ownership != 0 {
 		return m.checkOwnership(o, res)

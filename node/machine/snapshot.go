@@ -35,16 +35,16 @@ const (
 //	members and owners (snapshotmembers.go)
 //
 // A topic or group with hasOverrides has behind its name: length 2,
-// op.Overrides. Then a group with isIdle has the log time since when, 8. A
-// topic with hasMore has: serial 8, length 1 and name of its dead-letter topic,
-// length 2 and op.Attributes. A default group has no name.
+// op.Overrides. Then a group with isIdle has the log time at which it became
+// idle, 8. A topic with hasMore has: serial 8, length 1 and name of its
+// dead-letter topic, length 2 and op.Attributes. A default group has no name.
 //
 // A topic with hasGeneration has that behind its first byte, 8. A deleted one
 // with topicFree has the mutation that deleted it 8, and its name's checksum 4.
 func (m *Machine) EncodeMetadata(b []byte) []byte {
 	b = m.appendMetadataHeader(b)
 	for at := range m.topics.pairs {
-		b = m.topics.encodePlace(b, at)
+		b = m.topics.encodeSlot(b, at)
 	}
 	b = putU16(b, uint16(m.groups.live))
 	for _, g := range m.groups.byID {
@@ -162,7 +162,9 @@ func (m *Machine) LoadMetadata(data []byte) error {
 			r.bad = r.bad || !t.attributes.Valid()
 		}
 		_, twice := m.topics.byName[t.name]
-		if r.bad || t.partitionCount == 0 || t.partitionCount > wire.MaxPartitions || t.name == "" || twice {
+		partitionsFit := t.partitionCount > 0 && t.partitionCount <= wire.MaxPartitions
+		nameIsNew := t.name != "" && !twice
+		if r.bad || !partitionsFit || !nameIsNew {
 			return damaged("topic %d", sourceID(pair))
 		}
 		m.topics.add(pair, t)
@@ -195,7 +197,9 @@ func (m *Machine) loadGroup(r *reader) error {
 	g.startPolicy &^= hasOverrides | isIdle | isShared | isByKey
 	t, _ := m.topics.find(g.topic)
 	_, twice := m.groups.byName[g.name]
-	if r.bad || g.id == 0 || t == nil || g.name == "" || twice || m.groups.find(g.id) != nil {
+	idIsNew := g.id != 0 && m.groups.find(g.id) == nil
+	nameIsNew := g.name != "" && !twice
+	if r.bad || t == nil || !idIsNew || !nameIsNew {
 		return damaged("group %d", g.id)
 	}
 	g.partitions = t.partitionCount

@@ -13,7 +13,8 @@ import (
 //	members 1, then 8 each; for each partition: epoch 8, owner 1 and target 1
 //	as index of the member or 255, revoking 1
 //
-// A group that does not fit into it, which takes a log of version 4, has
+// A group that does not fit into it, which can happen from log version 4 on,
+// has
 //
 //	255, members 2, for each: id 8, resumable 1; runs 2, for each: end 2,
 //	epoch 8, owner 8, target 8, ownerRevoking or ownerAway 1

@@ -8,9 +8,9 @@ import "github.com/mortarmq/mortarmq/node/op"
 //
 // Invariants, while it is active:
 //
-//  1. before has the bytes of the places that were changed since.
-//  2. A group whose snapshot is number is encoded, or was made since. All
-//     others are as they were. Before one changes, saveGroup encodes it into
+//  1. before has the old encoding of each topic slot that has changed since.
+//  2. A group with snapshot == number is already encoded, or was created since.
+//     All others are unchanged. Before one changes, saveGroup encodes it into
 //     changed.
 type snapshotting struct {
 	number  uint32
@@ -34,8 +34,8 @@ func (m *Machine) BeginSnapshot() {
 }
 
 // NextSnapshotPiece appends the next piece to b, until b has limit bytes or a
-// little more, or enough was visited for one turn. done is set with the last
-// one.
+// little more, or the work budget of one turn is used up. done is set with the
+// last one.
 func (m *Machine) NextSnapshotPiece(b []byte, limit int) (out []byte, done bool) {
 	s := &m.snapshot
 	if !s.active {
@@ -52,7 +52,7 @@ func (m *Machine) NextSnapshotPiece(b []byte, limit int) (out []byte, done bool)
 		if before, ok := s.before[s.topicAt]; ok {
 			b = append(b, before...)
 		} else {
-			b = m.topics.encodePlace(b, s.topicAt)
+			b = m.topics.encodeSlot(b, s.topicAt)
 		}
 	}
 	b = append(b, s.groups...)
@@ -91,9 +91,9 @@ func (s *snapshotting) saveTopic(pair int, t *topic) {
 	}
 }
 
-// savePlace must be called before a topic takes the place of a deleted one.
-func (s *snapshotting) savePlace(t *topicTable, pair int) {
+// saveSlot must be called before a topic reuses the slot of a deleted one.
+func (s *snapshotting) saveSlot(t *topicTable, pair int) {
 	if s.active && pair >= s.topicAt && pair < s.topics && s.before[pair] == nil {
-		s.before[pair] = t.encodePlace(nil, pair)
+		s.before[pair] = t.encodeSlot(nil, pair)
 	}
 }

@@ -5,11 +5,12 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// chargeSuspects charges a member that vanished for the deliveries that the op
-// names (broker.md, "A member that vanishes"). It skips those that the member
-// no longer had when the op was committed: what was settled, returned, expired,
-// or delivered again. It reports whether a message has no attempts left.
-func (m *Machine) chargeSuspects(g *group, o *op.Op) (dead bool) {
+// failSuspects counts a failed attempt for the deliveries that the op names,
+// which a vanished member held (broker.md, "A member that vanishes"). It skips
+// those that the member no longer held when the op was committed: settled,
+// returned, expired, or delivered again. It reports whether a message has no
+// attempts left.
+func (m *Machine) failSuspects(g *group, o *op.Op) (dead bool) {
 	for i := range o.Suspects() {
 		s := o.Suspect(i)
 		if uint16(s.Partition) >= g.partitions {
@@ -23,16 +24,16 @@ func (m *Machine) chargeSuspects(g *group, o *op.Op) (dead bool) {
 		if e.ownership != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery && !fault.On("suspects_not_compared") {
 			continue
 		}
-		dead = m.chargeVanished(g, n) || dead
+		dead = m.failVanished(g, n) || dead
 	}
 	return dead
 }
 
-// chargeLowest charges a member that vanished for the lowest message that it
-// has of each partition. It reports whether a message has no attempts left.
-// This is the rule of CauseVanished, which journals from before CauseSuspects
-// have.
-func (m *Machine) chargeLowest(g *group, member op.MemberID) (dead bool) {
+// failLowest counts a failed attempt for the lowest message that a vanished
+// member held in each partition. It reports whether a message has no attempts
+// left. This is the rule of CauseVanished, which occurs in journals written
+// before CauseSuspects existed.
+func (m *Machine) failLowest(g *group, member op.MemberID) (dead bool) {
 	for p := g.cursors.next(0); uint16(p) < g.partitions; p = g.cursors.next(p + 1) {
 		w := g.owners.at(p)
 		if w.owner != member {
@@ -40,7 +41,7 @@ func (m *Machine) chargeLowest(g *group, member op.MemberID) (dead bool) {
 		}
 		for n := g.cursors.find(p).head; n != 0; n = m.ledger.at(n).next {
 			if e := m.ledger.at(n); e.state == DeliveryOut && e.ownership == w.epoch {
-				dead = m.chargeVanished(g, n) || dead
+				dead = m.failVanished(g, n) || dead
 				break
 			}
 		}
@@ -48,11 +49,11 @@ func (m *Machine) chargeLowest(g *group, member op.MemberID) (dead bool) {
 	return dead
 }
 
-// chargeVanished charges a message that a vanished member had. It waits for its
-// backoff, as after a lease that ran out. chargeVanished reports whether no
-// attempt is left.
-func (m *Machine) chargeVanished(g *group, n uint32) (dead bool) {
+// failVanished counts a failed attempt for a message that a vanished member
+// held. The message waits for its backoff, as after an expired lease.
+// failVanished reports whether no attempt is left.
+func (m *Machine) failVanished(g *group, n uint32) (dead bool) {
 	e := m.ledger.at(n)
-	m.charge(g, n, m.backoff(g, e))
+	m.countFailure(g, n, m.backoff(g, e))
 	return e.state == DeliveryDead
 }

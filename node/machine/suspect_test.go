@@ -15,10 +15,10 @@ func leaveNaming(g op.GroupID, member op.MemberID, suspects ...op.Suspect) op.Op
 	return o
 }
 
-// Goal: a suspect is charged if the member still has it under that delivery id.
-// Messages that were settled, returned, expired or delivered again are not
-// charged, nor are those that do not exist. What is not named is due at once
-// without a charge.
+// Goal: a suspect counts a failure if the member still has it under that
+// delivery id. Messages that were settled, returned, expired or delivered again
+// are not counted as failed, nor are those that do not exist. What is not named
+// is due at once without a failure.
 func TestSuspectsCharged(t *testing.T) {
 	l, o, member := delivered(t, op.Settings{}, 7)
 	do := func(kind op.Kind, seq op.Sequence) {
@@ -39,10 +39,10 @@ func TestSuspectsCharged(t *testing.T) {
 	if r := l.must(leaveNaming(o.Group, member, named...)); r.Dead {
 		t.Fatalf("%+v", r)
 	}
-	for seq, charges := range map[op.Sequence]uint16{2: 1, 3: 1, 4: 0, 5: 1, 6: 0, 7: 0} {
+	for seq, failures := range map[op.Sequence]uint16{2: 1, 3: 1, 4: 0, 5: 1, 6: 0, 7: 0} {
 		v, _ := l.v.Delivery(o.Group, 0, seq)
 		waits := v.Due != 0
-		if v.Charges != charges || v.State != DeliveryWaiting || waits != (charges == 1) {
+		if v.Charges != failures || v.State != DeliveryWaiting || waits != (failures == 1) {
 			t.Errorf("%+v", v)
 		}
 	}
@@ -52,7 +52,8 @@ func TestSuspectsCharged(t *testing.T) {
 }
 
 // Goal: a suspect is dead when its attempts are used up, and only then. Its
-// neighbours are not charged, and neither are the deliveries of another member.
+// neighbours are not counted as failed, and neither are the deliveries of
+// another member.
 func TestSuspectDies(t *testing.T) {
 	l := newLog(t, op.Settings{DeliveryMaxAttempts: 3})
 	id := l.topic("t", 1)

@@ -7,18 +7,18 @@ import "github.com/mortarmq/mortarmq/node/work"
 // or snapshot. A turn may make all of these calls.
 func (m *Machine) turnMax() int { return m.work.Budget(work.Background) / 2 }
 
-// removals are what Apply removed and did not free, oldest first: the cursors
-// of deleted groups with their entries, or the dedup windows of deleted topics.
-// Apply only puts them here, which takes no time. Sweep frees them in later
-// turns. Nothing else counts them or acts on them, so neither the results of
-// Apply nor the digest depend on how far Sweep is.
+// removals queues what Apply has removed but not freed, oldest first: the
+// cursors of deleted groups with their entries, or the dedup windows of deleted
+// topics. Apply adds to it in constant time, and Sweep frees the items in later
+// turns. Nothing else counts or uses them, so neither the results of Apply nor
+// the digest depend on Sweep's progress.
 //
-// A checkpoint walks over all entries and windows, whatever they belong to:
+// A checkpoint scans all entries and windows, removed or not. Therefore:
 //
-//  1. What was removed since it began belongs to it. Sweep leaves that alone
-//     until it is encoded.
-//  2. What was removed before it began does not. The walk begins when that is
-//     freed.
+//  1. Items removed after it began belong to it. Sweep leaves them alone until
+//     they are encoded.
+//  2. Items removed before it began do not. They are freed before the scan
+//     starts.
 type removals[T any] struct {
 	queue []T
 	older int // of the queue, removed before the checkpoint under way began
@@ -59,8 +59,8 @@ func (m *Machine) Sweep() (more bool) {
 	return more
 }
 
-// sweepEntries frees removed cursors with their entries, and counts its visits
-// down from what is left for this turn. It reports whether there is more.
+// sweepEntries frees removed cursors with their entries. It subtracts its
+// visits from *left, and reports whether more work remains.
 func (m *Machine) sweepEntries(left *int) (more bool) {
 	r := &m.ledger.removed
 	for pages := r.first(m.checkpoint.active[PieceCursor]); pages != nil; pages = r.first(m.checkpoint.active[PieceCursor]) {

@@ -11,8 +11,9 @@ import (
 const (
 	// textsMax bounds the texts of all groups: 16 MiB.
 	textsMax = 1 << 16
-	// earlyTextsMax is the number from which on only the text of a last attempt
-	// is taken. So messages that wait for long leave room to those that die.
+	// With earlyTextsMax texts or more, only the text of a last attempt is
+	// kept. So messages that wait long for a retry leave room for those that
+	// die.
 	earlyTextsMax = textsMax / 4
 )
 

@@ -19,7 +19,8 @@ func TestTextsBound(t *testing.T) {
 	nack := func(g op.GroupID, n uint32, reason uint8, text string) (kept int) {
 		d, own := l.deliver(g, 0, 1, n)
 		for i := range op.Sequence(n) {
-			l.m.Apply(&l.h, &op.Op{Kind: op.KindNack, Reason: reason, Group: g, Sequence: i + 1, Delivery: d + op.DeliveryID(i), Ownership: own, Text: []byte(text)}, &res)
+			l.m.Apply(&l.h, &op.Op{Kind: op.KindNack, Reason: reason, Group: g, Sequence: i + 1,
+				Delivery: d + op.DeliveryID(i), Ownership: own, Text: []byte(text)}, &res)
 			if string(l.m.View().NackText(g, 0, i+1)) == text {
 				kept++
 			}

@@ -72,8 +72,8 @@ func TestDeclare(t *testing.T) {
 	}
 }
 
-// Goal: with a topic its twin and the groups of both are deleted, and their ids
-// are not used again.
+// Goal: with a topic its dead-letter topic and the groups of both are deleted,
+// and their ids are not used again.
 func TestTopicDelete(t *testing.T) {
 	l := newLog(t, op.Settings{})
 	id := l.topic("a", 1)

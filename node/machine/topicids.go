@@ -6,10 +6,12 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// The id of a deleted topic is given again when the op that makes a topic asks
-// for that. It names the last mutation that its leader had applied, and gets an
-// id only if that was free by then. So no op that was proposed for the deleted
-// topic comes after it in the log (M2).
+// The id of a deleted topic is reused when the op that creates a topic asks for
+// it. That op names the last mutation that its leader had applied, and only
+// gets an id that was free by then. So no op that was proposed for the deleted
+// topic follows it in the log (M2).
+//
+// A slot is an index of topicTable.pairs, and stands for a pair of ids.
 
 // freeID is what is kept of a deleted topic. It is zero for one that was
 // deleted before version 4.
@@ -18,10 +20,10 @@ type freeID struct {
 	name  uint32 // the checksum of its name
 }
 
-// freeIDs are the places of deleted topics.
+// freeIDs are the slots of deleted topics.
 type freeIDs struct {
-	byPlace []freeID // it means nothing where there is a topic
-	byAge   pairSet  // since, place
+	bySlot []freeID // it means nothing where there is a topic
+	byAge  pairSet  // since, slot
 }
 
 // namesakesMax bounds the ids that a topic passes over because of its name.
@@ -30,25 +32,25 @@ const namesakesMax = 8
 func nameSum(name []byte) uint32 { return crc32.Checksum(name, op.Castagnoli) }
 
 func (f *freeIDs) add(at int, id freeID) {
-	if n := at + 1 - len(f.byPlace); n > 0 {
-		f.byPlace = append(f.byPlace, make([]freeID, n)...)
+	if n := at + 1 - len(f.bySlot); n > 0 {
+		f.bySlot = append(f.bySlot, make([]freeID, n)...)
 	}
-	f.byPlace[at] = id
+	f.bySlot[at] = id
 	f.byAge.add(keyValue{id.since, uint64(at)})
 }
 
-func (f *freeIDs) remove(at int) { f.byAge.remove(keyValue{f.byPlace[at].since, uint64(at)}) }
+func (f *freeIDs) remove(at int) { f.byAge.remove(keyValue{f.bySlot[at].since, uint64(at)}) }
 
-// choose returns the place that is free for the longest time, if it was free at
-// a mutation. It prefers one whose topic had another name: a client takes the
-// same id under the same name for the same topic.
+// choose returns the slot that has been free longest, among those that were
+// free at mutation. It prefers one whose topic had another name, because a
+// client would mistake the same id with the same name for the same topic.
 func (f *freeIDs) choose(name []byte, mutation uint64) (at int, ok bool) {
 	passed, sum := 0, nameSum(name)
 	for x := range f.byAge.from(0) {
 		if x.key > mutation || passed == namesakesMax {
 			break
 		}
-		if f.byPlace[x.value].name != sum {
+		if f.bySlot[x.value].name != sum {
 			return int(x.value), true
 		}
 		if passed++; !ok {
@@ -58,8 +60,8 @@ func (f *freeIDs) choose(name []byte, mutation uint64) (at int, ok bool) {
 	return at, ok
 }
 
-// placeFor returns the place and the generation of the topic that o makes.
-func (m *Machine) placeFor(o *op.Op) (at int, generation op.Generation) {
+// slotFor returns the slot and the generation of the topic that o creates.
+func (m *Machine) slotFor(o *op.Op) (at int, generation op.Generation) {
 	if mutation := o.IDReuse(); mutation != 0 {
 		if at, ok := m.topics.free.choose(o.Name, mutation); ok {
 			return at, op.Generation(m.number)
@@ -68,19 +70,19 @@ func (m *Machine) placeFor(o *op.Op) (at int, generation op.Generation) {
 	return len(m.topics.pairs), 0
 }
 
-// encodePlace appends what a snapshot has of a place.
-func (t *topicTable) encodePlace(b []byte, at int) []byte {
+// encodeSlot appends a slot's part of a snapshot.
+func (t *topicTable) encodeSlot(b []byte, at int) []byte {
 	if pair := t.pairs[at]; pair != nil {
 		return pair.encode(b)
 	}
-	id := t.free.byPlace[at]
+	id := t.free.bySlot[at]
 	if id == (freeID{}) {
 		return append(b, 0)
 	}
 	return putU32(putU64(append(b, topicFree), id.since), id.name)
 }
 
-// generationOf returns that of a topic or twin, 0 if there is none.
+// generationOf returns the generation of a topic, 0 if there is no such topic.
 func (t *topicTable) generationOf(id op.TopicID) op.Generation {
 	if pair, _ := t.find(id); pair != nil {
 		return pair.generation
@@ -107,7 +109,7 @@ func (t *topicTable) hasWindow(w *dedupWindow) bool {
 // many of these ids are free.
 func (v View) TopicIDs() (given, free int) { return len(v.m.topics.pairs), v.m.topics.free.byAge.count }
 
-// Generation returns that of a topic or twin, 0 if there is none.
+// Generation returns the generation of a topic, 0 if there is no such topic.
 func (v View) Generation(id op.TopicID) op.Generation { return v.m.topics.generationOf(id) }
 
 // Mutation returns the id of the last change of the metadata.

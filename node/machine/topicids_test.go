@@ -7,7 +7,7 @@ import (
 )
 
 // Goal: a topic that gets an id again knows no producer of the last one, though
-// Sweep has not come to their windows. A checkpoint and a snapshot that began
+// Sweep has not reached their windows. A checkpoint and a snapshot that began
 // before still have the last one.
 func TestIDOfUnsweptTopic(t *testing.T) {
 	m := New()

@@ -5,46 +5,46 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// dlqSuffix makes the name of a twin.
+// dlqSuffix makes the name of a dead-letter topic.
 const dlqSuffix = ".dlq"
 
 const textNoTopicID = "the topic ids of this cluster are used up: from format version 4 on they come back while 1024 are free, so delete topics"
 
-// topic is a source topic with its twin.
+// topic is a pair: a source topic and its built-in dead-letter topic.
 type topic struct {
 	name            string
-	twinName        string // it may be longer than wire.MaxTopicLen: then it can be shown, but not declared
+	dlqName         string // it may be longer than wire.MaxTopicLen: then it can be shown, but not declared
 	partitionCount  uint16
 	createdEpoch    op.Epoch
 	serial          uint64 // the mutation that made it; 0 before version 4
 	generation      op.Generation
-	deadLetterTopic string // "": the twin
+	deadLetterTopic string // "": the built-in one
 	attributes      op.Attributes
 	overrides       op.Overrides        // of the source
-	partitions      [2]paged[partition] // of source and twin
+	partitions      [2]paged[partition] // of source and dead-letter topic
 	fronts          [2]paged[front]     // likewise
 	readers         [2][]op.GroupID     // likewise
 }
 
-// topicTable holds all topics. A source and its twin are a pair, with the ids
-// 2i+1 and 2i+2 for pair i.
+// topicTable holds all topics. A source and its dead-letter topic are a pair,
+// with the ids 2i+1 and 2i+2 for pair i.
 type topicTable struct {
 	trimmed        bool     // some partition has lost a record
 	pairs          []*topic // nil for deleted ones
 	byName         map[string]uint16
 	live           int
-	attributeBytes int                            // of all topics
-	partitions     int                            // of all topics, without those of twins
-	redriven       map[partitionKey]*letterRanges // of twins' partitions
+	attributeBytes int                                // of all topics
+	partitions     int                                // of all topics, without those of dead-letter topics
+	redriven       map[partitionKey]*deadLetterRanges // of dead-letter topics' partitions
 
 	free freeIDs
 	gaps map[partitionKey]op.Gaps // of the partitions that have any
 
 	// purgedAhead are the purged dead letters above partition.purged.
-	purgedAhead map[partitionKey]*letterRanges
+	purgedAhead map[partitionKey]*deadLetterRanges
 }
 
-// partitionKey names a partition of a topic or twin.
+// partitionKey names a partition of a source or dead-letter topic.
 type partitionKey struct {
 	topic     op.TopicID
 	partition op.PartitionID
@@ -53,27 +53,28 @@ type partitionKey struct {
 // sourceID returns the id of a pair's source topic.
 func sourceID(pair int) op.TopicID { return op.TopicID(2*pair + 1) }
 
-// find returns the pair of id, and 1 if id is the twin, else 0. It returns nil
-// if there is no such topic.
-func (t *topicTable) find(id op.TopicID) (pair *topic, twin int) {
+// find returns the pair that id belongs to, or nil if there is no such topic.
+// dlq is 0 for the source topic and 1 for its dead-letter topic, and indexes
+// the pair's arrays.
+func (t *topicTable) find(id op.TopicID) (pair *topic, dlq int) {
 	if id == 0 {
 		return nil, 0
 	}
-	at, twin := int(id-1)/2, int(id-1)&1
+	at, dlq := int(id-1)/2, int(id-1)&1
 	if at >= len(t.pairs) {
 		return nil, 0
 	}
-	return t.pairs[at], twin
+	return t.pairs[at], dlq
 }
 
-// partition returns a partition, or nil if it never had a record. It may return
-// one that never had.
+// partition returns a partition, or nil if its page is not allocated. Then it
+// never had a record. An allocated one may be empty, too.
 func (t *topicTable) partition(key partitionKey) *partition {
-	pair, twin := t.find(key.topic)
+	pair, dlq := t.find(key.topic)
 	if pair == nil {
 		return nil
 	}
-	return pair.partitions[twin].find(key.partition)
+	return pair.partitions[dlq].find(key.partition)
 }
 
 // lastSeq returns the last sequence of a partition, 0 for none.
@@ -84,7 +85,7 @@ func (t *topicTable) lastSeq(id op.TopicID, p op.PartitionID) op.Sequence {
 	return 0
 }
 
-// set fills the next place, or empties any with nil.
+// set fills the next slot, or empties any with nil.
 func (t *topicTable) set(at int, pair *topic) {
 	if at == len(t.pairs) {
 		t.pairs = append(t.pairs, nil)
@@ -92,13 +93,13 @@ func (t *topicTable) set(at int, pair *topic) {
 	t.pairs[at] = pair
 }
 
-// add puts a topic into its place, which is free or behind all others.
+// add puts a topic into its slot, which is free or follows all others.
 func (t *topicTable) add(at int, pair *topic) {
 	if at < len(t.pairs) {
 		t.free.remove(at)
 	}
 	t.trimmed = t.trimmed || pair.generation != 0 // a topic was deleted
-	pair.twinName = pair.name + dlqSuffix
+	pair.dlqName = pair.name + dlqSuffix
 	t.set(at, pair)
 	t.byName[pair.name] = uint16(at)
 	t.live++
@@ -114,7 +115,7 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 		return
 	}
 	if source, ok := wire.DLQSource(o.Name); ok {
-		t.declareTwin(source, o.Partitions, res)
+		t.declareDLQ(source, o.Partitions, res)
 		return
 	}
 	if wire.CheckTopicName(o.Name) != nil {
@@ -125,7 +126,7 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 		t.pairs[at].declare(sourceID(int(at)), o.Partitions, res)
 		return
 	}
-	at, generation := m.placeFor(o)
+	at, generation := m.slotFor(o)
 	if at >= wire.MaxTopicPairs {
 		res.refuse(wire.CodeQuotaExceeded, textNoTopicID)
 		return
@@ -139,7 +140,7 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 		n = m.settings.PartitionDefaultCount
 	}
 	if generation != 0 {
-		m.snapshot.savePlace(t, at)
+		m.snapshot.saveSlot(t, at)
 	}
 	m.mutation++
 	pair := &topic{name: string(o.Name), partitionCount: n, createdEpoch: m.epoch, generation: generation}
@@ -150,8 +151,8 @@ func (m *Machine) createTopic(o *op.Op, res *Result) {
 	res.TopicID, res.Partitions, res.Created = sourceID(at), n, CreatedNew
 }
 
-// declareTwin is DECLARE of a twin: it exists if its source does.
-func (t *topicTable) declareTwin(source []byte, partitions uint16, res *Result) {
+// declareDLQ is DECLARE of a dead-letter topic: it exists if its source does.
+func (t *topicTable) declareDLQ(source []byte, partitions uint16, res *Result) {
 	at, ok := t.byName[string(source)]
 	if !ok {
 		res.refuse(wire.CodeUnknownTopic, "a dead-letter topic is created with its source topic: declare that one first")
@@ -160,7 +161,7 @@ func (t *topicTable) declareTwin(source []byte, partitions uint16, res *Result) 
 	t.pairs[at].declare(sourceID(int(at))+1, partitions, res)
 }
 
-// declare is DECLARE of a topic that exists, or of its twin.
+// declare is DECLARE of a topic that exists, or of its dead-letter topic.
 func (t *topic) declare(id op.TopicID, partitions uint16, res *Result) {
 	if partitions != 0 && partitions != t.partitionCount {
 		res.refuse(wire.CodeTopicExistsMismatch, "the topic exists with another partition count")
@@ -169,8 +170,8 @@ func (t *topic) declare(id op.TopicID, partitions uint16, res *Result) {
 	res.TopicID, res.Partitions, res.Created = id, t.partitionCount, CreatedExisting
 }
 
-// deleteTopic removes a topic, its twin and their groups. Their ids may be
-// given again (topicids.go).
+// deleteTopic removes a topic, its dead-letter topic and their groups. Their
+// ids may be given again (topicids.go).
 func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	m.finishGroups(o)
 	t := &m.topics
@@ -185,11 +186,11 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 	}
 	id := sourceID(int(at))
 	pair := t.pairs[at]
-	for twin := range pair.partitions {
-		partitions := &pair.partitions[twin]
+	for dlq := range pair.partitions {
+		partitions := &pair.partitions[dlq]
 		m.work.Visit(len(partitions.pages))
 		for p := partitions.next(0); p != noPartition; p = partitions.next(p + 1) {
-			m.removePartition(partitionKey{id + op.TopicID(twin), p}, partitions.find(p))
+			m.removePartition(partitionKey{id + op.TopicID(dlq), p}, partitions.find(p))
 		}
 	}
 	m.snapshot.saveTopic(int(at), pair)

@@ -9,14 +9,14 @@ import (
 )
 
 // DropMax bounds the messages that one Drop settles one by one. Those that the
-// group has not come to cost nothing.
+// group has not reached cost nothing.
 const DropMax = 1024
 
 // versionIdle is the format version from which on groups note when they became
-// idle. Before, nodes with an older binary would come to another state.
+// idle. In an older log, nodes with an older binary would diverge.
 const versionIdle = 3
 
-// front is what retention has done to a partition.
+// front is the start of a partition, as retention has moved it.
 type front struct {
 	trimmed op.Sequence // the last record that is gone
 	sealed  bool        // the next record begins a segment
@@ -24,8 +24,8 @@ type front struct {
 
 // front returns the front of a partition.
 func (t *topicTable) front(key partitionKey) front {
-	if pair, twin := t.find(key.topic); pair != nil {
-		if f := pair.fronts[twin].find(key.partition); f != nil {
+	if pair, dlq := t.find(key.topic); pair != nil {
+		if f := pair.fronts[dlq].find(key.partition); f != nil {
 			return *f
 		}
 	}
@@ -34,39 +34,40 @@ func (t *topicTable) front(key partitionKey) front {
 
 // setFront sets the front of a partition that exists.
 func (t *topicTable) setFront(key partitionKey, f front) {
-	pair, twin := t.find(key.topic)
-	if pair.fronts[twin].find(key.partition) == nil {
-		pair.fronts[twin].add(key.partition, pair.partitionCount)
+	pair, dlq := t.find(key.topic)
+	if pair.fronts[dlq].find(key.partition) == nil {
+		pair.fronts[dlq].add(key.partition, pair.partitionCount)
 	}
-	*pair.fronts[twin].find(key.partition) = f
+	*pair.fronts[dlq].find(key.partition) = f
 	t.trimmed = t.trimmed || f.trimmed > 0
 }
 
-// readers returns the groups of a topic or twin, in rising order.
+// readers returns the groups of a source or dead-letter topic, in rising order.
 func (t *topicTable) readers(id op.TopicID) []op.GroupID {
-	if pair, twin := t.find(id); pair != nil {
-		return pair.readers[twin]
+	if pair, dlq := t.find(id); pair != nil {
+		return pair.readers[dlq]
 	}
 	return nil
 }
 
 func (t *topicTable) addReader(g *group) {
-	pair, twin := t.find(g.topic)
-	at, _ := slices.BinarySearch(pair.readers[twin], g.id)
-	pair.readers[twin] = slices.Insert(pair.readers[twin], at, g.id)
+	pair, dlq := t.find(g.topic)
+	at, _ := slices.BinarySearch(pair.readers[dlq], g.id)
+	pair.readers[dlq] = slices.Insert(pair.readers[dlq], at, g.id)
 }
 
 func (t *topicTable) removeReader(g *group) {
-	pair, twin := t.find(g.topic)
-	if at, _ := slices.BinarySearch(pair.readers[twin], g.id); at > 0 {
-		pair.readers[twin] = slices.Delete(pair.readers[twin], at, at+1)
+	pair, dlq := t.find(g.topic)
+	if at, _ := slices.BinarySearch(pair.readers[dlq], g.id); at > 0 {
+		pair.readers[dlq] = slices.Delete(pair.readers[dlq], at, at+1)
 	} else { // a TopicDelete removes all of them, in order
-		pair.readers[twin] = pair.readers[twin][1:]
+		pair.readers[dlq] = pair.readers[dlq][1:]
 	}
 }
 
-// holdTrim lowers a Trim to the floor of the group with a place among its
-// topic's. The group may have been made or reset since the leader looked.
+// holdTrim lowers a Trim to the floor of one group, the one at the given index
+// of the topic's readers. The group may have been created or reset since the
+// leader planned the op.
 func (m *Machine) holdTrim(o *op.Op, place int) {
 	g := m.groups.find(m.topics.readers(o.Topic)[place])
 	if uint16(o.Partition) < g.partitions {
@@ -103,7 +104,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
 	m.delays.history.onTrim(key)
-	if _, twin := m.topics.find(o.Topic); twin != 0 {
+	if _, dlq := m.topics.find(o.Topic); dlq != 0 {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}
 	switch res.Sequence = f.trimmed; {
@@ -162,8 +163,8 @@ func (v View) FirstSeq(t op.TopicID, p op.PartitionID) op.Sequence {
 // HasRemoved reports whether a record was trimmed, or a topic deleted.
 func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs) }
 
-// DueTo returns the sequence up to which no message that a partition has waits
-// for its delay. It lags as DelayedIn does.
+// DueTo returns the highest sequence up to which no kept message of a partition
+// is still delayed. It lags as DelayedIn does.
 func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
 	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
 		if x, ok := s.bySeq.ceiling(keyValue{key: uint64(v.FirstSeq(t, p))}); ok {
@@ -173,7 +174,8 @@ func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
 	return v.LastSeq(t, p)
 }
 
-// Readers returns the groups of a topic or twin in rising order, borrowed.
+// Readers returns the groups of a source or dead-letter topic in rising order,
+// borrowed.
 func (v View) Readers(t op.TopicID) []op.GroupID { return v.m.topics.readers(t) }
 
 // Dropped returns the delivered messages that the last Drop settled, borrowed.

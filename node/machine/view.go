@@ -29,29 +29,29 @@ func (v View) Work() *work.Meter { return &v.m.work }
 // Settings returns those of the last EpochStart.
 func (v View) Settings() op.Settings { return v.m.settings }
 
-// TopicByName returns a topic, or a twin by its ".dlq" name.
+// TopicByName returns a topic, or a dead-letter topic by its ".dlq" name.
 func (v View) TopicByName(name []byte) (TopicView, bool) {
-	twin := op.TopicID(0)
+	dlq := op.TopicID(0)
 	if source, ok := wire.DLQSource(name); ok {
-		name, twin = source, 1
+		name, dlq = source, 1
 	}
 	pair, ok := v.m.topics.byName[string(name)]
 	if !ok {
 		return TopicView{}, false
 	}
-	return v.Topic(sourceID(int(pair)) + twin)
+	return v.Topic(sourceID(int(pair)) + dlq)
 }
 
-// Topic returns a topic or twin by its id.
+// Topic returns a source or dead-letter topic by its id.
 func (v View) Topic(id op.TopicID) (TopicView, bool) {
-	t, twin := v.m.topics.find(id)
+	t, dlq := v.m.topics.find(id)
 	if t == nil {
 		return TopicView{}, false
 	}
-	tv := TopicView{ID: id, Name: t.name, Partitions: t.partitionCount, CreatedEpoch: t.createdEpoch, IsTwin: twin != 0, Serial: t.serial}
+	tv := TopicView{ID: id, Name: t.name, Partitions: t.partitionCount, CreatedEpoch: t.createdEpoch, IsTwin: dlq != 0, Serial: t.serial}
 	tv.Generation = t.generation
 	if tv.IsTwin {
-		tv.Name = t.twinName
+		tv.Name = t.dlqName
 	} else {
 		tv.DeadLetterTopic = t.deadLetterTopic
 		tv.Attributes = t.attributes
@@ -66,7 +66,8 @@ func (v View) ReadsAnother(id op.TopicID) string {
 	return "the group reads topic " + t.Name + ": use another group name, or delete the group first (mortarmq groups delete)"
 }
 
-// NextTopic returns the topic or twin with the lowest id above after.
+// NextTopic returns the source or dead-letter topic with the lowest id above
+// after.
 func (v View) NextTopic(after op.TopicID) (TopicView, bool) {
 	for id := int(after) + 1; id <= 2*len(v.m.topics.pairs); id++ {
 		if v.m.topics.pairs[(id-1)/2] != nil {
@@ -99,10 +100,11 @@ func (v View) AppendDeleted(b []byte) []byte {
 	return b
 }
 
-// Topics returns the number of topics without twins.
+// Topics returns the number of topics without dead-letter topics.
 func (v View) Topics() int { return v.m.topics.live }
 
-// Partitions returns the number of partitions of all topics without twins.
+// Partitions returns the number of partitions of all topics without dead-letter
+// topics.
 func (v View) Partitions() int { return v.m.topics.partitions }
 
 // LastSeq returns the last committed sequence of a partition, 0 for none.
@@ -118,7 +120,8 @@ func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 	if part == nil {
 		return PartitionView{}, true
 	}
-	pv := PartitionView{LastSeq: part.last, LastTimestamp: part.timestamp, Bytes: part.bytes, Plain: part.plain, PurgedTo: part.purged, Purged: uint64(part.purged)}
+	pv := PartitionView{LastSeq: part.last, LastTimestamp: part.timestamp, Bytes: part.bytes,
+		Plain: part.plain, PurgedTo: part.purged, Purged: uint64(part.purged)}
 	if redriven := v.m.topics.redriven[partitionKey{t, p}]; redriven != nil {
 		pv.Redriven = redriven.count
 		pv.Purged -= redriven.passed
@@ -148,9 +151,9 @@ func (v View) ForgetCandidates(now op.LogMillis) iter.Seq[ProducerView] {
 	return func(yield func(ProducerView) bool) { v.m.forgetCandidates(now, yield) }
 }
 
-// DeadLetter returns what became of record s of twin t.
+// DeadLetter returns what became of record s of dead-letter topic t.
 func (v View) DeadLetter(t op.TopicID, p op.PartitionID, s op.Sequence) DeadLetterState {
-	if _, twin := v.m.topics.find(t); twin == 0 {
+	if _, dlq := v.m.topics.find(t); dlq == 0 {
 		return DeadLetterNone
 	}
 	return v.m.topics.deadLetterState(partitionKey{t, p}, s)

@@ -18,7 +18,7 @@ func (v View) HasDueTimes() bool {
 func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
 
 // DelayedIn returns how many messages of a partition are not due. One that has
-// become due counts until the next op is applied and Sweep has come to it.
+// become due counts until the next op is applied and Sweep has moved it.
 func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 	if s := v.m.delays.schedules[partitionKey{t, p}]; s != nil {
 		return uint64(s.bySeq.count)
@@ -67,8 +67,8 @@ func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Dela
 	return c.deferred.after(after)
 }
 
-// Backlog divides what a group has not settled of a partition, for operators.
-// It lags as DelayedIn does.
+// Backlog splits a group's unsettled messages in a partition into delayed and
+// other ones, for operators. It lags as DelayedIn does.
 type Backlog struct {
 	Delayed uint64      // messages that are not due yet
 	Next    Delayed     // one of them: the earliest of those that are deferred and the next one

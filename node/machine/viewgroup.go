@@ -102,7 +102,7 @@ func (v View) cursor(id op.GroupID, p op.PartitionID) (*group, *cursor) {
 	return g, g.cursors.find(p)
 }
 
-// Cursor returns how far a group is with a partition.
+// Cursor returns a group's progress in a partition.
 func (v View) Cursor(id op.GroupID, p op.PartitionID) (CursorView, bool) {
 	g := v.m.groups.find(id)
 	if g == nil || uint16(p) >= g.partitions {
@@ -135,8 +135,8 @@ func (v View) Delivery(id op.GroupID, p op.PartitionID, s op.Sequence) (Delivery
 
 // NextDelivery returns the entry with the lowest sequence above after. It takes
 // constant time if after has an entry. Otherwise it searches from the lowest
-// entry up and from after down at once: one of them is near, unless half of the
-// entries below after are settled in one piece.
+// entry up and from after down at once: one of the two searches is short,
+// unless a long run of messages just below after is settled.
 func (v View) NextDelivery(id op.GroupID, p op.PartitionID, after op.Sequence) (DeliveryView, bool) {
 	g, c := v.cursor(id, p)
 	if c == nil {
@@ -158,9 +158,9 @@ func (v View) NextDelivery(id op.GroupID, p op.PartitionID, after op.Sequence) (
 	return v.m.viewEntry(g, n), true
 }
 
-// NextDead returns the message whose attempts were used up after those of
-// another, or the first such message if after is not one. It takes constant
-// time.
+// NextDead returns the next message in the list of those whose attempts are
+// used up. If after is not in that list, it returns the first. It takes
+// constant time.
 func (v View) NextDead(id op.GroupID, p op.PartitionID, after op.Sequence) (DeliveryView, bool) {
 	g, c := v.cursor(id, p)
 	if c == nil {
@@ -198,6 +198,6 @@ func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {
 	state, due := e.stateUnder(current)
 	return DeliveryView{
 		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership,
-		Attempts: e.attempts, Charges: e.charges, State: state, Due: due,
+		Attempts: e.attempts, Charges: e.failures, State: state, Due: due,
 	}
 }

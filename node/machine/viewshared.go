@@ -9,29 +9,29 @@ import (
 // Apply. All times are log times.
 type QueueView struct {
 	m *Machine
-	l *lane
+	l *queueIndex
 	c cursor
 
 	Last op.Sequence // of the partition
 }
 
-// noLane stands for the lane of a partition where nothing was dealt.
-var noLane lane
+// emptyQueueIndex is the queueIndex of a partition that has had no dispatch.
+var emptyQueueIndex queueIndex
 
 // Queue returns a partition of a group that exists.
 func (v View) Queue(id op.GroupID, p op.PartitionID) QueueView {
 	g := v.m.groups.find(id)
-	q := QueueView{m: v.m, l: g.shared.lane(p), c: g.cursor(p), Last: v.m.topics.lastSeq(g.topic, p)}
+	q := QueueView{m: v.m, l: g.shared.queueIndex(p), c: g.cursor(p), Last: v.m.topics.lastSeq(g.topic, p)}
 	if q.l == nil {
-		q.l = &noLane
+		q.l = &emptyQueueIndex
 	}
 	return q
 }
 
-// NextFirst returns the lowest sequence that the group has not come to.
+// NextFirst returns the lowest sequence that the group has not reached.
 func (q *QueueView) NextFirst() op.Sequence { return q.c.next }
 
-// Handed returns how many messages were delivered and are not settled.
+// Handed returns the number of unacked messages: delivered, and not settled.
 func (q *QueueView) Handed() int { return int(q.c.count) }
 
 // Parked returns how many messages were passed over because of their keys, and
@@ -60,7 +60,7 @@ func (q *QueueView) NextDeferred(after Delayed) (Delayed, bool) {
 // Leases calls yield for the deliveries in flight, by their deadlines, until it
 // returns false.
 func (q *QueueView) Leases(yield func(DeliveryView) bool) {
-	for x := range q.l.out.from(0) {
+	for x := range q.l.inFlight.from(0) {
 		if d, _ := q.Delivery(op.Sequence(x.value)); !yield(d) {
 			return
 		}
@@ -103,7 +103,7 @@ func (q *QueueView) NextOfKey(seq op.Sequence, now op.LogMillis) (next op.Sequen
 	if key == 0 {
 		return 0, false
 	}
-	x, ok := q.l.after(key, member{seq, parked})
+	x, ok := q.l.after(key, job{seq, parked})
 	if !ok {
 		return 0, false
 	}
@@ -167,7 +167,7 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 
 	// Those that were delivered.
 	v.m.work.Visit(1 + len(l.waiting.blocks)/blockMax)
-	n.InFlight = uint64(l.out.count)
+	n.InFlight = uint64(l.inFlight.count)
 	n.Dead = uint64(c.dead.count)
 	n.Delayed = uint64(l.waiting.countFrom(uint64(now) + 1))
 	if fault.On("backoff_counts_as_ready") {
@@ -193,7 +193,7 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 		}
 	}
 
-	// Those that the group has not come to.
+	// Those that the group has not reached.
 	ahead := c.next
 	if s := v.m.delays.schedules[partitionKey{g.topic, p}]; s != nil {
 		v.m.work.Visit(len(s.bySeq.blocks) / blockMax)

@@ -2,10 +2,10 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// TopicView is a topic or a dead-letter twin.
+// TopicView is a source topic or its built-in dead-letter topic (IsTwin).
 type TopicView struct {
 	ID           op.TopicID
-	Name         string // a twin's is its source's with ".dlq" behind
+	Name         string // for a dead-letter topic, its source's plus ".dlq"
 	Partitions   uint16
 	CreatedEpoch op.Epoch
 	IsTwin       bool
@@ -13,7 +13,7 @@ type TopicView struct {
 	Serial     uint64 // with ID, it tells the topic from all that there ever were
 	Generation op.Generation
 	// Of a source:
-	DeadLetterTopic string // "": the twin
+	DeadLetterTopic string // "": the built-in one
 	Attributes      op.Attributes
 }
 
@@ -79,7 +79,7 @@ type OwnerView struct {
 	Away     bool // Member is of an earlier leader epoch, and may resume
 }
 
-// CursorView is how far a group is with a partition. All sequences up to Floor
+// CursorView is a group's progress in a partition. All sequences up to Floor
 // are settled. Those from NextFirst on were never delivered. Between them,
 // exactly those with a Delivery and the deferred ones are not settled.
 //
@@ -90,7 +90,7 @@ type CursorView struct {
 	LastSeq     op.Sequence // the partition's, committed
 	Start       int64       // may be negative after a reset
 	Unsettled   uint64      // of LastSeq - Start
-	Handed      uint32      // of Unsettled, those delivered at least once: at most wire.MaxUnsettled
+	Handed      uint32      // unacked: of Unsettled, those delivered at least once: at most wire.MaxUnsettled
 	Deferred    uint32      // of Unsettled, those below NextFirst that were never delivered
 	Dead        uint32      // of Handed, those that wait for DeadLetter
 	Delivered   uint64
@@ -105,29 +105,29 @@ type DeliveryState uint8
 
 // The states of a delivery.
 const (
-	DeliveryOut     DeliveryState = iota // with its owner, under a lease
+	DeliveryOut     DeliveryState = iota // in flight: with its owner, under a lease
 	DeliveryWaiting                      // may be delivered again from Due on
 	DeliveryDead                         // attempts used up: waits for DeadLetter
 )
 
 // DeliveryView is the ledger's entry of one message that was delivered and is
 // not settled. Due is 0 if the message is due at once. In a shared group it is
-// the deadline while the message is out.
+// the deadline while the message is in flight.
 type DeliveryView struct {
 	Sequence  op.Sequence
 	Delivery  op.DeliveryID
 	Ownership op.OwnershipEpoch
-	Attempts  uint16
-	Charges   uint16
+	Attempts  uint16 // deliveries
+	Charges   uint16 // failed attempts
 	State     DeliveryState
 	Due       op.LogMillis
 
 	// In a shared group:
 	Receive op.ReceiveID
-	Suspect bool // its last charge was for a deadline that passed
+	Suspect bool // its last failure was an expired deadline
 }
 
-// DeadLetterState is what became of a record of a twin.
+// DeadLetterState is what became of a record of a dead-letter topic.
 type DeadLetterState uint8
 
 // The states of a dead letter.

@@ -7,10 +7,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// deal applies one round of a shared group. The leader planned it from an
-// earlier state, so each step is checked again, and one that no longer fits has
-// no effect. The leader looks up what became of each.
-func (m *Machine) deal(o *op.Op, res *Result) {
+// dispatch applies one dispatch batch of a shared group: a list of steps, each
+// of which leases, renews, parks, defers or skips one message. The leader
+// planned the batch from an earlier state, so each step is checked again, and
+// one that no longer fits has no effect. The leader reads the outcomes from the
+// View.
+func (m *Machine) dispatch(o *op.Op, res *Result) {
 	g := m.groups.find(o.Group)
 	if g == nil || g.shared == nil {
 		res.refuse(wire.CodeUnknownGroup, "the group was deleted")
@@ -23,7 +25,7 @@ func (m *Machine) deal(o *op.Op, res *Result) {
 		if uint16(s.Partition) >= g.partitions || s.Sequence == 0 || s.Sequence > m.topics.lastSeq(g.topic, s.Partition) {
 			continue
 		}
-		if q.lane == nil || q.part != s.Partition {
+		if q.queueIndex == nil || q.part != s.Partition {
 			q = m.changeQueue(g, s.Partition)
 		}
 		if !g.shared.byKey {
@@ -46,7 +48,7 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		return q.leaseAgain(s, id)
 	case op.ActionRenew:
 		n := q.m.ledger.find(c, seq)
-		if n == 0 || !q.m.ledger.at(n).isOutTo(s.Receive) {
+		if n == 0 || !q.m.ledger.at(n).isLeasedTo(s.Receive) {
 			return false
 		}
 		e := q.m.ledger.at(n)
@@ -70,24 +72,25 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 	}
 }
 
-// leaseFirst leases a message that was never delivered. If its key is taken by
-// now, it is parked instead, so that the steps behind it leave no gap.
+// leaseFirst leases a message that was never delivered. If another message of
+// its key blocks it by now, it is parked instead. That still advances the
+// cursor, which the later steps of the batch rely on.
 func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 	c, seq := q.c, s.Sequence
 	key, parked := q.keyOf(seq)
-	place := member{seq, true}
+	position := job{seq, true}
 	if !parked {
-		key, place = s.Key, behindAll
+		key, position = s.Key, behindAll
 	}
 	if c.count == wire.MaxUnsettled {
 		return false
 	}
-	if !q.mayLease(key, place, seq, s.Receive) {
+	if !q.mayLease(key, position, seq, s.Receive) {
 		q.park(seq, key)
 		return false
 	}
 
-	q.hold(key)
+	q.blockKey(key)
 	e := q.m.ledger.add(c, q.g.id, q.part, seq)
 	if seq == c.next {
 		q.m.moveTo(q.g, q.part, c, seq+1)
@@ -95,10 +98,10 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 		q.m.delays.removeDeferred(q.g, c, seq)
 	}
 	if parked {
-		q.leave(key, place)
+		q.leave(key, position)
 	}
 	if key != 0 {
-		q.join(key, member{seq: seq})
+		q.join(key, job{seq: seq})
 	}
 	q.beginLease(e, s, id)
 	q.list(e, key)
@@ -113,7 +116,7 @@ func (q queue) leaseAgain(s *op.Step, id op.DeliveryID) bool {
 	}
 	e := q.m.ledger.at(n)
 	key, _ := q.keyOf(e.seq)
-	if e.state != DeliveryWaiting || e.due > q.m.logTime || !q.mayLease(key, member{seq: e.seq}, e.seq, s.Receive) {
+	if e.state != DeliveryWaiting || e.due > q.m.logTime || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
 		return false
 	}
 	q.unlist(e, key)
@@ -125,20 +128,20 @@ func (q queue) leaseAgain(s *op.Step, id op.DeliveryID) bool {
 	return true
 }
 
-// mayLease reports whether order by key lets a receive have a message that has
-// a place among those of its key: it is the first, or the receive has the one
-// before it.
-func (q queue) mayLease(key op.KeyHash, place member, seq op.Sequence, receive op.ReceiveID) bool {
+// mayLease reports whether order by key allows a receive to lease the message
+// seq, which has the given position among the jobs of its key. It does if the
+// message is the first of its key, or if the same receive holds the one before.
+func (q queue) mayLease(key op.KeyHash, position job, seq op.Sequence, receive op.ReceiveID) bool {
 	if key == 0 {
 		return true
 	}
-	before, ok := q.before(key, place)
+	before, ok := q.before(key, position)
 	if !ok {
 		return true
 	}
-	// A delayed message may join its key behind a later one. As entries the two
-	// would change places.
-	return !before.parked && before.seq < seq && q.entry(before.seq).isOutTo(receive)
+	// A delayed message may join its key behind one with a higher sequence.
+	// Entries are ordered by sequence, so leasing it would swap the two.
+	return !before.parked && before.seq < seq && q.entry(before.seq).isLeasedTo(receive)
 }
 
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
@@ -146,6 +149,7 @@ func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 		e.attempts++
 	}
 	e.delivery = id
+	// A shared group has no ownership epochs: the field holds the receive id.
 	e.ownership = op.OwnershipEpoch(s.Receive)
 	e.state = DeliveryOut
 	e.due = q.m.deadline(s.LeaseMillis)
@@ -161,7 +165,7 @@ func (m *Machine) deadline(leaseMillis uint32) op.LogMillis {
 	return m.leaseTime() + op.LogMillis(min(leaseMillis, wire.MaxLeaseMillis)) + 1
 }
 
-// setDeadline makes an entry Out until a lease from now is over.
+// setDeadline puts an entry in flight, with a lease that begins now.
 func (q queue) setDeadline(e *ledgerEntry, leaseMillis uint32) {
 	key, _ := q.keyOf(e.seq)
 	q.unlist(e, key)
@@ -170,21 +174,21 @@ func (q queue) setDeadline(e *ledgerEntry, leaseMillis uint32) {
 	q.list(e, key)
 }
 
-// park lets a message that was never delivered wait among those of its key. If
-// the key is free by now, the message is ready at once.
+// park queues a message that was never delivered behind the others of its key.
+// If the key is free by now, the message is ready at once.
 func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
 	c := q.c
 	if _, parked := q.keyOf(seq); key == 0 || parked || seq != c.next && !c.deferred.has(seq) {
 		return false
 	}
-	q.hold(key)
+	q.blockKey(key)
 	if seq == c.next {
 		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
 		q.m.moveTo(q.g, q.part, c, seq+1)
 	} else {
 		c.deferred.reschedule(seq, dueBlocked)
 	}
-	q.join(key, member{seq, true})
-	q.free(key)
+	q.join(key, job{seq, true})
+	q.unblockKey(key)
 	return true
 }

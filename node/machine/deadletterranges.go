@@ -6,11 +6,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// letterRanges are dead letters of a twin's partition, as ranges in rising
-// order with gaps between them: those that were redriven, or those that were
-// purged by a selection. Gaps come from purges and from selections
+// deadLetterRanges is a set of dead letters in one partition: those that were
+// redriven, or those that were purged by a selection. The ranges rise and do
+// not touch. Purges and selections cause the holes between them
 // (selectedRangesMax).
-type letterRanges struct {
+type deadLetterRanges struct {
 	ranges []seqRange
 	count  uint64 // of sequences
 	passed uint64 // those of them up to partition.purged
@@ -20,7 +20,7 @@ type letterRanges struct {
 type seqRange struct{ from, to op.Sequence }
 
 // find returns the index of the first range that ends at or behind s.
-func (r *letterRanges) find(s op.Sequence) int {
+func (r *deadLetterRanges) find(s op.Sequence) int {
 	i, _ := slices.BinarySearchFunc(r.ranges, s, func(x seqRange, s op.Sequence) int {
 		if x.to < s {
 			return -1
@@ -31,7 +31,7 @@ func (r *letterRanges) find(s op.Sequence) int {
 }
 
 // has reports whether s is in r.
-func (r *letterRanges) has(s op.Sequence) bool {
+func (r *deadLetterRanges) has(s op.Sequence) bool {
 	if r == nil {
 		return false
 	}
@@ -40,7 +40,7 @@ func (r *letterRanges) has(s op.Sequence) bool {
 }
 
 // add adds s, which is not in r.
-func (r *letterRanges) add(s op.Sequence) {
+func (r *deadLetterRanges) add(s op.Sequence) {
 	r.count++
 	i := r.find(s)
 	joinsBefore := i > 0 && r.ranges[i-1].to+1 == s
@@ -59,7 +59,7 @@ func (r *letterRanges) add(s op.Sequence) {
 }
 
 // countTo returns how many sequences up to s are in r.
-func (r *letterRanges) countTo(s op.Sequence) (n uint64) {
+func (r *deadLetterRanges) countTo(s op.Sequence) (n uint64) {
 	for _, x := range r.ranges {
 		if x.from > s {
 			break
@@ -70,8 +70,9 @@ func (r *letterRanges) countTo(s op.Sequence) (n uint64) {
 }
 
 // fold joins the ranges that end at or before s into one with as many
-// sequences. Of dead letters that retention took, only the number matters.
-func (r *letterRanges) fold(s op.Sequence) {
+// sequences. Once retention has removed dead letters, only their number
+// matters.
+func (r *deadLetterRanges) fold(s op.Sequence) {
 	if i := r.find(s+1) - 1; i > 0 {
 		x := &r.ranges[i]
 		x.from = x.to + 1 - op.Sequence(r.countTo(x.to))
