@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -16,7 +15,7 @@ import (
 func (g *group) markAway(list []ownership) {
 	for p := range list {
 		w := &list[p]
-		if g.roster.isResumable(w.owner) && !fault.On("epoch_start_keeps_nobody") {
+		if g.roster.isResumable(w.owner) {
 			w.away = true
 			w.revoking = false // nobody could confirm it
 		}

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -37,11 +36,6 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		}
 	}
 	c := m.changeCursor(g, o.Partition)
-	if fault.On("dead_letter_forgotten") && dlq == 0 && o.Cause == op.CauseReject {
-		c.dropped++
-		m.removeEntry(g, c, n)
-		return
-	}
 	if dlq != 0 {
 		c.dropped++
 		c.quarantined++
@@ -51,10 +45,6 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	}
 	m.appendRecord(m.partitionForAppend(target, int(1-to.topic%2), to), o, to, res)
 	res.LeaderEpoch = m.epoch
-	if e := m.ledger.at(n); fault.On("dead_letter_twice") && e.state == DeliveryDead && e.due == 0 {
-		e.due = 1
-		return
-	}
 	c.dropped++
 	c.dlq++
 	m.removeEntry(g, c, n)
@@ -100,7 +90,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 	var to partitionKey
 	to.topic, to.partition = o.Destination()
 	t := m.topics.findDestination(to, res)
-	if t == nil || !fault.On("redrive_twice") && !m.mark(m.topics.redriven, o, res) {
+	if t == nil || !m.mark(m.topics.redriven, o, res) {
 		return
 	}
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
@@ -155,7 +145,7 @@ func (t *topicTable) deadLetterState(key partitionKey, s op.Sequence) DeadLetter
 		return DeadLetterNone
 	case t.redriven[key].has(s):
 		return DeadLetterRedriven
-	case s <= p.purged && (s < p.purged || !fault.On("purge_leaves_last")), t.purgedAhead[key].has(s):
+	case s <= p.purged, t.purgedAhead[key].has(s):
 		return DeadLetterPurged
 	}
 	return DeadLetterLive

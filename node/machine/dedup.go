@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -90,7 +89,7 @@ func (t *dedupTable) lookup(key producerKey, seq uint64) (w uint32, d DedupView)
 		if seq-win.last > 1 {
 			d.Verdict = VerdictGap
 		}
-	case win.last-seq >= uint64(win.covered), fault.On("window_of_a_thousand") && win.last-seq >= 1000:
+	case win.last-seq >= uint64(win.covered):
 		d.Verdict = VerdictExpired
 	default:
 		d.Verdict = VerdictDuplicate

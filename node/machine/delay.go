@@ -3,7 +3,6 @@ package machine
 import (
 	"math"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -212,9 +211,6 @@ func (m *Machine) deferRun(o *op.Op, res *Result) {
 	end := min(o.Sequence+op.Sequence(min(o.Count, DeferMax)), m.topics.lastSeq(g.topic, o.Partition)+1)
 	for ; o.Sequence <= c.next && c.next < end; m.moveTo(g, o.Partition, c, c.next+1) {
 		due := max(s.dueTime(c.next), m.delayTime(), 1)
-		if fault.On("delay_ends_late") {
-			due += 3000
-		}
 		m.delays.addDeferred(g, c, Delayed{c.next, due})
 		res.Count++
 	}

@@ -3,7 +3,6 @@ package machine
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -81,7 +80,7 @@ func (l *loader) delayed(r *reader) error {
 		switch {
 		case l.hasHeader && d.Due <= l.m.delayTime(): // without the header, Sweep moves it
 			past.add(d)
-		case !fault.On("delay_lost_at_restart"):
+		default:
 			l.m.delays.add(key, d)
 		}
 	}
@@ -99,9 +98,6 @@ func (l *loader) deferred(r *reader) error {
 		d := Delayed{op.Sequence(r.u64()), op.LogMillis(r.u64())}
 		if d.Due == 0 || c.deferred.has(d.Sequence) {
 			return damaged("deferred message %d of partition %d of group %d", d.Sequence, p, id)
-		}
-		if fault.On("delay_lost_at_restart") {
-			d.Due = 1
 		}
 		l.m.delays.addDeferred(g, c, d)
 	}

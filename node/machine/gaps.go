@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -39,9 +38,7 @@ func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
 // delivered nor dropped, so start moves (M5).
 func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
-	if !fault.On("cursor_stops_in_gap") {
-		next = gaps.Skip(next)
-	}
+	next = gaps.Skip(next)
 	c.start += int64(gaps.Count(c.next, next-1))
 	c.next = next
 }
@@ -79,7 +76,7 @@ func (m *Machine) entryIn(c *cursor, x op.Gap) (seq op.Sequence) {
 		low, high = l.at(low).next, l.at(high).prev
 	}
 	m.work.Visit(steps / entriesPerVisit)
-	if seq < x.First || seq > x.Last || fault.On("gap_takes_delivered") {
+	if seq < x.First || seq > x.Last {
 		return 0
 	}
 	return seq

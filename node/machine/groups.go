@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -116,11 +115,8 @@ func (m *Machine) makeGroup(o *op.Op, t *topic) *group {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.lastSeq(g.topic, p))
-			if fault.On("latest_one_early") {
-				m.setStart(g, p, max(m.topics.lastSeq(g.topic, p), m.View().FirstSeq(g.topic, p))-1)
-			}
 		}
-	} else if t.fronts[1-g.topic%2].pages != nil && !(g.topic%2 == 0 && fault.On("twin_group_before_trim")) {
+	} else if t.fronts[1-g.topic%2].pages != nil {
 		m.work.Visit(int(g.partitions))
 		for p := range op.PartitionID(g.partitions) {
 			m.setStart(g, p, m.topics.front(partitionKey{g.topic, p}).trimmed)
@@ -138,9 +134,7 @@ func (m *Machine) removeGroup(g *group) {
 	f.assignment = max(f.assignment, g.assignmentEpoch)
 	m.work.Visit(len(g.owners))
 	for i := range g.owners {
-		if !fault.On("epochs_restart_with_group") {
-			f.ownership = max(f.ownership, g.owners[i].epoch)
-		}
+		f.ownership = max(f.ownership, g.owners[i].epoch)
 	}
 	m.snapshot.saveGroup(g)
 	m.checkpoint.keepGroup(g)
@@ -196,9 +190,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	c := m.changeCursor(g, o.Partition)
 	m.delays.clearDeferred(g, c)
 	m.shared.dropQueueIndex(g, o.Partition)
-	if !fault.On("reset_keeps_entries") {
-		m.ledger.clear(c)
-	}
+	m.ledger.clear(c)
 	c.next = m.View().ResetSequence(g.topic, o.Partition, o.Sequence)
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
 	res.Group, res.Sequence = o.Group, c.next

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -71,10 +70,6 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, gaps)
 		case tagDedupWindow, tagDedupWindowUser:
 			l.got[PieceLog][1]++
-			if fault.On("dedup_lost_at_restart") {
-				r.b = nil
-				return nil
-			}
 			return l.dedupWindow(r, tag == tagDedupWindowUser)
 		case tagDelayed:
 			l.got[PieceLog][1]++
@@ -166,9 +161,6 @@ func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 		if !topics.loadMark(key, part, seqRange{op.Sequence(r.u64()), op.Sequence(r.u64())}) {
 			return damaged("marks of partition %d of topic %d", p, id)
 		}
-	}
-	if fault.On("sequence_reused_after_recovery") && n == 0 && part.purged < part.last {
-		part.last--
 	}
 	return nil
 }
@@ -285,9 +277,6 @@ func (m *Machine) FinishLoad() error {
 	}
 	if err := l.finish(); err != nil {
 		return err
-	}
-	if fault.On("sequence_reused_after_recovery") {
-		return nil
 	}
 	return m.Check()
 }

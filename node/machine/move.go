@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -33,7 +32,6 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	switch {
 	case isNext:
 		m.moveTo(g, o.Partition, c, c.next+1)
-	case n != 0 && fault.On("moved_job_stays"):
 	case n != 0:
 		m.removeEntry(g, c, n)
 	default:

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -64,9 +63,6 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 		m.dedup.accept(p, w, o, run{res.Sequence, m.epoch, 1}, m.logTime)
 	}
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
-	if fault.On("commit_one_ahead") {
-		res.CommitSeq++
-	}
 }
 
 // repeatsID reports whether the op is a duplicate by its message id. If so, res
@@ -108,10 +104,6 @@ func (m *Machine) checkProducerSeq(o *op.Op, res *Result) (w uint32, isNew bool)
 	case VerdictDuplicate:
 		res.Sequence, res.LeaderEpoch, res.Deduplicated = d.Sequence, d.Epoch, true
 	case VerdictGap:
-		if fault.On("dedup_entry_for_refused_publish") && w != 0 {
-			last := run{m.topics.lastSeq(o.Topic, o.Partition), m.epoch, 1}
-			m.dedup.accept(m.topics.partition(partitionKey{o.Topic, o.Partition}), w, o, last, m.logTime)
-		}
 		res.refuse(wire.CodeSeqGap, "producer_seq skips ahead: publish the missing messages first, or use a new producer_id")
 	case VerdictExpired:
 		res.refuse(wire.CodeSeqExpired, "producer_seq is older than the deduplication window: use a new producer_id")

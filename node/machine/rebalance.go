@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -48,15 +47,11 @@ func (m *Machine) rebalanceFrom(g *group, list []ownership) {
 		}
 	}
 	if g.holdUntil == 0 {
-		if fault.On("assign_from_scratch") {
-			clear(targets[:])
-		}
 		assign(g.members(), targets[:len(list)])
 	}
 	changed := false
 	for p := range list {
 		w := &list[p]
-		changed = changed && !fault.On("last_partition_decides")
 		if w.target != targets[p] {
 			w.target, changed = targets[p], true
 		}
@@ -102,10 +97,8 @@ func (m *Machine) setOwners(g *group, list []ownership) {
 // was delivered under the old one is due again without further work
 // (ledger.go).
 func (w *ownership) changeOwner() {
-	if !fault.On("ownership_epoch_not_raised") || w.target == 0 {
-		w.epoch++
-		assert(w.epoch != 0, 7)
-	}
+	w.epoch++
+	assert(w.epoch != 0, 7)
 	w.owner, w.revoking = w.target, false
 }
 

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -23,7 +22,7 @@ func (m *Machine) findReceipt(g *group, o *op.Op, res *Result) uint32 {
 	switch {
 	case n == 0 || o.Delivery > m.ledger.at(n).delivery:
 		res.refuse(wire.CodeUnknownDelivery, textReceiptSettled)
-	case o.Delivery < m.ledger.at(n).delivery && !fault.On("old_receipt_counts"):
+	case o.Delivery < m.ledger.at(n).delivery:
 		res.refuse(wire.CodeStaleOwner, textReceiptStale)
 	default:
 		return n
@@ -101,7 +100,7 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	e := m.ledger.at(n)
-	early := e.due > m.leaseTime() && !fault.On("expire_ignores_deadline")
+	early := e.due > m.leaseTime()
 	if e.state != DeliveryOut || early {
 		res.refuse(wire.CodeUnknownDelivery, "the lease has not run out")
 		return

@@ -3,7 +3,6 @@ package machine
 import (
 	"math"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -21,16 +20,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c := g.cursors.find(o.Partition)
 	m.checkpoint.saveCursor(g, o.Partition, c)
 	c.delivered++
-	e := m.ledger.at(n)
-	next, before := e.next, e.prev
 	m.removeEntry(g, c, n)
-	if fault.On("floor_over_unsettled") && before != 0 && c.head == before {
-		c.delivered++
-		m.removeEntry(g, c, before)
-	}
-	if fault.On("ack_floor_off_by_one") && next != 0 && c.head == next && m.ledger.at(next).seq == o.Sequence+1 {
-		m.removeEntry(g, c, next)
-	}
 }
 
 // nack returns a message to the group: as a failed attempt with a backoff, or
@@ -48,9 +38,6 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
 	if o.Reason == op.NackRelease {
 		m.checkpoint.saveEntry(e)
-		if fault.On("release_charges") {
-			e.failures++
-		}
 		e.state, e.due = DeliveryWaiting, m.logTime
 		if o.Flags&op.FlagDelay != 0 {
 			e.due += delay
@@ -59,7 +46,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 		res.Due = e.due
 		return
 	}
-	if o.Flags&op.FlagDelay == 0 || fault.On("nack_delay_ignored") {
+	if o.Flags&op.FlagDelay == 0 {
 		delay = m.backoff(g, e)
 	}
 	m.countFailure(g, n, delay)
@@ -79,9 +66,6 @@ func (m *Machine) expire(o *op.Op, res *Result) {
 	}
 	e := m.ledger.at(n)
 	m.countFailure(g, n, m.backoff(g, e))
-	if fault.On("expiry_is_free") && e.state != DeliveryDead {
-		e.failures--
-	}
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
@@ -104,11 +88,11 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 		return nil, 0
 	}
 	e := m.ledger.at(n)
-	if e.delivery != o.Delivery && !fault.On("reused_delivery_accepts") {
+	if e.delivery != o.Delivery {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
 	}
-	if e.ownership != o.Ownership && !fault.On("stale_ack_accepted") {
+	if e.ownership != o.Ownership {
 		res.refuse(wire.CodeStaleOwner, "the delivery belongs to an older ownership epoch: drop it")
 		return nil, 0
 	}
@@ -135,9 +119,6 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 		e.failures++
 	}
 	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
-	if fault.On("charge_by_broker_attempts") {
-		attempts = uint64(m.settings.DeliveryMaxAttempts)
-	}
 	if attempts > 0 && uint64(e.failures) >= attempts {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
@@ -167,9 +148,6 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	// From -10 % to +10 % in 1024 steps.
 	steps := mix(uint64(e.delivery)) % 1025
 	d = d - d/10 + d*steps/(5*1024)
-	if fault.On("backoff_above_limit") {
-		return op.LogMillis(d)
-	}
 	return op.LogMillis(min(d, limit))
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// job is a message of a naive queue.
-type job struct {
+// naiveJob is a message of a naive queue.
+type naiveJob struct {
 	key      op.KeyHash
 	settled  bool
 	joined   bool // it waits among those of its key, or was delivered
@@ -28,7 +28,7 @@ type job struct {
 type naiveQueue struct {
 	*log
 	group op.GroupID
-	jobs  []*job // by sequence - 1
+	jobs  []*naiveJob // by sequence - 1
 	next  op.Sequence
 }
 
@@ -41,7 +41,7 @@ func newNaiveQueue(t testing.TB) *naiveQueue {
 }
 
 // before returns the unsettled job that precedes one in its key, or nil.
-func (q *naiveQueue) before(seq op.Sequence) *job {
+func (q *naiveQueue) before(seq op.Sequence) *naiveJob {
 	j := q.jobs[seq-1]
 	for _, other := range slices.Backward(q.jobs[:seq-1]) {
 		if j.key != 0 && other.key == j.key && !other.settled {
@@ -51,7 +51,7 @@ func (q *naiveQueue) before(seq op.Sequence) *job {
 	return nil
 }
 
-func (j *job) isOut() bool { return !j.settled && j.delivery != 0 && j.state == DeliveryOut }
+func (j *naiveJob) isOut() bool { return !j.settled && j.delivery != 0 && j.state == DeliveryOut }
 
 func (q *naiveQueue) mayLease(seq op.Sequence, receive op.ReceiveID) bool {
 	b := q.before(seq)
@@ -170,7 +170,7 @@ func (q *naiveQueue) changes() map[string]func(*rapid.T) {
 		"publish": func(t *rapid.T) {
 			for range 3 {
 				q.publish(1, 0, 1)
-				q.jobs = append(q.jobs, &job{key: op.KeyHash(2 * rapid.IntRange(0, 2).Draw(t, "key"))})
+				q.jobs = append(q.jobs, &naiveJob{key: op.KeyHash(2 * rapid.IntRange(0, 2).Draw(t, "key"))})
 			}
 		},
 		"deal": q.dispatch, "deal2": q.dispatch, "receipt": q.useReceipt, "receipt2": q.useReceipt, "receipt3": q.useReceipt,

@@ -1,9 +1,6 @@
 package machine
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/op"
-)
+import "github.com/mortarmq/mortarmq/node/op"
 
 // failSuspects counts a failed attempt for the deliveries that the op names,
 // which a vanished member held (broker.md, "A member that vanishes"). It skips
@@ -21,7 +18,7 @@ func (m *Machine) failSuspects(g *group, o *op.Op) (dead bool) {
 			continue
 		}
 		e := m.ledger.at(n)
-		if e.ownership != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery && !fault.On("suspects_not_compared") {
+		if e.ownership != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery {
 			continue
 		}
 		dead = m.failVanished(g, n) || dead

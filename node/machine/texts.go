@@ -3,7 +3,6 @@ package machine
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -62,8 +61,6 @@ func (t *nackTexts) set(c *cursor, e *ledgerEntry, text []byte) {
 		n, _ = t.texts.get()
 		t.byEntry[e] = n
 		t.count(c, e.group, 1)
-	} else if fault.On("first_text_kept") {
-		return
 	}
 	kept := t.texts.at(n)
 	kept.size = uint8(copy(kept.bytes[:], text))

@@ -3,7 +3,6 @@ package machine
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -76,9 +75,6 @@ func (m *Machine) holdTrim(o *op.Op, place int) {
 			m.holdGap(o, &c)
 			return
 		}
-		if fault.On("trim_heeds_last_group") {
-			m.trimHeld = 0
-		}
 		m.trimHeld = max(m.trimHeld, o.Sequence-min(o.Sequence, m.ledger.floor(&c)))
 	}
 }
@@ -108,7 +104,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}
 	switch res.Sequence = f.trimmed; {
-	case f.trimmed == p.last && !fault.On("last_segment_kept"):
+	case f.trimmed == p.last:
 		res.Cut = p.last
 	case o.Cut <= f.trimmed:
 		res.Cut = o.Cut

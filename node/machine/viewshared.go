@@ -1,9 +1,6 @@
 package machine
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/op"
-)
+import "github.com/mortarmq/mortarmq/node/op"
 
 // QueueView reads one partition of a shared group. It is valid until the next
 // Apply. All times are log times.
@@ -170,9 +167,6 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 	n.InFlight = uint64(l.inFlight.count)
 	n.Dead = uint64(c.dead.count)
 	n.Delayed = uint64(l.waiting.countFrom(uint64(now) + 1))
-	if fault.On("backoff_counts_as_ready") {
-		n.Delayed = 0
-	}
 	n.Blocked = uint64(c.count) - n.InFlight - n.Dead - uint64(l.waiting.count)
 	if d, ok := q.NextRetry(Delayed{}); ok && d.Due <= now {
 		oldest(d.Sequence)
