@@ -121,11 +121,9 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 		if fault.On("duplicate_has_new_epoch") {
 			_, d.Epoch, _ = ts.view.Applied()
 		}
-		// Sequence 0 means that the PUB was a duplicate by its id, of a record
-		// in another partition. Only then is the id looked up, because it may
-		// have expired and belong to a later message now.
-		if len(m.ID) > 0 && d.Sequence == 0 {
-			if first, ok := ts.view.Stored(ts.messageID(m), ts.broker.LogTime()); ok {
+		if len(m.ID) > 0 {
+			window := machine.StoredView{Partition: part, Sequence: d.Sequence, Epoch: d.Epoch}
+			if first, byID := ts.view.FirstPublish(window, ts.messageID(m), ts.broker.LogTime()); byID {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
 				r.answer().ID = uint16(part)
 			}
