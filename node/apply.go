@@ -1,7 +1,6 @@
 package node
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -15,7 +14,7 @@ type applying struct {
 	entry op.Entry
 	rest  []byte // the ops that are left
 	left  uint32 // their number
-	own   bool   // this node proposed them, and serves since
+	own   bool   // this node proposed them, in the epoch in which it still serves
 }
 
 // applyCommitted applies what is committed, as much as this turn may. The next
@@ -34,7 +33,8 @@ func (n *Node) applyCommitted() {
 	}
 }
 
-// finishEntry applies what is left of the entry under way, whatever it takes.
+// finishEntry applies what is left of the entry under way, without a work
+// budget.
 func (n *Node) finishEntry() {
 	n.unbounded = true
 	if n.applying.left > 0 {
@@ -45,27 +45,22 @@ func (n *Node) finishEntry() {
 
 // apply applies every op of an entry.
 func (n *Node) apply(e *op.Entry) {
-	if n.beginEntry(e) {
-		n.applyOps()
-	}
+	n.beginEntry(e)
+	n.applyOps()
 }
 
 // beginEntry begins to apply a committed entry (invariant 2). Ops of this
 // node's own epoch have a ref, which gets the result.
-func (n *Node) beginEntry(e *op.Entry) bool {
+func (n *Node) beginEntry(e *op.Entry) {
 	h := &e.Header
-	if h.Number <= n.appliedHeader.Number && fault.On("apply_before_commit") {
-		return false
-	}
 	if h.Number != n.appliedHeader.Number+1 {
 		panic("node: invariant 2: entries are not applied in order")
 	}
 	n.applying = applying{entry: *e, rest: e.Body, left: h.Ops, own: h.Epoch == n.epoch}
-	return true
 }
 
-// appliesAtOnce reports whether ops are applied without a budget, as those are
-// that recovery found.
+// appliesAtOnce reports whether ops are applied without a work budget, as they
+// are during recovery.
 func (n *Node) appliesAtOnce() bool {
 	if n.unbounded || n.phase < host.Following {
 		return true
@@ -111,9 +106,6 @@ func (n *Node) applyOps() bool {
 
 		encoded := a.rest[:len(a.rest)-len(rest)]
 		a.rest = rest
-		if n.phase == host.Recovering && n.op.Kind == op.KindAck && fault.On("ledger_not_replayed") {
-			continue
-		}
 		n.work.Step(work.Apply, n.op.Kind.String())
 		n.work.Visit(1)
 		n.machine.Apply(h, &n.op, &n.result)
@@ -156,8 +148,8 @@ func (n *Node) reportResult(h *op.Header) {
 	}
 }
 
-// reportOutcome tells the proposer of n.op, the oldest one that waits, what
-// became of it.
+// reportOutcome passes the result of n.op to its proposer. Ops are applied in
+// the order of proposal, so that is the oldest ref (invariant 3).
 func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	if n.refs.Empty() {
 		panic("node: invariant 3: an op was applied that was not proposed")
@@ -173,31 +165,31 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	}
 }
 
-// logQuarantine logs that a dead letter died again: it has no twin to go to, so
-// only an operator can look after it.
+// logQuarantine logs that a dead letter has failed again. There is no further
+// dead-letter topic for it, so only an operator can deal with it.
 func (n *Node) logQuarantine() {
 	g, _ := n.view.Group(n.op.Group)
 	t, _ := n.view.Topic(n.op.Topic)
-	n.logf(LevelWarn, "DLQ_PATH_OVERFLOW: dead letter %d of %s partition %d failed again in group %s: it is settled, and stays in quarantine for an operator to inspect", n.op.Sequence, t.Name, n.op.Partition, g.Name)
+	n.logf(LevelWarn, "DLQ_PATH_OVERFLOW: dead letter %d of %s partition %d failed again in group %s: "+
+		"it is settled, and stays in quarantine for an operator to inspect",
+		n.op.Sequence, t.Name, n.op.Partition, g.Name)
 }
 
-// storeResult passes to the store what the op that was applied last has
-// changed: a record for a segment, an op for the metadata log. The store writes
-// both behind the journal. Encoded is the op as the entry has it.
+// storeResult passes the effects of the op that was applied last to the store:
+// a record for a segment, or an op for the metadata log. The journal has made
+// them durable already, so the store writes both in the background. encoded is
+// the op as the entry has it.
 func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	if a := &n.result.Append; a.Present {
 		flags, settings := uint16(0), n.view.Settings()
 		if n.op.Flags&op.FlagKey != 0 {
 			flags = format.RecordFlagKey
 		}
-		if fault.On("segment_size_of_each_node") {
-			settings = n.config.Settings
-		}
 		envelope := n.op.Envelope
 		if format.RecordKind(a.Kind) != format.RecordDeadLetter && n.op.Cause != op.CauseFailedGroup {
 			envelope = nil // a redriven message comes back as it was published
 		}
-		if a.Generation != 0 && !fault.On("files_without_generation") {
+		if a.Generation != 0 {
 			n.store.SetGeneration(a.Topic, a.Generation)
 		}
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
@@ -233,8 +225,9 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 	}
 }
 
-// dropStoredTopic drops the partitions of a topic that was deleted, and of its
-// twin, in the store. Those of a new topic are made with their first record.
+// dropStoredTopic drops the partitions of a deleted topic, and of its
+// dead-letter topic, from the store. Those of a new topic are created with
+// their first record.
 func (n *Node) dropStoredTopic() {
 	if n.op.Kind == op.KindTopicDelete && n.result.Created == machine.CreatedDeleted {
 		id := n.result.TopicID

@@ -14,8 +14,9 @@ var noRef session.Ref
 // broker is the node as session.Broker.
 type broker struct{ n *Node }
 
-// Propose puts o into the log, or returns why not. What depends on this node
-// alone is decided here and never in Apply (architecture.md, "One idea").
+// Propose puts o into the log, or returns why not. Refusals that depend on this
+// node alone, such as a full disk, are decided here. Apply must give the same
+// result on every node (architecture.md, "One idea").
 func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	n := b.n
 	if code := b.Refusing(); code != wire.CodeOK {
@@ -53,14 +54,15 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	case op.KindDeliver:
 		n.meters.observeDeliver(n, o)
 	case op.KindDeal:
-		n.meters.observeDeal(n, o)
+		n.meters.observeDispatch(n, o)
 	default:
 	}
 	return wire.CodeOK
 }
 
 // checkDamage returns CodeOK if the partition that o appends to can take a
-// record. A dead letter goes to the twin, a redriven one to its destination.
+// record. A dead letter goes to the dead-letter topic, and a redriven one to
+// its destination.
 func (b broker) checkDamage(o *op.Op) wire.Code {
 	n := b.n
 	switch {

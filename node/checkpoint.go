@@ -1,7 +1,6 @@
 package node
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/store"
@@ -12,10 +11,17 @@ import (
 // spends on encoding one.
 const pieceBytesMax = 256 << 10
 
-// checkpointing is the progress of a checkpoint. It begins between two entries
-// and holds the state as of then, while further entries are applied. Its pieces
-// are encoded as fast as the disk writes them. It is done when the superblock
-// that names it is durable.
+// checkpointing is the progress of a checkpoint: a copy of the machine's state
+// on disk, from which a start recovers without the older journal entries.
+//
+// It begins between two entries, and records the state as of that moment,
+// although further entries are applied meanwhile. The machine encodes it in
+// pieces, as fast as the disk writes them: first the partitions (PieceLog),
+// then the groups (PieceCursor). It takes effect when the superblock that names
+// it is durable.
+//
+// Topics and their settings are not in it. They have a log of their own, which
+// a snapshot compacts in the same way.
 type checkpointing struct {
 	phase    checkpointPhase
 	kind     store.PieceKind // of the next piece
@@ -62,17 +68,19 @@ func (c *checkpointing) advanceSnapshot(n *Node) (more bool) {
 	return !done
 }
 
-// advance encodes at most one piece of each kind, so that no turn
-// takes long. It reports whether it can go on at once, though no disk request
-// completes.
+// advance begins a checkpoint if one is due, and encodes at most one piece of
+// each kind, so that no turn takes long. It reports whether it needs another
+// turn at once, because no disk completion will cause one.
 func (c *checkpointing) advance(n *Node) (more bool) {
 	if n.phase < host.Following || n.phase == host.Ended {
 		return false
 	}
+	// Topics whose files an earlier release has removed: see deleteDoomed.
 	if n.store.Doomed() != "" && n.applying.left == 0 {
 		n.store.EndDoom(n.appliedHeader.Number, n.isDeleted)
 	}
-	if c.phase == checkpointNone && n.applying.left == 0 && n.store.CheckpointDue(n.appliedHeader.Number) && !n.repairs.Frozen() {
+	betweenEntries := n.applying.left == 0
+	if c.phase == checkpointNone && betweenEntries && n.store.CheckpointDue(n.appliedHeader.Number) && !n.repairs.Frozen() {
 		h := &n.appliedHeader
 		n.work.Step(work.Inputs, stepCheckpoint)
 		n.machine.BeginCheckpoint()
@@ -84,7 +92,7 @@ func (c *checkpointing) advance(n *Node) (more bool) {
 	for c.phase == checkpointPieces {
 		room := min(n.store.CheckpointRoom(), pieceBytesMax)
 		if room <= 0 {
-			return false
+			return false // the store's buffer is full until a write completes
 		}
 		piece, done := n.machine.NextCheckpointPiece(machinePiece(c.kind), c.scratch[:0], room)
 		c.scratch = piece[:0]
@@ -92,8 +100,9 @@ func (c *checkpointing) advance(n *Node) (more bool) {
 			n.store.CheckpointPiece(c.kind, piece)
 		}
 		if !done {
-			// A small piece only waits in the store's buffer, and wakes nobody.
-			return len(piece) == 0 || !n.store.CheckpointWrites() && !fault.On("small_piece_wakes_nobody")
+			// A small piece stays in the store's buffer, so no completion
+			// follows it.
+			return len(piece) == 0 || !n.store.CheckpointWrites()
 		}
 		if c.kind == store.PieceLog {
 			c.kind = store.PieceCursor

@@ -35,7 +35,7 @@ type Config struct {
 	Peers  []Peer
 	Secret []byte
 	// LeaderPriority has the ids of peers in the order in which they should
-	// lead. The first one is the least patient with a leader that is silent.
+	// lead. The first one campaigns soonest when the leader falls silent.
 	LeaderPriority []uint16
 	Random         [32]byte
 	Timeouts       Timeouts

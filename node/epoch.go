@@ -18,8 +18,8 @@ func (n *Node) startReplica(promised op.Epoch, learner bool) {
 	n.applyCommitted()
 }
 
-// followRole notices that this node has ceased to lead, or follows another
-// node.
+// followRole reacts to a change of the replica's role: this node has stopped
+// leading, or follows another node.
 func (n *Node) followRole() {
 	if n.epoch != 0 && (!n.replica.Leads() || n.replica.Epoch() != n.epoch) {
 		n.endEpoch()
@@ -39,8 +39,9 @@ func (n *Node) beginEpoch() {
 	n.sessions.OnEpoch(n.now, n.epoch, true)
 }
 
-// endEpoch ends the epoch in which this node served. Nobody is told anymore
-// what becomes of its ops: those in entries may be committed or not.
+// endEpoch ends the epoch in which this node served. Its pending ops fail with
+// an unknown outcome: those in entries may still be committed by the next
+// leader.
 func (n *Node) endEpoch() {
 	epoch := n.epoch
 	n.epoch = 0
@@ -55,8 +56,8 @@ func (n *Node) endEpoch() {
 	n.sessions.OnEpoch(n.now, epoch, false)
 }
 
-// failPending tells the proposers of all ops that are not applied that nobody
-// knows what becomes of them.
+// failPending fails all proposals that are not applied. A sealed op may still
+// be committed (QUORUM_LOST). An unsealed one never will (STALE_LEADER_EPOCH).
 func (n *Node) failPending(epoch op.Epoch) {
 	h := op.Header{Epoch: epoch, LogTime: n.replica.LogTime(n.now.Mono)}
 	n.replica.EachPending(epoch, &n.op, func(sealed bool) {
@@ -71,8 +72,8 @@ func (n *Node) failPending(epoch op.Epoch) {
 	})
 }
 
-// forgetPending answers what waits for a commit with QUORUM_LOST. The ops stay
-// in the log, and their results are nobody's.
+// forgetPending answers every request that waits for a commit with QUORUM_LOST.
+// The ops stay in the log, and their results will be dropped.
 func (n *Node) forgetPending() {
 	pending := n.refs.Len()
 	h := op.Header{Epoch: n.epoch, LogTime: n.replica.LogTime(n.now.Mono)}

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -45,11 +44,7 @@ func newReplica(n *Node) *replica.Replica {
 // abandon begins the next incarnation. Package repair starts its store, when
 // the files of the last one are closed.
 func (n *Node) abandon() {
-	next := newIncarnation(n, host.Recovering)
-	if fault.On("checkpoint_outlives_store") {
-		next.checkpoint = n.checkpoint
-	}
-	n.incarnation = next
+	n.incarnation = newIncarnation(n, host.Recovering)
 	n.machine.Reset()
 }
 

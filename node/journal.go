@@ -1,10 +1,6 @@
 package node
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/internal/host"
-	"github.com/mortarmq/mortarmq/node/op"
-)
+import "github.com/mortarmq/mortarmq/node/op"
 
 // journal is the store as replica.Log.
 type journal struct{ n *Node }
@@ -18,10 +14,8 @@ func (j journal) write(b *op.Builder) {
 	last := b.Entry(b.Entries() - 1)
 	j.n.downtime.measure(j.n, &last.Header)
 	j.n.store.Append(b)
-	if j.n.phase == host.Serving && fault.On("apply_before_commit") {
-		j.n.planted.early = b
-	}
 }
+
 func (j journal) Truncate(last op.Number, hash op.Hash)   { j.n.store.Truncate(last, hash) }
 func (j journal) SetVote(promised op.Epoch, learner bool) { j.n.store.SetVote(promised, learner) }
 func (j journal) ReadJournal(number op.Number, max int)   { j.n.store.ReadJournal(number, max) }

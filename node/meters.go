@@ -76,9 +76,9 @@ func (m *meters) observeDeliver(n *Node, o *op.Op) {
 	m.observeLatency(n, g.Topic, o.Partition, end-1, count/2)
 }
 
-// observeDeal measures the first deliveries of a round, as observeDeliver does.
-// Its MSGs leave one sync later, which is not counted.
-func (m *meters) observeDeal(n *Node, o *op.Op) {
+// observeDispatch measures the first deliveries of a dispatch batch, as
+// observeDeliver does. Its MSGs leave one sync later, which is not counted.
+func (m *meters) observeDispatch(n *Node, o *op.Op) {
 	g, ok := n.view.Group(o.Group)
 	if !ok || g.Topic.IsTwin() {
 		return

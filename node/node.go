@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/inspect"
@@ -61,7 +60,6 @@ type Node struct {
 	stalls      stalls
 	producerLog producerLog
 	meters      meters
-	planted     planted
 }
 
 // New returns a node that has done nothing yet. An error names the option that
@@ -108,11 +106,8 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	n.out = out
 	n.work.BeginTurn()
 	ready := n.Ready()
-	if fault.Enabled {
-		n.planted.applyEarly(n)
-	}
 
-	// What the last turn left of an entry comes before anything new.
+	// An entry that the last turn applied only in part comes first.
 	if n.applying.left > 0 {
 		n.applyCommitted()
 	}
@@ -231,10 +226,6 @@ func (n *Node) endTurn() {
 		n.phase = host.Following
 		n.replica.EndEpoch()
 	}
-	if n.planted.dawdles(n) {
-		out.Deadline = n.startedAt.Mono.Add(dawdleTime)
-		return
-	}
 
 	n.replica.Flush(n.now.Mono)
 	n.cluster.SendMessages()
@@ -252,8 +243,9 @@ func (n *Node) endTurn() {
 	more = n.machine.Sweep() || more
 
 	out.Disk = n.store.Take(out.Disk)
-	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline())
-	if n.planted.early != nil || more || n.applying.left > 0 {
+	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline())
+	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline())
+	if more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}
 	if n.drain.active {
@@ -270,9 +262,6 @@ func (n *Node) endTurn() {
 	out.Net = n.cluster.EndTurn(out.Net)
 	n.disk.Submit(n.now.Mono, out.Disk)
 	out.Deadline = min(out.Deadline, repairsDue, n.disk.Deadline(n.now.Mono))
-	if fault.On("effects_next_turn") {
-		n.planted.delayEffects(n)
-	}
 }
 
 // exit ends the node. After a failure it drops the effects of the turn: they

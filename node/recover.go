@@ -1,7 +1,6 @@
 package node
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -75,12 +74,9 @@ func (r *recovery) loadMetadataOp(n *Node, ev *store.Event) {
 	n.machine.ApplyMetadata(&ev.Header, &n.op)
 }
 
-// replay applies an entry that is known to be committed. The replica gets the
-// others: whether they are is for a leader to say.
+// replay applies an entry that is known to be committed. Later ones go to the
+// replica: only a leader can say whether they are committed.
 func (r *recovery) replay(n *Node, e *op.Entry) {
-	if fault.On("uncommitted_replayed") {
-		r.committed = max(r.committed, e.Header.Number)
-	}
 	if e.Header.Number <= r.committed {
 		n.apply(e)
 		r.replayed++
@@ -103,7 +99,7 @@ func (r *recovery) onRecovered(n *Node, ev *store.Event) {
 	if ev.Number == n.appliedHeader.Number {
 		n.replica.SetApplied(replica.Position{Number: ev.Number, Hash: ev.Hash}, &n.appliedHeader)
 	}
-	if n.view.HasRemoved() { // the last life may have ended before its wipe
+	if n.view.HasRemoved() { // the last process may have ended before it wiped the journal
 		n.store.WipeJournal()
 	}
 	r.warnOfPause(n)

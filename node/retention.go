@@ -23,7 +23,8 @@ func (h retentionHost) WarnKept(id op.TopicID) bool {
 	n := h.n
 	if n.space.low {
 		t, _ := n.view.Topic(id)
-		n.logf(LevelWarn, "retention cannot free a segment of %s while it keeps its last messages: if publishes stay refused, add space, or have these removed by age", t.Name)
+		n.logf(LevelWarn, "retention cannot free a segment of %s while it keeps its last messages: "+
+			"if publishes stay refused, add space, or have these removed by age", t.Name)
 	}
 	return n.space.low
 }
@@ -43,7 +44,7 @@ func (h retentionHost) Propose(o *op.Op) bool {
 	return broker(h).Propose(o, noRef) == wire.CodeOK
 }
 
-// Holder tells package inspect what holds retention back in a partition.
+// Holder tells package inspect what blocks retention in a partition.
 func (s source) Holder(t op.TopicID, p op.PartitionID) (op.Sequence, op.GroupID) {
 	h := s.n.retention.Holder(t, p)
 	return h.Sequence, h.Group

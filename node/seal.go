@@ -11,11 +11,11 @@ import (
 // newest messages, which retention keeps, then share none with much else
 // (storage.md, "Retention").
 const (
-	// sealRoomShare: a segment ends when it has one part in so many of the room
-	// for publishes.
+	// A segment is sealed when it reaches 1/sealRoomShare of the room for
+	// publishes.
 	sealRoomShare = 32
-	// No segment ends before it has sealBytesMin, and one part in sealSizeShare
-	// of its usual size.
+	// No segment is sealed below sealBytesMin, or below 1/sealSizeShare of its
+	// usual size.
 	sealBytesMin  = 256 << 10
 	sealSizeShare = 64
 )

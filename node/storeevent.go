@@ -54,7 +54,8 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 		n.repairs.OnRepaired(ev.Topic, ev.Partition)
 	case store.EventJournalStalled:
 		n.noteStall("node.journal", ev.Err)
-		n.stalls.journalWaits(n, "%s: the journal cannot be written, and nothing is acknowledged until it can be: %s (%s)", shortageOf(ev.Err), remedyOf(ev.Err), ev.Path)
+		n.stalls.journalWaits(n, "%s: the journal cannot be written, and nothing is acknowledged until it can be: %s (%s)",
+			shortageOf(ev.Err), remedyOf(ev.Err), ev.Path)
 	case store.EventCheckpointStalled, store.EventSegmentStalled:
 		n.noteStall("node.segment_or_checkpoint", ev.Err)
 		n.stalls.warnOfFile(n, "%s: writing %s is delayed (%s); the journal is not affected", shortageOf(ev.Err), ev.Path, ev.Err.String())
@@ -66,12 +67,14 @@ func (n *Node) onStoreEvent(ev *store.Event) {
 	}
 }
 
-// onJournalUnreadable takes a read for a follower that has met damage.
+// onJournalUnreadable handles damage in a part of the journal that was read for
+// a follower.
 func (n *Node) onJournalUnreadable(ev *store.Event) {
 	// The last checkpoint may be older than the damage. Then it is of no use to
 	// the follower, and this node's next start would need the damaged entry.
 	n.store.WantCheckpoint(n.Applied())
-	n.stalls.warnOfFile(n, "the journal cannot be read from op %d on (%s): a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
+	n.stalls.warnOfFile(n, "the journal cannot be read from op %d on (%s): "+
+		"a follower that needs it gets a checkpoint instead; if this happens again, check the disk", ev.Number, ev.What)
 }
 
 // noteStall notes that something waits for space or for a file descriptor.

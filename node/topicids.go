@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// spareShare: one part in so many of the topic ids is always free before one is
-// given again. So that many other topics are deleted in between.
+// An id is reused only while 1/spareShare of all topic ids are free. So many
+// other topics are deleted before an id comes back.
 const spareShare = 32
 
 // allowReuse lets an op that may make a topic take the id of a deleted one,

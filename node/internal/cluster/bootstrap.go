@@ -108,6 +108,7 @@ const textTwoHistories = "the other two nodes have different histories, and this
 // decide initializes the data directory once the state of both other nodes is
 // known.
 func (b *bootstrap) decide(c *replicated) {
+	// This holds only for three nodes: it compares the two others.
 	ahead, behind := (c.self+1)%replica.NodesMax, (c.self+2)%replica.NodesMax
 	if b.states[ahead] < b.states[behind] {
 		ahead, behind = behind, ahead

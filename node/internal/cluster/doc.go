@@ -8,7 +8,7 @@
 // write that struct:
 //
 //	bootstrap.go   what an empty directory means
-//	quorum.go      whether a majority follows this leader
+//	majority.go    whether a majority follows this leader
 //	handover.go    passes the lead to a follower
 //	fitness.go     the disks of the nodes, and when a leader should hand over
 //	versions.go    the format version that all nodes know

@@ -4,9 +4,9 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 )
@@ -38,7 +38,8 @@ func (f *fitness) onMessage(m *replica.Message) {
 }
 
 // followerHasRoom reports whether a follower that counts can take publishes of
-// so many bytes. If none counts, that is for the quorum to refuse.
+// so many bytes. Of three nodes, one such follower is enough for a commit. If
+// none counts, majority.go refuses the publishes.
 func (f *fitness) followerHasRoom(c *replicated, bytes int64) bool {
 	full := uint16(0)
 	for peerIndex, p := range c.peers {
@@ -72,19 +73,19 @@ func (f *fitness) followerRoom(c *replicated) int64 {
 }
 
 // onlyLeaderFull reports whether this leader has had no room for a while, and
-// the other two nodes could take publishes without it.
+// a majority of the others could take publishes without it.
 func (f *fitness) onlyLeaderFull(c *replicated) bool {
 	if c.node.Phase() != host.Serving || !c.node.LowSpace() {
 		f.roomAt = c.node.Now()
 		return false
 	}
-	fit := 0
+	var fit quorum.Set
 	for peerIndex := range c.peers {
 		if c.counts(peerIndex) && f.room[peerIndex] > 0 {
-			fit++
+			fit = fit.With(peerIndex)
 		}
 	}
-	return fit == 2 && c.node.Now().Sub(f.roomAt) >= fullHandoverAfter
+	return c.voters.Won(fit) && c.node.Now().Sub(f.roomAt) >= fullHandoverAfter
 }
 
 // unfit returns why this leader should hand over, or "". state names that for
@@ -95,9 +96,9 @@ func (f *fitness) unfit(c *replicated) (why, state string) {
 		return "only this node has no room for publishes", "node.full_leader_hands_over"
 	case c.repairs.HasDamage():
 		return "this node has a damaged partition", "node.damaged_leader_hands_over"
-	case c.node.Replica().Outpaced() && !fault.On("slow_leader_stays"):
+	case c.node.Replica().Outpaced():
 		return "this node's disk is much slower than those of both followers", "node.slow_leader_hands_over"
-	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() == replica.NodesMax-1:
+	case c.disk.Info(c.node.Now()).State == inspect.DiskHung && c.node.Replica().Followers() >= c.voters.Majority():
 		// Checkpoints or reads hang. The replica sees only the journal.
 		return "this node's disk hangs", "node.hung_leader_hands_over"
 	}
@@ -143,6 +144,7 @@ func (f *fitness) limitUnwritten(c *replicated) {
 	before := f.overfull
 	f.overfull = unwritten > c.config.UnwrittenBytesMax
 	if f.overfull && !before {
-		c.node.Logf(host.Error, "this node cannot write the records of a damaged partition, and keeps %d bytes of them in memory: it takes no entries until that is repaired (runbook RB-1)", unwritten)
+		c.node.Logf(host.Error, "this node cannot write the records of a damaged partition, and keeps %d bytes of them in memory: "+
+			"it takes no entries until that is repaired (runbook RB-1)", unwritten)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -54,7 +53,7 @@ func (h *handover) advance(c *replicated) {
 	}
 	_, known := c.node.Replica().Leader()
 	switch {
-	case (known || fault.On("handover_ends_early")) && c.node.Replica().Epoch() > h.epoch:
+	case known && c.node.Replica().Epoch() > h.epoch:
 		h.active = false
 	case c.node.Now() >= h.until:
 		h.active = false

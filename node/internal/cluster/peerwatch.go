@@ -159,8 +159,8 @@ func (c *replicated) counts(peerIndex int) bool {
 	return peerIndex != c.self && c.absence(peerIndex) == ""
 }
 
-// syncTime returns how long the last sync took on the majority that commits:
-// this node, and the faster follower.
+// syncTime returns how long the last sync took on the majority that commits. Of
+// three nodes, that is this one and the faster follower.
 func (c *replicated) syncTime() clock.Duration {
 	follower := clock.Duration(-1)
 	for peerIndex := range c.peers {

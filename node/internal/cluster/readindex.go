@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -27,6 +28,8 @@ type readIndex struct {
 	confirmed uint64 // the last round that a majority has answered
 	wanted    bool   // a query waits for a round that has not begun
 	repeatAt  clock.Instant
+
+	answered [replica.NodesMax]uint64 // the last round, for each node
 }
 
 const (
@@ -98,7 +101,7 @@ func (x *readIndex) admit(c *replicated, q *Request, a *inspect.Answer) bool {
 
 // refusal returns why q should not wait for a round, or CodeOK.
 func (x *readIndex) refusal(c *replicated, q *Request) (wire.Code, string) {
-	refusing := c.quorum.refusing
+	refusing := c.majority.refusing
 	// A majority whose disks stand still answers messages all the same.
 	answers := refusing == wire.CodeOK || (refusing == wire.CodeReadOnlyDegraded && knowsRounds(c.node))
 	switch {
@@ -119,6 +122,7 @@ func (x *readIndex) ask(c *replicated) {
 	}
 	x.wanted = false
 	x.asked++
+	x.answered[c.self] = x.asked
 	x.repeatAt = c.node.Now().Add(roundRepeat)
 
 	// Older nodes do not know the messages. A commit proves the same, at the
@@ -127,10 +131,8 @@ func (x *readIndex) ask(c *replicated) {
 		c.node.Propose(host.Barrier(), session.Ref{Kind: host.RefRound, Arg: x.asked})
 		return
 	}
-	for _, p := range c.peers {
-		if p.ID != c.config.Self {
-			c.plane.Send(p.ID, false, roundMessage(kindAskLeads, c.node.Epoch(), x.asked))
-		}
+	for peerIndex := range c.others().All() {
+		c.plane.Send(c.peers[peerIndex].ID, false, roundMessage(kindAskLeads, c.node.Epoch(), x.asked))
 	}
 }
 
@@ -151,8 +153,9 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 		return nil
 	}
 
-	// The promises of a node that does not count are worth nothing: it may have
-	// forgotten a later one. So may one that has restarted, until it follows.
+	// An answer says that the node has promised no later epoch. A learner may
+	// have forgotten one, and so may a restarted node until it follows a
+	// leader. Neither answers, and neither is counted.
 	leader, follows := c.node.Replica().Leader()
 	switch {
 	case data[0] == kindAskLeads:
@@ -162,7 +165,8 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 	case round > x.asked:
 		return replica.ErrMessage
 	case c.counts(peerIndex):
-		x.confirm(round)
+		x.answered[peerIndex] = max(x.answered[peerIndex], round)
+		x.confirm(quorum.Committed(c.voters, x.answered[:]))
 	}
 	return nil
 }

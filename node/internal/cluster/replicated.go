@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/diskwatch"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/peer"
@@ -26,14 +27,15 @@ type replicated struct {
 	repairs *repair.Manager
 	disk    *diskwatch.Watch
 
-	peers []Peer // by id, this node too; with the addresses that they have announced
-	self  int    // this node's peer index
-	plane *peer.Plane
-	open  bool // the node may have links (invariant 2)
-	up    [replica.NodesMax]bool
+	peers  []Peer     // by id, this node too; with the addresses that they have announced
+	self   int        // this node's peer index
+	voters quorum.Set // the peer indexes of all nodes
+	plane  *peer.Plane
+	open   bool // the node may have links (invariant 2)
+	up     [replica.NodesMax]bool
 
 	bootstrap bootstrap
-	quorum    quorum
+	majority  majority
 	handover  handover
 	fitness   fitness
 	versions  versions
@@ -54,6 +56,7 @@ func newReplicated(node Host, config Config, repairs *repair.Manager, disk *disk
 	c := &replicated{node: node, config: config, repairs: repairs, disk: disk, peers: slices.Clone(config.Peers)}
 	slices.SortFunc(c.peers, func(a, b Peer) int { return cmp.Compare(a.ID, b.ID) })
 	c.self = c.indexOf(config.Self)
+	c.voters = quorum.Cluster(len(c.peers))
 
 	plane := peer.Config{Self: config.Self, Secret: config.Secret, Random: config.Random, Version: uint16(config.Settings.Version)}
 	// An announcement needs no format version: it is never stored, and older
@@ -66,6 +69,9 @@ func newReplicated(node Host, config Config, repairs *repair.Manager, disk *disk
 	repairs.Connect(links{c})
 	return c
 }
+
+// others returns all nodes but this one.
+func (c *replicated) others() quorum.Set { return c.voters.Without(c.self) }
 
 // indexOf returns the peer index of a node, or -1.
 func (c *replicated) indexOf(id uint16) int {
@@ -228,7 +234,6 @@ func (c *replicated) onReplicaMessage(peerIndex int, data []byte) error {
 	}
 
 	err := c.node.Replica().Receive(c.node.Now(), m)
-	c.quorum.onMessage(c)
 	c.watches[peerIndex].onMessage(c, m)
 	c.reports.onMessage(c, m)
 	c.fitness.onMessage(m)
@@ -261,7 +266,7 @@ func (c *replicated) Tick() {
 	c.restart.tick(c)
 	c.repairs.Tick()
 	c.fitness.limitUnwritten(c)
-	c.quorum.update(c)
+	c.majority.update(c)
 }
 
 func (c *replicated) SendMessages() {
@@ -295,7 +300,7 @@ func (c *replicated) EndTurn(out []net.Request) []net.Request {
 }
 
 func (c *replicated) Deadline() clock.Instant {
-	at := c.quorum.deadline(c)
+	at := c.majority.deadline(c)
 	if !c.open {
 		return at
 	}
@@ -306,7 +311,7 @@ func (c *replicated) Refusing() wire.Code {
 	if c.handover.active {
 		return wire.CodeMetadataReadOnly
 	}
-	return c.quorum.refusing
+	return c.majority.refusing
 }
 
 func (c *replicated) ShowLeader() {

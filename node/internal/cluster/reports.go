@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/quorum"
 	"github.com/mortarmq/mortarmq/node/replica"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -113,25 +114,26 @@ func (r *reports) tick(c *replicated) {
 }
 
 // unclean reports whether the connected nodes form a majority only if those
-// without data are counted. Its numbers hold for three nodes.
+// without data are counted.
 func (r *reports) unclean(c *replicated) bool {
 	if c.bootstrap.clusterIsNew(c.node.Replica()) {
 		return false // the others look like learners until their directories are made
 	}
-	nodes, voters := 1, 0
+	connected := quorum.Only(c.self)
+	var withData quorum.Set
 	if c.node.Replica().Votes() {
-		voters++
+		withData = connected
 	}
 	for peerIndex, up := range c.up {
 		if !up {
 			continue
 		}
-		nodes++
+		connected = connected.With(peerIndex)
 		if !r.learner[peerIndex] {
-			voters++
+			withData = withData.With(peerIndex)
 		}
 	}
-	return nodes >= 2 && voters < 2
+	return c.voters.Won(connected) && !c.voters.Won(withData)
 }
 
 func (r *reports) whyLeaderless(c *replicated) string {

@@ -70,8 +70,8 @@ func (c *replicated) Describe(info *inspect.BrokerInfo) {
 		info.Degraded = c.reports.leaderlessReason(c) + c.awaited() + c.refusals()
 	case c.node.Replica().Leads() && (!info.Serving || c.handover.active):
 		info.Degraded = textLeaderChanges
-	case c.quorum.refusing != wire.CodeOK:
-		info.Degraded = c.quorum.refusing.String() + ": changes are refused until a majority of the nodes answers"
+	case c.majority.refusing != wire.CodeOK:
+		info.Degraded = c.majority.refusing.String() + ": changes are refused until a majority of the nodes answers"
 	default:
 		info.Quorum = inspect.QuorumHealthy
 		for peerIndex := range info.Peers {

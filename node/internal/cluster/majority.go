@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -15,35 +14,36 @@ const (
 	stuckAfterMin = 5 * clock.Second
 )
 
-// quorum is whether a majority follows this leader.
-type quorum struct {
-	refusing  wire.Code     // why changes are refused, or CodeOK
-	withPeer  clock.Instant // when a follower was connected last
-	committed op.Number
-	movedAt   clock.Instant    // when commit moved last, or nothing waited for it
-	heardWall clock.WallMillis // only for a planted bug
+// majority watches whether a majority still follows this leader, and makes the
+// leader refuse changes while none does. That is only for quick and clear
+// errors: safety rests on the commit rule alone.
+type majority struct {
+	refusing    wire.Code     // why changes are refused, or CodeOK
+	connectedAt clock.Instant // when a majority was connected last
+	committed   op.Number
+	movedAt     clock.Instant // when commit moved last, or nothing waited for it
 }
 
 // update decides whether changes are refused. When that begins, the
 // requests that wait for a commit are answered: nobody knows whether their ops
 // will be committed.
-func (q *quorum) update(c *replicated) {
+func (m *majority) update(c *replicated) {
 	now := c.node.Now()
 	if c.node.Phase() != host.Serving {
-		*q = quorum{withPeer: now, movedAt: now, heardWall: c.node.Wall()}
+		*m = majority{connectedAt: now, movedAt: now}
 		return
 	}
-	if c.node.Replica().Followers() > 0 {
-		q.withPeer = now
+	if c.majorityConnected() {
+		m.connectedAt = now
 	}
-	if commit := c.node.Replica().Commit(); commit > q.committed || c.node.Pending() == 0 {
-		q.committed = commit
-		q.movedAt = now
+	if commit := c.node.Replica().Commit(); commit > m.committed || c.node.Pending() == 0 {
+		m.committed = commit
+		m.movedAt = now
 	}
-	q.movedAt = max(q.movedAt, q.sentForCommit(c))
+	m.movedAt = max(m.movedAt, m.sentForCommit(c))
 
-	code := q.verdict(c)
-	if code == q.refusing {
+	code := m.verdict(c)
+	if code == m.refusing {
 		return
 	}
 	// The rest of a committed entry gets its results first. The next turn
@@ -51,8 +51,8 @@ func (q *quorum) update(c *replicated) {
 	if c.node.Applying() {
 		return
 	}
-	before := q.refusing
-	q.refusing = code
+	before := m.refusing
+	m.refusing = code
 	switch {
 	case code == wire.CodeOK:
 		c.node.Logf(host.Info, "%s: changes are accepted again", wire.CodeQuorumRecovered)
@@ -64,40 +64,37 @@ func (q *quorum) update(c *replicated) {
 }
 
 // verdict returns why changes should be refused now, or CodeOK.
-func (q *quorum) verdict(c *replicated) wire.Code {
+func (m *majority) verdict(c *replicated) wire.Code {
 	now, r := c.node.Now(), c.node.Replica()
-	quorate := r.Quorate(now)
-	if fault.On("leader_lease_on_wall_clock") {
-		quorate = int64(c.node.Wall())-int64(q.heardWall) <= r.Lease().Millis()
-	}
 	switch {
-	case !quorate, fault.On("quorum_stays_lost") && q.refusing != wire.CodeOK:
+	case !r.Quorate(now):
 		return wire.CodeLeaseExpired
-	case now.Sub(q.withPeer) >= aloneAfter:
+	case now.Sub(m.connectedAt) >= aloneAfter:
 		return wire.CodeInSyncReplicasNotEnough
-	case now.Sub(q.movedAt) >= q.stuckAfter(c):
+	case now.Sub(m.movedAt) >= m.stuckAfter(c):
 		return wire.CodeReadOnlyDegraded
-	case q.refusing == wire.CodeReadOnlyDegraded && r.Commit() < r.Last():
+	case m.refusing == wire.CodeReadOnlyDegraded && r.Commit() < r.Last():
 		// A commit that was stuck has to reach the end of the log first.
 		return wire.CodeReadOnlyDegraded
 	}
 	return wire.CodeOK
 }
 
-// onMessage is called for each message that the replica has received.
-func (q *quorum) onMessage(c *replicated) {
-	if fault.On("leader_lease_on_wall_clock") {
-		q.heardWall = c.node.Wall()
-	}
+// majorityConnected reports whether this leader and the followers that count
+// are a majority.
+func (c *replicated) majorityConnected() bool {
+	return 1+c.node.Replica().Followers() >= c.voters.Majority()
 }
 
 // stuckAfter returns how long commit may stand still. Slow disks get their
 // time: otherwise every publish would be refused just before it is committed.
-func (q *quorum) stuckAfter(c *replicated) clock.Duration { return max(stuckAfterMin, c.allowSyncs()) }
+func (m *majority) stuckAfter(c *replicated) clock.Duration {
+	return max(stuckAfterMin, c.allowSyncs())
+}
 
 // sentForCommit returns when a follower last took bytes of the entries that
 // commit waits for, or 0. A long entry on a narrow link is not stuck.
-func (q *quorum) sentForCommit(c *replicated) (at clock.Instant) {
+func (m *majority) sentForCommit(c *replicated) (at clock.Instant) {
 	commit := c.node.Replica().Commit()
 	for peerIndex, p := range c.peers {
 		movedAt, sending := c.plane.Sending(p.ID)
@@ -110,16 +107,16 @@ func (q *quorum) sentForCommit(c *replicated) (at clock.Instant) {
 
 // deadline returns when update may decide otherwise though nothing
 // happened.
-func (q *quorum) deadline(c *replicated) clock.Instant {
+func (m *majority) deadline(c *replicated) clock.Instant {
 	if c.node.Phase() != host.Serving {
 		return clock.Never
 	}
 	at := clock.Never
-	if c.node.Pending() > 0 && q.refusing == wire.CodeOK {
-		at = q.movedAt.Add(q.stuckAfter(c))
+	if c.node.Pending() > 0 && m.refusing == wire.CodeOK {
+		at = m.movedAt.Add(m.stuckAfter(c))
 	}
-	if c.node.Replica().Followers() == 0 && q.refusing == wire.CodeOK {
-		at = min(at, q.withPeer.Add(aloneAfter))
+	if !c.majorityConnected() && m.refusing == wire.CodeOK {
+		at = min(at, m.connectedAt.Add(aloneAfter))
 	}
 	return at
 }
