@@ -8,9 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// The kinds of answers that are no ERR. The comments name what the fields ID,
-// A, B and C of the answer stand for. In a MESSAGE_EXCEEDS_CREDIT, A is the
-// bytes of credit that are needed.
+// The kinds of answers other than ERR. The comments say what the answer's
+// fields ID, A, B and C hold. In a MESSAGE_EXCEEDS_CREDIT, A is the credit that
+// the message needs, in bytes.
 const (
 	answerOK      = conn.KindOwner + iota // an OK without a result
 	answerConnect                         // what the client flags ask for
@@ -24,14 +24,15 @@ const (
 const (
 	flagWantPartition uint8 = 1 << iota // the PUB asks for its partition
 	flagDeduplicated                    // the PUB was a repeat
-	flagShareCredit                     // the SUB asks for that
-	flagSettings                        // the SUB asks for them
-	flagOrdered                         // the SUB asks for that
-	flagFinish                          // the SUB asks for that
-	flagResumable                       // the SUB asks for that, and gets it
+	flagShareCredit                     // the SUB has SHARE_CREDIT
+	flagSettings                        // the SUB asks for the group's settings
+	flagOrdered                         // the SUB has ORDERED
+	flagFinish                          // the SUB has FINISH
+	flagResumable                       // the SUB has RESUME, and the log's format allows it
 )
 
-// answer is an answer in a connection's ring, with the meaning of its result.
+// answer is a slot in a connection's ring. Its methods give meaning to the
+// result fields.
 type answer conn.Answer
 
 // setDeclared makes the answer that names a topic.
@@ -72,8 +73,8 @@ func (a *answer) setCredit(m *member) {
 	a.C = m.creditEpoch
 }
 
-// WriteAnswers writes the answers whose turn it is. Some of them close the
-// connection.
+// WriteAnswers writes the decided answers at the head of the ring. Some of them
+// close the connection.
 func (c *clientConn) WriteAnswers() {
 	for {
 		a := (*answer)(c.NextAnswer())
@@ -148,16 +149,15 @@ func appendPublished(b []byte, a *answer, quorum bool) []byte {
 	return m.AppendOK(b)
 }
 
-// appendCredit appends CREDIT's OK. The MSGs that were sent since the CREDIT
-// was executed are taken off the balance: the client has them before this
-// answer.
+// appendCredit appends CREDIT's OK. MSGs sent since the CREDIT was executed are
+// subtracted from the balance, because the client gets them before this answer.
 func (c *clientConn) appendCredit(b []byte, a *answer) []byte {
 	r := wire.CreditResult{CreditEpoch: a.C}
 	if m := c.member(a.ID); m != nil {
 		r.GrantedCount = uint16(a.A - min(a.A, m.sent.count))
 		r.GrantedBytes = uint32(a.B - min(a.B, m.sent.bytes))
-		r.OutstandingCount = uint16(min(m.out.count, math.MaxUint16))
-		r.OutstandingBytes = uint32(min(m.out.bytes, math.MaxUint32))
+		r.OutstandingCount = uint16(min(m.inFlight.count, math.MaxUint16))
+		r.OutstandingBytes = uint32(min(m.inFlight.bytes, math.MaxUint32))
 	}
 	return r.AppendOK(b)
 }

@@ -8,8 +8,9 @@ import (
 )
 
 // OnApplied is called with the outcome of an op of this leader epoch; res.Code
-// says whether it took effect. ref is what it was proposed with. An op whose
-// fate is unknown (QUORUM_LOST) may be reported so first and applied later.
+// says whether it took effect. ref is what it was proposed with. An op may be
+// reported twice: first with QUORUM_LOST, which means that its outcome is
+// unknown, and again if it is applied after all.
 func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *machine.Result, ref Ref) {
 	s.begin(now)
 	s.leaseClock.recordOutcome()
@@ -31,7 +32,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	case op.KindLeave:
 		s.members.onLeft(o, res)
 	case op.KindDeliver:
-		if res.Code != wire.CodeOK { // the partition has another owner since
+		if res.Code != wire.CodeOK { // the partition has changed owners meanwhile
 			s.stats.DeliverRefused++
 		}
 	case op.KindDefer:
@@ -51,7 +52,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	case op.KindConfigure:
 		s.conns.audits.onOutcome(ref, "create", o, res)
 		if res.Code == wire.CodeOK && o.Changes().Len() > 0 {
-			s.groups.onSet(&op.Op{Topic: res.TopicID})
+			s.groups.onSet(res.TopicID, 0)
 		}
 	case op.KindShare:
 		if r, ok := s.conns.waiting(ref); ok {
@@ -67,11 +68,11 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		if o.Topic == 0 {
 			break // the barrier of a backup
 		}
-		s.topics.forgetting = max(0, s.topics.forgetting-1) // an op whose fate is unknown is reported twice
+		s.topics.forgetting = max(0, s.topics.forgetting-1) // after QUORUM_LOST an op is reported again
 	case op.KindRevoked:
 		s.groups.onRevoked(o, res)
 	case op.KindSet:
-		s.groups.onSet(o)
+		s.groups.onSet(o.Topic, o.Group)
 	case op.KindAssign:
 		s.groups.onAssigned(o, res)
 	default:
@@ -79,7 +80,7 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 	s.shared.OnOutcome(o, res)
 	switch {
 	case res.GroupChanged == 0:
-	case o.Kind == op.KindRevoked: // of one partition alone
+	case o.Kind == op.KindRevoked: // only one partition has changed
 		s.groups.syncOne(o.Group, o.Partition)
 	default:
 		s.groups.sync(res.GroupChanged)
@@ -95,7 +96,7 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	if o.User != 0 || res.Code == wire.CodeQuotaExceeded {
 		s.topics.onWindowOutcome(o, res)
 	}
-	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // another outcome follows that one
+	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // after QUORUM_LOST another outcome follows
 		s.topics.idsProposed = max(0, s.topics.idsProposed-1)
 	}
 	if o.DelayMillis > 0 {
@@ -120,10 +121,11 @@ func (r request) answerPublished(res *machine.Result) {
 	r.decided()
 }
 
-// answerApplied answers another request with the outcome of its op. onJoined
+// answerApplied answers any other request with the outcome of its op. onJoined
 // has answered SUB.
 func (r request) answerApplied(o *op.Op, res *machine.Result) {
-	if o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic { // see refuseUnknown
+	if isLeaderCheck(o, res) {
+		// refuseUnknownAs has left the refusal in the answer.
 		r.refuse(r.answer().Code, r.answer().Text)
 		return
 	}
@@ -133,7 +135,7 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	}
 	switch a := r.answer(); o.Kind {
 	case op.KindTopicCreate, op.KindConfigure:
-		r.c.learn(res.TopicID) // which may move a
+		r.c.learn(res.TopicID) // this may grow the ring, which makes a stale
 		r.answer().setDeclared(res.TopicID, res.Partitions, wire.DeclareOutcome(res.Created))
 	case op.KindTopicDelete:
 		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))

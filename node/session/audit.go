@@ -11,11 +11,12 @@ import (
 // AUTH_FAILED it says from where a wrong token came.
 type Audit struct {
 	User, From, Action string
-	Result             wire.Code // CodeOK, or one whose outcome is unknown
+	Result             wire.Code // CodeOK, or a code that leaves the outcome unknown
 }
 
 // audits remembers who proposed an op, because the connection may have ended
-// when the op is applied. Each proposed op has an outcome, which ends that.
+// when the op is applied. Every proposed op gets an outcome, which removes its
+// entry.
 type audits struct {
 	proposed map[Ref]Audit
 	done     []Audit // in this turn

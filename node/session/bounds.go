@@ -29,9 +29,10 @@ func (s *Sessions) Bounds() error {
 	return s.checkGroupBytes()
 }
 
-// checkGroupBytes checks what all groups take. Members of groups that exist may
-// double GroupsMaxBytes. What is unsettled then takes as much again when it is
-// loaded for them, and each partition may go on with one message.
+// checkGroupBytes checks the memory of all groups. Members of existing groups
+// may raise it to twice GroupsMaxBytes. Loading their unsettled messages may
+// add GroupsMaxBytes once more, and each partition may always deliver one
+// message.
 func (e *env) checkGroupBytes() error {
 	const partitionMax = 640
 	partitions := uint64(e.quota.groups.partitions.inUse() + e.view.Groups())

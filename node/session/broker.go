@@ -47,7 +47,7 @@ type Broker interface {
 	// METADATA_READ_ONLY, or that of a degraded quorum.
 	Propose(o *op.Op, ref Ref) wire.Code
 	// Refusing returns why changes, ACKs among them, are refused at present, or
-	// CodeOK. While they are refused, leases and member timers stand still.
+	// CodeOK. While they are refused, leases and member timers pause.
 	Refusing() wire.Code
 	// Pending returns how many proposed ops have no outcome yet.
 	Pending() int
@@ -57,9 +57,9 @@ type Broker interface {
 	// records.
 	Damaged(topic op.TopicID, part op.PartitionID) bool
 	// Unreadable returns the text of an INTERNAL whose cause is a damaged
-	// partition. It has the diagnostic id under which the log names the place.
-	// seq is the record that cannot be read; 0 means that no record can be
-	// written.
+	// partition. It has the diagnostic id under which the log names the damaged
+	// spot. seq is the record that cannot be read; 0 means that no record can
+	// be written.
 	Unreadable(topic op.TopicID, part op.PartitionID, seq op.Sequence) string
 	// LogTime returns the log time that an op would have if it were proposed
 	// now.

@@ -51,7 +51,7 @@ func check(w *world) error {
 		}
 	}
 	ds := &s.deliveries
-	for _, gp := range ds.changeover.ended {
+	for _, gp := range ds.reassignment.ended {
 		partitions++
 		messages += int(gp.unsettled)
 		if gp.group != nil || gp.owner != nil {
@@ -111,7 +111,7 @@ func checkMember(s *Sessions, m *member) error {
 		for _, i := range gp.leased.all(&s.deliveries.messages) {
 			msg := s.deliveries.messages.at(i)
 			out.add(msg.size)
-			if msg.flags&msgSettling == 0 && !gp.givenBack {
+			if msg.flags&msgSettling == 0 && !gp.revokeConfirmed {
 				of.add(msg.size)
 			}
 		}
@@ -123,8 +123,8 @@ func checkMember(s *Sessions, m *member) error {
 			holding++
 		}
 	}
-	if out != m.out || held != m.unacked || holding != m.holding {
-		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted", out, held, holding, m.out, m.unacked, m.holding)
+	if out != m.inFlight || held != m.unacked || holding != m.unackedPartitions {
+		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted", out, held, holding, m.inFlight, m.unacked, m.unackedPartitions)
 	}
 	return nil
 }

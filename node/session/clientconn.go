@@ -11,14 +11,14 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// clientConn is a connection with what its requests have made of it: a user,
-// subscriptions and waiting PULLs. It is the conn.Owner of its Conn, and a
-// shared.Client.
+// clientConn is a connection and the state that its requests have built: a
+// user, subscriptions and waiting PULLs. It is the conn.Owner of its Conn, and
+// a shared.Client.
 //
 // Invariant 1: subs is in rising order of subID.
 //
-// The small fields stand together: with at most 512 bytes, a chunk of the slab
-// wastes no part of a page.
+// The small fields are adjacent, to keep the struct within 512 bytes. Then a
+// chunk of the slab fills whole pages.
 type clientConn struct {
 	conn.Conn
 	conns *connections
@@ -27,14 +27,14 @@ type clientConn struct {
 	user      *connUser             // nil before CONNECT, and without users
 	publishes container.TokenBucket // of publish_rate_limit
 
-	known        *knownIDs // nil until it gets an id that was given again
+	known        *knownIDs // nil until the client is told a topic id
 	subs         []*member
 	pulls        *pullQueue
 	receiver     *shared.Receiver // nil until its first receive
 	lastNoticeID uint64           // notice ids count from 1
 
 	gen        uint32 // counts the connections that had this slot
-	epochs     uint32 // connections.epochs, unless subs and pulls are of an epoch that is over
+	epochs     uint32 // lags behind connections.epochs while subs and pulls belong to an ended epoch
 	leaderLost uint32 // leadership.lost when the connection was opened
 	flags      uint16 // client_flags of CONNECT: what the client understands
 	lastSubID  uint16 // subscription ids count from 1
@@ -57,8 +57,8 @@ func (c *clientConn) asksFor(flag uint16) bool { return c.flags&flag != 0 }
 // push makes a frame a request.
 func (c *clientConn) push(f wire.Frame) request { return request{c, c.Push(f)} }
 
-// Update applies the end of an epoch, new users and the stop, if the connection
-// has missed them so far.
+// Update applies what the connection has missed so far: the end of an epoch,
+// new users, or the stop of the node.
 func (c *clientConn) Update() {
 	cs := c.conns
 	if c.epochs != cs.epochs {
@@ -89,7 +89,7 @@ func (c *clientConn) FinishWaiting() {
 	}
 }
 
-// Deadline returns when the first PULL has to be served again, or the outbox.
+// Deadline returns when the first PULL or the outbox has to be served again.
 func (c *clientConn) Deadline() clock.Instant {
 	at := clock.Never
 	if c.receiver != nil {
@@ -126,7 +126,8 @@ func (c *clientConn) OnTimer(idle bool) {
 	c.pullLater()
 }
 
-// OnOutputRoom wakes what the full output may have kept waiting.
+// OnOutputRoom wakes the PULL and the outbox, which may have waited for room in
+// the output.
 func (c *clientConn) OnOutputRoom() {
 	c.wakePull()
 	if c.receiver != nil {

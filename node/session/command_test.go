@@ -171,7 +171,7 @@ var commands = map[string]func(*script, command){
 	// What can be seen.
 	"ops":     (*script).ops,
 	"group":   (*script).group,
-	"charges": (*script).charges,
+	"failures": (*script).failures,
 	"explain": (*script).explain,
 	"stats":   (*script).stats,
 }
@@ -180,7 +180,7 @@ var commands = map[string]func(*script, command){
 func (s *script) node(a command) {
 	cfg := Config{
 		NodeID: uint16(a.num("id", 1)), AdvertisedAddr: a.str("addr", "h:7188"), MaxConnections: int(a.num("max_connections", 0)),
-		StrangersMin:  int(a.num("strangers", 0)),
+		StrangersMin:  int(a.num("unauthenticated", 0)),
 		MaxPartitions: int(a.num("max_partitions", 0)), GroupsMaxBytes: uint64(a.num("groups_bytes", 0)), MaxDelayed: int(a.num("max_delayed", 0)),
 		PublishRateLimit: int(a.num("rate", 0)), Quorum: a.has("quorum"),
 		DeliveryMaxAttempts: uint16(a.num("attempts", 0)), Version: a.str("version", "v9"),
@@ -311,9 +311,9 @@ func (s *script) group(a command) {
 	}
 }
 
-// charges prints how often each unsettled message of a group was charged, and
+// failures prints the failed attempts of each unsettled message of a group, and
 // whether it waits for a backoff.
-func (s *script) charges(a command) {
+func (s *script) failures(a command) {
 	g, v := op.GroupID(a.num("id", 1)), s.w.m.View()
 	gv, _ := v.Group(g)
 	for p := range gv.Partitions {
@@ -322,7 +322,7 @@ func (s *script) charges(a command) {
 			if d.Due > s.w.LogTime() {
 				state = "waits"
 			}
-			s.say("part=%d seq=%d charges=%d %s", p, d.Sequence, d.Charges, state)
+			s.say("part=%d seq=%d failures=%d %s", p, d.Sequence, d.Charges, state)
 		}
 	}
 }

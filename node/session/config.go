@@ -20,37 +20,39 @@ type Config struct {
 	// TokenDigests are the SHA-256 digests of the tokens that are accepted.
 	// Without any, every token is.
 	TokenDigests [][32]byte
-	// Users, if set, take the place of TokenDigests. OnUsers replaces them.
+	// Users, if set, are used instead of TokenDigests. OnUsers replaces them.
 	Users *access.Users
 	// MaxConnections bounds the connections. Default 10 000.
 	MaxConnections int
-	// StrangersMin is how many connections before CONNECT there may be even if
-	// less is left of MaxConnections. Default 64.
+	// StrangersMin is how many unauthenticated connections (those before
+	// CONNECT) are allowed even if fewer of MaxConnections are free. Default
+	// 64.
 	StrangersMin int
-	// StrangerBytes bounds the bytes that all connections before CONNECT hold
+	// StrangerBytes bounds the memory of all unauthenticated connections
 	// together. A connection that needs more is closed with BACKPRESSURE.
 	// Default 32 MiB, which costs the process 64 MiB together with what the
 	// garbage collector has not freed yet.
 	StrangerBytes int
-	// InputBytes bounds the large frames of all other connections together, and
-	// once more the rest of their input. Default 128 MiB.
+	// InputBytes bounds the large frames of all authenticated connections
+	// together. The same limit applies separately to the rest of their input.
+	// Default 128 MiB.
 	InputBytes int
-	// OutputBytes is the unwritten output of all connections together from
-	// which on PULLs are sent little. Default 128 MiB.
+	// OutputBytes limits the unwritten output of all connections together.
+	// Beyond it, PULLs get only a little at a time. Default 128 MiB.
 	OutputBytes int
 	// AnswerBytes bounds the unread answers and NOTICEs of all connections
 	// together. Default 64 MiB.
 	AnswerBytes int
-	// DeadLetterBytes is how many bytes of the dead letters of all groups are
-	// proposed and not applied before the next one waits. Each group makes its
-	// own copy of a message, and publishers wait behind these. Default 8 MiB.
+	// DeadLetterBytes bounds the dead letters of all groups that are proposed
+	// and not applied. Beyond it, the next one waits. Each group makes its own
+	// copy of a message, and publishers wait behind these. Default 8 MiB.
 	DeadLetterBytes int
 	// MaxPartitions bounds the partitions of all topics. Default 200 000.
 	MaxPartitions int
 	// GroupsMaxBytes bounds the memory of all groups (quota.go). Default 1 GiB.
 	GroupsMaxBytes uint64
-	// MaxDelayed bounds the due times of delayed messages (delay.go). Default
-	// 5 000 000.
+	// MaxDelayed bounds how many due times of delayed messages are kept
+	// (delay.go). Default 5 000 000.
 	MaxDelayed int
 	// MaxMessageIDs bounds the message ids that are kept (messageids.go).
 	// Default 2 000 000.

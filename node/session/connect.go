@@ -67,10 +67,10 @@ func (s *Sessions) accepts(token []byte) bool {
 	return found == 1
 }
 
-// OnIdentity tells whose files this node has, and which epoch was led last. The
-// node calls it once, as early in a start as that is known for good.
-// SERVER_INFO lets a client keep its ids or drop them, so a CONNECT that asks
-// for it waits until then.
+// OnIdentity gives the id of this node's cluster, and the epoch that was led
+// last. The node calls it once per start, as soon as both are certain. A client
+// decides from SERVER_INFO whether its ids are still valid, so a CONNECT that
+// asks for it waits until then.
 func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoch) {
 	s.beginTurn(now)
 	s.conns.pool.SetTime(s.now)
@@ -94,8 +94,8 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 	}
 }
 
-// features are the tails of requests that this broker knows. It may still
-// refuse one while the log has an older format version.
+// features are the optional request fields that this broker understands. It may
+// still refuse one while the log has an older format version.
 const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings | wire.FeatureQueues | wire.FeatureMessageID
 
 // appendConnected appends CONNECT's OK with the fields that the client asked
@@ -117,5 +117,5 @@ func (c *clientConn) appendConnected(b []byte) []byte {
 	return m.AppendOK(b)
 }
 
-// millis returns a duration as SERVER_INFO tells it.
+// millis returns a duration in the unit and range of SERVER_INFO.
 func millis(d clock.Duration) uint32 { return uint32(min(d.Millis(), math.MaxUint32)) }

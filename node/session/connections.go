@@ -8,12 +8,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// connections holds all client connections. Their bytes, timeouts and limits
-// are the pool's.
+// connections holds all client connections. The pool handles their bytes,
+// timeouts and limits.
 //
 // The end of a leader epoch, new users and the stop of the node change every
-// connection. A walk over several turns does that. A connection that acts
-// before the walk reaches it is updated first.
+// connection. A walk over all connections applies the change, spread over
+// several turns. A connection that acts before the walk reaches it is updated
+// first.
 //
 // Invariants:
 //
@@ -28,9 +29,9 @@ type connections struct {
 
 	slots  slab[clientConn]
 	byID   map[net.ConnID]*clientConn
-	toPull container.FIFO[*clientConn] // the waiting PULL may find something
+	toPull container.FIFO[*clientConn] // connections whose waiting PULL was woken
 
-	epochs              uint32 // that have ended
+	epochs              uint32 // how many leader epochs have ended
 	updateAt, updateEnd uint32 // the slots that the walk has left to update
 
 	identified bool // OnIdentity was called
@@ -111,7 +112,7 @@ func (cs *connections) endEpoch() {
 	cs.updateAll()
 }
 
-// updateAll begins the walk anew.
+// updateAll restarts the walk over all connections.
 func (cs *connections) updateAll() {
 	cs.updateAt = 0
 	cs.updateEnd = cs.slots.used

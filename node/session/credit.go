@@ -30,43 +30,44 @@ func (c credit) minus(d credit) credit {
 // balance returns what the member may be sent now.
 func (m *member) balance() credit { return m.creditWindow.minus(m.taken) }
 
-// mayHold reports whether the owner's credit allows another message of the
+// withinShare reports whether the owner's credit allows another message of the
 // partition, with a value of that size.
 //
-// Messages wait at their owner until a handler is free. So a partition whose
-// handlers are slow would in time hold all of the credit, and the owner's other
-// partitions would get nothing. With SHARE_CREDIT, an owner holds no more of a
-// partition than is left for the others (the dynamic threshold for shared
-// buffers of Choudhury and Hahne). One slow partition holds at most half of the
-// credit, two hold a third each.
+// Messages wait in the client until a handler is free. A partition with slow
+// handlers would therefore end up with all of the credit, and starve the
+// owner's other partitions. With SHARE_CREDIT, a partition may take no more
+// credit than remains free (the dynamic threshold for shared buffers of
+// Choudhury and Hahne). So one slow partition takes at most half of the credit,
+// and two take a third each.
 //
-// A partition without unacked messages is always served. Up to a quarter of the
-// credit is reserved for that, with one message for each such partition, and as
-// many bytes as the next of these messages needs if the balance was too small.
-func (gp *groupPartition) mayHold(value uint64) bool {
+// A partition without unacked messages is always served. One message of credit
+// is reserved for each such partition, up to a quarter of the window. If the
+// balance was too small for the next of these messages, its bytes are reserved
+// too.
+func (gp *groupPartition) withinShare(value uint64) bool {
 	m := gp.owner
 	if !m.sharesCredit || gp.unacked.count == 0 || len(m.partitions) == 1 || fault.On("credit_not_shared") {
 		return true
 	}
 	if m.ordered && len(gp.due) > 0 {
-		return true // what it holds waits for this redelivery
+		return true // the owner's unacked messages wait for this redelivery
 	}
-	reserved := min(uint64(len(m.partitions)-m.holding), m.creditWindow.count/4)
+	reserved := min(uint64(len(m.partitions)-m.unackedPartitions), m.creditWindow.count/4)
 	left := m.balance().minus(credit{reserved, m.reserved})
 	return gp.unacked.count+1 < left.count && gp.unacked.bytes+value+value <= left.bytes
 }
 
-// awaitsReturn reports whether first deliveries wait because of ORDERED: a
-// message is neither with the owner nor settled. They would take the credit
-// that it needs if it comes again.
+// awaitsReturn reports whether ORDERED holds back first deliveries. It does
+// while a message is unsettled but not with the owner. First deliveries would
+// take the credit that its redelivery needs.
 func (gp *groupPartition) awaitsReturn() bool {
 	return gp.owner != nil && gp.owner.ordered && uint64(gp.unsettled) > gp.unacked.count
 }
 
 // isShortFor reports whether the balance has been too small for the next
-// message for d. With SHARE_CREDIT that is a matter of slow handlers: they may
-// keep the credit for ever, and the member is told to widen its window. It is
-// told again only after another d.
+// message for at least d. With SHARE_CREDIT slow handlers can cause that, and
+// they may keep the credit for ever. So the member is told to widen its window,
+// at most once per d.
 func (m *member) isShortFor(d clock.Duration) bool {
 	now := m.conn.conns.now
 	switch {
@@ -81,36 +82,36 @@ func (m *member) isShortFor(d clock.Duration) bool {
 	return false
 }
 
-// hold counts a message that the partition's owner holds.
-func (gp *groupPartition) hold(size uint32) {
-	if gp.givenBack {
+// addUnacked counts a message as unacked by the partition's owner.
+func (gp *groupPartition) addUnacked(size uint32) {
+	if gp.revokeConfirmed {
 		return
 	}
 	if gp.unacked.count == 0 {
-		gp.owner.holding++
+		gp.owner.unackedPartitions++
 	}
 	gp.unacked.add(size)
 	gp.owner.unacked.add(size)
 }
 
-// letGo counts a message that the owner holds no longer.
-func (gp *groupPartition) letGo(size uint32) {
-	if gp.givenBack {
+// removeUnacked undoes addUnacked.
+func (gp *groupPartition) removeUnacked(size uint32) {
+	if gp.revokeConfirmed {
 		return
 	}
 	gp.unacked.subtract(size)
 	gp.owner.unacked.subtract(size)
 	if gp.unacked.count == 0 {
-		gp.owner.holding--
+		gp.owner.unackedPartitions--
 	}
 }
 
 // credit executes CREDIT, which is volatile and decided at once.
 //
-// SET says how large the window is. It also gives back what was settled before:
-// what is still taken is what is unsettled. ADD gives back what was taken and
-// no more, so after SET (0, 0) nothing is sent until the next SET, whatever is
-// given back meanwhile.
+// SET sets the size of the window. It also returns the credit of all settled
+// messages, so only unsettled ones still count as taken. ADD returns credit,
+// but no more than was taken. So after SET (0, 0) nothing is sent until the
+// next SET, whatever ADDs arrive.
 func (ps *pulls) credit(r request, payload []byte) {
 	var cr wire.Credit
 	if err := cr.Decode(payload); err != nil {
@@ -148,11 +149,11 @@ func (ps *pulls) credit(r request, payload []byte) {
 	r.decided()
 }
 
-// resizesWindow reports whether a CREDIT is about the size of the window: a SET
-// that does not pause, or an ADD of more than was taken, which has no effect
-// beyond that. The answer to such a one tells of a message that the window does
-// not fit. The answer to an ADD of what is owed never does: other messages may
-// still be sent.
+// resizesWindow reports whether a CREDIT tries to change the size of the
+// window. A SET does, unless it pauses delivery. So does an ADD of more than
+// was taken, although the excess has no effect. Only such a CREDIT is refused
+// when the next message is larger than the window. An ADD that merely returns
+// credit never is, because other messages may still fit.
 func (m *member) resizesWindow(cr *wire.Credit) bool {
 	if cr.Mode == wire.CreditSet {
 		return cr.CreditCount != 0 || cr.CreditBytes != 0
@@ -162,8 +163,7 @@ func (m *member) resizesWindow(cr *wire.Credit) bool {
 
 // afterCredit returns the window, and what is taken of it, after a CREDIT. A
 // delivery whose ACK or NACK came before the SET counts as settled, though its
-// op is not applied yet: the requests of a connection have effect in their
-// order.
+// op is not applied yet: the requests of a connection take effect in order.
 func (m *member) afterCredit(cr *wire.Credit) (window, taken credit) {
 	by := credit{uint64(cr.CreditCount), uint64(cr.CreditBytes)}
 	if cr.Mode == wire.CreditSet {

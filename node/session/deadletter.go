@@ -15,7 +15,8 @@ import (
 // applied at once.
 const deadLettersMax = 64
 
-// deadLetterPause is how long a twin that cannot be written is left alone.
+// deadLetterPause is the time between attempts to write to a dead-letter topic
+// that refuses writes.
 const deadLetterPause = 1 * clock.Second
 
 // deadLetters writes the dead letters of all groups: of messages whose attempts
@@ -25,28 +26,28 @@ const deadLetterPause = 1 * clock.Second
 //
 // Invariants:
 //
-//  1. A partition of a group has a job while it has such messages.
-//  2. A job is in the list that its state names, and in no other. One that is
-//     idle waits for the outcome of what it proposed.
+//  1. A partition of a group has a task while it has such messages.
+//  2. A task is in the list of its state, and in no other. An idle one is in no
+//     list: it waits for the outcomes of its ops.
 type deadLetters struct {
 	*env
 	conns      *connections
 	groups     *groups
 	deliveries *deliveries
 
-	jobs      map[deadLetterKey]*deadLetterJob
-	lists     [jobIdle]container.FIFO[*deadLetterJob] // by state
-	rejects   container.FIFO[deadLetter]              // rejected messages that wait for their source records, or for room
-	jobsFirst bool                                    // rejects have taken the last room
-	bytes     int                                     // keys and values that are proposed and not applied
-	lastBytes int                                     // of the one that was proposed last
-	reading   bool                                    // a source record is being read; OnRecords follows
-	envelope  []byte                                  // scratch
+	tasks      map[deadLetterKey]*deadLetterTask
+	lists      [taskIdle]container.FIFO[*deadLetterTask] // by state
+	rejects    container.FIFO[deadLetter]                // rejected messages that wait for their source records, or for room
+	tasksFirst bool                                      // rejects used up the budget, so tasks go first next time
+	bytes      int                                       // keys and values that are proposed and not applied
+	lastBytes  int                                       // of the one that was proposed last
+	reading    bool                                      // a source record is being read; OnRecords follows
+	envelope   []byte                                    // scratch
 
-	jobsDue    [jobIdle]int // the first jobs of each list, whose wait is over
-	rejectsDue int          // likewise
-	scanning   bool         // at the start of an epoch, the jobs of all groups are begun
-	scanned    op.GroupID   // up to this one
+	tasksDue   [taskIdle]int // how many at the front of each list have finished waiting
+	rejectsDue int           // the same for rejects
+	scanning   bool          // a new leader is still scanning all groups for dead messages
+	scanned    op.GroupID    // the last group that it has scanned
 }
 
 // deadLetterKey names a partition of a group.
@@ -55,23 +56,23 @@ type deadLetterKey struct {
 	part  op.PartitionID
 }
 
-// deadLetterJob writes the dead letters of one partition of a group, in the
+// deadLetterTask writes the dead letters of one partition of a group, in the
 // order in which the attempts of the messages were used up.
-type deadLetterJob struct {
+type deadLetterTask struct {
 	deadLetterKey
-	state    jobState
+	state    taskState
 	after    op.Sequence // the message whose dead letter was proposed last
 	inFlight int         // proposed and not applied
 }
 
-// jobState is what a job waits for.
-type jobState uint8
+// taskState is what a task waits for.
+type taskState uint8
 
 const (
-	jobReady   jobState = iota // its turn
-	jobReading                 // a source record is being read
-	jobPaused                  // one was refused: it goes on at env.retryAt
-	jobIdle
+	taskReady   taskState = iota // its turn
+	taskReading                  // a source record is being read
+	taskPaused                   // a dead letter was refused; the retry is at env.retryAt
+	taskIdle
 )
 
 // deadLetter is a message that becomes a dead letter.
@@ -87,8 +88,8 @@ type deadLetter struct {
 	text     []byte // of the NACK that rejects it
 }
 
-// reset forgets all jobs: their leader epoch is over. It answers the NACKs that
-// wait.
+// reset forgets all tasks: their leader epoch is over. It answers the NACKs
+// that wait.
 func (dl *deadLetters) reset() {
 	for _, d := range dl.rejects.All() {
 		if r, ok := dl.conns.waiting(d.ref); ok {
@@ -98,46 +99,46 @@ func (dl *deadLetters) reset() {
 	*dl = deadLetters{env: dl.env, conns: dl.conns, groups: dl.groups, deliveries: dl.deliveries}
 }
 
-// check begins the job of a partition of a group, or continues it, if there are
-// messages whose attempts are used up.
+// check begins the task of a partition of a group, or continues it, if there
+// are messages whose attempts are used up.
 func (dl *deadLetters) check(group op.GroupID, part op.PartitionID) {
 	cv, ok := dl.view.Cursor(group, part)
 	if !ok || cv.Dead == 0 {
 		return
 	}
 	key := deadLetterKey{group, part}
-	j := dl.jobs[key]
+	j := dl.tasks[key]
 	if j == nil {
-		if dl.jobs == nil {
-			dl.jobs = map[deadLetterKey]*deadLetterJob{}
+		if dl.tasks == nil {
+			dl.tasks = map[deadLetterKey]*deadLetterTask{}
 		}
-		j = &deadLetterJob{deadLetterKey: key, state: jobIdle}
-		dl.jobs[key] = j
+		j = &deadLetterTask{deadLetterKey: key, state: taskIdle}
+		dl.tasks[key] = j
 	}
-	if j.state == jobIdle {
-		dl.put(j, jobReady)
+	if j.state == taskIdle {
+		dl.put(j, taskReady)
 	}
 }
 
-// put gives a job that is in no list its next state.
-func (dl *deadLetters) put(j *deadLetterJob, state jobState) {
+// put gives a task that is in no list its next state.
+func (dl *deadLetters) put(j *deadLetterTask, state taskState) {
 	j.state = state
-	if state != jobIdle {
+	if state != taskIdle {
 		dl.lists[state].Push(j)
 	}
 }
 
-// ready makes the jobs of another state ready whose wait is over, as many as
-// this turn may.
-func (dl *deadLetters) ready(state jobState) {
-	for ; dl.jobsDue[state] > 0 && !dl.work.Full(work.Wakes); dl.jobsDue[state]-- {
+// ready moves tasks whose wait is over from a list to the ready list, within
+// this turn's budget.
+func (dl *deadLetters) ready(state taskState) {
+	for ; dl.tasksDue[state] > 0 && !dl.work.Full(work.Wakes); dl.tasksDue[state]-- {
 		dl.work.Step(work.Wakes, "dead letters that waited")
 		dl.work.Visit(1)
-		dl.put(dl.lists[state].Pop(), jobReady)
+		dl.put(dl.lists[state].Pop(), taskReady)
 	}
 }
 
-// checkGroup begins the jobs of a group.
+// checkGroup begins the tasks of a group.
 func (dl *deadLetters) checkGroup(group op.GroupID) {
 	v, ok := dl.view.Group(group)
 	if !ok {
@@ -149,7 +150,7 @@ func (dl *deadLetters) checkGroup(group op.GroupID) {
 	}
 }
 
-// scan begins the jobs of as many further groups as this turn may.
+// scan begins the tasks of as many further groups as this turn may.
 func (dl *deadLetters) scan() {
 	for dl.scanning && !dl.work.Full(work.Wakes) {
 		dl.work.Step(work.Wakes, "dead letters of an earlier epoch")
@@ -160,8 +161,8 @@ func (dl *deadLetters) scan() {
 	}
 }
 
-// resume ends the pauses: what was refused is proposed again.
-func (dl *deadLetters) resume() { dl.jobsDue[jobPaused] = dl.lists[jobPaused].Len() }
+// resume ends all pauses, so refused dead letters are proposed again.
+func (dl *deadLetters) resume() { dl.tasksDue[taskPaused] = dl.lists[taskPaused].Len() }
 
 // full reports whether the next dead letter has to wait for an outcome.
 func (dl *deadLetters) full() bool {
@@ -173,31 +174,33 @@ func (dl *deadLetters) waits() bool { return dl.full() || dl.work.Full(work.Dead
 
 // hasWork reports whether something can go on at once.
 func (dl *deadLetters) hasWork() bool {
-	return dl.scanning || dl.jobsDue != [jobIdle]int{} || dl.lists[jobReady].Len()+dl.rejectsDue > 0 && !dl.full()
+	waitIsOver := dl.tasksDue != [taskIdle]int{}
+	canPropose := dl.lists[taskReady].Len()+dl.rejectsDue > 0 && !dl.full()
+	return dl.scanning || waitIsOver || canPropose
 }
 
 // run proposes the dead letters that can be proposed now, as many as this turn
 // may.
 func (dl *deadLetters) run() {
 	if !dl.reading && !dl.full() {
-		dl.jobsDue[jobReading] = dl.lists[jobReading].Len()
+		dl.tasksDue[taskReading] = dl.lists[taskReading].Len()
 		dl.rejectsDue = dl.rejects.Len()
 	}
 	dl.scan()
-	dl.ready(jobPaused)
-	dl.ready(jobReading)
-	if dl.jobsFirst {
-		dl.runJobs()
+	dl.ready(taskPaused)
+	dl.ready(taskReading)
+	if dl.tasksFirst {
+		dl.runTasks()
 	}
 	dl.runRejects()
-	dl.runJobs()
+	dl.runTasks()
 }
 
-// runJobs runs the jobs that are ready.
-func (dl *deadLetters) runJobs() {
-	dl.jobsFirst = dl.jobsFirst && dl.waits()
-	for dl.lists[jobReady].Len() > 0 && !dl.waits() {
-		dl.runJob(dl.lists[jobReady].Pop())
+// runTasks runs the tasks that are ready.
+func (dl *deadLetters) runTasks() {
+	dl.tasksFirst = dl.tasksFirst && dl.waits()
+	for dl.lists[taskReady].Len() > 0 && !dl.waits() {
+		dl.runTask(dl.lists[taskReady].Pop())
 	}
 }
 
@@ -211,16 +214,17 @@ func (dl *deadLetters) runRejects() {
 		if r, ok := dl.conns.waiting(d.ref); ok {
 			dl.proposeReject(r, &d)
 		}
-		dl.jobsFirst = dl.waits()
+		dl.tasksFirst = dl.waits()
 	}
 }
 
-// runJob proposes the next dead letters of a job, and gives it its next state.
-func (dl *deadLetters) runJob(j *deadLetterJob) {
-	next := jobIdle
-	for j.inFlight < deadLettersMax && next == jobIdle {
+// runTask proposes the next dead letters of a task, and gives it its next
+// state.
+func (dl *deadLetters) runTask(j *deadLetterTask) {
+	next := taskIdle
+	for j.inFlight < deadLettersMax && next == taskIdle {
 		if dl.waits() {
-			next = jobReady
+			next = taskReady
 			break
 		}
 		dl.work.Step(work.DeadLetters, "dead letter")
@@ -235,17 +239,17 @@ func (dl *deadLetters) runJob(j *deadLetterJob) {
 		})
 		switch {
 		case reading:
-			next = jobReading
+			next = taskReading
 		case code != wire.CodeOK:
-			next = jobPaused
+			next = taskPaused
 			dl.retryWithin(deadLetterPause)
 		default:
 			j.after = d.Sequence
 			j.inFlight++
 		}
 	}
-	if next == jobIdle && j.inFlight == 0 {
-		delete(dl.jobs, j.deadLetterKey)
+	if next == taskIdle && j.inFlight == 0 {
+		delete(dl.tasks, j.deadLetterKey)
 		return
 	}
 	dl.put(j, next)
@@ -267,7 +271,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 		Kind: op.KindDeadLetter, Cause: d.cause, Topic: g.Topic, Partition: d.part, Group: d.group,
 		Sequence: d.seq, Delivery: d.id, Ownership: d.epoch,
 	}
-	if t.IsTwin { // it is settled as quarantined, and not written again
+	if t.IsTwin { // already a dead letter: it is settled as quarantined, and not copied
 		return dl.propose(d.ref), false
 	}
 	if d.seq < dl.view.FirstSeq(g.Topic, d.part) {
@@ -301,7 +305,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	if rec.Flags&format.RecordFlagKey != 0 {
 		o.Flags = op.FlagKey
 	}
-	if t.DeadLetterTopic != "" && !dl.sendElsewhere(o, t.DeadLetterTopic, &env) {
+	if t.DeadLetterTopic != "" && !dl.redirect(o, t.DeadLetterTopic, &env) {
 		return wire.CodeDLQUnavailable, false
 	}
 	if code = dl.propose(d.ref); code == wire.CodeOK {
@@ -355,12 +359,13 @@ func (dl *deadLetters) proposeReject(r request, d *deadLetter) {
 	}
 }
 
-// deferReject lets a job of a shared group wait for its dead letter, if that
-// has no place now. After a refusal its lease would run out, and it would run
-// again. deferReject reports whether it has proposed that.
+// deferReject handles a rejected job of a shared group whose dead letter cannot
+// be written now. It proposes a Nack that makes the job wait for its dead
+// letter. If the NACK were refused instead, the lease would run out and the job
+// would run again. deferReject reports whether it has proposed the Nack.
 func (dl *deadLetters) deferReject(r request, d *deadLetter, refusal wire.Code) bool {
-	noPlace := refusal == wire.CodeDLQUnavailable || refusal == wire.CodeStorageHighWatermark || refusal == wire.CodeQuotaExceeded
-	if g, _ := dl.view.Group(d.group); !g.Shared || !noPlace {
+	unwritable := refusal == wire.CodeDLQUnavailable || refusal == wire.CodeStorageHighWatermark || refusal == wire.CodeQuotaExceeded
+	if g, _ := dl.view.Group(d.group); !g.Shared || !unwritable {
 		return false
 	}
 	dl.proposal = op.Op{Kind: op.KindNack, Reason: op.NackReject, Group: d.group, Partition: d.part, Sequence: d.seq, Delivery: d.id, Text: d.text}
@@ -376,20 +381,20 @@ func (dl *deadLetters) onDeadLetter(o *op.Op, res *machine.Result) {
 	if o.Cause != op.CauseAttempts {
 		return
 	}
-	j := dl.jobs[deadLetterKey{o.Group, o.Partition}]
+	j := dl.tasks[deadLetterKey{o.Group, o.Partition}]
 	if j == nil {
 		return
 	}
-	j.inFlight = max(0, j.inFlight-1) // an op whose fate is unknown is reported twice
+	j.inFlight = max(0, j.inFlight-1) // after QUORUM_LOST an op is reported again
 	if j.inFlight == 0 {
 		j.after = 0
 	}
 	switch {
-	case j.state != jobIdle:
+	case j.state != taskIdle:
 	case settled:
-		dl.put(j, jobReady)
+		dl.put(j, taskReady)
 	default:
-		dl.put(j, jobPaused)
+		dl.put(j, taskPaused)
 		dl.retryWithin(deadLetterPause)
 	}
 }

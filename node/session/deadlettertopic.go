@@ -7,17 +7,17 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// sendElsewhere makes a DeadLetter go to a named topic in place of the twin. It
-// arrives as an ordinary message, with its origin in headers. sendElsewhere
+// redirect sends a DeadLetter to a named topic instead of NAME.dlq. It
+// arrives as an ordinary message, with its origin in headers. redirect
 // reports whether that topic exists.
-func (dl *deadLetters) sendElsewhere(o *op.Op, name string, origin *format.Envelope) bool {
+func (dl *deadLetters) redirect(o *op.Op, name string, origin *format.Envelope) bool {
 	target, ok := dl.view.TopicByName([]byte(name))
 	if !ok {
 		return false
 	}
 	dl.headers = wire.Headers(o.Headers).AppendWithoutOrigin(dl.appendOrigin(dl.headers[:0], origin, o.ContentSize()-len(o.Key)))
 	if len(dl.headers)+len(o.Value) > wire.MaxValueLen {
-		return true // it is too large with its origin, so the twin takes it
+		return true // it is too large with its origin, so it goes to NAME.dlq
 	}
 	o.Flags |= op.FlagTarget
 	o.Target = target.ID

@@ -24,7 +24,7 @@ func (ts *topics) declare(r request, payload []byte) {
 	}
 	remove := m.Flags&wire.FlagDeclareDelete != 0
 	if wire.IsDLQName(m.Topic) {
-		ts.declareTwin(r, &m, remove)
+		ts.declareDeadLetterTopic(r, &m, remove)
 		return
 	}
 	if err := wire.CheckTopicName(m.Topic); err != nil {
@@ -52,12 +52,12 @@ func (ts *topics) declare(r request, payload []byte) {
 		c := op.Configuration{Topic: string(m.Topic), Create: true, Partitions: m.PartitionCount, Queue: true, ByKey: m.Flags&wire.FlagDeclareByKey != 0}
 		ts.proposal = c.Op()
 	}
-	r.proposeWithin()
+	r.proposeWithinQuota()
 }
 
-// declareTwin answers a DECLARE of a dead-letter topic. It is made and deleted
-// with its source.
-func (ts *topics) declareTwin(r request, m *wire.Declare, remove bool) {
+// declareDeadLetterTopic answers a DECLARE of a dead-letter topic. Such a topic
+// is created and deleted with its source.
+func (ts *topics) declareDeadLetterTopic(r request, m *wire.Declare, remove bool) {
 	if remove {
 		r.refuse(wire.CodeInvalidTopic, "a dead-letter topic is deleted with its source topic: delete that one")
 		return
@@ -97,10 +97,9 @@ const (
 	textNoSuchID   = "no topic has this id: declare it first (mortarmq topics create NAME)"
 )
 
-// refuseUnknown answers that there is no such topic. A client may give up for
-// that, and the leader of a cluster may be deposed without knowing it. So there
-// the answer waits for the commit of an op that changes nothing: a Purge of
-// topic 0, which never exists.
+// refuseUnknown answers that there is no such topic. A client may give up on
+// that answer, and the leader of a cluster may be deposed without knowing it.
+// So in a cluster the answer waits until a leaderCheck is committed.
 func (e *env) refuseUnknown(r request, text string) {
 	e.refuseUnknownAs(r, wire.CodeUnknownTopic, text)
 }
@@ -116,14 +115,25 @@ func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
 	a := r.answer()
 	a.Code = code
 	a.Text = text
-	e.proposal = op.Op{Kind: op.KindPurge}
+	e.proposal = leaderCheck()
 	if code := e.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
 	}
 }
 
-// refuseUnknownID is refuseUnknown for an id. That of a deleted topic needs no
-// commit: if another leader has given it again, it is not for this connection.
+// leaderCheck returns an op that changes nothing. Its commit proves that this
+// node still leads. It is a Purge of topic 0, which never exists.
+func leaderCheck() op.Op { return op.Op{Kind: op.KindPurge} }
+
+// isLeaderCheck reports whether an op of a client's request is a committed
+// leaderCheck. No request proposes any other Purge.
+func isLeaderCheck(o *op.Op, res *machine.Result) bool {
+	return o.Kind == op.KindPurge && res.Code == wire.CodeUnknownTopic
+}
+
+// refuseUnknownID is refuseUnknown for an id. The id of a deleted topic needs
+// no commit. Even if another leader has reused it, this connection may not use
+// it.
 func (e *env) refuseUnknownID(r request, id op.TopicID) {
 	if id == 0 || e.view.Deleted(id.Source()) {
 		r.refuse(wire.CodeUnknownTopic, textNoSuchID)

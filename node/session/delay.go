@@ -16,16 +16,16 @@ type delays struct {
 	tickedAt op.LogMillis // when a Tick was last due
 }
 
-// deferrals is how far one ownership is ahead of the applied state with the
-// messages that its group defers.
+// deferrals tracks the deferred messages of one ownership, where it is ahead of
+// the applied state.
 //
-// Invariant 1: the deferred messages up to sent were sent, and no others. So
-// nothing is sent for the first time while a message is due whose Defer is not
-// applied: it would be overtaken, and then be missed.
+// Invariant 1: exactly the deferred messages up to sent were sent. So first
+// deliveries pause while a message is due whose Defer is not applied yet.
+// Otherwise sent could move past that message, and it would be missed.
 type deferrals struct {
 	sent     machine.Delayed
 	ops      int          // Defers in the log's queue
-	earliest op.LogMillis // no message of theirs is due before
+	earliest op.LogMillis // the earliest due time among their messages
 }
 
 const textDelayedMax = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
@@ -36,13 +36,14 @@ func (e *env) dueTimes() int {
 	return delayed + deferred + e.delays.proposed
 }
 
-// deferRoom returns how many more messages the groups may defer. They may take
-// as much again as publishes, so that publishes are refused first.
+// deferRoom returns how many more messages the groups may defer. Their limit is
+// twice that of publishes, so publishes are refused first.
 func (e *env) deferRoom() int { return 2*e.cfg.MaxDelayed - e.dueTimes() }
 
-// ReserveKept reserves due times for the messages that a reset keeps, or
-// returns why not. The reset frees some, and the outcome of each Skip ends the
-// reservation of its own. A negative number gives back what no Skip has taken.
+// ReserveKept reserves due times for the messages that a reset of a group
+// keeps, or returns why it cannot. freed is how many the reset frees. The
+// outcome of each Skip releases that Skip's part of the reservation. A negative
+// kept releases the part that no Skip has used.
 func (s *Sessions) ReserveKept(kept, freed int) (wire.Code, string) {
 	if kept > max(0, s.deferRoom()+freed) {
 		return wire.CodeQuotaExceeded, textDelayedMax
@@ -70,13 +71,14 @@ func (gs *groups) onDeferred(o *op.Op, res *machine.Result) {
 	}
 }
 
-// tickMillis is how long the log is without an entry at most, while a message
-// is not due. Downtime counts from the last entry, so a step of the wall clock
-// before it is not taken for downtime.
+// tickMillis is the longest time between two log entries while a delayed
+// message waits. Downtime is measured from the last entry, so an earlier step
+// of the wall clock is not mistaken for downtime.
 const tickMillis = 1000
 
 // leaseTickMillis is the same while leases of shared groups run. The next
-// leader goes on from the last entry, so they last longer by as much.
+// leader continues from the time of the last entry, so a failover extends those
+// leases by up to this much.
 const leaseTickMillis = 10_000
 
 // nextTick returns when a Tick is due, or clock.Never.
@@ -92,15 +94,15 @@ func (e *env) nextTick() clock.Instant {
 	return e.instantOf(max(applied, e.delays.tickedAt) + period)
 }
 
-// keepTime proposes a Tick if one is due.
-func (e *env) keepTime() {
+// proposeTickIfDue proposes a Tick if one is due.
+func (e *env) proposeTickIfDue() {
 	if e.nextTick() > e.now {
 		return
 	}
 	e.delays.tickedAt = e.broker.LogTime()
 	if e.broker.Pending() == 0 {
 		e.proposal = op.Op{Kind: op.KindTick}
-		e.propose(Ref{}) // if it is refused, the next one does as well
+		e.propose(Ref{}) // if it is refused, the next Tick will do
 	}
 }
 
@@ -112,15 +114,15 @@ func (gp *groupPartition) lastDeferred() machine.Delayed {
 	return gp.deferrals.sent
 }
 
-func (gp *groupPartition) changeDeferrals() *deferrals {
+func (gp *groupPartition) ensureDeferrals() *deferrals {
 	if gp.deferrals == nil {
 		gp.deferrals = &deferrals{}
 	}
 	return gp.deferrals
 }
 
-// takeBack undoes the last first delivery. due is 0 unless it was deferred.
-func (gp *groupPartition) takeBack(seq op.Sequence, due op.LogMillis) {
+// undoFirst undoes the last first delivery. due is 0 unless it was deferred.
+func (gp *groupPartition) undoFirst(seq op.Sequence, due op.LogMillis) {
 	if due == 0 {
 		gp.nextFirst = seq
 	} else {
@@ -155,8 +157,8 @@ func (e *env) peekFirst(gp *groupPartition, last op.Sequence, now op.LogMillis) 
 	return f
 }
 
-// findFirst is peekFirst for the PULL that is served. It defers what is in the
-// way. If nothing is due, it notes when to look again.
+// findFirst is peekFirst for the PULL that is served. It defers the delayed
+// messages that it meets. If nothing is due, it notes when to look again.
 func (ps *pulls) findFirst(gp *groupPartition, last op.Sequence) (machine.Delayed, verdict) {
 	v := &ps.serving
 	for {
@@ -175,21 +177,23 @@ func (ps *pulls) findFirst(gp *groupPartition, last op.Sequence) (machine.Delaye
 	}
 }
 
-// retryAtLogTime has the PULL served again at a log time, unless that is 0.
+// retryAtLogTime schedules the PULL to be served again at a log time, unless
+// that is 0.
 func (ps *pulls) retryAtLogTime(t op.LogMillis) {
 	if t != 0 {
 		ps.serving.retryAt = min(ps.serving.retryAt, ps.instantOf(t))
 	}
 }
 
-// deferPerLoad is how many messages are deferred for one of changeover's
-// budget. So a turn defers no more than a turn applies.
+// deferPerLoad is how many messages one unit of the reassignment budget may
+// defer. So a turn defers no more than a turn can apply.
 const deferPerLoad = 3
 
-// deferRun defers messages from nextFirst on, which is not due. A PULL takes
-// half of the budget that it finds, so that one group keeps no other waiting.
+// deferRun defers a run of messages that are not due, starting at nextFirst. A
+// PULL takes at most half of the remaining budget, so one group cannot starve
+// the others.
 func (ps *pulls) deferRun(gp *groupPartition) verdict {
-	v, budget := &ps.serving, &ps.deliveries.changeover
+	v, budget := &ps.serving, &ps.deliveries.reassignment
 	share := (budget.left+v.deferring+1)/2 - v.deferring
 	switch {
 	case ps.deferRoom() <= 0:
@@ -212,8 +216,8 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 	budget.left -= cost
 	v.deferring += cost
 	ps.delays.proposed += n
-	ps.passFirst(gp, n)
-	k := gp.changeDeferrals()
+	ps.advanceFirst(gp, n)
+	k := gp.ensureDeferrals()
 	k.ops++
 	if k.ops == 1 || earliest < k.earliest {
 		k.earliest = earliest

@@ -19,8 +19,8 @@ import (
 //
 //  1. messages, table and the partitions' counts of unsettled messages agree,
 //     those of ended ownerships included.
-//  2. A partition with leased messages is in leases, at the end of its first
-//     lease or before, unless it is being revoked.
+//  2. A partition with leased messages is in leases, unless it is being
+//     revoked. Its deadline there is no later than the end of its first lease.
 type deliveries struct {
 	*env
 	groups      *groups
@@ -30,7 +30,7 @@ type deliveries struct {
 	table    messageTable
 	leases   container.Deadlines // by groupPartition.index, on the lease clock
 
-	changeover changeover
+	reassignment reassignment
 
 	// pausedUntil is when Expire ops may be proposed again after one was
 	// refused.
@@ -40,7 +40,7 @@ type deliveries struct {
 // reset forgets all messages: their leader epoch is over.
 func (ds *deliveries) reset() {
 	*ds = deliveries{env: ds.env, groups: ds.groups, deadLetters: ds.deadLetters}
-	ds.changeover.left = ds.work.Budget(work.Changeover)
+	ds.reassignment.left = ds.work.Budget(work.Changeover)
 }
 
 // at returns a message and its partition.
@@ -54,8 +54,8 @@ func (ds *deliveries) find(gp *groupPartition, seq op.Sequence) uint32 {
 	return ds.table.get(gp.index, seq, &ds.messages)
 }
 
-// add adds a sequence that is handed out now, or was handed out before. The
-// caller puts it under a lease or into gp.due.
+// add adds a sequence that is delivered now, or was delivered to an earlier
+// owner. The caller puts it under a lease or into gp.due.
 func (ds *deliveries) add(gp *groupPartition, seq op.Sequence) (uint32, *unsettled) {
 	assert(gp.owner != nil, "group partition invariant 3: a delivery without an owner")
 	i, msg := ds.messages.take()
@@ -78,13 +78,13 @@ func (ds *deliveries) lease(i uint32) {
 	msg.sentAt = ds.now
 	gp.leased.push(i, lease, &ds.messages)
 	gp.sent[msg.sentAs()].pushBack(i, &ds.messages, inSent)
-	gp.out.add(msg.size)
-	gp.owner.out.add(msg.size)
-	gp.hold(msg.size)
+	gp.inFlight.add(msg.size)
+	gp.owner.inFlight.add(msg.size)
+	gp.addUnacked(msg.size)
 	ds.leases.Lower(gp.index, clock.Instant(msg.at))
 }
 
-// renewLease begins the lease of a leased message anew, with its length.
+// renewLease restarts the lease of a leased message, with the same length.
 func (ds *deliveries) renewLease(i uint32) {
 	msg, gp := ds.at(i)
 	lease := gp.leased.remove(i, &ds.messages)
@@ -114,10 +114,10 @@ func (ds *deliveries) endLease(i uint32) {
 	assert(msg.state == msgLeased, "a lease ends that did not begin")
 	gp.leased.remove(i, &ds.messages)
 	gp.sent[msg.sentAs()].remove(i, &ds.messages, inSent)
-	gp.out.subtract(msg.size)
-	gp.owner.out.subtract(msg.size)
+	gp.inFlight.subtract(msg.size)
+	gp.owner.inFlight.subtract(msg.size)
 	if msg.flags&msgSettling == 0 {
-		gp.letGo(msg.size)
+		gp.removeUnacked(msg.size)
 	}
 }
 
@@ -125,8 +125,8 @@ func (ds *deliveries) endLease(i uint32) {
 func (ds *deliveries) markSettling(i uint32) {
 	msg, gp := ds.at(i)
 	if msg.state == msgLeased && msg.flags&msgSettling == 0 {
-		gp.letGo(msg.size)
-		gp.owner.unackedLess()
+		gp.removeUnacked(msg.size)
+		gp.owner.onFewerUnacked()
 	}
 	msg.flags |= msgSettling
 }
@@ -135,7 +135,7 @@ func (ds *deliveries) markSettling(i uint32) {
 func (ds *deliveries) unmark(i uint32, flags uint8) {
 	msg, gp := ds.at(i)
 	if msg.state == msgLeased && msg.flags&flags&msgSettling != 0 {
-		gp.hold(msg.size)
+		gp.addUnacked(msg.size)
 	}
 	msg.flags &^= flags
 	if msg.state == msgLeased && msg.flags&(msgOverdue|msgEnding) == msgOverdue {
@@ -143,7 +143,7 @@ func (ds *deliveries) unmark(i uint32, flags uint8) {
 	}
 }
 
-// expireNow has the lease of an overdue message end now.
+// expireNow makes the lease of an overdue message end now.
 func (ds *deliveries) expireNow(i uint32) {
 	msg, gp := ds.at(i)
 	msg.flags &^= msgOverdue
@@ -153,22 +153,22 @@ func (ds *deliveries) expireNow(i uint32) {
 	ds.leases.Lower(gp.index, clock.Instant(msg.at))
 }
 
-// giveBack counts all that a partition's owner has as settled. It has confirmed
-// the REVOKE. So a CREDIT behind its CONTROL_ACK is right, though the partition
-// is taken from it later.
-func (ds *deliveries) giveBack(gp *groupPartition) {
+// confirmRevoke is called when a partition's owner has confirmed the REVOKE.
+// Its messages no longer count as unacked. So a CREDIT that follows the
+// CONTROL_ACK gets the right balance, although the ownership ends only later.
+func (ds *deliveries) confirmRevoke(gp *groupPartition) {
 	m := gp.owner
 	if gp.unacked.count > 0 {
-		m.holding--
+		m.unackedPartitions--
 	}
 	m.unacked = m.unacked.minus(gp.unacked)
 	gp.unacked = credit{}
-	gp.givenBack = true
-	m.unackedLess()
+	gp.revokeConfirmed = true
+	m.onFewerUnacked()
 }
 
-// detach removes a message from the list of its partition that its state put it
-// in.
+// detach removes a message from its partition's leases or due heap, whichever
+// has it.
 func (ds *deliveries) detach(i uint32) {
 	if msg, gp := ds.at(i); msg.state == msgLeased {
 		ds.endLease(i)
@@ -219,9 +219,10 @@ func (ds *deliveries) remove(i uint32) {
 }
 
 // expireLeases proposes Expire for the deliveries whose lease has ended, as
-// many as this turn may; the next turn continues. While a partition is
-// being revoked its leases do not end: its owner has dropped what it had not
-// started, and renews it no more, and a revoke charges nothing.
+// many as this turn may; the next turn continues. Leases do not expire while
+// their partition is being revoked. The owner has dropped the messages that it
+// had not started, and no longer renews them. A revoke must not count as a
+// failed attempt.
 func (ds *deliveries) expireLeases() {
 	if ds.now < ds.pausedUntil {
 		return
@@ -251,7 +252,7 @@ func (ds *deliveries) expireLeases() {
 }
 
 // expirePartition proposes Expire for the deliveries of one partition, at most
-// as many as are left to do. It returns false if an op was refused.
+// *left of them. It returns false if an op was refused.
 func (ds *deliveries) expirePartition(gp *groupPartition, left *int) bool {
 	now := ds.leaseClock.now
 	for i := gp.leased.first(&ds.messages); i != none && *left > 0; i = gp.leased.first(&ds.messages) {

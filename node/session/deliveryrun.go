@@ -26,7 +26,8 @@ type deliveryRun struct {
 	deliveries uint64 // of idCounter
 }
 
-// takenMessage is what an unsettled message was before a run took it.
+// takenMessage is the state of an unsettled message before it joined a run, for
+// a rollback.
 type takenMessage struct {
 	index    uint32
 	first    bool // it is a first delivery: there was nothing before
@@ -138,7 +139,7 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 		t := v.taken[k]
 		msg := ds.messages.at(t.index)
 		if t.first {
-			gp.takeBack(msg.seq, op.LogMillis(t.at))
+			gp.undoFirst(msg.seq, op.LogMillis(t.at))
 			ds.remove(t.index)
 			continue
 		}

@@ -148,9 +148,9 @@ func (s *Sessions) ping(c *clientConn, f wire.Frame) {
 	r.ok()
 }
 
-// refuseNotLeading answers a request that only a leader can execute
-// (protocol.md, "Which node"). A single node is no follower: it is
-// starting, and there is no other leader to look for.
+// refuseNotLeading refuses a request that only a leader can execute
+// (protocol.md, "Which node"). A single node that does not lead is still
+// starting, so the client must not look for another leader.
 func (s *Sessions) refuseNotLeading(r request, f wire.Frame) {
 	if !s.cfg.Quorum {
 		r.refuse(wire.CodeMetadataReadOnly, "")

@@ -7,21 +7,21 @@
 //
 // # Parts
 //
-// Sessions receives what happens, hands it to its parts, and collects what they
-// send. Each part is a struct with its own invariants:
+// Sessions passes each event to the right part, and collects the parts' output.
+// Each part is a struct with its own invariants:
 //
 //	connections  each client's user, subscriptions and PULLs; CONNECT and PING
 //	topics       DECLARE and PUB; publish.go has all admission of a PUB
 //	groups       groups, their partitions and owners; NOTICE and CONTROL_ACK
 //	members      subscriptions, which are members of groups; SUB and HEARTBEAT
-//	deliveries   messages that were handed out and are not settled; ACK and NACK
+//	deliveries   messages that were delivered and are not settled; ACK and NACK
 //	pulls        PULL and MSG; CREDIT
 //	receives     requests for the jobs of shared groups
 //	receipts     ACK and NACK of shared groups
 //	deadLetters  messages whose attempts are used up
-//	quota        what all clients together may create; refuses DECLARE and SUB
+//	quota        limits on partitions and group memory; refuses DECLARE and SUB
 //	users        who is connected, with which rights (rights.go) and quotas
-//	env          what they share: the time of the turn, the leader, the node
+//	env          common state: the time of the turn, the leader, the node
 //
 // Below them, package internal/conn has the transport of a connection: framing,
 // the order of answers, backpressure, timeouts, and the limits before CONNECT.
@@ -30,11 +30,11 @@
 // # The life of a request
 //
 // A connection begins with CONNECT. A wrong token is answered after 100 ms. A
-// CONNECT that asks for SERVER_INFO is answered once it is known whose files
-// this node has (OnIdentity).
+// CONNECT that asks for SERVER_INFO is answered once the node knows its cluster
+// id (OnIdentity).
 //
-// From then on each frame is a request. If the applied state decides it for
-// good it is answered at once. Otherwise it is proposed as an op, with a Ref
+// From then on each frame is a request. If the applied state gives a final
+// answer, that is sent at once. Otherwise it is proposed as an op, with a Ref
 // that names the connection and the request. Answers are written in the order
 // of the requests, whatever the order of the outcomes. DECLARE, SUB and LEAVE
 // hold back the frames behind them until their outcome, so that these frames
@@ -42,13 +42,15 @@
 //
 // # The life of a subscription
 //
-// SUB proposes a Join. When that is applied there is a member of a group, and
-// each partition of the group has a groupPartition. After each change of the
-// group, sync compares every partition with what its members were told, and
-// NOTICEs tell them the difference. A member that is lost is charged for what
-// it was most likely working on (suspects.go); its client can mark that with
-// WORKING. A member of an earlier leader epoch may resume its partitions and
-// deliveries (resume.go), and a revoke may wait for handlers (finish.go).
+// SUB proposes a Join. Once that is applied, the subscription is a member of a
+// group, and each partition of the group has a groupPartition. After each
+// change of the group, sync compares every partition with what the members were
+// told, and sends NOTICEs for the differences.
+//
+// When a member is lost, the messages that it was most likely working on count
+// a failed attempt (suspects.go). Its client can mark them with WORKING. A
+// member of an earlier leader epoch may resume its partitions and deliveries
+// (resume.go), and a revoke may wait for handlers (finish.go).
 //
 // # The life of a delivery
 //
@@ -56,17 +58,17 @@
 // whose time has come, then first deliveries in log order. Each message is sent
 // as MSG and is under a lease from then on. A Deliver for the run of messages
 // is proposed in the same turn, before any other op can name these deliveries.
-// MSG is a push and no answer: it leaves when its PULL is served, perhaps
-// before answers that the OK of that PULL waits for.
+// A MSG is pushed and is not an answer. It leaves when its PULL is served, so
+// it may overtake the answers to earlier requests.
 //
-// A PULL that comes to a delayed message proposes a Defer and goes on behind
-// it. The message is a first delivery before all others once it is due
+// A PULL that reaches a delayed message proposes a Defer and continues after
+// it. Once the message is due, it precedes all other first deliveries
 // (delay.go).
 //
 // A delivery ends by ACK, NACK, the end of its lease or the end of the
 // ownership, whichever is first in the log. A PULL that finds too little waits.
-// What may change that wakes it, once a turn. A member whose PULL waits is
-// alive.
+// Any event that may give it more wakes it, at most once a turn. A member with
+// a waiting PULL counts as alive.
 //
 // # Invariants
 //
@@ -81,24 +83,25 @@
 //     the order in which they end.
 //  4. A delivery id is used once. The Deliver that names it is proposed before
 //     any op that refers to it.
-//  5. The balance of a member is max(0, window - taken). MSG takes. CREDIT
-//     gives back or sets the window; nothing else does. After a SET, what is
-//     unsettled is taken.
+//  5. A member's credit balance is max(0, window - taken). Each MSG takes
+//     credit. Only CREDIT returns credit or sets the window. After a SET,
+//     exactly the unsettled messages count as taken.
 //  6. The epochs and partitions in a PULL, HEARTBEAT and CREDIT are compared
 //     with exactly what the member was told. No NOTICE precedes SUB's OK.
-//  7. Leases and member timers run on a clock that stands still while changes
-//     are refused, while the node stops, and over gaps between turns
+//  7. Leases and member timers run on a clock that pauses while changes are
+//     refused, while the node stops, and over gaps between turns
 //     (leaseclock.go).
 //  8. Frames of a connection are read only while it has few unanswered requests
 //     and little unwritten output (internal/conn).
 //  9. All memory that a client can make grow has a bound: input, output,
-//     subscriptions, unsettled messages, PULLs, dead letters under way. Bounds
+//     subscriptions, unsettled messages, PULLs, proposed dead letters. Bounds
 //     checks this.
 //
 // # What it does not do
 //
 // It decides nothing that must survive a restart: dedup, fencing, attempts,
-// assignment and floors are the machine's. It does not know the state of the
-// disk or the quorum: Broker.Propose and Broker.Refusing say when a change is
-// refused. It neither frames bytes (package wire) nor moves them (package net).
+// assignment and floors belong to the state machine. It does not know the state
+// of the disk or the quorum: Broker.Propose and Broker.Refusing say when a
+// change is refused. It neither frames bytes (package wire) nor moves them
+// (package net).
 package session

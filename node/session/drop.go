@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// onDropped is called with the outcome of a Drop. A message that its owner has
-// stays until the delivery ends, because it still takes credit.
+// onDropped is called with the outcome of a Drop. A leased message stays until
+// the delivery ends, because it still takes credit.
 func (ds *deliveries) onDropped(o *op.Op, res *machine.Result) {
 	gp := ds.groups.partition(o.Group, o.Partition)
 	if res.Code != wire.CodeOK || gp == nil || gp.owner == nil {
@@ -35,6 +35,6 @@ func (ds *deliveries) onEndRefused(i uint32, flags uint8) {
 		return
 	}
 	ds.remove(i)
-	gp.owner.unackedLess()
+	gp.owner.onFewerUnacked()
 	gp.wakePull()
 }

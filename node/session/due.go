@@ -19,8 +19,8 @@ type dueCounter struct {
 }
 
 // Limits of counting. A PULL that finds countMax messages has enough, whatever
-// its min_bytes. Since messages may become due one by one, it counts again only
-// after a pause that grows with what was looked at.
+// its min_bytes. Messages may become due one by one, so a PULL pauses between
+// counts. The pause grows with the number of messages counted.
 const (
 	countMax   = 4096
 	countPause = 2 * clock.Microsecond // for each message
@@ -41,7 +41,7 @@ func (ps *pulls) enoughIsDue(m *member, p *pull) bool {
 	}
 	ps.work.Visit(len(m.partitions))
 	for _, gp := range m.partitions {
-		if !gp.delivering() || !gp.mayHold(0) {
+		if !gp.delivering() || !gp.withinShare(0) {
 			continue
 		}
 		for gp.loading && ps.deliveries.load(gp) {
@@ -72,7 +72,8 @@ func (c *dueCounter) add(gp *groupPartition, seq op.Sequence) bool {
 }
 
 // countDue counts the redeliveries of a partition that are due, from an index
-// in its heap on. What is below a message that is not due is not due either.
+// in its heap on. If a message is not due, neither are its children in the
+// heap.
 func (c *dueCounter) countDue(gp *groupPartition, heapIndex int) bool {
 	if heapIndex >= len(gp.due) {
 		return false
@@ -102,7 +103,9 @@ func (c *dueCounter) countNew(gp *groupPartition) bool {
 	}
 	gaps := c.ps.view.Gaps(gp.group.topic, gp.part)
 	for seq := gp.nextFirst; seq <= last && !c.pending; seq = gaps.Skip(seq + 1) {
-		if due := !delays || !c.skips(gp, seq); due && c.add(gp, seq) || c.seen >= countMax {
+		due := !delays || !c.skips(gp, seq)
+		enough := due && c.add(gp, seq)
+		if enough || c.seen >= countMax {
 			return true
 		}
 	}
@@ -130,12 +133,12 @@ func (ps *pulls) nextDue(gp *groupPartition) (size uint64, due, known bool) {
 	if seq == 0 || seq == first && ps.firstWaits(gp) {
 		return 0, false, false
 	}
-	if seq == gp.passed {
+	if seq == gp.passedOver {
 		return uint64(gp.passedBytes), true, true
 	}
 	rec, found := ps.broker.Record(topic, gp.part, seq)
-	if ps.isForAnother(gp, &rec) {
-		return 0, true, false // what follows it is not known
+	if ps.isForOtherGroup(gp, &rec) {
+		return 0, true, false // it will be skipped, and the one after it is not known
 	}
 	return uint64(ps.creditSize(gp.owner.conn, &rec)), found == LookupHit || found == LookupPending, found == LookupHit
 }
@@ -170,7 +173,7 @@ func (ps *pulls) oversizedSince(m *member, d clock.Duration) uint64 {
 			continue
 		}
 		switch size, due, known := ps.nextDue(gp); {
-		case !due || known && size <= m.creditWindow.bytes: // it was settled since
+		case !due || known && size <= m.creditWindow.bytes: // it was settled meanwhile
 			gp.oversizedSince = 0
 		case known:
 			gp.oversizedSince = ps.now
@@ -181,9 +184,9 @@ func (ps *pulls) oversizedSince(m *member, d clock.Duration) uint64 {
 }
 
 // unreadablePartition returns a partition that waits for a record which cannot
-// be read, if all partitions of the member do. A PULL is told so, since it
-// would be answered with nothing for ever. As long as one partition goes on,
-// the damage of another does not stop the member.
+// be read, if all partitions of the member do. The PULL then gets an error,
+// because it would otherwise stay empty for ever. While any partition still
+// delivers, damage in another does not stop the member.
 func (m *member) unreadablePartition() (first *groupPartition) {
 	for _, gp := range m.partitions {
 		if !gp.delivering() {

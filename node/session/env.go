@@ -13,7 +13,7 @@ import (
 //
 // Invariants:
 //
-//  1. now never falls. It is the same for a whole turn.
+//  1. now never decreases. It is the same for a whole turn.
 //  2. Ops are proposed only while this node leads. Broker.Propose may still
 //     refuse one.
 type env struct {
@@ -34,7 +34,7 @@ type env struct {
 	// proposal is the op that propose sends. It is a field so that proposing
 	// allocates nothing.
 	proposal op.Op
-	headers  []byte // scratch, for those of a dead letter
+	headers  []byte // scratch, for the headers of a dead letter
 	stats    Stats
 	work     *work.Meter
 
@@ -70,8 +70,8 @@ func (e *env) instantOf(t op.LogMillis) clock.Instant {
 	return e.now.Add(clock.Duration(min(t-now, longest)) * clock.Millisecond)
 }
 
-// readOnlyText says why a single node accepts no changes: it is on its way to
-// its first leader epoch since the start, or to the next one.
+// readOnlyText says why a single node accepts no changes: it is starting, or it
+// is between two leader epochs.
 func (e *env) readOnlyText() string {
 	if e.leader.leading {
 		return "the broker begins its next leader epoch: try again in a moment"

@@ -17,7 +17,7 @@ import (
 // process of its own.
 func TestPlantedBugs(t *testing.T) {
 	for bug, by := range map[string]string{
-		"strangers_keep_places": "TestStrangersMakeRoom",
+		"strangers_keep_places": "TestUnauthenticatedMakeRoom",
 
 		"credit_leak":         "TestRandomRuns",
 		"reused_delivery_id":  "TestRandomRuns",

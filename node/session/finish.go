@@ -13,8 +13,8 @@ type finishing struct {
 	busyAt clock.Instant // when the owner was last seen with a running lease
 }
 
-// finishCheckPeriod is the time between two checks of such a revoke. Checking
-// keeps all cost away from renewals and settlements.
+// finishCheckPeriod is the time between two checks of such a revoke. Polling is
+// used so that renewals and ACKs need no extra work.
 const finishCheckPeriod = 500 * clock.Millisecond
 
 // beginFinishing makes the revoke of a partition wait for its owner's handlers.
@@ -28,9 +28,9 @@ func (gs *groups) beginFinishing(gp *groupPartition) clock.Instant {
 	return now.Add(finishCheckPeriod)
 }
 
-// goesOnFinishing reports whether the revoke of a partition still waits. After
+// stillFinishing reports whether the revoke of a partition still waits. After
 // its last lease the owner has the usual time to confirm.
-func (gs *groups) goesOnFinishing(gp *groupPartition) bool {
+func (gs *groups) stillFinishing(gp *groupPartition) bool {
 	f, ok := gs.finishing[gp.index]
 	if !ok {
 		return false

@@ -28,16 +28,16 @@ func (ts *topics) forgetProducers() {
 	}
 }
 
-// A round over all dedup windows looks at shrinkLooks in a turn, and is
-// followed by a pause.
+// A pass over all dedup windows checks shrinkLooks of them per turn.
+// shrinkPause separates two passes.
 const (
 	shrinkLooks = 256
 	shrinkPause = clock.Second
 )
 
 // shrinkWindows proposes that old sequences are dropped from dedup windows, if
-// their memory is nearly used and no producer can be forgotten. Publishes bring
-// the turns for it.
+// their memory is nearly used and no producer can be forgotten. It needs no
+// timer, because publishes cause enough turns.
 func (ts *topics) shrinkWindows() {
 	if ts.forgetting > 0 || ts.now < ts.shrinkAt {
 		return
@@ -45,11 +45,11 @@ func (ts *topics) shrinkWindows() {
 	const looksPerCall = 8
 	for range shrinkLooks / looksPerCall {
 		var found bool
-		ts.shrinkPlace, found = ts.view.NextToShrink(ts.shrinkPlace, looksPerCall, ts.broker.LogTime(), &ts.proposal)
-		if found && ts.propose(Ref{}) == wire.CodeOK { // otherwise the next round finds it
+		ts.shrinkCursor, found = ts.view.NextToShrink(ts.shrinkCursor, looksPerCall, ts.broker.LogTime(), &ts.proposal)
+		if found && ts.propose(Ref{}) == wire.CodeOK { // otherwise the next pass finds it
 			ts.forgetting++
 		}
-		if ts.shrinkPlace == 0 {
+		if ts.shrinkCursor == 0 {
 			ts.shrinkAt = ts.now.Add(shrinkPause)
 			return
 		}

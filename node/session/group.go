@@ -16,8 +16,8 @@ import (
 // Invariants:
 //
 //  1. byID has exactly the groups with members.
-//  2. The partitions in use are exactly those of these groups, and the ended
-//     ones of deliveries.changeover.
+//  2. The partitions in use are exactly those of these groups, and those in
+//     deliveries.reassignment.ended.
 type groups struct {
 	*env
 	topics      *topics
@@ -27,13 +27,13 @@ type groups struct {
 	byID       []*group // by group id
 	partitions slab[groupPartition]
 
-	revokes   container.Deadlines  // when they end without the owner: by groupPartition.index, on the lease clock
-	finishing map[uint32]finishing // those that wait for handlers, by the same index
+	revokes   container.Deadlines  // when each revoke times out: by groupPartition.index, on the lease clock
+	finishing map[uint32]finishing // revokes that wait for handlers, by the same index
 
 	assignDelayed   container.FIFO[op.GroupID] // groups whose first assignment of the epoch waits
 	isAssignDelayed map[op.GroupID]bool
 	assignAt        clock.Instant // when the first of them may be due
-	rush            rush
+	rejoinBurst     rejoinBurst
 	grace           grace
 }
 
@@ -127,8 +127,8 @@ func (gs *groups) syncOne(id op.GroupID, part op.PartitionID) {
 	}
 }
 
-// syncEpochs takes over the epochs of a group, and returns the group, or nil if
-// it has no members here.
+// syncEpochs copies the epochs of a group from the applied state, and returns
+// the group, or nil if it has no members here.
 func (gs *groups) syncEpochs(id op.GroupID) *group {
 	g := gs.find(id)
 	if g == nil {
@@ -147,8 +147,8 @@ func (gs *groups) syncEpochs(id op.GroupID) *group {
 	return g
 }
 
-// syncPartition makes the owner of a partition the one of the applied state,
-// and sends it the NOTICE that is due.
+// syncPartition updates the owner of a partition from the applied state, and
+// sends it the NOTICE that is due.
 func (gs *groups) syncPartition(gp *groupPartition) {
 	g := gp.group
 	o, ok := gs.view.Owner(g.id, gp.part)
@@ -175,7 +175,7 @@ func (gs *groups) syncPartition(gp *groupPartition) {
 
 // member returns the member with an id, or nil.
 func (g *group) member(id op.MemberID) *member {
-	if at, ok := g.placeOf(id); ok {
+	if at, ok := g.indexOf(id); ok {
 		return g.members[at]
 	}
 	return nil
@@ -183,10 +183,10 @@ func (g *group) member(id op.MemberID) *member {
 
 // addMember adds a member whose id the group does not have.
 func (g *group) addMember(m *member) {
-	at, _ := g.placeOf(m.id)
+	at, _ := g.indexOf(m.id)
 	g.members = slices.Insert(g.members, at, m)
 }
 
-func (g *group) placeOf(id op.MemberID) (at int, found bool) {
+func (g *group) indexOf(id op.MemberID) (at int, found bool) {
 	return slices.BinarySearchFunc(g.members, id, func(m *member, id op.MemberID) int { return cmp.Compare(m.id, id) })
 }

@@ -11,7 +11,8 @@ import (
 
 const textHeadersTooNew = "headers need format version 3: upgrade and start all nodes of the cluster"
 
-// takesHeaders reports whether the log may have headers and texts.
+// takesHeaders reports whether the log's format version allows headers and NACK
+// texts.
 func (e *env) takesHeaders() bool { return e.view.Settings().Version >= format.VersionOperable }
 
 // headersFor returns the headers that the MSG of a record has on a connection.
@@ -27,8 +28,8 @@ func (e *env) headersFor(c *clientConn, rec *format.Record) wire.Headers {
 	if origin, err := format.DecodeEnvelope(rec.Envelope); err == nil {
 		e.headers = e.appendOrigin(e.headers, &origin, len(rec.Headers)+len(rec.Value))
 	}
-	// Otherwise a message that is published again with all that it came with
-	// would gain seven headers in each round.
+	// Earlier origin headers are dropped. Otherwise a dead letter that is
+	// republished with all its headers would gain seven more each time.
 	e.headers = wire.Headers(rec.Headers).AppendWithoutOrigin(e.headers)
 	return e.headers
 }
@@ -58,7 +59,8 @@ func (e *env) appendOrigin(h []byte, origin *format.Envelope, size int) []byte {
 	return h
 }
 
-// setContent puts a record into its MSG, as far as the connection asks for it.
+// setContent puts a record into its MSG, with the optional fields that the
+// client has asked for.
 func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 	m.ProducerID = rec.ProducerID
 	m.ProducerSeq = rec.ProducerSeq
@@ -88,7 +90,7 @@ func (ps *pulls) creditSize(c *clientConn, rec *format.Record) int {
 	return len(rec.Value) + len(ps.headersFor(c, rec))
 }
 
-// CreditSize returns the bytes of credit that a record takes of the owner of a
+// CreditSize returns the bytes of credit that a record costs the owner of a
 // partition.
 func (s *Sessions) CreditSize(id op.GroupID, part op.PartitionID, rec *format.Record) uint64 {
 	gp := s.groups.partition(id, part)

@@ -100,9 +100,14 @@ func drawHostile(t *rapid.T) []byte {
 			Group: []byte("g"), TopicID: id.Draw(t, "t"), Partition: wire.PartitionAny, CreditCount: uint16(num.Draw(t, "c")), CreditBytes: uint32(num.Draw(t, "b")),
 		}).Append(nil)
 	case 6:
-		b = (&wire.ControlAck{NoticeID: num.Draw(t, "n"), NoticeKind: wire.NoticeKind(id.Draw(t, "k")), GroupID: id.Draw(t, "g"), OwnershipEpoch: num.Draw(t, "o")}).Append(nil)
+		b = (&wire.ControlAck{
+			NoticeID: num.Draw(t, "n"), NoticeKind: wire.NoticeKind(id.Draw(t, "k")), GroupID: id.Draw(t, "g"), OwnershipEpoch: num.Draw(t, "o"),
+		}).Append(nil)
 	case 7:
-		b = (&wire.Credit{SubscriptionID: id.Draw(t, "s"), MembershipEpoch: uint32(num.Draw(t, "m")), Mode: wire.CreditMode(id.Draw(t, "mode")), CreditCount: uint16(num.Draw(t, "c"))}).Append(nil)
+		b = (&wire.Credit{
+			SubscriptionID: id.Draw(t, "s"), MembershipEpoch: uint32(num.Draw(t, "m")),
+			Mode: wire.CreditMode(id.Draw(t, "mode")), CreditCount: uint16(num.Draw(t, "c")),
+		}).Append(nil)
 	case 8:
 		b = (&wire.Heartbeat{SubscriptionID: id.Draw(t, "s"), MemberID: num.Draw(t, "m"), State: wire.HeartbeatState(id.Draw(t, "state"))}).Append(nil)
 	case 9:

@@ -119,7 +119,7 @@ func TestLooseInput(t *testing.T) {
 }
 
 // Goal: ERR and OK before CONNECT count as PINGs.
-func TestStrangerIgnoredFrames(t *testing.T) {
+func TestUnauthenticatedIgnoredFrames(t *testing.T) {
 	for _, o := range []wire.Op{wire.OpErr, wire.OpOK} {
 		w, peers, _ := crowd(t, 1)
 		peers = append(peers, w.open(2))

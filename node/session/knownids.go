@@ -16,20 +16,23 @@ const (
 	textIDTwice    = "this connection has got one id for a deleted topic and for a new one: connect again, and look your topics up"
 )
 
-// knownIDs are the ids that a connection has got from DECLARE or LOOKUP. A
-// client may keep the id of a deleted topic for ever. So a connection can use
-// an id with a generation only if it has got it for that topic, and for no
-// other. They take 8 KiB at most.
+// knownIDs are the topic ids that a connection has got from DECLARE or LOOKUP.
+// Ids are reused, and a client may keep the id of a deleted topic for ever. So
+// a connection may use a reused id (one with a generation) only if it has got
+// that id for the current topic, and for no earlier one. The sets take 8 KiB at
+// most.
 //
-// Invariant 1: an id in current was got for a topic that is not younger than
-// the entry asOf. A later topic with that id is younger.
+// Invariant 1: each id in current was given out for a topic created at or
+// before the log entry asOf. A later topic with the same id is created after
+// asOf.
 type knownIDs struct {
 	current idSet
 	spent   idSet // their topics are deleted
 	asOf    op.Number
 }
 
-// idSet has a bit for each source topic, which is also that of its twin.
+// idSet has a bit for each source topic, which also stands for its dead-letter
+// topic.
 type idSet []uint64
 
 // idsPerVisit is how many known ids are checked in the time of one visit.
@@ -63,8 +66,8 @@ func (c *clientConn) knows(t *machine.TopicView) bool {
 }
 
 // learn is called before the connection is told the id of a topic. If it has
-// got that id for an earlier topic, a PUB could mean either. So it ends behind
-// the answer, and its client looks all names up again.
+// got that id for an earlier topic, a PUB could mean either. So the connection
+// closes after the answer, and its client looks all names up again.
 func (c *clientConn) learn(id op.TopicID) {
 	if c.known == nil {
 		c.known = &knownIDs{}
@@ -81,8 +84,8 @@ func (c *clientConn) learn(id op.TopicID) {
 	}
 }
 
-// advance raises asOf, and notes the topics that were deleted since. An id that
-// the rest of the present entry gives again is among these.
+// advance raises asOf, and notes the topics that were deleted since. That
+// includes a topic whose id is reused later in the current log entry.
 func (k *knownIDs) advance(view machine.View) {
 	checked := len(k.current) / idsPerVisit
 	for word, rest := range k.current {

@@ -11,7 +11,7 @@ const notLeading = "this node does not lead: find the leader again"
 
 // leadership is who leads the cluster, as far as this node knows.
 type leadership struct {
-	leading bool     // this node does
+	leading bool     // this node leads
 	id      uint16   // of the leader; wire.NoLeader: not known
 	epoch   op.Epoch // of the leader
 	addr    string   // client address of the leader, empty: not known

@@ -11,7 +11,7 @@ import (
 const tickPeriod = gapMax / 2
 
 // leaseClock is the clock that leases and member timers run on (broker.md,
-// "Delivery"). It stands still while this node is unable to answer:
+// "Delivery"). It pauses while this node is unable to answer:
 //   - while changes are refused, or the node stops and reads nothing more,
 //   - over a gap of more than gapMax between two turns,
 //   - while ops have waited for more than gapMax without an outcome of any of
@@ -21,12 +21,12 @@ const tickPeriod = gapMax / 2
 // So every deadline on this clock is extended by the time in which a client
 // could not do its part.
 //
-// A member that is lost around such a time may only have given up waiting.
-// Nobody is charged for that (broker.md, "A member that vanishes").
+// A member that is lost around such a time may only have given up waiting. So
+// its messages count no failed attempt (broker.md, "A member that vanishes").
 //
 // Invariants:
 //
-//  1. now never falls, and never runs faster than the monotonic clock.
+//  1. now never decreases, and never runs faster than the monotonic clock.
 //  2. unableAt is an instant of the monotonic clock and never later than last.
 type leaseClock struct {
 	now     clock.Instant    // on this clock
@@ -41,8 +41,8 @@ type leaseClock struct {
 
 	outcomeAt clock.Instant // of the last outcome, or when the first op began to wait
 	unableAt  clock.Instant // when the node was last seen unable to answer
-	wasUnable bool          // it ever was
-	slowUntil clock.Instant // gapMax after the last commit that took slowFrom
+	wasUnable bool          // unableAt is set
+	slowUntil clock.Instant // gapMax after the last commit that took at least slowFrom
 
 	outage outage // since takeOutage
 }
@@ -83,7 +83,8 @@ func (l *leaseClock) advance(now clock.Reading) {
 	if l.stalls() {
 		stalled = max(0, min(gap, l.last.Sub(l.outcomeAt)-gapMax))
 	}
-	refused := gap > gapMax && l.ticking || l.frozen
+	missedTurns := gap > gapMax && l.ticking
+	refused := missedTurns || l.frozen
 	if refused {
 		l.outage.refused += max(gap, 0)
 	} else {
@@ -109,13 +110,14 @@ func (l *leaseClock) recordCommit(took clock.Duration) {
 	}
 }
 
-// slowFrom is the time of a commit that endangers a lease of gapMax.
+// slowFrom is the commit latency from which a lease as short as gapMax is at
+// risk.
 const slowFrom = gapMax / 2
 
 // slack returns how long after its deadline a job's lease expires. The first
-// gapMax of a stall is no outage, so a short lease may be used up when its
-// worker learns of it. The slack lets that worker renew it. It is bounded, so
-// leases also end on a disk that is always slow.
+// gapMax of a stall does not count as an outage, so a short lease may be used
+// up when its worker learns of it. The slack lets that worker renew it. It is
+// bounded, so leases also end on a disk that is always slow.
 func (l *leaseClock) slack() clock.Duration {
 	if l.last < l.slowUntil {
 		return gapMax * 3 / 4
@@ -135,11 +137,12 @@ func (l *leaseClock) endTurn(frozen, pending, ticking bool) {
 
 // blames reports whether a member that is lost now, and was last active at the
 // monotonic instant activeAt, can be blamed for that. It cannot if the node was
-// unable to answer since, or up to gapMax ago: a client may have given up in
-// that time, and what it sent before, and the end of its connection, are read
-// only after the node has recovered.
+// unable to answer after activeAt, or within the last gapMax. The client may
+// have given up during that outage. The node reads its last requests, and sees
+// its connection close, only after recovering.
 func (l *leaseClock) blames(activeAt clock.Instant) bool {
-	return !l.wasUnable || l.unableAt < activeAt && l.last.Sub(l.unableAt) > gapMax || fault.On("stall_blamed")
+	recovered := l.unableAt < activeAt && l.last.Sub(l.unableAt) > gapMax
+	return !l.wasUnable || recovered || fault.On("stall_blamed")
 }
 
 // nextTurn returns the monotonic instant at which a turn is due for a deadline

@@ -5,8 +5,9 @@ package session
 // takes it in constant time. After the group's lease has changed, a new one may
 // end earlier: the heap takes those.
 //
-// A message keeps the length of its lease in the fields that it does not need
-// for its position: in the list in heapIndex, in the heap in links[inLeased].
+// To save memory, a message stores the length of its lease in a position field
+// that it does not use: heapIndex while it is in the list, and links[inLeased]
+// while it is in the heap.
 type leaseQueue struct {
 	list messageList
 	heap *dueHeap // nil while it would be empty

@@ -37,9 +37,9 @@ func (ms *members) abandon(m *member) {
 	case m.group == nil:
 		ms.remove(m)
 	case ms.stopping && !fault.On("stop_charges") || m.leaving || fault.On("vanished_member_kept"):
-		m.leaving = true // a stop charges nobody: the next epoch drops the members (broker.md)
+		m.leaving = true // a stop counts no failed attempts: the next epoch drops the members (broker.md)
 	case ms.work.Full(work.Timers):
-		ms.timeouts.Lower(m.index, ms.leaseClock.now) // expire goes on with it
+		ms.timeouts.Lower(m.index, ms.leaseClock.now) // expire continues with it in a later turn
 	default:
 		ms.work.Step(work.Timers, "member without a connection")
 		ms.work.Visit(1)
@@ -48,7 +48,7 @@ func (ms *members) abandon(m *member) {
 }
 
 // giveUp proposes the Leave of a member whose connection or session was lost,
-// with what it was most likely working on.
+// and names the messages that it was most likely working on.
 func (ms *members) giveUp(m *member) {
 	assert(!m.leaving && m.group != nil, "a member is given up twice, or has no group")
 	m.leaving = true
@@ -69,7 +69,8 @@ func (ms *members) leaveLater(l pendingLeave) {
 	ms.retryWithin(retryPause)
 }
 
-// retryLeaves proposes the leaves again that are due, as many as this turn may.
+// retryLeaves proposes refused Leaves again once their pause is over, as many
+// as this turn may.
 func (ms *members) retryLeaves() {
 	for ; ms.leavesDue > 0 && !ms.work.Full(work.Timers); ms.leavesDue-- {
 		ms.work.Step(work.Timers, "leave that was refused")
@@ -164,8 +165,8 @@ func (ms *members) detach(m *member) {
 	}
 }
 
-// onTopicDeleted is called when a topic and its twin are deleted. The members
-// of their groups stay, without a group.
+// onTopicDeleted is called when a topic and its dead-letter topic are deleted.
+// The members of their groups stay, without a group.
 func (ms *members) onTopicDeleted(id op.TopicID) {
 	for _, t := range [2]op.TopicID{id, id.Twin()} {
 		for g := ms.topics.groupsOf(t); g != nil; g = ms.topics.groupsOf(t) {
@@ -183,7 +184,7 @@ func (ms *members) loseGroup(g *group) {
 	}
 }
 
-// loseTopic makes a member one without a group.
+// loseTopic takes a member out of the group of a deleted topic.
 func (ms *members) loseTopic(m *member) {
 	ms.detach(m)
 	m.leaving = false

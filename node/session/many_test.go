@@ -12,8 +12,8 @@ import (
 )
 
 // Goal: groups are held while many members come back, but not for ever.
-func TestRush(t *testing.T) {
-	for members, wantMillis := range map[int]int64{rushMin: 1000, 250: 2300, 1500: 1000 + rushMillisMax} { // order-free: cases
+func TestRejoinBurst(t *testing.T) {
+	for members, wantMillis := range map[int]int64{burstMembersMin: 1000, 250: 2300, 1500: 1000 + burstMillisMax} { // order-free: cases
 		w := newConsumer(t, 1, 1).world
 		w.check = nil
 		join := func(conn, group int) {
@@ -33,7 +33,7 @@ func TestRush(t *testing.T) {
 			}
 			w.pass(8 * clock.Millisecond)
 		}
-		if got := int64(w.now.Mono.Sub(begin).Millis()); got < wantMillis || got > wantMillis+rushAhead.Millis() {
+		if got := int64(w.now.Mono.Sub(begin).Millis()); got < wantMillis || got > wantMillis+burstAheadMax.Millis() {
 			t.Errorf("%d members: held for %d ms", members, got)
 		}
 	}

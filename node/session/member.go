@@ -13,8 +13,8 @@ import (
 // connections. It executes SUB and HEARTBEAT, and gives up members that are
 // lost.
 //
-// Invariant 1: a member that is not leaving is in timeouts, at the end of its
-// silence or before.
+// Invariant 1: a member that is not leaving is in timeouts. Its deadline there
+// is no later than memberTimeout after its last sign of life.
 type members struct {
 	*env
 	topics      *topics
@@ -25,11 +25,12 @@ type members struct {
 	slots         slab[member]
 	timeouts      container.Deadlines // by member.index, on the lease clock
 	pendingLeaves container.FIFO[pendingLeave]
-	leavesDue     int    // the first ones, whose pause is over
-	suspects      []byte // scratch of appendSuspects
+	leavesDue     int    // how many at the front of pendingLeaves may be retried
+	suspects      []byte // scratch of suspectsOf
 }
 
-// partitionsKeepMax is the largest list of partitions that is kept empty.
+// partitionsKeepMax is the capacity up to which a member's list of partitions
+// is never shrunk.
 const partitionsKeepMax = 64
 
 // reset forgets all members: their leader epoch is over.
@@ -40,22 +41,22 @@ func (ms *members) reset() {
 // member is one subscription: a member of a group, on one connection.
 //
 // SUB proposes a Join; when that is applied the member exists. Once SUB's OK is
-// written it is sent NOTICEs. It ends when a Leave is applied, which its
-// client, its silence or the end of its connection has proposed. If its topic
-// is deleted it stays, without a group, so that its requests get UNKNOWN_TOPIC.
+// written it is sent NOTICEs. It ends when a Leave is applied. That is proposed
+// when the client asks for it, stays silent, or disconnects. If its topic is
+// deleted it stays, without a group, so that its requests get UNKNOWN_TOPIC.
 //
 // Invariants:
 //
 //  1. partitions are exactly those whose owner it is, in rising order.
 //  2. The balance is max(0, creditWindow - taken), for messages and for bytes.
-//  3. out counts the leased messages of its partitions. unacked counts those of
-//     them whose ACK or NACK is not in the log's queue: it is the sum of
-//     groupPartition.unacked. holding counts the partitions where that is not
-//     0.
+//  3. inFlight counts the leased messages of its partitions. unacked counts
+//     those of them whose ACK or NACK is not in the log's queue: it is the sum
+//     of groupPartition.unacked. unackedPartitions counts the partitions where
+//     that is not 0.
 //  4. conn is nil or has the member in subs.
 type member struct {
 	index uint32      // in members.slots
-	id    op.MemberID // of the cluster
+	id    op.MemberID // unique in the cluster
 	subID uint16      // on its connection
 	conn  *clientConn // nil: the connection has ended
 	group *group      // nil: its topic was deleted
@@ -67,9 +68,9 @@ type member struct {
 	resumed   bool // it was a member in an earlier leader epoch
 
 	ordered      bool          // SUB had ORDERED
-	sharesCredit bool          // among its partitions: see mayHold
-	reserved     uint64        // bytes of the balance for a message that waits until that suffices
-	shortSince   clock.Instant // since when its PULLs bring nothing because the next message does not fit the balance, 0: they do
+	sharesCredit bool          // SUB had SHARE_CREDIT: see withinShare
+	reserved     uint64        // bytes of the balance saved for a message that does not fit yet
+	shortSince   clock.Instant // since when the next message has not fitted the balance, 0: it fits
 
 	told toldSettings
 
@@ -83,15 +84,15 @@ type member struct {
 
 	partitions  []*groupPartition
 	lastServed  int // the partition that was served last, -1: none
-	confirmedAt int // in partitions, behind that of the last CONTROL_ACK
+	confirmedAt int // the index in partitions after that of the last CONTROL_ACK
 
-	creditWindow credit // of the last CREDIT that set it, or of SUB
-	taken        credit // sent and not given back by CREDIT
-	out          credit
-	unacked      credit
-	holding      int
-	sent         credit // ever
-	creditEpoch  uint64
+	creditWindow      credit // of the last CREDIT that set it, or of SUB
+	taken             credit // sent and not given back by CREDIT
+	inFlight          credit
+	unacked           credit
+	unackedPartitions int
+	sent              credit // in total
+	creditEpoch       uint64
 }
 
 const (
@@ -117,7 +118,7 @@ func (r request) member(subID uint16) *member {
 	return m
 }
 
-// recordActivity notes that a member is alive. Its connection is there.
+// recordActivity notes that a member is alive. It must have a connection.
 func (m *member) recordActivity() {
 	e := m.conn.conns.env
 	m.activeAt = e.leaseClock.now
@@ -162,9 +163,9 @@ func (m *member) wastesRoom() bool {
 	return cap(m.partitions) > max(partitionsKeepMax, 4*len(m.partitions))
 }
 
-// unackedLess wakes the PULL that waits for the member if a partition may have
-// been held back by its unacked messages.
-func (m *member) unackedLess() {
+// onFewerUnacked wakes the member's waiting PULL if it shares credit. Its
+// unacked messages may have held back a partition.
+func (m *member) onFewerUnacked() {
 	if m.sharesCredit {
 		m.wakePull()
 	}

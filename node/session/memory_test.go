@@ -89,7 +89,7 @@ func TestDeclaredFrames(t *testing.T) {
 	runtime.KeepAlive(w)
 }
 
-// Goal: at most 65 536 sequences of a partition are handed out and unsettled.
+// Goal: at most 65 536 sequences of a partition are delivered and unsettled.
 // Then first deliveries wait until one of them is settled.
 func TestUnsettledBound(t *testing.T) {
 	k := newConsumer(t, 1, wire.MaxUnsettled+10)
@@ -118,7 +118,7 @@ func TestUnsettledBound(t *testing.T) {
 		pull()
 	}
 	if x := k.s.Explain(1, 0); got != wire.MaxUnsettled || !x.Full {
-		t.Fatalf("%d were handed out, full %v", got, x.Full)
+		t.Fatalf("%d were delivered, full %v", got, x.Full)
 	}
 	// However large the next message is, no credit window is refused because of
 	// it: it waits anyway.

@@ -11,7 +11,7 @@ const (
 	textIDShare = "this user keeps as many message ids as are still free: wait, shorten the topic's dedup_window_ms, or raise max_message_ids"
 )
 
-// messageID returns what the log calls the id of a PUB that has one.
+// messageID returns the hash under which the log stores a PUB's message id.
 func (ts *topics) messageID(m *wire.Pub) op.MessageID {
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
 	if fault.On("id_per_partition") {
@@ -39,7 +39,8 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 		return true
 	}
 
-	// Ids expire by the time of the last op, and a refusal makes none.
+	// Ids expire by the time of the last op, and a refusal proposes no op. So a
+	// Tick has to advance that time.
 	if ts.view.MessageIDExpiry() <= ts.broker.LogTime() && ts.broker.Pending() == 0 {
 		ts.proposal = op.Op{Kind: op.KindTick}
 		ts.propose(Ref{})
@@ -62,7 +63,7 @@ func (ts *topics) addID(o *op.Op, r request, m *wire.Pub) {
 	}
 }
 
-// shareID returns whose share the connection takes, 0 for nobody's.
+// shareID returns the share id of the connection's user, or 0 without users.
 func (c *clientConn) shareID() uint32 {
 	if c.user == nil {
 		return 0

@@ -6,8 +6,8 @@ import "github.com/mortarmq/mortarmq/node/op"
 // with open addressing, linear probing, and deletion by shifting back. It holds
 // the indices of the messages in deliveries.messages.
 //
-// It grows without a pause. Messages stay in the table of before until they are
-// moved, a few with each one that is added.
+// It grows incrementally. Messages stay in the older table until they are
+// moved, a few with each insertion.
 //
 // Invariants:
 //
@@ -27,7 +27,7 @@ type messageTable struct {
 type hashSlots []uint32
 
 // tableMove is how many slots are moved with each message that is added. Three
-// would do to end before the table grows again.
+// would be enough to finish before the table grows again.
 const tableMove = 4
 
 func (h hashSlots) mask() uint64 { return uint64(len(h) - 1) }
@@ -97,8 +97,8 @@ func (t *messageTable) insert(i uint32, in *slab[unsettled]) {
 	t.slots[t.slots.find(msg.partition, msg.seq, in)] = i + 1
 }
 
-// move makes steps on the way through the table of before: each moves a message
-// or passes a free slot.
+// move migrates part of the older table. Each step moves a message or skips a
+// free slot.
 func (t *messageTable) move(steps int, in *slab[unsettled]) {
 	for ; steps > 0 && t.moved < uint64(len(t.older)); steps-- {
 		v := t.older[t.moved]

@@ -14,7 +14,7 @@ func (gp *groupPartition) assign() {
 	}
 
 	// An owner need not know of a partition that it is losing, unless it may
-	// have deliveries of an earlier leader there.
+	// still have messages of it from an earlier leader.
 	if gp.revoking && (!m.resumed || gp.revokeProposed) {
 		return
 	}
@@ -71,7 +71,7 @@ func (gs *groups) controlAck(r request, payload []byte) {
 		}
 	}
 	gp.notices[wire.NoticeRevoke].id = 0
-	gs.deliveries.giveBack(gp)
+	gs.deliveries.confirmRevoke(gp)
 	r.ok()
 }
 
@@ -86,7 +86,7 @@ func (c *clientConn) noticedPartition(m *wire.ControlAck) *groupPartition {
 		if sub.group == nil || sub.group.id != op.GroupID(m.GroupID) {
 			continue
 		}
-		for k := range sub.partitions { // mostly the one behind the last that was found
+		for k := range sub.partitions { // usually it is the one after the last match
 			at := (sub.confirmedAt + k) % len(sub.partitions)
 			c.conns.work.Visit(1)
 			if gp := sub.partitions[at]; gp.notices[m.NoticeKind] == sent && uint64(gp.epoch) == m.OwnershipEpoch {

@@ -14,15 +14,15 @@ import (
 // for the partition back (revoking), and deliveries end. The member confirms,
 // or its time is over, and a Revoked is proposed (revokeProposed). When that is
 // applied the machine names another owner, and endOwnership forgets the
-// deliveries. What earlier owners were handed is loaded when PULLs need it
-// (changeover).
+// deliveries. Messages that earlier owners left unsettled are loaded when PULLs
+// need them (reassignment.go).
 //
 // Invariants:
 //
-//  1. Every sequence that was handed out and is not settled is in deliveries
+//  1. Every sequence that was delivered and is not settled is in deliveries
 //     exactly once: in leased while its owner has it, in due otherwise.
 //     unsettled counts both. While loading, those above loadedTo are missing.
-//  2. nextFirst is above every sequence that was ever handed out.
+//  2. nextFirst is above every sequence that was ever delivered.
 //  3. Without an owner, unsettled is 0.
 //  4. owner is nil or a member of the group, and its partitions contain this
 //     one.
@@ -35,27 +35,27 @@ type groupPartition struct {
 	epoch   op.OwnershipEpoch // of the applied state
 	ownerID op.MemberID       // of the applied state, 0: none
 
-	assigned       bool          // ASSIGN was sent under this epoch
-	revoking       bool          // nothing more is delivered: REVOKE was sent, or need not be
-	revokeProposed bool          // a Revoked is in the log's queue
-	givenBack      bool          // its owner has confirmed the REVOKE, and holds nothing of it any more
-	unsettled      uint32        // see invariant 1
-	notices        [2]sentNotice // by kind
+	assigned        bool          // ASSIGN was sent under this epoch
+	revoking        bool          // nothing more is delivered: REVOKE was sent, or need not be
+	revokeProposed  bool          // a Revoked is in the log's queue
+	revokeConfirmed bool          // its owner has confirmed the REVOKE, and holds nothing of it any more
+	unsettled       uint32        // see invariant 1
+	notices         [2]sentNotice // by kind
 
 	nextFirst op.Sequence // the next first delivery, unless a deferred message is due
-	out       credit      // leased messages
+	inFlight  credit      // leased messages
 	unacked   credit      // by the owner: leased, and no ACK or NACK is in the log's queue
 	leased    leaseQueue  // by the end of their leases
 	sent      sentLists   // the same messages, by when they were sent
 	due       dueHeap
 	deferrals *deferrals // nil until a delayed message needs it
 
-	loadedTo       op.Sequence   // the last that was added of what earlier owners were handed
-	loading        bool          // there may be more of that
+	loadedTo       op.Sequence   // the last loaded message of those that earlier owners left unsettled
+	loading        bool          // more of those may remain to be loaded
 	lacksMemory    bool          // first deliveries wait because of GroupsMaxBytes
 	reading        bool          // a record is being read; OnRecords follows
-	passedBytes    uint32        // credit size of passed, for this owner
-	passed         op.Sequence   // the last message that a PULL passed over for its size, 0: none
+	passedBytes    uint32        // credit size of passedOver, for this owner
+	passedOver     op.Sequence   // the last message that a PULL passed over for its size, 0: none
 	unreadable     op.Sequence   // a record that is due and cannot be read, 0: none
 	oversizedSince clock.Instant // since when the next message is larger than the window, 0: it is not
 }
@@ -74,9 +74,9 @@ func (gp *groupPartition) delivering() bool { return gp.assigned && !gp.revoking
 // settled.
 func (gp *groupPartition) full() bool { return gp.unsettled >= gp.group.settings().maxUnsettled }
 
-// awaitsOwn reports whether first deliveries wait for messages of their own
-// partition, however much memory there is.
-func (gp *groupPartition) awaitsOwn() bool { return gp.full() || gp.awaitsReturn() }
+// blockedByUnsettled reports whether first deliveries wait for messages of
+// their own partition, however much memory there is.
+func (gp *groupPartition) blockedByUnsettled() bool { return gp.full() || gp.awaitsReturn() }
 
 // wakePull wakes the PULL that waits for the partition's owner, if there is
 // one.
@@ -86,8 +86,8 @@ func (gp *groupPartition) wakePull() {
 	}
 }
 
-// beginOwnership gives a partition to a member. It goes on where the applied
-// state says.
+// beginOwnership gives a partition to a member. Delivery continues at the
+// cursor of the applied state.
 func (gs *groups) beginOwnership(gp *groupPartition, m *member) {
 	assert(gp.owner == nil && gp.unsettled == 0, "group partition invariant 3: a new owner finds deliveries")
 	gp.owner = m
@@ -95,26 +95,26 @@ func (gs *groups) beginOwnership(gp *groupPartition, m *member) {
 	cv, _ := gs.view.Cursor(gp.group.id, gp.part)
 	gp.nextFirst = cv.NextFirst
 	gp.unreadable = 0
-	gp.passed = 0
+	gp.passedOver = 0
 	gp.loading = cv.Handed > 0
 	m.wakePull()
 }
 
 // endOwnership takes a partition from its owner, and all its deliveries. It
-// returns what stands for the partition from now on. If there are more
-// deliveries than this turn may remove, that is another struct.
+// returns the struct that represents the partition from now on. That is a new
+// one if the old one has more deliveries than this turn may remove.
 func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 	if m := gp.owner; m != nil {
 		if gp.revoking && fault.On("credit_lost_on_revoke") {
-			m.creditWindow.count -= min(m.creditWindow.count, m.out.count)
+			m.creditWindow.count -= min(m.creditWindow.count, m.inFlight.count)
 		}
-		m.out = m.out.minus(gp.out)
+		m.inFlight = m.inFlight.minus(gp.inFlight)
 		m.unacked = m.unacked.minus(gp.unacked)
 		if gp.unacked.count > 0 {
-			m.holding--
+			m.unackedPartitions--
 		}
 		m.removePartition(gp)
-		m.unackedLess()
+		m.onFewerUnacked()
 	}
 	ds, g, part := gs.deliveries, gp.group, gp.part
 	gp.owner = nil
@@ -124,7 +124,7 @@ func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 	ds.removeAll(gp)
 	if gp.unsettled > 0 {
 		ds.leases.Remove(gp.index)
-		ds.changeover.ended = append(ds.changeover.ended, gp)
+		ds.reassignment.ended = append(ds.reassignment.ended, gp)
 		gp.group = nil
 		return gs.take(g, part)
 	}
@@ -143,7 +143,10 @@ func (gs *groups) take(g *group, part op.PartitionID) *groupPartition {
 
 // reset clears a partition. It keeps the memory of its heap.
 func (gp *groupPartition) reset(index uint32, g *group, part op.PartitionID) {
-	*gp = groupPartition{index: index, group: g, part: part, leased: leaseQueue{list: emptyList}, sent: sentLists{emptyList, emptyList, emptyList}, due: gp.due[:0]}
+	*gp = groupPartition{
+		index: index, group: g, part: part,
+		leased: leaseQueue{list: emptyList}, sent: sentLists{emptyList, emptyList, emptyList}, due: gp.due[:0],
+	}
 }
 
 // release frees the slot of a partition that no group has any more.

@@ -55,13 +55,13 @@ func (r *poisonRun) run() error {
 		r.w.jump(max(r.nextEvent().Sub(r.now()), 1))
 		if len(r.w.queue) > 0 && r.applyAt <= r.now() {
 			r.w.apply(len(r.w.queue))
-			if err := r.checkCharges(); err != nil {
+			if err := r.checkFailedAttempts(); err != nil {
 				return err
 			}
 		}
 		r.turn()
 	}
-	return r.checkCharges()
+	return r.checkFailedAttempts()
 }
 
 // nextEvent returns when something is due next.
@@ -148,9 +148,9 @@ func (r *poisonRun) live() {
 	}
 }
 
-// checkCharges returns an error if a healthy message died or was charged more
+// checkFailedAttempts returns an error if a healthy message died or failed more
 // than twice.
-func (r *poisonRun) checkCharges() error {
+func (r *poisonRun) checkFailedAttempts() error {
 	for i := range r.w.applied {
 		o := &r.w.applied[i]
 		if o.Kind == op.KindDeadLetter && !r.poisons[recordKey{p: o.Partition, s: o.Sequence}] {
@@ -166,7 +166,7 @@ func (r *poisonRun) checkCharges() error {
 	for p := range g.Partitions {
 		for d, ok := v.NextDelivery(g.ID, op.PartitionID(p), 0); ok; d, ok = v.NextDelivery(g.ID, op.PartitionID(p), d.Sequence) {
 			if d.Charges > 2 && !r.poisons[recordKey{p: op.PartitionID(p), s: d.Sequence}] {
-				return fmt.Errorf("the healthy message %d of partition %d was charged %d times, after %d kills", d.Sequence, p, d.Charges, r.kills)
+				return fmt.Errorf("the healthy message %d of partition %d has %d failed attempts, after %d kills", d.Sequence, p, d.Charges, r.kills)
 			}
 		}
 	}
@@ -189,7 +189,7 @@ func (r *poisonRun) unsettled() (n uint64) {
 
 // Goal: with poisons that kill their consumer, whatever the ratio of handler
 // time to backoff, all poisons die and nothing else does, and no healthy
-// message is charged more than twice.
+// message counts more than two failed attempts.
 func TestOnlyPoisonsDie(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		millis := func(name string, values ...int64) clock.Duration {

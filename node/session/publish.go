@@ -22,8 +22,8 @@ const (
 	textDelayVersion = "a delay needs format version 3: upgrade and start all nodes of the cluster"
 )
 
-// publish executes PUB. What the applied state decides for good is answered at
-// once; everything else becomes an op.
+// publish executes PUB. If the applied state gives a final answer, that is sent
+// at once. Otherwise the PUB becomes an op.
 func (ts *topics) publish(r request, payload []byte) {
 	var m wire.Pub
 	if err := m.Decode(payload); err != nil {
@@ -68,7 +68,7 @@ func (ts *topics) destination(r request, m *wire.Pub) (op.PartitionID, bool) {
 		return 0, false
 	}
 
-	// The last permission is kept.
+	// The last permitted topic is cached.
 	if u := r.c.user; u != nil && (u.publishesTo != id || u.publishesIn != t.Generation) {
 		if !r.permit(access.Publish, id, textNoPublish) {
 			return 0, false
@@ -151,7 +151,10 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 			return false
 		}
 	}
-	if m.DelayMillis > 0 && !ts.admitsDelay(r) || len(m.ID) > 0 && !ts.admitsID(r, m) {
+	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
+		return false
+	}
+	if len(m.ID) > 0 && !ts.admitsID(r, m) {
 		return false
 	}
 
@@ -168,15 +171,15 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 }
 
 // hasRoom reports whether neither bucket is empty. A PUB may take more than is
-// left, so one that is larger than the bucket passes, too. Later ones wait the
+// left, so one that is larger than the bucket passes, too. Later ones then wait
 // longer.
 func (a *account) hasRoom(now clock.Instant) bool {
 	return max(a.publishes.Used(now), a.bytes.Used(now)) < publishBurst
 }
 
-// charge takes a PUB out of the buckets. Costs are rounded up, so no PUB is
+// spend takes a PUB out of the buckets. Costs are rounded up, so no PUB is
 // free.
-func (a *account) charge(now clock.Instant, bytes uint32) {
+func (a *account) spend(now clock.Instant, bytes uint32) {
 	if rate := clock.Duration(a.quota.PublishesPerSecond); rate > 0 {
 		a.publishes.Charge(now, (clock.Second-1)/rate+1)
 	}
@@ -240,8 +243,8 @@ func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
 		return false
 	}
 
-	// The topic is charged last. Otherwise a connection that is over its own
-	// limit would use up the rate of all others.
+	// The topic's bucket comes last. Otherwise a connection that is over its
+	// own limit would use up the rate of all others.
 	if topicRate > 0 {
 		ts.at(id).publishes.Charge(ts.now, topicCost)
 	}
@@ -287,7 +290,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	// show it too late for the PUBs behind it.
 	r.c.conns.pool.OnProposed(len(o.Value))
 	if u := r.c.user; u != nil {
-		u.account.charge(ts.now, r.answer().Size)
+		u.account.spend(ts.now, r.answer().Size)
 	}
 	if m.DelayMillis > 0 {
 		ts.delays.proposed++

@@ -16,7 +16,7 @@ type pulls struct {
 	conns      *connections
 	deliveries *deliveries
 	serving    serving // the PULL that is being served
-	skipped    int     // turns since PULLs last had theirs, see yield
+	skipped    int     // consecutive turns in which PULLs have yielded
 }
 
 // pull executes PULL: it joins the queue of its connection.
@@ -90,8 +90,8 @@ func (ps *pulls) endWait(c *clientConn) {
 	ps.serveAll(c)
 }
 
-// pullVisits is how many entries take as long to visit as a PULL to serve,
-// beside its partitions and messages.
+// pullVisits is the fixed cost of serving a PULL, in visits of the work meter.
+// Its partitions and messages are counted separately.
 const pullVisits = 4
 
 // Limits of yield.
@@ -100,9 +100,9 @@ const (
 	skippedMax = 16
 )
 
-// yield reports whether PULLs leave this turn to ops that are committed and not
-// applied. A PULL can propose more ops than a turn applies, and everybody's ops
-// would wait behind them. A disk that stands still holds no PULL back.
+// yield reports whether PULLs skip this turn, so that committed ops can be
+// applied. PULLs can propose more ops than a turn applies, and all other ops
+// would queue behind them. A stalled disk does not make PULLs yield.
 func (ps *pulls) yield() bool {
 	return ps.skipped < skippedMax && ps.work.Full(work.Apply) && ps.broker.Pending() > backlogOps
 }
@@ -120,13 +120,12 @@ func (ps *pulls) endTurn() {
 	}
 }
 
-// serveWoken serves the PULLs for which something happened, as many as this
-// turn may.
+// serveWoken serves the PULLs that were woken, as many as this turn may.
 func (ps *pulls) serveWoken() {
 	for ps.mayServe() {
 		c := ps.conns.toPull.Pop()
 		if !c.inPull {
-			continue // it has closed since
+			continue // it has closed meanwhile
 		}
 		c.inPull = false
 		ps.work.Step(work.Pulls, "waiting PULL")

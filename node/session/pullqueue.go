@@ -15,10 +15,10 @@ type pull struct {
 	waitMs   uint16
 
 	waiting    bool          // deadline is set: it is the first of the queue
-	mustAnswer bool          // it is answered with what there is
+	mustAnswer bool          // it may not wait for more messages
 	deadline   clock.Instant // end of the wait
 	retryAt    clock.Instant // when something else may have become due
-	readyBytes uint64        // may be due, counted up to minBytes
+	readyBytes uint64        // bytes that may be due, counted up to minBytes
 	countAt    clock.Instant // when to count again what is due
 }
 
@@ -84,7 +84,7 @@ func (c *clientConn) endEpoch() {
 	}
 }
 
-// refusePulls refuses the PULLs of a subscription that is no member any more.
+// refusePulls refuses the PULLs of a subscription that is no longer a member.
 func (c *clientConn) refusePulls(subID uint16, code wire.Code, text string) {
 	if c.pulls == nil {
 		return

@@ -6,12 +6,12 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// quota bounds what clients make and leave behind: the partitions of all
+// quota bounds the lasting resources that clients create: the partitions of all
 // topics, and the memory of all groups. The leader refuses a DECLARE or SUB
 // before it proposes it. So quotas are not part of the replicated state, and
 // Apply does not know them.
 //
-// Invariant 1: what an op will take counts from when it is proposed.
+// Invariant 1: an op counts against the quota from when it is proposed.
 type quota struct {
 	groups     *groups
 	deliveries *deliveries
@@ -20,8 +20,8 @@ type quota struct {
 	joining   reserved // bytes
 }
 
-// reserved is what proposed ops will take, by the name of the topic or group
-// that they make. Several ops for one name make one thing.
+// reserved is the quota that proposed ops will use, by the name of the topic or
+// group that they create. Several ops for one name count once.
 type reserved struct {
 	byName map[string]uint64
 	sum    uint64
@@ -40,7 +40,8 @@ func (r *reserved) add(name []byte, n uint64) {
 	r.sum += n
 }
 
-// end is called with the outcome of an op: what it made is counted where it is.
+// end releases a reservation when its op has an outcome. From then on the
+// applied state counts what the op created.
 func (r *reserved) end(name []byte) {
 	r.sum -= r.byName[string(name)]
 	delete(r.byName, string(name))
@@ -48,8 +49,8 @@ func (r *reserved) end(name []byte) {
 
 // Bytes of memory that a group takes here, beside those in the machine.
 const (
-	ownedPartitionBytes = 264 // a groupPartition, and its places in lists
-	unsettledBytes      = 80  // an unsettled message, and its places in tables
+	ownedPartitionBytes = 264 // a groupPartition, and its entries in lists
+	unsettledBytes      = 80  // an unsettled message, and its entries in tables
 	newGroupBytes       = 1024
 	startBytes          = 8 // of a partition where a new group begins at the latest message
 )
@@ -72,8 +73,8 @@ type need struct {
 
 func (x need) exceeds() bool { return x.n > 0 && x.used+x.of.sum+x.n > x.limit }
 
-// needOf returns what a proposed op will take that may make a topic or a group,
-// nothing if it makes nothing new.
+// needOf returns the quota that an op needs to create a topic or a group. It is
+// zero if the op creates nothing new.
 func (e *env) needOf(o *op.Op) (x need) {
 	switch o.Kind {
 	case op.KindTopicCreate, op.KindConfigure:
@@ -95,7 +96,9 @@ func (e *env) needOf(o *op.Op) (x need) {
 	case op.KindJoin, op.KindShare:
 		t, _ := e.view.Topic(o.Topic)
 		g, exists := e.view.GroupByName(o.Name)
-		if exists && e.quota.groups.find(g.ID) != nil || !exists && o.Flags&op.FlagMustExist != 0 {
+		hasMembers := exists && e.quota.groups.find(g.ID) != nil
+		willBeRefused := !exists && o.Flags&op.FlagMustExist != 0
+		if hasMembers || willBeRefused {
 			return need{}
 		}
 		x = need{&e.quota.joining, uint64(t.Partitions) * ownedPartitionBytes, e.groupBytes(), 2 * e.cfg.GroupsMaxBytes, textGroupsMax}
@@ -119,11 +122,11 @@ const (
 	textGroupsMax     = "groups_max_bytes is used up: delete groups that nobody needs (mortarmq groups delete), or raise groups_max_bytes"
 )
 
-// proposeWithin proposes env.proposal for the request, unless it would take
-// more than the quota. A new group must fit into GroupsMaxBytes. The members of
-// a group that exists may take as much again, because they come back after a
-// restart.
-func (r request) proposeWithin() {
+// proposeWithinQuota proposes env.proposal for the request, unless it would
+// take more than the quota. A new group must fit into GroupsMaxBytes. Members
+// of an existing group may use up to twice that, because they must be able to
+// rejoin after a restart.
+func (r request) proposeWithinQuota() {
 	e := r.c.conns.env
 	x := e.needOf(&e.proposal)
 	if x.exceeds() {
@@ -153,7 +156,8 @@ func (s *Sessions) ReserveConfigure(o *op.Op) {
 }
 
 // AdmitReset returns why a group may not be reset, or CodeOK. A reset gives it
-// a cursor for each partition, and has the quota of a group that exists.
+// a cursor for each partition, and has the same limit as members of an existing
+// group.
 func (s *Sessions) AdmitReset(group op.GroupID) (wire.Code, string) {
 	if n := s.view.ResetBytes(group); n > 0 && s.groupBytes()+s.quota.joining.sum+n > 2*s.cfg.GroupsMaxBytes {
 		return wire.CodeQuotaExceeded, textGroupsMax
@@ -182,5 +186,5 @@ const groupsPause = 1 * clock.Second
 // partition goes on with one message at a time. ACKs and redeliveries never
 // wait.
 func (e *env) firstWaits(gp *groupPartition) bool {
-	return gp.awaitsOwn() || gp.unsettled > 0 && e.groupBytes() >= e.cfg.GroupsMaxBytes
+	return gp.blockedByUnsettled() || gp.unsettled > 0 && e.groupBytes() >= e.cfg.GroupsMaxBytes
 }

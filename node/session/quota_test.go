@@ -5,7 +5,7 @@ import (
 	"unsafe"
 )
 
-// Goal: what groups are counted with is what they take, with their places in
+// Goal: what groups are counted with is what they take, with their entries in
 // lists and tables.
 func TestQuotaSizes(t *testing.T) {
 	for _, s := range []struct {

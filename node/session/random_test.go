@@ -32,7 +32,7 @@ type randomRun struct {
 // groupPart names a partition of a group.
 type groupPart struct{ group, part uint16 }
 
-// firstDelivery is a MSG of a message that nobody was handed before.
+// firstDelivery is a MSG of a message that was never delivered before.
 type firstDelivery struct {
 	of           groupPart
 	id, sequence uint64

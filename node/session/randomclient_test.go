@@ -35,7 +35,8 @@ func (r *randomRun) connect() {
 		r: r, client: client{peer: p, subs: map[uint16]*clientSub{}},
 		open: map[uint64]wire.Msg{}, credit: map[uint16]*creditModel{},
 	}
-	c.flags = rapid.SampledFrom([]uint16{0, wire.FlagConnectServerInfo, wire.FlagConnectMsgTime, wire.FlagConnectServerInfo | wire.FlagConnectMsgTime}).Draw(r.t, "flags")
+	const info, msgTime = wire.FlagConnectServerInfo, wire.FlagConnectMsgTime
+	c.flags = rapid.SampledFrom([]uint16{0, info, msgTime, info | msgTime}).Draw(r.t, "flags")
 	c.flags |= wire.FlagConnectMarksWork * uint16(p.id%2)
 	r.clients = append(r.clients, c)
 	c.ask(wire.OpConnect, (&wire.Connect{ProtocolVersion: 1, ClientFlags: c.flags}).Append(nil))

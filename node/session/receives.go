@@ -23,14 +23,14 @@ type receives struct {
 const receivesMin = 16
 
 // pollsMin is how many receives without WAIT a connection may have beyond those
-// limits. Otherwise receives that wait on idle queues would keep the other
-// workers of their connection from every job.
+// limits. Otherwise receives that wait on idle queues would starve the other
+// workers of their connection.
 const pollsMin = 16
 
 const textLeaseMax = "a lease is at most 12 hours: ask for a shorter one, and extend it while the job runs"
 
-// takesQueues reports whether the log may have the ops of queues, or else
-// refuses the request.
+// takesQueues reports whether the log's format version allows the ops of
+// queues, or else refuses the request.
 func (r request) takesQueues(feature string) bool {
 	if r.c.conns.view.Settings().Version >= op.VersionFourth {
 		return true
@@ -86,10 +86,10 @@ func (rs *receives) receive(r request, payload []byte) {
 			rs.proposal.Flags = op.FlagKey
 		}
 		r.c.receiver.Joining = req
-		r.proposeWithin()
+		r.proposeWithinQuota()
 	case g.Topic != t.ID:
 		text := "the names of groups are common to all topics, and " + rs.view.ReadsAnother(g.Topic)
-		r.refuseJoin(&op.Op{Name: m.Group}, &machine.Result{Code: wire.CodeGroupExistsMismatch, Message: text})
+		r.refuseJoin(m.Group, wire.CodeGroupExistsMismatch, text)
 	case !g.Shared:
 		r.refuse(wire.CodeGroupExistsMismatch, machine.TextIsPartitioned)
 	case m.Flags&wire.FlagReceiveByKey != 0 && !g.ByKey:
@@ -144,10 +144,10 @@ func (rs *receives) onShared(r request, o *op.Op, res *machine.Result) {
 	rr := r.c.receiver
 	switch {
 	case res.Code != wire.CodeOK:
-		r.refuseJoin(o, res)
+		r.refuseJoin(o.Name, res.Code, res.Message)
 	case rr == nil || rs.stopping:
 		r.refuse(rs.notServing())
-	case !r.c.mayByID(access.Consume, o.Topic): // the right went while the op was in the log
+	case !r.c.mayByID(access.Consume, o.Topic): // the user lost the right while the op was in the log
 		r.refuse(wire.CodeNotPermitted, textNoConsume)
 	default:
 		rr.Accept(res.Group, &rr.Joining)
@@ -164,7 +164,7 @@ func (rs *receives) cancel(r request, m *wire.Receive) {
 	r.ok()
 }
 
-// notServing returns what a client is told that has to repeat a receive with
+// notServing returns the refusal that makes a client repeat its receive with
 // the next leader.
 func (e *env) notServing() (wire.Code, string) {
 	if e.cfg.Quorum {

@@ -25,7 +25,7 @@ func (r request) ok() {
 }
 
 // refuse answers with an ERR. An empty text stands for the usual one of the
-// code. Some codes close the connection behind the answer.
+// code. Some codes close the connection after the answer.
 func (r request) refuse(code wire.Code, text string) {
 	if text == "" {
 		text = r.c.conns.refusalText(code)
@@ -55,8 +55,9 @@ func (r request) refuseEpochOver() {
 	}
 }
 
-// decided is called when the answer of the request is in the ring. It writes
-// all answers whose turn it is.
+// decided is called when the answer of the request is in the ring. If no
+// earlier request is undecided, it writes the answer and the decided ones after
+// it.
 func (r request) decided() {
 	if r.c.Decide(r.n) {
 		r.c.WriteAnswers()

@@ -11,12 +11,15 @@ import (
 
 // A member of an earlier leader epoch that owns partitions is away until a SUB
 // resumes it (broker.md, "Members that resume"). It loses its idle partitions
-// at the end of the group's hold, and the others when its grace is over.
+// when the group's assignment delay ends, and the others when the grace period
+// ends.
 
-// grace is the time of a leader epoch in which members may resume.
+// grace is the period at the start of a leader epoch in which members may
+// resume. When it ends, a walk over all groups removes the owners that are
+// still away.
 type grace struct {
-	endsAt clock.Instant // or when the walk goes on; Never once it is done
-	after  op.GroupID    // the last group of the walk that ends it
+	endsAt clock.Instant // during the walk: when it continues; Never once it is done
+	after  op.GroupID    // the last group that the walk has visited
 }
 
 // beginGrace is called when a leader epoch begins.
@@ -48,7 +51,7 @@ func (gs *groups) endGrace() {
 	}
 }
 
-// busyAway returns the partitions whose owners are away and may work on a
+// busyAway returns the partitions whose owners are away and may be working on a
 // message. Only these make other members wait.
 func (gs *groups) busyAway(v *machine.GroupView) (busy op.PartitionSet) {
 	if v.Away == 0 {
@@ -77,19 +80,20 @@ func (ms *members) askToResume(member op.MemberID) {
 }
 
 // adopt puts a delivery of an earlier leader under a lease, because the member
-// that has resumed names it. It does nothing unless the ledger has that
-// delivery out. What the member does not name is delivered again.
+// that has resumed names it. It does nothing unless the applied state has that
+// delivery in flight. Messages that the member does not name are delivered
+// again.
 func (ds *deliveries) adopt(gp *groupPartition, seq op.Sequence, id op.DeliveryID) {
 	i := ds.find(gp, seq)
 	if i != none && (ds.messages.at(i).state != msgWaiting || ds.messages.at(i).delivery != id) {
 		return
 	}
 	d, ok := ds.view.Delivery(gp.group.id, gp.part, seq)
-	if !ok || d.Delivery != id || d.State != machine.DeliveryOut || gp.givenBack {
+	if !ok || d.Delivery != id || d.State != machine.DeliveryOut || gp.revokeConfirmed {
 		return
 	}
 	if i == none {
-		i, _ = ds.add(gp, seq) // ahead of load
+		i, _ = ds.add(gp, seq) // load has not reached it yet
 	} else {
 		gp.due.remove(i, &ds.messages)
 	}

@@ -18,7 +18,7 @@ func (gs *groups) beginRevoke(gp *groupPartition) {
 	m := gp.owner
 	deadline := gs.leaseClock.now.Add(revokeTimeout)
 	switch {
-	case m.leaving || m.conn == nil: // its Leave gives it up, or, when the node stops, the next epoch
+	case m.leaving || m.conn == nil: // its Leave frees the partition; if the node stops, the next epoch does
 	case gp.assigned:
 		gp.notify(wire.NoticeRevoke)
 	case m.resumed: // assign sends both NOTICEs
@@ -57,7 +57,7 @@ func (gs *groups) expireRevokes() {
 		gs.work.Visit(1)
 		switch gp := gs.partitions.at(i); {
 		case gp.revokeProposed:
-		case gs.goesOnFinishing(gp):
+		case gs.stillFinishing(gp):
 			gs.revokes.Lower(i, now.Add(finishCheckPeriod))
 		case gs.proposeRevoked(gp, op.CauseTimeout) != wire.CodeOK:
 			gs.revokes.Lower(i, now.Add(retryPause))
@@ -95,29 +95,29 @@ func (gs *groups) delayAssignment(id op.GroupID, until op.LogMillis) {
 	}
 }
 
-// A rush begins after rushMin members. Each further one prolongs it by
-// rushPerMember, to at most rushAhead from now.
+// A rejoin burst begins after burstMembersMin members. Each further member
+// extends it by burstPerMember, to at most burstAheadMax from now.
 const (
-	rushMin       = 100
-	rushPerMember = 10 * clock.Millisecond
-	rushAhead     = 500 * clock.Millisecond
-	rushMillisMax = 10_000 // after the hold
+	burstMembersMin = 100
+	burstPerMember  = 10 * clock.Millisecond
+	burstAheadMax   = 500 * clock.Millisecond
+	burstMillisMax  = 10_000 // after the regular end of the assignment delay
 )
 
-// rush is many members that come back to groups whose assignment is delayed.
-// The delay lasts as long: each one that came after it would take partitions
-// from all others of its group, which costs several times as much as to come
-// back.
-type rush struct {
+// rejoinBurst detects that many members are rejoining groups whose assignment
+// is delayed. The delay lasts until the burst ends. A member that rejoined
+// after the assignment would take partitions from all others in its group,
+// which costs several times as much as the rejoin itself.
+type rejoinBurst struct {
 	members int
 	until   clock.Instant
 }
 
 // add counts a member that has joined such a group.
-func (r *rush) add(now clock.Instant) {
+func (r *rejoinBurst) add(now clock.Instant) {
 	r.members++
-	if r.members > rushMin {
-		r.until = min(max(r.until, now).Add(rushPerMember), now.Add(rushAhead))
+	if r.members > burstMembersMin {
+		r.until = min(max(r.until, now).Add(burstPerMember), now.Add(burstAheadMax))
 	}
 }
 
@@ -135,8 +135,8 @@ func (gs *groups) assignDue() {
 				gs.assignAt = gs.instantOf(v.HoldUntil)
 				return
 			}
-			if gs.now < gs.rush.until && gs.broker.LogTime() < v.HoldUntil+rushMillisMax {
-				gs.assignAt = gs.rush.until
+			if gs.now < gs.rejoinBurst.until && gs.broker.LogTime() < v.HoldUntil+burstMillisMax {
+				gs.assignAt = gs.rejoinBurst.until
 				return
 			}
 			if gs.work.Full(work.Timers) {

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/node/access"
-	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -26,7 +25,7 @@ func (c *clientConn) may(rights access.Rights, topic []byte) bool {
 	return c.user == nil || c.user.May(rights, string(topic))
 }
 
-// mayByID is may for an id. No user has a right on one that no topic has.
+// mayByID is may for an id. No user has a right on an unused id.
 func (c *clientConn) mayByID(rights access.Rights, id op.TopicID) bool {
 	if c.user == nil {
 		return true
@@ -48,8 +47,8 @@ func (r request) permit(right access.Rights, id op.TopicID, refusal string) bool
 	return false
 }
 
-// permitName refuses a DECLARE of a name without any right, and a DELETE
-// without that one.
+// permitName refuses a DECLARE unless the user has some right on the name, and
+// a DELETE unless it has the right to delete.
 func (r request) permitName(m *wire.Declare) bool {
 	right, refusal := access.Any, textNoRight
 	if m.Flags&wire.FlagDeclareDelete != 0 {
@@ -76,14 +75,15 @@ func (ts *topics) declareExisting(r request, m *wire.Declare) {
 	}
 }
 
-// refuseJoin answers a SUB whose Join was refused. GROUP_EXISTS_MISMATCH names
-// the topic that the group reads, so not every user gets it.
-func (r request) refuseJoin(o *op.Op, res *machine.Result) {
-	if res.Code == wire.CodeGroupExistsMismatch {
-		if g, _ := r.c.conns.view.GroupByName(o.Name); !r.c.mayByID(access.Any, g.Topic) {
+// refuseJoin refuses a SUB that cannot join a group. GROUP_EXISTS_MISMATCH
+// names the topic that the group reads, so a user without a right on that topic
+// gets NOT_PERMITTED instead.
+func (r request) refuseJoin(group []byte, code wire.Code, text string) {
+	if code == wire.CodeGroupExistsMismatch {
+		if g, _ := r.c.conns.view.GroupByName(group); !r.c.mayByID(access.Any, g.Topic) {
 			r.refuse(wire.CodeNotPermitted, textNoGroup)
 			return
 		}
 	}
-	r.refuse(res.Code, res.Message)
+	r.refuse(code, text)
 }

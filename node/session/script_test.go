@@ -23,7 +23,7 @@ type script struct {
 	t       *testing.T
 	w       *world
 	clients map[string]*client
-	order   []string // names of the clients, in the order of their opening
+	order   []string // names of the clients, in the order in which they connected
 	next    net.ConnID
 	users   []access.User
 	said    []string // what commands print
@@ -98,7 +98,7 @@ func (s *script) say(format string, args ...any) {
 }
 
 // answers returns what commands printed and what each client was sent since the
-// last call, by client in the order of their opening.
+// last call, by client in the order in which they connected.
 func (s *script) answers() []string {
 	out := s.said
 	s.said = nil

@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// serving is one PULL that is being served, and what comes of it.
+// serving is one PULL that is being served, and its result.
 type serving struct {
 	m    *member
 	pull *pull
@@ -23,7 +23,7 @@ type serving struct {
 	oversized uint64    // size of the first message that is larger than the window, 0: none
 	reading   bool      // a record is being read
 	refused   wire.Code // of a Deliver
-	deferring int       // of changeover's budget, taken for Defers
+	deferring int       // units of the reassignment budget that it has used for Defers
 
 	logNow  op.LogMillis
 	retryAt clock.Instant // when something else may become due
@@ -116,8 +116,8 @@ func (ps *pulls) conclude(mustAnswer bool) (waits bool) {
 	return false
 }
 
-// staysUnreadable reports whether the record that could not be read still
-// cannot. It may have been repaired while its message waits for another try.
+// staysUnreadable reports whether the unreadable record is still unreadable. It
+// may have been repaired while its message waits for another try.
 func (ps *pulls) staysUnreadable(gp *groupPartition) bool {
 	_, found := ps.broker.Record(gp.group.topic, gp.part, gp.unreadable)
 	if found == LookupHit {
@@ -126,7 +126,7 @@ func (ps *pulls) staysUnreadable(gp *groupPartition) bool {
 	return found != LookupHit && found != LookupPending
 }
 
-// nextPartition returns where a PULL begins in m.partitions: behind the
+// nextPartition returns where a PULL begins in m.partitions: after the
 // partition that was served last.
 func (m *member) nextPartition() int {
 	first := 0
@@ -164,8 +164,8 @@ func (ps *pulls) servePartition(gp *groupPartition) verdict {
 	return next
 }
 
-// Pauses of log time, in milliseconds: before a message whose ACK or NACK is in
-// the log's queue, or whose record cannot be read, is looked at again.
+// How long a redelivery is postponed, in milliseconds of log time: while its
+// ACK or NACK is in the log's queue, and while its record cannot be read.
 const (
 	settlingPause   = 100
 	unreadablePause = 1000
@@ -189,7 +189,7 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 			ds.postpone(i, v.logNow+settlingPause)
 			continue
 		}
-		if msg.seq == gp.passed && ps.passesAgain(gp) {
+		if msg.seq == gp.passedOver && ps.passesAgain(gp) {
 			return skipPartition
 		}
 		rec, found := ps.broker.Record(gp.group.topic, gp.part, msg.seq)
@@ -238,14 +238,14 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 			}
 		}
 		waits := ps.firstWaits(gp)
-		gp.lacksMemory = waits && !gp.awaitsOwn()
+		gp.lacksMemory = waits && !gp.blockedByUnsettled()
 		if gp.lacksMemory {
 			v.retryAt = min(v.retryAt, ps.now.Add(groupsPause))
 		}
 		if waits {
 			return proceed
 		}
-		if d.Sequence == gp.passed && ps.passesAgain(gp) {
+		if d.Sequence == gp.passedOver && ps.passesAgain(gp) {
 			return skipPartition
 		}
 		rec, found := ps.broker.Record(topic, gp.part, d.Sequence)
@@ -264,7 +264,7 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 			return skipPartition
 		}
 		gp.unreadable = 0
-		if d.Due == 0 && ps.isForAnother(gp, &rec) {
+		if d.Due == 0 && ps.isForOtherGroup(gp, &rec) {
 			if next := ps.skipFirst(gp); next != proceed {
 				return next
 			}
@@ -279,9 +279,9 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 		i, _ := ps.deliveries.add(gp, d.Sequence)
 		v.taken = append(v.taken, takenMessage{index: i, first: true, at: int64(d.Due)})
 		if d.Due != 0 {
-			gp.changeDeferrals().sent = d
+			gp.ensureDeferrals().sent = d
 		} else {
-			ps.passFirst(gp, 1)
+			ps.advanceFirst(gp, 1)
 		}
 		ps.send(gp, i, &rec)
 	}
@@ -292,7 +292,7 @@ func (ps *pulls) deliverFirst(gp *groupPartition) verdict {
 // because of the size of its value, while other partitions go on.
 func (ps *pulls) passesOver(gp *groupPartition, value uint64) bool {
 	v := &ps.serving
-	if !gp.mayHold(value) {
+	if !gp.withinShare(value) {
 		return true
 	}
 	if value <= v.m.creditWindow.bytes {
@@ -307,9 +307,9 @@ func (ps *pulls) passesOver(gp *groupPartition, value uint64) bool {
 	return true
 }
 
-// passesAgain reports whether fits would pass over gp.passed once more. It
-// needs no record: those of many partitions would push each other out of the
-// cache, and the PULL would wait for reads for ever.
+// passesAgain reports whether fits would pass over gp.passedOver once more. It
+// does not look up the record. The records of many partitions would evict each
+// other from the cache, and the PULL would wait for reads for ever.
 func (ps *pulls) passesAgain(gp *groupPartition) bool {
 	return !ps.serving.hasAll() && ps.passesOver(gp, uint64(gp.passedBytes))
 }
@@ -342,7 +342,7 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 	case v.hasAll():
 		return endPull
 	case ps.passesOver(gp, value):
-		gp.passed = rec.Sequence
+		gp.passedOver = rec.Sequence
 		gp.passedBytes = uint32(value)
 		return skipPartition
 	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):

@@ -12,7 +12,7 @@ import (
 )
 
 // Sessions is everything volatile that a node knows about its clients. It
-// receives what happens, hands it to its parts, and collects what they send.
+// passes each event to the right part, and collects the parts' output.
 //
 // Every method belongs to a turn, and EndTurn is the last of the turn. EndTurn
 // may propose ops. What it returns is borrowed until the next call of any
@@ -104,10 +104,10 @@ func (s *Sessions) OnEvent(now clock.Reading, ev *net.Event) {
 }
 
 // OnEpoch is called when this node begins to lead an epoch, after its
-// EpochStart is applied, or when it ceases to lead. What is volatile begins
-// anew from the applied state. The node has called OnApplied with a refusal for
-// every op of the old epoch that it dropped: a request that waits for one would
-// wait for ever.
+// EpochStart is applied, or when it ceases to lead. All volatile state is
+// rebuilt from the applied state. The node has called OnApplied with a refusal
+// for every op of the old epoch that it dropped: a request that waits for one
+// would wait for ever.
 func (s *Sessions) OnEpoch(now clock.Reading, epoch op.Epoch, leading bool) {
 	s.begin(now)
 	first := !s.leader.leading && s.leader.lost == 0
@@ -146,8 +146,8 @@ func (s *Sessions) beginEpoch(epoch op.Epoch) {
 }
 
 // SetLeader tells who leads, for hints and refusals. wire.NoLeader means that
-// no leader is known. It reports whether that is news, and costs nothing if it
-// is not.
+// no leader is known. It reports whether anything has changed, and costs
+// nothing otherwise.
 func (s *Sessions) SetLeader(id uint16, epoch op.Epoch, addr string) (changed bool) {
 	return s.leader.set(id, epoch, addr)
 }
@@ -160,7 +160,7 @@ func (s *Sessions) ReadOnlyText() string { return s.readOnlyText() }
 func (s *Sessions) OnRecords(now clock.Reading, t op.TopicID, part op.PartitionID) {
 	s.begin(now)
 	s.deadLetters.reading = false
-	s.topics.wake(t, part, news{read: true})
+	s.topics.wake(t, part, partitionEvent{read: true})
 	s.shared.OnRecords(t)
 }
 

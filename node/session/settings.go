@@ -60,16 +60,16 @@ func (e *env) topicSetting(id op.TopicID, s op.Setting) uint64 {
 	return e.view.TopicOverrides(id).Get(s, e.cfg.Defaults.Value(s))
 }
 
-// onSet is called with the outcome of a Set. PULLs may have waited for a higher
-// max_unsettled.
-func (gs *groups) onSet(o *op.Op) {
-	if o.Group == 0 && fault.On("topic_set_misses_groups") {
+// onSet is called when the settings of a group may have changed, or those of a
+// topic if group is 0. PULLs may have waited for a higher max_unsettled.
+func (gs *groups) onSet(topic op.TopicID, group op.GroupID) {
+	if group == 0 && fault.On("topic_set_misses_groups") {
 		return
 	}
 	gs.sets++
-	if o.Group == 0 {
-		gs.topics.wake(o.Topic, 0, news{settings: true})
-	} else if g := gs.find(o.Group); g != nil {
+	if group == 0 {
+		gs.topics.wake(topic, 0, partitionEvent{settings: true})
+	} else if g := gs.find(group); g != nil {
 		g.wakePulls()
 	}
 }
@@ -87,14 +87,15 @@ type toldSettings struct {
 	attempts    uint16
 }
 
-// toTell returns what a member that asks is told now.
+// toTell returns the current settings in the form that members are told.
 func (g *group) toTell() toldSettings {
 	s := g.settings()
 	return toldSettings{millis(g.env.leaseLength(s.lease)), s.attempts}
 }
 
-// nextLease returns the lease of the member's next delivery. One that cannot be
-// told renews by the broker's lease, so it gets no shorter one.
+// nextLease returns the lease of the member's next delivery. A member that did
+// not ask for settings times its renewals by the broker's default lease. So it
+// never gets a shorter one.
 func (m *member) nextLease() leaseMillis {
 	e, lease := m.group.env, m.group.settings().lease
 	if m.told == (toldSettings{}) && e.leaseLength(lease) < e.cfg.DeliveryLease {
@@ -103,7 +104,7 @@ func (m *member) nextLease() leaseMillis {
 	return lease
 }
 
-// tellSettings adds to a MSG what is no longer as SUB's OK has told.
+// tellSettings adds to a MSG the settings that have changed since SUB's OK.
 func (m *member) tellSettings(msg *wire.Msg) {
 	if m.told == (toldSettings{}) {
 		return

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// nackDelayMax cuts a NACK's delay_ms (protocol.md, "ACK, NACK").
+// nackDelayMax caps a NACK's delay_ms (protocol.md, "ACK, NACK").
 const nackDelayMax = 24 * 60 * 60 * 1000
 
 const (
@@ -15,11 +15,11 @@ const (
 	textNoDelivery = "the delivery is not open: it was settled, given back, or delivered again"
 )
 
-// named returns the index of the message whose delivery an ACK or NACK names.
-// If there is none it refuses the request and returns none: a message that is
-// not there, or has another delivery id, can never again be settled by this
-// request, whatever is in the log's queue.
-func (ds *deliveries) named(r request, n *wire.Nack) uint32 {
+// findNamed returns the index of the message whose delivery an ACK or NACK
+// names. If there is none it refuses the request and returns none. That needs
+// no op: if the message is gone or has another delivery id, nothing in the
+// log's queue can make the request valid.
+func (ds *deliveries) findNamed(r request, n *wire.Nack) uint32 {
 	m := r.member(n.SubscriptionID)
 	if m == nil {
 		return none
@@ -50,7 +50,7 @@ func (ds *deliveries) named(r request, n *wire.Nack) uint32 {
 
 // ack executes ACK, and PROGRESS and WORKING, which are flags of it.
 func (ds *deliveries) ack(r request, m *wire.Ack) {
-	i := ds.named(r, &wire.Nack{
+	i := ds.findNamed(r, &wire.Nack{
 		SubscriptionID: m.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Seq: m.Seq,
 		DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
 	})
@@ -65,10 +65,12 @@ func (ds *deliveries) ack(r request, m *wire.Ack) {
 	ds.proposeSettlement(r, i)
 }
 
-// renew executes PROGRESS and WORKING: the lease begins anew. WORKING marks the
+// renew executes PROGRESS and WORKING: the lease restarts. WORKING marks the
 // message as one that its member works on, until the delivery ends.
 func (ds *deliveries) renew(r request, i uint32, working bool) {
-	if msg, gp := ds.at(i); msg.state != msgLeased || msg.flags&msgEnding != 0 && !fault.On("progress_renews_expired") || gp.givenBack {
+	msg, gp := ds.at(i)
+	ending := msg.flags&msgEnding != 0 && !fault.On("progress_renews_expired")
+	if msg.state != msgLeased || ending || gp.revokeConfirmed {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)
 		return
 	}
@@ -83,7 +85,7 @@ func (ds *deliveries) renew(r request, i uint32, working bool) {
 
 // nack executes NACK.
 func (ds *deliveries) nack(r request, m *wire.Nack) {
-	i := ds.named(r, m)
+	i := ds.findNamed(r, m)
 	if i == none {
 		return
 	}
@@ -92,7 +94,7 @@ func (ds *deliveries) nack(r request, m *wire.Nack) {
 		return
 	}
 	if !ds.takesHeaders() {
-		m.Text = nil // the NACK counts without it
+		m.Text = nil // the NACK takes effect without its text
 	}
 	if m.Reason == wire.NackReject {
 		ds.deadLetters.reject(r, i, m.Text)
@@ -136,12 +138,14 @@ func (ds *deliveries) onSettled(o *op.Op, settled bool) {
 	}
 	if settled {
 		if ds.messages.at(i).flags&msgSettling == 0 {
-			gp.owner.unackedLess() // it was unacked again when the outcome seemed unknown
+			gp.owner.onFewerUnacked() // QUORUM_LOST had made it count as unacked again
 		}
-		// Only a PULL that is served notes that memory is the next obstacle.
-		waited := gp.awaitsOwn()
+		// The PULL is woken even if memory is the next obstacle, because only
+		// serving it sets lacksMemory.
+		waited := gp.blockedByUnsettled()
 		ds.remove(i)
-		if waited && !gp.awaitsOwn() || gp.lacksMemory && !ds.firstWaits(gp) {
+		unblocked := waited && !gp.blockedByUnsettled()
+		if unblocked || gp.lacksMemory && !ds.firstWaits(gp) {
 			gp.wakePull()
 		}
 	} else if ds.messages.at(i).delivery == o.Delivery {
@@ -163,7 +167,7 @@ func (ds *deliveries) onReturned(o *op.Op, res *machine.Result) {
 			ds.onEndRefused(i, msgEnding)
 		case res.Dead:
 			ds.markDead(i)
-			gp.owner.unackedLess()
+			gp.owner.onFewerUnacked()
 		default:
 			settling := msg.flags & msgSettling
 			ds.redeliverAt(i, res.Due)

@@ -27,7 +27,7 @@ func checkWaiting(w *world) error {
 		}
 		for _, gp := range m.partitions {
 			size, due, known := s.pulls.nextDue(gp)
-			if due && known && !gp.reading && gp.mayHold(size) && size <= m.balance().bytes && m.balance().count > 0 {
+			if due && known && !gp.reading && gp.withinShare(size) && size <= m.balance().bytes && m.balance().count > 0 {
 				return fmt.Errorf("a PULL waits though partition %d has a message for it: %+v of %+v held, %+v left", gp.part, gp.unacked, m.unacked, m.balance())
 			}
 		}
@@ -124,7 +124,10 @@ func TestShareCredit(t *testing.T) {
 			c.rounds = append(c.rounds, rounds)
 		}
 		c.waiting, c.worked, c.settled = make([][]wire.Msg, partitions), make([]int, partitions), make([]int, partitions)
-		m := wire.Sub{Group: []byte("g"), TopicID: 1, Partition: wire.PartitionAny, CreditCount: uint16(c.window), CreditBytes: 1 << 20, Flags: wire.FlagSubShareCredit}
+		m := wire.Sub{
+			Group: []byte("g"), TopicID: 1, Partition: wire.PartitionAny,
+			CreditCount: uint16(c.window), CreditBytes: 1 << 20, Flags: wire.FlagSubShareCredit,
+		}
 		w.send(c.peer, m.Append(nil))
 		w.endTurn()
 		learn(c.client)

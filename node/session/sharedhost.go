@@ -16,7 +16,7 @@ type sharedHost struct {
 func (h sharedHost) Stopping() bool                      { return h.stopping }
 func (h sharedHost) NotServing() (wire.Code, string)     { return h.notServing() }
 func (h sharedHost) RefusalText(code wire.Code) string   { return h.conns.refusalText(code) }
-func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectCharges(attempts) }
+func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectAfter(attempts) }
 
 func (h sharedHost) Propose(o *op.Op) wire.Code {
 	assert(h.leader.leading, "env invariant 2: an op is proposed by a node that does not lead")
@@ -55,7 +55,7 @@ func (h sharedHost) UseDeliveryIDs(n uint64) { h.ids.deliveries = min(h.ids.deli
 // SharedExplain is what the leader alone knows of a shared group.
 type SharedExplain struct {
 	Receives int // that have not ended
-	Waiting  int // of them, those that would take a message now
+	Waiting  int // those of them that would take a job now
 	// Dealing is set while a dispatch is in the log's queue, or is about to
 	// run.
 	Dealing     bool

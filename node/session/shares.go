@@ -14,8 +14,8 @@ import (
 type shares struct {
 	proposed int // windows of users that ops in the log's queue will make
 
-	// The last publish that was refused for that memory, until the node takes
-	// it.
+	// The last publish that was refused for lack of that memory.
+	// TakeProducerRefusal clears it.
 	refused     bool
 	refusedUser string // over its share; "": the memory is used up
 }
@@ -24,7 +24,7 @@ type shares struct {
 // Two names with the same number have one share.
 func shareID(name string) uint32 { return max(1, crc32.Checksum([]byte(name), op.Castagnoli)) }
 
-// shareOf returns whose share a PUB takes, 0 for nobody's.
+// shareOf returns the id of the share that a PUB counts against, or 0 for none.
 func (ts *topics) shareOf(r request, m *wire.Pub) uint32 {
 	if r.c.user == nil || m.ProducerID == 0 || ts.view.Settings().Version < format.VersionFourth {
 		return 0

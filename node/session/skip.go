@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// isForAnother reports whether a record was redriven for another group than
-// that of a partition (broker.md, "Dead letters").
-func (e *env) isForAnother(gp *groupPartition, rec *format.Record) bool {
+// isForOtherGroup reports whether a record was redriven for a group other than
+// the partition's (broker.md, "Dead letters").
+func (e *env) isForOtherGroup(gp *groupPartition, rec *format.Record) bool {
 	only := rec.OnlyGroup()
 	if only == nil {
 		return false
@@ -17,16 +17,16 @@ func (e *env) isForAnother(gp *groupPartition, rec *format.Record) bool {
 	return g.Name != string(only)
 }
 
-// passFirst raises nextFirst by n messages, and past a gap that follows them.
-// Apply moves the cursor in the same way.
-func (e *env) passFirst(gp *groupPartition, n int) {
+// advanceFirst raises nextFirst by n messages, and past a gap that follows
+// them. Apply moves the cursor in the same way.
+func (e *env) advanceFirst(gp *groupPartition, n int) {
 	gp.nextFirst = e.view.Gaps(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
 }
 
 // skipFirst moves a group past the message at nextFirst. That takes no credit,
-// so the budget of Defers bounds it.
+// so it is limited by the same budget as Defers.
 func (ps *pulls) skipFirst(gp *groupPartition) verdict {
-	v, budget := &ps.serving, &ps.deliveries.changeover
+	v, budget := &ps.serving, &ps.deliveries.reassignment
 	if budget.left <= v.deferring {
 		budget.waiting = append(budget.waiting, gp.index)
 		return skipPartition
@@ -43,6 +43,6 @@ func (ps *pulls) skipFirst(gp *groupPartition) verdict {
 	ps.work.Visit(1)
 	budget.left--
 	v.deferring++
-	ps.passFirst(gp, 1)
+	ps.advanceFirst(gp, 1)
 	return proceed
 }

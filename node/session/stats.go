@@ -13,16 +13,16 @@ type Stats struct {
 	WaitingPulls  int
 	Subscriptions int
 	Receives      int    // of shared groups, that have not ended
-	Deliveries    int    // messages that were handed out and are not settled
+	Deliveries    int    // messages that were delivered and are not settled
 	GroupBytes    uint64 // memory of all groups
-	DueTimes      int    // used of MaxDelayed
+	DueTimes      int    // how much of MaxDelayed is used
 
 	Refused          uint64 // connections turned away
 	Messages         uint64 // MSG sent
 	Expired          uint64 // leases that ended
 	Silenced         uint64 // members given up because they were silent
 	Unreadable       uint64 // records that could not be read when they were due
-	ProducersRefused uint64 // publishes, for the memory of dedup windows
+	ProducersRefused uint64 // publishes refused for lack of memory for dedup windows
 	DeliverRefused   uint64 // Deliver ops without effect
 	// Rejected counts ERR frames by code. It is borrowed until the next turn.
 	Rejected map[wire.Code]uint64
@@ -56,25 +56,25 @@ type Explain struct {
 	Member         op.MemberID
 	Told           bool // the owner was told that it owns the partition
 	Revoking       bool
-	Leaving        bool // the owner is being given up
-	Out            uint32
+	Leaving        bool           // the owner is being given up
+	Out            uint32         // messages in flight
 	Waiting        int            // messages that wait for their next delivery or their dead letter
 	NextDue        op.LogMillis   // when the first of them is due, 0: none
 	NextFirst      op.Sequence    // next first delivery
 	LeaseEnds      clock.Duration // until the first lease ends, 0: none
-	OldestDelivery clock.Duration // since the owner was sent what it has had for the longest, if Out > 0
-	Full           bool           // max_unsettled messages are handed out and not settled
+	OldestDelivery clock.Duration // age of the oldest delivery in flight, if Out > 0
+	Full           bool           // max_unsettled messages are delivered and not settled
 	CannotDefer    bool           // the next message is not due, and MaxDelayed keeps the group from going past it
 	MaxUnsettled   uint32         // of the group
 	Reading        bool           // a record is being read
 	Stuck          bool           // a record cannot be read
 	Oversized      bool           // the next message is larger than the window
 	Pulling        bool           // the owner has a PULL waiting
-	Behind         bool           // the owner's connection does not take what it was sent
+	Behind         bool           // the owner's connection has too much unwritten output
 	WindowCount    uint32         // the owner's credit window
-	WindowBytes    uint64         //
+	WindowBytes    uint64         // the same in bytes
 	LeftCount      uint32         // the owner's credit balance
-	LeftBytes      uint64         //
+	LeftBytes      uint64         // the same in bytes
 	Installed      uint32         // last assignment epoch that the owner confirmed
 	LastHeard      clock.Duration // since the owner's last sign of life
 }
@@ -124,7 +124,7 @@ func (s *Sessions) HeldBack(id op.GroupID, part op.PartitionID, seq op.Sequence,
 	if gp == nil || !gp.delivering() || s.deliveries.find(gp, seq) == none && s.firstWaits(gp) {
 		return false
 	}
-	return !gp.mayHold(value)
+	return !gp.withinShare(value)
 }
 
 // Lease returns how long ago a partition's owner was sent a message, and how

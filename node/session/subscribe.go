@@ -60,7 +60,7 @@ func (ms *members) subscribe(r request, payload []byte) {
 	if m.Flags&wire.FlagSubResume != 0 {
 		ms.askToResume(op.MemberID(m.MemberID))
 	}
-	r.proposeWithin()
+	r.proposeWithinQuota()
 }
 
 // initialWindow returns the credit window that SUB asks for; (0, 0) stands for
@@ -77,7 +77,7 @@ func (ms *members) initialWindow(count uint16, bytes uint32) credit {
 func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		if waits {
-			r.refuseJoin(o, res)
+			r.refuseJoin(o.Name, res.Code, res.Message)
 		}
 		return
 	}
@@ -92,7 +92,7 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 	}
 	g, a, c := ms.groups.ensure(res.Group), r.answer(), r.c
 	if v, _ := ms.view.Group(g.id); v.HoldUntil != 0 {
-		ms.groups.rush.add(ms.now)
+		ms.groups.rejoinBurst.add(ms.now)
 	}
 	c.lastSubID++
 	i, m := ms.slots.take()
@@ -118,7 +118,7 @@ func (ms *members) onJoined(r request, waits bool, o *op.Op, res *machine.Result
 	g.addMember(m)
 	c.subs = append(c.subs, m)
 	ms.timeouts.Lower(i, ms.leaseClock.now.Add(memberTimeout))
-	if !c.mayByID(access.Consume, g.topic) { // the right went while the Join was in the log
+	if !c.mayByID(access.Consume, g.topic) { // the user lost the right while the Join was in the log
 		ms.dismiss(m)
 	}
 	a.setJoined(m)

@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// topics holds what is volatile about topics and twins, and executes the
-// requests that are about a topic: DECLARE and PUB.
+// topics holds the volatile state of topics, dead-letter topics included, and
+// executes the requests that are about a topic: DECLARE and PUB.
 //
 // Invariant 1: the groups of a topic are exactly the groups of groups.byID
 // that read it.
@@ -19,8 +19,8 @@ type topics struct {
 	shares      shares
 	idsProposed int // message ids that ops in the log's queue may add
 
-	shrinkPlace uint32        // where the round over the dedup windows goes on
-	shrinkAt    clock.Instant // when the next one may begin
+	shrinkCursor uint32        // where the pass over the dedup windows continues
+	shrinkAt     clock.Instant // when the next pass may begin
 }
 
 type topic struct {
@@ -37,8 +37,8 @@ func (ts *topics) at(id op.TopicID) *topic {
 	return &ts.list[id]
 }
 
-// forget is called when a topic is deleted and has no groups left. The next one
-// with its id begins anew.
+// forget is called when a topic is deleted and has no groups left. The next
+// topic with its id starts with fresh state.
 func (ts *topics) forget(id op.TopicID) {
 	if int(id) < len(ts.list) {
 		ts.list[id] = topic{}
@@ -58,7 +58,7 @@ func (ts *topics) addReader(g *group) { ts.at(g.topic).groups.PushFront(&g.inTop
 
 // removeReader removes a group from those of its topic.
 func (ts *topics) removeReader(g *group) {
-	// A walk that was to visit it next goes on behind it.
+	// If the walk of wakes was to visit this group next, it skips it.
 	if ts.wakes.next == g {
 		ts.wakes.next = g.inTopic.Next()
 	}
@@ -70,5 +70,5 @@ func (ts *topics) forgetReaders() {
 	for id := range ts.list {
 		ts.list[id].groups = container.List[group]{}
 	}
-	ts.wakes = wakes{waiting: map[topicPartition]news{}}
+	ts.wakes = wakes{waiting: map[topicPartition]partitionEvent{}}
 }

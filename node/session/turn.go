@@ -18,7 +18,7 @@ func (s *Sessions) Tick(now clock.Reading) {
 		s.members.expire()
 		s.groups.expireRevokes()
 		s.groups.assignDue()
-		s.keepTime()
+		s.proposeTickIfDue()
 		s.proposeAgain()
 	}
 }
@@ -39,7 +39,7 @@ func (s *Sessions) hasWork() bool {
 	if s.conns.pool.HasToResume() || !s.conns.toPull.Empty() || s.conns.updating() {
 		return true
 	}
-	return s.shared.HasWork() || s.deliveries.changeover.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
+	return s.shared.HasWork() || s.deliveries.reassignment.pending() || s.deadLetters.hasWork() || s.topics.wakes.pending() || s.members.leavesDue > 0
 }
 
 // NextDeadline returns when Tick has to be called next, or clock.Never.
@@ -63,8 +63,8 @@ func (s *Sessions) nextLeaseDeadline() clock.Instant {
 	if s.now >= s.deliveries.pausedUntil {
 		at = min(at, s.deliveries.leases.Earliest())
 	}
-	// The leases of shared groups are in log time. Turns go on while they run,
-	// so that a pause of the process shows.
+	// The leases of shared groups are in log time. Regular turns continue while
+	// they run, so that a pause of the process is noticed.
 	if s.leader.leading && s.view.Leases() > 0 {
 		at = min(at, s.leaseClock.now.Add(tickPeriod))
 	}
@@ -84,7 +84,7 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 		s.topics.forgetProducers()
 		s.topics.shrinkWindows()
 		s.work.Step(work.Changeover, "change of owners")
-		s.deliveries.continueChangeover()
+		s.deliveries.continueReassignment()
 	}
 
 	// Each of these can make work for the others: a resumed frame may be a
@@ -97,16 +97,16 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	}
 	s.pulls.endTurn()
 
-	// Leases stand still while an ACK could not take effect.
+	// Leases pause while an ACK could not take effect.
 	stopping := s.stopping && !fault.On("stop_charges")
 	unheard := s.broker.Refusing() != wire.CodeOK || stopping
 	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
-	s.deliveries.changeover.left = s.work.Budget(work.Changeover)
+	s.deliveries.reassignment.left = s.work.Budget(work.Changeover)
 	return s.conns.pool.Flush(out)
 }
 
-// serve serves PULLs and receives. They have one budget, so they take turns in
-// being first.
+// serve serves PULLs and receives. They have one budget, so they alternate in
+// going first.
 func (s *Sessions) serve() {
 	s.sharedFirst = !s.sharedFirst && s.shared.MayServe()
 	if s.sharedFirst {

@@ -45,7 +45,7 @@ func TestUnreadTogether(t *testing.T) {
 	}
 }
 
-// Goal: a message does not excuse the answers that pile up long after it, and
+// Goal: a message does not exempt the answers that pile up long after it, and
 // reports that were under way at the abort count for nothing.
 func TestUnreadAfterMessage(t *testing.T) {
 	k := newConsumer(t, 10, 1)

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// unsettled is a message that a group was handed and that is not settled: a
+// unsettled is a message that was delivered to a group and is not settled: a
 // sequence of one partition, from its first delivery until it is acknowledged
 // or has a dead letter. It is kept small and without pointers, since a
 // partition may have 65 536.
@@ -58,24 +58,24 @@ const never = int64(^uint64(0) >> 1)
 type links struct{ prev, next uint32 }
 
 // messageList lists the leased messages of a partition, by their indices in
-// deliveries.messages. Each of them is in two: in that of leased (but see
-// leaseQueue), and in one of sent.
+// deliveries.messages. Each message is in two lists: groupPartition.leased (but
+// see leaseQueue), and one of groupPartition.sent.
 //
-// It is no container.List, whose links are pointers: the garbage collector
-// would have to scan every message, and each would be half as large again.
+// It does not use container.List, whose links are pointers: the garbage
+// collector would have to scan every message, and each would be half as large
+// again.
 type messageList struct{ head, tail uint32 }
 
 var emptyList = messageList{none, none}
 
-// sentLists are the leased messages of a partition by what is known of them,
-// for suspectsOf. In each list, the message that the owner has had for the
-// longest is the first.
+// sentLists sort the leased messages of a partition into three kinds, for
+// suspectsOf. Each list has its oldest delivery first.
 type sentLists [3]messageList
 
 const (
 	sentFirst   = iota // first deliveries
 	sentAgain          // redeliveries
-	sentWorking        // what the owner says that it works on
+	sentWorking        // messages marked with WORKING
 )
 
 // sentAs returns which of sentLists has a leased message.
@@ -89,7 +89,7 @@ func (msg *unsettled) sentAs() int {
 	return sentFirst
 }
 
-// oldest returns the message that the owner has had for the longest, or none.
+// oldest returns the message that was sent first, or none.
 func (l *sentLists) oldest(in *slab[unsettled]) uint32 {
 	first := none
 	for _, list := range l {
@@ -110,7 +110,7 @@ func (l *messageList) pushBack(i uint32, in *slab[unsettled], which int) {
 	l.insert(i, l.tail, in, which)
 }
 
-// insert adds a message behind another, or as the first one behind none.
+// insert adds a message after another, or at the front if after is none.
 func (l *messageList) insert(i, after uint32, in *slab[unsettled], which int) {
 	next := l.head
 	if after == none {

@@ -18,8 +18,8 @@ import (
 //
 //  1. A connection executes no frame and is sent no MSG under users that were
 //     replaced: clientConn.Update comes first.
-//  2. Only current users have accounts. An account outlives its connections,
-//     so to connect again fills no bucket.
+//  2. Only current users have accounts. An account outlives its connections, so
+//     reconnecting does not refill its buckets.
 type users struct {
 	current  *access.Users // nil: there are none, and every client may do everything
 	accounts map[string]*account
@@ -96,7 +96,7 @@ func (us *users) mayConnect(l *access.Login) bool {
 	return l == nil || l.Quota.Connections == 0 || us.accountOf(l.User).connections < l.Quota.Connections
 }
 
-// setUser makes the connection one of a login, or of none.
+// setUser sets the connection's login, which may be nil.
 func (c *clientConn) setUser(l *access.Login) {
 	if c.user != nil {
 		c.user.account.connections--
@@ -131,8 +131,8 @@ func (c *clientConn) updateUser() {
 	}
 }
 
-// dismiss ends a membership whose right is gone. That is no fault of a message,
-// so none is charged.
+// dismiss ends a membership whose right is gone. No message is to blame, so
+// none counts a failed attempt.
 func (ms *members) dismiss(m *member) {
 	if m.leaving {
 		return

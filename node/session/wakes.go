@@ -8,20 +8,20 @@ import (
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-// wakes tells the groups of a topic what is new in a partition, if they are too
-// many for one step. News that wait are added up, so many publishes cost one
-// walk over the groups.
+// wakes notifies the groups of a topic of events in a partition, when there are
+// too many groups for one step. Waiting events are merged, so many publishes
+// cost one walk over the groups.
 //
-// Invariant 1: queue has the keys of waiting, each once. So the partitions
-// bound both.
+// Invariant 1: queue has the keys of waiting, each once. So the number of
+// partitions bounds both.
 type wakes struct {
 	queue   container.FIFO[topicPartition]
-	waiting map[topicPartition]news
+	waiting map[topicPartition]partitionEvent
 
 	// The walk under way:
-	next *group // nil: there is none
-	part op.PartitionID
-	news news
+	next  *group // nil: there is none
+	part  op.PartitionID
+	event partitionEvent
 }
 
 type topicPartition struct {
@@ -29,8 +29,8 @@ type topicPartition struct {
 	part  op.PartitionID
 }
 
-// news is what happened to a partition.
-type news struct {
+// partitionEvent is what has happened to a partition.
+type partitionEvent struct {
 	bytes uint64 // were appended
 	read  bool   // a read has ended
 
@@ -43,11 +43,12 @@ func (w *wakes) pending() bool { return w.next != nil || !w.queue.Empty() }
 // onAppended wakes the PULLs that a new record may complete. Every publish
 // takes this path.
 func (ts *topics) onAppended(o *op.Op, res *machine.Result) {
-	ts.wake(res.Append.Topic, res.Append.Partition, news{bytes: max(1, uint64(o.ContentSize()))})
+	ts.wake(res.Append.Topic, res.Append.Partition, partitionEvent{bytes: max(1, uint64(o.ContentSize()))})
 }
 
-// wake tells all groups of a topic the news: at once if they are few.
-func (ts *topics) wake(id op.TopicID, part op.PartitionID, n news) {
+// wake notifies all groups of a topic of an event: at once if they are few,
+// otherwise over the next turns.
+func (ts *topics) wake(id op.TopicID, part op.PartitionID, n partitionEvent) {
 	g := ts.groupsOf(id)
 	if g == nil || int(part) >= len(g.partitions) {
 		return
@@ -57,40 +58,40 @@ func (ts *topics) wake(id op.TopicID, part op.PartitionID, n news) {
 		return
 	}
 	for g != nil {
-		g = ts.tell(g, part, n)
+		g = ts.notifyGroup(g, part, n)
 	}
 }
 
-func (w *wakes) add(key topicPartition, n news) {
+func (w *wakes) add(key topicPartition, n partitionEvent) {
 	before, ok := w.waiting[key]
 	if !ok {
 		w.queue.Push(key)
 	}
-	w.waiting[key] = news{before.bytes + n.bytes, before.read || n.read, before.settings || n.settings}
+	w.waiting[key] = partitionEvent{before.bytes + n.bytes, before.read || n.read, before.settings || n.settings}
 }
 
-// continueWakes tells as many groups as this turn may.
+// continueWakes notifies as many groups as this turn may.
 func (ts *topics) continueWakes() {
 	for w := &ts.wakes; w.pending() && !ts.work.Full(work.Wakes); {
 		ts.work.Step(work.Wakes, "news for a group")
 		if w.next != nil {
-			w.next = ts.tell(w.next, w.part, w.news)
+			w.next = ts.notifyGroup(w.next, w.part, w.event)
 			continue
 		}
 		ts.work.Visit(1)
 		key := w.queue.Pop()
 		w.next = ts.groupsOf(key.topic)
 		if w.next != nil && int(key.part) >= len(w.next.partitions) {
-			w.next = nil // the news are of an earlier topic with this id
+			w.next = nil // the event belongs to an earlier topic with this id
 		}
 		w.part = key.part
-		w.news = w.waiting[key]
+		w.event = w.waiting[key]
 		delete(w.waiting, key)
 	}
 }
 
-// tell tells one group the news, and returns the next one.
-func (ts *topics) tell(g *group, part op.PartitionID, n news) *group {
+// notifyGroup notifies one group of an event, and returns the next group.
+func (ts *topics) notifyGroup(g *group, part op.PartitionID, n partitionEvent) *group {
 	ts.work.Visit(1)
 	if n.settings {
 		g.wakePulls()
@@ -100,7 +101,7 @@ func (ts *topics) tell(g *group, part op.PartitionID, n news) *group {
 		gp.reading = false
 		gp.wakePull()
 		return g.inTopic.Next()
-	case gp.owner != nil && gp.mayHold(0):
+	case gp.owner != nil && gp.withinShare(0):
 		gp.owner.addReady(n.bytes)
 	}
 	if fault.On("one_group_woken") {

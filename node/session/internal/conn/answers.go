@@ -30,7 +30,7 @@ type Answer struct {
 	ID      uint16
 	Flags   uint8
 
-	closes  bool // the connection closes behind the answer
+	closes  bool // the connection closes after the answer
 	barrier bool // the frames behind the request wait for its outcome
 }
 
@@ -72,7 +72,7 @@ func (c *Conn) SetBarrier(n uint64) {
 }
 
 // SetErr makes an ERR the answer to request n; Decide follows. Some codes close
-// the connection behind the answer.
+// the connection after the answer.
 func (c *Conn) SetErr(n uint64, code wire.Code, text string) {
 	c.pool.countErr(code)
 	a := c.ring.at(n)
@@ -88,7 +88,7 @@ func (c *Conn) SetErr(n uint64, code wire.Code, text string) {
 }
 
 // Decide is called when the answer to request n is in the ring. It reports
-// whether it is that answer's turn. Then the owner has to write answers.
+// whether n is the oldest request. If so, the owner has to write answers.
 func (c *Conn) Decide(n uint64) bool {
 	a := c.ring.at(n)
 	assert(c.ring.holds(n) && a.Kind != KindUndecided, "a request is decided twice, or without an answer")
@@ -99,8 +99,9 @@ func (c *Conn) Decide(n uint64) bool {
 	return n == c.ring.head
 }
 
-// NextAnswer returns the answer whose turn it is. The owner appends it to
-// Output and calls PopAnswer, until this returns nil. Then it calls EndAnswers.
+// NextAnswer returns the answer to the oldest request, if that is decided. The
+// owner appends it to Output and calls PopAnswer, until this returns nil. Then
+// it calls EndAnswers.
 func (c *Conn) NextAnswer() *Answer {
 	if c.ring.len() == 0 || c.state == Closing {
 		return nil
@@ -127,7 +128,8 @@ func (c *Conn) PopAnswer(out []byte) {
 	}
 }
 
-// EndAnswers does what the written answers have made possible.
+// EndAnswers resumes reading, or closes a drained connection, if the written
+// answers allow that.
 func (c *Conn) EndAnswers() {
 	assert(c.ring.len() > 0 || c.unansweredBytes == 0, "conn invariant 3: bytes of no request are unanswered")
 

@@ -54,7 +54,7 @@ func (b *buffers) put(buf []byte) {
 // lend notes a buffer that is sent in this turn.
 func (b *buffers) lend(buf []byte) { b.sent = append(b.sent, buf) }
 
-// reclaim takes back what the last turn sent.
+// reclaim returns the buffers of the last turn to the free lists.
 func (b *buffers) reclaim() {
 	for i, buf := range b.sent {
 		b.sent[i] = nil

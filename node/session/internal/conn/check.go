@@ -9,12 +9,13 @@ import (
 
 // Bounds beside those that the protocol fixes.
 const (
-	// pendingBytesMax bounds pending input: what makes the peer wait, what may
-	// arrive until it does, which is one turn's worth, and the frame that this
-	// ends in.
+	// pendingBytesMax bounds pending input. It is the sum of the threshold that
+	// pauses reading, one turn's input that may arrive before the pause, and
+	// the rest of the last frame.
 	pendingBytesMax = pausePendingBytes + 1<<20 + wire.MaxFrameLen
-	// outputBytesMax bounds unwritten output: what stops a PULL from being
-	// served, one PULL, an answer to every unanswered request, and NOTICEs.
+	// outputBytesMax bounds unwritten output. It is the sum of the threshold
+	// that pauses PULLs, the MSGs of one PULL, an answer to every unanswered
+	// request, and NOTICEs.
 	outputBytesMax = PauseUnwrittenBytes + PullBytesMax + 512*(wire.MaxUnansweredRequests+1) + noticeBytesMax
 )
 

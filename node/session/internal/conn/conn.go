@@ -21,13 +21,13 @@ const (
 	Closing       // Close was asked for; EventClosed follows
 )
 
-// Owner executes the requests of a connection. The connection calls it when
-// something happens that the owner did not begin, never for each message.
+// Owner executes the requests of a connection. The connection calls it only for
+// events that the owner did not cause, never once per message.
 type Owner interface {
-	// WriteAnswers writes the answers whose turn it is: see NextAnswer.
+	// WriteAnswers writes the decided answers, in order: see NextAnswer.
 	WriteAnswers()
 	// FinishWaiting answers the requests that could wait for long, because the
-	// connection ends behind them.
+	// connection closes after them.
 	FinishWaiting()
 	// Deadline returns when OnTimer has to be called, or clock.Never.
 	Deadline() clock.Instant
@@ -69,7 +69,7 @@ type Conn struct {
 	// Before CONNECT in admission.unauthenticated, afterwards in input.waiting.
 	link container.Link[Conn]
 
-	// Its part of what the pool bounds.
+	// The connection's share of each limit of the pool.
 	admission connAdmission
 	input     connInput
 	output    connOutput
@@ -85,7 +85,7 @@ func (c *Conn) Slot() uint32 { return c.slot }
 // State returns where the connection is in its life.
 func (c *Conn) State() State { return c.state }
 
-// Fail ends the connection with an ERR behind the answers that it still owes.
+// Fail ends the connection with an ERR after the answers that it still owes.
 // The ERR names the op that it answers, or wire.OpNone.
 func (c *Conn) Fail(code wire.Code, answers wire.Op, text string) {
 	n, a := c.ring.push()
@@ -105,8 +105,8 @@ func (c *Conn) failRequest(n uint64, code wire.Code, text string) {
 	}
 }
 
-// stopReading drops the input and has the waiting requests answered: an answer
-// that closes the connection follows, and nothing may wait before it.
+// stopReading drops the input and makes the owner answer the waiting requests.
+// An answer that closes the connection follows, and they must not delay it.
 func (c *Conn) stopReading() {
 	if c.state >= Ending {
 		return
@@ -117,7 +117,7 @@ func (c *Conn) stopReading() {
 }
 
 // Drain is called while the node stops: nothing new is read, and the connection
-// closes once it has no unanswered request. Only the first call counts.
+// closes once it has no unanswered request. Later calls do nothing.
 func (c *Conn) Drain() {
 	if c.hold&holdStop != 0 {
 		return
@@ -148,7 +148,7 @@ func (c *Conn) closeIfDrained() {
 	}
 }
 
-// close closes the connection behind what was sent.
+// close closes the connection once its output is written.
 func (c *Conn) close() {
 	if c.state == Closing {
 		return
@@ -172,8 +172,7 @@ func (c *Conn) abort() {
 
 func (c *Conn) aborted() bool { return c.state == Closing && c.times.end == clock.Never }
 
-// flushLater makes Flush send, close or pause what is to be sent, closed or
-// paused.
+// flushLater makes the next Flush visit the connection.
 func (c *Conn) flushLater() {
 	if !c.inFlush {
 		c.inFlush = true

@@ -7,10 +7,10 @@
 //
 //	Pool       all connections of a node, and what a turn has to do for them
 //	Conn       one connection
-//	admission  how many there may be, and what they hold before CONNECT
+//	admission  limits on connections, and on their memory before CONNECT
 //	input      the memory of input that is not executed yet
 //	output     the memory of output that is not written yet
-//	unread     the part of that which cannot be withheld
+//	unread     the part of the output that is answers and NOTICEs
 //
 // # The life of a connection
 //

@@ -153,7 +153,7 @@ func (c *Conn) endHold(reason holdReasons) {
 	}
 }
 
-// resumeLater has the pending input executed at the end of this turn or a later
+// resumeLater schedules the pending input for the end of this turn or a later
 // one.
 func (c *Conn) resumeLater() {
 	c.pool.toResume.Push(c)

@@ -10,9 +10,9 @@ import (
 // A frame of more than largeFrameBytes is large.
 const largeFrameBytes = 256 << 10
 
-// While others wait for room, the large frames that have some must grow by
-// PaceBytes within each PaceTimeout, each by an equal share: honest senders may
-// share one link.
+// While other frames wait for room, the large frames that have room must
+// together grow by PaceBytes per PaceTimeout. Each owes an equal share of that,
+// because honest senders may share one link.
 const (
 	PaceBytes   = 256 << 10
 	PaceTimeout = 2 * clock.Second
@@ -27,8 +27,8 @@ const (
 //
 // A large frame reserves room for its whole length, so it can always be
 // finished. Without room its connection is not read, and waits for its turn. A
-// large PUB counts on until it is applied, so large ones alone do not fill the
-// log's queue.
+// large PUB keeps its room until it is applied, so large PUBs alone cannot fill
+// the log's queue.
 //
 // All other input is loose: parts of small frames, and pending input. It has
 // arrived already, so waiting cannot bound it. When there is too much, the
@@ -41,7 +41,7 @@ const (
 //  3. A connection is in waiting while it has holdRoom.
 type input struct {
 	reserved int
-	frames   int // that have reserved it
+	frames   int // how many frames have reserved room
 	proposed int // values of large PUBs without an outcome
 	loose    int
 	waiting  container.List[Conn] // oldest first
@@ -67,7 +67,7 @@ func (p *Pool) OnProposed(valueBytes int) {
 // OnOutcome is called with the outcome of such a PUB.
 func (p *Pool) OnOutcome(valueBytes int) {
 	if valueBytes > largeFrameBytes {
-		// An op whose fate is unknown is reported twice.
+		// After QUORUM_LOST an op is reported again.
 		p.input.proposed = max(0, p.input.proposed-valueBytes)
 	}
 }
@@ -88,7 +88,7 @@ func (p *Pool) GrantRoom() {
 
 // limit is called when input has arrived or was executed.
 func (in *input) limit(c *Conn) {
-	// Mostly all that arrived was executed.
+	// Usually all input was executed.
 	empty := c.input.loose == 0 && c.pendingInput == nil && c.reader.Held() == 0
 	if empty || c.state != Ready {
 		return

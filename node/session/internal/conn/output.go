@@ -22,14 +22,14 @@ const (
 type output struct {
 	queueBytes  int
 	servedBytes int // MSG frames of this turn
-	scarcePeak  int // the longest output behind a MSG that was sent while scarce, for CheckBounds
+	scarcePeak  int // for CheckBounds: the longest output just after a MSG, while memory was scarce
 }
 
 // connOutput is the output of one connection.
 type connOutput struct {
 	buf         []byte // of this turn
 	unwritten   int    // of earlier turns, which the network has not written yet
-	queueBytes  int    // the most that was unwritten since nothing was: the network keeps that memory
+	queueBytes  int    // the peak of unwritten since it was last 0: the network keeps that memory
 	noticeBytes int    // NOTICEs sent since output began to wait
 }
 
@@ -111,7 +111,7 @@ func (c *Conn) SendMessage(out []byte) int {
 	return n
 }
 
-// Unsend takes back the MSGs behind the first n bytes of Output.
+// Unsend removes the MSGs after the first n bytes of Output.
 func (c *Conn) Unsend(n int) { c.output.buf = c.output.buf[:n] }
 
 // SendNotice appends a NOTICE to the output.
@@ -134,8 +134,8 @@ func (c *Conn) SendReceiveEnd(m *wire.ReceiveEnd) {
 
 // limitNotices counts n bytes of NOTICEs, which are sent unasked. A member that
 // keeps itself alive, reads nothing, and has other members come and go would
-// make them grow. Beyond noticeBytesMax its connection counts as one that has
-// read nothing for as long as it may.
+// make them grow. Beyond noticeBytesMax its connection times out at once, as a
+// slow consumer.
 func (c *Conn) limitNotices(n int) {
 	o := &c.output
 	o.noticeBytes += n

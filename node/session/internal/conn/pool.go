@@ -20,8 +20,8 @@ type Limits struct {
 	AnswerBytes          int
 }
 
-// Pool holds what the connections of a node share. Its caller has the memory of
-// each Conn, and must not move or free it.
+// Pool holds what the connections of a node share. Its caller owns the memory
+// of each Conn, and must not move or free it.
 //
 // Invariants:
 //
@@ -62,14 +62,15 @@ func NewPool(limits Limits, meter *work.Meter) *Pool {
 // SetTime tells the time of the turn.
 func (p *Pool) SetTime(now clock.Instant) { p.now = now }
 
-// Reclaim takes back the buffers that the last Flush has lent.
+// Reclaim recycles the buffers that the last Flush has lent.
 func (p *Pool) Reclaim() { p.buffers.reclaim() }
 
 // Accepts reports whether a new connection may be opened, and makes room for
 // it. Otherwise Flush turns it away.
 func (p *Pool) Accepts(id net.ConnID) bool {
 	if p.stopping {
-		// No code says this and closes, so the client is told nothing.
+		// No error code means "stopping" and also closes the connection, so the
+		// client gets no ERR.
 		p.refused++
 		p.shutOut = append(p.shutOut, id)
 		return false

@@ -31,7 +31,7 @@ type times struct {
 // instant or before.
 func (c *Conn) CheckBy(at clock.Instant) { c.pool.timers.Lower(c.slot, at) }
 
-// Reschedule is CheckBy for the first of all those timeouts.
+// Reschedule calls CheckBy with the earliest of those timeouts.
 func (c *Conn) Reschedule() { c.CheckBy(c.nextTimeout()) }
 
 // nextTimeout returns when the next of the connection's timeouts may be over.

@@ -13,8 +13,8 @@ import (
 // ERR and OK count as PINGs: they have no answer, but take time to read.
 const UnauthenticatedPingsMax = 256
 
-// The most that one connection holds before CONNECT: of a frame, and of answers
-// with the ERR that closes the connection.
+// The most memory that one connection holds before CONNECT. Its input is one
+// frame. Its output is the answers to PINGs and the ERR that closes it.
 const (
 	unauthenticatedInputMax  = wire.MaxFrameLenBeforeConnect + 4
 	UnauthenticatedOutputMax = 10*UnauthenticatedPingsMax + wire.MaxErrMessage + 10
@@ -31,9 +31,9 @@ const (
 	textAuthFailed = "this broker does not know the token: check the token"
 )
 
-// admission counts the connections and decides which ones there may be. No
-// other part of the broker decides that: package net/tcp accepts what the
-// process has descriptors for, and waits while it has none.
+// admission counts the connections and decides which ones may stay. No other
+// part of the broker decides that: package net/tcp accepts what the process has
+// descriptors for, and waits while it has none.
 //
 // A client that has authenticated counts against MaxConnections until its
 // connection is closed; it is never closed for others.
@@ -45,11 +45,11 @@ const (
 // that is more. When one more comes, the one that was opened first is closed
 // with BACKPRESSURE.
 //
-// The order is that of opening, whatever a peer sends: half a CONNECT, PINGs or
-// a wrong token do not prolong its stay. So a peer that keeps opening
-// connections mostly closes its own. A client is closed before its CONNECT
-// arrives only if the whole list is replaced meanwhile. UnauthenticatedMin
-// keeps that rare when MaxConnections is nearly reached.
+// Only the age of a connection matters, whatever its peer sends: half a
+// CONNECT, PINGs or a wrong token do not prolong its stay. So a peer that keeps
+// opening connections mostly closes its own. A client is closed before its
+// CONNECT arrives only if the whole list is replaced meanwhile.
+// UnauthenticatedMin keeps that rare when MaxConnections is nearly reached.
 //
 // Invariants:
 //
@@ -74,7 +74,7 @@ type connAdmission struct {
 // Authenticated reports whether the connection's CONNECT has succeeded.
 func (c *Conn) Authenticated() bool { return c.admission.admitted }
 
-// Admit makes a connection Ready whose CONNECT is right. It returns false if
+// Admit makes a connection Ready after a valid CONNECT. It returns false if
 // MaxConnections is reached.
 func (c *Conn) Admit() bool {
 	ad := &c.pool.admission

@@ -18,8 +18,8 @@ const ReportTurns = 64
 //
 // The network reports how long a queue is, not what it holds. All growth of a
 // queue counts here, with two exceptions that spare consumers on slow links.
-// The first ScarceOutputBytes are free. And so is growth just after a message
-// that Limits.OutputBytes had room for: it uses up that room.
+// The first ScarceOutputBytes are free. So is growth just after a message that
+// fitted into Limits.OutputBytes, because that limit already counts it.
 //
 // Invariants:
 //
@@ -40,8 +40,8 @@ type connUnread struct {
 	freeUntil uint64        // the turn from which on growth counts again
 }
 
-// limit is called when a connection's queueBytes has grown. before is what it
-// was.
+// limit is called when a connection's queueBytes has grown. before is its
+// previous value.
 func (u *unread) limit(c *Conn, before int) {
 	p := c.pool
 	grown := c.output.queueBytes - max(before, ScarceOutputBytes)

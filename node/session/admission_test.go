@@ -36,31 +36,31 @@ func (i *intruder) open(n int) {
 }
 
 // Goal: somebody who opens connections for ever keeps no client out, whether
-// many places are free or only one. A client that has authenticated is never
+// many slots are free or only one. A client that has authenticated is never
 // closed for another one.
-func TestStrangersMakeRoom(t *testing.T) {
-	const places, strangersMin = 50, 8
-	w := newWorld(Config{MaxConnections: places, StrangersMin: strangersMin, TokenDigests: [][32]byte{sha256.Sum256([]byte("right"))}})
+func TestUnauthenticatedMakeRoom(t *testing.T) {
+	const slots, unauthenticatedMin = 50, 8
+	w := newWorld(Config{MaxConnections: slots, StrangersMin: unauthenticatedMin, TokenDigests: [][32]byte{sha256.Sum256([]byte("right"))}})
 	w.lead()
 	w.slowClose = true
 	in := &intruder{w: w, last: 1000}
-	in.open(3 * places)
+	in.open(3 * slots)
 	w.endTurn()
 	var clients []*peer
-	for id := net.ConnID(1); id <= places; id++ {
+	for id := net.ConnID(1); id <= slots; id++ {
 		p := w.open(id)
-		in.open(max(places-len(clients), strangersMin) - 1) // as many as a client may be slow for
+		in.open(max(slots-len(clients), unauthenticatedMin) - 1) // as many as a client may be slow for
 		w.endTurn()
 		w.send(p, (&wire.Connect{ProtocolVersion: wire.Version, Token: []byte("right")}).Append(nil))
-		in.open(places)
+		in.open(slots)
 		w.endTurn()
 		if frames := p.take(); p.closed || len(frames) != 1 || frames[0].Op != wire.OpOK {
-			t.Fatalf("client %d of %d got %v, closed %v", id, places, frames, p.closed)
+			t.Fatalf("client %d of %d got %v, closed %v", id, slots, frames, p.closed)
 		}
 		clients = append(clients, p)
 		bounds(t, w)
 	}
-	if p := w.open(places + 1); true {
+	if p := w.open(slots + 1); true {
 		w.endTurn()
 		if e := lastErr(t, p); e.Code != wire.CodeBackpressure || e.RequestOp != wire.OpNone {
 			t.Fatalf("%+v", e)
@@ -75,9 +75,9 @@ func TestStrangersMakeRoom(t *testing.T) {
 	}
 }
 
-// Goal: a stranger is gone 12 s after it came, also if it reads what it was
-// sent byte by byte.
-func TestStrangersStayShort(t *testing.T) {
+// Goal: an unauthenticated connection is gone 12 s after it came, also if it
+// reads what it was sent byte by byte.
+func TestUnauthenticatedStayShort(t *testing.T) {
 	w := newWorld(Config{})
 	w.lead()
 	w.slowClose = true

@@ -5,23 +5,24 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 )
 
-// changeover bounds the work when partitions change their owners. A partition
-// may have 65 536 unsettled messages, and a group 1024 partitions. So a turn
-// removes a bounded number of messages of ownerships that have ended. What
-// earlier owners were handed is loaded in the order of sequences, and only as
-// far as PULLs need it.
-type changeover struct {
+// reassignment limits the work per turn when partitions change owners. A
+// partition may have 65 536 unsettled messages, and a group 1024 partitions. So
+// each turn removes only some messages of ended ownerships. The messages that
+// earlier owners left unsettled are loaded in sequence order, and only as far
+// as PULLs need them.
+type reassignment struct {
 	left    int               // messages that this turn may still remove or load
-	ended   []*groupPartition // ownerships that have ended, with their messages; no group has them
+	ended   []*groupPartition // ended ownerships that still have messages; they belong to no group
 	waiting []uint32          // partitions whose PULL waits for the next turn to load more, by index
 }
 
 // pending reports whether the next turn has work.
-func (k *changeover) pending() bool { return len(k.ended)+len(k.waiting) > 0 }
+func (k *reassignment) pending() bool { return len(k.ended)+len(k.waiting) > 0 }
 
-// continueChangeover does what this turn may do.
-func (ds *deliveries) continueChangeover() {
-	k := &ds.changeover
+// continueReassignment wakes the PULLs that waited for this turn's budget, and
+// uses it to remove messages of ended ownerships.
+func (ds *deliveries) continueReassignment() {
+	k := &ds.reassignment
 	ds.work.Visit(len(k.waiting))
 	for _, p := range k.waiting {
 		ds.groups.partitions.at(p).wakePull()
@@ -41,7 +42,7 @@ func (ds *deliveries) continueChangeover() {
 // removeAll forgets the messages of a partition without an owner, as many as
 // this turn may.
 func (ds *deliveries) removeAll(gp *groupPartition) {
-	for ; gp.unsettled > 0 && ds.changeover.left > 0; ds.changeover.left-- {
+	for ; gp.unsettled > 0 && ds.reassignment.left > 0; ds.reassignment.left-- {
 		i := gp.leased.first(&ds.messages)
 		if i != none {
 			gp.leased.remove(i, &ds.messages)
@@ -57,26 +58,26 @@ func (ds *deliveries) removeAll(gp *groupPartition) {
 	}
 }
 
-// loadPiece is how many messages a PULL loads before it looks whether one of
+// loadBatch is how many messages a PULL loads before it checks whether one of
 // them is due.
-const loadPiece = 64
+const loadBatch = 64
 
-// load adds some of the messages that earlier owners of a partition were
-// handed. It returns false if this turn may add no more. Then the PULL is
-// served again in the next one.
+// load adds some of the messages that earlier owners of a partition left
+// unsettled. It returns false if this turn's budget is used up. The PULL is
+// then served again in the next turn.
 func (ds *deliveries) load(gp *groupPartition) bool {
-	k := &ds.changeover
+	k := &ds.reassignment
 	if k.left == 0 {
 		k.waiting = append(k.waiting, gp.index)
 		return false
 	}
-	for n := min(loadPiece, k.left); n > 0; n-- {
+	for n := min(loadBatch, k.left); n > 0; n-- {
 		d, ok := ds.view.NextDelivery(gp.group.id, gp.part, gp.loadedTo)
 		if !ok {
 			gp.loading = false
 			break
 		}
-		if !gp.owner.resumed || ds.find(gp, d.Sequence) == none { // else it is adopted
+		if !gp.owner.resumed || ds.find(gp, d.Sequence) == none { // otherwise adopt has added it
 			ds.loadOne(gp, &d)
 		}
 		gp.loadedTo = d.Sequence

@@ -10,7 +10,7 @@ import (
 // Goal: however many messages a partition has unsettled when its owner changes,
 // a turn removes and loads no more than its budget of them. The next owner is
 // sent all of them in order.
-func TestChangeoverBound(t *testing.T) {
+func TestReassignmentBound(t *testing.T) {
 	const unsettled, perTurn = pullMessagesMax, 64
 	k := newConsumer(t, 1, unsettled)
 	k.s.work.Max = perTurn * 32 / 2
@@ -45,7 +45,7 @@ func TestChangeoverBound(t *testing.T) {
 	if before != 0 {
 		t.Fatalf("%d messages were loaded before a PULL", before)
 	}
-	next := uint64(2) // the lost owner is charged for the first one, which waits for its backoff
+	next := uint64(2) // the first one counts a failed attempt, and waits for its backoff
 	for next <= unsettled {
 		k.send(p, c.pullFrame(1, command{values: map[string]string{"max": "60000", "bytes": "100000000"}}))
 		k.endTurn()
@@ -93,7 +93,9 @@ func TestExpiryBound(t *testing.T) {
 	}
 	for range 50 { // a sign of life, so that the member stays
 		k.pass(clock.Second)
-		k.send(k.p, (&wire.Heartbeat{SubscriptionID: 1, MemberID: k.c.subs[1].member, MembershipEpoch: k.c.subs[1].membership, AssignmentEpoch: k.c.subs[1].assignment}).Append(nil))
+		sub := k.c.subs[1]
+		beat := wire.Heartbeat{SubscriptionID: 1, MemberID: sub.member, MembershipEpoch: sub.membership, AssignmentEpoch: sub.assignment}
+		k.send(k.p, beat.Append(nil))
 	}
 	if before != leases {
 		t.Fatalf("%d leases have ended", before)

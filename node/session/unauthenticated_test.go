@@ -31,7 +31,7 @@ func bounds(t *testing.T, w *world) {
 
 // Goal: before CONNECT at most 256 PINGs are answered, however they arrive;
 // behind it all are.
-func TestStrangerPings(t *testing.T) {
+func TestUnauthenticatedPings(t *testing.T) {
 	w := newWorld(Config{})
 	w.lead()
 	p := w.open(1)
@@ -58,7 +58,7 @@ func TestStrangerPings(t *testing.T) {
 // Goal: the memory that all connections before CONNECT hold is bounded. Beyond
 // that bound a part of a frame is refused and a whole CONNECT is accepted. A
 // connection that ends makes room.
-func TestStrangersTogether(t *testing.T) {
+func TestUnauthenticatedTogether(t *testing.T) {
 	const size = 60_000
 	w := newWorld(Config{StrangerBytes: 3*size + size/2})
 	w.lead()
@@ -93,13 +93,13 @@ func TestStrangersTogether(t *testing.T) {
 	w.pass(conn.AuthTimeout + clock.Second)
 	bounds(t, w)
 	if w.s.conns.pool.Stats().UnauthenticatedBytes != 0 {
-		t.Fatalf("%d bytes are counted when all strangers are gone", w.s.conns.pool.Stats().UnauthenticatedBytes)
+		t.Fatalf("%d bytes are counted when all unauthenticated connections are gone", w.s.conns.pool.Stats().UnauthenticatedBytes)
 	}
 }
 
-// Goal: what a stranger held is not counted any more once it is refused,
-// whatever it sent.
-func TestStrangersAreForgotten(t *testing.T) {
+// Goal: what an unauthenticated connection held is not counted any more once it
+// is refused, whatever it sent.
+func TestUnauthenticatedAreForgotten(t *testing.T) {
 	w := newWorld(Config{TokenDigests: [][32]byte{{1}}})
 	w.lead()
 	w.slowClose = true
