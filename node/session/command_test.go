@@ -169,11 +169,11 @@ var commands = map[string]func(*script, command){
 	"repair":   func(s *script, a command) { clear(s.w.damaged) },
 
 	// What can be seen.
-	"ops":     (*script).ops,
-	"group":   (*script).group,
+	"ops":      (*script).ops,
+	"group":    (*script).group,
 	"failures": (*script).failures,
-	"explain": (*script).explain,
-	"stats":   (*script).stats,
+	"explain":  (*script).explain,
+	"stats":    (*script).stats,
 }
 
 // node starts a node; unless told otherwise it has its identity and leads.

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -46,7 +45,7 @@ func (m *member) balance() credit { return m.creditWindow.minus(m.taken) }
 // too.
 func (gp *groupPartition) withinShare(value uint64) bool {
 	m := gp.owner
-	if !m.sharesCredit || gp.unacked.count == 0 || len(m.partitions) == 1 || fault.On("credit_not_shared") {
+	if !m.sharesCredit || gp.unacked.count == 0 || len(m.partitions) == 1 {
 		return true
 	}
 	if m.ordered && len(gp.due) > 0 {
@@ -129,10 +128,6 @@ func (ps *pulls) credit(r request, payload []byte) {
 	window, taken := m.afterCredit(&cr)
 	if m.resizesWindow(&cr) {
 		if need := ps.oversizedNext(m, window); need > 0 {
-			if fault.On("refused_credit_counts") {
-				m.creditWindow = window
-				m.taken = taken
-			}
 			r.refuseOversized(need)
 			return
 		}
@@ -167,13 +162,7 @@ func (m *member) resizesWindow(cr *wire.Credit) bool {
 func (m *member) afterCredit(cr *wire.Credit) (window, taken credit) {
 	by := credit{uint64(cr.CreditCount), uint64(cr.CreditBytes)}
 	if cr.Mode == wire.CreditSet {
-		if fault.On("set_gives_nothing_back") {
-			return by, m.taken
-		}
 		return by, m.unacked
-	}
-	if fault.On("credit_leak") && by.count > 0 {
-		by.count--
 	}
 	return m.creditWindow, m.taken.minus(by)
 }

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -166,7 +165,7 @@ func (dl *deadLetters) resume() { dl.tasksDue[taskPaused] = dl.lists[taskPaused]
 
 // full reports whether the next dead letter has to wait for an outcome.
 func (dl *deadLetters) full() bool {
-	return dl.bytes >= dl.cfg.DeadLetterBytes && !fault.On("dead_letters_without_bound")
+	return dl.bytes >= dl.cfg.DeadLetterBytes
 }
 
 // waits reports whether the next dead letter has to wait, if only for a turn.

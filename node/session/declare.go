@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -106,7 +105,7 @@ func (e *env) refuseUnknown(r request, text string) {
 
 // refuseUnknownAs is refuseUnknown with another code.
 func (e *env) refuseUnknownAs(r request, code wire.Code, text string) {
-	if !e.cfg.Quorum || fault.On("denial_without_commit") {
+	if !e.cfg.Quorum {
 		r.refuse(code, text)
 		return
 	}

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -84,7 +83,7 @@ const leaseTickMillis = 10_000
 // nextTick returns when a Tick is due, or clock.Never.
 func (e *env) nextTick() clock.Instant {
 	period := op.LogMillis(tickMillis)
-	if delayed, deferred := e.view.Delays(); delayed == 0 || deferred == 0 && fault.On("tick_only_for_deferred") {
+	if delayed, _ := e.view.Delays(); delayed == 0 {
 		period = leaseTickMillis
 	}
 	if e.stopping || period == leaseTickMillis && e.view.Leases() == 0 {
@@ -146,7 +145,7 @@ func (e *env) peekFirst(gp *groupPartition, last op.Sequence, now op.LogMillis) 
 	}
 	if d, ok := e.view.NextDeferred(gp.group.id, gp.part, gp.lastDeferred()); ok {
 		downtime := e.view.Downtime()
-		if fault.On("deferred_due_early") && d.Due <= now+downtime+10 || d.Due <= now+downtime {
+		if d.Due <= now+downtime {
 			return upcoming{Delayed: d}
 		}
 		f.deferredDue = d.Due - downtime
@@ -168,7 +167,7 @@ func (ps *pulls) findFirst(gp *groupPartition, last op.Sequence) (machine.Delaye
 		}
 		ps.retryAtLogTime(f.deferredDue)
 		ps.retryAtLogTime(f.nextDue)
-		if f.nextDue == 0 || fault.On("delay_holds_partition") {
+		if f.nextDue == 0 {
 			return f.Delayed, skipPartition
 		}
 		if next := ps.deferRun(gp); next != proceed {

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -72,9 +71,6 @@ func (ds *deliveries) lease(i uint32) {
 	msg.state = msgLeased
 	lease := gp.owner.nextLease()
 	msg.at = int64(ds.leaseClock.now.Add(ds.leaseLength(lease)))
-	if fault.On("lease_ends_late") {
-		msg.at += int64(3 * clock.Second)
-	}
 	msg.sentAt = ds.now
 	gp.leased.push(i, lease, &ds.messages)
 	gp.sent[msg.sentAs()].pushBack(i, &ds.messages, inSent)
@@ -228,16 +224,13 @@ func (ds *deliveries) expireLeases() {
 		return
 	}
 	left := ds.work.Budget(work.Leases)
-	if fault.On("leases_end_at_once") {
-		left = 1 << 30
-	}
 	for left > 0 {
 		p, ok := ds.leases.Due(ds.leaseClock.now)
 		if !ok {
 			return
 		}
 		gp := ds.groups.partitions.at(p)
-		if gp.revoking && !fault.On("lease_ends_in_revoke") {
+		if gp.revoking {
 			continue
 		}
 		refused := !ds.expirePartition(gp, &left)

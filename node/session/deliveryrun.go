@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -42,7 +41,7 @@ type takenMessage struct {
 func (ps *pulls) joinRun(gp *groupPartition, seq op.Sequence) bool {
 	v := &ps.serving
 	hasID := ps.ids.deliveries < idsMax
-	if v.run.count > 0 && seq == v.run.first+op.Sequence(v.run.count) && (hasID || fault.On("run_beyond_ids")) {
+	if v.run.count > 0 && seq == v.run.first+op.Sequence(v.run.count) && hasID {
 		return true
 	}
 	if !ps.endRun(gp) {
@@ -95,13 +94,6 @@ func (ps *pulls) appendMsg(b []byte, gp *groupPartition, msg *unsettled, rec *fo
 	gp.owner.tellSettings(&m)
 	if msg.attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
-		if fault.On("redelivery_not_flagged") {
-			m.Flags &^= wire.FlagMsgRedelivered
-		}
-		if fault.On("redelivery_without_producer") {
-			m.ProducerID = 0
-			m.ProducerSeq = 0
-		}
 		if ps.isSuspect(gp, msg.seq) {
 			m.Flags |= wire.FlagMsgSuspect
 		}
@@ -153,9 +145,6 @@ func (ps *pulls) rollBack(gp *groupPartition) {
 		gp.due.push(t.index, &ds.messages)
 	}
 	m, b := v.m, &v.run
-	if fault.On("rollback_keeps_credit") {
-		b.taken = m.taken
-	}
 	v.sent = b.sentSoFar
 	m.taken = b.taken
 	m.sent = b.sent

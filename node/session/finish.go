@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -36,7 +35,7 @@ func (gs *groups) stillFinishing(gp *groupPartition) bool {
 		return false
 	}
 	now := gs.leaseClock.now
-	if gs.deliveries.hasRunningLease(gp) && !fault.On("move_does_not_wait") {
+	if gs.deliveries.hasRunningLease(gp) {
 		f.busyAt = now
 		gs.finishing[gp.index] = f
 	}

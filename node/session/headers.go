@@ -3,7 +3,6 @@ package session
 import (
 	"strconv"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -72,9 +71,6 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 	if c.asksFor(wire.FlagConnectMsgTime) {
 		m.Flags |= wire.FlagMsgTime
 		m.Timestamp = rec.Timestamp
-		if fault.On("msg_time_of_delivery") {
-			m.Timestamp = uint64(e.wall)
-		}
 	}
 	m.Headers = e.headersFor(c, rec)
 	if len(m.Headers) > 0 {
@@ -84,7 +80,7 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 
 // creditSize returns the bytes of credit that a record takes on a connection.
 func (ps *pulls) creditSize(c *clientConn, rec *format.Record) int {
-	if len(rec.Headers)+len(rec.Envelope) == 0 || fault.On("headers_take_no_credit") {
+	if len(rec.Headers)+len(rec.Envelope) == 0 {
 		return len(rec.Value)
 	}
 	return len(rec.Value) + len(ps.headersFor(c, rec))

@@ -3,7 +3,6 @@ package session
 import (
 	"math/bits"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -58,7 +57,7 @@ func (s *idSet) add(id op.TopicID) {
 
 // knows reports whether the connection may name a topic by its id.
 func (c *clientConn) knows(t *machine.TopicView) bool {
-	if t.Generation == 0 || fault.On("stale_topic_id_accepted") {
+	if t.Generation == 0 {
 		return true
 	}
 	k := c.known
@@ -77,7 +76,7 @@ func (c *clientConn) learn(id op.TopicID) {
 		k.advance(view)
 	}
 	switch {
-	case !k.spent.has(id) || fault.On("topic_id_told_twice"):
+	case !k.spent.has(id):
 		k.current.add(id)
 	case c.State() < conn.Ending:
 		c.Fail(wire.CodeBackpressure, wire.OpNone, textIDTwice)

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -22,9 +21,6 @@ type leadership struct {
 // set stores who leads, and reports whether that has changed.
 func (l *leadership) set(id uint16, epoch op.Epoch, addr string) (changed bool) {
 	if l.id == id && l.epoch == epoch && l.addr == addr {
-		return false
-	}
-	if fault.On("deposed_names_itself") && id == wire.NoLeader && l.epoch == epoch && epoch > 0 {
 		return false
 	}
 	l.id = id

@@ -1,9 +1,6 @@
 package session
 
-import (
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
-)
+import "github.com/mortarmq/mortarmq/clock"
 
 // tickPeriod is the longest time between two turns of an undisturbed node while
 // a deadline is running. It is shorter than gapMax, so that such a node never
@@ -29,9 +26,8 @@ const tickPeriod = gapMax / 2
 //  1. now never decreases, and never runs faster than the monotonic clock.
 //  2. unableAt is an instant of the monotonic clock and never later than last.
 type leaseClock struct {
-	now     clock.Instant    // on this clock
-	last    clock.Instant    // monotonic time of the last turn
-	wall    clock.WallMillis // wall time of the last turn, for a planted bug
+	now     clock.Instant // on this clock
+	last    clock.Instant // monotonic time of the last turn
 	started bool
 
 	// The situation at the end of the last turn.
@@ -70,14 +66,9 @@ func (l *leaseClock) advance(now clock.Reading) {
 		l.started = true
 		l.last = now.Mono
 		l.now = now.Mono
-		l.wall = now.Wall
 		return
 	}
 	gap := now.Mono.Sub(l.last)
-	if fault.On("lease_on_wall_clock") {
-		gap = clock.Duration(int64(now.Wall)-int64(l.wall)) * clock.Millisecond
-		l.wall = now.Wall
-	}
 	l.last = now.Mono
 	var stalled clock.Duration // of the gap
 	if l.stalls() {
@@ -94,7 +85,7 @@ func (l *leaseClock) advance(now clock.Reading) {
 		l.unableAt = now.Mono
 		l.wasUnable = true
 	}
-	if gap <= gapMax && !l.frozen || fault.On("lease_on_wall_clock") {
+	if gap <= gapMax && !l.frozen {
 		l.now = l.now.Add(max(gap-stalled, 0))
 	}
 	assert(l.unableAt <= l.last, "lease clock invariant 2: unable to answer in the future")
@@ -142,7 +133,7 @@ func (l *leaseClock) endTurn(frozen, pending, ticking bool) {
 // its connection close, only after recovering.
 func (l *leaseClock) blames(activeAt clock.Instant) bool {
 	recovered := l.unableAt < activeAt && l.last.Sub(l.unableAt) > gapMax
-	return !l.wasUnable || recovered || fault.On("stall_blamed")
+	return !l.wasUnable || recovered
 }
 
 // nextTurn returns the monotonic instant at which a turn is due for a deadline

@@ -3,8 +3,6 @@ package session
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -36,7 +34,7 @@ func (ms *members) abandon(m *member) {
 	switch {
 	case m.group == nil:
 		ms.remove(m)
-	case ms.stopping && !fault.On("stop_charges") || m.leaving || fault.On("vanished_member_kept"):
+	case ms.stopping || m.leaving:
 		m.leaving = true // a stop counts no failed attempts: the next epoch drops the members (broker.md)
 	case ms.work.Full(work.Timers):
 		ms.timeouts.Lower(m.index, ms.leaseClock.now) // expire continues with it in a later turn
@@ -102,9 +100,6 @@ func (ms *members) expire() {
 			m.activeAt = now
 		}
 		at := m.activeAt.Add(memberTimeout)
-		if fault.On("silence_ends_late") {
-			at = at.Add(3 * clock.Second)
-		}
 		if at > now {
 			ms.timeouts.Lower(i, at)
 			continue

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -14,9 +13,6 @@ const (
 // messageID returns the hash under which the log stores a PUB's message id.
 func (ts *topics) messageID(m *wire.Pub) op.MessageID {
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
-	if fault.On("id_per_partition") {
-		t.Serial += uint64(m.Partition)
-	}
 	return op.HashMessageID(t.ID, t.Serial, m.Flags&wire.FlagPubRetryID != 0, m.ID)
 }
 
@@ -26,7 +22,7 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 	if !r.takesQueues("a message id") {
 		return false
 	}
-	if m.Flags&wire.FlagPubRetryID != 0 && !fault.On("retry_id_needs_room") {
+	if m.Flags&wire.FlagPubRetryID != 0 {
 		return true
 	}
 	user := r.c.shareID()
@@ -57,7 +53,7 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 func (ts *topics) addID(o *op.Op, r request, m *wire.Pub) {
 	o.Flags |= op.FlagID
 	o.ID = ts.messageID(m)
-	if m.Flags&wire.FlagPubRetryID == 0 || fault.On("retry_id_has_topic_window") {
+	if m.Flags&wire.FlagPubRetryID == 0 {
 		o.WindowMillis = uint32(ts.topicSetting(o.Topic, op.SettingDedupWindow))
 		o.IDUser = r.c.shareID()
 	}

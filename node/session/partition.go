@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -105,9 +104,6 @@ func (gs *groups) beginOwnership(gp *groupPartition, m *member) {
 // one if the old one has more deliveries than this turn may remove.
 func (gs *groups) endOwnership(gp *groupPartition) *groupPartition {
 	if m := gp.owner; m != nil {
-		if gp.revoking && fault.On("credit_lost_on_revoke") {
-			m.creditWindow.count -= min(m.creditWindow.count, m.inFlight.count)
-		}
 		m.inFlight = m.inFlight.minus(gp.inFlight)
 		m.unacked = m.unacked.minus(gp.unacked)
 		if gp.unacked.count > 0 {

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -47,9 +46,6 @@ func (ts *topics) publish(r request, payload []byte) {
 
 	// A repeat is answered before any limit applies. Its message is stored, and
 	// a refusal would say that it is not.
-	if fault.On("repeat_must_fit") && !ts.admitsSize(r, &m) {
-		return
-	}
 	if m.ProducerID != 0 && ts.answerRepeat(r, &m, part) {
 		return
 	}
@@ -95,9 +91,6 @@ func (ts *topics) destination(r request, m *wire.Pub) (op.PartitionID, bool) {
 // choosePartition chooses the partition of a PUB that leaves the choice to the
 // broker: by its key, or else the next partition that is not damaged.
 func (ts *topics) choosePartition(m *wire.Pub, partitions uint16) uint16 {
-	if fault.On("broker_hashes_key_prefix") && len(m.Key) > 0 {
-		return wire.Partition(m.Key[:1], partitions)
-	}
 	if len(m.Key) > 0 {
 		return wire.Partition(m.Key, partitions)
 	}
@@ -118,9 +111,6 @@ func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool
 	d := ts.view.Dedup(id, part, m.ProducerID, m.ProducerSeq)
 	switch d.Verdict {
 	case machine.VerdictDuplicate:
-		if fault.On("duplicate_has_new_epoch") {
-			_, d.Epoch, _ = ts.view.Applied()
-		}
 		if len(m.ID) > 0 {
 			window := machine.StoredView{Partition: part, Sequence: d.Sequence, Epoch: d.Epoch}
 			if first, byID := ts.view.FirstPublish(window, ts.messageID(m), ts.broker.LogTime()); byID {
@@ -227,10 +217,6 @@ func (ts *topics) admitsSize(r request, m *wire.Pub) bool {
 func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
 	var topicCost clock.Duration
 	if topicRate > 0 {
-		if fault.On("topic_rate_per_partition") {
-			t, _ := ts.view.Topic(id)
-			topicRate *= uint64(t.Partitions)
-		}
 		topicCost = clock.Second / clock.Duration(topicRate)
 		if ts.at(id).publishes.Used(ts.now)+topicCost > publishBurst {
 			r.refuse(wire.CodeRateLimited, "the topic's publish_max_rate is reached: back off")

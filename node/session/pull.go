@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -83,9 +82,6 @@ func (ps *pulls) endWait(c *clientConn) {
 	}
 	for k := range c.pulls.n {
 		c.pulls.list[k].mustAnswer = true
-		if fault.On("second_pull_waits_on") {
-			break
-		}
 	}
 	ps.serveAll(c)
 }
@@ -145,9 +141,6 @@ func (ps *pulls) serveAll(c *clientConn) {
 		if !p.waiting {
 			p.waiting = true
 			p.deadline = ps.now.Add(min(clock.Duration(p.waitMs)*clock.Millisecond, ps.cfg.PollMaxWait))
-			if fault.On("wait_rounded_up") {
-				p.deadline += clock.Instant(5*clock.Second) - p.deadline%clock.Instant(5*clock.Second)
-			}
 		}
 		r := request{c, p.n}
 		m := c.member(p.subID)

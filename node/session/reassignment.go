@@ -1,9 +1,6 @@
 package session
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/machine"
-)
+import "github.com/mortarmq/mortarmq/node/machine"
 
 // reassignment limits the work per turn when partitions change owners. A
 // partition may have 65 536 unsettled messages, and a group 1024 partitions. So
@@ -98,9 +95,6 @@ func (ds *deliveries) loadOne(gp *groupPartition, d *machine.DeliveryView) {
 	case machine.DeliveryWaiting, machine.DeliveryOut:
 		msg.state = msgWaiting
 		msg.at = int64(d.Due)
-		if fault.On("backoff_lost_on_new_owner") {
-			msg.at = 0
-		}
 	}
 	gp.due.push(i, &ds.messages)
 }

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/shared"
@@ -25,7 +24,7 @@ func (rs *receipts) admit(r request, x wire.Receipt) bool {
 	topic := op.TopicID(x.TopicID)
 	g, _ := rs.view.Group(op.GroupID(x.GroupID))
 	switch {
-	case x.Cluster != wire.ClusterTag(rs.conns.cluster) && !fault.On("receipt_of_any_cluster"):
+	case x.Cluster != wire.ClusterTag(rs.conns.cluster):
 		r.refuse(wire.CodeUnknownDelivery, "the receipt is from another cluster, or from before a restore: send it to the broker that delivered the message")
 	case g.Shared && g.Topic == topic && r.c.mayByID(access.Consume, topic):
 		return true
@@ -63,11 +62,6 @@ func (rs *receipts) ack(r request, m *wire.Ack) {
 	}
 	switch {
 	case m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking|wire.FlagAckLease) == 0:
-		rs.prepare(op.KindAck, x)
-	case fault.On("extend_only_answered") && lease > 0:
-		r.ok()
-		return
-	case fault.On("extend_by_zero_acks") && lease == 0:
 		rs.prepare(op.KindAck, x)
 	case lease == 0: // the deadline passes now
 		rs.prepare(op.KindNack, x).Flags = op.FlagDelay

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -25,7 +24,7 @@ type grace struct {
 // beginGrace is called when a leader epoch begins.
 func (gs *groups) beginGrace() {
 	gs.grace = grace{endsAt: clock.Never}
-	if gs.view.KeptOwners() && !fault.On("grace_without_end") {
+	if gs.view.KeptOwners() {
 		gs.grace.endsAt = gs.now.Add(memberTimeout)
 	}
 }
@@ -60,7 +59,7 @@ func (gs *groups) busyAway(v *machine.GroupView) (busy op.PartitionSet) {
 	gs.work.Visit(int(v.Partitions))
 	for p := range op.PartitionID(v.Partitions) {
 		o, _ := gs.view.Owner(v.ID, p)
-		if c, _ := gs.view.Cursor(v.ID, p); o.Away && c.Handed > c.Dead && !fault.On("hold_frees_busy_partitions") {
+		if c, _ := gs.view.Cursor(v.ID, p); o.Away && c.Handed > c.Dead {
 			busy = busy.Add(p)
 		}
 	}

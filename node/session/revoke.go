@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -28,13 +27,7 @@ func (gs *groups) beginRevoke(gp *groupPartition) {
 	if m.finishes && (gp.assigned || m.resumed) {
 		deadline = gs.beginFinishing(gp)
 	}
-	gs.addRevoke(gp, deadline)
-}
-
-func (gs *groups) addRevoke(gp *groupPartition, deadline clock.Instant) {
-	if !fault.On("revoke_without_end") {
-		gs.revokes.Lower(gp.index, deadline)
-	}
+	gs.revokes.Lower(gp.index, deadline)
 }
 
 // proposeRevoked ends a revoke.
@@ -74,7 +67,7 @@ func (gs *groups) onRevoked(o *op.Op, res *machine.Result) {
 	gp := gs.partition(o.Group, o.Partition)
 	if gp != nil && gp.revoking && gp.revokeProposed && gp.ownerID == o.Member {
 		gp.revokeProposed = false
-		gs.addRevoke(gp, gs.leaseClock.now.Add(revokeTimeout))
+		gs.revokes.Lower(gp.index, gs.leaseClock.now.Add(revokeTimeout))
 	}
 }
 
@@ -82,9 +75,6 @@ func (gs *groups) onRevoked(o *op.Op, res *machine.Result) {
 // due at a log time. Until then the members of the last epoch may come back.
 // All groups wait until the same time.
 func (gs *groups) delayAssignment(id op.GroupID, until op.LogMillis) {
-	if fault.On("hold_ends_late") {
-		until += 3000
-	}
 	gs.assignAt = min(gs.assignAt, gs.instantOf(until))
 	if gs.isAssignDelayed == nil {
 		gs.isAssignDelayed = map[op.GroupID]bool{}

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -157,9 +156,6 @@ func (ps *pulls) servePartition(gp *groupPartition) verdict {
 	}
 	if v.sent.messages > before {
 		v.m.lastServed = int(gp.part)
-		if fault.On("same_partition_first") {
-			v.m.lastServed--
-		}
 	}
 	return next
 }
@@ -178,7 +174,7 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 		i := gp.due[0]
 		msg := ds.messages.at(i)
 		if msg.at > int64(v.logNow) {
-			if msg.at != never && !fault.On("retry_wakes_nobody") {
+			if msg.at != never {
 				v.retryAt = min(v.retryAt, ps.instantOf(op.LogMillis(msg.at)))
 			}
 			return proceed
@@ -213,9 +209,6 @@ func (ps *pulls) redeliver(gp *groupPartition) verdict {
 		}
 		if !ps.joinRun(gp, msg.seq) {
 			return endPull
-		}
-		if v.run.count == 0 && fault.On("reused_delivery_id") {
-			v.run.delivery = msg.delivery
 		}
 		v.taken = append(v.taken, takenMessage{index: i, delivery: msg.delivery, at: msg.at, flags: msg.flags, size: msg.size})
 		gp.due.remove(i, &ds.messages)
@@ -321,10 +314,10 @@ func (v *serving) hasAll() bool { return v.sent.messages >= min(int(v.pull.maxMs
 func (v *serving) hasRoomFor(size int) bool {
 	// The first message always goes. Otherwise a large one would block its
 	// partition for ever.
-	if v.sent.messages == 0 && !fault.On("first_message_held_back") {
+	if v.sent.messages == 0 {
 		return true
 	}
-	if uint64(v.sent.bytes+size) > uint64(v.pull.maxBytes) && !fault.On("max_bytes_ignored") {
+	if uint64(v.sent.bytes+size) > uint64(v.pull.maxBytes) {
 		return false
 	}
 	return v.sent.frames+size+wire.MaxMsgOverhead <= conn.PullBytesMax
@@ -345,7 +338,7 @@ func (ps *pulls) fits(gp *groupPartition, rec *format.Record) verdict {
 		gp.passedOver = rec.Sequence
 		gp.passedBytes = uint32(value)
 		return skipPartition
-	case b.count == 0 || value > b.bytes && !fault.On("credit_bytes_ignored"):
+	case b.count == 0 || value > b.bytes:
 		v.short = true
 		v.next = value
 		return endPull

@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -63,9 +62,6 @@ func (e *env) topicSetting(id op.TopicID, s op.Setting) uint64 {
 // onSet is called when the settings of a group may have changed, or those of a
 // topic if group is 0. PULLs may have waited for a higher max_unsettled.
 func (gs *groups) onSet(topic op.TopicID, group op.GroupID) {
-	if group == 0 && fault.On("topic_set_misses_groups") {
-		return
-	}
 	gs.sets++
 	if group == 0 {
 		gs.topics.wake(topic, 0, partitionEvent{settings: true})

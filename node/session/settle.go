@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -33,11 +32,11 @@ func (ds *deliveries) findNamed(r request, n *wire.Nack) uint32 {
 		return none
 	}
 	gp := m.group.partitions[n.Partition]
-	if (gp.owner != m || uint64(gp.epoch) != n.OwnershipEpoch) && !fault.On("stale_ack_accepted") {
+	if gp.owner != m || uint64(gp.epoch) != n.OwnershipEpoch {
 		r.refuse(wire.CodeStaleOwner, textStaleOwner)
 		return none
 	}
-	if m.resumed && gp.owner == m {
+	if m.resumed {
 		ds.adopt(gp, op.Sequence(n.Seq), op.DeliveryID(n.DeliveryID))
 	}
 	i := ds.find(gp, op.Sequence(n.Seq))
@@ -69,15 +68,13 @@ func (ds *deliveries) ack(r request, m *wire.Ack) {
 // message as one that its member works on, until the delivery ends.
 func (ds *deliveries) renew(r request, i uint32, working bool) {
 	msg, gp := ds.at(i)
-	ending := msg.flags&msgEnding != 0 && !fault.On("progress_renews_expired")
+	ending := msg.flags&msgEnding != 0
 	if msg.state != msgLeased || ending || gp.revokeConfirmed {
 		r.refuse(wire.CodeUnknownDelivery, textNoDelivery)
 		return
 	}
-	if !fault.On("progress_renews_nothing") {
-		ds.renewLease(i)
-	}
-	if working && !fault.On("mark_forgotten") {
+	ds.renewLease(i)
+	if working {
 		ds.markWorking(i)
 	}
 	r.ok()

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -152,9 +151,7 @@ func (ms *members) heartbeat(r request, payload []byte) {
 		r.refuse(wire.CodeUnknownTopic, textTopicGone)
 		return
 	}
-	if !fault.On("heartbeat_is_no_sign") {
-		m.recordActivity()
-	}
+	m.recordActivity()
 	if h.MembershipEpoch != m.membership || h.AssignmentEpoch != m.assignment {
 		r.refuse(wire.CodeStaleGeneration, textStaleEpoch)
 		return

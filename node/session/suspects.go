@@ -1,9 +1,6 @@
 package session
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/op"
-)
+import "github.com/mortarmq/mortarmq/node/op"
 
 // suspectAfter returns after how many failed attempts a MSG says SUSPECT
 // (broker.md, "A member that vanishes"). That is one less than maxAttempts, but
@@ -14,7 +11,7 @@ func suspectAfter(maxAttempts uint16) uint16 { return max(1, min(2, maxAttempts-
 // isSuspect reports whether a redelivered message has failed so often that it
 // may be what kills its consumers.
 func (ps *pulls) isSuspect(gp *groupPartition, seq op.Sequence) bool {
-	if !gp.owner.marksWork || fault.On("suspect_not_told") {
+	if !gp.owner.marksWork {
 		return false
 	}
 	d, ok := ps.view.Delivery(gp.group.id, gp.part, seq)
@@ -41,11 +38,7 @@ func (ms *members) suspectsOf(m *member) []byte {
 	}
 	ms.work.Visit(2 * len(m.partitions))
 	for _, gp := range m.partitions {
-		if fault.On("vanished_charged_for_all") {
-			ms.addSuspects(gp, gp.leased.list.head, inLeased)
-		} else {
-			ms.addSuspects(gp, gp.sent[sentWorking].head, inSent)
-		}
+		ms.addMarked(gp)
 	}
 	for _, gp := range m.partitions {
 		if i := ms.oldestDelivery(gp); i != none && !gp.revokeConfirmed {
@@ -68,14 +61,6 @@ func (ms *members) oldestDelivery(gp *groupPartition) uint32 {
 	} else {
 		again = ms.notEnding(gp.sent[sentAgain].head)
 	}
-	if fault.On("lowest_suspected") {
-		for i := again; i != none; i = in.at(i).links[inSent].next {
-			if first == none || in.at(i).seq < in.at(first).seq {
-				first = i
-				again = none
-			}
-		}
-	}
 	if first == none || again != none && in.at(again).delivery < in.at(first).delivery {
 		return again
 	}
@@ -93,12 +78,13 @@ func (ms *members) notEnding(i uint32) uint32 {
 	return i
 }
 
-// addSuspects adds the messages of a list from i on, as far as the op has room.
-func (ms *members) addSuspects(gp *groupPartition, i uint32, which int) {
+// addMarked adds the messages of a partition that are marked with WORKING, as
+// far as the op has room.
+func (ms *members) addMarked(gp *groupPartition) {
 	in := &ms.deliveries.messages
-	for ; i != none && len(ms.suspects) < op.SuspectsMax*op.SuspectSize; i = in.at(i).links[which].next {
+	for i := gp.sent[sentWorking].head; i != none && len(ms.suspects) < op.SuspectsMax*op.SuspectSize; i = in.at(i).links[inSent].next {
 		ms.work.Visit(1)
-		if msg := in.at(i); msg.flags&msgEnding == 0 && !gp.revokeConfirmed || fault.On("vanished_charged_for_all") {
+		if msg := in.at(i); msg.flags&msgEnding == 0 && !gp.revokeConfirmed {
 			ms.addSuspect(gp, msg)
 		}
 	}

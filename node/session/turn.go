@@ -2,7 +2,6 @@ package session
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/work"
 	"github.com/mortarmq/mortarmq/wire"
@@ -98,9 +97,8 @@ func (s *Sessions) EndTurn(now clock.Reading, out []net.Request) []net.Request {
 	s.pulls.endTurn()
 
 	// Leases pause while an ACK could not take effect.
-	stopping := s.stopping && !fault.On("stop_charges")
-	unheard := s.broker.Refusing() != wire.CodeOK || stopping
-	s.leaseClock.endTurn(unheard, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
+	frozen := s.broker.Refusing() != wire.CodeOK || s.stopping
+	s.leaseClock.endTurn(frozen, s.broker.Pending() > 0, s.nextLeaseDeadline() != clock.Never)
 	s.deliveries.reassignment.left = s.work.Budget(work.Changeover)
 	return s.conns.pool.Flush(out)
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -113,9 +112,6 @@ func (c *clientConn) setUser(l *access.Login) {
 func (c *clientConn) updateUser() {
 	us := &c.conns.users
 	login := us.current.Find(c.user.Digest)
-	if login == nil && fault.On("removed_user_stays") {
-		return
-	}
 	if login != nil {
 		c.setUser(login)
 	}

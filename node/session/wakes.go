@@ -1,7 +1,6 @@
 package session
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -100,12 +99,8 @@ func (ts *topics) notifyGroup(g *group, part op.PartitionID, n partitionEvent) *
 	case n.read:
 		gp.reading = false
 		gp.wakePull()
-		return g.inTopic.Next()
 	case gp.owner != nil && gp.withinShare(0):
 		gp.owner.addReady(n.bytes)
-	}
-	if fault.On("one_group_woken") {
-		return nil
 	}
 	return g.inTopic.Next()
 }

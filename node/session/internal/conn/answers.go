@@ -1,9 +1,6 @@
 package conn
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/wire"
-)
+import "github.com/mortarmq/mortarmq/wire"
 
 // AnswerKind says how an answer is encoded.
 type AnswerKind uint8
@@ -43,7 +40,7 @@ func (c *Conn) Push(f wire.Frame) uint64 {
 	c.unansweredBytes += f.Size()
 
 	full := c.ring.len() >= wire.MaxUnansweredRequests || c.unansweredBytes >= wire.MaxUnansweredBytes
-	if full && !fault.On("unanswered_without_bound") {
+	if full {
 		c.holdBack(holdLimit)
 	}
 	return n

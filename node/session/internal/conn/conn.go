@@ -2,7 +2,6 @@ package conn
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
@@ -134,9 +133,6 @@ func (c *Conn) Drain() {
 
 	c.dropInput()
 	c.owner.FinishWaiting()
-	if fault.On("drain_answers_nobody") {
-		c.close()
-	}
 	c.closeIfDrained()
 }
 

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -147,7 +146,7 @@ func (in *input) takeRoom(c *Conn) bool {
 	size := c.reader.Announced()
 	used := in.reserved + in.proposed
 	full := used > 0 && used+size > c.pool.Limits.InputBytes
-	if full && !fault.On("large_frames_without_bound") {
+	if full {
 		return false
 	}
 

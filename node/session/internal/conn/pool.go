@@ -2,7 +2,6 @@ package conn
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -97,9 +96,6 @@ func (p *Pool) Open(c *Conn, slot uint32, id net.ConnID, owner Owner) {
 		pool: p, owner: owner, slot: slot, id: id, state: Opened,
 		reader: wire.FrameReader{MaxLen: wire.MaxFrameLenBeforeConnect, FromClient: true},
 		times:  times{opened: p.now, frame: p.now, byte: p.now},
-	}
-	if fault.On("stranger_stays_late") {
-		c.times.opened = c.times.opened.Add(3 * clock.Second)
 	}
 	p.admission.enter(c)
 	c.CheckBy(p.now.Add(AuthTimeout))

@@ -3,7 +3,6 @@ package conn
 import (
 	"encoding/binary"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -118,7 +117,7 @@ func (c *Conn) MayPing(frame wire.Op) bool {
 	if c.Authenticated() {
 		return true
 	}
-	if c.admission.pings >= UnauthenticatedPingsMax && !fault.On("pings_without_bound") {
+	if c.admission.pings >= UnauthenticatedPingsMax {
 		if frame != wire.OpPing {
 			frame = wire.OpNone // ERR and OK are no requests
 		}
@@ -139,9 +138,6 @@ func (ad *admission) unauthenticatedMax(limits *Limits) int {
 func (ad *admission) makeRoom(limits *Limits) bool {
 	if ad.admitted >= limits.MaxConnections {
 		return false
-	}
-	if fault.On("strangers_keep_places") {
-		return ad.admitted+ad.unauthenticated.Len() < limits.MaxConnections
 	}
 
 	for ad.unauthenticated.Len() >= ad.unauthenticatedMax(limits) {
@@ -192,7 +188,7 @@ func (ad *admission) count(c *Conn) {
 // Without this check a part of a frame would be copied before limit ends the
 // connection.
 func (ad *admission) hasRoomFor(c *Conn, data []byte) bool {
-	if ad.bytes+len(data) <= c.pool.Limits.UnauthenticatedBytes || fault.On("strangers_without_bound") {
+	if ad.bytes+len(data) <= c.pool.Limits.UnauthenticatedBytes {
 		return true
 	}
 	// Once the first byte of a frame is read, the frame is read to its end.
@@ -208,7 +204,7 @@ func (ad *admission) hasRoomFor(c *Conn, data []byte) bool {
 // hold too much.
 func (ad *admission) limit(c *Conn) {
 	ad.count(c)
-	over := ad.bytes > c.pool.Limits.UnauthenticatedBytes && !fault.On("strangers_without_bound")
+	over := ad.bytes > c.pool.Limits.UnauthenticatedBytes
 	if over && c.admission.bytes > 0 && c.state == Opened {
 		c.Fail(wire.CodeBackpressure, wire.OpNone, textUnauthenticatedBytes)
 	}

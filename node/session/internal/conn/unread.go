@@ -2,7 +2,6 @@ package conn
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -57,7 +56,7 @@ func (u *unread) limit(c *Conn, before int) {
 	c.unread.bytes += grown
 	u.bytes += grown
 
-	for u.bytes > p.Limits.AnswerBytes && !fault.On("unread_without_bound") {
+	for u.bytes > p.Limits.AnswerBytes {
 		p.countErr(wire.CodeSlowConsumer)
 		u.worstReader(p).abort()
 	}

@@ -2,7 +2,6 @@ package shared
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -187,7 +186,7 @@ func (gs *Groups) sleep(g *group, topic op.TopicID) {
 // Notify says that a topic may have a new job. It runs for every publish, so it
 // only marks the topic. WakeDue then wakes the topic's groups.
 func (gs *Groups) Notify(topic op.TopicID) {
-	if len(gs.byTopic) == 0 || fault.On("publish_wakes_no_receive") {
+	if len(gs.byTopic) == 0 {
 		return
 	}
 	if w := gs.byTopic[topic]; w != nil {
@@ -230,7 +229,7 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	case op.KindPause:
 		gs.pauses.onOutcome(o, res)
 	case op.KindExtend:
-		if res.Code == wire.CodeOK && !fault.On("extend_sets_no_timer") {
+		if res.Code == wire.CodeOK {
 			// The new deadline may be earlier than the old one.
 			gs.ensure(o.Group)
 			gs.timers.Lower(uint32(o.Group), gs.host.InstantOf(res.Due))

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session/internal/conn"
@@ -164,7 +163,7 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}
-	if d.Suspect && d.Charges >= gs.host.SuspectAfter(attempts) && !fault.On("job_never_suspect") {
+	if d.Suspect && d.Charges >= gs.host.SuspectAfter(attempts) {
 		m.Flags |= wire.FlagMsgSuspect
 	}
 	return m

@@ -4,7 +4,6 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -51,7 +50,7 @@ func (p *pauses) beginEpoch() {
 
 // holds reports whether no lease may expire now.
 func (p *pauses) holds() bool {
-	return (p.refused != 0 || p.stalled != 0 || p.newLeader) && !fault.On("outage_is_no_pause")
+	return p.refused != 0 || p.stalled != 0 || p.newLeader
 }
 
 // deadlineOf returns the deadline of a lease once the proposed pauses are

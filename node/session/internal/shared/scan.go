@@ -1,7 +1,6 @@
 package shared
 
 import (
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -176,9 +175,6 @@ func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
 	key, size := op.KeyHash(0), rec.ContentSize()
 	if d.state.ByKey {
 		key = op.HashKey(rec.Key)
-	}
-	if fault.On("keys_of_first_partition") && s.part > 0 {
-		key = 0
 	}
 	// If the machine already lists the job under its key, it is ready only as
 	// the first of that key. Any other job may have an earlier one to wait for.
