@@ -124,7 +124,8 @@ func checkMember(s *Sessions, m *member) error {
 		}
 	}
 	if out != m.inFlight || held != m.unacked || holding != m.unackedPartitions {
-		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted", out, held, holding, m.inFlight, m.unacked, m.unackedPartitions)
+		return fmt.Errorf("member invariant 3: %v out and %v held of %d partitions; %v, %v and %d counted",
+			out, held, holding, m.inFlight, m.unacked, m.unackedPartitions)
 	}
 	return nil
 }
