@@ -1,8 +1,8 @@
 package wire
 
 const (
-	// FlagAckProgress renews the delivery's lease instead of settling it. No
-	// attempt is charged and no credit is returned.
+	// FlagAckProgress renews the delivery's lease instead of settling it. It
+	// counts no failed attempt, and no credit is returned.
 	FlagAckProgress uint16 = 1 << 0
 	// FlagAckWorking renews the lease like FlagAckProgress, and tells that a
 	// handler is about to start on the delivery (broker.md, "A member that

@@ -1,16 +1,16 @@
 package wire
 
 const (
-	// FlagDeclareDelete makes a DECLARE remove the topic, its twin and its
-	// groups.
+	// FlagDeclareDelete makes a DECLARE remove the topic, its dead-letter topic
+	// and its groups.
 	FlagDeclareDelete uint16 = 1 << 0
-	// FlagDeclareLookup makes a DECLARE look up a topic, or a topic's twin,
-	// without creating it. partition_count is ignored, and the answer is
+	// FlagDeclareLookup makes a DECLARE look up a topic, or a dead-letter
+	// topic, without creating it. partition_count is ignored, and the answer is
 	// DeclareIdempotent or UNKNOWN_TOPIC. Clients send it only to a broker that
 	// answered with SERVER_INFO.
 	FlagDeclareLookup uint16 = 1 << 1
 	// FlagDeclareQueue makes the topic a queue: it gets its default group. A
-	// topic that this makes has retention_settled, and one partition unless
+	// topic that this creates has retention_settled, and one partition unless
 	// partition_count says otherwise. DELETE and LOOKUP ignore the flag.
 	FlagDeclareQueue uint16 = 1 << 2
 	// FlagDeclareByKey, with FlagDeclareQueue, asks for order=key.

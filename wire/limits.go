@@ -67,7 +67,7 @@ const (
 	// MaxPartitions bounds the partition count of a topic.
 	MaxPartitions = 1024
 	// MaxTopicPairs bounds the topics that can ever be declared. Each one takes
-	// an odd id, and its twin the even id after it.
+	// an odd id, and its dead-letter topic the even id after it.
 	MaxTopicPairs = 32_767
 	// PartitionAny in a PUB lets the broker choose the partition. A SUB must
 	// have it in this version.

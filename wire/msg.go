@@ -11,13 +11,13 @@ const (
 	// FlagMsgHeaders means that headers follow. It is set if there are some,
 	// and the client asked for them with FlagConnectHeaders.
 	FlagMsgHeaders uint16 = 1 << 3
-	// FlagMsgSuspect means that so many attempts of the message were charged
-	// that it may be what makes its consumers fail (broker.md, "A member that
+	// FlagMsgSuspect means that so many attempts of the message have failed
+	// that it may be what crashes its consumers (broker.md, "A member that
 	// vanishes"). It is set if the client announced FlagConnectMarksWork.
 	FlagMsgSuspect uint16 = 1 << 4
 	// FlagMsgShared means that the MSG belongs to a Receive: subscription_id is
 	// the id of its group, and ownership_epoch its receive_id. Such a MSG
-	// always has LEASE and ATTEMPTS, where 0 stands for attempts without end.
+	// always has LEASE and ATTEMPTS, where 0 stands for unlimited attempts.
 	FlagMsgShared uint16 = 1 << 7
 )
 
@@ -166,7 +166,7 @@ func (m *Msg) TailSize() (n int) {
 	return n + m.settingsSize()
 }
 
-// AppendTail appends what the flags announce behind the value.
+// AppendTail appends what the flags announce after the value.
 func (m *Msg) AppendTail(b []byte) []byte {
 	if m.Flags&FlagMsgTime != 0 {
 		b = be.AppendUint64(b, m.Timestamp)

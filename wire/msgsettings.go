@@ -1,7 +1,7 @@
 package wire
 
-// With FlagSubSettings a MSG has those settings of its group that are others
-// than in SUB's OK.
+// With FlagSubSettings, a MSG carries those settings of its group that differ
+// from the ones in SUB's OK.
 const (
 	// FlagMsgLease means that the lease of this delivery follows.
 	FlagMsgLease uint16 = 1 << 5

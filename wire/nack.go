@@ -23,11 +23,12 @@ const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnsee
 type NackReason uint8
 
 const (
-	// NackRetry charges an attempt and redelivers the message after a backoff.
+	// NackRetry counts a failed attempt and redelivers the message after a
+	// backoff.
 	NackRetry NackReason = 0
 	// NackReject makes the message a dead letter at once.
 	NackReject NackReason = 1
-	// NackRelease redelivers the message at once and charges nothing.
+	// NackRelease redelivers the message at once and counts no failed attempt.
 	NackRelease NackReason = 2
 	// NackSlow is reserved, and Decode refuses it. FlagAckProgress has replaced
 	// it.

@@ -185,7 +185,7 @@ func (m *Pub) TailSize() (n int) {
 	return n
 }
 
-// AppendTail appends what the flags announce behind the value.
+// AppendTail appends what the flags announce after the value.
 func (m *Pub) AppendTail(b []byte) []byte {
 	if m.Flags&FlagPubHeaders != 0 {
 		b = m.Headers.appendTail(b)

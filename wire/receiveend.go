@@ -8,7 +8,7 @@ const receiveEndFixed = 13
 
 var errReceiveEnd = malformed("NOTICE that ends a receive does not end with its message")
 
-// ReceiveEnd is the NOTICE behind the last MSG of a Receive. It needs no
+// ReceiveEnd is the NOTICE after the last MSG of a Receive. It needs no
 // CONTROL_ACK.
 //
 //	offset  size  field

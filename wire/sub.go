@@ -7,7 +7,7 @@ import "unicode/utf8"
 const FlagSubMustExist uint16 = 1 << 0
 
 // FlagSubSettings asks for the group's lease and attempts: in SUB's OK, and in
-// every MSG for which they are others.
+// every MSG for which they differ.
 const FlagSubSettings uint16 = 1 << 1
 
 // FlagSubShareCredit makes the broker share the subscription's credit among its

@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 )
 
-// dlqSuffix ends the name of a topic's dead-letter twin. No other topic name
+// dlqSuffix ends the name of a topic's dead-letter topic. No other topic name
 // may end with it.
 const dlqSuffix = ".dlq"
 
@@ -27,8 +27,8 @@ var (
 
 // CheckTopicName returns nil if a topic may have this name. Otherwise it
 // returns a DecodeError with INVALID_TOPIC, whose message names the broken rule
-// (protocol.md, "Topics"). It refuses the name of a twin, so callers that
-// accept twins call IsDLQName first.
+// (protocol.md, "Topics"). It refuses the name of a dead-letter topic, so
+// callers that accept those call IsDLQName first.
 func CheckTopicName(name []byte) error {
 	if err := checkTopicText(name); err != nil {
 		return err
@@ -96,15 +96,16 @@ func isSpace(r rune) bool {
 	return false
 }
 
-// IsDLQName reports whether name is that of the twin of a topic with a valid
-// name.
+// IsDLQName reports whether name is that of the dead-letter topic of a topic
+// with a valid name.
 func IsDLQName(name []byte) bool {
 	_, ok := DLQSource(name)
 	return ok
 }
 
-// DLQSource returns the name of the topic whose twin has the given name. The
-// result is borrowed from name. It returns false if name is not that of a twin.
+// DLQSource returns the name of the topic whose dead-letter topic has the given
+// name. The result is borrowed from name. It returns false if name is not that
+// of a dead-letter topic.
 func DLQSource(name []byte) ([]byte, bool) {
 	source, ok := bytes.CutSuffix(name, []byte(dlqSuffix))
 	if !ok || len(name) > MaxTopicLen || CheckTopicName(source) != nil {
@@ -113,9 +114,9 @@ func DLQSource(name []byte) ([]byte, bool) {
 	return source, true
 }
 
-// DLQName returns the name of a topic's twin. It returns false if the name
-// would be longer than 255 bytes. Such a twin exists, but can only be addressed
-// by its id.
+// DLQName returns the name of a topic's dead-letter topic. It returns false if
+// the name would be longer than 255 bytes. Such a topic exists, but can only be
+// addressed by its id.
 func DLQName(source []byte) ([]byte, bool) {
 	if len(source)+len(dlqSuffix) > MaxTopicLen {
 		return nil, false

@@ -1,5 +1,5 @@
-// Package report shows a run as one HTML file: a lane per node and client,
-// messages, faults, disks, epochs and the linearization.
+// Package report shows a run as one HTML file: a row (lane) per node and
+// client, messages, faults, disks, epochs and the linearization.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //

@@ -113,7 +113,7 @@ func (x *excerpt) trim(focus checker.Time) {
 	}
 }
 
-// clip cuts a text that has more than so many bytes.
+// clip truncates a text to the given number of bytes.
 func clip(text string, bytes int) string {
 	if len(text) > bytes {
 		return text[:bytes] + " [cut]"

@@ -40,7 +40,7 @@ const (
 	entryUnknown = 'u' // the process ended before it was durable
 )
 
-// watched returns what is known of a node. Another disk makes all of it void.
+// watched returns what is known of a node. A new disk resets all of it.
 func (o *observer) watched(v sim.NodeView) *watchedNode {
 	if n := o.nodes[v.Name]; n == nil || n.disk != v.Disk {
 		o.nodes[v.Name] = &watchedNode{disk: v.Disk}

@@ -15,8 +15,8 @@ import (
 	"github.com/mortarmq/mortarmq/sim/simnet"
 )
 
-// OfPlan runs a plan twice: first to learn when it breaks, and then to watch
-// it. A focus of 0 is the break, or else the end of the fault phase.
+// OfPlan runs a plan twice: first to learn when it fails, and then to watch it.
+// A focus of 0 means the first finding, or else the end of the fault phase.
 func OfPlan(p *plan.Plan, focus checker.Time) (*Report, error) {
 	result := sim.Run(p, sim.Options{})
 	if result.Status == sim.BadPlan {

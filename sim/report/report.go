@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/checker"
 )
 
-// BytesMax is the most that a file has.
+// BytesMax is the largest size of a report file.
 const BytesMax = 12 << 20
 
 const (
@@ -23,7 +23,7 @@ const (
 // World is the lane of what belongs to no node and no client.
 const World = "world"
 
-// others is the lane of those who have none of their own.
+// others is the lane for events whose source has no lane of its own.
 const others = "others"
 
 var (
@@ -64,8 +64,8 @@ type stateKey struct {
 // namedMessage matches the partition and the sequence in a finding.
 var namedMessage = regexp.MustCompile(`(\{\d+ \d+\})[,:] (sequence \d+)`)
 
-// New returns an empty report. The first finding is the break. The report keeps
-// the events around focus, and those of the message that the break names.
+// New returns an empty report. It keeps the events around focus, and those of
+// the message that the first finding names.
 func New(focus checker.Time, findings ...checker.Finding) *Report {
 	r := &Report{focus: focus, findings: findings, lanes: []string{World, others}, kinds: map[Kind]*excerpt{}, states: map[stateKey]*Event{}}
 	if len(findings) > 0 {

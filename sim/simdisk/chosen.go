@@ -60,7 +60,7 @@ func (s *pageStore) loseAs(c *content, choose Chooser) {
 
 // sizesAfterLoss returns the sizes to choose from, the largest first: the last
 // one, the durable one, and the ends of the sectors between. In a page that was
-// only zeroed no sector ends a file but the last.
+// only zeroed, only the last sector is a candidate for the file's end.
 func (c *content) sizesAfterLoss(cut bool) []int64 {
 	if !c.sizeDirty {
 		return []int64{c.size}

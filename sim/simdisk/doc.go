@@ -22,7 +22,7 @@
 //
 //  1. What an honest Sync or SyncDir has covered survives every crash. Damage
 //     that a test asks for, such as Rot and Lose, is excepted.
-//  2. A sector is written as a whole or not at all, and so is a rename done.
+//  2. A sector is written as a whole or not at all, and a rename is atomic too.
 //     After a power loss each name has one of the versions that it had since
 //     the last sync of its directory, never an older or a new one.
 //  3. After a crash no request that was under way completes. Of an ordered

@@ -60,7 +60,7 @@ func (d *Disk) executeOnHandle(o *pendingRequest, h *open, path string) (int64, 
 	switch r.Kind {
 	case disk.KindClose:
 		if h.node.opens == 1 {
-			d.failWriteback(file, path) // nobody is left to be told
+			d.failWriteback(file, path) // no open handle is left to report the error
 		}
 		d.unbind(h)
 		return 0, disk.OK

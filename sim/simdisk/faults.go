@@ -165,8 +165,8 @@ func (s *pageStore) dropCache(c *content) {
 	c.hiddenRot = nil
 }
 
-// Restore undoes Rot of one byte: where path has rotten at offset, in the cache
-// or durably, it gets whole.
+// Restore undoes Rot of one byte. Wherever path has the value rotten at offset,
+// in the cache or durably, it is set to whole.
 func (d *Disk) Restore(path string, offset int64, rotten, whole byte) {
 	file := d.fileAt(path)
 	if file == nil || offset >= file.size || int(offset/pageSize) >= len(file.pages) {

@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 )
 
-// State names what a power loss leaves of a certain disk. From 0 on, its digits
-// are the answers of a Chooser, each in the base of its question. Below
-// OnlyDurable it is the seed of random answers.
+// State encodes what a power loss leaves of a given disk. A value of 0 or more
+// is a mixed-radix number whose digits are the answers of a Chooser. A value
+// below OnlyDurable is the seed of random answers.
 type State int64
 
 // The two extreme states.

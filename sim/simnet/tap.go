@@ -11,6 +11,7 @@ type Tapper interface {
 type Tap interface {
 	// Sent gets the next bytes of the stream. They are borrowed.
 	Sent(at clock.Instant, data []byte)
-	// Arrived says that so many more have reached the receiver's machine.
+	// Arrived reports that the given number of further bytes has reached the
+	// receiver's machine.
 	Arrived(at clock.Instant, bytes int)
 }
