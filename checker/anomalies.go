@@ -34,7 +34,8 @@ func duplicates(x *index) (found []Finding) {
 			if first, ok := payloads[r.Payload]; ok && (x.mayBeRedriven(l.Partition) || x.wasMoved(l.Partition, r.Payload)) {
 				continue
 			} else if ok {
-				found = append(found, finding(PropertyDuplicate, x.lastReturn(l.Partition, r.Payload), "%v holds message %x at %d and at %d", l.Partition, r.Payload, first+1, j+1))
+				found = append(found, finding(PropertyDuplicate, x.lastReturn(l.Partition, r.Payload), "%v holds message %x at %d and at %d",
+					l.Partition, r.Payload, first+1, j+1))
 			}
 			payloads[r.Payload] = j
 			if r.ProducerID == 0 {
@@ -165,9 +166,11 @@ func pollOrder(x *index) (found []Finding) {
 		switch {
 		case d.Sequence > before && (plain == 0 || delay > 0 || d.Sequence == next):
 		case d.Sequence <= before:
-			found = append(found, finding(PropertyNonMonotonic, d.At, "group %s, %v: member %x got sequence %d for the first time after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
+			found = append(found, finding(PropertyNonMonotonic, d.At, "group %s, %v: member %x got sequence %d for the first time after %d",
+				d.Group, d.Partition, d.Member, d.Sequence, before))
 		default:
-			found = append(found, finding(PropertySkipping, d.At, "group %s, %v: member %x got sequence %d for the first time right after %d", d.Group, d.Partition, d.Member, d.Sequence, before))
+			found = append(found, finding(PropertySkipping, d.At, "group %s, %v: member %x got sequence %d for the first time right after %d",
+				d.Group, d.Partition, d.Member, d.Sequence, before))
 		}
 	}
 	return found

@@ -74,7 +74,8 @@ func Check(h *History, o Options) Verdict {
 	var v Verdict
 	for _, f := range []func(*index) []Finding{
 		lostWrites, duplicates, inconsistentOffsets, abortedReads, pollOrder, unseenMessages,
-		atLeastOnce, settledStays, deadLetters, redrives, failedAttempts, accounting, countersFall, deliveryIDs, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
+		atLeastOnce, settledStays, deadLetters, redrives, failedAttempts, accounting, countersFall,
+		deliveryIDs, resetsToTime, messageTimes, neverEarly, onlyPoisonsDie,
 		leaderEpochs, messageFields, asPublished, keyPartitions, groupStarts,
 	} {
 		found := f(x)

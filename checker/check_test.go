@@ -7,7 +7,8 @@ import (
 )
 
 func msg(sequence, delivery, ownership, member uint64, at Time) Delivery {
-	return Delivery{Group: "g", Member: member, Partition: testPartition, Sequence: sequence, DeliveryID: delivery, Ownership: ownership, Attempt: 1, Payload: sequence, At: at}
+	return Delivery{Group: "g", Member: member, Partition: testPartition, Sequence: sequence,
+		DeliveryID: delivery, Ownership: ownership, Attempt: 1, Payload: sequence, At: at}
 }
 
 func ack(sequence, delivery, ownership uint64, call, ret Time) Settle {
@@ -44,7 +45,8 @@ func resetHistory(fresh bool) *History {
 	if fresh {
 		last.Start, last.Delivered = 0, 3
 	}
-	h.Counters = append(h.Counters, Counters{At: 130, Group: "g", Partition: testPartition, LastSeq: 3, NextFirst: 1, Start: last.Start, Delivered: last.Delivered - 3, Unsettled: 3, Ownership: 4}, last)
+	h.Counters = append(h.Counters, Counters{At: 130, Group: "g", Partition: testPartition, LastSeq: 3, NextFirst: 1,
+		Start: last.Start, Delivered: last.Delivered - 3, Unsettled: 3, Ownership: 4}, last)
 	return h
 }
 

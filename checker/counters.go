@@ -10,9 +10,11 @@ func accounting(x *index) (found []Finding) {
 			found = append(found, finding(PropertyCounters, b.At, "group %s, %v: committed %d - start %d is not delivered %d + dropped %d + unsettled %d",
 				b.Group, b.Partition, b.LastSeq, b.Start, b.Delivered, b.Dropped, b.Unsettled))
 		case b.DLQ+b.Quarantined > b.Dropped:
-			found = append(found, finding(PropertyCounters, b.At, "group %s, %v: dlq %d + quarantined %d are more than dropped %d", b.Group, b.Partition, b.DLQ, b.Quarantined, b.Dropped))
+			found = append(found, finding(PropertyCounters, b.At, "group %s, %v: dlq %d + quarantined %d are more than dropped %d",
+				b.Group, b.Partition, b.DLQ, b.Quarantined, b.Dropped))
 		case b.Floor >= b.NextFirst || b.NextFirst > b.LastSeq+1:
-			found = append(found, finding(PropertyCounters, b.At, "group %s, %v: floor %d, next first %d, last %d are out of order", b.Group, b.Partition, b.Floor, b.NextFirst, b.LastSeq))
+			found = append(found, finding(PropertyCounters, b.At, "group %s, %v: floor %d, next first %d, last %d are out of order",
+				b.Group, b.Partition, b.Floor, b.NextFirst, b.LastSeq))
 		}
 	}
 	return found

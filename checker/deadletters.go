@@ -26,14 +26,17 @@ func deadLetters(x *index) (found []Finding) {
 			count[groupPartition{k.group, k.Partition}]++
 			copies[k]++
 			if before, ok := first[k]; ok && copies[k] > 1+breaks {
-				found = append(found, finding(PropertyDeadLetter, 0, "group %s, %v: sequence %d is in the twin at %d and at %d", k.group, k.Partition, k.sequence, before+1, j+1))
+				found = append(found, finding(PropertyDeadLetter, 0, "group %s, %v: sequence %d is in the twin at %d and at %d",
+					k.group, k.Partition, k.sequence, before+1, j+1))
 			}
 			first[k] = j
 			if e := all[k]; e != nil && e.acked && breaks == 0 {
-				found = append(found, finding(PropertyDeadLetter, e.settledAt, "group %s, %v: sequence %d was acknowledged and is in the twin at %d", k.group, k.Partition, k.sequence, j+1))
+				found = append(found, finding(PropertyDeadLetter, e.settledAt, "group %s, %v: sequence %d was acknowledged and is in the twin at %d",
+					k.group, k.Partition, k.sequence, j+1))
 			}
 			if src := x.record(k.position); src == nil || src.Payload != r.Payload {
-				found = append(found, finding(PropertyDeadLetter, 0, "group %s, %v: the dead letter at %d is not the message at sequence %d", k.group, k.Partition, j+1, k.sequence))
+				found = append(found, finding(PropertyDeadLetter, 0, "group %s, %v: the dead letter at %d is not the message at sequence %d",
+					k.group, k.Partition, j+1, k.sequence))
 			}
 		}
 	}
@@ -42,7 +45,8 @@ func deadLetters(x *index) (found []Finding) {
 	}
 	for _, gp := range x.partitions {
 		if b := &x.h.Counters[x.lastCounters[gp]]; b.DLQ > count[gp] || b.DLQ < count[gp] && !x.countersRestarted(gp) {
-			found = append(found, finding(PropertyDeadLetter, b.At, "group %s, %v: the broker counts %d dead letters, the twin holds %d", gp.group, gp.Partition, b.DLQ, count[gp]))
+			found = append(found, finding(PropertyDeadLetter, b.At, "group %s, %v: the broker counts %d dead letters, the twin holds %d",
+				gp.group, gp.Partition, b.DLQ, count[gp]))
 		}
 	}
 	return found
@@ -80,7 +84,8 @@ func failedAttempts(x *index) (found []Finding) {
 				continue // it is not known how many of them were released before the break
 			}
 			if most := cmp.Or(r.MaxAttempts, x.h.MaxAttempts); r.DeadLetter && !r.Rejected && r.Attempts < most+released[k] {
-				found = append(found, finding(PropertyCharges, 0, "group %s, %v: sequence %d became a dead letter after %d deliveries, %d of them free of charge; it takes %d charged ones",
+				found = append(found, finding(PropertyCharges, 0,
+					"group %s, %v: sequence %d became a dead letter after %d deliveries, %d of them free of charge; it takes %d charged ones",
 					k.group, k.Partition, k.sequence, r.Attempts, released[k], most))
 			}
 		}

@@ -29,7 +29,8 @@ func neverEarly(x *index) (found []Finding) {
 	for i := range x.h.Deliveries {
 		d := &x.h.Deliveries[i]
 		if delay, call := x.delayOf(message{d.Partition, d.Payload}); delay > 0 && d.At < call+delay-x.falseDowntime(call, d.At) {
-			found = append(found, finding(PropertyEarly, d.At, "group %s, %v: sequence %d has a delay of %d ns, and was delivered after %d", d.Group, d.Partition, d.Sequence, delay, d.At-call))
+			found = append(found, finding(PropertyEarly, d.At, "group %s, %v: sequence %d has a delay of %d ns, and was delivered after %d",
+				d.Group, d.Partition, d.Sequence, delay, d.At-call))
 		}
 	}
 	return found

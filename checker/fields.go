@@ -8,7 +8,8 @@ func leaderEpochs(x *index) (found []Finding) {
 	for i := range x.h.Publishes {
 		p := &x.h.Publishes[i]
 		if r := x.detailed(p.Partition, p.Sequence, p.Payload); r != nil && r.LeaderEpoch != p.LeaderEpoch {
-			found = append(found, finding(PropertyEpoch, p.Return, "%v: the OK for sequence %d has leader epoch %d, its record has %d", p.Partition, p.Sequence, p.LeaderEpoch, r.LeaderEpoch))
+			found = append(found, finding(PropertyEpoch, p.Return, "%v: the OK for sequence %d has leader epoch %d, its record has %d",
+				p.Partition, p.Sequence, p.LeaderEpoch, r.LeaderEpoch))
 		}
 	}
 	return found
@@ -34,7 +35,8 @@ func messageFields(x *index) (found []Finding) {
 			found = append(found, finding(PropertyFields, d.At, "delivery %x of sequence %d in %v is number %d of producer %x, its record %d of %x",
 				d.DeliveryID, d.Sequence, d.Partition, d.ProducerSeq, d.ProducerID, r.ProducerSeq, r.ProducerID))
 		case again != (d.Attempt > 1) || dead != r.DeadLetter || suspect && !again:
-			found = append(found, finding(PropertyFields, d.At, "delivery %x of sequence %d in %v has the flags %#x in attempt %d", d.DeliveryID, d.Sequence, d.Partition, d.Flags, d.Attempt))
+			found = append(found, finding(PropertyFields, d.At, "delivery %x of sequence %d in %v has the flags %#x in attempt %d",
+				d.DeliveryID, d.Sequence, d.Partition, d.Flags, d.Attempt))
 		}
 	}
 	return found

@@ -186,7 +186,7 @@ type Break struct {
 // Redrive is one request to publish the dead letters of a dead-letter topic
 // back to their source.
 type Redrive struct {
-	Topic  uint16 // the twin
+	Topic  uint16 // the dead-letter topic
 	Call   Time
 	Return Time
 	// Done is set if the redrive was completed: every dead letter up to
@@ -203,7 +203,7 @@ type Redrive struct {
 
 // Purge is a request to discard dead letters, so that they are not redriven.
 type Purge struct {
-	Topic  uint16 // the twin
+	Topic  uint16 // the dead-letter topic
 	Call   Time
 	Return Time
 }

@@ -11,7 +11,8 @@ func deliveryIDs(x *index) (found []Finding) {
 		d := &x.h.Deliveries[i]
 		k := groupMessage{group: d.Group, position: position{d.Partition, d.Sequence}}
 		if s, ok := seen[d.DeliveryID]; ok {
-			found = append(found, finding(PropertyDeliveryIDs, d.At, "delivery id %x is used for group %s, %v, sequence %d, member %x, and was used for group %s, %v, sequence %d, member %x",
+			found = append(found, finding(PropertyDeliveryIDs, d.At,
+				"delivery id %x is used for group %s, %v, sequence %d, member %x, and was used for group %s, %v, sequence %d, member %x",
 				d.DeliveryID, d.Group, d.Partition, d.Sequence, d.Member, s.group, s.Partition, s.sequence, s.member))
 		}
 		seen[d.DeliveryID] = sight{k, d.Member}

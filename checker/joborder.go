@@ -30,7 +30,8 @@ func keyOrder(x *jobIndex) (found []Finding) {
 				earlier := life.Job
 				earlier.Sequence = sequence
 				if !x.letsPass(earlier, g) {
-					found = append(found, finding(PropertyKeyOrder, g.leases[0].At, "%v came as delivery %x while job %d of its key %q was not settled", life.Job, g.id(), sequence, key))
+					found = append(found, finding(PropertyKeyOrder, g.leases[0].At, "%v came as delivery %x while job %d of its key %q was not settled",
+						life.Job, g.id(), sequence, key))
 					break
 				}
 			}

@@ -12,7 +12,8 @@ func jobContents(x *jobIndex) (found []Finding) {
 		}
 		origin := x.byPosition[e.position()].origin
 		if origin != nil && origin.Payload != e.Payload && !(e.Deduplicated && e.ID != "" && e.ID == origin.ID) {
-			found = append(found, finding(PropertyInconsistent, e.Return, "%s: message %x with the id %q got sequence %d of partition %d, which has message %x with the id %q",
+			found = append(found, finding(PropertyInconsistent, e.Return,
+				"%s: message %x with the id %q got sequence %d of partition %d, which has message %x with the id %q",
 				e.Topic, e.Payload, e.ID, e.Sequence, e.Partition, origin.Payload, origin.ID))
 		}
 	}
@@ -43,7 +44,8 @@ func oneRecordPerID(x *jobIndex) (found []Finding) {
 		for _, o := range records[k] {
 			apart := max(r.seenAt-o.origin.Call, o.seenAt-e.Call)
 			if apart < x.atLeast(min(e.Window, o.origin.Window)-x.h.ClockSteps) {
-				found = append(found, finding(PropertyOneRecord, max(r.seenAt, o.seenAt), "%s has the id %q at sequence %d of partition %d and at %d of %d, stored within %d ms",
+				found = append(found, finding(PropertyOneRecord, max(r.seenAt, o.seenAt),
+					"%s has the id %q at sequence %d of partition %d and at %d of %d, stored within %d ms",
 					e.Topic, e.ID, o.position.Sequence, o.position.Partition, r.position.Sequence, r.position.Partition, apart/1_000_000))
 			}
 		}

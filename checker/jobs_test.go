@@ -38,7 +38,8 @@ func validJobs() *JobHistory {
 	h := &JobHistory{Groups: []JobGroup{{Topic: "q", ByKey: true, Attempts: 5, OnlyPoisonDies: true}}, Drained: true}
 	for i, id := range []string{"a", "b"} {
 		n := uint64(i + 1)
-		h.Enqueues = append(h.Enqueues, Enqueue{Topic: "q", Payload: n, Key: "k", ID: id, Window: 60_000 * ms, Call: Time(n) * ms, Return: 5 * ms, Outcome: OK, Sequence: n})
+		h.Enqueues = append(h.Enqueues, Enqueue{Topic: "q", Payload: n, Key: "k", ID: id,
+			Window: 60_000 * ms, Call: Time(n) * ms, Return: 5 * ms, Outcome: OK, Sequence: n})
 	}
 	h.lease(1, 101, 10*ms)
 	h.call(ReceiptExtend, 1, 101, 500*ms, wire.CodeOK)

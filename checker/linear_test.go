@@ -20,7 +20,8 @@ func logOf(payloads ...uint64) Log {
 }
 
 func published(payload, sequence uint64, call, ret Time) Publish {
-	return Publish{Partition: testPartition, ProducerID: 7, ProducerSeq: payload, Payload: payload, Sequence: sequence, Commit: sequence, Call: call, Return: ret, Outcome: OK, Once: true}
+	return Publish{Partition: testPartition, ProducerID: 7, ProducerSeq: payload, Payload: payload,
+		Sequence: sequence, Commit: sequence, Call: call, Return: ret, Outcome: OK, Once: true}
 }
 
 // expect checks that exactly the given properties are broken, in the order of
@@ -137,7 +138,8 @@ func TestLinearAgrees(t *testing.T) {
 				p.Deduplicated = true
 				h.Publishes = append(h.Publishes, p)
 			default:
-				h.Publishes = append(h.Publishes, Publish{Partition: testPartition, ProducerID: 7, ProducerSeq: s + 1, Payload: 99, Call: at, Return: at + 2, Outcome: Refused, Code: wire.CodeSeqGap, Once: true})
+				h.Publishes = append(h.Publishes, Publish{Partition: testPartition, ProducerID: 7, ProducerSeq: s + 1,
+					Payload: 99, Call: at, Return: at + 2, Outcome: Refused, Code: wire.CodeSeqGap, Once: true})
 			}
 		}
 		x := newIndex(h)

@@ -14,7 +14,8 @@ func atLeastOnce(x *index) (found []Finding) {
 			continue
 		}
 		if b.Dropped != b.DLQ+b.Quarantined+b.Expired && !x.isDLQ(gp.Partition) {
-			found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: %d were dropped, but only %d of them are dead letters", gp.group, gp.Partition, b.Dropped, b.DLQ))
+			found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: %d were dropped, but only %d of them are dead letters",
+				gp.group, gp.Partition, b.Dropped, b.DLQ))
 		}
 		if len(x.breaks[gp]) > 0 {
 			found = append(found, x.deliveredAfterBreaks(gp, b, all)...)
@@ -36,7 +37,8 @@ func atLeastOnce(x *index) (found []Finding) {
 				gp.group, gp.Partition, b.Delivered, acked, maybe))
 		}
 		if b.Dropped < never || b.Dropped > never+maybe {
-			found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: the broker counts %d dropped; clients did not acknowledge %d messages, and %d more have an ACK without an answer",
+			found = append(found, finding(PropertyAtLeastOnce, b.At,
+				"group %s, %v: the broker counts %d dropped; clients did not acknowledge %d messages, and %d more have an ACK without an answer",
 				gp.group, gp.Partition, b.Dropped, never, maybe))
 		}
 	}
@@ -73,7 +75,8 @@ func (x *index) deliveredAfterBreaks(gp groupPartition, b *Counters, all map[gro
 		}
 	}
 	if b.Delivered < acked || b.Delivered > acked+maybe {
-		found = append(found, finding(PropertyAtLeastOnce, b.At, "group %s, %v: the broker counts %d delivered, over %d breaks; clients know of %d ACKs, and %d more have no answer",
+		found = append(found, finding(PropertyAtLeastOnce, b.At,
+			"group %s, %v: the broker counts %d delivered, over %d breaks; clients know of %d ACKs, and %d more have no answer",
 			gp.group, gp.Partition, b.Delivered, len(x.breaks[gp]), acked, maybe))
 	}
 	return found

@@ -24,7 +24,8 @@ func (x *index) began(gp groupPartition, c *Counters) uint64 {
 func deliveredToAnother(x *index) (found []Finding) {
 	for i := range x.h.Deliveries {
 		if d := &x.h.Deliveries[i]; x.isForAnother(groupPartition{d.Group, d.Partition}, d.Sequence) {
-			found = append(found, finding(PropertyRedrive, d.At, "group %s, %v: it got sequence %d, which was redriven for another group", d.Group, d.Partition, d.Sequence))
+			found = append(found, finding(PropertyRedrive, d.At, "group %s, %v: it got sequence %d, which was redriven for another group",
+				d.Group, d.Partition, d.Sequence))
 		}
 	}
 	return found

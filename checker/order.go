@@ -127,7 +127,7 @@ func withInferredLogs(h *History) *History {
 		}
 	}
 	for _, d := range h.Deliveries {
-		if records[d.Partition] != nil { // not a twin
+		if records[d.Partition] != nil { // not a dead-letter topic
 			see(d.Partition, d.Sequence, d.Payload)
 		}
 	}

@@ -104,7 +104,8 @@ func checkLockIntervals(x *index, gp groupPartition, ops []lockOp) (found []Find
 		case o.take:
 			holder = o
 		case o.member != 0:
-			found = append(found, finding(PropertyOwnership, o.ret, "group %s, %v: ownership epoch %d is held by members %x and %x", gp.group, gp.Partition, o.epoch, holder.member, o.member))
+			found = append(found, finding(PropertyOwnership, o.ret, "group %s, %v: ownership epoch %d is held by members %x and %x",
+				gp.group, gp.Partition, o.epoch, holder.member, o.member))
 		case first[i] != nil && first[i].ret < o.call:
 			s := &x.h.Settles[o.source]
 			found = append(found, finding(PropertyOwnership, s.Return, "group %s, %v: %s of sequence %d under ownership epoch %d succeeded after epoch %d was seen",

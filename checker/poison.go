@@ -20,7 +20,8 @@ func onlyPoisonsDie(x *index) (found []Finding) {
 		for j := range l.Records {
 			r := &l.Records[j]
 			if r.DeadLetter && !r.Rejected && guarded[r.Source.Group] && !poison[r.Payload] {
-				found = append(found, finding(PropertyPoison, 0, "group %s, %v: sequence %d became a dead letter after %d deliveries, but is none of the %d poison messages",
+				found = append(found, finding(PropertyPoison, 0,
+					"group %s, %v: sequence %d became a dead letter after %d deliveries, but is none of the %d poison messages",
 					r.Source.Group, r.Source.Partition, r.Source.Sequence, r.Attempts, len(x.h.Poisons)))
 			}
 		}

@@ -58,7 +58,8 @@ func (x *index) redrivenCopies(source, dlq *Log) (found []Finding) {
 			counts[r.Payload] = c
 		}
 		if c.records++; c.records > 1+c.dead {
-			found = append(found, finding(PropertyRedrive, 0, "%v holds message %x %d times, the last time at %d; only %d dead letters of it could be redriven, once each",
+			found = append(found, finding(PropertyRedrive, 0,
+				"%v holds message %x %d times, the last time at %d; only %d dead letters of it could be redriven, once each",
 				source.Partition, r.Payload, c.records, j+1, c.dead))
 		}
 	}

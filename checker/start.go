@@ -20,7 +20,8 @@ func groupStarts(x *index) (found []Finding) {
 			return began <= l.Trimmed
 		}
 		if l != nil && len(founders) > 0 && !slices.ContainsFunc(founders, explains) {
-			found = append(found, finding(PropertyStart, c.At, "group %s, %v: it began behind sequence %d, which none of its %d first SUBs explains", gp.group, gp.Partition, c.Start, len(founders)))
+			found = append(found, finding(PropertyStart, c.At, "group %s, %v: it began behind sequence %d, which none of its %d first SUBs explains",
+				gp.group, gp.Partition, c.Start, len(founders)))
 		}
 	}
 	return found

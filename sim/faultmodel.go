@@ -174,7 +174,8 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 	if m.w.clustered() && n.serving() {
 		m.w.Coverage.Reach("sim.leader_names_damage")
 	}
-	if !m.w.Waived(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), waiver.When(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")) {
+	ifRotted := waiver.When(m.w.rot.explains(n, r.Text), "a bit of that segment has flipped")
+	if !m.w.Waived(PropertyAvailability, "the node names no damage", m.ifSpoiled(n), ifRotted) {
 		m.w.Fail(PropertyAvailability, "the node names damage that no fault did: %s", r.Text)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/plan"
 )
 
-// Goal: an exit is excused by what ended the node, and only where a fault that
+// Goal: an exit is waived by what ended the node, and only where a fault that
 // has happened can do that.
 func TestExitWaived(t *testing.T) {
 	exits := map[string]node.Exit{

@@ -117,7 +117,8 @@ func (w *world) unfinished() string {
 				continue
 			}
 			if c, ok := v.Cursor(g.ID, op.PartitionID(p)); ok && c.Unsettled > 0 {
-				return fmt.Sprintf("group %q has %d unsettled messages in partition %d (floor %d, next %d, last %d, %d dead)", g.Name, c.Unsettled, p, c.Floor, c.NextFirst, c.LastSeq, c.Dead)
+				return fmt.Sprintf("group %q has %d unsettled messages in partition %d (floor %d, next %d, last %d, %d dead)",
+					g.Name, c.Unsettled, p, c.Floor, c.NextFirst, c.LastSeq, c.Dead)
 			}
 		}
 	}

@@ -287,7 +287,8 @@ func (m *jobModel) compare(v machine.View, after *op.Op) {
 	got := v.Counts(m.group.id, m.partition, now)
 	got.OldestReady, got.OldestBlocked = 0, 0
 	if got != want {
-		m.w.Note(PropertyJobCounts, "%s, group %q, partition %d: after the op %v the counts are %+v, and %+v in the model", m.group.topic.Name, m.group.name, m.partition, after.Kind, got, want)
+		m.w.Note(PropertyJobCounts, "%s, group %q, partition %d: after the op %v the counts are %+v, and %+v in the model",
+			m.group.topic.Name, m.group.name, m.partition, after.Kind, got, want)
 	}
 }
 

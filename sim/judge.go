@@ -55,7 +55,9 @@ func (j *judge) beforeEffects(n *simNode, _ []net.Request, _ []disk.Request) {
 func (j *judge) checkAcknowledged(m messageKey) {
 	j.checks++
 	if !j.w.onMajority(func(t *journalTracker) bool { return t.isDurable(m) }) {
-		j.w.Fail(PropertyDurable, "a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes", m.identity, m.topic, m.partition)
+		j.w.Fail(PropertyDurable,
+			"a client was told that message %x is in topic %d partition %d; durable journal writes do not hold it on a majority of the nodes",
+			m.identity, m.topic, m.partition)
 	}
 }
 
@@ -168,7 +170,8 @@ func (j *judge) compareRecovered(n *simNode) {
 	switch {
 	case n.serving():
 		if d.recovered < d.applied && !j.w.model.waivesRollback(d) {
-			j.w.Fail(PropertyReplay, "op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves", d.applied, d.vouched, d.recovered)
+			j.w.Fail(PropertyReplay, "op %d was applied before the crash, and the journal vouches for op %d; the restarted node came back to op %d and serves",
+				d.applied, d.vouched, d.recovered)
 		}
 		d.known = false
 		n.late.checkFailedAttempts(n)

@@ -246,7 +246,8 @@ func (l *lateWatch) onAnswer(c *lateConn, to wire.Op, result []byte) {
 	}
 	var sub wire.SubResult
 	if q.op == wire.OpSub && result != nil && sub.DecodeTailed(result) == nil {
-		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, epoch: l.leaderEpoch(), shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
+		c.subs = append(c.subs, &lateSub{id: sub.SubscriptionID, member: sub.MemberID, epoch: l.leaderEpoch(),
+			shares: q.shares, ordered: q.ordered, told: sub, aliveAt: q.readAt})
 		if q.finish {
 			c.subs[len(c.subs)-1].finish = newFinishWatch(&sub)
 		}
@@ -338,8 +339,11 @@ func (l *lateWatch) checkDenial(c *lateConn, m *wire.Err) {
 	if l.node != w.leader && l.node.serving() {
 		w.Coverage.Reach("sim.lookup_at_deposed_leader")
 	}
+	denied := exists && t.Generation == 0 && m.Code == wire.CodeUnknownTopic
 	// A guest gets the same code for a topic that it may not see.
-	if exists && t.Generation == 0 && m.Code == wire.CodeUnknownTopic && !w.Waived(PropertyStaleDenial, "no topic is denied", waiver.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
-		w.Note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now", l.node.net.Name(), t.Name, w.leader.net.Name())
+	if denied && !w.Waived(PropertyStaleDenial, "no topic is denied",
+		waiver.When(slices.Contains(actor.GuestTopics, t.Name), "a guest may have asked")) {
+		w.Note(PropertyStaleDenial, "%s says that there is no topic %s; %s had it before the question, and has it now",
+			l.node.net.Name(), t.Name, w.leader.net.Name())
 	}
 }

@@ -85,7 +85,8 @@ func (l *lateWatch) checkEndings() {
 				l.revokes.Push(at, e)
 				continue
 			}
-			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner", e.partition.partition, e.partition.group, l.leaseNow.Sub(limit).Millis())
+			l.fail("partition %d of group %d was to be given up %d ms ago, and still has its owner",
+				e.partition.partition, e.partition.group, l.leaseNow.Sub(limit).Millis())
 		}
 	}
 	for _, c := range l.conns {

@@ -103,7 +103,8 @@ func (l *lateWatch) checkTakenAway(v machine.View, o *op.Op) {
 			continue
 		}
 		if !l.w.Waived(PropertyMoveWaits, "a partition waits for a handler", waiver.When(c.ignored, "the requests are not known")) {
-			l.w.Note(PropertyMoveWaits, "partition %d is taken from member %x, whose lease of delivery %x runs for %d ms more", o.Partition, o.Member, id, u.until.Sub(l.mono).Millis())
+			l.w.Note(PropertyMoveWaits, "partition %d is taken from member %x, whose lease of delivery %x runs for %d ms more",
+				o.Partition, o.Member, id, u.until.Sub(l.mono).Millis())
 		}
 		return
 	}

@@ -52,7 +52,8 @@ type pullLimits struct {
 func (p *pullLimits) decode(payload []byte) {
 	var m wire.Pull
 	if m.Decode(payload) == nil {
-		*p = pullLimits{sub: m.SubscriptionID, wait: clock.Duration(m.WaitMs) * clock.Millisecond, minBytes: m.MinBytes, messages: int64(m.MaxMsgs), bytes: int64(m.MaxBytes)}
+		*p = pullLimits{sub: m.SubscriptionID, wait: clock.Duration(m.WaitMs) * clock.Millisecond,
+			minBytes: m.MinBytes, messages: int64(m.MaxMsgs), bytes: int64(m.MaxBytes)}
 	}
 }
 

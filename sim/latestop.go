@@ -120,7 +120,8 @@ func (l *lateWatch) checkFailedAttempts(next *simNode) {
 		ended := !ok || uptime.Sub(sent.uptime) > sent.lease-stage.Rounding
 		d, open := v.Delivery(o.group, o.partition, o.sequence)
 		if open && !givenBack && !ended && d.Charges > o.failures {
-			l.w.Fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped", o.group, o.partition, o.delivery, o.sequence)
+			l.w.Fail(PropertyStop, "group %d, partition %d: delivery %x of sequence %d was charged because the node stopped",
+				o.group, o.partition, o.delivery, o.sequence)
 			return
 		}
 	}

@@ -340,7 +340,8 @@ func (l *leaseWatch) checkBackoff(b *backoffState, d *checker.Delivery) {
 	switch {
 	case !ok:
 	case sent.uptime < b.due:
-		l.fail(PropertyBackoff, clock.Instant(d.At), "group %s, %v: delivery %x of sequence %d was given back for %d ms at least and went out again %d ms too early, as %x",
+		l.fail(PropertyBackoff, clock.Instant(d.At),
+			"group %s, %v: delivery %x of sequence %d was given back for %d ms at least and went out again %d ms too early, as %x",
 			d.Group, d.Partition, b.delivery, d.Sequence, b.wait.Millis(), b.due.Sub(sent.uptime).Millis(), d.DeliveryID)
 	case b.term < sent.term && b.wait > 0:
 		l.w.Coverage.Reach("sim.backoff_over_restart")

@@ -93,7 +93,8 @@ func (w *world) addRecord(l *checker.Log, r *format.Record) {
 		w.Fail(PropertyOffline, "%v: the timestamp of sequence %d falls from %d to %d", l.Partition, r.Sequence, l.Records[n-1].Timestamp, r.Timestamp)
 		return
 	}
-	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: stage.Identity(r.Key, r.Value), Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
+	rec := checker.Record{ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Payload: stage.Identity(r.Key, r.Value),
+		Timestamp: r.Timestamp, LeaderEpoch: uint64(r.LeaderEpoch)}
 	rec.OnlyGroup = string(r.OnlyGroup())
 	w.actors.CheckRecord(l.Partition, r)
 	if r.Kind == format.RecordDeadLetter {

@@ -76,7 +76,8 @@ const (
 )
 
 func newReplicaWatch(w *world) replicaWatch {
-	return replicaWatch{w: w, written: map[op.Hash]writtenEntry{}, log: make([]op.Hash, 1), digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
+	return replicaWatch{w: w, written: map[op.Hash]writtenEntry{}, log: make([]op.Hash, 1),
+		digests: map[op.Number][16]byte{}, leaders: map[op.Epoch]incarnationOf{}}
 }
 
 // entryWritten learns an entry.
@@ -159,7 +160,8 @@ func (r *replicaWatch) waiveLoss() bool {
 		awayAt := r.nodes[n.slot].awayAt
 		return n != w.model.victim && n.journal.entries[last] && awayAt != 0 && awayAt > r.committedAt.Add(-troubleEchoes)
 	})
-	if !w.Waived(PropertyAgreement, "nothing that is committed is lost", waiver.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")) {
+	ifBothFailed := waiver.When(w.model.beyond != nil && away, "one disk is spoiled, and another node was away")
+	if !w.Waived(PropertyAgreement, "nothing that is committed is lost", ifBothFailed) {
 		return false
 	}
 	w.Coverage.Reach("sim.loss_excused")

@@ -58,7 +58,8 @@ func (r *restored) makeDirs(path string) {
 
 func (r *restored) write(name string, data []byte) {
 	r.makeDirs(name)
-	r.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: name}, disk.Request{Kind: disk.KindWrite, Buf: data}, disk.Request{Kind: disk.KindClose})
+	r.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: name},
+		disk.Request{Kind: disk.KindWrite, Buf: data}, disk.Request{Kind: disk.KindClose})
 }
 
 // start finishes the directory as `mortarmq restore --same-cluster` does,

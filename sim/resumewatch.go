@@ -21,9 +21,8 @@ import (
 // The client library's watch checks that a resumed delivery does not come
 // again, and lateWatch that the grace ends.
 type resumeWatch struct {
-	seen      opPosition                    // the last op that any node has applied
-	positions [twinSlot + 1]appliedPosition // by slot
-	startedAt op.LogMillis                  // of the last EpochStart
+	log       firstApplied
+	startedAt op.LogMillis // of the last EpochStart
 
 	resumable map[op.MemberID]bool
 	owners    map[op.GroupID][]machine.OwnerView
@@ -35,17 +34,14 @@ type resumeWatch struct {
 // graceMillis is how long a member may resume.
 const graceMillis = 10_000
 
-// isNew reports whether n is the first node to apply the op.
+// isNew reports whether n is the first node to apply the op. Unlike
+// firstApplied.isNew, it does not follow a log that was rolled back.
 func (r *resumeWatch) isNew(n *simNode, h *op.Header) bool {
-	at := &r.positions[n.slot]
-	at.index++
-	if at.entry != h.Number || at.reloads != n.process.Reloads() {
-		*at = appliedPosition{opPosition{epoch: h.Epoch, entry: h.Number}, n.process.Reloads()}
-	}
-	if at.entry < r.seen.entry || at.entry == r.seen.entry && at.index <= r.seen.index {
+	at := r.log.advance(n, h)
+	if at.entry < r.log.seen.entry || at.entry == r.log.seen.entry && at.index <= r.log.seen.index {
 		return false
 	}
-	r.seen = at.opPosition
+	r.log.seen = at
 	return true
 }
 
@@ -57,7 +53,7 @@ func newResumeWatch() resumeWatch {
 }
 
 // started resets the node's count of ops, because it may replay some.
-func (l *leaseWatch) started(n *simNode) { l.resumes.positions[n.slot] = appliedPosition{} }
+func (l *leaseWatch) started(n *simNode) { l.resumes.log.restarted(n) }
 
 // opApplied follows the ops that change owners.
 func (l *leaseWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {

@@ -56,7 +56,8 @@ func newRetentionWatch(w *world) *retentionWatch {
 	if !stage.EverSets(w.Plan, retentionArgs...) && len(w.Queues) == 0 {
 		return nil
 	}
-	return &retentionWatch{w: w, planned: stage.EverSets(w.Plan, retentionArgs...), rules: newRetentionRules(w), logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
+	return &retentionWatch{w: w, planned: stage.EverSets(w.Plan, retentionArgs...), rules: newRetentionRules(w),
+		logs: map[checker.Partition]*copiedLog{}, groups: map[op.GroupID]*watchedGroup{}}
 }
 
 // ifRuns waives a check if retention may remove messages of the plan's topics.
@@ -143,7 +144,8 @@ func (r *retentionWatch) forgetTopic(id op.TopicID) {
 
 func (l *copiedLog) add(o *op.Op, a *machine.Append, now clock.Instant) {
 	rec := format.Record{
-		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID, ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
+		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID,
+		ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
 		Key: bytes.Clone(o.Key), Headers: bytes.Clone(o.Headers), Value: bytes.Clone(o.Value),
 	}
 	if rec.Kind == format.RecordDeadLetter || o.Cause == op.CauseFailedGroup {
@@ -177,7 +179,8 @@ func (r *retentionWatch) noteGroups(v machine.View) {
 		x.away = g.Away
 		for p := range op.PartitionID(g.Partitions) {
 			owner, _ := v.Owner(g.ID, p)
-			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: stage.Partition(uint16(g.Topic), uint16(p)), Ownership: uint64(owner.Epoch), Fresh: true})
+			x.breaks = append(x.breaks, checker.Break{Group: g.Name, Partition: stage.Partition(uint16(g.Topic), uint16(p)),
+				Ownership: uint64(owner.Epoch), Fresh: true})
 			r.noteSettled(v, g.Topic, p)
 		}
 	}

@@ -34,7 +34,8 @@ func (l *lateWatch) checkSettings(s *lateSub, p *latePartition, msg *wire.Msg) c
 		millis, most := int64(cmp.Or(msg.LeaseMillis, s.told.LeaseMillis)), int64(cmp.Or(msg.MaxAttempts, s.told.Attempts))
 		low, high := clock.Duration(lease.low).Millis(), clock.Duration(lease.high).Millis()
 		if millis < low || millis > high || !attempts.has(most) {
-			l.w.Fail(PropertySettings, "delivery %x has a lease of %d ms and %d attempts; its group has %d to %d ms and %d to %d", msg.DeliveryID, millis, most, low, high, attempts.low, attempts.high)
+			l.w.Fail(PropertySettings, "delivery %x has a lease of %d ms and %d attempts; its group has %d to %d ms and %d to %d",
+				msg.DeliveryID, millis, most, low, high, attempts.low, attempts.high)
 		}
 		lease.low = millis * int64(clock.Millisecond)
 		lease.high = lease.low
@@ -142,7 +143,8 @@ func (l *lateWatch) readPub(payload []byte) readPub {
 		return readPub{}
 	}
 	known := l.node.process.Machine().View().Dedup(op.TopicID(m.TopicID), op.PartitionID(m.Partition), m.ProducerID, m.ProducerSeq)
-	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), m.ProducerID != 0 && known.Verdict == machine.VerdictDuplicate, l.knowsAt(), l.mono}
+	stored := m.ProducerID != 0 && known.Verdict == machine.VerdictDuplicate
+	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), stored, l.knowsAt(), l.mono}
 }
 
 // checkPub compares the answer to a PUB with the limits of its topic.

@@ -255,7 +255,8 @@ func (s *shadow) checkFailedAttempts(v machine.View, o *op.Op, p op.PartitionID,
 		s.checkDue(v, o, &d)
 	}
 	if g.cursors[p].failures[seq] = c; int(d.Charges) != c.count {
-		s.n.w.Note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d", g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
+		s.n.w.Note(PropertyLeaseCharge, "group %s partition %d: after the op %v, sequence %d with delivery %x has %d charges instead of %d",
+			g.name, p, o.Kind, seq, d.Delivery, d.Charges, c.count)
 	}
 }
 
@@ -292,7 +293,8 @@ func (s *shadow) checkMoves(v machine.View, id op.GroupID, joined op.MemberID) {
 		owned, even = owned+has[m], even && (has[m] == share || has[m] == share+1)
 	}
 	if !even || owned != len(before) || kept < canKeep {
-		s.n.w.Note(PropertyMoves, "group %s with the members %x: the owners %x became %x; equal shares can keep %d partitions", g.name, g.members, before, g.targets, canKeep)
+		s.n.w.Note(PropertyMoves, "group %s with the members %x: the owners %x became %x; equal shares can keep %d partitions",
+			g.name, g.members, before, g.targets, canKeep)
 	}
 }
 
@@ -354,7 +356,8 @@ func (s *shadow) checkDue(v machine.View, o *op.Op, d *machine.DeliveryView) {
 	}
 	_, _, now := v.Applied()
 	if wait := clock.Duration(d.Due-now) * clock.Millisecond; wait < least-stage.Rounding || wait > most+stage.Rounding {
-		s.n.w.Note(PropertyDueTime, "group %d: after the op %v, sequence %d with %d charges is due in %d ms, and not in %d to %d ms", o.Group, o.Kind, d.Sequence, d.Charges, wait.Millis(), least.Millis(), most.Millis())
+		s.n.w.Note(PropertyDueTime, "group %d: after the op %v, sequence %d with %d charges is due in %d ms, and not in %d to %d ms",
+			o.Group, o.Kind, d.Sequence, d.Charges, wait.Millis(), least.Millis(), most.Millis())
 	}
 }
 
@@ -408,11 +411,13 @@ func (s *shadow) followDeadLetters(v machine.View, o *op.Op, res *machine.Result
 		}
 	}
 	if taken != counted {
-		s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: the op %v for sequence %d has taken %d dead letters, and %d in the model", o.Topic, o.Partition, o.Kind, o.Sequence, counted, taken)
+		s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: the op %v for sequence %d has taken %d dead letters, and %d in the model",
+			o.Topic, o.Partition, o.Kind, o.Sequence, counted, taken)
 	}
 	for seq := first - 1; seq <= last+1; seq++ {
 		if got := v.DeadLetter(o.Topic, o.Partition, seq); got != l.deadLetter(seq) {
-			s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: after the op %v, dead letter %d has state %v, and %v in the model", o.Topic, o.Partition, o.Kind, seq, got, l.deadLetter(seq))
+			s.n.w.Note(PropertyDeadLetterState, "topic %d partition %d: after the op %v, dead letter %d has state %v, and %v in the model",
+				o.Topic, o.Partition, o.Kind, seq, got, l.deadLetter(seq))
 		}
 	}
 }

@@ -81,7 +81,7 @@ func runWith(t *testing.T, text string, at clock.Duration, do func(w *world)) *R
 	return w.result()
 }
 
-// Goal: damage that no fault of the plan accounts for is not excused. The run
+// Goal: damage that no fault of the plan accounts for is not waived. The run
 // breaks, though the node names the damage and refuses as it should.
 func TestDamageWithoutFault(t *testing.T) {
 	const text = `mortarmq-plan 2

@@ -93,7 +93,8 @@ type simNode struct {
 // newSimNode returns a machine that has not started. suffix tells it apart from
 // the others of a cluster.
 func newSimNode(w *world, id uint16, suffix string) *simNode {
-	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never, turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
+	n := &simNode{w: w, id: id, slot: int(id) - 1, rand: w.rand.Fork("host" + suffix), deadline: clock.Never,
+		turnAt: clock.Never, troubledUntil: longAgo, splitUntil: longAgo}
 	n.newDisk(w.rand.SubSeed("disk" + suffix))
 	n.clock = simclock.New(simclock.Options{Wall: clock.WallMillis(w.Plan.Knob("wall_start"))})
 	n.journal.node, n.late.node, n.late.w = n, n, w

@@ -123,7 +123,8 @@ func (s *slowWatch) checkSlowLeader(n *simNode) {
 	}
 	busy := len(w.replicas.log) > s.slowLeaderLog+10
 	if busy && w.Now.Sub(s.slowLeaderSince) > failoverMax+10*takes {
-		w.Fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks", n.net.Name(), stage.FormatInstant(s.slowLeaderSince), takes.Millis())
+		w.Fail(PropertySlowLeader, "%s leads since %s with syncs of %d ms, beside two followers with fast disks",
+			n.net.Name(), stage.FormatInstant(s.slowLeaderSince), takes.Millis())
 	}
 }
 

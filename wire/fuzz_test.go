@@ -110,8 +110,8 @@ func fuzzRead(t *testing.T, stream []byte, first, step int, client bool) []byte 
 	}
 }
 
-// FuzzNames checks that no name is both a topic's and a twin's, and that
-// accepted names obey the rules.
+// FuzzNames checks that no name is both a topic's and a dead-letter topic's,
+// and that accepted names obey the rules.
 func FuzzNames(f *testing.F) {
 	for _, s := range []string{"a", "a.b.dlq", ".dlq", "$a", "a b", "\xff", "é.語", "a..b", "a."} {
 		f.Add([]byte(s))

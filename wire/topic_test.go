@@ -1,5 +1,5 @@
-// Goal: topic names, group names, twins and the choice of a partition follow
-// the specification.
+// Goal: topic names, group names, dead-letter topics and the choice of a
+// partition follow the specification.
 package wire
 
 import (
@@ -69,8 +69,8 @@ func TestRuneClasses(t *testing.T) {
 }
 
 func TestDLQNames(t *testing.T) {
-	// Goal: the name of a twin leads to its source and back, and no other name
-	// is taken for that of a twin.
+	// Goal: the name of a dead-letter topic leads to its source and back, and
+	// no other name is taken for that of a dead-letter topic.
 	for name, source := range map[string]string{
 		"a.dlq": "a", "orders.eu.dlq": "orders.eu", strings.Repeat("a", 251) + ".dlq": strings.Repeat("a", 251),
 		"a.dlq.dlq": "", ".dlq": "", "dlq": "", "a": "", "": "", "a b.dlq": "", "$a.dlq": "", "a..dlq": "", "a.DLQ": "",

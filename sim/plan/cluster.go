@@ -27,7 +27,8 @@ func hittingNodes(kinds []*Kind) []*Kind {
 var clusterKinds = hittingNodes([]*Kind{
 	{Name: "split", About: Cluster, draw: (*generator).splits,
 		What: "No packet passes between some nodes. Clients reach all of them.",
-		Args: []Param{{Name: "from", Unit: Word, Words: nodeWords, Default: int64(slices.Index(nodeWords, "all")), What: "the nodes on the other side"}, direction, lasting(second)}},
+		Args: []Param{{Name: "from", Unit: Word, Words: nodeWords, Default: int64(slices.Index(nodeWords, "all")),
+			What: "the nodes on the other side"}, direction, lasting(second)}},
 	{Name: "slow_peers", About: Cluster, Args: []Param{packetDelay, lasting(second)}, draw: repeated((*generator).slowPeers, 3),
 		What: "The network between a node and the others is slow."},
 	{Name: "narrow_peers", About: Cluster, // drawSlow draws it
@@ -38,7 +39,8 @@ var clusterKinds = hittingNodes([]*Kind{
 	{Name: "handover", About: Cluster, draw: repeated((*generator).handover, 4),
 		What: "An operator asks a node to hand the lead over."},
 	{Name: "upgrade", About: Cluster, Args: []Param{down}, draw: (*generator).upgrades,
-		What: "A node stops, and starts with the newest format version. Until then it had that of the knob format_version, or else the oldest that a cluster can have."},
+		What: "A node stops, and starts with the newest format version. " +
+			"Until then it had that of the knob format_version, or else the oldest that a cluster can have."},
 	{Name: "segment_rot", About: Cluster, draw: repeated((*generator).segmentRot, 3),
 		What: "A bit flips in a segment that the other nodes have whole. It may hit all three."},
 	{Name: "wipe", About: Cluster, Args: []Param{down}, draw: repeated((*generator).wipe, 2),

@@ -20,7 +20,8 @@ var crashAtArgs = []Param{
 	{Name: "effect", Unit: Count, Min: 1, Max: unbounded, Default: 1, What: "before which of the next requests that change or sync something"},
 	{Name: "again", Unit: Count, Max: unbounded, What: "the same for a second crash, a power loss; 0: none"},
 	{Name: "how", Unit: Word, Words: howWords, What: "state: a power loss that leaves a certain state"},
-	{Name: "state", Unit: Index, Min: math.MinInt64, Max: math.MaxInt64, What: "that state, as --enumerate names it; 0: all that was written; -1: all that was synced"},
+	{Name: "state", Unit: Index, Min: math.MinInt64, Max: math.MaxInt64,
+		What: "that state, as --enumerate names it; 0: all that was written; -1: all that was synced"},
 	down,
 }
 

@@ -166,7 +166,8 @@ func (g *queueGenerator) poisonedQueue(r *prng.Rand, number int) {
 	g.add(r, 0, "queue", queue, num("partitions", pick(r, 1, 2)), num("attempts", pick(r, 3, 3, 4)), num("backoff", pick(r, 0, 100)*millisecond))
 	for range 1 + r.Intn(2) {
 		worker := num("client", g.addClient(r, 0, "application", num("down", pick(r, 1, 500)*millisecond)))
-		g.add(r, early(r), "work", worker, queue, num("mortal", 1), num("slots", pick(r, 2, 8)), num("prefetch", pick(r, 0, 4)), num("think", pick(r, 2, 200)*millisecond))
+		g.add(r, early(r), "work", worker, queue, num("mortal", 1), num("slots", pick(r, 2, 8)),
+			num("prefetch", pick(r, 0, 4)), num("think", pick(r, 2, 200)*millisecond))
 	}
 	g.add(r, g.anytime(r)/3, "jobs", g.application(r), queue, num("n", r.Range(4, 16)), num("poison", 150))
 }
@@ -176,7 +177,8 @@ func (g *queueGenerator) poisonedQueue(r *prng.Rand, number int) {
 func (g *queueGenerator) redrivenQueue(r *prng.Rand, number int) {
 	source, deadLetters := num("queue", number), num("queue", number+1)
 	jobs := func(at clock.Duration, queue Arg, n int64) {
-		g.add(r, at, "jobs", g.application(r), queue, num("n", n), num("size", pick(r, 16, 3000)), num("keys", pick(r, 0, 3)), num("gap", pick(r, 0, 200)*millisecond))
+		g.add(r, at, "jobs", g.application(r), queue, num("n", n), num("size", pick(r, 16, 3000)),
+			num("keys", pick(r, 0, 3)), num("gap", pick(r, 0, 200)*millisecond))
 	}
 	g.add(r, 0, "queue", source, num("partitions", pick(r, 1, 3)), num("by_key", r.Intn(2)), num("attempts", pick(r, 1, 2)), num("dead_letters", number+1))
 	g.add(r, 0, "queue", deadLetters, num("partitions", pick(r, 1, 2)), num("by_key", bit(r.Bool(300))), num("attempts", pick(r, 0, 2)), num("backoff", second))

@@ -4,8 +4,9 @@ package plan
 var (
 	areaWords = []string{"journal", "superblock", "metadata", "topics", "checkpoints"}
 	laneWords = []string{"journal", "background", "read"} // in the order of disk.Lane
-	onWords   = []string{"now", "journal_write", "journal_prepare", "superblock_write", "checkpoint_write", "segment_create", "metadata_write", "copy_write", "copy_whole", "copy_switch"}
-	dirWords  = []string{"both", "to_node", "from_node"}
+	onWords   = []string{"now", "journal_write", "journal_prepare", "superblock_write", "checkpoint_write",
+		"segment_create", "metadata_write", "copy_write", "copy_whole", "copy_switch"}
+	dirWords = []string{"both", "to_node", "from_node"}
 )
 
 // onCopy is the first of the onWords that are about the copy of a checkpoint

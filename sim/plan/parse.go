@@ -71,7 +71,8 @@ func (p *Plan) parseStatement(line string) error {
 	case word == "at" && len(fields) >= 2:
 		err = p.parseEvent(fields[0], fields[1], fields[2:])
 	default:
-		return fmt.Errorf("%q is not a statement: title TEXT, expect RESULT, reach STATE, seed N, end TIME, knob NAME VALUE, topic NAME PARTITIONS, or at TIME EVENT with arguments NAME=VALUE", line)
+		return fmt.Errorf("%q is not a statement: title TEXT, expect RESULT, reach STATE, seed N, end TIME, "+
+			"knob NAME VALUE, topic NAME PARTITIONS, or at TIME EVENT with arguments NAME=VALUE", line)
 	}
 	return err
 }

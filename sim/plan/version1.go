@@ -166,7 +166,8 @@ func convertPull(args []string) []string {
 
 var knobs1 = map[string]string{
 	"journal_file": "journal_file_bytes", "journal_cap": "journal_cap_bytes", "read_chunk": "read_chunk_bytes", "poll_wait": "poll_wait_max",
-	"tokens": "authenticate", "inflight": "in_flight", "capacity": "disk_bytes", "slow": "disk_latency", "link_min": "link_delay_min", "link_max": "link_delay_max",
+	"tokens": "authenticate", "inflight": "in_flight", "capacity": "disk_bytes", "slow": "disk_latency",
+	"link_min": "link_delay_min", "link_max": "link_delay_max",
 	"turn_min": "turn_delay_min", "turn_max": "turn_delay_max", "split": "partial_turns", "wall": "wall_start", "drain": "drain_max",
 }
 
@@ -175,7 +176,9 @@ var properties1 = map[string]string{"books-never-fall": "counters-never-fall"}
 var states1 = map[string]string{
 	"sim.checkpoint": "node.checkpoint", "sim.segment_cut_back": "node.segment_cut_back", "sim.low_space": "node.low_space", "sim.drain": "node.drain",
 	"sim.journal_stalled": "node.journal_stalled", "sim.journal_without_descriptor": "node.journal_without_descriptor",
-	"sim.segment_or_checkpoint_stalled": "node.segment_or_checkpoint_stalled", "sim.segment_or_checkpoint_without_descriptor": "node.segment_or_checkpoint_without_descriptor",
-	"sim.reset": "sim.reset_group", "sim.reset_cut_off": "sim.reset_group_cut_off", "sim.delete": "sim.delete_group", "sim.delete_cut_off": "sim.delete_group_cut_off",
+	"sim.segment_or_checkpoint_stalled":            "node.segment_or_checkpoint_stalled",
+	"sim.segment_or_checkpoint_without_descriptor": "node.segment_or_checkpoint_without_descriptor",
+	"sim.reset": "sim.reset_group", "sim.reset_cut_off": "sim.reset_group_cut_off",
+	"sim.delete": "sim.delete_group", "sim.delete_cut_off": "sim.delete_group_cut_off",
 	"sim.left": "sim.left_group", "sim.widened": "sim.credit_widened", "sim.core_window_too_small": "sim.core_credit_too_small",
 }

@@ -204,7 +204,8 @@ func TestRenameBetweenDirectories(t *testing.T) {
 	kept := 0
 	for seed := range uint64(60) {
 		r := fixture{t, New(Options{Seed: seed})}
-		r.ok(disk.Request{Kind: disk.KindMkdir, Path: "x"}, disk.Request{Kind: disk.KindMkdir, Path: "y"}, syncRootDir, openReq(1, "x/f"), disk.Request{Kind: disk.KindSyncDir, Path: "x"})
+		r.ok(disk.Request{Kind: disk.KindMkdir, Path: "x"}, disk.Request{Kind: disk.KindMkdir, Path: "y"},
+			syncRootDir, openReq(1, "x/f"), disk.Request{Kind: disk.KindSyncDir, Path: "x"})
 		r.ok(disk.Request{Kind: disk.KindRename, Path: "x/f", Path2: "y/f"}, disk.Request{Kind: disk.KindSyncDir, Path: "y"})
 		both := seed%2 == 0
 		if both {

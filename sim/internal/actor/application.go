@@ -60,7 +60,8 @@ func (a *application) start() {
 	a.w.lives = append(a.w.lives, a.life)
 	p := a.w.Plan
 	a.core = core.New(core.Options{
-		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives), FirstConn: net.ConnID(a.lives << 32), Token: a.w.clientToken(),
+		Addrs: a.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(a.spec.Seed, a.lives),
+		FirstConn: net.ConnID(a.lives << 32), Token: a.w.clientToken(),
 		MaxInFlight: int(p.Knob("client_publishes")), MaxInFlightBytes: int(p.Knob("client_publish_bytes")), MaxRequests: int(p.Knob("client_requests")),
 	})
 	a.net.Restart()

@@ -74,7 +74,8 @@ func (c *coreClient) start() {
 	if !c.produces {
 		c.consumer.deliveries.reset(c)
 	}
-	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter, Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
+	c.core = core.New(core.Options{Addrs: c.w.addrs(), LookoutAfter: core.UsualLookoutAfter,
+		Seed: prng.Mix(c.spec.Seed, c.life), FirstConn: net.ConnID(c.life << 32), Token: c.w.clientToken()})
 	c.net.Restart()
 	c.w.Record("client start", uint64(c.id), c.life)
 	c.deadline = c.w.Now

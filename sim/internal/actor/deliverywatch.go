@@ -56,13 +56,17 @@ func (h *deliveryWatch) key(c *coreClient, d *core.Delivery) contentKey {
 
 // add checks a delivery that the library hands out.
 func (h *deliveryWatch) add(c *coreClient, d *core.Delivery) {
-	if !c.w.Waived(PropertyHandledOnce, "nothing that is done comes again", c.w.faults.IfLoss(), waiver.When(h.repeats, "the group may begin anew")) && h.done[h.key(c, d)] {
-		c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it", c.id, d.Sequence, d.Partition, d.DeliveryID)
+	mayRepeat := c.w.Waived(PropertyHandledOnce, "nothing that is done comes again",
+		c.w.faults.IfLoss(), waiver.When(h.repeats, "the group may begin anew"))
+	if !mayRepeat && h.done[h.key(c, d)] {
+		c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d again, as %x: it was done with it",
+			c.id, d.Sequence, d.Partition, d.DeliveryID)
 	}
 	for i := range h.current {
 		o := &h.current[i]
 		if h.key(c, &o.Delivery) == h.key(c, d) {
-			c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x", c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
+			c.w.Fail(PropertyHandledOnce, "client %d is handed sequence %d of partition %d, as %x, while it is at work on it, as %x",
+				c.id, d.Sequence, d.Partition, d.DeliveryID, o.DeliveryID)
 		}
 		if (d.Suspect || o.Suspect) && !c.w.Waived(PropertySuspectAlone, "a suspect is alone",
 			waiver.When(c.w.Now.Sub(o.since) >= stuckLeases*c.w.ShortestLease(), "a handler is stuck"),

@@ -44,7 +44,8 @@ func (r *discardReaders) add(d *topicDiscarder) {
 // delay returns the delay of the n-th publish. There is none where the broker
 // might refuse it for good.
 func (r *discardReaders) delay(d *topicDiscarder, n uint64) clock.Duration {
-	if r.count == 0 || n%7 != 3 || d.w.delays.LacksDueTimes() || slices.ContainsFunc(d.w.Plan.Events, func(e plan.Event) bool { return e.Kind.Name == "upgrade" }) {
+	isUpgrade := func(e plan.Event) bool { return e.Kind.Name == "upgrade" }
+	if r.count == 0 || n%7 != 3 || d.w.delays.LacksDueTimes() || slices.ContainsFunc(d.w.Plan.Events, isUpgrade) {
 		return 0
 	}
 	return longDelay
@@ -73,7 +74,8 @@ func (r *discardReaders) turn(d *topicDiscarder) {
 		if how == core.SettleRetry {
 			w.leases.OnGivenBack(m.DeliveryID, longDelay)
 		}
-		d.queueInput(core.Input{Kind: core.InputSettle, Handle: m.Consumer, Partition: m.Partition, Delivery: m.DeliveryID, Settle: how, HasDelay: true, Delay: longDelay})
+		d.queueInput(core.Input{Kind: core.InputSettle, Handle: m.Consumer, Partition: m.Partition,
+			Delivery: m.DeliveryID, Settle: how, HasDelay: true, Delay: longDelay})
 	}
 	for _, s := range d.out.Settled {
 		if s.Settle == core.SettleRetry && s.Code == wire.CodeOK && !s.Lost {

@@ -57,7 +57,8 @@ func (w *Actors) Reads(topic, group string) bool {
 func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
-			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"), Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails})
+			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
+				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails})
 		}
 	}
 	return groups

@@ -180,7 +180,8 @@ func (g *guest) onAnswer(code wire.Code, result []byte) {
 	g.w.Trace("%s: %+v: %v", g.net.Name(), q, code)
 	fits := func(x grant) bool { return x.tokens[g.token] && q.fits(x, code, result) }
 	if !slices.ContainsFunc(g.grants[q.since:], fits) {
-		g.w.Fail(PropertyRights, "%s with token %d got %v for a %v of %q, which needs rights %d; it had %+v", g.net.Name(), g.token, code, q.op, q.topic, q.right, g.grants[q.since:])
+		g.w.Fail(PropertyRights, "%s with token %d got %v for a %v of %q, which needs rights %d; it had %+v",
+			g.net.Name(), g.token, code, q.op, q.topic, q.right, g.grants[q.since:])
 	}
 	if q.op == wire.OpPub {
 		g.bucket.onAnswer(g, code)

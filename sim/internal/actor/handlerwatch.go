@@ -218,7 +218,8 @@ func (h *handlerWatch) checkOwner(earlier []*run, x *run) {
 	for _, o := range earlier {
 		same := o.job.Topic == x.job.Topic && o.job.Group == x.job.Group && o.job.Partition == x.job.Partition
 		if same && o.reader != x.reader && o.until() > x.start && !h.w.Waived(PropertyHandlers, "a partition has one member", h.ifLostPartition(o, x.start)...) {
-			h.w.Note(PropertyHandlers, "client %d starts %v at %s, while client %d runs sequence %d", x.life.client, x.job, stage.FormatInstant(x.start), o.life.client, o.job.Sequence)
+			h.w.Note(PropertyHandlers, "client %d starts %v at %s, while client %d runs sequence %d",
+				x.life.client, x.job, stage.FormatInstant(x.start), o.life.client, o.job.Sequence)
 		}
 	}
 }
@@ -253,7 +254,8 @@ func (h *handlerWatch) checkOvertaken(x, by *run) {
 	published := h.w.publishes.callOf(x.payload).at
 	lost := false
 	for _, l := range h.w.lives {
-		lost = lost || ifLost(l, published, x.start) != "" || l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start || h.ifCutOff(l, published, x.start) != ""
+		died := l.diedAt >= published-clock.Instant(noticeMax) && l.diedAt <= x.start
+		lost = lost || ifLost(l, published, x.start) != "" || died || h.ifCutOff(l, published, x.start) != ""
 	}
 	if !h.w.Waived(PropertyHandlers, "a partition is handled in order", waiver.When(lost, "a member may have lost it")) {
 		h.w.Note(PropertyHandlers, "%v runs for the first time at %s, after sequence %d", x.job, stage.FormatInstant(x.start), by.job.Sequence)

@@ -31,7 +31,8 @@ func (p *jobProducer) act() (done bool) {
 	a := p.app
 	if p.handle == 0 && p.queue.Ready && p.left > 0 {
 		p.handle = a.newHandle()
-		a.queueInput(core.Input{Kind: core.InputProducer, Handle: p.handle, Topic: p.queue.Name, Producer: &core.ProducerOptions{Plain: p.spec.On("plain"), Queue: p.rand.Bool(500)}})
+		a.queueInput(core.Input{Kind: core.InputProducer, Handle: p.handle, Topic: p.queue.Name,
+			Producer: &core.ProducerOptions{Plain: p.spec.On("plain"), Queue: p.rand.Bool(500)}})
 	}
 	for p.ready && p.left > 0 && (p.resumeAt <= a.w.Now || a.w.Quiesced) {
 		p.publish()

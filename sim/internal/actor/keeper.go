@@ -81,7 +81,8 @@ func (k *keeper) quiesce() {
 			k.begin(q.Event)
 		}
 		if name := configurationOf(q).DeadLetterTopic; name != "" && k.w.Queue(name) == nil {
-			k.add(&queueChange{Query: inspect.Query{Kind: inspect.QueryConfigure, Topic: name, Configuration: &op.Configuration{Topic: name, Create: true, Partitions: 1}}})
+			k.add(&queueChange{Query: inspect.Query{Kind: inspect.QueryConfigure, Topic: name,
+				Configuration: &op.Configuration{Topic: name, Create: true, Partitions: 1}}})
 		}
 	}
 }

@@ -34,7 +34,8 @@ type publishCall struct {
 func (p *publishWatch) onCall(producer *jobProducer, in *core.Input) uint64 {
 	payload := stage.Identity(in.Key, in.Value)
 	p.index[payload] = len(p.calls)
-	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload, key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now,
+	p.calls = append(p.calls, publishCall{producer: producer, handle: in.Handle, payload: payload,
+		key: string(in.Key), hasID: in.ID != nil, delay: in.Delay, at: p.w.Now,
 		refusals: producer.app.refusals.count})
 	return uint64(len(p.calls) - 1)
 }
@@ -88,7 +89,8 @@ func (p *publishWatch) check() {
 		}
 		from, key := producerPartition{c.producer, c.handle, at.partition}, queueKey{at.queue, c.key}
 		if before := last[from]; before != nil && positions[before.payload].sequence > at.sequence && !p.mayBePassed(before) {
-			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d", at.queue.Name, c.payload, at.sequence, positions[before.payload].sequence)
+			p.w.Note(PropertyPublishes, "%s has message %x at sequence %d, before an earlier one of its producer at %d",
+				at.queue.Name, c.payload, at.sequence, positions[before.payload].sequence)
 		}
 		if other, ok := partitions[key]; ok && other != at.partition && c.key != "" {
 			p.w.Note(PropertyPublishes, "%s has the key %s in the partitions %d and %d", at.queue.Name, c.key, other, at.partition)
@@ -140,6 +142,7 @@ func (p *publishWatch) checkOutcome(c *publishCall, at position) {
 	case o.Err.Failed():
 	case o.Deduplicated && c.hasID && at.queue == nil: // package checker checks that
 	case at != position{c.producer.queue, o.Partition, o.Sequence}:
-		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there", c.payload, o.Sequence, o.Partition, c.producer.queue.Name)
+		p.w.Note(PropertyPublishes, "message %x was published as sequence %d of partition %d of %s, and is not there",
+			c.payload, o.Sequence, o.Partition, c.producer.queue.Name)
 	}
 }

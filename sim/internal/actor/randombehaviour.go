@@ -87,7 +87,8 @@ func (m *randomRole) holdToEnd(r *rawClient, d *rawDelivery) bool {
 // with the library use too.
 func (m *randomRole) publishByKey(r *rawClient, rand *prng.Rand) {
 	key, value := fmt.Appendf(nil, "k%d", rand.Intn(3)), stage.Content(r.w.Rec.NextMessage(), 20)
-	i := r.w.Rec.AddPublish(checker.Publish{Client: r.id, Partition: stage.Partition(r.topicID(), 0), Key: string(key), Payload: stage.Identity(key, value), Call: checker.Time(r.w.Now)})
+	i := r.w.Rec.AddPublish(checker.Publish{Client: r.id, Partition: stage.Partition(r.topicID(), 0),
+		Key: string(key), Payload: stage.Identity(key, value), Call: checker.Time(r.w.Now)})
 	m.producers[0].unanswered++
 	r.sendPub(&wire.Pub{TopicID: r.topicID(), Partition: wire.PartitionAny, Flags: wire.FlagPubWantPartition, Key: key, Value: value}, rawRequest{index: i})
 }

@@ -151,7 +151,8 @@ func (m *randomRole) consume(r *rawClient) {
 
 func (m *randomRole) pull(r *rawClient, membership uint32, q rawRequest) {
 	r.pull(&wire.Pull{MembershipEpoch: membership,
-		MaxMsgs: uint16(1 + r.rand.Intn(40)), MaxBytes: uint32(1 + r.rand.Intn(1<<r.rand.Range(4, 20))), WaitMs: uint16(r.rand.Intn(1000)), MinBytes: uint32(r.rand.Intn(100))}, q)
+		MaxMsgs: uint16(1 + r.rand.Intn(40)), MaxBytes: uint32(1 + r.rand.Intn(1<<r.rand.Range(4, 20))),
+		WaitMs: uint16(r.rand.Intn(1000)), MinBytes: uint32(r.rand.Intn(100))}, q)
 }
 
 // settle answers a delivery, mostly with an ACK.

@@ -68,8 +68,10 @@ func (r *rawClient) checkConnectResult(result []byte) error {
 		return nil
 	}
 	p, i, h := r.w.Plan, &res.Info, &res.Hint
-	if i.ClusterID != r.w.ClusterID || int64(i.DeliveryLeaseMillis) != p.Span("lease").Millis() || int64(i.PollMaxWaitMillis) != p.Span("poll_wait_max").Millis() ||
-		i.DeliveryMaxAttempts != uint16(p.Knob("attempts")) || i.CreditCount != wire.DefaultCreditCount || i.CreditBytes != wire.DefaultCreditBytes || string(i.Version) != "sim" {
+	sameBroker := i.ClusterID == r.w.ClusterID && string(i.Version) == "sim"
+	sameTimes := int64(i.DeliveryLeaseMillis) == p.Span("lease").Millis() && int64(i.PollMaxWaitMillis) == p.Span("poll_wait_max").Millis()
+	sameCredit := i.CreditCount == wire.DefaultCreditCount && i.CreditBytes == wire.DefaultCreditBytes
+	if !sameBroker || !sameTimes || !sameCredit || i.DeliveryMaxAttempts != uint16(p.Knob("attempts")) {
 		return fmt.Errorf("the plan has another broker than %+v", *i)
 	}
 	judged := !r.w.clustered() && !r.w.Waived(PropertyProtocol, "the leader epoch does not fall",

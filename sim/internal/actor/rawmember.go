@@ -83,7 +83,8 @@ func (r *rawClient) pull(m *wire.Pull, q rawRequest) {
 
 func (r *rawClient) heartbeat(state wire.HeartbeatState, q rawRequest) {
 	s := &r.member
-	m := wire.Heartbeat{SubscriptionID: s.SubscriptionID, MemberID: s.MemberID, MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch, State: state}
+	m := wire.Heartbeat{SubscriptionID: s.SubscriptionID, MemberID: s.MemberID,
+		MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch, State: state}
 	r.sendBuf = m.Append(r.sendBuf)
 	q.op, q.index = wire.OpHeartbeat, -1
 	r.expectAnswer(q)
@@ -97,7 +98,8 @@ func (r *rawClient) settle(d *rawDelivery, kind checker.SettleKind, epoch uint64
 	q.index = r.w.Rec.AddSettle(checker.Settle{Client: r.id, Group: r.group(), Kind: kind, Partition: stage.Partition(d.TopicID, d.Partition),
 		Sequence: d.Sequence, DeliveryID: d.DeliveryID, Ownership: epoch, Call: checker.Time(r.w.Now)})
 	if kind == checker.Ack {
-		m := wire.Ack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch}
+		m := wire.Ack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition,
+			Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch}
 		r.sendBuf = m.Append(r.sendBuf)
 		q.op = wire.OpAck
 		r.expectAnswer(q)
@@ -106,7 +108,8 @@ func (r *rawClient) settle(d *rawDelivery, kind checker.SettleKind, epoch uint64
 	if kind != checker.Reject {
 		r.w.leases.OnGivenBack(d.DeliveryID, delay)
 	}
-	m := wire.Nack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition, Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch, Reason: nackReasons[kind]}
+	m := wire.Nack{SubscriptionID: r.member.SubscriptionID, TopicID: d.TopicID, Partition: d.Partition,
+		Seq: d.Sequence, DeliveryID: d.DeliveryID, OwnershipEpoch: epoch, Reason: nackReasons[kind]}
 	if delay > 0 {
 		m.Flags, m.DelayMs = wire.FlagNackDelay, uint32(delay.Millis())
 	}
@@ -189,7 +192,8 @@ func (r *rawClient) onNotice(m *wire.Notice) {
 	if !confirmed {
 		return
 	}
-	a := wire.ControlAck{NoticeID: m.NoticeID, NoticeKind: m.Kind, GroupID: m.GroupID, MembershipEpoch: m.MembershipEpoch, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch}
+	a := wire.ControlAck{NoticeID: m.NoticeID, NoticeKind: m.Kind, GroupID: m.GroupID, MembershipEpoch: m.MembershipEpoch,
+		AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch}
 	r.sendBuf = a.Append(r.sendBuf)
 	r.expectAnswer(rawRequest{op: wire.OpControlAck, index: -1, alsoCode: wire.CodeStaleGeneration})
 }

@@ -53,7 +53,8 @@ func (r *reader) act() {
 	r.handle, r.busyAt, r.idleTold = a.newHandle(), a.w.Now, false
 	in := core.Input{Kind: core.InputWorker, Handle: r.handle, Topic: r.queue.Name, Group: r.group}
 	if r.shared {
-		in.Worker = &core.WorkerOptions{MustExist: true, OrderByKey: r.queue.On("by_key"), Slots: int(e.Int("slots")), Prefetch: int(e.Int("prefetch")), Lease: e.Span("lease")}
+		in.Worker = &core.WorkerOptions{MustExist: true, OrderByKey: r.queue.On("by_key"),
+			Slots: int(e.Int("slots")), Prefetch: int(e.Int("prefetch")), Lease: e.Span("lease")}
 		in.Worker.ReportIdle = e.On("idle")
 	} else {
 		in.Kind = core.InputConsumer

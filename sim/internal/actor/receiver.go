@@ -52,7 +52,8 @@ func (r *receiver) act() {
 	}
 	ref := uint64(a.newHandle())
 	r.receive, r.max = ref, 1+r.rand.Intn(5)
-	options := &core.ReceiveOptions{Max: r.max, Wait: clock.Duration(r.rand.Range(1, 20)) * clock.Second, OrderByKey: r.queue.On("by_key"), KeyRuns: r.rand.Bool(500)}
+	options := &core.ReceiveOptions{Max: r.max, Wait: clock.Duration(r.rand.Range(1, 20)) * clock.Second,
+		OrderByKey: r.queue.On("by_key"), KeyRuns: r.rand.Bool(500)}
 	if r.isOdd() {
 		options.Wait = r.soon()
 	}

@@ -22,7 +22,8 @@ func (t *tap) checkResumed(c *coreClient, m *wire.Msg) {
 			continue
 		}
 		if !c.w.Waived(PropertyResumed, "a resumed delivery does not come again", c.w.faults.IfLoss()) {
-			c.w.Note(PropertyResumed, "client %d has resumed while it works on delivery %x, and gets sequence %d again, as attempt %d", c.id, h.DeliveryID, m.Sequence, m.Attempt)
+			c.w.Note(PropertyResumed, "client %d has resumed while it works on delivery %x, and gets sequence %d again, as attempt %d",
+				c.id, h.DeliveryID, m.Sequence, m.Attempt)
 		}
 	}
 }

@@ -81,7 +81,8 @@ func (t *tap) observeFrame(c *coreClient, f wire.Frame) {
 
 func (t *tap) observeMsg(c *coreClient, m *wire.Msg) {
 	if !t.credit.spend(m) {
-		c.w.Fail(PropertyCredit, "client %d was sent sequence %d beyond its credit: %d messages and %d bytes are left", c.id, m.Sequence, t.credit.count, t.credit.bytes)
+		c.w.Fail(PropertyCredit, "client %d was sent sequence %d beyond its credit: %d messages and %d bytes are left",
+			c.id, m.Sequence, t.credit.count, t.credit.bytes)
 		return
 	}
 	if t.credit.marksWork {

@@ -58,7 +58,8 @@ func (w *Actors) cycleTopics(e *plan.Event) {
 	for range 2 {
 		w.cyclerCount++
 		host := w.Net.Host(fmt.Sprint(cyclerPrefix, w.cyclerCount))
-		w.others = append(w.others, &topicCycler{w: w, rand: prng.New(r.Uint64()), net: host, size: int(e.Int("size")), nextAt: w.Now, until: w.Now.Add(e.Span("for"))})
+		w.others = append(w.others, &topicCycler{w: w, rand: prng.New(r.Uint64()), net: host,
+			size: int(e.Int("size")), nextAt: w.Now, until: w.Now.Add(e.Span("for"))})
 	}
 }
 

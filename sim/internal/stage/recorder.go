@@ -70,7 +70,8 @@ func (r *recorder) AddSettle(s checker.Settle) int {
 
 // AddSubscribe records that a SUB is sent, and returns the index of the entry.
 func (r *recorder) AddSubscribe(m *wire.Sub, now clock.Instant) int {
-	r.History.Subscribes = append(r.History.Subscribes, checker.Subscribe{Group: string(m.Group), Latest: m.StartPolicy == wire.StartLatest, Call: checker.Time(now), Return: checker.Forever})
+	r.History.Subscribes = append(r.History.Subscribes,
+		checker.Subscribe{Group: string(m.Group), Latest: m.StartPolicy == wire.StartLatest, Call: checker.Time(now), Return: checker.Forever})
 	return len(r.History.Subscribes) - 1
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Goal: any excuse that applies silences a check. Each of them is counted, and
+// Goal: any waiver that applies silences a check. Each of them is counted, and
 // the occasion once.
 func TestWaived(t *testing.T) {
 	var l Ledger
