@@ -16,8 +16,8 @@ type pendingRequest struct {
 	due     clock.Instant
 }
 
-// orderedQueue is a lane whose requests are executed one after another. Only the
-// first of them has a due time.
+// orderedQueue is a lane whose requests are executed one after another. Only
+// the first of them has a due time.
 type orderedQueue = queue.FIFO[pendingRequest]
 
 // ownBuffer gives a read memory of its own.

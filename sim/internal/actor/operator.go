@@ -157,8 +157,8 @@ func (o *operator) nextQuery(j *job) inspect.Query {
 	return q
 }
 
-// selectDeadLetters sets the selection of a redrive or a purge. It returns the id
-// of the topic that gets the dead letters, or 0 for their source.
+// selectDeadLetters sets the selection of a redrive or a purge. It returns the
+// id of the topic that gets the dead letters, or 0 for their source.
 func (o *operator) selectDeadLetters(j *job, q *inspect.Query) (to uint16) {
 	e, l := j.event, &q.Letters
 	l.First, l.Last = uint64(e.Int("first")), uint64(e.Int("last"))
