@@ -50,8 +50,7 @@ type Client struct {
 	lastRef     uint64
 	declares    map[uint64]chan core.Event // by Ref: where the answer goes
 	producers   map[core.Handle]*Producer
-	consumers   map[core.Handle]*Consumer
-	workers     map[core.Handle]*Worker
+	runners     map[core.Handle]runner        // consumers and workers
 	receives    map[uint64]chan core.Received // by Ref
 	settles     map[uint64]*settleCall        // by Ref
 }
@@ -78,8 +77,8 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 	c := &Client{
 		opt: opt, clock: osclock.New(), done: make(chan struct{}), connected: make(chan struct{}), failed: make(chan struct{}),
 		connectionCallbacks: callbackQueue{limit: connectionCallbacksMax},
-		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, consumers: map[core.Handle]*Consumer{},
-		workers: map[core.Handle]*Worker{}, receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{},
+		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, runners: map[core.Handle]runner{},
+		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{},
 	}
 	c.hasToken = opt.Token != ""
 	c.inbox.wake = make(chan struct{}, 1)

@@ -4,37 +4,25 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Consumer is a member of a group. The group's members share the partitions of
 // a topic. The methods of a Consumer may be called from any goroutine.
 type Consumer struct {
-	c         *Client
+	lifecycle
 	opt       ConsumerOptions
-	handle    core.Handle
 	topic     string
 	group     string
 	callbacks callbackQueue // OnAssigned, OnRevoked, OnLost and OnTrouble
 
-	joined      chan struct{} // closed by the first membership, or by the end
-	ended       chan struct{} // closed by the end, after the last callback
 	handlersCtx context.Context
 	cancel      context.CancelCauseFunc // ends handlersCtx, and so the context of every handler
 
-	mu         sync.Mutex
-	handler    Handler
-	running    bool // Run was called
-	paused     bool
-	stopping   bool
-	isJoined   bool // joined is closed
-	isEnded    bool
-	endErr     error // why it has ended; nil after a stop
-	inTrouble  bool  // a call of OnTrouble waits or runs
+	// Guarded by mu.
+	inTrouble  bool // a call of OnTrouble waits or runs
 	partitions map[uint16]*consumerPartition
 }
 
@@ -55,28 +43,14 @@ func (c *Client) Consumer(ctx context.Context, topic, group string, opt Consumer
 	if err := opt.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Consumer{c: c, opt: opt.withDefaults(), handle: c.newHandle(), topic: topic, group: group,
-		joined: make(chan struct{}), ended: make(chan struct{}), partitions: map[uint16]*consumerPartition{}}
+	s := &Consumer{opt: opt.withDefaults(), topic: topic, group: group, partitions: map[uint16]*consumerPartition{}}
+	s.lifecycle = lifecycle{c: c, stopGrace: s.opt.StopGrace, errGrace: errStopGrace}
 	s.handlersCtx, s.cancel = context.WithCancelCause(context.Background())
-	c.mu.Lock()
-	c.consumers[s.handle] = s
-	c.mu.Unlock()
-	in := core.Input{Kind: core.InputConsumer, Handle: s.handle, Topic: topic, Group: group, Consumer: s.opt.core()}
-	if !c.inbox.post(&in) {
-		s.end(&Error{Op: wire.OpSub, cause: ErrClosed})
+	in := core.Input{Kind: core.InputConsumer, Topic: topic, Group: group, Consumer: s.opt.core()}
+	if err := s.open(ctx, s, &in, "joining group "+group); err != nil {
+		return nil, err
 	}
-	select {
-	case <-s.joined:
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.isEnded {
-			return nil, s.endErr
-		}
-		return s, nil
-	case <-ctx.Done():
-		s.beginStop()
-		return nil, contextEnded(ctx, "joining group "+group)
-	}
+	return s, nil
 }
 
 // Topic returns the topic's name.
@@ -146,33 +120,7 @@ func (s *Consumer) Stats() ConsumerStats {
 // A stop begins no more handlers, waits for those that are running, and leaves
 // the group. Handlers of different partitions run at the same time. A Consumer
 // runs once: a second call returns ErrRunning.
-func (s *Consumer) Run(ctx context.Context, handler Handler) error {
-	s.mu.Lock()
-	if s.running {
-		s.mu.Unlock()
-		return ErrRunning
-	}
-	s.running, s.handler = true, handler
-	paused := s.paused
-	s.mu.Unlock()
-	if !paused {
-		s.post(core.InputResume)
-	}
-	var err error
-	select {
-	case <-s.ended:
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-		s.beginStop()
-		<-s.ended
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.endErr != nil {
-		return s.endErr
-	}
-	return err
-}
+func (s *Consumer) Run(ctx context.Context, handler Handler) error { return s.run(ctx, handler) }
 
 // Stop stops the consumer and waits until it has left its group. Run then
 // returns nil. If ctx ends before, the contexts of the running handlers end,
@@ -182,30 +130,11 @@ func (s *Consumer) Run(ctx context.Context, handler Handler) error {
 // A handler, OnAssigned, OnRevoked and OnLost must not call Stop, because Stop
 // would wait for them. They can end the context of Run instead.
 func (s *Consumer) Stop(ctx context.Context) error {
-	s.beginStop()
-	select {
-	case <-s.ended:
+	if s.stop(ctx) {
 		return nil
-	case <-ctx.Done():
-		s.cancel(context.Cause(ctx))
-		return contextEnded(ctx, "stopping the consumer")
 	}
-}
-
-// beginStop begins no more handlers. The core leaves the group when those that
-// are running have returned.
-func (s *Consumer) beginStop() {
-	s.mu.Lock()
-	if s.stopping || s.isEnded {
-		s.mu.Unlock()
-		return
-	}
-	s.stopping = true
-	s.dropWaiting()
-	s.post(core.InputStopConsumer)
-	s.mu.Unlock()
-	grace := time.AfterFunc(s.opt.StopGrace, func() { s.cancel(errStopGrace) })
-	context.AfterFunc(s.handlersCtx, func() { grace.Stop() })
+	s.interrupt(context.Cause(ctx))
+	return contextEnded(ctx, "stopping the consumer")
 }
 
 var errStopGrace = errors.New("mortarmq: the consumer is stopping and its grace is over")
@@ -213,82 +142,37 @@ var errStopGrace = errors.New("mortarmq: the consumer is stopping and its grace 
 // Pause takes no more messages until Resume. Running handlers continue.
 // Messages that wait for a handler go back to the broker, which counts no
 // attempt for them. With StrictOrder the consumer keeps them.
-func (s *Consumer) Pause() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.paused = true
-	s.dropWaiting()
-	s.post(core.InputPause)
-}
+func (s *Consumer) Pause() { s.pause() }
 
 // Resume ends a Pause.
-func (s *Consumer) Resume() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.paused = false
-	if s.running {
-		s.post(core.InputResume)
-	}
-}
+func (s *Consumer) Resume() { s.resume() }
 
-func (s *Consumer) post(kind core.InputKind) {
-	s.c.inbox.post(&core.Input{Kind: kind, Handle: s.handle})
-}
-
-// dropWaiting returns every message to the broker that waits for a handler.
 func (s *Consumer) dropWaiting() {
 	for _, p := range s.partitions { // order-free: partitions do not depend on each other
 		p.dropWaiting()
 	}
 }
 
-// end ends the consumer. The loop calls it, or Client.Consumer if the loop has
-// not seen the consumer.
-func (s *Consumer) end(err error) {
-	s.c.mu.Lock()
-	delete(s.c.consumers, s.handle)
-	s.c.mu.Unlock()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.isEnded {
+func (s *Consumer) cancelHandlers(cause error) { s.cancel(cause) }
+
+func (s *Consumer) afterCallbacks(f func()) {
+	if s.opt.OnAssigned == nil && s.opt.OnRevoked == nil && s.opt.OnLost == nil && s.opt.OnTrouble == nil {
+		f()
 		return
 	}
-	s.isEnded, s.endErr = true, err
-	s.dropWaiting()
-	s.setJoined()
-	if s.opt.OnAssigned != nil || s.opt.OnRevoked != nil || s.opt.OnLost != nil || s.opt.OnTrouble != nil {
-		s.callbacks.add(func() { close(s.ended) }) // after the callbacks before it
-	} else {
-		close(s.ended)
-	}
-	if err == nil {
-		err = ErrClosed
-	}
-	s.cancel(err)
+	s.callbacks.add(f)
 }
 
-func (s *Consumer) setJoined() {
-	if !s.isJoined {
-		s.isJoined = true
-		close(s.joined)
-	}
-}
-
-// onEvent handles an event of the core. The loop calls it.
 func (s *Consumer) onEvent(e *core.Event) {
-	switch e.Kind {
-	case core.EventConsumerFailed:
+	if e.Kind == core.EventConsumerFailed || e.Kind == core.EventStopped {
 		s.end(fromCore(&e.Err))
-		return
-	case core.EventStopped:
-		s.end(nil)
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch e.Kind {
 	case core.EventJoined:
-		s.setJoined()
+		s.setReady()
 	case core.EventAssigned:
 		s.partition(e.Partition).assigned()
 	case core.EventRevoking, core.EventSuspended:

@@ -118,10 +118,7 @@ func (c *Client) deliverMessages(all []core.Delivery) {
 		for n < len(all) && all[n].Consumer == all[0].Consumer {
 			n++
 		}
-		c.mu.Lock()
-		s := c.consumers[all[0].Consumer]
-		c.mu.Unlock()
-		if s != nil {
+		if s, ok := c.runner(all[0].Consumer).(*Consumer); ok {
 			s.deliver(all[:n], out[:n])
 		}
 		all, out = all[n:], out[n:]
@@ -185,7 +182,7 @@ func (p *consumerPartition) runHandlers() {
 			finished = true
 			return
 		}
-		d.handle()
+		p.consumer.callHandler(d, d.finish)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -106,18 +105,6 @@ func (e *PanicError) Error() string {
 }
 
 var errGoexit = errors.New("mortarmq: the handler ended its goroutine")
-
-// handle calls the handler, and settles the delivery by its result.
-func (d *Delivery) handle() {
-	err := error(errGoexit)
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-		d.finish(err)
-	}()
-	err = d.consumer.handler(d.context(), d)
-}
 
 // finish settles the delivery by the result of its handler.
 func (d *Delivery) finish(err error) {

@@ -99,15 +99,6 @@ func (d *Delivery) Headers() (h Headers) {
 // Header returns the value of the first header with that name, or "".
 func (d *Delivery) Header(name string) string { return string(d.headers.Get(name)) }
 
-// context returns the handler's context, with the trace of the message.
-func (d *Delivery) context() context.Context {
-	if len(d.headers) == 0 || d.consumer.c.opt.Propagator == nil {
-		return d.ctx
-	}
-	h := d.Headers()
-	return d.consumer.c.opt.Propagator.Extract(d.ctx, &h)
-}
-
 // nackText returns the text for the NACK of a handler that returned err.
 func nackText(err error) []byte {
 	if e, ok := err.(*settleError); ok && e.err == nil {

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"runtime/debug"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -38,23 +37,7 @@ func (j *job) progress() {
 	j.c.inbox.post(&core.Input{Kind: core.InputExtend, Receipt: &j.receipt, Delay: clock.Duration(j.Lease)})
 }
 
-// run calls the worker's handler, and settles the job by its result.
-func (j *job) run(handler Handler) {
-	err := error(errGoexit)
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-		j.finish(err)
-	}()
-	ctx := j.ctx
-	if propagator := j.c.opt.Propagator; propagator != nil && len(j.headers) > 0 {
-		h := j.Headers()
-		ctx = propagator.Extract(ctx, &h)
-	}
-	err = handler(ctx, &j.Delivery)
-}
-
+// finish settles the job by the result of its handler.
 func (j *job) finish(err error) {
 	w := j.worker
 	in := core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id, Settle: core.SettleAck}

@@ -193,14 +193,8 @@ func (c *Client) deliverEvent(e *core.Event) {
 	case core.EventClosed:
 		c.ended = true
 	default:
-		c.mu.Lock()
-		s, w := c.consumers[e.Handle], c.workers[e.Handle]
-		c.mu.Unlock()
-		if s != nil {
-			s.onEvent(e)
-		}
-		if w != nil {
-			w.onEvent(e)
+		if r := c.runner(e.Handle); r != nil {
+			r.onEvent(e)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -17,27 +16,15 @@ import (
 // takes a job only when it has a free slot. Its methods may be called from any
 // goroutine.
 type Worker struct {
-	c         *Client
+	lifecycle
 	opt       WorkerOptions
-	handle    core.Handle
 	callbacks callbackQueue // OnTrouble and OnIdle
 
-	ready chan struct{} // closed when topic and group exist
-	ended chan struct{} // closed by the end
-
-	mu       sync.Mutex
-	handler  Handler
+	// Guarded by mu.
 	running  []*job
 	stats    WorkerStats // only its counters
-	started  bool        // Run was called
-	paused   bool
-	stopping bool
-	grace    *time.Timer // of the stop
-	isEnded  bool
-	endErr   error // why it has ended; nil after a stop
-
-	queue       []*job // those of running whose handlers are about to be called
-	runnerComes bool   // a goroutine was started for them, and has not taken one yet
+	queue    []*job      // the jobs of running that no goroutine has taken yet
+	spawning bool        // a goroutine was started for queue, and has not taken a job yet
 }
 
 // Worker returns a worker for a queue. The queue is created if the topic does
@@ -46,23 +33,13 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 	if err := opt.Validate(); err != nil {
 		return nil, err
 	}
-	w := &Worker{c: c, opt: opt.withDefaults(), handle: c.newHandle(), callbacks: callbackQueue{limit: connectionCallbacksMax},
-		ready: make(chan struct{}), ended: make(chan struct{})}
-	c.mu.Lock()
-	c.workers[w.handle] = w
-	c.mu.Unlock()
-	if !c.inbox.post(&core.Input{Kind: core.InputWorker, Handle: w.handle, Topic: topic, Group: opt.Group, Worker: w.opt.core()}) {
-		w.end(&Error{Op: wire.OpSub, cause: ErrClosed})
+	w := &Worker{opt: opt.withDefaults(), callbacks: callbackQueue{limit: connectionCallbacksMax}}
+	w.lifecycle = lifecycle{c: c, stopGrace: w.opt.StopGrace, errGrace: errWorkerStopped}
+	in := core.Input{Kind: core.InputWorker, Topic: topic, Group: opt.Group, Worker: w.opt.core()}
+	if err := w.open(ctx, w, &in, "looking for queue "+topic); err != nil {
+		return nil, err
 	}
-	select {
-	case <-w.ready:
-		return w, nil
-	case <-w.ended:
-		return nil, w.endErr
-	case <-ctx.Done():
-		w.beginStop()
-		return nil, contextEnded(ctx, "looking for queue "+topic)
-	}
+	return w, nil
 }
 
 // Run calls handler for each job, up to Slots at the same time. It returns when
@@ -80,31 +57,7 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 // A handler's context outlasts lost connections and changes of the leader. It
 // ends when the job has gone to another worker or was purged, with the cause
 // ErrReceiptGone, or when a stop has waited for WorkerOptions.StopGrace.
-func (w *Worker) Run(ctx context.Context, handler Handler) error {
-	w.mu.Lock()
-	if w.started {
-		w.mu.Unlock()
-		return ErrRunning
-	}
-	w.started, w.handler = true, handler
-	if !w.paused {
-		w.post(core.InputResume)
-	}
-	w.mu.Unlock()
-
-	var err error
-	select {
-	case <-w.ended:
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-		w.beginStop()
-		<-w.ended
-	}
-	if w.endErr != nil {
-		return w.endErr
-	}
-	return err
-}
+func (w *Worker) Run(ctx context.Context, handler Handler) error { return w.run(ctx, handler) }
 
 // Stop stops the worker and waits until it has ended. If ctx ends before, the
 // contexts of the running handlers end, and Stop returns the context's error.
@@ -112,32 +65,22 @@ func (w *Worker) Run(ctx context.Context, handler Handler) error {
 // A handler must not call Stop, because Stop would wait for it. It can end the
 // context of Run instead.
 func (w *Worker) Stop(ctx context.Context) error {
-	w.beginStop()
-	select {
-	case <-w.ended:
+	if w.stop(ctx) {
 		return nil
-	case <-ctx.Done():
-		w.cancelHandlers(errWorkerStopped)
-		return contextEnded(ctx, "stopping the worker")
 	}
+	w.interrupt(errWorkerStopped)
+	return contextEnded(ctx, "stopping the worker")
 }
 
 var errWorkerStopped = errors.New("mortarmq: the worker is stopping and its grace is over")
 
-func (w *Worker) beginStop() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.stopping || w.isEnded {
-		return
-	}
-	w.stopping = true
-	w.post(core.InputStopConsumer)
-	w.grace = time.AfterFunc(w.opt.StopGrace, func() { w.cancelHandlers(errWorkerStopped) })
-}
+// dropWaiting has nothing to do: prefetched jobs wait in the core.
+func (w *Worker) dropWaiting() {}
+
+// afterCallbacks does not wait: OnTrouble and OnIdle may outlast Run.
+func (w *Worker) afterCallbacks(f func()) { f() }
 
 func (w *Worker) cancelHandlers(cause error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	for _, j := range w.running {
 		j.cancel(cause)
 	}
@@ -145,26 +88,10 @@ func (w *Worker) cancelHandlers(cause error) {
 
 // Pause takes no more jobs until Resume. Running handlers continue. Prefetched
 // jobs go back to the broker, which counts no attempt for them.
-func (w *Worker) Pause() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.paused = true
-	w.post(core.InputPause)
-}
+func (w *Worker) Pause() { w.pause() }
 
 // Resume ends a Pause.
-func (w *Worker) Resume() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.paused = false
-	if w.started {
-		w.post(core.InputResume)
-	}
-}
-
-func (w *Worker) post(kind core.InputKind) {
-	w.c.inbox.post(&core.Input{Kind: kind, Handle: w.handle})
-}
+func (w *Worker) Resume() { w.resume() }
 
 // WorkerStats is what a Worker is working on, and what it has done.
 type WorkerStats struct {
@@ -204,13 +131,6 @@ func (w *Worker) Stats() WorkerStats {
 	return st
 }
 
-// worker returns a worker by its handle, or nil.
-func (c *Client) worker(h core.Handle) *Worker {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.workers[h]
-}
-
 // deliverShared passes on a turn's effects for shared groups. The loop calls
 // it, after the events.
 func (c *Client) deliverShared(out *core.Effects) {
@@ -225,12 +145,12 @@ func (c *Client) deliverShared(out *core.Effects) {
 		for n < len(all) && all[n].Consumer == all[0].Consumer {
 			n++
 		}
-		c.worker(all[0].Consumer).start(all[:n])
+		c.runner(all[0].Consumer).(*Worker).start(all[:n])
 		all = all[n:]
 	}
 }
 
-// start has handlers run for jobs.
+// start queues jobs for their handlers.
 func (w *Worker) start(in []core.Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -247,30 +167,30 @@ func (w *Worker) start(in []core.Job) {
 		w.running = append(w.running, j)
 		w.queue = append(w.queue, j)
 	}
-	w.callRunner()
+	w.spawn()
 }
 
-// callRunner sees to it that a goroutine is on its way to the queue, if that
-// has a job. So no job waits for a handler. And quick jobs share a goroutine,
-// which lets their results leave in one write.
-func (w *Worker) callRunner() {
-	if len(w.queue) > 0 && !w.runnerComes {
-		w.runnerComes = true
+// spawn starts a goroutine if the queue has a job and none is about to take it.
+// So no job waits for another one's handler. Quick jobs still share a
+// goroutine, which lets their results leave in one write.
+func (w *Worker) spawn() {
+	if len(w.queue) > 0 && !w.spawning {
+		w.spawning = true
 		go func() {
 			for j := w.next(true); j != nil; j = w.next(false) {
-				j.run(w.handler)
+				w.callHandler(&j.Delivery, j.finish)
 			}
 		}()
 	}
 }
 
-// next takes a job from the queue, or returns nil. first says that the caller
-// has just come.
+// next takes a job from the queue, or returns nil. first is set in a new
+// goroutine's first call.
 func (w *Worker) next(first bool) *job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if first {
-		w.runnerComes = false
+		w.spawning = false
 	}
 	if len(w.queue) == 0 {
 		return nil
@@ -278,7 +198,7 @@ func (w *Worker) next(first bool) *job {
 	j := w.queue[0]
 	w.queue[0] = nil
 	w.queue = w.queue[1:]
-	w.callRunner()
+	w.spawn()
 	return j
 }
 
@@ -300,7 +220,7 @@ func (c *Client) deliverSettled(all []core.Settled) {
 	var w *Worker
 	for i := range all {
 		if i == 0 || all[i].Consumer != all[i-1].Consumer {
-			w = c.worker(all[i].Consumer)
+			w, _ = c.runner(all[i].Consumer).(*Worker)
 		}
 		if w != nil && all[i].Settle != core.SettleDrop {
 			w.settled(&all[i])
@@ -334,11 +254,12 @@ func (w *Worker) trouble(err error) {
 	}
 }
 
-// onEvent handles an event of the core. The loop calls it.
 func (w *Worker) onEvent(e *core.Event) {
 	switch e.Kind {
 	case core.EventJoined:
-		close(w.ready)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.setReady()
 	case core.EventConsumerFailed, core.EventStopped:
 		w.end(fromCore(&e.Err))
 	case core.EventConsumerTrouble:
@@ -352,20 +273,4 @@ func (w *Worker) onEvent(e *core.Event) {
 			w.running[i].cancel(ErrReceiptGone)
 		}
 	}
-}
-
-// end ends the worker. The loop calls it, or Client.Worker if the loop has not
-// seen the worker.
-func (w *Worker) end(err error) {
-	w.c.mu.Lock()
-	delete(w.c.workers, w.handle)
-	w.c.mu.Unlock()
-	w.cancelHandlers(err) // only the end of the Client leaves any
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.isEnded, w.endErr = true, err
-	if w.grace != nil {
-		w.grace.Stop()
-	}
-	close(w.ended)
 }

@@ -22,9 +22,8 @@ const (
 // Its parts are replies (ACK, NACK and CONTROL_ACK), credit, pulls, and suspect
 // for what may be a poison message. The deliveries are in its partitions.
 type consumer struct {
-	*env
+	lifecycle
 	subscriber *subscriber
-	handle     Handle
 	opt        ConsumerOptions
 	group      string
 	topicName  string
@@ -32,8 +31,6 @@ type consumer struct {
 	partitions []*consumerPartition // by number; also those of an earlier topic that had more
 
 	state       memberState
-	paused      bool
-	stopping    bool
 	leaveUnsent bool          // LEAVE is to be sent
 	joinAt      clock.Instant // when SUB is due
 	joinFailed  int           // attempts to join since the last membership
@@ -51,7 +48,6 @@ type consumer struct {
 	staleRefusals   int           // refusals in a row although the newest epochs were used
 	lastSent        clock.Instant // the last request that names the subscription
 	renewAt         clock.Instant // when to check which leases are due for renewal
-	reportedTrouble string        // the text of the last EventConsumerTrouble; "" since messages came
 	refusedTopic    Err           // an UNKNOWN_TOPIC for the membership's topic id, until the look-up is answered
 
 	replies replyQueue
@@ -129,7 +125,6 @@ func (s *consumer) checkStop() {
 	}
 	s.end(Err{})
 	s.subscriber.remove(s)
-	s.event(Event{Kind: EventStopped, Handle: s.handle})
 }
 
 // returnPartitions ends every ownership before the consumer leaves, as a revoke
@@ -165,9 +160,7 @@ func (s *consumer) end(err Err) {
 	s.forgetMember()
 	s.endMembership()
 	s.state = stateEnded
-	if err.Failed() {
-		s.event(Event{Kind: EventConsumerFailed, Handle: s.handle, Err: err})
-	}
+	s.reportEnd(err)
 }
 
 // timers does what is due. It may end the consumer.

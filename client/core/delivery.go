@@ -21,7 +21,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	s.credit.spend(m.CreditSize())
 	s.pulls.received()
 	s.takeSettings(&m)
-	s.reportedTrouble = ""
+	s.trouble = ""
 	p := s.partitions[m.Partition]
 	if !p.owned || p.revoking || s.stopping || p.epoch != m.OwnershipEpoch {
 		s.credit.free(1, uint32(m.CreditSize()))

@@ -157,7 +157,9 @@ func (s *consumer) requestRefused(epochs uint64, err Err, info wire.CodeInfo) {
 	case err.Code == wire.CodeUnknownTopic && s.subscriber.conn.server.known:
 		s.topicRefused(err)
 	case err.Code == wire.CodeInternal:
-		s.reportTrouble(err)
+		// PULLs go on: they bring messages from partitions that are not
+		// damaged, that are repaired, or that are assigned later.
+		s.reportTrouble(cmp.Or(err.Message, err.Code.String()), err)
 	default:
 		s.fail(err)
 	}
@@ -184,17 +186,6 @@ func (s *consumer) epochsRefused(epochs uint64) {
 func (s *consumer) topicRefused(err Err) {
 	s.refusedTopic = err
 	s.subscriber.directory.lookUp(s.topic)
-}
-
-// reportTrouble reports a fault of the broker, once for each text. The consumer
-// keeps sending PULLs: they bring messages from partitions that are not
-// damaged, that are repaired, or that are assigned later.
-func (s *consumer) reportTrouble(err Err) {
-	text := cmp.Or(err.Message, err.Code.String())
-	if s.reportedTrouble != text {
-		s.event(Event{Kind: EventConsumerTrouble, Handle: s.handle, Err: err})
-	}
-	s.reportedTrouble = text
 }
 
 // left ends the membership after the broker has answered LEAVE, with OK or ERR.

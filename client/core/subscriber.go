@@ -30,16 +30,16 @@ func (sub *subscriber) newConsumer(in *Input) {
 		opt = &ConsumerOptions{}
 	}
 	assert(sub.consumer(in.Handle) == nil, "a consumer handle is used twice")
+	life := lifecycle{env: sub.env, handle: in.Handle, paused: opt.Paused}
 	if sub.fatal.Failed() {
-		sub.event(Event{Kind: EventConsumerFailed, Handle: in.Handle, Err: sub.fatal})
+		life.reportEnd(sub.fatal)
 		return
 	}
 	if err := wire.CheckGroupName([]byte(in.Group)); err != nil {
-		sub.event(Event{Kind: EventConsumerFailed, Handle: in.Handle, Err: Err{Reason: ReasonRefused, Op: wire.OpSub,
-			Code: wire.CodeMalformedPayload, Message: err.Error()}})
+		life.reportEnd(Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.Error()})
 		return
 	}
-	s := &consumer{env: sub.env, subscriber: sub, handle: in.Handle, opt: opt.withDefaults(), group: in.Group, topicName: in.Topic, paused: opt.Paused}
+	s := &consumer{lifecycle: life, subscriber: sub, opt: opt.withDefaults(), group: in.Group, topicName: in.Topic}
 	s.replies.consumer, s.pulls.consumer, s.credit.consumer = s, s, s
 	sub.consumers = append(sub.consumers, s)
 	sub.directory.start(&declareCall{consumer: s, name: in.Topic, mustExist: opt.MustExist})

@@ -51,10 +51,9 @@ const (
 // Invariant C16: running jobs are at most Slots. Together with those that wait
 // and those that its receives ask for, they are at most Slots + Prefetch.
 type worker struct {
-	*env
+	lifecycle
 	shared    *shared
 	directory *directory
-	handle    Handle
 	topic     []byte
 	opt       WorkerOptions
 	frame     wire.Receive // what its receives have in common
@@ -65,7 +64,6 @@ type worker struct {
 	goneUntil clock.Instant // until when a topic that is gone is looked for
 	failures  int           // receives in a row that failed
 	resumeAt  clock.Instant // the end of the backoff after them
-	trouble   string        // of the last EventConsumerTrouble since a job came
 
 	receives []*receive
 	jobs     map[messageName]*heldJob // from their arrival to the last answer
@@ -76,17 +74,18 @@ type worker struct {
 	stuckAt  clock.Instant // when what the suspect waits for counts as stuck; 0 if it does not wait
 	idleTold bool          // EventIdle was reported, and no job has come since
 
-	paused   bool
-	stopping bool
-	idleAt   clock.Instant // when a stop found no handler running; 0 before
-	failure  Err           // why it stops, unless it was told to
-	ended    bool
+	idleAt  clock.Instant // when a stop found no handler running; 0 before
+	failure Err           // why it stops, unless it was told to
+	ended   bool
 }
 
 // newWorker executes InputWorker.
 func (sh *shared) newWorker(in *Input, d *directory) {
 	assert(sh.worker(in.Handle) == nil, "a worker handle is used twice")
-	w := &worker{env: sh.env, shared: sh, directory: d, handle: in.Handle, jobs: map[messageName]*heldJob{}, running: map[uint64]*heldJob{}}
+	w := &worker{
+		lifecycle: lifecycle{env: sh.env, handle: in.Handle}, shared: sh, directory: d,
+		jobs: map[messageName]*heldJob{}, running: map[uint64]*heldJob{},
+	}
 	if in.Worker != nil {
 		w.opt = *in.Worker
 	}
@@ -293,10 +292,7 @@ func (w *worker) receiveFailed(err Err) {
 	case groupGone && w.joined && !w.opt.GroupMustExist && (fresh || isDefault || w.goneUntil != 0):
 		w.state = workerChecking
 	case err.Code == wire.CodeInternal && w.joined:
-		if w.trouble != err.Message {
-			w.trouble = err.Message
-			w.event(Event{Kind: EventConsumerTrouble, Handle: w.handle, Err: err})
-		}
+		w.reportTrouble(err.Message, err)
 	default:
 		w.fail(err)
 		return
@@ -384,9 +380,5 @@ func (w *worker) deadline() clock.Instant {
 // end ends the worker. Settlements that are unanswered are still repeated.
 func (w *worker) end(err Err) {
 	w.ended = true
-	if err.Failed() {
-		w.event(Event{Kind: EventConsumerFailed, Handle: w.handle, Err: err})
-	} else {
-		w.event(Event{Kind: EventStopped, Handle: w.handle})
-	}
+	w.reportEnd(err)
 }
