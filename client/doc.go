@@ -50,8 +50,8 @@
 //     answered, and the broker recognises repeats. [ProducerOptions].Plain
 //     switches that off.
 //   - Messages that one goroutine publishes to one partition are stored in that
-//     order. With Plain, later ones may pass one that has to be repeated or
-//     whose outcome is unknown.
+//     order. With Plain, later ones may overtake one that has to be repeated
+//     or whose outcome is unknown.
 //   - Messages with the same key are in the same partition.
 //   - Of messages with the same [Message].ID, a topic stores only the first
 //     within its dedup_window_ms, whoever publishes them.
@@ -158,8 +158,8 @@
 //     refusal was the reason for waiting, the error has its code as well.
 //
 // An [*Error] has the code and the text of a refusal, and [CodeOf] returns the
-// code. Refusals that may pass, such as a full disk or a missing majority, are
-// not reported: the Client repeats the request until its context ends, or the
+// code. Transient refusals, such as a full disk or a missing majority, are not
+// reported: the Client repeats the request until its context ends, or the
 // Producer is closed. A broker that is too old for queues or ids, or is pinned
 // to an older format version, is reported.
 //

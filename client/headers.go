@@ -63,7 +63,8 @@ func (h Headers) Keys() []string {
 func (h Headers) Validate() error {
 	for _, x := range h {
 		if !wire.ValidHeaderName(x.Name) {
-			return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: fmt.Sprintf("the header name %.40q is not 1 to 255 visible ASCII characters", x.Name)}
+			text := fmt.Sprintf("the header name %.40q is not 1 to 255 visible ASCII characters", x.Name)
+			return &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: text}
 		}
 	}
 	if len(h) > wire.MaxHeaders || h.size() > wire.MaxHeadersLen {

@@ -16,7 +16,7 @@ type job struct {
 	c       *Client
 	receipt wire.Receipt
 	worker  *Worker                 // nil if it came from Receive
-	place   int                     // in Worker.running
+	index   int                     // in Worker.running
 	cancel  context.CancelCauseFunc // ends the context of the worker's handler
 }
 

@@ -15,7 +15,7 @@ type Partition uint32
 
 // AnyPartition chooses the partition by a hash of the key, so that messages
 // with the same key are in the same partition. Messages without a key go to all
-// partitions by turns.
+// partitions round-robin.
 const AnyPartition Partition = 0
 
 // InPartition returns partition n of a topic, counted from 0.
@@ -28,7 +28,7 @@ type Message struct {
 	Partition Partition
 	Headers   Headers // they count into the limit of Value
 	// Delay is how long the broker keeps the message from all groups once it
-	// has it, at most MaxDelay. Later messages pass it, also those with its
+	// has it, at most MaxDelay. Later messages overtake it, also those with its
 	// key. Time in which no broker serves does not count. A negative Delay is
 	// none, so time.Until may be used.
 	Delay time.Duration

@@ -12,14 +12,14 @@ import (
 
 // Receipt names one delivery of a shared group. It is valid with every Client
 // of the cluster that may consume the topic, until the message is settled or
-// delivered again. So it counts after its lease, too. Its text is safe in JSON,
-// URLs and shells.
+// delivered again. So it stays valid after its lease has ended. Its text is
+// safe in JSON, URLs and shells.
 type Receipt string
 
 // NackOptions say how Client.Nack returns a message. The zero value is a failed
 // attempt, after which the message is due again after the group's backoff.
 type NackOptions struct {
-	// Delay takes the place of the backoff. It is at most 24 h.
+	// Delay replaces the backoff. It is at most 24 h.
 	Delay time.Duration
 	// HasDelay makes a Delay of 0 count: the message is ready at once.
 	HasDelay bool
@@ -43,7 +43,7 @@ type NackOptions struct {
 // Ack, Nack and Extend are repeated over reconnects until ctx ends. They fail
 // with ErrReceiptGone if the message is settled or was delivered again. That
 // error also is ErrOutcomeUnknown if the call itself may have settled it before
-// a reconnect. For a receipt that is none, the error is wire.ErrReceipt.
+// a reconnect. For a malformed receipt the error is wire.ErrReceipt.
 func (c *Client) Ack(ctx context.Context, r Receipt) error {
 	return c.AckAll(ctx, []Receipt{r})[0]
 }

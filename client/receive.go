@@ -60,7 +60,8 @@ type ReceiveOptions struct {
 	// call is a new one.
 	ID string
 	// KeyRuns accepts several messages of one key from a group with order=key.
-	// They are in their order. If one fails, those behind it come again.
+	// They are in their order. If one fails, those behind it are delivered
+	// again.
 	KeyRuns bool
 	// OrderByKey makes a new group one with order=key, and fails for a group
 	// without it.

@@ -163,7 +163,7 @@ func (w *Worker) start(in []core.Job) {
 		j.init(&in[i])
 		j.started = clock.Instant(w.c.turnAt.Load())
 		j.ctx, j.cancel = context.WithCancelCause(context.Background())
-		j.place = len(w.running)
+		j.index = len(w.running)
 		w.running = append(w.running, j)
 		w.queue = append(w.queue, j)
 	}
@@ -207,8 +207,8 @@ func (w *Worker) settle(j *job, in *core.Input) {
 	j.cancel(nil)
 	w.mu.Lock()
 	last := len(w.running) - 1
-	w.running[last].place = j.place
-	w.running[j.place] = w.running[last]
+	w.running[last].index = j.index
+	w.running[j.index] = w.running[last]
 	w.running = slices.Delete(w.running, last, last+1)
 	w.mu.Unlock()
 	w.c.inbox.post(in)

@@ -53,7 +53,7 @@ func (c *Core) onReceiveEnd(payload []byte) error {
 		return err
 	}
 	c.shared.receiver.onEnd(&m)
-	c.lookout.onRefusal(m.Code)
+	c.discovery.onRefusal(m.Code)
 	if info, known := m.Code.Info(); known && info.Retry == wire.RetryLeader {
 		c.conn.seekLeader(&wire.Err{Code: m.Code, Message: m.Message})
 	}
@@ -160,7 +160,7 @@ func (c *Core) onErr(m *wire.Err) error {
 			c.subscriber.onErr(&r, err, info)
 		}
 	}
-	c.lookout.onRefusal(m.Code)
+	c.discovery.onRefusal(m.Code)
 	if info.Retry == wire.RetryLeader {
 		c.conn.seekLeader(m)
 	}

@@ -52,7 +52,7 @@ type connection struct {
 	failures       int    // attempts since a request was answered
 	electing       bool   // a node knew no leader since the last pause
 	leaderRefusals int    // refusals in a row by a node that leads but cannot commit
-	detour         detour
+	fallback       relayFallback
 
 	buf         []byte // frames of this turn
 	sent        int    // length of the part of buf that the network has
@@ -147,7 +147,7 @@ func (cn *connection) dial() {
 	cn.id = cn.nextID
 	cn.nextID++
 	cn.phase, cn.dialedAt = phaseDialing, cn.now
-	cn.due = cn.now.Add(cn.detour.onDial(&cn.options, cn.addr, hinted))
+	cn.due = cn.now.Add(cn.fallback.onDial(&cn.options, cn.addr, hinted))
 	cn.reader, cn.reason, cn.leaderRefusals, cn.server = wire.FrameReader{}, Err{}, 0, serverInfo{}
 	cn.out.Requests = append(cn.out.Requests, net.Request{Kind: net.RequestDial, Conn: cn.id, Addr: cn.addr})
 }
@@ -155,7 +155,7 @@ func (cn *connection) dial() {
 func (cn *connection) sendConnect() {
 	cn.phase = phaseConnecting
 	m := wire.Connect{ProtocolVersion: wire.Version, ClientFlags: clientFlags, Token: cn.options.Token}
-	if cn.detour.relay {
+	if cn.fallback.relay {
 		m.ClientFlags |= wire.FlagConnectRelay
 	}
 	cn.buf = m.Append(cn.buf)
@@ -190,8 +190,8 @@ func (cn *connection) lost(err Err) {
 		return
 	}
 	cn.event(Event{Kind: EventDisconnected, Text: cn.addr, Err: err})
-	cn.detour.onFailure(cn.addr)
-	if cn.detour.avoids(cn.leaderHint) {
+	cn.fallback.onFailure(cn.addr)
+	if cn.fallback.avoids(cn.leaderHint) {
 		cn.leaderHint = ""
 	}
 	cn.phase = phaseWaiting

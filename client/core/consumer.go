@@ -68,8 +68,8 @@ func (s *consumer) resolved(t *topic, err Err) {
 	s.state, s.joinAt = stateJoining, s.now
 }
 
-// addPartitions makes the partitions that the topic has and the consumer has
-// not. None is removed, since a handler may still work on one of its messages.
+// addPartitions adds the partitions of the topic that the consumer lacks. None
+// is removed, since a handler may still work on one of its messages.
 func (s *consumer) addPartitions() {
 	for len(s.partitions) < int(s.topic.partitions) {
 		s.partitions = append(s.partitions, &consumerPartition{consumer: s, number: uint16(len(s.partitions))})
@@ -96,7 +96,8 @@ func (p *consumerPartition) pause() {
 
 // stop begins to leave the group. It releases queued deliveries, and later
 // those that a PULL in flight still brings. The member stays while a handler
-// works, and meanwhile their leases would run out, which is charged.
+// works, and meanwhile their leases would run out, which counts as a failed
+// attempt.
 func (s *consumer) stop() {
 	s.stopping = true
 	for _, p := range s.partitions {
@@ -112,7 +113,7 @@ func (s *consumer) checkStop() {
 		return
 	}
 	for _, p := range s.partitions {
-		if len(p.unsettled) > 0 || len(p.carried) > 0 {
+		if len(p.unsettled) > 0 || len(p.kept) > 0 {
 			return
 		}
 	}

@@ -30,7 +30,7 @@ type consumerPartition struct {
 	confirmed bool        // the application has confirmed it, while a reply was unanswered
 
 	suspended bool    // it is not owned, but the ownership may be resumed
-	carried   []reply // settlements to send then
+	kept      []reply // settlements to send when it is resumed
 	resumedTo uint64  // the highest sequence that was here when it was resumed
 
 	queue       deliveryQueue // deliveries that wait for a handler
@@ -42,9 +42,9 @@ type consumerPartition struct {
 	handOutDue bool // it is in subscriber.toHandOut
 }
 
-// unsettled is a delivery that the application has and has not settled. Of
-// those of a partition, handlers work on the oldest, as many as
-// ConsumerOptions.Handlers.
+// unsettled is a delivery that the application has and has not settled.
+// Handlers work on the oldest ConsumerOptions.Handlers of these in each
+// partition.
 type unsettled struct {
 	seq        uint64
 	deliveryID uint64         // the application settles it by this id
@@ -69,7 +69,7 @@ func (p *consumerPartition) assign(m *wire.Notice) {
 	}
 	if p.owned {
 		p.reportLost()
-		for p.queue.len() > 0 { // the broker delivers these again, and charges nothing
+		for p.queue.len() > 0 { // the broker delivers these again, and counts no attempt
 			p.dropQueued(0)
 		}
 		p.consumer.replies.open -= p.unanswered
@@ -84,7 +84,7 @@ func (p *consumerPartition) endOwnership() {
 	p.owned, p.revoking, p.revoked, p.confirmed = false, false, false, false
 	p.suspended = false
 	p.resumedTo = 0
-	p.dropCarried()
+	p.dropKept()
 	p.unanswered = 0
 	p.queue = deliveryQueue{}
 	p.awaited = awaitedRedelivery{}

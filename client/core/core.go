@@ -12,12 +12,12 @@ import (
 // their timers, lets them send and collects the effects.
 type Core struct {
 	env
-	conn       connection // to the node that leads
-	lookout    lookout    // asks other nodes who leads
-	directory  directory  // topic names and ids
-	publisher  publisher  // producers and their messages
-	subscriber subscriber // consumers and their deliveries
-	shared     shared     // receives, receipts and workers
+	conn       connection      // to the node that leads
+	discovery  leaderDiscovery // asks other nodes who leads
+	directory  directory       // topic names and ids
+	publisher  publisher       // producers and their messages
+	subscriber subscriber      // consumers and their deliveries
+	shared     shared          // receives, receipts and workers
 
 	closed bool
 }
@@ -30,7 +30,7 @@ func New(opt Options) *Core {
 	}
 	c := &Core{env: env{options: opt.withDefaults(), rng: rng(opt.Seed)}}
 	c.conn = connection{env: &c.env, core: c, nextID: c.options.FirstConn}
-	c.lookout = lookout{env: &c.env, conn: &c.conn}
+	c.discovery = leaderDiscovery{env: &c.env, conn: &c.conn}
 	c.directory = directory{env: &c.env, conn: &c.conn, publisher: &c.publisher, subscriber: &c.subscriber}
 	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
@@ -54,7 +54,7 @@ func (c *Core) Turn(now clock.Instant, in []Input, out *Effects) {
 	}
 	if !c.closed {
 		c.conn.timers()
-		c.lookout.timers()
+		c.discovery.timers()
 		c.publisher.timers()
 		c.subscriber.timers()
 		c.shared.timers()
@@ -73,7 +73,7 @@ func (c *Core) execute(in *Input) {
 	switch in.Kind {
 	case InputNet:
 		c.conn.onNet(&in.Net)
-		c.lookout.onNet(&in.Net)
+		c.discovery.onNet(&in.Net)
 	case InputDeclare, InputDelete:
 		c.directory.declare(in)
 	case InputCancelDeclare:
@@ -158,7 +158,7 @@ func (c *Core) deadline() clock.Instant {
 	if c.closed {
 		return clock.Never
 	}
-	d := min(c.conn.deadline(), c.lookout.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline())
+	d := min(c.conn.deadline(), c.discovery.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline())
 	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
 	}
@@ -185,7 +185,7 @@ func (c *Core) fail(err Err) {
 
 // endAll reports an outcome for everything that is not finished.
 func (c *Core) endAll(err Err) {
-	c.lookout.end()
+	c.discovery.end()
 	c.directory.end(err)
 	c.publisher.end(err)
 	c.subscriber.end(err)

@@ -25,8 +25,8 @@ func (a *amount) add(b amount) { a.count += b.count; a.bytes += b.bytes }
 func (a *amount) sub(b amount) { a.count -= b.count; a.bytes -= b.bytes }
 
 // credit is how much the broker may send to a membership (protocol.md,
-// "Credit"). Each MSG is paid from the balance. When this side is done with the
-// message, its credit is free, and a CREDIT returns it to the broker. The
+// "Credit"). Each MSG is paid from the balance. When the client is done with
+// the message, its credit is free, and a CREDIT returns it to the broker. The
 // protocol calls the limit the window.
 //
 // Invariant: balance, inFlight, freed and the credit of deliveries that are

@@ -5,10 +5,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// declareCall is one task for DECLARE requests. They are repeated, on later
-// connections too, until one is answered for good. The task comes from the
-// application (ref), from a producer or consumer that begins to use a topic, or
-// from a look-up of a name that is in use (topic).
+// declareCall is a DECLARE that is repeated, on later connections too, until it
+// has a final answer. It comes from the application (ref), from a producer or
+// consumer that begins to use a topic, or from a look-up of a name that is in
+// use (topic).
 type declareCall struct {
 	ref      uint64
 	producer *producer
@@ -22,7 +22,7 @@ type declareCall struct {
 	mustExist  bool   // the topic is found and never created
 	queue      bool   // the topic is made a queue, unless mustExist is set
 	byKey      bool   // with order=key
-	viaTwin    bool   // the last request named the topic's twin, see sendCall
+	viaDLQ     bool   // the last request named the dead-letter topic, see sendCall
 	joined     *topic // what the producer or consumer gets
 
 	inFlight  bool
@@ -84,7 +84,7 @@ func (d *directory) deadline() clock.Instant {
 
 func (d *directory) sendCall(k *declareCall) {
 	m := wire.Declare{Topic: []byte(k.name), PartitionCount: k.partitions}
-	k.viaTwin = false
+	k.viaDLQ = false
 	switch {
 	case k.remove:
 		m.Flags = wire.FlagDeclareDelete
@@ -92,16 +92,16 @@ func (d *directory) sendCall(k *declareCall) {
 		m.Flags = wire.FlagDeclareLookup
 	case k.mustExist && !wire.IsDLQName(m.Topic):
 		// A broker without LOOKUP would create the topic. It never creates a
-		// twin, and the topic's id is the one before its twin's
+		// dead-letter topic, so ask for that: its id is the topic's plus one
 		// (protocol.md, "Topics").
-		twin, ok := wire.DLQName(m.Topic)
+		dlq, ok := wire.DLQName(m.Topic)
 		if !ok {
 			d.remove(k)
 			d.finish(k, wire.DeclareResult{}, declareRefused(wire.CodeInvalidTopic,
 				"this broker cannot look up a topic name of more than 251 bytes: let it be declared"))
 			return
 		}
-		m.Topic, k.viaTwin = twin, true
+		m.Topic, k.viaDLQ = dlq, true
 	case k.queue && !k.mustExist:
 		if !d.conn.server.hasQueues() { // it would make an ordinary topic
 			d.remove(k)
@@ -122,7 +122,7 @@ func (d *directory) sendCall(k *declareCall) {
 func (d *directory) callOK(k *declareCall, res wire.DeclareResult) {
 	k.inFlight = false
 	d.remove(k)
-	if k.viaTwin && res.TopicID > 0 {
+	if k.viaDLQ && res.TopicID > 0 {
 		res.TopicID--
 	}
 	if !k.abandoned && (k.producer != nil || k.consumer != nil) {

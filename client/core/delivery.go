@@ -25,7 +25,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	p := s.partitions[m.Partition]
 	if !p.owned || p.revoking || s.stopping || p.epoch != m.OwnershipEpoch {
 		s.credit.free(1, uint32(m.CreditSize()))
-		if p.owned && p.epoch == m.OwnershipEpoch { // else its lease would run out, which is charged
+		if p.owned && p.epoch == m.OwnershipEpoch { // else its lease would run out, which counts as a failed attempt
 			p.queueSettle(SettleRelease, m.Sequence, m.DeliveryID)
 		}
 		return nil
@@ -135,10 +135,10 @@ func (p *consumerPartition) handOut() {
 	}
 }
 
-// next returns the place in the queue of the delivery to hand out next, or -1.
-// That is the suspect that the handlers are reserved for, if there is one. Else
-// it is the oldest delivery whose message no handler of an earlier ownership
-// works on. With StrictOrder it is always the oldest.
+// next returns the queue index of the delivery to hand out next, or -1. If the
+// handlers are reserved for a suspect, it is that one. Else it is the oldest
+// delivery whose message no handler of an earlier ownership works on. With
+// StrictOrder it is always the oldest.
 func (p *consumerPartition) next() int {
 	s := p.consumer
 	switch {

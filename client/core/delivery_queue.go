@@ -60,7 +60,7 @@ func (q *deliveryQueue) sortLast(awaited uint64) {
 	}
 }
 
-// find returns the place of a sequence in the queue, or -1.
+// find returns the index of a sequence in the queue, or -1.
 func (q *deliveryQueue) find(seq uint64) int {
 	for i := range q.n {
 		if q.at(i).Sequence == seq {

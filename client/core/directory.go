@@ -43,8 +43,8 @@ type topic struct {
 	users      int           // number of producers and consumers
 }
 
-// is reports whether res names the topic as it is known. One that was seen to
-// be gone never comes back, but its id may.
+// is reports whether res names the same topic as t. A topic that was seen to be
+// deleted never matches, even if a new one has got its id.
 func (t *topic) is(res wire.DeclareResult) bool {
 	return t.id == res.TopicID && t.partitions == res.PartitionCount && !t.void && t.goneUntil == 0
 }
@@ -168,7 +168,7 @@ func (d *directory) lookUpAgain(t *topic) bool {
 		// over there, and that includes creating the topic.
 		k.mustExist, k.due = false, d.now
 		k.queue = slices.ContainsFunc(d.publisher.producers, func(p *producer) bool { return p.topic == t && p.queue })
-	case k.due < t.goneUntil: // an answer that was slow tells of an earlier time
+	case k.due < t.goneUntil: // the request left before the deadline, so ask once more
 		k.failures++
 		k.due = min(d.now.Add(d.backoff(k.failures)), t.goneUntil)
 	default:

@@ -15,7 +15,7 @@
 // each turn.
 //
 //	connection         the connection to the node that leads: dialing, writing, matching answers
-//	lookout            asks other nodes who leads while that one is silent
+//	leaderDiscovery    asks other nodes who leads while that one is silent
 //	directory          topic names and their ids; DECLARE requests
 //	publisher          producers
 //	producerPartition  the queue of a producer for one partition: sequences, repeats
@@ -24,7 +24,7 @@
 //	consumerPartition  the ownership of one partition, and its deliveries
 //	replyQueue         ACK, NACK and CONTROL_ACK, and their repeats
 //	credit, puller     how much the broker may send, and the requests for it
-//	receiver, receive  demands for messages of shared groups, and their repeats
+//	receiver, receive  requests for messages of shared groups, and their repeats
 //	settler            ack, nack and extend of receipts, and their repeats
 //	worker, heldJob    slots, renewals and suspects of a worker
 //
@@ -32,11 +32,11 @@
 //
 // An InputPublish names a producer, a key and a value. Key and value are
 // borrowed until the outcome. The message goes to the partition that the input
-// names, else to the one that its key hashes to (wire.Partition), else to
-// partitions by turns. There it joins the producer's queue for that partition.
-// Queues send from their head while the connection has room, and everything
-// that is sent in one turn leaves in one write. A message gets the next
-// producer_seq of its queue when it is first sent, and keeps it.
+// names, else to the one that its key hashes to (wire.Partition), else to the
+// partitions round-robin. There it joins the producer's queue for that
+// partition. Queues send from their head while the connection has room, and
+// everything that is sent in one turn leaves in one write. A message gets the
+// next producer_seq of its queue when it is first sent, and keeps it.
 //
 //   - An OK is the end.
 //   - A refusal that the error registry says to repeat restarts the queue. The
@@ -112,8 +112,8 @@
 // # The life of a job
 //
 // A shared group has no membership, so nothing of it ends with a connection. A
-// receive stands at the broker until a message is ready, or until this side
-// cancels it at the end of its wait. After a lost connection or a passing
+// receive waits at the broker until a message is ready, or until this side
+// cancels it at the end of its wait. After a lost connection or a transient
 // refusal it is repeated under the same id, and gets the same receipts. One
 // that is given up while its outcome is unknown is repeated for no messages,
 // and what comes is released unseen.
@@ -126,7 +126,7 @@
 // when a third is over, whether or not the last renewal has its answer. Only a
 // refusal of that ends a job early (EventJobLost). A stop releases what has not
 // begun, and waits for the handlers and then for the broker's answers. While
-// receives stand or jobs are held, a probe every 2 s shows a leader that is
+// receives wait or jobs are held, a probe every 2 s shows a leader that is
 // silent or deposed.
 //
 // # Invariants

@@ -43,8 +43,8 @@ const (
 	// finishes the deliveries that it works on, and settles the others with
 	// SettleDrop. Fields: Handle, Partition, Epoch.
 	EventRevoking
-	// EventRevoked: all deliveries of a partition are settled that is being
-	// revoked, or given back by a stop. With ConsumerOptions.ConfirmRevoke the
+	// EventRevoked: a partition is being revoked, or given back by a stop, and
+	// all its deliveries are settled. With ConsumerOptions.ConfirmRevoke the
 	// core now waits for InputConfirmRevoke. Fields: Handle, Partition, Epoch.
 	EventRevoked
 	// EventLost: the consumer does not own a partition any more, and there was

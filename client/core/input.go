@@ -93,8 +93,8 @@ const (
 	InputWorker
 )
 
-// AnyPartition as the Partition of an InputPublish leaves the choice to the
-// key, or to turns where there is none.
+// AnyPartition as the Partition of an InputPublish chooses the partition by the
+// key, or round-robin if there is no key.
 const AnyPartition = 0xFFFF
 
 // Settle is how a delivery ends.
@@ -103,9 +103,9 @@ type Settle uint8
 // The ways to settle a delivery.
 const (
 	SettleAck     Settle = iota // it was handled: ACK
-	SettleRetry                 // it failed: charged, and due again after the broker's backoff or after Delay
+	SettleRetry                 // it failed: the attempt counts, and it is due again after the broker's backoff or after Delay
 	SettleReject                // it can never succeed: it becomes a dead letter at once
-	SettleRelease               // it goes back: not charged, and due again at once or after Delay
+	SettleRelease               // it goes back: no attempt counts, and it is due again at once or after Delay
 	SettleDrop                  // the application did not begin with it, because the partition was revoked or lost
 )
 

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// drainTime is how long a connection that is of no more use stays open,
-	// so that answers that are under way arrive.
+	// drainTime is how long a connection that is no longer useful stays open,
+	// so that answers in flight can arrive.
 	drainTime = 500 * clock.Millisecond
 	// redirectsMax is how many leader hints in a row are followed without a
 	// pause.
@@ -46,12 +46,12 @@ func leaderOf(message string) string {
 // not, it closes the connection, and the next one goes to the leader if that is
 // known.
 func (cn *connection) connected(res *wire.ConnectResult) bool {
-	cn.core.lookout.onConnectAnswer(cn.dialedAt)
-	if cn.detour.misled(res.Info.ClusterID) {
+	cn.core.discovery.onConnectAnswer(cn.dialedAt)
+	if cn.fallback.misled(res.Info.ClusterID) {
 		cn.abort("the broker there belongs to another cluster than the one that named it")
 		return false
 	}
-	cn.detour.hinted = false
+	cn.fallback.hinted = false
 	if res.HasHint && res.Hint.LeaderID != res.Hint.NodeID {
 		if hint := string(res.Hint.Addr); hint != "" {
 			cn.followHint(hint, res.Info.ClusterID)
@@ -68,13 +68,13 @@ func (cn *connection) connected(res *wire.ConnectResult) bool {
 		return false
 	}
 	cn.phase, cn.redirects, cn.lastSubscription = phaseOpen, 0, 0
-	cn.detour = detour{}
+	cn.fallback = relayFallback{}
 	return true
 }
 
 // followHint goes on after a follower of a cluster has named the leader.
 func (cn *connection) followHint(hint string, cluster [16]byte) {
-	d := &cn.detour
+	d := &cn.fallback
 	if hint == cn.addr { // all nodes may have the address of one load balancer
 		d.avoid(hint)
 	}
@@ -88,7 +88,7 @@ func (cn *connection) followHint(hint string, cluster [16]byte) {
 		cn.leaderHint, cn.due, d.relay = cn.addr, cn.now, true
 	default:
 		if d.relay {
-			d.onlyWay = hint
+			d.onlyRoute = hint
 		}
 		cn.electing = true // it may be gone, and the followers about to notice
 		cn.hangUp()

@@ -16,9 +16,9 @@ const (
 	// due. A renewal may be that much late, and must still come within half a
 	// lease: the broker's clock may be fast.
 	checksPerLease = 12
-	// renewalInterval is the shortest mean time between two renewals for what
-	// waits at a consumer. Where leases are short it bounds the credit limit
-	// that the consumer asks for.
+	// renewalInterval is the shortest mean time between two renewals of a
+	// consumer's queued deliveries. Where leases are short it bounds the credit
+	// limit that the consumer asks for.
 	renewalInterval = 2 * clock.Millisecond
 )
 

@@ -11,7 +11,7 @@ import (
 // Options configure a Core. A zero field stands for its default.
 type Options struct {
 	// Addrs are the client addresses of the brokers as HOST:PORT. They are
-	// tried by turns. There must be at least one.
+	// tried round-robin. There must be at least one.
 	Addrs []string
 	// Token authenticates every connection. It has at most 65 535 bytes, and is
 	// empty where the broker has no tokens.
@@ -31,10 +31,11 @@ type Options struct {
 	// s. If the oldest unanswered request is a PUB, it gets 1 s more for each
 	// 64 KiB, up to 45 s in all.
 	ResponseTimeout clock.Duration
-	// LookoutAfter is how long an answer may be overdue before the other Addrs
-	// are asked who leads, on a second connection. Default 0: never.
+	// LookoutAfter is the delay of leader discovery: how long an answer may be
+	// overdue before the other Addrs are asked who leads, on a second
+	// connection. Default 0: never.
 	LookoutAfter clock.Duration
-	// Keepalive is how long nothing is sent before a PING is. It must be below
+	// Keepalive is the idle time after which a PING is sent. It must be below
 	// 45 s, after which the broker closes the connection. Default 30 s.
 	Keepalive clock.Duration
 	// BackoffBase is the pause before the first repeat of a request or a
@@ -133,8 +134,8 @@ type ProducerOptions struct {
 	// ID is the first producer_id. Default 0: it is drawn from Options.Seed.
 	ID uint64
 	// KeepID gives the nth message of a partition the producer_seq n under ID,
-	// whatever becomes of those before it. Behind one that is not committed,
-	// all fail.
+	// whatever becomes of those before it. If one is not committed, all later
+	// ones fail.
 	KeepID bool
 	// Queue makes the topic a queue, unless MustExist is set.
 	Queue bool
@@ -165,9 +166,9 @@ type ConsumerOptions struct {
 	// HandOut is how many deliveries of one partition are with the application
 	// at a time. It is at least Handlers. Default 1.
 	HandOut int
-	// Handlers is how many of these the application works on at the same time:
-	// the oldest. Of the others as many are handed out as handlers begin within
-	// a few milliseconds. Default 1.
+	// Handlers is how many of these the application works on at the same time,
+	// oldest first. Further ones are handed out only if a handler will start on
+	// them within a few milliseconds. Default 1.
 	Handlers int
 	// StrictOrder holds a partition back while one of its messages is
 	// unsettled. HandOut and Handlers are 1 then, the next delivery waits until
@@ -187,9 +188,10 @@ type ConsumerOptions struct {
 	ResumeWithin clock.Duration
 
 	// NoRenew does not renew the lease of a delivery that a handler works on.
-	// The application may do so with InputProgress. Each lease that runs out is
-	// charged, so the message may become a dead letter while it is handled.
-	// Leases of deliveries that wait for a handler are renewed all the same.
+	// The application may do so with InputProgress. Each lease that runs out
+	// counts as a failed attempt, so the message may become a dead letter while
+	// it is handled. Leases of deliveries that wait for a handler are renewed
+	// all the same.
 	NoRenew bool
 	// HandlerMax is how long a handler may work before its lease is no longer
 	// renewed, with the same consequence. Default 0: without end.
@@ -199,8 +201,8 @@ type ConsumerOptions struct {
 	// most what the broker says in SERVER_INFO. A waiting PULL also keeps the
 	// membership.
 	PullWait clock.Duration
-	// Heartbeat is how long no request of the membership is sent before a
-	// HEARTBEAT is. Default 3 s, at most a third of the member timeout in
+	// Heartbeat is the time without a request of the membership after which a
+	// HEARTBEAT is sent. Default 3 s, at most a third of the member timeout in
 	// SERVER_INFO.
 	Heartbeat clock.Duration
 

@@ -150,8 +150,8 @@ func (pp *producerPartition) send() {
 	pub.conn.request(request{op: wire.OpPub, index: i, bytes: uint32(m.bytes)})
 }
 
-// refuseUnsent fails the next message, of which this broker would drop a part.
-// It waits for those in flight, so that outcomes stay in order.
+// refuseUnsent fails the next message, because this broker would ignore one of
+// its fields. It waits for those in flight, so that outcomes stay in order.
 func (pp *producerPartition) refuseUnsent(i int32, why string) {
 	if pp.inFlight > 0 {
 		pp.restarting = true

@@ -46,9 +46,9 @@ const (
 	receiveDone
 )
 
-// receive is one demand for messages of a shared group. It is repeated under
-// the same id until one sending ends without a code. Only then do its jobs go
-// to the caller, all together (C14).
+// receive is one request for messages of a shared group. It is repeated under
+// the same id until one attempt ends without an error code. Only then do its
+// jobs go to the caller, all together (C14).
 //
 // Its alarm is the end of its backoff or, while it is sent, of its wait.
 type receive struct {
@@ -119,9 +119,9 @@ func (r *receive) makeDue() {
 	r.enqueue()
 }
 
-// asksAgain reports whether a receive that is given up has to be repeated, to
-// give back what its id may have. An id that the caller chose may by now be in
-// use with another client, whose jobs those would be.
+// asksAgain reports whether an abandoned receive has to be repeated, to release
+// the jobs that the broker may hold under its id. Not if the caller chose the
+// id: another client may use it by now, and own those jobs.
 func (r *receive) asksAgain() bool { return r.uncertain && r.ownID }
 
 func (r *receive) enqueue() {
@@ -145,7 +145,8 @@ func (r *receive) send() {
 		r.finish(errNoQueues(wire.OpSub))
 		return
 	case r.abandoned:
-		// It asks only for what its id has, to give that back.
+		// Ask only for the jobs that the broker holds under this id, to release
+		// them.
 		m.MaxMsgs = 0
 		m.Flags |= wire.FlagSubMustExist
 	case rc.now < r.waitUntil && !r.polls:
@@ -187,8 +188,9 @@ func (r *receive) abandon() {
 func (r *receive) ended() {
 	r.uncertain = false
 	if len(r.jobs) == 0 && r.waits && r.ownID && r.receiver.now < r.waitUntil {
-		// A late copy from an earlier connection has taken its place at the
-		// broker. The repeat takes the place back, with all that was dealt.
+		// A late copy from an earlier connection has replaced it at the broker.
+		// The repeat replaces that copy in turn, and gets all jobs that were
+		// dispatched to it.
 		r.uncertain = true
 		r.backOff()
 		return
@@ -208,7 +210,7 @@ func (r *receive) failed(err Err) {
 		// It may not wait at the broker, but it can still get what is ready.
 		r.polls = true
 		r.makeDue()
-	case passes(err.Code) && !formatStaysOld(&err, r.failures):
+	case isTransient(err.Code) && !formatStaysOld(&err, r.failures):
 		r.backOff()
 	case len(r.jobs) > 0:
 		r.finish(Err{}) // if the cause lasts, the next receive meets it

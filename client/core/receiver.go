@@ -11,8 +11,8 @@ import (
 // receiver holds the receives of a Core. One that waits costs nothing in a
 // turn, and does not count among the unanswered requests.
 //
-// Invariant: byID has every receive that is neither behind nor done, so one id
-// has at most one sending at a time.
+// Invariant: byID has every receive except those in receiveBehind and
+// receiveDone. So at most one receive of an id is in flight.
 type receiver struct {
 	*env
 	conn       *connection
@@ -144,7 +144,7 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	case m.Code == wire.CodeOK:
 		r.ended()
 	default:
-		r.uncertain = true // its round may still be committed
+		r.uncertain = true // its dispatch batch may still be committed
 		r.failed(Err{Reason: ReasonRefused, Op: wire.OpSub, Code: m.Code, Message: string(m.Message)})
 	}
 }

@@ -186,7 +186,7 @@ func (q *replyQueue) refused(i int32, err Err, info wire.CodeInfo) {
 	}
 	last, current := q.take(i)
 	membershipEnds := err.Code == wire.CodeUnknownMember || repeat && !current
-	if !membershipEnds || !q.consumer.carry(&last) {
+	if !membershipEnds || !q.consumer.keepForResume(&last) {
 		q.report(&last, err.Code, last.unknown)
 	}
 	if !current {
@@ -219,7 +219,7 @@ func (q *replyQueue) afterAnswer(r *reply) {
 func (q *replyQueue) lost(i int32) {
 	r, _ := q.take(i)
 	r.unknown = true
-	if !q.consumer.carry(&r) {
+	if !q.consumer.keepForResume(&r) {
 		q.report(&r, wire.CodeOK, true)
 	}
 }
@@ -253,7 +253,7 @@ func (q *replyQueue) dropAll() {
 }
 
 func (q *replyQueue) drop(i int32) {
-	if r := q.at(i); !q.consumer.carry(r) {
+	if r := q.at(i); !q.consumer.keepForResume(r) {
 		q.report(r, wire.CodeOK, true)
 	}
 	q.consumer.subscriber.replies.remove(i)

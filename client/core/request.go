@@ -65,9 +65,9 @@ func (cn *connection) request(r request) {
 }
 
 // silentAt returns when the connection is given up if no more bytes move. The
-// oldest unanswered request may still be in the buffers of this machine, of
-// which no progress is reported: a slow link behind a local proxy or tunnel
-// takes it from there. So a large request gets more time.
+// oldest unanswered request may still be in the buffers of a local proxy or
+// tunnel, which a slow link drains without any progress event. So a large
+// request gets more time.
 func (cn *connection) silentAt() clock.Instant {
 	wait := cn.options.ResponseTimeout
 	if oldest := cn.unanswered.at(0); oldest.op == wire.OpPub {

@@ -10,17 +10,17 @@ import (
 // leader (broker.md, "Members that resume").
 //
 // When the membership is lost, each partition with work under way is suspended:
-// its handlers go on, and their results are carried. The next SUB names the
-// lost member. An ASSIGN with the old ownership epoch then resumes a partition:
-// its results are sent and its leases renewed, before any PULL. The other
-// suspended partitions are lost.
+// its handlers go on, and their results are kept. The next SUB names the lost
+// member. An ASSIGN with the old ownership epoch then resumes a partition: its
+// results are sent and its leases renewed, before any PULL. The other suspended
+// partitions are lost.
 type resumption struct {
-	member        uint64        // that the next SUB names; 0 if the broker keeps nothing for it
+	member        uint64        // the member id for the next SUB; 0 if the broker keeps nothing for it
 	brokerChanges uint32        // brokerIdentity.changes when it joined
 	until         clock.Instant // when suspended partitions are lost; 0 if there is none
 }
 
-// stopResumeMax is how long a stop waits for a broker only to send it carried
+// stopResumeMax is how long a stop waits for a broker only to send it kept
 // results.
 const stopResumeMax = 2 * clock.Second
 
@@ -30,8 +30,8 @@ func (r *resumption) isCurrent(s *consumer) bool {
 	return r.brokerChanges == s.subscriber.directory.identity.changes
 }
 
-// suspend suspends the partitions with work under way, because the membership
-// is lost.
+// suspend is called when the membership is lost. It suspends the partitions
+// with work in progress.
 func (s *consumer) suspend() {
 	if s.resume.member == 0 || s.state != stateMember {
 		return
@@ -41,8 +41,8 @@ func (s *consumer) suspend() {
 			continue
 		}
 
-		// The broker sends the REVOKE again if the partition is still to move,
-		// and the queued messages, since nobody renews them.
+		// The broker repeats the REVOKE if the partition still has to move. It
+		// also redelivers the queued messages, because nobody renews them.
 		p.owned = false
 		p.revoking = false
 		p.suspended = true
@@ -60,12 +60,12 @@ func (s *consumer) suspend() {
 func (p *consumerPartition) hasWork() bool {
 	last := len(p.unsettled) - 1 // the lost ones are the oldest
 	handling := last >= 0 && !p.unsettled[last].lost
-	return handling || p.unanswered > 0 || len(p.carried) > 0 || p.awaited.seq != 0
+	return handling || p.unanswered > 0 || len(p.kept) > 0 || p.awaited.seq != 0
 }
 
-// carry keeps a settlement that the broker may not have, if its ownership may
-// be resumed. It reports whether it has kept it.
-func (s *consumer) carry(r *reply) bool {
+// keepForResume keeps a settlement that the broker may not have, if its
+// ownership may be resumed. It reports whether it has kept it.
+func (s *consumer) keepForResume(r *reply) bool {
 	if r.kind != replySettle || s.resume.member == 0 {
 		return false
 	}
@@ -73,7 +73,7 @@ func (s *consumer) carry(r *reply) bool {
 	if p.epoch != r.epoch || !p.owned && !p.suspended {
 		return false
 	}
-	p.carried = append(p.carried, *r)
+	p.kept = append(p.kept, *r)
 	return true
 }
 
@@ -117,7 +117,7 @@ func (p *consumerPartition) resumes(epoch uint64) bool {
 	}
 	p.suspended = false
 	p.owned = true
-	p.sendCarried()
+	p.sendKept()
 	s := p.consumer
 	for i := range p.unsettled {
 		u := &p.unsettled[i]
@@ -136,11 +136,11 @@ func (p *consumerPartition) resumes(epoch uint64) bool {
 	return true
 }
 
-// sendCarried queues the carried settlements under the new membership.
-func (p *consumerPartition) sendCarried() {
+// sendKept queues the kept settlements under the new membership.
+func (p *consumerPartition) sendKept() {
 	s := p.consumer
-	for i := range p.carried {
-		old := &p.carried[i]
+	for i := range p.kept {
+		old := &p.kept[i]
 		if old.settle == SettleRelease && !old.hasDelay {
 			// It comes again anyway. A release would put it behind the later
 			// messages that were dropped with the queue.
@@ -154,19 +154,19 @@ func (p *consumerPartition) sendCarried() {
 		r.bytes = 0 // it takes no credit of this membership
 		p.resumedTo = max(p.resumedTo, r.seq)
 	}
-	p.carried = nil
+	p.kept = nil
 }
 
-// dropCarried reports that the carried settlements are not sent.
-func (p *consumerPartition) dropCarried() {
+// dropKept reports that the kept settlements will not be sent.
+func (p *consumerPartition) dropKept() {
 	s := p.consumer
-	for i := range p.carried {
+	for i := range p.kept {
 		if !s.resume.isCurrent(s) {
-			p.carried[i].topicID = 0 // its sequence names another message now, which is not handled
+			p.kept[i].topicID = 0 // its sequence names another message now, which is not handled
 		}
-		s.replies.report(&p.carried[i], wire.CodeOK, true)
+		s.replies.report(&p.kept[i], wire.CodeOK, true)
 	}
-	p.carried = nil
+	p.kept = nil
 }
 
 // loseSuspended ends the ownerships that are suspended.
@@ -187,7 +187,7 @@ func (p *consumerPartition) loseSuspended() {
 	p.endOwnership()
 }
 
-// forgetMember ends all hope to resume the membership.
+// forgetMember gives up on resuming the membership.
 func (s *consumer) forgetMember() {
 	s.loseSuspended()
 	s.resume.member = 0

@@ -42,7 +42,7 @@ func TestSuspensionEnds(t *testing.T) {
 
 // Goal: a handler that ends during a suspension does not run again, also when
 // the member cannot be resumed.
-func TestCarriedAckOfLostMember(t *testing.T) {
+func TestKeptAckOfLostMember(t *testing.T) {
 	w, a := suspendedConsumer(t, true)
 	a.settle(0, SettleAck, 0)
 	if len(w.settled) != 0 {

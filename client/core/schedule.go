@@ -6,10 +6,10 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 )
 
-// alarm is the place of a value in a schedule. The value embeds it.
+// alarm is the entry of a value in a schedule. The value embeds it.
 type alarm struct {
 	due   clock.Instant
-	place int // index in the heap plus 1; 0 while the alarm is not set
+	index int // index in the heap plus 1; 0 while the alarm is not set
 }
 
 func (a *alarm) ownAlarm() *alarm { return a }
@@ -24,17 +24,17 @@ type schedule[T alarmed] struct{ heap alarmHeap[T] }
 func (s *schedule[T]) set(v T, due clock.Instant) {
 	a := v.ownAlarm()
 	a.due = due
-	if a.place == 0 {
+	if a.index == 0 {
 		heap.Push(&s.heap, v)
 	} else {
-		heap.Fix(&s.heap, a.place-1)
+		heap.Fix(&s.heap, a.index-1)
 	}
 }
 
 // unset removes the alarm of v, if it has one.
 func (s *schedule[T]) unset(v T) {
-	if a := v.ownAlarm(); a.place != 0 {
-		heap.Remove(&s.heap, a.place-1)
+	if a := v.ownAlarm(); a.index != 0 {
+		heap.Remove(&s.heap, a.index-1)
 	}
 }
 
@@ -57,13 +57,13 @@ func (h alarmHeap[T]) Less(i, j int) bool { return h[i].ownAlarm().due < h[j].ow
 
 func (h alarmHeap[T]) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].ownAlarm().place = i + 1
-	h[j].ownAlarm().place = j + 1
+	h[i].ownAlarm().index = i + 1
+	h[j].ownAlarm().index = j + 1
 }
 
 func (h *alarmHeap[T]) Push(v any) {
 	*h = append(*h, v.(T))
-	v.(T).ownAlarm().place = len(*h)
+	v.(T).ownAlarm().index = len(*h)
 }
 
 func (h *alarmHeap[T]) Pop() any {
@@ -71,6 +71,6 @@ func (h *alarmHeap[T]) Pop() any {
 	v := (*h)[last]
 	clear((*h)[last:])
 	*h = (*h)[:last]
-	v.ownAlarm().place = 0
+	v.ownAlarm().index = 0
 	return v
 }

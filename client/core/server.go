@@ -42,7 +42,7 @@ type brokerIdentity struct {
 	known   bool
 	cluster [16]byte
 	epoch   uint64 // the highest leader_epoch of the cluster
-	changes uint32 // counts how often all ids have become void
+	changes uint32 // counts how often all ids have become invalid
 
 	leader uint16 // of epoch
 	doubt  doubtedLeader
@@ -58,10 +58,10 @@ type doubtedLeader struct {
 }
 
 const (
-	// deposedMax is longer than a node leads without a majority.
+	// deposedMax is longer than any node can go on leading without a majority.
 	deposedMax = 20 * clock.Second
-	// deposedStepMax is the most that is counted of the time between two
-	// answers. The node may have been paused meanwhile.
+	// deposedStepMax caps how much of the time between two answers is counted.
+	// The node may have been paused meanwhile.
 	deposedStepMax = deposedMax / 4
 )
 
@@ -84,8 +84,9 @@ func (b *brokerIdentity) deposed(now clock.Instant, res *wire.ConnectResult) boo
 }
 
 // update records the identity of the broker on a new connection. It reports
-// whether all ids are void. That is so if its data belong to another cluster,
-// or are an older state of the same one, because a backup was restored.
+// whether all ids are void, that is, no longer valid. That is so if its data
+// belong to another cluster, or are an older state of the same one, because a
+// backup was restored.
 func (b *brokerIdentity) update(cluster [16]byte, epoch uint64) (void bool) {
 	void = b.known && (b.cluster != cluster || epoch < b.epoch)
 	b.known, b.cluster, b.epoch = true, cluster, epoch

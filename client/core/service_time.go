@@ -74,8 +74,8 @@ func (p *consumerPartition) handOutMax() int {
 	return n
 }
 
-// startableMax returns how many deliveries of the partition can be here and be
-// begun before their leases have to be renewed.
+// startableMax returns how many deliveries of the partition the handlers can
+// start before their leases need renewal.
 func (p *consumerPartition) startableMax() int64 {
 	s := p.consumer
 	handlers := int64(s.opt.Handlers)

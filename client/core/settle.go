@@ -58,8 +58,8 @@ func (p *consumerPartition) replySettled(u *unsettled, in *Input) {
 	}
 	var r *reply
 	if s := p.consumer; p.suspended {
-		p.carried = append(p.carried, reply{consumer: s, partition: p, epoch: p.epoch, settle: how, topicID: s.topicID, seq: u.seq, deliveryID: u.newestID})
-		r = &p.carried[len(p.carried)-1]
+		p.kept = append(p.kept, reply{consumer: s, partition: p, epoch: p.epoch, settle: how, topicID: s.topicID, seq: u.seq, deliveryID: u.newestID})
+		r = &p.kept[len(p.kept)-1]
 	} else {
 		r = p.queueSettle(how, u.seq, u.newestID)
 	}

@@ -165,7 +165,8 @@ func (st *settler) send() {
 }
 
 // sendAgain sends an extend that waits for its answer once more. The second
-// answer is ignored. Half of the requests stay for what has an outcome.
+// answer is ignored. Such copies leave half of the connection's requests to the
+// others.
 func (st *settler) sendAgain(s *settlement) {
 	if s.inFlight && st.conn.phase == phaseOpen && st.conn.unanswered.len() < st.conn.options.MaxRequests/2 {
 		st.conn.buf = s.appendFrame(st.conn.buf)
@@ -177,7 +178,7 @@ func (st *settler) sendAgain(s *settlement) {
 func (st *settler) refused(s *settlement, err Err) {
 	s.inFlight, s.refusal = false, err
 	s.uncertain = s.uncertain || mayHaveWorked(err.Code)
-	if passes(err.Code) && !formatStaysOld(&err, s.failures) && !s.withdrawn {
+	if isTransient(err.Code) && !formatStaysOld(&err, s.failures) && !s.withdrawn {
 		s.failures++
 		st.repeat(s, st.now.Add(st.backoff(s.failures)))
 		return

@@ -88,7 +88,7 @@ func (sh *shared) send() {
 	sh.receiver.send()
 }
 
-// probeInterval is how long a client with standing receives or jobs sends
+// probeInterval is how long a client with waiting receives or jobs sends
 // nothing before it checks that its broker still runs and leads.
 const probeInterval = 2 * clock.Second
 
@@ -128,8 +128,8 @@ func (sh *shared) deadline() clock.Instant {
 	return d
 }
 
-// onOK handles the OK of a request. That of a receive says nothing that its end
-// does not.
+// onOK handles the OK of a request. The OK of a receive is ignored: the NOTICE
+// that ends it has the outcome.
 func (sh *shared) onOK(r *request) {
 	if r.settlement != nil {
 		sh.conn.leaderRefusals = 0
@@ -189,9 +189,9 @@ func errNoQueues(op wire.Op) Err {
 	return Err{Reason: ReasonRefused, Op: op, Code: wire.CodeUnsupportedVersion, Message: "the broker does not know queues and shared groups: upgrade it"}
 }
 
-// passes reports whether a request that was refused with a code is to be
+// isTransient reports whether a request that was refused with a code is to be
 // repeated.
-func passes(code wire.Code) bool {
+func isTransient(code wire.Code) bool {
 	info, known := code.Info()
 	return known && (info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader)
 }

@@ -6,17 +6,17 @@ import (
 )
 
 // A poison message kills the process that handles it. The broker finds it by
-// charging a member that vanishes for the messages that it worked on
+// counting a failed attempt for the messages that a vanished member worked on
 // (broker.md, "A member that vanishes"). So the broker has to know which these
 // are. With a broker that answers SERVER_INFO:
 //
 //   - Before a handler starts on a message that was delivered before, WORKING
 //     is sent, and the broker has answered it (C13).
-//   - A message that was charged often (SUSPECT) is handled while no other
-//     handler of the consumer works, so that no other message is charged with
-//     it.
+//   - A message that has failed often (SUSPECT) is handled while no other
+//     handler of the consumer works, so that a crash counts against no other
+//     message.
 //
-// A first delivery needs no WORKING: in each partition the broker charges the
+// A first delivery needs no WORKING: in each partition the broker blames the
 // oldest one.
 
 // reservedSuspect is the suspect for which a consumer has reserved its
@@ -40,8 +40,9 @@ type reservedSuspect struct {
 }
 
 // stuckLeases is after how many leases a handler counts as stuck. If a suspect
-// is poison, the message of a stuck handler is charged with it. It survives
-// that: a suspect has two charges already.
+// is poison, the crash also counts against the message of a stuck handler. That
+// message survives: the suspect has failed twice already, and runs out of
+// attempts first.
 const stuckLeases = 10
 
 // mayStart reports whether the rules above allow a handler to start on d, the

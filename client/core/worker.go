@@ -46,7 +46,7 @@ const (
 )
 
 // worker keeps the slots of an application filled with jobs of a shared group,
-// and renews their leases. It acts once a turn, in step.
+// and renews their leases. It acts once a turn, in its method step.
 //
 // Invariant C16: running jobs are at most Slots. Together with those that wait
 // and those that its receives ask for, they are at most Slots + Prefetch.
@@ -56,7 +56,7 @@ type worker struct {
 	directory *directory
 	topic     []byte
 	opt       WorkerOptions
-	frame     wire.Receive // what its receives have in common
+	frame     wire.Receive // the template of its receives
 
 	state     workerState
 	joined    bool          // EventJoined was reported
@@ -71,11 +71,11 @@ type worker struct {
 	running  map[uint64]*heldJob // by the delivery id that the application has
 	renewals schedule[*heldJob]
 	suspect  *heldJob      // the job that runs alone, or is about to
-	stuckAt  clock.Instant // when what the suspect waits for counts as stuck; 0 if it does not wait
+	stuckAt  clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
 	idleTold bool          // EventIdle was reported, and no job has come since
 
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
-	failure Err           // why it stops, unless it was told to
+	failure Err           // why it stops; zero if the application asked for the stop
 	ended   bool
 }
 
@@ -171,7 +171,8 @@ func (w *worker) startJobs() {
 // except keep.
 func (w *worker) giveBack(keep *heldJob) {
 	for _, r := range w.receives {
-		// A check brings no job, and Client.Worker waits for it in a pause.
+		// The check of topic and group brings no job. It goes on during a
+		// pause, because Client.Worker waits for it.
 		if !r.abandoned && r.state != receiveDone && (r.frame.MaxMsgs > 0 || w.stopping) {
 			r.abandon()
 		}
@@ -213,8 +214,9 @@ func (w *worker) demand() {
 		return
 	}
 
-	// Slots become free one by one. A further receive has to be worth half of
-	// those under way, so that their number grows with the logarithm of Slots.
+	// Slots become free one by one. A further receive must ask for at least
+	// half as many jobs as those in flight, so that the number of receives
+	// grows with the logarithm of Slots.
 	for free > 0 && (2*free >= asked || free >= wire.MaxReceiveMsgs) {
 		n := int(w.ask(free, clock.Never).frame.MaxMsgs)
 		free -= n
@@ -268,7 +270,7 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 
 // receiveFailed handles a refusal that a receive does not repeat by itself.
 func (w *worker) receiveFailed(err Err) {
-	// With other data than before, a worker begins as a new one would.
+	// If the broker has other data than before, the worker starts over.
 	fresh := !w.joined || w.changes != w.directory.identity.changes
 	isDefault := len(w.frame.Group) == 0
 	topicGone := err.Code == wire.CodeUnknownTopic

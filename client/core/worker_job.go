@@ -43,8 +43,8 @@ func (j *heldJob) name() messageName {
 	return n
 }
 
-// arrive makes a new delivery wait for a slot. If the worker still has the
-// message, because its lease ran out, no second handler starts (C17).
+// arrive queues a new delivery until a slot is free. If the worker still has
+// the message, because its lease ran out, no second handler starts (C17).
 func (j *heldJob) arrive() {
 	w := j.worker
 	j.Consumer, j.heardAt = w.handle, w.now
@@ -116,8 +116,9 @@ func (j *heldJob) renewalDue() {
 	}
 }
 
-// renew extends the lease, unless that is under way. It names the length: the
-// group's may have been shortened, and the next renewal would be too late.
+// renew extends the lease, unless that is under way. It states the length,
+// because the group's lease may have been shortened, and then the next renewal
+// would be too late.
 func (j *heldJob) renew() {
 	if j.renewal != nil {
 		return

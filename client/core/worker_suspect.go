@@ -5,15 +5,16 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// A worker that dies is charged for all jobs that it holds. So a job that may
-// be what kills workers runs alone (queues.md, "Poison messages"; C18):
+// When a worker dies, every job that it holds gets a failed attempt. So a job
+// that may be what kills workers runs alone (queues.md, "Poison messages";
+// C18):
 //
 //  1. The worker gives up its receives, and releases its other waiting jobs.
 //  2. Its handlers end, and the broker answers all of that.
 //  3. The suspect runs, and the broker answers its result.
 //
 // As in a consumer, nobody waits for a handler that has run for stuckLeases
-// leases, be it the suspect's own.
+// leases, not even for the suspect's own.
 
 // serveSuspect takes the next of these steps. It reports whether the worker is
 // still reserved for the suspect.
@@ -36,9 +37,8 @@ func (w *worker) serveSuspect() bool {
 	return true
 }
 
-// isAlone reports whether the worker has a free slot, and nothing else at the
-// broker that its death would charge. If only handlers are in the way, it sets
-// stuckAt.
+// isAlone reports whether the worker has a free slot, and holds nothing else
+// that would fail if it died. If only handlers are in the way, it sets stuckAt.
 func (w *worker) isAlone(suspect *heldJob) bool {
 	for _, r := range w.receives {
 		if r.state != receiveDone {
@@ -62,11 +62,11 @@ func (w *worker) isAlone(suspect *heldJob) bool {
 	return len(w.running) < w.opt.Slots
 }
 
-// stuckAt returns from when a running handler may never end.
+// stuckAt returns the instant from which a running handler counts as stuck.
 func (j *heldJob) stuckAt() clock.Instant { return j.startedAt.Add(stuckLeases * j.Lease) }
 
-// isBlocked reports whether the job is rejected and its dead letter has no
-// place. That may last until an operator acts.
+// isBlocked reports whether the job is rejected and its dead letter cannot be
+// stored. That may last until an operator acts.
 func (j *heldJob) isBlocked() bool {
 	return j.state == jobSettling && j.result.refusal.Code == wire.CodeDLQUnavailable
 }

@@ -8,49 +8,51 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// LookoutConn is set in the ConnID of the connections that Options.LookoutAfter
-// causes. They carry one CONNECT and its answer.
+// LookoutConn is set in the ConnID of the connections for leader discovery,
+// which Options.LookoutAfter turns on. They carry one CONNECT and its answer.
 const LookoutConn net.ConnID = 1 << 62
 
-// UsualLookoutAfter is the Options.LookoutAfter of the library. It is below an
-// election timeout, so that a client moves as soon as there is a new leader.
+// UsualLookoutAfter is the Options.LookoutAfter of the library: the delay of
+// leader discovery. It is below an election timeout, so that a client moves as
+// soon as there is a new leader.
 const UsualLookoutAfter = 250 * clock.Millisecond
 
-// lookoutPauseMax is the longest pause between two questions.
-const lookoutPauseMax = 500 * clock.Millisecond
+// discoveryPauseMax is the longest pause between two queries.
+const discoveryPauseMax = 500 * clock.Millisecond
 
-// lookout asks the other nodes who leads, while the one of the connection is
-// silent or has no majority. A leader that stands still or is cut off cannot
-// say that it was replaced. A slow one looks the same, and to hang up on it
+// leaderDiscovery asks the other nodes who leads, while the connected node is
+// silent or has no majority. A leader that hangs or is cut off cannot say that
+// it was replaced. But a slow leader looks the same, and disconnecting from it
 // would end every membership. So the connection stays until another node names
 // a new leader.
-type lookout struct {
+type leaderDiscovery struct {
 	*env
 	conn *connection
 
-	id       net.ConnID // 0 between two questions
-	asked    net.ConnID // counts them
+	id       net.ConnID // of the query; 0 between two queries
+	asked    net.ConnID // counts the queries
 	reader   wire.FrameReader
 	nextAddr int
-	due      clock.Instant // the end of a question, or of the pause after it
-	// refusedUntil is how long a refusal for lack of a majority is a reason to
-	// ask: until the request is repeated.
+	due      clock.Instant // when the query times out, or the pause after it ends
+	// Until refusedUntil, a refusal for lack of a majority is a reason to ask.
+	// By then the refused request has been repeated.
 	refusedUntil clock.Instant
 	restUntil    clock.Instant // see onConnectAnswer
 }
 
-// restFactor is how much longer a rest lasts than the CONNECT before it took.
+// restFactor is the length of a rest, as a multiple of the time that the last
+// CONNECT took.
 const restFactor = 8
 
 // onConnectAnswer is called when a node answers the CONNECT of a dial. If that
-// took long, the nodes are likely busy with many clients. Their questions would
-// make it worse, so there is a rest.
-func (l *lookout) onConnectAnswer(dialedAt clock.Instant) {
+// took long, the nodes are likely busy with many clients. Queries from all of
+// them would add to the load, so discovery rests for a while.
+func (l *leaderDiscovery) onConnectAnswer(dialedAt clock.Instant) {
 	l.restUntil = l.now.Add(min(restFactor*l.now.Sub(dialedAt), l.options.ConnectTimeout))
 }
 
 // onRefusal is called with the code of each ERR of the connection.
-func (l *lookout) onRefusal(code wire.Code) {
+func (l *leaderDiscovery) onRefusal(code wire.Code) {
 	switch code {
 	case wire.CodeQuorumLost, wire.CodeReadOnlyDegraded, wire.CodeInSyncReplicasNotEnough, wire.CodeLeaseExpired:
 		l.refusedUntil = l.now.Add(l.options.BackoffMax)
@@ -58,12 +60,13 @@ func (l *lookout) onRefusal(code wire.Code) {
 }
 
 // deadline returns when timers has something to do.
-func (l *lookout) deadline() clock.Instant {
+func (l *leaderDiscovery) deadline() clock.Instant {
 	cn, after := l.conn, l.options.LookoutAfter
 	switch {
 	case l.id != 0:
 		return l.due
 	case after == 0 || !slices.ContainsFunc(l.options.Addrs, func(a string) bool { return a != cn.addr }):
+		// Discovery is off, or there is no other node to ask.
 	case cn.phase == phaseDialing || cn.phase == phaseConnecting:
 		return max(l.due, l.restUntil, cn.dialedAt.Add(after))
 	case cn.phase != phaseOpen:
@@ -71,6 +74,7 @@ func (l *lookout) deadline() clock.Instant {
 		return l.due
 	case cn.unanswered.len() > 0:
 		if oldest := cn.unanswered.at(0); oldest.number > cn.lastNonPull {
+			// Only PULLs are unanswered, and the broker may hold those.
 			after += clock.Duration(oldest.waitMillis) * clock.Millisecond
 		}
 		return max(l.due, l.restUntil, cn.quietSince.Add(after))
@@ -78,8 +82,8 @@ func (l *lookout) deadline() clock.Instant {
 	return clock.Never
 }
 
-// timers begins a question, or gives one up.
-func (l *lookout) timers() {
+// timers starts a query, or ends one that has timed out.
+func (l *leaderDiscovery) timers() {
 	if l.now < l.deadline() {
 		return
 	}
@@ -97,18 +101,18 @@ func (l *lookout) timers() {
 	l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestDial, Conn: l.id, Addr: addr})
 }
 
-// end ends the question, if there is one.
-func (l *lookout) end() {
+// end ends the query, if there is one.
+func (l *leaderDiscovery) end() {
 	if l.id != 0 {
 		l.out.Requests = append(l.out.Requests, net.Request{Kind: net.RequestAbort, Conn: l.id})
 	}
 	// A leader that is silent for long and not replaced is only slow. Its
 	// clients must not keep the other nodes busy.
-	pause := max(l.options.LookoutAfter/2, min(l.now.Sub(l.conn.quietSince)/8, lookoutPauseMax))
+	pause := max(l.options.LookoutAfter/2, min(l.now.Sub(l.conn.quietSince)/8, discoveryPauseMax))
 	l.id, l.due, l.reader = 0, l.now.Add(pause), wire.FrameReader{}
 }
 
-func (l *lookout) onNet(ev *net.Event) {
+func (l *leaderDiscovery) onNet(ev *net.Event) {
 	if ev.Conn != l.id || l.id == 0 {
 		return
 	}
@@ -135,17 +139,21 @@ func (l *lookout) onNet(ev *net.Event) {
 }
 
 // onAnswer moves the connection if res names a new leader.
-func (l *lookout) onAnswer(res *wire.ConnectResult) {
+func (l *leaderDiscovery) onAnswer(res *wire.ConnectResult) {
 	cn, addr := l.conn, string(res.Hint.Addr)
 	last := &cn.core.directory.identity
 	switch {
 	case !res.HasInfo || addr == "" || addr == cn.addr || cn.id == 0:
+		// It names no other leader, or there is no connection to move.
 	case last.known && (last.cluster != res.Info.ClusterID || res.Hint.LeaderEpoch < last.epoch):
-	case cn.detour.avoids(addr) && !slices.Contains(l.options.Addrs, addr):
+		// The node is of another cluster, or out of date.
+	case cn.fallback.avoids(addr) && !slices.Contains(l.options.Addrs, addr):
+		// That address has just failed.
 	case cn.phase == phaseOpen && res.Hint.LeaderEpoch == last.epoch:
+		// It is the same leader under another address.
 	default:
 		cn.abort("the leader is at " + addr)
 		l.refusedUntil, cn.leaderHint, cn.due = 0, addr, l.now
-		cn.detour.cluster = res.Info.ClusterID
+		cn.fallback.cluster = res.Info.ClusterID
 	}
 }

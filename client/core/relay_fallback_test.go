@@ -7,9 +7,9 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 )
 
-// newDetourWorld returns a world whose nodes are at a:1, b:1 and c:1. The last
+// newRelayWorld returns a world whose nodes are at a:1, b:1 and c:1. The last
 // one leads, and calls itself inside:1.
-func newDetourWorld(t *testing.T, addrs ...string) *world {
+func newRelayWorld(t *testing.T, addrs ...string) *world {
 	w := newWorld(t, Options{Addrs: addrs, LookoutAfter: clock.Second})
 	w.nodes["a:1"], w.nodes["b:1"], w.nodes["c:1"], w.nodes["inside:1"] = 1, 2, 3, 3
 	w.broker.LeaderID, w.broker.LeaderAddr, w.broker.Relays = 3, "inside:1", true
@@ -26,26 +26,26 @@ func (w *world) wantDialed(want ...string) {
 
 // Goal: the client takes the leader's own address if that works, else one of
 // its configured ones, and only then a relay.
-func TestDetour(t *testing.T) {
-	newDetourWorld(t, "a:1").wantDialed("a:1", "inside:1")
+func TestRelayFallback(t *testing.T) {
+	newRelayWorld(t, "a:1").wantDialed("a:1", "inside:1")
 
-	w := newDetourWorld(t, "a:1", "b:1", "c:1")
+	w := newRelayWorld(t, "a:1", "b:1", "c:1")
 	w.unreachable["inside:1"] = true
 	w.wantDialed("a:1", "inside:1", "b:1", "c:1")
 
-	w = newDetourWorld(t, "a:1")
+	w = newRelayWorld(t, "a:1")
 	w.unreachable["inside:1"] = true
 	w.wantDialed("a:1", "inside:1", "a:1", "a:1")
 
-	w = newDetourWorld(t, "a:1")
+	w = newRelayWorld(t, "a:1")
 	w.broker.LeaderAddr = "a:1" // that of a load balancer
 	w.wantDialed("a:1", "a:1", "a:1")
 }
 
 // Goal: a silent address costs a second. If there is no relay, it is tried
 // again with the whole timeout.
-func TestDetourSilentHint(t *testing.T) {
-	w := newDetourWorld(t, "a:1")
+func TestRelayFallbackSilentHint(t *testing.T) {
+	w := newRelayWorld(t, "a:1")
 	w.broker.Relays = false
 	var waits []clock.Duration
 	w.onEvent = func(e Event) {
@@ -64,9 +64,9 @@ func TestDetourSilentHint(t *testing.T) {
 }
 
 // Goal: without any way to the leader the client pauses between its rounds.
-func TestDetourPauses(t *testing.T) {
+func TestRelayFallbackPauses(t *testing.T) {
 	for _, addrs := range [][]string{{"a:1"}, {"a:1", "b:1"}, {"a:1", "b:1", "a:1"}} {
-		w := newDetourWorld(t, addrs...)
+		w := newRelayWorld(t, addrs...)
 		w.broker.Relays, w.unreachable["inside:1"] = false, true
 		w.runFor(20 * clock.Second)
 		if n := len(w.dialed); n > 250 {
@@ -76,8 +76,8 @@ func TestDetourPauses(t *testing.T) {
 }
 
 // Goal: the client does not stay with another cluster that a hint leads to.
-func TestDetourOtherCluster(t *testing.T) {
-	w := newDetourWorld(t, "a:1")
+func TestRelayFallbackOtherCluster(t *testing.T) {
+	w := newRelayWorld(t, "a:1")
 	w.onEvent = func(e Event) {
 		w.broker.Cluster = 1
 		if e.Err.Message == "the leader is at inside:1" {

@@ -23,7 +23,7 @@ func (w *world) runFor(d clock.Duration) {
 
 // Goal: a client stays with a leader that is silent, or has no majority, until
 // another node names a new one. Then it moves at once.
-func TestLookout(t *testing.T) {
+func TestLeaderDiscovery(t *testing.T) {
 	for _, silent := range []bool{true, false} {
 		w := newClusterWorld(t)
 		first := w.current()
@@ -36,7 +36,7 @@ func TestLookout(t *testing.T) {
 		}
 		w.publish(1, 1, 0, "", "a")
 		w.runFor(10 * clock.Second)
-		if n := w.core.lookout.asked; w.sawEvent(EventDisconnected) || n < 10 || n > 21 {
+		if n := w.core.discovery.asked; w.sawEvent(EventDisconnected) || n < 10 || n > 21 {
 			t.Fatalf("silent %v: %d questions, events %v", silent, n, w.events)
 		}
 		first.dead = true
@@ -51,11 +51,11 @@ func TestLookout(t *testing.T) {
 }
 
 // Goal: a PULL that waits is no silence.
-func TestLookoutIdle(t *testing.T) {
+func TestLeaderDiscoveryIdle(t *testing.T) {
 	w := newClusterWorld(t)
 	w.turn(Input{Kind: InputConsumer, Handle: 2, Topic: "orders", Group: "g"})
 	w.runFor(60 * clock.Second)
-	if n := w.core.lookout.asked; n != 0 || w.broker.Requests[wire.OpPull] == 0 {
+	if n := w.core.discovery.asked; n != 0 || w.broker.Requests[wire.OpPull] == 0 {
 		t.Errorf("%d questions", n)
 	}
 }
@@ -107,7 +107,7 @@ func TestDeposedLeaderIsPaused(t *testing.T) {
 
 // Goal: a client whose CONNECT took long does not add questions to the load for
 // a while.
-func TestLookoutRests(t *testing.T) {
+func TestLeaderDiscoveryRests(t *testing.T) {
 	w := newClusterWorld(t)
 	cn := &w.core.conn
 	cn.dialedAt = w.now.Add(-500 * clock.Millisecond)
@@ -115,7 +115,7 @@ func TestLookoutRests(t *testing.T) {
 	begin := w.now
 	w.current().dead = true
 	w.publish(1, 1, 0, "", "a")
-	w.until("a question", func() bool { return w.core.lookout.asked > 0 })
+	w.until("a question", func() bool { return w.core.discovery.asked > 0 })
 	if d := w.now.Sub(begin); d < 4*clock.Second || d > 5*clock.Second {
 		t.Errorf("the first question comes after %v", d)
 	}

@@ -10,17 +10,17 @@ import (
 // named. From behind a load balancer or a port-forward it may lead nowhere.
 const hintTimeout = clock.Second
 
-// detour finds a way to a leader whose address, as its followers name it, does
-// not work from here.
+// relayFallback finds a route to a leader whose advertised address, the hint
+// that its followers give, is unreachable from this client.
 //
-// After a hint has failed it is not followed for one round over the configured
-// addresses: one of them may be the leader's. Then a follower is asked to
-// relay. If it does not, the hint gets another try. So no address starves the
-// others, and only a client without a direct way takes the longer one.
-type detour struct {
+// After a hint has failed, the client first tries each configured address once:
+// one of them may be the leader's. Then a follower is asked to relay. If it
+// does not, the hint gets another try. So no address starves the others, and
+// only a client without a direct route uses a relay.
+type relayFallback struct {
 	unreachable string // the hint that has failed, or ""
 	attempts    int    // at configured addresses since then
-	onlyWay     string // a hint to which there is no relay: it gets ConnectTimeout
+	onlyRoute   string // a hint to which there is no relay: it gets ConnectTimeout
 
 	// Of the current attempt.
 	relay   bool     // its CONNECT asks for a relay
@@ -29,35 +29,35 @@ type detour struct {
 }
 
 // avoids reports whether a hint is not to be followed now.
-func (d *detour) avoids(addr string) bool { return addr != "" && addr == d.unreachable }
+func (d *relayFallback) avoids(addr string) bool { return addr != "" && addr == d.unreachable }
 
 // onDial is called for each attempt. It returns how long that may take.
-func (d *detour) onDial(o *Options, addr string, hinted bool) clock.Duration {
+func (d *relayFallback) onDial(o *Options, addr string, hinted bool) clock.Duration {
 	d.hinted = hinted && !d.relay
 	if !hinted {
 		d.attempts++
 		d.cluster = [16]byte{}
 	}
-	if d.hinted && addr != d.onlyWay && !slices.Contains(o.Addrs, addr) {
+	if d.hinted && addr != d.onlyRoute && !slices.Contains(o.Addrs, addr) {
 		return min(hintTimeout, o.ConnectTimeout)
 	}
 	return o.ConnectTimeout
 }
 
-// onFailure is called when the connection to addr has ended. If that had
-// reached the leader, the detour is zero.
-func (d *detour) onFailure(addr string) {
+// onFailure is called when the connection to addr has ended. If it had reached
+// the leader, d is the zero value.
+func (d *relayFallback) onFailure(addr string) {
 	switch {
 	case d.relay:
-		*d = detour{onlyWay: d.onlyWay}
+		*d = relayFallback{onlyRoute: d.onlyRoute}
 	case d.hinted:
 		d.avoid(addr)
 	}
 	d.hinted = false
 }
 
-// avoid begins a round without a hint, unless one is under way.
-func (d *detour) avoid(addr string) {
+// avoid stops following a hint until the configured addresses have been tried.
+func (d *relayFallback) avoid(addr string) {
 	if d.unreachable != addr {
 		d.unreachable = addr
 		d.attempts = 0
@@ -66,6 +66,6 @@ func (d *detour) avoid(addr string) {
 
 // misled reports whether a hint has led to another cluster, as 127.0.0.1:7188
 // may on a developer's machine.
-func (d *detour) misled(cluster [16]byte) bool {
+func (d *relayFallback) misled(cluster [16]byte) bool {
 	return d.hinted && d.cluster != [16]byte{} && d.cluster != cluster
 }
