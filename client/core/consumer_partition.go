@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -125,7 +124,7 @@ func (p *consumerPartition) checkRevoke() {
 		s.confirmRevoke(p.number, p.epoch)
 		return
 	}
-	if !p.revoking || p.revoked || len(p.unsettled) > 0 && !fault.On("revoke_beside_handler") || p.unanswered > 0 {
+	if !p.revoking || p.revoked || len(p.unsettled) > 0 || p.unanswered > 0 {
 		return
 	}
 	p.reportRevoked()

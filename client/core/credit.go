@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -140,9 +139,7 @@ func (cr *credit) answered(r *request, res *wire.CreditResult) {
 // refused handles the ERR of a CREDIT, which has changed nothing at the broker.
 func (cr *credit) refused(r *request) {
 	cr.inFlight.sub(amount{int64(r.count), int64(r.bytes)})
-	if !fault.On("refused_credit_forgotten") {
-		cr.free(int64(r.count), r.bytes)
-	}
+	cr.free(int64(r.count), r.bytes)
 	cr.freedSince = cr.consumer.now // so that it is not repeated at once
 	if r.limitBytes > 0 {
 		cr.raise.requested = false

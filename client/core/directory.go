@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -161,8 +160,6 @@ func (d *directory) lookUpAgain(t *topic) bool {
 	}
 	k := t.lookUp
 	switch {
-	case fault.On("gone_looked_up_once"):
-		return false
 	case t.void && k.mustExist && d.mayCreate(t):
 		// The broker has other data than before. The users of the name start
 		// over there, and that includes creating the topic.

@@ -1,9 +1,6 @@
 package core
 
-import (
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
-)
+import "github.com/mortarmq/mortarmq/clock"
 
 const (
 	// handledMax is how many messages are remembered, over all groups and
@@ -68,16 +65,13 @@ func (h *handledMessages) has(now clock.Instant, m handledMessage) bool {
 }
 
 func (p *consumerPartition) handledMessage(seq uint64) handledMessage {
-	if fault.On("handled_for_all_groups") {
-		return handledMessage{"", p.consumer.topicName, p.consumer.topicID, p.number, seq}
-	}
 	return handledMessage{p.consumer.group, p.consumer.topicName, p.consumer.topicID, p.number, seq}
 }
 
 // recordHandled records the end of an ACK. If it was answered OK, its message
 // need not be remembered.
 func (q *replyQueue) recordHandled(r *reply, ok bool) {
-	if r.settle != SettleAck || r.topicID != q.consumer.topicID || fault.On("done_is_forgotten") {
+	if r.settle != SettleAck || r.topicID != q.consumer.topicID {
 		return
 	}
 	handled := &q.consumer.subscriber.handled

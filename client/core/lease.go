@@ -1,9 +1,6 @@
 package core
 
-import (
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
-)
+import "github.com/mortarmq/mortarmq/clock"
 
 // The broker delivers a message again when the lease of its delivery runs out.
 // So the leases of queued deliveries, and of those that handlers work on, are
@@ -33,9 +30,6 @@ func (s *consumer) renewLeases() {
 			u := &p.unsettled[i]
 			if !u.lost && s.isRenewalDue(u.renewed, u.lease) && (i >= s.opt.Handlers || s.renewsHandler(u)) {
 				u.renewed = s.now
-				if fault.On("lease_renewed_once") {
-					u.renewed = s.now.Add(u.lease)
-				}
 				p.queueReply(replyProgress, u.seq, u.newestID)
 			}
 		}

@@ -1,9 +1,6 @@
 package core
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/wire"
-)
+import "github.com/mortarmq/mortarmq/wire"
 
 // This file handles the results of topic look-ups for producers
 // (directory.lookedUp). At that time none of their messages is in flight.
@@ -69,7 +66,7 @@ func (pub *publisher) topicReplaced(t *topic) {
 			continue
 		}
 		p.startOver(func(m *message) (Err, bool) {
-			if m.maybeCommitted() && !fault.On("repeated_in_new_topic") {
+			if m.maybeCommitted() {
 				return Err{Reason: ReasonReplaced, Unknown: true, Op: wire.OpPub, Code: m.lastCode}, true
 			}
 			return Err{}, m.has(abandoned)

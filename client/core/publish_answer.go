@@ -1,9 +1,6 @@
 package core
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/wire"
-)
+import "github.com/mortarmq/mortarmq/wire"
 
 // takeAnswered takes a message out of flight, because its PUB is answered or
 // never will be.
@@ -116,9 +113,6 @@ func (pp *producerPartition) refusedForEarlier(m *message, code wire.Code) bool 
 // publishLost handles a PUB whose connection ended before the answer.
 func (pub *publisher) publishLost(i int32) {
 	pp, m := pub.takeAnswered(i)
-	if fault.On("lost_publish_keeps_budget") {
-		pub.inFlight++
-	}
 	switch {
 	case pp.closed:
 		pp.remove(i)
@@ -128,8 +122,6 @@ func (pub *publisher) publishLost(i int32) {
 	case pp.producer.plain:
 		pp.reportFailure(m, Err{Reason: ReasonDisconnected, Unknown: true, Op: wire.OpPub, Code: m.lastCode})
 		pp.remove(i)
-	case fault.On("lost_publish_called_refused"):
-		pp.restarting = true
 	default:
 		m.flags |= uncertain
 		pp.restarting = true

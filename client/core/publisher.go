@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -34,9 +33,6 @@ func (pub *publisher) newProducer(in *Input) {
 		queue: opt.Queue}
 	if p.id == 0 {
 		p.id = pub.rng.producerID()
-	}
-	if fault.On("producers_share_an_id") && len(pub.producers) > 0 {
-		p.id = pub.producers[0].id
 	}
 	assert(pub.producer(in.Handle) == nil, "a producer handle is used twice")
 	pub.producers = append(pub.producers, p)

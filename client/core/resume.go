@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -121,7 +120,7 @@ func (p *consumerPartition) resumes(epoch uint64) bool {
 	s := p.consumer
 	for i := range p.unsettled {
 		u := &p.unsettled[i]
-		if u.lost || fault.On("resumed_without_renewal") {
+		if u.lost {
 			continue
 		}
 		u.renewed = s.now

@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -56,7 +55,7 @@ func (s *consumer) takeSettings(m *wire.Msg) {
 	t := &s.settings
 	t.lease = cmp.Or(clock.Duration(m.LeaseMillis)*clock.Millisecond, t.joinedLease)
 	t.attemptsMax = cmp.Or(int(m.MaxAttempts), t.joinedAttempts)
-	if t.lease < t.shortestLease && !fault.On("shorter_lease_not_renewed") {
+	if t.lease < t.shortestLease {
 		t.shortestLease = t.lease
 		s.renewAt = min(s.renewAt, s.now.Add(t.lease/checksPerLease))
 	}

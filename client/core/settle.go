@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -65,7 +64,7 @@ func (p *consumerPartition) replySettled(u *unsettled, in *Input) {
 	}
 	r.givenID, r.bytes = u.deliveryID, u.bytes
 	r.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
-	if in.HasDelay && (how == SettleRetry || how == SettleRelease && !fault.On("release_forgets_delay")) {
+	if in.HasDelay && (how == SettleRetry || how == SettleRelease) {
 		r.hasDelay, r.delayMillis = true, uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))
 	}
 	if p.consumer.opt.StrictOrder {
@@ -115,7 +114,7 @@ func (p *consumerPartition) awaitRedelivery(r *reply) {
 	if p.awaited.seq != r.seq {
 		p.awaited = awaitedRedelivery{}
 	}
-	if r.settle != SettleRetry && (r.settle != SettleRelease || fault.On("strict_passes_released")) {
+	if r.settle != SettleRetry && r.settle != SettleRelease {
 		p.awaited = awaitedRedelivery{}
 		return
 	}

@@ -1,9 +1,6 @@
 package core
 
-import (
-	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
-)
+import "github.com/mortarmq/mortarmq/clock"
 
 // A poison message kills the process that handles it. The broker finds it by
 // counting a failed attempt for the messages that a vanished member worked on
@@ -53,8 +50,6 @@ func (p *consumerPartition) mayStart(d *queuedDelivery) bool {
 	switch {
 	case !s.subscriber.conn.server.known:
 		return true
-	case d.Suspect && fault.On("suspect_beside_others"):
-		return p.announceWork(d)
 	case d.Suspect && a.partition == nil:
 		if s.hasLongHandler() {
 			return false

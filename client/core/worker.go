@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -253,7 +252,7 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 		}
 	}
 	if len(jobs) == 0 {
-		if r.provesIdle || fault.On("idle_after_check") && w.opt.ReportIdle && r.frame.MaxMsgs == 0 {
+		if r.provesIdle {
 			w.idleTold = true
 			w.event(Event{Kind: EventIdle, Handle: w.handle})
 		}

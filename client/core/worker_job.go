@@ -2,7 +2,6 @@ package core
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -189,9 +188,7 @@ func (j *heldJob) renewalAnswered(err Err) {
 	case wire.CodeStaleOwner, wire.CodeUnknownDelivery, wire.CodeUnknownTopic, wire.CodeUnknownGroup:
 	default:
 		// After any other refusal the receipt may still be valid.
-		if !fault.On("job_renewed_once") {
-			j.leaseBegan(j.renewedAt)
-		}
+		j.leaseBegan(j.renewedAt)
 		return
 	}
 	switch {
