@@ -26,7 +26,7 @@ type app struct {
 	parts   [appPartitions]op.Sequence
 	meta    []string
 
-	pieces []string // of the present checkpoint, not yet passed to the store
+	pieces []string // of the current checkpoint, not yet passed to the store
 	kinds  []PieceKind
 }
 

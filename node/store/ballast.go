@@ -6,17 +6,18 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// ballast is a file of zeros that holds the room for a checkpoint. The reserve
-// binds only this process: another one can fill the disk to its last byte, and
-// then the checkpoint that would free space could not be written.
+// ballast is a file of zeros that reserves disk space for a checkpoint. The
+// free-space reserve restrains only this process. Another one can fill the disk
+// to its last byte, and then the checkpoint that would free space could not be
+// written.
 //
-// Nothing is read from the file, and nothing depends on it. So it is never
-// synced, and a request that fails is left to the next attempt.
+// The file is never read, and nothing depends on it. So it is never synced, and
+// a failed request is simply left to the next attempt.
 type ballast struct {
 	store    *Store
 	requests inflight.Requests
 	opening  bool  // the request in flight opens the file
-	removed  bool  // and has not been made again
+	removed  bool  // the file was removed, and not created again since
 	bytes    int64 // that the file is known to have
 	growth   int64 // bytes that are being added
 }
@@ -30,9 +31,9 @@ func (b *ballast) lacking() int64 {
 	s := b.store
 	wanted := min(s.options.checkpointRoom(s.checkpointer.bytes), s.freeSpace.total/16)
 	if b.bytes >= wanted-wanted/8 {
-		return 0 // not for every byte that the checkpoint grows by
+		return 0 // do not grow for every small change of the checkpoint's size
 	}
-	// A long write would hold up the segments, which share its lane.
+	// A long write would delay the segments, which share its disk queue.
 	step := min(wanted-b.bytes, s.options.checkpointRoom(0)) &^ (disk.Alignment - 1)
 	if f := &s.freeSpace; f.low || f.left()-2*step < f.wanted(0) {
 		return 0
@@ -41,7 +42,7 @@ func (b *ballast) lacking() int64 {
 }
 
 // grow is called with each answer about the free space. The file is opened
-// first, because an earlier life may have made it.
+// first, because an earlier process may have made it.
 func (b *ballast) grow() {
 	if !b.kept() || b.store.state != stateRunning || b.requests.Busy() || b.lacking() == 0 {
 		return
@@ -73,11 +74,12 @@ func (b *ballast) complete(c *disk.Completion) {
 	b.submit(disk.Request{Kind: disk.KindClose})
 }
 
-// release removes the file, unless that would be in vain: the next checkpoint
-// would take the room for good, and a later deletion would find none.
+// release removes the file, but only if a checkpoint would then free space.
+// Otherwise the next checkpoint would use up the room for good, and none would
+// be left when a topic is deleted later.
 func (b *ballast) release() {
 	s := b.store
-	frees := s.segments.Dropped() > 0 || s.segments.CutsWait() || s.Checkpointing() && s.cleaner.cuts || s.journal.Stalled()
+	frees := s.removalsWait() || s.Checkpointing() && s.cleaner.cuts || s.journal.Stalled()
 	if !frees || !b.kept() || b.removed || b.requests.Busy() {
 		return
 	}

@@ -34,9 +34,9 @@ type bootstrapper struct {
 // dataDirs are the directories of a store, parents first.
 var dataDirs = [...]string{"journal", "metadata", "metadata/quarantine", "topics", "checkpoints"}
 
-// Bootstrap makes an empty directory that of id. It is the answer to
-// EventEmptyDir. EventRecovered follows. A learner has lost its data: see
-// SetVote.
+// Bootstrap initializes an empty directory for the node id. It is the answer to
+// EventEmptyDir. EventRecovered follows. learner says that the node has lost
+// its data: see SetVote.
 func (s *Store) Bootstrap(id Identity, learner bool) {
 	if s.state != stateEmptyDir {
 		panic("store: Bootstrap of a directory that is not empty")
@@ -54,7 +54,7 @@ func (b *bootstrapper) enter(stage bootstrapStage) {
 	b.submit()
 }
 
-// submit queues the requests of the present stage.
+// submit queues the requests of the current stage.
 func (b *bootstrapper) submit() {
 	s := b.store
 	switch b.stage {
@@ -87,7 +87,7 @@ func (b *bootstrapper) submit() {
 	}
 }
 
-// repeat submits the present stage again after a shortage.
+// repeat submits the current stage again after a shortage.
 func (b *bootstrapper) repeat() {
 	if b.stage == bootstrapSuperblock {
 		b.stage = bootstrapCloseSuperblock
@@ -140,6 +140,10 @@ func (b *bootstrapper) complete(c *disk.Completion) {
 // writeSuperblock continues when the journal has its first file.
 func (b *bootstrapper) writeSuperblock() {
 	s := b.store
-	s.superblock.writing = format.Superblock{FormatVersion: s.options.FormatVersion, NodeID: s.identity.NodeID, ClusterID: s.identity.ClusterID, Lineage: s.identity.Lineage, Revision: 1, JournalFirst: 1, Learner: b.learner, Clustered: s.options.Membership.clustered()}
+	s.superblock.writing = format.Superblock{
+		FormatVersion: s.options.FormatVersion, Revision: 1, JournalFirst: 1,
+		NodeID: s.identity.NodeID, ClusterID: s.identity.ClusterID, Lineage: s.identity.Lineage,
+		Learner: b.learner, Clustered: s.options.Membership.clustered(),
+	}
 	b.enter(bootstrapSuperblock)
 }

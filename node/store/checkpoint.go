@@ -5,59 +5,69 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// PieceKind says which part of a checkpoint a piece belongs to.
+// PieceKind says which of a checkpoint's two files a piece belongs to. A piece
+// is a chunk of the caller's encoded state, and is opaque to the store.
 type PieceKind uint8
 
 // The kinds of piece.
 const (
-	PieceLog PieceKind = iota
-	PieceCursor
+	PieceLog    PieceKind = iota // the log file: the state of the partitions
+	PieceCursor                  // the cursor file: the progress of the groups
 )
 
 // PieceMax bounds a piece in bytes.
 const PieceMax = format.BlockBytesMax
 
-// smallCheckpointBytes take no longer to write than the syncs of a checkpoint.
+// A checkpoint of up to smallCheckpointBytes is cheap: writing it takes no
+// longer than its syncs.
 const smallCheckpointBytes = 1 << 20
 
-// CheckpointDue reports whether enough was appended, or enough time has passed,
-// for a checkpoint at the entry applied. None is due before something is
-// applied that the last one does not have, however much is flushed.
+// CheckpointDue reports whether the caller, which has applied the entries up to
+// applied, should begin a checkpoint now. None is due while one is in progress,
+// or until an entry after the last checkpoint is applied.
 func (s *Store) CheckpointDue(applied op.Number) bool {
 	k := &s.checkpointer
-	if s.state != stateRunning || k.stage != checkpointIdle || applied <= s.superblock.durable.CheckpointOp || s.segments.AwaitsDrop() {
+	busyOrCurrent := k.stage != checkpointIdle || applied <= s.CheckpointOp()
+	if s.state != stateRunning || busyOrCurrent || s.segments.AwaitsDrop() {
 		return false
 	}
-	if k.wanted > s.CheckpointOp() && applied >= k.wanted || s.JournalFull() {
+	requested := k.wanted > s.CheckpointOp() && applied >= k.wanted
+	if requested || s.JournalFull() {
 		return true
 	}
 	due := min(s.options.CheckpointBytes, s.freeSpace.journalCap()/4)
 	if k.done == 0 && s.journalBytes() >= due {
-		return true // the journal of earlier lives is enough
+		return true // the journal that earlier processes left is already long enough
 	}
-	if s.freeSpace.tight() && (s.segments.Dropped() > 0 || s.segments.CutsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
-		return true // it frees space
+	if s.freeSpace.tight() && (s.removalsWait() || s.journal.FileOf(applied+1) > s.superblock.durable.JournalFirst) {
+		return true // it would free segments or a journal file
 	}
 	return k.grownBy(due) || s.now >= k.dueAt() && k.paysOff()
 }
 
-// WantCheckpoint makes a checkpoint due that has the entry number.
+// WantCheckpoint requests a checkpoint that includes the entry number.
 func (s *Store) WantCheckpoint(number op.Number) {
 	s.checkpointer.wanted = max(s.checkpointer.wanted, number)
 }
 
-// paysOff reports whether a checkpoint is worth its bytes. It repeats what has
-// not changed. So a large one waits until the journal has grown by as much,
-// which a start replays about as fast. Files that can be removed do not wait.
+// paysOff reports whether a checkpoint that is due by age is worth writing. A
+// checkpoint rewrites unchanged state too. So a large one waits until the
+// journal has grown by its size: replaying that much at a start is about as
+// fast as loading it. It does not wait if it would let segments be removed.
 func (k *checkpointer) paysOff() bool {
 	s := k.store
-	return k.bytes <= smallCheckpointBytes || s.journal.Taken()-k.journalTaken >= uint64(k.bytes) || s.segments.Dropped() > 0 || s.segments.CutsWait()
+	journalGrew := s.journal.Taken()-k.journalTaken >= uint64(k.bytes)
+	return k.bytes <= smallCheckpointBytes || journalGrew || s.removalsWait()
 }
+
+// removalsWait reports whether segments of dropped topics, or segments that
+// retention has cut, wait for a checkpoint before they can be removed.
+func (s *Store) removalsWait() bool { return s.segments.Dropped() > 0 || s.segments.CutsWait() }
 
 // Checkpointing reports whether a checkpoint is in progress.
 func (s *Store) Checkpointing() bool { return s.checkpointer.stage != checkpointIdle }
 
-// CheckpointOp returns the op of the durable checkpoint.
+// CheckpointOp returns the number of the last entry in the durable checkpoint.
 func (s *Store) CheckpointOp() op.Number { return s.superblock.durable.CheckpointOp }
 
 // BeginCheckpoint begins a checkpoint of the state as of the entry number. The
@@ -71,14 +81,17 @@ func (s *Store) BeginCheckpoint(number op.Number, epoch op.Epoch, hash op.Hash, 
 	if number <= s.superblock.durable.CheckpointOp {
 		panic("store: checkpoint invariant 1: an op that is not above the last checkpoint's")
 	}
-	k.begin(format.CheckpointHeader{FormatVersion: s.copiedVersion(), ClusterID: s.identity.ClusterID, Number: number, Epoch: epoch, Hash: hash, LogTime: logTime})
+	k.begin(format.CheckpointHeader{
+		FormatVersion: s.copiedVersion(), ClusterID: s.identity.ClusterID,
+		Number: number, Epoch: epoch, Hash: hash, LogTime: logTime,
+	})
 	if last, _ := s.journal.Last(); last > number {
-		k.firstAppend = s.now // the next checkpoint has it
+		k.firstAppend = s.now // later entries exist already, so the next checkpoint's timer starts now
 	}
 }
 
-// CheckpointPiece adds a piece of at most PieceMax bytes to the checkpoint that
-// was begun. data is copied. The caller keeps to CheckpointRoom.
+// CheckpointPiece adds a piece of at most PieceMax bytes to the checkpoint in
+// progress. data is copied. The caller must not exceed CheckpointRoom.
 func (s *Store) CheckpointPiece(kind PieceKind, data []byte) {
 	k := &s.checkpointer
 	if s.state == stateEnded {
@@ -91,8 +104,8 @@ func (s *Store) CheckpointPiece(kind PieceKind, data []byte) {
 	k.writeNext()
 }
 
-// CheckpointRoom returns how many bytes of pieces may be added before the disk
-// has taken those added before.
+// CheckpointRoom returns how many more bytes of pieces the store will buffer.
+// It grows again as the buffers are written.
 func (s *Store) CheckpointRoom() int {
 	files := &s.checkpointer.files
 	return max(0, 4*s.options.PieceBytes-len(files[0].buf)-len(files[1].buf))

@@ -43,7 +43,8 @@ func TestCheckpointWaits(t *testing.T) {
 		for range 500 {
 			turn()
 		}
-		if len(held) == 0 || w.events[EventCheckpointDone] > 0 || w.s.superblock.durable.CheckpointOp > 0 || name != "superblock" && w.s.superblock.wanted.CheckpointOp > 0 {
+		if len(held) == 0 || w.events[EventCheckpointDone] > 0 || w.s.superblock.durable.CheckpointOp > 0 ||
+			name != "superblock" && w.s.superblock.wanted.CheckpointOp > 0 {
 			t.Fatalf("%s: %d syncs held back, and the checkpoint was named", name, len(held))
 		}
 		hold = func(disk.Tag) bool { return false }

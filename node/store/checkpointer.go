@@ -16,11 +16,11 @@ type checkpointStage uint8
 
 const (
 	checkpointIdle            checkpointStage = iota
-	checkpointTakePieces                      // from BeginCheckpoint on
-	checkpointWriteRest                       // from FinishCheckpoint on
-	checkpointSync                            // both files and their names are synced
-	checkpointWriteSuperblock                 // which names the checkpoint
-	checkpointCleanUp                         // what it made superfluous is removed (clean.go)
+	checkpointTakePieces                      // from BeginCheckpoint on: pieces arrive, and full buffers are written
+	checkpointWriteRest                       // from FinishCheckpoint on: the rest is written, segments and metadata log are awaited
+	checkpointSync                            // both files and their directory are being synced
+	checkpointWriteSuperblock                 // the superblock is being pointed at the checkpoint
+	checkpointCleanUp                         // the files that it replaces are being removed (clean.go)
 )
 
 // checkpointFile is one of the two files of a checkpoint.
@@ -28,23 +28,31 @@ type checkpointFile struct {
 	handle disk.Handle
 	path   string
 	opened bool
-	offset int64
-	blocks uint32
+	offset int64  // where out is written
+	blocks uint32 // so far; each block has its number
 	buf    []byte // blocks that are not yet submitted
-	out    []byte // those in flight
+	out    []byte // blocks whose write is in flight
 }
 
-// checkpointer writes checkpoints, one at a time. It writes the log's and the
-// ledger's file, piece by piece, while appends continue. The segments are
-// synced as far as the tails in the log's file need it (tails.go), the metadata
-// log up to where it was when the checkpoint was begun. Then the superblock
-// names the checkpoint.
+// checkpointer writes checkpoints, one at a time, while appends continue. A
+// checkpoint holds the state as of one entry, so a start need not replay the
+// journal up to that entry, and that part of the journal can be removed.
+//
+// A checkpoint is two files of checksummed blocks. The cursor file has the
+// caller's pieces of kind PieceCursor. The log file has those of kind PieceLog,
+// and the tail of every partition (tails.go).
+//
+// Three things must be synced before the checkpoint is valid: both files, the
+// segments up to the positions in the tails, and the metadata log up to its
+// length at BeginCheckpoint. Writing the superblock then commits it. After a
+// crash before that, a start uses the previous checkpoint and removes the new
+// files.
 //
 // Invariants:
 //
-//  1. The files of a checkpoint are named after its op, which is above the last
-//     checkpoint's: they never replace it.
-//  2. The wanted superblock names a checkpoint only after all of it was synced.
+//  1. The files of a checkpoint are named after its entry number, which is
+//     above the last checkpoint's. So they never overwrite the last one.
+//  2. superblock.wanted points at a checkpoint only after all of it is synced.
 type checkpointer struct {
 	store    *Store
 	requests inflight.Requests
@@ -52,19 +60,24 @@ type checkpointer struct {
 	retry    inflight.Retry
 
 	header          format.CheckpointHeader
-	seed            uint32
+	seed            uint32            // of the blocks' checksums
 	files           [2]checkpointFile // by PieceKind
-	metadataRecords uint64            // in the metadata log as of the checkpoint
-	tails           []byte            // a block of them; reused
+	metadataRecords uint64            // the length of the metadata log at BeginCheckpoint
+	tails           []byte            // the buffer for a block of tails
 	flushed         bool              // the segments are synced
-	logEnded        bool              // the log's file has its last block
-	heldOp          op.Number         // the checkpoint that has the tails of damaged partitions
+	logEnded        bool              // the log file has its end block
+	heldOp          op.Number         // the checkpoint whose log file has the tails of damaged partitions
 
 	wanted       op.Number     // see WantCheckpoint
-	journalTaken uint64        // by the journal, when the last checkpoint was begun
-	firstAppend  clock.Instant // since then; Never if there was none
-	done         uint64        // checkpoints of this life
-	bytes        int64         // of the named checkpoint's files
+	journalTaken uint64        // journal.Taken when the last checkpoint began
+	firstAppend  clock.Instant // the first append since then; Never if there was none
+	done         uint64        // checkpoints that this process has completed
+	bytes        int64         // the size of the durable checkpoint's files
+}
+
+// isWriting reports whether the checkpoint's files still get blocks or writes.
+func (k *checkpointer) isWriting() bool {
+	return k.stage == checkpointTakePieces || k.stage == checkpointWriteRest
 }
 
 // dueAt returns when the next checkpoint is due because of its age, or Never.
@@ -72,7 +85,8 @@ func (k *checkpointer) dueAt() clock.Instant {
 	return k.firstAppend.Add(k.store.options.checkpointAge())
 }
 
-// deadline returns when a write is to be repeated, or the next checkpoint due.
+// deadline returns when the checkpointer next needs a turn: for a checkpoint
+// that becomes due by age, for more tails, or to retry a write.
 func (k *checkpointer) deadline() clock.Instant {
 	if due := k.dueAt(); k.stage == checkpointIdle && k.store.now < due {
 		return due
@@ -83,7 +97,8 @@ func (k *checkpointer) deadline() clock.Instant {
 	return k.retry.Deadline()
 }
 
-// begin begins the checkpoint that h describes.
+// begin starts the checkpoint that h describes. It puts the headers into the
+// buffers, and starts the syncs of the segments and the metadata log.
 func (k *checkpointer) begin(h format.CheckpointHeader) {
 	s := k.store
 	k.header, k.seed = h, h.Seed()
@@ -108,6 +123,7 @@ func (k *checkpointer) begin(h format.CheckpointHeader) {
 	k.addTails()
 }
 
+// addBlock appends a checksummed block to the buffer of a file.
 func (k *checkpointer) addBlock(kind PieceKind, block format.BlockKind, payload []byte) {
 	f := &k.files[kind]
 	b := format.Block{Kind: block, Number: f.blocks, Payload: payload}
@@ -115,12 +131,14 @@ func (k *checkpointer) addBlock(kind PieceKind, block format.BlockKind, payload 
 	f.blocks++
 }
 
-// writeNext writes the blocks that fill a piece, or all blocks once there are
-// no more to come. After the last write, and when segments and metadata log are
-// synced too, it syncs both files.
+// writeNext advances the checkpoint, and is called whenever something that it
+// waits for has happened. It writes a file's buffer once that has PieceBytes,
+// and after FinishCheckpoint whatever is left. When all is written, and the
+// segments and the metadata log are synced, it syncs both files.
 func (k *checkpointer) writeNext() {
 	s := k.store
-	if s.state != stateRunning || k.requests.Busy() || k.retry.Pending() || k.stage != checkpointTakePieces && k.stage != checkpointWriteRest {
+	waiting := k.requests.Busy() || k.retry.Pending()
+	if s.state != stateRunning || waiting || !k.isWriting() {
 		return
 	}
 	if k.stage == checkpointWriteRest && k.flushed && !k.logEnded && !s.segments.TailsLeft() {
@@ -140,8 +158,11 @@ func (k *checkpointer) writeNext() {
 	}
 }
 
-// endLog adds the last blocks to the log's file. That is possible when the
-// segments are synced: a topic that is dropped before changes its tails.
+// endLog adds the last blocks to the log file. It must wait until the segments
+// are synced, because a topic that is dropped before then changes its tails.
+//
+// If the tails of damaged partitions are unchanged, they are not written again:
+// a Kept block refers to the earlier checkpoint that has them.
 func (k *checkpointer) endLog() {
 	if kept := k.store.segments.KeptTails(); len(kept) > 0 {
 		b := format.Kept{Number: k.heldOp, Partitions: kept}
@@ -153,8 +174,8 @@ func (k *checkpointer) endLog() {
 	k.logEnded = true
 }
 
-// write queues the writes of what is in out, also when they are repeated. It
-// reports whether there is something.
+// write submits the writes of both out buffers, for the first time or as a
+// retry. It reports whether any request is in flight.
 func (k *checkpointer) write() bool {
 	for i := range k.files {
 		f := &k.files[i]
@@ -177,7 +198,7 @@ func (k *checkpointer) queue(r disk.Request) {
 	k.requests.Submit(&k.store.queue, r)
 }
 
-// sync syncs and closes both files, and syncs their names.
+// sync syncs and closes both files, and then syncs their directory.
 func (k *checkpointer) sync() {
 	k.stage = checkpointSync
 	for i := range k.files {
@@ -194,8 +215,9 @@ func (k *checkpointer) syncDir() {
 	k.queue(disk.Request{Kind: disk.KindSyncDir, Path: format.CheckpointsDir})
 }
 
-// repeat submits again what failed for a shortage. In the last stage that is
-// the directory's sync alone: the files are synced and closed.
+// repeat retries what failed for lack of space or file descriptors. In the
+// stage checkpointSync only the directory's sync can fail that way: the files
+// are already synced and closed.
 func (k *checkpointer) repeat() {
 	if k.stage == checkpointSync {
 		k.syncDir()
@@ -204,6 +226,8 @@ func (k *checkpointer) repeat() {
 	}
 }
 
+// complete handles a disk completion. After the last one of a group of requests
+// it retries them, fails the store, or goes on.
 func (k *checkpointer) complete(c *disk.Completion) {
 	s := k.store
 	k.recordOpened(c)
@@ -250,7 +274,8 @@ func (k *checkpointer) failedPath() string {
 	return format.CheckpointsDir
 }
 
-// writeSuperblock has the superblock name the checkpoint.
+// writeSuperblock commits the checkpoint by pointing the superblock at it, and
+// at the metadata snapshot and the first journal file that go with it.
 func (k *checkpointer) writeSuperblock() {
 	s, w, h := k.store, &k.store.superblock.wanted, &k.header
 	if !k.flushed || s.metadataLog.durable < k.metadataRecords {
@@ -265,7 +290,8 @@ func (k *checkpointer) writeSuperblock() {
 	s.superblock.startRound()
 }
 
-// cleanUp continues when both slots of the superblock name the checkpoint.
+// cleanUp runs when both slots of the superblock point at the checkpoint. It
+// reports the checkpoint as done, and starts to remove what it replaces.
 func (k *checkpointer) cleanUp() {
 	k.done++
 	k.bytes = k.files[0].offset + k.files[1].offset

@@ -8,22 +8,22 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// cleaner removes what a durable checkpoint made superfluous: journal files,
-// the checkpoint before it, metadata files that its snapshot covers, and the
-// topics that were dropped before it was begun. If it is interrupted, recovery
-// removes the rest.
+// cleaner removes what a durable checkpoint has made unnecessary: old journal
+// files, the previous checkpoint, metadata files that its snapshot covers, and
+// the segments of topics that were dropped before it began. If the cleaner is
+// interrupted, recovery removes the rest.
 type cleaner struct {
 	store          *Store
 	requests       inflight.Requests
-	lastCheckpoint op.Number // the one before the named one
-	lastHeld       op.Number // the one whose log it needed
+	lastCheckpoint op.Number // the previous checkpoint, which start removes
+	lastHeld       op.Number // the checkpoint whose log file the previous one referred to (heldOp)
 
 	dropped int  // topics that were dropped before the last checkpoint was begun
 	cuts    bool // retention had cut segments by then
 
 	keepFrom    op.Number // see KeepJournalFrom
-	retiring    bool      // the journal retires files
-	retireAgain bool      // when that is done
+	retiring    bool      // the journal is retiring files
+	retireAgain bool      // retire more when it has finished
 	unlinking   bool      // the segments of dropped topics are being removed
 
 	pins      []*Pin
@@ -31,10 +31,12 @@ type cleaner struct {
 	unpinned  bool     // a pin has ended: there may be more to remove
 }
 
-// checkpointBegun records that the new checkpoint does not name the topics that
-// were dropped so far.
+// checkpointBegun notes how many topics are dropped so far. The new checkpoint
+// omits them, so their files can go once it is durable.
 func (c *cleaner) checkpointBegun() { c.dropped = c.store.segments.Dropped() }
 
+// start begins the removals. It keeps the log file that has the tails of
+// damaged partitions.
 func (c *cleaner) start() {
 	s, sb := c.store, &c.store.superblock.durable
 	remove := c.remove
@@ -79,12 +81,11 @@ func (c *cleaner) removeRest() {
 	c.finishIfDone()
 }
 
-// KeepJournalFrom keeps the journal files that hold entries from number on,
-// though no checkpoint needs them: a follower may ask for these entries. The
-// last call counts, and 0 keeps none. The files that are kept for this alone
-// have at most the size that the journal may have. They are given up when the
-// disk has little space. A start gives them up, too, unless KeepJournalFrom was
-// called before it.
+// KeepJournalFrom keeps the journal files with entries from number on, even if
+// no checkpoint needs them: a follower may ask for these entries. Each call
+// replaces the last, and 0 keeps none. The extra files take at most the
+// journal's size limit. They are released when the disk is short of space. A
+// start releases them too, unless KeepJournalFrom was called before it.
 func (s *Store) KeepJournalFrom(number op.Number) { s.cleaner.keepFrom = number }
 
 // retireJournal retires the journal files that are not kept.
@@ -104,7 +105,8 @@ func (c *cleaner) retireJournal() {
 	s.journal.Retire(first)
 }
 
-// releaseJournal gives up what is kept for followers, if there is something.
+// releaseJournal retires the files that were kept for followers, unless they
+// are still wanted.
 func (c *cleaner) releaseJournal() {
 	if s := c.store; !c.retiring && s.journal.FirstFile() < s.superblock.durable.JournalFirst {
 		c.retireJournal()
@@ -123,8 +125,9 @@ func (c *cleaner) retired() {
 	c.finishIfDone()
 }
 
-// complete ends the store if a directory could not be synced: it may have lost
-// a name that is in use. Recovery finds a file that could not be removed.
+// complete fails the store if a directory could not be synced, because the
+// directory may have lost a name that is in use. A failed removal is ignored:
+// recovery finds the file.
 func (c *cleaner) complete(completion *disk.Completion) {
 	if !c.requests.Complete(completion) {
 		return

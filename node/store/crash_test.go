@@ -18,7 +18,7 @@ type model struct {
 	app     *app
 }
 
-// start begins a life, with an application that has no state yet.
+// start begins a run, with an application that has no state yet.
 func (m *model) start(w *world) {
 	m.app = &app{w: w}
 	a := m.app
@@ -44,7 +44,7 @@ func (m *model) recordAppended(b *op.Builder) {
 	}
 }
 
-// check compares what a life recovered above the checkpoint with the model, and
+// check compares what a run recovered above the checkpoint with the model, and
 // drops from the model what was lost.
 func (m *model) check(t *rapid.T, w *world) {
 	last := w.recovered.Number

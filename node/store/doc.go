@@ -4,6 +4,22 @@
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
+// # The files
+//
+//   - The journal is the replicated log. An entry is durable once it is there.
+//   - Segments hold the records of each partition. They are written later, and
+//     a start rebuilds their unsynced ends from the journal.
+//   - The metadata log has the ops that change topics and groups. A metadata
+//     snapshot replaces its older part.
+//   - A checkpoint has the rest of the applied state as of one entry. A start
+//     loads it, and replays only the later entries.
+//   - The superblock is the root. It "names" the current checkpoint and
+//     snapshot, and the first journal file that a start needs. It has two slots
+//     with the same content, written one after the other, so that a crash
+//     leaves one intact.
+//
+// # Use
+//
 // The life of a store: New, then Start. From then on Complete takes the disk's
 // completions, Take returns requests for it, and Next returns events. Recovery
 // ends with EventRecovered. In an empty directory EventEmptyDir comes first,
@@ -25,14 +41,14 @@
 //	                write the state as of one applied op; EventCheckpointDone
 //	                comes when both slots of the superblock name it, durably
 //
-// Nothing here blocks, calls back or reads a clock. A turn of the node calls
-// Tick if its deadline has come, Complete for each completion, Next until it
-// returns false (which also continues recovery), then whatever else it has to
-// do, and Take at the end.
+// Nothing here blocks, calls back or reads a clock. One turn of the node's
+// event loop calls Tick if its deadline has come, Complete for each completion,
+// Next until it returns false (which also continues recovery), then whatever
+// else it has to do, and Take at the end.
 //
 // # Procedures
 //
-// Each long procedure is a phase machine: a struct in a file of its own, with
+// Each long procedure is a state machine: a struct in a file of its own, with
 // its stages in order. Its method complete takes the completions of its
 // requests and enters the next stage. If it is interrupted after any of its
 // requests, the next start begins it again from what is on the disk.
@@ -49,9 +65,9 @@
 //	metadatalog.go   writes the metadata log
 //	snapshot.go      writes metadata snapshots
 //	checkpointer.go  writes checkpoints
-//	tails.go         has the partitions in a checkpoint, and appends them again
+//	tails.go         saves the partitions' tails, and restores them at a start
 //	clean.go         removes what a checkpoint made superfluous
-//	ballast.go       holds the room for a checkpoint against other programs
+//	ballast.go       reserves disk space for a checkpoint
 //
 // # Invariants
 //
@@ -72,9 +88,10 @@
 //     in the order metadata, log checkpoint, cursor checkpoint,
 //     EventCheckpointLoaded, entries, EventRecovered.
 //  6. A write or sync of the journal or the superblock that failed is never
-//     repeated: the store has failed, and says so. What a lack of space or of
-//     file descriptors refused was not carried out, and is repeated.
+//     repeated: the store has failed, and says so. A request that was refused
+//     for lack of space or of file descriptors (a shortage) had no effect, and
+//     is retried.
 //
 // The package does not know what an op means, who leads, or what the pieces of
-// a checkpoint hold. It cuts, checks and keeps bytes.
+// a checkpoint hold. It only stores, checks and truncates bytes.
 package store

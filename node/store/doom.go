@@ -8,15 +8,16 @@ import (
 )
 
 // An earlier release removed the files of deleted topics ahead of its log when
-// the disk was full, and named them as doomed in the superblock. No topic is
-// doomed any more, but such a directory still opens: the store keeps no record
-// of these topics, and the names go when a checkpoint has their deletion.
+// the disk was full, and listed those topics as "doomed" in the superblock. No
+// topic is doomed any more, but such a directory still opens. The store ignores
+// the records of these topics, and clears the list once a checkpoint includes
+// their deletion.
 
 // Doomed returns the topics that the superblock names as doomed.
 func (s *Store) Doomed() format.Doomed { return s.superblock.durable.Doomed }
 
-// IsDoomed reports whether the store keeps no record of a topic. One that has
-// got its id from a doomed topic is not.
+// IsDoomed reports whether the store ignores the records of a topic. A later
+// topic that reuses the id is not doomed.
 func (s *Store) IsDoomed(topic op.TopicID) bool {
 	return s.Doomed().Has(topic) && s.segments.Generation(topic) == 0
 }

@@ -36,7 +36,7 @@ func (k *emptyDirCheck) start() {
 }
 
 // submit queues the next step: the list of a directory, the read of the journal
-// file's header, or the question for the free space. After the last step the
+// file's header, or the query of the free space. After the last step the
 // directory counts as empty.
 func (k *emptyDirCheck) submit() {
 	s := k.store

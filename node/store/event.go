@@ -35,8 +35,8 @@ const (
 	EventEntry
 	// EventRecovered: Identity, Promised, Learner, and Number, Epoch, Hash and
 	// LogTime of the last entry. All that is kept is synced. Carried is how
-	// many records came from the checkpoint. Shared is how many shared tails
-	// there are.
+	// many records were inlined in the checkpoint. Shared is how many shared
+	// tails there are.
 	EventRecovered
 	// EventFlushed: the journal's entries up to Number are synced. Builders
 	// without an entry above it are no longer borrowed.
@@ -79,25 +79,31 @@ const (
 	EventCheckpointStalled
 	EventSegmentStalled
 	EventSegmentResumed
-	// EventMended: Partition of Topic has no known damage any more.
+	// EventMended: Partition of Topic is repaired, and has no known damage.
 	EventMended
 	// EventRepaired: recovery truncated Path to Offset, removed it (Offset 0),
 	// or rebuilt the index at Path.
 	EventRepaired
-	// EventSpaceChanged: Free is the free space that nothing accepted will
-	// take, Total the size of the disk, and Reserve what publishes leave free,
-	// in bytes. Low says that publishes are refused: HasRoom returns false.
+	// EventSpaceChanged: Free is the free space, less what accepted publishes
+	// will still take, Total the size of the disk, and Reserve what publishes
+	// leave free, in bytes. Low says that publishes are refused: HasRoom
+	// returns false.
 	EventSpaceChanged
 	// EventRefused: What says why this directory is not opened. Path and
 	// Version are set if a file has a newer format (SEGMENT_VERSION_TOO_NEW).
 	// Err is ErrNoSpace if the directory is empty and the disk too small.
 	EventRefused
-	// EventDropped: both slots of the superblock say that no other file counts.
-	// The start ends here, and the caller may remove them.
+	// EventDropped: both slots of the superblock say that all other files are
+	// void. The start ends here, and the caller may remove them.
 	EventDropped
 )
 
-var eventNames = [...]string{"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded", "entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done", "read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled", "segment_stalled", "segment_resumed", "mended", "repaired", "space_changed", "refused", "dropped"}
+var eventNames = [...]string{
+	"none", "empty_dir", "metadata_snapshot", "metadata_op", "log_checkpoint", "cursor_checkpoint", "checkpoint_loaded",
+	"entry", "recovered", "flushed", "truncated", "superblock_durable", "snapshot_written", "checkpoint_done",
+	"read_ready", "journal_read", "damage", "torn_tail", "journal_failed", "journal_stalled", "checkpoint_stalled",
+	"segment_stalled", "segment_resumed", "mended", "repaired", "space_changed", "refused", "dropped",
+}
 
 func (k EventKind) String() string {
 	if int(k) < len(eventNames) {

@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// fail ends the store's life over a request that failed: nothing more is
-// acknowledged (invariant 6).
+// fail stops the store after a failed request: nothing more is acknowledged
+// (invariant 6).
 func (s *Store) fail(err disk.Errno, path string) {
 	if s.state == stateEnded {
 		return
@@ -38,7 +38,7 @@ func fileKind(path string) string {
 	}
 }
 
-// reportDamage reports damage, and ends the store's life if it is fatal.
+// reportDamage reports damage, and stops the store if it is fatal.
 func (s *Store) reportDamage(e Event) {
 	if s.state == stateEnded {
 		return
@@ -50,7 +50,7 @@ func (s *Store) reportDamage(e Event) {
 	s.emit(e)
 }
 
-// refuse ends a start over files that are of a newer format version, or of
+// refuse aborts a start because of files of a newer format version, or of
 // another node. version is 0 for the latter.
 func (s *Store) refuse(path string, version uint8, what string) {
 	if s.state == stateEnded {

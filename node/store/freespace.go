@@ -9,9 +9,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
-// freeSpace watches the free space of the file system. What the store will take
-// for what it has accepted counts as taken at once, so that it is not promised
-// twice: records that are not yet on the disk, and new journal files.
+// freeSpace watches the free space of the file system. Space that accepted work
+// will need counts as taken at once, so that it is not promised twice. That
+// covers unwritten records and new journal files.
 //
 // Invariant: publishes leave the reserve free. Its floor is the room that the
 // store needs to free space without another publish (storage.md, "Full disk"):
@@ -23,17 +23,17 @@ type freeSpace struct {
 
 	free, total  int64 // the last answer
 	known, low   bool
-	refused      bool // a publish, since the last report
+	refused      bool // a publish was refused since the last report
 	reportedFree int64
 
 	// dirty is the space of records that the last answer may not count as
 	// taken: those that waited to be written when the disk was asked, and those
-	// appended since. nextDirty is the same for the question in flight.
+	// appended since. nextDirty is the same for the query in flight.
 	dirty, nextDirty int64
 	// filled is how many new journal files the last answer counts as taken.
 	filled, nextFilled uint64
-	// moved and nextMoved are what Set.TakenBack was then: what was taken back
-	// since is written again.
+	// moved and nextMoved are Set.TakenBack at the time of those queries.
+	// Shared tails that were compacted since then will be written again.
 	moved, nextMoved int64
 }
 
@@ -52,12 +52,12 @@ func (o *Options) reserve(total int64) int64 {
 	return min(percent, bytes)
 }
 
-// journalAhead is how many files the journal has after the current one, or has
-// room for. With them it goes on until a checkpoint has retired others.
+// journalAhead is how many files the journal has, or has room for, after the
+// current one. They keep it running until a checkpoint has retired others.
 const journalAhead = 2
 
-// checkpointRoom returns the room that is left to the next checkpoint, if the
-// last one had so many bytes. (Journal files below 4 MiB are for tests.)
+// checkpointRoom returns the space to reserve for the next checkpoint, given
+// the size of the last one. (Journal files below 4 MiB are for tests.)
 func (o *Options) checkpointRoom(last int64) int64 {
 	return 2*last + max(o.JournalFileBytes/4, 1<<20)
 }
@@ -74,9 +74,9 @@ func (f *freeSpace) tight() bool {
 	return f.known && f.left()-file < f.wanted(file)
 }
 
-// makeWay gives back a spare journal file, and perhaps the ballast, if what a
-// checkpoint needs was refused for lack of space: another program has taken the
-// checkpoint's room.
+// makeWay frees a spare journal file, and perhaps the ballast, if a write that
+// a checkpoint needs was refused for lack of space. That happens when another
+// program has taken the reserved room.
 func (f *freeSpace) makeWay(err disk.Errno) {
 	if err == disk.ErrNoSpace && f.store.state == stateRunning {
 		f.store.journal.RemoveSpare()
@@ -106,7 +106,7 @@ func (f *freeSpace) tick() {
 	}
 }
 
-// askSoon has the disk asked in the next turn, because space was freed.
+// askSoon schedules a query for the next turn, because space was freed.
 func (f *freeSpace) askSoon() {
 	if !f.requests.Busy() {
 		f.askAt = f.store.now
@@ -142,7 +142,7 @@ func (f *freeSpace) inSegments(bytes int64) int64 {
 	return bytes + bytes/(f.store.options.SegmentMaxBytes/2)*2*disk.Alignment
 }
 
-// left returns the free space that nothing accepted will take.
+// left returns the free space, less what accepted work will still take.
 func (f *freeSpace) left() int64 {
 	dirty := f.inSegments(f.dirty + f.store.segments.TakenBack() - f.moved)
 	if fault.On("journal_files_not_counted") {
@@ -213,7 +213,7 @@ func (f *freeSpace) spare() int64 {
 }
 
 // LeavesCheckpointRoom reports whether a checkpoint could still be written
-// after records of so many bytes. Unlike HasRoom it gives them the reserve.
+// after records of so many bytes. Unlike HasRoom, it lets them use the reserve.
 func (s *Store) LeavesCheckpointRoom(bytes int64) bool {
 	f := &s.freeSpace
 	// The journal begins only the files that there is room for.
@@ -229,7 +229,8 @@ func (s *Store) Overhead(total int64) int64 {
 	return (1+journalAhead)*o.JournalFileBytes + max(o.checkpointRoom(s.checkpointer.bytes), o.reserve(total))
 }
 
-// update follows what the journal and checkpoints have taken and given back.
+// update recomputes the spare space, and tells the journal and the segments how
+// much of it they may use.
 func (f *freeSpace) update() {
 	if !f.known {
 		return

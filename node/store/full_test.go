@@ -119,7 +119,7 @@ func (w *world) appendBuilder(m *model, b *op.Builder) {
 }
 
 // Goal: a write or sync that fails for another reason ends the store. What it
-// covered is never reported as flushed, not even by the next life, unless it
+// covered is never reported as flushed, not even by the next process, unless it
 // was written again.
 func TestFailedSync(t *testing.T) {
 	for name, fail := range map[string]func(w *world){

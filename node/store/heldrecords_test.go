@@ -54,7 +54,8 @@ var damagePartition = map[string]func(w *world, dir string, files map[string][]b
 	"directory lost": func(w *world, dir string, _ map[string][]byte) { w.disk.Lose(dir) },
 	"a file is there": func(w *world, dir string, _ map[string][]byte) {
 		w.disk.Lose(dir)
-		w.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: dir}, disk.Request{Kind: disk.KindClose}, disk.Request{Kind: disk.KindSyncDir, Path: disk.Parent(dir)})
+		w.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: dir},
+			disk.Request{Kind: disk.KindClose}, disk.Request{Kind: disk.KindSyncDir, Path: disk.Parent(dir)})
 	},
 	"a segment is a directory": func(w *world, dir string, files map[string][]byte) {
 		path := newest(files)
@@ -69,7 +70,7 @@ var damagePartition = map[string]func(w *world, dir string, files map[string][]b
 
 // Goal: if a partition is found damaged, it is refused and the others are
 // served, at every start. Nothing is written in it, and what the journal had
-// after its end is carried from checkpoint to checkpoint. A copy that is put
+// after its end is inlined from checkpoint to checkpoint. A copy that is put
 // back makes it whole, to the byte.
 func TestDamagedPartitionIsLeftAlone(t *testing.T) {
 	const dir = "topics/1/1"
@@ -145,12 +146,13 @@ func (w *world) putBack(dir string, files map[string][]byte) {
 	w.disk.Lose(dir)
 	w.execute(disk.Request{Kind: disk.KindMkdir, Path: dir})
 	for path, b := range files {
-		w.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: path}, disk.Request{Kind: disk.KindWrite, Buf: b}, disk.Request{Kind: disk.KindSync}, disk.Request{Kind: disk.KindClose})
+		w.execute(disk.Request{Kind: disk.KindOpen, Flags: disk.FlagCreate, Path: path}, disk.Request{Kind: disk.KindWrite, Buf: b},
+			disk.Request{Kind: disk.KindSync}, disk.Request{Kind: disk.KindClose})
 	}
 	w.execute(disk.Request{Kind: disk.KindSyncDir, Path: dir}, disk.Request{Kind: disk.KindSyncDir, Path: disk.Parent(dir)})
 }
 
-// checkWhole checks over two lives that nothing is damaged, and that the held
+// checkWhole checks over two runs that nothing is damaged, and that the held
 // records went into the segments where they belong.
 func (m *model) checkWhole(t *testing.T, w *world, dir string) {
 	t.Helper()

@@ -12,11 +12,12 @@ type Identity struct {
 	Lineage   format.Lineage
 }
 
-// Known returns the identity and an epoch that this node has promised for good:
-// later starts know of one that is not lower, unless the sync of that promise
+// Known returns the identity, and an epoch that this node has durably promised.
+// Later starts see that epoch or a higher one, unless the sync of that promise
 // has failed and the power is then lost. ok is false until the superblock was
 // read and converted, or written by Bootstrap.
 func (s *Store) Known() (id Identity, promised op.Epoch, ok bool) {
 	sb := &s.superblock.durable
-	return Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID, Lineage: sb.Lineage}, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb
+	id = Identity{ClusterID: sb.ClusterID, NodeID: sb.NodeID, Lineage: sb.Lineage}
+	return id, s.superblock.known, sb.ClusterID != [16]byte{} && s.converted(*sb) == *sb
 }

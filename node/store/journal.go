@@ -74,10 +74,10 @@ func (s *Store) Flushed() op.Number {
 	return s.journal.Flushed()
 }
 
-// JournalFull reports whether the journal since the checkpoint is larger than
-// it may be: than JournalCapBytes, or an eighth of the disk. Then the changes
-// that clients ask for must wait for the next checkpoint. A journal whose
-// entries are all in the checkpoint is never full: nothing could free it.
+// JournalFull reports whether the journal since the checkpoint exceeds its
+// limit: JournalCapBytes, or an eighth of the disk. Then the changes that
+// clients ask for must wait for the next checkpoint. A journal whose entries
+// are all in the checkpoint is never full: nothing could free it.
 func (s *Store) JournalFull() bool {
 	last, _ := s.journal.Last()
 	return (last > s.CheckpointOp() || fault.On("full_journal_stays_full")) && s.journalBytes() > s.freeSpace.journalCap()
@@ -96,7 +96,8 @@ func (s *Store) handleJournalEvents() {
 	}
 }
 
-// onJournalEvent continues what waits for an event, or passes it on.
+// onJournalEvent resumes the procedure that waits for an event, or passes the
+// event on to the caller.
 func (s *Store) onJournalEvent(je *journal.Event) {
 	if s.state == stateEnded {
 		return

@@ -23,7 +23,7 @@ type replicaRun struct {
 	commit int // how much of log is known to be committed
 }
 
-// start begins a life and recovers. Entries that the log does not have are
+// start begins a run and recovers. Entries that the log does not have are
 // truncated.
 func (r *replicaRun) start() {
 	w := r.w
@@ -147,7 +147,7 @@ func (r *replicaRun) interrupt(t *rapid.T) {
 // them. So replicas can compare and repair their files byte for byte.
 //
 // The size of segments changes with the epoch, also while records wait in a
-// checkpoint. Each life has other options.
+// checkpoint. Each run has other options.
 func TestFilesFollowLog(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.Uint64().Draw(t, "seed")

@@ -66,8 +66,8 @@ func (r *leftoverRemover) complete(c *disk.Completion) {
 	r.submit()
 }
 
-// addMetadata adds the removal of the metadata files that were not loaded, and
-// the truncation of the last one that was. The metadata log continues there.
+// addMetadata adds steps that remove the metadata files that were not loaded,
+// and truncate the last one that was. The metadata log continues there.
 func (r *leftoverRemover) addMetadata(entries []disk.DirEntry) {
 	s, sb := r.store, &r.store.superblock.durable
 	kept := make(map[string]bool)
@@ -107,9 +107,9 @@ func (r *leftoverRemover) addMetadata(entries []disk.DirEntry) {
 	r.add(disk.Request{Kind: disk.KindSyncDir, Path: format.MetadataDir})
 }
 
-// addCheckpoints adds the removal of every checkpoint but the named one and
-// what it needs of an earlier one, and the truncation of both to the last
-// block.
+// addCheckpoints adds steps that remove all checkpoint files but those of the
+// current checkpoint and the earlier log file that it refers to. Bytes after
+// the end block of a kept file are cut off.
 func (r *leftoverRemover) addCheckpoints(entries []disk.DirEntry) {
 	s := r.store
 	if s.loader.kept.Number > 0 {

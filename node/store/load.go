@@ -17,7 +17,7 @@ const (
 	loadMetadata
 	loadLog
 	loadCursor
-	loadKept // the log's file of an earlier checkpoint, for some of its tails
+	loadKept // the log file of an earlier checkpoint, for the tails of damaged partitions
 )
 
 // loadFile is one file that the superblock names or implies.
@@ -37,14 +37,14 @@ type loader struct {
 
 	listed   bool
 	files    []loadFile
-	at       int   // the present file
+	at       int   // the current file
 	offset   int64 // in it; 0 if its header is next
 	fileDone bool
 
 	nextRecord        uint64 // metadata log: the next record's number
 	metadataEnd       int64  // where the last metadata file is cut off
 	metadataVersion   uint8  // its format version
-	checkpointVersion uint8  // of the present file of the checkpoint
+	checkpointVersion uint8  // of the current file of the checkpoint
 	seed              uint32 // checkpoint: of the checksums
 	nextBlock         uint32 // checkpoint: the next block's number
 
@@ -113,7 +113,8 @@ func (l *loader) chooseFiles() bool {
 		slices.Sort(starts)
 		next, _ := slices.BinarySearch(starts, sb.SnapshotRecords+1)
 		if next == 0 {
-			l.store.reportDamage(Event{Path: format.MetadataName(sb.SnapshotRecords), Sequence: uint64(sb.CheckpointOp), What: quarantined + "the file is missing", Fatal: true})
+			l.store.reportDamage(Event{Path: format.MetadataName(sb.SnapshotRecords), Sequence: uint64(sb.CheckpointOp),
+				What: quarantined + "the file is missing", Fatal: true})
 			return false
 		}
 		l.nextRecord = starts[next-1]
@@ -123,7 +124,9 @@ func (l *loader) chooseFiles() bool {
 			}
 		}
 	}
-	l.files = append(l.files, loadFile{kind: loadLog, path: format.LogCheckpointName(sb.CheckpointOp)}, loadFile{kind: loadCursor, path: format.CursorCheckpointName(sb.CheckpointOp)})
+	l.files = append(l.files,
+		loadFile{kind: loadLog, path: format.LogCheckpointName(sb.CheckpointOp)},
+		loadFile{kind: loadCursor, path: format.CursorCheckpointName(sb.CheckpointOp)})
 	return true
 }
 
@@ -158,7 +161,7 @@ func (l *loader) next(ev *Event) bool {
 	return false
 }
 
-// readFailed ends the start over a file that cannot be read.
+// readFailed aborts the start because a file cannot be read.
 func (l *loader) readFailed() {
 	switch err := l.reader.Err; err {
 	case disk.ErrNotExist:
@@ -173,8 +176,8 @@ func (l *loader) readFailed() {
 // quarantined is the beginning of what is reported about damaged metadata.
 const quarantined = "METADATA_QUARANTINED: "
 
-// damaged ends the start over damage in the present file. A metadata file is
-// moved to quarantine first.
+// damaged aborts the start because the current file is damaged. A metadata file
+// is moved to quarantine first.
 func (l *loader) damaged(what string) {
 	f := &l.files[l.at]
 	ev := Event{Path: f.path, Offset: l.offset, Sequence: uint64(l.store.superblock.durable.CheckpointOp), What: what, Fatal: true}
@@ -206,8 +209,8 @@ func (l *loader) moveToQuarantine() {
 	}
 }
 
-// readHeader reads the header of the present file and checks that the
-// superblock means this file.
+// readHeader reads the header of the current file, and checks that it is the
+// file that the superblock refers to.
 func (l *loader) readHeader() {
 	sb := &l.store.superblock.durable
 	b, ok := l.reader.Read(0, format.CheckpointHeaderSize)
@@ -221,7 +224,8 @@ func (l *loader) readHeader() {
 	case loadSnapshot:
 		var h format.SnapshotHeader
 		h, err = format.DecodeSnapshotHeader(b)
-		fits = h.Offset == sb.SnapshotRecords && h.Epoch == sb.SnapshotEpoch && int64(h.Length) == l.reader.Size-format.MetadataHeaderSize
+		isNamed := h.Offset == sb.SnapshotRecords && h.Epoch == sb.SnapshotEpoch
+		fits = isNamed && int64(h.Length) == l.reader.Size-format.MetadataHeaderSize
 		l.offset, cluster = format.MetadataHeaderSize, h.ClusterID
 	case loadMetadata:
 		var h format.MetadataHeader
@@ -235,7 +239,9 @@ func (l *loader) readHeader() {
 		}
 		var h format.CheckpointHeader
 		h, err = format.DecodeCheckpointHeader(b, magic)
-		fits = h.Number == sb.CheckpointOp && h.Epoch == sb.CheckpointEpoch && h.Hash == sb.CheckpointHash || f.kind == loadKept && h.Number == l.kept.Number
+		isNamed := h.Number == sb.CheckpointOp && h.Epoch == sb.CheckpointEpoch && h.Hash == sb.CheckpointHash
+		isKept := f.kind == loadKept && h.Number == l.kept.Number
+		fits = isNamed || isKept
 		l.offset, cluster, l.checkpointVersion = format.CheckpointHeaderSize, h.ClusterID, h.FormatVersion
 		l.seed, l.nextBlock = h.Seed(), 0
 		l.store.checkpointer.bytes += l.reader.Size

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// readPart reads the next part of the present file. It stores it in ev and
+// readPart reads the next part of the current file. It stores it in ev and
 // returns true if it is an event.
 func (l *loader) readPart(ev *Event) bool {
 	switch l.files[l.at].kind {
@@ -109,7 +109,7 @@ func (l *loader) readBlock(ev *Event) bool {
 		l.addTails(block.Payload, kind == loadKept)
 		return false
 	case kind == loadKept:
-		return false // the present checkpoint has a newer one
+		return false // only its tails are needed: the current checkpoint has newer pieces
 	case block.Kind == format.BlockKept && log:
 		l.addKept(block.Payload)
 		return false

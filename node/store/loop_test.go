@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Goal: lives that follow each other quickly do not fill the disk. Without
+// Goal: runs that follow each other quickly do not fill the disk. Without
 // appends they add no journal file. With one append each, a checkpoint becomes
 // due that retires the files.
 func TestCrashLoop(t *testing.T) {

@@ -7,7 +7,8 @@ import (
 
 // Membership is whether a node runs alone or as one of three (cluster.md, "From
 // one node to three"). The superblock says which it was. A directory of the
-// other kind is refused: one of three that ran alone would commit alone.
+// other kind is refused: a cluster's node that ran alone would commit without a
+// majority.
 type Membership uint8
 
 // The kinds of membership.
@@ -25,8 +26,8 @@ const (
 
 func (m Membership) clustered() bool { return m == MembershipCluster || m == MembershipGrow }
 
-// converted returns sb as recovery leaves it. A new lineage is right once the
-// journal is checked.
+// converted returns sb with the changes that recovery makes to it. A new
+// lineage is only valid once the journal is checked.
 func (s *Store) converted(sb format.Superblock) format.Superblock {
 	switch o := &s.options; {
 	case s.dropping:
@@ -40,7 +41,7 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	return sb
 }
 
-// Grow gives a directory whose lineage is Growing that of its cluster.
+// Grow sets the cluster's lineage in a directory whose lineage is Growing.
 // EventSuperblockDurable follows.
 func (s *Store) Grow(lineage format.Lineage, learner bool) {
 	w := &s.superblock.wanted
@@ -57,7 +58,8 @@ func (o *Options) otherMembership(sb *format.Superblock) string {
 	case o.Membership == MembershipShrink && sb.Dropped:
 		return "this node has dropped its data to make room, and has no copy yet: shrink the cluster to one of the other nodes"
 	case o.Membership == MembershipSingle && sb.Clustered:
-		return "these files belong to a cluster of three, but peers is empty: set peers; if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
+		return "these files belong to a cluster of three, but peers is empty: set peers; " +
+			"if both other nodes are lost for good, see --shrink-and-accept-data-loss in docs/operate/cluster.md"
 	case o.Membership == MembershipCluster && !sb.Clustered:
 		return "these files belong to a single node, but peers is set: see --grow-to-cluster in docs/operate/cluster.md"
 	}

@@ -17,9 +17,10 @@ const (
 	metadataSync
 )
 
-// metadataLog writes the metadata log, after the journal. Records collect in
-// memory and are written in pieces. They are synced for checkpoints only. Each
-// snapshot begins a new file, so that the files before it can be removed.
+// metadataLog writes the metadata log: a copy of the metadata ops, which
+// outlives the journal. Records collect in memory and are written in pieces.
+// They are synced for checkpoints only. Each snapshot begins a new file, so
+// that the files before it can be removed.
 //
 // Invariants:
 //
@@ -36,14 +37,14 @@ type metadataLog struct {
 	appended uint64 // so far
 	buffered uint64 // the first one that is still in buf
 	durable  uint64 // those below are synced, in a file whose name is synced
-	syncing  uint64 // what durable becomes with the present sync
+	syncing  uint64 // what durable becomes with the current sync
 	wanted   uint64 // durable is to reach this
 
 	files  []uint64 // by their first record, from the oldest that is kept
-	open   bool     // the last one is
+	open   bool     // the last file is open for appends
 	opened bool     // its handle is open, while it is being created
-	synced bool     // the present sync has synced the file, but not the directory
-	last   bool     // the present sync is the last one of its file
+	synced bool     // the current sync has synced the file, but not the directory
+	last   bool     // the current sync is the last one of its file
 	offset int64    // in the last file, of the next piece
 
 	buf         []byte // records that are not yet submitted
@@ -113,7 +114,7 @@ func (m *metadataLog) writeNext() {
 	m.submit()
 }
 
-// submit queues the requests of the present stage, also when they are repeated.
+// submit queues the requests of the current stage, also when they are repeated.
 func (m *metadataLog) submit() {
 	queue := func(r disk.Request) {
 		r.Lane, r.Handle = disk.LaneBackground, handleMetadata

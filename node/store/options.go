@@ -19,7 +19,7 @@ type Options struct {
 	NodeID uint16
 	// Membership is the kind of directory that is taken. Default: any.
 	Membership Membership
-	// Stagger is 1, 2 or 3, another one on each node of a cluster (stagger.go).
+	// Stagger is 1, 2 or 3, different on each node of a cluster (stagger.go).
 	// The default, 0, is for a single node.
 	Stagger int
 	// ClusterID, if it is not zero, is the only cluster whose files are
@@ -44,8 +44,8 @@ type Options struct {
 	// a small disk. The default is 256 MiB.
 	CheckpointBytes int64
 	// CheckpointEvery is the time from the first append after a checkpoint
-	// until the next checkpoint is due, unless that is much larger than what
-	// has changed. The default is 30 s.
+	// until the next checkpoint is due, unless the checkpoint would be much
+	// larger than the changes. The default is 30 s.
 	CheckpointEvery clock.Duration
 	// SegmentMaxBytes is the size of a segment whose records name none. The
 	// default is 64 MiB.
@@ -56,18 +56,19 @@ type Options struct {
 	TailBytesMax   int64
 	ReadCacheBytes int64
 	// UnwrittenBytesMax is how many bytes of records may wait for their
-	// segments, see Behind. It counts as TailBytesMax at least, because less is
-	// not always being written. The default is 128 MiB.
+	// segments, see Behind. It is raised to TailBytesMax if it is lower,
+	// because smaller amounts may stay unwritten. The default is 128 MiB.
 	UnwrittenBytesMax int64
 	// SegmentReadBytes is how much one read of a segment asks for, unless its
 	// record is larger. The default is 256 KiB.
 	SegmentReadBytes int
 	// RecoverWait is how long a start waits until the segments of all
-	// partitions are checked. After that the check goes on beside the service.
+	// partitions are checked. After that the check continues in the background.
 	// The default is 1 s.
 	RecoverWait clock.Duration
-	// CarryBytes is how many bytes of a partition a checkpoint takes itself,
-	// instead of a write to the partition's segment. The default is 16 KiB.
+	// CarryBytes is how many unwritten bytes of a partition a checkpoint
+	// inlines, instead of writing them to the partition's segment. The default
+	// is 16 KiB.
 	CarryBytes int64
 	// SegmentHandlesMax bounds the segment files that are kept open. The
 	// default is 512.
@@ -142,6 +143,8 @@ func setDefault[T comparable](field *T, value T) {
 // Validate returns an error that names the first option that cannot work.
 func (o Options) Validate() error {
 	o = o.withDefaults()
+	negativeCheckpoint := o.CheckpointBytes < 0 || o.CheckpointEvery < 0 || o.CarryBytes < 0
+	negativeSnapshot := o.MetadataSnapshotRecords < 0 || o.MetadataSnapshotBytes < 0
 	switch {
 	case o.NodeID == 0:
 		return errors.New("store: NodeID must not be 0")
@@ -153,7 +156,7 @@ func (o Options) Validate() error {
 		return fmt.Errorf("store: JournalCapBytes %d is below two journal files of %d", o.JournalCapBytes, o.JournalFileBytes)
 	case o.ReadChunkBytes < disk.Alignment || o.ReadChunkBytes%disk.Alignment != 0:
 		return fmt.Errorf("store: ReadChunkBytes %d must be a multiple of %d", o.ReadChunkBytes, disk.Alignment)
-	case o.CheckpointBytes < 0 || o.CheckpointEvery < 0 || o.SegmentMaxBytes < 4096 || o.CarryBytes < 0 || o.RecoverWait < 0 || o.MetadataSnapshotRecords < 0 || o.MetadataSnapshotBytes < 0:
+	case negativeCheckpoint || negativeSnapshot || o.SegmentMaxBytes < 4096 || o.RecoverWait < 0:
 		return errors.New("store: a size or time is negative or too small")
 	case o.Stagger < 0 || o.Stagger > staggerMax:
 		return fmt.Errorf("store: Stagger %d is not from 0 to %d", o.Stagger, staggerMax)

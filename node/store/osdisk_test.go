@@ -95,7 +95,7 @@ func (w *osWorld) promise(e op.Epoch) {
 	w.until(func(ev *Event) bool { return ev.Kind == EventSuperblockDurable })
 }
 
-// Goal: the store works on real files, with direct I/O, over several lives.
+// Goal: the store works on real files, with direct I/O, over several runs.
 func TestRealDisk(t *testing.T) {
 	dir := t.TempDir()
 	o := Options{NodeID: 1, JournalFileBytes: 1 << 20, JournalCapBytes: 8 << 20}

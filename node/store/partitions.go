@@ -13,8 +13,10 @@ const replayDirtyBytesMax = 64 << 20
 // newSegments makes the segment set, once the cluster id is known.
 func (s *Store) newSegments() {
 	s.segments = segment.New(segment.Options{
-		SegmentMaxBytes: s.options.SegmentMaxBytes, TailBytesMax: s.options.TailBytesMax, ReadCacheBytes: s.options.ReadCacheBytes, ReadChunkBytes: s.options.SegmentReadBytes,
-		HandlesMax: s.options.SegmentHandlesMax, CarryBytes: s.options.CarryBytes, RecoverWait: s.options.RecoverWait, ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
+		SegmentMaxBytes: s.options.SegmentMaxBytes, TailBytesMax: s.options.TailBytesMax, CarryBytes: s.options.CarryBytes,
+		ReadCacheBytes: s.options.ReadCacheBytes, ReadChunkBytes: s.options.SegmentReadBytes,
+		HandlesMax: s.options.SegmentHandlesMax, RecoverWait: s.options.RecoverWait,
+		ScrubBytesPerSecond: s.options.ScrubBytesPerSecond, Owner: ownerSegments, ClusterID: s.identity.ClusterID,
 		Coverage: s.options.Coverage,
 	})
 	s.segments.Tick(s.now)
@@ -76,7 +78,8 @@ func (s *Store) Bytes(topic op.TopicID, partition op.PartitionID) int64 {
 	return s.segments.Bytes(topic, partition)
 }
 
-// BytesAfter returns how much of it comes after the record that was just read.
+// BytesAfter returns how many bytes of a partition follow the record that was
+// just read.
 func (s *Store) BytesAfter(topic op.TopicID, partition op.PartitionID, rec *format.Record) int64 {
 	return s.segments.BytesAfter(topic, partition, rec)
 }
@@ -92,7 +95,7 @@ func (s *Store) SetGeneration(topic op.TopicID, generation op.Generation) {
 	s.segments.SetGeneration(topic, generation)
 }
 
-// Generation returns that of a topic that has a record.
+// Generation returns the generation of a topic that has a record.
 func (s *Store) Generation(topic op.TopicID) op.Generation { return s.segments.Generation(topic) }
 
 // AppendRecord copies rec to the end of its partition. rec.Sequence is the one
@@ -161,8 +164,8 @@ func (s *Store) Suspect(topic op.TopicID, partition op.PartitionID, base op.Sequ
 	s.handleSegmentEvents()
 }
 
-// handleSegmentEvents continues what waits for an event of the segments, and
-// passes the others on.
+// handleSegmentEvents resumes the procedures that wait for events of the
+// segments, and passes the other events on.
 func (s *Store) handleSegmentEvents() {
 	var se segment.Event
 	for s.state != stateEnded && s.segments != nil && s.segments.Next(&se) {

@@ -8,8 +8,8 @@ import (
 )
 
 // Pin keeps a checkpoint, all files that it names and the journal after it,
-// while another node copies them. It is lost when the disk has little space and
-// a later checkpoint would free some.
+// while another node copies them. The store revokes it when the disk is short
+// of space and a later checkpoint would free some.
 type Pin struct {
 	// Superblock names the checkpoint.
 	Superblock format.Superblock
@@ -19,7 +19,7 @@ type Pin struct {
 	JournalFrom op.Number
 
 	cleaner *cleaner
-	number  uint64   // of the checkpoint among those of this life
+	number  uint64   // of the checkpoint among those of this process
 	paths   []string // of the files that are no segments; nil after ReleaseFiles
 }
 
@@ -56,10 +56,10 @@ func (p *Pin) Lost() bool { return !slices.Contains(p.cleaner.pins, p) }
 // Names reports whether path is one of the pinned files that are no segments.
 func (p *Pin) Names(path string) bool { return slices.Contains(p.paths, path) }
 
-// ReleaseFiles gives up all but the journal.
+// ReleaseFiles unpins everything but the journal.
 func (p *Pin) ReleaseFiles() { p.paths, p.cleaner.unpinned = nil, true }
 
-// Release gives up everything.
+// Release unpins everything.
 func (p *Pin) Release() {
 	p.ReleaseFiles()
 	p.cleaner.pins = slices.DeleteFunc(p.cleaner.pins, func(other *Pin) bool { return other == p })
@@ -73,7 +73,8 @@ func (c *cleaner) segmentsPinned() bool {
 	return slices.ContainsFunc(c.pins, func(p *Pin) bool { return p.paths != nil })
 }
 
-// oldestInUse returns the oldest checkpoint of this life whose files are kept.
+// oldestInUse returns the oldest checkpoint of this process whose files are
+// kept.
 func (c *cleaner) oldestInUse() uint64 {
 	oldest := c.store.checkpointer.done
 	for _, p := range c.pins {
@@ -84,8 +85,8 @@ func (c *cleaner) oldestInUse() uint64 {
 	return oldest
 }
 
-// updatePins ends the pins that a full disk cannot afford, and removes what was
-// kept for those that have ended.
+// updatePins revokes old pins if the disk is short of space, and removes the
+// files that only ended pins had kept.
 func (c *cleaner) updatePins() {
 	s := c.store
 	for i := len(c.pins) - 1; i >= 0; i-- {

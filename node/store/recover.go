@@ -29,9 +29,9 @@ const (
 	recoverDone
 )
 
-// recoverer brings a directory back to what was promised. It changes nothing
-// before recoverRepairSuperblock, and every stage from there on can be
-// repeated.
+// recoverer restores a directory to a state that has everything that was
+// acknowledged. It changes nothing before recoverRepairSuperblock, and every
+// stage from there on can be repeated.
 //
 // The methods are in the order of the stages. Each one enters the stage of its
 // name, and is called when the stage before it has ended.
@@ -40,7 +40,7 @@ type recoverer struct {
 	requests inflight.Requests
 	stage    recoverStage
 	buf      []byte // both slots
-	carried  int    // records of tails that were appended again
+	inlined  int    // inlined records that were appended again
 	shared   int    // shared tails
 
 	commit op.Number // the highest entry that is known to be committed
@@ -56,7 +56,8 @@ type recoverer struct {
 
 func (r *recoverer) openSuperblock() {
 	r.stage = recoverOpenSuperblock
-	r.requests.Submit(&r.store.queue, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneJournal, Flags: disk.FlagDirect, Handle: handleSuperblock, Path: superblockPath})
+	r.requests.Submit(&r.store.queue, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneJournal,
+		Flags: disk.FlagDirect, Handle: handleSuperblock, Path: superblockPath})
 }
 
 func (r *recoverer) readSuperblock() {
@@ -100,7 +101,8 @@ func (r *recoverer) chooseSlot(b []byte) {
 		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
 		return
 	case s.converted(sb).NodeID != s.options.NodeID && !fault.On("foreign_dir_taken"):
-		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
+		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+
+			", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
 		return
 	case s.options.ClusterID != [16]byte{} && sb.ClusterID != s.options.ClusterID:
 		s.refuse(superblockPath, 0, "these files belong to another cluster")
@@ -151,7 +153,8 @@ func (r *recoverer) loadCheckpoint(ev *journal.Event) {
 // finishLoad is called when metadata and checkpoint are read.
 func (r *recoverer) finishLoad() {
 	s, sb := r.store, &r.store.superblock.durable
-	s.emit(Event{Kind: EventCheckpointLoaded, Number: sb.CheckpointOp, Epoch: sb.CheckpointEpoch, Hash: sb.CheckpointHash, LogTime: sb.CheckpointTime, Commit: r.commit})
+	s.emit(Event{Kind: EventCheckpointLoaded, Number: sb.CheckpointOp, Epoch: sb.CheckpointEpoch,
+		Hash: sb.CheckpointHash, LogTime: sb.CheckpointTime, Commit: r.commit})
 	r.repairSuperblock()
 }
 
@@ -208,13 +211,13 @@ func (r *recoverer) finish() {
 	s.state, s.superblock.reported = stateRunning, r.number
 	s.emit(Event{
 		Kind: EventRecovered, Identity: s.identity, Promised: sb.Promised, Learner: sb.Learner,
-		Number: r.number, Epoch: r.epoch, Hash: r.hash, LogTime: r.logTime, Carried: r.carried, Shared: r.shared,
+		Number: r.number, Epoch: r.epoch, Hash: r.hash, LogTime: r.logTime, Carried: r.inlined, Shared: r.shared,
 	})
 	r.buf = nil
 	s.loader = loader{store: s}
 	if number, _ := s.journal.Last(); number > sb.CheckpointOp {
-		// Earlier lives count. Otherwise a node that is restarted often would
-		// replay more each time.
+		// Entries from before the start count towards the checkpoint's age.
+		// Otherwise a node that is restarted often would replay more each time.
 		age := min(int64(r.logTime-r.firstTime), s.options.CheckpointEvery.Millis())
 		s.checkpointer.firstAppend = s.now.Add(-clock.Duration(age) * clock.Millisecond)
 	}
@@ -252,7 +255,7 @@ func (r *recoverer) complete(c *disk.Completion) {
 	}
 }
 
-// repeat submits again what the present stage waits for, after a shortage.
+// repeat submits again what the current stage waits for, after a shortage.
 func (r *recoverer) repeat() {
 	s := r.store
 	switch r.stage {
@@ -271,8 +274,8 @@ func (r *recoverer) repeat() {
 	}
 }
 
-// next stores the next event in ev, of the stages whose events have borrowed
-// bytes. It reports whether there was one.
+// next stores the next event of the load or replay stage in ev, and reports
+// whether there was one. These events borrow bytes, so they are not queued.
 func (r *recoverer) next(ev *Event) bool {
 	s := r.store
 	switch r.stage {

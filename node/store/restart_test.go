@@ -21,14 +21,14 @@ func journalFiles(w *world) (n int) {
 	return n
 }
 
-// startAndAppend begins a life that recovers, promises epoch and appends
+// startAndAppend begins a run that recovers, promises epoch and appends
 // entries.
 func (m *model) startAndAppend(t *rapid.T, w *world, epoch op.Epoch, entries int) {
 	m.startWithoutApp(w)
 	m.recoverAndAppend(t, w, epoch, entries)
 }
 
-// recoverAndAppend does the same in a life that was begun.
+// recoverAndAppend does the same in a run that was begun.
 func (m *model) recoverAndAppend(t *rapid.T, w *world, epoch op.Epoch, entries int) {
 	w.recover()
 	m.check(t, w)
@@ -40,14 +40,14 @@ func (m *model) recoverAndAppend(t *rapid.T, w *world, epoch op.Epoch, entries i
 	}
 }
 
-// startWithoutApp begins a life without an application: only the journal and
-// the superblock are written.
+// startWithoutApp begins a run without an application: only the journal and the
+// superblock are written.
 func (m *model) startWithoutApp(w *world) {
 	m.app = nil
 	w.startWithoutApp()
 }
 
-// Goal: lives that follow each other quickly, however they end, keep a constant
+// Goal: runs that follow each other quickly, however they end, keep a constant
 // number of journal files. They return every entry that was flushed, and none
 // that was not appended. They can append on a full disk too, because a start
 // takes no more space than it frees.
@@ -238,14 +238,14 @@ func (e end) recovered(t *testing.T, w *world) {
 	}
 }
 
-// startWithoutApp begins a life without an application.
+// startWithoutApp begins a run without an application.
 func (w *world) startWithoutApp() {
 	w.beforeEvent, w.afterEvent = nil, nil
 	w.start()
 }
 
 // secondLife returns a world whose journal has so many entries of about 8 KiB
-// on disk, and whose second life has just begun, on a full disk or not.
+// on disk, and whose second process has just begun, on a full disk or not.
 func secondLife(t *testing.T, seed uint64, entries int, full bool) (*world, end) {
 	t.Helper()
 	w := newWorld(t, seed)

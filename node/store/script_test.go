@@ -288,7 +288,7 @@ func (s *script) craft(d *datadriven.TestData) {
 	s.overwrite(format.JournalName(file), s.value(d, "at"), buf)
 }
 
-// restart begins the next life and prints its outcome.
+// restart begins the next process and prints its outcome.
 func (s *script) restart(power bool, node int) {
 	kind := simdisk.Kill
 	if power {
@@ -303,7 +303,8 @@ func (s *script) restart(power bool, node int) {
 	s.m.start(s.w)
 	s.w.opts = opts
 	w := s.w
-	for w.recovered == nil && w.events[EventRefused] == 0 && w.events[EventJournalFailed] == 0 && !slices.ContainsFunc(w.damage, func(e Event) bool { return e.Fatal }) {
+	for w.recovered == nil && w.events[EventRefused] == 0 && w.events[EventJournalFailed] == 0 &&
+		!slices.ContainsFunc(w.damage, func(e Event) bool { return e.Fatal }) {
 		if !w.step() {
 			s.t.Fatal("recovery does not end", w.kinds)
 		}
@@ -325,7 +326,7 @@ func (s *script) restart(power bool, node int) {
 	}
 }
 
-// print prints what the present life has reported.
+// print prints what the present run has reported.
 func (s *script) print() {
 	w := s.w
 	for _, e := range w.torn {

@@ -82,7 +82,8 @@ func (s *Store) SnapshotPiece(data []byte) {
 // FinishSnapshot writes the snapshot, which has all its pieces.
 func (s *Store) FinishSnapshot() {
 	n := &s.snapshotter
-	h := format.SnapshotHeader{FormatVersion: s.copiedVersion(), ClusterID: s.identity.ClusterID, Offset: n.ref.records, Epoch: n.ref.epoch, CRC: n.crc, Length: n.length}
+	h := format.SnapshotHeader{FormatVersion: s.copiedVersion(), ClusterID: s.identity.ClusterID,
+		Offset: n.ref.records, Epoch: n.ref.epoch, CRC: n.crc, Length: n.length}
 	h.Put(n.header[:])
 	n.submit()
 }

@@ -2,10 +2,10 @@ package store
 
 import "github.com/mortarmq/mortarmq/clock"
 
-// The nodes of a cluster write the same journal. Left alone they would take
-// their checkpoints and fill their new files at the same moment, and no
-// follower would be quick while the other is busy. So each does it at another
-// third of the way.
+// The nodes of a cluster write the same journal. Left alone, they would take
+// their checkpoints and fill their new files at the same moment, and both
+// followers would be slow at once. So each node is offset by a third of the
+// cycle.
 
 // staggerMax is the highest Options.Stagger.
 const staggerMax = 3
@@ -16,17 +16,17 @@ func (o *Options) headStart(cycle int64) int64 {
 	return cycle / staggerMax * int64(max(0, o.Stagger-1))
 }
 
-// grownBy reports whether the journal's growth makes a checkpoint due, if there
-// is to be one for so many bytes.
+// grownBy reports whether the journal's growth makes a checkpoint due, with one
+// checkpoint for every so many bytes.
 func (k *checkpointer) grownBy(bytes int64) bool {
 	o := &k.store.options
 	before, now := int64(k.journalTaken), int64(k.store.journal.Taken())
 	if o.Stagger == 0 {
 		return now-before >= bytes
 	}
-	// The marks are fixed. A count from the last checkpoint would bring the
-	// nodes together again after each quiet time. A mark that closely follows
-	// a checkpoint is skipped.
+	// Checkpoints are due at fixed marks of the journal. Counting from the last
+	// checkpoint would align the nodes again after each quiet period. A mark
+	// that closely follows a checkpoint is skipped.
 	bytes = max(bytes, 1)
 	shift := o.headStart(bytes)
 	return (now+shift)/bytes > (before+bytes/4+shift)/bytes

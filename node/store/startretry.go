@@ -3,12 +3,12 @@ package store
 import "github.com/mortarmq/mortarmq/node/store/inflight"
 
 // startRetry repeats the requests of a start that failed for lack of space or
-// of file descriptors. One stage of a start is at work at a time, so one retry
+// of file descriptors. Only one stage of a start runs at a time, so one retry
 // is enough for all of them.
 type startRetry struct {
 	inflight.Retry
 	store    *Store
-	reported bool // once a start
+	reported bool // the stall is reported once per start
 }
 
 // afterShortage schedules a retry if requests failed for a shortage, and

@@ -2,7 +2,7 @@ package store
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// Stats are what a store holds and has done in this life.
+// Stats are what a store holds and has done in this process.
 type Stats struct {
 	Last, Flushed  op.Number // of the journal
 	Flushes        uint64    // journal writes that were synced, those without entries included

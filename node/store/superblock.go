@@ -22,7 +22,7 @@ const (
 )
 
 // superblockWriter writes the superblock in rounds: it writes what is wanted to
-// one slot, syncs it, and does the same with the other. Changes that come
+// one slot, syncs it, and does the same with the other. Changes that arrive
 // meanwhile are written together in the next round.
 //
 // Invariants:
@@ -41,21 +41,21 @@ type superblockWriter struct {
 	retry    inflight.Retry
 
 	wanted    format.Superblock
-	writing   format.Superblock // in the present round
+	writing   format.Superblock // in the current round
 	durable   format.Superblock
 	known     op.Epoch // the promise that a start read in the older slot: the newer one may not be synced
 	firstSlot uint8    // the slot that a round writes first
 	buf       []byte
 
-	// The procedures that wait for the next round and for the present one.
+	// The procedures that wait for the next round and for the current one.
 	voteWanted, voteWriting             bool // SetVote
 	checkpointWanted, checkpointWriting bool
 
 	doomEndsAt op.Number // see EndDoom; 0 until the deletions are applied
 
-	// unreported is a flush or a truncation that is synced and not yet
-	// reported. Both slots have to name the journal file that it went to: if
-	// that file got lost before, recovery would not miss it. Nothing is
+	// unreported is a flush or a truncation that is synced but not yet
+	// reported. First both slots must name the journal file that it went to.
+	// Otherwise recovery would not notice if that file were lost. Nothing is
 	// appended meanwhile.
 	unreported Event
 	reported   op.Number // the last entry that was reported as synced, and still exists
@@ -138,7 +138,7 @@ func (b *superblockWriter) upgrade() {
 	b.writeSlot()
 }
 
-// writeSlot writes and syncs the slot of the present stage.
+// writeSlot writes and syncs the slot of the current stage.
 func (b *superblockWriter) writeSlot() {
 	if b.requests.Busy() {
 		panic("store: superblock invariant 1: both slots in flight")
@@ -148,7 +148,8 @@ func (b *superblockWriter) writeSlot() {
 		slot = 1 - b.firstSlot
 	}
 	b.writing.Put(b.buf, slot)
-	b.requests.Submit(&b.store.queue, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneJournal, Handle: handleSuperblock, Offset: int64(slot) * format.SuperblockSlotSize, Buf: b.buf})
+	b.requests.Submit(&b.store.queue, disk.Request{Kind: disk.KindWrite, Lane: disk.LaneJournal,
+		Handle: handleSuperblock, Offset: int64(slot) * format.SuperblockSlotSize, Buf: b.buf})
 	b.requests.Submit(&b.store.queue, disk.Request{Kind: disk.KindSync, Lane: disk.LaneJournal, Handle: handleSuperblock})
 }
 
@@ -171,8 +172,8 @@ func (b *superblockWriter) complete(c *disk.Completion) {
 	}
 }
 
-// finishRound lets continue what waited for this round, and begins the next one
-// if something waits for it.
+// finishRound resumes the procedures that waited for this round, and begins the
+// next round if one is wanted.
 func (b *superblockWriter) finishRound() {
 	s := b.store
 	b.stage, b.firstSlot, b.durable = superblockIdle, 0, b.writing

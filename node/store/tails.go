@@ -8,14 +8,17 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// The log's checkpoint has the tail of each partition that has a record: where
-// its segments end, and the records after that, if they are few (package
-// segment, checkpoint.go) or if the partition is damaged. A start appends these
-// records again. The tails of damaged partitions may be long. So they are
-// written once, and later checkpoints name the one that has them.
+// A checkpoint's log file has a tail for each partition that has a record. A
+// tail is the position where the partition's durable segments end, plus the
+// records after it. Records are inlined like that if they are few (package
+// segment, checkpoint.go), or if the partition is damaged. A start appends them
+// again.
+//
+// The tails of damaged partitions may be long. So they are written once, and
+// later checkpoints refer to the one that has them.
 
-// addTails adds the next tails to the log's file, if the disk has taken those
-// before.
+// addTails adds the next block of tails to the log file, if its buffer has
+// room.
 func (k *checkpointer) addTails() {
 	if !k.wantsTails() {
 		return
@@ -31,10 +34,12 @@ func (k *checkpointer) addTails() {
 
 // wantsTails reports whether addTails has something to do.
 func (k *checkpointer) wantsTails() bool {
-	return (k.stage == checkpointTakePieces || k.stage == checkpointWriteRest) && len(k.files[PieceLog].buf) < k.store.options.PieceBytes && k.store.segments.TailsLeft()
+	bufferHasRoom := len(k.files[PieceLog].buf) < k.store.options.PieceBytes
+	return k.isWriting() && bufferHasRoom && k.store.segments.TailsLeft()
 }
 
-// addKept has the tails loaded that an earlier checkpoint has.
+// addKept reads a block that refers to an earlier checkpoint for some tails,
+// and adds that checkpoint's log file to the files to load.
 func (l *loader) addKept(payload []byte) {
 	kept, err := format.DecodeKept(payload)
 	if err != nil || kept.Number >= l.store.superblock.durable.CheckpointOp {
@@ -46,7 +51,8 @@ func (l *loader) addKept(payload []byte) {
 	l.files = append(l.files, loadFile{kind: loadKept, path: format.LogCheckpointName(kept.Number)})
 }
 
-// addTails adds the tails in a block, or only those that were kept.
+// addTails collects the tails in a block. With onlyKept it takes only those
+// that the current checkpoint refers to.
 func (l *loader) addTails(payload []byte, onlyKept bool) {
 	for b := bytes.Clone(payload); len(b) > 0; {
 		t, n, err := format.DecodeTail(b)
@@ -54,8 +60,8 @@ func (l *loader) addTails(payload []byte, onlyKept bool) {
 			l.damaged("a partition's tail is damaged")
 			return
 		}
-		// A segment of the version that wrote the checkpoint is outdated, too,
-		// if records have changed since.
+		// If the record format has changed since the checkpoint was written,
+		// its active segments are outdated too.
 		t.Outdated = t.Outdated || l.checkpointVersion < format.NewestSegment
 		if !onlyKept || l.kept.Has(&t) {
 			l.tails = append(l.tails, t)
@@ -88,7 +94,8 @@ func (l *loader) addHeldRecords(payload []byte) {
 	l.tails = append(l.tails, format.Tail{Position: l.tails[at].Position, Records: bytes.Clone(h.Records)})
 }
 
-// joinTails is called when all blocks were read.
+// joinTails merges the parts of each partition's tail, once all blocks are
+// read.
 func (l *loader) joinTails() {
 	tails, err := format.JoinTails(l.tails)
 	if err != nil {
@@ -117,8 +124,8 @@ func (l *loader) positions() []format.Position {
 	return positions
 }
 
-// appendTails appends the records of the tails again. It reports whether all of
-// them were good.
+// appendTails appends the inlined records of the tails to their partitions. It
+// reports whether all of them were intact.
 func (r *recoverer) appendTails() bool {
 	s := r.store
 	for _, t := range s.loader.tails {
@@ -139,7 +146,7 @@ func (r *recoverer) appendTails() bool {
 				return false
 			}
 			s.segments.Append(t.Topic, t.Partition, &rec)
-			r.carried++
+			r.inlined++
 			b = b[n:]
 		}
 	}

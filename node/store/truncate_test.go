@@ -15,7 +15,7 @@ type log struct {
 	entries []storedEntry
 }
 
-// begin begins a life and promises epoch.
+// begin begins a run and promises epoch.
 func (l *log) begin(epoch op.Epoch) {
 	l.w.startWithoutApp()
 	l.w.recover()

@@ -8,8 +8,9 @@ import (
 // wipeStep is the longest pause between the steps of a wipe.
 const wipeStep = clock.Second
 
-// wiping has the journal wiped after records were removed, because it still has
-// the ops that published them (storage.md, "Retention").
+// wiping schedules an overwrite of the journal after records were removed,
+// because the journal still has the ops that published them (storage.md,
+// "Retention").
 type wiping struct {
 	wanted bool
 	at     clock.Instant // of the next step
@@ -19,8 +20,8 @@ type wiping struct {
 	taken     uint64
 }
 
-// WipeJournal has what the journal holds now overwritten in its files, as soon
-// as no checkpoint, pin or follower needs it.
+// WipeJournal requests that the journal's current content be overwritten on
+// disk, as soon as no checkpoint, pin or follower needs it.
 func (s *Store) WipeJournal() { s.wiping.wanted = true }
 
 // wipeDeadline returns when continueWipe has something to do, or Never.

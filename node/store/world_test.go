@@ -27,7 +27,7 @@ type world struct {
 	reqs []disk.Request
 	done []disk.Completion
 
-	// What this life has reported.
+	// What this process has reported.
 	kinds       []EventKind
 	entries     []storedEntry
 	recovered   *Event
@@ -60,14 +60,16 @@ type storedEntry struct {
 var testCluster = [16]byte{0xC1, 1, 2, 3}
 
 func smallOptions() Options {
-	return Options{NodeID: 1, JournalFileBytes: 64 << 10, JournalCapBytes: 1 << 20, CheckpointBytes: 128 << 10, ReadChunkBytes: 8 << 10, PieceBytes: 4 << 10, SegmentMaxBytes: 32 << 10, CarryBytes: 2 << 10, ReserveBytes: -1, ReservePercent: -1, MetadataSnapshotRecords: 5}
+	return Options{NodeID: 1, JournalFileBytes: 64 << 10, JournalCapBytes: 1 << 20, CheckpointBytes: 128 << 10,
+		ReadChunkBytes: 8 << 10, PieceBytes: 4 << 10, SegmentMaxBytes: 32 << 10, CarryBytes: 2 << 10,
+		ReserveBytes: -1, ReservePercent: -1, MetadataSnapshotRecords: 5}
 }
 
 func newWorld(t failer, seed uint64) *world {
 	return &world{t: t, disk: simdisk.New(simdisk.Options{Seed: seed, FreshRoot: true, Capacity: 1 << 30}), opts: smallOptions()}
 }
 
-// start begins a life.
+// start begins a run.
 func (w *world) start() {
 	w.s = New(w.opts)
 	w.kinds, w.entries, w.recovered, w.flushed, w.damage, w.torn, w.repaired, w.last = nil, nil, nil, 0, nil, nil, nil, Event{}
@@ -249,7 +251,7 @@ func completionOf(r *disk.Request) disk.Completion {
 }
 
 // Goal: Bootstrap makes an empty directory usable, entries are flushed, and the
-// next life finds them.
+// next process finds them.
 func TestBootstrapAppendRecover(t *testing.T) {
 	w := newWorld(t, 1)
 	w.start()

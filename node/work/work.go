@@ -1,20 +1,21 @@
-// Package work bounds what a turn of the node does, whatever the state is
-// (architecture.md, "No turn is long").
+// Package work bounds the work in one turn of the node's event loop, however
+// large the state is (architecture.md, "No turn is long").
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
-// Counted are entries and bytes. An entry is what a loop visits: a frame, an
-// applied op, and above all what clients can make many of, such as members,
-// partitions, groups, connections and unsettled messages. Bytes count where
-// records or pieces of the state are copied.
+// Work is counted in entries and bytes. An entry is any item that a loop
+// visits: a frame, an applied op, and above all things that clients can create
+// in large numbers, such as members, partitions, groups, connections and
+// unsettled messages. Bytes count where records or pieces of the state are
+// copied.
 //
 // A turn has stages, and each stage has a budget. A stage begins another step
 // only while it is not Full, and the rest waits for the next turn, which
-// follows at once. So no stage keeps another from going on. A single step may
-// go beyond the budget: what it takes is bounded by the limits of the protocol.
+// follows at once. So no stage starves another. A single step may exceed the
+// budget: the limits of the protocol bound its size.
 //
-// There is one Meter in a node. It belongs to the machine, because whoever
-// walks over the state has that.
+// There is one Meter in a node. It belongs to the machine, because all code
+// that walks the state can reach the machine.
 package work
 
 import "fmt"
@@ -37,22 +38,23 @@ const (
 	Apply       Stage = iota // ops are applied
 	Frames                   // frames that arrive are executed
 	Held                     // frames that had to wait are executed
-	Timers                   // what has a limit of time ends, except for leases
+	Timers                   // timeouts fire, except for leases
 	Leases                   // leases end
 	DeadLetters              // dead letters are proposed
-	Changeover               // partitions change their owners
-	Wakes                    // many groups or connections are told what has happened
+	Changeover               // reassignment: partitions change their owners
+	Wakes                    // many groups or connections are notified
 	Pulls                    // PULLs that wait are served
 	Queries                  // operators are answered
-	Background               // checkpoints, snapshots, and what was deleted is freed
+	Background               // checkpoints, snapshots, and freeing deleted state
 	Tails                    // the store adds partitions to a checkpoint
 	Writes                   // the store moves records to segments
 	Reads                    // the store verifies what it has read
-	Inputs                   // what cannot wait: connections come and go, and the disk answers
+	Inputs                   // work that cannot wait: connections that open or close, disk completions
 	stages
 )
 
-// budgetMin is the least budget: with less, a checkpoint would not go on.
+// budgetMin is the smallest budget. With less, a checkpoint would make no
+// progress.
 const budgetMin = 16
 
 // shares are the budgets of the stages, in 32nds of the bounds. Writes has as
@@ -81,7 +83,7 @@ type Meter struct {
 	before Count // the turn's work when the step began
 
 	step string
-	most [stages]Count  // of one step, the entries and the bytes each by themselves
+	most [stages]Count  // the most entries of any step, and separately the most bytes
 	name [stages]string // of the step that visited the most entries
 }
 

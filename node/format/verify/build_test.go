@@ -65,7 +65,8 @@ func (t tree) clone() tree {
 var testCluster = [16]byte{0xC0, 15: 0x01}
 
 // segmentsOf appends count records to two partitions of topic 1 and one of its
-// twin, by the broker's own code. It returns the files and the positions.
+// dead-letter topic, by the broker's own code. It returns the files and the
+// positions.
 func segmentsOf(t *testing.T, count int) (tree, []segment.Position) {
 	t.Helper()
 	d := simdisk.New(simdisk.Options{Seed: 1})
@@ -94,7 +95,8 @@ func segmentsOf(t *testing.T, count int) (tree, []segment.Position) {
 	partitions := []segment.Position{{Topic: 1, Partition: 0}, {Topic: 1, Partition: 1}, {Topic: 2, Partition: 0}}
 	for seq := op.Sequence(1); int(seq) <= count; seq++ {
 		for _, p := range partitions {
-			r := format.Record{Flags: format.RecordFlagKey, Sequence: seq, ProducerID: 7, ProducerSeq: uint64(seq), Timestamp: 1700000000000 + uint64(seq), LeaderEpoch: 1, Key: []byte{'k', byte('0' + seq%10)}, Value: bytes.Repeat([]byte{'v'}, 900)}
+			r := format.Record{Flags: format.RecordFlagKey, Sequence: seq, ProducerID: 7, ProducerSeq: uint64(seq),
+				Timestamp: 1700000000000 + uint64(seq), LeaderEpoch: 1, Key: []byte{'k', byte('0' + seq%10)}, Value: bytes.Repeat([]byte{'v'}, 900)}
 			if p.Topic == 2 {
 				e := format.Envelope{Reason: op.CauseAttempts, Topic: 1, Sequence: seq, Attempts: 5, Time: 1700000000999, Group: 4, GroupName: []byte("billing")}
 				r.Kind, r.Envelope = format.RecordDeadLetter, e.Append(nil)
@@ -200,7 +202,8 @@ func checkpointsOf(files tree, hash op.Hash, positions []segment.Position) {
 		tail := format.Tail{Position: p}
 		payload = tail.Append(payload)
 	}
-	for path, magic := range map[string]string{format.LogCheckpointName(2): format.LogCheckpointMagic, format.CursorCheckpointName(2): format.CursorCheckpointMagic} {
+	for path, magic := range map[string]string{format.LogCheckpointName(2): format.LogCheckpointMagic,
+		format.CursorCheckpointName(2): format.CursorCheckpointMagic} {
 		b := make([]byte, format.CheckpointHeaderSize)
 		h.Put(b, magic)
 		blocks := []format.Block{{Kind: format.BlockPiece, Payload: []byte("windows")}, {Kind: format.BlockTails, Payload: payload}, {Kind: format.BlockEnd}}

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// walkResult is what came of walking over entries.
+// walkResult is the outcome of a walk over entries.
 type walkResult uint8
 
 const (
@@ -18,8 +18,8 @@ const (
 )
 
 // walkFile goes through the writes of a file. If the chain has ended, or ends
-// in this file, only durable points count from there on. walkFile reports
-// whether the check can go on.
+// in this file, only the durableTo fields of later writes are used. walkFile
+// reports whether the check can go on.
 func (j *journalCheck) walkFile(f *journalFile, ended bool) bool {
 	in := j.v.open(f.path())
 	if in == nil {
@@ -82,8 +82,8 @@ func writeEnd(f *journalFile, pos int64, b []byte, err error) chainEnd {
 	return chainEnd{f.path(), pos, "no write begins here", false}
 }
 
-// addDurablePoint takes the durable point of a write into account. Behind the
-// end of the chain, a write of something newer shows that the end is torn.
+// addDurablePoint records the durableTo of a write. After the end of the chain,
+// a write with newer entries shows that the end is torn.
 func (j *journalCheck) addDurablePoint(f *journalFile, write *format.JournalWrite, ended bool) {
 	if !f.hasHeader {
 		f.used = true

@@ -77,19 +77,24 @@ func (v *verifier) useNewestCheckpoint(logs []op.Number) {
 	v.positions, v.shared = nil, nil
 }
 
-// checkCheckpoint checks a whole checkpoint file. In that of the log it takes
-// the positions, and checks the tails that an earlier checkpoint has.
+// checkCheckpoint checks one checkpoint file. From a log file it also takes the
+// positions, and checks the tails that it refers to in an earlier checkpoint.
 func (v *verifier) checkCheckpoint(path, magic string) {
 	ends := partitionEnds{report: &v.report, at: map[uint32]int{}}
 	ok := v.readCheckpoint(path, magic, &ends, func(h *format.CheckpointHeader) bool {
 		s := v.super
-		return s == nil || h.Number == s.CheckpointOp && h.Epoch == s.CheckpointEpoch && h.Hash == s.CheckpointHash && h.LogTime == s.CheckpointTime
+		if s == nil {
+			return true
+		}
+		sameEntry := h.Number == s.CheckpointOp && h.Epoch == s.CheckpointEpoch && h.Hash == s.CheckpointHash
+		return sameEntry && h.LogTime == s.CheckpointTime
 	})
 	if kept := ends.kept; ok && kept.Number > 0 {
 		v.keptIn = kept.Number
 		path = format.LogCheckpointName(kept.Number)
 		earlier := partitionEnds{report: &v.report, at: map[uint32]int{}}
-		if v.readCheckpoint(path, magic, &earlier, func(h *format.CheckpointHeader) bool { return h.Number == kept.Number }) && !ends.take(&earlier) {
+		isKept := func(h *format.CheckpointHeader) bool { return h.Number == kept.Number }
+		if v.readCheckpoint(path, magic, &earlier, isKept) && !ends.take(&earlier) {
 			v.addDamage(path, 0, uint64(kept.Number), "the tail of a partition is missing")
 		}
 	}
@@ -101,8 +106,8 @@ func (v *verifier) checkCheckpoint(path, magic string) {
 	}
 }
 
-// readCheckpoint reads a checkpoint file, whose header must fit, and adds what
-// it has of partitions to ends. It reports whether the file is whole.
+// readCheckpoint reads a checkpoint file, whose header must satisfy fits, and
+// adds its partitions to ends. It reports whether the file is intact.
 func (v *verifier) readCheckpoint(path, magic string, ends *partitionEnds, fits func(*format.CheckpointHeader) bool) bool {
 	in := v.open(path)
 	if in == nil {

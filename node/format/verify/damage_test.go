@@ -126,7 +126,8 @@ func firstDifference(a, b []string) string {
 func ruin(t *rapid.T, d *simdisk.Disk) string {
 	files := d.Files()
 	path := rapid.SampledFrom(files).Draw(t, "path")
-	if kind := rapid.SampledFrom([]string{"", "superblock", "journal/", "metadata/", "checkpoints/log", "checkpoints/cursor", "topics/"}).Draw(t, "kind"); kind != "" {
+	if kind := rapid.SampledFrom([]string{"", "superblock", "journal/", "metadata/", "checkpoints/log",
+		"checkpoints/cursor", "topics/"}).Draw(t, "kind"); kind != "" {
 		some := slices.DeleteFunc(slices.Clone(files), func(path string) bool { return !strings.HasPrefix(path, kind) })
 		if len(some) > 0 {
 			path = rapid.SampledFrom(some).Draw(t, "path of that kind")
@@ -138,7 +139,8 @@ func ruin(t *rapid.T, d *simdisk.Disk) string {
 		at &^= format.JournalBlock - 1
 	}
 	reqs := []disk.Request{{Kind: disk.KindOpen, Handle: 77, Path: path}}
-	how := rapid.SampledFrom([]string{"truncate", "empty", "header only", "remove", "flip", "append", "zero", "zero all", "swap", "lose directory", "file for directory"}).Draw(t, "how")
+	how := rapid.SampledFrom([]string{"truncate", "empty", "header only", "remove", "flip", "append",
+		"zero", "zero all", "swap", "lose directory", "file for directory"}).Draw(t, "how")
 	switch how {
 	case "truncate":
 		reqs = append(reqs, disk.Request{Kind: disk.KindTruncate, Handle: 77, Offset: at})
@@ -169,7 +171,8 @@ func ruin(t *rapid.T, d *simdisk.Disk) string {
 			return how + " nothing"
 		}
 		other := rapid.SampledFrom(others).Draw(t, "other")
-		do(t, d, []disk.Request{{Kind: disk.KindRename, Path: path, Path2: "aside"}, {Kind: disk.KindRename, Path: other, Path2: path}, {Kind: disk.KindRename, Path: "aside", Path2: other}})
+		do(t, d, []disk.Request{{Kind: disk.KindRename, Path: path, Path2: "aside"},
+			{Kind: disk.KindRename, Path: other, Path2: path}, {Kind: disk.KindRename, Path: "aside", Path2: other}})
 		return fmt.Sprint(how, " ", path, " and ", other, " ")
 	case "lose directory", "file for directory":
 		dir, _, deeper := strings.Cut(path, "/")
@@ -244,7 +247,8 @@ func TestDamageAgrees(t *testing.T) {
 		case lost && strings.Contains(what, " "+unnamed+" ") && got.last >= b.flushed:
 			return // that it was written to was never recorded nor reported
 		case lost && !got.isTailOff(whole, durableTo):
-			t.Errorf("%s: the broker lost something, verify sees nothing: %s", what, firstDifference(slices.Concat(whole.state, whole.loaded), slices.Concat(got.state, got.loaded)))
+			t.Errorf("%s: the broker lost something, verify sees nothing: %s", what,
+				firstDifference(slices.Concat(whole.state, whole.loaded), slices.Concat(got.state, got.loaded)))
 		default:
 			return
 		}

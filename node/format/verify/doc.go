@@ -7,17 +7,17 @@
 //
 // A check goes in the order of recovery. The superblock names the journal
 // files, the metadata and the checkpoint that count. The log checkpoint has the
-// position up to which each partition must be whole. What is needed and not
-// whole is Damage. What a crash leaves behind and recovery cuts off, removes or
-// makes again is a Note: a torn tail, files later than the checkpoint, an
-// index.
+// position up to which each partition must be whole. Anything that is needed
+// and not intact is Damage. Leftovers of a crash that recovery truncates,
+// removes or rebuilds are a Note: a torn tail, files later than the checkpoint,
+// an index.
 //
 // Invariants:
 //
 //  1. A directory that recovery accepts without complaint has no Damage. One
 //     that it refuses, or cannot serve whole, has some.
 //  2. Every finding names the file, the offset and, where there is one, the
-//     sequence or number of what is hit.
+//     sequence or number of the affected record.
 //  3. Memory is bounded by the largest record, block and index, whatever the
 //     files hold.
 //

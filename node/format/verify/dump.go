@@ -10,14 +10,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// DumpOptions are how much of the contents a dump shows. The zero value works.
+// DumpOptions say how much of the contents a dump shows. The zero value works.
 type DumpOptions struct {
 	// BytesShown is how many bytes of a key, a value or a piece are printed.
 	// Default 64; all of them if it is negative.
 	BytesShown int
-	// Name is the file's name without its directory. It tells what a file is
-	// that holds nothing yet, and that a retired journal file waits under its
-	// new name.
+	// Name is the file's name without its directory. It identifies a file that
+	// is still empty, and a retired journal file that already has its new name.
 	Name string
 }
 
@@ -118,14 +117,16 @@ func (d *dumper) superblock() {
 		if s.Doomed != "" {
 			d.line("  doomed_topics=%d", s.Doomed.IDs())
 		}
-		d.line("  checkpoint_op=%d checkpoint_epoch=%d checkpoint_hash=%x checkpoint_log_time=%d", s.CheckpointOp, s.CheckpointEpoch, s.CheckpointHash, s.CheckpointTime)
+		d.line("  checkpoint_op=%d checkpoint_epoch=%d checkpoint_hash=%x checkpoint_log_time=%d",
+			s.CheckpointOp, s.CheckpointEpoch, s.CheckpointHash, s.CheckpointTime)
 		d.line("  metadata_records=%d snapshot_records=%d snapshot_epoch=%d", s.MetadataRecords, s.SnapshotRecords, s.SnapshotEpoch)
 		d.line("  journal_first=%d journal_current=%d", s.JournalFirst, s.JournalCurrent)
 	}
 }
 
 func (d *dumper) segmentHeader(kind string, h *format.SegmentHeader) {
-	d.line("0: %s format_version=%d topic=%d partition=%d base=%d cluster=%x created=%d", kind, h.FormatVersion, h.Topic, h.Partition, h.Base, h.ClusterID, h.Created)
+	d.line("0: %s format_version=%d topic=%d partition=%d base=%d cluster=%x created=%d", kind,
+		h.FormatVersion, h.Topic, h.Partition, h.Base, h.ClusterID, h.Created)
 	if h.Generation != 0 {
 		d.line("  generation=%d", h.Generation)
 	}
@@ -154,7 +155,8 @@ func (d *dumper) segment() {
 }
 
 func (d *dumper) record(at int64, size int, r *format.Record) {
-	line := fmt.Sprintf("%d: record sequence=%d length=%d kind=%v epoch=%d time=%d producer=%d/%d", at, r.Sequence, size, r.Kind, r.LeaderEpoch, r.Timestamp, r.ProducerID, r.ProducerSeq)
+	line := fmt.Sprintf("%d: record sequence=%d length=%d kind=%v epoch=%d time=%d producer=%d/%d", at,
+		r.Sequence, size, r.Kind, r.LeaderEpoch, r.Timestamp, r.ProducerID, r.ProducerSeq)
 	if r.Flags&format.RecordFlagKey != 0 {
 		line += " key=" + d.text(r.Key)
 	}
@@ -179,7 +181,8 @@ func (d *dumper) envelope(b []byte) string {
 	if err != nil {
 		return "envelope=" + strconv.Quote(err.Error())
 	}
-	s := fmt.Sprintf("source=%d/%d/%d group=%d(%s) attempts=%d reason=%s died=%d", e.Topic, e.Partition, e.Sequence, e.Group, groupText(e.GroupName), e.Attempts, causeText(e.Reason), e.Time)
+	s := fmt.Sprintf("source=%d/%d/%d group=%d(%s) attempts=%d reason=%s died=%d", e.Topic, e.Partition,
+		e.Sequence, e.Group, groupText(e.GroupName), e.Attempts, causeText(e.Reason), e.Time)
 	if len(e.Text) > 0 {
 		s += " text=" + d.text(e.Text)
 	}
@@ -272,7 +275,8 @@ func (d *dumper) block(at int64, k *format.Block) {
 				d.undecoded(at, err)
 				return
 			}
-			d.line("  topic=%d partition=%d last=%d base=%d offset=%d entries=%d indexed=%d outdated=%t shared=%d records=%d", t.Topic, t.Partition, t.Last, t.Base, t.Offset, t.Entries, t.Indexed, t.Outdated, len(t.Shared), len(t.Records))
+			d.line("  topic=%d partition=%d last=%d base=%d offset=%d entries=%d indexed=%d outdated=%t shared=%d records=%d",
+				t.Topic, t.Partition, t.Last, t.Base, t.Offset, t.Entries, t.Indexed, t.Outdated, len(t.Shared), len(t.Records))
 			if t.Generation != 0 {
 				d.line("    generation=%d", t.Generation)
 			}

@@ -20,7 +20,8 @@ func TestDump(t *testing.T) {
 	files, _, _, _ := directory(t)
 	short, _ := segmentsOf(t, 2)
 	var out bytes.Buffer
-	for _, path := range []string{"superblock.mmsb", format.JournalName(3), format.MetadataName(5), format.SnapshotName(3, 1), format.LogCheckpointName(2), format.CursorCheckpointName(2)} {
+	for _, path := range []string{"superblock.mmsb", format.JournalName(3), format.MetadataName(5),
+		format.SnapshotName(3, 1), format.LogCheckpointName(2), format.CursorCheckpointName(2)} {
 		out.WriteString("# " + path + "\n")
 		f, err := files.Open(path)
 		if err == nil {
@@ -75,7 +76,8 @@ func TestDumpNothing(t *testing.T) {
 		{"0000000009.mmjl", string(retired), "0: prepared under its name for file 9: what follows was retired with file 3\n", nil},
 		{"mortarmq.lock", "", "0: lock file: a running broker holds a lock on it; it has no contents\n", nil},
 		{"1.mqs", "", "0: the file is empty\n", nil},
-		{"superblock.mmsb", strings.Repeat("\x00", format.SuperblockSize), "0: 8192 bytes of zeros: a journal file that is prepared looks so, any other is damaged\n", nil},
+		{"superblock.mmsb", strings.Repeat("\x00", format.SuperblockSize),
+			"0: 8192 bytes of zeros: a journal file that is prepared looks so, any other is damaged\n", nil},
 		{"script", "#!/bin/sh", "", ErrUnknown},
 	} {
 		var out strings.Builder

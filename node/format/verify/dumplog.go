@@ -122,7 +122,8 @@ func (d *dumper) op(o *op.Op) string {
 		if c.Version > 0 {
 			s += fmt.Sprintf(" format_version=%d segment_max_bytes=%d", c.Version, c.SegmentMaxBytes)
 		}
-		return s + fmt.Sprintf(" delivery_max_attempts=%d retry_backoff_base_ms=%d retry_backoff_max_ms=%d partition_default_count=%d max_topics=%d producer_window_bytes=%d",
+		return s + fmt.Sprintf(" delivery_max_attempts=%d retry_backoff_base_ms=%d retry_backoff_max_ms=%d"+
+			" partition_default_count=%d max_topics=%d producer_window_bytes=%d",
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
 	case op.KindSkip:
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
@@ -138,7 +139,8 @@ func (d *dumper) op(o *op.Op) string {
 		} else if len(o.Envelope) > 0 {
 			s += " " + d.envelope(o.Envelope)
 		}
-	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer, op.KindShrinkWindow, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop, op.KindExtend, op.KindMove:
+	case op.KindPublish, op.KindDeliver, op.KindDefer, op.KindAck, op.KindNack, op.KindExpire, op.KindForgetProducer,
+		op.KindShrinkWindow, op.KindGroupReset, op.KindPurge, op.KindTrim, op.KindDrop, op.KindExtend, op.KindMove:
 		s += " partition=" + strconv.Itoa(int(o.Partition))
 		if o.Cause == op.CauseSelected {
 			s += " cause=" + causeText(o.Cause)
@@ -179,7 +181,8 @@ func changesText(changes op.Overrides) (text string) {
 
 // causeText returns the name of a cause of node/op.
 func causeText(c uint8) string {
-	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject", "suspects", "selected", "elsewhere", "seal", "failed_group", "gap"}
+	names := [...]string{"leave", "vanished", "stop", "confirmed", "timeout", "attempts", "reject",
+		"suspects", "selected", "elsewhere", "seal", "failed_group", "gap"}
 	if int(c) < len(names) {
 		return names[c]
 	}

@@ -33,7 +33,7 @@ func (d *dumper) configuration(o *op.Op) string {
 	return s
 }
 
-// stepsText prints the steps of a Deal, each on a line of its own.
+// stepsText prints the steps of a dispatch batch (op.KindDeal), one per line.
 func stepsText(o *op.Op) string {
 	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip"}
 	b := fmt.Appendf(nil, " steps=%d", o.Steps())

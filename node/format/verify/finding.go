@@ -20,15 +20,15 @@ func (l Level) String() string {
 	return "note"
 }
 
-// Finding is one place that is not as it should be.
+// Finding is one problem at one place in a file.
 type Finding struct {
 	Level Level
 	Path  string
 	// Offset in the file, in bytes.
 	Offset int64
-	// Sequence is that of the record that is hit in a segment or index. In the
-	// journal it is the entry's number, in the metadata log the record's. 0 is
-	// none.
+	// Sequence identifies the affected record: its sequence in a segment or
+	// index, the entry's number in the journal, the record's number in the
+	// metadata log. 0 is none.
 	Sequence uint64
 	What     string
 	// TooNew is the format version of a file that a newer binary wrote; 0 for

@@ -7,13 +7,15 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// checkIncoming looks for a copy from another node. If it counts, the check is
-// of the directory that the next start makes of it.
+// checkIncoming looks for a copy from another node. If the copy is complete,
+// the check sees the directory as it will be once the next start has switched
+// to it.
 func (v *verifier) checkIncoming() {
 	left, _ := v.fs.List(format.IncomingDir)
 	switch {
 	case hasName(left, superblockPath):
-		v.addNote(format.IncomingDir, 0, 0, "the switch to another node's checkpoint was interrupted: the next start in the cluster finishes it, and paths are named as they will be then")
+		v.addNote(format.IncomingDir, 0, 0, "the switch to another node's checkpoint was interrupted: "+
+			"the next start in the cluster finishes it, and paths are named as they will be then")
 		v.fs = switched{v.fs, left}
 	case len(left) > 0:
 		v.addNote(format.IncomingDir, 0, 0, "left by a copy of another node's checkpoint: the next start in the cluster removes it")

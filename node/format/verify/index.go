@@ -13,8 +13,8 @@ import (
 const indexBytesMax = 64 << 20
 
 // readIndex reads the whole index file. It returns its entries as bytes, nil if
-// there are none to compare. Whatever is wrong with an index is no damage: it
-// can be made again from the segment.
+// there are none to compare. A bad index is never Damage, because it can be
+// rebuilt from the segment.
 func (k *segmentWalk) readIndex(h format.SegmentHeader) []byte {
 	path := k.f.indexedName
 	if !k.f.hasIndex {
@@ -28,7 +28,9 @@ func (k *segmentWalk) readIndex(h format.SegmentHeader) []byte {
 	defer k.v.close(in, path)
 	b := in.read(0, int(min(in.f.Size(), indexBytesMax)))
 	got, err := format.DecodeIndexHeader(b)
-	if err == nil && (got.Topic != h.Topic || got.Partition != h.Partition || got.Base != h.Base || got.ClusterID != h.ClusterID || got.Created != h.Created) {
+	sameSegment := got.Topic == h.Topic && got.Partition == h.Partition && got.Base == h.Base
+	sameOrigin := got.ClusterID == h.ClusterID && got.Created == h.Created
+	if err == nil && !(sameSegment && sameOrigin) {
 		err = errors.New("the header belongs to another index")
 	}
 	if err != nil {
@@ -49,15 +51,17 @@ func (k *segmentWalk) readIndex(h format.SegmentHeader) []byte {
 	return b
 }
 
-// compareIndex compares the index with that which the segment gives. The first
-// covered bytes must be there. What there is of the rest must be right.
+// compareIndex compares the index file with the index computed from the
+// segment. The first covered bytes must be present. Any further ones must be
+// correct.
 func (k *segmentWalk) compareIndex(index []byte, covered int) {
 	n := min(len(index), len(k.newIndex))
 	for at := 0; at < n; at += format.IndexEntrySize {
 		end := min(at+format.IndexEntrySize, n)
 		if !bytes.Equal(index[at:end], k.newIndex[at:end]) {
 			e, _ := format.DecodeIndexEntry(k.newIndex[at:])
-			k.v.addNote(k.f.indexedName, int64(format.SegmentHeaderSize+at), uint64(e.Sequence), "an entry contradicts the segment: the index is rebuilt when it is needed")
+			k.v.addNote(k.f.indexedName, int64(format.SegmentHeaderSize+at), uint64(e.Sequence),
+				"an entry contradicts the segment: the index is rebuilt when it is needed")
 			return
 		}
 	}

@@ -71,8 +71,8 @@ func (v *verifier) checkMetadataNames() (files []uint64) {
 	return files
 }
 
-// metadataNeeded returns how many records of the log a start needs to be there.
-// It is none if the snapshot covers them all.
+// metadataNeeded returns how many records of the log a start needs. It is 0 if
+// the snapshot covers them all.
 func (v *verifier) metadataNeeded() uint64 {
 	if v.super.SnapshotRecords == v.super.MetadataRecords {
 		return 0
@@ -96,7 +96,9 @@ func (v *verifier) checkSnapshot(path string) {
 	if !v.checkCluster(Damage, path, h.ClusterID) {
 		return
 	}
-	if h.Offset != v.super.SnapshotRecords || h.Epoch != v.super.SnapshotEpoch || int64(h.Length)+format.MetadataHeaderSize != in.f.Size() {
+	isNamed := h.Offset == v.super.SnapshotRecords && h.Epoch == v.super.SnapshotEpoch
+	lengthFits := int64(h.Length)+format.MetadataHeaderSize == in.f.Size()
+	if !isNamed || !lengthFits {
 		v.addDamage(path, 0, h.Offset, "the header contradicts the file's name or length")
 		return
 	}

@@ -78,7 +78,9 @@ func (v *verifier) walkSegment(pos format.Position, f *segmentFiles, limit int64
 	for k.at < limit && k.checkRecord() {
 	}
 	active := f.base == pos.Base
-	if limit > 0 && !k.damaged && in.err == nil && (k.at > limit || k.next > last+1 || active && k.next <= last) {
+	overshot := k.at > limit || k.next > last+1
+	endsEarly := active && k.next <= last
+	if limit > 0 && !k.damaged && in.err == nil && (overshot || endsEarly) {
 		k.addDamage("the segment does not end where the checkpoint says")
 	}
 	if k.damaged || in.err != nil {

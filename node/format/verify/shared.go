@@ -33,7 +33,7 @@ func (e *partitionEnds) shared() []sharedTail {
 }
 
 // checkShared checks that the shared segments have the records that the
-// checkpoint says to be there. checkTopics has checked the segments themselves.
+// checkpoint expects there. checkTopics has checked the segments themselves.
 func (v *verifier) checkShared() {
 	for rest := v.shared; len(rest) > 0; {
 		n := 1

@@ -79,14 +79,16 @@ type broker struct {
 // smallFiles are the sizes of the store's files.
 var smallFiles = Options{JournalFileBytes: 64 << 10}
 
-// begin begins a life.
+// begin begins a run.
 func (b *broker) begin() {
-	b.s = store.New(store.Options{NodeID: 1, JournalFileBytes: smallFiles.JournalFileBytes, JournalCapBytes: 1 << 20, SegmentMaxBytes: 16 << 10, CarryBytes: 1 << 10, ReserveBytes: -1, ReservePercent: -1, ReadChunkBytes: 8 << 10, PieceBytes: 4 << 10, MetadataSnapshotRecords: 3})
+	b.s = store.New(store.Options{NodeID: 1, JournalFileBytes: smallFiles.JournalFileBytes, JournalCapBytes: 1 << 20,
+		SegmentMaxBytes: 16 << 10, CarryBytes: 1 << 10, ReserveBytes: -1, ReservePercent: -1,
+		ReadChunkBytes: 8 << 10, PieceBytes: 4 << 10, MetadataSnapshotRecords: 3})
 	b.ready, b.applied, b.hash, b.pending, b.pieces = false, op.Header{}, op.Hash{}, nil, 0
 	b.s.Start(b.now)
 }
 
-// start begins a life and recovers.
+// start begins a run and recovers.
 func (b *broker) start() {
 	b.begin()
 	for i := 0; !b.ready; i++ {
@@ -296,7 +298,8 @@ func TestPutBack(t *testing.T) {
 		do(t, b.d, []disk.Request{{Kind: disk.KindMkdir, Path: dir}})
 		for _, path := range copied.Files() {
 			if strings.HasPrefix(path, lost) {
-				do(t, b.d, []disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Handle: 77, Path: path}, {Kind: disk.KindWrite, Handle: 77, Buf: copied.ReadFile(path)}, {Kind: disk.KindClose, Handle: 77}})
+				do(t, b.d, []disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Handle: 77, Path: path},
+					{Kind: disk.KindWrite, Handle: 77, Buf: copied.ReadFile(path)}, {Kind: disk.KindClose, Handle: 77}})
 			}
 		}
 		if r := Verify(stopped{b.d}, smallFiles); r.Damaged() {

@@ -9,8 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// partitionEnds is what a log checkpoint has of the partitions, as far as it
-// was read.
+// partitionEnds collects the partitions' tails while a log checkpoint is read.
 type partitionEnds struct {
 	report *Report
 	all    []partitionEnd
@@ -115,7 +114,7 @@ func (p *partitionEnd) checkRecords(b []byte, report *Report) bool {
 	}
 }
 
-// take takes the partitions that e lacks from an earlier checkpoint. It reports
+// take copies the kept partitions from an earlier checkpoint. It reports
 // whether all of them are there.
 func (e *partitionEnds) take(earlier *partitionEnds) bool {
 	for _, k := range e.kept.Partitions {

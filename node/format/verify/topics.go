@@ -84,7 +84,8 @@ func (v *verifier) listSegments(dir string) []segmentFiles {
 		i := slices.IndexFunc(all, func(f segmentFiles) bool { return f.base == base })
 		if i < 0 {
 			i = len(all)
-			all = append(all, segmentFiles{base: base, name: dir + "/" + format.SegmentName(base, format.SegmentSuffix), indexedName: dir + "/" + format.SegmentName(base, format.IndexSuffix)})
+			all = append(all, segmentFiles{base: base, name: dir + "/" + format.SegmentName(base, format.SegmentSuffix),
+				indexedName: dir + "/" + format.SegmentName(base, format.IndexSuffix)})
 		}
 		switch {
 		case index && e.Irregular:

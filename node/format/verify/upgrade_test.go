@@ -22,8 +22,9 @@ const older = format.Newest - 1
 // headerSizes are the sizes of headers by magic number.
 var headerSizes = map[string]int{
 	format.SuperblockMagic: format.SuperblockSlotSize, format.JournalMagic: format.JournalBlock, format.MetadataMagic: format.MetadataHeaderSize,
-	format.SnapshotMagic: format.MetadataHeaderSize, format.LogCheckpointMagic: format.CheckpointHeaderSize, format.CursorCheckpointMagic: format.CheckpointHeaderSize,
-	format.SegmentMagic: format.SegmentHeaderSize, format.IndexMagic: format.SegmentHeaderSize,
+	format.SnapshotMagic: format.MetadataHeaderSize, format.LogCheckpointMagic: format.CheckpointHeaderSize,
+	format.CursorCheckpointMagic: format.CheckpointHeaderSize,
+	format.SegmentMagic:          format.SegmentHeaderSize, format.IndexMagic: format.SegmentHeaderSize,
 }
 
 // version returns the format version of the whole header at the front of b, and

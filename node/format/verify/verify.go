@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Options are how the directory was written. The zero value is a broker's.
+// Options describe how the directory was written. The zero value matches a real
+// broker.
 type Options struct {
 	// JournalFileBytes is the size of journal files in bytes. Default
 	// format.JournalFileBytes.

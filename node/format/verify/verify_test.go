@@ -23,7 +23,8 @@ func TestWhole(t *testing.T) {
 	if r.Records != 300 || r.Entries != 5 || r.Files < 12 || r.Files > int64(len(files)) || r.Bytes < 300*900 {
 		t.Errorf("%+v", r)
 	}
-	if len(r.Versions) != 8 || r.FormatVersion != format.Newest || slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Version < format.NewestSegment }) {
+	if len(r.Versions) != 8 || r.FormatVersion != format.Newest ||
+		slices.ContainsFunc(r.Versions, func(v Version) bool { return v.Version < format.NewestSegment }) {
 		t.Errorf("%d %+v", r.FormatVersion, r.Versions)
 	}
 	if r := Verify(tree{}, fixture); len(r.Findings) != 1 || r.Damaged() {
@@ -87,7 +88,8 @@ func (p *damagedDir) inSegments(t *testing.T) []damageCase {
 		{"sealed lost", Damage, p.lose(sealed), sealed, 0, 1, "missing"},
 		{"sealed and index lost", Damage, func() { p.lose(sealed)(); p.lose(index)() }, sealed, 0, 1, "missing"},
 		{"active lost", Damage, p.lose(active), active, 0, uint64(p.positions[0].Base), "missing"},
-		{"active cut short", Damage, func() { p.files[active] = p.files[active][:len(p.files[active])-1] }, active, offset(t, p.whole[active], 100), 100, "ends early"},
+		{"active cut short", Damage, func() { p.files[active] = p.files[active][:len(p.files[active])-1] },
+			active, offset(t, p.whole[active], 100), 100, "ends early"},
 		{"active's last record", Damage, p.flip(active, len(p.whole[active])-1), active, offset(t, p.whole[active], 100), 100, "checksum"},
 		{"partition lost", Damage, p.loseAll("topics/1/1"), "topics/1/1/1.mqs", 0, 1, "directory is missing"},
 		{"another partition's segment", Damage, func() { p.files[sealed] = p.files["topics/1/1/1.mqs"] }, sealed, 0, 1, "another segment"},
@@ -134,7 +136,8 @@ func (p *damagedDir) inState() []damageCase {
 		{"metadata record", Damage, p.flip(format.MetadataName(5), 120), format.MetadataName(5), 64, 5, "damaged metadata"},
 		{"metadata file lost", Damage, p.lose(format.MetadataName(3)), format.MetadataName(3), 0, 3, "missing"},
 		{"last metadata file lost", Damage, p.lose(format.MetadataName(5)), format.MetadataName(5), 0, 5, "missing"},
-		{"metadata tail", Note, func() { last := format.MetadataName(5); p.files[last] = p.files[last][:len(p.files[last])-1] }, format.MetadataName(5), 64 + 2*85, 7, "torn tail"},
+		{"metadata tail", Note, func() { last := format.MetadataName(5); p.files[last] = p.files[last][:len(p.files[last])-1] },
+			format.MetadataName(5), 64 + 2*85, 7, "torn tail"},
 		{"quarantine", Note, func() { p.files["metadata/quarantine/3.mmml"] = []byte("x") }, "metadata/quarantine/3.mmml", 0, 0, "set aside"},
 		{"log checkpoint", Damage, p.flip(logPath, 150), logPath, 128, 2, "damaged checkpoint"},
 		{"log checkpoint lost", Damage, p.lose(logPath), logPath, 0, 0, "missing"},

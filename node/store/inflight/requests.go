@@ -1,5 +1,4 @@
-// Package inflight keeps account of the disk requests that a procedure has in
-// flight.
+// Package inflight tracks the disk requests that a procedure has in flight.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
@@ -14,7 +13,7 @@
 //     takes precedence over every other failure. What failed for lack of space
 //     is submitted again. A failed sync never is.
 //
-// The package does not order requests. The disk's lanes do.
+// The package does not order requests. The disk's queues (disk.Lane) do.
 package inflight
 
 import (

@@ -42,7 +42,7 @@ type checker struct {
 	cursor   cursor
 	expected Expected
 	stage    checkStage
-	at       int      // the present file, in Journal.files
+	at       int      // the current file, in Journal.files
 	older    fileList // those before the first one that is needed
 
 	started   bool // tip and tipHash are set
@@ -130,7 +130,7 @@ func (k *checker) listed() {
 	k.cursor.open(j.files[0].number)
 }
 
-// missing ends recovery over a file that is not there. entry is the first entry
+// missing aborts recovery because a file is missing. entry is the first entry
 // that is lost with it.
 func (k *checker) missing(number uint64, entry op.Number) {
 	k.j.damaged(format.JournalName(number), 0, entry, "the file is missing")
@@ -155,8 +155,8 @@ func (k *checker) advance() {
 	}
 }
 
-// checkHeader takes the header of the present file, and opens the next file
-// once the present one is closed. After the last one it begins to check
+// checkHeader takes the header of the current file, and opens the next file
+// once the current one is closed. After the last one it begins to check
 // entries.
 func (k *checker) checkHeader(f found) {
 	files := k.j.files

@@ -67,7 +67,7 @@ func (k *checker) joins(f *file) bool {
 	return true
 }
 
-// checkFile handles one finding in the present file.
+// checkFile handles one finding in the current file.
 func (k *checker) checkFile(f found) {
 	c := &k.cursor
 	file := &k.j.files[k.at]

@@ -32,7 +32,7 @@ const (
 	modeOpening
 	modeHeader
 	modeWrite // a write's prefix, at pos
-	modeEntry // one of the entriesLeft of the present write, at pos
+	modeEntry // one of the entriesLeft of the current write, at pos
 	modeScan  // the next valid prefix of a write, at a block boundary from pos on
 	modeClosing
 )
@@ -136,7 +136,7 @@ func (c *cursor) scan(pos int64) {
 // roundToBlock rounds n up to a block boundary.
 func roundToBlock(n int64) int64 { return (n + format.JournalBlock - 1) &^ (format.JournalBlock - 1) }
 
-// writeEnd returns where the write after the present one begins.
+// writeEnd returns where the write after the current one begins.
 func (c *cursor) writeEnd() int64 { return roundToBlock(c.writeAt + int64(c.write.Bytes)) }
 
 // step continues until it finds something.

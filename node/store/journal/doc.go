@@ -31,12 +31,11 @@
 //
 // # The number of files
 //
-// The number of files follows from what they hold, not from how often the node
-// was started. A start copies the newest files, whole, as long as what they
-// hold fits into half a file. The new file's header makes them superfluous, and
-// they become the next prepared files. So any three neighbours among the files
-// that stay hold more than half a file, and a start frees as many files as it
-// takes.
+// The number of files depends on what they hold, not on how often the node was
+// started. A start copies the newest files, whole, as long as what they hold
+// fits into half a file. The new file's header makes them superfluous, and they
+// become the next prepared files. So any three neighbours among the files that
+// stay hold more than half a file, and a start frees as many files as it uses.
 //
 // A start on a full disk must find a prepared file. So the writer waits as long
 // as no file is prepared and none can be. It also waits before it passes the
@@ -50,15 +49,17 @@
 // none, only retired files are prepared: what is left of the disk is for the
 // checkpoint that retires them.
 //
-// # What counts
+// # Which entries are valid
 //
-//   - A file's header names S, the first entry in it. In older files nothing
-//     from S on counts. Everything below S was synced before the header was
-//     written, so the header also says that the journal is durable to S-1.
+//   - An entry or a file "counts" if recovery accepts it as part of the log. A
+//     file's header names S, the first entry in it. It supersedes the entries
+//     from S on in all older files. Everything below S was synced before the
+//     header was written, so the header also says that the journal is durable
+//     to S-1.
 //   - The entries in a file without a valid header do not count, but durableTo
 //     in the prefixes of its writes does. If the superblock names this file or
 //     a later one, the file had a header. Then it is damaged, unless newer
-//     headers took what it held.
+//     headers have superseded all that it held.
 //   - An entry counts if it is intact and joins the hash chain. If its epoch is
 //     above the promised one, it is damage: an epoch is promised durably before
 //     an entry of it is written, so the superblock is an old one.
@@ -77,15 +78,15 @@
 //  3. A write begins on a block boundary, and nothing that was synced is
 //     written again. The exception is the header of a file that had none.
 //  4. The header of the file that a start copies into is written after the
-//     copied entries are synced, because it takes them away from older files.
+//     copied entries are synced, because it supersedes them in older files.
 //  5. From the newest file with a header on, file numbers have no gap. Before
-//     it, a number is missing only if a newer header took all that the file
-//     held; the chain of entries, which continues over the gap, proves it. A
-//     file has its number, under a synced name, before anything is written to
-//     it.
+//     it, a number is missing only if a newer header has superseded all that
+//     the file held; the chain of entries, which continues over the gap, proves
+//     it. A file has its number, under a synced name, before anything is
+//     written to it.
 //  6. A file is emptied by a header that is synced before the file is renamed
-//     or removed. A header that an earlier life wrote is written again before
-//     that.
+//     or removed. A header that an earlier process wrote is written again
+//     before that.
 //  7. After a failed sync nothing more is written. The same holds after a write
 //     that failed for another reason than a full disk.
 //

@@ -57,7 +57,7 @@ func (j *Journal) Next(ev *Event) bool {
 
 func (j *Journal) emit(e Event) { j.events = append(j.events, e) }
 
-// fail ends the journal's life after a request that failed (invariant 7).
+// fail stops the journal after a failed request (invariant 7).
 func (j *Journal) fail(err disk.Errno, path string) {
 	if j.phase == phaseFailed {
 		return
@@ -66,7 +66,8 @@ func (j *Journal) fail(err disk.Errno, path string) {
 	j.emit(Event{Kind: EventFailed, Err: err, Path: path})
 }
 
-// damaged ends recovery over damage. number is the first entry that is hit.
+// damaged aborts recovery because of damage. number is the first affected
+// entry.
 func (j *Journal) damaged(path string, offset int64, number op.Number, what string) {
 	if j.phase == phaseFailed {
 		return
@@ -75,14 +76,14 @@ func (j *Journal) damaged(path string, offset int64, number op.Number, what stri
 	j.emit(Event{Kind: EventDamage, Path: path, Offset: offset, Number: number, What: what})
 }
 
-// refuse ends recovery over a file of another cluster or of a newer format
-// version, 0 for none.
+// refuse aborts recovery because of a file of another cluster (version is 0) or
+// of a newer format version.
 func (j *Journal) refuse(path string, version uint8, what string) {
 	j.phase = phaseFailed
 	j.emit(Event{Kind: EventRefused, Path: path, Version: version, What: what})
 }
 
-// unreadable ends recovery over a file that cannot be read. The file is damaged
+// unreadable aborts recovery because a file cannot be read. The file is damaged
 // unless err is about the process, which may lack memory or a permission.
 func (j *Journal) unreadable(path string, offset int64, number op.Number, err disk.Errno) {
 	if err == disk.ErrIO || err == disk.ErrNotExist || err == disk.ErrNotRegular {

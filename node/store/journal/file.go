@@ -25,9 +25,9 @@ func (f *file) path() string { return format.JournalName(f.number) }
 // counts reports whether f holds an entry that counts, or may get one.
 func (f *file) counts() bool { return f.hasHeader && (f.limit == 0 || f.first < f.limit) }
 
-// superseded reports whether newer headers took all that f may have held. Files
-// without a header above all others are not superseded: they are yet to be
-// used.
+// superseded reports whether newer headers have replaced all that f may have
+// held. Files without a header above all others are not superseded: they are
+// yet to be used.
 func (f *file) superseded() bool { return f.limit != 0 && !f.counts() }
 
 // fileList is the files that are needed, in order of number. The current file
@@ -132,8 +132,8 @@ func (j *Journal) Bytes(first uint64) int64 {
 	return n
 }
 
-// FirstWithin returns the first file from which on those below the file end
-// have at most so many bytes.
+// FirstWithin returns the lowest file number such that the files from there to
+// just before end total at most bytes.
 func (j *Journal) FirstWithin(end uint64, bytes int64) uint64 {
 	first := end
 	for i := len(j.files) - 1; i >= 0; i-- {

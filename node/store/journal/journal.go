@@ -87,9 +87,9 @@ type Journal struct {
 	wiper    wiper
 	noRoom   bool // see SetRoom
 
-	appendedBytes uint64 // in this life
+	appendedBytes uint64 // in this process
 	unusedBytes   uint64 // that truncations left in files
-	flushes       uint64 // writes synced in this life
+	flushes       uint64 // writes synced in this process
 }
 
 // New returns a journal that is not open yet: Check or Bootstrap opens it.
@@ -214,14 +214,14 @@ func (j *Journal) Flushed() op.Number { return j.flushed }
 // up to here is never taken for a torn end.
 func (j *Journal) DurableTo() op.Number { return j.durableTo }
 
-// AppendedBytes returns how many bytes were written in this life.
+// AppendedBytes returns how many bytes were written in this process.
 func (j *Journal) AppendedBytes() uint64 { return j.appendedBytes }
 
-// Taken returns how many bytes of files were used in this life: written, or
+// Taken returns how many bytes of files were used in this process: written, or
 // left unused by a truncation.
 func (j *Journal) Taken() uint64 { return j.appendedBytes + j.unusedBytes }
 
-// Flushes returns how many writes were synced in this life.
+// Flushes returns how many writes were synced in this process.
 func (j *Journal) Flushes() uint64 { return j.flushes }
 
 // Stalled reports whether a write waits for space.

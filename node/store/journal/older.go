@@ -8,11 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// A start that keeps older files finds those that an earlier life has kept for
-// followers, from before the checkpoint. It reads their headers alone, the
-// newest file first, because it does not need them: what is wrong in them shows
-// when a follower asks for it. Those before a missing number, or before a
-// damaged header, are retired: that file may have truncated them.
+// With KeepOlder, a start keeps the files from before the checkpoint that an
+// earlier process kept for followers. It reads only their headers, newest
+// first, because it does not need their entries: any damage shows when a
+// follower asks for them. Files before a missing number or a damaged header are
+// retired, because that file may have truncated them.
 
 // checkOlder handles one finding in an older file, and opens the next one once
 // it is closed.
@@ -50,7 +50,7 @@ func (k *checker) retireOlder() {
 	k.older = nil
 }
 
-// keepOlder keeps the present file. It reports whether its header is intact.
+// keepOlder keeps the current file. It reports whether its header is intact.
 func (k *checker) keepOlder() bool {
 	j, n := k.j, len(k.older)-1
 	f := k.older[n]

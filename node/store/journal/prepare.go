@@ -8,7 +8,7 @@ import (
 
 // preparer keeps files ready for the writer. A prepared file is a retired one
 // under a new number, which makes the checksums in it invalid; or a new one,
-// filled with zeros; or one that an earlier life has prepared.
+// filled with zeros; or one that an earlier process has prepared.
 type preparer struct {
 	j        *Journal
 	requests inflight.Requests
@@ -17,19 +17,19 @@ type preparer struct {
 	active   bool   // a file is being prepared
 	number   uint64 // its number
 	retired  uint64 // the retired file that gets this number, 0 for none
-	leftover bool   // an earlier life has prepared it
+	leftover bool   // an earlier process has prepared it
 	// What was done, and is not repeated after a shortage.
 	renamed, opened, filled bool
 	wiped                   bool // what it held is overwritten (wipe.go)
 
 	headStart int64 // see SetHeadStart
 
-	created  uint64 // new files of this life that are filled
+	created  uint64 // new files of this process that are filled
 	filling  bool   // a new file takes its space
 	emptying bool   // the space of a new file that the disk refused is given back
 
 	ready     []uint64 // prepared files, open, under synced names, in order
-	leftovers []uint64 // files that an earlier life has prepared, in order
+	leftovers []uint64 // files that an earlier process has prepared, in order
 	zeros     []byte   // a block
 }
 
@@ -53,8 +53,8 @@ func (j *Journal) FilesFor(bytes int64) int {
 	return int((j.writer.offset + bytes) / j.options.FileBytes)
 }
 
-// Created returns how many new files this life has filled, and how many it has
-// begun.
+// Created returns how many new files this process has filled, and how many it
+// has begun.
 func (j *Journal) Created() (filled, begun uint64) {
 	p := &j.preparer
 	if p.filling {
@@ -74,13 +74,14 @@ func (j *Journal) SetRoom(room bool, free int) {
 	j.preparer.prepareNext()
 }
 
-// SetHeadStart has files prepared so many bytes of entries earlier than they
-// would be, less than a file. For a time a third one is ready then.
+// SetHeadStart makes the preparer work ahead by so many bytes of entries, less
+// than a file. A third prepared file then exists for a while.
 func (j *Journal) SetHeadStart(bytes int64) { j.preparer.headStart = bytes }
 
 // prepareNext begins to prepare the next file if one is wanted. One file is
 // kept ready, and a second one as soon as an eighth of the current file is
-// written, or a write waits: only a file that gets ready lets it go on.
+// written, or a write waits, because only a newly prepared file resumes that
+// write.
 func (p *preparer) prepareNext() {
 	j, w := p.j, &p.j.writer
 	if p.active || p.requests.Busy() || j.phase != phaseRunning {
@@ -120,8 +121,8 @@ func (p *preparer) reportShortage() {
 	p.j.emit(Event{Kind: EventStalled, Err: err, Path: format.JournalName(p.number)})
 }
 
-// repeat submits again what failed for a shortage. A new file that there is
-// still no room for waits on.
+// repeat retries what failed for a shortage. A new file keeps waiting while
+// there is still no room for it.
 func (p *preparer) repeat() {
 	j := p.j
 	if j.noRoom && j.phase == phaseRunning && p.retired == 0 && !p.leftover && !p.filled && len(j.retirer.free) == 0 {
@@ -137,7 +138,7 @@ func (p *preparer) prepare(number uint64) {
 	p.submit()
 }
 
-// takeOver makes a file durable that an earlier life has prepared. If that
+// takeOver makes a file durable that an earlier process has prepared. If that
 // process was killed, or if a sync failed, the file may be whole in the page
 // cache alone, and a later sync does not change that. So its last block is
 // written again, which makes the size durable, and its name is synced.
@@ -218,8 +219,7 @@ func (p *preparer) recordProgress(c *disk.Completion) {
 	}
 }
 
-// completed adds the file to the ready ones, and lets continue what waits for
-// it.
+// completed adds the file to the ready ones, and resumes whatever waits for it.
 func (p *preparer) completed() {
 	j := p.j
 	switch {
@@ -230,7 +230,7 @@ func (p *preparer) completed() {
 		p.waitForSpace()
 		return
 	case p.filling && !p.filled && p.opened && p.requests.Err == disk.ErrNoSpace:
-		// What a full disk has taken of the file is room for a checkpoint.
+		// Truncate the partly filled file: a checkpoint may need that space.
 		p.emptying = true
 		p.queue(disk.Request{Kind: disk.KindTruncate})
 		return

@@ -54,7 +54,8 @@ func (b *harness) settle() {
 
 // start has the journal run.
 func (b *harness) start() {
-	b.j = New(Options{FileBytes: 16 << 10, FreeFiles: 4, IdleWriteAfter: clock.Second, RetryEvery: clock.Second, ReadChunkBytes: 8 << 10, Owner: 2, Handles: 2 << 24})
+	b.j = New(Options{FileBytes: 16 << 10, FreeFiles: 4, IdleWriteAfter: clock.Second,
+		RetryEvery: clock.Second, ReadChunkBytes: 8 << 10, Owner: 2, Handles: 2 << 24})
 	b.j.Bootstrap([16]byte{1})
 	b.settle()
 }

@@ -28,14 +28,14 @@ const (
 const rewriteBytes = 1 << 20
 
 // rewriter begins a new journal file after every start, and copies into it the
-// entries that no write records as durable: if a sync failed in the last life,
-// the page cache may show bytes that the disk does not have. It also copies the
-// newest files, as long as they are small, so that a start empties as many
-// files as it takes.
+// entries that no write records as durable: if a sync failed in the last
+// process, the page cache may show bytes that the disk does not have. It also
+// copies the newest files, as long as they are small, so that a start empties
+// as many files as it uses.
 //
-// The rewriter copies, syncs, and only then writes the header, which takes the
-// copied entries away from the files that had them. If it is interrupted before
-// that, it leaves a file that does not count.
+// The rewriter copies, syncs, and only then writes the header, which supersedes
+// the copied entries in the older files. If it is interrupted before that, it
+// leaves a file that does not count.
 type rewriter struct {
 	j        *Journal
 	requests inflight.Requests
@@ -73,9 +73,9 @@ func (j *Journal) Rewrite() {
 		return
 	}
 	// The last file that counts superseded entries of older files, by a
-	// truncation or by a copy, and the last life ended before it removed them.
-	// That header may never have been synced: it is written again (invariant
-	// 6).
+	// truncation or by a copy, and the last process ended before it removed
+	// them. That header may never have been synced: it is written again
+	// (invariant 6).
 	r.stage = rewriteLastHeader
 	r.submit()
 }
@@ -216,13 +216,14 @@ func (r *rewriter) copyEntry(e *op.Entry) {
 func (r *rewriter) writeEntries() {
 	w := &r.j.writer
 	clear(r.buf[r.n:roundToBlock(int64(r.n))])
-	prefix := format.JournalWrite{File: w.file.number, DurableTo: min(r.durableTo, r.first-1), First: r.first, Bytes: uint32(r.n), Entries: r.entries, Origin: r.j.origin}
+	prefix := format.JournalWrite{File: w.file.number, DurableTo: min(r.durableTo, r.first-1),
+		First: r.first, Bytes: uint32(r.n), Entries: r.entries, Origin: r.j.origin}
 	prefix.Put(r.buf, w.seed)
 	r.stage = rewriteEntries
 	r.submit()
 }
 
-// submit queues the requests of the present stage, also when they are repeated.
+// submit queues the requests of the current stage, also when they are repeated.
 func (r *rewriter) submit() {
 	w := &r.j.writer
 	switch r.stage {
@@ -239,9 +240,8 @@ func (r *rewriter) submit() {
 	case rewriteEntries:
 		r.queue(w.handle, disk.Request{Kind: disk.KindWrite, Offset: r.offset, Buf: r.buf[:roundToBlock(int64(r.n))]})
 	case rewriteSync:
-		// What the older files recorded as durable stays recorded before the
-		// header takes it away from them. So rot in its copy is damage at any
-		// time.
+		// Copy the older files' durableTo before the header supersedes them. So
+		// corruption of a copied entry is detected as damage at any time.
 		if r.durableTo >= r.from {
 			r.recordDurableTo(r.durableTo)
 		}
@@ -276,7 +276,7 @@ func (r *rewriter) recordDurableTo(number op.Number) {
 	r.queue(w.handle, disk.Request{Kind: disk.KindWrite, Offset: r.offset, Buf: w.prefixBuf})
 }
 
-// completed enters the next stage, or repeats the present one after a shortage.
+// completed enters the next stage, or repeats the current one after a shortage.
 func (r *rewriter) completed() {
 	j := r.j
 	switch {
@@ -324,7 +324,7 @@ func (r *rewriter) completed() {
 	}
 }
 
-// path names what the present stage works on.
+// path names what the current stage works on.
 func (r *rewriter) path() string {
 	switch {
 	case r.stage == rewriteLastHeader:

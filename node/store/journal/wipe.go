@@ -10,7 +10,7 @@ import (
 // usedKnown is for how many of the newest files a wiper knows the used part.
 const usedKnown = 64
 
-// wiper gets all that was written so far out of the journal's files. A busy
+// wiper erases everything written so far from the journal's files. A busy
 // journal overwrites it within minutes, and a quiet one would keep it for days.
 // A wipe has three steps:
 //
@@ -23,8 +23,8 @@ const usedKnown = 64
 // Nothing of it is durable: after a crash the store begins another one.
 type wiper struct {
 	last uint64 // the newest file that the wipe under way has to clear; 0: none
-	// used has, by number, the files that held only zeros when they were
-	// prepared, and how far the writer came in them.
+	// used has, by file number, how far the writer got in each file that held
+	// only zeros when it was prepared.
 	used map[uint64]int64
 }
 
@@ -115,8 +115,8 @@ func (k *wiper) onClosed(number uint64, offset int64) {
 	}
 }
 
-// prepareAgain treats the prepared files like those of an earlier life, so that
-// they are overwritten in order.
+// prepareAgain treats the prepared files like those of an earlier process, so
+// that they are overwritten in order.
 func (p *preparer) prepareAgain() {
 	for _, number := range p.ready {
 		p.requests.Submit(&p.j.queue, disk.Request{Kind: disk.KindClose, Lane: disk.LaneBackground, Handle: p.j.writeHandle(number)})

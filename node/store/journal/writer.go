@@ -76,9 +76,9 @@ func (j *Journal) Append(b *op.Builder) {
 
 // Truncate drops the entries above number, whose hash is hash, for good. A new
 // file begins there. EventTruncated comes when its header is synced; until then
-// a crash may leave either log. Files that this empties are retired. So what a
-// truncation costs is the rest of a file of which it keeps a part: Taken has
-// it.
+// a crash may leave either log. Files that this empties are retired. So a
+// truncation wastes only the rest of a file that it keeps in part. Taken counts
+// that.
 func (j *Journal) Truncate(number op.Number, hash op.Hash) {
 	if !j.CanAppend() || number > j.last {
 		panic("journal: Truncate while a write is in flight, or above the end")
@@ -139,8 +139,8 @@ func (w *writer) start() {
 	w.submit()
 }
 
-// mustWait reports whether the write waits until more files are prepared: those
-// that it leaves must be enough for a start on a full disk, and for the start
+// mustWait reports whether the write has to wait for more prepared files.
+// Enough must remain after it for a start on a full disk, and for the start
 // after that (package comment). next says that the write goes into the next
 // file.
 func (w *writer) mustWait(next bool) bool {
@@ -186,7 +186,8 @@ func (j *Journal) writeHandle(number uint64) disk.Handle {
 
 // encodeHeader puts the header of f into headerBuf.
 func (w *writer) encodeHeader(f *file) {
-	h := format.JournalHeader{FormatVersion: cmp.Or(f.version, w.j.options.FormatVersion), File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash}
+	h := format.JournalHeader{FormatVersion: cmp.Or(f.version, w.j.options.FormatVersion),
+		File: f.number, ClusterID: w.j.clusterID, First: f.first, PrevHash: f.prevHash}
 	h.Put(w.headerBuf)
 }
 
@@ -207,7 +208,7 @@ func (w *writer) encodePrefixes() {
 	prefix.Put(w.buf, w.seed)
 }
 
-// submit queues the requests of the write. They share a lane, so the disk
+// submit queues the requests of the write. They share a disk queue, so the disk
 // carries them out in this order.
 func (w *writer) submit() {
 	w.state = writeInFlight

@@ -22,8 +22,8 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 
 	active := &p.active
 	noSegment := active.base == 0 || p.last == p.trim.cut
-	// A tail behind shared tails or frozen files cannot be written as it is.
-	// It is laid out again before that, so for now it begins a segment.
+	// A tail that follows shared tails or frozen files is laid out again before
+	// it is written. Until then it simply begins a segment.
 	detached := p.tail.chunks.Len() == 0 && (p.isFrozen() || p.hasShared())
 	if noSegment || detached || rec.BeginsSegment(active.size, active.outdated, s.options.SegmentMaxBytes) {
 		p.beginSegment(rec.Sequence, rec.Older)
@@ -61,7 +61,7 @@ func (s *Set) Append(topic op.TopicID, part op.PartitionID, rec *format.Record) 
 
 // AppendShared adds the shared tails that a checkpoint has of a partition,
 // after a recovery and before the records that follow them. It reports whether
-// they can be there.
+// they are valid.
 func (s *Set) AppendShared(topic op.TopicID, part op.PartitionID, tails []format.SharedTail) bool {
 	p := s.topics.find(topic, part)
 	if p == nil {

@@ -100,7 +100,7 @@ func TestShortTailsHaveNoFiles(t *testing.T) {
 	if w.s.tails.dirtyCap > partitions*512 {
 		t.Fatalf("%d bytes of memory", w.s.tails.dirtyCap)
 	}
-	for range 2 { // what was carried is carried again
+	for range 2 { // what was inlined is inlined again
 		at := w.flush()
 		if files := w.d.Files(); len(files) > 0 {
 			t.Fatalf("files: %v", files)

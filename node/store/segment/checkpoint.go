@@ -14,54 +14,61 @@ import (
 const (
 	// namesMax is how many directories are synced at a time.
 	namesMax = 64
-	// carriedPiece is how many bytes one tail has of a partition that is
-	// carried. It has several tails if more waits, while the partition is
-	// checked for long after a start.
-	carriedPiece = 1 << 20
+	// inlinedPiece bounds one encoded tail of an inlined partition. More
+	// records are split over several tails. That happens if recovery takes long
+	// to check the partition, which cannot be written until then.
+	inlinedPiece = 1 << 20
 )
 
 const stepTail = "tail for a checkpoint"
 
-// checkpoint is the part that the set has in a checkpoint: the tails of all
-// partitions as they were at BeginCheckpoint, while appends go on.
+// checkpoint is the set's share of a store checkpoint. It produces a tail for
+// every partition, as the partition was at BeginCheckpoint, while appends
+// continue. A tail here is a format.Tail: the position where the partition's
+// durable segments end, plus any records after it.
 //
-// A partition whose unwritten tail is short is carried: the checkpoint has the
-// records themselves, after the position up to which the segments are durable.
-// Nothing is written in the partition. Any other one is flushed: the checkpoint
-// has its end, and waits until all up to there is written and synced. So the
-// cost of a checkpoint follows from the bytes that were appended, and not from
-// the number of partitions that have them.
+// Each partition is saved in one of two ways:
 //
-// Invariants:
+//   - Inlined, if it has few unwritten bytes. The tail contains those records,
+//     and the partition's files are not touched.
+//   - Flushed, otherwise. The tail has only the end position, and the
+//     checkpoint waits until the segments are written and synced up to there.
 //
-//  1. A partition whose savedIn is generation was saved, or got its first record
-//     after BeginCheckpoint. All others are as they were then.
-//  2. Before a partition changes, saveBeforeChange makes 1 hold for it.
-//  3. A topic that is dropped before the flush has ended has only tails whose
-//     position is gone. Its files need not be what the checkpoint says.
+// So the disk work of a checkpoint depends on the bytes that were appended, and
+// not on the number of partitions that have them. A frozen partition cannot be
+// written, so it is always inlined, whatever its length.
+//
+// As in package machine, a walk visits all partitions, and a partition that is
+// about to change is saved ahead of the walk. Invariants:
+//
+//  1. A partition with savedIn == generation was saved, or got its first record
+//     after BeginCheckpoint. All others are unchanged since then.
+//  2. Before a partition changes, saveBeforeChange establishes 1 for it.
+//  3. If a topic is dropped before the flush has ended, the positions in its
+//     tails are marked as gone. Its files need not match the checkpoint.
 type checkpoint struct {
 	workerBase // syncs the names of new directories
 	set        *Set
 	active     bool
 	generation uint32
 
-	next    uint32       // the place from which on partitions are not visited yet
-	visited bool         // all of them were
-	saved   savedTails   // that are not returned yet
-	frozen  []frozenTail // that are not yet returned whole
-	keep    bool         // frozen tails are as they were at the last checkpoint
-	kept    []uint32     // frozen partitions, by key, whose tails are not returned
-	pending int          // partitions that are flushed
+	next    uint32       // the key of the next partition that the walk visits
+	visited bool         // the walk has finished
+	saved   savedTails   // encoded, but not returned yet
+	frozen  []frozenTail // not completely returned yet
+	keep    bool         // no frozen tail has changed since the last checkpoint
+	kept    []uint32     // the keys of frozen partitions whose tails are therefore omitted
+	pending int          // partitions whose flush is not finished
 
-	newNames []*topic // whose directories were made and whose names are not synced
+	newNames []*topic // topics with new directories whose names are not synced
 	syncing  bool     // the names are being synced
-	names    []string // the directories that have to be
-	inFlight int      // the first ones, whose syncs are in flight
+	names    []string // the directories that still need a sync
+	inFlight int      // how many of names are being synced
 }
 
-// checkpointState is the part that a partition has in checkpoints.
+// checkpointState is a partition's state in checkpoints.
 type checkpointState struct {
-	savedIn  uint32      // the generation that has it
+	savedIn  uint32      // the last generation that saved it
 	idle     bool        // nothing was appended since a checkpoint visited it
 	flushing bool        // the checkpoint waits until it is written and synced
 	flushTo  op.Sequence // up to here
@@ -72,16 +79,16 @@ type frozenTail struct {
 	p      *partition
 	end    Position
 	last   op.Sequence         // of them
-	shared []format.SharedTail // before them, until they are returned
+	shared []format.SharedTail // its shared tails; nil once they are returned
 	left   int64               // bytes
-	c      *chunk              // where they go on
+	c      *chunk              // the chunk to continue in, at the offset at
 	at     int
 }
 
 // BeginCheckpoint begins a checkpoint of all that was appended so far.
-// CheckpointTails returns it. EventFlushed says that its segments are durable.
-// BeginCheckpoint drops the shared segments that nobody needs. They need an
-// Unlink, like a topic that was dropped before.
+// CheckpointTails returns its content, and EventFlushed says that its segments
+// are durable. BeginCheckpoint also drops unused shared segments. Like a
+// dropped topic, they stay on disk until Unlink.
 func (s *Set) BeginCheckpoint() {
 	k := &s.checkpoint
 	assert(!k.active && !s.recovery.isBlocking(), "a checkpoint begins before the last one has ended, or during recovery")
@@ -96,14 +103,14 @@ func (s *Set) BeginCheckpoint() {
 	k.kept = k.kept[:0]
 }
 
-// KeptTails returns the frozen partitions whose tails the checkpoint does not
-// return: they are as they were when a checkpoint returned them last. They may
-// be many bytes. It is called when EventFlushed has come.
+// KeptTails returns the frozen partitions whose tails the checkpoint omits.
+// These tails may be long, and are unchanged since an earlier checkpoint
+// returned them. Call it after EventFlushed.
 func (s *Set) KeptTails() []uint32 { return s.checkpoint.kept }
 
 // CheckpointTails appends further tails to b, until it has limit bytes or a
-// little more. It may return b as it is although there are more. TailsLeft says
-// whether it is to be called again.
+// little more. It may append nothing even though more remain. TailsLeft says
+// whether to call it again.
 func (s *Set) CheckpointTails(b []byte, limit int) []byte {
 	k := &s.checkpoint
 	b = k.takeSaved(b, limit)
@@ -154,7 +161,9 @@ func (k *checkpoint) saveBeforeChange(p *partition) {
 	}
 }
 
-// save saves the tail of p, or has p flushed.
+// save encodes the tail of p, with its records inlined, or else starts its
+// flush. A frozen partition is only noted: takeFrozen encodes it piece by
+// piece.
 func (k *checkpoint) save(p *partition) {
 	p.checkpoint.savedIn = k.generation
 	if !p.endsBeforeGap() {
@@ -172,9 +181,9 @@ func (k *checkpoint) save(p *partition) {
 		k.frozen = append(k.frozen, h)
 		return
 	}
-	if p.canCarry(k.set.options.CarryBytes) {
+	if p.canInline(k.set.options.CarryBytes) {
 		k.set.work.Copy(int(p.tail.dirtyBytes))
-		k.saved.add(p.appendCarried)
+		k.saved.add(p.appendInlined)
 		return
 	}
 
@@ -187,12 +196,13 @@ func (k *checkpoint) save(p *partition) {
 	k.saved.add(t.Append)
 }
 
-// canCarry reports whether all that is written of p is durable, and the rest is
-// at most carryBytes. Nothing is written of a partition with shared tails, and
-// a shared segment is written whole.
-func (p *partition) canCarry(carryBytes int64) bool {
+// canInline reports whether p can be inlined: all that is written of it is
+// durable, and the rest is at most inlineBytes. A partition that is not checked
+// yet, or has shared tails, cannot be written and is always inlined. A shared
+// segment is always flushed whole.
+func (p *partition) canInline(inlineBytes int64) bool {
 	if p.topic == format.SharedTopic {
-		carryBytes = 0
+		inlineBytes = 0
 	}
 	if p.check.pending || p.hasShared() {
 		return true
@@ -201,24 +211,24 @@ func (p *partition) canCarry(carryBytes int64) bool {
 		return false
 	}
 	synced := !p.files.unsynced || fault.On("tail_carried_over_unsynced")
-	return synced && p.tail.dirtyBytes <= carryBytes
+	return synced && p.tail.dirtyBytes <= inlineBytes
 }
 
-// appendCarried appends to b where the segments of p end, and the records after
+// appendInlined appends to b where the segments of p end, and the records after
 // that.
-func (p *partition) appendCarried(b []byte) []byte {
+func (p *partition) appendInlined(b []byte) []byte {
 	t := format.Tail{Position: p.position(), Shared: p.shared.tails}
 	start := len(b)
 	b = t.Append(b)
 	t.Shared = nil
 	for c := p.tail.dirty; c != nil; c = c.link.Next() {
 		for rest := c.buf[max(c.head, c.written):]; len(rest) > 0; {
-			if len(b)-start >= carriedPiece {
+			if len(b)-start >= inlinedPiece {
 				format.PutTailLength(b[start:])
 				start = len(b)
 				b = t.Append(b)
 			}
-			n := min(len(rest), start+carriedPiece-len(b))
+			n := min(len(rest), start+inlinedPiece-len(b))
 			b, rest = append(b, rest[:n]...), rest[n:]
 		}
 	}
@@ -256,8 +266,9 @@ func (k *checkpoint) written(p *partition) {
 	k.endIfDone()
 }
 
-// drop is called when p is dropped. If the checkpoint does not have all of it
-// yet, it never will (invariant 3): nobody asks for these records any more.
+// drop is called when p is dropped. If the checkpoint has not finished with p,
+// it records p's position as gone (invariant 3): nobody will ask for these
+// records again.
 func (k *checkpoint) drop(p *partition) {
 	if !k.active {
 		return
@@ -286,8 +297,8 @@ func (k *checkpoint) drop(p *partition) {
 	}
 }
 
-// endIfDone ends the flush if it waits for no partition. The names of new
-// directories come last, each once.
+// endIfDone ends the flush once it waits for no partition. The last step is to
+// sync the names of new directories, each once.
 func (k *checkpoint) endIfDone() {
 	if !k.active || !k.visited || len(k.frozen) > 0 || k.pending > 0 || k.syncing || k.set.failed {
 		return
@@ -305,7 +316,7 @@ func (k *checkpoint) endIfDone() {
 	k.advance(k.set)
 }
 
-// addNewName records that the directory of t was made, or one in it.
+// addNewName records that the directory of t, or one inside it, was created.
 func (k *checkpoint) addNewName(t *topic) {
 	if !t.newName {
 		t.newName = true

@@ -57,8 +57,8 @@ func (c *chunk) record(seq op.Sequence) format.Record {
 	if c.hintSequence > s && c.hintSequence <= seq {
 		at, s = c.hintAt, c.hintSequence
 	}
-	// A queue deals its jobs in turns, so the jobs of one receive lie far
-	// apart. The records between them are skipped by their lengths alone.
+	// A queue dispatches its jobs round-robin, so the jobs of one receive lie
+	// far apart. The records between them are skipped by their lengths alone.
 	for ; s < seq; s++ {
 		n, err := format.RecordSize(c.buf[at:])
 		assert(err == nil, "chunk invariant 1: a record without a length")

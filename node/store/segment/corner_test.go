@@ -54,7 +54,7 @@ func TestMissingDirectoryIsMadeAgain(t *testing.T) {
 	w.checkHealthy(320)
 }
 
-// Goal: a partition whose shared tails are mended can write to its segment,
+// Goal: a partition whose shared tails are repaired can write to its segment,
 // though that was opened for a read while the partition was held.
 func TestWriteAfterSharedTailsAreMended(t *testing.T) {
 	w := newWorld(t, 5, sharingOptions())
@@ -279,7 +279,7 @@ func TestSegmentOfAnotherPartition(t *testing.T) {
 	}
 }
 
-// Goal: a partition neither reads nor takes back a tail from another shared
+// Goal: a partition neither reads nor compacts a tail from another shared
 // segment than its own.
 func TestSharedSegmentOfAnotherNumber(t *testing.T) {
 	w := newWorld(t, 5, sharingOptions())

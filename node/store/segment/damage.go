@@ -7,8 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Damage is one place where a partition's files are not what they were.
-// Sequence is the first record that is hit, as far as that is known.
+// Damage is one damaged place in a partition's files. Sequence is the first
+// affected record, as far as that is known.
 type Damage struct {
 	Topic     op.TopicID
 	Partition op.PartitionID
@@ -112,7 +112,8 @@ func (p *partition) forgetDamage(s *Set) {
 	case hasSegments && p.segments[0].base > removed+1:
 		p.addMissingLogStart(s)
 	case p.isFrozen() && !p.isDamaged():
-		// Only damage gets a frozen partition repaired, so it keeps some.
+		// Only known damage triggers a repair, so a frozen partition must keep
+		// some.
 		base := p.segments[p.segmentOf(p.written)].base
 		d := Damage{Path: p.path(base, format.SegmentSuffix), Sequence: base, What: "the segment cannot be read"}
 		p.addDamage(s, d, base, p.written)

@@ -12,7 +12,7 @@ import (
 )
 
 // filled returns a world with partitions 1/0 and 1/1, 300 records each. They
-// are flushed, and the next life has begun: nothing is in memory.
+// are flushed, and the next process has begun: nothing is in memory.
 func filled(t *testing.T, o Options) (*world, []Position) {
 	t.Helper()
 	w := newWorld(t, 7, o)

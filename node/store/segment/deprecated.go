@@ -10,7 +10,8 @@ import (
 // Deprecated: No files are removed ahead of a checkpoint any more.
 func (s *Set) FindDeleted(func(source op.TopicID) bool, int) (found []op.TopicID) { return nil }
 
-// Doom drops topics with their twins. Their files stay until Unlink.
+// Doom drops topics with their dead-letter topics. Their files stay until
+// Unlink.
 //
 // Deprecated: Use DropTopic.
 func (s *Set) Doom(doomed format.Doomed) {

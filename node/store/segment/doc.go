@@ -17,20 +17,22 @@
 // verified, and cached.
 //
 // The life of a set: New, then Recover, which cuts every partition back to the
-// position that the log checkpoint has for it. With many partitions that goes
-// on beside the service (recovery.go). The store appends the records that the
-// checkpoint has after the positions, replays the journal with Append, and then
-// serves. A checkpoint is BeginCheckpoint, and CheckpointTails until
-// EventFlushed has come and no tail is left (checkpoint.go).
+// position that the log checkpoint has for it. With many partitions that
+// continues in the background (recovery.go). The store appends the records that
+// the checkpoint has after the positions, replays the journal with Append, and
+// then serves. A checkpoint is BeginCheckpoint, followed by calls of
+// CheckpointTails until EventFlushed was reported and no tail is left
+// (checkpoint.go).
 //
-// A partition without a record is nothing: no file, no memory, no tail. One
-// with a short tail has no file until the tail becomes long. If the memory is
-// needed, or checkpoints would repeat many of them, short tails go to a shared
-// segment (shared.go).
+// A partition without a record has no file, no memory and no tail. One with a
+// short tail has no file until the tail becomes long. If the memory is needed,
+// or checkpoints would repeat many of them, short tails go to a shared segment,
+// which holds those of many partitions (shared.go). Compaction later reads them
+// back, to merge them or to write them to the partition's own segment.
 //
-// The methods of Set are the interface. The state belongs to its parts, and a
-// partition has a small struct for each part that keeps something about it. A
-// file has both. Beside the workers below, the parts are:
+// The methods of Set are the interface. Its state is split into parts. Each
+// part has a source file, with its struct in Set and its small struct in each
+// partition. Beside the workers below, the parts are:
 //
 //	topic.go              finds a partition
 //	tail.go               the memory of tails, and frozen partitions
@@ -39,12 +41,12 @@
 //	shared.go             the shared segments
 //	savedtails.go         tails that a checkpoint has yet to return
 //
-// What waits for the disk is a worker (worker.go). Each kind has a file of its
-// own:
+// A procedure that waits for the disk is a worker (worker.go). Each kind has
+// its own file:
 //
 //	file.go               opens and closes a file
 //	writer.go             writes a partition; writequeue.go decides which one
-//	takeback.go           has a partition take its shared tails back
+//	compact.go            reads a partition's shared tails back
 //	checkpoint.go         returns the tails for a checkpoint, and syncs names
 //	reader.go             reads a record; read.go has the queue,
 //	                      indexsearch.go finds the record in the index,
@@ -80,19 +82,19 @@
 //  7. The options bound the memory, except that of records that wait to be
 //     written (DirtyBytes): those are never dropped. The leader refuses
 //     publishes while they are too many.
-//  8. An index is a hint: an entry counts if the segment agrees with it. An
+//  8. An index is a hint: an entry is trusted if the segment agrees with it. An
 //     index that is missing or wrong is rebuilt from its segment alone. If that
 //     is damaged, the scan continues at an entry that the segment confirms.
-//  9. Damage is of one partition. A partition is frozen if recovery finds that
-//     it does not end as its position says: a record, the active segment or the
-//     whole directory is missing or wrong. Then nothing in it is written, cut
-//     or removed any more, so that a copy that is put back makes it whole. What
-//     is appended after the position stays in memory, can be read from there,
-//     and goes into every checkpoint, which keeps the old position. The first
-//     start that finds the partition whole appends it again. A segment that
-//     vanishes while it is written to delays the flush, and with it the
-//     checkpoint, until the next start, which has all of it from the journal.
-//     Either way nothing is lost.
+//  9. Damage affects one partition only. A partition is frozen if recovery
+//     finds that it does not end as its position says: a record, the active
+//     segment or the whole directory is missing or wrong. Then nothing in it is
+//     written, cut or removed any more, so that restoring a copy of the files
+//     repairs it. What is appended after the position stays in memory, can be
+//     read from there, and goes into every checkpoint, which keeps the old
+//     position. The first start that finds the partition whole appends it
+//     again. A segment that vanishes while it is written to delays the flush,
+//     and with it the checkpoint, until the next start, which has all of it
+//     from the journal. Either way nothing is lost.
 //  10. A failed sync ends the set (EventFailed), and nothing is reported as
 //     flushed after it. A lack of space or of file descriptors only delays a
 //     partition's writer, which repeats its work. A lack of file descriptors

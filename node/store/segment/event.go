@@ -11,8 +11,8 @@ type EventKind uint8
 // The kinds of event, each with the fields that it uses.
 const (
 	EventInvalid EventKind = iota
-	// EventFlushed: all that the tails of the checkpoint say to be in segments
-	// is durable. What CheckpointTails still returns is the end.
+	// EventFlushed: the segments are durable up to the positions in the
+	// checkpoint's tails. CheckpointTails may have some last tails to return.
 	EventFlushed
 	// EventReadReady: the record of Topic, Partition and Sequence that a Read
 	// waited for was read, or is damaged. Read it again in this turn: after
@@ -42,7 +42,7 @@ const (
 	EventCut
 	// EventScrubbed: every segment was verified once more.
 	EventScrubbed
-	// EventMended: Partition of Topic has no known damage any more.
+	// EventMended: Partition of Topic is repaired, and has no known damage.
 	EventMended
 )
 

@@ -5,13 +5,12 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// sealShare bounds how small a segment may be that retention seals: one part in
-// so many of SegmentMaxBytes.
+// Retention seals no segment that is smaller than SegmentMaxBytes/sealShare.
 const sealShare = 64
 
-// PlanCut says what follows if the records of a partition up to last are given
-// up. cut is for Cut, or 0 if no further segment can go. seal says that the
-// active segment should end, because half of it is given up.
+// PlanCut plans the removal of a partition's records up to last. cut is the
+// argument for Cut, or 0 if no further segment can go. seal says that the
+// active segment should end, because half of its records are to be removed.
 func (s *Set) PlanCut(topic op.TopicID, part op.PartitionID, last op.Sequence) (cut op.Sequence, seal bool) {
 	p := s.topics.find(topic, part)
 	if p == nil {

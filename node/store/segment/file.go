@@ -118,7 +118,7 @@ func (f *file) submitOpen(s *Set, create bool) {
 		r.Lane, r.Flags = disk.LaneBackground, disk.FlagCreate
 	} else if k.direct {
 		r.Flags = disk.FlagReadOnly | disk.FlagDirect
-	} else if p.finished(k.base) && (!p.isFrozen() || !p.hasShared()) { // MendShared ends such a freeze
+	} else if p.finished(k.base) && (!p.isFrozen() || !p.hasShared()) { // after MendShared, such a frozen partition writes again
 		r.Flags = disk.FlagReadOnly
 	}
 	s.workers.submit(f, r)

@@ -10,7 +10,7 @@ import (
 )
 
 // flushing returns a set with records of topics 1 and 2, and a checkpoint in
-// progress. Partition 0 of each is carried, the others are written.
+// progress. Partition 0 of each is inlined, the others are written.
 func flushing(t *testing.T, capacity int64) *world {
 	w := newWorld(t, 5, smallOptions())
 	w.recover(nil)

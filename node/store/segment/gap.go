@@ -11,10 +11,10 @@ import (
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-// gapQueue has the partitions forget the segments in their gaps. The steps are
-// those of a cut (trim.go): AddGap notes the gap, and every later checkpoint
-// has it. The partition forgets a segment when it has written a later one. At
-// last the files are removed as garbage.
+// gapQueue removes the segments in the gaps of partitions. The steps are those
+// of a cut (trim.go): AddGap notes the gap, and every later checkpoint has it.
+// The partition forgets a segment when it has written a later one. Finally the
+// files are removed as garbage.
 //
 // Records in a gap that are not written yet are written like any others. Only a
 // damaged partition leaves them out, because no other node may have them.
@@ -163,7 +163,7 @@ func (q *gapQueue) proceed() {
 	}
 }
 
-// follow has p forget the segments in its gaps. It reports false if some have
+// follow makes p forget the segments in its gaps. It reports false if some have
 // to wait.
 func (q *gapQueue) follow(p *partition) bool {
 	s := q.set
@@ -182,7 +182,7 @@ func (q *gapQueue) follow(p *partition) bool {
 		// Nobody needs the segment for which it is frozen. But a checkpoint may
 		// still be copying from its chunks.
 		if !s.checkpoint.active && p.write.writer == nil {
-			s.shared.takeBackKept(p, nil)
+			s.shared.compactKept(p, nil)
 		}
 	}
 	if p.written > p.trim.removed {
@@ -192,9 +192,9 @@ func (q *gapQueue) follow(p *partition) bool {
 	return !p.endsBeforeGap()
 }
 
-// forgetBelow has p forget the segments in gaps that begin below end. In
-// p.segments one entry without files stands for each gap, so that the segment
-// before it ends where it does.
+// forgetBelow makes p forget the segments in gaps that begin below end. In
+// p.segments one placeholder without files stands for each gap, and marks where
+// the segment before it ends.
 func (q *gapQueue) forgetBelow(p *partition, end op.Sequence) {
 	s, gaps := q.set, p.gaps()
 	s.work.Visit(len(p.segments) / 64)
@@ -228,7 +228,8 @@ func (q *gapQueue) forgetBelow(p *partition, end op.Sequence) {
 	}
 }
 
-// discard has the files of segments removed when no checkpoint needs them.
+// discard queues the files of segments for removal, once no checkpoint needs
+// them.
 func (q *gapQueue) discard(p *partition, segments []segment) {
 	s := q.set
 	cutIn := p.gap.passedIn
@@ -243,8 +244,8 @@ func (q *gapQueue) discard(p *partition, segments []segment) {
 	s.options.Coverage.Reach("store.gap_forgotten")
 }
 
-// leaveOut has p go on after the gap that its last record is in or before. p
-// is damaged, and its tail is being appended again.
+// leaveOut advances p past the gap that its last record is in, or just before.
+// p is damaged, and its tail is being appended again.
 func (q *gapQueue) leaveOut(p *partition) {
 	gap, ok := p.gaps().Find(p.last + 1)
 	if !ok {

@@ -108,7 +108,7 @@ func (w *world) passRetries() {
 	}
 }
 
-// checkGaps checks the set after two checkpoints: the first may have to carry
+// checkGaps checks the set after two checkpoints: the first may have to inline
 // shared tails.
 func (w *world) checkGaps(seed uint64, logs []gapModel) (durable []Position) {
 	if w.checkpointing {

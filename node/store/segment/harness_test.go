@@ -31,15 +31,15 @@ type world struct {
 	events []Event
 	reqs   []disk.Request
 	done   []disk.Completion
-	// What the present checkpoint has so far, and the records that belong to
+	// What the current checkpoint has so far, and the records that belong to
 	// the positions of earlier ones.
 	checkpointing bool
 	saved         []byte
-	carried       map[*Position][]format.Tail
+	inlined       map[*Position][]format.Tail
 }
 
 func newWorld(t failer, seed uint64, o Options) *world {
-	w := &world{t: t, d: simdisk.New(simdisk.Options{Seed: seed}), o: o, carried: map[*Position][]format.Tail{}}
+	w := &world{t: t, d: simdisk.New(simdisk.Options{Seed: seed}), o: o, inlined: map[*Position][]format.Tail{}}
 	w.boot()
 	return w
 }
@@ -137,7 +137,7 @@ func (w *world) end() []Position {
 		at[i] = t.Position
 	}
 	if len(at) > 0 {
-		w.carried[&at[0]] = tails
+		w.inlined[&at[0]] = tails
 	}
 	return at
 }
@@ -162,7 +162,7 @@ func (w *world) settle() {
 	w.t.Fatalf("the set does not come to rest")
 }
 
-// crash ends the life and begins the next, which recovers to positions.
+// crash ends the run and begins the next, which recovers to positions.
 func (w *world) crash(kind simdisk.CrashKind, positions []Position) {
 	w.t.Helper()
 	w.reqs = w.s.Take(w.reqs[:0])
@@ -181,7 +181,7 @@ func (w *world) recover(positions []Position) {
 	if len(positions) == 0 {
 		return
 	}
-	for _, t := range w.carried[&positions[0]] {
+	for _, t := range w.inlined[&positions[0]] {
 		if len(t.Shared) > 0 && !w.s.AppendShared(t.Topic, t.Partition, t.Shared) {
 			w.t.Fatalf("shared tails of %d/%d that cannot be: %+v", t.Topic, t.Partition, t.Shared)
 		}
@@ -275,7 +275,8 @@ func same(a, b *format.Record) bool {
 
 // smallOptions returns options that make everything happen early.
 func smallOptions() Options {
-	return Options{SegmentMaxBytes: 48 << 10, TailBytesMax: 64 << 10, ReadCacheBytes: 64 << 10, ReadChunkBytes: 8 << 10, CarryBytes: 4 << 10, HandlesMax: 6, Owner: 3, ClusterID: [16]byte{1, 2}, ScrubPause: clock.Second}
+	return Options{SegmentMaxBytes: 48 << 10, TailBytesMax: 64 << 10, ReadCacheBytes: 64 << 10, ReadChunkBytes: 8 << 10,
+		CarryBytes: 4 << 10, HandlesMax: 6, Owner: 3, ClusterID: [16]byte{1, 2}, ScrubPause: clock.Second}
 }
 
 // check asserts invariants whose check is costly: the counters of memory, and
@@ -312,6 +313,7 @@ func (s *Set) check() {
 		busy = busy || t.busy > 0
 	}
 	if !busy {
-		assert(clean == s.tails.clean.bytes && dirtyCap == s.tails.dirtyCap && dirty == s.tails.dirtyBytes && cached == s.cache.chunks.bytes, "check: the accounts are wrong")
+		assert(clean == s.tails.clean.bytes && dirtyCap == s.tails.dirtyCap && dirty == s.tails.dirtyBytes &&
+			cached == s.cache.chunks.bytes, "check: the accounts are wrong")
 	}
 }

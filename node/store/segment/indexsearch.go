@@ -63,7 +63,8 @@ func (r *reader) readIndex(s *Set, err disk.Errno) {
 	}
 	x.choosePiece(r.seq)
 	at := int64(format.SegmentHeaderSize) + int64(x.pieceAt)*format.IndexEntrySize
-	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle, Offset: at, Buf: x.piece[:x.pieceEntries*format.IndexEntrySize]})
+	s.workers.submit(r, disk.Request{Kind: disk.KindRead, Lane: disk.LaneRead, Handle: r.index.handle,
+		Offset: at, Buf: x.piece[:x.pieceEntries*format.IndexEntrySize]})
 	r.step = readIndexDone
 }
 
@@ -108,7 +109,8 @@ func (r *reader) narrowSearch(s *Set, err disk.Errno) {
 	}
 }
 
-// startRebuild has the index rebuilt from the segment: the file is of no use.
+// startRebuild starts to rebuild the index from the segment, because the index
+// file is unusable.
 func (r *reader) startRebuild(s *Set) {
 	r.dropChunk(s) // largeReads invariant 2
 	s.files.release(r.index)

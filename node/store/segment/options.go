@@ -30,9 +30,10 @@ type Options struct {
 	// RecoverWait is how long a recovery waits until the files of all
 	// partitions are checked. The default is 1 s.
 	RecoverWait clock.Duration
-	// CarryBytes is how many unwritten bytes of a partition a checkpoint takes
-	// itself, instead of a write to the partition's segment: 16 KiB by default.
-	// With writeFactor times as many, the partition is written at once.
+	// CarryBytes is how many unwritten bytes of a partition a checkpoint
+	// inlines, instead of writing them to the partition's segment: 16 KiB by
+	// default. With writeFactor times as many, the partition is written at
+	// once.
 	CarryBytes int64
 	// HandlesMax bounds the files that are kept open while nothing uses them.
 	// Most of them may be segments that wait for their sync: any further one is
@@ -94,12 +95,14 @@ func (o Options) withDefaults() Options {
 // Validate returns an error that names the first option that cannot work.
 func (o Options) Validate() error {
 	o = o.withDefaults()
+	negativeSize := o.TailBytesMax < 0 || o.ReadCacheBytes < 0 || o.HandlesMax < 0 || o.CarryBytes < 0
+	negativeTime := o.RecoverWait < 0 || o.ScrubPause < 0
 	switch {
 	case o.SegmentMaxBytes < format.SegmentHeaderSize+format.RecordHeaderSize || o.SegmentMaxBytes > segmentMaxBytesMax:
 		return errors.New("segment: SegmentMaxBytes out of range")
 	case o.ReadChunkBytes < readChunkBytesMin || o.ReadChunkBytes > format.RecordBytesMax:
 		return errors.New("segment: ReadChunkBytes out of range")
-	case o.TailBytesMax < 0 || o.ReadCacheBytes < 0 || o.HandlesMax < 0 || o.CarryBytes < 0 || o.RecoverWait < 0 || o.ScrubPause < 0:
+	case negativeSize || negativeTime:
 		return errors.New("segment: a negative option")
 	}
 	return nil

@@ -101,7 +101,7 @@ func (p *partition) finished(base op.Sequence) bool {
 	if p.isFrozen() {
 		return true
 	}
-	// Shared tails continue the last written segment when they come back.
+	// After compaction, shared tails continue the last written segment.
 	if i := p.segmentOf(p.written); p.hasShared() && i >= 0 {
 		return base < p.segments[i].base
 	}

@@ -9,8 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// listed takes the state of the partition from its position and from the names
-// of its files.
+// listed derives the partition's state from its position and its file names.
 func (r *partitionRecovery) listed(s *Set, err disk.Errno) {
 	p, pos := r.p, r.pos
 	switch {
@@ -60,9 +59,9 @@ func (r *partitionRecovery) notListed(s *Set, err disk.Errno) {
 	r.freeze(s)
 }
 
-// saysNothing reports whether err, of a file or directory that could not be
-// opened, says nothing of what is in it. For example, the user may lack a
-// permission. The start ends there.
+// saysNothing reports whether err, from opening a file or directory, is no
+// evidence of damage. For example, the user may lack a permission. Such an
+// error aborts the start.
 func saysNothing(err disk.Errno) bool {
 	return err != disk.OK && err != disk.ErrIO && err != disk.ErrNotExist && err != disk.ErrInvalid && err != disk.ErrNotRegular
 }

@@ -30,7 +30,7 @@ const (
 // partitionRecovery recovers one partition, before anything is written in it.
 // It looks at the names of the files, checks the header of the active segment
 // and its end, as far back as the last index entry, and cuts the segment at the
-// position. It cuts nothing before all that was found good.
+// position. It cuts nothing until all of these checks have passed.
 type partitionRecovery struct {
 	workerBase
 	recovery *recovery
@@ -278,8 +278,8 @@ func (r *partitionRecovery) checkTail(s *Set, err disk.Errno) {
 	r.startRebuild(s)
 }
 
-// startRebuild has the active segment scanned up to the position. That tells
-// whether the index is wrong or the segment.
+// startRebuild scans the active segment up to the position. That tells whether
+// the index or the segment is wrong.
 func (r *partitionRecovery) startRebuild(s *Set) {
 	r.rebuild = s.rebuilds.startTo(r, r.p, segment{base: r.pos.Base, size: r.pos.Offset}, r.pos.Offset, true)
 	r.step = recoverRebuilt

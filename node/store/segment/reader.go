@@ -133,7 +133,7 @@ func (r *reader) locate(s *Set) {
 	r.step = readIndex
 }
 
-// locateShared has the reader read all records of t.
+// locateShared points the reader at the records of t.
 func (r *reader) locateShared(s *Set, t *format.SharedTail) {
 	if r.p.damage.isUnreadable(r.seq) {
 		r.finish(s)

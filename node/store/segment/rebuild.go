@@ -24,8 +24,8 @@ const (
 
 // rebuild scans a segment to make its index anew, for workers that found the
 // index missing or wrong. Most of them wait only for the scan. The file is
-// written for the next one that needs it, and a failure to write it has no
-// consequence: an index is a hint.
+// written for later readers, and a failure to write it has no consequence: an
+// index is a hint.
 type rebuild struct {
 	workerBase
 	p       *partition
@@ -184,7 +184,7 @@ func (b *rebuild) read(s *Set, err disk.Errno) {
 }
 
 // scanned ends the scan and begins to write the index. If damage has ended the
-// scan before the end of what the present file covers, that file may be right,
+// scan before the end of what the current file covers, that file may be right,
 // and stays.
 func (b *rebuild) scanned(s *Set) {
 	b.scanDone = true
@@ -194,12 +194,15 @@ func (b *rebuild) scanned(s *Set) {
 	s.files.release(b.resync.index)
 	b.data, b.resync.index = nil, nil
 	entries := b.scan.walk.entries
-	b.persist = b.persist && !b.noDescriptor && !b.scan.obsolete() && len(entries) > 0 && (b.bad == "" || !b.waitForFile && len(entries) >= int(b.segment.entries))
+	usable := !b.noDescriptor && !b.scan.obsolete() && len(entries) > 0
+	noWorseThanOld := b.bad == "" || !b.waitForFile && len(entries) >= int(b.segment.entries)
+	b.persist = b.persist && usable && noWorseThanOld
 	b.step = rebuildEnd
 	if b.persist {
 		b.step = rebuildWrite
 		b.handle = s.files.newHandle()
-		s.workers.submit(b, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneBackground, Flags: disk.FlagCreate, Handle: b.handle, Path: b.p.path(b.segment.base, format.IndexSuffix)})
+		s.workers.submit(b, disk.Request{Kind: disk.KindOpen, Lane: disk.LaneBackground, Flags: disk.FlagCreate,
+			Handle: b.handle, Path: b.p.path(b.segment.base, format.IndexSuffix)})
 	}
 	if !b.waitForFile {
 		b.wakeWaiters(s)
@@ -223,7 +226,8 @@ func (b *rebuild) write(s *Set, err disk.Errno) {
 	}
 	entries := b.scan.walk.entries
 	var header [format.SegmentHeaderSize]byte
-	h := format.SegmentHeader{Topic: b.p.topic, Generation: b.p.parent.generation, Partition: b.p.part, Base: b.segment.base, ClusterID: s.options.ClusterID, Created: entries[0].Timestamp}
+	h := format.SegmentHeader{Topic: b.p.topic, Generation: b.p.parent.generation, Partition: b.p.part,
+		Base: b.segment.base, ClusterID: s.options.ClusterID, Created: entries[0].Timestamp}
 	h.PutIndex(header[:])
 	b.image = append(b.image, header[:]...)
 	for i := range entries {

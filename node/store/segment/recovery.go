@@ -15,14 +15,14 @@ const (
 
 // recovery moves the directories of topics and partitions that have no segment
 // out of the way, or what is in their place. Then it checks all partitions, and
-// cuts them back to their positions. At last it removes what it has moved. It
+// cuts them back to their positions. Finally it removes what it has moved. It
 // may be interrupted anywhere and started again: everything it does leads to
 // the same end.
 //
 // With many partitions the check takes long. After RecoverWait the set is
-// recovered all the same, and the check goes on beside the service. A partition
-// whose turn has not come is checked when it is read or written. Records can be
-// appended to it before.
+// recovered all the same, and the check continues in the background. An
+// unchecked partition is checked as soon as it is read or written. Records can
+// be appended to it in memory before that.
 type recovery struct {
 	workerBase
 	partitions []*partition  // to be checked
@@ -36,7 +36,7 @@ type recovery struct {
 	listing *topic       // whose directory is being listed, nil for that of the topics
 	unknown []string     // directories to be moved
 	moving  int          // the first ones, that are being moved
-	moved   []string     // directories to be removed, of this life and earlier ones
+	moved   []string     // directories to be removed, of this process and earlier ones
 	lastOld uint64       // the number in the name of the last one
 }
 
@@ -202,7 +202,7 @@ func (r *recovery) isBlocking() bool { return r != nil && !r.recovered }
 // Checked reports whether recovery has nothing left to cut or remove.
 func (s *Set) Checked() bool { return s.recovery == nil }
 
-// checkFirst has p checked now, if that was not begun. w waits for it.
+// checkFirst starts the check of p now, unless it has begun. w waits for it.
 func (r *recovery) checkFirst(s *Set, p *partition, w worker) {
 	if p.check.worker == nil {
 		r.checkPartition(s, p)

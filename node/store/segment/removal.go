@@ -38,8 +38,9 @@ func (s *Set) DropTopic(id op.TopicID) {
 	}
 }
 
-// AwaitsDrop reports whether a topic is not dropped yet whose records were gone
-// in the checkpoint. No checkpoint could say where its partitions end.
+// AwaitsDrop reports whether the loaded checkpoint marks a topic as gone that
+// the replay has not dropped yet. Until then no new checkpoint could say where
+// its partitions end.
 func (s *Set) AwaitsDrop() bool { return len(s.removals.gone) > 0 }
 
 // Dropped returns how many topics were dropped and wait for Unlink.

@@ -30,9 +30,9 @@ type Repair struct {
 }
 
 // BeginsSegment reports whether rec begins a new segment, after the one with
-// the header h that ends at offset. sized says that its records name their size
-// of segments. If not, the options may have changed since, and what is known of
-// the old files counts.
+// the header h that ends at offset. sized says that the records state their
+// segment size. If not, the options may have changed since, so the boundaries
+// of the old files are used.
 func (r *Repair) BeginsSegment(rec *format.Record, h *format.SegmentHeader, offset int64, sized bool) bool {
 	if !sized && h.Base == r.First && offset < r.size {
 		return false
@@ -40,8 +40,8 @@ func (r *Repair) BeginsSegment(rec *format.Record, h *format.SegmentHeader, offs
 	return !sized && slices.Contains(r.named, rec.Sequence) || rec.BeginsSegment(offset, h.FormatVersion < format.NewestSegment, r.fallback)
 }
 
-// RepairWalk is the place of a walk over all partitions. The zero value is the
-// beginning.
+// RepairWalk is the position of a walk over all partitions. The zero value is
+// the beginning.
 type RepairWalk struct {
 	Done bool
 	// Stuck says that a checkpoint waits for a segment that is gone.
@@ -117,7 +117,7 @@ func (p *partition) nextRepair(s *Set, after op.Sequence) Repair {
 	if !p.isDamaged() && !slices.ContainsFunc(p.shared.tails, inDamaged) {
 		return r
 	}
-	if !p.hasShared() { // it could take them back after all
+	if !p.hasShared() { // they were compacted after all
 		p.damage = damageState{}
 		p.reportRepaired(s)
 		return r
@@ -145,9 +145,9 @@ func (p *partition) damagedSegments() (bases []op.Sequence) {
 	return slices.DeleteFunc(bases, p.isRemoved)
 }
 
-// MendShared has a partition take its shared tails back, from records, which
-// are all those of r but for gaps. The status is Hit if it did, Pending if it
-// may in a later turn, and Missing if r is out of date.
+// MendShared repairs a partition's shared tails. It replaces them with records,
+// which are all records of r except those in gaps. The status is Hit if it did,
+// Pending if it may in a later turn, and Missing if r is out of date.
 func (s *Set) MendShared(r *Repair, records []byte) Status {
 	p := s.topics.find(r.Topic, r.Partition)
 	if p == nil || p.parent.generation != r.Generation {
@@ -165,7 +165,7 @@ func (s *Set) MendShared(r *Repair, records []byte) Status {
 			owner.addDamage(s, p.damage.places[i], 1, 0)
 		}
 	}
-	s.shared.takeBackKept(p, records)
+	s.shared.compactKept(p, records)
 	p.damage = damageState{}
 	p.reportRepaired(s)
 	return Hit

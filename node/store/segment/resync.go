@@ -17,8 +17,8 @@ type gap struct {
 // resync continues a scan after damage. The records there are whole, but they
 // can only be found if it is known where one begins. The index says so, as far
 // as it is right: the scan continues at the first entry after the damage whose
-// record the segment has. Nothing else is believed, least of all bytes that
-// look like a record: clients choose what is in a value.
+// record the segment has. Nothing else is trusted, least of all bytes that look
+// like a record: clients choose what is in a value.
 type resync struct {
 	index     *file
 	piece     []byte // of the index

@@ -151,7 +151,8 @@ func TestSegmentVanishes(t *testing.T) {
 // directory. It would be in the way of the topic that the journal creates.
 func TestFileInPlaceOfTopic(t *testing.T) {
 	w, at := filled(t, smallOptions())
-	w.d.Submit([]disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Lane: disk.LaneJournal, Handle: 77, Path: "topics/9"}, {Kind: disk.KindClose, Lane: disk.LaneJournal, Handle: 77}})
+	w.d.Submit([]disk.Request{{Kind: disk.KindOpen, Flags: disk.FlagCreate, Lane: disk.LaneJournal, Handle: 77, Path: "topics/9"},
+		{Kind: disk.KindClose, Lane: disk.LaneJournal, Handle: 77}})
 	w.settle()
 	w.recover(at)
 	r := record(9, 0, 1, 700)

@@ -92,9 +92,9 @@ func (w *world) damage(t *rapid.T, onlyIndex bool) {
 	}
 }
 
-// checkAppendsKept checks that what is appended after the position is kept
-// over the next start, whatever is damaged before it. In between there is a
-// life whose files no checkpoint names.
+// checkAppendsKept checks that what is appended after the position is kept over
+// the next start, whatever is damaged before it. In between there is a run
+// whose files no checkpoint names.
 func (w *world) checkAppendsKept(at []Position) {
 	w.t.Helper()
 	add := func(to op.Sequence) {

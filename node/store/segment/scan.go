@@ -125,7 +125,8 @@ func checkHeader(b []byte, p *partition, seg segment, clusterID [16]byte) string
 		}
 		return err.Error()
 	}
-	if h.Topic != p.topic || h.Generation != p.parent.generation || h.Partition != p.part || h.Base != seg.base || h.ClusterID != clusterID {
+	samePartition := h.Topic == p.topic && h.Generation == p.parent.generation && h.Partition == p.part
+	if !samePartition || h.Base != seg.base || h.ClusterID != clusterID {
 		return foreignHeader
 	}
 	return ""

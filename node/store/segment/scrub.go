@@ -22,8 +22,8 @@ type scrubber struct {
 	// The last segment that was begun. The next one is the first after it.
 	lastKey  uint32
 	lastBase op.Sequence
-	// A round leaves out what has come since it got there. Otherwise it would
-	// never leave what grows faster than it reads.
+	// A pass skips data that was added after it began. Otherwise it would never
+	// finish a partition that grows faster than the scrubber reads.
 	partitionEnd op.Sequence // of the partition of lastKey
 	sharedEnd    int         // the number of shared segments
 	data         *file
@@ -37,7 +37,7 @@ type scrubber struct {
 	n      int    // bytes that the last read gave it
 }
 
-// schedule has the first step done at once, unless scrubbing is off.
+// schedule makes the first step due at once, unless scrubbing is off.
 func (r *scrubber) schedule(s *Set) {
 	r.at = clock.Never
 	if s.options.ScrubBytesPerSecond > 0 {

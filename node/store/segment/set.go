@@ -91,15 +91,15 @@ func New(o Options) *Set {
 	return s
 }
 
-// SetMeter has the set count its work, and keep to the budgets of a turn. Until
-// then it does everything at once, as recovery needs it.
+// SetMeter makes the set count its work and keep to the budgets of a turn.
+// Until then it does everything at once, which recovery needs.
 func (s *Set) SetMeter(m *work.Meter) {
 	s.work.Meter = m
 	s.work.bounded = true
 }
 
-// SetRoom says how many bytes of the disk the tails of sparse segments may
-// take. They are there twice until the next checkpoint.
+// SetRoom says how much disk space the compaction of sparse shared segments may
+// use. Compacted tails exist twice until the next checkpoint.
 func (s *Set) SetRoom(bytes int64) {
 	s.shared.roomKnown = true
 	s.shared.room = bytes
@@ -140,9 +140,9 @@ func (s *Set) Damage(topic op.TopicID, part op.PartitionID) []Damage {
 // the space that they will take.
 func (s *Set) DirtyBytes() int64 { return s.tails.dirtyBytes }
 
-// TakenBack returns how many bytes of shared tails were taken back so far: they
-// will take space once more.
-func (s *Set) TakenBack() int64 { return s.shared.takenBack }
+// TakenBack returns how many bytes of shared tails were compacted so far. They
+// will take disk space a second time.
+func (s *Set) TakenBack() int64 { return s.shared.compacted }
 
 // Busy reports whether requests are in flight.
 func (s *Set) Busy() bool { return s.workers.inFlight > 0 }
@@ -165,11 +165,11 @@ func (s *Set) Take(out []disk.Request) []disk.Request {
 	s.writes.relieveMemory()
 	s.shared.continueLeaving()
 
-	// A writer may take shared tails back at once. Then the next turn has to
+	// A writer may compact shared tails at once. Then the next turn has to
 	// decide again what to write.
-	before := s.shared.takenBack
+	before := s.shared.compacted
 	s.writes.startWriters()
-	s.shared.again = s.shared.takenBack != before
+	s.shared.again = s.shared.compacted != before
 
 	s.work.Step(work.Inputs, "memory of the store")
 	s.reads.startReaders()
@@ -207,7 +207,7 @@ func (s *Set) Tick(now clock.Instant) {
 	s.workers.continueReads()
 }
 
-// scheduleRetry has retry called after a pause, or earlier.
+// scheduleRetry makes sure that retry is called within retryAfter.
 func (s *Set) scheduleRetry() { s.retryAt = min(s.retryAt, s.now.Add(retryAfter)) }
 
 // retry continues what waited for space or for a file descriptor.

@@ -193,7 +193,7 @@ func (m *machine) crashAndReplay(t *rapid.T) {
 }
 
 // checkRecovered checks that each partition ends where it did at the
-// checkpoint, and its files where the position says, or behind the carried
+// checkpoint, and its files where the position says, or behind the inlined
 // records that were written since.
 func (m *machine) checkRecovered(t *rapid.T) {
 	for _, q := range m.durable {
@@ -209,7 +209,7 @@ func (m *machine) checkRecovered(t *rapid.T) {
 			continue
 		}
 		p, want := m.s.topics.find(at.Topic, at.Partition), at.Offset
-		if p.written > at.Last { // a long carried tail is written at once
+		if p.written > at.Last { // a long inlined tail is written at once
 			want = p.segments[p.segmentOf(at.Base)].size
 		}
 		if got := m.d.Size(p.path(at.Base, format.SegmentSuffix)); got != want {

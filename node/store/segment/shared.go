@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// Idle tails leave the checkpoint while all tails take more than one part
-	// in idleShare of TailBytesMax.
+	// Idle tails move from the checkpoint to a shared segment while all tails
+	// together exceed TailBytesMax/idleShare.
 	idleShare = 64
 	// sharedCost is what a shared tail takes at least beside its records.
 	sharedCost = format.RecordHeaderSize + 4
@@ -21,37 +21,40 @@ const (
 	sharedMax = 1 << 16
 )
 
-// sharedSegments takes short tails when their memory is needed. A segment of
+// sharedSegments stores short tails when their memory is needed. A segment of
 // its own would cost each partition more than all these bytes. Instead, the
 // tail becomes the value of one record in a partition of format.SharedTopic,
-// and its partition remembers the place. It takes all its shared tails back
-// when it has enough for a segment of its own, or too many places.
+// and its partition remembers the place. The partition compacts its shared
+// tails, by reading them back into memory, when it has enough for a segment of
+// its own, or too many of them.
 //
 // Invariants:
 //
-//  1. A shared segment is the only one of its partition. Only one life appends
-//     to it. A checkpoint that names it waits until all of it is synced.
+//  1. A shared segment is the only one of its partition. Only one process
+//     appends to it. A checkpoint that names it waits until all of it is
+//     synced.
 //  2. The records of a partition are in its segments, then in its shared tails,
 //     then in memory. As long as there are shared tails, nothing after them is
 //     written to its own segments.
 //  3. A shared segment is removed after a checkpoint in which it has no tail.
-//  4. If less than half a segment is in use, the checkpoint has the partitions
-//     take their tails back. So what is no longer in use is at most as much as
-//     what is, and the newest segment. That waits while the disk is full.
+//  4. If less than half a segment is in use, the segment is sparse, and a
+//     checkpoint makes its partitions compact their tails. So unused bytes
+//     never exceed the used ones plus the newest segment. Compaction waits
+//     while the disk is full.
 //  5. A number is not used again before the files that had it are removed.
 type sharedSegments struct {
 	set        *Set
-	begun      bool                       // this life has one
-	newest     op.PartitionID             // of any life
+	begun      bool                       // this process has begun a shared segment
+	newest     op.PartitionID             // the newest shared segment, also from an earlier process
 	used       []int64                    // bytes in use, by partition
 	unremoved  map[op.PartitionID]bool    // dropped, but with files; never ranged over
 	count      int                        // of shared segments that are not dropped
-	leaving    container.FIFO[*partition] // those that have to take their tails back
-	collecting bool                       // the present checkpoint adds to leaving: it was empty when that began
+	leaving    container.FIFO[*partition] // partitions that must compact, to leave a sparse segment
+	collecting bool                       // the current checkpoint adds to leaving: it was empty when that began
 	roomKnown  bool                       // see SetRoom
 	room       int64
-	takenBack  int64 // bytes that were taken back so far
-	again      bool  // some were while Take decided what to write: it has to decide again
+	compacted  int64 // bytes that were compacted so far
+	again      bool  // a compaction ran while Take chose what to write: it has to choose again
 	buf        []byte
 }
 
@@ -116,8 +119,8 @@ func (h *sharedSegments) canShare(p *partition) bool {
 // hasNumber reports whether a new shared segment would get a number.
 func (h *sharedSegments) hasNumber() bool { return h.count+len(h.unremoved) < sharedMax }
 
-// isLong reports whether what is not in the segments of p is worth a write
-// there.
+// isLong reports whether p has enough records outside its own segments to
+// justify a write to them.
 func (h *sharedSegments) isLong(p *partition) bool {
 	return p.tail.dirtyBytes+p.shared.bytes() >= writeFactor*h.set.options.CarryBytes || p.endsBeforeGap()
 }
@@ -161,7 +164,7 @@ func (h *sharedSegments) share(p *partition) {
 }
 
 // shareIdle moves the tail of p to a shared segment if two checkpoints have
-// carried it unchanged, so that later ones need not. A checkpoint calls it for
+// inlined it unchanged, so that later ones need not. A checkpoint calls it for
 // every partition.
 func (h *sharedSegments) shareIdle(p *partition) {
 	s := h.set
@@ -222,7 +225,7 @@ func (h *sharedSegments) forget(p *partition, from int) {
 }
 
 // restore gives p the shared tails that a checkpoint has of it. It reports
-// whether they can be there.
+// whether they are valid.
 func (h *sharedSegments) restore(p *partition, tails []format.SharedTail) bool {
 	for i := range tails {
 		t := &tails[i]
@@ -238,12 +241,12 @@ func (h *sharedSegments) restore(p *partition, tails []format.SharedTail) bool {
 	return true
 }
 
-// firstToTakeBack returns the index of the first shared tail that p takes back
-// now. It takes all of them to write them to its segment. Otherwise it makes
-// room for others: the last half becomes one, with those before that are not
-// longer than all after them. So a record moves again only when at least as
-// much has come after it.
-func (h *sharedSegments) firstToTakeBack(p *partition) int {
+// firstToCompact returns the index of the first shared tail that p compacts
+// now. A long partition compacts all of them, to write them to its own segment.
+// Otherwise the aim is fewer tails: the newer half is merged into one, along
+// with each earlier tail that is no longer than all that follow it. So a record
+// moves again only after at least as many bytes were added behind it.
+func (h *sharedSegments) firstToCompact(p *partition) int {
 	if h.isLong(p) {
 		return 0
 	}
@@ -263,9 +266,9 @@ func (h *sharedSegments) firstToTakeBack(p *partition) int {
 	return first
 }
 
-// takeBack returns the tail of p to what it would be if records, which are all
-// that its shared tails have from the index first on, had never left memory.
-func (h *sharedSegments) takeBack(p *partition, first int, records []byte) {
+// compact moves p's shared tails, from the index first on, back into memory,
+// as if they had never left. records is their content.
+func (h *sharedSegments) compact(p *partition, first int, records []byte) {
 	for records = h.rewind(p, first, records); len(records) > 0; {
 		rec, n := format.ViewRecord(records)
 		if rec.Sequence > p.trim.removed {
@@ -275,9 +278,9 @@ func (h *sharedSegments) takeBack(p *partition, first int, records []byte) {
 	}
 }
 
-// takeBackKept is takeBack of all shared tails, for a damaged partition. It
-// leaves out what is in gaps: records need not have it.
-func (h *sharedSegments) takeBackKept(p *partition, records []byte) {
+// compactKept compacts all shared tails of a damaged partition. It skips the
+// records in gaps, which may be missing from records.
+func (h *sharedSegments) compactKept(p *partition, records []byte) {
 	for records = h.rewind(p, 0, records); len(records) > 0; {
 		rec, n := format.ViewRecord(records)
 		if !p.isRemoved(rec.Sequence) {
@@ -288,12 +291,12 @@ func (h *sharedSegments) takeBackKept(p *partition, records []byte) {
 	}
 }
 
-// rewind has p end before its shared tail with the index first. It returns
-// records with those that were in memory after them.
+// rewind cuts p back to before its shared tail with the index first. It returns
+// records, followed by those that were in memory.
 func (h *sharedSegments) rewind(p *partition, first int, records []byte) []byte {
 	s := h.set
 	s.checkpoint.saveBeforeChange(p)
-	h.takenBack += int64(len(records))
+	h.compacted += int64(len(records))
 
 	// The tail in memory follows these records, and is appended again too.
 	for c := p.tail.chunks.Front(); c != nil; c = c.link.Next() {
@@ -361,8 +364,8 @@ func (h *sharedSegments) read(p *partition, seq op.Sequence) (format.Record, boo
 	return format.Record{}, false
 }
 
-// leaveSparse has p take its shared tails back if one is in a segment of which
-// little is in use. A checkpoint calls it for every partition.
+// leaveSparse queues p for compaction if one of its tails is in a sparse
+// segment. A checkpoint calls it for every partition.
 func (h *sharedSegments) leaveSparse(p *partition) {
 	if !h.collecting {
 		return
@@ -383,13 +386,13 @@ func (h *sharedSegments) isSparse(segment op.PartitionID) bool {
 }
 
 // hasRoomToLeave reports whether the disk has room for the shared tails of p,
-// beside those that other partitions may be taking back.
+// in addition to those that other partitions may be compacting.
 func (h *sharedSegments) hasRoomToLeave(p *partition) bool {
 	others := int64(h.set.writes.load()) * writeFactor * h.set.options.CarryBytes
 	return !h.roomKnown || others+p.shared.bytes() <= h.room
 }
 
-// continueLeaving has further partitions take their shared tails back, as long
+// continueLeaving starts the compaction of further queued partitions, as long
 // as there is memory and disk space for them.
 func (h *sharedSegments) continueLeaving() {
 	s := h.set

@@ -174,7 +174,7 @@ func TestSharedTailIsReadOn(t *testing.T) {
 	read(9, 12, 20, 11, 5, 1, 15)
 	p := w.s.topics.find(1, 0)
 	both := slices.Concat(w.s.shared.inMemory(&p.shared.tails[0]), w.s.shared.inMemory(&p.shared.tails[1]))
-	w.s.shared.takeBack(p, 0, both)
+	w.s.shared.compact(p, 0, both)
 	w.s.shared.share(p)
 	read(16, 3)
 	decoy := record(2, 7, 4, 10) // in place of the first record

@@ -35,7 +35,8 @@ func (s *Set) SetGeneration(id op.TopicID, generation op.Generation) {
 	t.generation = generation
 }
 
-// Generation returns that of a topic. It is 0 until the topic has a record.
+// Generation returns the generation of a topic. It is 0 until the topic has a
+// record.
 func (s *Set) Generation(id op.TopicID) op.Generation {
 	if t := s.topics.get(id); t != nil {
 		return t.generation

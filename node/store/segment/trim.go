@@ -9,10 +9,11 @@ import (
 	"github.com/mortarmq/mortarmq/node/work"
 )
 
-// trims gives up the first segments of partitions, in three steps. Cut notes
-// how far, and every later checkpoint says so. Then the partition forgets these
-// records, as soon as its writer and its recovery allow it. At last the files
-// are removed. Nothing is synced: a start removes what has come back.
+// trims removes the first segments of partitions, in three steps. Cut notes how
+// far, and every later checkpoint says so. Then the partition forgets these
+// records, as soon as its writer and its recovery allow it. Finally the files
+// are removed. Nothing is synced: if a crash undoes a removal, the next start
+// repeats it.
 //
 // Invariants:
 //
@@ -37,7 +38,7 @@ type trims struct {
 type trimState struct {
 	cut     op.Sequence // the log has given up the segments up to here
 	removed op.Sequence // the set has forgotten them up to here
-	cutIn   uint32      // the first checkpoint of this life that has cut
+	cutIn   uint32      // the first checkpoint of this process that includes the cut
 	queued  bool        // invariant 3
 }
 
@@ -71,7 +72,7 @@ func (s *Set) CutsWait() bool { return s.trims.newest > s.checkpoint.generation 
 // count from 1, and the one that it has recovered from is 0.
 func (s *Set) AllowRemoval(checkpoint uint32) { s.trims.allowed = checkpoint }
 
-// enqueue has p follow its cut soon.
+// enqueue queues p for followCut.
 func (t *trims) enqueue(p *partition) {
 	if !p.trim.queued && p.trim.removed < p.trim.cut {
 		p.trim.queued = true
@@ -111,7 +112,7 @@ func (t *trims) proceed() {
 	t.again = s.events.Len() > events
 }
 
-// followCut has p forget what is cut. It reports false if that has to wait.
+// followCut makes p forget what is cut. It reports false if that has to wait.
 func (t *trims) followCut(p *partition) bool {
 	s := t.set
 	cut := p.trim.cut
@@ -134,11 +135,11 @@ func (t *trims) followCut(p *partition) bool {
 		// The checkpoint may still be copying from its chunks.
 		return false
 	case p.hasShared() && p.shared.last() > cut:
-		// The rest goes when it takes its tails back.
+		// The rest goes when its shared tails are compacted.
 		t.forget(p, p.written)
 	case p.hasShared() || p.isFrozen():
 		// Its tail is not laid out in segments yet.
-		s.shared.takeBackKept(p, nil)
+		s.shared.compactKept(p, nil)
 	default:
 		s.writes.remove(p)
 		s.tails.dropTo(p, cut)
@@ -150,7 +151,7 @@ func (t *trims) followCut(p *partition) bool {
 	return true
 }
 
-// forget has p forget its segments up to the sequence last.
+// forget makes p forget its segments up to the sequence last.
 func (t *trims) forget(p *partition, last op.Sequence) {
 	files := &p.files
 	if n := p.segmentOf(min(last, files.createdTo)) + 1; n > 0 {
@@ -187,7 +188,7 @@ func (t *trims) mayRemove() bool {
 		return false
 	}
 
-	// Whoever still has it open ends with its next step.
+	// A worker that still has it open will end at its next step.
 	base := g.segments[0].base
 	return !s.files.inUse(g.p, base) && s.rebuilds.find(g.p, base) == nil
 }

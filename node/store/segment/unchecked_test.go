@@ -37,7 +37,7 @@ func TestLongTailUnchecked(t *testing.T) {
 	pieces := 0
 	for b := w.saved; len(b) > 0; pieces++ {
 		_, n, err := format.DecodeTail(b)
-		if err != nil || n > carriedPiece+format.TailHeaderSize {
+		if err != nil || n > inlinedPiece+format.TailHeaderSize {
 			t.Fatalf("a tail of %d bytes: %v", n, err)
 		}
 		b = b[n:]

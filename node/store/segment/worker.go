@@ -14,7 +14,7 @@ import (
 const retryAfter = clock.Second
 
 // worker is a procedure that waits for the disk, or for other workers: a file
-// that opens, a partition's writer, a read. Each kind is a phase machine in a
+// that opens, a partition's writer, a read. Each kind is a state machine in a
 // file of its own.
 type worker interface {
 	base() *workerBase

@@ -32,7 +32,7 @@ type writeState struct {
 	list          uint8 // the index in writeQueue.waiting, 0 for none
 	queued        bool
 	stalled       bool
-	stallReported bool // and its end is not
+	stallReported bool // the stall was reported, and its end was not
 }
 
 // isBusy reports whether the partition is queued, being written or stalled.
@@ -42,7 +42,7 @@ func (w *writeState) isBusy() bool { return w.queued || w.writer != nil || w.sta
 // load returns how many partitions are queued or being written.
 func (q *writeQueue) load() int { return q.writers + q.queue.Len() }
 
-// enqueue has p written soon.
+// enqueue queues p for a write.
 func (q *writeQueue) enqueue(p *partition) {
 	if !p.write.isBusy() && !p.isFrozen() {
 		q.remove(p)

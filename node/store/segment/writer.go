@@ -23,10 +23,10 @@ type writeStep uint8
 
 const (
 	writeBegin      writeStep = iota // choose a segment, and make the directory
-	writeReadShared                  // or read the shared tails (takeback.go)
-	writeTakeBack                    // and take them back
+	writeReadShared                  // or read the shared tails (compact.go)
+	writeCompact                     // and compact them
 	writeOpen                        // open the segment and its index
-	writeEmpty                       // empty new files that an earlier life left behind
+	writeEmpty                       // empty new files that an earlier process left behind
 	writeRound                       // write a round of chunks
 	writeRoundDone                   // take the chunks as written
 	writeSyncDone                    // take the segment as synced
@@ -48,14 +48,14 @@ type writer struct {
 	step        writeStep
 	segment     op.Sequence // its base
 	data, index *file
-	withHeaders bool // the present round writes the headers of new files
+	withHeaders bool // the current round writes the headers of new files
 	pieces      []piece
 	buf         []byte // index entries of the round
 	small       []byte // the small pieces of the round, which are written together
 	smallFrom   int    // those before were submitted
 	smallAt     int64  // offset in the segment of the others
 	syncOnly    bool
-	sharedFirst int     // the first shared tail that is taken back
+	sharedFirst int     // the first shared tail that is compacted
 	shared      []*file // of those that are read
 }
 
@@ -64,10 +64,12 @@ func (w *writer) onCompletion(*Set, *disk.Completion) {}
 func (w *writer) advance(s *Set) {
 	for w.waiting == 0 && w.p != nil {
 		err := w.takeErr()
-		if (w.step == writeReadShared || w.step == writeTakeBack) && !inflight.IsShortage(err) {
+		if (w.step == writeReadShared || w.step == writeCompact) && !inflight.IsShortage(err) {
 			err = disk.OK // what was not read is found to be damaged
 		}
-		if err != disk.OK || w.p.dropped || w.p.isFrozen() || s.failed || w.step == writeEmpty && w.data.foreign {
+		stopped := w.p.dropped || w.p.isFrozen() || s.failed
+		foreignFile := w.step == writeEmpty && w.data.foreign
+		if err != disk.OK || stopped || foreignFile {
 			w.abort(s, err)
 			return
 		}
@@ -76,8 +78,8 @@ func (w *writer) advance(s *Set) {
 			w.begin(s)
 		case writeReadShared:
 			w.readShared(s)
-		case writeTakeBack:
-			w.takeBack(s)
+		case writeCompact:
+			w.compact(s)
 		case writeOpen:
 			create := w.segment > w.p.files.createdTo
 			w.p.files.openedTo = w.segment
@@ -125,8 +127,8 @@ func (w *writer) begin(s *Set) {
 	}
 }
 
-// emptyNewFiles empties the files of a new segment if an earlier life has left
-// them there.
+// emptyNewFiles empties the files of a new segment if an earlier process has
+// left them there.
 func (w *writer) emptyNewFiles(s *Set) {
 	w.step = writeRound
 	if w.segment <= w.p.files.createdTo {
@@ -249,7 +251,8 @@ func (w *writer) roundDone(s *Set) {
 // hasMore reports whether there is something to write without further delay.
 func (w *writer) hasMore(s *Set) bool {
 	p := w.p
-	return p.tail.dirty != nil && (p.tail.dirtyBytes >= writeFactor*s.options.CarryBytes || p.checkpoint.flushing && p.written < p.checkpoint.flushTo)
+	flushWaits := p.checkpoint.flushing && p.written < p.checkpoint.flushTo
+	return p.tail.dirty != nil && (p.tail.dirtyBytes >= writeFactor*s.options.CarryBytes || flushWaits)
 }
 
 // sync makes durable what is written of the segment, and the names of its

@@ -7,13 +7,14 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
-// The writer of a partition with shared tails takes them back first, or some of
-// them. Then it ends: whether the partition is written is decided anew.
+// The writer of a partition with shared tails first compacts some or all of
+// them: it reads them back into memory. Then it ends, and the write queue
+// decides anew whether the partition is written.
 
 // openShared copies the shared tails that are in memory, and opens the segments
 // of the others.
 func (w *writer) openShared(s *Set) {
-	w.segment, w.step, w.sharedFirst = 1, writeReadShared, s.shared.firstToTakeBack(w.p)
+	w.segment, w.step, w.sharedFirst = 1, writeReadShared, s.shared.firstToCompact(w.p)
 	tails, size, at := w.p.shared.tails[w.sharedFirst:], 0, 0
 	for i := range tails {
 		size += int(tails[i].Length)
@@ -43,12 +44,12 @@ func (w *writer) readShared(s *Set) {
 		}
 		at += int(t.Length)
 	}
-	w.step = writeTakeBack
+	w.step = writeCompact
 }
 
-// takeBack ends the writer. If the shared tails are good, they go back into
+// compact ends the writer. If the shared tails are good, they go back into
 // memory. If not, the partition is frozen.
-func (w *writer) takeBack(s *Set) {
+func (w *writer) compact(s *Set) {
 	p, b, first := w.p, w.buf, w.sharedFirst
 	next := p.written + 1
 	if first > 0 {
@@ -72,5 +73,5 @@ func (w *writer) takeBack(s *Set) {
 		}
 		b = b[t.Length:]
 	}
-	s.shared.takeBack(p, first, w.buf)
+	s.shared.compact(p, first, w.buf)
 }
