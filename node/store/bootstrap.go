@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
@@ -98,9 +97,7 @@ func (b *bootstrapper) repeat() {
 // syncRoot makes the name of the data directory itself durable. Every start
 // does it: the process that made the directory may have died before its sync.
 func syncRoot(r *inflight.Requests, q *inflight.Queue) {
-	if !fault.On("root_name_not_synced") {
-		r.Submit(q, disk.Request{Kind: disk.KindSyncRoot, Lane: disk.LaneBackground})
-	}
+	r.Submit(q, disk.Request{Kind: disk.KindSyncRoot, Lane: disk.LaneBackground})
 }
 
 // complete enters the next stage. A failure that is no shortage ends the start:

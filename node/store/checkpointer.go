@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -203,9 +202,7 @@ func (k *checkpointer) sync() {
 	k.stage = checkpointSync
 	for i := range k.files {
 		handle := k.files[i].handle
-		if !fault.On("checkpoint_named_before_sync") {
-			k.queue(disk.Request{Kind: disk.KindSync, Handle: handle})
-		}
+		k.queue(disk.Request{Kind: disk.KindSync, Handle: handle})
 		k.queue(disk.Request{Kind: disk.KindClose, Handle: handle})
 	}
 	k.syncDir()

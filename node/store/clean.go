@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -71,7 +70,7 @@ func (c *cleaner) remove(path string) {
 func (c *cleaner) removeRest() {
 	s := c.store
 	c.retireJournal()
-	if c.dropped > 0 && !c.segmentsPinned() && !fault.On("deleted_topic_stays") {
+	if c.dropped > 0 && !c.segmentsPinned() {
 		c.unlinking = true
 		s.segments.Unlink(c.dropped)
 		c.dropped = 0

@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
 
@@ -145,9 +144,6 @@ func (f *freeSpace) inSegments(bytes int64) int64 {
 // left returns the free space, less what accepted work will still take.
 func (f *freeSpace) left() int64 {
 	dirty := f.inSegments(f.dirty + f.store.segments.TakenBack() - f.moved)
-	if fault.On("journal_files_not_counted") {
-		return f.free - dirty
-	}
 	_, begun := f.store.journal.Created()
 	return f.free - dirty - int64(begun-f.filled)*f.store.options.JournalFileBytes
 }
@@ -165,7 +161,7 @@ func (f *freeSpace) wanted(bytes int64) int64 {
 func (f *freeSpace) inJournal(bytes int64) int64 {
 	j := f.store.journal
 	files := journalAhead + j.FilesFor(bytes) - j.Ahead()
-	if files <= 0 || fault.On("journal_files_not_counted") {
+	if files <= 0 {
 		return 0
 	}
 	return int64(files) * f.store.options.JournalFileBytes
@@ -241,7 +237,7 @@ func (f *freeSpace) update() {
 	room := spare >= o.JournalFileBytes
 	keep := min(o.CheckpointBytes, f.journalCap()/4) / o.JournalFileBytes
 	s.journal.SetHeadStart(f.fileHeadStart())
-	s.journal.SetRoom(room || fault.On("journal_files_not_counted"), int(max(1, keep)))
+	s.journal.SetRoom(room, int(max(1, keep)))
 	if f.tight() {
 		s.cleaner.releaseJournal()
 	}

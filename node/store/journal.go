@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/journal"
 )
@@ -80,7 +79,7 @@ func (s *Store) Flushed() op.Number {
 // are all in the checkpoint is never full: nothing could free it.
 func (s *Store) JournalFull() bool {
 	last, _ := s.journal.Last()
-	return (last > s.CheckpointOp() || fault.On("full_journal_stays_full")) && s.journalBytes() > s.freeSpace.journalCap()
+	return last > s.CheckpointOp() && s.journalBytes() > s.freeSpace.journalCap()
 }
 
 // journalBytes returns the size of the journal files that the checkpoint needs.

@@ -2,7 +2,6 @@ package store
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
 )
@@ -124,7 +123,7 @@ func (r *leftoverRemover) addCheckpoints(entries []disk.DirEntry) {
 	}
 	for _, e := range entries {
 		number, cursor, ok := format.ParseCheckpointName(e.Name)
-		named := number == s.superblock.durable.CheckpointOp || !cursor && number == s.loader.kept.Number && !fault.On("kept_checkpoint_removed")
+		named := number == s.superblock.durable.CheckpointOp || !cursor && number == s.loader.kept.Number
 		if ok && !e.Dir && (!named || number == 0) {
 			r.add(disk.Request{Kind: disk.KindRemove, Path: format.CheckpointsDir + "/" + e.Name})
 		}

@@ -1,9 +1,6 @@
 package store
 
-import (
-	"github.com/mortarmq/mortarmq/fault"
-	"github.com/mortarmq/mortarmq/node/format"
-)
+import "github.com/mortarmq/mortarmq/node/format"
 
 // Membership is whether a node runs alone or as one of three (cluster.md, "From
 // one node to three"). The superblock says which it was. A directory of the
@@ -32,7 +29,7 @@ func (s *Store) converted(sb format.Superblock) format.Superblock {
 	switch o := &s.options; {
 	case s.dropping:
 		sb.Dropped = true
-		sb.Learner = !fault.On("dropped_node_votes")
+		sb.Learner = true
 	case o.Membership == MembershipGrow && (!sb.Clustered || sb.Lineage.Growing()):
 		sb.Clustered, sb.NodeID, sb.Lineage = true, o.NodeID, format.NewLineage(sb.Promised, s.recoverer.hash)
 	case o.Membership == MembershipShrink && sb.Clustered:

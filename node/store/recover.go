@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -100,7 +99,7 @@ func (r *recoverer) chooseSlot(b []byte) {
 	case s.options.otherMembership(&sb) != "":
 		s.refuse(superblockPath, 0, s.options.otherMembership(&sb))
 		return
-	case s.converted(sb).NodeID != s.options.NodeID && !fault.On("foreign_dir_taken"):
+	case s.converted(sb).NodeID != s.options.NodeID:
 		s.refuse(superblockPath, 0, "these files belong to node "+utoa(uint64(sb.NodeID))+
 			", but this is node "+utoa(uint64(s.options.NodeID))+": check node_id and data_dir")
 		return
@@ -114,9 +113,6 @@ func (r *recoverer) chooseSlot(b []byte) {
 		s.superblock.known = slots[other].Promised
 	}
 	s.superblock.firstSlot = uint8(chosen) // superblock invariant 3
-	if fault.On("other_slot_first") {
-		s.superblock.firstSlot = uint8(1 - chosen)
-	}
 	s.identity = Identity{ClusterID: sb.ClusterID, NodeID: s.options.NodeID}
 	if sb.Dropped || s.dropping {
 		r.repairSuperblock() // no other file is read

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -129,9 +128,6 @@ func (l *loader) positions() []format.Position {
 func (r *recoverer) appendTails() bool {
 	s := r.store
 	for _, t := range s.loader.tails {
-		if fault.On("carried_tail_not_appended") {
-			break
-		}
 		if len(t.Shared) > 0 && !s.segments.AppendShared(t.Topic, t.Partition, t.Shared) {
 			at := s.superblock.durable.CheckpointOp
 			s.reportDamage(Event{Path: format.LogCheckpointName(at), Sequence: uint64(at), What: "a shared segment of " + t.Dir() + " is missing", Fatal: true})

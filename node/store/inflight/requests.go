@@ -19,7 +19,6 @@ package inflight
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 )
 
 // Queue collects requests until the node takes them.
@@ -117,7 +116,7 @@ func IsFailedSync(k disk.Kind, e disk.Errno) bool {
 // IsShortage reports whether e is a lack of space or of file descriptors, which
 // may end.
 func IsShortage(e disk.Errno) bool {
-	return e == disk.ErrNoSpace || e == disk.ErrTooManyFiles && !fault.On("no_descriptor_ends_node")
+	return e == disk.ErrNoSpace || e == disk.ErrTooManyFiles
 }
 
 // Retry is the time at which a procedure submits again what failed for lack of

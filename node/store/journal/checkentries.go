@@ -3,7 +3,6 @@ package journal
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -150,7 +149,7 @@ func (k *checker) checkEntry(file *file) {
 func (k *checker) finish() {
 	j := k.j
 	lost := k.durableTo > k.tip || k.tip < k.expected.Checkpoint
-	if lost && !fault.On("hole_taken_as_tail") {
+	if lost {
 		if last := &j.files[len(j.files)-1]; last.hasWrites && !k.end.torn {
 			k.end.path, k.end.offset, k.end.why = last.path(), 0, headerDamaged
 		}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -230,7 +229,7 @@ func (c *cursor) stepEntry() found {
 	if b, ok = c.Read(c.pos, size); !ok {
 		return foundPending
 	}
-	if len(b) < size || !h.CheckBody(b[format.FrameOverhead:]) && !fault.On("torn_tail_taken_as_good") {
+	if len(b) < size || !h.CheckBody(b[format.FrameOverhead:]) {
 		c.why = "an entry's body is damaged"
 		return foundInvalid
 	}

@@ -3,7 +3,6 @@ package journal
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -196,10 +195,6 @@ func (j *Journal) Tick(now clock.Instant) {
 		j.rewriter.submit()
 	}
 	if j.CanAppend() && j.flushed > j.durableTo && now >= j.writer.idleSince.Add(j.options.IdleWriteAfter) {
-		if fault.On("idle_write_skipped") {
-			j.durableTo = j.flushed
-			return
-		}
 		j.writer.recordDurableTo()
 	}
 }

@@ -2,7 +2,6 @@ package journal
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -244,10 +243,6 @@ func (r *rewriter) submit() {
 		// corruption of a copied entry is detected as damage at any time.
 		if r.durableTo >= r.from {
 			r.recordDurableTo(r.durableTo)
-		}
-		if fault.On("rewrite_header_before_sync") {
-			w.encodeHeader(&w.file)
-			r.queue(w.handle, disk.Request{Kind: disk.KindWrite, Buf: w.headerBuf})
 		}
 		r.queue(w.handle, disk.Request{Kind: disk.KindSync})
 	case rewriteHeader:

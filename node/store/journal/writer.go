@@ -5,7 +5,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -228,9 +227,7 @@ func (w *writer) submit() {
 	if len(w.buf) > 0 {
 		queue(disk.Request{Kind: disk.KindWrite, Offset: w.offset, Buf: w.buf})
 	}
-	if !fault.On("ack_before_sync") {
-		queue(disk.Request{Kind: disk.KindSync})
-	}
+	queue(disk.Request{Kind: disk.KindSync})
 }
 
 // completed reports the write as flushed, or repeats it later if the disk is

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/work"
@@ -210,7 +209,7 @@ func (p *partition) canInline(inlineBytes int64) bool {
 	if p.write.writer != nil || p.endsBeforeGap() {
 		return false
 	}
-	synced := !p.files.unsynced || fault.On("tail_carried_over_unsynced")
+	synced := !p.files.unsynced
 	return synced && p.tail.dirtyBytes <= inlineBytes
 }
 
@@ -282,9 +281,6 @@ func (k *checkpoint) drop(p *partition) {
 		last = p.checkpoint.flushTo
 		p.checkpoint.flushing = false
 		k.pending--
-		if fault.On("flush_skips_dropped") {
-			return
-		}
 	case i >= 0:
 		last = k.frozen[i].last
 		k.frozen = slices.Delete(k.frozen, i, i+1)

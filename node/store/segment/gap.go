@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -235,9 +234,6 @@ func (q *gapQueue) discard(p *partition, segments []segment) {
 	cutIn := p.gap.passedIn
 	if cutIn == 0 {
 		cutIn = s.checkpoint.generation + 1
-	}
-	if fault.On("gap_removed_before_checkpoint") {
-		cutIn = 0
 	}
 	s.trims.newest = max(s.trims.newest, cutIn)
 	s.trims.garbage.Push(garbage{p, segments, cutIn})

@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 )
@@ -330,7 +329,7 @@ func (r *partitionRecovery) cut(s *Set) {
 
 // truncate truncates f, which has size bytes, if it is longer than to.
 func (r *partitionRecovery) truncate(s *Set, f *file, size, to int64, suffix string) {
-	if size <= to || fault.On("segment_not_cut") {
+	if size <= to {
 		return
 	}
 	s.events.Push(Event{Kind: EventCut, Topic: r.p.topic, Partition: r.p.part, Path: r.p.path(r.pos.Base, suffix), Offset: to})

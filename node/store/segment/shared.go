@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -435,9 +434,5 @@ func (h *sharedSegments) dropUnused() {
 			p.reportRepaired(s)
 		}
 		s.removals.dropTopic(&topic{id: format.SharedTopic, partitions: []*partition{p}, hasFiles: true})
-		if fault.On("shared_segment_removed_early") {
-			s.removals.active++
-			s.removals.removeDir(p.dir(), nil)
-		}
 	}
 }

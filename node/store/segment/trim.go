@@ -2,7 +2,6 @@ package segment
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -184,7 +183,7 @@ func (t *trims) mayRemove() bool {
 		return false
 	}
 	g := t.garbage.First()
-	if g.cutIn > t.allowed && !fault.On("segment_removed_before_checkpoint") {
+	if g.cutIn > t.allowed {
 		return false
 	}
 

@@ -2,7 +2,6 @@ package segment
 
 import (
 	"github.com/mortarmq/mortarmq/disk"
-	"github.com/mortarmq/mortarmq/fault"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/inflight"
@@ -261,9 +260,6 @@ func (w *writer) hasMore(s *Set) bool {
 func (w *writer) sync(s *Set) {
 	p := w.p
 	w.step = writeSyncDone
-	if fault.On("segment_flush_without_sync") {
-		return
-	}
 	s.workers.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.data.handle})
 	s.workers.submit(w, disk.Request{Kind: disk.KindSync, Lane: disk.LaneBackground, Handle: w.index.handle})
 	if p.files.namesUnsynced {
@@ -333,7 +329,7 @@ func (w *writer) abort(s *Set, err disk.Errno) {
 		damage = w.data.whyUnusable(err)
 	}
 	w.release(s)
-	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles || fault.On("full_sync_repeated"))
+	shortage := inflight.IsShortage(err) && (step != writeSyncDone || err == disk.ErrTooManyFiles)
 	switch {
 	case s.failed || p.dropped || p.isFrozen():
 	case shortage:
