@@ -3,6 +3,8 @@ package mortarmq
 
 import (
 	"go/ast"
+	"go/parser"
+	"go/token"
 	"go/types"
 	"io/fs"
 	"os"
@@ -319,6 +321,25 @@ func checkComments(t *testing.T, name string, lines []string) {
 			t.Errorf("%s:%d: the comment is %d columns wide, at most %d are allowed", name, i+1, n, commentWidthMax)
 		}
 	}
+}
+
+// Goal: the source has no planted bugs. Their edits are in sim/planted.
+func TestNoPlantedBugsInSource(t *testing.T) {
+	eachGoFile(t, func(name, text string) {
+		if !strings.Contains(text, "fault.On") {
+			return
+		}
+		set := token.NewFileSet()
+		f, err := parser.ParseFile(set, name, text, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for n := range ast.Preorder(f) {
+			if s, ok := n.(*ast.SelectorExpr); ok && types.ExprString(s) == "fault.On" {
+				t.Errorf("%s: move this bug into sim/planted, as recipe e of CONTRIBUTING.md says", set.Position(s.Pos()))
+			}
+		}
+	})
 }
 
 // importable lists the packages that another module can import. What they

@@ -147,7 +147,7 @@ func TestPlantedNames(t *testing.T) {
 			}
 		}
 		on := fmt.Sprintf("fault.On(%q)", b.Name)
-		if len(b.Edits) > 0 && !slices.ContainsFunc(b.Edits, func(e planted.Edit) bool { return strings.Contains(e.New, on) }) {
+		if !slices.ContainsFunc(b.Edits, func(e planted.Edit) bool { return strings.Contains(e.New, on) }) {
 			t.Errorf("%s: no edit has %s", b.File(), on)
 		}
 	}
