@@ -70,7 +70,7 @@ var guideSessions = []session{
 		mortarmqd & serving
 		{From any language, over HTTP 1}
 		{From any language, over HTTP 2}`,
-		prints: []string{`"deduplicated":false`, "resize photo 17\n", `"failed":0`}},
+		prints: []string{`"deduplicated":false`, "resize photo 17\n", `"failed":0`, `"failed":0`}},
 	{name: "with boto3", page: "docs/guide/sqs.md", needs: []string{"python3"}, script: `
 		python3 -c 'import boto3' || skip 'boto3 is not installed'
 		mortarmqd & serving

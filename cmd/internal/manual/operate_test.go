@@ -36,14 +36,20 @@ var operateSessions = []session{
 		printf 'anna paid twice\nbert paid\n' | mortarmq pub orders --key-separator ' '
 		{Search 1}`,
 		prints: []string{"paid twice\n"}},
-	{name: "operating queues", page: "docs/operate/operating-queues.md", script: `
+	{name: "operating queues", page: "docs/operate/operating-queues.md", needs: []string{"curl"}, script: `
 		mortarmqd & serving
 		{Make and change 1}
 		{Watch 1}
 		{Why a job waits 1}
+		mortarmq topics set jobs retry_backoff_base_ms=1h retry_backoff_max_ms=1h
+		printf 'anna pays\nanna leaves\n' | mortarmq pub jobs --key-separator ' '
+		mortarmq work jobs -- sh -c 'test -z "$MORTARMQ_KEY"' &
+		await 'mortarmq explain jobs 0 --queue' '*holds?blocked*floor?3*leases?0*'
+		{A key is stuck 1}
 		{Purge 1}
 		{A named dead-letter topic 1}`,
-		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\n", "holds\tno_worker\n", "\n3\n"}},
+		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\n", "holds\tno_worker\n",
+			"0\t4\t", "\tanna\tpays\t", `"state": "backoff"`, "\n2\n"}},
 	{name: "upgrading", page: "docs/operate/upgrading.md", script: `
 		{One node 1} &
 		serving
@@ -82,6 +88,12 @@ var operateSessions = []session{
 		{At another address 1}
 		await 'mortarmq broker status --peers' '*127.0.0.1:7184*'`,
 		prints: []string{"\tfollower\t", `"level"`, "lead goes back\n2\t"}},
+	{name: "RB-6", page: "docs/operate/runbooks.md", script: `
+		mortarmqd & serving
+		seq 1000 | mortarmq pub events
+		seq 200 | mortarmq pub jobs --queue
+		{RB-6: disk fills up 1}`,
+		prints: []string{"topic\tevents.dlq\t", "topic\tjobs\t", "topic\tevents\t", "retention_bytes\t10737418240\t"}},
 	{name: "RB-7 and RB-8", page: "docs/operate/runbooks.md", script: `
 		mortarmqd --delivery-max-attempts 1 & serving
 		echo poison | mortarmq pub orders
