@@ -65,8 +65,8 @@ func TestWorkTimeout(t *testing.T) {
 		topic := fmt.Sprint("slow", timeout)
 		b.exec("job\n", "pub --queue "+topic)
 		o := b.work(t.Context(), fmt.Sprint(topic, " --until-end --timeout ", timeout),
-			`(trap 'echo child ended; exit' TERM; sleep 600 & echo child ready; wait) & wait`)
-		if o.code == exitOK && strings.Count(o.out, "ready") < 2 {
+			`trap 'exit 0' TERM; (trap 'echo child ended; exit' TERM; sleep 600 & echo child ready; wait) & wait`)
+		if o.code == exitOK && strings.Count(o.out, "ready") < 2 && timeout < 8*time.Second {
 			continue
 		}
 		if o.code != exitOK || o.out != strings.Repeat("child ready\nchild ended\n", 2) {

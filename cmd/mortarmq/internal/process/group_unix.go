@@ -65,6 +65,7 @@ func (c *Command) runInGroup(ctx context.Context) error {
 	succeeded := status.Exited() && status.ExitStatus() == 0
 	if !cancel() {
 		<-ended
+		succeeded = false // many programs exit with 0 on SIGTERM, with their work half done
 	} else if !succeeded {
 		g.end()
 	}

@@ -34,7 +34,8 @@ type ExitError struct {
 func (e *ExitError) Error() string { return e.Status }
 
 // Run runs the command and waits for it. If ctx ends first, it ends the
-// command's group. The error is a StartError or an *ExitError.
+// command's group, and fails whatever the exit status is. The error is a
+// StartError or an *ExitError.
 func (c *Command) Run(ctx context.Context) error {
 	stdin, input, err := os.Pipe()
 	if err != nil {
