@@ -18,7 +18,7 @@ func TestDialLeaderEnds(t *testing.T) {
 	defer release()
 	s.SetDeadline(time.Now().Add(time.Minute))
 
-	follower.SetRoutes(1, follower.options.Peers[1:], nil)
+	follower.SetLinks(1, follower.options.Peers[1:], nil)
 	if _, err := s.Read(make([]byte, 1)); err != io.EOF {
 		t.Fatalf("after the change of leader: %v", err)
 	}

@@ -21,7 +21,7 @@ func TestProbe(t *testing.T) {
 	follower, _ := newPair(t, func(*Options) {})
 	right, wrong := follower.options.Peers[1], Peer{ID: 2, Addr: follower.options.Peers[0].Addr}
 
-	follower.SetRoutes(2, []Peer{wrong}, nil)
+	follower.SetLinks(2, []Peer{wrong}, nil)
 	await(func() bool { return *follower.routes.toLeader().addr.Load() == right.Addr })
 	follower.connect(t, wire.FlagConnectRelay, 2)
 
@@ -29,13 +29,13 @@ func TestProbe(t *testing.T) {
 	o.Peers = []Peer{o.Peers[0], wrong}
 	misled := New(o)
 	defer misled.Close()
-	misled.SetRoutes(2, []Peer{wrong}, nil)
+	misled.SetLinks(2, []Peer{wrong}, nil)
 	await(func() bool { return misled.Unreachable() != nil })
 	if err := misled.Unreachable(); !strings.Contains(err.Error(), wrong.Addr+": the node at its address has the id 1") {
 		t.Error(err)
 	}
 
-	misled.SetRoutes(2, []Peer{right}, nil)
+	misled.SetLinks(2, []Peer{right}, nil)
 	s, release, err := misled.DialLeader(t.Context(), "caller")
 	if err != nil || misled.Unreachable() != nil {
 		t.Fatal(err, misled.Unreachable())

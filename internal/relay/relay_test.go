@@ -51,8 +51,8 @@ func newPair(t *testing.T, change func(*Options)) (follower, leader *testNode) {
 	}
 
 	// Only now is the table of peers complete, which a route makes a node read.
-	nodes[0].SetRoutes(2, peers[1:], nil)
-	nodes[1].SetRoutes(2, peers[:1], nil)
+	nodes[0].SetRoutes(2, []uint16{2}, nil)
+	nodes[1].SetLinks(2, peers[:1], nil)
 	return nodes[0], nodes[1]
 }
 
@@ -118,7 +118,7 @@ func TestClients(t *testing.T) {
 		t.Errorf("%d clients, %d failed", clients, failed)
 	}
 
-	follower.SetRoutes(0, follower.options.Peers[1:], nil)
+	follower.SetLinks(0, follower.options.Peers[1:], nil)
 	data := bytes.Repeat([]byte("0123456"), 500_000)
 	go conn.Write(data)
 	got := make([]byte, len(data))
@@ -126,7 +126,7 @@ func TestClients(t *testing.T) {
 		t.Fatalf("the bytes differ: %v", err)
 	}
 
-	follower.SetRoutes(1, follower.options.Peers[1:], nil)
+	follower.SetLinks(1, follower.options.Peers[1:], nil)
 	if _, err := conn.Read(got); err != io.EOF {
 		t.Fatalf("after the change of leader: %v", err)
 	}
@@ -142,7 +142,7 @@ func TestSlotIsFreed(t *testing.T) {
 // Goal: two nodes that each take the other for the leader make no loop.
 func TestNoLoop(t *testing.T) {
 	follower, leader := newPair(t, func(*Options) {})
-	leader.SetRoutes(1, leader.options.Peers[:1], nil)
+	leader.SetLinks(1, leader.options.Peers[:1], nil)
 	follower.connect(t, wire.FlagConnectRelay, 2)
 }
 

@@ -36,10 +36,10 @@ type routes struct {
 	closed    bool
 }
 
-// SetRoutes sets the leader's id (0: unknown), the linked nodes with their
+// SetLinks sets the leader's id (0: unknown), the linked nodes with their
 // announced addresses, and the reason why no relay may be opened (nil: none).
 // It does not block.
-func (r *Relay) SetRoutes(leader uint16, linked []Peer, hindrance error) {
+func (r *Relay) SetLinks(leader uint16, linked []Peer, hindrance error) {
 	rs := &r.routes
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -71,12 +71,19 @@ func (r *Relay) SetRoutes(leader uint16, linked []Peer, hindrance error) {
 	}
 }
 
+// SetRoutes is SetLinks with the configured addresses. Programs can reach it
+// through Driver.Relay, so it stays.
+func (r *Relay) SetRoutes(leader uint16, linked []uint16, hindrance error) {
+	peers := slices.DeleteFunc(slices.Clone(r.options.Peers), func(p Peer) bool { return !slices.Contains(linked, p.ID) })
+	r.SetLinks(leader, peers, hindrance)
+}
+
 // Close ends all relays of this node, within a moment.
 func (r *Relay) Close() {
 	r.routes.mu.Lock()
 	r.routes.closed = true
 	r.routes.mu.Unlock()
-	r.SetRoutes(0, nil, nil)
+	r.SetLinks(0, nil, nil)
 	r.probing.Wait()
 }
 

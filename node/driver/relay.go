@@ -55,5 +55,5 @@ func (l *loop) updateRoutes() {
 			linked = append(linked, relay.Peer{ID: id, Addr: routes.Addrs[i], ClientAddr: routes.ClientAddrs[i]})
 		}
 	}
-	l.relay.SetRoutes(routes.Leader, linked, hindrance)
+	l.relay.SetLinks(routes.Leader, linked, hindrance)
 }
