@@ -63,8 +63,10 @@ func ask[T any](ctx context.Context, c Caller, repeat bool, call func(context.Co
 		body, err = call(ctx, a)
 		<-slots.taken
 
+		if err == nil {
+			slots.note() // a refusal proves no quorum: this node may have given it
+		}
 		if err == nil || !isTransient(err) {
-			slots.note()
 			return body, err
 		}
 		if !repeat && errors.Is(err, client.ErrOutcomeUnknown) {
