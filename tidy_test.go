@@ -103,7 +103,7 @@ var rooms = []room{
 	{path: "client/admin", may: []string{"client", "wire", "wire/api"}},
 	{path: "node/backup", may: []string{"wire/api", "node/op", "node/format", "node/machine", "node/catchup"}},
 	{path: "gateway", may: []string{
-		"client", "client/admin", "wire", "wire/api", "node/access", "node/config", "node/op", "internal/...",
+		"client", "client/admin", "wire", "wire/api", "node/access", "internal/...",
 		"github.com/prometheus/client_golang/...",
 	}},
 	{path: "node/server", may: []string{"clock", "disk", "node/...", "gateway", "client", "net", "net/pipe", "net/tcp"}},

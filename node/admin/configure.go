@@ -16,14 +16,49 @@ import (
 
 // topicCreate takes an api.TopicSpec.
 func (h *handler) topicCreate(w http.ResponseWriter, r *http.Request) {
-	c, f := readSpec(w, r)
+	var spec api.TopicSpec
+	c, f := readSpec(w, r, &spec)
 	if f != nil {
 		f.reply(w)
 		return
 	}
 	if a, ok := h.configure(w, r, c); ok {
-		reply(w, http.StatusOK, api.Declared{Created: a.Created, Queue: describedQueue(&a)})
+		q := describedQueue(&a)
+		reply(w, http.StatusOK, api.Declared{Created: a.Created, Queue: q, Ignored: differences(&spec, &q)})
 	}
+}
+
+// differences names the parts of spec that q does not have.
+func differences(spec *api.TopicSpec, q *api.Queue) (names []string) {
+	if spec.Order != "" && spec.Order != q.Order {
+		names = append(names, "order")
+	}
+	if spec.Partitions != 0 && spec.Partitions != q.Partitions {
+		names = append(names, "partitions")
+	}
+	if spec.DeadLetterTopic != "" && spec.DeadLetterTopic != q.DeadLetterTopic {
+		names = append(names, "dead_letter_topic")
+	}
+	for _, has := range q.Settings {
+		if text, asked := spec.Settings[has.Name]; asked && !settingIs(has, text) {
+			names = append(names, "settings."+has.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(spec.Attributes)) {
+		if value, ok := q.Attributes[name]; !ok || value != spec.Attributes[name] {
+			names = append(names, "attributes."+name)
+		}
+	}
+	return names
+}
+
+// settingIs reports whether a setting has the value that text stands for.
+func settingIs(s api.Setting, text string) bool {
+	_, value, _ := config.ParseSetting(s.Name, text, false) // configuration has accepted it
+	if value == op.Unset {
+		return s.Source == "default"
+	}
+	return s.Value == value
 }
 
 // topicChange takes an api.TopicChange.
@@ -70,9 +105,8 @@ func readChange(w http.ResponseWriter, r *http.Request, into any, example string
 	return readBody(w, r, into, example)
 }
 
-func readSpec(w http.ResponseWriter, r *http.Request) (*op.Configuration, *failure) {
-	var spec api.TopicSpec
-	if f := readChange(w, r, &spec, `{"queue": true, "settings": {"delivery_lease_ms": "5s"}}`); f != nil {
+func readSpec(w http.ResponseWriter, r *http.Request, spec *api.TopicSpec) (*op.Configuration, *failure) {
+	if f := readChange(w, r, spec, `{"queue": true, "settings": {"delivery_lease_ms": "5s"}}`); f != nil {
 		return nil, f
 	}
 	switch {

@@ -150,6 +150,9 @@ func TestCreateAndChange(t *testing.T) {
 		d.DeadLetterTopic != "failed" || !maps.Equal(d.Attributes, spec.Attributes) {
 		t.Fatalf("%+v", d)
 	}
+	if fmt.Sprint(d.Ignored) != "[partitions attributes.team]" {
+		t.Fatalf("ignored: %v", d.Ignored)
+	}
 	if s := settingOf(d.Queue, "delivery_max_attempts"); s.Value != 0 || s.Source != "topic" || settingOf(d.Queue, "retention_settled").Value != 1 {
 		t.Fatalf("%+v", d.Settings)
 	}

@@ -102,6 +102,9 @@ type Queue struct {
 type Declared struct {
 	Created bool `json:"created"`
 	Queue
+	// Ignored names the parts of the request that the topic does not have,
+	// because it existed.
+	Ignored []string `json:"ignored,omitempty"`
 }
 
 // Queues is the body of /v1/queues, in the order of their names. Unless Next is

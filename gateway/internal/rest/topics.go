@@ -1,24 +1,12 @@
 package rest
 
 import (
-	"maps"
 	"net/http"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
-	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
-
-// declared is the answer to a PUT.
-type declared struct {
-	api.Declared
-	// Ignored names the parts of the request that the topic does not have,
-	// because it existed.
-	Ignored []string `json:"ignored,omitempty"`
-}
 
 func (r request) create() error {
 	var spec api.TopicSpec
@@ -37,37 +25,7 @@ func (r request) create() error {
 	if d.Created {
 		status = http.StatusCreated
 	}
-	return r.reply(status, declared{d, differences(&spec, &d.Queue)})
-}
-
-// differences names the parts of spec that q does not have.
-func differences(spec *api.TopicSpec, q *api.Queue) (names []string) {
-	if spec.Partitions != 0 && spec.Partitions != q.Partitions {
-		names = append(names, "partitions")
-	}
-	if spec.DeadLetterTopic != "" && spec.DeadLetterTopic != q.DeadLetterTopic {
-		names = append(names, "dead_letter_topic")
-	}
-	for _, has := range q.Settings {
-		if text, asked := spec.Settings[has.Name]; asked && !settingIs(has, text) {
-			names = append(names, "settings."+has.Name)
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(spec.Attributes)) {
-		if value, ok := q.Attributes[name]; !ok || value != spec.Attributes[name] {
-			names = append(names, "attributes."+name)
-		}
-	}
-	return names
-}
-
-// settingIs reports whether a setting has the value that text stands for.
-func settingIs(s api.Setting, text string) bool {
-	_, value, _ := config.ParseSetting(s.Name, text, false) // the broker has accepted it
-	if value == op.Unset {
-		return s.Source == "default"
-	}
-	return s.Value == value
+	return r.reply(status, d)
 }
 
 func (r request) change() error {
