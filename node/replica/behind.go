@@ -20,7 +20,7 @@ func (r *Replica) noteApplied(p *peer, n op.Number) {
 // journal no longer has the next entry of this log. Then this node needs a
 // checkpoint.
 func (r *Replica) Behind(m *Message) bool {
-	return m.Kind == KindAppend && m.Yes && m.From == r.leader && m.Epoch == r.promised &&
+	return m.Kind == KindAppend && m.journalLacksNext() && m.From == r.leader && m.Epoch == r.promised &&
 		(m.Commit.Hash == r.last.Hash || m.Commit.Hash == r.applied.Hash)
 }
 

@@ -9,6 +9,8 @@ import (
 // advanceCommit is the commit rule (invariant 4). The leader calls it whenever
 // its own disk or a follower reports a flush.
 func (r *Replica) advanceCommit() {
+	// A follower that truncates its log lowers last at once, and flushed only
+	// when the disk is done. If it is elected in between, flushed exceeds last.
 	own := min(r.flushed, r.last.Number)
 
 	// A follower that has lost data stays at 0. The majority is no smaller for
@@ -20,7 +22,7 @@ func (r *Replica) advanceCommit() {
 			flushed[i] = p.flushed
 		}
 	}
-	n := quorum.Committed(r.voters, flushed[:])
+	n := quorum.ReachedByMajority(r.nodes, flushed[:])
 
 	// The followers may be faster than the leader. It still waits for its own
 	// disk, because it applies only entries that it has flushed.
@@ -38,9 +40,7 @@ func (r *Replica) advanceCommit() {
 // counts reports whether the follower's flushes count towards a majority.
 func (p *peer) counts() bool { return !p.learner && !p.lostEntries }
 
-// onAppended handles a follower's answer to an Append. In it, Prev is the last
-// entry that the follower has flushed and knows to be the leader's, Commit the
-// last that it has applied, and Last the end of its log.
+// onAppended handles a follower's answer to an Append.
 func (r *Replica) onAppended(now clock.Instant, m *Message) {
 	if m.Epoch > r.promised && r.Leads() {
 		// The follower has promised a later epoch, so this one is over. That
@@ -53,17 +53,18 @@ func (r *Replica) onAppended(now clock.Instant, m *Message) {
 		return // an answer from an earlier epoch
 	}
 	p := &r.peers[m.From]
-	p.learner, p.applied = m.Learner, m.Commit
-	r.noteApplied(p, m.Commit.Number)
+	p.learner, p.applied = m.Learner, m.applied()
+	r.noteApplied(p, p.applied.Number)
 	r.checkForLoss(p, m)
-	if !p.nextKnown || m.Yes { // Yes: the entries did not continue its log
+	if !p.nextKnown || m.wantsResend() {
 		r.resync(p, m)
 	}
-	if !m.Learner && m.Prev.Number > p.flushed && r.hasEntry(m.Prev) {
-		p.flushed = m.Prev.Number
+	flushed := m.flushed()
+	if !m.Learner && flushed.Number > p.flushed && r.hasEntry(flushed) {
+		p.flushed = flushed.Number
 		r.race.onFlushed(now, m.From, p.flushed)
 	}
-	p.acknowledge(m.Prev.Number)
+	p.acknowledge(flushed.Number)
 	r.advanceCommit()
 }
 

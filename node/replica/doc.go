@@ -18,12 +18,16 @@
 //	applied  handed to the state machine by NextCommitted
 //	index    a node's position in the table of peers, the same on all nodes
 //	learner  a node that has lost data; its votes and flushes do not count
+//	voter    a node that is not a learner
 //	lease    how long a leader takes ops after it last heard a majority
+//	veto     after a restart, a third node stops the other two from forming a
+//	         majority while its log may be ahead (invariant 12)
 //
 // It differs from the paper in five ways:
 //
 //   - Each epoch belongs to one node, the epoch modulo the number of nodes, and
-//     only that node campaigns in it. So votes cannot split, and the promise is
+//     only that node campaigns in it. So an epoch has at most one candidate,
+//     and therefore at most one leader. Votes cannot split, and the promise is
 //     the vote: there is no votedFor.
 //   - Each entry has the hash of the one before it. Logs are matched by number
 //     and hash, not by index and term.
@@ -72,8 +76,9 @@
 //     epoch of the last entry decides, and then its number.
 //  3. applied <= commit <= flushed <= last. Commit and applied never fall while
 //     the process runs, and nothing up to commit is ever truncated.
-//  4. A leader commits what a majority has flushed, itself among them, once
-//     that reaches an entry of its own epoch. It never truncates its log.
+//  4. Let n be the highest entry flushed by a majority that includes the
+//     leader. The leader commits up to n if entry n is of its own epoch. It
+//     never truncates its log.
 //  5. An entry is applied only when it is committed and flushed here, exactly
 //     once, and in order.
 //  6. Log time never falls along the log.
@@ -86,17 +91,26 @@
 //     log. The follower relies on that when it commits up to Prev.
 //  11. Entries that were read from the journal are sent only in the epoch in
 //     which the read began: this log may have been truncated since.
-//  12. A node that has restarted and not caught up forms a majority with a
-//     second node only if the third has reported a log that is not ahead of the
-//     leader's, or has been silent for RestartWait.
+//  12. The veto: a node that has restarted and not caught up forms a majority
+//     with a second node only if the third is a learner, has reported a log
+//     that is not ahead of the candidate's or leader's, or has been silent for
+//     RestartWait. The candidate checks this in hasMajority, a voter in
+//     mayVoteFor, and a follower in mayFollow.
+//
+// After RestartWait, availability comes before safety. If the restarted node's
+// disk has lost synced entries, and only the silent node still has them, they
+// are lost although they were committed. If disks keep what they have synced,
+// nothing is lost.
 //
 // # How long a failover takes
 //
-//	the leader's connection breaks,    less than a third of an election timeout
-//	it restarts, or it is outdated
-//	the leader freezes                 a little more than one election timeout
-//	it can send but not receive        three quarters of a lease more than that
-//	its disk hangs                     the disk timeout
+//	the leader ...                  an election begins after
+//	loses its connections           less than a third of an election timeout
+//	restarts                        the same
+//	hears of a later promise        the same
+//	freezes                         a little more than one election timeout
+//	can send but not receive        three quarters of a lease more than that
+//	has a disk that hangs           the disk timeout
 //
 // The election itself then takes five syncs, however long they are.
 //

@@ -16,6 +16,10 @@ import (
 //
 // The voter's side is wouldVote for a pre-vote. For a vote it is onVote, which
 // writes the promise, and then OnVoteDurable, which sends the answer.
+//
+// Two nodes are a majority. But if one of them has restarted and not caught up,
+// the third node has a veto: the two must wait while its log may be ahead of
+// the candidate's (invariant 12, restart.go).
 
 // Tick handles the timers that have expired by now.
 func (r *Replica) Tick(now clock.Instant) {
@@ -142,8 +146,7 @@ func (r *Replica) OnVoteDurable(now clock.Instant, promised op.Epoch, learner bo
 		r.requestVotes(now)
 	case r.leader != nobody:
 		// This node follows a leader, and dropped its Appends during the write.
-		// It asks for the entries again.
-		r.answer(true)
+		r.askForResend()
 	case r.epochOwner(promised) != r.config.Self:
 		// The promise is a vote for the owner of the epoch. The timer starts
 		// only now, so that a slow sync here does not use up the candidate's
@@ -183,11 +186,13 @@ func (r *Replica) onVoted(now clock.Instant, m *Message) {
 func (r *Replica) hasMajority(now clock.Instant) bool {
 	valid := quorum.Only(r.config.Self)
 	for voter := range r.votes.Without(r.config.Self).All() {
-		if !r.voters.Won(valid) && !r.vetoed(now, voter, r.logEnd()) {
+		// Won comes first because vetoed records coverage when it gives up on a
+		// silent node. That must not happen for a vote that is not needed.
+		if !r.nodes.Won(valid) && !r.vetoed(now, voter, r.logEnd()) {
 			valid = valid.With(voter)
 		}
 	}
-	return r.voters.Won(valid)
+	return r.nodes.Won(valid)
 }
 
 // onPreVote answers a pre-vote. Nodes also send one as a probe, because every

@@ -46,7 +46,8 @@ func (r *Replica) onAppend(now clock.Instant, m *Message) error {
 	// New entries are answered when they are flushed.
 	noFlushFollows := !r.truncating && (gap || r.flushed == r.last.Number)
 	if noFlushFollows || len(m.Entries) == 0 {
-		r.answer(gap || m.Yes)
+		resend := gap || m.journalLacksNext()
+		r.answer(resend)
 	}
 	r.sendKeepalive(now)
 	return nil
@@ -165,7 +166,7 @@ func (r *Replica) finishTruncate() {
 	r.window.cut(r.last.Number)
 	if r.submitted <= r.last.Number {
 		r.truncating = false
-		r.answer(true)
+		r.askForResend()
 		return
 	}
 	r.logTruncating = true
@@ -176,7 +177,7 @@ func (r *Replica) finishTruncate() {
 func (r *Replica) OnTruncated() {
 	r.submitted, r.flushed = r.last.Number, min(r.flushed, r.last.Number)
 	r.truncating, r.logTruncating = false, false
-	r.answer(true)
+	r.askForResend()
 }
 
 // onFollowerFlushed commits the flushed entries that the leader has committed,
@@ -187,7 +188,7 @@ func (r *Replica) onFollowerFlushed(now clock.Instant) {
 		r.becomeVoter(now)
 	}
 	if !r.truncating {
-		r.answer(false)
+		r.reportFlushed()
 	}
 }
 
@@ -210,14 +211,20 @@ func (r *Replica) becomeVoter(now clock.Instant) {
 	r.log.SetVote(r.promised, false)
 }
 
-// answer tells the leader how much of its log this node has flushed. gap asks
-// it to send the entries again, from the end of this log.
-func (r *Replica) answer(gap bool) {
+// reportFlushed tells the leader how much of its log this node has flushed.
+func (r *Replica) reportFlushed() { r.answer(false) }
+
+// askForResend does the same, and asks the leader to send its entries again,
+// from the end of this log.
+func (r *Replica) askForResend() { r.answer(true) }
+
+// answer sends an Appended to the leader.
+func (r *Replica) answer(resend bool) {
 	if r.leader == nobody || r.leader == r.config.Self || !r.voteIsDurable() {
 		return // OnVoteDurable answers
 	}
 	n := max(min(r.flushed, r.matched, r.last.Number), r.applied.Number)
-	r.send(r.leader, Message{Kind: KindAppended, Yes: gap, Prev: Position{n, r.hashAt(n)}, Commit: r.applied})
+	r.send(r.leader, Message{Kind: KindAppended, Yes: resend, Prev: Position{n, r.hashAt(n)}, Commit: r.applied})
 	r.answered = true
 }
 

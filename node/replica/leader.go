@@ -99,7 +99,7 @@ func (r *Replica) heardMajoritySince(t clock.Instant) bool {
 			heard = heard.With(i)
 		}
 	}
-	return r.voters.Won(heard)
+	return r.nodes.Won(heard)
 }
 
 // Followers returns how many connected followers count towards this leader's

@@ -50,9 +50,10 @@ type Message struct {
 	To    int
 	Epoch op.Epoch
 
-	// Yes: PreVoted and Voted grant. Appended: the entries did not continue the
-	// sender's log, or it asks for entries anew. Append: the journal no longer
-	// has the entry after the one whose hash is in Commit.
+	// Yes is a flag whose meaning depends on Kind. PreVoted and Voted: granted.
+	// Appended: the sender has rejected or dropped entries, and asks for them
+	// again. Append: the journal no longer has the entry after the one whose
+	// hash is in Commit.
 	Yes bool
 	// Learner says that the sender's votes and flushes do not count. In an
 	// Append it tells the receiver to become a learner.
@@ -86,6 +87,23 @@ type Message struct {
 	// anywhere. Received: in one piece. They are borrowed until the turn ends.
 	Entries [][]byte
 }
+
+// Yes, Prev and Commit mean something else in each kind of message. These
+// accessors name what they mean in an Appended, a follower's answer.
+
+// wantsResend reports whether the follower has rejected or dropped entries.
+func (m *Message) wantsResend() bool { return m.Yes }
+
+// flushed returns the last entry that the follower has flushed and knows to be
+// the leader's.
+func (m *Message) flushed() Position { return m.Prev }
+
+// applied returns the last entry that the follower has applied.
+func (m *Message) applied() Position { return m.Commit }
+
+// journalLacksNext reports whether an Append says that the leader's journal no
+// longer has the entry that the follower needs next.
+func (m *Message) journalLacksNext() bool { return m.Yes }
 
 // HeaderSize is the size of an encoded Message without its entries, in bytes.
 //

@@ -84,7 +84,7 @@ const (
 // usable; see New.
 type Replica struct {
 	config Config
-	voters quorum.Set // all nodes, learners too: a majority is more than half of them
+	nodes  quorum.Set // learners too: a majority is more than half of all nodes
 	limits limits
 	log    Log
 	role   role
@@ -157,13 +157,13 @@ func New(c Config, log Log) *Replica {
 	c.DiskTimeout = cmp.Or(c.DiskTimeout, c.Lease)
 	c.RestartWait = cmp.Or(c.RestartWait, c.Lease)
 	return &Replica{
-		config: c, voters: quorum.Cluster(c.Nodes), limits: usual, log: log, random: c.Seed,
+		config: c, nodes: quorum.Cluster(c.Nodes), limits: usual, log: log, random: c.Seed,
 		leader: nobody, readingFor: nobody, electionAt: clock.Never, queuedAt: clock.Never,
 	}
 }
 
 // others returns all nodes but this one.
-func (r *Replica) others() quorum.Set { return r.voters.Without(r.config.Self) }
+func (r *Replica) others() quorum.Set { return r.nodes.Without(r.config.Self) }
 
 // SetApplied sets the last entry that recovery has applied, and its header.
 // Recovery has applied all that is known to be committed. The caller then adds

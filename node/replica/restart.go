@@ -65,7 +65,7 @@ func (r *Replica) probe(index int) {
 }
 
 // vetoed reports whether this node and partner must not yet form a majority for
-// a leader whose log ends at end.
+// a candidate or leader whose log ends at end.
 func (r *Replica) vetoed(now clock.Instant, partner int, end logEnd) bool {
 	if !r.restarted && !r.peers[partner].report.restarted {
 		return false

@@ -61,7 +61,7 @@ func (r *Replica) endRace(now clock.Instant) {
 		}
 	}
 	// Without this disk, a commit would need a majority of followers.
-	if !r.voters.Won(faster) || own < r.config.DiskTimeout/SlowShare {
+	if !r.nodes.Won(faster) || own < r.config.DiskTimeout/SlowShare {
 		c.lost = 0
 		return
 	}

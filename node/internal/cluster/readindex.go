@@ -166,7 +166,7 @@ func (x *readIndex) receive(c *replicated, peerIndex int, data []byte) error {
 		return replica.ErrMessage
 	case c.counts(peerIndex):
 		x.answered[peerIndex] = max(x.answered[peerIndex], round)
-		x.confirm(quorum.Committed(c.voters, x.answered[:]))
+		x.confirm(quorum.ReachedByMajority(c.voters, x.answered[:]))
 	}
 	return nil
 }

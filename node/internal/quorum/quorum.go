@@ -1,14 +1,14 @@
-// Package quorum does the arithmetic of majorities, for any set of voters: who
-// has won a vote, what is committed, and who the other nodes are.
+// Package quorum does the arithmetic of majorities, for any set of nodes: who
+// has won a vote, how far a majority has come, and who the other nodes are.
 //
 // A node is named by its replica index: its position in the table of peers,
 // which is sorted by id and is the same on all nodes.
 //
-// Everything rests on one fact: two majorities of the same voters have a node
+// Everything rests on one fact: two majorities of the same nodes have a node
 // in common. So a vote meets a node that has each committed entry.
 //
 // The package does not decide whose answers count. A caller leaves a learner
-// out of the votes, but not out of the voters: the majority stays as large.
+// out of the votes, but not out of the set of nodes: a majority stays as large.
 // Nothing here allocates.
 package quorum
 
@@ -50,26 +50,26 @@ func (s Set) All() iter.Seq[int] {
 	}
 }
 
-// Majority returns how many of the voters s are more than half of them.
+// Majority returns how many of the nodes s are more than half of them.
 func (s Set) Majority() int { return s.Len()/2 + 1 }
 
-// Won reports whether votes has a majority of the voters s. Votes of other
+// Won reports whether votes has a majority of the nodes s. Votes of other
 // nodes are ignored.
 func (s Set) Won(votes Set) bool { return (s & votes).Len() >= s.Majority() }
 
-// Committed returns the highest value that a majority of the voters has
+// ReachedByMajority returns the highest value that a majority of nodes has
 // reached. reached has each node's value, by replica index, and the zero value
-// for a node that does not count.
-func Committed[T cmp.Ordered](voters Set, reached []T) T {
+// for a node that does not count, such as a learner.
+func ReachedByMajority[T cmp.Ordered](nodes Set, reached []T) T {
 	var highest T
-	for i := range voters.All() {
+	for i := range nodes.All() {
 		var asFar Set
-		for j := range voters.All() {
+		for j := range nodes.All() {
 			if reached[j] >= reached[i] {
 				asFar = asFar.With(j)
 			}
 		}
-		if voters.Won(asFar) {
+		if nodes.Won(asFar) {
 			highest = max(highest, reached[i])
 		}
 	}

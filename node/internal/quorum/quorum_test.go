@@ -43,9 +43,9 @@ func TestWon(t *testing.T) {
 	}
 }
 
-// Goal: Committed is the lower median of the voters' values, whatever the other
-// nodes have reached.
-func TestCommitted(t *testing.T) {
+// Goal: ReachedByMajority is the lower median of the values of the given nodes,
+// whatever the others have reached.
+func TestReachedByMajority(t *testing.T) {
 	for voters := Set(1); voters <= Cluster(nodesMax); voters++ {
 		for digits := range 1 << (2 * nodesMax) { // each node has a value from 0 to 3
 			var reached, sorted []int
@@ -56,7 +56,7 @@ func TestCommitted(t *testing.T) {
 				}
 			}
 			slices.Sort(sorted)
-			if got, want := Committed(voters, reached), sorted[(len(sorted)-1)/2]; got != want {
+			if got, want := ReachedByMajority(voters, reached), sorted[(len(sorted)-1)/2]; got != want {
 				t.Fatalf("voters %05b have reached %v: %d, want %d", voters, reached, got, want)
 			}
 		}
@@ -70,7 +70,7 @@ func TestNoAllocations(t *testing.T) {
 		for i := range Cluster(nodesMax).Without(2).All() {
 			reached[i] = uint64(i)
 		}
-		if Committed(Cluster(nodesMax), reached[:]) != 1 {
+		if ReachedByMajority(Cluster(nodesMax), reached[:]) != 1 {
 			t.Error("wrong result")
 		}
 	})
