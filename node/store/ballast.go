@@ -79,7 +79,7 @@ func (b *ballast) complete(c *disk.Completion) {
 // be left when a topic is deleted later.
 func (b *ballast) release() {
 	s := b.store
-	frees := s.removalsWait() || s.Checkpointing() && s.cleaner.cuts || s.journal.Stalled()
+	frees := s.removalsWait() || s.Checkpointing() && s.cleaner.freesSegments || s.journal.Stalled()
 	if !frees || !b.kept() || b.removed || b.requests.Busy() {
 		return
 	}

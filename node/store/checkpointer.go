@@ -37,15 +37,24 @@ type checkpointFile struct {
 // checkpoint holds the state as of one entry, so a start need not replay the
 // journal up to that entry, and that part of the journal can be removed.
 //
-// A checkpoint is two files of checksummed blocks. The cursor file has the
-// caller's pieces of kind PieceCursor. The log file has those of kind PieceLog,
-// and the tail of every partition (tails.go).
+// A checkpoint is two files of checksummed blocks. Its "cursor file" has the
+// state of the groups: the caller's pieces of kind PieceCursor. Its "log file"
+// is neither the journal nor the metadata log. It has the state of the
+// partitions: the pieces of kind PieceLog, and each partition's tail. A tail is
+// the position where the partition's durable segments end, plus the records
+// after that position (tails.go).
 //
 // Three things must be synced before the checkpoint is valid: both files, the
 // segments up to the positions in the tails, and the metadata log up to its
-// length at BeginCheckpoint. Writing the superblock then commits it. After a
-// crash before that, a start uses the previous checkpoint and removes the new
-// files.
+// length at BeginCheckpoint. Then the superblock's two slots are pointed at it,
+// one after the other. A start takes the newer valid slot, so:
+//
+//   - Before the first slot is written, a start uses the previous checkpoint
+//     and removes the new files.
+//   - Once the first slot is synced, a start uses the new checkpoint. If that
+//     slot is damaged, it still needs the previous one, so nothing is removed.
+//   - Once the second slot is synced, the checkpoint is done and removal
+//     begins: see cleanUp.
 //
 // Invariants:
 //
@@ -63,9 +72,9 @@ type checkpointer struct {
 	files           [2]checkpointFile // by PieceKind
 	metadataRecords uint64            // the length of the metadata log at BeginCheckpoint
 	tails           []byte            // the buffer for a block of tails
-	flushed         bool              // the segments are synced
+	segmentsSynced  bool              // up to the positions in the tails
 	logEnded        bool              // the log file has its end block
-	heldOp          op.Number         // the checkpoint whose log file has the tails of damaged partitions
+	keptTailsOp     op.Number         // the checkpoint whose log file has the tails of damaged partitions
 
 	wanted       op.Number     // see WantCheckpoint
 	journalTaken uint64        // journal.Taken when the last checkpoint began
@@ -103,7 +112,7 @@ func (k *checkpointer) begin(h format.CheckpointHeader) {
 	k.header, k.seed = h, h.Seed()
 	k.journalTaken, k.firstAppend = s.journal.Taken(), clock.Never
 	k.metadataRecords = s.metadataLog.appended
-	k.flushed, k.logEnded = false, false
+	k.segmentsSynced, k.logEnded = false, false
 	for i, path := range [...]string{format.LogCheckpointName(h.Number), format.CursorCheckpointName(h.Number)} {
 		f := &k.files[i]
 		*f = checkpointFile{handle: handleCheckpoint + disk.Handle(i), path: path, buf: f.buf[:0], out: f.out[:0]}
@@ -115,7 +124,7 @@ func (k *checkpointer) begin(h format.CheckpointHeader) {
 		k.header.Put(f.buf, magic)
 	}
 	k.stage = checkpointTakePieces
-	s.cleaner.cuts = s.segments.CutsWait()
+	s.cleaner.freesSegments = s.segments.CutsWait()
 	s.segments.BeginCheckpoint()
 	s.cleaner.checkpointBegun()
 	s.metadataLog.syncTo(k.metadataRecords)
@@ -140,7 +149,7 @@ func (k *checkpointer) writeNext() {
 	if s.state != stateRunning || waiting || !k.isWriting() {
 		return
 	}
-	if k.stage == checkpointWriteRest && k.flushed && !k.logEnded && !s.segments.TailsLeft() {
+	if k.stage == checkpointWriteRest && k.segmentsSynced && !k.logEnded && !s.segments.TailsLeft() {
 		k.endLog()
 	}
 	for i := range k.files {
@@ -164,10 +173,10 @@ func (k *checkpointer) writeNext() {
 // a Kept block refers to the earlier checkpoint that has them.
 func (k *checkpointer) endLog() {
 	if kept := k.store.segments.KeptTails(); len(kept) > 0 {
-		b := format.Kept{Number: k.heldOp, Partitions: kept}
+		b := format.Kept{Number: k.keptTailsOp, Partitions: kept}
 		k.addBlock(PieceLog, format.BlockKept, b.Append(nil))
 	} else {
-		k.heldOp = k.header.Number
+		k.keptTailsOp = k.header.Number
 	}
 	k.addBlock(PieceLog, format.BlockEnd, nil)
 	k.logEnded = true
@@ -271,11 +280,11 @@ func (k *checkpointer) failedPath() string {
 	return format.CheckpointsDir
 }
 
-// writeSuperblock commits the checkpoint by pointing the superblock at it, and
-// at the metadata snapshot and the first journal file that go with it.
+// writeSuperblock starts to point both slots at the checkpoint, and at the
+// metadata snapshot and the first journal file that go with it.
 func (k *checkpointer) writeSuperblock() {
 	s, w, h := k.store, &k.store.superblock.wanted, &k.header
-	if !k.flushed || s.metadataLog.durable < k.metadataRecords {
+	if !k.segmentsSynced || s.metadataLog.durable < k.metadataRecords {
 		panic("store: checkpoint invariant 2: not all of it is synced")
 	}
 	k.stage = checkpointWriteSuperblock
@@ -288,7 +297,15 @@ func (k *checkpointer) writeSuperblock() {
 }
 
 // cleanUp runs when both slots of the superblock point at the checkpoint. It
-// reports the checkpoint as done, and starts to remove what it replaces.
+// reports the checkpoint as done, and starts to remove what it replaces:
+//
+//   - the previous checkpoint, except a log file that a Kept block refers to;
+//   - the journal files that it covers, except those that followers may need
+//     (KeepJournalFrom); the journal may reuse them instead;
+//   - older snapshots, and the metadata log files that its snapshot covers;
+//   - segments that were trimmed, or whose topic was dropped, before it began.
+//
+// A file that a Pin keeps is removed only when the pin ends.
 func (k *checkpointer) cleanUp() {
 	k.done++
 	k.bytes = k.files[0].offset + k.files[1].offset

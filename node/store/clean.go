@@ -15,10 +15,10 @@ type cleaner struct {
 	store          *Store
 	requests       inflight.Requests
 	lastCheckpoint op.Number // the previous checkpoint, which start removes
-	lastHeld       op.Number // the checkpoint whose log file the previous one referred to (heldOp)
+	lastHeld       op.Number // the checkpoint whose log file the previous one referred to (keptTailsOp)
 
-	dropped int  // topics that were dropped before the last checkpoint was begun
-	cuts    bool // retention had cut segments by then
+	dropped       int  // topics that were dropped before the last checkpoint was begun
+	freesSegments bool // retention had trimmed segments by then, which that checkpoint frees
 
 	keepFrom    op.Number // see KeepJournalFrom
 	retiring    bool      // the journal is retiring files
@@ -40,17 +40,17 @@ func (c *cleaner) start() {
 	s, sb := c.store, &c.store.superblock.durable
 	remove := c.remove
 	if c.lastCheckpoint > 0 {
-		heldOp := s.checkpointer.heldOp
-		if c.lastCheckpoint != heldOp {
+		keptTailsOp := s.checkpointer.keptTailsOp
+		if c.lastCheckpoint != keptTailsOp {
 			remove(format.LogCheckpointName(c.lastCheckpoint))
 		}
-		if c.lastHeld != heldOp && c.lastHeld != c.lastCheckpoint {
+		if c.lastHeld != keptTailsOp && c.lastHeld != c.lastCheckpoint {
 			remove(format.LogCheckpointName(c.lastHeld))
 		}
 		remove(format.CursorCheckpointName(c.lastCheckpoint))
 		c.requests.Submit(&s.queue, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: format.CheckpointsDir})
 	}
-	c.lastCheckpoint, c.lastHeld = sb.CheckpointOp, s.checkpointer.heldOp
+	c.lastCheckpoint, c.lastHeld = sb.CheckpointOp, s.checkpointer.keptTailsOp
 	s.metadataLog.forget(sb.SnapshotRecords, remove)
 	s.snapshotter.forget(snapshotRef{sb.SnapshotRecords, sb.SnapshotEpoch}, remove)
 	c.requests.Submit(&s.queue, disk.Request{Kind: disk.KindSyncDir, Lane: disk.LaneBackground, Path: format.MetadataDir})

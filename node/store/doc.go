@@ -82,8 +82,10 @@
 //     synced header.
 //  4. A file is neither reused nor removed as long as one slot of the durable
 //     superblock may name it, or recovery from that slot would read it. The
-//     exception is a journal file that the synced header of a newer one has
-//     emptied.
+//     exception is a journal file whose entries were all truncated, or copied
+//     to a newer file by a start. The newer file's header says from which entry
+//     on it replaces older files. Once that header is synced, recovery needs
+//     nothing from the old file.
 //  5. Events come in the order in which they happened. Those of recovery come
 //     in the order metadata, log checkpoint, cursor checkpoint,
 //     EventCheckpointLoaded, entries, EventRecovered.

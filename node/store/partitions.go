@@ -173,7 +173,7 @@ func (s *Store) handleSegmentEvents() {
 		case segment.EventRecovered:
 			s.recoverer.rewriteJournal()
 		case segment.EventFlushed:
-			s.checkpointer.flushed = true
+			s.checkpointer.segmentsSynced = true
 			s.checkpointer.writeNext()
 		case segment.EventReadReady:
 			s.emit(Event{Kind: EventReadReady, Topic: se.Topic, Partition: se.Partition, Sequence: uint64(se.Sequence)})
