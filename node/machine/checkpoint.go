@@ -35,9 +35,10 @@ const (
 //     and sets saved. Each record names its unit, so their order is free.
 //  3. The walk encodes each remaining unit once.
 //
-// Schedules and message ids are too large to be units. They consist of blocks
-// that do not change once frozen, so the checkpoint copies only the list of
-// blocks and encodes them later (delaycheckpoint.go, messageids.go).
+// A schedule of due times, or the table of all message ids, can be too large to
+// encode in one turn, so neither is a unit. Both consist of blocks that do not
+// change once frozen. The checkpoint copies only the list of blocks, and
+// encodes them later (delaycheckpoint.go, messageids.go).
 type checkpoint struct {
 	generation uint32
 	ledger     *ledger
@@ -88,7 +89,8 @@ func (m *Machine) BeginCheckpoint() {
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
 	// The walks scan whole slabs, which still hold items of topics and groups
-	// that were deleted earlier. Those must be freed first (sweep.go).
+	// that were deleted earlier. Only count those removals here: walkLog and
+	// walkCursors free that many before they scan (sweep.go).
 	m.dedup.removed.older = len(m.dedup.removed.queue)
 	m.ledger.removed.older = len(m.ledger.removed.queue)
 	m.appendHeader(c.header[:0])

@@ -1,8 +1,8 @@
 // Package machine is the replicated state: topics, partitions, dedup windows of
 // producers, groups, owners, the ledger of deliveries, dead letters. Apply is
 // the only way to change it. Apply is pure: its result depends on the state,
-// the entry's header and the op. So every node that applied the same ops has
-// the same state, which Digest sums up in 16 bytes.
+// the op, and the header of the log entry that has the op. So every node that
+// applied the same ops has the same state, which Digest sums up in 16 bytes.
 //
 // Applications should not import it: it is machinery of MortarMQ.
 //
@@ -17,9 +17,10 @@
 // keep the record.
 //
 // For a group, a message is at first only a number at or above its cursor's
-// NextFirst. Deliver raises NextFirst above it and makes an entry in the
-// ledger: delivery id, ownership epoch, the number of deliveries (attempts) and
-// of failed ones (Charges in views). The entry stays until the message is
+// NextFirst. Deliver raises NextFirst above it and makes a ledger entry:
+// delivery id, ownership epoch, the number of deliveries (attempts) and of
+// failed ones (Charges in views). From here on, "entry" alone always means a
+// ledger entry, never a log entry. The entry stays until the message is
 // settled. Out means in flight:
 //
 //	never delivered --Deliver--> Out --Ack--> settled (delivered)
@@ -37,13 +38,13 @@
 // message that fails again in NAME.dlq stays there, and retention expires
 // messages in any state with a Drop (trim.go).
 //
-// The floor is one below the lowest entry, or NextFirst - 1 without entries. A
-// settled message above the floor needs no memory: it is below NextFirst and
-// has no entry.
+// The floor is one below the lowest ledger entry, or NextFirst - 1 if there is
+// none. A settled message above the floor needs no memory: it is below
+// NextFirst and has no ledger entry.
 //
-// An entry that is Out under an older ownership epoch counts as Waiting and
-// due. So moving a partition, losing a member and starting an epoch change no
-// entries.
+// A ledger entry that is Out under an older ownership epoch counts as Waiting
+// and due. So moving a partition, losing a member and starting an epoch change
+// no entries.
 //
 // # Delayed messages
 //
@@ -119,11 +120,11 @@
 //
 // # What it does not do
 //
-// It reads no record, clock or configuration. Log time is in the header,
-// settings come with EpochStart and Set, a dead letter's content is in its op.
-// It knows no connection, credit limit or waiting PULL, and no lease of a
-// partitioned group. When any lease runs out the leader proposes an Expire. It
-// does not decide what to answer before an op is committed; View shows the
+// It reads no record, clock or configuration. Log time is in the log entry's
+// header, settings come with EpochStart and Set, a dead letter's content is in
+// its op. It knows no connection, credit limit or waiting PULL, and no lease of
+// a partitioned group. When any lease runs out the leader proposes an Expire.
+// It does not decide what to answer before an op is committed; View shows the
 // leader only committed state.
 //
 // Three things are left out on purpose: a list of settled ranges (see above), a
