@@ -18,20 +18,20 @@ type dispatch struct {
 	state *machine.GroupView // the group's replicated state
 	now   op.LogMillis
 
-	lease        uint32 // the group's, in ms
-	maxUnsettled int
-	maxBlocked   int
-	lacksMemory  bool
+	lease       uint32 // the group's, in ms
+	maxUnacked  int    // max_unsettled, for each partition: see atUnackedLimit
+	maxBlocked  int    // max_blocked, for each partition: see offerBehind
+	lacksMemory bool
 
 	scans    []scan                   // one for each partition
 	live     []*scan                  // scratch: those that may have more
 	withRoom container.FIFO[*receive] // have a job from this dispatch, and may take more
-	runs     map[partitionAndKey]keyRun
+	keyRuns  map[partitionAndKey]keyRun
 	batch    op.Op // the Deal, with a step for each job
 
 	stepsMax   int
 	looks      int  // at jobs and receives
-	defers     int  // steps that move past a delayed job
+	defers     int  // Defer steps, for delayed jobs only; scan.blocks counts the blocked ones
 	unfinished bool // it has stopped at looksMax or stepsMax
 	reading    bool // a record that it needs is being read
 	retryAt    clock.Instant
@@ -81,16 +81,16 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 	setting := func(s op.Setting) int { return int(gs.view.GroupSetting(g.id, s, gs.cfg.Defaults.Value(s))) }
 	_, idsLeft := gs.host.DeliveryIDs()
 	d.withRoom.Keep(0)
-	clear(d.runs)
+	clear(d.keyRuns)
 	*d = dispatch{
 		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
-		lease:        gs.LeaseOf(g.id, wire.LeaseOfGroup),
-		maxUnsettled: setting(op.SettingMaxUnsettled),
-		maxBlocked:   setting(op.SettingMaxBlocked),
-		lacksMemory:  gs.host.LacksMemory(),
-		stepsMax:     int(min(op.DealMax, idsLeft)),
-		batch:        op.NewDeal(g.id, &d.batch),
-		scans:        d.scans[:0], live: d.live[:0], withRoom: d.withRoom, runs: d.runs,
+		lease:       gs.LeaseOf(g.id, wire.LeaseOfGroup),
+		maxUnacked:  setting(op.SettingMaxUnsettled),
+		maxBlocked:  setting(op.SettingMaxBlocked),
+		lacksMemory: gs.host.LacksMemory(),
+		stepsMax:    int(min(op.DealMax, idsLeft)),
+		batch:       op.NewDeal(g.id, &d.batch),
+		scans:       d.scans[:0], live: d.live[:0], withRoom: d.withRoom, keyRuns: d.keyRuns,
 	}
 	gs.work.Visit(int(state.Partitions))
 	for k := range op.PartitionID(state.Partitions) {
@@ -110,7 +110,8 @@ func (d *dispatch) retryAtLogTime(t op.LogMillis) { d.retryAt = min(d.retryAt, d
 // false if the dispatch has reached a bound.
 func (d *dispatch) look() bool {
 	if d.looks >= looksMax || d.batch.Steps() >= d.stepsMax {
-		// Without delivery ids, only the next leader epoch can go on.
+		// stepsMax is 0 if this leader epoch has used up its delivery ids.
+		// Another dispatch would not help: the node must start a new epoch.
 		d.unfinished = d.stepsMax > 0
 		return false
 	}
@@ -236,8 +237,10 @@ func (d *dispatch) assignReady() (exhausted bool) {
 func (d *dispatch) hasTaker() bool {
 	for r := d.group.waiting.Front(); r != nil; r = d.group.waiting.Front() {
 		rr := r.owner
+		// Update ends r if its client has lost the right or the node stops.
+		// That also removes r from the list, so the loop gets the next one.
 		rr.client.Update()
-		if r.owner == nil { // its right is gone, or the node stops
+		if r.owner == nil {
 			continue
 		}
 		if rr.conn.State() == conn.Ready && !rr.conn.OutputFull() && rr.retryAt == clock.Never {
@@ -253,7 +256,8 @@ func (d *dispatch) hasTaker() bool {
 }
 
 // nextTaker returns the receive whose turn it is, or nil. Each one that waits
-// gets a job before any gets its second.
+// gets a turn before any gets its second. The later jobs of a key run take no
+// turn: extendRun and offerBehind assign them without asking here.
 func (d *dispatch) nextTaker(size int) *receive {
 	if r := d.group.waiting.Front(); r != nil {
 		return r

@@ -13,12 +13,17 @@
 //     now waits in its group, and the group is runnable (groups.go).
 //  2. At the end of the turn the group runs a dispatch (dispatch.go). That
 //     looks for ready jobs in each partition (scan.go), and assigns them to the
-//     waiting receives, one job to each in turn.
+//     waiting receives, one job to each in turn, except for key runs (below).
 //  3. The dispatch proposes one op, a Deal, with a step for each job: lease it
 //     to a receive, or move past it. Nothing is sent yet.
 //  4. When the Deal is committed and applied, the leases exist. The receive
 //     goes to the outbox of its connection, which sends a MSG for each job and
 //     then the NOTICE that ends the receive (outbox.go).
+//
+// With order=key, a job is blocked while an earlier job of its key is
+// unsettled. A receive that sets Request.KeyRuns may instead get a key run:
+// consecutive jobs of one key, as many as it has room for. It gets them out of
+// turn, even if other receives have no job yet.
 //
 // A worker whose connection broke repeats its receive under the same id. It
 // then gets the deliveries of that id again, with new leases.

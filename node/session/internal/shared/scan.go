@@ -10,8 +10,9 @@ import (
 // sources of jobs:
 //
 //   - retries: jobs that have failed, by the end of their backoffs;
-//   - deferred jobs: the group has moved past them without a delivery, because
-//     they were delayed, or blocked behind an earlier job of their key;
+//   - deferred jobs: the group has moved past them without a delivery. There
+//     are two kinds: delayed jobs (a Defer step), and jobs that were blocked
+//     behind an earlier job of their key (a Block step);
 //   - new jobs: those that the group has not reached yet, in log order.
 //
 // nextRetry, nextDeferred and nextNew each handle one job of their source, and
@@ -35,7 +36,8 @@ type partitionAndKey struct {
 	key  op.KeyHash
 }
 
-// keyRun is what a dispatch has done with the jobs of a key.
+// keyRun is the consecutive jobs of one key that a dispatch has assigned to one
+// receive. The zero value means that no further job of the key may join them.
 type keyRun struct {
 	to   *receive // has all of them so far, and may take more; otherwise nil
 	last op.Sequence
@@ -143,13 +145,17 @@ func (d *dispatch) advance(s *scan) { s.next = d.gs.view.Gaps(d.state.Topic, s.p
 // atUnackedLimit reports whether no job of a partition may have its first
 // delivery until another one is settled. If memory is short, a partition may
 // still have one unacked job, so that none stands still.
+//
+// The setting max_unsettled limits unacked jobs: those that were delivered and
+// are not settled, whether in flight or waiting for a retry. Deferred jobs,
+// delayed or blocked, were never delivered and do not count.
 func (d *dispatch) atUnackedLimit(s *scan) bool {
-	unacked := s.view.Handed() + s.firsts
+	unacked := s.view.Handed() + s.firsts // before this dispatch, and by it
 	if d.lacksMemory && unacked > 0 {
 		d.retryIn(memoryPause)
 		return true
 	}
-	return unacked >= d.maxUnsettled
+	return unacked >= d.maxUnacked
 }
 
 // read returns a record that is in memory. Otherwise it notes what to wait for.
@@ -176,10 +182,11 @@ func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
 	if d.state.ByKey {
 		key = op.HashKey(rec.Key)
 	}
-	// If the machine already lists the job under its key, it is ready only as
-	// the first of that key. Any other job may have an earlier one to wait for.
+	// A job that the machine already lists under its key reaches here only when
+	// it is the first of that key, so it needs no check. Any other job may have
+	// an earlier one to wait for, in the applied state or in this batch.
 	if key != 0 && !s.view.HasJoinedKey(rec.Sequence) {
-		run, inBatch := d.runs[partitionAndKey{s.part, key}]
+		run, inBatch := d.keyRuns[partitionAndKey{s.part, key}]
 		if inBatch || s.view.KeyTaken(key) {
 			return d.offerBehind(s, rec, key, run)
 		}
@@ -202,8 +209,15 @@ func (d *dispatch) offer(s *scan, rec *format.Record, first bool) bool {
 }
 
 // offerBehind handles a job whose key has an earlier unsettled job. If one
-// receive gets all of those in this batch, it gets this one too. Otherwise the
-// job is blocked, so that the scan can go on to other keys.
+// receive gets all of those in this batch, accepts key runs and has room, it
+// gets this one too.
+//
+// Otherwise the job is blocked, so that the scan can go on to other keys. Apply
+// unblocks it when all earlier jobs of its key are settled, and nextDeferred
+// then finds it. A later key run may take it before that (extendRun).
+//
+// At max_blocked, or if memory is short, the job cannot be blocked. The result
+// is then false, and the scan of its source stops at this job.
 func (d *dispatch) offerBehind(s *scan, rec *format.Record, key op.KeyHash, run keyRun) bool {
 	seq, size := rec.Sequence, rec.ContentSize()
 	if r := run.to; r != nil && r.owner != nil && seq > run.last && r.hasRoomFor(size) {
@@ -217,6 +231,8 @@ func (d *dispatch) offerBehind(s *scan, rec *format.Record, key op.KeyHash, run 
 		d.retryIn(memoryPause)
 		return false
 	}
+	// Parked counts the jobs that earlier dispatches have blocked, until their
+	// first delivery.
 	if s.view.Parked()+s.blocks >= d.maxBlocked {
 		return false
 	}
@@ -254,8 +270,8 @@ func (d *dispatch) extendRun(r *receive, s *scan, seq op.Sequence, key op.KeyHas
 }
 
 func (d *dispatch) noteRun(s *scan, key op.KeyHash, run keyRun) {
-	if d.runs == nil {
-		d.runs = map[partitionAndKey]keyRun{}
+	if d.keyRuns == nil {
+		d.keyRuns = map[partitionAndKey]keyRun{}
 	}
-	d.runs[partitionAndKey{s.part, key}] = run
+	d.keyRuns[partitionAndKey{s.part, key}] = run
 }
