@@ -74,8 +74,11 @@ func DecodeCheckpointHeader(b []byte, magic string) (h CheckpointHeader, err err
 	h.Epoch = op.Epoch(be.Uint32(b[32:]))
 	copy(h.Hash[:], b[40:])
 	h.LogTime = op.LogMillis(be.Uint64(b[56:]))
-	if !isZero(b[5:8]) || !isZero(b[36:40]) || !isZero(b[64:124]) || h.Number == 0 {
-		return h, ErrCheckpoint
+	switch {
+	case !isZero(b[5:8]), !isZero(b[36:40]), !isZero(b[64:124]):
+		return h, failed(ErrCheckpoint, checkReserved)
+	case h.Number == 0:
+		return h, failed(ErrCheckpoint, "the header names no op")
 	}
 	return h, nil
 }
@@ -154,16 +157,39 @@ func BlockSize(b []byte) (int, error) {
 func DecodeBlock(b []byte, seed uint32) (k Block, size int, err error) {
 	size, err = BlockSize(b)
 	be := binary.BigEndian
-	if err != nil || size > len(b) || blockSum(b[:size], seed) != be.Uint32(b[4:]) || !isZero(b[9:12]) {
-		return k, 0, ErrCheckpoint
+	switch {
+	case err != nil:
+		return k, 0, err
+	case size > len(b):
+		return k, 0, failed(ErrCheckpoint, checkShort)
+	case blockSum(b[:size], seed) != be.Uint32(b[4:]):
+		return k, 0, failed(ErrCheckpoint, checkSum)
+	case !isZero(b[9:12]):
+		return k, 0, failed(ErrCheckpoint, checkReserved)
 	}
 	k.Kind = BlockKind(b[8])
 	k.Number = be.Uint32(b[12:])
 	k.Payload = b[BlockHeaderSize:size:size]
-	if k.Kind < BlockPiece || k.Kind > BlockKept || k.Kind == BlockHeld && len(k.Payload) <= HeldHeaderSize || k.Kind == BlockEnd && len(k.Payload) > 0 || k.Kind == BlockPositions && len(k.Payload)%PositionSize != 0 {
-		return k, 0, ErrCheckpoint
+	switch {
+	case k.Kind < BlockPiece || k.Kind > BlockKept:
+		return k, 0, failed(ErrCheckpoint, "a block is of an unknown kind")
+	case !k.Kind.admits(len(k.Payload)):
+		return k, 0, failed(ErrCheckpoint, "a block's size does not fit its kind")
 	}
 	return k, size, nil
+}
+
+// admits reports whether a block of this kind may have a payload of that size.
+func (k BlockKind) admits(size int) bool {
+	switch k {
+	case BlockHeld:
+		return size > HeldHeaderSize
+	case BlockEnd:
+		return size == 0
+	case BlockPositions:
+		return size%PositionSize == 0
+	}
+	return true
 }
 
 // PositionSize is the size of a position in bytes.
@@ -227,7 +253,7 @@ func DecodePosition(b []byte) (p Position, err error) {
 	}
 	p.decode(b)
 	if !p.valid() || p.Gone() {
-		return p, ErrCheckpoint
+		return p, failed(ErrCheckpoint, checkPosition)
 	}
 	return p, nil
 }
@@ -241,8 +267,13 @@ func (p *Position) decode(b []byte) {
 	p.Offset = int64(be.Uint64(b[24:]))
 }
 
+const checkPosition = "the fields of a position contradict each other"
+
 func (p *Position) valid() bool {
-	return p.Offset >= 0 && p.Base <= p.Last && (p.Base == 0) == (p.Offset == 0) && (p.Base == 0 || p.Base > p.Removed)
+	if p.Base == 0 { // the partition has no segment
+		return p.Offset == 0
+	}
+	return p.Offset > 0 && p.Removed < p.Base && p.Base <= p.Last
 }
 
 // Gone reports whether the records up to Last are nowhere. The topic was

@@ -13,7 +13,8 @@
 // Invariants:
 //
 //  1. Encoders append to the slice that they get, or fill it in, and allocate
-//     nothing else. Decoders borrow from their input and allocate nothing.
+//     nothing else. Decoders borrow from their input and allocate only an
+//     error, which says the check that failed.
 //  2. Decode(encode(x)) == x. Nothing that no version of encode could have
 //     written decodes: fields that must be zero are zero, lengths add up,
 //     checksums hold.

@@ -110,8 +110,13 @@ func DecodeEnvelope(b []byte) (e Envelope, err error) {
 	e.Time = be.Uint64(b[24:])
 	e.Group = op.GroupID(be.Uint16(b[32:]))
 	nameEnd := envelopeFixed + int(be.Uint16(b[34:]))
-	if n != len(b) || nameEnd > n || nameEnd < n && e.FormatVersion < VersionOperable {
-		return e, ErrEnvelope
+	switch {
+	case n != len(b):
+		return e, failed(ErrEnvelope, "bytes follow its end")
+	case nameEnd > n:
+		return e, failed(ErrEnvelope, "the group's name goes beyond its end")
+	case nameEnd < n && e.FormatVersion < VersionOperable:
+		return e, failed(ErrEnvelope, "it has a text, which its version cannot have")
 	}
 	e.GroupName = b[envelopeFixed:nameEnd:nameEnd]
 	if nameEnd < n {

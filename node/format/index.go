@@ -61,8 +61,15 @@ func DecodeIndexEntry(b []byte) (e IndexEntry, err error) {
 	e.Timestamp = be.Uint64(b[8:])
 	e.Offset = be.Uint32(b[16:])
 	e.Length = be.Uint32(b[20:])
-	if e.Sequence == 0 || e.Offset < SegmentHeaderSize || e.Length < RecordHeaderSize || e.Length > RecordBytesMax || be.Uint64(b[24:]) != 0 {
-		return e, ErrIndexEntry
+	switch {
+	case e.Sequence == 0:
+		return e, failed(ErrIndexEntry, "its sequence is 0")
+	case e.Offset < SegmentHeaderSize:
+		return e, failed(ErrIndexEntry, "it points into the segment's header")
+	case e.Length < RecordHeaderSize || e.Length > RecordBytesMax:
+		return e, failed(ErrIndexEntry, "no record has its length")
+	case be.Uint64(b[24:]) != 0:
+		return e, failed(ErrIndexEntry, checkReserved)
 	}
 	return e, nil
 }

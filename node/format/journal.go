@@ -148,12 +148,21 @@ func DecodeJournalWrite(b []byte, seed uint32) (w JournalWrite, err error) {
 	w.Bytes = be.Uint32(b[32:])
 	w.Entries = be.Uint32(b[36:])
 	w.Origin = be.Uint64(b[40:])
-	empty := w.Entries == 0
-	if empty != (w.First == 0) || empty != (w.Bytes == op.WritePrefix) || w.Bytes < op.WritePrefix || !empty && w.DurableTo >= w.First ||
-		uint64(w.Bytes) < op.WritePrefix+uint64(w.Entries)*(op.FramePrefix+op.HeaderSize) {
+	if !w.valid() {
+		// Every journal ends in bytes that are no write, so this is no damage
+		// to explain.
 		return w, ErrJournal
 	}
 	return w, nil
+}
+
+// valid reports whether the fields of a write's prefix agree with each other.
+func (w *JournalWrite) valid() bool {
+	if w.Entries == 0 {
+		return w.First == 0 && w.Bytes == op.WritePrefix
+	}
+	leastBytes := op.WritePrefix + uint64(w.Entries)*(op.FramePrefix+op.HeaderSize)
+	return w.First > w.DurableTo && uint64(w.Bytes) >= leastBytes
 }
 
 // FrameOverhead is what a frame adds to the body of its entry, in bytes. A

@@ -188,8 +188,15 @@ func MetadataRecordSize(b []byte) (int, error) {
 func DecodeMetadataRecord(b []byte) (r MetadataRecord, size int, err error) {
 	size, err = MetadataRecordSize(b)
 	be := binary.BigEndian
-	if err != nil || size > len(b) || crc32.Checksum(b[8:size], op.Castagnoli) != be.Uint32(b[4:]) || !isZero(b[28:32]) {
-		return r, 0, ErrMetadata
+	switch {
+	case err != nil:
+		return r, 0, err
+	case size > len(b):
+		return r, 0, failed(ErrMetadata, checkShort)
+	case crc32.Checksum(b[8:size], op.Castagnoli) != be.Uint32(b[4:]):
+		return r, 0, failed(ErrMetadata, checkSum)
+	case !isZero(b[28:32]):
+		return r, 0, failed(ErrMetadata, checkReserved)
 	}
 	r.Offset = be.Uint64(b[8:])
 	r.Number = op.Number(be.Uint64(b[16:]))

@@ -159,7 +159,11 @@ func (r *Record) layoutFlags() (flags uint16) {
 // BeginsSegment reports whether r begins a new segment, after one that ends at
 // offset and may be of an older version. fallback stands for a SegmentMax of 0.
 func (r *Record) BeginsSegment(offset int64, outdated bool, fallback int64) bool {
-	return r.First || outdated && !r.Older || offset > SegmentHeaderSize && offset+int64(r.Size()) > cmp.Or(int64(r.SegmentMax), fallback)
+	if r.First || outdated && !r.Older {
+		return true
+	}
+	// An empty segment takes a record of any size.
+	return offset > SegmentHeaderSize && offset+int64(r.Size()) > cmp.Or(int64(r.SegmentMax), fallback)
 }
 
 // SegmentHeader returns the header of the segment that r begins.
@@ -258,7 +262,8 @@ func (r *Record) decode(b []byte) error {
 	flags, keyLen, valueLen := be.Uint16(b[8:]), int(be.Uint16(b[10:])), int64(be.Uint32(b[12:]))
 	header := RecordHeaderSize + nextRecordSize(flags)
 	r.First = flags&recordFlagFirst != 0 && flags&recordFlagOperable != 0
-	if r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders; r.First {
+	r.Flags = flags &^ newestRecordFlags &^ recordFlagHeaders
+	if r.First {
 		r.Flags &^= recordFlagFirst
 	}
 	oneGroup := flags&recordFlagOneGroup != 0 && flags&recordFlagOperable != 0 && RecordKind(b[52]) != RecordDeadLetter
@@ -272,9 +277,15 @@ func (r *Record) decode(b []byte) error {
 	r.LeaderEpoch = op.Epoch(be.Uint32(b[48:]))
 	r.Kind = RecordKind(b[52])
 	r.Older, r.SegmentMax = ^flags&newestRecordFlags != 0, be.Uint32(b[52:])%(1<<24)*SegmentMaxUnit
-	if int64(header+keyLen)+valueLen != int64(len(b)) || !checkNextRecord(b[RecordHeaderSize:header], r.Sequence) || r.Sequence == 0 || r.Kind > RecordDeadLetter ||
-		r.Flags&^RecordFlagKey != 0 || r.Flags&RecordFlagKey == 0 && keyLen > 0 {
-		return ErrRecordFields
+	switch {
+	case int64(header+keyLen)+valueLen != int64(len(b)):
+		return failed(ErrRecordFields, "its lengths do not add up")
+	case r.Sequence == 0 || !checkNextRecord(b[RecordHeaderSize:header], r.Sequence):
+		return failed(ErrRecordFields, "its sequence is not valid")
+	case r.Kind > RecordDeadLetter || r.Flags&^RecordFlagKey != 0:
+		return failed(ErrRecordFields, "its kind or a flag is unknown")
+	case r.Flags&RecordFlagKey == 0 && keyLen > 0:
+		return failed(ErrRecordFields, "it has a key without the flag")
 	}
 	rest := b[header:]
 	if r.Flags&RecordFlagKey != 0 {
@@ -284,17 +295,17 @@ func (r *Record) decode(b []byte) error {
 	if r.Kind == RecordDeadLetter || oneGroup {
 		n, err := EnvelopeSize(rest)
 		if err != nil {
-			return ErrRecordFields
+			return failed(ErrRecordFields, "its envelope is malformed")
 		}
 		r.Envelope, rest = rest[:n:n], rest[n:]
 	}
 	if flags&recordFlagHeaders != 0 {
 		if len(rest) < headersLenSize || flags&recordFlagOperable == 0 {
-			return ErrRecordFields
+			return failed(ErrRecordFields, "it cannot have the headers that its flag announces")
 		}
 		end := headersLenSize + int(be.Uint16(rest))
 		if end == headersLenSize || end > len(rest) {
-			return ErrRecordFields
+			return failed(ErrRecordFields, "the length of its headers is out of range")
 		}
 		r.Headers, rest = rest[headersLenSize:end:end], rest[end:]
 	}

@@ -92,8 +92,13 @@ func decodeHeader(b []byte, magic string) (h SegmentHeader, err error) {
 	copy(h.ClusterID[:], b[20:36])
 	h.Created = be.Uint64(b[36:])
 	h.Generation = op.Generation(be.Uint64(b[44:]))
-	if b[5] != segmentHeaderVersion || h.Base == 0 || !isZero(b[10:12]) || !isZero(b[52:60]) {
-		return h, ErrSegmentHeader
+	switch {
+	case b[5] != segmentHeaderVersion:
+		return h, failed(ErrSegmentHeader, "its layout is unknown")
+	case h.Base == 0:
+		return h, failed(ErrSegmentHeader, "its first sequence is 0")
+	case !isZero(b[10:12]), !isZero(b[52:60]):
+		return h, failed(ErrSegmentHeader, checkReserved)
 	}
 	return h, nil
 }

@@ -145,8 +145,13 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	}
 	var ok bool
 	s.Doomed, ok = decodeDoomed(b[doomedAt:doomedEnd])
-	if !ok || b[5] != slot || !isZero(b[superblockEnd:doomedAt]) || !isZero(b[doomedEnd:SuperblockSlotSize-4]) {
-		return s, ErrSuperblock
+	switch {
+	case !ok:
+		return s, failed(ErrSuperblock, "its list of topics to delete is malformed")
+	case b[5] != slot:
+		return s, failed(ErrSuperblock, "it belongs into the other slot")
+	case !isZero(b[superblockEnd:doomedAt]), !isZero(b[doomedEnd : SuperblockSlotSize-4]):
+		return s, failed(ErrSuperblock, checkReserved)
 	}
 	zerosAt := droppedAt
 	if s.FormatVersion >= VersionFourth && b[droppedAt] == 1 {
@@ -157,11 +162,16 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	s.Revision = be.Uint64(b[8:])
 	copy(s.ClusterID[:], b[16:])
 	s.Promised = op.Epoch(be.Uint32(b[32:]))
-	if s.FormatVersion == VersionFirst {
+	switch {
+	case s.FormatVersion == VersionFirst:
 		copy(s.installed[:], b[installedAt:])
-	} else if s.Learner, s.Clustered = b[installedAt] == 1, b[installedAt+1] == 1; b[installedAt]|b[installedAt+1] > 1 || !isZero(b[zerosAt:40]) {
-		return s, ErrSuperblock
-	} else {
+	case b[installedAt] > 1 || b[installedAt+1] > 1:
+		return s, failed(ErrSuperblock, "a flag is neither 0 nor 1")
+	case !isZero(b[zerosAt:40]):
+		return s, failed(ErrSuperblock, checkReserved)
+	default:
+		s.Learner = b[installedAt] == 1
+		s.Clustered = b[installedAt+1] == 1
 		s.Lineage = Lineage{[16]byte(b[40:]), [8]byte(b[56:])}
 	}
 	s.CheckpointOp = op.Number(be.Uint64(b[64:]))
@@ -173,8 +183,11 @@ func DecodeSuperblock(b []byte, slot uint8) (s Superblock, err error) {
 	s.SnapshotRecords = be.Uint64(b[112:])
 	s.JournalFirst = be.Uint64(b[120:])
 	s.JournalCurrent = be.Uint64(b[128:])
-	if s.SnapshotRecords > s.MetadataRecords || s.JournalFirst == 0 {
-		return s, ErrSuperblock
+	switch {
+	case s.SnapshotRecords > s.MetadataRecords:
+		return s, failed(ErrSuperblock, "its snapshot is ahead of the metadata log")
+	case s.JournalFirst == 0:
+		return s, failed(ErrSuperblock, "it names no journal file")
 	}
 	return s, nil
 }

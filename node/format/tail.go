@@ -203,11 +203,21 @@ func DecodeTail(b []byte) (t Tail, size int, err error) {
 		sharedAt += t.decodeGaps(b[sharedAt:])
 	}
 	at := sharedAt + shared*SharedTailSize
-	if shared > SharedTailsMax || n > int64(len(b)-at) || !t.valid() || t.Gone() && n+int64(shared) > 0 || b[40] > 1 || (b[42] == 0) != (t.Removed == 0) || b[43] != t.bits() || int64(t.Indexed) > t.Offset {
-		return t, 0, ErrCheckpoint
-	}
-	if !t.decodeShared(b[sharedAt:], shared) {
-		return t, 0, ErrCheckpoint
+	switch {
+	case shared > SharedTailsMax:
+		return t, 0, failed(ErrCheckpoint, "a partition has too many shared tails")
+	case n > int64(len(b)-at):
+		return t, 0, failed(ErrCheckpoint, checkShort)
+	case !t.valid():
+		return t, 0, failed(ErrCheckpoint, checkPosition)
+	case t.Gone() && (n > 0 || shared > 0):
+		return t, 0, failed(ErrCheckpoint, "a deleted partition has records")
+	case b[40] > 1, (b[42] == 0) != (t.Removed == 0), b[43] != t.bits():
+		return t, 0, failed(ErrCheckpoint, "the flags of a tail do not match its fields")
+	case int64(t.Indexed) > t.Offset:
+		return t, 0, failed(ErrCheckpoint, "an index goes beyond its segment")
+	case !t.decodeShared(b[sharedAt:], shared):
+		return t, 0, failed(ErrCheckpoint, "a shared tail is malformed or out of order")
 	}
 	size = at + int(n)
 	t.Records = b[at:size:size]
@@ -232,7 +242,7 @@ func JoinTails(tails []Tail) ([]Tail, error) {
 		case joined[n].Position == t.Position && len(t.Shared) == 0:
 			joined[n].Records = append(joined[n].Records, t.Records...)
 		default:
-			return nil, ErrCheckpoint
+			return nil, failed(ErrCheckpoint, "two tails of a partition do not continue each other")
 		}
 	}
 	return joined, nil

@@ -71,7 +71,11 @@ func DecodeHeader(b []byte) (h Header, err error) {
 	h.LogTime = LogMillis(be.Uint64(b[40:]))
 	h.BodyLen = be.Uint32(b[48:])
 	h.BodyCRC = be.Uint32(b[52:])
-	if h.Number == 0 || h.Epoch == 0 || h.Epoch > EpochMax || h.Ops == 0 || h.Commit >= h.Number || be.Uint64(b[56:]) != 0 {
+	// Recovery probes bytes that are no entry, so the error is not explained.
+	numbered := h.Commit < h.Number // the first entry is 1
+	validEpoch := 0 < h.Epoch && h.Epoch <= EpochMax
+	reservedZero := be.Uint64(b[56:]) == 0
+	if !numbered || !validEpoch || h.Ops == 0 || !reservedZero {
 		return h, ErrEntry
 	}
 	return h, nil
