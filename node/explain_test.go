@@ -75,7 +75,7 @@ func TestExplainMember(t *testing.T) {
 	}
 	h.expectHold(inspect.HoldLease, 1, "")
 	p.nack(&msgs[0], wire.NackRelease, 60_000)
-	h.expectHold(inspect.HoldBackoff, 1, "1 attempt charged")
+	h.expectHold(inspect.HoldBackoff, 1, "1 attempt failed")
 	p.leave()
 	h.expectHold(inspect.HoldNoMembers, 1, "no members")
 

@@ -237,7 +237,7 @@ func (i *Inspector) reasonDelivered(g machine.GroupView, d *machine.DeliveryView
 		return HoldLease, message + " was delivered to " + x.owner() + ago + " (attempt " + utoa(uint64(d.Attempts)) + ") and is not acknowledged yet" + lease
 	case machine.DeliveryWaiting:
 		if now := i.source.LogTime(); d.Due > now {
-			return HoldBackoff, message + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " charged); its next delivery is due in " +
+			return HoldBackoff, message + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") + " failed); its next delivery is due in " +
 				millis(clock.Duration(d.Due-now)*clock.Millisecond)
 		}
 	}

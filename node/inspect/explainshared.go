@@ -105,7 +105,7 @@ func (s *sharedStall) ready() (Hold, string) {
 		return HoldDelayedFull, "the group cannot go past a delayed message to " + message + " because twice max_delayed is used: " +
 			"delete groups that nobody needs, or raise max_delayed"
 	}
-	return HoldReading, message + " is being read from disk, or handed to a worker"
+	return HoldReading, message + " is being read from disk, or sent to a worker"
 }
 
 // findKey reads the key of the oldest blocked message.
@@ -149,7 +149,7 @@ func (s *sharedStall) notDue() (Hold, string) {
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
 		return HoldBackoff, s.message(retry.Sequence) + " was given back or its lease expired (" + counted(uint64(d.Charges), "attempt") +
-			" charged); its next delivery is due in " + seconds(s.until(retry.Due))
+			" failed); its next delivery is due in " + seconds(s.until(retry.Due))
 	}
 	return s.reasonIdle(HoldDelayed, "everything is settled but "+counted(s.counts.Delayed, "message")+" with a delay: "+
 		s.message(delayed.Sequence)+" is due in "+seconds(s.until(delayed.Due)))

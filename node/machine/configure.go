@@ -15,11 +15,11 @@ const AllAttributesBytesMax = 64 << 20
 func (m *Machine) configure(o *op.Op, res *Result) {
 	c := o.Configuration()
 	if wire.CheckTopicName(o.Name) != nil {
-		res.refuse(wire.CodeInvalidTopic, "the name is not valid, or it names a dead-letter twin")
+		res.refuse(wire.CodeInvalidTopic, "the name is not valid, or it ends in .dlq")
 		return
 	}
 	if target := c.DeadLetterTopic; target != "" && (target == c.Topic || wire.CheckTopicName(o.Key) != nil) {
-		res.refuse(wire.CodeInvalidTopic, "the dead-letter topic must be another topic, and no twin")
+		res.refuse(wire.CodeInvalidTopic, "the dead-letter topic must be another topic, and not a NAME.dlq")
 		return
 	}
 	found, exists := m.View().TopicByName(o.Name)

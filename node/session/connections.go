@@ -125,7 +125,7 @@ func (cs *connections) updating() bool { return cs.updateAt < cs.updateEnd }
 // continueUpdates updates as many connections as this turn may.
 func (cs *connections) continueUpdates() {
 	for ; cs.updating() && !cs.work.Full(work.Wakes); cs.updateAt++ {
-		cs.work.Step(work.Wakes, "news for a connection")
+		cs.work.Step(work.Wakes, "update of a connection")
 		cs.work.Visit(1)
 		if c := cs.slots.at(cs.updateAt); c.State() != conn.Free {
 			c.Update()

@@ -132,7 +132,7 @@ func (gs *groups) assignDue() {
 			if gs.work.Full(work.Timers) {
 				return
 			}
-			gs.work.Step(work.Timers, "end of a hold")
+			gs.work.Step(work.Timers, "delayed assignment")
 			gs.work.Visit(1)
 			gs.proposal = op.NewAssign(id, gs.busyAway(&v))
 			if gs.propose(Ref{}) != wire.CodeOK {

@@ -72,7 +72,7 @@ func (w *wakes) add(key topicPartition, n partitionEvent) {
 // continueWakes notifies as many groups as this turn may.
 func (ts *topics) continueWakes() {
 	for w := &ts.wakes; w.pending() && !ts.work.Full(work.Wakes); {
-		ts.work.Step(work.Wakes, "news for a group")
+		ts.work.Step(work.Wakes, "wake of a group")
 		if w.next != nil {
 			w.next = ts.notifyGroup(w.next, w.part, w.event)
 			continue

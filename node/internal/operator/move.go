@@ -28,7 +28,7 @@ func (c *change) beginMove(q *waitingQuery) {
 	case !hasTo:
 		c.end(wire.CodeUnknownTopic, "the topic to redrive to does not exist: create it first")
 	case to.IsTwin || to.ID == t.ID:
-		c.end(wire.CodeInvalidTopic, "the topic to redrive to must be another topic, and no twin")
+		c.end(wire.CodeInvalidTopic, "the topic to redrive to must be another topic, and not a NAME.dlq")
 	}
 	if c.ended {
 		return
