@@ -144,8 +144,10 @@ var detStd = []string{
 // they run workers or use reflection (architecture.md, "Packages").
 var undet = []string{"sim/many.go", "sim/internal/stage/sumvalue.go"}
 
-// commentWidthMax is in columns. A tab counts 4.
-const commentWidthMax = 80
+const (
+	commentWidthMax = 80  // in columns; a tab counts 4
+	lineWidthMax    = 160 // in characters
+)
 
 func roomOf(pkg string) (room, bool) {
 	rel := strings.TrimPrefix(strings.TrimPrefix(pkg, module), "/")
@@ -308,6 +310,18 @@ func eachGoFile(t *testing.T, visit func(name, text string)) {
 // Goal: comments fit a page, those of tests too.
 func TestCommentWidth(t *testing.T) {
 	eachGoFile(t, func(name, text string) { checkComments(t, name, strings.Split(text, "\n")) })
+}
+
+// Goal: no line of Go is wider than a screen, not even in tests.
+func TestLineWidth(t *testing.T) {
+	eachGoFile(t, func(name, text string) {
+		for i, line := range strings.Split(text, "\n") {
+			isTableRow := strings.Count(line, " | ") > 3 // in a raw string, where it cannot be broken
+			if n := utf8.RuneCountInString(line); n > lineWidthMax && !isTableRow {
+				t.Errorf("%s:%d: the line has %d characters, at most %d are allowed", name, i+1, n, lineWidthMax)
+			}
+		}
+	})
 }
 
 func checkComments(t *testing.T, name string, lines []string) {

@@ -73,5 +73,6 @@ mortarmq dump --messages data --topic big > without-journal
 rm data/metadata/*.mmml
 mortarmq dump --messages data --topic 1 > without-names
 `)
-	printsInOrder(t, out, []string{`"value":"1"`, `"value":"2"`, `"value":"3"`, "\n3 messages\n", "skipped topics/1/", "\n5000 messages\n", "\n4999 messages\n", "lost their name", "\n4999 messages\n"})
+	printsInOrder(t, out, []string{`"value":"1"`, `"value":"2"`, `"value":"3"`, "\n3 messages\n", "skipped topics/1/",
+		"\n5000 messages\n", "\n4999 messages\n", "lost their name", "\n4999 messages\n"})
 }
