@@ -55,7 +55,7 @@ func TestDocumentHasRoutes(t *testing.T) {
 // Goal: openapi.json has every field of the answers.
 func TestDocumentHasFields(t *testing.T) {
 	schemas := readDocument(t).Components.Schemas
-	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": declared{}, "Header": api.Header{}} {
+	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(body)) {
 			field, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if field != "" && schemas[name].Properties[field] == nil {
