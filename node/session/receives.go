@@ -35,6 +35,12 @@ func (r request) takesQueues(feature string) bool {
 	if r.c.conns.view.Settings().Version >= op.VersionFourth {
 		return true
 	}
+	// A leader that hands over or is cut off may have a successor that has
+	// raised the version. Clients take the refusal below for lasting.
+	if code := r.c.conns.broker.Refusing(); code != wire.CodeOK {
+		r.refuse(code, "")
+		return false
+	}
 	r.refuse(wire.CodeMetadataReadOnly, format.NeedsVersion(feature, op.VersionFourth))
 	return false
 }
