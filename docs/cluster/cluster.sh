@@ -21,7 +21,9 @@ pid() { cat "node$1.pid" 2>/dev/null || echo 0; }
 alive() {
   [ "$(pid "$1")" != 0 ] && kill -0 "$(pid "$1")" 2>/dev/null || return 1
   # In a container, often nobody reaps a process that has ended.
-  ! grep -qs '^State:.*zombie' "/proc/$(pid "$1")/status"
+  # Its ports stay in use until its last thread is gone.
+  status=/proc/$(pid "$1")/status
+  ! { grep -qs '^State:.*zombie' "$status" && grep -qs '^Threads:[[:space:]]*1$' "$status"; }
 }
 start() {
   if alive "$1"; then return; fi
