@@ -1,5 +1,7 @@
 package op
 
+import "github.com/mortarmq/mortarmq/wire"
+
 // Flags of an op.
 const (
 	FlagMustExist uint8 = 1 << iota // Join: UNKNOWN_GROUP instead of creating the group
@@ -83,4 +85,8 @@ type Op struct {
 	Text            []byte    // Nack
 	ID              MessageID // Publish
 	Settings        Settings
+
+	// The fields of the extension (extension.go).
+
+	Priority wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
 }

@@ -26,6 +26,16 @@ const (
 	SettingMaxBlocked
 	SettingDedupWindow
 	SettingRevokeMax
+	SettingFair
+	SettingMaxRunning
+	SettingMaxRunningPerKey
+	SettingMaxRate
+	SettingMaxRatePerKey
+	SettingMaxBurst
+	SettingRetryJitter
+	SettingProbation
+	SettingPaused
+	SettingDelayHoldsKey
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -40,6 +50,7 @@ const (
 	UnitMillis
 	UnitBytes
 	UnitBool // 0 or 1
+	UnitRate // per hour
 )
 
 // SettingInfo is a row of the table of settings. Configuration keys, parsing,
@@ -72,6 +83,7 @@ func (i SettingInfo) Allows(value uint64) bool {
 const (
 	dayMillis     = 24 * 60 * 60 * 1000
 	centuryMillis = 36500 * dayMillis
+	rateMax       = 1_000_000 * 3600
 )
 
 var settingInfos = [SettingEnd]SettingInfo{
@@ -159,6 +171,56 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "revoke_max_ms", Since: VersionFourth, OfGroups: true,
 		Unit: UnitMillis, Default: 3_600_000, Min: 10_000, Max: 7 * dayMillis,
 		Usage: "longest time that a partition waits for running handlers before it moves, if their consumer asks for that",
+	},
+	SettingFair: {
+		Name: "fair", Since: VersionFifth, OfGroups: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "start the job of the key that has the fewest running jobs, so that keys share the workers",
+	},
+	SettingMaxRunning: {
+		Name: "max_running", Since: VersionFifth, OfGroups: true,
+		Default: 0, Min: 0, Max: 1_000_000,
+		Usage: "jobs that may be in flight at once; 0 means no limit",
+	},
+	SettingMaxRunningPerKey: {
+		Name: "max_running_per_key", Since: VersionFifth, OfGroups: true,
+		Default: 0, Min: 0, Max: 1_000_000,
+		Usage: "jobs of one key that may be in flight at once; 0 means no limit",
+	},
+	SettingMaxRate: {
+		Name: "max_rate", Since: VersionFifth, OfGroups: true,
+		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
+		Usage: "how often a job may start, retries included; 0 means no limit",
+	},
+	SettingMaxRatePerKey: {
+		Name: "max_rate_per_key", Since: VersionFifth, OfGroups: true,
+		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
+		Usage: "how often a job of one key may start, retries included; 0 means no limit",
+	},
+	SettingMaxBurst: {
+		Name: "max_burst", Since: VersionFifth, OfGroups: true,
+		Default: 1, Min: 1, Max: 1_000_000,
+		Usage: "jobs that may start at once under max_rate and max_rate_per_key, after a quiet time",
+	},
+	SettingRetryJitter: {
+		Name: "retry_jitter_percent", Since: VersionFifth, OfGroups: true,
+		Default: 0, Min: 0, Max: 100,
+		Usage: "each backoff is shortened at random by up to this much, so that retries do not come together",
+	},
+	SettingProbation: {
+		Name: "probation", Since: VersionFifth, OfGroups: true,
+		Unit: UnitBool, Default: 1, Min: 0, Max: 1,
+		Usage: "give few jobs to a worker that fails all of them while other workers succeed",
+	},
+	SettingPaused: {
+		Name: "paused", Since: VersionFifth, OfGroups: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "start no job; a group is paused if it or its topic has this",
+	},
+	SettingDelayHoldsKey: {
+		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "with order=key, later jobs of a key wait for a delayed one, as in a FIFO queue of SQS",
 	},
 }
 
