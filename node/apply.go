@@ -195,6 +195,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
+			Priority:    n.op.Priority,
 			Older:       format.IsOlder(settings.Version),
 			First:       a.First,
 			SegmentMax:  settings.SegmentMaxBytes,

@@ -298,6 +298,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	o.Key = rec.Key
 	o.Value = rec.Value
 	o.Headers = rec.Headers
+	o.Priority = rec.Priority
 	o.ProducerID = rec.ProducerID
 	o.ProducerSeq = rec.ProducerSeq
 	o.Timestamp = rec.Timestamp
