@@ -25,6 +25,7 @@ type Delivery struct {
 	ProducerSeq uint64
 	Key         []byte
 	Value       []byte
+	Priority    Priority // as it was published
 
 	// Only a delivery of a shared group has these.
 	Receipt     Receipt       // for Client.Ack, Nack and Extend; a Worker does that itself

@@ -160,8 +160,8 @@
 // An [*Error] has the code and the text of a refusal, and [CodeOf] returns the
 // code. Transient refusals, such as a full disk or a missing majority, are not
 // reported: the Client repeats the request until its context ends, or the
-// Producer is closed. A broker that is too old for queues or ids, or is pinned
-// to an older format version, is reported.
+// Producer is closed. A broker that is too old for queues, ids or priorities,
+// or is pinned to an older format version, is reported.
 //
 // # What the package does not do
 //

@@ -39,6 +39,9 @@ type Message struct {
 	// RetryID says that ID only guards against the caller's own retries. The
 	// broker then keeps it briefly, and forgets it early if it lacks room.
 	RetryID bool
+	// Priority orders the jobs of a queue. Any but PriorityNormal is refused by
+	// a broker that is too old for it, or is pinned to format version 4.
+	Priority Priority
 }
 
 // MaxDelay is the longest Delay of a Message: 30 days.

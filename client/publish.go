@@ -78,7 +78,7 @@ func (p *Producer) PublishAsync(ctx context.Context, m Message, callback func(Re
 // accept waits for room in the buffer, copies the message and posts it to the
 // loop.
 func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint64, err error) {
-	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay)}
+	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay), Priority: m.Priority}
 	if m.Partition != AnyPartition {
 		if int(m.Partition) > p.Partitions() {
 			return 0, &Error{Code: wire.CodeUnknownPartition, Op: wire.OpPub, Message: "the topic does not have that partition"}

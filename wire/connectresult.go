@@ -16,6 +16,7 @@ const (
 	FeatureSettings  uint32 = 1 << 2 // the group's settings in SUB's OK
 	FeatureQueues    uint32 = 1 << 3 // shared groups: Receive, Receipt, and QUEUE in DECLARE
 	FeatureMessageID uint32 = 1 << 4 // an id in PUB
+	FeaturePriority  uint32 = 1 << 5 // a priority in PUB
 )
 
 var (

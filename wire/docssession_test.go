@@ -40,7 +40,7 @@ func docCredit() []docPart {
 }
 
 func docConnecting() []docPart {
-	connect := Connect{ProtocolVersion: Version, ClientFlags: connectFlags &^ (FlagConnectHeaders | FlagConnectRelay), Token: []byte("secret")}
+	connect := Connect{ProtocolVersion: Version, ClientFlags: connectFlags &^ (FlagConnectHeaders | FlagConnectRelay | FlagConnectPriority), Token: []byte("secret")}
 	connected := ConnectResult{
 		HasHint: true, Hint: LeaderHint{NodeID: 1, LeaderID: 1, LeaderEpoch: 1, Addr: []byte("127.0.0.1:7188")},
 		HasInfo: true, Info: ServerInfo{

@@ -42,3 +42,22 @@ func ParsePriority(name string) (Priority, error) {
 	}
 	return PriorityNormal, errPriority
 }
+
+const prioritySize = 1
+
+var (
+	errPriorityShort = malformed("PUB or MSG ends before the priority that its flags announce")
+	errPriorityRange = malformed("a priority is FE (lowest), FF (low), 00 (normal), 01 (high) or 02 (highest)")
+)
+
+// decodeTail reads the priority of a PUB or MSG, and returns the rest.
+func (p *Priority) decodeTail(b []byte) ([]byte, error) {
+	if len(b) < prioritySize {
+		return nil, errPriorityShort
+	}
+	*p = Priority(b[0])
+	if !p.Valid() {
+		return nil, errPriorityRange
+	}
+	return b[prioritySize:], nil
+}

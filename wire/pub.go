@@ -9,7 +9,7 @@ const FlagPubHeaders uint16 = 1 << 1
 // FlagPubDelay means that delay_ms follows the value and the headers.
 const FlagPubDelay uint16 = 1 << 2
 
-// FlagPubID means that an id follows all else. A later PUB with that id is not
+// FlagPubID means that an id follows the delay. A later PUB with that id is not
 // stored within the topic's dedup_window_ms (queues.md, "Deduplication by id").
 const FlagPubID uint16 = 1 << 3
 
@@ -17,7 +17,11 @@ const FlagPubID uint16 = 1 << 3
 // It is kept briefly, and forgotten early if the budget for ids is used up.
 const FlagPubRetryID uint16 = 1 << 4
 
-const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID
+// FlagPubPriority means that a priority follows the id. Only a broker with
+// FeaturePriority knows it.
+const FlagPubPriority uint16 = 1 << 5
+
+const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID | FlagPubPriority
 
 const (
 	pubDelaySize = 4
@@ -61,7 +65,7 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID, bit5 PRIORITY
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
@@ -69,17 +73,19 @@ var (
 //	28+K+V  2+H   with HEADERS: headers_len, headers
 //	        4     with DELAY: delay_ms
 //	        2+I   with ID: id_len, id
+//	        1     with PRIORITY: priority
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
 	ProducerID  uint64
 	ProducerSeq uint64
 	Flags       uint16
-	Key         []byte  // borrowed from the payload
-	Value       []byte  // borrowed from the payload
-	Headers     Headers // with FlagPubHeaders only; borrowed from the payload
-	DelayMillis uint32  // with FlagPubDelay only
-	ID          []byte  // with FlagPubID only; borrowed from the payload
+	Key         []byte   // borrowed from the payload
+	Value       []byte   // borrowed from the payload
+	Headers     Headers  // with FlagPubHeaders only; borrowed from the payload
+	DelayMillis uint32   // with FlagPubDelay only
+	ID          []byte   // with FlagPubID only; borrowed from the payload
+	Priority    Priority // with FlagPubPriority only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -142,6 +148,12 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 		}
 		m.ID, rest = rest[:n:n], rest[n:]
 	}
+	m.Priority = PriorityNormal
+	if m.Flags&FlagPubPriority != 0 {
+		if rest, err = m.Priority.decodeTail(rest); err != nil {
+			return err
+		}
+	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
 	}
@@ -182,6 +194,9 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&FlagPubID != 0 {
 		n += pubIDLenSize + len(m.ID)
 	}
+	if m.Flags&FlagPubPriority != 0 {
+		n += prioritySize
+	}
 	return n
 }
 
@@ -195,6 +210,9 @@ func (m *Pub) AppendTail(b []byte) []byte {
 	}
 	if m.Flags&FlagPubID != 0 {
 		b = append(be.AppendUint16(b, uint16(len(m.ID))), m.ID...)
+	}
+	if m.Flags&FlagPubPriority != 0 {
+		b = append(b, byte(m.Priority))
 	}
 	return b
 }

@@ -46,6 +46,7 @@ func within(t *rapid.T, m any) {
 			m.DelayMillis = 0
 		}
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
+		m.Priority = priorityIf(m.Flags&FlagPubPriority != 0, m.Priority)
 		m.ID = append(m.ID, 'x')
 		if m.Flags&FlagPubID == 0 {
 			m.ID = nil
@@ -56,6 +57,7 @@ func within(t *rapid.T, m any) {
 		}
 	case *Msg:
 		onlyAnnouncedSettings(m)
+		m.Priority = priorityIf(m.Flags&FlagMsgPriority != 0, m.Priority)
 		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
 		m.Attempt = max(m.Attempt, 1)
 		if m.Flags&FlagMsgTime == 0 {
@@ -120,10 +122,20 @@ func fillStruct(t *rapid.T, v reflect.Value) {
 			}
 		case reflect.Array:
 			reflect.Copy(f, reflect.ValueOf(rapid.SliceOfN(rapid.Byte(), f.Len(), f.Len()).Draw(t, name)))
+		case reflect.Int8:
+			f.SetInt(int64(rapid.Int8().Draw(t, name)))
 		default:
 			f.SetUint(rapid.Uint64Max(1<<f.Type().Bits()-1).Draw(t, name))
 		}
 	}
+}
+
+// priorityIf makes p a valid priority, or normal if no flag announces one.
+func priorityIf(announced bool, p Priority) Priority {
+	if !announced {
+		return PriorityNormal
+	}
+	return p % (PriorityHighest + 1)
 }
 
 func onlyAnnouncedSettings(m *Msg) {

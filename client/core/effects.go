@@ -103,6 +103,7 @@ type Delivery struct {
 	Redelivered    bool
 	FromDLQ        bool // it is a dead letter, from a `.dlq` topic
 	Suspect        bool // it may be what kills its consumers, so it is handled alone
+	Priority       wire.Priority
 	Sequence       uint64
 	DeliveryID     uint64 // settles this delivery; each delivery of a message has another one
 	OwnershipEpoch uint64

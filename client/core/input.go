@@ -33,7 +33,8 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers, Delay, ID, RetryID. Answer: Effects.Published.
+	// Key, Value, Headers, Delay, ID, RetryID, Priority. Answer:
+	// Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
 	// Fields: Handle, Ref. Answer: Effects.Published.
@@ -136,6 +137,7 @@ type Input struct {
 	Queue          bool
 	ByKey          bool
 	RetryID        bool // ID only guards against retries
+	Priority       wire.Priority
 	Partition      uint16
 	Count          uint16 // partitions of a topic
 	Handle         Handle

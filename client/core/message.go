@@ -22,6 +22,7 @@ type message struct {
 	lastCode    wire.Code // of the last refusal
 	flags       messageFlags
 	retryID     bool
+	priority    wire.Priority
 }
 
 type messageFlags uint8
@@ -80,6 +81,9 @@ func (m *message) frame() wire.Pub {
 			f.Flags |= wire.FlagPubRetryID
 		}
 	}
+	if m.priority != wire.PriorityNormal {
+		f.Flags, f.Priority = f.Flags|wire.FlagPubPriority, m.priority
+	}
 	return f
 }
 
@@ -94,6 +98,9 @@ func (m *message) unsupported(features uint32) string {
 	}
 	if len(m.id) > 0 && features&wire.FeatureMessageID == 0 {
 		return "the broker does not know message ids: upgrade it"
+	}
+	if m.priority != wire.PriorityNormal && features&wire.FeaturePriority == 0 {
+		return "the broker does not know priorities: upgrade it"
 	}
 	return ""
 }

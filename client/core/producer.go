@@ -89,6 +89,9 @@ func (p *producer) publish(in *Input) {
 	case len(in.ID) > wire.MaxMessageIDLen:
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a message's id has at most 256 bytes"})
 		return
+	case !in.Priority.Valid():
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a priority is lowest, low, normal, high or highest"})
+		return
 	case partition == AnyPartition:
 		partition = p.choosePartition(in.Key)
 	case int(partition) >= len(p.partitions):
@@ -100,6 +103,7 @@ func (p *producer) publish(in *Input) {
 	m := pub.messages.at(i)
 	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
 	m.id, m.retryID = in.ID, in.RetryID
+	m.priority = in.Priority
 	if in.Delay > 0 {
 		m.delayMillis = uint32((in.Delay + clock.Millisecond - 1).Millis())
 	}

@@ -119,7 +119,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	}
 	d := Delivery{Partition: m.Partition, Attempt: m.Attempt, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
 		Redelivered: m.Flags&wire.FlagMsgRedelivered != 0, FromDLQ: m.Flags&wire.FlagMsgFromDLQ != 0,
-		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp,
+		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp, Priority: m.Priority,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Key: m.Key, Value: m.Value, Headers: m.Headers}
 	if !f.Owned {
 		d.Key, d.Value = rc.subscriber.copyMessage(m.Key, m.Value)

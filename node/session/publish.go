@@ -141,6 +141,9 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 			return false
 		}
 	}
+	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
+		return false
+	}
 	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
 		return false
 	}
@@ -242,7 +245,7 @@ func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
 func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	o := &ts.proposal
 	*o = op.Op{
-		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part,
+		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part, Priority: m.Priority,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
 	}
 	if len(m.Key) > 0 {
