@@ -33,6 +33,15 @@ func (p Priority) String() string {
 	return priorityNames[p-PriorityLowest]
 }
 
+// UnlessNormal is String, but returns "" for PriorityNormal. JSON of a message
+// leaves that priority out, so programs that refuse unknown fields can read it.
+func (p Priority) UnlessNormal() string {
+	if p == PriorityNormal {
+		return ""
+	}
+	return p.String()
+}
+
 // ParsePriority returns the priority with a name. The error lists the names.
 func ParsePriority(name string) (Priority, error) {
 	for i, known := range priorityNames {

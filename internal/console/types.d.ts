@@ -51,7 +51,7 @@ interface Group extends Backlog {
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
   partition: number; sequence: string; time: string; key: string; key_encoding?: string; value: string; value_encoding?: string;
-  headers?: Header[]; bytes: number
+  headers?: Header[]; priority?: string; bytes: number
 }
 interface DeadLetter extends Message {
   source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string;

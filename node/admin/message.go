@@ -69,6 +69,11 @@ func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *fai
 	}
 
 	m := &inspect.Publish{Key: key, Value: value}
+	if c.Priority != "" {
+		if m.Priority, err = wire.ParsePriority(c.Priority); err != nil {
+			return nil, badRequest("%v", err)
+		}
+	}
 	for _, header := range c.Headers {
 		text, err := header.Bytes()
 		switch {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // QueryKind is what a query asks for.
@@ -111,6 +112,7 @@ type Query struct {
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.
 type Publish struct {
 	Key, Value, Headers []byte
+	Priority            wire.Priority
 }
 
 // FromOf returns the sequence that From has for a partition, 0 for none.

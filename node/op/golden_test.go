@@ -28,7 +28,7 @@ func samples() []Op {
 	move := record
 	move.Kind, move.Flags, move.Target, move.TargetPartition = KindMove, FlagTarget, 10, 11
 	deal := Op{Kind: KindDeal, Group: 3, Delivery: 5}
-	deal.AppendStep(Step{ActionBlock, 2, 30_000, 4, 6, HashKey([]byte("key"))})
+	deal.AppendStep(Step{Action: ActionBlock, Partition: 2, LeaseMillis: 30_000, Sequence: 4, Receive: 6, Key: HashKey([]byte("key"))})
 	queue := Configuration{Topic: "jobs", Create: true, Partitions: 4, Queue: true,
 		Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
 	return []Op{

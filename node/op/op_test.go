@@ -27,8 +27,13 @@ func drawDeal(t *rapid.T, o *Op) {
 	o.Delivery = DeliveryID(u64.Draw(t, "d"))
 	for range rapid.IntRange(0, 3).Draw(t, "steps") {
 		s := Step{
-			Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), PartitionID(rapid.Uint16().Draw(t, "p")), rapid.Uint32().Draw(t, "lease"),
-			Sequence(u64.Draw(t, "s")), ReceiveID(u64.Draw(t, "r")), HashKey([]byte(rapid.String().Draw(t, "key"))),
+			Action: Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), Partition: PartitionID(rapid.Uint16().Draw(t, "p")),
+			Sequence: Sequence(u64.Draw(t, "s")), Key: HashKey([]byte(rapid.String().Draw(t, "key"))),
+		}
+		if s.Action == ActionIndex {
+			s.Count, s.Priority = rapid.Uint32().Draw(t, "count"), drawPriority(t)
+		} else {
+			s.LeaseMillis, s.Receive = rapid.Uint32().Draw(t, "lease"), ReceiveID(u64.Draw(t, "r"))
 		}
 		if o.AppendStep(s); o.Step(o.Steps()-1) != s {
 			t.Fatalf("step %+v reads as %+v", s, o.Step(o.Steps()-1))
@@ -66,6 +71,7 @@ func drawOp(t *rapid.T) Op {
 	switch k {
 	case KindPublish:
 		drawOptional(t, &o)
+		o.Priority = drawPriority(t)
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Value = raw("key", 40), raw("value", 300)
@@ -83,6 +89,7 @@ func drawOp(t *rapid.T) Op {
 	case KindConfigure:
 		o = drawConfigure(t)
 	case KindDeadLetter, KindRedrive, KindMove:
+		o.Priority = drawPriority(t)
 		if o.Flags&FlagTarget != 0 {
 			o.Target, o.TargetPartition, _ = id()
 		}

@@ -43,6 +43,7 @@ type line struct {
 	ValueEncoding string `json:"value_encoding"`
 	ID            text   `json:"id"`
 	Delay         text   `json:"delay_ms"`
+	Priority      text   `json:"priority"`
 
 	Headers json.RawMessage `json:"headers"`
 
@@ -156,6 +157,11 @@ func parseMessage(data []byte) (m client.Message, err error) {
 	m.ID = l.ID.content
 	if l.Delay.given {
 		if m.Delay, err = parseDelay(l.Delay.content); err != nil {
+			return m, err
+		}
+	}
+	if l.Priority.given {
+		if m.Priority, err = wire.ParsePriority(l.Priority.content); err != nil {
 			return m, err
 		}
 	}

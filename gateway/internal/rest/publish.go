@@ -33,6 +33,11 @@ func (r request) publish() (err error) {
 	if m.Delay, err = duration("delay", r.query.Get("delay"), client.MaxDelay); err != nil {
 		return err
 	}
+	if name := r.query.Get("priority"); name != "" {
+		if m.Priority, err = wire.ParsePriority(name); err != nil {
+			return service.Invalid("%v", err)
+		}
+	}
 	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
 		return err
 	}

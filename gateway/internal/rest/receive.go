@@ -51,6 +51,7 @@ func (r request) receive() error {
 	answer := api.List[delivery]{Items: make([]delivery, len(ds))}
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
+		content.Priority = d.Priority.UnlessNormal()
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}

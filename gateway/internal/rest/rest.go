@@ -57,7 +57,7 @@ type route struct {
 }
 
 var routes = []route{
-	{"POST", "/messages", "publish", []string{"key", "delay"}, access.Publish, request.publish},
+	{"POST", "/messages", "publish", []string{"key", "priority", "delay"}, access.Publish, request.publish},
 	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
 	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease"}, access.Consume, request.receive},
 	{"POST", "/ack", "ack", nil, access.Consume, request.ack},

@@ -113,7 +113,7 @@ func (d *dumper) op(o *op.Op) string {
 			s += " " + f.name + "=" + strconv.FormatUint(f.value, 10)
 		}
 	}
-	s += queueFields(o)
+	s += queueFields(o) + priorityText(o.Priority)
 	switch o.Kind {
 	case op.KindDeal:
 		return s + stepsText(o)

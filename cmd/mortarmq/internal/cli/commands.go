@@ -81,7 +81,7 @@ func commands() []command {
 			columns: columnList(deadLetterColumns + " source_topic redrive_to"),
 			details: redriveToHelp},
 		{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value", run: withAdmin(dlqShow), flags: dlqShowFlags,
-			columns: columnList(deadLetterColumns + " producer_id producer_seq key value headers source_topic redrive_to"),
+			columns: columnList(deadLetterColumns + " producer_id producer_seq key value headers source_topic redrive_to priority"),
 			details: redriveToHelp},
 		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once",
 			run: withAdmin(dlqRedrive), flags: dlqRedriveFlags, columns: columnList("redriven skipped")},
@@ -104,7 +104,7 @@ func commands() []command {
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
 				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\n" +
-				"MORTARMQ_ATTEMPT and MORTARMQ_HEADER_NAME for each header in its environment."},
+				"MORTARMQ_ATTEMPT, MORTARMQ_PRIORITY and MORTARMQ_HEADER_NAME for each header in its environment."},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery."},

@@ -28,6 +28,7 @@ type pubOptions struct {
 	queue      bool
 	id         string
 	producerID string
+	priority   client.Priority
 	delay      time.Duration
 	at         time.Time
 	json       jsonInput
@@ -41,6 +42,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
+	f.Func("priority", "the `priority` of every job: lowest, low, normal (the default), high or highest", o.setPriority)
 	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
 	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 30d from now", o.setAt)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
@@ -49,6 +51,11 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.Func("producer-id", "a `name` or number for this input; the same command then stores only the messages that are missing", setName(&o.producerID))
 	f.Func("id", "the `id` of the one message; it is not stored if the topic has got that id within dedup_window_ms", setName(&o.id))
 	o.json.flags(f)
+}
+
+func (o *pubOptions) setPriority(name string) (err error) {
+	o.priority, err = client.ParsePriority(name)
+	return err
 }
 
 func (o *pubOptions) setDelay(text string) error {

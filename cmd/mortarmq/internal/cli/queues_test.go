@@ -116,7 +116,7 @@ func TestQueueCommands(t *testing.T) {
 	w.reject("jobs")
 	w.reject("jobs")
 	b.prints("dlq list jobs", exitOK, `go to topic "failed"`)
-	b.prints("dlq show failed --named", exitOK, "rejected", "\tlive\tbad\t", "\t6\t", "\tjobs\tjobs\n")
+	b.prints("dlq show failed --named", exitOK, "rejected", "\tlive\tbad\t", "\t6\t", "\tjobs\tjobs\t")
 	b.prints("dlq redrive failed --named", exitRefused, "make it a queue")
 	b.prints("topics create failed --queue", exitOK, "existed")
 	b.prints("dlq redrive failed --named --limit 1", exitOK, "1\t0\n")

@@ -115,6 +115,7 @@ func deliveryEnv(d *client.Delivery) []string {
 		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
+		"MORTARMQ_PRIORITY=" + d.Priority.String(),
 	}, headersEnv(d.Headers())...)
 }
 
