@@ -110,7 +110,7 @@ var rooms = []room{
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
-	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
+	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation"}},
 	{path: "sim", det: true, may: []string{
 		"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"net", "fault", "checker",

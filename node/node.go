@@ -139,6 +139,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	n.endTurn()
 	n.out = nil
 	out.Audits = n.sessions.TakeAudits(out.Audits)
+	out.Calls = n.sessions.TakeCalls(out.Calls)
 	// Turns of recovery have no bound on their work.
 	if ready {
 		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
@@ -169,6 +170,8 @@ func (n *Node) onInput(in *Input) {
 		n.drain.begin(n)
 	case InputUsers:
 		n.sessions.OnUsers(n.now, in.Users)
+	case InputCallResult:
+		n.sessions.OnCallResult(n.now, in.Result)
 	case InputInvalid:
 		panic("node: an input without a kind")
 	}

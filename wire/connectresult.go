@@ -17,6 +17,7 @@ const (
 	FeatureQueues    uint32 = 1 << 3 // shared groups: Receive, Receipt, and QUEUE in DECLARE
 	FeatureMessageID uint32 = 1 << 4 // an id in PUB
 	FeaturePriority  uint32 = 1 << 5 // a priority in PUB
+	FeatureCalls     uint32 = 1 << 6 // CALL in DECLARE
 )
 
 var (

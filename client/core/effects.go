@@ -27,6 +27,8 @@ type Effects struct {
 	Received []Received
 	// Answers are the outcomes of InputReceipt and InputExtend.
 	Answers []Answer
+	// Called are the outcomes of InputCall.
+	Called []Called
 	// Deadline is when Turn is to be called again if nothing happens before.
 	Deadline clock.Instant
 }
@@ -39,6 +41,7 @@ func (e *Effects) reset() {
 	clear(e.Jobs)
 	clear(e.Received)
 	e.Jobs, e.Received, e.Answers = e.Jobs[:0], e.Received[:0], e.Answers[:0]
+	e.Called = nil
 	e.Deadline = clock.Never
 }
 

@@ -92,6 +92,13 @@ const (
 	// EventConsumerFailed. Fields: Handle, Topic, Group, Worker. Answer:
 	// EventJoined or EventConsumerFailed.
 	InputWorker
+	// InputCall sends a request of the admin API, once. Ref is its id, and not
+	// 0. The bytes of Call are borrowed until the outcome. Fields: Ref, Call.
+	// Answer: Effects.Called.
+	InputCall
+	// InputCancelCall ends an InputCall in the same turn, if it has not ended
+	// yet. Fields: Ref. Answer: Effects.Called.
+	InputCancelCall
 )
 
 // AnyPartition as the Partition of an InputPublish chooses the partition by the
@@ -155,5 +162,6 @@ type Input struct {
 	Worker         *WorkerOptions   // nil for the defaults; read during the turn only
 	Receive        *ReceiveOptions  // nil for the defaults; read during the turn only
 	Receipt        *wire.Receipt    // read during the turn only
+	Call           *wire.Call
 	Net            net.Event
 }

@@ -88,6 +88,7 @@ type Driver struct {
 	relay    *relay.Relay  // likewise
 	node     *node.Node
 	queries  queryInbox
+	calls    calls
 	token    loopToken
 	loop     *loop          // set by Run; belongs to the holder of the token
 	stop     atomic.Int32   // calls of Stop
@@ -208,4 +209,5 @@ func (d *Driver) Close() {
 		d.disk.Close()
 	}
 	d.tasks.Wait()
+	d.calls.close()
 }

@@ -113,6 +113,9 @@ func (c *clientConn) appendConnected(b []byte) []byte {
 			PollMaxWaitMillis: millis(cs.cfg.PollMaxWait), DeliveryMaxAttempts: cs.cfg.DeliveryMaxAttempts,
 			CreditCount: cs.cfg.CreditCount, CreditBytes: cs.cfg.CreditBytes, Version: []byte(cs.cfg.Version), Features: features,
 		}
+		if cs.cfg.Calls {
+			m.Info.Features |= wire.FeatureCalls
+		}
 	}
 	return m.AppendOK(b)
 }

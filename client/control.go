@@ -1,0 +1,43 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Queue describes a queue: its counts, settings and attributes.
+func (c *Client) Queue(ctx context.Context, name string) (api.Queue, error) {
+	return call[api.Queue](ctx, c, adminRequest{method: http.MethodGet, path: queuePath(name)})
+}
+
+// Group describes a group: its counts, settings and partitions.
+func (c *Client) Group(ctx context.Context, name string) (api.Group, error) {
+	return call[api.Group](ctx, c, adminRequest{method: http.MethodGet, path: groupPath("", name)})
+}
+
+// Settings are new values of settings by their names, such as {"max_rate":
+// "10/s"}. The value "default" removes a value that was set.
+// docs/reference/settings.md lists the settings.
+type Settings map[string]string
+
+// SetTopic changes settings of a topic or queue: all of them, or none. They
+// take effect while workers run. It needs the right operate.
+func (c *Client) SetTopic(ctx context.Context, topic string, settings Settings) error {
+	return c.set(ctx, topicPath(topic), settings)
+}
+
+// SetGroup is SetTopic for one group, whose values take precedence.
+func (c *Client) SetGroup(ctx context.Context, name string, settings Settings) error {
+	return c.set(ctx, groupPath("", name), settings)
+}
+
+func (c *Client) set(ctx context.Context, path string, settings Settings) error {
+	query := url.Values{}
+	for name, value := range settings {
+		query.Set(name, value)
+	}
+	return c.callInto(ctx, adminRequest{method: http.MethodPost, path: path + "/settings", query: query, idempotent: true}, nil)
+}
