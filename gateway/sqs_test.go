@@ -317,9 +317,5 @@ func TestSQSBadInput(t *testing.T) {
 	c.sqs("ReceiveMessage", "a%0Ab", nil).fault("NonExistentQueue", "")
 	c.do("POST", "/", `{"QueueUrl": "q"`, c.sqsHeaders("SendMessage")...).fault("MalformedInput", "ends too early")
 	c.do("POST", "/", `{"QueueUrl": "q", "MessageBody": "\udc00"}`, c.sqsHeaders("SendMessage")...).fault("InvalidMessageContents", "surrogate")
-	a := c.do("POST", "/000000000000/q", "Action=SendMessage&MessageBody=x")
-	if a.status != 400 || !strings.Contains(a.body, "<Code>InvalidAction</Code><Message>MortarMQ speaks the JSON") {
-		t.Errorf("the query protocol gets %d %s", a.status, a.body)
-	}
 	c.counts("q", "0", "0", "0")
 }

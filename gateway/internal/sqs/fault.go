@@ -1,11 +1,10 @@
 package sqs
 
 import (
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"reflect"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
@@ -48,6 +47,10 @@ var (
 	accessDenied  = kind{"AccessDeniedException", "AccessDenied", 403}
 	invalidToken  = kind{"UnrecognizedClientException", "InvalidClientTokenId", 403}
 	unavailable   = kind{"ServiceUnavailable", "ServiceUnavailable", 503}
+
+	missingAction       = kind{"MissingAction", "MissingAction", 400}
+	wrongSignature      = kind{"InvalidSignatureException", "SignatureDoesNotMatch", 403}
+	incompleteSignature = kind{"IncompleteSignatureException", "IncompleteSignature", 400}
 )
 
 // fault is an error as SQS reports it.
@@ -86,7 +89,7 @@ func faultOf(err error) *fault {
 	}
 	switch f.Status {
 	case http.StatusUnauthorized:
-		return invalidToken.with("%s: give the SDK the token as its access key id or its session token", f.Message)
+		return invalidToken.with("%s: give the SDK an access key of the users_file, or the token as its session token or access key id", f.Message)
 	case http.StatusForbidden:
 		return &fault{accessDenied, f.Message}
 	case http.StatusTooManyRequests:
@@ -109,7 +112,7 @@ func (k kind) party() string {
 
 func (f *fault) reply(r *httpio.Request) {
 	r.W.Header().Set("X-Amzn-Query-Error", f.code+";"+f.party())
-	if r.Header[targetHeader] == nil {
+	if isQuery(r) {
 		f.replyXML(r)
 		return
 	}
@@ -120,10 +123,10 @@ func (f *fault) reply(r *httpio.Request) {
 	_ = r.Reply(f.status, jsonType, r.Encode(body)) // the caller has gone
 }
 
-// replyXML answers so that an SDK of the query protocol can show the message.
 func (f *fault) replyXML(r *httpio.Request) {
-	var message strings.Builder
-	_ = xml.EscapeText(&message, []byte(f.message)) // a Builder takes all
-	body := fmt.Appendf(nil, "<ErrorResponse><Error><Type>%s</Type><Code>%s</Code><Message>%s</Message></Error></ErrorResponse>\n", f.party(), f.code, &message)
-	_ = r.Reply(f.status, httpio.ContentType{"text/xml"}, body) // the caller has gone
+	w := xmlWriter{Buffer: r.AnswerBuffer()}
+	fmt.Fprintf(w, `<?xml version="1.0"?><ErrorResponse xmlns="%s">`, sqsNamespace)
+	w.element("Error", reflect.ValueOf(struct{ Type, Code, Message string }{f.party(), f.code, f.message}))
+	fmt.Fprintf(w, "<RequestId>%s</RequestId></ErrorResponse>\n", requestID(r))
+	_ = r.Reply(f.status, xmlType, w.Bytes()) // the caller has gone
 }

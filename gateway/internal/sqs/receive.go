@@ -83,6 +83,9 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 		headers := d.Headers()
 		m := incoming{MessageID: deliveryID(q.Name, d, headers), ReceiptHandle: d.Receipt}
 		m.setContent(d.Value, headers, in.MessageAttributeNames)
+		if isQuery(r.Request) {
+			m.fitXML()
+		}
 		if len(asked) > 0 {
 			m.Attributes = r.systemAttributes(q, d, headers)
 			maps.DeleteFunc(m.Attributes, func(name, value string) bool {
@@ -91,7 +94,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 		}
 		answer.Messages = append(answer.Messages, m)
 	}
-	if !r.Deliver(jsonType, &answer) {
+	if !r.deliver(&answer) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil, nil
