@@ -3,7 +3,6 @@ package access
 import (
 	"crypto/hmac"
 	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"strings"
@@ -30,7 +29,7 @@ type Key struct{ ID, Secret string }
 func (k Key) Token() string {
 	mac := hmac.New(sha256.New, []byte(k.Secret))
 	mac.Write([]byte("mortarmq token of " + k.ID))
-	return hex.EncodeToString(mac.Sum(nil))
+	return fmt.Sprintf("%x", mac.Sum(nil))
 }
 
 // validate quotes neither part, because the two may have been swapped.

@@ -13,7 +13,7 @@ const (
 	policyBytesMax  = 20 << 10
 	kmsKeyBytesMax  = 2048
 
-	// unenforcedHint ends the refusal of an attribute that would have no effect.
+	// unenforcedHint ends the refusal of an attribute without effect.
 	unenforcedHint = " To have it stored without effect, the operator can set sqs_store_unenforced."
 )
 

@@ -98,7 +98,7 @@ func parseSignature(r *http.Request) (*signature, error) {
 	case !slices.Contains(s.headers, "host"):
 		return nil, incompleteSignature.with("'Host' must be a 'SignedHeader' in the AWS Authorization.")
 	case r.Header[targetHeader] != nil && !slices.Contains(s.headers, "x-amz-target"):
-		// Otherwise the body of a GetQueueAttributes would do for a DeleteQueue.
+		// Otherwise a signed ListQueueTags would do for a DeleteQueue.
 		return nil, incompleteSignature.with("'%s' must be a 'SignedHeader' in the AWS Authorization.", targetHeader)
 	case len(slices.Compact(slices.Sorted(slices.Values(s.headers)))) != len(s.headers):
 		// A long header that is named many times would take megabytes to hash.

@@ -1,6 +1,7 @@
-// Package sqs is the API of Amazon SQS on the HTTP port (docs/reference/sqs.md).
-// It turns requests into calls of package service. The JSON protocol and the
-// older query protocol (query.go) are two codecs of the same actions.
+// Package sqs is the API of Amazon SQS on the HTTP port
+// (docs/reference/sqs.md). It turns requests into calls of package service. The
+// JSON protocol and the older query protocol (query.go) are two codecs of the
+// same actions.
 //
 // A queue is a topic with a default group. Its attributes are settings and
 // attributes of the topic (attributes.go), and those of a message are headers
