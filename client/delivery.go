@@ -32,6 +32,7 @@ type Delivery struct {
 	Lease       time.Duration // that the broker has granted
 	MaxAttempts int           // failures that make a dead letter; 0 for attempts without end
 	Suspect     bool          // it may be what kills its workers, so it should run alone
+	FirstTime   time.Time     // of the first delivery, with ReceiveOptions.FirstTime; zero if that was before format version 5
 
 	headers  wire.Headers
 	consumer *Consumer // nil for a shared group

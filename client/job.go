@@ -25,7 +25,7 @@ func (j *job) init(in *core.Job) {
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
-		Priority: in.Priority, headers: in.Headers, id: in.DeliveryID, job: j}
+		FirstTime: timeOf(in.FirstTime), Priority: in.Priority, headers: in.Headers, id: in.DeliveryID, job: j}
 }
 
 // progress begins a new lease, and does not wait.

@@ -69,6 +69,8 @@ type ReceiveOptions struct {
 	// MustExist fails with ErrNotFound if the group does not exist. By default
 	// it is created, and begins with the oldest message.
 	MustExist bool
+	// FirstTime asks for Delivery.FirstTime.
+	FirstTime bool
 }
 
 // Receive leases messages of a shared group, and returns as soon as it has one.
@@ -119,7 +121,7 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
-		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist}
+		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.
 		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))

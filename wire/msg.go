@@ -22,16 +22,20 @@ const (
 	// FlagMsgPriority means that the priority follows. It is set if that is not
 	// normal, and the client asked for it with FlagConnectPriority.
 	FlagMsgPriority uint16 = 1 << 8
+	// FlagMsgFirstTime means that the time of the first delivery follows. It is
+	// set if the broker knows that time, and the receive asked for it with
+	// FlagReceiveFirstTime.
+	FlagMsgFirstTime uint16 = 1 << 12
 )
 
 const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared |
-	FlagMsgPriority
+	FlagMsgPriority | FlagMsgFirstTime
 
 const msgTimeSize = 8
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
-const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize
+const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize + msgTimeSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -58,7 +62,7 @@ var (
 //	32      8     producer_id
 //	40      8     producer_seq
 //	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED,
-//	              bit8 PRIORITY
+//	              bit8 PRIORITY, bit12 FIRST_TIME
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
@@ -68,6 +72,7 @@ var (
 //	        4     with LEASE: lease_ms
 //	        2     with ATTEMPTS: max_attempts
 //	        1     with PRIORITY: priority
+//	        8     with FIRST_TIME: first_time, Unix ms
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -86,6 +91,7 @@ type Msg struct {
 	LeaseMillis    uint32   // with FlagMsgLease only
 	MaxAttempts    uint16   // with FlagMsgAttempts only
 	Priority       Priority // with FlagMsgPriority only
+	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -158,6 +164,13 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 			return err
 		}
 	}
+	m.FirstTime = 0
+	if m.Flags&FlagMsgFirstTime != 0 {
+		if len(rest) < msgTimeSize {
+			return errMsgTime
+		}
+		m.FirstTime, rest = be.Uint64(rest), rest[msgTimeSize:]
+	}
 	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
 	}
@@ -180,6 +193,9 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgPriority != 0 {
 		n += prioritySize
 	}
+	if m.Flags&FlagMsgFirstTime != 0 {
+		n += msgTimeSize
+	}
 	return n + m.settingsSize()
 }
 
@@ -194,6 +210,9 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	b = m.appendSettings(b)
 	if m.Flags&FlagMsgPriority != 0 {
 		b = append(b, byte(m.Priority))
+	}
+	if m.Flags&FlagMsgFirstTime != 0 {
+		b = be.AppendUint64(b, m.FirstTime)
 	}
 	return b
 }

@@ -15,9 +15,11 @@ const (
 	FlagReceiveByKey uint16 = 1 << 7
 	// FlagReceiveKeyRuns accepts several messages of one key, in their order.
 	FlagReceiveKeyRuns uint16 = 1 << 8
+	// FlagReceiveFirstTime asks for the time of each message's first delivery.
+	FlagReceiveFirstTime uint16 = 1 << 13
 )
 
-const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns
+const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns | FlagReceiveFirstTime
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1
@@ -44,7 +46,7 @@ var (
 //	6+G     1     start_policy, of a group that this makes
 //	7+G     2     max_msgs; 0 asks only for what this receive_id already has
 //	9+G     4     max_bytes, 0 for the broker's credit_bytes
-//	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS
+//	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS, bit13 FIRST_TIME
 //	15+G    8     receive_id, not 0
 //	23+G    4     lease_ms, or LeaseOfGroup
 //	27+G    1+T   topic_len, topic

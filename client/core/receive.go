@@ -32,6 +32,8 @@ type ReceiveOptions struct {
 	// Latest makes a group that this receive creates begin after the newest
 	// message.
 	Latest bool
+	// FirstTime asks for Job.FirstTime.
+	FirstTime bool
 }
 
 // receiveState is where a receive is in its life.
@@ -95,6 +97,9 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 	m.LeaseMillis = lease
 	if opt.Latest {
 		m.StartPolicy = wire.StartLatest
+	}
+	if opt.FirstTime {
+		m.Flags |= wire.FlagReceiveFirstTime
 	}
 	if opt.KeyRuns {
 		m.Flags |= wire.FlagReceiveKeyRuns

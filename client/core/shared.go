@@ -22,6 +22,7 @@ type Job struct {
 	Receipt     wire.Receipt
 	Lease       clock.Duration // that the broker has granted
 	MaxAttempts uint16         // of the group; 0 for attempts without end
+	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

@@ -48,7 +48,7 @@ const (
 	groupSize       = 512 // with its name and maps
 	ownerRunSize    = 40
 	cursorPageSize  = 104 * pageSize
-	ledgerEntrySize = 64
+	ledgerEntrySize = 72
 	startSize       = 8
 	indexSlotSize   = 4
 	pointerSize     = 8

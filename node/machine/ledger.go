@@ -16,6 +16,7 @@ type ledgerEntry struct {
 	delivery   op.DeliveryID
 	ownership  op.OwnershipEpoch
 	due        op.LogMillis // while waiting
+	first      uint64       // Unix ms of the first delivery in a shared group; 0 before format 5
 	prev, next uint32       // neighbours in the cursor, by sequence
 	prevDead   uint32       // neighbours among the cursor's dead entries
 	nextDead   uint32

@@ -96,7 +96,11 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 			return l.cursor(r)
 		case tagLedgerEntry, tagLedgerEntryText:
 			l.got[PieceCursor][1]++
-			return l.entry(r, tag == tagLedgerEntryText)
+			return l.entry(r, tag == tagLedgerEntryText, 0)
+		case tagLedgerEntryTime:
+			l.got[PieceCursor][1]++
+			first := r.u64()
+			return l.entry(r, r.u8() == tagLedgerEntryText, first)
 		case tagDeferred:
 			l.got[PieceCursor][1]++
 			return l.deferred(r)
@@ -237,7 +241,7 @@ func (l *loader) cursor(r *reader) error {
 	return nil
 }
 
-func (l *loader) entry(r *reader, hasText bool) error {
+func (l *loader) entry(r *reader, hasText bool, first uint64) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
@@ -248,7 +252,7 @@ func (l *loader) entry(r *reader, hasText bool) error {
 		c = l.m.addCursors(g, p)
 	}
 	n, e := l.m.ledger.get()
-	*e = ledgerEntry{group: g.id, partition: p}
+	*e = ledgerEntry{group: g.id, partition: p, first: first}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
 	e.ownership, e.due = op.OwnershipEpoch(r.u64()), op.LogMillis(r.u64())
 	e.attempts, e.failures = r.u16(), r.u16()

@@ -99,7 +99,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindExpire:
 		m.expire(o, res)
 	case op.KindDeal:
-		m.dispatch(o, res)
+		m.deal(o, res)
 	case op.KindExtend:
 		m.extend(o, res)
 	case op.KindPause:
@@ -185,10 +185,10 @@ func (m *Machine) ApplyMetadata(h *op.Header, o *op.Op) {
 
 // startEpoch drops the members of earlier epochs.
 func (m *Machine) startEpoch(o *op.Op, res *Result) {
+	m.finishGroups(o) // each group sees the old settings, whenever its turn is
 	version := max(m.settings.Version, o.Settings.Version)
 	m.settings = withDefaults(o.Settings)
 	m.settings.Version = version
-	m.finishGroups(o)
 	m.mutation++
 	res.AllGroupsChanged = true
 }

@@ -26,6 +26,7 @@ import (
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
 //	              due 8, attempts 2, failures 2, state and marks 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
+//	entry, time   first delivery 8, the tag of an entry 1, and then as that
 //	cursor end    cursors 8, entries 8
 //	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
 //	              the log end counts it as a dedup window
@@ -57,6 +58,8 @@ const (
 	tagMessageIDs
 	tagGaps
 )
+
+const tagLedgerEntryTime byte = 40
 
 // recordHeaderSize is the size of tag and length in bytes.
 const recordHeaderSize = 5
@@ -158,12 +161,18 @@ func appendCursor(b []byte, g op.GroupID, p op.PartitionID, c *cursor) []byte {
 
 func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b, at := beginRecord(b, tagLedgerEntry)
+	tagAt := at
+	if e.first != 0 {
+		b[at] = tagLedgerEntryTime
+		b = append(putU64(b, e.first), tagLedgerEntry)
+		tagAt = len(b) - 1
+	}
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
 	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
 	if text := l.texts.of(e); text != nil {
-		b[at] = tagLedgerEntryText
+		b[tagAt] = tagLedgerEntryText
 		b = append(append(b, byte(len(text))), text...)
 	}
 	return endRecord(b, at)

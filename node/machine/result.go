@@ -30,7 +30,7 @@ import (
 //	Drop          Sequence: how far it came; Count: how many expired
 //	Configure     as TopicCreate; Group, if it asks for a queue
 //	Share         Group
-//	Deal          Count: how many steps took effect
+//	Deal          Count: how many steps took effect; Dead if a message is dead by it
 //	Extend        Due: the deadline
 //	Move          Append Sequence
 //	GroupReset    Sequence: what is delivered next

@@ -118,13 +118,17 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 	if e.failures < math.MaxUint16 {
 		e.failures++
 	}
-	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
-	if attempts > 0 && uint64(e.failures) >= attempts {
+	if m.outOfAttempts(g, e) && !m.diesOnReceive(g) {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
 	}
 	e.state, e.due = DeliveryWaiting, m.logTime+delay
+}
+
+func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
+	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
+	return attempts > 0 && uint64(e.failures) >= attempts
 }
 
 // backoff returns how long the entry waits if it fails now: base x 2^(n-1)

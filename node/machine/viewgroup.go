@@ -198,6 +198,6 @@ func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {
 	state, due := e.stateUnder(current)
 	return DeliveryView{
 		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership,
-		Attempts: e.attempts, Charges: e.failures, State: state, Due: due,
+		Attempts: e.attempts, Charges: e.failures, State: state, Due: due, First: e.first,
 	}
 }

@@ -124,7 +124,8 @@ type DeliveryView struct {
 
 	// In a shared group:
 	Receive op.ReceiveID
-	Suspect bool // its last failure was an expired deadline
+	Suspect bool   // its last failure was an expired deadline
+	First   uint64 // Unix ms of its first delivery; 0 if that was before format 5
 }
 
 // DeadLetterState is what became of a record of a dead-letter topic.

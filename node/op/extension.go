@@ -23,7 +23,8 @@ const (
 
 // The tags of fields. Their numbers are on disk: they are never reused.
 const (
-	fieldPriority byte = 1 // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldPriority byte = 1  // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldDealTime byte = 16 // Deal: Timestamp, 8
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -34,12 +35,20 @@ func (o *Op) fieldsSize() (n int) {
 	if o.Priority != wire.PriorityNormal {
 		n += fieldFixed + 1
 	}
+	if o.hasDealTime() {
+		n += fieldFixed + 8
+	}
 	return n
 }
+
+func (o *Op) hasDealTime() bool { return o.Kind == KindDeal && o.Timestamp != 0 }
 
 func (o *Op) appendFields(b []byte) []byte {
 	if o.Priority != wire.PriorityNormal {
 		b = append(beginField(b, fieldPriority, 1), byte(o.Priority))
+	}
+	if o.hasDealTime() {
+		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
 	return b
 }
@@ -51,6 +60,12 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 	case fieldPriority:
 		o.Priority = wire.Priority(value[0])
 		return len(value) == 1 && o.Priority.Valid() && o.Priority != wire.PriorityNormal && o.tail() == &o.Headers
+	case fieldDealTime:
+		if len(value) != 8 {
+			return false
+		}
+		o.Timestamp = binary.BigEndian.Uint64(value)
+		return o.hasDealTime()
 	}
 	return false
 }

@@ -25,6 +25,7 @@ func drawOptional(t *rapid.T, o *Op) {
 func drawDeal(t *rapid.T, o *Op) {
 	u64 := rapid.Uint64()
 	o.Delivery = DeliveryID(u64.Draw(t, "d"))
+	o.Timestamp = u64.Draw(t, "time")
 	for range rapid.IntRange(0, 3).Draw(t, "steps") {
 		s := Step{
 			Action: Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), Partition: PartitionID(rapid.Uint16().Draw(t, "p")),

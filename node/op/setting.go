@@ -36,6 +36,8 @@ const (
 	SettingProbation
 	SettingPaused
 	SettingDelayHoldsKey
+	SettingDeadLetterOnReceive
+	SettingDedupGeneration
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -221,6 +223,16 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "with order=key, later jobs of a key wait for a delayed one, as in a FIFO queue of SQS",
+	},
+	SettingDeadLetterOnReceive: {
+		Name: "dead_letter_on_receive", Since: VersionFifth, OfGroups: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "a job without attempts left becomes a dead letter only when a receive would get it, and runs again if the dead-letter topic is missing, as in SQS",
+	},
+	SettingDedupGeneration: {
+		Name: "dedup_generation", Since: VersionFifth,
+		Default: 0, Min: 0, Max: 1 << 50,
+		Usage: "a message id counts as repeated only under the same value, so raising it forgets the topic's ids; a purge raises it in a FIFO queue of SQS",
 	},
 }
 

@@ -45,6 +45,10 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.deliveries.onReturned(o, res)
 	case op.KindDeadLetter:
 		s.deadLetters.onDeadLetter(o, res)
+	case op.KindDeal:
+		if res.Dead {
+			s.deadLetters.checkGroup(o.Group)
+		}
 	case op.KindDrop:
 		s.deliveries.onDropped(o, res)
 	case op.KindTopicCreate:

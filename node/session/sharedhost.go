@@ -20,6 +20,9 @@ func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectAfter(a
 
 func (h sharedHost) Propose(o *op.Op) wire.Code {
 	assert(h.leader.leading, "env invariant 2: an op is proposed by a node that does not lead")
+	if o.Kind == op.KindDeal && h.view.Settings().Version >= op.VersionFifth {
+		o.Timestamp = uint64(h.wall)
+	}
 	return h.broker.Propose(o, Ref{})
 }
 

@@ -116,6 +116,9 @@ func (d *dumper) op(o *op.Op) string {
 	s += queueFields(o) + priorityText(o.Priority)
 	switch o.Kind {
 	case op.KindDeal:
+		if o.Timestamp != 0 {
+			s += fmt.Sprintf(" timestamp=%d", o.Timestamp)
+		}
 		return s + stepsText(o)
 	case op.KindEpochStart:
 		c := &o.Settings

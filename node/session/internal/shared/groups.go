@@ -213,6 +213,10 @@ func (gs *Groups) OnRecords(topic op.TopicID) {
 // the op may still be committed, and another outcome follows.
 func isFinal(res *machine.Result) bool { return res.Code != wire.CodeQuorumLost }
 
+// deadLetterWait bounds how long a group waits for dead letters that cannot be
+// written.
+const deadLetterWait = clock.Second
+
 // OnOutcome is called with the outcome of every op but a Publish.
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	switch o.Kind {
@@ -247,6 +251,12 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	ofDispatch := o.Kind == op.KindDeal || o.Kind == op.KindExpire
 	if ofDispatch && isFinal(res) {
 		g.pending = max(0, g.pending-1)
+	}
+	if o.Kind == op.KindDeal && res.Dead {
+		// The outcome of the dead letters wakes it. So a receive that caused
+		// them ends only when they are in their topic, and their keys are free.
+		gs.timers.Lower(uint32(g.id), gs.host.Now().Add(deadLetterWait))
+		return
 	}
 	// Any op may have made a job ready for a receive. A group without receives
 	// and leases runs once more, to be removed.

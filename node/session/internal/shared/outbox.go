@@ -160,6 +160,10 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 	// The whole lease, and not what is left of it: a worker renews by this
 	// length.
 	m.LeaseMillis = gs.LeaseOf(r.group.id, r.Lease)
+	if r.FirstTime && d.First != 0 {
+		m.Flags |= wire.FlagMsgFirstTime
+		m.FirstTime = d.First
+	}
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}

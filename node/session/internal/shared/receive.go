@@ -15,6 +15,8 @@ type Request struct {
 	MaxMsgs  uint16
 	Wait     bool // if no job is ready, it waits for one
 	KeyRuns  bool // it accepts several jobs of one key
+
+	FirstTime bool // its MSGs say when each job was first delivered
 }
 
 // receive is a Request from its acceptance to the NOTICE that ends it:
