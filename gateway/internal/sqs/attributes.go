@@ -106,8 +106,12 @@ func (c *change) set(name, value string) error {
 	case "RedrivePolicy":
 		return c.setRedrivePolicy(value)
 	case "FifoQueue":
-		if !strings.EqualFold(value, strconv.FormatBool(c.fifo)) {
-			return invalidAttributeValue(name, "it is true for a new queue whose name ends in %s, and cannot be changed.", fifoSuffix)
+		switch {
+		case strings.EqualFold(value, strconv.FormatBool(c.fifo)):
+		case c.fifo:
+			return invalidAttributeValue(name, "Modifying queue type is not supported.")
+		default:
+			return unknownAttribute(name)
 		}
 	case "RedriveAllowPolicy":
 		return c.setRedriveAllowPolicy(value)
@@ -145,8 +149,10 @@ func (c *change) setChoice(name, value string, choices []string) error {
 	switch {
 	case !c.fifo && i == 0: // tools send the defaults for every queue
 		return nil
-	case !c.fifo:
+	case !c.fifo && name == "ContentBasedDeduplication":
 		return unknownAttribute(name)
+	case !c.fifo:
+		return invalidAttribute.with("You can specify the %s only when FifoQueue is set to true.", name)
 	case i < 0:
 		return invalidAttributeValue(name, "Must be %s.", strings.Join(choices, " or "))
 	}

@@ -78,12 +78,10 @@ func faultOf(err error) *fault {
 	}
 	f := service.FailureOf(err)
 	switch {
-	case f == service.ErrReceipt:
-		return invalidReceipt.with("The input receipt handle is invalid: pass the one that came with the message from this queue, unchanged.")
 	case f.Code == wire.CodeUnknownTopic, f.Code == wire.CodeUnknownGroup:
 		return errNoQueue
 	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery:
-		return notInFlight.with("Message does not exist or is not available for visibility timeout change.")
+		return notInFlight.with("The message is not in flight under this receipt handle.")
 	case f.Code == wire.CodeQuotaExceeded:
 		return &fault{overLimit, f.Message}
 	}

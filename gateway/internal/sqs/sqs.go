@@ -28,8 +28,6 @@ import (
 const (
 	targetHeader = "X-Amz-Target"
 	targetPrefix = "AmazonSQS."
-	// invocationHeader is the same for all attempts of an SDK's call.
-	invocationHeader = "Amz-Sdk-Invocation-Id"
 
 	// bodyBytesMax holds the largest message, even if each byte is escaped.
 	bodyBytesMax = 6*messageBytesMax + 256<<10
@@ -258,10 +256,19 @@ func requestID(r *httpio.Request) string { return r.W.Header().Get(requestIDHead
 
 // inRange checks a number that may be missing.
 func inRange(name string, n *int, least, most int) error {
-	if n != nil && (*n < least || *n > most) {
-		return invalidValue.with("Value %d for parameter %s is invalid. Reason: Must be between %d and %d.", *n, name, least, most)
+	if n == nil || least <= *n && *n <= most {
+		return nil
 	}
-	return nil
+	reason := "Must be between %d and %d."
+	switch name { // AWS has its own words for these
+	case "MaxNumberOfMessages":
+		reason = "Must be between %d and %d, if provided."
+	case "WaitTimeSeconds":
+		reason = "Must be >= %d and <= %d, if provided."
+	case "DelaySeconds":
+		reason = "DelaySeconds must be >= %d and <= %d."
+	}
+	return invalidValue.with("Value %d for parameter %s is invalid. Reason: "+reason, *n, name, least, most)
 }
 
 // valueOr returns a number that may be missing.

@@ -67,7 +67,7 @@ func FuzzSend(f *testing.F) {
 			}
 			return
 		}
-		m, s := o.message(q, "", "")
+		m, s := o.message(q, nil, "")
 		var got incoming
 		got.setContent(m.Value, m.Headers, []string{"All"})
 		if m.Headers.Validate() != nil || len(m.Key) > wire.MaxKeyLen || got.Body != o.MessageBody || got.MD5OfMessageAttributes != s.MD5OfMessageAttributes {
