@@ -41,3 +41,30 @@ func (c *Client) set(ctx context.Context, path string, settings Settings) error 
 	}
 	return c.callInto(ctx, adminRequest{method: http.MethodPost, path: path + "/settings", query: query, idempotent: true}, nil)
 }
+
+// Pause lets no further job of a queue start, in any of its shared groups and
+// for all workers, until Resume. Running jobs finish, and publishes are stored.
+// It needs the right operate.
+func (c *Client) Pause(ctx context.Context, topic string) error {
+	return c.callInto(ctx, pauseRequest(topicPath(topic)+"/pause"), nil)
+}
+
+// Resume undoes Pause. The result names groups that have a pause of their own.
+func (c *Client) Resume(ctx context.Context, topic string) (api.Pause, error) {
+	return call[api.Pause](ctx, c, pauseRequest(topicPath(topic)+"/resume"))
+}
+
+// PauseGroup is Pause for one shared group.
+func (c *Client) PauseGroup(ctx context.Context, name string) error {
+	return c.callInto(ctx, pauseRequest(groupPath("", name)+"/pause"), nil)
+}
+
+// ResumeGroup undoes PauseGroup. The result says whether the group stays paused
+// because its topic is.
+func (c *Client) ResumeGroup(ctx context.Context, name string) (api.Pause, error) {
+	return call[api.Pause](ctx, c, pauseRequest(groupPath("", name)+"/resume"))
+}
+
+func pauseRequest(path string) adminRequest {
+	return adminRequest{method: http.MethodPost, path: path, idempotent: true}
+}

@@ -37,7 +37,7 @@ interface TopicOverview extends Counts {
 interface Overview extends Counts { topics: number; groups: number; still: number; matched: number; items: TopicOverview[] }
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
-interface Setting { name: string; value: number; source: string }
+interface Setting { name: string; value: number; source: string; text?: string }
 interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]

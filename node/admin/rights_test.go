@@ -83,6 +83,8 @@ var rightsCases = []struct{ request, who string }{
 	{"POST /v1/queues/a.b/group/purge", "operate mover"}, {"POST /v1/queues/a/group/purge", ""}, {"DELETE /v1/queues/a/group", ""},
 	{"POST /v1/queues/a.b/redrive?to=a.c", "mover"}, {"POST /v1/queues/a/redrive", ""},
 	{"POST /v1/groups/ours/purge", "operate mover"}, {"POST /v1/groups/theirs/purge", ""},
+	{"POST /v1/topics/a.b/pause", "operate mover"}, {"POST /v1/topics/a/resume", ""}, {"POST /v1/topics/a.b/pause?group=theirs", ""},
+	{"POST /v1/groups/ours/resume", "operate mover"}, {"POST /v1/groups/theirs/pause", ""}, {"POST /v1/queues/a/group/pause", ""},
 	{"GET /v1/backups/1", ""}, {"DELETE /v1/backups/1", ""}, {"POST /v1/backups/completed", ""},
 	{"POST /v1/leader/transfer", ""}, {"DELETE /v1/groups/theirs", ""},
 	{"DELETE /v1/groups/ours", "operate"}, // then it is gone

@@ -30,7 +30,7 @@ const (
 	QueryGroupDelete           // Group
 	QueryRedrive               // Topic, Letters, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 	QueryPurge                 // Topic -> Purged, Done; with Letters.Some as QueryRedrive
-	QuerySet                   // Topic or Group, Changes -> Settings
+	QuerySet                   // Topic or Group or both, Changes -> Settings
 	QueryBarrier               // commits an op that changes nothing: this node still leads
 	QueryTransfer              // Node or 0 -> Broker: after the handover
 

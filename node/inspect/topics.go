@@ -27,6 +27,7 @@ type TopicInfo struct {
 	ByKey    bool
 	Counts   Counts
 	Receives int
+	Paused   bool
 }
 
 // Held describes the messages that a partition stores.

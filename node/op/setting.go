@@ -75,6 +75,8 @@ type SettingInfo struct {
 	// ZeroMeans, if it is not empty, says what the value 0 stands for, though
 	// Min is higher. A topic or group may have it from format version 4 on.
 	ZeroMeans string
+	// SharedOnly says that partitioned groups ignore the setting.
+	SharedOnly bool
 }
 
 // Allows reports whether a topic or group may have a value.
@@ -175,32 +177,32 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "longest time that a partition waits for running handlers before it moves, if their consumer asks for that",
 	},
 	SettingFair: {
-		Name: "fair", Since: VersionFifth, OfGroups: true,
+		Name: "fair", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "start the job of the key that has the fewest running jobs, so that keys share the workers",
 	},
 	SettingMaxRunning: {
-		Name: "max_running", Since: VersionFifth, OfGroups: true,
+		Name: "max_running", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 0, Min: 0, Max: 1_000_000,
 		Usage: "jobs that may be in flight at once; 0 means no limit",
 	},
 	SettingMaxRunningPerKey: {
-		Name: "max_running_per_key", Since: VersionFifth, OfGroups: true,
+		Name: "max_running_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 0, Min: 0, Max: 1_000_000,
 		Usage: "jobs of one key that may be in flight at once; 0 means no limit",
 	},
 	SettingMaxRate: {
-		Name: "max_rate", Since: VersionFifth, OfGroups: true,
+		Name: "max_rate", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
 		Usage: "how often a job may start, retries included; 0 means no limit",
 	},
 	SettingMaxRatePerKey: {
-		Name: "max_rate_per_key", Since: VersionFifth, OfGroups: true,
+		Name: "max_rate_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
 		Usage: "how often a job of one key may start, retries included; 0 means no limit",
 	},
 	SettingMaxBurst: {
-		Name: "max_burst", Since: VersionFifth, OfGroups: true,
+		Name: "max_burst", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Default: 1, Min: 1, Max: 1_000_000,
 		Usage: "jobs that may start at once under max_rate and max_rate_per_key, after a quiet time",
 	},
@@ -210,22 +212,22 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "each backoff is shortened at random by up to this much, so that retries do not come together",
 	},
 	SettingProbation: {
-		Name: "probation", Since: VersionFifth, OfGroups: true,
+		Name: "probation", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 1, Min: 0, Max: 1,
 		Usage: "give few jobs to a worker that fails all of them while other workers succeed",
 	},
 	SettingPaused: {
-		Name: "paused", Since: VersionFifth, OfGroups: true,
+		Name: "paused", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "start no job; a group is paused if it or its topic has this",
 	},
 	SettingDelayHoldsKey: {
-		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true,
+		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "with order=key, later jobs of a key wait for a delayed one, as in a FIFO queue of SQS",
 	},
 	SettingDeadLetterOnReceive: {
-		Name: "dead_letter_on_receive", Since: VersionFifth, OfGroups: true,
+		Name: "dead_letter_on_receive", Since: VersionFifth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "a job without attempts left becomes a dead letter only when a receive would get it, and runs again if the dead-letter topic is missing, as in SQS",
 	},

@@ -116,10 +116,16 @@ func docsRow(info SettingInfo) string {
 	if info.OfGroups {
 		of = "topic, group"
 	}
+	if info.SharedOnly {
+		of = "topic, shared group"
+	}
 	if info.HasKey {
 		fallback = "the broker's (" + fallback + ")"
 	}
 	values, meaning := fmt.Sprintf("%d to %d", info.Min, info.Max), info.Usage
+	if info.Unit == UnitRate {
+		values = fmt.Sprintf("0, or 1/h to %d/s", info.Max/3600)
+	}
 	if info.ZeroMeans != "" {
 		values = "0, or " + values
 		meaning += "; 0 (since format 4) means " + info.ZeroMeans

@@ -90,6 +90,8 @@ type Queue struct {
 	Backlog
 	// Receives is how many receives wait for a message.
 	Receives int `json:"receives"`
+	// Paused says that the default group starts no job.
+	Paused bool `json:"paused"`
 
 	// These are not in a list of queues. Settings are all of the topic's, with
 	// those of the default group in their place.

@@ -64,6 +64,8 @@ var routes = []route{
 	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
 	{"POST", "/extend", "extend", nil, access.Consume, request.extend},
 	{"GET", "/events", "events", []string{"from"}, 0, request.events},
+	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
+	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
 	{"PUT", "", "create", nil, access.Create, request.create},
 	{"PATCH", "", "change", nil, access.Operate, request.change},
 	{"GET", "", "describe", nil, 0, request.describe},

@@ -25,6 +25,16 @@ func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange
 	})
 }
 
+// SetPaused pauses or resumes a topic, or one of its groups.
+func (c Caller) SetPaused(ctx context.Context, topic, group string, paused bool) (api.Pause, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Pause, error) {
+		if paused {
+			return a.Pause(ctx, topic, group)
+		}
+		return a.Resume(ctx, topic, group)
+	})
+}
+
 // Delete deletes a topic. It reports whether there was one.
 func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err error) {
 	defer c.forget(topic)

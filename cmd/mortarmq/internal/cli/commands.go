@@ -43,6 +43,10 @@ func commands() []command {
 			details: "kind is topic, queue, setting, attribute, partition or group. --json prints one object."},
 		{name: "topics set", args: "NAME KEY=VALUE...", summary: "change settings of a topic", run: withAdmin(topicsSet), columns: settingColumns,
 			details: settingsHelp(false) + topicKeysHelp},
+		{name: "topics pause", args: "NAME", summary: "start no further job of a queue", run: withAdmin(topicsPause), columns: columnList("result"),
+			details: pauseHelp},
+		{name: "topics resume", args: "NAME", summary: "let the jobs of a paused queue start", run: withAdmin(topicsResume), columns: columnList("result"),
+			details: resumeHelp},
 		{name: "topics delete", args: "NAME", summary: "delete a topic, its dead letters and its groups", run: topicsDelete, destructive: true,
 			columns: columnList("result"),
 			details: "result is deleted or not_found."},
@@ -51,13 +55,13 @@ func commands() []command {
 			details: "Jobs in flight and delayed ones are dropped too. Other groups of the topic keep theirs."},
 		{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
 			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked"),
-			details: "state is active, damaged or dlq_damaged. kind is log or queue.\n" +
+			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
 				"ready, in_flight, delayed and blocked are those of a queue's default group.\n" +
 				"dead counts the live dead letters."},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", run: withAdmin(groupsList), flags: groupsListFlags,
 			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked"),
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
-				"state is stable, rebalancing, empty or held, and for the other two kinds active or idle.\n" +
+				"state is stable, rebalancing, empty or held, and for the other two kinds active, idle or paused.\n" +
 				"dead counts all messages that the group has given up, also those that were redriven."},
 		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag",
 			run: withAdmin(groupsDescribe), flags: groupsDescribeFlags,
@@ -66,6 +70,10 @@ func commands() []command {
 		{name: "groups set", args: "G KEY=VALUE...", summary: "change settings of a group", run: withAdmin(groupsSet), flags: queueFlag,
 			columns: settingColumns,
 			details: settingsHelp(true)},
+		{name: "groups pause", args: "G", summary: "start no further job in a shared group", run: withAdmin(groupsPause), flags: queueFlag,
+			columns: columnList("result"), details: pauseHelp},
+		{name: "groups resume", args: "G", summary: "let the jobs of a paused group start", run: withAdmin(groupsResume), flags: queueFlag,
+			columns: columnList("result"), details: resumeHelp},
 		{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME", summary: "set the position of a group that has no members",
 			run: withAdmin(groupsReset), flags: groupsResetFlags, destructive: true, columns: columnList("partition sequence skipped"),
 			details: "sequence is the next one to be delivered, and skipped how many unsettled messages the group will not get.\n" +

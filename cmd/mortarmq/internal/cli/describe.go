@@ -41,7 +41,7 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 		t.row("setting", keyDeadLetterTopic, fmt.Sprintf("value=%s source=topic", topic.DeadLetterTopic))
 	}
 	for _, s := range topic.Settings {
-		t.row("setting", s.Name, fmt.Sprintf("value=%d source=%s", s.Value, s.Source))
+		t.row("setting", s.Name, fmt.Sprintf("value=%v source=%s", settingCell(s), s.Source))
 	}
 	for _, name := range slices.Sorted(maps.Keys(topic.Attributes)) {
 		t.row("attribute", name, topic.Attributes[name])

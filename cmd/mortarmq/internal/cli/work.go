@@ -93,7 +93,7 @@ func work(ctx context.Context, c *call) error {
 		stopWith(err)
 	}
 	var watcher sync.WaitGroup
-	watcher.Go(func() { r.watch(run, stop) })
+	watcher.Go(func() { r.watch(run, cl, stop) })
 	untell := context.AfterFunc(ctx, func() {
 		w.Pause() // Run may see the signal later, and no job must begin after the message
 		if n := w.Stats().Running; n > 0 {
