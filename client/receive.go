@@ -71,6 +71,12 @@ type ReceiveOptions struct {
 	MustExist bool
 	// FirstTime asks for Delivery.FirstTime.
 	FirstTime bool
+	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
+	// calls on the Client's connection are one worker.
+	Worker string
+	// Anonymous exempts a call without a Worker from probation. It is for a
+	// proxy that cannot tell its callers apart.
+	Anonymous bool
 }
 
 // Receive leases messages of a shared group, and returns as soon as it has one.
@@ -121,7 +127,8 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
-		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime}
+		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime,
+		Worker: o.Worker, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.
 		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))

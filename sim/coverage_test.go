@@ -47,7 +47,7 @@ var clusterStatesWanted = []string{
 }
 
 // queueStatesWanted must be reached on one node and on three.
-var queueStatesWanted = []string{"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle"}
+var queueStatesWanted = []string{"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation"}
 
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 160

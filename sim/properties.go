@@ -48,6 +48,7 @@ const (
 
 	PropertyDeadline      = "lease-deadline"         // a lease of a shared group expired before its deadline
 	PropertyReceiverWaits = "receiver-waits"         // a receive waited, or ended empty, while a job was ready
+	PropertyProbation     = "probation"              // a worker was slowed down without cause, or a broken one was not
 	PropertyJobCounts     = "job-counts"             // the counts of a shared group differ from the model
 	PropertyJobKept       = actor.PropertyJobKept    // a job ran again though its worker lived and could reach the broker
 	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id

@@ -72,7 +72,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 	l := &r.n.late
 	conn := l.conn(c.id)
 	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
-	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full)...) {
+	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full, r.ifOnProbation(x))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
 	}
 }
@@ -82,7 +82,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	_, changes := r.readyFor(x)
 	taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
-	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken)...) {
+	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken, r.ifOnProbation(x))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
 	}
 }

@@ -34,6 +34,7 @@ type receiveWatch struct {
 // jobConn is a connection of a client.
 type jobConn struct {
 	id       net.ConnID
+	remote   string
 	reader   wire.FrameReader
 	broken   bool // it has sent a malformed frame
 	requests queue.FIFO[jobRequest]
@@ -53,6 +54,7 @@ type openReceive struct {
 	id       uint64
 	max      int
 	flags    uint16
+	worker   string
 	accepted bool // it has its OK
 	ending   bool // a cancel or a repeat was read
 	brought  int  // MSGs
@@ -83,7 +85,7 @@ func (r *receiveWatch) beforeTurn(n *simNode, _ clock.Reading) {
 		switch e := &n.inputs[i].Net; {
 		case n.inputs[i].Kind != node.InputNet:
 		case e.Kind == net.EventOpened && e.Plane == net.PlaneClient:
-			r.conns = append(r.conns, &jobConn{id: e.Conn, reader: wire.FrameReader{FromClient: true}})
+			r.conns = append(r.conns, &jobConn{id: e.Conn, remote: e.Remote, reader: wire.FrameReader{FromClient: true}})
 		case e.Kind == net.EventClosed:
 			r.forget(e.Conn)
 		case e.Kind == net.EventBytes:
@@ -197,7 +199,7 @@ func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
 	if m.Flags&wire.FlagReceiveCancel != 0 {
 		return nil
 	}
-	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags}
+	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags, worker: c.workerOf(m)}
 	h.Receives = append(h.Receives, checker.Receive{
 		Topic: q.Name, Group: string(m.Group), ID: m.ID, Lease: leaseOf(q, m.LeaseMillis), Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})

@@ -25,6 +25,10 @@ func within(t *rapid.T, m any) {
 	case *Receive:
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é")), 0, 60, MaxGroupLen).Draw(t, "group"))
 		m.Flags |= FlagSubReceive
+		m.Worker = nil
+		if m.Flags&FlagReceiveWorker != 0 {
+			m.Worker = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab :é")), 0, 60, MaxWorkerLen).Draw(t, "worker"))
+		}
 		m.StartPolicy %= 2
 		m.ID = max(m.ID, 1)
 	case *ReceiveEnd:

@@ -34,6 +34,10 @@ type ReceiveOptions struct {
 	Latest bool
 	// FirstTime asks for Job.FirstTime.
 	FirstTime bool
+	// Worker names the worker. Default: the connection is the worker.
+	Worker string
+	// Anonymous makes a receive without a Worker one of no worker.
+	Anonymous bool
 }
 
 // receiveState is where a receive is in its life.
@@ -95,6 +99,13 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 		return m, errLease(wire.OpSub)
 	}
 	m.LeaseMillis = lease
+	if err := wire.CheckWorkerName(opt.Worker); err != nil {
+		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.(*wire.DecodeError).Message}
+	}
+	if opt.Worker != "" || opt.Anonymous {
+		m.Flags |= wire.FlagReceiveWorker
+		m.Worker = []byte(opt.Worker)
+	}
 	if opt.Latest {
 		m.StartPolicy = wire.StartLatest
 	}
@@ -165,6 +176,9 @@ func (r *receive) send() {
 	if !cancel {
 		r.state = receiveSent
 		r.sendings++
+	}
+	if rc.conn.server.features&wire.FeatureWorkerNames == 0 {
+		m.Flags &^= wire.FlagReceiveWorker // an older broker serves it all the same
 	}
 	rc.lastTopic = m.Topic
 	rc.conn.buf = m.Append(rc.conn.buf)

@@ -33,6 +33,8 @@ type WorkerOptions struct {
 	Paused bool
 	// ReportIdle asks for EventIdle.
 	ReportIdle bool
+	// Name is the worker's at the broker. Default: that of the connection.
+	Name string
 }
 
 // workerState says whether a worker's topic and group are known to exist.
@@ -90,7 +92,7 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	}
 	w.opt.Slots = max(w.opt.Slots, 1)
 	w.opt.Prefetch = max(w.opt.Prefetch, 0)
-	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest})
+	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name})
 	if w.opt.Lease == NoLease {
 		err = errLease(wire.OpSub)
 	}

@@ -70,6 +70,10 @@ var (
 	groupReceives = gauge("group_waiting_receives", "Receives that wait for a message. Only for shared groups.", "topic", "group")
 	oldestReady   = gauge("group_oldest_ready_seconds", "Age of the oldest ready message of a shared group. Absent if there is none.", "topic", "group")
 
+	groupWorkers = gauge("group_workers", "Workers that the leader has seen in the last two minutes. Only for shared groups.", "topic", "group")
+	onProbation  = gauge("group_workers_on_probation", "Workers that get few jobs, because they fail while others succeed. Only for shared groups.",
+		"topic", "group")
+
 	waitingReceives = gauge("waiting_receives", "Receives that wait for a message, of all shared groups.")
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
@@ -286,6 +290,8 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(ready, float64(g.Ready))
 	if g.Shared {
 		put(groupReceives, float64(g.Receives))
+		put(groupWorkers, float64(g.Workers))
+		put(onProbation, float64(g.OnProbation))
 	}
 	if g.ByKey {
 		put(blocked, float64(g.Blocked))

@@ -79,6 +79,8 @@ var rightsCases = []struct{ request, who string }{
 	{"GET /v1/dlq/errors?topic=a.b", "consume operate mover"}, {"GET /v1/dlq/errors?topic=a", ""},
 	{"GET /v1/queues", everybody}, {"GET /v1/queues/a.b", everybody}, {"GET /v1/queues/a", "monitor"},
 	{"GET /v1/queues/a.b/group", "consume operate mover monitor"}, {"GET /v1/queues/a/group", "monitor"},
+	{"GET /v1/queues/a.b/group/workers", "consume operate mover monitor"}, {"GET /v1/queues/a/group/workers", "monitor"},
+	{"GET /v1/groups/ours/workers", "consume operate mover monitor"}, {"GET /v1/groups/theirs/workers", "monitor"},
 	{"GET /v1/queues/a.b/letters", "consume operate mover"}, {"GET /v1/queues/a/letters", ""}, {"GET /v1/queues/a.dlq/letters", ""},
 	{"POST /v1/queues/a.b/group/purge", "operate mover"}, {"POST /v1/queues/a/group/purge", ""}, {"DELETE /v1/queues/a/group", ""},
 	{"POST /v1/queues/a.b/redrive?to=a.c", "mover"}, {"POST /v1/queues/a/redrive", ""},

@@ -61,6 +61,7 @@ func (h *handler) routes() []route {
 
 		{"GET /v1/groups", h.groups, forAnyUser, "topic", "?topic=T: all groups, or those of a topic"},
 		{"GET /v1/groups/{name}", h.group, forWatchers, "", "one group, with an item per partition"},
+		{"GET /v1/groups/{name}/workers", h.workers, forWatchers, "", "the workers of a shared group, those on probation first"},
 		{"POST /v1/groups/{name}/settings", h.groupSet, forOperators, anySetting,
 			"?KEY=VALUE&KEY=default: change settings of a group"},
 		{"POST /v1/groups/{name}/pause", h.groupPause(pause), forOperators, "", "start no job in a shared group"},
@@ -76,6 +77,7 @@ func (h *handler) routes() []route {
 			"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name"},
 		{"GET /v1/queues/{name}", h.queue, forAnyUser, "", "one queue: its counts, settings and attributes"},
 		{"GET /v1/queues/{name}/group", ofQueue(h.group), forWatchers, "", "a queue's default group, as /v1/groups/{name}"},
+		{"GET /v1/queues/{name}/group/workers", ofQueue(h.workers), forWatchers, "", "as for a group"},
 		{"POST /v1/queues/{name}/group/settings", ofQueue(h.groupSet), forOperators, anySetting, "as for a group"},
 		{"POST /v1/queues/{name}/group/pause", ofQueue(h.groupPause(pause)), forOperators, "", "as for a group"},
 		{"POST /v1/queues/{name}/group/resume", ofQueue(h.groupPause(resume)), forOperators, "", "as for a group"},

@@ -73,6 +73,8 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.Ready += g.Ready
 		other.Blocked += g.Blocked
 		other.Receives += g.Receives
+		other.Workers += g.Workers
+		other.OnProbation += g.OnProbation
 		other.OldestReadyMillis = max(other.OldestReadyMillis, g.OldestReadyMillis)
 		other.HasOldestReady = other.HasOldestReady || g.HasOldestReady
 		other.Start += g.Start

@@ -53,6 +53,7 @@ type Answer struct {
 	Stats     *Stats
 	Settings  []SettingValue
 	Backup    BackupAnswer
+	Workers   Workers
 
 	Records     []format.Record
 	DeadLetters []DeadLetter

@@ -203,7 +203,9 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		if t.floors == nil {
 			t.floors = slices.Repeat([]uint64{math.MaxUint64}, int(g.Partitions))
 		}
-		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey, Receives: i.receives(&g)}
+		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey}
+		leader := i.explainShared(&g)
+		gs.Receives, gs.Workers, gs.OnProbation = leader.Receives, leader.Workers, leader.OnProbation
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
 		}

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"cmp"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -16,6 +17,7 @@ const (
 	HoldBlocked     Hold = "blocked"      // messages wait behind their key
 	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
+	HoldProbation   Hold = "probation"    // messages are ready, and only workers on probation ask for them
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 )
@@ -77,6 +79,7 @@ func (s *sharedStall) ready() (Hold, string) {
 	_, isRetry := s.queue.Delivery(n.OldestReady)
 	maxUnsettled := s.setting(op.SettingMaxUnsettled, s.group.Topic, s.group.ID).Value
 	maxBlocked := s.setting(op.SettingMaxBlocked, s.group.Topic, s.group.ID).Value
+	leader := s.explainShared(&s.group)
 
 	switch {
 	case !isRetry && uint64(s.queue.Handed()) >= maxUnsettled:
@@ -86,6 +89,9 @@ func (s *sharedStall) ready() (Hold, string) {
 		s.findKey()
 		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: " +
 			"raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
+	case leader.Barred != "" && leader.Waiting == 0:
+		return HoldProbation, message + " is ready, and only workers on probation ask for it, such as " + strconv.Quote(leader.Barred) +
+			", whose last 5 jobs have failed: mend or stop that worker"
 	case s.x.Receives == 0 && s.group.Leases == 0:
 		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
 	case s.x.Receives == 0:
@@ -95,7 +101,7 @@ func (s *sharedStall) ready() (Hold, string) {
 	if _, found := s.source.Record(s.group.Topic, s.part, n.OldestReady); found == session.LookupDamaged || found == session.LookupMissing {
 		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"
 	}
-	switch leader := s.explainShared(&s.group); {
+	switch {
 	case leader.Dealing:
 	case leader.Waiting == 0:
 		return HoldBehind, message + " is ready, and the workers do not read the messages that were sent to them: their connections are full"

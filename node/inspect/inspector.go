@@ -64,6 +64,7 @@ type Sessions interface {
 // It is no part of Sessions, which was released without it.
 type sharedSessions interface {
 	ExplainShared(op.GroupID) session.SharedExplain
+	Workers(op.GroupID, int) []session.Worker
 }
 
 // Inspector answers the queries to one node.
@@ -171,6 +172,8 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerGroups(q, w, a)
 	case QueryGroup:
 		i.answerGroup(q, a)
+	case QueryWorkers:
+		i.answerWorkers(q, a)
 	case QueryExplain:
 		return i.answerExplain(q, w, a)
 	case QueryMessage:

@@ -47,6 +47,8 @@ const (
 	QueryConfigure  // Topic, Configuration -> Created, and as QueryQueue
 	QueryGroupPurge // Group -> Purged
 	QueryMove       // Topic, Letters.To, From, Until, Max -> Redriven, Skipped, Next, Until, Done
+
+	QueryWorkers // Group -> Workers
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand

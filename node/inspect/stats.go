@@ -114,9 +114,10 @@ type GroupStats struct {
 	// group.
 	Lags []uint64
 
-	Shared, ByKey  bool
-	Ready, Blocked uint64 // as in Counts
-	Receives       int    // that wait
+	Shared, ByKey        bool
+	Ready, Blocked       uint64 // as in Counts
+	Receives             int    // that wait
+	Workers, OnProbation int
 	// OldestReadyMillis is the age of the oldest ready message of a shared
 	// group, if HasOldestReady is set.
 	OldestReadyMillis uint64

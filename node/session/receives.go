@@ -87,6 +87,7 @@ func (rs *receives) receive(r request, payload []byte) {
 	if r.c.receiver == nil {
 		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
 	}
+	req.Worker = r.c.workerName(&m)
 	g, ok := rs.groupOf(&m)
 	switch {
 	case !ok && m.Flags&wire.FlagSubMustExist != 0:

@@ -65,6 +65,10 @@ type SharedExplain struct {
 	LeasesHeld  bool // overdue leases are spared because of an outage
 	LacksMemory bool // groups_max_bytes is used up
 	CannotDefer bool // max_delayed keeps the group from going past a delayed message
+
+	Workers, OnProbation int
+	// Barred names a worker whose receive pauses on probation, or is "".
+	Barred string
 }
 
 // ExplainShared explains a shared group.
@@ -73,5 +77,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
+		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred,
 	}
 }

@@ -12,6 +12,9 @@ const queuesPermille = 620
 // extrasPermille of those also have redrives, retry ids and idle workers.
 const extrasPermille = 150
 
+// brokenPermille of those with queues have a worker that fails all its jobs.
+const brokenPermille = 120
+
 // queueKnobs are budgets. They are so small that a short run uses them up, or
 // shows a leak.
 var queueKnobs = []struct {
@@ -67,6 +70,9 @@ func addQueues(p *Plan) *Plan {
 		g.redrivenQueue(r.Fork("redrive"), 4)
 		g.retryIDs(r.Fork("retry ids"))
 		g.idleWorkers(r.Fork("idle"))
+	}
+	if r := r.Fork("broken"); r.Bool(brokenPermille) {
+		g.brokenWorker(r)
 	}
 	p.sort()
 	return p
@@ -214,6 +220,14 @@ func (g *queueGenerator) idleWorkers(r *prng.Rand) {
 			num("slots", pick(r, 1, 4)), num("prefetch", pick(r, 0, 5)))
 		g.add(r, g.anytime(r)/clock.Duration(pick(r, 1, 10)), "work", args...)
 	}
+}
+
+// brokenWorker adds a worker to the first queue that fails every job at once,
+// until the faults end.
+func (g *queueGenerator) brokenWorker(r *prng.Rand) {
+	queue := num("queue", 0)
+	g.add(r, g.mostlyEarly(r), "work", g.application(r), queue, num("retry", 1000), num("slots", pick(r, 1, 4)), num("prefetch", pick(r, 0, 5)))
+	g.add(r, early(r), "jobs", g.application(r), queue, num("n", r.Range(15, 40)), num("gap", pick(r, 0, 200)*millisecond))
 }
 
 // clientFaults aims faults at the clients of queues.

@@ -45,6 +45,7 @@ var operateSessions = []session{
 		printf 'anna pays\nanna leaves\n' | mortarmq pub jobs --key-separator ' '
 		mortarmq work jobs -- sh -c 'test -z "$MORTARMQ_KEY"' &
 		await 'mortarmq explain jobs 0 --queue' '*holds?blocked*floor?3*leases?0*'
+		{Workers 1}
 		{A key is stuck 1}
 		{Purge 1}
 		{A named dead-letter topic 1}`,

@@ -64,7 +64,10 @@ func (r request) receive() error {
 }
 
 func (r request) receiveOptions() (o client.ReceiveOptions, err error) {
-	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader)}
+	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: r.query.Get("worker")}
+	if wire.CheckWorkerName(o.Worker) != nil {
+		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
+	}
 	if o.Group != "" {
 		if err := wire.CheckGroupName([]byte(o.Group)); err != nil {
 			return o, service.Invalid("group: %v", err)

@@ -59,7 +59,7 @@ type route struct {
 var routes = []route{
 	{"POST", "/messages", "publish", []string{"key", "priority", "delay"}, access.Publish, request.publish},
 	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
-	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease"}, access.Consume, request.receive},
+	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease", "worker"}, access.Consume, request.receive},
 	{"POST", "/ack", "ack", nil, access.Consume, request.ack},
 	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
 	{"POST", "/extend", "extend", nil, access.Consume, request.extend},

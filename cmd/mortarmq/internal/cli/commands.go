@@ -53,6 +53,8 @@ func commands() []command {
 		{name: "topics purge", args: "NAME", summary: "drop all jobs of a queue, while its workers run", run: withAdmin(topicsPurge), destructive: true,
 			columns: columnList("purged"),
 			details: "Jobs in flight and delayed ones are dropped too. Other groups of the topic keep theirs."},
+		{name: "topics workers", args: "NAME", summary: "list the workers of a queue", run: withAdmin(topicsWorkers),
+			columns: workerColumns, details: workersHelp},
 		{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
 			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked"),
 			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
@@ -83,6 +85,8 @@ func commands() []command {
 		{name: "groups purge", args: "G", summary: "drop all that a group has not settled, while its consumers run",
 			run: withAdmin(groupsPurge), flags: queueFlag, destructive: true, columns: columnList("purged"),
 			details: "Messages in flight and delayed ones are dropped too."},
+		{name: "groups workers", args: "G", summary: "list the workers of a shared group", run: withAdmin(groupsWorkers), flags: queueFlag,
+			columns: workerColumns, details: workersHelp},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,

@@ -18,7 +18,7 @@ var validUses = map[string]string{
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
 	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy",
 	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
-	"topics purge": "t", "groups purge": "g",
+	"topics purge": "t", "groups purge": "g", "topics workers": "t", "groups workers": "g",
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 

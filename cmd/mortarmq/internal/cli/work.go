@@ -21,6 +21,7 @@ import (
 
 type workOptions struct {
 	group    string
+	name     string
 	parallel int
 	timeout  time.Duration
 	lease    time.Duration
@@ -31,6 +32,7 @@ func workFlags(f *pflag.FlagSet, c *call) {
 	o := &workOptions{}
 	c.values = o
 	f.StringVar(&o.group, "group", "", "a shared group that gets all jobs for itself, in place of the queue's own; created if it does not exist")
+	f.StringVar(&o.name, "name", "", "what the broker lists this worker as; by default HOST:PID")
 	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands at once")
 	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "end a command and its process group after this long, such as 10m, and retry its job; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
@@ -52,6 +54,8 @@ func (o *workOptions) validate(command []string) error {
 		return usagef("--lease must be 100ms to 12h; a command may run longer")
 	case o.group != "" && wire.CheckGroupName([]byte(o.group)) != nil:
 		return usagef("--group must have at most %d bytes of UTF-8, without control characters", wire.MaxGroupLen)
+	case wire.CheckWorkerName(o.name) != nil:
+		return usagef("--name must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
 	}
 	// A mistyped command would fail every job of the queue.
 	if _, err := exec.LookPath(command[0]); err != nil {
@@ -126,7 +130,7 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 	if err := declare(ctx, cl); err != nil {
 		return nil, err
 	}
-	opt := client.WorkerOptions{Group: r.o.group, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
+	opt := client.WorkerOptions{Group: r.o.group, Name: r.o.name, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
 		OnTrouble: func(err error) { c.notef("%s", errorText(err)) }}
 	if r.o.untilEnd {
 		opt.OnIdle = func() { r.idle.Store(true) }

@@ -233,7 +233,8 @@ func (d *dispatch) assignReady() (exhausted bool) {
 
 // hasTaker reports whether some receive may take a job. It first sets aside
 // those at the front whose connections could not send one now: the job's lease
-// would run while it waits in the outbox.
+// would run while it waits in the outbox. It also sets aside those that
+// must pause on probation.
 func (d *dispatch) hasTaker() bool {
 	for r := d.group.waiting.Front(); r != nil; r = d.group.waiting.Front() {
 		rr := r.owner
@@ -241,6 +242,13 @@ func (d *dispatch) hasTaker() bool {
 		// That also removes r from the list, so the loop gets the next one.
 		rr.client.Update()
 		if r.owner == nil {
+			continue
+		}
+		if d.gs.mustPause(r) {
+			if !d.look() {
+				return false
+			}
+			d.gs.bar(r)
 			continue
 		}
 		if rr.conn.State() == conn.Ready && !rr.conn.OutputFull() && rr.retryAt == clock.Never {

@@ -31,6 +31,10 @@
 // An outage of the broker must not cost a worker its lease. pauses.go sees to
 // that.
 //
+// The leader also knows each group's workers by name (workers.go) and which
+// jobs they have (heldjobs.go). One that fails all its jobs gets few
+// (probation.go). That is not in the log: it only decides who gets a job.
+//
 // # Invariants
 //
 //  1. A group runs no dispatch while ops of its last one have no outcome. So a

@@ -1,6 +1,8 @@
 package shared
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -21,8 +23,10 @@ import (
 //     it has receives, an event of its topic wakes it too.
 type Groups struct {
 	env
-	Stats  Stats
-	pauses pauses
+	Stats   Stats
+	pauses  pauses
+	workers workers
+	held    heldJobs
 
 	byID     []*group
 	byTopic  map[op.TopicID]*topicWaiters
@@ -67,8 +71,13 @@ type group struct {
 	byID map[op.ReceiveID]*receive
 
 	arrived, waiting, assigned container.List[receive] // see receiveState
+	barred                     container.List[receive] // likewise
 	nonBlocking                container.List[receive] // those of waiting that end if no job is ready
 	receives                   int
+
+	running     container.List[heldJob]
+	inherited   int           // at most so many of its leases are from an earlier leader
+	inheritedAt clock.Instant // when this leader found those
 
 	sleepsIn *topicWaiters // nil unless an event of its topic wakes it
 	inTopic  container.Link[group]
@@ -97,6 +106,8 @@ func New(host Host, cfg Config, m *machine.Machine) *Groups {
 func (gs *Groups) Reset() {
 	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
 	gs.pauses.env = &gs.env
+	gs.workers.rosters = map[rosterKey]*roster{}
+	gs.held.byKey = map[jobKey]*heldJob{}
 }
 
 // BeginEpoch is called when this node begins to lead.
@@ -122,15 +133,25 @@ type Status struct {
 	Waiting     int  // of them, those that would take a job now
 	Dispatching bool // a dispatch is in the log's queue, or is about to run
 	LeasesHeld  bool // overdue leases are spared because of an outage
+
+	Workers, OnProbation int
+	// Barred names a worker whose receive pauses on probation, or is "".
+	Barred string
 }
 
 // Status returns the status of a group.
 func (gs *Groups) Status(id op.GroupID) Status {
+	workers, onProbation := gs.countWorkers(id)
 	g := gs.find(id)
 	if g == nil {
-		return Status{LeasesHeld: gs.pauses.holds()}
+		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation}
+	}
+	var barred string
+	if r := g.barred.Front(); r != nil {
+		barred = r.worker.name
 	}
 	return Status{
+		Workers: workers, OnProbation: onProbation, Barred: barred,
 		Receives:    g.receives,
 		Waiting:     g.arrived.Len() + g.waiting.Len(),
 		Dispatching: g.pending > 0 || g.runnable,
@@ -152,7 +173,8 @@ func (gs *Groups) ensure(id op.GroupID) *group {
 	if int(id) >= len(gs.byID) {
 		gs.byID = append(gs.byID, make([]*group, int(id)+1-len(gs.byID))...)
 	}
-	gs.byID[id] = &group{id: id}
+	state, _ := gs.view.Group(id)
+	gs.byID[id] = &group{id: id, inherited: state.Leases, inheritedAt: gs.host.Now()}
 	return gs.byID[id]
 }
 
@@ -219,6 +241,7 @@ const deadLetterWait = clock.Second
 
 // OnOutcome is called with the outcome of every op but a Publish.
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
+	gs.onReceipt(o, res)
 	switch o.Kind {
 	case op.KindSet, op.KindConfigure, op.KindTopicDelete:
 		if topic := max(o.Topic, res.TopicID); topic != 0 {
@@ -274,8 +297,10 @@ func (gs *Groups) HasWork() bool {
 	return gs.scanning || !gs.notified.Empty() || !gs.runnable.Empty() || !gs.toSend.Empty()
 }
 
-// Deadline returns when the next timer of a group is due, or clock.Never.
-func (gs *Groups) Deadline() clock.Instant { return gs.timers.Earliest() }
+// Deadline returns when the next timer is due, or clock.Never.
+func (gs *Groups) Deadline() clock.Instant {
+	return min(gs.timers.Earliest(), gs.workers.nextProbe(), gs.workers.nextForgetting())
+}
 
 // WakeDue wakes the groups whose timers are due or whose topics were notified,
 // as many as this turn may.
@@ -288,7 +313,7 @@ func (gs *Groups) WakeDue() {
 			gs.wakeOne(gs.notified.Pop())
 		} else if gs.scanning {
 			gs.scanNext()
-		} else {
+		} else if !gs.wakeWorker() {
 			return
 		}
 		gs.work.Visit(1)
@@ -345,6 +370,7 @@ func (gs *Groups) Serve() {
 // stays marked as runnable meanwhile, so that nothing queues it a second time.
 func (gs *Groups) run(g *group) {
 	state, exists := gs.view.Group(g.id)
+	untended := gs.tendWorkers(g, &state)
 	var again bool
 	if exists && state.Shared {
 		again = gs.dispatch.run(gs, g, &state)
@@ -354,9 +380,9 @@ func (gs *Groups) run(g *group) {
 	g.runnable = false
 	switch {
 	case g.pending > 0: // the last outcome wakes it
-	case again:
+	case again || untended:
 		gs.wake(g)
-	case g.waiting.Len()+g.arrived.Len() > 0:
+	case g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0:
 		gs.sleep(g, state.Topic)
 	case g.receives == 0 && state.Leases == 0:
 		gs.timers.Remove(uint32(g.id))
@@ -370,10 +396,7 @@ const textTopicGone = "the topic of this subscription was deleted: declare it an
 // are left.
 func (gs *Groups) endOrphans(g *group) (more bool) {
 	for range op.DealMax {
-		r := g.arrived.Front()
-		if r == nil {
-			r = g.waiting.Front()
-		}
+		r := cmp.Or(g.arrived.Front(), g.waiting.Front(), g.barred.Front())
 		if r == nil {
 			return false
 		}
@@ -406,6 +429,8 @@ func (gs *Groups) forget(r *receive) {
 		r.owner.polls--
 	}
 	r.owner = nil
+	r.worker.receives--
+	gs.notePresence(r.worker)
 	if g.byID[r.ID] == r {
 		delete(g.byID, r.ID)
 	}

@@ -33,6 +33,7 @@ func (gs *Groups) onDispatched(g *group, o *op.Op, res *machine.Result) {
 		}
 		switch {
 		case len(r.jobs) > 0:
+			gs.onLeased(r)
 			r.moveTo(receiveSending)
 			r.owner.sendLater()
 		case r.MaxMsgs == 0 || r.replaced:
