@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Check verifies every invariant that needs no knowledge of earlier states. Its
@@ -274,7 +273,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if c.dlq+c.quarantined > c.dropped {
 		return fail(5, "dead letters")
 	}
-	if c.count > wire.MaxUnsettled {
+	if c.count > m.entriesMax(g) {
 		return fail(6, "the bound")
 	}
 	count, dead := uint32(0), uint32(0)
@@ -286,7 +285,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 		if !inOrder || !belongsHere || m.ledger.find(c, e.seq) != n {
 			return fail(6, fmt.Sprintf("entry %+v", *e))
 		}
-		if g.shared == nil && (e.ownership > g.owners.at(p).epoch || e.attempts == 0) {
+		if g.shared == nil && (e.ownership() > g.owners.at(p).epoch || e.attempts == 0) {
 			return fail(7, fmt.Sprintf("entry %+v", *e))
 		}
 		if e.state == DeliveryDead {

@@ -16,7 +16,7 @@ import (
 //     next.
 //  2. next-1 - start == delivered + dropped + count + deferred. The
 //     last+1-next messages from next on, added on both sides, make this M5.
-//  3. dlq + quarantined <= dropped; count <= wire.MaxUnsettled.
+//  3. dlq + quarantined <= dropped; count <= Machine.entriesMax.
 //  4. The entries are a list from head to tail in rising order of sequence, and
 //     index finds exactly them.
 //  5. The dead entries are a list of their own.
@@ -160,7 +160,7 @@ func (m *Machine) deliver(o *op.Op, res *Result) {
 		if e.attempts < math.MaxUint16 {
 			e.attempts++
 		}
-		e.delivery, e.ownership = o.Delivery+op.DeliveryID(i), o.Ownership
+		e.delivery, e.holder = o.Delivery+op.DeliveryID(i), uint64(o.Ownership)
 		e.state, e.due = DeliveryOut, 0
 		res.Count++
 	}

@@ -54,6 +54,13 @@ func (m *Machine) Digest() (d [16]byte) {
 			if l := g.shared.queueIndex(p); l != nil {
 				b = l.keys.digest(b, 0)
 			}
+			small, _ := appendShared(nil, g, p, &c, func(_ byte, _ op.PartitionID, s *pairSet) {
+				for x := range s.from(0) {
+					b = putU64(putU64(b, x.key), x.value)
+					flush(1 << 16)
+				}
+			})
+			b = append(b, small...)
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
 				b = m.ledger.appendEntry(b, m.ledger.at(n))

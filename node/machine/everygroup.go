@@ -61,6 +61,9 @@ func (m *Machine) applyToGroup(o *op.Op) (removed op.GroupID) {
 			}
 			m.dropMembers(g)
 			m.noteIdle(g, max(m.settings.Version, o.Settings.Version))
+			if o.Settings.Version >= op.VersionFifth {
+				m.stopParking(g)
+			}
 		}
 	}
 	return 0

@@ -7,15 +7,11 @@ import (
 // ledgerEntry is one message that was delivered to a group and is not settled.
 // state is as the last op left it. An entry that is Out under an older
 // ownership epoch counts as due: see stateUnder.
-//
-// A shared group reuses two fields. It has no ownership epochs, so ownership
-// holds the id of the receive. While the entry is Out, due holds its deadline
-// in lease time.
 type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
-	ownership  op.OwnershipEpoch
-	due        op.LogMillis // while waiting
+	holder     uint64       // of the last delivery: see ownership and receive
+	due        op.LogMillis // when the state ends: the backoff, or in a shared group the lease, in lease time
 	first      uint64       // Unix ms of the first delivery in a shared group; 0 before format 5
 	prev, next uint32       // neighbours in the cursor, by sequence
 	prevDead   uint32       // neighbours among the cursor's dead entries
@@ -37,7 +33,14 @@ const (
 	marksAll           = markExpired | markSuspect | markRepeated
 )
 
-func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.ownership) }
+// ownership returns the holder in a partitioned group, and receive that in a
+// shared one.
+func (e *ledgerEntry) ownership() op.OwnershipEpoch { return op.OwnershipEpoch(e.holder) }
+
+func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.holder) }
+
+// byTime returns the entry's pair in a set that is ordered by due.
+func (e *ledgerEntry) byTime() keyValue { return keyValue{uint64(e.due), uint64(e.seq)} }
 
 func (e *ledgerEntry) isLeasedTo(id op.ReceiveID) bool {
 	return e.state == DeliveryOut && e.receive() == id
@@ -61,7 +64,7 @@ func (e *ledgerEntry) uncountFailure() {
 // stateUnder returns the entry's state and due time if the partition's
 // ownership epoch is current.
 func (e *ledgerEntry) stateUnder(current op.OwnershipEpoch) (DeliveryState, op.LogMillis) {
-	if e.state == DeliveryOut && e.ownership != current {
+	if e.state == DeliveryOut && e.ownership() != current {
 		return DeliveryWaiting, 0
 	}
 	return e.state, e.due

@@ -57,17 +57,9 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 				m.shared.paused = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
-		case tagPartition:
+		case tagPartition, tagTrimmed, tagGaps, tagPrioritized:
 			l.got[PieceLog][0]++
-			return l.partition(r, front{}, "")
-		case tagTrimmed:
-			l.got[PieceLog][0]++
-			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, "")
-		case tagGaps:
-			l.got[PieceLog][0]++
-			gaps, ok := op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
-			r.bad = r.bad || !ok
-			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, gaps)
+			return l.partition(tag, r)
 		case tagDedupWindow, tagDedupWindowUser:
 			l.got[PieceLog][1]++
 			return l.dedupWindow(r, tag == tagDedupWindowUser)
@@ -107,6 +99,9 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagKeys:
 			l.got[PieceCursor][1]++
 			return l.keys(r)
+		case tagRuns, tagJobTags, tagPlainTo, tagRate, tagTATs:
+			l.got[PieceCursor][1]++
+			return l.shared(tag, r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -134,7 +129,24 @@ func eachRecord(data []byte, f func(tag byte, r *reader) error) error {
 	return nil
 }
 
-func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
+// partition reads any of the records of a partition. Each later layout has
+// its own fields before those of an earlier one.
+func (l *loader) partition(tag byte, r *reader) error {
+	var prioritized op.Sequence
+	var gaps op.Gaps
+	var f front
+	if tag == tagPrioritized {
+		prioritized, tag = op.Sequence(r.u64()), r.u8()
+	}
+	if tag == tagGaps {
+		var ok bool
+		gaps, ok = op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
+		r.bad = r.bad || !ok
+	}
+	if tag != tagPartition {
+		f = front{op.Sequence(r.u64()), r.u8() == 1}
+	}
+
 	topics := &l.m.topics
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
@@ -148,9 +160,9 @@ func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 	}
 	part.last, part.timestamp = op.Sequence(r.u64()), r.u64()
 	part.bytes, part.plain = r.u64(), r.u64()
-	part.purged = op.Sequence(r.u64())
+	part.purged, part.prioritized = op.Sequence(r.u64()), prioritized
 	n := r.u32()
-	inRange := part.last != 0 && part.purged <= part.last && f.trimmed <= part.last
+	inRange := part.last != 0 && max(part.purged, f.trimmed, prioritized) <= part.last
 	rangesFillRecord := uint64(n)*16 == uint64(len(r.b))
 	if !inRange || !rangesFillRecord {
 		return damaged("position of partition %d of topic %d", p, id)
@@ -254,7 +266,7 @@ func (l *loader) entry(r *reader, hasText bool, first uint64) error {
 	n, e := l.m.ledger.get()
 	*e = ledgerEntry{group: g.id, partition: p, first: first}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
-	e.ownership, e.due = op.OwnershipEpoch(r.u64()), op.LogMillis(r.u64())
+	e.holder, e.due = r.u64(), op.LogMillis(r.u64())
 	e.attempts, e.failures = r.u16(), r.u16()
 	bits := r.u8()
 	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll

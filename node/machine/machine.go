@@ -123,6 +123,9 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	default:
 		m.applyMetadata(o, res)
 	}
+	if res.Append.Present {
+		m.indexAppended(o, &res.Append)
+	}
 }
 
 // enter adopts the number, epoch and log time of the entry being applied.

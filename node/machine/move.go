@@ -35,7 +35,7 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	case n != 0:
 		m.removeEntry(g, c, n)
 	default:
-		m.removeDeferred(g, o.Partition, o.Sequence)
+		m.removeDeferred(g, o.Partition, o.Sequence, o.Sequence)
 	}
 	c.delivered++
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)

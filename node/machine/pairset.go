@@ -174,6 +174,12 @@ func (s *pairSet) remove(p keyValue) {
 	}
 }
 
+// replace replaces a pair of the set by one that has the same place in it.
+func (s *pairSet) replace(old, p keyValue) {
+	block, at := s.search(old)
+	s.change(block).pairs[at] = p
+}
+
 // merge makes one block of a block and the next, if they are small. So the
 // list of blocks shrinks with the set.
 func (s *pairSet) merge(block int) bool {

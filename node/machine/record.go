@@ -32,6 +32,13 @@ import (
 //	              the log end counts it as a dedup window
 //	deferred      the same with a group; the cursor end counts it as an entry
 //	keys          as deferred, with the hash and parkedBit in place of due
+//	prioritized   the last sequence with a priority 8, then the tag and the
+//	              content of one of the three records of a partition
+//	runs          as deferred, with jobRun.pair in place of sequence and due
+//	job tags      as deferred, with jobTag.pack in place of due
+//	plain to      as deferred, with one pair: queueIndex.plainTo, 0
+//	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
+//	TATs          group 2, limiter 2, then key 8, TAT 8 for each; likewise
 //	message ids   window 4, place 4, then id 16, expires 8, sequence 8, epoch 4,
 //	              partition 2, user 4 for each; counted as a dedup window
 //
@@ -57,6 +64,12 @@ const (
 	tagKeys
 	tagMessageIDs
 	tagGaps
+	tagPrioritized
+	tagRuns
+	tagJobTags
+	tagPlainTo
+	tagRate
+	tagTATs
 )
 
 const tagLedgerEntryTime byte = 40
@@ -102,10 +115,16 @@ func (m *Machine) appendHeader(b []byte) []byte {
 
 func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
 	b, at := beginRecord(b, tagPartition)
+	tagAt := at
+	if p.prioritized != 0 {
+		b[at] = tagPrioritized
+		b = append(putU64(b, uint64(p.prioritized)), tagPartition)
+		tagAt = len(b) - 1
+	}
 	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
-		b[at] = tagTrimmed
+		b[tagAt] = tagTrimmed
 		if gaps != "" {
-			b[at] = tagGaps
+			b[tagAt] = tagGaps
 			b = append(putU16(b, uint16(gaps.Len())), gaps...)
 		}
 		if b = append(putU64(b, uint64(f.trimmed)), 0); f.sealed {
@@ -169,7 +188,7 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	}
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
-	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
+	b = putU64(putU64(b, e.holder), uint64(e.due))
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
 	if text := l.texts.of(e); text != nil {
 		b[tagAt] = tagLedgerEntryText

@@ -92,7 +92,7 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
 	}
-	if e.ownership != o.Ownership {
+	if e.ownership() != o.Ownership {
 		res.refuse(wire.CodeStaleOwner, "the delivery belongs to an older ownership epoch: drop it")
 		return nil, 0
 	}
@@ -133,7 +133,7 @@ func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
 
 // backoff returns how long the entry waits if it fails now: base x 2^(n-1)
 // after n failures, up to the maximum. The delivery id adds a jitter of up to a
-// tenth.
+// tenth, and takes off up to retry_jitter_percent.
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
@@ -150,9 +150,10 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 		d *= 2
 	}
 	// From -10 % to +10 % in 1024 steps.
-	steps := mix(uint64(e.delivery)) % 1025
-	d = d - d/10 + d*steps/(5*1024)
-	return op.LogMillis(min(d, limit))
+	random := mix(uint64(e.delivery))
+	d = min(d-d/10+d*(random%1025)/(5*1024), limit)
+	// This comes after the limit, or all late retries would come together.
+	return op.LogMillis(d - d*m.setting(g, op.SettingRetryJitter, 0)*(random>>32%1025)/(100*1024))
 }
 
 // mix spreads the bits of an integer (the finalizer of splitmix64).

@@ -7,9 +7,31 @@ import (
 
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
-	byKey   bool
-	indexes map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
-	tally   tally
+	byKey    bool
+	parks    bool                           // it has order=key in a log of format 4 (format4.go)
+	indexes  map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
+	tally    tally
+	limiters [limiterCount]*limiter // nil where there is no rate
+
+	// The rest differs from node to node, and Apply decides nothing by it.
+
+	policy     policy
+	policyAsOf uint64 // Machine.mutation + 1 when it was read
+	// clock counts starts and new subqueues. Keys and partitions note it when
+	// they are served. After a restart all keys begin as equals.
+	clock         uint64
+	keylessServed uint64
+}
+
+// newShared returns the state of a new shared group.
+func (m *Machine) newShared(byKey bool) *sharedGroup {
+	return &sharedGroup{byKey: byKey, parks: byKey && m.settings.Version < op.VersionFifth, clock: headStart}
+}
+
+// tick advances the clock, and returns it.
+func (s *sharedGroup) tick() uint64 {
+	s.clock++
+	return s.clock
 }
 
 // sharedTable is what all shared groups have together.
@@ -111,6 +133,6 @@ func (m *Machine) ensureShared(topic op.TopicID, name string, policy uint8, byKe
 	}
 	t, _ := m.topics.find(topic)
 	g := m.makeGroup(&op.Op{Topic: topic, Name: []byte(name), StartPolicy: policy}, t)
-	g.shared = &sharedGroup{byKey: byKey}
+	g.shared = m.newShared(byKey)
 	return g
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // DropMax bounds the messages that one Drop settles one by one. Those that the
-// group has not reached cost nothing.
+// group has not reached cost nothing, and a run of an index counts as one.
 const DropMax = 1024
 
 // versionIdle is the format version from which on groups note when they became
@@ -121,14 +121,13 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	}
 	c, to := m.changeCursor(g, o.Partition), min(o.Sequence, m.topics.lastSeq(g.topic, o.Partition))
 	m.dropped = m.dropped[:0]
-	for floor := m.ledger.floor(c); floor < to && res.Count < DropMax; floor = m.ledger.floor(c) {
+	for floor, steps := m.ledger.floor(c), 0; floor < to && steps < DropMax; floor, steps = m.ledger.floor(c), steps+1 {
 		switch m.work.Visit(1); {
 		case floor+1 == c.next:
 			res.Count += uint64(to-floor) - m.topics.gapsOf(partitionKey{g.topic, o.Partition}).Count(c.next, to)
 			m.moveTo(g, o.Partition, c, to+1)
 		case c.deferred.has(floor + 1):
-			m.removeDeferred(g, o.Partition, floor+1)
-			res.Count++
+			res.Count += m.removeDeferred(g, o.Partition, floor+1, to)
 		default:
 			m.dropped = append(m.dropped, floor+1)
 			m.removeEntry(g, c, c.head)

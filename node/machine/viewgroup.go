@@ -197,7 +197,7 @@ func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
 func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {
 	state, due := e.stateUnder(current)
 	return DeliveryView{
-		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership,
+		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership(),
 		Attempts: e.attempts, Charges: e.failures, State: state, Due: due, First: e.first,
 	}
 }

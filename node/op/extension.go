@@ -23,8 +23,9 @@ const (
 
 // The tags of fields. Their numbers are on disk: they are never reused.
 const (
-	fieldPriority byte = 1  // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
-	fieldDealTime byte = 16 // Deal: Timestamp, 8
+	fieldPriority  byte = 1  // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldUnindexed byte = 3  // Publish: the byte 1
+	fieldDealTime  byte = 16 // Deal: Timestamp, 8
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -33,6 +34,9 @@ func (o *Op) HasExtension() bool { return o.fieldsSize() > 0 }
 // fieldsSize returns the number of bytes that appendFields appends.
 func (o *Op) fieldsSize() (n int) {
 	if o.Priority != wire.PriorityNormal {
+		n += fieldFixed + 1
+	}
+	if o.Unindexed {
 		n += fieldFixed + 1
 	}
 	if o.hasDealTime() {
@@ -47,6 +51,9 @@ func (o *Op) appendFields(b []byte) []byte {
 	if o.Priority != wire.PriorityNormal {
 		b = append(beginField(b, fieldPriority, 1), byte(o.Priority))
 	}
+	if o.Unindexed {
+		b = append(beginField(b, fieldUnindexed, 1), 1)
+	}
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
@@ -60,6 +67,9 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 	case fieldPriority:
 		o.Priority = wire.Priority(value[0])
 		return len(value) == 1 && o.Priority.Valid() && o.Priority != wire.PriorityNormal && o.tail() == &o.Headers
+	case fieldUnindexed:
+		o.Unindexed = true
+		return len(value) == 1 && value[0] == 1 && o.Kind == KindPublish
 	case fieldDealTime:
 		if len(value) != 8 {
 			return false

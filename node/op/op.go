@@ -88,5 +88,6 @@ type Op struct {
 
 	// The fields of the extension (extension.go).
 
-	Priority wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
+	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
+	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
 }

@@ -265,6 +265,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if len(m.ID) > 0 {
 		ts.addID(o, r, m)
 	}
+	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= op.VersionFifth
 
 	if code := ts.propose(r.ref()); code != wire.CodeOK {
 		text := ""

@@ -38,10 +38,11 @@ type Groups struct {
 	toSend  container.FIFO[Client] // their outboxes can send
 	reading container.FIFO[Client] // their outboxes wait for a record
 
-	scanning bool       // a new leader is looking for the groups that have leases
+	scanning bool       // a new leader is looking for the groups that have leases, or jobs to index
 	scanned  op.GroupID // the last one that it has looked at
 
 	dispatch dispatch
+	plan     machine.Plan
 }
 
 // env is what outlasts a leader epoch.
@@ -79,12 +80,13 @@ type group struct {
 	inherited   int           // at most so many of its leases are from an earlier leader
 	inheritedAt clock.Instant // when this leader found those
 
-	sleepsIn *topicWaiters // nil unless an event of its topic wakes it
-	inTopic  container.Link[group]
-	runnable bool
-	pending  int            // ops of its last dispatch that have no outcome
-	inGrace  int            // overdue leases that its last dispatch spared
-	nextPart op.PartitionID // where the next dispatch begins
+	sleepsIn    *topicWaiters // nil unless an event of its topic wakes it
+	inTopic     container.Link[group]
+	runnable    bool
+	pending     int            // ops of its last dispatch that have no outcome
+	inGrace     int            // overdue leases that its last dispatch spared
+	nextPart    op.PartitionID // where the next dispatch begins
+	awaitsIndex bool           // its last dispatch started no job, and left that to the next
 }
 
 // topicWaiters are the groups that sleep until something happens in a topic.
@@ -112,7 +114,7 @@ func (gs *Groups) Reset() {
 
 // BeginEpoch is called when this node begins to lead.
 func (gs *Groups) BeginEpoch() {
-	gs.scanning = gs.view.Leases() > 0
+	gs.scanning = gs.view.Leases() > 0 || gs.view.Groups() > 0 && gs.view.Settings().Version >= op.VersionFifth
 	gs.pauses.beginEpoch()
 }
 
@@ -243,6 +245,13 @@ const deadLetterWait = clock.Second
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	gs.onReceipt(o, res)
 	switch o.Kind {
+	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip:
+		gs.onChange(o, res)
+	case op.KindTopicDelete, op.KindGroupDelete:
+		gs.dispatch, gs.plan = dispatch{}, machine.Plan{} // they may hold on to a large index
+	default:
+	}
+	switch o.Kind {
 	case op.KindSet, op.KindConfigure, op.KindTopicDelete:
 		if topic := max(o.Topic, res.TopicID); topic != 0 {
 			gs.Notify(topic)
@@ -337,7 +346,7 @@ func (gs *Groups) scanNext() {
 	state, ok := gs.view.NextGroup(gs.scanned)
 	gs.scanned = state.ID
 	gs.scanning = ok
-	if state.Leases > 0 || gs.find(state.ID) != nil {
+	if state.Leases > 0 || gs.find(state.ID) != nil || gs.view.LacksIndex(state.ID) {
 		gs.wake(gs.ensure(state.ID))
 	}
 }
@@ -371,9 +380,10 @@ func (gs *Groups) Serve() {
 func (gs *Groups) run(g *group) {
 	state, exists := gs.view.Group(g.id)
 	untended := gs.tendWorkers(g, &state)
-	var again bool
+	var again, reading bool
 	if exists && state.Shared {
 		again = gs.dispatch.run(gs, g, &state)
+		reading = gs.dispatch.reading
 	} else {
 		again = gs.endOrphans(g)
 	}
@@ -382,7 +392,7 @@ func (gs *Groups) run(g *group) {
 	case g.pending > 0: // the last outcome wakes it
 	case again || untended:
 		gs.wake(g)
-	case g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0:
+	case g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0 || reading:
 		gs.sleep(g, state.Topic)
 	case g.receives == 0 && state.Leases == 0:
 		gs.timers.Remove(uint32(g.id))
