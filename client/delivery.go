@@ -58,6 +58,7 @@ func (d *Delivery) Progress() {
 // returns it.
 type settleError struct {
 	how      core.Settle
+	unseen   bool
 	hasDelay bool
 	delay    time.Duration
 	err      error
@@ -81,6 +82,10 @@ func Reject(err error) error { return &settleError{how: core.SettleReject, err: 
 // failed attempt. The message is delivered again at once. err is the reason,
 // and may be nil.
 func Release(err error) error { return &settleError{how: core.SettleRelease, err: err} }
+
+// Unseen is like Release, for a job that the handler has not begun. A Worker's
+// delivery then does not count in Delivery.Attempt or in WorkerStats.
+func Unseen(err error) error { return &settleError{how: core.SettleRelease, unseen: true, err: err} }
 
 // ReleaseAfter is like Release, but the message is delivered again after a
 // delay of at most 24 h.

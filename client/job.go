@@ -48,7 +48,9 @@ func (j *job) finish(err error) {
 	in.Settle, in.Value = core.SettleRetry, nackText(err)
 	var e *settleError
 	switch {
-	case errors.As(err, &e):
+	case errors.As(err, &e) && e.unseen:
+		in.Settle = core.SettleDrop
+	case e != nil:
 		in.Settle, in.HasDelay, in.Delay = e.how, e.hasDelay, clock.Duration(e.delay)
 	case errors.Is(context.Cause(j.ctx), errWorkerStopped):
 		in.Settle = core.SettleRelease // a deploy is not the job's fault

@@ -66,6 +66,12 @@ var guideSessions = []session{
 		{Why a partition stands still 1}
 		mortarmq groups list`,
 		prints: []string{"anna paid\n", "anna left\n", "billing\torders\t0\t", "holds\t", "billing\torders\t3\t"}},
+	{name: "to a web server", page: "docs/guide/webhooks.md", needs: []string{"python3", "openssl"}, script: `
+		mortarmqd & serving
+		{Send jobs to a web server 1}
+		{Send jobs to a web server 2}
+		{Sign the requests 1}`,
+		prints: []string{`got {"to": "anna"} attempt 1`, `got {"to": "bert"} attempt 1`}},
 	{name: "over HTTP", page: "docs/guide/http.md", needs: []string{"curl", "jq"}, script: `
 		mortarmqd & serving
 		{From any language, over HTTP 1}

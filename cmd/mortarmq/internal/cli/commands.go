@@ -111,7 +111,9 @@ func commands() []command {
 		{name: "work", args: "TOPIC -- CMD ARG...", summary: "run a command for each job of a queue", run: work, flags: workFlags,
 			details: "A queue that does not exist is created. CMD runs without a shell. It gets the job on its\n" +
 				"standard input, and the environment of sub --exec. Exit status 0 settles the job, and\n" +
-				"any other has it retried."},
+				"any other has it retried.\n" +
+				"With --url in place of CMD, each job is POSTed there. A 2xx settles it, and any other answer\n" +
+				"has it retried. While the URL cannot be reached, jobs lose no attempt."},
 		{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", run: sub, flags: subFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +

@@ -45,13 +45,18 @@ type runner struct {
 
 var errTimeout = errors.New("timeout")
 
+// withTimeout returns the context of one job.
+func (r *runner) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if r.timeout == 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("%w after %v", errTimeout, r.timeout))
+}
+
 // run runs cmd for a delivery, and returns the result for its handler.
 func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) error {
-	if r.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("%w after %v", errTimeout, r.timeout))
-		defer cancel()
-	}
+	ctx, cancel := r.withTimeout(ctx)
+	defer cancel()
 	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
 	command := process.Command{Cmd: cmd, Input: d.Value, Stdout: r.c.Stdout, Stderr: r.c.Stderr}
 	command.Notify = func(text string) { r.c.notef("%s: %s", r.name(d), text) }

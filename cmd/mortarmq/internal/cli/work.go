@@ -26,6 +26,9 @@ type workOptions struct {
 	timeout  time.Duration
 	lease    time.Duration
 	untilEnd bool
+
+	url        string
+	secretFile *string // nil without the flag; an empty name must not switch signing off
 }
 
 func workFlags(f *pflag.FlagSet, c *call) {
@@ -33,10 +36,16 @@ func workFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.StringVar(&o.group, "group", "", "a shared group that gets all jobs for itself, in place of the queue's own; created if it does not exist")
 	f.StringVar(&o.name, "name", "", "what the broker lists this worker as; by default HOST:PID")
-	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands at once")
-	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "end a command and its process group after this long, such as 10m, and retry its job; 0 means no limit")
+	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands or requests at once")
+	f.Var((*units.DurationFlag)(&o.timeout), "timeout",
+		"end a request, or a command and its process group, after this long, such as 10m, and retry its job; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
+	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
+	f.Func("secret-file", "sign the requests of --url as Standard Webhooks does, with the secret in this `file`", func(path string) error {
+		o.secretFile = &path
+		return nil
+	})
 }
 
 // workParallelMax bounds --parallel. Each command takes a thread and files.
@@ -44,8 +53,12 @@ const workParallelMax = 4096
 
 func (o *workOptions) validate(command []string) error {
 	switch {
-	case len(command) == 0:
-		return usagef("the command is missing: mortarmq work TOPIC -- CMD ARG...")
+	case len(command) == 0 && o.url == "":
+		return usagef("the command is missing: mortarmq work TOPIC -- CMD ARG..., or mortarmq work TOPIC --url URL")
+	case len(command) > 0 && o.url != "":
+		return usagef("--url and a command cannot be combined")
+	case o.secretFile != nil && o.url == "":
+		return usagef("--secret-file needs --url")
 	case o.parallel < 1 || o.parallel > workParallelMax:
 		return usagef("--parallel must be 1 to %d", workParallelMax)
 	case o.timeout < 0:
@@ -56,6 +69,8 @@ func (o *workOptions) validate(command []string) error {
 		return usagef("--group must have at most %d bytes of UTF-8, without control characters", wire.MaxGroupLen)
 	case wire.CheckWorkerName(o.name) != nil:
 		return usagef("--name must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
+	case o.url != "":
+		return nil
 	}
 	// A mistyped command would fail every job of the queue.
 	if _, err := exec.LookPath(command[0]); err != nil {
@@ -78,6 +93,10 @@ func work(ctx context.Context, c *call) error {
 	if err := o.validate(c.args[1:]); err != nil {
 		return err
 	}
+	endpoint, err := o.openEndpoint(ctx, c)
+	if err != nil {
+		return err
+	}
 	cl, err := c.dial(ctx)
 	if err != nil {
 		return err
@@ -88,6 +107,12 @@ func work(ctx context.Context, c *call) error {
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
+	}
+
+	handle := r.handle
+	if endpoint != nil {
+		defer endpoint.Close()
+		handle = (&poster{jobRunner: r, endpoint: endpoint, worker: w}).handle
 	}
 
 	run, stopWith := context.WithCancelCause(ctx)
@@ -104,7 +129,7 @@ func work(ctx context.Context, c *call) error {
 			c.noteWaiting(plural(n, "running job"))
 		}
 	})
-	err = w.Run(run, r.handle)
+	err = w.Run(run, handle)
 	untell()
 	stop()
 	watcher.Wait()
