@@ -20,7 +20,7 @@ func (c *clientConn) workerName(m *wire.Receive) string {
 		return rr.LastWorker
 	}
 	if rr.OwnWorker == "" {
-		// The address alone is not enough: all pipes of a process have the same.
+		// The address is not enough: all pipes of a process have the same.
 		rr.OwnWorker = c.remote + "/" + strconv.FormatUint(uint64(c.ID()&^net.FirstAccepted), 10)
 	}
 	return rr.OwnWorker
