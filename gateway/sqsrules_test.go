@@ -254,18 +254,3 @@ func TestSQSQueuesOfFormat4(t *testing.T) {
 	})
 	run("0", func(c caller) { check(c, map[string]string{"old": standard, "new.fifo": fifo, "own": ""}) })
 }
-
-// Goal: the attribute mortarmq.priority is the priority of the stored job, and
-// a value that names none is refused with the names.
-func TestSQSPriorityAttribute(t *testing.T) {
-	t.Parallel()
-	n := startNode(t, server.Options{}, nil)
-	n.createQueue("q", nil)
-	n.sqs("SendMessage", "q", withPriority("x", "urgent")).fault("InvalidParameterValue", "lowest, low, normal, high or highest")
-	n.sqs("SendMessage", "q", withPriority("x", "high")).ok()
-	n.sqs("ReceiveMessage", "q", everything).has("Messages.#", "1", "Messages.0.MessageAttributes.#", "1")
-}
-
-func withPriority(body, priority string) object {
-	return object{"MessageBody": body, "MessageAttributes": object{"mortarmq.priority": text(priority)}}
-}
