@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -67,4 +68,15 @@ func (c *Client) ResumeGroup(ctx context.Context, name string) (api.Pause, error
 
 func pauseRequest(path string) adminRequest {
 	return adminRequest{method: http.MethodPost, path: path, idempotent: true}
+}
+
+// Keys lists the keys of a queue that have the most waiting jobs. group is a
+// shared group, or "" for the default group. most is up to 100, and 0 stands
+// for 20. The group needs fair, order=key or a limit per key.
+func (c *Client) Keys(ctx context.Context, queue, group string, most int) (api.Keys, error) {
+	r := adminRequest{method: http.MethodGet, path: groupPath(queue, group) + "/keys"}
+	if most != 0 {
+		r.query = url.Values{"max": {strconv.Itoa(most)}}
+	}
+	return call[api.Keys](ctx, c, r)
 }

@@ -137,6 +137,12 @@
 // [Client.Receive], [Client.Ack], [Client.Nack] and [Client.Extend] are the
 // steps of a worker, for programs that take them themselves.
 //
+// # Operating a queue
+//
+// [Client.Queue], [Client.SetTopic], [Client.Pause] and their kin ask the
+// leader over the client's own connection, with the rights of its user. They
+// are repeated over a failover, until their context ends.
+//
 // # Errors
 //
 // Test for these with [errors.Is]. One error may be several of them.

@@ -61,7 +61,9 @@ type WorkerOptions struct {
 	// OnIdle, if set, is called when the worker has no job and the group has
 	// none that is ready: once, and again after the next job. Jobs that are
 	// delayed, wait for a retry or are with other workers may still come. So
-	// may those that a limit of the broker holds back, or probation.
+	// may those that max_unsettled, the broker's memory or probation holds
+	// back. It is not called while the group is paused, or while jobs wait for
+	// max_running, max_rate or a limit per key.
 	OnIdle func()
 
 	// Name is what the broker lists the worker as, in up to 255 bytes. A worker

@@ -68,8 +68,8 @@ const (
 	// is the job's DeliveryID. Fields: Handle, Partition, Ref, Err.
 	EventJobLost
 	// EventIdle: a worker with ReportIdle holds no job, and the broker has just
-	// had none that is ready. It comes again after the next job. Fields:
-	// Handle.
+	// had none that is ready or held back by a limit, and no pause. It comes
+	// again after the next job. Fields: Handle.
 	EventIdle
 	// EventSuspended: the membership is lost, and the consumer tries to resume
 	// its ownership of a partition. The application finishes the deliveries

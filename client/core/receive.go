@@ -67,6 +67,7 @@ type receive struct {
 	ownID    bool         // the core has drawn the id
 
 	provesIdle bool // its worker had no job when it began, and it does not wait
+	held       bool // it has ended empty because of a pause or a limit
 
 	state     receiveState
 	waitUntil clock.Instant

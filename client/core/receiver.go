@@ -142,6 +142,7 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	switch {
 	case r == nil:
 	case m.Code == wire.CodeOK:
+		r.held = len(m.Message) > 0
 		r.ended()
 	default:
 		r.uncertain = true // its dispatch batch may still be committed

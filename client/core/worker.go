@@ -66,14 +66,15 @@ type worker struct {
 	failures  int           // receives in a row that failed
 	resumeAt  clock.Instant // the end of the backoff after them
 
-	receives []*receive
-	jobs     map[messageName]*heldJob // from their arrival to the last answer
-	waiting  ring[*heldJob]
-	running  map[uint64]*heldJob // by the delivery id that the application has
-	renewals schedule[*heldJob]
-	suspect  *heldJob      // the job that runs alone, or is about to
-	stuckAt  clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
-	idleTold bool          // EventIdle was reported, and no job has come since
+	receives  []*receive
+	jobs      map[messageName]*heldJob // from their arrival to the last answer
+	waiting   ring[*heldJob]
+	running   map[uint64]*heldJob // by the delivery id that the application has
+	renewals  schedule[*heldJob]
+	suspect   *heldJob      // the job that runs alone, or is about to
+	stuckAt   clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
+	idleTold  bool          // EventIdle was reported, and no job has come since
+	heldUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
 
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
 	failure Err           // why it stops; zero if the application asked for the stop
@@ -142,6 +143,9 @@ func (w *worker) step() {
 	if w.now >= w.resumeAt {
 		w.resumeAt = 0
 	}
+	if w.now >= w.heldUntil {
+		w.heldUntil = 0
+	}
 
 	switch {
 	case w.stopping:
@@ -204,7 +208,7 @@ func (w *worker) demand() {
 	}
 	free -= asked
 
-	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 {
+	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 && w.heldUntil == 0 {
 		// Only a receive that does not wait proves that nothing is ready.
 		for _, r := range w.receives {
 			r.endWait()
@@ -239,6 +243,10 @@ func (w *worker) ask(n int, waitUntil clock.Instant) *receive {
 	return r
 }
 
+// heldPause is how long a worker with ReportIdle waits for jobs that are held
+// back before it asks again. Other workers may have got them meanwhile.
+const heldPause = clock.Second
+
 // received handles the outcome of a receive.
 func (w *worker) received(r *receive, jobs []Job, err Err) {
 	if err.Failed() {
@@ -254,7 +262,10 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 		}
 	}
 	if len(jobs) == 0 {
-		if r.provesIdle {
+		switch {
+		case r.provesIdle && r.held:
+			w.heldUntil = w.now.Add(heldPause)
+		case r.provesIdle:
 			w.idleTold = true
 			w.event(Event{Kind: EventIdle, Handle: w.handle})
 		}
@@ -370,6 +381,9 @@ func (w *worker) deadline() clock.Instant {
 	d := w.renewals.deadline()
 	if w.resumeAt != 0 {
 		d = min(d, w.resumeAt)
+	}
+	if w.heldUntil != 0 {
+		d = min(d, w.heldUntil)
 	}
 	if w.stuckAt != 0 {
 		d = min(d, w.stuckAt)

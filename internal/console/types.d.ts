@@ -28,7 +28,7 @@ interface Broker { node_id: number; version: string; uptime_s: number; connectio
 interface Counts { ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number }
 interface GroupOverview extends Counts {
   group: string; kind: string; receives: number; state: string; members: number; oldest_ms: number; still: boolean;
-  partition?: number; why?: string
+  partition?: number; why?: string; held?: string
 }
 interface TopicOverview extends Counts {
   topic: string; kind: string; partitions: number; published: number; damaged: boolean; oldest_ms: number; groups: number;

@@ -191,7 +191,7 @@ func auditText(c *op.Configuration) string {
 	}
 	for i := range c.Settings.Len() {
 		s, value := c.Settings.At(i)
-		text += fmt.Sprintf(" %v=%s", s, config.FormatSetting(s, value))
+		text += fmt.Sprintf(" %v=%s", s, s.Format(value))
 	}
 	if c.SetDeadLetterTopic {
 		text += " dead_letter_topic=" + c.DeadLetterTopic

@@ -74,6 +74,11 @@ var (
 	onProbation  = gauge("group_workers_on_probation", "Workers that get few jobs, because they fail while others succeed. Only for shared groups.",
 		"topic", "group")
 
+	retrying      = gauge("group_retrying", "The part of a shared group's delayed jobs that waits for a retry.", "topic", "group")
+	held          = gauge("group_held", "1 while a pause or a limit keeps all jobs of a shared group from starting. Absent otherwise.", "topic", "group", "reason")
+	waitingJobs   = gauge("group_waiting", "Jobs of a shared group that are ready, blocked or delayed. Absent if there are none.", "topic", "group", "priority")
+	oldestWaiting = gauge("group_oldest_waiting_seconds", "Age of the oldest job of a priority that is ready or blocked.", "topic", "group", "priority")
+
 	waitingReceives = gauge("waiting_receives", "Receives that wait for a message, of all shared groups.")
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
@@ -290,8 +295,18 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(ready, float64(g.Ready))
 	if g.Shared {
 		put(groupReceives, float64(g.Receives))
+		put(retrying, float64(g.Retrying))
 		put(groupWorkers, float64(g.Workers))
 		put(onProbation, float64(g.OnProbation))
+	}
+	if g.Held != "" {
+		e.put(held, 1, g.Topic, shownGroup(g.Name), string(g.Held))
+	}
+	for priority, n := range g.Priorities.All {
+		e.put(waitingJobs, float64(n.Waiting), g.Topic, shownGroup(g.Name), priority.String())
+		if n.HasOldest {
+			e.put(oldestWaiting, float64(n.OldestMillis)/1000, g.Topic, shownGroup(g.Name), priority.String())
+		}
 	}
 	if g.ByKey {
 		put(blocked, float64(g.Blocked))

@@ -72,6 +72,8 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.ByKey = other.ByKey || g.ByKey
 		other.Ready += g.Ready
 		other.Blocked += g.Blocked
+		other.Retrying += g.Retrying
+		other.Priorities.Add(&g.Priorities)
 		other.Receives += g.Receives
 		other.Workers += g.Workers
 		other.OnProbation += g.OnProbation

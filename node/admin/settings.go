@@ -16,7 +16,7 @@ func settingBodies(list []inspect.SettingValue) (bodies []api.Setting) {
 	for _, s := range list {
 		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source}
 		if s.Setting.Info().Unit == op.UnitRate {
-			b.Text = config.FormatSetting(s.Setting, s.Value)
+			b.Text = s.Setting.Format(s.Value)
 		}
 		bodies = append(bodies, b)
 	}

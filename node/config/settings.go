@@ -70,20 +70,9 @@ func parseRate(info op.SettingInfo, text string) (uint64, error) {
 		// It reads as "nothing starts", but would be stored as "no limit".
 		return 0, fmt.Errorf("%s: %s is out of range: write 0 for no limit, or pause the queue to start nothing", info.Name, text)
 	case !info.Allows(uint64(n)):
-		return 0, fmt.Errorf("%s: %s is out of range (1/h to %s, or 0 for no limit)", info.Name, text, units.FormatRate(info.Max))
+		return 0, fmt.Errorf("%s: %s is out of range (1/h to %d/s, or 0 for no limit)", info.Name, text, info.Max/3600)
 	}
 	return uint64(n), nil
-}
-
-// FormatSetting writes a value of a setting as ParseSetting reads it.
-func FormatSetting(s op.Setting, value uint64) string {
-	switch {
-	case value == op.Unset:
-		return "default"
-	case s.Info().Unit == op.UnitRate:
-		return units.FormatRate(value)
-	}
-	return strconv.FormatUint(value, 10)
 }
 
 // ParseMillis reads a time of whole milliseconds, such as "30s" or "1d12h".

@@ -52,8 +52,11 @@ type Answer struct {
 	Messages  []MessageState
 	Stats     *Stats
 	Settings  []SettingValue
-	Backup    BackupAnswer
-	Workers   Workers
+	Keys      Keys
+	// Priorities is nil unless some waiting job has another than the normal one.
+	Priorities *Priorities
+	Backup     BackupAnswer
+	Workers    Workers
 
 	Records     []format.Record
 	DeadLetters []DeadLetter

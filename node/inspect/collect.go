@@ -218,6 +218,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 			}
 		}
 		if f.hasGroup(g) {
+			gs.Held = i.heldBy(&g, gs.Ready)
 			s.Groups = append(s.Groups, gs)
 		}
 	}
@@ -247,6 +248,13 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.InFlight += n.InFlight
 	gs.Delayed += n.Delayed
 	gs.Blocked += n.Blocked
+	gs.Retrying += n.Retrying
+	if g.Shared {
+		for level, jobs := range i.byPriority(g, p) {
+			gs.Priorities[level].Waiting += jobs.count
+			gs.Priorities[level].noteAge(i.age(jobs.oldest))
+		}
+	}
 	gs.OldestDelivery = max(gs.OldestDelivery, i.sessions.Explain(g.ID, p).OldestDelivery)
 	unsettled, ready := i.oldest(g, p, c)
 	if age, ok := i.age(unsettled); ok {

@@ -23,6 +23,7 @@ type GroupInfo struct {
 
 	Shared, ByKey bool
 	Paused        bool
+	Held          Hold // the pause or limit that keeps its jobs from starting, or ""
 	Counts        Counts
 	GivenUp       uint64 // messages that it has made dead letters of
 	Receives      int    // that wait
@@ -180,5 +181,6 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 		info.GivenUp += c.DLQ
 		info.Counts.add(i.counts(&g, op.PartitionID(p), &c))
 	}
+	info.Held = i.heldBy(&g, info.Counts.Ready)
 	return info
 }

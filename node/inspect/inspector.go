@@ -107,7 +107,8 @@ type Wait struct {
 	reads int    // that updateAges has begun
 	walks uint64 // of ages, when updateAges began
 
-	queues *queueList // of a QueryQueues
+	queues *queueList  // of a QueryQueues
+	keys   []keySample // of a QueryKeys: those that are still to be read
 }
 
 // begin restores the partial answer that the previous turn saved.
@@ -164,6 +165,7 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		i.answerTopic(q, a)
 	case QueryQueue:
 		i.DescribeQueue(q.Topic, a)
+		return i.answerPriorities(wire.DefaultGroupName(q.Topic), w, a)
 	case QueryQueues:
 		return i.answerQueues(q, w, a)
 	case QueryTail:
@@ -172,6 +174,9 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerGroups(q, w, a)
 	case QueryGroup:
 		i.answerGroup(q, a)
+		return i.answerPriorities(q.Group, w, a)
+	case QueryKeys:
+		return i.answerKeys(q, w, a)
 	case QueryWorkers:
 		i.answerWorkers(q, a)
 	case QueryExplain:

@@ -22,7 +22,7 @@ const (
 	QueryBroker                // -> Broker
 	QueryTail                  // Topic, From or Back, Max -> Records, Partitions, Next
 	QueryGroups                // Topic or "" -> Groups: those of the topic, or all
-	QueryGroup                 // Group -> Groups: that group, with Partitions; Settings
+	QueryGroup                 // Group -> Groups: that group, with Partitions; Settings, Priorities
 	QueryExplain               // Topic, Partition, Group or "" -> Explained: one group, or all of the topic
 	QueryDeadLetters           // Topic, From, Max, States, Values -> DeadLetters, Next, Until, Done
 	QueryStats                 // Topic or Group or neither, NoTopics -> Stats
@@ -42,13 +42,14 @@ const (
 	QueryMessage // a question: Topic, Partition, Sequence -> Messages: one for each group of the topic
 	QueryPublish // a change: Topic, Publish -> Partitions, Sequences: one of each
 
-	QueryQueue      // Topic -> Topics: that topic; Settings: with those of its default group
+	QueryQueue      // Topic -> Topics: that topic; Settings: with those of its default group; Priorities
 	QueryQueues     // Queues, Max -> Topics, NextName
 	QueryConfigure  // Topic, Configuration -> Created, and as QueryQueue
 	QueryGroupPurge // Group -> Purged
 	QueryMove       // Topic, Letters.To, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 
 	QueryWorkers // Group -> Workers
+	QueryKeys    // Group, Max -> Keys
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand

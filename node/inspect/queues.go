@@ -132,6 +132,7 @@ func (i *Inspector) queueInfo(t machine.TopicView) TopicInfo {
 		info.Queue = true
 		info.ByKey = g.ByKey
 		info.Paused = group.Paused
+		info.HeldBy = group.Held
 		info.Counts = group.Counts
 		info.Receives = group.Receives
 	}

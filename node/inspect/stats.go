@@ -122,4 +122,8 @@ type GroupStats struct {
 	// group, if HasOldestReady is set.
 	OldestReadyMillis uint64
 	HasOldestReady    bool
+
+	Retrying   uint64     // of Delayed
+	Held       Hold       // as in GroupInfo
+	Priorities Priorities // of a shared group
 }

@@ -28,6 +28,7 @@ type TopicInfo struct {
 	Counts   Counts
 	Receives int
 	Paused   bool
+	HeldBy   Hold // as GroupInfo.Held
 }
 
 // Held describes the messages that a partition stores.

@@ -1,6 +1,10 @@
 package op
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // Setting names something that an operator can set for one topic or one group
 // (broker.md, "Settings of topics and groups").
@@ -245,3 +249,19 @@ func (s Setting) Valid() bool { return s > 0 && s < SettingEnd }
 func (s Setting) Info() SettingInfo { return settingInfos[s] }
 
 func (s Setting) String() string { return settingInfos[s].Name }
+
+// Format writes a value of the setting as an operator would. A rate has the
+// shortest period that is exact.
+func (s Setting) Format(value uint64) string {
+	switch {
+	case value == Unset:
+		return "default"
+	case s.Info().Unit != UnitRate || value == 0:
+		return strconv.FormatUint(value, 10)
+	case value%3600 == 0:
+		return strconv.FormatUint(value/3600, 10) + "/s"
+	case value%60 == 0:
+		return strconv.FormatUint(value/60, 10) + "/m"
+	}
+	return strconv.FormatUint(value, 10) + "/h"
+}

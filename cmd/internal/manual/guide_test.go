@@ -35,6 +35,18 @@ var guideSessions = []session{
 		{Run the jobs of one customer in order 1}
 		{Publishing a job once 1}`,
 		prints: []string{"job 6 is done\n", "anna opens\n", "anna pays\n", "anna leaves\n", "1\t1\t0\t0\t", "1\t1\t1\t0\t"}},
+	{name: "priorities", page: "docs/guide/priorities.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Start an urgent job next 1}
+		curl -s -X POST 127.0.0.1:7180/v1/topics/mails/receive
+		{Share the workers between tenants 1}
+		curl -s -X POST '127.0.0.1:7180/v1/topics/reports/receive?max=2'
+		{Limit how often jobs start, or how many run 1}
+		{Halt a queue while a service is down 1}
+		{Over HTTP 1}`,
+		prints: []string{"priority\thigh\twaiting=1 ", "priority\tnormal\twaiting=50000 ", `"value":"password reset"`,
+			"acme\t50000\t0\nzenith\t1\t0\n", `"value":"report 1 of zenith"`, "called for 30\n", "paused\n", "why\tthe topic is paused", "resumed\n",
+			`"text":"10/s"`, `{"key":"acme","waiting":1,`, `{"paused":true}`, `{"paused":false}`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}

@@ -64,6 +64,7 @@ var routes = []route{
 	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
 	{"POST", "/extend", "extend", nil, access.Consume, request.extend},
 	{"GET", "/events", "events", []string{"from"}, 0, request.events},
+	{"GET", "/keys", "keys", []string{"group", "max"}, 0, request.keys},
 	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
 	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
 	{"PUT", "", "create", nil, access.Create, request.create},

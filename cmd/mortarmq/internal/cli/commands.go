@@ -40,7 +40,7 @@ func commands() []command {
 			details: "result is created or existed."},
 		{name: "topics describe", args: "NAME", summary: "show a topic's settings, partitions and groups", run: withAdmin(topicsDescribe),
 			columns: columnList("kind name details"),
-			details: "kind is topic, queue, setting, attribute, partition or group. --json prints one object."},
+			details: "kind is topic, queue, priority, setting, attribute, partition or group. --json prints one object."},
 		{name: "topics set", args: "NAME KEY=VALUE...", summary: "change settings of a topic", run: withAdmin(topicsSet), columns: settingColumns,
 			details: settingsHelp(false) + topicKeysHelp},
 		{name: "topics pause", args: "NAME", summary: "start no further job of a queue", run: withAdmin(topicsPause), columns: columnList("result"),
@@ -53,15 +53,17 @@ func commands() []command {
 		{name: "topics purge", args: "NAME", summary: "drop all jobs of a queue, while its workers run", run: withAdmin(topicsPurge), destructive: true,
 			columns: columnList("purged"),
 			details: "Jobs in flight and delayed ones are dropped too. Other groups of the topic keep theirs."},
+		{name: "topics keys", args: "NAME", summary: "list the keys of a queue that have the most waiting jobs", run: withAdmin(topicsKeys),
+			flags: topicsKeysFlags, columns: keyColumns, details: keysHelp},
 		{name: "topics workers", args: "NAME", summary: "list the workers of a queue", run: withAdmin(topicsWorkers),
 			columns: workerColumns, details: workersHelp},
 		{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
-			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked"),
+			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked retrying"),
 			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
-				"ready, in_flight, delayed and blocked are those of a queue's default group.\n" +
+				"ready, in_flight, delayed, blocked and retrying (a part of delayed) are those of a queue's default group.\n" +
 				"dead counts the live dead letters."},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", run: withAdmin(groupsList), flags: groupsListFlags,
-			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked"),
+			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying"),
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
 				"state is stable, rebalancing, empty or held, and for the other two kinds active, idle or paused.\n" +
 				"dead counts all messages that the group has given up, also those that were redriven."},
@@ -85,6 +87,8 @@ func commands() []command {
 		{name: "groups purge", args: "G", summary: "drop all that a group has not settled, while its consumers run",
 			run: withAdmin(groupsPurge), flags: queueFlag, destructive: true, columns: columnList("purged"),
 			details: "Messages in flight and delayed ones are dropped too."},
+		{name: "groups keys", args: "G", summary: "list the keys of a shared group that have the most waiting jobs", run: withAdmin(groupsKeys),
+			flags: groupsKeysFlags, columns: keyColumns, details: keysHelp},
 		{name: "groups workers", args: "G", summary: "list the workers of a shared group", run: withAdmin(groupsWorkers), flags: queueFlag,
 			columns: workerColumns, details: workersHelp},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,

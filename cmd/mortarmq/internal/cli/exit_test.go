@@ -19,6 +19,7 @@ var validUses = map[string]string{
 	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy",
 	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
 	"topics purge": "t", "groups purge": "g", "topics workers": "t", "groups workers": "g",
+	"topics pause": "t", "topics resume": "t", "topics keys": "t", "groups pause": "g", "groups resume": "g", "groups keys": "g",
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 

@@ -283,6 +283,10 @@ func (d *dispatch) propose() wire.Code {
 // leases are expiring, each waits for one more dispatch, because those jobs may
 // be ready then.
 func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
+	text := ""
+	if code == wire.CodeOK && d.group.nonBlocking.Front() != nil {
+		text = d.heldBy()
+	}
 	for r := d.group.nonBlocking.Front(); r != nil; {
 		next := r.inNonBlocking.Next()
 		d.looks++
@@ -294,7 +298,7 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
 		} else {
-			d.gs.end(r, code, "")
+			d.gs.end(r, code, text)
 		}
 		r = next
 	}
