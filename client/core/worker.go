@@ -262,10 +262,9 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 		}
 	}
 	if len(jobs) == 0 {
-		switch {
-		case r.provesIdle && r.held:
+		if r.held {
 			w.heldUntil = w.now.Add(heldPause)
-		case r.provesIdle:
+		} else if r.provesIdle {
 			w.idleTold = true
 			w.event(Event{Kind: EventIdle, Handle: w.handle})
 		}
