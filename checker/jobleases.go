@@ -12,9 +12,9 @@ func leaseOverlaps(x *jobIndex) (found []Finding) {
 					found = append(found, finding(PropertyLeaseOverlap, l.At, "%v: two receives got delivery %x", life.Job, g.id()))
 				}
 			}
-			// When a job fails, the leases of the later jobs of its key end
-			// too.
-			if i == 0 || life.grants[i-1].behind {
+			// In a log of format 4 a failure ends the leases of the later jobs
+			// of its key, too.
+			if i == 0 || life.grants[i-1].behind && !life.group.KeepsRuns {
 				continue
 			}
 			before, at := life.grants[i-1], g.leases[0].At

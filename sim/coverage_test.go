@@ -47,7 +47,10 @@ var clusterStatesWanted = []string{
 }
 
 // queueStatesWanted must be reached on one node and on three.
-var queueStatesWanted = []string{"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation"}
+var queueStatesWanted = []string{
+	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset",
+	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation",
+}
 
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 160

@@ -27,6 +27,7 @@ func (n *simNode) config() node.Config {
 		DrainMax:    drainMax,
 		Coverage:    w.Coverage,
 		OnApplied:   n.onApplied,
+		OnProposed:  n.onProposed,
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TopicIDs:    int(p.Knob("topic_ids")),
 		TurnEntries: int(p.Knob("turn_entries")),

@@ -56,6 +56,13 @@ const (
 	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
 	PropertyHandlers      = actor.PropertyHandlers   // the client library broke a guarantee for handlers
 
+	PropertyPriority   = "priority"   // a job started while one of a higher priority could
+	PropertyLimits     = "limits"     // a job started or ran on beyond a limit of its group, or an extend was refused below it
+	PropertyFairShare  = "fair-share" // a key got more of the workers than fair allows
+	PropertyStarvation = "starvation" // new jobs, due jobs or those of a partition did not get their turn
+	PropertyPaused     = "paused"     // a job started in a paused group
+	PropertyLeaseKept  = "lease-kept" // a lease ended otherwise than by its receipt, its deadline or an operator
+
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept
 	PropertyBackup    = "backup"    // a backup is not whole or lacks something, or its pin stays

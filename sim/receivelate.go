@@ -23,6 +23,7 @@ func (r *receiveWatch) afterTurn(n *simNode) {
 	}
 	r.checked, r.checkAt = n.process.Applied(), r.w.Now.Add(searchEvery)
 	r.checkDeadlines()
+	r.checkIndexes()
 	for _, c := range r.conns {
 		for _, x := range c.receives {
 			if x.accepted && !x.ending {
@@ -114,6 +115,20 @@ func (r *receiveWatch) checkDeadlines() {
 			) {
 				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
 			}
+		}
+	}
+}
+
+// checkIndexes checks that an idle leader has indexed all jobs that its budget
+// allows. So the waiver for an index that is behind does not last.
+func (r *receiveWatch) checkIndexes() {
+	q := &r.w.queues
+	if r.w.QueuesLost || r.n.process.Applied() != q.log.seen.entry {
+		return
+	}
+	for _, m := range q.models {
+		if m.lacksIndex && !m.isOverBudget() && !r.w.Waived(PropertyPriority, "the index catches up", append(r.ifHeldBack(), r.n.late.ifReading())...) {
+			m.fail(PropertyPriority, int(m.next)-1, "the leader has no work, and has not indexed all jobs of the partition")
 		}
 	}
 }

@@ -15,6 +15,8 @@ const extrasPermille = 150
 // brokenPermille of those with queues have a worker that fails all its jobs.
 const brokenPermille = 120
 
+const poisonedQueueNumber = 3
+
 // queueKnobs are budgets. They are so small that a short run uses them up, or
 // shows a leak.
 var queueKnobs = []struct {
@@ -35,7 +37,8 @@ type queueGenerator struct {
 }
 
 // addQueues adds queues with their clients, and faults that are aimed at these.
-// It has randomness of its own, and changes nothing else of the plan.
+// It has randomness of its own, and changes nothing else of the plan but its
+// format version.
 func addQueues(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("queues")
 	if !r.Bool(queuesPermille) {
@@ -63,7 +66,7 @@ func addQueues(p *Plan) *Plan {
 		g.mixedQueue(r.Fork("second"), 2, false)
 	}
 	if r.Bool(200) {
-		g.poisonedQueue(r.Fork("poisoned"), 3)
+		g.poisonedQueue(r.Fork("poisoned"), poisonedQueueNumber)
 	}
 	g.clientFaults(r.Fork("faults"))
 	if r := r.Fork("extras"); r.Bool(extrasPermille) {
@@ -74,6 +77,7 @@ func addQueues(p *Plan) *Plan {
 	if r := r.Fork("broken"); r.Bool(brokenPermille) {
 		g.brokenWorker(r)
 	}
+	g.addDispatch(r.Fork("dispatch"))
 	p.sort()
 	return p
 }

@@ -18,6 +18,8 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"queue":         func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"set_jobs":      func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"reset_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"jobs":          assign,
 	"receive":       assign,
 	"work":          assign,
