@@ -5,7 +5,7 @@ package cli
 import (
 	"context"
 	"io"
-	"net"
+	stdnet "net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -171,7 +171,7 @@ func TestWorkURLUnreachable(t *testing.T) {
 	}
 	time.Sleep(8 * reachPauseMin)
 	var err error
-	if s.Listener, err = net.Listen("tcp", addr); err != nil {
+	if s.Listener, err = stdnet.Listen("tcp", addr); err != nil {
 		t.Skip("the port was taken meanwhile: ", err)
 	}
 	s.Start()
