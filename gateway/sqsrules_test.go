@@ -69,6 +69,20 @@ func TestSQSDeadLetterFreesGroup(t *testing.T) {
 	c.counts("dead.fifo", "1", "0", "0")
 }
 
+// Goal: a short poll does not last until all messages without receives left
+// have moved. Later polls move the rest.
+func TestSQSShortPollMovesSome(t *testing.T) {
+	c := start(t)
+	c.createQueue("dead", nil)
+	c.createQueue("q", redriveTo("dead", 1))
+	c.sendTo("q", "", strings.Split("0123456789", "")...)
+	c.receiveExpired("q").has("Messages.#", "10")
+	c.sqs("ReceiveMessage", "q", nil).has("Messages.#", "0")
+	c.attributes("q").has("Attributes.ApproximateNumberOfMessages", "2")
+	c.sqs("ReceiveMessage", "q", nil).has("Messages.#", "0")
+	c.counts("dead", "10", "0", "0")
+}
+
 // Goal: while its dead-letter queue is missing, a message is counted and
 // received. It moves once that queue is back.
 func TestSQSDeadLetterQueueMissing(t *testing.T) {

@@ -43,6 +43,7 @@ type receive struct {
 	canceled      bool // its client has ended the wait
 	replaced      bool // a later receive has its id
 	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
+	misses        int  // Deals that gave it nothing, and made dead letters
 
 	jobs  []assignedJob // by the dispatch under way, or not sent yet
 	bytes int           // of jobs, while the dispatch plans
