@@ -34,8 +34,9 @@ func TestDumpLeave(t *testing.T) {
 func TestDumpPriority(t *testing.T) {
 	deal := op.Op{Kind: op.KindDeal, Group: 4}
 	deal.AppendStep(op.Step{Action: op.ActionIndex, Sequence: 5, Count: 3, Priority: wire.PriorityLow, Key: 6})
+	publish := op.Op{Kind: op.KindPublish, Topic: 1, Priority: wire.PriorityHigh, Unindexed: true}
 	for want, o := range map[string]*op.Op{
-		`publish topic=1 priority=high partition=0 value=""`:                                       {Kind: op.KindPublish, Topic: 1, Priority: wire.PriorityHigh},
+		`publish topic=1 unindexed priority=high partition=0 value=""`:                             &publish,
 		"deal group=4 steps=1\n      index partition=0 sequence=5 count=3 priority=low key_hash=6": &deal,
 	} {
 		var d dumper

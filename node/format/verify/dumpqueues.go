@@ -65,6 +65,9 @@ func queueFields(o *op.Op) (s string) {
 	if o.Flags&op.FlagID != 0 {
 		s += fmt.Sprintf(" id_hash=%x window_ms=%d id_user=%d", o.ID, o.WindowMillis, o.IDUser)
 	}
+	if o.Unindexed {
+		s += " unindexed"
+	}
 	return s
 }
 
