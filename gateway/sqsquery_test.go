@@ -54,7 +54,7 @@ func TestSQSQuery(t *testing.T) {
 	c.form(path, "Action=ReceiveMessage&WaitTimeSeconds=20").contains("<Body>G1swbQ==</Body>", "mortarmq.encoding")
 	c.form(path, "Action=SendMessage&MessageBody="+strings.Repeat("%22", 1<<20)).ok()
 
-	c.form(path, "Action=PurgeQueue&QueueUrl=other").contains("<Type>Sender</Type><Code>AWS.SimpleQueueService.NonExistentQueue</Code>")
+	c.form(path, "Action=PurgeQueue&QueueUrl=other").contains("<Type>Sender</Type><Code>AWS.SimpleQueueService.NonExistentQueue</Code>", "this wsdl version")
 	c.form(path, "Action=TagQueue&Tag.1.Key="+strings.Repeat("x", 1<<20)).contains("body is larger than 262144")
 	c.form(path, "").contains("<Code>MissingAction</Code>")
 	c.form(path, "Action=%3Cb%3E").contains("<Code>InvalidAction</Code>", "&lt;b&gt;")

@@ -122,6 +122,9 @@ func (f *fault) reply(r *httpio.Request) {
 }
 
 func (f *fault) replyXML(r *httpio.Request) {
+	if f == errNoQueue { // in this protocol AWS has other words
+		f = noQueue.with("The specified queue does not exist for this wsdl version.")
+	}
 	w := xmlWriter{Buffer: r.AnswerBuffer()}
 	fmt.Fprintf(w, `<?xml version="1.0"?><ErrorResponse xmlns="%s">`, sqsNamespace)
 	w.element("Error", reflect.ValueOf(struct{ Type, Code, Message string }{f.party(), f.code, f.message}))

@@ -15,9 +15,9 @@ for (const endpoint of process.argv.slice(2)) {
   const mismatch = { Code: "SignatureDoesNotMatch", message: /does not match/ };
   const credentials = { accessKeyId: process.env.AWS_ACCESS_KEY_ID, secretAccessKey: "wrong" };
   await assert.rejects(client({ credentials }).listQueues({}), mismatch);
-  const systemClockOffset = -60 * 60 * 1000;
-  await assert.rejects(client({ systemClockOffset }).listQueues({}), { ...mismatch, message: /Signature expired/ });
-  await client({ systemClockOffset, maxAttempts: 2 }).listQueues({}); // the SDK corrects its clock
+  const late = client({ systemClockOffset: -60 * 60 * 1000 });
+  await assert.rejects(late.listQueues({}), { ...mismatch, message: /Signature expired/ });
+  await late.listQueues({}); // the SDK has corrected its clock
 
   const changing = client();
   const change = (next) => (args) => {
