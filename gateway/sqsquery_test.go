@@ -91,5 +91,6 @@ func TestOtherServices(t *testing.T) {
 	c.form("/", "Action=AssumeRole", scopedTo("sts")...).contains("service sts")
 	c.form("/", "Action=AddPermission", scopedTo("sns")...).contains("service &#34;sns&#34;")
 	c.do("PUT", "/bucket/key", "x", scopedTo("s3")...).contains("service &#34;s3&#34;")
+	c.do("GET", "/2015-03-31/functions", "", scopedTo("lambda")...).fault("InvalidAction", `service "lambda"`)
 	c.do("POST", "/", "{}", "X-Amz-Target", "DynamoDB_20120810.ListTables").fault("InvalidAction", "DynamoDB")
 }

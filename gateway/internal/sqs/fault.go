@@ -110,7 +110,7 @@ func (k kind) party() string {
 
 func (f *fault) reply(r *httpio.Request) {
 	r.W.Header().Set("X-Amzn-Query-Error", f.code+";"+f.party())
-	if isQuery(r) {
+	if isQuery(r) && expectsXML(r.Request) {
 		f.replyXML(r)
 		return
 	}
@@ -126,8 +126,13 @@ func (f *fault) replyXML(r *httpio.Request) {
 		f = noQueue.with("The specified queue does not exist for this wsdl version.")
 	}
 	w := xmlWriter{Buffer: r.AnswerBuffer()}
-	fmt.Fprintf(w, `<?xml version="1.0"?><ErrorResponse xmlns="%s">`, sqsNamespace)
-	w.element("Error", reflect.ValueOf(struct{ Type, Code, Message string }{f.party(), f.code, f.message}))
-	fmt.Fprintf(w, "<RequestId>%s</RequestId></ErrorResponse>\n", requestID(r))
+	details := reflect.ValueOf(struct{ Type, Code, Message string }{f.party(), f.code, f.message})
+	if scopeOf(r.Request).service == "s3" { // its SDKs expect nothing around it
+		w.element("Error", details)
+	} else {
+		fmt.Fprintf(w, `<?xml version="1.0"?><ErrorResponse xmlns="%s">`, sqsNamespace)
+		w.element("Error", details)
+		fmt.Fprintf(w, "<RequestId>%s</RequestId></ErrorResponse>\n", requestID(r))
+	}
 	_ = r.Reply(f.status, xmlType, w.Bytes()) // the caller has gone
 }

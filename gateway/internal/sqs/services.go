@@ -46,3 +46,13 @@ func checkService(r *http.Request) error {
 	return invalidAction.with("this is a call for the service %.100q, and MortarMQ has only sqs and the %s of sts: "+
 		"give that service another endpoint", service, identityAction)
 }
+
+// expectsXML reports whether the SDK of a request without X-Amz-Target can show
+// an error in XML. Those of most other services, such as Lambda, need JSON.
+func expectsXML(r *http.Request) bool {
+	switch scopeOf(r).service {
+	case "", sqsService, stsService, "s3", "route53", "cloudfront":
+		return true
+	}
+	return strings.HasPrefix(r.Header.Get("Content-Type"), "application/x-www-form-urlencoded")
+}

@@ -21,7 +21,7 @@ for (const endpoint of process.argv.slice(2)) {
 
   const changing = client();
   const change = (next) => (args) => {
-    args.request.body = Buffer.from(args.request.body).toString().replace("pay1", "pay9");
+    args.request.body = new TextDecoder().decode(args.request.body).replace("pay1", "pay9");
     return next(args);
   };
   changing.middlewareStack.add(change, { step: "deserialize" });

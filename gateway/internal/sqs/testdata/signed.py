@@ -3,6 +3,8 @@
 The broker must have the access key that the environment names.
 """
 
+# ruff: noqa: ANN401 (it runs with two versions of boto3, so without their types)
+
 import datetime
 import os
 import sys
@@ -86,6 +88,7 @@ def check(url: str) -> None:
     refused(client(url, "sns").list_topics, "InvalidAction", '"sns"')
     refused(client(url, "dynamodb").list_tables, "InvalidAction", '"dynamodb"')
     refused(client(url, "s3").list_buckets, "InvalidAction", '"s3"')
+    refused(client(url, "lambda").list_functions, "InvalidAction", '"lambda"')
     sqs.delete_queue(QueueUrl=queue)
     print(f"boto3 {boto3.__version__} passes at {url}")
 
