@@ -67,8 +67,8 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 		return s.ready()
 	case n.OldestBlocked != 0:
 		s.findKey(n.OldestBlocked)
-		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled, " +
-			"which is in flight or waits for its retry; the first is " + s.message(n.OldestBlocked) + s.blocker()
+		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled; " +
+			"the first is " + s.message(n.OldestBlocked) + s.blocker()
 	case n.InFlight > 0:
 		return s.inFlight()
 	case n.Dead > 0:
