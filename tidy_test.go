@@ -135,7 +135,7 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "embed", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }

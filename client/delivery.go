@@ -74,8 +74,8 @@ func (e *settleError) Error() string {
 func (e *settleError) Unwrap() error { return e.err }
 
 // Reject returns an error with which a handler makes the message a dead letter
-// at once. err is the reason, and may be nil. The dead letter keeps 255 bytes
-// of its text, as of any last error of a handler.
+// at once. err is the reason, and may be nil. The dead letter keeps its text,
+// as that of any last error of a handler: 4 KiB for a job, otherwise 255 bytes.
 func Reject(err error) error { return &settleError{how: core.SettleReject, err: err} }
 
 // Release returns an error with which a handler returns the message without a

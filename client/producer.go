@@ -57,6 +57,8 @@ type Result struct {
 	LeaderEpoch  uint64 // rises with each new leader
 	Durability   wire.Durability
 	Deduplicated bool // an earlier attempt had stored the message, or one with its ID
+
+	jobTag wire.JobTag
 }
 
 // Producer publishes to one topic. Its methods may be called from any

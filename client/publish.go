@@ -230,7 +230,7 @@ func resultOf(o *core.Published) Result {
 		return Result{}
 	}
 	return Result{Partition: o.Partition, Sequence: o.Sequence, CommitSeq: o.CommitSeq, LeaderEpoch: o.LeaderEpoch,
-		Durability: o.Durability, Deduplicated: o.Deduplicated}
+		Durability: o.Durability, Deduplicated: o.Deduplicated, jobTag: o.JobTag}
 }
 
 // callbacksReturned records that n callbacks have returned.

@@ -18,6 +18,7 @@ const (
 	FeatureMessageID uint32 = 1 << 4 // an id in PUB
 	FeaturePriority  uint32 = 1 << 5 // a priority in PUB
 	FeatureCalls     uint32 = 1 << 6 // CALL in DECLARE
+	FeatureJobs      uint32 = 1 << 7 // POLL in ACK, LONG_TEXT in NACK
 
 	FeatureWorkerNames uint32 = 1 << 12 // a worker's name in Receive
 )

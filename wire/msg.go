@@ -22,6 +22,9 @@ const (
 	// FlagMsgPriority means that the priority follows. It is set if that is not
 	// normal, and the client asked for it with FlagConnectPriority.
 	FlagMsgPriority uint16 = 1 << 8
+	// FlagMsgJob means that the tag of the job's id follows. It is set in a MSG
+	// with FlagMsgShared if the client asked for it with FlagConnectJobs.
+	FlagMsgJob uint16 = 1 << 9
 	// FlagMsgFirstTime means that the time of the first delivery follows. It is
 	// set if the broker knows that time, and the receive asked for it with
 	// FlagReceiveFirstTime.
@@ -29,13 +32,14 @@ const (
 )
 
 const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared |
-	FlagMsgPriority | FlagMsgFirstTime
+	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime
 
 const msgTimeSize = 8
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
-const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize + msgTimeSize
+const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize +
+	jobTagSize + msgTimeSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -62,7 +66,7 @@ var (
 //	32      8     producer_id
 //	40      8     producer_seq
 //	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED,
-//	              bit8 PRIORITY, bit12 FIRST_TIME
+//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
@@ -72,6 +76,7 @@ var (
 //	        4     with LEASE: lease_ms
 //	        2     with ATTEMPTS: max_attempts
 //	        1     with PRIORITY: priority
+//	        8     with JOB: job_tag
 //	        8     with FIRST_TIME: first_time, Unix ms
 type Msg struct {
 	SubscriptionID uint16
@@ -91,6 +96,7 @@ type Msg struct {
 	LeaseMillis    uint32   // with FlagMsgLease only
 	MaxAttempts    uint16   // with FlagMsgAttempts only
 	Priority       Priority // with FlagMsgPriority only
+	JobTag         JobTag   // with FlagMsgJob only
 	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
 }
 
@@ -164,6 +170,12 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 			return err
 		}
 	}
+	m.JobTag = 0
+	if m.Flags&FlagMsgJob != 0 {
+		if rest, err = m.JobTag.decodeTail(rest); err != nil {
+			return err
+		}
+	}
 	m.FirstTime = 0
 	if m.Flags&FlagMsgFirstTime != 0 {
 		if len(rest) < msgTimeSize {
@@ -193,6 +205,9 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgPriority != 0 {
 		n += prioritySize
 	}
+	if m.Flags&FlagMsgJob != 0 {
+		n += jobTagSize
+	}
 	if m.Flags&FlagMsgFirstTime != 0 {
 		n += msgTimeSize
 	}
@@ -210,6 +225,9 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	b = m.appendSettings(b)
 	if m.Flags&FlagMsgPriority != 0 {
 		b = append(b, byte(m.Priority))
+	}
+	if m.Flags&FlagMsgJob != 0 {
+		b = be.AppendUint64(b, uint64(m.JobTag))
 	}
 	if m.Flags&FlagMsgFirstTime != 0 {
 		b = be.AppendUint64(b, m.FirstTime)

@@ -32,7 +32,12 @@ const (
 // OK then describes the existing one.
 const ResultDeduplicated uint8 = 1 << 0
 
-const pubResultFlags = ResultDeduplicated
+// ResultJob in result_flags means that the tag of the job's id follows. It is
+// set if the topic has a shared group, and the client asked for it with
+// FlagConnectJobs.
+const ResultJob uint8 = 1 << 1
+
+const pubResultFlags = ResultDeduplicated | ResultJob
 
 // Durability is how durable a record was when its PUB was answered.
 type Durability uint8
@@ -243,8 +248,9 @@ const pubResultFixed = 26
 //	8       1     durability
 //	9       8     leader_epoch
 //	17      8     commit_seq, the partition's
-//	25      1     result_flags: bit0 deduplicated
+//	25      1     result_flags: bit0 deduplicated, bit1 JOB
 //	26      2     partition, only where the request set WANT_PARTITION
+//	        8     with JOB: job_tag
 type PubResult struct {
 	Sequence     uint64
 	Durability   Durability
@@ -253,6 +259,7 @@ type PubResult struct {
 	ResultFlags  uint8
 	HasPartition bool
 	Partition    uint16
+	JobTag       JobTag // with ResultJob only
 }
 
 // Decode reads a result. wantPartition tells whether the request had
@@ -279,6 +286,13 @@ func (m *PubResult) Decode(p []byte, wantPartition bool) error {
 		m.HasPartition, m.Partition = true, be.Uint16(rest)
 		rest = rest[2:]
 	}
+	m.JobTag = 0
+	if m.ResultFlags&ResultJob != 0 {
+		var err error
+		if rest, err = m.JobTag.decodeTail(rest); err != nil {
+			return err
+		}
+	}
 	if len(rest) > 0 && m.ResultFlags&^pubResultFlags == 0 {
 		return errPubResultTail
 	}
@@ -292,6 +306,9 @@ func (m *PubResult) AppendOK(b []byte) []byte {
 	if m.HasPartition {
 		n += 2
 	}
+	if m.ResultFlags&ResultJob != 0 {
+		n += jobTagSize
+	}
 	b = appendOKHead(b, OpPub, n)
 	b = be.AppendUint64(b, m.Sequence)
 	b = append(b, byte(m.Durability))
@@ -300,6 +317,9 @@ func (m *PubResult) AppendOK(b []byte) []byte {
 	b = append(b, m.ResultFlags)
 	if m.HasPartition {
 		b = be.AppendUint16(b, m.Partition)
+	}
+	if m.ResultFlags&ResultJob != 0 {
+		b = be.AppendUint64(b, uint64(m.JobTag))
 	}
 	return b
 }

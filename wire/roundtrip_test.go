@@ -34,6 +34,9 @@ func within(t *rapid.T, m any) {
 	case *ReceiveEnd:
 		m.Message = bytes.ToValidUTF8(m.Message, nil)
 	case *Ack:
+		if m.Flags&FlagAckPoll == 0 {
+			m.LastDeliveryID = 0
+		}
 		if m.Flags&FlagAckLease == 0 {
 			m.LeaseMillis = 0
 		}
@@ -61,6 +64,7 @@ func within(t *rapid.T, m any) {
 		}
 	case *Msg:
 		onlyAnnouncedSettings(m)
+		m.JobTag = jobTagIf(m.Flags&FlagMsgJob != 0, m.JobTag)
 		if m.Flags&FlagMsgFirstTime == 0 {
 			m.FirstTime = 0
 		}
@@ -95,6 +99,7 @@ func within(t *rapid.T, m any) {
 		}
 	case *PubResult:
 		m.Durability %= 2
+		m.JobTag = jobTagIf(m.ResultFlags&ResultJob != 0, m.JobTag)
 		if !m.HasPartition {
 			m.Partition = 0
 		}
@@ -143,6 +148,13 @@ func priorityIf(announced bool, p Priority) Priority {
 		return PriorityNormal
 	}
 	return p % (PriorityHighest + 1)
+}
+
+func jobTagIf(announced bool, tag JobTag) JobTag {
+	if !announced {
+		return 0
+	}
+	return tag | 1
 }
 
 func onlyAnnouncedSettings(m *Msg) {

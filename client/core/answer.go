@@ -68,8 +68,7 @@ func (c *Core) onOK(r *request, result []byte) error {
 		c.conn.failures = 0
 	}
 	if r.shared {
-		c.shared.onOK(r)
-		return nil
+		return c.shared.onOK(r, result)
 	}
 	switch r.op {
 	case wire.OpConnect:

@@ -95,6 +95,7 @@ type Published struct {
 	CommitSeq    uint64 // the last committed sequence of the partition
 	ProducerID   uint64 // as last sent; 0 if the message was never sent, or is a plain publish
 	ProducerSeq  uint64
+	JobTag       wire.JobTag // of its job id; 0 unless the topic has a shared group
 	Err          Err
 }
 

@@ -76,6 +76,10 @@ const (
 	// that it works on, and settles the others with SettleDrop. EventLost
 	// follows if the attempt fails. Fields: Handle, Partition, Epoch.
 	EventSuspended
+	// EventJobCancelled: a job that a worker has handed out is cancelled. Its
+	// handler should give up. The receipt stays valid. Ref is the job's
+	// DeliveryID. Fields: Handle, Partition, Ref.
+	EventJobCancelled
 )
 
 // Event is something for the application to know. Kind says which fields are

@@ -27,7 +27,7 @@ func (pub *publisher) publishOK(i int32, res *wire.PubResult) {
 	if !m.has(abandoned) {
 		pub.out.Published = append(pub.out.Published, Published{Ref: m.ref, Producer: pp.producer.handle, Partition: partition,
 			Durability: res.Durability, Deduplicated: res.ResultFlags&wire.ResultDeduplicated != 0, Sequence: res.Sequence,
-			LeaderEpoch: res.LeaderEpoch, CommitSeq: res.CommitSeq, ProducerID: m.producerID, ProducerSeq: m.producerSeq})
+			LeaderEpoch: res.LeaderEpoch, CommitSeq: res.CommitSeq, ProducerID: m.producerID, ProducerSeq: m.producerSeq, JobTag: res.JobTag})
 	}
 	pp.remove(i)
 	pp.afterAnswer()

@@ -131,7 +131,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		r.jobs = make([]Job, 0, min(r.frame.MaxMsgs, 16))
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
-		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, FirstTime: m.FirstTime})
+		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
 }

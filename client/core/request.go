@@ -23,6 +23,7 @@ type request struct {
 	shared     bool
 	receive    *receive
 	settlement *settlement
+	poller     *worker // it polls for cancelled jobs
 
 	// Set for the requests of consumers.
 	consumer   *consumer

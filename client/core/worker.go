@@ -75,6 +75,7 @@ type worker struct {
 	stuckAt   clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
 	idleTold  bool          // EventIdle was reported, and no job has come since
 	heldUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
+	poll      cancelPoll
 
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
 	failure Err           // why it stops; zero if the application asked for the stop
@@ -272,6 +273,7 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 	}
 
 	w.idleTold, w.trouble = false, ""
+	w.schedulePoll()
 	held := make([]heldJob, len(jobs))
 	for i := range jobs {
 		held[i] = heldJob{Job: jobs[i], worker: w}
@@ -377,7 +379,7 @@ func (w *worker) deadline() clock.Instant {
 	if w.stopping && len(w.running) == 0 && w.idleAt == 0 {
 		return w.now // it has failed after its step
 	}
-	d := w.renewals.deadline()
+	d := min(w.renewals.deadline(), w.pollDeadline())
 	if w.resumeAt != 0 {
 		d = min(d, w.resumeAt)
 	}

@@ -63,6 +63,7 @@ var (
 	members      = gauge("group_members", "Members of a group.", "topic", "group")
 	waitingDead  = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
 	groupExpired = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
+	cancelled    = counter("group_cancelled_total", "Jobs of a shared group that a cancel has ended. They are a part of the dropped messages.", "topic", "group")
 	quarantined  = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
 	ready         = gauge("group_ready", "The part of a group's lag that waits only for a consumer.", "topic", "group")
@@ -83,6 +84,8 @@ var (
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
 	attributeBytes  = gauge("attributes_used_bytes", "How much of the 64 MiB for the attributes of all topics is used.")
+	jobEnds         = gauge("job_ends_used", "Remembered ends of cancelled and dead jobs, in ranges. From 2,097,152 on the oldest are forgotten early.")
+	cancelledAhead  = gauge("cancelled_ahead_used", "Ranges of cancelled jobs that their groups have not come to. From 2,097,152 on a cancel may be refused.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
 
@@ -253,6 +256,8 @@ func (c scrape) journal(e emitter) {
 	e.put(blockedUsed, float64(c.s.Blocked))
 	e.put(messageIDs, float64(c.s.MessageIDs))
 	e.put(attributeBytes, float64(c.s.AttributeBytes))
+	e.put(jobEnds, float64(c.s.JobEnds))
+	e.put(cancelledAhead, float64(c.s.CancelledAhead))
 	e.put(producers, float64(j.Producers))
 	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
 	e.put(producerBytes, float64(j.WindowBytes))
@@ -296,6 +301,7 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	if g.Shared {
 		put(groupReceives, float64(g.Receives))
 		put(retrying, float64(g.Retrying))
+		put(cancelled, float64(g.Cancelled))
 		put(groupWorkers, float64(g.Workers))
 		put(onProbation, float64(g.OnProbation))
 	}

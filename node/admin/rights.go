@@ -36,6 +36,7 @@ var (
 	forAnyUser        = permit{monitor: true, rights: access.Any}
 	forWatchers       = permit{monitor: true, rights: reading}
 	forReaders        = permit{rights: reading, messages: true}
+	forSubmitters     = permit{rights: access.Publish | reading} // the handler shows messages only to readers
 	forCreators       = permit{rights: access.Create, change: true}
 	forOperators      = permit{rights: access.Operate, change: true}
 	forAdministrators = permit{change: true} // those who operate all topics

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
 )
 
 // route is one row of the table of the port: a path, who may use it, and which
@@ -92,6 +94,15 @@ func (h *handler) routes() []route {
 			"?state=live: the messages of a named dead-letter topic, as /v1/dlq"},
 		{"POST /v1/queues/{name}/redrive", h.queueRedrive, forOperators, "to limit from until",
 			"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back"},
+
+		{"GET /v1/queues/{name}/jobs", h.jobs, forReaders, "group state key after max", "?state=S&key=K&after=NEXT&max=N: a page of jobs"},
+		{"GET /v1/queues/{name}/jobs/{job}", h.job, forSubmitters, "group", "one job"},
+		{"DELETE /v1/queues/{name}/jobs/{job}", h.changeJob(inspect.QueryCancel), forOperators, "group", "cancel a job"},
+		{"POST /v1/queues/{name}/jobs/{job}/retry", h.changeJob(inspect.QueryRetry), forOperators, "group", "make a job due now, or redrive a dead one"},
+		{"DELETE /v1/queues/{name}/jobs", h.changeJobs(inspect.QueryCancel, cancelStates), forOperators, "group state key after",
+			"?state=S&key=K&after=NEXT: cancel many jobs"},
+		{"POST /v1/queues/{name}/jobs/retry", h.changeJobs(inspect.QueryRetry, retryStates), forOperators, "group state key after",
+			"?state=S&key=K&after=NEXT: retry many jobs"},
 
 		{"GET /v1/dlq", h.deadLetters, forReaders, "topic state from max values", "?topic=T&state=live: dead letters"},
 		{"GET /v1/dlq/search", h.deadLetterSearch, forReaders, "topic partition from key header text error max cut",

@@ -89,6 +89,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.DLQ += g.DLQ
 		other.Quarantined += g.Quarantined
 		other.Expired += g.Expired
+		other.Cancelled += g.Cancelled
 		other.Retries += g.Retries
 		other.OldestMillis = max(other.OldestMillis, g.OldestMillis)
 		other.HasOldest = other.HasOldest || g.HasOldest

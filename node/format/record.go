@@ -32,7 +32,7 @@ import (
 const RecordHeaderSize = 56
 
 // RecordBytesMax bounds a whole record in bytes: the largest value and key of
-// the wire and the largest envelope fit.
+// the wire fit, and an envelope with a text of wire.MaxNackText.
 const RecordBytesMax = 16 << 20
 
 // SegmentMaxUnit is the unit in which a record has the size of segments.

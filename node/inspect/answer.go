@@ -83,6 +83,10 @@ type Answer struct {
 
 	Created  bool   // QueryConfigure has made the topic
 	NextName string // QueryQueues: the next QueueFilter.After, or "" at the end
+
+	Jobs     []JobInfo
+	NextJobs JobPage // where the next page begins, unless Done is set
+	Changed  uint64  // jobs that were cancelled or retried
 }
 
 // NoGroup returns the message for a group that does not exist.

@@ -59,6 +59,7 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	s.Blocked = i.view.Parked()
 	s.MessageIDs, _ = i.view.MessageIDs(0)
 	s.AttributeBytes = i.view.AttributeBytes()
+	s.JobEnds, s.CancelledAhead = i.view.Ends()
 	i.source.Measure(s)
 	return true
 }
@@ -238,6 +239,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.DLQ += c.DLQ
 	gs.Quarantined += c.Quarantined
 	gs.Expired += c.Expired()
+	gs.Cancelled += c.Cancelled
 	gs.Retries += c.Retries
 	if c.Unsettled == 0 {
 		return

@@ -109,6 +109,7 @@ type Wait struct {
 
 	queues *queueList  // of a QueryQueues
 	keys   []keySample // of a QueryKeys: those that are still to be read
+	jobs   jobList     // of a QueryJobs
 }
 
 // begin restores the partial answer that the previous turn saved.
@@ -185,6 +186,10 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerMessage(q, w, a)
 	case QueryDeadLetters:
 		return i.answerDeadLetters(q, w, a)
+	case QueryJob:
+		return i.answerJob(q, a)
+	case QueryJobs:
+		return i.answerJobs(q, w, a)
 	default:
 		a.Refuse(wire.CodeInternal, "")
 	}

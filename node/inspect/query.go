@@ -50,6 +50,12 @@ const (
 
 	QueryWorkers // Group -> Workers
 	QueryKeys    // Group, Max -> Keys
+
+	// Group is "" for the default group of Topic.
+	QueryJob    // Topic, Group, Jobs -> Jobs: one
+	QueryJobs   // Topic, Group, Jobs, Max -> Jobs, NextJobs, Done
+	QueryCancel // Topic, Group, Jobs -> Changed; Jobs, if it names one job
+	QueryRetry  // as QueryCancel
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -57,7 +63,7 @@ const (
 func (k QueryKind) IsChange() bool {
 	switch k {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
-		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer:
+		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
 		return true
 	default:
 		return false
@@ -110,6 +116,7 @@ type Query struct {
 	// Configuration is of Topic. Its names and attributes are valid, and its
 	// settings within their ranges.
 	Configuration *op.Configuration
+	Jobs          *JobQuery
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

@@ -35,6 +35,7 @@ type Stats struct {
 
 	// What is used of the budgets of queues.
 	Blocked, MessageIDs, AttributeBytes int
+	JobEnds, CancelledAhead             int
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
@@ -102,6 +103,7 @@ type GroupStats struct {
 	DLQ         uint64
 	Quarantined uint64
 	Expired     uint64
+	Cancelled   uint64
 	Retries     uint64
 	// OldestMillis is the age of the oldest unsettled message. HasOldest is
 	// false when there is none, or when it cannot be read.

@@ -59,6 +59,9 @@ func (m *Machine) Check() error {
 	if err := m.checkShared(); err != nil {
 		return err
 	}
+	if err := m.checkEnds(); err != nil {
+		return err
+	}
 	return m.ids.check()
 }
 
@@ -261,7 +264,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if c.next < 1 || c.next > last+1 {
 		return fail(6, "next")
 	}
-	if int64(c.next)-1-c.start != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
+	if int64(c.next)-1-c.start+int64(g.ends(p).countAhead()) != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
 		return fail(5, "the sum")
 	}
 	if m.ledger.floor(c) < m.topics.front(partitionKey{g.topic, p}).trimmed {

@@ -292,6 +292,7 @@ func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cur
 	cur.saved = c.generation
 	b, records := appendShared(b, g, p, cur, func(tag byte, p op.PartitionID, s *pairSet) { c.freeze(PieceCursor, tag, uint16(g.id), p, s) })
 	c.counts[PieceCursor][1] += records
+	b = c.encodeEnds(b, g, p, cur)
 	if cur.untouched() {
 		return b
 	}

@@ -42,13 +42,15 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 		q.findOldestQueued(&n)
 	}
 	q.countUnreached(&n, now+v.Downtime())
+	// A cancelled job keeps its delay while another group waits for it.
+	n.Delayed = min(n.Delayed, q.unsettled()-n.InFlight-n.Dead-n.Blocked)
 	n.Ready = q.unsettled() - n.InFlight - n.Dead - n.Delayed - n.Blocked
 	return n
 }
 
 func (q *QueueView) unsettled() uint64 {
 	c := &q.c
-	return uint64(q.Last+1-c.next) - q.m.gapsAhead(q.g, q.part, c) + uint64(c.count) + uint64(c.deferred.len())
+	return uint64(q.Last+1-c.next) - q.m.gapsAhead(q.g, q.part, c) - q.g.ends(q.part).countAhead() + uint64(c.count) + uint64(c.deferred.len())
 }
 
 func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {

@@ -14,8 +14,9 @@ import (
 //
 //  1. 1 <= next <= last+1, and in no gap; every entry's sequence is below
 //     next.
-//  2. next-1 - start == delivered + dropped + count + deferred. The
-//     last+1-next messages from next on, added on both sides, make this M5.
+//  2. next-1 - start + ahead == delivered + dropped + count + deferred, where
+//     ahead are the jobs above next that are settled (ends.go). The others from
+//     next on, added on both sides, make this M5.
 //  3. dlq + quarantined <= dropped; count <= Machine.entriesMax.
 //  4. The entries are a list from head to tail in rising order of sequence, and
 //     index finds exactly them.
@@ -32,7 +33,7 @@ type cursor struct {
 	deferred    *deferred   // nil: none
 	count       uint32      // entries
 	dead        deadList    // entries that wait for DeadLetter
-	texts       int32       // entries with the text of a NACK
+	texts       int32       // units of the texts of NACKs
 	head, tail  uint32
 	saved       uint32 // see checkpoint, invariant 1
 }
@@ -93,6 +94,7 @@ func (m *Machine) changeCursor(g *group, p op.PartitionID) *cursor {
 		c = m.addCursors(g, p)
 	}
 	m.checkpoint.saveCursor(g, p, c)
+	m.ensureEnds(g, p, c)
 	return c
 }
 

@@ -48,6 +48,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := range op.PartitionID(g.partitions) {
 			c := g.cursor(p)
 			b = appendCursor(b, g.id, p, &c)
+			b = g.digestEnds(b, p, &c)
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}

@@ -76,6 +76,7 @@ func (q queue) skip(seq op.Sequence) bool {
 		return false
 	}
 	q.c.start++ // skipped: neither delivered nor dropped (M5)
+	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq)
 	return true
 }
 

@@ -64,6 +64,9 @@
 // due time, receive and key (queueindex.go), so the leader needs no copy of
 // them. docs/design/queues.md has the rules.
 //
+// From version 5 on, a shared group remembers how its jobs have ended (ends.go),
+// and single jobs can be cancelled (cancel.go). docs/design/jobs.md says how.
+//
 // # Memory
 //
 // A partition takes memory from its first record on, and a cursor from the
@@ -117,6 +120,8 @@
 //	M15 The messages of a key that are in flight are its first ones, and belong
 //	    to one receive.
 //	M16 No group has an unsettled message in a gap, and no NextFirst is in one.
+//	M17 A job of a shared group has one end at most, and only once it is
+//	    settled. One that has no end and lies above the watermark is done.
 //
 // # What it does not do
 //

@@ -39,7 +39,13 @@ func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
 func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
 	next = gaps.Skip(next)
-	c.start += int64(gaps.Count(c.next, next-1))
+	if m.ends.ahead > 0 {
+		next = m.passAhead(g, p, c, next, gaps)
+	}
+	if skipped := gaps.Count(c.next, next-1); skipped > 0 {
+		c.start += int64(skipped)
+		g.noteSkipped(p, next-1)
+	}
 	c.next = next
 }
 

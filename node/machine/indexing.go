@@ -64,13 +64,10 @@ func (m *Machine) indexAppended(o *op.Op, a *Append) {
 // It adds at most *left runs and delayed jobs.
 func (q queue) indexNext(last op.Sequence, tag jobTag, left *int) {
 	key := partitionKey{q.g.topic, q.part}
-	s, gaps := q.open(tag.key), q.m.topics.gapsOf(key)
+	s := q.open(tag.key)
 	for ; q.c.next <= last && *left > 0; *left-- {
 		first := q.c.next
-		end := min(last, first+runMax-1)
-		if above := gaps.Above(first); above != "" {
-			end = min(end, above.At(0).First-1)
-		}
+		end := q.m.unsettledUntil(q.g, q.part, first, min(last, first+runMax-1))
 		switch job, delayed := q.m.firstDelayed(key, op.Gap{First: first, Last: end}); {
 		case delayed && job.Sequence == first:
 			end = first

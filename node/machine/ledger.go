@@ -27,10 +27,11 @@ type ledgerEntry struct {
 
 // Marks of an entry. A checkpoint has them beside its state.
 const (
-	markExpired  uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
-	markSuspect  uint8 = 1 << 5 // the last failure was such an expiry
-	markRepeated uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
-	marksAll           = markExpired | markSuspect | markRepeated
+	markCancelled uint8 = 1 << 3 // it is in flight, and is not delivered again
+	markExpired   uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
+	markSuspect   uint8 = 1 << 5 // the last failure was such an expiry
+	markRepeated  uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
+	marksAll            = markCancelled | markExpired | markSuspect | markRepeated
 )
 
 // ownership returns the holder in a partitioned group, and receive that in a
@@ -77,6 +78,7 @@ type ledger struct {
 	slots      uint64                    // of all indexes
 	removed    removals[[]*page[cursor]] // of deleted groups, and what a reset removed
 	texts      nackTexts
+	cancelled  pairSet // group and delivery of the entries with markCancelled, until they are freed
 	checkpoint *checkpoint
 }
 
@@ -111,8 +113,9 @@ func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence)
 func (l *ledger) remove(c *cursor, n uint32) {
 	e := l.at(n)
 	l.checkpoint.saveEntry(e)
-	if c.texts > 0 && l.texts.free(e) {
-		l.texts.count(c, e.group, -1)
+	l.unmark(e)
+	if c.texts > 0 {
+		l.texts.count(c, e.group, -l.texts.free(e))
 	}
 	l.removeFromIndex(c, e.seq)
 	if c.deferred != nil {

@@ -86,13 +86,13 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagCursor:
 			l.got[PieceCursor][0]++
 			return l.cursor(r)
-		case tagLedgerEntry, tagLedgerEntryText:
+		case tagLedgerEntry, tagLedgerEntryText, tagLedgerEntryLongText:
 			l.got[PieceCursor][1]++
-			return l.entry(r, tag == tagLedgerEntryText, 0)
+			return l.entry(r, tag, 0)
 		case tagLedgerEntryTime:
 			l.got[PieceCursor][1]++
 			first := r.u64()
-			return l.entry(r, r.u8() == tagLedgerEntryText, first)
+			return l.entry(r, r.u8(), first)
 		case tagDeferred:
 			l.got[PieceCursor][1]++
 			return l.deferred(r)
@@ -105,6 +105,10 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
+			if tagEnds <= tag && tag < tagEndsEnd {
+				l.got[PieceCursor][1]++
+				return l.ends(tag, r)
+			}
 			return damaged("record %d in a ledger checkpoint", tag)
 		}
 		return nil
@@ -253,7 +257,7 @@ func (l *loader) cursor(r *reader) error {
 	return nil
 }
 
-func (l *loader) entry(r *reader, hasText bool, first uint64) error {
+func (l *loader) entry(r *reader, tag byte, first uint64) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
@@ -273,8 +277,14 @@ func (l *loader) entry(r *reader, hasText bool, first uint64) error {
 	if e.state > DeliveryDead || e.marks != 0 && g.shared == nil {
 		return damaged("entry %d of partition %d of group %d", e.seq, p, id)
 	}
-	if hasText {
+	switch tag {
+	case tagLedgerEntryText:
 		l.m.ledger.texts.set(c, e, r.take(int(r.u8())))
+	case tagLedgerEntryLongText:
+		l.m.ledger.texts.set(c, e, r.take(int(r.u16())))
+	}
+	if e.marks&markCancelled != 0 {
+		l.m.ledger.cancelled.add(e.cancelPair())
 	}
 	e.next = c.head
 	c.head = n

@@ -32,6 +32,7 @@ type Machine struct {
 	ledger     ledger
 	delays     delayTable
 	shared     sharedTable
+	ends       endTable
 	ids        idTable
 	checkpoint checkpoint
 	snapshot   snapshotting
@@ -66,6 +67,8 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
+	m.ends.limit = EndsMax
+	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
 
@@ -102,10 +105,13 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.deal(o, res)
 	case op.KindExtend:
 		m.extend(o, res)
+		res.Cancelled = res.Code == wire.CodeOK && m.View().IsCancelled(o.Group, o.Delivery)
 	case op.KindPause:
 		m.shared.paused += op.LogMillis(o.DelayMillis)
 	case op.KindMove:
 		m.move(o, res)
+	case op.KindCancel, op.KindRetry:
+		m.changeJobs(o, res)
 	case op.KindDeadLetter:
 		m.deadLetter(o, res)
 	case op.KindRedrive:
@@ -125,6 +131,9 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	}
 	if res.Append.Present {
 		m.indexAppended(o, &res.Append)
+	}
+	if res.Code == wire.CodeOK {
+		m.sweepEnds()
 	}
 }
 

@@ -313,5 +313,5 @@ func (in *partitionPlan) advance(v *visit, job *candidate) {
 		v.at.pass(job)
 		return
 	}
-	in.unreached = in.queue.m.topics.gapsOf(partitionKey{in.queue.g.topic, in.queue.part}).Skip(job.seq + 1)
+	in.unreached = in.queue.m.skipSettled(in.queue.g, in.queue.part, job.seq+1)
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Records of checkpoint pieces, big-endian. Each is a tag (1), the length of
@@ -26,6 +27,7 @@ import (
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
 //	              due 8, attempts 2, failures 2, state and marks 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
+//	long text     likewise, with a length of 2
 //	entry, time   first delivery 8, the tag of an entry 1, and then as that
 //	cursor end    cursors 8, entries 8
 //	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
@@ -73,6 +75,10 @@ const (
 )
 
 const tagLedgerEntryTime byte = 40
+
+// tagLedgerEntryLongText is of version 5, as are the tags of ends
+// (endscheckpoint.go).
+const tagLedgerEntryLongText byte = 69
 
 // recordHeaderSize is the size of tag and length in bytes.
 const recordHeaderSize = 5
@@ -190,7 +196,10 @@ func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
 	b = putU64(putU64(b, e.holder), uint64(e.due))
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
-	if text := l.texts.of(e); text != nil {
+	if text := l.texts.of(e); len(text) > wire.MaxNackText {
+		b[tagAt] = tagLedgerEntryLongText
+		b = append(putU16(b, uint16(len(text))), text...)
+	} else if text != nil {
 		b[tagAt] = tagLedgerEntryText
 		b = append(append(b, byte(len(text))), text...)
 	}

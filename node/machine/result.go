@@ -33,6 +33,7 @@ import (
 //	Deal          Count: how many steps took effect; Dead if a message is dead by it
 //	Extend        Due: the deadline
 //	Move          Append Sequence
+//	Cancel, Retry Count: how many jobs it has changed
 //	GroupReset    Sequence: what is delivered next
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before
@@ -60,6 +61,9 @@ type Result struct {
 	// stays unsettled.
 	Dead  bool
 	Count uint64
+	// Cancelled says that the job of a delivery is cancelled. A Nack, an Expire
+	// or a DeadLetter has then ended it, and an Extend has left it running.
+	Cancelled bool
 
 	Append Append
 	Cut    op.Sequence // the store gives up the segments up to here

@@ -17,10 +17,10 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	c := g.cursors.find(o.Partition)
-	m.checkpoint.saveCursor(g, o.Partition, c)
+	c := m.changeCursor(g, o.Partition)
 	c.delivered++
 	m.removeEntry(g, c, n)
+	m.recordDone(g, o.Partition, o.Sequence)
 }
 
 // nack returns a message to the group: as a failed attempt with a backoff, or
@@ -28,6 +28,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 func (m *Machine) nack(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.nackShared(g, o, res)
+		m.endIfCancelled(g, o, res)
 		return
 	}
 	g, n := m.findInFlight(o, res)
@@ -58,6 +59,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 func (m *Machine) expire(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.expireShared(g, o, res)
+		m.endIfCancelled(g, o, res)
 		return
 	}
 	g, n := m.findInFlight(o, res)

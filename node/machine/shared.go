@@ -11,7 +11,8 @@ type sharedGroup struct {
 	parks    bool                           // it has order=key in a log of format 4 (format4.go)
 	indexes  map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
 	tally    tally
-	limiters [limiterCount]*limiter // nil where there is no rate
+	limiters [limiterCount]*limiter   // nil where there is no rate
+	ends     map[op.PartitionID]*ends // only for partitions whose cursors have changed
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
@@ -134,5 +135,6 @@ func (m *Machine) ensureShared(topic op.TopicID, name string, policy uint8, byKe
 	t, _ := m.topics.find(topic)
 	g := m.makeGroup(&op.Op{Topic: topic, Name: []byte(name), StartPolicy: policy}, t)
 	g.shared = m.newShared(byKey)
+	m.topics.countShared(g, 1)
 	return g
 }

@@ -25,13 +25,16 @@ func (m *Machine) skip(o *op.Op, res *Result) {
 		n := uint64(next-c.next) - gaps.Count(c.next, next-1)
 		res.Count += n
 		c.start += int64(n)
+		if n > 0 {
+			g.noteSkipped(o.Partition, next-1)
+		}
 		m.moveTo(g, o.Partition, c, next)
 	}
 	last := min(o.Cut, m.topics.lastSeq(g.topic, o.Partition))
 	for i := range o.Kept() {
 		// A Drop may have moved the cursor past the first ones, and retention
 		// may have taken any.
-		if seq := o.KeptAt(i); c.next <= seq && seq <= last && !gaps.Has(seq) {
+		if seq := o.KeptAt(i); c.next <= seq && seq <= last && !gaps.Has(seq) && !g.ends(o.Partition).isAhead(seq) {
 			skipTo(seq)
 			m.deferNext(g, o.Partition, c)
 		}

@@ -208,5 +208,8 @@ func (m *Machine) loadGroup(r *reader) error {
 	}
 	m.groups.add(g)
 	m.topics.addReader(g)
+	if g.shared != nil {
+		m.topics.countShared(g, 1)
+	}
 	return nil
 }

@@ -24,6 +24,7 @@ type topic struct {
 	partitions      [2]paged[partition] // of source and dead-letter topic
 	fronts          [2]paged[front]     // likewise
 	readers         [2][]op.GroupID     // likewise
+	sharedReaders   [2]int32            // how many of readers are shared groups
 }
 
 // topicTable holds all topics. A source and its dead-letter topic are a pair,

@@ -93,9 +93,8 @@ func (q *QueueView) Unindexed(yield func(seq op.Sequence, takesRoom bool) bool) 
 			}
 		}
 	}
-	gaps := q.m.topics.gapsOf(partitionKey{q.g.topic, q.part})
 	for seq, last := q.c.next, q.indexTo(); seq <= last && yield(seq, true); {
-		seq = gaps.Skip(seq + 1)
+		seq = q.m.skipSettled(q.g, q.part, seq+1)
 	}
 }
 

@@ -98,6 +98,7 @@ type CursorView struct {
 	DLQ         uint64
 	Quarantined uint64
 	Retries     uint64 // deliveries beyond a message's first
+	Cancelled   uint64 // of Dropped, the jobs that a Cancel has ended
 }
 
 // DeliveryState is what a delivered, unsettled message is doing.

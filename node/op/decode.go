@@ -176,5 +176,8 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 	if o.Kind == KindSet && !ValidOverrides(o.Name) {
 		return nil, errOp
 	}
+	if (o.Kind == KindCancel || o.Kind == KindRetry) && !o.hasValidJobs() {
+		return nil, errOp
+	}
 	return b[nameLen:], nil
 }

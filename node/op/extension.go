@@ -24,6 +24,7 @@ const (
 // The tags of fields. Their numbers are on disk: they are never reused.
 const (
 	fieldPriority  byte = 1  // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldOrigin    byte = 2  // Redrive, Move: an Origin
 	fieldUnindexed byte = 3  // Publish: the byte 1
 	fieldDealTime  byte = 16 // Deal: Timestamp, 8
 )
@@ -35,6 +36,9 @@ func (o *Op) HasExtension() bool { return o.fieldsSize() > 0 }
 func (o *Op) fieldsSize() (n int) {
 	if o.Priority != wire.PriorityNormal {
 		n += fieldFixed + 1
+	}
+	if o.Origin.Sequence != 0 {
+		n += fieldFixed + originSize
 	}
 	if o.Unindexed {
 		n += fieldFixed + 1
@@ -50,6 +54,9 @@ func (o *Op) hasDealTime() bool { return o.Kind == KindDeal && o.Timestamp != 0 
 func (o *Op) appendFields(b []byte) []byte {
 	if o.Priority != wire.PriorityNormal {
 		b = append(beginField(b, fieldPriority, 1), byte(o.Priority))
+	}
+	if o.Origin.Sequence != 0 {
+		b = o.Origin.append(beginField(b, fieldOrigin, originSize))
 	}
 	if o.Unindexed {
 		b = append(beginField(b, fieldUnindexed, 1), 1)
@@ -67,6 +74,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 	case fieldPriority:
 		o.Priority = wire.Priority(value[0])
 		return len(value) == 1 && o.Priority.Valid() && o.Priority != wire.PriorityNormal && o.tail() == &o.Headers
+	case fieldOrigin:
+		return o.Origin.decode(value) && (o.Kind == KindRedrive || o.Kind == KindMove)
 	case fieldUnindexed:
 		o.Unindexed = true
 		return len(value) == 1 && value[0] == 1 && o.Kind == KindPublish

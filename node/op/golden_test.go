@@ -33,6 +33,8 @@ func samples() []Op {
 		Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
 	return []Op{
 		move, deal, queue.Op(),
+		{Kind: KindCancel, Cause: 2, Topic: 1, Partition: 2, Group: 3, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
+		{Kind: KindRetry, Cause: 1, Topic: 1, Partition: 2, Group: 3, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
 		{Kind: KindShare, Flags: FlagKey, StartPolicy: 1, Topic: 1, Name: []byte("billing")},
 		{Kind: KindExtend, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5},
 		{Kind: KindPause, DelayMillis: 10_000},

@@ -90,4 +90,5 @@ type Op struct {
 
 	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
 	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
+	Origin    Origin        // Redrive, Move
 }

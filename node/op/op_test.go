@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // drawOptional draws the fields that a Publish has by its flags.
@@ -87,6 +89,12 @@ func drawOp(t *rapid.T) Op {
 	case KindDeal:
 		_, _, o.Group = id()
 		drawDeal(t, &o)
+	case KindCancel, KindRetry:
+		o.Topic, o.Partition, o.Group = id()
+		o.Cause = uint8(rapid.IntRange(0, int(wire.JobRetrying)).Draw(t, "state"))
+		for range rapid.IntRange(0, 3).Draw(t, "jobs") {
+			o.AppendJob(Sequence(u64.Draw(t, "job")))
+		}
 	case KindConfigure:
 		o = drawConfigure(t)
 	case KindDeadLetter, KindRedrive, KindMove:
@@ -99,6 +107,9 @@ func drawOp(t *rapid.T) Op {
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Envelope, o.Value = raw("key", 40), raw("env", 80), raw("value", 300)
+		if k != KindDeadLetter && rapid.Bool().Draw(t, "origin") {
+			o.Origin = Origin{o.Group, o.Partition, o.Sequence | 1}
+		}
 		if k == KindRedrive && o.Cause == CauseElsewhere {
 			o.SetDestination(o.Topic, o.Partition)
 		}

@@ -42,6 +42,7 @@ const (
 	SettingDelayHoldsKey
 	SettingDeadLetterOnReceive
 	SettingDedupGeneration
+	SettingKeepFinished
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -239,6 +240,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "dedup_generation", Since: VersionFifth,
 		Default: 0, Min: 0, Max: 1 << 50,
 		Usage: "a message id counts as repeated only under the same value, so raising it forgets the topic's ids; a purge raises it in a FIFO queue of SQS",
+	},
+	SettingKeepFinished: {
+		Name: "keep_finished_ms", Since: VersionFifth, OfGroups: true,
+		Unit: UnitMillis, Default: dayMillis, Min: 1000, Max: 400 * dayMillis,
+		Usage: "time for which a shared group remembers how a job has ended",
 	},
 }
 

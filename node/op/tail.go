@@ -1,13 +1,17 @@
 package op
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // An op with headers or a text has them behind its layout, as a length of two
 // bytes and that many bytes (formats.md, "Ops"). Other ops stay as they were.
 const (
 	flagTail    uint8 = 1 << 7 // in the encoding alone, not in Op.Flags
 	tailLenSize       = 2
-	textMax           = 255
+	textMax           = wire.MaxJobError // below version 5: wire.MaxNackText
 )
 
 // tail returns the field that is the tail of o, or nil if its kind has none.

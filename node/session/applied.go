@@ -144,8 +144,14 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	case op.KindTopicDelete:
 		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))
 	case op.KindDeadLetter:
-		if !res.Append.Present {
+		if !res.Append.Present && !res.Cancelled {
 			r.refuse(wire.CodeDLQPathOverflow, "")
+			return
+		}
+		a.Kind = answerOK
+	case op.KindExtend:
+		if res.Cancelled && r.c.asksFor(wire.FlagConnectJobs) {
+			r.refuse(wire.CodeJobCancelled, "")
 			return
 		}
 		a.Kind = answerOK

@@ -40,6 +40,7 @@ func (ts *topics) publish(r request, payload []byte) {
 	}
 	a := r.answer()
 	a.ID = uint16(part)
+	a.D = uint64(r.c.jobTag(op.TopicID(m.TopicID)))
 	if m.Flags&wire.FlagPubWantPartition != 0 {
 		a.Flags |= flagWantPartition
 	}

@@ -20,6 +20,7 @@ import (
 // So the tests below compile and run what the guide shows.
 func TestGoSnippetsAreHere(t *testing.T) {
 	pages := read(t, filepath.Join(root, "docs/guide/go.md")) + read(t, filepath.Join(root, "docs/guide/priorities.md"))
+	pages += read(t, filepath.Join(root, "docs/guide/jobs.md"))
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(pages, -1)
 	if len(blocks) == 0 {
 		t.Fatal("the guide has no Go")
@@ -107,5 +108,20 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Goal: the guide's job is found and cancelled.
+func TestGoSingleJob(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	p, err := c.Producer(ctx, "exports", client.ProducerOptions{Queue: true})
+	check(t, err)
+	r, err := p.Publish(ctx, client.Message{Value: []byte("export for anna")})
+	check(t, err)
+	job, err := c.Job(ctx, "exports", r.JobID(), client.JobOptions{}) // job.State, job.Error
+	check(t, err)
+	job, err = c.CancelJob(ctx, "exports", job.ID, client.JobOptions{})
+	if check(t, err); job.State != "cancelled" {
+		t.Error(job)
 	}
 }

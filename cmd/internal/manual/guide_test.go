@@ -47,6 +47,14 @@ var guideSessions = []session{
 		prints: []string{"priority\thigh\twaiting=1 ", "priority\tnormal\twaiting=50000 ", `"value":"password reset"`,
 			"acme\t50000\t0\nzenith\t1\t0\n", `"value":"report 1 of zenith"`, "called for 30\n", "paused\n", "why\tthe topic is paused", "resumed\n",
 			`"text":"10/s"`, `{"key":"acme","waiting":1,`, `{"paused":true}`, `{"paused":false}`}},
+	{name: "single jobs", page: "docs/guide/jobs.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{See what a job is doing 1}
+		{Cancel a job 1}
+		{Cancel a job 2}
+		{Retry a job now 1}
+		{Over HTTP 1}`,
+		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\n", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}

@@ -49,6 +49,7 @@ type line struct {
 
 	// These are ignored, so that what was received can be published.
 	Receipt     ignored `json:"receipt"`
+	Job         ignored `json:"job"`
 	Partition   ignored `json:"partition"`
 	Sequence    ignored `json:"sequence"`
 	Attempt     ignored `json:"attempt"`

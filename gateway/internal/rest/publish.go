@@ -22,10 +22,11 @@ type stored struct {
 	Partition    uint16     `json:"partition"`
 	Sequence     api.Uint64 `json:"sequence"`
 	Deduplicated bool       `json:"deduplicated"`
+	Job          string     `json:"job,omitempty"`
 }
 
 func storedAt(r client.Result) *stored {
-	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated}
+	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated, r.JobID()}
 }
 
 func (r request) publish() (err error) {

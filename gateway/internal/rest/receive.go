@@ -23,6 +23,7 @@ type delivery struct {
 	Sequence  api.Uint64     `json:"sequence"`
 	Attempt   int            `json:"attempt"`
 	Time      string         `json:"time"`
+	Job       string         `json:"job"`
 	api.Content
 }
 
@@ -55,7 +56,7 @@ func (r request) receive() error {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), content}
+		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content}
 	}
 	if !r.Deliver(jsonType, answer) {
 		r.Caller.GiveBack(o, ds)

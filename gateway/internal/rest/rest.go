@@ -44,6 +44,7 @@ type request struct {
 	api   *API
 	topic string
 	query url.Values
+	job   string // in the path, or ""
 }
 
 // route is a path below that of a topic.
@@ -67,6 +68,12 @@ var routes = []route{
 	{"GET", "/keys", "keys", []string{"group", "max"}, 0, request.keys},
 	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
 	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
+	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max"}, 0, request.listJobs},
+	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key"}, access.Operate, request.cancelJobs},
+	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key"}, access.Operate, request.retryJobs},
+	{"GET", "/jobs/{job}", "show_job", []string{"group"}, 0, request.showJob},
+	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
+	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},
 	{"PUT", "", "create", nil, access.Create, request.create},
 	{"PATCH", "", "change", nil, access.Operate, request.change},
 	{"GET", "", "describe", nil, 0, request.describe},
@@ -117,13 +124,14 @@ func (a *API) route(r *httpio.Request) error {
 	if i := strings.IndexByte(name, '/'); i >= 0 {
 		name, tail = name[:i], name[i:]
 	}
+	job, tail := cutJob(tail)
 
 	var allowed []string
 	for i := range routes {
 		switch rt := &routes[i]; {
 		case rt.tail != tail:
 		case rt.method == r.Method:
-			return a.serve(r, rt, name)
+			return a.serve(r, rt, name, job)
 		default:
 			allowed = append(allowed, rt.method)
 		}
@@ -134,9 +142,9 @@ func (a *API) route(r *httpio.Request) error {
 	return wrongMethod(r, allowed...)
 }
 
-func (a *API) serve(r *httpio.Request, rt *route, escapedName string) (err error) {
+func (a *API) serve(r *httpio.Request, rt *route, escapedName, job string) (err error) {
 	r.Action = rt.action
-	req := request{Request: r, api: a}
+	req := request{Request: r, api: a, job: job}
 	if req.topic, err = topicName(escapedName); err != nil {
 		return err
 	}

@@ -80,7 +80,7 @@ func faultOf(err error) *fault {
 	switch {
 	case f.Code == wire.CodeUnknownTopic, f.Code == wire.CodeUnknownGroup:
 		return errNoQueue
-	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery:
+	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery, f.Code == wire.CodeJobCancelled:
 		return notInFlight.with("The message is not in flight under this receipt handle.")
 	case f.Code == wire.CodeQuotaExceeded:
 		return &fault{overLimit, f.Message}

@@ -130,6 +130,8 @@ func (d *dumper) op(o *op.Op) string {
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
 	case op.KindSkip:
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
+	case op.KindCancel, op.KindRetry:
+		return s + jobsText(o)
 	case op.KindSet:
 		return s + changesText(o.Changes())
 	case op.KindLeave, op.KindRevoked:

@@ -57,10 +57,25 @@ func stepsText(o *op.Op) string {
 	return string(b)
 }
 
+// jobsText prints the jobs of a Cancel or a Retry.
+func jobsText(o *op.Op) string {
+	b := fmt.Appendf(nil, " partition=%d", o.Partition)
+	if o.OnlyState() != wire.JobAny {
+		b = fmt.Appendf(b, " state=%v", o.OnlyState())
+	}
+	for i := range o.Jobs() {
+		b = fmt.Appendf(b, " sequence=%d", o.JobAt(i))
+	}
+	return string(b)
+}
+
 // queueFields prints what older kinds of op, and a Move, have for queues.
 func queueFields(o *op.Op) (s string) {
 	if o.Flags&op.FlagTarget != 0 {
 		s += fmt.Sprintf(" to_topic=%d to_partition=%d", o.Target, o.TargetPartition)
+	}
+	if x := o.Origin; x.Sequence != 0 {
+		s += fmt.Sprintf(" origin_group=%d origin_partition=%d origin_sequence=%d", x.Group, x.Partition, x.Sequence)
 	}
 	if o.Flags&op.FlagID != 0 {
 		s += fmt.Sprintf(" id_hash=%x window_ms=%d id_user=%d", o.ID, o.WindowMillis, o.IDUser)

@@ -49,6 +49,7 @@ type change struct {
 	purged uint64
 
 	groupPurge groupPurge
+	jobs       jobChange
 	configured inspect.Answer // configure: the topic as its op has left it
 }
 
@@ -71,6 +72,8 @@ func (c *change) advance(q *waitingQuery) bool {
 		c.continueMove(q)
 	case q.Kind == inspect.QueryGroupPurge:
 		c.continueGroupPurge(q)
+	case q.Kind == inspect.QueryCancel, q.Kind == inspect.QueryRetry:
+		c.continueJobs(q)
 	default:
 		c.continueReset(q)
 	}
@@ -134,6 +137,7 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposeConfigure(&q.Query)
 	case inspect.QueryMove:
 		c.beginMove(q)
+	case inspect.QueryCancel, inspect.QueryRetry: // continueJobs checks them in each turn
 	case inspect.QueryBarrier:
 		c.proposeOrEnd(host.Barrier())
 		c.ended = true
@@ -202,6 +206,10 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 		c.inFlight = 0
 	}
 	if host.BarrierCommitted(o, res) {
+		return
+	}
+	if c.jobs.group.Tag != 0 {
+		c.onJobsApplied(res)
 		return
 	}
 	if o.Kind == op.KindConfigure && c.onConfigured(o, res.Code, res.Created == machine.CreatedNew) {

@@ -282,5 +282,6 @@ func (qs *Queue) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 		c.code, c.message = qs.cluster.NotServing()
 	}
 	c.report(a)
+	c.reportJobs(&q.Query, a)
 	return true
 }

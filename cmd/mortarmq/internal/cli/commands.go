@@ -91,6 +91,18 @@ func commands() []command {
 			flags: groupsKeysFlags, columns: keyColumns, details: keysHelp},
 		{name: "groups workers", args: "G", summary: "list the workers of a shared group", run: withAdmin(groupsWorkers), flags: queueFlag,
 			columns: workerColumns, details: workersHelp},
+		{name: "jobs show", args: "QUEUE JOB", summary: "show the state of a job, and its last error", run: withAdmin(jobsShow), flags: jobFlags,
+			columns: jobFactColumns,
+			details: "state is delayed, ready, blocked, running, retrying, done, dead, cancelled or forgotten.\nEach line of the error has a row."},
+		{name: "jobs list", args: "QUEUE [--state S]", summary: "list the jobs of a queue", run: withAdmin(jobsList), flags: jobsListFlags,
+			columns: columnList("job state attempts priority key published due worker error"),
+			details: "error is the last line of the job's last error."},
+		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that --state and --key select",
+			run: withAdmin(jobsCancel), flags: jobsFlags("delayed, ready, blocked, running or retrying"), destructive: true, columns: changedJobColumns,
+			details: "With --state or --key: changed.\nThe worker of a running job is told to stop it."},
+		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that --state and --key select",
+			run: withAdmin(jobsRetry), flags: jobsFlags("delayed, retrying or dead"), columns: changedJobColumns,
+			details: "With --state or --key: changed.\nA dead job is published again, and successor is its new id."},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,
@@ -122,7 +134,7 @@ func commands() []command {
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
 				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\n" +
-				"MORTARMQ_ATTEMPT, MORTARMQ_PRIORITY and MORTARMQ_HEADER_NAME for each header in its environment."},
+				"MORTARMQ_ATTEMPT, MORTARMQ_PRIORITY, MORTARMQ_JOB and MORTARMQ_HEADER_NAME for each header\nin its environment."},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery."},
@@ -148,12 +160,18 @@ func commands() []command {
 func (c *command) argCount() int {
 	n := 0
 	for _, word := range strings.Fields(c.args) {
-		if strings.HasPrefix(strings.TrimPrefix(word, "["), "-") {
+		if strings.HasPrefix(word, "[") || strings.HasPrefix(word, "-") {
 			break
 		}
 		n++
 	}
 	return n
+}
+
+// takes reports whether the command can run with n arguments.
+func (c *command) takes(n int) bool {
+	least := c.argCount()
+	return n == least || n > least && strings.HasSuffix(c.args, "...") || n == least+1 && strings.HasSuffix(c.args, "[JOB]")
 }
 
 // help returns the text that --help prints above the usage.

@@ -26,6 +26,7 @@ type pubOptions struct {
 	rate      float64
 
 	queue      bool
+	printIDs   bool
 	id         string
 	producerID string
 	priority   client.Priority
@@ -39,6 +40,7 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.BoolVar(&o.queue, "queue", false, "make the topic a queue, for mortarmq work")
+	f.BoolVar(&o.printIDs, "print-ids", false, "print the job id of each message, in the order of the input, instead of the summary")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
@@ -121,6 +123,9 @@ func pub(ctx context.Context, c *call) error {
 		in = f
 	}
 	counts := &pubCounts{ctx: ctx}
+	if o.printIDs {
+		counts.ids = &idPrinter{c: c, early: map[uint64]string{}}
+	}
 	begin := time.Now()
 	err := c.pubInput(ctx, o, in, counts)
 	sum := counts.summary()
@@ -133,6 +138,9 @@ func pub(ctx context.Context, c *call) error {
 		err = errors.Join(err, counts.failure())
 	case err != nil && !counts.begun:
 		return err
+	}
+	if o.printIDs {
+		return errors.Join(err, counts.ids.failure())
 	}
 	t := c.table()
 	t.row(sum.sent, sum.acknowledged, sum.deduplicated, sum.failed, decimal(time.Since(begin).Seconds(), 3))
@@ -176,7 +184,9 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	load, record := newRepeatableLoad(p, id, counts), counts.recordResult
 	publish := load.publish
 	if id == 0 {
-		publish = func(ctx context.Context, m client.Message) error { return p.PublishAsync(ctx, m, record) }
+		publish = func(ctx context.Context, m client.Message) error {
+			return p.PublishAsync(ctx, m, counts.ids.expect(record))
+		}
 	}
 	err = pubAll(ctx, o, input, publish, counts)
 	// Wait for the answers to all messages that were sent, even after an error

@@ -36,7 +36,7 @@ type jsonInput struct {
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
 var messageFields = strings.Fields("key key_encoding value value_encoding headers priority delay_ms id " +
-	"partition sequence attempt time producer_id producer_seq")
+	"partition sequence attempt time producer_id producer_seq job")
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
 	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, priority, delay_ms and id")

@@ -103,7 +103,7 @@ func work(ctx context.Context, c *call) error {
 	}
 	defer cl.Close()
 	surviveClosedPipes()
-	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure}, o: o}
+	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true}, o: o}
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
@@ -179,8 +179,8 @@ func (r *jobRunner) handle(ctx context.Context, d *client.Delivery) error {
 	return r.run(ctx, d, exec.Command(r.c.args[1], r.c.args[2:]...))
 }
 
-// jobFailure returns the text for the dead letter of a job.
-func jobFailure(exit *process.ExitError) string { return cmp.Or(exit.LastLine, exit.Status) }
+// jobFailure returns the error of a job. The client shortens it.
+func jobFailure(exit *process.ExitError) string { return cmp.Or(exit.Lines, exit.Status) }
 
 // jobName names a job in a message. Most queues have one partition.
 func jobName(d *client.Delivery) string {

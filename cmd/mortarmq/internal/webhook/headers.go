@@ -53,6 +53,9 @@ func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text
 
 // webhookID is the same for all attempts at a job, and for no other job.
 func webhookID(queue string, d *client.Delivery) string {
+	if id := d.JobID(); id != "" {
+		return id
+	}
 	// The time tells the job from that of an earlier queue with this name.
 	sum := sha256.Sum256(fmt.Append(nil, queue, "\x00", d.Partition, d.Sequence, d.Time.UnixMilli()))
 	return fmt.Sprintf("msg_%x", sum[:16])

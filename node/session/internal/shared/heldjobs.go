@@ -89,7 +89,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		gs.endJob(j)
 		released := o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
 		failed := o.Kind == op.KindNack || o.Kind == op.KindExpire || o.Kind == op.KindDeadLetter
-		if failed && !released {
+		if failed && !released && !res.Cancelled {
 			gs.onFailure(j)
 		}
 	}
