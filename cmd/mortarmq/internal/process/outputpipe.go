@@ -27,8 +27,8 @@ func newOutputPipe(out io.Writer) (*outputPipe, error) {
 	go func() {
 		defer r.Close()
 		p.lastLine <- copyUntil(p.mark, r, out)
-		// The rest comes from background processes. The wrapper hides a ReadFrom
-		// of out, which would touch out after close even if nothing comes.
+		// The rest comes from background processes. The wrapper hides a
+		// ReadFrom of out, which would touch out even if nothing comes.
 		_, _ = io.Copy(struct{ io.Writer }{out}, r)
 	}()
 	return p, nil
