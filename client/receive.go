@@ -60,8 +60,8 @@ type ReceiveOptions struct {
 	// call is a new one.
 	ID string
 	// KeyRuns accepts several messages of one key from a group with order=key.
-	// They are in their order. If one fails, those behind it are delivered
-	// again.
+	// They are in their order. If one fails, give those behind it back too:
+	// their leases go on, and the failed one may start again meanwhile.
 	KeyRuns bool
 	// OrderByKey makes a new group one with order=key, and fails for a group
 	// without it.

@@ -169,7 +169,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxBlocked: {
 		Name: "max_blocked", Since: VersionFourth, OfGroups: true,
 		Default: 1_000_000, Min: 1, Max: 10_000_000,
-		Usage: "messages of one partition that wait behind their keys in a group with order=key, before the other keys wait too",
+		Usage: "runs of waiting jobs that a partition indexes by key and priority; later jobs wait in the order of the log",
 	},
 	SettingDedupWindow: {
 		Name: "dedup_window_ms", Since: VersionFourth,
