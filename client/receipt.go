@@ -57,8 +57,8 @@ func (c *Client) Nack(ctx context.Context, r Receipt, opt NackOptions) error {
 // than before. As in ReceiveOptions, 0 is the group's lease. NoLease makes the
 // message ready.
 //
-// If the job is cancelled, Extend fails with ErrCancelled. The lease is extended
-// all the same, so that the caller has time to stop.
+// If the job is cancelled, Extend fails with ErrCancelled. The lease is
+// extended all the same, so that the caller has time to stop.
 func (c *Client) Extend(ctx context.Context, r Receipt, lease time.Duration) error {
 	return c.ExtendAll(ctx, []Extension{{r, lease}})[0]
 }

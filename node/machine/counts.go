@@ -45,6 +45,9 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 	// A cancelled job keeps its delay while another group waits for it.
 	n.Delayed = min(n.Delayed, q.unsettled()-n.InFlight-n.Dead-n.Blocked)
 	n.Ready = q.unsettled() - n.InFlight - n.Dead - n.Delayed - n.Blocked
+	if n.Ready == 0 { // countUnreached may have found a cancelled job
+		n.OldestReady = 0
+	}
 	return n
 }
 

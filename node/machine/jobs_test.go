@@ -260,3 +260,36 @@ func TestEndsCostNothing(t *testing.T) {
 		t.Errorf("%d runs, %d ranges", runs, ahead)
 	}
 }
+
+// Goal: a reset starts cancelled jobs again, and does not call those done that
+// it skips.
+func TestResetForgetsEnds(t *testing.T) {
+	q := newTrackedQueue(t, false)
+	q.publish(1, 0, 5)
+	q.change(op.KindCancel, 1, 4)
+	q.must(op.Op{Kind: op.KindGroupReset, Group: q.group, Sequence: 3})
+	for i, want := range []wire.JobState{wire.JobForgotten, wire.JobForgotten, wire.JobReady, wire.JobReady, wire.JobReady} {
+		if got := q.state(op.Sequence(i + 1)); got != want {
+			t.Errorf("job %d is %v, want %v", i+1, got, want)
+		}
+	}
+}
+
+// Goal: a cancelled job whose worker has died ends with its lease, and holds
+// its key until then.
+func TestCancelledLeaseExpires(t *testing.T) {
+	q := newTrackedQueue(t, true)
+	for range 2 {
+		q.must(op.Op{Kind: op.KindPublish, Flags: op.FlagKey, Topic: 1, Key: []byte("k")})
+	}
+	deal := op.Op{Kind: op.KindDeal, Group: q.group, Delivery: 1}
+	deal.AppendStep(op.Step{Sequence: 1, Receive: 1, LeaseMillis: 1000})
+	q.must(deal)
+	q.change(op.KindCancel, 1)
+	before := q.state(2)
+	q.h.LogTime += 2000
+	q.must(op.Op{Kind: op.KindExpire, Group: q.group, Sequence: 1, Delivery: 1})
+	if before != wire.JobBlocked || q.state(1) != wire.JobCancelled || q.state(2) != wire.JobReady || q.v.IsCancelled(q.group, 1) {
+		t.Errorf("the second job was %v; now they are %v and %v", before, q.state(1), q.state(2))
+	}
+}
