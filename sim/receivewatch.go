@@ -261,7 +261,7 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 
 func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
 	var res wire.PubResult
-	if res.Decode(result, true) != nil {
+	if res.Decode(result, true) != nil && res.Decode(result, false) != nil {
 		return
 	}
 	e.Sequence, e.Deduplicated = res.Sequence, res.ResultFlags&wire.ResultDeduplicated != 0
