@@ -201,12 +201,32 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 		}
 	}
 	j.state, j.until = jobWaiting, res.Due
-	if attempts := spec.Int("attempts"); attempts > 0 && j.failures >= attempts {
+	if m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
 		j.state = jobDying
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
 		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)
 	}
 	m.endRun(i, now)
+}
+
+// isSpent reports whether a job has used up its attempts.
+func (m *jobModel) isSpent(i int) bool {
+	attempts := m.group.topic.Int("attempts")
+	return attempts > 0 && m.jobs[i].failures >= attempts
+}
+
+// diesAtLease reports whether dead_letter_on_receive makes a job a dead letter
+// if it is to be leased now.
+func (m *jobModel) diesAtLease(v machine.View, i int, now op.LogMillis) bool {
+	if j := &m.jobs[i]; j.state != jobWaiting || j.until > now || !m.isSpent(i) || m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
+		return false
+	}
+	target := m.group.topic.Int("dead_letters")
+	if target < 0 {
+		return true
+	}
+	_, exists := v.TopicByName([]byte(stage.QueueName(target)))
+	return exists
 }
 
 // step follows a step of a dispatch batch, and reports whether it has started a
@@ -218,6 +238,12 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 	i, until := int(s.Sequence)-1, now+op.LogMillis(s.LeaseMillis)
 	j := &m.jobs[i]
 	switch d, _ := actual.Delivery(s.Sequence); {
+	case s.Action == op.ActionLease && m.diesAtLease(v, i, now):
+		m.w.Coverage.Reach("sim.dead_on_receive")
+		if d.State != machine.DeliveryDead {
+			m.fail(checker.PropertyJobEnds, i, "it has used up its attempts, and does not die at its next lease")
+		}
+		j.state = jobDying
 	case s.Action == op.ActionLease && d.Delivery == id:
 		m.checkLease(i, now, now+v.Downtime())
 		m.checkOrder(i, s.Receive)

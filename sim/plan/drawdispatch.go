@@ -12,6 +12,7 @@ const (
 	fourthPermille   = 250 // begin with format version 4
 	busyPermille     = 500 // have a queue with a backlog
 	settingsPermille = 500 // have priorities and settings in their other queues
+	lateDeadPermille = 150 // have dead_letter_on_receive
 )
 
 // busyQueueNumber is above the numbers of all other queues.
@@ -26,6 +27,24 @@ func (g *queueGenerator) addDispatch(r *prng.Rand) {
 	}
 	if r := r.Fork("busy"); r.Bool(busyPermille) || fourth {
 		g.busyQueue(r, fourth)
+	}
+	if r := r.Fork("dead on receive"); r.Bool(lateDeadPermille) {
+		g.dieOnReceive(r)
+	}
+}
+
+// dieOnReceive gives dead_letter_on_receive to all queues but the one with
+// poison. Some lose it again.
+func (g *queueGenerator) dieOnReceive(r *prng.Rand) {
+	for _, e := range slices.Clone(g.plan.Events) {
+		if e.Kind.Name != "queue" || e.Int("queue") == poisonedQueueNumber {
+			continue
+		}
+		queue := num("queue", e.Int("queue"))
+		g.add(r, e.At, "set_jobs", queue, num("dead_on_receive", 1))
+		if r.Bool(200) {
+			g.add(r, g.anytime(r), "set_jobs", queue, num("dead_on_receive", 0))
+		}
 	}
 }
 

@@ -18,6 +18,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"paused": op.SettingPaused, "fair": op.SettingFair, "running": op.SettingMaxRunning, "running_per_key": op.SettingMaxRunningPerKey,
 	"rate": op.SettingMaxRate, "rate_per_key": op.SettingMaxRatePerKey, "burst": op.SettingMaxBurst, "jitter": op.SettingRetryJitter,
 	"delay_holds_key": op.SettingDelayHoldsKey, "max_blocked": op.SettingMaxBlocked, "unsettled": op.SettingMaxUnsettled,
+	"dead_on_receive": op.SettingDeadLetterOnReceive,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the
