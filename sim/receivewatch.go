@@ -129,7 +129,7 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 		return jobRequest{enqueue: r.onPub(&pub)}
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil:
 		return jobRequest{receive: r.onReceive(c, &receive)}
-	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:
+	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&(wire.FlagAckReceipt|wire.FlagAckPoll) == wire.FlagAckReceipt:
 		if ack.Flags&wire.FlagAckProgress == 0 {
 			return r.addCall(checker.ReceiptAck, ack.Receipt(), 0)
 		}
@@ -235,7 +235,7 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 		return
 	}
 	h, outcome, returned := &r.w.Rec.Jobs, checker.OK, checker.Time(r.w.Now)
-	if info, _ := code.Info(); code != wire.CodeOK {
+	if info, _ := code.Info(); code != wire.CodeOK && code != wire.CodeJobCancelled { // that has extended the lease
 		outcome = checker.Refused
 		if info.Outcome == wire.OutcomeUnknown {
 			outcome, returned = checker.Unknown, checker.Forever
