@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"math"
+
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -41,6 +43,12 @@ func (c *candidate) precedes(other *candidate) bool {
 // position is how far a Plan has come in a subqueue: the lowest pair of each
 // section that it has not handled.
 type position [sectionCount]keyValue
+
+// skipFirsts moves past all jobs that were never delivered.
+func (at *position) skipFirsts() {
+	end := keyValue{key: math.MaxUint64}
+	at[sectionDelayed], at[sectionQueued], at[sectionHolding] = end, end, end
+}
 
 // pass moves past a candidate.
 func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uint64(c.seq) + 1} }

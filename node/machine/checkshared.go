@@ -183,7 +183,7 @@ func (r *recount) subqueue(s *subqueue) string {
 	}
 	ranks, _ := r.ranksAt(s, r.m.logTime)
 	timerRanOut := s.timer != 0 && s.timer <= r.m.delayTime()
-	if s.isEmpty() || ranks != [jobKinds]rank{} && s.ranks == [jobKinds]rank{} && !timerRanOut {
+	if s.isEmpty() || ranks != [readySets]rank{} && s.ranks == [readySets]rank{} && !timerRanOut {
 		return "is empty, or has a job that could start and no rank"
 	}
 	return ""

@@ -115,7 +115,7 @@ func (q *QueueView) findOldestQueued(n *Counts) {
 		return
 	}
 	// The ready ones are behind many blocked ones.
-	for kind := range queue.subqueues.ready {
+	for kind := range jobKinds {
 		if first, ok := queue.subqueues.ready[kind].ceiling(keyValue{}); ok {
 			s := queue.subqueues.byKey[keyID(first.value)]
 			if _, delivered := s.next(sectionDelivered, keyValue{}); s.queued > 0 && !(s.ordered && delivered) {

@@ -117,7 +117,10 @@ func (m *Machine) addCursors(g *group, p op.PartitionID) *cursor {
 
 // untouched reports whether c equals the cursor of a new group that begins at
 // the first message.
-func (c *cursor) untouched() bool { return c.next == 1 && c.start == 0 && c.retries == 0 }
+func (c *cursor) untouched() bool {
+	// A job can be settled ahead of the cursor, which then stays where it is.
+	return c.next == 1 && c.start == 0 && c.retries == 0 && c.delivered == 0 && c.dropped == 0
+}
 
 // deliver records that messages were delivered to the partition's owner. A
 // settled message stays settled. A delivery has no effect if it would skip a

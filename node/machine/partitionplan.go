@@ -2,7 +2,6 @@ package machine
 
 import (
 	"cmp"
-	"math"
 
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -100,34 +99,25 @@ func (in *partitionPlan) seed() {
 	if s := q.subqueues.special[keyNone]; s != nil {
 		in.offer(in.visit(s))
 	}
-	if in.firsts == 0 {
-		in.seedRetries()
-		return
+	in.rewind()
+}
+
+// rewind begins at the first of the ranked subqueues.
+func (in *partitionPlan) rewind() {
+	for kind := range jobKinds {
+		in.unvisited[kind], _ = in.ready(kind).ceiling(keyValue{})
 	}
-	for kind := range in.unvisited {
-		in.unvisited[kind], _ = q.subqueues.ready[kind].ceiling(keyValue{})
+	if in.firsts == 0 {
+		in.unvisited[kindNew] = keyValue{}
 	}
 }
 
-// retriesSeen is how many retries seedRetries looks at.
-const retriesSeen = 256
-
-// seedRetries offers the keys whose retries are due longest, in place of the
-// ranked ones. Those may be millions that have only new jobs.
-func (in *partitionPlan) seedRetries() {
-	q, seen := &in.queue, 0
-	in.unvisited = [jobKinds]keyValue{}
-	if len(q.subqueues.all) == 0 {
-		return
+// ready returns the ranked subqueues that may offer a job of a kind.
+func (in *partitionPlan) ready(kind jobKind) *pairSet {
+	if in.firsts == 0 {
+		return &in.queue.subqueues.ready[readyRetries]
 	}
-	for retry := range q.waiting.from(0) {
-		if seen++; seen > retriesSeen || op.LogMillis(retry.key) > in.now {
-			break
-		}
-		if tag, _ := q.tagOf(op.Sequence(retry.value)); tag.key >= keyFirst {
-			in.visitKey(tag.key)
-		}
-	}
+	return &in.queue.subqueues.ready[kind]
 }
 
 // visitKey offers the subqueue of a key, unless it is visited already.
@@ -169,8 +159,7 @@ func (in *partitionPlan) visit(s *subqueue) *visit {
 // evaluate finds the best jobs of a visit.
 func (in *partitionPlan) evaluate(v *visit) {
 	if in.firsts == 0 {
-		end := keyValue{key: math.MaxUint64}
-		v.at[sectionDelayed], v.at[sectionQueued], v.at[sectionHolding] = end, end, end
+		v.at.skipFirsts()
 	}
 	var wake op.LogMillis
 	v.best, wake = in.queue.candidates(v.subqueue, &v.at, in.now)
@@ -225,7 +214,7 @@ func (in *partitionPlan) bestOf(kind jobKind) (rank, *visit) {
 	offers := &in.offers[kind]
 	for {
 		if next := in.unvisited[kind]; next.key != 0 && (len(*offers) == 0 || rank(next.key) < (*offers)[0].rank) {
-			in.unvisited[kind], _ = in.queue.subqueues.ready[kind].ceiling(keyValue{next.key, next.value + 1})
+			in.unvisited[kind], _ = in.ready(kind).ceiling(keyValue{next.key, next.value + 1})
 			in.visitKey(keyID(next.value))
 			continue
 		}
@@ -276,7 +265,7 @@ func (in *partitionPlan) take(v *visit, job *candidate) {
 	in.advance(v, job)
 	if job.section != sectionDelivered {
 		if in.firsts--; in.firsts == 0 {
-			in.seedRetries()
+			in.rewind()
 		}
 	}
 	if v.subqueue.ordered {

@@ -170,6 +170,9 @@ func (p *Plan) Hold() { p.chosen.in.hold(p.chosen.from, &p.chosen.job) }
 // HoldPartition is Hold for all jobs of that job's partition.
 func (p *Plan) HoldPartition() { p.chosen.in.room = 0 }
 
+// IsHeld reports whether rule 1 lets no further job start.
+func (p *Plan) IsHeld() bool { return p.room == 0 }
+
 // TakesNew reports whether a job of a partition could have its first start, if
 // its key allowed that.
 func (p *Plan) TakesNew(part op.PartitionID) bool {

@@ -70,7 +70,7 @@ func (d *dispatcher) index(most int) bool {
 			o.AppendStep(step)
 			continue
 		}
-		for seq := range q.Unindexed {
+		for seq := range q.Unindexed(false, d.h.LogTime) {
 			if steps++; steps > most {
 				break
 			}
@@ -115,8 +115,13 @@ func (d *dispatcher) holdsUp(b, a *modelJob) bool {
 // limited reports whether anything but order=key keeps a job from starting.
 func (d *dispatcher) limited(j *modelJob) bool {
 	now := d.h.LogTime
-	full := func(s op.Setting, used uint64) bool { limit := d.settings.Get(s, 0); return limit != 0 && used >= limit }
-	tooSoon := func(s op.Setting, key string) bool { return d.settings.Value(s) != 0 && d.tats[key] > now+modelInterval }
+	full := func(s op.Setting, used uint64) bool {
+		limit := d.settings.Get(s, 0)
+		return limit != 0 && used >= limit
+	}
+	tooSoon := func(s op.Setting, key string) bool {
+		return d.settings.Value(s) != 0 && d.tats[key] > now+modelInterval
+	}
 	unacked := d.count(func(o *modelJob) bool { return o.part == j.part && o.delivery != 0 })
 	return j.running || max(j.delayEnd, j.retryAt) > now || d.settings.Value(op.SettingPaused) == 1 ||
 		full(op.SettingMaxRunning, d.count(func(o *modelJob) bool { return o.running })) || full(op.SettingMaxRunningPerKey, d.runningOf(j.key)) ||
@@ -233,6 +238,17 @@ func (d *dispatcher) changes() map[string]func(*rapid.T) {
 			for _, j := range d.jobs {
 				j.settled = j.settled || j.part == 0 && j.seq <= to
 			}
+		},
+		"cancel": func(t *rapid.T) {
+			waiting := slices.DeleteFunc(slices.Clone(d.jobs), func(j *modelJob) bool { return j.settled || j.running })
+			if len(waiting) == 0 {
+				t.Skip("no job waits")
+			}
+			j := waiting[rapid.IntRange(0, len(waiting)-1).Draw(t, "job")]
+			o := op.NewJobsOp(op.KindCancel, 1, d.group, j.part, wire.JobAny)
+			o.AppendJob(j.seq)
+			d.must(o)
+			j.settled, j.delayEnd = true, 0 // a reset brings it back without its delay
 		},
 		"reset": func(t *rapid.T) {
 			to := op.Sequence(rapid.IntRange(1, int(d.v.LastSeq(1, 1))+1).Draw(t, "to"))
@@ -355,5 +371,39 @@ func TestUrgentJobOvertakesPlainBacklog(t *testing.T) {
 	d.add(0, "urgent", wire.PriorityHigh, 0)
 	if d.v.LacksIndex(d.group) || d.v.IndexBytes() != 6*pairsSize || d.keysOf(1) != "urgent" {
 		t.Errorf("the index has %d bytes", d.v.IndexBytes())
+	}
+}
+
+// Goal: at max_unsettled, the retry of a key starts though hundreds of earlier
+// ones wait for the limit of theirs.
+func TestRetryBehindLimitedKey(t *testing.T) {
+	d := newDispatcher(t, false)
+	d.set(op.SettingFair, 1)
+	for range 300 {
+		d.add(0, "a", 0, 0)
+	}
+	failed := d.dispatch(300)
+	d.add(0, "b", 0, 0)
+	for _, j := range append(failed, d.dispatch(1)...) {
+		d.finish(j, false, 0)
+	}
+	d.set(op.SettingMaxUnsettled, 301)
+	d.set(op.SettingMaxRunningPerKey, 1)
+	if started := d.dispatch(5); len(started) != 2 {
+		t.Errorf("%d jobs have started, want one of each key", len(started))
+	}
+}
+
+// Goal: a checkpoint loads if all that has happened to a cursor is the cancel
+// of a job ahead of it.
+func TestCheckpointAfterCancelAhead(t *testing.T) {
+	d := newDispatcher(t, false)
+	d.publish(1, 0, 2)
+	cancel := op.NewJobsOp(op.KindCancel, 1, d.group, 0, wire.JobAny)
+	cancel.AppendJob(2)
+	d.must(cancel)
+	d.m.BeginCheckpoint()
+	if d.checkpoint(d.m.EncodeMetadata(nil), func() {}).Digest() != d.m.Digest() {
+		t.Error("the checkpoint has another state")
 	}
 }

@@ -21,12 +21,12 @@ type subqueue struct {
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
-	served  uint64         // see sharedGroup.clock
-	ranks   [jobKinds]rank // under which it is in subqueues.ready, or 0
-	timer   op.LogMillis   // under which it is in subqueues.timers, or 0
-	at      uint32         // in subqueues.all
-	visit   uint32         // in Plan.visits, if that one is its own
-	size    uint8          // under which it is in subqueues.largest, or 0
+	served  uint64          // see sharedGroup.clock
+	ranks   [readySets]rank // under which it is in subqueues.ready, or 0
+	timer   op.LogMillis    // under which it is in subqueues.timers, or 0
+	at      uint32          // in subqueues.all
+	visit   uint32          // in Plan.visits, if that one is its own
+	size    uint8           // under which it is in subqueues.largest, or 0
 	dueTurn turns
 	ordered bool // order=key applies
 }

@@ -23,13 +23,22 @@ type subqueues struct {
 	byKey   map[keyID]*subqueue
 	all     []*subqueue
 
-	ready   [jobKinds]pairSet // rank, key; with fair only the first is used
-	timers  pairSet           // when a rank may improve, in delay time; key
-	largest pairSet           // size (inverted), key: only those with many jobs
+	ready   [readySets]pairSet // rank, key
+	timers  pairSet            // when a rank may improve, in delay time; key
+	largest pairSet            // size (inverted), key: only those with many jobs
 
 	rankedBy ranking
 	stale    int // so many at the front of all were ranked by other settings
 }
+
+// The first ready sets rank the subqueues by their best job of each kind. With
+// fair, the very first ranks them by their best job of any kind.
+const (
+	// readyRetries ranks them by their retries alone. At max_unsettled only
+	// those may start, and the other sets may have millions without one.
+	readyRetries = jobKinds
+	readySets    = readyRetries + 1
+)
 
 // rank orders subqueues: the lowest goes first. Its top bits are the priority.
 // With fair the others are the running jobs and when the key was served.
@@ -146,15 +155,22 @@ func (q queue) rerank(s *subqueue, now op.LogMillis) {
 
 // ranksAt returns the ranks of a subqueue, and the delay time at which they may
 // improve, or 0.
-func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [jobKinds]rank, timer op.LogMillis) {
+func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, timer op.LogMillis) {
 	if s.waiting() == 0 {
 		return ranks, 0
 	}
 	room, wake := q.keyRoom(s, now)
 	if room > 0 {
+		var at position
 		var best [jobKinds]candidate
-		best, wake = q.candidates(s, &position{}, now)
-		ranks = ranksOf(&best, q.policy.fair, int(s.running), s.served)
+		best, wake = q.candidates(s, &at, now)
+		byKind := ranksOf(&best, q.policy.fair, int(s.running), s.served)
+		copy(ranks[:], byKind[:])
+		if s.retries > 0 {
+			at.skipFirsts()
+			best, _ = q.candidates(s, &at, now)
+			ranks[readyRetries] = ranksOf(&best, q.policy.fair, int(s.running), s.served)[kindDue]
+		}
 	}
 	if wake == 0 || wake == never {
 		return ranks, 0

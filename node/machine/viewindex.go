@@ -5,6 +5,7 @@ package machine
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -66,40 +67,68 @@ func (q *QueueView) provisional() (unread, ignored *subqueue) {
 	return cmp.Or(q.l.subqueues.special[keyUnread], &noJobs), ignored
 }
 
-// Unindexed calls yield for the jobs that need an index step before they can
-// start, until it returns false. takesRoom says that the step adds to what
-// IndexRoom bounds. Such jobs come last.
-func (q *QueueView) Unindexed(yield func(seq op.Sequence, takesRoom bool) bool) {
-	unread, ignored := q.provisional()
-	if ignored.running > 0 {
-		q.m.work.Visit(q.l.inFlight.count / entriesPerVisit)
-		for lease := range q.l.inFlight.from(0) {
-			if tag, _ := q.l.tagOf(op.Sequence(lease.value)); tag.key == keyIgnored && !yield(op.Sequence(lease.value), false) {
-				return
-			}
-		}
+// Unindexed returns the jobs that need an index step before they can start, and
+// whether that step takes room (IndexRoom). If memory is short, it leaves out
+// the deferred jobs that are not due at now, unless they hold up their keys.
+func (q *QueueView) Unindexed(lacksMemory bool, now op.LogMillis) iter.Seq2[op.Sequence, bool] {
+	dueBy := never
+	if lacksMemory && !q.DelayHoldsKey() {
+		dueBy = now + q.m.delays.downtime
 	}
-	for _, s := range [...]*subqueue{unread, ignored} {
-		for p := range s.jobs.from(0) {
-			r := jobRun{first: op.Sequence(p.value), last: op.Sequence(p.value)}
-			inRun := section(p.key>>sectionShift) == sectionQueued
-			if inRun {
-				r, _ = q.c.deferred.runs.from(r.last)
-			}
-			for seq := r.first; seq <= r.last; seq++ {
-				if !yield(seq, inRun) {
-					return
-				}
-			}
+	return func(yield func(seq op.Sequence, takesRoom bool) bool) {
+		unread, ignored := q.provisional()
+		if !q.yieldRunning(ignored, yield) || !q.yieldWaiting(unread, dueBy, yield) || !q.yieldWaiting(ignored, dueBy, yield) {
+			return
 		}
-	}
-	for seq, last := q.c.next, q.indexTo(); seq <= last && yield(seq, true); {
-		seq = q.m.skipSettled(q.g, q.part, seq+1)
+		for seq, last := q.c.next, q.indexTo(); seq <= last && yield(seq, true); {
+			seq = q.m.skipSettled(q.g, q.part, seq+1)
+		}
 	}
 }
 
+func (q *QueueView) yieldRunning(s *subqueue, yield func(op.Sequence, bool) bool) bool {
+	if s.running == 0 {
+		return true
+	}
+	q.m.work.Visit(q.l.inFlight.count / entriesPerVisit)
+	for lease := range q.l.inFlight.from(0) {
+		if tag, _ := q.l.tagOf(op.Sequence(lease.value)); tag.key == s.key && !yield(op.Sequence(lease.value), false) {
+			return false
+		}
+	}
+	return true
+}
+
+func (q *QueueView) yieldWaiting(s *subqueue, dueBy op.LogMillis, yield func(op.Sequence, bool) bool) bool {
+	for p, ok := s.jobs.ceiling(keyValue{}); ok; p, ok = s.jobs.ceiling(keyValue{p.key, p.value + 1}) {
+		in, seq := section(p.key>>sectionShift), op.Sequence(p.value)
+		first, takesRoom := seq, in == sectionQueued || in == sectionDelayed && dueBy != never
+		if in == sectionDelayed && dueOf(p) > dueBy {
+			p.key |= dueMask // on to the next priority
+			continue
+		}
+		if in == sectionQueued {
+			r, _ := q.c.deferred.runs.from(seq)
+			first = r.first
+		}
+		for ; first <= seq; first++ {
+			if !yield(first, takesRoom) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// DelayHoldsKey reports whether a delayed job holds up the later ones of its
+// key.
+func (q *QueueView) DelayHoldsKey() bool { return q.g.shared.byKey && q.m.policyOf(q.g).delayHoldsKey }
+
 // IndexRoom returns how many more runs max_blocked allows.
 func (q *QueueView) IndexRoom() int { return roomUnder(q.m.policyOf(q.g).maxBlocked, q.l.runs) }
+
+// IndexSize returns the number of runs and delayed jobs in the index.
+func (q *QueueView) IndexSize() int { return q.l.runs + q.l.tagged }
 
 // IndexStep returns the step that indexes a job.
 func (q *QueueView) IndexStep(seq op.Sequence, key []byte, priority wire.Priority) op.Step {

@@ -75,7 +75,7 @@ func (d *dispatch) assignJobs() (exhausted bool) {
 				indexing = d.indexBeyondBudget()
 			}
 			d.waitForJobs()
-			return !indexing && !d.reading && !d.unfinished
+			return d.plan.IsHeld() || !indexing && !d.reading && !d.unfinished
 		}
 		if !d.look() || !d.start(job) {
 			break
@@ -153,11 +153,15 @@ func (d *dispatch) deferDelayed(job machine.PlannedJob) bool {
 		d.retryIn(memoryPause)
 		d.plan.Hold()
 	default:
-		d.defers++
-		d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: job.Partition, Sequence: job.Sequence})
+		d.addDefer(job.Partition, job.Sequence)
 		d.plan.Pass()
 	}
 	return true
+}
+
+func (d *dispatch) addDefer(part op.PartitionID, seq op.Sequence) {
+	d.defers++
+	d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: part, Sequence: seq})
 }
 
 // readPlanned asks for the records of the jobs that would start next. That uses

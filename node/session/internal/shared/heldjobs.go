@@ -52,7 +52,9 @@ func (gs *Groups) onLeased(r *receive) {
 		} else if j != nil {
 			gs.forgetJob(j)
 		}
-		r.worker.onLeased(gs.host.Now())
+		if r.worker.onProbation {
+			gs.beginPause(r.worker)
+		}
 		if len(held.byKey)-held.ended.Len() >= runningMax {
 			continue
 		}

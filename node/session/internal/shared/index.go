@@ -17,6 +17,10 @@ const (
 	indexStepsMax = op.DealMax / 2
 )
 
+// indexSizeMin is the runs that a partition may have though other groups have
+// used up the memory. Without any it would start one job for two commits.
+const indexSizeMin = 32
+
 // beyondBudgetMax bounds the steps of indexBeyondBudget in one partition.
 const beyondBudgetMax = 64
 
@@ -33,9 +37,9 @@ func (d *dispatch) index() (complete bool) {
 }
 
 func (d *dispatch) indexPartition(s *scan) (complete bool) {
-	room := s.view.IndexRoom()
-	if d.gs.host.IndexIsFull() {
-		room = 0
+	room, isFull := s.view.IndexRoom(), d.gs.host.IndexIsFull()
+	if isFull {
+		room = min(room, max(0, indexSizeMin-s.view.IndexSize()))
 	}
 	if step, ok := s.view.PlainStep(); ok && room > 0 && d.mayIndex() {
 		d.addIndexStep(&step)
@@ -45,7 +49,7 @@ func (d *dispatch) indexPartition(s *scan) (complete bool) {
 
 	var step op.Step // it may still grow
 	defer d.addIndexStep(&step)
-	for seq, takesRoom := range s.view.Unindexed {
+	for seq, takesRoom := range s.view.Unindexed(isFull, d.now) {
 		if takesRoom && room == 0 && step.Count == 0 || !d.mayIndex() {
 			return false
 		}
@@ -103,25 +107,43 @@ func (d *dispatch) indexBeyondBudget() bool {
 		if s.reading || s.unreadable > 0 || !s.view.LacksIndex() || !d.plan.TakesNew(s.part) {
 			continue
 		}
-		var seen [beyondBudgetMax]op.KeyHash
-		keys := seen[:0]
-		for seq := range s.view.Unindexed {
-			if len(keys) == beyondBudgetMax || !d.look() {
-				break
-			}
-			rec, ok := d.read(s, seq)
-			if !ok {
-				break
-			}
-			step := s.view.IndexStep(seq, rec.Key, rec.Priority)
-			if s.view.HasBacklog(&step, d.now) || step.Key != 0 && slices.Contains(keys, step.Key) {
-				break
-			}
-			keys = append(keys, step.Key)
-			d.addIndexStep(&step)
+		d.indexLoneJobs(s)
+		if d.gs.host.IndexIsFull() {
+			// No event tells when other groups make room, or when a job that is
+			// not indexed comes due.
+			d.retryIn(memoryPause)
 		}
 	}
 	return d.batch.Steps() > before
+}
+
+func (d *dispatch) indexLoneJobs(s *scan) {
+	var seen [beyondBudgetMax]op.KeyHash
+	keys, isFull := seen[:0], d.gs.host.IndexIsFull()
+	for seq := range s.view.Unindexed(isFull, d.now) {
+		if len(keys) == beyondBudgetMax || !d.look() {
+			return
+		}
+		// A job that is not due would stay in the index. A deferred one takes
+		// no key, and max_delayed bounds those.
+		if delayed, _ := d.gs.view.NotDue(d.state.Topic, s.part, seq, d.now, 1); isFull && delayed > 0 {
+			if s.view.DelayHoldsKey() || d.gs.host.DeferRoom() <= d.defers {
+				return
+			}
+			d.addDefer(s.part, seq)
+			continue
+		}
+		rec, ok := d.read(s, seq)
+		if !ok {
+			return
+		}
+		step := s.view.IndexStep(seq, rec.Key, rec.Priority)
+		if s.view.HasBacklog(&step, d.now) || step.Key != 0 && slices.Contains(keys, step.Key) {
+			return
+		}
+		keys = append(keys, step.Key)
+		d.addIndexStep(&step)
+	}
 }
 
 // wakeToIndex wakes a group that has jobs to index.

@@ -68,12 +68,13 @@ func (w *worker) setOnProbation(on bool) {
 	w.onProbation = on
 }
 
-// onLeased begins the next pause of a worker on probation.
-func (w *worker) onLeased(now clock.Instant) {
+// beginPause begins the next pause of a worker on probation that has got a job.
+func (gs *Groups) beginPause(w *worker) {
+	now := gs.host.Now()
 	// A job that comes earlier was planned before the probation began.
-	if w.onProbation && now >= w.probeAt {
+	if now >= w.probeAt {
 		w.probePause = min(probePauseGrowth*w.probePause, probePauseMax)
-		w.probeAt = now.Add(w.probePause)
+		gs.setProbeAt(w, now.Add(w.probePause))
 	}
 }
 
