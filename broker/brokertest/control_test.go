@@ -96,7 +96,7 @@ func TestWaitingJobs(t *testing.T) {
 	check(t, err)
 	check(t, c.Nack(ctx, jobs[0].Receipt, client.NackOptions{}))
 	all, err := admin.Through(c).Explain(ctx, "ordered", 0, "")
-	if x := all[0]; err != nil || x.BlockedBy != 1 || x.Retrying != 1 || !strings.Contains(x.Why, "behind message 1, which is retried in") {
+	if x := all[0]; err != nil || x.BlockedBy != 1 || x.BlockingJob == "" || x.Retrying != 1 || !strings.Contains(x.Why, "behind message 1, which is retried in") {
 		t.Errorf("explained as %+v, %v", x, err)
 	}
 

@@ -23,6 +23,7 @@ func explanationBody(x *inspect.Explanation) Explanation {
 	b.Receives = x.Receives
 	b.Retrying = x.Counts.Retrying
 	b.BlockedBy = Uint64(x.BlockedBy)
+	b.BlockingJob = x.BlockingJob
 	if x.Priorities != nil {
 		b.Priorities = new(priorityBodies(x.Priorities))
 	}

@@ -254,7 +254,9 @@ func TestExplainQueue(t *testing.T) {
 	b.block("k", 1)
 	b.wantHold("k", "blocked", `message 2, behind message 1, which is retried in`)
 	b.wantHold("k", "blocked", `the key is "anna"`)
-	b.send("k", jobs("anna", "anna", "bert")...)
+	// max_blocked counts runs of jobs, and a change of the priority ends a run.
+	b.send("k", client.Message{Key: []byte("anna"), Priority: client.PriorityLow})
+	b.send("k", jobs("anna", "bert")...)
 	b.block("k", 2)
 	b.wantHold("k", "blocked_full", `max_blocked is 2`)
 	b.wantHold("k", "blocked_full", `"anna"`)

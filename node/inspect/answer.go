@@ -53,7 +53,7 @@ type Answer struct {
 	Stats     *Stats
 	Settings  []SettingValue
 	Keys      Keys
-	// Priorities is nil unless some waiting job has another than the normal one.
+	// Priorities is nil if all waiting jobs have the normal priority.
 	Priorities *Priorities
 	Backup     BackupAnswer
 	Workers    Workers

@@ -60,13 +60,14 @@ type Explanation struct {
 	NextDue   clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
 	Damage    *DamageInfo      // of the partition, nil for none
 
-	Shared     bool
-	Counts     Counts
-	Receives   int         // that wait in the group
-	Key        string      // the beginning of the key that blocks; Why never has it
-	BlockedBy  uint64      // the job that holds up the oldest blocked one, or 0
-	Priorities *Priorities // as in Answer
-	reading    bool        // a record is being read
+	Shared      bool
+	Counts      Counts
+	Receives    int         // that wait in the group
+	Key         string      // the beginning of the key that blocks; Why never has it
+	BlockedBy   uint64      // the job that holds up the oldest blocked one, or 0
+	BlockingJob string      // its job id
+	Priorities  *Priorities // as in Answer
+	reading     bool        // a record is being read
 }
 
 // owner returns the owner of the partition in words.

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // The stall reasons that only a shared group has.
@@ -48,6 +49,9 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
 	}
 	hold, why := s.reason(t)
+	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
+		x.BlockingJob = wire.JobID{Tag: jobs.JobTag(t.ID), Partition: x.Partition, Sequence: x.BlockedBy}.String()
+	}
 	return hold, why + s.indexNote()
 }
 

@@ -160,6 +160,13 @@ func (q *QueueView) HasBacklog(step *op.Step, now op.LogMillis) bool {
 	return s.queued > 0 || due.seq != 0
 }
 
+// IsQueued reports whether a job is in the index, and has had neither a
+// delivery nor a delay.
+func (q *QueueView) IsQueued(seq op.Sequence) bool {
+	job, _ := q.queue().findUndelivered(seq)
+	return job.inRun
+}
+
 // isBlocked reports whether a job waits behind another one of its key.
 func (q *QueueView) isBlocked(seq op.Sequence) bool {
 	if q.g.shared == nil || !q.g.shared.byKey {

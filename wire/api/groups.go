@@ -43,6 +43,8 @@ type Explanation struct {
 	Retrying uint64 `json:"retrying"`
 	// BlockedBy is the job that holds up the oldest blocked one, or 0.
 	BlockedBy Uint64 `json:"blocked_by"`
+	// BlockingJob is the id of that job.
+	BlockingJob string `json:"blocking_job,omitempty"`
 	// Priorities is a pointer so that explanations can be compared.
 	Priorities *[]PriorityCount `json:"priorities,omitempty"`
 }
