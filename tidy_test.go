@@ -68,7 +68,7 @@ var rooms = []room{
 	{path: "node/internal/quorum", det: true},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
-	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
+	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/container", "node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",

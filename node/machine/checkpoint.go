@@ -283,8 +283,8 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 	}
 }
 
-// encodeCursor encodes a cursor with its deferred messages and its index, unless it
-// is already encoded. Its ledger entries are units of their own.
+// encodeCursor encodes a cursor with its deferred messages and its index,
+// unless it is already encoded. Its ledger entries are units of their own.
 func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b

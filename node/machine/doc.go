@@ -68,8 +68,9 @@
 // tells the leader which job starts next (plan.go), and Apply holds each lease
 // to the limits. docs/design/queues.md has the rules.
 //
-// From version 5 on, a shared group remembers how its jobs have ended (ends.go),
-// and single jobs can be cancelled (cancel.go). docs/design/jobs.md says how.
+// From version 5 on, a shared group remembers how its jobs have ended
+// (ends.go), and single jobs can be cancelled (cancel.go). docs/design/jobs.md
+// says how.
 //
 // # Memory
 //

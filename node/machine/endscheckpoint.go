@@ -69,7 +69,7 @@ func (l *loader) ends(tag byte, r *reader) error {
 	}
 	l.m.changeCursor(g, p)
 	if g.ends(p) == nil {
-		g.shared.setEnds(p, &ends{})
+		g.shared.ends.set(p, &ends{})
 	}
 	e := g.ends(p)
 	l.m.ends.count(endsKey(g, p), e, -1)

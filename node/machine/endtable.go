@@ -43,7 +43,7 @@ func (g *group) ends(p op.PartitionID) *ends {
 	if g.shared == nil {
 		return nil
 	}
-	return g.shared.ends[p]
+	return g.shared.ends.get(p)
 }
 
 // keepsEnds reports whether the log remembers how the jobs of a group end.
@@ -53,16 +53,9 @@ func (m *Machine) keepsEnds(g *group) bool {
 
 // ensureEnds makes the ends of a cursor that is about to change.
 func (m *Machine) ensureEnds(g *group, p op.PartitionID, c *cursor) {
-	if m.keepsEnds(g) && !m.loading && g.shared.ends[p] == nil {
-		g.shared.setEnds(p, &ends{watermark: c.next - 1})
+	if m.keepsEnds(g) && !m.loading && g.shared.ends.get(p) == nil {
+		g.shared.ends.set(p, &ends{watermark: c.next - 1})
 	}
-}
-
-func (s *sharedGroup) setEnds(p op.PartitionID, e *ends) {
-	if s.ends == nil {
-		s.ends = map[op.PartitionID]*ends{}
-	}
-	s.ends[p] = e
 }
 
 // count adds the ends of a partition to the table, or with times -1 removes
@@ -203,8 +196,10 @@ func (m *Machine) resetEnds(g *group, p op.PartitionID, c *cursor) {
 // removeEnds takes the ends of a deleted group out of the table.
 func (m *Machine) removeEnds(g *group) {
 	m.work.Visit(len(g.shared.ends))
-	for p, e := range g.shared.ends { // order-free: all are removed
-		m.ends.count(endsKey(g, p), e, -1)
+	for p, e := range g.shared.ends {
+		if e != nil {
+			m.ends.count(endsKey(g, op.PartitionID(p)), e, -1)
+		}
 	}
 }
 

@@ -141,8 +141,8 @@ func (q queue) stepParking(s *op.Step, id op.DeliveryID) bool {
 	return q.leaseInKeyOrder(s, id)
 }
 
-// leaseUnparked leases a message that was never delivered. If another message of
-// its key blocks it by now, it is parked instead. That still advances the
+// leaseUnparked leases a message that was never delivered. If another message
+// of its key blocks it by now, it is parked instead. That still advances the
 // cursor, which the later steps of the batch rely on.
 func (q queue) leaseUnparked(s *op.Step, id op.DeliveryID) bool {
 	c, seq := q.c, s.Sequence

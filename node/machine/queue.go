@@ -16,13 +16,10 @@ type queue struct {
 // changeQueue returns a partition of a shared group, which is about to change.
 func (m *Machine) changeQueue(g *group, p op.PartitionID) queue {
 	c := m.changeCursor(g, p)
-	l := g.shared.indexes[p]
+	l := g.shared.indexes.get(p)
 	if l == nil {
-		if g.shared.indexes == nil {
-			g.shared.indexes = map[op.PartitionID]*queueIndex{}
-		}
 		l = &queueIndex{}
-		g.shared.indexes[p] = l
+		g.shared.indexes.set(p, l)
 		m.shared.count(g, l.tally(), 1)
 	}
 	return queue{l, m, g, c, m.policyOf(g), p}

@@ -8,11 +8,11 @@ import (
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
 	byKey    bool
-	parks    bool                           // it has order=key in a log of format 4 (format4.go)
-	indexes  map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
+	parks    bool               // it has order=key in a log of format 4 (format4.go)
+	indexes  sparse[queueIndex] // only for partitions that had a dispatch
 	tally    tally
-	limiters [limiterCount]*limiter   // nil where there is no rate
-	ends     map[op.PartitionID]*ends // only for partitions whose cursors have changed
+	limiters [limiterCount]*limiter // nil where there is no rate
+	ends     sparse[ends]           // only for partitions whose cursors have changed
 
 	// The rest differs from node to node, and Apply decides nothing by it.
 
@@ -60,7 +60,7 @@ func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {
 		return nil
 	}
-	return s.indexes[p]
+	return s.indexes.get(p)
 }
 
 // count records that a group's queue indexes hold more, or with times -1 less.
@@ -73,7 +73,7 @@ func (t *sharedTable) count(g *group, x tally, times int) {
 func (t *sharedTable) dropQueueIndex(g *group, p op.PartitionID) {
 	if l := g.shared.queueIndex(p); l != nil {
 		t.count(g, l.tally(), -1)
-		delete(g.shared.indexes, p)
+		g.shared.indexes.set(p, nil)
 	}
 }
 
