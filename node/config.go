@@ -58,6 +58,9 @@ type Config struct {
 	// OnProposed shows a checker each op that sessions, operators and retention
 	// propose, with the log time. It is nil in production.
 	OnProposed func(*op.Op, op.LogMillis)
+	// Calendar gives schedules their times. Without one the node refuses to set
+	// them, and fires none.
+	Calendar Calendar
 	// Retention has the values for topics and groups without their own: of
 	// retention, and of every other setting that has no field in Settings or
 	// Session. Apply never sees them.

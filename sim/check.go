@@ -78,5 +78,5 @@ func checksOf(n *simNode) []check {
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
 	}
-	return append(checks, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
+	return append(checks, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
 }

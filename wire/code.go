@@ -50,6 +50,7 @@ const (
 	CodeUnknownGroup        Code = 0x2005
 	CodeMutationFenced      Code = 0x2006
 	CodeMutationNotPackable Code = 0x2007
+	CodeUnknownSchedule     Code = 0x2008
 )
 
 // Back-pressure and quota.

@@ -46,6 +46,7 @@ const publishedCodes = `
 2005 | UNKNOWN_GROUP | no | no | - | create the group: send SUB without MUST_EXIST
 2006 | MUTATION_FENCED | no | no | l | send the change again, to the new leader
 2007 | MUTATION_NOT_PACKABLE | no | no | - | the change does not fit one metadata record: make it smaller
+2008 | UNKNOWN_SCHEDULE | no | no | - | the queue has no schedule with that name
 4001 | BACKPRESSURE | no | no | b | back off
 4002 | QUOTA_EXCEEDED | no | no | b | slow down
 4003 | RATE_LIMITED | no | no | b | back off
@@ -68,14 +69,14 @@ const publishedCodes = `
 `
 
 func TestCodesArePublished(t *testing.T) {
-	// Goal: there are exactly 54 codes, ordered, with the published columns.
+	// Goal: there are exactly 55 codes, ordered, with the published columns.
 	close := map[bool]string{true: "yes", false: "no"}
 	outcome := map[Outcome]string{OutcomeNo: "no", OutcomeUnknown: "?"}
 	retry := map[Retry]string{RetryNever: "-", RetryBackoff: "b", RetryLeader: "l", RetryRejoin: "r", RetryContinue: "c"}
 	want := strings.Split(strings.TrimSpace(publishedCodes), "\n")
 	got := Codes()
-	if len(got) != 54 || len(want) != 54 {
-		t.Fatalf("%d codes, %d published, want 54", len(got), len(want))
+	if len(got) != 55 || len(want) != 55 {
+		t.Fatalf("%d codes, %d published, want 55", len(got), len(want))
 	}
 	for i, c := range got {
 		row := fmt.Sprintf("%04X | %s | %s | %s | %s | %s",
@@ -118,8 +119,8 @@ func TestCodesUnknown(t *testing.T) {
 			t.Fatalf("%d: %q, want %q", n, c.String(), want)
 		}
 	}
-	if known != 54 {
-		t.Fatalf("%d codes have a row, want 54", known)
+	if known != 55 {
+		t.Fatalf("%d codes have a row, want 55", known)
 	}
 }
 

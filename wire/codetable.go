@@ -75,6 +75,8 @@ var codeTable = [...]CodeInfo{
 		"send the change again, to the new leader"},
 	{CodeMutationNotPackable, "MUTATION_NOT_PACKABLE", false, OutcomeNo, RetryNever,
 		"the change does not fit one metadata record: make it smaller"},
+	{CodeUnknownSchedule, "UNKNOWN_SCHEDULE", false, OutcomeNo, RetryNever,
+		"the queue has no schedule with that name"},
 	{CodeBackpressure, "BACKPRESSURE", false, OutcomeNo, RetryBackoff,
 		"back off"},
 	{CodeQuotaExceeded, "QUOTA_EXCEEDED", false, OutcomeNo, RetryBackoff,

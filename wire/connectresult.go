@@ -20,6 +20,8 @@ const (
 	FeatureCalls     uint32 = 1 << 6 // CALL in DECLARE
 	FeatureJobs      uint32 = 1 << 7 // POLL in ACK, LONG_TEXT in NACK
 
+	FeatureAt uint32 = 1 << 10 // a time, or a delay above 30 days, in PUB
+
 	FeatureWorkerNames uint32 = 1 << 12 // a worker's name in Receive
 )
 

@@ -21,7 +21,8 @@ const FlagPubRetryID uint16 = 1 << 4
 // FeaturePriority knows it.
 const FlagPubPriority uint16 = 1 << 5
 
-const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID | FlagPubPriority
+const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID | FlagPubPriority |
+	FlagPubLongDelay | FlagPubAt
 
 const (
 	pubDelaySize = 4
@@ -70,7 +71,8 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID, bit5 PRIORITY
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID, bit5 PRIORITY,
+//	              bit6 LONG_DELAY, bit7 AT
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
@@ -79,6 +81,8 @@ var (
 //	        4     with DELAY: delay_ms
 //	        2+I   with ID: id_len, id
 //	        1     with PRIORITY: priority
+//	        8     with LONG_DELAY: long_delay_ms
+//	        8     with AT: at_ms
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
@@ -91,6 +95,9 @@ type Pub struct {
 	DelayMillis uint32   // with FlagPubDelay only
 	ID          []byte   // with FlagPubID only; borrowed from the payload
 	Priority    Priority // with FlagPubPriority only
+
+	LongDelayMillis uint64 // with FlagPubLongDelay only
+	At              uint64 // Unix ms; with FlagPubAt only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -159,6 +166,9 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 			return err
 		}
 	}
+	if rest, err = m.decodeTime(rest); err != nil {
+		return err
+	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
 	}
@@ -202,6 +212,9 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&FlagPubPriority != 0 {
 		n += prioritySize
 	}
+	if m.Flags&pubTimeFlags != 0 {
+		n += pubTimeSize
+	}
 	return n
 }
 
@@ -219,6 +232,7 @@ func (m *Pub) AppendTail(b []byte) []byte {
 	if m.Flags&FlagPubPriority != 0 {
 		b = append(b, byte(m.Priority))
 	}
+	b = m.appendTime(b)
 	return b
 }
 

@@ -54,6 +54,15 @@ func within(t *rapid.T, m any) {
 		}
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
 		m.Priority = priorityIf(m.Flags&FlagPubPriority != 0, m.Priority)
+		m.LongDelayMillis %= MaxLongDelayMillis + 1
+		switch {
+		case m.Flags&FlagPubDelay != 0 || m.Flags&pubTimeFlags == 0:
+			m.Flags, m.LongDelayMillis, m.At = m.Flags&^pubTimeFlags, 0, 0
+		case m.Flags&FlagPubAt != 0:
+			m.Flags, m.LongDelayMillis = m.Flags&^FlagPubLongDelay, 0
+		default:
+			m.At = 0
+		}
 		m.ID = append(m.ID, 'x')
 		if m.Flags&FlagPubID == 0 {
 			m.ID = nil

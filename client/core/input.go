@@ -33,7 +33,7 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers, Delay, ID, RetryID, Priority. Answer:
+	// Key, Value, Headers, Delay, At, ID, RetryID, Priority. Answer:
 	// Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
@@ -151,6 +151,7 @@ type Input struct {
 	Ref            uint64 // the driver's name for a request; it comes back with the outcome
 	Delivery       uint64 // Delivery.DeliveryID
 	Delay          clock.Duration
+	At             clock.WallMillis // of a publish; Delay is then for a broker without FeatureAt
 	Key            []byte
 	Value          []byte
 	Headers        []byte // as wire.Headers; borrowed like Value

@@ -271,6 +271,7 @@ func (c scrape) journal(e emitter) {
 func topicMetrics(e emitter, t *topicSeries) {
 	e.put(produced, float64(t.Produced), t.Name)
 	e.put(bytes, float64(t.Bytes), t.Name)
+	scheduleMetrics(e, t.Name, t.Schedules)
 	if t.Delayed > 0 {
 		e.put(topicDelayed, float64(t.Delayed), t.Name)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // route is one row of the table of the port: a path, who may use it, and which
@@ -103,6 +104,14 @@ func (h *handler) routes() []route {
 			"?state=S&key=K&after=NEXT: cancel many jobs"},
 		{"POST /v1/queues/{name}/jobs/retry", h.changeJobs(inspect.QueryRetry, retryStates), forOperators, "group state key after",
 			"?state=S&key=K&after=NEXT: retry many jobs"},
+
+		{"GET /v1/queues/{name}/schedules", h.schedules, forReaders, "after max", "?after=NAME&max=N: a queue's schedules, by name"},
+		{"GET /v1/queues/{name}/schedules/{schedule}", h.schedule, forReaders, "", "one schedule, with its next times"},
+		{"PUT /v1/queues/{name}/schedules/{schedule}", h.scheduleSet, forOperators.withBody(), "", "make or change a schedule as the body says"},
+		{"DELETE /v1/queues/{name}/schedules/{schedule}", h.scheduleDelete, forOperators, "", "delete a schedule; its jobs stay"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/pause", h.scheduleSwitch(op.SchedulePause), forOperators, "", "make no jobs until it is resumed"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/resume", h.scheduleSwitch(op.ScheduleResume), forOperators, "", "go on with its next time from now"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/run", h.scheduleRun, forOperators, "", "make a job of it now"},
 
 		{"GET /v1/dlq", h.deadLetters, forReaders, "topic state from max values", "?topic=T&state=live: dead letters"},
 		{"GET /v1/dlq/search", h.deadLetterSearch, forReaders, "topic partition from key header text error max cut",

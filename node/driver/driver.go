@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
@@ -132,6 +133,9 @@ func Open(o Options) (*Driver, error) {
 	}
 	if o.Node.Session.AdvertisedAddr == "" {
 		o.Node.Session.AdvertisedAddr = d.ClientAddr()
+	}
+	if o.Node.Calendar == nil {
+		o.Node.Calendar = new(calendar.Calendar)
 	}
 	if d.node, err = node.New(o.Node); err != nil {
 		d.Close()

@@ -87,6 +87,8 @@ type Answer struct {
 	Jobs     []JobInfo
 	NextJobs JobPage // where the next page begins, unless Done is set
 	Changed  uint64  // jobs that were cancelled or retried
+
+	Schedules *ScheduleAnswer
 }
 
 // NoGroup returns the message for a group that does not exist.

@@ -168,6 +168,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
 			}
 		}
+		ts.Schedules = i.scheduleStats(t.ID)
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
 	return true

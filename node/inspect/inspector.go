@@ -167,6 +167,8 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 	case QueryQueue:
 		i.DescribeQueue(q.Topic, a)
 		return i.answerPriorities(wire.DefaultGroupName(q.Topic), w, a)
+	case QuerySchedule, QuerySchedules:
+		i.answerSchedules(q, a)
 	case QueryQueues:
 		return i.answerQueues(q, w, a)
 	case QueryTail:

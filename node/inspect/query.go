@@ -56,6 +56,10 @@ const (
 	QueryJobs   // Topic, Group, Jobs, Max -> Jobs, NextJobs, Done
 	QueryCancel // Topic, Group, Jobs -> Changed; Jobs, if it names one job
 	QueryRetry  // as QueryCancel
+
+	QuerySchedule       // Topic, Schedule -> Schedules: that one
+	QuerySchedules      // Topic, Schedule, Max -> Schedules
+	QueryScheduleChange // a change: Topic, Schedule -> Schedules: that one
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -64,6 +68,8 @@ func (k QueryKind) IsChange() bool {
 	switch k {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
 		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
+		return true
+	case QueryScheduleChange:
 		return true
 	default:
 		return false
@@ -117,6 +123,7 @@ type Query struct {
 	// settings within their ranges.
 	Configuration *op.Configuration
 	Jobs          *JobQuery
+	Schedule      *ScheduleQuery
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.

@@ -75,6 +75,8 @@ type TopicStats struct {
 	Groups     int
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition
+
+	Schedules *ScheduleStats // nil if it has never had any
 }
 
 // PartitionStats is one partition. Depth is LastSeq minus the lowest floor of

@@ -48,7 +48,8 @@ type checkpoint struct {
 	counts     [pieceKinds][2]uint64   // for the end record: [0] partitions or cursors, [1] the other data records
 	frozen     [pieceKinds][]frozenSet // sets that are not encoded yet
 	delays     *delayTable
-	ids        []idBlock // message ids that are not encoded yet
+	ids        []idBlock         // message ids that are not encoded yet
+	timetables []frozenTimetable // likewise
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
 	begun  bool     // the header is in a piece
@@ -85,6 +86,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.ledger = &m.ledger
 	c.delays = &m.delays
 	c.ids = m.ids.freeze()
+	c.timetables = m.timetables.freeze()
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
@@ -123,6 +125,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 		b, done = c.walkLog(m, b, limit)
 		b = c.walkIDs(b, limit)
 		done = done && len(c.ids) == 0
+		b = c.walkTimetables(b, limit)
+		done = done && len(c.timetables) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
 	}

@@ -20,6 +20,7 @@ type Delayed struct {
 type schedule struct {
 	bySeq pairSet // sequence, due time
 	byDue pairSet // due time, sequence
+	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
 func (s *schedule) add(d Delayed) {
@@ -30,6 +31,9 @@ func (s *schedule) add(d Delayed) {
 func (s *schedule) remove(d Delayed) {
 	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
+	if p, ok := s.timeOf(d.Sequence); ok {
+		s.times.remove(p)
+	}
 }
 
 // reschedule gives a message of the schedule another due time.
@@ -173,8 +177,15 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 // delay notes when the record that a Publish has appended is due. Log time is
 // rounded down, so a whole delay needs one millisecond more.
 func (m *Machine) delay(o *op.Op, res *Result) {
-	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + 1
-	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due + m.delays.downtime})
+	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1
+	key, downtime := partitionKey{o.Topic, o.Partition}, m.delays.downtime
+	if o.At != 0 {
+		res.Due = m.delays.schedules[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
+	}
+	m.delays.add(key, Delayed{res.Sequence, res.Due + downtime})
+	if o.At != 0 {
+		m.delays.schedules[key].times.add(keyValue{uint64(res.Sequence), o.At})
+	}
 }
 
 // deferred holds the messages that a cursor has passed over, because they were

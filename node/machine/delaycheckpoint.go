@@ -31,6 +31,7 @@ func (c *checkpoint) freezeDueTimes(key partitionKey) {
 	for _, s := range [...]*schedule{c.delays.schedules[key], c.delays.history.of(key)} {
 		if s != nil {
 			c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, &s.bySeq)
+			c.freeze(PieceLog, tagTimes, uint16(key.topic), key.partition, &s.times)
 		}
 	}
 }

@@ -29,6 +29,7 @@ func (m *Machine) Digest() (d [16]byte) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
 				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.delayTime())
+				b = m.delays.schedules[partitionKey{id, p}].digestTimes(b, m.delayTime())
 				flush(1 << 16)
 			}
 		}
@@ -71,6 +72,7 @@ func (m *Machine) Digest() (d [16]byte) {
 	}
 	flush(0)
 	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
+	m.timetables.digest(func(record []byte) { h.Write(record) })
 	copy(d[:], h.Sum(nil))
 	return d
 }

@@ -127,6 +127,8 @@
 //	M16 No group has an unsettled message in a gap, and no NextFirst is in one.
 //	M17 A job of a shared group has one end at most, and only once it is
 //	    settled. One that has no end and lies above the watermark is done.
+//	M30 The occurrences of a schedule that made a job or were counted have
+//	    rising times, and its next time is above them.
 //
 // # What it does not do
 //

@@ -56,12 +56,7 @@ func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
 		return
 	}
 	if seq < q.c.next {
-		tag, tagged := q.tagOf(seq)
-		s, deferred := q.open(tag.key), q.c.deferred
-		q.removeDelayed(s, seq)
-		q.c.deferred = deferred // as in retag
-		q.addDelayed(s, Delayed{seq, max(m.delayTime(), 1)}, tag, tagged)
-		q.close(s)
+		m.rescheduleDeferred(g, p, Delayed{seq, max(m.delayTime(), 1)})
 	}
 	// Ahead of the cursor a job has only the due time that all groups share.
 	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {

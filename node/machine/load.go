@@ -30,6 +30,8 @@ type loader struct {
 	entries   map[*cursor]uint32 // the entry counts that the cursor records state, unless 0
 	windows   []uint32
 	ids       []idBlock
+
+	loadedTimes []loadedTimes
 }
 
 // startLoading returns the loader. There is one from the first piece to
@@ -69,6 +71,12 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 		case tagMessageIDs:
 			l.got[PieceLog][1]++
 			l.messageIDs(r)
+		case tagTimes:
+			l.got[PieceLog][1]++
+			l.times(r)
+		case tagTimetable, tagSchedule:
+			l.got[PieceLog][1]++
+			return l.timetable(tag, r)
 		case tagLogEnd:
 			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -320,6 +328,7 @@ func (l *loader) finish() error {
 		table.linkOrder(w)
 	}
 	l.finishIDs()
+	l.finishTimes()
 	for _, g := range l.m.groups.byID {
 		if g == nil {
 			continue

@@ -34,6 +34,7 @@ type Machine struct {
 	shared     sharedTable
 	ends       endTable
 	ids        idTable
+	timetables timetables
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -85,7 +86,15 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:
-		m.publish(o, res)
+		if len(o.Schedule) > 0 {
+			m.changeSchedule(o, res)
+		} else {
+			m.publish(o, res)
+		}
+	case op.KindRetime:
+		m.retime(o)
+	case op.KindSchedule:
+		m.changeSchedule(o, res)
 	case op.KindDeliver:
 		m.deliver(o, res)
 	case op.KindDefer:

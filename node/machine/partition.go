@@ -55,7 +55,7 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	if o.Flags&op.FlagID != 0 {
 		m.ids.remember(o, &res.Append, m.logTime)
 	}
-	if o.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		m.delay(o, res)
 	}
 	if o.ProducerID == 0 {

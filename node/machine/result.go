@@ -34,6 +34,7 @@ import (
 //	Extend        Due: the deadline
 //	Move          Append Sequence
 //	Cancel, Retry Count: how many jobs it has changed
+//	Schedule      Created, with a set
 //	GroupReset    Sequence: what is delivered next
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before

@@ -194,6 +194,7 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 			m.removePartition(partitionKey{id + op.TopicID(dlq), p}, partitions.find(p))
 		}
 	}
+	m.timetables.removeTopic(id)
 	m.snapshot.saveTopic(int(at), pair)
 	delete(t.byName, pair.name)
 	t.set(int(at), nil)

@@ -23,10 +23,15 @@ const (
 
 // The tags of fields. Their numbers are on disk: they are never reused.
 const (
-	fieldPriority  byte = 1  // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
-	fieldOrigin    byte = 2  // Redrive, Move: an Origin
-	fieldUnindexed byte = 3  // Publish: the byte 1
-	fieldDealTime  byte = 16 // Deal: Timestamp, 8
+	fieldPriority  byte = 1 // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldOrigin    byte = 2 // Redrive, Move: an Origin
+	fieldUnindexed byte = 3 // Publish: the byte 1
+
+	fieldLongDelay byte = 10 // Publish: ms, 8
+	fieldAt        byte = 11 // Publish, Retime: Unix ms, 8
+	fieldSchedule  byte = 12 // Publish, Schedule: a ScheduleChange
+
+	fieldDealTime byte = 16 // Deal: Timestamp, 8
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -43,6 +48,7 @@ func (o *Op) fieldsSize() (n int) {
 	if o.Unindexed {
 		n += fieldFixed + 1
 	}
+	n += o.timeFieldsSize()
 	if o.hasDealTime() {
 		n += fieldFixed + 8
 	}
@@ -61,6 +67,7 @@ func (o *Op) appendFields(b []byte) []byte {
 	if o.Unindexed {
 		b = append(beginField(b, fieldUnindexed, 1), 1)
 	}
+	b = o.appendTimeFields(b)
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
@@ -79,6 +86,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 	case fieldUnindexed:
 		o.Unindexed = true
 		return len(value) == 1 && value[0] == 1 && o.Kind == KindPublish
+	case fieldLongDelay, fieldAt, fieldSchedule:
+		return o.decodeTimeField(tag, value)
 	case fieldDealTime:
 		if len(value) != 8 {
 			return false

@@ -37,6 +37,8 @@ func samples() []Op {
 		{Kind: KindRetry, Cause: 1, Topic: 1, Partition: 2, Group: 3, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
 		{Kind: KindShare, Flags: FlagKey, StartPolicy: 1, Topic: 1, Name: []byte("billing")},
 		{Kind: KindExtend, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5},
+		(&ScheduleChange{Action: ScheduleSet, Name: "n", Next: 4, Spec: ScheduleSpec{"c", "z", 5, true, false, 1, "k", "h", "v"}}).Op(1),
+		{Kind: KindRetime, Topic: 1, Partition: 2, Sequence: 4, Cut: 5, At: 9},
 		{Kind: KindPause, DelayMillis: 10_000},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 0, 0}},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},

@@ -132,6 +132,16 @@ const (
 	// of KindCancel.
 	KindRetry
 
+	// The kinds about the wall clock (schedules.md). Since version 5.
+
+	// KindSchedule changes a schedule of Topic: see ScheduleChange. A Publish
+	// does so, too, if it has Schedule.
+	KindSchedule
+	// KindRetime makes messages with a time due at that time again, by a wall
+	// clock that reads At. It takes those from Sequence to Cut in Partition of
+	// Topic.
+	KindRetime
+
 	kindEnd
 )
 
@@ -140,6 +150,7 @@ var kindNames = [...]string{
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
 	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
+	"schedule", "retime",
 }
 
 func (k Kind) String() string {

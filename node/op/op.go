@@ -91,4 +91,8 @@ type Op struct {
 	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
 	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
 	Origin    Origin        // Redrive, Move
+
+	LongDelayMillis uint64 // Publish: a delay that DelayMillis has no room for
+	At              uint64 // Unix ms; Publish: the end of the delay; Retime: the leader's wall clock
+	Schedule        []byte // Publish, Schedule: a ScheduleChange
 }

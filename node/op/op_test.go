@@ -63,6 +63,17 @@ func drawSkip(t *rapid.T, o *Op) {
 	}
 }
 
+// drawSchedule draws an encoded change, and checks that it decodes.
+func drawSchedule(t *rapid.T, first, last ScheduleAction) []byte {
+	c := rapid.Make[ScheduleChange]().Draw(t, "schedule")
+	c.Action, c.Spec.Priority = first+c.Action%(last-first+1), drawPriority(t)
+	b := c.Append(nil)
+	if got, ok := DecodeScheduleChange(b); !ok || got != c {
+		t.Fatalf("%+v is decoded as %+v", c, got)
+	}
+	return b
+}
+
 func drawOp(t *rapid.T) Op {
 	k := Kind(rapid.IntRange(1, int(kindEnd)-1).Draw(t, "kind"))
 	o := Op{Kind: k, Flags: uint8(rapid.IntRange(0, int(flagsEnd)-1).Draw(t, "flags"))}
@@ -74,6 +85,9 @@ func drawOp(t *rapid.T) Op {
 	switch k {
 	case KindPublish:
 		drawOptional(t, &o)
+		if rapid.Bool().Draw(t, "timed") {
+			o.LongDelayMillis, o.At, o.Schedule = u64.Draw(t, "long"), u64.Draw(t, "at"), drawSchedule(t, ScheduleFire, ScheduleRun)
+		}
 		o.Priority = drawPriority(t)
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
@@ -130,6 +144,10 @@ func drawOp(t *rapid.T) Op {
 		switch k {
 		case KindForgetProducer, KindShrinkWindow:
 			o.ProducerID = u64.Draw(t, "pid")
+		case KindSchedule:
+			o.Schedule = drawSchedule(t, ScheduleSet, ScheduleMiss)
+		case KindRetime:
+			o.Cut, o.At = Sequence(u64.Draw(t, "cut")), u64.Draw(t, "at")
 		case KindTrim:
 			o.Cut = Sequence(u64.Draw(t, "cut"))
 		default:

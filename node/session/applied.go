@@ -37,6 +37,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		}
 	case op.KindDefer:
 		s.groups.onDeferred(o, res)
+	case op.KindRetime:
+		s.shared.Notify(o.Topic)
 	case op.KindSkip:
 		s.delays.onOutcome(o.Kept(), res)
 	case op.KindAck:
@@ -103,7 +105,7 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // after QUORUM_LOST another outcome follows
 		s.topics.idsProposed = max(0, s.topics.idsProposed-1)
 	}
-	if o.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		s.delays.onOutcome(1, res)
 	}
 	if r, ok := s.conns.waiting(ref); ok {

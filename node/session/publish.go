@@ -145,7 +145,7 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
 		return false
 	}
-	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
+	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, delay) {
 		return false
 	}
 	if len(m.ID) > 0 && !ts.admitsID(r, m) {
@@ -195,7 +195,14 @@ func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
 }
 
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.
-func (ts *topics) admitsDelay(r request) bool {
+func (ts *topics) admitsDelay(r request, millis uint64) bool {
+	if millis > wire.MaxLongDelayMillis {
+		r.refuse(wire.CodeMutationNotPackable, "the message's time is more than 400 days ahead of the leader's clock")
+		return false
+	}
+	if millis > uint64(wire.MaxPubDelayMillis) && !r.hasVersion("a delay of more than 30 days", op.VersionFifth) {
+		return false
+	}
 	if ts.view.Settings().Version < format.VersionOperable {
 		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
 		return false
@@ -252,9 +259,8 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey
 	}
-	if m.DelayMillis > 0 {
-		o.Flags |= op.FlagDelay
-		o.DelayMillis = m.DelayMillis
+	if delay := ts.delayOf(m); delay > 0 {
+		ts.addDelay(o, delay, m.At)
 	}
 	if ts.cfg.Quorum {
 		o.Flags |= op.FlagQuorum
@@ -283,7 +289,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if u := r.c.user; u != nil {
 		u.account.spend(ts.now, r.answer().Size)
 	}
-	if m.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		ts.delays.proposed++
 	}
 	if o.WindowMillis > 0 {

@@ -67,6 +67,9 @@ func (e *env) groupBytes() uint64 {
 // from starting.
 func (e *env) indexIsFull() bool { return e.view.IndexBytes() >= e.cfg.GroupsMaxBytes/2 }
 
+// IndexIsFull reports whether a Publish must be Unindexed.
+func (s *Sessions) IndexIsFull() bool { return s.indexIsFull() }
+
 // need is what an op will take of a quota.
 type need struct {
 	of      *reserved

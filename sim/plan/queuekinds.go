@@ -44,7 +44,7 @@ var queueKinds = []*Kind{
 			flag("retry_ids", 0, "1: the ids only guard against retries"),
 			permille("poison", "messages that kill a worker that is mortal"),
 			permille("delayed", "messages that have a delay"),
-			{Name: "delay", Unit: Time, Max: 720 * hour, Default: second, What: "the longest such delay"},
+			{Name: "delay", Unit: Time, Max: 9600 * hour, Default: second, What: "the longest such delay"},
 			{Name: "gap", Unit: Time, Max: hour, What: "pause between two messages"},
 			{Name: "forged_origin", Unit: Index, Min: -1, Max: 99, Default: -1,
 				What: "the queue that their header dlq-topic names, which must not send its dead letters here; -1: no header"},

@@ -77,7 +77,14 @@ var guideSessions = []session{
 		mortarmqd & serving
 		{Run a job later 1}
 		mortarmq tail reminders --from earliest --follow=false`,
-		prints: []string{"remind anna\nremind bert\n"}},
+		prints: []string{"remind anna\nremind bert\nthe trial of carl ends\n"}},
+	{name: "schedules", page: "docs/guide/schedules.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Run a job on a schedule 1}
+		{Run a job on a schedule 2}
+		{Pause or delete one 1}
+		{Over HTTP, and from Go 1}`,
+		prints: []string{"created\t", "tz\tEurope/Berlin\n", "published\t", `{"kind": "sales"} for 20`, "\tpaused\t-\t", "deleted\n", `"created":true`}},
 	{name: "event logs", page: "docs/guide/consuming.md", script: `
 		mortarmqd & serving
 		{Event logs 1}

@@ -44,6 +44,7 @@ type line struct {
 	ID            text   `json:"id"`
 	Delay         text   `json:"delay_ms"`
 	Priority      text   `json:"priority"`
+	At            text   `json:"at"`
 
 	Headers json.RawMessage `json:"headers"`
 
@@ -165,6 +166,9 @@ func parseMessage(data []byte) (m client.Message, err error) {
 		if m.Priority, err = wire.ParsePriority(l.Priority.content); err != nil {
 			return m, err
 		}
+	}
+	if m.At, err = dueTime(l.At.content); err != nil {
+		return m, err
 	}
 	if m.Headers, err = parseHeaders(l.Headers); err != nil {
 		return m, err

@@ -3,22 +3,10 @@ package rest
 import (
 	"net/http"
 	"strconv"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 )
-
-// cutJob returns the job that a tail names, and the tail with {job} in its
-// place.
-func cutJob(tail string) (job, pattern string) {
-	rest, ok := strings.CutPrefix(tail, "/jobs/")
-	if !ok || rest == "retry" {
-		return "", tail
-	}
-	job, _, _ = strings.Cut(rest, "/")
-	return job, "/jobs/{job}" + rest[len(job):]
-}
 
 // answer replies with the result of a call.
 func (r request) answer(body any, err error) error {
@@ -36,15 +24,15 @@ func (r request) showJob() error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
-	return r.answer(r.Caller.Job(r.Context(), r.topic, r.job, r.jobOptions()))
+	return r.answer(r.Caller.Job(r.Context(), r.topic, r.item, r.jobOptions()))
 }
 
 func (r request) cancelJob() error {
-	return r.answer(r.Caller.CancelJob(r.Context(), r.topic, r.job, r.jobOptions()))
+	return r.answer(r.Caller.CancelJob(r.Context(), r.topic, r.item, r.jobOptions()))
 }
 
 func (r request) retryJob() error {
-	return r.answer(r.Caller.RetryJob(r.Context(), r.topic, r.job, r.jobOptions()))
+	return r.answer(r.Caller.RetryJob(r.Context(), r.topic, r.item, r.jobOptions()))
 }
 
 // jobSelection refuses an empty state or key, which would select more than its

@@ -77,7 +77,7 @@ func statusOf(code wire.Code) int {
 		return http.StatusUnauthorized
 	case wire.CodeNotPermitted:
 		return http.StatusForbidden
-	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup, wire.CodeUnknownJob:
+	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup, wire.CodeUnknownJob, wire.CodeUnknownSchedule:
 		return http.StatusNotFound
 	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery,
 		wire.CodeJobCancelled:

@@ -114,6 +114,7 @@ func (d *dumper) op(o *op.Op) string {
 		}
 	}
 	s += queueFields(o) + priorityText(o.Priority)
+	s += d.timeFields(o)
 	switch o.Kind {
 	case op.KindDeal:
 		if o.Timestamp != 0 {

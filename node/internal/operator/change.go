@@ -51,6 +51,8 @@ type change struct {
 	groupPurge groupPurge
 	jobs       jobChange
 	configured inspect.Answer // configure: the topic as its op has left it
+
+	schedule *inspect.ScheduleAnswer // as its op has left it
 }
 
 // changePause is how long a change waits after its op was refused with
@@ -87,6 +89,7 @@ func (c *change) report(a *inspect.Answer) {
 	a.Partitions = c.partitions
 	a.Settings = c.settings
 	a.Purged = c.purged
+	a.Schedules = c.schedule
 	c.walk.report(a)
 	c.reportReset(a)
 	if len(c.configured.Topics) > 0 {
@@ -135,6 +138,8 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposePublish(&q.Query)
 	case inspect.QueryConfigure:
 		c.proposeConfigure(&q.Query)
+	case inspect.QueryScheduleChange:
+		c.proposeSchedule(&q.Query)
 	case inspect.QueryMove:
 		c.beginMove(q)
 	case inspect.QueryCancel, inspect.QueryRetry: // continueJobs checks them in each turn
@@ -222,6 +227,9 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		c.end(res.Code, res.Message)
 		return
+	}
+	if len(o.Schedule) > 0 {
+		c.onScheduleChanged(o, res)
 	}
 
 	switch o.Kind {

@@ -38,6 +38,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"purge":         beginJob,
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
+	"schedule":      func(w *Actors, e *plan.Event) { w.timekeeper.begin(e) },
 	"admin_queries": func(w *Actors, e *plan.Event) { w.queries.begin(e) },
 }
 

@@ -45,8 +45,8 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
 	f.Func("priority", "the `priority` of every job: lowest, low, normal (the default), high or highest", o.setPriority)
-	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
-	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 30d from now", o.setAt)
+	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 400d", o.setDelay)
+	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 400d from now", o.setAt)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
@@ -63,7 +63,7 @@ func (o *pubOptions) setPriority(name string) (err error) {
 func (o *pubOptions) setDelay(text string) error {
 	ms, err := units.Millis(text)
 	if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
-		return errors.New("must be a time from 0 to 30d, such as 500ms, 90s or 7d")
+		return errors.New("must be a time from 0 to 400d, such as 500ms, 90s or 7d")
 	}
 	o.delay = time.Duration(ms) * time.Millisecond
 	return nil
@@ -227,7 +227,7 @@ func pubAll(ctx context.Context, o *pubOptions, lines *pubLines, publish func(co
 				return err
 			}
 		}
-		m, err := lines.message() // after the pause, which --at must not count
+		m, err := lines.message()
 		if err != nil {
 			return err
 		}
