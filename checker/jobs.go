@@ -62,14 +62,14 @@ type JobGroup struct {
 	// OnlyPoisonDies is set if all its workers run a suspect alone, and nothing
 	// but poison makes them fail or lose a lease.
 	OnlyPoisonDies bool
-	// KeepsRuns is set if its log always had format 5 or later. There a job that
-	// fails does not end the leases of the later jobs of its key.
+	// KeepsRuns is set if its log always had format 5 or later. There a job
+	// that fails does not end the leases of the later jobs of its key.
 	KeepsRuns bool
 	// LimitsRunning is set if it may have had max_running or
 	// max_running_per_key. These can refuse to extend a lease that has expired.
 	LimitsRunning bool
-	// WasReset is set if an operator has reset it. Its jobs may then come again,
-	// so only their contents are checked.
+	// WasReset is set if an operator has reset it. Its jobs may then come
+	// again, so only their contents are checked.
 	WasReset bool
 }
 

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -82,7 +81,13 @@ func (m *rateModel) add(r rate, key string, at op.LogMillis) {
 	}
 }
 
-func (m rateModel) clone() rateModel { return rateModel{m.rate, maps.Clone(m.starts)} }
+func (m *rateModel) clone() rateModel {
+	c := rateModel{m.rate, map[string][]op.LogMillis{}}
+	for key, starts := range m.starts { // order-free: a copy
+		c.starts[key] = starts
+	}
+	return c
+}
 
 // setting returns the group's value, or else its topic's, or else the default.
 func (g *queueGroup) setting(s op.Setting) int64 {

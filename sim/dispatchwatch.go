@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/checker"
@@ -170,7 +169,11 @@ func (d *dispatchWatch) checkShares(chosen jobStart, rivals []jobStart, running 
 }
 
 func (d *dispatchWatch) forgetKey(matches func(keyPair) bool) {
-	maps.DeleteFunc(d.overtaken, func(p keyPair, _ bool) bool { return matches(p) })
+	for p := range d.overtaken { // order-free: each on its own
+		if matches(p) {
+			delete(d.overtaken, p)
+		}
+	}
 }
 
 // forgetIdleKeys forgets the keys that have run out of jobs. They come back as

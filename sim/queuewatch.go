@@ -268,6 +268,9 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	t, p := q.topics[res.Append.Topic], res.Append.Partition
 	record, message := stage.QueueRecord{Payload: stage.Identity(o.Key, o.Value), Moved: o.Kind != op.KindPublish}, queueMessage{key: string(o.Key)}
 	message.priority = q.w.Priorities[record.Payload]
+	if o.Priority != message.priority {
+		q.w.Note(PropertyPriority, "the op %v stores a job in %s with the priority %v, and its producer gave it %v", o.Kind, t.Name, o.Priority, message.priority)
+	}
 	if res.Due != 0 {
 		message.due = res.Due + v.Downtime()
 	}

@@ -313,9 +313,6 @@ func (r *receiveWatch) onMsg(c *jobConn, m *wire.Msg) {
 		r.w.Note(PropertySettings, "delivery %x has a lease of %d ms, and its receive has asked for %d ms",
 			m.DeliveryID, m.LeaseMillis, clock.Duration(asked.Lease).Millis())
 	}
-	if given := r.w.Priorities[l.Payload]; m.Flags&wire.FlagMsgPriority != 0 && m.Priority != given {
-		r.w.Note(PropertyPriority, "delivery %x has the priority %v, and its producer gave it %v", m.DeliveryID, m.Priority, given)
-	}
 	h.Leases = append(h.Leases, l)
 }
 

@@ -94,8 +94,13 @@ func priorities(r *prng.Rand) []Arg {
 // has blocked keys, which an upgrade must keep in order.
 func (g *queueGenerator) busyQueue(r *prng.Rand, fourth bool) {
 	queue, byKey := num("queue", busyQueueNumber), r.Bool(300) || fourth && r.Bool(700)
-	args := []Arg{queue, num("partitions", pick(r, 1, 1, 2, 3)), num("by_key", bit(byKey)),
-		num("attempts", pick(r, 0, 3, 5)), num("backoff", pick(r, 0, 0, 100, 500)*millisecond)}
+	args := []Arg{queue, num("partitions", pick(r, 1, 1, 2, 3)), num("by_key", bit(byKey)), num("attempts", pick(r, 0, 3, 5))}
+	lateExtends := r.Bool(200)
+	if lateExtends {
+		args = append(args, num("lease", second), num("backoff", second))
+	} else {
+		args = append(args, num("backoff", pick(r, 0, 0, 100, 500)*millisecond))
+	}
 	if r.Bool(200) {
 		args = append(args, num("max_blocked", pick(r, 1, 5, 20)))
 	}
@@ -112,9 +117,9 @@ func (g *queueGenerator) busyQueue(r *prng.Rand, fourth bool) {
 	if r.Bool(400) {
 		g.readers(r, queue, num("group", 0))
 	}
-	if r.Bool(150) { // leases expire, others take their places, and extends come late
-		g.addClient(r, early(r), "caller", queue, num("receives", 2), num("odd", 1000))
-		g.add(r, early(r), "set_jobs", queue, num("group", 0), num("running", pick(r, 0, 4, 8)), num("running_per_key", pick(r, 0, 2, 3)))
+	if lateExtends { // leases expire, others take their places, and extends come late
+		g.addClient(r, early(r), "caller", queue, num("receives", 8), num("odd", 1000))
+		g.add(r, early(r), "set_jobs", queue, num("group", 0), num("running", pick(r, 0, 3, 5)), num("running_per_key", pick(r, 0, 1, 2)))
 	}
 	if r.Bool(100) {
 		g.add(r, g.anytime(r), "purge_jobs", queue)
@@ -129,14 +134,33 @@ func (g *queueGenerator) busyQueue(r *prng.Rand, fourth bool) {
 		}
 	}
 
-	prioritized, delayed := r.Bool(600), pick(r, 0, 0, 200)
+	prioritized, delayed, rush := r.Bool(500), pick(r, 0, 0, 200), g.burstAt(r)/2
 	for range 2 + r.Intn(4) {
 		args := []Arg{g.application(r), queue, num("n", r.Range(5, 40)), num("size", pick(r, 16, 16, 300)), num("keys", pick(r, 0, 1, 1, 3, 3, 8)),
 			num("delayed", delayed), num("delay", pick(r, 20, 3000)*millisecond), num("gap", pick(r, 0, 0, 50)*millisecond)}
 		if prioritized {
 			args = append(args, priorities(r)...)
 		}
-		g.add(r, g.burstAt(r)/clock.Duration(pick(r, 1, 2)), "jobs", args...)
+		at := rush + early(r)
+		if r.Bool(300) {
+			at = g.burstAt(r)
+		}
+		g.add(r, at, "jobs", args...)
+	}
+	if r.Bool(250) {
+		g.briefPauses(r, queue, rush)
+	}
+}
+
+// briefPauses pauses a queue again and again, so that a pause meets a dispatch
+// batch that is on its way. Its group may say that it is not paused.
+func (g *queueGenerator) briefPauses(r *prng.Rand, queue Arg, at clock.Duration) {
+	g.add(r, at, "set_jobs", queue, num("group", 0), num("paused", 0), num("off", r.Intn(2)))
+	g.add(r, at, "jobs", g.application(r), queue, num("n", 40), num("size", 16), num("gap", 10*millisecond))
+	g.add(r, early(r), "work", g.application(r), queue, num("slots", 4), num("think", 5*millisecond))
+	for i := range 12 {
+		at += clock.Duration(r.Range(1, 80*millisecond))
+		g.add(r, at, "set_jobs", queue, num("paused", 1-i%2))
 	}
 }
 
