@@ -160,17 +160,18 @@ func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 	if g.isPaused() {
 		return nil
 	}
-	running, takesNew, limited := g.running(), m.takesNew(), map[string]bool{}
-	return slices.DeleteFunc(m.inOrder(now, downtime), func(s jobStart) bool {
+	running, limited := g.running(), map[string]bool{}
+	return slices.DeleteFunc(m.available(now, downtime), func(s jobStart) bool {
 		if _, known := limited[s.key()]; !known {
 			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || g.rateLimit(s.key(), now-min(now, rateRounding)) != 0
 		}
-		return limited[s.key()] || m.jobs[s.i].state == jobFresh && !takesNew
+		return limited[s.key()]
 	})
 }
 
-// inOrder returns the jobs that are due, and that order=key lets start.
-func (m *jobModel) inOrder(now, downtime op.LogMillis) (jobs []jobStart) {
+// available returns the jobs that only a pause or a limit can hold back: they
+// are due, and order=key and max_unsettled let them start.
+func (m *jobModel) available(now, downtime op.LogMillis) (jobs []jobStart) {
 	var keys []string
 	ofKey := map[string][]int{}
 	for i := range m.jobs {
@@ -190,7 +191,8 @@ func (m *jobModel) inOrder(now, downtime op.LogMillis) (jobs []jobStart) {
 			jobs = append(jobs, s)
 		}
 	}
-	return jobs
+	takesNew := m.takesNew()
+	return slices.DeleteFunc(jobs, func(s jobStart) bool { return m.jobs[s.i].state == jobFresh && !takesNew })
 }
 
 // firstOfKey returns which of the unsettled jobs of a key may start. If that is

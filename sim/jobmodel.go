@@ -396,10 +396,11 @@ func (m *jobModel) mayBeBlocked(now, downtime op.LogMillis) (n uint64) {
 	return n
 }
 
-// noteReady updates Queue.ReadySince after an op.
+// noteReady updates Queue.ReadySince after an op. A job that waits for a pause
+// or a limit counts: its queue is not empty.
 func (m *jobModel) noteReady(v machine.View) {
 	_, _, now := v.Applied()
-	seq := m.ready(now, v.Downtime())
+	seq := m.firstOf(m.available, now, v.Downtime())
 	if seq != 0 && m.ifCannotDefer(v, seq, now) != "" {
 		seq = 0
 	}
@@ -421,10 +422,16 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 // ready returns the sequence of a job that any receive could have at a log
 // time, or 0.
 func (m *jobModel) ready(now, downtime op.LogMillis) op.Sequence {
+	return m.firstOf(m.startable, now, downtime)
+}
+
+// firstOf returns the first of some jobs that the group must have come to, or
+// 0. In a log of format 4 all that are available may start.
+func (m *jobModel) firstOf(jobs func(now, downtime op.LogMillis) []jobStart, now, downtime op.LogMillis) op.Sequence {
 	if m.inFourth() {
 		return m.readyInFourth(now, downtime)
 	}
-	for _, s := range m.startable(now, downtime) {
+	for _, s := range jobs(now, downtime) {
 		// The index may end after max_blocked jobs that wait.
 		if !m.lacksIndex || m.jobs[s.i].state != jobFresh || m.freshBefore(s.i) < m.group.setting(op.SettingMaxBlocked) {
 			return op.Sequence(s.i + 1)

@@ -109,7 +109,8 @@ func (g *queueGenerator) busyQueue(r *prng.Rand, fourth bool) {
 
 	worker := func(at clock.Duration, client Arg, group int) {
 		g.add(r, at, "work", client, queue, num("group", group), num("slots", pick(r, 1, 3, 8)), num("prefetch", pick(r, 0, 0, 3)),
-			num("think", pick(r, 20, 200, 600)*millisecond), num("retry", pick(r, 0, 200, 500)), num("release", pick(r, 0, 100)))
+			num("think", pick(r, 20, 200, 600)*millisecond), num("retry", pick(r, 0, 200, 500)), num("release", pick(r, 0, 100)),
+			num("idle", bit(r.Bool(250))))
 	}
 	for range 1 + r.Intn(2) {
 		worker(g.mostlyEarly(r), g.application(r), 0)
