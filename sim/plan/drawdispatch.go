@@ -104,6 +104,12 @@ func (g *queueGenerator) busyQueue(r *prng.Rand, fourth bool) {
 	if r.Bool(200) {
 		args = append(args, num("max_blocked", pick(r, 1, 5, 20)))
 	}
+	if r := r.Fork("dead letters"); r.Bool(200) {
+		args = append(args, num("dead_letters", busyQueueNumber+1))
+		g.add(r, 0, "queue", num("queue", busyQueueNumber+1))
+		g.add(r, g.anytime(r), "redrive_jobs", num("queue", busyQueueNumber+1))
+		g.add(r, early(r), "work", g.application(r), queue, num("think", 200*millisecond), num("reject", 500))
+	}
 	g.add(r, 0, "queue", args...)
 	g.setJobs(r, queue, 1+r.Intn(8))
 

@@ -188,12 +188,14 @@ func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 	return waiver.When(late, "an earlier delivery came late")
 }
 
-// ifAckLost waives a check if a single node lost its power after a handler had
-// returned, and the client has not noticed that by some instant. It may have
-// nothing more to send, and then only its response timeout tells it.
+// ifAckLost waives a check if a single node lost its power between the return
+// of a handler and some instant, and the client did not notice that within a
+// lease. It may have nothing more to send, and then only its response timeout
+// tells it.
 func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
 	unnoticed := func(at clock.Instant) bool {
-		return x.end <= at && at <= by && !slices.ContainsFunc(x.life.losses, func(loss clock.Instant) bool { return at <= loss && loss <= by })
+		inTime := func(loss clock.Instant) bool { return at <= loss && loss <= at.Add(x.lease()) }
+		return x.end <= at && at <= by && !slices.ContainsFunc(x.life.losses, inTime)
 	}
 	return waiver.When(!h.w.clustered() && slices.ContainsFunc(h.w.PowerLosses, unnoticed), "its ack was lost in a power loss that it has not noticed")
 }
