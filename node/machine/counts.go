@@ -42,7 +42,7 @@ func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Count
 		q.findOldestQueued(&n)
 	}
 	q.countUnreached(&n, now+v.Downtime())
-	// A cancelled job keeps its delay while another group waits for it.
+	// countCancelledDelays may have missed some.
 	n.Delayed = min(n.Delayed, q.unsettled()-n.InFlight-n.Dead-n.Blocked)
 	n.Ready = q.unsettled() - n.InFlight - n.Dead - n.Delayed - n.Blocked
 	if n.Ready == 0 { // countUnreached may have found a cancelled job
@@ -131,7 +131,7 @@ func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
 	next, ahead := q.c.next, q.firstUnreached()
 	if s := q.m.delays.schedules[partitionKey{q.g.topic, q.part}]; s != nil {
 		q.m.work.Visit(len(s.bySeq.blocks) / blockMax)
-		n.Delayed += uint64(s.bySeq.countFrom(uint64(next)))
+		n.Delayed += uint64(s.bySeq.countFrom(uint64(next))) - q.countCancelledDelays(s, now)
 		visits := 0
 		for x := range s.byDue.from(0) {
 			if visits++; x.key > uint64(now) || visits > lagMax {
@@ -147,6 +147,26 @@ func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
 	if ahead <= q.Last {
 		n.noteReady(ahead)
 	}
+}
+
+// countCancelledDelays counts, in up to lagMax steps, the jobs ahead of the
+// cursor that are cancelled and not due. They keep their delays while another
+// group waits for them.
+func (q *QueueView) countCancelledDelays(s *schedule, now op.LogMillis) (n uint64) {
+	e, seq, steps := q.g.ends(q.part), q.c.next, 0
+	for ; steps < lagMax; steps++ {
+		job := s.atOrAbove(seq)
+		x, ok := e.aheadFrom(job.Sequence)
+		if !ok {
+			break
+		}
+		if x.First <= job.Sequence && job.Due > now {
+			n++
+		}
+		seq = max(x.First, job.Sequence+1)
+	}
+	q.m.work.Visit(steps / pairsPerVisit)
+	return n
 }
 
 // firstUnreached returns the first job from the cursor's next on that has no
