@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // jobModel is a plain model of one partition of a shared group: a list of its
@@ -21,6 +22,7 @@ type jobModel struct {
 	next       op.Sequence // the first job that the group has not moved past
 	lacksIndex bool        // as the machine says
 	mayLag     bool        // something has happened that lets the index be behind
+	looksUp    bool        // it has had a Cancel or a Retry, so lookups are compared
 }
 
 type modelJob struct {
@@ -33,6 +35,9 @@ type modelJob struct {
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
 	passed   bool // format 4: it is fresh, and the group knows that it waits for its key
 	deferred bool // the group has moved past it before its delay was over
+
+	cancelled bool          // while it was in flight
+	end       wire.JobState // of one that was acknowledged, given up or cancelled
 }
 
 type jobState uint8
@@ -100,9 +105,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		if j.state != jobDying && o.Cause != op.CauseReject {
 			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
 		}
-		j.state = jobSettled
+		j.state, j.end = jobSettled, wire.JobDead
 	case op.KindAck:
-		j.state = jobSettled
+		j.state, j.end = jobSettled, wire.JobDone
 	case op.KindExpire:
 		if j.state != jobInFlight || now < j.until {
 			m.fail(PropertyDeadline, i, "its lease expires at %d; it is %v until %d", now, j.state, j.until)
@@ -322,6 +327,9 @@ func (m *jobModel) observe(v machine.View, after *op.Op) {
 		}
 	}
 	m.compareCounts(v, after)
+	if m.looksUp {
+		m.compareLookups(v, after)
+	}
 	m.noteReady(v)
 }
 

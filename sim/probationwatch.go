@@ -97,7 +97,7 @@ func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *mach
 		}
 		p.applied = append(p.applied, jobEvent{kind: o.Kind, job: watchedJob{group: o.Group}})
 	case op.KindAck, op.KindNack, op.KindExpire, op.KindDeadLetter, op.KindExtend:
-		released := o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject || res.Cancelled
+		released := res.Cancelled || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
 		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, job: watchedJob{o.Group, o.Partition, o.Sequence}, delivery: o.Delivery})
 	default:
 	}

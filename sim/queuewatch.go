@@ -304,6 +304,8 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true
 	case op.KindDeal:
 		g.deal(v, o)
+	case op.KindCancel, op.KindRetry:
+		q.changeJobs(v, g.models[o.Partition], o, res)
 	case op.KindGroupReset:
 		q.reset(v, g.models[o.Partition], res.Sequence)
 	case op.KindSkip:
@@ -327,7 +329,7 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	default:
 	}
 	for _, l := range g.models {
-		if l.partition == o.Partition {
+		if l.partition == o.Partition && !q.endsCancelled(g, o) {
 			l.apply(v, o, res)
 		}
 	}

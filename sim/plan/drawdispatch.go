@@ -27,6 +27,7 @@ func (g *queueGenerator) addDispatch(r *prng.Rand) {
 	}
 	if r := r.Fork("busy"); r.Bool(busyPermille) || fourth {
 		g.busyQueue(r, fourth)
+		g.changeJobs(r.Fork("cancel"), num("queue", busyQueueNumber))
 	}
 	if r := r.Fork("dead on receive"); r.Bool(lateDeadPermille) {
 		g.dieOnReceive(r)

@@ -19,6 +19,8 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"set_jobs":      func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"cancel_jobs":   func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"retry_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"reset_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"jobs":          assign,
 	"receive":       assign,

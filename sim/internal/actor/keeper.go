@@ -35,6 +35,9 @@ type queueChange struct {
 	term    int          // of the node that was asked
 	last    []int        // the records of each partition when it was asked
 	skipped int          // of a redrive, since it was last asked from the start
+
+	then  inspect.QueryKind // what is done to the jobs of a list
+	every int               // only to every so many of them
 }
 
 const keeperPause = 50 * clock.Millisecond
@@ -48,6 +51,8 @@ func (k *keeper) begin(e *plan.Event) {
 		k.set(q, e)
 	case e.Kind.Name == "reset_jobs":
 		k.reset(q, e)
+	case e.Kind.Name == "cancel_jobs", e.Kind.Name == "retry_jobs":
+		k.changeJobs(q, e)
 	case e.Kind.Name == "redrive_jobs":
 		c := &queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryMove, Topic: q.Name, Max: int(e.Int("step"))}}
 		if to := e.Int("to"); to >= 0 {
@@ -132,6 +137,12 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	c := k.changes[i]
 	k.w.Trace("keeper: %v %s", a.Code, a.Message)
 	c.query = 0
+	if c.Jobs != nil { // it is not repeated after a refusal
+		if c.Kind != inspect.QueryJobs || a.Code != wire.CodeOK || !c.onListed(a) {
+			k.changes = slices.Delete(k.changes, i, i+1)
+		}
+		return
+	}
 	if c.Kind == inspect.QueryMove && !k.onMoved(c, a) || a.Code != wire.CodeOK && a.Code != wire.CodeUnknownGroup && !k.givesUp(c) {
 		return
 	}
@@ -219,7 +230,7 @@ func (w *Actors) IsPurging(group string) bool {
 	if own := w.timekeeper.changes; len(own) > 0 && own[0].Group == group {
 		return true
 	}
-	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group })
+	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group && c.Jobs == nil })
 }
 
 func (k *keeper) unfinished() string {
