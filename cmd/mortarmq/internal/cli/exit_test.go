@@ -20,6 +20,7 @@ var validUses = map[string]string{
 	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
 	"topics purge": "t", "groups purge": "g", "topics workers": "t", "groups workers": "g",
 	"topics pause": "t", "topics resume": "t", "topics keys": "t", "groups pause": "g", "groups resume": "g", "groups keys": "g",
+	"jobs show": "t jkpc6tewa7tnpe001hpjg", "jobs list": "t", "jobs cancel": "t --key k", "jobs retry": "t --state dead",
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 
