@@ -23,6 +23,12 @@ type ends struct {
 	aheadCount uint64
 	cancelled  uint64 // jobs that a Cancel has ended, ever
 
+	// rising is where the watermark will go, or 0. Acks up to it are exceptions
+	// already, so that it passes no job that has just ended. It may grow until
+	// risingFrom, and takes effect keep_finished_ms after that.
+	rising     op.Sequence
+	risingFrom op.LogMillis
+
 	// The sweep goes on at this time, with the runs of this kind that end at
 	// this sequence or above (endtable.go).
 	sweepAt   op.LogMillis
@@ -128,6 +134,17 @@ func (e *ends) forget(kind endSet, r endRun) {
 	}
 }
 
+// riseLater plans to raise the watermark to last. It does nothing while an
+// earlier plan waits for its time.
+func (e *ends) riseLater(last op.Sequence, now op.LogMillis) {
+	if e.rising == 0 {
+		e.risingFrom = now + sweepPauseMillis
+	}
+	if now < e.risingFrom {
+		e.rising = max(e.rising, last)
+	}
+}
+
 // detail returns a detail of a dead job, or 0.
 func (e *ends) detail(set endSet, seq op.Sequence) uint64 {
 	if p, ok := e.sets[set].ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
@@ -200,5 +217,5 @@ func (e *ends) removeAhead(x op.Gap) {
 // isBlank reports whether e is what would be made for a cursor without it. e
 // may be nil.
 func (e *ends) isBlank(c *cursor) bool {
-	return e == nil || e.watermark == c.next-1 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0
+	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0
 }

@@ -10,7 +10,7 @@ import (
 // each as an entry.
 //
 //	ends    group 2, partition 2, watermark 8, cancelled 8, and of the sweep:
-//	        time 8, kind 1, sequence 8
+//	        time 8, kind 1, sequence 8; if it is rising: to 8, from 8
 //	a set   group 2, partition 2, then key 8, value 8 for each pair; its tag is
 //	        tagEndSets plus its endSet
 const (
@@ -28,6 +28,9 @@ func (e *ends) appendRecord(b []byte, g op.GroupID, p op.PartitionID) []byte {
 		sweep = &ends{}
 	}
 	b = putU64(append(putU64(b, uint64(sweep.sweepAt)), byte(sweep.sweepKind)), uint64(sweep.sweepFrom))
+	if e.rising != 0 {
+		b = putU64(putU64(b, uint64(e.rising)), uint64(e.risingFrom))
+	}
 	return endRecord(b, at)
 }
 
@@ -78,6 +81,9 @@ func (l *loader) ends(tag byte, r *reader) error {
 	if tag == tagEnds {
 		e.watermark, e.cancelled = op.Sequence(r.u64()), r.u64()
 		e.sweepAt, e.sweepKind, e.sweepFrom = op.LogMillis(r.u64()), endSet(r.u8()), op.Sequence(r.u64())
+		if len(r.b) > 0 {
+			e.rising, e.risingFrom = op.Sequence(r.u64()), op.LogMillis(r.u64())
+		}
 		r.bad = r.bad || e.sweepKind >= endKinds
 		return nil
 	}

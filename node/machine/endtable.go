@@ -95,9 +95,9 @@ func (m *Machine) recordEnd(g *group, p op.PartitionID, kind endSet, first, last
 }
 
 // recordDone is recordEnd for a job that is done. That is an exception only
-// below the watermark. The cursor was changed before.
+// below the watermark, or where that will be. The cursor was changed before.
 func (m *Machine) recordDone(g *group, p op.PartitionID, seq op.Sequence) {
-	if e := g.ends(p); e != nil && seq <= e.watermark {
+	if e := g.ends(p); e != nil && seq <= max(e.watermark, e.rising) {
 		m.recordEnd(g, p, endDone, seq, seq)
 	}
 }
@@ -136,6 +136,9 @@ func (m *Machine) sweepEnds() {
 	m.work.Visit(sweepRuns / pairsPerVisit)
 	m.changeEnds(g, p, func(e *ends) {
 		e.sweepAt = now // the other partitions take their turns
+		if e.rising != 0 && now >= e.risingFrom+keep {
+			e.watermark, e.rising = max(e.watermark, e.rising), 0
+		}
 		for range sweepRuns {
 			r, ok := e.runFrom(e.sweepKind, e.sweepFrom)
 			// Forgetting a job ahead of the cursor would lift the watermark
@@ -149,8 +152,12 @@ func (m *Machine) sweepEnds() {
 				continue
 			}
 			e.sweepFrom = r.last + 1
-			if !m.isKnown(e, e.sweepKind, r, keep, now) {
+			switch {
+			case m.isKnown(e, e.sweepKind, r, keep, now):
+			case r.last <= e.watermark:
 				e.forget(e.sweepKind, r)
+			default:
+				e.riseLater(r.last, now)
 			}
 		}
 	})

@@ -293,3 +293,45 @@ func TestCancelledLeaseExpires(t *testing.T) {
 		t.Errorf("the second job was %v; now they are %v and %v", before, q.state(1), q.state(2))
 	}
 }
+
+// Goal: a cancel ahead of a cursor that has never moved is in a checkpoint, and
+// a delay that another group waits for does not count.
+func TestCancelAheadOfNewCursor(t *testing.T) {
+	q := newTrackedQueue(t, false)
+	q.must(op.Op{Kind: op.KindShare, Topic: 1, Name: []byte("other")})
+	q.publish(1, 0, 2)
+	q.must(op.Op{Kind: op.KindPublish, Flags: op.FlagDelay, Topic: 1, DelayMillis: 50_000})
+	q.change(op.KindCancel, 3)
+	q.m.BeginCheckpoint()
+	q.m = q.checkpoint(q.m.EncodeMetadata(nil), func() {})
+	q.v = q.m.View()
+	if n := q.v.Counts(q.group, 0, q.h.LogTime); q.state(3) != wire.JobCancelled || n.Ready != 2 || n.Delayed != 0 {
+		t.Errorf("the job is %v, and the counts are %+v", q.state(3), n)
+	}
+}
+
+// Goal: the watermark passes no job that has just ended, and in the end nothing
+// is left of the exceptions.
+func TestEndsAreSwept(t *testing.T) {
+	q := newTrackedQueue(t, false)
+	q.publish(1, 0, 2)
+	deal := op.Op{Kind: op.KindDeal, Group: q.group, Delivery: 1}
+	deal.AppendStep(op.Step{Sequence: 1, Receive: 1, LeaseMillis: wire.MaxLeaseMillis})
+	q.must(deal)
+	q.change(op.KindCancel, 2)
+	pass := func(span op.LogMillis) {
+		for end := q.h.LogTime + span; q.h.LogTime < end; q.h.LogTime += 1000 {
+			q.must(op.Op{Kind: op.KindTick})
+		}
+	}
+	pass(testKeepMillis * 9 / 10)
+	q.must(op.Op{Kind: op.KindAck, Group: q.group, Sequence: 1, Delivery: 1})
+	pass(testKeepMillis * 9 / 10)
+	if q.state(1) != wire.JobDone || q.state(2) != wire.JobForgotten {
+		t.Errorf("the jobs are %v and %v", q.state(1), q.state(2))
+	}
+	pass(3 * testKeepMillis)
+	if runs, _ := q.v.Ends(); runs != 0 || q.state(2) != wire.JobForgotten {
+		t.Errorf("%d runs, and the cancelled job is %v", runs, q.state(2))
+	}
+}
