@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,19 +64,24 @@ func (r *run) dispatch(ctx context.Context) error {
 	if r.before != "" {
 		shapes = append(shapes, backlogShape{name: "plain, before", before: true}, backlogShape{name: "order=key, before", keys: 1000, ordered: true, before: true})
 	}
+	if len(r.only) > 0 {
+		shapes = slices.DeleteFunc(shapes, func(s backlogShape) bool {
+			return !slices.ContainsFunc(r.only, func(prefix string) bool { return strings.HasPrefix(s.name, prefix) })
+		})
+	}
 	t := &table{title: "one node, receive and ack"}
 	for range r.rounds {
-		var plain float64
+		var first float64
 		for _, s := range shapes {
 			rate, err := r.drainShape(ctx, s)
 			if err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
-			if plain == 0 {
-				plain = rate
+			if first == 0 {
+				first = rate
 			}
 			t.add(s.name, "thousand jobs a second", rate/1000)
-			t.add(s.name, "of plain", rate/plain)
+			t.add(s.name, "of the first", rate/first)
 		}
 	}
 	t.print()
