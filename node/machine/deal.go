@@ -9,9 +9,6 @@ func (m *Machine) deal(o *op.Op, res *Result) {
 		res.Dead = m.rejectSpent(g, o)
 	}
 	m.dispatch(o, res)
-	if res.Count > 0 && o.Timestamp != 0 {
-		m.noteFirstDeliveries(g, o)
-	}
 }
 
 // diesOnReceive reports whether a job that has used up its attempts waits like
@@ -52,20 +49,4 @@ func (m *Machine) rejectSpent(g *group, o *op.Op) (rejected bool) {
 		}
 	}
 	return rejected
-}
-
-// noteFirstDeliveries gives the wall time of a Deal to the jobs that it has
-// leased for the first time. Log time would not do: it stands still while there
-// is no leader.
-func (m *Machine) noteFirstDeliveries(g *group, o *op.Op) {
-	for i := range o.Steps() {
-		n := m.leasedBy(g, o.Step(i))
-		if n == 0 {
-			continue
-		}
-		if e := m.ledger.at(n); e.attempts == 1 && e.delivery == o.Delivery+op.DeliveryID(i) {
-			m.checkpoint.saveEntry(e)
-			e.first = o.Timestamp
-		}
-	}
 }

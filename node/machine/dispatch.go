@@ -19,6 +19,7 @@ func (m *Machine) dispatch(o *op.Op, res *Result) {
 		return
 	}
 	m.work.Visit(o.Steps())
+	m.shared.dealTime = o.Timestamp
 	var q queue
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -238,6 +239,9 @@ func (q queue) countStart(at listing, kind jobKind) {
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	if e.attempts < math.MaxUint16 {
 		e.attempts++
+	}
+	if e.attempts == 1 {
+		e.first = q.m.shared.dealTime
 	}
 	e.delivery = id
 	e.holder = uint64(s.Receive)

@@ -32,22 +32,25 @@ func (q queue) entry(seq op.Sequence) *ledgerEntry { return q.m.ledger.at(q.m.le
 // close must follow.
 func (q queue) open(key keyID) *subqueue {
 	s := q.subqueue(key)
-	q.countOrder(s, (*pairSet).remove, -1)
+	if s.ordered {
+		q.countOrder(s, (*pairSet).remove, -1)
+	}
 	return s
 }
 
 // close ends a change of a subqueue, and removes it if it is empty.
 func (q queue) close(s *subqueue) {
-	q.countOrder(s, (*pairSet).add, 1)
-	q.rerank(s, q.m.logTime)
+	if s.ordered {
+		q.countOrder(s, (*pairSet).add, 1)
+	}
+	if s.key >= keyFirst {
+		q.rerank(s, q.m.logTime)
+	}
 }
 
 // countOrder applies change, which is add or remove, to what depends on which
 // job is the first of an ordered subqueue. times is 1 or -1 accordingly.
 func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times int) {
-	if !s.ordered {
-		return
-	}
 	blocked := int(s.retries) + s.queued
 	if p, ok := s.next(sectionDelivered, keyValue{}); !ok {
 		blocked = max(0, blocked-1)

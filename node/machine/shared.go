@@ -39,6 +39,9 @@ func (s *sharedGroup) tick() uint64 {
 type sharedTable struct {
 	tally  tally
 	paused op.LogMillis // the sum of all Pause ops
+	// dealTime is the wall time of the Deal under way, or 0. Log time would not
+	// do for a first delivery: it stands still while there is no leader.
+	dealTime uint64
 }
 
 // leaseBias keeps lease time above 0, however long the pauses were.

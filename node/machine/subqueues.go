@@ -131,11 +131,8 @@ func (q queue) runningOf(s *subqueue) int {
 	return int(s.running)
 }
 
-// rerank ranks a subqueue as of now, or removes it if it is empty.
+// rerank ranks the subqueue of a key as of now, or removes it if it is empty.
 func (q queue) rerank(s *subqueue, now op.LogMillis) {
-	if s.key < keyFirst {
-		return
-	}
 	t := &q.subqueues
 	t.adopt(&q.policy.ranking)
 	ranks, timer := q.ranksAt(s, now)

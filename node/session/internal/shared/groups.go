@@ -109,7 +109,7 @@ func (gs *Groups) Reset() {
 	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
 	gs.pauses.env = &gs.env
 	gs.workers.rosters = map[rosterKey]*roster{}
-	gs.held.byKey = map[jobKey]*heldJob{}
+	gs.held.endedByKey = map[jobKey]*heldJob{}
 }
 
 // BeginEpoch is called when this node begins to lead.

@@ -12,15 +12,29 @@ import (
 const (
 	runningMax = 1 << 18 // further jobs run without being counted for their workers
 	endedMax   = 1 << 16 // the oldest is forgotten
-	spareMax   = op.DealMax
+	spareMax   = 8 * op.DealMax
 )
 
 // heldJobs knows which worker has a job, or had it last. A job that is acked is
 // forgotten at once.
 type heldJobs struct {
-	byKey map[jobKey]*heldJob
-	ended container.List[heldJob] // those that do not run, oldest first
-	spare []*heldJob              // saves an allocation for each job
+	running    deliveryTable
+	endedByKey map[jobKey]*heldJob
+	ended      container.List[heldJob] // those that do not run, oldest first
+	spare      []*heldJob              // saves an allocation for each job
+}
+
+// find returns a job if it runs under a delivery, or has ended under any.
+func (held *heldJobs) find(key jobKey, delivery op.DeliveryID) *heldJob {
+	if j := held.running.find(delivery); j != nil && j.key == key {
+		return j
+	}
+	return held.endedByKey[key]
+}
+
+func (held *heldJobs) unlistEnded(j *heldJob) {
+	held.ended.Remove(&j.inList)
+	delete(held.endedByKey, j.key)
 }
 
 type jobKey struct {
@@ -35,6 +49,7 @@ type heldJob struct {
 	delivery op.DeliveryID
 	worker   *worker
 	began    clock.Instant
+	inSlot   *heldJob // the next of its slot in the deliveryTable
 
 	inWorker container.Link[heldJob] // while it runs
 	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
@@ -47,15 +62,16 @@ func (gs *Groups) onLeased(r *receive) {
 	held := &gs.held
 	for _, a := range r.jobs {
 		key := jobKey{a.seq, r.group.id, a.part}
-		if j := held.byKey[key]; j != nil && j.delivery == a.delivery && j.runs() {
+		if held.running.find(a.delivery) != nil {
 			continue // the receive is a repeat
-		} else if j != nil {
+		}
+		if j := held.endedByKey[key]; j != nil {
 			gs.forgetJob(j)
 		}
 		if r.worker.onProbation {
 			gs.beginPause(r.worker)
 		}
-		if len(held.byKey)-held.ended.Len() >= runningMax {
+		if held.running.count >= runningMax {
 			continue
 		}
 		var j *heldJob
@@ -65,14 +81,13 @@ func (gs *Groups) onLeased(r *receive) {
 			j = &heldJob{}
 		}
 		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now()}
-		held.byKey[key] = j
 		gs.listRunning(j)
 	}
 }
 
 // onReceipt counts the outcome of an op for the worker whose delivery it names.
 func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
-	j := gs.held.byKey[jobKey{o.Sequence, o.Group, o.Partition}]
+	j := gs.held.find(jobKey{o.Sequence, o.Group, o.Partition}, o.Delivery)
 	if j == nil || j.delivery != o.Delivery || res.Code != wire.CodeOK {
 		return
 	}
@@ -84,7 +99,7 @@ func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
 		}
 	case o.Kind == op.KindExtend:
 		if !j.runs() && w.roster != nil { // its lease had expired
-			gs.held.ended.Remove(&j.inList)
+			gs.held.unlistEnded(j)
 			gs.listRunning(j)
 		}
 	case j.runs():
@@ -123,6 +138,7 @@ func (gs *Groups) listRunning(j *heldJob) {
 		w.roster.busy.PushBack(&w.inBusy, w)
 	}
 	w.running.PushBack(&j.inWorker, j)
+	gs.held.running.add(j)
 	gs.ensure(j.key.group).running.PushBack(&j.inList, j)
 	gs.notePresence(w)
 }
@@ -130,6 +146,7 @@ func (gs *Groups) listRunning(j *heldJob) {
 func (gs *Groups) unlistRunning(j *heldJob) {
 	w := j.worker
 	w.running.Remove(&j.inWorker)
+	gs.held.running.remove(j)
 	if w.running.Len() == 0 {
 		w.roster.busy.Remove(&w.inBusy)
 	}
@@ -140,6 +157,10 @@ func (gs *Groups) unlistRunning(j *heldJob) {
 // endJob keeps a job that no longer runs, for WorkerOf.
 func (gs *Groups) endJob(j *heldJob) {
 	gs.unlistRunning(j)
+	if earlier := gs.held.endedByKey[j.key]; earlier != nil { // a reset has come between the two
+		gs.forgetJob(earlier)
+	}
+	gs.held.endedByKey[j.key] = j
 	gs.held.ended.PushBack(&j.inList, j)
 	if gs.held.ended.Len() > endedMax {
 		gs.forgetJob(gs.held.ended.Front())
@@ -151,9 +172,8 @@ func (gs *Groups) forgetJob(j *heldJob) {
 	if j.runs() {
 		gs.unlistRunning(j)
 	} else {
-		held.ended.Remove(&j.inList)
+		held.unlistEnded(j)
 	}
-	delete(held.byKey, j.key)
 	if len(held.spare) < spareMax {
 		j.worker = nil
 		held.spare = append(held.spare, j)
@@ -163,13 +183,14 @@ func (gs *Groups) forgetJob(j *heldJob) {
 // WorkerOf returns the name of the worker that has a job or had it last, or ""
 // if that is not known.
 func (gs *Groups) WorkerOf(id op.GroupID, part op.PartitionID, seq op.Sequence) string {
-	j := gs.held.byKey[jobKey{seq, id, part}]
+	d, unsettled := gs.view.Delivery(id, part, seq)
+	j := gs.held.find(jobKey{seq, id, part}, d.Delivery)
 	if j == nil || j.worker.group != gs.rosterKeyOf(id) {
 		return ""
 	}
 	// A later lease is not known here if its connection closed before the
 	// commit.
-	if d, ok := gs.view.Delivery(id, part, seq); ok && d.Delivery != j.delivery {
+	if unsettled && d.Delivery != j.delivery {
 		return ""
 	}
 	return j.worker.name
