@@ -124,7 +124,7 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(job.tag.key, seq, s.Receive) {
+	if c.count == q.m.entriesMax(q.g) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -170,6 +170,9 @@ func (q queue) keyAllows(key keyID) bool {
 	if key < keyNone || q.lacksRunningKeys() {
 		return false
 	}
+	if q.policy.maxRunningPerKey == 0 && !q.policy.ratePerKey.limits() {
+		return true
+	}
 	room, _ := q.keyRoom(q.subqueues.find(key), q.m.logTime)
 	return room > 0
 }
@@ -194,13 +197,17 @@ func (q queue) followsOwn(key keyID, seq op.Sequence, receive op.ReceiveID) bool
 
 // mayStartFirst is followsOwn for a job that was never delivered. That one
 // comes behind all that were, and must not overtake one that waits.
-func (q queue) mayStartFirst(key keyID, seq op.Sequence, receive op.ReceiveID) bool {
+func (q queue) mayStartFirst(job *undelivered, receive op.ReceiveID) bool {
+	key, seq := job.tag.key, job.seq
 	if !q.g.shared.byKey || key < keyFirst {
 		return true
 	}
 	s := q.subqueues.find(key)
-	if first := q.nextQueued(s, &position{}); first.seq != 0 && first.seq < seq {
-		return false
+	// The first run either has the job, or lies behind it.
+	if first, ok := s.next(sectionQueued, keyValue{}); ok {
+		if end := op.Sequence(first.value); end < seq || job.inRun && job.run.first < seq {
+			return false
+		}
 	}
 	// A delayed job may come due behind one with a higher sequence. Delivered
 	// jobs are ordered by sequence, so leasing it would swap the two.
