@@ -216,7 +216,7 @@ func (m *jobModel) firstOfKey(jobs []int, now, downtime op.LogMillis) (first job
 			}
 			first.kind = kindEither
 		}
-		if m.message(i).due == 0 {
+		if m.start(i).kind == kindNew {
 			break
 		}
 	}

@@ -34,7 +34,7 @@ type modelJob struct {
 	failures int64
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
 	passed   bool // format 4: it is fresh, and the group knows that it waits for its key
-	deferred bool // the group has moved past it before its delay was over
+	deferred bool // the group has moved past it before its delay was over, or a redrive has
 
 	cancelled bool          // while it was in flight
 	end       wire.JobState // of one that was acknowledged, given up or cancelled
@@ -380,7 +380,7 @@ func (m *jobModel) blocked() func(i int) bool {
 	}
 	counts := func(i int) bool {
 		j := &m.jobs[i]
-		return m.key(i) != "" && j.state != jobSettled && (j.state != jobFresh || op.Sequence(i+1) < m.next && (m.message(i).due == 0 || j.passed))
+		return m.key(i) != "" && j.state != jobSettled && (j.state != jobFresh || op.Sequence(i+1) < m.next && (m.message(i).due == 0 && !j.deferred || j.passed))
 	}
 	first := map[string]int{}
 	for i := range m.jobs {

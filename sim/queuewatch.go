@@ -66,6 +66,7 @@ func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
 func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
 	if q.w.model.ifBeyondAlone() != "" {
 		q.allowMoved(o, res)
+		q.allowReset(n.process.Machine().View(), o)
 	}
 	if !q.log.isNew(n, h) {
 		return
@@ -185,6 +186,24 @@ func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
 	}
 }
 
+// allowReset notes a group that is reset after the model has stopped.
+func (q *queueWatch) allowReset(v machine.View, o *op.Op) {
+	if o.Kind != op.KindGroupReset {
+		return
+	}
+	if g, ok := v.Group(o.Group); ok && q.topics[g.Topic] != nil {
+		q.topics[g.Topic].WasReset[nameInHistory(g.Name)] = true
+	}
+}
+
+// nameInHistory returns the name of a group, "" for a default group.
+func nameInHistory(group string) string {
+	if wire.IsDefaultGroup(group) {
+		return ""
+	}
+	return group
+}
+
 func (q *queueWatch) addTopic(o *op.Op, id op.TopicID, version uint8) {
 	if queue := q.w.Queue(string(o.Name)); queue != nil && q.topics[id] == nil {
 		queue.FirstVersion, queue.Version = version, version
@@ -200,11 +219,8 @@ func (q *queueWatch) addGroup(v machine.View, o *op.Op, id op.GroupID) {
 	if t == nil || q.groups[id] != nil {
 		return
 	}
-	g := &queueGroup{topic: t, id: id, name: view.Name, choices: newDispatchWatch()}
+	g := &queueGroup{topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch()}
 	g.keyed = g.needsKeys()
-	if wire.IsDefaultGroup(g.name) {
-		g.name = ""
-	}
 	q.groups[id] = g
 	for p := range op.PartitionID(view.Partitions) {
 		if view.Shared {
@@ -240,14 +256,17 @@ func (q *queueWatch) reset(v machine.View, m *jobModel, next op.Sequence) {
 	q.dropRemoved(v, g, m.partition)
 }
 
-// skip follows the end of a reset to a time, which keeps some delayed jobs.
+// skip follows a reset to a time, which keeps some delayed jobs, or a redrive,
+// which keeps those that it cannot move. They take turns as due ones.
 func (q *queueWatch) skip(m *jobModel, o *op.Op) {
 	kept := map[op.Sequence]bool{}
 	for i := range o.Kept() {
 		kept[o.KeptAt(i)] = true
 	}
 	for seq := m.next; seq <= min(o.Cut, op.Sequence(len(m.jobs))); seq++ {
-		if !kept[seq] {
+		if kept[seq] {
+			m.jobs[seq-1].deferred = true
+		} else {
 			q.drop(m.group, m.partition, seq, seq)
 		}
 	}
