@@ -18,7 +18,7 @@ func leaseOverlaps(x *jobIndex) (found []Finding) {
 				continue
 			}
 			before, at := life.grants[i-1], g.leases[0].At
-			if until := x.heldUntil(before); at < until {
+			if until := x.heldUntil(before); at < until && !slices.Contains(x.h.Retried, life.Job) {
 				found = append(found, finding(PropertyLeaseOverlap, at, "%v: delivery %x came %d ms before the deadline of delivery %x",
 					life.Job, g.id(), (until-at)/1_000_000, before.id()))
 			}

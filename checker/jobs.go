@@ -39,6 +39,9 @@ type JobHistory struct {
 	// Moved are the jobs that a redrive has taken out of a dead-letter queue.
 	// It is complete if Drained is set.
 	Moved []Job
+	// Retried are the jobs whose backoff or delay an operator has ended. They
+	// may come again at any time.
+	Retried []Job
 	// Poisons are the payloads that kill the worker that runs them.
 	Poisons []uint64
 	// Drained is set if faults ended and then every group was served until it

@@ -24,6 +24,7 @@ func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *mach
 		case o.Kind == op.KindRetry && j.state == jobWaiting && j.until > now:
 			q.w.Coverage.Reach("sim.job_retried")
 			j.until = now
+			q.w.Rec.Jobs.Retried = append(q.w.Rec.Jobs.Retried, m.group.job(m.partition, o.JobAt(n)))
 		case o.Kind == op.KindRetry || j.state >= jobDying || j.cancelled:
 			continue
 		case j.state == jobInFlight:

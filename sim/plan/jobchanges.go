@@ -1,6 +1,9 @@
 package plan
 
-import "github.com/mortarmq/mortarmq/sim/prng"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
 
 // stateWords are in the order of wire.JobState.
 var stateWords = []string{"any", "delayed", "ready", "blocked", "running", "retrying"}
@@ -17,10 +20,17 @@ var jobChangeKinds = []*Kind{
 	{Name: "retry_jobs", About: Operator, What: "Jobs that wait for a retry are listed, and then made due.", Args: jobChangeArgs},
 }
 
-// changeJobs cancels and retries jobs of some queues.
+// changeJobs cancels and retries jobs of a queue, soon after their publish.
 func (g *queueGenerator) changeJobs(r *prng.Rand, queue Arg) {
+	var bursts []clock.Duration
+	for i := range g.plan.Events {
+		if e := &g.plan.Events[i]; e.Kind.Name == "jobs" && e.Int("queue") == queue.Value {
+			bursts = append(bursts, e.At)
+		}
+	}
 	for range pick(r, 0, 0, 3, 10) {
-		at, group, every := g.mostlyEarly(r), num("group", pick(r, 0, 0, 0, 1)), num("every", pick(r, 1, 2, 5))
+		at := bursts[r.Intn(len(bursts))] + clock.Duration(pick(r, 20, 200, 600, 2000)*millisecond)
+		group, every := num("group", pick(r, 0, 0, 0, 1)), num("every", pick(r, 1, 2, 5))
 		if r.Bool(250) {
 			g.add(r, at, "retry_jobs", queue, group, every)
 		} else {
