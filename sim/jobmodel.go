@@ -441,26 +441,32 @@ func (m *jobModel) firstOf(jobs func(now, downtime op.LogMillis) []jobStart, now
 	}
 	for _, s := range jobs(now, downtime) {
 		// The index may end after max_blocked jobs that wait.
-		if !m.lacksIndex || m.jobs[s.i].state != jobFresh || m.freshBefore(s.i) < m.group.setting(op.SettingMaxBlocked) {
+		if !m.lacksIndex || m.jobs[s.i].state != jobFresh || m.freshAhead(s) < m.group.setting(op.SettingMaxBlocked) {
 			return op.Sequence(s.i + 1)
 		}
 	}
 	return 0
 }
 
-// freshBefore returns how many of the jobs before one were never delivered.
-func (m *jobModel) freshBefore(i int) (n int64) {
-	for k := range m.jobs[:i] {
-		if m.jobs[k].state == jobFresh {
-			n++
-		}
-	}
-	return n
+// freshAhead returns how many jobs that were never delivered may be indexed
+// before one. That goes by the log, but a group that begins to need keys reads
+// those of its indexed jobs by priority.
+func (m *jobModel) freshAhead(s jobStart) int64 {
+	return m.countFresh(func(i int) bool { return i < s.i || m.message(i).priority > s.priority() })
 }
 
 // isOverBudget reports whether the index may have reached max_blocked.
 func (m *jobModel) isOverBudget() bool {
-	return m.freshBefore(len(m.jobs)) >= m.group.setting(op.SettingMaxBlocked)
+	return m.countFresh(func(int) bool { return true }) >= m.group.setting(op.SettingMaxBlocked)
+}
+
+func (m *jobModel) countFresh(counts func(i int) bool) (n int64) {
+	for i := range m.jobs {
+		if m.jobs[i].state == jobFresh && counts(i) {
+			n++
+		}
+	}
+	return n
 }
 
 // ifLags waives a check while the dispatcher cannot know all keys and
