@@ -28,7 +28,7 @@ const (
 	pendingMax = 1024
 	// sleepMax is how soon a step of the wall clock is noticed.
 	sleepMax = clock.Second
-	// refusalPause follows a round that could not propose all its ops.
+	// refusalPause follows an op that could not be proposed, or failed.
 	refusalPause = 250 * clock.Millisecond
 )
 
@@ -156,7 +156,10 @@ func (s *Scheduler) nextSchedule() {
 		s.pending++
 		return
 	}
-	// The disk is full, or a partition is damaged. The occurrence stays due.
-	s.restUntil = s.node.Now().Add(refusalPause)
+	// The occurrence stays due. If this round's own ops fill the log's queue,
+	// the next round waits for them, and a pause would only limit the rate.
+	if s.pending == 0 {
+		s.restUntil = s.node.Now().Add(refusalPause)
+	}
 	r.inTopic = false
 }
