@@ -107,9 +107,9 @@ type Wait struct {
 	reads int    // that updateAges has begun
 	walks uint64 // of ages, when updateAges began
 
-	queues *queueList  // of a QueryQueues
-	keys   []keySample // of a QueryKeys: those that are still to be read
-	jobs   jobList     // of a QueryJobs
+	queues *queueList // of a QueryQueues
+	keys   *keyList   // of a QueryKeys
+	jobs   jobList    // of a QueryJobs
 }
 
 // begin restores the partial answer that the previous turn saved.

@@ -37,6 +37,9 @@ type keySample struct {
 // record of each.
 func (i *Inspector) answerKeys(q *Query, w *Wait, a *Answer) bool {
 	w.begin(a)
+	if w.keys == nil {
+		w.keys = &keyList{}
+	}
 	g, ok := i.view.GroupByName([]byte(q.Group))
 	if !ok {
 		a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
@@ -60,23 +63,23 @@ func (i *Inspector) answerKeys(q *Query, w *Wait, a *Answer) bool {
 		}
 		a.Keys.Partial = a.Keys.Partial || queue.LacksIndex()
 		for _, k := range keys {
-			w.keys = append(w.keys, keySample{k, op.PartitionID(w.after)})
+			w.keys.samples = append(w.keys.samples, keySample{k, op.PartitionID(w.after)})
 		}
-		slices.SortStableFunc(w.keys, func(a, b keySample) int { return cmp.Compare(b.Waiting, a.Waiting) })
-		w.keys = w.keys[:min(len(w.keys), most)]
+		slices.SortStableFunc(w.keys.samples, func(a, b keySample) int { return cmp.Compare(b.Waiting, a.Waiting) })
+		w.keys.samples = w.keys.samples[:min(len(w.keys.samples), most)]
 	}
 
-	w.keys = slices.DeleteFunc(w.keys, func(k keySample) bool {
+	w.keys.samples = slices.DeleteFunc(w.keys.samples, func(k keySample) bool {
 		rec, found := i.source.Record(g.Topic, k.part, k.Sample)
 		if found == session.LookupHit {
 			a.Keys.add(KeyCount{string(rec.Key), k.Waiting, k.Running})
 		}
 		return found != session.LookupPending
 	})
-	if len(w.keys) > 0 && i.awaitRead(w, a) {
+	if len(w.keys.samples) > 0 && i.awaitRead(w, a) {
 		return false
 	}
-	if len(w.keys) > 0 {
+	if len(w.keys.samples) > 0 {
 		a.Refuse(wire.CodeBackpressure, "the keys are still being read from disk: try again")
 	}
 	slices.SortFunc(a.Keys.Items, func(a, b KeyCount) int { return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Key, b.Key)) })
@@ -92,4 +95,9 @@ func (ks *Keys) add(k KeyCount) {
 	}
 	ks.Items[at].Waiting += k.Waiting
 	ks.Items[at].Running += k.Running
+}
+
+// keyList is the progress of a QueryKeys.
+type keyList struct {
+	samples []keySample // those that are still to be read
 }

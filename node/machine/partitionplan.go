@@ -74,7 +74,7 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 		return
 	}
 
-	// Unless it is set, max_unsettled leaves out the jobs that wait for a retry.
+	// Unless it is set, max_unsettled leaves out jobs that wait for a retry.
 	unacked := int(q.c.count)
 	in.room = roomUnder(wire.MaxUnsettled, q.inFlight.count)
 	in.firsts = min(roomUnder(p.policy.maxUnsettled, unacked), roomUnder(int(q.m.entriesMax(q.g)), unacked))

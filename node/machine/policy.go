@@ -46,7 +46,7 @@ func (m *Machine) readPolicy(g *group) (p policy) {
 	p.paused = g.overrides.Value(op.SettingPaused)+m.topics.overrides(g.topic).Value(op.SettingPaused) != 0
 	p.maxRunning = int(value(op.SettingMaxRunning))
 	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
-	p.maxUnsettled = int(m.setting(g, op.SettingMaxUnsettled, 0))
+	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
 	p.maxBlocked = int(value(op.SettingMaxBlocked))
 	return p
 }

@@ -155,7 +155,8 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	random := mix(uint64(e.delivery))
 	d = min(d-d/10+d*(random%1025)/(5*1024), limit)
 	// This comes after the limit, or all late retries would come together.
-	return op.LogMillis(d - d*m.setting(g, op.SettingRetryJitter, 0)*(random>>32%1025)/(100*1024))
+	percent := m.setting(g, op.SettingRetryJitter, op.SettingRetryJitter.Info().Default)
+	return op.LogMillis(d - d*percent*(random>>32%1025)/(100*1024))
 }
 
 // mix spreads the bits of an integer (the finalizer of splitmix64).

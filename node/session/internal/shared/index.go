@@ -55,7 +55,7 @@ func (d *dispatch) indexPartition(s *scan) (complete bool) {
 		}
 		rec, ok := d.read(s, seq)
 		if !ok {
-			// The cursor cannot leave a job out. One that it has passed can wait.
+			// The cursor cannot leave a job out, but one behind it can wait.
 			if s.reading || seq >= s.view.NextFirst() || s.unreadable >= unreadableMax {
 				return false
 			}
