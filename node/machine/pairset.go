@@ -46,7 +46,10 @@ func (b *pairBlock) last() keyValue { return b.pairs[len(b.pairs)-1] }
 func (s *pairSet) search(p keyValue) (block, at int) {
 	// Most sets are used as queues, so look at both ends first.
 	last := len(s.blocks) - 1
-	if last < 0 || s.blocks[last].last().less(p) {
+	if last < 0 || !s.first().less(p) {
+		return 0, 0
+	}
+	if s.blocks[last].last().less(p) {
 		return last + 1, 0
 	}
 	if s.blocks[0].last().less(p) {

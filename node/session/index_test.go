@@ -109,3 +109,27 @@ func TestRoomInIndexWakes(t *testing.T) {
 	w.pass(1500 * clock.Millisecond)
 	w.expect(p, "c end")
 }
+
+// Goal: with fair, a job whose ack is in the log's queue does not count against
+// its key when its worker asks for the next.
+func TestFairCountsPendingAcks(t *testing.T) {
+	w := &queueWorld{world: newWorld(Config{}), t: t}
+	w.settings.Version = op.VersionFifth
+	w.lead()
+	w.topic = w.makeQueue("jobs", fair)
+	w.publish("long1", "short1", "long2", "short2")
+	p := w.worker(1)
+	w.receive(p, 1, 2, 0)
+	w.expect(p, "long1 short1 end")
+
+	g, _ := w.m.View().DefaultGroup("jobs")
+	ack := wire.Receipt{
+		Cluster: wire.ClusterTag(w.s.conns.cluster), TopicID: uint16(w.topic), GroupID: uint16(g.ID), Sequence: 2, DeliveryID: uint64(w.deliveryOf(g.ID, 2)),
+	}.Ack()
+	w.manual = true
+	w.send(p, ack.Append(nil))
+	w.receive(p, 2, 1, wire.FlagReceiveWait)
+	w.manual = false
+	w.endTurn()
+	w.expect(p, "short2 end")
+}

@@ -151,7 +151,7 @@ func (d *dispatch) expire() {
 // admitArrivals handles the receives that have come since the last dispatch. A
 // repeated one gets again what its id has in flight. The others begin to wait.
 func (d *dispatch) admitArrivals() {
-	for r := d.group.arrived.Front(); r != nil && d.look(); r = d.group.arrived.Front() {
+	for r := d.group.arrived.Front(); r != nil && !d.awaitsSettles(r) && d.look(); r = d.group.arrived.Front() {
 		d.findRepeat(r)
 		switch steps := d.batch.Steps(); {
 		case steps > 0 && len(r.jobs) > d.stepsMax-steps: // the next batch has room

@@ -76,6 +76,7 @@ type group struct {
 	nonBlocking                container.List[receive] // those of waiting that end if no job is ready
 	receives                   int
 
+	settles     settles
 	running     container.List[heldJob]
 	inherited   int           // at most so many of its leases are from an earlier leader
 	inheritedAt clock.Instant // when this leader found those
@@ -277,6 +278,7 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	if g == nil {
 		return
 	}
+	g.settles.onOutcome(o, res)
 	if o.Kind == op.KindDeal {
 		gs.onDispatched(g, o, res)
 	}

@@ -45,6 +45,8 @@ type receive struct {
 	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
 	misses        int  // Deals that gave it nothing, and made dead letters
 
+	settlesBefore uint64 // that its group had proposed when it arrived
+
 	jobs  []assignedJob // by the dispatch under way, or not sent yet
 	bytes int           // of jobs, while the dispatch plans
 }
