@@ -3,7 +3,6 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
-	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -85,7 +84,7 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 		return
 	}
 	var first, last op.Step
-	var queue machine.QueueView // of partition
+	var nextFirst op.Sequence // of partition
 	partition, count := -1, uint32(0)
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -93,10 +92,11 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 			continue
 		}
 		if int(s.Partition) != partition {
+			c, _ := n.view.Cursor(o.Group, s.Partition)
 			partition = int(s.Partition)
-			queue = n.view.Queue(o.Group, s.Partition)
+			nextFirst = c.NextFirst
 		}
-		if s.Sequence < queue.NextFirst() && !queue.IsQueued(s.Sequence) {
+		if s.Sequence < nextFirst {
 			continue
 		}
 		if count == 0 {

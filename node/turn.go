@@ -15,24 +15,22 @@ type InputKind uint8
 // The kinds of input, each with the field of Input that it uses. A deadline
 // that is reached has no input: it is a turn without any.
 const (
-	InputInvalid    InputKind = iota
-	InputNet                  // Net: an event of a connection
-	InputDisk                 // Disk: a completion
-	InputQuery                // Query: of an operator
-	InputCancel               // Query.ID: the caller has gone; there is an answer in this turn at the latest
-	InputStop                 // drain, then exit
-	InputUsers                // Users: they replace those of Config.Session, which has some
-	InputCallResult           // Result: of a call in Effects.Calls
+	InputInvalid InputKind = iota
+	InputNet               // Net: an event of a connection
+	InputDisk              // Disk: a completion
+	InputQuery             // Query: of an operator
+	InputCancel            // Query.ID: the caller has gone; there is an answer in this turn at the latest
+	InputStop              // drain, then exit
+	InputUsers             // Users: they replace those of Config.Session, which has some
 )
 
 // Input is one thing that happened to the node.
 type Input struct {
-	Kind   InputKind
-	Net    net.Event
-	Disk   disk.Completion
-	Query  inspect.Query
-	Users  *access.Users
-	Result *session.CallResult
+	Kind  InputKind
+	Net   net.Event
+	Disk  disk.Completion
+	Query inspect.Query
+	Users *access.Users
 }
 
 // Level ranks log records as log/slog does.
@@ -74,8 +72,7 @@ type Effects struct {
 	Answers  []inspect.Answer
 	Logs     []LogRecord
 	Audits   []session.Audit
-	Calls    []session.Call // the driver may keep them
-	Deadline clock.Instant  // when the next turn is due though nothing happened
+	Deadline clock.Instant // when the next turn is due though nothing happened
 	Exit     *Exit
 }
 
@@ -87,5 +84,5 @@ func (e *Effects) Reset() {
 	clear(e.Logs)
 	e.Net, e.Disk, e.Answers, e.Logs = e.Net[:0], e.Disk[:0], e.Answers[:0], e.Logs[:0]
 	e.Deadline = clock.Never
-	e.Audits, e.Calls, e.Exit = nil, nil, nil
+	e.Audits, e.Exit = nil, nil
 }

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
-	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -28,8 +27,6 @@ func (n *simNode) config() node.Config {
 		DrainMax:    drainMax,
 		Coverage:    w.Coverage,
 		OnApplied:   n.onApplied,
-		OnProposed:  n.onProposed,
-		Calendar:    new(calendar.Calendar),
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TopicIDs:    int(p.Knob("topic_ids")),
 		TurnEntries: int(p.Knob("turn_entries")),

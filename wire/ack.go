@@ -17,7 +17,7 @@ const (
 	FlagAckLease uint16 = 1 << 3
 )
 
-const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease | FlagAckPoll
+const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease
 
 const (
 	ackSize      = 32
@@ -38,9 +38,8 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE
 //	32      4     with LEASE: lease_ms
-//	        8     with POLL: last_delivery_id
 type Ack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -50,7 +49,6 @@ type Ack struct {
 	OwnershipEpoch uint64
 	Flags          uint16
 	LeaseMillis    uint32 // with FlagAckLease only
-	LastDeliveryID uint64 // with FlagAckPoll only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -65,16 +63,12 @@ func (m *Ack) Decode(p []byte) error {
 	m.DeliveryID = be.Uint64(p[14:])
 	m.OwnershipEpoch = be.Uint64(p[22:])
 	m.Flags = be.Uint16(p[30:])
-	m.LeaseMillis, m.LastDeliveryID = 0, 0
+	m.LeaseMillis = 0
 	if len(p) < m.size() {
 		return errAckShort
 	}
-	rest := p[ackSize:]
 	if m.Flags&FlagAckLease != 0 {
-		m.LeaseMillis, rest = be.Uint32(rest), rest[ackLeaseSize:]
-	}
-	if m.Flags&FlagAckPoll != 0 {
-		m.LastDeliveryID = be.Uint64(rest)
+		m.LeaseMillis = be.Uint32(p[ackSize:])
 	}
 	if len(p) > m.size() && m.Flags&^ackFlags == 0 {
 		return errAckTail
@@ -83,14 +77,10 @@ func (m *Ack) Decode(p []byte) error {
 }
 
 func (m *Ack) size() int {
-	n := ackSize
 	if m.Flags&FlagAckLease != 0 {
-		n += ackLeaseSize
+		return ackSize + ackLeaseSize
 	}
-	if m.Flags&FlagAckPoll != 0 {
-		n += deliveryIDSize
-	}
-	return n
+	return ackSize
 }
 
 // Append appends the whole frame.
@@ -105,9 +95,6 @@ func (m *Ack) Append(b []byte) []byte {
 	b = be.AppendUint16(b, m.Flags)
 	if m.Flags&FlagAckLease != 0 {
 		b = be.AppendUint32(b, m.LeaseMillis)
-	}
-	if m.Flags&FlagAckPoll != 0 {
-		b = be.AppendUint64(b, m.LastDeliveryID)
 	}
 	return b
 }

@@ -35,9 +35,6 @@ func (c *Core) onFrame(f wire.Frame) error {
 		if wire.IsReceiveEnd(f.Payload) {
 			return c.onReceiveEnd(f.Payload)
 		}
-		if wire.IsCallResult(f.Payload) {
-			return c.caller.onResult(f.Payload)
-		}
 		var m wire.Notice
 		if err := m.Decode(f.Payload); err != nil {
 			return err
@@ -68,7 +65,8 @@ func (c *Core) onOK(r *request, result []byte) error {
 		c.conn.failures = 0
 	}
 	if r.shared {
-		return c.shared.onOK(r, result)
+		c.shared.onOK(r)
+		return nil
 	}
 	switch r.op {
 	case wire.OpConnect:
@@ -81,9 +79,6 @@ func (c *Core) onOK(r *request, result []byte) error {
 		}
 		return nil
 	case wire.OpDeclare:
-		if r.adminCall != nil {
-			return nil // its NOTICE has the outcome
-		}
 		var res wire.DeclareResult
 		if err := res.Decode(result); err != nil {
 			c.answerLost(r)
@@ -150,11 +145,7 @@ func (c *Core) onErr(m *wire.Err) error {
 		c.connectRefused(err)
 		return nil
 	case wire.OpDeclare:
-		if r.adminCall != nil {
-			c.caller.onErr(r.adminCall, err)
-		} else {
-			c.directory.callRefused(r.call, err, info)
-		}
+		c.directory.callRefused(r.call, err, info)
 	case wire.OpPub:
 		if err.Code == wire.CodeUnknownTopic && c.conn.server.known {
 			c.publisher.topicUnknown(r.index)
@@ -199,7 +190,6 @@ func (c *Core) connectionLost() {
 	c.publisher.connectionLost()
 	c.subscriber.connectionLost()
 	c.shared.connectionLost()
-	c.caller.endOpen(Err{Reason: ReasonDisconnected})
 }
 
 // answerLost handles a request whose answer will not come, or cannot be read.
@@ -212,9 +202,7 @@ func (c *Core) answerLost(r *request) {
 	case wire.OpPub:
 		c.publisher.publishLost(r.index)
 	case wire.OpDeclare:
-		if r.adminCall == nil {
-			c.directory.callLost(r.call)
-		}
+		c.directory.callLost(r.call)
 	case wire.OpAck, wire.OpNack, wire.OpControlAck:
 		c.subscriber.repliesOf(r).lost(r.index)
 	}

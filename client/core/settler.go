@@ -45,15 +45,15 @@ func (s *settlement) op() wire.Op {
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
 	s.unlessRepeated = in.UnlessRepeated
-	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
+	s.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
 		s.delayed = true
 		s.millis = uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))
 	}
 }
 
-// appendFrame appends the ACK or NACK for a broker.
-func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
+// appendFrame appends the ACK or NACK.
+func (s *settlement) appendFrame(b []byte) []byte {
 	if s.op() == wire.OpAck {
 		m := s.receipt.Ack()
 		if s.extend {
@@ -76,11 +76,6 @@ func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 	if len(s.text) > 0 {
 		m.Flags |= wire.FlagNackText
 		m.Text = s.text
-	}
-	if len(s.text) > wire.MaxNackText && server.hasJobs() {
-		m.Flags |= wire.FlagNackLongText
-	} else {
-		m.Text = wire.ShortenText(m.Text, wire.MaxNackText)
 	}
 	return m.Append(b)
 }
@@ -164,7 +159,7 @@ func (st *settler) send() {
 			continue
 		}
 		s.inFlight = true
-		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
+		st.conn.buf = s.appendFrame(st.conn.buf)
 		st.conn.request(request{op: s.op(), shared: true, settlement: s})
 	}
 }
@@ -174,7 +169,7 @@ func (st *settler) send() {
 // others.
 func (st *settler) sendAgain(s *settlement) {
 	if s.inFlight && st.conn.phase == phaseOpen && st.conn.unanswered.len() < st.conn.options.MaxRequests/2 {
-		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
+		st.conn.buf = s.appendFrame(st.conn.buf)
 		st.conn.request(request{op: s.op(), shared: true})
 	}
 }

@@ -41,11 +41,8 @@ func escapeSlash(next http.Handler) http.Handler {
 }
 
 // pathName returns the topic or group that the path names.
-func pathName(r *http.Request) string { return pathSegment(r, "name") }
-
-// pathSegment returns what the path has in place of a wildcard of its route.
-func pathSegment(r *http.Request, wildcard string) string {
-	n := r.PathValue(wildcard)
+func pathName(r *http.Request) string {
+	n := r.PathValue("name")
 	if n == "\x00" {
 		return "/"
 	}

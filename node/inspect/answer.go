@@ -52,11 +52,7 @@ type Answer struct {
 	Messages  []MessageState
 	Stats     *Stats
 	Settings  []SettingValue
-	Keys      Keys
-	// Priorities is nil if all waiting jobs have the normal priority.
-	Priorities *Priorities
-	Backup     BackupAnswer
-	Workers    Workers
+	Backup    BackupAnswer
 
 	Records     []format.Record
 	DeadLetters []DeadLetter
@@ -83,12 +79,6 @@ type Answer struct {
 
 	Created  bool   // QueryConfigure has made the topic
 	NextName string // QueryQueues: the next QueueFilter.After, or "" at the end
-
-	Jobs     []JobInfo
-	NextJobs JobPage // where the next page begins, unless Done is set
-	Changed  uint64  // jobs that were cancelled or retried
-
-	Schedules *ScheduleAnswer
 }
 
 // NoGroup returns the message for a group that does not exist.

@@ -32,9 +32,7 @@ type Machine struct {
 	ledger     ledger
 	delays     delayTable
 	shared     sharedTable
-	ends       endTable
 	ids        idTable
-	timetables timetables
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -68,8 +66,6 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.ends.limit = EndsMax
-	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
 
@@ -86,15 +82,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:
-		if len(o.Schedule) > 0 {
-			m.changeSchedule(o, res)
-		} else {
-			m.publish(o, res)
-		}
-	case op.KindRetime:
-		m.retime(o)
-	case op.KindSchedule:
-		m.changeSchedule(o, res)
+		m.publish(o, res)
 	case op.KindDeliver:
 		m.deliver(o, res)
 	case op.KindDefer:
@@ -111,16 +99,13 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindExpire:
 		m.expire(o, res)
 	case op.KindDeal:
-		m.deal(o, res)
+		m.dispatch(o, res)
 	case op.KindExtend:
 		m.extend(o, res)
-		res.Cancelled = res.Code == wire.CodeOK && m.View().IsCancelled(o.Group, o.Delivery)
 	case op.KindPause:
 		m.shared.paused += op.LogMillis(o.DelayMillis)
 	case op.KindMove:
 		m.move(o, res)
-	case op.KindCancel, op.KindRetry:
-		m.changeJobs(o, res)
 	case op.KindDeadLetter:
 		m.deadLetter(o, res)
 	case op.KindRedrive:
@@ -137,12 +122,6 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.forgetProducer(o, res)
 	default:
 		m.applyMetadata(o, res)
-	}
-	if res.Append.Present {
-		m.indexAppended(o, &res.Append)
-	}
-	if res.Code == wire.CodeOK {
-		m.sweepEnds()
 	}
 }
 
@@ -206,10 +185,10 @@ func (m *Machine) ApplyMetadata(h *op.Header, o *op.Op) {
 
 // startEpoch drops the members of earlier epochs.
 func (m *Machine) startEpoch(o *op.Op, res *Result) {
-	m.finishGroups(o) // each group sees the old settings, whenever its turn is
 	version := max(m.settings.Version, o.Settings.Version)
 	m.settings = withDefaults(o.Settings)
 	m.settings.Version = version
+	m.finishGroups(o)
 	m.mutation++
 	res.AllGroupsChanged = true
 }

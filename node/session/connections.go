@@ -26,7 +26,6 @@ type connections struct {
 	pool   *conn.Pool
 	users  users
 	audits audits
-	calls  calls
 
 	slots  slab[clientConn]
 	byID   map[net.ConnID]*clientConn
@@ -73,7 +72,6 @@ func (cs *connections) open(id net.ConnID, remote string) {
 func (cs *connections) remove(c *clientConn) {
 	assert(cs.byID[c.ID()] == c, "connections invariant 1: a connection is removed twice")
 	delete(cs.byID, c.ID())
-	cs.cancelCalls(c)
 	c.setUser(nil)
 	if c.pulls != nil {
 		cs.stats.WaitingPulls -= c.pulls.n

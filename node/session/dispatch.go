@@ -95,11 +95,7 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	case wire.OpControlAck:
 		s.groups.controlAck(r, f.Payload)
 	case wire.OpDeclare:
-		if s.cfg.Calls && wire.IsCall(f.Payload) {
-			s.conns.call(r, f.Payload)
-		} else {
-			s.topics.declare(r, f.Payload)
-		}
+		s.topics.declare(r, f.Payload)
 	case wire.OpSub:
 		if wire.IsReceive(f.Payload) {
 			s.receives.receive(r, f.Payload)

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -56,8 +55,7 @@ func TestDocumentHasRoutes(t *testing.T) {
 // Goal: openapi.json has every field of the answers.
 func TestDocumentHasFields(t *testing.T) {
 	schemas := readDocument(t).Components.Schemas
-	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{},
-		"Schedule": api.ScheduleSet{}, "ScheduleSpec": scheduleBody{}} {
+	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(body)) {
 			field, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if field != "" && schemas[name].Properties[field] == nil {
@@ -91,7 +89,7 @@ func FuzzBatch(f *testing.F) {
 			}
 			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content}}})
 			again, err := parseBatch(written, free)
-			m.ID, m.Delay, m.At = "", 0, time.Time{}
+			m.ID, m.Delay = "", 0
 			if err != nil || !reflect.DeepEqual(again[0], m) {
 				t.Errorf("%+v is written as %s, and read as %+v (%v)", m, written, again, err)
 			}

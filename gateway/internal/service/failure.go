@@ -77,10 +77,9 @@ func statusOf(code wire.Code) int {
 		return http.StatusUnauthorized
 	case wire.CodeNotPermitted:
 		return http.StatusForbidden
-	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup, wire.CodeUnknownJob, wire.CodeUnknownSchedule:
+	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
 		return http.StatusNotFound
-	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery,
-		wire.CodeJobCancelled:
+	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery:
 		return http.StatusConflict
 	case wire.CodeRateLimited:
 		return http.StatusTooManyRequests

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -69,12 +70,10 @@ type change struct {
 	arnPrefix string
 	// normal has the attributes as queue.attributes would return them.
 	normal map[string]string
-
-	storeUnenforced bool
 }
 
-func parseAttributes(name string, fifo, storeUnenforced bool, arnPrefix string, attributes map[string]string) (*change, error) {
-	c := &change{name: name, fifo: fifo, arnPrefix: arnPrefix, normal: map[string]string{}, storeUnenforced: storeUnenforced}
+func parseAttributes(name string, fifo bool, arnPrefix string, attributes map[string]string) (*change, error) {
+	c := &change{name: name, fifo: fifo, arnPrefix: arnPrefix, normal: map[string]string{}}
 	c.Settings = map[string]string{}
 	c.Attributes = map[string]*string{}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
@@ -106,19 +105,23 @@ func (c *change) set(name, value string) error {
 	case "RedrivePolicy":
 		return c.setRedrivePolicy(value)
 	case "FifoQueue":
-		switch {
-		case strings.EqualFold(value, strconv.FormatBool(c.fifo)):
-		case c.fifo:
-			return invalidAttributeValue(name, "Modifying queue type is not supported.")
-		default:
-			return unknownAttribute(name)
+		if !strings.EqualFold(value, strconv.FormatBool(c.fifo)) {
+			return invalidAttributeValue(name, "it is true for a new queue whose name ends in %s, and cannot be changed.", fifoSuffix)
 		}
 	case "RedriveAllowPolicy":
-		return c.setRedriveAllowPolicy(value)
+		var policy struct{ RedrivePermission string }
+		if value != "" && (boundedjson.DecodeLenient([]byte(value), &policy) != nil || policy.RedrivePermission != "allowAll") {
+			return invalidAttributeValue(name, "MortarMQ takes only allowAll. To name a dead-letter queue, a user needs the right to publish to it.")
+		}
+		c.store(name, value)
 	case "Policy":
-		return c.setPolicy(value)
+		if value != "" {
+			return invalidAttributeValue(name, "MortarMQ has no policies. Give rights in the broker's users_file.")
+		}
 	case "KmsMasterKeyId", "SqsManagedSseEnabled":
-		return c.setEncryption(name, value)
+		if value != "" && !strings.EqualFold(value, "false") {
+			return invalidAttributeValue(name, "MortarMQ does not encrypt what it stores. Encrypt the broker's disk.")
+		}
 	default:
 		return unknownAttribute(name)
 	}
@@ -149,10 +152,8 @@ func (c *change) setChoice(name, value string, choices []string) error {
 	switch {
 	case !c.fifo && i == 0: // tools send the defaults for every queue
 		return nil
-	case !c.fifo && name == "ContentBasedDeduplication":
-		return unknownAttribute(name)
 	case !c.fifo:
-		return invalidAttribute.with("You can specify the %s only when FifoQueue is set to true.", name)
+		return unknownAttribute(name)
 	case i < 0:
 		return invalidAttributeValue(name, "Must be %s.", strings.Join(choices, " or "))
 	}
@@ -216,7 +217,7 @@ func (c *change) spec() api.TopicSpec {
 
 // change parses attributes, and checks the dead-letter queue that they name.
 func (r request) change(name string, fifo bool, attributes map[string]string) (*change, error) {
-	c, err := parseAttributes(name, fifo, r.api.StoreUnenforced, r.arnPrefix(), attributes)
+	c, err := parseAttributes(name, fifo, r.arnPrefix(), attributes)
 	if err != nil || c.DeadLetterTopic == nil || *c.DeadLetterTopic == "" {
 		return c, err
 	}
@@ -228,8 +229,6 @@ func (r request) change(name string, fifo bool, attributes map[string]string) (*
 		return nil, err
 	case target.fifo() != fifo:
 		return nil, invalidRedrivePolicy("Dead-letter queue must be same type of queue as the source")
-	case !target.allowsSource(name):
-		return nil, invalidRedrivePolicy("the RedriveAllowPolicy of %s does not allow %s to use it as a dead-letter queue", target.Name, name)
 	}
 	return c, nil
 }

@@ -23,9 +23,9 @@ type batch[E interface{ id() string }] struct {
 	Entries []E `max:"10"` // entriesMax
 }
 
-func (b *batch[E]) check(action string) error {
+func (b *batch[E]) check() error {
 	if len(b.Entries) == 0 {
-		return emptyBatch.with("There should be at least one %sRequestEntry in the request.", action)
+		return emptyBatch.with("There should be at least one entry in the request.")
 	}
 	for i, e := range b.Entries {
 		id := e.id()

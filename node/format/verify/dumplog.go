@@ -113,13 +113,9 @@ func (d *dumper) op(o *op.Op) string {
 			s += " " + f.name + "=" + strconv.FormatUint(f.value, 10)
 		}
 	}
-	s += queueFields(o) + priorityText(o.Priority)
-	s += d.timeFields(o)
+	s += queueFields(o)
 	switch o.Kind {
 	case op.KindDeal:
-		if o.Timestamp != 0 {
-			s += fmt.Sprintf(" timestamp=%d", o.Timestamp)
-		}
 		return s + stepsText(o)
 	case op.KindEpochStart:
 		c := &o.Settings
@@ -131,8 +127,6 @@ func (d *dumper) op(o *op.Op) string {
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
 	case op.KindSkip:
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
-	case op.KindCancel, op.KindRetry:
-		return s + jobsText(o)
 	case op.KindSet:
 		return s + changesText(o.Changes())
 	case op.KindLeave, op.KindRevoked:

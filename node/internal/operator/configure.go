@@ -30,11 +30,7 @@ func (c *change) proposeConfigure(q *inspect.Query) {
 	}
 
 	limit := c.node.Inspector().Default(op.SettingBackoffMax)
-	own := c.view.TopicOverrides(t.ID)
-	if !c.checkVersion(wanted.Settings) || !c.checkBackoff(own, wanted.Settings, limit) {
-		return
-	}
-	if !wanted.Queue && !c.checkEffect(own, wanted.Settings, c.view.Readers(t.ID)) {
+	if !c.checkBackoff(c.view.TopicOverrides(t.ID), wanted.Settings, limit) {
 		return
 	}
 	if !t.Attributes.Changed(wanted.Attributes).Valid() {

@@ -1,8 +1,6 @@
 package segment
 
 import (
-	"cmp"
-
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -10,7 +8,6 @@ import (
 
 // tail is the newest records of a partition, in memory.
 type tail struct {
-	found      *chunk // by chunkOf, or nil
 	chunks     container.List[chunk]
 	dirty      *chunk // the first one that is not completely written
 	capacity   int64  // of the chunks
@@ -29,17 +26,12 @@ func (t *tail) chunkOf(seq op.Sequence) *chunk {
 	if seq < first.first {
 		return nil
 	}
-	// Those of a backlog read near the chunk that was found last.
-	c := cmp.Or(t.found, first)
-	for c != nil && seq < c.first {
-		c = c.link.Prev()
+	for c := first; c != nil; c = c.link.Next() {
+		if c.has(seq) {
+			return c
+		}
 	}
-	for c != nil && seq > c.last {
-		c = c.link.Next()
-	}
-	assert(c != nil && c.has(seq), "invariant 3: a gap in a partition's tail")
-	t.found = c
-	return c
+	panic("segment: invariant 3: a gap in a partition's tail")
 }
 
 // removeFirst removes c, which is the first chunk.
@@ -47,7 +39,6 @@ func (t *tail) removeFirst(c *chunk) {
 	if t.dirty == c {
 		t.dirty = c.link.Next()
 	}
-	t.found = nil
 	t.chunks.Remove(&c.link)
 	t.capacity -= int64(cap(c.buf))
 }

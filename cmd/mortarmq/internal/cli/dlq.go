@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -10,7 +9,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -113,7 +111,7 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
 		content := []any{d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers)}
-		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), []any{cmp.Or(d.Priority, wire.PriorityNormal.String())})...)
+		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d))...)
 		return nil
 	}
 	c.noteDeadLetterTopic(ctx, a)

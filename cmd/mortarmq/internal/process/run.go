@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strings"
 )
 
 // Command is one run of a program.
@@ -27,8 +26,6 @@ type ExitError struct {
 	// LastLine is the last line of the command's standard error that has text,
 	// without escape sequences.
 	LastLine string
-	// Lines is all such lines. If they are many, the middle is left out.
-	Lines string
 	// Interrupted says that SIGINT, SIGTERM or SIGHUP ended the command, or
 	// that it exited with the status by which shells report those signals.
 	Interrupted bool
@@ -72,7 +69,7 @@ func (c *Command) Run(ctx context.Context) error {
 	err = c.runInGroup(ctx)
 	lastLine := stderr.close()
 	if exit, ok := err.(*ExitError); ok {
-		exit.LastLine, exit.Lines = string(lastLine.complete), strings.TrimSpace(string(lastLine.all))
+		exit.LastLine = lastLine
 	}
 	return err
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Message is one message of a directory. Its slices are borrowed until the
@@ -22,7 +21,6 @@ type Message struct {
 
 	ProducerID, ProducerSeq uint64
 	Key, Value, Headers     []byte
-	Priority                wire.Priority
 }
 
 // salvager reads one directory.
