@@ -39,6 +39,7 @@ var rooms = []room{
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/container", det: true, may: []string{"clock"}},
+	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
 	{path: "internal/console"},
 	{path: "internal/planted", det: true},
 	{path: "internal/planted/overlay", may: []string{"internal/planted"}},
@@ -68,7 +69,7 @@ var rooms = []room{
 	{path: "node/internal/quorum", det: true},
 	{path: "node/replica", det: true, may: []string{"node/internal/quorum", "node/op", "clock", "fault"}},
 	{path: "node/store", det: true, may: []string{"internal/container", "node/op", "node/format", "node/work", "disk", "clock", "fault"}},
-	{path: "node/machine", det: true, may: []string{"node/op", "node/work", "wire", "fault"}},
+	{path: "node/machine", det: true, may: []string{"internal/container", "node/op", "node/work", "wire", "fault"}},
 	{path: "node/access", det: true, may: []string{"wire", "fault"}},
 	{path: "node/session", det: true, may: []string{
 		"internal/container", "node/access", "node/op", "node/work", "node/machine", "node/format", "wire", "clock", "net", "fault",
@@ -89,9 +90,10 @@ var rooms = []room{
 		"node/internal/quorum", "node/internal/diskwatch", "node/internal/host", "node/internal/repair", "node/format", "node/inspect",
 		"node/op", "node/peer", "node/replica", "node/session", "node/store", "clock", "fault", "net", "wire",
 	}},
+	{path: "node/internal/scheduler", det: true, may: []string{"node/internal/host", "node/machine", "node/op", "node/session", "node/work", "clock", "wire"}},
 	{path: "node/internal/operator", det: true, may: []string{
 		"node/internal/cluster", "node/internal/host", "node/catchup", "node/format", "node/inspect", "node/machine", "node/op",
-		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire",
+		"node/session", "node/store", "node/work", "clock", "disk", "fault", "wire", "node/internal/scheduler",
 	}},
 	{path: "node", det: true, may: []string{
 		"internal/container", "node/op", "node/format", "node/replica", "node/store/...", "node/work", "node/machine", "node/session",
@@ -110,9 +112,9 @@ var rooms = []room{
 	{path: "broker", may: []string{"client", "clock", "disk", "net/pipe", "node/config", "node/server", "sim/simdisk"}},
 	{path: "client/core", det: true, may: []string{"wire", "clock", "net", "fault"}},
 	{path: "client/internal/testnode", may: []string{"node/...", "sim/simdisk", "wire", "clock", "net"}},
-	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "clock/...", "go.opentelemetry.io/otel/propagation"}},
+	{path: "client", may: []string{"client/core", "net", "net/tcp", "wire", "wire/api", "clock/...", "go.opentelemetry.io/otel/propagation"}},
 	{path: "sim", det: true, may: []string{
-		"internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
+		"internal/calendar", "internal/container", "internal/planted", "internal/units", "node/...", "client/core", "wire", "wire/msgtrans", "clock", "disk",
 		"net", "fault", "checker",
 	}},
 	{path: "sim/internal/waiver", det: true},
@@ -135,7 +137,7 @@ var rooms = []room{
 
 // detStd lists the standard packages that deterministic packages may import.
 var detStd = []string{
-	"bytes", "cmp", "container/heap", "embed", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
+	"bytes", "cmp", "container/heap", "embed", "encoding/base32", "encoding/base64", "encoding/binary", "errors", "fmt", "hash/crc32",
 	"crypto/sha256", "crypto/hmac", "crypto/subtle",
 	"io", "iter", "math", "math/bits", "slices", "sort", "strconv", "strings", "unsafe", "unicode", "unicode/utf8",
 }

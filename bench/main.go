@@ -43,7 +43,8 @@ var measurements = []struct {
 	run  func(*run, context.Context) error
 }{
 	{"compare", (*run).compare}, {"http", (*run).http}, {"waiting", (*run).waiting},
-	{"keys", (*run).keys}, {"backlog", (*run).backlog}, {"sizing", (*run).sizing},
+	{"keys", (*run).keys}, {"dispatch", (*run).dispatch}, {"tenants", (*run).tenants},
+	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 }
 
 func main() {

@@ -87,6 +87,7 @@ func newJobIndex(h *JobHistory) *jobIndex {
 			g.calls = append(g.calls, &h.Calls[i])
 		}
 	}
+	x.lives = slices.DeleteFunc(x.lives, func(life *jobLife) bool { return life.group.WasReset })
 	for _, life := range x.lives {
 		slices.SortFunc(life.grants, func(a, b *grant) int { return cmp.Compare(a.id(), b.id()) })
 	}

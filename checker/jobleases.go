@@ -12,13 +12,13 @@ func leaseOverlaps(x *jobIndex) (found []Finding) {
 					found = append(found, finding(PropertyLeaseOverlap, l.At, "%v: two receives got delivery %x", life.Job, g.id()))
 				}
 			}
-			// When a job fails, the leases of the later jobs of its key end
-			// too.
-			if i == 0 || life.grants[i-1].behind {
+			// In a log of format 4 a failure ends the leases of the later jobs
+			// of its key, too.
+			if i == 0 || life.grants[i-1].behind && !life.group.KeepsRuns {
 				continue
 			}
 			before, at := life.grants[i-1], g.leases[0].At
-			if until := x.heldUntil(before); at < until {
+			if until := x.heldUntil(before); at < until && !slices.Contains(x.h.Retried, life.Job) {
 				found = append(found, finding(PropertyLeaseOverlap, at, "%v: delivery %x came %d ms before the deadline of delivery %x",
 					life.Job, g.id(), (until-at)/1_000_000, before.id()))
 			}

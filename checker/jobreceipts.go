@@ -48,6 +48,7 @@ type jobOp struct {
 	from, to  Time
 	mayVanish bool // the job may be settled without an ack by the end of this
 	mayEnd    bool // the broker may have taken the delivery back for good
+	mayWait   bool // an extend may be refused now, and accepted later
 }
 
 func (o *jobOp) span() (call, ret int64) { return searchInterval(o.from, o.to, 0) }
@@ -77,7 +78,8 @@ func (x *jobIndex) jobOps(life *jobLife) (ops []jobOp) {
 		for _, c := range g.calls {
 			o := jobOp{delivery: g.id(), call: c, from: c.Call, to: c.Return}
 			o.mayVanish = x.mayHaveLeft(life.Job) || x.purgedBy(life.Job, c.Return)
-			o.mayEnd = o.mayVanish || lastAttempt || g.behind
+			o.mayEnd = o.mayVanish || lastAttempt
+			o.mayWait = life.group.LimitsRunning || g.behind
 
 			// Each call that never returns doubles the search. The first one of
 			// its kind can do all that later ones can.
@@ -122,6 +124,8 @@ func (o *jobOp) step(s jobState) (bool, jobState) {
 
 	// The remaining cases are for the answer UNKNOWN_DELIVERY.
 	case s.phase == jobSettled:
+		return true, s
+	case current && c.renews() && o.mayWait:
 		return true, s
 	case current && c.renews():
 		return s.phase != jobHeld || o.mayEnd, jobState{s.delivery, max(s.phase, jobReturned)}

@@ -65,7 +65,7 @@ func jobsEnd(x *jobIndex) (found []Finding) {
 			job := r.position
 			job.Group = g.Name
 			switch {
-			case job.Topic != g.Topic:
+			case job.Topic != g.Topic || g.WasReset:
 			case x.moved[job]:
 				if x.dead[job] || x.hasCall(job, isAck) {
 					found = append(found, finding(PropertyMovedOnce, r.seenAt, "%v was moved, and is also acknowledged or a dead letter", job))

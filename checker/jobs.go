@@ -39,6 +39,9 @@ type JobHistory struct {
 	// Moved are the jobs that a redrive has taken out of a dead-letter queue.
 	// It is complete if Drained is set.
 	Moved []Job
+	// Retried are the jobs whose backoff or delay an operator has ended. They
+	// may come again at any time.
+	Retried []Job
 	// Poisons are the payloads that kill the worker that runs them.
 	Poisons []uint64
 	// Drained is set if faults ended and then every group was served until it
@@ -62,6 +65,15 @@ type JobGroup struct {
 	// OnlyPoisonDies is set if all its workers run a suspect alone, and nothing
 	// but poison makes them fail or lose a lease.
 	OnlyPoisonDies bool
+	// KeepsRuns is set if its log always had format 5 or later. There a job
+	// that fails does not end the leases of the later jobs of its key.
+	KeepsRuns bool
+	// LimitsRunning is set if it may have had max_running or
+	// max_running_per_key. These can refuse to extend a lease that has expired.
+	LimitsRunning bool
+	// WasReset is set if an operator has reset it. Its jobs may then come
+	// again, so only their contents are checked.
+	WasReset bool
 }
 
 // Job is a message as a shared group sees it.

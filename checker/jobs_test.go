@@ -52,6 +52,21 @@ func validJobs() *JobHistory {
 	return h
 }
 
+// endRun lets one receive bring both jobs. The first fails, and both come again
+// while the lease of the second lasts.
+func endRun(h *JobHistory) {
+	h.Receives, h.Leases, h.Calls, h.Drained = nil, nil, nil, false
+	for _, r := range []struct {
+		first uint64
+		at    Time
+	}{{101, 10 * ms}, {103, 200 * ms}} {
+		h.lease(1, r.first, r.at)
+		h.lease(2, r.first+1, r.at)
+		h.Receives[len(h.Receives)-1].ID = r.first
+	}
+	h.call(ReceiptNack, 1, 101, 100*ms, wire.CodeOK)
+}
+
 // Goal: each mistake in a history of jobs breaks exactly its property, and what
 // a client cannot know breaks none.
 func TestJobs(t *testing.T) {
@@ -73,6 +88,14 @@ func TestJobs(t *testing.T) {
 		{"a receipt settles twice", func(h *JobHistory) { h.Calls[3].Outcome, h.Calls[3].Code = OK, wire.CodeOK }, PropertyReceipts},
 		{"a forged receipt", func(h *JobHistory) { h.call(ReceiptNack, 2, 999, 20*ms, wire.CodeOK) }, PropertyReceipts},
 		{"a valid receipt is refused", func(h *JobHistory) { h.call(ReceiptExtend, 2, 103, 2950*ms, wire.CodeUnknownDelivery) }, PropertyReceipts},
+		{"a limit refuses an extend for a while", func(h *JobHistory) {
+			h.Groups[0].LimitsRunning = true
+			h.call(ReceiptExtend, 1, 101, 400*ms, wire.CodeUnknownDelivery)
+		}, ""},
+		{"format 4 ends a key run", endRun, ""},
+		{"format 5 ends a key run", func(h *JobHistory) { endRun(h); h.Groups[0].KeepsRuns = true }, PropertyLeaseOverlap},
+		{"a settled job comes again", func(h *JobHistory) { h.lease(2, 104, 5000*ms) }, PropertyReceipts},
+		{"it does so after a reset", func(h *JobHistory) { h.lease(2, 104, 5000*ms); h.Groups[0].WasReset = true }, ""},
 		{"an ack without an answer", func(h *JobHistory) { h.Calls[2].Outcome, h.Calls[2].Return = Unknown, Forever }, ""},
 		{"a key overtakes", func(h *JobHistory) { h.Receives[2].Call, h.Leases[2].At = 2650*ms, 2660*ms }, PropertyKeyOrder},
 		{"an id twice", func(h *JobHistory) { h.Enqueues[1].ID = "a" }, PropertyOneRecord},

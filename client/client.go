@@ -53,6 +53,7 @@ type Client struct {
 	runners     map[core.Handle]runner        // consumers and workers
 	receives    map[uint64]chan core.Received // by Ref
 	settles     map[uint64]*settleCall        // by Ref
+	calls       map[uint64]chan core.Called   // by Ref
 }
 
 // clientCount counts the Clients of the process, so that their ConnIDs differ.
@@ -78,7 +79,7 @@ func Dial(ctx context.Context, opt Options) (*Client, error) {
 		opt: opt, clock: osclock.New(), done: make(chan struct{}), connected: make(chan struct{}), failed: make(chan struct{}),
 		connectionCallbacks: callbackQueue{limit: connectionCallbacksMax},
 		declares:            map[uint64]chan core.Event{}, producers: map[core.Handle]*Producer{}, runners: map[core.Handle]runner{},
-		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{},
+		receives: map[uint64]chan core.Received{}, settles: map[uint64]*settleCall{}, calls: map[uint64]chan core.Called{},
 	}
 	c.hasToken = opt.Token != ""
 	c.inbox.wake = make(chan struct{}, 1)

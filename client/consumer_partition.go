@@ -133,7 +133,7 @@ func (s *Consumer) deliver(in []core.Delivery, out []Delivery) {
 		d := &in[i]
 		p := s.partition(d.Partition)
 		out[i] = Delivery{Partition: d.Partition, Sequence: d.Sequence, Attempt: int(d.Attempt), Redelivered: d.Redelivered, FromDLQ: d.FromDLQ,
-			Time: timeOf(d.Time), ProducerID: d.ProducerID, ProducerSeq: d.ProducerSeq, Key: d.Key, Value: d.Value,
+			Time: timeOf(d.Time), ProducerID: d.ProducerID, ProducerSeq: d.ProducerSeq, Key: d.Key, Value: d.Value, Priority: d.Priority,
 			headers: d.Headers, consumer: s, id: d.DeliveryID, ctx: p.ctx}
 		if s.paused || s.stopping || s.isEnded || p.ctx == nil {
 			out[i].settle(core.SettleDrop, nil, nil)

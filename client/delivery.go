@@ -25,12 +25,14 @@ type Delivery struct {
 	ProducerSeq uint64
 	Key         []byte
 	Value       []byte
+	Priority    Priority // as it was published
 
 	// Only a delivery of a shared group has these.
 	Receipt     Receipt       // for Client.Ack, Nack and Extend; a Worker does that itself
 	Lease       time.Duration // that the broker has granted
 	MaxAttempts int           // failures that make a dead letter; 0 for attempts without end
 	Suspect     bool          // it may be what kills its workers, so it should run alone
+	FirstTime   time.Time     // of the first delivery, with ReceiveOptions.FirstTime; zero if that was before format version 5
 
 	headers  wire.Headers
 	consumer *Consumer // nil for a shared group
@@ -56,6 +58,7 @@ func (d *Delivery) Progress() {
 // returns it.
 type settleError struct {
 	how      core.Settle
+	unseen   bool
 	hasDelay bool
 	delay    time.Duration
 	err      error
@@ -71,14 +74,18 @@ func (e *settleError) Error() string {
 func (e *settleError) Unwrap() error { return e.err }
 
 // Reject returns an error with which a handler makes the message a dead letter
-// at once. err is the reason, and may be nil. The dead letter keeps 255 bytes
-// of its text, as of any last error of a handler.
+// at once. err is the reason, and may be nil. The dead letter keeps its text,
+// as that of any last error of a handler: 4 KiB for a job, otherwise 255 bytes.
 func Reject(err error) error { return &settleError{how: core.SettleReject, err: err} }
 
 // Release returns an error with which a handler returns the message without a
 // failed attempt. The message is delivered again at once. err is the reason,
 // and may be nil.
 func Release(err error) error { return &settleError{how: core.SettleRelease, err: err} }
+
+// Unseen is like Release, for a job that the handler has not begun. A Worker's
+// delivery then does not count in Delivery.Attempt or in WorkerStats.
+func Unseen(err error) error { return &settleError{how: core.SettleRelease, unseen: true, err: err} }
 
 // ReleaseAfter is like Release, but the message is delivered again after a
 // delay of at most 24 h.

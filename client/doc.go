@@ -137,6 +137,12 @@
 // [Client.Receive], [Client.Ack], [Client.Nack] and [Client.Extend] are the
 // steps of a worker, for programs that take them themselves.
 //
+// # Operating a queue
+//
+// [Client.Queue], [Client.SetTopic], [Client.Pause] and their kin ask the
+// leader over the client's own connection, with the rights of its user. They
+// are repeated over a failover, until their context ends.
+//
 // # Errors
 //
 // Test for these with [errors.Is]. One error may be several of them.
@@ -160,8 +166,8 @@
 // An [*Error] has the code and the text of a refusal, and [CodeOf] returns the
 // code. Transient refusals, such as a full disk or a missing majority, are not
 // reported: the Client repeats the request until its context ends, or the
-// Producer is closed. A broker that is too old for queues or ids, or is pinned
-// to an older format version, is reported.
+// Producer is closed. A broker that is too old for queues, ids or priorities,
+// or is pinned to an older format version, is reported.
 //
 // # What the package does not do
 //

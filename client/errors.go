@@ -34,12 +34,15 @@ var (
 	// ErrNotPermitted means that the token's user lacks the right
 	// (NOT_PERMITTED).
 	ErrNotPermitted = errors.New("mortarmq: not permitted")
-	// ErrNotFound means that the topic, partition or group does not exist
-	// (UNKNOWN_TOPIC, UNKNOWN_PARTITION or UNKNOWN_GROUP).
+	// ErrNotFound means that the topic, partition, group or job does not exist
+	// (UNKNOWN_TOPIC, UNKNOWN_PARTITION, UNKNOWN_GROUP or UNKNOWN_JOB).
 	ErrNotFound = errors.New("mortarmq: not found")
 	// ErrReceiptGone means that the message of a receipt is settled or was
 	// delivered again (UNKNOWN_DELIVERY or STALE_OWNER).
 	ErrReceiptGone = errors.New("mortarmq: the message is settled or was delivered again")
+	// ErrCancelled means that a running job is cancelled (JOB_CANCELLED). It is
+	// also the cause with which the context of its handler ends.
+	ErrCancelled = errors.New("mortarmq: the job is cancelled")
 )
 
 // Every refusal by the broker is one of these, according to the first digit of
@@ -146,7 +149,9 @@ func (e *Error) Is(target error) bool {
 	case ErrReceiptGone:
 		return e.Code == wire.CodeUnknownDelivery || e.Code == wire.CodeStaleOwner
 	case ErrNotFound:
-		return e.Code == wire.CodeUnknownTopic || e.Code == wire.CodeUnknownPartition || e.Code == wire.CodeUnknownGroup
+		return e.Code == wire.CodeUnknownTopic || e.Code == wire.CodeUnknownPartition || e.Code == wire.CodeUnknownGroup || e.Code == wire.CodeUnknownJob
+	case ErrCancelled:
+		return e.Code == wire.CodeJobCancelled
 	}
 	return false
 }

@@ -100,11 +100,16 @@ func (d *Delivery) Headers() (h Headers) {
 // Header returns the value of the first header with that name, or "".
 func (d *Delivery) Header(name string) string { return string(d.headers.Get(name)) }
 
-// nackText returns the text for the NACK of a handler that returned err.
-func nackText(err error) []byte {
+// errorText returns the text of an error that a handler has returned.
+func errorText(err error) string {
 	if e, ok := err.(*settleError); ok && e.err == nil {
-		return nil
+		return ""
 	}
-	text := fmt.Sprint(err) // which survives an Error method that panics
+	return fmt.Sprint(err) // which survives an Error method that panics
+}
+
+// nackText returns the text for the NACK of a consumer's handler.
+func nackText(err error) []byte {
+	text := errorText(err)
 	return []byte(strings.ToValidUTF8(text[:min(len(text), wire.MaxNackText)], ""))
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -15,6 +16,7 @@ type job struct {
 	Delivery
 	c       *Client
 	receipt wire.Receipt
+	tag     wire.JobTag
 	worker  *Worker                 // nil if it came from Receive
 	index   int                     // in Worker.running
 	cancel  context.CancelCauseFunc // ends the context of the worker's handler
@@ -22,10 +24,33 @@ type job struct {
 
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
+	j.tag = in.JobTag
 	j.Delivery = Delivery{Partition: in.Partition, Sequence: in.Sequence, Attempt: int(in.Attempt), Redelivered: in.Redelivered,
 		FromDLQ: in.FromDLQ, Time: timeOf(in.Time), ProducerID: in.ProducerID, ProducerSeq: in.ProducerSeq, Key: in.Key, Value: in.Value,
 		Receipt: Receipt(in.Receipt.String()), Lease: time.Duration(in.Lease), MaxAttempts: int(in.MaxAttempts), Suspect: in.Suspect,
-		headers: in.Headers, id: in.DeliveryID, job: j}
+		FirstTime: timeOf(in.FirstTime), Priority: in.Priority, headers: in.Headers, id: in.DeliveryID, job: j}
+}
+
+// JobID returns the id of the job, for Client.Job and its kin. It is the same
+// for each attempt. It is "" in a partitioned group, and from a broker without
+// job ids.
+func (d *Delivery) JobID() string {
+	if d.job == nil {
+		return ""
+	}
+	return wire.JobID{Tag: d.job.tag, Partition: d.Partition, Sequence: d.Sequence}.String()
+}
+
+// JobID returns the id of the job, for Client.Job and its kin. It is "" if the
+// topic is no queue and has no other shared group, and from a broker without
+// job ids.
+func (r Result) JobID() string {
+	return wire.JobID{Tag: r.jobTag, Partition: r.Partition, Sequence: r.Sequence}.String()
+}
+
+// jobError returns the text for the NACK of a job.
+func jobError(text string) []byte {
+	return wire.ShortenText([]byte(strings.ToValidUTF8(text, "")), wire.MaxJobError)
 }
 
 // progress begins a new lease, and does not wait.
@@ -45,10 +70,12 @@ func (j *job) finish(err error) {
 	if err == nil {
 		return
 	}
-	in.Settle, in.Value = core.SettleRetry, nackText(err)
+	in.Settle, in.Value = core.SettleRetry, jobError(errorText(err))
 	var e *settleError
 	switch {
-	case errors.As(err, &e):
+	case errors.As(err, &e) && e.unseen:
+		in.Settle = core.SettleDrop
+	case e != nil:
 		in.Settle, in.HasDelay, in.Delay = e.how, e.hasDelay, clock.Duration(e.delay)
 	case errors.Is(context.Cause(j.ctx), errWorkerStopped):
 		in.Settle = core.SettleRelease // a deploy is not the job's fault

@@ -164,6 +164,9 @@ func (c *Client) deliver(out *core.Effects) {
 		c.deliverMessages(out.Deliveries)
 	}
 	c.deliverShared(out)
+	for _, o := range out.Called {
+		c.deliverCalled(o)
+	}
 }
 
 // deliverEvent passes an event to what it is about.

@@ -29,9 +29,14 @@ type Message struct {
 	Headers   Headers // they count into the limit of Value
 	// Delay is how long the broker keeps the message from all groups once it
 	// has it, at most MaxDelay. Later messages overtake it, also those with its
-	// key. Time in which no broker serves does not count. A negative Delay is
-	// none, so time.Until may be used.
+	// key. A negative Delay is none. One above 30 days is refused by a broker
+	// that is too old for it, or is pinned to format version 4.
 	Delay time.Duration
+	// At takes the place of Delay: the message is due at this time by the
+	// leader's wall clock, also in a restored backup. It is at most MaxDelay
+	// ahead, and one that has passed means now. For an older or pinned broker
+	// it becomes a Delay.
+	At time.Time
 	// ID names the message, in at most 256 bytes. If the topic has stored one
 	// with that ID within its dedup_window_ms (5 minutes by default), this one
 	// is not stored, and its Result is that of the first.
@@ -39,10 +44,13 @@ type Message struct {
 	// RetryID says that ID only guards against the caller's own retries. The
 	// broker then keeps it briefly, and forgets it early if it lacks room.
 	RetryID bool
+	// Priority orders the jobs of a queue. Any but PriorityNormal is refused by
+	// a broker that is too old for it, or is pinned to format version 4.
+	Priority Priority
 }
 
-// MaxDelay is the longest Delay of a Message: 30 days.
-const MaxDelay = time.Duration(wire.MaxPubDelayMillis) * time.Millisecond
+// MaxDelay is the longest Delay of a Message: 400 days.
+const MaxDelay = time.Duration(wire.MaxLongDelayMillis) * time.Millisecond
 
 // Result is where a message was stored. Rarely its Sequence is 0, and the place
 // is unknown: another partition had a message with the same ID, the answer was
@@ -54,6 +62,8 @@ type Result struct {
 	LeaderEpoch  uint64 // rises with each new leader
 	Durability   wire.Durability
 	Deduplicated bool // an earlier attempt had stored the message, or one with its ID
+
+	jobTag wire.JobTag
 }
 
 // Producer publishes to one topic. Its methods may be called from any

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
@@ -78,7 +79,7 @@ func (p *Producer) PublishAsync(ctx context.Context, m Message, callback func(Re
 // accept waits for room in the buffer, copies the message and posts it to the
 // loop.
 func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint64, err error) {
-	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay)}
+	in := core.Input{Kind: core.InputPublish, Handle: p.handle, Partition: core.AnyPartition, Delay: clock.Duration(m.Delay), Priority: m.Priority}
 	if m.Partition != AnyPartition {
 		if int(m.Partition) > p.Partitions() {
 			return 0, &Error{Code: wire.CodeUnknownPartition, Op: wire.OpPub, Message: "the topic does not have that partition"}
@@ -87,6 +88,14 @@ func (p *Producer) accept(ctx context.Context, m *Message, e publish) (ref uint6
 	}
 	if len(m.Key) > wire.MaxKeyLen || len(m.Value) > wire.MaxValueLen {
 		return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a key has at most 255 bytes and a value at most 16776192"}
+	}
+	if !m.At.IsZero() {
+		if m.Delay != 0 {
+			return 0, &Error{Code: wire.CodeMalformedPayload, Op: wire.OpPub, Message: "a message has a delay or a time, not both"}
+		}
+		// It is rounded up, so that the message is never early.
+		in.At = clock.WallMillis(max(0, m.At.Add(time.Millisecond-1).UnixMilli()))
+		in.Delay = clock.Duration(time.Until(m.At))
 	}
 	if m.ID != "" {
 		in.ID, in.RetryID = []byte(m.ID), m.RetryID
@@ -230,7 +239,7 @@ func resultOf(o *core.Published) Result {
 		return Result{}
 	}
 	return Result{Partition: o.Partition, Sequence: o.Sequence, CommitSeq: o.CommitSeq, LeaderEpoch: o.LeaderEpoch,
-		Durability: o.Durability, Deduplicated: o.Deduplicated}
+		Durability: o.Durability, Deduplicated: o.Deduplicated, jobTag: o.JobTag}
 }
 
 // callbacksReturned records that n callbacks have returned.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -34,7 +33,8 @@ type NackOptions struct {
 	// UnlessRepeated, with Unseen, leaves the message alone if its Receive was
 	// repeated. Whoever repeated it has the same receipt.
 	UnlessRepeated bool
-	// Text is the reason. A dead letter keeps 255 bytes of it.
+	// Text is the reason. The job and its dead letter keep 4 KiB of it: of a
+	// longer one, the beginning and the end.
 	Text string
 }
 
@@ -56,6 +56,9 @@ func (c *Client) Nack(ctx context.Context, r Receipt, opt NackOptions) error {
 // Extend makes a message's lease end so long from now, which may be earlier
 // than before. As in ReceiveOptions, 0 is the group's lease. NoLease makes the
 // message ready.
+//
+// If the job is cancelled, Extend fails with ErrCancelled. The lease is
+// extended all the same, so that the caller has time to stop.
 func (c *Client) Extend(ctx context.Context, r Receipt, lease time.Duration) error {
 	return c.ExtendAll(ctx, []Extension{{r, lease}})[0]
 }
@@ -96,7 +99,7 @@ func (c *Client) ExtendAll(ctx context.Context, extensions []Extension) []error 
 
 func (o *NackOptions) input() core.Input {
 	in := core.Input{Kind: core.InputReceipt, Settle: core.SettleRetry, HasDelay: o.HasDelay || o.Delay > 0, Delay: clock.Duration(o.Delay),
-		Value: []byte(strings.ToValidUTF8(o.Text[:min(len(o.Text), wire.MaxNackText)], ""))}
+		Value: jobError(o.Text)}
 	switch {
 	case o.Reject:
 		in.Settle = core.SettleReject

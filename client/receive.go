@@ -60,8 +60,8 @@ type ReceiveOptions struct {
 	// call is a new one.
 	ID string
 	// KeyRuns accepts several messages of one key from a group with order=key.
-	// They are in their order. If one fails, those behind it are delivered
-	// again.
+	// They are in their order. If one fails, give those behind it back too:
+	// their leases go on, and the failed one may start again meanwhile.
 	KeyRuns bool
 	// OrderByKey makes a new group one with order=key, and fails for a group
 	// without it.
@@ -69,6 +69,14 @@ type ReceiveOptions struct {
 	// MustExist fails with ErrNotFound if the group does not exist. By default
 	// it is created, and begins with the oldest message.
 	MustExist bool
+	// FirstTime asks for Delivery.FirstTime.
+	FirstTime bool
+	// Worker names the caller, as WorkerOptions.Name does. Default "": all such
+	// calls on the Client's connection are one worker.
+	Worker string
+	// Anonymous exempts a call without a Worker from probation. It is for a
+	// proxy that cannot tell its callers apart.
+	Anonymous bool
 }
 
 // Receive leases messages of a shared group, and returns as soon as it has one.
@@ -119,7 +127,8 @@ func (c *Client) Receive(ctx context.Context, topic string, opt ReceiveOptions) 
 
 func (o ReceiveOptions) core(topic string) *core.ReceiveOptions {
 	opt := &core.ReceiveOptions{Max: o.Max, MaxBytes: uint32(min(o.MaxBytes, math.MaxInt32)), Wait: clock.Duration(o.Wait),
-		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist}
+		Lease: clock.Duration(o.Lease), KeyRuns: o.KeyRuns, OrderByKey: o.OrderByKey, MustExist: o.MustExist, FirstTime: o.FirstTime,
+		Worker: o.Worker, Anonymous: o.Anonymous}
 	if o.ID != "" {
 		// One connection serves all groups, so their ids must differ.
 		sum := sha256.Sum256([]byte(topic + "\x00" + o.Group + "\x00" + o.ID))

@@ -56,7 +56,8 @@ func (c *Client) Worker(ctx context.Context, topic string, opt WorkerOptions) (*
 //
 // A handler's context outlasts lost connections and changes of the leader. It
 // ends when the job has gone to another worker or was purged, with the cause
-// ErrReceiptGone, or when a stop has waited for WorkerOptions.StopGrace.
+// ErrReceiptGone; when the job is cancelled, with ErrCancelled; or when a stop
+// has waited for WorkerOptions.StopGrace.
 func (w *Worker) Run(ctx context.Context, handler Handler) error { return w.run(ctx, handler) }
 
 // Stop stops the worker and waits until it has ended. If ctx ends before, the
@@ -267,10 +268,17 @@ func (w *Worker) onEvent(e *core.Event) {
 	case core.EventIdle:
 		w.callbacks.add(w.opt.OnIdle)
 	case core.EventJobLost:
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if i := slices.IndexFunc(w.running, func(j *job) bool { return j.id == e.Ref }); i >= 0 {
-			w.running[i].cancel(ErrReceiptGone)
-		}
+		w.cancelHandler(e.Ref, ErrReceiptGone)
+	case core.EventJobCancelled:
+		w.cancelHandler(e.Ref, ErrCancelled)
+	}
+}
+
+// cancelHandler ends the context of the handler that has a delivery.
+func (w *Worker) cancelHandler(delivery uint64, cause error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i := slices.IndexFunc(w.running, func(j *job) bool { return j.id == delivery }); i >= 0 {
+		w.running[i].cancel(cause)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // WorkerOptions configure a Worker. The zero value works: a zero field stands
@@ -60,8 +61,16 @@ type WorkerOptions struct {
 	// OnIdle, if set, is called when the worker has no job and the group has
 	// none that is ready: once, and again after the next job. Jobs that are
 	// delayed, wait for a retry or are with other workers may still come. So
-	// may those that a limit of the broker holds back.
+	// may those that max_unsettled, the broker's memory or probation holds
+	// back. It is not called while the group is paused, or while jobs wait for
+	// max_running, max_rate or a limit per key.
 	OnIdle func()
+
+	// Name is what the broker lists the worker as, in up to 255 bytes. A worker
+	// that fails all its jobs while others succeed is put on probation, and
+	// gets few. Workers with one name count as one. Default: HOST:PID, with #2,
+	// #3 and so on for the further Workers of a process.
+	Name string
 }
 
 const (
@@ -80,6 +89,8 @@ func (o WorkerOptions) Validate() error {
 		return errors.New("mortarmq: a worker's lease is from 100 ms to 12 hours; a handler may run longer")
 	case o.StopGrace < 0 || o.HandlerMax < 0:
 		return errors.New("mortarmq: a duration is negative")
+	case wire.CheckWorkerName(o.Name) != nil:
+		return errors.New("mortarmq: a worker's Name is at most 255 bytes of UTF-8, without control characters")
 	case o.Latest && o.Group == "":
 		return errors.New("mortarmq: Latest needs a Group: a default group begins with the oldest message")
 	}
@@ -90,6 +101,9 @@ func (o WorkerOptions) withDefaults() WorkerOptions {
 	if o.StopGrace == 0 {
 		o.StopGrace = 10 * time.Second
 	}
+	if o.Name == "" {
+		o.Name = newWorkerName()
+	}
 	return o
 }
 
@@ -97,6 +111,6 @@ func (o WorkerOptions) core() *core.WorkerOptions {
 	return &core.WorkerOptions{
 		Slots: o.Slots, Prefetch: o.Prefetch, Lease: clock.Duration(o.Lease), HandlerMax: clock.Duration(o.HandlerMax),
 		OrderByKey: o.OrderByKey, MustExist: o.MustExist, GroupMustExist: o.GroupMustExist, Latest: o.Latest,
-		Paused: true, ReportIdle: o.OnIdle != nil,
+		Paused: true, ReportIdle: o.OnIdle != nil, Name: o.Name,
 	}
 }

@@ -16,9 +16,9 @@
 //
 //  1. It keeps only caches. Receipts, deadlines, ids and attributes are in the
 //     log, so any node may get the next request.
-//  2. A request without a valid token never reaches the node.
-//  3. A token is never logged, and never part of an answer.
+//  2. A request without a valid token or signature never reaches the node.
+//  3. A token or secret is never logged, and never part of an answer.
 //
-// It does not check the signatures of SQS: the broker has only digests of
-// tokens.
+// A request of SQS that names an access key is verified here, and then has the
+// token that package access derives from that key.
 package gateway

@@ -65,6 +65,8 @@ type Options struct {
 	// 10 s.
 	Timeout time.Duration
 	Log     *slog.Logger
+	// SQSStoreUnenforced lets a queue have attributes that have no effect.
+	SQSStoreUnenforced bool
 }
 
 // Server is the HTTP port.
@@ -78,11 +80,12 @@ type Server struct {
 	listener *listener
 	metrics  *metrics
 
-	requests    atomic.Int64 // under way
-	handlers    sync.RWMutex // each request holds it for reading
-	closing     sync.Once
-	serving     sync.WaitGroup
-	wrongTokens rarelog.Warning
+	requests atomic.Int64 // under way
+	handlers sync.RWMutex // each request holds it for reading
+	closing  sync.Once
+	serving  sync.WaitGroup
+
+	wrongTokens, wrongSignatures rarelog.Warning
 }
 
 // api is one of the two codecs.
@@ -96,6 +99,7 @@ type api interface {
 // Serve serves on l until Drain or Close.
 func Serve(l *stdnet.TCPListener, o Options) *Server {
 	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, Log: o.Log})}
+	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
 	s.limits.BytesMax = cmp.Or(o.BytesMax, BytesMax)
 	s.limits.Timeout = cmp.Or(o.Timeout, 10*time.Second)
 	s.listener = newListener(l, o.MaxConnections, o.TLS == nil)
@@ -173,9 +177,8 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	if answerPreflight(r) {
 		return
 	}
-	token, f := s.checkToken(r, a)
-	if f != nil {
-		a.Refuse(r, f)
+	token, ok := s.authenticate(r, a)
+	if !ok {
 		return
 	}
 	r.Caller = service.Caller{Service: s.service, Token: token, User: s.userOf(token), Addr: in.RemoteAddr}

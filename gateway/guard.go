@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/gateway/internal/sqs"
 	"github.com/mortarmq/mortarmq/internal/rebinding"
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/wire"
@@ -72,27 +73,52 @@ func answerPreflight(r *httpio.Request) bool {
 	return true
 }
 
-// checkToken returns the token for the broker. Without tokens that is the same
-// for all callers, so that they share their clients.
-func (s *Server) checkToken(r *httpio.Request, a api) (string, *service.Failure) {
+// authenticate returns the token for the broker, or refuses the request.
+// Without tokens that is the same for all callers, so that they share their
+// clients.
+func (s *Server) authenticate(r *httpio.Request, a api) (token string, ok bool) {
 	if s.options.Accepts == nil {
-		return "", nil
+		return "", true
 	}
-	token := a.Token(r.Request)
-	if s.options.Accepts(token) {
-		return token, nil
+	if key, claimed := s.accessKeyOf(r, a); claimed {
+		err := sqs.Verify(r, key, time.Now())
+		if err != nil {
+			s.wrongSignatures.Log(s.options.Log, "a signed request was refused", "port", "http", "remote", r.RemoteAddr, "error", err)
+			holdOff(r)
+			sqs.Fail(r, err)
+			return "", false
+		}
+		return key.Token(), true
+	}
+
+	if token = a.Token(r.Request); s.options.Accepts(token) {
+		return token, true
 	}
 	s.wrongTokens.Log(s.options.Log, "a wrong or missing token was refused", "port", "http", "remote", r.RemoteAddr)
-	service.Sleep(r.Context(), authFailPause)
-
+	holdOff(r)
 	f := &service.Failure{Status: http.StatusUnauthorized, Code: wire.CodeAuthFailed, Message: "the token is wrong"}
 	if token == "" {
 		f.Message = "this broker requires a token"
 	}
-	// A busy connection cannot be evicted, so a client without a token must not
-	// be able to keep it.
+	a.Refuse(r, f)
+	return "", false
+}
+
+// accessKeyOf returns the access key that a request of SQS names, if a user has
+// it.
+func (s *Server) accessKeyOf(r *httpio.Request, a api) (access.Key, bool) {
+	if a != &s.sqs || s.options.Users == nil {
+		return access.Key{}, false
+	}
+	return s.options.Users().Key(sqs.KeyID(r.Request))
+}
+
+// holdOff precedes the refusal of a caller who is not known.
+func holdOff(r *httpio.Request) {
+	service.Sleep(r.Context(), authFailPause)
+	// A busy connection cannot be evicted, so such a caller must not be able to
+	// keep it.
 	r.W.Header().Set("Connection", "close")
-	return "", f
 }
 
 // userOf returns the user of a token, or nil.

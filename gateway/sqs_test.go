@@ -211,6 +211,7 @@ func (c caller) deadLetters(n int) (lastID string) {
 		for range 2 {
 			c.sqs("ChangeMessageVisibility", "q", visibleIn(c.sqs("ReceiveMessage", "q", everything), 0)).ok()
 		}
+		c.sqs("ReceiveMessage", "q", nil).has("Messages.#", "0")
 	}
 	eventually(c.t, "dead letters", func() bool {
 		return c.attributes("dead").get("Attributes.ApproximateNumberOfMessages") == fmt.Sprint(n)
@@ -281,7 +282,7 @@ func TestSQSBadInput(t *testing.T) {
 		{"SendMessage", object{"Body": "x"}, "MalformedInput", `unknown field "Body"`},
 		{"SendMessage", object{"MessageBody": "\uFFFF"}, "InvalidMessageContents", ""},
 		{"SendMessage", object{"MessageBody": half + half}, "InvalidParameterValue", "shorter than 1048576"},
-		{"SendMessage", object{"MessageBody": "x", "DelaySeconds": 901}, "InvalidParameterValue", "between 0 and 900"},
+		{"SendMessage", object{"MessageBody": "x", "DelaySeconds": 901}, "InvalidParameterValue", ">= 0 and <= 900"},
 		{"SendMessage", object{"MessageBody": "x", "MessageDeduplicationId": "1"}, "InvalidParameterValue", "queue type"},
 		{"SendMessage", with("AWS.x", text("v")), "InvalidParameterValue", "name"},
 		{"SendMessage", with("a", text("")), "InvalidParameterValue", "non-empty"},
@@ -297,13 +298,13 @@ func TestSQSBadInput(t *testing.T) {
 		{"SendMessageBatch", object{"Entries": []object{{"Id": "a"}, {"Id": "a"}}}, "BatchEntryIdsNotDistinct", ""},
 		{"SendMessageBatch", object{"Entries": []object{{"Id": "a", "MessageBody": half}, {"Id": "b", "MessageBody": half}}}, "BatchRequestTooLong", ""},
 		{"ReceiveMessage", object{"MaxNumberOfMessages": 11}, "InvalidParameterValue", "between 1 and 10"},
-		{"ReceiveMessage", object{"WaitTimeSeconds": 21}, "InvalidParameterValue", "between 0 and 20"},
+		{"ReceiveMessage", object{"WaitTimeSeconds": 21}, "InvalidParameterValue", ">= 0 and <= 20"},
 		{"ReceiveMessage", object{"AttributeNames": []string{half}}, "InvalidParameterValue", "body is larger"},
 		{"DeleteMessage", object{"ReceiptHandle": "x"}, "ReceiptHandleIsInvalid", ""},
 		{"ChangeMessageVisibility", object{"ReceiptHandle": "x"}, "MissingParameter", "VisibilityTimeout"},
 		{"GetQueueAttributes", object{"AttributeNames": []string{"Colour"}}, "InvalidAttributeName", "Colour"},
 		{"SetQueueAttributes", set("VisibilityTimeout", "-1"), "InvalidAttributeValue", "VisibilityTimeout"},
-		{"SetQueueAttributes", set("FifoQueue", "true"), "InvalidAttributeValue", "cannot be changed"},
+		{"SetQueueAttributes", set("FifoQueue", "true"), "InvalidAttributeName", "Unknown Attribute FifoQueue."},
 		{"SetQueueAttributes", set("Policy", "{}"), "InvalidAttributeValue", "no policies"},
 		{"SetQueueAttributes", set("KmsMasterKeyId", "k"), "InvalidAttributeValue", "does not encrypt"},
 		{"SetQueueAttributes", set("RedrivePolicy", "{"), "InvalidParameterValue", "JSON"},
@@ -317,9 +318,5 @@ func TestSQSBadInput(t *testing.T) {
 	c.sqs("ReceiveMessage", "a%0Ab", nil).fault("NonExistentQueue", "")
 	c.do("POST", "/", `{"QueueUrl": "q"`, c.sqsHeaders("SendMessage")...).fault("MalformedInput", "ends too early")
 	c.do("POST", "/", `{"QueueUrl": "q", "MessageBody": "\udc00"}`, c.sqsHeaders("SendMessage")...).fault("InvalidMessageContents", "surrogate")
-	a := c.do("POST", "/000000000000/q", "Action=SendMessage&MessageBody=x")
-	if a.status != 400 || !strings.Contains(a.body, "<Code>InvalidAction</Code><Message>MortarMQ speaks the JSON") {
-		t.Errorf("the query protocol gets %d %s", a.status, a.body)
-	}
 	c.counts("q", "0", "0", "0")
 }

@@ -159,6 +159,8 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	switch {
 	case ref.Kind == host.RefChange:
 		n.queries.OnApplied(ref.Arg, &n.op, res)
+	case ref.Kind == host.RefSchedule:
+		n.scheduler.OnOutcome(res)
 	case ref.Kind == host.RefRound && host.BarrierCommitted(&n.op, res):
 		n.cluster.ConfirmRound(ref.Arg)
 		n.queries.Wake()
@@ -195,6 +197,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		n.store.AppendRecord(a.Topic, a.Partition, &format.Record{
 			Kind:        format.RecordKind(a.Kind),
 			Flags:       flags,
+			Priority:    n.op.Priority,
 			Older:       format.IsOlder(settings.Version),
 			First:       a.First,
 			SegmentMax:  settings.SegmentMaxBytes,

@@ -50,6 +50,9 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	}
 	n.refs.Push(ref)
 	n.retention.OnProposed(o.Kind)
+	if n.config.OnProposed != nil {
+		n.config.OnProposed(o, b.LogTime())
+	}
 	switch o.Kind {
 	case op.KindDeliver:
 		n.meters.observeDeliver(n, o)

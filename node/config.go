@@ -55,6 +55,12 @@ type Config struct {
 	Coverage *fault.Coverage
 	// OnApplied shows each applied op to a checker. It is nil in production.
 	OnApplied func(*op.Header, *op.Op, *machine.Result)
+	// OnProposed shows a checker each op that sessions, operators and retention
+	// propose, with the log time. It is nil in production.
+	OnProposed func(*op.Op, op.LogMillis)
+	// Calendar gives schedules their times. Without one the node refuses to set
+	// them, and fires none.
+	Calendar Calendar
 	// Retention has the values for topics and groups without their own: of
 	// retention, and of every other setting that has no field in Settings or
 	// Session. Apply never sees them.

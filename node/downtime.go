@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // downtime measures for how long log time has stood still before an epoch of
@@ -18,10 +19,11 @@ import (
 // time stands still. A follower appends an entry after it was made, so it may
 // measure too little, and never too much.
 type downtime struct {
-	known  bool
-	origin int64    // of the last entry, in ms of the monotonic clock
-	epoch  op.Epoch // the last one that this node has begun
-	millis int64    // before that epoch
+	known   bool
+	origin  int64    // of the last entry, in ms of the monotonic clock
+	epoch   op.Epoch // the last one that this node has begun
+	millis  int64    // before that epoch
+	unknown bool     // no entry told how long that was
 }
 
 // downtimeRounding is what the four readings of a measurement lose, in ms.
@@ -50,6 +52,7 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 	if own && h.Epoch != d.epoch {
 		d.epoch = h.Epoch
 		d.millis = 0
+		d.unknown = !d.known
 		if d.known {
 			d.millis = origin - d.origin - downtimeRounding
 		}
@@ -65,13 +68,35 @@ func (d *downtime) measure(n *Node, h *op.Header) {
 // any publish of the epoch, which it would make due early, and before any
 // member, whose deferred messages it would move.
 func (d *downtime) propose(n *Node) {
-	if d.epoch != n.epoch || d.millis <= 0 || n.view.Settings().Version < format.VersionFourth || !n.view.HasDueTimes() {
+	if d.epoch != n.epoch || n.view.Settings().Version < format.VersionFourth || !n.view.HasDueTimes() {
 		return
 	}
-	// The bound is above the longest delay.
-	o := op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(d.millis, math.MaxUint32))}
-	if n.replica.Propose(&o) {
+	propose := func(o op.Op) bool {
+		ok := n.replica.Propose(&o)
+		if ok {
+			n.refs.Push(noRef)
+		}
+		return ok
+	}
+
+	// One op holds 49 days. More than the longest delay would change nothing.
+	millis := min(max(d.millis, 0), int64(wire.MaxLongDelayMillis)+1)
+	for left := millis; left > 0; left -= math.MaxUint32 {
+		if !propose(op.Op{Kind: op.KindDowntime, DelayMillis: uint32(min(left, math.MaxUint32))}) {
+			return
+		}
 		n.config.Coverage.Reach("node.downtime_counted")
-		n.refs.Push(noRef)
+	}
+
+	// The work grows with the messages, as that of a start does. A failover
+	// must be quick, and the clocks of a cluster need not agree.
+	if !n.config.single() && !d.unknown {
+		return
+	}
+	now := n.replica.LogTime(n.now.Mono) + n.view.Downtime() + op.LogMillis(millis)
+	for o := range n.view.Retimes(now, uint64(n.now.Wall)) {
+		if !propose(o) {
+			return
+		}
 	}
 }

@@ -35,6 +35,7 @@ func (n *Node) beginEpoch() {
 	n.downtime.propose(n)
 	deleteDoomed(n)
 	n.retention.BeginEpoch()
+	n.scheduler.BeginEpoch()
 	n.sealing = sealing{}
 	n.sessions.OnEpoch(n.now, n.epoch, true)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/scheduler"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/replica"
@@ -95,7 +96,7 @@ func (h repairHost) FailFile(path string, err disk.Errno) {
 	}
 }
 
-// operatorHost is the node as operator.Host.
+// operatorHost is the node as operator.Host and scheduler.Host.
 type operatorHost struct{ nodeHost }
 
 func (h operatorHost) Inspector() *inspect.Inspector { return h.inspector }
@@ -104,6 +105,8 @@ func (h operatorHost) NeedsQuorum() bool             { return h.config.Session.Q
 func (h operatorHost) Broker() inspect.BrokerInfo    { return source{h.Node}.Broker() }
 func (h operatorHost) HasDamage() bool               { return h.repairs.HasDamage() }
 func (h operatorHost) Answer(a inspect.Answer)       { h.out.Answers = append(h.out.Answers, a) }
+
+func (h operatorHost) Scheduler() *scheduler.Scheduler { return h.scheduler }
 
 func (h operatorHost) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
 	return h.record(segment.ForChange, t, p, seq)

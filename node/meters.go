@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
@@ -84,7 +85,7 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 		return
 	}
 	var first, last op.Step
-	var nextFirst op.Sequence // of partition
+	var queue machine.QueueView // of partition
 	partition, count := -1, uint32(0)
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -92,11 +93,10 @@ func (m *meters) observeDispatch(n *Node, o *op.Op) {
 			continue
 		}
 		if int(s.Partition) != partition {
-			c, _ := n.view.Cursor(o.Group, s.Partition)
 			partition = int(s.Partition)
-			nextFirst = c.NextFirst
+			queue = n.view.Queue(o.Group, s.Partition)
 		}
-		if s.Sequence < nextFirst {
+		if s.Sequence < queue.NextFirst() && !queue.IsQueued(s.Sequence) {
 			continue
 		}
 		if count == 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/internal/operator"
 	"github.com/mortarmq/mortarmq/node/internal/repair"
+	"github.com/mortarmq/mortarmq/node/internal/scheduler"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/retention"
@@ -32,6 +33,7 @@ type Node struct {
 	sessions  *session.Sessions
 	inspector *inspect.Inspector
 	retention *retention.Planner
+	scheduler *scheduler.Scheduler
 	cluster   cluster.Cluster
 	repairs   *repair.Manager
 	queries   *operator.Queue
@@ -92,6 +94,7 @@ func New(c Config) (*Node, error) {
 	n.sessions = session.New(c.Session, n.machine, broker{n})
 	n.inspector = inspect.New(n.view, n.sessions, source{n})
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
+	n.scheduler = scheduler.New(operatorHost{nodeHost{n}}, c.Calendar)
 	return n, nil
 }
 
@@ -134,11 +137,13 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 		n.sessions.Tick(now)
 	}
 	n.queries.Tick(now.Mono, len(in) > 0)
+	n.scheduler.Tick()
 	n.retention.Tick(now)
 
 	n.endTurn()
 	n.out = nil
 	out.Audits = n.sessions.TakeAudits(out.Audits)
+	out.Calls = n.sessions.TakeCalls(out.Calls)
 	// Turns of recovery have no bound on their work.
 	if ready {
 		n.meters.turnEntriesMax = max(n.meters.turnEntriesMax, n.work.Turn().Entries)
@@ -169,6 +174,8 @@ func (n *Node) onInput(in *Input) {
 		n.drain.begin(n)
 	case InputUsers:
 		n.sessions.OnUsers(n.now, in.Users)
+	case InputCallResult:
+		n.sessions.OnCallResult(n.now, in.Result)
 	case InputInvalid:
 		panic("node: an input without a kind")
 	}
@@ -244,7 +251,7 @@ func (n *Node) endTurn() {
 
 	out.Disk = n.store.Take(out.Disk)
 	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline())
-	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline())
+	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline(), n.scheduler.Deadline())
 	if more || n.applying.left > 0 {
 		out.Deadline = n.now.Mono
 	}

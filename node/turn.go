@@ -15,22 +15,24 @@ type InputKind uint8
 // The kinds of input, each with the field of Input that it uses. A deadline
 // that is reached has no input: it is a turn without any.
 const (
-	InputInvalid InputKind = iota
-	InputNet               // Net: an event of a connection
-	InputDisk              // Disk: a completion
-	InputQuery             // Query: of an operator
-	InputCancel            // Query.ID: the caller has gone; there is an answer in this turn at the latest
-	InputStop              // drain, then exit
-	InputUsers             // Users: they replace those of Config.Session, which has some
+	InputInvalid    InputKind = iota
+	InputNet                  // Net: an event of a connection
+	InputDisk                 // Disk: a completion
+	InputQuery                // Query: of an operator
+	InputCancel               // Query.ID: the caller has gone; there is an answer in this turn at the latest
+	InputStop                 // drain, then exit
+	InputUsers                // Users: they replace those of Config.Session, which has some
+	InputCallResult           // Result: of a call in Effects.Calls
 )
 
 // Input is one thing that happened to the node.
 type Input struct {
-	Kind  InputKind
-	Net   net.Event
-	Disk  disk.Completion
-	Query inspect.Query
-	Users *access.Users
+	Kind   InputKind
+	Net    net.Event
+	Disk   disk.Completion
+	Query  inspect.Query
+	Users  *access.Users
+	Result *session.CallResult
 }
 
 // Level ranks log records as log/slog does.
@@ -72,7 +74,8 @@ type Effects struct {
 	Answers  []inspect.Answer
 	Logs     []LogRecord
 	Audits   []session.Audit
-	Deadline clock.Instant // when the next turn is due though nothing happened
+	Calls    []session.Call // the driver may keep them
+	Deadline clock.Instant  // when the next turn is due though nothing happened
 	Exit     *Exit
 }
 
@@ -84,5 +87,5 @@ func (e *Effects) Reset() {
 	clear(e.Logs)
 	e.Net, e.Disk, e.Answers, e.Logs = e.Net[:0], e.Disk[:0], e.Answers[:0], e.Logs[:0]
 	e.Deadline = clock.Never
-	e.Audits, e.Exit = nil, nil
+	e.Audits, e.Calls, e.Exit = nil, nil, nil
 }

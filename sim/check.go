@@ -15,10 +15,10 @@ import (
 // each of its checks, and knows none of them by name. A check embeds
 // blindCheck, and overrides the hooks that it needs.
 //
-// The hooks of a turn run in this order: beforeTurn, opApplied, entryWritten,
-// beforeEffects, frameSent, afterEffects, answered, afterTurn. If the process
-// ends during the turn, the remaining hooks do not run. All arguments are
-// borrowed.
+// The hooks of a turn run in this order: beforeTurn, opApplied and opProposed,
+// entryWritten, beforeEffects, frameSent, afterEffects, answered, afterTurn. If
+// the process ends during the turn, the remaining hooks do not run. All
+// arguments are borrowed.
 type check interface {
 	// started runs when a process begins, before its first turn.
 	started(n *simNode)
@@ -26,6 +26,8 @@ type check interface {
 	beforeTurn(n *simNode, now clock.Reading)
 	// opApplied runs inside the turn, for each op.
 	opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result)
+	// opProposed runs inside the turn, for each op that a leader proposes.
+	opProposed(n *simNode, o *op.Op, now op.LogMillis)
 	// entryWritten runs for each entry that a node of a cluster gives to its
 	// journal.
 	entryWritten(e *op.Entry, hash op.Hash)
@@ -51,6 +53,7 @@ type blindCheck struct{}
 func (blindCheck) started(*simNode)                                        {}
 func (blindCheck) beforeTurn(*simNode, clock.Reading)                      {}
 func (blindCheck) opApplied(*simNode, *op.Header, *op.Op, *machine.Result) {}
+func (blindCheck) opProposed(*simNode, *op.Op, op.LogMillis)               {}
 func (blindCheck) entryWritten(*op.Entry, op.Hash)                         {}
 func (blindCheck) beforeEffects(*simNode, []net.Request, []disk.Request)   {}
 func (blindCheck) frameSent(*simNode, net.ConnID, wire.Frame)              {}
@@ -70,10 +73,10 @@ func checksOf(n *simNode) []check {
 	}
 	checks = append(checks, &n.shadow, &w.delays, &w.leases, &n.late)
 	if len(w.Queues) > 0 {
-		checks = append(checks, &w.queues, &receiveWatch{})
+		checks = append(checks, &w.queues, &receiveWatch{}, &probationWatch{})
 	}
 	if w.Plan.Knob("nodes") > 1 {
 		checks = append(checks, &w.replicas, &w.promises, &n.drop, &n.handover)
 	}
-	return append(checks, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
+	return append(checks, &w.schedules, &w.judge, &w.settings, &w.audit, &w.backups, actorChecks{w: w})
 }

@@ -30,6 +30,7 @@ var statesWanted = []string{
 	"sim.repeat_far_back", "sim.repeat_beyond_window", "sim.delay_of_hours", "sim.audited",
 	"checkpoint.publish", "checkpoint.deliver", "checkpoint.ack", "checkpoint.nack",
 	"checkpoint.dead_letter", "checkpoint.defer", "checkpoint.join", "checkpoint.leave",
+	"sim.occurrence_fired", "sim.occurrence_missed", "sim.occurrence_skipped",
 	"sim.receives_full", "sim.receive_canceled", "code.GROUP_EXISTS_MISMATCH", "code.MUTATION_NOT_PACKABLE",
 	"code.SEQ_GAP", "code.SEQ_EXPIRED", "code.PRODUCER_SEQ_INVALID", "code.UNKNOWN_TOPIC", "code.UNKNOWN_PARTITION", "code.INVALID_TOPIC",
 	"code.TOPIC_EXISTS_MISMATCH", "code.STALE_OWNER", "code.UNKNOWN_DELIVERY", "code.UNKNOWN_MEMBER", "code.STALE_GENERATION",
@@ -47,7 +48,10 @@ var clusterStatesWanted = []string{
 }
 
 // queueStatesWanted must be reached on one node and on three.
-var queueStatesWanted = []string{"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle"}
+var queueStatesWanted = []string{
+	"sim.priority_overtook", "sim.kinds_took_turns", "sim.jobs_reset",
+	"sim.job_moved", "sim.retry_id_deduplicated", "sim.worker_idle", "sim.job_on_probation",
+}
 
 // coverageSeeds are so many that each state is reached.
 const coverageSeeds = 160

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // jobModel is a plain model of one partition of a shared group: a list of its
@@ -17,6 +18,11 @@ type jobModel struct {
 	partition op.PartitionID
 	jobs      []modelJob  // jobs[i] has sequence i+1
 	first     op.Sequence // the job that it has in Queue.ReadySince, or 0
+
+	next       op.Sequence // the first job that the group has not moved past
+	lacksIndex bool        // as the machine says
+	mayLag     bool        // something has happened that lets the index be behind
+	looksUp    bool        // it has had a Cancel or a Retry, so lookups are compared
 }
 
 type modelJob struct {
@@ -27,7 +33,11 @@ type modelJob struct {
 	grace    op.LogMillis // until when it may stay in flight after a Pause
 	failures int64
 	expired  bool // its last lease has expired, and that attempt may still be uncounted
-	passed   bool // it is fresh, and the group knows that it waits for its key
+	passed   bool // format 4: it is fresh, and the group knows that it waits for its key
+	deferred bool // the group has moved past it before its delay was over, or a redrive has
+
+	cancelled bool          // while it was in flight
+	end       wire.JobState // of one that was acknowledged, given up or cancelled
 }
 
 type jobState uint8
@@ -75,9 +85,6 @@ func (m *jobModel) pause(now, span op.LogMillis) {
 func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 	_, _, now := v.Applied()
 	switch o.Kind {
-	case op.KindDeal:
-		m.dispatch(v, o, now)
-		return
 	case op.KindMove:
 		m.jobs[o.Sequence-1].state = jobSettled
 		return
@@ -98,9 +105,9 @@ func (m *jobModel) apply(v machine.View, o *op.Op, res *machine.Result) {
 		if j.state != jobDying && o.Cause != op.CauseReject {
 			m.fail(checker.PropertyJobEnds, i, "it becomes a dead letter while it is %v, with %d charges", j.state, j.failures)
 		}
-		j.state = jobSettled
+		j.state, j.end = jobSettled, wire.JobDead
 	case op.KindAck:
-		j.state = jobSettled
+		j.state, j.end = jobSettled, wire.JobDone
 	case op.KindExpire:
 		if j.state != jobInFlight || now < j.until {
 			m.fail(PropertyDeadline, i, "its lease expires at %d; it is %v until %d", now, j.state, j.until)
@@ -128,10 +135,51 @@ func (m *jobModel) extend(i int, held bool, until op.LogMillis) {
 	}
 	if j.expired {
 		m.w.Coverage.Reach("sim.expired_lease_extended")
-		m.checkOrder(i, j.receive)
+		m.checkResumed(i)
 	}
 	j.uncountAttempt()
 	j.state, j.until = jobInFlight, until
+}
+
+// checkResumed checks a job whose expired lease is extended. That is no start,
+// so neither a pause nor a rate forbids it.
+func (m *jobModel) checkResumed(i int) {
+	if m.inFourth() {
+		m.checkOrder(i, m.jobs[i].receive)
+	} else if !m.followsOwn(i) {
+		m.fail(checker.PropertyKeyOrder, i, "its expired lease is extended, and its receive does not hold the job before it")
+	}
+	if limit := m.group.runningLimit(m.group.running(), m.message(i).key); limit != 0 {
+		m.fail(PropertyLimits, i, "its expired lease is extended beyond %v=%d", limit, m.group.setting(limit))
+	}
+}
+
+// followsOwn reports whether a job that was delivered is the first such one of
+// its key, or its receive holds the one before it.
+func (m *jobModel) followsOwn(i int) bool {
+	for k := i - 1; k >= 0 && m.key(i) != ""; k-- {
+		if o := &m.jobs[k]; m.key(k) == m.key(i) && o.state != jobSettled && o.state != jobFresh {
+			return o.state == jobInFlight && o.receive == m.jobs[i].receive
+		}
+	}
+	return true
+}
+
+// extendRefused checks that an Extend was refused for a reason.
+func (m *jobModel) extendRefused(o *op.Op) {
+	i := int(o.Sequence) - 1
+	if i < 0 || i >= len(m.jobs) || m.jobs[i].delivery != o.Delivery || m.inFourth() {
+		return
+	}
+	switch j := &m.jobs[i]; {
+	case j.state == jobInFlight:
+		m.fail(PropertyLeaseKept, i, "its lease lasts until %d, and is not extended", j.until)
+	case j.state != jobWaiting || !j.expired || !m.followsOwn(i):
+	case m.group.runningLimit(m.group.running(), m.message(i).key) != 0:
+		m.w.Coverage.Reach("sim.extend_at_limit")
+	case !m.w.Waived(PropertyLimits, "no limit refuses an extend needlessly", m.ifLags()):
+		m.fail(PropertyLimits, i, "its expired lease is not extended, though no limit is reached")
+	}
 }
 
 // uncountAttempt takes back the failed attempt that an expired lease has
@@ -154,10 +202,11 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 		if o.Flags&op.FlagDelay == 0 {
 			backoff := op.LogMillis(doubled(spec.Span("backoff").Millis(), stage.QueueBackoffMaxMillis, int(j.failures)))
 			least, most = min(backoff*9/10, stage.QueueBackoffMaxMillis), min(backoff*11/10, stage.QueueBackoffMaxMillis)
+			least -= least * op.LogMillis(m.group.setting(op.SettingRetryJitter)) / 100
 		}
 	}
 	j.state, j.until = jobWaiting, res.Due
-	if attempts := spec.Int("attempts"); attempts > 0 && j.failures >= attempts {
+	if m.isSpent(i) && m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
 		j.state = jobDying
 	} else if res.Due+1 < now+least || res.Due > now+most+1 {
 		m.fail(PropertyDueTime, i, "after the op %v it has %d charges, and is due in %d ms, not in %d to %d", o.Kind, j.failures, int64(res.Due-now), least, most)
@@ -165,41 +214,55 @@ func (m *jobModel) giveBack(i int, o *op.Op, res *machine.Result, now op.LogMill
 	m.endRun(i, now)
 }
 
-// endRun returns to the queue the in-flight jobs that follow job i and have the
-// same key.
-func (m *jobModel) endRun(i int, now op.LogMillis) {
-	for k := i + 1; k < len(m.jobs) && m.key(i) != ""; k++ {
-		if behind := &m.jobs[k]; behind.state == jobInFlight && m.key(k) == m.key(i) {
-			m.w.Coverage.Reach("sim.key_run_ended")
-			behind.state, behind.until = jobWaiting, now
-		}
-	}
+// isSpent reports whether a job has used up its attempts.
+func (m *jobModel) isSpent(i int) bool {
+	attempts := m.group.topic.Int("attempts")
+	return attempts > 0 && m.jobs[i].failures >= attempts
 }
 
-// dispatch follows a dispatch batch. A step may have no effect, so the machine
-// says which ones had. The model says whether they were allowed to.
-func (m *jobModel) dispatch(v machine.View, o *op.Op, now op.LogMillis) {
-	actual := v.Queue(m.group.id, m.partition)
-	for n := range o.Steps() {
-		s, id := o.Step(n), o.Delivery+op.DeliveryID(n)
-		if s.Partition != m.partition {
-			continue
-		}
-		i, until := int(s.Sequence)-1, now+op.LogMillis(s.LeaseMillis)
-		j := &m.jobs[i]
-		switch d, _ := actual.Delivery(s.Sequence); {
-		case s.Action == op.ActionLease && d.Delivery == id:
-			m.checkLease(i, now, now+v.Downtime())
-			m.checkOrder(i, s.Receive)
-			*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures}
-		case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
-			m.w.Coverage.Reach("sim.receive_repeated")
-			j.until = until
-		case j.state == jobFresh && actual.HasJoinedKey(s.Sequence):
-			m.w.Coverage.Reach("sim.job_blocked")
-			j.passed = true
-		}
+// diesAtLease reports whether dead_letter_on_receive makes a job a dead letter
+// if it is to be leased now.
+func (m *jobModel) diesAtLease(v machine.View, i int, now op.LogMillis) bool {
+	if j := &m.jobs[i]; j.state != jobWaiting || j.until > now || !m.isSpent(i) || m.group.setting(op.SettingDeadLetterOnReceive) == 0 {
+		return false
 	}
+	target := m.group.topic.Int("dead_letters")
+	if target < 0 {
+		return true
+	}
+	_, exists := v.TopicByName([]byte(stage.QueueName(target)))
+	return exists
+}
+
+// step follows a step of a dispatch batch, and reports whether it has started a
+// job. A step may have no effect, so the machine says whether it had one. The
+// model says whether it was allowed to.
+func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started bool) {
+	_, _, now := v.Applied()
+	actual := v.Queue(m.group.id, m.partition)
+	i, until := int(s.Sequence)-1, now+op.LogMillis(s.LeaseMillis)
+	j := &m.jobs[i]
+	switch d, _ := actual.Delivery(s.Sequence); {
+	case s.Action == op.ActionLease && m.diesAtLease(v, i, now):
+		m.w.Coverage.Reach("sim.dead_on_receive")
+		if d.State != machine.DeliveryDead {
+			m.fail(checker.PropertyJobEnds, i, "it has used up its attempts, and does not die at its next lease")
+		}
+		j.state = jobDying
+	case s.Action == op.ActionLease && d.Delivery == id:
+		m.checkLease(i, now, now+v.Downtime())
+		m.checkOrder(i, s.Receive)
+		m.group.checkLimits(jobStart{model: m, i: i}, now)
+		m.group.noteStart(m.message(i).key, now)
+		*j = modelJob{state: jobInFlight, delivery: id, receive: s.Receive, until: until, failures: j.failures}
+		return true
+	case s.Action == op.ActionRenew && j.state == jobInFlight && j.receive == s.Receive:
+		m.w.Coverage.Reach("sim.receive_repeated")
+		j.until = until
+	case j.state == jobFresh && m.inFourth() && actual.HasJoinedKey(s.Sequence):
+		j.passed, j.deferred = true, false
+	}
+	return false
 }
 
 func (m *jobModel) checkLease(i int, now, delayTime op.LogMillis) {
@@ -225,7 +288,8 @@ func (m *jobModel) checkOrder(i int, receive op.ReceiveID) {
 		var wrong bool
 		switch o.state {
 		case jobInFlight:
-			wrong = k > i || o.receive != receive
+			// From format 5 on, a failure leaves the later leases of its run.
+			wrong = k < i && o.receive != receive || k > i && (m.inFourth() || m.jobs[i].state == jobFresh)
 		case jobFresh:
 			wrong = k < i && m.message(k).due == 0
 		default:
@@ -237,24 +301,6 @@ func (m *jobModel) checkOrder(i int, receive op.ReceiveID) {
 	}
 }
 
-// firstOfKeys returns the job that blocks each key: the key's first delivered
-// job, or else its first job that was passed over.
-func (m *jobModel) firstOfKeys() map[string]int {
-	if !m.group.topic.On("by_key") {
-		return nil
-	}
-	first := map[string]int{}
-	for i, j := range m.jobs {
-		if j.state == jobSettled || j.state == jobFresh && !j.passed || m.key(i) == "" {
-			continue
-		}
-		if k, ok := first[m.key(i)]; !ok || m.jobs[k].state == jobFresh && j.state != jobFresh {
-			first[m.key(i)] = i
-		}
-	}
-	return first
-}
-
 // isDue reports whether a fresh or waiting job is due at a log time.
 func (m *jobModel) isDue(i int, now, downtime op.LogMillis) bool {
 	if m.jobs[i].state == jobWaiting {
@@ -263,39 +309,106 @@ func (m *jobModel) isDue(i int, now, downtime op.LogMillis) bool {
 	return m.message(i).due <= now+downtime
 }
 
-// compare compares the counts of the machine with those of the model.
-func (m *jobModel) compare(v machine.View, after *op.Op) {
+// observe compares the machine with the model after an op.
+func (m *jobModel) observe(v machine.View, after *op.Op) {
+	_, _, now := v.Applied()
+	actual := v.Queue(m.group.id, m.partition)
+	m.next, m.lacksIndex = actual.NextFirst(), actual.LacksIndex()
+	m.mayLag = m.mayLag && m.lacksIndex
+	for i := range m.jobs {
+		switch j := &m.jobs[i]; j.state {
+		case jobFresh:
+			j.deferred = j.deferred || op.Sequence(i+1) < m.next && !m.isDue(i, now, v.Downtime())
+		case jobInFlight:
+			if d, ok := actual.Delivery(op.Sequence(i + 1)); !ok || d.State != machine.DeliveryOut || d.Delivery != j.delivery {
+				m.fail(PropertyLeaseKept, i, "the op %v has ended its delivery %x, whose lease lasts until %d", after.Kind, j.delivery, j.until)
+			}
+		default:
+		}
+	}
+	m.compareCounts(v, after)
+	if m.looksUp {
+		m.compareLookups(v, after)
+	}
+	m.noteReady(v)
+}
+
+// compareCounts compares the counts of the machine with those of the model.
+func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 	_, _, now := v.Applied()
 	var want machine.Counts
-	first := m.firstOfKeys()
+	isBlocked := m.blocked()
 	for i, j := range m.jobs {
-		k, taken := first[m.message(i).key]
 		switch {
 		case j.state == jobSettled:
 		case j.state == jobInFlight:
 			want.InFlight++
 		case j.state == jobDying:
 			want.Dead++
-		case taken && k != i && (j.passed || j.state == jobWaiting):
+		case isBlocked(i):
 			want.Blocked++
 		case m.isDue(i, now, v.Downtime()):
 			want.Ready++
+		case j.state == jobWaiting:
+			want.Retrying++
+			fallthrough
 		default:
 			want.Delayed++
 		}
 	}
+	if want.Blocked > 0 {
+		m.w.Coverage.Reach("sim.job_blocked")
+	}
 	got := v.Counts(m.group.id, m.partition, now)
 	got.OldestReady, got.OldestBlocked = 0, 0
+	if more := got.Blocked - want.Blocked; more > 0 && !m.inFourth() && more <= m.mayBeBlocked(now, v.Downtime()) {
+		want.Blocked += more
+		want.Ready -= more
+	}
 	if got != want {
 		m.w.Note(PropertyJobCounts, "%s, group %q, partition %d: after the op %v the counts are %+v, and %+v in the model",
 			m.group.topic.Name, m.group.name, m.partition, after.Kind, got, want)
 	}
 }
 
-// noteReady updates Queue.ReadySince after an op.
+// blocked reports for each job whether it must count as blocked: the group has
+// moved past it, and an earlier job of its key is unsettled. A fresh job with a
+// delay is left to mayBeBlocked.
+func (m *jobModel) blocked() func(i int) bool {
+	if m.inFourth() {
+		return m.blockedInFourth()
+	}
+	counts := func(i int) bool {
+		j := &m.jobs[i]
+		return m.key(i) != "" && j.state != jobSettled && (j.state != jobFresh || op.Sequence(i+1) < m.next && (m.message(i).due == 0 && !j.deferred || j.passed))
+	}
+	first := map[string]int{}
+	for i := range m.jobs {
+		k, taken := first[m.key(i)]
+		if counts(i) && (!taken || m.jobs[k].state == jobFresh && m.jobs[i].state != jobFresh) {
+			first[m.key(i)] = i
+		}
+	}
+	return func(i int) bool { return counts(i) && first[m.key(i)] != i }
+}
+
+// mayBeBlocked returns how many more jobs may count as blocked. The machine
+// counts a job whose delay is over as blocked only if it was over when the job
+// was indexed.
+func (m *jobModel) mayBeBlocked(now, downtime op.LogMillis) (n uint64) {
+	for i, j := range m.jobs {
+		if j.state == jobFresh && m.key(i) != "" && m.message(i).due != 0 && !j.deferred && !j.passed && m.isDue(i, now, downtime) {
+			n++
+		}
+	}
+	return n
+}
+
+// noteReady updates Queue.ReadySince after an op. A job that waits for a pause
+// or a limit counts: its queue is not empty.
 func (m *jobModel) noteReady(v machine.View) {
 	_, _, now := v.Applied()
-	seq := m.ready(now, v.Downtime())
+	seq := m.firstOf(m.available, now, v.Downtime())
 	if seq != 0 && m.ifCannotDefer(v, seq, now) != "" {
 		seq = 0
 	}
@@ -317,37 +430,57 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 // ready returns the sequence of a job that any receive could have at a log
 // time, or 0.
 func (m *jobModel) ready(now, downtime op.LogMillis) op.Sequence {
-	first, blocked := m.firstOfKeys(), int64(0)
-	seen := map[string]bool{} // keys of unsettled jobs so far
-	for i, j := range m.jobs {
-		if j.state == jobSettled {
-			continue
-		}
-		key := m.key(i)
-		k, taken := first[key]
-		free := key == "" || taken && k == i || !taken && !seen[key]
+	return m.firstOf(m.startable, now, downtime)
+}
 
-		// The group looks ahead past only a limited number of jobs that wait
-		// for their keys.
-		reached := j.state != jobFresh || j.passed || blocked+m.passed(i) < m.group.topic.Int("max_blocked")
-		if j.state <= jobWaiting && j.state != jobInFlight && free && reached && m.isDue(i, now, downtime) {
-			return op.Sequence(i + 1)
+// firstOf returns the first of some jobs that the group must have come to, or
+// 0. In a log of format 4 all that are available may start.
+func (m *jobModel) firstOf(jobs func(now, downtime op.LogMillis) []jobStart, now, downtime op.LogMillis) op.Sequence {
+	if m.inFourth() {
+		return m.readyInFourth(now, downtime)
+	}
+	for _, s := range jobs(now, downtime) {
+		// The index may end after max_blocked jobs that wait.
+		if !m.lacksIndex || m.jobs[s.i].state != jobFresh || m.freshAhead(s) < m.group.setting(op.SettingMaxBlocked) {
+			return op.Sequence(s.i + 1)
 		}
-		if j.state == jobFresh && key != "" {
-			blocked++
-		}
-		seen[key] = true
 	}
 	return 0
 }
 
-// passed returns how many jobs after the given one were passed over because
-// their keys were busy.
-func (m *jobModel) passed(after int) (n int64) {
-	for _, j := range m.jobs[after+1:] {
-		if j.state == jobFresh && j.passed {
+// freshAhead returns how many jobs that were never delivered may be indexed
+// before one. That goes by the log, but a group that begins to need keys reads
+// those of its indexed jobs by priority.
+func (m *jobModel) freshAhead(s jobStart) int64 {
+	return m.countFresh(func(i int) bool { return i < s.i || m.message(i).priority > s.priority() })
+}
+
+// isOverBudget reports whether the index may have reached max_blocked.
+func (m *jobModel) isOverBudget() bool {
+	return m.countFresh(func(int) bool { return true }) >= m.group.setting(op.SettingMaxBlocked)
+}
+
+func (m *jobModel) countFresh(counts func(i int) bool) (n int64) {
+	for i := range m.jobs {
+		if m.jobs[i].state == jobFresh && counts(i) {
 			n++
 		}
 	}
 	return n
+}
+
+// ifLags waives a check while the dispatcher cannot know all keys and
+// priorities of the partition.
+func (m *jobModel) ifLags() waiver.Reason { return waiver.When(m.mayLag, "the index is behind") }
+
+// takesNew reports whether max_unsettled lets a job have its first delivery.
+// No plan comes near its default.
+func (m *jobModel) takesNew() bool {
+	unacked := int64(0)
+	for i := range m.jobs {
+		if s := m.jobs[i].state; s != jobFresh && s != jobSettled {
+			unacked++
+		}
+	}
+	return unacked < m.group.setting(op.SettingMaxUnsettled)
 }

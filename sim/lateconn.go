@@ -146,7 +146,11 @@ func (l *lateWatch) observeFrame(c *lateConn, f wire.Frame) {
 		c.onFinishSettle(m.SubscriptionID, m.DeliveryID)
 	case wire.OpAck:
 		var m wire.Ack
-		if m.Decode(f.Payload) == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
+		err := m.Decode(f.Payload)
+		if err == nil && m.Flags&wire.FlagAckPoll != 0 {
+			break // it changes nothing
+		}
+		if err == nil && m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking) != 0 {
 			l.renewed[m.DeliveryID] = l.leaseNow
 			q.sub = m.SubscriptionID
 			q.renews = renewal{m.DeliveryID, op.PartitionID(m.Partition)}

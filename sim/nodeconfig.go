@@ -2,6 +2,7 @@ package sim
 
 import (
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/node"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -27,6 +28,8 @@ func (n *simNode) config() node.Config {
 		DrainMax:    drainMax,
 		Coverage:    w.Coverage,
 		OnApplied:   n.onApplied,
+		OnProposed:  n.onProposed,
+		Calendar:    new(calendar.Calendar),
 		Timeouts:    node.Timeouts{Election: w.knobs.electionTimeout, Restart: w.knobs.restartWait},
 		TopicIDs:    int(p.Knob("topic_ids")),
 		TurnEntries: int(p.Knob("turn_entries")),

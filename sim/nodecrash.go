@@ -145,6 +145,9 @@ func (n *simNode) crash(c crash) {
 		return
 	}
 	n.w.Record("crash "+c.why, uint64(c.kind))
+	if c.kind == simdisk.PowerLoss {
+		n.w.PowerLosses = append(n.w.PowerLosses, n.w.Now)
+	}
 	n.beforeEnd(nil)
 	n.endIncarnation(c)
 }

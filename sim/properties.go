@@ -48,12 +48,23 @@ const (
 
 	PropertyDeadline      = "lease-deadline"         // a lease of a shared group expired before its deadline
 	PropertyReceiverWaits = "receiver-waits"         // a receive waited, or ended empty, while a job was ready
+	PropertyProbation     = "probation"              // a worker was slowed down without cause, or a broken one was not
 	PropertyJobCounts     = "job-counts"             // the counts of a shared group differ from the model
+	PropertyLookup        = "lookup"                 // the state of a single job differs from the model
 	PropertyJobKept       = actor.PropertyJobKept    // a job ran again though its worker lived and could reach the broker
 	PropertyRetryID       = "retry-id"               // a publish was refused for want of room for its retry id
 	PropertyWorkerIdle    = actor.PropertyWorkerIdle // a worker was told that it is idle beside a job, or twice
 	PropertyPublishes     = actor.PropertyPublishes  // the client library broke a guarantee for publishing
 	PropertyHandlers      = actor.PropertyHandlers   // the client library broke a guarantee for handlers
+
+	PropertyPriority   = "priority"   // a job started while one of a higher priority could
+	PropertyLimits     = "limits"     // a job started or ran on beyond a limit of its group, or an extend was refused below it
+	PropertyFairShare  = "fair-share" // a key got more of the workers than fair allows
+	PropertyStarvation = "starvation" // new jobs, due jobs or those of a partition did not get their turn
+	PropertyPaused     = "paused"     // a job started in a paused group
+	PropertyLeaseKept  = "lease-kept" // a lease ended otherwise than by its receipt, its deadline or an operator
+
+	PropertyOccurrences = "occurrence-once" // an occurrence of a schedule did not make exactly one job or count, or came at the wrong time
 
 	PropertyRetention = "retention" // something was removed that had to stay
 	PropertySpace     = "space"     // data that retention may remove was kept

@@ -29,13 +29,15 @@ type queueWatch struct {
 type queueTopic struct {
 	*stage.Queue
 	messages [][]queueMessage // by partition, beside Queue.Records
+	own      op.Overrides     // its settings
 }
 
 // queueMessage holds the fields of a message that decide its order and
 // readiness.
 type queueMessage struct {
-	key string
-	due op.LogMillis // plus downtime; 0 without a delay
+	key      string
+	priority wire.Priority // that its producer gave it, in this queue or in another
+	due      op.LogMillis  // plus downtime; 0 without a delay
 
 	source          *queueTopic // of a dead letter, or nil
 	sourcePartition op.PartitionID
@@ -48,6 +50,11 @@ type queueGroup struct {
 	name    string      // "" for the default group
 	models  []*jobModel // by partition; nil in a partitioned group
 	changes int         // counts the ops that were about it
+
+	own               op.Overrides // its settings
+	keyed             bool         // what needsKeys said after the last change
+	starts, keyStarts rateModel
+	choices           dispatchWatch
 }
 
 func newQueueWatch(w *world) queueWatch {
@@ -59,27 +66,38 @@ func (q *queueWatch) started(n *simNode) { q.log.restarted(n) }
 func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
 	if q.w.model.ifBeyondAlone() != "" {
 		q.allowMoved(o, res)
+		q.allowReset(n.process.Machine().View(), o)
 	}
-	if !q.log.isNew(n, h) || res.Code != wire.CodeOK {
+	if !q.log.isNew(n, h) {
 		return
 	}
-	if o.Kind == op.KindConfigure {
-		q.addTopic(string(o.Name), res.TopicID)
+	if res.Code != wire.CodeOK {
+		if g := q.groups[o.Group]; g != nil && o.Kind == op.KindExtend && int(o.Partition) < len(g.models) && q.w.model.ifBeyondAlone() == "" {
+			g.models[o.Partition].extendRefused(o)
+		}
+		return
 	}
+	v := n.process.Machine().View()
+	if o.Kind == op.KindConfigure {
+		q.addTopic(o, res.TopicID, v.Settings().Version)
+	}
+	upgraded := q.noteVersion(v.Settings().Version)
 	if q.w.Waived(PropertyJobCounts, "the model follows the log", q.w.model.ifBeyondAlone()) {
 		q.w.QueuesLost = true
 		return
 	}
-	v := n.process.Machine().View()
 	meter := *v.Work()
 	if a := &res.Append; a.Present && q.topics[a.Topic] != nil {
 		q.addRecord(v, o, res)
 	}
 	switch o.Kind {
 	case op.KindConfigure, op.KindShare, op.KindJoin:
-		q.addGroup(v, res.Group)
+		q.addGroup(v, o, res.Group)
 	case op.KindEpochStart:
 		q.pausedTo = h.LogTime
+		q.startEpoch(v, o, upgraded)
+	case op.KindSet:
+		q.set(v, o)
 	case op.KindPause:
 		q.pause(h.LogTime, op.LogMillis(o.DelayMillis))
 	default:
@@ -88,6 +106,59 @@ func (q *queueWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 		}
 	}
 	*v.Work() = meter // this is not the node's work
+}
+
+// noteVersion notes the format version of the log, and reports whether that has
+// risen for a queue.
+func (q *queueWatch) noteVersion(version uint8) (upgraded bool) {
+	for _, queue := range q.w.Queues {
+		if queue.Version != 0 && queue.Version < version {
+			queue.Version, upgraded = version, true
+		}
+	}
+	return upgraded
+}
+
+// startEpoch follows an EpochStart. After an upgrade the leader must read the
+// keys of the jobs that a group has not come to.
+func (q *queueWatch) startEpoch(v machine.View, o *op.Op, upgraded bool) {
+	for _, m := range q.models {
+		m.group.choices = newDispatchWatch()
+		if !upgraded {
+			continue
+		}
+		if slices.ContainsFunc(m.jobs, func(j modelJob) bool { return j.state == jobFresh && j.passed }) {
+			q.w.Coverage.Reach("sim.upgraded_with_blocked_keys")
+		}
+		m.mayLag = true
+		m.observe(v, o)
+	}
+}
+
+// set follows a change of settings.
+func (q *queueWatch) set(v machine.View, o *op.Op) {
+	g, t := q.groups[o.Group], q.topics[o.Topic]
+	switch {
+	case g != nil:
+		g.own = g.own.Changed(o.Changes())
+	case t != nil && o.Group == 0:
+		t.own = t.own.Changed(o.Changes())
+	default:
+		return
+	}
+	changed := func(m *jobModel) bool { return m.group == g || g == nil && m.group.topic == t }
+	for _, m := range q.models {
+		if changed(m) {
+			m.mayLag = m.mayLag || !m.group.keyed && m.group.needsKeys()
+			m.observe(v, o)
+		}
+	}
+	for _, m := range q.models {
+		if changed(m) {
+			m.group.keyed, m.group.choices = m.group.needsKeys(), newDispatchWatch()
+			m.group.changes++
+		}
+	}
 }
 
 // pause follows a Pause op. An epoch may pause leases for no longer than it has
@@ -115,45 +186,110 @@ func (q *queueWatch) allowMoved(o *op.Op, res *machine.Result) {
 	}
 }
 
-func (q *queueWatch) addTopic(name string, id op.TopicID) {
-	if queue := q.w.Queue(name); queue != nil && q.topics[id] == nil {
-		q.topics[id] = &queueTopic{Queue: queue, messages: make([][]queueMessage, len(queue.Records))}
+// allowReset notes a group that is reset after the model has stopped.
+func (q *queueWatch) allowReset(v machine.View, o *op.Op) {
+	if o.Kind != op.KindGroupReset {
+		return
+	}
+	if g, ok := v.Group(o.Group); ok && q.topics[g.Topic] != nil {
+		q.topics[g.Topic].WasReset[nameInHistory(g.Name)] = true
+	}
+}
+
+// nameInHistory returns the name of a group, "" for a default group.
+func nameInHistory(group string) string {
+	if wire.IsDefaultGroup(group) {
+		return ""
+	}
+	return group
+}
+
+func (q *queueWatch) addTopic(o *op.Op, id op.TopicID, version uint8) {
+	if queue := q.w.Queue(string(o.Name)); queue != nil && q.topics[id] == nil {
+		queue.FirstVersion, queue.Version = version, version
+		q.topics[id] = &queueTopic{Queue: queue, messages: make([][]queueMessage, len(queue.Records)), own: o.Changes()}
 	}
 }
 
 // addGroup begins to follow a group, unless it is known. The group never gets
 // what retention has already removed.
-func (q *queueWatch) addGroup(v machine.View, id op.GroupID) {
+func (q *queueWatch) addGroup(v machine.View, o *op.Op, id op.GroupID) {
 	view, _ := v.Group(id)
 	t := q.topics[view.Topic]
 	if t == nil || q.groups[id] != nil {
 		return
 	}
-	g := &queueGroup{topic: t, id: id, name: view.Name}
-	if wire.IsDefaultGroup(g.name) {
-		g.name = ""
-	}
+	g := &queueGroup{topic: t, id: id, name: nameInHistory(view.Name), choices: newDispatchWatch()}
+	g.keyed = g.needsKeys()
 	q.groups[id] = g
 	for p := range op.PartitionID(view.Partitions) {
 		if view.Shared {
-			g.models = append(g.models, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p]))})
+			g.models = append(g.models, &jobModel{w: q.w, group: g, partition: p, jobs: make([]modelJob, len(t.messages[p])), mayLag: true})
 		}
-		q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
-		gaps := v.Gaps(view.Topic, p)
-		for i := range gaps.Len() {
-			gap := gaps.At(i)
-			q.drop(g, p, gap.First, gap.Last)
-		}
+		q.dropRemoved(v, g, p)
 	}
 	for _, l := range g.models {
-		l.noteReady(v)
+		l.observe(v, o)
 	}
 	q.models = append(q.models, g.models...)
+}
+
+// dropRemoved settles the messages that retention has removed.
+func (q *queueWatch) dropRemoved(v machine.View, g *queueGroup, p op.PartitionID) {
+	view, _ := v.Group(g.id)
+	q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
+	gaps := v.Gaps(view.Topic, p)
+	for i := range gaps.Len() {
+		gap := gaps.At(i)
+		q.drop(g, p, gap.First, gap.Last)
+	}
+}
+
+// reset follows a reset of a partition: all from a sequence on are fresh again.
+func (q *queueWatch) reset(v machine.View, m *jobModel, next op.Sequence) {
+	q.w.Coverage.Reach("sim.jobs_reset")
+	g := m.group
+	g.topic.WasReset[g.name], g.choices = true, newDispatchWatch()
+	clear(m.jobs)
+	m.mayLag = true
+	q.drop(g, m.partition, 1, next-1)
+	q.dropRemoved(v, g, m.partition)
+}
+
+// skip follows a reset to a time, which keeps some delayed jobs, or a redrive,
+// which keeps those that it cannot move. They take turns as due ones.
+func (q *queueWatch) skip(m *jobModel, o *op.Op) {
+	kept := map[op.Sequence]bool{}
+	for i := range o.Kept() {
+		kept[o.KeptAt(i)] = true
+	}
+	for seq := m.next; seq <= min(o.Cut, op.Sequence(len(m.jobs))); seq++ {
+		if kept[seq] {
+			m.jobs[seq-1].deferred = true
+		} else {
+			q.drop(m.group, m.partition, seq, seq)
+		}
+	}
+	m.mayLag = true
+}
+
+// deal follows a dispatch batch.
+func (g *queueGroup) deal(v machine.View, o *op.Op) {
+	for n := range o.Steps() {
+		s := o.Step(n)
+		if started := g.models[s.Partition].step(v, &s, o.Delivery+op.DeliveryID(n)); !started && s.Action == op.ActionLease {
+			g.choices = newDispatchWatch()
+		}
+	}
 }
 
 func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	t, p := q.topics[res.Append.Topic], res.Append.Partition
 	record, message := stage.QueueRecord{Payload: stage.Identity(o.Key, o.Value), Moved: o.Kind != op.KindPublish}, queueMessage{key: string(o.Key)}
+	message.priority = q.w.Priorities[record.Payload]
+	if o.Priority != message.priority {
+		q.w.Note(PropertyPriority, "the op %v stores a job in %s with the priority %v, and its producer gave it %v", o.Kind, t.Name, o.Priority, message.priority)
+	}
 	if res.Due != 0 {
 		message.due = res.Due + v.Downtime()
 	}
@@ -165,9 +301,9 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	for _, l := range q.models {
 		if l.group.topic == t && l.partition == p {
 			l.jobs = append(l.jobs, modelJob{})
+			l.mayLag = l.mayLag || o.Unindexed || l.isOverBudget()
 			l.group.changes++
-			l.compare(v, o)
-			l.noteReady(v)
+			l.observe(v, o)
 		}
 	}
 	if record.Moved {
@@ -185,6 +321,16 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	switch o.Kind {
 	case op.KindAck:
 		g.topic.Acked[g.job(o.Partition, o.Sequence)] = true
+	case op.KindDeal:
+		g.deal(v, o)
+	case op.KindCancel, op.KindRetry:
+		q.changeJobs(v, g.models[o.Partition], o, res)
+	case op.KindGroupReset:
+		q.reset(v, g.models[o.Partition], res.Sequence)
+	case op.KindSkip:
+		if g.models != nil {
+			q.skip(g.models[o.Partition], o)
+		}
 	case op.KindDrop:
 		q.drop(g, o.Partition, 1, res.Sequence)
 	case op.KindDeadLetter:
@@ -202,12 +348,14 @@ func (q *queueWatch) follow(v machine.View, g *queueGroup, o *op.Op, res *machin
 	default:
 	}
 	for _, l := range g.models {
-		if o.Kind == op.KindDeal || l.partition == o.Partition {
+		if l.partition == o.Partition && !q.endsCancelled(g, o) {
 			l.apply(v, o, res)
-			l.compare(v, o)
-			l.noteReady(v)
 		}
 	}
+	for _, l := range g.models { // a limit binds all partitions
+		l.observe(v, o)
+	}
+	g.choices.forgetIdleKeys(g)
 }
 
 // checkMove checks that a job leaves its queue and arrives unchanged, in the

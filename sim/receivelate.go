@@ -23,6 +23,7 @@ func (r *receiveWatch) afterTurn(n *simNode) {
 	}
 	r.checked, r.checkAt = n.process.Applied(), r.w.Now.Add(searchEvery)
 	r.checkDeadlines()
+	r.checkIndexes()
 	for _, c := range r.conns {
 		for _, x := range c.receives {
 			if x.accepted && !x.ending {
@@ -72,7 +73,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 	l := &r.n.late
 	conn := l.conn(c.id)
 	full := waiver.When(conn == nil || l.patient.Sub(conn.fullAt) <= resumeMax, "the client had much to read")
-	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full)...) {
+	if !r.w.Waived(PropertyReceiverWaits, "no receive waits beside a job", append(r.ifHeldBack(), l.ifReading(), full, r.ifOnProbation(x))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x waits, and %v is ready", x.id, job)
 	}
 }
@@ -82,7 +83,7 @@ func (r *receiveWatch) checkWait(c *jobConn, x *openReceive) {
 func (r *receiveWatch) checkEmptyEnd(x *openReceive) {
 	_, changes := r.readyFor(x)
 	taken := waiver.When(changes != x.changes || r.n.process.Pending() > 0, "another receive may have got the job")
-	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken)...) {
+	if !r.w.Waived(PropertyReceiverWaits, "a receive ends empty only if nothing is ready", append(r.ifHeldBack(), taken, r.ifOnProbation(x))...) {
 		r.w.Fail(PropertyReceiverWaits, "the receive %x ends empty, and %v is ready", x.id, x.ready)
 	}
 }
@@ -114,6 +115,20 @@ func (r *receiveWatch) checkDeadlines() {
 			) {
 				model.fail(PropertyLate, i, "its lease ended %d ms ago, and it is still in flight", now-j.until)
 			}
+		}
+	}
+}
+
+// checkIndexes checks that an idle leader has indexed all jobs that its budget
+// allows. So the waiver for an index that is behind does not last.
+func (r *receiveWatch) checkIndexes() {
+	q := &r.w.queues
+	if r.w.QueuesLost || r.n.process.Applied() != q.log.seen.entry {
+		return
+	}
+	for _, m := range q.models {
+		if m.lacksIndex && !m.isOverBudget() && !r.w.Waived(PropertyPriority, "the index catches up", append(r.ifHeldBack(), r.n.late.ifReading())...) {
+			m.fail(PropertyPriority, int(m.next)-1, "the leader has no work, and has not indexed all jobs of the partition")
 		}
 	}
 }

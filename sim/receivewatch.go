@@ -34,6 +34,7 @@ type receiveWatch struct {
 // jobConn is a connection of a client.
 type jobConn struct {
 	id       net.ConnID
+	remote   string
 	reader   wire.FrameReader
 	broken   bool // it has sent a malformed frame
 	requests queue.FIFO[jobRequest]
@@ -53,6 +54,7 @@ type openReceive struct {
 	id       uint64
 	max      int
 	flags    uint16
+	worker   string
 	accepted bool // it has its OK
 	ending   bool // a cancel or a repeat was read
 	brought  int  // MSGs
@@ -83,7 +85,7 @@ func (r *receiveWatch) beforeTurn(n *simNode, _ clock.Reading) {
 		switch e := &n.inputs[i].Net; {
 		case n.inputs[i].Kind != node.InputNet:
 		case e.Kind == net.EventOpened && e.Plane == net.PlaneClient:
-			r.conns = append(r.conns, &jobConn{id: e.Conn, reader: wire.FrameReader{FromClient: true}})
+			r.conns = append(r.conns, &jobConn{id: e.Conn, remote: e.Remote, reader: wire.FrameReader{FromClient: true}})
 		case e.Kind == net.EventClosed:
 			r.forget(e.Conn)
 		case e.Kind == net.EventBytes:
@@ -127,7 +129,7 @@ func (r *receiveWatch) onRequest(c *jobConn, f wire.Frame) jobRequest {
 		return jobRequest{enqueue: r.onPub(&pub)}
 	case f.Op == wire.OpSub && receive.Decode(f.Payload) == nil:
 		return jobRequest{receive: r.onReceive(c, &receive)}
-	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&wire.FlagAckReceipt != 0:
+	case f.Op == wire.OpAck && ack.Decode(f.Payload) == nil && ack.Flags&(wire.FlagAckReceipt|wire.FlagAckPoll) == wire.FlagAckReceipt:
 		if ack.Flags&wire.FlagAckProgress == 0 {
 			return r.addCall(checker.ReceiptAck, ack.Receipt(), 0)
 		}
@@ -197,7 +199,7 @@ func (r *receiveWatch) onReceive(c *jobConn, m *wire.Receive) *openReceive {
 	if m.Flags&wire.FlagReceiveCancel != 0 {
 		return nil
 	}
-	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags}
+	x := &openReceive{index: len(h.Receives), id: m.ID, max: int(m.MaxMsgs), flags: m.Flags, worker: c.workerOf(m)}
 	h.Receives = append(h.Receives, checker.Receive{
 		Topic: q.Name, Group: string(m.Group), ID: m.ID, Lease: leaseOf(q, m.LeaseMillis), Call: checker.Time(r.w.Now), Return: checker.Forever,
 	})
@@ -233,7 +235,7 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 		return
 	}
 	h, outcome, returned := &r.w.Rec.Jobs, checker.OK, checker.Time(r.w.Now)
-	if info, _ := code.Info(); code != wire.CodeOK {
+	if info, _ := code.Info(); code != wire.CodeOK && code != wire.CodeJobCancelled { // that has extended the lease
 		outcome = checker.Refused
 		if info.Outcome == wire.OutcomeUnknown {
 			outcome, returned = checker.Unknown, checker.Forever
@@ -259,7 +261,7 @@ func (r *receiveWatch) onAnswer(c *jobConn, code wire.Code, result []byte, text 
 
 func (r *receiveWatch) addResult(e *checker.Enqueue, result []byte) {
 	var res wire.PubResult
-	if res.Decode(result, true) != nil {
+	if res.Decode(result, true) != nil && res.Decode(result, false) != nil {
 		return
 	}
 	e.Sequence, e.Deduplicated = res.Sequence, res.ResultFlags&wire.ResultDeduplicated != 0

@@ -145,7 +145,7 @@ func (r *retentionWatch) forgetTopic(id op.TopicID) {
 func (l *copiedLog) add(o *op.Op, a *machine.Append, now clock.Instant) {
 	rec := format.Record{
 		Kind: format.RecordKind(a.Kind), Sequence: a.Sequence, ProducerID: a.ProducerID,
-		ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch,
+		ProducerSeq: a.ProducerSeq, Timestamp: a.Timestamp, LeaderEpoch: a.LeaderEpoch, Priority: o.Priority,
 		Key: bytes.Clone(o.Key), Headers: bytes.Clone(o.Headers), Value: bytes.Clone(o.Value),
 	}
 	if rec.Kind == format.RecordDeadLetter || o.Cause == op.CauseFailedGroup {

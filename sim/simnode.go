@@ -266,6 +266,13 @@ func (n *simNode) onApplied(h *op.Header, o *op.Op, res *machine.Result) {
 	}
 }
 
+// onProposed is called by the process for each op that it proposes.
+func (n *simNode) onProposed(o *op.Op, now op.LogMillis) {
+	for _, c := range n.checks {
+		c.opProposed(n, o, now)
+	}
+}
+
 // gatherInputs collects what has happened for the next turn. Some turns get
 // only a part of it. Completions of the disk and events of the network keep
 // their own order and are interleaved at random.

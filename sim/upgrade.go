@@ -35,10 +35,11 @@ func checkVersion(w *world, e *op.Entry) {
 		if o.Kind > op.KindDrop || o.Cause >= op.CauseFailedGroup || o.User != 0 || keepsOwners {
 			version = max(version, format.VersionFourth)
 		}
-		if o.Kind == op.KindSet {
-			if s, ok := o.Changes().NewerThan(lowest); ok {
-				version = max(version, s.Info().Since)
-			}
+		if needsFifth(&o) {
+			version = max(version, format.VersionFifth)
+		}
+		if s, ok := settingsOf(&o).NewerThan(lowest); ok {
+			version = max(version, s.Info().Since)
 		}
 		if len(o.Envelope) > 4 {
 			version = max(version, o.Envelope[4])
@@ -48,4 +49,28 @@ func checkVersion(w *world, e *op.Entry) {
 	if err != nil || version > lowest || !slices.Equal(older, e.Body) {
 		w.Fail(PropertyAgreement, "entry %d has an op that a node on the older binary cannot read", e.Header.Number)
 	}
+}
+
+// lastKindOfFourth is the highest kind of op that version 4 has.
+const lastKindOfFourth = op.KindMove
+
+// needsFifth reports whether an op has a kind, field or step of version 5.
+func needsFifth(o *op.Op) bool {
+	for i := 0; o.Kind == op.KindDeal && i < o.Steps(); i++ {
+		if o.Step(i).Action >= op.ActionIndex {
+			return true
+		}
+	}
+	return o.Kind > lastKindOfFourth || o.HasExtension()
+}
+
+// settingsOf returns the settings that an op changes.
+func settingsOf(o *op.Op) op.Overrides {
+	switch o.Kind {
+	case op.KindSet:
+		return o.Changes()
+	case op.KindConfigure:
+		return o.Configuration().Settings
+	}
+	return ""
 }

@@ -52,17 +52,18 @@ type world struct {
 	lasting    map[any]int // that have not ended, see endAfter
 
 	// The checks that all nodes share.
-	judge    judge
-	leases   leaseWatch
-	settings settingsModel
-	replicas replicaWatch
-	promises promiseWatch
-	slow     slowWatch
-	retained *retentionWatch // nil without retention
-	delays   delays
-	queues   queueWatch
-	backups  backups
-	audit    audit
+	judge     judge
+	leases    leaseWatch
+	settings  settingsModel
+	replicas  replicaWatch
+	promises  promiseWatch
+	slow      slowWatch
+	retained  *retentionWatch // nil without retention
+	delays    delays
+	queues    queueWatch
+	schedules scheduleWatch
+	backups   backups
+	audit     audit
 
 	largeMessages bool              // a node has read a PUB above smallFrameMax
 	beforeEnding  map[string]uint64 // the coverage before the last stop of the nodes
@@ -87,6 +88,7 @@ func newWorld(p *plan.Plan, o Options) *world {
 	w.retained = newRetentionWatch(w)
 	w.delays = newDelays(p)
 	w.queues = newQueueWatch(w)
+	w.schedules = scheduleWatch{w: w, byName: map[string]*modelSchedule{}}
 	w.audit = audit{w: w, on: p.Knob("audit") != 0, open: map[uint64]question{}}
 
 	w.actors = actor.New(w.Stage, actorWorld{w}, &w.leases, &w.delays, &w.model)

@@ -17,7 +17,7 @@ const (
 	FlagAckLease uint16 = 1 << 3
 )
 
-const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease
+const ackFlags = FlagAckProgress | FlagAckWorking | FlagAckReceipt | FlagAckLease | FlagAckPoll
 
 const (
 	ackSize      = 32
@@ -38,8 +38,9 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL
 //	32      4     with LEASE: lease_ms
+//	        8     with POLL: last_delivery_id
 type Ack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -49,6 +50,7 @@ type Ack struct {
 	OwnershipEpoch uint64
 	Flags          uint16
 	LeaseMillis    uint32 // with FlagAckLease only
+	LastDeliveryID uint64 // with FlagAckPoll only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -63,12 +65,16 @@ func (m *Ack) Decode(p []byte) error {
 	m.DeliveryID = be.Uint64(p[14:])
 	m.OwnershipEpoch = be.Uint64(p[22:])
 	m.Flags = be.Uint16(p[30:])
-	m.LeaseMillis = 0
+	m.LeaseMillis, m.LastDeliveryID = 0, 0
 	if len(p) < m.size() {
 		return errAckShort
 	}
+	rest := p[ackSize:]
 	if m.Flags&FlagAckLease != 0 {
-		m.LeaseMillis = be.Uint32(p[ackSize:])
+		m.LeaseMillis, rest = be.Uint32(rest), rest[ackLeaseSize:]
+	}
+	if m.Flags&FlagAckPoll != 0 {
+		m.LastDeliveryID = be.Uint64(rest)
 	}
 	if len(p) > m.size() && m.Flags&^ackFlags == 0 {
 		return errAckTail
@@ -77,10 +83,14 @@ func (m *Ack) Decode(p []byte) error {
 }
 
 func (m *Ack) size() int {
+	n := ackSize
 	if m.Flags&FlagAckLease != 0 {
-		return ackSize + ackLeaseSize
+		n += ackLeaseSize
 	}
-	return ackSize
+	if m.Flags&FlagAckPoll != 0 {
+		n += deliveryIDSize
+	}
+	return n
 }
 
 // Append appends the whole frame.
@@ -95,6 +105,9 @@ func (m *Ack) Append(b []byte) []byte {
 	b = be.AppendUint16(b, m.Flags)
 	if m.Flags&FlagAckLease != 0 {
 		b = be.AppendUint32(b, m.LeaseMillis)
+	}
+	if m.Flags&FlagAckPoll != 0 {
+		b = be.AppendUint64(b, m.LastDeliveryID)
 	}
 	return b
 }

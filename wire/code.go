@@ -35,6 +35,8 @@ const (
 	CodeGroupAssignmentLimit Code = 0x0025
 	CodeUnknownMember        Code = 0x0026
 	CodeMaxWaitingPulls      Code = 0x0027
+	CodeJobCancelled         Code = 0x0028
+	CodeUnknownJob           Code = 0x0029
 	CodeDLQPathOverflow      Code = 0x0030
 	CodeDLQUnavailable       Code = 0x0031
 )
@@ -48,6 +50,7 @@ const (
 	CodeUnknownGroup        Code = 0x2005
 	CodeMutationFenced      Code = 0x2006
 	CodeMutationNotPackable Code = 0x2007
+	CodeUnknownSchedule     Code = 0x2008
 )
 
 // Back-pressure and quota.

@@ -35,6 +35,8 @@ const publishedCodes = `
 0025 | GROUP_ASSIGNMENT_LIMIT | no | no | - | open another connection: one has at most 64 subscriptions
 0026 | UNKNOWN_MEMBER | no | no | r | join again
 0027 | MAX_WAITING_PULLS | no | no | b | wait for the answers to earlier PULLs
+0028 | JOB_CANCELLED | no | no | - | the job is cancelled: stop working on it and give it back; its lease was extended for that
+0029 | UNKNOWN_JOB | no | no | - | pass the id that came with the publish or the delivery, and name its queue
 0030 | DLQ_PATH_OVERFLOW | no | no, except that the dead letter itself is settled | - | a dead letter failed again: it stays in quarantine until an operator decides
 0031 | DLQ_UNAVAILABLE | no | no | b | try again later: the message stays in its topic
 2001 | TOPIC_EXISTS_MISMATCH | no | no | - | the topic exists with another partition count: use that one, or another name
@@ -44,6 +46,7 @@ const publishedCodes = `
 2005 | UNKNOWN_GROUP | no | no | - | create the group: send SUB without MUST_EXIST
 2006 | MUTATION_FENCED | no | no | l | send the change again, to the new leader
 2007 | MUTATION_NOT_PACKABLE | no | no | - | the change does not fit one metadata record: make it smaller
+2008 | UNKNOWN_SCHEDULE | no | no | - | the queue has no schedule with that name
 4001 | BACKPRESSURE | no | no | b | back off
 4002 | QUOTA_EXCEEDED | no | no | b | slow down
 4003 | RATE_LIMITED | no | no | b | back off
@@ -66,14 +69,14 @@ const publishedCodes = `
 `
 
 func TestCodesArePublished(t *testing.T) {
-	// Goal: there are exactly 52 codes, ordered, with the published columns.
+	// Goal: there are exactly 55 codes, ordered, with the published columns.
 	close := map[bool]string{true: "yes", false: "no"}
 	outcome := map[Outcome]string{OutcomeNo: "no", OutcomeUnknown: "?"}
 	retry := map[Retry]string{RetryNever: "-", RetryBackoff: "b", RetryLeader: "l", RetryRejoin: "r", RetryContinue: "c"}
 	want := strings.Split(strings.TrimSpace(publishedCodes), "\n")
 	got := Codes()
-	if len(got) != 52 || len(want) != 52 {
-		t.Fatalf("%d codes, %d published, want 52", len(got), len(want))
+	if len(got) != 55 || len(want) != 55 {
+		t.Fatalf("%d codes, %d published, want 55", len(got), len(want))
 	}
 	for i, c := range got {
 		row := fmt.Sprintf("%04X | %s | %s | %s | %s | %s",
@@ -116,8 +119,8 @@ func TestCodesUnknown(t *testing.T) {
 			t.Fatalf("%d: %q, want %q", n, c.String(), want)
 		}
 	}
-	if known != 52 {
-		t.Fatalf("%d codes have a row, want 52", known)
+	if known != 55 {
+		t.Fatalf("%d codes have a row, want 55", known)
 	}
 }
 

@@ -92,7 +92,7 @@ var codecs = []codec{
 		}),
 	res1[DeclareResult]("result_declare", OpDeclare, never,
 		func(m *DeclareResult, p []byte, _ bool) error { return m.Decode(p) }),
-	res1[PubResult]("result_pub", OpPub, func(m any) bool { return m.(*PubResult).ResultFlags > 1 },
+	res1[PubResult]("result_pub", OpPub, func(m any) bool { return m.(*PubResult).ResultFlags&^(ResultDeduplicated|ResultJob) != 0 },
 		func(m *PubResult, p []byte, arg bool) error { return m.Decode(p, arg) }),
 	res1[SubResult]("result_sub", OpSub, never,
 		func(m *SubResult, p []byte, arg bool) error {

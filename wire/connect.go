@@ -25,9 +25,15 @@ const (
 	// FlagConnectRelay asks a follower to relay the connection to the leader,
 	// which then answers. The CONNECT must be the first frame, in one write.
 	FlagConnectRelay uint16 = 1 << 5
+	// FlagConnectPriority asks for the priority of each MSG (FlagMsgPriority).
+	FlagConnectPriority uint16 = 1 << 6
+	// FlagConnectJobs asks for the tags of job ids (FlagMsgJob, ResultJob), and
+	// for JOB_CANCELLED as the answer to an extend.
+	FlagConnectJobs uint16 = 1 << 7
 )
 
-const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders | FlagConnectRelay
+const connectFlags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime | FlagConnectHeaders | FlagConnectRelay |
+	FlagConnectPriority | FlagConnectJobs
 
 var (
 	errConnectShort    = malformed("CONNECT ends before its last field")
@@ -51,7 +57,7 @@ var errConnectVersions = func() (errs [256]DecodeError) {
 //
 //	offset  size  field
 //	0       1     protocol_version
-//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS, bit5 RELAY
+//	1       2     client_flags: bit0 LEADER_HINT, bit1 SERVER_INFO, bit2 MARKS_WORK, bit3 MSG_TIME, bit4 HEADERS, bit5 RELAY, bit6 PRIORITY, bit7 JOBS
 //	3       2     token_len
 //	5       T     token
 //	5+T     4     reserved, 0

@@ -16,6 +16,13 @@ const (
 	FeatureSettings  uint32 = 1 << 2 // the group's settings in SUB's OK
 	FeatureQueues    uint32 = 1 << 3 // shared groups: Receive, Receipt, and QUEUE in DECLARE
 	FeatureMessageID uint32 = 1 << 4 // an id in PUB
+	FeaturePriority  uint32 = 1 << 5 // a priority in PUB
+	FeatureCalls     uint32 = 1 << 6 // CALL in DECLARE
+	FeatureJobs      uint32 = 1 << 7 // POLL in ACK, LONG_TEXT in NACK
+
+	FeatureAt uint32 = 1 << 10 // a time, or a delay above 30 days, in PUB
+
+	FeatureWorkerNames uint32 = 1 << 12 // a worker's name in Receive
 )
 
 var (

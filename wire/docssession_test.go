@@ -40,7 +40,8 @@ func docCredit() []docPart {
 }
 
 func docConnecting() []docPart {
-	connect := Connect{ProtocolVersion: Version, ClientFlags: connectFlags &^ (FlagConnectHeaders | FlagConnectRelay), Token: []byte("secret")}
+	const flags = FlagConnectLeaderHint | FlagConnectServerInfo | FlagConnectMarksWork | FlagConnectMsgTime
+	connect := Connect{ProtocolVersion: Version, ClientFlags: flags, Token: []byte("secret")}
 	connected := ConnectResult{
 		HasHint: true, Hint: LeaderHint{NodeID: 1, LeaderID: 1, LeaderEpoch: 1, Addr: []byte("127.0.0.1:7188")},
 		HasInfo: true, Info: ServerInfo{

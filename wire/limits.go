@@ -60,6 +60,9 @@ const (
 	AuthFailDelayMillis = 100
 	// MaxPubDelayMillis bounds the delay of a PUB: 30 days.
 	MaxPubDelayMillis uint32 = 30 * 24 * 60 * 60 * 1000
+	// MaxLongDelayMillis bounds the long delay of a PUB, and how far ahead its
+	// time is: 400 days.
+	MaxLongDelayMillis uint64 = 400 * 24 * 60 * 60 * 1000
 )
 
 // Limits of topics, groups and partitions (protocol.md, "Limits").

@@ -19,15 +19,27 @@ const (
 	// the id of its group, and ownership_epoch its receive_id. Such a MSG
 	// always has LEASE and ATTEMPTS, where 0 stands for unlimited attempts.
 	FlagMsgShared uint16 = 1 << 7
+	// FlagMsgPriority means that the priority follows. It is set if that is not
+	// normal, and the client asked for it with FlagConnectPriority.
+	FlagMsgPriority uint16 = 1 << 8
+	// FlagMsgJob means that the tag of the job's id follows. It is set in a MSG
+	// with FlagMsgShared if the client asked for it with FlagConnectJobs.
+	FlagMsgJob uint16 = 1 << 9
+	// FlagMsgFirstTime means that the time of the first delivery follows. It is
+	// set if the broker knows that time, and the receive asked for it with
+	// FlagReceiveFirstTime.
+	FlagMsgFirstTime uint16 = 1 << 12
 )
 
-const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared
+const msgFlags = FlagMsgRedelivered | FlagMsgFromDLQ | FlagMsgTime | FlagMsgHeaders | FlagMsgSuspect | FlagMsgLease | FlagMsgAttempts | FlagMsgShared |
+	FlagMsgPriority | FlagMsgJob | FlagMsgFirstTime
 
 const msgTimeSize = 8
 
 // MaxMsgOverhead is the largest size of a MSG frame without key, value and
 // headers, in bytes.
-const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize
+const MaxMsgOverhead = frameHeaderSize + msgFixedSize + msgTimeSize + headersLenSize + msgLeaseSize + msgAttemptsSize + prioritySize +
+	jobTagSize + msgTimeSize
 
 var (
 	errMsgShort     = malformed("MSG ends before its last field")
@@ -53,7 +65,8 @@ var (
 //	24      8     ownership_epoch, opaque: echoed in ACK and NACK
 //	32      8     producer_id
 //	40      8     producer_seq
-//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED
+//	48      2     flags: bit0 REDELIVERED, bit1 FROM_DLQ, bit2 MSG_TIME, bit3 HEADERS, bit4 SUSPECT, bit5 LEASE, bit6 ATTEMPTS, bit7 SHARED,
+//	              bit8 PRIORITY, bit9 JOB, bit12 FIRST_TIME
 //	50      2     key_len
 //	52      K     key
 //	52+K    4     value_len
@@ -62,6 +75,9 @@ var (
 //	        2+H   with HEADERS: headers_len, headers
 //	        4     with LEASE: lease_ms
 //	        2     with ATTEMPTS: max_attempts
+//	        1     with PRIORITY: priority
+//	        8     with JOB: job_tag
+//	        8     with FIRST_TIME: first_time, Unix ms
 type Msg struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -73,12 +89,15 @@ type Msg struct {
 	ProducerID     uint64
 	ProducerSeq    uint64
 	Flags          uint16
-	Key            []byte  // borrowed from the payload
-	Value          []byte  // borrowed from the payload
-	Timestamp      uint64  // Unix ms, with FlagMsgTime only
-	Headers        Headers // with FlagMsgHeaders only; borrowed from the payload
-	LeaseMillis    uint32  // with FlagMsgLease only
-	MaxAttempts    uint16  // with FlagMsgAttempts only
+	Key            []byte   // borrowed from the payload
+	Value          []byte   // borrowed from the payload
+	Timestamp      uint64   // Unix ms, with FlagMsgTime only
+	Headers        Headers  // with FlagMsgHeaders only; borrowed from the payload
+	LeaseMillis    uint32   // with FlagMsgLease only
+	MaxAttempts    uint16   // with FlagMsgAttempts only
+	Priority       Priority // with FlagMsgPriority only
+	JobTag         JobTag   // with FlagMsgJob only
+	FirstTime      uint64   // Unix ms, with FlagMsgFirstTime only
 }
 
 // CreditSize returns how many bytes of credit the delivery takes.
@@ -144,7 +163,27 @@ func (m *Msg) decodeTail(rest []byte) (err error) {
 	if len(rest) < m.settingsSize() {
 		return errMsgSettings
 	}
-	if rest = m.decodeSettings(rest); len(rest) > 0 && m.Flags&^msgFlags == 0 {
+	rest = m.decodeSettings(rest)
+	m.Priority = PriorityNormal
+	if m.Flags&FlagMsgPriority != 0 {
+		if rest, err = m.Priority.decodeTail(rest); err != nil {
+			return err
+		}
+	}
+	m.JobTag = 0
+	if m.Flags&FlagMsgJob != 0 {
+		if rest, err = m.JobTag.decodeTail(rest); err != nil {
+			return err
+		}
+	}
+	m.FirstTime = 0
+	if m.Flags&FlagMsgFirstTime != 0 {
+		if len(rest) < msgTimeSize {
+			return errMsgTime
+		}
+		m.FirstTime, rest = be.Uint64(rest), rest[msgTimeSize:]
+	}
+	if len(rest) > 0 && m.Flags&^msgFlags == 0 {
 		return errMsgTail
 	}
 	return nil
@@ -163,6 +202,15 @@ func (m *Msg) TailSize() (n int) {
 	if m.Flags&FlagMsgHeaders != 0 {
 		n += headersLenSize + len(m.Headers)
 	}
+	if m.Flags&FlagMsgPriority != 0 {
+		n += prioritySize
+	}
+	if m.Flags&FlagMsgJob != 0 {
+		n += jobTagSize
+	}
+	if m.Flags&FlagMsgFirstTime != 0 {
+		n += msgTimeSize
+	}
 	return n + m.settingsSize()
 }
 
@@ -174,7 +222,17 @@ func (m *Msg) AppendTail(b []byte) []byte {
 	if m.Flags&FlagMsgHeaders != 0 {
 		b = m.Headers.appendTail(b)
 	}
-	return m.appendSettings(b)
+	b = m.appendSettings(b)
+	if m.Flags&FlagMsgPriority != 0 {
+		b = append(b, byte(m.Priority))
+	}
+	if m.Flags&FlagMsgJob != 0 {
+		b = be.AppendUint64(b, uint64(m.JobTag))
+	}
+	if m.Flags&FlagMsgFirstTime != 0 {
+		b = be.AppendUint64(b, m.FirstTime)
+	}
+	return b
 }
 
 // AppendHeader appends the frame up to its value, which has the given size. The

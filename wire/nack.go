@@ -17,7 +17,11 @@ const FlagNackUnseen uint16 = 1 << 3
 // receive was repeated. Whoever repeated it may be working on it.
 const FlagNackUnlessRepeated uint16 = 1 << 4
 
-const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated
+// FlagNackLongText gives the text of FlagNackText a length of two bytes, up to
+// MaxJobError. Clients send it only to a broker that has FeatureJobs.
+const FlagNackLongText uint16 = 1 << 5
+
+const nackFlags = FlagNackDelay | FlagNackText | FlagNackReceipt | FlagNackUnseen | FlagNackUnlessRepeated | FlagNackLongText
 
 // NackReason is why a delivery is returned (protocol.md, "ACK, NACK").
 type NackReason uint8
@@ -42,6 +46,7 @@ var (
 	errNackReason = malformed("NACK reason must be 0, 1 or 2")
 	errNackDelay  = malformed("NACK has the DELAY flag but ends before delay_ms")
 	errNackText   = malformed("NACK has the TEXT flag but ends before its text does")
+	errNackLong   = malformed("NACK text is longer than 4096 bytes")
 	errNackTail   = malformed("NACK has bytes after its last field that no flag announces")
 )
 
@@ -55,9 +60,9 @@ var (
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
 //	30      1     reason
-//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED
+//	31      2     flags: bit0 DELAY, bit1 TEXT, bit2 RECEIPT, bit3 UNSEEN, bit4 UNLESS_REPEATED, bit5 LONG_TEXT
 //	33      4     delay_ms, only with DELAY
-//	        1+T   text_len, text, only with TEXT
+//	        1+T   text_len, text, only with TEXT; with LONG_TEXT too, text_len has 2 bytes
 type Nack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -97,16 +102,33 @@ func (m *Nack) Decode(p []byte) error {
 		rest = rest[4:]
 	}
 	if m.Flags&FlagNackText != 0 {
-		if len(rest) == 0 || int(rest[0]) >= len(rest) {
+		start := m.textLenSize()
+		if len(rest) < start {
 			return errNackText
 		}
-		end := 1 + int(rest[0])
-		m.Text, rest = rest[1:end:end], rest[end:]
+		end := start + int(rest[0])
+		if m.Flags&FlagNackLongText != 0 {
+			end = start + int(be.Uint16(rest))
+		}
+		if end > len(rest) {
+			return errNackText
+		}
+		if end-start > MaxJobError {
+			return errNackLong
+		}
+		m.Text, rest = rest[start:end:end], rest[end:]
 	}
 	if len(rest) > 0 && m.Flags&^nackFlags == 0 {
 		return errNackTail
 	}
 	return nil
+}
+
+func (m *Nack) textLenSize() int {
+	if m.Flags&FlagNackLongText != 0 {
+		return 2
+	}
+	return 1
 }
 
 // Append appends the whole frame, with what its flags announce.
@@ -116,8 +138,9 @@ func (m *Nack) Append(b []byte) []byte {
 		n += 4
 	}
 	if m.Flags&FlagNackText != 0 {
-		assert(len(m.Text) <= MaxNackText, "NACK text is longer than MaxNackText")
-		n += 1 + len(m.Text)
+		isLong := m.Flags&FlagNackLongText != 0
+		assert(len(m.Text) <= MaxNackText || isLong && len(m.Text) <= MaxJobError, "NACK text is longer than MaxNackText")
+		n += m.textLenSize() + len(m.Text)
 	}
 	b = appendHead(b, OpNack, n)
 	b = be.AppendUint16(b, m.SubscriptionID)
@@ -132,6 +155,9 @@ func (m *Nack) Append(b []byte) []byte {
 		b = be.AppendUint32(b, m.DelayMs)
 	}
 	if m.Flags&FlagNackText != 0 {
+		if m.Flags&FlagNackLongText != 0 {
+			b = append(b, byte(len(m.Text)>>8))
+		}
 		b = append(append(b, byte(len(m.Text))), m.Text...)
 	}
 	return b

@@ -9,7 +9,7 @@ const FlagPubHeaders uint16 = 1 << 1
 // FlagPubDelay means that delay_ms follows the value and the headers.
 const FlagPubDelay uint16 = 1 << 2
 
-// FlagPubID means that an id follows all else. A later PUB with that id is not
+// FlagPubID means that an id follows the delay. A later PUB with that id is not
 // stored within the topic's dedup_window_ms (queues.md, "Deduplication by id").
 const FlagPubID uint16 = 1 << 3
 
@@ -17,7 +17,12 @@ const FlagPubID uint16 = 1 << 3
 // It is kept briefly, and forgotten early if the budget for ids is used up.
 const FlagPubRetryID uint16 = 1 << 4
 
-const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID
+// FlagPubPriority means that a priority follows the id. Only a broker with
+// FeaturePriority knows it.
+const FlagPubPriority uint16 = 1 << 5
+
+const pubFlags = FlagPubWantPartition | FlagPubHeaders | FlagPubDelay | FlagPubID | FlagPubRetryID | FlagPubPriority |
+	FlagPubLongDelay | FlagPubAt
 
 const (
 	pubDelaySize = 4
@@ -28,7 +33,12 @@ const (
 // OK then describes the existing one.
 const ResultDeduplicated uint8 = 1 << 0
 
-const pubResultFlags = ResultDeduplicated
+// ResultJob in result_flags means that the tag of the job's id follows. It is
+// set if the topic has a shared group, and the client asked for it with
+// FlagConnectJobs.
+const ResultJob uint8 = 1 << 1
+
+const pubResultFlags = ResultDeduplicated | ResultJob
 
 // Durability is how durable a record was when its PUB was answered.
 type Durability uint8
@@ -61,7 +71,8 @@ var (
 //	2       2     partition, PartitionAny to let the broker choose
 //	4       8     producer_id, 0 for a plain publish
 //	12      8     producer_seq
-//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID
+//	20      2     flags: bit0 WANT_PARTITION, bit1 HEADERS, bit2 DELAY, bit3 ID, bit4 RETRY_ID, bit5 PRIORITY,
+//	              bit6 LONG_DELAY, bit7 AT
 //	22      2     key_len
 //	24      K     key
 //	24+K    4     value_len
@@ -69,17 +80,24 @@ var (
 //	28+K+V  2+H   with HEADERS: headers_len, headers
 //	        4     with DELAY: delay_ms
 //	        2+I   with ID: id_len, id
+//	        1     with PRIORITY: priority
+//	        8     with LONG_DELAY: long_delay_ms
+//	        8     with AT: at_ms
 type Pub struct {
 	TopicID     uint16
 	Partition   uint16
 	ProducerID  uint64
 	ProducerSeq uint64
 	Flags       uint16
-	Key         []byte  // borrowed from the payload
-	Value       []byte  // borrowed from the payload
-	Headers     Headers // with FlagPubHeaders only; borrowed from the payload
-	DelayMillis uint32  // with FlagPubDelay only
-	ID          []byte  // with FlagPubID only; borrowed from the payload
+	Key         []byte   // borrowed from the payload
+	Value       []byte   // borrowed from the payload
+	Headers     Headers  // with FlagPubHeaders only; borrowed from the payload
+	DelayMillis uint32   // with FlagPubDelay only
+	ID          []byte   // with FlagPubID only; borrowed from the payload
+	Priority    Priority // with FlagPubPriority only
+
+	LongDelayMillis uint64 // with FlagPubLongDelay only
+	At              uint64 // Unix ms; with FlagPubAt only
 }
 
 // Decode reads a payload. After an error m is undefined.
@@ -142,6 +160,15 @@ func (m *Pub) decodeTail(rest []byte) (err error) {
 		}
 		m.ID, rest = rest[:n:n], rest[n:]
 	}
+	m.Priority = PriorityNormal
+	if m.Flags&FlagPubPriority != 0 {
+		if rest, err = m.Priority.decodeTail(rest); err != nil {
+			return err
+		}
+	}
+	if rest, err = m.decodeTime(rest); err != nil {
+		return err
+	}
 	if len(rest) > 0 && m.Flags&^pubFlags == 0 {
 		return errPubTail
 	}
@@ -182,6 +209,12 @@ func (m *Pub) TailSize() (n int) {
 	if m.Flags&FlagPubID != 0 {
 		n += pubIDLenSize + len(m.ID)
 	}
+	if m.Flags&FlagPubPriority != 0 {
+		n += prioritySize
+	}
+	if m.Flags&pubTimeFlags != 0 {
+		n += pubTimeSize
+	}
 	return n
 }
 
@@ -196,6 +229,10 @@ func (m *Pub) AppendTail(b []byte) []byte {
 	if m.Flags&FlagPubID != 0 {
 		b = append(be.AppendUint16(b, uint16(len(m.ID))), m.ID...)
 	}
+	if m.Flags&FlagPubPriority != 0 {
+		b = append(b, byte(m.Priority))
+	}
+	b = m.appendTime(b)
 	return b
 }
 
@@ -225,8 +262,9 @@ const pubResultFixed = 26
 //	8       1     durability
 //	9       8     leader_epoch
 //	17      8     commit_seq, the partition's
-//	25      1     result_flags: bit0 deduplicated
+//	25      1     result_flags: bit0 deduplicated, bit1 JOB
 //	26      2     partition, only where the request set WANT_PARTITION
+//	        8     with JOB: job_tag
 type PubResult struct {
 	Sequence     uint64
 	Durability   Durability
@@ -235,6 +273,7 @@ type PubResult struct {
 	ResultFlags  uint8
 	HasPartition bool
 	Partition    uint16
+	JobTag       JobTag // with ResultJob only
 }
 
 // Decode reads a result. wantPartition tells whether the request had
@@ -261,6 +300,13 @@ func (m *PubResult) Decode(p []byte, wantPartition bool) error {
 		m.HasPartition, m.Partition = true, be.Uint16(rest)
 		rest = rest[2:]
 	}
+	m.JobTag = 0
+	if m.ResultFlags&ResultJob != 0 {
+		var err error
+		if rest, err = m.JobTag.decodeTail(rest); err != nil {
+			return err
+		}
+	}
 	if len(rest) > 0 && m.ResultFlags&^pubResultFlags == 0 {
 		return errPubResultTail
 	}
@@ -274,6 +320,9 @@ func (m *PubResult) AppendOK(b []byte) []byte {
 	if m.HasPartition {
 		n += 2
 	}
+	if m.ResultFlags&ResultJob != 0 {
+		n += jobTagSize
+	}
 	b = appendOKHead(b, OpPub, n)
 	b = be.AppendUint64(b, m.Sequence)
 	b = append(b, byte(m.Durability))
@@ -282,6 +331,9 @@ func (m *PubResult) AppendOK(b []byte) []byte {
 	b = append(b, m.ResultFlags)
 	if m.HasPartition {
 		b = be.AppendUint16(b, m.Partition)
+	}
+	if m.ResultFlags&ResultJob != 0 {
+		b = be.AppendUint64(b, uint64(m.JobTag))
 	}
 	return b
 }

@@ -15,9 +15,15 @@ const (
 	FlagReceiveByKey uint16 = 1 << 7
 	// FlagReceiveKeyRuns accepts several messages of one key, in their order.
 	FlagReceiveKeyRuns uint16 = 1 << 8
+	// FlagReceiveWorker says that Worker follows. Without it the connection is
+	// the worker. It needs FeatureWorkerNames.
+	FlagReceiveWorker uint16 = 1 << 11
+	// FlagReceiveFirstTime asks for the time of each message's first delivery.
+	FlagReceiveFirstTime uint16 = 1 << 13
 )
 
-const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns
+const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
+	FlagReceiveWorker | FlagReceiveFirstTime
 
 // LeaseOfGroup in place of a lease stands for the group's delivery_lease_ms.
 const LeaseOfGroup uint32 = 1<<32 - 1
@@ -44,10 +50,11 @@ var (
 //	6+G     1     start_policy, of a group that this makes
 //	7+G     2     max_msgs; 0 asks only for what this receive_id already has
 //	9+G     4     max_bytes, 0 for the broker's credit_bytes
-//	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS
+//	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS, bit11 WORKER, bit13 FIRST_TIME
 //	15+G    8     receive_id, not 0
 //	23+G    4     lease_ms, or LeaseOfGroup
 //	27+G    1+T   topic_len, topic
+//	28+G+T  1+W   with WORKER: worker_len, worker
 type Receive struct {
 	Group       []byte // borrowed from the payload
 	Topic       []byte // borrowed from the payload
@@ -57,6 +64,9 @@ type Receive struct {
 	Flags       uint16
 	ID          uint64
 	LeaseMillis uint32
+	// Worker is borrowed from the payload. If it is empty, the receive is for a
+	// caller that has no name, and is exempt from probation.
+	Worker []byte
 }
 
 // IsReceive reports whether the payload of a SUB is that of a Receive.
@@ -90,6 +100,15 @@ func (m *Receive) Decode(p []byte) error {
 	m.ID = be.Uint64(tail)
 	m.LeaseMillis = be.Uint32(tail[8:])
 	m.Topic = tail[receiveTailFixed:end:end]
+	m.Worker = nil
+	if m.Flags&FlagReceiveWorker != 0 {
+		if end == len(tail) || int(tail[end]) >= len(tail)-end {
+			return errReceiveShort
+		}
+		start := end + 1
+		end = start + int(tail[end])
+		m.Worker = tail[start:end:end]
+	}
 
 	switch {
 	case be.Uint16(q) != 0 || be.Uint16(q[2:]) != PartitionAny:
@@ -100,6 +119,8 @@ func (m *Receive) Decode(p []byte) error {
 		return errReceiveID
 	case len(tail) > end && m.Flags&^receiveFlags == 0:
 		return errReceiveTail
+	case CheckWorkerName(string(m.Worker)) != nil:
+		return errWorkerName
 	case n > 0:
 		return CheckGroupName(m.Group)
 	}
@@ -108,8 +129,13 @@ func (m *Receive) Decode(p []byte) error {
 
 // Append appends the whole frame. It sets FlagSubReceive.
 func (m *Receive) Append(b []byte) []byte {
-	assert(len(m.Group) <= MaxGroupLen && len(m.Topic) <= MaxTopicLen, "a name of a receive is too long")
-	b = appendHead(b, OpSub, subFixed+len(m.Group)+receiveTailFixed+len(m.Topic))
+	assert(len(m.Group) <= MaxGroupLen && len(m.Topic) <= MaxTopicLen && len(m.Worker) <= MaxWorkerLen, "a name of a receive is too long")
+	size := subFixed + len(m.Group) + receiveTailFixed + len(m.Topic)
+	named := m.Flags&FlagReceiveWorker != 0
+	if named {
+		size += 1 + len(m.Worker)
+	}
+	b = appendHead(b, OpSub, size)
 	b = be.AppendUint16(b, uint16(len(m.Group)))
 	b = append(b, m.Group...)
 	b = be.AppendUint16(b, 0)
@@ -121,5 +147,9 @@ func (m *Receive) Append(b []byte) []byte {
 	b = be.AppendUint64(b, m.ID)
 	b = be.AppendUint32(b, m.LeaseMillis)
 	b = append(b, byte(len(m.Topic)))
-	return append(b, m.Topic...)
+	b = append(b, m.Topic...)
+	if named {
+		b = append(append(b, byte(len(m.Worker))), m.Worker...)
+	}
+	return b
 }

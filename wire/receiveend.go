@@ -16,6 +16,9 @@ var errReceiveEnd = malformed("NOTICE that ends a receive does not end with its 
 //	8       1     kind: 2
 //	9       2     code, 0 unless the receive has failed
 //	11      2+M   message_len, message
+//
+// With the code 0, a message says that a receive without WAIT has got nothing
+// because of a pause or a limit.
 type ReceiveEnd struct {
 	ID      uint64
 	Code    Code

@@ -25,11 +25,18 @@ func within(t *rapid.T, m any) {
 	case *Receive:
 		m.Group = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab .é")), 0, 60, MaxGroupLen).Draw(t, "group"))
 		m.Flags |= FlagSubReceive
+		m.Worker = nil
+		if m.Flags&FlagReceiveWorker != 0 {
+			m.Worker = []byte(rapid.StringOfN(rapid.RuneFrom([]rune("ab :é")), 0, 60, MaxWorkerLen).Draw(t, "worker"))
+		}
 		m.StartPolicy %= 2
 		m.ID = max(m.ID, 1)
 	case *ReceiveEnd:
 		m.Message = bytes.ToValidUTF8(m.Message, nil)
 	case *Ack:
+		if m.Flags&FlagAckPoll == 0 {
+			m.LastDeliveryID = 0
+		}
 		if m.Flags&FlagAckLease == 0 {
 			m.LeaseMillis = 0
 		}
@@ -46,6 +53,16 @@ func within(t *rapid.T, m any) {
 			m.DelayMillis = 0
 		}
 		m.Headers = headersIf(m.Flags&FlagPubHeaders != 0, m.Headers)
+		m.Priority = priorityIf(m.Flags&FlagPubPriority != 0, m.Priority)
+		m.LongDelayMillis %= MaxLongDelayMillis + 1
+		switch {
+		case m.Flags&FlagPubDelay != 0 || m.Flags&pubTimeFlags == 0:
+			m.Flags, m.LongDelayMillis, m.At = m.Flags&^pubTimeFlags, 0, 0
+		case m.Flags&FlagPubAt != 0:
+			m.Flags, m.LongDelayMillis = m.Flags&^FlagPubLongDelay, 0
+		default:
+			m.At = 0
+		}
 		m.ID = append(m.ID, 'x')
 		if m.Flags&FlagPubID == 0 {
 			m.ID = nil
@@ -56,6 +73,11 @@ func within(t *rapid.T, m any) {
 		}
 	case *Msg:
 		onlyAnnouncedSettings(m)
+		m.JobTag = jobTagIf(m.Flags&FlagMsgJob != 0, m.JobTag)
+		if m.Flags&FlagMsgFirstTime == 0 {
+			m.FirstTime = 0
+		}
+		m.Priority = priorityIf(m.Flags&FlagMsgPriority != 0, m.Priority)
 		m.Headers = headersIf(m.Flags&FlagMsgHeaders != 0, m.Headers)
 		m.Attempt = max(m.Attempt, 1)
 		if m.Flags&FlagMsgTime == 0 {
@@ -86,6 +108,7 @@ func within(t *rapid.T, m any) {
 		}
 	case *PubResult:
 		m.Durability %= 2
+		m.JobTag = jobTagIf(m.ResultFlags&ResultJob != 0, m.JobTag)
 		if !m.HasPartition {
 			m.Partition = 0
 		}
@@ -120,10 +143,27 @@ func fillStruct(t *rapid.T, v reflect.Value) {
 			}
 		case reflect.Array:
 			reflect.Copy(f, reflect.ValueOf(rapid.SliceOfN(rapid.Byte(), f.Len(), f.Len()).Draw(t, name)))
+		case reflect.Int8:
+			f.SetInt(int64(rapid.Int8().Draw(t, name)))
 		default:
 			f.SetUint(rapid.Uint64Max(1<<f.Type().Bits()-1).Draw(t, name))
 		}
 	}
+}
+
+// priorityIf makes p a valid priority, or normal if no flag announces one.
+func priorityIf(announced bool, p Priority) Priority {
+	if !announced {
+		return PriorityNormal
+	}
+	return p % (PriorityHighest + 1)
+}
+
+func jobTagIf(announced bool, tag JobTag) JobTag {
+	if !announced {
+		return 0
+	}
+	return tag | 1
 }
 
 func onlyAnnouncedSettings(m *Msg) {

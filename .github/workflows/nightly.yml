@@ -15,6 +15,7 @@ jobs:
         with:
           fetch-depth: 0 # internal/compat builds the last release
       - uses: ./.github/actions/prepare
+      - uses: mamba-org/setup-micromamba@v2 # for OpenTofu and its AWS provider
       - run: bash .ci/run nightly
       - uses: actions/upload-artifact@v4
         if: failure()

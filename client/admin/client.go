@@ -82,6 +82,7 @@ type Client struct {
 	options Options
 	http    *http.Client
 	leader  atomic.Pointer[string] // its address, or nil if it has to be found
+	through *client.Client         // if set, it carries all requests
 }
 
 // New returns a Client. It does not connect yet.
@@ -96,6 +97,10 @@ func New(o Options) (*Client, error) {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: o.TLS}
 	return &Client{options: o, http: &http.Client{Transport: o.transport(transport)}}, nil
 }
+
+// Through returns a Client that needs no admin port. It sends its requests over
+// the connection of c, as its user: see [client.Client.Call].
+func Through(c *client.Client) *Client { return &Client{through: c} }
 
 // get reads a path. Names in it must be escaped.
 func get[T any](ctx context.Context, c *Client, path string, query url.Values) (body T, err error) {
@@ -120,6 +125,9 @@ func changeWith[T any](ctx context.Context, c *Client, r request) (body T, err e
 
 // do sends a request to the leader, and again while waiting may help.
 func (c *Client) do(ctx context.Context, r request, body any) error {
+	if c.through != nil {
+		return c.through.Call(ctx, r.method, r.path+"?"+r.query.Encode(), r.body, body)
+	}
 	// With one address, that is how an operator looks at one node.
 	if r.path != brokerPath {
 		r.relay = api.RelayLeader

@@ -35,6 +35,9 @@ func (c *Core) onFrame(f wire.Frame) error {
 		if wire.IsReceiveEnd(f.Payload) {
 			return c.onReceiveEnd(f.Payload)
 		}
+		if wire.IsCallResult(f.Payload) {
+			return c.caller.onResult(f.Payload)
+		}
 		var m wire.Notice
 		if err := m.Decode(f.Payload); err != nil {
 			return err
@@ -65,8 +68,7 @@ func (c *Core) onOK(r *request, result []byte) error {
 		c.conn.failures = 0
 	}
 	if r.shared {
-		c.shared.onOK(r)
-		return nil
+		return c.shared.onOK(r, result)
 	}
 	switch r.op {
 	case wire.OpConnect:
@@ -79,6 +81,9 @@ func (c *Core) onOK(r *request, result []byte) error {
 		}
 		return nil
 	case wire.OpDeclare:
+		if r.adminCall != nil {
+			return nil // its NOTICE has the outcome
+		}
 		var res wire.DeclareResult
 		if err := res.Decode(result); err != nil {
 			c.answerLost(r)
@@ -145,7 +150,11 @@ func (c *Core) onErr(m *wire.Err) error {
 		c.connectRefused(err)
 		return nil
 	case wire.OpDeclare:
-		c.directory.callRefused(r.call, err, info)
+		if r.adminCall != nil {
+			c.caller.onErr(r.adminCall, err)
+		} else {
+			c.directory.callRefused(r.call, err, info)
+		}
 	case wire.OpPub:
 		if err.Code == wire.CodeUnknownTopic && c.conn.server.known {
 			c.publisher.topicUnknown(r.index)
@@ -190,6 +199,7 @@ func (c *Core) connectionLost() {
 	c.publisher.connectionLost()
 	c.subscriber.connectionLost()
 	c.shared.connectionLost()
+	c.caller.endOpen(Err{Reason: ReasonDisconnected})
 }
 
 // answerLost handles a request whose answer will not come, or cannot be read.
@@ -202,7 +212,9 @@ func (c *Core) answerLost(r *request) {
 	case wire.OpPub:
 		c.publisher.publishLost(r.index)
 	case wire.OpDeclare:
-		c.directory.callLost(r.call)
+		if r.adminCall == nil {
+			c.directory.callLost(r.call)
+		}
 	case wire.OpAck, wire.OpNack, wire.OpControlAck:
 		c.subscriber.repliesOf(r).lost(r.index)
 	}

@@ -18,6 +18,7 @@ type Core struct {
 	publisher  publisher       // producers and their messages
 	subscriber subscriber      // consumers and their deliveries
 	shared     shared          // receives, receipts and workers
+	caller     caller          // requests of the admin API
 
 	closed bool
 }
@@ -35,6 +36,7 @@ func New(opt Options) *Core {
 	c.publisher = publisher{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.subscriber = subscriber{env: &c.env, conn: &c.conn, directory: &c.directory}
 	c.shared.init(c)
+	c.caller = caller{env: &c.env, conn: &c.conn}
 	return c
 }
 
@@ -98,6 +100,10 @@ func (c *Core) execute(in *Input) {
 		c.shared.settler.cancel(in.Ref)
 	case InputWorker:
 		c.shared.newWorker(in, &c.directory)
+	case InputCall:
+		c.caller.execute(in)
+	case InputCancelCall:
+		c.caller.cancel(in.Ref)
 	case InputClose:
 		c.close()
 	default:
@@ -126,6 +132,8 @@ func (c *Core) refuse(in *Input) {
 		if in.Ref != 0 {
 			c.out.Answers = append(c.out.Answers, Answer{Ref: in.Ref, Err: err})
 		}
+	case InputCall:
+		c.caller.finish(in.Ref, err)
 	case InputConsumer, InputWorker:
 		c.event(Event{Kind: EventConsumerFailed, Handle: in.Handle, Err: err})
 	case InputStopConsumer:
@@ -142,6 +150,7 @@ func (c *Core) send() {
 		return
 	}
 	c.directory.send()
+	c.caller.send()
 	c.subscriber.sendMemberships()
 	c.subscriber.sendReplies()
 	c.subscriber.sendCredits()
@@ -158,7 +167,7 @@ func (c *Core) deadline() clock.Instant {
 	if c.closed {
 		return clock.Never
 	}
-	d := min(c.conn.deadline(), c.discovery.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline())
+	d := min(c.conn.deadline(), c.discovery.deadline(), c.publisher.deadline(), c.shared.deadline(), c.subscriber.resumeDeadline(), c.caller.deadline())
 	if c.conn.phase == phaseOpen && c.conn.hasRoom() { // else an answer comes first
 		d = min(d, c.directory.deadline(), c.subscriber.deadline())
 	}
@@ -190,6 +199,7 @@ func (c *Core) endAll(err Err) {
 	c.publisher.end(err)
 	c.subscriber.end(err)
 	c.shared.end(err)
+	c.caller.end(err)
 	c.directory.topics = nil
 	c.conn.unanswered = ring[request]{}
 }

@@ -35,7 +35,7 @@ func (sub *subscriber) onMsg(f wire.Frame) error {
 	}
 	d := Delivery{Consumer: s.handle, Partition: m.Partition, Attempt: m.Attempt,
 		Redelivered: m.Flags&wire.FlagMsgRedelivered != 0, FromDLQ: m.Flags&wire.FlagMsgFromDLQ != 0,
-		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp,
+		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp, Priority: m.Priority,
 		Sequence: m.Sequence, DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Key: m.Key, Value: m.Value, Headers: m.Headers}
 	if !f.Owned {

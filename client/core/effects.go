@@ -27,6 +27,8 @@ type Effects struct {
 	Received []Received
 	// Answers are the outcomes of InputReceipt and InputExtend.
 	Answers []Answer
+	// Called are the outcomes of InputCall.
+	Called []Called
 	// Deadline is when Turn is to be called again if nothing happens before.
 	Deadline clock.Instant
 }
@@ -39,6 +41,7 @@ func (e *Effects) reset() {
 	clear(e.Jobs)
 	clear(e.Received)
 	e.Jobs, e.Received, e.Answers = e.Jobs[:0], e.Received[:0], e.Answers[:0]
+	e.Called = nil
 	e.Deadline = clock.Never
 }
 
@@ -92,6 +95,7 @@ type Published struct {
 	CommitSeq    uint64 // the last committed sequence of the partition
 	ProducerID   uint64 // as last sent; 0 if the message was never sent, or is a plain publish
 	ProducerSeq  uint64
+	JobTag       wire.JobTag // of its job id; 0 unless the topic has a shared group
 	Err          Err
 }
 
@@ -103,6 +107,7 @@ type Delivery struct {
 	Redelivered    bool
 	FromDLQ        bool // it is a dead letter, from a `.dlq` topic
 	Suspect        bool // it may be what kills its consumers, so it is handled alone
+	Priority       wire.Priority
 	Sequence       uint64
 	DeliveryID     uint64 // settles this delivery; each delivery of a message has another one
 	OwnershipEpoch uint64

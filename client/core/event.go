@@ -68,14 +68,18 @@ const (
 	// is the job's DeliveryID. Fields: Handle, Partition, Ref, Err.
 	EventJobLost
 	// EventIdle: a worker with ReportIdle holds no job, and the broker has just
-	// had none that is ready. It comes again after the next job. Fields:
-	// Handle.
+	// had none that is ready or held back by a limit, and no pause. It comes
+	// again after the next job. Fields: Handle.
 	EventIdle
 	// EventSuspended: the membership is lost, and the consumer tries to resume
 	// its ownership of a partition. The application finishes the deliveries
 	// that it works on, and settles the others with SettleDrop. EventLost
 	// follows if the attempt fails. Fields: Handle, Partition, Epoch.
 	EventSuspended
+	// EventJobCancelled: a job that a worker has handed out is cancelled. Its
+	// handler should give up. The receipt stays valid. Ref is the job's
+	// DeliveryID. Fields: Handle, Partition, Ref.
+	EventJobCancelled
 )
 
 // Event is something for the application to know. Kind says which fields are

@@ -33,7 +33,8 @@ const (
 	InputProducer
 	// InputPublish publishes a message with a producer that is ready. Key and
 	// Value are borrowed until the outcome. Fields: Handle, Ref, Partition,
-	// Key, Value, Headers, Delay, ID, RetryID. Answer: Effects.Published.
+	// Key, Value, Headers, Delay, At, ID, RetryID, Priority. Answer:
+	// Effects.Published.
 	InputPublish
 	// InputCancel ends a publish in the same turn, if it has not ended yet.
 	// Fields: Handle, Ref. Answer: Effects.Published.
@@ -91,6 +92,13 @@ const (
 	// EventConsumerFailed. Fields: Handle, Topic, Group, Worker. Answer:
 	// EventJoined or EventConsumerFailed.
 	InputWorker
+	// InputCall sends a request of the admin API, once. Ref is its id, and not
+	// 0. The bytes of Call are borrowed until the outcome. Fields: Ref, Call.
+	// Answer: Effects.Called.
+	InputCall
+	// InputCancelCall ends an InputCall in the same turn, if it has not ended
+	// yet. Fields: Ref. Answer: Effects.Called.
+	InputCancelCall
 )
 
 // AnyPartition as the Partition of an InputPublish chooses the partition by the
@@ -136,12 +144,14 @@ type Input struct {
 	Queue          bool
 	ByKey          bool
 	RetryID        bool // ID only guards against retries
+	Priority       wire.Priority
 	Partition      uint16
 	Count          uint16 // partitions of a topic
 	Handle         Handle
 	Ref            uint64 // the driver's name for a request; it comes back with the outcome
 	Delivery       uint64 // Delivery.DeliveryID
 	Delay          clock.Duration
+	At             clock.WallMillis // of a publish; Delay is then for a broker without FeatureAt
 	Key            []byte
 	Value          []byte
 	Headers        []byte // as wire.Headers; borrowed like Value
@@ -153,5 +163,6 @@ type Input struct {
 	Worker         *WorkerOptions   // nil for the defaults; read during the turn only
 	Receive        *ReceiveOptions  // nil for the defaults; read during the turn only
 	Receipt        *wire.Receipt    // read during the turn only
+	Call           *wire.Call
 	Net            net.Event
 }

@@ -18,10 +18,12 @@ type message struct {
 	partition   *producerPartition
 	prev, next  int32 // neighbours in the partition's queue
 	bytes       int32 // on the wire, while in flight
-	delayMillis uint32
+	delayMillis uint64
+	at          uint64    // Unix ms, or 0; delayMillis stands in for it if the broker lacks FeatureAt
 	lastCode    wire.Code // of the last refusal
 	flags       messageFlags
 	retryID     bool
+	priority    wire.Priority
 }
 
 type messageFlags uint8
@@ -69,8 +71,13 @@ func (m *message) frame() wire.Pub {
 	if len(m.headers) > 0 {
 		f.Flags |= wire.FlagPubHeaders
 	}
-	if m.delayMillis > 0 {
-		f.Flags, f.DelayMillis = f.Flags|wire.FlagPubDelay, m.delayMillis
+	switch {
+	case m.at != 0:
+		f.Flags, f.At = f.Flags|wire.FlagPubAt, m.at
+	case m.hasLongDelay():
+		f.Flags, f.LongDelayMillis = f.Flags|wire.FlagPubLongDelay, m.delayMillis
+	case m.delayMillis > 0:
+		f.Flags, f.DelayMillis = f.Flags|wire.FlagPubDelay, uint32(m.delayMillis)
 	}
 	if len(m.id) > 0 {
 		// The first message with the id may be in another partition.
@@ -80,8 +87,13 @@ func (m *message) frame() wire.Pub {
 			f.Flags |= wire.FlagPubRetryID
 		}
 	}
+	if m.priority != wire.PriorityNormal {
+		f.Flags, f.Priority = f.Flags|wire.FlagPubPriority, m.priority
+	}
 	return f
 }
+
+func (m *message) hasLongDelay() bool { return m.delayMillis > uint64(wire.MaxPubDelayMillis) }
 
 // unsupported says why a broker with these features cannot take the message. It
 // returns "" if it can.
@@ -92,8 +104,14 @@ func (m *message) unsupported(features uint32) string {
 	if m.delayMillis > 0 && features&wire.FeatureDelay == 0 {
 		return "the broker does not know delays: upgrade it"
 	}
+	if m.hasLongDelay() && features&wire.FeatureAt == 0 {
+		return "the broker does not know delays of more than 30 days: upgrade it"
+	}
 	if len(m.id) > 0 && features&wire.FeatureMessageID == 0 {
 		return "the broker does not know message ids: upgrade it"
+	}
+	if m.priority != wire.PriorityNormal && features&wire.FeaturePriority == 0 {
+		return "the broker does not know priorities: upgrade it"
 	}
 	return ""
 }

@@ -83,11 +83,14 @@ func (p *producer) publish(in *Input) {
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload,
 			Message: "the headers are malformed, or have more than 16776192 bytes together with the value"})
 		return
-	case in.Delay > clock.Duration(wire.MaxPubDelayMillis)*clock.Millisecond:
-		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a delay is at most 30 days"})
+	case in.Delay > clock.Duration(wire.MaxLongDelayMillis)*clock.Millisecond:
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a message is due in at most 400 days"})
 		return
 	case len(in.ID) > wire.MaxMessageIDLen:
 		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a message's id has at most 256 bytes"})
+		return
+	case !in.Priority.Valid():
+		pub.refuse(in, Err{Reason: ReasonRefused, Op: wire.OpPub, Code: wire.CodeMalformedPayload, Message: "a priority is lowest, low, normal, high or highest"})
 		return
 	case partition == AnyPartition:
 		partition = p.choosePartition(in.Key)
@@ -100,8 +103,10 @@ func (p *producer) publish(in *Input) {
 	m := pub.messages.at(i)
 	m.ref, m.key, m.value, m.headers = in.Ref, in.Key, in.Value, in.Headers
 	m.id, m.retryID = in.ID, in.RetryID
+	m.priority = in.Priority
+	m.at = uint64(in.At)
 	if in.Delay > 0 {
-		m.delayMillis = uint32((in.Delay + clock.Millisecond - 1).Millis())
+		m.delayMillis = uint64((in.Delay + clock.Millisecond - 1).Millis())
 	}
 	if in.Partition != AnyPartition {
 		m.flags |= partitionGiven

@@ -124,6 +124,9 @@ func (pp *producerPartition) send() {
 		pp.refuseUnsent(i, why)
 		return
 	}
+	if pub.conn.server.features&wire.FeatureAt == 0 {
+		m.at = 0
+	}
 	f := m.frame()
 	f.TopicID, f.Partition = pp.producer.topic.id, pp.number
 	if !pp.producer.plain {

@@ -27,7 +27,7 @@ func (pub *publisher) publishOK(i int32, res *wire.PubResult) {
 	if !m.has(abandoned) {
 		pub.out.Published = append(pub.out.Published, Published{Ref: m.ref, Producer: pp.producer.handle, Partition: partition,
 			Durability: res.Durability, Deduplicated: res.ResultFlags&wire.ResultDeduplicated != 0, Sequence: res.Sequence,
-			LeaderEpoch: res.LeaderEpoch, CommitSeq: res.CommitSeq, ProducerID: m.producerID, ProducerSeq: m.producerSeq})
+			LeaderEpoch: res.LeaderEpoch, CommitSeq: res.CommitSeq, ProducerID: m.producerID, ProducerSeq: m.producerSeq, JobTag: res.JobTag})
 	}
 	pp.remove(i)
 	pp.afterAnswer()
@@ -41,7 +41,7 @@ func (pub *publisher) publishRefused(i int32, err Err) {
 	pp, m := pub.takeAnswered(i)
 	info, known := err.Code.Info()
 	repeat := known && (info.Retry == wire.RetryBackoff || info.Retry == wire.RetryLeader)
-	if len(m.id) > 0 && formatStaysOld(&err, pp.failures) {
+	if (len(m.id) > 0 || m.delayMillis > 0 || m.priority != wire.PriorityNormal) && formatStaysOld(&err, pp.failures) {
 		repeat = false
 	}
 	unclear := !known || info.Outcome == wire.OutcomeUnknown

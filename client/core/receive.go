@@ -32,6 +32,12 @@ type ReceiveOptions struct {
 	// Latest makes a group that this receive creates begin after the newest
 	// message.
 	Latest bool
+	// FirstTime asks for Job.FirstTime.
+	FirstTime bool
+	// Worker names the worker. Default: the connection is the worker.
+	Worker string
+	// Anonymous makes a receive without a Worker one of no worker.
+	Anonymous bool
 }
 
 // receiveState is where a receive is in its life.
@@ -61,6 +67,7 @@ type receive struct {
 	ownID    bool         // the core has drawn the id
 
 	provesIdle bool // its worker had no job when it began, and it does not wait
+	held       bool // it has ended empty because of a pause or a limit
 
 	state     receiveState
 	waitUntil clock.Instant
@@ -93,8 +100,18 @@ func newFrame(topic, group string, opt *ReceiveOptions) (wire.Receive, Err) {
 		return m, errLease(wire.OpSub)
 	}
 	m.LeaseMillis = lease
+	if err := wire.CheckWorkerName(opt.Worker); err != nil {
+		return m, Err{Reason: ReasonRefused, Op: wire.OpSub, Code: wire.CodeMalformedPayload, Message: err.(*wire.DecodeError).Message}
+	}
+	if opt.Worker != "" || opt.Anonymous {
+		m.Flags |= wire.FlagReceiveWorker
+		m.Worker = []byte(opt.Worker)
+	}
 	if opt.Latest {
 		m.StartPolicy = wire.StartLatest
+	}
+	if opt.FirstTime {
+		m.Flags |= wire.FlagReceiveFirstTime
 	}
 	if opt.KeyRuns {
 		m.Flags |= wire.FlagReceiveKeyRuns
@@ -160,6 +177,9 @@ func (r *receive) send() {
 	if !cancel {
 		r.state = receiveSent
 		r.sendings++
+	}
+	if rc.conn.server.features&wire.FeatureWorkerNames == 0 {
+		m.Flags &^= wire.FlagReceiveWorker // an older broker serves it all the same
 	}
 	rc.lastTopic = m.Topic
 	rc.conn.buf = m.Append(rc.conn.buf)

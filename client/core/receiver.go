@@ -119,7 +119,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	}
 	d := Delivery{Partition: m.Partition, Attempt: m.Attempt, Sequence: m.Sequence, DeliveryID: m.DeliveryID,
 		Redelivered: m.Flags&wire.FlagMsgRedelivered != 0, FromDLQ: m.Flags&wire.FlagMsgFromDLQ != 0,
-		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp,
+		Suspect: m.Flags&wire.FlagMsgSuspect != 0, Time: m.Timestamp, Priority: m.Priority,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Key: m.Key, Value: m.Value, Headers: m.Headers}
 	if !f.Owned {
 		d.Key, d.Value = rc.subscriber.copyMessage(m.Key, m.Value)
@@ -131,7 +131,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 		r.jobs = make([]Job, 0, min(r.frame.MaxMsgs, 16))
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
-		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts})
+		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil
 }
@@ -142,6 +142,7 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	switch {
 	case r == nil:
 	case m.Code == wire.CodeOK:
+		r.held = len(m.Message) > 0
 		r.ended()
 	default:
 		r.uncertain = true // its dispatch batch may still be committed

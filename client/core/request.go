@@ -13,8 +13,9 @@ type request struct {
 	number uint64 // counts requests over all connections
 	sentAt clock.Instant
 
-	index int32        // PUB: the message; ACK, NACK and CONTROL_ACK: the reply
-	call  *declareCall // DECLARE
+	index     int32        // PUB: the message; ACK, NACK and CONTROL_ACK: the reply
+	call      *declareCall // DECLARE
+	adminCall *wire.Call   // DECLARE with CALL, in place of call
 
 	// Set for the requests of shared groups. Of a receive, generation names the
 	// sending, and leave says that it is the CANCEL. A probe, and an extend
@@ -22,6 +23,7 @@ type request struct {
 	shared     bool
 	receive    *receive
 	settlement *settlement
+	poller     *worker // it polls for cancelled jobs
 
 	// Set for the requests of consumers.
 	consumer   *consumer

@@ -7,7 +7,8 @@ import (
 
 // clientFlags are what this client understands (protocol.md,
 // "Connecting").
-const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders
+const clientFlags = wire.FlagConnectLeaderHint | wire.FlagConnectServerInfo | wire.FlagConnectMarksWork | wire.FlagConnectMsgTime | wire.FlagConnectHeaders |
+	wire.FlagConnectPriority | wire.FlagConnectJobs
 
 // serverInfo is what the broker says about itself in CONNECT's OK. The zero
 // value is for a broker that does not answer SERVER_INFO. Then the options and
@@ -36,6 +37,8 @@ func newServerInfo(info *wire.ServerInfo) serverInfo {
 }
 
 func (s *serverInfo) hasQueues() bool { return s.features&wire.FeatureQueues != 0 }
+
+func (s *serverInfo) hasJobs() bool { return s.features&wire.FeatureJobs != 0 }
 
 // brokerIdentity identifies the data that this client's ids belong to.
 type brokerIdentity struct {

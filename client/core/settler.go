@@ -45,15 +45,15 @@ func (s *settlement) op() wire.Op {
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
 	s.unlessRepeated = in.UnlessRepeated
-	s.text = in.Value[:min(len(in.Value), wire.MaxNackText)]
+	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
 		s.delayed = true
 		s.millis = uint32(min(max(in.Delay.Millis(), 0), delayMillisMax))
 	}
 }
 
-// appendFrame appends the ACK or NACK.
-func (s *settlement) appendFrame(b []byte) []byte {
+// appendFrame appends the ACK or NACK for a broker.
+func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 	if s.op() == wire.OpAck {
 		m := s.receipt.Ack()
 		if s.extend {
@@ -76,6 +76,11 @@ func (s *settlement) appendFrame(b []byte) []byte {
 	if len(s.text) > 0 {
 		m.Flags |= wire.FlagNackText
 		m.Text = s.text
+	}
+	if len(s.text) > wire.MaxNackText && server.hasJobs() {
+		m.Flags |= wire.FlagNackLongText
+	} else {
+		m.Text = wire.ShortenText(m.Text, wire.MaxNackText)
 	}
 	return m.Append(b)
 }
@@ -159,7 +164,7 @@ func (st *settler) send() {
 			continue
 		}
 		s.inFlight = true
-		st.conn.buf = s.appendFrame(st.conn.buf)
+		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
 		st.conn.request(request{op: s.op(), shared: true, settlement: s})
 	}
 }
@@ -169,7 +174,7 @@ func (st *settler) send() {
 // others.
 func (st *settler) sendAgain(s *settlement) {
 	if s.inFlight && st.conn.phase == phaseOpen && st.conn.unanswered.len() < st.conn.options.MaxRequests/2 {
-		st.conn.buf = s.appendFrame(st.conn.buf)
+		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)
 		st.conn.request(request{op: s.op(), shared: true})
 	}
 }

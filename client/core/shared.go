@@ -22,6 +22,8 @@ type Job struct {
 	Receipt     wire.Receipt
 	Lease       clock.Duration // that the broker has granted
 	MaxAttempts uint16         // of the group; 0 for attempts without end
+	FirstTime   uint64         // Unix ms of its first delivery, or 0: see ReceiveOptions
+	JobTag      wire.JobTag    // of its id; 0 if the broker has none
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither
@@ -86,6 +88,9 @@ func (sh *shared) timers() {
 func (sh *shared) send() {
 	sh.settler.send()
 	sh.receiver.send()
+	for _, w := range sh.workers {
+		w.sendPoll()
+	}
 }
 
 // probeInterval is how long a client with waiting receives or jobs sends
@@ -130,11 +135,18 @@ func (sh *shared) deadline() clock.Instant {
 
 // onOK handles the OK of a request. The OK of a receive is ignored: the NOTICE
 // that ends it has the outcome.
-func (sh *shared) onOK(r *request) {
-	if r.settlement != nil {
+func (sh *shared) onOK(r *request, result []byte) error {
+	switch {
+	case r.settlement != nil:
 		sh.conn.leaderRefusals = 0
 		sh.settler.finish(r.settlement, Err{})
+	case r.poller != nil:
+		var cancelled wire.PollResult
+		err := cancelled.Decode(result)
+		r.poller.pollEnded(cancelled)
+		return err
 	}
+	return nil
 }
 
 func (sh *shared) onErr(r *request, err Err) {
@@ -143,12 +155,17 @@ func (sh *shared) onErr(r *request, err Err) {
 		sh.settler.refused(r.settlement, err)
 	case r.receive != nil:
 		sh.receiver.onErr(r, err)
+	case r.poller != nil:
+		r.poller.pollEnded(nil)
 	}
 }
 
 func (sh *shared) answerLost(r *request) {
 	if r.settlement != nil {
 		sh.settler.lost(r.settlement)
+	}
+	if r.poller != nil {
+		r.poller.poll = cancelPoll{due: sh.now}
 	}
 }
 

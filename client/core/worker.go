@@ -33,6 +33,8 @@ type WorkerOptions struct {
 	Paused bool
 	// ReportIdle asks for EventIdle.
 	ReportIdle bool
+	// Name is the worker's at the broker. Default: that of the connection.
+	Name string
 }
 
 // workerState says whether a worker's topic and group are known to exist.
@@ -64,14 +66,16 @@ type worker struct {
 	failures  int           // receives in a row that failed
 	resumeAt  clock.Instant // the end of the backoff after them
 
-	receives []*receive
-	jobs     map[messageName]*heldJob // from their arrival to the last answer
-	waiting  ring[*heldJob]
-	running  map[uint64]*heldJob // by the delivery id that the application has
-	renewals schedule[*heldJob]
-	suspect  *heldJob      // the job that runs alone, or is about to
-	stuckAt  clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
-	idleTold bool          // EventIdle was reported, and no job has come since
+	receives  []*receive
+	jobs      map[messageName]*heldJob // from their arrival to the last answer
+	waiting   ring[*heldJob]
+	running   map[uint64]*heldJob // by the delivery id that the application has
+	renewals  schedule[*heldJob]
+	suspect   *heldJob      // the job that runs alone, or is about to
+	stuckAt   clock.Instant // when the handlers that the suspect waits for count as stuck; 0 if it does not wait
+	idleTold  bool          // EventIdle was reported, and no job has come since
+	heldUntil clock.Instant // when it asks again whether a pause or a limit still holds jobs back; 0 if none did
+	poll      cancelPoll
 
 	idleAt  clock.Instant // when a stop found no handler running; 0 before
 	failure Err           // why it stops; zero if the application asked for the stop
@@ -90,7 +94,7 @@ func (sh *shared) newWorker(in *Input, d *directory) {
 	}
 	w.opt.Slots = max(w.opt.Slots, 1)
 	w.opt.Prefetch = max(w.opt.Prefetch, 0)
-	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest})
+	frame, err := newFrame(in.Topic, in.Group, &ReceiveOptions{Lease: w.opt.Lease, OrderByKey: w.opt.OrderByKey, Latest: w.opt.Latest, Worker: w.opt.Name})
 	if w.opt.Lease == NoLease {
 		err = errLease(wire.OpSub)
 	}
@@ -139,6 +143,9 @@ func (w *worker) step() {
 	w.receives = slices.DeleteFunc(w.receives, func(r *receive) bool { return r.state == receiveDone })
 	if w.now >= w.resumeAt {
 		w.resumeAt = 0
+	}
+	if w.now >= w.heldUntil {
+		w.heldUntil = 0
 	}
 
 	switch {
@@ -202,7 +209,7 @@ func (w *worker) demand() {
 	}
 	free -= asked
 
-	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 {
+	if w.opt.ReportIdle && !w.idleTold && len(w.jobs) == 0 && w.heldUntil == 0 {
 		// Only a receive that does not wait proves that nothing is ready.
 		for _, r := range w.receives {
 			r.endWait()
@@ -237,6 +244,10 @@ func (w *worker) ask(n int, waitUntil clock.Instant) *receive {
 	return r
 }
 
+// heldPause is how long a worker with ReportIdle waits for jobs that are held
+// back before it asks again. Other workers may have got them meanwhile.
+const heldPause = clock.Second
+
 // received handles the outcome of a receive.
 func (w *worker) received(r *receive, jobs []Job, err Err) {
 	if err.Failed() {
@@ -252,7 +263,9 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 		}
 	}
 	if len(jobs) == 0 {
-		if r.provesIdle {
+		if r.held {
+			w.heldUntil = w.now.Add(heldPause)
+		} else if r.provesIdle {
 			w.idleTold = true
 			w.event(Event{Kind: EventIdle, Handle: w.handle})
 		}
@@ -260,6 +273,7 @@ func (w *worker) received(r *receive, jobs []Job, err Err) {
 	}
 
 	w.idleTold, w.trouble = false, ""
+	w.schedulePoll()
 	held := make([]heldJob, len(jobs))
 	for i := range jobs {
 		held[i] = heldJob{Job: jobs[i], worker: w}
@@ -365,9 +379,12 @@ func (w *worker) deadline() clock.Instant {
 	if w.stopping && len(w.running) == 0 && w.idleAt == 0 {
 		return w.now // it has failed after its step
 	}
-	d := w.renewals.deadline()
+	d := min(w.renewals.deadline(), w.pollDeadline())
 	if w.resumeAt != 0 {
 		d = min(d, w.resumeAt)
+	}
+	if w.heldUntil != 0 {
+		d = min(d, w.heldUntil)
 	}
 	if w.stuckAt != 0 {
 		d = min(d, w.stuckAt)

@@ -34,6 +34,7 @@ type heldJob struct {
 	heardAt   clock.Instant // of its arrival, or the last answer to a renewal
 	result    *settlement   // from jobSettling on
 	lost      bool          // EventJobLost was reported
+	cancelled bool          // EventJobCancelled was reported
 }
 
 func (j *heldJob) name() messageName {
@@ -189,6 +190,9 @@ func (j *heldJob) renewalAnswered(err Err) {
 	default:
 		// After any other refusal the receipt may still be valid.
 		j.leaseBegan(j.renewedAt)
+		if err.Code == wire.CodeJobCancelled {
+			j.cancel()
+		}
 		return
 	}
 	switch {

@@ -166,6 +166,34 @@ tests:
               summary: "orders (group billing) has a message that is 13m 0s old."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
 
+  - name: a pause or a limit excuses a backlog, but not hung jobs, and not for ever
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="paused"}', values: 900+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="paused",reason="paused"}', values: 1x15}
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="rate"}', values: 900+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="rate",reason="rate_limit"}', values: 1x15}
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="busy"}', values: 900+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="busy",reason="running_limit"}', values: 1x15}
+      - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="busy"}', values: 0+1x15}
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="hung",reason="running_limit"}', values: 1x15}
+      - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="hung"}', values: 7x15}
+      - {series: 'mortarmq_group_oldest_unsettled_seconds{job="mortarmq",topic="forgotten"}', values: 86400+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="forgotten",reason="paused"}', values: 1x15}
+    alert_rule_test:
+      - eval_time: 13m
+        alertname: MortarMQBacklogOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: mortarmq, topic: hung}
+            exp_annotations:
+              summary: "hung has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+          - exp_labels: {severity: warning, job: mortarmq, topic: forgotten}
+            exp_annotations:
+              summary: "forgotten has a message that is 1d 0h 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+
   - name: a queue has no group label
     interval: 1m
     input_series:

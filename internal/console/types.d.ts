@@ -28,7 +28,7 @@ interface Broker { node_id: number; version: string; uptime_s: number; connectio
 interface Counts { ready: number; in_flight: number; delayed: number; blocked: number; dead: number; in_per_second: number; out_per_second: number }
 interface GroupOverview extends Counts {
   group: string; kind: string; receives: number; state: string; members: number; oldest_ms: number; still: boolean;
-  partition?: number; why?: string
+  partition?: number; why?: string; held?: string
 }
 interface TopicOverview extends Counts {
   topic: string; kind: string; partitions: number; published: number; damaged: boolean; oldest_ms: number; groups: number;
@@ -37,7 +37,7 @@ interface TopicOverview extends Counts {
 interface Overview extends Counts { topics: number; groups: number; still: number; matched: number; items: TopicOverview[] }
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
-interface Setting { name: string; value: number; source: string }
+interface Setting { name: string; value: number; source: string; text?: string }
 interface Topic {
   partitions: number; kind: string; order?: string; dead_letter_topic?: string; attributes?: Record<string, string>;
   settings?: Setting[]; items: { partition: number; first_seq: string; last_seq: string; messages: string; bytes: number }[]
@@ -51,7 +51,7 @@ interface Group extends Backlog {
 interface Header { name: string; value: string; value_encoding?: string }
 interface Message {
   partition: number; sequence: string; time: string; key: string; key_encoding?: string; value: string; value_encoding?: string;
-  headers?: Header[]; bytes: number
+  headers?: Header[]; priority?: string; bytes: number
 }
 interface DeadLetter extends Message {
   source_partition: number; source_sequence: string; group: string; attempts: number; reason: string; text?: string;

@@ -33,6 +33,7 @@ type User struct {
 	// no message.
 	Monitor bool
 	Quota   Quota
+	Keys    []Key
 }
 
 // Quota bounds all connections of a user to one node together. 0 is no bound.
@@ -53,6 +54,7 @@ type Login struct {
 type Users struct {
 	byDigest map[Digest]*Login
 	byName   map[string]*User
+	byKeyID  map[string]Key
 }
 
 // New checks the users and takes ownership of them. Without any, nobody is let
@@ -61,9 +63,14 @@ func New(list []User) (*Users, error) {
 	if len(list) > UsersMax {
 		return nil, fmt.Errorf("there are %d users, %d at most", len(list), UsersMax)
 	}
-	us := &Users{byDigest: map[Digest]*Login{}, byName: map[string]*User{}}
+	us := &Users{byDigest: map[Digest]*Login{}, byName: map[string]*User{}, byKeyID: map[string]Key{}}
 	for i := range list {
 		if err := us.add(&list[i]); err != nil {
+			return nil, fmt.Errorf("user %q: %w", list[i].Name, err)
+		}
+	}
+	for i := range list {
+		if err := us.addKeys(&list[i]); err != nil {
 			return nil, fmt.Errorf("user %q: %w", list[i].Name, err)
 		}
 	}

@@ -190,11 +190,8 @@ func auditText(c *op.Configuration) string {
 		text = fmt.Sprintf(" queue=%t order=%s partitions=%d", c.Queue, cmp.Or(orderName(c.ByKey), "none"), c.Partitions)
 	}
 	for i := range c.Settings.Len() {
-		if s, value := c.Settings.At(i); value == op.Unset {
-			text += fmt.Sprintf(" %v=default", s)
-		} else {
-			text += fmt.Sprintf(" %v=%d", s, value)
-		}
+		s, value := c.Settings.At(i)
+		text += fmt.Sprintf(" %v=%s", s, s.Format(value))
 	}
 	if c.SetDeadLetterTopic {
 		text += " dead_letter_topic=" + c.DeadLetterTopic

@@ -21,6 +21,12 @@ func explanationBody(x *inspect.Explanation) Explanation {
 	b.Ready = x.Counts.Ready
 	b.Blocked = x.Counts.Blocked
 	b.Receives = x.Receives
+	b.Retrying = x.Counts.Retrying
+	b.BlockedBy = Uint64(x.BlockedBy)
+	b.BlockingJob = x.BlockingJob
+	if x.Priorities != nil {
+		b.Priorities = new(priorityBodies(x.Priorities))
+	}
 	if x.Group != "" {
 		b.Kind = groupKind(x.Group, x.Shared)
 	}

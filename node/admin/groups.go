@@ -14,6 +14,7 @@ func groupBody(g *inspect.GroupInfo) Group {
 		Group: shownGroup(g.Name), Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
 		Kind: groupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: api.Backlog(g.Counts), GivenUp: g.GivenUp, Receives: g.Receives,
+		Held: string(g.Held),
 	}
 	for _, id := range g.Spare {
 		b.SpareMembers = append(b.SpareMembers, Uint64(id))
@@ -45,6 +46,7 @@ func (h *handler) group(w http.ResponseWriter, r *http.Request) {
 	if a, ok := h.queryOrReply(w, r, inspect.Query{Kind: inspect.QueryGroup, Group: pathName(r)}); ok {
 		body := groupBody(&a.Groups[0])
 		body.Settings = settingBodies(a.Settings)
+		body.Priorities = priorityBodies(a.Priorities)
 		reply(w, http.StatusOK, body)
 	}
 }

@@ -45,9 +45,10 @@ func (l *largeValues) content(key, value []byte) Content {
 	return c
 }
 
-// record is content with the headers of the record.
+// record is content with the headers and the priority of the record.
 func (l *largeValues) record(r *format.Record) Content {
 	c := l.content(r.Key, r.Value)
+	c.Priority = r.Priority.UnlessNormal()
 	for name, value := range wire.Headers(r.Headers).All {
 		c.Headers = append(c.Headers, api.MakeHeader(string(name), value))
 		l.values = append(l.values, largeValue{text: true})

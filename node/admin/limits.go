@@ -138,7 +138,7 @@ func (res *reservation) makeWay(ctx context.Context) {
 func mayBeLarge(q *inspect.Query) bool {
 	switch q.Kind {
 	case inspect.QueryTopics, inspect.QueryQueues, inspect.QueryTail, inspect.QueryGroups, inspect.QueryGroup,
-		inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage:
+		inspect.QueryExplain, inspect.QueryDeadLetters, inspect.QueryMessage, inspect.QueryJob, inspect.QueryJobs, inspect.QuerySchedules:
 		return true
 	case inspect.QueryStats:
 		return q.Topic != "" || q.Group != ""

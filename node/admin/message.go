@@ -60,6 +60,11 @@ func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *fai
 	if f := readBody(w, r, &c, `{"key": "anna", "value": "paid"}`); f != nil {
 		return nil, f
 	}
+	return messageOf(&c)
+}
+
+// messageOf decodes a message, and checks it against the limits of a PUB.
+func messageOf(c *Content) (*inspect.Publish, *failure) {
 	key, value, err := c.Bytes()
 	if err != nil {
 		return nil, badRequest("%v", err)
@@ -69,6 +74,11 @@ func readMessage(w http.ResponseWriter, r *http.Request) (*inspect.Publish, *fai
 	}
 
 	m := &inspect.Publish{Key: key, Value: value}
+	if c.Priority != "" {
+		if m.Priority, err = wire.ParsePriority(c.Priority); err != nil {
+			return nil, badRequest("%v", err)
+		}
+	}
 	for _, header := range c.Headers {
 		text, err := header.Bytes()
 		switch {

@@ -63,6 +63,7 @@ var (
 	members      = gauge("group_members", "Members of a group.", "topic", "group")
 	waitingDead  = gauge("group_dead", "Messages that have used up their attempts and whose dead letter is not written yet.", "topic", "group")
 	groupExpired = counter("group_expired_total", "Messages that retention_force or a purge dropped before the group had settled them.", "topic", "group")
+	cancelled    = counter("group_cancelled_total", "Jobs of a shared group that a cancel has ended. They are a part of the dropped messages.", "topic", "group")
 	quarantined  = counter("group_quarantined_total", "Dead letters that failed again and were settled as quarantined.", "topic", "group")
 
 	ready         = gauge("group_ready", "The part of a group's lag that waits only for a consumer.", "topic", "group")
@@ -70,10 +71,21 @@ var (
 	groupReceives = gauge("group_waiting_receives", "Receives that wait for a message. Only for shared groups.", "topic", "group")
 	oldestReady   = gauge("group_oldest_ready_seconds", "Age of the oldest ready message of a shared group. Absent if there is none.", "topic", "group")
 
+	groupWorkers = gauge("group_workers", "Workers that the leader has seen in the last two minutes. Only for shared groups.", "topic", "group")
+	onProbation  = gauge("group_workers_on_probation", "Workers that get few jobs, because they fail while others succeed. Only for shared groups.",
+		"topic", "group")
+
+	retrying      = gauge("group_retrying", "The part of a shared group's delayed jobs that waits for a retry.", "topic", "group")
+	held          = gauge("group_held", "1 while a pause or a limit keeps all jobs of a shared group from starting. Absent otherwise.", "topic", "group", "reason")
+	waitingJobs   = gauge("group_waiting", "Jobs of a shared group that are ready, blocked or delayed. Absent if there are none.", "topic", "group", "priority")
+	oldestWaiting = gauge("group_oldest_waiting_seconds", "Age of the oldest job of a priority that is ready or blocked.", "topic", "group", "priority")
+
 	waitingReceives = gauge("waiting_receives", "Receives that wait for a message, of all shared groups.")
 	blockedUsed     = gauge("blocked_used", "Messages of all groups that were passed over because of their keys. max_blocked bounds those of one partition.")
 	messageIDs      = gauge("message_ids_used", "Message ids that are kept for deduplication.")
 	attributeBytes  = gauge("attributes_used_bytes", "How much of the 64 MiB for the attributes of all topics is used.")
+	jobEnds         = gauge("job_ends_used", "Remembered ends of cancelled and dead jobs, in ranges. From 2,097,152 on the oldest are forgotten early.")
+	cancelledAhead  = gauge("cancelled_ahead_used", "Ranges of cancelled jobs that their groups have not come to. From 2,097,152 on a cancel may be refused.")
 
 	producersRefused = counter("producers_refused_total", "Publishes that were refused for the memory of the deduplication windows, or for a user's share of it.")
 
@@ -244,6 +256,8 @@ func (c scrape) journal(e emitter) {
 	e.put(blockedUsed, float64(c.s.Blocked))
 	e.put(messageIDs, float64(c.s.MessageIDs))
 	e.put(attributeBytes, float64(c.s.AttributeBytes))
+	e.put(jobEnds, float64(c.s.JobEnds))
+	e.put(cancelledAhead, float64(c.s.CancelledAhead))
 	e.put(producers, float64(j.Producers))
 	e.put(producersRefused, float64(c.s.Sessions.ProducersRefused))
 	e.put(producerBytes, float64(j.WindowBytes))
@@ -257,6 +271,7 @@ func (c scrape) journal(e emitter) {
 func topicMetrics(e emitter, t *topicSeries) {
 	e.put(produced, float64(t.Produced), t.Name)
 	e.put(bytes, float64(t.Bytes), t.Name)
+	scheduleMetrics(e, t.Name, t.Schedules)
 	if t.Delayed > 0 {
 		e.put(topicDelayed, float64(t.Delayed), t.Name)
 	}
@@ -286,6 +301,19 @@ func groupMetrics(e emitter, g *inspect.GroupStats) {
 	put(ready, float64(g.Ready))
 	if g.Shared {
 		put(groupReceives, float64(g.Receives))
+		put(retrying, float64(g.Retrying))
+		put(cancelled, float64(g.Cancelled))
+		put(groupWorkers, float64(g.Workers))
+		put(onProbation, float64(g.OnProbation))
+	}
+	if g.Held != "" {
+		e.put(held, 1, g.Topic, shownGroup(g.Name), string(g.Held))
+	}
+	for priority, n := range g.Priorities.All {
+		e.put(waitingJobs, float64(n.Waiting), g.Topic, shownGroup(g.Name), priority.String())
+		if n.HasOldest {
+			e.put(oldestWaiting, float64(n.OldestMillis)/1000, g.Topic, shownGroup(g.Name), priority.String())
+		}
 	}
 	if g.ByKey {
 		put(blocked, float64(g.Blocked))

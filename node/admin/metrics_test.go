@@ -69,8 +69,11 @@ func TestMetricsDocs(t *testing.T) {
 	}
 	one := prometheus.NewRegistry()
 	one.MustRegister(scrape{&inspect.Stats{
-		Topics:   []inspect.TopicStats{{Name: "t", Delayed: 1, Partitions: []inspect.PartitionStats{{}}}},
-		Groups:   []inspect.GroupStats{{Name: "g", HasOldest: true, InFlight: 1, Delayed: 1}, {Name: "s", Shared: true, ByKey: true, HasOldestReady: true}},
+		Topics: []inspect.TopicStats{{Name: "t", Delayed: 1, Schedules: &inspect.ScheduleStats{}, Partitions: []inspect.PartitionStats{{}}}},
+		Groups: []inspect.GroupStats{
+			{Name: "g", HasOldest: true, InFlight: 1, Delayed: 1},
+			{Name: "s", Shared: true, ByKey: true, HasOldestReady: true, Held: inspect.HoldPaused, Priorities: inspect.Priorities{{Waiting: 1, HasOldest: true}}},
+		},
 		Rejected: []inspect.CodeCount{{}}, LatencyCount: 1, Journal: inspect.JournalStats{CheckpointOp: 1},
 		Broker: inspect.BrokerInfo{Reports: []inspect.CodeCount{{}}, Peers: []inspect.PeerInfo{{Met: true, HasProgress: true}}},
 	}, relay.New(relay.Options{})})

@@ -14,7 +14,7 @@ func queueBody(t *inspect.TopicInfo) api.Queue {
 	return api.Queue{
 		Name: t.Name, TopicID: t.ID, Kind: topicKind(t.Queue), Order: orderName(t.ByKey), Partitions: t.Partitions,
 		DeadLetterTopic: t.DeadLetterTopic, DeadLetters: t.DeadLetters, Backlog: api.Backlog(t.Counts), Receives: t.Receives,
-		Attributes: maps.Collect(t.Attributes.All()),
+		Paused: t.Paused, Held: string(t.HeldBy), Attributes: maps.Collect(t.Attributes.All()),
 	}
 }
 
@@ -22,6 +22,7 @@ func queueBody(t *inspect.TopicInfo) api.Queue {
 func describedQueue(a *inspect.Answer) api.Queue {
 	body := queueBody(&a.Topics[0])
 	body.Settings = settingBodies(a.Settings)
+	body.Priorities = priorityBodies(a.Priorities)
 	return body
 }
 

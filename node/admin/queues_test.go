@@ -252,8 +252,11 @@ func TestExplainQueue(t *testing.T) {
 	b.wantHold("k", "backoff", "message 1")
 	b.send("k", jobs("anna")...)
 	b.block("k", 1)
-	b.wantHold("k", "blocked", `message 2; the key is "anna"`)
-	b.send("k", jobs("anna", "anna", "bert")...)
+	b.wantHold("k", "blocked", `message 2, behind message 1, which is retried in`)
+	b.wantHold("k", "blocked", `the key is "anna"`)
+	// max_blocked counts runs of jobs, and a change of the priority ends a run.
+	b.send("k", client.Message{Key: []byte("anna"), Priority: client.PriorityLow})
+	b.send("k", jobs("anna", "bert")...)
 	b.block("k", 2)
 	b.wantHold("k", "blocked_full", `max_blocked is 2`)
 	b.wantHold("k", "blocked_full", `"anna"`)
@@ -367,7 +370,7 @@ func TestResetShared(t *testing.T) {
 	refused()
 	b.block("q", 1)
 	b.nack(job, client.NackOptions{Delay: time.Hour, HasDelay: true})
-	b.wantBacklog("q", api.Backlog{Delayed: 2, Blocked: 1})
+	b.wantBacklog("q", api.Backlog{Delayed: 2, Blocked: 1, Retrying: 1})
 
 	must(b.admin.ResetGroup(ctx, group, operator.ResetOptions{To: "earliest"}))
 	b.wantBacklog("q", api.Backlog{Ready: 2, Delayed: 1})

@@ -25,7 +25,7 @@ func newFailure(code wire.Code, text string) *failure {
 	}
 	status := http.StatusServiceUnavailable
 	switch code {
-	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
+	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup, wire.CodeUnknownJob, wire.CodeUnknownSchedule:
 		status = http.StatusNotFound
 	case wire.CodeInvalidTopic, wire.CodeGroupMemberLimit, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded:
 		status = http.StatusConflict

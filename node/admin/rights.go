@@ -36,6 +36,7 @@ var (
 	forAnyUser        = permit{monitor: true, rights: access.Any}
 	forWatchers       = permit{monitor: true, rights: reading}
 	forReaders        = permit{rights: reading, messages: true}
+	forSubmitters     = permit{rights: access.Publish | reading} // the handler shows messages only to readers
 	forCreators       = permit{rights: access.Create, change: true}
 	forOperators      = permit{rights: access.Operate, change: true}
 	forAdministrators = permit{change: true} // those who operate all topics
@@ -85,9 +86,8 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 			h.audited(access.Nobody, rt.serve)(w, r)
 			return
 		}
-		token, _ := bearer(r)
 		user := &access.User{}
-		if login := h.options.Users().Find(sha256.Sum256([]byte(token))); login != nil {
+		if login := h.login(r); login != nil {
 			user = login.User
 		} else if !p.public {
 			h.refuseToken(w, r, "this broker requires the token of a user")
@@ -105,6 +105,20 @@ func (h *handler) guard(rt route) http.HandlerFunc {
 	}
 }
 
+// login returns the caller's login, or nil if it has none or there are no
+// users.
+func (h *handler) login(r *http.Request) *access.Login {
+	if h.options.Users == nil {
+		return nil
+	}
+	digest, isCall := r.Context().Value(digestKey{}).(access.Digest)
+	if !isCall {
+		token, _ := bearer(r)
+		digest = sha256.Sum256([]byte(token))
+	}
+	return h.options.Users().Find(digest)
+}
+
 // scopeOf returns the scope of a request, or nil.
 func scopeOf(ctx context.Context) *access.Scope {
 	s, _ := ctx.Value(scopeKey{}).(*access.Scope)
@@ -117,8 +131,7 @@ func (h *handler) mayRead(r *http.Request, topic string) bool {
 	if h.options.Users == nil {
 		return h.mayReadMessages(r)
 	}
-	token, _ := bearer(r)
-	login := h.options.Users().Find(sha256.Sum256([]byte(token)))
+	login := h.login(r)
 	return login != nil && login.May(reading, topic)
 }
 

@@ -4,6 +4,9 @@ import (
 	"context"
 	"net/http"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 )
 
 // route is one row of the table of the port: a path, who may use it, and which
@@ -49,6 +52,8 @@ func (h *handler) routes() []route {
 			"change settings, attributes and dead-letter topic as the body says"},
 		{"POST /v1/topics/{name}/settings", h.topicSet, forOperators, anySetting,
 			"?KEY=VALUE&KEY=default: change settings of a topic"},
+		{"POST /v1/topics/{name}/pause", h.topicPause(pause), forOperators, "group", "?group=G: start no job, in all shared groups or in one"},
+		{"POST /v1/topics/{name}/resume", h.topicPause(resume), forOperators, "group", "?group=G: undo that"},
 		{"GET /v1/tail", h.tail, forReaders, "topic from back max",
 			"?topic=T&back=N or &from=1,1, &max=N: a topic's records, without a consumer group"},
 		{"GET /v1/search", h.search, forReaders, "topic partition from back time key header text max cut",
@@ -59,8 +64,12 @@ func (h *handler) routes() []route {
 
 		{"GET /v1/groups", h.groups, forAnyUser, "topic", "?topic=T: all groups, or those of a topic"},
 		{"GET /v1/groups/{name}", h.group, forWatchers, "", "one group, with an item per partition"},
+		{"GET /v1/groups/{name}/workers", h.workers, forWatchers, "", "the workers of a shared group, those on probation first"},
+		{"GET /v1/groups/{name}/keys", h.keys, forReaders, "max", "?max=N: the keys with the most waiting jobs"},
 		{"POST /v1/groups/{name}/settings", h.groupSet, forOperators, anySetting,
 			"?KEY=VALUE&KEY=default: change settings of a group"},
+		{"POST /v1/groups/{name}/pause", h.groupPause(pause), forOperators, "", "start no job in a shared group"},
+		{"POST /v1/groups/{name}/resume", h.groupPause(resume), forOperators, "", "undo that"},
 		{"POST /v1/groups/{name}/reset", h.groupReset, forOperators.except("partition dry_run"), resetParams,
 			"?to=earliest|latest|SEQ|TIME: set the position of a group that has no members"},
 		{"POST /v1/groups/{name}/reset/selected", h.groupReset, forOperators, resetParams,
@@ -72,7 +81,11 @@ func (h *handler) routes() []route {
 			"?prefix=P&dead_letter_topic=T&after=NAME&max=N: queues, by name"},
 		{"GET /v1/queues/{name}", h.queue, forAnyUser, "", "one queue: its counts, settings and attributes"},
 		{"GET /v1/queues/{name}/group", ofQueue(h.group), forWatchers, "", "a queue's default group, as /v1/groups/{name}"},
+		{"GET /v1/queues/{name}/group/workers", ofQueue(h.workers), forWatchers, "", "as for a group"},
+		{"GET /v1/queues/{name}/group/keys", ofQueue(h.keys), forReaders, "max", "as for a group"},
 		{"POST /v1/queues/{name}/group/settings", ofQueue(h.groupSet), forOperators, anySetting, "as for a group"},
+		{"POST /v1/queues/{name}/group/pause", ofQueue(h.groupPause(pause)), forOperators, "", "as for a group"},
+		{"POST /v1/queues/{name}/group/resume", ofQueue(h.groupPause(resume)), forOperators, "", "as for a group"},
 		{"POST /v1/queues/{name}/group/reset", ofQueue(h.groupReset), forOperators.except("partition dry_run"), resetParams,
 			"as for a group"},
 		{"POST /v1/queues/{name}/group/reset/selected", ofQueue(h.groupReset), forOperators, resetParams, "as for a group"},
@@ -82,6 +95,23 @@ func (h *handler) routes() []route {
 			"?state=live: the messages of a named dead-letter topic, as /v1/dlq"},
 		{"POST /v1/queues/{name}/redrive", h.queueRedrive, forOperators, "to limit from until",
 			"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back"},
+
+		{"GET /v1/queues/{name}/jobs", h.jobs, forReaders, "group state key after max", "?state=S&key=K&after=NEXT&max=N: a page of jobs"},
+		{"GET /v1/queues/{name}/jobs/{job}", h.job, forSubmitters, "group", "one job"},
+		{"DELETE /v1/queues/{name}/jobs/{job}", h.changeJob(inspect.QueryCancel), forOperators, "group", "cancel a job"},
+		{"POST /v1/queues/{name}/jobs/{job}/retry", h.changeJob(inspect.QueryRetry), forOperators, "group", "make a job due now, or redrive a dead one"},
+		{"DELETE /v1/queues/{name}/jobs", h.changeJobs(inspect.QueryCancel, cancelStates), forOperators, "group state key after",
+			"?state=S&key=K&after=NEXT: cancel many jobs"},
+		{"POST /v1/queues/{name}/jobs/retry", h.changeJobs(inspect.QueryRetry, retryStates), forOperators, "group state key after",
+			"?state=S&key=K&after=NEXT: retry many jobs"},
+
+		{"GET /v1/queues/{name}/schedules", h.schedules, forReaders, "after max", "?after=NAME&max=N: a queue's schedules, by name"},
+		{"GET /v1/queues/{name}/schedules/{schedule}", h.schedule, forReaders, "", "one schedule, with its next times"},
+		{"PUT /v1/queues/{name}/schedules/{schedule}", h.scheduleSet, forOperators.withBody(), "", "make or change a schedule as the body says"},
+		{"DELETE /v1/queues/{name}/schedules/{schedule}", h.scheduleDelete, forOperators, "", "delete a schedule; its jobs stay"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/pause", h.scheduleSwitch(op.SchedulePause), forOperators, "", "make no jobs until it is resumed"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/resume", h.scheduleSwitch(op.ScheduleResume), forOperators, "", "go on with its next time from now"},
+		{"POST /v1/queues/{name}/schedules/{schedule}/run", h.scheduleRun, forOperators, "", "make a job of it now"},
 
 		{"GET /v1/dlq", h.deadLetters, forReaders, "topic state from max values", "?topic=T&state=live: dead letters"},
 		{"GET /v1/dlq/search", h.deadLetterSearch, forReaders, "topic partition from key header text error max cut",

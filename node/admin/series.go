@@ -43,6 +43,7 @@ func limitTopicSeries(all []inspect.TopicStats) []topicSeries {
 		other.Produced += t.Produced
 		other.Bytes += t.Bytes
 		other.Delayed += t.Delayed
+		other.Schedules = sumScheduleStats(other.Schedules, t.Schedules)
 		p := sumPartitions(t.Partitions)
 		other.Partitions[0].Depth += p.Depth
 		other.Partitions[0].LastSeq += p.LastSeq
@@ -72,7 +73,11 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.ByKey = other.ByKey || g.ByKey
 		other.Ready += g.Ready
 		other.Blocked += g.Blocked
+		other.Retrying += g.Retrying
+		other.Priorities.Add(&g.Priorities)
 		other.Receives += g.Receives
+		other.Workers += g.Workers
+		other.OnProbation += g.OnProbation
 		other.OldestReadyMillis = max(other.OldestReadyMillis, g.OldestReadyMillis)
 		other.HasOldestReady = other.HasOldestReady || g.HasOldestReady
 		other.Start += g.Start
@@ -85,6 +90,7 @@ func limitGroupSeries(all []inspect.GroupStats) []inspect.GroupStats {
 		other.DLQ += g.DLQ
 		other.Quarantined += g.Quarantined
 		other.Expired += g.Expired
+		other.Cancelled += g.Cancelled
 		other.Retries += g.Retries
 		other.OldestMillis = max(other.OldestMillis, g.OldestMillis)
 		other.HasOldest = other.HasOldest || g.HasOldest

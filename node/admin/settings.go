@@ -8,12 +8,17 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 func settingBodies(list []inspect.SettingValue) (bodies []api.Setting) {
 	for _, s := range list {
-		bodies = append(bodies, api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source})
+		b := api.Setting{Name: s.Setting.String(), Value: s.Value, Source: s.Source}
+		if s.Setting.Info().Unit == op.UnitRate {
+			b.Text = s.Setting.Format(s.Value)
+		}
+		bodies = append(bodies, b)
 	}
 	return bodies
 }

@@ -41,8 +41,11 @@ func escapeSlash(next http.Handler) http.Handler {
 }
 
 // pathName returns the topic or group that the path names.
-func pathName(r *http.Request) string {
-	n := r.PathValue("name")
+func pathName(r *http.Request) string { return pathSegment(r, "name") }
+
+// pathSegment returns what the path has in place of a wildcard of its route.
+func pathSegment(r *http.Request, wildcard string) string {
+	n := r.PathValue(wildcard)
 	if n == "\x00" {
 		return "/"
 	}

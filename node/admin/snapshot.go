@@ -172,7 +172,7 @@ func (c *snapshot) addTopics(last *snapshot, topics []inspect.TopicStats) {
 func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.GroupStats) {
 	out := last.settled[g.Name].read(g.Delivered+g.Dropped, c.at)
 	work := g.Lag - min(g.Lag, g.Delayed)
-	if work == 0 { // an idle group is not stalled
+	if work == 0 || g.Held != "" { // a group that is idle, paused or at a limit is not stalled
 		out.changedAt = c.at
 	}
 	c.settled[g.Name] = out
@@ -182,6 +182,7 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 	}
 	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}
 	item.Blocked = g.Blocked
+	item.Held = string(g.Held)
 	item.Ready -= min(item.Ready, g.Blocked)
 	stalled := c.at.Sub(out.changedAt) >= stillAfter
 	// A consumer that is merely slow also holds messages for long. It counts as

@@ -33,6 +33,8 @@ func topicBody(t *inspect.TopicInfo) Topic {
 		body.State = topicDamaged
 	case len(t.DeadLettersDamaged) > 0:
 		body.State = topicDeadLettersDamaged
+	case t.Paused:
+		body.State = api.StatePaused
 	}
 	body.Damaged = append(damageBodies(t.Damaged), damageBodies(t.DeadLettersDamaged)...)
 	for p, h := range t.Held {

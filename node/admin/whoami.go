@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"crypto/sha256"
 	"net/http"
 
 	"github.com/mortarmq/mortarmq/node/access"
@@ -11,11 +10,11 @@ import (
 // whoami answers from the rules alone, so it does
 // not tell whether the topic exists.
 func (h *handler) whoami(w http.ResponseWriter, r *http.Request) {
-	token, given := bearer(r)
+	_, given := bearer(r)
 	me := api.Identity{Login: "none", May: []string{"watch", "read", "operate", "publish"}}
 	switch {
 	case h.options.Users != nil:
-		login := h.options.Users().Find(sha256.Sum256([]byte(token)))
+		login := h.login(r)
 		if login == nil { // the users were reloaded behind the guard
 			h.refuseToken(w, r, "this broker requires the token of a user")
 			return

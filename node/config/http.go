@@ -13,6 +13,8 @@ type HTTP struct {
 	MaxConnections int
 	// Origins are in the form of the header Origin. "*" stands for all.
 	Origins []string
+	// SQSStoreUnenforced lets a queue have attributes that have no effect.
+	SQSStoreUnenforced bool
 }
 
 // HTTPByDefault reports whether nobody has set listen_http. Then the broker
@@ -23,6 +25,7 @@ func (c *Config) HTTPByDefault() bool { return c.values["listen_http"].source ==
 func (c *Config) resolveHTTP() error {
 	listen := c.values["listen_http"]
 	c.HTTP = HTTP{MaxConnections: int(c.values["http_max_connections"].number)}
+	c.HTTP.SQSStoreUnenforced = c.values["sqs_store_unenforced"].text == "true"
 
 	// Whoever moves the client port may run several brokers on one machine. And
 	// the default must not take a port that the broker opens later.

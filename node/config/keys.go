@@ -72,6 +72,8 @@ var keys = slices.Concat([]key{
 		usage: "address of the port for the HTTP API and SQS, or off; the default is off if listen_client is changed; the rule of listen_client holds for it"},
 	{name: "http_allowed_origins", kind: kindText, fallback: unset,
 		usage: "origins of the web pages that may use the HTTP port, with commas between them, such as https://app.example.com"},
+	{name: "sqs_store_unenforced", kind: kindBool, fallback: "false", choices: []string{"true", "false"}, isSwitch: true,
+		usage: "store the SQS attributes Policy, SqsManagedSseEnabled and KmsMasterKeyId, which have no effect, instead of refusing them"},
 	{name: "token_digest_file", kind: kindText, fallback: unset,
 		usage: "file with the SHA-256 digests of the client tokens, one per line; create them with mortarmq hash-token"},
 	{name: "users_file", kind: kindText, fallback: unset,

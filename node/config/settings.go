@@ -32,6 +32,9 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	if text = strings.TrimSpace(text); strings.EqualFold(text, "default") {
 		return op.Unset, nil
 	}
+	if info.Unit == op.UnitRate {
+		return parseRate(info, text)
+	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	ok, what := err == nil, "a whole number"
 	switch {
@@ -51,6 +54,23 @@ func parseValue(info op.SettingInfo, text string) (uint64, error) {
 	}
 	if n < 0 || !info.Allows(uint64(n)) {
 		return 0, fmt.Errorf("%s: %s is out of range (%d to %d)", info.Name, text, info.Min, info.Max)
+	}
+	return uint64(n), nil
+}
+
+func parseRate(info op.SettingInfo, text string) (uint64, error) {
+	if text == "0" {
+		return 0, nil
+	}
+	n, err := units.PerHour(text)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("%s: %w, or 0 for no limit", info.Name, err)
+	case n == 0:
+		// It reads as "nothing starts", but would be stored as "no limit".
+		return 0, fmt.Errorf("%s: %s is out of range: write 0 for no limit, or pause the queue to start nothing", info.Name, text)
+	case !info.Allows(uint64(n)):
+		return 0, fmt.Errorf("%s: %s is out of range (1/h to %d/s, or 0 for no limit)", info.Name, text, info.Max/3600)
 	}
 	return uint64(n), nil
 }

@@ -22,6 +22,9 @@ func TestParseSetting(t *testing.T) {
 		{"publish_max_rate", "-1", "out of range"},
 		{"publish_max_rate", "", "neither a whole number"},
 		{"publish_max_rate", "default", fmt.Sprint(op.Unset)},
+		{"max_rate", "10/s", "=36000 "}, {"max_rate", "600/m", "=36000 "}, {"max_rate_per_key", "5000/h", "=5000 "}, {"max_rate", "0", "=0 <nil>"},
+		{"max_rate", "10", "such as 10/s"}, {"max_rate", "0.5/s", "such as 10/s"}, {"max_rate", "-1/s", "such as 10/s"}, {"max_rate", "1/d", "such as 10/s"},
+		{"max_rate", "9223372036854775807/s", "such as 10/s"}, {"max_rate", "1000001/s", "1/h to 1000000/s"}, {"max_rate", "0/s", "pause"},
 		{"lease", "1", "use one of delivery_lease_ms"},
 	} {
 		s, value, err := ParseSetting(c.name, c.text, false)

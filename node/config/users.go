@@ -14,17 +14,18 @@ import (
 
 // fileUser is a user as the users file has it (docs/operate/access.md).
 type fileUser struct {
-	Name               string    `json:"name"`
-	Digests            oneOrMore `json:"digests"`
-	Publish            oneOrMore `json:"publish"`
-	Consume            oneOrMore `json:"consume"`
-	Create             oneOrMore `json:"create"`
-	Delete             oneOrMore `json:"delete"`
-	Operate            oneOrMore `json:"operate"`
-	Monitor            bool      `json:"monitor"`
-	MaxConnections     int64     `json:"max_connections"`
-	PublishesPerSecond int64     `json:"publishes_per_second"`
-	BytesPerSecond     size      `json:"bytes_per_second"`
+	Name               string     `json:"name"`
+	Digests            oneOrMore  `json:"digests"`
+	Publish            oneOrMore  `json:"publish"`
+	Consume            oneOrMore  `json:"consume"`
+	Create             oneOrMore  `json:"create"`
+	Delete             oneOrMore  `json:"delete"`
+	Operate            oneOrMore  `json:"operate"`
+	Monitor            bool       `json:"monitor"`
+	MaxConnections     int64      `json:"max_connections"`
+	PublishesPerSecond int64      `json:"publishes_per_second"`
+	BytesPerSecond     size       `json:"bytes_per_second"`
+	AccessKeys         accessKeys `json:"access_keys"`
 }
 
 // oneOrMore is a list of strings, or a single one without the brackets.
@@ -105,7 +106,7 @@ func usersOf(file []fileUser) (*access.Users, error) {
 	list := make([]access.User, len(file))
 	for i, f := range file {
 		u := &list[i]
-		u.Name, u.Monitor = f.Name, f.Monitor
+		u.Name, u.Monitor, u.Keys = f.Name, f.Monitor, f.AccessKeys
 		u.Quota = access.Quota{Connections: f.MaxConnections, PublishesPerSecond: f.PublishesPerSecond, BytesPerSecond: int64(f.BytesPerSecond)}
 		for k, digest := range f.Digests {
 			d, ok := parseDigest(digest)

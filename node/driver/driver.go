@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock/osclock"
 	"github.com/mortarmq/mortarmq/disk"
+	"github.com/mortarmq/mortarmq/internal/calendar"
 	"github.com/mortarmq/mortarmq/internal/relay"
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/pipe"
@@ -88,6 +89,7 @@ type Driver struct {
 	relay    *relay.Relay  // likewise
 	node     *node.Node
 	queries  queryInbox
+	calls    calls
 	token    loopToken
 	loop     *loop          // set by Run; belongs to the holder of the token
 	stop     atomic.Int32   // calls of Stop
@@ -131,6 +133,9 @@ func Open(o Options) (*Driver, error) {
 	}
 	if o.Node.Session.AdvertisedAddr == "" {
 		o.Node.Session.AdvertisedAddr = d.ClientAddr()
+	}
+	if o.Node.Calendar == nil {
+		o.Node.Calendar = new(calendar.Calendar)
 	}
 	if d.node, err = node.New(o.Node); err != nil {
 		d.Close()
@@ -208,4 +213,5 @@ func (d *Driver) Close() {
 		d.disk.Close()
 	}
 	d.tasks.Wait()
+	d.calls.close()
 }

@@ -155,6 +155,7 @@ func (l *loop) gather() {
 		l.in = append(l.in, node.Input{Kind: node.InputNet, Net: l.events[i]})
 	}
 	l.in = l.queries.take(l.in)
+	l.in = l.calls.take(l.in, l.token.notify)
 	if !l.stopSent && l.stop.Load() > 0 {
 		l.stopSent = true
 		l.refuseClients()
@@ -184,6 +185,9 @@ func (l *loop) turn() {
 	}
 	for i := range l.out.Answers {
 		l.queries.answer(&l.out.Answers[i])
+	}
+	for _, call := range l.out.Calls {
+		l.calls.execute(call, l.token.notify)
 	}
 	if !l.ready && l.node.Ready() {
 		l.ready = true

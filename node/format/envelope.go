@@ -5,13 +5,15 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // EnvelopeMagic begins a dead-letter envelope.
 const EnvelopeMagic = "MMDL"
 
-// EnvelopeBytesMax bounds an envelope in bytes.
-const EnvelopeBytesMax = 1024
+// EnvelopeBytesMax bounds an envelope in bytes. Below version 5 it has at most
+// 1024.
+const EnvelopeBytesMax = 1024 + wire.MaxJobError
 
 // envelopeFixed is the size of an envelope without name and text, in bytes.
 // The checksum of the record covers the envelope.
@@ -52,7 +54,7 @@ type Envelope struct {
 var ErrEnvelope = errors.New("format: malformed dead-letter envelope")
 
 // The longest group name and text of the wire fit (limits.go there).
-const _ uint = EnvelopeBytesMax - envelopeFixed - 2*255
+const _ uint = EnvelopeBytesMax - envelopeFixed - wire.MaxGroupLen - wire.MaxJobError
 
 // Append appends the encoding of e to b.
 func (e *Envelope) Append(b []byte) []byte {

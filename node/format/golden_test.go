@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files of the newest format version")
@@ -64,7 +65,7 @@ type unit struct {
 
 // unitSince has the first version of the units that are newer than version 1.
 var unitSince = map[string]uint8{"checkpoint_tails": VersionTails, "checkpoint_kept": VersionTails,
-	"record_headers": VersionOperable, "tail_gaps": VersionFourth, "tail_generation": VersionFourth}
+	"record_headers": VersionOperable, "tail_gaps": VersionFourth, "tail_generation": VersionFourth, "record_priority": VersionFifth}
 
 // put encodes a header of size bytes.
 func put(size int, f func(b []byte)) []byte {
@@ -156,6 +157,8 @@ func parts() []unit {
 	write := journalWrite()
 	dead := goldenRecord
 	dead.Kind, dead.Envelope = RecordDeadLetter, goldenEnvelope.Append(nil)
+	low := goldenRecord
+	low.Priority = wire.PriorityLow
 	full, envelope := dead, goldenEnvelope
 	envelope.Text = []byte("why")
 	full.Envelope, full.Headers = envelope.Append(nil), []byte("\x01a\x00\x02bc")
@@ -198,6 +201,7 @@ func parts() []unit {
 		{"checkpoint_kept", kept, kept.Append(nil, blockSeed), block, false},
 		{"record", goldenRecord, goldenRecord.Append(nil), record, false},
 		{"record_headers", full, full.Append(nil), record, false},
+		{"record_priority", low, low.Append(nil), record, false},
 		{"record_dead_letter", dead, dead.Append(nil), record, false},
 	}
 }

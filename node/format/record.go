@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // RecordHeaderSize is the number of bytes before a record's key.
@@ -15,8 +16,8 @@ import (
 //	     0    4 record_len = 52 + key_len + value_len
 //	     4    4 CRC-32C of everything after this field
 //	     8    2 flags: bit 0 key present, bit 1 tombstone (reserved: refused),
-//	            bit 2 headers, bit 3 for one group, bit 13 begins a segment,
-//	            bit 14 version 3 or later, rest 0
+//	            bit 2 headers, bit 3 for one group, bits 4 to 6 priority,
+//	            bit 13 begins a segment, bit 14 version 3 or later, rest 0
 //	    10    2 key_len
 //	    12    4 value_len: of all that follows the key
 //	    16    8 sequence; the first of a partition is 1
@@ -31,7 +32,7 @@ import (
 const RecordHeaderSize = 56
 
 // RecordBytesMax bounds a whole record in bytes: the largest value and key of
-// the wire and the largest envelope fit.
+// the wire fit, and an envelope with a text of wire.MaxNackText.
 const RecordBytesMax = 16 << 20
 
 // SegmentMaxUnit is the unit in which a record has the size of segments.
@@ -46,6 +47,13 @@ const recordFlagHeaders uint16 = 1 << 2
 // recordFlagOneGroup is in the encoding of a record that has an Envelope and is
 // no dead letter (since version 4).
 const recordFlagOneGroup uint16 = 1 << 3
+
+// Three bits of the flags hold Record.Priority in two's complement, so normal
+// leaves them 0 (since version 5).
+const (
+	recordPriorityShift        = 4
+	recordPriorityMask  uint16 = 7 << recordPriorityShift
+)
 
 const headersLenSize = 2
 
@@ -93,6 +101,7 @@ type Record struct {
 	Timestamp   uint64 // Unix ms
 	LeaderEpoch op.Epoch
 	Kind        RecordKind
+	Priority    wire.Priority
 	// Older says that the log was not yet at NewestSegment (IsOlder).
 	Older bool
 	// First says that the record begins a segment, because a Trim has sealed
@@ -150,6 +159,7 @@ func (r *Record) layoutFlags() (flags uint16) {
 	if r.Kind != RecordDeadLetter && len(r.Envelope) > 0 {
 		flags |= recordFlagOneGroup
 	}
+	flags |= uint16(r.Priority) << recordPriorityShift & recordPriorityMask
 	if r.Older {
 		return flags | olderRecordFlags
 	}
@@ -179,7 +189,7 @@ func (r *Record) SegmentHeader(cluster [16]byte, topic op.TopicID, partition op.
 // decode.
 func (r *Record) Append(b []byte) []byte {
 	size := r.Size()
-	if size > RecordBytesMax || max(len(r.Key), len(r.Headers)) > 1<<16-1 || r.Sequence == 0 {
+	if size > RecordBytesMax || max(len(r.Key), len(r.Headers)) > 1<<16-1 || r.Sequence == 0 || !r.Priority.Valid() {
 		panic("format: a record beyond the limits")
 	}
 	if len(r.Key) > 0 && r.Flags&RecordFlagKey == 0 || r.Flags&^RecordFlagKey != 0 || r.Kind > RecordDeadLetter {
@@ -270,6 +280,11 @@ func (r *Record) decode(b []byte) error {
 	if oneGroup {
 		r.Flags &^= recordFlagOneGroup
 	}
+	if flags&recordFlagOperable != 0 {
+		r.Flags &^= recordPriorityMask
+		// The shifts extend the sign.
+		r.Priority = wire.Priority(flags>>recordPriorityShift) << 5 >> 5
+	}
 	r.Sequence = op.Sequence(be.Uint64(b[16:]))
 	r.ProducerID = be.Uint64(b[24:])
 	r.ProducerSeq = be.Uint64(b[32:])
@@ -284,6 +299,8 @@ func (r *Record) decode(b []byte) error {
 		return failed(ErrRecordFields, "its sequence is not valid")
 	case r.Kind > RecordDeadLetter || r.Flags&^RecordFlagKey != 0:
 		return failed(ErrRecordFields, "its kind or a flag is unknown")
+	case !r.Priority.Valid():
+		return failed(ErrRecordFields, "its priority is unknown")
 	case r.Flags&RecordFlagKey == 0 && keyLen > 0:
 		return failed(ErrRecordFields, "it has a key without the flag")
 	}

@@ -25,9 +25,11 @@ const (
 	VersionOperable uint8 = 3
 	// VersionFourth has the layouts that formats.md lists under "Version 4".
 	VersionFourth = op.VersionFourth
+	// VersionFifth has the layouts that formats.md lists under "Version 5".
+	VersionFifth = op.VersionFifth
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionFourth
+	versionLast = VersionFifth
 )
 
 const (

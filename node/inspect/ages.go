@@ -37,7 +37,7 @@ type ageKey struct {
 	topic      op.TopicID
 	group      op.GroupID
 	partition  uint16
-	ready      uint16 // 1 for the oldest ready message; a bool would leave padding, which is slow to hash
+	ready      uint16 // 1 for the oldest ready message, and from 2 on for that of a priority
 }
 
 // agedMessage is a message whose age is wanted. Its sequence is 0 if there is
@@ -88,6 +88,11 @@ func (i *Inspector) updateAges(f statsFilter, w *Wait, a *Answer) bool {
 			unsettled, ready := i.oldest(&g, p, &c)
 			w.ages = i.updateAge(unsettled, w) && w.ages
 			w.ages = i.updateAge(ready, w) && w.ages
+			if g.Shared && c.Unsettled > 0 {
+				for _, jobs := range i.byPriority(&g, p) {
+					w.ages = i.updateAge(jobs.oldest, w) && w.ages
+				}
+			}
 		}
 	}
 	if f == (statsFilter{}) && w.walks == i.ages.walks {

@@ -52,7 +52,11 @@ type Answer struct {
 	Messages  []MessageState
 	Stats     *Stats
 	Settings  []SettingValue
-	Backup    BackupAnswer
+	Keys      Keys
+	// Priorities is nil if all waiting jobs have the normal priority.
+	Priorities *Priorities
+	Backup     BackupAnswer
+	Workers    Workers
 
 	Records     []format.Record
 	DeadLetters []DeadLetter
@@ -79,6 +83,12 @@ type Answer struct {
 
 	Created  bool   // QueryConfigure has made the topic
 	NextName string // QueryQueues: the next QueueFilter.After, or "" at the end
+
+	Jobs     []JobInfo
+	NextJobs JobPage // where the next page begins, unless Done is set
+	Changed  uint64  // jobs that were cancelled or retried
+
+	Schedules *ScheduleAnswer
 }
 
 // NoGroup returns the message for a group that does not exist.

@@ -59,6 +59,7 @@ func (i *Inspector) answerStats(q *Query, w *Wait, a *Answer) bool {
 	s.Blocked = i.view.Parked()
 	s.MessageIDs, _ = i.view.MessageIDs(0)
 	s.AttributeBytes = i.view.AttributeBytes()
+	s.JobEnds, s.CancelledAhead = i.view.Ends()
 	i.source.Measure(s)
 	return true
 }
@@ -167,6 +168,7 @@ func (i *Inspector) collectTopics(f statsFilter, w *Wait, a *Answer) bool {
 				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
 			}
 		}
+		ts.Schedules = i.scheduleStats(t.ID)
 		a.Stats.Topics = append(a.Stats.Topics, ts)
 	}
 	return true
@@ -203,7 +205,9 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 		if t.floors == nil {
 			t.floors = slices.Repeat([]uint64{math.MaxUint64}, int(g.Partitions))
 		}
-		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey, Receives: i.receives(&g)}
+		gs := GroupStats{Name: g.Name, Topic: t.Name, State: i.stateName(g), Members: len(g.Members), Shared: g.Shared, ByKey: g.ByKey}
+		leader := i.explainShared(&g)
+		gs.Receives, gs.Workers, gs.OnProbation = leader.Receives, leader.Workers, leader.OnProbation
 		if f != (statsFilter{}) {
 			gs.Lags = make([]uint64, g.Partitions)
 		}
@@ -216,6 +220,7 @@ func (i *Inspector) collectGroups(q *Query, f statsFilter, w *Wait, a *Answer) b
 			}
 		}
 		if f.hasGroup(g) {
+			gs.Held = i.heldBy(&g, gs.Ready)
 			s.Groups = append(s.Groups, gs)
 		}
 	}
@@ -235,6 +240,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.DLQ += c.DLQ
 	gs.Quarantined += c.Quarantined
 	gs.Expired += c.Expired()
+	gs.Cancelled += c.Cancelled
 	gs.Retries += c.Retries
 	if c.Unsettled == 0 {
 		return
@@ -245,6 +251,13 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 	gs.InFlight += n.InFlight
 	gs.Delayed += n.Delayed
 	gs.Blocked += n.Blocked
+	gs.Retrying += n.Retrying
+	if g.Shared {
+		for level, jobs := range i.byPriority(g, p) {
+			gs.Priorities[level].Waiting += jobs.count
+			gs.Priorities[level].noteAge(i.age(jobs.oldest))
+		}
+	}
 	gs.OldestDelivery = max(gs.OldestDelivery, i.sessions.Explain(g.ID, p).OldestDelivery)
 	unsettled, ready := i.oldest(g, p, c)
 	if age, ok := i.age(unsettled); ok {

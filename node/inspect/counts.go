@@ -12,6 +12,7 @@ type Counts struct {
 	Delayed  uint64 // in a shared group also those that wait for a backoff
 	Blocked  uint64 // known to wait behind their key
 	Dead     uint64 // waiting for their dead letter
+	Retrying uint64 // of Delayed, those that wait for a backoff
 }
 
 func (c *Counts) add(other Counts) {
@@ -20,6 +21,7 @@ func (c *Counts) add(other Counts) {
 	c.Delayed += other.Delayed
 	c.Blocked += other.Blocked
 	c.Dead += other.Dead
+	c.Retrying += other.Retrying
 }
 
 // counts returns the counts of one partition of a group, whose cursor is c.
@@ -29,7 +31,7 @@ func (i *Inspector) counts(g *machine.GroupView, p op.PartitionID, c *machine.Cu
 	}
 	if g.Shared {
 		n := i.view.Counts(g.ID, p, i.source.LogTime())
-		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead}
+		return Counts{Ready: n.Ready, InFlight: n.InFlight, Delayed: n.Delayed, Blocked: n.Blocked, Dead: n.Dead, Retrying: n.Retrying}
 	}
 	n := Counts{InFlight: uint64(i.sessions.Explain(g.ID, p).Out), Delayed: i.backlog(g, p, c).Delayed, Dead: uint64(c.Dead)}
 	// The sessions still count a message that a Drop took from its consumer.

@@ -60,11 +60,14 @@ type Explanation struct {
 	NextDue   clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
 	Damage    *DamageInfo      // of the partition, nil for none
 
-	Shared   bool
-	Counts   Counts
-	Receives int    // that wait in the group
-	Key      string // the beginning of the key that blocks; Why never has it
-	reading  bool   // the key is being read
+	Shared      bool
+	Counts      Counts
+	Receives    int         // that wait in the group
+	Key         string      // the beginning of the key that blocks; Why never has it
+	BlockedBy   uint64      // the job that holds up the oldest blocked one, or 0
+	BlockingJob string      // its job id
+	Priorities  *Priorities // as in Answer
+	reading     bool        // a record is being read
 }
 
 // owner returns the owner of the partition in words.
@@ -166,6 +169,9 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 	x.Sequence = uint64(cmp.Or(x.Backlog.Oldest, x.Backlog.Next.Sequence))
 	if g.Shared {
 		x.Holds, x.Why = i.reasonShared(t, g, &x)
+		var reading bool
+		x.Priorities, reading = i.priorities(&g, p, p+1)
+		x.reading = x.reading || reading
 	} else {
 		x.Holds, x.Why = i.stallReason(g, &x)
 	}

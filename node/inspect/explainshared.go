@@ -2,11 +2,13 @@ package inspect
 
 import (
 	"cmp"
+	"strconv"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // The stall reasons that only a shared group has.
@@ -16,6 +18,7 @@ const (
 	HoldBlocked     Hold = "blocked"      // messages wait behind their key
 	HoldBlockedFull Hold = "blocked_full" // max_blocked keeps the group from going on to other keys
 	HoldGroupsFull  Hold = "groups_full"  // groups_max_bytes is used up
+	HoldProbation   Hold = "probation"    // messages are ready, and only workers on probation ask for them
 
 	HoldNoDeadLetterTopic Hold = "no_dead_letter_topic" // the topic that is named for dead letters does not exist
 )
@@ -42,20 +45,34 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.NextDue = min(due, cmp.Or(x.NextDue, due))
 	}
 
-	switch n := &s.counts; {
-	case i.source.JournalStalled():
+	if blocked := s.counts.OldestBlocked; blocked != 0 && i.view.Settings().Version >= op.VersionFifth {
+		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
+	}
+	hold, why := s.reason(t)
+	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
+		x.BlockingJob = wire.JobID{Tag: jobs.JobTag(t.ID), Partition: x.Partition, Sequence: x.BlockedBy}.String()
+	}
+	return hold, why + s.indexNote()
+}
+
+func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
+	n := &s.counts
+	switch held := s.heldBy(&s.group, n.Ready); {
+	case s.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
-	case x.Cursor.Unsettled == 0:
-		return i.reasonIdle(HoldNothing, "everything is settled")
-	case n.Dead > 0 && i.lacksDeadLetterTopic(t):
+	case n.Dead > 0 && s.lacksDeadLetterTopic(t):
 		// The others go on, but this one needs an operator.
 		return s.dead(t)
+	case held != "":
+		return held, s.whyHeld(held)
+	case s.x.Cursor.Unsettled == 0:
+		return s.reasonIdle(HoldNothing, "everything is settled")
 	case n.Ready > 0:
 		return s.ready()
 	case n.OldestBlocked != 0:
-		s.findKey()
-		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled, " +
-			"which is in flight or waits for its retry; the first is " + s.message(n.OldestBlocked)
+		s.findKey(n.OldestBlocked)
+		return HoldBlocked, counted(n.Blocked, "message") + " cannot start before an earlier one of the same key is settled; " +
+			"the first is " + s.message(n.OldestBlocked) + s.blocker()
 	case n.InFlight > 0:
 		return s.inFlight()
 	case n.Dead > 0:
@@ -75,17 +92,35 @@ func (s *sharedStall) ready() (Hold, string) {
 	n := &s.counts
 	message := s.message(n.OldestReady)
 	_, isRetry := s.queue.Delivery(n.OldestReady)
-	maxUnsettled := s.setting(op.SettingMaxUnsettled, s.group.Topic, s.group.ID).Value
-	maxBlocked := s.setting(op.SettingMaxBlocked, s.group.Topic, s.group.ID).Value
+	maxUnsettled := s.setting(op.SettingMaxUnsettled, s.group.Topic, s.group.ID)
+	maxBlocked := s.valueFor(&s.group, op.SettingMaxBlocked)
+	unsettled, which := uint64(s.queue.Handed()), "in flight or wait for their retry"
+	indexFull := n.OldestReady >= s.queue.NextFirst() && uint64(s.queue.Parked()) >= maxBlocked
+	fifth := s.view.Settings().Version >= op.VersionFifth
+	if fifth {
+		indexFull = s.queue.LacksIndex() && s.queue.IndexRoom() == 0 && !s.hasStartable(&s.group)
+		if maxUnsettled.Source == "default" {
+			unsettled, which, isRetry = n.InFlight, "in flight", false
+		}
+	}
+	leader := s.explainShared(&s.group)
 
 	switch {
-	case !isRetry && uint64(s.queue.Handed()) >= maxUnsettled:
-		return HoldInFlightFull, "max_unsettled is " + utoa(maxUnsettled) + ", and so many messages are in flight or wait for their retry: " +
+	case !isRetry && unsettled >= maxUnsettled.Value:
+		return HoldInFlightFull, "max_unsettled is " + utoa(maxUnsettled.Value) + ", and so many messages are " + which + ": " +
 			"settle some of them, or add partitions"
-	case n.OldestReady >= s.queue.NextFirst() && n.OldestBlocked != 0 && uint64(s.queue.Parked()) >= maxBlocked:
-		s.findKey()
+	case indexFull && n.OldestBlocked != 0:
+		s.findKey(n.OldestBlocked)
 		return HoldBlockedFull, "max_blocked is " + utoa(maxBlocked) + ", and so many messages wait behind their keys that the other keys wait too: " +
 			"raise max_blocked, or settle what holds up " + s.message(n.OldestBlocked)
+	case s.group.ByKey && fifth && s.queue.FirstOfKey(n.OldestReady) != n.OldestReady && !s.hasStartable(&s.group):
+		// A delayed job that has come due behind its key counts as ready.
+		s.findKey(n.OldestReady)
+		s.x.BlockedBy = uint64(s.queue.FirstOfKey(n.OldestReady))
+		return HoldBlocked, message + " cannot start before an earlier one of the same key is settled: it is due" + s.blocker()
+	case leader.Barred != "" && leader.Waiting == 0:
+		return HoldProbation, message + " is ready, and only workers on probation ask for it, such as " + strconv.Quote(leader.Barred) +
+			", whose last 5 jobs have failed: mend or stop that worker"
 	case s.x.Receives == 0 && s.group.Leases == 0:
 		return HoldNoWorker, message + " is ready, and no worker asks for it: start one (mortarmq work)"
 	case s.x.Receives == 0:
@@ -95,7 +130,7 @@ func (s *sharedStall) ready() (Hold, string) {
 	if _, found := s.source.Record(s.group.Topic, s.part, n.OldestReady); found == session.LookupDamaged || found == session.LookupMissing {
 		return HoldUnreadable, message + " cannot be read: stop the broker and run mortarmq verify"
 	}
-	switch leader := s.explainShared(&s.group); {
+	switch {
 	case leader.Dealing:
 	case leader.Waiting == 0:
 		return HoldBehind, message + " is ready, and the workers do not read the messages that were sent to them: their connections are full"
@@ -108,9 +143,27 @@ func (s *sharedStall) ready() (Hold, string) {
 	return HoldReading, message + " is being read from disk, or sent to a worker"
 }
 
-// findKey reads the key of the oldest blocked message.
-func (s *sharedStall) findKey() {
-	rec, found := s.source.Record(s.group.Topic, s.part, s.counts.OldestBlocked)
+// blocker names the job that holds up the oldest blocked one, if it is known.
+func (s *sharedStall) blocker() string {
+	if s.x.BlockedBy == 0 {
+		return ""
+	}
+	text := ", behind message " + utoa(s.x.BlockedBy) + ", which "
+	switch d, delivered := s.queue.Delivery(op.Sequence(s.x.BlockedBy)); {
+	case !delivered:
+		return text + "has not started"
+	case d.State == machine.DeliveryOut:
+		return text + "is in flight (attempt " + utoa(uint64(d.Attempts)) + ")"
+	case d.State == machine.DeliveryDead:
+		return text + "waits for its dead letter"
+	default:
+		return text + "is retried in " + seconds(s.until(d.Due)) + " (" + counted(uint64(d.Charges), "attempt") + " failed)"
+	}
+}
+
+// findKey reads the key of a message.
+func (s *sharedStall) findKey(seq op.Sequence) {
+	rec, found := s.source.Record(s.group.Topic, s.part, seq)
 	s.x.reading = found == session.LookupPending
 	if found == session.LookupHit {
 		s.x.Key = string(rec.Key[:min(len(rec.Key), keyBytesShown)])

@@ -22,6 +22,8 @@ type GroupInfo struct {
 	Spare           []uint64 // members without a partition; set with Partitions
 
 	Shared, ByKey bool
+	Paused        bool
+	Held          Hold // the pause or limit that keeps its jobs from starting, or ""
 	Counts        Counts
 	GivenUp       uint64 // messages that it has made dead letters of
 	Receives      int    // that wait
@@ -66,11 +68,14 @@ func groupStateName(s machine.GroupState) string {
 }
 
 // stateName returns the name of a group's state. A shared group has no members,
-// so its state only says whether a worker is known to be there.
+// so its state only says whether it is paused, or a worker is known to be
+// there.
 func (i *Inspector) stateName(g machine.GroupView) string {
 	switch {
 	case !g.Shared:
 		return groupStateName(i.groupState(g))
+	case i.isPaused(&g):
+		return "paused"
 	case i.InUse(g):
 		return "active"
 	}
@@ -164,7 +169,7 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 	info := GroupInfo{
 		ID: uint16(g.ID), Name: g.Name, State: i.stateName(g), Members: len(g.Members),
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
-		Shared: g.Shared, ByKey: g.ByKey, Receives: i.receives(&g),
+		Shared: g.Shared, ByKey: g.ByKey, Paused: i.isPaused(&g), Receives: i.receives(&g),
 	}
 	if t, ok := i.view.Topic(g.Topic); ok {
 		info.Topic = t.Name
@@ -176,5 +181,6 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 		info.GivenUp += c.DLQ
 		info.Counts.add(i.counts(&g, op.PartitionID(p), &c))
 	}
+	info.Held = i.heldBy(&g, info.Counts.Ready)
 	return info
 }

@@ -64,6 +64,7 @@ type Sessions interface {
 // It is no part of Sessions, which was released without it.
 type sharedSessions interface {
 	ExplainShared(op.GroupID) session.SharedExplain
+	Workers(op.GroupID, int) []session.Worker
 }
 
 // Inspector answers the queries to one node.
@@ -107,6 +108,8 @@ type Wait struct {
 	walks uint64 // of ages, when updateAges began
 
 	queues *queueList // of a QueryQueues
+	keys   *keyList   // of a QueryKeys
+	jobs   jobList    // of a QueryJobs
 }
 
 // begin restores the partial answer that the previous turn saved.
@@ -163,6 +166,9 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		i.answerTopic(q, a)
 	case QueryQueue:
 		i.DescribeQueue(q.Topic, a)
+		return i.answerPriorities(wire.DefaultGroupName(q.Topic), w, a)
+	case QuerySchedule, QuerySchedules:
+		i.answerSchedules(q, a)
 	case QueryQueues:
 		return i.answerQueues(q, w, a)
 	case QueryTail:
@@ -171,12 +177,21 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 		return i.answerGroups(q, w, a)
 	case QueryGroup:
 		i.answerGroup(q, a)
+		return i.answerPriorities(q.Group, w, a)
+	case QueryKeys:
+		return i.answerKeys(q, w, a)
+	case QueryWorkers:
+		i.answerWorkers(q, a)
 	case QueryExplain:
 		return i.answerExplain(q, w, a)
 	case QueryMessage:
 		return i.answerMessage(q, w, a)
 	case QueryDeadLetters:
 		return i.answerDeadLetters(q, w, a)
+	case QueryJob:
+		return i.answerJob(q, a)
+	case QueryJobs:
+		return i.answerJobs(q, w, a)
 	default:
 		a.Refuse(wire.CodeInternal, "")
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // QueryKind is what a query asks for.
@@ -21,7 +22,7 @@ const (
 	QueryBroker                // -> Broker
 	QueryTail                  // Topic, From or Back, Max -> Records, Partitions, Next
 	QueryGroups                // Topic or "" -> Groups: those of the topic, or all
-	QueryGroup                 // Group -> Groups: that group, with Partitions; Settings
+	QueryGroup                 // Group -> Groups: that group, with Partitions; Settings, Priorities
 	QueryExplain               // Topic, Partition, Group or "" -> Explained: one group, or all of the topic
 	QueryDeadLetters           // Topic, From, Max, States, Values -> DeadLetters, Next, Until, Done
 	QueryStats                 // Topic or Group or neither, NoTopics -> Stats
@@ -29,7 +30,7 @@ const (
 	QueryGroupDelete           // Group
 	QueryRedrive               // Topic, Letters, From, Until, Max -> Redriven, Skipped, Next, Until, Done
 	QueryPurge                 // Topic -> Purged, Done; with Letters.Some as QueryRedrive
-	QuerySet                   // Topic or Group, Changes -> Settings
+	QuerySet                   // Topic or Group or both, Changes -> Settings
 	QueryBarrier               // commits an op that changes nothing: this node still leads
 	QueryTransfer              // Node or 0 -> Broker: after the handover
 
@@ -41,11 +42,24 @@ const (
 	QueryMessage // a question: Topic, Partition, Sequence -> Messages: one for each group of the topic
 	QueryPublish // a change: Topic, Publish -> Partitions, Sequences: one of each
 
-	QueryQueue      // Topic -> Topics: that topic; Settings: with those of its default group
+	QueryQueue      // Topic -> Topics: that topic; Settings: with those of its default group; Priorities
 	QueryQueues     // Queues, Max -> Topics, NextName
 	QueryConfigure  // Topic, Configuration -> Created, and as QueryQueue
 	QueryGroupPurge // Group -> Purged
 	QueryMove       // Topic, Letters.To, From, Until, Max -> Redriven, Skipped, Next, Until, Done
+
+	QueryWorkers // Group -> Workers
+	QueryKeys    // Group, Max -> Keys
+
+	// Group is "" for the default group of Topic.
+	QueryJob    // Topic, Group, Jobs -> Jobs: one
+	QueryJobs   // Topic, Group, Jobs, Max -> Jobs, NextJobs, Done
+	QueryCancel // Topic, Group, Jobs -> Changed; Jobs, if it names one job
+	QueryRetry  // as QueryCancel
+
+	QuerySchedule       // Topic, Schedule -> Schedules: that one
+	QuerySchedules      // Topic, Schedule, Max -> Schedules
+	QueryScheduleChange // a change: Topic, Schedule -> Schedules: that one
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand
@@ -53,7 +67,9 @@ const (
 func (k QueryKind) IsChange() bool {
 	switch k {
 	case QueryGroupReset, QueryGroupDelete, QueryGroupPurge, QueryRedrive, QueryMove, QueryPurge,
-		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer:
+		QueryPublish, QuerySet, QueryConfigure, QueryBarrier, QueryTransfer, QueryCancel, QueryRetry:
+		return true
+	case QueryScheduleChange:
 		return true
 	default:
 		return false
@@ -106,11 +122,14 @@ type Query struct {
 	// Configuration is of Topic. Its names and attributes are valid, and its
 	// settings within their ranges.
 	Configuration *op.Configuration
+	Jobs          *JobQuery
+	Schedule      *ScheduleQuery
 }
 
 // Publish is the message of a QueryPublish. It is within the limits of a PUB.
 type Publish struct {
 	Key, Value, Headers []byte
+	Priority            wire.Priority
 }
 
 // FromOf returns the sequence that From has for a partition, 0 for none.

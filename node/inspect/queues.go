@@ -131,6 +131,8 @@ func (i *Inspector) queueInfo(t machine.TopicView) TopicInfo {
 		group := i.groupInfo(g)
 		info.Queue = true
 		info.ByKey = g.ByKey
+		info.Paused = group.Paused
+		info.HeldBy = group.Held
 		info.Counts = group.Counts
 		info.Receives = group.Receives
 	}

@@ -1,6 +1,9 @@
 package inspect
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // SettingValue is the value of a setting that is in force.
 type SettingValue struct {
@@ -39,11 +42,18 @@ func (i *Inspector) Settings(topic op.TopicID, group op.GroupID) (list []Setting
 // setting returns the value in force for a group, or for its topic if group is
 // 0.
 func (i *Inspector) setting(s op.Setting, topic op.TopicID, group op.GroupID) SettingValue {
-	if v := i.view.GroupOverrides(group).Get(s, op.Unset); v != op.Unset {
+	// A group cannot undo the pause of its topic.
+	topicWins := s == op.SettingPaused && i.view.TopicOverrides(topic).Value(s) != 0
+	if v := i.view.GroupOverrides(group).Get(s, op.Unset); v != op.Unset && !topicWins {
 		return SettingValue{s, v, "group"}
 	}
 	if v := i.view.TopicOverrides(topic).Get(s, op.Unset); v != op.Unset {
 		return SettingValue{s, v, "topic"}
 	}
 	return SettingValue{s, i.Default(s), "default"}
+}
+
+// isPaused reports whether a group starts no job because of a pause.
+func (i *Inspector) isPaused(g *machine.GroupView) bool {
+	return g.Shared && i.setting(op.SettingPaused, g.Topic, g.ID).Value != 0
 }

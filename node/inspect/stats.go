@@ -35,6 +35,7 @@ type Stats struct {
 
 	// What is used of the budgets of queues.
 	Blocked, MessageIDs, AttributeBytes int
+	JobEnds, CancelledAhead             int
 
 	TurnEntriesMax int // the most that one turn has visited, recovery aside
 }
@@ -74,6 +75,8 @@ type TopicStats struct {
 	Groups     int
 	Partitions []PartitionStats
 	floors     []uint64 // while it is built: the lowest of its groups, by partition
+
+	Schedules *ScheduleStats // nil if it has never had any
 }
 
 // PartitionStats is one partition. Depth is LastSeq minus the lowest floor of
@@ -102,6 +105,7 @@ type GroupStats struct {
 	DLQ         uint64
 	Quarantined uint64
 	Expired     uint64
+	Cancelled   uint64
 	Retries     uint64
 	// OldestMillis is the age of the oldest unsettled message. HasOldest is
 	// false when there is none, or when it cannot be read.
@@ -114,11 +118,16 @@ type GroupStats struct {
 	// group.
 	Lags []uint64
 
-	Shared, ByKey  bool
-	Ready, Blocked uint64 // as in Counts
-	Receives       int    // that wait
+	Shared, ByKey        bool
+	Ready, Blocked       uint64 // as in Counts
+	Receives             int    // that wait
+	Workers, OnProbation int
 	// OldestReadyMillis is the age of the oldest ready message of a shared
 	// group, if HasOldestReady is set.
 	OldestReadyMillis uint64
 	HasOldestReady    bool
+
+	Retrying   uint64     // of Delayed
+	Held       Hold       // as in GroupInfo
+	Priorities Priorities // of a shared group
 }

@@ -27,6 +27,8 @@ type TopicInfo struct {
 	ByKey    bool
 	Counts   Counts
 	Receives int
+	Paused   bool
+	HeldBy   Hold // as GroupInfo.Held
 }
 
 // Held describes the messages that a partition stores.

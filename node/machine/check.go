@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Check verifies every invariant that needs no knowledge of earlier states. Its
@@ -58,6 +57,12 @@ func (m *Machine) Check() error {
 		return err
 	}
 	if err := m.checkShared(); err != nil {
+		return err
+	}
+	if err := m.checkEnds(); err != nil {
+		return err
+	}
+	if err := m.checkTimetables(); err != nil {
 		return err
 	}
 	return m.ids.check()
@@ -262,7 +267,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if c.next < 1 || c.next > last+1 {
 		return fail(6, "next")
 	}
-	if int64(c.next)-1-c.start != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
+	if int64(c.next)-1-c.start+int64(g.ends(p).countAhead()) != int64(c.delivered)+int64(c.dropped)+int64(c.count)+int64(c.deferred.len()) {
 		return fail(5, "the sum")
 	}
 	if m.ledger.floor(c) < m.topics.front(partitionKey{g.topic, p}).trimmed {
@@ -274,7 +279,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 	if c.dlq+c.quarantined > c.dropped {
 		return fail(5, "dead letters")
 	}
-	if c.count > wire.MaxUnsettled {
+	if c.count > m.entriesMax(g) {
 		return fail(6, "the bound")
 	}
 	count, dead := uint32(0), uint32(0)
@@ -286,7 +291,7 @@ func (m *Machine) checkCursor(g *group, p op.PartitionID, c *cursor) error {
 		if !inOrder || !belongsHere || m.ledger.find(c, e.seq) != n {
 			return fail(6, fmt.Sprintf("entry %+v", *e))
 		}
-		if g.shared == nil && (e.ownership > g.owners.at(p).epoch || e.attempts == 0) {
+		if g.shared == nil && (e.ownership() > g.owners.at(p).epoch || e.attempts == 0) {
 			return fail(7, fmt.Sprintf("entry %+v", *e))
 		}
 		if e.state == DeliveryDead {

@@ -9,7 +9,7 @@ type PieceKind uint8
 // The kinds of piece.
 const (
 	PieceLog    PieceKind = iota // the log file: partitions, dedup windows, due times, message ids
-	PieceCursor                  // the cursor file: cursors, ledger entries, deferred messages, keys
+	PieceCursor                  // the cursor file: cursors, ledger entries, deferred messages, indexes
 	pieceKinds
 )
 
@@ -42,13 +42,14 @@ const (
 type checkpoint struct {
 	generation uint32
 	ledger     *ledger
-	active     [pieceKinds]bool             // the last piece of this kind is still to come
-	early      [pieceKinds][]byte           // records that save methods encoded ahead of the walk
-	earlyAt    [pieceKinds]int              // bytes of early that are already in pieces
-	counts     [pieceKinds][2]uint64        // for the end record: [0] partitions or cursors, [1] the other data records
-	frozen     [pieceKinds][]frozenSchedule // schedules that are not encoded yet
+	active     [pieceKinds]bool        // the last piece of this kind is still to come
+	early      [pieceKinds][]byte      // records that save methods encoded ahead of the walk
+	earlyAt    [pieceKinds]int         // bytes of early that are already in pieces
+	counts     [pieceKinds][2]uint64   // for the end record: [0] partitions or cursors, [1] the other data records
+	frozen     [pieceKinds][]frozenSet // sets that are not encoded yet
 	delays     *delayTable
-	ids        []idBlock // message ids that are not encoded yet
+	ids        []idBlock         // message ids that are not encoded yet
+	timetables []frozenTimetable // likewise
 
 	header [64]byte // the log header record, encoded at BeginCheckpoint
 	begun  bool     // the header is in a piece
@@ -85,6 +86,7 @@ func (m *Machine) BeginCheckpoint() {
 	c.ledger = &m.ledger
 	c.delays = &m.delays
 	c.ids = m.ids.freeze()
+	c.timetables = m.timetables.freeze()
 	c.active = [pieceKinds]bool{true, true}
 	c.windowAt, c.windowEnd = 1, m.dedup.windows.top()
 	c.entryAt, c.entryEnd = 1, m.ledger.top()
@@ -123,6 +125,8 @@ func (m *Machine) NextCheckpointPiece(kind PieceKind, b []byte, limit int) (out 
 		b, done = c.walkLog(m, b, limit)
 		b = c.walkIDs(b, limit)
 		done = done && len(c.ids) == 0
+		b = c.walkTimetables(b, limit)
+		done = done && len(c.timetables) == 0
 	} else {
 		b, done = c.walkCursors(m, b, limit)
 	}
@@ -283,21 +287,24 @@ func (c *checkpoint) walkGroup(b []byte, g *group, at *op.PartitionID, limit int
 	}
 }
 
-// encodeCursor encodes a cursor with its deferred messages and keys, unless it
-// is already encoded. Its ledger entries are units of their own.
+// encodeCursor encodes a cursor with its deferred messages and its index,
+// unless it is already encoded. Its ledger entries are units of their own.
 func (c *checkpoint) encodeCursor(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
 	if cur.saved == c.generation {
 		return b
 	}
 	cur.saved = c.generation
+	b, records := appendShared(b, g, p, cur, func(tag byte, p op.PartitionID, s *pairSet) { c.freeze(PieceCursor, tag, uint16(g.id), p, s) })
+	c.counts[PieceCursor][1] += records
+	b = c.encodeEnds(b, g, p, cur)
 	if cur.untouched() {
 		return b
 	}
 	if cur.deferred != nil {
-		c.freeze(PieceCursor, tagDeferred, uint16(g.id), p, &cur.deferred.schedule)
+		c.freeze(PieceCursor, tagDeferred, uint16(g.id), p, &cur.deferred.bySeq)
 	}
 	if l := g.shared.queueIndex(p); l != nil {
-		c.freeze(PieceCursor, tagKeys, uint16(g.id), p, &l.keys)
+		c.freeze(PieceCursor, tagKeys, uint16(g.id), p, &l.keys.bySeq)
 	}
 	c.counts[PieceCursor][0]++
 	return appendCursor(b, g.id, p, cur)

@@ -14,9 +14,10 @@ import (
 //
 //  1. 1 <= next <= last+1, and in no gap; every entry's sequence is below
 //     next.
-//  2. next-1 - start == delivered + dropped + count + deferred. The
-//     last+1-next messages from next on, added on both sides, make this M5.
-//  3. dlq + quarantined <= dropped; count <= wire.MaxUnsettled.
+//  2. next-1 - start + ahead == delivered + dropped + count + deferred, where
+//     ahead are the jobs above next that are settled (ends.go). The others from
+//     next on, added on both sides, make this M5.
+//  3. dlq + quarantined <= dropped; count <= Machine.entriesMax.
 //  4. The entries are a list from head to tail in rising order of sequence, and
 //     index finds exactly them.
 //  5. The dead entries are a list of their own.
@@ -32,7 +33,7 @@ type cursor struct {
 	deferred    *deferred   // nil: none
 	count       uint32      // entries
 	dead        deadList    // entries that wait for DeadLetter
-	texts       int32       // entries with the text of a NACK
+	texts       int32       // units of the texts of NACKs
 	head, tail  uint32
 	saved       uint32 // see checkpoint, invariant 1
 }
@@ -48,7 +49,7 @@ const (
 	groupSize       = 512 // with its name and maps
 	ownerRunSize    = 40
 	cursorPageSize  = 104 * pageSize
-	ledgerEntrySize = 64
+	ledgerEntrySize = 72
 	startSize       = 8
 	indexSlotSize   = 4
 	pointerSize     = 8
@@ -93,6 +94,7 @@ func (m *Machine) changeCursor(g *group, p op.PartitionID) *cursor {
 		c = m.addCursors(g, p)
 	}
 	m.checkpoint.saveCursor(g, p, c)
+	m.ensureEnds(g, p, c)
 	return c
 }
 
@@ -115,7 +117,10 @@ func (m *Machine) addCursors(g *group, p op.PartitionID) *cursor {
 
 // untouched reports whether c equals the cursor of a new group that begins at
 // the first message.
-func (c *cursor) untouched() bool { return c.next == 1 && c.start == 0 && c.retries == 0 }
+func (c *cursor) untouched() bool {
+	// A job can be settled ahead of the cursor, which then stays where it is.
+	return c.next == 1 && c.start == 0 && c.retries == 0 && c.delivered == 0 && c.dropped == 0
+}
 
 // deliver records that messages were delivered to the partition's owner. A
 // settled message stays settled. A delivery has no effect if it would skip a
@@ -160,7 +165,7 @@ func (m *Machine) deliver(o *op.Op, res *Result) {
 		if e.attempts < math.MaxUint16 {
 			e.attempts++
 		}
-		e.delivery, e.ownership = o.Delivery+op.DeliveryID(i), o.Ownership
+		e.delivery, e.holder = o.Delivery+op.DeliveryID(i), uint64(o.Ownership)
 		e.state, e.due = DeliveryOut, 0
 		res.Count++
 	}

@@ -27,6 +27,11 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
+	if m.ledger.at(n).marks&markCancelled != 0 { // its worker rejects it
+		m.settleCancelled(g, o.Partition, o.Sequence)
+		res.Cancelled = true
+		return
+	}
 	to, target := partitionKey{o.Topic.Twin(), o.Partition}, t
 	if o.Flags&op.FlagTarget != 0 {
 		to = partitionKey{o.Target, o.TargetPartition}
@@ -40,6 +45,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 		c.dropped++
 		c.quarantined++
 		m.removeEntry(g, c, n)
+		m.recordDead(g, o, &res.Append)
 		res.Code, res.Message = wire.CodeDLQPathOverflow, "a dead letter failed again: it is settled, and stays in the dead-letter topic"
 		return
 	}
@@ -48,6 +54,7 @@ func (m *Machine) deadLetter(o *op.Op, res *Result) {
 	c.dropped++
 	c.dlq++
 	m.removeEntry(g, c, n)
+	m.recordDead(g, o, &res.Append)
 }
 
 // findDead returns the number of the entry that a DeadLetter is about, 0 if it
@@ -95,6 +102,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 	}
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch, res.CommitSeq = m.epoch, res.Sequence
+	m.recordRedriven(o, &res.Append)
 }
 
 // purge records the live dead letters up to a sequence as purged.

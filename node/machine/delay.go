@@ -20,6 +20,7 @@ type Delayed struct {
 type schedule struct {
 	bySeq pairSet // sequence, due time
 	byDue pairSet // due time, sequence
+	times pairSet // sequence, Unix ms; of those that were published with a time
 }
 
 func (s *schedule) add(d Delayed) {
@@ -30,6 +31,9 @@ func (s *schedule) add(d Delayed) {
 func (s *schedule) remove(d Delayed) {
 	s.bySeq.remove(keyValue{uint64(d.Sequence), uint64(d.Due)})
 	s.byDue.remove(keyValue{uint64(d.Due), uint64(d.Sequence)})
+	if p, ok := s.timeOf(d.Sequence); ok {
+		s.times.remove(p)
+	}
 }
 
 // reschedule gives a message of the schedule another due time.
@@ -173,15 +177,23 @@ func (t *delayTable) sweep(topics *topicTable, now op.LogMillis, left *int) (mor
 // delay notes when the record that a Publish has appended is due. Log time is
 // rounded down, so a whole delay needs one millisecond more.
 func (m *Machine) delay(o *op.Op, res *Result) {
-	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + 1
-	m.delays.add(partitionKey{o.Topic, o.Partition}, Delayed{res.Sequence, res.Due + m.delays.downtime})
+	res.Due = m.logTime + op.LogMillis(min(o.DelayMillis, wire.MaxPubDelayMillis)) + op.LogMillis(o.LongDelayMillis) + 1
+	key, downtime := partitionKey{o.Topic, o.Partition}, m.delays.downtime
+	if o.At != 0 {
+		res.Due = m.delays.schedules[key].dueAt(res.Sequence, o.At, res.Due+downtime, m.delayTime()) - downtime
+	}
+	m.delays.add(key, Delayed{res.Sequence, res.Due + downtime})
+	if o.At != 0 {
+		m.delays.schedules[key].times.add(keyValue{uint64(res.Sequence), o.At})
+	}
 }
 
 // deferred holds the messages that a cursor has passed over, because they were
-// not due or their keys were busy (queueindex.go). They stay until their first
-// delivery. It is never empty.
+// not due, or because a shared group has indexed them. They stay until their
+// first delivery. It is never empty.
 type deferred struct {
-	schedule
+	schedule        // the delayed ones
+	runs     runSet // the others
 	// entries has sequence and number of the cursor's entries, at least of
 	// those above the lowest deferred message. It tells where the entry of a
 	// deferred message goes in the cursor's list.
@@ -193,11 +205,33 @@ func (d *deferred) len() int {
 	if d == nil {
 		return 0
 	}
+	return d.bySeq.count + d.runs.jobs
+}
+
+// delayed returns the number of messages in the schedule. d may be nil.
+func (d *deferred) delayed() int {
+	if d == nil {
+		return 0
+	}
 	return d.bySeq.count
 }
 
 // has reports whether a message is deferred. d may be nil.
-func (d *deferred) has(seq op.Sequence) bool { return d != nil && d.dueTime(seq) != 0 }
+func (d *deferred) has(seq op.Sequence) bool {
+	return d != nil && seq != math.MaxUint64 && d.atOrAbove(seq).Sequence == seq
+}
+
+// atOrAbove is that of a schedule. A message in a run has no due time.
+func (d *deferred) atOrAbove(seq op.Sequence) Delayed {
+	first := d.schedule.atOrAbove(seq)
+	if r, ok := d.runs.from(seq); ok && r.first < first.Sequence {
+		return Delayed{Sequence: max(r.first, seq)}
+	}
+	return first
+}
+
+// lowest returns the message with the lowest sequence.
+func (d *deferred) lowest() Delayed { return d.atOrAbove(0) }
 
 // deferRun moves a cursor past messages that were not due when the leader
 // reached them. One that has become due since is deferred as due now.
@@ -238,7 +272,7 @@ func (t *delayTable) removeDeferred(g *group, c *cursor, seq op.Sequence) {
 
 // clearDeferred removes all messages that the cursor has deferred.
 func (t *delayTable) clearDeferred(g *group, c *cursor) {
-	g.deferred -= c.deferred.len()
-	t.deferred -= c.deferred.len()
+	g.deferred -= c.deferred.delayed()
+	t.deferred -= c.deferred.delayed()
 	c.deferred = nil
 }

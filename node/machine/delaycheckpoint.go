@@ -6,9 +6,9 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// frozenSchedule holds the blocks of a schedule that a checkpoint still has to
-// encode. The schedule is frozen when its partition or cursor is encoded.
-type frozenSchedule struct {
+// frozenSet holds the blocks of a pairSet that a checkpoint still has to
+// encode. The set is frozen when its partition or cursor is encoded.
+type frozenSet struct {
 	tag       byte
 	id        uint16 // of the topic or the group
 	partition op.PartitionID
@@ -18,35 +18,39 @@ type frozenSchedule struct {
 // pairsPerVisit is how many consecutive pairs count as one visit of the meter.
 const pairsPerVisit = 3
 
-// freeze adds a schedule, which may be nil, to the checkpoint.
-func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionID, s *schedule) {
-	if s != nil && s.bySeq.count > 0 {
-		c.frozen[kind] = append(c.frozen[kind], frozenSchedule{tag, id, p, s.bySeq.freeze()})
+// freeze adds a set to the checkpoint.
+func (c *checkpoint) freeze(kind PieceKind, tag byte, id uint16, p op.PartitionID, s *pairSet) {
+	if s.count > 0 {
+		c.frozen[kind] = append(c.frozen[kind], frozenSet{tag, id, p, s.freeze()})
 	}
 }
 
 // freezeDueTimes adds the due times of a partition, also those that have
 // passed.
 func (c *checkpoint) freezeDueTimes(key partitionKey) {
-	c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, c.delays.schedules[key])
-	c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, c.delays.history.of(key))
+	for _, s := range [...]*schedule{c.delays.schedules[key], c.delays.history.of(key)} {
+		if s != nil {
+			c.freeze(PieceLog, tagDelayed, uint16(key.topic), key.partition, &s.bySeq)
+			c.freeze(PieceLog, tagTimes, uint16(key.topic), key.partition, &s.times)
+		}
+	}
 }
 
-// walkFrozen encodes frozen schedules, a record for each block.
+// walkFrozen encodes frozen sets, a record for each block.
 func (c *checkpoint) walkFrozen(kind PieceKind, b []byte, limit int) []byte {
 	for len(c.frozen[kind]) > 0 && c.visit(b, limit) {
 		f := &c.frozen[kind][0]
-		b = appendSchedule(b, f.tag, f.id, f.partition, f.blocks[0].pairs)
+		b = appendPairs(b, f.tag, f.id, f.partition, f.blocks[0].pairs)
 		c.left -= len(f.blocks[0].pairs) / pairsPerVisit
 		c.counts[kind][1]++
 		if f.blocks = f.blocks[1:]; len(f.blocks) == 0 {
-			*f, c.frozen[kind] = frozenSchedule{}, c.frozen[kind][1:]
+			*f, c.frozen[kind] = frozenSet{}, c.frozen[kind][1:]
 		}
 	}
 	return b
 }
 
-func appendSchedule(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyValue) []byte {
+func appendPairs(b []byte, tag byte, id uint16, p op.PartitionID, pairs []keyValue) []byte {
 	b, at := beginRecord(b, tag)
 	b = putU16(putU16(b, id), uint16(p))
 	for _, x := range pairs {
@@ -139,7 +143,7 @@ func (m *Machine) checkDelays() error {
 			if c.deferred != nil && !m.ledger.fitsDeferred(c) {
 				return fmt.Errorf("machine: M12: the deferred messages of group %d partition %d", g.id, p)
 			}
-			deferred += c.deferred.len()
+			deferred += c.deferred.delayed()
 		}
 	}
 	if count != t.count || deferred != t.deferred || t.fronts.count != len(t.schedules) {
@@ -169,7 +173,7 @@ func (h *dueHistory) check(topics *topicTable) error {
 // together.
 func (l *ledger) fitsDeferred(c *cursor) bool {
 	d, known := c.deferred, 0
-	if !d.isValid(c.next - 1) {
+	if d.len() == 0 || d.delayed() > 0 && !d.isValid(c.next-1) {
 		return false
 	}
 	for n := c.head; n != 0; n = l.at(n).next {

@@ -29,6 +29,7 @@ func (m *Machine) Digest() (d [16]byte) {
 			if part := partitions.find(p); part.last > 0 {
 				b = m.topics.appendPartition(b, partitionKey{id, p}, part)
 				b = m.delays.schedules[partitionKey{id, p}].digest(b, m.delayTime())
+				b = m.delays.schedules[partitionKey{id, p}].digestTimes(b, m.delayTime())
 				flush(1 << 16)
 			}
 		}
@@ -48,12 +49,20 @@ func (m *Machine) Digest() (d [16]byte) {
 		for p := range op.PartitionID(g.partitions) {
 			c := g.cursor(p)
 			b = appendCursor(b, g.id, p, &c)
+			b = g.digestEnds(b, p, &c)
 			if c.deferred != nil {
 				b = c.deferred.digest(b, 0)
 			}
 			if l := g.shared.queueIndex(p); l != nil {
 				b = l.keys.digest(b, 0)
 			}
+			small, _ := appendShared(nil, g, p, &c, func(_ byte, _ op.PartitionID, s *pairSet) {
+				for x := range s.from(0) {
+					b = putU64(putU64(b, x.key), x.value)
+					flush(1 << 16)
+				}
+			})
+			b = append(b, small...)
 			flush(1 << 16)
 			for n := c.head; n != 0; n = m.ledger.at(n).next {
 				b = m.ledger.appendEntry(b, m.ledger.at(n))
@@ -63,6 +72,7 @@ func (m *Machine) Digest() (d [16]byte) {
 	}
 	flush(0)
 	m.ids.digest(m.logTime, func(ids []byte) { h.Write(ids) })
+	m.timetables.digest(func(record []byte) { h.Write(record) })
 	copy(d[:], h.Sum(nil))
 	return d
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // dispatch applies one dispatch batch of a shared group: a list of steps, each
-// of which leases, renews, parks, defers or skips one message. The leader
+// of which leases, renews, indexes, defers or skips a message. The leader
 // planned the batch from an earlier state, so each step is checked again, and
 // one that no longer fits has no effect. The leader reads the outcomes from the
 // View.
@@ -19,6 +19,7 @@ func (m *Machine) dispatch(o *op.Op, res *Result) {
 		return
 	}
 	m.work.Visit(o.Steps())
+	m.shared.dealTime = o.Timestamp
 	var q queue
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -27,9 +28,6 @@ func (m *Machine) dispatch(o *op.Op, res *Result) {
 		}
 		if q.queueIndex == nil || q.part != s.Partition {
 			q = m.changeQueue(g, s.Partition)
-		}
-		if !g.shared.byKey {
-			s.Key = 0
 		}
 		if q.step(&s, o.Delivery+op.DeliveryID(i)) {
 			res.Count++
@@ -41,11 +39,11 @@ func (m *Machine) dispatch(o *op.Op, res *Result) {
 func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 	c, seq := q.c, s.Sequence
 	switch s.Action {
-	case op.ActionLease:
-		if seq == c.next || c.deferred.has(seq) {
-			return q.leaseFirst(s, id)
+	case op.ActionLease, op.ActionBlock:
+		if q.g.shared.parks {
+			return q.stepParking(s, id)
 		}
-		return q.leaseAgain(s, id)
+		return s.Action == op.ActionLease && q.lease(s, id)
 	case op.ActionRenew:
 		n := q.m.ledger.find(c, seq)
 		if n == 0 || !q.m.ledger.at(n).isLeasedTo(s.Receive) {
@@ -55,102 +53,205 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 		q.setDeadline(e, s.LeaseMillis)
 		e.marks |= markRepeated
 		return true
-	case op.ActionBlock:
-		return q.park(seq, s.Key)
-	default:
+	case op.ActionIndex:
+		return q.m.settings.Version >= op.VersionFifth && q.indexStep(s)
+	case op.ActionDefer:
 		if seq != c.next {
 			return false
 		}
-		if s.Action == op.ActionDefer {
-			due := q.m.delays.schedules[partitionKey{q.g.topic, q.part}].dueTime(seq)
-			q.m.delays.addDeferred(q.g, c, Delayed{seq, max(due, q.m.delayTime(), 1)})
-		} else {
-			c.start++ // skipped: neither delivered nor dropped (M5)
-		}
-		q.m.moveTo(q.g, q.part, c, seq+1)
+		q.m.deferNext(q.g, q.part, c)
 		return true
+	default:
+		return q.skip(seq)
 	}
 }
 
-// leaseFirst leases a message that was never delivered. If another message of
-// its key blocks it by now, it is parked instead. That still advances the
-// cursor, which the later steps of the batch rely on.
-func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
-	c, seq := q.c, s.Sequence
-	key, parked := q.keyOf(seq)
-	position := job{seq, true}
-	if !parked {
-		key, position = s.Key, behindAll
-	}
-	if c.count == wire.MaxUnsettled {
+// skip settles a message that is meant for another group.
+func (q queue) skip(seq op.Sequence) bool {
+	switch {
+	case seq == q.c.next:
+		q.m.moveTo(q.g, q.part, q.c, seq+1)
+	case q.m.settings.Version >= op.VersionFifth && q.c.deferred.has(seq):
+		q.m.removeDeferred(q.g, q.part, seq, seq)
+	default:
 		return false
 	}
-	if !q.mayLease(key, position, seq, s.Receive) {
-		q.park(seq, key)
-		return false
-	}
-
-	q.blockKey(key)
-	e := q.m.ledger.add(c, q.g.id, q.part, seq)
-	if seq == c.next {
-		q.m.moveTo(q.g, q.part, c, seq+1)
-	} else {
-		q.m.delays.removeDeferred(q.g, c, seq)
-	}
-	if parked {
-		q.leave(key, position)
-	}
-	if key != 0 {
-		q.join(key, job{seq: seq})
-	}
-	q.beginLease(e, s, id)
-	q.list(e, key)
+	q.c.start++ // skipped: neither delivered nor dropped (M5)
+	q.m.recordEnd(q.g, q.part, endSkipped, seq, seq)
 	return true
 }
 
-// leaseAgain leases a message that waits for its next attempt.
-func (q queue) leaseAgain(s *op.Step, id op.DeliveryID) bool {
-	n := q.m.ledger.find(q.c, s.Sequence)
-	if n == 0 {
+// lease starts a job, unless a limit or the order of its key forbids that.
+// Which of the jobs that may start comes first is the leader's choice (Plan).
+func (q queue) lease(s *op.Step, id op.DeliveryID) bool {
+	if room, _ := q.m.groupRoom(q.g, q.m.logTime); room == 0 {
 		return false
 	}
-	e := q.m.ledger.at(n)
-	key, _ := q.keyOf(e.seq)
-	if e.state != DeliveryWaiting || e.due > q.m.logTime || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
+	if s.Sequence != q.c.next {
+		if n := q.m.ledger.find(q.c, s.Sequence); n != 0 {
+			return q.leaseAgain(q.m.ledger.at(n), s, id)
+		}
+	}
+	return q.leaseFirst(s, id)
+}
+
+// groupRoom returns how many jobs a group may start at now. If its rate allows
+// none, next is when it does.
+func (m *Machine) groupRoom(g *group, now op.LogMillis) (n int, next op.LogMillis) {
+	p := m.policyOf(g)
+	if p.paused {
+		return 0, 0
+	}
+	n, next = g.shared.limiters[limiterOfGroup].room(p.rate, 0, now)
+	return min(n, roomUnder(p.maxRunning, g.shared.tally.leases)), next
+}
+
+// entriesMax returns how many entries a cursor may have. From format 5 on those
+// of a shared group are mostly bounded by their memory.
+func (m *Machine) entriesMax(g *group) uint32 {
+	if g.shared != nil && m.settings.Version >= op.VersionFifth {
+		return 1 << 24
+	}
+	return wire.MaxUnsettled
+}
+
+// leaseFirst leases a job that was never delivered.
+func (q queue) leaseFirst(s *op.Step, id op.DeliveryID) bool {
+	c, seq := q.c, s.Sequence
+	job, indexed := undelivered{}, false
+	if seq != c.next {
+		if job, indexed = q.findUndelivered(seq); !indexed {
+			return false
+		}
+	}
+	if c.count == q.m.entriesMax(q.g) || !q.keyAllows(job.tag.key) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
-	q.unlist(e, key)
+
+	at := listing{subqueue: q.open(job.tag.key), tag: job.tag}
+	e := q.m.ledger.add(c, q.g.id, q.part, seq)
+	kind := kindNew
+	if !indexed {
+		q.m.moveTo(q.g, q.part, c, seq+1)
+	} else if q.removeUndelivered(at.subqueue, &job, seq); !job.inRun {
+		kind = kindDue
+	}
+	if job.tag != (jobTag{}) {
+		q.addTag(seq, job.tag)
+	}
+	q.beginLease(e, s, id)
+	q.countStart(at, kind)
+	q.list(e, at)
+	return true
+}
+
+// leaseAgain leases a job that waits for its next attempt.
+func (q queue) leaseAgain(e *ledgerEntry, s *op.Step, id op.DeliveryID) bool {
+	tag, _ := q.tagOf(e.seq)
+	isDue := e.state == DeliveryWaiting && e.due <= q.m.logTime
+	if !isDue || !q.keyAllows(tag.key) || !q.followsOwn(tag.key, e.seq, s.Receive) {
+		return false
+	}
+	at := q.unlist(e)
 	if e.attempts > 0 {
 		q.c.retries++
 	}
 	q.beginLease(e, s, id)
-	q.list(e, key)
+	q.countStart(at, kindDue)
+	q.list(e, at)
 	return true
 }
 
-// mayLease reports whether order by key allows a receive to lease the message
-// seq, which has the given position among the jobs of its key. It does if the
-// message is the first of its key, or if the same receive holds the one before.
-func (q queue) mayLease(key op.KeyHash, position job, seq op.Sequence, receive op.ReceiveID) bool {
-	if key == 0 {
+// keyAllows reports whether the limits per key let a job start.
+func (q queue) keyAllows(key keyID) bool {
+	if !q.policy.keyed {
+		return key != keyUnread
+	}
+	if key < keyNone || q.lacksRunningKeys() {
+		return false
+	}
+	if q.policy.maxRunningPerKey == 0 && !q.policy.ratePerKey.limits() {
 		return true
 	}
-	before, ok := q.before(key, position)
-	if !ok {
+	room, _ := q.keyRoom(q.subqueues.find(key), q.m.logTime)
+	return room > 0
+}
+
+// lacksRunningKeys reports whether max_running_per_key cannot be checked yet,
+// because jobs that started before it was set still lack their keys.
+func (q queue) lacksRunningKeys() bool {
+	s := q.subqueues.special[keyIgnored]
+	return q.policy.maxRunningPerKey > 0 && s != nil && s.running > 0
+}
+
+// followsOwn reports whether order=key lets a receive have a job that was
+// delivered before. It does if the job is the first of its key, or if the same
+// receive holds the one before it (M15).
+func (q queue) followsOwn(key keyID, seq op.Sequence, receive op.ReceiveID) bool {
+	if !q.g.shared.byKey || key < keyFirst {
 		return true
 	}
-	// A delayed message may join its key behind one with a higher sequence.
-	// Entries are ordered by sequence, so leasing it would swap the two.
-	return !before.parked && before.seq < seq && q.entry(before.seq).isLeasedTo(receive)
+	before := q.subqueues.find(key).deliveredBefore(seq)
+	return before == 0 || q.entry(before).isLeasedTo(receive)
+}
+
+// mayStartFirst is followsOwn for a job that was never delivered. That one
+// comes behind all that were, and must not overtake one that waits.
+func (q queue) mayStartFirst(job *undelivered, receive op.ReceiveID) bool {
+	key, seq := job.tag.key, job.seq
+	if !q.g.shared.byKey || key < keyFirst {
+		return true
+	}
+	s := q.subqueues.find(key)
+	// The first run either has the job, or lies behind it.
+	if first, ok := s.next(sectionQueued, keyValue{}); ok {
+		if end := op.Sequence(first.value); end < seq || job.inRun && job.run.first < seq {
+			return false
+		}
+	}
+	// A delayed job may come due behind one with a higher sequence. Delivered
+	// jobs are ordered by sequence, so leasing it would swap the two.
+	last := s.deliveredBefore(math.MaxUint64)
+	return last == 0 || last < seq && q.entry(last).isLeasedTo(receive)
+}
+
+// mayResume reports whether a job whose lease has expired may be in flight
+// again. That is no start, so a pause and the rates do not apply.
+func (q queue) mayResume(e *ledgerEntry) bool {
+	if q.g.shared.parks {
+		key, _ := q.keyOf(e.seq)
+		return q.mayLease(key, job{seq: e.seq}, e.seq, e.receive())
+	}
+	tag, _ := q.tagOf(e.seq)
+	keyIsFull := q.policy.maxRunningPerKey > 0 &&
+		(tag.key < keyNone || q.lacksRunningKeys() || q.runningOf(q.subqueues.find(tag.key)) >= q.policy.maxRunningPerKey)
+	return !keyIsFull && roomUnder(q.policy.maxRunning, q.g.shared.tally.leases) > 0 && q.followsOwn(tag.key, e.seq, e.receive())
+}
+
+// countStart notes a start for the rates, and for whose turn comes next.
+func (q queue) countStart(at listing, kind jobKind) {
+	q.m.countStart(q.g, limiterOfGroup, q.policy.rate, 0)
+	q.m.countStart(q.g, limiterOfKeys, q.policy.ratePerKey, at.tag.key)
+
+	s := at.subqueue
+	q.served = q.g.shared.tick()
+	q.dueTurn = q.dueTurn.after(at.tag.priority, kind)
+	s.served = q.served
+	s.dueTurn = s.dueTurn.after(at.tag.priority, kind)
+	if s.key == keyNone {
+		q.g.shared.keylessServed = s.served
+	}
 }
 
 func (q queue) beginLease(e *ledgerEntry, s *op.Step, id op.DeliveryID) {
 	if e.attempts < math.MaxUint16 {
 		e.attempts++
 	}
+	if e.attempts == 1 {
+		e.first = q.m.shared.dealTime
+	}
 	e.delivery = id
-	// A shared group has no ownership epochs: the field holds the receive id.
-	e.ownership = op.OwnershipEpoch(s.Receive)
+	e.holder = uint64(s.Receive)
 	e.state = DeliveryOut
 	e.due = q.m.deadline(s.LeaseMillis)
 	e.marks &^= markExpired | markRepeated
@@ -167,28 +268,8 @@ func (m *Machine) deadline(leaseMillis uint32) op.LogMillis {
 
 // setDeadline puts an entry in flight, with a lease that begins now.
 func (q queue) setDeadline(e *ledgerEntry, leaseMillis uint32) {
-	key, _ := q.keyOf(e.seq)
-	q.unlist(e, key)
+	at := q.unlist(e)
 	e.state = DeliveryOut
 	e.due = q.m.deadline(leaseMillis)
-	q.list(e, key)
-}
-
-// park queues a message that was never delivered behind the others of its key.
-// If the key is free by now, the message is ready at once.
-func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
-	c := q.c
-	if _, parked := q.keyOf(seq); key == 0 || parked || seq != c.next && !c.deferred.has(seq) {
-		return false
-	}
-	q.blockKey(key)
-	if seq == c.next {
-		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
-		q.m.moveTo(q.g, q.part, c, seq+1)
-	} else {
-		c.deferred.reschedule(seq, dueBlocked)
-	}
-	q.join(key, job{seq, true})
-	q.unblockKey(key)
-	return true
+	q.list(e, at)
 }

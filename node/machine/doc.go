@@ -61,8 +61,16 @@
 // A shared group has the same cursors and entries, and no owners. One Deal op,
 // a dispatch batch, replaces Deliver and Defer (dispatch.go), and an entry that
 // is Out has a deadline. A queueIndex orders a cursor's entries by deadline,
-// due time, receive and key (queueindex.go), so the leader needs no copy of
-// them. docs/design/queues.md has the rules.
+// due time and receive (queueindex.go), so the leader needs no copy of them.
+//
+// Each key has a subqueue (subqueue.go). If priorities or keys matter, waiting
+// jobs are deferred as runs and join their subqueues (indexing.go). A Plan
+// tells the leader which job starts next (plan.go), and Apply holds each lease
+// to the limits. docs/design/queues.md has the rules.
+//
+// From version 5 on, a shared group remembers how its jobs have ended
+// (ends.go), and single jobs can be cancelled (cancel.go). docs/design/jobs.md
+// says how.
 //
 // # Memory
 //
@@ -98,7 +106,7 @@
 //	M5  LastSeq - Start = Delivered + Dropped + Unsettled, DLQ + Quarantined
 //	    <= Dropped, for every (group, partition), after every op.
 //	M6  Every entry of the ledger lies between Floor and NextFirst. There are
-//	    at most wire.MaxUnsettled of them for each (group, partition).
+//	    at most entriesMax of them for each (group, partition).
 //	M7  An ownership epoch has at most one owner, ever. The epoch rises when
 //	    the owner loses the partition, whether or not there is a new owner.
 //	M8  While a group has members and is not held, each partition has one
@@ -113,10 +121,14 @@
 //	M12 A deferred message lies between Floor and NextFirst, and has no entry.
 //	M13 No group's floor is below the last record that a Trim has taken.
 //	M14 A delivery of a shared group ends before its deadline only by its
-//	    receipt, a Drop, a reset, or the failure of one before it in its key.
-//	M15 The messages of a key that are in flight are its first ones, and belong
-//	    to one receive.
+//	    receipt, a Drop or a reset. Format 4 has one more cause (format4.go).
+//	M15 With order=key, a job is leased only if it is the first of its key, or
+//	    to the receive that holds the one before it.
 //	M16 No group has an unsettled message in a gap, and no NextFirst is in one.
+//	M17 A job of a shared group has one end at most, and only once it is
+//	    settled. One that has no end and lies above the watermark is done.
+//	M30 The occurrences of a schedule that made a job or were counted have
+//	    rising times, and its next time is above them.
 //
 // # What it does not do
 //

@@ -39,7 +39,13 @@ func (t *topicTable) setGaps(key partitionKey, gaps op.Gaps) {
 func (m *Machine) moveTo(g *group, p op.PartitionID, c *cursor, next op.Sequence) {
 	gaps := m.topics.gapsOf(partitionKey{g.topic, p})
 	next = gaps.Skip(next)
-	c.start += int64(gaps.Count(c.next, next-1))
+	if m.ends.ahead > 0 {
+		next = m.passAhead(g, p, c, next, gaps)
+	}
+	if skipped := gaps.Count(c.next, next-1); skipped > 0 {
+		c.start += int64(skipped)
+		g.noteSkipped(p, next-1)
+	}
 	c.next = next
 }
 
@@ -91,24 +97,31 @@ func (m *Machine) holdGap(o *op.Op, c *cursor) {
 	}
 }
 
-// hasDelayed reports whether a message of x is not due. The answer does not
-// depend on Sweep's progress.
-func (m *Machine) hasDelayed(key partitionKey, x op.Gap) (found bool) {
+// hasDelayed reports whether a message of x is not due.
+func (m *Machine) hasDelayed(key partitionKey, x op.Gap) bool {
+	_, found := m.firstDelayed(key, x)
+	return found
+}
+
+// firstDelayed returns the first message of x that is not due. The answer does
+// not depend on Sweep's progress.
+func (m *Machine) firstDelayed(key partitionKey, x op.Gap) (first Delayed, found bool) {
 	s, steps := m.delays.schedules[key], 0
 	if s == nil {
-		return false
+		return first, false
 	}
 	for d := range s.bySeq.from(uint64(x.First)) {
 		if op.Sequence(d.key) > x.Last {
 			break
 		}
-		if found = op.LogMillis(d.value) > m.delayTime(); found {
+		first = Delayed{op.Sequence(d.key), op.LogMillis(d.value)}
+		if found = first.Due > m.delayTime(); found {
 			break
 		}
 		steps++
 	}
 	m.work.Visit(steps / entriesPerVisit)
-	return found
+	return first, found
 }
 
 // addGap applies a Trim with CauseGap. held says that a group has blocked it.

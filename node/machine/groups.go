@@ -150,6 +150,8 @@ func (m *Machine) removeGroup(g *group) {
 	m.delays.deferred -= g.deferred
 	if g.shared != nil {
 		m.shared.tally.add(g.shared.tally, -1)
+		m.topics.countShared(g, -1)
+		m.removeEnds(g)
 	}
 }
 
@@ -193,6 +195,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 	m.ledger.clear(c)
 	c.next = m.View().ResetSequence(g.topic, o.Partition, o.Sequence)
 	c.start = int64(c.next) - 1 - int64(c.delivered) - int64(c.dropped)
+	m.resetEnds(g, o.Partition, c)
 	res.Group, res.Sequence = o.Group, c.next
 }
 

@@ -7,15 +7,12 @@ import (
 // ledgerEntry is one message that was delivered to a group and is not settled.
 // state is as the last op left it. An entry that is Out under an older
 // ownership epoch counts as due: see stateUnder.
-//
-// A shared group reuses two fields. It has no ownership epochs, so ownership
-// holds the id of the receive. While the entry is Out, due holds its deadline
-// in lease time.
 type ledgerEntry struct {
 	seq        op.Sequence
 	delivery   op.DeliveryID
-	ownership  op.OwnershipEpoch
-	due        op.LogMillis // while waiting
+	holder     uint64       // of the last delivery: see ownership and receive
+	due        op.LogMillis // when the state ends: the backoff, or in a shared group the lease, in lease time
+	first      uint64       // Unix ms of the first delivery in a shared group; 0 before format 5
 	prev, next uint32       // neighbours in the cursor, by sequence
 	prevDead   uint32       // neighbours among the cursor's dead entries
 	nextDead   uint32
@@ -30,13 +27,21 @@ type ledgerEntry struct {
 
 // Marks of an entry. A checkpoint has them beside its state.
 const (
-	markExpired  uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
-	markSuspect  uint8 = 1 << 5 // the last failure was such an expiry
-	markRepeated uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
-	marksAll           = markExpired | markSuspect | markRepeated
+	markCancelled uint8 = 1 << 3 // it is in flight, and is not delivered again
+	markExpired   uint8 = 1 << 4 // the last delivery counted as failed because its deadline passed
+	markSuspect   uint8 = 1 << 5 // the last failure was such an expiry
+	markRepeated  uint8 = 1 << 6 // the last delivery was also sent to a retry of its receive
+	marksAll            = markCancelled | markExpired | markSuspect | markRepeated
 )
 
-func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.ownership) }
+// ownership returns the holder in a partitioned group, and receive that in a
+// shared one.
+func (e *ledgerEntry) ownership() op.OwnershipEpoch { return op.OwnershipEpoch(e.holder) }
+
+func (e *ledgerEntry) receive() op.ReceiveID { return op.ReceiveID(e.holder) }
+
+// byTime returns the entry's pair in a set that is ordered by due.
+func (e *ledgerEntry) byTime() keyValue { return keyValue{uint64(e.due), uint64(e.seq)} }
 
 func (e *ledgerEntry) isLeasedTo(id op.ReceiveID) bool {
 	return e.state == DeliveryOut && e.receive() == id
@@ -60,7 +65,7 @@ func (e *ledgerEntry) uncountFailure() {
 // stateUnder returns the entry's state and due time if the partition's
 // ownership epoch is current.
 func (e *ledgerEntry) stateUnder(current op.OwnershipEpoch) (DeliveryState, op.LogMillis) {
-	if e.state == DeliveryOut && e.ownership != current {
+	if e.state == DeliveryOut && e.ownership() != current {
 		return DeliveryWaiting, 0
 	}
 	return e.state, e.due
@@ -73,6 +78,7 @@ type ledger struct {
 	slots      uint64                    // of all indexes
 	removed    removals[[]*page[cursor]] // of deleted groups, and what a reset removed
 	texts      nackTexts
+	cancelled  pairSet // group and delivery of the entries with markCancelled, until they are freed
 	checkpoint *checkpoint
 }
 
@@ -107,8 +113,9 @@ func (l *ledger) add(c *cursor, g op.GroupID, p op.PartitionID, seq op.Sequence)
 func (l *ledger) remove(c *cursor, n uint32) {
 	e := l.at(n)
 	l.checkpoint.saveEntry(e)
-	if c.texts > 0 && l.texts.free(e) {
-		l.texts.count(c, e.group, -1)
+	l.unmark(e)
+	if c.texts > 0 {
+		l.texts.count(c, e.group, -l.texts.free(e))
 	}
 	l.removeFromIndex(c, e.seq)
 	if c.deferred != nil {

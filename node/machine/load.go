@@ -30,6 +30,8 @@ type loader struct {
 	entries   map[*cursor]uint32 // the entry counts that the cursor records state, unless 0
 	windows   []uint32
 	ids       []idBlock
+
+	loadedTimes []loadedTimes
 }
 
 // startLoading returns the loader. There is one from the first piece to
@@ -57,17 +59,9 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 				m.shared.paused = op.LogMillis(r.u64())
 			}
 			l.hasHeader = true
-		case tagPartition:
+		case tagPartition, tagTrimmed, tagGaps, tagPrioritized:
 			l.got[PieceLog][0]++
-			return l.partition(r, front{}, "")
-		case tagTrimmed:
-			l.got[PieceLog][0]++
-			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, "")
-		case tagGaps:
-			l.got[PieceLog][0]++
-			gaps, ok := op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
-			r.bad = r.bad || !ok
-			return l.partition(r, front{op.Sequence(r.u64()), r.u8() == 1}, gaps)
+			return l.partition(tag, r)
 		case tagDedupWindow, tagDedupWindowUser:
 			l.got[PieceLog][1]++
 			return l.dedupWindow(r, tag == tagDedupWindowUser)
@@ -77,6 +71,12 @@ func (m *Machine) LoadLogPiece(data []byte) error {
 		case tagMessageIDs:
 			l.got[PieceLog][1]++
 			l.messageIDs(r)
+		case tagTimes:
+			l.got[PieceLog][1]++
+			l.times(r)
+		case tagTimetable, tagSchedule:
+			l.got[PieceLog][1]++
+			return l.timetable(tag, r)
 		case tagLogEnd:
 			l.want[PieceLog], l.ended[PieceLog] = [2]uint64{r.u64(), r.u64()}, true
 		default:
@@ -94,18 +94,29 @@ func (m *Machine) LoadCursorPiece(data []byte) error {
 		case tagCursor:
 			l.got[PieceCursor][0]++
 			return l.cursor(r)
-		case tagLedgerEntry, tagLedgerEntryText:
+		case tagLedgerEntry, tagLedgerEntryText, tagLedgerEntryLongText:
 			l.got[PieceCursor][1]++
-			return l.entry(r, tag == tagLedgerEntryText)
+			return l.entry(r, tag, 0)
+		case tagLedgerEntryTime:
+			l.got[PieceCursor][1]++
+			first := r.u64()
+			return l.entry(r, r.u8(), first)
 		case tagDeferred:
 			l.got[PieceCursor][1]++
 			return l.deferred(r)
 		case tagKeys:
 			l.got[PieceCursor][1]++
 			return l.keys(r)
+		case tagRuns, tagJobTags, tagPlainTo, tagRate, tagTATs:
+			l.got[PieceCursor][1]++
+			return l.shared(tag, r)
 		case tagCursorEnd:
 			l.want[PieceCursor], l.ended[PieceCursor] = [2]uint64{r.u64(), r.u64()}, true
 		default:
+			if tagEnds <= tag && tag < tagEndsEnd {
+				l.got[PieceCursor][1]++
+				return l.ends(tag, r)
+			}
 			return damaged("record %d in a ledger checkpoint", tag)
 		}
 		return nil
@@ -130,7 +141,24 @@ func eachRecord(data []byte, f func(tag byte, r *reader) error) error {
 	return nil
 }
 
-func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
+// partition reads any of the records of a partition. Each later layout has
+// its own fields before those of an earlier one.
+func (l *loader) partition(tag byte, r *reader) error {
+	var prioritized op.Sequence
+	var gaps op.Gaps
+	var f front
+	if tag == tagPrioritized {
+		prioritized, tag = op.Sequence(r.u64()), r.u8()
+	}
+	if tag == tagGaps {
+		var ok bool
+		gaps, ok = op.DecodeGaps(r.take(int(r.u16()) * op.GapSize))
+		r.bad = r.bad || !ok
+	}
+	if tag != tagPartition {
+		f = front{op.Sequence(r.u64()), r.u8() == 1}
+	}
+
 	topics := &l.m.topics
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
@@ -144,9 +172,9 @@ func (l *loader) partition(r *reader, f front, gaps op.Gaps) error {
 	}
 	part.last, part.timestamp = op.Sequence(r.u64()), r.u64()
 	part.bytes, part.plain = r.u64(), r.u64()
-	part.purged = op.Sequence(r.u64())
+	part.purged, part.prioritized = op.Sequence(r.u64()), prioritized
 	n := r.u32()
-	inRange := part.last != 0 && part.purged <= part.last && f.trimmed <= part.last
+	inRange := part.last != 0 && max(part.purged, f.trimmed, prioritized) <= part.last
 	rangesFillRecord := uint64(n)*16 == uint64(len(r.b))
 	if !inRange || !rangesFillRecord {
 		return damaged("position of partition %d of topic %d", p, id)
@@ -237,7 +265,7 @@ func (l *loader) cursor(r *reader) error {
 	return nil
 }
 
-func (l *loader) entry(r *reader, hasText bool) error {
+func (l *loader) entry(r *reader, tag byte, first uint64) error {
 	id, p := r.ids()
 	g := l.m.groups.find(op.GroupID(id))
 	if g == nil || uint16(p) >= g.partitions {
@@ -248,17 +276,23 @@ func (l *loader) entry(r *reader, hasText bool) error {
 		c = l.m.addCursors(g, p)
 	}
 	n, e := l.m.ledger.get()
-	*e = ledgerEntry{group: g.id, partition: p}
+	*e = ledgerEntry{group: g.id, partition: p, first: first}
 	e.seq, e.delivery = op.Sequence(r.u64()), op.DeliveryID(r.u64())
-	e.ownership, e.due = op.OwnershipEpoch(r.u64()), op.LogMillis(r.u64())
+	e.holder, e.due = r.u64(), op.LogMillis(r.u64())
 	e.attempts, e.failures = r.u16(), r.u16()
 	bits := r.u8()
 	e.state, e.marks = DeliveryState(bits&^marksAll), bits&marksAll
 	if e.state > DeliveryDead || e.marks != 0 && g.shared == nil {
 		return damaged("entry %d of partition %d of group %d", e.seq, p, id)
 	}
-	if hasText {
+	switch tag {
+	case tagLedgerEntryText:
 		l.m.ledger.texts.set(c, e, r.take(int(r.u8())))
+	case tagLedgerEntryLongText:
+		l.m.ledger.texts.set(c, e, r.take(int(r.u16())))
+	}
+	if e.marks&markCancelled != 0 {
+		l.m.ledger.cancelled.add(e.cancelPair())
 	}
 	e.next = c.head
 	c.head = n
@@ -294,6 +328,7 @@ func (l *loader) finish() error {
 		table.linkOrder(w)
 	}
 	l.finishIDs()
+	l.finishTimes()
 	for _, g := range l.m.groups.byID {
 		if g == nil {
 			continue

@@ -32,7 +32,9 @@ type Machine struct {
 	ledger     ledger
 	delays     delayTable
 	shared     sharedTable
+	ends       endTable
 	ids        idTable
+	timetables timetables
 	checkpoint checkpoint
 	snapshot   snapshotting
 	work       work.Meter
@@ -66,6 +68,8 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
+	m.ends.limit = EndsMax
+	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
 
@@ -82,7 +86,15 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	m.enter(h)
 	switch o.Kind {
 	case op.KindPublish:
-		m.publish(o, res)
+		if len(o.Schedule) > 0 {
+			m.changeSchedule(o, res)
+		} else {
+			m.publish(o, res)
+		}
+	case op.KindRetime:
+		m.retime(o)
+	case op.KindSchedule:
+		m.changeSchedule(o, res)
 	case op.KindDeliver:
 		m.deliver(o, res)
 	case op.KindDefer:
@@ -99,13 +111,16 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	case op.KindExpire:
 		m.expire(o, res)
 	case op.KindDeal:
-		m.dispatch(o, res)
+		m.deal(o, res)
 	case op.KindExtend:
 		m.extend(o, res)
+		res.Cancelled = res.Code == wire.CodeOK && m.View().IsCancelled(o.Group, o.Delivery)
 	case op.KindPause:
 		m.shared.paused += op.LogMillis(o.DelayMillis)
 	case op.KindMove:
 		m.move(o, res)
+	case op.KindCancel, op.KindRetry:
+		m.changeJobs(o, res)
 	case op.KindDeadLetter:
 		m.deadLetter(o, res)
 	case op.KindRedrive:
@@ -122,6 +137,12 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 		m.forgetProducer(o, res)
 	default:
 		m.applyMetadata(o, res)
+	}
+	if res.Append.Present {
+		m.indexAppended(o, &res.Append)
+	}
+	if res.Code == wire.CodeOK {
+		m.sweepEnds()
 	}
 }
 
@@ -185,10 +206,10 @@ func (m *Machine) ApplyMetadata(h *op.Header, o *op.Op) {
 
 // startEpoch drops the members of earlier epochs.
 func (m *Machine) startEpoch(o *op.Op, res *Result) {
+	m.finishGroups(o) // each group sees the old settings, whenever its turn is
 	version := max(m.settings.Version, o.Settings.Version)
 	m.settings = withDefaults(o.Settings)
 	m.settings.Version = version
-	m.finishGroups(o)
 	m.mutation++
 	res.AllGroupsChanged = true
 }

@@ -20,24 +20,22 @@ func (m *Machine) move(o *op.Op, res *Result) {
 	}
 	was := g.cursor(o.Partition)
 	n := m.ledger.find(&was, o.Sequence)
-	isNext := o.Sequence == was.next && was.next <= m.topics.lastSeq(g.topic, o.Partition)
 	inFlight := n != 0 && m.ledger.at(n).state == DeliveryOut
-	unavailable := n == 0 && !isNext && !was.deferred.has(o.Sequence)
-	if inFlight || unavailable {
+	j, exists := m.View().Job(g.id, o.Partition, o.Sequence, m.logTime)
+	settled := !exists || j.State.Ended() && n == 0
+	overtakes := o.Sequence > was.next
+	switch {
+	case inFlight || settled || overtakes && !m.keepsEnds(g):
 		res.refuse(wire.CodeUnknownDelivery, "the message is settled, in flight, or behind one that was not moved")
+		return
+	case overtakes && m.ends.ahead >= AheadMax:
+		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
 		return
 	}
 
-	c := m.changeCursor(g, o.Partition)
-	switch {
-	case isNext:
-		m.moveTo(g, o.Partition, c, c.next+1)
-	case n != 0:
-		m.removeEntry(g, c, n)
-	default:
-		m.removeDeferred(g, o.Partition, o.Sequence)
-	}
-	c.delivered++
+	m.settleAnywhere(g, o.Partition, o.Sequence).delivered++
+	m.recordDone(g, o.Partition, o.Sequence)
 	m.appendRecord(m.partitionForAppend(t, 0, to), o, to, res)
 	res.LeaderEpoch = m.epoch
+	m.recordRedriven(o, &res.Append)
 }

@@ -45,6 +45,10 @@ func (m *Machine) setting(g *group, s op.Setting, fallback uint64) uint64 {
 	return g.overrides.Get(s, m.topics.overrides(g.topic).Get(s, fallback))
 }
 
+// ownSetting is setting for a value that counts only if the group or its topic
+// has set it. Otherwise it is 0.
+func (m *Machine) ownSetting(g *group, s op.Setting) uint64 { return m.setting(g, s, 0) }
+
 // TopicOverrides returns the settings that a topic has of its own. A
 // dead-letter topic has none.
 func (v View) TopicOverrides(id op.TopicID) op.Overrides { return v.m.topics.overrides(id) }

@@ -48,3 +48,22 @@ func (l *paged[T]) next(p op.PartitionID) op.PartitionID {
 
 // noPartition is above every partition.
 const noPartition op.PartitionID = 1<<16 - 1
+
+// sparse holds a pointer for some partitions of a group. It is as long as the
+// highest of them needs.
+type sparse[T any] []*T
+
+// get returns the pointer of a partition, or nil.
+func (s sparse[T]) get(p op.PartitionID) *T {
+	if int(p) < len(s) {
+		return s[p]
+	}
+	return nil
+}
+
+func (s *sparse[T]) set(p op.PartitionID, item *T) {
+	if missing := int(p) + 1 - len(*s); missing > 0 {
+		*s = append(*s, make([]*T, missing)...)
+	}
+	(*s)[p] = item
+}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"iter"
+	"math/bits"
 	"slices"
 )
 
@@ -9,6 +10,13 @@ import (
 type keyValue struct{ key, value uint64 }
 
 func (a keyValue) less(b keyValue) bool { return a.key < b.key || a.key == b.key && a.value < b.value }
+
+// lessBit is less as 1 or 0: the borrow of a subtraction.
+func (a keyValue) lessBit(b keyValue) int {
+	_, borrow := bits.Sub64(a.value, b.value, 0)
+	_, borrow = bits.Sub64(a.key, b.key, borrow)
+	return int(borrow)
+}
 
 // blockMax is the most pairs of a block.
 const blockMax = 256
@@ -36,23 +44,28 @@ func (b *pairBlock) last() keyValue { return b.pairs[len(b.pairs)-1] }
 // search returns the place of the first pair that is not less than p. If there
 // is none, block is the number of blocks.
 func (s *pairSet) search(p keyValue) (block, at int) {
-	for high := len(s.blocks); block < high; {
-		if middle := (block + high) / 2; s.blocks[middle].last().less(p) {
-			block = middle + 1
-		} else {
-			high = middle
+	// Most sets are used as queues, so look at both ends first.
+	last := len(s.blocks) - 1
+	if last < 0 || !s.first().less(p) {
+		return 0, 0
+	}
+	if s.blocks[last].last().less(p) {
+		return last + 1, 0
+	}
+	if s.blocks[0].last().less(p) {
+		for high := last; block < high; {
+			if middle := (block + high) / 2; s.blocks[middle].last().less(p) {
+				block = middle + 1
+			} else {
+				high = middle
+			}
 		}
 	}
-	if block == len(s.blocks) {
-		return block, 0
-	}
+
+	// This has no branch for the processor to guess wrongly.
 	pairs := s.blocks[block].pairs
-	for high := len(pairs); at < high; {
-		if middle := (at + high) / 2; pairs[middle].less(p) {
-			at = middle + 1
-		} else {
-			high = middle
-		}
+	for n := len(pairs); n > 1; n -= n / 2 {
+		at += n / 2 & -pairs[at+n/2-1].lessBit(p)
 	}
 	return block, at
 }
@@ -163,7 +176,11 @@ func (s *pairSet) remove(p keyValue) {
 		return
 	}
 	b := s.change(block)
-	b.pairs = slices.Delete(b.pairs, at, at+1)
+	if at == 0 && block+1 < len(s.blocks) { // no pair is appended to it, so it needs no room
+		b.pairs = b.pairs[1:]
+	} else {
+		b.pairs = slices.Delete(b.pairs, at, at+1)
+	}
 	s.count--
 	switch {
 	case len(b.pairs) == 0:
@@ -172,6 +189,12 @@ func (s *pairSet) remove(p keyValue) {
 	case block > 0 && len(b.pairs) < cap(b.pairs)/3, len(b.pairs) < cap(b.pairs)/8: // the first one is often emptied soon
 		b.pairs = slices.Clone(b.pairs)
 	}
+}
+
+// replace replaces a pair of the set by one that has the same place in it.
+func (s *pairSet) replace(old, p keyValue) {
+	block, at := s.search(old)
+	s.change(block).pairs[at] = p
 }
 
 // merge makes one block of a block and the next, if they are small. So the

@@ -8,15 +8,16 @@ import (
 // partition is the part of a partition's log that is replicated state. It holds
 // no pointers.
 type partition struct {
-	last       op.Sequence
-	timestamp  uint64 // Unix ms of the last record
-	bytes      uint64 // of the keys and values of all records ever appended
-	plain      uint64 // publishes without a producer id
-	purged     op.Sequence
-	firstDedup uint32 // the first of the partition's dedup windows
-	windows    uint32 // how many those are
-	runs       uint32 // in their chunks
-	saved      uint32 // see checkpoint, invariant 1
+	last        op.Sequence
+	timestamp   uint64 // Unix ms of the last record
+	bytes       uint64 // of the keys and values of all records ever appended
+	plain       uint64 // publishes without a producer id
+	purged      op.Sequence
+	prioritized op.Sequence // the last record whose priority is not the normal one
+	firstDedup  uint32      // the first of the partition's dedup windows
+	windows     uint32      // how many those are
+	runs        uint32      // in their chunks
+	saved       uint32      // see checkpoint, invariant 1
 }
 
 // publish appends a record, or refuses it.
@@ -54,7 +55,7 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 	if o.Flags&op.FlagID != 0 {
 		m.ids.remember(o, &res.Append, m.logTime)
 	}
-	if o.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		m.delay(o, res)
 	}
 	if o.ProducerID == 0 {

@@ -2,102 +2,148 @@ package machine
 
 import "github.com/mortarmq/mortarmq/node/op"
 
-// queue is one partition of a shared group while an op changes it. Its methods
-// keep the invariants of the queueIndex.
+// queue is one partition of a shared group. Its methods keep the invariants of
+// the queueIndex.
 type queue struct {
 	*queueIndex
-	m    *Machine
-	g    *group
-	part op.PartitionID
-	c    *cursor
+	m      *Machine
+	g      *group
+	c      *cursor
+	policy *policy
+	part   op.PartitionID
 }
 
 // changeQueue returns a partition of a shared group, which is about to change.
 func (m *Machine) changeQueue(g *group, p op.PartitionID) queue {
 	c := m.changeCursor(g, p)
-	l := g.shared.indexes[p]
+	l := g.shared.indexes.get(p)
 	if l == nil {
-		if g.shared.indexes == nil {
-			g.shared.indexes = map[op.PartitionID]*queueIndex{}
-		}
 		l = &queueIndex{}
-		g.shared.indexes[p] = l
+		g.shared.indexes.set(p, l)
 		m.shared.count(g, l.tally(), 1)
 	}
-	return queue{l, m, g, p, c}
+	return queue{l, m, g, c, m.policyOf(g), p}
 }
 
 // entry returns the entry of a message that has one.
 func (q queue) entry(seq op.Sequence) *ledgerEntry { return q.m.ledger.at(q.m.ledger.find(q.c, seq)) }
 
-// unlist takes an entry out of the index before it changes, and list puts it
-// back afterwards. In between, no job of its key is ready.
-func (q queue) unlist(e *ledgerEntry, key op.KeyHash) {
-	q.m.checkpoint.saveEntry(e)
-	q.blockKey(key)
-	q.index(e, key, (*pairSet).remove, -1)
+// open returns the subqueue of a key, which the caller is about to change.
+// close must follow.
+func (q queue) open(key keyID) *subqueue {
+	s := q.subqueue(key)
+	if s.ordered {
+		q.countOrder(s, (*pairSet).remove, -1)
+	}
+	return s
 }
 
-func (q queue) list(e *ledgerEntry, key op.KeyHash) {
-	q.index(e, key, (*pairSet).add, 1)
-	q.unblockKey(key)
+// close ends a change of a subqueue, and removes it if it is empty.
+func (q queue) close(s *subqueue) {
+	if s.ordered {
+		q.countOrder(s, (*pairSet).add, 1)
+	}
+	if s.key >= keyFirst {
+		q.rerank(s, q.m.logTime)
+	}
+}
+
+// countOrder applies change, which is add or remove, to what depends on which
+// job is the first of an ordered subqueue. times is 1 or -1 accordingly.
+func (q queue) countOrder(s *subqueue, change func(*pairSet, keyValue), times int) {
+	blocked := int(s.retries) + s.queued
+	if p, ok := s.next(sectionDelivered, keyValue{}); !ok {
+		blocked = max(0, blocked-1)
+	} else if first := q.entry(op.Sequence(p.value)); first.state == DeliveryWaiting {
+		blocked--
+		change(&q.waiting, first.byTime())
+	}
+	q.blocked += blocked * times
+	q.g.shared.tally.blocked += blocked * times
+	q.m.shared.tally.blocked += blocked * times
+}
+
+// listing is where an entry belongs in the index.
+type listing struct {
+	subqueue  *subqueue // it is open
+	tag       jobTag
+	parkedKey op.KeyHash // in a group that parks, in place of the others
+}
+
+// unlist takes an entry out of the index before it changes, and list puts it
+// back afterwards.
+func (q queue) unlist(e *ledgerEntry) (at listing) {
+	q.m.checkpoint.saveEntry(e)
+	if q.g.shared.parks {
+		at.parkedKey, _ = q.keyOf(e.seq)
+		q.blockKey(at.parkedKey)
+		q.indexParking(e, at.parkedKey, (*pairSet).remove, -1)
+		return at
+	}
+	at.tag, _ = q.tagOf(e.seq)
+	at.subqueue = q.open(at.tag.key)
+	q.index(e, at, (*pairSet).remove, -1)
+	return at
+}
+
+func (q queue) list(e *ledgerEntry, at listing) {
+	if q.g.shared.parks {
+		q.indexParking(e, at.parkedKey, (*pairSet).add, 1)
+		q.unblockKey(at.parkedKey)
+		return
+	}
+	q.index(e, at, (*pairSet).add, 1)
+	q.close(at.subqueue)
+}
+
+// listFailed is list for an entry whose delivery has ended without an ack.
+func (q queue) listFailed(e *ledgerEntry, at listing) {
+	if q.g.shared.parks {
+		q.endRun(e, at.parkedKey)
+	}
+	q.list(e, at)
 }
 
 // index applies change, which is add or remove, to the sets that the entry's
 // state belongs in. times is 1 or -1 accordingly.
-func (q queue) index(e *ledgerEntry, key op.KeyHash, change func(*pairSet, keyValue), times int) {
-	byTime := keyValue{uint64(e.due), uint64(e.seq)}
-	switch {
-	case e.state == DeliveryOut:
-		change(&q.inFlight, byTime)
-		change(&q.byReceive, keyValue{uint64(e.receive()), uint64(e.seq)})
-		q.m.shared.count(q.g, tally{leases: 1}, times)
-	case e.state == DeliveryWaiting && key == 0:
-		change(&q.waiting, byTime)
+func (q queue) index(e *ledgerEntry, at listing, change func(*pairSet, keyValue), times int) {
+	s := at.subqueue
+	if s.ordered {
+		change(&s.jobs, s.pair(sectionDelivered, 0, 0, e.seq))
+	}
+	switch e.state {
+	case DeliveryOut:
+		q.indexLease(e, change, times)
+		s.running += int32(times)
+		if s.key == keyNone {
+			q.m.shared.count(q.g, tally{keyless: 1}, times)
+		}
+	case DeliveryWaiting:
+		s.retries += int32(times)
+		q.waits[levelOf(at.tag.priority)] += times
+		if !s.ordered {
+			change(&q.waiting, e.byTime())
+			change(&s.jobs, s.pair(sectionDelivered, at.tag.priority, e.due, e.seq))
+		}
+	case DeliveryDead:
 	}
 }
 
-// blockKey makes the first job of a key not ready, and unblockKey makes it
-// ready. Between the two, the key's jobs may change. 0 stands for no key.
-func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBlocked) }
-
-func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
-
-func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogMillis) {
-	if key == 0 {
-		return
-	}
-	first, ok := q.firstOf(key)
-	if !ok {
-		return
-	}
-	if first.parked {
-		q.c.deferred.reschedule(first.seq, due)
-	} else if e := q.entry(first.seq); e.state == DeliveryWaiting {
-		change(&q.waiting, keyValue{uint64(e.due), uint64(e.seq)})
-	}
+func (q queue) indexLease(e *ledgerEntry, change func(*pairSet, keyValue), times int) {
+	change(&q.inFlight, e.byTime())
+	change(&q.byReceive, keyValue{uint64(e.receive()), uint64(e.seq)})
+	q.g.shared.tally.leases += times
+	q.m.shared.tally.leases += times
 }
 
-// join adds a job to its key, which the caller has blocked. The schedule holds
-// the key hash in the field of the due time.
-func (q queue) join(key op.KeyHash, x job) {
-	q.keys.add(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
-	q.countJob(x, 1)
+func (q queue) addTag(seq op.Sequence, tag jobTag) {
+	q.tags.add(keyValue{uint64(seq), tag.pack()})
+	q.m.shared.count(q.g, tally{tags: 1}, 1)
 }
 
-// leave removes a job from its key, which the caller has blocked.
-func (q queue) leave(key op.KeyHash, x job) {
-	q.keys.remove(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
-	q.countJob(x, -1)
-}
-
-func (q queue) countJob(x job, times int) {
-	t := tally{keyed: 1}
-	if x.parked {
-		t.parked = 1
-		q.parked += times
-	}
-	q.m.shared.count(q.g, t, times)
+func (q queue) removeTag(seq op.Sequence, tag jobTag) {
+	q.tags.remove(keyValue{uint64(seq), tag.pack()})
+	q.m.shared.count(q.g, tally{tags: 1}, -1)
 }
 
 // removeEntry frees entry n of any group: its message is settled. The cursor
@@ -109,28 +155,44 @@ func (m *Machine) removeEntry(g *group, c *cursor, n uint32) {
 	}
 	e := m.ledger.at(n)
 	q := m.changeQueue(g, e.partition)
-	key, _ := q.keyOf(e.seq)
-	q.unlist(e, key)
-	if key != 0 {
-		q.leave(key, job{seq: e.seq})
+	at := q.unlist(e)
+	if at.parkedKey != 0 {
+		q.leave(at.parkedKey, job{seq: e.seq})
+	} else if at.tag != (jobTag{}) {
+		q.removeTag(e.seq, at.tag)
 	}
 	m.ledger.remove(c, n)
-	q.unblockKey(key)
+	if g.shared.parks {
+		q.unblockKey(at.parkedKey)
+	} else {
+		q.close(at.subqueue)
+	}
 }
 
-// removeDeferred removes a deferred message of any group: it is settled without
-// a delivery.
-func (m *Machine) removeDeferred(g *group, p op.PartitionID, seq op.Sequence) {
-	if g.shared == nil {
-		m.delays.removeDeferred(g, m.changeCursor(g, p), seq)
-		return
+// rebuild fills a new queueIndex from its tags and the cursor.
+func (q queue) rebuild() {
+	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
+		e := q.m.ledger.at(n)
+		tag, _ := q.tagOf(e.seq)
+		q.index(e, listing{subqueue: q.subqueue(tag.key), tag: tag}, (*pairSet).add, 1)
 	}
-	q := m.changeQueue(g, p)
-	key, _ := q.keyOf(seq)
-	q.blockKey(key)
-	if key != 0 {
-		q.leave(key, job{seq, true})
+	if d := q.c.deferred; d != nil {
+		for p := range d.runs.pairs.from(0) {
+			r := runOf(p)
+			q.indexRun(q.subqueue(r.tag.key), r, (*pairSet).add, 1)
+		}
+		for p := range d.bySeq.from(0) {
+			job := Delayed{op.Sequence(p.key), op.LogMillis(p.value)}
+			tag, tagged := q.tagOf(job.Sequence)
+			q.indexDelayed(q.subqueue(tag.key), job, tag, (*pairSet).add, 1)
+			if tagged {
+				q.countTagged(1)
+			}
+		}
 	}
-	m.delays.removeDeferred(g, q.c, seq)
-	q.unblockKey(key)
+	// From the back, because close removes one that has only dead jobs.
+	for i := len(q.subqueues.all) - 1; i >= 0; i-- {
+		q.close(q.subqueues.all[i])
+	}
+	q.subqueues.stale = 0
 }

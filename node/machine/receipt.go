@@ -53,8 +53,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
-	key, _ := q.keyOf(e.seq)
-	q.unlist(e, key)
+	at := q.unlist(e)
 	e.uncountFailure()
 
 	delay := min(op.LogMillis(o.DelayMillis), DelayMillisMax)
@@ -72,7 +71,7 @@ func (m *Machine) nackShared(g *group, o *op.Op, res *Result) {
 		e.attempts--
 	}
 	m.ledger.texts.offer(g, e, o.Text)
-	q.endRun(e, key)
+	q.listFailed(e, at)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
 }
 
@@ -82,13 +81,12 @@ func (q queue) reject(n uint32, text []byte) {
 	if e.state == DeliveryDead {
 		return
 	}
-	key, _ := q.keyOf(e.seq)
-	q.unlist(e, key)
+	at := q.unlist(e)
 	e.state = DeliveryDead
 	e.due = 0
 	q.m.ledger.linkDead(q.c, n)
 	q.m.ledger.texts.offer(q.g, e, text)
-	q.endRun(e, key)
+	q.listFailed(e, at)
 }
 
 // expireShared counts a failed attempt for a delivery whose deadline has
@@ -106,31 +104,11 @@ func (m *Machine) expireShared(g *group, o *op.Op, res *Result) {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
-	key, _ := q.keyOf(e.seq)
-	q.unlist(e, key)
+	at := q.unlist(e)
 	m.countFailure(g, n, m.backoff(g, e))
 	e.marks |= markExpired | markSuspect
-	q.endRun(e, key)
+	q.listFailed(e, at)
 	res.Due, res.Dead = e.due, e.state == DeliveryDead
-}
-
-// endRun puts a failed entry back into the index. First it releases the later
-// jobs of its key that are in flight. They count no failure, because their
-// worker has not started them.
-func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
-	for x := (job{seq: e.seq}); key != 0; {
-		var ok bool
-		if x, ok = q.after(key, x); !ok || x.parked || q.entry(x.seq).state != DeliveryOut {
-			break
-		}
-		behind := q.entry(x.seq)
-		q.m.work.Visit(1)
-		q.m.checkpoint.saveEntry(behind)
-		q.index(behind, key, (*pairSet).remove, -1)
-		behind.state = DeliveryWaiting
-		behind.due = q.m.logTime
-	}
-	q.list(e, key)
 }
 
 // extend sets the deadline of a delivery. Result.Due is the new one.
@@ -150,7 +128,7 @@ func (m *Machine) extend(o *op.Op, res *Result) {
 		return
 	}
 	q := m.changeQueue(g, o.Partition)
-	if key, _ := q.keyOf(e.seq); !q.mayLease(key, job{seq: e.seq}, e.seq, e.receive()) {
+	if e.state != DeliveryOut && !q.mayResume(e) {
 		res.refuse(wire.CodeUnknownDelivery, textReceiptEnded)
 		return
 	}

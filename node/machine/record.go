@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Records of checkpoint pieces, big-endian. Each is a tag (1), the length of
@@ -26,11 +27,20 @@ import (
 //	entry         group 2, partition 2, sequence 8, delivery 8, ownership 8,
 //	              due 8, attempts 2, failures 2, state and marks 1
 //	entry, text   as entry, then the length of a NACK's text 1, the text
+//	long text     likewise, with a length of 2
+//	entry, time   first delivery 8, the tag of an entry 1, and then as that
 //	cursor end    cursors 8, entries 8
 //	delayed       topic 2, partition 2, then sequence 8, due 8 for each message;
 //	              the log end counts it as a dedup window
 //	deferred      the same with a group; the cursor end counts it as an entry
 //	keys          as deferred, with the hash and parkedBit in place of due
+//	prioritized   the last sequence with a priority 8, then the tag and the
+//	              content of one of the three records of a partition
+//	runs          as deferred, with jobRun.pair in place of sequence and due
+//	job tags      as deferred, with jobTag.pack in place of due
+//	plain to      as deferred, with one pair: queueIndex.plainTo, 0
+//	rate          group 2, limiter 2, interval 8, burst 8; counted as an entry
+//	TATs          group 2, limiter 2, then key 8, TAT 8 for each; likewise
 //	message ids   window 4, place 4, then id 16, expires 8, sequence 8, epoch 4,
 //	              partition 2, user 4 for each; counted as a dedup window
 //
@@ -56,7 +66,19 @@ const (
 	tagKeys
 	tagMessageIDs
 	tagGaps
+	tagPrioritized
+	tagRuns
+	tagJobTags
+	tagPlainTo
+	tagRate
+	tagTATs
 )
+
+const tagLedgerEntryTime byte = 40
+
+// tagLedgerEntryLongText is of version 5, as are the tags of ends
+// (endscheckpoint.go).
+const tagLedgerEntryLongText byte = 69
 
 // recordHeaderSize is the size of tag and length in bytes.
 const recordHeaderSize = 5
@@ -99,10 +121,16 @@ func (m *Machine) appendHeader(b []byte) []byte {
 
 func (t *topicTable) appendPartition(b []byte, key partitionKey, p *partition) []byte {
 	b, at := beginRecord(b, tagPartition)
+	tagAt := at
+	if p.prioritized != 0 {
+		b[at] = tagPrioritized
+		b = append(putU64(b, uint64(p.prioritized)), tagPartition)
+		tagAt = len(b) - 1
+	}
 	if f, gaps := t.front(key), t.gapsOf(key); f != (front{}) || gaps != "" {
-		b[at] = tagTrimmed
+		b[tagAt] = tagTrimmed
 		if gaps != "" {
-			b[at] = tagGaps
+			b[tagAt] = tagGaps
 			b = append(putU16(b, uint16(gaps.Len())), gaps...)
 		}
 		if b = append(putU64(b, uint64(f.trimmed)), 0); f.sealed {
@@ -158,12 +186,21 @@ func appendCursor(b []byte, g op.GroupID, p op.PartitionID, c *cursor) []byte {
 
 func (l *ledger) appendEntry(b []byte, e *ledgerEntry) []byte {
 	b, at := beginRecord(b, tagLedgerEntry)
+	tagAt := at
+	if e.first != 0 {
+		b[at] = tagLedgerEntryTime
+		b = append(putU64(b, e.first), tagLedgerEntry)
+		tagAt = len(b) - 1
+	}
 	b = putU16(putU16(b, uint16(e.group)), uint16(e.partition))
 	b = putU64(putU64(b, uint64(e.seq)), uint64(e.delivery))
-	b = putU64(putU64(b, uint64(e.ownership)), uint64(e.due))
+	b = putU64(putU64(b, e.holder), uint64(e.due))
 	b = append(putU16(putU16(b, e.attempts), e.failures), byte(e.state)|e.marks)
-	if text := l.texts.of(e); text != nil {
-		b[at] = tagLedgerEntryText
+	if text := l.texts.of(e); len(text) > wire.MaxNackText {
+		b[tagAt] = tagLedgerEntryLongText
+		b = append(putU16(b, uint16(len(text))), text...)
+	} else if text != nil {
+		b[tagAt] = tagLedgerEntryText
 		b = append(append(b, byte(len(text))), text...)
 	}
 	return endRecord(b, at)

@@ -30,9 +30,11 @@ import (
 //	Drop          Sequence: how far it came; Count: how many expired
 //	Configure     as TopicCreate; Group, if it asks for a queue
 //	Share         Group
-//	Deal          Count: how many steps took effect
+//	Deal          Count: how many steps took effect; Dead if a message is dead by it
 //	Extend        Due: the deadline
 //	Move          Append Sequence
+//	Cancel, Retry Count: how many jobs it has changed
+//	Schedule      Created, with a set
 //	GroupReset    Sequence: what is delivered next
 type Result struct {
 	Code    wire.Code // CodeOK, or the refusal: then the state is as before
@@ -60,6 +62,9 @@ type Result struct {
 	// stays unsettled.
 	Dead  bool
 	Count uint64
+	// Cancelled says that the job of a delivery is cancelled. A Nack, an Expire
+	// or a DeadLetter has then ended it, and an Extend has left it running.
+	Cancelled bool
 
 	Append Append
 	Cut    op.Sequence // the store gives up the segments up to here

@@ -17,10 +17,10 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	if n == 0 {
 		return
 	}
-	c := g.cursors.find(o.Partition)
-	m.checkpoint.saveCursor(g, o.Partition, c)
+	c := m.changeCursor(g, o.Partition)
 	c.delivered++
 	m.removeEntry(g, c, n)
+	m.recordDone(g, o.Partition, o.Sequence)
 }
 
 // nack returns a message to the group: as a failed attempt with a backoff, or
@@ -28,6 +28,7 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 func (m *Machine) nack(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.nackShared(g, o, res)
+		m.endIfCancelled(g, o, res)
 		return
 	}
 	g, n := m.findInFlight(o, res)
@@ -58,6 +59,7 @@ func (m *Machine) nack(o *op.Op, res *Result) {
 func (m *Machine) expire(o *op.Op, res *Result) {
 	if g := m.groups.find(o.Group); g != nil && g.shared != nil {
 		m.expireShared(g, o, res)
+		m.endIfCancelled(g, o, res)
 		return
 	}
 	g, n := m.findInFlight(o, res)
@@ -92,7 +94,7 @@ func (m *Machine) findDelivery(o *op.Op, res *Result) (*group, uint32) {
 		res.refuse(wire.CodeUnknownDelivery, textSettled)
 		return nil, 0
 	}
-	if e.ownership != o.Ownership {
+	if e.ownership() != o.Ownership {
 		res.refuse(wire.CodeStaleOwner, "the delivery belongs to an older ownership epoch: drop it")
 		return nil, 0
 	}
@@ -118,8 +120,7 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 	if e.failures < math.MaxUint16 {
 		e.failures++
 	}
-	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
-	if attempts > 0 && uint64(e.failures) >= attempts {
+	if m.outOfAttempts(g, e) && !m.diesOnReceive(g) {
 		e.state, e.due = DeliveryDead, 0
 		m.ledger.linkDead(g.cursors.find(e.partition), n)
 		return
@@ -127,9 +128,14 @@ func (m *Machine) countFailure(g *group, n uint32, delay op.LogMillis) {
 	e.state, e.due = DeliveryWaiting, m.logTime+delay
 }
 
+func (m *Machine) outOfAttempts(g *group, e *ledgerEntry) bool {
+	attempts := m.setting(g, op.SettingAttempts, uint64(m.settings.DeliveryMaxAttempts))
+	return attempts > 0 && uint64(e.failures) >= attempts
+}
+
 // backoff returns how long the entry waits if it fails now: base x 2^(n-1)
 // after n failures, up to the maximum. The delivery id adds a jitter of up to a
-// tenth.
+// tenth, and takes off up to retry_jitter_percent.
 func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 	limit := m.setting(g, op.SettingBackoffMax, uint64(m.settings.RetryBackoffMaxMs))
 	d := m.setting(g, op.SettingBackoffBase, uint64(m.settings.RetryBackoffBaseMs))
@@ -146,9 +152,11 @@ func (m *Machine) backoff(g *group, e *ledgerEntry) op.LogMillis {
 		d *= 2
 	}
 	// From -10 % to +10 % in 1024 steps.
-	steps := mix(uint64(e.delivery)) % 1025
-	d = d - d/10 + d*steps/(5*1024)
-	return op.LogMillis(min(d, limit))
+	random := mix(uint64(e.delivery))
+	d = min(d-d/10+d*(random%1025)/(5*1024), limit)
+	// This comes after the limit, or all late retries would come together.
+	percent := m.setting(g, op.SettingRetryJitter, op.SettingRetryJitter.Info().Default)
+	return op.LogMillis(d - d*percent*(random>>32%1025)/(100*1024))
 }
 
 // mix spreads the bits of an integer (the finalizer of splitmix64).

@@ -7,15 +7,41 @@ import (
 
 // sharedGroup is what a shared group has beside the fields of every group.
 type sharedGroup struct {
-	byKey   bool
-	indexes map[op.PartitionID]*queueIndex // only for partitions that had a dispatch
-	tally   tally
+	byKey    bool
+	parks    bool               // it has order=key in a log of format 4 (format4.go)
+	indexes  sparse[queueIndex] // only for partitions that had a dispatch
+	tally    tally
+	limiters [limiterCount]*limiter // nil where there is no rate
+	ends     sparse[ends]           // only for partitions whose cursors have changed
+
+	// The rest differs from node to node, and Apply decides nothing by it.
+
+	policy     policy
+	policyAsOf uint64 // Machine.mutation + 1 when it was read
+	// clock counts starts and new subqueues. Keys and partitions note it when
+	// they are served. After a restart all keys begin as equals.
+	clock         uint64
+	keylessServed uint64
+}
+
+// newShared returns the state of a new shared group.
+func (m *Machine) newShared(byKey bool) *sharedGroup {
+	return &sharedGroup{byKey: byKey, parks: byKey && m.settings.Version < op.VersionFifth, clock: headStart}
+}
+
+// tick advances the clock, and returns it.
+func (s *sharedGroup) tick() uint64 {
+	s.clock++
+	return s.clock
 }
 
 // sharedTable is what all shared groups have together.
 type sharedTable struct {
 	tally  tally
 	paused op.LogMillis // the sum of all Pause ops
+	// dealTime is the wall time of the Deal under way, or 0. Log time would not
+	// do for a first delivery: it stands still while there is no leader.
+	dealTime uint64
 }
 
 // leaseBias keeps lease time above 0, however long the pauses were.
@@ -37,7 +63,7 @@ func (s *sharedGroup) queueIndex(p op.PartitionID) *queueIndex {
 	if s == nil {
 		return nil
 	}
-	return s.indexes[p]
+	return s.indexes.get(p)
 }
 
 // count records that a group's queue indexes hold more, or with times -1 less.
@@ -50,7 +76,7 @@ func (t *sharedTable) count(g *group, x tally, times int) {
 func (t *sharedTable) dropQueueIndex(g *group, p op.PartitionID) {
 	if l := g.shared.queueIndex(p); l != nil {
 		t.count(g, l.tally(), -1)
-		delete(g.shared.indexes, p)
+		g.shared.indexes.set(p, nil)
 	}
 }
 
@@ -111,6 +137,7 @@ func (m *Machine) ensureShared(topic op.TopicID, name string, policy uint8, byKe
 	}
 	t, _ := m.topics.find(topic)
 	g := m.makeGroup(&op.Op{Topic: topic, Name: []byte(name), StartPolicy: policy}, t)
-	g.shared = &sharedGroup{byKey: byKey}
+	g.shared = m.newShared(byKey)
+	m.topics.countShared(g, 1)
 	return g
 }

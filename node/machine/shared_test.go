@@ -215,6 +215,7 @@ func (q *naiveQueue) compare(t *rapid.T) {
 			want.Blocked++
 		case ok && j.due > q.h.LogTime:
 			want.Delayed++
+			want.Retrying++
 		default:
 			want.Ready++
 		}

@@ -25,17 +25,18 @@ func (m *Machine) skip(o *op.Op, res *Result) {
 		n := uint64(next-c.next) - gaps.Count(c.next, next-1)
 		res.Count += n
 		c.start += int64(n)
+		if n > 0 {
+			g.noteSkipped(o.Partition, next-1)
+		}
 		m.moveTo(g, o.Partition, c, next)
 	}
-	s := m.delays.schedules[partitionKey{g.topic, o.Partition}]
 	last := min(o.Cut, m.topics.lastSeq(g.topic, o.Partition))
 	for i := range o.Kept() {
 		// A Drop may have moved the cursor past the first ones, and retention
 		// may have taken any.
-		if seq := o.KeptAt(i); c.next <= seq && seq <= last && !gaps.Has(seq) {
+		if seq := o.KeptAt(i); c.next <= seq && seq <= last && !gaps.Has(seq) && !g.ends(o.Partition).isAhead(seq) {
 			skipTo(seq)
-			m.delays.addDeferred(g, c, Delayed{seq, max(s.dueTime(seq), m.delayTime(), 1)})
-			m.moveTo(g, o.Partition, c, seq+1)
+			m.deferNext(g, o.Partition, c)
 		}
 	}
 	skipTo(max(c.next, last+1))
@@ -67,6 +68,7 @@ func (v View) DeferredBelow(id op.GroupID, p op.PartitionID, seq op.Sequence) in
 	if c == nil || c.deferred == nil {
 		return 0
 	}
-	v.m.work.Visit(len(c.deferred.bySeq.blocks) / blockMax)
-	return c.deferred.len() - c.deferred.bySeq.countFrom(uint64(seq))
+	queued, visited := c.deferred.runs.countBelow(seq)
+	v.m.work.Visit((len(c.deferred.bySeq.blocks) + visited) / blockMax)
+	return queued + c.deferred.delayed() - c.deferred.bySeq.countFrom(uint64(seq))
 }

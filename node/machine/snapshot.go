@@ -189,7 +189,7 @@ func (m *Machine) loadGroup(r *reader) error {
 		g.idleSince = op.LogMillis(r.u64())
 	}
 	if g.startPolicy&isShared != 0 {
-		g.shared = &sharedGroup{byKey: g.startPolicy&isByKey != 0}
+		g.shared = m.newShared(g.startPolicy&isByKey != 0)
 		if t, ok := m.View().Topic(g.topic); ok && g.name == "" {
 			g.name = wire.DefaultGroupName(t.Name)
 		}
@@ -208,5 +208,8 @@ func (m *Machine) loadGroup(r *reader) error {
 	}
 	m.groups.add(g)
 	m.topics.addReader(g)
+	if g.shared != nil {
+		m.topics.countShared(g, 1)
+	}
 	return nil
 }

@@ -18,7 +18,7 @@ func (m *Machine) failSuspects(g *group, o *op.Op) (dead bool) {
 			continue
 		}
 		e := m.ledger.at(n)
-		if e.ownership != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery {
+		if e.ownership() != w.epoch || e.state != DeliveryOut || e.delivery != s.Delivery {
 			continue
 		}
 		dead = m.failVanished(g, n) || dead
@@ -37,7 +37,7 @@ func (m *Machine) failLowest(g *group, member op.MemberID) (dead bool) {
 			continue
 		}
 		for n := g.cursors.find(p).head; n != 0; n = m.ledger.at(n).next {
-			if e := m.ledger.at(n); e.state == DeliveryOut && e.ownership == w.epoch {
+			if e := m.ledger.at(n); e.state == DeliveryOut && e.ownership() == w.epoch {
 				dead = m.failVanished(g, n) || dead
 				break
 			}

@@ -91,6 +91,7 @@ func (l *ledger) freePage(cursors *page[cursor], left *int) bool {
 			c.head = l.at(n).next
 			c.count--
 			l.texts.free(l.at(n))
+			l.unmark(l.at(n))
 			l.put(n)
 		}
 	}

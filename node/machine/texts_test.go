@@ -40,7 +40,7 @@ func TestTextsBound(t *testing.T) {
 	l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("t")})
 	for l.m.Sweep() {
 	}
-	if texts := &l.m.ledger.texts; texts.texts.count+len(texts.byEntry)+len(texts.byGroup) > 0 {
-		t.Fatalf("%d texts are left", texts.texts.count)
+	if texts := &l.m.ledger.texts; len(texts.byEntry)+len(texts.byGroup) > 0 {
+		t.Fatalf("%d texts are left", len(texts.byEntry))
 	}
 }

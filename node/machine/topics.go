@@ -24,6 +24,7 @@ type topic struct {
 	partitions      [2]paged[partition] // of source and dead-letter topic
 	fronts          [2]paged[front]     // likewise
 	readers         [2][]op.GroupID     // likewise
+	sharedReaders   [2]int32            // how many of readers are shared groups
 }
 
 // topicTable holds all topics. A source and its dead-letter topic are a pair,
@@ -193,6 +194,7 @@ func (m *Machine) deleteTopic(o *op.Op, res *Result) {
 			m.removePartition(partitionKey{id + op.TopicID(dlq), p}, partitions.find(p))
 		}
 	}
+	m.timetables.removeTopic(id)
 	m.snapshot.saveTopic(int(at), pair)
 	delete(t.byName, pair.name)
 	t.set(int(at), nil)

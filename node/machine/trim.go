@@ -8,7 +8,7 @@ import (
 )
 
 // DropMax bounds the messages that one Drop settles one by one. Those that the
-// group has not reached cost nothing.
+// group has not reached cost nothing, and a run of an index counts as one.
 const DropMax = 1024
 
 // versionIdle is the format version from which on groups note when they became
@@ -121,19 +121,25 @@ func (m *Machine) drop(o *op.Op, res *Result) {
 	}
 	c, to := m.changeCursor(g, o.Partition), min(o.Sequence, m.topics.lastSeq(g.topic, o.Partition))
 	m.dropped = m.dropped[:0]
-	for floor := m.ledger.floor(c); floor < to && res.Count < DropMax; floor = m.ledger.floor(c) {
+	for floor, steps := m.ledger.floor(c), 0; floor < to && steps < DropMax; floor, steps = m.ledger.floor(c), steps+1 {
+		last := floor + 1
 		switch m.work.Visit(1); {
 		case floor+1 == c.next:
-			res.Count += uint64(to-floor) - m.topics.gapsOf(partitionKey{g.topic, o.Partition}).Count(c.next, to)
-			m.moveTo(g, o.Partition, c, to+1)
+			last = to
+			if m.keepsEnds(g) {
+				last = m.unsettledUntil(g, o.Partition, c.next, to)
+			}
+			res.Count += uint64(last-floor) - m.topics.gapsOf(partitionKey{g.topic, o.Partition}).Count(c.next, last)
+			m.moveTo(g, o.Partition, c, last+1)
 		case c.deferred.has(floor + 1):
-			m.removeDeferred(g, o.Partition, floor+1)
-			res.Count++
+			last = floor + op.Sequence(m.removeDeferred(g, o.Partition, floor+1, to))
+			res.Count += uint64(last - floor)
 		default:
 			m.dropped = append(m.dropped, floor+1)
 			m.removeEntry(g, c, c.head)
 			res.Count++
 		}
+		m.recordEnd(g, o.Partition, endCancelled, floor+1, last)
 	}
 	c.dropped += res.Count
 	res.Sequence = min(to, m.ledger.floor(c))
@@ -178,4 +184,4 @@ func (v View) Readers(t op.TopicID) []op.GroupID { return v.m.topics.readers(t) 
 func (v View) Dropped() []op.Sequence { return v.m.dropped }
 
 // Expired returns how many of the dropped messages retention has taken.
-func (c *CursorView) Expired() uint64 { return c.Dropped - c.DLQ - c.Quarantined }
+func (c *CursorView) Expired() uint64 { return c.Dropped - c.DLQ - c.Quarantined - c.Cancelled }

@@ -1,11 +1,16 @@
 package machine
 
-import "github.com/mortarmq/mortarmq/node/op"
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
 
 // Delays returns how many due times the partitions keep, and how many messages
 // the groups have deferred for their delays.
 func (v View) Delays() (delayed, deferred int) {
-	return v.m.delays.count, v.m.delays.deferred - v.Parked()
+	t := &v.m.shared.tally // these are bounded with the index
+	return v.m.delays.count, v.m.delays.deferred - t.parked - t.tagged
 }
 
 // HasDueTimes reports whether any due time is kept, also one that has passed.
@@ -99,8 +104,11 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 		if next, ok := v.NextDeferred(id, p, Delayed{Due: now + 1}); ok && (b.Next.Due == 0 || next.Due <= b.Next.Due) {
 			b.Next = next
 		}
-		if d.earliest().Due <= now {
-			b.Oldest = d.earliest().Sequence
+		if r, ok := d.runs.from(0); ok {
+			b.Oldest = r.first
+		}
+		if d.delayed() > 0 && d.earliest().Due <= now {
+			b.Oldest = min(d.earliest().Sequence, cmp.Or(b.Oldest, c.next))
 		}
 	}
 	if c.head != 0 {

@@ -112,10 +112,15 @@ func (v View) Cursor(id op.GroupID, p op.PartitionID) (CursorView, bool) {
 	last := v.m.topics.lastSeq(g.topic, p)
 	// The group will skip these, so they count as skipped already.
 	gone := v.m.gapsAhead(g, p, &c)
+	var cancelled, ahead uint64
+	if e := g.ends(p); e != nil {
+		cancelled, ahead = e.cancelled, e.aheadCount
+	}
 	return CursorView{
 		Floor: v.m.ledger.floor(&c), NextFirst: c.next, LastSeq: last, Start: c.start + int64(gone),
-		Unsettled: uint64(last+1-c.next) - gone + uint64(c.count) + uint64(c.deferred.len()), Handed: c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
-		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries,
+		Unsettled: uint64(last+1-c.next) - gone - ahead + uint64(c.count) + uint64(c.deferred.len()),
+		Handed:    c.count, Deferred: uint32(c.deferred.len()), Dead: c.dead.count,
+		Delivered: c.delivered, Dropped: c.dropped, DLQ: c.dlq, Quarantined: c.quarantined, Retries: c.retries, Cancelled: cancelled,
 	}, true
 }
 
@@ -183,7 +188,10 @@ func (v View) Settled(id op.GroupID, p op.PartitionID, s op.Sequence) bool {
 		return false
 	}
 	c := g.cursor(p)
-	return s > 0 && s < c.next && v.m.ledger.find(&c, s) == 0 && !c.deferred.has(s)
+	if s >= c.next {
+		return g.ends(p).isAhead(s)
+	}
+	return s > 0 && v.m.ledger.find(&c, s) == 0 && !c.deferred.has(s)
 }
 
 func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
@@ -197,7 +205,7 @@ func (m *Machine) viewEntry(g *group, n uint32) DeliveryView {
 func (e *ledgerEntry) view(current op.OwnershipEpoch) DeliveryView {
 	state, due := e.stateUnder(current)
 	return DeliveryView{
-		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership,
-		Attempts: e.attempts, Charges: e.failures, State: state, Due: due,
+		Sequence: e.seq, Delivery: e.delivery, Ownership: e.ownership(),
+		Attempts: e.attempts, Charges: e.failures, State: state, Due: due, First: e.first,
 	}
 }

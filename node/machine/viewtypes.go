@@ -98,6 +98,7 @@ type CursorView struct {
 	DLQ         uint64
 	Quarantined uint64
 	Retries     uint64 // deliveries beyond a message's first
+	Cancelled   uint64 // of Dropped, the jobs that a Cancel has ended
 }
 
 // DeliveryState is what a delivered, unsettled message is doing.
@@ -124,7 +125,8 @@ type DeliveryView struct {
 
 	// In a shared group:
 	Receive op.ReceiveID
-	Suspect bool // its last failure was an expired deadline
+	Suspect bool   // its last failure was an expired deadline
+	First   uint64 // Unix ms of its first delivery; 0 if that was before format 5
 }
 
 // DeadLetterState is what became of a record of a dead-letter topic.

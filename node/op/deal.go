@@ -1,6 +1,10 @@
 package op
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // DealMax bounds the steps of one Deal, the op of a dispatch batch.
 const DealMax = 1024
@@ -21,6 +25,7 @@ const (
 	ActionBlock               // it waits behind its key
 	ActionDefer               // it waits for its delay
 	ActionSkip                // it is meant for another group
+	ActionIndex               // it and those that follow join the index of their key; since version 5
 	actionEnd
 )
 
@@ -33,6 +38,9 @@ const (
 //	     7    8 sequence
 //	    15    8 receive id
 //	    23    8 hash of the key
+//
+// ActionIndex has its count in place of the lease, and its priority in the last
+// byte of the receive id.
 type Step struct {
 	Action      Action
 	Partition   PartitionID
@@ -40,6 +48,8 @@ type Step struct {
 	Sequence    Sequence
 	Receive     ReceiveID
 	Key         KeyHash
+	Count       uint32        // ActionIndex: of consecutive messages
+	Priority    wire.Priority // ActionIndex
 }
 
 // NewDeal returns a Deal without steps. It takes over the memory of an earlier
@@ -52,9 +62,13 @@ func NewDeal(group GroupID, earlier *Op) Op {
 // o.Delivery + i.
 func (o *Op) AppendStep(s Step) {
 	be := binary.BigEndian
+	short, long := s.LeaseMillis, uint64(s.Receive)
+	if s.Action == ActionIndex {
+		short, long = s.Count, uint64(uint8(s.Priority))
+	}
 	b := be.AppendUint16(append(o.Name, byte(s.Action)), uint16(s.Partition))
-	b = be.AppendUint64(be.AppendUint32(b, s.LeaseMillis), uint64(s.Sequence))
-	o.Name = be.AppendUint64(be.AppendUint64(b, uint64(s.Receive)), uint64(s.Key))
+	b = be.AppendUint64(be.AppendUint32(b, short), uint64(s.Sequence))
+	o.Name = be.AppendUint64(be.AppendUint64(b, long), uint64(s.Key))
 }
 
 // Steps returns the number of steps of a Deal.
@@ -63,10 +77,13 @@ func (o *Op) Steps() int { return len(o.Name) / stepSize }
 // Step returns step i, below o.Steps().
 func (o *Op) Step(i int) Step {
 	be, b := binary.BigEndian, o.Name[i*stepSize:][:stepSize]
-	return Step{
-		Action: Action(b[0]), Partition: PartitionID(be.Uint16(b[1:])), LeaseMillis: be.Uint32(b[3:]),
-		Sequence: Sequence(be.Uint64(b[7:])), Receive: ReceiveID(be.Uint64(b[15:])), Key: KeyHash(be.Uint64(b[23:])),
+	s := Step{Action: Action(b[0]), Partition: PartitionID(be.Uint16(b[1:])), Sequence: Sequence(be.Uint64(b[7:])), Key: KeyHash(be.Uint64(b[23:]))}
+	if s.Action == ActionIndex {
+		s.Count, s.Priority = be.Uint32(b[3:]), wire.Priority(b[22])
+	} else {
+		s.LeaseMillis, s.Receive = be.Uint32(b[3:]), ReceiveID(be.Uint64(b[15:]))
 	}
+	return s
 }
 
 func (o *Op) appendDeal(b []byte) []byte {
@@ -91,7 +108,7 @@ func (o *Op) decodeDeal(b []byte) ([]byte, error) {
 	}
 	o.Name = b[:size:size]
 	for i := range o.Steps() {
-		if s := o.Step(i); s.Action >= actionEnd || s.Key&1 != 0 {
+		if s := o.Step(i); s.Action >= actionEnd || s.Key&1 != 0 || !s.Priority.Valid() {
 			return nil, errOp
 		}
 	}

@@ -158,7 +158,7 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 	switch o.Kind {
 	case KindForgetProducer, KindShrinkWindow:
 		o.ProducerID = be.Uint64(b[16:])
-	case KindTrim:
+	case KindTrim, KindRetime:
 		o.Cut = Sequence(be.Uint64(b[16:]))
 	default:
 		o.Member = MemberID(be.Uint64(b[16:]))
@@ -174,6 +174,9 @@ func (o *Op) decodeNamed(b []byte) ([]byte, error) {
 		return nil, errOp
 	}
 	if o.Kind == KindSet && !ValidOverrides(o.Name) {
+		return nil, errOp
+	}
+	if (o.Kind == KindCancel || o.Kind == KindRetry) && !o.hasValidJobs() {
 		return nil, errOp
 	}
 	return b[nameLen:], nil

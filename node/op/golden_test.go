@@ -28,13 +28,17 @@ func samples() []Op {
 	move := record
 	move.Kind, move.Flags, move.Target, move.TargetPartition = KindMove, FlagTarget, 10, 11
 	deal := Op{Kind: KindDeal, Group: 3, Delivery: 5}
-	deal.AppendStep(Step{ActionBlock, 2, 30_000, 4, 6, HashKey([]byte("key"))})
+	deal.AppendStep(Step{Action: ActionBlock, Partition: 2, LeaseMillis: 30_000, Sequence: 4, Receive: 6, Key: HashKey([]byte("key"))})
 	queue := Configuration{Topic: "jobs", Create: true, Partitions: 4, Queue: true,
 		Attributes: Attributes("").With("a", "b").Without("c"), DeadLetterTopic: "dead"}
 	return []Op{
 		move, deal, queue.Op(),
+		{Kind: KindCancel, Cause: 2, Topic: 1, Partition: 2, Group: 3, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
+		{Kind: KindRetry, Cause: 1, Topic: 1, Partition: 2, Group: 3, Name: []byte{0, 0, 0, 0, 0, 0, 0, 5}},
 		{Kind: KindShare, Flags: FlagKey, StartPolicy: 1, Topic: 1, Name: []byte("billing")},
 		{Kind: KindExtend, Group: 3, Partition: 2, DelayMillis: 1000, Sequence: 4, Delivery: 5},
+		(&ScheduleChange{Action: ScheduleSet, Name: "n", Next: 4, Spec: ScheduleSpec{"c", "z", 5, true, false, 1, "k", "h", "v"}}).Op(1),
+		{Kind: KindRetime, Topic: 1, Partition: 2, Sequence: 4, Cut: 5, At: 9},
 		{Kind: KindPause, DelayMillis: 10_000},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 0, 0}},
 		{Kind: KindEpochStart, Settings: Settings{1, 2, 3, 4, 5, 6, 7, 8}},

@@ -4,6 +4,10 @@ package op
 // 0 for a message without a key.
 type KeyHash uint64
 
+// NoKey stands for a message without a key in an index step. There 0 says that
+// the group ignores keys.
+const NoKey KeyHash = 1<<64 - 2
+
 // HashKey returns the hash of a key: FNV-1a without its lowest bit. Checkpoints
 // keep these, so the function never changes.
 func HashKey(key []byte) KeyHash {

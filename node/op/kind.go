@@ -119,8 +119,28 @@ const (
 	KindPause
 	// KindMove settles the message at Sequence in Partition of the shared
 	// Group, which reads Topic, and appends its content to Target. The message
-	// must not be in flight, and the group must have come to all before it.
+	// must not be in flight. Below version 5, the group must have come to all
+	// before it.
 	KindMove
+
+	// The kinds of single jobs (jobs.md). Since version 5.
+
+	// KindCancel settles jobs of Partition in the shared Group, which reads
+	// Topic, as cancelled. It only marks those in flight. See NewJobsOp.
+	KindCancel
+	// KindRetry makes delayed and retrying jobs due now. Its fields are those
+	// of KindCancel.
+	KindRetry
+
+	// The kinds about the wall clock (schedules.md). Since version 5.
+
+	// KindSchedule changes a schedule of Topic: see ScheduleChange. A Publish
+	// does so, too, if it has Schedule.
+	KindSchedule
+	// KindRetime makes messages with a time due at that time again, by a wall
+	// clock that reads At. It takes those from Sequence to Cut in Partition of
+	// Topic.
+	KindRetime
 
 	kindEnd
 )
@@ -129,7 +149,8 @@ var kindNames = [...]string{
 	"invalid", "epoch_start", "topic_create", "topic_delete", "publish", "join", "leave", "revoked", "assign",
 	"deliver", "ack", "nack", "expire", "dead_letter", "forget_producer", "group_delete", "group_reset",
 	"redrive", "purge", "set", "defer", "tick", "trim", "drop", "downtime", "skip", "shrink_window",
-	"configure", "share", "deal", "extend", "pause", "move",
+	"configure", "share", "deal", "extend", "pause", "move", "cancel", "retry",
+	"schedule", "retime",
 }
 
 func (k Kind) String() string {

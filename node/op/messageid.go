@@ -25,6 +25,13 @@ func HashMessageID(topic TopicID, serial uint64, isRetryID bool, id []byte) Mess
 	return MessageID(sum[:16])
 }
 
+// InGeneration returns what stands for id under a dedup_generation. The ids of
+// other generations never match it, and simply expire.
+func (id MessageID) InGeneration(generation uint64) MessageID {
+	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^generation)
+	return id
+}
+
 func (o *Op) idSize() int {
 	if o.Flags&FlagID == 0 {
 		return 0

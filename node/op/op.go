@@ -1,5 +1,7 @@
 package op
 
+import "github.com/mortarmq/mortarmq/wire"
+
 // Flags of an op.
 const (
 	FlagMustExist uint8 = 1 << iota // Join: UNKNOWN_GROUP instead of creating the group
@@ -83,4 +85,14 @@ type Op struct {
 	Text            []byte    // Nack
 	ID              MessageID // Publish
 	Settings        Settings
+
+	// The fields of the extension (extension.go).
+
+	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
+	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
+	Origin    Origin        // Redrive, Move
+
+	LongDelayMillis uint64 // Publish: a delay that DelayMillis has no room for
+	At              uint64 // Unix ms; Publish: the end of the delay; Retime: the leader's wall clock
+	Schedule        []byte // Publish, Schedule: a ScheduleChange
 }

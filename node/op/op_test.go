@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // drawOptional draws the fields that a Publish has by its flags.
@@ -25,10 +27,16 @@ func drawOptional(t *rapid.T, o *Op) {
 func drawDeal(t *rapid.T, o *Op) {
 	u64 := rapid.Uint64()
 	o.Delivery = DeliveryID(u64.Draw(t, "d"))
+	o.Timestamp = u64.Draw(t, "time")
 	for range rapid.IntRange(0, 3).Draw(t, "steps") {
 		s := Step{
-			Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), PartitionID(rapid.Uint16().Draw(t, "p")), rapid.Uint32().Draw(t, "lease"),
-			Sequence(u64.Draw(t, "s")), ReceiveID(u64.Draw(t, "r")), HashKey([]byte(rapid.String().Draw(t, "key"))),
+			Action: Action(rapid.IntRange(0, int(actionEnd)-1).Draw(t, "action")), Partition: PartitionID(rapid.Uint16().Draw(t, "p")),
+			Sequence: Sequence(u64.Draw(t, "s")), Key: HashKey([]byte(rapid.String().Draw(t, "key"))),
+		}
+		if s.Action == ActionIndex {
+			s.Count, s.Priority = rapid.Uint32().Draw(t, "count"), drawPriority(t)
+		} else {
+			s.LeaseMillis, s.Receive = rapid.Uint32().Draw(t, "lease"), ReceiveID(u64.Draw(t, "r"))
 		}
 		if o.AppendStep(s); o.Step(o.Steps()-1) != s {
 			t.Fatalf("step %+v reads as %+v", s, o.Step(o.Steps()-1))
@@ -55,6 +63,17 @@ func drawSkip(t *rapid.T, o *Op) {
 	}
 }
 
+// drawSchedule draws an encoded change, and checks that it decodes.
+func drawSchedule(t *rapid.T, first, last ScheduleAction) []byte {
+	c := rapid.Make[ScheduleChange]().Draw(t, "schedule")
+	c.Action, c.Spec.Priority = first+c.Action%(last-first+1), drawPriority(t)
+	b := c.Append(nil)
+	if got, ok := DecodeScheduleChange(b); !ok || got != c {
+		t.Fatalf("%+v is decoded as %+v", c, got)
+	}
+	return b
+}
+
 func drawOp(t *rapid.T) Op {
 	k := Kind(rapid.IntRange(1, int(kindEnd)-1).Draw(t, "kind"))
 	o := Op{Kind: k, Flags: uint8(rapid.IntRange(0, int(flagsEnd)-1).Draw(t, "flags"))}
@@ -66,6 +85,10 @@ func drawOp(t *rapid.T) Op {
 	switch k {
 	case KindPublish:
 		drawOptional(t, &o)
+		if rapid.Bool().Draw(t, "timed") {
+			o.LongDelayMillis, o.At, o.Schedule = u64.Draw(t, "long"), u64.Draw(t, "at"), drawSchedule(t, ScheduleFire, ScheduleRun)
+		}
+		o.Priority = drawPriority(t)
 		o.Topic, o.Partition, _ = id()
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Value = raw("key", 40), raw("value", 300)
@@ -80,9 +103,16 @@ func drawOp(t *rapid.T) Op {
 	case KindDeal:
 		_, _, o.Group = id()
 		drawDeal(t, &o)
+	case KindCancel, KindRetry:
+		o.Topic, o.Partition, o.Group = id()
+		o.Cause = uint8(rapid.IntRange(0, int(wire.JobRetrying)).Draw(t, "state"))
+		for range rapid.IntRange(0, 3).Draw(t, "jobs") {
+			o.AppendJob(Sequence(u64.Draw(t, "job")))
+		}
 	case KindConfigure:
 		o = drawConfigure(t)
 	case KindDeadLetter, KindRedrive, KindMove:
+		o.Priority = drawPriority(t)
 		if o.Flags&FlagTarget != 0 {
 			o.Target, o.TargetPartition, _ = id()
 		}
@@ -91,6 +121,9 @@ func drawOp(t *rapid.T) Op {
 		o.Sequence, o.Delivery, o.Ownership = Sequence(u64.Draw(t, "s")), DeliveryID(u64.Draw(t, "d")), OwnershipEpoch(u64.Draw(t, "o"))
 		o.ProducerID, o.ProducerSeq, o.Timestamp = u64.Draw(t, "pid"), u64.Draw(t, "pseq"), u64.Draw(t, "ts")
 		o.Key, o.Envelope, o.Value = raw("key", 40), raw("env", 80), raw("value", 300)
+		if k != KindDeadLetter && rapid.Bool().Draw(t, "origin") {
+			o.Origin = Origin{o.Group, o.Partition, o.Sequence | 1}
+		}
 		if k == KindRedrive && o.Cause == CauseElsewhere {
 			o.SetDestination(o.Topic, o.Partition)
 		}
@@ -111,6 +144,10 @@ func drawOp(t *rapid.T) Op {
 		switch k {
 		case KindForgetProducer, KindShrinkWindow:
 			o.ProducerID = u64.Draw(t, "pid")
+		case KindSchedule:
+			o.Schedule = drawSchedule(t, ScheduleSet, ScheduleMiss)
+		case KindRetime:
+			o.Cut, o.At = Sequence(u64.Draw(t, "cut")), u64.Draw(t, "at")
 		case KindTrim:
 			o.Cut = Sequence(u64.Draw(t, "cut"))
 		default:

@@ -1,6 +1,10 @@
 package op
 
-import "github.com/mortarmq/mortarmq/wire"
+import (
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // Setting names something that an operator can set for one topic or one group
 // (broker.md, "Settings of topics and groups").
@@ -26,6 +30,19 @@ const (
 	SettingMaxBlocked
 	SettingDedupWindow
 	SettingRevokeMax
+	SettingFair
+	SettingMaxRunning
+	SettingMaxRunningPerKey
+	SettingMaxRate
+	SettingMaxRatePerKey
+	SettingMaxBurst
+	SettingRetryJitter
+	SettingProbation
+	SettingPaused
+	SettingDelayHoldsKey
+	SettingDeadLetterOnReceive
+	SettingDedupGeneration
+	SettingKeepFinished
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -40,6 +57,7 @@ const (
 	UnitMillis
 	UnitBytes
 	UnitBool // 0 or 1
+	UnitRate // per hour
 )
 
 // SettingInfo is a row of the table of settings. Configuration keys, parsing,
@@ -62,6 +80,8 @@ type SettingInfo struct {
 	// ZeroMeans, if it is not empty, says what the value 0 stands for, though
 	// Min is higher. A topic or group may have it from format version 4 on.
 	ZeroMeans string
+	// SharedOnly says that partitioned groups ignore the setting.
+	SharedOnly bool
 }
 
 // Allows reports whether a topic or group may have a value.
@@ -72,6 +92,7 @@ func (i SettingInfo) Allows(value uint64) bool {
 const (
 	dayMillis     = 24 * 60 * 60 * 1000
 	centuryMillis = 36500 * dayMillis
+	rateMax       = 1_000_000 * 3600
 )
 
 var settingInfos = [SettingEnd]SettingInfo{
@@ -148,7 +169,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingMaxBlocked: {
 		Name: "max_blocked", Since: VersionFourth, OfGroups: true,
 		Default: 1_000_000, Min: 1, Max: 10_000_000,
-		Usage: "messages of one partition that wait behind their keys in a group with order=key, before the other keys wait too",
+		Usage: "runs of waiting jobs that a partition indexes by key and priority; later jobs wait in the order of the log",
 	},
 	SettingDedupWindow: {
 		Name: "dedup_window_ms", Since: VersionFourth,
@@ -160,6 +181,71 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Unit: UnitMillis, Default: 3_600_000, Min: 10_000, Max: 7 * dayMillis,
 		Usage: "longest time that a partition waits for running handlers before it moves, if their consumer asks for that",
 	},
+	SettingFair: {
+		Name: "fair", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "start the job of the key that has the fewest running jobs, so that keys share the workers",
+	},
+	SettingMaxRunning: {
+		Name: "max_running", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Default: 0, Min: 0, Max: 1_000_000,
+		Usage: "jobs that may be in flight at once; 0 means no limit",
+	},
+	SettingMaxRunningPerKey: {
+		Name: "max_running_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Default: 0, Min: 0, Max: 1_000_000,
+		Usage: "jobs of one key that may be in flight at once; 0 means no limit",
+	},
+	SettingMaxRate: {
+		Name: "max_rate", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
+		Usage: "how often a job may start, retries included; 0 means no limit",
+	},
+	SettingMaxRatePerKey: {
+		Name: "max_rate_per_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitRate, Default: 0, Min: 0, Max: rateMax,
+		Usage: "how often a job of one key may start, retries included; 0 means no limit",
+	},
+	SettingMaxBurst: {
+		Name: "max_burst", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Default: 1, Min: 1, Max: 1_000_000,
+		Usage: "jobs that may start at once under max_rate and max_rate_per_key, after a quiet time",
+	},
+	SettingRetryJitter: {
+		Name: "retry_jitter_percent", Since: VersionFifth, OfGroups: true,
+		Default: 0, Min: 0, Max: 100,
+		Usage: "each backoff is shortened at random by up to this much, so that retries do not come together",
+	},
+	SettingProbation: {
+		Name: "probation", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 1, Min: 0, Max: 1,
+		Usage: "give few jobs to a worker that fails all of them while other workers succeed",
+	},
+	SettingPaused: {
+		Name: "paused", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "start no job; a group is paused if it or its topic has this",
+	},
+	SettingDelayHoldsKey: {
+		Name: "delay_holds_key", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "with order=key, later jobs of a key wait for a delayed one, as in a FIFO queue of SQS",
+	},
+	SettingDeadLetterOnReceive: {
+		Name: "dead_letter_on_receive", Since: VersionFifth, OfGroups: true, SharedOnly: true,
+		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
+		Usage: "a job without attempts left becomes a dead letter only when a receive would get it, and runs again if the dead-letter topic is missing, as in SQS",
+	},
+	SettingDedupGeneration: {
+		Name: "dedup_generation", Since: VersionFifth,
+		Default: 0, Min: 0, Max: 1 << 50,
+		Usage: "a message id counts as repeated only under the same value, so raising it forgets the topic's ids; a purge raises it in a FIFO queue of SQS",
+	},
+	SettingKeepFinished: {
+		Name: "keep_finished_ms", Since: VersionFifth, OfGroups: true,
+		Unit: UnitMillis, Default: dayMillis, Min: 1000, Max: 400 * dayMillis,
+		Usage: "time for which a shared group remembers how a job has ended",
+	},
 }
 
 // Valid reports whether there is such a setting.
@@ -169,3 +255,19 @@ func (s Setting) Valid() bool { return s > 0 && s < SettingEnd }
 func (s Setting) Info() SettingInfo { return settingInfos[s] }
 
 func (s Setting) String() string { return settingInfos[s].Name }
+
+// Format writes a value of the setting as an operator would. A rate has the
+// shortest period that is exact.
+func (s Setting) Format(value uint64) string {
+	switch {
+	case value == Unset:
+		return "default"
+	case s.Info().Unit != UnitRate || value == 0:
+		return strconv.FormatUint(value, 10)
+	case value%3600 == 0:
+		return strconv.FormatUint(value/3600, 10) + "/s"
+	case value%60 == 0:
+		return strconv.FormatUint(value/60, 10) + "/m"
+	}
+	return strconv.FormatUint(value, 10) + "/h"
+}

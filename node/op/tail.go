@@ -1,13 +1,17 @@
 package op
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
 
 // An op with headers or a text has them behind its layout, as a length of two
 // bytes and that many bytes (formats.md, "Ops"). Other ops stay as they were.
 const (
 	flagTail    uint8 = 1 << 7 // in the encoding alone, not in Op.Flags
 	tailLenSize       = 2
-	textMax           = 255
+	textMax           = wire.MaxJobError // below version 5: wire.MaxNackText
 )
 
 // tail returns the field that is the tail of o, or nil if its kind has none.
@@ -27,16 +31,16 @@ func (o *Op) HasTail() bool { return len(o.Headers)+len(o.Text) > 0 }
 // ContentSize returns the bytes of key, headers and value.
 func (o *Op) ContentSize() int { return len(o.Key) + len(o.Headers) + len(o.Value) }
 
-// Size returns the number of bytes that Append appends.
-func (o *Op) Size() int {
+// sizeWithTail is Size without the extension.
+func (o *Op) sizeWithTail() int {
 	if o.HasTail() {
 		return o.layoutSize() + tailLenSize + len(*o.tail())
 	}
 	return o.layoutSize()
 }
 
-// Append appends the encoding of o to b.
-func (o *Op) Append(b []byte) []byte {
+// appendWithTail is Append without the extension.
+func (o *Op) appendWithTail(b []byte) []byte {
 	start := len(b)
 	if b = o.appendLayout(b); !o.HasTail() {
 		return b
@@ -46,10 +50,8 @@ func (o *Op) Append(b []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(tail))), tail...)
 }
 
-// Decode reads one op from the front of b into o and returns the bytes behind
-// it. Slices in o borrow from b. It allocates nothing. Anything that Append
-// could not have written is an error.
-func (o *Op) Decode(b []byte) ([]byte, error) {
+// decodeWithTail is Decode without the extension.
+func (o *Op) decodeWithTail(b []byte) ([]byte, error) {
 	rest, err := o.decodeLayout(b)
 	if err != nil || b[1]&flagTail == 0 {
 		return rest, err

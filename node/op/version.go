@@ -7,3 +7,6 @@ const versionOperable uint8 = 3
 // format. A layout or a rule of Apply that it has added is used only while
 // Settings.Version is at least this.
 const VersionFourth uint8 = 4
+
+// VersionFifth is format.VersionFifth, likewise.
+const VersionFifth uint8 = 5

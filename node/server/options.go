@@ -71,6 +71,7 @@ func driverOptions(c *config.Config, s *Options) driver.Options {
 			Version:               c.FormatVersion,
 		},
 		Session: session.Config{
+			Calls:            true,
 			NodeID:           c.NodeID,
 			TokenDigests:     c.TokenDigests,
 			MaxConnections:   s.Limits.Clients,

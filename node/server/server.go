@@ -96,6 +96,7 @@ func Open(c *config.Config, o Options) (*Server, error) {
 		TokenDigests: c.TokenDigests, NoMetrics: !c.MetricsEnabled, MaxConnections: c.AdminMaxConnections,
 		LastBackupFile: lastBackupFile(c, &o), AnonymousRead: c.AdminAnonymousRead, Origins: c.HTTP.Origins,
 	}
+	s.Driver.ServeCalls(admin.Calls(s.Driver, adminOptions))
 	if httpPort != nil {
 		s.gateway = s.serveHTTP(httpPort, c, &o, adminOptions)
 		adminOptions.HTTPAddr, adminOptions.HTTPMetrics = s.gateway.Addr(), s.gateway.Metrics()

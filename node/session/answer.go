@@ -9,15 +9,16 @@ import (
 )
 
 // The kinds of answers other than ERR. The comments say what the answer's
-// fields ID, A, B and C hold. In a MESSAGE_EXCEEDS_CREDIT, A is the credit that
+// fields ID and A to D hold. In a MESSAGE_EXCEEDS_CREDIT, A is the credit that
 // the message needs, in bytes.
 const (
 	answerOK      = conn.KindOwner + iota // an OK without a result
 	answerConnect                         // what the client flags ask for
 	answerDeclare                         // ID: topic, A: partitions, B: created
-	answerPub                             // ID: partition, A: sequence, B: leader epoch, C: last sequence
+	answerPub                             // ID: partition, A: sequence, B: leader epoch, C: last sequence, D: job tag
 	answerSub                             // ID: subscription, A: member, B: lease and membership epoch, C: attempts and assignment epoch
 	answerCredit                          // ID: subscription, A and B: balance plus what was ever sent, C: credit epoch
+	answerPoll                            // ID: group, A and B: the first and the last delivery
 )
 
 // Flags of an answer.
@@ -115,6 +116,8 @@ func (c *clientConn) appendAnswer(b []byte, a *answer) []byte {
 		return m.AppendOK(b)
 	case answerCredit:
 		return c.appendCredit(b, a)
+	case answerPoll:
+		return c.appendPolled(b, a)
 	case answerConnect:
 		return c.appendConnected(b)
 	default:
@@ -145,6 +148,10 @@ func appendPublished(b []byte, a *answer, quorum bool) []byte {
 	}
 	if a.Flags&flagDeduplicated != 0 {
 		m.ResultFlags = wire.ResultDeduplicated
+	}
+	if a.D != 0 {
+		m.ResultFlags |= wire.ResultJob
+		m.JobTag = wire.JobTag(a.D)
 	}
 	return m.AppendOK(b)
 }

@@ -37,6 +37,8 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		}
 	case op.KindDefer:
 		s.groups.onDeferred(o, res)
+	case op.KindRetime:
+		s.shared.Notify(o.Topic)
 	case op.KindSkip:
 		s.delays.onOutcome(o.Kept(), res)
 	case op.KindAck:
@@ -45,6 +47,10 @@ func (s *Sessions) OnApplied(now clock.Reading, h *op.Header, o *op.Op, res *mac
 		s.deliveries.onReturned(o, res)
 	case op.KindDeadLetter:
 		s.deadLetters.onDeadLetter(o, res)
+	case op.KindDeal:
+		if res.Dead {
+			s.deadLetters.checkGroup(o.Group)
+		}
 	case op.KindDrop:
 		s.deliveries.onDropped(o, res)
 	case op.KindTopicCreate:
@@ -99,7 +105,7 @@ func (s *Sessions) onPublished(o *op.Op, res *machine.Result, ref Ref) {
 	if o.WindowMillis > 0 && res.Code != wire.CodeQuorumLost { // after QUORUM_LOST another outcome follows
 		s.topics.idsProposed = max(0, s.topics.idsProposed-1)
 	}
-	if o.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		s.delays.onOutcome(1, res)
 	}
 	if r, ok := s.conns.waiting(ref); ok {
@@ -140,8 +146,14 @@ func (r request) answerApplied(o *op.Op, res *machine.Result) {
 	case op.KindTopicDelete:
 		a.setDeclared(0, 0, wire.DeclareOutcome(res.Created))
 	case op.KindDeadLetter:
-		if !res.Append.Present {
+		if !res.Append.Present && !res.Cancelled {
 			r.refuse(wire.CodeDLQPathOverflow, "")
+			return
+		}
+		a.Kind = answerOK
+	case op.KindExtend:
+		if res.Cancelled && r.c.asksFor(wire.FlagConnectJobs) {
+			r.refuse(wire.CodeJobCancelled, "")
 			return
 		}
 		a.Kind = answerOK

@@ -38,6 +38,7 @@ type clientConn struct {
 	leaderLost uint32 // leadership.lost when the connection was opened
 	flags      uint16 // client_flags of CONNECT: what the client understands
 	lastSubID  uint16 // subscription ids count from 1
+	calls      uint16 // that have no result yet
 	inPull     bool   // it is in connections.toPull
 }
 

@@ -72,6 +72,8 @@ type Config struct {
 	CreditBytes uint32
 	// Quorum says that records are committed by a majority of several nodes.
 	Quorum bool
+	// Calls says that the driver serves calls (calls.go).
+	Calls bool
 	// DeliveryMaxAttempts is told in SERVER_INFO; the machine has its own.
 	// Default: that of op.SettingAttempts.
 	DeliveryMaxAttempts uint16

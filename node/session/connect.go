@@ -96,7 +96,8 @@ func (s *Sessions) OnIdentity(now clock.Reading, cluster [16]byte, epoch op.Epoc
 
 // features are the optional request fields that this broker understands. It may
 // still refuse one while the log has an older format version.
-const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings | wire.FeatureQueues | wire.FeatureMessageID
+const features = wire.FeatureHeaders | wire.FeatureDelay | wire.FeatureSettings | wire.FeatureQueues | wire.FeatureMessageID | wire.FeaturePriority |
+	wire.FeatureJobs | wire.FeatureWorkerNames | wire.FeatureAt
 
 // appendConnected appends CONNECT's OK with the fields that the client asked
 // for.
@@ -112,6 +113,9 @@ func (c *clientConn) appendConnected(b []byte) []byte {
 			ClusterID: cs.cluster, DeliveryLeaseMillis: millis(cs.cfg.DeliveryLease), MemberTimeoutMillis: millis(memberTimeout),
 			PollMaxWaitMillis: millis(cs.cfg.PollMaxWait), DeliveryMaxAttempts: cs.cfg.DeliveryMaxAttempts,
 			CreditCount: cs.cfg.CreditCount, CreditBytes: cs.cfg.CreditBytes, Version: []byte(cs.cfg.Version), Features: features,
+		}
+		if cs.cfg.Calls {
+			m.Info.Features |= wire.FeatureCalls
 		}
 	}
 	return m.AppendOK(b)

@@ -26,6 +26,7 @@ type connections struct {
 	pool   *conn.Pool
 	users  users
 	audits audits
+	calls  calls
 
 	slots  slab[clientConn]
 	byID   map[net.ConnID]*clientConn
@@ -72,6 +73,7 @@ func (cs *connections) open(id net.ConnID, remote string) {
 func (cs *connections) remove(c *clientConn) {
 	assert(cs.byID[c.ID()] == c, "connections invariant 1: a connection is removed twice")
 	delete(cs.byID, c.ID())
+	cs.cancelCalls(c)
 	c.setUser(nil)
 	if c.pulls != nil {
 		cs.stats.WaitingPulls -= c.pulls.n

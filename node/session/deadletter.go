@@ -293,11 +293,13 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	if len(d.text) == 0 {
 		env.Text = dl.view.NackText(d.group, d.part, d.seq)
 	}
+	env.Text = deadLetterText(env.Text, rec.ContentSize())
 	dl.envelope = env.Append(dl.envelope[:0])
 	o.Envelope = dl.envelope
 	o.Key = rec.Key
 	o.Value = rec.Value
 	o.Headers = rec.Headers
+	o.Priority = rec.Priority
 	o.ProducerID = rec.ProducerID
 	o.ProducerSeq = rec.ProducerSeq
 	o.Timestamp = rec.Timestamp

@@ -29,6 +29,28 @@ type deferrals struct {
 
 const textDelayedMax = "max_delayed is reached: wait until delayed messages are delivered, delete groups that nobody needs, or raise max_delayed"
 
+// delayOf returns the delay of a PUB in ms, however that has said it.
+func (e *env) delayOf(m *wire.Pub) uint64 {
+	if now := uint64(e.wall); m.At > now {
+		return m.At - now
+	}
+	return uint64(m.DelayMillis) + m.LongDelayMillis
+}
+
+// addDelay gives a Publish its delay, and the time that this stands for, if it
+// does. A log below version 5 keeps only the delay.
+func (e *env) addDelay(o *op.Op, millis, at uint64) {
+	if millis > uint64(wire.MaxPubDelayMillis) {
+		o.LongDelayMillis = millis
+	} else {
+		o.Flags |= op.FlagDelay
+		o.DelayMillis = uint32(millis)
+	}
+	if e.view.Settings().Version >= op.VersionFifth {
+		o.At = at
+	}
+}
+
 // dueTimes returns how much of MaxDelayed is used.
 func (e *env) dueTimes() int {
 	delayed, deferred := e.view.Delays()

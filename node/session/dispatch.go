@@ -95,7 +95,11 @@ func (s *Sessions) execute(c *clientConn, f wire.Frame) {
 	case wire.OpControlAck:
 		s.groups.controlAck(r, f.Payload)
 	case wire.OpDeclare:
-		s.topics.declare(r, f.Payload)
+		if s.cfg.Calls && wire.IsCall(f.Payload) {
+			s.conns.call(r, f.Payload)
+		} else {
+			s.topics.declare(r, f.Payload)
+		}
 	case wire.OpSub:
 		if wire.IsReceive(f.Payload) {
 			s.receives.receive(r, f.Payload)

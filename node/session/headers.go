@@ -72,6 +72,14 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 		m.Flags |= wire.FlagMsgTime
 		m.Timestamp = rec.Timestamp
 	}
+	if rec.Priority != wire.PriorityNormal && c.asksFor(wire.FlagConnectPriority) {
+		m.Flags |= wire.FlagMsgPriority
+		m.Priority = rec.Priority
+	}
+	if m.Flags&wire.FlagMsgShared != 0 && c.asksFor(wire.FlagConnectJobs) {
+		m.Flags |= wire.FlagMsgJob
+		m.JobTag = c.jobTag(op.TopicID(m.TopicID))
+	}
 	m.Headers = e.headersFor(c, rec)
 	if len(m.Headers) > 0 {
 		m.Flags |= wire.FlagMsgHeaders

@@ -13,7 +13,10 @@ const (
 // messageID returns the hash under which the log stores a PUB's message id.
 func (ts *topics) messageID(m *wire.Pub) op.MessageID {
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
-	return op.HashMessageID(t.ID, t.Serial, m.Flags&wire.FlagPubRetryID != 0, m.ID)
+	if m.Flags&wire.FlagPubRetryID != 0 {
+		return op.HashMessageID(t.ID, t.Serial, true, m.ID)
+	}
+	return op.HashMessageID(t.ID, t.Serial, false, m.ID).InGeneration(ts.topicSetting(t.ID, op.SettingDedupGeneration))
 }
 
 // admitsID reports whether there is room for the id of a PUB, or else refuses

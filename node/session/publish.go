@@ -40,6 +40,7 @@ func (ts *topics) publish(r request, payload []byte) {
 	}
 	a := r.answer()
 	a.ID = uint16(part)
+	a.D = uint64(r.c.jobTag(op.TopicID(m.TopicID)))
 	if m.Flags&wire.FlagPubWantPartition != 0 {
 		a.Flags |= flagWantPartition
 	}
@@ -141,7 +142,10 @@ func (ts *topics) admit(r request, m *wire.Pub) bool {
 			return false
 		}
 	}
-	if m.DelayMillis > 0 && !ts.admitsDelay(r) {
+	if m.Priority != wire.PriorityNormal && !r.hasVersion("a priority", op.VersionFifth) {
+		return false
+	}
+	if delay := ts.delayOf(m); delay > 0 && !ts.admitsDelay(r, delay) {
 		return false
 	}
 	if len(m.ID) > 0 && !ts.admitsID(r, m) {
@@ -191,7 +195,14 @@ func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
 }
 
 // admitsDelay reports whether a PUB may have a delay, or else refuses it.
-func (ts *topics) admitsDelay(r request) bool {
+func (ts *topics) admitsDelay(r request, millis uint64) bool {
+	if millis > wire.MaxLongDelayMillis {
+		r.refuse(wire.CodeMutationNotPackable, "the message's time is more than 400 days ahead of the leader's clock")
+		return false
+	}
+	if millis > uint64(wire.MaxPubDelayMillis) && !r.hasVersion("a delay of more than 30 days", op.VersionFifth) {
+		return false
+	}
 	if ts.view.Settings().Version < format.VersionOperable {
 		r.refuse(wire.CodeMetadataReadOnly, textDelayVersion)
 		return false
@@ -242,15 +253,14 @@ func (ts *topics) admitsRate(r request, id op.TopicID, topicRate uint64) bool {
 func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	o := &ts.proposal
 	*o = op.Op{
-		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part,
+		Kind: op.KindPublish, Topic: op.TopicID(m.TopicID), Partition: part, Priority: m.Priority,
 		ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Timestamp: uint64(ts.wall), Key: m.Key, Value: m.Value, Headers: m.Headers,
 	}
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey
 	}
-	if m.DelayMillis > 0 {
-		o.Flags |= op.FlagDelay
-		o.DelayMillis = m.DelayMillis
+	if delay := ts.delayOf(m); delay > 0 {
+		ts.addDelay(o, delay, m.At)
 	}
 	if ts.cfg.Quorum {
 		o.Flags |= op.FlagQuorum
@@ -262,6 +272,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if len(m.ID) > 0 {
 		ts.addID(o, r, m)
 	}
+	o.Unindexed = ts.indexIsFull() && ts.view.Settings().Version >= op.VersionFifth
 
 	if code := ts.propose(r.ref()); code != wire.CodeOK {
 		text := ""
@@ -278,7 +289,7 @@ func (ts *topics) proposePublish(r request, m *wire.Pub, part op.PartitionID) {
 	if u := r.c.user; u != nil {
 		u.account.spend(ts.now, r.answer().Size)
 	}
-	if m.DelayMillis > 0 {
+	if o.Delay() > 0 {
 		ts.delays.proposed++
 	}
 	if o.WindowMillis > 0 {

@@ -62,6 +62,14 @@ func (e *env) groupBytes() uint64 {
 		uint64(q.deliveries.messages.inUse())*unsettledBytes
 }
 
+// indexIsFull reports whether the indexes of shared groups have half of
+// groups_max_bytes. The rest is for deliveries, so a backlog never keeps jobs
+// from starting.
+func (e *env) indexIsFull() bool { return e.view.IndexBytes() >= e.cfg.GroupsMaxBytes/2 }
+
+// IndexIsFull reports whether a Publish must be Unindexed.
+func (s *Sessions) IndexIsFull() bool { return s.indexIsFull() }
+
 // need is what an op will take of a quota.
 type need struct {
 	of      *reserved

@@ -48,7 +48,9 @@ func (rs *receipts) prepare(kind op.Kind, x wire.Receipt) *op.Op {
 func (rs *receipts) proposeFor(r request) {
 	if code := rs.propose(r.ref()); code != wire.CodeOK {
 		r.refuse(code, "")
+		return
 	}
+	rs.shared.OnReceiptProposed(&rs.proposal)
 }
 
 // ack executes an ACK with RECEIPT: ack, or extend.
@@ -61,10 +63,15 @@ func (rs *receipts) ack(r request, m *wire.Ack) {
 		return
 	}
 	switch {
+	case m.Flags&wire.FlagAckPoll != 0:
+		rs.poll(r, m)
+		return
 	case m.Flags&(wire.FlagAckProgress|wire.FlagAckWorking|wire.FlagAckLease) == 0:
 		rs.prepare(op.KindAck, x)
 	case lease == 0: // the deadline passes now
 		rs.prepare(op.KindNack, x).Flags = op.FlagDelay
+	case rs.refusesCancelled(r, x):
+		return
 	default:
 		rs.prepare(op.KindExtend, x).DelayMillis = rs.shared.LeaseOf(op.GroupID(x.GroupID), lease)
 	}
@@ -77,6 +84,7 @@ func (rs *receipts) nack(r request, m *wire.Nack) {
 	if !rs.admit(r, x) {
 		return
 	}
+	m.Text = rs.errorText(m.Text)
 	o := rs.prepare(op.KindNack, x)
 	if m.Reason == wire.NackReject {
 		// Without such a delivery there is no record to read. Then the Nack is

@@ -31,8 +31,12 @@ const textLeaseMax = "a lease is at most 12 hours: ask for a shorter one, and ex
 
 // takesQueues reports whether the log's format version allows the ops of
 // queues, or else refuses the request.
-func (r request) takesQueues(feature string) bool {
-	if r.c.conns.view.Settings().Version >= op.VersionFourth {
+func (r request) takesQueues(feature string) bool { return r.hasVersion(feature, op.VersionFourth) }
+
+// hasVersion reports whether the log has the format version that a feature
+// needs, or else refuses the request.
+func (r request) hasVersion(feature string, version uint8) bool {
+	if r.c.conns.view.Settings().Version >= version {
 		return true
 	}
 	// A leader that hands over or is cut off may have a successor that has
@@ -41,7 +45,7 @@ func (r request) takesQueues(feature string) bool {
 		r.refuse(code, "")
 		return false
 	}
-	r.refuse(wire.CodeMetadataReadOnly, format.NeedsVersion(feature, op.VersionFourth))
+	r.refuse(wire.CodeMetadataReadOnly, format.NeedsVersion(feature, version))
 	return false
 }
 
@@ -78,10 +82,12 @@ func (rs *receives) receive(r request, payload []byte) {
 		Topic: t.ID, Serial: t.Serial, ID: op.ReceiveID(m.ID), Lease: m.LeaseMillis,
 		MaxMsgs: min(m.MaxMsgs, wire.MaxReceiveMsgs), MaxBytes: cmp.Or(m.MaxBytes, rs.cfg.CreditBytes),
 		Wait: m.Flags&wire.FlagReceiveWait != 0, KeyRuns: m.Flags&wire.FlagReceiveKeyRuns != 0,
+		FirstTime: m.Flags&wire.FlagReceiveFirstTime != 0,
 	}
 	if r.c.receiver == nil {
 		r.c.receiver = rs.shared.NewReceiver(r.c, &r.c.Conn)
 	}
+	req.Worker = r.c.workerName(&m)
 	g, ok := rs.groupOf(&m)
 	switch {
 	case !ok && m.Flags&wire.FlagSubMustExist != 0:

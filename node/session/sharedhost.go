@@ -20,6 +20,9 @@ func (h sharedHost) SuspectAfter(attempts uint16) uint16 { return suspectAfter(a
 
 func (h sharedHost) Propose(o *op.Op) wire.Code {
 	assert(h.leader.leading, "env invariant 2: an op is proposed by a node that does not lead")
+	if o.Kind == op.KindDeal && h.view.Settings().Version >= op.VersionFifth {
+		o.Timestamp = uint64(h.wall)
+	}
 	return h.broker.Propose(o, Ref{})
 }
 
@@ -43,6 +46,7 @@ func (h sharedHost) TakeOutage() (refused, stalled clock.Duration) {
 }
 
 func (h sharedHost) LacksMemory() bool   { return h.groupBytes() >= h.cfg.GroupsMaxBytes }
+func (h sharedHost) IndexIsFull() bool   { return h.indexIsFull() }
 func (h sharedHost) DeferRoom() int      { return h.deferRoom() }
 func (h sharedHost) ReserveDefers(n int) { h.delays.proposed = max(0, h.delays.proposed+n) }
 
@@ -62,6 +66,10 @@ type SharedExplain struct {
 	LeasesHeld  bool // overdue leases are spared because of an outage
 	LacksMemory bool // groups_max_bytes is used up
 	CannotDefer bool // max_delayed keeps the group from going past a delayed message
+
+	Workers, OnProbation int
+	// Barred names a worker whose receive pauses on probation, or is "".
+	Barred string
 }
 
 // ExplainShared explains a shared group.
@@ -70,5 +78,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 	return SharedExplain{
 		Receives: status.Receives, Waiting: status.Waiting, Dealing: status.Dispatching, LeasesHeld: status.LeasesHeld,
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
+		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred,
 	}
 }

@@ -73,7 +73,7 @@ func DrawCluster(seed uint64) *Plan {
 	}
 	p := draw(seed)
 	p.setKnob("election_timeout", timeout*millisecond)
-	return addQueues(p)
+	return addSchedules(addQueues(p))
 }
 
 // drawMixed makes a plan for three nodes with every kind of event.
@@ -107,7 +107,8 @@ func (p *Plan) CheckNodes() error {
 		return nil
 	}
 	for i := range p.Events {
-		if e := &p.Events[i]; e.Kind.About == Cluster || e.Kind.param("node") != nil && e.Word("node") != "leader" {
+		e := &p.Events[i]
+		if e.Kind.About == Cluster && e.Kind.Name != "upgrade" || e.Kind.param("node") != nil && e.Word("node") != "leader" {
 			return fmt.Errorf("%q needs a cluster: add \"knob nodes 3\"", e.String())
 		}
 	}

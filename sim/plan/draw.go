@@ -16,7 +16,7 @@ const poisonPermille = 160
 // Draw makes the random plan of a seed for a single node.
 func Draw(seed uint64) *Plan {
 	stretch := pick(prng.New(seed).Fork("stretch"), 1, 2, 3)
-	return addQueues(draw(seed, stretch, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster })))
+	return addSchedules(addQueues(draw(seed, stretch, slices.DeleteFunc(slices.Clone(kinds), func(k *Kind) bool { return k.About == Cluster }))))
 }
 
 // draw makes the random plan of a seed from some kinds of events. Their order

@@ -12,6 +12,11 @@ const queuesPermille = 620
 // extrasPermille of those also have redrives, retry ids and idle workers.
 const extrasPermille = 150
 
+// brokenPermille of those with queues have a worker that fails all its jobs.
+const brokenPermille = 120
+
+const poisonedQueueNumber = 3
+
 // queueKnobs are budgets. They are so small that a short run uses them up, or
 // shows a leak.
 var queueKnobs = []struct {
@@ -32,7 +37,8 @@ type queueGenerator struct {
 }
 
 // addQueues adds queues with their clients, and faults that are aimed at these.
-// It has randomness of its own, and changes nothing else of the plan.
+// It has randomness of its own, and changes nothing else of the plan but its
+// format version.
 func addQueues(p *Plan) *Plan {
 	r := prng.New(p.Seed).Fork("queues")
 	if !r.Bool(queuesPermille) {
@@ -60,7 +66,7 @@ func addQueues(p *Plan) *Plan {
 		g.mixedQueue(r.Fork("second"), 2, false)
 	}
 	if r.Bool(200) {
-		g.poisonedQueue(r.Fork("poisoned"), 3)
+		g.poisonedQueue(r.Fork("poisoned"), poisonedQueueNumber)
 	}
 	g.clientFaults(r.Fork("faults"))
 	if r := r.Fork("extras"); r.Bool(extrasPermille) {
@@ -68,6 +74,10 @@ func addQueues(p *Plan) *Plan {
 		g.retryIDs(r.Fork("retry ids"))
 		g.idleWorkers(r.Fork("idle"))
 	}
+	if r := r.Fork("broken"); r.Bool(brokenPermille) {
+		g.brokenWorker(r)
+	}
+	g.addDispatch(r.Fork("dispatch"))
 	p.sort()
 	return p
 }
@@ -214,6 +224,14 @@ func (g *queueGenerator) idleWorkers(r *prng.Rand) {
 			num("slots", pick(r, 1, 4)), num("prefetch", pick(r, 0, 5)))
 		g.add(r, g.anytime(r)/clock.Duration(pick(r, 1, 10)), "work", args...)
 	}
+}
+
+// brokenWorker adds a worker to the first queue that fails every job at once,
+// until the faults end.
+func (g *queueGenerator) brokenWorker(r *prng.Rand) {
+	queue := num("queue", 0)
+	g.add(r, g.mostlyEarly(r), "work", g.application(r), queue, num("retry", 1000), num("slots", pick(r, 1, 4)), num("prefetch", pick(r, 0, 5)))
+	g.add(r, early(r), "jobs", g.application(r), queue, num("n", r.Range(15, 40)), num("gap", pick(r, 0, 200)*millisecond))
 }
 
 // clientFaults aims faults at the clients of queues.

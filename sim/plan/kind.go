@@ -31,7 +31,7 @@ const (
 	Disk     Subject = "disk"
 	Clock    Subject = "clock"
 	Network  Subject = "network"
-	Cluster  Subject = "cluster" // they need three nodes
+	Cluster  Subject = "cluster" // they need three nodes, except upgrade
 	Client   Subject = "client"
 	Load     Subject = "load" // what clients do, good ones and bad ones
 	Operator Subject = "operator"
@@ -51,7 +51,8 @@ func (k *Kind) startsClient() bool { return k.param("id") != nil }
 // Kinds returns every kind of event, by subject.
 func Kinds() []*Kind { return kinds }
 
-var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, queueKinds, operatorKinds, scenarioKinds)
+var kinds = slices.Concat(processKinds, diskKinds, clockKinds, networkKinds, clusterKinds, clientKinds, loadKinds, queueKinds, dispatchKinds,
+	jobChangeKinds, scheduleKinds, operatorKinds, scenarioKinds)
 
 func kindNamed(list []*Kind, name string) *Kind {
 	if i := slices.IndexFunc(list, func(k *Kind) bool { return k.Name == name }); i >= 0 {

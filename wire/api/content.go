@@ -15,6 +15,8 @@ type Content struct {
 	Value         string   `json:"value"`
 	ValueEncoding string   `json:"value_encoding,omitempty"`
 	Headers       []Header `json:"headers,omitempty"`
+	// Priority is lowest, low, high or highest. It is empty for normal.
+	Priority string `json:"priority,omitempty"`
 }
 
 // Header is a header of a message in JSON. Its value is encoded as in Content.

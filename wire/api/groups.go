@@ -40,6 +40,13 @@ type Explanation struct {
 	Ready    uint64 `json:"ready"`
 	Blocked  uint64 `json:"blocked"`
 	Receives int    `json:"receives"`
+	Retrying uint64 `json:"retrying"`
+	// BlockedBy is the job that holds up the oldest blocked one, or 0.
+	BlockedBy Uint64 `json:"blocked_by"`
+	// BlockingJob is the id of that job.
+	BlockingJob string `json:"blocking_job,omitempty"`
+	// Priorities is a pointer so that explanations can be compared.
+	Priorities *[]PriorityCount `json:"priorities,omitempty"`
 }
 
 // Group is an item of /v1/groups. The body of /v1/groups/{name} is one with
@@ -62,6 +69,12 @@ type Group struct {
 	GivenUp uint64 `json:"given_up"`
 	// Receives is how many receives of a shared group wait for a message.
 	Receives int `json:"receives"`
+	// Held is set while a pause or a limit keeps all its jobs from starting:
+	// paused, running_limit, rate_limit, key_running_limit or key_rate_limit.
+	Held string `json:"held,omitempty"`
+	// Priorities counts the waiting jobs, the highest priority first. It is
+	// empty if all have the normal one, and in a list.
+	Priorities []PriorityCount `json:"priorities,omitempty"`
 
 	Settings []Setting `json:"settings,omitempty"` // not in a list of groups
 	// SpareMembers own no partition. A list of groups does not have them.

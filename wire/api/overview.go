@@ -51,6 +51,7 @@ type GroupOverview struct {
 	Receives int    `json:"receives"` // that wait, of a shared group
 	Counts
 	OldestMs uint64 `json:"oldest_ms"`
+	Held     string `json:"held,omitempty"` // as in Group
 	// Still is set if the group is stalled: it has work and makes no progress.
 	// Then Holds and Why are those of /v1/explain for Partition.
 	Still     bool   `json:"still"`

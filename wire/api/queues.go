@@ -74,6 +74,8 @@ type Backlog struct {
 	// Dead messages are out of attempts, and their dead letters are not written
 	// yet.
 	Dead uint64 `json:"dead"`
+	// Retrying is the part of Delayed that waits for a backoff.
+	Retrying uint64 `json:"retrying"`
 }
 
 // Queue is the body of /v1/queues/{name}: a topic with its default group. A
@@ -90,6 +92,11 @@ type Queue struct {
 	Backlog
 	// Receives is how many receives wait for a message.
 	Receives int `json:"receives"`
+	// Paused says that the default group starts no job.
+	Paused bool `json:"paused"`
+	// Held and Priorities are those of its default Group.
+	Held       string          `json:"held,omitempty"`
+	Priorities []PriorityCount `json:"priorities,omitempty"`
 
 	// These are not in a list of queues. Settings are all of the topic's, with
 	// those of the default group in their place.

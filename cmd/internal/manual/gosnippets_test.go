@@ -19,7 +19,9 @@ import (
 // Goal: each line of Go in the guide is a line of this file, in the same order.
 // So the tests below compile and run what the guide shows.
 func TestGoSnippetsAreHere(t *testing.T) {
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, filepath.Join(root, "docs/guide/go.md")), -1)
+	pages := read(t, filepath.Join(root, "docs/guide/go.md")) + read(t, filepath.Join(root, "docs/guide/priorities.md"))
+	pages += read(t, filepath.Join(root, "docs/guide/jobs.md"))
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(pages, -1)
 	if len(blocks) == 0 {
 		t.Fatal("the guide has no Go")
 	}
@@ -82,9 +84,44 @@ func TestGoBrokerTest(t *testing.T) {
 	check(t, err)
 }
 
+// Goal: the guide's client configures, pauses and describes a queue.
+func TestGoPriorities(t *testing.T) {
+	c, ctx := brokertest.Start(t).Client(), t.Context()
+	p, err := c.Producer(ctx, "exports", client.ProducerOptions{Queue: true})
+	check(t, err)
+
+	err = c.SetTopic(ctx, "exports", client.Settings{"fair": "true", "max_rate": "10/s"})
+	check(t, err)
+	_, err = p.Publish(ctx, client.Message{Key: []byte("acme"), Value: []byte("export 1"), Priority: client.PriorityHigh})
+	check(t, err)
+	err = c.Pause(ctx, "exports")
+	check(t, err)
+	q, err := c.Queue(ctx, "exports") // q.Ready, q.Held, q.Priorities
+	check(t, err)
+	_, err = c.Resume(ctx, "exports")
+	if err != nil || q.Ready != 1 || q.Held != "paused" || q.Priorities[0].Priority != "high" {
+		t.Errorf("got %+v, %v", q, err)
+	}
+}
+
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Goal: the guide's job is found and cancelled.
+func TestGoSingleJob(t *testing.T) {
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	p, err := c.Producer(ctx, "exports", client.ProducerOptions{Queue: true})
+	check(t, err)
+	r, err := p.Publish(ctx, client.Message{Value: []byte("export for anna")})
+	check(t, err)
+	job, err := c.Job(ctx, "exports", r.JobID(), client.JobOptions{}) // job.State, job.Error
+	check(t, err)
+	job, err = c.CancelJob(ctx, "exports", job.ID, client.JobOptions{})
+	if check(t, err); job.State != "cancelled" {
+		t.Error(job)
 	}
 }

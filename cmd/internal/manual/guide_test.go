@@ -35,6 +35,26 @@ var guideSessions = []session{
 		{Run the jobs of one customer in order 1}
 		{Publishing a job once 1}`,
 		prints: []string{"job 6 is done\n", "anna opens\n", "anna pays\n", "anna leaves\n", "1\t1\t0\t0\t", "1\t1\t1\t0\t"}},
+	{name: "priorities", page: "docs/guide/priorities.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Start an urgent job next 1}
+		curl -s -X POST 127.0.0.1:7180/v1/topics/mails/receive
+		{Share the workers between tenants 1}
+		curl -s -X POST '127.0.0.1:7180/v1/topics/reports/receive?max=2'
+		{Limit how often jobs start, or how many run 1}
+		{Halt a queue while a service is down 1}
+		{Over HTTP 1}`,
+		prints: []string{"priority\thigh\twaiting=1 ", "priority\tnormal\twaiting=50000 ", `"value":"password reset"`,
+			"acme\t50000\t0\nzenith\t1\t0\n", `"value":"report 1 of zenith"`, "called for 30\n", "paused\n", "why\tthe topic is paused", "resumed\n",
+			`"text":"10/s"`, `{"key":"acme","waiting":1,`, `{"paused":true}`, `{"paused":false}`}},
+	{name: "single jobs", page: "docs/guide/jobs.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{See what a job is doing 1}
+		{Cancel a job 1}
+		{Cancel a job 2}
+		{Retry a job now 1}
+		{Over HTTP 1}`,
+		prints: []string{"state\tdelayed\n", "\tcancelled\t", "\n1000\n", "\tno such user\n", "\tdead\tj", `"state":"ready"`, `"state":"cancelled"`}},
 	{name: "before production", page: "docs/guide/production.md", script: `
 		mortarmqd & serving
 		{Retry for an hour or a day 1}
@@ -57,7 +77,14 @@ var guideSessions = []session{
 		mortarmqd & serving
 		{Run a job later 1}
 		mortarmq tail reminders --from earliest --follow=false`,
-		prints: []string{"remind anna\nremind bert\n"}},
+		prints: []string{"remind anna\nremind bert\nthe trial of carl ends\n"}},
+	{name: "schedules", page: "docs/guide/schedules.md", needs: []string{"curl"}, script: `
+		mortarmqd & serving
+		{Run a job on a schedule 1}
+		{Run a job on a schedule 2}
+		{Pause or delete one 1}
+		{Over HTTP, and from Go 1}`,
+		prints: []string{"created\t", "tz\tEurope/Berlin\n", "published\t", `{"kind": "sales"} for 20`, "\tpaused\t-\t", "deleted\n", `"created":true`}},
 	{name: "event logs", page: "docs/guide/consuming.md", script: `
 		mortarmqd & serving
 		{Event logs 1}
@@ -66,6 +93,12 @@ var guideSessions = []session{
 		{Why a partition stands still 1}
 		mortarmq groups list`,
 		prints: []string{"anna paid\n", "anna left\n", "billing\torders\t0\t", "holds\t", "billing\torders\t3\t"}},
+	{name: "to a web server", page: "docs/guide/webhooks.md", needs: []string{"python3", "openssl"}, script: `
+		mortarmqd & serving
+		{Send jobs to a web server 1}
+		{Send jobs to a web server 2}
+		{Sign the requests 1}`,
+		prints: []string{`got {"to": "anna"} attempt 1`, `got {"to": "bert"} attempt 1`}},
 	{name: "over HTTP", page: "docs/guide/http.md", needs: []string{"curl", "jq"}, script: `
 		mortarmqd & serving
 		{From any language, over HTTP 1}

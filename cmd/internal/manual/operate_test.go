@@ -45,10 +45,11 @@ var operateSessions = []session{
 		printf 'anna pays\nanna leaves\n' | mortarmq pub jobs --key-separator ' '
 		mortarmq work jobs -- sh -c 'test -z "$MORTARMQ_KEY"' &
 		await 'mortarmq explain jobs 0 --queue' '*holds?blocked*floor?3*leases?0*'
+		{Workers 1}
 		{A key is stuck 1}
 		{Purge 1}
 		{A named dead-letter topic 1}`,
-		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\n", "holds\tno_worker\n",
+		prints: []string{"-\tjobs\t3\tidle\tqueue\t3\t0\t0\t0\t0\t0\n", "holds\tno_worker\n",
 			"0\t4\t", "\tanna\tpays\t", `"state": "backoff"`, "\n2\n"}},
 	{name: "upgrading", page: "docs/operate/upgrading.md", script: `
 		{One node 1} &

@@ -38,6 +38,9 @@ var edits = []struct {
 	// A command gives up after 10 s. A loaded machine may need more to start.
 	{regexp.MustCompile(`(?m)^\s*docs/cluster/cluster\.sh start.*$`), "$0; healthy"},
 	{regexp.MustCompile(`(?m)^mortarmqd .*& BROKER=\$!$`), "$0; serving"},
+	// The web server of a guide gets a free port too.
+	{regexp.MustCompile(`:8000/jobs`), ":7179/jobs"},
+	{regexp.MustCompile(`", 8000\)`), `", int(":7179"[1:]))`},
 }
 
 var reference = regexp.MustCompile(`\{([A-Z][^{}]* \d+)\}`)

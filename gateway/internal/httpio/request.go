@@ -38,8 +38,9 @@ type Limits struct {
 	// Timeout is the time for a small body or answer.
 	Timeout time.Duration
 
-	used    atomic.Int64
-	streams atomic.Int64 // reserved by ReserveEvents
+	used       atomic.Int64
+	streams    atomic.Int64 // reserved by ReserveEvents
+	unverified atomic.Int64 // the part of used that ReadUnverified is reading
 }
 
 // Used returns how much of BytesMax is in use.
@@ -60,6 +61,7 @@ type Request struct {
 	Action string
 	Status int
 
+	body     []byte // if ReadUnverified has read it
 	reserved int64
 	decoded  int              // bytes that ReserveDecoded was told of
 	buffers  [2]*bytes.Buffer // of the body and of the answer
@@ -158,9 +160,37 @@ func (r *Request) ReserveDeliveries(ds []*client.Delivery) error {
 
 // ReadBody reads a body of at most limit bytes. It is valid until End.
 func (r *Request) ReadBody(limit int) ([]byte, error) {
+	switch {
+	case r.body == nil:
+		return r.readBody(limit, r.reserve)
+	case len(r.body) > limit:
+		return nil, TooLarge(limit)
+	}
+	return r.body, nil
+}
+
+// ReadUnverified reads a body that must be hashed before its sender is known. A
+// later ReadBody returns it again. Such bodies get half of the budget, so that
+// strangers cannot starve the callers who have a token.
+func (r *Request) ReadUnverified(limit int) (_ []byte, err error) {
+	var taken int64
+	defer func() { r.Limits.unverified.Add(-taken) }()
+	r.body, err = r.readBody(limit, func(n int) bool {
+		if r.Limits.unverified.Add(int64(n)) <= r.Limits.BytesMax/2 && r.reserve(n) {
+			taken += int64(n)
+			return true
+		}
+		r.Limits.unverified.Add(-int64(n) - taken)
+		taken = 0
+		return false
+	})
+	return r.body, err
+}
+
+func (r *Request) readBody(limit int, reserve func(int) bool) ([]byte, error) {
 	if r.ContentLength > int64(limit) {
 		r.SkipBody()
-		return nil, tooLarge(limit)
+		return nil, TooLarge(limit)
 	}
 	expected := limit
 	if r.ContentLength >= 0 {
@@ -177,7 +207,7 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		switch {
 		case len(body) > limit:
 			r.discardBody()
-			return nil, tooLarge(limit)
+			return nil, TooLarge(limit)
 		case err == io.EOF:
 			return body, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
@@ -191,7 +221,7 @@ func (r *Request) ReadBody(limit int) ([]byte, error) {
 		// Memory and time grow with what has arrived, not with what was
 		// announced.
 		more := min(3*len(body), max(expected+1-len(body), 1))
-		if !r.reserve(more) {
+		if !reserve(more) {
 			r.discardBody()
 			return nil, errNoMemory
 		}
@@ -224,7 +254,8 @@ func (r *Request) discardBody() {
 	_, _ = io.CopyN(io.Discard, r.Body, discardMax) // the refusal follows in any case
 }
 
-func tooLarge(limit int) error {
+// TooLarge returns the error for a body of more than limit bytes.
+func TooLarge(limit int) error {
 	return service.Invalid("the body is larger than %d bytes", limit).WithStatus(http.StatusRequestEntityTooLarge)
 }
 
@@ -261,6 +292,10 @@ func (r *Request) Send(part []byte) error {
 // Flush sends what is buffered. It returns an error if the caller has gone.
 func (r *Request) Flush() error { return http.NewResponseController(r.W).Flush() }
 
+// AnswerBuffer returns an empty buffer for an answer that is not JSON. It is
+// that of Encode.
+func (r *Request) AnswerBuffer() *bytes.Buffer { return r.buffer(1) }
+
 // Encode returns the JSON of body, and a newline. It is valid until the next
 // call.
 func (r *Request) Encode(body any) []byte {
@@ -276,10 +311,14 @@ func (r *Request) Encode(body any) []byte {
 // Deliver answers a receive. It reports false if the caller has certainly not
 // got the whole answer.
 func (r *Request) Deliver(kind ContentType, body any) bool {
+	return r.DeliverBytes(kind, r.Encode(body))
+}
+
+// DeliverBytes is Deliver for an answer that is encoded.
+func (r *Request) DeliverBytes(kind ContentType, data []byte) bool {
 	if r.Context().Err() != nil {
 		return false
 	}
-	data := r.Encode(body)
 	r.W.Header()["Content-Length"] = []string{strconv.Itoa(len(data))}
 	return r.Reply(http.StatusOK, kind, data) == nil && r.Flush() == nil
 }

@@ -43,11 +43,14 @@ type line struct {
 	ValueEncoding string `json:"value_encoding"`
 	ID            text   `json:"id"`
 	Delay         text   `json:"delay_ms"`
+	Priority      text   `json:"priority"`
+	At            text   `json:"at"`
 
 	Headers json.RawMessage `json:"headers"`
 
 	// These are ignored, so that what was received can be published.
 	Receipt     ignored `json:"receipt"`
+	Job         ignored `json:"job"`
 	Partition   ignored `json:"partition"`
 	Sequence    ignored `json:"sequence"`
 	Attempt     ignored `json:"attempt"`
@@ -158,6 +161,14 @@ func parseMessage(data []byte) (m client.Message, err error) {
 		if m.Delay, err = parseDelay(l.Delay.content); err != nil {
 			return m, err
 		}
+	}
+	if l.Priority.given {
+		if m.Priority, err = wire.ParsePriority(l.Priority.content); err != nil {
+			return m, err
+		}
+	}
+	if m.At, err = dueTime(l.At.content); err != nil {
+		return m, err
 	}
 	if m.Headers, err = parseHeaders(l.Headers); err != nil {
 		return m, err

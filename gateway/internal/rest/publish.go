@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
@@ -22,15 +23,24 @@ type stored struct {
 	Partition    uint16     `json:"partition"`
 	Sequence     api.Uint64 `json:"sequence"`
 	Deduplicated bool       `json:"deduplicated"`
+	Job          string     `json:"job,omitempty"`
 }
 
 func storedAt(r client.Result) *stored {
-	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated}
+	return &stored{r.Partition, api.Uint64(r.Sequence), r.Deduplicated, r.JobID()}
 }
 
 func (r request) publish() (err error) {
 	m := client.Message{Key: []byte(r.query.Get("key")), ID: r.Header.Get(idHeader), Headers: messageHeaders(r.Header)}
 	if m.Delay, err = duration("delay", r.query.Get("delay"), client.MaxDelay); err != nil {
+		return err
+	}
+	if name := r.query.Get("priority"); name != "" {
+		if m.Priority, err = wire.ParsePriority(name); err != nil {
+			return service.Invalid("%v", err)
+		}
+	}
+	if m.At, err = dueTime(r.query.Get("at")); err != nil {
 		return err
 	}
 	if m.Value, err = r.ReadBody(wire.MaxValueLen); err != nil {
@@ -44,6 +54,22 @@ func (r request) publish() (err error) {
 		return err
 	}
 	return r.reply(http.StatusOK, storedAt(result))
+}
+
+// dueTime parses at. "" is the zero time.
+func dueTime(text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	// In a query, the + of an offset is a space unless it is escaped.
+	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1))
+	if err != nil {
+		return at, service.Invalid("at: %.40q is not a time in RFC 3339, such as 2027-01-31T12:00:00Z or 2027-01-31T13:00:00+01:00", text)
+	}
+	if time.Until(at) > client.MaxDelay {
+		return at, service.Invalid("at: %.40s is more than 400 days ahead", text)
+	}
+	return at, nil
 }
 
 // messageHeaders returns the headers that travel with the message. HTTP keeps
@@ -79,6 +105,8 @@ func checkMessage(m *client.Message) error {
 		return service.Invalid("the key is longer than %d bytes", wire.MaxKeyLen)
 	case len(m.ID) > wire.MaxMessageIDLen:
 		return service.Invalid("the id is longer than %d bytes", wire.MaxMessageIDLen)
+	case m.Delay != 0 && !m.At.IsZero():
+		return service.Invalid("a message has a delay or at, not both")
 	case size > wire.MaxValueLen:
 		return service.Invalid("value and headers are larger than %d bytes", wire.MaxValueLen).WithStatus(http.StatusRequestEntityTooLarge)
 	}

@@ -23,6 +23,7 @@ type delivery struct {
 	Sequence  api.Uint64     `json:"sequence"`
 	Attempt   int            `json:"attempt"`
 	Time      string         `json:"time"`
+	Job       string         `json:"job"`
 	api.Content
 }
 
@@ -51,10 +52,11 @@ func (r request) receive() error {
 	answer := api.List[delivery]{Items: make([]delivery, len(ds))}
 	for i, d := range ds {
 		content := api.MakeContent(d.Key, d.Value)
+		content.Priority = d.Priority.UnlessNormal()
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), content}
+		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content}
 	}
 	if !r.Deliver(jsonType, answer) {
 		r.Caller.GiveBack(o, ds)
@@ -63,7 +65,10 @@ func (r request) receive() error {
 }
 
 func (r request) receiveOptions() (o client.ReceiveOptions, err error) {
-	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader)}
+	o = client.ReceiveOptions{Group: r.query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: r.query.Get("worker")}
+	if wire.CheckWorkerName(o.Worker) != nil {
+		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
+	}
 	if o.Group != "" {
 		if err := wire.CheckGroupName([]byte(o.Group)); err != nil {
 			return o, service.Invalid("group: %v", err)

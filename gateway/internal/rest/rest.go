@@ -43,6 +43,7 @@ type request struct {
 	*httpio.Request
 	api   *API
 	topic string
+	item  string // the segment of the path that the route has in braces
 	query url.Values
 }
 
@@ -56,14 +57,43 @@ type route struct {
 	serve func(request) error
 }
 
+// match reports whether a path below a topic is that of the route. item is the
+// segment that stands where the route has one in braces.
+func (rt *route) match(tail string) (item string, ok bool) {
+	before, rest, hasItem := strings.Cut(rt.tail, "{")
+	if !hasItem {
+		return "", tail == rt.tail
+	}
+	_, after, _ := strings.Cut(rest, "}")
+	item, begins := strings.CutPrefix(tail, before)
+	item, ends := strings.CutSuffix(item, after)
+	return item, begins && ends && item != "" && !strings.Contains(item, "/")
+}
+
 var routes = []route{
-	{"POST", "/messages", "publish", []string{"key", "delay"}, access.Publish, request.publish},
+	{"POST", "/messages", "publish", []string{"key", "priority", "delay", "at"}, access.Publish, request.publish},
 	{"POST", "/batch", "batch", nil, access.Publish, request.batch},
-	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease"}, access.Consume, request.receive},
+	{"POST", "/receive", "receive", []string{"group", "max", "wait", "lease", "worker"}, access.Consume, request.receive},
 	{"POST", "/ack", "ack", nil, access.Consume, request.ack},
 	{"POST", "/nack", "nack", nil, access.Consume, request.nack},
 	{"POST", "/extend", "extend", nil, access.Consume, request.extend},
 	{"GET", "/events", "events", []string{"from"}, 0, request.events},
+	{"GET", "/keys", "keys", []string{"group", "max"}, 0, request.keys},
+	{"POST", "/pause", "pause", []string{"group"}, access.Operate, request.pause},
+	{"POST", "/resume", "resume", []string{"group"}, access.Operate, request.resume},
+	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max"}, 0, request.listJobs},
+	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key"}, access.Operate, request.cancelJobs},
+	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key"}, access.Operate, request.retryJobs},
+	{"GET", "/jobs/{job}", "show_job", []string{"group"}, 0, request.showJob},
+	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
+	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},
+	{"GET", "/schedules", "list_schedules", []string{"after", "max"}, 0, request.listSchedules},
+	{"PUT", "/schedules/{schedule}", "set_schedule", nil, access.Operate, request.setSchedule},
+	{"GET", "/schedules/{schedule}", "show_schedule", nil, 0, request.showSchedule},
+	{"DELETE", "/schedules/{schedule}", "delete_schedule", nil, access.Operate, request.deleteSchedule},
+	{"POST", "/schedules/{schedule}/pause", "pause_schedule", nil, access.Operate, request.pauseSchedule},
+	{"POST", "/schedules/{schedule}/resume", "resume_schedule", nil, access.Operate, request.resumeSchedule},
+	{"POST", "/schedules/{schedule}/run", "run_schedule", nil, access.Operate, request.runSchedule},
 	{"PUT", "", "create", nil, access.Create, request.create},
 	{"PATCH", "", "change", nil, access.Operate, request.change},
 	{"GET", "", "describe", nil, 0, request.describe},
@@ -117,10 +147,11 @@ func (a *API) route(r *httpio.Request) error {
 
 	var allowed []string
 	for i := range routes {
-		switch rt := &routes[i]; {
-		case rt.tail != tail:
+		rt := &routes[i]
+		switch item, ok := rt.match(tail); {
+		case !ok:
 		case rt.method == r.Method:
-			return a.serve(r, rt, name)
+			return a.serve(r, rt, name, item)
 		default:
 			allowed = append(allowed, rt.method)
 		}
@@ -131,11 +162,14 @@ func (a *API) route(r *httpio.Request) error {
 	return wrongMethod(r, allowed...)
 }
 
-func (a *API) serve(r *httpio.Request, rt *route, escapedName string) (err error) {
+func (a *API) serve(r *httpio.Request, rt *route, escapedName, escapedItem string) (err error) {
 	r.Action = rt.action
 	req := request{Request: r, api: a}
 	if req.topic, err = topicName(escapedName); err != nil {
 		return err
+	}
+	if req.item, err = url.PathUnescape(escapedItem); err != nil {
+		return service.Invalid("the path: %v", err)
 	}
 	if req.query, err = parseQuery(r.URL.RawQuery, rt.params); err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -55,7 +56,8 @@ func TestDocumentHasRoutes(t *testing.T) {
 // Goal: openapi.json has every field of the answers.
 func TestDocumentHasFields(t *testing.T) {
 	schemas := readDocument(t).Components.Schemas
-	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{}} {
+	for name, body := range map[string]any{"Delivery": delivery{}, "Outcomes": outcomes{}, "Topic": api.Declared{}, "Header": api.Header{},
+		"Schedule": api.ScheduleSet{}, "ScheduleSpec": scheduleBody{}} {
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(body)) {
 			field, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			if field != "" && schemas[name].Properties[field] == nil {
@@ -89,7 +91,7 @@ func FuzzBatch(f *testing.F) {
 			}
 			written, _ := json.Marshal(api.List[delivery]{Items: []delivery{{Content: content}}})
 			again, err := parseBatch(written, free)
-			m.ID, m.Delay = "", 0
+			m.ID, m.Delay, m.At = "", 0, time.Time{}
 			if err != nil || !reflect.DeepEqual(again[0], m) {
 				t.Errorf("%+v is written as %s, and read as %+v (%v)", m, written, again, err)
 			}

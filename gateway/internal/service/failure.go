@@ -77,9 +77,10 @@ func statusOf(code wire.Code) int {
 		return http.StatusUnauthorized
 	case wire.CodeNotPermitted:
 		return http.StatusForbidden
-	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup:
+	case wire.CodeUnknownTopic, wire.CodeUnknownPartition, wire.CodeUnknownGroup, wire.CodeUnknownJob, wire.CodeUnknownSchedule:
 		return http.StatusNotFound
-	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery:
+	case wire.CodeTopicExistsMismatch, wire.CodeGroupExistsMismatch, wire.CodeQuotaExceeded, wire.CodeStaleOwner, wire.CodeUnknownDelivery,
+		wire.CodeJobCancelled:
 		return http.StatusConflict
 	case wire.CodeRateLimited:
 		return http.StatusTooManyRequests

@@ -65,7 +65,9 @@ func (s *Service) closeProducer(p producer) {
 // others. No topic's name has this character.
 const quotaSuffix = "\x00"
 
-func usesQuota(m client.Message) bool { return m.Delay > 0 || m.ID != "" && !m.RetryID }
+func usesQuota(m client.Message) bool {
+	return m.Delay > 0 || !m.At.IsZero() || m.ID != "" && !m.RetryID
+}
 
 // withProducer calls use with one of the caller's producers for a topic.
 func (c Caller) withProducer(ctx context.Context, topic string, needsQuota bool, use func(*entry[producer]) error) error {

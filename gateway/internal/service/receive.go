@@ -13,6 +13,7 @@ import (
 func (c Caller) Receive(ctx context.Context, topic string, o client.ReceiveOptions) (ds []*client.Delivery, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.Wait+c.options.Timeout)
 	defer cancel()
+	o.Anonymous = true // all callers share a connection
 	if o.Wait > 0 {
 		defer context.AfterFunc(c.draining, cancel)()
 	}

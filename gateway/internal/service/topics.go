@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -22,6 +23,16 @@ func (c Caller) Change(ctx context.Context, topic string, change api.TopicChange
 	defer c.forget(topic)
 	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
 		return a.ChangeTopic(ctx, topic, change)
+	})
+}
+
+// SetPaused pauses or resumes a topic, or one of its groups.
+func (c Caller) SetPaused(ctx context.Context, topic, group string, paused bool) (api.Pause, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Pause, error) {
+		if paused {
+			return a.Pause(ctx, topic, group)
+		}
+		return a.Resume(ctx, topic, group)
 	})
 }
 
@@ -44,6 +55,23 @@ func (c Caller) Delete(ctx context.Context, topic string) (deleted bool, err err
 func (c Caller) Describe(ctx context.Context, topic string) (api.Queue, error) {
 	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Queue, error) {
 		return a.Queue(ctx, topic)
+	})
+}
+
+// Keys returns the keys with the most waiting jobs, of a shared group of a
+// topic or for "" of its default group.
+func (c Caller) Keys(ctx context.Context, topic, group string, most int) (api.Keys, error) {
+	return ask(ctx, c, repeatable, func(ctx context.Context, a *admin.Client) (api.Keys, error) {
+		if group == "" {
+			return a.Keys(ctx, admin.DefaultGroup(topic), most)
+		}
+		switch g, err := a.Group(ctx, group); {
+		case err != nil:
+			return api.Keys{}, err
+		case g.Topic != topic:
+			return api.Keys{}, &client.Error{Code: wire.CodeGroupExistsMismatch, Message: "the group reads another topic"}
+		}
+		return a.Keys(ctx, group, most)
 	})
 }
 

@@ -26,7 +26,7 @@ func (r request) queueURL(name string) string {
 
 // arnPrefix returns what precedes a name in an ARN, with the caller's region.
 func (r request) arnPrefix() string {
-	_, region := credential(r.Request.Request)
+	region := scopeOf(r.Request.Request).region
 	if !regionForm.MatchString(region) {
 		region = "us-east-1"
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
-	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -70,10 +69,12 @@ type change struct {
 	arnPrefix string
 	// normal has the attributes as queue.attributes would return them.
 	normal map[string]string
+
+	storeUnenforced bool
 }
 
-func parseAttributes(name string, fifo bool, arnPrefix string, attributes map[string]string) (*change, error) {
-	c := &change{name: name, fifo: fifo, arnPrefix: arnPrefix, normal: map[string]string{}}
+func parseAttributes(name string, fifo, storeUnenforced bool, arnPrefix string, attributes map[string]string) (*change, error) {
+	c := &change{name: name, fifo: fifo, arnPrefix: arnPrefix, normal: map[string]string{}, storeUnenforced: storeUnenforced}
 	c.Settings = map[string]string{}
 	c.Attributes = map[string]*string{}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
@@ -105,23 +106,19 @@ func (c *change) set(name, value string) error {
 	case "RedrivePolicy":
 		return c.setRedrivePolicy(value)
 	case "FifoQueue":
-		if !strings.EqualFold(value, strconv.FormatBool(c.fifo)) {
-			return invalidAttributeValue(name, "it is true for a new queue whose name ends in %s, and cannot be changed.", fifoSuffix)
+		switch {
+		case strings.EqualFold(value, strconv.FormatBool(c.fifo)):
+		case c.fifo:
+			return invalidAttributeValue(name, "Modifying queue type is not supported.")
+		default:
+			return unknownAttribute(name)
 		}
 	case "RedriveAllowPolicy":
-		var policy struct{ RedrivePermission string }
-		if value != "" && (boundedjson.DecodeLenient([]byte(value), &policy) != nil || policy.RedrivePermission != "allowAll") {
-			return invalidAttributeValue(name, "MortarMQ takes only allowAll. To name a dead-letter queue, a user needs the right to publish to it.")
-		}
-		c.store(name, value)
+		return c.setRedriveAllowPolicy(value)
 	case "Policy":
-		if value != "" {
-			return invalidAttributeValue(name, "MortarMQ has no policies. Give rights in the broker's users_file.")
-		}
+		return c.setPolicy(value)
 	case "KmsMasterKeyId", "SqsManagedSseEnabled":
-		if value != "" && !strings.EqualFold(value, "false") {
-			return invalidAttributeValue(name, "MortarMQ does not encrypt what it stores. Encrypt the broker's disk.")
-		}
+		return c.setEncryption(name, value)
 	default:
 		return unknownAttribute(name)
 	}
@@ -152,8 +149,10 @@ func (c *change) setChoice(name, value string, choices []string) error {
 	switch {
 	case !c.fifo && i == 0: // tools send the defaults for every queue
 		return nil
-	case !c.fifo:
+	case !c.fifo && name == "ContentBasedDeduplication":
 		return unknownAttribute(name)
+	case !c.fifo:
+		return invalidAttribute.with("You can specify the %s only when FifoQueue is set to true.", name)
 	case i < 0:
 		return invalidAttributeValue(name, "Must be %s.", strings.Join(choices, " or "))
 	}
@@ -217,7 +216,7 @@ func (c *change) spec() api.TopicSpec {
 
 // change parses attributes, and checks the dead-letter queue that they name.
 func (r request) change(name string, fifo bool, attributes map[string]string) (*change, error) {
-	c, err := parseAttributes(name, fifo, r.arnPrefix(), attributes)
+	c, err := parseAttributes(name, fifo, r.api.StoreUnenforced, r.arnPrefix(), attributes)
 	if err != nil || c.DeadLetterTopic == nil || *c.DeadLetterTopic == "" {
 		return c, err
 	}
@@ -229,6 +228,8 @@ func (r request) change(name string, fifo bool, attributes map[string]string) (*
 		return nil, err
 	case target.fifo() != fifo:
 		return nil, invalidRedrivePolicy("Dead-letter queue must be same type of queue as the source")
+	case !target.allowsSource(name):
+		return nil, invalidRedrivePolicy("the RedriveAllowPolicy of %s does not allow %s to use it as a dead-letter queue", target.Name, name)
 	}
 	return c, nil
 }

@@ -23,9 +23,9 @@ type batch[E interface{ id() string }] struct {
 	Entries []E `max:"10"` // entriesMax
 }
 
-func (b *batch[E]) check() error {
+func (b *batch[E]) check(action string) error {
 	if len(b.Entries) == 0 {
-		return emptyBatch.with("There should be at least one entry in the request.")
+		return emptyBatch.with("There should be at least one %sRequestEntry in the request.", action)
 	}
 	for i, e := range b.Entries {
 		id := e.id()

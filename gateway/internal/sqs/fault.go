@@ -1,11 +1,10 @@
 package sqs
 
 import (
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"reflect"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
@@ -48,6 +47,10 @@ var (
 	accessDenied  = kind{"AccessDeniedException", "AccessDenied", 403}
 	invalidToken  = kind{"UnrecognizedClientException", "InvalidClientTokenId", 403}
 	unavailable   = kind{"ServiceUnavailable", "ServiceUnavailable", 503}
+
+	missingAction       = kind{"MissingAction", "MissingAction", 400}
+	wrongSignature      = kind{"InvalidSignatureException", "SignatureDoesNotMatch", 403}
+	incompleteSignature = kind{"IncompleteSignatureException", "IncompleteSignature", 400}
 )
 
 // fault is an error as SQS reports it.
@@ -75,18 +78,16 @@ func faultOf(err error) *fault {
 	}
 	f := service.FailureOf(err)
 	switch {
-	case f == service.ErrReceipt:
-		return invalidReceipt.with("The input receipt handle is invalid: pass the one that came with the message from this queue, unchanged.")
 	case f.Code == wire.CodeUnknownTopic, f.Code == wire.CodeUnknownGroup:
 		return errNoQueue
-	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery:
-		return notInFlight.with("Message does not exist or is not available for visibility timeout change.")
+	case f.Code == wire.CodeStaleOwner, f.Code == wire.CodeUnknownDelivery, f.Code == wire.CodeJobCancelled:
+		return notInFlight.with("The message is not in flight under this receipt handle.")
 	case f.Code == wire.CodeQuotaExceeded:
 		return &fault{overLimit, f.Message}
 	}
 	switch f.Status {
 	case http.StatusUnauthorized:
-		return invalidToken.with("%s: give the SDK the token as its access key id or its session token", f.Message)
+		return invalidToken.with("%s: give the SDK an access key of the users_file, or the token as its session token or access key id", f.Message)
 	case http.StatusForbidden:
 		return &fault{accessDenied, f.Message}
 	case http.StatusTooManyRequests:
@@ -109,7 +110,7 @@ func (k kind) party() string {
 
 func (f *fault) reply(r *httpio.Request) {
 	r.W.Header().Set("X-Amzn-Query-Error", f.code+";"+f.party())
-	if r.Header[targetHeader] == nil {
+	if isQuery(r) && expectsXML(r.Request) {
 		f.replyXML(r)
 		return
 	}
@@ -120,10 +121,18 @@ func (f *fault) reply(r *httpio.Request) {
 	_ = r.Reply(f.status, jsonType, r.Encode(body)) // the caller has gone
 }
 
-// replyXML answers so that an SDK of the query protocol can show the message.
 func (f *fault) replyXML(r *httpio.Request) {
-	var message strings.Builder
-	_ = xml.EscapeText(&message, []byte(f.message)) // a Builder takes all
-	body := fmt.Appendf(nil, "<ErrorResponse><Error><Type>%s</Type><Code>%s</Code><Message>%s</Message></Error></ErrorResponse>\n", f.party(), f.code, &message)
-	_ = r.Reply(f.status, httpio.ContentType{"text/xml"}, body) // the caller has gone
+	if f == errNoQueue { // in this protocol AWS has other words
+		f = noQueue.with("The specified queue does not exist for this wsdl version.")
+	}
+	w := xmlWriter{Buffer: r.AnswerBuffer()}
+	details := reflect.ValueOf(struct{ Type, Code, Message string }{f.party(), f.code, f.message})
+	if scopeOf(r.Request).service == "s3" { // its SDKs expect nothing around it
+		w.element("Error", details)
+	} else {
+		fmt.Fprintf(w, `<?xml version="1.0"?><ErrorResponse xmlns="%s">`, sqsNamespace)
+		w.element("Error", details)
+		fmt.Fprintf(w, "<RequestId>%s</RequestId></ErrorResponse>\n", requestID(r))
+	}
+	_ = r.Reply(f.status, xmlType, w.Bytes()) // the caller has gone
 }

@@ -42,6 +42,9 @@ const (
 // encodingAttribute marks a body that is base64 of a value that is no text.
 const encodingAttribute = "mortarmq.encoding"
 
+// priorityAttribute sets the priority of a message. It stays an attribute.
+const priorityAttribute = "mortarmq.priority"
+
 func reservedHeader(name string) bool {
 	return strings.HasPrefix(name, ownPrefix) || strings.HasPrefix(name, deadLetterPrefix)
 }

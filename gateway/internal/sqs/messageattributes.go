@@ -8,7 +8,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 const (
@@ -63,13 +66,13 @@ func (v attributeValue) check(name string) error {
 	case len(v.StringListValues) > 0 || len(v.BinaryListValues) > 0:
 		return unsupported.with("The message attribute '%s' has a list of values, which SQS does not support.", name)
 	case v.content() == "":
-		return invalidValue.with("The message attribute '%s' must contain a non-empty value of type '%s'.", name, base)
+		return invalidValue.with("Message (user) attribute '%s' must contain a non-empty value of type '%s'.", name, base)
 	case v.StringValue != "" && len(v.BinaryValue) > 0:
 		return invalidValue.with("The message attribute '%s' has both a StringValue and a BinaryValue.", name)
 	case base == typeNumber && !numberForm.MatchString(v.StringValue):
 		return invalidValue.with("The value of the message attribute '%s' is not a number.", name)
 	case !validText(v.StringValue) || !validText(v.DataType):
-		return invalidContents.with("The message attribute '%s' has characters that SQS does not allow.", name)
+		return invalidValue.with("The message attribute '%s' has characters that SQS does not allow.", name)
 	}
 	return nil
 }
@@ -95,7 +98,14 @@ func validAttributeName(name string) bool {
 	if name[0] == '.' || name[len(name)-1] == '.' || strings.Contains(name, "..") {
 		return false
 	}
-	return !strings.ContainsFunc(name, func(c rune) bool { return !isWordCharacter(c) && c != '.' })
+	return !strings.ContainsFunc(name, func(c rune) bool { return !isNameCharacter(c) })
+}
+
+// isNameCharacter takes letters beyond ASCII, as AWS does though its reference
+// does not say so. Above U+FFFF the SDKs disagree on the order of names, and so
+// on the MD5.
+func isNameCharacter(c rune) bool {
+	return isWordCharacter(c) || c == '.' || c <= 0xFFFF && unicode.In(c, unicode.Letter, unicode.Digit)
 }
 
 func isWordCharacter(c rune) bool {
@@ -119,13 +129,26 @@ func (a attributes) check() error {
 	for _, name := range a.names() {
 		if !validAttributeName(name) {
 			return invalidValue.with("The message attribute name '%.300s' is invalid. "+
-				"It can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and single periods (.) inside, and must not start with AWS. or Amazon.", name)
+				"It can contain letters, digits, underscore (_), hyphen (-), and single periods (.) inside, and must not start with AWS. or Amazon.", name)
 		}
 		if err := a[name].check(name); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// priority returns the priority that the attributes of a message ask for.
+func (a attributes) priority() (wire.Priority, error) {
+	v, ok := a[priorityAttribute]
+	if !ok {
+		return wire.PriorityNormal, nil
+	}
+	p, err := wire.ParsePriority(v.StringValue)
+	if err != nil {
+		return p, invalidValue.with("The message attribute '%s' is invalid: it is a String, and %v.", priorityAttribute, err)
+	}
+	return p, nil
 }
 
 // size returns what the attributes add to the size of a message.

@@ -253,14 +253,17 @@ func (r request) cancelMoveTask(in *struct{ TaskHandle string }) (any, error) {
 	if err != nil || !ok {
 		return nil, invalidValue.with("Value for parameter TaskHandle is invalid.")
 	}
-	q, err := r.queueOfARN("TaskHandle", r.arnPrefix()+name)
+	q, err := r.queueOfARN("SourceArn", r.arnPrefix()+name)
 	if err != nil {
 		return nil, err
 	}
 	tasks := q.tasks()
-	i := slices.IndexFunc(tasks, func(t task) bool { return t.id == id && t.active() })
-	if i < 0 {
-		return nil, notFound.with("Task does not exist, or is not running.")
+	i := slices.IndexFunc(tasks, func(t task) bool { return t.id == id })
+	switch {
+	case i < 0:
+		return nil, notFound.with("Task does not exist.")
+	case !tasks[i].active():
+		return nil, notFound.with("Only active tasks can be cancelled.")
 	}
 	_, err = r.Caller.Change(r.ctx, name, api.TopicChange{Attributes: map[string]*string{cancelPrefix + id: new("true")}})
 	return struct{ ApproximateNumberOfMessagesMoved uint64 }{tasks[i].Moved}, err

@@ -79,7 +79,7 @@ func (q queue) attributes(arnPrefix string) map[string]string {
 	all := map[string]string{
 		"QueueArn":                              arnPrefix + q.Name,
 		"ApproximateNumberOfMessages":           count(q.Ready + q.Blocked),
-		"ApproximateNumberOfMessagesNotVisible": count(q.InFlight),
+		"ApproximateNumberOfMessagesNotVisible": count(q.InFlight + q.Dead),
 		"ApproximateNumberOfMessagesDelayed":    count(q.Delayed),
 		"CreatedTimestamp":                      created,
 		"LastModifiedTimestamp":                 cmp.Or(q.stored("LastModifiedTimestamp"), created),
@@ -90,7 +90,7 @@ func (q queue) attributes(arnPrefix string) map[string]string {
 	for _, name := range []string{"DelaySeconds", "MaximumMessageSize", "ReceiveMessageWaitTimeSeconds"} {
 		all[name] = strconv.Itoa(q.number(name))
 	}
-	for _, name := range []string{"RedriveAllowPolicy", "KmsDataKeyReusePeriodSeconds"} {
+	for _, name := range []string{"RedriveAllowPolicy", "KmsDataKeyReusePeriodSeconds", "Policy", "KmsMasterKeyId", "SqsManagedSseEnabled"} {
 		if value := q.stored(name); value != "" {
 			all[name] = value
 		}

@@ -19,21 +19,21 @@ const (
 var nameForm = regexp.MustCompile(`^[a-zA-Z0-9_-]+(\.fifo)?$`)
 
 func (r request) createQueue(in *struct {
-	QueueName  string
+	QueueName  *string
 	Attributes map[string]string
 	Tags       map[string]string `json:"tags"`
 }) (any, error) {
-	fifo := strings.EqualFold(in.Attributes["FifoQueue"], "true")
-	switch {
-	case in.QueueName == "":
+	if in.QueueName == nil {
 		return nil, missingParameter("QueueName")
-	case len(in.QueueName) > nameMax || !nameForm.MatchString(in.QueueName):
-		return nil, invalidValue.with("The name of a queue can only include alphanumeric characters, hyphens, or underscores, "+
-			"and must be 1 to %d in length.", nameMax)
-	case fifo != strings.HasSuffix(in.QueueName, fifoSuffix):
+	}
+	name, fifo := *in.QueueName, strings.EqualFold(in.Attributes["FifoQueue"], "true")
+	switch {
+	case len(name) > nameMax || !nameForm.MatchString(name):
+		return nil, invalidValue.with("Can only include alphanumeric characters, hyphens, or underscores. 1 to %d in length", nameMax)
+	case fifo != strings.HasSuffix(name, fifoSuffix):
 		return nil, invalidValue.with("The name of a FIFO queue must end with %s, and a queue with such a name needs the attribute FifoQueue=true.", fifoSuffix)
 	}
-	c, err := r.change(in.QueueName, fifo, in.Attributes)
+	c, err := r.change(name, fifo, in.Attributes)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (r request) createQueue(in *struct {
 		return nil, err
 	}
 	c.storeNow("CreatedTimestamp")
-	declared, err := r.Caller.Create(r.ctx, in.QueueName, c.spec())
+	declared, err := r.Caller.Create(r.ctx, name, c.spec())
 	if err != nil {
 		return nil, err
 	}
@@ -51,13 +51,13 @@ func (r request) createQueue(in *struct {
 		if fifo {
 			c.normal["FifoQueue"] = "true"
 		}
-		for _, name := range slices.Sorted(maps.Keys(c.normal)) {
-			if has[name] != c.normal[name] {
-				return nil, nameExists.with("A queue already exists with the same name and a different value for attribute %s", name)
+		for _, attribute := range slices.Sorted(maps.Keys(c.normal)) {
+			if has[attribute] != c.normal[attribute] {
+				return nil, nameExists.with("A queue already exists with the same name and a different value for attribute %s", attribute)
 			}
 		}
 	}
-	return addressed{r.queueURL(in.QueueName)}, nil
+	return addressed{r.queueURL(name)}, nil
 }
 
 func (r request) getQueueURL(in *struct{ QueueName, QueueOwnerAWSAccountId string }) (any, error) {

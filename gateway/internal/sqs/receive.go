@@ -38,7 +38,7 @@ func (in *receiveInput) options(q queue, invocation string) (client.ReceiveOptio
 	o := client.ReceiveOptions{
 		Max:  valueOr(in.MaxNumberOfMessages, 1),
 		Wait: time.Duration(valueOr(in.WaitTimeSeconds, q.number("ReceiveMessageWaitTimeSeconds"))) * time.Second,
-		ID:   invocation, MustExist: true,
+		ID:   invocation, MustExist: true, FirstTime: true,
 	}
 	if in.VisibilityTimeout != nil || q.hidesNothing() {
 		o.Lease = leaseOf(in.VisibilityTimeout)
@@ -62,7 +62,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	o, err := in.options(q, r.Header.Get(invocationHeader))
+	o, err := in.options(q, invocationID(r.Header))
 	if err = cmp.Or(err, r.RoomForAnswer()); err != nil {
 		return nil, err
 	}
@@ -83,6 +83,9 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 		headers := d.Headers()
 		m := incoming{MessageID: deliveryID(q.Name, d, headers), ReceiptHandle: d.Receipt}
 		m.setContent(d.Value, headers, in.MessageAttributeNames)
+		if isQuery(r.Request) {
+			m.fitXML()
+		}
 		if len(asked) > 0 {
 			m.Attributes = r.systemAttributes(q, d, headers)
 			maps.DeleteFunc(m.Attributes, func(name, value string) bool {
@@ -91,7 +94,7 @@ func (r request) receiveMessage(in *receiveInput) (any, error) {
 		}
 		answer.Messages = append(answer.Messages, m)
 	}
-	if !r.Deliver(jsonType, &answer) {
+	if !r.deliver(&answer) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil, nil
@@ -138,10 +141,16 @@ func (r request) systemAttributes(q queue, d *client.Delivery, headers client.He
 	all["SentTimestamp"] = sentAt
 	all["ApproximateReceiveCount"] = strconv.Itoa(receives)
 
-	// It is not stored. Later deliveries give the earliest that it can be.
-	all["ApproximateFirstReceiveTimestamp"] = sentAt
-	if receives == 1 {
-		all["ApproximateFirstReceiveTimestamp"] = strconv.FormatInt(max(time.Now().UnixMilli(), d.Time.UnixMilli()), 10)
-	}
+	all["ApproximateFirstReceiveTimestamp"] = strconv.FormatInt(firstReceived(d), 10)
 	return all
+}
+
+// firstReceived returns the time of a message's first delivery in Unix ms. It
+// is not before the send, whatever the clocks say.
+func firstReceived(d *client.Delivery) int64 {
+	first := d.FirstTime
+	if first.IsZero() && d.Attempt == 1 { // a log of format 4 does not keep it
+		first = time.Now()
+	}
+	return max(first.UnixMilli(), d.Time.UnixMilli())
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"math/rand/v2"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -60,8 +61,9 @@ func (o *outgoing) check(q queue) error {
 			return err
 		}
 	}
+	_, badPriority := o.MessageAttributes.priority()
 	return cmp.Or(
-		inRange("DelaySeconds", o.DelaySeconds, 0, delayMax), o.MessageAttributes.check(), o.checkKind(q),
+		inRange("DelaySeconds", o.DelaySeconds, 0, delayMax), o.MessageAttributes.check(), badPriority, o.checkKind(q),
 		checkToken("MessageGroupId", o.MessageGroupID), checkToken("MessageDeduplicationId", o.MessageDeduplicationID),
 	)
 }
@@ -85,24 +87,41 @@ func (o *outgoing) checkKind(q queue) error {
 
 func checkToken(name, value string) error {
 	if len(value) > tokenMax || strings.ContainsFunc(value, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return invalidValue.with("Value for parameter %s is invalid. "+
-			"Reason: it can only include alphanumeric and punctuation characters, 1 to %d in length.", name, tokenMax)
+		return invalidValue.with("Value %.300s for parameter %s is invalid. "+
+			"Reason: %[2]s can only include alphanumeric and punctuation characters. 1 to %d in length.", value, name, tokenMax)
 	}
 	return nil
 }
 
+// invocationID returns what is the same for all attempts of an SDK's call, or
+// "". The second name is that of the SDK for PHP.
+func invocationID(h http.Header) string {
+	return cmp.Or(h.Get("Amz-Sdk-Invocation-Id"), h.Get("Aws-Sdk-Invocation-Id"))
+}
+
+// trace returns the AWSTraceHeader of o: its own, or else that of its request.
+// A proxy may have set the latter, so one that does not fit is only left out.
+func (o *outgoing) trace(h http.Header) string {
+	ofRequest := h.Get("X-Amzn-Trace-Id")
+	if len(ofRequest) > traceBytesMax || !validText(ofRequest) {
+		ofRequest = ""
+	}
+	return cmp.Or(o.MessageSystemAttributes[traceAttribute].StringValue, ofRequest)
+}
+
 // message returns what is published for o, which is checked, and the result as
-// far as it is known. invocation names the call of an SDK, or is "".
-func (o *outgoing) message(q queue, invocation, entryID string) (client.Message, sent) {
+// far as it is known. h are the headers of the request.
+func (o *outgoing) message(q queue, h http.Header, entryID string) (client.Message, sent) {
 	m := client.Message{Key: []byte(o.MessageGroupID), Value: []byte(o.MessageBody), Headers: make(client.Headers, 0, 3)}
 	m.Delay = time.Duration(valueOr(o.DelaySeconds, q.number("DelaySeconds"))) * time.Second
+	m.Priority, _ = o.MessageAttributes.priority()
 	s := sent{
 		ID: entryID, MD5OfMessageBody: md5Hex(m.Value),
 		MD5OfMessageAttributes: o.MessageAttributes.md5(), MD5OfMessageSystemAttributes: o.MessageSystemAttributes.md5(),
 	}
 
 	var seed, dedupID string
-	switch {
+	switch invocation := invocationID(h); {
 	case q.fifo():
 		// A message's own delay, which can only be 0, would break the order.
 		m.Delay = time.Duration(q.number("DelaySeconds")) * time.Second
@@ -131,7 +150,7 @@ func (o *outgoing) message(q queue, invocation, entryID string) (client.Message,
 	add(headerSeed, seed)
 	add(headerSent, strconv.FormatInt(time.Now().UnixMilli(), 10))
 	add(headerDedupID, dedupID)
-	add(headerTrace, o.MessageSystemAttributes[traceAttribute].StringValue)
+	add(headerTrace, o.trace(h))
 	addAttributes(&m, o.MessageAttributes)
 	return m, s
 }
@@ -165,7 +184,7 @@ func (r request) sendMessage(in *struct {
 	if err := in.check(q); err != nil {
 		return nil, err
 	}
-	m, s := in.message(q, r.Header.Get(invocationHeader), "")
+	m, s := in.message(q, r.Header, "")
 	at, err := r.Caller.Publish(r.ctx, q.Name, m)
 	if err != nil {
 		return nil, err
@@ -184,7 +203,7 @@ func (r request) sendMessageBatch(in *batch[sendEntry]) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := in.check(); err != nil {
+	if err := in.check(r.Action); err != nil {
 		return nil, err
 	}
 	size := 0
@@ -200,15 +219,15 @@ func (r request) sendMessageBatch(in *batch[sendEntry]) (any, error) {
 	results := make([]sent, 0, len(in.Entries))
 	for i := range in.Entries {
 		e := &in.Entries[i]
-		// AWS refuses the whole batch for these.
+		// AWS refuses the whole batch for these, and with one code.
 		if err := e.checkKind(q); err != nil {
-			return nil, err
+			return nil, invalidValue.with("%v", err)
 		}
 		if err := e.check(q); err != nil {
 			answer.fail(e.ID, err)
 			continue
 		}
-		m, s := e.message(q, r.Header.Get(invocationHeader), e.ID)
+		m, s := e.message(q, r.Header, e.ID)
 		messages = append(messages, m)
 		results = append(results, s)
 	}

@@ -2,8 +2,11 @@ package sqs
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // handled is the part of an input that names a delivery.
@@ -16,13 +19,48 @@ func (h handled) check() error {
 	return nil
 }
 
-// deleteAll deletes messages. As on AWS it succeeds for a message that is gone
-// or was delivered again. The newer delivery stays as it is.
+// receiptFault returns the error of SQS for the refusal of a receipt, which is
+// not nil.
+func (q queue) receiptFault(receipt client.Receipt, refusal error) error {
+	const invalid = "Value %s for parameter ReceiptHandle is invalid. Reason: %s."
+	switch f := service.FailureOf(refusal); {
+	case f == service.ErrReceipt:
+		return invalidReceipt.with(`The input receipt handle "%.1024s" is not a valid receipt handle.`, receipt)
+	case f.Code == wire.CodeStaleOwner && q.fifo():
+		return invalidValue.with(invalid, receipt, "The receipt handle has expired")
+	case f.Code == wire.CodeUnknownDelivery && !strings.Contains(f.Message, deliveryEnded):
+		return invalidValue.with(invalid, receipt, "Message does not exist or is not available for visibility timeout change")
+	}
+	return refusal
+}
+
+// deliveryEnded is in the broker's refusal to extend a message that still
+// exists. The code is the same as for one that is gone.
+const deliveryEnded = "has ended"
+
+// deleteAll deletes messages. As on AWS it succeeds for a message that is gone,
+// and in a standard queue for one that was delivered again. The newer delivery
+// stays as it is.
 func (r request) deleteAll(q queue, receipts []client.Receipt) ([]error, error) {
 	errs, err := r.Caller.Ack(r.ctx, q.Name, receipts)
-	for i := range errs {
-		if errs[i] != nil && faultOf(errs[i]).kind == notInFlight {
-			errs[i] = nil
+	for i, refusal := range errs {
+		if refusal == nil {
+			continue
+		}
+		errs[i] = nil
+		if code := service.FailureOf(refusal).Code; code != wire.CodeUnknownDelivery && (code != wire.CodeStaleOwner || q.fifo()) {
+			errs[i] = q.receiptFault(receipts[i], refusal)
+		}
+	}
+	return errs, err
+}
+
+// extendAll sets the deadlines of messages.
+func (r request) extendAll(q queue, extensions []client.Extension) ([]error, error) {
+	errs, err := r.Caller.Extend(r.ctx, q.Name, extensions)
+	for i, refusal := range errs {
+		if refusal != nil {
+			errs[i] = q.receiptFault(extensions[i].Receipt, refusal)
 		}
 	}
 	return errs, err
@@ -54,7 +92,7 @@ type deleteEntry struct {
 
 func (r request) deleteMessageBatch(in *batch[deleteEntry]) (any, error) {
 	q, err := r.cached(in.addressed)
-	if err = cmp.Or(err, in.check()); err != nil {
+	if err = cmp.Or(err, in.check(r.Action)); err != nil {
 		return nil, err
 	}
 	receipts := make([]client.Receipt, len(in.Entries))
@@ -94,7 +132,7 @@ func (r request) changeVisibility(in *struct {
 	if err = cmp.Or(err, in.check()); err != nil {
 		return nil, err
 	}
-	return empty{}, only(r.Caller.Extend(r.ctx, q.Name, []client.Extension{in.extension()}))
+	return empty{}, only(r.extendAll(q, []client.Extension{in.extension()}))
 }
 
 type visibilityEntry struct {
@@ -104,7 +142,7 @@ type visibilityEntry struct {
 
 func (r request) changeVisibilityBatch(in *batch[visibilityEntry]) (any, error) {
 	q, err := r.cached(in.addressed)
-	if err = cmp.Or(err, in.check()); err != nil {
+	if err = cmp.Or(err, in.check(r.Action)); err != nil {
 		return nil, err
 	}
 	answer := newResults[entry]()
@@ -120,7 +158,7 @@ func (r request) changeVisibilityBatch(in *batch[visibilityEntry]) (any, error) 
 		valid = append(valid, e.entry)
 		extensions = append(extensions, e.extension())
 	}
-	errs, err := r.Caller.Extend(r.ctx, q.Name, extensions)
+	errs, err := r.extendAll(q, extensions)
 	for i := range errs {
 		answer.add(valid[i].ID, valid[i], errs[i])
 	}

@@ -1,5 +1,7 @@
-// Package sqs is the API of Amazon SQS on the HTTP port, in its JSON protocol
-// (docs/reference/sqs.md). It turns requests into calls of package service.
+// Package sqs is the API of Amazon SQS on the HTTP port
+// (docs/reference/sqs.md). It turns requests into calls of package service. The
+// JSON protocol and the older query protocol (query.go) are two codecs of the
+// same actions.
 //
 // A queue is a topic with a default group. Its attributes are settings and
 // attributes of the topic (attributes.go), and those of a message are headers
@@ -12,6 +14,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,8 +28,6 @@ import (
 const (
 	targetHeader = "X-Amz-Target"
 	targetPrefix = "AmazonSQS."
-	// invocationHeader is the same for all attempts of an SDK's call.
-	invocationHeader = "Amz-Sdk-Invocation-Id"
 
 	// bodyBytesMax holds the largest message, even if each byte is escaped.
 	bodyBytesMax = 6*messageBytesMax + 256<<10
@@ -38,14 +39,18 @@ var jsonType = httpio.ContentType{"application/x-amz-json-1.0"}
 
 // API serves the requests. The zero value works.
 type API struct {
+	// StoreUnenforced lets a queue have attributes that have no effect.
+	StoreUnenforced bool
+
 	tasks atomic.Int32 // the move tasks that this node runs
 }
 
 // request is a request for an action.
 type request struct {
 	*httpio.Request
-	api *API
-	ctx context.Context
+	api  *API
+	ctx  context.Context
+	form form // of the query protocol
 }
 
 // actions return the body of the answer. nil stands for an answer that is sent.
@@ -81,25 +86,52 @@ type empty struct{}
 // action returns a function that decodes the input of serve, and calls it.
 func action[In any](serve func(request, *In) (any, error)) func(request) (any, error) {
 	return func(r request) (any, error) {
-		limit := smallBodyBytesMax
-		if strings.HasPrefix(r.Action, "Send") {
-			// The queue is named in the body, so no more can be checked first.
-			if !r.Caller.MaySomewhere(access.Publish) {
-				r.SkipBody()
-				return nil, accessDenied.with("this user may not publish to any queue: ask the operator")
-			}
-			limit = bodyBytesMax
-		}
-		body, err := r.ReadJSON(limit)
-		if err != nil {
-			return nil, err
+		// The queue is named in the body, so no more can be checked first.
+		if isSend(r.Action) && !r.mayPublish() {
+			r.SkipBody()
+			return nil, accessDenied.with("this user may not publish to any queue: ask the operator")
 		}
 		in := new(In)
-		if err := decode(body, in); err != nil {
+		if err := r.readInput(in); err != nil {
 			return nil, err
 		}
 		return serve(r, in)
 	}
+}
+
+func isSend(action string) bool { return strings.HasPrefix(action, "Send") }
+
+func (r request) mayPublish() bool { return r.Caller.MaySomewhere(access.Publish) }
+
+// readBody reads the body, and reserves memory for the texts that it has.
+func (r request) readBody(withMessages bool) ([]byte, error) {
+	if withMessages {
+		return r.ReadJSON(bodyBytesMax)
+	}
+	return r.ReadJSON(smallBodyBytesMax)
+}
+
+func (r request) readInput(in any) error {
+	if isQuery(r.Request) {
+		return r.decodeQuery(in)
+	}
+	body, err := r.readBody(isSend(r.Action))
+	if err != nil {
+		return err
+	}
+	return decode(body, in)
+}
+
+// deliver sends an answer. It reports false if the caller has certainly not got
+// all of it.
+func (r request) deliver(answer any) bool { return r.DeliverBytes(encode(r.Request, answer)) }
+
+// encode returns an answer in the protocol of its request.
+func encode(r *httpio.Request, answer any) (httpio.ContentType, []byte) {
+	if isQuery(r) {
+		return xmlType, encodeXML(r, sqsNamespace, answer)
+	}
+	return jsonType, r.Encode(answer)
 }
 
 func decode(body []byte, in any) error {
@@ -145,7 +177,10 @@ func refusePermission(request) (any, error) {
 	return nil, unsupported.with("MortarMQ has no policies: give rights in the broker's users_file")
 }
 
-// Matches reports whether a request is meant for SQS, in either protocol.
+var queuePath = regexp.MustCompile(`^/[0-9]{12}/`)
+
+// Matches reports whether a request is meant for SQS, in either protocol, or
+// for another service of AWS.
 func Matches(r *http.Request) bool {
 	switch path := r.URL.Path; {
 	case r.Header[targetHeader] != nil:
@@ -153,7 +188,7 @@ func Matches(r *http.Request) bool {
 	case strings.HasPrefix(path, "/v1/"):
 		return false
 	default:
-		return path == "/" && r.Method == http.MethodPost || strings.HasPrefix(path, "/"+account+"/") || r.URL.Query().Has("Action")
+		return path == "/" && r.Method == http.MethodPost || queuePath.MatchString(path) || r.URL.Query().Has("Action") || scopeOf(r) != scope{}
 	}
 }
 
@@ -165,67 +200,75 @@ func (*API) Token(r *http.Request) string {
 	if token := r.Header.Get("X-Amz-Security-Token"); token != "" {
 		return token
 	}
-	keyID, _ := credential(r)
-	return cmp.Or(keyID, httpio.Bearer(r))
-}
-
-// credential returns the parts of Credential=KEY/DATE/REGION/sqs/aws4_request.
-// The key may have slashes of its own.
-func credential(r *http.Request) (keyID, region string) {
-	_, scope, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
-	scope, _, whole := strings.Cut(scope, "/aws4_request")
-	parts := strings.Split(scope, "/")
-	if !whole || len(parts) < 4 {
-		return "", ""
-	}
-	return strings.Join(parts[:len(parts)-3], "/"), parts[len(parts)-2]
+	return cmp.Or(KeyID(r), httpio.Bearer(r))
 }
 
 // Serve answers a request whose caller is known.
 func (a *API) Serve(r *httpio.Request) {
 	setRequestID(r)
-	answer, err := a.dispatch(r)
+	answer, err := request{Request: r, api: a, ctx: r.Context()}.dispatch()
 	switch {
 	case err != nil:
 		faultOf(err).reply(r)
 	case answer != nil:
-		_ = r.Reply(http.StatusOK, jsonType, r.Encode(answer)) // the caller has gone
+		kind, body := encode(r, answer)
+		_ = r.Reply(http.StatusOK, kind, body) // the caller has gone
 	}
 }
 
-func (a *API) dispatch(r *httpio.Request) (any, error) {
+func (r request) dispatch() (any, error) {
+	if err := checkService(r.Request.Request); err != nil {
+		r.SkipBody()
+		return nil, err
+	}
+	if isQuery(r.Request) {
+		return r.serveQuery()
+	}
 	target := r.Header.Get(targetHeader)
 	name, ours := strings.CutPrefix(target, targetPrefix)
 	serve := actions[name]
 	switch {
-	case target == "":
-		return nil, invalidAction.with("MortarMQ speaks the JSON protocol of SQS, and not the query protocol: "+
-			"use an SDK of 2024 or later, or send the header %s", targetHeader)
 	case !ours || serve == nil:
 		return nil, invalidAction.with("%.100q is no action of SQS", target)
 	case r.Method != http.MethodPost:
 		return nil, invalidAction.with("an action needs the method POST")
 	}
 	r.Action = name
-	return serve(request{r, a, r.Context()})
+	return serve(r)
 }
 
 // Refuse answers with an error.
-func (*API) Refuse(r *httpio.Request, f *service.Failure) {
+func (*API) Refuse(r *httpio.Request, f *service.Failure) { Fail(r, f) }
+
+// Fail answers a request that does not get to Serve, as after Verify.
+func Fail(r *httpio.Request, err error) {
 	setRequestID(r)
-	faultOf(f).reply(r)
+	faultOf(err).reply(r)
 }
 
+const requestIDHeader = "X-Amzn-Requestid"
+
 func setRequestID(r *httpio.Request) {
-	r.W.Header()["X-Amzn-Requestid"] = []string{uuid(rand.Uint64(), rand.Uint64())}
+	r.W.Header()[requestIDHeader] = []string{uuid(rand.Uint64(), rand.Uint64())}
 }
+
+func requestID(r *httpio.Request) string { return r.W.Header().Get(requestIDHeader) }
 
 // inRange checks a number that may be missing.
 func inRange(name string, n *int, least, most int) error {
-	if n != nil && (*n < least || *n > most) {
-		return invalidValue.with("Value %d for parameter %s is invalid. Reason: Must be between %d and %d.", *n, name, least, most)
+	if n == nil || least <= *n && *n <= most {
+		return nil
 	}
-	return nil
+	reason := "Must be between %d and %d."
+	switch name { // AWS has its own words for these
+	case "MaxNumberOfMessages":
+		reason = "Must be between %d and %d, if provided."
+	case "WaitTimeSeconds":
+		reason = "Must be >= %d and <= %d, if provided."
+	case "DelaySeconds":
+		reason = "DelaySeconds must be >= %d and <= %d."
+	}
+	return invalidValue.with("Value %d for parameter %s is invalid. Reason: "+reason, *n, name, least, most)
 }
 
 // valueOr returns a number that may be missing.

@@ -67,7 +67,7 @@ func FuzzSend(f *testing.F) {
 			}
 			return
 		}
-		m, s := o.message(q, "", "")
+		m, s := o.message(q, nil, "")
 		var got incoming
 		got.setContent(m.Value, m.Headers, []string{"All"})
 		if m.Headers.Validate() != nil || len(m.Key) > wire.MaxKeyLen || got.Body != o.MessageBody || got.MD5OfMessageAttributes != s.MD5OfMessageAttributes {
@@ -96,10 +96,12 @@ func FuzzStored(f *testing.F) {
 // topic.
 func FuzzQueueAttribute(f *testing.F) {
 	f.Add("RedrivePolicy", `{"deadLetterTargetArn": "arn:aws:sqs:r:1:d", "maxReceiveCount": "3"}`, false)
+	f.Add("RedriveAllowPolicy", `{"redrivePermission": "byQueue", "sourceQueueArns": ["arn:aws:sqs:r:1:d"]}`, false)
+	f.Add("Policy", `{"Statement": [{}]}`, false)
 	f.Add("VisibilityTimeout", "0", false)
 	f.Add("DeduplicationScope", "messageGroup", true)
 	f.Fuzz(func(t *testing.T, name, value string, fifo bool) {
-		c, err := parseAttributes("q", fifo, "", map[string]string{name: value})
+		c, err := parseAttributes("q", fifo, true, "", map[string]string{name: value})
 		if err != nil && faultOf(err).party() != "Sender" || err == nil && (c.spec().Order == api.OrderKey) != fifo {
 			t.Errorf("%+v, %v", c, err)
 		}

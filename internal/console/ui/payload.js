@@ -85,7 +85,7 @@ export function value(m) {
 }
 
 /**
- * Returns some facts about a message, and then its key and headers.
+ * Returns some facts about a message, and then its key, priority and headers.
  * @param {Message} m
  * @param {[string, Child][]} first
  */
@@ -94,6 +94,7 @@ export function facts(m, first) {
     first.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, fact)]),
     h("dt", {}, "Size"), h("dd", {}, bytes(m.bytes)),
     m.key && [h("dt", {}, "Key"), h("dd", {}, inline(m.key, m.key_encoding))],
+    m.priority && [h("dt", {}, "Priority"), h("dd", {}, m.priority)],
     m.headers && [h("dt", {}, "Headers"), h("dd", {},
       m.headers.map((x) => h("div", {}, h("code", { class: "name" }, `${x.name}: `), inline(x.value, x.value_encoding))))]);
 }

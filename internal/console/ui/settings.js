@@ -23,7 +23,19 @@ const meanings = {
   group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
   max_blocked: "Messages of a partition that may wait behind their keys, before other keys wait too.",
   dedup_window_ms: "Time in which a second publish with the same id is not stored.",
+  fair: "Keys share the workers: the one with the fewest running jobs is next.",
+  max_running: "Jobs that may be in flight at once. 0 is no limit.",
+  max_running_per_key: "Jobs of one key that may be in flight at once. 0 is no limit.",
+  max_rate: "How often a job may start, such as 10/s, 600/m or 5000/h. 0 is no limit.",
+  max_rate_per_key: "How often a job of one key may start. 0 is no limit.",
+  max_burst: "Jobs that may start at once under a rate, after a quiet time.",
+  retry_jitter_percent: "Each backoff is shortened at random by up to this much.",
+  probation: "Give few jobs to a worker that fails all of them while others succeed.",
+  paused: "Start no job. A group is paused if it or its topic is.",
+  delay_holds_key: "With order=key, later jobs of a key wait for a delayed one.",
 };
+
+const switches = ["retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key"];
 
 /** @type {Record<string, [number, string][]>} by the last word of a name */
 const units = {
@@ -35,8 +47,9 @@ const units = {
  * Returns a value exactly, as the broker reads it.
  * @param {Setting} setting
  */
-function spell({ name, value }) {
-  if (name === "retention_settled" || name === "retention_force") return String(value === 1);
+function spell({ name, value, text }) {
+  if (text) return text;
+  if (switches.includes(name)) return String(value === 1);
   const unit = units[name.split("_").at(-1) ?? ""]?.find(([size]) => value > 0 && value % size === 0);
   return unit ? `${value / unit[0]}${unit[1]}` : String(value);
 }

@@ -49,6 +49,8 @@ function configuration(t) {
 /** @param {GroupOverview} g */
 function state(g) {
   if (g.still) return badge("warn", "stands still");
+  if (g.state === "paused") return badge("info", "paused");
+  if (g.held) return badge("info", "at its limit");
   if (g.kind !== "partitioned") return g.state === "active" ? badge("good", "running") : badge("plain", "idle");
   if (g.members === 0) return badge("plain", "no members");
   return g.state === "stable" ? badge("good", "running") : badge("info", g.state);

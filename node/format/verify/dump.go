@@ -157,6 +157,7 @@ func (d *dumper) segment() {
 func (d *dumper) record(at int64, size int, r *format.Record) {
 	line := fmt.Sprintf("%d: record sequence=%d length=%d kind=%v epoch=%d time=%d producer=%d/%d", at,
 		r.Sequence, size, r.Kind, r.LeaderEpoch, r.Timestamp, r.ProducerID, r.ProducerSeq)
+	line += priorityText(r.Priority)
 	if r.Flags&format.RecordFlagKey != 0 {
 		line += " key=" + d.text(r.Key)
 	}

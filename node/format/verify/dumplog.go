@@ -113,9 +113,13 @@ func (d *dumper) op(o *op.Op) string {
 			s += " " + f.name + "=" + strconv.FormatUint(f.value, 10)
 		}
 	}
-	s += queueFields(o)
+	s += queueFields(o) + priorityText(o.Priority)
+	s += d.timeFields(o)
 	switch o.Kind {
 	case op.KindDeal:
+		if o.Timestamp != 0 {
+			s += fmt.Sprintf(" timestamp=%d", o.Timestamp)
+		}
 		return s + stepsText(o)
 	case op.KindEpochStart:
 		c := &o.Settings
@@ -127,6 +131,8 @@ func (d *dumper) op(o *op.Op) string {
 			c.DeliveryMaxAttempts, c.RetryBackoffBaseMs, c.RetryBackoffMaxMs, c.PartitionDefaultCount, c.MaxTopics, c.ProducerWindowBytes)
 	case op.KindSkip:
 		return s + fmt.Sprintf(" partition=%d last=%d kept=%d", o.Partition, o.Cut, o.Kept())
+	case op.KindCancel, op.KindRetry:
+		return s + jobsText(o)
 	case op.KindSet:
 		return s + changesText(o.Changes())
 	case op.KindLeave, op.KindRevoked:

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: a member's departure is printed with its cause, and its suspects as
@@ -25,6 +26,22 @@ func TestDumpLeave(t *testing.T) {
 		var d dumper
 		if got := d.op(&c.o); got != c.want {
 			t.Errorf("got  %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+// Goal: a priority is printed with its publish, and with its index step.
+func TestDumpPriority(t *testing.T) {
+	deal := op.Op{Kind: op.KindDeal, Group: 4}
+	deal.AppendStep(op.Step{Action: op.ActionIndex, Sequence: 5, Count: 3, Priority: wire.PriorityLow, Key: 6})
+	publish := op.Op{Kind: op.KindPublish, Topic: 1, Priority: wire.PriorityHigh, Unindexed: true}
+	for want, o := range map[string]*op.Op{
+		`publish topic=1 unindexed priority=high partition=0 value=""`:                             &publish,
+		"deal group=4 steps=1\n      index partition=0 sequence=5 count=3 priority=low key_hash=6": &deal,
+	} {
+		var d dumper
+		if got := d.op(o); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
 		}
 	}
 }

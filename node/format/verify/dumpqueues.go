@@ -35,7 +35,8 @@ func (d *dumper) configuration(o *op.Op) string {
 
 // stepsText prints the steps of a dispatch batch (op.KindDeal), one per line.
 func stepsText(o *op.Op) string {
-	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip"}
+	actions := [...]string{op.ActionLease: "lease", op.ActionRenew: "renew", op.ActionBlock: "block", op.ActionDefer: "defer", op.ActionSkip: "skip",
+		op.ActionIndex: "index"}
 	b := fmt.Appendf(nil, " steps=%d", o.Steps())
 	for i := range o.Steps() {
 		s := o.Step(i)
@@ -46,9 +47,24 @@ func stepsText(o *op.Op) string {
 		if s.Action == op.ActionLease || s.Action == op.ActionRenew {
 			b = fmt.Appendf(b, " lease_ms=%d receive=%x", s.LeaseMillis, s.Receive)
 		}
+		if s.Action == op.ActionIndex {
+			b = fmt.Appendf(b, " count=%d%s", s.Count, priorityText(s.Priority))
+		}
 		if s.Key != 0 {
 			b = fmt.Appendf(b, " key_hash=%x", s.Key)
 		}
+	}
+	return string(b)
+}
+
+// jobsText prints the jobs of a Cancel or a Retry.
+func jobsText(o *op.Op) string {
+	b := fmt.Appendf(nil, " partition=%d", o.Partition)
+	if o.OnlyState() != wire.JobAny {
+		b = fmt.Appendf(b, " state=%v", o.OnlyState())
+	}
+	for i := range o.Jobs() {
+		b = fmt.Appendf(b, " sequence=%d", o.JobAt(i))
 	}
 	return string(b)
 }
@@ -58,10 +74,24 @@ func queueFields(o *op.Op) (s string) {
 	if o.Flags&op.FlagTarget != 0 {
 		s += fmt.Sprintf(" to_topic=%d to_partition=%d", o.Target, o.TargetPartition)
 	}
+	if x := o.Origin; x.Sequence != 0 {
+		s += fmt.Sprintf(" origin_group=%d origin_partition=%d origin_sequence=%d", x.Group, x.Partition, x.Sequence)
+	}
 	if o.Flags&op.FlagID != 0 {
 		s += fmt.Sprintf(" id_hash=%x window_ms=%d id_user=%d", o.ID, o.WindowMillis, o.IDUser)
 	}
+	if o.Unindexed {
+		s += " unindexed"
+	}
 	return s
+}
+
+// priorityText prints a priority, unless it is normal.
+func priorityText(p wire.Priority) string {
+	if p == wire.PriorityNormal {
+		return ""
+	}
+	return " priority=" + p.String()
 }
 
 // groupText prints the name of a group. A default group has none.

@@ -16,8 +16,9 @@ type Proposer interface {
 
 // The kinds of session.Ref that the parts use. Session ignores them.
 const (
-	RefChange uint8 = 128 + iota // Arg is the id of an operator's change
-	RefRound                     // Arg is a round of the read index
+	RefChange   uint8 = 128 + iota // Arg is the id of an operator's change
+	RefRound                       // Arg is a round of the read index
+	RefSchedule                    // an occurrence of a schedule
 )
 
 // Barrier returns an op that changes nothing, in every version. Its commit

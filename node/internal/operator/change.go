@@ -49,7 +49,10 @@ type change struct {
 	purged uint64
 
 	groupPurge groupPurge
+	jobs       jobChange
 	configured inspect.Answer // configure: the topic as its op has left it
+
+	schedule *inspect.ScheduleAnswer // as its op has left it
 }
 
 // changePause is how long a change waits after its op was refused with
@@ -71,6 +74,8 @@ func (c *change) advance(q *waitingQuery) bool {
 		c.continueMove(q)
 	case q.Kind == inspect.QueryGroupPurge:
 		c.continueGroupPurge(q)
+	case q.Kind == inspect.QueryCancel, q.Kind == inspect.QueryRetry:
+		c.continueJobs(q)
 	default:
 		c.continueReset(q)
 	}
@@ -84,6 +89,7 @@ func (c *change) report(a *inspect.Answer) {
 	a.Partitions = c.partitions
 	a.Settings = c.settings
 	a.Purged = c.purged
+	a.Schedules = c.schedule
 	c.walk.report(a)
 	c.reportReset(a)
 	if len(c.configured.Topics) > 0 {
@@ -132,8 +138,11 @@ func (c *change) begin(q *waitingQuery) {
 		c.proposePublish(&q.Query)
 	case inspect.QueryConfigure:
 		c.proposeConfigure(&q.Query)
+	case inspect.QueryScheduleChange:
+		c.proposeSchedule(&q.Query)
 	case inspect.QueryMove:
 		c.beginMove(q)
+	case inspect.QueryCancel, inspect.QueryRetry: // continueJobs checks them in each turn
 	case inspect.QueryBarrier:
 		c.proposeOrEnd(host.Barrier())
 		c.ended = true
@@ -204,6 +213,10 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if host.BarrierCommitted(o, res) {
 		return
 	}
+	if c.jobs.group.Tag != 0 {
+		c.onJobsApplied(res)
+		return
+	}
 	if o.Kind == op.KindConfigure && c.onConfigured(o, res.Code, res.Created == machine.CreatedNew) {
 		return
 	}
@@ -214,6 +227,9 @@ func (c *change) onApplied(o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK {
 		c.end(res.Code, res.Message)
 		return
+	}
+	if len(o.Schedule) > 0 {
+		c.onScheduleChanged(o, res)
 	}
 
 	switch o.Kind {

@@ -30,7 +30,11 @@ func (c *change) proposeConfigure(q *inspect.Query) {
 	}
 
 	limit := c.node.Inspector().Default(op.SettingBackoffMax)
-	if !c.checkBackoff(c.view.TopicOverrides(t.ID), wanted.Settings, limit) {
+	own := c.view.TopicOverrides(t.ID)
+	if !c.checkVersion(wanted.Settings) || !c.checkBackoff(own, wanted.Settings, limit) {
+		return
+	}
+	if !wanted.Queue && !c.checkEffect(own, wanted.Settings, c.view.Readers(t.ID)) {
 		return
 	}
 	if !t.Attributes.Changed(wanted.Attributes).Valid() {

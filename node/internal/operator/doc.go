@@ -7,8 +7,8 @@
 //
 // A change (change.go) reads the records that it needs, proposes its ops, and
 // is answered when the last of them is applied. Its kinds are in reset.go,
-// redrive.go, move.go, grouppurge.go, set.go, configure.go and publish.go.
-// Redrives and moves share walk.go.
+// redrive.go, move.go, grouppurge.go, set.go, configure.go, publish.go and
+// jobs.go. Redrives and moves share walk.go.
 //
 // Invariants:
 //

@@ -27,6 +27,13 @@ func (c *change) beginGroupPurge(g machine.GroupView) {
 		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a purge of a group", format.VersionOperable))
 		return
 	}
+	if c.view.PurgeForgetsIDs(g.ID) {
+		generation := c.view.TopicOverrides(g.Topic).Value(op.SettingDedupGeneration)
+		raise := op.NewSet(g.Topic, 0, op.Overrides("").With(op.SettingDedupGeneration, generation+1))
+		if !c.proposeOrEnd(&raise) {
+			return
+		}
+	}
 	c.groupPurge.topic = g.Topic
 	c.work.Visit(int(g.Partitions))
 	for p := range op.PartitionID(g.Partitions) {

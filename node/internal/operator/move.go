@@ -85,6 +85,7 @@ func (c *change) moveOne(q *waitingQuery, part op.PartitionID, seq op.Sequence) 
 		return c.leaveInPlace(part, seq)
 	}
 	o.Headers = own
+	c.setOrigin(&o, c.groupOf(&origin), &origin.Envelope)
 	return c.proposeCopy(q, &o, &rec, o.Target, o.TargetPartition)
 }
 

@@ -20,6 +20,8 @@ func (c *change) proposePublish(q *inspect.Query) {
 		c.end(wire.CodeInvalidTopic, "a dead-letter topic accepts no publishes")
 	case len(m.Headers) > 0 && c.view.Settings().Version < format.VersionOperable:
 		c.end(wire.CodeMetadataReadOnly, "headers need format version 3: upgrade all nodes of the cluster first")
+	case m.Priority != wire.PriorityNormal && c.view.Settings().Version < format.VersionFifth:
+		c.end(wire.CodeUnsupportedVersion, format.NeedsVersion("a priority", format.VersionFifth))
 	case uint64(len(m.Value)+len(m.Headers)) > bytesMax:
 		c.end(wire.CodeMalformedPayload, "the message is larger than the topic's message_max_bytes: make it smaller, or raise that")
 	}
@@ -27,7 +29,7 @@ func (c *change) proposePublish(q *inspect.Query) {
 		return
 	}
 
-	o := op.Op{Kind: op.KindPublish, Topic: t.ID, Timestamp: uint64(c.node.Wall()), Key: m.Key, Value: m.Value, Headers: m.Headers}
+	o := op.Op{Kind: op.KindPublish, Topic: t.ID, Timestamp: uint64(c.node.Wall()), Key: m.Key, Value: m.Value, Headers: m.Headers, Priority: m.Priority}
 	if len(m.Key) > 0 {
 		o.Flags |= op.FlagKey
 		o.Partition = op.PartitionID(wire.Partition(m.Key, t.Partitions))

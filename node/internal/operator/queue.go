@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/internal/cluster"
 	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/internal/scheduler"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -40,6 +41,7 @@ type Host interface {
 	Work() *work.Meter
 	Sessions() *session.Sessions
 	Inspector() *inspect.Inspector
+	Scheduler() *scheduler.Scheduler
 	// Ready reports whether the node answers clients, as leader or follower.
 	Ready() bool
 	// Stopping reports whether the drain has begun.
@@ -282,5 +284,6 @@ func (qs *Queue) executeChange(q *waitingQuery, a *inspect.Answer) bool {
 		c.code, c.message = qs.cluster.NotServing()
 	}
 	c.report(a)
+	c.reportJobs(&q.Query, a)
 	return true
 }

@@ -105,6 +105,9 @@ func (c *change) proposeRedrive(q *waitingQuery, part op.PartitionID, seq op.Seq
 		o.Cause = op.CauseFailedGroup
 		o.Envelope = rec.Envelope
 	}
+	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
+		c.setOrigin(&o, e.Group, &e)
+	}
 	to, toPart := o.Destination()
 	return c.proposeCopy(q, &o, rec, to, toPart)
 }

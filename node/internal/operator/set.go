@@ -15,29 +15,59 @@ func (c *change) proposeSet(q *inspect.Query) {
 	g, hasGroup := c.view.GroupByName([]byte(q.Group))
 	o := op.NewSet(t.ID, 0, q.Changes)
 	own, limit := c.view.TopicOverrides(t.ID), c.node.Inspector().Default(op.SettingBackoffMax)
+	groups := c.view.Readers(t.ID)
 	if hasGroup {
+		groups = []op.GroupID{g.ID}
 		o.Topic = g.Topic
 		o.Group = g.ID
 		own = c.view.GroupOverrides(g.ID)
 		limit = c.view.TopicOverrides(g.Topic).Get(op.SettingBackoffMax, limit)
 	}
-	version := c.view.Settings().Version
-	newer, hasNewer := q.Changes.NewerThan(version)
 
 	switch {
 	case q.Group != "" && !hasGroup:
 		c.end(wire.CodeUnknownGroup, inspect.NoGroup(q.Group))
-	case q.Group == "" && !hasTopic:
+	case !hasTopic && (q.Group == "" || q.Topic != ""):
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
-	case version < format.VersionOperable:
+	case hasTopic && hasGroup && g.Topic != t.ID:
+		c.end(wire.CodeGroupExistsMismatch, c.view.ReadsAnother(g.Topic))
+	case c.view.Settings().Version < format.VersionOperable:
 		c.end(wire.CodeMetadataReadOnly, "settings need format version 3: upgrade all nodes of the cluster first")
-	case hasNewer:
-		// An older binary would halt at this op, and at every replay.
-		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), q.Changes.Since(newer)))
-	case c.checkBackoff(own, q.Changes, limit):
+	case c.checkVersion(q.Changes) && c.checkEffect(own, q.Changes, groups) && c.checkBackoff(own, q.Changes, limit):
 		c.proposeOrEnd(&o)
 		c.ended = true
 	}
+}
+
+// checkVersion ends the change if the log may not name one of its settings. An
+// older binary would halt at such an op, and at every replay.
+func (c *change) checkVersion(changes op.Overrides) bool {
+	if newer, ok := changes.NewerThan(c.view.Settings().Version); ok {
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion(newer.String(), changes.Since(newer)))
+	}
+	return !c.ended
+}
+
+// checkEffect ends the change if no group would heed one of its settings.
+// groups are those that it applies to. A topic without any may get its settings
+// before they come. But a pause must halt something now, or the operator would
+// believe that it had.
+func (c *change) checkEffect(own, changes op.Overrides, groups []op.GroupID) bool {
+	c.work.Visit(len(groups) / 16) // a look at a group's kind costs little
+	for _, id := range groups {
+		if g, _ := c.view.Group(id); g.Shared {
+			return true
+		}
+	}
+	for i := range changes.Len() {
+		switch s, value := changes.At(i); {
+		case s == op.SettingPaused && (value != op.Unset || own.Get(s, op.Unset) == op.Unset):
+			c.end(wire.CodeGroupExistsMismatch, "only queues and shared groups are paused and resumed, and this is neither: stop or start its consumers")
+		case s.Info().SharedOnly && value != op.Unset && len(groups) > 0:
+			c.end(wire.CodeGroupExistsMismatch, s.String()+" acts only on queues and shared groups, and would do nothing here: partitioned groups ignore it")
+		}
+	}
+	return !c.ended
 }
 
 // checkBackoff ends the change if it sets a backoff above the longest one. That

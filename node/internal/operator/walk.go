@@ -112,7 +112,7 @@ func (c *change) readDeadLetter(part op.PartitionID, seq op.Sequence) (format.Re
 // timestamps that never fall within a partition.
 func (c *change) copyOp(kind op.Kind, part op.PartitionID, seq op.Sequence, rec *format.Record) op.Op {
 	o := op.Op{
-		Kind: kind, Topic: c.walk.from, Partition: part, Sequence: seq, Timestamp: uint64(c.node.Wall()),
+		Kind: kind, Topic: c.walk.from, Partition: part, Sequence: seq, Timestamp: uint64(c.node.Wall()), Priority: rec.Priority,
 		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
 	}
 	if rec.Flags&format.RecordFlagKey != 0 {

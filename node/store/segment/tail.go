@@ -1,6 +1,8 @@
 package segment
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -8,6 +10,7 @@ import (
 
 // tail is the newest records of a partition, in memory.
 type tail struct {
+	found      *chunk // by chunkOf, or nil
 	chunks     container.List[chunk]
 	dirty      *chunk // the first one that is not completely written
 	capacity   int64  // of the chunks
@@ -26,12 +29,17 @@ func (t *tail) chunkOf(seq op.Sequence) *chunk {
 	if seq < first.first {
 		return nil
 	}
-	for c := first; c != nil; c = c.link.Next() {
-		if c.has(seq) {
-			return c
-		}
+	// Those of a backlog read near the chunk that was found last.
+	c := cmp.Or(t.found, first)
+	for c != nil && seq < c.first {
+		c = c.link.Prev()
 	}
-	panic("segment: invariant 3: a gap in a partition's tail")
+	for c != nil && seq > c.last {
+		c = c.link.Next()
+	}
+	assert(c != nil && c.has(seq), "invariant 3: a gap in a partition's tail")
+	t.found = c
+	return c
 }
 
 // removeFirst removes c, which is the first chunk.
@@ -39,6 +47,7 @@ func (t *tail) removeFirst(c *chunk) {
 	if t.dirty == c {
 		t.dirty = c.link.Next()
 	}
+	t.found = nil
 	t.chunks.Remove(&c.link)
 	t.capacity -= int64(cap(c.buf))
 }

@@ -34,6 +34,7 @@ type Actors struct {
 
 	// The plan's queues.
 	keeper      keeper
+	timekeeper  timekeeper
 	readers     []*groupReaders
 	lives       []*life // of all applications
 	publishes   publishWatch
@@ -63,6 +64,7 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.operator.w = w
 	w.queries.w = w
 	w.keeper.w = w
+	w.timekeeper.w = w
 	w.publishes = publishWatch{w: w, index: map[uint64]int{}}
 	w.handlers = handlerWatch{w: w, byJob: map[checker.Job][]*run{}}
 	w.headers = newHeaderWatch(w)
@@ -141,6 +143,7 @@ func (w *Actors) TakeAnswer(a *inspect.Answer) {
 	w.operator.takeAnswer(a)
 	w.queries.takeAnswer(a)
 	w.keeper.takeAnswer(a)
+	w.timekeeper.takeAnswer(a)
 }
 
 // CheckRecord compares a record of a final log with what the actors have sent.
@@ -165,7 +168,7 @@ func (w *Actors) Unfinished() string {
 			}
 		}
 	}
-	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished())
+	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished())
 }
 
 // Disconnect lets every actor leave.

@@ -18,6 +18,10 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"queue":         func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"purge_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"redrive_jobs":  func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"set_jobs":      func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"cancel_jobs":   func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"retry_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
+	"reset_jobs":    func(w *Actors, e *plan.Event) { w.keeper.begin(e) },
 	"jobs":          assign,
 	"receive":       assign,
 	"work":          assign,
@@ -36,6 +40,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"purge":         beginJob,
 	"reset_group":   beginJob,
 	"delete_group":  beginJob,
+	"schedule":      func(w *Actors, e *plan.Event) { w.timekeeper.begin(e) },
 	"admin_queries": func(w *Actors, e *plan.Event) { w.queries.begin(e) },
 }
 

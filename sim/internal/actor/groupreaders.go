@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/checker"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
@@ -58,7 +59,8 @@ func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
 		if q := g.queue; g.shared {
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
-				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails})
+				Attempts: uint16(q.Int("attempts")), OnlyPoisonDies: g.onlyPoisonFails,
+				KeepsRuns: q.FirstVersion >= op.VersionFifth, LimitsRunning: w.limitsRunning(q), WasReset: q.WasReset[g.name]})
 		}
 	}
 	return groups

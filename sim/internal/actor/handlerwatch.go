@@ -49,6 +49,9 @@ func (h *handlerWatch) onStart(r *reader, d *core.Delivery) *run {
 		delivery: d.DeliveryID, payload: stage.Identity(d.Key, d.Value), suspect: d.Suspect, start: h.w.Now, end: clock.Never,
 		silence: h.w.Now.Sub(r.app.life.heardAt),
 	}
+	if given := h.w.Priorities[x.payload]; r.shared && d.Priority != given {
+		h.w.Note(PropertyHandlers, "client %d runs %v with the priority %v, and its producer gave it %v", r.app.id, x.job, d.Priority, given)
+	}
 	beside, most := 0, "handlers"
 	if r.shared {
 		most = "slots"
@@ -157,7 +160,8 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 	}
 	if x.reader.shared {
 		if !h.w.Waived(PropertyJobKept, "a worker that lives keeps its job", ifDied(before.life, x.start), h.ifCutOff(before.life, before.start, x.start),
-			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start),
+			h.ifCameLate(before, x), h.ifLeaseTooShort(before, x.start), h.ifAckLost(before, x.start),
+			waiver.When(x.reader.queue.WasReset[x.job.Group], "the group was reset"),
 		) {
 			h.w.Note(PropertyJobKept, "client %d ran %v at %s, and could reach the broker; client %d ran it again at %s",
 				before.life.client, x.job, stage.FormatInstant(before.start), x.life.client, stage.FormatInstant(x.start))
@@ -182,6 +186,18 @@ func (h *handlerWatch) checkRepeat(before, x *run) {
 func (h *handlerWatch) ifCameLate(before, x *run) waiver.Reason {
 	late := x.delivery < before.delivery && x.silence <= x.lease() && h.w.mayBeCutOff(x.life.client, x.start, x.start)
 	return waiver.When(late, "an earlier delivery came late")
+}
+
+// ifAckLost waives a check if a single node lost its power between the return
+// of a handler and some instant, and the client did not notice that within a
+// lease. It may have nothing more to send, and then only its response timeout
+// tells it.
+func (h *handlerWatch) ifAckLost(x *run, by clock.Instant) waiver.Reason {
+	unnoticed := func(at clock.Instant) bool {
+		inTime := func(loss clock.Instant) bool { return at <= loss && loss <= at.Add(x.lease()) }
+		return x.end <= at && at <= by && !slices.ContainsFunc(x.life.losses, inTime)
+	}
+	return waiver.When(!h.w.clustered() && slices.ContainsFunc(h.w.PowerLosses, unnoticed), "its ack was lost in a power loss that it has not noticed")
 }
 
 // ifLeaseTooShort waives a check if a commit, which waits for up to two syncs,

@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/core"
 	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/sim/prng"
@@ -68,6 +69,8 @@ func (p *jobProducer) publish() {
 	if r.Bool(int(e.Int("poison"))) {
 		a.w.Rec.Jobs.Poisons = append(a.w.Rec.Jobs.Poisons, stage.Identity(in.Key, in.Value))
 	}
+	in.Priority = p.drawPriority()
+	a.w.Priorities[stage.Identity(in.Key, in.Value)] = in.Priority
 	p.left--
 	p.unanswered++
 	in.Ref = a.w.publishes.onCall(p, &in)
@@ -77,6 +80,20 @@ func (p *jobProducer) publish() {
 		cancel := core.Input{Kind: core.InputCancel, Handle: p.handle, Ref: in.Ref}
 		a.after([...]clock.Duration{0, clock.Millisecond, clock.Second}[r.Intn(3)], func() { a.queueInput(cancel) })
 	}
+}
+
+// drawPriority returns the priority of the next job. An older log refuses all
+// but normal, so it gets few others.
+func (p *jobProducer) drawPriority() wire.Priority {
+	level := p.spec.Int("priority")
+	if mixed := int(p.spec.Int("mixed")); mixed > 0 && p.rand.Bool(mixed) {
+		level = p.rand.Range(0, int64(wire.PriorityHighest-wire.PriorityLowest))
+	}
+	priority := wire.PriorityLowest + wire.Priority(level)
+	if priority != wire.PriorityNormal && p.queue.Version < op.VersionFifth && p.rand.Bool(900) {
+		return wire.PriorityNormal
+	}
+	return priority
 }
 
 func (p *jobProducer) onEvent(e *core.Event) {

@@ -1,7 +1,6 @@
 package actor
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -10,17 +9,19 @@ import (
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/sim/plan"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// keeper is the operator of the plan's queues: it makes them, purges their
-// groups, and redrives their jobs. It repeats each change until a leader has
-// answered it.
+// keeper is the operator of the plan's queues: it makes them, changes their
+// settings, purges and resets their groups, and redrives their jobs. It repeats
+// each change until a leader has answered it.
 type keeper struct {
 	w       *Actors
 	changes []*queueChange
-	refused bool // the fault phase is over, and the format version has no queues
+	paused  []*queueChange // all that have paused something
+	refused bool           // the fault phase is over, and the format version has no queues
 
 	moves   int  // that answers have counted
 	inDoubt bool // a redrive may have moved more than its answers say
@@ -34,6 +35,9 @@ type queueChange struct {
 	term    int          // of the node that was asked
 	last    []int        // the records of each partition when it was asked
 	skipped int          // of a redrive, since it was last asked from the start
+
+	then  inspect.QueryKind // what is done to the jobs of a list
+	every int               // only to every so many of them
 }
 
 const keeperPause = 50 * clock.Millisecond
@@ -42,8 +46,13 @@ func (k *keeper) begin(e *plan.Event) {
 	switch q := k.w.QueueOf(e); {
 	case q == nil:
 	case e.Kind.Name == "purge_jobs":
-		group := cmp.Or(stage.SharedGroupOf(e), wire.DefaultGroupName(q.Name))
-		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryGroupPurge, Group: group}})
+		k.add(&queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryGroupPurge, Group: groupInBroker(q, e)}})
+	case e.Kind.Name == "set_jobs":
+		k.set(q, e)
+	case e.Kind.Name == "reset_jobs":
+		k.reset(q, e)
+	case e.Kind.Name == "cancel_jobs", e.Kind.Name == "retry_jobs":
+		k.changeJobs(q, e)
 	case e.Kind.Name == "redrive_jobs":
 		c := &queueChange{queue: q, Query: inspect.Query{Kind: inspect.QueryMove, Topic: q.Name, Max: int(e.Int("step"))}}
 		if to := e.Int("to"); to >= 0 {
@@ -74,8 +83,10 @@ func configurationOf(q *stage.Queue) *op.Configuration {
 	return c
 }
 
-// quiesce makes the dead-letter topics that the plan has not made.
+// quiesce makes the dead-letter topics that the plan has not made, and ends its
+// pauses.
 func (k *keeper) quiesce() {
+	k.resumeAll()
 	for _, q := range k.w.Queues {
 		if q.At >= k.w.Plan.End { // its event comes too late
 			k.begin(q.Event)
@@ -99,7 +110,7 @@ func (k *keeper) pursue(c *queueChange) {
 	}
 	k.w.After(keeperPause, func() { k.pursue(c) })
 	n := k.w.Leader()
-	if !k.w.Ready || !n.Serving() || c.query != 0 && c.term == n.Term() {
+	if !k.w.Ready || !n.Serving() || c.query != 0 && c.term == n.Term() || k.mustWait(c) {
 		return
 	}
 	if n.Process().Machine().View().Settings().Version < op.VersionFourth {
@@ -126,12 +137,18 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 	c := k.changes[i]
 	k.w.Trace("keeper: %v %s", a.Code, a.Message)
 	c.query = 0
-	if c.Kind == inspect.QueryMove && !k.onMoved(c, a) || a.Code != wire.CodeOK && a.Code != wire.CodeUnknownGroup {
+	if c.Jobs != nil { // it is not repeated after a refusal
+		if c.Kind != inspect.QueryJobs || a.Code != wire.CodeOK || !c.onListed(a) {
+			k.changes = slices.Delete(k.changes, i, i+1)
+		}
+		return
+	}
+	if c.Kind == inspect.QueryMove && !k.onMoved(c, a) || a.Code != wire.CodeOK && a.Code != wire.CodeUnknownGroup && !k.givesUp(c) {
 		return
 	}
 	k.changes = slices.Delete(k.changes, i, i+1)
 	switch {
-	case a.Code != wire.CodeOK || c.queue == nil:
+	case a.Code != wire.CodeOK || c.queue == nil || c.Kind == inspect.QuerySet || c.Kind == inspect.QueryGroupReset:
 	case c.Kind == inspect.QueryGroupPurge:
 		k.checkPurged(c)
 	case c.Kind == inspect.QueryMove:
@@ -150,7 +167,9 @@ func (k *keeper) takeAnswer(a *inspect.Answer) {
 func (k *keeper) checkPurged(c *queueChange) {
 	k.w.Coverage.Reach("sim.jobs_purged")
 	n := k.w.Leader()
-	if !n.Serving() || k.w.Waived(checker.PropertyJobEnds, "a purge takes all jobs", k.w.faults.IfLoss()) {
+	if !n.Serving() || k.w.Waived(checker.PropertyJobEnds, "a purge takes all jobs", k.w.faults.IfLoss(),
+		waiver.When(len(c.queue.WasReset) > 0, "a reset may have followed"),
+	) {
 		return
 	}
 	v := n.Process().Machine().View()
@@ -208,7 +227,10 @@ func (k *keeper) checkRedriven(c *queueChange) {
 // IsPurging reports whether an operator is purging a group, which has the name
 // that it has inside the broker.
 func (w *Actors) IsPurging(group string) bool {
-	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group })
+	if own := w.timekeeper.changes; len(own) > 0 && own[0].Group == group {
+		return true
+	}
+	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Group == group && c.Jobs == nil })
 }
 
 func (k *keeper) unfinished() string {

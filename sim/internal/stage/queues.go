@@ -17,8 +17,10 @@ type Queue struct {
 	TopicID     uint16 // from then on
 
 	// What the ops in the log have done.
-	Records [][]QueueRecord // by partition; Records[p][i] has sequence i+1
-	Acked   map[checker.Job]bool
+	FirstVersion, Version uint8           // of the log's format, when it was made and now
+	WasReset              map[string]bool // by the name of the group
+	Records               [][]QueueRecord // by partition; Records[p][i] has sequence i+1
+	Acked                 map[checker.Job]bool
 	// GivenUp has the messages that a group settled without an ACK,
 	// or that were gone before it began.
 	GivenUp map[checker.Job]bool
@@ -58,7 +60,7 @@ func queuesOf(p *plan.Plan) (queues []*Queue) {
 			queues = append(queues, &Queue{
 				Event: e, Name: QueueName(e.Int("queue")), Lease: e.Span("lease"),
 				Records: make([][]QueueRecord, e.Int("partitions")), Acked: map[checker.Job]bool{}, GivenUp: map[checker.Job]bool{},
-				ReadySince: map[checker.Job]clock.Instant{},
+				ReadySince: map[checker.Job]clock.Instant{}, WasReset: map[string]bool{},
 			})
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/sim/prng"
 	"github.com/mortarmq/mortarmq/sim/queue"
 	"github.com/mortarmq/mortarmq/sim/simnet"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Options say who watches a run. They do not change what happens in it.
@@ -35,10 +36,11 @@ type Stage struct {
 	Rec      recorder
 
 	// What clients and nodes agree on.
-	ClusterID [16]byte
-	TopicIDs  []uint16      // of the plan's topics, 0 until they are declared
-	Queues    []*Queue      // of the plan
-	Users     *access.Users // the current users file, nil in plans without guests
+	ClusterID  [16]byte
+	TopicIDs   []uint16                 // of the plan's topics, 0 until they are declared
+	Queues     []*Queue                 // of the plan
+	Priorities map[uint64]wire.Priority // that producers have given to jobs, by payload
+	Users      *access.Users            // the current users file, nil in plans without guests
 
 	// How far the run is.
 	Ready    bool // the plan's topics are declared
@@ -46,7 +48,8 @@ type Stage struct {
 	Stopped  bool // the run has ended
 	// QueuesLost is set once the disk of a single node is spoiled. Its log may
 	// be rolled back then, so Queues no longer follow it.
-	QueuesLost bool
+	QueuesLost  bool
+	PowerLosses []clock.Instant // of any node
 
 	Findings []checker.Finding
 	Noted    []checker.Finding // see Note
@@ -60,6 +63,7 @@ type Stage struct {
 func New(p *plan.Plan, o Options) *Stage {
 	s := &Stage{Plan: p, Now: 1, Coverage: fault.NewCoverage(), TopicIDs: make([]uint16, len(p.Topics)), Queues: queuesOf(p), options: o}
 	s.hash.keep = o.KeepHashes
+	s.Priorities = map[uint64]wire.Priority{}
 	s.Rec.Poisons = map[uint64]bool{}
 	s.Rec.exposed = map[string]bool{}
 	prng.New(p.Seed).Fill(s.ClusterID[:])

@@ -48,7 +48,7 @@ func TestBenchRemovesItsTopic(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", c.line, code, errs.String())
 		}
 		cancel()
-		if out, _ := b.run("topics list"); out != "mine\t2\tactive\t1\tlog\t-\t-\t-\t0\t-\n" {
+		if out, _ := b.run("topics list"); out != "mine\t2\tactive\t1\tlog\t-\t-\t-\t0\t-\t-\n" {
 			t.Errorf("after %s the topics are %q", c.line, out)
 		}
 	}

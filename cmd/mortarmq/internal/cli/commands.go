@@ -40,24 +40,32 @@ func commands() []command {
 			details: "result is created or existed."},
 		{name: "topics describe", args: "NAME", summary: "show a topic's settings, partitions and groups", run: withAdmin(topicsDescribe),
 			columns: columnList("kind name details"),
-			details: "kind is topic, queue, setting, attribute, partition or group. --json prints one object."},
+			details: "kind is topic, queue, priority, setting, attribute, partition or group. --json prints one object."},
 		{name: "topics set", args: "NAME KEY=VALUE...", summary: "change settings of a topic", run: withAdmin(topicsSet), columns: settingColumns,
 			details: settingsHelp(false) + topicKeysHelp},
+		{name: "topics pause", args: "NAME", summary: "start no further job of a queue", run: withAdmin(topicsPause), columns: columnList("result"),
+			details: pauseHelp},
+		{name: "topics resume", args: "NAME", summary: "let the jobs of a paused queue start", run: withAdmin(topicsResume), columns: columnList("result"),
+			details: resumeHelp},
 		{name: "topics delete", args: "NAME", summary: "delete a topic, its dead letters and its groups", run: topicsDelete, destructive: true,
 			columns: columnList("result"),
 			details: "result is deleted or not_found."},
 		{name: "topics purge", args: "NAME", summary: "drop all jobs of a queue, while its workers run", run: withAdmin(topicsPurge), destructive: true,
 			columns: columnList("purged"),
 			details: "Jobs in flight and delayed ones are dropped too. Other groups of the topic keep theirs."},
+		{name: "topics keys", args: "NAME", summary: "list the keys of a queue that have the most waiting jobs", run: withAdmin(topicsKeys),
+			flags: topicsKeysFlags, columns: keyColumns, details: keysHelp},
+		{name: "topics workers", args: "NAME", summary: "list the workers of a queue", run: withAdmin(topicsWorkers),
+			columns: workerColumns, details: workersHelp},
 		{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
-			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked"),
-			details: "state is active, damaged or dlq_damaged. kind is log or queue.\n" +
-				"ready, in_flight, delayed and blocked are those of a queue's default group.\n" +
+			columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked retrying"),
+			details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
+				"ready, in_flight, delayed, blocked and retrying (a part of delayed) are those of a queue's default group.\n" +
 				"dead counts the live dead letters."},
 		{name: "groups list", args: "[--topic T]", summary: "list consumer groups", run: withAdmin(groupsList), flags: groupsListFlags,
-			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked"),
+			columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying"),
 			details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
-				"state is stable, rebalancing, empty or held, and for the other two kinds active or idle.\n" +
+				"state is stable, rebalancing, empty or held, and for the other two kinds active, idle or paused.\n" +
 				"dead counts all messages that the group has given up, also those that were redriven."},
 		{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag",
 			run: withAdmin(groupsDescribe), flags: groupsDescribeFlags,
@@ -66,6 +74,10 @@ func commands() []command {
 		{name: "groups set", args: "G KEY=VALUE...", summary: "change settings of a group", run: withAdmin(groupsSet), flags: queueFlag,
 			columns: settingColumns,
 			details: settingsHelp(true)},
+		{name: "groups pause", args: "G", summary: "start no further job in a shared group", run: withAdmin(groupsPause), flags: queueFlag,
+			columns: columnList("result"), details: pauseHelp},
+		{name: "groups resume", args: "G", summary: "let the jobs of a paused group start", run: withAdmin(groupsResume), flags: queueFlag,
+			columns: columnList("result"), details: resumeHelp},
 		{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME", summary: "set the position of a group that has no members",
 			run: withAdmin(groupsReset), flags: groupsResetFlags, destructive: true, columns: columnList("partition sequence skipped"),
 			details: "sequence is the next one to be delivered, and skipped how many unsettled messages the group will not get.\n" +
@@ -75,18 +87,54 @@ func commands() []command {
 		{name: "groups purge", args: "G", summary: "drop all that a group has not settled, while its consumers run",
 			run: withAdmin(groupsPurge), flags: queueFlag, destructive: true, columns: columnList("purged"),
 			details: "Messages in flight and delayed ones are dropped too."},
+		{name: "groups keys", args: "G", summary: "list the keys of a shared group that have the most waiting jobs", run: withAdmin(groupsKeys),
+			flags: groupsKeysFlags, columns: keyColumns, details: keysHelp},
+		{name: "groups workers", args: "G", summary: "list the workers of a shared group", run: withAdmin(groupsWorkers), flags: queueFlag,
+			columns: workerColumns, details: workersHelp},
+		{name: "jobs show", args: "QUEUE JOB", summary: "show the state of a job, and its last error", run: withAdmin(jobsShow), flags: jobFlags,
+			columns: jobFactColumns,
+			details: "state is delayed, ready, blocked, running, retrying, done, dead, cancelled or forgotten.\nEach line of the error has a row."},
+		{name: "jobs list", args: "QUEUE [--state S]", summary: "list the jobs of a queue", run: withAdmin(jobsList), flags: jobsListFlags,
+			columns: columnList("job state attempts priority key published due worker error"),
+			details: "error is the last line of the job's last error."},
+		{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all that --state and --key select",
+			run: withAdmin(jobsCancel), flags: jobsFlags("delayed, ready, blocked, running or retrying"), destructive: true, columns: changedJobColumns,
+			details: "With --state or --key: changed.\nThe worker of a running job is told to stop it."},
+		{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all that --state and --key select",
+			run: withAdmin(jobsRetry), flags: jobsFlags("delayed, retrying or dead"), columns: changedJobColumns,
+			details: "With --state or --key: changed.\nA dead job is published again, and successor is its new id."},
 		{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition", run: withAdmin(explain), flags: explainFlags,
 			columns: columnList("key value")},
 		{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin", run: withAdmin(dlqList), flags: dlqListFlags,
 			columns: columnList(deadLetterColumns + " source_topic redrive_to"),
 			details: redriveToHelp},
 		{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value", run: withAdmin(dlqShow), flags: dlqShowFlags,
-			columns: columnList(deadLetterColumns + " producer_id producer_seq key value headers source_topic redrive_to"),
+			columns: columnList(deadLetterColumns + " producer_id producer_seq key value headers source_topic redrive_to priority"),
 			details: redriveToHelp},
 		{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once",
 			run: withAdmin(dlqRedrive), flags: dlqRedriveFlags, columns: columnList("redriven skipped")},
 		{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters", run: withAdmin(dlqPurge), flags: selectFlags, destructive: true,
 			columns: columnList("purged")},
+		{name: "schedules set", args: "QUEUE NAME --cron LINE|--every TIME", summary: "make or change a schedule, which publishes a job at given times",
+			run: withAdmin(schedulesSet), flags: schedulesSetFlags, columns: columnList("result next"),
+			details: "result is created or existed. A queue that does not exist is created. The flags replace all that\n" +
+				"the schedule said. If its times are unchanged it keeps its next one, and a paused one stays paused."},
+		{name: "schedules list", args: "QUEUE", summary: "list the schedules of a queue", run: withAdmin(schedulesList),
+			columns: columnList("name cron tz every state next jobs skipped missed"),
+			details: "state is active or paused. Each occurrence so far is in one of jobs, skipped and missed."},
+		{name: "schedules show", args: "QUEUE NAME", summary: "show a schedule, its next five times and its last job", run: withAdmin(schedulesShow),
+			columns: columnList("key value"),
+			details: "--json prints one object."},
+		{name: "schedules pause", args: "QUEUE NAME", summary: "make no jobs until the schedule is resumed", run: withAdmin(schedulesPause),
+			columns: columnList("result next")},
+		{name: "schedules resume", args: "QUEUE NAME", summary: "go on with the schedule's next time from now", run: withAdmin(schedulesResume),
+			columns: columnList("result next")},
+		{name: "schedules run", args: "QUEUE NAME", summary: "make a job of a schedule now", run: withAdmin(schedulesRun),
+			columns: columnList("result job"),
+			details: "result is published, or skipped if the schedule's last job has not ended."},
+		{name: "schedules delete", args: "QUEUE NAME", summary: "delete a schedule; its jobs stay", run: withAdmin(schedulesDelete), destructive: true,
+			columns: columnList("result"),
+			details: "result is deleted or not_found."},
 		{name: "leader get", summary: "show who leads", run: withAdmin(leaderGet), columns: columnList("leader_id leader_epoch quorum_state")},
 		{name: "leader transfer", args: "[--to NODE]", summary: "hand the lead over to a follower",
 			run: withAdmin(leaderTransfer), flags: leaderTransferFlags, columns: columnList("leader_id leader_epoch")},
@@ -99,12 +147,14 @@ func commands() []command {
 		{name: "work", args: "TOPIC -- CMD ARG...", summary: "run a command for each job of a queue", run: work, flags: workFlags,
 			details: "A queue that does not exist is created. CMD runs without a shell. It gets the job on its\n" +
 				"standard input, and the environment of sub --exec. Exit status 0 settles the job, and\n" +
-				"any other has it retried."},
+				"any other has it retried.\n" +
+				"With --url in place of CMD, each job is POSTed there. A 2xx settles it, and any other answer\n" +
+				"has it retried. While the URL cannot be reached, jobs lose no attempt."},
 		{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", run: sub, flags: subFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "A topic that does not exist is created.\n" +
 				"The command of --exec gets MORTARMQ_KEY, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE,\n" +
-				"MORTARMQ_ATTEMPT and MORTARMQ_HEADER_NAME for each header in its environment."},
+				"MORTARMQ_ATTEMPT, MORTARMQ_PRIORITY, MORTARMQ_JOB and MORTARMQ_HEADER_NAME for each header\nin its environment."},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
 			columns: messageColumns, columnsFlag: "--format tsv",
 			details: "attempt is always 0, because tail is not a delivery."},
@@ -130,12 +180,18 @@ func commands() []command {
 func (c *command) argCount() int {
 	n := 0
 	for _, word := range strings.Fields(c.args) {
-		if strings.HasPrefix(strings.TrimPrefix(word, "["), "-") {
+		if strings.HasPrefix(word, "[") || strings.HasPrefix(word, "-") {
 			break
 		}
 		n++
 	}
 	return n
+}
+
+// takes reports whether the command can run with n arguments.
+func (c *command) takes(n int) bool {
+	least := c.argCount()
+	return n == least || n > least && strings.HasSuffix(c.args, "...") || n == least+1 && strings.HasSuffix(c.args, "[JOB]")
 }
 
 // help returns the text that --help prints above the usage.

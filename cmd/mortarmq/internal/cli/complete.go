@@ -24,7 +24,7 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 	}
 	first, _, _ := strings.Cut(row.args, " ")
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		switch names := (map[string]cobra.CompletionFunc{"TOPIC": topics, "NAME": topics, "G": groups})[first]; {
+		switch names := (map[string]cobra.CompletionFunc{"TOPIC": topics, "NAME": topics, "QUEUE": topics, "G": groups})[first]; {
 		case names == nil && len(args) < row.argCount():
 			return nil, cobra.ShellCompDirectiveDefault
 		case names != nil && len(args) == 0 && row.name != "topics create":
@@ -41,6 +41,12 @@ func (c *call) addCompletion(cmd *cobra.Command, row *command) {
 		flags["to"] = topics
 	case "groups reset":
 		flags["to"] = flags["from"]
+	case "jobs list":
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying", "dead", "cancelled")
+	case "jobs cancel":
+		flags["state"] = words("delayed", "ready", "blocked", "running", "retrying")
+	case "jobs retry":
+		flags["state"] = words("delayed", "retrying", "dead")
 	}
 	for name, f := range flags {
 		_ = cmd.RegisterFlagCompletionFunc(name, f) // the command has no such flag

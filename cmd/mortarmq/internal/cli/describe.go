@@ -23,11 +23,18 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	if err != nil {
 		return err
 	}
+	var queue api.Queue
+	if topic.Kind == api.KindQueue {
+		if queue, err = a.Queue(ctx, c.args[0]); err != nil {
+			return err
+		}
+	}
 	if c.json {
 		return c.printJSON(struct {
 			api.Topic
-			Groups []api.Group `json:"groups"`
-		}{topic, groups})
+			Groups     []api.Group         `json:"groups"`
+			Priorities []api.PriorityCount `json:"priorities,omitempty"`
+		}{topic, groups, queue.Priorities})
 	}
 	t, bytes := c.table(), uint64(0)
 	for _, p := range topic.Items {
@@ -35,13 +42,17 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t.row("topic", topic.Name, fmt.Sprintf("state=%s partitions=%d bytes=%d", topic.State, topic.Partitions, bytes))
 	if b := topic.Backlog; b != nil {
-		t.row("queue", topic.Name, fmt.Sprintf("order=%s %s dead_letters=%d", cmp.Or(topic.Order, "none"), backlogText(b), topic.DeadLetters))
+		details := fmt.Sprintf("order=%s %s dead_letters=%d", cmp.Or(topic.Order, "none"), backlogText(b), topic.DeadLetters)
+		t.row("queue", topic.Name, details+waitText(b, queue.Held))
+	}
+	for _, p := range queue.Priorities {
+		t.row("priority", p.Priority, priorityText(p))
 	}
 	if topic.DeadLetterTopic != "" {
 		t.row("setting", keyDeadLetterTopic, fmt.Sprintf("value=%s source=topic", topic.DeadLetterTopic))
 	}
 	for _, s := range topic.Settings {
-		t.row("setting", s.Name, fmt.Sprintf("value=%d source=%s", s.Value, s.Source))
+		t.row("setting", s.Name, fmt.Sprintf("value=%v source=%s", settingCell(s), s.Source))
 	}
 	for _, name := range slices.Sorted(maps.Keys(topic.Attributes)) {
 		t.row("attribute", name, topic.Attributes[name])
@@ -58,6 +69,7 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 		details := fmt.Sprintf("state=%s members=%d lag=%d", g.State, g.Members, g.Lag)
 		if g.Kind == api.KindShared || g.Kind == api.KindQueue {
 			details += fmt.Sprintf(" kind=%s order=%s %s receives=%d", g.Kind, cmp.Or(g.Order, "none"), backlogText(&g.Backlog), g.Receives)
+			details += waitText(&g.Backlog, g.Held)
 		}
 		t.row("group", groupCell(g.Group), details)
 	}
@@ -66,4 +78,12 @@ func topicsDescribe(ctx context.Context, c *call, a *admin.Client) error {
 
 func backlogText(b *api.Backlog) string {
 	return fmt.Sprintf("ready=%d in_flight=%d delayed=%d blocked=%d", b.Ready, b.InFlight, b.Delayed, b.Blocked)
+}
+
+func waitText(b *api.Backlog, held string) string {
+	return fmt.Sprintf(" retrying=%d held=%s", b.Retrying, cmp.Or(held, "no"))
+}
+
+func priorityText(p api.PriorityCount) string {
+	return fmt.Sprintf("waiting=%d oldest_ms=%d", p.Waiting, p.OldestMs)
 }

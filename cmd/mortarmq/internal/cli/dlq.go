@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -111,7 +113,7 @@ func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
 			return fmt.Errorf("dead letter %d of partition %d: %w", d.Sequence, d.Partition, err)
 		}
 		content := []any{d.ProducerID, d.ProducerSeq, bytesCell(key), bytesCell(value), headersCell(d.Headers)}
-		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d))...)
+		t.row(slices.Concat(deadLetterCells(d), content, c.topicCells(d), []any{cmp.Or(d.Priority, wire.PriorityNormal.String())})...)
 		return nil
 	}
 	c.noteDeadLetterTopic(ctx, a)

@@ -61,7 +61,7 @@ func dumpMessages(ctx context.Context, c *call, dir, topic string) error {
 func salvagedMessage(m *salvage.Message, withTopic bool) *message {
 	line := &message{
 		Partition: uint16(m.Partition), Sequence: api.Uint64(m.Sequence), Time: api.FormatTime(time.UnixMilli(int64(m.Timestamp))),
-		ProducerID: api.Uint64(m.ProducerID), ProducerSeq: api.Uint64(m.ProducerSeq), key: m.Key, value: m.Value,
+		ProducerID: api.Uint64(m.ProducerID), ProducerSeq: api.Uint64(m.ProducerSeq), key: m.Key, value: m.Value, priority: m.Priority.UnlessNormal(),
 	}
 	if withTopic {
 		line.Topic = m.Topic

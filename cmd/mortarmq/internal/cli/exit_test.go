@@ -18,7 +18,11 @@ var validUses = map[string]string{
 	"groups delete": "g", "explain": "t 0", "dlq list": "t", "dlq show": "t", "dlq redrive": "t", "dlq purge": "t", "leader get": "", "leader transfer": "",
 	"broker status": "", "pub": "t", "sub": "t --group g --count 1", "tail": "t", "backup": "copy",
 	"restore": "copy data", "verify": "/dev/null", "dump": "/dev/null", "hash-token": "", "new-token": "/dev/null",
-	"topics purge": "t", "groups purge": "g",
+	"topics purge": "t", "groups purge": "g", "topics workers": "t", "groups workers": "g",
+	"topics pause": "t", "topics resume": "t", "topics keys": "t", "groups pause": "g", "groups resume": "g", "groups keys": "g",
+	"jobs show": "t jkpc6tewa7tnpe001hpjg", "jobs list": "t", "jobs cancel": "t --key k", "jobs retry": "t --state dead",
+	"schedules set": "t s --every 1h", "schedules list": "t", "schedules show": "t s", "schedules pause": "t s", "schedules resume": "t s",
+	"schedules run": "t s", "schedules delete": "t s",
 	"work": "t -- cat", "bench": "--runs 1 --loads 1x1",
 }
 

@@ -71,6 +71,16 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		t.row("ready", x.Ready)
 		t.row("blocked", x.Blocked)
 		t.row("receives", x.Receives)
+		t.row("retrying", x.Retrying)
+		t.row("blocked_by", x.BlockedBy)
+		if x.BlockingJob != "" {
+			t.row("blocking_job", x.BlockingJob)
+		}
+		if x.Priorities != nil {
+			for _, p := range *x.Priorities {
+				t.row("priority_"+p.Priority, priorityText(p))
+			}
+		}
 	}
 	return t.print()
 }

@@ -25,7 +25,8 @@ func groupsList(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	t := c.table()
 	for _, g := range list {
-		t.row(groupCell(g.Group), g.Topic, g.Lag, g.State, cmp.Or(g.Kind, api.KindPartitioned), g.Ready, g.InFlight, g.Delayed, g.GivenUp+g.Dead, g.Blocked)
+		t.row(groupCell(g.Group), g.Topic, g.Lag, g.State, cmp.Or(g.Kind, api.KindPartitioned),
+			g.Ready, g.InFlight, g.Delayed, g.GivenUp+g.Dead, g.Blocked, g.Retrying)
 	}
 	return t.print()
 }

@@ -46,6 +46,7 @@ type message struct {
 	api.Content
 	key, value []byte
 	headers    headersCell
+	priority   string // "" for normal
 }
 
 func (p *printer) record(r *api.Record) error {
@@ -55,7 +56,7 @@ func (p *printer) record(r *api.Record) error {
 	}
 	return p.print(&message{
 		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq,
-		key: key, value: value, headers: r.Headers,
+		key: key, value: value, headers: r.Headers, priority: r.Priority,
 	})
 }
 
@@ -71,6 +72,7 @@ func (p *printer) print(m *message) error {
 	case "json":
 		m.Content = api.MakeContent(m.key, m.value)
 		m.Headers = m.headers
+		m.Priority = m.priority
 		return p.json.Encode(m)
 	}
 	if p.toTerminal {

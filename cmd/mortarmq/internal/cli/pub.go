@@ -26,8 +26,10 @@ type pubOptions struct {
 	rate      float64
 
 	queue      bool
+	printIDs   bool
 	id         string
 	producerID string
+	priority   client.Priority
 	delay      time.Duration
 	at         time.Time
 	json       jsonInput
@@ -38,11 +40,13 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	c.values = o
 	f.StringVar(&o.file, "file", "", "read this file instead of standard input")
 	f.BoolVar(&o.queue, "queue", false, "make the topic a queue, for mortarmq work")
+	f.BoolVar(&o.printIDs, "print-ids", false, "print the job id of each message, in the order of the input, instead of the summary")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.separator, "key-separator", "", "split each line at the first occurrence of this text into key and value")
 	f.BoolVar(&o.text, "text", false, "read the input as text: drop a byte order mark, decode UTF-16, and end lines at CRLF too")
-	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 30d", o.setDelay)
-	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 30d from now", o.setAt)
+	f.Func("priority", "the `priority` of every job: lowest, low, normal (the default), high or highest", o.setPriority)
+	f.Func("delay", "deliver each message no earlier than this `time` after it is stored, such as 90s; at most 400d", o.setDelay)
+	f.Func("at", "deliver each message no earlier than this `time`, such as 2026-01-31T12:00:00Z or \"2026-01-31 08:00\"; at most 400d from now", o.setAt)
 	f.Var((*headersFlag)(&o.headers), "header", "a header of every message; may be repeated")
 	f.Var((*units.SizeFlag)(&o.size), "size", "publish pieces of this many bytes instead of lines")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second; 0 means no limit")
@@ -51,10 +55,15 @@ func pubFlags(f *pflag.FlagSet, c *call) {
 	o.json.flags(f)
 }
 
+func (o *pubOptions) setPriority(name string) (err error) {
+	o.priority, err = client.ParsePriority(name)
+	return err
+}
+
 func (o *pubOptions) setDelay(text string) error {
 	ms, err := units.Millis(text)
 	if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
-		return errors.New("must be a time from 0 to 30d, such as 500ms, 90s or 7d")
+		return errors.New("must be a time from 0 to 400d, such as 500ms, 90s or 7d")
 	}
 	o.delay = time.Duration(ms) * time.Millisecond
 	return nil
@@ -114,6 +123,9 @@ func pub(ctx context.Context, c *call) error {
 		in = f
 	}
 	counts := &pubCounts{ctx: ctx}
+	if o.printIDs {
+		counts.ids = &idPrinter{c: c, early: map[uint64]string{}}
+	}
 	begin := time.Now()
 	err := c.pubInput(ctx, o, in, counts)
 	sum := counts.summary()
@@ -126,6 +138,9 @@ func pub(ctx context.Context, c *call) error {
 		err = errors.Join(err, counts.failure())
 	case err != nil && !counts.begun:
 		return err
+	}
+	if o.printIDs {
+		return errors.Join(err, counts.ids.failure())
 	}
 	t := c.table()
 	t.row(sum.sent, sum.acknowledged, sum.deduplicated, sum.failed, decimal(time.Since(begin).Seconds(), 3))
@@ -169,7 +184,9 @@ func (c *call) pubInput(ctx context.Context, o *pubOptions, in io.Reader, counts
 	load, record := newRepeatableLoad(p, id, counts), counts.recordResult
 	publish := load.publish
 	if id == 0 {
-		publish = func(ctx context.Context, m client.Message) error { return p.PublishAsync(ctx, m, record) }
+		publish = func(ctx context.Context, m client.Message) error {
+			return p.PublishAsync(ctx, m, counts.ids.expect(record))
+		}
 	}
 	err = pubAll(ctx, o, input, publish, counts)
 	// Wait for the answers to all messages that were sent, even after an error
@@ -210,7 +227,7 @@ func pubAll(ctx context.Context, o *pubOptions, lines *pubLines, publish func(co
 				return err
 			}
 		}
-		m, err := lines.message() // after the pause, which --at must not count
+		m, err := lines.message()
 		if err != nil {
 			return err
 		}

@@ -16,8 +16,9 @@ type pubCounts struct {
 	ctx                                      context.Context
 	sent, acknowledged, deduplicated, failed atomic.Uint64
 	mu                                       sync.Mutex
-	firstError                               error // the first one that was not caused by an interrupt
-	begun                                    bool  // the broker was reached, so that a summary is printed
+	firstError                               error      // the first one that was not caused by an interrupt
+	begun                                    bool       // the broker was reached, so that a summary is printed
+	ids                                      *idPrinter // nil without --print-ids
 }
 
 // pubSummary holds the counters that pub prints.

@@ -35,10 +35,11 @@ type jsonInput struct {
 
 // messageFields are the fields of a line that describes a message. Those from
 // partition on are ignored, so that pub reads what sub and tail print.
-var messageFields = strings.Fields("key key_encoding value value_encoding headers delay_ms id partition sequence attempt time producer_id producer_seq")
+var messageFields = strings.Fields("key key_encoding value value_encoding headers priority delay_ms at id " +
+	"partition sequence attempt time producer_id producer_seq job")
 
 func (j *jsonInput) flags(f *pflag.FlagSet) {
-	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, delay_ms and id")
+	f.BoolVar(&j.describes, "ndjson", false, "each line is a JSON object with value, and optionally key, headers, priority, delay_ms, at and id")
 	f.StringVar(&j.key, "key-field", "", "each line is a JSON object that is published whole; this field is its key")
 	f.StringVar(&j.headers, "headers-field", "", "likewise: this field has its headers")
 	f.StringVar(&j.delay, "delay-field", "", "likewise: this field is its delay, in milliseconds or as a time such as 90s")
@@ -107,7 +108,16 @@ func (j *jsonInput) parse(m *client.Message) (err error) {
 		if err != nil || ms < 0 || ms > client.MaxDelay.Milliseconds() {
 			return fmt.Errorf("%s must be whole milliseconds from 0 to %d, or a time such as 90s", delay, client.MaxDelay.Milliseconds())
 		}
-		m.Delay = time.Duration(ms) * time.Millisecond
+		m.Delay, m.At = time.Duration(ms)*time.Millisecond, time.Time{}
+	}
+	if j.describes && line.has("at") {
+		if line.has(delay) {
+			return errors.New("it has both delay_ms and at")
+		}
+		if m.At, err = parseAt(line.text("at")); err != nil {
+			return fmt.Errorf("at: %w", err)
+		}
+		m.Delay = 0
 	}
 	if line.has(headers) {
 		m.Headers, err = appendJSONHeaders(slices.Clip(m.Headers), line[headers])
@@ -126,7 +136,7 @@ func (j *jsonInput) warnOfAbsentFields(stderr io.Writer) {
 	}
 }
 
-// content sets key and value from a line that describes a message.
+// content sets key, value and priority from a line that describes a message.
 func (l jsonLine) content(m *client.Message) error {
 	for name := range l {
 		if !slices.Contains(messageFields, name) {
@@ -135,6 +145,12 @@ func (l jsonLine) content(m *client.Message) error {
 	}
 	if !l.has("value") {
 		return errors.New("it has no value")
+	}
+	if l.has("priority") {
+		var err error
+		if m.Priority, err = client.ParsePriority(l.text("priority")); err != nil {
+			return err
+		}
 	}
 	c := api.Content{Key: l.text("key"), KeyEncoding: l.text("key_encoding"), Value: l.text("value"), ValueEncoding: l.text("value_encoding")}
 	key, value, err := c.Bytes()

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -102,7 +101,7 @@ func (l *pubLines) warnOfQuirk() {
 // message returns the message of the line.
 func (l *pubLines) message() (client.Message, error) {
 	o := l.o
-	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delayAt(time.Now()), Headers: o.headers, ID: o.id}
+	m := client.Message{Key: []byte(o.key), Value: l.line, Delay: o.delay, At: o.at, Headers: o.headers, ID: o.id, Priority: o.priority}
 	if l.idUsed { // it would be dropped as a duplicate of the first
 		return m, usagef("line %d: --id is for one message; --id-field gives each line its own", l.number)
 	}

@@ -52,7 +52,7 @@ func (l *repeatableLoad) publish(ctx context.Context, m client.Message) error {
 		l.keyless++
 	}
 	m.Partition = client.InPartition(part)
-	return l.producer.PublishAsync(ctx, m, func(r client.Result, err error) {
+	return l.producer.PublishAsync(ctx, m, l.counts.ids.expect(func(r client.Result, err error) {
 		if err == nil {
 			proven := l.inDoubt[part].Swap(0)
 			l.counts.deduplicated.Add(proven)
@@ -62,7 +62,7 @@ func (l *repeatableLoad) publish(ctx context.Context, m client.Message) error {
 			return
 		}
 		l.counts.recordResult(r, err)
-	})
+	}))
 }
 
 // end counts the messages that are still in doubt as failed.

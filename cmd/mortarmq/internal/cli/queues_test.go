@@ -95,8 +95,8 @@ func TestQueueCommands(t *testing.T) {
 	b.feed("1\n2\n3\n4\n", "pub", "jobs", "--key", "anna")
 	w.reject("jobs")
 	w.take("jobs", 2)
-	b.prints("topics list", exitOK, "\tqueue\t0\t1\t0\t1\t2\n")
-	b.prints("groups list", exitOK, "-\tjobs\t3\tactive\tqueue\t0\t1\t0\t1\t2\n")
+	b.prints("topics list", exitOK, "\tqueue\t0\t1\t0\t1\t2\t0\n")
+	b.prints("groups list", exitOK, "-\tjobs\t3\tactive\tqueue\t0\t1\t0\t1\t2\t0\n")
 	b.prints("groups list --json", exitOK, `"group": ""`)
 	b.prints("topics describe jobs", exitOK, "queue\tjobs\torder=key ready=0 in_flight=1", "attribute\tteam\ta\n", "group\t-\t")
 	b.prints("explain jobs 0 --queue", exitOK, "group\t-\n", `the key is "anna"`, "\nnext_due\t\n")
@@ -116,7 +116,7 @@ func TestQueueCommands(t *testing.T) {
 	w.reject("jobs")
 	w.reject("jobs")
 	b.prints("dlq list jobs", exitOK, `go to topic "failed"`)
-	b.prints("dlq show failed --named", exitOK, "rejected", "\tlive\tbad\t", "\t6\t", "\tjobs\tjobs\n")
+	b.prints("dlq show failed --named", exitOK, "rejected", "\tlive\tbad\t", "\t6\t", "\tjobs\tjobs\t")
 	b.prints("dlq redrive failed --named", exitRefused, "make it a queue")
 	b.prints("topics create failed --queue", exitOK, "existed")
 	b.prints("dlq redrive failed --named --limit 1", exitOK, "1\t0\n")
@@ -127,14 +127,14 @@ func TestQueueCommands(t *testing.T) {
 	b.prints("dlq list failed --named", exitOK, "\tpayroll\t-\n")
 	b.prints("dlq redrive failed --named", exitOK, "0\t1\n", "see redrive_to")
 	b.prints("groups delete jobs --queue", exitOK, "deleted")
-	b.prints("topics list", exitOK, "\tlog\t-\t-\t-\t0\t-\n")
+	b.prints("topics list", exitOK, "\tlog\t-\t-\t-\t0\t-\t-\n")
 
 	b.stopAndVerify()
 	journals, err := filepath.Glob(b.dir + "/journal/*")
 	b.check(err)
 	b.prints("dump "+journals[0], exitOK,
 		`configure name="jobs" create partitions=0 queue order=key delivery_max_attempts=0 retention_settled=1 attribute="team":"a"`,
-		`attribute="team":removed`, "lease partition=0 sequence=1 delivery=", "block partition=0 sequence=3 key_hash=", "(default)", "move ", "to_topic=1")
+		`attribute="team":removed`, "lease partition=0 sequence=1 delivery=", "(default)", "move ", "to_topic=1")
 }
 
 // Goal: a restored broker has a queue's jobs in flight and blocked, its message

@@ -39,19 +39,26 @@ type runner struct {
 	name func(*client.Delivery) string
 	// reason returns the text for the dead letter of a failed command.
 	reason func(*process.ExitError) string
+	// longTexts says that the group keeps more than wire.MaxNackText of it.
+	longTexts bool
 	// fail stops the worker, which then exits with the error.
 	fail func(error)
 }
 
 var errTimeout = errors.New("timeout")
 
+// withTimeout returns the context of one job.
+func (r *runner) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if r.timeout == 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("%w after %v", errTimeout, r.timeout))
+}
+
 // run runs cmd for a delivery, and returns the result for its handler.
 func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) error {
-	if r.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, r.timeout, fmt.Errorf("%w after %v", errTimeout, r.timeout))
-		defer cancel()
-	}
+	ctx, cancel := r.withTimeout(ctx)
+	defer cancel()
 	cmd.Env = append(cmd.Environ(), deliveryEnv(d)...)
 	command := process.Command{Cmd: cmd, Input: d.Value, Stdout: r.c.Stdout, Stderr: r.c.Stderr}
 	command.Notify = func(text string) { r.c.notef("%s: %s", r.name(d), text) }
@@ -67,6 +74,9 @@ func (r *runner) run(ctx context.Context, d *client.Delivery, cmd *exec.Cmd) err
 	}
 	if cause := context.Cause(ctx); errors.Is(cause, errTimeout) {
 		return r.retry(d, cause, cause.Error())
+	} else if errors.Is(cause, client.ErrCancelled) {
+		r.c.notef("%s is cancelled", r.name(d))
+		return cause
 	} else if cause != nil { // the job is lost, or a stop has waited long enough
 		return r.release(d, cause)
 	}
@@ -94,7 +104,7 @@ func (r *runner) release(d *client.Delivery, why error) error {
 // retry counts a failed attempt. text is for the dead letter.
 func (r *runner) retry(d *client.Delivery, why error, text string) error {
 	r.c.notef("%s, attempt %d: %s", r.name(d), d.Attempt, errorText(why))
-	if len(text) > wire.MaxNackText {
+	if len(text) > wire.MaxNackText && !r.longTexts {
 		// The cause may be at either end.
 		const dots = " ... "
 		const half = (wire.MaxNackText - len(dots)) / 2
@@ -115,6 +125,8 @@ func deliveryEnv(d *client.Delivery) []string {
 		"MORTARMQ_PARTITION=" + strconv.Itoa(int(d.Partition)),
 		"MORTARMQ_SEQUENCE=" + strconv.FormatUint(d.Sequence, 10),
 		"MORTARMQ_ATTEMPT=" + strconv.Itoa(d.Attempt),
+		"MORTARMQ_PRIORITY=" + d.Priority.String(),
+		"MORTARMQ_JOB=" + d.JobID(),
 	}, headersEnv(d.Headers())...)
 }
 

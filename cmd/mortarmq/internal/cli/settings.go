@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -15,7 +16,7 @@ var settingColumns = []string{"setting", "value", "source"}
 
 // settingsHelp lists the settings of topics, or of groups.
 func settingsHelp(ofGroups bool) string {
-	text := "VALUE is a number, a time such as 30s or 7d, a size such as 1MiB, or default.\nKEY is one of:"
+	text := "VALUE is a number, a time such as 30s or 7d, a size such as 1MiB,\na rate such as 10/s, 600/m or 5000/h, true, false, or default.\nKEY is one of:"
 	for s := op.Setting(1); s < op.SettingEnd; s++ {
 		if info := s.Info(); info.OfGroups || !ofGroups {
 			text += fmt.Sprintf("\n  %-22s %s", info.Name, info.Usage)
@@ -55,10 +56,17 @@ func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
 	return c.settingsTable(list).print()
 }
 
+// settingCell is the value of a setting, as topics set reads it. In JSON it is
+// always a number.
+type settingCell api.Setting
+
+func (s settingCell) String() string               { return cmp.Or(s.Text, fmt.Sprint(s.Value)) }
+func (s settingCell) MarshalJSON() ([]byte, error) { return fmt.Append(nil, s.Value), nil }
+
 func (c *call) settingsTable(list []api.Setting) *table {
 	t := c.tableOf(settingColumns)
 	for _, s := range list {
-		t.row(s.Name, s.Value, s.Source)
+		t.row(s.Name, settingCell(s), s.Source)
 	}
 	return t
 }

@@ -113,12 +113,12 @@ func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	for _, topic := range list {
 		// Only a queue has counts of its own. A log has those of its groups.
-		var ready, inFlight, delayed, blocked any = emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}
+		var ready, inFlight, delayed, blocked, retrying any = emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}, emptyCell{}
 		if b := topic.Backlog; b != nil {
-			ready, inFlight, delayed, blocked = b.Ready, b.InFlight, b.Delayed, b.Blocked
+			ready, inFlight, delayed, blocked, retrying = b.Ready, b.InFlight, b.Delayed, b.Blocked, b.Retrying
 		}
 		t.row(topic.Name, topic.Partitions, topic.State, topic.CreatedEpoch, cmp.Or(topic.Kind, api.KindLog),
-			ready, inFlight, delayed, topic.DeadLetters, blocked)
+			ready, inFlight, delayed, topic.DeadLetters, blocked, retrying)
 	}
 	return t.print()
 }

@@ -90,7 +90,7 @@ func (c *call) leaf(row *command) *cobra.Command {
 	}
 	c.addCompletion(cmd, row)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if n := row.argCount(); len(args) < n || len(args) > n && !strings.HasSuffix(row.args, "...") {
+		if !row.takes(len(args)) {
 			return fmt.Errorf("usage: mortarmq %s", strings.TrimSpace(row.name+" "+row.args))
 		}
 		c.command, c.columns, c.values, c.args = row, row.columns, values, args

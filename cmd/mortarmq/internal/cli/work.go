@@ -21,20 +21,31 @@ import (
 
 type workOptions struct {
 	group    string
+	name     string
 	parallel int
 	timeout  time.Duration
 	lease    time.Duration
 	untilEnd bool
+
+	url        string
+	secretFile *string // nil without the flag; an empty name must not switch signing off
 }
 
 func workFlags(f *pflag.FlagSet, c *call) {
 	o := &workOptions{}
 	c.values = o
 	f.StringVar(&o.group, "group", "", "a shared group that gets all jobs for itself, in place of the queue's own; created if it does not exist")
-	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands at once")
-	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "end a command and its process group after this long, such as 10m, and retry its job; 0 means no limit")
+	f.StringVar(&o.name, "name", "", "what the broker lists this worker as; by default HOST:PID")
+	f.IntVar(&o.parallel, "parallel", 1, "run up to this many commands or requests at once")
+	f.Var((*units.DurationFlag)(&o.timeout), "timeout",
+		"end a request, or a command and its process group, after this long, such as 10m, and retry its job; 0 means no limit")
 	f.Var((*units.DurationFlag)(&o.lease), "lease", "how long jobs stay with this worker if it dies; it does not limit a command; 0 means delivery_lease_ms")
 	f.BoolVar(&o.untilEnd, "until-end", false, "exit when the queue has no job left")
+	f.StringVar(&o.url, "url", "", "POST each job to this URL, in place of a command")
+	f.Func("secret-file", "sign the requests of --url as Standard Webhooks does, with the secret in this `file`", func(path string) error {
+		o.secretFile = &path
+		return nil
+	})
 }
 
 // workParallelMax bounds --parallel. Each command takes a thread and files.
@@ -42,8 +53,12 @@ const workParallelMax = 4096
 
 func (o *workOptions) validate(command []string) error {
 	switch {
-	case len(command) == 0:
-		return usagef("the command is missing: mortarmq work TOPIC -- CMD ARG...")
+	case len(command) == 0 && o.url == "":
+		return usagef("the command is missing: mortarmq work TOPIC -- CMD ARG..., or mortarmq work TOPIC --url URL")
+	case len(command) > 0 && o.url != "":
+		return usagef("--url and a command cannot be combined")
+	case o.secretFile != nil && o.url == "":
+		return usagef("--secret-file needs --url")
 	case o.parallel < 1 || o.parallel > workParallelMax:
 		return usagef("--parallel must be 1 to %d", workParallelMax)
 	case o.timeout < 0:
@@ -52,6 +67,10 @@ func (o *workOptions) validate(command []string) error {
 		return usagef("--lease must be 100ms to 12h; a command may run longer")
 	case o.group != "" && wire.CheckGroupName([]byte(o.group)) != nil:
 		return usagef("--group must have at most %d bytes of UTF-8, without control characters", wire.MaxGroupLen)
+	case wire.CheckWorkerName(o.name) != nil:
+		return usagef("--name must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
+	case o.url != "":
+		return nil
 	}
 	// A mistyped command would fail every job of the queue.
 	if _, err := exec.LookPath(command[0]); err != nil {
@@ -74,16 +93,26 @@ func work(ctx context.Context, c *call) error {
 	if err := o.validate(c.args[1:]); err != nil {
 		return err
 	}
+	endpoint, err := o.openEndpoint(ctx, c)
+	if err != nil {
+		return err
+	}
 	cl, err := c.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	surviveClosedPipes()
-	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure}, o: o}
+	r := &jobRunner{runner: runner{c: c, interrupted: ctx, timeout: o.timeout, name: jobName, reason: jobFailure, longTexts: true}, o: o}
 	w, err := r.join(ctx, cl)
 	if err != nil {
 		return err
+	}
+
+	handle := r.handle
+	if endpoint != nil {
+		defer endpoint.Close()
+		handle = (&poster{jobRunner: r, endpoint: endpoint, worker: w}).handle
 	}
 
 	run, stopWith := context.WithCancelCause(ctx)
@@ -93,14 +122,14 @@ func work(ctx context.Context, c *call) error {
 		stopWith(err)
 	}
 	var watcher sync.WaitGroup
-	watcher.Go(func() { r.watch(run, stop) })
+	watcher.Go(func() { r.watch(run, cl, stop) })
 	untell := context.AfterFunc(ctx, func() {
 		w.Pause() // Run may see the signal later, and no job must begin after the message
 		if n := w.Stats().Running; n > 0 {
 			c.noteWaiting(plural(n, "running job"))
 		}
 	})
-	err = w.Run(run, r.handle)
+	err = w.Run(run, handle)
 	untell()
 	stop()
 	watcher.Wait()
@@ -126,7 +155,7 @@ func (r *jobRunner) join(ctx context.Context, cl *client.Client) (*client.Worker
 	if err := declare(ctx, cl); err != nil {
 		return nil, err
 	}
-	opt := client.WorkerOptions{Group: r.o.group, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
+	opt := client.WorkerOptions{Group: r.o.group, Name: r.o.name, Slots: r.o.parallel, Lease: r.o.lease, StopGrace: math.MaxInt64,
 		OnTrouble: func(err error) { c.notef("%s", errorText(err)) }}
 	if r.o.untilEnd {
 		opt.OnIdle = func() { r.idle.Store(true) }
@@ -150,8 +179,8 @@ func (r *jobRunner) handle(ctx context.Context, d *client.Delivery) error {
 	return r.run(ctx, d, exec.Command(r.c.args[1], r.c.args[2:]...))
 }
 
-// jobFailure returns the text for the dead letter of a job.
-func jobFailure(exit *process.ExitError) string { return cmp.Or(exit.LastLine, exit.Status) }
+// jobFailure returns the error of a job. The client shortens it.
+func jobFailure(exit *process.ExitError) string { return cmp.Or(exit.Lines, exit.Status) }
 
 // jobName names a job in a message. Most queues have one partition.
 func jobName(d *client.Delivery) string {

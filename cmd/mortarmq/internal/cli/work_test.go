@@ -46,7 +46,7 @@ func TestWork(t *testing.T) {
 	if want := []string{"flaky 2 k b", "good 1 k b"}; o.code != exitOK || !slices.Equal(lines, want) || strings.Contains(o.errs, "for ever") {
 		t.Errorf("%+v", o)
 	}
-	b.expectDeadLetter("jobs", "no such customer")
+	b.expectDeadLetter("jobs", `first\\nno such customer`)
 }
 
 func (b *broker) expectDeadLetter(topic, text string) {

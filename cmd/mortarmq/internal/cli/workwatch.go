@@ -13,10 +13,14 @@ import (
 )
 
 // watch prints the hint on retention, and with --until-end calls stop when no
-// job is left. Both use the admin port, which a worker may be unable to reach.
-func (r *jobRunner) watch(ctx context.Context, stop func()) {
+// job is left. For both, an older broker needs its admin port, which a worker
+// may be unable to reach.
+func (r *jobRunner) watch(ctx context.Context, cl *client.Client, stop func()) {
 	c := r.c
-	a, queue, err := r.describe(ctx)
+	a, queue, err := r.describe(ctx, cl)
+	if queue.Paused && r.o.group == "" {
+		c.notef("queue %s is paused, so no job starts until: mortarmq topics resume %[1]s", c.args[0])
+	}
 	if err == nil && keepsForEver(queue.Settings) && !wire.IsDLQName([]byte(c.args[0])) {
 		c.notef("topic %s keeps finished jobs for ever; to remove them: mortarmq topics set %[1]s retention_settled=true", c.args[0])
 	}
@@ -30,12 +34,12 @@ func (r *jobRunner) watch(ctx context.Context, stop func()) {
 		if !r.idle.Load() {
 			continue
 		}
-		var left uint64
+		empty := true
 		var pollErr error
 		if err == nil {
-			left, pollErr = r.jobsLeft(ctx, a)
+			empty, pollErr = r.isEmpty(ctx, a)
 		}
-		if pollErr == nil && left == 0 {
+		if pollErr == nil && empty {
 			stop()
 		}
 		if pollErr != nil && !told && ctx.Err() == nil {
@@ -45,9 +49,12 @@ func (r *jobRunner) watch(ctx context.Context, stop func()) {
 	}
 }
 
-// describe asks the admin port about the topic.
-func (r *jobRunner) describe(ctx context.Context) (*admin.Client, api.Queue, error) {
+// describe asks the broker about the topic, and returns the way that worked.
+func (r *jobRunner) describe(ctx context.Context, cl *client.Client) (*admin.Client, api.Queue, error) {
 	c := r.c
+	if queue, err := cl.Queue(ctx, c.args[0]); !errors.Is(err, &client.Error{Code: wire.CodeUnsupportedVersion}) {
+		return admin.Through(cl), queue, err
+	}
 	if c.admin == admin.DefaultAddr && c.addrs != client.DefaultAddr {
 		// The default may be the port of another broker.
 		return nil, api.Queue{}, errors.New("--addr is set, and --admin is not")
@@ -67,11 +74,12 @@ func keepsForEver(settings []api.Setting) bool {
 	})
 }
 
-// jobsLeft returns how many jobs the worker's group has not settled.
-func (r *jobRunner) jobsLeft(ctx context.Context, a *admin.Client) (uint64, error) {
+// isEmpty reports whether the worker's group has settled all jobs, and is not
+// paused.
+func (r *jobRunner) isEmpty(ctx context.Context, a *admin.Client) (bool, error) {
 	if r.o.group != "" {
 		g, err := a.Group(ctx, r.o.group)
-		return g.Lag, err
+		return g.Lag == 0 && g.State != api.StatePaused, err
 	}
 	q, err := a.Queue(ctx, r.c.args[0])
 	if err == nil && q.Dead > 0 && q.DeadLetterTopic != "" {
@@ -80,5 +88,5 @@ func (r *jobRunner) jobsLeft(ctx context.Context, a *admin.Client) (uint64, erro
 			q.Dead = 0
 		}
 	}
-	return q.Ready + q.InFlight + q.Delayed + q.Blocked + q.Dead, err
+	return q.Ready+q.InFlight+q.Delayed+q.Blocked+q.Dead == 0 && !q.Paused, err
 }

@@ -14,7 +14,7 @@ func TestLastLine(t *testing.T) {
 	for padding := 8<<10 - 30; padding < 8<<10+2; padding++ {
 		output := strings.Repeat("x", padding) + "\n the cause\r\n\n"
 		var out strings.Builder
-		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), &out); got != "the cause" || out.String() != output {
+		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), &out).complete; string(got) != "the cause" || out.String() != output {
 			t.Fatalf("after %d bytes: %q", padding, got)
 		}
 	}
@@ -28,12 +28,27 @@ func TestLastLineAfterProgress(t *testing.T) {
 		"0%\b\b50%\b\b\bdisk is full",
 		"disk is full\n\r     \r",
 	} {
-		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), io.Discard); got != "disk is full" {
+		if got := copyUntil([]byte(mark), strings.NewReader(output+mark), io.Discard).complete; string(got) != "disk is full" {
 			t.Errorf("%q: %q", output, got)
 		}
 	}
-	got := copyUntil([]byte(mark), strings.NewReader("copying"+strings.Repeat(".", 1<<20)+"disk is full"+mark), io.Discard)
+	got := string(copyUntil([]byte(mark), strings.NewReader("copying"+strings.Repeat(".", 1<<20)+"disk is full"+mark), io.Discard).complete)
 	if len(got) > 2*lineEdgeBytes || !strings.HasPrefix(got, "copying") || !strings.HasSuffix(got, "disk is full") {
 		t.Errorf("a long line: %q", got)
+	}
+}
+
+// Goal: a traceback keeps its lines and their indentation, a progress bar only
+// its last state, and a flood its two ends.
+func TestLines(t *testing.T) {
+	lines := func(output string) string {
+		return string(copyUntil([]byte(mark), strings.NewReader(output+mark), io.Discard).all)
+	}
+	if got := lines("0%\r50%\r\nTraceback:\r\n\n  line 1\nError"); got != "50%\nTraceback:\n  line 1\nError\n" {
+		t.Errorf("%q", got)
+	}
+	got := lines("first\n" + strings.Repeat("noise\n", 10_000) + "last\n")
+	if len(got) > 2*lineEdgeBytes || !strings.HasPrefix(got, "first\n") || !strings.HasSuffix(got, "\nlast\n") {
+		t.Errorf("%q", got)
 	}
 }

@@ -15,7 +15,7 @@ import (
 type outputPipe struct {
 	file     *os.File // the command's end
 	mark     []byte
-	lastLine chan string
+	lastLine chan lastLine
 }
 
 func newOutputPipe(out io.Writer) (*outputPipe, error) {
@@ -23,7 +23,7 @@ func newOutputPipe(out io.Writer) (*outputPipe, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &outputPipe{file: w, mark: []byte(rand.Text()), lastLine: make(chan string, 1)}
+	p := &outputPipe{file: w, mark: []byte(rand.Text()), lastLine: make(chan lastLine, 1)}
 	go func() {
 		defer r.Close()
 		p.lastLine <- copyUntil(p.mark, r, out)
@@ -35,17 +35,17 @@ func newOutputPipe(out io.Writer) (*outputPipe, error) {
 }
 
 // close waits until the output of a command that has ended is passed on, and
-// returns its last line.
-func (p *outputPipe) close() string {
+// returns what is kept of it.
+func (p *outputPipe) close() lastLine {
 	_, _ = p.file.Write(p.mark) // the other end stays open until it has read this
 	p.file.Close()
 	return <-p.lastLine
 }
 
 // copyUntil copies r to out until it has read the mark, which it leaves out. It
-// returns the last line before the mark. Errors of out are ignored, so that the
+// returns the lines before the mark. Errors of out are ignored, so that the
 // command does not block.
-func copyUntil(mark []byte, r io.Reader, out io.Writer) string {
+func copyUntil(mark []byte, r io.Reader, out io.Writer) lastLine {
 	var last lastLine
 	buffer, held := make([]byte, 8<<10), 0
 	for {
@@ -66,7 +66,8 @@ func copyUntil(mark []byte, r io.Reader, out io.Writer) string {
 		}
 		if found || err != nil {
 			last.endLine()
-			return string(last.complete)
+			last.feed()
+			return last
 		}
 		copy(buffer, data[len(data)-held:])
 	}

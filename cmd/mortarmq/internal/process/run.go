@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 )
 
 // Command is one run of a program.
@@ -26,6 +27,8 @@ type ExitError struct {
 	// LastLine is the last line of the command's standard error that has text,
 	// without escape sequences.
 	LastLine string
+	// Lines is all such lines. If they are many, the middle is left out.
+	Lines string
 	// Interrupted says that SIGINT, SIGTERM or SIGHUP ended the command, or
 	// that it exited with the status by which shells report those signals.
 	Interrupted bool
@@ -69,7 +72,7 @@ func (c *Command) Run(ctx context.Context) error {
 	err = c.runInGroup(ctx)
 	lastLine := stderr.close()
 	if exit, ok := err.(*ExitError); ok {
-		exit.LastLine = lastLine
+		exit.LastLine, exit.Lines = string(lastLine.complete), strings.TrimSpace(string(lastLine.all))
 	}
 	return err
 }

@@ -38,7 +38,7 @@ func requests(e *op.Entry) iter.Seq2[identity, *Message] {
 		// The entry has passed its checksum, so the only error is errStop.
 		_ = e.Each(&o, func(int) error {
 			m := Message{
-				TopicID: o.Topic, Partition: o.Partition, Timestamp: o.Timestamp,
+				TopicID: o.Topic, Partition: o.Partition, Timestamp: o.Timestamp, Priority: o.Priority,
 				ProducerID: o.ProducerID, ProducerSeq: o.ProducerSeq, Key: o.Key, Value: o.Value, Headers: o.Headers,
 			}
 			switch o.Kind {

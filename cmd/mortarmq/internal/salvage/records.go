@@ -70,7 +70,7 @@ func (s *salvager) reportRecords() error {
 				}
 				last = rec.Sequence
 				m := Message{
-					TopicID: key.topic, Partition: key.partition, Sequence: rec.Sequence, Timestamp: rec.Timestamp,
+					TopicID: key.topic, Partition: key.partition, Sequence: rec.Sequence, Timestamp: rec.Timestamp, Priority: rec.Priority,
 					ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq, Key: rec.Key, Value: rec.Value, Headers: rec.Headers,
 				}
 				s.countRecord(&m)

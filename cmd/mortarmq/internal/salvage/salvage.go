@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/format/verify"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Message is one message of a directory. Its slices are borrowed until the
@@ -21,6 +22,7 @@ type Message struct {
 
 	ProducerID, ProducerSeq uint64
 	Key, Value, Headers     []byte
+	Priority                wire.Priority
 }
 
 // salvager reads one directory.

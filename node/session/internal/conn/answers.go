@@ -23,9 +23,9 @@ type Answer struct {
 	Text string
 
 	// The result. Only the owner knows what these mean.
-	A, B, C uint64
-	ID      uint16
-	Flags   uint8
+	A, B, C, D uint64
+	ID         uint16
+	Flags      uint8
 
 	closes  bool // the connection closes after the answer
 	barrier bool // the frames behind the request wait for its outcome

@@ -132,6 +132,14 @@ func (c *Conn) SendReceiveEnd(m *wire.ReceiveEnd) {
 	}
 }
 
+// SendCallResult appends the NOTICE that ends a call. Limits.AnswerBytes bounds
+// those that are not read.
+func (c *Conn) SendCallResult(m *wire.CallResult) {
+	if c.state != Closing {
+		c.output.buf = m.Append(c.Output())
+	}
+}
+
 // limitNotices counts n bytes of NOTICEs, which are sent unasked. A member that
 // keeps itself alive, reads nothing, and has other members come and go would
 // make them grow. Beyond noticeBytesMax its connection times out at once, as a

@@ -19,22 +19,21 @@ type dispatch struct {
 	now   op.LogMillis
 
 	lease       uint32 // the group's, in ms
-	maxUnacked  int    // max_unsettled, for each partition: see atUnackedLimit
-	maxBlocked  int    // max_blocked, for each partition: see offerBehind
 	lacksMemory bool
 
 	scans    []scan                   // one for each partition
-	live     []*scan                  // scratch: those that may have more
 	withRoom container.FIFO[*receive] // have a job from this dispatch, and may take more
-	keyRuns  map[partitionAndKey]keyRun
+	plan     *machine.Plan
 	batch    op.Op // the Deal, with a step for each job
 
 	stepsMax   int
 	looks      int  // at jobs and receives
-	defers     int  // Defer steps, for delayed jobs only; scan.blocks counts the blocked ones
+	defers     int  // Defer steps
 	unfinished bool // it has stopped at looksMax or stepsMax
 	reading    bool // a record that it needs is being read
 	retryAt    clock.Instant
+
+	format4Dispatch
 }
 
 // Bounds of one dispatch, so that no turn is long.
@@ -59,7 +58,7 @@ func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bo
 		d.expire()
 		expiring := g.pending > 0
 		d.admitArrivals()
-		exhausted := d.assignReady()
+		exhausted := d.assignJobs()
 		code = d.propose()
 		if code == wire.CodeOK && exhausted {
 			d.endNonBlocking(wire.CodeOK, expiring)
@@ -78,25 +77,20 @@ func (d *dispatch) run(gs *Groups, g *group, state *machine.GroupView) (again bo
 
 // begin clears d, and keeps its memory.
 func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
-	setting := func(s op.Setting) int { return int(gs.view.GroupSetting(g.id, s, gs.cfg.Defaults.Value(s))) }
 	_, idsLeft := gs.host.DeliveryIDs()
 	d.withRoom.Keep(0)
-	clear(d.keyRuns)
 	*d = dispatch{
 		gs: gs, group: g, state: state, now: gs.host.LogTime(), retryAt: clock.Never,
 		lease:       gs.LeaseOf(g.id, wire.LeaseOfGroup),
-		maxUnacked:  setting(op.SettingMaxUnsettled),
-		maxBlocked:  setting(op.SettingMaxBlocked),
 		lacksMemory: gs.host.LacksMemory(),
 		stepsMax:    int(min(op.DealMax, idsLeft)),
 		batch:       op.NewDeal(g.id, &d.batch),
-		scans:       d.scans[:0], live: d.live[:0], withRoom: d.withRoom, keyRuns: d.keyRuns,
+		scans:       d.scans[:0], withRoom: d.withRoom, plan: &gs.plan, format4Dispatch: d.format4Dispatch,
 	}
 	gs.work.Visit(int(state.Partitions))
 	for k := range op.PartitionID(state.Partitions) {
 		p := (g.nextPart + k) % op.PartitionID(state.Partitions)
-		view := gs.view.Queue(g.id, p)
-		d.scans = append(d.scans, scan{view: view, part: p, next: view.NextFirst()})
+		d.scans = append(d.scans, scan{view: gs.view.Queue(g.id, p), part: p})
 	}
 }
 
@@ -157,7 +151,7 @@ func (d *dispatch) expire() {
 // admitArrivals handles the receives that have come since the last dispatch. A
 // repeated one gets again what its id has in flight. The others begin to wait.
 func (d *dispatch) admitArrivals() {
-	for r := d.group.arrived.Front(); r != nil && d.look(); r = d.group.arrived.Front() {
+	for r := d.group.arrived.Front(); r != nil && !d.awaitsSettles(r) && d.look(); r = d.group.arrived.Front() {
 		d.findRepeat(r)
 		switch steps := d.batch.Steps(); {
 		case steps > 0 && len(r.jobs) > d.stepsMax-steps: // the next batch has room
@@ -205,35 +199,10 @@ func (d *dispatch) leaseFor(r *receive) uint32 {
 	return r.Lease
 }
 
-// assignReady assigns ready jobs: first retries, then jobs that have waited for
-// a delay or a key, then new ones. Within each source the partitions take
-// turns. It reports whether it has run out of ready jobs, rather than out of
-// receives or bounds.
-func (d *dispatch) assignReady() (exhausted bool) {
-	for _, source := range [...]func(*dispatch, *scan) bool{(*dispatch).nextRetry, (*dispatch).nextDeferred, (*dispatch).nextNew} {
-		d.live = d.live[:0]
-		for i := range d.scans {
-			d.live = append(d.live, &d.scans[i])
-		}
-		for len(d.live) > 0 {
-			kept := d.live[:0]
-			for _, s := range d.live {
-				if !d.hasTaker() || d.unfinished || d.stepsMax == 0 {
-					return false
-				}
-				if !s.reading && source(d, s) {
-					kept = append(kept, s)
-				}
-			}
-			d.live = kept
-		}
-	}
-	return !d.unfinished && !d.reading
-}
-
 // hasTaker reports whether some receive may take a job. It first sets aside
 // those at the front whose connections could not send one now: the job's lease
-// would run while it waits in the outbox.
+// would run while it waits in the outbox. It also sets aside those that
+// must pause on probation.
 func (d *dispatch) hasTaker() bool {
 	for r := d.group.waiting.Front(); r != nil; r = d.group.waiting.Front() {
 		rr := r.owner
@@ -241,6 +210,13 @@ func (d *dispatch) hasTaker() bool {
 		// That also removes r from the list, so the loop gets the next one.
 		rr.client.Update()
 		if r.owner == nil {
+			continue
+		}
+		if d.gs.mustPause(r) {
+			if !d.look() {
+				return false
+			}
+			d.gs.bar(r)
 			continue
 		}
 		if rr.conn.State() == conn.Ready && !rr.conn.OutputFull() && rr.retryAt == clock.Never {
@@ -257,7 +233,7 @@ func (d *dispatch) hasTaker() bool {
 
 // nextTaker returns the receive whose turn it is, or nil. Each one that waits
 // gets a turn before any gets its second. The later jobs of a key run take no
-// turn: extendRun and offerBehind assign them without asking here.
+// turn: they are assigned without asking here.
 func (d *dispatch) nextTaker(size int) *receive {
 	if r := d.group.waiting.Front(); r != nil {
 		return r
@@ -307,6 +283,10 @@ func (d *dispatch) propose() wire.Code {
 // leases are expiring, each waits for one more dispatch, because those jobs may
 // be ready then.
 func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
+	text := ""
+	if code == wire.CodeOK && d.group.nonBlocking.Front() != nil {
+		text = d.heldBy()
+	}
 	for r := d.group.nonBlocking.Front(); r != nil; {
 		next := r.inNonBlocking.Next()
 		d.looks++
@@ -318,7 +298,7 @@ func (d *dispatch) endNonBlocking(code wire.Code, expiring bool) {
 		if expiring && !r.awaitedExpiry {
 			r.awaitedExpiry = true
 		} else {
-			d.gs.end(r, code, "")
+			d.gs.end(r, code, text)
 		}
 		r = next
 	}

@@ -12,8 +12,9 @@
 //  1. Package session checks the request and calls Groups.Accept. The receive
 //     now waits in its group, and the group is runnable (groups.go).
 //  2. At the end of the turn the group runs a dispatch (dispatch.go). That
-//     looks for ready jobs in each partition (scan.go), and assigns them to the
-//     waiting receives, one job to each in turn, except for key runs (below).
+//     indexes jobs where it must (index.go). Then it takes jobs in the order of
+//     a machine.Plan, and assigns them to the waiting receives (assign.go), one
+//     job to each in turn, except for key runs (below).
 //  3. The dispatch proposes one op, a Deal, with a step for each job: lease it
 //     to a receive, or move past it. Nothing is sent yet.
 //  4. When the Deal is committed and applied, the leases exist. The receive
@@ -30,6 +31,10 @@
 //
 // An outage of the broker must not cost a worker its lease. pauses.go sees to
 // that.
+//
+// The leader also knows each group's workers by name (workers.go) and which
+// jobs they have (heldjobs.go). One that fails all its jobs gets few
+// (probation.go). That is not in the log: it only decides who gets a job.
 //
 // # Invariants
 //

@@ -1,6 +1,8 @@
 package shared
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
@@ -21,8 +23,10 @@ import (
 //     it has receives, an event of its topic wakes it too.
 type Groups struct {
 	env
-	Stats  Stats
-	pauses pauses
+	Stats   Stats
+	pauses  pauses
+	workers workers
+	held    heldJobs
 
 	byID     []*group
 	byTopic  map[op.TopicID]*topicWaiters
@@ -34,10 +38,11 @@ type Groups struct {
 	toSend  container.FIFO[Client] // their outboxes can send
 	reading container.FIFO[Client] // their outboxes wait for a record
 
-	scanning bool       // a new leader is looking for the groups that have leases
+	scanning bool       // a new leader is looking for the groups that have leases, or jobs to index
 	scanned  op.GroupID // the last one that it has looked at
 
 	dispatch dispatch
+	plan     machine.Plan
 }
 
 // env is what outlasts a leader epoch.
@@ -67,15 +72,22 @@ type group struct {
 	byID map[op.ReceiveID]*receive
 
 	arrived, waiting, assigned container.List[receive] // see receiveState
+	barred                     container.List[receive] // likewise
 	nonBlocking                container.List[receive] // those of waiting that end if no job is ready
 	receives                   int
 
-	sleepsIn *topicWaiters // nil unless an event of its topic wakes it
-	inTopic  container.Link[group]
-	runnable bool
-	pending  int            // ops of its last dispatch that have no outcome
-	inGrace  int            // overdue leases that its last dispatch spared
-	nextPart op.PartitionID // where the next dispatch begins
+	settles     settles
+	running     container.List[heldJob]
+	inherited   int           // at most so many of its leases are from an earlier leader
+	inheritedAt clock.Instant // when this leader found those
+
+	sleepsIn    *topicWaiters // nil unless an event of its topic wakes it
+	inTopic     container.Link[group]
+	runnable    bool
+	pending     int            // ops of its last dispatch that have no outcome
+	inGrace     int            // overdue leases that its last dispatch spared
+	nextPart    op.PartitionID // where the next dispatch begins
+	awaitsIndex bool           // its last dispatch started no job, and left that to the next
 }
 
 // topicWaiters are the groups that sleep until something happens in a topic.
@@ -97,11 +109,13 @@ func New(host Host, cfg Config, m *machine.Machine) *Groups {
 func (gs *Groups) Reset() {
 	*gs = Groups{env: gs.env, Stats: gs.Stats, byTopic: map[op.TopicID]*topicWaiters{}}
 	gs.pauses.env = &gs.env
+	gs.workers.rosters = map[rosterKey]*roster{}
+	gs.held.endedByKey = map[jobKey]*heldJob{}
 }
 
 // BeginEpoch is called when this node begins to lead.
 func (gs *Groups) BeginEpoch() {
-	gs.scanning = gs.view.Leases() > 0
+	gs.scanning = gs.view.Leases() > 0 || gs.view.Groups() > 0 && gs.view.Settings().Version >= op.VersionFifth
 	gs.pauses.beginEpoch()
 }
 
@@ -122,15 +136,25 @@ type Status struct {
 	Waiting     int  // of them, those that would take a job now
 	Dispatching bool // a dispatch is in the log's queue, or is about to run
 	LeasesHeld  bool // overdue leases are spared because of an outage
+
+	Workers, OnProbation int
+	// Barred names a worker whose receive pauses on probation, or is "".
+	Barred string
 }
 
 // Status returns the status of a group.
 func (gs *Groups) Status(id op.GroupID) Status {
+	workers, onProbation := gs.countWorkers(id)
 	g := gs.find(id)
 	if g == nil {
-		return Status{LeasesHeld: gs.pauses.holds()}
+		return Status{LeasesHeld: gs.pauses.holds(), Workers: workers, OnProbation: onProbation}
+	}
+	var barred string
+	if r := g.barred.Front(); r != nil {
+		barred = r.worker.name
 	}
 	return Status{
+		Workers: workers, OnProbation: onProbation, Barred: barred,
 		Receives:    g.receives,
 		Waiting:     g.arrived.Len() + g.waiting.Len(),
 		Dispatching: g.pending > 0 || g.runnable,
@@ -152,7 +176,8 @@ func (gs *Groups) ensure(id op.GroupID) *group {
 	if int(id) >= len(gs.byID) {
 		gs.byID = append(gs.byID, make([]*group, int(id)+1-len(gs.byID))...)
 	}
-	gs.byID[id] = &group{id: id}
+	state, _ := gs.view.Group(id)
+	gs.byID[id] = &group{id: id, inherited: state.Leases, inheritedAt: gs.host.Now()}
 	return gs.byID[id]
 }
 
@@ -213,8 +238,20 @@ func (gs *Groups) OnRecords(topic op.TopicID) {
 // the op may still be committed, and another outcome follows.
 func isFinal(res *machine.Result) bool { return res.Code != wire.CodeQuorumLost }
 
+// deadLetterWait bounds how long a group waits for dead letters that cannot be
+// written.
+const deadLetterWait = clock.Second
+
 // OnOutcome is called with the outcome of every op but a Publish.
 func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
+	gs.onReceipt(o, res)
+	switch o.Kind {
+	case op.KindSet, op.KindConfigure, op.KindShare, op.KindGroupReset, op.KindSkip:
+		gs.onChange(o, res)
+	case op.KindTopicDelete, op.KindGroupDelete:
+		gs.dispatch, gs.plan = dispatch{}, machine.Plan{} // they may hold on to a large index
+	default:
+	}
 	switch o.Kind {
 	case op.KindSet, op.KindConfigure, op.KindTopicDelete:
 		if topic := max(o.Topic, res.TopicID); topic != 0 {
@@ -241,12 +278,19 @@ func (gs *Groups) OnOutcome(o *op.Op, res *machine.Result) {
 	if g == nil {
 		return
 	}
+	g.settles.onOutcome(o, res)
 	if o.Kind == op.KindDeal {
 		gs.onDispatched(g, o, res)
 	}
 	ofDispatch := o.Kind == op.KindDeal || o.Kind == op.KindExpire
 	if ofDispatch && isFinal(res) {
 		g.pending = max(0, g.pending-1)
+	}
+	if o.Kind == op.KindDeal && res.Dead {
+		// The outcome of the dead letters wakes it. So a receive that caused
+		// them ends only when they are in their topic, and their keys are free.
+		gs.timers.Lower(uint32(g.id), gs.host.Now().Add(deadLetterWait))
+		return
 	}
 	// Any op may have made a job ready for a receive. A group without receives
 	// and leases runs once more, to be removed.
@@ -264,8 +308,10 @@ func (gs *Groups) HasWork() bool {
 	return gs.scanning || !gs.notified.Empty() || !gs.runnable.Empty() || !gs.toSend.Empty()
 }
 
-// Deadline returns when the next timer of a group is due, or clock.Never.
-func (gs *Groups) Deadline() clock.Instant { return gs.timers.Earliest() }
+// Deadline returns when the next timer is due, or clock.Never.
+func (gs *Groups) Deadline() clock.Instant {
+	return min(gs.timers.Earliest(), gs.workers.nextProbe(), gs.workers.nextForgetting())
+}
 
 // WakeDue wakes the groups whose timers are due or whose topics were notified,
 // as many as this turn may.
@@ -278,7 +324,7 @@ func (gs *Groups) WakeDue() {
 			gs.wakeOne(gs.notified.Pop())
 		} else if gs.scanning {
 			gs.scanNext()
-		} else {
+		} else if !gs.wakeWorker() {
 			return
 		}
 		gs.work.Visit(1)
@@ -302,7 +348,7 @@ func (gs *Groups) scanNext() {
 	state, ok := gs.view.NextGroup(gs.scanned)
 	gs.scanned = state.ID
 	gs.scanning = ok
-	if state.Leases > 0 || gs.find(state.ID) != nil {
+	if state.Leases > 0 || gs.find(state.ID) != nil || gs.view.LacksIndex(state.ID) {
 		gs.wake(gs.ensure(state.ID))
 	}
 }
@@ -335,18 +381,20 @@ func (gs *Groups) Serve() {
 // stays marked as runnable meanwhile, so that nothing queues it a second time.
 func (gs *Groups) run(g *group) {
 	state, exists := gs.view.Group(g.id)
-	var again bool
+	untended := gs.tendWorkers(g, &state)
+	var again, reading bool
 	if exists && state.Shared {
 		again = gs.dispatch.run(gs, g, &state)
+		reading = gs.dispatch.reading
 	} else {
 		again = gs.endOrphans(g)
 	}
 	g.runnable = false
 	switch {
 	case g.pending > 0: // the last outcome wakes it
-	case again:
+	case again || untended:
 		gs.wake(g)
-	case g.waiting.Len()+g.arrived.Len() > 0:
+	case g.waiting.Len()+g.arrived.Len()+g.barred.Len() > 0 || reading:
 		gs.sleep(g, state.Topic)
 	case g.receives == 0 && state.Leases == 0:
 		gs.timers.Remove(uint32(g.id))
@@ -360,10 +408,7 @@ const textTopicGone = "the topic of this subscription was deleted: declare it an
 // are left.
 func (gs *Groups) endOrphans(g *group) (more bool) {
 	for range op.DealMax {
-		r := g.arrived.Front()
-		if r == nil {
-			r = g.waiting.Front()
-		}
+		r := cmp.Or(g.arrived.Front(), g.waiting.Front(), g.barred.Front())
 		if r == nil {
 			return false
 		}
@@ -396,6 +441,8 @@ func (gs *Groups) forget(r *receive) {
 		r.owner.polls--
 	}
 	r.owner = nil
+	r.worker.receives--
+	gs.notePresence(r.worker)
 	if g.byID[r.ID] == r {
 		delete(g.byID, r.ID)
 	}

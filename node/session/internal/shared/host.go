@@ -61,6 +61,8 @@ type Clock interface {
 type Budget interface {
 	// LacksMemory reports whether groups_max_bytes is used up.
 	LacksMemory() bool
+	// IndexIsFull reports whether the indexes have used up their part of it.
+	IndexIsFull() bool
 	// DeferRoom returns past how many more delayed jobs the groups may move.
 	DeferRoom() int
 	// ReserveDefers takes n of that room while an op is in the log's queue. A

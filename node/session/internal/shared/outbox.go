@@ -10,6 +10,11 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+// missesMax is how often a receive that may not wait meets only jobs that die
+// (dead_letter_on_receive) before it ends empty. Each time costs two commits,
+// and a queue may have thousands of such jobs.
+const missesMax = 8
+
 // onDispatched is called with the outcome of a Deal. Each of its receives goes
 // to the outbox of its connection, or waits on if it has got nothing.
 func (gs *Groups) onDispatched(g *group, o *op.Op, res *machine.Result) {
@@ -31,11 +36,16 @@ func (gs *Groups) onDispatched(g *group, o *op.Op, res *machine.Result) {
 				return !ok || d.Delivery != j.delivery || d.State != machine.DeliveryOut
 			})
 		}
+		if res.Dead {
+			r.misses++
+		}
+		givesUp := (!r.Wait || r.canceled) && r.misses >= missesMax
 		switch {
 		case len(r.jobs) > 0:
+			gs.onLeased(r)
 			r.moveTo(receiveSending)
 			r.owner.sendLater()
-		case r.MaxMsgs == 0 || r.replaced:
+		case r.MaxMsgs == 0 || r.replaced || givesUp:
 			gs.end(r, wire.CodeOK, "")
 		default:
 			r.moveTo(receiveWaiting)
@@ -160,6 +170,10 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 	// The whole lease, and not what is left of it: a worker renews by this
 	// length.
 	m.LeaseMillis = gs.LeaseOf(r.group.id, r.Lease)
+	if r.FirstTime && d.First != 0 {
+		m.Flags |= wire.FlagMsgFirstTime
+		m.FirstTime = d.First
+	}
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}

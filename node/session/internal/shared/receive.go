@@ -15,6 +15,9 @@ type Request struct {
 	MaxMsgs  uint16
 	Wait     bool // if no job is ready, it waits for one
 	KeyRuns  bool // it accepts several jobs of one key
+
+	Worker    string // "" if its caller has no name
+	FirstTime bool   // its MSGs say when each job was first delivered
 }
 
 // receive is a Request from its acceptance to the NOTICE that ends it:
@@ -23,20 +26,26 @@ type Request struct {
 //	   |        |   ^        |
 //	   |        v   +--------+ none of its steps had an effect
 //	   |        held           while its connection takes no output
+//	   |        barred         while its worker is on probation, and must pause
 //	   +------> assigned       it repeats one that has deliveries
 type receive struct {
 	Request
-	owner *Receiver // nil once it has ended
-	group *group
+	owner  *Receiver // nil once it has ended
+	group  *group
+	worker *worker
 
 	inState       container.Link[receive] // in the list that its state names
 	inOwner       container.Link[receive]
 	inNonBlocking container.Link[receive]
+	inWorker      container.Link[receive] // while it is barred
 
 	state         receiveState
 	canceled      bool // its client has ended the wait
 	replaced      bool // a later receive has its id
 	awaitedExpiry bool // it is non-blocking, and has waited once for leases that were expiring
+	misses        int  // Deals that gave it nothing, and made dead letters
+
+	settlesBefore uint64 // that its group had proposed when it arrived
 
 	jobs  []assignedJob // by the dispatch under way, or not sent yet
 	bytes int           // of jobs, while the dispatch plans
@@ -50,6 +59,7 @@ const (
 	receiveAssigned                     // in group.assigned: its Deal is in the log's queue
 	receiveHeld                         // in Receiver.outbox, without jobs
 	receiveSending                      // in Receiver.outbox
+	receiveBarred                       // in group.barred
 )
 
 // assignedJob is a delivery that a dispatch has planned for a receive.
@@ -60,9 +70,10 @@ type assignedJob struct {
 }
 
 // hasRoomFor reports whether the receive may get one more job. The first one
-// always fits. Otherwise a large one would stay in its queue for ever.
+// always fits. Otherwise a large one would stay in its queue for ever. A worker
+// on probation gets no second one.
 func (r *receive) hasRoomFor(size int) bool {
-	return len(r.jobs) == 0 || len(r.jobs) < int(r.MaxMsgs) && r.bytes+size <= int(r.MaxBytes)
+	return len(r.jobs) == 0 || len(r.jobs) < int(r.MaxMsgs) && r.bytes+size <= int(r.MaxBytes) && !r.worker.onProbation
 }
 
 // unlist takes the receive out of the list of its state.
@@ -77,6 +88,9 @@ func (r *receive) unlist() {
 		}
 	case receiveAssigned:
 		r.group.assigned.Remove(&r.inState)
+		r.worker.assigned--
+	case receiveBarred:
+		r.owner.groups.workers.unlistBarred(r)
 	case receiveHeld, receiveSending:
 		r.owner.outbox.Remove(&r.inState)
 	}
@@ -95,6 +109,9 @@ func (r *receive) moveTo(state receiveState) {
 		r.group.waiting.PushBack(&r.inState, r)
 	case state == receiveAssigned:
 		r.group.assigned.PushBack(&r.inState, r)
+		r.worker.assigned++
+	case state == receiveBarred:
+		r.owner.groups.workers.listBarred(r)
 	default:
 		r.owner.outbox.PushBack(&r.inState, r)
 	}

@@ -12,6 +12,9 @@ import (
 type Receiver struct {
 	// Joining is the request that waits for the op that makes its group.
 	Joining Request
+	// OwnWorker is the name that stands for the connection, and LastWorker the
+	// last one that its client has sent. The session sets them.
+	OwnWorker, LastWorker string
 
 	groups *Groups
 	client Client
@@ -54,7 +57,8 @@ func (rr *Receiver) Accept(id op.GroupID, req *Request) {
 	if g.byID == nil {
 		g.byID = map[op.ReceiveID]*receive{}
 	}
-	r := &receive{Request: *req, owner: rr, group: g}
+	r := &receive{Request: *req, owner: rr, group: g, worker: gs.enlist(id, req.Worker)}
+	r.settlesBefore = g.settles.proposed
 	g.byID[r.ID] = r
 	g.arrived.PushBack(&r.inState, r)
 	rr.all.PushBack(&r.inOwner, r)
@@ -80,7 +84,7 @@ func (rr *Receiver) Cancel(group op.GroupID, id op.ReceiveID) {
 	// One that has just arrived still gets what is ready. Otherwise a very
 	// short wait would find less than no wait at all.
 	r.canceled = true
-	if r.state == receiveWaiting || r.state == receiveHeld {
+	if r.state == receiveWaiting || r.state == receiveHeld || r.state == receiveBarred {
 		rr.groups.end(r, wire.CodeOK, "")
 	}
 }

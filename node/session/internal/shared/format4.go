@@ -1,13 +1,26 @@
 package shared
 
+// This file assigns jobs in a log of format 4, by the rules of release 0.3.0:
+// retries come first, and there are no priorities or limits. From format 5 on
+// assign.go does that, and none of this runs.
+
 import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// scan is how far a dispatch has come in one partition. A partition has three
-// sources of jobs:
+// format4Dispatch is the part of a dispatch that only this file uses.
+type format4Dispatch struct {
+	maxUnacked int // max_unsettled, for each partition: see atUnackedLimit
+	maxBlocked int // max_blocked, for each partition: see offerBehind
+
+	live    []*scan // scratch: those that may have more
+	keyRuns map[partitionAndKey]keyRun
+}
+
+// format4Scan is how far a dispatch has come in one partition. A partition has
+// three sources of jobs:
 //
 //   - retries: jobs that have failed, by the end of their backoffs;
 //   - deferred jobs: the group has moved past them without a delivery. There
@@ -17,17 +30,12 @@ import (
 //
 // nextRetry, nextDeferred and nextNew each handle one job of their source, and
 // report whether the source may have more.
-type scan struct {
-	view machine.QueueView
-	part op.PartitionID
-
+type format4Scan struct {
 	retry, deferred machine.Delayed // the last job of each source that was looked at
 	next            op.Sequence     // the next new job
 
-	firsts     int  // steps that deliver a job for the first time
-	blocks     int  // steps that block a job behind its key
-	unreadable int  // records that could not be read
-	reading    bool // it waits for a record, and no job may overtake that one
+	firsts int // steps that deliver a job for the first time
+	blocks int // steps that block a job behind its key
 }
 
 // partitionAndKey names a key in a dispatch.
@@ -43,12 +51,38 @@ type keyRun struct {
 	last op.Sequence
 }
 
-// readAhead is how many records a scan asks for behind one that is being read.
-// Retries lie anywhere in the log, and each would otherwise cost a dispatch.
-const readAhead = 8
+// assignReady assigns ready jobs: first retries, then jobs that have waited for
+// a delay or a key, then new ones. Within each source the partitions take
+// turns. It reports whether it has run out of ready jobs, rather than out of
+// receives or bounds.
+func (d *dispatch) assignReady() (exhausted bool) {
+	setting := func(s op.Setting) int { return int(d.gs.view.GroupSetting(d.group.id, s, d.gs.cfg.Defaults.Value(s))) }
+	d.maxUnacked, d.maxBlocked = setting(op.SettingMaxUnsettled), setting(op.SettingMaxBlocked)
+	clear(d.keyRuns)
+	for i := range d.scans {
+		d.scans[i].next = d.scans[i].view.NextFirst()
+	}
 
-// unreadableMax is how many unreadable records a source skips in one dispatch.
-const unreadableMax = 64
+	for _, source := range [...]func(*dispatch, *scan) bool{(*dispatch).nextRetry, (*dispatch).nextDeferred, (*dispatch).nextNew} {
+		d.live = d.live[:0]
+		for i := range d.scans {
+			d.live = append(d.live, &d.scans[i])
+		}
+		for len(d.live) > 0 {
+			kept := d.live[:0]
+			for _, s := range d.live {
+				if !d.hasTaker() || d.unfinished || d.stepsMax == 0 {
+					return false
+				}
+				if !s.reading && source(d, s) {
+					kept = append(kept, s)
+				}
+			}
+			d.live = kept
+		}
+	}
+	return !d.unfinished && !d.reading
+}
 
 func (d *dispatch) nextRetry(s *scan) bool {
 	job, ok := s.view.NextRetry(s.retry)
@@ -121,8 +155,7 @@ func (d *dispatch) nextNew(s *scan) bool {
 	if !ok {
 		return false
 	}
-	// A redrive can put a dead letter back for one group alone.
-	if only := rec.OnlyGroup(); only != nil && string(only) != d.state.Name {
+	if d.isForOthers(&rec) {
 		d.pass(s, op.ActionSkip)
 		return true
 	}
@@ -156,22 +189,6 @@ func (d *dispatch) atUnackedLimit(s *scan) bool {
 		return true
 	}
 	return unacked >= d.maxUnacked
-}
-
-// read returns a record that is in memory. Otherwise it notes what to wait for.
-func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
-	rec, ok, pending := d.gs.host.Record(d.state.Topic, s.part, seq)
-	switch {
-	case ok:
-	case pending:
-		s.reading = true
-		d.reading = true
-	default: // it may be repaired
-		s.unreadable++
-		d.gs.Stats.Unreadable++
-		d.retryIn(unreadablePause)
-	}
-	return rec, ok
 }
 
 // offer assigns a ready job to the receive whose turn it is, or blocks it

@@ -1,0 +1,81 @@
+//go:build linux || darwin
+
+package broker_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/broker/brokertest"
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Goal: a program sets a schedule over its one connection, and its worker gets
+// the jobs. Occurrences are skipped while a job runs, and go on after it.
+func TestScheduleFromGo(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, c := t.Context(), brokertest.Start(t).Client()
+	w, err := c.Worker(ctx, "q", client.WorkerOptions{Slots: 2})
+	check(err)
+	set, err := c.SetSchedule(ctx, "q", "s", client.Schedule{Every: time.Second, Value: []byte{0xff}})
+	if check(err); !set.Created {
+		t.Error("it was not created")
+	}
+
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	jobs, release, ended := make(chan string), make(chan struct{}), make(chan error)
+	go func() {
+		ended <- w.Run(working, func(_ context.Context, d *client.Delivery) error {
+			if string(d.Value) != "\xff" || d.Header(wire.HeaderScheduleName) != "s" {
+				t.Errorf("the job has the value %q and the headers %v", d.Value, d.Headers())
+			}
+			jobs <- d.JobID()
+			<-release
+			return nil
+		})
+	}()
+	first := <-jobs
+	for set.Counts.Skipped == 0 {
+		time.Sleep(50 * time.Millisecond)
+		set.Schedule, err = c.Schedule(ctx, "q", "s")
+		check(err)
+	}
+	run, err := c.RunSchedule(ctx, "q", "s")
+	if check(err); !run.Skipped || run.Job != first || set.Counts.Jobs != 1 {
+		t.Errorf("while %s runs: %+v, %+v", first, run, set.Counts)
+	}
+	release <- struct{}{}
+	second := <-jobs
+
+	paused, err := c.PauseSchedule(ctx, "q", "s")
+	if check(err); !paused.Paused || paused.LastJob.Job != second {
+		t.Errorf("%+v", paused)
+	}
+	_, err = c.ResumeSchedule(ctx, "q", "s")
+	check(err)
+	all, err := c.Schedules(ctx, "q")
+	if check(err); len(all) != 1 || all[0].Paused {
+		t.Errorf("%+v", all)
+	}
+	deleted, err := c.DeleteSchedule(ctx, "q", "s")
+	check(err)
+	_, err = c.Schedule(ctx, "q", "s")
+	if code, _ := client.CodeOf(err); !deleted || code != wire.CodeUnknownSchedule {
+		t.Errorf("deleted: %t; then %v", deleted, err)
+	}
+	close(release)
+	stop()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}

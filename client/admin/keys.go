@@ -1,0 +1,13 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Keys lists the keys of a shared group, or of a DefaultGroup, that have the
+// most waiting jobs. most is up to 100, and 0 stands for 20.
+func (c *Client) Keys(ctx context.Context, group string, most int) (api.Keys, error) {
+	return get[api.Keys](ctx, c, groupPath(group)+"/keys", params("max", unlessZero(most)))
+}

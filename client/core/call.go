@@ -1,0 +1,151 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Called is the outcome of an InputCall: the broker's result, or Err. The
+// application may keep Body.
+type Called struct {
+	Ref    uint64
+	Status uint16
+	Body   []byte
+	Err    Err
+}
+
+// caller sends calls. Each is sent once: only the application knows whether it
+// may be repeated. A call's id is its Ref.
+type caller struct {
+	*env
+	conn    *connection
+	waiting []*wire.Call // calls and cancels that are not sent yet, in order
+	// open are the calls of this connection that have no result yet. The broker
+	// counts a cancelled one until then, too.
+	open []openCall
+}
+
+type openCall struct {
+	id        uint64
+	cancelled bool
+}
+
+func (k *caller) finish(ref uint64, err Err) {
+	err.Op = wire.OpNone // DECLARE only carries the call
+	k.out.Called = append(k.out.Called, Called{Ref: ref, Err: err})
+}
+
+// execute executes InputCall.
+func (k *caller) execute(in *Input) {
+	m := *in.Call
+	m.ID = in.Ref
+	switch {
+	case k.fatal.Failed():
+		k.finish(m.ID, k.fatal)
+	case len(m.Method) > 0xFF || len(m.Target) > wire.MaxCallTarget || len(m.Body) > wire.MaxCallBody:
+		k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeMalformedPayload, Message: "a call has at most 16 KiB of path and 64 KiB of body"})
+	default:
+		k.waiting = append(k.waiting, &m)
+	}
+}
+
+// cancel executes InputCancelCall.
+func (k *caller) cancel(ref uint64) {
+	if i := k.find(ref); i >= 0 && !k.open[i].cancelled {
+		k.open[i].cancelled = true
+		k.waiting = slices.Insert(k.waiting, 0, &wire.Call{ID: ref, Cancel: true})
+		k.finish(ref, Err{Reason: ReasonCanceled, Unknown: true})
+	} else if i := slices.IndexFunc(k.waiting, func(m *wire.Call) bool { return m.ID == ref && !m.Cancel }); i >= 0 {
+		k.waiting = slices.Delete(k.waiting, i, i+1)
+		k.finish(ref, Err{Reason: ReasonCanceled})
+	}
+}
+
+func (k *caller) find(id uint64) int {
+	return slices.IndexFunc(k.open, func(o openCall) bool { return o.id == id })
+}
+
+func (k *caller) send() {
+	// Without a request, the client would not notice that the broker hangs or
+	// no longer leads. No call has the id 0.
+	if len(k.open) > 0 && k.now >= k.deadline() {
+		k.waiting = slices.Insert(k.waiting, 0, &wire.Call{Cancel: true})
+	}
+	for len(k.waiting) > 0 && k.conn.hasRoom() {
+		m := k.waiting[0]
+		if !m.Cancel && len(k.open) >= wire.MaxCallsPerConn {
+			return
+		}
+		k.waiting[0], k.waiting = nil, k.waiting[1:]
+		if k.conn.server.features&wire.FeatureCalls == 0 {
+			k.finish(m.ID, Err{Reason: ReasonRefused, Code: wire.CodeUnsupportedVersion,
+				Message: "the broker serves this on its admin port at most: upgrade it, or use package client/admin"})
+			continue
+		}
+		if !m.Cancel {
+			k.open = append(k.open, openCall{id: m.ID})
+		}
+		k.conn.buf = m.Append(k.conn.buf)
+		k.conn.request(request{op: wire.OpDeclare, adminCall: m})
+	}
+}
+
+// deadline returns when a probe is due.
+func (k *caller) deadline() clock.Instant {
+	if len(k.open) == 0 || k.conn.phase != phaseOpen || k.conn.unanswered.len() > 0 {
+		return clock.Never
+	}
+	return k.conn.lastSent.Add(probeInterval)
+}
+
+// report ends an open call with its outcome.
+func (k *caller) report(outcome Called) {
+	i := k.find(outcome.Ref)
+	if i < 0 {
+		return
+	}
+	if !k.open[i].cancelled {
+		k.out.Called = append(k.out.Called, outcome)
+	}
+	k.open = slices.Delete(k.open, i, i+1)
+}
+
+// onResult handles the NOTICE that ends a call.
+func (k *caller) onResult(payload []byte) error {
+	var m wire.CallResult
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	k.report(Called{Ref: m.ID, Status: m.Status, Body: slices.Clone(m.Body)})
+	return nil
+}
+
+func (k *caller) onErr(m *wire.Call, err Err) {
+	if !m.Cancel {
+		err.Op = wire.OpNone
+		k.report(Called{Ref: m.ID, Err: err})
+	}
+}
+
+// endOpen fails the calls that were sent, because their connection has ended.
+func (k *caller) endOpen(err Err) {
+	err.Unknown = true
+	for _, o := range k.open {
+		if !o.cancelled {
+			k.finish(o.id, err)
+		}
+	}
+	k.open = nil
+	k.waiting = slices.DeleteFunc(k.waiting, func(m *wire.Call) bool { return m.Cancel })
+}
+
+// end fails every call, because the Core ends.
+func (k *caller) end(err Err) {
+	k.endOpen(err)
+	for _, m := range k.waiting {
+		k.finish(m.ID, err)
+	}
+	k.waiting = nil
+}

@@ -1,0 +1,109 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// Schedule says when the broker publishes a job to a queue, and which job. It
+// has Cron or Every. Each job has its nominal time in the header
+// schedule-time.
+type Schedule struct {
+	// Cron has five fields, such as "0 2 * * mon-fri", or is @hourly, @daily,
+	// @weekly, @monthly or @yearly.
+	Cron string
+	// TZ is the zone of Cron, such as "Europe/Berlin". Default UTC.
+	TZ string
+	// Every is an interval from 1 s to MaxDelay. It counts from when the
+	// schedule is made.
+	Every time.Duration
+
+	// SkipMissed gives no job to occurrences that are more than 60 s late. By
+	// default one job stands for all of them.
+	SkipMissed bool
+	// AllowOverlap gives each occurrence a job. By default one is skipped while
+	// the schedule's last job has not ended.
+	AllowOverlap bool
+
+	// Of each job. Key, Value and Headers have at most 32 KiB together.
+	Key, Value []byte
+	Headers    Headers
+	Priority   Priority
+}
+
+func (s *Schedule) spec() api.ScheduleSpec {
+	spec := api.ScheduleSpec{Cron: s.Cron, TZ: s.TZ, Priority: s.Priority.String(), Content: api.MakeContent(s.Key, s.Value)}
+	if s.Every != 0 {
+		spec.Every = s.Every.Round(time.Millisecond).String()
+	}
+	if s.SkipMissed {
+		spec.Missed = api.MissedSkip
+	}
+	if s.AllowOverlap {
+		spec.Overlap = api.OverlapAllow
+	}
+	for _, h := range s.Headers {
+		spec.Headers = append(spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
+	}
+	return spec
+}
+
+func schedulePath(queue, name string) string {
+	return queuePath(queue) + "/schedules/" + escapeSegment(name)
+}
+
+// SetSchedule makes a schedule of a queue that exists, or replaces what it
+// says. It is safe to call at each start of a program: a schedule whose times
+// are unchanged keeps its next time, and a paused one stays paused. It needs
+// the rights operate and publish, as all changes of schedules do.
+func (c *Client) SetSchedule(ctx context.Context, queue, name string, s Schedule) (api.ScheduleSet, error) {
+	return call[api.ScheduleSet](ctx, c, adminRequest{method: http.MethodPut, path: schedulePath(queue, name), body: s.spec(), idempotent: true})
+}
+
+// Schedule describes a schedule, with its next five times and its last job. If
+// there is none, the error has the code UNKNOWN_SCHEDULE.
+func (c *Client) Schedule(ctx context.Context, queue, name string) (api.Schedule, error) {
+	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodGet, path: schedulePath(queue, name)})
+}
+
+// Schedules returns all schedules of a queue, by name.
+func (c *Client) Schedules(ctx context.Context, queue string) (all []api.Schedule, err error) {
+	for after := ""; ; {
+		r := adminRequest{method: http.MethodGet, path: queuePath(queue) + "/schedules", query: url.Values{"after": {after}}}
+		page, err := call[api.Schedules](ctx, c, r)
+		if err != nil {
+			return nil, err
+		}
+		all, after = append(all, page.Items...), page.Next
+		if after == "" {
+			return all, nil
+		}
+	}
+}
+
+// PauseSchedule ends the occurrences of a schedule until it is resumed.
+func (c *Client) PauseSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
+	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/pause", idempotent: true})
+}
+
+// ResumeSchedule lets a paused schedule go on with its next time from now.
+func (c *Client) ResumeSchedule(ctx context.Context, queue, name string) (api.Schedule, error) {
+	return call[api.Schedule](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/resume", idempotent: true})
+}
+
+// RunSchedule makes a job of a schedule now, even of a paused one. Its next
+// time stays. If the answer is lost, the error is ErrOutcomeUnknown.
+func (c *Client) RunSchedule(ctx context.Context, queue, name string) (api.ScheduleRun, error) {
+	return call[api.ScheduleRun](ctx, c, adminRequest{method: http.MethodPost, path: schedulePath(queue, name) + "/run"})
+}
+
+// DeleteSchedule deletes a schedule, and reports whether there was one. Its
+// jobs stay.
+func (c *Client) DeleteSchedule(ctx context.Context, queue, name string) (deleted bool, err error) {
+	answer, err := call[api.ScheduleDeleted](ctx, c, adminRequest{method: http.MethodDelete, path: schedulePath(queue, name), idempotent: true})
+	return answer.Deleted, err
+}

@@ -1,0 +1,259 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// jobsOptions are the flags of the jobs commands.
+type jobsOptions struct {
+	client.JobSelection
+	limit uint64
+}
+
+func jobFlags(f *pflag.FlagSet, c *call) {
+	o := &jobsOptions{}
+	c.values = o
+	f.Func("group", "a shared `group` in place of the queue's own", setName(&o.Group))
+}
+
+// jobsFlags returns the flags of a command that selects jobs in these states.
+func jobsFlags(states string) func(*pflag.FlagSet, *call) {
+	return func(f *pflag.FlagSet, c *call) {
+		jobFlags(f, c)
+		o := c.values.(*jobsOptions)
+		f.Func("state", "the jobs in this `state`: "+states, setName(&o.State))
+		f.Func("key", "the jobs with this `key`", setName(&o.Key))
+	}
+}
+
+func jobsListFlags(f *pflag.FlagSet, c *call) {
+	jobsFlags("delayed, ready, blocked, running, retrying, dead or cancelled; by default all that have not ended")(f, c)
+	f.Func("limit", "at most this `number`", setPositive(&c.values.(*jobsOptions).limit))
+}
+
+// jobsShow prints a line for each fact that is known of a job.
+func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
+	j, err := a.Job(ctx, c.args[0], c.args[1], client.JobOptions{Group: c.values.(*jobsOptions).Group})
+	if err != nil {
+		return err
+	}
+	return c.printJob(&j)
+}
+
+func (c *call) printJob(j *api.Job) error {
+	if c.json {
+		return c.printJSON(j)
+	}
+	key, value, err := j.Bytes()
+	if err != nil {
+		return fmt.Errorf("job %s: %w", j.ID, err)
+	}
+	t := c.tableOf(jobFactColumns)
+	add := func(name, text string) {
+		if text != "" {
+			t.row(name, text)
+		}
+	}
+	add("job", j.ID)
+	add("state", j.State)
+	if j.Cancelling {
+		add("cancelling", "true")
+	}
+	if j.Attempts > 0 {
+		t.row("attempts", j.Attempts)
+	}
+	add("priority", j.Priority)
+	add("key", string(key))
+	add("published", j.Published)
+	add("due", j.Due)
+	add("lease_ends", j.LeaseEnds)
+	add("ended", j.Ended)
+	add("worker", j.Worker)
+	if l := j.DeadLetter; l != nil {
+		add("dead_letter", fmt.Sprintf("topic=%s partition=%d sequence=%d", l.Topic, l.Partition, l.Sequence))
+	}
+	add("successor", j.Successor)
+	for _, h := range j.Headers {
+		text, _ := h.Bytes() // the broker has encoded it like the value
+		add("header", h.Name+"="+string(text))
+	}
+	if j.Value != nil {
+		t.row("value", bytesCell(value))
+	}
+	// A row for each line keeps a traceback readable.
+	for line := range strings.Lines(j.Error) {
+		t.row("error", strings.TrimRight(line, "\r\n"))
+	}
+	return t.print()
+}
+
+var (
+	jobFactColumns    = columnList("key value")
+	changedJobColumns = columnList("job state successor")
+)
+
+// errorLineMax is how many characters of its error a job has in a table.
+const errorLineMax = 120
+
+// lastErrorLine returns the line of an error that most likely names its cause.
+func lastErrorLine(text string) string {
+	text = strings.TrimSpace(text)
+	line := []rune(strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:]))
+	if len(line) > errorLineMax {
+		return string(line[:errorLineMax]) + "..."
+	}
+	return string(line)
+}
+
+func jobsList(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*jobsOptions)
+	t, all := c.table(), api.Jobs{Items: []api.Job{}}
+	for page, count := (api.Jobs{}), uint64(0); ; {
+		most := uint64(1000)
+		if o.limit > 0 {
+			most = min(most, o.limit-count)
+		}
+		var err error
+		if page, err = a.Jobs(ctx, c.args[0], o.JobSelection, page.Next, int(most)); err != nil {
+			return err
+		}
+		count += uint64(len(page.Items))
+		if c.json {
+			all.Items = append(all.Items, page.Items...)
+		} else if err := addJobRows(t, page.Items); err != nil {
+			return err
+		}
+		if page.Next == "" || o.limit > 0 && count >= o.limit {
+			break
+		}
+	}
+	if c.json {
+		return c.printJSON(all)
+	}
+	return t.print()
+}
+
+func addJobRows(t *table, jobs []api.Job) error {
+	for i := range jobs {
+		j := &jobs[i]
+		key, _, err := j.Bytes()
+		if err != nil {
+			return fmt.Errorf("job %s: %w", j.ID, err)
+		}
+		t.row(j.ID, j.State, j.Attempts, textCell(j.Priority), textCell(string(key)), textCell(j.Published), textCell(j.Due),
+			textCell(j.Worker), textCell(lastErrorLine(j.Error)))
+	}
+	return t.stream()
+}
+
+// jobID returns the job that the command names, or "" if its flags select many.
+func (c *call) jobID() (string, error) {
+	o := c.values.(*jobsOptions)
+	switch selects := o.State != "" || o.Key != ""; {
+	case len(c.args) == 1 && selects:
+		return "", nil
+	case len(c.args) == 1 || selects || c.args[1] == "":
+		return "", usagef("name one job, or select many with --state, --key or both")
+	}
+	return c.args[1], nil
+}
+
+func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
+	o := c.values.(*jobsOptions)
+	id, err := c.jobID()
+	if err != nil {
+		return err
+	}
+	if id == "" {
+		if err := c.confirm(ctx, "Cancel %s of queue %q at %s?", o.describe(), c.args[0], c.admin); err != nil {
+			return err
+		}
+		return c.changeJobs(ctx, a.CancelJobs)
+	}
+	j, err := a.CancelJob(ctx, c.args[0], id, client.JobOptions{Group: o.Group})
+	if err != nil {
+		return err
+	}
+	if j.Cancelling {
+		c.notef("the job is running: its worker is told to stop, and the job is done if it succeeds all the same")
+	} else if j.State != api.JobCancelled {
+		c.notef("the job had ended, and is not cancelled")
+	}
+	return c.printChanged(&j)
+}
+
+func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
+	id, err := c.jobID()
+	if err != nil {
+		return err
+	}
+	if id == "" {
+		return c.changeJobs(ctx, a.RetryJobs)
+	}
+	j, err := a.RetryJob(ctx, c.args[0], id, client.JobOptions{Group: c.values.(*jobsOptions).Group})
+	if err != nil {
+		return err
+	}
+	if err := c.printChanged(&j); err != nil || !j.HasEnded() || j.Successor != "" {
+		return err
+	}
+	if j.State == api.JobDead {
+		return fmt.Errorf("the job is not retried: its dead letter is gone, is with a worker, or could not be written yet (mortarmq explain %s %d)",
+			c.args[0], j.Partition)
+	}
+	return fmt.Errorf("the job is %s, and cannot be retried: publish it again", j.State)
+}
+
+// printChanged prints the answer to the cancel or retry of one job.
+func (c *call) printChanged(j *api.Job) error {
+	if c.json {
+		return c.printJSON(j)
+	}
+	t := c.table()
+	t.row(j.ID, j.State, textCell(j.Successor))
+	return t.print()
+}
+
+// describe names the selected jobs, for the confirmation prompt.
+func (o *jobsOptions) describe() string {
+	text := strings.Join(strings.Fields("all "+o.State+" jobs"), " ")
+	if o.Key != "" {
+		text += fmt.Sprintf(" with key %q", o.Key)
+	}
+	if o.Group != "" {
+		text += fmt.Sprintf(" in group %q", o.Group)
+	}
+	return text
+}
+
+// changeJobs takes all steps of a change to many jobs.
+func (c *call) changeJobs(ctx context.Context, step func(context.Context, string, client.JobSelection, string) (api.JobsChanged, error)) error {
+	var sum api.JobsChanged
+	for {
+		done, err := step(ctx, c.args[0], c.values.(*jobsOptions).JobSelection, sum.Next)
+		if err != nil && sum.Changed > 0 {
+			c.notef("%s were changed; the same command does the rest", plural(sum.Changed, "job"))
+		}
+		if err != nil {
+			return err
+		}
+		sum = api.JobsChanged{Changed: sum.Changed + done.Changed, Next: done.Next}
+		if sum.Next == "" {
+			break
+		}
+	}
+	if c.json {
+		return c.printJSON(sum)
+	}
+	t := c.tableOf(columnList("changed"))
+	t.row(sum.Changed)
+	return t.print()
+}

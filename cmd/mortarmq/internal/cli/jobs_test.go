@@ -1,0 +1,53 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testbroker"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Goal: the ids of pub name the jobs in the order of the input, and each
+// command says what it has done, or why it has not.
+func TestJobs(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.steps([]step{{"topics create q --queue --partitions 3 --set delivery_max_attempts=1", exitOK, "created"}})
+	ids := strings.Fields(b.exec("a:good\nb:bad\nc:unwanted\n", "pub q --print-ids --key-separator :").out)
+	if len(ids) != 3 {
+		t.Fatal(ids)
+	}
+	b.steps([]step{
+		{"jobs show q " + ids[2], exitOK, "value\tunwanted"},
+		{"jobs cancel q " + ids[2], exitOK, "\tcancelled\t"},
+		{"jobs cancel q", exitUsage, "name one job"},
+		{"jobs cancel q " + ids[0] + " --state ready", exitUsage, "name one job"},
+	})
+	o := b.work(t.Context(), "q --until-end", `echo $MORTARMQ_JOB; [ $(cat) = good ] || { printf 'Traceback\n  line 1\nKeyError\n' >&2; exit 1; }`)
+	if !strings.Contains(o.out, ids[0]) || strings.Contains(o.out, ids[2]) {
+		t.Errorf("%+v", o)
+	}
+	b.eventually("jobs list q --state dead", ids[1], "KeyError")
+	b.steps([]step{
+		{"jobs show q " + ids[0], exitOK, "state\tdone"},
+		{"jobs show q " + ids[1], exitOK, "error\tTraceback\nerror\t  line 1\nerror\tKeyError"},
+		{"jobs retry q " + ids[0], exitRefused, "cannot be retried"},
+		{"jobs retry q --state dead", exitOK, "1"},
+		{"jobs show q " + ids[1], exitOK, "successor"},
+		{"jobs cancel q --key b", exitOK, "1"},
+	})
+	b.stopAndVerify()
+}
+
+// Goal: a log of format 4 gets no op of format 5.
+func TestPinnedRefusesJobs(t *testing.T) {
+	o := testbroker.Options(t)
+	o.Node.Settings.Version = op.VersionFourth
+	b, d := startNode(t, o)
+	<-d.Ready()
+	id := strings.TrimSpace(b.exec("x\n", "pub q --queue --print-ids").out)
+	b.steps([]step{{"jobs cancel q " + id, exitRefused, "format version 5"}, {"jobs list q", exitRefused, "format version 5"}})
+}

@@ -1,0 +1,71 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testbroker"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// step is a command, its exit code, and a part of what it prints.
+type step struct {
+	line string
+	code int
+	want string
+}
+
+func (b *broker) steps(steps []step) {
+	b.t.Helper()
+	for _, s := range steps {
+		if out, code := b.run(s.line); code != s.code || !strings.Contains(out, s.want) {
+			b.t.Errorf("%s: exit %d, want %d and %q in:\n%s", s.line, code, s.code, s.want, out)
+		}
+	}
+}
+
+// Goal: a topic and its group are paused and resumed separately, and a resume
+// says what still applies. What would do nothing is refused.
+func TestPauseAndSettings(t *testing.T) {
+	newBroker(t, nil).steps([]step{
+		{"topics create q --queue --set max_rate=600/m", exitOK, "created"},
+		{"topics describe q", exitOK, "max_rate\tvalue=10/s source=topic"},
+		{"groups set q --queue max_rate_per_key=5000/h", exitOK, "max_rate_per_key\t5000/h\tgroup"},
+		{"groups describe q --queue --settings --json", exitOK, "36000"},
+		{"topics set q max_rate=10", exitUsage, "such as 10/s"},
+		{"topics pause q", exitOK, "paused"},
+		{"topics list", exitOK, "q\t1\tpaused"},
+		{"groups set q --queue paused=false", exitOK, "paused\t1\ttopic"},
+		{"groups resume q --queue", exitOK, "paused\nmortarmq: the group stays paused because its topic is"},
+		{"groups pause q --queue", exitOK, "paused"},
+		{"topics resume q", exitOK, "its default group has a pause of its own"},
+		{"groups list", exitOK, "paused"},
+		{"groups resume q --queue", exitOK, "resumed"},
+		{"topics resume q", exitOK, "resumed"},
+
+		{"topics create log --set fair=true", exitOK, "created"},
+		{"topics pause log", exitRefused, "only queues and shared groups"},
+		{"sub log --group g --until-end", exitOK, ""},
+		{"groups resume g", exitRefused, "only queues and shared groups"},
+		{"groups set g max_running=1", exitRefused, "would do nothing"},
+		{"topics set log max_running=1 attribute.a=b", exitRefused, "would do nothing"},
+		{"topics set log fair=default retry_jitter_percent=10", exitOK, "retry_jitter_percent\t10"},
+	})
+}
+
+// Goal: no way to change a topic puts a setting of format 5 into an older log.
+func TestPinnedRefusesDispatchSettings(t *testing.T) {
+	o := testbroker.Options(t)
+	o.Node.Settings.Version = op.VersionFourth
+	b, d := startNode(t, o)
+	<-d.Ready()
+	b.steps([]step{
+		{"topics create q --queue --set fair=true", exitRefused, "format version 5"},
+		{"topics create q --queue", exitOK, "created"},
+		{"topics set q max_running=1", exitRefused, "format version 5"},
+		{"topics set q max_running=1 attribute.a=b", exitRefused, "format version 5"},
+		{"topics pause q", exitRefused, "format version 5"},
+	})
+}

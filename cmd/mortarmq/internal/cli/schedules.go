@@ -1,0 +1,194 @@
+package cli
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+type scheduleOptions struct {
+	spec       api.ScheduleSpec
+	key, value string
+	headers    client.Headers
+}
+
+func schedulesSetFlags(f *pflag.FlagSet, c *call) {
+	o := &scheduleOptions{}
+	c.values = o
+	f.StringVar(&o.spec.Cron, "cron", "", "a `line` of minute, hour, day of month, month and weekday, such as '0 2 * * mon-fri', or @daily and the like")
+	f.StringVar(&o.spec.TZ, "tz", "", "the `zone` of --cron, such as Europe/Berlin; default UTC")
+	f.StringVar(&o.spec.Every, "every", "", "an `interval` in place of --cron, from 1s to 400d")
+	f.StringVar(&o.value, "value", "", "value of every job")
+	f.StringVar(&o.key, "key", "", "key of every job")
+	f.Var((*headersFlag)(&o.headers), "header", "a header of every job; may be repeated")
+	f.StringVar(&o.spec.Priority, "priority", "normal", "priority of every job: lowest, low, normal, high or highest")
+	f.StringVar(&o.spec.Missed, "missed", api.MissedOnce, "once: one job stands for all occurrences that are more than 60 s late; skip: they get none")
+	f.StringVar(&o.spec.Overlap, "overlap", api.OverlapSkip, "skip: runs neither pile up nor overlap; allow: they may")
+}
+
+// schedulesSet creates a missing queue only for a schedule that is valid. The
+// broker checks the schedule before it looks for the queue.
+func schedulesSet(ctx context.Context, c *call, a *admin.Client) error {
+	o, queue, name := c.values.(*scheduleOptions), c.args[0], c.args[1]
+	if (o.spec.Cron == "") == (o.spec.Every == "") {
+		return usagef("give either --cron, such as '0 2 * * *', or --every, such as 90s")
+	}
+	o.spec.Content = api.MakeContent([]byte(o.key), []byte(o.value))
+	for _, h := range o.headers {
+		o.spec.Headers = append(o.spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
+	}
+	s, err := a.SetSchedule(ctx, queue, name, o.spec)
+	if code, _ := client.CodeOf(err); code == wire.CodeUnknownTopic {
+		if _, err = a.CreateTopic(ctx, queue, api.TopicSpec{Queue: true}); err == nil {
+			s, err = a.SetSchedule(ctx, queue, name, o.spec)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	result := "existed"
+	if s.Created {
+		result = "created"
+	}
+	return c.printSchedule(result, &s.Schedule)
+}
+
+func schedulesPause(ctx context.Context, c *call, a *admin.Client) error {
+	s, err := a.PauseSchedule(ctx, c.args[0], c.args[1])
+	if err != nil {
+		return err
+	}
+	return c.printSchedule("paused", &s)
+}
+
+func schedulesResume(ctx context.Context, c *call, a *admin.Client) error {
+	s, err := a.ResumeSchedule(ctx, c.args[0], c.args[1])
+	if err != nil {
+		return err
+	}
+	return c.printSchedule("resumed", &s)
+}
+
+func (c *call) printSchedule(result string, s *api.Schedule) error {
+	t := c.table()
+	t.row(result, c.nextCell(s))
+	return t.print()
+}
+
+// nextCell returns the next time of a schedule.
+func (c *call) nextCell(s *api.Schedule) any {
+	if len(s.Next) == 0 {
+		return emptyCell{}
+	}
+	return c.scheduleTime(s, s.Next[0])
+}
+
+// scheduleTime returns a time of an answer in the zone of its schedule, which
+// is how people check it. JSON keeps UTC.
+func (c *call) scheduleTime(s *api.Schedule, text string) string {
+	t, badTime := time.Parse(time.RFC3339, text)
+	zone, badZone := calendar.Zone(s.TZ)
+	if c.json || badTime != nil || badZone != nil {
+		return text
+	}
+	return t.In(zone).Format(time.RFC3339Nano)
+}
+
+func scheduleState(s *api.Schedule) string {
+	if s.Paused {
+		return "paused"
+	}
+	return "active"
+}
+
+func schedulesList(ctx context.Context, c *call, a *admin.Client) error {
+	t := c.table()
+	for after := ""; ; {
+		page, err := a.Schedules(ctx, c.args[0], after, 0)
+		if err != nil {
+			return err
+		}
+		for _, s := range page.Items {
+			t.row(s.Name, textCell(s.Cron), textCell(s.TZ), textCell(s.Every), scheduleState(&s), c.nextCell(&s), s.Counts.Jobs, s.Counts.Skipped, s.Counts.Missed)
+		}
+		if after = page.Next; after == "" {
+			return t.print()
+		}
+		if err := t.stream(); err != nil {
+			return err
+		}
+	}
+}
+
+func schedulesShow(ctx context.Context, c *call, a *admin.Client) error {
+	s, err := a.Schedule(ctx, c.args[0], c.args[1])
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(s)
+	}
+	key, value, err := s.Bytes()
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	for _, row := range [][2]string{
+		{"name", s.Name}, {"state", scheduleState(&s)}, {"cron", s.Cron}, {"tz", s.TZ}, {"every", s.Every}, {"missed", s.Missed}, {"overlap", s.Overlap},
+		{"priority", s.Priority}, {"key", string(key)}, {"headers", strings.TrimPrefix(headersCell(s.Headers).String(), "-")}, {"value", string(value)},
+	} {
+		if row[1] != "" {
+			t.row(row[0], row[1])
+		}
+	}
+	for _, next := range s.Next {
+		t.row("next", c.scheduleTime(&s, next))
+	}
+	if s.LastJob != nil {
+		t.row("last_job", s.LastJob.Job)
+		t.row("last_time", c.scheduleTime(&s, s.LastJob.Time))
+	}
+	t.row("count_jobs", s.Counts.Jobs)
+	t.row("count_skipped", s.Counts.Skipped)
+	t.row("count_missed", s.Counts.Missed)
+	return t.print()
+}
+
+func schedulesRun(ctx context.Context, c *call, a *admin.Client) error {
+	run, err := a.RunSchedule(ctx, c.args[0], c.args[1])
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	if run.Skipped {
+		t.row("skipped", run.Job)
+	} else {
+		t.row("published", run.Job)
+	}
+	return t.print()
+}
+
+func schedulesDelete(ctx context.Context, c *call, a *admin.Client) error {
+	if err := c.confirm(ctx, "Delete the schedule %q of %q?", c.args[1], c.args[0]); err != nil {
+		return err
+	}
+	answer, err := a.DeleteSchedule(ctx, c.args[0], c.args[1])
+	if err != nil {
+		return err
+	}
+	t := c.table()
+	if answer.Deleted {
+		t.row("deleted")
+	} else {
+		t.row("not_found")
+	}
+	return t.print()
+}

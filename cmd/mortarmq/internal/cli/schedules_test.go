@@ -1,0 +1,40 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+)
+
+// Goal: a bad schedule makes no queue, and a good one does. Schedules are in a
+// backup, and fire in the restored broker.
+func TestSchedules(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, session.Config{}, op.Settings{})
+	b.prints("schedules set q bad --cron @daily --tz Bonn", exitUsage, "unknown time zone")
+	b.prints("schedules set q bad", exitUsage, "either --cron")
+	b.prints("schedules list q", exitRefused, "no such topic")
+	b.prints("schedules set q year --cron @yearly --tz Asia/Tokyo --key k --header a=b", exitOK, "created\t", "-01-01T00:00:00+09:00\n")
+	b.prints("schedules run q year", exitOK, "published\t")
+	b.prints("schedules run q year", exitOK, "skipped\t")
+	b.prints("schedules show q year", exitOK, "key\tk\n", `"name":"a"`, "last_job\t", "count_jobs\t0\n")
+	b.prints("schedules pause q other", exitRefused, "no such schedule")
+
+	b.prints("schedules set q second --every 1s --overlap allow", exitOK, "created\t")
+	b.prints("schedules pause q second", exitOK, "paused\t-\n")
+	b.prints("topics purge q", exitOK)
+
+	backup, dir := t.TempDir(), t.TempDir()
+	b.prints("backup "+backup, exitOK)
+	b.prints("restore "+backup+" "+dir, exitOK)
+	b.stopAndVerify()
+	b = startBrokerIn(t, dir, session.Config{}, op.Settings{})
+	b.prints("schedules list q", exitOK, "second\t-\t-\t1s\tpaused\t-\t", "year\t@yearly\tAsia/Tokyo\t-\tactive\t")
+	b.prints("schedules resume q second", exitOK, "resumed\t")
+	b.eventually("tail q --from earliest --follow=false --json", `"value":"second"`)
+	b.prints("schedules delete q second", exitOK, "deleted\n")
+	b.prints("schedules delete q second", exitOK, "not_found\n")
+}

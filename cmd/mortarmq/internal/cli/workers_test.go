@@ -1,0 +1,41 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Goal: an operator finds a broken worker by its name, in the list and in
+// explain.
+func TestBrokenWorkerIsNamed(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec(strings.Repeat("job\n", 50), "pub jobs --queue")
+	c, err := client.Dial(t.Context(), client.Options{Addrs: []string{b.addr}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Receive(t.Context(), "jobs", client.ReceiveOptions{Worker: "slow", Lease: time.Hour}); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	var worker sync.WaitGroup
+	worker.Go(func() { b.work(ctx, "jobs --name broken", "exit 1") })
+	defer worker.Wait()
+	defer stop()
+	for !strings.Contains(b.exec("", "explain jobs 0 --queue").out, `probation ask for it, such as "broken"`) {
+		time.Sleep(20 * time.Millisecond)
+	}
+	if o := b.exec("", "topics workers jobs"); !strings.HasPrefix(o.out, "broken\ttrue\t") || !strings.Contains(o.out, "\nslow\tfalse\t1\t0\t0\t") {
+		t.Errorf("%+v", o)
+	}
+}

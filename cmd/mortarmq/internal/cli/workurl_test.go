@@ -1,0 +1,201 @@
+//go:build linux || darwin
+
+package cli
+
+import (
+	"context"
+	"io"
+	stdnet "net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/testkit"
+)
+
+// serveJobs starts an endpoint, and returns its URL.
+func serveJobs(t *testing.T, serve func(w http.ResponseWriter, r *http.Request, body string)) string {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		serve(w, r, string(body))
+	}))
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+// Goal: a request is signed, has the job's bytes unchanged, and keeps its id
+// over retries. A publisher's text sets no header of the request.
+func TestWorkURLSendsTheJob(t *testing.T) {
+	t.Parallel()
+	const secret, key, forged = "whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=", "é +\r\nHost: x", "a&b=c\r\n\x00"
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte(secret+"\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := newBroker(t, nil)
+	b.exec("", "topics create jobs --queue")
+	b.publishJobs("jobs", client.Message{Value: []byte(`{"a": 1}`)}, client.Message{Key: []byte(key), Value: []byte("\xff\x00"),
+		Headers: client.Headers{{Name: "authorization", Value: forged}, {Name: "content-type", Value: "image/png\r\nHost: x"}}})
+
+	var mu sync.Mutex
+	ids := map[string]string{}
+	verifier, _ := standardwebhooks.NewWebhook(secret)
+	endpoint := serveJobs(t, func(w http.ResponseWriter, r *http.Request, body string) {
+		mu.Lock()
+		defer mu.Unlock()
+		ids[r.Header.Get("Webhook-Id")] += r.Header.Get("Mortarmq-Attempt")
+		gotKey, _ := url.PathUnescape(r.Header.Get("Mortarmq-Key"))
+		headers, _ := url.ParseQuery(r.Header.Get("Mortarmq-Headers"))
+		got := [...]string{r.Header.Get("Content-Type"), gotKey, headers.Get("authorization"), r.Header.Get("Authorization")}
+		want := map[string][4]string{`{"a": 1}`: {"application/json"}, "\xff\x00": {"application/octet-stream", key, forged}}[body]
+		if err := verifier.Verify([]byte(body), r.Header); err != nil || got != want {
+			t.Errorf("%q: %q, %v", body, got, err)
+		}
+		if r.Header.Get("Mortarmq-Attempt") == "1" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	})
+	o := b.exec("", "work jobs --until-end --url "+endpoint+" --secret-file "+file)
+	mu.Lock()
+	defer mu.Unlock()
+	for _, attempts := range ids {
+		if attempts != "12" {
+			t.Errorf("the attempts by id are %v", ids)
+		}
+	}
+	if o.code != exitOK || len(ids) != 2 {
+		t.Errorf("%+v, ids %v", o, ids)
+	}
+}
+
+func (b *broker) publishJobs(queue string, messages ...client.Message) {
+	ctx := b.t.Context()
+	c, err := client.Dial(ctx, client.Options{Addrs: []string{b.addr}})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer c.Close()
+	p, err := c.Producer(ctx, queue, client.ProducerOptions{})
+	for i := 0; err == nil && i < len(messages); i++ {
+		_, err = p.Publish(ctx, messages[i])
+	}
+	if err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// Goal: each way in which an endpoint fails a job ends in a dead letter that
+// says so, and the endpoint's text reaches no terminal as it is.
+func TestWorkURLFailures(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	endpoint := serveJobs(t, func(w http.ResponseWriter, r *http.Request, job string) {
+		switch {
+		case r.URL.Path == "/moved":
+			t.Error("a redirect is followed")
+		case job == "refused":
+			http.Error(w, "no such customer \x1b[2J"+strings.Repeat("x", 1<<20), http.StatusNotFound)
+		case job == "moved":
+			http.Redirect(w, r, "/moved", http.StatusTemporaryRedirect)
+		case job == "crash":
+			panic(http.ErrAbortHandler)
+		case job == "hang":
+			<-r.Context().Done()
+		}
+	})
+	for job, want := range map[string]string{
+		"refused": "HTTP 404: no such customer", "moved": "HTTP 307: redirects are not followed", "crash": "no answer: ", "hang": "timeout after 1s",
+	} {
+		b.exec(job+"\n", "pub --queue "+job)
+		flags := map[string]string{"hang": " --timeout 1s"}[job]
+		o := b.exec("", "work "+job+" --until-end --url "+endpoint+"/?token=hidden"+flags)
+		if o.code != exitOK || !strings.Contains(o.errs, "attempt 2: "+want) || strings.Contains(o.errs, "\x1b") || strings.Contains(o.errs, "hidden") {
+			t.Errorf("%s: %+v", job, o)
+		}
+		if o := b.exec("", "dlq list "+job); !strings.Contains(o.out, want) {
+			t.Errorf("%s: %+v", job, o)
+		}
+	}
+}
+
+// Goal: Retry-After replaces the backoff.
+func TestWorkURLRetryAfter(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	b.exec("later\n", "pub jobs --queue")
+	endpoint := serveJobs(t, func(w http.ResponseWriter, _ *http.Request, _ string) {
+		w.Header().Set("Retry-After", "3600")
+		w.WriteHeader(http.StatusTooManyRequests)
+	})
+	ctx, stop := context.WithCancel(t.Context())
+	var worker sync.WaitGroup
+	worker.Go(func() { b.runArgs(ctx, strings.Fields("work jobs --url "+endpoint), nil, &testkit.Buffer{}) })
+	defer worker.Wait()
+	defer stop()
+	for ; ; time.Sleep(20 * time.Millisecond) {
+		explained := b.exec("", "explain jobs 0 --queue").out
+		if strings.Contains(explained, "is due in 3") {
+			return
+		} else if strings.Contains(explained, "everything is settled") {
+			t.Fatal("the job was retried at once")
+		}
+	}
+}
+
+// Goal: while no connection can be made, a job loses no attempt and its number
+// stays 1. The worker says so once, and goes on when the endpoint is back.
+func TestWorkURLUnreachable(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil) // two attempts
+	b.exec("job\n", "pub jobs --queue")
+	var attempt atomic.Value
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { attempt.Store(r.Header.Get("Mortarmq-Attempt")) }))
+	addr := s.Listener.Addr().String()
+	s.Listener.Close()
+	done := make(chan outcome)
+	go func() { done <- b.exec("", "work jobs --until-end --name poster --url http://"+addr) }()
+
+	// Give it the time for three tries.
+	for !strings.Contains(b.exec("", "topics workers jobs").out, "poster\t") {
+		time.Sleep(20 * time.Millisecond)
+	}
+	time.Sleep(8 * reachPauseMin)
+	var err error
+	if s.Listener, err = stdnet.Listen("tcp", addr); err != nil {
+		t.Skip("the port was taken meanwhile: ", err)
+	}
+	s.Start()
+	defer s.Close()
+	if o := <-done; o.code != exitOK || attempt.Load() != "1" || strings.Count(o.errs, "cannot reach") > 1 {
+		t.Errorf("attempt %v: %+v", attempt.Load(), o)
+	}
+}
+
+// Goal: a wrong use of --url or --secret-file is refused before any job.
+func TestWorkURLUsage(t *testing.T) {
+	t.Parallel()
+	b := newBroker(t, nil)
+	for args, want := range map[string]string{
+		"--url 127.0.0.1:1/jobs":                           "expected http://",
+		"--url http://127.0.0.1:99999":                     "expected http://",
+		"--url http://127.0.0.1:1 -- cat":                  "cannot be combined",
+		"--secret-file s -- cat":                           "needs --url",
+		"--url http://127.0.0.1:1 --secret-file=":          "no such file",
+		"--url http://127.0.0.1:1 --secret-file /dev/null": "must have one secret",
+		"--url http://127.0.0.1:1 --secret-file whsec_abc": "not the secret itself",
+	} {
+		if o := b.exec("", "work jobs "+args); o.code != exitUsage || !strings.Contains(o.errs, want) {
+			t.Errorf("%s: %+v", args, o)
+		}
+	}
+}

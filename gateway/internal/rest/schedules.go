@@ -1,0 +1,80 @@
+package rest
+
+import (
+	"encoding/json"
+	"net/http"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// scheduleBody is api.ScheduleSpec with the freedom of a line of a batch: key
+// and value may be any JSON, and the headers an object.
+type scheduleBody struct {
+	Cron     string `json:"cron"`
+	TZ       string `json:"tz"`
+	Every    string `json:"every"`
+	Missed   string `json:"missed"`
+	Overlap  string `json:"overlap"`
+	Priority string `json:"priority"`
+
+	Key           text            `json:"key"`
+	KeyEncoding   string          `json:"key_encoding"`
+	Value         text            `json:"value"`
+	ValueEncoding string          `json:"value_encoding"`
+	Headers       json.RawMessage `json:"headers"`
+}
+
+func (r request) setSchedule() error {
+	var b scheduleBody
+	if err := r.decode(&b); err != nil {
+		return err
+	}
+	spec := api.ScheduleSpec{Cron: b.Cron, TZ: b.TZ, Every: b.Every, Missed: b.Missed, Overlap: b.Overlap, Priority: b.Priority}
+	spec.Content = api.Content{Key: b.Key.content, KeyEncoding: b.KeyEncoding, Value: b.Value.content, ValueEncoding: b.ValueEncoding}
+	if len(spec.Value) > 2*wire.MaxScheduleJobBytes-1024 { // the admin port would refuse the body unread
+		return service.Invalid("key, headers and value of a schedule may have %d bytes together", wire.MaxScheduleJobBytes)
+	}
+	headers, err := parseHeaders(b.Headers)
+	if err != nil {
+		return service.Invalid("%v", err)
+	}
+	for _, h := range headers {
+		spec.Headers = append(spec.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
+	}
+
+	s, err := r.Caller.SetSchedule(r.Context(), r.topic, r.item, spec)
+	if err != nil {
+		return err
+	}
+	if s.Created {
+		return r.reply(http.StatusCreated, s)
+	}
+	return r.reply(http.StatusOK, s)
+}
+
+func (r request) listSchedules() (err error) {
+	most := 0
+	if text := r.query.Get("max"); text != "" {
+		if most, err = strconv.Atoi(text); err != nil || most < 1 {
+			return service.Invalid("max must be a number from 1 to 1000, not %.40q", text)
+		}
+	}
+	return r.answer(r.Caller.Schedules(r.Context(), r.topic, r.query.Get("after"), most))
+}
+
+func (r request) runSchedule() error {
+	return r.answer(r.Caller.RunSchedule(r.Context(), r.topic, r.item))
+}
+
+func (r request) showSchedule() error   { return onSchedule(r, (*admin.Client).Schedule) }
+func (r request) pauseSchedule() error  { return onSchedule(r, (*admin.Client).PauseSchedule) }
+func (r request) resumeSchedule() error { return onSchedule(r, (*admin.Client).ResumeSchedule) }
+func (r request) deleteSchedule() error { return onSchedule(r, (*admin.Client).DeleteSchedule) }
+
+func onSchedule[T any](r request, method service.ScheduleMethod[T]) error {
+	return r.answer(service.OnSchedule(r.Context(), r.Caller, method, r.topic, r.item))
+}

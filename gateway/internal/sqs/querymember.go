@@ -1,0 +1,74 @@
+package sqs
+
+import (
+	"cmp"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
+)
+
+// member is a field of an input or an answer. Its name in the query protocol
+// follows from that in JSON, so the two protocols share their types.
+type member struct {
+	name      string // in JSON
+	index     []int
+	max       int // items of a list or map
+	plural    bool
+	omitEmpty bool
+}
+
+var memberCache sync.Map // from reflect.Type to []member
+
+// membersOf returns the members of a struct, with those of embedded structs.
+func membersOf(t reflect.Type) []member {
+	if cached, ok := memberCache.Load(t); ok {
+		return cached.([]member)
+	}
+	var members []member
+	for _, f := range reflect.VisibleFields(t) {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if f.Anonymous || !f.IsExported() || name == "-" {
+			continue
+		}
+		limit, _ := strconv.Atoi(f.Tag.Get("max")) // or 0
+		members = append(members, member{
+			name: cmp.Or(name, f.Name), index: f.Index, max: cmp.Or(limit, boundedjson.DefaultMax),
+			plural: f.Type.Kind() == reflect.Map || isList(f.Type), omitEmpty: options != "",
+		})
+	}
+	memberCache.Store(t, members)
+	return members
+}
+
+// isList reports whether t is a slice, and not one of bytes.
+func isList(t reflect.Type) bool {
+	return t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8
+}
+
+// queryName returns the name of the member, or of each of its items.
+func (m member) queryName(action string) string {
+	switch {
+	case !m.plural:
+		return m.name
+	case m.name == "Entries":
+		return action + "RequestEntry"
+	case m.name == "Successful", m.name == "Results":
+		return action + "ResultEntry"
+	case m.name == "Failed":
+		return "BatchResultErrorEntry"
+	case m.name == "queueUrls":
+		return "QueueUrl"
+	}
+	return strings.TrimSuffix(m.name, "s")
+}
+
+// keyName returns what the key of a map's item is called.
+func (m member) keyName() string {
+	if strings.EqualFold(m.name, "Tags") {
+		return "Key"
+	}
+	return "Name"
+}

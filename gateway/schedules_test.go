@@ -1,0 +1,105 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+)
+
+const nightly = "/v1/topics/q/schedules/nightly"
+
+// Goal: a schedule is made, shown, run, paused, resumed and deleted over HTTP.
+// Setting it again keeps its next time and its pause.
+func TestSchedules(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	const body = `{"cron": "0 2 29 2 *", "tz": "Europe/Berlin", "priority": "high", "headers": {"a": "b"}, "value": {"kind": "sales"}}`
+	made := c.do("PUT", nightly, body).has("created", "true", "next.#", "5", "missed", "once", "overlap", "skip", "value", `{"kind": "sales"}`)
+	if made.status != 201 || !strings.HasSuffix(made.get("next.4"), "-02-29T01:00:00.000Z") {
+		t.Errorf("%d %s", made.status, made.body)
+	}
+	c.do("PUT", nightly, body).ok().has("created", "false", "next.0", made.get("next.0"))
+
+	job := c.do("POST", nightly+"/run", "").ok().has("skipped", "false").get("job")
+	c.do("POST", "/v1/topics/q/receive", "").ok().has("items.0.value", `{"kind": "sales"}`, "items.0.priority", "high", "items.0.job", job,
+		"items.0.headers.0.value", "b", "items.0.headers.1.value", "nightly", "items.0.headers.2.name", "schedule-time")
+	c.do("GET", nightly, "").ok().has("last_job.job", job, "counts.jobs", "0")
+
+	c.do("POST", nightly+"/pause", "").ok().has("paused", "true", "next.#", "0")
+	c.do("PUT", nightly, `{"every": "90s"}`).ok().has("paused", "true", "every", "1m30s", "cron", "")
+	c.do("POST", nightly+"/resume", "").ok().has("paused", "false", "next.#", "5")
+
+	c.do("PUT", "/v1/topics/q/schedules/"+url.PathEscape("z/<ü>"), `{"every": "1s"}`).ok()
+	c.do("GET", "/v1/topics/q/schedules?max=1", "").ok().has("items.#", "1", "next", "nightly")
+	c.do("GET", "/v1/topics/q/schedules?after=nightly", "").ok().has("items.0.name", "z/<ü>", "next", "")
+	c.do("POST", "/v1/topics/q/receive?wait=20s", "").ok().has("items.0.headers.0.value", "z/<ü>")
+
+	c.do("DELETE", nightly, "").ok().has("deleted", "true")
+	c.do("DELETE", nightly, "").ok().has("deleted", "false")
+	c.do("GET", nightly, "").refused(404, "UNKNOWN_SCHEDULE", "no such schedule")
+}
+
+// Goal: a bad schedule is refused with its cause, and the one before it stays.
+func TestBadSchedules(t *testing.T) {
+	c := start(t)
+	c.do("PUT", nightly, `{"every": "1h"}`).refused(404, "UNKNOWN_TOPIC", "make it with PUT")
+	c.do("PUT", "/v1/topics/q", "").ok()
+	c.do("PUT", nightly, `{"every": "1h"}`).refused(404, "UNKNOWN_GROUP", "belong to a queue")
+	c.makeQueue("q")
+	c.do("PUT", nightly, `{"every": "1h"}`).ok()
+	for body, words := range map[string]string{
+		``:                                                  "either cron",
+		`{"cron": "@daily", "every": "1h"}`:                 "either cron",
+		`{"cron": "0 0 30 2 *"}`:                            "never fires",
+		`{"cron": "@daily", "tz": "Berlin"}`:                "unknown time zone",
+		`{"every": "999ms"}`:                                "from 1s to 400d",
+		`{"every": "401d"}`:                                 "from 1s to 400d",
+		`{"every": "1d", "tz": "UTC"}`:                      "has no tz",
+		`{"every": "1d", "missed": "all"}`:                  "once or skip",
+		`{"every": "1d", "overlap": "yes"}`:                 "skip or allow",
+		`{"every": "1d", "priority": "top"}`:                "highest",
+		`{"every": "1d", "headers": {"schedule-time": ""}}`: "the broker sets",
+		`{"every": "1d", "value": "` + strings.Repeat("v", 32<<10+1) + `"}`: "32768 bytes",
+		`{"every": "1d", "value": "` + strings.Repeat("v", 100<<10) + `"}`:  "32768 bytes",
+	} {
+		c.do("PUT", nightly, body).refused(400, "MALFORMED_PAYLOAD", words)
+	}
+	c.do("PUT", nightly+strings.Repeat("n", 200), `{"every": "1h"}`).refused(400, "MALFORMED_PAYLOAD", "1 to 200 bytes")
+	c.do("GET", nightly, "").ok().has("every", "1h0m0s")
+}
+
+// Goal: changing a schedule needs operate and publish, and reading it consume
+// or operate.
+func TestScheduleRights(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("all", allRights...), user("operate", "operate"), user("publish", "publish"), user("consume", "consume")))
+	c.as("all").makeQueue("q")
+	c.as("all").do("PUT", nightly, `{"every": "1h"}`).ok()
+	for _, name := range []string{"operate", "publish", "consume"} {
+		c.as(name).do("PUT", nightly, `{"every": "1s"}`).refused(403, "NOT_PERMITTED", "operate")
+		c.as(name).do("POST", nightly+"/run", "").refused(403, "NOT_PERMITTED", "operate")
+		c.as(name).do("DELETE", nightly, "").refused(403, "NOT_PERMITTED", "operate")
+	}
+	c.as("publish").do("GET", nightly, "").refused(403, "NOT_PERMITTED", "")
+	c.as("consume").do("GET", nightly, "").ok()
+	c.as("operate").do("GET", nightly, "").ok()
+}
+
+// Goal: at and delay reach 400 days, and a time that has passed means now.
+func TestAt(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	const messages = "/v1/topics/q/messages"
+	in := func(days int) string {
+		return time.Now().AddDate(0, 0, days).In(time.FixedZone("", 3600)).Format(time.RFC3339)
+	}
+	c.do("POST", messages+"?at="+in(399), "later").ok()
+	c.do("POST", messages+"?delay=400d", "later").ok()
+	c.do("POST", "/v1/topics/q/batch", `{"value": "later", "at": "`+in(90)+`"}`+"\n"+`{"value": "now", "at": "1900-01-01T00:00:00Z"}`).ok().has("failed", "0")
+	c.do("POST", messages+"?at="+in(401), "").refused(400, "MALFORMED_PAYLOAD", "400 days")
+	c.do("POST", messages+"?at=tomorrow", "").refused(400, "MALFORMED_PAYLOAD", "RFC 3339")
+	c.do("POST", messages+"?delay=1s&at="+in(1), "").refused(400, "MALFORMED_PAYLOAD", "not both")
+	c.do("POST", "/v1/topics/q/receive?max=10", "").ok().has("items.#", "1", "items.0.value", "now")
+}

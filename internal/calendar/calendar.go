@@ -1,0 +1,159 @@
+// Package calendar says when a line of cron fires in a time zone. The
+// deterministic core gets it as node.Config.Calendar.
+//
+// A library parses the line and finds the next match on a clock without
+// daylight saving. This package maps that match to the zone:
+//
+//  1. A line that names its hours has fixed times. One that the zone skips
+//     fires at the end of the gap, and one that it repeats fires the first
+//     time only.
+//  2. A line for every hour follows real time: it has no occurrence in a gap,
+//     and fires in both passes of a repeated hour.
+package calendar
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+	_ "time/tzdata" // for machines and images without zone files
+
+	cron "github.com/netresearch/go-cron"
+
+	"github.com/mortarmq/mortarmq/clock"
+)
+
+// parser searches for nine years, because 29 February can be eight years away.
+var parser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.DowOrDom | cron.LenientSteps | cron.DomL).
+	WithMaxSearchYears(9)
+
+const (
+	allHours = 1<<24 - 1
+	forms    = `write minute, hour, day of month, month and weekday, such as "0 2 * * mon-fri", or @hourly, @daily, @weekly, @monthly or @yearly`
+)
+
+// Rule is a line of cron in a zone.
+type Rule struct {
+	spec *cron.SpecSchedule
+	zone *time.Location
+}
+
+// Parse reads a line and the name of its zone, "" for UTC. It refuses a line
+// that never fires.
+func Parse(line, zone string) (Rule, error) {
+	location, err := Zone(zone)
+	if err != nil {
+		return Rule{}, err
+	}
+	if strings.Contains(line, "=") {
+		return Rule{}, fmt.Errorf("cron %q: the zone is no part of the line, give it as tz", line)
+	}
+	parsed, err := parser.Parse(strings.TrimSpace(line))
+	if err != nil && strings.Contains(err.Error(), " option") { // the user cannot set the library's options
+		return Rule{}, fmt.Errorf("cron %q: # and W are not supported; %s", line, forms)
+	}
+	if err != nil {
+		return Rule{}, fmt.Errorf("cron %q: %w; %s", line, err, forms)
+	}
+	spec, ok := parsed.(*cron.SpecSchedule)
+	if !ok {
+		return Rule{}, fmt.Errorf("cron %q: %s; give an interval as every", line, forms)
+	}
+	spec.Location = time.UTC
+	if spec.Next(time.Unix(0, 0)).IsZero() {
+		return Rule{}, fmt.Errorf("cron %q never fires: no date and time match it", line)
+	}
+	return Rule{spec, location}, nil
+}
+
+// zoneName excludes what only some machines have beside the IANA database:
+// localtime, posix/..., and other spellings on file systems that ignore case.
+var zoneName = regexp.MustCompile(`^[A-Z][\w+-]*(/[A-Z][\w+-]*)*$`)
+
+// zones has those that were loaded, by name. There are about 600.
+var zones sync.Map
+
+// Zone returns the zone with a name of the IANA database, or UTC for "".
+func Zone(name string) (*time.Location, error) {
+	if name == "" {
+		return time.UTC, nil
+	}
+	if known, ok := zones.Load(name); ok {
+		return known.(*time.Location), nil
+	}
+	location, err := (*time.Location)(nil), errors.ErrUnsupported
+	if name != "Local" && zoneName.MatchString(name) {
+		location, err = time.LoadLocation(name)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("unknown time zone %q: use a name of the IANA database, such as Europe/Berlin, America/New_York or UTC", name)
+	}
+	zones.Store(name, location)
+	return location, nil
+}
+
+// Next returns the first occurrence after a time, or the zero time if there is
+// none. It goes from one period of the zone, with one offset, to the next.
+func (r Rule) Next(after time.Time) time.Time {
+	fixed := r.spec.Hour&allHours != allHours
+	for from := after.Truncate(time.Second).Add(time.Second); ; {
+		offset := r.offset(from)
+		start, end := from.In(r.zone).ZoneBounds()
+		if !end.IsZero() && !end.After(from) {
+			// ZoneBounds ends a leap year one day early.
+			end = from.Add(24 * time.Hour)
+		}
+
+		earliest := from
+		if repeated := r.offset(start.Add(-time.Second)) - offset; fixed && from.Before(start.Add(repeated)) {
+			earliest = start.Add(repeated)
+		}
+		match := r.spec.Next(earliest.UTC().Add(offset - time.Second))
+		if match.IsZero() {
+			return match
+		}
+
+		next := match.Add(-offset)
+		if end.IsZero() || next.Before(end) {
+			return next
+		}
+		if gap := r.offset(end) - offset; fixed && next.Before(end.Add(gap)) {
+			return end.UTC()
+		}
+		from = end
+	}
+}
+
+func (r Rule) offset(t time.Time) time.Duration {
+	_, seconds := t.In(r.zone).Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+// Calendar implements node.Calendar. The zero value works. It is for one
+// goroutine.
+type Calendar struct {
+	// The last rule is kept, because counting missed occurrences asks for one
+	// rule many times.
+	line, zone string
+	rule       Rule
+}
+
+// Next returns the first occurrence of a line after a time. It returns 0 if
+// Parse refuses the line or the zone.
+func (c *Calendar) Next(line, zone string, after clock.WallMillis) clock.WallMillis {
+	if c.rule.spec == nil || c.line != line || c.zone != zone {
+		rule, err := Parse(line, zone)
+		if err != nil {
+			return 0
+		}
+		*c = Calendar{line, zone, rule}
+	}
+	return clock.WallMillis(max(0, c.rule.Next(time.UnixMilli(int64(after))).UnixMilli()))
+}
+
+// Format returns a time as RFC 3339, in UTC.
+func (*Calendar) Format(t clock.WallMillis) string {
+	return time.UnixMilli(int64(t)).UTC().Format(time.RFC3339Nano)
+}

@@ -1,0 +1,98 @@
+package admin
+
+import (
+	stdbytes "bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// callQueriesMax bounds the queries of calls that are at the node. So clients
+// cannot fill its queue, which operators need too.
+const callQueriesMax = 32
+
+// digestKey finds, in the context of a call, the access.Digest of its
+// connection's token.
+type digestKey struct{}
+
+// Calls returns the function that answers the calls of the client port. It
+// serves the routes that are about topics, with limits of its own.
+func Calls(q Querier, o Options) func(context.Context, *session.Call) session.CallResult {
+	// CONNECT has checked the token, and only the leader takes calls.
+	o.TokenDigests, o.Relay = nil, nil
+	h := newHandler(boundedQuerier{q, &budget{free: callQueriesMax}}, o)
+	mux := http.NewServeMux()
+	for _, r := range h.routes() {
+		if r.permit.rights == 0 {
+			r.serve = onlyOnAdminPort
+		}
+		mux.HandleFunc(r.pattern, h.guard(r))
+	}
+	routes := h.withLimits(escapeSlash(answerUnknown(mux)))
+
+	return func(ctx context.Context, call *session.Call) session.CallResult {
+		w := newCallWriter()
+		f := serveCall(ctx, routes, w, call)
+		if f == nil && w.body.Len() > wire.MaxCallResult {
+			f = badRequest("the answer has more than 16 MiB: ask for less, or ask the admin port")
+		}
+		if f != nil {
+			w = newCallWriter()
+			f.reply(w)
+		}
+		return session.CallResult{Call: *call, Status: uint16(w.status), Body: w.body.Bytes()}
+	}
+}
+
+func onlyOnAdminPort(w http.ResponseWriter, r *http.Request) {
+	newFailure(wire.CodeNotPermitted, "only the admin port serves "+r.URL.EscapedPath()).reply(w)
+}
+
+func serveCall(ctx context.Context, routes http.Handler, w http.ResponseWriter, call *session.Call) (f *failure) {
+	ctx = context.WithValue(ctx, digestKey{}, call.Digest)
+	r, err := http.NewRequestWithContext(ctx, call.Method, call.Target, stdbytes.NewReader(call.Body))
+	if err != nil || !strings.HasPrefix(call.Target, "/") {
+		return badRequest("a call needs a method of HTTP and a path, such as GET /v1/queues")
+	}
+	r.RequestURI, r.RemoteAddr = call.Target, call.From
+
+	// As with an http.Server, a handler that panics ends only its request.
+	defer func() {
+		if v := recover(); v != nil {
+			f = newFailure(wire.CodeInternal, fmt.Sprint("the answer was cut off: ", v))
+		}
+	}()
+	routes.ServeHTTP(w, r)
+	return nil
+}
+
+// callWriter is an http.ResponseWriter in memory.
+type callWriter struct {
+	headOnly
+	body stdbytes.Buffer
+}
+
+func newCallWriter() *callWriter {
+	return &callWriter{headOnly: headOnly{header: http.Header{}, status: http.StatusOK}}
+}
+
+func (w *callWriter) Write(b []byte) (int, error) { return w.body.Write(b) }
+
+// boundedQuerier lets a query wait for one of a number of slots.
+type boundedQuerier struct {
+	node  Querier
+	slots *budget
+}
+
+func (b boundedQuerier) Query(ctx context.Context, q inspect.Query) (inspect.Answer, error) {
+	if !b.slots.acquire(ctx, 1) {
+		return inspect.Answer{Code: wire.CodeBackpressure, Message: "too many calls wait for the broker: try again"}, nil
+	}
+	defer b.slots.release(1)
+	return b.node.Query(ctx, q)
+}

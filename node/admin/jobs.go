@@ -1,0 +1,217 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// The states that each request about many jobs takes. JobAny is the default.
+var (
+	cancelStates = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobReady, wire.JobBlocked, wire.JobRunning, wire.JobRetrying}
+	retryStates  = []wire.JobState{wire.JobAny, wire.JobDelayed, wire.JobRetrying, wire.JobDead}
+	listStates   = append(slices.Clone(cancelStates), wire.JobDead, wire.JobCancelled)
+)
+
+// jobQuery returns a query about the jobs of the queue in the path, and about
+// the job there if it has one.
+func jobQuery(r *http.Request, p *params, kind inspect.QueryKind) inspect.Query {
+	q := inspect.Query{Kind: kind, Topic: pathName(r), Group: p.Get("group"), Jobs: &inspect.JobQuery{}}
+	if err := wire.CheckGroupName([]byte(q.Group)); err != nil && q.Group != "" {
+		p.fail("group: %v", err)
+	}
+	if text := r.PathValue("job"); text != "" {
+		id, err := wire.ParseJobID(text)
+		if err != nil {
+			p.fail("%.60q: %v", text, err)
+		}
+		q.Jobs.IDs = []wire.JobID{id}
+	}
+	return q
+}
+
+func (h *handler) job(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := jobQuery(r, p, inspect.QueryJob)
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	mayRead := h.mayRead(r, q.Topic)
+	q.Jobs.Brief = !mayRead
+	a, ok := h.queryOrReply(w, r, q)
+	if !ok {
+		return
+	}
+	j := &a.Jobs[0]
+	body := jobBody(j, mayRead)
+	var large largeValues
+	if j.HasRecord {
+		c := large.record(&j.Record)
+		body.Value, body.ValueEncoding, body.Headers = &c.Value, c.ValueEncoding, c.Headers
+	}
+	large.reply(w, body)
+}
+
+// jobBody returns a job without its value and headers. Unless the caller may
+// read the topic, it has nothing that a publisher or a worker has written.
+func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
+	wall := func(t clock.WallMillis) string {
+		if t == 0 {
+			return ""
+		}
+		return timeOf(uint64(t))
+	}
+	b := api.Job{
+		ID: j.ID.String(), State: j.State.String(), Partition: j.ID.Partition, Sequence: Uint64(j.ID.Sequence),
+		Attempts: j.Attempts, Due: wall(j.DueAt), Ended: wall(j.EndedAt), Cancelling: j.Cancelling,
+		Successor: wire.JobID{Tag: j.ID.Tag, Partition: j.ID.Partition, Sequence: uint64(j.Successor)}.String(),
+	}
+	if j.State == wire.JobRunning {
+		b.Due, b.LeaseEnds = "", b.Due
+	}
+	if !mayRead {
+		return b
+	}
+	b.Worker, b.Error = j.Worker, string(j.Error)
+	if j.LetterLive {
+		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: Uint64(j.Letter.Sequence)}
+	}
+	if j.HasRecord {
+		b.Published, b.Priority = wall(clock.WallMillis(j.Record.Timestamp)), j.Record.Priority.String()
+		b.Key, b.KeyEncoding = api.EncodeText(j.Record.Key)
+	}
+	return b
+}
+
+// selectJobs returns the query for a page of the jobs that a request selects.
+func selectJobs(r *http.Request, p *params, states []wire.JobState) inspect.Query {
+	q := jobQuery(r, p, inspect.QueryJobs)
+	state, ok := wire.ParseJobState(p.Get("state"))
+	if !ok || !slices.Contains(states, state) {
+		names := strings.Trim(fmt.Sprint(states[1:]), "[]")
+		p.fail("state must be one of %s, not %.40q", strings.ReplaceAll(names, " ", ", "), p.Get("state"))
+	}
+	q.Jobs.State, q.Jobs.Key = state, []byte(p.Get("key"))
+	if len(q.Jobs.Key) > wire.MaxKeyLen {
+		p.fail("a key has at most %d bytes", wire.MaxKeyLen)
+	}
+	if after, at := p.Get("after"), &q.Jobs.From; after != "" {
+		_, err := fmt.Sscanf(after, jobPageFormat, &at.Partition, &at.Receive, &at.Sequence, &at.Until)
+		if err != nil || jobPageText(at) != after {
+			p.fail("after must be the next of an earlier answer, unchanged")
+		}
+	}
+	return q
+}
+
+const jobPageFormat = "%x.%x.%x.%x"
+
+func jobPageText(at *inspect.JobPage) string {
+	return fmt.Sprintf(jobPageFormat, at.Partition, at.Receive, at.Sequence, at.Until)
+}
+
+// nextJobs returns where the page after an answer begins, or "".
+func nextJobs(a *inspect.Answer) string {
+	if a.Done {
+		return ""
+	}
+	return jobPageText(&a.NextJobs)
+}
+
+func (h *handler) jobs(w http.ResponseWriter, r *http.Request) {
+	p := readParams(r)
+	q := selectJobs(r, p, listStates)
+	q.Max = int(p.number("max", 100, 1, inspect.JobsMax))
+	if p.failure != nil {
+		p.failure.reply(w)
+		return
+	}
+	a, ok := h.queryOrReply(w, r, q)
+	if !ok {
+		return
+	}
+	body := api.Jobs{Items: []api.Job{}, Next: nextJobs(&a)}
+	for i := range a.Jobs {
+		body.Items = append(body.Items, jobBody(&a.Jobs[i], true))
+	}
+	reply(w, http.StatusOK, body)
+}
+
+// changeJob returns the handler that cancels or retries one job.
+func (h *handler) changeJob(kind inspect.QueryKind) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p := readParams(r)
+		q := jobQuery(r, p, kind)
+		if p.failure != nil {
+			p.failure.reply(w)
+			return
+		}
+		a, f := h.query(r.Context(), q, changeTimeout)
+		if f != nil {
+			f.reply(w)
+			return
+		}
+		reply(w, http.StatusOK, jobBody(&a.Jobs[0], true))
+	}
+}
+
+// jobPagesPerStep is how many pages one request changes. Each request is a line
+// in the audit log.
+const jobPagesPerStep = 16
+
+// changeJobs returns the handler that cancels or retries the next pages of a
+// selection.
+func (h *handler) changeJobs(kind inspect.QueryKind, states []wire.JobState) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p := readParams(r)
+		list := selectJobs(r, p, states)
+		list.Max, list.Jobs.Brief = inspect.JobsMax, true
+		// A script with an unset variable must not change all jobs.
+		if p.Get("state") == "" && p.Get("key") == "" || p.Has("state") && p.Get("state") == "" || p.Has("key") && p.Get("key") == "" {
+			p.fail("name a job, or select jobs by a state, a key or both, none of them empty")
+		}
+		var body api.JobsChanged
+		f, began := p.failure, time.Now()
+		for pages := 1; f == nil; pages++ {
+			var page inspect.Answer
+			if page, f = h.query(r.Context(), list, queryTimeout); f == nil {
+				f = h.changePage(r, kind, &list, page.Jobs, &body.Changed)
+			}
+			if f == nil && (page.Done || pages == jobPagesPerStep || time.Since(began) > time.Second) {
+				body.Next = nextJobs(&page)
+				reply(w, http.StatusOK, body)
+				return
+			}
+			next := *list.Jobs // the node may still hold a query that has timed out
+			next.From, list.Jobs = page.NextJobs, &next
+		}
+		if body.Changed > 0 {
+			f.Partial = true
+			f.Message += "; some jobs were changed before that: repeat the request for the rest"
+		}
+		f.reply(w)
+	}
+}
+
+// changePage cancels or retries the jobs of a page, and adds to changed how
+// many of them it has changed.
+func (h *handler) changePage(r *http.Request, kind inspect.QueryKind, list *inspect.Query, jobs []inspect.JobInfo, changed *uint64) *failure {
+	if len(jobs) == 0 {
+		return nil
+	}
+	q := inspect.Query{Kind: kind, Topic: list.Topic, Group: list.Group, Jobs: &inspect.JobQuery{State: list.Jobs.State}}
+	for i := range jobs {
+		q.Jobs.IDs = append(q.Jobs.IDs, jobs[i].ID)
+	}
+	a, f := h.query(r.Context(), q, changeTimeout)
+	*changed += a.Changed
+	return f
+}

@@ -1,0 +1,112 @@
+package inspect
+
+// This file finds out whether a pause or a limit holds a shared group back. It
+// is then not stalled, and more workers would not help.
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// The stall reasons that an operator has asked for.
+const (
+	HoldPaused          Hold = "paused"            // the group or its topic is paused
+	HoldRunningLimit    Hold = "running_limit"     // max_running jobs are in flight
+	HoldRateLimit       Hold = "rate_limit"        // max_rate allows no start now
+	HoldKeyRunningLimit Hold = "key_running_limit" // the keys of the ready jobs have reached max_running_per_key, or some of them max_rate_per_key
+	HoldKeyRateLimit    Hold = "key_rate_limit"    // the keys of the ready jobs have reached max_rate_per_key
+)
+
+// heldBy returns what keeps all jobs of a group from starting, or "". ready
+// counts its ready jobs: without any, only a pause is worth a mention.
+func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
+	if !g.Shared {
+		return ""
+	}
+	now := i.source.LogTime()
+	switch limits := i.view.Limits(g.ID, now); {
+	case limits.Paused:
+		return HoldPaused
+	case ready == 0:
+		return ""
+	case limits.RunningFull:
+		return HoldRunningLimit
+	case limits.RateUntil != 0:
+		return HoldRateLimit
+	}
+
+	var hold Hold
+	switch {
+	case g.Leases > 0 && i.valueFor(g, op.SettingMaxRunningPerKey) > 0:
+		hold = HoldKeyRunningLimit
+	case i.valueFor(g, op.SettingMaxRatePerKey) > 0:
+		hold = HoldKeyRateLimit
+	}
+	if hold == "" || i.hasStartable(g) {
+		return ""
+	}
+	return hold
+}
+
+// hasStartable reports whether the dispatcher would find a job for a receive,
+// or needs more time to tell.
+func (i *Inspector) hasStartable(g *machine.GroupView) bool {
+	var plan machine.Plan
+	if !plan.Begin(i.view, g.ID, i.source.LogTime(), false) {
+		return true
+	}
+	_, ok := plan.Next()
+	return ok
+}
+
+func (i *Inspector) valueFor(g *machine.GroupView, s op.Setting) uint64 {
+	return i.setting(s, g.Topic, g.ID).Value
+}
+
+// whyHeld says in words what heldBy has found.
+func (s *sharedStall) whyHeld(hold Hold) string {
+	if hold == HoldPaused {
+		if s.setting(op.SettingPaused, s.group.Topic, s.group.ID).Source == "topic" {
+			return "the topic is paused, so no job starts: mortarmq topics resume"
+		}
+		return "the group is paused, so no job starts: mortarmq groups resume"
+	}
+
+	why := s.message(s.counts.OldestReady) + " is ready, and "
+	switch hold {
+	case HoldRunningLimit:
+		return why + counted(uint64(s.group.Leases), "job") + " in flight use up " + s.limits(op.SettingMaxRunning)
+	case HoldRateLimit:
+		next := s.view.Limits(s.group.ID, s.source.LogTime()).RateUntil
+		return why + s.limits(op.SettingMaxRate) + " allows the next start in " + seconds(s.until(next))
+	default:
+		s.findKey(s.counts.OldestReady)
+		return why + "every key with ready jobs has reached " + s.limits(op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey)
+	}
+}
+
+// limits names those of some limits that the group has, with their values.
+func (s *sharedStall) limits(settings ...op.Setting) string {
+	var texts []string
+	for _, setting := range settings {
+		if value := s.valueFor(&s.group, setting); value > 0 {
+			texts = append(texts, setting.String()+"="+setting.Format(value))
+		}
+	}
+	return strings.Join(texts, " or ")
+}
+
+// indexNote says that the group does not know the priority and key of some jobs
+// yet, or returns "".
+func (s *sharedStall) indexNote() string {
+	if !s.queue.LacksIndex() {
+		return ""
+	}
+	note := "; some jobs are not indexed yet, so they cannot overtake: "
+	if s.queue.IndexRoom() == 0 {
+		return note + "the index has reached max_blocked, and takes them in the order of the log as others start"
+	}
+	return note + "the leader indexes them in the order of the log, as far as max_blocked and groups_max_bytes allow"
+}

@@ -1,0 +1,304 @@
+package inspect
+
+import (
+	"bytes"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// JobsMax bounds the jobs of one page, and of one cancel or retry.
+	JobsMax = 1000
+	// jobsVisitedMax bounds the jobs that a page looks at, and jobsReadMax and
+	// jobsReadBytesMax the records that it reads.
+	jobsVisitedMax   = 16_384
+	jobsReadMax      = 4096
+	jobsReadBytesMax = 64 << 20
+	// jobSize is the size of a JobInfo without its strings, rounded up.
+	jobSize = 512
+)
+
+// JobQuery says which jobs of a shared group a query is about.
+type JobQuery struct {
+	// IDs are one job for QueryJob, and up to JobsMax for a change.
+	IDs []wire.JobID
+	// State selects the jobs of a page. A change affects only the jobs that are
+	// in it when the change is applied.
+	State wire.JobState
+	Key   []byte  // selects the jobs of a page, unless it is empty
+	From  JobPage // where the page begins
+	// Brief leaves out what only the record of a job tells.
+	Brief bool
+}
+
+// JobPage is where a page of jobs begins. The zero value is the first page.
+type JobPage struct {
+	Partition op.PartitionID
+	machine.JobPosition
+	// Until is the last sequence that the partition had when the list came to
+	// it, or 0 before. So a list ends, however fast jobs are published.
+	Until op.Sequence
+}
+
+// JobInfo is a job.
+type JobInfo struct {
+	ID wire.JobID
+	machine.JobView
+	DueAt, EndedAt clock.WallMillis // 0 for none
+	Error          []byte           // of its last failed attempt
+	Worker         string           // that has it or had it last, if the leader knows
+	LetterTopic    string           // the name of Letter.Topic
+
+	// HasRecord says that the following fields are set. Value and Headers are
+	// only in the answer to QueryJob. The Timestamp is 0 if it is not known.
+	HasRecord bool
+	Record    format.Record
+}
+
+// jobSessions is what answers read of session.Sessions about jobs. It is no
+// part of Sessions, which was released without it.
+type jobSessions interface {
+	JobTag(op.TopicID) wire.JobTag
+	WorkerOf(op.GroupID, op.PartitionID, op.Sequence) string
+}
+
+// JobGroup is the shared group of a query about jobs.
+type JobGroup struct {
+	machine.GroupView
+	Tag wire.JobTag
+}
+
+// FindJobs returns the group of a query about jobs, and checks that its topic
+// has the jobs that it names. Otherwise it refuses, and returns false.
+func (i *Inspector) FindJobs(q *Query, refuse func(wire.Code, string)) (JobGroup, bool) {
+	t, hasTopic := i.view.TopicByName([]byte(q.Topic))
+	g, hasGroup := i.view.DefaultGroup(q.Topic)
+	if q.Group != "" {
+		g, hasGroup = i.view.GroupByName([]byte(q.Group))
+	}
+	switch {
+	case i.view.Settings().Version < format.VersionFifth:
+		refuse(wire.CodeMetadataReadOnly, format.NeedsVersion("looking up a job", format.VersionFifth))
+	case !hasTopic:
+		refuse(wire.CodeUnknownTopic, TextNoTopic)
+	case !hasGroup && q.Group == "":
+		refuse(wire.CodeUnknownGroup, "the topic is no queue: name one of its shared groups, or make it a queue (mortarmq topics create NAME --queue)")
+	case !hasGroup:
+		refuse(wire.CodeUnknownGroup, TextNoGroup)
+	case g.Topic != t.ID:
+		refuse(wire.CodeGroupExistsMismatch, "the group reads another topic: mortarmq groups list shows which")
+	case !g.Shared:
+		refuse(wire.CodeGroupExistsMismatch, "the group is partitioned, and only a shared group has jobs")
+	default:
+		found := JobGroup{g, i.sessions.(jobSessions).JobTag(t.ID)}
+		return found, i.hasJobs(&found, q.Jobs.IDs, refuse)
+	}
+	return JobGroup{}, false
+}
+
+func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code, string)) bool {
+	for _, id := range ids {
+		if id.Tag != g.Tag {
+			refuse(wire.CodeUnknownJob, "this is the id of a job of another topic: of another name, deleted since, in another cluster, or from before a restore")
+			return false
+		}
+		if id.Sequence == 0 || op.Sequence(id.Sequence) > i.view.LastSeq(g.Topic, op.PartitionID(id.Partition)) {
+			refuse(wire.CodeUnknownJob, "the topic has never had this job")
+			return false
+		}
+	}
+	return true
+}
+
+// Job returns a job that FindJobs has found, without what its record tells.
+func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
+	part, seq := op.PartitionID(id.Partition), op.Sequence(id.Sequence)
+	view, _ := i.view.Job(g.ID, part, seq, i.source.LogTime())
+	j := JobInfo{ID: id, JobView: view}
+	if view.Attempts > 0 {
+		j.Error = copyOf(i.view.NackText(g.ID, part, seq))
+	}
+	if view.Expired {
+		j.Error = expiredError(j.Error)
+	}
+	if view.State != wire.JobDone {
+		j.Worker = i.sessions.(jobSessions).WorkerOf(g.ID, part, seq)
+	}
+	if view.Due != 0 {
+		j.DueAt = i.wallAt(view.Due)
+	}
+	if view.HasEndTime {
+		j.EndedAt = i.source.Now().Wall - clock.WallMillis(view.EndedAgo)
+	}
+	letters, _ := i.view.Topic(view.Letter.Topic)
+	j.LetterTopic = letters.Name
+	return j
+}
+
+// expiredError returns the error of an attempt whose worker did not answer.
+// earlier is that of an attempt before it.
+func expiredError(earlier []byte) []byte {
+	text := []byte("the lease expired: the worker died, hung, or did not extend it")
+	if len(earlier) == 0 {
+		return text
+	}
+	return append(append(text, "\nan earlier attempt: "...), earlier...)
+}
+
+// readJob adds to a job what its record tells, if that is stored. For a dead
+// job it reads the dead letter, which also has attempts and error. What it adds
+// is borrowed until the turn ends.
+func (i *Inspector) readJob(g *JobGroup, j *JobInfo) session.Lookup {
+	topic, part, seq := g.Topic, op.PartitionID(j.ID.Partition), op.Sequence(j.ID.Sequence)
+	if l := j.Letter; l.Sequence != 0 {
+		topic, part, seq = l.Topic, l.Partition, l.Sequence
+	} else if i.view.NextKept(topic, part, seq) != seq {
+		return session.LookupHit
+	}
+	rec, found := i.source.Record(topic, part, seq)
+	if found != session.LookupHit {
+		return found
+	}
+	j.HasRecord, j.Record = true, rec
+	if j.Letter.Sequence == 0 {
+		return found
+	}
+
+	origin, _ := format.DecodeEnvelope(rec.Envelope) // without one the job lacks its error
+	if !topic.IsTwin() {
+		headers, own := SplitOrigin(rec.Headers)
+		origin, origin.Time = headers.Envelope, rec.Timestamp
+		j.Record.Headers, j.Record.Timestamp = own, 0
+	}
+	j.Attempts, j.Error, j.EndedAt = uint16(origin.Attempts), copyOf(origin.Text), clock.WallMillis(origin.Time)
+	return found
+}
+
+// addJob adds a job to an answer, with a copy of its key and, for QueryJob, of
+// its value and headers. It reports whether there was room.
+func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
+	rec := &j.Record
+	if q.Kind != QueryJob {
+		rec.Value, rec.Headers = nil, nil
+	}
+	size := len(j.Error) + contentSize(rec)
+	// The largest record leaves an answer no room for the longest error.
+	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
+		return false
+	}
+	i.view.Work().Copy(size)
+	rec.Key, rec.Value, rec.Headers, rec.Envelope = copyOf(rec.Key), copyOf(rec.Value), copyOf(rec.Headers), nil
+	a.Jobs = append(a.Jobs, *j)
+	return true
+}
+
+// answerJob answers QueryJob. A record that cannot be read is left out: the
+// state of its job is known all the same.
+func (i *Inspector) answerJob(q *Query, a *Answer) bool {
+	g, ok := i.FindJobs(q, a.Refuse)
+	if !ok {
+		return true
+	}
+	j := i.Job(&g, q.Jobs.IDs[0])
+	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
+		return false
+	}
+	if !i.addJob(q, &j, a) {
+		a.refuseTooLarge()
+	}
+	return true
+}
+
+// jobList is the progress of a QueryJobs.
+type jobList struct {
+	tag                      wire.JobTag
+	visits, reads, readBytes int
+}
+
+func (l *jobList) isSpent() bool {
+	return l.visits >= jobsVisitedMax || l.reads >= jobsReadMax || l.readBytes >= jobsReadBytesMax
+}
+
+// answerJobs answers QueryJobs. It may take several turns: each job is as of
+// one op.
+func (i *Inspector) answerJobs(q *Query, w *Wait, a *Answer) bool {
+	g, ok := i.FindJobs(q, a.Refuse)
+	if !ok {
+		return true
+	}
+	w.begin(a)
+	if w.jobs.tag != g.Tag { // it begins, or its topic was replaced
+		*a = Answer{ID: a.ID, NextJobs: q.Jobs.From}
+		w.jobs = jobList{tag: g.Tag}
+	}
+	for at := &a.NextJobs; uint16(at.Partition) < g.Partitions; {
+		if len(a.Jobs) >= min(max(q.Max, 1), JobsMax) || w.jobs.isSpent() {
+			return true
+		}
+		if i.yield(w, a) {
+			return false
+		}
+		i.view.Work().Visit(1)
+		w.jobs.visits++
+		if at.Until == 0 {
+			at.Until = i.view.LastSeq(g.Topic, at.Partition)
+		}
+		next := i.view.NextJob(g.ID, at.Partition, q.Jobs.State, at.JobPosition, i.source.LogTime())
+		// Running jobs do not come in the order of their sequences.
+		if next.Sequence == 0 || next.Sequence > at.Until && q.Jobs.State != wire.JobRunning {
+			*at = JobPage{Partition: at.Partition + 1}
+			continue
+		}
+		at.JobPosition = next
+		if next.Sequence <= at.Until {
+			if goesOn, answered := i.listJob(q, &g, w, a); !goesOn {
+				return answered
+			}
+		}
+		at.Sequence++
+	}
+	a.Done = true
+	return true
+}
+
+// listJob adds the job at a.NextJobs to a page if the query selects it. Unless
+// the list goes on, answered says whether the page ends here or has to wait.
+func (i *Inspector) listJob(q *Query, g *JobGroup, w *Wait, a *Answer) (goesOn, answered bool) {
+	at, want := &a.NextJobs, q.Jobs
+	view, _ := i.view.Job(g.ID, at.Partition, at.Sequence, i.source.LogTime())
+	isPast := view.State == wire.JobDead && view.HasEndTime && !view.LetterLive // its dead letter is redriven or purged
+	if !want.State.Selects(view.State) || isPast {
+		return true, false
+	}
+
+	j := i.Job(g, wire.JobID{Tag: g.Tag, Partition: uint16(at.Partition), Sequence: uint64(at.Sequence)})
+	if !want.Brief || len(want.Key) > 0 {
+		switch found := i.readJob(g, &j); {
+		case found == session.LookupPending:
+			return false, !i.awaitRead(w, a)
+		case found != session.LookupHit && len(want.Key) > 0:
+			a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, at.Partition, at.Sequence))
+			return false, true
+		}
+		w.jobs.reads++
+		w.jobs.readBytes += j.Record.ContentSize()
+	}
+	if len(want.Key) > 0 && !bytes.Equal(j.Record.Key, want.Key) {
+		return true, false
+	}
+	if want.Brief {
+		j = JobInfo{ID: j.ID, JobView: view}
+	}
+	if i.addJob(q, &j, a) {
+		return true, false
+	}
+	if len(a.Jobs) == 0 {
+		a.refuseTooLarge()
+	}
+	return false, true
+}

@@ -1,0 +1,103 @@
+package inspect
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// KeysMax bounds the keys of one answer.
+const KeysMax = 100
+
+// KeyCount is the jobs of one key. Those without a key have the key "".
+type KeyCount struct {
+	Key     string
+	Waiting uint64 // ready, blocked or delayed
+	Running uint64
+}
+
+// Keys is the answer to a QueryKeys.
+type Keys struct {
+	Items   []KeyCount // the largest first
+	Partial bool       // some jobs are not indexed yet, and so not counted
+}
+
+// keySample is a key that is known by one of its jobs. The index has no keys,
+// only their hashes.
+type keySample struct {
+	machine.KeyCount
+	part op.PartitionID
+}
+
+// answerKeys first finds the largest keys of all partitions, and then reads a
+// record of each.
+func (i *Inspector) answerKeys(q *Query, w *Wait, a *Answer) bool {
+	w.begin(a)
+	if w.keys == nil {
+		w.keys = &keyList{}
+	}
+	g, ok := i.view.GroupByName([]byte(q.Group))
+	if !ok {
+		a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
+		return true
+	}
+	if !g.Shared {
+		a.Refuse(wire.CodeGroupExistsMismatch, "only queues and shared groups count jobs by key")
+		return true
+	}
+
+	most := min(max(q.Max, 1), KeysMax)
+	for ; w.after < g.Partitions; w.after++ {
+		if i.yield(w, a) {
+			return false
+		}
+		queue := i.view.Queue(g.ID, op.PartitionID(w.after))
+		keys, keyed := queue.LargestKeys(most)
+		if !keyed {
+			a.Refuse(wire.CodeGroupExistsMismatch, "jobs are counted by key only with fair=true, order=key or a limit per key, and in format version 5")
+			return true
+		}
+		a.Keys.Partial = a.Keys.Partial || queue.LacksIndex()
+		for _, k := range keys {
+			w.keys.samples = append(w.keys.samples, keySample{k, op.PartitionID(w.after)})
+		}
+		slices.SortStableFunc(w.keys.samples, func(a, b keySample) int { return cmp.Compare(b.Waiting, a.Waiting) })
+		w.keys.samples = w.keys.samples[:min(len(w.keys.samples), most)]
+	}
+
+	w.keys.samples = slices.DeleteFunc(w.keys.samples, func(k keySample) bool {
+		rec, found := i.source.Record(g.Topic, k.part, k.Sample)
+		if found == session.LookupHit {
+			a.Keys.add(KeyCount{string(rec.Key), k.Waiting, k.Running})
+		}
+		return found != session.LookupPending
+	})
+	if len(w.keys.samples) > 0 && i.awaitRead(w, a) {
+		return false
+	}
+	if len(w.keys.samples) > 0 {
+		a.Refuse(wire.CodeBackpressure, "the keys are still being read from disk: try again")
+	}
+	slices.SortFunc(a.Keys.Items, func(a, b KeyCount) int { return cmp.Or(cmp.Compare(b.Waiting, a.Waiting), cmp.Compare(a.Key, b.Key)) })
+	return true
+}
+
+// add adds the jobs that a key has in one partition.
+func (ks *Keys) add(k KeyCount) {
+	at := slices.IndexFunc(ks.Items, func(other KeyCount) bool { return other.Key == k.Key })
+	if at < 0 {
+		ks.Items = append(ks.Items, k)
+		return
+	}
+	ks.Items[at].Waiting += k.Waiting
+	ks.Items[at].Running += k.Running
+}
+
+// keyList is the progress of a QueryKeys.
+type keyList struct {
+	samples []keySample // those that are still to be read
+}

@@ -1,0 +1,108 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// PriorityCount is the jobs of one priority that are ready, blocked or delayed.
+type PriorityCount struct {
+	Waiting uint64
+	// OldestMillis is the age of the oldest one that is not delayed, if
+	// HasOldest is set.
+	OldestMillis uint64
+	HasOldest    bool
+}
+
+// Priorities are the counts of a shared group by priority, the highest first.
+type Priorities [wire.PriorityHighest - wire.PriorityLowest + 1]PriorityCount
+
+// Add adds the counts of other jobs.
+func (ps *Priorities) Add(other *Priorities) {
+	for level, n := range other {
+		ps[level].Waiting += n.Waiting
+		ps[level].noteAge(n.OldestMillis, n.HasOldest)
+	}
+}
+
+// All yields the priorities that have waiting jobs.
+func (ps *Priorities) All(yield func(wire.Priority, PriorityCount) bool) {
+	for level, n := range ps {
+		if n.Waiting > 0 && !yield(wire.PriorityHighest-wire.Priority(level), n) {
+			return
+		}
+	}
+}
+
+func (n *PriorityCount) noteAge(millis uint64, known bool) {
+	if known {
+		n.OldestMillis, n.HasOldest = max(n.OldestMillis, millis), true
+	}
+}
+
+// waitingJobs is the jobs of one priority in one partition.
+type waitingJobs struct {
+	count  uint64
+	oldest agedMessage
+}
+
+// byPriority returns the waiting jobs of a partition, as Priorities orders
+// them.
+func (i *Inspector) byPriority(g *machine.GroupView, p op.PartitionID) (jobs [len(Priorities{})]waitingJobs) {
+	queue := i.view.Queue(g.ID, p)
+	key := ageKey{generation: i.view.Generation(g.Topic), topic: g.Topic, group: g.ID, partition: uint16(p)}
+	for level, n := range queue.ByPriority(i.source.LogTime()) {
+		key.ready = 2 + uint16(level)
+		jobs[level] = waitingJobs{n.Waiting, agedMessage{key, n.Oldest}}
+	}
+	return jobs
+}
+
+// priorityReadsMax bounds the records that a description reads for ages.
+const priorityReadsMax = 256
+
+// priorities returns the counts of the partitions from first up to end, and
+// whether a record for their ages is being read. If all jobs have the normal
+// priority it returns nil, and reads nothing.
+func (i *Inspector) priorities(g *machine.GroupView, first, end uint16) (ps *Priorities, reading bool) {
+	if !g.Shared {
+		return nil, false
+	}
+	var sum Priorities
+	var oldest []agedMessage
+	for p := first; p < end; p++ {
+		for level, jobs := range i.byPriority(g, op.PartitionID(p)) {
+			sum[level].Waiting += jobs.count
+			if jobs.oldest.seq != 0 && len(oldest) < priorityReadsMax {
+				oldest = append(oldest, jobs.oldest)
+			}
+		}
+	}
+	for priority := range sum.All {
+		if priority != wire.PriorityNormal {
+			ps = &sum
+		}
+	}
+	if ps == nil {
+		return nil, false
+	}
+
+	now := uint64(i.source.Now().Wall)
+	for _, m := range oldest {
+		rec, found := i.source.Record(g.Topic, op.PartitionID(m.key.partition), m.seq)
+		reading = reading || found == session.LookupPending
+		ps[m.key.ready-2].noteAge(now-min(now, rec.Timestamp), found == session.LookupHit)
+	}
+	return ps, reading
+}
+
+// answerPriorities adds the counts by priority to an answer about one group. It
+// returns false if the query has to wait for reads.
+func (i *Inspector) answerPriorities(group string, w *Wait, a *Answer) bool {
+	g, _ := i.view.GroupByName([]byte(group))
+	ps, reading := i.priorities(&g, 0, g.Partitions)
+	a.Priorities = ps
+	return !reading || !i.awaitRead(w, a)
+}

@@ -1,0 +1,36 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// WorkersMax bounds the workers of one answer.
+const WorkersMax = 2000
+
+// workerSize is what a worker takes of an answer at most, in bytes.
+const workerSize = 128 + wire.MaxWorkerLen
+
+// workersPerVisit is how many workers are listed in the time of one visit.
+const workersPerVisit = 4
+
+// Workers is the answer to a QueryWorkers.
+type Workers struct {
+	Items []session.Worker // up to WorkersMax, those on probation first
+	Total int
+}
+
+func (i *Inspector) answerWorkers(q *Query, a *Answer) {
+	g, ok := i.view.GroupByName([]byte(q.Group))
+	switch total := i.explainShared(&g).Workers; {
+	case !ok:
+		a.Refuse(wire.CodeUnknownGroup, NoGroup(q.Group))
+	case !g.Shared:
+		a.Refuse(wire.CodeGroupExistsMismatch, "a partitioned group has members and no workers: mortarmq groups describe shows them")
+	case !a.reserve(q, min(total, WorkersMax)*workerSize):
+		a.refuseTooLarge()
+	case total > 0:
+		a.Workers = Workers{i.shared.Workers(g.ID, WorkersMax), total}
+		i.view.Work().Visit(len(a.Workers.Items) / workersPerVisit)
+	}
+}

@@ -1,0 +1,181 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// A QueryCancel or QueryRetry names its jobs. They go into Cancel or Retry ops,
+// except for a dead job that is retried: its dead letter is redriven.
+
+// letterWait is how long the retry of a dead job waits for its dead letter to
+// be written.
+const letterWait = 2 * clock.Second
+
+// jobChange is the progress of a QueryCancel or QueryRetry.
+type jobChange struct {
+	group   inspect.JobGroup // its Tag is 0 in other changes
+	next    int              // the ids below it are proposed
+	changed uint64
+}
+
+func (c *change) continueJobs(q *waitingQuery) {
+	// Only the first turn looks at all ids.
+	checked := q.Query
+	if c.jobs.group.Tag != 0 {
+		checked.Jobs = &inspect.JobQuery{}
+	}
+	g, ok := c.node.Inspector().FindJobs(&checked, c.end)
+	if !ok {
+		return
+	}
+	if c.jobs.group.Tag != 0 && c.jobs.group.Tag != g.Tag {
+		c.end(wire.CodeUnknownTopic, "the topic was deleted")
+		return
+	}
+	c.jobs.group = g
+
+	for ids := q.Jobs.IDs; c.jobs.next < len(ids); {
+		if c.work.Full(work.Queries) {
+			q.Wait.Next = c.node.Now()
+			return
+		}
+		if j, isDead := c.deadToRetry(q, ids[c.jobs.next]); !isDead {
+			c.proposeJobs(q)
+		} else if c.redriveJob(q, ids[c.jobs.next], &j) {
+			c.jobs.next++
+		} else {
+			return
+		}
+		if c.ended {
+			return
+		}
+	}
+	c.ended = true
+}
+
+// deadToRetry returns a job if it is dead and the query retries such jobs.
+func (c *change) deadToRetry(q *waitingQuery, id wire.JobID) (machine.JobView, bool) {
+	if q.Kind != inspect.QueryRetry || q.Jobs.State != wire.JobAny && q.Jobs.State != wire.JobDead {
+		return machine.JobView{}, false
+	}
+	now := c.node.Replica().LogTime(c.node.Now())
+	j, _ := c.view.Job(c.jobs.group.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence), now)
+	c.work.Visit(1)
+	return j, j.State == wire.JobDead || q.Jobs.State == wire.JobDead
+}
+
+// proposeJobs proposes one op for the next ids of one partition.
+func (c *change) proposeJobs(q *waitingQuery) {
+	kind := op.KindCancel
+	if q.Kind == inspect.QueryRetry {
+		kind = op.KindRetry
+	}
+	g, ids := &c.jobs.group, q.Jobs.IDs[c.jobs.next:]
+	o := op.NewJobsOp(kind, g.Topic, g.ID, op.PartitionID(ids[0].Partition), q.Jobs.State)
+	for _, id := range ids[:min(len(ids), op.JobsMax)] {
+		if id.Partition != ids[0].Partition {
+			break
+		}
+		o.AppendJob(op.Sequence(id.Sequence))
+	}
+	c.work.Visit(1)
+	c.jobs.next += o.Jobs()
+	c.proposeOrEnd(&o)
+}
+
+// redriveJob redrives the dead letter of a job, if that is live. It returns
+// false if it has to be called again in a later turn, or has ended the change.
+func (c *change) redriveJob(q *waitingQuery, id wire.JobID, j *machine.JobView) bool {
+	if isDying := j.State == wire.JobDead && !j.HasEndTime; isDying && c.node.Now().Sub(q.Wait.Since) < letterWait {
+		q.Wait.Next = c.node.Now().Add(changePause)
+		return false
+	}
+	if !j.LetterLive {
+		return true
+	}
+	g, l := &c.jobs.group, j.Letter
+	c.walk.from = l.Topic
+	rec, ok := c.readDeadLetter(l.Partition, l.Sequence)
+	if !ok {
+		return false
+	}
+
+	o := c.copyOp(op.KindRedrive, l.Partition, l.Sequence, &rec)
+	o.Cause = op.CauseSelected
+	o.Origin = op.Origin{Group: g.ID, Partition: op.PartitionID(id.Partition), Sequence: op.Sequence(id.Sequence)}
+	if !l.Topic.IsTwin() && !c.makeMove(&o) {
+		return false
+	}
+	if len(c.view.Readers(g.Topic)) > 1 { // the others have not failed
+		e := format.Envelope{
+			FormatVersion: c.view.Settings().Version, Reason: op.CauseAttempts,
+			Topic: g.Topic, Partition: o.Origin.Partition, Sequence: o.Origin.Sequence, Group: g.ID, GroupName: []byte(g.Name),
+		}
+		o.Cause, o.Envelope = op.CauseFailedGroup, e.Append(nil)
+	}
+	return c.proposeCopy(q, &o, &rec, g.Topic, o.Origin.Partition)
+}
+
+// makeMove turns the Redrive of a job into a Move out of a named dead-letter
+// topic, or ends the change.
+func (c *change) makeMove(o *op.Op) bool {
+	letters, _ := c.view.Topic(o.Topic)
+	queue, isQueue := c.view.DefaultGroup(letters.Name)
+	if !isQueue {
+		c.end(wire.CodeUnknownGroup, "the dead letter is in "+letters.Name+", and "+textNoQueue)
+		return false
+	}
+	o.Kind, o.Cause, o.Group = op.KindMove, 0, queue.ID
+	o.Flags |= op.FlagTarget
+	o.Target, o.TargetPartition = c.jobs.group.Topic, o.Origin.Partition
+	_, o.Headers = inspect.SplitOrigin(o.Headers)
+	return true
+}
+
+// setOrigin tells a Redrive or a Move which job its dead letter was made of, if
+// the group remembers that.
+func (c *change) setOrigin(o *op.Op, group op.GroupID, e *format.Envelope) {
+	if g, _ := c.view.Group(group); g.Shared && c.view.Settings().Version >= format.VersionFifth && e.Sequence != 0 {
+		o.Origin = op.Origin{Group: group, Partition: e.Partition, Sequence: e.Sequence}
+	}
+}
+
+// groupOf returns the group that gave up a message of a named dead-letter
+// topic, or 0. Its headers may be forged: the machine compares the letter.
+func (c *change) groupOf(origin *inspect.Origin) op.GroupID {
+	g, _ := c.view.DefaultGroup(origin.Topic)
+	if len(origin.GroupName) > 0 {
+		g, _ = c.view.GroupByName(origin.GroupName)
+	}
+	return g.ID
+}
+
+// onJobsApplied records the result of an op of a QueryCancel or QueryRetry.
+func (c *change) onJobsApplied(res *machine.Result) {
+	switch {
+	case res.Code == wire.CodeUnknownDelivery: // a purge or a worker has taken the dead letter
+	case res.Code != wire.CodeOK:
+		c.end(res.Code, res.Message)
+	case res.Append.Present:
+		c.jobs.changed++
+	default:
+		c.jobs.changed += res.Count
+	}
+}
+
+// reportJobs adds the outcome of a QueryCancel or QueryRetry to its answer.
+func (c *change) reportJobs(q *inspect.Query, a *inspect.Answer) {
+	a.Changed = c.jobs.changed
+	if a.Code != wire.CodeOK || q.Jobs == nil || len(q.Jobs.IDs) != 1 {
+		return
+	}
+	if g, ok := c.node.Inspector().FindJobs(q, a.Refuse); ok {
+		a.Jobs = append(a.Jobs, c.node.Inspector().Job(&g, q.Jobs.IDs[0]))
+	}
+}

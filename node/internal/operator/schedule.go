@@ -1,0 +1,64 @@
+package operator
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// proposeSchedule proposes the one op that changes or runs a schedule.
+func (c *change) proposeSchedule(q *inspect.Query) {
+	topic, code, why := inspect.QueueOfSchedules(c.view, q.Topic)
+	if code != wire.CodeOK {
+		c.end(code, why)
+		return
+	}
+	scheduler, old := c.node.Scheduler(), c.view.Schedule(topic.ID, q.Schedule.Name)
+	change := op.ScheduleChange{Action: q.Schedule.Action, Name: q.Schedule.Name}
+	switch {
+	case c.view.Settings().Version < format.VersionFifth:
+		c.end(wire.CodeMetadataReadOnly, format.NeedsVersion("a schedule", format.VersionFifth))
+	case change.Action == op.ScheduleSet:
+		change.Spec = q.Schedule.Spec
+		change.Next = scheduler.First(&change.Spec, old)
+		c.checkSchedule(topic, &change)
+	case old == nil:
+		c.end(wire.CodeUnknownSchedule, machine.TextNoSchedule)
+	case change.Action == op.ScheduleResume && old.Next != 0:
+		// It is not paused, and keeps its next time.
+		c.schedule = c.node.Inspector().DescribeSchedule(topic.ID, old)
+		c.ended = true
+	case change.Action == op.ScheduleResume:
+		change.Revision, change.Next = old.Revision, scheduler.First(old.ScheduleSpec, old)
+		c.checkSchedule(topic, &change)
+	case change.Action == op.ScheduleRun:
+		change.Time = uint64(c.node.Wall())
+	}
+	if c.ended {
+		return
+	}
+	o := scheduler.Op(topic, old, &change)
+	c.proposeOrEnd(&o)
+	c.ended = true
+}
+
+// checkSchedule ends the change if the schedule could make no job.
+func (c *change) checkSchedule(topic machine.TopicView, change *op.ScheduleChange) {
+	bytesMax := c.view.TopicOverrides(topic.ID).Get(op.SettingMessageBytes, c.node.Inspector().Default(op.SettingMessageBytes))
+	switch {
+	case change.Next == 0:
+		c.end(wire.CodeMalformedPayload, "the leader does not know the schedule's line of cron, or its zone")
+	case uint64(len(change.Spec.Value)+len(change.Spec.Headers)) > bytesMax:
+		c.end(wire.CodeMalformedPayload, "the job is larger than the topic's message_max_bytes: make it smaller, or raise that")
+	}
+}
+
+// onScheduleChanged records the outcome of such an op, which took effect.
+func (c *change) onScheduleChanged(o *op.Op, res *machine.Result) {
+	change := o.ScheduleChange()
+	c.schedule = c.node.Inspector().DescribeSchedule(o.Topic, c.view.Schedule(o.Topic, change.Name))
+	c.schedule.Created = change.Action == op.ScheduleSet && res.Created == machine.CreatedNew
+	c.schedule.Skipped = change.Action == op.ScheduleRun && !res.Append.Present
+}

@@ -1,0 +1,175 @@
+package machine
+
+import (
+	"iter"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const textAheadMax = "too many scattered jobs are cancelled that their groups have not come to: let workers run, or cancel those between them too"
+
+// changeJobs applies a Cancel or a Retry. Result.Count is how many jobs it has
+// changed.
+func (m *Machine) changeJobs(o *op.Op, res *Result) {
+	g := m.groups.find(o.Group)
+	if g == nil || !m.keepsEnds(g) || g.topic != o.Topic || uint16(o.Partition) >= g.partitions {
+		res.refuse(wire.CodeUnknownGroup, "the queue was deleted")
+		return
+	}
+	if o.Kind == op.KindCancel && m.ends.ahead >= AheadMax && m.scatters(g, o) {
+		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
+		return
+	}
+	m.work.Visit(jobVisits * o.Jobs())
+	for i := range o.Jobs() {
+		seq := o.JobAt(i)
+		j, ok := m.View().Job(g.id, o.Partition, seq, m.logTime)
+		switch {
+		case !ok || !o.OnlyState().Selects(j.State) || j.Cancelling:
+			continue
+		case o.Kind == op.KindCancel:
+			m.cancel(g, o.Partition, seq)
+		case j.State == wire.JobDelayed || j.State == wire.JobRetrying:
+			m.makeDue(g, o.Partition, seq)
+		default:
+			continue
+		}
+		res.Count++
+	}
+}
+
+// jobVisits is how many entries take as long to visit as a job takes to cancel.
+const jobVisits = 4
+
+// scatters reports whether a Cancel names a job that would begin a range ahead
+// of its cursor.
+func (m *Machine) scatters(g *group, o *op.Op) bool {
+	e, before := g.ends(o.Partition), g.cursor(o.Partition).next-1
+	for i := range o.Jobs() {
+		seq := o.JobAt(i)
+		if seq > before+1 && !e.isAhead(seq-1) && !e.isAhead(seq) && !e.isAhead(seq+1) {
+			return true
+		}
+		before = max(before, seq)
+	}
+	return false
+}
+
+// cancel ends a job that has not ended. One in flight is only marked: its
+// worker may still succeed, and it counts as running until that one answers.
+func (m *Machine) cancel(g *group, p op.PartitionID, seq op.Sequence) {
+	c := m.changeCursor(g, p)
+	if n := m.ledger.find(c, seq); n != 0 && m.ledger.at(n).state == DeliveryOut {
+		e := m.ledger.at(n)
+		m.checkpoint.saveEntry(e)
+		e.marks |= markCancelled
+		m.ledger.cancelled.add(e.cancelPair())
+		return
+	}
+	m.settleCancelled(g, p, seq)
+	m.freeDelay(g, p, seq)
+}
+
+func (m *Machine) settleCancelled(g *group, p op.PartitionID, seq op.Sequence) {
+	m.settleAnywhere(g, p, seq).dropped++
+	g.ends(p).cancelled++
+	m.recordEnd(g, p, endCancelled, seq, seq)
+}
+
+// settleAnywhere settles an unsettled job of a shared group, whether or not the
+// cursor has come to it. It returns the cursor, for the caller to count the job
+// as delivered or dropped.
+func (m *Machine) settleAnywhere(g *group, p op.PartitionID, seq op.Sequence) *cursor {
+	c := m.changeCursor(g, p)
+	switch n := m.ledger.find(c, seq); {
+	case n != 0:
+		m.removeEntry(g, c, n)
+	case seq < c.next:
+		m.removeDeferred(g, p, seq, seq)
+	case seq == c.next:
+		m.moveTo(g, p, c, seq+1)
+	default:
+		m.changeEnds(g, p, func(e *ends) { e.addAhead(seq) })
+	}
+	return c
+}
+
+// endIfCancelled follows a Nack or an Expire that Apply has not refused. If
+// that has ended the delivery of a cancelled job, the job ends too.
+func (m *Machine) endIfCancelled(g *group, o *op.Op, res *Result) {
+	if res.Code != wire.CodeOK || !m.View().IsCancelled(g.id, o.Delivery) {
+		return
+	}
+	if n := m.ledger.find(g.cursors.find(o.Partition), o.Sequence); m.ledger.at(n).state != DeliveryOut {
+		m.settleCancelled(g, o.Partition, o.Sequence)
+		*res = Result{Cancelled: true}
+	}
+}
+
+// delayReadersMax bounds the groups that freeDelay asks.
+const delayReadersMax = 8
+
+// freeDelay drops the delay of a cancelled job from its partition, unless
+// another group waits for it. So it no longer counts towards max_delayed, and
+// no longer keeps retention from removing the record.
+func (m *Machine) freeDelay(g *group, p op.PartitionID, seq op.Sequence) {
+	readers := m.topics.readers(g.topic)
+	if len(readers) > delayReadersMax {
+		return
+	}
+	for _, id := range readers {
+		if !m.View().Settled(id, p, seq) {
+			return
+		}
+	}
+	m.removeDelay(partitionKey{g.topic, p}, seq)
+}
+
+// removeDelay makes a message due for all groups that have not come to it.
+func (m *Machine) removeDelay(key partitionKey, seq op.Sequence) {
+	t := &m.delays
+	s := t.schedules[key]
+	due := s.dueTime(seq)
+	if due <= m.delayTime() { // Sweep moves those, at a time of its own
+		return
+	}
+	m.checkpoint.savePartition(&m.topics, key, m.topics.partition(key))
+	t.fronts.remove(s.front(key))
+	s.remove(Delayed{seq, due})
+	t.count--
+	if s.bySeq.count == 0 {
+		delete(t.schedules, key)
+	} else {
+		t.fronts.add(s.front(key))
+	}
+}
+
+// cancelPair returns the element of ledger.cancelled for an entry.
+func (e *ledgerEntry) cancelPair() keyValue { return keyValue{uint64(e.group), uint64(e.delivery)} }
+
+// unmark must be called before an entry is freed.
+func (l *ledger) unmark(e *ledgerEntry) {
+	if e.marks&markCancelled != 0 {
+		l.cancelled.remove(e.cancelPair())
+	}
+}
+
+// IsCancelled reports whether a delivery is in flight and its job is cancelled.
+// After a reset it may say so for a while of a delivery that is void.
+func (v View) IsCancelled(g op.GroupID, d op.DeliveryID) bool {
+	return v.m.ledger.cancelled.count > 0 && v.m.ledger.cancelled.has(keyValue{uint64(g), uint64(d)})
+}
+
+// CancelledDeliveries returns the deliveries of a group, from one on, for which
+// IsCancelled holds, in rising order.
+func (v View) CancelledDeliveries(g op.GroupID, from op.DeliveryID) iter.Seq[op.DeliveryID] {
+	return func(yield func(op.DeliveryID) bool) {
+		for x := (keyValue{uint64(g), uint64(from)}); ; x.value++ {
+			var ok bool
+			if x, ok = v.m.ledger.cancelled.ceiling(x); !ok || x.key != uint64(g) || !yield(op.DeliveryID(x.value)) {
+				return
+			}
+		}
+	}
+}

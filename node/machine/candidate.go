@@ -1,0 +1,155 @@
+package machine
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// jobKind tells the two kinds of job that take turns.
+type jobKind uint8
+
+const (
+	kindDue jobKind = iota // it has waited for a backoff or a delay
+	kindNew
+	jobKinds
+)
+
+// candidate is a job that could start. The zero value is none.
+type candidate struct {
+	seq      op.Sequence
+	priority wire.Priority
+	section  section
+	pairKey  uint64 // of its pair in the subqueue
+	age      uint64 // lower is older: the due time in delay time, or the sequence of a new job
+}
+
+func (c *candidate) kind() jobKind {
+	if c.section == sectionQueued {
+		return kindNew
+	}
+	return kindDue
+}
+
+// precedes reports whether c starts before another job of its kind.
+func (c *candidate) precedes(other *candidate) bool {
+	if c.seq == 0 || other.seq == 0 {
+		return c.seq != 0
+	}
+	return c.priority > other.priority || c.priority == other.priority && c.age < other.age
+}
+
+// position is how far a Plan has come in a subqueue: the lowest pair of each
+// section that it has not handled.
+type position [sectionCount]keyValue
+
+// skipFirsts moves past all jobs that were never delivered.
+func (at *position) skipFirsts() {
+	end := keyValue{key: math.MaxUint64}
+	at[sectionDelayed], at[sectionQueued], at[sectionHolding] = end, end, end
+}
+
+// pass moves past a candidate.
+func (at *position) pass(c *candidate) { at[c.section] = keyValue{c.pairKey, uint64(c.seq) + 1} }
+
+// candidates returns the best job of each kind that a subqueue has at now,
+// whatever the limits are. wake is the log time at which a better one comes
+// due, or never.
+func (q queue) candidates(s *subqueue, at *position, now op.LogMillis) (best [jobKinds]candidate, wake op.LogMillis) {
+	if s.ordered {
+		first, wake := q.firstInOrder(s, at, now)
+		best[first.kind()] = first
+		return best, wake
+	}
+	retry, retryWake := q.nextRetry(s, at, now)
+	delayed, delayWake := q.nextDelayed(s, at, now)
+	best[kindDue] = retry
+	if delayed.precedes(&retry) {
+		best[kindDue] = delayed
+	}
+	best[kindNew] = q.nextQueued(s, at)
+	return best, min(retryWake, delayWake)
+}
+
+// firstInOrder returns the only job of an ordered subqueue that may start, if
+// it is not in flight, dead or waiting for its time.
+func (q queue) firstInOrder(s *subqueue, at *position, now op.LogMillis) (first candidate, wake op.LogMillis) {
+	// A job that was delivered stays the first until it is settled.
+	if p, ok := s.next(sectionDelivered, at[sectionDelivered]); ok {
+		switch e := q.entry(op.Sequence(p.value)); {
+		case e.state != DeliveryWaiting:
+			return first, never
+		case e.due > now:
+			return first, e.due
+		default:
+			return q.dueCandidate(sectionDelivered, p, e.due+q.m.delays.downtime), never
+		}
+	}
+
+	first = q.nextQueued(s, at)
+	comesFirst := func(seq op.Sequence) bool { return seq != 0 && (first.seq == 0 || seq < first.seq) }
+	if !q.policy.delayHoldsKey {
+		// A delayed job takes its place in the order only once it is due.
+		delayed, wake := q.nextDelayed(s, at, now)
+		if comesFirst(delayed.seq) {
+			first = delayed
+		}
+		return first, wake
+	}
+	p, ok := s.next(sectionHolding, at[sectionHolding])
+	if !ok || !comesFirst(op.Sequence(p.value)) {
+		return first, never
+	}
+	due := q.c.deferred.dueTime(op.Sequence(p.value))
+	if due > now+q.m.delays.downtime {
+		return candidate{}, due - q.m.delays.downtime
+	}
+	return q.dueCandidate(sectionHolding, p, due), never
+}
+
+func (q queue) nextRetry(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
+	if s.retries == 0 {
+		return c, never
+	}
+	p, ok, wake := s.nextDue(sectionDelivered, at[sectionDelivered], now)
+	if ok {
+		c = q.dueCandidate(sectionDelivered, p, dueOf(p)+q.m.delays.downtime)
+	}
+	return c, wake
+}
+
+func (q queue) nextDelayed(s *subqueue, at *position, now op.LogMillis) (c candidate, wake op.LogMillis) {
+	if s.delayed == 0 {
+		return c, never
+	}
+	p, ok, wake := s.nextDue(sectionDelayed, at[sectionDelayed], now+q.m.delays.downtime)
+	if ok {
+		c = q.dueCandidate(sectionDelayed, p, dueOf(p))
+	}
+	if wake != never {
+		wake -= q.m.delays.downtime
+	}
+	return c, wake
+}
+
+func (q queue) dueCandidate(in section, p keyValue, due op.LogMillis) candidate {
+	tag, _ := q.tagOf(op.Sequence(p.value))
+	return candidate{op.Sequence(p.value), tag.priority, in, p.key, uint64(due)}
+}
+
+func (q queue) nextQueued(s *subqueue, at *position) candidate {
+	if s.queued == 0 {
+		return candidate{}
+	}
+	from := at[sectionQueued]
+	p, ok := s.next(sectionQueued, from)
+	if !ok {
+		return candidate{}
+	}
+	r, _ := q.c.deferred.runs.from(op.Sequence(p.value))
+	if p.key == from.key {
+		r.first = max(r.first, op.Sequence(from.value))
+	}
+	return candidate{r.first, r.tag.priority, sectionQueued, p.key, uint64(r.first)}
+}

@@ -1,0 +1,180 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// Counts divides the unsettled messages of a shared group in one partition. The
+// sum of the first five is CursorView.Unsettled.
+type Counts struct {
+	Ready    uint64 // also those that wait for a limit, and those whose keys the group has not looked at yet
+	InFlight uint64
+	Delayed  uint64 // wait for a delay or a backoff
+	Blocked  uint64 // are known to wait behind their keys
+	Dead     uint64 // wait for their dead letters
+
+	// OldestReady is the lowest of the ready messages that would be delivered
+	// next, 0 if none is ready. OldestBlocked is the lowest blocked message
+	// that was never delivered, or 0.
+	OldestReady, OldestBlocked op.Sequence
+
+	Retrying uint64 // of Delayed, those that wait for a backoff
+}
+
+func (n *Counts) noteReady(seq op.Sequence) {
+	if n.OldestReady == 0 || seq < n.OldestReady {
+		n.OldestReady = seq
+	}
+}
+
+// lagMax bounds the messages that Counts visits because they became due after
+// the last op. The others count as delayed until the next one, a second later.
+const lagMax = 1024
+
+// Counts returns the counts of a shared group in a partition at now.
+func (v View) Counts(id op.GroupID, p op.PartitionID, now op.LogMillis) (n Counts) {
+	g := v.m.groups.find(id)
+	if g == nil || g.shared == nil || uint16(p) >= g.partitions {
+		return n
+	}
+	q := v.Queue(id, p)
+	q.countDelivered(&n, now)
+	if q.c.deferred != nil {
+		q.countDelayed(&n, now+v.Downtime())
+		q.findOldestQueued(&n)
+	}
+	q.countUnreached(&n, now+v.Downtime())
+	// countCancelledDelays may have missed some.
+	n.Delayed = min(n.Delayed, q.unsettled()-n.InFlight-n.Dead-n.Blocked)
+	n.Ready = q.unsettled() - n.InFlight - n.Dead - n.Delayed - n.Blocked
+	if n.Ready == 0 { // countUnreached may have found a cancelled job
+		n.OldestReady = 0
+	}
+	return n
+}
+
+func (q *QueueView) unsettled() uint64 {
+	c := &q.c
+	return uint64(q.Last+1-c.next) - q.m.gapsAhead(q.g, q.part, c) - q.g.ends(q.part).countAhead() + uint64(c.count) + uint64(c.deferred.len())
+}
+
+func (q *QueueView) countDelivered(n *Counts, now op.LogMillis) {
+	l := q.l
+	q.m.work.Visit(1 + len(l.waiting.blocks)/blockMax)
+	n.InFlight = uint64(l.inFlight.count)
+	n.Dead = uint64(q.c.dead.count)
+	n.Retrying = uint64(l.waiting.countFrom(uint64(now) + 1))
+	n.Delayed = n.Retrying
+	n.Blocked = uint64(l.blocked)
+	if q.g.shared.parks {
+		n.Blocked = uint64(q.c.count) - n.InFlight - n.Dead - uint64(l.waiting.count)
+	}
+	if d, ok := q.NextRetry(Delayed{}); ok && d.Due <= now {
+		n.noteReady(d.Sequence)
+	}
+}
+
+// countDelayed counts the schedule of the cursor. now is a delay time.
+func (q *QueueView) countDelayed(n *Counts, now op.LogMillis) {
+	d := q.c.deferred
+	q.m.work.Visit(2 * len(d.byDue.blocks) / blockMax)
+	parked := d.byDue.countFrom(uint64(dueBlocked))
+	n.Blocked += uint64(parked)
+	n.Delayed += uint64(d.byDue.countFrom(uint64(now)+1) - parked)
+	if first, ok := d.after(Delayed{Due: dueBlocked}); ok {
+		n.OldestBlocked = first.Sequence
+	}
+	if d.delayed() > 0 && d.earliest().Due <= now {
+		n.noteReady(d.earliest().Sequence)
+	}
+}
+
+// runsSeen bounds the runs that findOldestQueued looks at.
+const runsSeen = 64
+
+// findOldestQueued looks for the oldest ready and blocked jobs in the runs.
+func (q *QueueView) findOldestQueued(n *Counts) {
+	queue, seen, foundReady := q.queue(), 0, false
+	for p := range q.c.deferred.runs.pairs.from(0) {
+		r := runOf(p)
+		s := queue.subqueues.find(r.tag.key)
+		_, delivered := s.next(sectionDelivered, keyValue{})
+		blocked := r.first
+		if !s.ordered || !delivered && queue.nextQueued(s, &position{}).seq == r.first {
+			n.noteReady(r.first)
+			foundReady = true
+			blocked++
+		}
+		if s.ordered && blocked <= r.last && n.OldestBlocked == 0 {
+			n.OldestBlocked = blocked
+		}
+		if seen++; seen == runsSeen || foundReady && (n.OldestBlocked != 0 || q.l.blocked == 0) {
+			break
+		}
+	}
+	q.m.work.Visit(seen / pairsPerVisit)
+	if foundReady {
+		return
+	}
+	// The ready ones are behind many blocked ones.
+	for kind := range jobKinds {
+		if first, ok := queue.subqueues.ready[kind].ceiling(keyValue{}); ok {
+			s := queue.subqueues.byKey[keyID(first.value)]
+			if _, delivered := s.next(sectionDelivered, keyValue{}); s.queued > 0 && !(s.ordered && delivered) {
+				n.noteReady(queue.nextQueued(s, &position{}).seq)
+			}
+		}
+	}
+}
+
+// countUnreached counts the jobs that the group has not reached. now is a delay
+// time.
+func (q *QueueView) countUnreached(n *Counts, now op.LogMillis) {
+	next, ahead := q.c.next, q.firstUnreached()
+	if s := q.m.delays.schedules[partitionKey{q.g.topic, q.part}]; s != nil {
+		q.m.work.Visit(len(s.bySeq.blocks) / blockMax)
+		n.Delayed += uint64(s.bySeq.countFrom(uint64(next))) - q.countCancelledDelays(s, now)
+		visits := 0
+		for x := range s.byDue.from(0) {
+			if visits++; x.key > uint64(now) || visits > lagMax {
+				break
+			}
+			if x.value >= uint64(next) {
+				n.Delayed--
+				ahead = min(ahead, op.Sequence(x.value))
+			}
+		}
+		q.m.work.Visit(visits / pairsPerVisit)
+	}
+	if ahead <= q.Last {
+		n.noteReady(ahead)
+	}
+}
+
+// countCancelledDelays counts, in up to lagMax steps, the jobs ahead of the
+// cursor that are cancelled and not due. They keep their delays while another
+// group waits for them.
+func (q *QueueView) countCancelledDelays(s *schedule, now op.LogMillis) (n uint64) {
+	e, seq, steps := q.g.ends(q.part), q.c.next, 0
+	for ; steps < lagMax; steps++ {
+		job := s.atOrAbove(seq)
+		x, ok := e.aheadFrom(job.Sequence)
+		if !ok {
+			break
+		}
+		if x.First <= job.Sequence && job.Due > now {
+			n++
+		}
+		seq = max(x.First, job.Sequence+1)
+	}
+	q.m.work.Visit(steps / pairsPerVisit)
+	return n
+}
+
+// firstUnreached returns the first job from the cursor's next on that has no
+// due time. It may be above the last one.
+func (q *QueueView) firstUnreached() op.Sequence {
+	key := partitionKey{q.g.topic, q.part}
+	if q.m.delays.schedules[key] == nil {
+		return q.c.next
+	}
+	return q.m.View().firstUndelayed(key, q.c.next)
+}

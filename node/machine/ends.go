@@ -1,0 +1,221 @@
+package machine
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// ends remembers how the jobs of one partition of a shared group have ended
+// (jobs.md). Nearly all are acknowledged, so it keeps only the exceptions: a
+// settled job above the watermark that is in no set is done. Since version 5.
+//
+// It is made before the first change of its cursor, with the watermark just
+// below the cursor's next. So what was settled before an upgrade, or skipped by
+// a new group, is forgotten without further work. It is a part of its cursor in
+// a checkpoint: saveCursor comes before a change.
+//
+// Invariants (M17):
+//
+//  1. The runs of all kinds are disjoint, and their jobs are settled.
+//  2. A run of endDead or endBuried is one job. Only such jobs have details.
+//  3. The ranges of ahead lie above the cursor's next and do not touch.
+//     aheadCount is the number of their jobs.
+type ends struct {
+	sets       [endSets]pairSet
+	watermark  op.Sequence
+	aheadCount uint64
+	cancelled  uint64 // jobs that a Cancel has ended, ever
+
+	// rising is where the watermark will go, or 0. Acks up to it are exceptions
+	// already, so that it passes no job that has just ended. It may grow until
+	// risingFrom, and takes effect keep_finished_ms after that.
+	rising     op.Sequence
+	risingFrom op.LogMillis
+
+	// The sweep goes on at this time, with the runs of this kind that end at
+	// this sequence or above (endtable.go).
+	sweepAt   op.LogMillis
+	sweepKind endSet
+	sweepFrom op.Sequence
+}
+
+// endSet names a set of ends. Its number is in the tags of checkpoints.
+type endSet uint8
+
+// The first sets are the kinds of ends, and have runs (endRun.pair). The
+// details have a pair for a job: its sequence, and what their comments say.
+const (
+	endCancelled endSet = iota
+	endDead             // its dead letter was not redriven
+	endBuried           // dead, and its dead letter was redriven or never written
+	endDone             // below the watermark
+	endSkipped          // the record was meant for another group
+
+	detailLetter      // the sequence of its dead letter, and above that its topic
+	detailLetterTopic // the partition of its dead letter, and above that the topic's serial
+	detailSuccessor   // the sequence that a redrive has given it
+
+	// setAhead has last and first of ranges that were settled before the cursor
+	// came to them. moveTo passes them.
+	setAhead
+
+	endSets
+	endKinds = detailLetter
+)
+
+// endRun is consecutive jobs that have ended alike, at about one time.
+type endRun struct {
+	first, last op.Sequence
+	at          op.LogMillis // in delay time, of the job that ended last
+}
+
+const (
+	// runLengthBits leaves 44 bits of a pair's value for the time.
+	runLengthBits = 20
+	runLengthMax  = 1 << runLengthBits
+	// Ends join a run if they fall into the same period of this length.
+	runPeriodMillis = 1000
+	// sequenceBits is how many bits a sequence has where it shares a value.
+	sequenceBits = 48
+)
+
+func (r endRun) pair() keyValue {
+	return keyValue{uint64(r.last), uint64(r.at)<<runLengthBits | uint64(r.last-r.first)}
+}
+
+func endRunOf(p keyValue) endRun {
+	return endRun{op.Sequence(p.key - p.value%runLengthMax), op.Sequence(p.key), op.LogMillis(p.value >> runLengthBits)}
+}
+
+// runFrom returns the first run of a kind that ends at seq or above.
+func (e *ends) runFrom(kind endSet, seq op.Sequence) (endRun, bool) {
+	p, ok := e.sets[kind].ceiling(keyValue{key: uint64(seq)})
+	return endRunOf(p), ok
+}
+
+// find returns the run that has a job.
+func (e *ends) find(seq op.Sequence) (endSet, endRun, bool) {
+	for kind := range endKinds {
+		if r, ok := e.runFrom(kind, seq); ok && r.first <= seq {
+			return kind, r, true
+		}
+	}
+	return 0, endRun{}, false
+}
+
+// runs returns the number of runs of all kinds.
+func (e *ends) runs() (n int) {
+	for kind := range endKinds {
+		n += e.sets[kind].count
+	}
+	return n
+}
+
+// add adds a run of at most runLengthMax jobs, and joins it with its
+// neighbours where it can.
+func (e *ends) add(kind endSet, r endRun) {
+	for _, beside := range [...]op.Sequence{r.first - 1, r.last + 1} {
+		other, ok := e.runFrom(kind, beside)
+		touches := ok && (other.last+1 == r.first || other.first == r.last+1)
+		joined := endRun{min(r.first, other.first), max(r.last, other.last), r.at}
+		fits := other.at/runPeriodMillis == r.at/runPeriodMillis && joined.last-joined.first < runLengthMax
+		if touches && fits && kind != endDead && kind != endBuried {
+			e.sets[kind].remove(other.pair())
+			r = joined
+		}
+	}
+	e.sets[kind].add(r.pair())
+}
+
+// forget drops a run. Its jobs must not read as done afterwards, so the
+// watermark rises past it.
+func (e *ends) forget(kind endSet, r endRun) {
+	e.sets[kind].remove(r.pair())
+	e.watermark = max(e.watermark, r.last)
+	for set := detailLetter; set <= detailSuccessor; set++ {
+		e.sets[set].remove(keyValue{uint64(r.last), e.detail(set, r.last)})
+	}
+}
+
+// riseLater plans to raise the watermark to last. It does nothing while an
+// earlier plan waits for its time.
+func (e *ends) riseLater(last op.Sequence, now op.LogMillis) {
+	if e.rising == 0 {
+		e.risingFrom = now + sweepPauseMillis
+	}
+	if now < e.risingFrom {
+		e.rising = max(e.rising, last)
+	}
+}
+
+// detail returns a detail of a dead job, or 0.
+func (e *ends) detail(set endSet, seq op.Sequence) uint64 {
+	if p, ok := e.sets[set].ceiling(keyValue{key: uint64(seq)}); ok && p.key == uint64(seq) {
+		return p.value
+	}
+	return 0
+}
+
+// Letter is the place of a dead letter. The zero value names none.
+type Letter struct {
+	Topic     op.TopicID
+	Partition op.PartitionID
+	Sequence  op.Sequence
+	serial    uint64 // of Topic
+}
+
+func (e *ends) setLetter(seq op.Sequence, l Letter) {
+	e.sets[detailLetter].add(keyValue{uint64(seq), uint64(l.Topic)<<sequenceBits | uint64(l.Sequence)})
+	e.sets[detailLetterTopic].add(keyValue{uint64(seq), l.serial<<16 | uint64(l.Partition)})
+}
+
+func (e *ends) letter(seq op.Sequence) Letter {
+	place, topic := e.detail(detailLetter, seq), e.detail(detailLetterTopic, seq)
+	return Letter{op.TopicID(place >> sequenceBits), op.PartitionID(topic), op.Sequence(place % (1 << sequenceBits)), topic >> 16}
+}
+
+// aheadFrom returns the first range of ahead that ends at seq or above. e may
+// be nil.
+func (e *ends) aheadFrom(seq op.Sequence) (op.Gap, bool) {
+	if e == nil || e.aheadCount == 0 {
+		return op.Gap{}, false
+	}
+	p, ok := e.sets[setAhead].ceiling(keyValue{key: uint64(seq)})
+	return op.Gap{First: op.Sequence(p.value), Last: op.Sequence(p.key)}, ok
+}
+
+// isAhead reports whether a job was settled ahead of the cursor. e may be nil.
+func (e *ends) isAhead(seq op.Sequence) bool {
+	x, ok := e.aheadFrom(seq)
+	return ok && x.First <= seq
+}
+
+// countAhead returns how many jobs are settled ahead of the cursor. e may be
+// nil.
+func (e *ends) countAhead() uint64 {
+	if e == nil {
+		return 0
+	}
+	return e.aheadCount
+}
+
+// addAhead settles a job above the cursor's next.
+func (e *ends) addAhead(seq op.Sequence) {
+	x := op.Gap{First: seq, Last: seq}
+	for _, beside := range [...]op.Sequence{seq - 1, seq + 1} {
+		if other, ok := e.aheadFrom(beside); ok && other.First <= beside {
+			e.removeAhead(other)
+			x = op.Gap{First: min(x.First, other.First), Last: max(x.Last, other.Last)}
+		}
+	}
+	e.sets[setAhead].add(keyValue{uint64(x.Last), uint64(x.First)})
+	e.aheadCount += uint64(x.Last-x.First) + 1
+}
+
+func (e *ends) removeAhead(x op.Gap) {
+	e.sets[setAhead].remove(keyValue{uint64(x.Last), uint64(x.First)})
+	e.aheadCount -= uint64(x.Last-x.First) + 1
+}
+
+// isBlank reports whether e is what would be made for a cursor without it. e
+// may be nil.
+func (e *ends) isBlank(c *cursor) bool {
+	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0
+}

@@ -1,0 +1,164 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Records of the cursor file for ends, since version 5. The cursor end counts
+// each as an entry.
+//
+//	ends    group 2, partition 2, watermark 8, cancelled 8, and of the sweep:
+//	        time 8, kind 1, sequence 8; if it is rising: to 8, from 8
+//	a set   group 2, partition 2, then key 8, value 8 for each pair; its tag is
+//	        tagEndSets plus its endSet
+const (
+	tagEnds    byte = 50
+	tagEndSets byte = 51
+	tagEndsEnd      = tagEndSets + byte(endSets)
+)
+
+func (e *ends) appendRecord(b []byte, g op.GroupID, p op.PartitionID) []byte {
+	b, at := beginRecord(b, tagEnds)
+	b = putU16(putU16(b, uint16(g)), uint16(p))
+	b = putU64(putU64(b, uint64(e.watermark)), e.cancelled)
+	sweep := e
+	if e.runs() == 0 { // its position means nothing then
+		sweep = &ends{}
+	}
+	b = putU64(append(putU64(b, uint64(sweep.sweepAt)), byte(sweep.sweepKind)), uint64(sweep.sweepFrom))
+	if e.rising != 0 {
+		b = putU64(putU64(b, uint64(e.rising)), uint64(e.risingFrom))
+	}
+	return endRecord(b, at)
+}
+
+// encodeEnds encodes the ends of a cursor, and freezes their sets.
+func (c *checkpoint) encodeEnds(b []byte, g *group, p op.PartitionID, cur *cursor) []byte {
+	e := g.ends(p)
+	if e.isBlank(cur) {
+		return b
+	}
+	for set := range endSets {
+		c.freeze(PieceCursor, tagEndSets+byte(set), uint16(g.id), p, &e.sets[set])
+	}
+	c.counts[PieceCursor][1]++
+	return e.appendRecord(b, g.id, p)
+}
+
+// digestEnds appends the ends of a cursor, whatever blocks they are in.
+func (g *group) digestEnds(b []byte, p op.PartitionID, c *cursor) []byte {
+	e := g.ends(p)
+	if e.isBlank(c) {
+		return b
+	}
+	b = e.appendRecord(b, g.id, p)
+	for set := range endSets {
+		b = putU64(b, uint64(e.sets[set].count))
+		for x := range e.sets[set].from(0) {
+			b = putU64(putU64(b, x.key), x.value)
+		}
+	}
+	return b
+}
+
+// ends reads a record with a tag from tagEnds to below tagEndsEnd.
+func (l *loader) ends(tag byte, r *reader) error {
+	id, p := r.ids()
+	g := l.m.groups.find(op.GroupID(id))
+	if g == nil || !l.m.keepsEnds(g) || uint16(p) >= g.partitions {
+		return damaged("ends of partition %d of group %d, which keeps none", p, id)
+	}
+	l.m.changeCursor(g, p)
+	if g.ends(p) == nil {
+		g.shared.ends.set(p, &ends{})
+	}
+	e := g.ends(p)
+	l.m.ends.count(endsKey(g, p), e, -1)
+	defer l.m.ends.count(endsKey(g, p), e, 1)
+
+	if tag == tagEnds {
+		e.watermark, e.cancelled = op.Sequence(r.u64()), r.u64()
+		e.sweepAt, e.sweepKind, e.sweepFrom = op.LogMillis(r.u64()), endSet(r.u8()), op.Sequence(r.u64())
+		if len(r.b) > 0 {
+			e.rising, e.risingFrom = op.Sequence(r.u64()), op.LogMillis(r.u64())
+		}
+		r.bad = r.bad || e.sweepKind >= endKinds
+		return nil
+	}
+	for set := endSet(tag - tagEndSets); len(r.b) > 0 && !r.bad; {
+		x := keyValue{r.u64(), r.u64()}
+		if e.sets[set].has(x) {
+			return damaged("two ends of job %d of partition %d of group %d", x.key, p, id)
+		}
+		e.sets[set].add(x)
+		if set == setAhead {
+			e.aheadCount += x.key - x.value + 1
+		}
+	}
+	return nil
+}
+
+// checkEnds verifies M17 and the invariant of endTable.
+func (m *Machine) checkEnds() error {
+	var want endTable
+	for _, g := range m.groups.byID {
+		if g == nil || g.shared == nil {
+			continue
+		}
+		for p := g.cursors.next(0); p != noPartition; p = g.cursors.next(p + 1) {
+			if e := g.ends(p); e != nil {
+				if what := m.checkEndsOf(g, p, e); what != "" {
+					return fmt.Errorf("machine: M17: group %d partition %d: %s", g.id, p, what)
+				}
+				want.count(endsKey(g, p), e, 1)
+			}
+		}
+	}
+	t := &m.ends
+	if want.runs != t.runs || want.ahead != t.ahead || want.due.count != t.due.count || want.sizes.count != t.sizes.count {
+		return fmt.Errorf("machine: M17: %d ends and %d ranges ahead, %d and %d counted", want.runs, want.ahead, t.runs, t.ahead)
+	}
+	return nil
+}
+
+// checkEndsOf returns what is wrong with the ends of a partition, or "".
+func (m *Machine) checkEndsOf(g *group, p op.PartitionID, e *ends) string {
+	c, last := g.cursors.find(p), m.topics.lastSeq(g.topic, p)
+	for kind := range endKinds {
+		var before op.Sequence
+		for x := range e.sets[kind].from(0) {
+			r := endRunOf(x)
+			inOrder := before < r.first && r.first <= r.last && r.last <= last
+			if !inOrder || !m.View().Settled(g.id, p, r.first) || !m.View().Settled(g.id, p, r.last) {
+				return fmt.Sprintf("the run %+v is out of order, or not settled", r)
+			}
+			for other := kind + 1; other < endKinds; other++ {
+				if y, ok := e.runFrom(other, r.first); ok && y.first <= r.last {
+					return fmt.Sprintf("job %d has two ends", max(r.first, y.first))
+				}
+			}
+			if kind == endDead && (r.first != r.last || e.letter(r.last).Sequence == 0) {
+				return fmt.Sprintf("dead job %d has no dead letter", r.last)
+			}
+			before = r.last
+		}
+	}
+	if e.sets[detailLetter].count > e.sets[endDead].count+e.sets[endBuried].count {
+		return "a dead letter belongs to no job"
+	}
+
+	count, before := uint64(0), uint64(c.next)-1
+	for x := range e.sets[setAhead].from(0) {
+		if x.value <= before+1 || x.key < x.value || x.key > uint64(last) {
+			return fmt.Sprintf("the range %d to %d is not ahead", x.value, x.key)
+		}
+		count += x.key - x.value + 1
+		before = x.key
+	}
+	if count != e.aheadCount {
+		return fmt.Sprintf("%d jobs are settled ahead, %d counted", count, e.aheadCount)
+	}
+	return ""
+}

@@ -1,0 +1,433 @@
+package machine
+
+// This file has order=key as a log of format 4 has it. Nodes of release 0.3.0
+// apply the same ops, so nothing here may change. From format 5 on subqueues do
+// this work, and none of this runs.
+//
+// A cursor knows the key of a message only once it has reached it. If an
+// earlier job of that key is unsettled, the message is parked: deferred without
+// a due time. Invariants of the queueIndex:
+//
+//  1. waiting has the entries that are Waiting, and have no key or are the
+//     first of their key.
+//  2. keys has entries, and parked messages. A parked one is deferred: until
+//     dueUnblocked if it is the first of its key, else until dueBlocked.
+//  3. The entries of a key that are Out come before its others, and belong to
+//     one receive.
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Due times of messages that a cursor has deferred because of their keys.
+const (
+	dueBlocked   op.LogMillis = 1 << 62
+	dueUnblocked op.LogMillis = 1
+)
+
+// parkedBit is set in the key hash of a parked job: one that waits behind its
+// key and was never delivered. It sorts a key's delivered jobs before its
+// parked ones.
+const parkedBit = 1
+
+// keyOf returns the key hash of a message in keys, or 0.
+func (l *queueIndex) keyOf(seq op.Sequence) (key op.KeyHash, parked bool) {
+	tag := l.keys.dueTime(seq)
+	return op.KeyHash(tag &^ parkedBit), tag&parkedBit != 0
+}
+
+// job is a message among those of its key.
+type job struct {
+	seq    op.Sequence
+	parked bool
+}
+
+func (x job) pair(key op.KeyHash) keyValue {
+	if x.parked {
+		key |= parkedBit
+	}
+	return keyValue{uint64(key), uint64(x.seq)}
+}
+
+// behindAll is the position of a job that has not joined its key yet.
+var behindAll = job{math.MaxUint64, true}
+
+func jobOf(key op.KeyHash, p keyValue, ok bool) (job, bool) {
+	return job{op.Sequence(p.value), p.key&parkedBit != 0}, ok && op.KeyHash(p.key&^parkedBit) == key
+}
+
+// firstOf returns the first message of a key.
+func (l *queueIndex) firstOf(key op.KeyHash) (job, bool) { return l.after(key, job{}) }
+
+// after returns the message of a key that follows x.
+func (l *queueIndex) after(key op.KeyHash, x job) (job, bool) {
+	x.seq++
+	p, ok := l.keys.byDue.ceiling(x.pair(key))
+	return jobOf(key, p, ok)
+}
+
+// before returns the message of a key that precedes x.
+func (l *queueIndex) before(key op.KeyHash, x job) (job, bool) {
+	p, ok := l.keys.byDue.below(x.pair(key))
+	return jobOf(key, p, ok)
+}
+
+// blockKey makes the first job of a key not ready, and unblockKey makes it
+// ready. Between the two, the key's jobs may change. 0 stands for no key.
+func (q queue) blockKey(key op.KeyHash) { q.gate(key, (*pairSet).remove, dueBlocked) }
+
+func (q queue) unblockKey(key op.KeyHash) { q.gate(key, (*pairSet).add, dueUnblocked) }
+
+func (q queue) gate(key op.KeyHash, change func(*pairSet, keyValue), due op.LogMillis) {
+	if key == 0 {
+		return
+	}
+	first, ok := q.firstOf(key)
+	if !ok {
+		return
+	}
+	if first.parked {
+		q.c.deferred.reschedule(first.seq, due)
+	} else if e := q.entry(first.seq); e.state == DeliveryWaiting {
+		change(&q.waiting, keyValue{uint64(e.due), uint64(e.seq)})
+	}
+}
+
+// join adds a job to its key, which the caller has blocked. The schedule holds
+// the key hash in the field of the due time.
+func (q queue) join(key op.KeyHash, x job) {
+	q.keys.add(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
+	q.countJob(x, 1)
+}
+
+// leave removes a job from its key, which the caller has blocked.
+func (q queue) leave(key op.KeyHash, x job) {
+	q.keys.remove(Delayed{x.seq, op.LogMillis(x.pair(key).key)})
+	q.countJob(x, -1)
+}
+
+func (q queue) countJob(x job, times int) {
+	t := tally{keyed: 1}
+	if x.parked {
+		t.parked = 1
+		q.parked += times
+	}
+	q.m.shared.count(q.g, t, times)
+}
+
+// indexParking is queue.index for a group that parks.
+func (q queue) indexParking(e *ledgerEntry, key op.KeyHash, change func(*pairSet, keyValue), times int) {
+	switch {
+	case e.state == DeliveryOut:
+		q.indexLease(e, change, times)
+	case e.state == DeliveryWaiting && key == 0:
+		change(&q.waiting, e.byTime())
+	}
+}
+
+// stepParking is queue.step for the actions that depend on keys.
+func (q queue) stepParking(s *op.Step, id op.DeliveryID) bool {
+	switch {
+	case s.Action == op.ActionBlock:
+		return q.park(s.Sequence, s.Key)
+	case s.Sequence == q.c.next || q.c.deferred.has(s.Sequence):
+		return q.leaseUnparked(s, id)
+	}
+	return q.leaseInKeyOrder(s, id)
+}
+
+// leaseUnparked leases a message that was never delivered. If another message
+// of its key blocks it by now, it is parked instead. That still advances the
+// cursor, which the later steps of the batch rely on.
+func (q queue) leaseUnparked(s *op.Step, id op.DeliveryID) bool {
+	c, seq := q.c, s.Sequence
+	key, parked := q.keyOf(seq)
+	position := job{seq, true}
+	if !parked {
+		key, position = s.Key, behindAll
+	}
+	if c.count == wire.MaxUnsettled {
+		return false
+	}
+	if !q.mayLease(key, position, seq, s.Receive) {
+		q.park(seq, key)
+		return false
+	}
+
+	q.blockKey(key)
+	e := q.m.ledger.add(c, q.g.id, q.part, seq)
+	if seq == c.next {
+		q.m.moveTo(q.g, q.part, c, seq+1)
+	} else {
+		q.m.delays.removeDeferred(q.g, c, seq)
+	}
+	if parked {
+		q.leave(key, position)
+	}
+	if key != 0 {
+		q.join(key, job{seq: seq})
+	}
+	q.beginLease(e, s, id)
+	q.list(e, listing{parkedKey: key})
+	return true
+}
+
+// leaseInKeyOrder leases a message that waits for its next attempt.
+func (q queue) leaseInKeyOrder(s *op.Step, id op.DeliveryID) bool {
+	n := q.m.ledger.find(q.c, s.Sequence)
+	if n == 0 {
+		return false
+	}
+	e := q.m.ledger.at(n)
+	key, _ := q.keyOf(e.seq)
+	if e.state != DeliveryWaiting || e.due > q.m.logTime || !q.mayLease(key, job{seq: e.seq}, e.seq, s.Receive) {
+		return false
+	}
+	at := q.unlist(e)
+	if e.attempts > 0 {
+		q.c.retries++
+	}
+	q.beginLease(e, s, id)
+	q.list(e, at)
+	return true
+}
+
+// mayLease reports whether order by key allows a receive to lease the message
+// seq, which has the given position among the jobs of its key. It does if the
+// message is the first of its key, or if the same receive holds the one before.
+func (q queue) mayLease(key op.KeyHash, position job, seq op.Sequence, receive op.ReceiveID) bool {
+	if key == 0 {
+		return true
+	}
+	before, ok := q.before(key, position)
+	if !ok {
+		return true
+	}
+	// A delayed message may join its key behind one with a higher sequence.
+	// Entries are ordered by sequence, so leasing it would swap the two.
+	return !before.parked && before.seq < seq && q.entry(before.seq).isLeasedTo(receive)
+}
+
+// park queues a message that was never delivered behind the others of its key.
+// If the key is free by now, the message is ready at once.
+func (q queue) park(seq op.Sequence, key op.KeyHash) bool {
+	c := q.c
+	if _, parked := q.keyOf(seq); key == 0 || parked || seq != c.next && !c.deferred.has(seq) {
+		return false
+	}
+	q.blockKey(key)
+	if seq == c.next {
+		q.m.delays.addDeferred(q.g, c, Delayed{seq, dueBlocked})
+		q.m.moveTo(q.g, q.part, c, seq+1)
+	} else {
+		c.deferred.reschedule(seq, dueBlocked)
+	}
+	q.join(key, job{seq, true})
+	q.unblockKey(key)
+	return true
+}
+
+// endRun releases the jobs that are in flight behind a failed one of their key.
+// They count no failure, because their worker has not started them.
+func (q queue) endRun(e *ledgerEntry, key op.KeyHash) {
+	for x := (job{seq: e.seq}); key != 0; {
+		var ok bool
+		if x, ok = q.after(key, x); !ok || x.parked || q.entry(x.seq).state != DeliveryOut {
+			break
+		}
+		behind := q.entry(x.seq)
+		q.m.work.Visit(1)
+		q.m.checkpoint.saveEntry(behind)
+		q.indexParking(behind, key, (*pairSet).remove, -1)
+		behind.state = DeliveryWaiting
+		behind.due = q.m.logTime
+	}
+}
+
+// removeParked is removeDeferred for a group that parks.
+func (q queue) removeParked(seq op.Sequence) {
+	key, _ := q.keyOf(seq)
+	q.blockKey(key)
+	if key != 0 {
+		q.leave(key, job{seq, true})
+	}
+	q.m.delays.removeDeferred(q.g, q.c, seq)
+	q.unblockKey(key)
+}
+
+// stopParking moves the jobs of a group into subqueues, when the log gets
+// format 5. It is one step, whatever the number of parked jobs.
+func (m *Machine) stopParking(g *group) {
+	if g.shared == nil || !g.shared.parks {
+		return
+	}
+	g.shared.parks = false
+	for p := g.cursors.next(0); uint16(p) < g.partitions && !m.metadataOnly; p = g.cursors.next(p + 1) {
+		old, c := g.shared.queueIndex(p), g.cursors.find(p)
+		if old == nil && c.deferred == nil {
+			continue
+		}
+		m.changeCursor(g, p) // the checkpoint still needs the old keys
+		m.shared.dropQueueIndex(g, p)
+		m.changeQueue(g, p).unpark(cmp.Or(old, &emptyQueueIndex))
+	}
+}
+
+// unpark fills a new queueIndex. The leader reads the keys of the delayed jobs
+// later.
+func (q queue) unpark(old *queueIndex) {
+	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
+		seq := q.m.ledger.at(n).seq
+		key, _ := old.keyOf(seq)
+		q.addTag(seq, jobTag{key: keyIDOf(cmp.Or(key, op.NoKey))})
+	}
+	for x := range old.keys.bySeq.from(0) {
+		seq := op.Sequence(x.key)
+		if key, parked := old.keyOf(seq); parked {
+			runs := &q.c.deferred.runs
+			runs.pairs.add(jobRun{seq, seq, jobTag{key: keyIDOf(key)}}.pair())
+			runs.jobs++
+			q.m.delays.removeDeferred(q.g, q.c, seq)
+		}
+	}
+	q.rebuild()
+}
+
+// rebuildParking is queue.rebuild for a group that parks.
+func (q queue) rebuildParking() {
+	for n := q.c.head; n != 0; n = q.m.ledger.at(n).next {
+		e := q.m.ledger.at(n)
+		key, _ := q.keyOf(e.seq)
+		if first, _ := q.firstOf(key); key != 0 && first == (job{seq: e.seq}) {
+			key = 0 // nothing holds it back
+		}
+		q.indexParking(e, key, (*pairSet).add, 1)
+	}
+}
+
+// keys reads a block of the messages that a cursor knows by their keys.
+func (l *loader) keys(r *reader) error {
+	id, p := r.ids()
+	g := l.m.groups.find(op.GroupID(id))
+	ordersByKey := g != nil && g.shared != nil && g.shared.parks
+	if !ordersByKey || uint16(p) >= g.partitions {
+		return damaged("keys of partition %d of group %d, which has no order by key", p, id)
+	}
+	q := l.m.changeQueue(g, p)
+	for len(r.b) > 0 && !r.bad {
+		seq, tag := op.Sequence(r.u64()), r.u64()
+		key := op.KeyHash(tag &^ parkedBit)
+		if known, _ := q.keyOf(seq); key == 0 || known != 0 {
+			return damaged("key of message %d of partition %d of group %d", seq, p, id)
+		}
+		q.join(key, job{seq, tag&parkedBit != 0})
+	}
+	return nil
+}
+
+// HasJoinedKey reports whether a message is known by its key.
+func (q *QueueView) HasJoinedKey(seq op.Sequence) bool {
+	key, _ := q.l.keyOf(seq)
+	return key != 0
+}
+
+// KeyTaken reports whether the group has come to a message of a key, and has
+// not settled it.
+func (q *QueueView) KeyTaken(key op.KeyHash) bool {
+	_, ok := q.l.firstOf(key)
+	return ok
+}
+
+// NextOfKey returns the message that follows one of its key, or 0 if that is
+// the last. ready reports whether one receive may have both at now.
+func (q *QueueView) NextOfKey(seq op.Sequence, now op.LogMillis) (next op.Sequence, ready bool) {
+	key, parked := q.l.keyOf(seq)
+	if key == 0 {
+		return 0, false
+	}
+	x, ok := q.l.after(key, job{seq, parked})
+	if !ok {
+		return 0, false
+	}
+	if x.parked {
+		return x.seq, x.seq > seq
+	}
+	d, _ := q.Delivery(x.seq)
+	return x.seq, d.State == DeliveryWaiting && d.Due <= now
+}
+
+// isParked is View.Blocked for a group that parks.
+func (q *QueueView) isParked(seq op.Sequence) bool {
+	key, _ := q.l.keyOf(seq)
+	if d, delivered := q.Delivery(seq); key == 0 || (delivered && d.State != DeliveryWaiting) {
+		return false
+	}
+	first, _ := q.l.firstOf(key)
+	return first.seq != seq
+}
+
+// checkParking returns what is wrong with a queueIndex, or "".
+func (q *QueueView) checkParking() string {
+	l, ledger := q.l, &q.m.ledger
+	out, waiting, keyed := 0, 0, 0
+	for n := q.c.head; n != 0; n = ledger.at(n).next {
+		e := ledger.at(n)
+		byTime := keyValue{uint64(e.due), uint64(e.seq)}
+		key, parked := l.keyOf(e.seq)
+		before, behind := l.before(key, job{seq: e.seq})
+		if key != 0 {
+			keyed++
+		}
+		switch {
+		case parked:
+			return fmt.Sprintf("entry %d is parked", e.seq)
+		case e.state == DeliveryOut:
+			out++
+			if !l.inFlight.has(byTime) || !l.byReceive.has(keyValue{uint64(e.receive()), uint64(e.seq)}) {
+				return fmt.Sprintf("entry %d is not listed as in flight", e.seq)
+			}
+			if at := ledger.find(&q.c, before.seq); behind && (at == 0 || !ledger.at(at).isLeasedTo(e.receive())) {
+				return fmt.Sprintf("M15: entry %d is in flight behind %d of its key", e.seq, before.seq)
+			}
+		case e.state == DeliveryWaiting && !behind:
+			waiting++
+			if !l.waiting.has(byTime) {
+				return fmt.Sprintf("entry %d is not listed as waiting", e.seq)
+			}
+		}
+	}
+	leasesCounted := out == l.inFlight.count && out == l.byReceive.count
+	keysCounted := keyed+l.parked == l.keys.bySeq.count
+	if !leasesCounted || !keysCounted || waiting != l.waiting.count {
+		return "the sets have more than the entries"
+	}
+	return q.checkParked()
+}
+
+func (q *QueueView) checkParked() string {
+	blocked := 0
+	for x := range q.l.keys.bySeq.from(0) {
+		seq := op.Sequence(x.key)
+		key, parked := q.l.keyOf(seq)
+		if !parked {
+			continue
+		}
+		want := dueUnblocked
+		if _, behind := q.l.before(key, job{seq, true}); behind {
+			want = dueBlocked
+			blocked++
+		}
+		if !q.c.deferred.has(seq) || q.c.deferred.dueTime(seq) != want {
+			return fmt.Sprintf("M15: parked message %d has a wrong due time", seq)
+		}
+	}
+	if d := q.c.deferred; d != nil && d.byDue.countFrom(uint64(dueBlocked)) != blocked {
+		return "a message is blocked without a key"
+	}
+	return ""
+}

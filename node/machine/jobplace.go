@@ -1,0 +1,180 @@
+package machine
+
+// This file finds the unsettled jobs of a shared group. A job has an entry in
+// the ledger, or is deferred, or lies ahead of the cursor.
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// unsettledJob is View.Job for a job that is not settled.
+func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now op.LogMillis) JobView {
+	v, c := m.View(), g.cursor(p)
+	j := JobView{State: wire.JobReady}
+	if d, delivered := v.Delivery(g.id, p, seq); delivered {
+		j.Attempts, j.Expired = d.Attempts, d.Suspect
+		switch {
+		case d.State == DeliveryOut:
+			j.State, j.Due, j.Cancelling = wire.JobRunning, d.Due, v.IsCancelled(g.id, d.Delivery)
+		case d.State == DeliveryDead:
+			j.State = wire.JobDead
+		case d.Due > now:
+			j.State, j.Due = wire.JobRetrying, d.Due
+		}
+	} else if due := m.delayOf(g, p, &c, seq); due > now+v.Downtime() {
+		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
+	}
+	if j.State == wire.JobReady && g.shared.byKey && v.Blocked(g.id, p, seq) {
+		j.State = wire.JobBlocked
+	}
+	return j
+}
+
+// delayOf returns the delay time at which a job that was never delivered is
+// due for a group. It may be 0 if that has passed.
+func (m *Machine) delayOf(g *group, p op.PartitionID, c *cursor, seq op.Sequence) op.LogMillis {
+	if seq >= c.next {
+		return m.delays.schedules[partitionKey{g.topic, p}].dueTime(seq)
+	}
+	if c.deferred == nil {
+		return 0
+	}
+	return c.deferred.dueTime(seq)
+}
+
+// makeDue ends the delay or the backoff of a job.
+func (m *Machine) makeDue(g *group, p op.PartitionID, seq op.Sequence) {
+	q := m.changeQueue(g, p)
+	if n := m.ledger.find(q.c, seq); n != 0 {
+		e := m.ledger.at(n)
+		at := q.unlist(e)
+		e.due = m.logTime
+		q.list(e, at)
+		return
+	}
+	if seq < q.c.next {
+		m.rescheduleDeferred(g, p, Delayed{seq, max(m.delayTime(), 1)})
+	}
+	// Ahead of the cursor a job has only the due time that all groups share.
+	if seq >= q.c.next || len(m.topics.readers(g.topic)) == 1 {
+		m.removeDelay(partitionKey{g.topic, p}, seq)
+	}
+}
+
+// nextRunning is View.NextJob for the jobs in flight.
+func (m *Machine) nextRunning(g *group, p op.PartitionID, from JobPosition) JobPosition {
+	q := m.View().Queue(g.id, p)
+	x, _ := q.l.byReceive.ceiling(keyValue{uint64(from.Receive), uint64(from.Sequence)})
+	return JobPosition{op.ReceiveID(x.key), op.Sequence(x.value)}
+}
+
+// nextUnsettled is View.NextJob for other unsettled jobs. It leaves out the
+// places that have no job in the state, so that a flood in one state does not
+// hide the jobs in another.
+func (m *Machine) nextUnsettled(g *group, p op.PartitionID, state wire.JobState, from op.Sequence, now op.LogMillis) op.Sequence {
+	v := m.View()
+	q := v.Queue(g.id, p)
+	c, delayNow := &q.c, now+v.Downtime()
+	delays := m.delays.schedules[partitionKey{g.topic, p}]
+	hasDue := func(s *pairSet, at op.LogMillis) bool { return s.count > 0 && s.first().key <= uint64(at) }
+
+	var entries, deferred, ahead op.Sequence
+	switch state {
+	case wire.JobDead:
+		return m.nextDying(c, from)
+	case wire.JobRetrying:
+		return m.nextEntry(g, p, c, from)
+	case wire.JobDelayed:
+		if c.deferred != nil {
+			deferred = orNone(c.deferred.atOrAbove(from))
+		}
+		return lowest(deferred, orNone(delays.atOrAbove(max(from, c.next))))
+	case wire.JobBlocked:
+		if !g.shared.byKey {
+			return 0
+		}
+	default:
+		ahead = m.nextAhead(g, p, max(from, c.next), state == wire.JobReady && delays != nil && !hasDue(&delays.byDue, delayNow))
+	}
+	if state != wire.JobReady || hasDue(&q.l.waiting, now) {
+		entries = m.nextEntry(g, p, c, from)
+	}
+	if c.deferred != nil && (state == wire.JobAny || state == wire.JobBlocked || hasDue(&c.deferred.byDue, delayNow)) {
+		deferred = orNone(c.deferred.atOrAbove(from))
+	}
+	return lowest(lowest(entries, deferred), lowest(q.nextInRun(state, from), ahead))
+}
+
+// nextInRun is nextUnsettled for the jobs in runs.
+func (q *QueueView) nextInRun(state wire.JobState, from op.Sequence) op.Sequence {
+	if q.c.deferred == nil {
+		return 0
+	}
+	r, ok := q.c.deferred.runs.from(from)
+	// With order=key only the first job of a run can be ready.
+	if ok && r.first < from && state == wire.JobReady && q.g.shared.byKey && r.tag.key >= keyFirst {
+		r, ok = q.c.deferred.runs.from(r.last + 1)
+	}
+	if !ok {
+		return 0
+	}
+	return max(from, r.first)
+}
+
+// orNone returns the sequence of what schedule.atOrAbove has found, or 0.
+func orNone(d Delayed) op.Sequence {
+	if d.Sequence == math.MaxUint64 {
+		return 0
+	}
+	return d.Sequence
+}
+
+// nextEntry returns the lowest job from a sequence on that has an entry, or 0.
+func (m *Machine) nextEntry(g *group, p op.PartitionID, c *cursor, from op.Sequence) op.Sequence {
+	switch {
+	case c.tail == 0 || m.ledger.at(c.tail).seq < from:
+		return 0
+	case c.deferred != nil && from > m.ledger.floor(c) && c.deferred.entries.count > 0 && uint64(from) >= c.deferred.entries.first().key:
+		x, _ := c.deferred.entries.ceiling(keyValue{key: uint64(from)})
+		return op.Sequence(x.key)
+	}
+	d, _ := m.View().NextDelivery(g.id, p, from-1)
+	return d.Sequence
+}
+
+// dyingVisitsMax is how many jobs nextDying compares.
+const dyingVisitsMax = 256
+
+// nextDying returns the lowest job from a sequence on that may wait for its
+// dead letter, or 0.
+func (m *Machine) nextDying(c *cursor, from op.Sequence) (next op.Sequence) {
+	if c.dead.count > dyingVisitsMax {
+		e := m.ledger.at(c.head)
+		return m.nextEntry(m.groups.find(e.group), e.partition, c, from)
+	}
+	m.work.Visit(int(c.dead.count) / entriesPerVisit)
+	for n := c.dead.head; n != 0; n = m.ledger.at(n).nextDead {
+		if seq := m.ledger.at(n).seq; seq >= from {
+			next = lowest(next, seq)
+		}
+	}
+	return next
+}
+
+// nextAhead returns a record from a sequence on, or 0 if none is left. It skips
+// a gap, the jobs that are settled already, and with undelayed those that have
+// a due time.
+func (m *Machine) nextAhead(g *group, p op.PartitionID, from op.Sequence, undelayed bool) op.Sequence {
+	key := partitionKey{g.topic, p}
+	from = m.skipSettled(g, p, from)
+	if undelayed {
+		from = m.View().firstUndelayed(key, from)
+	}
+	if from > m.topics.lastSeq(g.topic, p) {
+		return 0
+	}
+	return from
+}

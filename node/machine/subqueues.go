@@ -1,0 +1,247 @@
+package machine
+
+import (
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// subqueues are those of one partition of a shared group, ranked so that a Plan
+// finds the best one without looking at the others.
+//
+// Invariants:
+//
+//  1. all and byKey have the subqueues of real keys that are not empty.
+//  2. One of them that has a job that may start is in ready, or has a timer
+//     that has run out, or is among the first stale of all.
+//
+// The subqueues that stand for no single key are not ranked. A Plan always
+// looks at them.
+type subqueues struct {
+	special [keyFirst]*subqueue
+	byKey   map[keyID]*subqueue
+	all     []*subqueue
+
+	ready   [readySets]pairSet // rank, key
+	timers  pairSet            // when a rank may improve, in delay time; key
+	largest pairSet            // size (inverted), key: only those with many jobs
+
+	rankedBy ranking
+	stale    int // so many at the front of all were ranked by other settings
+}
+
+// The first ready sets rank the subqueues by their best job of each kind. With
+// fair, the very first ranks them by their best job of any kind.
+const (
+	// readyRetries ranks them by their retries alone. At max_unsettled only
+	// those may start, and the other sets may have millions without one.
+	readyRetries = jobKinds
+	readySets    = readyRetries + 1
+)
+
+// rank orders subqueues: the lowest goes first. Its top bits are the priority.
+// With fair the others are the running jobs and when the key was served.
+// Otherwise they are the age of the job. 0 is no rank.
+type rank uint64
+
+const (
+	rankLevelShift = 61
+	servedBits     = 45
+	runningMax     = 1<<(rankLevelShift-servedBits) - 1
+)
+
+func rankOf(p wire.Priority, order uint64) rank {
+	return rank((levelOf(p)+1)<<rankLevelShift | order%(1<<rankLevelShift))
+}
+
+func fairRank(p wire.Priority, running int, served uint64) rank {
+	return rankOf(p, uint64(min(running, runningMax))<<servedBits|served%(1<<servedBits))
+}
+
+// level returns the rank without all but its priority.
+func (r rank) level() rank { return r >> rankLevelShift << rankLevelShift }
+
+// ranksOf returns the ranks of a subqueue that has these candidates.
+func ranksOf(best *[jobKinds]candidate, fair bool, running int, served uint64) (ranks [jobKinds]rank) {
+	for kind := range best {
+		c := &best[kind]
+		switch {
+		case c.seq == 0:
+		case !fair:
+			ranks[kind] = rankOf(c.priority, c.age)
+		case ranks[0] == 0:
+			ranks[0] = fairRank(c.priority, running, served)
+		default:
+			ranks[0] = min(ranks[0], fairRank(c.priority, running, served))
+		}
+	}
+	return ranks
+}
+
+// find returns the subqueue of a key, or nil.
+func (t *subqueues) find(key keyID) *subqueue {
+	if key < keyFirst {
+		return t.special[key]
+	}
+	return t.byKey[key]
+}
+
+// headStart is by how many starts a key that had no jobs goes before the keys
+// that were served last. Without a bound, a stream of new keys would starve the
+// old ones.
+const headStart = 1024
+
+// subqueue returns the subqueue of a key, which is about to change. rerank must
+// follow.
+func (q queue) subqueue(key keyID) *subqueue {
+	if s := q.subqueues.find(key); s != nil {
+		return s
+	}
+	t, s := &q.subqueues, &subqueue{key: key}
+	if key < keyFirst {
+		t.special[key] = s
+		return s
+	}
+	s.ordered = q.g.shared.byKey
+	s.served = q.g.shared.tick() - headStart
+	s.at = uint32(len(t.all))
+	if t.byKey == nil {
+		t.byKey = map[keyID]*subqueue{}
+	}
+	t.byKey[key] = s
+	t.all = append(t.all, s)
+	q.m.shared.count(q.g, tally{subqueues: 1}, 1)
+	return s
+}
+
+// keyRoom returns how many jobs of a subqueue the limits per key allow to start
+// at now. If the rate allows none, next is when it does.
+func (q queue) keyRoom(s *subqueue, now op.LogMillis) (n int, next op.LogMillis) {
+	n, next = q.g.shared.limiters[limiterOfKeys].room(q.policy.ratePerKey, s.key, now)
+	return min(n, roomUnder(q.policy.maxRunningPerKey, q.runningOf(s))), next
+}
+
+// runningOf returns how many jobs of a subqueue's key are in flight. Jobs
+// without a key are spread over all partitions.
+func (q queue) runningOf(s *subqueue) int {
+	if s.key == keyNone {
+		return q.g.shared.tally.keyless
+	}
+	return int(s.running)
+}
+
+// rerank ranks the subqueue of a key as of now, or removes it if it is empty.
+func (q queue) rerank(s *subqueue, now op.LogMillis) {
+	t := &q.subqueues
+	t.adopt(&q.policy.ranking)
+	ranks, timer := q.ranksAt(s, now)
+	for kind := range ranks {
+		refile(&t.ready[kind], s.key, uint64(s.ranks[kind]), uint64(ranks[kind]))
+	}
+	refile(&t.timers, s.key, uint64(s.timer), uint64(timer))
+	size := sizeOf(s.waiting())
+	refile(&t.largest, s.key, uint64(s.size), uint64(size))
+	s.ranks, s.timer, s.size = ranks, timer, size
+
+	if s.isEmpty() {
+		t.remove(s)
+		q.m.shared.count(q.g, tally{subqueues: 1}, -1)
+	}
+}
+
+// ranksAt returns the ranks of a subqueue, and the delay time at which they may
+// improve, or 0.
+func (q queue) ranksAt(s *subqueue, now op.LogMillis) (ranks [readySets]rank, timer op.LogMillis) {
+	if s.waiting() == 0 {
+		return ranks, 0
+	}
+	room, wake := q.keyRoom(s, now)
+	if room > 0 {
+		var at position
+		var best [jobKinds]candidate
+		best, wake = q.candidates(s, &at, now)
+		byKind := ranksOf(&best, q.policy.fair, int(s.running), s.served)
+		copy(ranks[:], byKind[:])
+		if s.retries > 0 {
+			at.skipFirsts()
+			best, _ = q.candidates(s, &at, now)
+			ranks[readyRetries] = ranksOf(&best, q.policy.fair, int(s.running), s.served)[kindDue]
+		}
+	}
+	if wake == 0 || wake == never {
+		return ranks, 0
+	}
+	// Downtime makes delays end earlier. Other timers then run out too early,
+	// and are set again.
+	return ranks, wake + q.m.delays.downtime
+}
+
+// refile moves a key in a set from one value to another. 0 stands for outside.
+func refile(set *pairSet, key keyID, from, to uint64) {
+	if from == to {
+		return
+	}
+	if from != 0 {
+		set.remove(keyValue{from, uint64(key)})
+	}
+	if to != 0 {
+		set.add(keyValue{to, uint64(key)})
+	}
+}
+
+// sizeOf returns a number that is lower for each doubling of jobs, so that few
+// changes touch it. It is 0 for a handful.
+func sizeOf(jobs int) uint8 {
+	if jobs < 8 {
+		return 0
+	}
+	return ^uint8(bits.Len(uint(jobs)))
+}
+
+// adopt notes that all ranks are stale if the settings have changed.
+func (t *subqueues) adopt(r *ranking) {
+	if t.rankedBy != *r {
+		t.rankedBy = *r
+		t.stale = len(t.all)
+	}
+}
+
+// subqueuesKept is for how many subqueues an empty table keeps its memory.
+const subqueuesKept = 4096
+
+func (t *subqueues) remove(s *subqueue) {
+	last := len(t.all) - 1
+	t.all[last].at = s.at
+	t.all[s.at] = t.all[last]
+	t.all[last] = nil
+	t.all = t.all[:last]
+	t.stale = min(t.stale, last)
+	delete(t.byKey, s.key)
+	if last == 0 && cap(t.all) > subqueuesKept {
+		t.all, t.byKey = nil, nil
+	}
+}
+
+// refresh ranks the subqueues again whose ranks are stale at now, up to *left
+// of them. It reports whether that was all.
+func (q queue) refresh(now op.LogMillis, left *int) bool {
+	t := &q.subqueues
+	if len(t.all) == 0 {
+		return true
+	}
+	t.adopt(&q.policy.ranking)
+	for ; *left > 0; *left-- {
+		switch {
+		case t.stale > 0:
+			t.stale--
+			q.rerank(t.all[t.stale], now)
+		case t.timers.count > 0 && t.timers.first().key <= uint64(now+q.m.delays.downtime):
+			q.rerank(t.byKey[keyID(t.timers.first().value)], now)
+		default:
+			return true
+		}
+		q.m.work.Visit(1)
+	}
+	return false
+}

@@ -1,0 +1,157 @@
+package op
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// An extension holds the fields of an op that its layout has no room for. It
+// comes before the op, and only if one of these fields is not zero. Since
+// version 5.
+//
+//	offset size field
+//	     0    1 layoutExtension
+//	     1    4 length of the fields
+//	     5      for each field, in rising order of tag: tag 1, length 4, value
+//	            the op
+const (
+	layoutExtension = 253
+	extensionFixed  = 5
+	fieldFixed      = 5
+)
+
+// The tags of fields. Their numbers are on disk: they are never reused.
+const (
+	fieldPriority  byte = 1 // Publish, DeadLetter, Redrive, Move: a wire.Priority, 1
+	fieldOrigin    byte = 2 // Redrive, Move: an Origin
+	fieldUnindexed byte = 3 // Publish: the byte 1
+
+	fieldLongDelay byte = 10 // Publish: ms, 8
+	fieldAt        byte = 11 // Publish, Retime: Unix ms, 8
+	fieldSchedule  byte = 12 // Publish, Schedule: a ScheduleChange
+
+	fieldDealTime byte = 16 // Deal: Timestamp, 8
+)
+
+// HasExtension reports whether o has a field that needs version 5.
+func (o *Op) HasExtension() bool { return o.fieldsSize() > 0 }
+
+// fieldsSize returns the number of bytes that appendFields appends.
+func (o *Op) fieldsSize() (n int) {
+	if o.Priority != wire.PriorityNormal {
+		n += fieldFixed + 1
+	}
+	if o.Origin.Sequence != 0 {
+		n += fieldFixed + originSize
+	}
+	if o.Unindexed {
+		n += fieldFixed + 1
+	}
+	n += o.timeFieldsSize()
+	if o.hasDealTime() {
+		n += fieldFixed + 8
+	}
+	return n
+}
+
+func (o *Op) hasDealTime() bool { return o.Kind == KindDeal && o.Timestamp != 0 }
+
+func (o *Op) appendFields(b []byte) []byte {
+	if o.Priority != wire.PriorityNormal {
+		b = append(beginField(b, fieldPriority, 1), byte(o.Priority))
+	}
+	if o.Origin.Sequence != 0 {
+		b = o.Origin.append(beginField(b, fieldOrigin, originSize))
+	}
+	if o.Unindexed {
+		b = append(beginField(b, fieldUnindexed, 1), 1)
+	}
+	b = o.appendTimeFields(b)
+	if o.hasDealTime() {
+		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
+	}
+	return b
+}
+
+// decodeField reads one field, and reports whether appendFields could have
+// written it for an op of this kind.
+func (o *Op) decodeField(tag byte, value []byte) bool {
+	switch tag {
+	case fieldPriority:
+		o.Priority = wire.Priority(value[0])
+		return len(value) == 1 && o.Priority.Valid() && o.Priority != wire.PriorityNormal && o.tail() == &o.Headers
+	case fieldOrigin:
+		return o.Origin.decode(value) && (o.Kind == KindRedrive || o.Kind == KindMove)
+	case fieldUnindexed:
+		o.Unindexed = true
+		return len(value) == 1 && value[0] == 1 && o.Kind == KindPublish
+	case fieldLongDelay, fieldAt, fieldSchedule:
+		return o.decodeTimeField(tag, value)
+	case fieldDealTime:
+		if len(value) != 8 {
+			return false
+		}
+		o.Timestamp = binary.BigEndian.Uint64(value)
+		return o.hasDealTime()
+	}
+	return false
+}
+
+func beginField(b []byte, tag byte, size int) []byte {
+	return binary.BigEndian.AppendUint32(append(b, tag), uint32(size))
+}
+
+// Size returns the number of bytes that Append appends.
+func (o *Op) Size() int {
+	if n := o.fieldsSize(); n > 0 {
+		return extensionFixed + n + o.sizeWithTail()
+	}
+	return o.sizeWithTail()
+}
+
+// Append appends the encoding of o to b.
+func (o *Op) Append(b []byte) []byte {
+	if n := o.fieldsSize(); n > 0 {
+		b = o.appendFields(beginField(b, layoutExtension, n))
+	}
+	return o.appendWithTail(b)
+}
+
+// Decode reads one op from the front of b into o and returns the bytes behind
+// it. Slices in o borrow from b. It allocates nothing. Anything that Append
+// could not have written is an error.
+func (o *Op) Decode(b []byte) ([]byte, error) {
+	if len(b) == 0 || b[0] != layoutExtension {
+		return o.decodeWithTail(b)
+	}
+	_, fields, rest, ok := cutField(b)
+	if !ok {
+		return nil, errOp
+	}
+	rest, err := o.decodeWithTail(rest)
+	if err != nil {
+		return nil, err
+	}
+	for last := byte(0); len(fields) > 0; {
+		tag, value, others, ok := cutField(fields)
+		if !ok || tag <= last || !o.decodeField(tag, value) {
+			return nil, errOp
+		}
+		last, fields = tag, others
+	}
+	return rest, nil
+}
+
+// cutField splits off a tag, a length and a value, which is never empty.
+func cutField(b []byte) (tag byte, value, rest []byte, ok bool) {
+	if len(b) < fieldFixed {
+		return 0, nil, nil, false
+	}
+	size := binary.BigEndian.Uint32(b[1:])
+	if size == 0 || uint64(size) > uint64(len(b)-fieldFixed) {
+		return 0, nil, nil, false
+	}
+	end := fieldFixed + int(size)
+	return b[0], b[fieldFixed:end:end], b[end:], true
+}

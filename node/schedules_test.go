@@ -1,0 +1,156 @@
+package node
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/simdisk"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// newTimedHarness returns a node with the queue q, whose wall clock reads now.
+func newTimedHarness(t *testing.T, now string, version uint8) *harness {
+	h := newHarness(t, func(c *Config) { c.Calendar, c.Settings.Version = new(calendar.Calendar), version })
+	at, err := time.Parse(time.RFC3339, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.now.Wall = clock.WallMillis(at.UnixMilli())
+	h.mustAsk(inspect.Query{Kind: inspect.QueryConfigure, Topic: "q", Configuration: &op.Configuration{Topic: "q", Create: true, Queue: true}})
+	return h
+}
+
+func scheduleQuery(name string, action op.ScheduleAction, spec op.ScheduleSpec) inspect.Query {
+	return inspect.Query{Kind: inspect.QueryScheduleChange, Topic: "q", Schedule: &inspect.ScheduleQuery{Name: name, Action: action, Spec: spec}}
+}
+
+// down stops the node for a while.
+func (h *harness) down(d clock.Duration) {
+	h.halt(simdisk.Kill)
+	h.advanceTo(h.now.Mono.Add(d))
+	h.start()
+	h.pass(clock.Second)
+}
+
+// expectJobs checks the counts of a schedule, and the times of all its jobs.
+func (h *harness) expectJobs(name string, counts machine.ScheduleCounts, times string) {
+	h.t.Helper()
+	var got []string
+	for _, r := range h.mustAsk(inspect.Query{Kind: inspect.QueryTail, Topic: "q", From: []uint64{1}, Max: 1000}).Records {
+		if headers := wire.Headers(r.Headers); string(headers.Get(wire.HeaderScheduleName)) == name {
+			got = append(got, string(headers.Get(wire.HeaderScheduleTime)))
+		}
+	}
+	if s := h.node.view.Schedule(1, name); s.Counts != counts || strings.Join(got, " ") != times {
+		h.t.Fatalf("%s has %+v and the jobs %v, want %+v and %s", name, s.Counts, got, counts, times)
+	}
+}
+
+// Goal: 02:00 in Berlin fires once in the night that lacks it, whatever is
+// deployed or restarted meanwhile. A clock that steps back fires nothing twice.
+func TestScheduleFiresOnce(t *testing.T) {
+	h := newTimedHarness(t, "2027-03-28T00:59:00Z", 0)
+	spec := op.ScheduleSpec{Cron: "0 2 * * *", Zone: "Europe/Berlin", AllowOverlap: true}
+	h.mustAsk(scheduleQuery("nightly", op.ScheduleSet, spec))
+	h.pass(50 * clock.Second)
+	h.expectJobs("nightly", machine.ScheduleCounts{}, "")
+	h.down(30 * clock.Second)
+	h.expectJobs("nightly", machine.ScheduleCounts{Jobs: 1}, "2027-03-28T01:00:00Z")
+
+	h.now.Wall -= 40_000
+	h.mustAsk(scheduleQuery("nightly", op.SchedulePause, spec))
+	h.mustAsk(scheduleQuery("nightly", op.ScheduleResume, spec))
+	spec.Cron = "00 02 * * *"
+	h.mustAsk(scheduleQuery("nightly", op.ScheduleSet, spec))
+	h.pass(clock.Minute)
+	h.restartCold()
+	h.expectJobs("nightly", machine.ScheduleCounts{Jobs: 1}, "2027-03-28T01:00:00Z")
+}
+
+// Goal: after a day of downtime one job stands for the missed occurrences, or
+// none. One that is less than 60 s late is not missed, and a paused schedule
+// has none.
+func TestScheduleMissed(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:30Z", 0)
+	for i, spec := range []op.ScheduleSpec{{Cron: "* * * * *"}, {Cron: "* * * * *", SkipMissed: true}, {EveryMillis: 3_600_000}, {EveryMillis: 1000}} {
+		spec.AllowOverlap = true
+		h.mustAsk(scheduleQuery(fmt.Sprint(i), op.ScheduleSet, spec))
+	}
+	h.mustAsk(scheduleQuery("3", op.SchedulePause, op.ScheduleSpec{}))
+	h.down(24 * clock.Hour)
+	h.expectJobs("0", machine.ScheduleCounts{Jobs: 2, Missed: 1438}, "2027-01-01T23:59:00Z 2027-01-02T00:00:00Z")
+	h.expectJobs("1", machine.ScheduleCounts{Jobs: 1, Missed: 1439}, "2027-01-02T00:00:00Z")
+	h.expectJobs("2", machine.ScheduleCounts{Jobs: 2, Missed: 22}, "2027-01-01T23:00:30Z 2027-01-02T00:00:30Z")
+	h.expectJobs("3", machine.ScheduleCounts{}, "")
+}
+
+// Goal: a log of version 4 takes a time as a delay, and refuses what it cannot
+// hold.
+func TestTimeNeedsVersion(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", format.VersionFourth)
+	h.node.config.OnApplied = func(_ *op.Header, o *op.Op, _ *machine.Result) {
+		if o.HasExtension() {
+			t.Errorf("%+v needs version 5", o)
+		}
+	}
+	if a := h.ask(scheduleQuery("s", op.ScheduleSet, op.ScheduleSpec{EveryMillis: 1000})); !strings.Contains(a.Message, "format_version") {
+		t.Errorf("%v: %s", a.Code, a.Message)
+	}
+	p := h.connect()
+	topic := p.declare("q", 1)
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + 5000}).Append(nil))
+	if h.node.view.DelayedIn(1, 0) != 1 {
+		t.Error("the message is not delayed")
+	}
+	for days, want := range map[uint64]string{31: "format_version", 401: "400 days"} {
+		p.send((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + days*86_400_000}).Append(nil))
+		var e wire.Err
+		if err := e.Decode(p.take(wire.OpErr)); err != nil || !strings.Contains(string(e.Message), want) {
+			t.Errorf("%d days: %v: %v: %s", days, err, e.Code, e.Message)
+		}
+	}
+}
+
+// Goal: a time and a delay of 90 days end on the 90th day, over a downtime that
+// is too long for one op.
+func TestNinetyDays(t *testing.T) {
+	const day = 24 * clock.Hour
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", 0)
+	p, millis := h.connect(), uint64((90 * day).Millis())
+	topic := p.declare("q", 1)
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + millis}).Append(nil))
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubLongDelay, LongDelayMillis: millis}).Append(nil))
+	h.down(90*day - 10*clock.Second)
+	if n := h.node.view.DelayedIn(1, 0); n != 2 {
+		t.Fatalf("%d messages are delayed 9 s before their time", n)
+	}
+	h.pass(12 * clock.Second)
+	if n := h.node.view.DelayedIn(1, 0); n != 0 {
+		t.Fatalf("%d messages are delayed after their time", n)
+	}
+}
+
+// Goal: after a start a message with a time is due by the wall clock, though no
+// downtime has shown that the time has passed. One with a delay keeps it.
+func TestTimeAfterStart(t *testing.T) {
+	h := newTimedHarness(t, "2027-01-01T00:00:00Z", 0)
+	p := h.connect()
+	topic := p.declare("q", 1)
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubDelay, DelayMillis: 3_500_000}).Append(nil))
+	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + 3_600_000}).Append(nil))
+	h.now.Wall += 3_600_000
+	h.restartCold()
+	p = h.connect()
+	p.join(p.declare("q", 1), "g", 1, 10)
+	if m := p.consume(1)[0]; m.Sequence != 2 || h.node.view.Downtime() > 10_000 {
+		t.Fatalf("message %d comes first, after a downtime of %d ms", m.Sequence, h.node.view.Downtime())
+	}
+}

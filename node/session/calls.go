@@ -1,0 +1,113 @@
+package session
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/access"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Limits of the open calls of all connections together.
+const (
+	callsMax     = 4096
+	callBytesMax = 32 << 20
+)
+
+// CallKind says what the driver is to do with a Call.
+type CallKind uint8
+
+// The kinds of Call.
+const (
+	CallBegin     CallKind = iota // serve it, and pass exactly one result to OnCallResult
+	CallCancel                    // end the calls of Conn with this ID early
+	CallCancelAll                 // end all calls of Conn early: it has closed
+)
+
+// Call is a request of the admin API that came over the client port. Sessions
+// only admit and count it. The driver serves it beside the turns, with the
+// handlers of the admin port.
+type Call struct {
+	Kind           CallKind
+	Conn           net.ConnID
+	ID             uint64
+	Digest         access.Digest // of the connection's token, if there are users
+	From           string
+	Method, Target string
+	Body           []byte
+}
+
+func (c *Call) size() int { return len(c.Method) + len(c.Target) + len(c.Body) }
+
+// CallResult is the answer to a Call.
+type CallResult struct {
+	Call   Call
+	Status uint16
+	Body   []byte // at most wire.MaxCallResult bytes
+}
+
+// calls counts the calls that have no result yet, cancelled ones included.
+type calls struct {
+	open, bytes int
+	effects     []Call // of this turn
+}
+
+// call executes DECLARE with CALL.
+func (cs *connections) call(r request, payload []byte) {
+	var m wire.Call
+	if err := m.Decode(payload); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	c, all := r.c, &cs.calls
+	switch {
+	case m.Cancel:
+		if c.calls > 0 {
+			all.effects = append(all.effects, Call{Kind: CallCancel, Conn: c.ID(), ID: m.ID})
+		}
+	case c.calls >= wire.MaxCallsPerConn:
+		r.refuse(wire.CodeBackpressure, "this connection has 1024 open calls: wait for their results")
+		return
+	case all.open >= callsMax || all.bytes >= callBytesMax:
+		r.refuse(wire.CodeBackpressure, "the broker has 4096 open calls, or 32 MiB of them: try again")
+		return
+	default:
+		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}
+		if c.user != nil {
+			call.Digest = c.user.Digest
+		}
+		c.calls++
+		all.open++
+		all.bytes += call.size()
+		all.effects = append(all.effects, call)
+	}
+	r.ok()
+}
+
+// cancelCalls is called when a connection has closed.
+func (cs *connections) cancelCalls(c *clientConn) {
+	if c.calls > 0 {
+		cs.calls.effects = append(cs.calls.effects, Call{Kind: CallCancelAll, Conn: c.ID()})
+	}
+}
+
+// TakeCalls appends to out what has happened to calls since it was last called.
+func (s *Sessions) TakeCalls(out []Call) []Call {
+	out = append(out, s.conns.calls.effects...)
+	s.conns.calls.effects = nil
+	return out
+}
+
+// OnCallResult sends the result of a call. It may overtake the call's OK.
+func (s *Sessions) OnCallResult(now clock.Reading, res *CallResult) {
+	s.begin(now)
+	s.work.Step(work.Inputs, "result of a call")
+	s.conns.calls.open--
+	s.conns.calls.bytes -= res.Call.size()
+	if c := s.conns.byID[res.Call.Conn]; c != nil {
+		c.calls--
+		c.SendCallResult(&wire.CallResult{ID: res.Call.ID, Status: res.Status, Body: res.Body})
+	}
+}

@@ -1,0 +1,195 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// scan is what a dispatch knows of one partition.
+type scan struct {
+	view machine.QueueView
+	part op.PartitionID
+
+	unreadable int  // records that could not be read
+	reading    bool // it waits for a record
+	format4Scan
+}
+
+// readAhead is how many records a dispatch asks for behind one that is being
+// read. The jobs may lie anywhere in the log, and each would otherwise cost a
+// dispatch.
+const readAhead = 8
+
+// unreadableMax is how many unreadable records a dispatch passes in a
+// partition.
+const unreadableMax = 64
+
+// scanOf returns the scan of a partition. The scans may begin at any.
+func (d *dispatch) scanOf(part op.PartitionID) *scan {
+	return &d.scans[(int(part)+len(d.scans)-int(d.scans[0].part))%len(d.scans)]
+}
+
+// read returns a record that is in memory. Otherwise it notes what to wait for.
+func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
+	rec, ok, pending := d.gs.host.Record(d.state.Topic, s.part, seq)
+	switch {
+	case ok:
+	case pending:
+		s.reading = true
+		d.reading = true
+	default: // it may be repaired
+		s.unreadable++
+		d.gs.Stats.Unreadable++
+		d.retryIn(unreadablePause)
+	}
+	return rec, ok
+}
+
+// assignJobs assigns ready jobs to the waiting receives, in the order that a
+// machine.Plan gives. It reports whether it has run out of jobs that may start,
+// rather than out of receives or bounds.
+func (d *dispatch) assignJobs() (exhausted bool) {
+	if d.gs.view.Settings().Version < op.VersionFifth {
+		return d.assignReady()
+	}
+	before := d.batch.Steps()
+	complete := d.index()
+	indexing := d.batch.Steps() > before
+
+	// The best job may be among those that this batch indexes. If they are the
+	// last ones, they are worth one commit. Not twice in a row, or a stream of
+	// publishes would keep all jobs from starting.
+	d.group.awaitsIndex = indexing && complete && !d.group.awaitsIndex
+	if d.group.awaitsIndex || d.stepsMax == 0 || !d.hasTaker() {
+		return false
+	}
+	if !d.plan.Begin(d.gs.view, d.group.id, d.now, d.lacksMemory) {
+		d.unfinished = true
+		return false
+	}
+	for d.hasTaker() {
+		job, ok := d.plan.Next()
+		if !ok {
+			if !indexing {
+				indexing = d.indexBeyondBudget()
+			}
+			d.waitForJobs()
+			return d.plan.IsHeld() || !indexing && !d.reading && !d.unfinished
+		}
+		if !d.look() || !d.start(job) {
+			break
+		}
+	}
+	return false
+}
+
+// waitForJobs sets the timer of a group that has no job that may start.
+func (d *dispatch) waitForJobs() {
+	if at, ok := d.plan.Wake(); ok {
+		d.retryAtLogTime(at)
+	}
+	if d.lacksMemory {
+		d.retryIn(memoryPause)
+	}
+}
+
+// start gives a job to the receive whose turn it is, unless it turns out that
+// the job is not to start. It reports whether the dispatch may go on.
+func (d *dispatch) start(job machine.PlannedJob) bool {
+	s := d.scanOf(job.Partition)
+	if job.Unreached && d.deferDelayed(job) {
+		return true
+	}
+	s.reading = false
+	rec, ok := d.read(s, job.Sequence)
+	switch {
+	case s.reading: // no other job may overtake it
+		d.readPlanned()
+		return false
+	case s.unreadable >= unreadableMax:
+		d.plan.HoldPartition()
+		return true
+	case !ok:
+		d.plan.Hold()
+		return true
+	case d.isForOthers(&rec):
+		d.batch.AppendStep(op.Step{Action: op.ActionSkip, Partition: s.part, Sequence: job.Sequence})
+		d.plan.Pass()
+		return true
+	}
+
+	r := d.nextTaker(rec.ContentSize())
+	if r == nil {
+		return false
+	}
+	d.assign(r, s, job.Sequence, 0, rec.ContentSize())
+	d.plan.Take()
+	if r.KeyRuns {
+		d.fillFromKey(r, s)
+	}
+	if len(r.jobs) < int(r.MaxMsgs) {
+		d.withRoom.Push(r)
+	}
+	return true
+}
+
+// isForOthers reports whether a redrive has put a dead letter back for another
+// group alone.
+func (d *dispatch) isForOthers(rec *format.Record) bool {
+	only := rec.OnlyGroup()
+	return only != nil && string(only) != d.state.Name
+}
+
+// deferDelayed moves the group past a job if that is not due, and reports
+// whether it is such a one.
+func (d *dispatch) deferDelayed(job machine.PlannedJob) bool {
+	delayed, due := d.gs.view.NotDue(d.state.Topic, job.Partition, job.Sequence, d.now, 1)
+	switch {
+	case delayed == 0:
+		return false
+	case d.gs.host.DeferRoom() <= d.defers:
+		d.retryAtLogTime(due)
+		d.retryIn(memoryPause)
+		d.plan.Hold()
+	default:
+		d.addDefer(job.Partition, job.Sequence)
+		d.plan.Pass()
+	}
+	return true
+}
+
+func (d *dispatch) addDefer(part op.PartitionID, seq op.Sequence) {
+	d.defers++
+	d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: part, Sequence: seq})
+}
+
+// readPlanned asks for the records of the jobs that would start next. That uses
+// up the plan.
+func (d *dispatch) readPlanned() {
+	for range readAhead {
+		d.plan.Take()
+		job, ok := d.plan.Next()
+		if !ok || job.Unreached || !d.look() { // a read brings the records behind it anyway
+			return
+		}
+		d.gs.host.Record(d.state.Topic, job.Partition, job.Sequence)
+	}
+}
+
+// fillFromKey gives a receive the jobs that follow its last one in their key,
+// as many as it has room for. They take no turn.
+func (d *dispatch) fillFromKey(r *receive, s *scan) {
+	for r.hasRoomFor(0) {
+		job, ok := d.plan.NextOfKey()
+		if !ok || !d.look() {
+			return
+		}
+		rec, ok, _ := d.gs.host.Record(d.state.Topic, s.part, job.Sequence)
+		if !ok || d.isForOthers(&rec) || !r.hasRoomFor(rec.ContentSize()) {
+			return
+		}
+		d.assign(r, s, job.Sequence, 0, rec.ContentSize())
+		d.plan.Take()
+	}
+}

@@ -1,0 +1,197 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// Limits of heldJobs.
+const (
+	runningMax = 1 << 18 // further jobs run without being counted for their workers
+	endedMax   = 1 << 16 // the oldest is forgotten
+	spareMax   = 8 * op.DealMax
+)
+
+// heldJobs knows which worker has a job, or had it last. A job that is acked is
+// forgotten at once.
+type heldJobs struct {
+	running    deliveryTable
+	endedByKey map[jobKey]*heldJob
+	ended      container.List[heldJob] // those that do not run, oldest first
+	spare      []*heldJob              // saves an allocation for each job
+}
+
+// find returns a job if it runs under a delivery, or has ended under any.
+func (held *heldJobs) find(key jobKey, delivery op.DeliveryID) *heldJob {
+	if j := held.running.find(delivery); j != nil && j.key == key {
+		return j
+	}
+	return held.endedByKey[key]
+}
+
+func (held *heldJobs) unlistEnded(j *heldJob) {
+	held.ended.Remove(&j.inList)
+	delete(held.endedByKey, j.key)
+}
+
+type jobKey struct {
+	seq   op.Sequence
+	group op.GroupID
+	part  op.PartitionID
+}
+
+// heldJob is the last delivery of a job.
+type heldJob struct {
+	key      jobKey
+	delivery op.DeliveryID
+	worker   *worker
+	began    clock.Instant
+	inSlot   *heldJob // the next of its slot in the deliveryTable
+
+	inWorker container.Link[heldJob] // while it runs
+	inList   container.Link[heldJob] // in group.running while it runs, otherwise in heldJobs.ended
+}
+
+func (j *heldJob) runs() bool { return j.inWorker.Linked() }
+
+// onLeased is called when a receive has got its jobs.
+func (gs *Groups) onLeased(r *receive) {
+	held := &gs.held
+	for _, a := range r.jobs {
+		key := jobKey{a.seq, r.group.id, a.part}
+		if held.running.find(a.delivery) != nil {
+			continue // the receive is a repeat
+		}
+		if j := held.endedByKey[key]; j != nil {
+			gs.forgetJob(j)
+		}
+		if r.worker.onProbation {
+			gs.beginPause(r.worker)
+		}
+		if held.running.count >= runningMax {
+			continue
+		}
+		var j *heldJob
+		if last := len(held.spare) - 1; last >= 0 {
+			j, held.spare = held.spare[last], held.spare[:last]
+		} else {
+			j = &heldJob{}
+		}
+		*j = heldJob{key: key, delivery: a.delivery, worker: r.worker, began: gs.host.Now()}
+		gs.listRunning(j)
+	}
+}
+
+// onReceipt counts the outcome of an op for the worker whose delivery it names.
+func (gs *Groups) onReceipt(o *op.Op, res *machine.Result) {
+	j := gs.held.find(jobKey{o.Sequence, o.Group, o.Partition}, o.Delivery)
+	if j == nil || j.delivery != o.Delivery || res.Code != wire.CodeOK {
+		return
+	}
+	switch w := j.worker; {
+	case o.Kind == op.KindAck:
+		gs.forgetJob(j)
+		if w.roster != nil {
+			gs.onSuccess(w)
+		}
+	case o.Kind == op.KindExtend:
+		if !j.runs() && w.roster != nil { // its lease had expired
+			gs.held.unlistEnded(j)
+			gs.listRunning(j)
+		}
+	case j.runs():
+		gs.endJob(j)
+		released := o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
+		failed := o.Kind == op.KindNack || o.Kind == op.KindExpire || o.Kind == op.KindDeadLetter
+		if failed && !released && !res.Cancelled {
+			gs.onFailure(j)
+		}
+	}
+}
+
+// sweepJobs ends the jobs whose leases have ended without an op that names
+// them, as in a purge. It reports whether more are left.
+func (gs *Groups) sweepJobs(g *group, leases int) (more bool) {
+	for n := 0; g.running.Len() > leases; n++ {
+		if n == tendMax {
+			return true
+		}
+		gs.work.Visit(1)
+		j := g.running.Front()
+		if d, ok := gs.view.Delivery(g.id, j.key.part, j.key.seq); ok && d.Delivery == j.delivery && d.State == machine.DeliveryOut {
+			g.running.Remove(&j.inList)
+			g.running.PushBack(&j.inList, j)
+		} else {
+			gs.endJob(j)
+		}
+	}
+	g.inherited = min(g.inherited, leases-g.running.Len())
+	return false
+}
+
+func (gs *Groups) listRunning(j *heldJob) {
+	w := j.worker
+	if w.running.Len() == 0 {
+		w.roster.busy.PushBack(&w.inBusy, w)
+	}
+	w.running.PushBack(&j.inWorker, j)
+	gs.held.running.add(j)
+	gs.ensure(j.key.group).running.PushBack(&j.inList, j)
+	gs.notePresence(w)
+}
+
+func (gs *Groups) unlistRunning(j *heldJob) {
+	w := j.worker
+	w.running.Remove(&j.inWorker)
+	gs.held.running.remove(j)
+	if w.running.Len() == 0 {
+		w.roster.busy.Remove(&w.inBusy)
+	}
+	gs.byID[j.key.group].running.Remove(&j.inList)
+	gs.notePresence(w)
+}
+
+// endJob keeps a job that no longer runs, for WorkerOf.
+func (gs *Groups) endJob(j *heldJob) {
+	gs.unlistRunning(j)
+	if earlier := gs.held.endedByKey[j.key]; earlier != nil { // a reset has come between the two
+		gs.forgetJob(earlier)
+	}
+	gs.held.endedByKey[j.key] = j
+	gs.held.ended.PushBack(&j.inList, j)
+	if gs.held.ended.Len() > endedMax {
+		gs.forgetJob(gs.held.ended.Front())
+	}
+}
+
+func (gs *Groups) forgetJob(j *heldJob) {
+	held := &gs.held
+	if j.runs() {
+		gs.unlistRunning(j)
+	} else {
+		held.unlistEnded(j)
+	}
+	if len(held.spare) < spareMax {
+		j.worker = nil
+		held.spare = append(held.spare, j)
+	}
+}
+
+// WorkerOf returns the name of the worker that has a job or had it last, or ""
+// if that is not known.
+func (gs *Groups) WorkerOf(id op.GroupID, part op.PartitionID, seq op.Sequence) string {
+	d, unsettled := gs.view.Delivery(id, part, seq)
+	j := gs.held.find(jobKey{seq, id, part}, d.Delivery)
+	if j == nil || j.worker.group != gs.rosterKeyOf(id) {
+		return ""
+	}
+	// A later lease is not known here if its connection closed before the
+	// commit.
+	if unsettled && d.Delivery != j.delivery {
+		return ""
+	}
+	return j.worker.name
+}

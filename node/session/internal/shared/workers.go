@@ -1,0 +1,233 @@
+package shared
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+)
+
+// Limits of what the leader keeps of workers.
+const (
+	// workersMax bounds the named workers of all groups. At the limit the one
+	// that has been absent longest is forgotten. If none is absent, a new one
+	// counts as unnamed.
+	workersMax = 1 << 16
+	// forgetAfter is how long a worker may be absent.
+	forgetAfter = 2 * clock.Minute
+)
+
+// workers is what the leader knows of the workers of all groups. None of it is
+// in the log, so a new leader begins without any.
+type workers struct {
+	rosters map[rosterKey]*roster
+	count   int
+	absent  container.List[worker]  // without receives and running jobs, by absentSince
+	probes  container.Heap[*worker] // those with barred receives, by probeAt
+}
+
+// rosterKey names a group. Its id would not do, because a later group may get
+// it.
+type rosterKey struct {
+	serial uint64 // of the topic
+	group  string
+}
+
+// roster is the workers of one group. It exists while it has one.
+type roster struct {
+	byName map[string]*worker
+
+	onProbation, others container.List[worker]
+	busy                container.List[worker] // those with running jobs
+	failing             int                    // those for which isFailing holds
+
+	succeeded   *worker // the last one whose job did, or nil
+	succeededAt clock.Instant
+}
+
+// worker is all receives of a group that have one name. Those without a name
+// are the worker "".
+type worker struct {
+	name   string
+	group  rosterKey
+	roster *roster // nil once it is forgotten
+
+	inRoster, inBusy, inAbsent container.Link[worker]
+
+	receives            int
+	assigned            int // of receives, those whose Deal is in the log's queue
+	running             container.List[heldJob]
+	successes, failures uint64
+	receivedAt          clock.Instant
+	absentSince         clock.Instant
+
+	probation
+}
+
+func (gs *Groups) rosterKeyOf(id op.GroupID) rosterKey {
+	g, _ := gs.view.Group(id)
+	t, _ := gs.view.Topic(g.Topic)
+	return rosterKey{t.Serial, g.Name}
+}
+
+// enlist counts a new receive for its worker, and returns that.
+func (gs *Groups) enlist(id op.GroupID, name string) *worker {
+	key := gs.rosterKeyOf(id)
+	w := gs.workers.find(key, name)
+	if w == nil {
+		w = gs.workers.add(key, name)
+	}
+	w.receives++
+	w.receivedAt = gs.host.Now()
+	gs.notePresence(w)
+	return w
+}
+
+// notePresence is called when a worker's receives or running jobs have changed.
+func (gs *Groups) notePresence(w *worker) {
+	switch absent := w.receives == 0 && w.running.Len() == 0; {
+	case absent == w.inAbsent.Linked():
+	case absent:
+		w.absentSince = gs.host.Now()
+		gs.workers.absent.PushBack(&w.inAbsent, w)
+	default:
+		gs.workers.absent.Remove(&w.inAbsent)
+	}
+}
+
+// wakeWorker handles one worker whose timer is due, and reports whether there
+// was one.
+func (gs *Groups) wakeWorker() bool {
+	switch ws, now := &gs.workers, gs.host.Now(); {
+	case ws.nextProbe() <= now:
+		gs.unbar(ws.probes[0].barred.Front())
+	case ws.nextForgetting() <= now:
+		ws.forget(ws.absent.Front())
+	default:
+		return false
+	}
+	return true
+}
+
+func (ws *workers) find(key rosterKey, name string) *worker {
+	if ro := ws.rosters[key]; ro != nil {
+		return ro.byName[name]
+	}
+	return nil
+}
+
+func (ws *workers) add(key rosterKey, name string) *worker {
+	if ws.count >= workersMax && ws.absent.Len() > 0 {
+		ws.forget(ws.absent.Front())
+	} else if ws.count >= workersMax {
+		name = ""
+		if w := ws.find(key, name); w != nil {
+			return w
+		}
+	}
+	ro := ws.rosters[key]
+	if ro == nil {
+		ro = &roster{byName: map[string]*worker{}}
+		ws.rosters[key] = ro
+	}
+	w := &worker{name: name, group: key, roster: ro}
+	ro.byName[name] = w
+	ro.others.PushBack(&w.inRoster, w)
+	ws.count++
+	return w
+}
+
+// forget removes an absent worker.
+func (ws *workers) forget(w *worker) {
+	ro := w.roster
+	w.clearFailures()
+	w.setOnProbation(false)
+	ro.others.Remove(&w.inRoster)
+	delete(ro.byName, w.name)
+	if len(ro.byName) == 0 {
+		delete(ws.rosters, w.group)
+	}
+	ws.absent.Remove(&w.inAbsent)
+	ws.count--
+	w.roster = nil
+}
+
+func (ws *workers) nextForgetting() clock.Instant {
+	if w := ws.absent.Front(); w != nil {
+		return w.absentSince.Add(forgetAfter)
+	}
+	return clock.Never
+}
+
+func (ws *workers) nextProbe() clock.Instant {
+	if len(ws.probes) > 0 {
+		return ws.probes[0].probeAt
+	}
+	return clock.Never
+}
+
+// Worker is what the leader knows of a worker.
+type Worker struct {
+	Name                string // "" for all callers without one
+	Receives, Running   int
+	Successes, Failures uint64
+	SinceReceive        clock.Duration // since its last receive began
+	OldestRunning       clock.Duration // since its oldest running job was leased
+	OnProbation         bool
+	NextJob             clock.Duration // on probation: until it may get one
+}
+
+// Workers returns up to most workers of a group, those on probation first.
+func (gs *Groups) Workers(id op.GroupID, most int) (list []Worker) {
+	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
+	if ro == nil {
+		return nil
+	}
+	now, applies := gs.host.Now(), gs.hasProbation(id)
+	for _, first := range [...]*worker{ro.onProbation.Front(), ro.others.Front()} {
+		for w := first; w != nil && len(list) < most; w = w.inRoster.Next() {
+			x := Worker{
+				Name: w.name, Receives: w.receives, Running: w.running.Len(), Successes: w.successes, Failures: w.failures,
+				SinceReceive: now.Sub(w.receivedAt), OnProbation: applies && w.onProbation,
+			}
+			if j := w.running.Front(); j != nil {
+				x.OldestRunning = now.Sub(j.began)
+			}
+			if x.OnProbation {
+				x.NextJob = max(0, w.probeAt.Sub(now))
+			}
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
+// countWorkers returns how many workers a group has, and how many of them are
+// on probation.
+func (gs *Groups) countWorkers(id op.GroupID) (all, onProbation int) {
+	ro := gs.workers.rosters[gs.rosterKeyOf(id)]
+	if ro == nil {
+		return 0, 0
+	}
+	if gs.hasProbation(id) {
+		onProbation = ro.onProbation.Len()
+	}
+	return len(ro.byName), onProbation
+}
+
+// tendMax bounds the jobs, and the receives, that tendWorkers handles at once.
+const tendMax = 256
+
+// tendWorkers catches up with what operators have done to a group, before its
+// dispatch. It reports whether more is left.
+func (gs *Groups) tendWorkers(g *group, state *machine.GroupView) (more bool) {
+	more = gs.sweepJobs(g, state.Leases)
+	if g.barred.Len() == 0 || gs.hasProbation(g.id) {
+		return more
+	}
+	for range min(g.barred.Len(), tendMax) {
+		gs.work.Visit(1)
+		gs.unbar(g.barred.Front())
+	}
+	return more || g.barred.Len() > 0
+}

@@ -1,0 +1,281 @@
+package session
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// crew is a queue with workers that do their jobs as time passes.
+type crew struct {
+	*queueWorld
+	workers  []*crewWorker
+	receives uint64
+}
+
+// crewWorker has one receive open while it has free slots.
+type crewWorker struct {
+	*peer
+	name   string // "" for a caller without one, "-" for a client that sends none
+	slots  int
+	takes  clock.Duration
+	fails  func(seq uint64) bool
+	asking bool
+	jobs   []crewJob
+	starts []clock.Instant
+}
+
+type crewJob struct {
+	wire.Msg
+	ends clock.Instant
+}
+
+func always(uint64) bool { return true }
+
+func newCrew(t *testing.T, version uint8, jobs int) *crew {
+	c := &crew{queueWorld: &queueWorld{world: newWorld(Config{}), t: t}}
+	c.settings = op.Settings{Version: version, DeliveryMaxAttempts: 5, RetryBackoffBaseMs: 1000, RetryBackoffMaxMs: 30_000}
+	c.lead()
+	c.producer = c.connected(t, 100)
+	c.topic = c.declare(t, c.producer, "jobs", 1)
+	for range jobs {
+		c.publish("x")
+	}
+	return c
+}
+
+// hire adds a worker. fails is nil for a healthy one.
+func (c *crew) hire(name string, slots int, takes clock.Duration, fails func(uint64) bool) *crewWorker {
+	w := &crewWorker{peer: c.worker(net.ConnID(len(c.workers) + 1)), name: name, slots: slots, takes: takes, fails: fails}
+	c.workers = append(c.workers, w)
+	return w
+}
+
+// work lets the workers work for a while.
+func (c *crew) work(d clock.Duration) {
+	for end := c.now.Mono.Add(d); c.now.Mono < end; c.pass(10 * clock.Millisecond) {
+		for _, w := range c.workers {
+			c.step(w)
+		}
+	}
+}
+
+func (c *crew) step(w *crewWorker) {
+	for _, f := range w.take() {
+		if f.Op == wire.OpMsg {
+			j := crewJob{ends: c.now.Mono.Add(w.takes)}
+			must(j.Decode(f.Payload))
+			w.jobs, w.starts = append(w.jobs, j), append(w.starts, c.now.Mono)
+		}
+		w.asking = w.asking && f.Op != wire.OpNotice
+	}
+	for ; len(w.jobs) > 0 && w.jobs[0].ends <= c.now.Mono; w.jobs = w.jobs[1:] {
+		j := &w.jobs[0]
+		o := op.Op{Kind: op.KindAck, Group: op.GroupID(j.SubscriptionID), Sequence: op.Sequence(j.Sequence), Delivery: op.DeliveryID(j.DeliveryID)}
+		if w.fails != nil && w.fails(j.Sequence) {
+			o.Kind = op.KindNack
+		}
+		c.Propose(&o, Ref{})
+	}
+	if free := w.slots - len(w.jobs); free > 0 && !w.asking {
+		c.receives++
+		m := wire.Receive{Topic: []byte("jobs"), ID: c.receives, MaxMsgs: uint16(free), LeaseMillis: 3_600_000, Flags: wire.FlagReceiveWait}
+		if w.name != "-" {
+			m.Flags, m.Worker = m.Flags|wire.FlagReceiveWorker, []byte(w.name)
+		}
+		c.send(w.peer, m.Append(nil))
+		w.asking = true
+	} else if c.now.Mono%clock.Instant(clock.Second) == 0 {
+		c.send(w.peer, (&wire.Ping{}).Append(nil))
+	}
+	c.endTurn()
+}
+
+func (c *crew) group() op.GroupID {
+	g, _ := c.m.View().DefaultGroup("jobs")
+	return g.ID
+}
+
+func (c *crew) wantOnProbation(want int) {
+	c.t.Helper()
+	if got := c.s.ExplainShared(c.group()).OnProbation; got != want {
+		c.t.Fatalf("%d workers are on probation, want %d: %+v", got, want, c.s.Workers(c.group(), 10))
+	}
+}
+
+func (c *crew) wantEnds(done, dead uint64) {
+	c.t.Helper()
+	if got, _ := c.m.View().Cursor(c.group(), 0); got.Delivered != done || got.DLQ != dead {
+		c.t.Fatalf("%d jobs are done and %d dead, want %d and %d", got.Delivered, got.DLQ, done, dead)
+	}
+}
+
+// Goal: one broken worker among four costs no job, however many it takes at
+// once, and also if its client sends no name.
+func TestBrokenWorkerKillsNoJob(t *testing.T) {
+	for _, broken := range []crewWorker{{name: "b", slots: 1}, {name: "b", slots: 16}, {name: "b", slots: 300}, {name: "-", slots: 1}} {
+		t.Run(fmt.Sprint(broken.name, broken.slots), func(t *testing.T) {
+			c := newCrew(t, op.VersionFifth, 200)
+			c.hire(broken.name, broken.slots, 0, always)
+			for i := range 3 {
+				c.hire(fmt.Sprint(i), 1, clock.Second, nil)
+			}
+			c.work(80 * clock.Second)
+			c.wantOnProbation(1)
+			c.wantEnds(200, 0)
+		})
+	}
+}
+
+// Goal: the pauses of a worker on probation grow from 1 s to 30 s, it gets one
+// job after each, and its first success frees all its slots.
+func TestProbationPausesAndEnds(t *testing.T) {
+	c := newCrew(t, op.VersionFifth, 200)
+	c.hire("slow", 1, clock.Hour/2, nil)
+	c.work(clock.Second)
+	b := c.hire("broken", 5, 0, always)
+	c.work(101 * clock.Second)
+	var pauses []int64
+	// Its second receive shares a commit with its first five failures.
+	for i := 10; i < len(b.starts); i++ {
+		pauses = append(pauses, (b.starts[i].Sub(b.starts[i-1]).Millis()+500)/1000)
+	}
+	if !slices.Equal(pauses, []int64{1, 3, 9, 27, 30, 30}) {
+		t.Fatalf("the pauses are %v s", pauses)
+	}
+	if got := c.s.ExplainShared(c.group()).Barred; got != "broken" {
+		t.Errorf("the worker that pauses is %q", got)
+	}
+	b.fails = nil
+	c.work(31 * clock.Second)
+	c.wantOnProbation(0)
+	if got := c.s.Workers(c.group(), 10)[1]; got.Failures != 16 || got.Successes < 190 {
+		t.Errorf("%+v", got)
+	}
+}
+
+// Goal: nobody stays on probation if all workers fail, also if a worker was the
+// first to meet the outage, or is alone.
+func TestAllWorkersFail(t *testing.T) {
+	for _, takes := range [][]clock.Duration{{0}, {0, 0, 0}, {0, clock.Second / 2}} {
+		c := newCrew(t, op.VersionFifth, 30)
+		for i, d := range takes {
+			c.hire(fmt.Sprint(i), 1, d, always)
+		}
+		c.work(45 * clock.Second)
+		c.wantOnProbation(0)
+		c.wantEnds(0, 30)
+	}
+}
+
+// Goal: a few poison jobs put nobody on probation, however often they fail.
+func TestPoisonIsNoProbation(t *testing.T) {
+	c := newCrew(t, op.VersionFifth, 5)
+	c.hire("slow", 1, clock.Minute, nil)
+	c.work(clock.Second)
+	c.hire("fast", 1, 0, always)
+	c.work(20 * clock.Second)
+	c.wantOnProbation(0)
+	c.wantEnds(0, 4)
+}
+
+// Goal: callers without a name, and logs of format 4, know no probation. Such a
+// caller's job still shows that another worker is broken.
+func TestExemptFromProbation(t *testing.T) {
+	for _, row := range []struct {
+		version         uint8
+		healthy, broken string
+		want            int
+	}{{op.VersionFifth, "h", "", 0}, {op.VersionFourth, "h", "b", 0}, {op.VersionFifth, "", "b", 1}} {
+		c := newCrew(t, row.version, 50)
+		c.hire(row.healthy, 1, clock.Second, nil)
+		c.hire(row.broken, 1, 0, always)
+		c.work(3 * clock.Second)
+		c.wantOnProbation(row.want)
+	}
+}
+
+// Goal: probation=false takes effect at once, also in the middle of a pause.
+func TestProbationIsSwitchedOff(t *testing.T) {
+	c := newCrew(t, op.VersionFifth, 50)
+	c.hire("slow", 1, clock.Minute, nil)
+	b := c.hire("broken", 1, 0, always)
+	c.work(15 * clock.Second)
+	c.wantOnProbation(1)
+	o := op.NewSet(c.topic, 0, op.Overrides("").With(op.SettingProbation, 0))
+	c.Propose(&o, Ref{})
+	before := len(b.starts)
+	c.work(clock.Second)
+	c.wantOnProbation(0)
+	if got := len(b.starts) - before; got < 40 {
+		t.Errorf("it got %d jobs", got)
+	}
+}
+
+// Goal: a new leader finds the broken worker again, though the healthy ones are
+// busy with jobs that it has not leased to them.
+func TestProbationAfterFailover(t *testing.T) {
+	c := newCrew(t, op.VersionFifth, 100)
+	c.hire("slow", 1, clock.Minute, nil)
+	b := c.hire("broken", 1, 0, always)
+	c.work(2 * clock.Second)
+	c.lead()
+	c.wantOnProbation(0)
+	before := len(b.starts)
+	c.work(clock.Second / 2)
+	c.wantOnProbation(1)
+	if got := len(b.starts) - before; got > 10 {
+		t.Errorf("it got %d jobs", got)
+	}
+}
+
+// Goal: the leader says who has or had a job, sees that a purge has ended it,
+// and forgets workers that have left.
+func TestWorkersAndTheirJobs(t *testing.T) {
+	c := newCrew(t, op.VersionFifth, 3)
+	a, b := c.hire("a", 1, clock.Minute, nil), c.hire("b", 1, 0, func(seq uint64) bool { return seq == 2 })
+	c.work(clock.Second / 2)
+	for seq, want := range []string{"a", "b", ""} {
+		if got := c.s.WorkerOf(c.group(), 0, op.Sequence(seq+1)); got != want {
+			t.Errorf("job %d is of %q, want %q", seq+1, got, want)
+		}
+	}
+	if got := c.s.Workers(c.group(), 10); got[0].Running != 1 || got[1].Successes != 1 || got[1].Failures != 1 || got[1].Receives != 1 {
+		t.Errorf("%+v", got)
+	}
+	c.Propose(&op.Op{Kind: op.KindDrop, Topic: c.topic, Group: c.group(), Sequence: 3}, Ref{})
+	c.drop(a.peer)
+	c.drop(b.peer)
+	c.endTurn()
+	if got := c.s.Workers(c.group(), 10); len(got) != 2 || got[0].Running != 0 {
+		t.Errorf("after a purge: %+v", got)
+	}
+	c.pass(121 * clock.Second)
+	if got := c.s.Workers(c.group(), 10); len(got) != 0 {
+		t.Errorf("after two minutes: %+v", got)
+	}
+}
+
+// Goal: a caller that invents a name for each receive is served, and pushes out
+// only workers that are absent.
+func TestWorkersAtTheLimit(t *testing.T) {
+	const limit = 1 << 16
+	c := newCrew(t, op.VersionFifth, 1)
+	c.hire("steady", 1, clock.Minute, nil)
+	c.work(clock.Second)
+	p := c.worker(50)
+	for i := range uint64(limit + 10) {
+		m := wire.Receive{Topic: []byte("jobs"), ID: 1000 + i, MaxMsgs: 1, Flags: wire.FlagReceiveWorker, Worker: fmt.Append(nil, i)}
+		c.send(p, m.Append(nil))
+		c.endTurn()
+		c.expect(p, "end")
+	}
+	if n, first := c.s.ExplainShared(c.group()).Workers, c.s.Workers(c.group(), 2); n != limit || first[0].Name != "steady" || first[1].Name != "11" {
+		t.Errorf("%d workers, the first are %+v", n, first)
+	}
+}

@@ -1,0 +1,93 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/checker"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file adds single jobs to jobModel (jobs.md). A cancelled job is settled
+// there, so checkLease reports it if it starts again.
+
+// changeJobs follows a Cancel or a Retry. The keeper's cancels name no state,
+// and its retries only jobs that have been delivered.
+func (q *queueWatch) changeJobs(v machine.View, m *jobModel, o *op.Op, res *machine.Result) {
+	_, _, now := v.Applied()
+	m.looksUp = true
+	changed := uint64(0)
+	for n := range o.Jobs() {
+		i := int(o.JobAt(n)) - 1
+		switch j := &m.jobs[i]; {
+		case o.Kind == op.KindRetry && j.state == jobWaiting && j.until > now:
+			q.w.Coverage.Reach("sim.job_retried")
+			j.until = now
+			q.w.Rec.Jobs.Retried = append(q.w.Rec.Jobs.Retried, m.group.job(m.partition, o.JobAt(n)))
+		case o.Kind == op.KindRetry || j.state >= jobDying || j.cancelled:
+			continue
+		case j.state == jobInFlight:
+			j.cancelled = true
+		default:
+			q.w.Coverage.Reach("sim.job_cancelled")
+			q.endCancelled(m, i)
+		}
+		changed++
+	}
+	if changed != res.Count {
+		m.fail(checker.PropertyJobEnds, int(o.JobAt(0))-1, "the op %v has changed %d jobs, and %d in the model", o.Kind, res.Count, changed)
+	}
+}
+
+func (q *queueWatch) endCancelled(m *jobModel, i int) {
+	q.drop(m.group, m.partition, op.Sequence(i+1), op.Sequence(i+1))
+	m.jobs[i].end = wire.JobCancelled
+}
+
+// endsCancelled follows an op that gives back a cancelled job, and reports
+// whether the op is such a one.
+func (q *queueWatch) endsCancelled(g *queueGroup, o *op.Op) bool {
+	if g.models == nil || o.Kind != op.KindNack && o.Kind != op.KindExpire && o.Kind != op.KindDeadLetter {
+		return false
+	}
+	m, i := g.models[o.Partition], int(o.Sequence)-1
+	if j := &m.jobs[i]; !j.cancelled || j.state != jobInFlight || j.delivery != o.Delivery {
+		return false
+	}
+	q.w.Coverage.Reach("sim.running_job_cancelled")
+	q.endCancelled(m, i)
+	return true
+}
+
+// lookupStates are the answers that a lookup may give for each state.
+var lookupStates = [...][]wire.JobState{
+	jobFresh:    {wire.JobDelayed, wire.JobReady, wire.JobBlocked},
+	jobInFlight: {wire.JobRunning},
+	jobWaiting:  {wire.JobRetrying, wire.JobReady, wire.JobBlocked},
+	jobDying:    {wire.JobDead},
+	jobSettled:  {wire.JobDone, wire.JobDead, wire.JobCancelled, wire.JobForgotten},
+}
+
+// compareLookups looks up each job. No plan lasts for keep_finished_ms, but an
+// upgrade or a gap may make a job forgotten that was not cancelled.
+func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
+	_, _, now := v.Applied()
+	for i := range m.jobs {
+		j := &m.jobs[i]
+		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
+		agrees := slices.Contains(lookupStates[j.state], got.State)
+		switch {
+		case j.end != 0:
+			agrees = got.State == j.end || got.State == wire.JobForgotten && j.end != wire.JobCancelled
+		case j.state == jobInFlight:
+			agrees = agrees && got.Cancelling == j.cancelled
+		case j.state < jobDying:
+			agrees = agrees && m.isDue(i, now, v.Downtime()) == (got.Due == 0)
+		}
+		if !agrees {
+			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v", after.Kind, got, j.state, j.end)
+			return
+		}
+	}
+}

@@ -1,0 +1,252 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// This file is a naive model of the dispatcher. It says which jobs of a shared
+// group may start, by walking all of them. Keys and priorities are those that
+// the producers gave, and settings those of the ops that operators asked for.
+
+// jobStart is a job that may start, or has just started.
+type jobStart struct {
+	model *jobModel
+	i     int
+	kind  jobKind
+}
+
+// jobKind tells apart the jobs that take turns.
+type jobKind uint8
+
+const (
+	kindEither jobKind = iota // its delay may have been over when the group came to it
+	kindNew
+	kindDue
+)
+
+func (k jobKind) String() string { return [...]string{"new or due", "new", "due"}[k] }
+
+func (m *jobModel) start(i int) jobStart {
+	switch j := &m.jobs[i]; {
+	case j.state != jobFresh || j.deferred:
+		return jobStart{m, i, kindDue}
+	case m.message(i).due == 0:
+		return jobStart{m, i, kindNew}
+	}
+	return jobStart{m, i, kindEither}
+}
+
+func (s jobStart) key() string             { return s.model.message(s.i).key }
+func (s jobStart) priority() wire.Priority { return s.model.message(s.i).priority }
+func (s jobStart) String() string {
+	return s.model.group.job(s.model.partition, op.Sequence(s.i+1)).String()
+}
+
+// rate is a setting of max_rate or max_rate_per_key, with max_burst.
+type rate struct{ perHour, burst int64 }
+
+const hourMillis = 3_600_000
+
+// rateModel has all starts under one rate. A start under another begins anew.
+type rateModel struct {
+	rate   rate
+	starts map[string][]op.LogMillis // by key; those of max_rate are under ""
+}
+
+// allows reports whether, with one more start at a log time, no window has more
+// than rate × window + burst starts.
+func (m *rateModel) allows(r rate, key string, at op.LogMillis) bool {
+	if r != m.rate {
+		return true
+	}
+	starts := m.starts[key]
+	for i, from := range starts {
+		if inWindow := int64(len(starts) - i + 1); (inWindow-r.burst)*hourMillis > max(int64(at)-int64(from), 0)*r.perHour {
+			return false
+		}
+	}
+	return true
+}
+
+func (m *rateModel) add(r rate, key string, at op.LogMillis) {
+	if r != m.rate {
+		*m = rateModel{r, map[string][]op.LogMillis{}}
+	}
+	if r.perHour > 0 {
+		m.starts[key] = append(slices.Clip(m.starts[key]), at) // a clone has the same array
+	}
+}
+
+func (m *rateModel) clone() rateModel {
+	c := rateModel{m.rate, map[string][]op.LogMillis{}}
+	for key, starts := range m.starts { // order-free: a copy
+		c.starts[key] = starts
+	}
+	return c
+}
+
+// setting returns the group's value, or else its topic's, or else the default.
+func (g *queueGroup) setting(s op.Setting) int64 {
+	return int64(g.own.Get(s, g.topic.own.Get(s, s.Info().Default)))
+}
+
+func (g *queueGroup) isPaused() bool {
+	return g.own.Get(op.SettingPaused, 0)+g.topic.own.Get(op.SettingPaused, 0) > 0
+}
+
+func (g *queueGroup) rateOf(s op.Setting) rate {
+	return rate{g.setting(s), g.setting(op.SettingMaxBurst)}
+}
+
+// needsKeys reports whether the dispatcher must know the key of each job.
+func (g *queueGroup) needsKeys() bool {
+	return g.topic.On("by_key") || g.setting(op.SettingFair)+g.setting(op.SettingMaxRunningPerKey)+g.setting(op.SettingMaxRatePerKey) > 0
+}
+
+// runningJobs counts the jobs of a group that are in flight.
+type runningJobs struct {
+	all   int64
+	byKey map[string]int64 // jobs without a key count as one key
+}
+
+func (g *queueGroup) running() runningJobs {
+	r := runningJobs{byKey: map[string]int64{}}
+	for _, m := range g.models {
+		for i := range m.jobs {
+			if m.jobs[i].state == jobInFlight {
+				r.all++
+				r.byKey[m.message(i).key]++
+			}
+		}
+	}
+	return r
+}
+
+// runningLimit returns the setting that forbids one more job of a key to be in
+// flight, or 0.
+func (g *queueGroup) runningLimit(r runningJobs, key string) op.Setting {
+	if most := g.setting(op.SettingMaxRunning); most > 0 && r.all >= most {
+		return op.SettingMaxRunning
+	}
+	if most := g.setting(op.SettingMaxRunningPerKey); most > 0 && r.byKey[key] >= most {
+		return op.SettingMaxRunningPerKey
+	}
+	return 0
+}
+
+// rateLimit returns the setting that forbids a start of a key at a log time, or
+// 0.
+func (g *queueGroup) rateLimit(key string, at op.LogMillis) op.Setting {
+	switch {
+	case !g.starts.allows(g.rateOf(op.SettingMaxRate), "", at):
+		return op.SettingMaxRate
+	case !g.keyStarts.allows(g.rateOf(op.SettingMaxRatePerKey), key, at):
+		return op.SettingMaxRatePerKey
+	}
+	return 0
+}
+
+// rateRounding is by how much the broker may round the time of a start up.
+const rateRounding op.LogMillis = 1
+
+// startable returns the jobs of a partition that may certainly start at a log
+// time, if a receive waits.
+func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
+	g := m.group
+	if g.isPaused() {
+		return nil
+	}
+	running, limited := g.running(), map[string]bool{}
+	return slices.DeleteFunc(m.available(now, downtime), func(s jobStart) bool {
+		if _, known := limited[s.key()]; !known {
+			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || g.rateLimit(s.key(), now-min(now, rateRounding)) != 0
+		}
+		return limited[s.key()]
+	})
+}
+
+// available returns the jobs that only a pause or a limit can hold back: they
+// are due, and order=key and max_unsettled let them start.
+func (m *jobModel) available(now, downtime op.LogMillis) (jobs []jobStart) {
+	var keys []string
+	ofKey := map[string][]int{}
+	for i := range m.jobs {
+		switch key, state := m.key(i), m.jobs[i].state; {
+		case state == jobSettled:
+		case key != "":
+			if ofKey[key] == nil {
+				keys = append(keys, key)
+			}
+			ofKey[key] = append(ofKey[key], i)
+		case (state == jobFresh || state == jobWaiting) && m.isDue(i, now, downtime):
+			jobs = append(jobs, m.start(i))
+		}
+	}
+	for _, key := range keys {
+		if s, ok := m.firstOfKey(ofKey[key], now, downtime); ok {
+			jobs = append(jobs, s)
+		}
+	}
+	takesNew := m.takesNew()
+	return slices.DeleteFunc(jobs, func(s jobStart) bool { return m.jobs[s.i].state == jobFresh && !takesNew })
+}
+
+// firstOfKey returns which of the unsettled jobs of a key may start. If that is
+// one of several whose delays are over, it returns the least urgent of them.
+func (m *jobModel) firstOfKey(jobs []int, now, downtime op.LogMillis) (first jobStart, ok bool) {
+	if k := slices.IndexFunc(jobs, func(i int) bool { return m.jobs[i].state != jobFresh }); k >= 0 {
+		return m.start(jobs[k]), m.jobs[jobs[k]].state == jobWaiting && m.isDue(jobs[k], now, downtime)
+	}
+	if m.group.setting(op.SettingDelayHoldsKey) != 0 {
+		return m.start(jobs[0]), m.isDue(jobs[0], now, downtime)
+	}
+	for _, i := range jobs {
+		if !m.isDue(i, now, downtime) {
+			continue
+		}
+		if s := m.start(i); !ok {
+			first, ok = s, true
+		} else {
+			if s.priority() < first.priority() {
+				first = s
+			}
+			first.kind = kindEither
+		}
+		if m.start(i).kind == kindNew {
+			break
+		}
+	}
+	return first, ok
+}
+
+// checkLimits checks a job that is about to start against pause and limits.
+func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
+	if g.isPaused() {
+		s.model.fail(PropertyPaused, s.i, "it starts while its group is paused")
+	}
+	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s.key(), now)); limit != 0 {
+		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%d", now, s.key(), limit, g.setting(limit))
+	}
+}
+
+// noteStart counts a start against the rates.
+func (g *queueGroup) noteStart(key string, now op.LogMillis) {
+	g.starts.add(g.rateOf(op.SettingMaxRate), "", now)
+	g.keyStarts.add(g.rateOf(op.SettingMaxRatePerKey), key, now)
+}
+
+// clone returns a copy of a group on which starts can be tried out.
+func (g *queueGroup) clone() *queueGroup {
+	c := *g
+	c.starts, c.keyStarts, c.models = g.starts.clone(), g.keyStarts.clone(), nil
+	for _, m := range g.models {
+		copied := *m
+		copied.group, copied.jobs = &c, slices.Clone(m.jobs)
+		c.models = append(c.models, &copied)
+	}
+	return &c
+}

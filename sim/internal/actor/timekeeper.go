@@ -1,0 +1,116 @@
+package actor
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/plan"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// ScheduledQueue has the plan's schedules. Nobody reads it.
+const ScheduledQueue = "scheduled"
+
+// timekeeper is the operator of the plan's schedules. It sends one change at a
+// time, and repeats it until a leader has answered. After the fault phase it
+// waits until no occurrence is overdue, and pauses all schedules.
+type timekeeper struct {
+	w       *Actors
+	begun   bool
+	ended   bool
+	changes []inspect.Query
+	query   uint64 // for the first of them, or 0
+	term    int    // of the node that was asked
+}
+
+var scheduleActions = map[string]op.ScheduleAction{
+	"set": op.ScheduleSet, "pause": op.SchedulePause, "resume": op.ScheduleResume, "run": op.ScheduleRun, "delete": op.ScheduleDelete,
+}
+
+func (k *timekeeper) begin(e *plan.Event) {
+	if !k.begun {
+		k.begun = true
+		c := &op.Configuration{Topic: ScheduledQueue, Create: true, Queue: true, Partitions: uint16(1 + e.Seed%2)}
+		c.Settings = c.Settings.With(op.SettingGroupIdle, 0).With(op.SettingRetentionSettled, 0)
+		k.changes = append(k.changes, inspect.Query{Kind: inspect.QueryConfigure, Topic: ScheduledQueue, Configuration: c})
+		k.pursue()
+	}
+	if e.Word("do") == "purge" {
+		k.changes = append(k.changes, inspect.Query{Kind: inspect.QueryGroupPurge, Group: wire.DefaultGroupName(ScheduledQueue)})
+		return
+	}
+	for i := range e.Int("n") {
+		name := fmt.Sprint("s", e.Int("number")+i)
+		spec := op.ScheduleSpec{Cron: "* * * * *", SkipMissed: e.On("skip_missed"), AllowOverlap: e.On("overlap"), Value: "job of " + name}
+		if every := e.Span("every"); every > 0 {
+			spec.Cron, spec.EveryMillis = "", uint64(max(every.Millis(), wire.MinEveryMillis))
+		}
+		k.add(inspect.ScheduleQuery{Name: name, Action: scheduleActions[e.Word("do")], Spec: spec})
+	}
+}
+
+func (k *timekeeper) add(change inspect.ScheduleQuery) {
+	k.changes = append(k.changes, inspect.Query{Kind: inspect.QueryScheduleChange, Topic: ScheduledQueue, Schedule: &change})
+}
+
+// pursue sends the next change when a node serves, and again after a failover.
+func (k *timekeeper) pursue() {
+	if !k.ended {
+		k.w.After(keeperPause, k.pursue)
+		k.send()
+	}
+}
+
+func (k *timekeeper) send() {
+	n := k.w.Leader()
+	if !k.w.Ready || !n.Serving() || k.query != 0 && k.term == n.Term() {
+		return
+	}
+	v := n.Process().Machine().View()
+	if v.Settings().Version < op.VersionFifth {
+		k.ended = k.w.Quiesced
+		return
+	}
+	if len(k.changes) == 0 && k.w.Quiesced {
+		k.finish(v, uint64(n.Wall()))
+	}
+	if len(k.changes) > 0 {
+		k.query, k.term = n.Query(k.changes[0]), n.Term()
+	}
+}
+
+// finish pauses the schedules that have caught up with the wall clock.
+func (k *timekeeper) finish(v machine.View, now uint64) {
+	t, _ := v.TopicByName([]byte(ScheduledQueue))
+	k.ended = true
+	for _, s := range v.Schedules(t.ID, "") {
+		k.ended = k.ended && s.Next == 0
+		if s.Next > now {
+			k.add(inspect.ScheduleQuery{Name: s.Name, Action: op.SchedulePause})
+		}
+	}
+}
+
+func (k *timekeeper) takeAnswer(a *inspect.Answer) {
+	if k.query == 0 || a.ID != k.query {
+		return
+	}
+	k.w.Trace("timekeeper: %v %s", a.Code, a.Message)
+	k.query = 0
+	// The queue is unknown only if a disk has lost it.
+	switch a.Code {
+	case wire.CodeOK, wire.CodeUnknownSchedule, wire.CodeUnknownTopic, wire.CodeUnknownGroup:
+		k.changes = k.changes[1:]
+		k.w.After(0, k.send)
+	default:
+	}
+}
+
+func (k *timekeeper) unfinished() string {
+	if k.begun && !k.ended {
+		return fmt.Sprintf("a schedule is overdue, or one of %d changes of schedules waits", len(k.changes))
+	}
+	return ""
+}

@@ -1,0 +1,38 @@
+package plan
+
+import "slices"
+
+// priorityWords are the priorities in rising order.
+var priorityWords = []string{"lowest", "low", "normal", "high", "highest"}
+
+// priorityArgs say which priorities the jobs of a producer have.
+var priorityArgs = []Param{
+	{Name: "priority", Unit: Word, Words: priorityWords, Default: int64(slices.Index(priorityWords, "normal")), What: "of its jobs"},
+	permille("mixed", "jobs that have a random priority instead"),
+}
+
+// dispatchKinds are drawn together, by addDispatch.
+var dispatchKinds = []*Kind{
+	{Name: "set_jobs", About: Operator,
+		What: "The settings that are named change, of a queue or of one of its shared groups. 0 is the way back to the default.",
+		Args: []Param{queue,
+			{Name: "group", Unit: Index, Min: -1, Max: 99, Default: -1, What: "which of the queue's shared groups; 0: its default group; -1: its topic"},
+			flag("paused", 0, "paused; every pause ends with the fault phase"),
+			flag("fair", 0, "fair"),
+			{Name: "running", Unit: Count, Max: 1 << 16, What: "max_running"},
+			{Name: "running_per_key", Unit: Count, Max: 1 << 16, What: "max_running_per_key"},
+			{Name: "rate", Unit: Count, Max: 1_000_000, What: "max_rate, in starts a minute"},
+			{Name: "rate_per_key", Unit: Count, Max: 1_000_000, What: "max_rate_per_key, in starts a minute"},
+			{Name: "burst", Unit: Count, Max: 1000, What: "max_burst"},
+			{Name: "jitter", Unit: Percent, Max: 100, What: "retry_jitter_percent"},
+			flag("delay_holds_key", 0, "delay_holds_key"),
+			{Name: "max_blocked", Unit: Count, Max: 1_000_000, What: "max_blocked"},
+			{Name: "unsettled", Unit: Count, Max: 1 << 16, What: "max_unsettled, of a group"},
+			flag("dead_on_receive", 0, "dead_letter_on_receive"),
+			flag("off", 0, "1: where 0 is a value, it is set, so a group does not inherit from its topic")}},
+	{Name: "reset_jobs", About: Operator,
+		What: "A shared group goes on at another place of its topic, as soon as it has no worker and no lease in the fault phase.",
+		Args: []Param{queue, sharedGroup,
+			{Name: "to", Unit: Word, Words: resetWords, What: "where to"},
+			{Name: "value", Unit: Count, Max: 1 << 40, What: "the sequence, or how many ms ago"}}},
+}

@@ -1,0 +1,40 @@
+package plan
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// stateWords are in the order of wire.JobState.
+var stateWords = []string{"any", "delayed", "ready", "blocked", "running", "retrying"}
+
+var jobChangeArgs = []Param{queue, sharedGroup,
+	{Name: "max", Unit: Count, Min: 1, Max: 1000, Default: 1000, What: "how many jobs are listed"},
+	{Name: "every", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "only every so many of them are changed"},
+}
+
+// jobChangeKinds are drawn by changeJobs.
+var jobChangeKinds = []*Kind{
+	{Name: "cancel_jobs", About: Operator, What: "Jobs of a shared group are listed, and then cancelled.",
+		Args: append([]Param{{Name: "state", Unit: Word, Words: stateWords, What: "of the jobs that are listed"}}, jobChangeArgs...)},
+	{Name: "retry_jobs", About: Operator, What: "Jobs that wait for a retry are listed, and then made due.", Args: jobChangeArgs},
+}
+
+// changeJobs cancels and retries jobs of a queue, soon after their publish.
+func (g *queueGenerator) changeJobs(r *prng.Rand, queue Arg) {
+	var bursts []clock.Duration
+	for i := range g.plan.Events {
+		if e := &g.plan.Events[i]; e.Kind.Name == "jobs" && e.Int("queue") == queue.Value {
+			bursts = append(bursts, e.At)
+		}
+	}
+	for range pick(r, 0, 0, 3, 10) {
+		at := bursts[r.Intn(len(bursts))] + clock.Duration(pick(r, 20, 200, 600, 2000)*millisecond)
+		group, every := num("group", pick(r, 0, 0, 0, 1)), num("every", pick(r, 1, 2, 5))
+		if r.Bool(250) {
+			g.add(r, at, "retry_jobs", queue, group, every)
+		} else {
+			g.add(r, at, "cancel_jobs", queue, group, every, num("state", pick(r, 0, 0, 1, 2, 3, 4, 4, 5)), num("max", pick(r, 2, 10, 1000)))
+		}
+	}
+}

@@ -1,0 +1,219 @@
+package sim
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/net"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// probationWatch checks a leader's probation against the ops that it applies:
+//
+//   - Only a named worker whose last five different jobs have failed is on
+//     probation, and it pauses for at most 30 s.
+//   - Such a worker is on probation if another one has succeeded meanwhile.
+//   - On probation it gets at most one job a second.
+//
+// The node says whose a delivery is, because no op does.
+type probationWatch struct {
+	blindCheck
+	applied    []jobEvent // in this turn
+	deliveries map[op.DeliveryID]*watchedDelivery
+	workers    []*watchedWorker
+}
+
+// jobEvent is an op that names a delivery, a Deal, or one of its steps.
+type jobEvent struct {
+	kind     op.Kind
+	released bool
+	renewed  bool
+	job      watchedJob
+	delivery op.DeliveryID // 0 for the Deal itself, which follows its steps
+}
+
+type watchedJob struct {
+	group op.GroupID
+	part  op.PartitionID
+	seq   op.Sequence
+}
+
+type watchedDelivery struct {
+	worker *watchedWorker
+	ended  bool
+}
+
+type watchedWorker struct {
+	group op.GroupID
+	name  string
+
+	failed      []watchedFailure // since its last success, the last five different jobs
+	succeededAt clock.Instant    // 0 for never
+
+	onProbation bool // as the node has said after the last turn
+	paced       bool // and no Deal from before that is left
+	leasedAt    clock.Instant
+}
+
+type watchedFailure struct {
+	job watchedJob
+	at  clock.Instant
+}
+
+// The rules, as the manual states them.
+const (
+	probationFailures = 5
+	probationPauseMin = clock.Second
+	probationPauseMax = 30 * clock.Second
+	// workerMemory is for how long the leader surely remembers a worker.
+	workerMemory = clock.Minute
+)
+
+func (p *probationWatch) started(*simNode) {
+	*p = probationWatch{deliveries: map[op.DeliveryID]*watchedDelivery{}}
+}
+
+func (p *probationWatch) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Result) {
+	if res.Code != wire.CodeOK {
+		return
+	}
+	switch o.Kind {
+	case op.KindEpochStart:
+		p.started(n)
+	case op.KindDeal:
+		for i := range o.Steps() {
+			s := o.Step(i)
+			d, ok := n.process.Machine().View().Delivery(o.Group, s.Partition, s.Sequence)
+			leased := s.Action == op.ActionLease && d.Delivery == o.Delivery+op.DeliveryID(i)
+			if ok && (leased || s.Action == op.ActionRenew && d.State == machine.DeliveryOut) {
+				p.applied = append(p.applied, jobEvent{kind: o.Kind, renewed: !leased, job: watchedJob{o.Group, s.Partition, s.Sequence}, delivery: d.Delivery})
+			}
+		}
+		p.applied = append(p.applied, jobEvent{kind: o.Kind, job: watchedJob{group: o.Group}})
+	case op.KindAck, op.KindNack, op.KindExpire, op.KindDeadLetter, op.KindExtend:
+		released := res.Cancelled || o.Kind == op.KindNack && o.Reason != op.NackRetry && o.Reason != op.NackReject
+		p.applied = append(p.applied, jobEvent{kind: o.Kind, released: released, job: watchedJob{o.Group, o.Partition, o.Sequence}, delivery: o.Delivery})
+	default:
+	}
+}
+
+func (p *probationWatch) afterTurn(n *simNode) {
+	applied := p.applied
+	p.applied = p.applied[:0]
+	if len(applied) == 0 && len(p.workers) == 0 || !n.process.Serving() {
+		return
+	}
+	for _, e := range applied {
+		if e.kind == op.KindDeal {
+			p.onDeal(n, e)
+		} else if d := p.deliveries[e.delivery]; d != nil {
+			d.onReceipt(e, n.late.mono)
+		}
+	}
+	for _, w := range p.workers {
+		if len(applied) > 0 || len(w.failed) == probationFailures {
+			p.check(n, w)
+		}
+	}
+}
+
+func (p *probationWatch) onDeal(n *simNode, e jobEvent) {
+	if e.delivery == 0 {
+		for _, w := range p.workers {
+			w.paced = w.paced || w.onProbation && w.group == e.job.group
+		}
+		return
+	}
+	name := n.process.Sessions().WorkerOf(e.job.group, e.job.part, e.job.seq)
+	if name == "" || p.deliveries[e.delivery] != nil {
+		return
+	}
+	i := slices.IndexFunc(p.workers, func(w *watchedWorker) bool { return w.group == e.job.group && w.name == name })
+	if i < 0 {
+		i = len(p.workers)
+		p.workers = append(p.workers, &watchedWorker{group: e.job.group, name: name})
+	}
+	w := p.workers[i]
+	p.deliveries[e.delivery] = &watchedDelivery{worker: w}
+	if e.renewed || !w.paced {
+		return
+	}
+	if since := n.late.mono.Sub(w.leasedAt); w.leasedAt != 0 && since < probationPauseMin {
+		n.w.Fail(PropertyProbation, "the worker %s is on probation, and gets two jobs within %d ms", name, since.Millis())
+	}
+	n.w.Coverage.Reach("sim.job_on_probation")
+	w.leasedAt = n.late.mono
+}
+
+func (d *watchedDelivery) onReceipt(e jobEvent, now clock.Instant) {
+	w := d.worker
+	switch {
+	case e.kind == op.KindAck:
+		*w = watchedWorker{group: w.group, name: w.name, succeededAt: now}
+	case e.kind != op.KindExtend && !d.ended && !e.released:
+		w.failed = slices.DeleteFunc(w.failed, func(f watchedFailure) bool { return f.job == e.job })
+		w.failed = append(w.failed, watchedFailure{e.job, now})
+		w.failed = w.failed[max(0, len(w.failed)-probationFailures):]
+	}
+	d.ended = e.kind != op.KindExtend
+}
+
+func (p *probationWatch) check(n *simNode, w *watchedWorker) {
+	said := workerAt(n, w.group, w.name)
+	if w.onProbation = said.OnProbation; !w.onProbation {
+		w.paced, w.leasedAt = false, 0
+	}
+	v := n.process.Machine().View()
+	applies := v.Settings().Version >= op.VersionFifth && v.GroupSetting(w.group, op.SettingProbation, 1) != 0
+	failing := applies && len(w.failed) == probationFailures
+	switch {
+	case said.OnProbation && !failing || said.NextJob > probationPauseMax:
+		n.w.Fail(PropertyProbation, "the worker %s has failed %d jobs in a row, and must pause for %d ms", w.name, len(w.failed), said.NextJob.Millis())
+	case !said.OnProbation && failing && p.failsAlone(w, n.late.mono):
+		n.w.Fail(PropertyProbation, "the worker %s fails all its jobs while another one succeeds, and is not on probation", w.name)
+	}
+}
+
+// failsAlone reports whether a failing worker has just failed again, and
+// another one has succeeded during its failures and not failed since.
+func (p *probationWatch) failsAlone(w *watchedWorker, now clock.Instant) bool {
+	first, last := w.failed[0].at, w.failed[probationFailures-1].at
+	return last == now && now.Sub(first) < workerMemory && slices.ContainsFunc(p.workers, func(o *watchedWorker) bool {
+		return o.group == w.group && len(o.failed) == 0 && first < o.succeededAt && o.succeededAt < last
+	})
+}
+
+// workerAt returns what a node says of a worker.
+func workerAt(n *simNode, group op.GroupID, name string) session.Worker {
+	for _, w := range n.process.Sessions().Workers(group, math.MaxInt) {
+		if w.Name == name {
+			return w
+		}
+	}
+	return session.Worker{}
+}
+
+// ifOnProbation waives a check while the worker of a receive must pause.
+// probationWatch checks that it has deserved that, and for how long.
+func (r *receiveWatch) ifOnProbation(x *openReceive) waiver.Reason {
+	asked, v := &r.w.Rec.Jobs.Receives[x.index], r.n.process.Machine().View()
+	g, _ := v.GroupByName([]byte(asked.Group))
+	if asked.Group == "" {
+		g, _ = v.DefaultGroup(asked.Topic)
+	}
+	return waiver.When(x.worker != "" && workerAt(r.n, g.ID, x.worker).NextJob > 0, "its worker is on probation")
+}
+
+// workerOf returns the name that the node has for the worker of a receive.
+func (c *jobConn) workerOf(m *wire.Receive) string {
+	if m.Flags&wire.FlagReceiveWorker != 0 {
+		return string(m.Worker)
+	}
+	return fmt.Sprintf("%s/%d", c.remote, c.id&^net.FirstAccepted)
+}

@@ -1,0 +1,145 @@
+package sim
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/calendar"
+	"github.com/mortarmq/mortarmq/node/machine"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/actor"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// scheduleWatch follows the ops about schedules, from the first op of the log
+// to the last. It counts off the occurrences itself, and checks that each one
+// makes one job or is counted once.
+type scheduleWatch struct {
+	blindCheck
+	w      *world
+	log    firstApplied
+	byName map[string]*modelSchedule
+}
+
+type modelSchedule struct {
+	spec         op.ScheduleSpec
+	next, passed uint64
+	counts       machine.ScheduleCounts
+	last         machine.ScheduledJob
+}
+
+// period returns the time between two occurrences. The line of cron in a plan
+// fires each minute.
+func (s *modelSchedule) period() uint64 { return cmp.Or(s.spec.EveryMillis, 60_000) }
+
+func (sw *scheduleWatch) started(n *simNode) { sw.log.restarted(n) }
+
+func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.Result) {
+	if !sw.log.isNew(n, h) || len(o.Schedule) == 0 || sw.w.Waived(PropertyOccurrences, "the model follows the log", sw.w.model.ifBeyondAlone()) {
+		return
+	}
+	c := o.ScheduleChange()
+	v := n.process.Machine().View()
+	if res.Code == wire.CodeOK && o.Kind == op.KindPublish {
+		sw.checkOverlap(v, &c, &res.Append)
+	}
+	if res.Code == wire.CodeOK {
+		sw.follow(&c, o, res)
+	}
+	want, got := sw.byName[c.Name], v.Schedule(o.Topic, c.Name)
+	switch {
+	case (want == nil) != (got == nil):
+		sw.fail(&c, "it exists in only one of the model and the node")
+	case want != nil && *want != modelSchedule{*got.ScheduleSpec, got.Next, got.Passed, got.Counts, got.LastJob}:
+		sw.fail(&c, "it has next time %d and counts %+v, and should have %d and %+v", got.Next, got.Counts, want.next, want.counts)
+	}
+}
+
+func (sw *scheduleWatch) fail(c *op.ScheduleChange, format string, args ...any) {
+	sw.w.Fail(PropertyOccurrences, "schedule "+c.Name+": "+format, args...)
+}
+
+// follow follows an op that took effect.
+func (sw *scheduleWatch) follow(c *op.ScheduleChange, o *op.Op, res *machine.Result) {
+	s := sw.byName[c.Name]
+	switch {
+	case c.Action == op.ScheduleSet && s == nil:
+		sw.byName[c.Name] = &modelSchedule{spec: c.Spec, next: c.Next}
+	case s == nil:
+		sw.fail(c, "it does not exist, and is changed")
+	case c.Action == op.ScheduleSet:
+		if s.next != 0 && s.spec.EveryMillis != c.Spec.EveryMillis {
+			s.next = c.Next
+		}
+		s.spec = c.Spec
+	case c.Action == op.ScheduleDelete:
+		delete(sw.byName, c.Name)
+	case c.Action == op.SchedulePause:
+		s.next = 0
+	case c.Action == op.ScheduleResume:
+		s.next = c.Next
+	case c.Action == op.ScheduleMiss, c.Action == op.ScheduleFire:
+		sw.pass(s, c, o, res)
+	}
+}
+
+// checkOverlap checks that a job is left out exactly if the last one has not
+// ended, and the schedule allows no overlap.
+func (sw *scheduleWatch) checkOverlap(v machine.View, c *op.ScheduleChange, a *machine.Append) {
+	s := sw.byName[c.Name]
+	if s == nil {
+		return // follow reports that
+	}
+	g, _ := v.DefaultGroup(actor.ScheduledQueue)
+	held := !s.spec.AllowOverlap && s.last.Sequence != 0 && !v.Settled(g.ID, s.last.Partition, s.last.Sequence)
+	if held == a.Present {
+		sw.fail(c, "its last job holds it up: %t; it makes a job: %t", held, a.Present)
+	}
+	if a.Present {
+		s.last = machine.ScheduledJob{Partition: a.Partition, Sequence: a.Sequence, Time: c.Time}
+	}
+}
+
+// pass counts off the occurrences from the schedule's next one up to c.Time.
+func (sw *scheduleWatch) pass(s *modelSchedule, c *op.ScheduleChange, o *op.Op, res *machine.Result) {
+	if s.next <= s.passed || c.Time < s.next || (c.Time-s.next)%s.period() != 0 {
+		sw.fail(c, "an op is about the time %d, which is no open occurrence: the last was %d, and the next is %d", c.Time, s.passed, s.next)
+		return
+	}
+	missed := (c.Time-s.next)/s.period() + 1
+	// An op without a job does not say when it was proposed.
+	now, lastMissed := uint64(sw.w.wallMax), c.Time
+	if c.Action == op.ScheduleFire {
+		missed--
+		now, lastMissed = o.Timestamp, c.Time-s.period()
+		sw.checkJob(s, c, o, res)
+	}
+	if missed > 0 {
+		sw.w.Coverage.Reach("sim.occurrence_missed")
+		if lastMissed+wire.MissedAfterMillis >= now {
+			sw.fail(c, "the occurrence at %d counts as missed at %d", lastMissed, now)
+		}
+	}
+	s.counts.Missed += missed
+	s.passed, s.next = c.Time, c.Time+s.period()
+}
+
+// checkJob follows the occurrence that an op tries to give a job.
+func (sw *scheduleWatch) checkJob(s *modelSchedule, c *op.ScheduleChange, o *op.Op, res *machine.Result) {
+	isMissed := func(t uint64) bool { return t+wire.MissedAfterMillis < o.Timestamp }
+	nominal := new(calendar.Calendar).Format(clock.WallMillis(c.Time))
+	switch {
+	case c.Time > o.Timestamp:
+		sw.fail(c, "the occurrence at %d fires early, at %d", c.Time, o.Timestamp)
+	case isMissed(c.Time + s.period()), isMissed(c.Time) && s.spec.SkipMissed:
+		sw.fail(c, "the occurrence at %d is missed, and gets a job at %d", c.Time, o.Timestamp)
+	case string(o.Value) != s.spec.Value || string(wire.Headers(o.Headers).Get(wire.HeaderScheduleTime)) != nominal:
+		sw.fail(c, "its job for %s has the value %q and the headers %q", nominal, o.Value, o.Headers)
+	case res.Append.Present:
+		sw.w.Coverage.Reach("sim.occurrence_fired")
+		s.counts.Jobs++
+	default:
+		sw.w.Coverage.Reach("sim.occurrence_skipped")
+		s.counts.Skipped++
+	}
+}

@@ -1,0 +1,90 @@
+package api
+
+// The states of a job. The last four are its ends.
+const (
+	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
+	JobReady     = "ready"     // it waits for a worker, or for a limit
+	JobBlocked   = "blocked"   // it waits for an earlier job of its key
+	JobRunning   = "running"   // a worker has its lease
+	JobRetrying  = "retrying"  // it was given back, and is not due again yet
+	JobDone      = "done"      // it was acknowledged
+	JobDead      = "dead"      // it has become a dead letter
+	JobCancelled = "cancelled" // by a cancel, a purge or forced retention
+	JobForgotten = "forgotten" // it has ended, and it is no longer known how
+)
+
+// Job is a job of a queue, or of another shared group. What does not apply to
+// its state, or is no longer stored, is left out.
+type Job struct {
+	ID        string `json:"job"`
+	State     string `json:"state"`
+	Partition uint16 `json:"partition"`
+	Sequence  Uint64 `json:"sequence"`
+	// Attempts counts its deliveries. It is 0 again once the job is done or
+	// cancelled.
+	Attempts uint16 `json:"attempts"`
+
+	Published string `json:"published,omitempty"`
+	Due       string `json:"due,omitempty"`        // of a delayed or retrying job
+	LeaseEnds string `json:"lease_ends,omitempty"` // of a running job
+	Ended     string `json:"ended,omitempty"`      // of a dead or cancelled job
+
+	Worker string `json:"worker,omitempty"` // that has it or had it last, if the leader knows
+	// Cancelling says that a running job is cancelled, and its worker has not
+	// stopped yet.
+	Cancelling bool `json:"cancelling,omitempty"`
+	// Error is that of the last failed attempt.
+	Error string `json:"error,omitempty"`
+	// DeadLetter is set for a dead job that can be retried. Successor is the
+	// job that a retry or a redrive has made of it.
+	DeadLetter *Place `json:"dead_letter,omitempty"`
+	Successor  string `json:"successor,omitempty"`
+
+	// These are encoded as in Content. Only the lookup of one job has Value and
+	// Headers. The answer to a cancel or a retry has none of them.
+	Priority      string   `json:"priority,omitempty"`
+	Key           string   `json:"key,omitempty"`
+	KeyEncoding   string   `json:"key_encoding,omitempty"`
+	Value         *string  `json:"value,omitempty"`
+	ValueEncoding string   `json:"value_encoding,omitempty"`
+	Headers       []Header `json:"headers,omitempty"`
+}
+
+// HasEnded reports whether the job is done, dead, cancelled or forgotten.
+func (j *Job) HasEnded() bool {
+	return j.State == JobDone || j.State == JobDead || j.State == JobCancelled || j.State == JobForgotten
+}
+
+// Bytes returns key and value as they were published. The value is nil if the
+// answer has none.
+func (j *Job) Bytes() (key, value []byte, err error) {
+	c := Content{Key: j.Key, KeyEncoding: j.KeyEncoding}
+	if j.Value == nil {
+		key, _, err = c.Bytes()
+		return key, nil, err
+	}
+	c.Value, c.ValueEncoding = *j.Value, j.ValueEncoding
+	return c.Bytes()
+}
+
+// Place is where a message is stored.
+type Place struct {
+	Topic     string `json:"topic"`
+	Partition uint16 `json:"partition"`
+	Sequence  Uint64 `json:"sequence"`
+}
+
+// Jobs is a page of jobs. Unless Next is empty, it goes into the next request's
+// after. A page may be short, or empty, and not be the last.
+type Jobs struct {
+	Items []Job  `json:"items"`
+	Next  string `json:"next,omitempty"`
+}
+
+// JobsChanged is the answer to a cancel or a retry of many jobs. On the admin
+// port one request is one step: unless Next is empty, it goes into the next
+// request's after.
+type JobsChanged struct {
+	Changed uint64 `json:"changed"`
+	Next    string `json:"next,omitempty"`
+}

@@ -1,0 +1,130 @@
+package wire
+
+// Flags of a DECLARE that is a Call. They need FeatureCalls.
+const (
+	// FlagDeclareCall, with an empty topic, makes a DECLARE a Call.
+	FlagDeclareCall uint16 = 1 << 4
+	// FlagDeclareCancel, with FlagDeclareCall, ends the call with that id.
+	FlagDeclareCancel uint16 = 1 << 5
+)
+
+// NoticeCallResult is the kind of a NOTICE that is a CallResult. Only a
+// connection that has sent a Call gets one.
+const NoticeCallResult NoticeKind = 3
+
+const (
+	callFixed       = declareFixed + 8 + 1 + 2
+	callResultFixed = 11
+)
+
+// Limits of calls.
+const (
+	// MaxCallsPerConn bounds the calls of a connection that have no result yet.
+	MaxCallsPerConn = 1024
+	// MaxCallTarget bounds the path and query of a call, in bytes.
+	MaxCallTarget = 16 << 10
+	// MaxCallBody bounds the body of a call, in bytes.
+	MaxCallBody = 64 << 10
+	// MaxCallResult bounds the body of a result, in bytes.
+	MaxCallResult = MaxFrameLen - 1 - callResultFixed
+)
+
+var (
+	errCallShort  = malformed("DECLARE with CALL ends before its last field")
+	errCallLong   = malformed("DECLARE with CALL has a target of more than 16 KiB or a body of more than 64 KiB")
+	errCallResult = malformed("NOTICE with the result of a call ends before its last field")
+)
+
+// Call is a request of the admin API, sent as a DECLARE (protocol.md, "Calls").
+// Its OK is empty, and a CallResult follows.
+//
+//	offset  size  field
+//	0       4     0, in place of topic_len and partition_count
+//	4       2     flags: bit4 CALL, bit5 CANCEL
+//	6       8     call_id
+//	14      1+M   method_len, method
+//	15+M    2+T   target_len, target
+//	17+M+T  rest  body
+type Call struct {
+	ID     uint64
+	Cancel bool
+	// The method of HTTP, the escaped path with its query, and JSON. They are
+	// borrowed from the payload.
+	Method, Target, Body []byte
+}
+
+// IsCall reports whether the payload of a DECLARE is that of a Call.
+func IsCall(p []byte) bool {
+	return len(p) >= declareFixed && be.Uint32(p) == 0 && be.Uint16(p[4:])&FlagDeclareCall != 0
+}
+
+// Decode reads a payload. After an error m is undefined.
+func (m *Call) Decode(p []byte) error {
+	if len(p) < callFixed || !IsCall(p) {
+		return errCallShort
+	}
+	method := int(p[14])
+	if len(p) < callFixed+method {
+		return errCallShort
+	}
+	body := callFixed + method + int(be.Uint16(p[15+method:]))
+	if len(p) < body {
+		return errCallShort
+	}
+	m.ID = be.Uint64(p[declareFixed:])
+	m.Cancel = be.Uint16(p[4:])&FlagDeclareCancel != 0
+	m.Method, m.Target, m.Body = p[15:15+method:15+method], p[callFixed+method:body:body], p[body:len(p):len(p)]
+	if len(m.Target) > MaxCallTarget || len(m.Body) > MaxCallBody {
+		return errCallLong
+	}
+	return nil
+}
+
+// Append appends the whole frame.
+func (m *Call) Append(b []byte) []byte {
+	assert(len(m.Method) <= 0xFF && len(m.Target) <= MaxCallTarget && len(m.Body) <= MaxCallBody, "a call is too long")
+	flags := FlagDeclareCall
+	if m.Cancel {
+		flags |= FlagDeclareCancel
+	}
+	b = appendHead(b, OpDeclare, callFixed+len(m.Method)+len(m.Target)+len(m.Body))
+	b = be.AppendUint16(append(b, 0, 0, 0, 0), flags)
+	b = be.AppendUint64(b, m.ID)
+	b = append(append(b, byte(len(m.Method))), m.Method...)
+	b = append(be.AppendUint16(b, uint16(len(m.Target))), m.Target...)
+	return append(b, m.Body...)
+}
+
+// CallResult is the NOTICE that ends a Call. It needs no CONTROL_ACK.
+//
+//	offset  size  field
+//	0       8     call_id
+//	8       1     kind: 3
+//	9       2     status, as in HTTP
+//	11      rest  body
+type CallResult struct {
+	ID     uint64
+	Status uint16
+	Body   []byte // JSON; borrowed from the payload
+}
+
+// IsCallResult reports whether the payload of a NOTICE is that of a CallResult.
+func IsCallResult(p []byte) bool { return len(p) > 8 && NoticeKind(p[8]) == NoticeCallResult }
+
+// Decode reads a payload. After an error m is undefined.
+func (m *CallResult) Decode(p []byte) error {
+	if len(p) < callResultFixed || !IsCallResult(p) {
+		return errCallResult
+	}
+	m.ID, m.Status, m.Body = be.Uint64(p), be.Uint16(p[9:]), p[callResultFixed:len(p):len(p)]
+	return nil
+}
+
+// Append appends the whole frame.
+func (m *CallResult) Append(b []byte) []byte {
+	assert(len(m.Body) <= MaxCallResult, "the result of a call is too long")
+	b = appendHead(b, OpNotice, callResultFixed+len(m.Body))
+	b = be.AppendUint64(b, m.ID)
+	b = be.AppendUint16(append(b, byte(NoticeCallResult)), m.Status)
+	return append(b, m.Body...)
+}

@@ -1,0 +1,29 @@
+package wire
+
+import "unicode/utf8"
+
+// MaxJobError bounds the text of a NACK with FlagNackLongText, in bytes.
+const MaxJobError = 4096
+
+// cutMark stands where ShortenText has left something out.
+const cutMark = " [...] "
+
+// ShortenText returns text if it has at most limit bytes. Otherwise it returns
+// its beginning and its end with a mark between them, because the cause of an
+// error may be at either end. It cuts no character in two. limit is at least
+// 16.
+func ShortenText(text []byte, limit int) []byte {
+	if len(text) <= limit {
+		return text
+	}
+	half := (limit - len(cutMark)) / 2
+	head, tail := half, len(text)-half
+	for head > half-utf8.UTFMax && !utf8.RuneStart(text[head]) {
+		head--
+	}
+	for len(text)-tail > half-utf8.UTFMax && !utf8.RuneStart(text[tail]) {
+		tail++
+	}
+	short := append(make([]byte, 0, limit), text[:head]...)
+	return append(append(short, cutMark...), text[tail:]...)
+}

@@ -1,0 +1,42 @@
+package wire
+
+import "slices"
+
+// JobState is what a job of a shared group is doing, or how it has ended.
+type JobState uint8
+
+// The states. Their numbers are on disk.
+const (
+	JobAny       JobState = iota // in a selection: every job that has not ended
+	JobDelayed                   // it has not started, and its delay has not ended
+	JobReady                     // it waits for a worker, or for a limit
+	JobBlocked                   // it waits for an earlier job of its key
+	JobRunning                   // a worker has its lease
+	JobRetrying                  // it was given back, and is not due again yet
+	JobDone                      // it was acknowledged
+	JobDead                      // it has become a dead letter
+	JobCancelled                 // by an operator, a purge or forced retention
+	JobForgotten                 // it has ended, and it is no longer known how
+)
+
+var jobStateNames = [...]string{"", "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"}
+
+// String returns the name of a state, and "" for JobAny.
+func (s JobState) String() string {
+	if int(s) >= len(jobStateNames) {
+		return "unknown"
+	}
+	return jobStateNames[s]
+}
+
+// ParseJobState reads what JobState.String returns.
+func ParseJobState(name string) (JobState, bool) {
+	i := slices.Index(jobStateNames[:], name)
+	return JobState(max(i, 0)), i >= 0
+}
+
+// Ended reports whether the state is an end.
+func (s JobState) Ended() bool { return s >= JobDone }
+
+// Selects reports whether a selection by s has the jobs in a state.
+func (s JobState) Selects(state JobState) bool { return s == state || s == JobAny && !state.Ended() }
