@@ -27,8 +27,9 @@ func newOutputPipe(out io.Writer) (*outputPipe, error) {
 	go func() {
 		defer r.Close()
 		p.lastLine <- copyUntil(p.mark, r, out)
-		// The rest comes from background processes. The wrapper hides a
-		// ReadFrom of out, which would touch out even if nothing comes.
+		// The rest comes from background processes. The wrapper keeps io.Copy
+		// from calling the writer's ReadFrom. That changes a bytes.Buffer even
+		// if nothing comes, while the caller may already be reading it.
 		_, _ = io.Copy(struct{ io.Writer }{out}, r)
 	}()
 	return p, nil
