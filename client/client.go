@@ -34,6 +34,7 @@ type Client struct {
 	// of their start, because it is cheaper than reading the clock, and hardly
 	// older: a turn delivers the message, or handles the settlement before it.
 	turnAt atomic.Int64
+	waits  atomic.Int32 // calls of WaitJob that are open at the broker
 
 	publishCallbacks    publishCallbacks
 	connectionCallbacks callbackQueue // Options.OnConnection

@@ -20,6 +20,7 @@ type job struct {
 	worker  *Worker                 // nil if it came from Receive
 	index   int                     // in Worker.running
 	cancel  context.CancelCauseFunc // ends the context of the worker's handler
+	result  *jobResult              // nil without SetResult
 }
 
 func (j *job) init(in *core.Job) {
@@ -67,6 +68,9 @@ func (j *job) finish(err error) {
 	w := j.worker
 	in := core.Input{Kind: core.InputSettle, Handle: w.handle, Delivery: j.id, Settle: core.SettleAck}
 	defer w.settle(j, &in) // even if OnError ends the goroutine
+	if err == nil && j.result != nil {
+		in.HasResult, in.Value, err = true, j.result.bytes, j.result.err
+	}
 	if err == nil {
 		return
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -66,7 +67,9 @@ func (c *Client) callJob(ctx context.Context, r adminRequest, queue, id string, 
 		return api.Job{}, &Error{Code: wire.CodeMalformedPayload, Message: "bad job id", cause: err}
 	}
 	r.path = queuePath(queue) + "/jobs/" + id + r.path
-	r.query = JobSelection{Group: opt.Group}.query("")
+	query := JobSelection{Group: opt.Group}.query("")
+	maps.Copy(query, r.query)
+	r.query = query
 	return call[api.Job](ctx, c, r)
 }
 

@@ -139,6 +139,7 @@ func (n *Node) Applied() op.Number { return n.appliedHeader.Number }
 func (n *Node) reportResult(h *op.Header) {
 	n.reportOutcome(h, &n.result)
 	n.retention.OnApplied(&n.op, &n.result)
+	n.queries.NoteApplied(&n.op)
 	n.sealing.onApplied(n)
 	if n.result.Code == wire.CodeDLQPathOverflow {
 		n.logQuarantine()
@@ -187,6 +188,11 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 		if n.op.Flags&op.FlagKey != 0 {
 			flags = format.RecordFlagKey
 		}
+		key := n.op.Key
+		if n.op.HasResult {
+			flags = format.RecordFlagKey
+			key = format.ResultKey{Group: n.op.Group, Partition: n.op.Partition, Sequence: n.op.Sequence, Previous: a.Previous}.Append(nil)
+		}
 		envelope := n.op.Envelope
 		if format.RecordKind(a.Kind) != format.RecordDeadLetter && n.op.Cause != op.CauseFailedGroup {
 			envelope = nil // a redriven message comes back as it was published
@@ -206,7 +212,7 @@ func (n *Node) storeResult(h *op.Header, encoded []byte) {
 			ProducerSeq: a.ProducerSeq,
 			Timestamp:   a.Timestamp,
 			LeaderEpoch: a.LeaderEpoch,
-			Key:         n.op.Key,
+			Key:         key,
 			Envelope:    envelope,
 			Headers:     n.op.Headers,
 			Value:       n.op.Value,

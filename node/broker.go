@@ -22,8 +22,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
-	switch o.Kind {
-	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindMove, op.KindTick:
+	if needsRoom(o) {
 		if bytes := int64(n.replica.Pending() + o.ContentSize()); !n.store.HasRoom(bytes) || !n.cluster.HasRoom(bytes) {
 			return wire.CodeStorageHighWatermark
 		}
@@ -61,6 +60,17 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	default:
 	}
 	return wire.CodeOK
+}
+
+// needsRoom reports whether o is refused while the disk or the log's queue is
+// full. The other ops make room, or are few.
+func needsRoom(o *op.Op) bool {
+	switch o.Kind {
+	case op.KindPublish, op.KindDeadLetter, op.KindRedrive, op.KindMove, op.KindTick:
+		return true
+	default:
+		return o.HasResult
+	}
 }
 
 // checkDamage returns CodeOK if the partition that o appends to can take a

@@ -38,9 +38,10 @@ var (
 //	6       8     seq
 //	14      8     delivery_id
 //	22      8     ownership_epoch, echoed from the MSG
-//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL
+//	30      2     flags: bit0 PROGRESS, bit1 WORKING, bit2 RECEIPT, bit3 LEASE, bit4 POLL, bit5 RESULT
 //	32      4     with LEASE: lease_ms
 //	        8     with POLL: last_delivery_id
+//	        4+R   with RESULT: result_len, result (ResultAck)
 type Ack struct {
 	SubscriptionID uint16
 	TopicID        uint16
@@ -94,8 +95,9 @@ func (m *Ack) size() int {
 }
 
 // Append appends the whole frame.
-func (m *Ack) Append(b []byte) []byte {
-	b = appendHead(b, OpAck, m.size())
+func (m *Ack) Append(b []byte) []byte { return m.appendFields(appendHead(b, OpAck, m.size())) }
+
+func (m *Ack) appendFields(b []byte) []byte {
 	b = be.AppendUint16(b, m.SubscriptionID)
 	b = be.AppendUint16(b, m.TopicID)
 	b = be.AppendUint16(b, m.Partition)

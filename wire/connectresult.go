@@ -23,6 +23,8 @@ const (
 	FeatureAt uint32 = 1 << 10 // a time, or a delay above 30 days, in PUB
 
 	FeatureWorkerNames uint32 = 1 << 12 // a worker's name in Receive
+
+	FeatureResults uint32 = 1 << 15 // RESULT in ACK
 )
 
 var (

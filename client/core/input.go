@@ -141,6 +141,7 @@ type Input struct {
 	Settle         Settle
 	HasDelay       bool
 	UnlessRepeated bool // SettleDrop leaves a delivery alone whose receive was repeated
+	HasResult      bool // SettleAck of a job: Value is its result
 	Queue          bool
 	ByKey          bool
 	RetryID        bool // ID only guards against retries

@@ -17,8 +17,9 @@ type settlement struct {
 	settle  Settle // unless it is an extend
 	millis  uint32 // the lease of an extend, or the delay of a nack
 	delayed bool   // it is a nack with a delay
-	text    []byte
+	text    []byte // the error of a nack, or the result of an ack
 
+	hasResult      bool // of SettleAck
 	unlessRepeated bool // of SettleDrop
 
 	// At most one of these is set. It gets the outcome.
@@ -44,6 +45,10 @@ func (s *settlement) op() wire.Op {
 // how takes from an InputSettle or InputReceipt how a delivery ends.
 func (s *settlement) how(in *Input) {
 	s.settle = in.Settle
+	if in.HasResult && in.Settle == SettleAck {
+		s.hasResult, s.text = true, in.Value
+		return
+	}
 	s.unlessRepeated = in.UnlessRepeated
 	s.text = wire.ShortenText(in.Value, wire.MaxJobError)
 	if in.HasDelay && in.Settle != SettleAck && in.Settle != SettleReject {
@@ -54,6 +59,10 @@ func (s *settlement) how(in *Input) {
 
 // appendFrame appends the ACK or NACK for a broker.
 func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
+	if s.hasResult {
+		m := wire.ResultAck{Ack: s.receipt.Ack(), Result: s.text}
+		return m.Append(b)
+	}
 	if s.op() == wire.OpAck {
 		m := s.receipt.Ack()
 		if s.extend {
@@ -83,6 +92,21 @@ func (s *settlement) appendFrame(b []byte, server *serverInfo) []byte {
 		m.Text = wire.ShortenText(m.Text, wire.MaxNackText)
 	}
 	return m.Append(b)
+}
+
+// checkResult refuses a result that a broker cannot take. An old one would
+// settle the job without it.
+func (s *settlement) checkResult(server *serverInfo) Err {
+	err := Err{Reason: ReasonRefused, Op: wire.OpAck, Unknown: s.uncertain}
+	switch {
+	case len(s.text) > wire.MaxJobResult:
+		err.Code, err.Message = wire.CodeMutationNotPackable, wire.ResultTooLarge(len(s.text))
+	case server.features&wire.FeatureResults == 0:
+		err.Code, err.Message = wire.CodeUnsupportedVersion, "the broker does not know the results of jobs: upgrade it"
+	default:
+		return Err{}
+	}
+	return err
 }
 
 // settler sends settlements in their order without waiting for answers, and
@@ -162,6 +186,12 @@ func (st *settler) send() {
 			err.Unknown = s.uncertain
 			st.finish(s, err)
 			continue
+		}
+		if s.hasResult {
+			if err := s.checkResult(&st.conn.server); err.Failed() {
+				st.finish(s, err)
+				continue
+			}
 		}
 		s.inFlight = true
 		st.conn.buf = s.appendFrame(st.conn.buf, &st.conn.server)

@@ -57,7 +57,7 @@ func (j *heldJob) arrive() {
 	case old.state == jobSettling && (old.result.settle == SettleAck || old.result.settle == SettleReject):
 		first := old.result
 		old.adopt(j)
-		old.settle(&settlement{settle: first.settle, text: first.text})
+		old.settle(&settlement{settle: first.settle, text: first.text, hasResult: first.hasResult})
 		return
 	default:
 		old.done()
@@ -167,11 +167,25 @@ func (j *heldJob) answered(s *settlement, err Err) {
 	case s == j.renewal:
 		j.renewal, j.heardAt = nil, w.now
 		j.renewalAnswered(err)
+	case s == j.result && s.hasResult && isResultRefused(err.Code):
+		j.failWith(&err)
 	case s == j.result:
 		w.out.Settled = append(w.out.Settled, Settled{Consumer: w.handle, Partition: j.Partition, Settle: s.settle,
 			Lost: err.Unknown, Code: err.Code, Sequence: j.Sequence, DeliveryID: s.receipt.DeliveryID, Given: j.given()})
 		j.done()
 	}
+}
+
+// isResultRefused reports whether an ack was refused for its result, so that
+// its receipt is still valid.
+func isResultRefused(code wire.Code) bool {
+	return code == wire.CodeMutationNotPackable || code == wire.CodeUnsupportedVersion || code == wire.CodeMetadataReadOnly
+}
+
+// failWith gives up a result. The attempt fails with the refusal as its error.
+func (j *heldJob) failWith(err *Err) {
+	j.worker.event(Event{Kind: EventConsumerTrouble, Handle: j.worker.handle, Err: *err})
+	j.settle(&settlement{settle: SettleRetry, text: []byte(err.Message)})
 }
 
 // given returns the delivery id that the application has seen, or 0.

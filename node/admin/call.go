@@ -90,6 +90,9 @@ type boundedQuerier struct {
 }
 
 func (b boundedQuerier) Query(ctx context.Context, q inspect.Query) (inspect.Answer, error) {
+	if q.Kind == inspect.QueryJobEnd { // the node has a limit for these
+		return b.node.Query(ctx, q)
+	}
 	if !b.slots.acquire(ctx, 1) {
 		return inspect.Answer{Code: wire.CodeBackpressure, Message: "too many calls wait for the broker: try again"}, nil
 	}

@@ -40,13 +40,14 @@ func jobQuery(r *http.Request, p *params, kind inspect.QueryKind) inspect.Query 
 func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 	p := readParams(r)
 	q := jobQuery(r, p, inspect.QueryJob)
+	wait := jobWait(p)
 	if p.failure != nil {
 		p.failure.reply(w)
 		return
 	}
 	mayRead := h.mayRead(r, q.Topic)
-	q.Jobs.Brief = !mayRead
-	a, ok := h.queryOrReply(w, r, q)
+	q.Jobs.Brief, q.Jobs.Result = !mayRead, true
+	a, ok := h.awaitJob(w, r, q, wait)
 	if !ok {
 		return
 	}
@@ -61,7 +62,8 @@ func (h *handler) job(w http.ResponseWriter, r *http.Request) {
 }
 
 // jobBody returns a job without its value and headers. Unless the caller may
-// read the topic, it has nothing that a publisher or a worker has written.
+// read the topic, it has nothing that a publisher or a worker has written but
+// the result.
 func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	wall := func(t clock.WallMillis) string {
 		if t == 0 {
@@ -76,6 +78,10 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	}
 	if j.State == wire.JobRunning {
 		b.Due, b.LeaseEnds = "", b.Due
+	}
+	if j.HasResult {
+		b.Result = new(string)
+		*b.Result, b.ResultEncoding = api.EncodeText(j.Result)
 	}
 	if !mayRead {
 		return b

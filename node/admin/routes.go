@@ -97,7 +97,7 @@ func (h *handler) routes() []route {
 			"?to=TOPIC&limit=N: move the messages of a named dead-letter topic back"},
 
 		{"GET /v1/queues/{name}/jobs", h.jobs, forReaders, "group state key after max", "?state=S&key=K&after=NEXT&max=N: a page of jobs"},
-		{"GET /v1/queues/{name}/jobs/{job}", h.job, forSubmitters, "group", "one job"},
+		{"GET /v1/queues/{name}/jobs/{job}", h.job, forSubmitters, "group wait", "?wait=30s: one job, at once or when it has ended"},
 		{"DELETE /v1/queues/{name}/jobs/{job}", h.changeJob(inspect.QueryCancel), forOperators, "group", "cancel a job"},
 		{"POST /v1/queues/{name}/jobs/{job}/retry", h.changeJob(inspect.QueryRetry), forOperators, "group", "make a job due now, or redrive a dead one"},
 		{"DELETE /v1/queues/{name}/jobs", h.changeJobs(inspect.QueryCancel, cancelStates), forOperators, "group state key after",

@@ -110,6 +110,7 @@ type Wait struct {
 	queues *queueList // of a QueryQueues
 	keys   *keyList   // of a QueryKeys
 	jobs   jobList    // of a QueryJobs
+	lookup *jobLookup // of a QueryJob
 }
 
 // begin restores the partial answer that the previous turn saved.
@@ -189,7 +190,7 @@ func (i *Inspector) Answer(q *Query, w *Wait, a *Answer) bool {
 	case QueryDeadLetters:
 		return i.answerDeadLetters(q, w, a)
 	case QueryJob:
-		return i.answerJob(q, a)
+		return i.answerJob(q, w, a)
 	case QueryJobs:
 		return i.answerJobs(q, w, a)
 	default:

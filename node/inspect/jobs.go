@@ -34,6 +34,8 @@ type JobQuery struct {
 	From  JobPage // where the page begins
 	// Brief leaves out what only the record of a job tells.
 	Brief bool
+	// Result asks QueryJob for the job's result, also with Brief.
+	Result bool
 }
 
 // JobPage is where a page of jobs begins. The zero value is the first page.
@@ -53,6 +55,8 @@ type JobInfo struct {
 	Error          []byte           // of its last failed attempt
 	Worker         string           // that has it or had it last, if the leader knows
 	LetterTopic    string           // the name of Letter.Topic
+	HasResult      bool
+	Result         []byte
 
 	// HasRecord says that the following fields are set. Value and Headers are
 	// only in the answer to QueryJob. The Timestamp is 0 if it is not known.
@@ -107,7 +111,7 @@ func (i *Inspector) hasJobs(g *JobGroup, ids []wire.JobID, refuse func(wire.Code
 			refuse(wire.CodeUnknownJob, "this is the id of a job of another topic: of another name, deleted since, in another cluster, or from before a restore")
 			return false
 		}
-		if id.Sequence == 0 || op.Sequence(id.Sequence) > i.view.LastSeq(g.Topic, op.PartitionID(id.Partition)) {
+		if id.Partition >= g.Partitions || id.Sequence == 0 || op.Sequence(id.Sequence) > i.view.LastSeq(g.Topic, op.PartitionID(id.Partition)) {
 			refuse(wire.CodeUnknownJob, "the topic has never had this job")
 			return false
 		}
@@ -186,7 +190,7 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 	if q.Kind != QueryJob {
 		rec.Value, rec.Headers = nil, nil
 	}
-	size := len(j.Error) + contentSize(rec)
+	size := len(j.Error) + len(j.Result) + contentSize(rec)
 	// The largest record leaves an answer no room for the longest error.
 	if !a.reserve(q, min(jobSize+size, AnswerBytesMax)) {
 		return false
@@ -198,13 +202,24 @@ func (i *Inspector) addJob(q *Query, j *JobInfo, a *Answer) bool {
 }
 
 // answerJob answers QueryJob. A record that cannot be read is left out: the
-// state of its job is known all the same.
-func (i *Inspector) answerJob(q *Query, a *Answer) bool {
+// state of its job is known all the same. But a job without its result would
+// read as one that has none.
+func (i *Inspector) answerJob(q *Query, w *Wait, a *Answer) bool {
 	g, ok := i.FindJobs(q, a.Refuse)
 	if !ok {
 		return true
 	}
-	j := i.Job(&g, q.Jobs.IDs[0])
+	// Only a done job stays as it is while its records are read.
+	if w.lookup == nil || w.lookup.job.State != wire.JobDone {
+		w.lookup = i.beginLookup(q, &g, q.Jobs.IDs[0])
+	}
+	if found := i.findResult(&g, w.lookup); found == session.LookupPending {
+		return false
+	} else if found != session.LookupHit {
+		a.Refuse(wire.CodeInternal, i.source.Unreadable(g.Topic, op.ResultsPartition, w.lookup.next))
+		return true
+	}
+	j := w.lookup.job
 	if !q.Jobs.Brief && i.readJob(&g, &j) == session.LookupPending {
 		return false
 	}

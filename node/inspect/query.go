@@ -60,6 +60,11 @@ const (
 	QuerySchedule       // Topic, Schedule -> Schedules: that one
 	QuerySchedules      // Topic, Schedule, Max -> Schedules
 	QueryScheduleChange // a change: Topic, Schedule -> Schedules: that one
+
+	// QueryJobEnd is answered when its job has ended, or the node no longer
+	// knows. The answer is empty, and only a hint to look the job up. Package
+	// node keeps these apart from other queries, for any length of time.
+	QueryJobEnd // Topic, Group, Jobs
 )
 
 // IsChange reports whether queries of the kind put ops into the log or hand

@@ -69,8 +69,8 @@
 // to the limits. docs/design/queues.md has the rules.
 //
 // From version 5 on, a shared group remembers how its jobs have ended
-// (ends.go), and single jobs can be cancelled (cancel.go). docs/design/jobs.md
-// says how.
+// (ends.go) and with which results (jobresults.go), and single jobs can be
+// cancelled (cancel.go). docs/design/jobs.md says how.
 //
 // # Memory
 //
@@ -129,6 +129,8 @@
 //	    settled. One that has no end and lies above the watermark is done.
 //	M30 The occurrences of a schedule that made a job or were counted have
 //	    rising times, and its next time is above them.
+//	M32 Each chain of results begins at a stored record, and belongs to one
+//	    block of jobs.
 //
 // # What it does not do
 //

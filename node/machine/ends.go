@@ -56,6 +56,11 @@ const (
 	// came to them. moveTo passes them.
 	setAhead
 
+	// These have the chains of results (jobresults.go): a block of jobs and its
+	// newest record, and the same pairs the other way round.
+	setResults
+	setResultsByAge
+
 	endSets
 	endKinds = detailLetter
 )
@@ -217,5 +222,5 @@ func (e *ends) removeAhead(x op.Gap) {
 // isBlank reports whether e is what would be made for a cursor without it. e
 // may be nil.
 func (e *ends) isBlank(c *cursor) bool {
-	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0
+	return e == nil || e.watermark == c.next-1 && e.rising == 0 && e.cancelled == 0 && e.aheadCount == 0 && e.runs() == 0 && e.sets[setResults].count == 0
 }

@@ -100,7 +100,7 @@ func (l *loader) ends(tag byte, r *reader) error {
 	return nil
 }
 
-// checkEnds verifies M17 and the invariant of endTable.
+// checkEnds verifies M17, M32 and the invariant of endTable.
 func (m *Machine) checkEnds() error {
 	var want endTable
 	for _, g := range m.groups.byID {
@@ -112,6 +112,9 @@ func (m *Machine) checkEnds() error {
 				if what := m.checkEndsOf(g, p, e); what != "" {
 					return fmt.Errorf("machine: M17: group %d partition %d: %s", g.id, p, what)
 				}
+				if !m.keepsChains(g, e) {
+					return fmt.Errorf("machine: M32: group %d partition %d: the chains of results do not fit their records", g.id, p)
+				}
 				want.count(endsKey(g, p), e, 1)
 			}
 		}
@@ -119,6 +122,9 @@ func (m *Machine) checkEnds() error {
 	t := &m.ends
 	if want.runs != t.runs || want.ahead != t.ahead || want.due.count != t.due.count || want.sizes.count != t.sizes.count {
 		return fmt.Errorf("machine: M17: %d ends and %d ranges ahead, %d and %d counted", want.runs, want.ahead, t.runs, t.ahead)
+	}
+	if want.chains != t.chains {
+		return fmt.Errorf("machine: M32: %d chains of results, %d counted", want.chains, t.chains)
 	}
 	return nil
 }

@@ -31,6 +31,9 @@ type endTable struct {
 	due         pairSet // sweepAt, endsKey
 	sizes       pairSet // the one with the most runs first
 	limit       int     // EndsMax, or less in tests
+
+	chains      int // of results, in all ends
+	chainsLimit int // ResultChainsMax, or less in tests
 }
 
 // endsKey names the ends of a partition of a group in a pair.
@@ -71,6 +74,7 @@ func (t *endTable) count(key uint64, e *ends, times int) {
 		t.runs += times * runs
 	}
 	t.ahead += times * e.sets[setAhead].count
+	t.chains += times * e.sets[setResults].count
 }
 
 // changeEnds calls change with the ends of a partition, and keeps the table up

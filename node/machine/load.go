@@ -163,7 +163,7 @@ func (l *loader) partition(tag byte, r *reader) error {
 	id, p := r.ids()
 	key := partitionKey{op.TopicID(id), p}
 	t, dlq := topics.find(key.topic)
-	if t == nil || uint16(p) >= t.partitionCount {
+	if t == nil || !t.stores(p) {
 		return damaged("position of partition %d of topic %d, which is not in the metadata", p, id)
 	}
 	part := l.m.partitionForAppend(t, dlq, key)

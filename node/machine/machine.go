@@ -68,7 +68,7 @@ func (m *Machine) Reset() {
 	m.dedup.shares = make(map[uint32]uint64)
 	m.dedup.checkpoint, m.ledger.checkpoint = &m.checkpoint, &m.checkpoint
 	m.dedup.topics = &m.topics
-	m.ends.limit = EndsMax
+	m.ends.limit, m.ends.chainsLimit = EndsMax, ResultChainsMax
 	m.ledger.texts.version = &m.settings.Version
 	m.settings = withDefaults(op.Settings{})
 }
@@ -138,7 +138,7 @@ func (m *Machine) Apply(h *op.Header, o *op.Op, res *Result) {
 	default:
 		m.applyMetadata(o, res)
 	}
-	if res.Append.Present {
+	if res.Append.Present && res.Append.Partition != op.ResultsPartition {
 		m.indexAppended(o, &res.Append)
 	}
 	if res.Code == wire.CodeOK {

@@ -24,8 +24,8 @@ func (l *paged[T]) find(p op.PartitionID) *T {
 // add makes the page of a partition, which does not exist, for a topic with n
 // partitions. It returns the page and the partition of its first item.
 func (l *paged[T]) add(p op.PartitionID, n uint16) (made *page[T], first op.PartitionID) {
-	if l.pages == nil {
-		l.pages = make([]*page[T], pagesOf(n))
+	if want := pagesOf(max(n, uint16(p)+1)); len(l.pages) < want { // op.ResultsPartition lies above n
+		l.pages = append(make([]*page[T], 0, want), l.pages...)[:want]
 	}
 	made = new(page[T])
 	l.pages[p/pageSize] = made

@@ -20,7 +20,8 @@ import (
 //	Deliver       Count: how many of the run took effect
 //	Defer         Count, likewise
 //	Skip          Count: how many were skipped, without the kept ones
-//	Ack, Set      -
+//	Ack           Append Sequence, if it has a result
+//	Set           -
 //	Nack, Expire  Due, or Dead; Leave sets Dead if a message is dead by it
 //	DeadLetter    Append (absent where it settles as quarantined), Sequence
 //	Redrive       Append Sequence, or Deduplicated where it was redriven before
@@ -90,6 +91,7 @@ type Append struct {
 	ProducerID  uint64
 	ProducerSeq uint64
 	Generation  op.Generation // of the topic, with the first record of a partition
+	Previous    op.Sequence   // of a result: the record before it in its chain, or 0
 }
 
 // Kinds of record, as in a segment (storage.md).

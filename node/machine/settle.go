@@ -21,6 +21,9 @@ func (m *Machine) ack(o *op.Op, res *Result) {
 	c.delivered++
 	m.removeEntry(g, c, n)
 	m.recordDone(g, o.Partition, o.Sequence)
+	if o.HasResult && m.keepsEnds(g) {
+		m.appendResult(g, o, res)
+	}
 }
 
 // nack returns a message to the group: as a failed attempt with a backoff, or

@@ -27,6 +27,11 @@ type topic struct {
 	sharedReaders   [2]int32            // how many of readers are shared groups
 }
 
+// stores reports whether a partition of the topic can have records.
+func (t *topic) stores(p op.PartitionID) bool {
+	return uint16(p) < t.partitionCount || p == op.ResultsPartition
+}
+
 // topicTable holds all topics. A source and its dead-letter topic are a pair,
 // with the ids 2i+1 and 2i+2 for pair i.
 type topicTable struct {

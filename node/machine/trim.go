@@ -69,6 +69,9 @@ func (t *topicTable) removeReader(g *group) {
 // leader planned the op.
 func (m *Machine) holdTrim(o *op.Op, place int) {
 	g := m.groups.find(m.topics.readers(o.Topic)[place])
+	if o.Partition == op.ResultsPartition {
+		m.trimResults(g, o.Sequence)
+	}
 	if uint16(o.Partition) < g.partitions {
 		c := g.cursor(o.Partition)
 		if o.Cause == op.CauseGap {
@@ -100,7 +103,7 @@ func (m *Machine) trim(o *op.Op, res *Result) {
 	f.sealed = f.sealed || f.trimmed == p.last || o.Cause == op.CauseSeal
 	m.topics.setFront(key, f)
 	m.delays.history.onTrim(key)
-	if _, dlq := m.topics.find(o.Topic); dlq != 0 {
+	if _, dlq := m.topics.find(o.Topic); dlq != 0 && o.Partition != op.ResultsPartition {
 		m.raisePurged(key, p, max(p.purged, f.trimmed))
 	}
 	switch res.Sequence = f.trimmed; {

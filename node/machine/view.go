@@ -113,7 +113,7 @@ func (v View) LastSeq(t op.TopicID, p op.PartitionID) op.Sequence { return v.m.t
 // Partition returns a partition's log position and counters.
 func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 	tp, _ := v.m.topics.find(t)
-	if tp == nil || uint16(p) >= tp.partitionCount {
+	if tp == nil || !tp.stores(p) {
 		return PartitionView{}, false
 	}
 	part := v.m.topics.partition(partitionKey{t, p})

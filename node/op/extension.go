@@ -32,6 +32,8 @@ const (
 	fieldSchedule  byte = 12 // Publish, Schedule: a ScheduleChange
 
 	fieldDealTime byte = 16 // Deal: Timestamp, 8
+
+	fieldResult byte = 24 // Ack: Timestamp 8, Value
 )
 
 // HasExtension reports whether o has a field that needs version 5.
@@ -52,7 +54,7 @@ func (o *Op) fieldsSize() (n int) {
 	if o.hasDealTime() {
 		n += fieldFixed + 8
 	}
-	return n
+	return n + o.resultSize()
 }
 
 func (o *Op) hasDealTime() bool { return o.Kind == KindDeal && o.Timestamp != 0 }
@@ -71,7 +73,7 @@ func (o *Op) appendFields(b []byte) []byte {
 	if o.hasDealTime() {
 		b = binary.BigEndian.AppendUint64(beginField(b, fieldDealTime, 8), o.Timestamp)
 	}
-	return b
+	return o.appendResult(b)
 }
 
 // decodeField reads one field, and reports whether appendFields could have
@@ -94,6 +96,8 @@ func (o *Op) decodeField(tag byte, value []byte) bool {
 		}
 		o.Timestamp = binary.BigEndian.Uint64(value)
 		return o.hasDealTime()
+	case fieldResult:
+		return o.decodeResult(value)
 	}
 	return false
 }

@@ -44,7 +44,8 @@ const (
 	// were delivered to the partition's owner in Group, under the delivery ids
 	// from Delivery on and the ownership epoch Ownership.
 	KindDeliver
-	// KindAck settles Sequence as delivered.
+	// KindAck settles Sequence as delivered. With HasResult it also appends
+	// Value to ResultsPartition of the group's topic; since version 5.
 	KindAck
 	// KindNack returns Sequence to the group: Reason, and with FlagDelay
 	// DelayMillis.

@@ -90,6 +90,7 @@ type Op struct {
 
 	Priority  wire.Priority // Publish, DeadLetter, Redrive, Move: of the record
 	Unindexed bool          // Publish: memory is short, so no shared group indexes the record now
+	HasResult bool          // Ack: Value is the job's result, and Timestamp its time
 	Origin    Origin        // Redrive, Move
 
 	LongDelayMillis uint64 // Publish: a delay that DelayMillis has no room for

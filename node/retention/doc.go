@@ -17,6 +17,8 @@
 //     as all groups have read. A segment that is settled, and that a rule
 //     removes as a whole, becomes a gap (gap.go).
 //
+// The results of a topic's jobs get parts 1 and 3 (results.go).
+//
 // # Invariants
 //
 //  1. Nothing is proposed while a change of settings is in the log's queue. So

@@ -52,6 +52,7 @@ type Planner struct {
 	proposal op.Op
 
 	topics  map[op.TopicID]*topic // those with a rule
+	results map[op.TopicID]*topic // those that have had results
 	nextAt  clock.Instant         // of the next round
 	round   round
 	pending int // Trims, Drops and GroupDeletes in the log's queue
@@ -63,15 +64,16 @@ type Planner struct {
 
 // round is the progress of the present round.
 type round struct {
-	active   bool
-	steps    int
-	ruled    bool // something has a rule
-	reading  bool // the visit waits for a record
-	topic    op.TopicID
-	left     uint16 // partitions of it
-	visit    visit
-	inGroups bool
-	group    op.GroupID
+	active    bool
+	steps     int
+	ruled     bool // something has a rule
+	reading   bool // the visit waits for a record
+	topic     op.TopicID
+	left      uint16 // partitions of it
+	visit     visit
+	inResults bool // the partition is that of the topic's results
+	inGroups  bool
+	group     op.GroupID
 }
 
 // New returns a Planner that waits for BeginEpoch. defaults are the broker's.
@@ -81,7 +83,7 @@ func New(view machine.View, host Host, defaults op.Overrides) *Planner {
 
 // BeginEpoch is called when the node begins to serve.
 func (p *Planner) BeginEpoch() {
-	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, topics: map[op.TopicID]*topic{}}
+	*p = Planner{view: p.view, host: p.host, defaults: p.defaults, topics: map[op.TopicID]*topic{}, results: map[op.TopicID]*topic{}}
 }
 
 // OnProposed is called for each op that the node proposes.
@@ -105,10 +107,16 @@ func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 		if id := max(o.Topic, res.TopicID); o.Kind == op.KindSet || p.view.TopicOverrides(id) != "" {
 			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
 		}
+	case op.KindAck:
+		if o.HasResult {
+			p.nextAt = min(p.nextAt, p.now.Mono.Add(roundPause))
+		}
 	case op.KindTopicDelete:
 		if res.Created == machine.CreatedDeleted {
 			delete(p.topics, res.TopicID)
 			delete(p.topics, res.TopicID+1)
+			delete(p.results, res.TopicID)
+			delete(p.results, res.TopicID+1)
 		}
 	case op.KindDrop:
 		if res.Code == wire.CodeOK && res.Sequence < o.Sequence {
@@ -151,7 +159,7 @@ func (p *Planner) Tick(now clock.Reading) {
 			*r, p.nextAt = round{active: true, ruled: p.defaults != ""}, clock.Never
 		case r.inGroups:
 			p.nextGroup()
-		case r.left == 0:
+		case r.left == 0 && !p.beginResults():
 			t, ok := p.view.NextTopic(r.topic)
 			r.topic, r.left, r.inGroups = t.ID, t.Partitions, !ok
 			r.ruled = r.ruled || p.setting(t.ID, op.SettingGroupIdle) > 0

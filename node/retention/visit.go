@@ -64,6 +64,8 @@ type visit struct {
 	reached op.Sequence // the lowest that a group has not read, so far
 	trimmed bool        // the Trim was proposed, if there is one
 	walk    gapWalk
+
+	proposed op.Sequence // of results: how far the Trims of this visit go
 }
 
 func (p *Planner) ruleOf(id op.TopicID) rule {
@@ -81,15 +83,19 @@ func (p *Planner) ruleOf(id op.TopicID) rule {
 // continueTopic takes one step in the round's topic.
 func (p *Planner) continueTopic() {
 	r, v := &p.round, &p.round.visit
-	t, current := p.topics[r.topic], p.ruleOf(r.topic)
+	known, current := p.topics, p.ruleOf(r.topic)
+	if r.inResults {
+		known, current = p.results, p.ruleOfResults(r.topic)
+	}
+	t := known[r.topic]
 	if _, ok := p.view.Topic(r.topic); !ok || !current.removes() {
-		delete(p.topics, r.topic)
+		delete(known, r.topic)
 		r.left, *v = 0, visit{}
 		return
 	}
 	if t == nil || t.rule != current {
 		t, *v = &topic{rule: current, partitions: map[op.PartitionID]partition{}}, visit{}
-		p.topics[r.topic] = t
+		known[r.topic] = t
 	}
 	r.ruled = true
 	switch {
@@ -99,6 +105,10 @@ func (p *Planner) continueTopic() {
 		p.passDueTimes(t)
 	case v.old < v.high:
 		p.search(t)
+	case r.inResults:
+		if !p.trimSomeResults() {
+			p.trim(t)
+		}
 	case !v.trimmed:
 		if !p.nextReader(t) {
 			p.trim(t)
@@ -117,6 +127,9 @@ func (p *Planner) continueTopic() {
 func (p *Planner) beginVisit(t *topic) {
 	r, v := &p.round, &p.round.visit
 	part := op.PartitionID(r.left - 1)
+	if r.inResults {
+		part = op.ResultsPartition
+	}
 	log, _ := p.view.Partition(r.topic, part)
 	trimmed := p.view.FirstSeq(r.topic, part) - 1
 	if trimmed == log.LastSeq {

@@ -12,7 +12,7 @@ import (
 
 // Limits of the open calls of all connections together.
 const (
-	callsMax     = 4096
+	callsMax     = 16_384 // leaves room beside the waits for jobs
 	callBytesMax = 32 << 20
 )
 
@@ -71,7 +71,7 @@ func (cs *connections) call(r request, payload []byte) {
 		r.refuse(wire.CodeBackpressure, "this connection has 1024 open calls: wait for their results")
 		return
 	case all.open >= callsMax || all.bytes >= callBytesMax:
-		r.refuse(wire.CodeBackpressure, "the broker has 4096 open calls, or 32 MiB of them: try again")
+		r.refuse(wire.CodeBackpressure, "the broker has 16384 open calls, or 32 MiB of them: try again")
 		return
 	default:
 		call := Call{Conn: c.ID(), ID: m.ID, From: c.remote, Method: string(m.Method), Target: string(m.Target), Body: slices.Clone(m.Body)}

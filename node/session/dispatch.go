@@ -117,6 +117,8 @@ func (s *Sessions) ack(r request, payload []byte) {
 	switch err := m.Decode(payload); {
 	case err != nil:
 		r.refuseMalformed(err)
+	case m.Flags&wire.FlagAckResult != 0:
+		s.receipts.ackWithResult(r, payload)
 	case m.Flags&wire.FlagAckReceipt != 0:
 		s.receipts.ack(r, &m)
 	default:

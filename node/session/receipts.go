@@ -78,6 +78,31 @@ func (rs *receipts) ack(r request, m *wire.Ack) {
 	rs.proposeFor(r)
 }
 
+// ackWithResult executes an ACK with RESULT.
+func (rs *receipts) ackWithResult(r request, payload []byte) {
+	var m wire.ResultAck
+	if err := m.Decode(payload); err != nil {
+		r.refuseMalformed(err)
+		return
+	}
+	x := m.Receipt()
+	if !rs.admit(r, x) || !r.hasVersion("the result of a job", op.VersionFifth) {
+		return
+	}
+	topic := op.TopicID(x.TopicID)
+	switch {
+	case len(m.Result) > wire.MaxJobResult:
+		r.refuse(wire.CodeMutationNotPackable, wire.ResultTooLarge(len(m.Result)))
+	case rs.broker.Damaged(topic, op.ResultsPartition):
+		r.refuse(wire.CodeInternal, rs.broker.Unreadable(topic, op.ResultsPartition, 0))
+	default:
+		o := rs.prepare(op.KindAck, x)
+		o.HasResult, o.Value, o.Timestamp = true, m.Result, uint64(rs.wall)
+		rs.work.Copy(len(m.Result))
+		rs.proposeFor(r)
+	}
+}
+
 // nack executes a NACK with RECEIPT.
 func (rs *receipts) nack(r request, m *wire.Nack) {
 	x := m.Receipt()

@@ -1,5 +1,10 @@
 package api
 
+import "time"
+
+// JobWaitMax bounds how long one request waits for the end of a job.
+const JobWaitMax = time.Minute
+
 // The states of a job. The last four are its ends.
 const (
 	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
@@ -27,7 +32,7 @@ type Job struct {
 	Published string `json:"published,omitempty"`
 	Due       string `json:"due,omitempty"`        // of a delayed or retrying job
 	LeaseEnds string `json:"lease_ends,omitempty"` // of a running job
-	Ended     string `json:"ended,omitempty"`      // of a dead or cancelled job
+	Ended     string `json:"ended,omitempty"`      // of a dead or cancelled job, and of one with a result
 
 	Worker string `json:"worker,omitempty"` // that has it or had it last, if the leader knows
 	// Cancelling says that a running job is cancelled, and its worker has not
@@ -48,6 +53,21 @@ type Job struct {
 	Value         *string  `json:"value,omitempty"`
 	ValueEncoding string   `json:"value_encoding,omitempty"`
 	Headers       []Header `json:"headers,omitempty"`
+
+	// Result is what the ack of a done job has carried, encoded as Value is.
+	// Only the lookup of one job has it.
+	Result         *string `json:"result,omitempty"`
+	ResultEncoding string  `json:"result_encoding,omitempty"`
+}
+
+// ResultBytes returns the result as the worker has given it, or nil if there is
+// none.
+func (j *Job) ResultBytes() ([]byte, error) {
+	if j.Result == nil {
+		return nil, nil
+	}
+	b, err := decodeText(*j.Result, j.ResultEncoding)
+	return append([]byte{}, b...), err
 }
 
 // HasEnded reports whether the job is done, dead, cancelled or forgotten.

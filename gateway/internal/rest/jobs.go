@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // answer replies with the result of a call.
@@ -21,8 +22,15 @@ func (r request) jobOptions() client.JobOptions {
 }
 
 func (r request) showJob() error {
+	wait, err := duration("wait", r.query.Get("wait"), api.JobWaitMax)
+	if err != nil {
+		return err
+	}
 	if err := r.RoomForAnswer(); err != nil {
 		return err
+	}
+	if wait > 0 {
+		return r.answer(r.Caller.WaitJob(r.Context(), r.topic, r.item, r.jobOptions(), wait))
 	}
 	return r.answer(r.Caller.Job(r.Context(), r.topic, r.item, r.jobOptions()))
 }

@@ -100,23 +100,17 @@ type receipts struct {
 	Receipts []client.Receipt `json:"receipts" max:"1024"` // wire.MaxReceiveMsgs
 }
 
+var errNoReceipts = service.Invalid(`the body must be {"receipts": [...]}`)
+
 // decodeReceipts decodes a body that embeds list.
 func (r request) decodeReceipts(body any, list *receipts) error {
 	if err := r.decode(body); err != nil {
 		return err
 	}
 	if list.Receipts == nil {
-		return service.Invalid(`the body must be {"receipts": [...]}`)
+		return errNoReceipts
 	}
 	return nil
-}
-
-func (r request) ack() error {
-	var body receipts
-	if err := r.decodeReceipts(&body, &body); err != nil {
-		return err
-	}
-	return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
 }
 
 func (r request) nack() (err error) {

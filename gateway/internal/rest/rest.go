@@ -84,7 +84,7 @@ var routes = []route{
 	{"GET", "/jobs", "list_jobs", []string{"group", "state", "key", "after", "max"}, 0, request.listJobs},
 	{"DELETE", "/jobs", "cancel_jobs", []string{"group", "state", "key"}, access.Operate, request.cancelJobs},
 	{"POST", "/jobs/retry", "retry_jobs", []string{"group", "state", "key"}, access.Operate, request.retryJobs},
-	{"GET", "/jobs/{job}", "show_job", []string{"group"}, 0, request.showJob},
+	{"GET", "/jobs/{job}", "show_job", []string{"wait", "group"}, 0, request.showJob},
 	{"DELETE", "/jobs/{job}", "cancel_job", []string{"group"}, access.Operate, request.cancelJob},
 	{"POST", "/jobs/{job}/retry", "retry_job", []string{"group"}, access.Operate, request.retryJob},
 	{"GET", "/schedules", "list_schedules", []string{"after", "max"}, 0, request.listSchedules},
@@ -271,8 +271,10 @@ const jsonBytesMax = 256 << 10
 
 // decode reads a body of JSON, whatever its Content-Type says. No body is like
 // an empty object.
-func (r request) decode(into any) error {
-	body, err := r.ReadJSON(jsonBytesMax)
+func (r request) decode(into any) error { return r.decodeUpTo(jsonBytesMax, into) }
+
+func (r request) decodeUpTo(limit int, into any) error {
+	body, err := r.ReadJSON(limit)
 	if err != nil {
 		return err
 	}

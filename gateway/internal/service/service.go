@@ -65,6 +65,7 @@ type Service struct {
 
 	requestSlots, streamSlots slots
 	publishes                 progress
+	waits                     lanes
 
 	draining, closing context.Context
 	drain, close      context.CancelFunc

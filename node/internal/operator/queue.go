@@ -66,6 +66,7 @@ type Queue struct {
 	work    *work.Meter
 	cluster cluster.Cluster
 	backups backups
+	waits   waits
 
 	waiting    []waitingQuery // those that were postponed come first
 	others     []waitingQuery // memory for Tick
@@ -95,11 +96,15 @@ func (q *waitingQuery) isFree() bool {
 
 // New returns an empty queue. The ids of backups follow from seed.
 func New(node Host, c cluster.Cluster, seed uint64) *Queue {
-	return &Queue{node: node, work: node.Work(), cluster: c, backups: backups{node: node, cluster: c, seed: seed}}
+	return &Queue{node: node, work: node.Work(), cluster: c, backups: backups{node: node, cluster: c, seed: seed}, waits: newWaits(node)}
 }
 
 // Add queues a query. It is answered in this turn if that is possible.
 func (qs *Queue) Add(q inspect.Query) {
+	if q.Kind == inspect.QueryJobEnd {
+		qs.waits.add(&q)
+		return
+	}
 	if len(qs.waiting) >= QueriesMax {
 		qs.node.Answer(inspect.Answer{ID: q.ID, Code: wire.CodeBackpressure, Message: "too many requests to the admin port are waiting for an answer: try again"})
 		return
@@ -112,6 +117,9 @@ func (qs *Queue) Add(q inspect.Query) {
 // that tells the driver that nothing is built for it any more. A change that
 // was begun continues, because its ops may be in the log.
 func (qs *Queue) Cancel(id uint64) {
+	if qs.waits.cancel(id) {
+		return
+	}
 	i := slices.IndexFunc(qs.waiting, func(q waitingQuery) bool { return q.ID == id })
 	if i < 0 {
 		return // it was answered before
@@ -126,6 +134,17 @@ func (qs *Queue) Cancel(id uint64) {
 
 // Len returns how many queries wait.
 func (qs *Queue) Len() int { return len(qs.waiting) }
+
+// Waits returns how many queries wait for the end of a job. Len leaves them
+// out.
+func (qs *Queue) Waits() int { return len(qs.waits.byQuery) }
+
+// NoteApplied is called for each op of this leader, after it was applied.
+func (qs *Queue) NoteApplied(o *op.Op) {
+	if len(qs.waits.byQuery) > 0 {
+		qs.waits.noteApplied(o)
+	}
+}
 
 // NoteClient is called for each event of a client's connection.
 func (qs *Queue) NoteClient(now clock.Instant) { qs.busyUntil = now.Add(BusyFor) }
@@ -155,7 +174,7 @@ func (qs *Queue) Take(out []disk.Request) []disk.Request { return qs.backups.pin
 // Deadline returns when the first waiting query is to be looked at again though
 // nothing happened.
 func (qs *Queue) Deadline() clock.Instant {
-	d := qs.backups.pins.Deadline()
+	d := min(qs.backups.pins.Deadline(), qs.waits.deadline())
 	for i := range qs.waiting {
 		d = min(d, qs.waiting[i].Wait.Next)
 	}
@@ -167,6 +186,9 @@ func (qs *Queue) Deadline() clock.Instant {
 // any.
 func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	qs.backups.pins.Tick(now, qs.node.Store())
+	if !qs.waits.all.Empty() || !qs.waits.named.Empty() {
+		defer qs.waits.tick(now) // with the budget that the others leave
+	}
 	hasEvent := inputs || qs.woken
 	qs.woken = false
 	if len(qs.waiting) == 0 {

@@ -1,0 +1,99 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/core"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// MaxJobResult bounds the result of a job, in bytes.
+const MaxJobResult = wire.MaxJobResult
+
+// MaxWaits is how many calls of WaitJob a Client has open at the broker. Further
+// ones look their jobs up once a second. So waits never hold up other calls.
+const MaxWaits = wire.MaxCallsPerConn * 3 / 4
+
+// SetResult gives the job of a Worker's handler a result, which is stored with
+// its ack if the handler returns nil. It copies result, and replaces an earlier
+// one. It must be called before the handler returns.
+//
+// It fails if result has more than MaxJobResult bytes. Unless another one is
+// set, the attempt then fails with that error, even if the handler returns nil.
+func (d *Delivery) SetResult(result []byte) error {
+	if d.job == nil || d.job.worker == nil {
+		return errors.New("mortarmq: only the handler of a Worker can set a result; after Receive, use AckResult")
+	}
+	d.job.result = &jobResult{}
+	if len(result) > MaxJobResult {
+		d.job.result.err = &Error{Code: wire.CodeMutationNotPackable, Op: wire.OpAck, Message: wire.ResultTooLarge(len(result))}
+		return d.job.result.err
+	}
+	d.job.result.bytes = append([]byte{}, result...)
+	return nil
+}
+
+// jobResult is the outcome of the last SetResult.
+type jobResult struct {
+	bytes []byte
+	err   error
+}
+
+// Completion is one entry for Client.AckResults.
+type Completion struct {
+	Receipt Receipt
+	// Result is nil for none. An empty slice is an empty result.
+	Result []byte
+}
+
+// AckResult is Ack, and stores the job's result in the same commit. Job and
+// WaitJob return it for keep_finished_ms. A nil result is none. If the result is
+// refused, the job is not settled and the receipt stays valid.
+func (c *Client) AckResult(ctx context.Context, r Receipt, result []byte) error {
+	return c.AckResults(ctx, []Completion{{r, result}})[0]
+}
+
+// AckResults is AckResult for many receipts, as AckAll.
+func (c *Client) AckResults(ctx context.Context, jobs []Completion) []error {
+	return c.settleAll(ctx, len(jobs), func(i int) (Receipt, core.Input) {
+		result := jobs[i].Result
+		return jobs[i].Receipt, core.Input{Kind: core.InputReceipt, Settle: core.SettleAck, HasResult: result != nil, Value: result}
+	})
+}
+
+// These are the least times between two requests of a wait.
+const (
+	waitPause = 100 * time.Millisecond // a broker that stops answers at once
+	pollPause = time.Second
+)
+
+// WaitJob is Job, but returns only when the job has ended. That it is dead or
+// cancelled is no error: see its State. The wait goes on over failovers. If ctx
+// ends first, WaitJob fails with its error, and the job is not affected.
+func (c *Client) WaitJob(ctx context.Context, queue, id string, opt JobOptions) (api.Job, error) {
+	for {
+		r, pause := adminRequest{method: http.MethodGet}, pollPause
+		if c.waits.Add(1) <= MaxWaits {
+			r.query, pause = url.Values{"wait": {api.JobWaitMax.String()}}, waitPause
+		} else {
+			c.waits.Add(-1)
+		}
+		next := time.After(pause)
+		j, err := c.callJob(ctx, r, queue, id, opt)
+		if r.query != nil {
+			c.waits.Add(-1)
+		}
+		if err != nil || j.HasEnded() {
+			return j, err
+		}
+		select {
+		case <-next:
+		case <-ctx.Done(): // the next call says so
+		}
+	}
+}

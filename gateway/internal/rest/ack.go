@@ -1,0 +1,67 @@
+package rest
+
+import (
+	"encoding/base64"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// ackBytesMax bounds the body of an ack, which may have results.
+const ackBytesMax = 8 << 20
+
+// ackBody is the body of an ack.
+type ackBody struct {
+	receipts
+	Results  map[string]text `json:"results" max:"1024"` // by receipt
+	Encoding string          `json:"results_encoding"`
+}
+
+func (r request) ack() error {
+	var body ackBody
+	if err := r.decodeUpTo(ackBytesMax, &body); err != nil {
+		return err
+	}
+	if body.Receipts == nil {
+		return errNoReceipts
+	}
+	if len(body.Results) == 0 {
+		return r.replySettled(r.Caller.Ack(r.Context(), r.topic, body.Receipts))
+	}
+	jobs, err := body.completions()
+	if err != nil {
+		return err
+	}
+	return r.replySettled(r.Caller.AckResults(r.Context(), r.topic, jobs))
+}
+
+// completions returns each receipt with its result. It refuses a result that
+// belongs to none, because its job would be settled without it.
+func (b *ackBody) completions() (jobs []client.Completion, err error) {
+	if b.Encoding != "" && b.Encoding != api.EncodingBase64 {
+		return nil, service.Invalid("results_encoding must be base64, or be left out; no job was acknowledged")
+	}
+	jobs = make([]client.Completion, len(b.Receipts))
+	unused := maps.Clone(b.Results)
+	for i, receipt := range b.Receipts {
+		result := b.Results[string(receipt)]
+		delete(unused, string(receipt))
+		jobs[i].Receipt = receipt
+		switch {
+		case !result.given:
+		case b.Encoding == "":
+			jobs[i].Result = append([]byte{}, result.content...)
+		default:
+			if jobs[i].Result, err = base64.StdEncoding.DecodeString(result.content); err != nil {
+				return nil, service.Invalid("the result of receipt %d is not base64: %v; no job was acknowledged", i+1, err)
+			}
+		}
+	}
+	if len(unused) > 0 {
+		return nil, service.Invalid("results has the key %.100q, which is not in receipts; no job was acknowledged", slices.Min(slices.Collect(maps.Keys(unused))))
+	}
+	return jobs, nil
+}

@@ -1,0 +1,158 @@
+//go:build linux || darwin
+
+package gateway_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/node/server"
+)
+
+// started publishes a job to q and receives it.
+func (c caller) started() (id, receipt string) {
+	id = c.post("q/messages", "x").get("job")
+	return id, c.post("q/receive?lease=1h&wait=10s", "").get("items.0.receipt")
+}
+
+func resultAck(receipt, result, more string) string {
+	return fmt.Sprintf(`{"receipts": [%q], "results": {%[1]q: %s}%s}`, receipt, result, more)
+}
+
+// Goal: text, JSON and bytes come back as results, and a repeated ack changes
+// nothing.
+func TestResults(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	largest := strings.Repeat("x", client.MaxJobResult)
+	for _, x := range []struct{ given, more, result, encoding string }{
+		{`"two\nlines"`, "", "two\nlines", ""},
+		{`{"pages": 3}`, "", `{"pages": 3}`, ""},
+		{`"/wAB"`, `, "results_encoding": "base64"`, "/wAB", "base64"},
+		{`"` + largest + `"`, "", largest, ""},
+		{`""`, "", "", ""},
+		{`null`, "", "", ""},
+	} {
+		id, receipt := c.started()
+		c.post("q/ack", resultAck(receipt, x.given, x.more)).has("failed", "0")
+		c.post("q/ack", resultAck(receipt, `"late"`, "")).has("items.0.error.name", "UNKNOWN_DELIVERY")
+		j := c.job(id).has("state", "done", "result", x.result, "result_encoding", x.encoding)
+		if hasResult := j.get("ended") != ""; hasResult != (x.given != "null") {
+			t.Errorf("%.20s: has a result: %v", x.given, hasResult)
+		}
+	}
+}
+
+// Goal: a result that is refused settles nothing, and holds up no other job.
+func TestRefusedResults(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	id, receipt := c.started()
+	other, otherReceipt := c.started()
+	c.do("POST", "/v1/topics/q/ack", resultAck(receipt, `"?"`, `, "results_encoding": "base64"`)).refused(400, "MALFORMED_PAYLOAD", "not base64")
+	c.do("POST", "/v1/topics/q/ack", resultAck(receipt, `"?"`, `, "results_encoding": "hex"`)).refused(400, "MALFORMED_PAYLOAD", "must be base64")
+	c.do("POST", "/v1/topics/q/ack", fmt.Sprintf(`{"receipts": [%q], "results": {%q: 1}}`, receipt, otherReceipt)).refused(400, "MALFORMED_PAYLOAD", "not in receipts")
+	both := fmt.Sprintf(`{"receipts": [%q, %q], "results": {%[1]q: %[3]q, %[2]q: 1}}`, receipt, otherReceipt, strings.Repeat("x", client.MaxJobResult+1))
+	c.post("q/ack", both).has("failed", "1", "items.0.error.name", "MUTATION_NOT_PACKABLE")
+	c.job(other).has("state", "done", "result", "1")
+	c.job(id).has("state", "running")
+	c.post("q/ack", resultAck(receipt, `"short"`, "")).has("failed", "0")
+	c.job(id).has("result", "short")
+}
+
+// Goal: a pinned broker refuses a result, and takes the ack without it.
+func TestPinnedRefusesResults(t *testing.T) {
+	c := start(t, "format_version=4")
+	c.makeQueue("q")
+	id, receipt := c.started()
+	c.do("POST", "/v1/topics/q/ack", resultAck(receipt, "1", "")).refused(503, "METADATA_READ_ONLY", "format version 5")
+	c.post("q/ack", resultAck(receipt, "null", "")).has("failed", "0")
+	c.job(id+"?wait=1m").refused(503, "METADATA_READ_ONLY", "format version 5")
+}
+
+// waitFor begins a wait for a job, and returns the function that takes its
+// answer.
+func (c caller) waitFor(t *testing.T, id string) func() answer {
+	answered := make(chan answer, 1)
+	go func() {
+		a, err := c.try(t.Context(), "GET", "/v1/topics/q/jobs/"+id+"?wait=1m", "")
+		if err != nil {
+			t.Error(err)
+		}
+		answered <- a
+	}()
+	return func() answer { return <-answered }
+}
+
+// Goal: a wait ends with each end of its job, with its time, and with its
+// queue.
+func TestWait(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	wait := func(id string) func() answer {
+		take := c.waitFor(t, id)
+		c.job(id + "?wait=20ms").ok()
+		return take
+	}
+	id, receipt := c.started()
+	c.job(id+"?wait=1ms").has("state", "running")
+	take := wait(id)
+	c.post("q/ack", resultAck(receipt, "42", ""))
+	take().has("state", "done", "result", "42")
+	c.job(id+"?wait=1m").has("result", "42")
+
+	id, receipt = c.started()
+	take = wait(id)
+	c.post("q/nack", `{"receipts": ["`+receipt+`"], "reject": true, "text": "why"}`)
+	take().has("state", "dead", "error", "why")
+
+	id = c.post("q/messages", "x").get("job")
+	take = wait(id)
+	c.do("DELETE", "/v1/topics/q/jobs/"+id, "")
+	take().has("state", "cancelled")
+
+	c.job(id+"?wait=61s").refused(400, "MALFORMED_PAYLOAD", "out of range")
+	c.job("nonsense?wait=1m").refused(400, "MALFORMED_PAYLOAD", "job id")
+	take = wait(c.post("q/messages", "x").get("job"))
+	c.do("DELETE", "/v1/topics/q", "")
+	take().refused(404, "UNKNOWN_TOPIC", "")
+}
+
+// Goal: a publisher waits for the result, and sees nothing else of the job.
+func TestRightsOnResults(t *testing.T) {
+	c := start(t, "users_file="+usersFile(t, user("root", allRights...), user("pub", "publish"), user("none", "create")))
+	c.as("root").makeQueue("q")
+	id, receipt := c.as("root").started()
+	take := c.as("pub").waitFor(t, id)
+	c.as("none").job(id+"?wait=1m").refused(403, "NOT_PERMITTED", "")
+	c.as("pub").do("POST", "/v1/topics/q/ack", resultAck(receipt, "1", "")).refused(403, "NOT_PERMITTED", "consume")
+	c.as("root").post("q/ack", resultAck(receipt, "2", "")).has("failed", "0")
+	take().has("result", "2", "value", "")
+}
+
+// Goal: more waits than a follower has relays outlast the leader, and so does a
+// result.
+func TestWaitsOverFailover(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, server.Options{}, nil)
+	newCaller(t, "http://"+nodes[0].HTTPAddr()).makeQueue("q")
+	leader, followers := byRole(t, nodes)
+	c := newCaller(t, "http://"+followers[0].HTTPAddr())
+	early, receipt := c.started()
+	c.post("q/ack", resultAck(receipt, `"early"`, "")).has("failed", "0")
+
+	var receipts []string
+	var takes []func() answer
+	for range 100 {
+		id, receipt := c.started()
+		receipts, takes = append(receipts, receipt), append(takes, c.waitFor(t, id))
+	}
+	leader.kill()
+	for i, receipt := range receipts {
+		c.post("q/ack", resultAck(receipt, fmt.Sprint(i), ""))
+		takes[i]().has("state", "done", "result", fmt.Sprint(i))
+	}
+	c.job(early).has("result", "early")
+}

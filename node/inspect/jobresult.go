@@ -1,0 +1,50 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/node/format"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/session"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// jobLookup is the progress of a QueryJob, which may wait for several reads.
+type jobLookup struct {
+	job  JobInfo
+	next op.Sequence // the record that is read next in the chain of results, or 0
+}
+
+func (i *Inspector) beginLookup(q *Query, g *JobGroup, id wire.JobID) *jobLookup {
+	l := &jobLookup{job: i.Job(g, id)}
+	if q.Jobs.Result && l.job.State == wire.JobDone {
+		l.next = i.view.NewestResult(g.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence))
+	}
+	return l
+}
+
+// findResult follows the chain until it has the job's result, or knows that
+// there is none. Then it returns LookupHit.
+func (i *Inspector) findResult(g *JobGroup, l *jobLookup) session.Lookup {
+	j := &l.job
+	for l.next >= i.view.FirstSeq(g.Topic, op.ResultsPartition) {
+		i.view.Work().Visit(1)
+		rec, found := i.source.Record(g.Topic, op.ResultsPartition, l.next)
+		if found != session.LookupHit {
+			return found
+		}
+		key, ok := format.ResultKeyOf(&rec)
+		if !ok {
+			return session.LookupDamaged
+		}
+		l.next = key.Previous
+		if uint64(key.Sequence) != j.ID.Sequence {
+			continue
+		}
+		l.next = 0
+		// Retention lags, and goes by the group that keeps results longest.
+		if rec.Timestamp+uint64(i.view.KeepFinished(g.ID)) > uint64(i.source.Now().Wall) {
+			j.HasResult, j.Result, j.EndedAt = true, copyOf(rec.Value), clock.WallMillis(rec.Timestamp)
+		}
+	}
+	return session.LookupHit
+}

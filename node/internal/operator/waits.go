@@ -1,0 +1,173 @@
+package operator
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/node/inspect"
+	"github.com/mortarmq/mortarmq/node/internal/host"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/node/work"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+const (
+	// WaitsMax bounds the queries that wait for the end of a job.
+	WaitsMax = 10_000
+	// waitSweepPause is the time between two looks at all awaited jobs.
+	waitSweepPause = 200 * clock.Millisecond
+)
+
+// waits has the queries of the kind QueryJobEnd. An op that names a delivery
+// has its job looked at in the same turn. A sweep finds all other ends: a
+// cancel, a purge, a deletion, the loss of the lead. So no path of Apply has to
+// know of waits.
+//
+// Invariant: each job of byKey is once in all. It leaves both when the sweep
+// finds that no query waits for it.
+type waits struct {
+	node    Host
+	byKey   map[jobKey]*awaited
+	byQuery map[uint64]*awaited
+	all     container.FIFO[*awaited]
+	named   container.FIFO[*awaited] // by an op, and not looked at since
+
+	unswept int // the first jobs of all that the sweep has yet to look at
+	sweepAt clock.Instant
+}
+
+// jobKey names a job as an op does.
+type jobKey struct {
+	group     op.GroupID
+	partition op.PartitionID
+	sequence  op.Sequence
+}
+
+// awaited is a job, and the queries that wait for it.
+type awaited struct {
+	jobKey
+	tag     wire.JobTag
+	queries []uint64
+	isNamed bool
+}
+
+func newWaits(node Host) waits {
+	return waits{node: node, byKey: map[jobKey]*awaited{}, byQuery: map[uint64]*awaited{}}
+}
+
+func (ws *waits) serves() bool { return ws.node.Phase() == host.Serving && !ws.node.Stopping() }
+
+// add keeps a query, or answers it.
+func (ws *waits) add(q *inspect.Query) {
+	a := inspect.Answer{ID: q.ID}
+	switch {
+	case !ws.serves():
+	case !q.Permitted(ws.node.View()):
+		a.Refuse(wire.CodeNotPermitted, "")
+	case len(ws.byQuery) >= WaitsMax || ws.all.Len() >= 2*WaitsMax:
+		a.Refuse(wire.CodeBackpressure, "10000 requests are waiting for the end of a job: try again, or look the job up without wait")
+	default:
+		if g, ok := ws.node.Inspector().FindJobs(q, a.Refuse); ok && ws.keep(q, &g) {
+			return
+		}
+	}
+	ws.node.Answer(a)
+}
+
+// keep reports false if the job has ended.
+func (ws *waits) keep(q *inspect.Query, g *inspect.JobGroup) bool {
+	id := q.Jobs.IDs[0]
+	key := jobKey{g.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
+	if ws.isOver(key, g.Tag) {
+		return false
+	}
+	j := ws.byKey[key]
+	if j == nil {
+		j = &awaited{jobKey: key}
+		ws.byKey[key] = j
+		ws.all.Push(j)
+	}
+	j.tag = g.Tag
+	j.queries = append(j.queries, q.ID)
+	ws.byQuery[q.ID] = j
+	return true
+}
+
+// isOver reports whether there is no reason to wait for a job any longer.
+func (ws *waits) isOver(key jobKey, tag wire.JobTag) bool {
+	view := ws.node.View()
+	g, ok := view.Group(key.group)
+	if !ws.serves() || !ok || !g.Shared || ws.node.Sessions().JobTag(g.Topic) != tag {
+		return true
+	}
+	j, ok := view.Job(key.group, key.partition, key.sequence, ws.node.Replica().LogTime(ws.node.Now()))
+	return !ok || j.State.Ended()
+}
+
+// cancel answers a query early. It reports whether the query was waiting here.
+func (ws *waits) cancel(id uint64) bool {
+	j := ws.byQuery[id]
+	if j != nil {
+		ws.answer(j, slices.Index(j.queries, id))
+	}
+	return j != nil
+}
+
+func (ws *waits) answer(j *awaited, i int) {
+	id, last := j.queries[i], len(j.queries)-1
+	j.queries[i] = j.queries[last]
+	j.queries = j.queries[:last]
+	delete(ws.byQuery, id)
+	ws.node.Answer(inspect.Answer{ID: id})
+}
+
+// noteApplied has the job that an op names looked at, if it is awaited.
+func (ws *waits) noteApplied(o *op.Op) {
+	if j := ws.byKey[jobKey{o.Group, o.Partition, o.Sequence}]; j != nil && !j.isNamed {
+		j.isNamed = true
+		ws.named.Push(j)
+	}
+}
+
+func (ws *waits) deadline() clock.Instant {
+	switch {
+	case !ws.named.Empty() || ws.unswept > 0:
+		return ws.node.Now()
+	case ws.all.Empty():
+		return clock.Never
+	}
+	return ws.sweepAt
+}
+
+// tick looks at the jobs that are due, as far as the turn's budget goes.
+func (ws *waits) tick(now clock.Instant) {
+	for !ws.named.Empty() && ws.visit(*ws.named.First()) {
+		ws.named.Pop().isNamed = false
+	}
+	if ws.unswept == 0 && now >= ws.sweepAt {
+		ws.unswept, ws.sweepAt = ws.all.Len(), now.Add(waitSweepPause)
+	}
+	for ; ws.unswept > 0 && ws.visit(*ws.all.First()); ws.unswept-- {
+		if j := ws.all.Pop(); len(j.queries) > 0 {
+			ws.all.Push(j)
+		} else {
+			delete(ws.byKey, j.jobKey)
+		}
+	}
+}
+
+// visit answers the queries of a job if it is over. It reports false if the
+// turn's budget has ended first.
+func (ws *waits) visit(j *awaited) bool {
+	meter := ws.node.Work()
+	for !meter.Full(work.Queries) {
+		meter.Step(work.Queries, "wait")
+		meter.Visit(1)
+		if len(j.queries) == 0 || !ws.isOver(j.jobKey, j.tag) {
+			return true
+		}
+		ws.answer(j, 0)
+	}
+	return false
+}

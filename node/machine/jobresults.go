@@ -1,0 +1,111 @@
+package machine
+
+// This file has the results of jobs (jobs.md, "Results"). A result is a record
+// in op.ResultsPartition of its topic. The jobs of a partition fall into blocks
+// of neighbours, and the results of a block form a chain: each record names the
+// one before it. Only the newest of each chain is in memory, in the ends.
+//
+// Invariant (M32): setResults and setResultsByAge have the same chains, each
+// once, and the newest record of each is not trimmed.
+
+import "github.com/mortarmq/mortarmq/node/op"
+
+// Apply depends on these, so they never change.
+const (
+	// ResultBlock is how many jobs share a chain. A lookup reads at most so
+	// many records.
+	ResultBlock = 64
+	// ResultChainsMax bounds the chains of all groups. Beyond it, a partition
+	// that begins one forgets its oldest.
+	ResultChainsMax = 1 << 21
+)
+
+// newestResult returns the record with which the chain of a job begins, or 0.
+func (e *ends) newestResult(seq op.Sequence) op.Sequence {
+	return op.Sequence(e.detail(setResults, seq/ResultBlock))
+}
+
+// dropChain forgets a chain, which is given as its pair in setResultsByAge.
+func (e *ends) dropChain(byAge keyValue) {
+	e.sets[setResultsByAge].remove(byAge)
+	e.sets[setResults].remove(keyValue{byAge.value, byAge.key})
+}
+
+// appendResult appends the result of an Ack that has settled its job.
+func (m *Machine) appendResult(g *group, o *op.Op, res *Result) {
+	t, dlq := m.topics.find(g.topic)
+	key := partitionKey{g.topic, op.ResultsPartition}
+	m.appendRecord(m.partitionForAppend(t, dlq, key), o, key, res)
+	a := &res.Append
+	a.Kind = RecordLocal // also beside dead letters
+
+	isFull := m.ends.chains >= m.ends.chainsLimit
+	m.changeEnds(g, o.Partition, func(e *ends) {
+		block := uint64(o.Sequence / ResultBlock)
+		a.Previous = e.newestResult(o.Sequence)
+		if a.Previous != 0 {
+			e.dropChain(keyValue{uint64(a.Previous), block})
+		} else if isFull && e.sets[setResults].count > 0 {
+			e.dropChain(e.sets[setResultsByAge].first())
+		}
+		e.sets[setResults].add(keyValue{block, uint64(a.Sequence)})
+		e.sets[setResultsByAge].add(keyValue{uint64(a.Sequence), block})
+	})
+}
+
+// trimResults drops the chains of a group that a Trim takes as a whole.
+func (m *Machine) trimResults(g *group, to op.Sequence) {
+	if g.shared == nil {
+		return
+	}
+	m.work.Visit(len(g.shared.ends) / pairsPerVisit)
+	for p, e := range g.shared.ends {
+		if !e.hasChainUpTo(to) {
+			continue
+		}
+		m.changeEnds(g, op.PartitionID(p), func(e *ends) {
+			before := e.sets[setResults].count
+			for e.hasChainUpTo(to) {
+				e.dropChain(e.sets[setResultsByAge].first())
+			}
+			m.work.Visit((before - e.sets[setResults].count) / piecesPerVisit)
+		})
+	}
+}
+
+// hasChainUpTo reports whether a chain has no record above last. e may be nil.
+func (e *ends) hasChainUpTo(last op.Sequence) bool {
+	return e != nil && e.sets[setResultsByAge].count > 0 && e.sets[setResultsByAge].first().key <= uint64(last)
+}
+
+// keepsChains reports whether the ends of a partition keep M32.
+func (m *Machine) keepsChains(g *group, e *ends) bool {
+	key := partitionKey{g.topic, op.ResultsPartition}
+	trimmed, last := m.topics.front(key).trimmed, m.topics.lastSeq(key.topic, key.partition)
+	for x := range e.sets[setResultsByAge].from(0) {
+		if x.key <= uint64(trimmed) || x.key > uint64(last) || e.detail(setResults, op.Sequence(x.value)) != x.key {
+			return false
+		}
+	}
+	return e.sets[setResults].count == e.sets[setResultsByAge].count
+}
+
+// NewestResult returns the record of op.ResultsPartition at which the search
+// for the result of a job begins, or 0 if the job has none. The group exists.
+func (v View) NewestResult(id op.GroupID, p op.PartitionID, seq op.Sequence) op.Sequence {
+	if e := v.m.groups.find(id).ends(p); e != nil {
+		return e.newestResult(seq)
+	}
+	return 0
+}
+
+// Results returns how many results of a topic's jobs are stored.
+func (v View) Results(t op.TopicID) uint64 {
+	return uint64(v.LastSeq(t, op.ResultsPartition) + 1 - v.FirstSeq(t, op.ResultsPartition))
+}
+
+// ResultChains returns how much of ResultChainsMax is used.
+func (v View) ResultChains() int { return v.m.ends.chains }
+
+// KeepFinished returns keep_finished_ms of a group that exists.
+func (v View) KeepFinished(id op.GroupID) op.LogMillis { return v.m.keepFinished(v.m.groups.find(id)) }

@@ -1,0 +1,45 @@
+package op
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// ResultsPartition is where a topic has the results of its jobs. It lies above
+// all partitions that a client can name, and no group reads it. Since version
+// 5.
+const ResultsPartition PartitionID = wire.MaxPartitions
+
+// TrimResultsMax bounds how many results one Trim is to give up, because Apply
+// drops each from an index.
+const TrimResultsMax = 2048
+
+// The field of an Ack's result: Timestamp 8, Value.
+const resultFixed = 8
+
+func (o *Op) resultSize() int {
+	if !o.HasResult {
+		return 0
+	}
+	return fieldFixed + resultFixed + len(o.Value)
+}
+
+func (o *Op) appendResult(b []byte) []byte {
+	if !o.HasResult {
+		return b
+	}
+	b = beginField(b, fieldResult, resultFixed+len(o.Value))
+	return append(binary.BigEndian.AppendUint64(b, o.Timestamp), o.Value...)
+}
+
+func (o *Op) decodeResult(value []byte) bool {
+	if o.Kind != KindAck || len(value) < resultFixed || len(value) > resultFixed+wire.MaxJobResult {
+		return false
+	}
+	o.HasResult, o.Timestamp = true, binary.BigEndian.Uint64(value)
+	if len(value) > resultFixed {
+		o.Value = value[resultFixed:]
+	}
+	return true
+}

@@ -1,0 +1,48 @@
+package wire
+
+import "strconv"
+
+// FlagAckResult means that the job's result follows, as the last field. It is
+// for an ACK that settles a receipt, and needs FeatureResults.
+const FlagAckResult uint16 = 1 << 5
+
+// MaxJobResult bounds the result of a job, in bytes.
+const MaxJobResult = 64 << 10
+
+const resultLenSize = 4
+
+// ResultTooLarge returns the text of the refusal of a result of n bytes.
+func ResultTooLarge(n int) string {
+	return "the result has " + strconv.Itoa(n) + " bytes, and may have " + strconv.Itoa(MaxJobResult) +
+		": store it elsewhere, and give its address as the result"
+}
+
+// ResultAck is an ACK with FlagAckResult. Ack.Decode reads it, too, but leaves
+// the result out.
+type ResultAck struct {
+	Ack
+	Result []byte
+}
+
+var errAckResult = malformed("an ACK with RESULT must have RECEIPT, no other flag, and result_len bytes after its fields")
+
+// Decode reads a payload. Result borrows from p, and may exceed MaxJobResult.
+func (m *ResultAck) Decode(p []byte) error {
+	if err := m.Ack.Decode(p); err != nil {
+		return err
+	}
+	rest := p[ackSize:]
+	if m.Flags != FlagAckReceipt|FlagAckResult || len(rest) < resultLenSize || uint64(be.Uint32(rest)) != uint64(len(rest)-resultLenSize) {
+		return errAckResult
+	}
+	m.Result = rest[resultLenSize:]
+	return nil
+}
+
+// Append appends the whole frame. It sets FlagAckResult.
+func (m *ResultAck) Append(b []byte) []byte {
+	fields := m.Ack
+	fields.Flags |= FlagAckResult
+	b = fields.appendFields(appendHead(b, OpAck, fields.size()+resultLenSize+len(m.Result)))
+	return append(be.AppendUint32(b, uint32(len(m.Result))), m.Result...)
+}
