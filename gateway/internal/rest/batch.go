@@ -47,6 +47,7 @@ type line struct {
 	At            text   `json:"at"`
 
 	Headers json.RawMessage `json:"headers"`
+	RetryID text            `json:"retry_id"`
 
 	// These are ignored, so that what was received can be published.
 	Receipt     ignored `json:"receipt"`
@@ -57,6 +58,9 @@ type line struct {
 	Time        ignored `json:"time"`
 	ProducerID  ignored `json:"producer_id"`
 	ProducerSeq ignored `json:"producer_seq"`
+	Lease       ignored `json:"lease_ms"`
+	MaxAttempts ignored `json:"max_attempts"`
+	Suspect     ignored `json:"suspect"`
 }
 
 // text is the content of a string, or any other value as it is written.
@@ -157,6 +161,12 @@ func parseMessage(data []byte) (m client.Message, err error) {
 		return m, fmt.Errorf("%.200s", err.Error())
 	}
 	m.ID = l.ID.content
+	if l.RetryID.content != "" {
+		if m.ID != "" {
+			return m, errors.New("it has id and retry_id: an id also guards against retries")
+		}
+		m.ID, m.RetryID = l.RetryID.content, true
+	}
 	if l.Delay.given {
 		if m.Delay, err = parseDelay(l.Delay.content); err != nil {
 			return m, err

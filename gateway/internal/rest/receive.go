@@ -25,6 +25,14 @@ type delivery struct {
 	Time      string         `json:"time"`
 	Job       string         `json:"job"`
 	api.Content
+	terms
+}
+
+// terms tell a worker how to treat a delivery.
+type terms struct {
+	LeaseMillis int64 `json:"lease_ms"`
+	MaxAttempts int   `json:"max_attempts"`
+	Suspect     bool  `json:"suspect,omitempty"`
 }
 
 func (r request) receive() error {
@@ -56,7 +64,8 @@ func (r request) receive() error {
 		for _, h := range d.Headers() {
 			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
 		}
-		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content}
+		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Suspect}
+		answer.Items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, api.FormatTime(d.Time), d.JobID(), content, t}
 	}
 	if !r.Deliver(jsonType, answer) {
 		r.Caller.GiveBack(o, ds)
