@@ -123,7 +123,7 @@ func sub(ctx context.Context, c *call) error {
 		if n := consumer.Stats().Running; n > 0 && o.exec != "" {
 			c.noteWaiting(plural(n, "running command"))
 		}
-		s.closeIfUnanswered(cl, ended)
+		s.closeIfUnanswered(cl.Close, ended)
 	})
 	err = s.consume(run, consumer)
 	close(ended)
@@ -146,26 +146,23 @@ func sub(ctx context.Context, c *call) error {
 // answer its last ACKs and its LEAVE.
 const leaveTimeout = 2 * time.Second
 
-// closeIfUnanswered closes the client of an interrupted sub when no handler
-// runs any more and the broker does not answer. It returns when the sub has
-// ended.
-func (s *subscriber) closeIfUnanswered(cl *client.Client, ended <-chan struct{}) {
-	tick := time.NewTicker(leaveTimeout)
-	defer tick.Stop()
-	for {
+// closeIfUnanswered closes the client of an interrupted sub if the broker has
+// not answered leaveTimeout after the last handler has ended. It returns when
+// the sub has ended.
+func (s *subscriber) closeIfUnanswered(closeClient func() error, ended <-chan struct{}) {
+	for wait := leaveTimeout; wait > 0; {
 		select {
 		case <-ended:
 			return
-		case <-tick.C:
+		case <-time.After(wait):
 		}
 		s.mu.Lock()
-		working := s.reserved > s.settled
-		s.mu.Unlock()
-		if !working {
-			cl.Close()
-			return
+		if wait = leaveTimeout; s.reserved == s.settled {
+			wait -= time.Since(s.lastHandled)
 		}
+		s.mu.Unlock()
 	}
+	_ = closeClient() // the sub reports that it was closed
 }
 
 // interruptedAfter returns the error of a command that an interrupt ended after
