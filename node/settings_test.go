@@ -14,7 +14,7 @@ import (
 // the value that was set.
 func TestSettingsAreDescribed(t *testing.T) {
 	h := newHarness(t, func(c *Config) { c.Settings = op.Settings{} })
-	h.connect().declare("t", 1)
+	h.connect().ok((&wire.Declare{Topic: []byte("t"), PartitionCount: 1, Flags: wire.FlagDeclareQueue}).Append(nil))
 	shows := func(want inspect.SettingValue) {
 		t.Helper()
 		if got := h.mustAsk(inspect.Query{Kind: inspect.QueryTopic, Topic: "t"}).Settings; !slices.Contains(got, want) {
@@ -33,7 +33,11 @@ func TestSettingsAreDescribed(t *testing.T) {
 func TestSettingsNeedTheirVersion(t *testing.T) {
 	for version := format.OldestInCluster; version <= format.Newest; version++ {
 		h := newHarness(t, func(c *Config) { c.Settings.Version = version })
-		h.connect().declare("t", 1)
+		queue := wire.Declare{Topic: []byte("t"), PartitionCount: 1}
+		if version >= op.SettingPaused.Info().Since { // only a queue takes that one
+			queue.Flags = wire.FlagDeclareQueue
+		}
+		h.connect().ok(queue.Append(nil))
 		for s := op.Setting(1); s < op.SettingEnd; s++ {
 			since, want := s.Info().Since, wire.CodeOK
 			if version < since {

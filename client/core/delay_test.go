@@ -16,7 +16,7 @@ func TestDelayRefused(t *testing.T) {
 	w.producer(1, "t", nil)
 	w.turn(
 		Input{Kind: InputPublish, Handle: 1, Ref: 1, Delay: 1},
-		Input{Kind: InputPublish, Handle: 1, Ref: 2, Delay: 720*clock.Hour + 1},
+		Input{Kind: InputPublish, Handle: 1, Ref: 2, Delay: 400*24*clock.Hour + 1},
 		Input{Kind: InputPublish, Handle: 1, Ref: 3, Delay: -clock.Second},
 	)
 	w.until("the last outcome", func() bool { return len(w.outcomes[3]) > 0 })

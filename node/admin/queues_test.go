@@ -373,7 +373,8 @@ func TestResetShared(t *testing.T) {
 	b.wantBacklog("q", api.Backlog{Delayed: 2, Blocked: 1, Retrying: 1})
 
 	must(b.admin.ResetGroup(ctx, group, operator.ResetOptions{To: "earliest"}))
-	b.wantBacklog("q", api.Backlog{Ready: 2, Delayed: 1})
+	b.await("q", func(q api.Queue) bool { return q.Blocked == 1 }) // the leader indexes the keys again
+	b.wantBacklog("q", api.Backlog{Ready: 1, Blocked: 1, Delayed: 1})
 	r := must(b.admin.ResetGroup(ctx, group, operator.ResetOptions{To: time.Now().Add(time.Minute).Format(time.RFC3339)}))
 	if r.Items[0].Skipped != 2 {
 		t.Fatal(r)
