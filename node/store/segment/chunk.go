@@ -1,8 +1,6 @@
 package segment
 
 import (
-	"sort"
-
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -32,9 +30,9 @@ type chunk struct {
 	entryFirst  uint32
 	entriesDone int // how many entries are in the index file
 
-	// Where the last record was found: consumers continue from there.
-	hintSequence op.Sequence
-	hintAt       int
+	// starts has where the first records begin in buf, as far as any was asked
+	// for. A queue reads them in any order.
+	starts []uint32
 
 	link     container.Link[chunk] // in its partition's tail or cached chunks
 	eviction container.Link[chunk] // in a chunkList
@@ -49,25 +47,23 @@ func (c *chunk) has(seq op.Sequence) bool { return seq >= c.first && seq <= c.la
 // record returns the record seq, which the chunk must have.
 func (c *chunk) record(seq op.Sequence) format.Record {
 	assert(c.has(seq), "chunk: a record that it does not have")
-	at, s := c.head, c.first
-	i := sort.Search(len(c.entries), func(i int) bool { return c.entries[i].Sequence > seq })
-	if i > 0 {
-		at, s = int(int64(c.entries[i-1].Offset)-c.offset), c.entries[i-1].Sequence
+	rec, _ := format.ViewRecord(c.buf[c.startOf(seq):])
+	assert(rec.Sequence == seq, "chunk invariant 1: a gap between records")
+	return rec
+}
+
+// startOf returns where the record seq begins in buf.
+func (c *chunk) startOf(seq op.Sequence) int {
+	if len(c.starts) == 0 {
+		c.starts = append(c.starts, uint32(c.head))
 	}
-	if c.hintSequence > s && c.hintSequence <= seq {
-		at, s = c.hintAt, c.hintSequence
-	}
-	// A queue dispatches its jobs round-robin, so the jobs of one receive lie
-	// far apart. The records between them are skipped by their lengths alone.
-	for ; s < seq; s++ {
+	for at := c.starts[len(c.starts)-1]; len(c.starts) <= int(seq-c.first); {
 		n, err := format.RecordSize(c.buf[at:])
 		assert(err == nil, "chunk invariant 1: a record without a length")
-		at += n
+		at += uint32(n)
+		c.starts = append(c.starts, at)
 	}
-	rec, _ := format.ViewRecord(c.buf[at:])
-	assert(rec.Sequence == seq, "chunk invariant 1: a gap between records")
-	c.hintSequence, c.hintAt = seq, at
-	return rec
+	return int(c.starts[seq-c.first])
 }
 
 // lastWritten returns the last sequence in c.buf[:c.written]. The records

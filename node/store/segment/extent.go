@@ -56,7 +56,7 @@ const Moved = -1
 func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Record) int64 {
 	p, seq, n := s.topics.find(topic, part), rec.Sequence, -int64(rec.Size())
 	if c := p.tail.chunkOf(seq); c != nil {
-		for n -= int64(c.hintAt); c != nil; c = c.link.Next() {
+		for n -= int64(c.startOf(seq)); c != nil; c = c.link.Next() {
 			n += int64(len(c.buf))
 		}
 		return n
@@ -64,11 +64,11 @@ func (s *Set) BytesAfter(topic op.TopicID, part op.PartitionID, rec *format.Reco
 	t, c := p.sharedTailOf(seq), s.cache.chunkOf(p, seq)
 	switch {
 	case t == nil && c.base > 0:
-		return n + p.bytesFrom(s, p.segmentOf(seq)) - c.offset - int64(c.hintAt)
+		return n + p.bytesFrom(s, p.segmentOf(seq)) - c.offset - int64(c.startOf(seq))
 	case c == nil:
 		n += int64(t.Length) - int64(p.shared.hintAt)
 	case t != nil && c.offset >= int64(t.Offset) && c.sharedIn == t.Segment:
-		n += int64(t.Offset) + int64(t.Length) - c.offset - int64(c.hintAt)
+		n += int64(t.Offset) + int64(t.Length) - c.offset - int64(c.startOf(seq))
 	default:
 		s.cache.remove(c)
 		return Moved

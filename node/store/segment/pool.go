@@ -48,7 +48,7 @@ func (p *pool) get(class uint8) *chunk {
 
 func (p *pool) put(c *chunk) {
 	assert(!c.evictable() && !c.link.Linked() && c.p != nil, "pool: a chunk that was returned twice, or is in use")
-	*c = chunk{buf: c.buf[:0], class: c.class, entries: c.entries[:0]}
+	*c = chunk{buf: c.buf[:0], class: c.class, entries: c.entries[:0], starts: c.starts[:0]}
 	p.returned = append(p.returned, c)
 }
 
