@@ -21,6 +21,9 @@ type scan struct {
 // dispatch.
 const readAhead = 8
 
+// readBytes is a low guess of how much of the log one read brings.
+const readBytes = 128 << 10
+
 // unreadableMax is how many unreadable records a dispatch passes in a
 // partition.
 const unreadableMax = 64
@@ -35,6 +38,7 @@ func (d *dispatch) read(s *scan, seq op.Sequence) (format.Record, bool) {
 	rec, ok, pending := d.gs.host.Record(d.state.Topic, s.part, seq)
 	switch {
 	case ok:
+		d.group.recordBytes = rec.Size()
 	case pending:
 		s.reading = true
 		d.reading = true
@@ -105,7 +109,7 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	rec, ok := d.read(s, job.Sequence)
 	switch {
 	case s.reading: // no other job may overtake it
-		d.readPlanned()
+		d.readPlanned(job)
 		return false
 	case s.unreadable >= unreadableMax:
 		d.plan.HoldPartition()
@@ -164,16 +168,22 @@ func (d *dispatch) addDefer(part op.PartitionID, seq op.Sequence) {
 	d.batch.AppendStep(op.Step{Action: op.ActionDefer, Partition: part, Sequence: seq})
 }
 
-// readPlanned asks for the records of the jobs that would start next. That uses
-// up the plan.
-func (d *dispatch) readPlanned() {
+// readPlanned asks for the records of the jobs that would start after one that
+// is being read. That uses up the plan.
+func (d *dispatch) readPlanned(asked machine.PlannedJob) {
+	near := op.Sequence(readBytes / max(1, d.group.recordBytes))
 	for range readAhead {
 		d.plan.Take()
 		job, ok := d.plan.Next()
-		if !ok || job.Unreached || !d.look() { // a read brings the records behind it anyway
+		if !ok || job.Unreached || !d.look() {
 			return
 		}
-		d.gs.host.Record(d.state.Topic, job.Partition, job.Sequence)
+		// A read brings the records behind its own too. One for each of them
+		// would read and verify the same bytes again.
+		if job.Partition != asked.Partition || job.Sequence < asked.Sequence || job.Sequence > asked.Sequence+near {
+			asked = job
+			d.gs.host.Record(d.state.Topic, job.Partition, job.Sequence)
+		}
 	}
 }
 

@@ -1,6 +1,8 @@
 package shared
 
 import (
+	"slices"
+
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -246,10 +248,13 @@ func (d *dispatch) nextTaker(size int) *receive {
 	return nil
 }
 
+// jobsReserved is for how many jobs a receive gets memory with its first one.
+const jobsReserved = 64
+
 // assign adds the step that leases a job to a receive.
 func (d *dispatch) assign(r *receive, s *scan, seq op.Sequence, key op.KeyHash, size int) {
 	if r.state == receiveWaiting {
-		r.bytes = 0
+		r.bytes, r.jobs = 0, slices.Grow(r.jobs, min(int(r.MaxMsgs), jobsReserved))
 		r.moveTo(receiveAssigned)
 	}
 	// Step i of a batch has the i-th of the next delivery ids.

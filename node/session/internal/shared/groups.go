@@ -88,6 +88,7 @@ type group struct {
 	inGrace     int            // overdue leases that its last dispatch spared
 	nextPart    op.PartitionID // where the next dispatch begins
 	awaitsIndex bool           // its last dispatch started no job, and left that to the next
+	recordBytes int            // of the last record that a dispatch has read
 }
 
 // topicWaiters are the groups that sleep until something happens in a topic.
