@@ -147,7 +147,7 @@ func (q queue) nextQueued(s *subqueue, at *position) candidate {
 	if !ok {
 		return candidate{}
 	}
-	r, _ := q.c.deferred.runs.from(op.Sequence(p.value))
+	r := s.runAt(p)
 	if p.key == from.key {
 		r.first = max(r.first, op.Sequence(from.value))
 	}

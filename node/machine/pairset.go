@@ -21,6 +21,9 @@ func (a keyValue) lessBit(b keyValue) int {
 // blockMax is the most pairs of a block.
 const blockMax = 256
 
+// frontMax is how many pairs a search reads from the front: a cache line.
+const frontMax = 4
+
 // pairSet is an ordered set: a B-tree of two levels. A change moves a part of
 // one block, and now and then the list of blocks. The blocks have no pointers,
 // and a set is freed by forgetting it. The zero value is empty.
@@ -46,8 +49,13 @@ func (b *pairBlock) last() keyValue { return b.pairs[len(b.pairs)-1] }
 func (s *pairSet) search(p keyValue) (block, at int) {
 	// Most sets are used as queues, so look at both ends first.
 	last := len(s.blocks) - 1
-	if last < 0 || !s.first().less(p) {
+	if last < 0 {
 		return 0, 0
+	}
+	for at, front := range s.blocks[0].pairs[:min(frontMax, len(s.blocks[0].pairs))] {
+		if !front.less(p) {
+			return 0, at
+		}
 	}
 	if s.blocks[last].last().less(p) {
 		return last + 1, 0
@@ -153,8 +161,10 @@ func (s *pairSet) add(p keyValue) {
 	switch {
 	case at == 0 && block > 0 && len(s.blocks[block-1].pairs) < blockMax:
 		block, at = block-1, len(s.blocks[block-1].pairs)
-	case block == len(s.blocks): // so pairs that come in order fill their blocks
+	case len(s.blocks) == 0:
 		s.blocks = append(s.blocks, pairBlock{})
+	case block == len(s.blocks): // so pairs that come in order fill their blocks
+		s.blocks = append(s.blocks, pairBlock{pairs: make([]keyValue, 0, blockMax)})
 	case len(s.blocks[block].pairs) == blockMax:
 		b := &s.blocks[block]
 		upper := pairBlock{pairs: slices.Clone(b.pairs[blockMax/2:])}

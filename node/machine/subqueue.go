@@ -41,7 +41,7 @@ const (
 	// in any state and without a time.
 	sectionDelivered section = iota
 	sectionDelayed           // by due time in delay time
-	sectionQueued            // the last job of each run
+	sectionQueued            // the runs (see runPair)
 	sectionHolding           // of an ordered subqueue: the delayed jobs again, without a time
 	sectionCount
 )
@@ -50,6 +50,7 @@ const (
 const (
 	sectionShift = 60
 	levelShift   = 56
+	levelBits    = sectionShift - levelShift
 	dueMask      = 1<<levelShift - 1
 )
 
@@ -65,6 +66,20 @@ func (s *subqueue) pair(in section, p wire.Priority, due op.LogMillis, seq op.Se
 		p = wire.PriorityHighest
 	}
 	return keyValue{uint64(in)<<sectionShift | levelOf(p)<<levelShift | uint64(due)&dueMask, uint64(seq)}
+}
+
+// runPair returns the pair of a run. In place of a due time it has the first
+// job and its level, which saves a search among all runs for each start.
+func (s *subqueue) runPair(r jobRun) keyValue {
+	p := s.pair(sectionQueued, r.tag.priority, 0, r.last)
+	p.key |= uint64(r.first)<<levelBits | levelOf(r.tag.priority)
+	return p
+}
+
+// runAt is the inverse of runPair.
+func (s *subqueue) runAt(p keyValue) jobRun {
+	priority := wire.PriorityHighest - wire.Priority(p.key%(1<<levelBits))
+	return jobRun{op.Sequence(p.key & dueMask >> levelBits), op.Sequence(p.value), jobTag{s.key, priority}}
 }
 
 // next returns the first pair of a section that is not less than from.

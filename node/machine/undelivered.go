@@ -21,9 +21,14 @@ func (q queue) addRun(s *subqueue, r jobRun) {
 		q.indexRun(s, r, (*pairSet).add, 1)
 		return
 	}
-	runs.pairs.replace(before.pair(), jobRun{before.first, r.last, r.tag}.pair())
-	s.jobs.replace(s.pair(sectionQueued, r.tag.priority, 0, before.last), s.pair(sectionQueued, r.tag.priority, 0, r.last))
-	q.countQueued(s, r.tag, r.len())
+	q.resizeRun(s, before, jobRun{before.first, r.last, r.tag})
+}
+
+// resizeRun replaces a run of an open subqueue by one that overlaps it.
+func (q queue) resizeRun(s *subqueue, old, r jobRun) {
+	q.c.deferred.runs.pairs.replace(old.pair(), r.pair())
+	s.jobs.replace(s.runPair(old), s.runPair(r))
+	q.countQueued(s, r.tag, r.len()-old.len())
 }
 
 // cutRun removes the jobs from first to last out of a run of an open subqueue.
@@ -31,8 +36,7 @@ func (q queue) cutRun(s *subqueue, r jobRun, first, last op.Sequence) {
 	runs := &q.c.deferred.runs
 	runs.jobs -= int(last - first + 1)
 	if last < r.last {
-		runs.pairs.replace(r.pair(), jobRun{last + 1, r.last, r.tag}.pair())
-		q.countQueued(s, r.tag, -int(last-r.first+1))
+		q.resizeRun(s, r, jobRun{last + 1, r.last, r.tag})
 	} else {
 		runs.pairs.remove(r.pair())
 		q.indexRun(s, r, (*pairSet).remove, -1)
@@ -50,7 +54,7 @@ func (q queue) cutRun(s *subqueue, r jobRun, first, last op.Sequence) {
 // indexRun applies change, which is add or remove, to a run in its subqueue.
 // times is 1 or -1 accordingly.
 func (q queue) indexRun(s *subqueue, r jobRun, change func(*pairSet, keyValue), times int) {
-	change(&s.jobs, s.pair(sectionQueued, r.tag.priority, 0, r.last))
+	change(&s.jobs, s.runPair(r))
 	q.countQueued(s, r.tag, r.len()*times)
 	q.runs += times
 	q.g.shared.tally.runs += times

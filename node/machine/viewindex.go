@@ -108,8 +108,7 @@ func (q *QueueView) yieldWaiting(s *subqueue, dueBy op.LogMillis, yield func(op.
 			continue
 		}
 		if in == sectionQueued {
-			r, _ := q.c.deferred.runs.from(seq)
-			first = r.first
+			first = s.runAt(p).first
 		}
 		for ; first <= seq; first++ {
 			if !yield(first, takesRoom) {
